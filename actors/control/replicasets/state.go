@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
+// kind tells package replicas how to read a ReplicaSet (View) and how to set its status (Tell).
 var kind = replicas.Kind{Resource: "replicasets.apps", Component: "replicaset-controller", View: asReplicaSet, Tell: withStatus}
 
 // New returns the Decider factory for the ReplicaSet with the given key.

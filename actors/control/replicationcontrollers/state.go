@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
+// kind tells package replicas how to read a ReplicationController (View) and how to set its status (Tell).
 var kind = replicas.Kind{Resource: "replicationcontrollers", Component: "replication-controller", View: asReplicaSet, Tell: withStatus}
 
 // New returns the Decider factory for the ReplicationController with the given key.

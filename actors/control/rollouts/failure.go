@@ -35,8 +35,8 @@ type failure struct {
 
 // progress tracks the rollout of a StatefulSet or DaemonSet. A new leader restarts the deadline.
 type progress struct {
-	ready int // the most updated pods that were ready together
-	since time.Time
+	ready int       // the most updated pods that were ready together
+	since time.Time // when ready last grew
 }
 
 // detectFailure returns nil unless the current template's pods keep crashing or are overdue.
@@ -80,7 +80,7 @@ func detectCrashLoop(pod *corev1.Pod, c corev1.ContainerStatus) *failure {
 	}
 	exits := c.RestartCount
 	if c.State.Running == nil {
-		exits++
+		exits++ // RestartCount does not include the last exit yet
 	}
 	if exit == nil || c.Ready || exits < maxExits {
 		return nil
@@ -98,7 +98,10 @@ func detectCrashLoop(pod *corev1.Pod, c corev1.ContainerStatus) *failure {
 func (s *state) overdue(pass *reconcilePass) (time.Duration, bool) {
 	if d, ok := pass.Object.(*appsv1.Deployment); ok {
 		c := timedOut(d)
-		if c == nil || d.Spec.ProgressDeadlineSeconds == nil || !c.LastUpdateTime.After(pass.record.Since) { // left by an earlier template
+		if c == nil || d.Spec.ProgressDeadlineSeconds == nil {
+			return 0, false
+		}
+		if !c.LastUpdateTime.After(pass.record.Since) { // the condition was left by an earlier template
 			return 0, false
 		}
 		return time.Duration(*d.Spec.ProgressDeadlineSeconds) * time.Second, true
@@ -113,9 +116,11 @@ func (s *state) overdue(pass *reconcilePass) (time.Duration, bool) {
 		s.progress = progress{ready, pass.now}
 	}
 	deadline := rollouts.Deadline(pass.Object)
-	return deadline, !pass.requeueIfBefore(s.progress.since.Add(deadline))
+	timeRemains := pass.requeueIfBefore(s.progress.since.Add(deadline))
+	return deadline, !timeRemains
 }
 
+// timedOut returns the condition that reports an exceeded progress deadline, or nil.
 func timedOut(d *appsv1.Deployment) *appsv1.DeploymentCondition {
 	for i, c := range d.Status.Conditions {
 		if c.Type == appsv1.DeploymentProgressing && c.Reason == timedOutReason {

@@ -51,7 +51,12 @@ func (s *reconcilePass) refreshGoodImages() {
 	if !s.complete() {
 		return
 	}
-	if images := imagesRunBy(s.pods...); !maps.Equal(images, s.record.GoodImages) && !s.requeueIfBefore(s.lastReady().Add(probation)) {
+	images := imagesRunBy(s.pods...)
+	if maps.Equal(images, s.record.GoodImages) {
+		return
+	}
+	inProbation := s.requeueIfBefore(s.lastReady().Add(probation))
+	if !inProbation {
 		s.record.GoodImages = images
 	}
 }
@@ -60,7 +65,7 @@ func (s *reconcilePass) refreshGoodImages() {
 // image. It leaves the other tags alone, so that the remaining good pods need no replacement.
 // It returns the value of rollback.Images.
 func (s *reconcilePass) pinMovedTags() string {
-	catalog, _ := new(imageindex.Index).Read(s.hub) // pushes report an invalid one
+	catalog, _ := new(imageindex.Index).Read(s.hub) // an invalid catalog is reported when an image is pushed
 	rec := s.record
 	rec.Good = rec.Good.DeepCopy()
 	var notes []string
@@ -70,7 +75,8 @@ func (s *reconcilePass) pinMovedTags() string {
 			continue
 		}
 		if pinned := pinnedReference(catalog, tag, goodID); pinned != "" {
-			c.Image, rec.GoodImages[pinned] = pinned, goodID
+			c.Image = pinned
+			rec.GoodImages[pinned] = goodID
 			notes = append(notes, fmt.Sprintf("; the tag %s has moved, so the template is pinned to the digest that ran and ignores later pushes", tag))
 		} else {
 			notes = append(notes, fmt.Sprintf("; the tag %s has moved and the image that ran cannot be restored, so new pods may fail until you push a working image", tag))
@@ -92,11 +98,12 @@ func (s *reconcilePass) tagMoved(catalog imagecatalog.Catalog, tag, goodID strin
 
 // pinnedReference returns tag with the digest of the image goodID, or "" if nodes could not get that image.
 func pinnedReference(catalog imagecatalog.Catalog, tag, goodID string) string {
-	if _, d, pulled := strings.Cut(goodID, "@"); pulled {
-		if _, err := container.ImageName(tag + "@" + d); err != nil { // a node wrote d
+	if _, imageDigest, fromRegistry := strings.Cut(goodID, "@"); fromRegistry {
+		pinned := tag + "@" + imageDigest
+		if _, err := container.ImageName(pinned); err != nil { // the digest comes from a node and may be invalid
 			return ""
 		}
-		return tag + "@" + d
+		return pinned
 	}
 	if len(entriesFor(catalog, tag)) > 1 { // the digest of a cluster image covers only one architecture
 		return ""
@@ -109,6 +116,7 @@ func pinnedReference(catalog imagecatalog.Catalog, tag, goodID string) string {
 	return ""
 }
 
+// entriesFor returns the catalog's entries that match an image reference.
 func entriesFor(catalog imagecatalog.Catalog, image string) []imagecatalog.Entry {
 	full, _ := container.ImageName(image) // an invalid name matches nothing
 	return catalog.Without(func(e imagecatalog.Entry) bool { return !e.Matches(full) }).Images

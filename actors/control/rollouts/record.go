@@ -75,9 +75,15 @@ func recordIn(stored *journal.Record) *record {
 	if stored == nil || stored.Key.Namespace != metav1.NamespaceSystem || !strings.HasPrefix(stored.Key.Name, rollouts.RecordPrefix) {
 		return nil
 	}
-	var r record
 	secret, ok := reconcile.Object(stored).(*corev1.Secret)
-	if !ok || secret.Type != recordType || json.Unmarshal(secret.Data[recordField], &r) != nil || recordKey(r.Workload) != stored.Key {
+	if !ok || secret.Type != recordType {
+		return nil
+	}
+	var r record
+	if err := json.Unmarshal(secret.Data[recordField], &r); err != nil {
+		return nil
+	}
+	if recordKey(r.Workload) != stored.Key {
 		return nil
 	}
 	return &r
@@ -87,7 +93,9 @@ func recordIn(stored *journal.Record) *record {
 func (r *record) save(stored *journal.Record) []command.Change {
 	key := recordKey(r.Workload)
 	data := map[string][]byte{recordField: encode(r)}
-	if ids := slices.AppendSeq(slices.Collect(maps.Values(r.GoodImages)), maps.Values(r.CandidateImages)); len(ids) > 0 {
+	ids := slices.Collect(maps.Values(r.GoodImages))
+	ids = slices.AppendSeq(ids, maps.Values(r.CandidateImages))
+	if len(ids) > 0 {
 		slices.Sort(ids)
 		data[rollouts.ImagesField] = []byte(strings.Join(ids, "\n"))
 	}

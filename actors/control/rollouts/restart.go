@@ -30,7 +30,7 @@ const (
 
 // configChange is a change of the sources that has not caused a restart yet.
 type configChange struct {
-	since    time.Time
+	since    time.Time         // when the first change was noticed
 	sources  map[string]string // the new digests
 	seen     time.Time         // when sources last changed
 	template string            // the digest of the pod template at that time
@@ -57,7 +57,8 @@ func watchedSources(o api.Object) []api.Key {
 func (s *state) watchConfig(pass *reconcilePass) {
 	sources, changed := s.compareSources(pass)
 	if len(changed) == 0 {
-		pass.record.Sources, s.pendingChange = sources, nil
+		pass.record.Sources = sources
+		s.pendingChange = nil
 		return
 	}
 	if s.pendingChange == nil {
@@ -65,7 +66,9 @@ func (s *state) watchConfig(pass *reconcilePass) {
 	}
 	c := s.pendingChange
 	if !maps.Equal(c.sources, sources) {
-		c.sources, c.seen, c.template = sources, pass.now, pass.templateDigest
+		c.sources = sources
+		c.seen = pass.now
+		c.template = pass.templateDigest
 	}
 	marker := strings.Join(changed, ", ")
 	switch {
@@ -109,8 +112,10 @@ func (s *state) compareSources(pass *reconcilePass) (sources map[string]string, 
 			if d.version != stored.Seq {
 				d = sourceDigest{stored.Seq, digestContent(stored)}
 			}
-			s.digests[key], sources[name] = d, d.digest
-			if known && recorded != d.digest && (recorded != absent || pass.startedBefore(reconcile.Object(stored))) {
+			s.digests[key] = d
+			sources[name] = d.digest
+			differs := known && recorded != d.digest
+			if differs && (recorded != absent || pass.startedBefore(reconcile.Object(stored))) {
 				changed = append(changed, fmt.Sprintf("%s@%d", name, stored.Seq))
 			}
 		}

@@ -39,7 +39,8 @@ type output struct{ template, text string }
 // guardRollout tracks the last good template, and restores it when the current one fails.
 func (s *state) guardRollout(pass *reconcilePass) {
 	rec := pass.record
-	if pass.finishRollback(); len(pass.writes) > 0 {
+	pass.finishRollback()
+	if len(pass.writes) > 0 {
 		return
 	}
 	if rec.Template != pass.templateDigest {
@@ -49,8 +50,10 @@ func (s *state) guardRollout(pass *reconcilePass) {
 		if rec.Candidate != nil {
 			rec.promote(rec.Candidate, rec.CandidateImages)
 		}
-		rec.Template, rec.Skipped = pass.templateDigest, false
-		s.progress, s.failedOutput = progress{}, nil
+		rec.Template = pass.templateDigest
+		rec.Skipped = false
+		s.progress = progress{}
+		s.failedOutput = nil
 	}
 	if !pass.generationObserved {
 		return
@@ -75,7 +78,8 @@ func (s *state) guardRollout(pass *reconcilePass) {
 		rec.Skipped = true
 		pass.event(corev1.EventTypeWarning, "RollbackSkipped", "Not rolling back, because this pod template was already rolled back once: "+failure.cause)
 	case s.readOutput(pass, failure): // false until the logs have been fetched
-		rec.Failed = append(rec.Failed[max(len(rec.Failed)+1-maxFailed, 0):], pass.templateDigest)
+		excess := max(len(rec.Failed)+1-maxFailed, 0)
+		rec.Failed = append(rec.Failed[excess:], pass.templateDigest)
 		rec.dropCandidate()
 		rec.Last = &rollback{Time: pass.now.Truncate(time.Second), Template: pass.templateDigest, Revision: pass.revision, Cause: failure.cause, Output: s.failedOutput.text}
 		rec.Last.Images = pass.pinMovedTags()
@@ -88,7 +92,9 @@ func (r *record) promote(template *corev1.PodTemplateSpec, images imageIDs) {
 }
 
 func (r *record) dropCandidate() {
-	r.Candidate, r.CandidateImages, r.CandidateSince = nil, nil, time.Time{}
+	r.Candidate = nil
+	r.CandidateImages = nil
+	r.CandidateSince = time.Time{}
 }
 
 // promoteAfterProbation makes the current template the good one after its probation, and reports whether it did.
@@ -101,7 +107,9 @@ func (s *reconcilePass) promoteAfterProbation() bool {
 	case restarted:
 		rec.dropCandidate()
 	case rec.Candidate == nil && s.complete():
-		rec.Candidate, rec.CandidateImages, rec.CandidateSince = s.template, imagesRunBy(s.pods...), s.now.Truncate(time.Second)
+		rec.Candidate = s.template
+		rec.CandidateImages = imagesRunBy(s.pods...)
+		rec.CandidateSince = s.now.Truncate(time.Second)
 	}
 	since, images := rec.CandidateSince, rec.CandidateImages
 	if rec.Candidate == nil { // after a restart, the probation counts from when the last pod became ready
@@ -117,7 +125,7 @@ func (s *reconcilePass) promoteAfterProbation() bool {
 	return true
 }
 
-// readOutput fetches the failed container's last lines into s.output, and reports whether that is done.
+// readOutput fetches the failed container's last lines into s.failedOutput, and reports whether that is done.
 func (s *state) readOutput(pass *reconcilePass, f *failure) bool {
 	template := pass.templateDigest
 	if s.failedOutput != nil && s.failedOutput.template == template {
@@ -134,7 +142,8 @@ func (s *state) readOutput(pass *reconcilePass, f *failure) bool {
 		Done: func(result any, _ error) { // an unreachable node must not prevent the rollback
 			text, _ := result.(string)
 			text = strings.ReplaceAll(strings.TrimSpace(text), "\n", " | ") // tables cut an event at its first line break
-			s.failedOutput = &output{template, strings.ToValidUTF8(text[max(len(text)-maxOutput, 0):], "")}
+			tail := text[max(len(text)-maxOutput, 0):]
+			s.failedOutput = &output{template: template, text: strings.ToValidUTF8(tail, "")}
 		},
 	}
 	return false
@@ -147,14 +156,14 @@ func (s *reconcilePass) finishRollback() {
 		return
 	}
 	published := rollouts.RollbackOf(s.Object)
-	applied := published != nil && published.Time.Time.Equal(last.Time) && published.Cause == last.Cause
+	annotated := published != nil && published.Time.Time.Equal(last.Time) && published.Cause == last.Cause
 	switch {
-	case !last.Applied && applied:
+	case !last.Applied && annotated: // the write of restore has succeeded
 		last.Applied = true
 		s.event(corev1.EventTypeWarning, "RolledBack", "Restored the last good pod template because "+last.Cause+last.Images+phrase.LastOutput(last.Output).String())
 	case !last.Applied && s.templateDigest == last.Template && rec.Good != nil:
 		s.writes = append(s.writes, s.restore())
-	case !applied || s.templateDigest != digest(rec.Good): // a user has removed the annotation or changed the template
+	case !annotated || s.templateDigest != digest(rec.Good): // a user has removed the annotation or changed the template
 		rec.Last = nil
 	default:
 		s.deleteFailedPods()
@@ -166,7 +175,8 @@ func (s *reconcilePass) finishRollback() {
 func (s *reconcilePass) restore() command.Change {
 	last := s.record.Last
 	if d, ok := s.Object.(*appsv1.Deployment); ok && timedOut(d) == nil && s.now.Sub(last.Time) < markWindow {
-		failed, now := d.DeepCopy(), metav1.NewTime(s.now.Truncate(time.Second))
+		failed := d.DeepCopy()
+		now := metav1.NewTime(s.now.Truncate(time.Second))
 		others := slices.DeleteFunc(failed.Status.Conditions, func(c appsv1.DeploymentCondition) bool { return c.Type == appsv1.DeploymentProgressing })
 		failed.Status.Conditions = append(others, appsv1.DeploymentCondition{
 			Type: appsv1.DeploymentProgressing, Status: corev1.ConditionFalse, Reason: timedOutReason,

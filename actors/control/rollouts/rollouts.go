@@ -67,7 +67,7 @@ type supervisor struct {
 
 type child struct {
 	pid      *actor.PID
-	sources  []api.Key
+	sources  []api.Key // the ConfigMaps and Secrets that the workload uses
 	stopping bool
 }
 
@@ -151,11 +151,12 @@ func (s *supervisor) syncEach(ctx actor.Context, keys []api.Key) {
 func (s *supervisor) sync(ctx actor.Context, key api.Key) {
 	stored, _ := s.deps.Hub.Get(key)
 	secret, _ := s.deps.Hub.Get(recordKey(key))
-	c, needed := s.children[key], optedIn(stored) || recordIn(secret) != nil
+	c := s.children[key]
+	needed := optedIn(stored) || recordIn(secret) != nil
 	switch {
 	case c == nil && needed:
 		s.spawn(ctx, key)
-	case c == nil || c.stopping:
+	case c == nil || c.stopping: // nothing to do; terminated calls sync again for a stopping child
 	case needed:
 		s.trackSources(key, c, watchedSources(reconcile.Object(stored)))
 		ctx.Send(c.pid, reconcile.Look{})
@@ -174,7 +175,8 @@ func (s *supervisor) spawn(ctx actor.Context, key api.Key) {
 		panic(fmt.Errorf("start the rollout actor %s: %w", name, err))
 	}
 	c := &child{pid: pid}
-	s.children[key], s.keys[pid.Id] = c, key
+	s.children[key] = c
+	s.keys[pid.Id] = key
 	s.trackSources(key, c, watchedSources(reconcile.Lookup(s.deps.Hub)(key)))
 	if len(s.children) == 1 {
 		s.inputs.Follow(ctx)
@@ -198,7 +200,8 @@ func (s *supervisor) terminated(ctx actor.Context, pid *actor.PID) {
 // trackSources replaces the workload's entries in s.users.
 func (s *supervisor) trackSources(key api.Key, c *child, sources []api.Key) {
 	for _, source := range c.sources {
-		if delete(s.users[source], key); len(s.users[source]) == 0 {
+		delete(s.users[source], key)
+		if len(s.users[source]) == 0 {
 			delete(s.users, source)
 		}
 	}

@@ -20,14 +20,14 @@ const component = "rollout-controller"
 // state is the in-memory state of the actor that rolls back and restarts one workload. Everything that must
 // survive a change of leader is in its record, which is stored in a Secret.
 type state struct {
-	hub  *journal.Hub
+	hub  *journal.Hub // the local replica of the cluster state
 	logs Logs
-	key  api.Key
+	key  api.Key // of the workload
 
-	progress      progress
-	failedOutput  *output
-	pendingChange *configChange
-	digests       map[api.Key]sourceDigest
+	progress      progress                 // towards the deadline of a StatefulSet or DaemonSet
+	failedOutput  *output                  // nil until the failed container's logs have been fetched
+	pendingChange *configChange            // nil unless a ConfigMap or Secret has changed
+	digests       map[api.Key]sourceDigest // by ConfigMap or Secret
 }
 
 func newState(hub *journal.Hub, logs Logs, key api.Key) func(mailbox.Work) reconcile.Decider {
@@ -43,7 +43,7 @@ type reconcilePass struct {
 
 	events       []command.Change // written with the record
 	writes       []command.Change // written only once the record is stored
-	task         *reconcile.Task
+	task         *reconcile.Task  // background work, such as fetching logs
 	requeueAfter time.Duration
 }
 
@@ -66,7 +66,8 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	hub := s.hub.Snapshot()
 	stored, _ := hub.Get(s.key)
 	secret, _ := hub.Get(recordKey(s.key))
-	object, rec := reconcile.Object(stored), recordIn(secret)
+	object := reconcile.Object(stored)
+	rec := recordIn(secret)
 	hasRollback := rec != nil && rec.Last != nil
 	if object != nil && !hasRollback && object.GetAnnotations()[rollouts.RolledBackAnnotation] != "" {
 		cleared := object.DeepCopyObject().(api.Object)
@@ -108,5 +109,6 @@ func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 		return why.Waiting("ChangePending", "has a new pod template since its last rollback")
 	}
 	text := fmt.Sprintf("was rolled back because %s; apply a corrected pod template, or remove the annotation %s to keep the restored one", r.Last.Cause+r.Last.Images, rollouts.RolledBackAnnotation)
-	return why.Since(why.Warn(why.Stuck(why.RolledBack, "%s%s", text, phrase.LastOutput(r.Last.Output))), r.Last.Time, time.Time{})
+	reason := why.Stuck(why.RolledBack, "%s%s", text, phrase.LastOutput(r.Last.Output))
+	return why.Since(why.Warn(reason), r.Last.Time, time.Time{})
 }

@@ -53,14 +53,16 @@ func newWorkload(hub *journal.State, o api.Object) *workload {
 	w.templateDigest = digest(w.template)
 	switch o := o.(type) {
 	case *appsv1.Deployment:
-		w.generationObserved, w.paused = o.Status.ObservedGeneration >= o.Generation, o.Spec.Paused
+		w.generationObserved = o.Status.ObservedGeneration >= o.Generation
+		w.paused = o.Spec.Paused
 		w.desired, w.available = int(*o.Spec.Replicas), int(o.Status.AvailableReplicas)
 		w.addReplicaSets(hub)
 	case *appsv1.StatefulSet:
 		strategy := o.Spec.UpdateStrategy
 		w.generationObserved = o.Status.ObservedGeneration >= o.Generation
-		w.heldByStrategy = strategy.Type == appsv1.OnDeleteStatefulSetStrategyType ||
-			strategy.RollingUpdate != nil && strategy.RollingUpdate.Partition != nil && *strategy.RollingUpdate.Partition > 0
+		rolling := strategy.RollingUpdate
+		partitioned := rolling != nil && rolling.Partition != nil && *rolling.Partition > 0
+		w.heldByStrategy = strategy.Type == appsv1.OnDeleteStatefulSetStrategyType || partitioned
 		w.desired, w.available = int(*o.Spec.Replicas), int(o.Status.AvailableReplicas)
 		w.revision = o.Status.UpdateRevision
 		for _, r := range owned[*appsv1.ControllerRevision](hub, o, revisions) {
@@ -92,7 +94,8 @@ func (w *workload) addReplicaSets(hub *journal.State) {
 	w.revisionLabel = appsv1.DefaultDeploymentUniqueLabelKey
 	for _, set := range owned[*appsv1.ReplicaSet](hub, w.Object, replicaSets) {
 		before := len(w.pods)
-		if w.addPods(hub, set); len(w.pods) == before {
+		w.addPods(hub, set)
+		if len(w.pods) == before {
 			continue
 		}
 		template := set.Spec.Template // shallow: only Labels changes
@@ -120,9 +123,11 @@ func (w *workload) addRevision(label string, r *appsv1.ControllerRevision) {
 }
 
 func (w *workload) addPods(hub *journal.State, owner api.Object) {
-	w.pods = append(w.pods, slices.DeleteFunc(owned[*corev1.Pod](hub, owner, "pods"), func(pod *corev1.Pod) bool {
-		return pod.DeletionTimestamp != nil || api.Ended(pod.Status.Phase)
-	})...)
+	for _, pod := range owned[*corev1.Pod](hub, owner, "pods") {
+		if pod.DeletionTimestamp == nil && !api.Ended(pod.Status.Phase) {
+			w.pods = append(w.pods, pod)
+		}
+	}
 }
 
 // owned returns the objects of a resource that owner controls, in its own namespace.
@@ -177,7 +182,8 @@ func (w *workload) withTemplate(template *corev1.PodTemplateSpec) api.Object {
 
 // workloadOfPod returns the key of the workload that controls a stored pod, or the zero key.
 func workloadOfPod(hub *journal.Hub, stored *journal.Record) api.Key {
-	namespace, owner := stored.Key.Namespace, metav1.GetControllerOfNoCopy(reconcile.Object(stored))
+	namespace := stored.Key.Namespace
+	owner := metav1.GetControllerOfNoCopy(reconcile.Object(stored))
 	if owner == nil {
 		return api.Key{}
 	}

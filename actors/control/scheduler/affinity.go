@@ -52,14 +52,17 @@ func (s *state) termMatcher(namespace string, terms ...affinityTerm) func(podMet
 	if len(terms) == 0 {
 		return func(podMeta) bool { return true }
 	}
-	t, others := terms[0], s.termMatcher(namespace, terms[1:]...)
-	named, selected, pods := t.Namespaces, compileSelector(t.NamespaceSelector), compileSelector(t.LabelSelector)
-	if len(named) == 0 && t.NamespaceSelector == nil {
-		named = []string{namespace}
+	t := terms[0]
+	matchesOtherTerms := s.termMatcher(namespace, terms[1:]...)
+	namespaceSelector := compileSelector(t.NamespaceSelector)
+	podSelector := compileSelector(t.LabelSelector)
+	namespaces := t.Namespaces
+	if len(namespaces) == 0 && t.NamespaceSelector == nil {
+		namespaces = []string{namespace}
 	}
 	return func(p podMeta) bool {
-		inNamespace := slices.Contains(named, p.namespace) || t.NamespaceSelector != nil && selected.Matches(s.namespaces[p.namespace])
-		return inNamespace && pods.Matches(p.labels) && others(p)
+		inNamespace := slices.Contains(namespaces, p.namespace) || t.NamespaceSelector != nil && namespaceSelector.Matches(s.namespaces[p.namespace])
+		return inNamespace && podSelector.Matches(p.labels) && matchesOtherTerms(p)
 	}
 }
 
@@ -77,8 +80,8 @@ func (s *state) termIndexKey(namespace string, t affinityTerm) indexKey {
 // existingTerm is an affinity term of assigned or nominated pods. It also constrains the pods scheduled later.
 type existingTerm struct {
 	*topology
-	key      string
-	indexKey indexKey
+	key      string   // in state.terms
+	indexKey indexKey // in state.termIndex
 	matches  func(podMeta) bool
 	forbids  bool // required anti-affinity; other terms only affect the score
 	weight   int
@@ -93,7 +96,8 @@ func (s *state) acquireTerms(pod *corev1.Pod) (all []*existingTerm) {
 		term := s.terms[key]
 		if term == nil {
 			term = &existingTerm{key: key, topology: s.topology(t.TopologyKey), matches: s.termMatcher(pod.Namespace, t), forbids: t.required && t.weight < 0, weight: t.weight, owners: domainCounts{}}
-			term.indexKey, s.terms[key] = s.termIndexKey(pod.Namespace, t), term
+			term.indexKey = s.termIndexKey(pod.Namespace, t)
+			s.terms[key] = term
 			s.termIndex.add(term.indexKey, term)
 		}
 		term.refs++
@@ -104,7 +108,8 @@ func (s *state) acquireTerms(pod *corev1.Pod) (all []*existingTerm) {
 
 func (s *state) releaseTerms(info *podInfo) {
 	for _, term := range info.terms {
-		if term.refs--; term.refs == 0 {
+		term.refs--
+		if term.refs == 0 {
 			delete(s.terms, term.key)
 			s.termIndex.remove(term.indexKey, term)
 		}
@@ -148,7 +153,7 @@ func (s *state) podAffinityStateOf(pod *corev1.Pod) (c podAffinityState) {
 	}
 	for _, t := range needed { // a single pod must match all required affinity terms
 		c.affinity = append(c.affinity, countFor(t.TopologyKey, needed...))
-		c.matchesSelf = c.affinity[0].matchesPod(podMetaOf(pod))
+		c.matchesSelf = c.affinity[0].matchesPod(podMetaOf(pod)) // all entries match the same pods
 	}
 	for term := range s.termIndex.candidates(podMetaOf(pod)) {
 		switch {

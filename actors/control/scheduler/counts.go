@@ -25,11 +25,11 @@ const (
 type podInfo struct {
 	podMeta
 	uid          types.UID
-	claims       []api.Key
+	claims       []api.Key // the pod's PVCs
 	iscsiVolumes []*corev1.ISCSIVolumeSource
 	host         *nodeInfo
-	demand       fit.Demand
-	nonZero      nonZeroRequests
+	demand       fit.Demand      // resource requests and host ports, for filtering
+	nonZero      nonZeroRequests // requests with defaults, for scoring
 	terms        []*existingTerm
 }
 
@@ -68,7 +68,8 @@ func (s *state) summarize(pod *corev1.Pod) podSummary {
 
 // addPod adds a pod to a node's resource usage and to the counts. removePod reverts that.
 func (s *state) addPod(ni *nodeInfo, key api.Key, info *podInfo) {
-	ni.pods[key], info.host = info, ni
+	ni.pods[key] = info
+	info.host = ni
 	ni.used.Add(key, info.demand)
 	ni.nonZero.add(info.nonZero, 1)
 	ni.recompute()
@@ -130,7 +131,8 @@ func (s *state) dropCounts() {
 type domainCounts map[int]int
 
 func (b domainCounts) add(domain, delta int) {
-	if b[domain] += delta; b[domain] == 0 || domain == noDomain {
+	b[domain] += delta
+	if b[domain] == 0 || domain == noDomain {
 		delete(b, domain)
 	}
 }
@@ -152,6 +154,7 @@ type podCount struct {
 	histogram map[int]int // maps a count to the number of domains that have it
 }
 
+// domain returns the ID of the node's domain, and whether the node's pods are counted.
 func (c *podCount) domain(ni *nodeInfo) (int, bool) {
 	domain := c.domainOf[ni.index]
 	return domain, domain != noDomain && (c.includesNode == nil || c.includesNode(ni.node))
@@ -174,11 +177,13 @@ func (c *podCount) update(info *podInfo, delta int) {
 	}
 	old := c.perDomain[domain]
 	c.perDomain.add(domain, delta)
-	if c.total += delta; !c.tracksMin {
+	c.total += delta
+	if !c.tracksMin {
 		return
 	}
 	c.histogram[old]--
 	c.histogram[old+delta]++
+	// Counts change by one, so if the last domain has left the minimum, its new count is the minimum.
 	if old+delta < c.minCount || c.histogram[c.minCount] == 0 {
 		c.minCount = old + delta
 	}
@@ -190,7 +195,8 @@ func (s *state) cachedCount(key string, define func() podCount) *podCount {
 		return c
 	}
 	c := define()
-	if c.perDomain = (domainCounts{}); c.tracksMin {
+	c.perDomain = (domainCounts{})
+	if c.tracksMin {
 		counted := make([]bool, len(c.domainIDs))
 		for _, ni := range s.sortedNodes {
 			if ni.node == nil { // known only by name, so domainOf may have no entry for it

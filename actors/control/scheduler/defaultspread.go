@@ -57,7 +57,8 @@ func (s *state) defaultSpreadSelector(pod *corev1.Pod) *metav1.LabelSelector {
 		}
 	}
 	if owner := s.controllerSelector(pod); owner != nil {
-		selector.MatchLabels, selector.MatchExpressions = labels.Merge(selector.MatchLabels, owner.MatchLabels), owner.MatchExpressions
+		selector.MatchLabels = labels.Merge(selector.MatchLabels, owner.MatchLabels)
+		selector.MatchExpressions = owner.MatchExpressions
 	}
 	if len(selector.MatchLabels)+len(selector.MatchExpressions) == 0 {
 		return nil
@@ -100,7 +101,8 @@ func (s *state) softConstraintsOf(pod *corev1.Pod) (all spreadConstraints) {
 	key := cacheKey(pod.Namespace, selector, pod.Spec.NodeSelector, pod.Spec.Affinity)
 	for _, c := range defaultSpreadConstraints {
 		c.LabelSelector = selector
-		all = append(all, spreadConstraint{podCount: s.cachedCount(c.TopologyKey+key, func() podCount { return s.newSpreadCount(pod, c, nil) }), maxSkew: int(c.MaxSkew), optional: true})
+		count := s.cachedCount(c.TopologyKey+key, func() podCount { return s.newSpreadCount(pod, c, nil) })
+		all = append(all, spreadConstraint{podCount: count, maxSkew: int(c.MaxSkew), optional: true})
 	}
 	return all
 }

@@ -22,14 +22,14 @@ const maxFeasibleNodes = 100
 // until the next newCycleState, which may drop the cached counts.
 type cycleState struct {
 	pod          *corev1.Pod
-	demand       fit.Demand
-	core         coreResources
-	nonZero      nonZeroRequests
-	coreOnly     bool // the pod requests only core resources
+	demand       fit.Demand      // resource requests and host ports
+	core         coreResources   // the CPU, memory and pod count in demand
+	nonZero      nonZeroRequests // requests with defaults, for scoring
+	coreOnly     bool            // the pod requests only core resources
 	nodeAffinity nodeaffinity.RequiredNodeAffinity
 	podAffinity  podAffinityState
-	hardSpread   spreadConstraints
-	volumes      *podVolumes
+	hardSpread   spreadConstraints // the DoNotSchedule constraints
+	volumes      *podVolumes       // nil without PVCs
 	iscsiVolumes []*corev1.ISCSIVolumeSource
 	locality     imageLocality
 }
@@ -64,7 +64,8 @@ func (s *state) findNode(cycle *cycleState) (node, message string) {
 		return "", message
 	}
 	reasons := map[string]int{}
-	total, fits := 0, make([]*nodeInfo, 0, maxFeasibleNodes)
+	total := 0
+	fits := make([]*nodeInfo, 0, maxFeasibleNodes)
 	for i := range s.sortedNodes {
 		if len(fits) == maxFeasibleNodes { // the next pod's search starts here
 			s.nextStartIndex = (s.nextStartIndex + i) % len(s.sortedNodes)
@@ -100,10 +101,10 @@ func (s *state) findNode(cycle *cycleState) (node, message string) {
 // filterFailure is one reason why a pod does not fit a node.
 type filterFailure struct {
 	kind        failureKind
-	taint       *corev1.Taint
+	taint       *corev1.Taint            // for untoleratedTaint
 	volume      *corev1.PersistentVolume // for volumeNodeConflict
-	lack        fit.Lack
-	topologyKey string // for pod affinity and topology spread failures
+	lack        fit.Lack                 // for insufficientResource
+	topologyKey string                   // for pod affinity and topology spread failures
 }
 
 type failureKind uint8
@@ -176,17 +177,20 @@ func (failure filterFailure) String() string {
 // filter returns why the pod does not fit the node, or nil if it fits. It ignores nominated pods.
 func (ni *nodeInfo) filter(cycle *cycleState) (all []filterFailure) {
 	if !ni.unrestricted {
-		if all = ni.filterTaints(cycle.pod); all != nil {
+		all = ni.filterTaints(cycle.pod)
+		if all != nil {
 			return all
 		}
 	}
 	if ok, err := cycle.nodeAffinity.Match(ni.node); err != nil || !ok {
 		return []filterFailure{{kind: nodeAffinityMismatch}}
 	}
-	if all = cycle.volumes.filterBinding(ni); all != nil {
+	all = cycle.volumes.filterBinding(ni)
+	if all != nil {
 		return all
 	}
-	if all = cycle.volumes.filterUsage(ni); ni.hasDiskConflict(cycle.iscsiVolumes) {
+	all = cycle.volumes.filterUsage(ni)
+	if ni.hasDiskConflict(cycle.iscsiVolumes) {
 		all = []filterFailure{{kind: diskConflict}}
 	}
 	if ni.used.Occupied(cycle.demand) {
@@ -206,17 +210,25 @@ func (ni *nodeInfo) filter(cycle *cycleState) (all []filterFailure) {
 	return all
 }
 
+// comparisonOperators tells Kubernetes' helpers whether tolerations may use the operators Lt and Gt.
+const comparisonOperators = false
+
 // filterTaints checks that the pod tolerates the node's cordon and taints.
 func (ni *nodeInfo) filterTaints(pod *corev1.Pod) []filterFailure {
-	if ni.node.Spec.Unschedulable && !schedulingv1.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}, false) {
-		return []filterFailure{{kind: nodeCordoned}}
+	if ni.node.Spec.Unschedulable {
+		cordon := &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}
+		if !schedulingv1.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, cordon, comparisonOperators) {
+			return []filterFailure{{kind: nodeCordoned}}
+		}
 	}
-	if taint, found := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), ni.node.Spec.Taints, pod.Spec.Tolerations, func(t *corev1.Taint) bool {
+	needsToleration := func(t *corev1.Taint) bool {
 		if t.Key == corev1.TaintNodeMemoryPressure && pod.Status.QOSClass != corev1.PodQOSBestEffort {
 			return false // the pod's requests are reserved for it
 		}
 		return blocksScheduling(t)
-	}, false); found {
+	}
+	taint, found := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), ni.node.Spec.Taints, pod.Spec.Tolerations, needsToleration, comparisonOperators)
+	if found {
 		copied := taint // keeps taint from escaping to the heap on the common path
 		return []filterFailure{{kind: untoleratedTaint, taint: &copied}}
 	}

@@ -35,33 +35,35 @@ type reservation struct {
 func NewForecast(hub *journal.Hub) *Forecast { return &Forecast{hub: hub} }
 
 // Reserve returns why no other node can run a replacement of pod. If one can, it returns "" and
-// briefly reserves the capacity, so that the pods of a failed node do not all count on the same.
-func (f *Forecast) Reserve(pod *corev1.Pod, now time.Time) (obstacle string) {
+// briefly reserves the capacity, so that the pods of a failed node do not all count on the same free capacity.
+func (f *Forecast) Reserve(pod *corev1.Pod, now time.Time) (reason string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.catchUp()
-	s, key := f.state, api.KeyOf(pod)
+	s := f.state
+	key := api.KeyOf(pod)
 	for len(f.reserved) > 0 && !now.Before(f.reserved[0].expires) {
 		s.unassign(f.reserved[0].key)
 		f.reserved = f.reserved[1:]
 	}
-	placeholder := api.Key{Resource: "replacements", Name: string(pod.UID)}
+	placeholder := api.Key{Resource: "replacements", Name: string(pod.UID)} // a made-up resource, so that no real pod has this key
 	if _, ok := s.assigned[placeholder]; ok {
 		return ""
 	}
+	// Leave the original out during the simulation, so that it does not conflict with its replacement.
 	if node := s.unassign(key); node != "" {
 		defer s.assign(key, pod, node)
 	}
 	replacement := replacementOf(pod)
 	cycle := s.newCycleState(replacement)
-	node, obstacle := s.findNode(cycle)
+	node, reason := s.findNode(cycle)
 	if node == "" && s.mayPreempt(cycle) {
 		if candidate := s.bestCandidate(cycle); candidate != nil {
 			node = candidate.node
 		}
 	}
 	if node == "" {
-		return obstacle
+		return reason
 	}
 	s.assign(placeholder, replacement, node)
 	f.reserved = append(f.reserved, reservation{placeholder, now.Add(reservationTime)})
@@ -86,12 +88,15 @@ func (f *Forecast) catchUp() {
 				break
 			}
 			f.state.Changed(changes)
-			if f.seq = upTo; len(changes) < batchPods {
+			f.seq = upTo
+			if len(changes) < batchPods {
 				return
 			}
 		}
 	}
-	f.state, f.seq, f.reserved = &state{hub: f.hub}, f.hub.Seq(), nil
+	f.state = &state{hub: f.hub}
+	f.seq = f.hub.Seq()
+	f.reserved = nil
 	f.state.Reset()
 }
 
@@ -99,7 +104,8 @@ func (f *Forecast) catchUp() {
 // new ephemeral volumes.
 func replacementOf(pod *corev1.Pod) *corev1.Pod {
 	next := new(*pod)
-	next.Spec.NodeName, next.Status = "", corev1.PodStatus{QOSClass: pod.Status.QOSClass}
+	next.Spec.NodeName = ""
+	next.Status = corev1.PodStatus{QOSClass: pod.Status.QOSClass}
 	next.Spec.Volumes = slices.DeleteFunc(slices.Clone(pod.Spec.Volumes), func(v corev1.Volume) bool { return v.Ephemeral != nil })
 	return next
 }

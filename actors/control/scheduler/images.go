@@ -20,10 +20,12 @@ type imageSizes map[*nodeInfo]int64
 func (s *state) updateImages(ni *nodeInfo, node *corev1.Node) {
 	var old, current []corev1.ContainerImage
 	if ni.node != nil {
-		old, s.nodeCount = ni.node.Status.Images, s.nodeCount-1
+		old = ni.node.Status.Images
+		s.nodeCount--
 	}
 	if node != nil {
-		current, s.nodeCount = node.Status.Images, s.nodeCount+1
+		current = node.Status.Images
+		s.nodeCount++
 	}
 	if slices.EqualFunc(old, current, func(a, b corev1.ContainerImage) bool {
 		return a.SizeBytes == b.SizeBytes && slices.Equal(a.Names, b.Names)
@@ -32,7 +34,8 @@ func (s *state) updateImages(ni *nodeInfo, node *corev1.Node) {
 	}
 	for _, image := range old {
 		for _, name := range image.Names {
-			if delete(s.images[name], ni); len(s.images[name]) == 0 {
+			delete(s.images[name], ni)
+			if len(s.images[name]) == 0 {
 				delete(s.images, name)
 			}
 		}
@@ -57,11 +60,12 @@ type imageLocality struct {
 func (s *state) imageLocalityOf(pod *corev1.Pod) imageLocality {
 	l := imageLocality{containers: len(pod.Spec.InitContainers) + len(pod.Spec.Containers), nodeCount: s.nodeCount}
 	add := func(name string) {
-		if strings.LastIndex(name, ":") <= strings.LastIndex(name, "/") {
+		hasTag := strings.LastIndex(name, ":") > strings.LastIndex(name, "/")
+		if !hasTag {
 			name += ":latest"
 		}
-		if h := s.images[name]; h != nil {
-			l.images = append(l.images, h)
+		if sizes := s.images[name]; sizes != nil {
+			l.images = append(l.images, sizes)
 		}
 	}
 	for _, all := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
@@ -80,9 +84,11 @@ func (s *state) imageLocalityOf(pod *corev1.Pod) imageLocality {
 // score scales each image by the fraction of nodes that have it, so that pods do not pile up on a few nodes.
 func (l imageLocality) score(ni *nodeInfo) int {
 	var sum int64
-	for _, h := range l.images {
-		sum += int64(float64(h[ni]) * (float64(len(h)) / float64(l.nodeCount)))
+	for _, sizes := range l.images {
+		fractionOfNodes := float64(len(sizes)) / float64(l.nodeCount)
+		sum += int64(float64(sizes[ni]) * fractionOfNodes)
 	}
 	highest := maxImageBytes * int64(l.containers)
-	return int(maxNodeScore * (min(max(sum, minImageBytes), highest) - minImageBytes) / (highest - minImageBytes))
+	clamped := min(max(sum, minImageBytes), highest)
+	return int(maxNodeScore * (clamped - minImageBytes) / (highest - minImageBytes))
 }

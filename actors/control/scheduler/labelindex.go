@@ -47,7 +47,8 @@ func (f labelIndex[T]) add(key indexKey, item T) {
 }
 
 func (f labelIndex[T]) remove(key indexKey, item T) {
-	if delete(f[key], item); len(f[key]) == 0 {
+	delete(f[key], item)
+	if len(f[key]) == 0 {
 		delete(f, key)
 	}
 }
@@ -73,7 +74,9 @@ func (s *state) mostSelectiveKey(namespace string, selector labels.Selector) (be
 		if len(values) != 1 || r.Operator() != selection.Equals && r.Operator() != selection.In {
 			continue
 		}
-		if key := (indexKey{namespace, r.Key(), values[0]}); best == (indexKey{}) || len(s.podIndex[key]) < len(s.podIndex[best]) {
+		key := indexKey{namespace, r.Key(), values[0]}
+		isFirst := best == indexKey{}
+		if isFirst || len(s.podIndex[key]) < len(s.podIndex[best]) {
 			best = key
 		}
 	}

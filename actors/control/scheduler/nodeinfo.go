@@ -13,9 +13,9 @@ import (
 // nodeInfo is a node with its pods and their resource usage.
 type nodeInfo struct {
 	name     string
-	index    int          // unique among the cached nodes; indexes topology.domainOf
-	node     *corev1.Node // nil if the Node does not exist
-	used     fit.Used[api.Key]
+	index    int               // unique among the cached nodes; indexes topology.domainOf
+	node     *corev1.Node      // nil if the Node does not exist
+	used     fit.Used[api.Key] // the requests and host ports of the pods
 	pods     map[api.Key]*podInfo
 	attached map[string]string // PersistentVolume names by VolumeAttachment name
 
@@ -28,6 +28,13 @@ type nodeInfo struct {
 // coreResources holds amounts of CPU, memory and pods, in the order of coreResourceNames.
 type coreResources [3]int64
 
+// Indexes into coreResources. The first two also index nonZeroRequests.
+const (
+	coreCPU = iota
+	coreMemory
+	corePods
+)
+
 var coreResourceNames = [...]corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourcePods}
 
 // coreRequestsOf returns the core resources that d requests, and whether d requests nothing else.
@@ -35,14 +42,15 @@ func coreRequestsOf(d fit.Demand) (requests coreResources, only bool) {
 	others := len(d.Requests)
 	for i, name := range coreResourceNames {
 		if n, requested := d.Requests[name]; requested {
-			requests[i], others = n, others-1
+			requests[i] = n
+			others--
 		}
 	}
 	return requests, others == 0
 }
 
 func (b coreResources) cover(need coreResources) bool {
-	return need[0] <= b[0] && need[1] <= b[1] && need[2] <= b[2]
+	return need[coreCPU] <= b[coreCPU] && need[coreMemory] <= b[coreMemory] && need[corePods] <= b[corePods]
 }
 
 func (s *state) ensureNodeInfo(name string) *nodeInfo {
@@ -50,7 +58,8 @@ func (s *state) ensureNodeInfo(name string) *nodeInfo {
 	if ni == nil {
 		ni = &nodeInfo{name: name, index: len(s.sortedNodes), used: fit.New[api.Key](), pods: map[api.Key]*podInfo{}}
 		if last := len(s.freeIndexes) - 1; last >= 0 {
-			ni.index, s.freeIndexes = s.freeIndexes[last], s.freeIndexes[:last]
+			ni.index = s.freeIndexes[last]
+			s.freeIndexes = s.freeIndexes[:last]
 		}
 		s.nodes[name] = ni
 		i, _ := slices.BinarySearchFunc(s.sortedNodes, name, func(ni *nodeInfo, name string) int { return cmp.Compare(ni.name, name) })

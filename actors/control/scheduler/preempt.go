@@ -88,8 +88,14 @@ func (c preemptionCandidate) compare(other preemptionCandidate) int {
 		}
 		return n
 	}
-	return cmp.Or(cmp.Compare(c.pdbViolations, other.pdbViolations), cmp.Compare(highest(c), highest(other)), cmp.Compare(sum(c), sum(other)),
-		cmp.Compare(len(c.victims), len(other.victims)), startTime(other.victims[0]).Compare(startTime(c.victims[0])), cmp.Compare(c.node, other.node))
+	return cmp.Or(
+		cmp.Compare(c.pdbViolations, other.pdbViolations),
+		cmp.Compare(highest(c), highest(other)),
+		cmp.Compare(sum(c), sum(other)),
+		cmp.Compare(len(c.victims), len(other.victims)),
+		startTime(other.victims[0]).Compare(startTime(c.victims[0])), // prefer the most important victim that started later
+		cmp.Compare(c.node, other.node),
+	)
 }
 
 // compareImportance sorts by descending priority, then by earliest start.
@@ -140,7 +146,8 @@ func (s *state) mayPreempt(cycle *cycleState) bool {
 
 // bestCandidate returns the least disruptive way to make the pod fit, or nil.
 func (s *state) bestCandidate(cycle *cycleState) (best *preemptionCandidate) {
-	found, pdbs := 0, s.listPDBs()
+	found := 0
+	pdbs := s.listPDBs()
 	for _, ni := range s.sortedNodes {
 		if found >= maxFeasibleNodes && best.pdbViolations == 0 { // otherwise keep looking for a node without violations
 			break
@@ -186,7 +193,9 @@ func (s *state) hasTerminatingVictim(node string, pod *corev1.Pod) bool {
 
 // preemptionMightHelp reports whether removing pods could resolve all of the node's filter failures.
 func (ni *nodeInfo) preemptionMightHelp(cycle *cycleState) bool {
-	return ni.node != nil && !slices.ContainsFunc(ni.filter(cycle), func(failure filterFailure) bool { return failure.kind < hostPortConflict })
+	// The kinds that preemption cannot resolve are declared before hostPortConflict.
+	unresolvable := func(failure filterFailure) bool { return failure.kind < hostPortConflict }
+	return ni.node != nil && !slices.ContainsFunc(ni.filter(cycle), unresolvable)
 }
 
 // selectVictims returns the pods to preempt on node, or nil if preemption does not help there. It removes
@@ -211,7 +220,8 @@ func (s *state) selectVictims(node string, cycle *cycleState, pdbs pdbsByNamespa
 	helps := fits()
 	// Reprieve as many pods as still fit: first those that a PodDisruptionBudget protects, then by importance.
 	protected := slices.DeleteFunc(slices.Clone(lower), func(p *corev1.Pod) bool { return !violating[p] })
-	for _, p := range append(protected, slices.DeleteFunc(lower, func(p *corev1.Pod) bool { return violating[p] })...) {
+	unprotected := slices.DeleteFunc(lower, func(p *corev1.Pod) bool { return violating[p] })
+	for _, p := range append(protected, unprotected...) {
 		s.addPod(ni, api.KeyOf(p), removed[p])
 		if helps && !fits() {
 			s.removePod(ni, api.KeyOf(p))
@@ -251,13 +261,15 @@ func (s *state) listPDBs() pdbsByNamespace {
 
 // violations returns the pods that would exceed a PodDisruptionBudget if pods were deleted in the given order.
 func (all pdbsByNamespace) violations(pods []*corev1.Pod) map[*corev1.Pod]bool {
-	violating, spent := map[*corev1.Pod]bool{}, map[*policyv1.PodDisruptionBudgetStatus]int32{}
+	violating := map[*corev1.Pod]bool{}
+	spent := map[*policyv1.PodDisruptionBudgetStatus]int32{}
 	for _, p := range pods {
 		for _, b := range all[p.Namespace] {
 			if _, counted := b.DisruptedPods[p.Name]; counted || !b.selector.Matches(labels.Set(p.Labels)) {
 				continue
 			}
-			if spent[b.PodDisruptionBudgetStatus]++; spent[b.PodDisruptionBudgetStatus] > b.DisruptionsAllowed {
+			spent[b.PodDisruptionBudgetStatus]++
+			if spent[b.PodDisruptionBudgetStatus] > b.DisruptionsAllowed {
 				violating[p] = true
 			}
 		}

@@ -46,7 +46,7 @@ func (p *plan) run() rebalance.Report {
 	}
 	for len(p.movable) > 0 && len(report.Moves) < p.policy.MaxMoves {
 		source := slices.MaxFunc(slices.Collect(maps.Keys(p.movable)), func(a, b *nodeInfo) int {
-			return cmp.Or(cmp.Compare(a.utilization(nonZeroRequests{}, 0), b.utilization(nonZeroRequests{}, 0)), cmp.Compare(b.name, a.name))
+			return cmp.Or(cmp.Compare(a.currentUtilization(), b.currentUtilization()), cmp.Compare(b.name, a.name))
 		})
 		if move, ok := p.moveOnePod(source); ok {
 			report.Moves = append(report.Moves, move)
@@ -59,7 +59,7 @@ func (p *plan) run() rebalance.Report {
 }
 
 // findMovable lists the pods that can leave ni. Pods of workloads with many replicas on ni come first, so
-// that rebalancing also spreads each workload.
+// that rebalancing also spreads each workload. It counts the pods that must stay in pinned, by reason.
 func (p *plan) findMovable(ni *nodeInfo, pinned map[string]int) {
 	var pods []*corev1.Pod
 	rank, siblings := map[*corev1.Pod]int{}, map[string]int{}
@@ -73,8 +73,10 @@ func (p *plan) findMovable(ni *nodeInfo, pinned map[string]int) {
 			pinned[reason]++
 			continue
 		}
-		siblings[pod.Namespace+"/"+pod.GenerateName]++
-		pods, rank[pod] = append(pods, pod), siblings[pod.Namespace+"/"+pod.GenerateName]
+		workload := pod.Namespace + "/" + pod.GenerateName
+		siblings[workload]++
+		rank[pod] = siblings[workload]
+		pods = append(pods, pod)
 	}
 	slices.SortStableFunc(pods, func(a, b *corev1.Pod) int { return cmp.Compare(rank[b], rank[a]) })
 	if len(pods) > 0 {
@@ -85,7 +87,7 @@ func (p *plan) findMovable(ni *nodeInfo, pinned map[string]int) {
 // moveOnePod moves the first pod of source that has a better node. Each pod is considered once.
 func (p *plan) moveOnePod(source *nodeInfo) (rebalance.Move, bool) {
 	slices.SortFunc(p.targets, func(a, b *nodeInfo) int {
-		return cmp.Or(cmp.Compare(a.utilization(nonZeroRequests{}, 0), b.utilization(nonZeroRequests{}, 0)), cmp.Compare(a.name, b.name))
+		return cmp.Or(cmp.Compare(a.currentUtilization(), b.currentUtilization()), cmp.Compare(a.name, b.name))
 	})
 	for i, pod := range p.movable[source] {
 		if target := p.move(pod, source); target != nil {
@@ -100,7 +102,8 @@ func (p *plan) moveOnePod(source *nodeInfo) (rebalance.Move, bool) {
 // move puts pod on the least loaded node that stays less loaded than source is now. The node must
 // accept the pod both while the original runs and afterwards, and suit its preferences as well as source.
 func (p *plan) move(pod *corev1.Pod, source *nodeInfo) *nodeInfo {
-	key, load := api.KeyOf(pod), source.utilization(nonZeroRequests{}, 0)
+	key := api.KeyOf(pod)
+	load := source.currentUtilization()
 	need := source.pods[key].nonZero
 	if source.utilization(need, -1) >= load {
 		return nil // the pod does not contribute to the source's bottleneck
@@ -108,7 +111,7 @@ func (p *plan) move(pod *corev1.Pod, source *nodeInfo) *nodeInfo {
 	var fits []*nodeInfo
 	var withOriginal *cycleState
 	for _, ni := range p.targets {
-		if len(fits) == maxFeasibleNodes || ni.utilization(nonZeroRequests{}, 0) >= load*(1-p.policy.Tolerance) {
+		if len(fits) == maxFeasibleNodes || ni.currentUtilization() >= load*(1-p.policy.Tolerance) { // targets are sorted by utilization
 			break
 		}
 		if ni.utilization(need, 1) >= load {
@@ -149,7 +152,11 @@ func (p *plan) preferences(cycle *cycleState, nodes []*nodeInfo) []int {
 }
 
 func (ni *nodeInfo) load() rebalance.Load {
-	return rebalance.Load{Pods: len(ni.pods), Share: ni.utilization(nonZeroRequests{}, 0)}
+	return rebalance.Load{Pods: len(ni.pods), Share: ni.currentUtilization()}
+}
+
+func (ni *nodeInfo) currentUtilization() float64 {
+	return ni.utilization(nonZeroRequests{}, 0)
 }
 
 // utilization returns the highest requested fraction of the node's CPU, memory and pod capacity, with n more
@@ -157,7 +164,8 @@ func (ni *nodeInfo) load() rebalance.Load {
 func (ni *nodeInfo) utilization(requests nonZeroRequests, n int64) (highest float64) {
 	used := ni.nonZero
 	used.add(requests, n)
-	for i, amount := range (coreResources{used[0], used[1], int64(len(ni.pods)) + n}) {
+	amounts := coreResources{used[coreCPU], used[coreMemory], int64(len(ni.pods)) + n}
+	for i, amount := range amounts {
 		if ni.allocatable[i] > 0 {
 			highest = max(highest, float64(amount)/float64(ni.allocatable[i]))
 		}

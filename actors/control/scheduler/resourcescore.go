@@ -23,7 +23,8 @@ func nonZeroRequestsOf(pod *corev1.Pod) nonZeroRequests {
 }
 
 func (n *nonZeroRequests) add(more nonZeroRequests, times int64) {
-	n[0], n[1] = n[0]+times*more[0], n[1]+times*more[1]
+	n[coreCPU] += times * more[coreCPU]
+	n[coreMemory] += times * more[coreMemory]
 }
 
 // leastAllocatedScore scores the CPU and memory that remain free after adding a pod.
@@ -31,7 +32,9 @@ func (ni *nodeInfo) leastAllocatedScore(need nonZeroRequests) int {
 	var sum, kinds int64
 	for i := range need {
 		if allocatable := ni.allocatable[i]; allocatable > 0 {
-			sum, kinds = sum+max(allocatable-ni.nonZero[i]-need[i], 0)*maxNodeScore/allocatable, kinds+1
+			free := max(allocatable-ni.nonZero[i]-need[i], 0)
+			sum += free * maxNodeScore / allocatable
+			kinds++
 		}
 	}
 	return int(sum / max(kinds, 1))
@@ -40,17 +43,20 @@ func (ni *nodeInfo) leastAllocatedScore(need nonZeroRequests) int {
 // balancedAllocationScore scores how much a pod evens out the node's CPU and memory utilization. A node that
 // has run out of one resource wastes the other. As in kube-scheduler, 75% of the maximum means no change.
 func (ni *nodeInfo) balancedAllocationScore(need coreResources) int {
-	noRequests := need[0] == 0 && need[1] == 0
-	if noRequests || ni.allocatable[0] == 0 || ni.allocatable[1] == 0 {
+	noRequests := need[coreCPU] == 0 && need[coreMemory] == 0
+	if noRequests || ni.allocatable[coreCPU] == 0 || ni.allocatable[coreMemory] == 0 {
 		return 3 * maxNodeScore / 4
 	}
 	evenness := func(more coreResources) int {
 		taken := func(i int) float64 {
 			return min(float64(ni.allocatable[i]-ni.free[i]+more[i])/float64(ni.allocatable[i]), 1)
 		}
-		return int((1 - math.Abs(taken(0)-taken(1))/2) * maxNodeScore)
+		deviation := math.Abs(taken(coreCPU)-taken(coreMemory)) / 2 // the standard deviation of two values
+		return int((1 - deviation) * maxNodeScore)
 	}
-	return maxNodeScore/2 + (maxNodeScore/2+evenness(need)-evenness(coreResources{}))/2
+	// Map the improvement, which is between -50 and 50, to a score between 50 and 100.
+	improvement := evenness(need) - evenness(coreResources{})
+	return maxNodeScore/2 + (maxNodeScore/2+improvement)/2
 }
 
 // freeFraction returns the mean fraction of CPU, memory and pod capacity that remains after adding a pod.

@@ -25,7 +25,8 @@ func (s *state) selectNode(cycle *cycleState, nodes []*nodeInfo) (best *nodeInfo
 	if len(nodes) == 1 {
 		return nodes[0]
 	}
-	scores, bestFree := s.scoreNodes(cycle, nodes), math.Inf(-1)
+	scores := s.scoreNodes(cycle, nodes)
+	bestFree := math.Inf(-1)
 	highest := slices.Max(scores)
 	for i, ni := range nodes {
 		if scores[i] < highest {
@@ -44,6 +45,7 @@ type scoreBuffers struct {
 	sums           []float64
 }
 
+// zeroed resizes buffer to n zero elements, reusing its memory, and returns it.
 func zeroed[T any](buffer *[]T, n int) []T {
 	*buffer = append((*buffer)[:0], make([]T, n)...)
 	return *buffer
@@ -51,12 +53,15 @@ func zeroed[T any](buffer *[]T, n int) []T {
 
 // scoreNodes returns the total score of each node. The result is valid until the next call.
 func (s *state) scoreNodes(cycle *cycleState, nodes []*nodeInfo) []int {
-	scores, values := zeroed(&s.buffers.scores, len(nodes)), zeroed(&s.buffers.values, len(nodes))
+	scores := zeroed(&s.buffers.scores, len(nodes))
+	values := zeroed(&s.buffers.values, len(nodes))
 	for i, ni := range nodes {
-		if scores[i] = ni.leastAllocatedScore(cycle.nonZero) + ni.balancedAllocationScore(cycle.core); len(cycle.locality.images) > 0 {
+		scores[i] = ni.leastAllocatedScore(cycle.nonZero) + ni.balancedAllocationScore(cycle.core)
+		if len(cycle.locality.images) > 0 {
 			scores[i] += cycle.locality.score(ni)
 		}
 	}
+	// For each criterion, measure fills values with the raw scores, and award normalizes them and adds them to scores.
 	measure := func(of func(*nodeInfo) int) (lowest, highest int) {
 		for i, ni := range nodes {
 			values[i] = of(ni)
@@ -122,7 +127,7 @@ func (ni *nodeInfo) countUntoleratedSoftTaints(pod *corev1.Pod) (n int) {
 	}
 	for i := range ni.node.Spec.Taints {
 		t := &ni.node.Spec.Taints[i]
-		if t.Effect == corev1.TaintEffectPreferNoSchedule && !schedulingv1.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, t, false) {
+		if t.Effect == corev1.TaintEffectPreferNoSchedule && !schedulingv1.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, t, comparisonOperators) {
 			n++
 		}
 	}

@@ -39,7 +39,8 @@ func (s *state) constraintsOf(pod *corev1.Pod, action corev1.UnsatisfiableConstr
 			continue
 		}
 		key := cacheKey(pod.Namespace, c, topologyKeys, pod.Spec.NodeSelector, pod.Spec.Affinity, pod.Spec.Tolerations)
-		constraint := spreadConstraint{podCount: s.cachedCount(key, func() podCount { return s.newSpreadCount(pod, c, topologyKeys) }), maxSkew: int(c.MaxSkew), minDomains: int(ptr.Deref(c.MinDomains, 1))}
+		count := s.cachedCount(key, func() podCount { return s.newSpreadCount(pod, c, topologyKeys) })
+		constraint := spreadConstraint{podCount: count, maxSkew: int(c.MaxSkew), minDomains: int(ptr.Deref(c.MinDomains, 1))}
 		if constraint.matchesPod(podMetaOf(pod)) {
 			constraint.selfMatch = 1
 		}
@@ -58,7 +59,8 @@ func cacheKey(parts ...any) string {
 }
 
 func (s *state) newSpreadCount(pod *corev1.Pod, c corev1.TopologySpreadConstraint, topologyKeys []string) podCount {
-	selector, affinity := compileSelector(c.LabelSelector), nodeaffinity.GetRequiredNodeAffinity(pod)
+	selector := compileSelector(c.LabelSelector)
+	affinity := nodeaffinity.GetRequiredNodeAffinity(pod)
 	const honor = corev1.NodeInclusionPolicyHonor
 	return podCount{
 		topology: s.topology(c.TopologyKey), indexKey: s.mostSelectiveKey(pod.Namespace, selector), tracksMin: c.WhenUnsatisfiable == corev1.DoNotSchedule,
@@ -75,7 +77,7 @@ func (s *state) newSpreadCount(pod *corev1.Pod, c corev1.TopologySpreadConstrain
 			if ptr.Deref(c.NodeTaintsPolicy, "") != honor {
 				return true
 			}
-			_, tainted := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), n.Spec.Taints, pod.Spec.Tolerations, blocksScheduling, false)
+			_, tainted := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), n.Spec.Taints, pod.Spec.Tolerations, blocksScheduling, comparisonOperators)
 			return !tainted
 		},
 	}
@@ -112,7 +114,7 @@ func (all spreadConstraints) rawScores(nodes []*nodeInfo, scores []int, sums []f
 		weight := math.Log(float64(domains + 2)) // kube-scheduler's formula; adding 2 keeps the weight positive
 		for i, ni := range nodes {
 			if n, ok := s.inDomain(ni); ok {
-				sums[i] += float64(n)*weight + float64(s.maxSkew-1)
+				sums[i] += float64(n)*weight + float64(s.maxSkew-1) // a larger maxSkew makes differences in n matter less
 			}
 		}
 	}

@@ -30,7 +30,7 @@ import (
 
 const (
 	schedulerName = corev1.DefaultSchedulerName
-	batchPods     = 500
+	batchPods     = 500 // the most pods that one Decide schedules
 )
 
 type quantity = apiresource.Quantity
@@ -62,19 +62,19 @@ type state struct {
 	buffers        scoreBuffers
 
 	namespaces   map[string]labels.Set
-	topologies   map[string]*topology
+	topologies   map[string]*topology // by node label
 	podIndex     labelIndex[*podInfo] // only pods whose Node exists
-	counts       map[string]*podCount
+	counts       map[string]*podCount // matching pods per topology domain; see cachedCount
 	countIndex   labelIndex[*podCount]
-	terms        map[string]*existingTerm
+	terms        map[string]*existingTerm // the affinity terms of assigned and nominated pods
 	termIndex    labelIndex[*existingTerm]
 	services     map[api.Key]*serviceSelector
 	serviceIndex labelIndex[*serviceSelector]
 	podsChanged  bool // a pod was assigned or its podMeta changed since the last requeueAffected
 
 	volumes        map[string]*corev1.PersistentVolume // candidates for unbound PVCs
-	attachments    map[string]*nodeInfo
-	storageChanged bool // a storage object changed since the last requeueAffected
+	attachments    map[string]*nodeInfo                // by VolumeAttachment name
+	storageChanged bool                                // a storage object changed since the last requeueAffected
 }
 
 // queueOrder sorts pending pods by priority, then by age. Both are immutable.
@@ -102,14 +102,27 @@ type assignment struct {
 
 // Reset implements [reconcile.Follower].
 func (s *state) Reset() {
-	s.nodes, s.sortedNodes, s.nodeCount, s.images = map[string]*nodeInfo{}, nil, 0, map[string]imageSizes{}
-	s.podIndex, s.countIndex, s.termIndex = labelIndex[*podInfo]{}, labelIndex[*podCount]{}, labelIndex[*existingTerm]{}
-	s.attachments, s.freeIndexes = map[string]*nodeInfo{}, nil
-	s.services, s.serviceIndex = map[api.Key]*serviceSelector{}, labelIndex[*serviceSelector]{}
-	s.assigned, s.priorityCounts = map[api.Key]assignment{}, map[int32]int{}
-	s.activeQueue, s.unschedulable, s.nominated = map[api.Key]queueOrder{}, map[api.Key]unschedulablePod{}, map[api.Key]nomination{}
-	s.namespaces, s.counts, s.terms = map[string]labels.Set{}, map[string]*podCount{}, map[string]*existingTerm{}
-	s.topologies, s.volumes = map[string]*topology{}, map[string]*corev1.PersistentVolume{}
+	s.nodes = map[string]*nodeInfo{}
+	s.sortedNodes = nil
+	s.nodeCount = 0
+	s.images = map[string]imageSizes{}
+	s.podIndex = labelIndex[*podInfo]{}
+	s.countIndex = labelIndex[*podCount]{}
+	s.termIndex = labelIndex[*existingTerm]{}
+	s.attachments = map[string]*nodeInfo{}
+	s.freeIndexes = nil
+	s.services = map[api.Key]*serviceSelector{}
+	s.serviceIndex = labelIndex[*serviceSelector]{}
+	s.assigned = map[api.Key]assignment{}
+	s.priorityCounts = map[int32]int{}
+	s.activeQueue = map[api.Key]queueOrder{}
+	s.unschedulable = map[api.Key]unschedulablePod{}
+	s.nominated = map[api.Key]nomination{}
+	s.namespaces = map[string]labels.Set{}
+	s.counts = map[string]*podCount{}
+	s.terms = map[string]*existingTerm{}
+	s.topologies = map[string]*topology{}
+	s.volumes = map[string]*corev1.PersistentVolume{}
 	for _, resource := range Resources {
 		for _, record := range s.hub.List(resource, "") {
 			s.updateObject(record.Key, reconcile.Object(record))
@@ -129,7 +142,8 @@ func (s *state) updateObject(key api.Key, object api.Object) {
 	switch key.Resource {
 	case "namespaces":
 		old := s.namespaces[key.Name]
-		if delete(s.namespaces, key.Name); object != nil {
+		delete(s.namespaces, key.Name)
+		if object != nil {
 			s.namespaces[key.Name] = object.GetLabels()
 		}
 		if !maps.Equal(old, s.namespaces[key.Name]) {
@@ -138,7 +152,7 @@ func (s *state) updateObject(key api.Key, object api.Object) {
 		}
 	case "nodes":
 		node, _ := object.(*corev1.Node)
-		if witness.Is(node) { // it must not count as an empty topology domain either
+		if witness.Is(node) { // a witness only votes and runs no pods, so it must not count as an empty topology domain
 			node = nil
 		}
 		ni := s.ensureNodeInfo(key.Name)
@@ -206,7 +220,9 @@ func (s *state) assign(key api.Key, pod *corev1.Pod, node string) {
 	ni := s.ensureNodeInfo(node)
 	if info := ni.pods[key]; info != nil && info.uid == pod.UID {
 		if pod.Generation > 1 { // it may have been resized
-			if info.demand = fit.Of(pod); ni.used.Change(key, info.demand) {
+			info.demand = fit.Of(pod)
+			freed := ni.used.Change(key, info.demand)
+			if freed {
 				s.requeueAll()
 			}
 			ni.nonZero.add(info.nonZero, -1)
@@ -216,7 +232,8 @@ func (s *state) assign(key api.Key, pod *corev1.Pod, node string) {
 		}
 		if current := podMetaOf(pod); !maps.Equal(info.labels, current.labels) || info.terminating != current.terminating {
 			s.updateCounts(info, -1)
-			info.podMeta, s.podsChanged = current, true
+			info.podMeta = current
+			s.podsChanged = true
 			s.updateCounts(info, 1)
 		}
 		return
@@ -241,10 +258,12 @@ func (s *state) unassign(key api.Key) string {
 	if !ok {
 		return ""
 	}
-	s.releaseTerms(s.removePod(s.nodes[at.node], key))
+	info := s.removePod(s.nodes[at.node], key)
+	s.releaseTerms(info)
 	s.dropIfUnused(s.nodes[at.node])
 	delete(s.assigned, key)
-	if s.priorityCounts[at.priority]--; s.priorityCounts[at.priority] == 0 {
+	s.priorityCounts[at.priority]--
+	if s.priorityCounts[at.priority] == 0 {
 		delete(s.priorityCounts, at.priority)
 	}
 	return at.node
@@ -291,8 +310,9 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 	nodeExists := ni != nil && ni.node != nil
 	stillFits := nodeExists && cycle.blockedByPVC() == "" && len(s.filterWithNominated(ni, cycle)) == 0
 	if !stillFits {
-		if node, message = s.findNode(cycle); reserved != "" {
-			s.requeueAll()
+		node, message = s.findNode(cycle)
+		if reserved != "" {
+			s.requeueAll() // the capacity on the reserved node is free again
 		}
 	}
 	if node == "" {
@@ -308,7 +328,8 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 	delete(s.unschedulable, key)
 	bound := new(*pod) // shallow copy: clone each field before modifying it
 	bound.Status.Conditions = slices.Clone(pod.Status.Conditions)
-	bound.Spec.NodeName, bound.Status.NominatedNodeName = node, ""
+	bound.Spec.NodeName = node
+	bound.Status.NominatedNodeName = ""
 	if c := cycle.volumes; c != nil && c.atMostOnce {
 		bound.Annotations = maps.Clone(pod.Annotations)
 		metav1.SetMetaDataAnnotation(&bound.ObjectMeta, api.AtMostOnceAnnotation, "true")
@@ -323,7 +344,8 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 // requeueAffected requeues the unschedulable pods that recent pod or storage changes may help.
 func (s *state) requeueAffected() {
 	podsChanged, storageChanged := s.podsChanged, s.storageChanged
-	if s.podsChanged, s.storageChanged = false, false; !podsChanged && !storageChanged {
+	s.podsChanged, s.storageChanged = false, false
+	if !podsChanged && !storageChanged {
 		return
 	}
 	for key, u := range s.unschedulable {
@@ -365,13 +387,17 @@ func (s *state) nextBatch() (first []queuedPod) {
 	trimmed := false
 	trim := func() {
 		slices.SortFunc(first, queuedPod.compare)
-		first, trimmed = first[:min(len(first), batchPods)], true
+		first = first[:min(len(first), batchPods)]
+		trimmed = true
 	}
 	for key, order := range s.activeQueue {
-		if t := (queuedPod{order, key}); !trimmed || t.compare(first[batchPods-1]) < 0 {
-			if first = append(first, t); len(first) == 2*batchPods {
-				trim()
-			}
+		pod := queuedPod{order, key}
+		if trimmed && pod.compare(first[batchPods-1]) >= 0 {
+			continue // a full batch already precedes this pod
+		}
+		first = append(first, pod)
+		if len(first) == 2*batchPods {
+			trim()
 		}
 	}
 	trim()

@@ -28,7 +28,8 @@ func (t *topology) updateNode(ni *nodeInfo) {
 	for len(t.domainOf) <= ni.index {
 		t.domainOf = append(t.domainOf, noDomain)
 	}
-	if t.domainOf[ni.index] = noDomain; ni.node == nil {
+	t.domainOf[ni.index] = noDomain
+	if ni.node == nil {
 		return
 	}
 	if value, ok := ni.node.Labels[t.label]; ok {
@@ -46,12 +47,14 @@ func (t *topology) countDomains(nodes []*nodeInfo, counts func(i int) bool) (dom
 		t.seen = append(t.seen, false)
 	}
 	for i, ni := range nodes {
-		if at := t.domainOf[ni.index] - noDomain; !t.seen[at] && counts(i) {
-			t.seen[at], domains = true, domains+1
+		slot := t.domainOf[ni.index] + 1 // noDomain gets slot 0
+		if !t.seen[slot] && counts(i) {
+			t.seen[slot] = true
+			domains++
 		}
 	}
 	for _, ni := range nodes {
-		t.seen[t.domainOf[ni.index]-noDomain] = false
+		t.seen[t.domainOf[ni.index]+1] = false
 	}
 	return domains
 }

@@ -54,7 +54,8 @@ func (s *state) podVolumesOf(pod *corev1.Pod) *podVolumes {
 	}
 	c := &podVolumes{state: s, csiVolumes: map[api.Key]csiVolume{}}
 	for i := range pod.Spec.Volumes {
-		if c.blocked = c.add(pod, &pod.Spec.Volumes[i]); c.blocked != "" {
+		c.blocked = c.add(pod, &pod.Spec.Volumes[i])
+		if c.blocked != "" {
 			return c
 		}
 	}
@@ -96,11 +97,18 @@ func (c *podVolumes) add(pod *corev1.Pod, v *corev1.Volume) string {
 		return c.addBound(claim)
 	}
 	class := lookup[*storagev1.StorageClass](c.state, api.StorageClasses, "", storagehelpers.GetPersistentVolumeClaimClass(claim))
-	if claim.Spec.VolumeName != "" || class == nil || *class.VolumeBindingMode == storagev1.VolumeBindingImmediate && class.Provisioner != persistent.Provisioner {
+	bindingDelayed := claim.Spec.VolumeName == "" && class != nil && waitsForConsumer(class)
+	if !bindingDelayed {
 		return "pod has unbound immediate PersistentVolumeClaims"
 	}
 	c.unbound = append(c.unbound, c.state.newUnboundClaim(claim, class))
 	return ""
+}
+
+// waitsForConsumer reports whether the class's PVCs are bound only once a pod has a node. The built-in
+// provisioner waits in either binding mode.
+func waitsForConsumer(class *storagev1.StorageClass) bool {
+	return *class.VolumeBindingMode != storagev1.VolumeBindingImmediate || class.Provisioner == persistent.Provisioner
 }
 
 // addBound records the volume of a bound PVC. It returns why that volume blocks scheduling, or "".
@@ -110,7 +118,8 @@ func (c *podVolumes) addBound(claim *corev1.PersistentVolumeClaim) string {
 	if v == nil {
 		return fmt.Sprintf("persistentvolumeclaim %q bound to non-existent persistentvolume %q", claim.Name, claim.Spec.VolumeName)
 	}
-	if c.bound = append(c.bound, v); !persistent.Ours(v) {
+	c.bound = append(c.bound, v)
+	if !persistent.Ours(v) {
 		return ""
 	}
 	switch status, err := persistent.StatusOf(v); {
@@ -130,7 +139,8 @@ func (c *podVolumes) addBound(claim *corev1.PersistentVolumeClaim) string {
 func (s *state) newUnboundClaim(claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) unboundClaim {
 	u := unboundClaim{PersistentVolumeClaim: claim, class: class}
 	driver := lookup[*storagev1.CSIDriver](s, api.CSIDrivers, "", class.Provisioner)
-	if u.tracksCapacity = driver != nil && driver.Spec.StorageCapacity != nil && *driver.Spec.StorageCapacity; !u.tracksCapacity {
+	u.tracksCapacity = driver != nil && driver.Spec.StorageCapacity != nil && *driver.Spec.StorageCapacity
+	if !u.tracksCapacity {
 		return u
 	}
 	for _, capacity := range reconcile.Objects[*storagev1.CSIStorageCapacity](s.hub.List(api.Capacities, "")) {
@@ -171,7 +181,8 @@ func (c *podVolumes) match(node *corev1.Node) (volumes []*corev1.PersistentVolum
 		if !provisioning {
 			v, _ = storagehelpers.FindMatchingVolume(u.PersistentVolumeClaim, c.available, node, taken, true, true) // the API has checked the selector
 		}
-		switch volumes = append(volumes, v); {
+		volumes = append(volumes, v)
+		switch {
 		case v != nil:
 			taken[v.Name] = v
 		case provisioning && chosen != node.Name,
@@ -180,7 +191,7 @@ func (c *podVolumes) match(node *corev1.Node) (volumes []*corev1.PersistentVolum
 			u.class.Provisioner == persistent.Provisioner && volumepolicy.Unfit(u.PersistentVolumeClaim) != "":
 			return nil, []filterFailure{{kind: volumeBindConflict}}
 		case provisioning: // skip the capacity check: the reported capacity may already exclude this volume
-		case slices.Contains(strings.Split(u.Annotations[persistent.RefusedAnnotation], ","), node.Name),
+		case slices.Contains(strings.Split(u.Annotations[persistent.RefusedAnnotation], ","), node.Name), // the node has already refused this PVC
 			u.tracksCapacity && !slices.ContainsFunc(u.withCapacity, func(s labels.Selector) bool { return s.Matches(labels.Set(node.Labels)) }):
 			return nil, []filterFailure{{kind: insufficientStorage}}
 		}
@@ -224,7 +235,8 @@ func (c *podVolumes) filterUsage(ni *nodeInfo) []filterFailure {
 
 // updateStorage handles a change to a storage object. object is nil after a deletion.
 func (s *state) updateStorage(key api.Key, object api.Object) {
-	if s.storageChanged = true; key.Resource != api.Volumes {
+	s.storageChanged = true
+	if key.Resource != api.Volumes {
 		return
 	}
 	delete(s.volumes, key.Name)

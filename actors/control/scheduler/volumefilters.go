@@ -25,14 +25,17 @@ func zoneConflicts(v *corev1.PersistentVolume, node *corev1.Node) bool {
 	nodeHasZone, mismatch := false, false
 	for label, newer := range zoneLabels {
 		nodeZone, has := node.Labels[label]
-		if nodeHasZone = nodeHasZone || has; v.Labels[label] == "" {
+		nodeHasZone = nodeHasZone || has
+		if v.Labels[label] == "" {
 			continue
 		}
 		if !has {
 			nodeZone = node.Labels[newer]
 		}
 		zones, err := volumehelpers.LabelZonesToSet(v.Labels[label])
-		mismatch = mismatch || err == nil && !zones.Has(nodeZone)
+		if err == nil && !zones.Has(nodeZone) {
+			mismatch = true
+		}
 	}
 	return nodeHasZone && mismatch
 }
@@ -102,14 +105,19 @@ func (s *state) updateAttachment(name string, a *storagev1.VolumeAttachment) {
 		delete(s.attachments, name)
 		s.dropIfUnused(old)
 	}
-	if s.storageChanged = s.storageChanged || a == nil; a == nil || a.Spec.Source.PersistentVolumeName == nil {
+	if a == nil {
+		s.storageChanged = true
+		return
+	}
+	if a.Spec.Source.PersistentVolumeName == nil {
 		return
 	}
 	ni := s.ensureNodeInfo(a.Spec.NodeName)
 	if ni.attached == nil {
 		ni.attached = map[string]string{}
 	}
-	ni.attached[name], s.attachments[name] = *a.Spec.Source.PersistentVolumeName, ni
+	ni.attached[name] = *a.Spec.Source.PersistentVolumeName
+	s.attachments[name] = ni
 }
 
 // csiVolume identifies a CSI volume by its handle or, before provisioning, by its PVC.

@@ -48,24 +48,24 @@ func (s *state) explainPending(pod *corev1.Pod) *messages.Reason {
 	if blocker := cycle.blockedByPVC(); blocker != "" {
 		return why.Stuck("Unschedulable", "is Pending: %s", blocker)
 	}
-	fits, obstacles := s.groupFailures(cycle)
+	fits, failures := s.groupFailures(cycle)
 	switch {
 	case !fits && pod.Status.NominatedNodeName != "":
 		return why.Waiting("Preempting", "is Pending: lower-priority pods are being preempted on node %s", pod.Status.NominatedNodeName)
 	case fits:
 		return why.Waiting("Scheduling", "is Pending: it is about to be scheduled")
-	case len(obstacles) == 0:
+	case len(failures) == 0:
 		return why.Stuck("NoNodes", "is Pending: the cluster has no nodes")
 	}
-	return why.Stuck("Unschedulable", "is Pending: %s", obstacles)
+	return why.Stuck("Unschedulable", "is Pending: %s", failures)
 }
 
 // failureGroup summarizes the nodes that reject a pod for the same reason.
 type failureGroup struct {
-	plural      string // the text after "2 nodes"
-	singular    string // the text after "1 node"
-	lack        fit.Lack
-	maxFree     int64 // of the insufficient resource, on any of the nodes
+	plural      string   // the text after "2 nodes"
+	singular    string   // the text after "1 node"
+	lack        fit.Lack // the insufficient resource; zero for other failures
+	maxFree     int64    // of the insufficient resource, on any of the nodes
 	maxFreeNode string
 	maxCapacity int64
 	nodes       int
@@ -89,7 +89,8 @@ func (s *state) groupFailures(cycle *cycleState) (fits bool, all failureGroups) 
 			group := byText[described.plural]
 			if group == nil {
 				group = &described
-				byText[described.plural], all = group, append(all, group)
+				byText[described.plural] = group
+				all = append(all, group)
 			}
 			group.add(ni.name, failure.lack)
 		}

@@ -66,10 +66,12 @@ func (s *state) balancerStatus(svc *corev1.Service) (status corev1.LoadBalancerS
 	}
 	allOrNone := sync.OnceValue(s.hasOtherProxy)
 	for _, a := range addresses {
-		// An entry without ports would stand for all of them, and so does every entry for kube-proxy.
-		if n := len(ports[a]); n > 0 && (n == len(svc.Spec.Ports) || !allOrNone()) {
+		// An entry without ports would expose all ports. kube-proxy treats every entry that way, so with
+		// another proxy an address is published only if all ports are free.
+		freePorts := len(ports[a])
+		if freePorts > 0 && (freePorts == len(svc.Spec.Ports) || !allOrNone()) {
 			status.Ingress = append(status.Ingress, corev1.LoadBalancerIngress{IP: a, IPMode: ptr.To(corev1.LoadBalancerIPModeVIP), Ports: ports[a]})
-			delete(ports, a)
+			delete(ports, a) // addresses may contain duplicates
 		}
 	}
 	return status, problems, retrySoon
@@ -104,7 +106,7 @@ func (s *state) addresses(svc *corev1.Service) (found []string) {
 	}
 	for _, f := range clusternet.ServiceFamilies(svc) {
 		for _, ip := range all {
-			if f.First(ip).IsValid() {
+			if f.First(ip).IsValid() { // ip belongs to the family
 				found = append(found, ip)
 			}
 		}
@@ -133,13 +135,17 @@ func agentPortTaken(p corev1.ServicePort) problem {
 // yieldsPort reports whether svc must leave a free port to an older load balancer.
 func (s *state) yieldsPort(svc *corev1.Service, p corev1.ServicePort) bool {
 	term := api.BalancerTerm(p)
-	return !holdsPort(svc, term) && s.findConflictingService(svc, term, func(o *corev1.Service) bool {
+	if holdsPort(svc, term) {
+		return false
+	}
+	older := s.findConflictingService(svc, term, func(o *corev1.Service) bool {
 		if !precedes(o, svc) || !api.WantsBuiltInBalancer(o) {
 			return false
 		}
 		free, _ := s.reservations(o, p.Protocol, p.Port).free(s.addresses(o))
 		return len(free) > 0
-	}).Name != ""
+	})
+	return older.Name != ""
 }
 
 // holdsPort reports whether a load balancer's status has the port with the given index term.

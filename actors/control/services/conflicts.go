@@ -36,7 +36,8 @@ func (s *state) conflicts(svc *corev1.Service, status corev1.LoadBalancerStatus)
 		reserved := sync.OnceValue(func() reservations { return s.reservations(svc, p.Protocol, p.Port) })
 		for _, ip := range svc.Spec.ExternalIPs {
 			all = append(all, reserved().conflict(ip)...)
-			if other := s.findConflictingService(svc, api.BalancerTerm(p), func(o *corev1.Service) bool { return precedes(o, svc) && statusHasPort(o.Status.LoadBalancer, ip, p) }); other.Name != "" {
+			olderWithPort := func(o *corev1.Service) bool { return precedes(o, svc) && statusHasPort(o.Status.LoadBalancer, ip, p) }
+			if other := s.findConflictingService(svc, api.BalancerTerm(p), olderWithPort); other.Name != "" {
 				all = append(all, takenBy(ip, p, other))
 			}
 		}
@@ -88,9 +89,9 @@ func statusHasPort(status corev1.LoadBalancerStatus, ip string, p corev1.Service
 type reservations struct {
 	protocol corev1.Protocol
 	port     int32
-	nodes    []string
-	reserved []api.Reserved    // of each of nodes
-	nat      []nodeaddress.NAT // of each of nodes
+	nodes    []string          // the nodes that reserve the port
+	reserved []api.Reserved    // reserved[i] lists the ports in use on nodes[i]
+	nat      []nodeaddress.NAT // nat[i] translates the external addresses of nodes[i]
 	backends []*discoveryv1.EndpointSlice
 	service  *corev1.Service
 	ingress  []ingressnet.Node // where the ingress keeps the port
@@ -101,7 +102,8 @@ func (s *state) reservations(svc *corev1.Service, protocol corev1.Protocol, port
 	for _, record := range s.hub.Index(api.ReservedTerm(protocol, port), "nodes") {
 		r.nodes = append(r.nodes, record.Key.Name)
 		node := reconcile.Object(record).(*corev1.Node)
-		r.reserved, r.nat = append(r.reserved, api.ReservedOf(node)), append(r.nat, nodeaddress.NATOf(node))
+		r.reserved = append(r.reserved, api.ReservedOf(node))
+		r.nat = append(r.nat, nodeaddress.NATOf(node))
 	}
 	if len(r.nodes) == 0 {
 		return r

@@ -156,6 +156,7 @@ func (s *state) groups(svc *corev1.Service, pods []*corev1.Pod) map[groupKey]*gr
 	for _, f := range clusternet.ServiceFamilies(svc) {
 		found := s.groupsOf(f, svc, pods)
 		for _, g := range found {
+			// This sets the topology hints of g.endpoints in place.
 			trafficdist.ReconcileHints(svc.Spec.TrafficDistribution, []*discoveryv1.EndpointSlice{{Endpoints: g.endpoints}}, nil, nil)
 			addToGroup(all, f, g.ports, g.endpoints...)
 		}
@@ -169,10 +170,11 @@ func (s *state) groups(svc *corev1.Service, pods []*corev1.Pod) map[groupKey]*gr
 // groupsOf returns the endpoints of one family, by their port numbers.
 func (s *state) groupsOf(f clusternet.Family, svc *corev1.Service, pods []*corev1.Pod) map[string]*group {
 	byPorts := map[string]*group{}
-	var numbers []byte
+	const includeTerminating = true
+	var numbers []byte // the key in byPorts, such as "80 443 "
 	for _, p := range pods {
 		ip := podIP(f, p)
-		if ip == "" || !endpointsutil.ShouldPodBeInEndpoints(p, true) {
+		if ip == "" || !endpointsutil.ShouldPodBeInEndpoints(p, includeTerminating) {
 			continue
 		}
 		ports := []discoveryv1.EndpointPort{}
@@ -213,7 +215,8 @@ func (s *state) groupsOf(f clusternet.Family, svc *corev1.Service, pods []*corev
 }
 
 func endpointConditions(svc *corev1.Service, p *corev1.Pod) discoveryv1.EndpointConditions {
-	serving, terminating := endpointsutil.IsPodReady(p), p.DeletionTimestamp != nil
+	serving := endpointsutil.IsPodReady(p)
+	terminating := p.DeletionTimestamp != nil
 	ready := svc.Spec.PublishNotReadyAddresses || serving && !terminating
 	return discoveryv1.EndpointConditions{Ready: &ready, Serving: &serving, Terminating: &terminating}
 }
@@ -228,8 +231,8 @@ func addToGroup(all map[groupKey]*group, f clusternet.Family, ports []discoveryv
 
 // shouldMirror reports whether user-managed Endpoints are mirrored to EndpointSlices.
 func shouldMirror(e *corev1.Endpoints) bool {
-	_, elects := e.Annotations["control-plane.alpha.kubernetes.io/leader"]
-	return e.Labels[discoveryv1.LabelSkipMirror] != "true" && !elects
+	_, isLeaderLock := e.Annotations["control-plane.alpha.kubernetes.io/leader"]
+	return e.Labels[discoveryv1.LabelSkipMirror] != "true" && !isLeaderLock
 }
 
 // mirror converts user-managed Endpoints to groups.
@@ -240,10 +243,10 @@ func mirror(e *corev1.Endpoints) map[groupKey]*group {
 		for _, p := range subset.Ports {
 			ports = append(ports, discoveryv1.EndpointPort{Name: ptr.To(p.Name), Port: ptr.To(p.Port), Protocol: ptr.To(p.Protocol), AppProtocol: p.AppProtocol})
 		}
-		for ready, addresses := range [][]corev1.EndpointAddress{subset.NotReadyAddresses, subset.Addresses} {
+		add := func(addresses []corev1.EndpointAddress, ready bool) {
 			for _, a := range addresses {
 				one := discoveryv1.Endpoint{
-					Addresses: []string{a.IP}, Conditions: discoveryv1.EndpointConditions{Ready: ptr.To(ready == 1)},
+					Addresses: []string{a.IP}, Conditions: discoveryv1.EndpointConditions{Ready: ptr.To(ready)},
 					TargetRef: a.TargetRef, NodeName: a.NodeName,
 				}
 				if a.Hostname != "" {
@@ -251,11 +254,14 @@ func mirror(e *corev1.Endpoints) map[groupKey]*group {
 				}
 				family := clusternet.IPv4
 				if ip := clusternet.IPv6.First(a.IP); ip.IsValid() {
-					family, one.Addresses[0] = clusternet.IPv6, ip.String()
+					family = clusternet.IPv6
+					one.Addresses[0] = ip.String()
 				}
 				addToGroup(all, family, ports, one)
 			}
 		}
+		add(subset.NotReadyAddresses, false)
+		add(subset.Addresses, true)
 	}
 	return all
 }

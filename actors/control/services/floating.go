@@ -46,12 +46,15 @@ func (s *state) floatingStatus(svc *corev1.Service, table floating.Table, reques
 func balancersAffectedBy(hub *journal.Hub, c journal.Changed) (keys []api.Key) {
 	oldTable, _ := floating.Decode(reconcile.Object(c.Old))
 	newTable, _ := floating.Decode(reconcile.Object(c.New))
-	before, after, samePool := addressesOf(oldTable), addressesOf(newTable), oldTable.Pool.String() == newTable.Pool.String()
+	before := addressesOf(oldTable)
+	after := addressesOf(newTable)
+	samePool := oldTable.Pool.String() == newTable.Pool.String()
 	if samePool && slices.Equal(oldTable.InUse, newTable.InUse) && maps.EqualFunc(before, after, slices.Equal) {
 		return nil // only a holder has changed
 	}
 	for _, record := range hub.List("services", "") {
-		requests, owner := floating.RequestsOf(reconcile.Object(record).(*corev1.Service)), floating.ServiceOwner(record.Key.Namespace, record.Key.Name)
+		requests := floating.RequestsOf(reconcile.Object(record).(*corev1.Service))
+		owner := floating.ServiceOwner(record.Key.Namespace, record.Key.Name)
 		unallocated := len(after[owner]) < len(requests)
 		changed := !samePool || !slices.Equal(after[owner], before[owner])
 		if len(requests) > 0 && (unallocated || changed) {

@@ -113,11 +113,13 @@ func reconcileGroup(have []*discoveryv1.EndpointSlice, want *group, blank func()
 		}
 	}
 	// Add new endpoints first to the slices that change anyway, then to the others.
-	for _, changed := range []bool{true, false} {
+	for _, wantChanged := range []bool{true, false} {
 		for i, old := range have {
-			if api.Same(old, updated[i]) != changed {
+			changed := !api.Same(old, updated[i])
+			if changed == wantChanged {
 				n := min(len(fresh), sliceMax-len(updated[i].Endpoints))
-				updated[i].Endpoints, fresh = append(updated[i].Endpoints, fresh[:n]...), fresh[n:]
+				updated[i].Endpoints = append(updated[i].Endpoints, fresh[:n]...)
+				fresh = fresh[n:]
 			}
 		}
 	}
@@ -137,7 +139,10 @@ func reconcileGroup(have []*discoveryv1.EndpointSlice, want *group, blank func()
 	for len(fresh) > 0 || kept == 0 {
 		s := blank()
 		n := min(len(fresh), sliceMax)
-		s.AddressType, s.Ports, s.Endpoints, fresh = want.family, want.ports, append(s.Endpoints, fresh[:n]...), fresh[n:]
+		s.AddressType = want.family
+		s.Ports = want.ports
+		s.Endpoints = append(s.Endpoints, fresh[:n]...)
+		fresh = fresh[n:]
 		changes = append(changes, command.Change{Op: command.Create, Key: api.Key{Resource: endpointSlices, Namespace: s.Namespace}, Object: s})
 		kept++
 	}

@@ -62,9 +62,9 @@ func Also() []string { return []string{"pods", "endpoints", endpointSlices, "nod
 
 // Config holds the cluster's settings.
 type Config struct {
-	Domain         string
-	Ranges         api.Ranges
-	NoLoadBalancer bool // the built-in load balancer is turned off
+	Domain         string     // the cluster's DNS domain
+	Ranges         api.Ranges // the cluster's own address ranges
+	NoLoadBalancer bool       // the built-in load balancer is turned off
 }
 
 // New returns the constructor of the decider for the Service named key.
@@ -218,7 +218,8 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	var problems []problem
 	var again time.Duration
 	endpoints, _ := reconcile.Lookup(s.hub)(api.Key{Resource: "endpoints", Namespace: s.key.Namespace, Name: s.key.Name}).(*corev1.Endpoints)
-	own, mirrored := ownedSlices(s.hub, s.key.Namespace, svc.UID, sliceController), []*discoveryv1.EndpointSlice(nil)
+	own := ownedSlices(s.hub, s.key.Namespace, svc.UID, sliceController)
+	var mirrored []*discoveryv1.EndpointSlice
 	if endpoints != nil {
 		mirrored = ownedSlices(s.hub, s.key.Namespace, endpoints.UID, mirrorController)
 	}
@@ -241,7 +242,8 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	default:
 		pods := s.pods(svc)
 		problems = portsMissing(svc, pods)
-		if again = s.noPodsDelay(pods, now); again == 0 && len(pods) == 0 && !s.hasWorkload(svc) {
+		again = s.noPodsDelay(pods, now)
+		if again == 0 && len(pods) == 0 && !s.hasWorkload(svc) {
 			problems = append(problems, problem{"NoPods", phrase.Format("no endpoints: no pod has the labels %s; compare the selector with the labels of the intended pods",
 				metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: svc.Spec.Selector}))})
 		}
@@ -312,8 +314,8 @@ func (s *state) noPodsDelay(pods []*corev1.Pod, now time.Time) time.Duration {
 // hasWorkload reports whether the selector matches a pod template or a pod, or the Service can sleep. A lack of
 // pods then means that the workload is scaled to zero or has finished.
 func (s *state) hasWorkload(svc *corev1.Service) bool {
-	hub, in := s.hub.Snapshot(), svc.Namespace
-	all := slices.Concat(hub.Labelled(in, svc.Spec.Selector), hub.List("replicasets.apps", in), hub.List("replicationcontrollers", in))
+	hub := s.hub.Snapshot()
+	all := slices.Concat(hub.Labelled(svc.Namespace, svc.Spec.Selector), hub.List("replicasets.apps", svc.Namespace), hub.List("replicationcontrollers", svc.Namespace))
 	return sleep.MarkerOf(svc).Phase != "" || slices.ContainsFunc(all, func(record *journal.Record) bool {
 		var pod corev1.Pod
 		switch o := reconcile.Object(record).(type) {
@@ -349,7 +351,7 @@ func portsMissing(svc *corev1.Service, pods []*corev1.Pod) (all []problem) {
 func (s *state) externalNameLoop(svc *corev1.Service) phrase.Text {
 	chain := []api.Key{api.KeyOf(svc)}
 	for at := svc; ; {
-		labels := strings.SplitN(strings.TrimSuffix(at.Spec.ExternalName, "."), ".", 4)
+		labels := strings.SplitN(strings.TrimSuffix(at.Spec.ExternalName, "."), ".", 4) // NAME.NAMESPACE.svc.DOMAIN
 		if len(labels) < 4 || labels[2] != "svc" || labels[3] != s.config.Domain {
 			return phrase.Text{}
 		}
@@ -361,7 +363,8 @@ func (s *state) externalNameLoop(svc *corev1.Service) phrase.Text {
 		if i := slices.Index(chain, key); i >= 0 {
 			return phrase.Format("the name does not resolve: %s form a loop; change the externalName of one of them", phrase.Join(append(chain[i:], key), " → "))
 		}
-		chain, at = append(chain, key), next
+		chain = append(chain, key)
+		at = next
 	}
 }
 
@@ -370,7 +373,8 @@ func (s *state) warn(svc *corev1.Service, all []problem, now time.Time) (changes
 	current := map[problem]bool{}
 	for _, w := range all {
 		reported := s.reported[w] || current[w]
-		if current[w] = true; reported {
+		current[w] = true
+		if reported {
 			continue
 		}
 		source := endpointer
@@ -378,7 +382,8 @@ func (s *state) warn(svc *corev1.Service, all []problem, now time.Time) (changes
 			source = balancer
 		}
 		e := command.Event(svc, reconcile.Lookup(s.hub), source, "", corev1.EventTypeWarning, w.reason, w.message.In(svc.Namespace), now)
-		// A new leader repeats no Event, and conflicts with unnamed Services can have the same one.
+		// Write only new Events, so that a new leader repeats none. Two conflicts can yield the same Event
+		// if its message omits the name of the other Service.
 		if e.Op == command.Create && !slices.ContainsFunc(changes, func(c command.Change) bool { return c.Key == e.Key }) {
 			changes = append(changes, e)
 		}

@@ -35,7 +35,8 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	var all []phrase.Text // the same problems as in the Events
 	for _, w := range slices.SortedFunc(maps.Keys(s.reported), func(a, b problem) int { return strings.Compare(a.message.String(), b.message.String()) }) {
 		if w.reason != "NoPods" { // covered by r
-			all, code = append(all, w.message), cmp.Or(code, w.reason)
+			all = append(all, w.message)
+			code = cmp.Or(code, w.reason)
 		}
 	}
 	if len(all) > 0 {
@@ -61,7 +62,7 @@ func (s *state) explainBackends(svc *corev1.Service) *messages.Reason {
 		return why.Done("routes to manually managed endpoints")
 	}
 	pods := s.pods(svc)
-	ready, since, others := reconcile.Unready(pods)
+	ready, since, unreadyPods := reconcile.Unready(pods)
 	labels := metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: svc.Spec.Selector})
 	switch {
 	case len(pods) == 0 && s.hasWorkload(svc):
@@ -71,9 +72,11 @@ func (s *state) explainBackends(svc *corev1.Service) *messages.Reason {
 	case svc.Spec.PublishNotReadyAddresses:
 		return why.Done("routes to %s, ready or not", why.Count(len(pods), "pod"))
 	case ready == 0:
-		return why.For(why.Since(why.Stuck("NoReadyEndpoints", "has no ready endpoint: %s", reconcile.OfPods(ready, len(pods))), since, time.Time{}), others...)
+		r := why.Stuck("NoReadyEndpoints", "has no ready endpoint: %s", reconcile.OfPods(ready, len(pods)))
+		return why.For(why.Since(r, since, time.Time{}), unreadyPods...)
 	case ready < len(pods):
-		return why.For(why.Since(why.Waiting("PodsNotReady", "routes to %s: %s", why.Count(ready, "pod"), reconcile.OfPods(ready, len(pods))), since, time.Time{}), others...)
+		r := why.Waiting("PodsNotReady", "routes to %s: %s", why.Count(ready, "pod"), reconcile.OfPods(ready, len(pods)))
+		return why.For(why.Since(r, since, time.Time{}), unreadyPods...)
 	}
 	return why.Since(why.Done("routes to %s: %s", why.Count(ready, "pod"), reconcile.OfPods(ready, len(pods))), since, time.Time{})
 }

@@ -50,7 +50,8 @@ func readReports(hub *journal.State) *reports {
 func (r *reports) updateNode(name string, node *corev1.Node) (c reportChange) {
 	old, existed := r.nodes[name]
 	var current nodeReport
-	if delete(r.nodes, name); node != nil {
+	delete(r.nodes, name)
+	if node != nil {
 		current.outdated = features.Lacks(node, features.ScaleToZero)
 		current.reachable = nodecondition.IsReachable(node)
 		if current.reachable {
@@ -58,11 +59,13 @@ func (r *reports) updateNode(name string, node *corev1.Node) (c reportChange) {
 		}
 		r.nodes[name] = current
 	}
-	if delete(r.holdErrors, name); current.Error != "" {
+	delete(r.holdErrors, name)
+	if current.Error != "" {
 		r.holdErrors[name] = current.Error
 	}
 	hadNoRules := r.noServiceRules[name]
-	if delete(r.noServiceRules, name); node != nil && clusternet.OfNode(node).NoServiceRules {
+	delete(r.noServiceRules, name)
+	if node != nil && clusternet.OfNode(node).NoServiceRules {
 		r.noServiceRules[name] = true
 	}
 	delta := map[sleep.ID]int{}
@@ -76,7 +79,8 @@ func (r *reports) updateNode(name string, node *corev1.Node) (c reportChange) {
 		if n == 0 {
 			continue
 		}
-		if r.active[id] += n; r.active[id] == 0 {
+		r.active[id] += n
+		if r.active[id] == 0 {
 			delete(r.active, id)
 		}
 		c.services = append(c.services, id)

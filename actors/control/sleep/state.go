@@ -54,22 +54,22 @@ func New(hub *journal.Hub) func(mailbox.Work) reconcile.Decider {
 type state struct {
 	hub       *journal.Hub
 	workloads map[api.Key]*tracking
-	dirty     map[api.Key]bool
+	dirty     map[api.Key]bool // the workloads that the next Decide reconciles
 	requeueAt map[api.Key]time.Time
-	owners    map[api.Key]api.Key // the workload that marks each Service
-	byID      map[sleep.ID][]api.Key
-	unowned   map[api.Key]bool // Services that may have a marker and no workload
-	reports   *reports         // nil while there is no workload
+	owners    map[api.Key]api.Key    // the workload that marks each Service
+	byID      map[sleep.ID][]api.Key // Services, by the ID under which nodes report them
+	unowned   map[api.Key]bool       // Services that may have a marker (sleep.ServiceAnnotation) and no workload
+	reports   *reports               // nil while there is no workload
 
 	pendingEvents map[api.Key]event // by workload: the event for the change that is being committed
-	events        []event
+	events        []event           // written by the next Decide
 }
 
 // tracking is what the actor remembers about one workload between reconciles.
 type tracking struct {
 	services         map[api.Key]sleep.ID // that it owns
 	readySince       time.Time            // since when it is rolled out with all pods ready; zero while it is not, or sleeps
-	reportedObstacle string               // the last obstacle that was reported in an event
+	reportedObstacle string               // why it cannot sleep, as last reported in an event
 	releaseAt        time.Time            // when its Services lose their markers at the latest; zero while it scales to zero
 }
 
@@ -142,7 +142,8 @@ func (s *state) enqueueOwner(service api.Key) bool {
 }
 
 func (s *state) serviceChanged(c journal.Changed, key api.Key) {
-	if !s.enqueueOwner(key) && c.New != nil && c.New.Mentions(sleep.ServiceAnnotation) {
+	owned := s.enqueueOwner(key)
+	if !owned && c.New != nil && c.New.Mentions(sleep.ServiceAnnotation) {
 		s.unowned[key] = true
 	}
 	if len(s.workloads) == 0 || c.New == nil {
@@ -171,7 +172,8 @@ func (s *state) nodeChanged(key api.Key) {
 	change := s.reports.updateNode(key.Name, node)
 	for _, id := range change.services {
 		for _, service := range s.byID[id] {
-			if s.enqueueOwner(service); change.lost { // the node's connections may still be open
+			s.enqueueOwner(service)
+			if change.lost { // the node's connections may still be open
 				s.workloads[s.owners[service]].readySince = time.Time{}
 			}
 		}
@@ -198,10 +200,11 @@ func (s *state) Decide(now time.Time) (d reconcile.Decision) {
 	s.pendingEvents = map[api.Key]event{}
 	for _, key := range slices.SortedFunc(maps.Keys(s.dirty), api.Key.Compare) {
 		if len(d.Changes) >= batchChanges {
-			return d
+			return d // the remaining workloads stay dirty for the next Decide
 		}
 		changes := s.reconcile(hub, key, now)
-		if d.Changes = append(d.Changes, changes...); len(changes) == 0 {
+		d.Changes = append(d.Changes, changes...)
+		if len(changes) == 0 {
 			delete(s.dirty, key)
 		}
 	}
@@ -231,7 +234,8 @@ func (s *state) unmark(hub *journal.State) (changes []command.Change) {
 		if len(change) == 0 {
 			delete(s.unowned, key)
 		}
-		if changes = append(changes, change...); len(changes) >= batchChanges {
+		changes = append(changes, change...)
+		if len(changes) >= batchChanges {
 			break
 		}
 	}
@@ -251,7 +255,8 @@ func (s *state) Answered(done []command.Change, results []command.Result, err er
 func (s *state) setOwnedServices(key api.Key, tracked *tracking, selecting []*corev1.Service) {
 	for service, id := range tracked.services {
 		delete(s.owners, service)
-		if s.byID[id] = slices.DeleteFunc(s.byID[id], func(k api.Key) bool { return k == service }); len(s.byID[id]) == 0 {
+		s.byID[id] = slices.DeleteFunc(s.byID[id], func(k api.Key) bool { return k == service })
+		if len(s.byID[id]) == 0 {
 			delete(s.byID, id)
 		}
 		s.unowned[service] = true
@@ -259,7 +264,9 @@ func (s *state) setOwnedServices(key api.Key, tracked *tracking, selecting []*co
 	tracked.services = map[api.Key]sleep.ID{}
 	for _, svc := range selecting {
 		if service, id := api.KeyOf(svc), sleep.IDOf(svc); s.owners[service] == (api.Key{}) {
-			s.owners[service], tracked.services[service], s.byID[id] = key, id, append(s.byID[id], service)
+			s.owners[service] = key
+			tracked.services[service] = id
+			s.byID[id] = append(s.byID[id], service)
 		}
 	}
 }

@@ -33,7 +33,8 @@ const (
 // reconcile returns the next step of one workload.
 func (s *state) reconcile(hub *journal.State, key api.Key, now time.Time) []command.Change {
 	delete(s.requeueAt, key)
-	w, tracked := readWorkload(hub, key), s.workloads[key]
+	w := readWorkload(hub, key)
+	tracked := s.workloads[key]
 	if w == nil || !w.enabled() {
 		return s.disable(key, w, tracked, now)
 	}
@@ -51,7 +52,8 @@ func (s *state) reconcile(hub *journal.State, key api.Key, now time.Time) []comm
 	} else if tracked.readySince.IsZero() {
 		tracked.readySince = now
 	}
-	if enable, _ := features.Enable(hub, features.ScaleToZero); len(enable) > 0 { // obstacle reports the error
+	// Record in the cluster that the feature is in use. If that is not possible, s.obstacle reports the error.
+	if enable, _ := features.Enable(hub, features.ScaleToZero); len(enable) > 0 {
 		return enable
 	}
 	if obstacle, keepMarkers := s.obstacle(w); !obstacle.Empty() {
@@ -81,7 +83,8 @@ func (s *state) disable(key api.Key, w *workload, tracked *tracking, now time.Ti
 	const cause = "scale to zero no longer applies"
 	if tracked != nil && w != nil && w.wantsPods() {
 		if tracked.releaseAt.IsZero() {
-			tracked.releaseAt, tracked.readySince = now.Add(hold.Timeout), time.Time{}
+			tracked.releaseAt = now.Add(hold.Timeout)
+			tracked.readySince = time.Time{}
 		}
 		if waiting := w.awaitingEndpoints(); len(waiting) > 0 && now.Before(tracked.releaseAt) {
 			s.setOwnedServices(key, tracked, waiting)
@@ -113,7 +116,9 @@ func (s *state) obstacle(w *workload) (obstacle phrase.Text, keepMarkers bool) {
 			return phrase.Format("Service %s also selects %s %s: give the workload a Service of its own", phrase.Name(api.KeyOf(svc)), why.Kind(owner.Resource), phrase.Name(owner)), false
 		}
 	}
-	if obstacle = w.obstacle(len(s.reports.nodes) > 1); !obstacle.Empty() {
+	multiNode := len(s.reports.nodes) > 1
+	obstacle = w.obstacle(multiNode)
+	if !obstacle.Empty() {
 		return obstacle, false
 	}
 	return phrase.Plain(s.reports.problem()), true
@@ -173,7 +178,9 @@ func markServices(w *workload, tracked *tracking, phase sleep.Phase) (changes []
 		if phase == sleep.Awake && sleep.MarkerOf(svc).Stopped() && w.listsStoppedPod(svc) {
 			continue // nodes would release connections to that pod; the slice's update brings the actor back
 		}
-		marker := sleep.Marker{Phase: phase, After: cmp.Or(sleep.After(w), sleep.MarkerOf(svc).After)} // see disable
+		// A workload that is being disabled may have no idle period any more, so the marker keeps its old one.
+		idlePeriod := cmp.Or(sleep.After(w), sleep.MarkerOf(svc).After)
+		marker := sleep.Marker{Phase: phase, After: idlePeriod}
 		changes = append(changes, sleep.Annotate(svc, sleep.ServiceAnnotation, marker.String())...)
 	}
 	return changes

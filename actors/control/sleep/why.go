@@ -19,7 +19,8 @@ import (
 // while it sleeps. For a workload that is awake, the text continues that of its own controller.
 func (s *state) Explain(about api.Key, _ time.Time) *messages.Reason {
 	key := s.workloadOf(about)
-	w, tracked := readWorkload(s.hub.Snapshot(), key), s.workloads[key]
+	w := readWorkload(s.hub.Snapshot(), key)
+	tracked := s.workloads[key]
 	switch {
 	case w == nil || tracked == nil || !w.enabled():
 		return nil
@@ -59,11 +60,15 @@ func (s *state) workloadOf(about api.Key) api.Key {
 }
 
 func (s *state) explainAwake(w *workload, tracked *tracking) *messages.Reason {
-	if obstacle, _ := s.obstacle(w); !obstacle.Empty() {
-		return why.Warn(why.Stuck("CannotSleep", "cannot scale to zero: %s", obstacle))
+	if cannotSleep, _ := s.obstacle(w); !cannotSleep.Empty() {
+		return why.Warn(why.Stuck("CannotSleep", "cannot scale to zero: %s", cannotSleep))
 	}
-	if nodes := s.undrained(w); !tracked.readySince.IsZero() && sleep.MarkerOf(w.services[0]).Phase == sleep.Draining && len(nodes) > 0 {
-		return why.Waiting("PreparingToSleep", "is about to sleep, once these nodes confirm that no connection is open: %s", strings.Join(nodes[:min(len(nodes), reconcile.Named)], ", "))
+	// A workload that can sleep has at least one Service, and its Services are marked together.
+	nodes := s.undrained(w)
+	draining := !tracked.readySince.IsZero() && sleep.MarkerOf(w.services[0]).Phase == sleep.Draining
+	if draining && len(nodes) > 0 {
+		listed := nodes[:min(len(nodes), reconcile.Named)]
+		return why.Waiting("PreparingToSleep", "is about to sleep, once these nodes confirm that no connection is open: %s", strings.Join(listed, ", "))
 	}
 	after := w.GetAnnotations()[sleep.AfterAnnotation]
 	if svc := s.activeService(w); svc != nil {

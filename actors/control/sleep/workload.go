@@ -25,9 +25,9 @@ type workload struct {
 	rolledOut   bool // its status reports a finished rollout with all replicas available
 	ordered     bool // its pods stop one at a time, the highest ordinal first
 	replicaSets []*appsv1.ReplicaSet
-	parents     []types.UID   // of its pods
-	pods        []*corev1.Pod // that have not ended
-	services    []*corev1.Service
+	parents     []types.UID       // of its pods
+	pods        []*corev1.Pod     // that have not ended
+	services    []*corev1.Service // that select its pod template
 }
 
 func templateLabels(o api.Object) map[string]string {
@@ -46,18 +46,22 @@ func readWorkload(hub *journal.State, key api.Key) *workload {
 	switch o := w.Object.(type) {
 	case *appsv1.Deployment:
 		n, s := *o.Spec.Replicas, o.Status
-		w.replicas, w.rolledOut = n, s.ObservedGeneration == o.Generation && s.Replicas == n && s.UpdatedReplicas == n && s.AvailableReplicas == n
+		w.replicas = n
+		w.rolledOut = s.ObservedGeneration == o.Generation && s.Replicas == n && s.UpdatedReplicas == n && s.AvailableReplicas == n
 		for _, set := range reconcile.Objects[*appsv1.ReplicaSet](hub.Index(api.OwnedBy(o.UID), replicaSets)) {
 			if !metav1.IsControlledBy(set, o) || set.Namespace != o.Namespace {
 				continue
 			}
-			w.replicaSets, w.parents = append(w.replicaSets, set), append(w.parents, set.UID)
+			w.replicaSets = append(w.replicaSets, set)
+			w.parents = append(w.parents, set.UID)
 			w.rolledOut = w.rolledOut && set.Status.ObservedGeneration == set.Generation && set.Status.AvailableReplicas == *set.Spec.Replicas
 		}
 	case *appsv1.StatefulSet:
 		n, s := *o.Spec.Replicas, o.Status
-		w.replicas, w.rolledOut = n, s.ObservedGeneration == o.Generation && s.Replicas == n && s.UpdatedReplicas == n && s.AvailableReplicas == n
-		w.parents, w.ordered = []types.UID{o.UID}, o.Spec.PodManagementPolicy != appsv1.ParallelPodManagement
+		w.replicas = n
+		w.rolledOut = s.ObservedGeneration == o.Generation && s.Replicas == n && s.UpdatedReplicas == n && s.AvailableReplicas == n
+		w.parents = []types.UID{o.UID}
+		w.ordered = o.Spec.PodManagementPolicy != appsv1.ParallelPodManagement
 	default:
 		return nil
 	}
