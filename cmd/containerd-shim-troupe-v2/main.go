@@ -11,7 +11,8 @@ import (
 func main() {
 	if err := shim.Run(os.Args[1:], os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, "containerd-shim-troupe-v2:", err)
-		if len(os.Args) != 2 || os.Args[1] != "--help" {
+		askedForHelp := len(os.Args) == 2 && os.Args[1] == "--help" // shim.Run returns its usage as an error
+		if !askedForHelp {
 			os.Exit(1)
 		}
 	}

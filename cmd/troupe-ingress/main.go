@@ -60,7 +60,8 @@ func run(args []string) error {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(200) // the live heap is small, so the default would collect very often
 	}
-	server.New(server.Config{Log: log, AccessLog: accessLog, Limits: server.DefaultLimits}).Control(socket, *build)
+	proxy := server.New(server.Config{Log: log, AccessLog: accessLog, Limits: server.DefaultLimits})
+	proxy.Control(socket, *build) // blocks while the proxy serves
 	return nil
 }
 

@@ -60,7 +60,8 @@ func checkArguments(root *cobra.Command, args []string, warnings io.Writer) erro
 // positionalArguments returns the arguments up to the first unknown flag, and whether there is a
 // flag that applies only to cmd itself. It sets no flag.
 func positionalArguments(cmd *cobra.Command, args []string) (words []string, hasOwnFlag bool) {
-	flags, localFlags := pflag.NewFlagSet("", pflag.ContinueOnError), cmd.LocalNonPersistentFlags()
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	localFlags := cmd.LocalNonPersistentFlags()
 	flags.SetOutput(io.Discard)
 	flags.AddFlagSet(cmd.LocalFlags())
 	flags.AddFlagSet(cmd.InheritedFlags())

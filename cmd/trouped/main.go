@@ -86,7 +86,8 @@ func run(args []string) (code int) {
 		fmt.Println(newServers)
 		return 0
 	}
-	if p := opts.ImageCredentialProvider; p.Config != "" && !opts.Recover && opts.Restore.File == "" { // before a join spends its token
+	startsAgent := !opts.Recover && opts.Restore.File == ""
+	if p := opts.ImageCredentialProvider; p.Config != "" && startsAgent { // before a join spends its token
 		if err := helper.Validate(p.Config, p.BinDir); err != nil {
 			fmt.Fprintln(journald.Stderr(), "trouped: --image-credential-provider-config:", err)
 			return exitSettings
@@ -100,7 +101,7 @@ func run(args []string) (code int) {
 		fmt.Println(build.Version())
 		return 0
 	}
-	if !opts.Recover && opts.Restore.File == "" {
+	if startsAgent {
 		// During an upgrade, Launch replaces this process with the new release's agent.
 		if err := upgrade.Launch(opts.Dirs()); err != nil {
 			fmt.Fprintln(journald.Stderr(), "trouped:", err)
@@ -109,7 +110,8 @@ func run(args []string) (code int) {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
-	service, began := servicemanager.UnderSystemd(), time.Now()
+	service := servicemanager.UnderSystemd() // nil without systemd
+	began := time.Now()
 	err = daemon.Run(ctx, opts, service, hangups())
 	if err != nil {
 		fmt.Fprintln(journald.Stderr(), "trouped:", err)
@@ -117,7 +119,8 @@ func run(args []string) (code int) {
 	refused := lifecycle.RefusedError{}
 	switch {
 	case errors.Is(err, lifecycle.ErrRestart) && service == nil:
-		fmt.Fprintln(journald.Stderr(), "trouped: cannot restart; start the agent again:", replaceProcess())
+		execErr := replaceProcess()
+		fmt.Fprintln(journald.Stderr(), "trouped: cannot restart; start the agent again:", execErr)
 	case errors.Is(err, lifecycle.ErrRestart):
 		return exitRestart
 	case errors.Is(err, agentdirs.ErrTaken):

@@ -27,7 +27,7 @@ func parse(args []string) (*settings.Settings, error) { return parseWith(args, d
 // parseWith is parse for a node whose name and ranges default to those that recorded returns.
 func parseWith(args []string, recorded func(dirs agentdirs.Dirs, join string) agentdirs.Settings) (*settings.Settings, error) {
 	opts := &settings.Settings{Config: *config.Default()}
-	defaults.Unset(&opts.Config)
+	defaults.Unset(&opts.Config) // clears the pod and Service CIDRs, so that defaults.Apply can tell if they were specified
 	// Again reloads the configuration, with the running node's name and ranges as the defaults.
 	opts.Again = func() (*settings.Settings, error) {
 		return parseWith(args, func(agentdirs.Dirs, string) agentdirs.Settings {
@@ -73,7 +73,8 @@ func parseWith(args []string, recorded func(dirs agentdirs.Dirs, join string) ag
 	defaults.Apply(&opts.Config, recorded(opts.Dirs(), opts.Join))
 	if opts.Name == "" {
 		host, err := os.Hostname()
-		if opts.Name = strings.ToLower(host); opts.Name == "" {
+		opts.Name = strings.ToLower(host)
+		if opts.Name == "" {
 			return nil, fmt.Errorf("cannot read the host name: %w; set the node name with --name", err)
 		}
 	}
@@ -86,6 +87,7 @@ func complete(opts *settings.Settings) (err error) {
 	if err := opts.Complete(); err != nil {
 		return err
 	}
+	// These are the IPv4 ranges. SetNetwork stores the IPv6 ranges.
 	opts.Pods, _ = opts.PodRanges()
 	opts.Services.Prefix, _ = opts.ServiceRanges()
 	opts.SetNetwork(opts.NetworkOptions())
@@ -111,6 +113,7 @@ func complete(opts *settings.Settings) (err error) {
 		}
 	}
 	// The agent deletes unknown containers and cgroups there, so two agents must not share them.
-	opts.ContainerdNamespace, opts.CgroupParent = cmp.Or(opts.ContainerdNamespace, opts.Dirs().Name()), cmp.Or(opts.CgroupParent, opts.Dirs().Name())
+	opts.ContainerdNamespace = cmp.Or(opts.ContainerdNamespace, opts.Dirs().Name())
+	opts.CgroupParent = cmp.Or(opts.CgroupParent, opts.Dirs().Name())
 	return opts.Level.UnmarshalText([]byte(opts.LogLevel))
 }

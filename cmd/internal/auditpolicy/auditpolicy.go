@@ -55,7 +55,7 @@ func parse(file string, text []byte) (*audit.Policy, error) {
 	case whole == nil:
 		r.addProblem("", "the file is empty: a policy needs at least one rule")
 	default:
-		r.checkValue("", root.Content[0], reflect.TypeFor[auditv1.Policy]())
+		r.checkValue("", root.Content[0], reflect.TypeFor[auditv1.Policy]()) // a document node has one child
 	}
 	if len(r.problems) > 0 {
 		return nil, r.problems
@@ -80,7 +80,7 @@ func (r *reader) line(path string) int {
 		if line, ok := r.lines[path]; ok {
 			return line
 		}
-		path = path[:max(0, strings.LastIndexAny(path, ".["))]
+		path = path[:max(0, strings.LastIndexAny(path, ".["))] // drop the last ".key" or "[index]"
 	}
 	return 0
 }
@@ -144,7 +144,7 @@ func (r *reader) checkValue(path string, n *yaml.Node, t reflect.Type) {
 
 func (r *reader) checkMapping(path string, n *yaml.Node, t reflect.Type) {
 	keys, types := fields(t)
-	for i := 0; i+1 < len(n.Content); i += 2 {
+	for i := 0; i+1 < len(n.Content); i += 2 { // keys and values alternate
 		key := n.Content[i].Value
 		at := strings.TrimPrefix(path+"."+key, ".")
 		r.lines[at] = n.Content[i].Line
@@ -173,7 +173,8 @@ func fields(t reflect.Type) (keys []string, types []reflect.Type) {
 		ownField := len(f.Index) == 1
 		typeMetaField := t == reflect.TypeFor[auditv1.Policy]() && expected[key] != ""
 		if key != "" && (ownField || typeMetaField) {
-			keys, types = append(keys, key), append(types, f.Type)
+			keys = append(keys, key)
+			types = append(types, f.Type)
 		}
 	}
 	return keys, types

@@ -75,13 +75,14 @@ func Read(r io.Reader) (*Archive, error) {
 		return nil, err
 	}
 	// Where an open file can be removed, not even an interrupt leaves it behind.
-	a := &Archive{file: f, temporary: os.Remove(f.Name()) != nil}
+	removeErr := os.Remove(f.Name())
+	a := &Archive{file: f, temporary: removeErr != nil}
 	if _, err = io.Copy(f, r); err == nil {
 		_, err = f.Seek(0, io.SeekStart)
 	}
 	if err != nil {
 		a.Close()
-		if pathErr := (*os.PathError)(nil); errors.As(err, &pathErr) {
+		if _, isFileError := errors.AsType[*os.PathError](err); isFileError { // such as a full disk
 			return nil, err
 		}
 		return nil, damaged(err)
@@ -107,7 +108,8 @@ const magicSize = 6
 
 // decompressorFor returns nil if start is not the beginning of a known compressed format.
 func decompressorFor(start []byte) func(io.Reader) (io.ReadCloser, error) {
-	switch has := func(magic string) bool { return bytes.HasPrefix(start, []byte(magic)) }; {
+	has := func(magic string) bool { return bytes.HasPrefix(start, []byte(magic)) }
+	switch {
 	case has("\x1f\x8b\x08"):
 		return func(r io.Reader) (io.ReadCloser, error) { return gzip.NewReader(r) }
 	case has("BZh"):

@@ -51,7 +51,8 @@ func (l Layer) Send(w, progress io.Writer) error {
 // readImages prefers the OCI index. Docker writes both formats, and only the index lists all
 // platforms of an image.
 func (a *Archive) readImages() (images []Image, err error) {
-	isOCI, isDocker := a.find(ocispec.ImageIndexFile) != nil, a.find("manifest.json") != nil
+	isOCI := a.find(ocispec.ImageIndexFile) != nil
+	isDocker := a.find("manifest.json") != nil
 	if isOCI {
 		images, err = a.readOCI(ocispec.ImageIndexFile, nil, map[digest.Digest][]Image{})
 	}
@@ -76,7 +77,9 @@ func merge(images []Image) (merged []Image) {
 	for _, image := range images {
 		id := digest.FromBytes(image.Config)
 		if i, ok := indexByID[id]; ok {
-			merged[i].Names = slices.Compact(slices.Sorted(slices.Values(slices.Concat(merged[i].Names, image.Names))))
+			names := slices.Concat(merged[i].Names, image.Names)
+			slices.Sort(names)
+			merged[i].Names = slices.Compact(names)
 			continue
 		}
 		indexByID[id] = len(merged)

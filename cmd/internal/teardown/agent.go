@@ -88,7 +88,8 @@ func (a *Agent) checkSameNetwork() error {
 func inNetworkOf(s agentdirs.Settings) (bool, error) {
 	currentNetwork, err := agentdirs.Network()
 	bootID, _, _ := strings.Cut(currentNetwork, " ")
-	return currentNetwork == s.Network || !strings.HasPrefix(s.Network, bootID+" "), err
+	rebooted := !strings.HasPrefix(s.Network, bootID+" ")
+	return currentNetwork == s.Network || rebooted, err
 }
 
 // End stops the agent process with SIGTERM, and with SIGKILL after a timeout. It reports whether an
@@ -130,7 +131,7 @@ func (a *Agent) isAgent(argv []string) bool {
 // stopStarting stops an agent that has not finished starting. It also stops the keeper and the private
 // containerd, even if the agent has already exited.
 func (a *Agent) stopStarting(ctx context.Context) (ran bool, err error) {
-	ran, err = a.Dirs.Taken()
+	ran, err = a.Dirs.Taken() // a running agent holds the data directory's lock
 	if err != nil {
 		return false, err
 	}

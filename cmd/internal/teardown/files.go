@@ -64,7 +64,7 @@ func (a *Agent) removeData() error {
 // mounted. Other files on such a disk stay.
 func (a *Agent) removeVolumes() (err error) {
 	dir := disk.Dir(a.Dirs.Data)
-	records, _ := disk.Records(dir) // a damaged record still has its ID
+	records, _ := disk.Records(dir) // each volume's metadata; the ID is set even if the rest is unreadable
 	for _, r := range records {
 		err = errors.Join(err, removeMounted(filepath.Join(dir, r.ID)))
 	}

@@ -25,7 +25,7 @@ type Volume struct {
 
 // Volumes lists the volumes on this node, including standby copies and those of deleted PVCs.
 func (a *Agent) Volumes() (all []Volume) {
-	records, _ := disk.Records(disk.Dir(a.Dirs.Data)) // a damaged record still has its ID
+	records, _ := disk.Records(disk.Dir(a.Dirs.Data)) // each volume's metadata; the ID is set even if the rest is unreadable
 	for _, r := range records {
 		all = append(all, Volume{cmp.Or(r.Claim, r.ID), r.Size})
 	}
@@ -51,7 +51,9 @@ func (r *removal) unmountPersistentVolumes(context.Context) (err error) {
 		err = errors.Join(err, unmountUnder(filepath.Join(dir, d.Name())))
 	}
 	if dir := r.ownKubeletDir(); dir != "" {
-		err = errors.Join(err, detachLoops(filepath.Join(dir, external.PluginsDir)), unmountUnder(filepath.Join(dir, external.PodsDir)), unmountUnder(filepath.Join(dir, external.PluginsDir)))
+		pluginsDir := filepath.Join(dir, external.PluginsDir)
+		podsDir := filepath.Join(dir, external.PodsDir)
+		err = errors.Join(err, detachLoops(pluginsDir), unmountUnder(podsDir), unmountUnder(pluginsDir))
 	}
 	return err
 }

@@ -113,7 +113,8 @@ func newCAFinish(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 // awaitCA repeats step until the status is done and every node has applied it, then prints the status.
 func awaitCA(ctx context.Context, streams genericiooptions.IOStreams, timeout time.Duration, step func() (*messages.CAStatus, error), done func(*messages.CAStatus) bool) error {
 	const quiet = 3 * time.Second // delay before the first progress message
-	began, reported := time.Now(), ""
+	began := time.Now()
+	reported := ""
 	const initialDelay = 50 * time.Millisecond
 	for pause := initialDelay; ; pause = backoff.Next(pause, initialDelay, time.Second) {
 		s, err := step()
@@ -124,7 +125,8 @@ func awaitCA(ctx context.Context, streams genericiooptions.IOStreams, timeout ti
 			printCAStatus(streams.Out, s)
 			return nil
 		}
-		waited, pending := time.Since(began), pendingNodes(s)
+		waited := time.Since(began)
+		pending := pendingNodes(s)
 		if waited > timeout {
 			advice := "start or upgrade these nodes, or delete them if they are permanently lost, then run this command again"
 			if !anyBehind(s) {

@@ -118,7 +118,8 @@ func mergeConfig(added *clientcmdapi.Config, streams genericiooptions.IOStreams)
 	maps.Copy(userConfig.AuthInfos, added.AuthInfos)
 	maps.Copy(userConfig.Contexts, added.Contexts)
 	userConfig.CurrentContext = added.CurrentContext
-	if err := clientcmd.ModifyConfig(pathOptions, *userConfig, true); err != nil {
+	const relativizePaths = true
+	if err := clientcmd.ModifyConfig(pathOptions, *userConfig, relativizePaths); err != nil {
 		return fmt.Errorf("your kubeconfig: %w", err)
 	}
 	fmt.Fprintf(streams.ErrOut, "%s: the current context is %s\n", pathOptions.GetDefaultFilename(), added.CurrentContext)
@@ -135,7 +136,7 @@ func plainNames(cluster, user string) entryNames {
 
 // prefixedNames names entries so that they can be merged with those of other clusters.
 func prefixedNames(cluster, user string) entryNames {
-	n := entryNames{"troupe-" + cluster, user + "@troupe-" + cluster, ""}
+	n := entryNames{cluster: "troupe-" + cluster, user: user + "@troupe-" + cluster}
 	n.context = n.user
 	if user == "admin" {
 		n.context = n.cluster
@@ -176,8 +177,10 @@ func issueKubeconfig(ctx context.Context, c *sdk.Client, user string, groups []s
 		return nil, noExpiry, err
 	}
 	certificate := func(der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}) }
-	config, names := clientcmdapi.NewConfig(), nameEntries(issued.GetCluster(), user)
+	config := clientcmdapi.NewConfig()
+	names := nameEntries(issued.GetCluster(), user)
 	config.Clusters[names.cluster] = &clientcmdapi.Cluster{
+		// kubectl uses only the first address. Troupe's clients fail over to the others, in the extension.
 		Server: "https://" + addresses[0], TLSServerName: issued.GetServerName(), CertificateAuthorityData: certificate(issued.GetCa()),
 		Extensions: map[string]runtime.Object{sdk.ServersExtension: &runtime.Unknown{Raw: addressesJSON, ContentType: runtime.ContentTypeJSON}},
 	}

@@ -63,17 +63,19 @@ func printMembers(w io.Writer, format string, members *messages.MemberList) erro
 	}
 	rows := [][]string{{"NAME", "ROLES", "ADDRESS", "STATE", "LEADER", "JOURNAL", "LAG", "HEARD", "VERSION"}}
 	for _, m := range members.GetMembers() {
-		row := []string{m.GetNode(), strings.Join(m.GetRoles(), ","), orDash(m.GetAddress()), m.GetState(), "", orDash(m.GetJournal()), "-", "-", orDash(m.GetVersion())}
+		leaderMark := ""
 		if m.GetNode() == members.GetLeader() {
-			row[4] = "*" // LEADER
+			leaderMark = "*"
 		}
+		lag := "-"
 		if m.Lag != nil {
-			row[6] = strconv.FormatUint(m.GetLag(), 10) // LAG
+			lag = strconv.FormatUint(m.GetLag(), 10)
 		}
+		heard := "-"
 		if m.GetLastContact() != nil {
-			row[7] = duration.HumanDuration(m.GetLastContact().AsDuration()) // HEARD
+			heard = duration.HumanDuration(m.GetLastContact().AsDuration())
 		}
-		rows = append(rows, row)
+		rows = append(rows, []string{m.GetNode(), strings.Join(m.GetRoles(), ","), orDash(m.GetAddress()), m.GetState(), leaderMark, orDash(m.GetJournal()), lag, heard, orDash(m.GetVersion())})
 	}
 	if err := output.Table(w, rows); err != nil {
 		return err

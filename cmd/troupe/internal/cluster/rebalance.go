@@ -137,7 +137,8 @@ func (r rebalancer) run(ctx context.Context, request rebalance.Request) error {
 
 // await prints the moves of a run as they end, and returns its final report.
 func (r rebalancer) await(ctx context.Context, request rebalance.Request) (report *rebalance.Report, err error) {
-	printed, lastReportAt := 0, time.Now()
+	printed := 0
+	lastReportAt := time.Now()
 	err = wait.PollUntilContextCancel(ctx, 100*time.Millisecond, false, func(ctx context.Context) (bool, error) {
 		m, err := r.configMaps.Get(ctx, rebalance.Name, metav1.GetOptions{})
 		overdue := time.Since(lastReportAt) > rebalanceResponseTimeout
@@ -145,11 +146,12 @@ func (r rebalancer) await(ctx context.Context, request rebalance.Request) (repor
 			if overdue || apierrors.IsNotFound(err) {
 				return false, err
 			}
-			return false, nil
+			return false, nil // the API may be briefly unavailable, so keep polling
 		}
 		report = rebalance.ReportOf(m)
 		if report != nil && report.ID == request.ID {
-			for lastReportAt = time.Now(); printed < len(report.Moves); printed++ {
+			lastReportAt = time.Now()
+			for ; printed < len(report.Moves); printed++ {
 				r.printMove(report.Moves[printed], request)
 			}
 			if report.Done {

@@ -54,7 +54,7 @@ func fetchInstallOffer(ctx context.Context, a *connection.Agent) (offer installO
 	switch {
 	case apierrors.IsNotFound(err):
 		return offer, errors.New("the server's version does not offer its programs")
-	case apierrors.IsConflict(err):
+	case apierrors.IsConflict(err): // the body explains why there is no offer
 		return offer, errors.New(strings.TrimSpace(string(body)))
 	case err != nil:
 		return offer, err

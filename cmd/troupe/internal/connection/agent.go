@@ -45,7 +45,7 @@ const socketURL = "http://troupe"
 // Agent is the local or remote agent that a command connects to. It takes the place of kubectl's
 // ConfigFlags.
 type Agent struct {
-	Socket, namespace, timeout string
+	Socket, namespace, timeout string    // --socket, --namespace and --request-timeout
 	Credential                 string    // the kubeconfig file of --credential
 	Node                       string    // gRPC calls are forwarded to this node, if set
 	At                         time.Time // REST requests read the state as of this time, if set
@@ -197,7 +197,8 @@ func (a *Agent) ReverseProxy(path string) (*httputil.ReverseProxy, *url.URL, err
 	if err != nil {
 		return nil, nil, err
 	}
-	c.Proxy, c.DisableCompression = noProxy, true
+	c.Proxy = noProxy
+	c.DisableCompression = true
 	c.NextProtos = []string{"http/1.1"} // HTTP/2 cannot upgrade a connection
 	base, _, err := rest.DefaultServerUrlFor(c)
 	if err != nil {
@@ -260,15 +261,18 @@ func (w webSocketOnly) RoundTrip(r *http.Request) (*http.Response, error) {
 // ToDiscoveryClient implements [genericclioptions.RESTClientGetter].
 func (a *Agent) ToDiscoveryClient() (discovery.CachedDiscoveryInterface, error) {
 	a.discoveryOnce.Do(func() {
-		if a.discoveryErr = a.Check(); a.discoveryErr != nil {
+		a.discoveryErr = a.Check()
+		if a.discoveryErr != nil {
 			return
 		}
 		var c *rest.Config
-		if c, a.discoveryErr = a.ToRESTConfig(); a.discoveryErr != nil {
+		c, a.discoveryErr = a.ToRESTConfig()
+		if a.discoveryErr != nil {
 			return
 		}
 		var d *discovery.DiscoveryClient
-		if d, a.discoveryErr = discovery.NewDiscoveryClientForConfig(c); a.discoveryErr == nil {
+		d, a.discoveryErr = discovery.NewDiscoveryClientForConfig(c)
+		if a.discoveryErr == nil {
 			a.discovery = sortedDiscovery{memory.NewMemCacheClient(d)}
 		}
 	})

@@ -91,9 +91,17 @@ func startProfile(name, path string) (stop func() error, err error) {
 	}
 	switch name {
 	case "cpu":
-		return func() error { pprof.StopCPUProfile(); return file.Close() }, pprof.StartCPUProfile(file)
+		stop = func() error {
+			pprof.StopCPUProfile()
+			return file.Close()
+		}
+		return stop, pprof.StartCPUProfile(file)
 	case "trace":
-		return func() error { trace.Stop(); return file.Close() }, trace.Start(file)
+		stop = func() error {
+			trace.Stop()
+			return file.Close()
+		}
+		return stop, trace.Start(file)
 	case "block":
 		runtime.SetBlockProfileRate(1)
 	case "mutex":

@@ -80,7 +80,8 @@ func authorizationFor(config *rest.Config) (func(context.Context) (string, error
 
 // impersonationHeaders returns the headers that client-go would send.
 func impersonationHeaders(as rest.ImpersonationConfig) (http.Header, error) {
-	response, err := transport.NewImpersonatingRoundTripper(transport.ImpersonationConfig(as), echoRequest{}).RoundTrip(&http.Request{Header: http.Header{}})
+	impersonate := transport.NewImpersonatingRoundTripper(transport.ImpersonationConfig(as), echoRequest{})
+	response, err := impersonate.RoundTrip(&http.Request{Header: http.Header{}})
 	if err != nil {
 		return nil, err
 	}

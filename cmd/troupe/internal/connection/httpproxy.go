@@ -21,11 +21,14 @@ func (p httpProxy) DialContext(ctx context.Context, network, address string) (ne
 	if p.url.Scheme == "https" {
 		dial = new(tls.Dialer).DialContext
 	}
-	conn, err := dial(ctx, network, net.JoinHostPort(p.url.Hostname(), cmp.Or(p.url.Port(), p.url.Scheme)))
+	port := cmp.Or(p.url.Port(), p.url.Scheme) // a scheme is also the name of its default port
+	conn, err := dial(ctx, network, net.JoinHostPort(p.url.Hostname(), port))
 	if err == nil {
 		// Cancellation interrupts the CONNECT request by closing conn. keepOpen returns false in that case.
 		keepOpen := context.AfterFunc(ctx, func() { conn.Close() })
-		if err = p.connect(conn, address); keepOpen() && err == nil {
+		err = p.connect(conn, address)
+		stillOpen := keepOpen()
+		if stillOpen && err == nil {
 			return conn, nil
 		}
 		conn.Close()
@@ -43,7 +46,7 @@ func (p httpProxy) connect(conn net.Conn, address string) error {
 		return err
 	}
 	// The server sends nothing before the client does, so the reader buffers none of its data.
-	// The response's body is the tunnel, which closing the body would read.
+	// The response's body is not closed, because closing it would consume data from the tunnel.
 	response, err := http.ReadResponse(bufio.NewReader(conn), request)
 	if err == nil && response.StatusCode != http.StatusOK {
 		return fmt.Errorf("status %s", response.Status)

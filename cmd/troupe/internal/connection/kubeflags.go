@@ -40,7 +40,9 @@ type kubeFlags struct {
 // register adds the flags to root.
 func (k *kubeFlags) register(root *cobra.Command) {
 	k.global = root.PersistentFlags()
-	flags, cluster, user := k.global, &k.overrides.ClusterInfo, &k.overrides.AuthInfo
+	flags := k.global
+	cluster := &k.overrides.ClusterInfo
+	user := &k.overrides.AuthInfo
 	flags.StringVar(&k.file, "kubeconfig", "", "Kubeconfig file of the cluster to connect to")
 	flags.StringVar(&k.overrides.CurrentContext, "context", "", "Kubeconfig context to use")
 	flags.StringVar(&k.overrides.Context.Cluster, "cluster", "", "Kubeconfig cluster to use")
@@ -107,7 +109,9 @@ func (k *kubeFlags) impersonation() (rest.ImpersonationConfig, error) {
 // loadingRules finds a kubeconfig as kubectl does: file, else KUBECONFIG, else ~/.kube/config.
 func loadingRules(file string) *clientcmd.ClientConfigLoadingRules {
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
-	rules.ExplicitPath, rules.WarnIfAllMissing, rules.MigrationRules = file, false, nil
+	rules.ExplicitPath = file
+	rules.WarnIfAllMissing = false
+	rules.MigrationRules = nil
 	return rules
 }
 
@@ -156,7 +160,8 @@ func (k *kubeFlags) loadContext(rules *clientcmd.ClientConfigLoadingRules) (c ku
 	overrides := k.overrides
 	overrides.AuthInfo.ImpersonateUserExtra = as.Extra
 	client := clientcmd.NewNonInteractiveClientConfig(*raw, c.name, &overrides, rules)
-	if c.config, err = client.ClientConfig(); clientcmd.IsEmptyConfig(err) {
+	c.config, err = client.ClientConfig()
+	if clientcmd.IsEmptyConfig(err) {
 		return c, fmt.Errorf("context %q has no cluster with a server", c.name)
 	} else if err != nil {
 		return c, err

@@ -65,7 +65,9 @@ func newRemote(c kubeContext, failover bool) (*remote, error) {
 		if err := json.Unmarshal(list.Raw, &others); err != nil {
 			return nil, fmt.Errorf("extension %s: want a list of HOST:PORT: %w", sdk.ServersExtension, err)
 		}
-		r.servers = append(r.servers, slices.DeleteFunc(others, func(s string) bool { return s == r.servers[0] })...)
+		primary := r.servers[0]
+		others = slices.DeleteFunc(others, func(s string) bool { return s == primary })
+		r.servers = append(r.servers, others...)
 	}
 	return r, nil
 }
@@ -108,7 +110,8 @@ func (r *remote) connect(ctx context.Context, handshake *tls.Config) (net.Conn, 
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	results, returned := make(chan attempt), make(chan struct{})
+	results := make(chan attempt)
+	returned := make(chan struct{})
 	defer close(returned)
 	try := func(index int) {
 		conn, err := r.connectTo(ctx, r.servers[index], handshake)
@@ -121,7 +124,9 @@ func (r *remote) connect(ctx context.Context, handshake *tls.Config) (net.Conn, 
 		}
 	}
 	var errs []error
-	for first, started := int(r.current.Load()), 0; len(errs) < len(r.servers); {
+	first := int(r.current.Load())
+	started := 0
+	for len(errs) < len(r.servers) {
 		if started < len(r.servers) {
 			go try((first + started) % len(r.servers))
 			started++
@@ -151,7 +156,8 @@ func (r *remote) connectTo(ctx context.Context, address string, handshake *tls.C
 		conn.Close()
 		return nil, fmt.Errorf("TLS handshake with %s: %w", address, err)
 	}
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	stopWatching := context.AfterFunc(ctx, func() { conn.Close() }) // interrupts isReady
+	defer stopWatching()
 	if !r.isReady(secured) {
 		conn.Close()
 		return nil, unreadyServerError(address)
@@ -239,7 +245,8 @@ func (r *remote) selectServer() error {
 // checkVersion requests /version, which every user may read.
 func (r *remote) checkVersion() error {
 	config := rest.CopyConfig(r.context.config)
-	config.Impersonate, config.Proxy = rest.ImpersonationConfig{}, noProxy
+	config.Impersonate = rest.ImpersonationConfig{}
+	config.Proxy = noProxy
 	config.Dial = func(ctx context.Context, _, _ string) (net.Conn, error) { return r.connect(ctx, nil) }
 	client, err := discovery.NewDiscoveryClientForConfig(config)
 	if err != nil {

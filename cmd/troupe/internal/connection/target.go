@@ -70,7 +70,8 @@ func ScopeOf(cmd *cobra.Command) (scope Scope) {
 
 // SetScope records the scope of the command that is about to run.
 func (a *Agent) SetScope(cmd *cobra.Command) error {
-	if a.scope = ScopeOf(cmd); a.scope == HostScope {
+	a.scope = ScopeOf(cmd)
+	if a.scope == HostScope {
 		return a.RestrictToHost(fmt.Sprintf("%q", cmd.CommandPath()))
 	}
 	return nil
@@ -188,7 +189,8 @@ func (a *Agent) remoteTarget(file string) (target, error) {
 	if err := a.configure(c.config); err != nil {
 		return t, err
 	}
-	if t.remote, err = newRemote(c, a.kube.overrides.ClusterInfo.Server == ""); err != nil {
+	failover := a.kube.overrides.ClusterInfo.Server == "" // --server turns it off
+	if t.remote, err = newRemote(c, failover); err != nil {
 		err = fmt.Errorf("kubeconfig context %q: %w", cmp.Or(c.name, "(none)"), err)
 	}
 	return t, err

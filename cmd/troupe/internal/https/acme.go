@@ -28,7 +28,7 @@ var acmeDirectories = map[string]string{
 // them out of the shell's history.
 var acmeFlags = []struct {
 	key   string
-	file  bool
+	file  bool // the flag is --KEY-file, and names a file with the value
 	usage string
 }{
 	{certificate.KeyDirectory, false, "URL of the CA's ACME directory, or letsencrypt or letsencrypt-staging (required)"},
@@ -80,7 +80,8 @@ func newHTTPSACME(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 				certificate.KeyIssuer: string(certificate.ModeACME), certificate.KeyAgreeToTerms: strconv.FormatBool(agree), certificate.KeyNamespaceLimit: strconv.Itoa(limit),
 			}
 			for i, flag := range acmeFlags {
-				if values[flag.key] = flagValues[i]; flag.file && flagValues[i] != "" {
+				values[flag.key] = flagValues[i]
+				if flag.file && flagValues[i] != "" {
 					if values[flag.key], err = readSettingFile(flagValues[i]); err != nil {
 						return fmt.Errorf("--%s-file: %w", flag.key, err)
 					}

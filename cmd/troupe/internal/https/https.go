@@ -87,7 +87,8 @@ func saveHTTPSSettings(ctx context.Context, secrets systemSecrets, out io.Writer
 	if err != nil {
 		return fmt.Errorf("invalid settings: %w", err)
 	}
-	if _, err = secrets.Create(ctx, secret, metav1.CreateOptions{}); apierrors.IsAlreadyExists(err) {
+	_, err = secrets.Create(ctx, secret, metav1.CreateOptions{})
+	if apierrors.IsAlreadyExists(err) {
 		_, err = secrets.Modify(ctx, secret.Name, func(stored *corev1.Secret) error {
 			stored.Data = secret.Data
 			return nil

@@ -186,6 +186,7 @@ func printImageWarning(w io.Writer, warning string) {
 	}
 }
 
+// megabytes formats a byte count, rounded up to whole megabytes.
 func megabytes(n int64) string {
 	return resource.NewScaledQuantity((n+999_999)/1_000_000, resource.Mega).String()
 }

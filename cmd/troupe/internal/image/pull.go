@@ -50,7 +50,8 @@ func newImagePull(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 				if err != nil {
 					return fmt.Errorf("--password-stdin: %w", err)
 				}
-				if password = strings.TrimRight(string(b), "\r\n"); password == "" {
+				password = strings.TrimRight(string(b), "\r\n")
+				if password == "" {
 					return errors.New("--password-stdin: standard input is empty")
 				}
 			}
@@ -78,7 +79,8 @@ func newImagePull(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 					continue
 				}
 				printImageWarning(streams.ErrOut, i.GetWarning())
-				if pulled = append(pulled, i); format == "" {
+				pulled = append(pulled, i)
+				if format == "" {
 					fmt.Fprintf(streams.Out, "pulled %s (%s, %s)\n", image, i.Id, megabytes(i.Size))
 				}
 			}
@@ -113,6 +115,9 @@ func savedCredentials(image string) (username, password string, err error) {
 	return "", "", fmt.Errorf("look up saved credentials for %s: %w; use --username and --password-stdin instead", ref.Context().RegistryStr(), err)
 }
 
+// clearLine moves a terminal's cursor to the start of the line and erases the line.
+const clearLine = "\r\x1b[K"
+
 // pullDisplay shows the progress of a pull: one updating line on a terminal, otherwise a line per layer.
 type pullDisplay struct {
 	out        io.Writer
@@ -123,7 +128,9 @@ type pullDisplay struct {
 }
 
 func (d *pullDisplay) begin(image string) {
-	d.image, d.lastLine, d.layersDone = image, "", 0
+	d.image = image
+	d.lastLine = ""
+	d.layersDone = 0
 	if !d.terminal {
 		fmt.Fprintf(d.out, "pulling %s\n", image)
 	}
@@ -137,16 +144,17 @@ func (d *pullDisplay) update(s *messages.PullStep) {
 	}
 	switch {
 	case d.terminal:
-		fmt.Fprintf(d.out, "\r\x1b[K%s", line) // overwrites the current line
+		fmt.Fprint(d.out, clearLine+line)
 	case s.LayersHere > d.layersDone:
 		fmt.Fprintln(d.out, line)
 	}
-	d.lastLine, d.layersDone = line, s.LayersHere
+	d.lastLine = line
+	d.layersDone = s.LayersHere
 }
 
 // end clears the line.
 func (d *pullDisplay) end() {
 	if d.terminal {
-		fmt.Fprint(d.out, "\r\x1b[K")
+		fmt.Fprint(d.out, clearLine)
 	}
 }

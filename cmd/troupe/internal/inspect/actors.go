@@ -29,7 +29,7 @@ type actorsOptions struct {
 	format               string
 	watch, allNodes, hot bool
 	summary              bool
-	match                string
+	match                string // the PATH argument
 }
 
 // NewActors returns "troupe actors".
@@ -163,7 +163,7 @@ func showActors(ctx context.Context, a *connection.Agent, streams genericiooptio
 	case opts.hot && opts.watch:
 		return errors.New("--hot and --watch cannot be used together; \"troupe top\" shows the busiest actors continuously")
 	case opts.hot:
-		q.Hottest = hotRows
+		q.Hottest = hotRows // list sends q
 	case opts.watch:
 		return watchActors(ctx, list, streams.Out, opts)
 	}
@@ -193,7 +193,8 @@ func withActor(ctx context.Context, a *connection.Agent, name string, f func(*sd
 	}
 	defer c.Close()
 	if node, path, ok := strings.Cut(name, ":"); ok {
-		c, name = c.On(node), path
+		c = c.On(node)
+		name = path
 	}
 	actors, err := c.Actors(ctx)
 	if err != nil {

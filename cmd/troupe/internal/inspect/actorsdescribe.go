@@ -102,7 +102,7 @@ func restartLimit(s *messages.ActorSupervision) string {
 // restartWarning returns a warning if failing a, or failing it once more, terminates the agent.
 func restartWarning(a *messages.Actor) string {
 	s := a.GetSupervision()
-	onlyRetries := a.GetRetryTime() != nil
+	onlyRetries := a.GetRetryTime() != nil // the actor is suspended, so a restart retries it without a new failure
 	switch {
 	case s.GetAtLimit() != messages.ActorLimitAction_ACTOR_LIMIT_ACTION_EXIT || onlyRetries || s.RestartsLeft > 1:
 		return ""
@@ -133,6 +133,7 @@ func containerOfActor(ctx context.Context, c *sdk.Client, a *messages.Actor) (*c
 	namespace, name, _ := strings.Cut(strings.TrimSuffix(worker, uidSuffix), ".")
 	ctx, cancel := context.WithTimeout(ctx, containerLookupTimeout)
 	defer cancel()
+	// Version 0 reads the server's own replica, which works without a leader.
 	p, err := sdk.For[*corev1.Pod](c).Namespace(namespace).Get(ctx, name, metav1.GetOptions{ResourceVersion: "0"})
 	// A pod with another UID is a replacement of the same name.
 	if err != nil || !strings.HasPrefix("."+string(p.UID), uidSuffix) {

@@ -154,7 +154,7 @@ func printHot(w io.Writer, format string, actors []*messages.Actor) error {
 		if i > 0 {
 			fmt.Fprintln(w)
 		}
-		if len(table) == 1 {
+		if len(table) == 1 { // only the header
 			fmt.Fprintf(w, "%s: none\n", list.title)
 			continue
 		}
@@ -203,8 +203,9 @@ func watchActors(ctx context.Context, list func(context.Context) ([]*messages.Ac
 		slices.SortFunc(changed, func(a, b *messages.Actor) int {
 			return cmp.Or(strings.Compare(a.Node, b.Node), strings.Compare(a.Path, b.Path))
 		})
+		machineReadable := opts.format != "" && opts.format != output.Wide
 		switch {
-		case first, opts.format != "" && opts.format != output.Wide && len(changed) > 0:
+		case first, machineReadable && len(changed) > 0:
 			err = printActors(w, opts, changed)
 		default:
 			for _, a := range changed {

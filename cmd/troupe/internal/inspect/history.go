@@ -123,7 +123,8 @@ func (o historyOptions) request(f cmdutil.Factory, args []string, now time.Time)
 	}
 	query := &messages.ListChanges{
 		Key:   &messages.ObjectKey{Resource: mapping.Resource.GroupResource().String(), Name: name},
-		Limit: o.limit, Whole: o.output == output.JSON || o.output == output.YAML,
+		Limit: o.limit,
+		Whole: o.output == output.JSON || o.output == output.YAML, // include the objects before and after each change
 	}
 	switch {
 	case o.allNamespaces && name != "":
@@ -133,23 +134,28 @@ func (o historyOptions) request(f cmdutil.Factory, args []string, now time.Time)
 			return nil, err
 		}
 	}
-	for _, t := range []struct {
-		flag, text string
-		to         **timestamppb.Timestamp
-	}{{"since", o.since, &query.Since}, {"until", o.until, &query.Until}} {
-		if t.text == "" {
-			continue
-		}
-		at, err := kubectl.ParsePastTime(t.text, now)
-		if err != nil {
-			return nil, fmt.Errorf("--%s: %w", t.flag, err)
-		}
-		*t.to = timestamppb.New(at)
+	if query.Since, err = parseTimeFlag("since", o.since, now); err != nil {
+		return nil, err
+	}
+	if query.Until, err = parseTimeFlag("until", o.until, now); err != nil {
+		return nil, err
 	}
 	if query.Since != nil && query.Until != nil && query.Until.AsTime().Before(query.Since.AsTime()) {
 		return nil, fmt.Errorf("--until %s is before --since %s", o.until, o.since)
 	}
 	return query, nil
+}
+
+// parseTimeFlag parses the value of --since or --until. It returns nil if text is empty.
+func parseTimeFlag(flag, text string, now time.Time) (*timestamppb.Timestamp, error) {
+	if text == "" {
+		return nil, nil
+	}
+	at, err := kubectl.ParsePastTime(text, now)
+	if err != nil {
+		return nil, fmt.Errorf("--%s: %w", flag, err)
+	}
+	return timestamppb.New(at), nil
 }
 
 // mappingOf finds a type by any of its names.
@@ -194,10 +200,11 @@ func (o historyOptions) print(w, errOut io.Writer, key *messages.ObjectKey, hist
 	}
 	for _, c := range slices.Backward(history.Changes) {
 		for i, change := range o.describeChange(c) {
-			row := []string{formatLocalTime(c.Time), formatAuthor(c.Author), c.Key.Name, change}
+			object := c.Key.Name
 			if key.Namespace == "" && c.Key.Namespace != "" {
-				row[2] = c.Key.Namespace + "/" + row[2]
+				object = c.Key.Namespace + "/" + object
 			}
+			row := []string{formatLocalTime(c.Time), formatAuthor(c.Author), object, change}
 			if i > 0 { // a further field of the same change
 				row = []string{"", "", "", change}
 			}
@@ -211,7 +218,8 @@ func (o historyOptions) print(w, errOut io.Writer, key *messages.ObjectKey, hist
 		return err
 	}
 	if history.Before != 0 { // there is another page
-		fmt.Fprintf(errOut, "There are older changes: raise --limit, or use --until %q to see them.\n", history.Changes[len(history.Changes)-1].Time.AsTime().Local().Format(time.DateTime))
+		oldest := history.Changes[len(history.Changes)-1]
+		fmt.Fprintf(errOut, "There are older changes: raise --limit, or use --until %q to see them.\n", formatLocalTime(oldest.Time))
 	}
 	return nil
 }

@@ -43,7 +43,8 @@ func specChanges(ctx context.Context, list func(context.Context, *messages.ListC
 		if page.Before == 0 || len(all) == wanted {
 			return page, nil, nil
 		}
-		request.Before, request.Limit = page.Before, specPageSize
+		request.Before = page.Before
+		request.Limit = specPageSize
 	}
 	page.Before = 0 // the user continues from stopped instead
 	return page, stopped, nil
@@ -56,8 +57,9 @@ func isStatus(f *messages.FieldChange) bool {
 // withoutStatus removes status fields, and the changes that have no other fields.
 func withoutStatus(changes []*messages.PastChange) (all []*messages.PastChange) {
 	for _, c := range changes {
-		fieldCount := len(c.Fields)
-		if c.Fields = slices.DeleteFunc(c.Fields, isStatus); fieldCount == 0 || len(c.Fields) > 0 {
+		fieldCount := len(c.Fields) // 0 for a creation or a deletion, which is kept
+		c.Fields = slices.DeleteFunc(c.Fields, isStatus)
+		if fieldCount == 0 || len(c.Fields) > 0 {
 			all = append(all, c)
 		}
 	}

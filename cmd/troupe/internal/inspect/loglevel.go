@@ -31,7 +31,7 @@ func NewLogLevel(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 				return err
 			}
 			defer c.Close()
-			level := ""
+			level := "" // an empty level only queries the current one
 			if len(args) > 0 {
 				level = args[0]
 			}

@@ -74,7 +74,9 @@ func runOverview(ctx context.Context, a *connection.Agent, streams genericioopti
 	}
 	restricted, err := a.Restricted(ctx) // the user is not a cluster administrator
 	if restricted {
-		if _, err = p.sample(ctx); apierrors.IsForbidden(err) {
+		// A trial sample shows whether the user can read the whole cluster. If not, show one namespace.
+		_, err = p.sample(ctx)
+		if apierrors.IsForbidden(err) {
 			p.namespace, _, err = a.ToRawKubeConfigLoader().Namespace()
 		}
 	}
@@ -157,7 +159,10 @@ func (p *topPage) run(ctx context.Context, in, out *os.File) error {
 			p.refreshErr = nil
 		case p.refreshErr = <-failed:
 		case key, ok := <-keys:
-			if !ok || p.handleKey(key) {
+			if !ok {
+				return nil
+			}
+			if quit := p.handleKey(key); quit {
 				return nil
 			}
 		}
@@ -310,10 +315,16 @@ func (p *topPage) draw(sample topSample, width, height int) []string {
 		maxRows = max(1, (height-nodeLines-1-3*2)/3)
 	}
 	lines := []string{title}
-	for _, part := range []struct {
+	parts := []struct {
 		rows     [][]string
 		maxShown int
-	}{{p.nodeRows(sample), max(maxRows, height/3)}, {pods, maxRows}, {actors, maxRows}, {warnings, maxRows}} {
+	}{
+		{p.nodeRows(sample), max(maxRows, height/3)},
+		{pods, maxRows},
+		{actors, maxRows},
+		{warnings, maxRows},
+	}
+	for _, part := range parts {
 		if len(part.rows) < 2 { // only the header
 			continue
 		}
@@ -323,7 +334,8 @@ func (p *topPage) draw(sample topSample, width, height int) []string {
 		if height > 0 {
 			table[0] = bold + shorten.Runes(table[0], width) + boldOff
 		}
-		lines = append(append(lines, ""), table...)
+		lines = append(lines, "")
+		lines = append(lines, table...)
 	}
 	for i, line := range lines {
 		if width > 0 && !strings.HasPrefix(line, bold) {
@@ -347,13 +359,18 @@ func (p *topPage) nodeRows(sample topSample) [][]string {
 		if f, ok := sample.forecasts[n.Name]; ok {
 			full = strings.TrimPrefix(f.String(), "full ")
 		}
-		row := []string{n.Name, state, "<unknown>", "", "<unknown>", "", full}
-		if used != nil {
-			row[2], row[4] = strconv.FormatInt(used.Cpu().MilliValue(), 10)+"m", forecast.Bytes(used.Memory().Value())
-			row[3] = percent(used.Cpu().MilliValue(), n.Status.Capacity.Cpu().MilliValue())
-			row[5] = percent(used.Memory().Value(), n.Status.Capacity.Memory().Value())
+		if used == nil {
+			rows = append(rows, []string{n.Name, state, "<unknown>", "", "<unknown>", "", full})
+			continue
 		}
-		rows = append(rows, row)
+		milliCPU := used.Cpu().MilliValue()
+		memory := used.Memory().Value()
+		rows = append(rows, []string{
+			n.Name, state,
+			strconv.FormatInt(milliCPU, 10) + "m", percent(milliCPU, n.Status.Capacity.Cpu().MilliValue()),
+			forecast.Bytes(memory), percent(memory, n.Status.Capacity.Memory().Value()),
+			full,
+		})
 	}
 	return rows
 }
@@ -368,7 +385,8 @@ func percent(part, whole int64) string {
 func (p *topPage) podRows(sample topSample) [][]string {
 	used := func(m v1beta1.PodMetrics) (cpu, memory int64) {
 		for _, c := range m.Containers {
-			cpu, memory = cpu+c.Usage.Cpu().MilliValue(), memory+c.Usage.Memory().Value()
+			cpu += c.Usage.Cpu().MilliValue()
+			memory += c.Usage.Memory().Value()
 		}
 		return cpu, memory
 	}

@@ -235,7 +235,8 @@ func spansByParent(spans []*messages.Span, shown func(*messages.Span) bool) map[
 		for ancestor != nil && !shown(ancestor) {
 			ancestor = byID[string(ancestor.Parent)]
 		}
-		children[string(ancestor.GetSpan())] = append(children[string(ancestor.GetSpan())], s)
+		parentID := string(ancestor.GetSpan()) // empty if no ancestor is shown
+		children[parentID] = append(children[parentID], s)
 	}
 	for _, siblings := range children {
 		slices.SortStableFunc(siblings, func(a, b *messages.Span) int { return a.Begin.AsTime().Compare(b.Begin.AsTime()) })

@@ -83,7 +83,7 @@ func NewWhy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOS
 				return err
 			}
 			var reasons []*messages.Reason
-			complete := true
+			complete := true // false if some objects or nodes were not examined
 			switch {
 			case connection != nil:
 				connection.Namespace = namespace
@@ -91,8 +91,9 @@ func NewWhy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOS
 					err = printConnection(streams.Out, format, reasons)
 				}
 			case cluster:
-				reasons = make([]*messages.Reason, 1)
-				if reasons[0], err = c.WhyCluster(cmd.Context()); err == nil {
+				var reason *messages.Reason
+				if reason, err = c.WhyCluster(cmd.Context()); err == nil {
+					reasons = []*messages.Reason{reason}
 					err = printReasons(streams.Out, format, reasons)
 				}
 			case len(args) > 0:
@@ -105,7 +106,8 @@ func NewWhy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOS
 				}
 				var list *messages.ReasonList
 				if list, err = c.Waiting(cmd.Context(), namespace); err == nil {
-					reasons, complete = list.Reasons, list.More == 0 && list.UnobservedNodes == 0
+					reasons = list.Reasons
+					complete = list.More == 0 && list.UnobservedNodes == 0
 					err = printList(streams, format, namespace, list)
 				}
 			}
@@ -143,7 +145,8 @@ func whyAll(ctx context.Context, c *sdk.Client, f cmdutil.Factory, namespace str
 
 // printList prints a line for each object of a list. An empty namespace stands for all.
 func printList(streams genericiooptions.IOStreams, format, namespace string, list *messages.ReasonList) error {
-	in, allNamespaces := " in namespace "+namespace, namespace == ""
+	in := " in namespace " + namespace
+	allNamespaces := namespace == ""
 	if allNamespaces {
 		in = ""
 	}

@@ -47,9 +47,11 @@ func printConnection(w io.Writer, format string, steps []*messages.Reason) error
 		switch step.State {
 		case messages.ReasonState_REASON_STATE_DONE:
 		case messages.ReasonState_REASON_STATE_SILENT: // the step could not be checked
-			mark, verdict = "unknown", "The first step that cannot be checked is: "+step.Name+"."
+			mark = "unknown"
+			verdict = "The first step that cannot be checked is: " + step.Name + "."
 		default:
-			mark, verdict = "FAILS", "The first step that fails is: "+step.Name+"."
+			mark = "FAILS"
+			verdict = "The first step that fails is: " + step.Name + "."
 		}
 		writeWrapped(&b, fmt.Sprintf("%-8s", mark), "            ", step.Name+": "+step.Text)
 		for _, cause := range step.Causes {

@@ -129,7 +129,8 @@ func (d *recordingValidator) ValidateBytes(data []byte) error {
 // documentsToRetry returns the documents whose CRDs the first pass applied, and the errors of that pass that
 // have another cause.
 func (d *recordingValidator) documentsToRetry(firstPass []*resource.Info, firstPassErr error) (retryDocs []document, otherErrs []error) {
-	definedByCRD, alreadyServed := map[schema.GroupKind]bool{}, map[schema.GroupVersionKind]bool{}
+	definedByCRD := map[schema.GroupKind]bool{}
+	alreadyServed := map[schema.GroupVersionKind]bool{}
 	for _, info := range firstPass {
 		alreadyServed[info.Mapping.GroupVersionKind] = true
 		u, ok := info.Object.(*unstructured.Unstructured)
@@ -141,7 +142,7 @@ func (d *recordingValidator) documentsToRetry(firstPass []*resource.Info, firstP
 		definedByCRD[schema.GroupKind{Group: group, Kind: kind}] = true
 	}
 	errs := []error{firstPassErr}
-	if all := utilerrors.Aggregate(nil); errors.As(firstPassErr, &all) {
+	if all, ok := errors.AsType[utilerrors.Aggregate](firstPassErr); ok {
 		errs = utilerrors.Flatten(all).Errors()
 	}
 	otherErrs = slices.DeleteFunc(errs, func(err error) bool {
@@ -156,7 +157,7 @@ var crdResource = schema.GroupResource{Group: "apiextensions.k8s.io", Resource: 
 
 // waitForKinds reports whether discovery lists the kinds of all docs within discoveryTimeout.
 func waitForKinds(kinds meta.RESTMapper, docs []document) bool {
-	return wait.PollUntilContextTimeout(context.Background(), discoveryInterval, discoveryTimeout, true, func(context.Context) (bool, error) {
+	allServed := func(context.Context) (bool, error) {
 		meta.MaybeResetRESTMapper(kinds)
 		for _, d := range docs {
 			if _, err := kinds.RESTMapping(d.kind.GroupKind(), d.kind.Version); meta.IsNoMatchError(err) {
@@ -166,5 +167,8 @@ func waitForKinds(kinds meta.RESTMapper, docs []document) bool {
 			}
 		}
 		return true, nil
-	}) == nil
+	}
+	const immediate = true
+	err := wait.PollUntilContextTimeout(context.Background(), discoveryInterval, discoveryTimeout, immediate, allServed)
+	return err == nil
 }

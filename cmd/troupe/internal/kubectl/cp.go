@@ -30,7 +30,8 @@ func NewCp(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command
 		cmdutil.CheckErr(o.Validate())
 		c := &tarExecutor{readerDone: make(chan struct{}), result: make(chan error, 1)}
 		o.Executor = c
-		cmdutil.CheckErr(c.wait(o.Run()))
+		localErr := o.Run()
+		cmdutil.CheckErr(c.wait(localErr))
 	}
 	return cmd
 }

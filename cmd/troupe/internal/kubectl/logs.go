@@ -23,7 +23,8 @@ follows the pods that a workload creates later, until you interrupt it.`
 // NewLogs is kubectl's logs command, which also reads deleted pods and follows a workload across rollouts.
 func NewLogs(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
 	// kubectl's constructor hides its options, so the flags are bound again to options of our own.
-	upstream, o := logs.NewCmdLogs(f, streams), logs.NewLogsOptions(streams)
+	upstream := logs.NewCmdLogs(f, streams)
+	o := logs.NewLogsOptions(streams)
 	var deleted bool
 	cmd := &cobra.Command{
 		Use: upstream.Use, DisableFlagsInUseLine: true, Short: upstream.Short, Long: upstream.Long + logsHelp, Example: upstream.Example, ValidArgsFunction: upstream.ValidArgsFunction,
@@ -92,7 +93,8 @@ func printDeletedLogs(ctx context.Context, pods corev1client.PodInterface, name 
 		names, _ := list.Raw()
 		containers = strings.Fields(string(names))
 	}
-	for _, options.Container = range containers {
+	for _, container := range containers {
+		options.Container = container
 		out := o.Out
 		if o.Prefix {
 			out = prefixedLines{logPrefix(name, options.Container), out}

@@ -69,9 +69,11 @@ func followWorkload(cmd *cobra.Command, client kubernetes.Interface, o *logs.Log
 	if cmd.Flags().Changed("max-log-requests") {
 		w.maxStreams = o.MaxFollowConcurrency
 	}
-	informer := cache.NewSharedInformer(cache.NewFilteredListWatchFromClient(client.CoreV1().RESTClient(), "pods", namespace, func(list *metav1.ListOptions) {
+	listWatch := cache.NewFilteredListWatchFromClient(client.CoreV1().RESTClient(), "pods", namespace, func(list *metav1.ListOptions) {
 		list.LabelSelector = selector.String()
-	}), &corev1.Pod{}, 0)
+	})
+	const noResync = 0
+	informer := cache.NewSharedInformer(listWatch, &corev1.Pod{}, noResync)
 	if err := informer.SetWatchErrorHandler(func(_ *cache.Reflector, err error) {
 		if apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) {
 			fail(err)
@@ -109,7 +111,8 @@ func (w *workloadLogs) replace(ctx context.Context, old, pod *corev1.Pod) {
 func (w *workloadLogs) update(ctx context.Context, pod *corev1.Pod, initial bool) {
 	selected := ""
 	if !w.options.AllContainers {
-		c, err := podcmd.FindOrDefaultContainerByName(pod, w.options.Container, true, io.Discard)
+		const quiet = true
+		c, err := podcmd.FindOrDefaultContainerByName(pod, w.options.Container, quiet, io.Discard)
 		if err != nil {
 			if initial {
 				w.fail(err)
@@ -136,7 +139,9 @@ func (w *workloadLogs) update(ctx context.Context, pod *corev1.Pod, initial bool
 			if initial {
 				c.request = *w.options.Options.(*corev1.PodLogOptions)
 			}
-			c.request.Container, c.request.Follow, c.request.Timestamps = status.Name, true, true
+			c.request.Container = status.Name
+			c.request.Follow = true
+			c.request.Timestamps = true
 			w.followers[key] = c
 			go c.follow(ctx)
 		}
@@ -208,7 +213,8 @@ func (c *containerLog) follow(ctx context.Context) {
 		case <-retry:
 		}
 		previousErr := err
-		switch err = c.read(ctx, false); {
+		err = c.read(ctx, false)
+		switch {
 		case apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err):
 			c.fail(err)
 		case previousErr == nil && !apierrors.IsNotFound(err) && ctx.Err() == nil: // warn once per outage
@@ -220,7 +226,9 @@ func (c *containerLog) follow(ctx context.Context) {
 // read prints the lines that follow the last printed one.
 func (c *containerLog) read(ctx context.Context, deleted bool) error {
 	if !c.lastTime.IsZero() {
-		c.request.TailLines, c.request.SinceSeconds, c.request.SinceTime = nil, nil, &metav1.Time{Time: c.lastTime}
+		c.request.TailLines = nil
+		c.request.SinceSeconds = nil
+		c.request.SinceTime = &metav1.Time{Time: c.lastTime}
 	}
 	request := c.pods.GetLogs(c.pod, &c.request)
 	if deleted {
@@ -246,9 +254,12 @@ func (c *containerLog) Write(line []byte) (int, error) {
 	case at.Before(c.lastTime) && c.receivedAtLastTime == 0: // the response has not reached the last printed line
 		return len(line), nil
 	case !at.Equal(c.lastTime):
-		c.lastTime, c.printedAtLastTime, c.receivedAtLastTime = at, 0, 0
+		c.lastTime = at
+		c.printedAtLastTime = 0
+		c.receivedAtLastTime = 0
 	}
-	if c.receivedAtLastTime++; c.receivedAtLastTime <= c.printedAtLastTime {
+	c.receivedAtLastTime++
+	if c.receivedAtLastTime <= c.printedAtLastTime {
 		return len(line), nil
 	}
 	c.printedAtLastTime++

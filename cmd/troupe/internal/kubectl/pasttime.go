@@ -56,12 +56,13 @@ func parseDuration(text string) (time.Duration, bool) {
 	if m == nil || text == "" {
 		return 0, false
 	}
-	days, _ := strconv.Atoi(m[1])
+	daysText, restText := m[1], m[2]
+	days, _ := strconv.Atoi(daysText) // 0 if there are no days
 	d := time.Duration(days) * 24 * time.Hour
-	if m[2] == "" {
+	if restText == "" {
 		return d, true
 	}
-	rest, err := time.ParseDuration(m[2])
+	rest, err := time.ParseDuration(restText)
 	return d + rest, err == nil
 }
 

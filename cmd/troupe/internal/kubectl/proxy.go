@@ -90,7 +90,8 @@ func ProxyHandler(a *connection.Agent, flag func(name string) string) (http.Hand
 	}
 	static := http.StripPrefix(staticPrefix, http.FileServer(http.Dir(dir)))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		isAPI, isFile := strings.HasPrefix(r.URL.Path, apiPrefix), dir != "" && strings.HasPrefix(r.URL.Path, staticPrefix)
+		isAPI := strings.HasPrefix(r.URL.Path, apiPrefix)
+		isFile := dir != "" && strings.HasPrefix(r.URL.Path, staticPrefix)
 		switch { // the longer prefix wins
 		case isFile && (!isAPI || len(staticPrefix) > len(apiPrefix)):
 			static.ServeHTTP(w, r)

@@ -37,7 +37,8 @@ func (u *rollingUpdate) roll(ctx context.Context, oldName, nextName string) erro
 	}
 	fmt.Fprintf(u.out, "Scaling up %s from %d to %d, scaling down %s from %d to 0 (keep %d pods available, don't exceed %d pods)\n",
 		nextName, *next.Spec.Replicas, desired, oldName, *old.Spec.Replicas, desired, desired+1)
-	for deadline := time.Now().Add(u.timeout); *next.Spec.Replicas != desired || *old.Spec.Replicas != 0; {
+	deadline := time.Now().Add(u.timeout)
+	for *next.Spec.Replicas != desired || *old.Spec.Replicas != 0 {
 		moved := false
 		if n := scaleUpTarget(*old.Spec.Replicas, *next.Spec.Replicas, desired); n != *next.Spec.Replicas {
 			moved = true
@@ -83,7 +84,8 @@ func scaleUpTarget(old, next, desired int32) int32 {
 	if old == 0 || next > desired {
 		return desired
 	}
-	return max(next, min(desired, desired+1-old))
+	allowed := desired + 1 - old // together, the controllers may have one pod more than desired
+	return max(next, min(desired, allowed))
 }
 
 // scaleDownTarget returns the replicas that the old controller needs to keep desired pods available.

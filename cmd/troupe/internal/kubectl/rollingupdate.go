@@ -39,7 +39,7 @@ const (
 type rollingUpdate struct {
 	file, image, container, pullPolicy, labelKey string
 	rollback                                     bool
-	period, interval, timeout                    time.Duration
+	period, interval, timeout                    time.Duration // --update-period, --poll-interval and --timeout
 
 	controllers sdk.Objects[*corev1.ReplicationController]
 	pods        sdk.Objects[*corev1.Pod]
@@ -175,7 +175,8 @@ func (u *rollingUpdate) run(ctx context.Context, oldName, newName string, wanted
 	}
 	var next *corev1.ReplicationController
 	if name != "" {
-		if next, err = u.controllers.Get(ctx, name, metav1.GetOptions{}); errors.Is(err, sdk.ErrNotFound) {
+		next, err = u.controllers.Get(ctx, name, metav1.GetOptions{})
+		if errors.Is(err, sdk.ErrNotFound) {
 			next, err = nil, nil
 		}
 		if err != nil {
@@ -272,7 +273,8 @@ func (u *rollingUpdate) withImage(old, next *corev1.ReplicationController, name 
 	if rc.Name == "" {
 		rc.Name = old.Name + "-" + hash
 	}
-	rc.Spec.Selector[u.labelKey], rc.Spec.Template.Labels[u.labelKey] = hash, hash
+	rc.Spec.Selector[u.labelKey] = hash
+	rc.Spec.Template.Labels[u.labelKey] = hash
 	return rc, nil
 }
 

@@ -21,7 +21,8 @@ func readAttrs(path string) (map[string]string, error) {
 	if n, err := unix.Llistxattr(path, nil); n == 0 || errors.Is(err, unix.ENOTSUP) {
 		return nil, nil
 	}
-	buffer, attrs := make([]byte, attrMax), map[string]string{}
+	buffer := make([]byte, attrMax)
+	attrs := map[string]string{}
 	n, err := unix.Llistxattr(path, buffer)
 	if err != nil {
 		return nil, &fs.PathError{Op: "list the attributes of", Path: path, Err: err}

@@ -130,19 +130,22 @@ func (x *extractor) create(ctx context.Context, r *volumetar.Reader, e volumetar
 		if e.Path != "." {
 			err = os.Mkdir(name, 0o700)
 		}
-		x.created[e.Path], x.directories = true, append(x.directories, e)
+		x.created[e.Path] = true
+		x.directories = append(x.directories, e)
 		return err
 	case volumetar.HardLink:
 		return x.link(e.Target, name)
 	case volumetar.File:
 		err = x.writeFile(ctx, r, name, e.Size)
 	case volumetar.Symlink:
-		if err = os.Symlink(e.Target, name); err != nil && runtime.GOOS == "windows" {
+		err = os.Symlink(e.Target, name)
+		if err != nil && runtime.GOOS == "windows" {
 			x.warnings.Add("symbolic links were skipped, because they need Developer Mode"+archiveHint, e.Path)
 			return nil
 		}
-	default:
-		if err = makeFIFO(name); errors.Is(err, errors.ErrUnsupported) {
+	default: // a named pipe
+		err = makeFIFO(name)
+		if errors.Is(err, errors.ErrUnsupported) {
 			x.warnings.Add("named pipes were skipped"+archiveHint, e.Path)
 			return nil
 		}
@@ -169,7 +172,12 @@ func (x *extractor) writeFile(ctx context.Context, r *volumetar.Reader, name str
 	if err != nil {
 		return err
 	}
-	return errors.Join(r.Extract(ctx, f, size, func(n int) error { x.progress(n); return nil }), f.Close())
+	reportProgress := func(n int) error {
+		x.progress(n)
+		return nil
+	}
+	err = r.Extract(ctx, f, size, reportProgress)
+	return errors.Join(err, f.Close())
 }
 
 func (x *extractor) setMetadata(name string, e volumetar.Entry) {
@@ -186,7 +194,8 @@ func (x *extractor) setMetadata(name string, e volumetar.Entry) {
 	if e.Type != volumetar.Symlink {
 		err = os.Chmod(name, e.FileMode())
 	}
-	if errors.Join(err, setModified(name, e)) != nil || runtime.GOOS == "windows" {
+	timeErr := setModified(name, e)
+	if err != nil || timeErr != nil || runtime.GOOS == "windows" {
 		x.warnings.Add("modes or times were not kept"+archiveHint, e.Path)
 	}
 }

@@ -51,7 +51,8 @@ func Scan(ctx context.Context, dir string, warnings *volumetar.Warnings) (*Direc
 	if metadataWarning != "" {
 		warnings.Add(metadataWarning, dir)
 	}
-	d, firstNames := &Directory{root: root, warnings: warnings}, map[inode]string{}
+	d := &Directory{root: root, warnings: warnings}
+	firstNames := map[inode]string{}
 	err = filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
 		if err = errors.Join(err, ctx.Err()); err != nil {
 			return err
@@ -64,12 +65,16 @@ func Scan(ctx context.Context, dir string, warnings *volumetar.Warnings) (*Direc
 		e, err := entryOf(root, path, info, s)
 		if e.Type == volumetar.File && s.linked {
 			if first, ok := firstNames[s.inode]; ok {
-				e.Type, e.Target, e.Attrs, s.stored = volumetar.HardLink, first, nil, 0
+				e.Type = volumetar.HardLink
+				e.Target = first
+				e.Attrs = nil
+				s.stored = 0
 			} else {
 				firstNames[s.inode] = e.Path
 			}
 		}
-		if d.Bytes += headerSize; e.Type == volumetar.File {
+		d.Bytes += headerSize
+		if e.Type == volumetar.File {
 			d.Bytes += s.stored
 		}
 		d.files = append(d.files, file{e, s.inode})

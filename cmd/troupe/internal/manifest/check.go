@@ -72,12 +72,13 @@ func NewCheck(streams genericiooptions.IOStreams) *cobra.Command {
 			}
 			fatalWarnings := report.Count(checkreport.Warned) > 0 && cmdutil.GetFlagBool(cmd, "warnings-as-errors")
 			if err == nil && (report.Count(checkreport.Rejected) > 0 || fatalWarnings) {
-				cmdutil.CheckErr(utilexec.CodeExitError{Err: errors.New(""), Code: exitFindings})
+				cmdutil.CheckErr(utilexec.CodeExitError{Err: errors.New(""), Code: exitFindings}) // exits without a message
 			}
 			return err
 		},
 	}
-	flags, defaults := cmd.Flags(), config.Default()
+	flags := cmd.Flags()
+	defaults := config.Default()
 	flags.StringSliceVarP(&files.Filenames, "filename", "f", nil, `File, directory or URL to check, or "-" for standard input; repeatable`)
 	flags.StringVarP(&files.Kustomize, "kustomize", "k", "", "Kustomization directory to check, instead of -f")
 	flags.BoolVarP(&files.Recursive, "recursive", "R", false, "Also read the subdirectories of a directory")
@@ -113,7 +114,7 @@ func check(cmd *cobra.Command, files resource.FilenameOptions, stdin io.Reader) 
 	}
 	trouped.Stdin = bytes.NewReader(request)
 	printed, err := trouped.Output()
-	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && len(exit.Stderr) > 0 {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && len(exit.Stderr) > 0 {
 		if bytes.Contains(exit.Stderr, []byte("takes flags only")) { // the error of a trouped without this subcommand
 			return nil, fmt.Errorf("%s is older than this CLI, and cannot check manifests: upgrade it", trouped.Path)
 		}

@@ -38,10 +38,12 @@ func read(files resource.FilenameOptions, stdin io.Reader) (documents []checkrep
 			files.Filenames = append(files.Filenames, name)
 		default:
 			piped[source] = text
-			builder.Stream(transform.NewReader(bytes.NewReader(text), unicode.BOMOverride(unicode.UTF8.NewDecoder())), source)
+			decoder := unicode.BOMOverride(unicode.UTF8.NewDecoder()) // also accepts UTF-16 with a byte order mark
+			builder.Stream(transform.NewReader(bytes.NewReader(text), decoder), source)
 		}
 	}
-	result := builder.FilenameParam(false, &files).Flatten().Do()
+	const enforceNamespace = false
+	result := builder.FilenameParam(enforceNamespace, &files).Flatten().Do()
 	if err := result.Err(); err != nil {
 		return nil, nil, err
 	}

@@ -138,11 +138,14 @@ func (f *AgentFlags) completeForStart(socket string) error {
 // agent, such as --consul without --cluster. It resolves only the directories and the socket,
 // and reports whether an agent runs there.
 func (f *AgentFlags) completeForRunningAgent() bool {
-	if given := f.config; given.Complete() == nil { // the error was not about their combination
+	trial := f.config            // a copy, because Complete modifies it
+	if trial.Complete() == nil { // the flags are valid together, so the caller's error has another cause
 		return false
 	}
 	located := config.Default()
-	located.DataDir, located.RunDir, located.Socket = f.config.DataDir, f.config.RunDir, f.config.Socket
+	located.DataDir = f.config.DataDir
+	located.RunDir = f.config.RunDir
+	located.Socket = f.config.Socket
 	if located.Complete() != nil {
 		return false
 	}
@@ -155,7 +158,9 @@ func (f *AgentFlags) completeForRunningAgent() bool {
 
 // args returns the arguments for trouped.
 func (f *AgentFlags) args() []string {
-	return append([]string{"--socket=" + f.config.Socket}, changedFlags(f.flags).withoutUnset(".").args()...)
+	const workDir = "." // against which a relative --config is resolved
+	given := changedFlags(f.flags).withoutUnset(workDir)
+	return append([]string{"--socket=" + f.config.Socket}, given.args()...)
 }
 
 // explicitSocket returns the socket from --socket or TROUPE_SOCKET, or "" if neither is set.

@@ -19,7 +19,8 @@ import (
 // discoveryStatus returns the running agent's view of Consul. The CLI does not query Consul
 // itself, because the agent can have other credentials in its environment.
 func discoveryStatus(ctx context.Context, dirs agentdirs.Dirs, socket string) (d doctor.Discovery) {
-	if d.Consul, d.Err = consulAddress(dirs); d.Consul != "" {
+	d.Consul, d.Err = consulAddress(dirs)
+	if d.Consul != "" {
 		d.Failure, d.Err = consulFailure(ctx, socket)
 	}
 	return d

@@ -69,9 +69,10 @@ func NewDoctor(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 		_, _ = runningAgent(starting, s.Dirs) // Examine reports any problem
 		cancel()
 		// doctor.Machine probes this host, and calls Ask for the status of the running agent.
-		findings := doctor.Examine(cmd.Context(), doctor.Machine{Ask: func(ctx context.Context, s doctor.Subject) (out doctor.Agent, err error) {
+		host := doctor.Machine{Ask: func(ctx context.Context, s doctor.Subject) (doctor.Agent, error) {
 			return agentStatus(ctx, a, s)
-		}}, s)
+		}}
+		findings := doctor.Examine(cmd.Context(), host, s)
 		if err := printFindings(streams.Out, format, findings); err != nil {
 			return err
 		}
@@ -108,7 +109,8 @@ func (f *AgentFlags) doctorSubject() doctor.Subject {
 		return cmp.Or(recorded, given)
 	}
 	s.Domain = setting("cluster-domain", c.ClusterDomain, saved.ClusterDomain)
-	s.CNIConfDir, s.CNIBinDir = setting("cni-conf-dir", c.CNI.ConfDir, saved.CNIConfDir), setting("cni-bin-dir", c.CNI.BinDir, saved.CNIBinDir)
+	s.CNIConfDir = setting("cni-conf-dir", c.CNI.ConfDir, saved.CNIConfDir)
+	s.CNIBinDir = setting("cni-bin-dir", c.CNI.BinDir, saved.CNIBinDir)
 	s.CNIChain = setting("cni-chain", c.CNI.Chain, saved.CNIChain)
 	running := config.Values{}
 	_ = running.Read(s.Dirs.RunningConfig()) // missing if no agent has run since the boot
@@ -161,7 +163,8 @@ func agentStatus(ctx context.Context, a *connection.Agent, s doctor.Subject) (ou
 		return out, err
 	}
 	ready, message := nodeReadiness(node)
-	if out.Ready = ready; !ready {
+	out.Ready = ready
+	if !ready {
 		out.NotReady = message
 	}
 	return out, nil

@@ -108,7 +108,8 @@ func (f *volumeFlags) add(cmd *cobra.Command) {
 
 // applyVolumeFlags fails, listing the PVCs, if a purge would delete volumes and neither flag is set.
 func (d *takedown) applyVolumeFlags(f volumeFlags) error {
-	if d.agent.KeepVolumes = f.keep; f.keep || f.delete {
+	d.agent.KeepVolumes = f.keep
+	if f.keep || f.delete {
 		return nil
 	}
 	var list strings.Builder

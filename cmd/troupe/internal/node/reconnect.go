@@ -37,8 +37,9 @@ func NewReconnect(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 				return errors.New("specify the new IP address of a server")
 			}
 			for _, server := range servers {
-				_, notIP := netip.ParseAddr(server)
-				if _, err := netip.ParseAddrPort(server); err != nil && notIP != nil {
+				_, ipErr := netip.ParseAddr(server)
+				_, ipPortErr := netip.ParseAddrPort(server)
+				if ipErr != nil && ipPortErr != nil {
 					return fmt.Errorf("invalid address %q: specify IP or IP:PORT", server)
 				}
 			}
@@ -49,7 +50,7 @@ func NewReconnect(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 			if !dirs.IsMember() {
 				return fmt.Errorf("found no member of a multi-node cluster in %s: run this command as root on a node, or specify --data-dir", dirs.Data)
 			}
-			running, err := dirs.Taken()
+			running, err := dirs.Taken() // a running agent holds the data directory's lock
 			if err == nil {
 				err = dirs.RequestReconnect(agentdirs.Reconnect{Servers: servers, Force: force})
 			}

@@ -66,7 +66,7 @@ func RunOffline(ctx context.Context, f *AgentFlags, streams genericiooptions.IOS
 	c := exec.CommandContext(ctx, trouped, append(f.args(), args...)...)
 	c.Stdout, c.Stderr = streams.Out, streams.ErrOut
 	err = c.Run()
-	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && exit.Exited() {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
 		return cmdutil.ErrExit // trouped has printed the reason
 	}
 	return err
@@ -93,7 +93,7 @@ func IsStopped(cmd *cobra.Command, a *connection.Agent, f *AgentFlags) (bool, er
 		a.Socket = f.config.Socket
 	}
 	dirs := f.config.Dirs()
-	running, err := dirs.Taken()
+	running, err := dirs.Taken() // a running agent holds the data directory's lock
 	stopped := !running && (dirsGiven || exists(dirs.Lockfile()))
 	if err == nil && (dirsGiven || stopped) {
 		err = a.RestrictToHost("a restore to the agent's directories")

@@ -112,7 +112,8 @@ func NewUp(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Comma
 	cmd.Flags().BoolVar(&u.restart, "restart", true, "With --detach: restart the agent if it exits for any reason other than \"troupe down\" or \"troupe leave\"")
 	cmd.Flags().DurationVar(&u.wait, "wait", time.Minute, "With --detach: maximum time to wait for the node to become Ready")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if u.join = strings.TrimSpace(u.join); u.join == "" && cmd.Flags().Changed("join") {
+		u.join = strings.TrimSpace(u.join)
+		if u.join == "" && cmd.Flags().Changed("join") {
 			return errors.New("--join is empty: pass a token from \"troupe token create\", or omit --join to create a new cluster")
 		}
 		err := u.run(cmd)
@@ -134,7 +135,8 @@ func NewUp(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Comma
 // run applies the flags to a running agent, or starts one: as the systemd service, detached, or in the
 // foreground. In the foreground, trouped replaces this process.
 func (u *upCommand) run(cmd *cobra.Command) (err error) {
-	f, socket := u.flags, explicitSocket(cmd, u.agent)
+	f := u.flags
+	socket := explicitSocket(cmd, u.agent)
 	given := changedFlags(f.flags)
 	serviceCompatible := u.detach && u.restart && socket == ""
 	useService := serviceCompatible && u.flagsTargetService(given) && serviceInstalled(cmd.Context())
@@ -146,15 +148,19 @@ func (u *upCommand) run(cmd *cobra.Command) (err error) {
 	}
 	// Flags that are invalid alone may be valid together with those of a running agent.
 	flagsErr := f.completeForStart(socket)
-	if flagsErr != nil && !(u.detach && f.completeForRunningAgent()) {
-		return flagsErr
+	if flagsErr != nil {
+		updatesRunningAgent := u.detach && f.completeForRunningAgent()
+		if !updatesRunningAgent {
+			return flagsErr
+		}
 	}
 	if u.join != "" {
 		if err := os.Setenv(agentdirs.JoinToken, u.join); err != nil { // other users can read arguments, but not the environment
 			return err
 		}
 	}
-	u.dirs, u.agent.Socket = f.config.Dirs(), f.config.Socket
+	u.dirs = f.config.Dirs()
+	u.agent.Socket = f.config.Socket
 	if u.trouped, err = findAgent(); err != nil {
 		return err
 	}
@@ -163,16 +169,17 @@ func (u *upCommand) run(cmd *cobra.Command) (err error) {
 	}
 	ctx, cancel := u.withWait(cmd.Context())
 	defer cancel()
-	if pid, err := runningAgent(ctx, u.dirs); err != nil {
+	switch pid, err := runningAgent(ctx, u.dirs); {
+	case err != nil:
 		return err
-	} else if pid != 0 && u.detach {
+	case pid != 0 && u.detach:
 		return u.update(ctx, pid, given)
-	} else if flagsErr != nil { // the agent has just exited
+	case flagsErr != nil: // the agent has just exited
 		return flagsErr
-	} else if pid != 0 {
+	case pid != 0:
 		return fmt.Errorf("an agent with the run directory %s is already running as process %d: stop it with \"troupe down\", or choose other directories", u.dirs.Run, pid)
 	}
-	// Two agents would keep undoing each other's Service rules.
+	// Two agents would keep undoing each other's Service rules. If the cluster DNS responds, one is running.
 	services, _ := f.config.ServiceRanges()
 	dnsServed := doctor.Served(ctx, doctor.Machine{}, services, f.config.ClusterDomain)
 	if pid, err := runningAgent(ctx, u.dirs); err != nil {
@@ -186,7 +193,9 @@ func (u *upCommand) run(cmd *cobra.Command) (err error) {
 	case useService:
 		return u.startService(ctx, given)
 	case !u.detach:
-		return fmt.Errorf("run %s: %w", u.trouped, syscall.Exec(u.trouped, append([]string{u.trouped}, args...), os.Environ()))
+		argv := append([]string{u.trouped}, args...)
+		execErr := syscall.Exec(u.trouped, argv, os.Environ()) // returns only if it fails
+		return fmt.Errorf("run %s: %w", u.trouped, execErr)
 	case u.restart:
 		args = append(args, "--restart")
 	}
@@ -202,7 +211,7 @@ func (u *upCommand) withWait(ctx context.Context) (context.Context, context.Canc
 // install.sh takes all flags that do not select another agent's files. A service from a deb or rpm
 // package takes only the flags of a node that joins without Consul: other flags start a separate agent.
 func (u *upCommand) flagsTargetService(given flagValues) bool {
-	if given["config"]+given["data-dir"]+given["run-dir"] != "" {
+	if given["config"] != "" || given["data-dir"] != "" || given["run-dir"] != "" {
 		return false
 	}
 	joinsByToken := u.join != "" && given["cluster"] == ""
@@ -403,9 +412,14 @@ func waitReady(ctx context.Context, a *connection.Agent, dirs agentdirs.Dirs) (s
 		return startedNode{}, err
 	}
 	defer agentClient.Close()
-	var missingCNISince time.Time // when the node first reported a missing CNI configuration
+	var (
+		name            string    // of the node; empty until the agent responds
+		message         string    // the last known reason why the node is not Ready
+		connected       bool      // the agent's /readyz succeeds
+		missingCNISince time.Time // when the node first reported a missing CNI configuration
+	)
 	// Each pass learns the node's name if needed, checks the agent's /readyz, and then checks the Node.
-	for name, message, connected := "", "", false; ; {
+	for {
 		if reason, err := dirs.Removed(); reason != "" || err != nil {
 			return startedNode{}, cmp.Or[error](err, removedError(reason))
 		}
@@ -428,11 +442,16 @@ func waitReady(ctx context.Context, a *connection.Agent, dirs agentdirs.Dirs) (s
 				case err != nil || pid != 0 && ready:
 					return startedNode{name: name}, err
 				case pid != 0 && clusternet.AwaitsPlugin(n):
-					if message, missingCNISince = reason, cmp.Or(missingCNISince, time.Now()); time.Since(missingCNISince) >= pluginWait {
+					message = reason
+					if missingCNISince.IsZero() {
+						missingCNISince = time.Now()
+					}
+					if time.Since(missingCNISince) >= pluginWait {
 						return startedNode{name: name, missingCNI: reason}, nil
 					}
 				case pid != 0:
-					if message = reason; isBlocked(ctx, message) {
+					message = reason
+					if isBlocked(ctx, message) {
 						return startedNode{}, notReadyError{node: name, message: message}
 					}
 				}

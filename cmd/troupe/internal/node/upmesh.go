@@ -27,7 +27,8 @@ func (u *upCommand) applyWireGuard(cmd *cobra.Command) error {
 	}
 	defer c.Close()
 	if !u.flags.config.WireGuard.Enabled {
-		if s, err := c.Mesh(cmd.Context(), false); err == nil && s.GetPhase() != "Off" {
+		const withPaths = false
+		if s, err := c.Mesh(cmd.Context(), withPaths); err == nil && s.GetPhase() != "Off" {
 			fmt.Fprintln(u.ErrOut, `Warning: the cluster still uses WireGuard: to turn it off, run "troupe wireguard off"`)
 		}
 		return nil

@@ -119,7 +119,8 @@ func readSecretValue(path string, from io.Reader) (string, error) {
 		defer f.Close()
 		from = f
 	}
-	data, err := io.ReadAll(io.LimitReader(transform.NewReader(from, unicode.BOMOverride(transform.Nop)), limit+1)) // Windows also saves UTF-16
+	decoded := transform.NewReader(from, unicode.BOMOverride(transform.Nop)) // Windows also saves UTF-16
+	data, err := io.ReadAll(io.LimitReader(decoded, limit+1))
 	value := strings.TrimSpace(string(data))
 	if err == nil && (value == "" || len(data) > limit) {
 		err = errors.New("the input is empty or larger than 16 KiB")

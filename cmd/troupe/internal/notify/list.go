@@ -55,9 +55,13 @@ func newList(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 // destinationRow returns a row of "troupe notify ls". OPEN counts the unresolved problems, and PENDING
 // the messages that have not been delivered. Delivered and Resolved are Unix times, or 0 for not yet.
 func destinationRow(d notify.Destination, state troupev1.NotifierSpec) []string {
-	status, lastMessage, open, pending := "Untested", none, 0, 0
+	status := "Untested"
+	lastMessage := none
+	open := 0
+	pending := 0
 	if state.Delivered != 0 {
-		status, lastMessage = "Working", duration.HumanDuration(time.Since(time.Unix(state.Delivered, 0)))+" ago"
+		status = "Working"
+		lastMessage = duration.HumanDuration(time.Since(time.Unix(state.Delivered, 0))) + " ago"
 	}
 	if state.Error != "" {
 		status = "Failing"
@@ -72,7 +76,7 @@ func destinationRow(d notify.Destination, state troupev1.NotifierSpec) []string 
 		if incident.Resolved == 0 {
 			open++
 		} else {
-			pending++
+			pending++ // the message that the problem is over
 		}
 	}
 	return []string{d.Name, d.Format, d.MinSeverity, status, strconv.Itoa(open), strconv.Itoa(pending), lastMessage, cmp.Or(state.Error, none)}

@@ -105,7 +105,7 @@ func (c client) deliveryStates(ctx context.Context) (map[string]troupev1.Notifie
 	case apierrors.IsForbidden(err):
 		return nil, errors.New("access to notification destinations is forbidden: it requires the ClusterRole cluster-admin and a connection to a server node")
 	case err != nil:
-		return nil, result.Error()
+		return nil, result.Error() // unlike err, it has the server's message
 	}
 	var list troupev1.List[troupev1.NotifierSpec]
 	if err := json.Unmarshal(data, &list); err != nil {

@@ -73,6 +73,7 @@ func Table(w io.Writer, rows [][]string) error {
 
 // BinarySize formats n bytes as a rounded quantity, such as 1.2Gi.
 func BinarySize(n int64) string {
+	// "1.2 GiB" becomes "1.2Gi", and "1.0 GiB" becomes "1Gi".
 	return strings.NewReplacer(".0 ", "", " ", "", "B", "").Replace(humanize.IBytes(uint64(n)))
 }
 

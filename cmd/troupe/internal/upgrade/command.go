@@ -17,7 +17,8 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 )
 
-// The limits of a node's trial. The agent enforces them too, but only after the release is staged.
+// The limits of a trial, in which a node runs the new release and rolls back unless it becomes healthy.
+// The agent enforces them too, but only after the release is uploaded.
 const (
 	minTimeout = 5 * time.Second
 	maxTrial   = 270 * time.Second
@@ -58,7 +59,8 @@ func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 				return err
 			}
 			defer r.close()
-			if err = u.run(ctx, r); err != nil && ctx.Err() != nil {
+			err = u.run(ctx, r)
+			if err != nil && ctx.Err() != nil {
 				return errors.New("interrupted: a node that is restarting finishes or rolls back by itself; run the command again to continue")
 			}
 			return err

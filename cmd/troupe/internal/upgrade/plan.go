@@ -39,8 +39,8 @@ type action int
 const (
 	upToDate action = iota
 	restart         // the command upgrades it
-	byHand
-	blocked // it is unreachable or unhealthy
+	byHand          // an administrator must upgrade it
+	blocked         // it is unreachable or unhealthy
 )
 
 // step is what the upgrade does with one node.
@@ -67,7 +67,8 @@ func newPlan(nodes []node, r *release) (p plan, err error) {
 }
 
 func stepFor(n node, r *release) (step, error) {
-	s, installed := step{node: n}, n.installation
+	s := step{node: n}
+	installed := n.installation
 	s.archive = r.archives[installed.GetArchitecture()]
 	switch {
 	case errors.Is(n.err, errors.ErrUnsupported):
@@ -75,6 +76,7 @@ func stepFor(n node, r *release) (step, error) {
 	case n.err != nil:
 		s.action, s.advice = blocked, fmt.Sprintf("it does not respond (%v): start it, or remove it from the cluster", n.err)
 	case runsRelease(installed, r):
+		s.action = upToDate
 	case installed.GetMethod() != messages.Installation_SCRIPT:
 		s.action, s.advice = byHand, manualCommand(installed, r)
 	case s.archive == nil:

@@ -65,7 +65,8 @@ func openRelease(ctx context.Context, source string) (*release, error) {
 		return nil, fmt.Errorf("%w; specify a directory or base URL with the files of \"make dist\"", err)
 	}
 	defer body.Close()
-	text, err := io.ReadAll(transform.NewReader(io.LimitReader(body, maxChecksums), unicode.BOMOverride(transform.Nop)))
+	decoded := transform.NewReader(io.LimitReader(body, maxChecksums), unicode.BOMOverride(transform.Nop)) // Windows also saves UTF-16
+	text, err := io.ReadAll(decoded)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", r.location(checksumsFile), err)
 	}
@@ -78,13 +79,18 @@ func (r *release) parseChecksums(text string) error {
 		if entry == nil {
 			continue
 		}
-		r.files[entry[2]] = true
-		if name := archiveName.FindStringSubmatch(entry[2]); name != nil {
-			if r.version != "" && r.version != name[1] {
-				return fmt.Errorf("%s lists the versions %s and %s: keep one release in each directory", r.location(checksumsFile), r.version, name[1])
-			}
-			r.version, r.archives[name[2]] = name[1], &archive{name: entry[2], checksum: strings.ToLower(entry[1])}
+		checksum, file := entry[1], entry[2]
+		r.files[file] = true
+		parts := archiveName.FindStringSubmatch(file)
+		if parts == nil {
+			continue
 		}
+		version, architecture := parts[1], parts[2]
+		if r.version != "" && r.version != version {
+			return fmt.Errorf("%s lists the versions %s and %s: keep one release in each directory", r.location(checksumsFile), r.version, version)
+		}
+		r.version = version
+		r.archives[architecture] = &archive{name: file, checksum: strings.ToLower(checksum)}
 	}
 	if r.version == "" {
 		return fmt.Errorf("%s lists no file troupe_VERSION_linux_ARCH.tar.gz: specify a release that \"make dist\" has built with the formats archive and installer", r.location(checksumsFile))
@@ -114,7 +120,8 @@ func (r *release) open(ctx context.Context, name string) (io.ReadCloser, error) 
 	if err != nil {
 		return nil, errors.Join(err, body.Close())
 	}
-	if body.body = response.Body; response.StatusCode != http.StatusOK {
+	body.body = response.Body
+	if response.StatusCode != http.StatusOK {
 		return nil, errors.Join(fmt.Errorf("get %s: %s", r.location(name), response.Status), body.Close())
 	}
 	return body, nil
@@ -130,7 +137,8 @@ func (r *release) fetch(ctx context.Context, a *archive) (err error) {
 		return err
 	}
 	defer from.Close()
-	hash, path := sha256.New(), r.location(a.name)
+	hash := sha256.New()
+	path := r.location(a.name)
 	to := io.Writer(hash)
 	if r.base != nil {
 		file, err := r.createDownload(a.name)
@@ -138,7 +146,8 @@ func (r *release) fetch(ctx context.Context, a *archive) (err error) {
 			return err
 		}
 		defer file.Close()
-		to, path = io.MultiWriter(hash, file), file.Name()
+		to = io.MultiWriter(hash, file)
+		path = file.Name()
 	}
 	switch n, err := io.Copy(to, io.LimitReader(from, maxArchive+1)); {
 	case err != nil:
@@ -171,7 +180,7 @@ func (r *release) close() {
 // has the commit's short hash in its version, and its programs have Go's pseudo-version.
 func (r *release) isVersion(reported string) bool {
 	if commit := commitVersion.FindStringSubmatch(r.version); commit != nil && reported != "v"+r.version {
-		hash := reported[strings.LastIndex(reported, "-")+1:]
+		hash := reported[strings.LastIndex(reported, "-")+1:] // a pseudo-version ends in 12 digits of the hash
 		return len(hash) == 12 && (strings.HasPrefix(hash, commit[1]) || strings.HasPrefix(commit[1], hash))
 	}
 	return reported == "v"+r.version

@@ -28,7 +28,8 @@ func (w *watchedBody) Read(p []byte) (int, error) {
 }
 
 func (w *watchedBody) Close() (err error) {
-	if w.stalled.Stop(); w.body != nil {
+	w.stalled.Stop()
+	if w.body != nil {
 		err = w.body.Close()
 	}
 	w.cancel(nil)

@@ -176,7 +176,7 @@ func (u *upgrader) stage(ctx context.Context, s step) error {
 // nextStep returns the index of the step to take. Before a server's restart, it waits until all servers
 // are healthy, and selects the leader last, which may have changed.
 func (u *upgrader) nextStep(ctx context.Context, steps []step) (index int, err error) {
-	if steps[0].role == worker {
+	if steps[0].role == worker { // servers are sorted first, so only workers remain
 		return 0, nil
 	}
 	err = poll(ctx, recoveryTimeout, func() error {
@@ -196,7 +196,8 @@ func (u *upgrader) nextStep(ctx context.Context, steps []step) (index int, err e
 				leaderName = n.name
 			}
 		}
-		index = max(0, slices.IndexFunc(steps, func(s step) bool { return s.role != worker && s.name != leaderName }))
+		firstFollower := slices.IndexFunc(steps, func(s step) bool { return s.role != worker && s.name != leaderName })
+		index = max(0, firstFollower) // without a follower, the first step is the leader's
 		return nil
 	})
 	return index, err
@@ -231,7 +232,8 @@ func (u *upgrader) upgradeNode(ctx context.Context, s step, r *release) error {
 // awaitTrial returns the node's installation once it has no trial running.
 func (u *upgrader) awaitTrial(ctx context.Context, node string) (i *messages.Installation, err error) {
 	err = poll(ctx, u.timeout+u.minReady+recoveryTimeout, func() (err error) {
-		if i, err = u.cluster.installation(ctx, node); err == nil && i.GetTrial().GetState() == messages.Trial_RUNNING {
+		i, err = u.cluster.installation(ctx, node)
+		if err == nil && i.GetTrial().GetState() == messages.Trial_RUNNING {
 			return errors.New(cmp.Or(i.GetProblem(), "its upgrade is still in progress"))
 		}
 		return err

@@ -59,7 +59,7 @@ type volumeDrain struct {
 // drain moves the volumes of controlled pods first, so that each pod stops only once. Pods without
 // a controller hold their volumes until evictPods has deleted them.
 func (d *volumeDrain) drain(cmd *cobra.Command, f cmdutil.Factory, args []string, evictPods func()) (err error) {
-	if (len(args) == 0) == (cmdutil.GetFlagString(cmd, "selector") == "") {
+	if (len(args) == 0) == (cmdutil.GetFlagString(cmd, "selector") == "") { // both or neither
 		return cmdutil.UsageErrorf(cmd, "specify either a node or --selector")
 	}
 	ctx := cmd.Context()
@@ -87,12 +87,12 @@ func (d *volumeDrain) drain(cmd *cobra.Command, f cmdutil.Factory, args []string
 			return err
 		}
 	}
-	for _, node := range d.sources {
-		if len(groups) == 0 || d.dryRun() {
-			break
-		}
-		if err := drain.RunCordonOrUncordon(d.helper, node, true); err != nil {
-			return err
+	if len(groups) > 0 && !d.dryRun() {
+		const cordon = true
+		for _, node := range d.sources {
+			if err := drain.RunCordonOrUncordon(d.helper, node, cordon); err != nil {
+				return err
+			}
 		}
 	}
 	var usedByBarePods []*volumeGroup
@@ -105,7 +105,7 @@ func (d *volumeDrain) drain(cmd *cobra.Command, f cmdutil.Factory, args []string
 	}
 	evictPods()
 	for _, g := range usedByBarePods {
-		g.pods = nil
+		g.pods = nil // evictPods has deleted them
 		if err := d.move(ctx, g); err != nil {
 			return err
 		}
@@ -182,17 +182,19 @@ func (d *volumeDrain) move(ctx context.Context, g *volumeGroup) error {
 	if err := d.awaitBudgets(ctx, g.pods); err != nil {
 		return err
 	}
-	claim := g.volumes[0].Spec.ClaimRef
+	claim := g.volumes[0].Spec.ClaimRef // MoveVolume also moves the group's other volumes
 	var failures error
 	for _, target := range targets {
 		moved, err := d.client.MoveVolume(ctx, claim.Namespace, claim.Name, sdk.MoveOptions{Node: target, OnResult: func(r *sdk.VolumeResult) {
 			fmt.Fprintf(d.Out, "PVC %s/%s moved to %s: %s\n", claim.Namespace, r.Claim, r.Node, formatTransfer(r.Sent, r.Duration))
 		}})
-		if d.volumesPerNode[target] += len(moved); err == nil {
+		d.volumesPerNode[target] += len(moved)
+		if err == nil {
 			return nil
 		}
-		if failures = errors.Join(failures, fmt.Errorf("to node %s: %w", target, err)); len(moved) > 0 || ctx.Err() != nil {
-			break
+		failures = errors.Join(failures, fmt.Errorf("to node %s: %w", target, err))
+		if len(moved) > 0 || ctx.Err() != nil {
+			break // after a partial move, another target would split the group
 		}
 	}
 	return fmt.Errorf("cannot move PVC %s/%s, and node %s stays cordoned:\n%w", claim.Namespace, claim.Name, g.volumes[0].status.Node, failures)

@@ -41,7 +41,8 @@ func (d *volumeDrain) findVolumes(ctx context.Context) (groups []*volumeGroup, e
 	if err != nil {
 		return nil, err
 	}
-	d.namespace, d.volumesPerNode = metav1.NamespaceAll, map[string]int{}
+	d.namespace = metav1.NamespaceAll
+	d.volumesPerNode = map[string]int{}
 	users, err := d.podsByPVC(ctx)
 	if err != nil {
 		return nil, err
@@ -63,7 +64,8 @@ func (d *volumeDrain) findVolumes(ctx context.Context) (groups []*volumeGroup, e
 		case undrainedPod >= 0:
 			fmt.Fprintf(d.ErrOut, "Warning: PVC %s stays, because pod %s is not drained\n", persistent.ClaimOf(pv.PersistentVolume), g.pods[undrainedPod].Name)
 		default:
-			if g.podsToPlace = g.pods; len(g.pods) == 0 {
+			g.podsToPlace = g.pods
+			if len(g.pods) == 0 {
 				if g.podsToPlace, err = d.futurePods(ctx, pv.Spec.ClaimRef); err != nil {
 					return nil, err
 				}
@@ -91,17 +93,20 @@ func (d *volumeDrain) futurePods(ctx context.Context, claim *corev1.ObjectRefere
 // podsUsing returns a pod for each template that mounts the PVC, directly or through a volumeClaimTemplate.
 func podsUsing(claim string, sets []appsv1.StatefulSet, deployments []appsv1.Deployment) (pods []*corev1.Pod) {
 	add := func(t corev1.PodTemplateSpec, generated bool) {
-		if generated || slices.ContainsFunc(t.Spec.Volumes, func(v corev1.Volume) bool {
+		mountsClaim := func(v corev1.Volume) bool {
 			return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim
-		}) {
+		}
+		if generated || slices.ContainsFunc(t.Spec.Volumes, mountsClaim) {
 			pods = append(pods, &corev1.Pod{ObjectMeta: t.ObjectMeta, Spec: t.Spec})
 		}
 	}
 	for _, s := range sets {
-		add(s.Spec.Template, slices.ContainsFunc(s.Spec.VolumeClaimTemplates, func(t corev1.PersistentVolumeClaim) bool {
+		// A StatefulSet names its PVCs TEMPLATE-SET-ORDINAL.
+		generated := slices.ContainsFunc(s.Spec.VolumeClaimTemplates, func(t corev1.PersistentVolumeClaim) bool {
 			ordinal, ok := strings.CutPrefix(claim, t.Name+"-"+s.Name+"-")
 			return ok && strings.Trim(ordinal, "0123456789") == ""
-		}))
+		})
+		add(s.Spec.Template, generated)
 	}
 	for _, d := range deployments {
 		add(d.Spec.Template, false)
@@ -133,7 +138,7 @@ func (g *volumeGroup) collect(claim string, pending map[string]managedVolume, us
 // rankTargets returns the nodes on which g's pods can run, best first: by fewest pods of the same
 // controllers, then the node with a standby copy, then by fewest volumes.
 func (d *volumeDrain) rankTargets(ctx context.Context, g *volumeGroup) (names []string, err error) {
-	var neighbours []*corev1.Pod
+	var neighbours []*corev1.Pod // the namespace's pods that the drain leaves in place
 	first := g.volumes[0]
 	for pod, err := range sdk.For[*corev1.Pod](d.client).Namespace(first.Spec.ClaimRef.Namespace).All(ctx, metav1.ListOptions{}) {
 		if err != nil {
@@ -152,9 +157,10 @@ func (d *volumeDrain) rankTargets(ctx context.Context, g *volumeGroup) (names []
 		}
 	}
 	for _, node := range d.targets {
-		if !slices.ContainsFunc(g.podsToPlace, func(pod *corev1.Pod) bool {
+		cannotRunHere := func(pod *corev1.Pod) bool {
 			return !admits(node, pod) || violatesAntiAffinity(pod, node, neighbours, d.targets)
-		}) {
+		}
+		if !slices.ContainsFunc(g.podsToPlace, cannotRunHere) {
 			names = append(names, node.Name)
 		}
 	}
@@ -176,9 +182,9 @@ func (d *volumeDrain) rankTargets(ctx context.Context, g *volumeGroup) (names []
 
 // admits checks pod's node selector, node affinity and tolerations. The move itself checks resources.
 func admits(node *corev1.Node, pod *corev1.Pod) bool {
-	_, tainted := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), node.Spec.Taints, pod.Spec.Tolerations, func(t *corev1.Taint) bool {
-		return t.Effect != corev1.TaintEffectPreferNoSchedule
-	}, false)
+	const comparisonOperators = false // tolerations with Lt and Gt
+	blocksScheduling := func(t *corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule }
+	_, tainted := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), node.Spec.Taints, pod.Spec.Tolerations, blocksScheduling, comparisonOperators)
 	matches, _ := nodeaffinity.GetRequiredNodeAffinity(pod).Match(node)
 	return matches && !tainted
 }
@@ -191,12 +197,16 @@ func violatesAntiAffinity(pod *corev1.Pod, node *corev1.Node, neighbours []*core
 	for _, term := range pod.Spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution {
 		selector, err := metav1.LabelSelectorAsSelector(term.LabelSelector)
 		domain, labelled := node.Labels[term.TopologyKey]
-		if err == nil && labelled && slices.ContainsFunc(neighbours, func(other *corev1.Pod) bool {
-			return selector.Matches(labels.Set(other.Labels)) && slices.ContainsFunc(nodes, func(n *corev1.Node) bool {
+		if err != nil || !labelled {
+			continue
+		}
+		for _, other := range neighbours {
+			hostsOtherInDomain := func(n *corev1.Node) bool {
 				return n.Name == other.Spec.NodeName && n.Labels[term.TopologyKey] == domain
-			})
-		}) {
-			return true
+			}
+			if selector.Matches(labels.Set(other.Labels)) && slices.ContainsFunc(nodes, hostsOtherInDomain) {
+				return true
+			}
 		}
 	}
 	return false

@@ -90,7 +90,8 @@ func (v *volumes) destination(ctx context.Context, dest string, bar *progress, w
 	case slices.Contains([]string{".gz", ".bz2", ".xz", ".zst", ".zip", ".7z"}, extension):
 		return nil, fmt.Errorf("%s: only .tar, .tar.gz and .tgz files are supported: export to - and pipe that into a compressor", dest)
 	}
-	return func(archive io.Reader) error { return localfiles.Extract(ctx, dest, archive, bar.add, warnings) }, localfiles.CheckEmpty(dest)
+	save = func(archive io.Reader) error { return localfiles.Extract(ctx, dest, archive, bar.add, warnings) }
+	return save, localfiles.CheckEmpty(dest)
 }
 
 func copyArchive(out io.Writer, archive io.Reader, bar *progress) error {

@@ -63,7 +63,8 @@ func (v *volumes) newImport() *cobra.Command {
 		}
 		began := time.Now()
 		result, err := v.client.ImportVolume(ctx, v.namespace, claim, archive, o)
-		if bar.end(); errors.Is(err, sdk.ErrNoAgent) {
+		bar.end()
+		if errors.Is(err, sdk.ErrNoAgent) {
 			return fmt.Errorf("%w; the volume is unchanged, unless the PVC has a new Imported event", err)
 		} else if err != nil {
 			return err
@@ -189,15 +190,18 @@ var otherFormats = map[string]string{"xz": "\xfd7zXZ\x00", "zstd": "\x28\xb5\x2f
 func decompress(name string, source io.Reader) (_ io.Reader, err error) {
 	buffered := bufio.NewReader(source)
 	source = buffered
-	if magic, _ := buffered.Peek(3); string(magic) == "\x1f\x8b\x08" { // a read error is returned again below
+	const gzipMagic = "\x1f\x8b\x08"
+	head, _ := buffered.Peek(len(gzipMagic)) // a read error is returned again below
+	isGzip := string(head) == gzipMagic
+	if isGzip {
 		source, err = gzip.NewReader(buffered)
 	}
 	for format, magic := range otherFormats {
-		if start, _ := buffered.Peek(len(magic)); err == nil && source == buffered && string(start) == magic {
+		if start, _ := buffered.Peek(len(magic)); !isGzip && string(start) == magic {
 			return nil, fmt.Errorf("%s has the format %s: unpack it, or pipe the uncompressed tar archive into the command", name, format)
 		}
 	}
-	var start bytes.Buffer
+	var start bytes.Buffer // what the check consumes, which the returned reader replays
 	if err == nil {
 		_, err = volumetar.NewReader(io.TeeReader(source, &start), &volumetar.Warnings{}).Next()
 	}

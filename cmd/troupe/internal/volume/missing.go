@@ -72,7 +72,8 @@ func (n nodeDisks) has(at persistent.Place) bool {
 
 // checkNoNewerData fails if the cluster may have data of o that is newer than a backup.
 func (n nodeDisks) checkNoNewerData(o managedVolume, all []managedVolume) error {
-	s, pvcArgs := o.status, "-n "+o.Spec.ClaimRef.Namespace+" "+o.Spec.ClaimRef.Name
+	s := o.status
+	pvcArgs := "-n " + o.Spec.ClaimRef.Namespace + " " + o.Spec.ClaimRef.Name
 	if list, member := n[s.Node]; member && list == nil {
 		return fmt.Errorf("its node %s is unreachable: \"troupe why pvc %s\" lists the options", s.Node, pvcArgs)
 	}
@@ -131,10 +132,15 @@ func (v *volumes) restoreNewest(ctx context.Context, o managedVolume, r sdk.Rest
 	var listErr error
 	for _, name := range slices.Compact(names) {
 		backups, err := v.client.VolumeBackups(ctx, claim.Namespace, claim.Name, name)
-		all := backups.Items
 		listErr = errors.Join(listErr, err)
-		if n := len(all); n > 0 && (newest == nil || all[n-1].Moment.AsTime().After(newest.Moment.AsTime())) {
-			newest, r.Repository, r.Backup = all[n-1], name, all[n-1].Id
+		if len(backups.Items) == 0 {
+			continue
+		}
+		last := backups.Items[len(backups.Items)-1] // the list is oldest first
+		if newest == nil || last.Moment.AsTime().After(newest.Moment.AsTime()) {
+			newest = last
+			r.Repository = name
+			r.Backup = last.Id
 		}
 	}
 	switch {

@@ -39,7 +39,8 @@ func (v *volumes) newRestore() *cobra.Command {
 		}
 		return err
 	})
-	missing, restoreOne := cmd.Flags().Bool("missing", false, "Restore every PVC, in all namespaces, whose node has left the cluster or no longer has its data"), cmd.RunE
+	missing := cmd.Flags().Bool("missing", false, "Restore every PVC, in all namespaces, whose node has left the cluster or no longer has its data")
+	restoreOne := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !*missing {
 			return restoreOne(cmd, args)
@@ -47,7 +48,8 @@ func (v *volumes) newRestore() *cobra.Command {
 		if len(args) > 0 || o.Backup != "" || o.Of != "" {
 			return errors.New("--missing restores the newest backup of each PVC: it takes no PVC, --backup or --of")
 		}
-		return v.run(func(ctx context.Context, _ []string) error { return v.restoreMissing(ctx, o.Repository, o.Node) })(cmd, nil)
+		restoreAll := v.run(func(ctx context.Context, _ []string) error { return v.restoreMissing(ctx, o.Repository, o.Node) })
+		return restoreAll(cmd, nil)
 	}
 	cmd.Flags().StringVar(&o.Backup, "backup", "", "ID of the backup to restore, or a prefix of it (default the latest backup)")
 	cmd.Flags().StringVar(&o.Of, "of", "", "Restore a backup of this other PVC, given as [NAMESPACE/]NAME")

@@ -121,5 +121,6 @@ func (v *volumes) warnAboutPVC(namespace, claim, warning string) {
 
 // formatTransfer returns text such as "120 MB in 1.2s, 100 MB/s".
 func formatTransfer(n int64, took time.Duration) string {
-	return fmt.Sprintf("%s in %s, %s/s", humanize.Bytes(uint64(n)), took.Round(time.Millisecond), humanize.Bytes(uint64(float64(n)/max(took.Seconds(), 0.001))))
+	bytesPerSecond := float64(n) / max(took.Seconds(), 0.001) // avoids a division by zero
+	return fmt.Sprintf("%s in %s, %s/s", humanize.Bytes(uint64(n)), took.Round(time.Millisecond), humanize.Bytes(uint64(bytesPerSecond)))
 }

@@ -36,7 +36,8 @@ func printStatus(w io.Writer, s *messages.MeshStatus) error {
 
 // PrintPaths prints one row for each pair of nodes, or two if its ends disagree.
 func PrintPaths(w io.Writer, s *messages.MeshStatus) error {
-	rows, printed := [][]string{{"FROM", "TO", "PATH", "ENDPOINT", "HANDSHAKE", "ROUND-TRIP"}}, map[[2]string]string{}
+	rows := [][]string{{"FROM", "TO", "PATH", "ENDPOINT", "HANDSHAKE", "ROUND-TRIP"}}
+	printed := map[[2]string]string{} // the PATH column, by FROM and TO
 	for _, n := range s.GetNodes() {
 		for _, p := range n.GetPaths() {
 			kind, endpoint := kindText(p), p.GetEndpoint()
@@ -44,14 +45,16 @@ func PrintPaths(w io.Writer, s *messages.MeshStatus) error {
 				continue
 			}
 			printed[[2]string{n.GetNode(), p.GetPeer()}] = kind
-			row := []string{n.GetNode(), p.GetPeer(), kind, cmp.Or(endpoint, strings.Join(p.GetCandidates(), ","), "-"), "-", "-"}
+			handshake := "-"
 			if p.GetHandshakeAge() != nil {
-				row[4] = duration.HumanDuration(p.GetHandshakeAge().AsDuration())
+				handshake = duration.HumanDuration(p.GetHandshakeAge().AsDuration())
 			}
+			roundTrip := "-"
 			if p.GetRoundTrip() != nil {
-				row[5] = mesh.RoundTripText(p.GetRoundTrip().AsDuration())
+				roundTrip = mesh.RoundTripText(p.GetRoundTrip().AsDuration())
 			}
-			rows = append(rows, row)
+			addresses := cmp.Or(endpoint, strings.Join(p.GetCandidates(), ","), "-")
+			rows = append(rows, []string{n.GetNode(), p.GetPeer(), kind, addresses, handshake, roundTrip})
 		}
 	}
 	return output.Table(w, rows)
