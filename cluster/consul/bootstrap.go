@@ -17,8 +17,9 @@ const listingTimeout = 10 * time.Second
 
 // founder is a node that is about to bootstrap the cluster.
 type founder struct {
-	id, node string
-	created  uint64 // Consul's index
+	id      string // of its Consul registration
+	node    string
+	created uint64 // Consul's Raft index at registration; lower is earlier
 }
 
 // configError reports an invalid [Config], such as one with a missing file.
@@ -71,7 +72,8 @@ func Begin(ctx context.Context, c Config) (members []membership.Member, err erro
 	if err != nil {
 		return nil, err
 	}
-	if members = healthyMembers(all.records); len(members) > 0 {
+	members = healthyMembers(all.records)
+	if len(members) > 0 {
 		return members, nil
 	}
 	if first := earliest(all.founders); first.id != a.id() {

@@ -10,7 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 )
 
-// loadCache reads the cached members. There are none before the first start.
+// loadCache reads the members' Consul registrations that saveCache wrote. There are none before the first start.
 func loadCache(file string) (known []record, err error) {
 	if file == "" {
 		return nil, nil

@@ -95,7 +95,9 @@ func newAgentClient(c Config) (a *agentClient, err error) {
 		return nil, err
 	}
 	options := api.DefaultConfig() // reads the environment
-	options.Address, options.Scheme, options.TokenFile = address, "http", c.TokenFile
+	options.Address = address
+	options.Scheme = "http"
+	options.TokenFile = c.TokenFile
 	options.Transport.Proxy = nil // HTTP_PROXY and HTTPS_PROXY are not for cluster traffic
 	if strings.HasPrefix(address, "https://") {
 		if options.Transport.TLSClientConfig, err = c.tls(); err != nil {
@@ -206,10 +208,10 @@ func (a *agentClient) deregister(ctx context.Context) error {
 
 // listing is Consul's response to a query for a cluster's registrations.
 type listing struct {
-	records        []record
-	nextIndex      uint64 // the index for the next blocking query
-	includesSelf   bool   // it includes this node's registration, from any run of the agent
-	filteredByACLs bool   // ACLs have filtered the results
+	records        []record // the members' registrations, healthy or not
+	nextIndex      uint64   // the index for the next blocking query
+	includesSelf   bool     // it includes this node's registration, from any run of the agent
+	filteredByACLs bool     // ACLs have filtered the results
 	founders       []founder
 	movingServers  []string // see metaMoving
 }
@@ -227,7 +229,8 @@ func (a *agentClient) read(ctx context.Context, via backend, index uint64, wait 
 	if via == blockingQuery {
 		options.Near = "_agent" // Consul does not stream a sorted query
 	}
-	entries, meta, err := a.client.Health().Service(a.service(), "", false, options)
+	const anyTag, passingOnly = "", false
+	entries, meta, err := a.client.Health().Service(a.service(), anyTag, passingOnly, options)
 	if err != nil {
 		return listing{}, a.explainDenial(fmt.Errorf("query Consul for the members of cluster %q: %w", a.config.Name, err))
 	}

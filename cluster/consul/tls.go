@@ -18,8 +18,10 @@ func (c Config) tls() (*tls.Config, error) {
 		if err != nil {
 			return nil, fmt.Errorf("read the Consul CA (--consul-ca): %w", err)
 		}
-		if options.CAFile = c.CA; info.IsDir() {
-			options.CAFile, options.CAPath = "", c.CA
+		if info.IsDir() {
+			options.CAPath = c.CA
+		} else {
+			options.CAFile = c.CA
 		}
 	}
 	config, err := api.SetupTLSConfig(&options)

@@ -15,21 +15,21 @@ import (
 type record struct {
 	membership.Member
 	Life    string // identifies one run of the node's agent
-	Passing bool   `json:"-"`
-	Created uint64 `json:"-"` // Consul's index
+	Passing bool   `json:"-"` // its health checks pass
+	Created uint64 `json:"-"` // Consul's Raft index at registration; lower is earlier
 }
 
 // view is the cluster's membership according to Consul. It does no I/O; callers pass in the time.
 type view struct {
 	self        record
-	ttl         time.Duration
+	ttl         time.Duration             // see Config.TTL
 	members     map[string]record         // by machine ID; excludes this node
 	missing     map[string]*missingMember // members that Consul does not list as healthy
 	wasListed   bool                      // Consul has listed this run of the agent
 	unavailable bool                      // a request has failed since the last update
 	graceUntil  time.Time                 // until then, members may still be registering again after an outage
 	removals    map[string]int            // how often a member was removed, by Life
-	warned      map[string]bool
+	warned      map[string]bool           // the cluster and machine IDs that a warning has been returned for
 }
 
 // missingMember is a member that Consul no longer lists. It is removed only if a probe fails, and is
@@ -81,13 +81,14 @@ func (v *view) update(now time.Time, records []record) (toProbe []record, warnin
 			newlyMissing++
 		}
 	}
-	massLoss := newlyMissing > 1 && 2*newlyMissing >= len(v.members)+1
+	clusterSize := len(v.members) + 1 // including this node
+	massLoss := newlyMissing > 1 && 2*newlyMissing >= clusterSize
 	for machine, m := range v.missing {
 		if _, ok := present[machine]; ok {
 			delete(v.missing, machine)
 			continue
 		}
-		present[machine] = v.members[machine]
+		present[machine] = v.members[machine] // it stays a member until a probe fails
 		if m.probeAt.IsZero() && (massLoss || now.Before(v.graceUntil)) {
 			m.probeAt = now.Add(v.ttl)
 		}
@@ -108,7 +109,8 @@ func (v *view) recordProbe(now time.Time, r record, alive bool) {
 	}
 	m.probing = false
 	if alive {
-		m.probeAt = now.Add(min(v.ttl<<min(m.successes, 8), maxProbeInterval))
+		interval := v.ttl << min(m.successes, 8) // doubles with each success; the cap prevents overflow
+		m.probeAt = now.Add(min(interval, maxProbeInterval))
 		m.successes++
 		return
 	}

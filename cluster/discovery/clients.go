@@ -38,11 +38,11 @@ func ServerEndpoints(state *journal.State, log *slog.Logger) (all []ServerEndpoi
 			continue
 		}
 		if outside := n.addressesOutsideMesh(); len(outside) > 0 {
-			n.address = outside[len(outside)-1]
+			n.address = outside[len(outside)-1] // the host's own address
 		}
 		r, _ := state.Get(api.Key{Resource: "nodes", Name: n.name})
-		o, _ := r.Object() // readNodes has decoded it
-		public, _ := netip.ParseAddrPort(o.GetAnnotations()[PublicAddressAnnotation])
+		o, _ := r.Object()                                                            // readNodes has decoded it
+		public, _ := netip.ParseAddrPort(o.GetAnnotations()[PublicAddressAnnotation]) // invalid without the annotation
 		all = append(all, ServerEndpoint{Node: n.name, Internal: n.address, Public: public})
 	}
 	return all

@@ -7,6 +7,7 @@ import (
 )
 
 // merge returns the members, sorted, and the TLS addresses at which to look for a server.
+// The directory is an optional external list of members, such as Consul.
 //
 // Each name and address goes to the first source that has it: this node, the reachable Nodes,
 // the directory, then the unreachable Nodes. A reachable Node overrides the directory because

@@ -18,12 +18,13 @@ import (
 
 // node is the part of a Node that discovery uses. A worker node's feed has all of it.
 type node struct {
-	name, machine string
-	address       netip.AddrPort // of its TLS port; invalid if the Node has no agent
-	server        bool
-	unreachable   bool
-	created       int64
-	announcement  string // of a server in the WireGuard mesh
+	name         string
+	machine      string         // its machine ID
+	address      netip.AddrPort // of its TLS port; invalid if the Node has no agent
+	server       bool
+	unreachable  bool
+	created      int64  // in Unix seconds
+	announcement string // the value of mesh.Annotation; set only for a server in the WireGuard mesh
 }
 
 func nodeOf(o api.Object) node {
@@ -73,7 +74,9 @@ func readNodes(state *journal.State, log *slog.Logger) (nodes []node) {
 			log.Warn("cannot decode a Node", "node", r.Key.Name, "error", err)
 			continue
 		}
-		if n := nodeOf(o); n.machine != "" && n.address.IsValid() && n.address.Port() < math.MaxUint16 {
+		n := nodeOf(o)
+		hasPorts := n.address.IsValid() && n.address.Port() < math.MaxUint16 // the next port is for actor messages
+		if n.machine != "" && hasPorts {
 			nodes = append(nodes, n)
 		}
 	}

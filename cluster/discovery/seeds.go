@@ -19,9 +19,9 @@ type Seeds struct {
 	log  *slog.Logger
 
 	mu          sync.Mutex
-	saved       []string
-	fromToken   []string // by a token, until the replica shows a change of the servers
-	fromReplica []string // in the replica; nil until it has shown a server
+	saved       []string // the file's content
+	fromToken   []string // kept until the replica shows a change of the servers
+	fromReplica []string // nil until the replica has shown a server
 }
 
 type seedFile struct {
@@ -63,7 +63,8 @@ func (s *Seeds) Addresses() []string {
 func (s *Seeds) replace(servers []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if servers = union(servers); len(servers) == 0 || slices.Equal(servers, s.fromReplica) {
+	servers = union(servers) // sorts and removes duplicates
+	if len(servers) == 0 || slices.Equal(servers, s.fromReplica) {
 		return
 	}
 	if s.fromReplica != nil { // the first view may be older than the token

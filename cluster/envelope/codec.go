@@ -83,7 +83,8 @@ func DecodeCommit(data []byte) (*command.Commit, error) {
 		if n < 0 {
 			break // Unmarshal reports the error
 		}
-		if rest = rest[n:]; field == changesField {
+		rest = rest[n:]
+		if field == changesField {
 			changes++
 		}
 	}
@@ -166,11 +167,14 @@ func EncodeCommitted(c *command.Committed) []byte {
 			if err != nil {
 				result.Failure = encodeFailure(err)
 			} else {
-				result.Key, result.Object, result.ObjectVersion = encodeKey(api.KeyOf(r.Object)), object, version
+				result.Key = encodeKey(api.KeyOf(r.Object))
+				result.Object = object
+				result.ObjectVersion = version
 			}
 		}
 		// 8 bytes allow for each result's framing, and 64 for the rest of the message.
-		if size += proto.Size(result) + 8; size > Max-len(c.ID)-64 {
+		size += proto.Size(result) + 8
+		if size > Max-len(c.ID)-64 {
 			result = &messages.ObjectChangeResult{Failure: encodeFailure(apierrors.NewInternalError(errors.New("the change was applied, but the response is too large to send: read the object")))}
 		}
 		m.Results = append(m.Results, result)
@@ -250,7 +254,8 @@ func encodeFailure(err error) *messages.Failure {
 		return nil
 	}
 	f := &messages.Failure{Reason: strings.ToValidUTF8(err.Error(), "?"), OutcomeUnknown: errors.Is(err, journal.ErrUnknownOutcome)}
-	if status := apierrors.APIStatus(nil); errors.As(err, &status) {
+	var status apierrors.APIStatus
+	if errors.As(err, &status) {
 		s := status.Status()
 		if data, err := s.Marshal(); err == nil {
 			f.Status = data

@@ -82,7 +82,10 @@ func DecodeHeard(body []byte, number uint64) (liveness.Heard, error) {
 
 // Sign records the sender's identity in e. The receiver calls it after verifying the sender's certificate.
 func Sign(e *messages.Envelope, who pki.Identity) {
-	e.Cluster, e.Node, e.Machine, e.Server = who.Cluster, who.Node, who.Machine, who.Server
+	e.Cluster = who.Cluster
+	e.Node = who.Node
+	e.Machine = who.Machine
+	e.Server = who.Server
 }
 
 // Sender returns the identity that [Sign] recorded.

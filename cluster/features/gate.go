@@ -79,8 +79,11 @@ func Enable(r Replica, f Feature) ([]command.Change, error) {
 	if slices.Contains(enabled, string(f)) {
 		return nil, nil
 	}
-	if err := Check(r, f); err != nil || namespace == nil {
+	if err := Check(r, f); err != nil {
 		return nil, err
+	}
+	if namespace == nil {
+		return nil, nil // the cluster is still starting, and there is no object to record f in
 	}
 	enabled = append(enabled, string(f))
 	slices.Sort(enabled)
@@ -138,7 +141,7 @@ func CheckAgent(r Replica, subject string) error {
 	return nil
 }
 
-// CheckVersion returns an error if the agent of n is known to be too old for a cluster with this one.
+// CheckVersion returns an error if the agent of n is known to be too old to share a cluster with this agent.
 func CheckVersion(n *corev1.Node) error {
 	if Lacks(n, ScaleToZero) { // the newest feature of the oldest supported version
 		return fmt.Errorf("node %s reports version %s, which is too old for this cluster: upgrade Troupe on that node", n.Name, n.Status.NodeInfo.KubeletVersion)

@@ -23,7 +23,8 @@ func (c *session) catchUp(ctx context.Context) error {
 	for {
 		s.mu.Lock()
 		atDispatched := s.dispatched.position.Incarnation == c.position.Incarnation && s.dispatched.position.Seq == c.position.Seq
-		if c.synced || c.view != nil && atDispatched {
+		caughtUp := c.view != nil && atDispatched
+		if c.synced || caughtUp {
 			c.markSynced()
 			s.mu.Unlock()
 			return nil

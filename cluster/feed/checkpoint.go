@@ -77,8 +77,10 @@ func (c *checkpoint) load(empty replica) (r replica, truncated bool, err error) 
 	r, err = c.read(f, empty)
 	if err == nil {
 		var info os.FileInfo
-		if info, err = f.Stat(); err == nil && info.Size() > c.size {
-			truncated, err = true, f.Truncate(c.size)
+		info, err = f.Stat()
+		if err == nil && info.Size() > c.size {
+			truncated = true
+			err = f.Truncate(c.size)
 		}
 	}
 	if err == nil {
@@ -133,15 +135,17 @@ func (c *checkpoint) read(from io.Reader, empty replica) (replica, error) {
 			return r, fmt.Errorf("%w: %w", errCorrupt, err)
 		}
 		if u == nil {
-			continue
+			continue // the update has more parts
 		}
-		if u.base != (r.viewVersion == 0) { // the first update, and only that, must be a base
+		isFirst := r.viewVersion == 0
+		if u.base != isFirst { // the first update, and only that, must be a base
 			return r, fmt.Errorf("%w: expected exactly one base snapshot", errCorrupt)
 		}
 		if r, err = r.apply(u); err != nil {
 			return r, fmt.Errorf("%w: %w", errCorrupt, err)
 		}
-		if c.size = frames.offset; u.base {
+		c.size = frames.offset
+		if u.base {
 			c.baseSize = c.size
 		}
 	}
@@ -183,18 +187,20 @@ func preallocate(f *os.File, size int64) {
 // A full disk must not prevent stopping pods, which may free space. The file is invalidated instead,
 // and a restarted agent then waits for a server.
 func (c *checkpoint) save(before Position, u *update, next replica, now time.Time) error {
-	mustSync := u.base || u.to.Epoch != before.Epoch || slices.ContainsFunc(u.changes, func(p journal.Placed) bool {
+	changesPods := slices.ContainsFunc(u.changes, func(p journal.Placed) bool {
 		return p.Key.Resource == podResource
 	})
+	mustSync := u.base || u.to.Epoch != before.Epoch || changesPods
 	bookmark := !mustSync && len(u.changes) == 0
 	if bookmark && now.Sub(c.lastWrite) < bookmarkWriteInterval && !c.failing {
 		return nil
 	}
 	updateBytes := c.size - c.baseSize
-	full := updateBytes > max(minCompactBytes, c.baseSize/2)
+	compactAbove := max(minCompactBytes, c.baseSize/2)
+	full := updateBytes > compactAbove
 	var err error
 	// Compaction prefers to wait for a bookmark, which shows that the feed is idle.
-	compactionDue := full && (bookmark || updateBytes > 4*max(minCompactBytes, c.baseSize/2))
+	compactionDue := full && (bookmark || updateBytes > 4*compactAbove)
 	retryDue := c.failing && now.Sub(c.lastRewrite) >= rewriteRetryInterval
 	switch {
 	case u.base, compactionDue, retryDue:
@@ -274,8 +280,10 @@ func (c *checkpoint) rewrite(r replica) (err error) {
 		err = errors.Join(err, c.invalidate()) // a host crash could bring the previous file back
 	}
 	c.closeFile()
-	c.file, c.size = f, int64(len(checkpointMagic))+frames.size
-	c.baseSize, c.lastSeq = c.size, r.at.Seq
+	c.file = f
+	c.size = int64(len(checkpointMagic)) + frames.size
+	c.baseSize = c.size
+	c.lastSeq = r.at.Seq
 	return err
 }
 
@@ -317,7 +325,8 @@ func (c *checkpoint) append(u *update, sync bool) error {
 	if err != nil {
 		return err
 	}
-	if _, err = c.file.Write(buf.Bytes()); err == nil && sync {
+	_, err = c.file.Write(buf.Bytes())
+	if err == nil && sync {
 		err = c.file.Sync()
 	}
 	if err != nil {
@@ -366,7 +375,9 @@ type frameWriter struct {
 
 func (w *frameWriter) write(m proto.Message) error {
 	var err error
-	if w.buf, err = (proto.MarshalOptions{}).MarshalAppend(append(w.buf[:0], make([]byte, frameHeaderSize)...), m); err != nil {
+	header := append(w.buf[:0], make([]byte, frameHeaderSize)...) // filled in below
+	w.buf, err = proto.MarshalOptions{}.MarshalAppend(header, m)
+	if err != nil {
 		return err
 	}
 	data := w.buf[frameHeaderSize:]
@@ -418,7 +429,7 @@ func (r *frameReader) next() ([]byte, error) {
 	}
 	if crc32.Checksum(data.Bytes(), castagnoli) != binary.LittleEndian.Uint32(head[8:]) {
 		err := errors.New("frame checksum mismatch")
-		if _, more := r.from.Peek(1); errors.Is(more, io.EOF) {
+		if _, peekErr := r.from.Peek(1); errors.Is(peekErr, io.EOF) { // the last frame, so a torn write
 			return nil, fmt.Errorf("%w: %w", io.ErrUnexpectedEOF, err)
 		}
 		return nil, err

@@ -35,7 +35,7 @@ func positionOf(state *journal.State) Position { return Position{state.Epoch(), 
 
 // encoder converts journal changes and states to feed messages.
 type encoder struct {
-	sharedResources []string
+	sharedResources []string // sent in full to every node
 	decrypt         func(key api.Key, sealed []byte) ([]byte, error)
 	log             *slog.Logger
 	peers           *peerPodCache
@@ -68,20 +68,30 @@ func (e encoder) forAllNodes(c journal.Changed, history sourceHistory) (encodedC
 	case key.Resource == podResource && includesPeerPods(history.state):
 		encoded, err = peerPodChange(c)
 	case key.Resource == nodeResource:
-		var oldValue, newValue []byte
-		if oldValue, err = encodePeerNode(c.Old); err != nil {
-			oldValue, err = nil, nil // the new value is sufficient
-		}
-		if newValue, err = encodePeerNode(c.New); err != nil || c.New != nil && bytes.Equal(oldValue, newValue) {
-			break
-		}
-		encoded = encodedChange{seq: c.Seq, exceptNode: key.Name}
-		encoded.data, err = encodeChange(c.Seq, key, c.New, newValue, c.Because())
+		encoded, err = peerNodeChange(key, c)
 	}
 	if err != nil {
 		e.logSkipped(err)
 	}
 	return encoded, err == nil && encoded.data != nil
+}
+
+// peerNodeChange encodes the change of a Node for the other nodes. The result has no data if the fields
+// that they receive are unchanged.
+func peerNodeChange(key api.Key, c journal.Changed) (encodedChange, error) {
+	oldValue, err := encodePeerNode(c.Old)
+	if err != nil {
+		oldValue = nil // the new value is sufficient
+	}
+	newValue, err := encodePeerNode(c.New)
+	if err != nil {
+		return encodedChange{}, err
+	}
+	if c.New != nil && bytes.Equal(oldValue, newValue) {
+		return encodedChange{}, nil
+	}
+	data, err := encodeChange(c.Seq, key, c.New, newValue, c.Because())
+	return encodedChange{seq: c.Seq, data: data, exceptNode: key.Name}, err
 }
 
 // forNode applies c to one node's view and encodes the resulting events.
@@ -130,17 +140,23 @@ func (e encoder) base(v *view, from snapshot) iter.Seq2[[]byte, error] {
 				p, err := cache.get(r)
 				if err != nil {
 					e.logSkipped(err)
-				} else if p.data != nil && p.exceptNode != v.node && !yield(p.data, nil) {
+					continue
+				}
+				isPeerPod := p.data != nil && p.exceptNode != v.node
+				if isPeerPod && !yield(p.data, nil) {
 					return
 				}
 			}
 		}
-		more := true
-		from.nodes.Root().Walk(func(_ []byte, p encodedChange) bool {
-			more = p.exceptNode == v.node || yield(p.data, nil)
-			return !more
+		stopped := false
+		from.nodes.Root().Walk(func(_ []byte, p encodedChange) (stop bool) {
+			if p.exceptNode == v.node {
+				return false
+			}
+			stopped = !yield(p.data, nil)
+			return stopped
 		})
-		if !more {
+		if stopped {
 			return
 		}
 		for _, o := range v.list(from.state) {
@@ -168,7 +184,7 @@ func (n *encodedNodes) apply(c journal.Changed) {
 	}
 }
 
-// peerNodeEntry encodes a Node for other nodes' bases.
+// peerNodeEntry encodes a Node for the bases (full snapshots) of other nodes.
 func peerNodeEntry(r *journal.Record) (encodedChange, error) {
 	value, err := encodePeerNode(r)
 	if err != nil {

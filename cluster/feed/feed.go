@@ -33,7 +33,7 @@ type Feed interface {
 	// All lists resources that every node can read, such as Services and EndpointSlices, each sorted by
 	// key, with the list's sequence number.
 	All(resources ...string) ([]api.Object, uint64, error)
-	// Follow follows changes after from to such resources. wake is called as for Watch.
+	// Follow follows changes after from to resources that every node can read. wake is called as for Watch.
 	Follow(from uint64, wake func(), resources ...string) Follower
 	// WatchNode calls wake when this node's Node object may have changed. It calls wake again only after
 	// [NodeWatch.Node] has been called.
@@ -97,7 +97,7 @@ func OfMember(hub *journal.Hub, node string) Feed {
 type hubFeed struct {
 	hub    *journal.Hub
 	node   string
-	member bool
+	member bool // see OfMember
 }
 
 const (
@@ -253,7 +253,7 @@ func (w *nodeWatch) Node() (*corev1.Node, bool, error) {
 			return nil, false, fmt.Errorf("watch %s: %w", nodeResource, err)
 		}
 		if len(changed) >= batchSize {
-			w.woken.Store(true)
+			w.woken.Store(true) // more events may be waiting
 		}
 	}
 	r, ok := w.hub.Get(w.nodeKey())
@@ -273,7 +273,7 @@ func (w *nodeWatch) Node() (*corev1.Node, bool, error) {
 
 type podCursor struct {
 	*journal.Cursor
-	indexTerm string
+	indexTerm string // the entry in Record.Index of the pods on this node
 	nodeKey   api.Key
 }
 

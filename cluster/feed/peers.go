@@ -31,8 +31,11 @@ func togglesPeerPods(s *journal.State, changes []journal.Changed) bool {
 			added--
 		}
 	}
-	// A policy existed before the changes if there are more now than were added.
-	return added != 0 && includesPeerPods(s) != (s.Count(api.NetworkPolicies) > added)
+	if added == 0 {
+		return false
+	}
+	hadPolicies := s.Count(api.NetworkPolicies) > added
+	return includesPeerPods(s) != hadPolicies
 }
 
 // encodePeerPod returns the trimmed pod and its node. value is nil if the pod has no peer address.
@@ -66,7 +69,7 @@ func peerPodChange(c journal.Changed) (encodedChange, error) {
 	}
 	record := c.New
 	if newValue == nil {
-		record, node = nil, oldNode
+		record, node = nil, oldNode // no longer a peer: send a deletion
 	}
 	data, err := encodeChange(c.Seq, keyOf(c), record, newValue, c.Because())
 	return encodedChange{seq: c.Seq, data: data, exceptNode: node}, err
@@ -79,6 +82,7 @@ type peerPodCache struct {
 	last weak.Pointer[encodedPeers]
 }
 
+// acquire returns the shared cache. pods is the number of pods in the cluster.
 func (p *peerPodCache) acquire(pods int) *encodedPeers {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -9,7 +9,7 @@ const queueLimit = 4 << 20
 type sendQueue struct {
 	staged  []encodedChange // node-specific changes of the dispatch in progress
 	batches []changeBatch
-	size    int
+	size    int // of batches, in bytes
 }
 
 // changeBatch is the result of one Server.dispatch: changes common to all nodes, and this node's own.
@@ -26,7 +26,8 @@ func sizeOf(encoded []encodedChange) (bytes int) {
 
 // push queues the staged changes with common, which has size bytes. It returns false on overflow.
 func (q *sendQueue) push(common []encodedChange, size int) (fits bool) {
-	if q.size += size + sizeOf(q.staged); q.size > queueLimit {
+	q.size += size + sizeOf(q.staged)
+	if q.size > queueLimit {
 		return false
 	}
 	q.batches = append(q.batches, changeBatch{common, q.staged})

@@ -34,7 +34,7 @@ type RemoteConfig struct {
 	Servers func() []string
 	// Dial returns an authenticated connection to a server, without waiting for it to be established.
 	Dial   func(address string) (*grpc.ClientConn, error)
-	Decode journal.Decoder
+	Decode journal.Decoder // decodes the replica's objects
 	// Silence is how long a server may be idle or leaderless before the node tries another. The default, 4
 	// s, covers three bookmarks.
 	Silence time.Duration
@@ -178,21 +178,24 @@ func (r *Remote) Close() {
 func (r *Remote) run(ctx context.Context) {
 	defer close(r.done)
 	defer r.closeCheckpoint()
-	failed, last := 0, ""
+	failed := 0 // consecutive failures
+	last := ""  // the server that was tried last
 	for ctx.Err() == nil {
 		servers := r.config.Servers()
 		err := errors.New("no server is known")
 		if len(servers) > 0 {
 			last = nextServer(servers, last)
 			var sawLeader bool
-			if sawLeader, err = r.follow(ctx, last); sawLeader {
+			sawLeader, err = r.follow(ctx, last)
+			if sawLeader {
 				failed = 0
 			}
 		}
 		if ctx.Err() != nil {
 			return
 		}
-		if failed++; failed == 1 {
+		failed++
+		if failed == 1 {
 			r.config.Log.Warn("the feed is interrupted", slog.String("server", last), slog.Any("error", err))
 		} else {
 			r.config.Log.Debug("the feed is interrupted", slog.String("server", last), slog.Any("error", err))
@@ -217,7 +220,7 @@ func nextServer(servers []string, last string) string {
 func (r *Remote) backoff(failed, servers int) time.Duration {
 	const minDelay = 100 * time.Millisecond
 	delay := backoff.Delay(failed-servers+1, minDelay, r.config.PauseMost)
-	return delay/2 + rand.N(delay/2+1)
+	return delay/2 + rand.N(delay/2+1) // 50 to 100% of delay
 }
 
 // closeCheckpoint records the final position and closes the file.
@@ -248,13 +251,15 @@ func (r *Remote) follow(ctx context.Context, address string) (sawLeader bool, er
 	defer r.updateStatus(func(s *Status) { s.Current, s.Server = false, "" })
 
 	at := r.replica.at
-	stream, err := messages.NewFeedsClient(conn).FollowFeed(metadata.AppendToOutgoingContext(ctx, viewHeader, strconv.Itoa(viewVersion)), &messages.FollowFeed{
+	withView := metadata.AppendToOutgoingContext(ctx, viewHeader, strconv.Itoa(viewVersion))
+	stream, err := messages.NewFeedsClient(conn).FollowFeed(withView, &messages.FollowFeed{
 		Node: r.config.Node, Incarnation: at.Incarnation, Term: at.Term, Sequence: at.Seq, View: r.replica.viewVersion,
 	}, grpc.MaxCallRecvMsgSize(messageLimit))
 	if err != nil {
 		return false, cause(ctx, err)
 	}
-	parts, leader := partAssembler{encrypt: r.encrypt}, ""
+	parts := partAssembler{encrypt: r.encrypt}
+	leader := ""
 	for {
 		part, err := stream.Recv()
 		if err != nil {

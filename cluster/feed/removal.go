@@ -40,5 +40,6 @@ func ConfirmsRemoval(current *journal.State, header metadata.MD, base *messages.
 		return base.GetIncarnation() > current.Incarnation()
 	}
 	uid := clusterUID(current)
-	return base.GetSequence() >= current.Seq() && (uid == "" || slices.Contains(header.Get(clusterUIDHeader), uid))
+	sameCluster := uid == "" || slices.Contains(header.Get(clusterUIDHeader), uid)
+	return base.GetSequence() >= current.Seq() && sameCluster
 }

@@ -31,7 +31,8 @@ type ServerConfig struct {
 	Open func(key api.Key, sealed []byte) ([]byte, error)
 	// Selectors add the objects of features.
 	Selectors []Selector
-	// Mark is the interval between bookmarks on an idle stream, with 25% jitter. The default is 1 s.
+	// Mark is the interval between bookmarks (updates without changes) on an idle stream, with 25% jitter.
+	// The default is 1 s.
 	Mark time.Duration
 	// Patience is how long a send may block before the node is disconnected. The default is 30 s.
 	Patience time.Duration
@@ -102,13 +103,15 @@ func (s *Server) dispatchLoop() {
 	tick := time.NewTicker(s.config.Mark / 2) // lets bookmarks advance past changes to other resources
 	defer tick.Stop()
 	woken := make(chan struct{}, 1)
+	wake := func() {
+		select {
+		case woken <- struct{}{}:
+		default:
+		}
+	}
 	for {
-		cursor := s.config.Hub.Subscribe(s.dispatch(), func() {
-			select {
-			case woken <- struct{}{}:
-			default:
-			}
-		}, s.selectors.resources...)
+		seq := s.dispatch()
+		cursor := s.config.Hub.Subscribe(seq, wake, s.selectors.resources...) // never read: it only calls wake
 		select {
 		case <-woken:
 		case <-tick.C:
@@ -149,8 +152,10 @@ func (s *Server) dispatch() uint64 {
 		}
 		withOwnChanges = append(withOwnChanges, s.stageForNodes(c, history)...)
 	}
-	s.dispatched.state, s.dispatched.position = state, positionOf(state)
-	affected, size := slices.Values(withOwnChanges), sizeOf(common)
+	s.dispatched.state = state
+	s.dispatched.position = positionOf(state)
+	affected := slices.Values(withOwnChanges)
+	size := sizeOf(common)
 	if len(common) > 0 {
 		affected = maps.Values(s.sessions.byNode)
 	}

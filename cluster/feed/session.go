@@ -70,7 +70,7 @@ func (s *Server) FollowFeed(m *messages.FollowFeed, stream grpc.ServerStreamingS
 		s.config.Log.Warn("disconnecting a node that is not reading its feed", slog.String("node", node))
 		c.terminate(status.Errorf(codes.ResourceExhausted, "node %s has not read its feed for %s: reconnect", node, s.config.Patience))
 	})
-	c.sendTimeout.Stop()
+	c.sendTimeout.Stop() // send starts it for each message
 	defer c.sendTimeout.Stop()
 	// Only returning from the handler unblocks a Send to a node that has stopped reading.
 	go func() { c.terminate(c.run(stream.Context())) }()
@@ -119,7 +119,7 @@ func (c *session) terminate(reason error) {
 	}
 }
 
-// run sends updates and bookmarks until the stream ends.
+// run sends updates and bookmarks (updates without changes) until the stream ends.
 func (c *session) run(ctx context.Context) error {
 	if err := c.waitUntilFresh(ctx); err != nil {
 		return err
@@ -140,7 +140,8 @@ func (c *session) run(ctx context.Context) error {
 			return ctx.Err()
 		}
 		batches, at, synced := c.drain()
-		if !synced || len(batches) == 0 && !due {
+		nothingToSend := len(batches) == 0 && !due
+		if !synced || nothingToSend {
 			continue
 		}
 		if err := c.sendUpdate(mergeBatches(batches, c.node), at); err != nil {
@@ -158,7 +159,7 @@ func (c *session) bookmarkDelay() time.Duration {
 // waitUntilFresh waits briefly for this server to reach the node's position, or to pass it if the
 // node's replica has another view version.
 func (c *session) waitUntilFresh(ctx context.Context) error {
-	tick := time.NewTicker(c.server.config.Mark/20 + 1)
+	tick := time.NewTicker(c.server.config.Mark/20 + 1) // a ticker's interval must not be 0
 	defer tick.Stop()
 	const ticks = 40 // two bookmark intervals; the node waits for three
 	for n := 0; ; n++ {
@@ -191,7 +192,7 @@ func (c *session) sendUpdate(encoded iter.Seq[[]byte], at Position) error {
 
 func (c *session) send(changes iter.Seq2[[]byte, error], at Position, last *messages.FeedPart) error {
 	last.Incarnation, last.Term, last.Sequence = at.Incarnation, at.Term, at.Seq
-	if leader := c.server.config.Leader(); c.leader == nil || *c.leader != leader {
+	if leader := c.server.config.Leader(); c.leader == nil || *c.leader != leader { // the leader is sent only when it changes
 		c.leader, last.Leader = &leader, &leader
 	}
 	err := sendInParts(changes, last, func(p *messages.FeedPart) error {

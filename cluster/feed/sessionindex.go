@@ -13,11 +13,13 @@ type sessionIndex struct {
 	bySource map[api.Key]map[*session]struct{} // synced sessions, by referenced ConfigMap or Secret
 }
 
-// affectedBy returns the synced sessions whose node-specific view c may change.
+// affectedBy returns the synced sessions whose node-specific objects the change c may affect.
 func (s *sessionIndex) affectedBy(c journal.Changed, features *selectors) (all []*session) {
 	add := func(node string) {
+		sess := s.byNode[node]
 		// The only possible duplicate is a pod's node, which its old and new versions both name.
-		if sess := s.byNode[node]; sess != nil && sess.synced && (len(all) == 0 || all[0] != sess) {
+		duplicate := len(all) > 0 && all[0] == sess
+		if sess != nil && sess.synced && !duplicate {
 			all = append(all, sess)
 		}
 	}
@@ -30,7 +32,7 @@ func (s *sessionIndex) affectedBy(c journal.Changed, features *selectors) (all [
 				continue
 			}
 			for _, term := range r.Index {
-				if node, ok := strings.CutPrefix(term, api.OnNode("")); ok {
+				if node, ok := strings.CutPrefix(term, api.OnNode("")); ok { // api.OnNode appends the node's name to a prefix
 					add(node)
 				}
 			}
@@ -50,7 +52,8 @@ func (s *sessionIndex) affectedBy(c journal.Changed, features *selectors) (all [
 // setReferenced records whether c's node references source.
 func (s *sessionIndex) setReferenced(c *session, source api.Key, referenced bool) {
 	if !referenced {
-		if delete(s.bySource[source], c); len(s.bySource[source]) == 0 {
+		delete(s.bySource[source], c)
+		if len(s.bySource[source]) == 0 {
 			delete(s.bySource, source)
 		}
 		return

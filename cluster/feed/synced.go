@@ -21,7 +21,8 @@ func (c *session) setReferenced(source api.Key, referenced bool) {
 	c.server.sessions.setReferenced(c, source, referenced)
 }
 
-// push queues the changes of one Server.dispatch. If deferred is set, common alone does not wake c.
+// push queues the changes of one Server.dispatch: common, which all nodes get and which has size bytes,
+// and those staged for c's node. If deferred is set, common alone does not wake c.
 func (c *session) push(common []encodedChange, size int, deferred bool) {
 	hasOwn := len(c.queue.staged) > 0
 	if len(common) == 0 && !hasOwn {
@@ -53,7 +54,9 @@ func (c *session) markUnsynced() {
 	for source := range c.view.refs {
 		c.setReferenced(source, false)
 	}
-	c.synced, c.view, c.queue = false, nil, sendQueue{}
+	c.synced = false
+	c.view = nil
+	c.queue = sendQueue{}
 }
 
 func (c *session) wake() {

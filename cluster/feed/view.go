@@ -28,7 +28,8 @@ const viewHeader = "troupe-feed-view"
 
 // requestedView returns the view version for the node that opens a feed.
 func requestedView(ctx context.Context) uint32 {
-	requested, _ := strconv.ParseUint(cmp.Or(metadata.ValueFromIncomingContext(ctx, viewHeader)...), 10, 32)
+	header := cmp.Or(metadata.ValueFromIncomingContext(ctx, viewHeader)...)
+	requested, _ := strconv.ParseUint(header, 10, 32) // 0 if the header is missing or malformed
 	return uint32(min(max(requested, oldestView), viewVersion))
 }
 
@@ -111,7 +112,8 @@ func (v *view) selected(r *journal.Record) bool {
 func (v *view) addRefs(r *journal.Record, n int) error {
 	keys, err := v.sources(r)
 	for _, key := range keys {
-		if v.refs[key] += n; v.refs[key] == 0 {
+		v.refs[key] += n
+		if v.refs[key] == 0 {
 			delete(v.refs, key)
 		}
 	}
@@ -197,7 +199,8 @@ func (v *view) applyReferrer(c journal.Changed, history sourceHistory) ([]viewEv
 	}
 	var out []viewEvent
 	for _, source := range newSources {
-		if v.refs[source]++; v.refs[source] == 1 {
+		v.refs[source]++
+		if v.refs[source] == 1 {
 			v.notifyReference(source, true)
 			if r := history.get(source, c.Seq); r != nil {
 				out = append(out, viewEvent{seq: c.Seq, key: source, record: r})
@@ -210,7 +213,8 @@ func (v *view) applyReferrer(c journal.Changed, history sourceHistory) ([]viewEv
 		out = append(out, viewEvent{seq: c.Seq, key: c.Old.Key, record: nil})
 	}
 	for _, source := range oldSources {
-		if v.refs[source]--; v.refs[source] == 0 {
+		v.refs[source]--
+		if v.refs[source] == 0 {
 			delete(v.refs, source)
 			v.notifyReference(source, false)
 			if history.get(source, c.Seq) != nil {
@@ -246,8 +250,9 @@ func newSourceHistory(s *journal.State, changes []journal.Changed) sourceHistory
 // get returns a source as of sequence number at, or nil if it did not exist.
 func (w sourceHistory) get(key api.Key, at uint64) *journal.Record {
 	changed := w.changed[key]
-	if i, _ := slices.BinarySearchFunc(changed, at+1, func(c journal.Changed, seq uint64) int { return cmp.Compare(c.Seq, seq) }); i < len(changed) {
-		return changed[i].Old
+	firstLater, _ := slices.BinarySearchFunc(changed, at+1, func(c journal.Changed, seq uint64) int { return cmp.Compare(c.Seq, seq) })
+	if firstLater < len(changed) {
+		return changed[firstLater].Old
 	}
 	r, _ := w.state.Get(key)
 	return r

@@ -50,9 +50,11 @@ func encodeChange(seq uint64, key api.Key, r *journal.Record, value []byte, trac
 		Key: &messages.ObjectKey{Resource: key.Resource, Namespace: key.Namespace, Name: key.Name}, At: seq, Trace: []byte(trace.Binary()),
 	}
 	if r != nil {
-		m.Sequence, m.Value, m.Index = r.Seq, value, r.Index
+		m.Sequence = r.Seq
+		m.Value = value
+		m.Index = r.Index
 		if value == nil {
-			m.Value = []byte{}
+			m.Value = []byte{} // nil would mean a deletion
 		}
 	}
 	data, err := proto.Marshal(m)
@@ -91,7 +93,7 @@ type update struct {
 	viewVersion uint32 // view version, set for a base
 	after       uint64
 	to          Position
-	leader      *string
+	leader      *string // the leader's address; nil if it is unchanged
 	changes     []journal.Placed
 }
 
@@ -112,7 +114,8 @@ func (a *partAssembler) add(p *messages.FeedPart) (*update, error) {
 	a.base = p.GetBase()
 	a.parts++
 	for _, data := range p.GetChanges() {
-		if a.size += len(data); a.size > updateLimit {
+		a.size += len(data)
+		if a.size > updateLimit {
 			return nil, fmt.Errorf("update exceeds %d bytes", updateLimit)
 		}
 		var m messages.FeedChange
@@ -126,7 +129,8 @@ func (a *partAssembler) add(p *messages.FeedPart) (*update, error) {
 			c.Author = &command.Author{Trace: string(m.GetTrace())}
 		}
 		if m.Value != nil {
-			c.Value, c.Index = a.encrypt(c.Key, m.Value), m.GetIndex()
+			c.Value = a.encrypt(c.Key, m.Value)
+			c.Index = m.GetIndex()
 		}
 		a.changes = append(a.changes, c)
 	}

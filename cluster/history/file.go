@@ -33,7 +33,9 @@ type file struct {
 }
 
 func (f *file) beginWith(head *messages.HistoryHead) {
-	f.after, f.since, f.earliest = head.After, head.Since, min(head.Since, head.Until)
+	f.after = head.After
+	f.since = head.Since
+	f.earliest = min(head.Since, head.Until)
 }
 
 const nameFormat = "%08d.history"
@@ -56,7 +58,7 @@ func scanDir(dir string, log *slog.Logger) (files, unreadable []*file, number ui
 			files = append(files, f)
 		}
 	}
-	slices.SortFunc(files, func(a, b *file) int { return int(int64(a.number - b.number)) })
+	slices.SortFunc(files, func(a, b *file) int { return int(int64(a.number - b.number)) }) // ascending
 	if n := len(files); n > 0 {
 		number = files[n-1].number
 	}
@@ -85,6 +87,7 @@ func scanDir(dir string, log *slog.Logger) (files, unreadable []*file, number ui
 		newest = newest && f.upTo == 0
 	}
 	files = slices.DeleteFunc(files, func(f *file) bool { return f.upTo == 0 })
+	// Only the first block of each older file was read. Such a file ends when the next one begins.
 	for i := 1; i < len(files); i++ {
 		files[i-1].until = max(files[i-1].until, files[i].since)
 	}
@@ -122,7 +125,9 @@ func (f *file) readBounds(all bool) error {
 		if f.upTo == 0 {
 			f.beginWith(head)
 		}
-		f.upTo, f.until, f.size = head.UpTo, head.Until, b.blockEnd
+		f.upTo = head.UpTo
+		f.until = head.Until
+		f.size = b.blockEnd
 		if !all {
 			f.size = info.Size()
 			return nil
@@ -159,14 +164,15 @@ func (b *blockReader) next() (*messages.HistoryHead, error) {
 	if b.blockEnd == b.fileEnd {
 		return nil, io.EOF
 	}
-	var prefix [prefixSize]byte
+	var prefix [prefixSize]byte // head size, body size, checksum of the sizes and the head, checksum of the body; 4 bytes each
 	if b.blockEnd+prefixSize > b.fileEnd {
 		return nil, errTruncated
 	}
 	if _, err := b.r.ReadAt(prefix[:], b.blockEnd); err != nil {
 		return nil, err
 	}
-	headSize, bodySize := int64(binary.LittleEndian.Uint32(prefix[:])), int64(binary.LittleEndian.Uint32(prefix[4:]))
+	headSize := int64(binary.LittleEndian.Uint32(prefix[:]))
+	bodySize := int64(binary.LittleEndian.Uint32(prefix[4:]))
 	if b.blockEnd+prefixSize+headSize+bodySize > b.fileEnd {
 		return nil, errTruncated
 	}
@@ -174,14 +180,16 @@ func (b *blockReader) next() (*messages.HistoryHead, error) {
 	if _, err := b.r.ReadAt(b.buf, b.blockEnd+prefixSize); err != nil {
 		return nil, err
 	}
-	if crc32.Update(crc32.Checksum(prefix[:8], castagnoli), castagnoli, b.buf) != binary.LittleEndian.Uint32(prefix[8:]) {
+	sizesChecksum := crc32.Checksum(prefix[:8], castagnoli)
+	if crc32.Update(sizesChecksum, castagnoli, b.buf) != binary.LittleEndian.Uint32(prefix[8:]) {
 		return nil, fmt.Errorf("%w: checksum mismatch", errDamaged)
 	}
 	head := &messages.HistoryHead{}
 	if err := proto.Unmarshal(b.buf, head); err != nil {
 		return nil, fmt.Errorf("%w: %w", errDamaged, err)
 	}
-	b.bodyStart, b.bodyChecksum = b.blockEnd+prefixSize+headSize, binary.LittleEndian.Uint32(prefix[12:])
+	b.bodyStart = b.blockEnd + prefixSize + headSize
+	b.bodyChecksum = binary.LittleEndian.Uint32(prefix[12:])
 	b.blockEnd = b.bodyStart + bodySize
 	return head, nil
 }

@@ -56,10 +56,10 @@ type Store struct {
 	options Options
 
 	mu             sync.Mutex
-	files          []*file // oldest first; out, if set, writes the last one
-	unreadable     []*file // kept, and counted towards the size limit, until they expire
-	lastFileNumber uint64  // the highest file number so far, including unreadable files
-	ages           *wallclock.FileAges
+	files          []*file             // oldest first; out, if set, writes the last one
+	unreadable     []*file             // kept, and counted towards the size limit, until they expire
+	lastFileNumber uint64              // the highest file number so far, including unreadable files
+	ages           *wallclock.FileAges // how long the agent has run since each file was written
 	out            *os.File
 	writtenKeys    map[uint64]struct{} // hashes of the keys already written to out
 	redactor       redactor            // for the Secrets in out
@@ -195,7 +195,8 @@ func (s *Store) collect() {
 		s.pending = append(s.pending, b)
 	}
 	b.add(state, changes)
-	s.collected, s.until = state, b.until
+	s.collected = state
+	s.until = b.until
 }
 
 // openBatch returns the batch for new changes, and starts one if necessary.
@@ -209,8 +210,10 @@ func (s *Store) openBatch() *batch {
 }
 
 func (b *batch) add(now *journal.State, changes []journal.Changed) {
-	b.upTo, b.until = now.Seq(), b.since
-	if b.changes = append(b.changes, changes...); len(b.changes) > 0 {
+	b.upTo = now.Seq()
+	b.until = b.since
+	b.changes = append(b.changes, changes...)
+	if len(b.changes) > 0 {
 		b.until = millis(b.changes[len(b.changes)-1].Time)
 	}
 	for _, c := range changes {
@@ -252,7 +255,7 @@ func (s *Store) resume(state *journal.State, settled bool) {
 		case upTo <= state.Seq():
 			b.after, b.since = upTo, until
 		case !settled:
-			return
+			return // the replica may still catch up; the next collect tries again
 		default:
 			s.options.Log.Warn("history: the files belong to a different journal; starting a new history", "dir", s.options.Dir)
 			for len(s.files) > 0 {
@@ -261,7 +264,7 @@ func (s *Store) resume(state *journal.State, settled bool) {
 		}
 	}
 	changes, err := state.Since(b.after)
-	if err != nil { // cannot happen: b.after is within the range that now retains
+	if err != nil { // cannot happen: b.after is within the range that state retains
 		panic(fmt.Errorf("history: %w", err))
 	}
 	if b.since == 0 {
@@ -271,7 +274,9 @@ func (s *Store) resume(state *journal.State, settled bool) {
 		}
 	}
 	b.add(state, changes)
-	s.pending, s.collected, s.until = []*batch{b}, state, b.until
+	s.pending = []*batch{b}
+	s.collected = state
+	s.until = b.until
 }
 
 // difference returns one change for each object that differs between two states, dated at the second state.
@@ -289,7 +294,8 @@ func difference(before, after *journal.State) (changes []journal.Changed) {
 			changes = append(changes, journal.Changed{Old: r, Time: after.Time()})
 		}
 	}
-	for i := range changes { // at least this many versions lie between the two states
+	// Number the changes consecutively, ending at after.Seq(). At least as many versions lie between the states.
+	for i := range changes {
 		changes[i].Seq = after.Seq() - uint64(len(changes)-1-i)
 	}
 	return changes

@@ -32,9 +32,9 @@ type Filter func(api.Key, time.Time) bool
 // List is the result of a Query, newest change first.
 type List struct {
 	Changes []*Change
-	Gaps    []Gap // within the queried time range, newest first
-	Begins  time.Time
-	More    bool // older changes match too
+	Gaps    []Gap     // within the queried time range, newest first
+	Begins  time.Time // when this server's history begins
+	More    bool      // older changes match too
 	// Complete means that no other server's history can add to the result.
 	Complete bool
 }
@@ -65,18 +65,21 @@ func (s *Store) List(q Query) (*List, error) {
 			if !q.includes(c) {
 				continue
 			}
-			if found = append(found, c); len(found) > 2*q.Limit+1 { // keep one extra change to detect More
-				found = slices.Delete(found, 0, len(found)-q.Limit-1)
+			found = append(found, c)
+			keep := q.Limit + 1       // the newest changes, with one extra to detect More
+			if len(found) >= 2*keep { // trim in batches
+				found = slices.Delete(found, 0, len(found)-keep)
 			}
 		}
 		slices.Reverse(found)
 		result.Changes = append(result.Changes, found...)
 		if len(result.Changes) > q.Limit {
-			result.Changes, result.More = result.Changes[:q.Limit], true
+			result.Changes = result.Changes[:q.Limit]
+			result.More = true
 			break
 		}
 	}
-	oldest := (*Change)(nil)
+	var oldest *Change
 	if n := len(result.Changes); n > 0 {
 		oldest = result.Changes[n-1]
 	}

@@ -26,15 +26,18 @@ func (s *Store) Past(which Select, at time.Time) ([]*Object, []Gap, error) {
 	if begins := v.begins(); at.Before(begins) {
 		return nil, nil, &BeforeError{begins}
 	}
-	segments := v.segments()
+	segments := v.segments()           // the files, then the unwritten changes
 	period := v.periodAt(at, segments) // resolves an ambiguous time if the clock was set back
 	gaps := slices.DeleteFunc(v.gaps(at), func(g Gap) bool { return g.after < period.after })
 	p := reconstruction{at: at, period: period, gaps: gaps, objects: map[api.Key]*Object{}}
 	for i, seg := range segments {
 		// Earlier segments are needed only if there are later gaps.
-		endsEarlier := i+1 < len(segments) && period.precedes(segments[i+1].after, segments[i+1].since < at.UnixMilli())
-		if len(gaps) == 0 && endsEarlier {
-			continue
+		if len(gaps) == 0 && i+1 < len(segments) {
+			next := segments[i+1]
+			datedEarlier := next.since < at.UnixMilli()
+			if period.precedes(next.after, datedEarlier) {
+				continue
+			}
 		}
 		for c, err := range seg.changes(which) {
 			if err != nil {
@@ -65,8 +68,8 @@ func (s *Store) Past(which Select, at time.Time) ([]*Object, []Gap, error) {
 // reconstruction reconstructs the objects at a time from their changes, which must be added in order.
 type reconstruction struct {
 	at      time.Time
-	period  period              // the range of versions in which the clock showed at
-	gaps    []Gap               // after at
+	period  period              // the range of versions during which the clock passed the requested time
+	gaps    []Gap               // those after the requested time
 	objects map[api.Key]*Object // a nil value: the object did not exist
 }
 

@@ -29,16 +29,17 @@ func (s Select) matches(k api.Key) bool {
 // indexHash returns a hash that is in the head of every block with selected objects. It returns false if any block
 // may have some.
 func (s Select) indexHash() (uint32, bool) {
-	marks := indexHashes(api.Key(s))
+	hashes := indexHashes(api.Key(s))
+	ofResource, ofNamespace, ofObject := hashes[0], hashes[1], hashes[2]
 	switch {
 	case s.Resource == "":
 		return 0, false
 	case s.Name != "":
-		return marks[2], true
+		return ofObject, true
 	case s.Namespace != "":
-		return marks[1], true
+		return ofNamespace, true
 	}
-	return marks[0], true
+	return ofResource, true
 }
 
 // Change is a recorded change of one object.
@@ -121,7 +122,7 @@ func (v *view) startsAtOrigin() bool {
 // advance moves l past a block, and returns the gap before that block, if any.
 func (l *position) advance(head *messages.HistoryHead) (Gap, bool) {
 	before := *l
-	*l = position{head.UpTo, head.Until, true}
+	*l = position{upTo: head.UpTo, until: head.Until, known: true}
 	switch {
 	case !before.known || head.Gap == "" && head.After <= before.upTo:
 		return Gap{}, false
@@ -176,7 +177,10 @@ func (f *file) heads() iter.Seq2[*messages.HistoryHead, error] {
 		b := blockReader{r: r, fileEnd: f.size}
 		for {
 			head, err := b.next()
-			if errors.Is(err, io.EOF) || !yield(head, err) || err != nil {
+			if errors.Is(err, io.EOF) {
+				return
+			}
+			if !yield(head, err) || err != nil {
 				return
 			}
 		}
@@ -224,7 +228,7 @@ func (f *file) changes(which Select) iter.Seq2[*Change, error] {
 }
 
 // unpack yields the changes in a block. present holds each object's previous version, to which deltas apply,
-// and is updated.
+// and is updated. It returns false if the iteration must stop.
 func unpack(head *messages.HistoryHead, block *messages.HistoryBlock, which Select, present map[api.Key]*Object, yield func(*Change, error) bool) bool {
 	// Each record stores its version and time as differences from the previous record's.
 	version, at := head.After, head.Since
@@ -232,8 +236,8 @@ func unpack(head *messages.HistoryHead, block *messages.HistoryBlock, which Sele
 		version += uint64(r.Version)
 		at += r.Time
 		if int(r.Key) >= len(block.Keys) || int(r.Author) > len(block.Authors) {
-			// "&& false" stops the iteration whatever yield returns.
-			return yield(nil, fmt.Errorf("%w: a change has an invalid key or author index", errDamaged)) && false
+			yield(nil, fmt.Errorf("%w: a change has an invalid key or author index", errDamaged))
+			return false
 		}
 		k := block.Keys[r.Key]
 		key := api.Key{Resource: k.Resource, Namespace: k.Namespace, Name: k.Name}
@@ -241,7 +245,7 @@ func unpack(head *messages.HistoryHead, block *messages.HistoryBlock, which Sele
 			continue
 		}
 		c := &Change{Key: key, Version: version, Time: time.UnixMilli(at), Several: r.Several, Old: present[key]}
-		if r.Author > 0 {
+		if r.Author > 0 { // counted from 1; 0 means unknown
 			c.Author = new(command.AuthorOf(block.Authors[r.Author-1]))
 		}
 		if r.First { // the object's first record in the file includes its old value
@@ -256,7 +260,8 @@ func unpack(head *messages.HistoryHead, block *messages.HistoryBlock, which Sele
 				old = c.Old.Value
 			}
 			if uint64(r.Head)+uint64(r.Tail) > uint64(len(old)) {
-				return yield(nil, fmt.Errorf("%w: a change does not match the previous version", errDamaged)) && false
+				yield(nil, fmt.Errorf("%w: a change does not match the previous version", errDamaged))
+				return false
 			}
 			// The delta reuses the first Head and the last Tail bytes of the old value.
 			c.New = &Object{key, version, slices.Concat(old[:r.Head], r.New, old[len(old)-int(r.Tail):])}
@@ -334,10 +339,11 @@ func (v *view) segments() (all []segment) {
 	}
 	if len(v.pending) > 0 {
 		first := v.pending[0]
-		p := segment{first.after, first.since, first.since, first.since, v.unwritten}
+		p := segment{after: first.after, since: first.since, earliest: first.since, until: first.since, changes: v.unwritten}
 		for _, b := range v.pending {
 			for _, c := range b.changes {
-				p.earliest, p.until = min(p.earliest, millis(c.Time)), max(p.until, millis(c.Time))
+				p.earliest = min(p.earliest, millis(c.Time))
+				p.until = max(p.until, millis(c.Time))
 			}
 		}
 		all = append(all, p)

@@ -10,7 +10,7 @@ import (
 // splits the history into periods between such steps, and picks the period for a query's time.
 
 // startsWithClockStep reports whether the clock was set back before b's first change. That change gets
-// the first block of a new file, so times never decrease within a file, and its first head shows the step.
+// the first block of a new file, so times never decrease within a file, and the head of that block shows the step.
 func (b *batch) startsWithClockStep() bool {
 	return len(b.changes) > 0 && millis(b.changes[0].Time) < b.since
 }
@@ -21,7 +21,10 @@ type period struct{ after, upTo uint64 }
 // precedes reports whether version was written before some moment within p. Outside p, the order of
 // versions decides. Within p, the timestamps do: datedEarlier is the result of comparing them.
 func (p period) precedes(version uint64, datedEarlier bool) bool {
-	return version <= p.after || version <= p.upTo && datedEarlier
+	if version <= p.after {
+		return true
+	}
+	return version <= p.upTo && datedEarlier
 }
 
 // clockSteps returns the versions after which the clock was set back, in order.
@@ -47,7 +50,8 @@ func (v *view) clockSteps() (after []uint64) {
 const maxPause = 10 * time.Minute
 
 // periodAt returns the period to which the time at refers: the one with the closest earlier change. If the
-// clock showed that time more than once, the latest period wins.
+// clock showed that time more than once, the latest period wins. segments are the history's files, followed
+// by its unwritten changes.
 func (v *view) periodAt(at time.Time, segments []segment) period {
 	steps := v.clockSteps()
 	var version uint64
@@ -68,6 +72,7 @@ func (v *view) periodAt(at time.Time, segments []segment) period {
 			}
 		}
 	}
+	// The period lies between the steps on either side of version.
 	i, _ := slices.BinarySearch(steps, version)
 	bounds := slices.Concat([]uint64{0}, steps, []uint64{math.MaxUint64})
 	return period{bounds[i], bounds[i+1]}

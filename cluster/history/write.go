@@ -60,10 +60,13 @@ func (s *Store) writeNext() error {
 	rest := &batch{after: b.after, since: b.since, merged: b.merged, upTo: b.upTo, until: b.until, changes: slices.Clone(b.changes[n:])}
 	head := &messages.HistoryHead{After: b.after, Since: b.since, Gap: b.gap, UpTo: b.upTo, Until: b.until}
 	if n < len(b.changes) && b.merged { // merged changes advance the version only when all are written
-		head.UpTo, rest.since = b.after, min(b.since, b.until)
+		head.UpTo = b.after
+		rest.since = min(b.since, b.until)
 	} else if n < len(b.changes) {
-		head.UpTo, head.Until = b.changes[n-1].Seq, millis(b.changes[n-1].Time)
-		rest.after, rest.since = head.UpTo, head.Until
+		head.UpTo = b.changes[n-1].Seq
+		head.Until = millis(b.changes[n-1].Time)
+		rest.after = head.UpTo
+		rest.since = head.Until
 	}
 	for _, c := range rest.changes {
 		rest.bytes += changeSize(c)
@@ -76,7 +79,8 @@ func (s *Store) writeNext() error {
 		s.options.Log.Info("history: recording resumed")
 		s.dropping = false
 	}
-	if s.pending[0] = rest; n == len(b.changes) {
+	s.pending[0] = rest
+	if n == len(b.changes) {
 		s.pending = s.pending[1:]
 	}
 	s.prune()
@@ -115,7 +119,8 @@ func (s *Store) dropPending(why error) {
 	}
 	s.dropping = true
 	_ = s.closeFile() // later deltas would not apply to this file's objects
-	if s.pending = nil; s.collected == nil {
+	s.pending = nil
+	if s.collected == nil {
 		return
 	}
 	reason, _, _ := strings.Cut(why.Error(), "\n")
@@ -143,7 +148,9 @@ func (s *Store) rotateFile() error {
 	if _, err := out.WriteString(magic); err != nil {
 		return errors.Join(fmt.Errorf("write the history: %w", err), out.Close(), os.Remove(f.path))
 	}
-	s.out, s.writtenKeys, s.redactor = out, map[uint64]struct{}{}, newRedactor()
+	s.out = out
+	s.writtenKeys = map[uint64]struct{}{}
+	s.redactor = newRedactor()
 	s.files = append(s.files, f)
 	return nil
 }
@@ -170,7 +177,8 @@ func (s *Store) write(head *messages.HistoryHead, changes []journal.Changed, mer
 	if err != nil {
 		return err
 	}
-	block, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, prefixSize, prefixSize+5*len(head.Marks)+len(packed)+64), head)
+	capacity := prefixSize + 5*len(head.Marks) + len(packed) + 64 // at most 5 bytes per hash, and about 64 for the head's other fields
+	block, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, prefixSize, capacity), head)
 	if err != nil {
 		return err
 	}
@@ -182,11 +190,13 @@ func (s *Store) write(head *messages.HistoryHead, changes []journal.Changed, mer
 	if _, err := s.out.Write(block); err != nil {
 		return errors.Join(err, s.out.Truncate(f.size)) // a partial block would corrupt the file
 	}
-	if f.size == int64(len(magic)) {
+	if f.size == int64(len(magic)) { // the file's first block
 		f.beginWith(head)
 	}
 	f.size += int64(len(block))
-	f.upTo, f.until, f.written = head.UpTo, head.Until, time.Now()
+	f.upTo = head.UpTo
+	f.until = head.Until
+	f.written = time.Now()
 	return nil
 }
 
@@ -214,11 +224,12 @@ var compressors = sync.Pool{New: func() any {
 
 var seed = maphash.MakeSeed()
 
-// encode builds a block from changes, and sets head.Marks. Records refer to keys and authors by index
+// encode builds a block from changes, and sets head.Marks (see indexHashes). Records refer to keys and authors by index
 // (authors from 1), and store versions and times as differences from the previous record's.
 func (s *Store) encode(head *messages.HistoryHead, changes []journal.Changed, merged bool) *messages.HistoryBlock {
 	b := &messages.HistoryBlock{Records: make([]*messages.HistoryRecord, 0, len(changes))}
-	keys, authors := make(map[api.Key]uint32, len(changes)), map[command.Author]uint32{}
+	keys := make(map[api.Key]uint32, len(changes))
+	authors := map[command.Author]uint32{}
 	version, at := head.After, head.Since
 	records := make([]messages.HistoryRecord, len(changes))
 	for i, c := range changes {
@@ -239,7 +250,10 @@ func (s *Store) encode(head *messages.HistoryHead, changes []journal.Changed, me
 			}
 			r.Author = authors[a]
 		}
-		r.Key, r.Version, r.Time, r.Several = number, int64(c.Seq-version), millis(c.Time)-at, merged
+		r.Key = number
+		r.Version = int64(c.Seq - version)
+		r.Time = millis(c.Time) - at
+		r.Several = merged
 		version, at = c.Seq, millis(c.Time)
 		s.encodeValues(r, c, maphash.Comparable(seed, stored.Key))
 		b.Records = append(b.Records, r)
@@ -270,7 +284,9 @@ func (s *Store) encodeValues(r *messages.HistoryRecord, c journal.Changed, keyHa
 	value := s.valueOf(c.New)
 	head := commonPrefixLen(old, value)
 	tail := commonSuffixLen(old[head:], value[head:])
-	r.Head, r.Tail, r.New = uint32(head), uint32(tail), value[head:len(value)-tail]
+	r.Head = uint32(head)
+	r.Tail = uint32(tail)
+	r.New = value[head : len(value)-tail]
 }
 
 // valueOf returns the bytes to store for r. They are empty for an unreadable object, which is then shown by

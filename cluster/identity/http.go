@@ -63,9 +63,9 @@ func Handler(store *pki.Store, next http.Handler, respond func(context.Context, 
 // Client sends requests with a node's certificate.
 type Client struct{ Store *pki.Store }
 
-// AskAll sends request to the addresses, and to those that the responses name. It calls each, if
+// AskAll sends request to the addresses, and to those that the responses name. It calls onResponse, if
 // not nil, as a response arrives, and returns the responses of all servers but the sender.
-func (c Client) AskAll(ctx context.Context, addresses []string, request Request, each func(Response)) (responses []Response) {
+func (c Client) AskAll(ctx context.Context, addresses []string, request Request, onResponse func(Response)) (responses []Response) {
 	var mu sync.Mutex
 	var asking sync.WaitGroup
 	asked := map[string]bool{request.Address: true}
@@ -83,8 +83,9 @@ func (c Client) AskAll(ctx context.Context, addresses []string, request Request,
 				}
 				mu.Lock()
 				defer mu.Unlock()
-				if responses = append(responses, r); each != nil {
-					each(r)
+				responses = append(responses, r)
+				if onResponse != nil {
+					onResponse(r)
 				}
 				askNew(r.Addresses)
 			})
@@ -100,9 +101,9 @@ func (c Client) AskAll(ctx context.Context, addresses []string, request Request,
 // Probe looks at address for a running agent of the node with the ID machine.
 func (c Client) Probe(ctx context.Context, machine, address string) Sighting {
 	config := c.Store.ToMachine(machine, "http/1.1")
-	config.ServerName = pki.MachineName // or a worker node would forward the connection
-	r, presence, _ := c.roundTrip(ctx, address, config, Request{}, probeTimeout)
-	if r.Moving { // a copy that is still waiting to be accepted does not act as the node
+	config.ServerName = pki.MachineName                                          // or a worker node would forward the connection
+	r, presence, _ := c.roundTrip(ctx, address, config, Request{}, probeTimeout) // presence accounts for the error
+	if r.Moving {                                                                // a copy that is still waiting to be accepted does not act as the node
 		presence = Absent
 	}
 	return Sighting{cmp.Or(r.Host, address), presence}
@@ -140,7 +141,8 @@ func (c Client) roundTrip(ctx context.Context, address string, config *tls.Confi
 		}
 		return Response{}, Absent, err
 	}
-	r := Response{Address: address, Dialed: address, Machine: pki.MachineID(conn.ConnectionState().PeerCertificates[0].RawSubjectPublicKeyInfo)}
+	peer := conn.ConnectionState().PeerCertificates[0]
+	r := Response{Address: address, Dialed: address, Machine: pki.MachineID(peer.RawSubjectPublicKeyInfo)}
 	if err := exchange(conn, request, &r); err != nil {
 		return Response{}, Unresponsive, err
 	}
@@ -166,7 +168,8 @@ func exchange(conn net.Conn, request Request, into *Response) error {
 		return err
 	}
 	defer reply.Body.Close()
-	if into.Legacy = reply.Header.Get(supportHeader) == ""; into.Legacy {
+	into.Legacy = reply.Header.Get(supportHeader) == ""
+	if into.Legacy {
 		return nil
 	}
 	if reply.StatusCode != http.StatusOK {

@@ -64,7 +64,8 @@ func (l ServerList) Latest(other ServerList) ServerList {
 // Quorum returns the sorted addresses of servers that have a quorum without the server self;
 // nil if the responses show none.
 func (l ServerList) Quorum(self string, responses []Response) (addresses []string) {
-	leads, voters := false, map[string]bool{}
+	leads := false
+	voters := map[string]bool{}
 	for _, r := range responses {
 		l = l.Latest(r.Servers)
 		otherVoter := r.Machine != self && (r.Voting || r.Legacy)
@@ -74,7 +75,8 @@ func (l ServerList) Quorum(self string, responses []Response) (addresses []strin
 			addresses = append(addresses, r.Address)
 		}
 	}
-	if !leads && len(voters) <= len(l.Nodes)/2 {
+	majority := len(voters) > len(l.Nodes)/2
+	if !leads && !majority { // a confirmed leader also proves a quorum
 		return nil
 	}
 	slices.Sort(addresses)

@@ -35,7 +35,7 @@ func Annotation(state *journal.State) (*corev1.Namespace, imagecatalog.Catalog, 
 	return o.(*corev1.Namespace), c, err
 }
 
-// Objects returns the ClusterImage objects as the catalog with that ID.
+// Objects builds a catalog from the ClusterImage objects, and gives it the ID id.
 func Objects(state *journal.State, id string) (imagecatalog.Catalog, error) {
 	var entries []imagecatalog.Entry
 	for _, r := range state.List(troupev1.ClusterImages, "") {
@@ -69,10 +69,14 @@ type Index struct {
 }
 
 // Read returns the catalog as of state. With an error it returns a catalog without an ID, which
-// makes no node delete a copy.
+// makes no node delete its copy of an image.
 func (x *Index) Read(state *journal.State) (imagecatalog.Catalog, error) {
 	namespace, _ := state.Get(imagecatalog.Holder)
-	if namespace == nil || namespace != x.namespace || !x.advance(state) {
+	upToDate := false
+	if namespace != nil && namespace == x.namespace {
+		upToDate = x.advance(state)
+	}
+	if !upToDate {
 		x.namespace = nil
 		_, c, err := Annotation(state)
 		if c.InObjects() && (!x.Worker || state.Any(troupev1.ClusterImages)) {
@@ -85,7 +89,9 @@ func (x *Index) Read(state *journal.State) (imagecatalog.Catalog, error) {
 		}
 		x.catalog = c
 	}
-	x.namespace, x.incarnation, x.seq = namespace, state.Incarnation(), state.Seq()
+	x.namespace = namespace
+	x.incarnation = state.Incarnation()
+	x.seq = state.Seq()
 	return x.catalog, nil
 }
 
@@ -95,8 +101,11 @@ func (x *Index) advance(state *journal.State) bool {
 		return false
 	}
 	changes, err := state.Since(x.seq, troupev1.ClusterImages)
-	if err != nil || len(changes) == 0 {
-		return err == nil
+	if err != nil {
+		return false
+	}
+	if len(changes) == 0 {
+		return true
 	}
 	const maxIncrementalChanges = 100 // each change copies the catalog
 	if !x.catalog.InObjects() || !state.Any(troupev1.ClusterImages) || len(changes) > maxIncrementalChanges {
@@ -107,7 +116,8 @@ func (x *Index) advance(state *journal.State) bool {
 		if err != nil {
 			return false
 		}
-		if e := imagecatalog.Entry(image.Spec); c.New != nil {
+		e := imagecatalog.Entry(image.Spec)
+		if c.New != nil {
 			x.catalog = x.catalog.With(e)
 		} else {
 			x.catalog = x.catalog.Without(func(other imagecatalog.Entry) bool { return other == e })

@@ -24,7 +24,7 @@ func (c *customFactories) factoryFor(kind *api.Kind) informers.SharedInformerFac
 		c.all = map[string]informers.SharedInformerFactory{}
 	}
 	if c.all[resource] == nil {
-		c.all[resource] = informers.NewSharedInformerFactory(nil, 0)
+		c.all[resource] = informers.NewSharedInformerFactory(nil, 0) // no client, no resync
 	}
 	return c.all[resource]
 }

@@ -98,6 +98,7 @@ func (g generic) Lister() cache.GenericLister {
 }
 
 // These overrides make each API group get its informers from f instead of the embedded factory.
+// The arguments "" and nil select all namespaces and the default list options.
 
 func (f *factory) Admissionregistration() admissionregistration.Interface {
 	return admissionregistration.New(f, "", nil)

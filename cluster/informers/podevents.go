@@ -29,12 +29,14 @@ type listener struct {
 func (l *listener) run(ctx context.Context) {
 	seen := l.hub.Snapshot()
 	for _, r := range seen.List(podResource, "") {
-		// Peek, so that the start of a controller does not leave all pods decoded.
-		l.added(ctx, r.Peek, true)
+		// Unlike Object, Peek does not cache the pod, so the start of a controller does not leave all pods decoded.
+		const initial = true
+		l.added(ctx, r.Peek, initial)
 	}
 	close(l.signal)
 	for ctx.Err() == nil {
 		idle, cancel := context.WithTimeout(ctx, refreshEvery)
+		// Wait for a change of a pod, or for the timeout.
 		_ = l.hub.Until(idle, func(s *journal.State) bool { return s.Last(podResource) > seen.Seq() }, podResource)
 		cancel()
 		now := l.hub.Snapshot()
@@ -46,7 +48,8 @@ func (l *listener) run(ctx context.Context) {
 // advance delivers the changes between two states.
 func (l *listener) advance(ctx context.Context, from, to *journal.State) {
 	// A temporary hub limits the changes to those up to the state to.
-	changes, _, err := journal.NewHub(to).Subscribe(from.Seq(), func() {}, podResource).Next(math.MaxInt)
+	cursor := journal.NewHub(to).Subscribe(from.Seq(), func() {}, podResource)
+	changes, _, err := cursor.Next(math.MaxInt)
 	if err != nil { // the changes were compacted, or the state was restored
 		l.relist(ctx, from, to)
 		return

@@ -53,7 +53,7 @@ func (i *hubInformer) RunWithContext(ctx context.Context) {
 	}
 	i.mu.Unlock()
 
-	if cache.WaitFor(ctx, "", initial...) {
+	if cache.WaitFor(ctx, "", initial...) { // "" turns logging off
 		close(i.signal)
 	}
 	<-ctx.Done()

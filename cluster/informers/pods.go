@@ -45,7 +45,8 @@ func (l namespacePodLister) List(selector labels.Selector) (pods []*corev1.Pod, 
 	if labels.MatchesNothing(selector) {
 		return nil, nil
 	}
-	for _, r := range l.hub.Snapshot().Labelled(l.namespace, api.Exact(selector)) {
+	candidates := l.hub.Snapshot().Labelled(l.namespace, api.Exact(selector)) // matched by the equality requirements only
+	for _, r := range candidates {
 		o, err := r.Object()
 		if err != nil {
 			return nil, err

@@ -28,8 +28,8 @@ func AwaitsCertificate(state *journal.State, secret api.Key) bool {
 	return r != nil && (r.State() == certificate.StatePending || r.State() == certificate.StateFailing)
 }
 
-// DefaultCovers reports whether the default certificate takes the place of one for an entry of
-// spec.tls without secretName.
+// DefaultCovers reports whether c is for an entry of spec.tls without secretName, and the default
+// certificate is valid for its host. Such an entry gets one Secret per host, with a generated name.
 func DefaultCovers(state *journal.State, c ingressapi.Certificate) bool {
 	stored, exists := state.Get(ingressapi.DefaultCertificate)
 	if !exists || len(c.Hosts) != 1 || c.Secret != ingressapi.SecretName(c.Hosts[0]) {

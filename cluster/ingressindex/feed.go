@@ -19,9 +19,9 @@ import (
 const viewWithoutMiddlewares = 3
 
 // FeedSelector gives each node that has the ingress turned on the IngressClasses, the served
-// Ingresses, Traefik's Middlewares, the translated Gateways, and what those refer to. Nodes get no
-// object of Gateway API itself. An unreadable object refers to nothing, so that it cannot cut a
-// node off from its pods.
+// Ingresses, Traefik's Middlewares, the ConfigMaps into which the leader translates Gateways, and what
+// those refer to. Nodes get no object of Gateway API itself. An unreadable object refers to nothing, so
+// that it cannot cut a node off from its pods.
 func FeedSelector() feed.Selector {
 	scopes := []api.Key{{Resource: api.ConfigMaps, Namespace: metav1.NamespaceSystem}}
 	for _, resource := range ingressapi.IndexResources {
@@ -33,7 +33,10 @@ func FeedSelector() feed.Selector {
 			return slices.Contains(ingressapi.IndexResources, key.Resource) || gatewayapi.IsConfig(key)
 		},
 		Invalidates: func(key api.Key, c journal.Changed) bool {
-			return key.Resource == ingressapi.Classes || key.Resource == "nodes" && isDisabled(c.Old) != isDisabled(c.New)
+			if key.Resource == "nodes" {
+				return isDisabled(c.Old) != isDisabled(c.New)
+			}
+			return key.Resource == ingressapi.Classes
 		},
 	}
 }
@@ -60,7 +63,8 @@ func selectForNode(s *journal.State, node string, version uint32) func(*journal.
 
 // sources returns the Secrets and ConfigMaps that a selected object refers to.
 func sources(r *journal.Record) []api.Key {
-	switch o, _ := r.Object(); o := o.(type) {
+	object, _ := r.Object() // nil if it is unreadable
+	switch o := object.(type) {
 	case *networkingv1.Ingress:
 		return ingressapi.Sources(o)
 	case *api.Custom:

@@ -15,7 +15,7 @@ type Tracker struct {
 	hub *journal.Hub
 
 	mu    sync.Mutex
-	seq   uint64
+	seq   uint64            // the journal's sequence number at the last read
 	index *ingressapi.Index // nil before the first read
 }
 

@@ -61,7 +61,8 @@ func addFile(archive *tar.Writer, from fs.FS, name string, header tar.Header) er
 	if err != nil {
 		return err
 	}
-	header.Size, header.ModTime = info.Size(), time.Unix(0, 0)
+	header.Size = info.Size()
+	header.ModTime = time.Unix(0, 0)
 	if err := archive.WriteHeader(&header); err != nil {
 		return err
 	}

@@ -65,7 +65,7 @@ func (i *Issuer) Check(ctx context.Context, settings certificate.ACME, challenge
 			return certificate.Checked{Problem: unserved}
 		}
 	}
-	return certificate.Checked{Problem: problem, Served: true}
+	return certificate.Checked{Problem: problem, Served: true} // no node failed a probe; any problem lies elsewhere
 }
 
 // checker runs one self-check. Its messages stay the same while their cause does, because
@@ -73,7 +73,7 @@ func (i *Issuer) Check(ctx context.Context, settings certificate.ACME, challenge
 type checker struct {
 	options  Options
 	resolver *net.Resolver
-	cluster  certificate.Cluster
+	cluster  certificate.Cluster // the addresses of the nodes and of the ingress
 }
 
 func newResolver(server string) *net.Resolver {
@@ -131,7 +131,8 @@ func (c checker) checkNodes(ctx context.Context, challenges []certificate.Challe
 
 // checkHost requests an HTTP-01 challenge from the addresses of its host.
 func (c checker) checkHost(ctx context.Context, challenge certificate.Challenge) *certificate.Problem {
-	host, ingressAddrs := challenge.Host, c.cluster.Published
+	host := challenge.Host
+	ingressAddrs := c.cluster.Published
 	if len(ingressAddrs) == 0 {
 		ingressAddrs = c.cluster.Nodes
 	}
@@ -161,7 +162,7 @@ func (c checker) checkHost(ctx context.Context, challenge certificate.Challenge)
 			return problemf(problem.Reason, "%s; %s", problem.Message, proxyAdvice)
 		}
 	}
-	if !served {
+	if !served { // no address could be tested from here
 		return c.checkNodes(ctx, []certificate.Challenge{challenge})
 	}
 	return nil
@@ -210,7 +211,7 @@ func (c checker) resolve(ctx context.Context, host string) ([]netip.Addr, error)
 	}
 	slices.SortFunc(addrs, netip.Addr.Compare)
 	ipv4 := slices.DeleteFunc(slices.Clone(addrs), netip.Addr.Is6)
-	ipv6 := addrs[len(ipv4):]
+	ipv6 := addrs[len(ipv4):] // IPv4 sorts first
 	return append(ipv4[:min(len(ipv4), maxProbes)], ipv6[:min(len(ipv6), maxProbes)]...), err
 }
 

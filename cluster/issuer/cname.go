@@ -18,7 +18,8 @@ const (
 	cnameRule = "a CNAME there must lead to _acme-challenge.NAME, with NAME in --dns-zones"
 )
 
-// findAliases returns the [certificate.Challenge.Alias] of each host that has one.
+// findAliases maps each host whose challenge is delegated to the host that it is delegated to
+// ([certificate.Challenge.Alias]).
 func (i *Issuer) findAliases(ctx context.Context, settings certificate.ACME, dnsHosts []string) (map[string]string, error) {
 	if len(dnsHosts) == 0 {
 		return nil, nil
@@ -29,7 +30,8 @@ func (i *Issuer) findAliases(ctx context.Context, settings certificate.ACME, dns
 	defer i.checkSlots.release()
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	c, aliases := checker{options: i.options, resolver: newResolver(settings.Resolver)}, map[string]string{}
+	c := checker{options: i.options, resolver: newResolver(settings.Resolver)}
+	aliases := map[string]string{}
 	for _, host := range dnsHosts {
 		host = strings.TrimPrefix(host, "*.")
 		switch alias := c.followCNAMEs(ctx, settings.DNS, host); alias {
@@ -51,12 +53,15 @@ func (c checker) followCNAMEs(ctx context.Context, settings certificate.DNS, hos
 	name := challengePrefix + host
 	for range maxCNAMEs {
 		candidate, isChallenge := strings.CutPrefix(name, challengePrefix)
-		switch zone := settings.Zone(candidate); {
-		case isChallenge && zone != "" && len(validation.IsDNS1123Subdomain(candidate)) == 0:
-			writableHost, name = candidate, c.cnameInZone(ctx, settings, zone, name)
+		zone := settings.Zone(candidate)
+		writable := isChallenge && zone != "" && len(validation.IsDNS1123Subdomain(candidate)) == 0
+		switch {
+		case writable:
+			writableHost = candidate
+			name = c.cnameInZone(ctx, settings, zone, name)
 		case writableHost != "" || name == "": // the chain has ended, or leads to a record that must not be written
 			return writableHost
-		default:
+		default: // outside the zones so far: follow the CNAME through the resolver
 			target, _ := c.resolver.LookupCNAME(ctx, dns.Fqdn(name)) // the caller reports a missing CNAME
 			name = normalizeName(target)
 		}

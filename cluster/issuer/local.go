@@ -48,7 +48,7 @@ func (*Issuer) NewCA(now time.Time) (certificate.KeyPair, error) {
 func (*Issuer) Sign(ca certificate.KeyPair, hosts []string, now time.Time) (certificate.KeyPair, error) {
 	parent, err := tls.X509KeyPair([]byte(ca.Chain), []byte(ca.Key))
 	switch {
-	case err != nil:
+	case err != nil: // reported below
 	case !parent.Leaf.IsCA:
 		err = errors.New("its certificate is not a CA certificate")
 	case !parent.Leaf.NotAfter.After(now):
@@ -68,7 +68,8 @@ func (*Issuer) Sign(ca certificate.KeyPair, hosts []string, now time.Time) (cert
 		leaf.Subject.CommonName = hosts[0]
 	}
 	pair, err := createKeyPair(leaf, &parent)
-	if parent.Leaf.CheckSignatureFrom(parent.Leaf) != nil { // clients need an intermediate CA in the chain
+	isIntermediate := parent.Leaf.CheckSignatureFrom(parent.Leaf) != nil // not self-signed
+	if isIntermediate {                                                  // clients need it in the chain
 		for _, der := range parent.Certificate {
 			pair.Chain += encodePEM("CERTIFICATE", der)
 		}

@@ -41,7 +41,8 @@ func (i *Issuer) Place(ctx context.Context, a certificate.Account, hosts, dnsHos
 		if err != nil {
 			return err
 		}
-		if placed.URL = order.Location; placed.URL == "" {
+		placed.URL = order.Location
+		if placed.URL == "" {
 			return finalErrorf("the CA returned an order without a Location header: check any proxy in front of the CA")
 		}
 		for _, url := range order.Authorizations {
@@ -58,7 +59,9 @@ func (i *Issuer) Place(ctx context.Context, a certificate.Account, hosts, dnsHos
 			}
 			challenge := certificate.Challenge{Host: authz.Identifier.Value, Token: offered.Token, Value: offered.KeyAuthorization}
 			if offered.Type == acme.ChallengeTypeDNS01 {
-				challenge.Token, challenge.Value, challenge.Alias = "", offered.DNS01KeyAuthorization(), aliases[challenge.Host]
+				challenge.Token = ""
+				challenge.Value = offered.DNS01KeyAuthorization()
+				challenge.Alias = aliases[challenge.Host]
 			}
 			if !slices.Contains(hosts, authz.IdentifierValue()) {
 				return finalErrorf("the CA returned a challenge for %q, which was not ordered", authz.IdentifierValue())
@@ -132,12 +135,13 @@ func (i *Issuer) Advance(ctx context.Context, a certificate.Account, hosts []str
 			progress.OrderStatus, err = s.validate(ctx, account, order, stored.DNSHosts)
 			return err
 		case acme.StatusProcessing, acme.StatusValid:
-			if progress.Finalized = true; order.Status == acme.StatusProcessing || order.Certificate == "" {
+			progress.Finalized = true
+			if order.Status == acme.StatusProcessing || order.Certificate == "" {
 				return nil
 			}
 			chains, err := s.client.GetCertificateChain(ctx, account, order.Certificate)
 			if err == nil {
-				progress.Chain = string(chains[0].ChainPEM)
+				progress.Chain = string(chains[0].ChainPEM) // the CA's default chain; any others are alternatives
 			}
 			return err
 		default:
@@ -162,8 +166,10 @@ func (s *session) finalize(ctx context.Context, account acme.Account, order acme
 		return order, nil
 	}
 	// After a gateway timeout the CA may have accepted the request, and refuses its repetition.
-	if last := *lastResponseOf(ctx); !last.demandsWait() {
-		if current, err := s.client.GetOrder(ctx, account, acme.Order{Location: order.Location}); err == nil && current.Status != acme.StatusReady {
+	last := *lastResponseOf(ctx) // a copy, because the next request overwrites it
+	if !last.demandsWait() {
+		current, getErr := s.client.GetOrder(ctx, account, acme.Order{Location: order.Location})
+		if getErr == nil && current.Status != acme.StatusReady {
 			return current, nil
 		}
 		*lastResponseOf(ctx) = last // the error is classified by the response to FinalizeOrder

@@ -53,7 +53,7 @@ type providerClient struct {
 
 	mu           sync.Mutex
 	writtenAt    map[txtRecord]time.Time
-	limitedUntil time.Time
+	limitedUntil time.Time // the end of the API's rate limit; no request is sent before
 }
 
 func newProviderClient(d certificate.DNS, transport http.RoundTripper) *providerClient {
@@ -103,7 +103,8 @@ func (c *providerClient) change(ctx context.Context, r txtRecord, operation func
 	_, err := operation(context.WithValue(ctx, requestErrorKey{}, &lastErr), r.zone, []libdns.Record{
 		libdns.TXT{Name: libdns.RelativeName(r.name, r.zone), TTL: providerTTL, Text: r.value},
 	})
-	if err = cmp.Or(err, lastErr); err == nil {
+	err = cmp.Or(err, lastErr)
+	if err == nil {
 		return nil
 	}
 	cause := strings.ReplaceAll(err.Error(), c.token, "[token]")
@@ -122,7 +123,8 @@ func (c *providerClient) Do(request *http.Request) (*http.Response, error) {
 		*lastErr = unavailableError{err}
 		return nil, *lastErr
 	}
-	if *lastErr = nil; response.StatusCode >= 400 {
+	*lastErr = nil
+	if response.StatusCode >= 400 {
 		*lastErr = unexpectedStatus(response.StatusCode)
 	}
 	return response, nil
@@ -146,7 +148,8 @@ func (c *providerClient) send(request *http.Request) (*http.Response, error) {
 		response.Body.Close()
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.limitedUntil = time.Now().Add(min(cmp.Or(parseRetryAfter(response.Header, time.Now()), time.Minute), time.Hour))
+		retryAfter := cmp.Or(parseRetryAfter(response.Header, time.Now()), time.Minute)
+		c.limitedUntil = time.Now().Add(min(retryAfter, time.Hour))
 		return nil, errProviderRateLimit
 	case response.StatusCode >= 500 || !isJSON(response):
 		response.Body.Close()

@@ -30,7 +30,7 @@ type session struct {
 	client   *acme.Client
 
 	// Issuer.registering guards these.
-	key     string
+	key     string       // the account's private key, in PEM
 	account acme.Account // registered with key
 }
 
@@ -166,13 +166,15 @@ func classifyError(err error, last lastResponse) *certificate.Error {
 	case last.demandsWait():
 		e.Problem = certificate.Problemf(certificate.Failed, "the CA is unavailable (HTTP %d) and has asked to retry later", last.status)
 	case problem.Type == acme.ProblemTypeExternalAccountRequired:
-		e.Final, e.Problem = true, certificate.Problemf(certificate.Misconfigured,
+		e.Final = true
+		e.Problem = certificate.Problemf(certificate.Misconfigured,
 			"the CA requires external account binding: pass --%s and --%s-file to \"troupe https acme\"", certificate.KeyEABKeyID, certificate.KeyEABKey)
 	case untrusted:
 		e.Problem = certificate.Problemf(certificate.Misconfigured,
 			"the ACME server's certificate is not trusted; for a private CA, pass --%s-file to \"troupe https acme\": %s", certificate.KeyCABundle, detail)
 	case last.status >= 400 && last.status < 500 && problem.Type != acme.ProblemTypeBadNonce:
-		e.Final, e.Problem = true, certificate.Problemf(certificate.Failed, "the CA rejected the request: %s", detail)
+		e.Final = true
+		e.Problem = certificate.Problemf(certificate.Failed, "the CA rejected the request: %s", detail)
 	default:
 		e.Problem = certificate.Problemf(certificate.Failed, "the request to the CA failed: %s", detail)
 	}

@@ -24,8 +24,13 @@ func lastResponseOf(ctx context.Context) *lastResponse {
 }
 
 func summarize(response *http.Response) lastResponse {
-	notACME := response.StatusCode >= 400 && !isJSON(response) || strings.HasPrefix(response.Header.Get("Content-Type"), "text/html")
-	return lastResponse{response.StatusCode, parseRetryAfter(response.Header, time.Now()), notACME}
+	nonJSONError := response.StatusCode >= 400 && !isJSON(response)
+	webPage := strings.HasPrefix(response.Header.Get("Content-Type"), "text/html")
+	return lastResponse{
+		status:     response.StatusCode,
+		retryAfter: parseRetryAfter(response.Header, time.Now()),
+		notACME:    nonJSONError || webPage,
+	}
 }
 
 func isJSON(response *http.Response) bool {
@@ -79,7 +84,8 @@ func (t transport) send(request *http.Request) (*http.Response, error) {
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
-		if request = request.Clone(ctx); request.GetBody != nil {
+		request = request.Clone(ctx)
+		if request.GetBody != nil {
 			if request.Body, err = request.GetBody(); err != nil {
 				return nil, err
 			}

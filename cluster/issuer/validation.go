@@ -21,7 +21,8 @@ import (
 func (s *session) validate(ctx context.Context, account acme.Account, order acme.Order, dnsHosts []string) (status certificate.OrderStatus, _ error) {
 	for _, url := range order.Authorizations {
 		authz, err := s.client.GetAuthorization(ctx, account, url)
-		if err = cmp.Or(err, validationError(authz)); err != nil {
+		err = cmp.Or(err, validationError(authz))
+		if err != nil {
 			return status, err
 		}
 		if authz.Status != acme.StatusPending {
@@ -32,12 +33,17 @@ func (s *session) validate(ctx context.Context, account acme.Account, order acme
 			challenge.Error = nil // of the previous attempt
 			challenge, err = s.client.InitiateChallenge(ctx, account, challenge)
 		}
-		switch host := authz.IdentifierValue(); {
-		// A "malformed" error is harmless if the validation has already started.
-		// Two orders can share an authorization, and a previous leader's request can arrive late.
-		case err != nil && !(isProblem(err, acme.ProblemTypeMalformed) && s.hasStarted(ctx, account, url, dnsHosts)):
-			return status, err
-		case challenge.Status == acme.StatusValid:
+		if err != nil {
+			// A "malformed" error is harmless if the validation has already started.
+			// Two orders can share an authorization, and a previous leader's request can arrive late.
+			harmless := isProblem(err, acme.ProblemTypeMalformed) && s.hasStarted(ctx, account, url, dnsHosts)
+			if !harmless {
+				return status, err
+			}
+		}
+		host := authz.IdentifierValue()
+		switch {
+		case challenge.Status == acme.StatusValid: // this host is done
 		case challenge.Status == acme.StatusInvalid:
 			return status, &certificate.Error{Final: true, Problem: challengeProblem(host, challenge)}
 		case hasError(challenge): // each further host could take as long to fail
@@ -49,7 +55,9 @@ func (s *session) validate(ctx context.Context, account acme.Account, order acme
 	return status, nil
 }
 
-func hasError(c acme.Challenge) bool { return c.Error != nil && c.Error.Type+c.Error.Detail != "" }
+func hasError(c acme.Challenge) bool {
+	return c.Error != nil && (c.Error.Type != "" || c.Error.Detail != "")
+}
 
 // hasStarted reports whether the CA has begun or finished the validation of an authorization.
 func (s *session) hasStarted(ctx context.Context, account acme.Account, url string, dnsHosts []string) bool {
@@ -58,7 +66,8 @@ func (s *session) hasStarted(ctx context.Context, account acme.Account, url stri
 		return false
 	}
 	c, err := selectChallenge(authz, dnsHosts)
-	return authz.Status != acme.StatusPending || err == nil && c.Status != acme.StatusPending
+	challengeStarted := err == nil && c.Status != acme.StatusPending
+	return authz.Status != acme.StatusPending || challengeStarted
 }
 
 // rejectReusedDNS01 fails an order in which DNS-01 has validated a host outside dnsHosts. All

@@ -11,5 +11,9 @@ func (s *Server) ValidToken(text string) bool {
 		return false
 	}
 	stored, err := s.findToken(presented.ID)
-	return err == nil && stored != nil && presented.Proves(stored.id, stored.role, stored.proof) && s.config.Now().Before(stored.expires)
+	if err != nil || stored == nil {
+		return false
+	}
+	secretMatches := presented.Proves(stored.id, stored.role, stored.proof)
+	return secretMatches && s.config.Now().Before(stored.expires)
 }

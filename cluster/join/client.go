@@ -29,8 +29,8 @@ import (
 
 // Options configure [Join].
 type Options struct {
-	Store      *pki.Store
-	SealPath   string // where a server stores the encryption keys
+	Store      *pki.Store // this node's key and certificates
+	SealPath   string     // where a server stores the encryption keys
 	Token      string
 	Servers    []string // HOST:PORT, in order of preference; verified against the token
 	Node       string
@@ -75,7 +75,7 @@ func Join(ctx context.Context, o Options) error {
 	if len(o.Servers) == 0 {
 		return errors.New("join: no server was found: check that the first server is running, with the same --consul and --cluster")
 	}
-	request, err := o.Store.Request()
+	request, err := o.Store.Request() // a certificate signing request
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,9 @@ func (o Options) callJoin(ctx context.Context, server string, token pki.Token, r
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	joined, err := o.exchange(ctx, messages.NewClusterClient(client), req)
-	if tlsErr := verifyErr.Load(); err != nil && tlsErr != nil && *tlsErr != nil {
+	tlsErr := verifyErr.Load()
+	verificationFailed := tlsErr != nil && *tlsErr != nil
+	if err != nil && verificationFailed {
 		err = *tlsErr
 	}
 	return joined, err
@@ -192,7 +194,7 @@ func (o Options) save(m *messages.Joined) error {
 			return err
 		}
 	}
-	return o.Store.JoinRotated(ca, m.CaState, certificate, cluster)
+	return o.Store.JoinRotated(ca, m.CaState, certificate, cluster) // CaState describes any rotation of the CA
 }
 
 // saveCA stores what only a joining server receives: the keys for encryption at rest, and the CA's keys.

@@ -46,7 +46,8 @@ func (s *Server) CreateCredential(ctx context.Context, m *messages.CreateCredent
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	ca, now := s.config.Store.Authority(), s.config.Now()
+	ca := s.config.Store.Authority()
+	now := s.config.Now()
 	c, err := ca.User(m.User, m.Groups, key, m.Ttl.AsDuration(), now)
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
@@ -120,7 +121,8 @@ func (s *Server) WatchRevocations(ctx context.Context, changed func()) {
 			return !r.Revoked.IsZero()
 		})
 	}
-	for changed(); s.config.Hub.Until(ctx, revoked, api.Secrets) == nil; {
+	changed()
+	for s.config.Hub.Until(ctx, revoked, api.Secrets) == nil {
 		changed()
 	}
 }
@@ -146,7 +148,8 @@ func (s *Server) describeCredentials(replica *journal.State, selected func(crede
 	slices.SortFunc(all, func(a, b credentialRecord) int {
 		return cmp.Or(cmp.Compare(a.User, b.User), a.Issued.Compare(b.Issued), cmp.Compare(a.ID, b.ID))
 	})
-	list, trusted := &messages.CredentialList{}, s.config.Store.Latest(replica).Trusted()
+	list := &messages.CredentialList{}
+	trusted := s.config.Store.Latest(replica).Trusted()
 	for _, r := range all {
 		if r.ID == "" || r.Expires.Before(s.config.Now()) || !selected(r) {
 			continue
@@ -188,7 +191,7 @@ func (s *Server) RevokeCredentials(ctx context.Context, m *messages.RevokeCreden
 		ids = nil
 		for _, r := range selected {
 			ids = append(ids, r.ID)
-			if r.ID != "" && !r.Revoked.IsZero() {
+			if r.ID != "" && !r.Revoked.IsZero() { // already revoked; a cutoff is moved forward instead
 				continue
 			}
 			r.Revoked = s.config.Now()
@@ -229,9 +232,11 @@ func (s *Server) recordsToRevoke(replica *journal.State, m *messages.RevokeCrede
 			return nil, err
 		}
 		cutoff, _, err := readRecord(replica, cutoffKey(user))
-		cutoff.User, cutoff.Expires = user, s.config.Now().Add(pki.UserLifeMax+pki.Leeway)
+		cutoff.User = user
+		cutoff.Expires = s.config.Now().Add(pki.UserLifeMax + pki.Leeway) // when all certificates that it revokes have expired
 		// The recorded ones are marked too, in case the server that issued one has a fast clock.
-		return append([]credentialRecord{cutoff}, slices.DeleteFunc(all, func(r credentialRecord) bool { return r.ID == "" || r.User != user })...), err
+		ofUser := slices.DeleteFunc(all, func(r credentialRecord) bool { return r.ID == "" || r.User != user })
+		return append([]credentialRecord{cutoff}, ofUser...), err
 	}
 	if m.GetId() == "" {
 		return nil, status.Error(codes.InvalidArgument, "specify an ID, a user or a certificate")

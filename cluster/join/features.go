@@ -21,12 +21,12 @@ func (s *Server) enableFeature(ctx context.Context, f features.Feature, author c
 			return err
 		}
 		changes, err := features.Enable(replica, f)
-		if len(changes) > 0 {
+		if len(changes) > 0 { // Enable returns at most one
 			_, err = s.commitChange(ctx, author, changes[0])
 		}
 		return err
 	})
-	if unsupported := (*features.UnsupportedError)(nil); errors.As(err, &unsupported) {
+	if _, unsupported := errors.AsType[*features.UnsupportedError](err); unsupported {
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}
 	return err

@@ -71,7 +71,7 @@ func (f Follower) Run(ctx context.Context) {
 	var generation uint64
 	var lastLoggedErr string
 	for pause := followPause; ; pause = backoff.Next(pause, followPause, followPauseMax) {
-		resources := []string{pki.StateHolder.Resource}
+		resources := []string{pki.StateHolder.Resource} // of the object in which the CA state is published
 		if f.Renewer.Store.State().Generation > 0 {
 			resources = append(resources, "nodes")
 		}
@@ -80,9 +80,11 @@ func (f Follower) Run(ctx context.Context) {
 		}
 		latest := f.Renewer.Store.Latest(f.Hub.Snapshot())
 		if latest.Generation != generation {
-			generation, pause = latest.Generation, followPause
+			generation = latest.Generation
+			pause = followPause
 		}
-		if err := f.apply(ctx, latest); err != nil && ctx.Err() == nil && err.Error() != lastLoggedErr {
+		err := f.apply(ctx, latest)
+		if err != nil && ctx.Err() == nil && err.Error() != lastLoggedErr {
 			lastLoggedErr = err.Error()
 			f.Renewer.Log.Warn("cannot apply the CA rotation yet; retrying", slog.Uint64("generation", generation), slog.Any("error", err))
 		}
@@ -175,7 +177,9 @@ func (f Follower) reportProgress(ctx context.Context, replica *journal.State, p 
 	if node == nil {
 		return nil
 	}
-	if reported := progressOf(node); reported.generation == p.generation && (reported.oldTokens == 0) == (p.oldTokens == 0) {
+	reported := progressOf(node)
+	wasDone, isDone := reported.oldTokens == 0, p.oldTokens == 0
+	if reported.generation == p.generation && wasDone == isDone {
 		return nil
 	}
 	if f.Server != nil {

@@ -91,7 +91,8 @@ func (l *nodeRemoval) authorize(ctx context.Context) error {
 	l.author = joinAuthor(caller.Machine)
 	if caller.Server && caller.Node == l.node.Name {
 		l.raftID = s.config.Former(caller.Machine) // "" unless its Node is already deleted
-		if l.nodeDeleted = l.raftID != ""; l.nodeDeleted {
+		l.nodeDeleted = l.raftID != ""
+		if l.nodeDeleted {
 			return nil
 		}
 	}
@@ -203,8 +204,11 @@ func (l *nodeRemoval) changeNode(ctx context.Context, f func(*corev1.Node) *comm
 		if c == nil {
 			return nil
 		}
-		c.Key, c.UID, c.Version = l.node, n.UID, api.VersionOf(n)
-		switch _, err := l.server.commitChange(ctx, l.author, *c); {
+		c.Key = l.node
+		c.UID = n.UID
+		c.Version = api.VersionOf(n)
+		_, err = l.server.commitChange(ctx, l.author, *c)
+		switch {
 		case apierrors.IsNotFound(err):
 			return nil
 		case !apierrors.IsConflict(err):
@@ -299,7 +303,10 @@ func (l *nodeRemoval) awaitRaftRemoval(ctx context.Context) error {
 	}
 	c := l.server.config
 	removesSelf := l.node.Name == c.Store.Identity().Node
-	for slices.Contains(c.Servers(), l.raftID) && !(removesSelf && c.Unseated(ctx)) {
+	for slices.Contains(c.Servers(), l.raftID) {
+		if removesSelf && c.Unseated(ctx) {
+			break
+		}
 		if err := l.wait(ctx); err != nil {
 			return err
 		}

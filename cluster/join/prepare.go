@@ -62,7 +62,8 @@ func (o Options) prepare(ctx context.Context, client messages.ClusterClient, req
 		if o.RequireMesh {
 			return nil, fmt.Errorf(`%w with --wireguard, because the cluster does not use WireGuard: run "troupe wireguard on" on a server, and join again with the same token`, ErrHost)
 		}
-		req.Wireguard, req.Greeting = "", []byte(rand.Text())
+		req.Wireguard = ""
+		req.Greeting = []byte(rand.Text())
 		return serveGreeting(agentAddr, req.Greeting)
 	}
 	announced, err := mesh.ParseAnnouncement(prepared.Wireguard)
@@ -154,7 +155,8 @@ func nearestFirst(ctx context.Context, servers []string) []string {
 	}
 	for range servers {
 		if first := <-results; first != "" {
-			return append([]string{first}, slices.DeleteFunc(slices.Clone(servers), func(s string) bool { return s == first })...)
+			others := slices.DeleteFunc(slices.Clone(servers), func(s string) bool { return s == first })
+			return append([]string{first}, others...)
 		}
 	}
 	return servers

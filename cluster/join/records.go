@@ -70,7 +70,7 @@ func isCredentialRecord(key api.Key) bool {
 func newCredentialRecord(c *x509.Certificate, state *pki.CAState) credentialRecord {
 	r := credentialRecord{
 		ID: credentialID(c), User: c.Subject.CommonName, Groups: c.Subject.Organization,
-		Issued: c.NotBefore.Add(pki.Leeway), Expires: c.NotAfter, // Kubernetes' signer backdates by as much
+		Issued: c.NotBefore.Add(pki.Leeway), Expires: c.NotAfter, // NotBefore is backdated by Leeway, also by Kubernetes' signer
 	}
 	for _, ca := range state.Trusted() {
 		if ca.Issued(c) {
@@ -139,7 +139,8 @@ func (s *Server) saveRecord(ctx context.Context, r credentialRecord, author comm
 	data := map[string][]byte{recordData: text}
 	if r.secret != nil {
 		changed := r.secret.DeepCopy()
-		changed.Data, changed.OwnerReferences = data, nil // the record must not be garbage-collected
+		changed.Data = data
+		changed.OwnerReferences = nil // the record must not be garbage-collected
 		_, err = s.commitChange(ctx, author, command.Replace(r.secret, changed))
 		return err
 	}

@@ -21,7 +21,7 @@ import (
 
 // Renewer keeps a node's certificate valid.
 type Renewer struct {
-	Store   *pki.Store
+	Store   *pki.Store // this node's key and certificates
 	Address netip.Addr // of this node
 	// API returns the cluster IP of the kubernetes Service, which a server's certificate must include. If API is
 	// nil or its result invalid, the first address of the service CIDR applies.
@@ -47,15 +47,19 @@ func (r Renewer) Run(ctx context.Context) {
 	if r.Now == nil {
 		r.Now = time.Now
 	}
-	jitter, retryDelay := rand.Float64(), time.Duration(0)
+	jitter := rand.Float64()
+	retryDelay := time.Duration(0)
 	var warnedAt time.Time
 	for {
-		wait, checkedAt := renewCheckInterval, r.Now()
-		if c := r.Store.Certificate(); c != nil && (renewalDue(c, r.Now(), jitter) || !r.hasAllSANs(c)) {
+		wait := renewCheckInterval
+		checkedAt := r.Now()
+		c := r.Store.Certificate()
+		if c != nil && (renewalDue(c, r.Now(), jitter) || !r.hasAllSANs(c)) {
 			err := r.Renew(ctx)
 			switch {
 			case err == nil:
-				jitter, retryDelay = rand.Float64(), 0
+				jitter = rand.Float64()
+				retryDelay = 0
 				r.Log.Debug("renewed this node's certificate", slog.Time("expires", r.Store.Certificate().NotAfter))
 			case ctx.Err() != nil:
 				return
@@ -84,9 +88,11 @@ func (r Renewer) Run(ctx context.Context) {
 
 // renewalDue reports whether c should be renewed now. jitter is between 0 and 1.
 func renewalDue(c *x509.Certificate, now time.Time, jitter float64) bool {
-	at := pki.Due(c)
-	at = at.Add(time.Duration(jitter * renewJitter * float64(c.NotAfter.Sub(at))))
-	return !now.Before(at) || now.Before(c.NotBefore)
+	earliest := pki.Due(c)
+	remaining := c.NotAfter.Sub(earliest)
+	delay := time.Duration(jitter * renewJitter * float64(remaining))
+	notYetValid := now.Before(c.NotBefore)
+	return !now.Before(earliest.Add(delay)) || notYetValid
 }
 
 // apiAddresses returns the result of r.API, if it is set and valid.

@@ -62,12 +62,14 @@ func (s *Server) FinishCARotation(ctx context.Context, m *messages.FinishCARotat
 		retireForPods := m.WithdrawFromPods || progress.OldPods == 0
 		nothingToRetire := state.Previous == nil && (state.ForPods == nil || !retireForPods)
 		blocksFinish := func(n *messages.PendingNode) bool { return n.OldTokens == 0 || !m.Force }
-		switch client, err := tlsState(ctx); {
+		client, err := tlsState(ctx)
+		overTLS := err == nil // otherwise over the unix socket
+		switch {
 		case state.Next != nil:
 			return nil, status.Error(codes.FailedPrecondition, `the new CA does not sign yet: run "troupe ca rotate" first`)
 		case state.Generation == 0:
 			return nil, status.Error(codes.FailedPrecondition, `no CA rotation is in progress: "troupe ca rotate" starts one`)
-		case err == nil && state.Previous.Issued(client.PeerCertificates[0]):
+		case overTLS && state.Previous.Issued(client.PeerCertificates[0]):
 			return nil, status.Error(codes.FailedPrecondition, `your own certificate is from the old CA, so this would lock you out: create a new kubeconfig with "troupe kubeconfig" and use it for this command`)
 		// Only report the status if nothing can be retired now, or if a node is pending. Force overrides only the
 		// nodes that are pending because their pods still have old service account tokens.
@@ -169,7 +171,8 @@ func (s *Server) caStatus(replica *journal.State, state *pki.CAState) (*messages
 	if state.ForPods == nil {
 		return result, nil
 	}
-	return result, countOldPods(result, replica, state)
+	err = countOldPods(result, replica, state)
+	return result, err
 }
 
 // countOldPods counts the pods that mount the CA bundle and have a container that started before
@@ -190,7 +193,8 @@ func countOldPods(result *messages.CAStatus, replica *journal.State, state *pki.
 		if !hasOldContainer || !slices.Contains(podrefs.SourcesOf(p), caBundle) {
 			continue
 		}
-		if result.OldPods++; len(result.Examples) < examples {
+		result.OldPods++
+		if len(result.Examples) < examples {
 			result.Examples = append(result.Examples, p.Namespace+"/"+p.Name)
 		}
 	}
@@ -214,7 +218,8 @@ func (s *Server) ReportCA(ctx context.Context, m *messages.ReportCA) (*messages.
 	if err != nil {
 		return nil, err
 	}
-	return &messages.CAReported{}, s.toStatus("report the CA rotation", caller.Node, s.reportProgress(ctx, caller.Node, rotationProgress{m.Generation, m.OldTokens}))
+	err = s.reportProgress(ctx, caller.Node, rotationProgress{m.Generation, m.OldTokens})
+	return &messages.CAReported{}, s.toStatus("report the CA rotation", caller.Node, err)
 }
 
 func (s *Server) reportProgress(ctx context.Context, node string, p rotationProgress) error {
@@ -230,7 +235,9 @@ func (s *Server) GetCAKeys(ctx context.Context, _ *messages.GetCAKeys) (*message
 		return nil, err
 	}
 	replica := s.config.Hub.Snapshot()
-	if node := findNode(replica, caller.Node); !caller.Server || node == nil || node.GetAnnotations()[api.JournalAnnotation] == "" {
+	node := findNode(replica, caller.Node)
+	hasRaftID := node != nil && node.GetAnnotations()[api.JournalAnnotation] != ""
+	if !caller.Server || !hasRaftID {
 		return nil, status.Errorf(codes.PermissionDenied, "%s is not a server of this cluster", caller)
 	}
 	keys, err := s.config.Store.ExportKeys(s.config.Store.Latest(replica))

@@ -106,7 +106,7 @@ type joinRequest struct {
 	address   netip.Addr
 	agentAddr netip.AddrPort // the address with the port of the agent
 	node      *corev1.Node   // the Node to create, without the fields that depend on the token
-	nodeTime  time.Time
+	nodeTime  time.Time      // the joining node's clock
 
 	greeting     []byte             // random bytes that the node sends back in the reachability check
 	announcement *mesh.Announcement // the node's WireGuard parameters; nil if it has none
@@ -125,11 +125,13 @@ func parseJoin(m *messages.Join) (joinRequest, error) {
 	if err != nil {
 		return r, status.Error(codes.InvalidArgument, err.Error())
 	}
-	r.machineID, r.nodeTime = pki.MachineID(public), m.Now.AsTime()
+	r.machineID = pki.MachineID(public)
+	r.nodeTime = m.Now.AsTime()
 	if err := pki.CheckNodeName(m.Node); err != nil {
 		return r, status.Error(codes.InvalidArgument, err.Error())
 	}
-	if r.address, err = netip.ParseAddr(m.Address); err != nil || !r.address.Is4() || r.address.IsUnspecified() {
+	r.address, err = netip.ParseAddr(m.Address)
+	if err != nil || !r.address.Is4() || r.address.IsUnspecified() {
 		return r, status.Errorf(codes.InvalidArgument, "address %q: must be the IPv4 address at which other nodes reach this node", m.Address[:min(len(m.Address), textMax)])
 	}
 	if m.Port == 0 || m.Port > math.MaxUint16 {
@@ -139,7 +141,8 @@ func parseJoin(m *messages.Join) (joinRequest, error) {
 	if len(m.Labels) > labelsMax || len(m.Taints) > taintsMax || len(m.Version) > textMax || len(m.ProviderId) > providerIDMax {
 		return r, status.Errorf(codes.InvalidArgument, "at most %d labels, %d taints, %d bytes of version and %d bytes of provider ID", labelsMax, taintsMax, textMax, providerIDMax)
 	}
-	if r.greeting = m.Greeting; len(r.greeting) > textMax {
+	r.greeting = m.Greeting
+	if len(r.greeting) > textMax {
 		return r, status.Errorf(codes.InvalidArgument, "the greeting is longer than %d bytes", textMax)
 	}
 	if m.Wireguard != "" {
@@ -250,7 +253,7 @@ func (s *Server) checkToken(r joinRequest, t *token, node *corev1.Node, joinedAs
 func (s *Server) admit(ctx context.Context, r joinRequest) (pki.Role, error) {
 	role, t, node, err := s.authorize(ctx, r)
 	if err != nil || t == nil {
-		return role, err
+		return role, err // without t, the host has joined already
 	}
 	if node == nil {
 		if err := s.checkReachable(ctx, r); err != nil {
@@ -301,12 +304,14 @@ func alreadyJoined(node *corev1.Node, r joinRequest, now time.Time) (pki.Role, b
 		return "", false
 	}
 	parts := strings.Split(node.Annotations[TokenAnnotation], " ")
-	if len(parts) != 4 { // ID, role, proof, expiry
+	if len(parts) != 4 {
 		return "", false
 	}
-	role, err := pki.ParseRole(parts[1])
-	expires, timeErr := time.Parse(time.RFC3339, parts[3])
-	ok := err == nil && timeErr == nil && now.Before(expires) && r.token.Proves(parts[0], role, parts[2])
+	id, roleText, proof, expiry := parts[0], parts[1], parts[2], parts[3]
+	role, err := pki.ParseRole(roleText)
+	expires, timeErr := time.Parse(time.RFC3339, expiry)
+	wellFormed := err == nil && timeErr == nil
+	ok := wellFormed && now.Before(expires) && r.token.Proves(id, role, proof)
 	return role, ok
 }
 
@@ -315,7 +320,9 @@ func (s *Server) registerNode(ctx context.Context, node *corev1.Node, r joinRequ
 	c := command.Change{Op: command.Create, Key: api.KeyOf(r.node)}
 	want := r.node.DeepCopy()
 	if node != nil {
-		c.Op, c.UID, c.Version = command.Update, node.UID, api.VersionOf(node)
+		c.Op = command.Update
+		c.UID = node.UID
+		c.Version = api.VersionOf(node)
 		want = node.DeepCopy()
 	}
 	setIdentityAndRole(want, r.machineID, role)
@@ -324,7 +331,7 @@ func (s *Server) registerNode(ctx context.Context, node *corev1.Node, r joinRequ
 		want.Annotations[api.AddressAnnotation] = address
 	}
 	if role.IsServer() {
-		want.Annotations[api.JournalAnnotation] = r.machineID
+		want.Annotations[api.JournalAnnotation] = r.machineID // its Raft server ID
 	}
 	if r.announcement != nil {
 		want.Annotations[mesh.Annotation] = r.announcement.String()
@@ -332,7 +339,7 @@ func (s *Server) registerNode(ctx context.Context, node *corev1.Node, r joinRequ
 	want.Annotations[TokenAnnotation] = tokenAnnotation
 	c.Object = want
 	written, err := s.commitChange(ctx, joinAuthor(r.machineID), c)
-	if err == nil && address == "" && node == nil { // the registry has just assigned the pod CIDR
+	if err == nil && address == "" && node == nil { // creating the Node assigned its pod CIDR, so the address is known now
 		return s.registerNode(ctx, written.(*corev1.Node), r, role, tokenAnnotation)
 	}
 	return err
@@ -359,7 +366,7 @@ func (s *Server) Enrol(ctx context.Context, newNode *corev1.Node) error {
 	for wait := commitRetry; ; wait = backoff.Next(wait, commitRetry, commitRetryMax) {
 		err := s.tryToEnrol(ctx, newNode)
 		switch {
-		case apierrors.IsConflict(err), apierrors.IsAlreadyExists(err), apierrors.IsNotFound(err):
+		case apierrors.IsConflict(err), apierrors.IsAlreadyExists(err), apierrors.IsNotFound(err): // a concurrent write: retry
 		case apierrors.IsServiceUnavailable(err), apierrors.IsTooManyRequests(err):
 			s.config.Log.Debug("this server's Node object is not registered yet", slog.Any("error", err))
 		default:
@@ -394,7 +401,9 @@ func (s *Server) tryToEnrol(ctx context.Context, newNode *corev1.Node) error {
 		case machine != "" && syncErr == nil:
 			return fmt.Errorf("node %q belongs to another host (ID %s; this host's is %s): choose another --name, or delete that node first if it is permanently lost", self.Node, machine, self.Machine)
 		}
-		c.Op, c.UID, c.Version = command.Update, node.UID, api.VersionOf(node)
+		c.Op = command.Update
+		c.UID = node.UID
+		c.Version = api.VersionOf(node)
 		want = node.DeepCopy()
 	}
 	if syncErr != nil {
@@ -430,7 +439,8 @@ func (s *Server) joinResponse(ctx context.Context, r joinRequest, role pki.Role)
 		}
 	}
 	if role.IsServer() {
-		if m.SealingKeys, err = seal.Export(s.config.SealPath); err == nil {
+		m.SealingKeys, err = seal.Export(s.config.SealPath)
+		if err == nil {
 			m.CaKey, err = s.config.Store.ExportKeys(ca.State)
 		}
 		if err != nil {
@@ -542,7 +552,8 @@ func (s *Server) retryOnConflict(ctx context.Context, try func(*journal.State) e
 		if err := s.config.Verify(ctx); err != nil {
 			return unavailable(err)
 		}
-		if err = try(s.config.Hub.Snapshot()); !apierrors.IsConflict(err) && !apierrors.IsAlreadyExists(err) {
+		err = try(s.config.Hub.Snapshot())
+		if !apierrors.IsConflict(err) && !apierrors.IsAlreadyExists(err) {
 			break
 		}
 	}

@@ -64,13 +64,14 @@ func readToken(o api.Object) (token, bool) {
 	if !ok || s.Type != tokenType {
 		return token{}, false
 	}
-	id, ok := strings.CutPrefix(s.Name, tokenPrefix)
+	id, hasPrefix := strings.CutPrefix(s.Name, tokenPrefix)
 	expires, err := time.Parse(time.RFC3339, string(s.Data[dataExpires]))
 	role, roleErr := pki.ParseRole(string(s.Data[dataRole]))
+	valid := hasPrefix && err == nil && roleErr == nil
 	return token{
 		id: id, role: role, proof: string(s.Data[dataProof]), expires: expires, boundMachineID: string(s.Data[dataMachine]),
 		boundNode: string(s.Data[dataNode]), secret: s,
-	}, ok && err == nil && roleErr == nil
+	}, valid
 }
 
 // findToken returns a token from the replica, or nil if there is none.
@@ -170,7 +171,8 @@ func (s *Server) removeToken(ctx context.Context, t token, author command.Author
 // lets only one succeed.
 func (s *Server) bindToken(ctx context.Context, t token, machine, node string) error {
 	secret := t.secret.DeepCopy()
-	secret.Data[dataMachine], secret.Data[dataNode] = []byte(machine), []byte(node)
+	secret.Data[dataMachine] = []byte(machine)
+	secret.Data[dataNode] = []byte(node)
 	if _, ok := s.config.Hub.Get(tokenKey(t.id)); !ok {
 		return apierrors.NewNotFound(corev1.Resource(api.Secrets), secret.Name)
 	}
@@ -201,8 +203,8 @@ func (s *Server) commitChange(ctx context.Context, author command.Author, c comm
 			return done.Results[0].Object, done.Results[0].Err
 		}
 		// A retry that is rejected leaves the first attempt's outcome unknown.
-		outcomeUnknown = errors.Is(err, journal.ErrUnknownOutcome) ||
-			outcomeUnknown && (apierrors.IsServiceUnavailable(err) || apierrors.IsTooManyRequests(err))
+		retryRejected := outcomeUnknown && (apierrors.IsServiceUnavailable(err) || apierrors.IsTooManyRequests(err))
+		outcomeUnknown = errors.Is(err, journal.ErrUnknownOutcome) || retryRejected
 		if !outcomeUnknown {
 			return nil, err
 		}

@@ -37,7 +37,7 @@ const (
 type ServerMesh interface {
 	// Expect lets the holder of key complete a handshake, and returns this server's announcement.
 	Expect(key mesh.Key) (mesh.Announcement, error)
-	// AwaitHandshake returns nil once that has happened.
+	// AwaitHandshake returns nil once the holder of key has completed a handshake.
 	AwaitHandshake(ctx context.Context, key mesh.Key) error
 }
 
@@ -86,7 +86,8 @@ func (s *Server) usesMesh(r joinRequest) (bool, error) {
 
 // checkReachable returns why this server cannot reach the node.
 func (s *Server) checkReachable(ctx context.Context, r joinRequest) error {
-	switch on, err := s.usesMesh(r); {
+	on, err := s.usesMesh(r)
+	switch {
 	case err != nil:
 		return err
 	case on:
@@ -138,7 +139,8 @@ func expectGreeting(ctx context.Context, at netip.AddrPort, greeting []byte) err
 		return fmt.Errorf("no response within %s", greetingTimeout)
 	}
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // interrupts the read
+	defer stop()
 	received := make([]byte, len(greeting))
 	if _, err := io.ReadFull(conn, received); err != nil || !bytes.Equal(received, greeting) {
 		return errors.New("another host or program accepts the connection")

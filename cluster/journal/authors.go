@@ -13,7 +13,7 @@ import (
 type authorTable struct {
 	all        []*messages.Author
 	numbers    map[command.Author]uint32
-	last       *command.Author
+	last       *command.Author // the argument of the previous call of intern
 	lastNumber uint32
 }
 
@@ -70,7 +70,7 @@ func entryAuthors(m *messages.JournalEntry) authors {
 		a = &command.Author{Actor: m.GetActor()}
 	}
 	for _, c := range m.GetChanges() {
-		c.Author = 1
+		c.Author = 1 // the table's only entry
 	}
 	return authors{a}
 }

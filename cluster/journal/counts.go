@@ -17,7 +17,7 @@ func (s *State) Size() int64 {
 	size := 2 * frameOverhead // the header and the end frame
 	s.histories.Root().Walk(func(resource []byte, _ watchHistory) bool {
 		size += len(resource) + frameOverhead
-		return false
+		return false // continue the walk
 	})
 	for i := range s.commandsByAge.length {
 		size += len(s.commandsByAge.at(i).id) + len(s.commandsByAge.at(i).result) + frameOverhead
@@ -47,7 +47,8 @@ func (s *State) updateTotals(events map[string][]Changed) {
 		added := 0
 		for _, c := range changed {
 			s.objectSum += c.New.checksum() - c.Old.checksum()
-			if s.objectBytes += c.New.size() - c.Old.size(); c.Old == nil {
+			s.objectBytes += c.New.size() - c.Old.size()
+			if c.Old == nil {
 				added++
 			} else if c.New == nil {
 				added--
@@ -57,9 +58,11 @@ func (s *State) updateTotals(events map[string][]Changed) {
 			continue
 		}
 		if !cloned {
-			s.counts, cloned = maps.Clone(s.counts), true
+			s.counts = maps.Clone(s.counts)
+			cloned = true
 		}
-		if s.counts[resource] += added; s.counts[resource] == 0 {
+		s.counts[resource] += added
+		if s.counts[resource] == 0 {
 			delete(s.counts, resource)
 		}
 	}

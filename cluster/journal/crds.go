@@ -43,7 +43,7 @@ func (r *Record) Outline() *apiextensionsv1.CustomResourceDefinition {
 	if outline := r.cachedOutline(); outline != nil {
 		return outline
 	}
-	if _, err := r.wholeCRD(); err != nil {
+	if _, err := r.wholeCRD(); err != nil { // caches the outline
 		return nil
 	}
 	return r.cachedOutline()

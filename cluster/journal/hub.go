@@ -71,7 +71,11 @@ func (h *Hub) Publish(s *State) {
 	}
 	var woken []*Cursor
 	for resource, cursors := range h.parked {
-		if len(cursors) == 0 || resource != "" && s.Last(resource) == before.Last(resource) {
+		if len(cursors) == 0 {
+			continue
+		}
+		unchanged := resource != Everything && s.Last(resource) == before.Last(resource)
+		if unchanged {
 			continue
 		}
 		for c := range cursors {
@@ -80,7 +84,7 @@ func (h *Hub) Publish(s *State) {
 			}
 		}
 	}
-	slices.SortFunc(woken, func(waiter, b *Cursor) int { return cmp.Compare(waiter.id, b.id) })
+	slices.SortFunc(woken, func(a, b *Cursor) int { return cmp.Compare(a.id, b.id) })
 	woken = slices.Compact(woken) // a cursor is listed once per changed resource
 	for _, c := range woken {
 		h.unpark(c)
@@ -208,7 +212,10 @@ func (c *Cursor) AppendNext(changes []Changed, max int) (_ []Changed, upTo uint6
 		if err != nil {
 			return nil, c.upTo, err
 		}
-		if len(changes) >= max || c.parkAt(s) {
+		if len(changes) >= max {
+			return changes, c.upTo, nil
+		}
+		if parked := c.parkAt(s); parked { // otherwise there are new changes to read
 			return changes, c.upTo, nil
 		}
 	}
@@ -245,7 +252,8 @@ func (c *Cursor) parkAt(s *State) bool {
 // read appends c's unread changes in s, merged in sequence order, and advances c.
 func (c *Cursor) read(s *State, changes []Changed, max int) ([]Changed, error) {
 	histories := c.unreadHistories(s)
-	next, unread := make([]int, len(histories)), 0
+	next := make([]int, len(histories)) // the index of each history's first unread change
+	unread := 0
 	for i, history := range histories {
 		if c.upTo < history.compactedSeq {
 			return nil, fmt.Errorf("%w: the changes of %s between %d and %d were compacted: list again",
@@ -259,8 +267,10 @@ func (c *Cursor) read(s *State, changes []Changed, max int) ([]Changed, error) {
 		// Pick the history whose next unread change is the oldest.
 		oldest := -1
 		for i, history := range histories {
-			if next[i] < history.changes.length &&
-				(oldest < 0 || history.changes.at(next[i]).Seq < histories[oldest].changes.at(next[oldest]).Seq) {
+			if next[i] >= history.changes.length {
+				continue
+			}
+			if oldest < 0 || history.changes.at(next[i]).Seq < histories[oldest].changes.at(next[oldest]).Seq {
 				oldest = i
 			}
 		}
@@ -271,7 +281,7 @@ func (c *Cursor) read(s *State, changes []Changed, max int) ([]Changed, error) {
 			return changes, nil
 		}
 		change := histories[oldest].changes.at(next[oldest])
-		if len(changes) >= max && change.Seq != c.upTo {
+		if len(changes) >= max && change.Seq != c.upTo { // changes with the same number stay together
 			return changes, nil
 		}
 		next[oldest]++
@@ -315,7 +325,7 @@ func (c *Cursor) unreadHistories(s *State) []watchHistory {
 // parkKeys returns c's keys in Hub.parked.
 func (c *Cursor) parkKeys() []string {
 	if len(c.resources) == 0 {
-		return []string{""}
+		return []string{Everything}
 	}
 	return c.resources
 }

@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"slices"
 	"sync"
 
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -19,8 +20,9 @@ type customKinds struct {
 
 // Kinds lists the built-in kinds and then the custom kinds, in a fixed order.
 func (s *State) Kinds() []*api.Kind {
-	builtin, custom := api.Kinds(), s.customKinds().all
-	return append(builtin[:len(builtin):len(builtin)], custom...)
+	builtin := api.Kinds()
+	custom := s.customKinds().all
+	return append(slices.Clip(builtin), custom...) // Clip keeps append from writing to the shared array
 }
 
 // KindFor returns the kind of an [api.Key]'s resource, or nil.
@@ -52,7 +54,8 @@ func (s *State) customKinds() *customKinds {
 }
 
 func (c *customKinds) load(s *State) {
-	c.byResource, c.byKind = map[string]*api.Kind{}, map[schema.GroupKind]*api.Kind{}
+	c.byResource = map[string]*api.Kind{}
+	c.byKind = map[schema.GroupKind]*api.Kind{}
 	for _, r := range s.List(api.Definitions, "") {
 		if outline := r.Outline(); outline != nil { // the CRD without its schemas
 			c.add(r.Key.Name, api.Defined(outline))
@@ -62,12 +65,12 @@ func (c *customKinds) load(s *State) {
 	s.histories.Root().Walk(func(name []byte, _ watchHistory) bool {
 		if resource := string(name); api.IsCustom(resource) && c.byResource[resource] == nil {
 			if all := s.List(resource, ""); len(all) > 0 {
-				if o, err := all[0].Peek(); err == nil {
+				if o, err := all[0].Peek(); err == nil { // any of the objects shows the kind
 					c.add(resource, api.KindOf(o))
 				}
 			}
 		}
-		return false
+		return false // continue the walk
 	})
 }
 

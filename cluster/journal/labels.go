@@ -35,6 +35,7 @@ func (x labelIndex) update(k api.Key, oldValue, newValue []byte) {
 	}
 }
 
+// reindex replaces the index entries of the object k. keys derives them from its encoded labels or selector.
 func reindex(index tree[struct{}], k api.Key, oldValue, newValue api.Pairs, keys func(api.Key, api.Pairs) []string) {
 	if bytes.Equal(oldValue, newValue) {
 		return
@@ -58,7 +59,8 @@ func labelKeys(k api.Key, labels api.Pairs) (keys []string) {
 func selectorKeys(k api.Key, selector api.Pairs) []string {
 	var labels, values []string
 	for label, value := range selector.All() {
-		labels, values = append(labels, string(label)), append(values, string(value))
+		labels = append(labels, string(label))
+		values = append(values, string(value))
 	}
 	if len(labels) == 0 {
 		return nil
@@ -81,7 +83,8 @@ func (s *State) Labelled(namespace string, labels map[string]string) []*Record {
 	// the common ones.
 	for limit := 128; ; limit *= 4 {
 		for _, name := range names {
-			if pair := name + "=" + labels[name] + keySep; s.labelIndex.labels.hasFewerThan(pair+keyPrefix, limit) {
+			pair := name + "=" + labels[name] + keySep
+			if s.labelIndex.labels.hasFewerThan(pair+keyPrefix, limit) {
 				return s.lookup(s.labelIndex.labels, pair, keyPrefix)
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 )
 
@@ -79,13 +80,13 @@ func (s *State) Replace(epoch Epoch, seq uint64, records []Placed) (*State, erro
 			r.At = seq
 		}
 		if ok && isRecreated(old, r, s.decode) {
-			changes = append(changes, Placed{Change: Change{Key: r.Key}, At: r.At})
+			changes = append(changes, Placed{Change: Change{Key: r.Key}, At: r.At}) // deletes the old object
 		}
 		changes = append(changes, r)
 	}
 	for old := range s.All() {
 		if _, ok := kept[objectKey(old.Key)]; !ok {
-			changes = append(changes, Placed{Change: Change{Key: old.Key}, At: seq})
+			changes = append(changes, Placed{Change: Change{Key: old.Key}, At: seq}) // a deletion
 		}
 	}
 	if seq == s.seq && len(changes) > 0 {
@@ -133,5 +134,5 @@ func isRecreated(old *Record, r Placed, decode Decoder) bool {
 // It returns ErrGone if some were compacted.
 func (s *State) Since(from uint64, resources ...string) ([]Changed, error) {
 	c := Cursor{resources: slices.Compact(slices.Sorted(slices.Values(resources))), upTo: from}
-	return c.read(s, nil, int(^uint(0)>>1))
+	return c.read(s, nil, math.MaxInt)
 }

@@ -17,7 +17,8 @@ func (q queue[T]) at(i int) T {
 	if i < len(q.head) {
 		return q.head[i]
 	}
-	if i -= len(q.head); i < len(q.chunks)*chunkSize {
+	i -= len(q.head)
+	if i < len(q.chunks)*chunkSize {
 		return q.chunks[i/chunkSize][i%chunkSize]
 	}
 	return q.tail[i-len(q.chunks)*chunkSize]
@@ -30,7 +31,8 @@ func (q queue[T]) push(items []T) queue[T] {
 	for len(q.tail)+len(items) >= chunkSize {
 		take := chunkSize - len(q.tail)
 		q.chunks = append(q.chunks, slices.Concat(q.tail, items[:take]))
-		q.tail, items = nil, items[take:]
+		q.tail = nil
+		items = items[take:]
 	}
 	q.tail = slices.Concat(q.tail, items)
 	return q
@@ -41,13 +43,18 @@ func (q queue[T]) drop(n int) queue[T] {
 	if n >= q.length {
 		return queue[T]{}
 	}
-	if q.length -= n; n > len(q.head) {
+	q.length -= n
+	if n > len(q.head) { // the chunk with the first remaining item becomes the head
 		n -= len(q.head)
 		wholeChunks := n / chunkSize
-		if n %= chunkSize; wholeChunks == len(q.chunks) {
-			q.head, q.chunks, q.tail = q.tail, nil, nil
+		n %= chunkSize
+		if wholeChunks == len(q.chunks) {
+			q.head = q.tail
+			q.chunks = nil
+			q.tail = nil
 		} else {
-			q.head, q.chunks = q.chunks[wholeChunks], slices.Concat(q.chunks[wholeChunks+1:])
+			q.head = q.chunks[wholeChunks]
+			q.chunks = slices.Concat(q.chunks[wholeChunks+1:]) // a copy, as below
 		}
 	}
 	q.head = slices.Concat(q.head[n:]) // a copy, so that the dropped items can be garbage-collected

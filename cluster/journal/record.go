@@ -21,9 +21,9 @@ type Decoder func(key api.Key, value []byte, seq uint64) (api.Object, error)
 // Record is one immutable version of an object, with a cache of its decoded form.
 type Record struct {
 	Key   api.Key
-	Seq   uint64 // the resourceVersion
-	Value []byte
-	Index []string
+	Seq   uint64   // the resourceVersion
+	Value []byte   // the encoded object; encrypted for a Secret
+	Index []string // its index terms, such as "node=n1"
 
 	decode   Decoder
 	mu       sync.Mutex
@@ -43,7 +43,8 @@ func (r *Record) Object() (api.Object, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.accessed = true
-	if r.object = r.cachedObject(); r.object == nil {
+	r.object = r.cachedObject()
+	if r.object == nil {
 		object, err := r.decode(r.Key, r.Value, r.Seq)
 		if err != nil {
 			return nil, err

@@ -20,9 +20,12 @@ func (s *State) CommandsToCarry(entryTime int64) (carried []Command) {
 	if entryTime-s.maxEntryTime <= int64(CommandAge-retryWindow) { // no command within retryWindow would expire
 		return nil
 	}
-	for i, bytes := s.commandsByAge.length-1, 0; i >= 0; i-- {
+	bytes := 0
+	for i := s.commandsByAge.length - 1; i >= 0; i-- { // newest first
 		c := s.commandsByAge.at(i)
-		if bytes += len(c.id) + len(c.result); bytes > maxCarriedBytes || s.maxEntryTime-c.time > int64(retryWindow) {
+		bytes += len(c.id) + len(c.result)
+		age := time.Duration(s.maxEntryTime - c.time)
+		if bytes > maxCarriedBytes || age > retryWindow {
 			break
 		}
 		carried = append(carried, Command{ID: c.id, Result: c.result})

@@ -56,7 +56,7 @@ func (s *State) Encode(w io.Writer) error {
 			change.Author = numbers[i]
 			e.writeFrame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Change{Change: change}})
 		}
-		return e.err != nil
+		return e.err != nil // true stops the walk
 	})
 	for i := 0; i < s.commandsByAge.length && e.err == nil; i++ {
 		c := s.commandsByAge.at(i)
@@ -125,7 +125,8 @@ func (e *encoder) writeFrame(m *messages.SnapshotFrame) {
 	options := proto.MarshalOptions{Deterministic: true}
 	e.buf = protowire.AppendVarint(e.buf[:0], uint64(options.Size(m)))
 	options.UseCachedSize = true
-	if e.buf, e.err = options.MarshalAppend(e.buf, m); e.err == nil {
+	e.buf, e.err = options.MarshalAppend(e.buf, m)
+	if e.err == nil {
 		e.write(e.buf)
 	}
 }
@@ -138,7 +139,9 @@ func toRecord(r *Record) *messages.SnapshotRecord {
 
 func fillRecord(m *messages.SnapshotRecord, r *Record) {
 	m.Key.Resource, m.Key.Namespace, m.Key.Name = r.Key.Resource, r.Key.Namespace, r.Key.Name
-	m.Sequence, m.Value, m.Index = r.Seq, r.Value, r.Index
+	m.Sequence = r.Seq
+	m.Value = r.Value
+	m.Index = r.Index
 }
 
 func (e *encoder) end() {
@@ -212,7 +215,8 @@ func (d *decoder) run() error {
 			}
 		case *messages.SnapshotFrame_Past:
 			d.endHistory()
-			d.history, d.authors = f.Past, readAuthors(f.Past.GetAuthors())
+			d.history = f.Past
+			d.authors = readAuthors(f.Past.GetAuthors())
 		case *messages.SnapshotFrame_Change:
 			if err := d.addChange(f.Change); err != nil {
 				return err
@@ -297,8 +301,10 @@ func (d *decoder) addChange(m *messages.SnapshotChange) error {
 	} else if m.GetCurrent() {
 		c.New = d.bySeq[c.Seq]
 	}
-	oldMismatch := (c.Old == nil) != (m.GetOld() == nil && m.GetOldSequence() == 0)
-	newMismatch := (c.New == nil) != (m.GetMade() == nil && !m.GetCurrent())
+	expectsOld := m.GetOld() != nil || m.GetOldSequence() != 0
+	expectsNew := m.GetMade() != nil || m.GetCurrent()
+	oldMismatch := expectsOld != (c.Old != nil)
+	newMismatch := expectsNew != (c.New != nil)
 	empty := c.Old == nil && c.New == nil
 	if oldMismatch || newMismatch || empty {
 		return fmt.Errorf("damaged: change %d refers to a missing object", c.Seq)

@@ -50,18 +50,18 @@ type State struct {
 	incarnation   uint64
 	term          uint64 // of the last entry
 	seq           uint64
-	maxEntryTime  int64 // the highest time of any entry; commands expire by it
-	clockSetBack  int64 // how far the last entry's time was before that, if more than maxSkew
-	objects       tree[*Record]
-	index         tree[*Record]
+	maxEntryTime  int64         // the highest time of any entry; commands expire by it
+	clockSetBack  int64         // how far the last entry's time was before that, if more than maxSkew
+	objects       tree[*Record] // by objectKey
+	index         tree[*Record] // by indexKey
 	labelIndex    labelIndex
 	counts        map[string]int             // of objects, by resource
 	objectBytes   int64                      // upper bound of the objects' size in a snapshot
 	objectSum     uint64                     // sum of their checksums
 	histories     *iradix.Tree[watchHistory] // by resource
-	commands      tree[*commandResult]
-	commandsByAge queue[*commandResult] // oldest first
-	restoreParts  []*Restore            // chunks of a restore in progress
+	commands      tree[*commandResult]       // the results of recent write requests, by ID
+	commandsByAge queue[*commandResult]      // oldest first
+	restoreParts  []*Restore                 // chunks of a restore in progress
 	kindCache     *customKinds
 }
 
@@ -109,7 +109,8 @@ func (s *State) Time() int64 { return s.maxEntryTime - s.clockSetBack }
 // advanceTime applies an entry's time, which is 0 if unknown. s.maxEntryTime never decreases, because
 // replicas of all versions must remember the same commands.
 func (s *State) advanceTime(t int64) {
-	s.maxEntryTime, s.clockSetBack = max(s.maxEntryTime, t), 0
+	s.maxEntryTime = max(s.maxEntryTime, t)
+	s.clockSetBack = 0
 	if t != 0 && s.maxEntryTime-t > int64(maxSkew) {
 		s.clockSetBack = s.maxEntryTime - t
 	}
@@ -182,7 +183,8 @@ func (s *State) Apply(term uint64, e Entry) (*State, error) {
 		}
 	}
 	next := *s
-	next.term, next.restoreParts = term, nil
+	next.term = term
+	next.restoreParts = nil
 	next.advanceTime(e.Time)
 	next.applyChanges(e.Changes)
 	next.applyCommands(e.Commands)
@@ -191,17 +193,20 @@ func (s *State) Apply(term uint64, e Entry) (*State, error) {
 
 // restore buffers one chunk of a snapshot. For the last chunk it returns the restored state.
 func (s *State) restore(e Entry) (*State, error) {
-	part, staged := e.Restore, s.restoreParts
+	part := e.Restore
+	staged := s.restoreParts
 	if part.Part == 0 {
 		staged = nil
 	}
-	if part.Part != len(staged) || part.Part > 0 && staged[0].ID != part.ID {
+	otherRestore := len(staged) > 0 && staged[0].ID != part.ID
+	if part.Part != len(staged) || otherRestore {
 		return nil, fmt.Errorf("%w: part %d of restore %q is out of sequence", ErrRefused, part.Part, part.ID)
 	}
 	staged = append(slices.Clone(staged), part)
 	if !part.Last {
 		next := *s
-		next.term, next.restoreParts = e.Epoch.Term, staged
+		next.term = e.Epoch.Term
+		next.restoreParts = staged
 		return &next, nil
 	}
 	parts := make([]io.Reader, len(staged))
@@ -343,7 +348,8 @@ func (txn *writeTxn) put(c Change, at, seq uint64) {
 
 func (txn *writeTxn) newEvent(c Change, at uint64, old, record *Record) Changed {
 	if c.Author != txn.lastAuthor { // one command's changes share it
-		txn.lastAuthor, txn.author = c.Author, unique.Handle[command.Author]{}
+		txn.lastAuthor = c.Author
+		txn.author = unique.Handle[command.Author]{}
 		if c.Author != nil {
 			txn.author = unique.Make(*c.Author)
 		}
@@ -353,12 +359,15 @@ func (txn *writeTxn) newEvent(c Change, at uint64, old, record *Record) Changed 
 
 func (txn *writeTxn) commit() {
 	s := txn.state
-	s.objects, s.index, s.labelIndex = txn.objects, txn.index, txn.labelIndex
+	s.objects = txn.objects
+	s.index = txn.index
+	s.labelIndex = txn.labelIndex
 	s.updateTotals(txn.events)
 	histories := s.histories.Txn()
 	for resource, changed := range txn.events {
 		history, ok := histories.Get([]byte(resource))
-		if resource == api.Definitions || api.IsCustom(resource) && !s.hasCRD(resource) {
+		crdMissing := api.IsCustom(resource) && !s.hasCRD(resource) // the kind is then derived from the objects
+		if resource == api.Definitions || crdMissing {
 			s.kindCache = &customKinds{}
 		}
 		if !ok {
@@ -373,6 +382,7 @@ func (txn *writeTxn) commit() {
 func (h watchHistory) append(changed []Changed) watchHistory {
 	before := h.changes.length
 	h.changes = h.changes.push(changed)
+	// Free the decoded objects of the changes that have just moved past decodedOldLimit or decodedNewLimit.
 	for i := max(0, before-decodedOldLimit); i < h.changes.length-decodedOldLimit; i++ {
 		if old := h.changes.at(i).Old; old != nil {
 			old.evictDecoded()

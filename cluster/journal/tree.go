@@ -53,7 +53,8 @@ func (t tree[V]) keys(prefix string) iter.Seq[string] {
 // hasFewerThan reports whether fewer than n keys have the prefix.
 func (t tree[V]) hasFewerThan(prefix string, n int) bool {
 	for range t.keys(prefix) {
-		if n--; n == 0 {
+		n--
+		if n == 0 {
 			return false
 		}
 	}

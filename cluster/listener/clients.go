@@ -54,11 +54,12 @@ func (c *Clients) track(s *http.Server) {
 	}
 	next := s.Handler
 	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_, token, _ := strings.Cut(strings.TrimSpace(r.Header.Get("Authorization")), " ")
-		defer c.add(&Client{
+		_, token, _ := strings.Cut(strings.TrimSpace(r.Header.Get("Authorization")), " ") // "Bearer TOKEN"
+		remove := c.add(&Client{
 			TLS: r.TLS, Token: token, WebSocket: r.Header.Get("Sec-Websocket-Protocol") != "",
 			conn: r.Context().Value(connKey{}).(*tls.Conn),
-		})()
+		})
+		defer remove()
 		next.ServeHTTP(w, r)
 	})
 }

@@ -30,7 +30,9 @@ func ClockOffset(ctx context.Context, s *pki.Store, node, address string, now fu
 		return 0, fmt.Errorf("read the clock of node %s: %w", node, err)
 	}
 	delay := now().Sub(sent)
-	offset := date.Add(time.Second / 2).Sub(sent.Add(delay / 2)) // date is truncated to seconds
+	remoteTime := date.Add(time.Second / 2) // date is truncated to seconds
+	localTime := sent.Add(delay / 2)        // when the node presumably responded
+	offset := remoteTime.Sub(localTime)
 	if offset.Abs() <= delay+time.Second {
 		return 0, nil
 	}

@@ -58,7 +58,8 @@ func (l *limitListener) release(from netip.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.total--
-	if l.perAddress[from]--; l.perAddress[from] == 0 {
+	l.perAddress[from]--
+	if l.perAddress[from] == 0 {
 		delete(l.perAddress, from)
 	}
 }

@@ -31,9 +31,9 @@ const MachineName = pki.MachineName
 
 // Config configures a Listener.
 type Config struct {
-	Listen string // host:port
-	Early  bool   // bind even if the host does not have that address yet
-	Store  *pki.Store
+	Listen string     // host:port
+	Early  bool       // bind even if the host does not have that address yet
+	Store  *pki.Store // this node's certificate, and the CAs that it trusts
 	// Servers are the addresses of servers, in the order in which they are tried;
 	// nil on a server.
 	Servers func() []string
@@ -80,10 +80,12 @@ func Listen(c Config) (*Listener, error) {
 // the journal's connections of both arrive at l's [Listener.Journal].
 func (l *Listener) Also(address string) (*Listener, error) {
 	c := l.config
-	c.Listen, c.Early = address, true
+	c.Listen = address
+	c.Early = true
 	other, err := Listen(c)
 	if err == nil {
-		other.journal, other.configureServer = l.journal, l.configureServer
+		other.journal = l.journal
+		other.configureServer = l.configureServer
 	}
 	return other, err
 }
@@ -112,17 +114,19 @@ func (l *Listener) Run(ctx context.Context, s *http.Server) error {
 	l.server.Store(s)
 	var routing sync.WaitGroup
 	defer routing.Wait()
-	socket, limited := Borrow(l.listener), l.limited
+	socket := Borrow(l.listener)
+	limited := l.limited
 	limited.Listener = socket
 	defer socket.Close()
-	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
+	stop := context.AfterFunc(ctx, func() { _ = socket.Close() })
+	defer stop()
 	var served net.Listener = limited
-	if l.config.Servers != nil {
+	if l.config.Servers != nil { // a worker node
 		local := &routedListener{address: limited.Addr(), accepted: make(chan net.Conn), closed: make(chan struct{})}
 		routing.Go(func() { l.route(limited, local) })
 		served = local
 	}
-	err := s.ServeTLS(served, "", "")
+	err := s.ServeTLS(served, "", "") // the certificate comes from s.TLSConfig
 	if errors.Is(err, http.ErrServerClosed) || errors.Is(err, net.ErrClosed) {
 		return nil
 	}
@@ -154,7 +158,7 @@ func (l *Listener) route(from net.Listener, local *routedListener) {
 		}
 		if err != nil {
 			l.config.Log.Warn("cannot accept a connection", "error", err)
-			time.Sleep(dialTimeout / 100)
+			time.Sleep(dialTimeout / 100) // a short pause, so that a lasting error causes no busy loop
 			continue
 		}
 		go func() {
@@ -209,7 +213,8 @@ func Wanted(ctx context.Context) string {
 // Transport calls other nodes with this node's certificate, over either HTTP/1.1 or HTTP/2. A URL's host
 // is the node's address. node returns the name to expect there, unless [Want] has set it.
 func Transport(s *pki.Store, node func(address string) string, http2 bool) *http.Transport {
-	protocols, protocol := new(http.Protocols), "http/1.1"
+	protocols := new(http.Protocols)
+	protocol := "http/1.1"
 	if http2 {
 		protocol = "h2"
 	}
@@ -246,7 +251,8 @@ func (l *Listener) Journal() *stream { return l.journal } //nolint:revive // it 
 // connection when it returns.
 func (s *stream) serveConn(_ *http.Server, c *tls.Conn, _ http.Handler) {
 	state := c.ConnectionState()
-	defer s.owner.config.Clients.add(&Client{TLS: &state, conn: c})()
+	untrack := s.owner.config.Clients.add(&Client{TLS: &state, conn: c})
+	defer untrack()
 	identity, err := s.owner.config.Store.Who(state)
 	if err == nil && !identity.Server {
 		err = fmt.Errorf("%s is not a server", identity)

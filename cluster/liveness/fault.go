@@ -56,7 +56,9 @@ func (f Fault) Message() string {
 // FaultOf returns the fault for which the leader has marked a node NotReady, without its detail.
 func FaultOf(n *corev1.Node) Fault {
 	c := nodecondition.Ready(n)
-	if f := (Fault{Reason: c.Reason}); c.Status == corev1.ConditionFalse && f.Message() != "" {
+	f := Fault{Reason: c.Reason}
+	knownReason := f.Message() != ""
+	if c.Status == corev1.ConditionFalse && knownReason {
 		return f
 	}
 	return Fault{}

@@ -73,9 +73,9 @@ type Membership struct {
 	watchers      map[int]func([]Member)
 	nextWatcherID int
 
-	connMu     sync.Mutex  // guards the fields below; never held during a callback
-	connEvents []connEvent // queued for notifyLoop
-	callers    map[string]caller
+	connMu     sync.Mutex               // guards the fields below; never held during a callback
+	connEvents []connEvent              // queued for notifyLoop
+	callers    map[string]caller        // by node name
 	outbound   map[string]*outboundConn // by address
 }
 
@@ -131,7 +131,7 @@ func (m *Membership) serverTLS() *tls.Config {
 		if m.leaving.Load() {
 			return nil, errors.New("this node is shutting down")
 		}
-		return nil, nil
+		return nil, nil // use c itself
 	}
 	return c
 }
@@ -198,7 +198,7 @@ func (m *Membership) Gate(node string) *actor.PID { return m.Find(node, Machine)
 // locks.
 func (m *Membership) onEvent(event any) {
 	switch e := event.(type) {
-	case Changed:
+	case Changed: // only wakes notifyLoop
 	case *remote.EndpointConnectedEvent:
 		m.queueConnEvent(connEvent{e.Address, true})
 	case *remote.EndpointTerminatedEvent:
@@ -259,7 +259,7 @@ func (m *Membership) notifyChanges(last *Roster) *Roster {
 	m.logChanges(last, current)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for id := range m.nextWatcherID {
+	for id := range m.nextWatcherID { // in the order of registration
 		if f := m.watchers[id]; f != nil {
 			f(current.all)
 		}
@@ -270,7 +270,9 @@ func (m *Membership) notifyChanges(last *Roster) *Roster {
 // logChanges logs the members that were added or removed.
 func (m *Membership) logChanges(last, now *Roster) {
 	for _, member := range now.all {
-		if was, _ := last.Named(member.Node); !was.Equal(member) && !slices.ContainsFunc(last.all, member.Equal) {
+		was, _ := last.Named(member.Node)
+		known := was.Equal(member) || slices.ContainsFunc(last.all, member.Equal) // several members can share a name
+		if !known {
 			m.config.Log.Info("node added to the member list", "peer", member.Node, "address", member.Address)
 		}
 	}
@@ -379,7 +381,8 @@ func (m *Membership) Leave() (err error) {
 		<-m.ended
 		m.system.EventStream.Unsubscribe(m.events)
 		m.leaving.Store(true)
-		err = m.config.Provider.Shutdown(true)
+		const graceful = true
+		err = m.config.Provider.Shutdown(graceful)
 		stopRemote(m.cluster.Remote, m.config.Log)
 	})
 	return err

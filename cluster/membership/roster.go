@@ -13,8 +13,10 @@ type Roster struct {
 
 func newRoster(all []Member) *Roster {
 	r := &Roster{all: all, byName: make(map[string]int, len(all)), byAddress: make(map[string]int, len(all)), byTLSAddress: make(map[string]int, len(all))}
-	for i, m := range slices.Backward(all) {
-		r.byName[m.Node], r.byAddress[m.Address], r.byTLSAddress[m.TLS] = i, i, i
+	for i, m := range slices.Backward(all) { // backward, so that the first overwrites the others
+		r.byName[m.Node] = i
+		r.byAddress[m.Address] = i
+		r.byTLSAddress[m.TLS] = i
 	}
 	delete(r.byTLSAddress, "")
 	for _, m := range all {

@@ -20,7 +20,8 @@ type Topology struct {
 // Update replaces the members and publishes [Changed]. Calls must not overlap.
 func (t *Topology) Update(c *cluster.Cluster, members []Listed) {
 	var servers cluster.Members
-	left, workers := t.workers, make(map[string]*cluster.Member, len(members))
+	left := t.workers // the loop removes those that are still members
+	workers := make(map[string]*cluster.Member, len(members))
 	for _, m := range members {
 		delete(left, m.Id)
 		if m.Server {

@@ -109,14 +109,16 @@ func withStreamTimeout(ctx context.Context, d *grpc.StreamDesc, c *grpc.ClientCo
 
 // SendMsg implements [grpc.ClientStream].
 func (s *timeoutStream) SendMsg(m any) error {
-	defer time.AfterFunc(streamTimeout, s.cancel).Stop()
+	timeout := time.AfterFunc(streamTimeout, s.cancel)
+	defer timeout.Stop()
 	return s.ClientStream.SendMsg(m)
 }
 
 // RecvMsg implements [grpc.ClientStream].
 func (s *timeoutStream) RecvMsg(m any) error {
 	if !s.responded {
-		defer time.AfterFunc(streamTimeout, s.cancel).Stop()
+		timeout := time.AfterFunc(streamTimeout, s.cancel)
+		defer timeout.Stop()
 	}
 	err := s.ClientStream.RecvMsg(m)
 	s.responded = true
@@ -290,7 +292,7 @@ func (s *screenedStream) RecvMsg(m any) error {
 		if reported != "" {
 			s.membership.addCaller(who.Node, reported, s)
 		}
-		if in.GetMessageType() != nil {
+		if in.GetMessageType() != nil { // otherwise all of it was dropped, so read the next message
 			return nil
 		}
 	}
@@ -310,7 +312,8 @@ func screenMessage(in *remote.RemoteMessage, who pki.Identity, gate *actor.PID) 
 		dropped = errors.New("unsupported connection type")
 	case *remote.RemoteMessage_MessageBatch:
 		var clean *remote.MessageBatch
-		if clean, dropped = screenBatch(t.MessageBatch, who, gate); clean != nil {
+		clean, dropped = screenBatch(t.MessageBatch, who, gate)
+		if clean != nil {
 			in.MessageType = &remote.RemoteMessage_MessageBatch{MessageBatch: clean}
 			return dropped
 		}
@@ -349,7 +352,7 @@ func screenEnvelope(in *remote.MessageBatch, e *remote.MessageEnvelope, who pki.
 		return nil, errors.New("message is not an envelope")
 	case !targetInRange || in.GetTargets()[targetIndex].GetId() != gate:
 		return nil, errors.New("envelope is not addressed to the gate")
-	case e.GetSerializerId() != 0:
+	case e.GetSerializerId() != 0: // 0 is protobuf
 		return nil, fmt.Errorf("unsupported serializer %d", e.GetSerializerId())
 	}
 	var message messages.Envelope

@@ -62,7 +62,8 @@ func Peers(s *journal.State) (peers []mesh.Peer) {
 		_, relay := n.Labels[mesh.RelayLabel]
 		p := mesh.Peer{Node: n.Name, Pods: mesh.PodCIDR(n), Server: isServer(n), Relay: relay, Meshed: showsMeshAddress(n)}
 		if a, ok := mesh.AnnouncementOf(n); ok && !taken[a.PublicKey] {
-			p.Announcement, taken[a.PublicKey] = a, true
+			p.Announcement = a
+			taken[a.PublicKey] = true
 		}
 		peers = append(peers, p)
 	}
@@ -79,8 +80,9 @@ func serversFirst(n *corev1.Node) int {
 	return 1
 }
 
+// showsMeshAddress reports whether n has a mesh address, as its agent's address or in its status.
 func showsMeshAddress(n *corev1.Node) bool {
-	return mesh.Meshed(n) || len(mesh.HostAddresses(n)) < len(n.Status.Addresses)
+	return mesh.Meshed(n) || len(mesh.HostAddresses(n)) < len(n.Status.Addresses) // HostAddresses omits it
 }
 
 // NodeAspect is the part of a Node on which the topology depends.

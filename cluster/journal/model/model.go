@@ -83,7 +83,9 @@ func (j *Journal) Reopen() (*Journal, error) {
 		j.mu.Unlock()
 		return nil, err
 	}
-	j.isLeader, j.closed, j.listeners = false, true, nil
+	j.isLeader = false
+	j.closed = true
+	j.listeners = nil
 	var disk bytes.Buffer
 	err := j.hub.Snapshot().Encode(&disk)
 	term := j.term
@@ -183,7 +185,7 @@ func (j *Journal) drawFault() (Fate, bool) {
 	if !j.chance(j.options.Faults.Lose) {
 		return 0, false
 	}
-	return Fate(j.random.IntN(3)), true
+	return Fate(j.random.IntN(3)), true // Gone, Committed or Late
 }
 
 func (j *Journal) chance(probability float64) bool {
@@ -346,6 +348,8 @@ func (j *Journal) ReadIndex(ctx context.Context) (uint64, error) {
 func (j *Journal) Close() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.isLeader, j.closed, j.listeners = false, true, nil
+	j.isLeader = false
+	j.closed = true
+	j.listeners = nil
 	return nil
 }

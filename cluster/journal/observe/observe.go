@@ -24,8 +24,9 @@ func Aspect[T comparable](ctx context.Context, hub *journal.Hub, resource string
 		}, resource)
 	}
 	cursor := subscribe()
-	defer func() { cursor.Close() }()
-	for changed := true; ; {
+	defer func() { cursor.Close() }() // cursor may be replaced below
+	changed := true
+	for {
 		if changed {
 			onChange(hub.Snapshot())
 		}
@@ -35,9 +36,12 @@ func Aspect[T comparable](ctx context.Context, hub *journal.Hub, resource string
 		case <-wake:
 		}
 		// Drain the cursor: it signals wake again only after it has returned a partial batch.
-		for changed = false; ; {
+		changed = false
+		for {
 			changes, _, err := cursor.Next(batchSize)
-			changed = changed || err != nil || journal.Differ(changes, aspect)
+			if !changed {
+				changed = err != nil || journal.Differ(changes, aspect)
+			}
 			if err != nil { // the history was compacted, as by a restore
 				cursor.Close()
 				cursor = subscribe()

@@ -47,8 +47,11 @@ func (g handshake) peer() Peer { return Peer{g.From, g.Address, g.Claim, g.Leads
 // CallerAddress reads the handshake of an incoming [Stream] connection while no journal is open. It
 // returns the dialing server's advertised address, or "" if that server sends none.
 func CallerAddress(conn net.Conn) string {
+	if err := conn.SetDeadline(time.Now().Add(dialTimeout)); err != nil {
+		return ""
+	}
 	var from handshake
-	if conn.SetDeadline(time.Now().Add(dialTimeout)) != nil || readMessage(conn, &from) != nil {
+	if err := readMessage(conn, &from); err != nil {
 		return ""
 	}
 	return from.Address

@@ -38,7 +38,7 @@ func (p *autopilotDelegate) start() {
 	p.mu.Lock()
 	clear(p.deadSince)
 	p.mu.Unlock()
-	if p.journal.network != nil {
+	if p.journal.network != nil { // a single-node cluster needs no autopilot
 		p.pilot.Start(p.journal.ctx)
 	}
 }
@@ -145,7 +145,7 @@ func (p *autopilotDelegate) FetchServerStats(_ context.Context, servers map[raft
 			stats[id] = &autopilot.ServerStats{LastTerm: last, LastIndex: p.journal.raft.LastIndex()}
 			continue
 		}
-		stats[id] = &autopilot.ServerStats{LastContact: -1}
+		stats[id] = &autopilot.ServerStats{LastContact: -1} // no contact in this term
 		if progress, ok := p.journal.followers.get(id, term); ok {
 			stats[id] = &autopilot.ServerStats{LastContact: time.Since(progress.lastContact), LastTerm: progress.matchTerm, LastIndex: progress.matchIndex}
 		}
@@ -175,6 +175,7 @@ func (p *autopilotDelegate) NotifyState(*autopilot.State) {
 	if p.updatingAddresses {
 		return
 	}
+	// spawn reports whether it has started the goroutine.
 	p.updatingAddresses = p.journal.spawn(func() {
 		p.journal.updateAddresses()
 		p.mu.Lock()

@@ -37,7 +37,7 @@ func (j *Journal) finishCatchUp() error {
 	}
 	// A read index does not cover configuration changes.
 	leader := j.currentLeader()
-	status, err := j.network.status(leader.id, leader.address, 0)
+	status, err := j.network.status(leader.id, leader.address, 0) // 0 requests no checksum
 	if err != nil {
 		return err
 	}
@@ -51,6 +51,7 @@ func (j *Journal) finishCatchUp() error {
 			return raft.ErrRaftShutdown
 		}
 	}
+	// Replace noElection with the normal timeouts.
 	err = j.reconfigure(func(c *raft.ReloadableConfig) {
 		c.HeartbeatTimeout, c.ElectionTimeout = j.options.Heartbeat, j.options.Heartbeat
 	})
@@ -102,6 +103,6 @@ func (j *Journal) isVoter(id raft.ServerID) bool {
 
 // caughtUp asks a non-voter whether it may be promoted.
 func (j *Journal) caughtUp(s raft.Server) bool {
-	status, err := j.network.status(string(s.ID), string(j.resolveAddress(s.ID, s.Address)), 0)
+	status, err := j.network.status(string(s.ID), string(j.resolveAddress(s.ID, s.Address)), 0) // 0 requests no checksum
 	return err == nil && !status.CatchingUp
 }

@@ -68,10 +68,11 @@ func (j *Journal) compareChecksums() {
 		if !pause(j.options.Heartbeat / 2) { // followers apply an entry after the leader
 			return
 		}
-		if j.checkAgainstVoters(local) {
+		outvoted := !j.checkAgainstVoters(local)
+		if !outvoted {
 			continue
 		}
-		// This replica is outvoted. The flag makes the next Open rebuild it.
+		// The flag makes the next Open rebuild it.
 		if err := j.stable.Set([]byte(divergedKey), []byte("true")); err == nil { // otherwise the journal is closed
 			j.diverged <- fmt.Errorf("the replica's checksum after log entry %d differs from that of a majority of the servers: the agent stops, and rebuilds the replica when it starts again", local.index)
 		}
@@ -81,25 +82,27 @@ func (j *Journal) compareChecksums() {
 
 // checkAgainstVoters returns false if a majority of the voters agree on another checksum than own.
 func (j *Journal) checkAgainstVoters(own indexedChecksum) bool {
-	votes := map[uint64]int{}
+	votes := map[uint64]int{} // how many other voters report each checksum
 	voters := 0
 	for _, s := range j.configuredServers() {
 		if s.Suffrage != raft.Voter {
 			continue
 		}
-		if voters++; s.ID == j.id {
+		voters++
+		if s.ID == j.id {
 			continue
 		}
 		status, err := j.network.status(string(s.ID), string(j.resolveAddress(s.ID, s.Address)), own.index)
 		if err != nil || status.Checksum == 0 {
 			continue
 		}
-		if votes[status.Checksum]++; status.Checksum != own.sum {
+		votes[status.Checksum]++
+		if status.Checksum != own.sum {
 			j.log.Error("journal: the replicas of two servers differ", "server", string(s.ID), "index", own.index)
 		}
 	}
 	if len(votes) == 0 {
-		return true
+		return true // nothing to compare with
 	}
 	delete(votes, own.sum)
 	j.checksumMismatch.Store(len(votes) > 0)

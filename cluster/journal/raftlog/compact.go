@@ -27,7 +27,8 @@ func (j *Journal) compactLoop() {
 			if err := j.reconfigure(func(c *raft.ReloadableConfig) { c.TrailingLogs = keep }); err != nil {
 				j.log.Warn("journal: cannot reduce the number of retained log entries", "error", err)
 			}
-			if err := j.raft.Snapshot().Error(); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) && !j.isClosed() {
+			err := j.raft.Snapshot().Error()
+			if err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) && !j.isClosed() {
 				j.log.Warn("journal: cannot take a snapshot; the log keeps growing", "error", err)
 			}
 			done()

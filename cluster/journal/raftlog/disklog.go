@@ -73,8 +73,8 @@ type segment struct {
 }
 
 const (
-	recordHeaderSize = 8
-	metaSize         = 8 + 8 + 8 + 8 + 1 + 4
+	recordHeaderSize = 8                     // length and sum
+	metaSize         = 8 + 8 + 8 + 8 + 1 + 4 // batch, index, term, time, kind and extra
 	segmentSuffix    = ".log"
 )
 
@@ -215,7 +215,9 @@ func parseRecord(data []byte) (size int64, index, batch uint64, ok bool) {
 	if crc32.Checksum(body, castagnoli) != endian.Uint32(data[4:]) {
 		return 0, 0, 0, false
 	}
-	return recordHeaderSize + length, endian.Uint64(body[8:]), endian.Uint64(body), true
+	batch = endian.Uint64(body)
+	index = endian.Uint64(body[8:])
+	return recordHeaderSize + length, index, batch, true
 }
 
 // findLaterBatch searches for an intact record of a batch that started after index lost. Such a record
@@ -242,7 +244,9 @@ func (s *segment) truncate(end, size int64) error {
 	if err := allocate(s.f, size); err != nil && !errors.Is(err, unix.ENOSPC) {
 		return err // ENOSPC is tolerated: the file then grows with each write
 	}
-	s.end, s.size, s.dirtyEnd = end, max(size, s.size), end
+	s.end = end
+	s.size = max(size, s.size)
+	s.dirtyEnd = end
 	return s.f.Sync()
 }
 
@@ -250,7 +254,8 @@ func (s *segment) truncate(end, size int64) error {
 func (s *segment) load() error {
 	s.loadOnce.Do(func() {
 		data := make([]byte, s.size)
-		if _, s.loadErr = s.f.ReadAt(data, 0); s.loadErr != nil && !errors.Is(s.loadErr, io.EOF) {
+		_, s.loadErr = s.f.ReadAt(data, 0)
+		if s.loadErr != nil && !errors.Is(s.loadErr, io.EOF) {
 			return
 		}
 		s.loadErr = nil
@@ -505,7 +510,11 @@ func (l *diskLog) DeleteRange(from, to uint64) error {
 
 func (l *diskLog) deletePrefix(to uint64) error {
 	whole := to >= l.last
-	for len(l.segments) > 0 && (whole || len(l.segments) > 1 && l.segments[1].start <= to+1) {
+	for len(l.segments) > 0 {
+		oldestIsCovered := len(l.segments) > 1 && l.segments[1].start <= to+1 // it has no entry after to
+		if !whole && !oldestIsCovered {
+			break
+		}
 		if err := l.remove(0); err != nil {
 			return err
 		}
@@ -579,6 +588,8 @@ func (l *diskLog) Close() error {
 	for _, s := range l.segments {
 		errs = append(errs, s.f.Close())
 	}
-	l.segments, l.first, l.last = nil, 0, 0
+	l.segments = nil
+	l.first = 0
+	l.last = 0
 	return errors.Join(errs...)
 }

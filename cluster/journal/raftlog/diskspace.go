@@ -55,7 +55,7 @@ type spaceMonitor struct {
 	low                bool          // result of the last refresh
 	compactionDone     chan struct{} // closed when the pending compaction ends; nil if there is none
 	aggressive         bool          // that compaction started on low space, so it retains few entries
-	compactAgain       bool          // it is not aggressive, so another must follow
+	compactAgain       bool          // the pending compaction is not aggressive, so another must follow
 	lastAggressive     time.Time     // when the last aggressive compaction ended
 	loggedAtAggressive int64         // loggedBytes when it started
 }
@@ -131,7 +131,8 @@ func (r *spaceMonitor) maybeCompact() {
 }
 
 func (r *spaceMonitor) requestCompaction() {
-	r.compactionDone, r.aggressive = make(chan struct{}), true
+	r.compactionDone = make(chan struct{})
+	r.aggressive = true
 	select {
 	case r.compact <- struct{}{}:
 	default:
@@ -153,7 +154,8 @@ func (r *spaceMonitor) beginCompaction() (done func()) {
 		close(r.compactionDone)
 		r.compactionDone = nil
 		if r.aggressive {
-			r.lastAggressive, r.loggedAtAggressive = time.Now(), loggedAtStart
+			r.lastAggressive = time.Now()
+			r.loggedAtAggressive = loggedAtStart
 		}
 		if r.compactAgain {
 			r.compactAgain = false

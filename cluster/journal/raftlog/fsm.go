@@ -35,9 +35,9 @@ type fsm struct {
 	watermark *watermarkFile // records progress, to detect data loss at startup
 	checksums *checksums     // nil if there are no other servers to compare with
 
-	applied       *appliedIndexFile
-	raftIndex     uint64 // last entry that Raft passed to Apply
-	replayedIndex uint64 // entries up to here were replayed at startup, so Apply skips them
+	applied       *appliedIndexFile // saves raftIndex for the replay at the next start
+	raftIndex     uint64            // last entry that Raft passed to Apply
+	replayedIndex uint64            // entries up to here were replayed at startup, so Apply skips them
 	log           *slog.Logger
 }
 
@@ -62,7 +62,8 @@ func (m *fsm) applyEntry(log *raft.Log) any {
 	m.entriesSinceSnapshot++
 	m.appliedEntries.Add(1)
 	m.appliedBytes.Add(int64(len(log.Data)))
-	if m.bytesSinceSnapshot += int64(len(log.Data)); m.bytesSinceSnapshot >= max(m.snapshotThreshold, m.lastSnapshotSize.Load()) {
+	m.bytesSinceSnapshot += int64(len(log.Data))
+	if m.bytesSinceSnapshot >= max(m.snapshotThreshold, m.lastSnapshotSize.Load()) {
 		m.entriesPerSnapshot.Store(m.entriesSinceSnapshot)
 		m.bytesSinceSnapshot, m.entriesSinceSnapshot = 0, 0
 		select {

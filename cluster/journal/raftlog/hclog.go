@@ -29,6 +29,8 @@ type slogSink struct {
 	lastLogged map[string]time.Time // bounded, because Raft's messages are constants
 }
 
+// repeats reports whether message was logged at its own level within repeatInterval. If not, it starts a
+// new interval.
 func (s *slogSink) repeats(message string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -53,7 +55,7 @@ func (s *slogSink) Accept(_ string, level hclog.Level, message string, args ...a
 		slogLevel = slog.LevelDebug
 	}
 	for i, arg := range args {
-		if format, ok := arg.(hclog.Format); ok && len(format) > 0 {
+		if format, ok := arg.(hclog.Format); ok && len(format) > 0 { // a format string, then its arguments
 			args[i] = fmt.Sprintf(format[0].(string), format[1:]...)
 		}
 	}

@@ -90,7 +90,7 @@ func (j *Journal) bootstrap(c *raft.Config) error {
 		}
 	}
 	if j.stable.getString(catchUpKey) != "" {
-		return nil
+		return nil // the journal will come from a leader
 	}
 	if joining || j.options.Join {
 		return j.stable.Set([]byte(catchUpKey), []byte("true"))

@@ -192,7 +192,7 @@ func (i *inspection) findReadable() {
 		}
 	}
 	if n := len(i.segments); n > 0 && i.segments[n-1].last < i.readableIndex {
-		firstUsable = n
+		firstUsable = n // the log ends before the snapshot, so all segments are obsolete
 	}
 	for _, s := range i.segments[:firstUsable] {
 		i.obsoleteSegments = append(i.obsoleteSegments, s.name)

@@ -92,6 +92,7 @@ func (j *Journal) watchLeadership(observations <-chan raft.Observation) {
 func (w *leadershipWatcher) onElected() {
 	transition := w.transitions
 	w.spawn(func() { // asynchronous: Raft may be blocked sending its next notification
+		// Barrier(0) has no timeout.
 		err := w.awaitFuture(context.Background(), w.raft.Barrier(0)) // Raft may abandon the future at shutdown
 		select {
 		case w.barriers <- barrierResult{transition, err}:

@@ -64,7 +64,8 @@ func (j *Journal) Collect(to chan<- prometheus.Metric) {
 	put(bytesDesc, prometheus.CounterValue, float64(j.fsm.appliedBytes.Load()))
 	put(logSizeDesc, prometheus.GaugeValue, float64(j.wal.allocated()))
 	if metas, err := j.snapshots.List(); err == nil && len(metas) > 0 { // unreadable metadata is reported elsewhere
-		if info, err := os.Stat(filepath.Join(j.snapshots.dir, metas[0].ID, stateFile)); err == nil {
+		newest := metas[0]
+		if info, err := os.Stat(filepath.Join(j.snapshots.dir, newest.ID, stateFile)); err == nil {
 			put(snapshotSizeDesc, prometheus.GaugeValue, float64(info.Size()))
 		}
 	}

@@ -73,8 +73,11 @@ func Readable(o Options) (*journal.State, error) {
 // also considers the files that earlier repairs have set aside.
 func (i *inspection) bestSalvage(decode journal.Decoder) (*salvage, error) {
 	best, err := i.salvage(decode)
-	if err != nil || best.index > 0 && !i.catchingUp() {
+	if err != nil {
 		return best, err
+	}
+	if best.index > 0 && !i.catchingUp() {
+		return best, nil
 	}
 	dirs, err := setAsideDirs(i.dir)
 	if err != nil {
@@ -134,8 +137,12 @@ func reset(o Options, choose func(*journal.State) (*journal.State, error)) error
 	if err != nil {
 		return err
 	}
-	state = state.RaisedAbove(max(salvaged.state.Incarnation(), inspected.watermark.Incarnation), max(salvaged.state.Seq(), inspected.watermark.Seq))
-	index, term := max(salvaged.index, inspected.requiredIndex)+1, max(salvaged.term, inspected.lastTerm(), 1)
+	lastIncarnation := max(salvaged.state.Incarnation(), inspected.watermark.Incarnation)
+	lastSeq := max(salvaged.state.Seq(), inspected.watermark.Seq)
+	state = state.RaisedAbove(lastIncarnation, lastSeq)
+	// The new journal is a single snapshot, which follows every entry that the server is known to have stored.
+	index := max(salvaged.index, inspected.requiredIndex) + 1
+	term := max(salvaged.term, inspected.lastTerm(), 1)
 	self := raft.Server{
 		Suffrage: raft.Voter,
 		ID:       raft.ServerID(cmp.Or(inspected.ballot.getString(serverKey), o.ID, uuid.NewString())),

@@ -14,7 +14,7 @@ import (
 // triggers the heartbeats, and the quorum is counted here.
 type progressTracker struct {
 	mu      sync.Mutex
-	readID  uint64
+	readID  uint64 // counts the leadership checks
 	byID    map[raft.ServerID]followerProgress
 	changed chan struct{} // closed and replaced on each response
 }
@@ -111,7 +111,9 @@ func (p *progressTracker) waitForQuorum(ctx context.Context, readID, term uint64
 		}
 		acks := 0
 		for _, id := range ids {
-			if progress, ok := p.get(id, term); id == self || ok && progress.readID >= readID {
+			progress, responded := p.get(id, term)
+			acknowledged := responded && progress.readID >= readID
+			if id == self || acknowledged {
 				acks++
 			}
 		}

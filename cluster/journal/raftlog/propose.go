@@ -33,7 +33,7 @@ func (j *Journal) Propose(ctx context.Context, e journal.Entry) error {
 	err = j.awaitFuture(ctx, future)
 	switch {
 	case err == nil:
-		applyErr, _ := future.Response().(error)
+		applyErr, _ := future.Response().(error) // nil unless the state machine rejected the entry
 		return applyErr
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress),
 		errors.Is(err, raft.ErrEnqueueTimeout):
@@ -51,7 +51,7 @@ const maxCompactionWaits = 2
 func (j *Journal) waitForSpace(ctx context.Context, size int, vital bool) error {
 	for waited := 0; ; waited++ {
 		compacted, err := j.space.check(size, vital)
-		if compacted == nil || waited == maxCompactionWaits {
+		if compacted == nil || waited == maxCompactionWaits { // no compaction to wait for; err is nil if there is space
 			return err
 		}
 		select {

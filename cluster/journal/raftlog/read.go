@@ -103,8 +103,11 @@ func (j *Journal) confirmReadIndex() (uint64, error) {
 	}
 	// If re-elected, this server may not have applied the intervening terms yet. Check Raft's own state
 	// too: it changes before this server votes for another, and j.leaderTerm only afterwards.
-	if err == nil && (j.leaderTerm.Load() != term || j.raft.State() != raft.Leader || j.raft.CurrentTerm() != term) {
-		err = raft.ErrLeadershipLost
+	if err == nil {
+		stillLeads := j.leaderTerm.Load() == term && j.raft.State() == raft.Leader && j.raft.CurrentTerm() == term
+		if !stillLeads {
+			err = raft.ErrLeadershipLost
+		}
 	}
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", journal.ErrNotLeader, err)
@@ -223,7 +226,8 @@ func (j *Journal) readIndexFrom(leader leaderInfo) (uint64, error) {
 		}
 	}
 	if err != nil && !j.leaderChanged(leader) {
-		if conn, _, err = j.network.connect(leader.address, handshake{To: leader.id, Purpose: purposeRead}, dialTimeout); err == nil {
+		conn, _, err = j.network.connect(leader.address, handshake{To: leader.id, Purpose: purposeRead}, dialTimeout)
+		if err == nil {
 			if reply, err = j.requestReadIndex(conn, leader); err != nil {
 				conn.Close()
 			}

@@ -22,6 +22,7 @@ type readBatch struct {
 	err  error
 }
 
+// readIndex returns the result of the next fetch, or errClosed if the journal is closed.
 func (r *readBatcher) readIndex(ctx context.Context, errClosed error) (uint64, error) {
 	r.mu.Lock()
 	if r.next == nil {

@@ -40,7 +40,7 @@ func verifyAndRepair(o Options) (watermark, error) {
 	}
 	o.Log.Error("journal: rebuilding this server's replica from the leader; the server does not vote until it has caught up",
 		"error", damage, "old_files", aside)
-	inspected.watermark.Index = 0
+	inspected.watermark.Index = 0 // the log is empty now
 	return inspected.watermark, nil
 }
 
@@ -66,8 +66,8 @@ func (i *inspection) repair(o Options) error {
 		}
 		files = append(files, ballotFile)
 		ballotValues = map[string][]byte{termKey: endian.AppendUint64(nil, max(salvaged.term, i.lastTerm()))}
-		for _, only := range salvaged.servers {
-			ballotValues[serverKey] = []byte(only.ID)
+		if len(salvaged.servers) == 1 { // this server
+			ballotValues[serverKey] = []byte(salvaged.servers[0].ID)
 		}
 	}
 	if len(files) == 0 {

@@ -69,16 +69,17 @@ func (j *Journal) replay(snapshots raft.SnapshotStore) (bool, error) {
 	}
 	from := uint64(0)
 	if len(metas) > 0 {
-		_, source, err := snapshots.Open(metas[0].ID)
+		newest := metas[0]
+		_, source, err := snapshots.Open(newest.ID)
 		if err == nil {
 			defer source.Close() // Restore closes it only on success
 			err = j.fsm.Restore(source)
 		}
 		if err != nil {
-			j.log.Warn("journal: cannot read the last snapshot", "snapshot", metas[0].ID, "error", err)
+			j.log.Warn("journal: cannot read the last snapshot", "snapshot", newest.ID, "error", err)
 			return false, nil
 		}
-		from = metas[0].Index
+		from = newest.Index
 	}
 	for index := from + 1; index <= until; index++ {
 		var log raft.Log
@@ -86,7 +87,7 @@ func (j *Journal) replay(snapshots raft.SnapshotStore) (bool, error) {
 			return false, fmt.Errorf("replay applied log entries: %w", err)
 		}
 		if log.Type == raft.LogCommand {
-			j.fsm.applyEntry(&log)
+			j.fsm.applyEntry(&log) // an entry that is rejected now was also rejected the first time
 			j.fsm.replayedIndex = index
 		}
 	}

@@ -16,8 +16,9 @@ const (
 // reserveLoop preallocates the space that the journal needs on a full disk: spare log segments and the
 // next snapshot. It also transfers leadership when space is low.
 func (j *Journal) reserveLoop() {
-	headroom := j.options.SnapshotBytes / 8           // headroom in the next snapshot
-	stateSize, loggedAtMeasure := int64(0), -headroom // the state's size, and appliedBytes when it was measured
+	headroom := j.options.SnapshotBytes / 8 // how much the state can grow and still fit the reserved snapshot
+	var stateSize int64
+	loggedAtMeasure := -headroom // appliedBytes when stateSize was measured; negative to force the first measurement
 	var failedAt, transferredAt time.Time
 	lowSpace := false
 	for wait := time.Duration(0); ; wait = spaceCheckInterval {
@@ -26,8 +27,9 @@ func (j *Journal) reserveLoop() {
 		case <-j.closed:
 			return
 		}
-		_, _, err := j.space.refresh()
-		if wasLow := lowSpace; wasLow && !j.space.isLow() {
+		_, _, err := j.space.refresh() // updates isLow
+		recovered := lowSpace && !j.space.isLow()
+		if recovered {
 			failedAt = time.Time{} // space was freed, so retry immediately
 		}
 		lowSpace = j.space.isLow()
@@ -43,7 +45,8 @@ func (j *Journal) reserveLoop() {
 		}
 		// Measure the state again once new entries could have used half of the headroom.
 		if logged := j.fsm.appliedBytes.Load(); logged-loggedAtMeasure >= headroom/2 {
-			stateSize, loggedAtMeasure = j.Hub().Snapshot().Size(), logged
+			stateSize = j.Hub().Snapshot().Size()
+			loggedAtMeasure = logged
 			headroom = max(j.options.SnapshotBytes/8, stateSize/2)
 		}
 		err = errors.Join(j.wal.refillSpares(), j.snapshots.preallocate(stateSize+headroom))

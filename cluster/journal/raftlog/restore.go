@@ -83,7 +83,8 @@ func (j *Journal) Restore(ctx context.Context, r io.Reader, amend func(saved, cu
 		return Saved{}, fmt.Errorf("restore: %w: nothing was changed", err)
 	}
 	saved.Objects = state.Len()
-	data, id := b.Bytes(), uuid.NewString()
+	data := b.Bytes()
+	id := uuid.NewString()
 	for part := 0; len(data) > 0; part++ {
 		n := min(len(data), partSize)
 		current := j.Hub().Snapshot()
@@ -106,9 +107,12 @@ func ReadSaved(r io.Reader, cluster string, decode journal.Decoder) (Saved, *jou
 	var saved Saved
 	b := bufio.NewReader(r)
 	magic := make([]byte, len(savedMagic))
-	if n, err := io.ReadFull(b, magic); err != nil && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, io.EOF) {
+	n, err := io.ReadFull(b, magic)
+	tooShort := errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF) // reported as a wrong header
+	if err != nil && !tooShort {
 		return saved, nil, err
-	} else if string(magic[:n]) != savedMagic {
+	}
+	if string(magic[:n]) != savedMagic {
 		return saved, nil, fmt.Errorf("header is %q, expected %q: not a snapshot, or written by a newer release", magic[:n], savedMagic)
 	}
 	line, err := b.ReadString('\n')

@@ -30,7 +30,9 @@ func (i *inspection) salvage(decode journal.Decoder) (*salvage, error) {
 		if s.state, err = journal.DecodeState(f, decode); err != nil {
 			return nil, err
 		}
-		s.index, s.term, s.servers = meta.Index, meta.Term, meta.Configuration.Servers
+		s.index = meta.Index
+		s.term = meta.Term
+		s.servers = meta.Configuration.Servers
 	}
 	for n, span := range i.segments {
 		data, err := os.ReadFile(filepath.Join(i.dir, span.name))
@@ -38,7 +40,7 @@ func (i *inspection) salvage(decode journal.Decoder) (*salvage, error) {
 			return nil, err
 		}
 		for log := range intactRecords(data, span.start) {
-			replaced := n+1 < len(i.segments) && log.Index >= i.segments[n+1].start
+			replaced := n+1 < len(i.segments) && log.Index >= i.segments[n+1].start // left by a failed write, and stored again in the next segment
 			if log.Index != s.index+1 || replaced {
 				continue
 			}
@@ -73,7 +75,9 @@ func intactRecords(data []byte, start uint64) iter.Seq[*raft.Log] {
 		maxRecords := uint64(len(data)) // a loose upper bound
 		for rest := data; len(rest) >= recordHeaderSize+metaSize; {
 			// The index rules out most offsets before parseRecord computes a checksum.
-			if index := endian.Uint64(rest[recordHeaderSize+8:]); index >= start && index-start < maxRecords {
+			index := endian.Uint64(rest[recordHeaderSize+8:]) // see diskLog for a record's layout
+			plausible := index >= start && index-start < maxRecords
+			if plausible {
 				if size, _, _, ok := parseRecord(rest); ok {
 					var log raft.Log
 					if decodeRecord(rest[:size], &log) && !yield(&log) {
@@ -83,7 +87,7 @@ func intactRecords(data []byte, start uint64) iter.Seq[*raft.Log] {
 					continue
 				}
 			}
-			rest = rest[1:]
+			rest = rest[1:] // no record starts here; try the next byte
 		}
 	}
 }

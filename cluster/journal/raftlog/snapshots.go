@@ -61,7 +61,8 @@ func openSnapshots(dir string, log *slog.Logger) (*snapshotStore, error) {
 			return nil, err
 		}
 	}
-	if s.FileSnapshotStore, err = raft.NewFileSnapshotStoreWithLogger(dir, math.MaxInt, raftLogger(log)); err != nil {
+	const retainAll = math.MaxInt // reap removes the old snapshots instead
+	if s.FileSnapshotStore, err = raft.NewFileSnapshotStoreWithLogger(dir, retainAll, raftLogger(log)); err != nil {
 		return nil, err
 	}
 	return s, s.reap()
@@ -115,8 +116,9 @@ func reserve(name string, size int64) error {
 	// counted blocks may be file system metadata.
 	const block = 4096
 	// stat.Blocks counts 512-byte units. Round down to whole blocks.
-	if from := stat.Blocks * 512 / block * block; err == nil && from < size {
-		from = max(from-block, 0)
+	allocated := stat.Blocks * 512 / block * block
+	if err == nil && allocated < size {
+		from := max(allocated-block, 0)
 		err = unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, from, size-from)
 	}
 	if errors.Is(err, unix.EOPNOTSUPP) {
@@ -132,7 +134,9 @@ func reserve(name string, size int64) error {
 func (s *snapshotStore) recycle(dir string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, err := os.Stat(s.spare); !errors.Is(err, fs.ErrNotExist) || s.readers[filepath.Base(dir)] > 0 {
+	_, err := os.Stat(s.spare)
+	needsSpare := errors.Is(err, fs.ErrNotExist)
+	if !needsSpare || s.readers[filepath.Base(dir)] > 0 {
 		return os.RemoveAll(dir)
 	}
 	s.reserved = 0 // makes preallocate check again
@@ -141,7 +145,7 @@ func (s *snapshotStore) recycle(dir string) error {
 
 // reap recycles all but the newest snapshots.
 func (s *snapshotStore) reap() error {
-	all, err := s.List()
+	all, err := s.List() // newest first
 	if err != nil {
 		return err
 	}
@@ -162,7 +166,7 @@ func (s *snapshotStore) takeSpare(dir string) error {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	all, err := s.List()
+	all, err := s.List() // newest first
 	if err != nil {
 		return err
 	}
@@ -178,7 +182,8 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	count := func(n int) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.readers[id] += n; s.readers[id] == 0 {
+		s.readers[id] += n
+		if s.readers[id] == 0 {
 			delete(s.readers, id)
 		}
 	}

@@ -33,7 +33,7 @@ func (l *diskLog) spareName(i int) string {
 
 // countSpares counts the usable spares from a previous run and deletes the others.
 func (l *diskLog) countSpares() error {
-	for ; ; l.readySpares++ {
+	for {
 		info, err := os.Stat(l.spareName(l.readySpares))
 		if errors.Is(err, fs.ErrNotExist) {
 			break
@@ -44,6 +44,7 @@ func (l *diskLog) countSpares() error {
 		if info.Size() != l.segmentSize { // the segment size changed, or the disk was full
 			break
 		}
+		l.readySpares++
 	}
 	// Spares after a gap in the numbering were not counted.
 	names, err := filepath.Glob(filepath.Join(l.dir, sparePrefix+"*"))
@@ -204,7 +205,11 @@ func writeZeros(f *os.File, from, to int64) error {
 
 // zeroRange zeroes a range of f in place. It neither releases nor needs disk space.
 func zeroRange(f *os.File, from, to int64) error {
-	if from >= to || unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_ZERO_RANGE|unix.FALLOC_FL_KEEP_SIZE, from, to-from) == nil {
+	if from >= to {
+		return nil
+	}
+	err := unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_ZERO_RANGE|unix.FALLOC_FL_KEEP_SIZE, from, to-from)
+	if err == nil {
 		return nil
 	}
 	return writeZeros(f, from, to)

@@ -44,7 +44,10 @@ type stableStore struct {
 //	sum         uint32  CRC-32C of what follows
 //	generation  uint64
 //	values      JSON
-const slotSize = 4096
+const (
+	slotSize       = 4096
+	slotHeaderSize = 16 // length, sum and generation
+)
 
 // Raft's keys for the current term and the term of the last vote.
 const (
@@ -102,12 +105,16 @@ func parseBallot(file []byte) (newest ballotSlot, err error) {
 	copy(data, file)
 	for _, slot := range [][]byte{data[:slotSize], data[slotSize:]} {
 		length := endian.Uint32(slot)
-		if length == 0 || length > slotSize-16 || crc32.Checksum(slot[8:16+length], castagnoli) != endian.Uint32(slot[4:]) {
+		if length == 0 || length > slotSize-slotHeaderSize {
+			continue
+		}
+		end := slotHeaderSize + length
+		if crc32.Checksum(slot[8:end], castagnoli) != endian.Uint32(slot[4:]) {
 			continue
 		}
 		if generation := endian.Uint64(slot[8:]); generation > newest.generation {
 			newest = ballotSlot{generation: generation}
-			if err := json.Unmarshal(slot[16:16+length], &newest.values); err != nil {
+			if err := json.Unmarshal(slot[slotHeaderSize:end], &newest.values); err != nil {
 				return ballotSlot{}, err
 			}
 		}
@@ -125,10 +132,10 @@ func (b *stableStore) write(values map[string][]byte) error {
 	if err != nil {
 		return err
 	}
-	if len(text) > slotSize-16 {
+	if len(text) > slotSize-slotHeaderSize {
 		return fmt.Errorf("record of %d bytes is too large", len(text))
 	}
-	slot := make([]byte, 16, slotSize)
+	slot := make([]byte, slotHeaderSize, slotSize)
 	endian.PutUint32(slot, uint32(len(text)))
 	endian.PutUint64(slot[8:], b.generation+1)
 	slot = append(slot, text...)

@@ -69,13 +69,15 @@ func (j *Journal) resignWhenStalled() {
 	stalled := func() bool {
 		return j.pendingWrite() >= j.stallTimeout() && j.raft.State() == raft.Leader && !j.resigned()
 	}
-	for warned := false; ; {
+	warned := false // about the current stall
+	for {
 		select {
 		case <-time.After(stallCheckInterval):
 		case <-j.closed:
 			return
 		}
-		switch term := j.raft.CurrentTerm(); {
+		term := j.raft.CurrentTerm()
+		switch {
 		case !stalled():
 			warned = false
 		case j.othersCanCommit() && stalled(): // the disk may have recovered during the poll
@@ -95,7 +97,8 @@ func (j *Journal) resignWhenStalled() {
 // othersCanCommit reports whether the other voters with a fast disk form a quorum.
 func (j *Journal) othersCanCommit() bool {
 	healthyVoters := 0
-	for id, status := range j.pollServers(true, dialTimeout) {
+	const probeDisk = true
+	for id, status := range j.pollServers(probeDisk, dialTimeout) {
 		if j.isVoter(id) && !status.CatchingUp && !status.SlowDisk {
 			healthyVoters++
 		}
@@ -115,7 +118,7 @@ func (j *Journal) Responding() []string {
 	return ids
 }
 
-// pollServers returns the statuses of the other servers that respond.
+// pollServers returns the statuses of the other servers that respond. With probeDisk, they test their disks.
 func (j *Journal) pollServers(probeDisk bool, timeout time.Duration) map[raft.ServerID]response {
 	var mu sync.Mutex
 	var polls sync.WaitGroup

@@ -50,7 +50,7 @@ func openStores(o Options) (s stores, err error) {
 		return s, err
 	}
 	// Preallocate enough log segments to cover the reserve for a full disk.
-	spares := int((o.Room.Reserve + uint64(o.SegmentSize) - 1) / uint64(o.SegmentSize))
+	spares := int((o.Room.Reserve + uint64(o.SegmentSize) - 1) / uint64(o.SegmentSize)) // rounded up
 	if s.wal, err = openDiskLog(filepath.Join(o.Dir, logDir), o.SegmentSize, spares, o.Log); err != nil {
 		return s, err
 	}

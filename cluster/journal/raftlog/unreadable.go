@@ -25,8 +25,10 @@ func (l retryingLog) GetLog(index uint64, into *raft.Log) error {
 	}
 	l.log.Error("journal: cannot read a committed log entry; retrying until the disk works", "error", err)
 	defer l.j.retriedRead.end(nil)
-	for began := time.Now(); l.mustRetry(index, err); err = l.watermarkedLog.GetLog(index, into) {
-		l.j.retriedRead.started.Store(&began) // in each round, because another reader may have reset it
+	began := time.Now()
+	for l.mustRetry(index, err) {
+		// Stalled reads this timer. It is set in each round, because another reader may have reset it.
+		l.j.retriedRead.started.Store(&began)
 		select {
 		case <-time.After(stallCheckInterval):
 		case <-l.j.closed:
@@ -34,6 +36,7 @@ func (l retryingLog) GetLog(index uint64, into *raft.Log) error {
 			// Raft's goroutines clean up in deferred calls.
 			runtime.Goexit()
 		}
+		err = l.watermarkedLog.GetLog(index, into)
 	}
 	return err
 }
@@ -48,7 +51,7 @@ func (l retryingLog) mustRetry(index uint64, err error) bool {
 	select {
 	case <-l.j.started:
 		return l.j.raft.AppliedIndex() < index && index <= l.j.raft.CommitIndex()
-	default:
+	default: // the journal is still opening
 		return false
 	}
 }

@@ -74,7 +74,8 @@ func openWatermark(path string, value watermark, log *slog.Logger) (*watermarkFi
 		return nil, err
 	}
 	needsWrite := before != value || value == watermark{} // a missing file also reads as zero
-	if w.f, err = os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600); err == nil && needsWrite {
+	w.f, err = os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+	if err == nil && needsWrite {
 		if err = errors.Join(w.sync(), atomicfile.SyncDir(filepath.Dir(path))); err != nil {
 			err = errors.Join(err, w.f.Close())
 		}
@@ -132,7 +133,8 @@ func (w *watermarkFile) ballotWritten(generation, term uint64) {
 func (w *watermarkFile) stateApplied(s *journal.State) {
 	w.advance(func(v *watermark) bool {
 		raised := s.Incarnation() > v.Incarnation
-		v.Incarnation, v.Seq = max(v.Incarnation, s.Incarnation()), max(v.Seq, s.Seq())
+		v.Incarnation = max(v.Incarnation, s.Incarnation())
+		v.Seq = max(v.Seq, s.Seq())
 		return raised
 	})
 }
@@ -141,7 +143,8 @@ func (w *watermarkFile) stateApplied(s *journal.State) {
 func (w *watermarkFile) lower(index uint64) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.value.Index = index; w.f == nil {
+	w.value.Index = index
+	if w.f == nil {
 		return nil
 	}
 	return w.sync()
@@ -191,7 +194,7 @@ func (l watermarkedLog) DeleteRange(from, to uint64) error {
 	if from > first {
 		lastRemaining = from - 1
 	} else if len(snapshots) > 0 {
-		lastRemaining = snapshots[0].Index
+		lastRemaining = snapshots[0].Index // the newest
 	}
 	if err := l.watermark.lower(lastRemaining); err != nil {
 		return err

@@ -202,7 +202,7 @@ func (s *Sealer) Current(sealed []byte) bool {
 
 func (s *Sealer) encrypt(plain, aad []byte) []byte {
 	sealed := append([]byte{version}, s.current...)
-	return s.keys[s.current].Seal(sealed, nil, plain, aad)
+	return s.keys[s.current].Seal(sealed, nil, plain, aad) // the AEAD generates the nonce and prepends it
 }
 
 // Open decrypts the result of Seal.

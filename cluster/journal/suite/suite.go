@@ -114,10 +114,10 @@ func Run(t *testing.T, open func(t *testing.T) *Subject) {
 		test func(t *testing.T, s *Subject)
 	}{
 		{"a write is readable once it is acknowledged", testReadAfterWrite},
-		{"a stale epoch or base is refused as a whole", testStaleProposals},
+		{"an entry with the wrong epoch or base sequence number changes nothing", testStaleProposals},
 		{"concurrent proposers each write once", testConcurrentProposals},
-		{"leadership lost in flight leaves all of a batch or nothing", testLeadershipLoss},
-		{"a full disk takes deletions only and loses nothing", testFullDisk},
+		{"an entry stays atomic if leadership is lost during its proposal", testLeadershipLoss},
+		{"a full disk accepts only deletions and vital changes", testFullDisk},
 		{"a restart keeps objects, watch history and commands", testRestart},
 		{"a closed journal writes nothing", testClose},
 	} {
@@ -148,13 +148,13 @@ func testReadAfterWrite(t *testing.T, s *Subject) {
 		t.Errorf("%d changes up to %d after %d wakes, want 5 up to 5 after 1", len(changes), upTo, woken)
 	}
 	if found := j.Hub().Index("value=1", "pods"); len(found) != 1 || found[0].Key != Pod("c") {
-		t.Errorf("the index has %v", found)
+		t.Errorf("index lookup returned %v, want only pod c", found)
 	}
 	r, _ := j.Hub().Get(Pod("b"))
 	object, err := r.Object()
 	must(t, err)
 	if object.GetAnnotations()["value"] != "2" || object.GetResourceVersion() != "4" {
-		t.Errorf("decoded to %v", object)
+		t.Errorf("pod b decoded to %v, want value 2 at resourceVersion 4", object)
 	}
 	must(t, j.Barrier(t.Context()))
 	must(t, j.VerifyLeader(t.Context()))
@@ -266,7 +266,7 @@ func testLeadershipLoss(t *testing.T, s *Subject) {
 			t.Errorf("notified of %v twice", l)
 		}
 		if l.Leader && l.Epoch.Term <= last {
-			t.Errorf("term %d after term %d", l.Epoch.Term, last)
+			t.Errorf("notified of term %d after term %d, want increasing terms", l.Epoch.Term, last)
 		}
 		if l.Leader {
 			last = l.Epoch.Term
@@ -312,23 +312,27 @@ func testRestart(t *testing.T, s *Subject) {
 		}
 		next := Led(t, s.Journal)
 		if next.Term <= epoch.Term || next.Incarnation != epoch.Incarnation {
-			t.Errorf("epoch %v after %v", next, epoch)
+			t.Errorf("epoch after the restart is %v, want a higher term in the same incarnation as %v", next, epoch)
 		}
 		epoch = next
+		// Each round uses three sequence numbers: for pod a, for a new pod, and for the deletion of a missing
+		// pod, which causes no watch event.
 		want = append(want, fmt.Sprintf("%d@%d=x", round, 3*round+2))
 		mustHavePods(t, s.Journal, append(slices.Clone(want), fmt.Sprintf("a@%d=%d", 3*round+1, round))...)
 		for i := range round + 1 {
 			if result, ok := s.Journal.Hub().Command(fmt.Sprint("command ", i)); !ok || string(result) != fmt.Sprint(i) {
-				t.Errorf("command %d: got %q, %t", i, result, ok)
+				t.Errorf("command %d: got result %q, found %t; want its number as the result", i, result, ok)
 			}
 		}
-		changes, upTo, err := s.Journal.Hub().Subscribe(2, func() {}, "pods").Next(100)
+		cursor := s.Journal.Hub().Subscribe(2, func() {}, "pods") // skips the first round's events
+		changes, upTo, err := cursor.Next(100)
 		must(t, err)
 		if len(changes) != 2*round || upTo != uint64(3*round+3) {
 			t.Errorf("%d changes up to %d since 2, want %d", len(changes), upTo, 2*round)
 		}
 		for i, c := range changes {
-			if c.New.Key == Pod("a") && (c.Old == nil || string(c.Old.Value) != fmt.Sprint(i/2)) {
+			previousRound := i / 2 // two events per round
+			if c.New.Key == Pod("a") && (c.Old == nil || string(c.Old.Value) != fmt.Sprint(previousRound)) {
 				t.Errorf("change %d has lost its old value", c.Seq)
 			}
 		}
