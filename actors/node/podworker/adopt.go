@@ -22,8 +22,11 @@ func (s *state) initialize(m pod.Keep, now time.Time) []effect {
 	if m.Instance != s.instance {
 		return nil // meant for a previous instance, so m.Found may be outdated; another pod.Keep follows
 	}
-	s.pod, s.gone, s.sources = m.Pod, m.Gone, m.Sources
-	s.lastStatus, s.children = m.Pod.Status.DeepCopy(), map[string]*child{}
+	s.pod = m.Pod
+	s.gone = m.Gone
+	s.sources = m.Sources
+	s.lastStatus = m.Pod.Status.DeepCopy()
+	s.children = map[string]*child{}
 	nothingFound := m.Found.Sandbox == nil && len(m.Found.Containers) == 0
 	// A pod that was failed while the agent was down can still be running.
 	abandoned := pod.FailedEarly(m.Pod) && slices.ContainsFunc(m.Found.Containers, func(c container.Container) bool { return c.State == container.Running })
@@ -35,16 +38,18 @@ func (s *state) initialize(m pod.Keep, now time.Time) []effect {
 	s.sandbox.observe(m.Found.Sandbox)
 	s.resize.pending = m.Pending
 	s.resize.resume(s.pod)
-	effects := append(s.adopt(m.Found.Containers), s.spawnProbes()...)
+	effects := s.adopt(m.Found.Containers)
+	effects = append(effects, s.spawnProbes()...)
 	for _, c := range m.Found.Containers {
-		if s.children[c.Name] == nil {
+		if s.children[c.Name] == nil { // not in the pod's spec
 			effects = append(effects, removeContainer{c.ID})
 		}
 	}
 	if s.deleted() {
 		return append(effects, s.beginTermination()...)
 	}
-	effects = append(append(effects, s.mount()...), s.armDeadline(now)...)
+	effects = append(effects, s.mount()...)
+	effects = append(effects, s.armDeadline(now)...)
 	switch {
 	case nothingFound:
 		s.setPhase(preparing)
@@ -55,8 +60,10 @@ func (s *state) initialize(m pod.Keep, now time.Time) []effect {
 	case slices.ContainsFunc(m.Found.Containers, s.blocksNewSandbox):
 		return append(effects, s.recreateSandbox(now)...)
 	}
+	// The sandbox is broken or missing, and can be replaced immediately.
 	s.setPhase(preparing)
-	return append(append(effects, sandboxChanged), s.ensureSandbox()...)
+	effects = append(effects, sandboxChanged)
+	return append(effects, s.ensureSandbox()...)
 }
 
 // blocksNewSandbox reports whether c must be stopped or removed before a broken sandbox is replaced.
@@ -81,7 +88,8 @@ func (s *state) adopt(found []container.Container) []effect {
 		}
 		c := s.addChild(part, existing)
 		c.initialized = i < initialized
-		c.adoptedExited = len(existing) > 0 && !slices.ContainsFunc(existing, func(c container.Container) bool { return c.State != container.Exited })
+		allExited := !slices.ContainsFunc(existing, func(c container.Container) bool { return c.State != container.Exited })
+		c.adoptedExited = len(existing) > 0 && allExited
 		if !blocked || len(existing) > 0 || c.role == pod.Ephemeral {
 			effects = append(effects, s.spawn(part.Name))
 		}
@@ -106,7 +114,7 @@ func countInitialized(p *corev1.Pod, found []container.Container) int {
 		switch part := pod.PartOf(p, c.Name); {
 		case c.ID != pod.ContainerID(p.UID, c.Name, c.Attempt): // not created by this worker
 		case part.Role == pod.Init || part.Role == pod.Sidecar:
-			n = max(n, i)
+			n = max(n, i) // the i containers before c
 		case part.Role == pod.Main && part.Container != nil && c.State == container.Running:
 			n = len(p.Spec.InitContainers)
 		}

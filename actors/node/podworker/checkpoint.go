@@ -55,12 +55,12 @@ func (s *state) checkpointLoaded(m checkpointRead, now time.Time) []effect {
 	}
 	left := s.grace()
 	switch {
-	case m.ok:
+	case m.ok: // a checkpoint was saved
 		left = min(left, m.end.Left)
 		s.restoreCheckpoint(m.end)
 		s.checkpoint.killAt = now.Add(left)
 	case s.deleted() && s.requestedGrace() > 0:
-		return s.withdraw()
+		return s.withdraw() // remove the pod from its Services before its containers stop
 	}
 	return s.stopContainers(now.Add(left), now)
 }

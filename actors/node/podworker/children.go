@@ -47,7 +47,7 @@ func (s *state) addChild(part pod.Part, found []container.Container) *child {
 	c := &child{role: part.Role, found: found}
 	mayFollowInit := len(s.containerNames) > 0 && len(s.pod.Spec.InitContainers) > 0
 	c.mountsDeferred = part.Role != pod.Ephemeral && len(found) == 0 && mayFollowInit &&
-		slices.ContainsFunc(part.VolumeMounts, func(m corev1.VolumeMount) bool { return m.SubPath+m.SubPathExpr != "" })
+		slices.ContainsFunc(part.VolumeMounts, func(m corev1.VolumeMount) bool { return m.SubPath != "" || m.SubPathExpr != "" })
 	if part.Role == pod.Ephemeral || c.mountsDeferred {
 		c.expectedMounts = len(part.VolumeMounts) + len(part.VolumeDevices)
 	}
@@ -81,20 +81,24 @@ func (s *state) addEphemeralContainers() []effect {
 // childStarted handles the pod.Hello that a container worker or probe sends after each start or restart.
 func (s *state) childStarted(name string, now time.Time) []effect {
 	if p := s.probeOf(name); p != nil {
-		p.ready, p.current = true, nil
+		p.ready = true
+		p.current = nil
 		return s.syncProbes()
 	}
 	c := s.children[name]
 	if c == nil || s.phase >= removing {
 		return nil
 	}
-	c.enteredGeneration, c.killAt = 0, time.Time{}
+	// A new worker has received neither pod.Enter nor pod.Stop.
+	c.enteredGeneration = 0
+	c.killAt = time.Time{}
 	if c.phase == spawned {
 		if len(c.found) == 0 {
 			return s.sendRun(lookupResult{name: name}, now)
 		}
 		found := c.found
-		c.phase, c.found = recovering, nil
+		c.phase = recovering
+		c.found = nil
 		return []effect{loadContainerCheckpoint{name, found}}
 	}
 	// The worker has restarted. Container IDs include the attempt, so look around the last reported restart count.
@@ -151,7 +155,8 @@ func (s *state) containerReported(name string, r pod.ContainerReport, now time.T
 		return nil
 	}
 	c.report = &r
-	c.preStopStarted, c.signaled = c.preStopStarted || r.Hooked, c.signaled || r.Signaled
+	c.preStopStarted = c.preStopStarted || r.Hooked
+	c.signaled = c.signaled || r.Signaled
 	if s.phase == active && r.Lost == s.sandbox.generation { // the child found the current sandbox broken
 		return s.recreateSandbox(now)
 	}
@@ -162,7 +167,9 @@ func (s *state) containerReported(name string, r pod.ContainerReport, now time.T
 	if s.phase == active && (r.Status.State.Running != nil || r.Over) { // Over: exited, with no restart to follow
 		s.sandbox.recreations = 0
 	}
-	effects := append(append(s.startEligible(), s.advanceResize()...), s.reportStatus(now)...)
+	effects := s.startEligible()
+	effects = append(effects, s.advanceResize()...)
+	effects = append(effects, s.reportStatus(now)...)
 	effects = append(effects, s.syncProbes()...)
 	return append(effects, s.advance(now)...)
 }

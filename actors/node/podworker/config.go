@@ -15,7 +15,7 @@ import (
 
 // Config holds a pod worker's dependencies.
 type Config struct {
-	Kernel    mailbox.Kernel
+	Kernel    mailbox.Kernel // provides the clock, timers and background calls
 	Log       *slog.Logger
 	Runtime   container.Runtime
 	Disk      Disk
@@ -25,7 +25,7 @@ type Config struct {
 	Policies  func() *actor.PID // the actor that enforces NetworkPolicies
 	Container actor.Producer    // containerworker.New(…)
 	Probe     actor.Producer    // probe.New(…)
-	Machine   pod.Machine
+	Machine   pod.Machine       // facts about this node
 	// CheckPorts returns an error while a pod must not have its host ports. It may be nil.
 	CheckPorts func(*corev1.Pod) error
 }

@@ -15,7 +15,8 @@ func createSandbox(ctx context.Context, c Config, p *corev1.Pod, e runSandbox) s
 	}
 	// The pod's additional networks could not be resolved. An intact sandbox has them already, and can be reused.
 	if e.attachmentsErr != nil {
-		if found := findSandbox(ctx, c.Runtime, 0, e.spec.ID).sandbox; found != nil && found.Ready {
+		const noGeneration = 0 // findSandbox only copies the generation to its result
+		if found := findSandbox(ctx, c.Runtime, noGeneration, e.spec.ID).sandbox; found != nil && found.Ready {
 			return sandboxCreated{sandbox: *found}
 		}
 		return sandboxCreated{err: e.attachmentsErr}

@@ -14,7 +14,9 @@ func (s *state) deadline() time.Time {
 		return time.Time{}
 	}
 	limit := time.Duration(*s.pod.Spec.ActiveDeadlineSeconds) * time.Second
-	return s.activeFor.Start(limit).Add(limit) // a wrong wall clock does not shorten the limit
+	// activeFor corrects the status's startTime, so that a wrong wall clock does not shorten the limit.
+	start := s.activeFor.Start(limit)
+	return start.Add(limit)
 }
 
 // armDeadline sets a timer if the deadline has changed.

@@ -27,7 +27,7 @@ type drainDue struct{ epoch uint64 }
 // drain delays the stop signal while the ingress proxies have requests in flight to the pod.
 // The grace period runs meanwhile, and ends at killAt.
 func (s *state) drain(killAt, now time.Time) []effect {
-	killAt = s.shutdown.limit(killAt, now)
+	killAt = s.shutdown.limit(killAt, now) // a node shutdown can shorten the grace period
 	addr, err := netip.ParseAddr(s.pod.Status.PodIP)
 	left := killAt.Sub(now) - min(signalReserve, s.grace()/2)
 	if !s.hasIngress || err != nil || left <= 0 {

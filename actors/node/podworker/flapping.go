@@ -24,7 +24,8 @@ func (f *flaps) observe(status *corev1.PodStatus, now time.Time) {
 	if status == nil {
 		return
 	}
-	ready, restarts := podutil.IsPodReadyConditionTrue(*status), int32(0)
+	ready := podutil.IsPodReadyConditionTrue(*status)
+	restarts := int32(0)
 	for i := range status.ContainerStatuses {
 		restarts += status.ContainerStatuses[i].RestartCount
 	}
@@ -38,4 +39,5 @@ func (f *flaps) observe(status *corev1.PodStatus, now time.Time) {
 	f.ready = ready
 }
 
+// isFlapping reports whether even the oldest of the last flapCount losses is within flapWindow.
 func (f *flaps) isFlapping(now time.Time) bool { return now.Sub(f.losses[0]) < flapWindow }

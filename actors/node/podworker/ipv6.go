@@ -23,8 +23,9 @@ func (addIPv6) effect() {}
 // noticeIPv6 records that the node has got an IPv6 pod CIDR since the sandbox was created.
 func (b *sandbox) noticeIPv6(found *container.Sandbox) {
 	if b.phase == ready && found != nil && found.LacksIPv6 && !b.observed.Addr6.IsValid() {
-		last := *b.observed
-		last.LacksIPv6, b.observed = true, &last
+		updated := *b.observed
+		updated.LacksIPv6 = true
+		b.observed = &updated
 	}
 }
 
@@ -49,7 +50,9 @@ func (s *state) ipv6Added(m ipv6Added, now time.Time) []effect {
 	}
 	s.sandbox.observe(&m.sandbox)
 	for _, c := range s.children {
-		c.enteredGeneration = 0 // a container that restarts gets the address through the downward API
+		// Makes startEligible repeat pod.Enter, so that a container that restarts gets the address
+		// through the downward API.
+		c.enteredGeneration = 0
 	}
 	return append(s.startEligible(), s.reportStatus(now)...)
 }

@@ -18,9 +18,9 @@ type isolation struct {
 }
 
 type (
-	isolate      struct{}
+	isolate      struct{} // the effect that requests enforcement
 	isolateRetry struct {
-		epoch   uint64
+		epoch   uint64 // state.epoch when the timer was set; a phase change invalidates the timer
 		attempt int
 	}
 )

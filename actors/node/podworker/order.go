@@ -14,7 +14,8 @@ import (
 // the main containers. Ephemeral containers do not wait, because they may be needed to debug a stuck init
 // container.
 func (s *state) startEligible() []effect {
-	if s.phase != preparing && s.phase != active || s.resize.updatingCgroup {
+	inactive := s.phase != preparing && s.phase != active
+	if inactive || s.resize.updatingCgroup {
 		return nil
 	}
 	if s.completed() {
@@ -25,16 +26,17 @@ func (s *state) startEligible() []effect {
 	mayBeCompleted := s.awaitsAdoptedExit()
 	for _, name := range s.containerNames {
 		switch c := s.children[name]; {
-		case blocked && c.role != pod.Ephemeral:
-		case mayBeCompleted && (c.role == pod.Init || c.role == pod.Sidecar):
+		case blocked && c.role != pod.Ephemeral: // waits for an earlier init container or sidecar
+		case mayBeCompleted && (c.role == pod.Init || c.role == pod.Sidecar): // must not run again if the pod turns out to be complete
 		case c.phase == notSpawned:
 			effects = append(effects, s.spawn(name))
-		case c.mountsDeferred:
+		case c.mountsDeferred: // the init containers before c have had their chance to create its subPaths
 			c.mountsDeferred = false
 			effects = append(effects, s.remount()...)
 		case s.needsEnter(c) && s.hasMounts(name):
 			mountErr := s.volumes.containerErrs[name]
-			c.enteredGeneration, c.mountFailed = s.sandbox.generation, mountErr != nil
+			c.enteredGeneration = s.sandbox.generation
+			c.mountFailed = mountErr != nil
 			effects = append(effects, send{name, pod.Enter{Number: c.enteredGeneration, Addr: s.sandbox.observed.Addr, Addr6: s.sandbox.observed.Addr6, Mounts: s.volumes.mounts[name], Err: mountErr}})
 		}
 		blocked = blocked || s.children[name].blocks()

@@ -37,7 +37,7 @@ func New(c Config) actor.Producer {
 
 type worker struct {
 	config    Config
-	work      mailbox.Work
+	work      mailbox.Work // the clock, timers and background calls, whose results arrive as messages
 	state     state
 	lastStage stage
 	since     time.Time // when lastStage was entered
@@ -298,9 +298,10 @@ func (w *worker) apply(ctx actor.Context, effects []effect) {
 
 // logStage records and logs a change of the pod's stage.
 func (w *worker) logStage(ctx actor.Context) {
-	if now := w.state.stage(); now != w.lastStage {
-		w.lastStage, w.since = now, w.work.Now()
-		w.config.Log.Debug("pod", slog.String("actor", ctx.Self().Id), slog.String("stage", now.String()))
+	if current := w.state.stage(); current != w.lastStage {
+		w.lastStage = current
+		w.since = w.work.Now()
+		w.config.Log.Debug("pod", slog.String("actor", ctx.Self().Id), slog.String("stage", current.String()))
 	}
 }
 

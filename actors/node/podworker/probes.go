@@ -65,11 +65,11 @@ func (s *state) syncProbes() []effect {
 		}
 		want := s.desiredProbe(p)
 		switch {
-		case want == nil && p.current == nil:
+		case want == nil && p.current == nil: // already paused
 		case want == nil:
 			effects = append(effects, send{p.name, pod.Rest{}})
 		case p.current != nil && p.current.Target.ID == want.Target.ID && p.current.Target.Addr == want.Target.Addr:
-			continue
+			continue // already probing this target
 		default:
 			effects = append(effects, send{p.name, *want})
 		}
@@ -90,7 +90,8 @@ func (s *state) desiredProbe(p *prober) *pod.Examine {
 	r := c.report
 	started := r.Status.Started != nil && *r.Status.Started
 	terminating := r.Ending || s.phase == stopping
-	wrongStage := started == (p.kind == pod.Startup)
+	isStartupProbe := p.kind == pod.Startup
+	wrongStage := (started && isStartupProbe) || (!started && !isStartupProbe)
 	skipped := terminating && p.kind != pod.Readiness
 	if r.Status.State.Running == nil || wrongStage || skipped {
 		return nil

@@ -59,7 +59,7 @@ func (s *state) remove(now time.Time) []effect {
 
 // continueRemoval runs the next cleanup step.
 func (s *state) continueRemoval(now time.Time) []effect {
-	s.epoch++
+	s.epoch++ // invalidates the previous step's retry timer
 	switch {
 	case s.sandbox.phase == creating:
 		return nil // wait, or the new sandbox would leak

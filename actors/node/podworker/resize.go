@@ -1,6 +1,7 @@
 package podworker
 
 import (
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -31,10 +32,10 @@ type resize struct {
 func (r *resize) resume(p *corev1.Pod) {
 	for _, c := range p.Status.Conditions {
 		if c.Type == corev1.PodResizeInProgress {
-			r.generation = max(c.ObservedGeneration, 1)
+			r.generation = max(c.ObservedGeneration, 1) // 0 would mean that no resize is in progress
 		}
 	}
-	for _, s := range append(p.Status.ContainerStatuses[:len(p.Status.ContainerStatuses):len(p.Status.ContainerStatuses)], p.Status.InitContainerStatuses...) {
+	for _, s := range slices.Concat(p.Status.ContainerStatuses, p.Status.InitContainerStatuses) {
 		part := pod.PartOf(p, s.Name)
 		if part.Container != nil && s.Resources != nil && !equality.Semantic.DeepEqual(*s.Resources, part.Resources) {
 			r.generation = max(p.Generation, 1)
@@ -59,7 +60,9 @@ func (s *state) updateAllocation(before *corev1.Pod, pending *pod.Pending) []eff
 	if pod.WithResources(s.pod, &before.Spec) == s.pod { // the same pointer means that the resources are unchanged
 		return effects
 	}
-	s.resize.generation, s.resize.lastErr, s.resize.reportedErr = max(s.pod.Generation, 1), "", ""
+	s.resize.generation = max(s.pod.Generation, 1)
+	s.resize.lastErr = ""
+	s.resize.reportedErr = ""
 	return append(effects, recordEvent{corev1.EventTypeNormal, events.ResizeStarted, events.PodResizeStartedMsg(klog.Background(), s.pod, s.pod.Generation)})
 }
 
@@ -70,7 +73,8 @@ func (s *state) syncPodCgroup() []effect {
 	if s.resize.generation == 0 || s.resize.updatingCgroup || s.sandbox.phase != ready || inactive {
 		return nil
 	}
-	want, has := pod.Limits(s.pod, s.machine), s.sandbox.observed.Resources
+	want := pod.Limits(s.pod, s.machine)
+	has := s.sandbox.observed.Resources
 	if !s.containersResized() {
 		want = want.Wider(has)
 	}
@@ -110,7 +114,8 @@ func (s *state) podCgroupUpdated(m cgroupUpdated, now time.Time) []effect {
 		s.resize.failures++
 		s.resize.epoch++
 		effects := []effect{wait{backoff.Delay(s.resize.failures, retryMin, retryMax), cgroupRetry{s.resize.epoch}}}
-		return append(append(effects, s.reportResizeError()...), s.reportStatus(now)...)
+		effects = append(effects, s.reportResizeError()...)
+		return append(effects, s.reportStatus(now)...)
 	}
 	s.resize.lastErr, s.resize.failures = "", 0
 	last := *s.sandbox.observed
@@ -120,8 +125,10 @@ func (s *state) podCgroupUpdated(m cgroupUpdated, now time.Time) []effect {
 	if s.resize.updatingCgroup {
 		return effects
 	}
-	effects = append(append(effects, s.sendDeferredUpdate()...), s.startEligible()...)
-	return append(append(effects, s.advanceResize()...), s.reportStatus(now)...)
+	effects = append(effects, s.sendDeferredUpdate()...)
+	effects = append(effects, s.startEligible()...)
+	effects = append(effects, s.advanceResize()...)
+	return append(effects, s.reportStatus(now)...)
 }
 
 // sendDeferredUpdate sends the container workers a pod update that was waiting for the cgroup.
@@ -137,7 +144,8 @@ func (s *state) retryPodCgroup(epoch uint64) []effect {
 	if epoch != s.resize.epoch || s.resize.updatingCgroup {
 		return nil
 	}
-	if effects := s.syncPodCgroup(); s.resize.updatingCgroup {
+	effects := s.syncPodCgroup()
+	if s.resize.updatingCgroup { // syncPodCgroup started an update; podCgroupUpdated continues
 		return effects
 	}
 	return s.sendDeferredUpdate()

@@ -16,6 +16,7 @@ func (s *state) resync(f pod.Found, now time.Time) []effect {
 		if f.Sandbox == nil && len(f.Containers) == 0 {
 			return nil
 		}
+		// The runtime has leftovers, so repeat the cleanup.
 		s.setPhase(removing)
 		s.removal = removal{}
 		return s.continueRemoval(now)
@@ -34,7 +35,7 @@ func (s *state) resync(f pod.Found, now time.Time) []effect {
 		}
 	}
 	if s.phase == active && (f.Sandbox == nil || !f.Sandbox.Ready) {
-		effects = append(effects, inspectSandbox{})
+		effects = append(effects, inspectSandbox{}) // the listing may be outdated, so confirm it first
 	}
 	s.sandbox.noticeIPv6(f.Sandbox)
 	return append(effects, s.addIPv6()...)
@@ -45,7 +46,7 @@ func (s *state) runtimeEvent(e container.Event) []effect {
 	switch {
 	case s.phase == idle || s.phase >= removing:
 		return nil
-	case e.Kind != container.Removed || e.ContainerID != string(s.pod.UID):
+	case e.Kind != container.Removed || e.ContainerID != string(s.pod.UID): // the sandbox's ID is the pod's UID
 		return s.broadcast(e)
 	case s.phase == active:
 		return []effect{inspectSandbox{}}

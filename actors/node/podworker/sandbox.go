@@ -51,7 +51,9 @@ func (s *state) ensureSandbox() []effect {
 		return s.sandboxFailed(err)
 	}
 	var attachmentsErr error
-	if spec.Attachments, attachmentsErr = pod.Attachments(s.pod, s.machine); attachmentsErr != nil && !s.sandbox.restartAll {
+	spec.Attachments, attachmentsErr = pod.Attachments(s.pod, s.machine)
+	// With restartAll, the sandbox should be intact and have its additional networks already.
+	if attachmentsErr != nil && !s.sandbox.restartAll {
 		return s.sandboxFailed(attachmentsErr)
 	}
 	s.sandbox.phase = creating
@@ -66,7 +68,8 @@ func (s *state) ensureSandbox() []effect {
 // sandboxCreated handles the result of ensureSandbox.
 func (s *state) sandboxCreated(m sandboxCreated, now time.Time) []effect {
 	reported := s.sandbox.noNetwork
-	s.sandbox.phase, s.sandbox.noNetwork = absent, ""
+	s.sandbox.phase = absent
+	s.sandbox.noNetwork = ""
 	if s.phase == removing {
 		return s.continueRemoval(now)
 	}
@@ -84,7 +87,8 @@ func (s *state) sandboxCreated(m sandboxCreated, now time.Time) []effect {
 		return append(s.interfaceEvents(), s.activate(now)...)
 	case errors.Is(m.err, container.ErrNoPodNetwork):
 		effects := []effect{s.retryRuntime(sandboxRetry{s.epoch})}
-		if s.sandbox.noNetwork = m.err.Error(); s.sandbox.noNetwork != reported {
+		s.sandbox.noNetwork = m.err.Error()
+		if s.sandbox.noNetwork != reported {
 			effects = append(effects, recordEvent{corev1.EventTypeWarning, "NetworkNotReady", "The node's network is not ready: " + s.sandbox.noNetwork})
 		}
 		return effects
@@ -139,7 +143,8 @@ func (s *state) activate(now time.Time) []effect {
 	if len(s.volumes.containerErrs) > 0 && !s.volumes.hadPodIP { // a subPathExpr may need the pod IP
 		effects = append(effects, s.remount()...)
 	}
-	return append(append(effects, s.startEligible()...), s.reportStatus(now)...)
+	effects = append(effects, s.startEligible()...)
+	return append(effects, s.reportStatus(now)...)
 }
 
 // sandboxInspected re-creates a sandbox that seemed broken if the runtime confirms it.
@@ -228,6 +233,7 @@ func (s *state) initContainerIDs() (ids []string) {
 		if c.role != pod.Init || c.phase == notSpawned {
 			continue
 		}
+		// Container IDs include the attempt, so cover the attempts around the last reported restart count.
 		for n := max(c.report.Status.RestartCount-1, 0); n <= c.report.Status.RestartCount+1; n++ {
 			ids = append(ids, pod.ContainerID(s.pod.UID, name, uint32(n)))
 		}

@@ -15,8 +15,8 @@ import (
 // its sandbox and volumes, and the next agent starts its containers again.
 type hostShutdown struct {
 	deadline time.Time // for the containers; zero: the host is not shutting down
-	suspends bool
-	reported bool // [shutdown.PodStopped] was sent to the parent
+	suspends bool      // the pod is suspended rather than failed
+	reported bool      // [shutdown.PodStopped] was sent to the parent
 }
 
 // shutdownFailure has kubelet's reason.
@@ -28,7 +28,9 @@ func (h hostShutdown) limit(killAt, now time.Time) time.Time {
 	if h.deadline.IsZero() {
 		return killAt
 	}
-	return now.Add(min(killAt.Sub(now), max(h.deadline.Sub(now), pod.MinGrace)))
+	graceLeft := killAt.Sub(now)
+	shutdownLeft := max(h.deadline.Sub(now), pod.MinGrace)
+	return now.Add(min(graceLeft, shutdownLeft))
 }
 
 // suspended reports whether the pod is stopped only until the next boot.
@@ -59,7 +61,9 @@ func (s *state) shutDown(m shutdown.StopPod, now time.Time) []effect {
 // Services. A pod that fails also gets the condition that a Job's podFailurePolicy matches.
 func (s *state) markShutdown(status *corev1.PodStatus, now time.Time) {
 	set := func(c corev1.PodCondition) {
-		c.Message, c.ObservedGeneration, c.LastTransitionTime = shutdown.Message, s.pod.Generation, pod.Time(now)
+		c.Message = shutdown.Message
+		c.ObservedGeneration = s.pod.Generation
+		c.LastTransitionTime = pod.Time(now)
 		if _, old := podutil.GetPodCondition(s.lastStatus, c.Type); old != nil && old.Status == c.Status {
 			c.LastTransitionTime = old.LastTransitionTime
 		}

@@ -64,9 +64,9 @@ func (p phase) String() string {
 // See resize.go for in-place resize, order.go for the containers' start and stop order, and children.go for
 // the protocol with the container workers.
 type state struct {
-	machine    pod.Machine
-	hasIngress bool   // the node tree has an ingress actor
-	instance   uint64 // see pod.Hello
+	machine    pod.Machine // facts about this node
+	hasIngress bool        // the node tree has an ingress actor
+	instance   uint64      // distinguishes this worker from its predecessors; sent in pod.Hello
 
 	pod     *corev1.Pod
 	sources api.Sources // the objects that the pod references

@@ -11,7 +11,8 @@ import (
 
 // reportStatus computes the pod's status, and reports it if it has changed.
 func (s *state) reportStatus(now time.Time) []effect {
-	statuses, restartsAfterProbe := map[string]corev1.ContainerStatus{}, false
+	statuses := map[string]corev1.ContainerStatus{}
+	restartsAfterProbe := false
 	for _, part := range pod.Parts(s.pod) {
 		switch c := s.children[part.Name]; {
 		case c != nil && c.report != nil:
@@ -20,7 +21,8 @@ func (s *state) reportStatus(now time.Time) []effect {
 		case c != nil && c.phase != notSpawned:
 			return nil // wait for every worker's first report, so that an adopted pod's status does not flap
 		default:
-			statuses[part.Name] = s.idleStatus(part, c != nil)
+			awaitsInit := c != nil // registered, but not spawned yet
+			statuses[part.Name] = s.idleStatus(part, awaitsInit)
 		}
 	}
 	status := pod.Status(pod.Facts{
@@ -30,10 +32,12 @@ func (s *state) reportStatus(now time.Time) []effect {
 		Resizes: s.resizeConditions(),
 	})
 	s.markShutdown(status, now)
+	// overwritten means that another writer changed the stored status, so even an equal status is sent again.
 	if s.gone || !s.overwritten && equality.Semantic.DeepEqual(status, s.lastStatus) {
 		return nil
 	}
-	s.lastStatus, s.overwritten = status, false
+	s.lastStatus = status
+	s.overwritten = false
 	s.sentReport++
 	return append([]effect{report{status, s.sentReport}}, s.armDeadline(now)...)
 }
@@ -47,7 +51,7 @@ func (s *state) idleStatus(part pod.Part, awaitsInit bool) corev1.ContainerStatu
 	}
 	status := *old.DeepCopy()
 	if r := status.State.Running; r != nil && awaitsInit {
-		t := pod.Lost("", r.StartedAt.Time)
+		t := pod.Lost("", r.StartedAt.Time) // the state of a container whose exit was not observed
 		t.ContainerID = status.ContainerID
 		no := false
 		status.State = corev1.ContainerState{Terminated: t}

@@ -41,7 +41,7 @@ func (s *state) advance(now time.Time) []effect {
 		case s.completed() && !s.mayBeRunning():
 			return s.finish(now)
 		case s.completed():
-			return s.beginTermination()
+			return s.beginTermination() // sidecars or ephemeral containers may still run
 		// Every container has stopped in response to the latest pod.Leave.
 		case s.phase == recreating && s.allReports(func(r *pod.ContainerReport) bool { return r.Left == s.sandbox.generation }):
 			return s.sandboxVacated()
@@ -53,7 +53,7 @@ func (s *state) advance(now time.Time) []effect {
 		case !s.allReports(func(r *pod.ContainerReport) bool { return r.Stopped }):
 			return append(s.stopEligible(now), s.saveCheckpoint(now)...)
 		case s.sandbox.phase == creating, s.suspended():
-			return nil
+			return nil // sandboxCreated calls advance again; a suspended pod stays in this phase until the host is off
 		case s.deleted():
 			return s.remove(now)
 		}
@@ -82,7 +82,7 @@ func (s *state) handleDeletion(now time.Time) []effect {
 		return s.continueRemoval(now)
 	}
 	if s.phase == stopping && s.termination.phase == loadingCheckpoint {
-		return nil
+		return nil // checkpointLoaded continues
 	}
 	graceful := s.requestedGrace() > 0
 	if s.phase != stopping {
@@ -140,7 +140,8 @@ func (s *state) requestedGrace() time.Duration {
 	return pod.Grace(s.pod)
 }
 
-// grace is how long the pod's containers have to exit. Only fencing kills without a stop signal.
+// grace is how long the pod's containers have to exit. It can be zero, which kills them without a stop signal,
+// only for an at-most-once pod: one that must never run at the same time as its replacement.
 func (s *state) grace() time.Duration {
 	if grace := s.requestedGrace(); grace > 0 || api.AtMostOnce(s.pod) {
 		return grace
@@ -153,7 +154,8 @@ func (s *state) stopContainers(killAt, now time.Time) []effect {
 	killAt = s.shutdown.limit(killAt, now)
 	s.termination.phase, s.termination.killAt = stoppingContainers, killAt
 	effects := s.stopEligible(now)
-	if left := killAt.Sub(now); left > 0 && slices.ContainsFunc(s.containerNames, func(name string) bool { return s.children[name].role == pod.Sidecar }) {
+	hasSidecar := slices.ContainsFunc(s.containerNames, func(name string) bool { return s.children[name].role == pod.Sidecar })
+	if left := killAt.Sub(now); left > 0 && hasSidecar {
 		effects = append(effects, wait{left, gracePeriodExpired{killAt}})
 	}
 	effects = append(effects, s.syncProbes()...)

@@ -21,7 +21,8 @@ func (s *state) updatePod(m pod.Desired, now time.Time) []effect {
 	}
 	before, sources := s.pod, s.sources
 	if m.Gone {
-		s.pod, s.gone = cmp.Or(m.Pod, s.pod), true
+		s.pod = cmp.Or(m.Pod, s.pod)
+		s.gone = true
 	} else {
 		s.pod, s.sources = m.Pod, m.Sources
 		s.handleExternalStatus(before)
@@ -33,7 +34,9 @@ func (s *state) updatePod(m pod.Desired, now time.Time) []effect {
 	effects = append(effects, s.syncPodCgroup()...)
 	inputsChanged := !s.sources.Equal(sources) || !maps.Equal(before.Labels, s.pod.Labels) || !maps.Equal(before.Annotations, s.pod.Annotations)
 	if s.phase < finishing && (inputsChanged || !equality.Semantic.DeepEqual(before.Spec, s.pod.Spec)) {
-		if s.resize.updateDeferred = s.resize.updatingCgroup; !s.resize.updateDeferred {
+		// During a cgroup update the container workers get the new pod later, from sendDeferredUpdate.
+		s.resize.updateDeferred = s.resize.updatingCgroup
+		if !s.resize.updateDeferred {
 			effects = append(effects, s.broadcast(pod.Revise{Pod: s.pod, Sources: s.sources})...)
 		}
 		effects = append(effects, s.addEphemeralContainers()...)
@@ -63,7 +66,8 @@ func (s *state) handleExternalStatus(before *corev1.Pod) {
 		// Copying the condition into lastStatus makes reportStatus report again. Do that even if the previous pod
 		// had the same condition: the watch stream can skip this worker's report in between.
 		s.lastStatus = s.lastStatus.DeepCopy() // a report that is still being written shares it
-		s.lastStatus.Conditions = append(slices.DeleteFunc(s.lastStatus.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodReady }), *ready)
+		others := slices.DeleteFunc(s.lastStatus.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodReady })
+		s.lastStatus.Conditions = append(others, *ready)
 	case s.lastStatus != nil && sameRuntimeState(&before.Status, s.lastStatus) && !sameRuntimeState(&s.pod.Status, s.lastStatus) && !api.Ended(s.pod.Status.Phase):
 		// The latest report had arrived, so this status is not the echo of an earlier one.
 		s.overwritten = true

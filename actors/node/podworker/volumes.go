@@ -37,7 +37,8 @@ type volumes struct {
 // mount requests the pod's volumes, and retries if no reply arrives within volumeTimeout.
 func (s *state) mount() []effect {
 	s.volumes.epoch++
-	s.volumes.phase, s.volumes.hadPodIP = mountPending, s.sandbox.observed != nil
+	s.volumes.phase = mountPending
+	s.volumes.hadPodIP = s.sandbox.observed != nil
 	return []effect{mount{}, wait{volumeTimeout, mountRetry{s.volumes.epoch}}}
 }
 
@@ -93,14 +94,18 @@ func (s *state) volumesMounted(m pod.Mounted, now time.Time) []effect {
 	s.volumes.phase = mountIdle
 	s.volumes.epoch++ // invalidates the timeout
 	containerErrs, effects := splitMountErrors(m.Err)
-	mounted := len(effects) == 0
+	mounted := len(effects) == 0 // no error affects the whole pod
 	if mounted {
-		s.volumes.mounts, s.volumes.containerErrs, s.volumes.mounted = m.Mounts, containerErrs, true
+		s.volumes.mounts = m.Mounts
+		s.volumes.containerErrs = containerErrs
+		s.volumes.mounted = true
 		s.retryFailedMounts()
 	}
 	s.volumes.lastErr = m.Err
-	if s.volumes.failures++; m.Err == nil {
+	if m.Err == nil {
 		s.volumes.failures = 0
+	} else {
+		s.volumes.failures++
 	}
 	switch {
 	case changed:
@@ -112,7 +117,8 @@ func (s *state) volumesMounted(m pod.Mounted, now time.Time) []effect {
 		// Report the pod IP now, because a subPathExpr may need it.
 		return append(effects, s.reportStatus(now)...)
 	}
-	return append(append(effects, s.activate(now)...), s.startEligible()...)
+	effects = append(effects, s.activate(now)...)
+	return append(effects, s.startEligible()...)
 }
 
 // splitMountErrors returns the errors that affect a single container, by its name, and FailedMount Events
@@ -120,7 +126,8 @@ func (s *state) volumesMounted(m pod.Mounted, now time.Time) []effect {
 func splitMountErrors(err error) (containerErrs map[string]error, events []effect) {
 	containerErrs = map[string]error{}
 	for _, err := range unjoin(err) {
-		if mountErr := (*pod.MountError)(nil); errors.As(err, &mountErr) {
+		var mountErr *pod.MountError
+		if errors.As(err, &mountErr) {
 			containerErrs[mountErr.Container] = mountErr
 		} else {
 			events = append(events, recordEvent{corev1.EventTypeWarning, "FailedMount", err.Error()})

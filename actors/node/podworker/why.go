@@ -28,11 +28,11 @@ func (w *worker) Why(api.Key) *messages.Reason {
 	}
 	if s.phase == active && s.ready() && w.flaps.isFlapping(w.work.Now()) {
 		r = why.Warn(why.Waiting("ReadinessFlapping", "is ready, but lost its readiness at least %d times in %.0f minutes: check its readiness probe's timeout, and the app's load and dependencies", flapCount, flapWindow.Minutes()))
-		r.Since = why.Time(w.flaps.losses[0])
+		r.Since = why.Time(w.flaps.losses[0]) // the oldest recorded loss of readiness
 	}
 	culprits := s.blockingChildren()
 	for _, name := range culprits {
-		r = why.For(r, why.Actor(w.children[name].Id, api.Key{}))
+		r = why.For(r, why.Actor(w.children[name].Id, api.Key{})) // refers `troupe why` to the child for the cause
 	}
 	since := w.since
 	for _, c := range s.lastStatus.Conditions {
@@ -70,6 +70,7 @@ func (s *state) reason() *messages.Reason {
 	case active:
 		switch {
 		case !s.ready():
+			return why.Waiting("NotReady", "is not ready")
 		case s.resize.pending != nil:
 			return why.Warn(why.Stuck("ResizePending", "is running with its previous resources: its node has not granted the resize: %s", s.resize.pending.Message))
 		case s.resizeError() != "":
@@ -77,7 +78,6 @@ func (s *state) reason() *messages.Reason {
 		default:
 			return why.Done("is ready")
 		}
-		return why.Waiting("NotReady", "is not ready")
 	case recreating:
 		if s.sandbox.restartAll {
 			return why.Waiting("Restarting", "is restarting because of the restart rule of a container that exited")
@@ -129,7 +129,7 @@ func (s *state) blockingChildren() (names []string) {
 				names = append(names, name)
 			}
 		case c.report == nil || c.report.Status.State.Running == nil:
-			unfinished := c.report == nil || !c.report.Over
+			unfinished := c.report == nil || !c.report.Over // Over: exited, with no restart to follow
 			if !c.initialized && (unfinished || c.role == pod.Main) {
 				names = append(names, name)
 			}
@@ -137,7 +137,8 @@ func (s *state) blockingChildren() (names []string) {
 			hasProbe := false
 			for _, p := range s.probes {
 				if p.container.Name == name && p.current != nil && p.kind != pod.Liveness {
-					names, hasProbe = append(names, p.name), true
+					names = append(names, p.name)
+					hasProbe = true
 				}
 			}
 			if !hasProbe {
@@ -156,6 +157,7 @@ func describeMountError(err error) string {
 		text := e.Error()
 		if errors.As(e, &status) && status.Status().Details != nil && apierrors.IsNotFound(e) {
 			d := status.Status().Details
+			// why.Kind takes a plural resource name.
 			text = fmt.Sprintf("%s %s, which it mounts, does not exist", why.Kind(d.Kind+"s"), d.Name)
 		}
 		parts = append(parts, text)

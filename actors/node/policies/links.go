@@ -23,8 +23,8 @@ type links map[types.UID]inspection
 // inspection is a call of [netproxy.LinkFilter.Inspect] and its result.
 type inspection struct {
 	uid    types.UID
-	addrs  [2]netip.Addr // by IP family
-	needed bool
+	addrs  [2]netip.Addr  // by IP family
+	needed bool           // an inspection is due
 	link   policyset.Link // the last that was found, so that a pod cannot shed its rules by hiding its interface
 	err    error
 }
@@ -34,11 +34,14 @@ func (all links) add(uid types.UID, addrs [2]netip.Addr) {
 	if all == nil {
 		return
 	}
-	maps.DeleteFunc(all, func(other types.UID, i inspection) bool { // its Release was lost
+	// Another pod can have this address only if it is gone and its pod.Release was lost.
+	maps.DeleteFunc(all, func(other types.UID, i inspection) bool {
 		return other != uid && i.addrs[clusternet.IPv4] == addrs[clusternet.IPv4]
 	})
 	i := all[uid]
-	i.uid, i.addrs, i.needed = uid, addrs, true
+	i.uid = uid
+	i.addrs = addrs
+	i.needed = true
 	all[uid] = i
 }
 
@@ -53,7 +56,8 @@ func (all links) takeDue() (due []inspection) {
 	for uid, i := range all {
 		if i.needed {
 			i.needed = false
-			all[uid], due = i, append(due, i)
+			all[uid] = i
+			due = append(due, i)
 		}
 	}
 	return due
@@ -63,7 +67,8 @@ func (all links) takeDue() (due []inspection) {
 func (all links) record(results []inspection) {
 	for _, result := range results {
 		if i, ok := all[result.uid]; ok {
-			if i.err = result.err; i.err == nil {
+			i.err = result.err
+			if i.err == nil {
 				i.link = result.link
 			}
 			all[i.uid] = i

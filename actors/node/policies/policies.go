@@ -38,16 +38,16 @@ const recheckEvery = 30 * time.Second
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel   mailbox.Kernel
+	Kernel   mailbox.Kernel // provides the clock, timers and background calls; not the Linux kernel
 	Log      *slog.Logger
 	Node     string
-	Registry func() *actor.PID
-	Feed     feed.Feed
+	Registry func() *actor.PID // the actor that commits writes to API objects
+	Feed     feed.Feed         // this node's watch stream of API objects
 	Runtime  container.Runtime
-	Filter   netproxy.Filter
+	Filter   netproxy.Filter     // the IPv4 packet filter
 	Filter6  netproxy.Filter     // nil unless the cluster is dual-stack
 	Links    netproxy.LinkFilter // nil unless CNI plugins provide the pod network
-	Mapping  clusternet.Mapping  // zero if CNI plugins provide the pod network
+	Mapping  clusternet.Mapping  // derives a pod's IPv6 address from its IPv4 address; zero with CNI plugins
 	Disabled bool                // another program enforces the policies, and the actor only removes its rules
 }
 
@@ -61,7 +61,10 @@ func (c Config) filters() []netproxy.Filter {
 
 // New returns the actor's producer.
 func New(c Config) actor.Producer {
-	scopes := []policyset.Scope{{Node: c.Node}, {Node: c.Node, Family: clusternet.IPv6, Mapping: c.Mapping}}[:len(c.filters())]
+	scopes := []policyset.Scope{{Node: c.Node}}
+	if c.Filter6 != nil {
+		scopes = append(scopes, policyset.Scope{Node: c.Node, Family: clusternet.IPv6, Mapping: c.Mapping})
+	}
 	return func() actor.Actor {
 		work := c.Kernel.New()
 		return &policies{config: c, work: work, writer: writer.New(c.Registry, work), state: newState(scopes, c.Links != nil && !c.Disabled)}
@@ -147,7 +150,9 @@ func (p *policies) Receive(ctx actor.Context) {
 
 // adjustWatches follows pods, namespaces and the kernel while there is a policy, and only then.
 func (p *policies) adjustWatches(ctx actor.Context) {
-	for p.state.anyPolicy() != (len(p.unwatch) > 0) {
+	// This loops because follow lists the objects again, which can change anyPolicy.
+	watching := func() bool { return len(p.unwatch) > 0 }
+	for p.state.anyPolicy() != watching() {
 		p.close()
 		if !p.state.anyPolicy() {
 			p.follow(ctx, api.NetworkPolicies)

@@ -37,13 +37,15 @@ func (p *policies) publish(ctx actor.Context) {
 	}
 	problem, selected := p.state.problem()
 	if !r.verified || r.annotated != problem {
-		watch := p.config.Feed.WatchNode(func() {})
+		watch := p.config.Feed.WatchNode(func() {}) // only to read the Node once, so changes need no callback
 		node, ok, err := watch.Node()
-		if watch.Close(); err != nil || !ok {
+		watch.Close()
+		if err != nil || !ok {
 			p.pauseReport(ctx)
 			return
 		}
-		r.verified, r.annotated = true, problem
+		r.verified = true
+		r.annotated = problem
 		if changes := sleep.Annotate(node, policyset.ProblemAnnotation, problem); len(changes) > 0 {
 			p.writer.Commit(ctx, changes...)
 			return
@@ -61,26 +63,32 @@ func (p *policies) publish(ctx actor.Context) {
 // committed schedules a retry if a write of publish has failed.
 func (p *policies) committed(ctx actor.Context, m *command.Committed) {
 	done, results, err, ok := p.writer.Committed(ctx, m)
-	if !ok || err == nil && results[0].Err == nil {
+	if !ok { // the reply is stale, or the writer retries the commit itself
+		return
+	}
+	if err == nil && results[0].Err == nil { // publish commits one change at a time
 		return
 	}
 	if done.Changes[0].Key.Resource == "events" {
-		p.report.lastEventProblem = ""
+		p.report.lastEventProblem = "" // makes publish emit the Event again
 	}
 	p.pauseReport(ctx)
 }
 
 func (p *policies) pauseReport(ctx actor.Context) {
-	p.report.verified, p.report.paused = false, true
+	p.report.verified = false
+	p.report.paused = true
 	p.work.After(ctx, reportRetry, reportAgain{})
 }
 
 func (p *policies) event(message string) command.Change {
 	const component = "kubelet"
-	node, at := p.config.Node, metav1.NewTime(p.work.Now().Truncate(time.Second))
+	const suffixLength = 18 // of a random UID, to make the Event's name unique
+	node := p.config.Node
+	at := metav1.NewTime(p.work.Now().Truncate(time.Second))
 	e := &corev1.Event{
 		TypeMeta:       metav1.TypeMeta{APIVersion: "v1", Kind: "Event"},
-		ObjectMeta:     metav1.ObjectMeta{Namespace: metav1.NamespaceDefault, Name: node + "." + string(p.work.NewUID())[:18]},
+		ObjectMeta:     metav1.ObjectMeta{Namespace: metav1.NamespaceDefault, Name: node + "." + string(p.work.NewUID())[:suffixLength]},
 		InvolvedObject: corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node, UID: types.UID(node)},
 		Type:           corev1.EventTypeWarning, Reason: "NetworkPolicyNotEnforced", Message: message,
 		Source: corev1.EventSource{Component: component, Host: node}, ReportingController: component, ReportingInstance: node,

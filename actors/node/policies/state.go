@@ -136,7 +136,8 @@ func (s *state) desiredRules() (r rules) {
 		r.tables[f] = plan.Rules()
 	}
 	if s.anyPolicy() {
-		r.links = s.links.bindings(r.tables[clusternet.IPv4], len(s.plans) > 1)
+		dualStack := len(s.plans) > 1
+		r.links = s.links.bindings(r.tables[clusternet.IPv4], dualStack)
 	}
 	return r
 }
@@ -158,13 +159,14 @@ func (s *state) next() (todo []effect) {
 		s.busy = true
 		return append(todo, inspect{due})
 	}
-	w := write{s.applied, s.desiredRules(), s.kernelUnknown}
+	w := write{current: s.applied, desired: s.desiredRules(), replace: s.kernelUnknown}
 	if w.replace {
 		w.current = rules{}
 	} else if w.current.equal(w.desired) {
 		return append(todo, s.replyAll(&s.waiting, nil)...)
 	}
-	s.busy, s.kernelUnknown = true, false
+	s.busy = true
+	s.kernelUnknown = false
 	s.writing, s.waiting = s.waiting, nil
 	return append(todo, w)
 }
@@ -174,7 +176,8 @@ func (s *state) listed(m listed, pods []*corev1.Pod) []effect {
 	if m.err != nil {
 		return s.failed(m.err)
 	}
-	s.busy, s.podsListed = false, true
+	s.busy = false
+	s.podsListed = true
 	for _, box := range m.sandboxes {
 		if i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return p.UID == types.UID(box.ID) }); i >= 0 {
 			s.addPod(pods[i], box.Addr, box.Addr6)
@@ -206,14 +209,16 @@ func (s *state) written(m written) []effect {
 		s.kernelUnknown = true
 		return s.failed(m.err)
 	}
-	s.applied, s.busy, s.failures = m.rules, false, 0
+	s.applied = m.rules
+	s.busy = false
+	s.failures = 0
 	return s.replyAll(&s.writing, nil)
 }
 
 func (s *state) failed(err error) []effect {
 	s.failures++
-	return slices.Concat(s.replyAll(&s.writing, err), s.replyAll(&s.waiting, err),
-		[]effect{retryLater{backoff.Delay(s.failures, retryMin, retryMax), err, s.failures == 1}})
+	retry := retryLater{delay: backoff.Delay(s.failures, retryMin, retryMax), err: err, first: s.failures == 1}
+	return slices.Concat(s.replyAll(&s.writing, err), s.replyAll(&s.waiting, err), []effect{retry})
 }
 
 // replyAll replies to the requests and empties the list. A failure blocks only pods that a policy selects.

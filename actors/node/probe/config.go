@@ -12,7 +12,7 @@ import (
 // Config holds the actor's dependencies.
 type Config struct {
 	Kernel mailbox.Kernel
-	Port   Port
+	Port   Port // executes the probes; an interface, not a network port
 }
 
 // Port executes probes. runtime/probe implements it.

@@ -25,7 +25,7 @@ type probe struct {
 	config Config
 	work   mailbox.Work
 	state  state
-	cancel context.CancelFunc
+	cancel context.CancelFunc // cancels the latest attempt
 }
 
 // The actor's internal messages. Those with an outdated epoch are ignored.
@@ -66,7 +66,9 @@ func (p *probe) apply(ctx actor.Context, todo []effect) {
 				p.cancel()
 			}
 		case runAttempt:
-			port, target, spec := p.config.Port, p.state.target, p.state.spec
+			port := p.config.Port
+			target := p.state.target
+			spec := p.state.spec
 			p.cancel = p.work.Go(ctx, func(c context.Context) any { return answered{e.epoch, port.Probe(c, target, spec)} })
 		case wait:
 			p.work.After(ctx, e.delay, due{e.epoch})

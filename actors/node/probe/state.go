@@ -22,7 +22,7 @@ type state struct {
 	epoch         uint64        // incremented to invalidate pending timers and results
 
 	lastOutcome pod.Outcome // Passed or Failed
-	streak      int32       // consecutive results equal to last
+	streak      int32       // consecutive results equal to lastOutcome
 
 	lastFailure  string    // the output of the last failure; empty after a success
 	failingSince time.Time // when the failures began
@@ -58,7 +58,9 @@ func (s *state) start(m pod.Examine, now time.Time) []effect {
 		return s.stop()
 	}
 	todo := s.stop()
-	s.kind, s.target, s.spec = m.Kind, m.Target, spec
+	s.kind = m.Kind
+	s.target = m.Target
+	s.spec = spec
 	first, period := seconds(spec.InitialDelaySeconds), seconds(spec.PeriodSeconds)
 	switch m.Kind {
 	case pod.Liveness:
@@ -70,7 +72,9 @@ func (s *state) start(m pod.Examine, now time.Time) []effect {
 	case pod.Startup:
 		s.ignoreFailure = true // the immediate first attempt must not shorten the time allowed for startup
 	}
-	delay := max(first-max(now.Sub(m.Since), 0), 0)
+	runningFor := max(now.Sub(m.Since), 0)
+	delay := max(first-runningFor, 0)
+	// An adopted container was already running when its worker started, as after an agent restart.
 	if m.Adopted && delay == 0 {
 		delay = jitter(m.Target.ID+string(m.Kind), period)
 	}
@@ -95,7 +99,10 @@ func jitter(name string, period time.Duration) time.Duration {
 // stop ends probing.
 func (s *state) stop() []effect {
 	s.epoch++
-	s.spec, s.lastOutcome, s.streak, s.ignoreFailure = nil, "", 0, false
+	s.spec = nil
+	s.lastOutcome = ""
+	s.streak = 0
+	s.ignoreFailure = false
 	s.earlyDelay, s.early = 0, false
 	s.lastFailure, s.failingSince = "", time.Time{}
 	return []effect{cancelAttempt{}}
@@ -109,7 +116,8 @@ func (s *state) wait(now time.Time) effect {
 // scheduleNext schedules the next attempt after a result.
 func (s *state) scheduleNext(now time.Time) effect {
 	pause := s.earlyDelay
-	if s.early = pause > 0 && s.lastOutcome != pod.Passed && now.Add(pause).Before(s.nextAttempt); !s.early {
+	s.early = pause > 0 && s.lastOutcome != pod.Passed && now.Add(pause).Before(s.nextAttempt)
+	if !s.early {
 		s.earlyDelay = 0
 		return s.wait(now)
 	}
@@ -162,7 +170,9 @@ func (s *state) recordResult(a pod.Answer, now time.Time) {
 	s.body = a.Body
 	switch outcome, counts := classify(a); {
 	case outcome == pod.Passed:
-		s.lastFailure, s.failingSince, s.startingUntil = "", time.Time{}, time.Time{}
+		s.lastFailure = ""
+		s.failingSince = time.Time{}
+		s.startingUntil = time.Time{}
 		return
 	case !counts:
 		s.lastFailure = a.Err.Error()
@@ -174,7 +184,8 @@ func (s *state) recordResult(a pod.Answer, now time.Time) {
 	}
 }
 
-// ignoresFailure reports whether o is the failure of a startup probe's first attempt.
+// ignoresFailure reports whether o is the failure of a startup probe's first attempt. It clears
+// s.ignoreFailure, so only the first call can return true.
 func (s *state) ignoresFailure(o pod.Outcome) bool {
 	ignore := s.ignoreFailure
 	s.ignoreFailure = false

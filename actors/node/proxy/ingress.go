@@ -14,7 +14,8 @@ func (s *state) trackIngressPorts(changes []feed.ObjectChange, touched map[strin
 	changed, cloned := false, false
 	for _, c := range changes {
 		if c.Key == ingressnet.Service {
-			s.ingressClaim, changed = ingressnet.ClaimOf(c.Object), true
+			s.ingressClaim = ingressnet.ClaimOf(c.Object)
+			changed = true
 		}
 		if c.Key.Resource != nodes {
 			continue
@@ -24,9 +25,11 @@ func (s *state) trackIngressPorts(changes []feed.ObjectChange, touched map[strin
 			continue
 		}
 		if !cloned { // copy on write, because the child actors read the map
-			s.ingressNodes, cloned = maps.Clone(s.ingressNodes), true
+			s.ingressNodes = maps.Clone(s.ingressNodes)
+			cloned = true
 		}
-		if s.ingressNodes[c.Key.Name] = current; c.Object == nil {
+		s.ingressNodes[c.Key.Name] = current
+		if c.Object == nil {
 			delete(s.ingressNodes, c.Key.Name)
 		}
 		hasPorts := len(s.ingressClaim.Ports)+len(previous.Serving)+len(current.Serving) > 0

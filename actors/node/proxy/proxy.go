@@ -53,7 +53,8 @@ func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		tables, envs := []netproxy.Table{c.Table}, []ruleset.Env{c.Env}
 		if c.Table6 != nil {
-			tables, envs = append(tables, c.Table6), append(envs, c.Env6)
+			tables = append(tables, c.Table6)
+			envs = append(envs, c.Env6)
 		}
 		p := &proxy{
 			config: c, work: c.Kernel.New(), state: newState(envs, c.Others), tables: tables, failing: make([]bool, len(tables)),
@@ -150,7 +151,7 @@ func (p *proxy) count(ctx actor.Context, services []string) {
 	if who == nil {
 		return
 	}
-	owners := make([]map[string]string, len(p.tables)) // by family and chain
+	owners := make([]map[string]string, len(p.tables)) // for each family, the Service that owns each chain
 	for f := range owners {
 		owners[f] = p.state.counterChains(clusternet.Family(f), services)
 	}
@@ -163,10 +164,12 @@ func (p *proxy) count(ctx actor.Context, services []string) {
 			counts, err := p.tables[f].Count(c, slices.Sorted(maps.Keys(owner)))
 			result.err = errors.Join(result.err, err)
 			for chain, n := range counts {
-				if result.counts[owner[chain]] == nil {
-					result.counts[owner[chain]] = map[string]uint64{}
+				service := owner[chain]
+				if result.counts[service] == nil {
+					result.counts[service] = map[string]uint64{}
 				}
-				result.counts[owner[chain]][fmt.Sprint(f, chain)] = n
+				familyAndChain := fmt.Sprint(f, chain) // both tables can have a chain of this name
+				result.counts[service][familyAndChain] = n
 			}
 		}
 		return result
@@ -174,7 +177,8 @@ func (p *proxy) count(ctx actor.Context, services []string) {
 }
 
 func (p *proxy) close(ctx actor.Context) {
-	for name := range p.state.services { // the next instance would miss Services that are deleted meanwhile
+	// Stop serving all health checks, because the next instance would miss Services that are deleted meanwhile.
+	for name := range p.state.services {
 		p.apply(ctx, p.state.setHealthCheck(name, ruleset.HealthCheck{}))
 	}
 	p.names = nil // children that stop now stop with their parent
@@ -275,7 +279,8 @@ func (p *proxy) spawn(ctx actor.Context, name string) {
 	if err != nil {
 		panic(fmt.Errorf("start the actor of service %s: %w", name, err))
 	}
-	p.children[name], p.names[pid.Id] = pid, name
+	p.children[name] = pid
+	p.names[pid.Id] = name
 }
 
 func (p *proxy) childTerminated(ctx actor.Context, pid *actor.PID) {

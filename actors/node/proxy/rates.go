@@ -43,9 +43,9 @@ func (r rates) update(counts map[string]map[string]uint64, now time.Time) map[st
 				}
 				next.Opened += n
 			}
-			*old = rate{now, chains, next}
+			*old = rate{at: now, counts: chains, last: next}
 		}
-		if old.last.Over > 0 {
+		if old.last.Over > 0 { // a full window has been measured
 			all[name] = old.last
 		}
 	}

@@ -198,7 +198,8 @@ func (s *state) trackReserved(changes []feed.ObjectChange, touched map[string]bo
 			next = map[string]api.Reserved{}
 			maps.Copy(next, s.reserved)
 		}
-		next[c.Key.Name], s.reservedAnnotations[c.Key.Name] = api.ReservedOf(node), text
+		next[c.Key.Name] = api.ReservedOf(node)
+		s.reservedAnnotations[c.Key.Name] = text
 		if text == "" {
 			delete(next, c.Key.Name)
 			delete(s.reservedAnnotations, c.Key.Name)
@@ -233,10 +234,11 @@ func (s *state) applyChanges(changes []feed.ObjectChange) []effect {
 		}
 		if c.Key.Resource == services {
 			name := c.Key.Namespace + "/" + c.Key.Name
-			s.service(name).object, _ = c.Object.(*corev1.Service)
+			s.service(name).object, _ = c.Object.(*corev1.Service) // nil if the Service was deleted
 			touched[name] = true
 			continue
 		}
+		// An EndpointSlice changed. before and after name its Service, or are "" for none.
 		before := s.owners[c.Key]
 		slice, _ := c.Object.(*discoveryv1.EndpointSlice)
 		after := ""
@@ -340,7 +342,9 @@ func (s *state) actorStopped(name string) []effect {
 	if svc == nil {
 		return nil
 	}
-	svc.spawned, svc.ready, svc.suspended = false, false, false
+	svc.spawned = false
+	svc.ready = false
+	svc.suspended = false
 	if svc.object != nil {
 		svc.spawned = true
 		return []effect{spawn{name}}
@@ -379,12 +383,14 @@ func (s *state) setRules(name string, m netproxy.Computed) (todo []effect) {
 	return todo
 }
 
-// flush writes the pending changes, and releases the pods for which no table has any.
+// flush writes the pending changes. If a table turns out to be in sync, it confirms the completed withdrawals.
 func (s *state) flush() (todo []effect) {
 	anySynced := false
 	for _, t := range s.tables {
-		more, synced := t.flush(!s.awaitingAll || len(s.pending) == 0)
-		todo, anySynced = append(todo, more...), anySynced || synced
+		servicesLoaded := !s.awaitingAll || len(s.pending) == 0
+		more, synced := t.flush(servicesLoaded)
+		todo = append(todo, more...)
+		anySynced = anySynced || synced
 	}
 	if anySynced {
 		todo = append(todo, s.confirmWithdrawals(s.withdrawDelay)...)
@@ -413,7 +419,7 @@ func (s *state) withdraw(uid types.UID, who *actor.PID) []effect {
 	if who == nil {
 		return nil
 	}
-	if s.tables[0].env.OtherProxy {
+	if s.tables[clusternet.IPv4].env.OtherProxy { // another program forwards Service traffic
 		return []effect{confirmWithdrawal{who, uid}}
 	}
 	s.withdrawals[uid] = append(s.withdrawals[uid], who)

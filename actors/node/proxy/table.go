@@ -36,7 +36,7 @@ const (
 // table keeps the kernel's table of one IP family in line with a plan. Each table reads, writes
 // and retries on its own, so the failure of one does not delay the other.
 type table struct {
-	env ruleset.Env
+	env ruleset.Env // the IP family and the node's settings for the rules
 
 	phase         phase
 	unplanned     map[string]ruleset.Service // loading: what was computed before there was a plan
@@ -85,12 +85,13 @@ func (t *table) setService(name string, rules ruleset.Service) []effect {
 		if after[uid] {
 			continue
 		}
-		if t.routed[uid]--; t.routed[uid] == 0 {
+		t.routed[uid]--
+		if t.routed[uid] == 0 {
 			delete(t.routed, uid)
 			t.removalPending[uid] = true
 		}
 	}
-	t.change = t.change.Then(change)
+	t.change = t.change.Then(change) // merges change into the one that waits to be written
 	var todo []effect
 	if err != nil {
 		todo = append(todo, logWarning{"failed to compute the rules for a Service port", name, err})
@@ -125,14 +126,15 @@ func (t *table) delaysTermination(uid types.UID) bool {
 	return !t.loaded || t.routed[uid] > 0 || t.removalPending[uid] || t.removalInFlight[uid]
 }
 
-// flush writes the pending change, unless the kernel is busy. The first change also waits
-// until complete is set. synced reports that the kernel has the wanted rules.
-func (t *table) flush(complete bool) (todo []effect, synced bool) {
+// flush writes the pending change, unless a read or write is in progress. The first change also waits for
+// servicesLoaded: all Services have their rules, or the wait for them has timed out. synced reports that the
+// kernel has the wanted rules.
+func (t *table) flush(servicesLoaded bool) (todo []effect, synced bool) {
 	if t.phase == loading {
-		if t.plan == nil || !complete {
+		if t.plan == nil || !servicesLoaded {
 			return nil, false
 		}
-		t.plan.Settle()
+		t.plan.Settle() // every Service is set, so free what the kernel has for ports that are gone
 		t.change = t.plan.Repair(t.kernel)
 		t.kernel = ruleset.Rules{}
 		t.phase = idle
@@ -141,7 +143,9 @@ func (t *table) flush(complete bool) (todo []effect, synced bool) {
 		return nil, false
 	}
 	if t.change.Empty() {
-		t.loaded, t.fails, t.broken = true, 0, false
+		t.loaded = true
+		t.fails = 0
+		t.broken = false
 		clear(t.removalPending)
 		return t.scheduleReadIfStale(), true
 	}
@@ -159,18 +163,22 @@ func (t *table) readDone(rules ruleset.Rules, err error) (todo []effect) {
 		return t.retry()
 	case t.phase == loading && t.plan == nil:
 		t.fails = 0
-		t.kernel, t.plan = rules, ruleset.NewPlan(t.env, rules)
+		t.kernel = rules
+		t.plan = ruleset.NewPlan(t.env, rules)
 		for _, name := range slices.Sorted(maps.Keys(t.unplanned)) {
 			todo = append(todo, t.setService(name, t.unplanned[name])...)
 		}
 		t.unplanned = nil
 	case t.phase == reading:
 		c := t.plan.Repair(rules)
-		if differs := len(c.Chains) + len(c.Stores) + len(c.Elements); differs > 0 && t.fails == 0 && t.change.Empty() {
+		differs := len(c.Chains)+len(c.Stores)+len(c.Elements) > 0
+		// Without a failed or pending write, only another program can have caused a difference.
+		if differs && t.fails == 0 && t.change.Empty() {
 			todo = append(todo, logRepair{t.env.Family, len(c.Chains), len(c.Elements)})
 		}
 		c.Flows = append(c.Flows, t.change.Flows...)
-		t.change, t.phase = c, idle
+		t.change = c
+		t.phase = idle
 	}
 	return todo
 }
@@ -183,9 +191,13 @@ func (t *table) writeDone(err error) []effect {
 	unwritten := t.removalInFlight
 	t.removalInFlight = map[types.UID]bool{}
 	if err == nil {
-		t.phase, t.fails, t.loaded, t.broken = idle, 0, true, false
+		t.phase = idle
+		t.fails = 0
+		t.loaded = true
+		t.broken = false
 		return t.scheduleReadIfStale()
 	}
+	// The next write must cover the pod removals and conntrack entries of the failed one.
 	maps.Copy(t.removalPending, unwritten)
 	t.change.Flows = append(t.flows, t.change.Flows...)
 	if errors.Is(err, netproxy.ErrDiffers) && t.fails == 0 { // the kernel's table was not as expected: reread it without backoff

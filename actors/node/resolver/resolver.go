@@ -29,7 +29,7 @@ const (
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Feed follow.Feed
+	Feed follow.Feed // this node's watch stream of API objects
 	Zone zone.Options
 	DNS  DNS
 }
@@ -82,7 +82,8 @@ func (r *resolver) update(_ actor.Context, changes []feed.ObjectChange) {
 	for _, c := range changes {
 		apply(edit, c)
 	}
-	r.publish(edit.Done(changes[len(changes)-1].Seq))
+	latest := changes[len(changes)-1] // changes is never empty
+	r.publish(edit.Done(latest.Seq))
 }
 
 func (r *resolver) publish(z *zone.Zone) {
@@ -99,7 +100,7 @@ func apply(e *zone.Edit, c feed.ObjectChange) {
 		e.Service(o)
 	case *discoveryv1.EndpointSlice:
 		e.Slice(o)
-	case nil:
+	case nil: // the object was deleted
 		switch c.Key.Resource {
 		case namespaces:
 			e.NoNamespace(c.Key.Name)

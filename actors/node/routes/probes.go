@@ -26,8 +26,8 @@ type prober struct {
 	targets     []pathset.Question // the neighbors (nodes on the same link) to probe
 	nextTarget  int
 	probeNumber int    // the number of the current probe
-	dropped     int    // consecutive
-	backoffs    int    // consecutive
+	dropped     int    // consecutive probes that the network dropped
+	backoffs    int    // how often the interval between probes has grown
 	reported    string // the reported mode, until the Node has it
 }
 
@@ -42,7 +42,9 @@ func (a *prober) setNeighbors(local pathset.Machine, all []pathset.Question) []e
 	if a.ownAddr == local.Addr {
 		return nil
 	}
-	a.ownAddr, a.dropped, a.backoffs = local.Addr, 0, 0
+	a.ownAddr = local.Addr
+	a.dropped = 0
+	a.backoffs = 0
 	return a.probeAfter(firstProbeDelay)
 }
 
@@ -68,7 +70,8 @@ func (a *prober) handleResult(m answered, local pathset.Machine) []effect {
 	switch {
 	case m.answer == pathset.Dropped && m.err == nil:
 		a.nextTarget++
-		if a.dropped++; a.dropped < dropsToConfirm && !local.Tunnelled {
+		a.dropped++
+		if a.dropped < dropsToConfirm && !local.Tunnelled {
 			return a.probeAfter(confirmDelay)
 		}
 		return a.reportMode(local, true)
@@ -90,7 +93,8 @@ func (a *prober) reportMode(local pathset.Machine, tunnelled bool) []effect {
 	if tunnelled {
 		mode = api.PodNetworkTunnel
 	}
-	if a.reported != mode { // otherwise an administrator's label overrides the result
+	// A repeated report keeps backing off: the Node has not taken the mode, as when an administrator's label overrides it.
+	if a.reported != mode {
 		a.reported, a.backoffs = mode, 0
 	}
 	return append([]effect{sendMode{mode}}, a.backOff()...)

@@ -30,13 +30,13 @@ const nodes = "nodes"
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel  mailbox.Kernel
+	Kernel  mailbox.Kernel // provides the clock, timers and background calls; not the Linux kernel
 	Log     *slog.Logger
 	Node    string            // this node's name
-	Machine func() *actor.PID // the machine actor
-	Feed    follow.Feed
-	Routes  netproxy.Routes
-	CNI     bool // plugins route the pods' traffic
+	Machine func() *actor.PID // the actor that maintains this node's Node object
+	Feed    follow.Feed       // this node's watch stream of API objects
+	Routes  netproxy.Routes   // reads and changes the Linux kernel's routes
+	CNI     bool              // plugins route the pods' traffic
 }
 
 // New returns the actor's producer.

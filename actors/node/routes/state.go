@@ -103,7 +103,8 @@ func newState(node string) *state {
 
 // replaceAll applies a full list of Nodes and the Mesh.
 func (s *state) replaceAll(objects []api.Object) []effect {
-	s.nodes, s.meshed = map[string]pathset.Machine{}, slices.ContainsFunc(objects, carriesTraffic)
+	s.nodes = map[string]pathset.Machine{}
+	s.meshed = slices.ContainsFunc(objects, carriesTraffic)
 	for _, o := range objects {
 		if n, ok := o.(*corev1.Node); ok {
 			if m, ok := machineOf(n); ok {
@@ -119,7 +120,9 @@ func (s *state) follow(changes []feed.ObjectChange) []effect {
 	same := true
 	for _, c := range changes {
 		if c.Key == mesh.ObjectKey {
-			same, s.meshed = same && s.meshed == carriesTraffic(c.Object), carriesTraffic(c.Object)
+			meshed := carriesTraffic(c.Object)
+			same = same && s.meshed == meshed
+			s.meshed = meshed
 			continue
 		}
 		was := s.nodes[c.Key.Name]
@@ -156,7 +159,7 @@ func machineOf(n *corev1.Node) (m pathset.Machine, ok bool) {
 	}
 	agent, _ := netip.ParseAddrPort(api.AddressOf(n)) // a single node has none
 	mode := n.Labels[api.PodNetworkLabel]
-	announced, _ := mesh.AnnouncementOf(n)
+	announced, _ := mesh.AnnouncementOf(n) // the node's WireGuard settings, if it has any
 	return pathset.Machine{
 		Addr6: nodeaddress.Host(n, clusternet.IPv6), Pods6: clusternet.IPv6.PodCIDR(n).Masked(),
 		Name: n.Name, Addr: addr, Pods: pods.Masked(), Agent: agent, Tunnelled: mode == api.PodNetworkTunnel, Joining: mode == "",
@@ -166,11 +169,13 @@ func machineOf(n *corev1.Node) (m pathset.Machine, ok bool) {
 
 // desiredChanged starts a sync after a change of the desired routes.
 func (s *state) desiredChanged() []effect {
-	s.stale, s.inSync, s.fails = true, false, 0
+	s.stale = true
+	s.inSync = false
+	s.fails = 0
 	if s.phase == idle && !s.pacing || s.phase == waiting {
 		return s.read()
 	}
-	return nil
+	return nil // stale is set, so a later read picks up the change
 }
 
 // kernelChanged handles a change in the kernel.
@@ -184,8 +189,10 @@ func (s *state) scheduleRead() []effect {
 	if !s.stale || s.readScheduled || s.phase != idle {
 		return nil
 	}
-	s.readScheduled, s.pacing = true, len(s.nodes) > manyNodes
-	return []effect{wait{min(max(settleFor, time.Duration(len(s.nodes))*settlePerNode), settleMax)}}
+	s.readScheduled = true
+	s.pacing = len(s.nodes) > manyNodes
+	delay := max(settleFor, time.Duration(len(s.nodes))*settlePerNode)
+	return []effect{wait{min(delay, settleMax)}}
 }
 
 // readDue starts the scheduled read. If a call is in flight, the read follows later.
@@ -226,10 +233,12 @@ func (s *state) readDone(m seen) []effect {
 	todo = append(todo, s.prober.setNeighbors(s.nodes[s.node], s.probeTargets(m.links))...)
 	diff := pathset.Diff(m.paths, desired.Paths)
 	if diff.Empty() {
-		s.phase, s.inSync, s.fails = idle, true, 0
+		s.phase = idle
+		s.inSync = true
+		s.fails = 0
 		return append(todo, s.scheduleRead()...)
 	}
-	if s.inSync {
+	if s.inSync { // the desired routes are unchanged, so another process changed the kernel's
 		s.inSync = false
 		todo = append(todo, logRepair{})
 	}

@@ -15,7 +15,7 @@ import (
 func dropIngressPorts(rules *ruleset.Service, w netproxy.Work, node string) {
 	ingressReserves := func(n ingressnet.Node, port uint16) bool { return w.IngressClaim.Keeps(n, port, w.Service.Namespace) }
 	localNode := w.IngressNodes[node]
-	if ingressReserves(localNode, rules.Check.Port) {
+	if ingressReserves(localNode, rules.Check.Port) { // the Service's healthCheckNodePort
 		rules.Check = ruleset.HealthCheck{}
 	}
 	for i := range rules.Ports {
@@ -29,6 +29,7 @@ func dropIngressPorts(rules *ruleset.Service, w netproxy.Work, node string) {
 				return ingressReserves(localNode, f.Port)
 			}
 			for _, n := range w.IngressNodes {
+				// A floating IP, which moves between nodes, always belongs to the ingress.
 				if slices.Contains(n.Floating, addr) || ingressReserves(n, f.Port) && n.Covers(w.Service, addr) {
 					return true
 				}

@@ -32,12 +32,12 @@ const (
 
 // activity is what the node knows about the use of its Services.
 type activity struct {
-	active     map[api.Key]*service
+	active     map[api.Key]*service // the Services that were used within their marker.After
 	draining   map[api.Key]*service
 	nextSample time.Time // of the next sample; zero: none is needed
 	pauseEnd   time.Time // no periodic sample starts earlier
-	sampling   bool
-	failing    bool
+	sampling   bool      // a sample is in flight
+	failing    bool      // the last sample failed
 }
 
 // reportState tracks the Node's annotation.
@@ -65,11 +65,13 @@ type (
 	}
 )
 
+// sampleInterval gives at least four samples within the Service's idle timeout.
 func sampleInterval(v *service) time.Duration { return min(v.marker.After/4, maxSampleInterval) }
 
 // sampleBy schedules a sample no later than t, but not before pauseEnd.
 func (a *activity) sampleBy(t time.Time) {
-	if a.nextSample = earliest(a.nextSample, t); a.nextSample.Before(a.pauseEnd) {
+	a.nextSample = earliest(a.nextSample, t)
+	if a.nextSample.Before(a.pauseEnd) {
 		a.nextSample = a.pauseEnd
 	}
 }
@@ -80,7 +82,8 @@ func (s *state) resume(now time.Time) {
 		return
 	}
 	previous := sleep.ReportOf(s.report.node)
-	s.report.drainedVersion, s.report.stale = previous.Drained, true
+	s.report.drainedVersion = previous.Drained
+	s.report.stale = true
 	for _, v := range s.services {
 		if _, active := slices.BinarySearch(previous.Active, v.id); active {
 			s.recordUse(v, now, now)
@@ -103,7 +106,10 @@ func (s *state) setActive(svc *service, active bool) {
 	if active == (s.activity.active[svc.key] != nil) {
 		return
 	}
-	if s.activity.active[svc.key], s.report.stale = svc, true; !active {
+	s.report.stale = true
+	if active {
+		s.activity.active[svc.key] = svc
+	} else {
 		delete(s.activity.active, svc.key)
 	}
 }
@@ -111,7 +117,7 @@ func (s *state) setActive(svc *service, active bool) {
 // drainableVersion returns the highest version up to which the kernel holds the connections of every
 // draining Service.
 func (s *state) drainableVersion() (version uint64) {
-	pending := ^uint64(0) // the lowest version whose rules are not in the kernel yet
+	pending := ^uint64(0) // the lowest version whose rules are not in the kernel yet; the maximum if there is none
 	for _, svc := range s.activity.draining {
 		if slices.ContainsFunc(svc.ports, func(p *port) bool { return !s.isHolding(p.chain) }) {
 			pending = min(pending, svc.version)
@@ -136,7 +142,8 @@ func (s *state) startSample(now time.Time) []effect {
 	if due := !a.nextSample.IsZero() && !now.Before(a.nextSample); !due && noDrainToConfirm {
 		return nil
 	}
-	a.sampling, a.nextSample = true, time.Time{}
+	a.sampling = true
+	a.nextSample = time.Time{}
 	return []effect{sample{now, drained}}
 }
 
@@ -147,7 +154,9 @@ func (s *state) sampled(m sampled, now time.Time) (todo []effect) {
 	if m.err != nil && !a.failing {
 		todo = append(todo, warn{"cannot tell which Services are idle, so no workload scales to zero", m.err})
 	}
-	if a.sampling, a.failing = false, m.err != nil; !a.failing {
+	a.sampling = false
+	a.failing = m.err != nil
+	if !a.failing {
 		s.applySample(m, now)
 	}
 	for _, services := range []map[api.Key]*service{s.running, a.active} {
@@ -166,8 +175,8 @@ func (s *state) applySample(m sampled, now time.Time) {
 		}
 	}
 	for backend, idle := range m.backends {
-		name, _, _ := strings.Cut(backend, ":")
-		namespace, name, _ := strings.Cut(name, "/")
+		serviceName, _, _ := strings.Cut(backend, ":") // backend is namespace/name:port
+		namespace, name, _ := strings.Cut(serviceName, "/")
 		if svc := s.running[api.Key{Resource: "services", Namespace: namespace, Name: name}]; svc != nil {
 			s.recordUse(svc, now.Add(-idle), m.started)
 		}
@@ -179,7 +188,8 @@ func (s *state) applySample(m sampled, now time.Time) {
 		s.setActive(svc, m.started.Sub(svc.lastUsed) < svc.marker.After)
 	}
 	if m.drainedVersion > s.report.drainedVersion {
-		s.report.drainedVersion, s.report.stale = m.drainedVersion, true
+		s.report.drainedVersion = m.drainedVersion
+		s.report.stale = true
 	}
 }
 
@@ -195,27 +205,29 @@ func (s *state) writeReport() []effect {
 			report.Active = append(report.Active, v.id)
 		}
 		slices.Sort(report.Active)
-		r.text, r.stale = report.String(), false
+		r.text = report.String()
+		r.stale = false
 	}
 	changes := sleep.Annotate(r.node, sleep.NodeAnnotation, r.text)
 	if len(changes) == 0 {
 		return nil
 	}
 	r.busy = true
-	return []effect{commit{changes[0]}}
+	return []effect{commit{changes[0]}} // Annotate returns at most one change
 }
 
 // reported handles the result of writeReport.
 func (s *state) reported(results []command.Result, err error) (todo []effect) {
 	r := &s.report
 	if err == nil {
-		err = results[0].Err
+		err = results[0].Err // of the commit's only change
 	}
 	if err == nil {
 		r.busy, r.failures = false, 0
 		return nil
 	}
-	if r.failures++; r.failures == 1 && !apierrors.IsConflict(err) {
+	r.failures++
+	if r.failures == 1 && !apierrors.IsConflict(err) {
 		todo = append(todo, warn{"failed to report which Services are in use", err})
 	}
 	return append(todo, retryLater{backoff.Delay(r.failures, retryMin, retryMax)})

@@ -47,7 +47,9 @@ func (s *state) holdPacket(packet hold.Packet, now time.Time) []effect {
 		s.recordUse(target.service, now, now)
 	}
 	if target == nil || !s.isHolding(target.chain) {
-		held.strays, held.count, held.nextExpiry = append(held.strays, packet.ID), held.count+1, earliest(held.nextExpiry, now.Add(strayDelay))
+		held.strays = append(held.strays, packet.ID)
+		held.count++
+		held.nextExpiry = earliest(held.nextExpiry, now.Add(strayDelay))
 		return nil
 	}
 	queue := held.byChain[target.chain]
@@ -62,8 +64,11 @@ func (s *state) holdPacket(packet hold.Packet, now time.Time) []effect {
 		return []effect{sendVerdict{hold.Refuse, []uint32{packet.ID}}}
 	default:
 		deadline := now.Add(hold.Timeout)
-		queue.packets, queue.connections[c] = append(queue.packets, heldPacket{packet, deadline}), true
-		held.byChain[target.chain], held.count, held.nextExpiry = queue, held.count+1, earliest(held.nextExpiry, deadline)
+		queue.packets = append(queue.packets, heldPacket{packet, deadline})
+		queue.connections[c] = true
+		held.byChain[target.chain] = queue
+		held.count++
+		held.nextExpiry = earliest(held.nextExpiry, deadline)
 		held.byNamespace[namespace]++
 		return nil
 	}
@@ -88,11 +93,13 @@ func (s *state) expire(now time.Time) (todo []effect) {
 	held := &s.held
 	if len(held.strays) > 0 {
 		todo = append(todo, sendVerdict{hold.Release, held.strays})
-		held.strays, held.count = nil, held.count-len(held.strays)
+		held.count -= len(held.strays)
+		held.strays = nil
 	}
 	held.nextExpiry = time.Time{}
 	for _, chain := range slices.SortedFunc(maps.Keys(held.byChain), holdChain.compare) {
 		packets := held.byChain[chain].packets
+		// The first n packets have expired.
 		n := slices.IndexFunc(packets, func(p heldPacket) bool { return p.deadline.After(now) })
 		if n < 0 {
 			n = len(packets)
@@ -114,10 +121,13 @@ func (h *heldPackets) take(chain holdChain, n int) (ids []uint32) {
 		delete(b.connections, connection{p.From, p.To})
 	}
 	namespace := b.service.key.Namespace
-	if h.byNamespace[namespace] -= n; h.byNamespace[namespace] == 0 {
+	h.byNamespace[namespace] -= n
+	if h.byNamespace[namespace] == 0 {
 		delete(h.byNamespace, namespace)
 	}
-	if b.packets, h.count = b.packets[n:], h.count-n; len(b.packets) == 0 {
+	b.packets = b.packets[n:]
+	h.count -= n
+	if len(b.packets) == 0 {
 		delete(h.byChain, chain)
 	}
 	return ids

@@ -31,10 +31,10 @@ import (
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel   mailbox.Kernel
+	Kernel   mailbox.Kernel // provides the clock, timers and background calls; not the Linux kernel
 	Log      *slog.Logger
-	Registry func() *actor.PID
-	Feed     feed.Feed
+	Registry func() *actor.PID // the actor that commits writes to API objects
+	Feed     feed.Feed         // this node's watch stream of API objects
 	// Public is the node's address. Private, if valid, is where traffic to Public arrives behind NAT.
 	Public, Private netip.Addr
 	// Table6 is the IPv6 counterpart of [Deps.Table]; nil unless the cluster is dual-stack.
@@ -45,7 +45,7 @@ type Config struct {
 // Deps are the dependencies that only this actor has.
 type Deps struct {
 	Table   *hold.Table // must be the table that the proxy actor writes
-	Packets hold.Kernel
+	Packets hold.Kernel // the Linux kernel's packet queue and conntrack table
 	// Ingress returns how long each backend of the ingress has been idle. It may be nil.
 	Ingress func(context.Context) (map[string]time.Duration, error)
 }
@@ -56,7 +56,8 @@ func New(c Config) actor.Producer {
 		work := c.Kernel.New()
 		families, tables := []clusternet.Family{clusternet.IPv4}, []*hold.Table{c.Table}
 		if c.Table6 != nil {
-			families, tables = append(families, clusternet.IPv6), append(tables, c.Table6)
+			families = append(families, clusternet.IPv6)
+			tables = append(tables, c.Table6)
 		}
 		holds := func(chain holdChain) bool { return tables[chain.family].Holds(chain.name) }
 		a := &sleepActor{config: c, tables: tables, work: work, writer: writer.New(c.Registry, work), state: newState(families, holds, c.Public, c.Private)}
@@ -224,7 +225,8 @@ func (d Deps) sample(ctx context.Context, request sample) (result sampled) {
 	ctx, cancel := context.WithTimeout(ctx, maxSampleInterval)
 	defer cancel()
 	result.sample = request
-	if result.flows, result.err = d.Packets.Idle(ctx); result.err != nil || d.Ingress == nil {
+	result.flows, result.err = d.Packets.Idle(ctx)
+	if result.err != nil || d.Ingress == nil {
 		return result
 	}
 	result.backends, result.err = d.Ingress(ctx)

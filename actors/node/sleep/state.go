@@ -43,9 +43,9 @@ type state struct {
 // service is a Service whose workload can sleep.
 type service struct {
 	key      api.Key
-	id       sleep.ID
+	id       sleep.ID // identifies the Service in the Node's annotation
 	created  time.Time
-	version  uint64
+	version  uint64 // the Service's resourceVersion
 	marker   sleep.Marker
 	ports    []*port
 	lastUsed time.Time // when a connection was last open or held
@@ -132,9 +132,12 @@ func (s *state) observe(key api.Key, o api.Object, now time.Time) {
 		s.services[key] = tracked
 	}
 	if id := sleep.IDOf(svc); id != tracked.id {
-		tracked.id, s.report.stale = id, true
+		tracked.id = id
+		s.report.stale = true
 	}
-	tracked.created, tracked.version, tracked.marker = svc.CreationTimestamp.Time, api.VersionOf(svc), sleep.MarkerOf(svc)
+	tracked.created = svc.CreationTimestamp.Time
+	tracked.version = api.VersionOf(svc)
+	tracked.marker = sleep.MarkerOf(svc)
 	s.index(tracked, svc)
 	if tracked.marker.Phase != sleep.Sleeping {
 		s.activity.sampleBy(now.Add(sampleInterval(tracked)))
@@ -155,6 +158,7 @@ func (s *state) index(tracked *service, svc *corev1.Service) {
 
 // indexPorts records every address and port at which clients reach the Service over TCP.
 func (s *state) indexPorts(tracked *service, family clusternet.Family, svc *corev1.Service) {
+	// Only the addresses and ports matter here, so no EndpointSlices, node name or zone are passed.
 	for _, spec := range ruleset.ComputeFor(family, svc, nil, "", "").Ports {
 		if spec.Proto != ruleset.TCP {
 			continue
@@ -185,7 +189,8 @@ func (s *state) unindex(v *service) {
 	delete(s.activity.draining, v.key)
 	for _, p := range v.ports {
 		for _, to := range p.destinations {
-			if s.ports[to] = slices.DeleteFunc(s.ports[to], func(o *port) bool { return o == p }); len(s.ports[to]) == 0 {
+			s.ports[to] = slices.DeleteFunc(s.ports[to], func(o *port) bool { return o == p })
+			if len(s.ports[to]) == 0 {
 				delete(s.ports, to)
 			}
 		}
@@ -195,9 +200,10 @@ func (s *state) unindex(v *service) {
 
 // portAt returns the port that receives connections to a destination, or nil.
 func (s *state) portAt(to netip.AddrPort) *port {
-	for _, key := range []netip.AddrPort{to, netip.AddrPortFrom(clusternet.FamilyOf(to.Addr()).Unspecified(), to.Port())} {
+	nodePort := netip.AddrPortFrom(clusternet.FamilyOf(to.Addr()).Unspecified(), to.Port())
+	for _, key := range []netip.AddrPort{to, nodePort} {
 		if ports := s.ports[key]; len(ports) > 0 {
-			return ports[0]
+			return ports[0] // the oldest Service wins a conflict
 		}
 	}
 	return nil
@@ -210,13 +216,16 @@ func (s *state) mayListen(now time.Time) bool { return !now.Before(s.listenAt) }
 // listened handles the result of opening the queue. While a node reports an error, no workload sleeps.
 func (s *state) listened(err error, now time.Time) (todo []effect) {
 	problem := ""
-	if s.listenAt = (time.Time{}); err != nil {
-		problem, s.listenAt = err.Error(), now.Add(listenRetry)
+	s.listenAt = time.Time{}
+	if err != nil {
+		problem = err.Error()
+		s.listenAt = now.Add(listenRetry)
 	}
 	if problem != s.report.problem && err != nil {
 		todo = append(todo, warn{"cannot hold connections, so no workload scales to zero", err})
 	}
-	s.report.problem, s.report.stale = problem, true
+	s.report.problem = problem
+	s.report.stale = true
 	return todo
 }
 
@@ -229,7 +238,11 @@ func (s *state) tick(now time.Time) []effect {
 // next returns what to do after any message.
 func (s *state) next(now time.Time) []effect {
 	if len(s.services) == 0 && (s.report.problem != "" || s.report.drainedVersion != 0) {
-		s.report.problem, s.report.drainedVersion, s.report.stale, s.listenAt = "", 0, true, time.Time{}
+		// No Service can sleep any more, so clear the report.
+		s.report.problem = ""
+		s.report.drainedVersion = 0
+		s.report.stale = true
+		s.listenAt = time.Time{}
 	}
 	todo := slices.Concat(s.startSample(now), s.writeReport())
 	wakeAt := earliest(s.listenAt, s.held.nextExpiry)

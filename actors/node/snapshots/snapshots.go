@@ -29,7 +29,7 @@ type Store interface {
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel   mailbox.Kernel
+	Kernel   mailbox.Kernel // provides the clock, timers and background calls
 	Log      *slog.Logger
 	Store    Store
 	Interval time.Duration
@@ -66,7 +66,9 @@ type (
 
 // Receive implements [actor.Actor].
 func (s *scheduler) Receive(ctx actor.Context) {
-	store, interval, now := s.config.Store, s.config.Interval, s.work.Now()
+	store := s.config.Store
+	interval := s.config.Interval
+	now := s.work.Now()
 	find := func(context.Context) any { return found{store.Latest(now)} }
 	switch m := ctx.Message().(type) {
 	case *actor.Started:
@@ -74,7 +76,9 @@ func (s *scheduler) Receive(ctx actor.Context) {
 	case woken:
 		if wallclock.Step(m.since, now) != 0 { // the clock has jumped, so recompute the schedule
 			s.work.Go(ctx, find)
-		} else { // Latest could now return an old snapshot that was dated in the future
+		} else {
+			// Skip Store.Latest: it could now return an old snapshot that was dated in the future, which
+			// would postpone this one.
 			s.work.After(ctx, 0, due{})
 		}
 	case found:
@@ -84,7 +88,7 @@ func (s *scheduler) Receive(ctx actor.Context) {
 		case wait <= 0:
 			s.work.After(ctx, 0, due{})
 		default:
-			s.work.AfterOrStep(ctx, wait, woken{now})
+			s.work.AfterOrStep(ctx, wait, woken{now}) // also fires if the wall clock jumps
 		}
 	case due:
 		s.work.Go(ctx, func(c context.Context) any {
@@ -92,7 +96,8 @@ func (s *scheduler) Receive(ctx actor.Context) {
 			return taken{file, err}
 		})
 	case taken:
-		if wait := s.next(m); m.file == "" {
+		wait := s.next(m)
+		if m.file == "" { // the attempt failed
 			s.work.After(ctx, wait, due{})
 		} else {
 			s.work.AfterOrStep(ctx, wait, woken{now})

@@ -17,11 +17,11 @@ type LimitState struct {
 	container.Usage // the latest sample
 
 	windowStart time.Time
-	atStart     container.Limits // of the window
+	atStart     container.Limits // the cgroup's counters at windowStart
 
 	throttled                      float64   // the share of the last window's periods
-	throttledSince, thrashingSince time.Time // zero unless it held in the last window
-	lastOOMKill, lastFailedFork    time.Time // when a sample showed it
+	throttledSince, thrashingSince time.Time // zero unless the condition held in the last window
+	lastOOMKill, lastFailedFork    time.Time // when a sample last showed the counter growing
 }
 
 // limitStates is immutable.
@@ -38,6 +38,7 @@ func (states limitStates) add(samples []container.Usage) limitStates {
 // reached returns the containers that are at one of their limits.
 func (states limitStates) reached() (all []LimitState) {
 	for _, s := range states {
+		// The argument of slowdowns affects only the severity of its results.
 		if len(s.failures()) > 0 || len(s.slowdowns(time.Time{})) > 0 {
 			all = append(all, s)
 		}
@@ -50,7 +51,7 @@ func (s LimitState) add(u container.Usage) LimitState {
 	switch {
 	case s.ContainerID == u.ContainerID && !s.At.IsZero() && !u.At.Before(s.At): // the same container: compare with its previous sample
 	case u.At.Sub(u.StartedAt) < 2*idleEvery: // a new container, whose counters were 0 a moment ago
-		forks := s.Limits.FailedForks // except this one, which can be the pod's
+		forks := s.Limits.FailedForks // kept, because this counter can be the pod's, which outlives the container
 		s = LimitState{windowStart: u.StartedAt}
 		s.Limits.FailedForks = forks
 	default: // the first sample of an older container is only a baseline, because its counts can be of any age
@@ -64,7 +65,9 @@ func (s LimitState) add(u container.Usage) LimitState {
 	}
 	s.Usage = u
 	if window := u.At.Sub(s.windowStart); window >= minWindow {
-		s.throttled = min(float64(u.Limits.ThrottledPeriods-s.atStart.ThrottledPeriods)/float64(window/cpuPeriod), 1)
+		throttledPeriods := float64(u.Limits.ThrottledPeriods - s.atStart.ThrottledPeriods)
+		allPeriods := float64(window / cpuPeriod)
+		s.throttled = min(throttledPeriods/allPeriods, 1)
 		// A container is thrashing if it rereads as many evicted bytes per minute as its memory limit.
 		rereadPerMinute := float64(u.Limits.Refaulted-s.atStart.Refaulted) / window.Minutes()
 		s.throttledSince = s.conditionSince(s.throttledSince, s.throttled >= throttledShare)

@@ -38,7 +38,7 @@ type moment struct {
 
 // add records a measurement.
 func (p *history) add(u *pod.Usage) {
-	if u.Node.Window == 0 {
+	if u.Node.Window == 0 { // no rates yet, because they take two samples
 		return
 	}
 	p.node = p.node.add(moment{u.Node.At.Unix(), u.Node.CPU, u.Node.Memory}, nodePoints)
@@ -105,10 +105,14 @@ func (p *history) growing() (all []pod.Growth) {
 	if len(p.node) == 0 {
 		return nil
 	}
-	since := p.node[len(p.node)-1].at - int64(growthWindow.Seconds())
+	now := p.node[len(p.node)-1].at
+	since := now - int64(growthWindow.Seconds())
 	for uid, s := range p.pods {
-		first := s[slices.IndexFunc(s, func(m moment) bool { return m.at >= since || m == s[len(s)-1] })]
 		last := s[len(s)-1]
+		first := last // if no sample is within the window
+		if i := slices.IndexFunc(s, func(m moment) bool { return m.at >= since }); i >= 0 {
+			first = s[i]
+		}
 		if growth := last.memory - first.memory; growth > 0 {
 			all = append(all, pod.Growth{Pod: uid, By: growth, Over: time.Duration(last.at-first.at) * time.Second})
 		}
@@ -116,7 +120,9 @@ func (p *history) growing() (all []pod.Growth) {
 	slices.SortFunc(all, func(a, b pod.Growth) int { return cmp.Or(cmp.Compare(b.By, a.By), cmp.Compare(a.Pod, b.Pod)) })
 	all = all[:min(len(all), maxGrowing)]
 	for i, g := range all {
-		if trend, steady := p.pods[g.Pod].steady(p.node[len(p.node)-1].at); steady && trend.Grew > g.By/4 { // otherwise the growth was mostly a jump
+		trend, steady := p.pods[g.Pod].steady(now)
+		// If the trend explains at most a quarter of the growth, the growth was mostly a jump.
+		if steady && trend.Grew > g.By/4 {
 			all[i] = pod.Growth{Pod: g.Pod, By: trend.Grew, Over: trend.Over, Steady: true}
 		}
 	}

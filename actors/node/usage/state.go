@@ -62,7 +62,7 @@ func (p *points) add(s sample) *points {
 		node: point{Use: s.node}, nodeBefore: p.node,
 		last: make(map[containerKey]point, len(s.containers)), before: make(map[containerKey]point, len(s.containers)),
 	}
-	if !next.node.At.After(p.node.At) {
+	if !next.node.At.After(p.node.At) { // the sample is not newer, so keep the previous pair
 		next.node, next.nodeBefore = p.node, p.nodeBefore
 	}
 	for _, u := range s.containers {
@@ -117,6 +117,6 @@ func rates(last, before point) (pod.Rates, bool) {
 	if before.At.IsZero() || window <= 0 || last.CPU < before.CPU {
 		return pod.Rates{}, false
 	}
-	cpu := float64(last.CPU-before.CPU) / window.Seconds()
+	cpu := float64(last.CPU-before.CPU) / window.Seconds() // CPU time per second
 	return pod.Rates{CPU: int64(cpu), Memory: last.Memory, At: last.At, Window: window}, true
 }

@@ -27,7 +27,7 @@ type Host interface {
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel  mailbox.Kernel
+	Kernel  mailbox.Kernel // provides the clock, timers and background calls
 	Log     *slog.Logger
 	Runtime container.Runtime
 	Host    Host
@@ -54,9 +54,9 @@ func New(c Config) actor.Producer {
 type usage struct {
 	config     Config
 	work       mailbox.Work
-	points     *points
+	points     *points // the latest sample and its baseline
 	history    history
-	latest     pod.UsageOf
+	latest     pod.UsageOf // the response to pod.AskUsage
 	measuring  bool
 	measuredAt time.Time
 	queriedAt  time.Time
@@ -64,7 +64,7 @@ type usage struct {
 	cancel     context.CancelFunc // cancels the timer of the next measurement
 
 	limits           limitStates
-	reached          LimitsReached
+	reached          LimitsReached // the response to AskLimits
 	waitingForLimits []*actor.PID
 }
 
@@ -136,7 +136,9 @@ func (u *usage) measure(ctx actor.Context) {
 		u.cancel()
 		u.cancel = nil
 	}
-	runtime, host, previous, limits := u.config.Runtime, u.config.Host, u.points, u.limits
+	// Copied, because the function below runs outside the actor.
+	runtime, host := u.config.Runtime, u.config.Host
+	previous, limits := u.points, u.limits
 	u.work.Go(ctx, func(c context.Context) any {
 		var s sample
 		var err error
@@ -155,7 +157,8 @@ func (u *usage) measured(ctx actor.Context, l looked) {
 	if l.err != nil && u.latest.Err == nil {
 		u.config.Log.Warn("failed to measure resource usage", "error", l.err)
 	}
-	u.measuring, u.measuredAt = false, u.work.Now()
+	u.measuring = false
+	u.measuredAt = u.work.Now()
 	u.latest = pod.UsageOf{Usage: l.usage, Err: l.err}
 	if l.err == nil {
 		u.points, u.limits = l.points, l.limits

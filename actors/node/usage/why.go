@@ -30,7 +30,7 @@ func (s LimitState) Reasons(p *corev1.Pod) []*messages.Reason {
 		all = append(all, s.slowdowns(readySince)...)
 	}
 	for _, r := range all {
-		why.Of("container "+s.Name, r)
+		why.Of("container "+s.Name, r) // sets the subject of r in place
 	}
 	return all
 }
@@ -63,7 +63,7 @@ func (s LimitState) slowdowns(readySince time.Time) (all []*messages.Reason) {
 	add := func(since time.Time, r *messages.Reason) {
 		if min(s.At.Sub(since), s.At.Sub(readySince)) >= slowdownWarnAfter {
 			r.State = messages.ReasonState_REASON_STATE_STUCK
-			why.Warn(r)
+			why.Warn(r) // raises the severity of r in place
 		}
 		all = append(all, why.Since(r, since, time.Time{}))
 	}

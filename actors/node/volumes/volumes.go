@@ -37,7 +37,7 @@ type Port interface {
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel mailbox.Kernel
+	Kernel mailbox.Kernel // provides the clock, timers and background calls
 	Port   Port
 }
 
@@ -129,7 +129,9 @@ func (v *volumes) scheduleRefresh(ctx actor.Context, uid types.UID) {
 		return
 	}
 	v.rounds++
-	v.refreshes[uid] = refresh{v.queues[uid][0], v.rounds, v.work.AfterOrStep(ctx, wait, aged{uid, v.rounds})}
+	setup := v.queues[uid][0]                                    // the step that has just finished
+	cancel := v.work.AfterOrStep(ctx, wait, aged{uid, v.rounds}) // also fires if the wall clock jumps
+	v.refreshes[uid] = refresh{step: setup, round: v.rounds, cancel: cancel}
 }
 
 func (v *volumes) cancelRefresh(uid types.UID) {
@@ -141,7 +143,7 @@ func (v *volumes) cancelRefresh(uid types.UID) {
 
 func (v *volumes) enqueue(ctx actor.Context, uid types.UID, s step) {
 	v.queues[uid] = append(v.queues[uid], s)
-	if len(v.queues[uid]) == 1 {
+	if len(v.queues[uid]) == 1 { // no other step of this pod is running
 		v.startStep(ctx, uid)
 	}
 }
@@ -166,7 +168,8 @@ func (v *volumes) finishStep(ctx actor.Context, uid types.UID, reply any) {
 	if q[0].requester != nil {
 		ctx.Send(q[0].requester, reply)
 	}
-	if q = q[1:]; len(q) == 0 {
+	q = q[1:]
+	if len(q) == 0 {
 		delete(v.queues, uid)
 		return
 	}
