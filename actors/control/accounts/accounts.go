@@ -41,7 +41,7 @@ func New(hub *journal.Hub, ca func() []byte) func(mailbox.Work) reconcile.Decide
 }
 
 type state struct {
-	hub   *journal.Hub
+	hub   *journal.Hub // this node's replica of the cluster state
 	ca    func() []byte
 	dirty map[string]struct{} // namespaces to reconcile
 }
@@ -91,7 +91,9 @@ func (s *state) syncNamespace(namespace string) (changes []command.Change) {
 		return nil
 	}
 	meta := func(name string) metav1.ObjectMeta { return metav1.ObjectMeta{Namespace: namespace, Name: name} }
-	if account := (&corev1.ServiceAccount{ObjectMeta: meta(defaultAccount)}); reconcile.Lookup(s.hub)(api.KeyOf(account)) == nil {
+	lookup := reconcile.Lookup(s.hub)
+	account := &corev1.ServiceAccount{ObjectMeta: meta(defaultAccount)}
+	if lookup(api.KeyOf(account)) == nil {
 		changes = append(changes, create(account))
 	}
 	if s.ca == nil {
@@ -99,7 +101,8 @@ func (s *state) syncNamespace(namespace string) (changes []command.Change) {
 	}
 	data := map[string]string{caKey: string(s.ca())}
 	desired := &corev1.ConfigMap{ObjectMeta: meta(caConfigMap), Data: data}
-	switch stored, _ := reconcile.Lookup(s.hub)(api.KeyOf(desired)).(*corev1.ConfigMap); {
+	stored, _ := lookup(api.KeyOf(desired)).(*corev1.ConfigMap)
+	switch {
 	case stored == nil:
 		changes = append(changes, create(desired))
 	case !maps.Equal(stored.Data, data):

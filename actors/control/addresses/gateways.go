@@ -26,7 +26,8 @@ func gatewayRequests(replica *journal.State, nodes []*corev1.Node, pool floating
 		if !ok {
 			continue
 		}
-		endpoints, ports := map[string]bool{}, summary.Ports()
+		endpoints := map[string]bool{} // whether each is ready, by node name
+		ports := summary.Ports()
 		for _, n := range nodes {
 			open := slices.DeleteFunc(ingressapi.NodeStatusOf(n).Ports, func(port uint16) bool { return !slices.Contains(ports, port) })
 			if len(open) > 0 {

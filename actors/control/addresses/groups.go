@@ -25,7 +25,8 @@ func groupsOf(allocations []floating.Allocation) (groups []group) {
 	}
 	byOwner := make(map[floating.Owner]int, len(allocations))
 	for i, a := range allocations {
-		if parent[i] = i; i > 0 && allocations[i-1].Address == a.Address {
+		parent[i] = i
+		if i > 0 && allocations[i-1].Address == a.Address {
 			join(i-1, i)
 		}
 		if j, ok := byOwner[a.Owner]; ok {
@@ -36,7 +37,8 @@ func groupsOf(allocations []floating.Allocation) (groups []group) {
 	index := make([]int, len(allocations)) // of each root's group
 	for i := range allocations {
 		if root(i) == i {
-			index[i], groups = len(groups), append(groups, nil)
+			index[i] = len(groups)
+			groups = append(groups, nil)
 		}
 		at := index[root(i)]
 		groups[at] = append(groups[at], &allocations[i])
@@ -45,7 +47,8 @@ func groupsOf(allocations []floating.Allocation) (groups []group) {
 }
 
 // moveTo gives the group's addresses to the node holder, except those in whose subnet it has no address. A moved
-// address gets a higher generation. load, the number of addresses by node, is kept up to date.
+// address gets a generation above both its old one and c.sequence. load, the number of addresses by node, is
+// kept up to date.
 func (g group) moveTo(holder string, c planInput, load map[string]int) {
 	n, _ := findNode(c.nodes, holder)
 	var previous netip.Addr
@@ -59,7 +62,8 @@ func (g group) moveTo(holder string, c planInput, load map[string]int) {
 		} else if to != a.Node {
 			load[a.Node]--
 			load[to]++
-			a.Node, a.Generation = to, max(c.sequence, a.Generation)+1
+			a.Node = to
+			a.Generation = max(c.sequence, a.Generation) + 1
 		}
 		previous = a.Address
 	}

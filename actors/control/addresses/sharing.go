@@ -21,7 +21,9 @@ func tryShare(t *floating.Table, r floating.Request, owners map[netip.Addr][]flo
 		if !r.CanJoin(owners[address]) || !r.Accepts(address) {
 			continue
 		}
-		if a := t.For(owners[address][0]); a.Address.IsValid() {
+		// Copy the allocation of any current owner. There is none while the address is being probed.
+		firstOwner := owners[address][0]
+		if a := t.For(firstOwner); a.Address.IsValid() {
 			a.Owner = r.Owner
 			t.Allocations = append(t.Allocations, a)
 		}

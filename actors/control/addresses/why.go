@@ -18,6 +18,7 @@ func (c *controller) Explain(api.Key, time.Time) *messages.Reason {
 		problems = append(problems, w.Message)
 	}
 	if len(problems) > 0 {
+		// A reason has only one code, so the first warning provides it.
 		return why.Warn(why.Stuck(why.Code(c.warnings[0].Reason), "has a problem: %s", phrase.Join(problems, "; ")))
 	}
 	if t := floating.Read(c.config.Hub); t.Active() {

@@ -45,7 +45,7 @@ func New(hub *journal.Hub, ca func() *pki.Authority) func(mailbox.Work) reconcil
 }
 
 type state struct {
-	hub   *journal.Hub
+	hub   *journal.Hub // this node's replica of the cluster state
 	ca    func() *pki.Authority
 	dirty bool // a reconcile is needed
 }
@@ -96,12 +96,12 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 // desiredAPIServices returns an APIService for each served group version, by name.
 func desiredAPIServices(snapshot *journal.State) map[string]*apiregistrationv1.APIService {
 	all := map[string]*apiregistrationv1.APIService{}
-	add := func(gv schema.GroupVersion, managedBy string, group, version int) {
+	add := func(gv schema.GroupVersion, managedBy string, groupPriority, versionPriority int) {
 		name := gv.Version + "." + gv.Group
 		if all[name] == nil {
 			all[name] = &apiregistrationv1.APIService{
 				ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{autoregister.AutoRegisterManagedLabel: managedBy}},
-				Spec:       apiregistrationv1.APIServiceSpec{Group: gv.Group, Version: gv.Version, GroupPriorityMinimum: int32(group), VersionPriority: int32(version)},
+				Spec:       apiregistrationv1.APIServiceSpec{Group: gv.Group, Version: gv.Version, GroupPriorityMinimum: int32(groupPriority), VersionPriority: int32(versionPriority)},
 			}
 		}
 	}

@@ -59,7 +59,7 @@ func New(hub *journal.Hub, serviceRange api.ServiceRange, standalone netip.AddrP
 }
 
 type state struct {
-	hub         *journal.Hub
+	hub         *journal.Hub // this node's replica of the cluster state
 	preferredIP netip.Addr
 	standalone  netip.AddrPort
 	servers     map[string]netip.AddrPort // API addresses of healthy servers, by node name
@@ -105,19 +105,21 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 	if svc != nil && !isManaged(svc, storedEndpoints) {
 		return d
 	}
-	if desired := s.desiredService(svc); svc == nil {
-		d.Changes = append(d.Changes, command.Change{Op: command.Create, Key: api.APIService, Object: desired})
-	} else if !equality.Semantic.DeepEqual(svc, desired) {
-		d.Changes = append(d.Changes, command.Replace(svc, desired))
+	service := s.desiredService(svc)
+	if svc == nil {
+		d.Changes = append(d.Changes, command.Change{Op: command.Create, Key: api.APIService, Object: service})
+	} else if !equality.Semantic.DeepEqual(svc, service) {
+		d.Changes = append(d.Changes, command.Replace(svc, service))
 	}
 	addresses := s.apiAddresses()
 	if len(addresses) == 0 {
 		return d // stale endpoints are better than none
 	}
-	if desired := desiredEndpoints(addresses, storedEndpoints); storedEndpoints == nil {
-		d.Changes = append(d.Changes, command.Change{Op: command.Create, Key: endpointsKey, Object: desired})
-	} else if !equality.Semantic.DeepEqual(storedEndpoints, desired) {
-		d.Changes = append(d.Changes, command.Replace(storedEndpoints, desired))
+	endpoints := desiredEndpoints(addresses, storedEndpoints)
+	if storedEndpoints == nil {
+		d.Changes = append(d.Changes, command.Change{Op: command.Create, Key: endpointsKey, Object: endpoints})
+	} else if !equality.Semantic.DeepEqual(storedEndpoints, endpoints) {
+		d.Changes = append(d.Changes, command.Replace(storedEndpoints, endpoints))
 	}
 	return d
 }
@@ -178,7 +180,9 @@ func desiredEndpoints(addresses []netip.AddrPort, was *corev1.Endpoints) *corev1
 	desired.TypeMeta = metav1.TypeMeta{APIVersion: "v1", Kind: "Endpoints"}
 	metav1.SetMetaDataLabel(&desired.ObjectMeta, managedBy, component)
 	desired.Subsets = nil
-	for _, address := range slices.SortedStableFunc(slices.Values(addresses), func(a, b netip.AddrPort) int { return cmp.Compare(a.Port(), b.Port()) }) {
+	// Each distinct port gets one subset, which lists only that port.
+	byPort := slices.SortedStableFunc(slices.Values(addresses), func(a, b netip.AddrPort) int { return cmp.Compare(a.Port(), b.Port()) })
+	for _, address := range byPort {
 		if n := len(desired.Subsets); n == 0 || desired.Subsets[n-1].Ports[0].Port != int32(address.Port()) {
 			desired.Subsets = append(desired.Subsets, corev1.EndpointSubset{
 				Ports: []corev1.EndpointPort{{Name: portName, Port: int32(address.Port()), Protocol: corev1.ProtocolTCP}},

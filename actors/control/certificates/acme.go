@@ -14,6 +14,10 @@ import (
 	"github.com/troupe-sh/troupe/api/certificate"
 )
 
+// This file drives one certificate's ACME order. Its progress is stored in p.record. An order's Obstacle is the
+// problem that delays it, such as a failing self-check. await runs a named step in the background: done is
+// false until a later reconciliation finds the result.
+
 // stepOrder takes the next step of an ACME order. Each step is recorded before the next begins:
 //
 //	queued    the actor "orders" admits it within the namespace's limit
@@ -31,7 +35,7 @@ func (p *reconciliation) stepOrder() {
 		p.endOrder()
 	}
 	if len(record.Cleanup) > 0 { // a new order can reuse a challenge, whose record must not be deleted then
-		record.Paused = "the TXT records of its previous order to be deleted"
+		record.Paused = "the TXT records of its previous order to be deleted" // what the certificate is waiting for
 		return
 	}
 	if record.Order == nil {
@@ -43,14 +47,14 @@ func (p *reconciliation) stepOrder() {
 		}
 	}
 	if !record.Order.Admitted {
-		return
+		return // the actor "orders" admits it by updating the record
 	}
 	stored := p.ensureSharedSecret(accountKey, corev1.SecretTypeOpaque, func() (map[string][]byte, error) {
 		key, err := issuer.NewKey()
 		return map[string][]byte{corev1.TLSPrivateKeyKey: []byte(key)}, err
 	})
 	if stored == nil {
-		return
+		return // the account key is not stored yet
 	}
 	account := certificate.Account{ACME: p.settings.ACME, Key: certificate.KeyPairOf(stored).Key}
 	switch {
@@ -65,7 +69,9 @@ func (p *reconciliation) stepOrder() {
 
 // placeOrder creates the order at the CA, and records its challenges.
 func (p *reconciliation) placeOrder(account certificate.Account) {
-	issuer, order, hosts, replaces := p.issuer, p.record.Order, p.record.Hosts, ""
+	issuer, order := p.issuer, p.record.Order
+	hosts := p.record.Hosts
+	replaces := "" // the certificate chain that the order renews
 	if order.Renewal && p.record.Issued != nil {
 		replaces = p.record.Issued.Chain
 	}
@@ -80,8 +86,11 @@ func (p *reconciliation) placeOrder(account certificate.Account) {
 	case err != nil:
 		p.recordFailure(err)
 	case done:
-		order.Placed, order.URL, order.Key, order.Challenges = p.now, placed.URL, placed.Key, placed.Challenges
-		p.repeatAfter("check "+order.URL, pollInterval(0))
+		order.Placed = p.now
+		order.URL = placed.URL
+		order.Key = placed.Key
+		order.Challenges = placed.Challenges
+		p.repeatAfter("check "+order.URL, pollInterval(0)) // delays the first attempt of selfCheck's step
 	}
 }
 
@@ -106,8 +115,12 @@ func (p *reconciliation) checkAliases(challenges []certificate.Challenge) error 
 // the order and counts against the CA's rate limits, whereas a self-check is free.
 func (p *reconciliation) selfCheck() {
 	record, order := p.record, p.record.Order
-	issuer, settings, challenges, cluster := p.issuer, p.settings.ACME, order.Challenges, p.challengeAddresses(p.request.addresses)
-	step, elapsed := "check "+order.URL, p.now.Sub(order.Placed)
+	issuer := p.issuer
+	settings := p.settings.ACME
+	challenges := order.Challenges
+	cluster := p.challengeAddresses(p.request.addresses)
+	step := "check " + order.URL
+	elapsed := p.now.Sub(order.Placed)
 	checked, done, _ := await(p, step, func(ctx context.Context) (certificate.Checked, error) {
 		return issuer.Check(ctx, settings, challenges, cluster), nil
 	})
@@ -116,11 +129,13 @@ func (p *reconciliation) selfCheck() {
 	}
 	validateAnyway := checked.Served && elapsed >= shortenNearExpiry(checkTimeout(order, record.Failure), record.Issued, p.now)
 	if checked.Problem == nil || validateAnyway {
-		order.Obstacle, order.Validating = checked.Problem, p.now
+		order.Obstacle = checked.Problem
+		order.Validating = p.now
 		return
 	}
 	if elapsed >= checkGrace && (order.Obstacle == nil || *order.Obstacle != *checked.Problem) {
-		order.Obstacle, p.events = checked.Problem, p.warningEvent(record, *checked.Problem, p.now)
+		order.Obstacle = checked.Problem
+		p.events = p.warningEvent(record, *checked.Problem, p.now)
 	}
 	p.repeatAfter(step, pollInterval(elapsed))
 }
@@ -128,8 +143,11 @@ func (p *reconciliation) selfCheck() {
 // pollOrder takes the order through validation and finalization, until it yields a certificate, fails or times
 // out.
 func (p *reconciliation) pollOrder(account certificate.Account) {
-	issuer, o, hosts := p.issuer, *p.record.Order, p.record.Hosts
-	step, elapsed := "advance "+o.URL, p.now.Sub(o.Validating)
+	issuer := p.issuer
+	o := *p.record.Order
+	hosts := p.record.Hosts
+	step := "advance " + o.URL
+	elapsed := p.now.Sub(o.Validating)
 	progress, done, err := await(p, step, func(ctx context.Context) (certificate.Progress, error) {
 		return issuer.Advance(ctx, account, hosts, o)
 	})
@@ -138,7 +156,7 @@ func (p *reconciliation) pollOrder(account certificate.Account) {
 	case err != nil:
 		p.recordFailure(err)
 	case progress.Chain != "":
-		p.recordIssued(certificate.KeyPair{Chain: progress.Chain, Key: o.Key}, "")
+		p.recordIssued(certificate.KeyPair{Chain: progress.Chain, Key: o.Key}, "") // only the local CA's certificate is passed along
 	case progress.Problem.Reason != "" && elapsed > revalidationTimeout:
 		p.recordFailure(&certificate.Error{Final: true, Problem: progress.Problem})
 	case progress.Unvalidated != "" && elapsed > validationTimeout:
@@ -164,7 +182,8 @@ func (p *reconciliation) recordStatus(status certificate.OrderStatus, elapsed ti
 		status.Problem = delayProblem(status, "5 minutes")
 	}
 	if status.Problem.Reason != "" {
-		if status.Problem = withSelfCheck(status.Problem, o); status.Problem.Reason != o.Status.Problem.Reason {
+		status.Problem = withSelfCheck(status.Problem, o)
+		if status.Problem.Reason != o.Status.Problem.Reason {
 			p.events = p.warningEvent(r, status.Problem, p.now)
 		}
 	}
@@ -210,9 +229,16 @@ func (p *reconciliation) cleanUp() {
 	issuer, dns, challenges := p.issuer, p.settings.ACME.DNS, r.Cleanup
 	step := "clean up " + certificate.Digest(fmt.Sprint(challenges))
 	_, done, err := await(p, step, func(ctx context.Context) (struct{}, error) { return struct{}{}, issuer.CleanUp(ctx, dns, challenges) })
-	if done && (err == nil || p.repeatAfter(step, cleanupDelay) >= cleanupAttempts) {
-		r.Cleanup = nil
+	if !done {
+		return
 	}
+	if err != nil {
+		attempts := p.repeatAfter(step, cleanupDelay)
+		if attempts < cleanupAttempts {
+			return
+		}
+	}
+	r.Cleanup = nil
 }
 
 // followRenewalInfo moves the renewal into the window that the CA suggests, for example because
@@ -223,7 +249,9 @@ func (p *reconciliation) followRenewalInfo() {
 	if !fromCurrentACME || len(p.record.Cleanup) > 0 || !p.reachedOrRequeue(issued.CheckAt) {
 		return
 	}
-	issuer, settings, chain := p.issuer, p.settings.ACME, issued.Chain
+	issuer := p.issuer
+	settings := p.settings.ACME
+	chain := issued.Chain
 	info, done, err := await(p, "renewal info "+certificate.Digest(chain), func(ctx context.Context) (certificate.RenewalInfo, error) {
 		return issuer.RenewalInfo(ctx, settings, chain)
 	})

@@ -49,9 +49,9 @@ func New(deps reconcile.Deps, issuer certificate.Issuer) actor.Producer {
 var watchedResources = append([]string{ingressapi.Classes, api.Secrets, api.ConfigMaps, api.Definitions, nodes, namespaces}, indexedResources...)
 
 type supervisor struct {
-	deps   reconcile.Deps
-	issuer certificate.Issuer
-	view
+	deps    reconcile.Deps
+	issuer  certificate.Issuer
+	view    // read access to the cluster state
 	changes follow.Changes[journal.Changed]
 
 	children map[api.Key]*child // by the key of the TLS Secret
@@ -124,11 +124,14 @@ func (s *supervisor) syncEach(ctx actor.Context, keys []api.Key) {
 
 // sync starts, notifies or stops the child of a TLS Secret. A user's own Secret has no child.
 func (s *supervisor) sync(ctx actor.Context, key api.Key) {
-	c, record := s.children[key], certificate.RecordOf(s.secret(recordKey(key)))
+	c := s.children[key]
+	record := certificate.RecordOf(s.secret(recordKey(key)))
 	if record != nil && record.Order != nil {
 		s.startOrders(ctx)
 	}
-	needed := record != nil || !s.isForeign(key) && s.requestFor(key).desired() // many Ingresses may share a foreign Secret
+	// A foreign Secret is one that Troupe does not manage. That test comes first, because requestFor is slow
+	// if many Ingresses share the Secret.
+	needed := record != nil || (!s.isForeign(key) && s.requestFor(key).desired())
 	if c == nil && needed && record == nil && s.quota.full(key.Namespace) {
 		s.refuse(ctx, key)
 		return
@@ -138,10 +141,11 @@ func (s *supervisor) sync(ctx actor.Context, key api.Key) {
 	case c == nil && needed:
 		s.quota.used[key.Namespace]++
 		pid := spawn(ctx, childName(key), "obtains and renews a certificate", reconcile.New(s.deps, newState(s.view, s.issuer, key)))
-		s.children[key], s.keys[pid.Id] = &child{pid: pid}, key
-	case c == nil || c.stopping:
+		s.children[key] = &child{pid: pid}
+		s.keys[pid.Id] = key
+	case c == nil || c.stopping: // a stopping child's key is synchronized again when it has terminated
 	case needed:
-		ctx.Send(c.pid, reconcile.Look{})
+		ctx.Send(c.pid, reconcile.Look{}) // makes the child reconcile
 	default:
 		c.stopping = true
 		ctx.Stop(c.pid)

@@ -73,7 +73,10 @@ func (v view) considerCertManager(r *request, secret *corev1.Secret, settings ce
 		r.foreignSecret = !role.abandoned
 	case role.certificate != "":
 		r.declineReason = "cert-manager's Certificate " + role.certificate + " is responsible for it"
-		role.lacksKey = secret != nil && lacksKey(reconcile.Lookup(v.hub)(api.Key{Resource: certManagerCertificates, Namespace: secret.Namespace, Name: role.certificate}))
+		if secret != nil {
+			key := api.Key{Resource: certManagerCertificates, Namespace: secret.Namespace, Name: role.certificate}
+			role.lacksKey = lacksKey(reconcile.Lookup(v.hub)(key))
+		}
 	case role.annotation != "" && secret == nil && v.hasCertManager():
 		r.declineReason = role.annotation + " assigns it to cert-manager, which has not created a Certificate (check cert-manager, or delete its CRDs if it is uninstalled)"
 	}
@@ -113,6 +116,7 @@ func (p *reconciliation) handOver() {
 // inherit records the certificate that cert-manager has left, so that it is served until its renewal.
 func (p *reconciliation) inherit() {
 	r, pair := p.record, certificate.KeyPairOf(p.tlsSecret)
+	// Delivered means that the recorded pair was written to the Secret, so another pair there is newer.
 	if r.Issued == nil || r.Issued.Delivered && r.Issued.KeyPair != pair {
 		r.Issued, _ = certificate.NewIssued(pair, r.Hosts, certManagerIssuer, p.now) // an unusable one is replaced immediately
 	}

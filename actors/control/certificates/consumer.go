@@ -66,11 +66,12 @@ func (c *consumer) readIngress(ing *networkingv1.Ingress) {
 func (c *consumer) readGateway(o *api.Custom) {
 	for _, l := range gatewayapi.ListenersOf(o) {
 		if key, ok := l.AutomaticSecret(c.key.Namespace); ok {
-			c.add(key, true, []string{l.Hostname})
+			const named = true // a listener always names its Secret
+			c.add(key, named, []string{l.Hostname})
 		}
 		for _, ref := range l.TLS.CertificateRefs {
 			if key, ok := ref.Secret(c.key.Namespace); ok && key.Namespace == c.key.Namespace && !c.secrets[key].automatic {
-				c.secrets[key] = secretUse{}
+				c.secrets[key] = secretUse{} // only a reference
 			}
 		}
 	}
@@ -81,7 +82,7 @@ func (c *consumer) add(secret api.Key, named bool, hosts []string) {
 	if !u.automatic {
 		c.requested++
 	}
-	c.secrets[secret] = secretUse{true, named, append(u.hosts, hosts)}
+	c.secrets[secret] = secretUse{automatic: true, named: named, hosts: append(u.hosts, hosts)}
 }
 
 // summary returns a Gateway's translation, and false unless the built-in ingress serves the Gateway.
@@ -90,7 +91,8 @@ func (c *consumer) summary(state *journal.State) (gatewayapi.Summary, bool) {
 	config, ok := state.Get(gatewayapi.ConfigKey(c.key))
 	if config != c.config {
 		s, _ := gatewayapi.SummaryOf(reconcile.Object(config))
-		c.config, c.translated = config, gatewayapi.Summary{Address: s.Address, Address6: s.Address6, TLSHostnames: s.TLSHostnames}
+		c.config = config
+		c.translated = gatewayapi.Summary{Address: s.Address, Address6: s.Address6, TLSHostnames: s.TLSHostnames}
 	}
 	return c.translated, ok
 }
@@ -114,7 +116,7 @@ func (c *consumer) addresses(state *journal.State) (all []netip.Addr) {
 	return all
 }
 
-// names returns the values of a record's fields Ingress and Gateway.
+// names returns c's name as either ingress or gateway, for these fields of a [certificate.Record].
 func (c *consumer) names() (ingress, gateway string) {
 	if c.ingress == nil {
 		return "", c.key.Name

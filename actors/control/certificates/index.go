@@ -25,12 +25,15 @@ type index struct {
 // countedSets maps each key to a set of reference-counted members.
 type countedSets[K, V comparable] map[K]map[V]int
 
+// add changes the count of member by n, and drops members and sets that become empty.
 func (s countedSets[K, V]) add(key K, member V, n int) {
 	if s[key] == nil {
 		s[key] = map[V]int{}
 	}
-	if s[key][member] += n; s[key][member] == 0 {
-		if delete(s[key], member); len(s[key]) == 0 {
+	s[key][member] += n
+	if s[key][member] == 0 {
+		delete(s[key], member)
+		if len(s[key]) == 0 {
 			delete(s, key)
 		}
 	}
@@ -55,7 +58,13 @@ func (x *index) catchUp(state *journal.State) {
 			return
 		}
 	}
-	*x = index{state.Seq(), map[api.Key]*consumer{}, countedSets[api.Key, *consumer]{}, countedSets[string, *consumer]{}, countedSets[api.Key, string]{}}
+	*x = index{
+		seq:         state.Seq(),
+		consumers:   map[api.Key]*consumer{},
+		bySecret:    countedSets[api.Key, *consumer]{},
+		byHost:      countedSets[string, *consumer]{},
+		certManager: countedSets[api.Key, string]{},
+	}
 	for _, resource := range indexedResources {
 		for _, r := range state.List(resource, "") {
 			x.apply(journal.Changed{New: r})
@@ -91,7 +100,7 @@ func (x *index) countConsumer(c *consumer, delta int) {
 	for secret := range c.secrets {
 		x.bySecret.add(secret, c, delta)
 	}
-	if c.ingress == nil || c.requested > maxCertificates {
+	if c.ingress == nil || c.requested > maxCertificates { // a consumer over the limit gets no certificates
 		return
 	}
 	hosts := ingressapi.Hosts(c.ingress)

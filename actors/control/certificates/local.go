@@ -40,7 +40,8 @@ func (p *reconciliation) renewInterim() bool {
 		old.RenewAt = p.now.Add(interimRetry)
 		p.events = p.warningEvent(record, certificate.Problemf(certificate.Failed, "%v", err), p.now)
 	} else {
-		issued.CA, record.Issued = ca, issued
+		issued.CA = ca
+		record.Issued = issued
 	}
 	return true
 }
@@ -48,7 +49,9 @@ func (p *reconciliation) renewInterim() bool {
 // signWithLocalCA returns a certificate for the record's hosts, with the local CA's certificate. It creates the CA
 // on first use. The work runs in the background: done is false until a later reconciliation finds the result.
 func (p *reconciliation) signWithLocalCA() (pair certificate.KeyPair, caChain string, done bool, err error) {
-	issuer, now, hosts := p.issuer, p.now, p.record.Hosts
+	issuer := p.issuer
+	now := p.now
+	hosts := p.record.Hosts
 	stored := p.ensureSharedSecret(localCAKey, corev1.SecretTypeTLS, func() (map[string][]byte, error) {
 		ca, err := issuer.NewCA(now)
 		return ca.Data(), err

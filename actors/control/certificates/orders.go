@@ -27,8 +27,8 @@ func newOrders(v view) func(mailbox.Work) reconcile.Decider {
 // orders decides about what all ACME orders share: each namespace's limit, and the ConfigMap of
 // HTTP-01 challenges. With a single writer, concurrent orders neither conflict nor exceed a limit.
 type orders struct {
-	view
-	dirty           bool
+	view                                                   // read access to the cluster state
+	dirty           bool                                   // a reconcile is needed
 	nextAdmissionAt time.Time                              // when a namespace may order again; zero if none waits
 	parsed          map[*journal.Record]certificate.Record // without keys and certificates
 }
@@ -50,7 +50,7 @@ func (o *orders) Decide(now time.Time) (d reconcile.Decision) {
 	if o.dirty || admissionDue {
 		records := o.records()
 		d.Changes = append(o.publish(records), o.admit(records, now)...)
-		o.dirty = len(d.Changes) > 0
+		o.dirty = len(d.Changes) > 0 // check again, in case a change is rejected
 	}
 	if !o.nextAdmissionAt.IsZero() {
 		d.Again = o.nextAdmissionAt.Sub(now)
@@ -72,7 +72,8 @@ func (o *orders) records() (all []*journal.Record) {
 			}
 			summary = certificate.Record{Namespace: r.Namespace, Order: r.Order, Ordered: r.Ordered}
 		}
-		o.parsed[stored], all = summary, append(all, stored)
+		o.parsed[stored] = summary
+		all = append(all, stored)
 	}
 	return all
 }
@@ -116,7 +117,8 @@ func (o *orders) admit(records []*journal.Record, now time.Time) (changes []comm
 	if settings.Mode != certificate.ModeACME {
 		return nil // the certificates' actors abandon their orders
 	}
-	limit, counted := settings.ACME.NamespaceLimit, map[string][]time.Time{}
+	limit := settings.ACME.NamespaceLimit
+	counted := map[string][]time.Time{} // the times of the orders that count against the limit, by namespace
 	for _, stored := range records {
 		r := o.parsed[stored]
 		counted[r.Namespace] = append(counted[r.Namespace], recent(r.Ordered, now)...)
@@ -130,7 +132,9 @@ func (o *orders) admit(records []*journal.Record, now time.Time) (changes []comm
 		if len(counted[namespace]) < limit {
 			counted[namespace] = append(counted[namespace], now)
 			changes = append(changes, updateRecord(stored, func(r *certificate.Record) {
-				r.Order.Admitted, r.Order.Obstacle, r.Ordered = true, nil, append(r.Ordered, now)
+				r.Order.Admitted = true
+				r.Order.Obstacle = nil
+				r.Ordered = append(r.Ordered, now)
 			}))
 			continue
 		}
@@ -139,6 +143,7 @@ func (o *orders) admit(records []*journal.Record, now time.Time) (changes []comm
 		}
 		problem := certificate.Problemf(certificate.NamespaceLimit,
 			"namespace %s has reached its limit of ACME orders (%d in 24 hours): wait, or raise --namespace-limit of \"troupe https acme\"", namespace, limit)
+		// Obstacle is the stored reason why the order waits. Report it only when it changes.
 		if summary.Order.Obstacle == nil || *summary.Order.Obstacle != problem {
 			changes = append(changes, updateRecord(stored, func(r *certificate.Record) { r.Order.Obstacle = &problem }))
 			changes = append(changes, o.warningEvent(recordIn(stored), problem, now)...)
@@ -165,5 +170,7 @@ func nextAdmission(counted []time.Time, limit int) time.Time {
 		return time.Time{}
 	}
 	slices.SortFunc(counted, time.Time.Compare)
-	return counted[len(counted)-limit].Add(certificate.LimitPeriod)
+	// Once this order stops counting, only the limit-1 newer ones remain.
+	decisive := counted[len(counted)-limit]
+	return decisive.Add(certificate.LimitPeriod)
 }

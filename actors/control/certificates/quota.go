@@ -46,7 +46,8 @@ func quotaProblem(namespace string) certificate.Problem {
 
 // refuse records that a TLS Secret waits for capacity in its namespace.
 func (s *supervisor) refuse(ctx actor.Context, key api.Key) {
-	q, c := &s.quota, s.requestFor(key).oldest
+	q := &s.quota
+	c := s.requestFor(key).oldest
 	if c == nil || q.refused[key.Namespace][key] == c.key {
 		return
 	}
@@ -58,7 +59,8 @@ func (s *supervisor) refuse(ctx actor.Context, key api.Key) {
 	q.refused[key.Namespace][key] = owner
 	if q.reporters[owner] == nil {
 		q.started++
-		v, subject := s.view, certificate.Record{Namespace: key.Namespace, Secret: key.Name}
+		v := s.view
+		subject := certificate.Record{Namespace: key.Namespace, Secret: key.Name}
 		subject.Ingress, subject.Gateway = c.names()
 		decider := func(mailbox.Work) reconcile.Decider { return &quotaEvent{view: v, subject: subject} }
 		q.reporters[owner] = &reporter{pid: spawn(ctx, fmt.Sprint("limit-", q.started), "reports that an Ingress or Gateway exceeds its namespace's limit", reconcile.New(s.deps, decider))}
@@ -72,11 +74,13 @@ func (s *supervisor) forgetRefusal(ctx actor.Context, key api.Key) {
 	if !ok {
 		return
 	}
-	if delete(q.refused[key.Namespace], key); len(q.refused[key.Namespace]) == 0 {
+	delete(q.refused[key.Namespace], key)
+	if len(q.refused[key.Namespace]) == 0 {
 		delete(q.refused, key.Namespace)
 	}
 	r := q.reporters[owner]
-	if r.refusedCount--; r.refusedCount == 0 {
+	r.refusedCount--
+	if r.refusedCount == 0 {
 		ctx.Stop(r.pid)
 		delete(q.reporters, owner)
 	}
@@ -85,7 +89,8 @@ func (s *supervisor) forgetRefusal(ctx actor.Context, key api.Key) {
 // releaseQuota gives the capacity of a stopped child to a refused certificate.
 func (s *supervisor) releaseQuota(ctx actor.Context, key api.Key) {
 	q, namespace := &s.quota, key.Namespace
-	if q.used[namespace]--; q.used[namespace] == 0 {
+	q.used[namespace]--
+	if q.used[namespace] == 0 {
 		delete(q.used, namespace)
 	}
 	s.sync(ctx, key) // it may be needed again
@@ -93,7 +98,8 @@ func (s *supervisor) releaseQuota(ctx actor.Context, key api.Key) {
 	if len(waiting) > 0 {
 		s.sync(ctx, slices.MinFunc(waiting, api.Key.Compare))
 	}
-	if !q.full(namespace) { // that certificate is no longer requested, and many others may not be
+	// If capacity is still free, the first waiting certificate was no longer requested. Try them all.
+	if !q.full(namespace) {
 		s.syncEach(ctx, waiting)
 	}
 }

@@ -28,7 +28,7 @@ type request struct {
 	addresses   []netip.Addr // of oldest
 	hosts       []string     // that the namespace may use, sorted; at most maxHosts+1
 	hostCount   int          // without that bound
-	namedByUser bool         // by the user, who may be about to create the Secret
+	namedByUser bool         // the user chose the Secret's name, and may be about to create it
 	useLocalCA  bool         // an annotation selects the local CA
 	optedIn     bool         // a consumer asks Troupe for it, so the cluster needs no HTTPS settings
 
@@ -52,7 +52,7 @@ func (v view) requestFor(key api.Key) (r request) {
 	r.foreignSecret = secret != nil && !certificate.Managed(secret)
 	v.considerCertManager(&r, secret, settings)
 	switch {
-	case r.foreignSecret, r.declineReason != "":
+	case r.foreignSecret, r.declineReason != "": // already declined
 	case !r.namedByUser && ingressindex.DefaultCovers(v.hub.Snapshot(), ingressapi.Certificate{Secret: key.Name, Hosts: r.hosts}):
 		r.declineReason = "the default certificate covers its host"
 	case settings.Mode == certificate.ModeNone:
@@ -63,7 +63,9 @@ func (v view) requestFor(key api.Key) (r request) {
 			advice += ", or remove secretName, or set ingressClassName to " + ingressapi.Class
 		}
 		r.declineReason = "no issuer is configured (" + advice + ")"
-	case r.oldest.ingress == nil && (secret == nil || r.certManager.abandoned): // an older leader would delete the Secret as unused
+	case r.oldest.ingress == nil && (secret == nil || r.certManager.abandoned):
+		// A Gateway gets its first certificate only once the cluster supports that, because a leader
+		// with an older version would delete the Secret as unused.
 		if err := features.Check(v.hub.Snapshot(), features.GatewayHTTPS); err != nil {
 			r.declineReason = err.Error()
 		}
@@ -76,14 +78,16 @@ func (x *index) collect(state *journal.State, owners *ingressapi.Index, key api.
 	hosts := map[string]bool{}
 	for _, c := range slices.SortedFunc(maps.Keys(x.bySecret[key]), compareAge) {
 		r.referenced = true
-		u, allows := c.secrets[key], c.hostFilter(state, owners)
+		u := c.secrets[key]
+		allows := c.hostFilter(state, owners)
 		if !u.automatic || allows == nil {
 			continue
 		}
 		if r.oldest == nil {
 			r.oldest, r.addresses = c, c.addresses(state)
 		}
-		if r.add(c, u); c.requested > maxCertificates {
+		r.add(c, u)
+		if c.requested > maxCertificates {
 			r.declineReason = fmt.Sprintf("%s needs %d certificates, and the limit is %d (split it)", c, c.requested, maxCertificates)
 			continue
 		}
@@ -93,7 +97,9 @@ func (x *index) collect(state *journal.State, owners *ingressapi.Index, key api.
 			}
 		}
 	}
-	r.hosts, r.hostCount = slices.Sorted(maps.Keys(hosts))[:min(len(hosts), maxHosts+1)], len(hosts)
+	sorted := slices.Sorted(maps.Keys(hosts))
+	r.hostCount = len(sorted)
+	r.hosts = sorted[:min(len(sorted), maxHosts+1)] // one extra host shows that the limit is exceeded
 	if names := x.certManager[key]; len(names) > 0 {
 		r.certManager.certificate = slices.Min(slices.Collect(maps.Keys(names)))
 	}
@@ -131,7 +137,8 @@ func (r *request) add(c *consumer, u secretUse) {
 	// A Gateway's class is no opt-in, because Gateway API requires that a missing Secret is an error.
 	r.optedIn = r.optedIn || c.ingress != nil && ingressapi.ClassOf(c.ingress) != ""
 	if name := certManagerAnnotation(c.annotations); name != "" {
-		r.optedIn, r.certManager.annotation = true, fmt.Sprintf("the annotation %s of %s", name, c)
+		r.optedIn = true
+		r.certManager.annotation = fmt.Sprintf("the annotation %s of %s", name, c)
 	}
 }
 
@@ -151,7 +158,7 @@ func (v view) foreignHost(namespace string, hosts []string) (foreign string) {
 			foreign = hosts[i]
 		}
 	}
-	ing := &networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Namespace: namespace}}
+	ing := &networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Namespace: namespace}} // stands for any Ingress of the namespace
 	v.read(func(_ *journal.State, owners *ingressapi.Index) {
 		find(func(host string) bool { return !owners.Allows(ing, host) })
 	})

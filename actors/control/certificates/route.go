@@ -42,7 +42,9 @@ func (v view) affectsAll(c journal.Changed) bool {
 func nodeAspect(r *journal.Record) (a struct{ servesIngresses, servesGateways, outdated bool }) {
 	if n, ok := reconcile.Object(r).(*corev1.Node); ok {
 		status := ingressapi.NodeStatusOf(n)
-		a.servesIngresses, a.servesGateways, a.outdated = len(status.ForIngresses().Ports) > 0, len(status.Ports) > 0, features.Lacks(n, features.GatewayHTTPS)
+		a.servesIngresses = len(status.ForIngresses().Ports) > 0
+		a.servesGateways = len(status.Ports) > 0
+		a.outdated = features.Lacks(n, features.GatewayHTTPS)
 	}
 	return a
 }
@@ -65,14 +67,15 @@ func (v view) affected(changes []journal.Changed) (keys []api.Key) {
 			if stored == nil {
 				continue
 			}
-			if keys = append(keys, v.secretsOf(stored)...); stored.Key.Resource == ingressapi.Ingresses {
+			keys = append(keys, v.secretsOf(stored)...)
+			if stored.Key.Resource == ingressapi.Ingresses {
 				for _, host := range ingressapi.Hosts(ingressIn(stored)) {
 					hosts[host] = true
 				}
 			}
 		}
 	}
-	rivals := map[*consumer]int{}
+	rivals := map[*consumer]int{} // the Ingresses that use one of the hosts; only the keys matter
 	if len(hosts) > 0 {
 		v.read(func(*journal.State, *ingressapi.Index) {
 			for host := range hosts {

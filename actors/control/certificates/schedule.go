@@ -58,14 +58,16 @@ func checkTimeout(o *certificate.Order, f *certificate.Failure) time.Duration {
 	return 30 * time.Second
 }
 
-// pollInterval returns the pause between self-checks, or between polls of an order.
+// pollInterval returns the pause between self-checks, or between polls of an order: a quarter of the time
+// waited so far, within bounds.
 func pollInterval(elapsed time.Duration) time.Duration {
 	return min(max(elapsed/4, 500*time.Millisecond), time.Minute)
 }
 
 // orderPollInterval bounds the Retry-After of an unfinished order, for which ZeroSSL sends a whole day.
 func orderPollInterval(elapsed, retryAfter time.Duration) time.Duration {
-	return max(pollInterval(elapsed), min(retryAfter, max(elapsed/4, 15*time.Second), 10*time.Minute))
+	longestAccepted := min(max(elapsed/4, 15*time.Second), 10*time.Minute)
+	return max(pollInterval(elapsed), min(retryAfter, longestAccepted))
 }
 
 // shortenNearExpiry shortens a wait, so that even a certificate for 24 hours gets several more attempts.
@@ -85,6 +87,7 @@ func renewalInfoInterval(retryAfter time.Duration) time.Duration {
 	return min(max(retryAfter, time.Minute), maxRenewalInfoInterval)
 }
 
+// exponential returns first * factor^steps, but at most limit.
 func exponential(first time.Duration, factor, steps int, limit time.Duration) time.Duration {
 	for ; steps > 0 && first < limit; steps-- {
 		first *= time.Duration(factor)

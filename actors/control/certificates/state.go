@@ -36,11 +36,11 @@ func newState(v view, issuer certificate.Issuer, key api.Key) func(mailbox.Work)
 // state decides about the certificate in one TLS Secret. Everything that a new leader needs is
 // in the certificate's record, a Secret in kube-system; the fields here only pace the work.
 type state struct {
-	view
+	view   // read access to the cluster state
 	issuer certificate.Issuer
 	key    api.Key // of the TLS Secret
 
-	tasks
+	tasks                   // the calls to the issuer, which run in the background
 	missingSince  time.Time // since when the Secret does not exist
 	unusedSince   time.Time // since when this actor has seen the certificate unused
 	blockingSince time.Time // since when cert-manager lacks a private key
@@ -52,7 +52,7 @@ type reconciliation struct {
 	now       time.Time
 	record    *certificate.Record
 	tlsSecret *corev1.Secret // nil if it does not exist
-	request   request
+	request   request        // what the Ingresses and Gateways ask of the Secret
 
 	settings     certificate.Settings
 	configDigest string // a digest of the settings and the local CA
@@ -71,13 +71,14 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	var invalid error
 	p.settings, invalid = s.view.settings()
 	p.configDigest = certificate.Digest(fmt.Sprint(p.settings), certificate.KeyPairOf(s.secret(localCAKey)).Chain)
-	s.consumed, p.record.Paused = false, ""
+	s.consumed = false   // this decision has not used a task's outcome yet
+	p.record.Paused = "" // a step that still waits sets it again
 	if !p.request.certManager.lacksKey {
 		s.blockingSince = time.Time{}
 	}
 	p.correctTimes()
 
-	closing := reconcile.Closing(s.hub, s.key.Namespace)
+	closing := reconcile.Closing(s.hub, s.key.Namespace) // the namespace is terminating or gone
 	switch {
 	case closing:
 		p.setTarget("", nil)
@@ -90,6 +91,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		p.releaseCertificate()
 	}
 	p.cleanUp()
+	// Forget the orders that no longer count against the namespace's limit, and an expired wait.
 	p.record.Ordered = slices.DeleteFunc(p.record.Ordered, func(at time.Time) bool { return p.reachedOrRequeue(at.Add(certificate.LimitPeriod)) })
 	if w := p.record.Wait; w != nil && p.reachedOrRequeue(w.RetryAt) {
 		p.record.Wait = nil
@@ -107,7 +109,8 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 
 // save returns the change that stores the record, or deletes a record that has no further use.
 func (p *reconciliation) save(stored *corev1.Secret) (change command.Change, changed bool) {
-	r, updated := p.record, p.record.Store(stored)
+	r := p.record
+	updated := p.record.Store(stored)
 	empty := len(r.Hosts) == 0 && r.Issued == nil && r.Failure == nil && r.Wait == nil && len(r.Cleanup) == 0 && len(r.Ordered) == 0
 	switch {
 	case stored == nil:
@@ -142,7 +145,8 @@ func (p *reconciliation) releaseCertificate() {
 	case p.tlsSecret != nil && !certificate.Managed(p.tlsSecret):
 		record.Issued = nil
 	case p.request.referenced:
-		if record.Unused = (time.Time{}); p.tlsSecret == nil {
+		record.Unused = time.Time{}
+		if p.tlsSecret == nil {
 			record.Issued = nil
 		}
 	default:
@@ -154,9 +158,12 @@ func (p *reconciliation) releaseCertificate() {
 			return
 		}
 		if record.Unused.IsZero() {
-			record.Unused, record.Issued.Delivered, p.unusedSince = p.now, false, p.now
+			record.Unused = p.now
+			record.Issued.Delivered = false
+			p.unusedSince = p.now
 		}
-		p.unusedSince = cmp.Or(p.unusedSince, p.now) // r.Unused would count a step of the clock
+		// Retention counts from this in-memory time, because record.Unused is affected by jumps of the wall clock.
+		p.unusedSince = cmp.Or(p.unusedSince, p.now)
 		if record.Issued.Issuer == certificate.LocalIssuer || p.reachedOrRequeue(p.unusedSince.Add(retention)) {
 			record.Issued = nil
 		}
@@ -169,7 +176,9 @@ func (p *reconciliation) setTarget(issuer string, hosts []string) {
 	if r.Issuer != issuer || !slices.Equal(r.Hosts, hosts) {
 		p.endOrder()
 	}
-	if r.Issuer, r.Hosts, r.Ingress, r.Gateway = issuer, hosts, "", ""; len(hosts) > 0 {
+	r.Issuer, r.Hosts = issuer, hosts
+	r.Ingress, r.Gateway = "", ""
+	if len(hosts) > 0 {
 		r.Ingress, r.Gateway = p.request.oldest.names()
 		r.Unused = time.Time{}
 	}
@@ -270,10 +279,12 @@ func (p *reconciliation) needsCertificate() bool {
 	case issued == nil || !slices.Equal(issued.Hosts, r.Hosts):
 		return true
 	case issued.Issuer == certificate.LocalIssuer && issued.CA != certificate.KeyPairOf(p.secret(localCAKey)).Chain:
-		return true
-	case issued.Issuer == certManagerIssuer:
+		return true // the local CA was replaced
+	case issued.Issuer == certManagerIssuer: // inherited from cert-manager, and served until its renewal
 	case issued.Issuer != r.Issuer && (r.Issuer != certificate.LocalIssuer || p.request.useLocalCA):
-		return true // but a cluster that turns ACME off keeps its trusted certificates until their renewal
+		// The issuer has changed. A cluster that merely turns ACME off is excepted: it keeps its trusted
+		// certificates until their renewal.
+		return true
 	}
 	return p.reachedOrRequeue(issued.RenewAt)
 }
@@ -326,7 +337,9 @@ func (p *reconciliation) recordIssued(pair certificate.KeyPair, localCA string) 
 		return
 	}
 	p.endOrder()
-	issued.CA, r.Issued, r.Failure = localCA, issued, nil
+	issued.CA = localCA
+	r.Issued = issued
+	r.Failure = nil
 	from := r.Issuer
 	if from == certificate.LocalIssuer {
 		from = "the local CA"
@@ -337,7 +350,8 @@ func (p *reconciliation) recordIssued(pair certificate.KeyPair, localCA string) 
 
 // recordMisconfiguration records a problem that only a change of configuration can solve.
 func (p *reconciliation) recordMisconfiguration(format string, args ...any) {
-	r, problem := p.record, certificate.Problemf(certificate.Misconfigured, format, args...)
+	r := p.record
+	problem := certificate.Problemf(certificate.Misconfigured, format, args...)
 	p.endOrder()
 	mustWait := r.Failure.MustWait(p.now) && !p.reachedOrRequeue(r.Failure.RetryAt)
 	alreadyRecorded := r.Failure != nil && r.Failure.Problem == problem
@@ -359,7 +373,9 @@ func (p *reconciliation) recordFailure(err error) {
 		record.Failure = &certificate.Failure{Since: p.now}
 	}
 	failure := record.Failure
-	failure.Problem, failure.Target, failure.Config = e.Problem, p.targetDigest(), p.configDigest
+	failure.Problem = e.Problem
+	failure.Target = p.targetDigest()
+	failure.Config = p.configDigest
 	wait := retryDelay(e, failure.Count)
 	if e.Reason != certificate.RateLimited {
 		wait = shortenNearExpiry(wait, record.Issued, p.now)
@@ -369,14 +385,14 @@ func (p *reconciliation) recordFailure(err error) {
 		if o.Obstacle != nil || o.Validating.Sub(o.Placed) > time.Hour {
 			wait = reorderDelay
 		}
-		if o.Obstacle != nil {
+		if o.Obstacle != nil { // the self-check had failed, and the CA has now confirmed that
 			failure.Confirmed++
 			failure.Problem = withSelfCheck(e.Problem, o)
 		}
 		p.endOrder()
 	}
 	if record.Order != nil {
-		record.Order.Status.Problem = certificate.Problem{} // f is newer
+		record.Order.Status.Problem = certificate.Problem{} // superseded by failure.Problem
 	}
 	failure.Count++
 	failure.Mandatory = e.RetryAfter > 0 || e.Reason == certificate.RateLimited

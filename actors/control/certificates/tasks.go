@@ -17,7 +17,7 @@ type tasks struct {
 	// The task named delayedTask does not run again before nextRun.
 	delayedTask string
 	nextRun     time.Time
-	runs        int
+	runs        int // how many times in a row delayedTask was delayed
 }
 
 type outcome struct {
@@ -66,7 +66,7 @@ func (p *reconciliation) repeatAfter(step string, delay time.Duration) int {
 		p.delayedTask, p.runs = name, 0
 	}
 	p.nextRun = p.now.Add(delay)
-	p.reachedOrRequeue(p.nextRun)
+	p.reachedOrRequeue(p.nextRun) // called only to schedule the next decision
 	p.runs++
 	return p.runs
 }

@@ -58,9 +58,9 @@ func recordIn(stored *journal.Record) *certificate.Record {
 
 // view reads the cluster's state. The supervisor and its children share one.
 type view struct {
-	hub       *journal.Hub
-	ingresses *ingressindex.Tracker
-	index     *index // only for use within read
+	hub       *journal.Hub          // this node's replica of the cluster state
+	ingresses *ingressindex.Tracker // tracks which namespace owns each host
+	index     *index                // only for use within read
 }
 
 func newView(hub *journal.Hub) view { return view{hub, ingressindex.New(hub), new(index)} }
@@ -84,7 +84,7 @@ func (v view) settings() (certificate.Settings, error) {
 func (v view) canServe(c *consumer) bool {
 	return slices.ContainsFunc(v.hub.List(nodes, ""), func(r *journal.Record) bool {
 		a := nodeAspect(r)
-		return a.servesIngresses || c.ingress == nil && a.servesGateways
+		return a.servesIngresses || c.ingress == nil && a.servesGateways // a consumer without an Ingress is a Gateway
 	})
 }
 

@@ -18,7 +18,7 @@ import (
 // explainUndesired explains a TLS Secret for which Troupe obtains no certificate.
 func (v view) explainUndesired(key api.Key, r request) *messages.Reason {
 	switch {
-	case r.oldest == nil:
+	case r.oldest == nil: // no Ingress or Gateway requests it
 		return why.Done("is not used by an Ingress that Troupe serves, or by such a Gateway")
 	case r.foreignSecret:
 		return why.Done("is not managed by Troupe")
@@ -26,7 +26,7 @@ func (v view) explainUndesired(key api.Key, r request) *messages.Reason {
 		return why.Done("is not renewed by Troupe: %s", r.declineReason)
 	case r.declineReason != "":
 		return why.Stuck("CertificateDeclined", "does not exist, and Troupe does not create it: %s", r.declineReason)
-	case len(r.hosts) == 0 && r.oldest.ingress == nil:
+	case len(r.hosts) == 0 && r.oldest.ingress == nil: // requested by a Gateway
 		return why.Stuck("NoUsableHost", "gets no certificate from Troupe: its listener must be accepted, and needs a hostname that no other namespace owns")
 	case len(r.hosts) == 0:
 		return why.Stuck("NoUsableHost", "gets no certificate from Troupe: its TLS entry lists no host that this namespace may use")
@@ -36,11 +36,13 @@ func (v view) explainUndesired(key api.Key, r request) *messages.Reason {
 
 // Explain implements [reconcile.Explainer].
 func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
-	req, record := s.requestFor(s.key), certificate.RecordOf(s.secret(recordKey(s.key)))
+	req := s.requestFor(s.key)
+	record := certificate.RecordOf(s.secret(recordKey(s.key)))
 	if record == nil || !req.desired() && record.Problem() == nil {
 		return s.explainUndesired(s.key, req)
 	}
-	order, awaited := record.Order, record.WaitingFor(now)
+	order := record.Order
+	awaited := record.WaitingFor(now)
 	switch problem := record.Problem(); {
 	case problem != nil:
 		since, next := s.problemTimes(record, now)
@@ -93,8 +95,9 @@ func (s *state) problemTimes(r *certificate.Record, now time.Time) (since, next 
 	switch o := r.Order; {
 	case o != nil && !o.Admitted:
 		next = s.nextAdmission(now)
-	case o != nil && (r.Problem() == o.Obstacle || r.Problem() == &o.Status.Problem):
-		if next = s.nextRun; since.IsZero() {
+	case o != nil && (r.Problem() == o.Obstacle || r.Problem() == &o.Status.Problem): // the problem is that of the current order
+		next = s.nextRun
+		if since.IsZero() {
 			since = o.Placed
 		}
 	}

@@ -85,6 +85,6 @@ func updateCopy(snapshot *journal.State, namespace *corev1.Namespace, id string)
 	if changes, err := features.Enable(snapshot, features.ClusterImageObjects); err != nil || len(changes) > 0 {
 		return changes, err
 	}
-	// Without an ID, an older agent that has not exited yet deletes none of its copies.
+	// The empty copy has no ID, so an older agent that has not exited yet deletes none of its local images.
 	return imageindex.AnnotationChanges(namespace, imagecatalog.Catalog{CopyOf: id})
 }

@@ -39,7 +39,7 @@ func New(hub *journal.Hub, pods4 netip.Prefix) func(mailbox.Work) reconcile.Deci
 }
 
 type state struct {
-	hub   *journal.Hub
+	hub   *journal.Hub // this node's replica of the cluster state
 	pods4 netip.Prefix
 	// settled is the version of the ClusterNetwork object with which every Node of a multi-node cluster
 	// had IPv6. A Node that is created later has it from the start, so the Nodes are not read again.
@@ -80,7 +80,8 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 
 // lacksIPv6 reports whether a Node has an agent that was started without the IPv6 ranges.
 func lacksIPv6(n *corev1.Node) bool {
-	return len(n.Status.DeclaredFeatures) > 0 && !clusternet.OfNode(n).IPv6
+	hasAgent := len(n.Status.DeclaredFeatures) > 0
+	return hasAgent && !clusternet.OfNode(n).IPv6
 }
 
 func isServer(n *corev1.Node) bool { return n.Annotations[api.JournalAnnotation] != "" }
@@ -92,7 +93,7 @@ func nodesToRestart(nodes []*corev1.Node, current []string) (next []string) {
 	var servers, workers []string
 	for _, n := range nodes {
 		switch hasTurn := slices.Contains(current, n.Name); {
-		case !lacksIPv6(n):
+		case !lacksIPv6(n): // needs no restart
 		case hasTurn && isServer(n):
 			return []string{n.Name}
 		case nodecondition.IsUnreachable(n):
@@ -108,8 +109,9 @@ func nodesToRestart(nodes []*corev1.Node, current []string) (next []string) {
 		return []string{slices.Min(servers)}
 	}
 	slices.Sort(workers)
-	free := max(len(nodes)/workerShare, 1) - len(next)
-	next = append(next, workers[:max(min(free, len(workers)), 0)]...)
+	maxConcurrent := max(len(nodes)/workerShare, 1)
+	free := max(maxConcurrent-len(next), 0)
+	next = append(next, workers[:min(free, len(workers))]...)
 	slices.Sort(next)
 	return next
 }

@@ -27,8 +27,8 @@ func New(hub *journal.Hub) func(mailbox.Work) reconcile.Decider {
 }
 
 type state struct {
-	hub   *journal.Hub
-	stale bool // a role has changed since the last reconcile
+	hub   *journal.Hub // this node's replica of the cluster state
+	stale bool         // a role has changed since the last reconcile
 }
 
 // Reset implements [reconcile.Follower].

@@ -48,7 +48,7 @@ type World struct {
 	Tree    *supervise.Running // its control tree
 	System  *actor.ActorSystem
 	Clock   clocktest.Clock // of the tree
-	ids     int
+	ids     int             // numbers the commits
 
 	mu     sync.Mutex
 	silent map[string]bool // nodes that send no heartbeats
@@ -63,7 +63,7 @@ func Run(t *testing.T, body func(w *World)) {
 // RunWith is Run with further dependencies, including the network options, and with features that need adapters.
 func RunWith(t *testing.T, d actors.ControlDeps, body func(w *World), features ...agent.Feature) {
 	t.Helper()
-	d.Seal = func(_ api.Key, value []byte) []byte { return value }
+	d.Seal = func(_ api.Key, value []byte) []byte { return value } // no encryption at rest
 	synctest.Test(t, func(t *testing.T) {
 		log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 		w := &World{T: t, Journal: model.New(model.Options{Decode: api.Decode}), System: supervise.NewSystem(log), silent: map[string]bool{}}
@@ -77,18 +77,20 @@ func RunWith(t *testing.T, d actors.ControlDeps, body func(w *World), features .
 			},
 			Replica: w.Journal.Hub, Journal: oneTerm{w.Journal},
 			Features: append(features, builtin.Ingress(nodeingress.Deps{}), builtin.ScaleToZero(nil)),
-			Fell:     func(tree string, err error) { t.Errorf("the %s tree fell: %v", tree, err) },
+			Fell: func(tree string, err error) {
+				t.Errorf("the root supervisor of the %s tree exceeded its restart limit: %v", tree, err)
+			},
 		})
 		w.Agent.Lead(d)
 		w.Tree = w.Agent.Control()
 		synctest.Wait()
 		done := make(chan struct{})
 		go w.sendHeartbeats(done)
-		silent := sync.OnceFunc(func() { close(done) })
-		defer silent()
+		stopHeartbeats := sync.OnceFunc(func() { close(done) })
+		defer stopHeartbeats() // also if body fails the test
 		body(w)
 		w.checkEventSources()
-		silent()
+		stopHeartbeats()
 		w.Agent.Stop()
 		w.System.Shutdown()
 		time.Sleep(2 * time.Second) // protoactor counts dead letters for a second
@@ -196,7 +198,7 @@ func Update[T api.Object](w *World, key api.Key, change func(T)) T {
 	w.T.Helper()
 	object := w.Get(key)
 	if object == nil {
-		w.T.Fatalf("update %s: it is not there", key)
+		w.T.Fatalf("update %s: the object does not exist", key)
 	}
 	object = object.DeepCopyObject().(api.Object)
 	change(object.(T))
@@ -208,7 +210,7 @@ func (w *World) Delete(key api.Key) {
 	w.T.Helper()
 	object := w.Get(key)
 	if object == nil {
-		w.T.Fatalf("delete %s: it is not there", key)
+		w.T.Fatalf("delete %s: the object does not exist", key)
 	}
 	updated, gone := api.BeginDelete(object, nil, time.Now())
 	if gone {
@@ -310,7 +312,7 @@ func (w *World) checkEventSources() {
 	}
 	for _, e := range List[*corev1.Event](w, "events", "") {
 		if !slices.Contains(known, e.Source.Component) || e.ReportingController != e.Source.Component {
-			w.T.Errorf("the event %s of %s comes from %q and is reported by %q", e.Reason, e.InvolvedObject.Name, e.Source.Component, e.ReportingController)
+			w.T.Errorf("event %s of %s has source %q and reporting controller %q, want the same known component in both", e.Reason, e.InvolvedObject.Name, e.Source.Component, e.ReportingController)
 		}
 	}
 }
@@ -321,7 +323,8 @@ type oneTerm struct{ *model.Journal }
 
 // Leadership implements [journal.Journal].
 func (j oneTerm) Leadership(f func(journal.Leadership)) {
-	var now journal.Leadership
-	j.Journal.Leadership(func(l journal.Leadership) { now = l })
-	f(now)
+	// The journal calls back immediately with the current leadership. Later calls do not reach f.
+	var current journal.Leadership
+	j.Journal.Leadership(func(l journal.Leadership) { current = l })
+	f(current)
 }

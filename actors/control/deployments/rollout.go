@@ -122,7 +122,8 @@ func (r *rollout) syncRevision() {
 	if r.current == nil {
 		return
 	}
-	util.SetNewReplicaSetAnnotations(klog.NewContext(context.Background(), discardLogger), d, r.current, r.nextRevision(), true, historyChars)
+	const alreadyExists = true
+	util.SetNewReplicaSetAnnotations(klog.NewContext(context.Background(), discardLogger), d, r.current, r.nextRevision(), alreadyExists, historyChars)
 	r.current.Spec.MinReadySeconds = d.Spec.MinReadySeconds
 	util.SetDeploymentRevision(d, r.current.Annotations[util.RevisionAnnotation])
 	if !util.HasProgressDeadline(d) {
@@ -167,7 +168,8 @@ func (r *rollout) create() {
 	}
 	size := r.allowedSize(append(slices.Clone(r.old), newSet), newSet)
 	newSet.Spec.Replicas = &size
-	util.SetNewReplicaSetAnnotations(klog.NewContext(context.Background(), discardLogger), d, newSet, r.nextRevision(), false, historyChars)
+	const alreadyExists = false
+	util.SetNewReplicaSetAnnotations(klog.NewContext(context.Background(), discardLogger), d, newSet, r.nextRevision(), alreadyExists, historyChars)
 	r.toCreate = newSet
 	if r.failure == "" && util.HasProgressDeadline(d) {
 		r.setProgressing(&d.Status, corev1.ConditionTrue, util.NewReplicaSetReason, fmt.Sprintf("Created new replica set %q", name))
@@ -252,7 +254,7 @@ func (r *rollout) scaleProportionally(sets []*appsv1.ReplicaSet) {
 	}
 	sizes, added := make([]int32, len(sets)), int32(0)
 	for i, set := range sets {
-		share := util.GetReplicaSetProportion(discardLogger, set, *d, toAdd, added) // 0 if rest is 0
+		share := util.GetReplicaSetProportion(discardLogger, set, *d, toAdd, added) // 0 if toAdd is 0
 		sizes[i] = *set.Spec.Replicas + share
 		added += share
 	}
@@ -272,7 +274,8 @@ func (r *rollout) scaleOldToZero() (changed bool) {
 
 // recreate implements the Recreate strategy: new pods are created only after all old pods have terminated.
 func (r *rollout) recreate() {
-	if r.scaleOldToZero() || util.GetActualReplicaCountForReplicaSets(r.old) > 0 || slices.ContainsFunc(r.old, r.hasPods) {
+	scaledDown := r.scaleOldToZero()
+	if scaledDown || util.GetActualReplicaCountForReplicaSets(r.old) > 0 || slices.ContainsFunc(r.old, r.hasPods) {
 		return
 	}
 	if r.current == nil {
@@ -287,14 +290,20 @@ func (r *rollout) recreate() {
 // maxUnavailable. It first waits for all ReplicaSets to apply the previous step, because a stale status counts
 // pods that are about to be deleted.
 func (r *rollout) rollingUpdate() {
-	switch {
-	case slices.ContainsFunc(r.sets, isBehind):
-	case r.current == nil:
-		r.create()
-	case r.scaleCurrent(), r.scaleDownOld():
-	default:
-		r.finish()
+	if slices.ContainsFunc(r.sets, isBehind) {
+		return
 	}
+	if r.current == nil {
+		r.create()
+		return
+	}
+	if changed := r.scaleCurrent(); changed {
+		return
+	}
+	if changed := r.scaleDownOld(); changed {
+		return
+	}
+	r.finish()
 }
 
 // isBehind reports whether a ReplicaSet has not observed its latest spec or still has surplus pods.
@@ -353,7 +362,8 @@ func (r *rollout) cleanup() {
 	}
 	old := controller.FilterReplicaSets(r.old, func(set *appsv1.ReplicaSet) bool { return set.DeletionTimestamp == nil })
 	sort.Sort(util.ReplicaSetsByRevision(old))
-	for _, set := range old[:max(0, len(old)-int(*r.deployment.Spec.RevisionHistoryLimit))] {
+	excess := max(0, len(old)-int(*r.deployment.Spec.RevisionHistoryLimit))
+	for _, set := range old[:excess] {
 		if set.Status.Replicas == 0 && *set.Spec.Replicas == 0 && set.Generation <= set.Status.ObservedGeneration {
 			r.toDelete = append(r.toDelete, set)
 		}
@@ -437,6 +447,7 @@ func (r *rollout) progress() {
 		if previous != nil && previous.Status == c.Status {
 			c.LastTransitionTime = previous.LastTransitionTime
 		}
+		// Remove it first, because SetDeploymentCondition ignores a condition with the same status and reason.
 		util.RemoveDeploymentCondition(&r.status, appsv1.DeploymentProgressing)
 		util.SetDeploymentCondition(&r.status, c)
 	case r.deadline() < 0:

@@ -84,14 +84,14 @@ func New(hub *journal.Hub, key api.Key) func(mailbox.Work) reconcile.Decider {
 
 // state is the in-memory state of one Deployment's actor.
 type state struct {
-	hub            *journal.Hub
+	hub            *journal.Hub // this node's replica of the cluster state
 	key            api.Key
 	events         []event           // events to write with the next commit
 	eventsOnCommit map[api.Key]event // events to record once the change to that ReplicaSet is committed
 	failure        string            // why the last ReplicaSet creation was rejected
 	backOff        bool              // a creation was rejected: wait before retrying
 
-	progress wallclock.Anchors // keeps a step of the clock from failing a rollout
+	progress wallclock.Anchors // keeps a jump of the wall clock from failing a rollout
 }
 
 type event struct{ kind, reason, message string }
@@ -111,7 +111,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	s.events, s.eventsOnCommit = nil, map[api.Key]event{}
 	sets, ownershipChanges := replicas.Claim[*appsv1.ReplicaSet](hub, stored, replicas.Selector(stored.Spec.Selector), replicaSets)
 	r := newRollout(stored, sets, now)
-	s.progress.Sweep()
+	s.progress.Sweep() // forgets the timestamps that are no longer in use
 	r.clockAnchors = &s.progress
 	if r.current != nil {
 		s.failure = ""
@@ -127,14 +127,15 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	case len(ownershipChanges) > 0: // commit adoptions and releases first
 		return decision
 	case s.backOff:
-		s.backOff, decision.Again = false, retryAfter
+		s.backOff = false
+		decision.Again = retryAfter
 		r.computeStatus()
 	default:
 		r.advance()
 		decision.Changes = append(decision.Changes, s.changes(r, now)...)
 	}
 	decision.Changes = append(decision.Changes, s.deploymentChanges(r, stored, record.Seq)...)
-	if s.backOff {
+	if s.backOff { // set again by s.changes, if the new ReplicaSet is invalid
 		decision.Again = retryAfter
 	}
 	decision.Again = cmp.Or(decision.Again, r.deadline())
@@ -196,6 +197,7 @@ func (s *state) deploymentChanges(r *rollout, stored *appsv1.Deployment, version
 	if equality.Semantic.DeepEqual(stored.Annotations, updated.Annotations) {
 		return []command.Change{{Op: command.Status, Key: s.key, Object: updated, UID: updated.UID}}
 	}
+	// The revision annotation has changed, which a status write would not store.
 	return []command.Change{{Op: command.Update, Key: s.key, Object: updated, UID: updated.UID, Version: version}}
 }
 

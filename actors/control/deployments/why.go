@@ -23,10 +23,10 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	if !ok {
 		return nil
 	}
-	if r := reconcile.Leaving(hub, d); r != nil {
+	if r := reconcile.Leaving(hub, d); r != nil { // the Deployment is being deleted
 		return r
 	}
-	sets, _ := replicas.Claim[*appsv1.ReplicaSet](hub, d, replicas.Selector(d.Spec.Selector), replicaSets)
+	sets, _ := replicas.Claim[*appsv1.ReplicaSet](hub, d, replicas.Selector(d.Spec.Selector), replicaSets) // adoptions and releases are left to Decide
 	r := newRollout(d, sets, now)
 	if s.failure != "" && r.current == nil {
 		return why.Stuck("FailedCreate", "cannot roll out: %s", s.failure)
@@ -34,7 +34,7 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	if d.Spec.Paused && r.current == nil {
 		return why.Warn(why.Stuck("RolloutPaused", `is paused with a pending change: run "troupe rollout resume deployment %s" to continue`, d.Name))
 	}
-	return rolledback.Explain(d, s.explainRollout(hub, d, r))
+	return rolledback.Explain(d, s.explainRollout(hub, d, r)) // adds an automatic rollback, if there was one
 }
 
 // explainRollout reports the rollout's progress and the ReplicaSets that it waits for.

@@ -32,7 +32,7 @@ func New(hub *journal.Hub, dns netip.Addr) func(mailbox.Work) reconcile.Decider 
 }
 
 type state struct {
-	hub     *journal.Hub
+	hub     *journal.Hub // this node's replica of the cluster state
 	address string
 }
 

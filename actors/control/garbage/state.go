@@ -38,7 +38,7 @@ func New(hub *journal.Hub) func(mailbox.Work) reconcile.Decider {
 
 // state holds the garbage collector's work queues.
 type state struct {
-	hub             *journal.Hub
+	hub             *journal.Hub // this node's replica of the cluster state
 	now             func() time.Time
 	dirty           map[api.Key]struct{} // objects that may have lost an owner or are waiting for their dependents
 	queue           []api.Key            // dirty keys, sorted once for several batches
@@ -52,6 +52,7 @@ type event struct {
 	since time.Time // with a monotonic reading, so that a step of the clock does not change the age
 }
 
+// reference identifies the owner that an ownerReference names, in whichever namespace.
 type reference struct {
 	kind *api.Kind
 	name string
@@ -90,7 +91,7 @@ func (s *state) Changed(changes []journal.Changed) {
 			if previous := reconcile.Object(c.Old); previous != nil && !equality.Semantic.DeepEqual(previous.GetOwnerReferences(), current.GetOwnerReferences()) {
 				s.enqueueOwners(previous) // former owners may no longer be blocked
 			}
-		default:
+		default: // the object was deleted
 			previous := reconcile.Object(c.Old)
 			delete(s.dirty, c.Old.Key)
 			s.enqueueDependents(previous.GetUID())
@@ -203,7 +204,8 @@ func (s *state) ownerInOtherNamespace(object api.Object, ref metav1.OwnerReferen
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
 	var d reconcile.Decision
-	if d.Changes = s.nextBatch(now); len(d.Changes) == 0 {
+	d.Changes = s.nextBatch(now)
+	if len(d.Changes) == 0 { // the queue is used up, so refill it
 		s.queue = slices.SortedFunc(maps.Keys(s.dirty), api.Key.Compare)
 		d.Changes = s.nextBatch(now)
 	}
@@ -223,7 +225,7 @@ func (s *state) nextBatch(now time.Time) (changes []command.Change) {
 		}
 	}
 	if len(s.queue) == 0 {
-		s.queue = nil
+		s.queue = nil // frees the backing array
 	}
 	return changes
 }
@@ -244,8 +246,9 @@ func (s *state) expire(now time.Time, d *reconcile.Decision) {
 		e := reconcile.Object(record).(*corev1.Event)
 		// A repeated Event is kept for eventTTL after its last occurrence. If the wall clock has jumped forward
 		// meanwhile, that timestamp may predate the jump and is shifted by it.
-		last := lastSeen(e).Round(0)
-		if shifted := last.Add(max(wallclock.Step(first.since, now), 0)); !shifted.After(now) { // unless that puts it in the future
+		last := lastSeen(e).Round(0) // Round(0) strips any monotonic reading
+		forwardJump := max(wallclock.Step(first.since, now), 0)
+		if shifted := last.Add(forwardJump); !shifted.After(now) { // a shift must not lead into the future
 			last = shifted
 		}
 		if now.Sub(last) < eventTTL && !wallclock.IsFuture(last, now) { // it was repeated
@@ -289,9 +292,10 @@ func (s *state) collect(record *journal.Record, now time.Time) []command.Change 
 		if changes := s.orphanDependents(object, finalizer); len(changes) > 0 {
 			return changes
 		}
-		if finalizer == metav1.FinalizerDeleteDependents && slices.ContainsFunc(s.dependentsOf(object.GetUID()), func(r *journal.Record) bool {
+		blocksObject := func(r *journal.Record) bool {
 			return r.Key != record.Key && blocks(reconcile.Object(r), object.GetUID())
-		}) {
+		}
+		if finalizer == metav1.FinalizerDeleteDependents && slices.ContainsFunc(s.dependentsOf(object.GetUID()), blocksObject) {
 			return nil // the dependents are queued, and deleting them queues this object again
 		}
 		freed := object.DeepCopyObject().(api.Object)
@@ -326,7 +330,7 @@ func (s *state) collect(record *journal.Record, now time.Time) []command.Change 
 		}
 	}
 	switch {
-	case len(deletedOwners)+len(waitingOwners) == len(refs):
+	case len(deletedOwners)+len(waitingOwners) == len(refs): // no owner keeps the object alive
 		if len(waitingOwners) > 0 {
 			object = s.withForegroundDeletion(object)
 		}
@@ -356,12 +360,14 @@ func (s *state) withForegroundDeletion(object api.Object) api.Object {
 		return object
 	}
 	updated := object.DeepCopyObject().(api.Object)
-	updated.SetFinalizers(append(slices.DeleteFunc(updated.GetFinalizers(), func(f string) bool {
+	others := slices.DeleteFunc(updated.GetFinalizers(), func(f string) bool {
 		return f == metav1.FinalizerOrphanDependents || f == metav1.FinalizerDeleteDependents
-	}), metav1.FinalizerDeleteDependents))
-	if slices.ContainsFunc(dependents, func(r *journal.Record) bool {
+	})
+	updated.SetFinalizers(append(others, metav1.FinalizerDeleteDependents))
+	mayBeCycle := slices.ContainsFunc(dependents, func(r *journal.Record) bool {
 		return pendingFinalizer(reconcile.Object(r)) == metav1.FinalizerDeleteDependents
-	}) {
+	})
+	if mayBeCycle {
 		refs := updated.GetOwnerReferences()
 		for i := range refs {
 			refs[i].BlockOwnerDeletion = ptr.To(false)
@@ -405,6 +411,7 @@ func (s *state) Answered(done []command.Change, results []command.Result, err er
 			continue
 		}
 		if c.Key.Resource == "events" {
+			// Backdated and put first, so that the next decision sees it as expired.
 			s.events = slices.Insert(s.events, 0, event{c.Key, s.now().Add(-eventTTL)})
 		} else {
 			s.dirty[c.Key] = struct{}{}

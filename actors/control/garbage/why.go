@@ -17,7 +17,7 @@ func (s *state) Explain(about api.Key, _ time.Time) *messages.Reason {
 	if object == nil {
 		return nil
 	}
-	if r := reconcile.Leaving(hub, object); r != nil {
+	if r := reconcile.Leaving(hub, object); r != nil { // finalizers or dependents block its deletion
 		return r
 	}
 	return why.Since(why.Done("waits for nothing"), object.GetCreationTimestamp().Time, time.Time{})

@@ -19,10 +19,16 @@ func (v *view) awaitedCertificates(replica *journal.State, o *object) (causes []
 	if _, published := v.result.Configs[o.record.Key]; !published { // not a Gateway that Troupe serves
 		return nil
 	}
-	gw, seen := o.decoded.(*gatewayapi.Gateway), map[api.Key]bool{}
+	gw := o.decoded.(*gatewayapi.Gateway)
+	seen := map[api.Key]bool{}
 	for _, listener := range gw.Spec.Listeners {
-		if key, ok := listener.AutomaticSecret(gw.Namespace); ok && !seen[key] && len(causes) < reconcile.Named && ingressindex.AwaitsCertificate(replica, key) {
-			seen[key], causes = true, append(causes, why.Actor(certificatesPath, key))
+		key, ok := listener.AutomaticSecret(gw.Namespace)
+		if !ok || seen[key] || len(causes) >= reconcile.Named { // Named is the most objects that an explanation lists
+			continue
+		}
+		if ingressindex.AwaitsCertificate(replica, key) {
+			seen[key] = true
+			causes = append(causes, why.Actor(certificatesPath, key))
 		}
 	}
 	return causes

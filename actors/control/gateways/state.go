@@ -47,8 +47,8 @@ func New(hub *journal.Hub) func(mailbox.Work) reconcile.Decider {
 }
 
 type state struct {
-	hub       *journal.Hub
-	ingresses *ingressindex.Tracker
+	hub       *journal.Hub          // this node's replica of the cluster state
+	ingresses *ingressindex.Tracker // tracks which hosts the Ingresses own
 
 	stale    bool                      // something has changed since the last decision
 	eventsAt time.Time                 // when a delayed event is due; zero if none is
@@ -89,7 +89,7 @@ func (s *state) Decide(now time.Time) (d reconcile.Decision) {
 	eventDue := !s.eventsAt.IsZero() && !now.Before(s.eventsAt)
 	if s.stale || eventDue {
 		d.Changes = s.reconcile(now)
-		s.stale = len(d.Changes) > 0
+		s.stale = len(d.Changes) > 0 // check again, in case a change is rejected
 	}
 	if !s.eventsAt.IsZero() {
 		d.Again = s.eventsAt.Sub(now)
@@ -100,12 +100,14 @@ func (s *state) Decide(now time.Time) (d reconcile.Decision) {
 func (s *state) reconcile(now time.Time) []command.Change {
 	replica := s.hub.Snapshot()
 	configs := storedConfigs(replica)
-	if s.eventsAt = (time.Time{}); len(configs) == 0 && !replica.Any(gatewayapi.Classes) && s.view == nil {
+	s.eventsAt = time.Time{} // s.events sets it again
+	if len(configs) == 0 && !replica.Any(gatewayapi.Classes) && s.view == nil {
 		return nil
 	}
 	s.view = buildView(replica, configs, s.ingresses, s.view)
 	changes := slices.Concat(configChanges(configs, s.view.result.Configs), s.statusChanges(now), s.events(now))
 	if len(changes) == 0 && len(s.view.result.Classes) == 0 {
+		// Troupe has no GatewayClass and nothing to clean up, so become idle.
 		s.view, s.upToDate, s.reported = nil, nil, nil
 	}
 	return changes
@@ -171,7 +173,8 @@ func (s *state) events(now time.Time) (changes []command.Change) {
 				}
 				continue
 			}
-			if reported[e] = true; s.reported[e] {
+			reported[e] = true
+			if s.reported[e] {
 				continue
 			}
 			// An event that exists is not repeated by each new leader.

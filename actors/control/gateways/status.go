@@ -21,7 +21,7 @@ import (
 // maxParents is how many parents the CRDs allow in a route's status.
 const maxParents = 32
 
-// settledStatus is a record that has been found to have the wanted status.
+// settledStatus is a stored version of an object that has been found to have the wanted status.
 type settledStatus struct {
 	record *journal.Record
 	wanted any
@@ -32,7 +32,8 @@ type settledStatus struct {
 func (s *state) statusChanges(now time.Time) (changes []command.Change) {
 	settled := make(map[api.Key]settledStatus, len(s.upToDate))
 	for _, o := range s.view.objects {
-		key, wanted := o.record.Key, s.view.desiredStatus(o)
+		key := o.record.Key
+		wanted := s.view.desiredStatus(o)
 		if wanted == nil {
 			continue
 		}
@@ -59,7 +60,8 @@ func (v *view) desiredStatus(o *object) any {
 	if o.err != nil {
 		return nil
 	}
-	switch key := o.record.Key; decoded := o.decoded.(type) {
+	key := o.record.Key
+	switch decoded := o.decoded.(type) {
 	case *gatewayapi.Class:
 		if conditions, ours := v.result.Classes[key]; ours {
 			return conditions
@@ -94,7 +96,8 @@ func orphanStatus(g *gatewayapi.Gateway) (s gateway.GatewayStatus) {
 
 // mergeStatus returns the object's status with Troupe's part replaced by wanted.
 func mergeStatus(o *api.Custom, wanted any, now time.Time) any {
-	stored, stamp := o.Object["status"], stamper{o.GetGeneration(), metav1.NewTime(now)}
+	stored := o.Object["status"]
+	stamp := stamper{o.GetGeneration(), metav1.NewTime(now)}
 	switch wanted := wanted.(type) {
 	case []metav1.Condition: // of a GatewayClass
 		type feature struct {
@@ -104,14 +107,16 @@ func mergeStatus(o *api.Custom, wanted any, now time.Time) any {
 			Conditions []metav1.Condition `json:"conditions"`
 			Features   []feature          `json:"supportedFeatures"`
 		}](stored)
-		status.Conditions, status.Features = stamp.merge(status.Conditions, wanted), nil
+		status.Conditions = stamp.merge(status.Conditions, wanted)
+		status.Features = nil
 		for _, name := range gateway.Features {
 			status.Features = append(status.Features, feature{name})
 		}
 		return convert[map[string]any](status)
 	case gateway.GatewayStatus:
 		current := convert[gateway.GatewayStatus](stored)
-		wanted.Conditions, wanted.Listeners = stamp.merge(current.Conditions, wanted.Conditions), slices.Clone(wanted.Listeners)
+		wanted.Conditions = stamp.merge(current.Conditions, wanted.Conditions)
+		wanted.Listeners = slices.Clone(wanted.Listeners)
 		for i, l := range wanted.Listeners {
 			var before []metav1.Condition
 			if k := slices.IndexFunc(current.Listeners, func(old gateway.ListenerStatus) bool { return old.Name == l.Name }); k >= 0 {
@@ -129,8 +134,10 @@ func mergeStatus(o *api.Custom, wanted any, now time.Time) any {
 func mergeParents(stored any, wanted []gateway.ParentStatus, stamp stamper) any {
 	status, _ := stored.(map[string]any)
 	entries, _ := status["parents"].([]any)
-	parents, rest := []any{}, slices.Clone(wanted)
+	parents := []any{}
+	rest := slices.Clone(wanted) // the entries that are not in parents yet
 	add := func(p gateway.ParentStatus, before []metav1.Condition) {
+		// PartiallyInvalid is absent when it does not apply, and merge would keep the stored one.
 		if meta.FindStatusCondition(p.Conditions, gateway.PartiallyInvalid) == nil {
 			meta.RemoveStatusCondition(&before, gateway.PartiallyInvalid)
 		}

@@ -114,15 +114,19 @@ func buildView(replica *journal.State, configs []*corev1.ConfigMap, ingresses *i
 
 // ingressesByDomain returns, for each domain, the oldest Ingress of each namespace that has a host below it.
 func ingressesByDomain(index *ingressapi.Index) map[string][]api.Key {
-	byDomain, listed := map[string][]api.Key{}, map[[2]string]bool{}
+	type namespacedDomain struct{ domain, namespace string }
+	byDomain := map[string][]api.Key{}
+	listed := map[namespacedDomain]bool{}
 	for _, ing := range index.Served() {
 		for _, host := range ingressapi.Hosts(ing) {
 			if !index.Allows(ing, host) {
 				continue
 			}
+			// Visit each parent domain: for a.b.c, first b.c and then c.
 			for _, domain, more := strings.Cut(host, "."); more; _, domain, more = strings.Cut(domain, ".") {
-				if pair := [2]string{domain, ing.Namespace}; !listed[pair] {
-					byDomain[domain], listed[pair] = append(byDomain[domain], ingressapi.KeyOf(ing)), true
+				if pair := (namespacedDomain{domain, ing.Namespace}); !listed[pair] {
+					byDomain[domain] = append(byDomain[domain], ingressapi.KeyOf(ing))
+					listed[pair] = true
 				}
 			}
 		}
@@ -141,7 +145,9 @@ func decodeAll[Spec any](v, previous *view, replica *journal.State, resources ..
 				o = &object{record: r, created: stored.GetCreationTimestamp().Time}
 				o.decoded, o.err = gatewayapi.Decode[Spec](r.Key, data)
 			}
-			if v.objects, v.byKey[r.Key] = append(v.objects, o), o; o.err == nil {
+			v.objects = append(v.objects, o)
+			v.byKey[r.Key] = o
+			if o.err == nil {
 				all = append(all, o.decoded.(*gatewayapi.Object[Spec]))
 			}
 		}
@@ -157,8 +163,10 @@ func floatingAddressLookup(table floating.Table) func(api.Key, string) gateway.A
 	}
 	return func(key api.Key, requested string) (out gateway.Allocation) {
 		for _, r := range table.Pool.GatewayRequests(key, requested) {
-			switch a := table.For(r); {
-			case !r.Accepts(a.Address) && (r.Family == clusternet.IPv4 || r.Address != ""):
+			a := table.For(r)
+			required := r.Family == clusternet.IPv4 || r.Address != "" // IPv6 is optional unless a specific address is requested
+			switch {
+			case !r.Accepts(a.Address) && required:
 				return gateway.Allocation{Problem: table.Problem(r).Message}
 			case r.Family == clusternet.IPv4:
 				out.Address, out.Node = a.Address, a.Node

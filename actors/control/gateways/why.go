@@ -27,24 +27,26 @@ func (s *state) Explain(about api.Key, _ time.Time) *messages.Reason {
 	if o == nil {
 		return nil
 	}
-	if r := reconcile.Leaving(replica, reconcile.Object(o.record)); r != nil {
+	if r := reconcile.Leaving(replica, reconcile.Object(o.record)); r != nil { // finalizers or dependents block its deletion
 		return r
 	}
 	if o.err != nil {
 		return why.Stuck("InvalidSpec", "is ignored because it does not follow the Gateway API schema: %v", phrase.Plain(o.err))
 	}
 	var stuck, pending []phrase.Text
-	var code string
+	var code string // of the first problem in stuck
 	for _, c := range v.result.Problems[about] {
 		if c.Reason == gateway.Pending {
 			pending = append(pending, c.Message)
 		} else {
-			stuck, code = append(stuck, c.Message), cmp.Or(code, c.Reason)
+			stuck = append(stuck, c.Message)
+			code = cmp.Or(code, c.Reason)
 		}
 	}
 	certificates := v.awaitedCertificates(replica, o)
 	if len(stuck) > 0 {
-		return why.For(why.Stuck(why.Code(code), "has a problem: %s", phrase.Join(stuck[:min(len(stuck), reconcile.Named)], "; ")), certificates...)
+		listed := stuck[:min(len(stuck), reconcile.Named)] // Named is the most items that an explanation lists
+		return why.For(why.Stuck(why.Code(code), "has a problem: %s", phrase.Join(listed, "; ")), certificates...)
 	}
 	if len(pending) > 0 {
 		return why.Waiting("ProxyPending", "is not served yet: %s", pending[0])
@@ -75,7 +77,7 @@ func (v *view) explainGateway(g *gatewayapi.Gateway) *messages.Reason {
 		return why.Done("belongs to the controller of the GatewayClass %s", g.Spec.GatewayClassName)
 	case len(status.Addresses) == 1:
 		return why.Done("is served at %s", status.Addresses[0].Value)
-	case len(status.Addresses) == 2 && v.result.Configs[g.Key].Summary.Address6.IsValid():
+	case len(status.Addresses) == 2 && v.result.Configs[g.Key].Summary.Address6.IsValid(): // a floating address in each IP family
 		return why.Done("is served at %s and %s", status.Addresses[0].Value, status.Addresses[1].Value)
 	}
 	return why.Done("is served at the nodes' addresses")
@@ -101,7 +103,9 @@ func (s *state) explainRoute(v *view, r *gatewayapi.Route) *messages.Reason {
 	}
 	status, ours := v.result.Routes[r.Key]
 	for _, service := range status.Services {
-		if svc, ok := reconcile.Lookup(s.hub)(service).(*corev1.Service); (!ok || !sleep.WakesOnConnection(svc)) && !s.hasReadyEndpoint(service) {
+		svc, exists := reconcile.Lookup(s.hub)(service).(*corev1.Service)
+		wakesOnDemand := exists && sleep.WakesOnConnection(svc) // scaled to zero, so it needs no endpoint
+		if !wakesOnDemand && !s.hasReadyEndpoint(service) {
 			causes = append(causes, why.Object(service))
 		}
 	}

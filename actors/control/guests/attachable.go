@@ -18,7 +18,7 @@ import (
 // that they stay encoded.
 type attachablePods struct {
 	coreinformers.PodInformer
-	hub *journal.Hub
+	hub *journal.Hub // this node's replica of the cluster state
 }
 
 // Lister implements [coreinformers.PodInformer].
@@ -53,6 +53,8 @@ var iqnPrefixes = []string{"iqn", "eui", "naa"}
 
 // mayAttach reports, without decoding a pod, whether it has a PVC or might have an inline iSCSI volume.
 func mayAttach(r *journal.Record) bool {
+	// A stored pod has an index term for each of its PVCs. With an empty name, Claiming returns their common
+	// prefix. Mentions searches the pod's encoded bytes.
 	pvcIndexPrefix := api.Claiming(api.Key{Namespace: r.Key.Namespace})
 	return slices.ContainsFunc(r.Index, func(term string) bool { return strings.HasPrefix(term, pvcIndexPrefix) }) ||
 		slices.ContainsFunc(iqnPrefixes, r.Mentions)

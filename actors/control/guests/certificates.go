@@ -17,7 +17,8 @@ import (
 
 const csrResource = "certificatesigningrequests.certificates.k8s.io"
 
-// certificates lists the guests that handle CertificateSigningRequests.
+// certificates lists the guests (embedded Kubernetes controllers) that handle CertificateSigningRequests.
+// The number passed to each Run is the controller's worker count.
 var certificates = []Guest{
 	{
 		Name: "approver", Why: "approves kubelet certificate signing requests that qualify for automatic approval", Kinds: []string{csrResource},
@@ -57,6 +58,7 @@ func newSigner(ctx context.Context, h Host) (func(context.Context), error) {
 	if err != nil {
 		return nil, err
 	}
+	// Kubernetes' signer reads its certificate and key only from files. One in-memory file holds both.
 	ca, err := memfile.New(caPEM)
 	if err != nil {
 		return nil, err

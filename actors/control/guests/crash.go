@@ -43,6 +43,7 @@ func (inst *instance) register() (unregister func()) {
 	}
 }
 
+// The handler is installed when the package is initialized. The result exists only to allow this declaration.
 var _ = installPanicHandler()
 
 // installPanicHandler makes a guest's panic fail only that guest instead of the process. Other panics
@@ -58,7 +59,7 @@ func installPanicHandler() bool {
 		}
 		panic(reason)
 	}}
-	utilruntime.ReallyCrash = false
+	utilruntime.ReallyCrash = false // the handler above decides whether to panic again
 	return true
 }
 
@@ -69,7 +70,7 @@ func notifyGuests(p *mailbox.Panic) (found bool) {
 	instances.Lock()
 	defer instances.Unlock()
 	for pkg := range instances.knownPackages {
-		if strings.Contains(stack, "\n"+pkg+".") {
+		if strings.Contains(stack, "\n"+pkg+".") { // a stack frame's line starts with "importpath.Function"
 			found = true
 			for _, inst := range instances.running {
 				if inst.pkg == pkg {

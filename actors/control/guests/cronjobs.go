@@ -49,7 +49,7 @@ func (l pastCronJobsIn) Get(name string) (*batchv1.CronJob, error) {
 	cron = cron.DeepCopy()
 	for _, t := range []*metav1.Time{&cron.CreationTimestamp, cron.Status.LastScheduleTime, cron.Status.LastSuccessfulTime} {
 		if l.isFuture(t) {
-			t.Time = l.started.Round(0)
+			t.Time = l.started.Round(0) // Round(0) strips the monotonic reading, which API timestamps lack
 		}
 	}
 	return cron, nil

@@ -23,9 +23,9 @@ import (
 type guest struct {
 	*Guest
 	config   Config
-	work     mailbox.Work
+	work     mailbox.Work // the clock, timers and background calls, whose results arrive as messages
 	restarts *restartState
-	instance *instance
+	instance *instance // identifies the current run, so that panics of an earlier one are ignored
 }
 
 // restartState is the back-off state, which survives restarts of the actor.
@@ -143,13 +143,15 @@ var errEnded = errors.New("the controller exited unexpectedly")
 
 // run runs the controller and returns after it and its informers have stopped.
 func (g *guest) run(ctx context.Context, inst *instance, queue queues.Meter) error {
-	defer inst.register()()
+	unregister := inst.register()
+	defer unregister()
 	host := Host{Hub: g.config.Hub, Informers: informers.New(g.config.Hub), Config: g.config.Client(ctx, g.Account), CA: g.config.CA, Now: g.work.Now}
 	var err error
 	if host.Client, err = kubernetes.NewForConfig(host.Config); err != nil {
 		return fmt.Errorf("create the client of embedded controller %s: %w", g.Name, err)
 	}
 	var run func(context.Context)
+	// The work queues that g.New creates report to queue.
 	queues.Of(queue, func() { run, err = g.New(ctx, host) })
 	if err != nil {
 		return fmt.Errorf("create embedded controller %s: %w", g.Name, err)

@@ -63,8 +63,8 @@ type Host struct {
 
 // Config holds the dependencies of the guests' supervisor.
 type Config struct {
-	Kernel mailbox.Kernel
-	Hub    *journal.Hub
+	Kernel mailbox.Kernel // provides the clock, timers and background calls
+	Hub    *journal.Hub   // this node's replica of the cluster state
 	Guests []Guest
 	// Client returns the API client configuration for a ServiceAccount in kube-system. Its requests are rejected
 	// once life is done or the leadership term ends.
@@ -82,7 +82,8 @@ func New(c Config) actor.Producer {
 		f := &family{config: c, work: c.Kernel.New(), running: map[string]*actor.PID{}}
 		var kinds []string
 		for _, g := range c.Guests {
-			kinds = append(append(kinds, g.Kinds...), g.Looks...)
+			kinds = append(kinds, g.Kinds...)
+			kinds = append(kinds, g.Looks...)
 		}
 		f.changes = follow.Changes[journal.Changed]{What: "the objects of embedded controllers", Apply: f.applyChanges, Begin: func(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
 			return follow.Hub(c.Hub, wake, kinds...), f.relist
@@ -186,10 +187,12 @@ func (f *family) syncGuests(ctx actor.Context) {
 // applyChanges starts the guests that new objects need, and schedules a check for idle guests after a
 // deletion.
 func (f *family) applyChanges(ctx actor.Context, changes []journal.Changed) {
-	created, gone := map[string]bool{}, false
+	created := map[string]bool{}
+	gone := false
 	for _, c := range changes {
 		f.track(cmp.Or(c.New, c.Old).Key, c.New)
-		if gone = gone || c.New == nil; c.Old == nil && c.New != nil {
+		gone = gone || c.New == nil
+		if c.Old == nil && c.New != nil {
 			created[c.New.Key.Resource] = true
 		}
 	}

@@ -86,9 +86,12 @@ func (t *timedJobs) adjust(job *batchv1.Job, err error) (*batchv1.Job, error) {
 	switch since, finished := limitStart(job); {
 	case since.IsZero():
 	case finished && ttl != nil:
-		since.Time = t.countdown(job, since).Start(time.Duration(*ttl) * time.Second)
+		since.Time = t.countdown(job, since).Start(time.Duration(*ttl) * time.Second) // since points into the copied Job
 	case !finished && deadline != nil:
-		start, now := t.countdown(job, since).Start(time.Duration(*deadline)*time.Second), t.now()
+		// The start time is in the status, which is written back, so extend the deadline instead: by the time
+		// that has passed on the wall clock but not on the countdown. Round(0) strips any monotonic reading.
+		start := t.countdown(job, since).Start(time.Duration(*deadline) * time.Second)
+		now := t.now()
 		uncounted := now.Sub(since.Round(0)) - now.Sub(start)
 		*deadline += int64(uncounted.Round(time.Second) / time.Second)
 	}

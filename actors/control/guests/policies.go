@@ -20,7 +20,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/informers"
 )
 
-// policies lists the guests for disruption budgets, Job TTLs, quotas and admission policies.
+// policies lists the guests (embedded Kubernetes controllers) for disruption budgets, Job TTLs, quotas and
+// admission policies. The number passed to each Run is the controller's worker count.
 var policies = []Guest{
 	{
 		Name: "disruption", Why: "computes the disruptions that each PodDisruptionBudget allows", Kinds: []string{"poddisruptionbudgets.policy"},
@@ -31,8 +32,9 @@ var policies = []Guest{
 				return nil, err
 			}
 			core, apps := h.Informers.Core().V1(), h.Informers.Apps().V1()
-			return scales.withRediscovery(disruption.NewDisruptionController(ctx, informers.ByLabels(h.Hub, core.Pods()), h.Informers.Policy().V1().PodDisruptionBudgets(), core.ReplicationControllers(),
-				apps.ReplicaSets(), apps.Deployments(), apps.StatefulSets(), h.Client, scales.mapper, scales, scales.discovery).Run), nil
+			c := disruption.NewDisruptionController(ctx, informers.ByLabels(h.Hub, core.Pods()), h.Informers.Policy().V1().PodDisruptionBudgets(), core.ReplicationControllers(),
+				apps.ReplicaSets(), apps.Deployments(), apps.StatefulSets(), h.Client, scales.mapper, scales, scales.discovery)
+			return scales.withRediscovery(c.Run), nil
 		},
 	},
 	{

@@ -52,7 +52,8 @@ func newAutoscaler(ctx context.Context, h Host) (func(context.Context), error) {
 	return scales.withRediscovery(func(ctx context.Context) {
 		var wg sync.WaitGroup
 		wg.Go(func() { custom_metrics.PeriodicallyInvalidate(versions, time.Minute, ctx.Done()) })
-		c.Run(ctx, 5)
+		const workers = 5
+		c.Run(ctx, workers)
 		wg.Wait()
 	}), nil
 }

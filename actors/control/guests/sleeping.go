@@ -17,7 +17,7 @@ import (
 // delete the PVCs of a StatefulSet whose retention policy is whenScaled: Delete.
 type awakeSets struct {
 	appsinformers.StatefulSetInformer
-	hub *journal.Hub
+	hub *journal.Hub // this node's replica of the cluster state
 }
 
 // Lister implements [appsinformers.StatefulSetInformer].

@@ -73,11 +73,21 @@ var storage = []Guest{
 		Name: "attachdetach", Why: "attaches and detaches CSI volumes", Kinds: []string{api.CSINodes, api.Attachments},
 		Account: "attachdetach-controller", Package: controllers + "volume/attachdetach",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
-			core, storageV1, timers := h.Informers.Core().V1(), h.Informers.Storage().V1(), attachdetach.DefaultTimerConfig
+			core := h.Informers.Core().V1()
+			storageV1 := h.Informers.Storage().V1()
+			timers := attachdetach.DefaultTimerConfig
 			// A node announces volume support only when its first pod has a volume, so only polling finds that pod.
-			timers.DesiredStateOfWorldPopulatorLoopSleepPeriod, timers.DesiredStateOfWorldPopulatorListPodsRetryDuration = 15*time.Second, time.Second
+			timers.DesiredStateOfWorldPopulatorLoopSleepPeriod = 15 * time.Second
+			timers.DesiredStateOfWorldPopulatorListPodsRetryDuration = time.Second
+			const (
+				disableReconciliationSync   = false
+				reconcilerSyncPeriod        = time.Minute
+				disableForceDetachOnTimeout = false
+			)
 			c, err := attachdetach.NewAttachDetachController(ctx, h.Client, attachablePods{core.Pods(), h.Hub}, core.Nodes(), core.PersistentVolumeClaims(), core.PersistentVolumes(),
-				storageV1.CSINodes(), storageV1.CSIDrivers(), storageV1.VolumeAttachments(), append(csi.ProbeVolumePlugins(), iscsi.ProbeVolumePlugins()...), nil, false, time.Minute, false, timers)
+				storageV1.CSINodes(), storageV1.CSIDrivers(), storageV1.VolumeAttachments(), append(csi.ProbeVolumePlugins(), iscsi.ProbeVolumePlugins()...),
+				nil, // no prober for FlexVolume plugins
+				disableReconciliationSync, reconcilerSyncPeriod, disableForceDetachOnTimeout, timers)
 			return func(ctx context.Context) { c.Run(ctx) }, err
 		},
 	},

@@ -43,7 +43,8 @@ var workloads = []Guest{
 		Name: "cronjob", Why: "creates Jobs on the schedule of each CronJob", Kinds: []string{"cronjobs.batch"},
 		Account: "cronjob-controller", Package: controllers + "cronjob", Scheduled: true,
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
-			batch, clock := h.Informers.Batch().V1(), cronClock{h.Now, h.Now()}
+			batch := h.Informers.Batch().V1()
+			clock := cronClock{now: h.Now, started: h.Now()}
 			c, err := cronjob.NewControllerV2(ctx, pastJobs{batch.Jobs(), clock}, pastCronJobs{batch.CronJobs(), clock}, h.Client)
 			return func(ctx context.Context) { c.Run(ctx, 5) }, err
 		},

@@ -70,8 +70,10 @@ func newTokens(ctx context.Context, h Host) (func(context.Context), error) {
 	return func(ctx context.Context) {
 		h.Informers.WaitForCacheSync(ctx.Done())
 		var running sync.WaitGroup
-		running.Go(func() { c.Run(ctx, 2) })
-		_ = wait.PollUntilContextCancel(ctx, clearRetry, true, func(ctx context.Context) (bool, error) { // ends only with ctx
+		const workers = 2
+		running.Go(func() { c.Run(ctx, workers) })
+		// Try immediately, and then until all retired tokens are cleared. The only possible error is that of ctx.
+		_ = wait.PollUntilContextCancel(ctx, clearRetry, true, func(ctx context.Context) (bool, error) {
 			return clearRetiredTokens(ctx, h, trusted), nil
 		})
 		running.Wait()
@@ -119,8 +121,13 @@ func signingKeyID(s *corev1.Secret) string {
 		AccountUID string `json:"kubernetes.io/serviceaccount/service-account.uid"`
 	}
 	token, err := jwt.ParseSigned(string(s.Data[corev1.ServiceAccountTokenKey]))
-	if err != nil || len(token.Headers) != 1 || token.UnsafeClaimsWithoutVerification(&claims) != nil ||
-		claims.AccountUID == "" || claims.AccountUID != s.Annotations[corev1.ServiceAccountUIDKey] {
+	if err != nil || len(token.Headers) != 1 {
+		return ""
+	}
+	if err := token.UnsafeClaimsWithoutVerification(&claims); err != nil {
+		return ""
+	}
+	if claims.AccountUID == "" || claims.AccountUID != s.Annotations[corev1.ServiceAccountUIDKey] {
 		return ""
 	}
 	return token.Headers[0].KeyID

@@ -28,7 +28,7 @@ func (f *family) Why(about api.Key) *messages.Reason {
 	if object == nil {
 		return nil
 	}
-	if r := reconcile.Leaving(snapshot, object); r != nil {
+	if r := reconcile.Leaving(snapshot, object); r != nil { // finalizers or dependents block its deletion
 		return r
 	}
 	switch o := object.(type) {
@@ -108,7 +108,8 @@ func explainCronJob(o *batchv1.CronJob, now time.Time) *messages.Reason {
 	return r
 }
 
-// explainWorkload reports the rollout status of a StatefulSet or DaemonSet.
+// explainWorkload reports the rollout status of a StatefulSet or DaemonSet. unseen means that its controller
+// has not observed its latest generation.
 func explainWorkload(snapshot *journal.State, o api.Object, wanted, updated int, unseen bool) *messages.Reason {
 	pods := reconcile.NonTerminalPods(snapshot, api.OwnedBy(o.GetUID()))
 	ready, since, unreadyPods := reconcile.Unready(pods)

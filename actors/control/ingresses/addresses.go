@@ -44,8 +44,8 @@ func (s *state) addresses(nodes nodeSummary) (all []networkingv1.IngressLoadBala
 func summarizeNodes(hub *journal.Hub) nodeSummary {
 	summary := nodeSummary{ownAddresses: map[string]bool{}}
 	nodesByConflict := map[string][]string{} // nodes, by what uses which port
-	conflicts := map[string]phrase.Text{}
-	failures := map[string][]string{}
+	conflicts := map[string]phrase.Text{}    // the message for each key of nodesByConflict
+	failures := map[string][]string{}        // nodes, by the error of their proxy
 	for _, n := range reconcile.Objects[*corev1.Node](hub.List("nodes", "")) {
 		status := ingressapi.NodeStatusOf(n).ForIngresses()
 		for _, a := range n.Status.Addresses {
@@ -58,7 +58,9 @@ func summarizeNodes(hub *journal.Hub) nodeSummary {
 			continue
 		}
 		if len(status.Ports) > 0 {
-			if summary.serving++; clusternet.OfNode(n).CNI && !clusternet.OfNode(n).NoNetworkPolicies && !ingressnet.ProxyAddress(n).IsValid() {
+			summary.serving++
+			network := clusternet.OfNode(n)
+			if network.CNI && !network.NoNetworkPolicies && !ingressnet.ProxyAddress(n).IsValid() {
 				summary.unselectable = append(summary.unselectable, n.Name)
 			}
 			summary.addresses = append(summary.addresses, ingressapi.PublicAddresses(n)...)
@@ -67,7 +69,8 @@ func summarizeNodes(hub *journal.Hub) nodeSummary {
 			text := phrase.Format("port %d is not served because %s uses it", port, ingressapi.PortHolder(holder))
 			conflict := text.String()
 			conflicts[conflict] = text
-			nodesByConflict[conflict], summary.hasPortConflict = append(nodesByConflict[conflict], n.Name), true
+			nodesByConflict[conflict] = append(nodesByConflict[conflict], n.Name)
+			summary.hasPortConflict = true
 		}
 		if status.Error != "" {
 			failures[status.Error] = append(failures[status.Error], n.Name)

@@ -24,7 +24,8 @@ func (summary *nodeSummary) useFloatingAddress(t floating.Table) {
 	if problem.Reason != "" {
 		text := phrase.Format("it has no IPv6 address, because there is %s", problem.Message)
 		if len(addresses) == 0 {
-			text, addresses = phrase.Format("it uses the nodes' addresses, because there is %s", problem.Message), summary.addresses
+			text = phrase.Format("it uses the nodes' addresses, because there is %s", problem.Message)
+			addresses = summary.addresses
 		}
 		summary.problems = append(summary.problems, ingress.Problem{Reason: problem.Reason, Message: text})
 	}

@@ -42,6 +42,7 @@ func (c Controller) Route(change journal.Changed) (keys []api.Key) {
 			return nil
 		}
 	}
+	// Any other change can affect every Ingress.
 	for _, r := range c.hub.List(ingressapi.Ingresses, "") {
 		keys = append(keys, r.Key)
 	}
@@ -83,8 +84,12 @@ func (c Controller) competingIngresses(change journal.Changed) (keys []api.Key) 
 				}
 			}
 			for _, host := range index.Affected(changed) {
-				if owner := index.Owner(host); owner != nil && ingressapi.CompareAge(changed, owner) <= 0 &&
-					(owner.Namespace != changed.Namespace || index.Contested(host, changed.Namespace)) {
+				// A host belongs to the namespace of its oldest Ingress, so a newer one cannot change the owner.
+				owner := index.Owner(host)
+				if owner == nil || ingressapi.CompareAge(changed, owner) > 0 {
+					continue
+				}
+				if owner.Namespace != changed.Namespace || index.Contested(host, changed.Namespace) {
 					for _, other := range index.Claimants(host) {
 						keys = append(keys, ingressapi.KeyOf(other))
 					}

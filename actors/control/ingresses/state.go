@@ -31,8 +31,8 @@ const (
 
 // Controller holds what the actors of all Ingresses share.
 type Controller struct {
-	hub     *journal.Hub
-	tracker *ingressindex.Tracker
+	hub     *journal.Hub          // this node's replica of the cluster state
+	tracker *ingressindex.Tracker // indexes the Ingresses by host, path and referenced object
 }
 
 // NewController returns the controller of the Ingresses in hub.
@@ -54,7 +54,7 @@ type state struct {
 // assessment is the current situation of an Ingress.
 type assessment struct {
 	ing      *networkingv1.Ingress
-	served   bool
+	served   bool                // by the built-in ingress
 	classes  ingressapi.ClassSet // a copy, and only if the Ingress is not served
 	nodes    nodeSummary
 	problems []ingress.Problem
@@ -67,7 +67,8 @@ func (s *state) assess() (a assessment, ok bool) {
 		return a, false
 	}
 	s.tracker.Read(func(state *journal.State, index *ingressapi.Index) {
-		if a.served = index.Serves(a.ing); a.served {
+		a.served = index.Serves(a.ing)
+		if a.served {
 			a.problems = ingress.Problems(a.ing, index, lookup, ingressindex.List(state))
 		} else {
 			a.classes = maps.Clone(index.Classes())
@@ -115,7 +116,8 @@ func (s *state) status(assessed assessment) []command.Change {
 		want.Ingress = s.addresses(assessed.nodes)
 	}
 	if equality.Semantic.DeepEqual(current, want) {
-		if s.published = nil; assessed.served {
+		s.published = nil
+		if assessed.served {
 			s.published = &want
 		}
 		return nil
@@ -130,6 +132,7 @@ func (s *state) status(assessed assessment) []command.Change {
 
 // Answered implements [reconcile.Reviewer].
 func (s *state) Answered(done []command.Change, results []command.Result, err error) {
+	// Decide puts the status write first, if there is one.
 	if err != nil || len(done) == 0 || results[0].Err != nil {
 		return
 	}

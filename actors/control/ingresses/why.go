@@ -28,17 +28,18 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	if !ok {
 		return nil
 	}
-	if r := reconcile.Leaving(s.hub.Snapshot(), assessed.ing); r != nil {
+	if r := reconcile.Leaving(s.hub.Snapshot(), assessed.ing); r != nil { // finalizers or dependents block its deletion
 		return r
 	}
 	if !assessed.served {
 		return explainUnserved(assessed, now)
 	}
 	var blocking, ignored []phrase.Text
-	var code string
+	var code string // of the first blocking problem
 	for _, p := range assessed.problems {
 		if p.Blocks {
-			blocking, code = append(blocking, p.Message), cmp.Or(code, p.Reason)
+			blocking = append(blocking, p.Message)
+			code = cmp.Or(code, p.Reason)
 		} else {
 			ignored = append(ignored, p.Message)
 		}

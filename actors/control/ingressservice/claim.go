@@ -27,7 +27,8 @@ const (
 // port enters the claim, so neither a new object nor an edit of an old one can take a port later.
 func (s *state) nextClaim(replica *journal.State, nodes []*corev1.Node, stored ingressnet.Claim, ports []uint16, now time.Time) ingressnet.Claim {
 	desired := ingressnet.Claim{Ports: ports, Exceptions: map[ingressnet.Exception]bool{}}
-	if added := slices.DeleteFunc(slices.Clone(ports), func(port uint16) bool { return slices.Contains(stored.Ports, port) }); len(added) > 0 {
+	added := slices.DeleteFunc(slices.Clone(ports), func(port uint16) bool { return slices.Contains(stored.Ports, port) })
+	if len(added) > 0 {
 		desired.Exceptions = currentUsers(replica, nodes, added)
 	}
 	unusedSince := map[ingressnet.Exception]time.Time{}
@@ -35,11 +36,13 @@ func (s *state) nextClaim(replica *journal.State, nodes []*corev1.Node, stored i
 		if !isRequested(replica, e) {
 			unusedSince[e] = cmp.Or(s.unusedSince[e], now)
 		}
-		if slices.Contains(ports, e.Port) && now.Sub(cmp.Or(unusedSince[e], now)) < exceptionGrace {
+		unusedFor := now.Sub(cmp.Or(unusedSince[e], now)) // 0 while the port is requested
+		if slices.Contains(ports, e.Port) && unusedFor < exceptionGrace {
 			desired.Exceptions[e] = true
 		}
 	}
-	if s.unusedSince = unusedSince; len(desired.Exceptions) > 0 {
+	s.unusedSince = unusedSince
+	if len(desired.Exceptions) > 0 {
 		s.checkAt = now.Add(checkEvery)
 	}
 	return desired
@@ -84,6 +87,10 @@ func currentUsers(replica *journal.State, nodes []*corev1.Node, ports []uint16) 
 
 // isRequested reports whether an object in the exception's namespace asks for its port.
 func isRequested(replica *journal.State, e ingressnet.Exception) bool {
-	return slices.ContainsFunc(reconcile.Objects[*corev1.Service](replica.List("services", e.Namespace)), func(svc *corev1.Service) bool { return ingressnet.Exposes(svc, e.Port) }) ||
-		slices.ContainsFunc(reconcile.Objects[*corev1.Pod](replica.List("pods", e.Namespace)), func(pod *corev1.Pod) bool { return slices.Contains(ingressnet.HostPorts(pod), e.Port) })
+	services := reconcile.Objects[*corev1.Service](replica.List("services", e.Namespace))
+	if slices.ContainsFunc(services, func(svc *corev1.Service) bool { return ingressnet.Exposes(svc, e.Port) }) {
+		return true
+	}
+	pods := reconcile.Objects[*corev1.Pod](replica.List("pods", e.Namespace))
+	return slices.ContainsFunc(pods, func(pod *corev1.Pod) bool { return slices.Contains(ingressnet.HostPorts(pod), e.Port) })
 }

@@ -35,7 +35,8 @@ func desiredService(stored *corev1.Service, claim ingressnet.Claim, dualStack bo
 		}
 	}
 	svc.Labels = labels.Merge(svc.Labels, ingressnet.Labels())
-	if delete(svc.Annotations, ingressnet.YieldAnnotation); len(claim.Exceptions) > 0 {
+	delete(svc.Annotations, ingressnet.YieldAnnotation)
+	if len(claim.Exceptions) > 0 {
 		metav1.SetMetaDataAnnotation(&svc.ObjectMeta, ingressnet.YieldAnnotation, claim.Annotation())
 	}
 	svc.Spec = corev1.ServiceSpec{
@@ -46,8 +47,10 @@ func desiredService(stored *corev1.Service, claim ingressnet.Claim, dualStack bo
 	}
 	// After an election, the leader can be a server that has not been restarted with the IPv6 ranges yet.
 	if hasIPv6 := len(svc.Spec.ClusterIPs) > 1; dualStack || hasIPv6 {
-		svc.Spec.IPFamilies, svc.Spec.IPFamilyPolicy = append(svc.Spec.IPFamilies, corev1.IPv6Protocol), new(corev1.IPFamilyPolicyPreferDualStack)
+		svc.Spec.IPFamilies = append(svc.Spec.IPFamilies, corev1.IPv6Protocol)
+		svc.Spec.IPFamilyPolicy = new(corev1.IPFamilyPolicyPreferDualStack)
 		if !hasIPv6 {
+			// The Any constants are placeholders, for which addresses are allocated when the Service is written.
 			svc.Spec.ClusterIP = cmp.Or(svc.Spec.ClusterIP, api.AnyClusterIP)
 			svc.Spec.ClusterIPs = []string{svc.Spec.ClusterIP, api.AnyClusterIP6}
 		}
@@ -107,7 +110,8 @@ func sliceChanges(replica *journal.State, svc *corev1.Service, nodes []*corev1.N
 			desired.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(svc, corev1.SchemeGroupVersion.WithKind("Service"))}
 			desired.Ports = []discoveryv1.EndpointPort{{Name: &port.Name, Protocol: &port.Protocol, Port: &port.Port}}
 			all := endpoints[uint16(port.Port)]
-			if desired.Endpoints = all[:min(len(all), maxEndpoints)]; !exists {
+			desired.Endpoints = all[:min(len(all), maxEndpoints)]
+			if !exists {
 				changes = append(changes, command.Change{Op: command.Create, Key: key, Object: desired})
 			} else if !equality.Semantic.DeepEqual(stored, desired) {
 				changes = append(changes, command.Replace(stored, desired))

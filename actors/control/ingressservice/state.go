@@ -81,7 +81,7 @@ func (s *state) Decide(now time.Time) (d reconcile.Decision) {
 		s.ingresses.Read(func(replica *journal.State, index *ingressapi.Index) {
 			d.Changes = s.reconcile(replica, wantedPorts(replica, index), now)
 		})
-		s.stale = len(d.Changes) > 0
+		s.stale = len(d.Changes) > 0 // check again, in case a change is rejected
 	}
 	if !s.checkAt.IsZero() {
 		d.Again = s.checkAt.Sub(now)
@@ -91,7 +91,8 @@ func (s *state) Decide(now time.Time) (d reconcile.Decision) {
 
 func (s *state) reconcile(replica *journal.State, ports []uint16, now time.Time) []command.Change {
 	stored, exists := reconcile.Lookup(replica)(ingressnet.Service).(*corev1.Service)
-	s.active, s.checkAt = len(ports) > 0, time.Time{}
+	s.active = len(ports) > 0
+	s.checkAt = time.Time{}
 	leaveAlone := exists && (!ingressnet.IsManaged(stored) || stored.DeletionTimestamp != nil)
 	switch {
 	case leaveAlone, !exists && !s.active:
@@ -100,7 +101,8 @@ func (s *state) reconcile(replica *journal.State, ports []uint16, now time.Time)
 		return []command.Change{{Op: command.Delete, Key: ingressnet.Service, UID: stored.UID}}
 	}
 	nodes := reconcile.Objects[*corev1.Node](replica.List("nodes", ""))
-	desired := desiredService(stored, s.nextClaim(replica, nodes, ingressnet.ClaimOf(stored), ports, now), s.dualStack)
+	claim := s.nextClaim(replica, nodes, ingressnet.ClaimOf(stored), ports, now) // the reserved ports and their exceptions
+	desired := desiredService(stored, claim, s.dualStack)
 	switch {
 	case !exists:
 		return []command.Change{{Op: command.Create, Key: ingressnet.Service, Object: desired}}

@@ -29,8 +29,10 @@ func New(hub *journal.Hub, services ...netip.Prefix) func(mailbox.Work) reconcil
 	return func(mailbox.Work) reconcile.Decider { return &bootstrapper{hub: hub, services: services} }
 }
 
+// bootstrapper creates the namespaces, and then the "policy": the default roles, bindings, PriorityClasses and
+// ServiceCIDR.
 type bootstrapper struct {
-	hub              *journal.Hub
+	hub              *journal.Hub // this node's replica of the cluster state
 	services         []netip.Prefix
 	policyReconciled bool // the policy is reconciled once per leadership term, as Kubernetes does at each start
 	writingPolicy    bool // the changes in flight are those of the policy

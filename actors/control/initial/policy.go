@@ -72,7 +72,8 @@ func (w *writes) ensureServiceCIDR(services []netip.Prefix) {
 	if len(o.Spec.CIDRs) == 0 {
 		return
 	}
-	w.create(o).(*networkingv1.ServiceCIDR).Status.Conditions = []metav1.Condition{{
+	created := w.create(o).(*networkingv1.ServiceCIDR) // the object in the queued change, so this edit is written too
+	created.Status.Conditions = []metav1.Condition{{
 		Type: networkingv1.ServiceCIDRConditionReady, Status: metav1.ConditionTrue, Reason: "InUse", Message: "Service cluster IPs are allocated from this range",
 	}}
 }

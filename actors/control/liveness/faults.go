@@ -47,7 +47,9 @@ func (s *state) recordFault(node string, f liveness.Fault, now time.Time) {
 	if tracked.firstBeat.IsZero() {
 		tracked.firstBeat = now
 	}
-	tracked.fault.Fault, tracked.fault.fresh, tracked.lastBeat = f, true, now
+	tracked.fault.Fault = f
+	tracked.fault.fresh = true
+	tracked.lastBeat = now
 }
 
 // respondedLate restarts the timers of the faults that a slow leader causes.
@@ -63,7 +65,9 @@ func (s *state) respondedLate(now time.Time) {
 // deferDoubtfulFaults restarts the timers of faults that must not be acted on. Without a quorum of
 // working disks, a condition would be committed only after the fault has healed.
 func (s *state) deferDoubtfulFaults(leaderStalled bool, now time.Time) {
-	servers, broken, faulty := 0, 0, 0
+	servers := 0 // that are reachable
+	broken := 0  // those of the servers with a disk fault
+	faulty := 0  // nodes with any fault
 	for _, tracked := range s.nodes {
 		if !tracked.unreachableSince.IsZero() {
 			tracked.fault = reportedFault{}
@@ -78,7 +82,8 @@ func (s *state) deferDoubtfulFaults(leaderStalled bool, now time.Time) {
 			}
 		}
 	}
-	recovering := s.manyFaulty && !isMassFailure(faulty, len(s.nodes)) // the others get time to follow
+	// When a mass failure ends, the nodes that are still faulty get time to recover too.
+	recovering := s.manyFaulty && !isMassFailure(faulty, len(s.nodes))
 	s.manyFaulty = isMassFailure(faulty, len(s.nodes))
 	noDiskQuorum := broken > 0 && 2*broken >= servers
 	if leaderStalled || recovering || s.singleNode() || noDiskQuorum {
@@ -88,16 +93,19 @@ func (s *state) deferDoubtfulFaults(leaderStalled bool, now time.Time) {
 	}
 }
 
-// isMassFailure reports whether n failures among all nodes are likely to have a common cause.
+// isMassFailure reports whether n failures among all nodes are likely to have a common cause: there are at
+// least three, and they affect more than a third of the nodes.
 func isMassFailure(n, all int) bool { return n >= 3 && 3*n > all }
 
 // confirmedFault returns a node's fault once it has lasted long enough.
 func (s *state) confirmedFault(tracked *nodeState) (f liveness.Fault, ok bool) {
-	f, lasted := tracked.fault.Fault, tracked.lastSeen.Sub(tracked.fault.since)
+	f = tracked.fault.Fault
+	lasted := tracked.lastSeen.Sub(tracked.fault.since)
 	switch {
 	case f.Reason == liveness.DataDirectoryFailed:
 		return f, lasted >= diskErrorGrace
 	case lasted < tracked.timeouts.Silence, s.manyFaulty && lasted < s.timeouts.Hold:
+		// Wait at least as long as for an unreachable node (Silence), and longer in a mass failure (Hold).
 		return f, false
 	case f.Reason == liveness.DataDirectoryStalled:
 		if limit := stallFailureFactor * tracked.timeouts.NotReady; lasted >= limit {
@@ -117,7 +125,7 @@ func (s *state) markFaulty(n *corev1.Node, tracked *nodeState, lookup func(api.K
 	if !ok || !tracked.fault.fresh {
 		return nil
 	}
-	// A new leader counts a stall from zero, which must not lift the fence.
+	// A new leader counts a stall from zero, which must not turn DataDirectoryFailed back into a mere stall.
 	if marked := liveness.FaultOf(n).Reason; marked == f.Reason || marked == liveness.DataDirectoryFailed && f.OfDisk() {
 		return nil
 	}

@@ -58,14 +58,18 @@ func (s *state) detectIsolation(responding []string, now time.Time) {
 			healthy++
 			continue
 		}
-		if affected = append(affected, tracked); tracked.server {
+		affected = append(affected, tracked)
+		if tracked.server {
 			affectedVoters++
 		}
 	}
 	reachesHalfOfVoters := 2*affectedVoters <= voters
 	singleVoterFault := affectedVoters == 1 && healthy > 0
 	if reachesHalfOfVoters || singleVoterFault {
-		s.isolation, s.regainedLeadership = nil, s.regainedLeadership && now.Sub(s.termStart) < returnWindow
+		s.isolation = nil
+		if now.Sub(s.termStart) >= returnWindow {
+			s.regainedLeadership = false
+		}
 		return
 	}
 	if s.isolation == nil {
@@ -80,14 +84,18 @@ func (s *state) detectIsolation(responding []string, now time.Time) {
 		return
 	}
 	for _, tracked := range affected {
-		tracked.lastSeen, tracked.unreachableSince, tracked.fault.since = now, time.Time{}, now
+		tracked.lastSeen = now
+		tracked.unreachableSince = time.Time{}
+		tracked.fault.since = now
 	}
 }
 
 // postponeTransfer restarts the wait before a transfer. All nodes get time to connect to a new leader.
 func (s *state) postponeTransfer(now time.Time) {
 	if s.isolation != nil {
-		connecting := max(s.termStart.Add(s.grace-s.timeouts.Silence).Sub(now), 0)
+		// The part of s.grace beyond the heartbeat timeout (Silence) is the time that the nodes get to connect.
+		allConnectedAt := s.termStart.Add(s.grace - s.timeouts.Silence)
+		connecting := max(allConnectedAt.Sub(now), 0)
 		s.isolation.transferAt = now.Add(connecting + s.timeouts.Lease/leaseDivisor)
 	}
 }

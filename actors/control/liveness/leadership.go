@@ -50,11 +50,13 @@ func (e *monitor) handOverIfWitness(ctx actor.Context) {
 }
 
 func (e *monitor) transferIfIsolated(ctx actor.Context) {
-	l, now := e.config.Leadership, e.work.Now()
+	l := e.config.Leadership
+	now := e.work.Now()
 	if l == nil {
 		return
 	}
-	if e.state.detectIsolation(l.Responding(), now); !e.state.beginTransfer(now) {
+	e.state.detectIsolation(l.Responding(), now)
+	if !e.state.beginTransfer(now) {
 		return
 	}
 	l.lastTransfer.Store(&now)

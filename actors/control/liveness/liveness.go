@@ -51,6 +51,7 @@ func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		work := c.Kernel.New()
 		e := &monitor{config: c, work: work, writer: writer.New(c.Registry, work), state: newState(c.Patience), position: map[string]int{}}
+		// nodesChanged is called only when the result of summarize changes for a Node.
 		e.changes = follow.Aspect(c.Hub, nodes, summarize, e.nodesChanged)
 		return e
 	}
@@ -134,7 +135,8 @@ func (e *monitor) Receive(ctx actor.Context) {
 
 func (e *monitor) begin(ctx actor.Context) {
 	e.changes.Follow(ctx)
-	e.state.self, e.state.regainedLeadership = e.config.Node, e.config.Leadership.transferredRecently(e.work.Now())
+	e.state.self = e.config.Node
+	e.state.regainedLeadership = e.config.Leadership.transferredRecently(e.work.Now())
 	e.state.begin(e.nodes(), e.work.Now())
 	e.work.After(ctx, e.state.tickInterval, tick{})
 }
@@ -151,7 +153,7 @@ func (e *monitor) nodes() []*corev1.Node {
 func (e *monitor) handleHeartbeat(ctx actor.Context, m liveness.Heartbeat) {
 	e.state.markAlive(m.Node, e.work.Now())
 	e.state.recordFault(m.Node, m.Fault, e.work.Now())
-	from := m.Answer
+	from := m.Answer // where the response goes, if not to the sender
 	if from == nil {
 		from = ctx.Sender()
 	}
@@ -177,7 +179,9 @@ func (e *monitor) handleHeartbeat(ctx actor.Context, m liveness.Heartbeat) {
 
 // verify starts one leadership check for all waiting heartbeats.
 func (e *monitor) verify(ctx actor.Context) {
-	beats, began, verify := e.waiting, e.work.Now(), e.config.Verify
+	beats := e.waiting
+	began := e.work.Now()
+	verify := e.config.Verify
 	e.waiting = nil
 	clear(e.position)
 	e.work.Go(ctx, func(c context.Context) any { return verified{beats, began, verify(c)} })
@@ -186,7 +190,7 @@ func (e *monitor) verify(ctx actor.Context) {
 // respond acknowledges a batch of heartbeats. It grants leases only if the leadership check succeeded.
 func (e *monitor) respond(ctx actor.Context, v verified) {
 	now := e.work.Now()
-	if v.err != nil || now.Sub(v.began) > liveness.Every/2 {
+	if v.err != nil || now.Sub(v.began) > liveness.Every/2 { // liveness.Every is the heartbeat interval
 		e.state.respondedLate(now)
 	}
 	for _, b := range v.beats {

@@ -92,7 +92,9 @@ func newState(p liveness.Patience) *state {
 // begin starts a leadership term. No node is unreachable yet, and every node may just have received a lease
 // from the previous leader.
 func (s *state) begin(nodes []*corev1.Node, now time.Time) {
-	s.begun, s.termStart, s.lastTick = true, now, now
+	s.begun = true
+	s.termStart = now
+	s.lastTick = now
 	s.grace = s.timeouts.Silence + time.Duration(len(nodes)/reconnectsPerSecond)*time.Second
 	s.observeNodes(nodes, now)
 	s.setTickInterval()
@@ -106,18 +108,23 @@ func (s *state) observeNodes(nodes []*corev1.Node, now time.Time) {
 	if !s.begun {
 		return
 	}
-	exists, sites := map[string]bool{}, sitesOf(nodes, s.self)
+	exists := map[string]bool{}
+	sites := sitesOf(nodes, s.self)
 	for _, n := range nodes {
 		exists[n.Name] = true
 		tracked := s.nodes[n.Name]
 		if tracked == nil {
+			// recoveredAt is backdated, so that the first lease needs no cooldown.
 			tracked = &nodeState{lastSeen: now, lastBeat: now, recordedLease: liveness.LongestLease(n), recoveredAt: s.termStart.Add(-leaseCooldown)}
 			tracked.leaseExpiry = now.Add(max(s.timeouts.Lease, tracked.recordedLease))
 			s.nodes[n.Name] = tracked
 		}
 		tracked.journalID = n.Annotations[api.JournalAnnotation]
-		tracked.server, tracked.witness = tracked.journalID != "", witness.Is(n)
-		tracked.timeouts, tracked.timeoutsText, tracked.remote = s.timeouts.For(n), s.timeouts.Describe(n), sites.isRemote(n)
+		tracked.server = tracked.journalID != ""
+		tracked.witness = witness.Is(n)
+		tracked.timeouts = s.timeouts.For(n)
+		tracked.timeoutsText = s.timeouts.Describe(n)
+		tracked.remote = sites.isRemote(n)
 		markedDown := hasUnreachableTaint(n) || liveness.Fenced(n) || n.Annotations[liveness.LeaseEnded] != ""
 		if tracked.markedDown && !markedDown {
 			tracked.recoveredAt = now
@@ -163,7 +170,10 @@ func isUnreachableTaint(t corev1.Taint) bool {
 // markAlive records that a node is alive. It ignores a name that has no Node.
 func (s *state) markAlive(node string, now time.Time) {
 	if m := s.nodes[node]; m != nil {
-		m.lastSeen, m.unreachableSince, m.downBeforeTerm, m.evictionHeld = now, time.Time{}, false, false
+		m.lastSeen = now
+		m.unreachableSince = time.Time{}
+		m.downBeforeTerm = false
+		m.evictionHeld = false
 	}
 }
 
@@ -173,7 +183,9 @@ func (s *state) grantLease(node string, now time.Time) time.Duration {
 	if tracked == nil || !tracked.unreachableSince.IsZero() || tracked.markedDown || now.Sub(tracked.recoveredAt) < leaseCooldown {
 		return 0
 	}
-	lease := min(tracked.timeouts.Lease, max(s.timeouts.Lease, tracked.recordedLease))
+	// A later leader waits only for the cluster's lease or the one recorded in the Node, so grant no more.
+	longestSafe := max(s.timeouts.Lease, tracked.recordedLease)
+	lease := min(tracked.timeouts.Lease, longestSafe)
 	if until := now.Add(lease); until.After(tracked.leaseExpiry) { // a node never shortens a lease that it holds
 		tracked.leaseExpiry = until
 	}
@@ -214,7 +226,7 @@ func (s *state) tick(now time.Time) {
 // holdEvictions suspends evictions when many nodes become unreachable together, because the network or the
 // leader is then the more likely cause. The hold ends when enough nodes are back, or after Patience.Hold.
 func (s *state) holdEvictions(now time.Time) {
-	all, unreachable, together := 0, 0, 0
+	all, unreachable, together := 0, 0, 0 // together counts the nodes that became unreachable recently
 	for _, tracked := range s.nodes {
 		if tracked.downBeforeTerm {
 			continue
@@ -239,13 +251,15 @@ func (s *state) holdEvictions(now time.Time) {
 		s.heldSince = time.Time{}
 		for _, tracked := range s.nodes {
 			if recovered && tracked.evictionHeld && !tracked.markedDown { // most nodes are back: give this one a full timeout to follow
-				tracked.lastSeen, tracked.unreachableSince = now, time.Time{}
+				tracked.lastSeen = now
+				tracked.unreachableSince = time.Time{}
 			}
 			tracked.evictionHeld = false
 		}
 		return
 	}
 	for _, tracked := range s.nodes {
+		// It became unreachable at most Silence before the hold began, or later.
 		failedWithOthers := !tracked.unreachableSince.IsZero() && tracked.unreachableSince.Sub(s.heldSince) >= -s.timeouts.Silence
 		if !tracked.downBeforeTerm && failedWithOthers {
 			tracked.evictionHeld = true
@@ -265,7 +279,8 @@ func (s *state) decide(nodes []*corev1.Node, lookup func(api.Key) api.Object, no
 			if next == nil {
 				next = s.recordTimeouts(n, tracked, now)
 			}
-			changes = append(append(changes, s.reportIsolation(n, lookup, now)...), next...)
+			changes = append(changes, s.reportIsolation(n, lookup, now)...)
+			changes = append(changes, next...)
 		}
 	}
 	return changes
@@ -315,6 +330,7 @@ func (s *state) syncFailureMarks(n *corev1.Node, tracked *nodeState, lookup func
 	case tracked.unreachableSince.IsZero() && !liveness.Fenced(n):
 		delete(updated.Annotations, liveness.LeaseEnded)
 	}
+	// The edits above add or remove entries, so equal lengths mean that nothing has changed.
 	if len(updated.Spec.Taints) == len(n.Spec.Taints) && len(updated.Annotations) == len(n.Annotations) {
 		return nil
 	}
@@ -335,7 +351,10 @@ func setConditionsUnknown(st *corev1.NodeStatus, now time.Time) {
 			continue
 		}
 		if c := &st.Conditions[i]; c.Status != corev1.ConditionUnknown {
-			c.Status, c.Reason, c.Message, c.LastTransitionTime = corev1.ConditionUnknown, "NodeStatusUnknown", "Kubelet stopped posting node status.", stamp
+			c.Status = corev1.ConditionUnknown
+			c.Reason = "NodeStatusUnknown"
+			c.Message = "Kubelet stopped posting node status."
+			c.LastTransitionTime = stamp
 		}
 	}
 }

@@ -62,11 +62,13 @@ func (s *state) recordTimeouts(n *corev1.Node, tracked *nodeState, now time.Time
 		return nil
 	}
 	updated := n.DeepCopy()
-	if delete(updated.Annotations, liveness.OtherSiteAnnotation); tracked.remote {
+	delete(updated.Annotations, liveness.OtherSiteAnnotation)
+	if tracked.remote {
 		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, liveness.OtherSiteAnnotation, "true")
 	}
 	bound := s.leaseBound(n, tracked, s.timeouts.For(updated).Lease, now)
-	if delete(updated.Annotations, liveness.LongestLeaseAnnotation); bound > 0 {
+	delete(updated.Annotations, liveness.LongestLeaseAnnotation)
+	if bound > 0 {
 		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, liveness.LongestLeaseAnnotation, bound.String())
 	}
 	tracked.recordedLease = min(tracked.recordedLease, bound) // either value may be the one that the next leader finds
@@ -82,7 +84,7 @@ func (s *state) leaseBound(n *corev1.Node, tracked *nodeState, lease time.Durati
 	if lease > s.timeouts.Lease {
 		return lease
 	}
-	return 0
+	return 0 // the cluster's own lease covers it, so no annotation is needed
 }
 
 // isHealthy reports whether the node has sent this leader a recent heartbeat without a fault, and

@@ -36,7 +36,9 @@ func (s *state) explainHeartbeats(tracked *nodeState, now time.Time) *messages.R
 		r := why.Stuck("NodeUnreachable", "is unreachable along with many other nodes, which may be a network failure: the eviction of its pods is delayed")
 		return why.Since(r, tracked.lastSeen, s.heldSince.Add(s.timeouts.Hold))
 	}
-	if evictAt := tracked.unreachableSince.Add(confirmDelay + tracked.timeouts.Unreachable); tracked.timeoutsText != "" && now.Before(evictAt) {
+	evictAt := tracked.unreachableSince.Add(confirmDelay + tracked.timeouts.Unreachable)
+	hasOwnTimeouts := tracked.timeoutsText != ""
+	if hasOwnTimeouts && now.Before(evictAt) {
 		return why.Since(why.Stuck("NodeUnreachable", "is unreachable: Services do not use its pods, which are replaced only when its failure timeouts have passed"), tracked.lastSeen, evictAt)
 	}
 	if lease := tracked.leaseExpiry.Add(liveness.Margin); now.Before(lease) {

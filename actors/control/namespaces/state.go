@@ -53,7 +53,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 // state empties one namespace. It lists the contents once, when it first sees the deletion, and then counts
 // incrementally, so a reconcile costs time only for what changed.
 type state struct {
-	hub *journal.Hub
+	hub *journal.Hub // this node's replica of the cluster state
 	key api.Key
 
 	cursor        *journal.Cursor // over changes in all namespaces; nil while not counting
@@ -92,7 +92,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		setConditions(update, now, s.remaining, s.finalizers)
 	}
 	change := command.Change{Op: command.Update, Key: s.key, Object: update, UID: ns.UID, Version: record.Seq}
-	return reconcile.Decision{Changes: []command.Change{change}}.Unless(ns, update)
+	return reconcile.Decision{Changes: []command.Change{change}}.Unless(ns, update) // no write if update equals ns
 }
 
 // Answered implements [reconcile.Reviewer]. It requeues the objects of rejected changes.
@@ -104,7 +104,7 @@ func (s *state) Answered(done []command.Change, results []command.Result, err er
 	}
 }
 
-// reset closes the cursor and discards the counts.
+// reset closes the cursor and discards the counts. It returns an empty decision, for Decide to return.
 func (s *state) reset() reconcile.Decision {
 	if s.cursor != nil {
 		s.cursor.Close()
@@ -136,8 +136,8 @@ func (s *state) updateCounts() {
 	}
 	s.remaining, s.finalizers, s.podFinalizers = map[string]int{}, map[string]int{}, map[string]int{}
 	snapshot := s.hub.Snapshot()
-	// The family wakes this actor, so the callback is empty. The hub releases a cursor that a restart left behind
-	// at the next change.
+	// The supervisor wakes this actor (see Route), so the callback is empty. If a restart leaves the cursor
+	// behind, the hub releases it at the next change.
 	s.cursor = s.hub.Subscribe(snapshot.Seq(), func() {}, journal.Everything)
 	for _, k := range snapshot.Kinds() {
 		if !k.Namespaced {
@@ -176,7 +176,8 @@ func (s *state) enqueue(key api.Key) {
 }
 
 func addCount(counts map[string]int, name string, delta int) {
-	if counts[name] += delta; counts[name] == 0 {
+	counts[name] += delta
+	if counts[name] == 0 {
 		delete(counts, name)
 	}
 }
@@ -240,7 +241,9 @@ func setConditions(ns *corev1.Namespace, now time.Time, byResource, byFinalizer 
 	} {
 		condition := corev1.NamespaceCondition{Type: c.kind, Status: corev1.ConditionFalse, Reason: c.falseReason, Message: c.falseMessage, LastTransitionTime: metav1.NewTime(now.Truncate(time.Second))}
 		if c.remaining != "" {
-			condition.Status, condition.Reason, condition.Message = corev1.ConditionTrue, c.trueReason, c.prefix+c.remaining
+			condition.Status = corev1.ConditionTrue
+			condition.Reason = c.trueReason
+			condition.Message = c.prefix + c.remaining
 		}
 		setCondition(ns, condition)
 	}

@@ -31,7 +31,7 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	case len(withFinalizers) > 0:
 		return explainFinalizers(withFinalizers, since)
 	}
-	if r := reconcile.Leaving(hub, ns); r != nil {
+	if r := reconcile.Leaving(hub, ns); r != nil { // metadata.finalizers block the deletion
 		return r
 	}
 	var others []string
@@ -73,11 +73,13 @@ func (s *state) blockers(hub *journal.State) (withFinalizers []api.Object, other
 
 // explainFinalizers names the objects whose finalizers block the deletion.
 func explainFinalizers(withFinalizers []api.Object, since time.Time) *messages.Reason {
-	first, more := withFinalizers[0], ""
+	first := withFinalizers[0]
+	more := ""
 	if len(withFinalizers) > 1 {
 		more = ", and " + why.Count(len(withFinalizers)-1, "object") + " more"
 	}
 	r := why.Stuck("FinalizerPending", "is blocked from deletion by finalizer %s on %s %s%s", first.GetFinalizers()[0], why.Kind(api.KeyOf(first).Resource), phrase.Name(api.KeyOf(first)), more)
+	// The text names the first object. The next few become causes.
 	for _, o := range withFinalizers[1:min(len(withFinalizers), reconcile.Named)] {
 		r = why.For(r, why.Object(api.KeyOf(o)))
 	}

@@ -38,7 +38,7 @@ func New(hub *journal.Hub) func(mailbox.Work) reconcile.Decider {
 }
 
 type state struct {
-	hub     *journal.Hub
+	hub     *journal.Hub    // this node's replica of the cluster state
 	pending map[string]bool // nodes that may lack a Lease
 }
 
@@ -58,7 +58,7 @@ func (s *state) Changed(changes []journal.Changed) {
 			s.Reset()
 		case c.Old == nil && c.New.Key.Resource == "nodes":
 			s.pending[c.New.Key.Name] = true
-		case c.New == nil && c.Old.Key.Namespace == namespace.Name:
+		case c.New == nil && c.Old.Key.Namespace == namespace.Name: // a Lease was deleted; it has its node's name
 			s.pending[c.Old.Key.Name] = true
 		}
 	}

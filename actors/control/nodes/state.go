@@ -31,10 +31,10 @@ func New(hub *journal.Hub, key api.Key, timeouts liveness.Patience) func(mailbox
 }
 
 type state struct {
-	hub         *journal.Hub
+	hub         *journal.Hub // this node's replica of the cluster state
 	key         api.Key
-	timeouts    liveness.Patience
-	nextWarning time.Time // the earliest time of the next NodeOutdated Event
+	timeouts    liveness.Patience // the cluster's failure timeouts
+	nextWarning time.Time         // the earliest time of the next NodeOutdated Event
 }
 
 // Decide implements [reconcile.Decider].
@@ -58,7 +58,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	syncTaint(update, corev1.TaintNodeDiskPressure, corev1.TaintEffectNoSchedule, status[corev1.NodeDiskPressure] == corev1.ConditionTrue, now)
 	syncTaint(update, corev1.TaintNodePIDPressure, corev1.TaintEffectNoSchedule, status[corev1.NodePIDPressure] == corev1.ConditionTrue, now)
 	syncTaint(update, corev1.TaintNodeUnschedulable, corev1.TaintEffectNoSchedule, node.Spec.Unschedulable, now)
-	witnessChanged := witness.Sync(update)
+	witnessChanged := witness.Sync(update) // a witness is a server that votes but runs no workloads
 	sameTaints := len(update.Spec.Taints) == len(node.Spec.Taints) && slices.EqualFunc(update.Spec.Taints, node.Spec.Taints, func(a, b corev1.Taint) bool { return a.MatchTaint(&b) })
 	if !witnessChanged && sameTaints {
 		return s.warnIfOutdated(node, now)

@@ -26,7 +26,7 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	if !ok {
 		return nil
 	}
-	if r := reconcile.Leaving(hub, node); r != nil {
+	if r := reconcile.Leaving(hub, node); r != nil { // finalizers or dependents block its deletion
 		return r
 	}
 	r := explainConditions(node)

@@ -20,13 +20,13 @@ const (
 // destination is the delivery state of one receiver of notifications, such as a Slack webhook. It has at
 // most one request in flight. A destination with the Ping format gets periodic pings instead of incidents.
 type destination struct {
-	settings     notify.Destination // from the destination's Secret
-	invalid      bool
+	settings     notify.Destination    // from the destination's Secret
+	invalid      bool                  // the Secret's settings cannot be used
 	spec         troupev1.NotifierSpec // the state that is stored in its Notifier object
 	unsavedSince time.Time             // zero while the stored spec is current
 
 	timers map[string]*incidentTimers // by the problem ID of an incident
-	opened []opening                  // within rateWindow
+	opened []opening                  // the incidents that were opened within rateWindow
 
 	sending     bool
 	failures    int       // consecutive
@@ -70,8 +70,11 @@ func (d *destination) configure(now time.Time, secret *corev1.Secret) {
 	if settings.Format == notify.Ping {
 		d.removeIncidents(func(incident) bool { return true })
 	}
-	if d.settings, d.invalid = settings, err != nil; d.invalid {
+	d.settings = settings
+	d.invalid = err != nil
+	if d.invalid {
 		d.recordFailure(now, "invalid settings: "+err.Error())
+		// Copying the test ID to the spec completes a requested test, here with the error.
 		d.spec.Test, d.spec.TestError = settings.Test, d.spec.Error
 	}
 	d.failTestIfPaused(now)
@@ -119,9 +122,13 @@ func (d *destination) nextMessage(p *plan, checksHealthy bool) (m notify.Message
 		return m, false
 	}
 	urgent := slices.IndexFunc(pending, func(inc incident) bool {
-		return scopesOf(inc)[1] != objectsClass && inc.Problem != summaryPrefix+string(objectsClass)
+		class := scopesOf(inc)[classLevel]
+		return class != objectsClass && inc.Problem != summaryPrefix+string(objectsClass)
 	})
-	return d.messageOf(pending[max(urgent, 0)]), true
+	if urgent >= 0 {
+		return d.messageOf(pending[urgent]), true
+	}
+	return d.messageOf(pending[0]), true
 }
 
 // recordAttempt applies the outcome of a request.
@@ -165,14 +172,16 @@ func (d *destination) delivered(now time.Time, m notify.Message, subject *incide
 
 func (d *destination) failed(now time.Time, f notify.Failure, subject *incident) {
 	d.recordFailure(now, f.Reason)
-	d.pausedUntil, d.spec.RetryAfter = now.Add(f.RetryAfter), 0
+	d.pausedUntil = now.Add(f.RetryAfter)
+	d.spec.RetryAfter = 0
 	if f.RetryAfter > 0 {
-		d.spec.RetryAfter = d.pausedUntil.Unix() + 1
+		d.spec.RetryAfter = d.pausedUntil.Unix() + 1 // rounded up to a whole second
 	}
 	if f.Rejected && subject != nil { // one message must not block the others
 		timers := d.timersOf(*subject)
 		timers.rejections++
-		timers.nextAttempt, d.nextAttempt = now.Add(backoff.Delay(timers.rejections, time.Minute, maxBackoff)), now.Add(messageGap)
+		timers.nextAttempt = now.Add(backoff.Delay(timers.rejections, time.Minute, maxBackoff))
+		d.nextAttempt = now.Add(messageGap)
 		return
 	}
 	limit := maxBackoff
@@ -191,5 +200,8 @@ func (d *destination) recordFailure(now time.Time, reason string) {
 }
 
 func (d *destination) clearFailure() {
-	d.failures, d.spec.Error, d.spec.FailingSince, d.spec.RetryAfter = 0, "", 0, 0
+	d.failures = 0
+	d.spec.Error = ""
+	d.spec.FailingSince = 0
+	d.spec.RetryAfter = 0
 }

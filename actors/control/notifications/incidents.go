@@ -57,13 +57,14 @@ func oneLine(text string) string {
 func (d *destination) updateIncidents(c check, seen sightings) {
 	d.dropExpired(c.now)
 	d.opened = slices.DeleteFunc(d.opened, func(o opening) bool { return c.now.Sub(o.at) >= rateWindow })
-	ownFailure := problem.Cluster.Name + "/" + notify.Subject(d.settings.Name)
+	ownFailure := problem.Cluster.Name + "/" + notify.Subject(d.settings.Name) // the problem ID for failing deliveries to d itself
 	var waiting []incident
 	for _, p := range c.Problems {
 		inc := incidentOf(seen[p.ID])
 		wanted := p.ID != ownFailure && (d.settings.MinSeverity == notify.Warning || inc.Severity == notify.Error)
 		lasting := p.IsConfirmed() || seen[p.ID].duration >= reportAfter
-		if !d.refreshIncident(c.now, inc) && wanted && lasting {
+		hasIncident := d.refreshIncident(c.now, inc)
+		if !hasIncident && wanted && lasting {
 			if c.now.Sub(seen[p.ID].firstSeen) >= errorOverAfter { // an earlier incident may have that time in its ID
 				inc.Since = c.now.Unix()
 			}
@@ -103,10 +104,11 @@ func (d *destination) refreshIncident(now time.Time, current incident) bool {
 		timers.milderSince = time.Time{}
 	case timers.milderSince.IsZero():
 		timers.milderSince = now
-	case now.Sub(timers.milderSince) >= errorOverAfter: // or the next error would go unreported
+	case now.Sub(timers.milderSince) >= errorOverAfter:
+		// Only a warning has remained. Resolve the error, or the next error would go unreported.
 		inc.Resolved = max(timers.milderSince.Unix(), inc.Since)
 	}
-	if inc.Resolved == 0 && inc.Severity == notify.Warning && current.Severity == notify.Error {
+	if inc.Resolved == 0 && inc.Severity == notify.Warning && current.Severity == notify.Error { // escalate
 		current.Since, current.Reported = inc.Since, inc.Reported
 		*inc = current
 	}
@@ -117,14 +119,16 @@ func (d *destination) refreshIncident(now time.Time, current incident) bool {
 func (d *destination) resolveIfOver(c check, i *incident) {
 	timers, key := d.timersOf(*i), api.Key(i.Object)
 	switch {
-	case timers.lastSeen.Equal(c.now), c.Undecided[key], d.isRateLimited(*i):
+	case timers.lastSeen.Equal(c.now), c.Undecided[key], d.isRateLimited(*i): // the problem is present, or may be
 		timers.absentSince, timers.absentFor = time.Time{}, 0
 	case timers.absentSince.IsZero():
 		timers.absentSince, timers.milderSince = c.now, time.Time{}
 	default:
-		if timers.absentFor += c.elapsed; timers.absentFor >= resolveAfter {
+		timers.absentFor += c.elapsed
+		if timers.absentFor >= resolveAfter {
 			_, exists := c.replica.Get(key)
-			i.Resolved, i.Deleted = max(timers.absentSince.Unix(), i.Since), !exists && key != problem.Cluster
+			i.Resolved = max(timers.absentSince.Unix(), i.Since)
+			i.Deleted = !exists && key != problem.Cluster
 		}
 	}
 }

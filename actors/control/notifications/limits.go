@@ -41,6 +41,9 @@ const (
 // scopes are an incident's namespace and class. Each can be empty.
 type scopes [2]scope
 
+// classLevel is the index of the class in scopes.
+const classLevel = 1
+
 // opening records that an incident was opened, for the rate limit.
 type opening struct {
 	at     time.Time
@@ -75,7 +78,8 @@ func (d *destination) applyLimits(now time.Time, waiting []incident) []incident 
 		groups := map[scope][]incident{}
 		for _, i := range waiting {
 			s := scopesOf(i)[level]
-			if groups[s] = append(groups[s], i); len(groups[s]) == 1 {
+			groups[s] = append(groups[s], i)
+			if len(groups[s]) == 1 {
 				order = append(order, s)
 			}
 		}
@@ -97,13 +101,15 @@ func (d *destination) admit(now time.Time, s scope, waiting []incident) []incide
 		}
 	}
 	free = max(min(free, d.openingsLeft(s)), 0)
-	switch {
-	case s == "" || len(waiting) <= free:
+	if s == "" || len(waiting) <= free {
 		return waiting
-	case d.refreshIncident(now, summaryOf(now, s, waiting)):
-		return nil // or each repair would cause a message about the next problem
 	}
-	return append(waiting[:free:free], summaryOf(now, s, waiting[free:]))
+	hasSummary := d.refreshIncident(now, summaryOf(now, s, waiting))
+	if hasSummary {
+		return nil // otherwise each repair would cause a message about the next problem
+	}
+	admitted := slices.Clip(waiting[:free]) // so that append does not overwrite waiting
+	return append(admitted, summaryOf(now, s, waiting[free:]))
 }
 
 func (d *destination) openingsLeft(s scope) int {
@@ -137,7 +143,8 @@ func summaryOf(now time.Time, s scope, rest []incident) incident {
 		if s == clusterClass {
 			continue
 		}
-		if i.AffectedCount++; i.AffectedCount <= maxAffected {
+		i.AffectedCount++
+		if i.AffectedCount <= maxAffected {
 			i.Affected = append(i.Affected, other.Object)
 		}
 	}

@@ -17,7 +17,8 @@ import (
 
 // incidentID depends only on stored values, so every leader computes the same.
 func (d *destination) incidentID(i incident) string {
-	return fmt.Sprintf("%.10x", sha256.Sum256(fmt.Appendln(nil, d.spec.Destination, i.Problem, i.Since)))
+	digest := sha256.Sum256(fmt.Appendln(nil, d.spec.Destination, i.Problem, i.Since))
+	return fmt.Sprintf("%.10x", digest) // the first 10 bytes
 }
 
 // messageOf returns the next message of an incident, without the cluster's name.
@@ -33,10 +34,14 @@ func (d *destination) messageOf(inc incident) notify.Message {
 		Affected: inc.Affected, AffectedCount: inc.AffectedCount, Link: dashboardLink(d.settings, key), Since: time.Unix(inc.Since, 0).UTC(),
 	}
 	if inc.Reported == inc.Severity { // the problem was already delivered, so only its resolution remains
-		m.ID, m.Type, m.Title, m.NextStep = id+"-"+notify.TypeResolved, notify.TypeResolved, "RESOLVED: "+subject, ""
+		m.ID = id + "-" + notify.TypeResolved
+		m.Type = notify.TypeResolved
+		m.Title = "RESOLVED: " + subject
+		m.NextStep = ""
 		m.Resolved, m.Deleted = time.Unix(inc.Resolved, 0).UTC(), inc.Deleted
 		if inc.Deleted {
-			m.Title, m.Link = m.Title+" was deleted", ""
+			m.Title = m.Title + " was deleted"
+			m.Link = ""
 		} else if inc.Code == summaryCode {
 			m.Title += " gets a message for each problem again"
 		}
@@ -53,7 +58,7 @@ func testMessage(d notify.Destination) notify.Message {
 
 func whyCommand(i incident) string {
 	switch key := api.Key(i.Object); {
-	case i.Code == summaryCode && key != problem.Cluster:
+	case i.Code == summaryCode && key != problem.Cluster: // the summary of a namespace's problems; key is the Namespace
 		return "troupe why -n " + advice.QuoteUntrusted(key.Name)
 	case i.Code == summaryCode:
 		return "troupe why -A"

@@ -109,7 +109,8 @@ func (a *notifier) Receive(ctx actor.Context) {
 		a.runPlan(ctx)
 	case *command.Committed:
 		if _, results, err, ok := a.writer.Committed(ctx, m); ok {
-			a.state.recordWrite(a.work.Now(), err == nil && !slices.ContainsFunc(results, func(r command.Result) bool { return r.Err != nil }))
+			succeeded := err == nil && !slices.ContainsFunc(results, func(r command.Result) bool { return r.Err != nil })
+			a.state.recordWrite(a.work.Now(), succeeded)
 			a.runPlan(ctx)
 		}
 	case writer.Retry:
@@ -131,7 +132,8 @@ func (a *notifier) reload(ctx actor.Context) {
 
 // runPlan starts the writes, check and deliveries that are due, and sets the timer for the next.
 func (a *notifier) runPlan(ctx actor.Context) {
-	p, config := a.state.decide(a.work.Now()), a.config
+	p := a.state.decide(a.work.Now())
+	config := a.config
 	if len(p.changes) > 0 {
 		a.writer.Commit(ctx, p.changes...)
 	}
@@ -154,7 +156,8 @@ func (a *notifier) runPlan(ctx actor.Context) {
 func (c Config) deliver(ctx context.Context, a attempt) attempt {
 	verify, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
-	if a.skipped = c.VerifyLeader(verify) != nil; !a.skipped {
+	a.skipped = c.VerifyLeader(verify) != nil
+	if !a.skipped {
 		a.failure = c.Send(ctx, a.settings, a.message)
 	}
 	return a

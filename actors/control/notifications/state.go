@@ -91,7 +91,7 @@ func (s *state) loadDestinations(now time.Time) {
 		d.configure(now, secret)
 		s.destinations = append(s.destinations, d)
 	}
-	if len(previous) == 0 || len(s.destinations) == 0 {
+	if len(previous) == 0 || len(s.destinations) == 0 { // no checks run without a destination, so the sightings are or become outdated
 		s.sightings = nil
 	}
 }
@@ -110,10 +110,13 @@ func storedNotifiers(replica *journal.Hub) (all []*troupev1.Notifier) {
 func (s *state) decide(now time.Time) plan {
 	p := plan{now: now}
 	if changes := s.unsavedChanges(now); len(changes) > 0 && !s.writing && p.reachedOrRequeue(s.nextWrite) {
-		p.changes, s.writing = changes, true
+		p.changes = changes
+		s.writing = true
 	}
 	if len(s.destinations) > 0 && !s.checking && p.reachedOrRequeue(s.nextCheck) {
-		p.check, p.recheck, s.checking = true, s.knownObjects(), true
+		p.check = true
+		p.recheck = s.knownObjects()
+		s.checking = true
 	}
 	checksHealthy := !s.checkFailed && now.Sub(s.lastCheck) <= maxCheckGap
 	for _, d := range s.destinations {
@@ -125,8 +128,10 @@ func (s *state) decide(now time.Time) plan {
 			continue
 		}
 		if m, ok := d.nextMessage(&p, checksHealthy); ok {
-			m.Cluster, m.Title = s.cluster, "["+s.cluster+"] "+m.Title
-			d.sending, p.attempts = true, append(p.attempts, attempt{to: d, settings: d.settings, message: m})
+			m.Cluster = s.cluster
+			m.Title = "[" + s.cluster + "] " + m.Title
+			d.sending = true
+			p.attempts = append(p.attempts, attempt{to: d, settings: d.settings, message: m})
 		}
 	}
 	return p
@@ -160,7 +165,8 @@ func (s *state) unsavedChanges(now time.Time) (changes []command.Change) {
 }
 
 func (s *state) recordWrite(now time.Time, succeeded bool) {
-	if s.writing = false; !succeeded {
+	s.writing = false
+	if !succeeded {
 		s.nextWrite = now.Add(writeRetry)
 	}
 }
@@ -186,12 +192,15 @@ func (s *state) knownObjects() (keys []api.Key) {
 }
 
 func (s *state) recordCheck(now time.Time, report problem.Report, err error) {
-	s.checking, s.checkFailed, s.nextCheck = false, err != nil, now.Add(checkInterval)
+	s.checking = false
+	s.checkFailed = err != nil
+	s.nextCheck = now.Add(checkInterval)
 	if err != nil {
 		return
 	}
 	c := check{Report: report, now: now, elapsed: min(now.Sub(s.lastCheck), maxCheckGap), replica: s.replica}
-	s.lastCheck, s.sightings = now, s.sightings.updatedBy(c)
+	s.lastCheck = now
+	s.sightings = s.sightings.updatedBy(c)
 	for _, d := range s.destinations {
 		if d.settings.Format != notify.Ping {
 			d.updateIncidents(c, s.sightings)

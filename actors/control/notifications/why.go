@@ -15,7 +15,9 @@ func FailingDestinations(replica *journal.Hub) (all []*messages.Observation) {
 	for _, n := range storedNotifiers(replica) {
 		if n.Spec.Error != "" {
 			r := why.Warn(why.Stuck("NotificationFailed", `failed at the last delivery: %s; check the receiver and its URL, then run "troupe notify test %s"`, n.Spec.Error, n.Name))
-			all = append(all, why.Observation(problem.Cluster, "", why.Of(notify.Subject(n.Name), why.Since(r, time.Unix(n.Spec.FailingSince, 0), time.Time{}))))
+			r = why.Since(r, time.Unix(n.Spec.FailingSince, 0), time.Time{})
+			r = why.Of(notify.Subject(n.Name), r)
+			all = append(all, why.Observation(problem.Cluster, "", r))
 		}
 	}
 	return all

@@ -39,13 +39,15 @@ type ClaimHealth struct {
 // HealthOfClaims derives the health of all PVCs with built-in volumes from the stored state.
 func HealthOfClaims(hub *journal.Hub, now time.Time) (all []ClaimHealth) {
 	for _, key := range keysOf(hub, api.Volumes) {
-		v, err := (&state{hub: hub, key: key, tasks: tasks{now: now}}).read()
+		reader := &state{hub: hub, key: key, tasks: tasks{now: now}} // only to read the volume as its actor would
+		v, err := reader.read()
 		if err != nil || v == nil || v.claim == nil || v.claim.Spec.VolumeName != key.Name {
 			continue
 		}
-		status, h := v.status, ClaimHealth{Claim: api.KeyOf(v.claim)}
+		status := v.status
+		h := ClaimHealth{Claim: api.KeyOf(v.claim)}
 		if v.options.BackupSchedule != nil {
-			h.Backup = &Health{status.BackedUp, v.backupError() != "", !now.Before(v.backupDeadline())}
+			h.Backup = &Health{LastSuccess: status.BackedUp, Failing: v.backupError() != "", Overdue: !now.Before(v.backupDeadline())}
 		} else if !status.BackedUp.IsZero() {
 			h.Backup = &Health{LastSuccess: status.BackedUp}
 		}
@@ -71,7 +73,9 @@ func (v *volume) backupDeadline() time.Time {
 	status, schedule := v.status, v.options.BackupSchedule
 	due := schedule.Next(latest(v.pv.CreationTimestamp.Time, status.Rescheduled, status.Scheduled, status.BackedUp).UTC())
 	lastDuration := min(max(status.Scheduled.Sub(status.BackedUp), 0), 2*longestTransfer) // bounded, because a clock can have been wrong
-	return due.Add(gracePeriod(schedule.Next(due).Sub(due)) + lastDuration)
+	// The backup gets a grace period, plus as much time as the last one took.
+	interval := schedule.Next(due).Sub(due)
+	return due.Add(gracePeriod(interval) + lastDuration)
 }
 
 // checkWritable returns an error if the repository that secret defines cannot take backups. secret can be nil.
@@ -93,7 +97,7 @@ func (v *volume) checkRepository(name string) error {
 // a change of leader. What checkRepository finds is not stored, because it ends without a backup.
 func (v *volume) recordBackupError(repository string, err error) {
 	if v.options.BackupSchedule != nil && repository == v.options.BackupTo && v.checkRepository(repository) == nil {
-		v.status.BackupError = fmt.Sprintf("%.800s", err)
+		v.status.BackupError = fmt.Sprintf("%.800s", err) // at most 800 characters
 	}
 }
 
@@ -115,7 +119,8 @@ func (v *volume) explainBackup(now time.Time) *messages.Reason {
 	if !v.expectsBackups() {
 		return nil
 	}
-	last, retry := lastBackupText(v.status.BackedUp), phrase.AdminCommand("troupe volume backup -n "+v.claim.Namespace+" "+v.claim.Name)
+	last := lastBackupText(v.status.BackedUp)
+	retry := phrase.AdminCommand("troupe volume backup -n " + v.claim.Namespace + " " + v.claim.Name)
 	if text := v.backupError(); text != "" {
 		r := why.Warn(why.Stuck(backupFailed, "cannot be backed up: %s; %s. After you correct the cause, test it with %s", text, last, retry))
 		if op := v.taskByKind[backingUp]; op != nil {

@@ -34,10 +34,10 @@ func NewClaim(hub *journal.Hub, key api.Key, disks Disks) func(mailbox.Work) rec
 
 // claim is the in-memory state of a PVC's actor.
 type claim struct {
-	hub   *journal.Hub
-	key   api.Key
-	disks Disks
-	tasks
+	hub      *journal.Hub // this node's replica of the cluster state
+	key      api.Key
+	disks    Disks     // calls the nodes' disk service
+	tasks              // tracks the disk calls, which run in the background
 	failedAt time.Time // when provisioning last failed on a node
 	failure  string    // that error, or why the PVC is unsupported
 }
@@ -78,9 +78,10 @@ func (c *claim) step(pvc *corev1.PersistentVolumeClaim, class *storagev1.Storage
 		return []command.Change{removeFinalizer(pvc, updated)}
 	case hasFinalizer && !needed:
 		// Provisioning was abandoned, as for a deleted PVC. Remove the disk, unless its node is gone.
-		if done, _ := ensureTask(&c.tasks, removing, place.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
+		done, _ := ensureTask(&c.tasks, removing, place.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
 			return callNode(ctx, c.disks, place.Node, messages.DisksClient.RemoveDisk, &messages.Disk{Id: place.Disk})
-		}); done != nil || get[*corev1.Node](c.hub, "nodes", "", place.Node) == nil {
+		})
+		if done != nil || get[*corev1.Node](c.hub, "nodes", "", place.Node) == nil {
 			return []command.Change{removeFinalizer(pvc, updated)}
 		}
 	case !needed, unsupported != "" && unsupported == c.failure:
@@ -115,17 +116,18 @@ func (c *claim) provision(pvc *corev1.PersistentVolumeClaim, class *storagev1.St
 		c.failedAt, c.failure = c.now, creation.err.Error()
 		updated := pvc.DeepCopy()
 		delete(updated.Annotations, storagehelpers.AnnSelectedNode)
+		// Append the node to the comma-separated list of those that failed.
 		updated.Annotations[persistent.RefusedAnnotation] = strings.TrimPrefix(pvc.Annotations[persistent.RefusedAnnotation]+","+place.Node, ",")
 		return []command.Change{removeFinalizer(pvc, updated), event(c.hub, pvc, corev1.EventTypeWarning, failureReasons[provisioning], c.failure, c.now)}
 	}
 	if created == nil {
-		return nil
+		return nil // the call is still running, or will be retried
 	}
 	place.Path = created.Path
 	s := persistent.Status{Place: place, Parameters: map[string]string{}, Labels: pvc.Labels, Annotations: volumepolicy.OptionsIn(pvc.Annotations)}
 	for node := range strings.SplitSeq(pvc.Annotations[persistent.RefusedAnnotation], ",") {
 		if node != "" && node != place.Node { // the node may have created a disk although its response was lost
-			s.Waste = append(s.Waste, persistent.Place{Node: node, Disk: place.Disk})
+			s.Waste = append(s.Waste, persistent.Place{Node: node, Disk: place.Disk}) // queues the disk for removal
 		}
 	}
 	maps.Copy(s.Parameters, class.Parameters)

@@ -25,9 +25,10 @@ type class struct{ hub *journal.Hub }
 
 // Decide implements [reconcile.Decider].
 func (c class) Decide(time.Time) (d reconcile.Decision) {
-	if !slices.ContainsFunc(c.hub.List(api.StorageClasses, ""), func(r *journal.Record) bool {
+	exists := slices.ContainsFunc(c.hub.List(api.StorageClasses, ""), func(r *journal.Record) bool {
 		return r.Key.Name == persistent.DefaultClass || storageutil.IsDefaultAnnotation(reconcile.Object(r).(*storagev1.StorageClass).ObjectMeta)
-	}) {
+	})
+	if !exists {
 		d.Changes = append(d.Changes, create(&storagev1.StorageClass{
 			ObjectMeta:  metav1.ObjectMeta{Name: persistent.DefaultClass, Annotations: map[string]string{storageutil.IsDefaultStorageClassAnnotation: "true"}},
 			Provisioner: persistent.Provisioner, AllowVolumeExpansion: new(true), VolumeBindingMode: new(storagev1.VolumeBindingWaitForFirstConsumer),

@@ -16,12 +16,12 @@ import (
 
 // renewal is the last sign of life of an import's server, timed by this leader's clock.
 type renewal struct {
-	request string
-	count   int
+	request string // the request's ID
+	count   int    // its Upload.Renewals
 	seen    time.Time
 }
 
-// importObstacle returns why the running import must fail.
+// importObstacle returns why the running import must fail, or nil if it can continue.
 func (v *volume) importObstacle() error {
 	r := persistent.RequestOf(v.pv)
 	if r.ID != v.renewal.request || r.Upload.Renewals != v.renewal.count {

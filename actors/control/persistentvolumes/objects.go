@@ -105,9 +105,9 @@ func placementObstacle(hub *journal.Hub, n *corev1.Node, p *corev1.Pod) string {
 	if n.Spec.Unschedulable {
 		return "the node is cordoned"
 	}
-	if taint, found := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), n.Spec.Taints, p.Spec.Tolerations, func(t *corev1.Taint) bool {
-		return t.Effect != corev1.TaintEffectPreferNoSchedule
-	}, false); found {
+	isMandatory := func(t *corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule }
+	const comparisonOperators = false // the toleration operators Lt and Gt
+	if taint, found := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), n.Spec.Taints, p.Spec.Tolerations, isMandatory, comparisonOperators); found {
 		return "it does not tolerate the taint " + taint.Key
 	}
 	if ok, _ := nodeaffinity.GetRequiredNodeAffinity(p).Match(n); !ok {
@@ -130,7 +130,7 @@ func resourceShortage(hub *journal.Hub, n *corev1.Node, p *corev1.Pod) string {
 		}
 	}
 	for _, l := range used.Lacks(fit.Of(p), n.Status.Allocatable) {
-		return "the node has insufficient " + string(l.Name)
+		return "the node has insufficient " + string(l.Name) // the first shortage is enough
 	}
 	return ""
 }

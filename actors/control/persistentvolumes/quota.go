@@ -15,7 +15,7 @@ import (
 // the kept volumes together exceed a ResourceQuota there. Every released volume runs this step,
 // because a release does not wake the actors of the older volumes.
 func (v *volume) enforceQuota() []command.Change {
-	if volumepolicy.KeptUntil(v.pv, v.status).IsZero() {
+	if volumepolicy.KeptUntil(v.pv, v.status).IsZero() { // this volume is not being kept for a deleted PVC
 		return nil
 	}
 	for _, record := range v.hub.List("resourcequotas", v.pv.Spec.ClaimRef.Namespace) {

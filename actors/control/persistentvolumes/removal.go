@@ -24,7 +24,8 @@ import (
 // discard queues a disk for removal. Only the current disk may be removed after a pod has used it: after a
 // cluster restore from a snapshot, a disk recorded as a copy may hold the live data.
 func (v *volume) discard(place persistent.Place) {
-	if place.Live = place == v.status.Place; place.Disk != "" {
+	place.Live = place == v.status.Place // Live permits removing a disk that a pod has used
+	if place.Disk != "" {
 		v.status.Waste = append(v.status.Waste, place)
 	}
 }
@@ -42,7 +43,11 @@ func (v *volume) discardCopy() {
 
 func (v *volume) forgetCopy() {
 	s := &v.status
-	s.Copy, s.Copied, s.CopyTook, s.Generation, s.CopyNewer = persistent.Place{}, time.Time{}, 0, 0, false
+	s.Copy = persistent.Place{}
+	s.Copied = time.Time{}
+	s.CopyTook = 0
+	s.Generation = 0
+	s.CopyNewer = false
 }
 
 func (v *volume) discardReplacement() {
@@ -62,14 +67,17 @@ func (v *volume) dropCopy() []command.Change {
 // removeDiscardedDisks removes discarded disks from reachable nodes, and forgets those on removed nodes.
 func (v *volume) removeDiscardedDisks() []command.Change {
 	for i, place := range v.status.Waste {
-		if p := availabilityOf(v.node(place.Node)); p == nodeReachable {
-			if done, _ := ensureTask(&v.tasks, removing, place.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
+		switch availabilityOf(v.node(place.Node)) {
+		case nodeReachable:
+			done, _ := ensureTask(&v.tasks, removing, place.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
 				return callNode(ctx, v.disks, place.Node, messages.DisksClient.RemoveDisk, v.diskSpec(place))
-			}); done == nil {
-				return nil
+			})
+			if done == nil {
+				return nil // the call is still running, or will be retried
 			}
-		} else if p != nodeRemoved {
-			continue
+		case nodeRemoved: // the disk is gone with its node
+		default:
+			continue // wait for the node to return
 		}
 		v.status.Waste = slices.Delete(v.status.Waste, i, i+1)
 		return v.saveStatus()
@@ -77,11 +85,12 @@ func (v *volume) removeDiscardedDisks() []command.Change {
 	return nil
 }
 
-// retainFormerDisk turns a former disk into a released PersistentVolume, as if its PVC had been deleted.
+// retainFormerDisk turns the first former disk into a released PersistentVolume, as if its PVC had been deleted.
+// Once that PersistentVolume exists, the next call drops the disk from Former, which must not be empty.
 func (v *volume) retainFormerDisk() []command.Change {
 	status := &v.status
-	_, id, _ := strings.Cut(status.Former[0].Disk, "-")
-	// The name includes this volume's UID, since an undeleted disk can be shelved again.
+	_, id, _ := strings.Cut(status.Former[0].Disk, "-") // without a prefix such as "pvc-"
+	// The name includes this volume's UID, because a recovered disk can become a former disk again.
 	name := fmt.Sprintf("former-%s-%.8s", id, v.pv.UID)
 	if get[*corev1.PersistentVolume](v.hub, api.Volumes, "", name) == nil {
 		former := &corev1.PersistentVolume{ObjectMeta: persistent.Meta(name), Spec: *v.pv.Spec.DeepCopy()}
@@ -101,9 +110,10 @@ func (v *volume) trim() []command.Change {
 	if !v.status.Trimmed.IsZero() || !v.diskReachable() {
 		return nil
 	}
-	if done, _ := ensureTask(&v.tasks, trimming, place.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
+	done, _ := ensureTask(&v.tasks, trimming, place.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
 		return callNode(ctx, v.disks, place.Node, messages.DisksClient.TrimDisk, v.diskSpec(place))
-	}); done == nil {
+	})
+	if done == nil {
 		return nil
 	}
 	v.status.Trimmed, v.status.Retention = v.now, persistent.Retention{}
@@ -131,7 +141,9 @@ func (v *volume) expire() []command.Change {
 	if !v.reachedOrRequeue(v.retentionCountedTo.Add(period)) { // both times have monotonic readings
 		return nil
 	}
-	r.Elapsed, r.AsOf, v.retentionCountedTo = r.Elapsed+period, v.now, v.now
+	r.Elapsed += period
+	r.AsOf = v.now
+	v.retentionCountedTo = v.now
 	return v.saveStatus()
 }
 
@@ -139,7 +151,8 @@ func (v *volume) expire() []command.Change {
 func (v *volume) finalize() []command.Change {
 	switch s := &v.status; {
 	case s.Disk != "":
-		if v.discardCopy(); v.pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete {
+		v.discardCopy()
+		if v.pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete {
 			v.discard(s.Place)
 		}
 		s.Disk = ""

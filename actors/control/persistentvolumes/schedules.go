@@ -28,7 +28,9 @@ func (v *volume) runScheduledBackup() []command.Change {
 		return nil
 	}
 	keep := backupsToKeep(options.BackupKeep, options.BackupSchedule.Next(last.UTC()), v.now)
-	key := fmt.Sprint(status.Scheduled, options.BackupTo, options.LongestPause, v.checkRepository(options.BackupTo)) // adding the repository ends the backoff
+	// A task with another key starts without backoff. The key includes the repository's error, so that adding
+	// a missing repository ends the backoff.
+	key := fmt.Sprint(status.Scheduled, options.BackupTo, options.LongestPause, v.checkRepository(options.BackupTo))
 	done, op := ensureTask(&v.tasks, backingUp, key, v.backUp(options.BackupTo, &messages.BackUpDisk{Scheduled: true, Keep: keep}))
 	if done == nil {
 		return nil
@@ -56,7 +58,7 @@ func (v *volume) scheduleDue(schedule cron.Schedule, last time.Time) bool {
 // another. A clock jump and its correction each cause a backup, and neither must remove an older one.
 func backupsToKeep(keep int32, planned, now time.Time) int32 {
 	if keep > 0 && (now.Before(planned) || now.Sub(planned) > overdueAfter) {
-		return min(keep, math.MaxInt32-2) + 2
+		return min(keep, math.MaxInt32-2) + 2 // two more, without overflow
 	}
 	return keep
 }

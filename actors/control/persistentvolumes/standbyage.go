@@ -35,7 +35,8 @@ func (v *volume) verifyStandby() []command.Change {
 	if !v.status.Copied.After(unknownTime) || v.checkNodes(v.status.Copy.Node) != nil {
 		return nil
 	}
-	all, key := []persistent.Status{v.status}, v.status.Copy.Disk
+	all := []persistent.Status{v.status}
+	key := v.status.Copy.Disk // identifies the task; another key repeats the verification
 	if !v.diskReachable() {
 		all = append(all, slices.DeleteFunc(v.siblingVolumes(), func(s persistent.Status) bool { return s.Copy.Node != v.status.Copy.Node })...)
 		for _, s := range all {

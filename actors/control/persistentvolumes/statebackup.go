@@ -35,17 +35,18 @@ func NewStateBackup(hub *journal.Hub, node string, c StateBackups, disks Disks) 
 }
 
 type stateBackup struct {
-	hub    *journal.Hub
+	hub    *journal.Hub // this node's replica of the cluster state
 	node   string
 	config StateBackups
-	disks  Disks
-	tasks
+	disks  Disks // calls the nodes' disk service
+	tasks        // tracks the disk calls, which run in the background
 }
 
 // Decide implements [reconcile.Decider].
 func (b *stateBackup) Decide(now time.Time) reconcile.Decision {
 	b.beginReconcile(now)
-	secret, cluster := b.repository(), get[*corev1.Namespace](b.hub, "namespaces", "", metav1.NamespaceSystem)
+	secret := b.repository()
+	cluster := get[*corev1.Namespace](b.hub, "namespaces", "", metav1.NamespaceSystem) // its UID identifies the cluster
 	if secret != nil && cluster != nil {
 		if changes := b.backUpIfDue(secret, string(cluster.UID)); changes != nil {
 			return reconcile.Decision{Changes: changes}
@@ -74,7 +75,8 @@ func (b *stateBackup) repository() *corev1.Secret {
 // backUpIfDue requests a backup once the interval has passed, and returns the writes that record its
 // outcome.
 func (b *stateBackup) backUpIfDue(secret *corev1.Secret, cluster string) []command.Change {
-	repoStatus, name := persistent.RepositoryStatusOf(secret), persistent.RepositoryName(secret)
+	repoStatus := persistent.RepositoryStatusOf(secret)
+	name := persistent.RepositoryName(secret)
 	last := repoStatus.StateBackedUp
 	if repoStatus.Attached.After(last) {
 		last = repoStatus.Attached
@@ -102,13 +104,18 @@ func (b *stateBackup) backUpIfDue(secret *corev1.Secret, cluster string) []comma
 	var report command.Change
 	switch {
 	case done != nil:
-		repoStatus.Initialized, repoStatus.Attached, repoStatus.StateBackedUp, repoStatus.StateError = true, time.Time{}, op.began, ""
+		repoStatus.Initialized = true
+		repoStatus.Attached = time.Time{}
+		repoStatus.StateBackedUp = op.began
+		repoStatus.StateError = ""
 		report = event(b.hub, secret, corev1.EventTypeNormal, "StateBackedUp", "The cluster state was written to repository "+name+" and verified", b.now)
-		if repoStatus.ImagesError = fmt.Sprintf("%.800s", done.ImagesError); repoStatus.ImagesError != "" {
+		repoStatus.ImagesError = fmt.Sprintf("%.800s", done.ImagesError)
+		if repoStatus.ImagesError != "" {
 			report = event(b.hub, secret, corev1.EventTypeWarning, "ImageBackupFailed", "The cluster state was written to repository "+name+", but not all cluster images: "+repoStatus.ImagesError, b.now)
 		}
 	case op.err != nil && !op.reported:
-		op.reported, repoStatus.StateError = true, op.err.Error()
+		op.reported = true
+		repoStatus.StateError = op.err.Error()
 		report = event(b.hub, secret, corev1.EventTypeWarning, "StateBackupFailed", fmt.Sprintf("The cluster state cannot be backed up to repository %s: %v", name, op.err), b.now)
 	default:
 		return nil

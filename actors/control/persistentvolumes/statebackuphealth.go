@@ -33,7 +33,11 @@ func (b *stateBackup) health(secret *corev1.Secret, now time.Time) *Health {
 	} else if op := b.taskByKind[backingUp]; op != nil { // the first backup, possibly to a new location of an old repository
 		due = latest(due, op.began)
 	}
-	return &Health{repoStatus.StateBackedUp, repoStatus.StateError != "" || repoStatus.ImagesError != "", now.After(due.Add(gracePeriod(c.Interval)))}
+	return &Health{
+		LastSuccess: repoStatus.StateBackedUp,
+		Failing:     repoStatus.StateError != "" || repoStatus.ImagesError != "",
+		Overdue:     now.After(due.Add(gracePeriod(c.Interval))),
+	}
 }
 
 // Explain implements [reconcile.Explainer]. The subject of its texts is "state backup".
@@ -46,7 +50,9 @@ func (b *stateBackup) Explain(_ api.Key, now time.Time) *messages.Reason {
 	if err := checkWritable(b.config.Repository, secret); err != nil {
 		return why.Warn(why.Stuck("StateBackupFailed", "fails: %v", err))
 	}
-	s, name, last := persistent.RepositoryStatusOf(secret), persistent.RepositoryName(secret), lastBackupText(h.LastSuccess)
+	s := persistent.RepositoryStatusOf(secret)
+	name := persistent.RepositoryName(secret)
+	last := lastBackupText(h.LastSuccess)
 	var r *messages.Reason
 	switch {
 	case s.StateError != "":
@@ -59,7 +65,7 @@ func (b *stateBackup) Explain(_ api.Key, now time.Time) *messages.Reason {
 		return why.Done("uses repository %s, and %s", name, last)
 	}
 	if n := get[*corev1.Node](b.hub, "nodes", "", persistent.NodeOf(s.Location)); n != nil && availabilityOf(n) != nodeReachable {
-		why.For(r, why.Object(api.KeyOf(n)))
+		why.For(r, why.Object(api.KeyOf(n))) // adds the repository's node to r as a cause
 	}
 	return why.Warn(r)
 }

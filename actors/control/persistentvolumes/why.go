@@ -46,7 +46,8 @@ func (c *claim) Explain(api.Key, time.Time) *messages.Reason {
 }
 
 func (c *claim) explainPending(pvc *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) *messages.Reason {
-	node, ours := pvc.Annotations[storagehelpers.AnnSelectedNode], class != nil && class.Provisioner == persistent.Provisioner
+	node := pvc.Annotations[storagehelpers.AnnSelectedNode]
+	ours := class != nil && class.Provisioner == persistent.Provisioner
 	switch pods := reconcile.NonTerminalPods(c.hub.Snapshot(), api.Claiming(c.key)); {
 	case pvc.Spec.VolumeName != "":
 		return why.Waiting("VolumeBinding", "is not bound to volume %s yet: the volume must be available and match the PVC", pvc.Spec.VolumeName)
@@ -182,7 +183,8 @@ func (v *volume) explainStandby() *messages.Reason {
 // explainLostNode describes the best way to recover a volume whose node is down, and what data that would
 // lose.
 func (v *volume) explainLostNode() *messages.Reason {
-	status, since := v.status, time.Time{}
+	status := v.status
+	since := time.Time{}
 	text := fmt.Sprintf("is on node %s, which is no longer in the cluster", status.Node)
 	n := v.node(status.Node)
 	if diskFailed(n) {

@@ -22,7 +22,7 @@ func (s *state) decideOnNode(pod *corev1.Pod, node *corev1.Node, version uint64,
 	left := s.timeUntilEviction(pod, node, now)
 	changes, wait := s.markNotReady(pod, node, version, now)
 	if left > 0 {
-		wait = min(wait, left)
+		wait = min(wait, left) // the toleration has not expired yet
 	} else if changes == nil {
 		changes = s.evict(pod, node, version, now)
 	}
@@ -74,10 +74,14 @@ func (s *state) abandon(pod *corev1.Pod, version uint64, message string, now tim
 		return nil
 	}
 	failed := pod.DeepCopy()
-	failed.Status.Phase, failed.Status.Reason, failed.Status.Message = corev1.PodFailed, api.ReasonNodeLost, message
+	failed.Status.Phase = corev1.PodFailed
+	failed.Status.Reason = api.ReasonNodeLost
+	failed.Status.Message = message
 	for i := range failed.Status.Conditions {
 		if c := &failed.Status.Conditions[i]; c.Type == corev1.PodReady || c.Type == corev1.ContainersReady {
-			c.Status, c.Reason, c.LastTransitionTime = corev1.ConditionFalse, api.ReasonNodeLost, metav1.NewTime(now.Truncate(time.Second))
+			c.Status = corev1.ConditionFalse
+			c.Reason = api.ReasonNodeLost
+			c.LastTransitionTime = metav1.NewTime(now.Truncate(time.Second))
 		}
 	}
 	return []command.Change{{Op: command.Status, Key: s.key, Object: failed, UID: pod.UID, Version: version}, event}

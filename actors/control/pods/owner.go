@@ -28,6 +28,7 @@ func controllerKey(o metav1.Object, resources []string) (api.Key, bool) {
 	return api.Key{}, false
 }
 
+// isBare reports whether the pod has no controller.
 func isBare(pod *corev1.Pod) bool { return metav1.GetControllerOfNoCopy(pod) == nil }
 
 // isReplica reports whether the pod is one of interchangeable copies, so that it can run beside
@@ -40,7 +41,7 @@ func (s *state) isReplica(pod *corev1.Pod) bool {
 		d, found := find(key).(*appsv1.Deployment)
 		return !found || d.Spec.Strategy.Type != appsv1.RecreateDeploymentStrategyType
 	}
-	return ok
+	return ok // true for a ReplicationController, or a ReplicaSet that no longer exists
 }
 
 // hasOperator reports whether an operator manages the pod, directly or through a StatefulSet.

@@ -45,7 +45,9 @@ func (s *state) markNotReady(pod *corev1.Pod, node *corev1.Node, version uint64,
 	marked := pod.DeepCopy()
 	for i := range marked.Status.Conditions {
 		if c := &marked.Status.Conditions[i]; c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue {
-			c.Status, c.Reason, c.LastTransitionTime = corev1.ConditionFalse, api.ReasonNodeSilent, metav1.NewTime(now.Truncate(time.Second))
+			c.Status = corev1.ConditionFalse
+			c.Reason = api.ReasonNodeSilent
+			c.LastTransitionTime = metav1.NewTime(now.Truncate(time.Second))
 			return []command.Change{
 				{Op: command.Status, Key: s.key, Object: marked, UID: pod.UID, Version: version},
 				command.Event(pod, reconcile.Lookup(s.hub), "node-controller", "", corev1.EventTypeWarning, "NodeNotReady", "Node is not ready", now),

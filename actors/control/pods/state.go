@@ -100,16 +100,16 @@ func evictionInputs(record *journal.Record) string {
 
 // state is the memory of one pod's actor.
 type state struct {
-	hub      *journal.Hub
+	hub      *journal.Hub // this node's replica of the cluster state
 	key      api.Key
-	timeouts liveness.Patience
+	timeouts liveness.Patience // the cluster's failure timeouts
 	forecast Forecast
 
 	nodeMissingSince time.Time            // when its Node was found missing
 	taintFirstSeen   map[string]time.Time // when each NoExecute taint of its node was first seen
-	outage           outage
-	evictAt          time.Time // when its toleration expires; zero if no eviction is planned
-	evictionBlocker  string    // why it stays although its toleration has expired
+	outage           outage               // the latest period in which its node was unreachable
+	evictAt          time.Time            // when its toleration expires; zero if no eviction is planned
+	evictionBlocker  string               // why it stays although its toleration has expired
 }
 
 // Decide implements [reconcile.Decider].
@@ -145,5 +145,6 @@ func (s *state) orphanTimeout(pod *corev1.Pod) time.Duration {
 	if !api.AtMostOnce(pod) {
 		return quarantine
 	}
-	return max(quarantine, max(s.timeouts.Lease, features.LongestLease(s.hub))+liveness.Margin)
+	longestLease := max(s.timeouts.Lease, features.LongestLease(s.hub))
+	return max(quarantine, longestLease+liveness.Margin)
 }

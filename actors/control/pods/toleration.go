@@ -27,7 +27,8 @@ const (
 // timeUntilEviction returns how long the pod stays on its node at least. It records when each taint was
 // first seen, and what prevents an eviction that is due.
 func (s *state) timeUntilEviction(pod *corev1.Pod, node *corev1.Node, now time.Time) time.Duration {
-	left, seen := forever, map[string]time.Time{}
+	left := forever
+	seen := map[string]time.Time{}
 	s.evictionBlocker, s.evictAt = "", time.Time{}
 	for _, t := range node.Spec.Taints {
 		if t.Effect != corev1.TaintEffectNoExecute {
@@ -45,13 +46,15 @@ func (s *state) timeUntilEviction(pod *corev1.Pod, node *corev1.Node, now time.T
 		}
 		rest := max(tolerated-now.Sub(since), 0)
 		if rest == 0 && isNodeFailureTaint(t) {
-			if s.evictionBlocker = s.replacementObstacle(pod, node, t, now); s.evictionBlocker != "" {
+			s.evictionBlocker = s.replacementObstacle(pod, node, t, now)
+			if s.evictionBlocker != "" {
 				rest = obstacleRetry
 			}
 		}
 		left = min(left, rest)
 	}
-	if s.taintFirstSeen = seen; left != forever && s.evictionBlocker == "" {
+	s.taintFirstSeen = seen
+	if left != forever && s.evictionBlocker == "" {
 		s.evictAt = now.Add(left)
 	}
 	return left
@@ -75,7 +78,7 @@ func (s *state) toleration(pod *corev1.Pod, node *corev1.Node, t corev1.Taint) t
 	case explicit || !isNodeFailureTaint(t):
 		return tolerated
 	case stopped:
-		return min(s.timeouts.Unreachable, timeouts.Unreachable)
+		return min(s.timeouts.Unreachable, timeouts.Unreachable) // a node's longer timeout does not delay a pod that has stopped
 	case isBare(pod) || len(s.localClaims(pod)) > 0: // nothing could replace it on another node
 		return forever
 	case !unreachable && shutdown.Affects(pod):
@@ -90,7 +93,8 @@ func (s *state) toleration(pod *corev1.Pod, node *corev1.Node, t corev1.Taint) t
 func explicitToleration(pod *corev1.Pod, t corev1.Taint) (shortest time.Duration, found bool) {
 	for i := range pod.Spec.Tolerations {
 		toleration := &pod.Spec.Tolerations[i]
-		if !toleration.ToleratesTaint(klog.Background(), &t, false) {
+		const comparisonOperators = false // the toleration operators Lt and Gt
+		if !toleration.ToleratesTaint(klog.Background(), &t, comparisonOperators) {
 			continue
 		}
 		if !found {

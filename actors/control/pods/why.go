@@ -76,7 +76,7 @@ func (s *state) explainUnreachable(pod *corev1.Pod, node *corev1.Node) *messages
 	causes := []*messages.Reason{why.Object(api.KeyOf(node))}
 	var r *messages.Reason
 	switch exclusive := s.exclusiveUse(pod); {
-	case !hasNoExecuteTaint(node, corev1.TaintNodeUnreachable) || isOutOfService(node) || s.isStopped(pod, node):
+	case !hasNoExecuteTaint(node, corev1.TaintNodeUnreachable) || isOutOfService(node) || s.isStopped(pod, node): // gets the general reason below
 	case api.AtMostOnce(pod):
 		r = why.Warn(why.Waiting("NodeUnreachable", "may still be running on node %s, which is unreachable: it is not replaced until the node's lease has expired", node.Name))
 	case exclusive != "":

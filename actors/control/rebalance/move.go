@@ -46,7 +46,8 @@ func recoverMoves(hub *journal.Hub) (moves []*move) {
 			continue
 		}
 		pod := reconcile.Object(stored).(*corev1.Pod)
-		original, ref := activePod(hub, pod.Namespace, pod.Annotations[rebalance.ReplacesAnnotation]), metav1.GetControllerOfNoCopy(pod)
+		original := activePod(hub, pod.Namespace, pod.Annotations[rebalance.ReplacesAnnotation])
+		ref := metav1.GetControllerOfNoCopy(pod)
 		if original == nil || original.UID == pod.UID || ref == nil || pod.DeletionTimestamp != nil {
 			continue
 		}
@@ -97,7 +98,7 @@ func (s *state) Answered(done []command.Change, results []command.Result, err er
 		}
 		for _, m := range s.moves {
 			switch {
-			case m.Namespace != c.Key.Namespace || m.Pod != c.Object.GetAnnotations()[rebalance.ReplacesAnnotation]:
+			case m.Namespace != c.Key.Namespace || m.Pod != c.Object.GetAnnotations()[rebalance.ReplacesAnnotation]: // another move
 			case err != nil:
 				m.Error = "its replacement was not created: " + err.Error()
 			case results[i].Err != nil:
@@ -112,28 +113,35 @@ func (s *state) Answered(done []command.Change, results []command.Result, err er
 // advanceMoves takes the next step of each move, and reports the moves that have ended.
 func (s *state) advanceMoves(now time.Time) (d reconcile.Decision) {
 	s.moves = slices.DeleteFunc(s.moves, func(m *move) bool {
-		original, replacement := activePod(s.hub, m.Namespace, m.Pod), findPod(s.hub, m.Namespace, m.Replacement)
-		switch {
-		case m.Replacement == "" && m.Error == "": // admission has left it for later, so the next plan repeats it
-			return true
-		case original == nil:
-			d.Changes = append(d.Changes, s.finish(m, replacement, now)...)
-			return true
-		case m.Error == "" && !m.evicting:
-			m.Error = s.abortReason(m, replacement, now)
-		}
-		switch {
-		case m.Error != "" && replacement != nil && replacement.DeletionTimestamp == nil:
-			d.Changes = append(d.Changes, command.BeginDelete(replacement, now))
-		case m.Error != "":
-			s.lastFailure[m.owner] = now
-			d.Changes = append(d.Changes, s.finish(m, original, now)...)
-			return true
-		}
-		return false
+		changes, ended := s.advanceMove(m, now)
+		d.Changes = append(d.Changes, changes...)
+		return ended
 	})
 	d.Task = s.nextEviction(now)
 	return d
+}
+
+// advanceMove returns the writes for the next step of m, and whether m has ended.
+func (s *state) advanceMove(m *move, now time.Time) (changes []command.Change, ended bool) {
+	original := activePod(s.hub, m.Namespace, m.Pod)
+	replacement := findPod(s.hub, m.Namespace, m.Replacement)
+	switch {
+	case m.Replacement == "" && m.Error == "": // admission has postponed the creation, so the next plan repeats the move
+		return nil, true
+	case original == nil:
+		return s.finish(m, replacement, now), true
+	case m.Error == "" && !m.evicting:
+		m.Error = s.abortReason(m, replacement, now)
+	}
+	if m.Error == "" {
+		return nil, false
+	}
+	// The move has failed. It ends once its replacement is being deleted.
+	if replacement != nil && replacement.DeletionTimestamp == nil {
+		return []command.Change{command.BeginDelete(replacement, now)}, false
+	}
+	s.lastFailure[m.owner] = now
+	return s.finish(m, original, now), true
 }
 
 // abortReason returns why a move must be abandoned, or "".
@@ -186,12 +194,14 @@ func (s *state) nextEviction(now time.Time) *reconcile.Task {
 	if at < 0 {
 		return nil
 	}
-	m, evict := s.moves[at], s.evict
+	m := s.moves[at]
+	evict := s.evict
 	original := findPod(s.hub, m.Namespace, m.Pod)
 	if original == nil {
 		return nil
 	}
-	m.evicting, m.nextEvict = true, now.Add(evictRetry)
+	m.evicting = true
+	m.nextEvict = now.Add(evictRetry)
 	return &reconcile.Task{
 		Name: "evict pod " + m.Namespace + "/" + m.Pod,
 		Do:   func(ctx context.Context) (any, error) { return nil, evict(ctx, original) },

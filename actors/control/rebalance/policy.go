@@ -28,9 +28,11 @@ const safeToEvict = "cluster-autoscaler.kubernetes.io/safe-to-evict"
 // policy returns the planner's rules for the active run. An automatic run is more cautious.
 func (s *state) policy(now time.Time, maxMoves int) rebalance.Policy {
 	maps.DeleteFunc(s.lastFailure, func(_ types.UID, at time.Time) bool { return now.Sub(at) >= autoBackoff })
-	p, settle := rebalance.Policy{MaxMoves: maxMoves}, time.Duration(0)
-	if s.run.ID == "" {
-		p.Tolerance, settle = autoTolerance, autoSettle
+	p := rebalance.Policy{MaxMoves: maxMoves}
+	var settle time.Duration // how long a node or pod must have been ready
+	if s.run.ID == "" {      // an automatic run
+		p.Tolerance = autoTolerance
+		settle = autoSettle
 	}
 	settled := func(since time.Time) bool {
 		return settle == 0 || now.Sub(since) >= settle || wallclock.IsFuture(since, now)
@@ -52,7 +54,8 @@ func (s *state) policy(now time.Time, maxMoves int) rebalance.Policy {
 
 // unmovableReason returns why a second copy of pod cannot or must not be started, or "".
 func (s *state) unmovableReason(pod *corev1.Pod) string {
-	ref, owner := metav1.GetControllerOfNoCopy(pod), ownerOf(s.hub, pod)
+	ref := metav1.GetControllerOfNoCopy(pod)
+	owner := ownerOf(s.hub, pod)
 	_, ready := reconcile.ReadySince(pod)
 	optedIn := pod.Annotations[rebalance.Annotation] == "true"
 	switch {
@@ -90,7 +93,8 @@ func (s *state) withinBudget(pod *corev1.Pod) bool {
 		if !replicas.Selector(budget.Spec.Selector).Matches(labels.Set(pod.Labels)) {
 			continue
 		}
-		if matches++; matches > 1 || budget.Status.CurrentHealthy < budget.Status.DesiredHealthy {
+		matches++ // the Eviction API rejects a pod with more than one budget
+		if matches > 1 || budget.Status.CurrentHealthy < budget.Status.DesiredHealthy {
 			return false
 		}
 	}
@@ -110,9 +114,15 @@ type owner struct {
 func ownerOf(hub *journal.Hub, pod *corev1.Pod) *owner {
 	switch o := controllerOf(hub, pod, "replicasets.apps", "replicationcontrollers").(type) {
 	case *corev1.ReplicationController:
-		return &owner{o, o.Spec.Template, time.Duration(o.Spec.MinReadySeconds) * time.Second, o.Status.ReadyReplicas == *o.Spec.Replicas, true}
+		return &owner{
+			Object: o, template: o.Spec.Template, minReady: time.Duration(o.Spec.MinReadySeconds) * time.Second,
+			steady: o.Status.ReadyReplicas == *o.Spec.Replicas, allowsSurge: true,
+		}
 	case *appsv1.ReplicaSet:
-		set := &owner{o, &o.Spec.Template, time.Duration(o.Spec.MinReadySeconds) * time.Second, o.Status.ReadyReplicas == *o.Spec.Replicas, true}
+		set := &owner{
+			Object: o, template: &o.Spec.Template, minReady: time.Duration(o.Spec.MinReadySeconds) * time.Second,
+			steady: o.Status.ReadyReplicas == *o.Spec.Replicas, allowsSurge: true,
+		}
 		if d, ok := controllerOf(hub, o, "deployments.apps").(*appsv1.Deployment); ok {
 			set.steady = set.steady && d.Status.ObservedGeneration >= d.Generation && d.Status.UpdatedReplicas == d.Status.Replicas
 			set.allowsSurge = allowsSurge(d)

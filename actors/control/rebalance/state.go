@@ -47,7 +47,7 @@ func New(hub *journal.Hub, plan rebalance.Planner, evict Evict) func(mailbox.Wor
 }
 
 type state struct {
-	hub   *journal.Hub
+	hub   *journal.Hub // this node's replica of the cluster state
 	plan  rebalance.Planner
 	evict Evict
 
@@ -63,14 +63,16 @@ type state struct {
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
 	if !s.recovered {
-		s.moves, s.recovered = recoverMoves(s.hub), true
+		s.moves = recoverMoves(s.hub)
+		s.recovered = true
 	}
 	config, _ := reconcile.Lookup(s.hub)(configKey).(*corev1.ConfigMap)
 	if config == nil && len(s.moves) == 0 {
 		s.run = nil
 		return reconcile.Decision{}
 	}
-	request, automatic := rebalance.RequestOf(config), config != nil && config.Data[rebalance.AutomaticKey] == "true"
+	request := rebalance.RequestOf(config)
+	automatic := config != nil && config.Data[rebalance.AutomaticKey] == "true"
 	if s.run != nil {
 		automaticEnded := s.run.ID == "" && (!automatic || request != nil)
 		requestEnded := s.run.ID != "" && (request == nil || request.ID != s.run.ID)
@@ -90,14 +92,16 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	}
 	autoCheckDue := automatic && len(s.moves) == 0 && !now.Before(s.nextCheck)
 	if s.run == nil && autoCheckDue {
-		s.run, s.nextCheck = &rebalance.Report{}, now.Add(autoInterval)
+		s.run = &rebalance.Report{}
+		s.nextCheck = now.Add(autoInterval)
 	}
 	if s.run != nil && !s.run.Done && len(s.moves) == 0 {
 		if decision.Changes = s.nextRound(now); len(decision.Changes) > 0 {
 			return decision
 		}
 	}
-	if decision.Changes = s.publish(config); len(decision.Changes) == 0 && s.run != nil && s.run.Done {
+	decision.Changes = s.publish(config)
+	if len(decision.Changes) == 0 && s.run != nil && s.run.Done {
 		s.run = nil
 	}
 	switch {
@@ -114,7 +118,7 @@ func (s *state) begin(request *rebalance.Request, stored *rebalance.Report, now 
 	clear(s.lastFailure)
 	switch {
 	case request.DryRun:
-		s.run = &rebalance.Report{ID: request.ID}
+		s.run = &rebalance.Report{ID: request.ID} // set first, because s.policy reads the ID
 		*s.run = s.plan(s.policy(now, rebalance.MaxMoves))
 		s.run.ID, s.run.Done = request.ID, true
 	case stored != nil && stored.ID == request.ID:
@@ -127,6 +131,7 @@ func (s *state) begin(request *rebalance.Request, stored *rebalance.Report, now 
 // nextRound starts the next moves of the plan that do not depend on each other, or ends the run.
 func (s *state) nextRound(now time.Time) (changes []command.Change) {
 	plan := s.plan(s.policy(now, min(maxConcurrent, rebalance.MaxMoves-len(s.run.Moves))))
+	// The report keeps each node's load from before the run's first round.
 	for i, node := range plan.Nodes {
 		if at := slices.IndexFunc(s.run.Nodes, func(n rebalance.Node) bool { return n.Name == node.Name }); at >= 0 {
 			plan.Nodes[i].Before = s.run.Nodes[at].Before
@@ -138,7 +143,8 @@ func (s *state) nextRound(now time.Time) (changes []command.Change) {
 		if m == nil || slices.ContainsFunc(s.moves, func(other *move) bool { return other.owner == m.owner || other.From == m.To }) {
 			break
 		}
-		s.moves, changes = append(s.moves, m), append(changes, create)
+		s.moves = append(s.moves, m)
+		changes = append(changes, create)
 	}
 	s.run.Done = len(changes) == 0
 	return changes

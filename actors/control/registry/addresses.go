@@ -32,7 +32,8 @@ type serviceAllocations struct {
 // markReleased records that updating or deleting prev may have freed a cluster IP.
 func (b *batch) markReleased(prev api.Object) {
 	if _, ok := prev.(*corev1.Service); ok {
-		b.allocations.released, b.allocations.full = true, [2]bool{}
+		b.allocations.released = true
+		b.allocations.full = [2]bool{}
 	}
 }
 
@@ -48,7 +49,7 @@ func (b *batch) clusterIPAllocator(key api.Key) api.FreeAddress {
 		}
 		address, ok := b.config.Services.Of(f).Free(seed, b.allocatedToOthers(key))
 		a.full[f] = !ok
-		if !ok && len(a.owners) == 0 && !a.released {
+		if !ok && len(a.owners) == 0 && !a.released { // remember it only if this batch, which may fail, played no part
 			a.exhaustedAt[f] = lastServiceChange
 		}
 		return address, ok
@@ -95,8 +96,10 @@ func (b *batch) allocatePodCIDR() (string, error) {
 		if p.Bits() < clusterRange.Bits() {
 			p = clusterRange
 		}
-		for i := range uint32(1) << max(bits-p.Bits(), 0) {
-			taken[(baseAddress(p)-baseAddress(clusterRange))>>(32-bits)+i] = true
+		first := (baseAddress(p) - baseAddress(clusterRange)) >> (32 - bits) // the index of the subnet in which p starts
+		count := uint32(1) << max(bits-p.Bits(), 0)                          // the subnets that p covers
+		for i := range count {
+			taken[first+i] = true
 		}
 	}
 	for _, record := range b.hub.List("nodes", "") {
@@ -112,7 +115,8 @@ func (b *batch) allocatePodCIDR() (string, error) {
 		}
 	}
 	if free := slices.Index(taken, false); free >= 0 {
-		first, _ := netip.AddrFromSlice(binary.BigEndian.AppendUint32(nil, baseAddress(clusterRange)+uint32(free)<<(32-bits)))
+		offset := uint32(free) << (32 - bits)
+		first, _ := netip.AddrFromSlice(binary.BigEndian.AppendUint32(nil, baseAddress(clusterRange)+offset))
 		return netip.PrefixFrom(first, bits).String(), nil
 	}
 	return "", apierrors.NewForbidden(schema.GroupResource{Resource: "nodes"}, "", fmt.Errorf("no free /%d is left in the pod range %s; start the first agent with a larger --pod-cidr, or raise --node-cidr-mask-size", bits, clusterRange))

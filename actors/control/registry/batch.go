@@ -39,7 +39,7 @@ func checkCommitSize(c *command.Commit) error {
 // batch is a group of requests that are written as one entry of the journal (the Raft log), with their replies.
 type batch struct {
 	config Config
-	hub    *journal.Hub
+	hub    *journal.Hub // this node's replica of the cluster state
 	work   mailbox.Work
 
 	requests    []request
@@ -48,8 +48,8 @@ type batch struct {
 	spans       map[*command.Commit]tracing.Context // of the traced commits
 	ids         map[string]int                      // the index in replies, by commit ID
 	entry       journal.Entry
-	author      *command.Author // of the commit being staged
-	size        int
+	author      *command.Author    // of the commit being staged
+	size        int                // of entry, in approximate bytes
 	diskFull    bool               // accept only deletions and what allowedOnFullDisk permits
 	staged      map[api.Key]staged // the batch's changes so far, which overlay hub
 	allocations serviceAllocations
@@ -71,15 +71,15 @@ func (r *Registry) buildBatch() *batch {
 			break
 		}
 		if req.commit != nil && len(b.ids) > 0 && req.diskFull != b.diskFull {
-			break
+			break // retries after a full disk do not share a batch with other commits
 		}
 		r.queue = r.queue[1:]
 		b.requests = append(b.requests, req)
 		b.diskFull = b.diskFull || req.diskFull
 		switch {
-		case req.commit == nil:
+		case req.commit == nil: // a Sync
 			b.replies = append(b.replies, &command.Synced{})
-		case req.commit.ID != "" && has(b.ids, req.commit.ID):
+		case req.commit.ID != "" && has(b.ids, req.commit.ID): // a retry of a commit in this batch
 			b.replies = append(b.replies, b.replies[b.ids[req.commit.ID]])
 		default:
 			b.ids[req.commit.ID] = len(b.replies)

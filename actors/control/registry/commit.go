@@ -34,7 +34,7 @@ func (b *batch) stageCommit(c *command.Commit) *command.Committed {
 	stored := make([]storedResult, len(c.Changes))
 	before := len(b.entry.Changes)
 	b.entry.Changes = slices.Grow(b.entry.Changes, len(c.Changes))
-	author := c.Author.Within()
+	author := c.Author.Within() // truncated and sanitized for storage
 	author.Node = cmp.Or(author.Node, b.config.Node)
 	if parent := tracing.FromBinary(author.Trace); parent.Traced() {
 		commitSpan := parent.Next()
@@ -96,13 +96,14 @@ func (b *batch) objectAt(key api.Key, version uint64) (api.Object, error) {
 		return record.Object()
 	}
 	if version > 0 {
+		// Read the one change with that sequence number from the history. No notification is needed.
 		cursor := hub.Subscribe(version-1, func() {}, key.Resource)
 		defer cursor.Close()
 		if changes, _, err := cursor.Next(1); err == nil && len(changes) == 1 && changes[0].Seq == version {
 			if changes[0].New != nil {
 				return changes[0].New.Object()
 			}
-			return changes[0].Old.Object()
+			return changes[0].Old.Object() // the change was a deletion
 		}
 	}
 	if record, ok := hub.Get(key); ok {
@@ -112,7 +113,8 @@ func (b *batch) objectAt(key api.Key, version uint64) (api.Object, error) {
 }
 
 func statusOf(err error) *metav1.Status {
-	if s := apierrors.APIStatus(nil); errors.As(err, &s) {
+	var s apierrors.APIStatus
+	if errors.As(err, &s) {
 		out := s.Status()
 		return &out
 	}

@@ -9,17 +9,20 @@ func (b *batch) generateName(key api.Key, base string) string {
 	const letters = "bcdfghjklmnpqrstvwxz2456789"
 	const tries = 8
 	for range tries {
+		// A UID starts and ends with random hexadecimal digits. One from each end makes a random byte.
 		uid := b.work.NewUID()
-		suffix := []byte(uid[len(uid)-5:]) // random hexadecimal digits
-		for i, c := range []byte(uid[:5]) {
-			suffix[i] = letters[(hexValue(suffix[i])<<4|hexValue(c))%len(letters)]
+		head, tail := uid[:5], uid[len(uid)-5:]
+		suffix := make([]byte, 5)
+		for i := range suffix {
+			random := hexValue(tail[i])<<4 | hexValue(head[i])
+			suffix[i] = letters[random%len(letters)]
 		}
 		key.Name = api.GeneratedName(base, string(suffix))
 		if prev, err := b.current(key); err == nil && prev.object == nil {
 			break
 		}
 	}
-	return key.Name
+	return key.Name // if every try collided, the creation fails with AlreadyExists
 }
 
 func hexValue(c byte) int {

@@ -36,7 +36,7 @@ type Config struct {
 	PodCIDR6 netip.Prefix                           // the same in IPv6; invalid unless the cluster is dual-stack
 	NodeBits int                                    // the prefix length of a new Node's pod CIDR; 0 means 24
 	Services api.ServiceRange                       // for cluster IPs and node ports
-	Kernel   mailbox.Kernel
+	Kernel   mailbox.Kernel                         // provides the clock, timers and background calls
 }
 
 // Registry is the actor that orders writes. It has at most one batch in flight.
@@ -157,6 +157,7 @@ func (r *Registry) proposeNextBatch(ctx actor.Context) {
 			}
 			write = j.VerifyLeader // no-op results and rejections are valid only if this server is still the leader
 		}
+		// Record again the recent results that a jump of the clock would expire, or a retry would run twice.
 		b.entry.Commands = append(b.entry.Commands, b.hub.Snapshot().CommandsToCarry(b.entry.Time)...)
 		r.inFlight = b
 		r.work.Go(ctx, func(c context.Context) any { return proposed{write(c)} })

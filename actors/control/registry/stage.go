@@ -23,7 +23,7 @@ import (
 // staged is an object's state including the batch's changes. object is nil if it is deleted or missing.
 type staged struct {
 	object  api.Object
-	value   []byte
+	value   []byte // the unencrypted encoding of object; nil if it is not known
 	version uint64
 }
 
@@ -49,7 +49,8 @@ func (b *batch) current(key api.Key) (staged, error) {
 func (b *batch) stage(c command.Change) (api.Key, api.Object, error) {
 	key := c.Key
 	if c.Op == command.Create {
-		if c.Object = api.Shallow(c.Object); key.Name == "" && c.Object.GetGenerateName() != "" {
+		c.Object = api.Shallow(c.Object)
+		if key.Name == "" && c.Object.GetGenerateName() != "" {
 			key.Name = b.generateName(key, c.Object.GetGenerateName())
 			c.Object.SetName(key.Name)
 		}
@@ -83,7 +84,8 @@ func (b *batch) stage(c command.Change) (api.Key, api.Object, error) {
 			return key, nil, conflict(key, err.Error())
 		}
 		object := api.Shallow(prev.object)
-		reflect.ValueOf(object).Elem().FieldByName("Status").Set(reflect.ValueOf(c.Object).Elem().FieldByName("Status"))
+		reportedStatus := reflect.ValueOf(c.Object).Elem().FieldByName("Status")
+		reflect.ValueOf(object).Elem().FieldByName("Status").Set(reportedStatus)
 		copyNetworkStatus(object, c.Object)
 		object, err := b.put(key, prev, object)
 		return key, object, err
@@ -93,7 +95,7 @@ func (b *batch) stage(c command.Change) (api.Key, api.Object, error) {
 			return key, object, err
 		}
 		return key, b.remove(key, prev), nil
-	case command.Purge:
+	case command.Purge: // unlike Delete, ignores finalizers
 		return key, b.remove(key, prev), nil
 	}
 	return key, nil, apierrors.NewBadRequest(fmt.Sprintf("%s: unknown operation %d", key, c.Op))

@@ -26,7 +26,9 @@ func (r *Registry) recordSpan(ctx actor.Context, b *batch, i int) {
 		return // a duplicate of an earlier commit
 	}
 	s := spanOf(req.commit, b.replies[i].(*command.Committed))
-	s.Context, s.Parent, s.Who, s.Begin, s.End = commitSpan, req.trace.Span, ctx.Self().Id, req.receivedAt, r.work.Now()
+	s.Context, s.Parent = commitSpan, req.trace.Span
+	s.Who = ctx.Self().Id
+	s.Begin, s.End = req.receivedAt, r.work.Now()
 	tracing.Of(ctx).Spans.Add(s)
 	tracing.Follow(ctx, commitSpan)
 }

@@ -19,7 +19,7 @@ import (
 func Claim[T api.Object](hub *journal.State, owner api.Object, selector labels.Selector, resource string) (controlled []T, changes []command.Change) {
 	records := slices.Concat(hub.Index(api.OwnedBy(owner.GetUID()), resource), orphans(hub, owner.GetNamespace(), selector, resource))
 	slices.SortFunc(records, func(a, b *journal.Record) int { return a.Key.Compare(b.Key) })
-	for _, record := range slices.Compact(records) {
+	for _, record := range slices.Compact(records) { // an object can be in both lists
 		object := reconcile.Object(record).(T)
 		if object.GetNamespace() != owner.GetNamespace() {
 			continue
@@ -47,10 +47,12 @@ func Claim[T api.Object](hub *journal.State, owner api.Object, selector labels.S
 // orphans returns objects without a controller. The result includes all that match selector, and possibly
 // others.
 func orphans(hub *journal.State, namespace string, selector labels.Selector, resource string) []*journal.Record {
-	term, exact := api.Orphans(namespace), api.Exact(selector)
+	term := api.Orphans(namespace) // the index term of objects without a controller
+	exact := api.Exact(selector)   // the labels that selector requires to have one specific value
 	if resource != "pods" || len(exact) == 0 {
 		return hub.Index(term, resource)
 	}
+	// Pods are also indexed by label, which narrows the search.
 	return slices.DeleteFunc(hub.Labelled(namespace, exact), func(r *journal.Record) bool { return !slices.Contains(r.Index, term) })
 }
 

@@ -56,14 +56,14 @@ func Route(kind Kind, hub *journal.Hub) func(journal.Changed) []api.Key {
 // state is the in-memory state of one object's actor.
 type state struct {
 	kind       Kind
-	hub        *journal.Hub
+	hub        *journal.Hub // this node's replica of the cluster state
 	key        api.Key
 	failure    *appsv1.ReplicaSetCondition // the last rejected create or delete
 	events     []event                     // events to write with the next commit
 	reportedAt time.Time                   // when events was last flushed
-	created    series
-	deleted    series
-	backOff    bool // a change was rejected: wait before retrying
+	created    series                      // the Events about created pods
+	deleted    series                      // the Events about deleted pods
+	backOff    bool                        // a change was rejected: wait before retrying
 
 	readySince wallclock.Anchors // for minReadySeconds
 }
@@ -95,13 +95,14 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		return decision
 	}
 	controlled, ownershipChanges := Claim[*corev1.Pod](hub, object, Selector(rs.Spec.Selector), "pods")
-	controlled = WithoutSurge(controlled)
+	controlled = WithoutSurge(controlled) // the rebalancer's extra pods do not count as replicas
 	decision.Changes = append(decision.Changes, ownershipChanges...)
 	if len(ownershipChanges) == 0 && rs.DeletionTimestamp == nil && !s.backOff {
 		decision.Changes = append(decision.Changes, s.scale(object, rs, controlled, now)...)
 	}
 	if s.backOff {
-		s.backOff, decision.Again = false, retryAfter
+		s.backOff = false
+		decision.Again = retryAfter
 	}
 	status, nextAvailable := s.status(rs, controlled, now)
 	if updated := s.kind.Tell(object, status); !api.Same(updated, object) {
@@ -174,8 +175,10 @@ func (s *state) scale(object api.Object, rs *appsv1.ReplicaSet, controlled []*co
 	}
 	if surplus := len(active) - wanted; surplus > 0 {
 		size := 0
-		for i, pod := range sortForDeletion(active, s.related(rs, active))[:min(surplus, batchPods)] {
-			if size += pod.Size(); i > 0 && size > batchBytes {
+		toDelete := sortForDeletion(active, s.related(rs, active))[:min(surplus, batchPods)]
+		for i, pod := range toDelete {
+			size += pod.Size()
+			if i > 0 && size > batchBytes {
 				break
 			}
 			changes = append(changes, command.BeginDelete(pod, now))
@@ -211,7 +214,7 @@ func (s *state) related(rs *appsv1.ReplicaSet, own []*corev1.Pod) (pods []*corev
 // status returns the desired status and the time until the next pod becomes available, or 0.
 func (s *state) status(rs *appsv1.ReplicaSet, controlled []*corev1.Pod, now time.Time) (appsv1.ReplicaSetStatus, time.Duration) {
 	var nextAvailable time.Duration
-	s.readySince.Sweep()
+	s.readySince.Sweep() // forgets the timestamps that are no longer in use
 	status := appsv1.ReplicaSetStatus{ObservedGeneration: rs.Generation, TerminatingReplicas: new(int32)}
 	template := labels.SelectorFromSet(rs.Spec.Template.Labels)
 	minReady := time.Duration(rs.Spec.MinReadySeconds) * time.Second

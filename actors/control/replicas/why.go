@@ -20,11 +20,12 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	if rs == nil {
 		return nil
 	}
-	if r := reconcile.Leaving(hub, object); r != nil {
+	if r := reconcile.Leaving(hub, object); r != nil { // finalizers or dependents block its deletion
 		return r
 	}
 	controlled, _ := Claim[*corev1.Pod](hub, object, Selector(rs.Spec.Selector), "pods")
-	activePods, wanted := active(WithoutSurge(slices.Clone(controlled))), int(*rs.Spec.Replicas)
+	activePods := active(WithoutSurge(slices.Clone(controlled)))
+	wanted := int(*rs.Spec.Replicas)
 	ready, since, unreadyPods := reconcile.Unready(activePods)
 	switch wait := rejectionBackoff(controlled, now); {
 	case s.failure != nil && len(activePods) != wanted:
