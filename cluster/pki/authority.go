@@ -58,7 +58,7 @@ func (a *Authority) FrontProxyCAs() ([]byte, error) {
 
 // OtherTokenKeys verify the service account tokens of the trusted CAs besides the signer.
 func (a *Authority) OtherTokenKeys() (keys []crypto.PublicKey, err error) {
-	for _, ca := range a.State.Trusted()[1:] {
+	for _, ca := range a.State.Trusted()[1:] { // all but the signer
 		key, err := x509.ParsePKIXPublicKey(ca.TokenKey)
 		if err != nil {
 			return nil, err

@@ -55,8 +55,9 @@ func (c *CA) successor(now time.Time) (*CA, error) {
 	if err != nil {
 		return nil, err
 	}
-	was := c.certificate.Subject
-	return selfSigned(pkix.Name{Organization: was.Organization, CommonName: was.CommonName, SerialNumber: ID(sha256.Sum256(public))}, c.cluster, key, now)
+	old := c.certificate.Subject
+	subject := pkix.Name{Organization: old.Organization, CommonName: old.CommonName, SerialNumber: ID(sha256.Sum256(public))}
+	return selfSigned(subject, c.cluster, key, now)
 }
 
 func selfSigned(subject pkix.Name, cluster string, key crypto.Signer, now time.Time) (*CA, error) {
@@ -145,7 +146,8 @@ func (c *CA) Machine(i Identity, key crypto.PublicKey, now time.Time, addresses 
 // Renew replaces a worker node's certificate. The new one expires no earlier than the old one:
 // if this server's clock is behind, its correction must not lock the node out.
 func (c *CA) Renew(i Identity, old *x509.Certificate, now time.Time) (*x509.Certificate, error) {
-	return c.signNode(i, old.PublicKey, now, now.Add(max(MachineLife, old.NotAfter.Sub(now))), nil, nil)
+	lifetime := max(MachineLife, old.NotAfter.Sub(now))
+	return c.signNode(i, old.PublicKey, now, now.Add(lifetime), nil, nil)
 }
 
 // signNode is [CA.Machine] with an explicit expiry, and with extra DNS names for a server.
@@ -165,8 +167,10 @@ func (c *CA) signNode(i Identity, key crypto.PublicKey, now, expires time.Time, 
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
 	}
 	if i.Server {
-		template.DNSNames = slices.Concat(slices.Compact([]string{ServerName, ServerNameOf(c.certificate)}), []string{i.Node, "localhost"}, names)
-		for _, a := range append([]netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}, addresses...) {
+		serverNames := slices.Compact([]string{ServerName, ServerNameOf(c.certificate)}) // equal for a cluster's first CA
+		template.DNSNames = slices.Concat(serverNames, []string{i.Node, "localhost"}, names)
+		loopback := []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
+		for _, a := range append(loopback, addresses...) {
 			if a.IsValid() {
 				template.IPAddresses = append(template.IPAddresses, net.IP(a.AsSlice()))
 			}

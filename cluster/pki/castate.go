@@ -37,7 +37,7 @@ type CAState struct {
 	Switched time.Time `json:"switched,omitzero"` // when Signer began to sign
 	Retired  []string  `json:"retired,omitempty"` // the IDs of CAs that are no longer trusted
 
-	signed string
+	signed string // the fields above as a JSON Web Signature
 }
 
 // PublicCA is the public part of a CA and of the keys derived from it. A state of
@@ -110,7 +110,7 @@ func (s *CAState) Trusted() []*PublicCA { return nonNil(s.Signer, s.Next, s.Prev
 // inUse returns the CAs whose keys a server needs, the signer first.
 func (s *CAState) inUse() []*PublicCA {
 	if s.ForPods.ID() == s.Previous.ID() {
-		return s.Trusted()
+		return s.Trusted() // ForPods is nil or already among them
 	}
 	return append(s.Trusted(), nonNil(s.ForPods)...)
 }

@@ -76,6 +76,7 @@ func (c *CA) FrontProxyClient(now time.Time) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.proxyClient.CompareAndSwap(nil, new(append(certificate, keyPEM...)))
+	bundle := append(certificate, keyPEM...)
+	c.proxyClient.CompareAndSwap(nil, &bundle) // concurrent callers all return the first one stored
 	return *c.proxyClient.Load(), nil
 }

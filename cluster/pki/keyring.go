@@ -14,7 +14,7 @@ import (
 // is the signer, which matters only if caFile is lost.
 type keyring struct {
 	cas    []*CA
-	sealer *seal.Sealer
+	sealer *seal.Sealer // encrypts caKeyFile
 }
 
 // findCA returns the CA with its key; nil if cas does not have it.
@@ -68,11 +68,13 @@ func ParseCAs(text []byte) (cas []*CA, err error) {
 		if key == nil && len(cas) > 0 {
 			return cas, nil
 		}
-		ca, err := ParseCA(text[:len(text)-len(rest)])
+		bothBlocks := text[:len(text)-len(rest)]
+		ca, err := ParseCA(bothBlocks)
 		if err != nil {
 			return nil, err
 		}
-		cas, text = append(cas, ca), rest
+		cas = append(cas, ca)
+		text = rest
 	}
 }
 

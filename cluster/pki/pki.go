@@ -129,9 +129,10 @@ func identify(c *x509.Certificate, cluster string) (Identity, error) {
 	}
 	var i Identity
 	u := c.URIs[0]
-	if parts := strings.Split(u.Path, "/"); len(parts) == 4 {
+	if parts := strings.Split(u.Path, "/"); len(parts) == 4 { // "/ROLE/NODE/ID"
 		i = Identity{Cluster: u.Host, Node: parts[2], Machine: parts[3], Server: parts[1] == roleServer}
 	}
+	// Encoding i again detects an unknown role and any extra part of the URI.
 	if len(c.URIs) > 1 || i.validate() != nil || i.Cluster != cluster || *i.uri() != *u {
 		return Identity{}, fmt.Errorf("%w: it names %s", ErrForeign, u)
 	}

@@ -14,8 +14,12 @@ const (
 
 // IsRevocation reports whether a Secret in kube-system with this name and data records a revocation.
 func IsRevocation(name string, data map[string][]byte) bool {
+	if !strings.HasPrefix(name, RecordPrefix) {
+		return false
+	}
 	var record struct {
 		Revoked time.Time `json:"revoked"`
 	}
-	return strings.HasPrefix(name, RecordPrefix) && json.Unmarshal(data[RecordField], &record) == nil && !record.Revoked.IsZero()
+	err := json.Unmarshal(data[RecordField], &record)
+	return err == nil && !record.Revoked.IsZero()
 }

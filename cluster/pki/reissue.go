@@ -31,18 +31,17 @@ type Files struct {
 func Inspect(dir string) *Files {
 	s := &Store{dir: dir, now: time.Now}
 	f := &Files{store: s, Issued: exists(s.path(certificateFile)), HasCAKey: exists(s.path(caKeyFile))}
-	if f.Key = s.readKey(); f.Key != nil {
-		f.Key = fmt.Errorf("%s: %w", s.path(keyFile), f.Key)
+	if err := s.readKey(); err != nil {
+		f.Key = fmt.Errorf("%s: %w", s.path(keyFile), err)
 	}
-	var errs [3]error
-	var nodeCert *x509.Certificate
-	f.state, errs[0] = s.readState()
-	nodeCert, _, errs[1] = s.readCertificate(certificateFile)
-	f.Cluster, errs[2] = s.readCluster()
-	if errs[0] == nil && errs[1] == nil {
-		errs[1] = f.identify(nodeCert)
+	state, stateErr := s.readState()
+	nodeCert, _, certErr := s.readCertificate(certificateFile)
+	cluster, clusterErr := s.readCluster()
+	f.state, f.Cluster = state, cluster
+	if stateErr == nil && certErr == nil {
+		certErr = f.identify(nodeCert)
 	}
-	for _, err := range errs {
+	for _, err := range []error{stateErr, certErr, clusterErr} { // the last error is reported
 		if err != nil {
 			f.Certificate = fmt.Errorf("%s: %w", dir, err)
 		}
@@ -63,7 +62,8 @@ func (f *Files) identify(own *x509.Certificate) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", certificateFile, err)
 	}
-	if f.Identity = i; f.Key == nil && i.Machine != f.store.machineID {
+	f.Identity = i
+	if f.Key == nil && i.Machine != f.store.machineID {
 		f.Key = fmt.Errorf("%s is not the key that %s certifies", f.store.path(keyFile), certificateFile)
 	}
 	return nil
@@ -90,7 +90,7 @@ func (f *Files) CA(sealer *seal.Sealer) (*CA, error) {
 		return nil, err
 	}
 	if f.Identity.Cluster == "" {
-		return cas[0], nil
+		return cas[0], nil // no intact certificate to compare with; the signer is stored first
 	}
 	if ca := findCA(cas, f.state.Signer); ca != nil {
 		return ca, nil

@@ -79,8 +79,11 @@ func (s *Store) Adopt(next *CAState) error {
 	case enrolled.identity.Server && s.LacksKeys(next):
 		return errors.New("this server does not have the new CA's key")
 	}
-	if err := s.save(next, enrolled.certificate.Leaf, enrolled.cluster); err != nil || !enrolled.identity.Server {
+	if err := s.save(next, enrolled.certificate.Leaf, enrolled.cluster); err != nil {
 		return err
+	}
+	if !enrolled.identity.Server {
+		return nil
 	}
 	return s.dropRetiredKeys(next)
 }
@@ -113,7 +116,10 @@ func (s *Store) Start(from *CAState) (*CAState, error) {
 // Switch returns a state in which from.Next signs. Every node must already trust that CA.
 func (s *Store) Switch(from *CAState) (*CAState, error) {
 	next := *from
-	next.Signer, next.Next, next.Previous, next.Switched = from.Next, nil, from.Signer, s.now()
+	next.Previous = from.Signer
+	next.Signer = from.Next
+	next.Next = nil
+	next.Switched = s.now()
 	if next.ForPods == nil {
 		next.ForPods = from.Signer
 	}
@@ -157,7 +163,7 @@ func errNoKey(ca *PublicCA) error {
 }
 
 // FollowFile rewrites the file at path whenever a new CA state changes the result of content,
-// until ctx ends. The file holds written at first. It is for libraries that watch a key file.
+// until ctx ends. written is the file's initial content. FollowFile serves libraries that watch a key file.
 func FollowFile(ctx context.Context, hub *journal.Hub, path string, written []byte, content func() ([]byte, error)) error {
 	for {
 		var next []byte
@@ -167,7 +173,7 @@ func FollowFile(ctx context.Context, hub *journal.Hub, path string, written []by
 			return err != nil || !slices.Equal(next, written)
 		}
 		if hub.Until(ctx, changed, StateHolder.Resource) != nil {
-			return nil
+			return nil // ctx has ended
 		}
 		if err == nil {
 			err = os.WriteFile(path, next, 0o600)

@@ -33,10 +33,14 @@ func (s *Store) AddSANs(sans ...string) {
 // HasSANs reports whether the current certificate has all names of [Store.AddSANs].
 func (s *Store) HasSANs() bool {
 	c := s.Certificate()
-	return c != nil && !slices.ContainsFunc(s.sans.list(), func(san string) bool {
+	if c == nil {
+		return false
+	}
+	missing := func(san string) bool {
 		if _, err := netip.ParseAddr(san); err == nil {
 			return c.VerifyHostname(san) != nil
 		}
 		return !slices.Contains(c.DNSNames, san)
-	})
+	}
+	return !slices.ContainsFunc(s.sans.list(), missing)
 }

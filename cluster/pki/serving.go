@@ -56,8 +56,15 @@ func (s *Store) servingCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate
 	}
 	original := enrolled.certificate.Leaf
 	leaf, err := sign(&x509.Certificate{
-		Subject: original.Subject, URIs: original.URIs, DNSNames: append([]string{ServerNameOf(ca.certificate)}, original.DNSNames...), IPAddresses: original.IPAddresses,
-		NotBefore: original.NotBefore, NotAfter: original.NotAfter, KeyUsage: original.KeyUsage, ExtKeyUsage: original.ExtKeyUsage, BasicConstraintsValid: true,
+		Subject:               original.Subject,
+		URIs:                  original.URIs,
+		DNSNames:              append([]string{ServerNameOf(ca.certificate)}, original.DNSNames...),
+		IPAddresses:           original.IPAddresses,
+		NotBefore:             original.NotBefore,
+		NotAfter:              original.NotAfter,
+		KeyUsage:              original.KeyUsage,
+		ExtKeyUsage:           original.ExtKeyUsage,
+		BasicConstraintsValid: true,
 	}, ca.certificate, s.key.Public(), ca.key)
 	if err != nil {
 		return nil, err

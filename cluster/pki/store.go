@@ -86,7 +86,7 @@ func Open(dir string, now func() time.Time) (*Store, error) {
 	}
 	h, err := s.load()
 	if errors.Is(err, os.ErrNotExist) {
-		return s, nil
+		return s, nil // not joined yet
 	}
 	if err != nil {
 		return nil, fmt.Errorf("this node's certificate, in %s: %w", dir, err)
@@ -446,7 +446,8 @@ func (s *Store) IssueOwn(ca *CA, addresses ...netip.Addr) error {
 // signServer issues this server's certificate for addresses, the kubernetes Service and the extra SANs.
 func (s *Store) signServer(ca *CA, i Identity, c Cluster, addresses []netip.Addr) (*x509.Certificate, error) {
 	if c.Services.IsValid() {
-		addresses = append(slices.Clone(addresses), c.Services.Masked().Addr().Next())
+		kubernetesServiceIP := c.Services.Masked().Addr().Next()
+		addresses = append(slices.Clone(addresses), kubernetesServiceIP)
 	}
 	names := ServiceNames(c.Domain)
 	for _, san := range s.sans.list() {

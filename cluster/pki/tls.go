@@ -27,11 +27,11 @@ func (s *Store) WhoRenews(c tls.ConnectionState) (Identity, error) {
 	if err == nil || len(c.PeerCertificates) == 0 {
 		return i, err
 	}
-	if i.Machine != "" && errors.Is(err, ErrClock) {
+	if i.IsMachine() && errors.Is(err, ErrClock) {
 		return i, nil
 	}
 	end := c.PeerCertificates[0].NotAfter
-	if now := s.now(); i.Machine != "" && now.After(end) {
+	if now := s.now(); i.IsMachine() && now.After(end) {
 		if now.Sub(end) <= Renewable {
 			return i, nil
 		}
@@ -155,6 +155,6 @@ func (s *Store) ToNode(name string, protocols ...string) *tls.Config {
 
 // Due returns when a node's certificate should be renewed: after two thirds of its lifetime.
 func Due(c *x509.Certificate) time.Time {
-	begin := c.NotBefore.Add(Leeway)
+	begin := c.NotBefore.Add(Leeway) // NotBefore is backdated by Leeway
 	return begin.Add(c.NotAfter.Sub(begin) * 2 / 3)
 }

@@ -47,9 +47,9 @@ func ParseRole(text string) (Role, error) {
 // are hints for the joining node: the servers decide by the stored role.
 type Token struct {
 	Role   Role
-	ID     string           // of the Secret bootstrap-token-ID
-	Secret [secretSize]byte // authenticates the joining node
-	CA     [sha256.Size]byte
+	ID     string            // of the Secret bootstrap-token-ID
+	Secret [secretSize]byte  // authenticates the joining node
+	CA     [sha256.Size]byte // the [Hash] of the cluster's CA
 
 	servers string // each address in binary form, after a byte with its length
 }
@@ -61,8 +61,9 @@ const maxTokenServers = 5
 func (t Token) WithServers(servers ...netip.AddrPort) Token {
 	var all []byte
 	for _, at := range servers[:min(len(servers), maxTokenServers)] {
-		one, _ := at.MarshalBinary() // never fails
-		all = append(append(all, byte(len(one))), one...)
+		encoded, _ := at.MarshalBinary() // never fails
+		all = append(all, byte(len(encoded)))
+		all = append(all, encoded...)
 	}
 	t.servers = string(all)
 	return t
@@ -76,7 +77,7 @@ func (t Token) Servers() (servers []string) {
 	return servers
 }
 
-// parseServers stops at the first malformed address.
+// parseServers decodes addresses that each follow a length byte. It stops at the first malformed address.
 func parseServers(b []byte) (servers []netip.AddrPort) {
 	for len(b) > 0 && len(b) > int(b[0]) {
 		var at netip.AddrPort
@@ -84,7 +85,8 @@ func parseServers(b []byte) (servers []netip.AddrPort) {
 		if at.UnmarshalBinary(b[1:end]) != nil || !at.IsValid() {
 			break
 		}
-		servers, b = append(servers, at), b[end:]
+		servers = append(servers, at)
+		b = b[end:]
 	}
 	return servers
 }
@@ -147,7 +149,8 @@ func ParseToken(text string) (Token, error) {
 	}
 	copy(t.Secret[:], rest)
 	copy(t.CA[:], rest[secretSize:])
-	t = t.WithServers(parseServers(rest[secretSize+sha256.Size : len(rest)-sumSize])...)
+	encodedServers := rest[secretSize+sha256.Size : len(rest)-sumSize]
+	t = t.WithServers(parseServers(encodedServers)...)
 	if t.Text() != strings.TrimSpace(text) { // verifies the checksum, and that the encoding is canonical
 		return Token{}, errToken
 	}

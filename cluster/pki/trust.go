@@ -17,8 +17,8 @@ import (
 type trust struct {
 	state   *CAState
 	ca      *x509.Certificate // the signer's
-	pool    *x509.CertPool
-	cluster string
+	pool    *x509.CertPool    // all trusted CAs
+	cluster string            // the cluster's ID
 	// verified caches the certificates with a valid signature. Every request is authenticated, and verifying a
 	// signature costs as much as storing an object.
 	verified *lru.Cache
@@ -56,7 +56,8 @@ func (t trust) verifySignature(chain []*x509.Certificate, usage x509.ExtKeyUsage
 		return identify(leaf, t.cluster)
 	}
 	// A wrong clock can date a certificate outside its CA's validity. That is not a foreign signature.
-	at, undated := t.ca.NotBefore, *leaf
+	// Verify always checks dates, so it gets a copy of leaf that is dated to the start of the issuer's validity.
+	at := t.ca.NotBefore
 	for _, ca := range t.state.Trusted() {
 		if ca.Issued(leaf) {
 			at = ca.Certificate.NotBefore
@@ -65,6 +66,7 @@ func (t trust) verifySignature(chain []*x509.Certificate, usage x509.ExtKeyUsage
 			}
 		}
 	}
+	undated := *leaf
 	undated.NotBefore, undated.NotAfter = at, at
 	if _, err := undated.Verify(x509.VerifyOptions{Roots: t.pool, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{usage}}); err != nil {
 		return Identity{}, fmt.Errorf("%w: %w", ErrForeign, err)

@@ -31,7 +31,7 @@ type Servers struct {
 	file string
 	log  *slog.Logger
 
-	hub atomic.Pointer[journal.Hub] // set by Follow
+	hub atomic.Pointer[journal.Hub] // this node's replica of the cluster state; set by Follow
 
 	mu   sync.RWMutex
 	list serverList
@@ -40,11 +40,11 @@ type Servers struct {
 // Server is a present or former server.
 type Server struct {
 	Node    string `json:"node"`
-	Journal string `json:"journal"` // the Raft server ID
-	Witness bool   `json:"witness,omitempty"`
+	Journal string `json:"journal"`           // the Raft server ID
+	Witness bool   `json:"witness,omitempty"` // the server runs no pods
 }
 
-// serverList is the content of the file.
+// serverList is the content of the file. Both maps are keyed by machine ID.
 type serverList struct {
 	Sequence uint64            `json:"sequence"` // of the state that the list was read from
 	Servers  map[string]Server `json:"servers"`
@@ -125,7 +125,7 @@ func (s *Servers) Journal(machine string) string {
 // Follow updates s from a replica until ctx ends.
 func (s *Servers) Follow(ctx context.Context, hub *journal.Hub) {
 	s.hub.Store(hub)
-	observe.Aspect(ctx, hub, "nodes", idsOf, s.update)
+	observe.Aspect(ctx, hub, "nodes", idsOf, s.update) // ignores changes to a Node that leave its IDs the same
 }
 
 // ids are the machine ID and the Raft ID of a Node. Only a server has both.

@@ -21,8 +21,10 @@ func (h Here) checkIPv6Ranges(saved *journal.State) error {
 	if err != nil {
 		return err
 	}
-	switch was := o.(*troupev1.ClusterNetwork).Spec.Options(); {
-	case !was.DualStack(), was.Pods6 == h.Network.Pods6 && was.Services6 == h.Network.Services6:
+	was := o.(*troupev1.ClusterNetwork).Spec.Options()
+	sameRanges := was.Pods6 == h.Network.Pods6 && was.Services6 == h.Network.Services6
+	switch {
+	case !was.DualStack(), sameRanges:
 		return nil
 	case !h.Network.DualStack():
 		return fmt.Errorf(`the snapshot is of a dual-stack cluster, and this cluster has no IPv6 ranges: run "troupe up" with %s added to --pod-cidr and %s added to --service-cidr, and restore again`, was.Pods6, was.Services6)
@@ -43,7 +45,11 @@ func (h Here) checkAddresses(saved *journal.State) error {
 			return err
 		}
 		for _, ip := range o.(*corev1.Service).Spec.ClusterIPs {
-			if addr, err := netip.ParseAddr(ip); err == nil && !h.Services.Contains(addr) && !h.Network.Services6.Contains(addr) {
+			addr, err := netip.ParseAddr(ip)
+			if err != nil {
+				continue // "None", in a headless Service
+			}
+			if !h.Services.Contains(addr) && !h.Network.Services6.Contains(addr) {
 				return fmt.Errorf("service %s/%s in the snapshot has the IP %s, which is outside this cluster's service CIDR %s: run \"troupe down --purge\" and start again with the --service-cidr that the snapshot was saved with",
 					r.Key.Namespace, r.Key.Name, ip, h.Services)
 			}

@@ -37,8 +37,8 @@ import (
 // Objects is the cluster state that authorization reads. [journal.State] and [journal.Hub] implement it.
 type Objects interface {
 	Get(api.Key) (*journal.Record, bool)
-	Index(term, resource string) []*journal.Record
-	Seq() uint64
+	Index(term, resource string) []*journal.Record // the objects with an index term, such as [api.OnNode]
+	Seq() uint64                                   // the sequence number of the last change; 0 for an empty state
 }
 
 const (
@@ -47,7 +47,7 @@ const (
 	events = "events"
 )
 
-// maxProviderID is the limit of a join request too.
+// maxProviderID limits the length of a Node's spec.providerID. A join request has the same limit.
 const maxProviderID = 2048
 
 // Shared are the resources that every node may read.
@@ -107,7 +107,7 @@ func decode[T api.Object](r *journal.Record) (none T, err error) {
 }
 
 // Write authorizes a change. It returns nil, Forbidden, the error that prevented a decision, or, like the
-// registry, NotFound or Conflict for an object that was deleted or replaced.
+// registry (the actor that orders all writes), NotFound or Conflict for an object that was deleted or replaced.
 //
 // A decision on a Pod or Node still holds when the registry applies c, because c must carry the UID or version
 // that was checked. annotations are additional annotations that a node may set on its own Node.
@@ -123,15 +123,14 @@ func Read(o Objects, who pki.Identity, key api.Key) error {
 // authorize allows system:masters and servers that are still members. For a worker node it also calls checkWorker.
 // It converts a denial to an API error.
 func authorize(o Objects, who pki.Identity, key api.Key, verb string, checkWorker func() error) error {
-	denial := error(nil)
-	switch {
-	case !who.IsMachine():
-		denial = requireMasters(who.User, who.Groups)
-	default:
-		if denial = Known(o, who); denial != nil || who.Server {
-			break
+	var denial error
+	if who.IsMachine() {
+		denial = Known(o, who)
+		if denial == nil && !who.Server {
+			denial = checkWorker()
 		}
-		denial = checkWorker()
+	} else {
+		denial = requireMasters(who.User, who.Groups)
 	}
 	if denial == nil {
 		return nil
@@ -140,7 +139,7 @@ func authorize(o Objects, who pki.Identity, key api.Key, verb string, checkWorke
 		return apierrors.NewServiceUnavailable(denial.Error())
 	}
 	if apierrors.ReasonForError(denial) != metav1.StatusReasonUnknown {
-		return denial
+		return denial // already an API error
 	}
 	return apierrors.NewForbidden(schema.ParseGroupResource(key.Resource), key.Name, fmt.Errorf("%s may not %s %s: %w", who, verb, key, denial))
 }
@@ -190,8 +189,9 @@ func authorizeNodeWrite(o Objects, who pki.Identity, c command.Change, annotatio
 // objectOf returns the untrusted object in c after checking its type and key.
 func objectOf[T api.Object](c command.Change) (object T, err error) {
 	object, ok := c.Object.(T)
+	var nilPointer T
 	switch {
-	case !ok || any(object) == any(*new(T)):
+	case !ok || any(object) == any(nilPointer):
 		return object, fmt.Errorf("the object is a %T", c.Object)
 	case api.KeyOf(object) != c.Key:
 		return object, fmt.Errorf("the object is %s", api.KeyOf(object))
@@ -241,8 +241,8 @@ func checkNodeUpdate(o Objects, who pki.Identity, c command.Change, annotations 
 	if c.Version != api.VersionOf(node) {
 		return apierrors.NewConflict(corev1.Resource(nodes), c.Key.Name, errors.New("it has been modified; apply the change to the latest version"))
 	}
-	if label := MayLabel(node.Labels, want.Labels); label != nil {
-		return label
+	if err := MayLabel(node.Labels, want.Labels); err != nil {
+		return err
 	}
 	// Undo every permitted change in a copy. Any difference that remains is forbidden.
 	reverted := want.DeepCopy()
@@ -377,6 +377,7 @@ func checkEvent(o Objects, who pki.Identity, c command.Change) error {
 	case len(e.OwnerReferences) > 0 || len(e.Finalizers) > 0 || e.DeletionTimestamp != nil || c.Key.Name == "":
 		return errors.New("a node's event must have a name, and neither owners nor finalizers")
 	case about.Kind == "Node" && about.Name == who.Node && e.Namespace == corev1.NamespaceDefault:
+		// Allowed: the event is about the node itself.
 	case about.Kind == "Pod" && about.Namespace == e.Namespace:
 		pod, err := get[*corev1.Pod](o, api.Key{Resource: pods, Namespace: about.Namespace, Name: about.Name})
 		if err != nil {

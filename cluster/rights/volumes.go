@@ -18,14 +18,16 @@ import (
 // Mounts authorizes an API request of a node: it reports whether the node needs the request to mount its pods'
 // volumes. [Mounted] checks the content of writes.
 func Mounts(o Objects, node, verb string, key api.Key, subresource string) bool {
-	switch what := verb + " " + key.Resource + "/" + subresource; what {
+	switch verb + " " + key.Resource + "/" + subresource { // such as "get nodes/" or "patch nodes/status"
 	case "get " + nodes + "/", "patch " + nodes + "/status", "get " + api.CSINodes + "/", "update " + api.CSINodes + "/", "delete " + api.CSINodes + "/":
 		return key.Name == node
 	case "create " + api.CSINodes + "/", "list " + api.CSIDrivers + "/", "watch " + api.CSIDrivers + "/":
 		return true
 	case "get " + api.Claims + "/", "patch " + api.Claims + "/status":
 		// A pod that uses the PVC must be bound to the node.
-		return slices.ContainsFunc(o.Index(api.Claiming(key), pods), func(r *journal.Record) bool { return slices.Contains(r.Index, api.OnNode(node)) })
+		podsUsingPVC := o.Index(api.Claiming(key), pods)
+		onThisNode := func(pod *journal.Record) bool { return slices.Contains(pod.Index, api.OnNode(node)) }
+		return slices.ContainsFunc(podsUsingPVC, onThisNode)
 	case "get " + api.Attachments + "/":
 		a, _ := get[*storagev1.VolumeAttachment](o, key)
 		return a != nil && a.Spec.NodeName == node
@@ -106,14 +108,18 @@ func Mounted(node string, stored, updated api.Object) error {
 		return nil
 	case *corev1.PersistentVolumeClaim:
 		if old, ok := stored.(*corev1.PersistentVolumeClaim); ok {
-			o.Status.Capacity, o.Status.Conditions, o.Status.AllocatedResourceStatuses = old.Status.Capacity, old.Status.Conditions, old.Status.AllocatedResourceStatuses
+			o.Status.Capacity = old.Status.Capacity
+			o.Status.Conditions = old.Status.Conditions
+			o.Status.AllocatedResourceStatuses = old.Status.AllocatedResourceStatuses
 		}
 	case *corev1.Node:
 		if old, ok := stored.(*corev1.Node); ok {
 			if err := MayLabel(old.Labels, o.Labels); err != nil {
 				return err
 			}
-			if o.Labels, o.Status.VolumesInUse = old.Labels, old.Status.VolumesInUse; maps.Equal(withoutVolumeAnnotations(o.Annotations), withoutVolumeAnnotations(old.Annotations)) {
+			o.Labels = old.Labels
+			o.Status.VolumesInUse = old.Status.VolumesInUse
+			if maps.Equal(withoutVolumeAnnotations(o.Annotations), withoutVolumeAnnotations(old.Annotations)) {
 				o.Annotations = old.Annotations
 			}
 		}

@@ -32,7 +32,7 @@ func Dir(dataDir string) string { return filepath.Join(dataDir, "snapshots") }
 // Store is a directory of snapshots. It leaves files with other names alone.
 type Store struct {
 	Dir      string
-	Keep     int
+	Keep     int           // how many snapshots to retain
 	Interval time.Duration // of the schedule; 0: there is none
 	Save     func(context.Context, io.Writer) error
 	// CheckSpace fails if writing more would leave the journal too little disk space.
@@ -95,13 +95,16 @@ func (s *Store) rotate(newest string, now time.Time) error {
 		if next := previous.modified.Add(time.Second); next.After(now) {
 			modified = next
 		}
-		if s.Interval > 0 && now.Sub(previous.dated.Add(s.Interval)).Abs() > wallclock.Tolerance {
+		due := previous.dated.Add(s.Interval)
+		offSchedule := s.Interval > 0 && now.Sub(due).Abs() > wallclock.Tolerance
+		if offSchedule {
 			keep += extraKept
 		}
 	}
 	err := os.Chtimes(newest, modified, modified)
-	for ; len(others) >= keep; others = others[1:] {
+	for len(others) >= keep { // keep includes newest
 		err = errors.Join(err, os.Remove(others[0].Path))
+		others = others[1:]
 	}
 	return err
 }

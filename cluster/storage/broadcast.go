@@ -18,7 +18,7 @@ import (
 // encoding.
 type broadcast struct {
 	runtime.Object
-	record *journal.Record
+	record *journal.Record // the stored version that Object was converted from
 
 	mu        sync.Mutex
 	encodings []*encoding

@@ -37,16 +37,19 @@ func addToBundle(to *watch.Event, next watch.Event) bool {
 	}
 	if first, ok := to.Object.(*broadcast); ok {
 		b := bundles.Get().(*bundle)
-		b.all, to.Object = append(b.all, first), b
+		b.all = append(b.all, first)
+		to.Object = b
 	}
 	b, ok := to.Object.(*bundle)
-	if ok = ok && len(b.all) < maxBundleSize; ok {
-		b.all = append(b.all, shared)
+	if !ok || len(b.all) >= maxBundleSize {
+		return false
 	}
-	return ok
+	b.all = append(b.all, shared)
+	return true
 }
 
 // CacheEncode implements [runtime.CacheableObject]. Each write to w is an event.
+// It returns b to the pool, so it can be called only once.
 func (b *bundle) CacheEncode(id runtime.Identifier, encode func(runtime.Object, io.Writer) error, w io.Writer) error {
 	defer func() {
 		clear(b.all)

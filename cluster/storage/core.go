@@ -27,7 +27,8 @@ import (
 )
 
 // core builds the storages of the core group. Kubernetes' provider is not used because it brings its own IP
-// and port allocators, and here the registry allocates.
+// and port allocators, and here the registry actor, which orders all writes, allocates. The nil arguments
+// are for connections to kubelets and for proxying, which these storages do not serve.
 func (s *Store) core(o options, a Around) (map[string]rest.Storage, error) {
 	var failed error
 	keepFirstError := func(err error) { failed = cmp.Or(failed, err) }
@@ -57,7 +58,8 @@ func (s *Store) core(o options, a Around) (map[string]rest.Storage, error) {
 	keepFirstError(err)
 	secrets, err := secret.NewREST(o)
 	keepFirstError(err)
-	accounts, err := serviceaccount.NewREST(o, a.Tokens, a.Audiences, 0, pods.Pod, secrets, nodes.Node, true, tokens.ExpirationExtensionSeconds*time.Second)
+	const noMaxExpiration, extendExpiration = 0, true
+	accounts, err := serviceaccount.NewREST(o, a.Tokens, a.Audiences, noMaxExpiration, pods.Pod, secrets, nodes.Node, extendExpiration, tokens.ExpirationExtensionSeconds*time.Second)
 	keepFirstError(err)
 	if failed != nil {
 		return nil, failed

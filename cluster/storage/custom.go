@@ -92,9 +92,9 @@ func (passthroughCodec) Identifier() runtime.Identifier { return "troupe" }
 
 // Encode implements [runtime.Encoder].
 func (passthroughCodec) Encode(o runtime.Object, to io.Writer) error {
-	w, ok := to.(*objectWriter)
-	u, is := o.(*unstructured.Unstructured)
-	if !ok || !is {
+	w, isObjectWriter := to.(*objectWriter)
+	u, isUnstructured := o.(*unstructured.Unstructured)
+	if !isObjectWriter || !isUnstructured {
 		return fmt.Errorf("cannot store a %T", o)
 	}
 	w.object = u
@@ -116,6 +116,7 @@ func (passthroughCodec) Decode(ticket []byte, _ *schema.GroupVersionKind, into r
 // pendingDecodes holds the objects that are on their way to passthroughCodec.Decode.
 var pendingDecodes tickets
 
+// tickets passes objects through an API that takes only bytes. A ticket is an object's 8-byte serial number.
 type tickets struct {
 	last atomic.Uint64
 	all  sync.Map // uint64 → *api.Custom

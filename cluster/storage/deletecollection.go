@@ -59,7 +59,7 @@ func (s *kindStorage) withoutNewerObjects(ctx context.Context, state *journal.St
 // beginCollection returns the sequence number at which the request's first attempt listed the
 // collection. The number follows prefix in the ID of each deletion, where any server can find it.
 func (i *idempotency) beginCollection(state *journal.State, prefix string) uint64 {
-	listed := state.Seq()
+	listed := state.Seq() // unless an earlier attempt left a command ID
 	for id := range state.CommandIDs(prefix) {
 		if _, err := fmt.Sscan(strings.TrimPrefix(id, prefix), &listed); err == nil {
 			break

@@ -14,16 +14,18 @@ func (s *Store) EnableFeature(ctx context.Context, f features.Feature) error {
 	if features.IsEnabled(s.hub, f) {
 		return nil
 	}
-	for tries := 5; ; tries-- {
+	const maxAttempts = 5
+	for attempt := 1; ; attempt++ {
 		state, err := s.State(ctx)
 		if err != nil {
 			return err
 		}
 		changes, err := features.Enable(state, f)
 		if len(changes) == 0 {
-			return err
+			return err // nil if f is already enabled
 		}
-		if _, err := s.send(ctx, uuid.NewString(), "update", changes[0]); !apierrors.IsConflict(err) || tries == 1 {
+		_, err = s.send(ctx, uuid.NewString(), "update", changes[0]) // Enable returns at most one change
+		if !apierrors.IsConflict(err) || attempt == maxAttempts {
 			return err
 		}
 	}

@@ -119,7 +119,8 @@ func commandID(ctx context.Context, verb string, c command.Change) string {
 	name := nameOf(c)
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return i.collection + fmt.Sprintf("%s %s %s %s %d", user, i.key, verb, name, len(i.written[name]))
+	earlierWrites := len(i.written[name])
+	return i.collection + fmt.Sprintf("%s %s %s %s %d", user, i.key, verb, name, earlierWrites)
 }
 
 // lastWritten returns the object as the current request last wrote it. It is nil if the request has

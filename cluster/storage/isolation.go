@@ -43,7 +43,8 @@ func (s *Store) RequireLeader(ctx context.Context) (_ context.Context, release f
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.watches++; i.detected == nil {
+	i.watches++
+	if i.detected == nil {
 		var probes context.Context
 		probes, i.stop = context.WithCancel(context.Background())
 		i.detected, i.isolated = make(chan struct{}), false
@@ -55,7 +56,8 @@ func (s *Store) RequireLeader(ctx context.Context) (_ context.Context, release f
 func (i *isolation) release() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.watches--; i.watches == 0 {
+	i.watches--
+	if i.watches == 0 {
 		i.stop()
 		i.detected = nil
 	}

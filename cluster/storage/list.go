@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"reflect"
@@ -50,43 +49,57 @@ func (s *kindStorage) GetList(ctx context.Context, path string, opts storage.Lis
 		return err
 	}
 	if after != "" {
-		records = records[sort.Search(len(records), func(i int) bool { return s.position(records[i].Key) > after }):]
+		first := sort.Search(len(records), func(i int) bool { return s.position(records[i].Key) > after })
+		records = records[first:]
 	}
 	verbatim, _ := ctx.Value(verbatimKey{s.kind}).(*Verbatim) // if set, it receives the undecoded records
-	selectsAll, taken := opts.Predicate.Empty(), int64(0)
-	if n := len(records); selectsAll && verbatim == nil {
-		itemSlice.Grow(int(min(int64(n), cmp.Or(max(opts.Predicate.Limit, 0), int64(n)))))
+	selectsAll := opts.Predicate.Empty()
+	if selectsAll && verbatim == nil {
+		itemSlice.Grow(pageSize(len(records), opts.Predicate.Limit))
 	}
+	var taken int64
 	var token string
 	var remaining *int64
 	for i, r := range records {
-		in, ok := runtime.Object(nil), true
+		var in runtime.Object
 		if verbatim == nil || !selectsAll {
-			if in, ok, err = s.decodeAndMatch(r, &opts.Predicate); err != nil {
+			var matches bool
+			if in, matches, err = s.decodeAndMatch(r, &opts.Predicate); err != nil {
 				return err
 			}
-		}
-		if !ok {
-			continue
+			if !matches {
+				continue
+			}
 		}
 		if limit := opts.Predicate.Limit; limit > 0 && taken == limit {
-			token, err = storage.EncodeContinue(prefix+s.position(records[i-1].Key)+"\x00", prefix, int64(state.Seq()))
+			// The page is full. As with etcd, a key followed by a zero byte means "continue after this key".
+			nextKey := prefix + s.position(records[i-1].Key) + "\x00"
+			token, err = storage.EncodeContinue(nextKey, prefix, int64(state.Seq()))
 			if err != nil {
 				return storage.NewInternalError(err)
 			}
 			if selectsAll {
 				remaining = new(int64(len(records) - i))
 			}
-			s.store.pins.hold(state)
+			s.store.pins.hold(state) // the next page reads the same state
 			break
 		}
-		if taken++; verbatim != nil {
+		taken++
+		if verbatim != nil {
 			verbatim.Records = append(verbatim.Records, r)
 		} else {
 			itemSlice.Set(reflect.Append(itemSlice, reflect.ValueOf(in).Elem()))
 		}
 	}
 	return s.Versioner().UpdateList(list, state.Seq(), token, remaining)
+}
+
+// pageSize returns how many of total items fit on a page. A limit of 0 or less means no limit.
+func pageSize(total int, limit int64) int {
+	if limit > 0 && limit < int64(total) {
+		return int(limit)
+	}
+	return total
 }
 
 // position returns an object's sort key, as stored in a continue token. The separator is a tab, which sorts
@@ -133,7 +146,8 @@ func (s *kindStorage) stateForPage(ctx context.Context, prefix string, opts stor
 // current state.
 func expiredPage(prefix, after string) error {
 	err := apierrors.NewResourceExpired("The provided continue parameter is too old to display a consistent list result. You can start a new list without the continue parameter, or use the continue token in this response to retrieve the remainder of the results. Continuing with the provided token results in an inconsistent list - objects that were created, modified, or deleted between the time the first chunk was returned and now may show up in the list.")
-	if token, e := storage.EncodeContinue(prefix+after+"\x00", prefix, -1); e == nil {
+	const latestVersion = -1
+	if token, e := storage.EncodeContinue(prefix+after+"\x00", prefix, latestVersion); e == nil {
 		err.ErrStatus.Continue = token
 	}
 	return err

@@ -65,7 +65,7 @@ func lastRenewal(node *corev1.Node, now time.Time) (at time.Time, renewing bool)
 	switch c := nodecondition.Ready(node); {
 	case c.Status == corev1.ConditionUnknown:
 		return c.LastTransitionTime.Truncate(leaseRenewal), false
-	case c.Type != "":
+	case c.Type != "": // the node has a Ready condition
 		return now.Truncate(leaseRenewal), true
 	}
 	return time.Time{}, false
@@ -73,7 +73,9 @@ func lastRenewal(node *corev1.Node, now time.Time) (at time.Time, renewing bool)
 
 // renewals ticks when the nodes' Leases are renewed. It is nil if the watch cannot include any.
 func (w *watcher) renewals() <-chan time.Time {
-	if w.storage.kind.GroupResource().String() != leases || w.namespace != "" && w.namespace != corev1.NamespaceNodeLease {
+	watchesLeases := w.storage.kind.GroupResource().String() == leases
+	coversNamespace := w.namespace == "" || w.namespace == corev1.NamespaceNodeLease
+	if !watchesLeases || !coversNamespace {
 		return nil
 	}
 	return time.Tick(leaseRenewal)

@@ -19,6 +19,7 @@ type atMostOnceStrategy struct{ rest.RESTDeleteStrategy }
 // CheckGracefulDelete implements [rest.RESTGracefulDeleteStrategy].
 func (o atMostOnceStrategy) CheckGracefulDelete(ctx context.Context, object runtime.Object, options *metav1.DeleteOptions) bool {
 	explicitGrace := options != nil && options.GracePeriodSeconds != nil
+	// If the deletion is graceful, this call fills in options.GracePeriodSeconds.
 	graceful := o.RESTDeleteStrategy.(rest.RESTGracefulDeleteStrategy).CheckGracefulDelete(ctx, object, options)
 	p, ok := object.(*core.Pod)
 	if !graceful || explicitGrace || !ok || *options.GracePeriodSeconds > 0 {

@@ -30,7 +30,9 @@ func (p *pins) hold(s *journal.State) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if i := slices.IndexFunc(p.states, func(old *pin) bool { return old.state.Seq() == s.Seq() }); i >= 0 {
-		p.states = append(slices.Delete(slices.Clone(p.states), i, i+1), p.states[i])
+		used := p.states[i]
+		others := slices.Delete(slices.Clone(p.states), i, i+1)
+		p.states = append(others, used)
 		return
 	}
 	if len(p.states) == pinMax {

@@ -51,7 +51,8 @@ func (a ipAllocator) AllocateNext() (net.IP, error) {
 	if !a.dryRun {
 		return net.ParseIP(clusternet.Select(a.family, api.AnyClusterIP, api.AnyClusterIP6)), nil
 	}
-	address, ok := a.store.services.Of(a.family).Free(0, a.store.isAllocated)
+	const seed = 0
+	address, ok := a.store.services.Of(a.family).Free(seed, a.store.isAllocated)
 	if !ok {
 		return nil, ipallocator.ErrFull
 	}

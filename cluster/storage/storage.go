@@ -127,7 +127,7 @@ func (s *kindStorage) Get(ctx context.Context, path string, opts storage.GetOpti
 	if err != nil {
 		return err
 	}
-	state, err := s.pastState(ctx, key.Namespace, key.Name)
+	state, err := s.pastState(ctx, key.Namespace, key.Name) // nil unless the request reads history
 	if state == nil && err == nil {
 		state, err = s.stateNotOlderThan(ctx, opts.ResourceVersion)
 	}
@@ -167,7 +167,8 @@ func (s *kindStorage) Delete(ctx context.Context, path string, out runtime.Objec
 	if err != nil {
 		return err
 	}
-	for again := s.store.newRetry(); ; {
+	retries := s.store.newRetry()
+	for {
 		record, current, err := s.current(path, key)
 		if err != nil {
 			return err
@@ -201,7 +202,7 @@ func (s *kindStorage) Delete(ctx context.Context, path string, out runtime.Objec
 		case !apierrors.IsConflict(err):
 			return err
 		}
-		if err := again.wait(ctx, change.Version); err != nil {
+		if err := retries.wait(ctx, change.Version); err != nil {
 			return err
 		}
 	}
@@ -215,7 +216,7 @@ func (s *kindStorage) GuaranteedUpdate(ctx context.Context, path string, out run
 	if err != nil {
 		return err
 	}
-	for caughtUp := false; ; caughtUp = true {
+	for caughtUp := false; ; caughtUp = true { // at most two passes
 		rejectedLocally, err := s.update(ctx, path, key, out, ignoreNotFound, preconditions, update)
 		if err == nil || !rejectedLocally {
 			return err
@@ -243,7 +244,8 @@ func (s *kindStorage) GuaranteedUpdate(ctx context.Context, path string, out run
 func (s *kindStorage) update(ctx context.Context, path string, key api.Key, out runtime.Object, ignoreNotFound bool,
 	preconditions *storage.Preconditions, update storage.UpdateFunc,
 ) (rejectedLocally bool, err error) {
-	for again := s.store.newRetry(); ; {
+	retries := s.store.newRetry()
+	for {
 		record, current, err := s.current(path, key)
 		if err != nil {
 			return false, err
@@ -252,7 +254,9 @@ func (s *kindStorage) update(ctx context.Context, path string, key api.Key, out 
 		verb := "create"
 		switch {
 		case record != nil:
-			verb, change.Op, change.Version, change.UID = "update", command.Update, record.Seq, uid(current)
+			verb = "update"
+			change.Op = command.Update
+			change.UID, change.Version = uid(current), record.Seq
 		case ignoreNotFound:
 			current = s.new()
 		default:
@@ -277,7 +281,7 @@ func (s *kindStorage) update(ctx context.Context, path string, key api.Key, out 
 		case !apierrors.IsConflict(err) && !apierrors.IsAlreadyExists(err):
 			return false, err
 		}
-		if err := again.wait(ctx, change.Version); err != nil {
+		if err := retries.wait(ctx, change.Version); err != nil {
 			return false, err
 		}
 	}
@@ -369,6 +373,7 @@ func (s *Store) waitForSequence(ctx context.Context, seq uint64) (*journal.State
 			return nil, storage.NewTooLargeResourceVersionError(seq, s.hub.Seq(), 1)
 		case <-woken:
 		}
+		// Drain the cursor: it signals woken again only after it has returned a partial batch.
 		for {
 			changes, _, err := cursor.Next(watchBatch)
 			if err != nil && !errors.Is(err, journal.ErrGone) {

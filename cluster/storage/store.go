@@ -24,7 +24,7 @@ import (
 
 // Config configures a Store.
 type Config struct {
-	Hub *journal.Hub
+	Hub *journal.Hub // this node's in-memory replica
 	// Commit sends a command to the registry and waits for the response. If none arrives, the error is
 	// [journal.ErrUnknownOutcome].
 	Commit func(context.Context, *command.Commit) (*command.Committed, error)
@@ -42,10 +42,10 @@ type Store struct {
 	hub         *journal.Hub
 	commit      func(context.Context, *command.Commit) (*command.Committed, error)
 	past        func(context.Context, api.Key, time.Time) (*journal.State, []string, error)
-	leaderCheck leaderCheck
-	pins        pins
+	leaderCheck leaderCheck // lets concurrent reads share a call of Config.Verify
+	pins        pins        // the states that clients are paging through
 
-	isolation isolation
+	isolation isolation // ends watches when no leader is reachable
 
 	services         api.ServiceRange
 	placeholderCount atomic.Uint32 // gives each unspecified node port a distinct placeholder
@@ -101,8 +101,8 @@ func (s *Store) send(ctx context.Context, id, verb string, c command.Change) (ap
 			err = done.Err
 		}
 		// A retry that is turned away leaves the first attempt's outcome unknown.
-		unknown = errors.Is(err, journal.ErrUnknownOutcome) ||
-			unknown && (apierrors.IsServiceUnavailable(err) || apierrors.IsTooManyRequests(err))
+		turnedAway := unknown && (apierrors.IsServiceUnavailable(err) || apierrors.IsTooManyRequests(err))
+		unknown = errors.Is(err, journal.ErrUnknownOutcome) || turnedAway
 		if err == nil {
 			if len(done.Results) != 1 {
 				return nil, apierrors.NewInternalError(fmt.Errorf("%s %s: the datastore returned %d results for one change", verb, c.Key, len(done.Results)))
@@ -139,6 +139,7 @@ func WithClient(ctx context.Context, name string) context.Context {
 	return context.WithValue(ctx, clientKey{}, name)
 }
 
+// author identifies the request's sender for the history. Within applies the size limits of the fields.
 func author(ctx context.Context) command.Author {
 	client, _ := ctx.Value(clientKey{}).(string)
 	return command.Author{User: userName(ctx), Client: client, Trace: tracing.From(ctx).Binary()}.Within()

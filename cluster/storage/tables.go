@@ -20,10 +20,14 @@ func shareColumns(all map[schema.GroupVersion]map[string]rest.Storage) {
 	for _, group := range all {
 		for _, s := range group {
 			v := reflect.Indirect(reflect.ValueOf(s))
-			if v.Kind() != reflect.Struct || !v.FieldByName("Store").IsValid() || !v.FieldByName("Store").CanInterface() {
+			if v.Kind() != reflect.Struct {
 				continue
 			}
-			if store, ok := v.FieldByName("Store").Interface().(*genericregistry.Store); ok {
+			field := v.FieldByName("Store") // most storages embed *genericregistry.Store
+			if !field.IsValid() || !field.CanInterface() {
+				continue
+			}
+			if store, ok := field.Interface().(*genericregistry.Store); ok {
 				if _, ok := store.TableConvertor.(printerstorage.TableConvertor); ok {
 					store.TableConvertor = printerstorage.TableConvertor{TableGenerator: Columns}
 				}

@@ -41,7 +41,7 @@ func troupeStorages(o options) (map[string]rest.Storage, error) {
 		if err := store.CompleteWithOptions(&generic.StoreOptions{RESTOptions: o}); err != nil {
 			return nil, fmt.Errorf("storage of %s: %w", store.DefaultQualifiedResource, err)
 		}
-		all[k.Resource] = &struct{ reader }{store}
+		all[k.Resource] = &struct{ reader }{store} // hides the store's write methods
 	}
 	return all, nil
 }
@@ -68,7 +68,9 @@ func (t TroupeTable) ConvertToTable(_ context.Context, o, options runtime.Object
 		}
 	}
 	if list, err := meta.ListAccessor(o); err == nil {
-		table.ResourceVersion, table.Continue, table.RemainingItemCount = list.GetResourceVersion(), list.GetContinue(), list.GetRemainingItemCount()
+		table.ResourceVersion = list.GetResourceVersion()
+		table.Continue = list.GetContinue()
+		table.RemainingItemCount = list.GetRemainingItemCount()
 	} else {
 		table.ResourceVersion = o.(metav1.Object).GetResourceVersion()
 	}

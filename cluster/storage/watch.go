@@ -20,11 +20,11 @@ import (
 )
 
 const (
-	watchBatch    = 256 // changes per read from the hub
+	watchBatch    = 256 // changes per read from the hub, this node's in-memory replica
 	watchBuffer   = 16  // events, or bundles of them, ready for the client
 	bookmarkEvery = time.Minute
-	bookmarkAhead = 2 * time.Second
-	sendTimeout   = time.Minute // a client that reads no event for this long is disconnected
+	bookmarkAhead = 2 * time.Second // how long before a watch's timeout the last bookmark is sent
+	sendTimeout   = time.Minute     // a client that reads no event for this long is disconnected
 
 	// When a kind has more than manyWatchers watchers, each pauses after a change and then sends the accumulated events
 	// together. One flush costs as much as ten events.
@@ -60,7 +60,7 @@ func (s *kindStorage) Watch(ctx context.Context, path string, opts storage.ListO
 	case *opts.SendInitialEvents:
 		state, err = s.stateNotOlderThan(ctx, opts.ResourceVersion)
 		announce = true
-	case seq == 0:
+	case seq == 0: // no initial events and no version: start from the current state
 		var now *journal.State
 		if now, err = s.stateNotOlderThan(ctx, opts.ResourceVersion); err == nil {
 			seq = now.Seq()
@@ -87,7 +87,7 @@ type watcher struct {
 	storage         *kindStorage
 	namespace, name string
 	predicate       storage.SelectionPredicate
-	cursor          *journal.Cursor
+	cursor          *journal.Cursor // the position in the hub's stream of changes
 	result          chan watch.Event
 	ctx             context.Context //nolint:containedctx // a watch is a long-running request
 	cancel          context.CancelFunc
@@ -128,6 +128,7 @@ func (w *watcher) run(state *journal.State, seq uint64, announce bool, woken <-c
 	}
 	tick := time.NewTimer(w.nextBookmark())
 	defer tick.Stop()
+	// renewals ticks for a watch of node Leases. isolated is closed when no leader is reachable.
 	renewals, isolated := w.renewals(), isolationOf(w.ctx)
 	for {
 		select {
@@ -175,7 +176,11 @@ func (w *watcher) sendBatch() (upTo uint64, more, ok bool) {
 	var pending watch.Event // not sent yet, because the next event may be bundled with it
 	for i := 0; err == nil && i < len(changes); i++ {
 		var event watch.Event
-		if event, err = w.event(changes[i]); event.Object == nil || w.bundles && addToBundle(&pending, event) {
+		event, err = w.event(changes[i])
+		if event.Object == nil {
+			continue // filtered out, or err ends the loop
+		}
+		if w.bundles && addToBundle(&pending, event) {
 			continue
 		}
 		if pending.Object != nil && !w.send(pending) {

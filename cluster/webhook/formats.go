@@ -115,7 +115,8 @@ func discordRequest(ctx context.Context, url string, m notify.Message) (*http.Re
 }
 
 func ntfyRequest(ctx context.Context, url string, m notify.Message) (*http.Request, error) {
-	req, err := post(ctx, url, "text/plain; charset=utf-8", []byte(notify.Truncate(strings.Join(bodyLines(m), "\n"), ntfyBodyLimit)))
+	body := notify.Truncate(strings.Join(bodyLines(m), "\n"), ntfyBodyLimit)
+	req, err := post(ctx, url, "text/plain; charset=utf-8", []byte(body))
 	if err != nil {
 		return nil, err
 	}

@@ -63,7 +63,8 @@ func failureOf(resp *http.Response) *notify.Failure {
 	return f
 }
 
-// retryAfter measures a date against the server's own clock, if the response has it.
+// retryAfter parses the Retry-After header, which holds seconds or a date. It measures a date against the
+// server's own clock if the response has a Date header.
 func retryAfter(h http.Header) time.Duration {
 	value := h.Get("Retry-After")
 	if seconds, err := strconv.ParseFloat(value, 64); err == nil && seconds > 0 {
