@@ -40,7 +40,7 @@ import (
 // Config holds the dependencies of all parts of an agent.
 type Config struct {
 	actors.Shared
-	Features Features
+	Features Features            // add their actors and handlers to the trees and the API
 	Host     *supervise.Running  // the host tree; nil without a real host
 	Replica  func() *journal.Hub // this node's copy of the cluster state
 	Journal  journal.Journal     // the Raft datastore; nil on a worker node
@@ -85,7 +85,7 @@ type Agent struct {
 
 	mu          sync.Mutex // held while trees start and stop: their actors must not wait for it
 	closing     bool
-	terms       leadershipTerms
+	terms       leadershipTerms // starts and stops the control tree as leadership changes
 	clusterTree *supervise.Running
 	nodeTree    *supervise.Running
 	apiServers  []*apiserver.Server
@@ -109,13 +109,17 @@ func New(c Config) *Agent {
 
 func (a *Agent) startTree(tree supervise.Node) (*supervise.Running, error) {
 	o := a.Trees
-	o.Log, o.Spans, o.Fell = a.Log, a.Spans, func(err error) { a.Fell(tree.Name, err) }
+	o.Log = a.Log
+	o.Spans = a.Spans
+	o.Fell = func(err error) { a.Fell(tree.Name, err) }
 	return supervise.Start(a.System, tree, o)
 }
 
 // StartMachine starts the node tree. By default its writes and heartbeats go to the current leader.
 func (a *Agent) StartMachine(d actors.NodeDeps) error {
-	d.Shared, d.Joined, d.Hub = a.Shared, a.isMultiNode(), a.Replica()
+	d.Shared = a.Shared
+	d.Joined = a.isMultiNode()
+	d.Hub = a.Replica()
 	if d.Registry == nil {
 		d.Registry = a.Registry
 	}
@@ -135,7 +139,9 @@ func (a *Agent) StopMachine() { a.Machine().Stop() }
 // StartBetween starts the cluster tree.
 func (a *Agent) StartBetween(d actors.ClusterDeps) error {
 	d.Shared = a.Shared
-	d.Leadership, d.Authorize, d.ReadIndex = a.leadership, a.authorize, a.readIndex
+	d.Leadership = a.leadership
+	d.Authorize = a.authorize
+	d.ReadIndex = a.readIndex
 	d.Sequence = a.Replica().Seq
 	if d.Reached == nil {
 		d.Reached = a.Replica().Reached

@@ -33,7 +33,7 @@ type API struct {
 	REST  *apiserver.Server
 	GRPC  *agentapi.Server // more services may be added to it before it serves
 
-	reasons *reasons.Server
+	reasons *reasons.Server // serves "troupe why"
 }
 
 // Server returns a new HTTP server, for one listener.
@@ -44,8 +44,12 @@ func (a *API) Server() *http.Server { return a.REST.Server(a.GRPC) }
 func (a *Agent) API(c apiserver.Config, grpcDeps agentapi.Deps) (*API, error) {
 	changeHistory := past.New(past.Config{Store: a.History, Node: a.Node, Others: a.Histories})
 	c.Store = storage.New(storage.Config{Hub: a.Replica(), Commit: a.commit, Verify: a.Verify, Past: changeHistory.State, Services: a.Services})
-	c.Ready, c.Done, c.Log, c.Spans, grpcDeps.Spans = a.Ready, a.done, a.Log, a.Spans, a.Spans
-	c.Network, c.ExternalIPs.Ranges = a.Options, a.Ranges()
+	c.Ready = a.Ready
+	c.Done = a.done
+	c.Log = a.Log
+	c.Spans, grpcDeps.Spans = a.Spans, a.Spans
+	c.Network = a.Options
+	c.ExternalIPs.Ranges = a.Ranges()
 	c.DeletedPods.Last = changeHistory.DeletedPod
 	for _, f := range a.Features {
 		if f.Admission != nil {
@@ -67,7 +71,11 @@ func (a *Agent) API(c apiserver.Config, grpcDeps agentapi.Deps) (*API, error) {
 	a.SetObserver("limits", a.observeLimits)
 	whyDeps := a.reasonDeps(grpcDeps.Relay)
 	whyDeps.Changes = changeHistory.ListChanges
-	whyDeps.Viewer, whyDeps.Log, whyDeps.Listeners, whyDeps.Domain, whyDeps.ClusterDNS = api.viewer, api.logTail, a.Listeners, a.Domain, a.Services.DNS()
+	whyDeps.Viewer = api.viewer
+	whyDeps.Log = api.logTail
+	whyDeps.Listeners = a.Listeners
+	whyDeps.Domain = a.Domain
+	whyDeps.ClusterDNS = a.Services.DNS()
 	explainer := reasons.New(whyDeps)
 	api.reasons = explainer
 	if a.Dashboard != nil {
@@ -90,9 +98,7 @@ func (a *Agent) API(c apiserver.Config, grpcDeps agentapi.Deps) (*API, error) {
 	a.apiServers = append(a.apiServers, api.REST)
 	a.mu.Unlock()
 	api.REST.Start()
-	grpcDeps.Runtime = importNotifier{grpcDeps.Runtime, a}
-	grpcDeps.Trees, grpcDeps.Pull, grpcDeps.Usage, grpcDeps.UsagePast, grpcDeps.Connections, grpcDeps.Allow, grpcDeps.Log = a.trees, a.pull, a.Usage, a.UsagePast, a.Connections, api.allow, a.Log
-	api.GRPC = agentapi.New(grpcDeps)
+	api.GRPC = a.newGRPCServer(api, grpcDeps)
 	messages.RegisterHistoryServer(api.GRPC, inspection.History{HistoryServer: changeHistory, Viewer: api.viewer})
 	messages.RegisterInspectionServer(api.GRPC, inspection.New(inspection.Config{Hub: a.Replica(), Viewer: api.viewer, Calls: localConn}))
 	messages.RegisterObjectsServer(api.GRPC, objects.New(api.REST.Handler(nil), a.Replica()))
@@ -105,6 +111,19 @@ func (a *Agent) API(c apiserver.Config, grpcDeps agentapi.Deps) (*API, error) {
 	a.api = api
 	close(a.apiReady)
 	return api, nil
+}
+
+// newGRPCServer completes d with the agent's own dependencies, and creates the server.
+func (a *Agent) newGRPCServer(api *API, d agentapi.Deps) *agentapi.Server {
+	d.Runtime = importNotifier{d.Runtime, a}
+	d.Trees = a.trees
+	d.Pull = a.pull
+	d.Usage = a.Usage
+	d.UsagePast = a.UsagePast
+	d.Connections = a.Connections
+	d.Allow = api.allow
+	d.Log = a.Log
+	return agentapi.New(d)
 }
 
 // Served returns the result of [Agent.API], which must have been called.
@@ -161,9 +180,12 @@ var clusterWide = []string{
 // also make the calls that concern only this node.
 func (a *API) allow(ctx context.Context, method string) error {
 	service, _, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
-	// This service authorizes the connection's user, so the impersonated one must pass the same test.
-	if impersonated := apiserver.Impersonated(ctx); impersonated != nil && service == messages.Cluster_ServiceDesc.ServiceName && !slices.Contains(impersonated.GetGroups(), user.SystemPrivilegedGroup) {
-		return fmt.Errorf("user %q is not in the group %s", impersonated.GetName(), user.SystemPrivilegedGroup)
+	if service == messages.Cluster_ServiceDesc.ServiceName {
+		// The Cluster service authorizes the connection's user, so an impersonated user must pass the same test here.
+		impersonated := apiserver.Impersonated(ctx)
+		if impersonated != nil && !slices.Contains(impersonated.GetGroups(), user.SystemPrivilegedGroup) {
+			return fmt.Errorf("user %q is not in the group %s", impersonated.GetName(), user.SystemPrivilegedGroup)
+		}
 	}
 	if slices.Contains(selfAuthorizing, service) && (service == messages.Objects_ServiceDesc.ServiceName || !apiserver.ByToken(ctx)) {
 		return nil

@@ -57,7 +57,7 @@ func (control workQueues) Collect(to chan<- prometheus.Metric) {
 	}
 	for _, k := range tree.Kinds() {
 		var delivered uint64
-		for _, n := range k.Waited.Counts {
+		for _, n := range k.Waited.Counts { // each delivered message is in one bucket of the histogram
 			delivered += n
 		}
 		to <- prometheus.MustNewConstMetric(queueDepthDesc, prometheus.GaugeValue, float64(k.Mailbox), k.Path)

@@ -20,7 +20,7 @@ import (
 type Feature struct {
 	// Control returns actors for control/controllers, for each term of leadership.
 	Control func(actors.ControlDeps) []supervise.Node
-	// Node returns actors for the node tree. It can set hooks and wrap ports for the core's actors.
+	// Node returns actors for the node tree. It can also set hooks in its argument, and wrap the adapters there.
 	Node func(*actors.NodeDeps) []supervise.Node
 
 	// Gates are declared in the Node's status, so that controllers can wait until all nodes have them.
@@ -96,7 +96,8 @@ func (all Features) ServePeers(h http.Handler) http.Handler {
 // Services returns the features' services for the host tree.
 func (all Features) Services() (startup, permanent []lifecycle.Service) {
 	for _, f := range all {
-		startup, permanent = append(startup, f.Startup...), append(permanent, f.Services...)
+		startup = append(startup, f.Startup...)
+		permanent = append(permanent, f.Services...)
 	}
 	return startup, permanent
 }

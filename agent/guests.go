@@ -44,7 +44,8 @@ func (a *Agent) termHandler(lifetime context.Context, term string) http.Handler 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancel(context.WithValue(r.Context(), termKey{}, term))
 		defer cancel()
-		defer context.AfterFunc(lifetime, cancel)()
+		unregister := context.AfterFunc(lifetime, cancel)
+		defer unregister()
 		select {
 		case <-a.apiReady:
 		case <-ctx.Done():
@@ -58,7 +59,7 @@ func (a *Agent) termHandler(lifetime context.Context, term string) http.Handler 
 }
 
 // commit sends a request's write to the leader. A write that is bound to a term goes only to the
-// local registry, which knows whether the term has ended.
+// local registry (the actor that orders all writes), which knows whether the term has ended.
 func (a *Agent) commit(ctx context.Context, c *command.Commit) (*command.Committed, error) {
 	asker := a.Asker()
 	if term, ok := ctx.Value(termKey{}).(string); ok {

@@ -8,8 +8,9 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 )
 
-func actorDesc(name, help string, more ...string) *prometheus.Desc {
-	return prometheus.NewDesc("troupe_actor"+name, help, append([]string{"kind"}, more...), nil)
+// actorDesc describes the metric "troupe_actor"+suffix. Its first label is the actor's kind.
+func actorDesc(suffix, help string, moreLabels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("troupe_actor"+suffix, help, append([]string{"kind"}, moreLabels...), nil)
 }
 
 var (
@@ -52,7 +53,8 @@ func (h actorMetrics) Collect(to chan<- prometheus.Metric) {
 func histogram(d *prometheus.Desc, h supervise.Histogram, labels ...string) prometheus.Metric {
 	buckets, cumulative := map[float64]uint64{}, uint64(0)
 	for i, n := range h.Counts {
-		if cumulative += n; i < len(supervise.Bounds) {
+		cumulative += n
+		if i < len(supervise.Bounds) { // the last count has no upper bound
 			buckets[supervise.Bounds[i].Seconds()] = cumulative
 		}
 	}

@@ -36,8 +36,12 @@ func (a *Agent) imagesLoaded() {
 
 // ClusterImages completes c with the agent's node and replica, and returns the service.
 func (a *Agent) ClusterImages(c clusterimages.Config) *clusterimages.Service {
-	c.Node, c.Server, c.Hub = a.Node, a.Journal != nil, a.Replica
-	c.Commit, c.Verify, c.Loaded = a.Asker().Commit, a.Verify, a.imagesLoaded
+	c.Node = a.Node
+	c.Server = a.Journal != nil
+	c.Hub = a.Replica
+	c.Commit = a.Asker().Commit
+	c.Verify = a.Verify
+	c.Loaded = a.imagesLoaded
 	c.Log = a.Log
 	c.Permissions = func(ctx context.Context) clusterimages.Permissions { return a.api.viewer(ctx) }
 	c.Deleted = func() { a.System.Root.Send(a.System.NewLocalPID(actors.ImageCopiesPath), pod.ImagesCollected{}) }

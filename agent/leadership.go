@@ -116,7 +116,7 @@ func (a *Agent) AwaitControl(ctx context.Context) error {
 func (t *leadershipTerms) awaitTree() {
 	ready := t.tree.Ready()
 	if t.stopping {
-		ready = nil
+		ready = nil // wait only for Done
 	}
 	select {
 	case <-ready:
@@ -140,7 +140,9 @@ func (a *Agent) leadership() gate.Leadership {
 
 // authorize checks another node's writes.
 func (a *Agent) authorize(who pki.Identity, changes ...command.Change) error {
-	replica, annotations := a.Replica(), slices.Concat(collect(a.Features, func(f Feature) []string { return f.NodeAnnotations })...)
+	replica := a.Replica()
+	annotationsByFeature := collect(a.Features, func(f Feature) []string { return f.NodeAnnotations })
+	annotations := slices.Concat(annotationsByFeature...)
 	for _, change := range changes {
 		if err := rights.Write(replica, who, change, annotations...); err != nil {
 			return err

@@ -23,8 +23,10 @@ func (a *Agent) ShutDown(ctx context.Context, grace, critical time.Duration) err
 	defer cancel()
 	for {
 		r := shutdown.Request{Left: time.Until(deadline), Critical: critical}
+		// The machine actor reports the node as not ready, and the pods actor stops the pods. The requests
+		// are repeated and errors ignored, because an actor that is restarting misses its request.
 		a.System.Root.Send(a.System.NewLocalPID(actors.MachinePath), r)
-		reply, _ := a.System.Root.RequestFuture(a.System.NewLocalPID(actors.PodsPath), r, time.Second).Result() // a restarting actor misses one
+		reply, _ := a.System.Root.RequestFuture(a.System.NewLocalPID(actors.PodsPath), r, time.Second).Result()
 		if progress, _ := reply.(shutdown.Progress); progress.Done {
 			return nil
 		}

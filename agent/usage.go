@@ -39,7 +39,8 @@ func (a *Agent) observeLimits(ctx context.Context) (all []*messages.Observation,
 	reached, err := requestActor[usage.LimitsReached](ctx, a, actors.UsagePath, usage.AskLimits{})
 	for _, c := range reached.Containers {
 		key := api.Key{Resource: "pods", Namespace: c.Pod.Namespace, Name: c.Pod.Name}
-		if p, ok := reconcile.Lookup(a.Replica().Snapshot())(key).(*corev1.Pod); ok && !api.Ended(p.Status.Phase) {
+		getObject := reconcile.Lookup(a.Replica().Snapshot())
+		if p, ok := getObject(key).(*corev1.Pod); ok && !api.Ended(p.Status.Phase) {
 			for _, r := range c.Reasons(p) {
 				all = append(all, why.Observation(key, types.UID(c.Pod.UID), r))
 			}

@@ -117,6 +117,7 @@ func (a *Agent) leaderNode() string {
 	return ""
 }
 
+// actorStatus looks up an actor in the tree whose root is the first element of path.
 func (a *Agent) actorStatus(path string) (s supervise.Status, ok bool) {
 	root, _, _ := strings.Cut(path, "/")
 	for _, t := range a.Running() {
@@ -131,7 +132,7 @@ func (a *Agent) actorStatus(path string) (s supervise.Status, ok bool) {
 func (a *Agent) notRunningReason(path string) (*messages.Reason, error) {
 	_, exists := a.actorStatus(path)
 	// Walk from the actor up to its root supervisor.
-	for ancestor := path; ancestor != ""; ancestor = ancestor[:max(strings.LastIndexByte(ancestor, '/'), 0)] {
+	for ancestor := path; ancestor != ""; ancestor = supervisorPath(ancestor) {
 		s, ok := a.actorStatus(ancestor)
 		switch {
 		case !ok || s.State == supervise.Active:
@@ -141,12 +142,22 @@ func (a *Agent) notRunningReason(path string) (*messages.Reason, error) {
 				ancestor, s.LastFailure, a.Node, ancestor))
 			return why.Since(r, s.LastFailureAt, s.RetryAt), nil
 		}
-		return why.Since(why.Waiting("ActorInactive", "is managed by %s", actorDetail("the actor %s, which is %s", ancestor, strings.ToLower(string(s.State)))), s.LastFailureAt, time.Time{}), nil
+		detail := actorDetail("the actor %s, which is %s", ancestor, strings.ToLower(string(s.State)))
+		r := why.Waiting("ActorInactive", "is managed by %s", detail)
+		return why.Since(r, s.LastFailureAt, time.Time{}), nil // no retry is scheduled
 	}
 	if !exists {
 		return nil, fmt.Errorf("%s: %w", path, supervise.ErrUnknown)
 	}
 	return nil, nil
+}
+
+// supervisorPath returns the path of an actor's supervisor; "" for a root.
+func supervisorPath(path string) string {
+	if i := strings.LastIndexByte(path, '/'); i >= 0 {
+		return path[:i]
+	}
+	return ""
 }
 
 // actorDetail describes an actor to administrators only, because a shared actor's failure can name any object.

@@ -35,10 +35,11 @@ func (a *API) podLog(ctx context.Context, pod api.Key, query url.Values) (text s
 	if !ok {
 		return "", errors.New("the request has no user")
 	}
-	// A request of its own, without the audit event of the caller's.
+	// logCtx is canceled with ctx but inherits none of its values, which include the caller's audit event.
 	logCtx, cancel := context.WithCancel(request.WithUser(context.Background(), who))
 	defer cancel()
-	defer context.AfterFunc(ctx, cancel)()
+	unregister := context.AfterFunc(ctx, cancel)
+	defer unregister()
 	r, err := http.NewRequestWithContext(logCtx, http.MethodGet, "/api/v1/namespaces/"+pod.Namespace+"/pods/"+pod.Name+"/log?"+query.Encode(), http.NoBody)
 	if err != nil {
 		return "", err
@@ -52,13 +53,14 @@ func (a *API) podLog(ctx context.Context, pod api.Key, query url.Values) (text s
 	}()
 	w := &logResponse{header: http.Header{}, code: http.StatusOK}
 	a.REST.Handles().ServeHTTP(w, r)
-	var status metav1.Status
 	switch {
 	case ctx.Err() != nil:
 		return "", errors.New("the pod's node did not respond in time")
 	case w.code == http.StatusOK:
 		return w.body.String(), nil
-	case json.Unmarshal(w.body.Bytes(), &status) == nil && status.Message != "":
+	}
+	var status metav1.Status
+	if json.Unmarshal(w.body.Bytes(), &status) == nil && status.Message != "" {
 		return "", errors.New(status.Message)
 	}
 	return "", errors.New(strings.TrimSpace(http.StatusText(w.code) + " " + w.body.String()))

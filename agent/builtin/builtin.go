@@ -1,5 +1,5 @@
 // Package builtin declares Troupe's optional features. Each has one file, with a function that
-// declares it in terms of its ports, and a method of [Host] that supplies the real adapters.
+// declares it in terms of interfaces, and a method of [Host] that supplies the real implementations.
 package builtin
 
 import (
@@ -44,11 +44,11 @@ type Host struct {
 	Settings  *settings.Settings
 	Cluster   string // the cluster's name; empty on a single node
 	Peers     Peers
-	Mesh      *nodemesh.Mesh // nil on a single node
-	HostPorts *nft.HostPorts
-	Images    *clusterimages.Service
-	OpenLayer layers.Open
-	Exit      lifecycle.Exit
+	Mesh      *nodemesh.Mesh         // nil on a single node
+	HostPorts *nft.HostPorts         // the nftables rules of the pods' host ports
+	Images    *clusterimages.Service // distributes pushed and loaded images
+	OpenLayer layers.Open            // reads a local image layer, for other nodes
+	Exit      lifecycle.Exit         // stops the agent
 
 	// Systemd is true if the agent is a systemd service.
 	Systemd bool

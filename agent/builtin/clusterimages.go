@@ -82,7 +82,7 @@ func keepImageCatalog(ctx context.Context, req kadmission.Attributes) {
 	if requested != "" {
 		warning.AddWarning(ctx, "", fmt.Sprintf(`the annotation %s was left unchanged: use "troupe image" to change it`, imagecatalog.Annotation))
 	} else if _, err := imagecatalog.Parse(current); err != nil {
-		return
+		return // the client removes an invalid catalog
 	}
 	if current == "" {
 		delete(updated.Annotations, imagecatalog.Annotation)

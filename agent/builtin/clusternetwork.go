@@ -29,7 +29,8 @@ func ClusterNetwork() agent.Feature {
 }
 
 func (h Host) clusterNetwork() agent.Feature {
-	f, a, s := ClusterNetwork(), h.Agent, h.Settings
+	f := ClusterNetwork()
+	a, s := h.Agent, h.Settings
 	server := a.Journal != nil
 	f.Services = []lifecycle.Service{{Name: "cluster-network", Purpose: "publishes and follows the cluster's network options", Run: func(ctx context.Context) error {
 		return clusternetwork.Node{

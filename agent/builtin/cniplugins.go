@@ -36,7 +36,8 @@ func bandwidthWarnings(s *journal.State, o api.Object) []string {
 		return nil
 	}
 	err := cni.CheckBandwidth(meta.Annotations)
-	if err == nil || len(reasons.NodesWithMode(s, func(n clusternet.Node) bool { return n.CNI })) == 0 {
+	usesCNI := func(n clusternet.Node) bool { return n.CNI }
+	if err == nil || len(reasons.NodesWithMode(s, usesCNI)) == 0 {
 		return nil
 	}
 	return []string{"the pod will not start on a node with a bandwidth plugin: " + err.Error()}

@@ -72,7 +72,8 @@ func floatingAdmission(hub *journal.Hub) apiserver.Admission {
 		},
 		Validate: func(_ kadmission.Attributes, o api.Object, found *apiserver.Findings) error {
 			if svc, ok := o.(*corev1.Service); ok && svc.Spec.Type == corev1.ServiceTypeLoadBalancer {
-				hasPool := floating.Read(hub).Pool.Has(clusternet.ServiceFamilies(svc)[0])
+				primaryFamily := clusternet.ServiceFamilies(svc)[0]
+				hasPool := floating.Read(hub).Pool.Has(primaryFamily)
 				found.Warnings = slices.DeleteFunc(found.Warnings, func(w string) bool { return hasPool && strings.HasPrefix(w, "spec.loadBalancerIP:") })
 				found.Warnings = append(found.Warnings, floating.AnnotationWarnings(svc, hasPool)...)
 			}
@@ -133,13 +134,14 @@ func (n floatingNetwork) Hold(ctx context.Context, grants []floating.Grant) erro
 // which outlasts a lease if there is no quorum. The first renewal is delayed, so that an agent in a
 // crash loop lets the leases expire.
 func (h Host) renewAddresses(ctx context.Context, deadline time.Time) error {
-	for kernel := h.addressAnnouncer(netip.Addr{}, netip.Addr{}); lifecycle.Sleep(ctx, 500*time.Millisecond) && time.Now().Before(deadline); {
+	announcer := h.addressAnnouncer(netip.Addr{}, netip.Addr{}) // a renewal does not need the node's own addresses
+	for lifecycle.Sleep(ctx, 500*time.Millisecond) && time.Now().Before(deadline) {
 		var object api.Object
 		if record, ok := h.Agent.Replica().Get(api.Key{Resource: "nodes", Name: h.Agent.Node}); ok {
 			object, _ = record.Object() // an unreadable Node has no grants
 		}
 		node, _ := object.(*corev1.Node)
-		if err := kernel.Renew(ctx, floating.GrantsOf(node)); err != nil {
+		if err := announcer.Renew(ctx, floating.GrantsOf(node)); err != nil {
 			return fmt.Errorf("cannot renew the leases of floating addresses: %w", err)
 		}
 	}
@@ -176,14 +178,19 @@ func (h Host) serveFloatingAPI(ctx context.Context) error {
 // that address changes.
 func (h Host) serveFloatingAPIOf(ctx context.Context, f clusternet.Family) error {
 	moved := errors.New("the API's floating address has changed")
-	for hub := h.Agent.Replica(); ; {
+	hub := h.Agent.Replica()
+	for {
 		at := floating.Read(hub).APIEndpointOf(f)
 		group, ctx := errgroup.WithContext(ctx)
 		if at.IsValid() {
 			group.Go(func() error { return h.ServeAPI(ctx, at) })
 		}
 		group.Go(func() error {
-			return cmp.Or(hub.Until(ctx, func(s *journal.State) bool { return floating.Read(s).APIEndpointOf(f) != at }, api.ConfigMaps), moved)
+			changed := func(s *journal.State) bool { return floating.Read(s).APIEndpointOf(f) != at }
+			if err := hub.Until(ctx, changed, api.ConfigMaps); err != nil {
+				return err
+			}
+			return moved // an error, so that the group cancels ServeAPI
 		})
 		if err := group.Wait(); !errors.Is(err, moved) {
 			return err

@@ -19,8 +19,8 @@ var (
 		"Unix time at which the first of the managed TLS certificates expires.", []string{"issuer"}, nil)
 )
 
-// certificateMetrics reports the certificates of automatic HTTPS. Only a server's replica has
-// their records.
+// certificateMetrics reports the certificates of automatic HTTPS. Each has a record: a Secret in
+// kube-system that holds its state. Only a server's replica has the records.
 type certificateMetrics func() *journal.Hub
 
 // Describe implements [prometheus.Collector].

@@ -56,11 +56,13 @@ func Ingress(node nodeingress.Deps) agent.Feature {
 		},
 		Node: func(d *actors.NodeDeps) []supervise.Node {
 			c := nodeingress.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Deps: node}
-			c.Hub, c.Network = d.Hub, ingress.PodNetwork{Mapping: d.Mapping(), CNI: d.CNI}
+			c.Hub = d.Hub
+			c.Network = ingress.PodNetwork{Mapping: d.Mapping(), CNI: d.CNI}
 			if d.DualStack() {
 				c.Settings.ClusterRanges = []netip.Prefix{d.Pods6, d.Services6}
 			}
-			d.Hooks.Drain, d.Hooks.CheckPorts = d.PID(actors.IngressPath), c.CheckPorts
+			d.Hooks.Drain = d.PID(actors.IngressPath)
+			d.Hooks.CheckPorts = c.CheckPorts
 			return []supervise.Node{supervise.Leaf("ingress", "runs the proxy that serves Ingresses", nodeingress.New(c))}
 		},
 	}
@@ -76,7 +78,9 @@ func (h Host) ingressProxy() *proxyprocess.Proxy {
 // ingress completes [Ingress] with the real proxy, and with the calls by which nodes read each other's
 // traffic statistics and drain a terminating pod from each other's proxies.
 func (h Host) ingress(proxy *proxyprocess.Proxy) agent.Feature {
-	a, config, peerClient := h.Agent, h.Settings.Ingress, peers.Client(h.Peers.Transport)
+	a := h.Agent
+	config := h.Settings.Ingress
+	peerClient := peers.Client(h.Peers.Transport)
 	balancers, _ := ingress.ParseRanges(config.ProxyProtocolFrom) // the configuration has been validated
 	proxies, proxyServices := ingress.ParseTrustedProxies(config.TrustedProxies)
 	var hostAddresses func() ([]netip.Addr, error)
@@ -113,7 +117,8 @@ const maxHostAddresses = 16
 func addressesIn(ranges ...netip.Prefix) (found []netip.Addr, _ error) {
 	all, err := net.InterfaceAddrs()
 	for _, a := range all {
-		if p, _ := netip.ParsePrefix(a.String()); slices.ContainsFunc(ranges, func(r netip.Prefix) bool { return r.Contains(p.Addr()) }) {
+		p, _ := netip.ParsePrefix(a.String()) // an invalid address is in no range
+		if slices.ContainsFunc(ranges, func(r netip.Prefix) bool { return r.Contains(p.Addr()) }) {
 			found = append(found, p.Addr())
 		}
 	}

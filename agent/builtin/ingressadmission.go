@@ -41,8 +41,8 @@ func (v ingressValidator) validate(req kadmission.Attributes, o api.Object, foun
 	}
 	ing.CreationTimestamp = ing.CreationTimestamp.Rfc3339Copy() // as it is stored
 
-	var host string
-	var owner *networkingv1.Ingress
+	var host string                 // a host that ing would take from another namespace
+	var owner *networkingv1.Ingress // the current owner of host; nil if ing takes none
 	var problems []ingress.Problem
 	var refusal error
 	v.Read(func(state *journal.State, index *ingressapi.Index) {

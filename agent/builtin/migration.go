@@ -42,9 +42,10 @@ func migrationWarnings(c migration.Cluster, services api.ServiceRange, req kadmi
 	if !ok || meta.GetDeletionTimestamp() != nil {
 		return nil
 	}
-	// A ServiceAccount is a controller, unless it is a pipeline that runs "apply".
-	if user := req.GetUserInfo(); user != nil && strings.HasPrefix(user.GetName(), serviceaccount.ServiceAccountUsernamePrefix) &&
-		meta.GetAnnotations()[corev1.LastAppliedConfigAnnotation] == "" {
+	// Controllers get no warnings. A ServiceAccount is a controller, unless it is a pipeline that runs "apply".
+	user := req.GetUserInfo()
+	isServiceAccount := user != nil && strings.HasPrefix(user.GetName(), serviceaccount.ServiceAccountUsernamePrefix)
+	if isServiceAccount && meta.GetAnnotations()[corev1.LastAppliedConfigAnnotation] == "" {
 		return nil
 	}
 	o := storedForm(req)

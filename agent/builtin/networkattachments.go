@@ -41,9 +41,10 @@ func NetworkAttachments() agent.Feature {
 			Scopes:    []api.Key{{Resource: api.Definitions}, {Resource: netattach.Resource}},
 			Candidate: func(key api.Key) bool { return key == netattach.CRD || key.Resource == netattach.Resource },
 			ForNode: func(s *journal.State, _ string, _ uint32) func(*journal.Record) bool {
-				if r, _ := s.Get(netattach.CRD); !enablesAttachments(r) { // once it is enabled, the feature gate guarantees that no agent is too old for these objects
-					return nil
+				if crd, _ := s.Get(netattach.CRD); !enablesAttachments(crd) {
+					return nil // selects nothing
 				}
+				// The feature gate guarantees that no agent is too old for these objects.
 				return func(*journal.Record) bool { return true }
 			},
 			Sources: func(*journal.Record) []api.Key { return nil },
@@ -89,8 +90,10 @@ func (a attachmentAdmission) authorizeCRD(req kadmission.Attributes, can apiserv
 	updated, _ := req.GetObject().(api.Object)
 	stored, _ := req.GetOldObject().(api.Object)
 	enabled, wasEnabled := netattach.Enables(updated), netattach.Enables(stored)
+	staysDisabled := !enabled && !wasEnabled
+	statusOnly := enabled == wasEnabled && req.GetSubresource() != ""
 	switch {
-	case enabled == wasEnabled && (!enabled || req.GetSubresource() != ""):
+	case staysDisabled, statusOnly:
 		return nil
 	case !can("create", netattach.Resource, ""):
 		return kadmission.NewForbidden(req, errors.New("this CRD controls which CNI plugins run as root on the nodes: ask a cluster administrator"))

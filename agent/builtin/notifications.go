@@ -69,7 +69,7 @@ func checkDestination(req kadmission.Attributes, replica features.Replica, isAdm
 		return nil
 	case !isAdmin(req.GetUserInfo()):
 		return errors.New("changing a notification destination requires the ClusterRole cluster-admin")
-	case updated == nil:
+	case updated == nil: // a deletion
 		return nil
 	}
 	if _, err := notify.DestinationOf(&corev1.Secret{ObjectMeta: updated.ObjectMeta, Data: updated.Data}); err != nil {

@@ -55,6 +55,8 @@ func ScaleToZero(nodeDeps func(netproxy.Table) nodesleep.Deps) agent.Feature {
 
 func (h Host) scaleToZero(proxy *proxyprocess.Proxy) agent.Feature {
 	return ScaleToZero(func(t netproxy.Table) nodesleep.Deps {
-		return nodesleep.Deps{Table: hold.Track(t, nft.New(0).CheckQueue), Packets: nfqueue.Kernel{}, Ingress: proxy.IdleTimes}
+		const ownNetworkNamespace = 0
+		table := hold.Track(t, nft.New(ownNetworkNamespace).CheckQueue)
+		return nodesleep.Deps{Table: table, Packets: nfqueue.Kernel{}, Ingress: proxy.IdleTimes}
 	})
 }

@@ -32,6 +32,7 @@ func ServeIPv6(ctx context.Context, hub *journal.Hub, node string, serve func(co
 		}
 		return netip.Addr{}
 	}
+	// Aspect blocks until ctx ends. It calls the function at the start, and after each change of ownAddress.
 	observe.Aspect(ctx, hub, "nodes", ownAddress, func(s *journal.State) {
 		address := ownAddress(reconcile.Lookup(s)(api.Key{Resource: "nodes", Name: node}))
 		if address == current {
@@ -39,7 +40,8 @@ func ServeIPv6(ctx context.Context, hub *journal.Hub, node string, serve func(co
 		}
 		cancel()
 		serving.Wait()
-		if current = address; !address.IsValid() || ctx.Err() != nil {
+		current = address
+		if !address.IsValid() || ctx.Err() != nil {
 			return
 		}
 		call, cancelCall := context.WithCancel(ctx)

@@ -481,7 +481,8 @@ func read(file string) ([]byte, error) {
 // Complete validates the constraints between keys, resolves symbolic links in the directories,
 // and fills in derived defaults such as the socket.
 func (c *Config) Complete() error {
-	c.PodCIDR, c.ServiceCIDR = cmp.Or(c.PodCIDR, Default().PodCIDR), cmp.Or(c.ServiceCIDR, Default().ServiceCIDR)
+	c.PodCIDR = cmp.Or(c.PodCIDR, Default().PodCIDR)
+	c.ServiceCIDR = cmp.Or(c.ServiceCIDR, Default().ServiceCIDR)
 	for _, k := range keys(c) {
 		if !k.value.IsZero() { // an unset key gets its default later
 			if err := k.check(); err != nil {

@@ -88,12 +88,13 @@ func (c *Config) readConsulEnv() error {
 	if err != nil {
 		return err
 	}
-	if _, err := boolEnv(consulVerify); err != nil {
+	if _, err := boolEnv(consulVerify); err != nil { // only validated here; the Consul client reads it
 		return err
 	}
 	for _, k := range keys(c) { // the address precedes the keys that depend on it
 		explicit := !k.value.IsZero()
-		if slices.Contains(consulTLS, k.flag()) && c.Consul != "" && !strings.HasPrefix(c.Consul, "https://") {
+		withoutTLS := c.Consul != "" && !strings.HasPrefix(c.Consul, "https://")
+		if slices.Contains(consulTLS, k.flag()) && withoutTLS {
 			if explicit {
 				return fmt.Errorf("--%s requires a TLS connection to Consul: use --consul https://HOST:PORT", k.flag())
 			}

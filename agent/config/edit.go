@@ -20,8 +20,10 @@ func edit(file string, text []byte, changes []Change) ([]byte, error) {
 	want, all := before.Values(), keys(before)
 	for _, c := range changes {
 		want[c.Key] = c.To
-		text = setLine(text, all[slices.IndexFunc(all, func(k key) bool { return k.path == c.Key })], c.To)
+		i := slices.IndexFunc(all, func(k key) bool { return k.path == c.Key })
+		text = setLine(text, all[i], c.To)
 	}
+	// Parse the result, to verify that exactly the wanted values changed.
 	after := Default()
 	if err := Parse(after, file, text); err != nil || len(want.Changes(after.Values())) > 0 {
 		return nil, fmt.Errorf("cannot edit %s automatically: set %s there instead", file, changes[0].Key)
@@ -31,8 +33,9 @@ func edit(file string, text []byte, changes []Change) ([]byte, error) {
 
 // setLine replaces, adds or removes the line of a key. A nested key is in its parent's block.
 func setLine(text []byte, k key, value string) []byte {
+	name, indent := k.path, ""
 	// text[from:to] is where the key can be: the whole file, or the parent's block.
-	name, indent, from, to := k.path, "", 0, len(text)
+	from, to := 0, len(text)
 	if parent, child, nested := strings.Cut(k.path, "."); nested {
 		// Match the line "parent:", after an optional byte order mark. Group 1 (at[2:4]) is the indented block
 		// below it, and group 2 (at[4:6]) the indentation of the block's last line.
@@ -42,7 +45,9 @@ func setLine(text []byte, k key, value string) []byte {
 			text = insertLine(text, len(text), parent+":")
 			at = block.FindSubmatchIndex(text)
 		}
-		if name, indent, from, to = child, "  ", at[2], at[3]; at[4] >= 0 {
+		name, indent = child, "  "
+		from, to = at[2], at[3]
+		if at[4] >= 0 { // the block is not empty
 			indent = string(text[at[4]:at[5]])
 		}
 	}
@@ -54,8 +59,10 @@ func setLine(text []byte, k key, value string) []byte {
 		line = indent + name + ": " + strconv.Quote(value)
 	}
 	// Group 1 is the key's existing line.
-	if at := regexp.MustCompile(`(?m)^\x{FEFF}?(` + indent + name + `[ \t]*:[^\r\n]*)`).FindSubmatchIndex(text[from:to]); at != nil {
-		return slices.Concat(text[:from+at[2]], []byte(line), text[from+at[3]:])
+	existing := regexp.MustCompile(`(?m)^\x{FEFF}?(` + indent + name + `[ \t]*:[^\r\n]*)`)
+	if at := existing.FindSubmatchIndex(text[from:to]); at != nil {
+		start, end := from+at[2], from+at[3]
+		return slices.Concat(text[:start], []byte(line), text[end:])
 	}
 	return insertLine(text, to, line)
 }

@@ -18,10 +18,14 @@ type Ingress struct {
 }
 
 func checkRanges(list string) error {
+	if list == "" {
+		return nil
+	}
 	for text := range strings.SplitSeq(list, ",") {
 		text = strings.TrimSpace(text)
 		_, prefixErr := netip.ParsePrefix(text)
-		if _, addrErr := netip.ParseAddr(text); list != "" && prefixErr != nil && addrErr != nil {
+		_, addrErr := netip.ParseAddr(text)
+		if prefixErr != nil && addrErr != nil {
 			return fmt.Errorf("%q is not an IP address or a CIDR range such as 10.0.0.0/24", text)
 		}
 	}

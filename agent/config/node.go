@@ -59,7 +59,8 @@ func NodeLabels(text string) (labels map[string]string, err error) {
 			return nil, fmt.Errorf("label %s is set by the agent: remove it", key)
 		case isKubernetesKey(key) && !kubelet.IsKubeletLabel(key):
 			return nil, fmt.Errorf(`a node cannot set the label %s on itself: use another prefix, or run "troupe label nodes NAME %s" once it has registered`, key, item)
-		case labels == nil:
+		}
+		if labels == nil {
 			labels = map[string]string{}
 		}
 		labels[key] = value

@@ -124,8 +124,9 @@ func (p *parser) parseDocument(text []byte) {
 	var root, second yaml.Node
 	err := d.Decode(&root)
 	if err == nil {
-		var scratch Config
-		p.parseValue(root.Content[0], key{field: reflect.StructField{Type: reflect.TypeFor[Config]()}, value: reflect.ValueOf(&scratch).Elem()})
+		var scratch Config // receives the values only to validate them
+		rootKey := key{field: reflect.StructField{Type: reflect.TypeFor[Config]()}, value: reflect.ValueOf(&scratch).Elem()}
+		p.parseValue(root.Content[0], rootKey) // a YAML document node has exactly one child
 		err = d.Decode(&second)
 		if err == nil {
 			p.report(second.Line, "", "found a second YAML document: the file must contain only one")
@@ -133,7 +134,7 @@ func (p *parser) parseDocument(text []byte) {
 		}
 	}
 	if errors.Is(err, io.EOF) {
-		return // an empty file is valid
+		return // no second document, or an empty file: both are valid
 	}
 	line, message := 0, err.Error()
 	if m := syntaxError.FindStringSubmatch(message); m != nil {
@@ -192,7 +193,7 @@ func (p *parser) parseObject(n *yaml.Node, line int, k key) {
 		prefix = k.path + "."
 	}
 	first := map[string]int{}
-	for i := 0; i+1 < len(n.Content); i += 2 {
+	for i := 0; i+1 < len(n.Content); i += 2 { // keys and values alternate
 		keyNode := n.Content[i]
 		path := prefix + keyNode.Value
 		if keyNode.Kind != yaml.ScalarNode {
@@ -232,7 +233,8 @@ func kindOf(n *yaml.Node) string {
 
 // suggestKey names the key of t that is most similar to given, or all keys if none is similar.
 func suggestKey(given, prefix string, t reflect.Type) string {
-	nearest, limit := "", 1+len(given)/2
+	nearest := ""
+	limit := 1 + len(given)/2 // a similar key has an edit distance of at most half the length
 	var all []string
 	for _, f := range reflect.VisibleFields(t) {
 		all = append(all, prefix+keyName(f))

@@ -58,8 +58,8 @@ func propertySchema(f reflect.StructField) map[string]any {
 		p["pattern"] = `^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$`
 		p["description"] = fmt.Sprintf("%s From %s to %s.", doc, tag.Get("min"), tag.Get("max"))
 	case f.Type.Kind() == reflect.Int:
-		low, high := bounds(tag, strconv.Atoi)
-		p["type"], p["minimum"], p["maximum"] = "integer", low, high
+		p["type"] = "integer"
+		p["minimum"], p["maximum"] = bounds(tag, strconv.Atoi)
 	case f.Type.Kind() == reflect.Bool:
 		p["type"] = "boolean"
 	default:

@@ -17,7 +17,9 @@ func checkSysctls(list string) error {
 		return nil
 	}
 	for _, pattern := range Sysctls(list) {
-		if ns, _, _ := sysctl.GetNamespace(pattern); ns == sysctl.UnknownNamespace || strings.Contains(strings.TrimSuffix(pattern, "*"), "*") {
+		namespace, _, _ := sysctl.GetNamespace(pattern)
+		wildcardBeforeEnd := strings.Contains(strings.TrimSuffix(pattern, "*"), "*")
+		if namespace == sysctl.UnknownNamespace || wildcardBeforeEnd {
 			return fmt.Errorf("%q is not a namespaced sysctl or a prefix of some: write names such as net.core.somaxconn or kernel.msg*", pattern)
 		}
 	}

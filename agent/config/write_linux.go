@@ -25,7 +25,8 @@ func EditFile(file string, changes []Change) (restore func() error, err error) {
 		return nil, err
 	}
 	write := func(text []byte) error { return atomicfile.WriteSync(target, text, info.Mode().Perm()) }
-	return func() error { return write(before) }, write(after)
+	restore = func() error { return write(before) }
+	return restore, write(after)
 }
 
 // Write replaces file with v.

@@ -46,7 +46,8 @@ func (h *History) add(c Crash) {
 			recent = append(recent, earlier)
 		}
 	}
-	h.Recent, h.Last = append(recent, c.Time), c
+	h.Recent = append(recent, c.Time)
+	h.Last = c
 }
 
 // IsLooping reports whether the agent is in a crash loop.

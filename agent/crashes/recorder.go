@@ -52,7 +52,10 @@ func Open(dirs agentdirs.Dirs, version string, log *slog.Logger) *Recorder {
 		r.record.History = previous.History
 		r.countExit(previous)
 	}
-	r.logError(errors.Join(os.MkdirAll(dirs.Crashes(), 0o700), r.save(), captureTrace(r.tracePath())))
+	mkdirErr := os.MkdirAll(dirs.Crashes(), 0o700)
+	saveErr := r.save()
+	traceErr := captureTrace(r.tracePath())
+	r.logError(errors.Join(mkdirErr, saveErr, traceErr))
 	return r
 }
 
@@ -90,6 +93,7 @@ func (r *Recorder) countExit(previous record) {
 // another version. A command that stops the agent removes the PID file, and a release that keeps no
 // record overwrites that file.
 func (r record) wasReplaced(next record) bool {
+	// After a crash, the file holds r's PID, or its predecessor's if r crashed while starting.
 	pidFileChanged := next.PreviousPID != r.PID && next.PreviousPID != r.PreviousPID
 	return pidFileChanged || next.Version != r.Version
 }

@@ -93,8 +93,11 @@ func (c *Credentials) CABundle() []byte {
 // JoinServer completes config with the agent's replica. It puts the API's floating address, if
 // there is one, before the other addresses for a kubeconfig.
 func JoinServer(a *agent.Agent, config join.Config) *join.Server {
-	config.Hub, config.Commit, config.Verify = a.Replica(), a.Asker().Commit, a.Verify
-	config.Local, config.Log = pki.Identity{User: "root", Groups: []string{pki.MastersGroup}}, a.Log
+	config.Hub = a.Replica()
+	config.Commit = a.Asker().Commit
+	config.Verify = a.Verify
+	config.Local = pki.Identity{User: "root", Groups: []string{pki.MastersGroup}}
+	config.Log = a.Log
 	if servers := config.ClientServers; servers != nil {
 		config.ClientServers = func() []netip.AddrPort {
 			if at := floating.Read(a.Replica()).APIEndpoint(); at.IsValid() {
@@ -119,14 +122,14 @@ func (c *Credentials) Services(issuer *join.Server) []lifecycle.Service {
 	if issuer == nil {
 		return all
 	}
-	return append(all, lifecycle.Service{Name: "revocation", Purpose: "disconnects clients whose credential was revoked", Run: lifecycle.Loop(func(ctx context.Context) {
-		issuer.WatchRevocations(ctx, func() {
-			c.clients.Disconnect(func(client *listener.Client) bool {
-				who, _ := c.Store.Who(*client.TLS) // a stream outlives the expiry of its certificate
-				return who.User != "" && errors.Is(issuer.CheckCredential(client.TLS.PeerCertificates[0]), join.ErrRevoked)
-			})
-		})
-	})})
+	isRevoked := func(client *listener.Client) bool {
+		who, _ := c.Store.Who(*client.TLS) // ignores ErrExpired: a stream outlives the expiry of its certificate
+		return who.User != "" && errors.Is(issuer.CheckCredential(client.TLS.PeerCertificates[0]), join.ErrRevoked)
+	}
+	watch := func(ctx context.Context) {
+		issuer.WatchRevocations(ctx, func() { c.clients.Disconnect(isRevoked) })
+	}
+	return append(all, lifecycle.Service{Name: "revocation", Purpose: "disconnects clients whose credential was revoked", Run: lifecycle.Loop(watch)})
 }
 
 // TrackOldTokens supplies the number of pods' tokens that a CA rotation has yet to replace.
@@ -149,7 +152,7 @@ func (c *Credentials) onCAChange(before *pki.CAState) {
 	}
 	old := before.Previous
 	if old == nil || old.ID() == c.Store.State().Previous.ID() {
-		return
+		return // no CA was retired
 	}
 	c.clients.Disconnect(func(client *listener.Client) bool {
 		if len(client.TLS.PeerCertificates) > 0 {

@@ -61,9 +61,10 @@ func Run(signaled context.Context, s *settings.Settings, systemd *servicemanager
 	}
 	defer manager.Close()
 	recorder := crashes.Open(s.Dirs(), build.Version(), log)
-	defer context.AfterFunc(signaled, recorder.Stopping)()
+	unregister := context.AfterFunc(signaled, recorder.Stopping)
+	defer unregister()
 	err = run(signaled, s, manager, recorder, level, hangups)
-	recorder.Close()
+	recorder.Close()                                               // not deferred, so that a panic is not recorded as an orderly exit
 	if signaled.Err() != nil && errors.Is(err, context.Canceled) { // stopped while waiting for other nodes
 		return nil
 	}
@@ -101,7 +102,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	disks := disk.Open(disk.Dir(s.DataDir), s.CgroupParent, log)
 	disks.Watchdog = func() (string, error) { return settings.Program("troupe-backup") }
 
-	// Cluster membership.
+	// Cluster membership. On a single node, cluster is nil.
 	clients := &listener.Clients{}
 	cluster, err := member.Open(ctx, member.Config{Settings: s, System: system, Clients: clients, Start: tree.Start, Exit: exit, Log: log})
 	if err != nil {
@@ -135,7 +136,9 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	}
 	defer closeTraces()
 	a := newAgent(s, system, cluster, state, exit, log)
-	a.Host, a.Spans, a.Listeners = tree.Running, spans, containers.Listeners
+	a.Host = tree.Running
+	a.Spans = spans
+	a.Listeners = containers.Listeners
 	defer a.Stop()
 	reportCrashes(a, recorder.History(), s.Dirs().CrashReport())
 	single, renewer := openIdentity(ctx, s, cluster, state, exit, log)
@@ -180,7 +183,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	if err := state.Await(ctx); err != nil || ctx.Err() != nil {
 		return cmp.Or(signaled.Err(), context.Cause(ctx), err)
 	}
-	if err := datadir.CheckFeatures(state.Hub().Snapshot()); err != nil {
+	if err := datadir.CheckFeatures(state.Hub().Snapshot()); err != nil { // again, now that the state has loaded
 		return err
 	}
 	defer tree.Start(datadir.FormatService(s.Dirs(), state.Hub(), exit))()
@@ -221,7 +224,8 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 		defer tree.Start(manager.Systemd.StatusService(func() string { return statusLine(a) }))()
 	}
 
-	if <-ctx.Done(); signaled.Err() == nil {
+	<-ctx.Done()
+	if signaled.Err() == nil { // a component called exit
 		return manager.Failed(context.Cause(ctx))
 	}
 	if manager.HostIsShuttingDown(running) {

@@ -30,13 +30,14 @@ func keepPriority(ctx context.Context, log *slog.Logger) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
-		if err := raiseThreads(); errors.Is(err, os.ErrPermission) && userns.RunningInUserNS() {
+		switch err := raiseThreads(); {
+		case errors.Is(err, os.ErrPermission) && userns.RunningInUserNS():
 			log.Info("the agent keeps the default CPU priority, because it runs in a user namespace")
 			return
-		} else if errors.Is(err, os.ErrPermission) {
+		case errors.Is(err, os.ErrPermission):
 			log.Warn("cannot raise the agent's CPU priority, so a busy host can cause leader elections; run the agent with CAP_SYS_NICE", "error", err)
 			return
-		} else if err != nil {
+		case err != nil:
 			log.Debug("cannot raise the agent's CPU priority", "error", err)
 		}
 		select {

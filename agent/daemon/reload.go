@@ -53,7 +53,7 @@ func (r reloader) run() {
 		r.log.Error("configuration not reloaded", "error", err)
 		return
 	}
-	// The file may have changed even if its name has not.
+	// The file of registry credentials may have changed even if its name has not.
 	keys, err := nodehost.ReadRegistryAuth(next.RegistryAuth)
 	if err == nil {
 		err = r.api.Reload(next)
@@ -69,8 +69,12 @@ func (r reloader) run() {
 		r.log.Warn("needs restart", "key", key)
 	}
 	// Copy only the reloadable settings, so that r.settings keeps describing what is in force.
-	r.settings.LogLevel, r.settings.Level, r.settings.Limits, r.settings.ImageGC = next.LogLevel, next.Level, next.Limits, next.ImageGC
-	r.settings.RegistryAuth, r.settings.Audit, r.settings.PublicMetrics = next.RegistryAuth, next.Audit, next.PublicMetrics
+	r.settings.LogLevel, r.settings.Level = next.LogLevel, next.Level
+	r.settings.Limits = next.Limits
+	r.settings.ImageGC = next.ImageGC
+	r.settings.RegistryAuth = next.RegistryAuth
+	r.settings.Audit = next.Audit
+	r.settings.PublicMetrics = next.PublicMetrics
 	r.settings.DNS = next.DNS
 	r.settings.Authentication, r.settings.OIDC = next.Authentication, next.OIDC
 	r.settings.HistoryAge, r.settings.HistorySize = next.HistoryAge, next.HistorySize

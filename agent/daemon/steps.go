@@ -83,7 +83,7 @@ func openIdentity(ctx context.Context, s *settings.Settings, cluster *member.Clu
 	if single := singlenode.Open(ctx, s, state.Sealer, exit, log); single != nil {
 		return single, join.Renewer{Store: single.Store}
 	}
-	return nil, join.Renewer{}
+	return nil, join.Renewer{} // a single node without the TLS API
 }
 
 // controlDeps returns the dependencies of the scheduler and the controllers, which run while this node is

@@ -92,6 +92,7 @@ func (d *Dir) lostSingleNodeCA(problem error, first ...advice.Option) error {
 }
 
 // lostIdentity is the advice for a cluster member whose key or certificate cannot be reissued.
+// The options in first are listed before its own.
 func (d *Dir) lostIdentity(problem error, first ...advice.Option) error {
 	if errors.Is(problem, pki.ErrKeyExposed) {
 		return exposedKey(problem, d.pkiFiles.KeyPath())
@@ -102,6 +103,7 @@ func (d *Dir) lostIdentity(problem error, first ...advice.Option) error {
 		options = append(options, d.rejoin())
 	}
 	onlyServer := d.isServer() && len(d.Servers.Current()) <= 1
+	// Outdated is the reason why the journal is known to be outdated, if it is.
 	if onlyServer && d.Identity.State().Outdated == "" && d.FindQuorum() == nil {
 		newCA := advice.Option{Purpose: "create a new CA if this is the only server, which keeps all objects and invalidates all kubeconfigs and tokens (stop the worker nodes first; they must join again)"}
 		if d.has(PKIDir) {
@@ -145,7 +147,7 @@ func (d *Dir) journalRecoveries() (options []advice.Option) {
 	}
 	restore.Commands = []string{d.Command(args...)}
 	switch {
-	case len(options) == 0:
+	case len(options) == 0: // no part of the journal is readable
 		return []advice.Option{restore, d.startEmpty()}
 	case saved != nil && saved.Seq() > readable.Seq():
 		return slices.Insert(options, 0, restore)

@@ -38,7 +38,8 @@ func verify(dirs agentdirs.Dirs) (check agentdirs.DataCheck, err error) {
 	if err != nil {
 		return check, err
 	}
-	repairs, err := d.checkKeys(false)
+	const joining = false
+	repairs, err := d.checkKeys(joining)
 	if err != nil {
 		return check, err
 	}
@@ -47,7 +48,8 @@ func verify(dirs agentdirs.Dirs) (check agentdirs.DataCheck, err error) {
 		problems = append(problems, r.problem.Error())
 	}
 	check.Found = "keys and certificates are intact"
-	if !d.isMember() || d.isServer() {
+	storesJournal := !d.isMember() || d.isServer() // every node but a worker node
+	if storesJournal {
 		report, err := raftlog.Check(d.JournalOptions())
 		if err != nil {
 			return check, err
@@ -89,5 +91,10 @@ func CheckJoin(s *settings.Settings) (newServers bool, err error) {
 		return false, fmt.Errorf("--join: %w", err)
 	}
 	known := discovery.OpenSeeds(filepath.Join(s.DataDir, SeedsFile), slog.New(slog.DiscardHandler)).Addresses()
-	return len(token.Servers()) > 0 && !slices.Contains(known, token.Servers()[0]), nil // the first has created the token
+	servers := token.Servers()
+	if len(servers) == 0 {
+		return false, nil
+	}
+	tokenCreator := servers[0]
+	return !slices.Contains(known, tokenCreator), nil
 }

@@ -28,13 +28,13 @@ const (
 	identityFile      = "pki/identity.json" // which host holds this node's identity; see package identity
 	FeedDir           = "feed"              // a worker node's cache of the objects that it watches
 	HistoryDir        = "history"
-	JournalDir        = "journal" // the Raft datastore
-	watermarkFile     = "journal.watermark"
-	SingleNodeDir     = "api"          // a single node's CA and certificate, until it becomes PKIDir
-	FounderFile       = "founder"      // in either of the two: marks a cluster's first node
-	SeedsFile         = "seeds.json"   // the servers' addresses
-	MeshFile          = "mesh.json"    // the peers and endpoints of the WireGuard mesh
-	ConsulMembersFile = "members.json" // the members that Consul listed last
+	JournalDir        = "journal"           // the Raft datastore
+	watermarkFile     = "journal.watermark" // detects a journal that has lost entries
+	SingleNodeDir     = "api"               // a single node's CA and certificate, until it becomes PKIDir
+	FounderFile       = "founder"           // in either of the two: marks a cluster's first node
+	SeedsFile         = "seeds.json"        // the servers' addresses
+	MeshFile          = "mesh.json"         // the peers and endpoints of the WireGuard mesh
+	ConsulMembersFile = "members.json"      // the members that Consul listed last
 )
 
 // Dir is what a data directory says about its node. Reading it changes nothing and
@@ -44,10 +44,10 @@ type Dir struct {
 	log *slog.Logger
 
 	lastSettings agentdirs.Settings // of the previous agent; zero if there was none
-	pkiFiles     *pki.Files
-	Servers      *removed.Servers
-	Identity     *identity.File
-	cluster      string // the name in the journal; "" on a single node or a worker node
+	pkiFiles     *pki.Files         // the condition of the keys and certificates in PKIDir
+	Servers      *removed.Servers   // the content of serversFile
+	Identity     *identity.File     // the content of identityFile
+	cluster      string             // the name in the journal; "" on a single node or a worker node
 }
 
 // Read inspects a data directory. It refuses one whose format is too new.
@@ -56,7 +56,8 @@ func Read(dirs agentdirs.Dirs, log *slog.Logger) (d *Dir, err error) {
 		return nil, err
 	}
 	d = &Dir{Dirs: dirs, log: log}
-	d.pkiFiles, d.Identity = pki.Inspect(d.path(PKIDir)), identity.Open(d.path(identityFile), log)
+	d.pkiFiles = pki.Inspect(d.path(PKIDir))
+	d.Identity = identity.Open(d.path(identityFile), log)
 	if d.lastSettings, _, err = dirs.Read(); err != nil {
 		return nil, err
 	}
@@ -92,7 +93,7 @@ func (d *Dir) isServer() bool {
 	if d.pkiFiles.Identity.Node != "" {
 		return d.pkiFiles.Identity.Server
 	}
-	return d.isMember() && !d.has(FeedDir)
+	return d.isMember() && !d.has(FeedDir) // without an intact certificate: only a worker node has FeedDir
 }
 
 // machineID is the node's ID.

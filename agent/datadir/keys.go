@@ -87,7 +87,8 @@ func (d *Dir) checkServer() ([]repair, error) {
 	if d.nodeName() == "" || !cluster.Services.IsValid() {
 		return nil, d.lostIdentity(d.pkiFiles.Certificate)
 	}
-	return []repair{{d.pkiFiles.Certificate, func() error { return d.pkiFiles.Reissue(ca, cluster, d.nodeName()) }}}, nil
+	reissue := func() error { return d.pkiFiles.Reissue(ca, cluster, d.nodeName()) }
+	return []repair{{problem: d.pkiFiles.Certificate, run: reissue}}, nil
 }
 
 // lastCluster is the cluster as the previous agent knew it; its ranges are invalid if there was none.

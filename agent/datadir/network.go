@@ -23,7 +23,9 @@ func ResumeNetwork(s *settings.Settings) error {
 		recorded = files.Cluster.Network
 	}
 	namespaces, _ := filepath.Glob(sandbox.NetworkNamespace(s.RunDir, "*")) // fails only for a malformed pattern
-	return s.ResumeNetwork(recorded, false, len(namespaces) > 0)
+	const member = false
+	hasPods := len(namespaces) > 0
+	return s.ResumeNetwork(recorded, member, hasPods)
 }
 
 // lastNetwork returns the options with which the previous agent ran.

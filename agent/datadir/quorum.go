@@ -43,7 +43,7 @@ func (d *Dir) FindQuorum() []string {
 		responses := identity.Client{Store: store}.AskAll(context.Background(), addresses, identity.Request{Verify: true}, nil)
 		return d.ServerList().Quorum(d.machineID(), responses)
 	}
-	seeds := discovery.OpenSeeds(d.path(SeedsFile), d.log).Addresses()
+	seeds := discovery.OpenSeeds(d.path(SeedsFile), d.log).Addresses() // the servers' last known addresses
 	if quorum := queryQuorum(seeds); quorum != nil {
 		return quorum
 	}
@@ -65,15 +65,17 @@ func awaitCaller(l *listener.Listener) []string {
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	defer l.Close()
-	serving.Go(func() { _ = l.Serve(UnavailableServer()) }) // until l is closed
-	defer time.AfterFunc(leaderCallTimeout, func() { l.Journal().Close() }).Stop()
+	serving.Go(func() { _ = l.Serve(UnavailableServer()) })                      // until l is closed
+	timeout := time.AfterFunc(leaderCallTimeout, func() { l.Journal().Close() }) // makes Accept fail
+	defer timeout.Stop()
 	for {
 		conn, err := l.Journal().Accept()
 		if err != nil {
 			return nil
 		}
 		address := raftlog.CallerAddress(conn)
-		if conn.Close(); address != "" {
+		conn.Close()
+		if address != "" {
 			return []string{address}
 		}
 	}

@@ -37,12 +37,13 @@ func (c Candidates) Free(networks []host.Network, other netip.Prefix) (string, b
 // candidate, if there is one. other is the cluster's other range (pods or Services). An overlap with other
 // alone does not change the choice: validation rejects that configuration later.
 func (c Candidates) choose(networks []host.Network, other string) string {
-	if !overlaps(networks, netip.MustParsePrefix(c[0])) {
-		return c[0]
+	preferred := c[0]
+	if !overlaps(networks, netip.MustParsePrefix(preferred)) {
+		return preferred
 	}
-	taken, _, _ := config.ParseRanges(other) // invalid while it is empty
+	taken, _, _ := config.ParseRanges(other) // invalid if other is not chosen yet
 	free, _ := c.Free(networks, taken)
-	return cmp.Or(free, c[0])
+	return cmp.Or(free, preferred)
 }
 
 func overlaps(networks []host.Network, p netip.Prefix) bool {
@@ -59,11 +60,12 @@ func Apply(c *config.Config, last agentdirs.Settings) { apply(c, last, host.Netw
 
 func apply(c *config.Config, last agentdirs.Settings, list func() ([]host.Network, error)) {
 	c.Name = cmp.Or(c.Name, last.Node)
-	c.PodCIDR, c.ServiceCIDR = cmp.Or(c.PodCIDR, last.PodCIDR), cmp.Or(c.ServiceCIDR, last.ServiceCIDR)
+	c.PodCIDR = cmp.Or(c.PodCIDR, last.PodCIDR)
+	c.ServiceCIDR = cmp.Or(c.ServiceCIDR, last.ServiceCIDR)
 	if c.PodCIDR != "" && c.ServiceCIDR != "" {
 		return
 	}
-	networks, _ := list() // without them the first candidates apply, and the addresses check reports the error
+	networks, _ := list() // after an error the first candidates apply, and "troupe doctor" reports the error
 	if c.PodCIDR == "" {
 		c.PodCIDR = Pods.choose(networks, c.ServiceCIDR)
 	}

@@ -14,10 +14,10 @@ import (
 
 // addressRange is one of the cluster's ranges.
 type addressRange struct {
-	name, flag, key string       // for messages: the range's name, its flag, and its key in the configuration file
-	prefix, other   netip.Prefix // this range, and the cluster's other range, which a replacement must avoid
-	candidates      defaults.Candidates
-	changeable      bool // a single node can change the range without losing data
+	name, flag, key string              // for messages: the range's name, its flag, and its key in the configuration file
+	prefix, other   netip.Prefix        // this range, and the cluster's other range, which a replacement must avoid
+	candidates      defaults.Candidates // the replacements to suggest
+	changeable      bool                // a single node can change the range without losing data
 }
 
 // addresses looks for networks of the host that overlap the cluster's ranges.
@@ -27,8 +27,8 @@ func addresses(_ context.Context, e *examination) Finding {
 		return unknown(err)
 	}
 	ranges := []addressRange{
-		{"pod", "--pod-cidr", "podCIDR", e.PodCIDR, e.Services, defaults.Pods, true},
-		{"Service", "--service-cidr", "serviceCIDR", e.Services, e.PodCIDR, defaults.Services, false},
+		{name: "pod", flag: "--pod-cidr", key: "podCIDR", prefix: e.PodCIDR, other: e.Services, candidates: defaults.Pods, changeable: true},
+		{name: "Service", flag: "--service-cidr", key: "serviceCIDR", prefix: e.Services, other: e.PodCIDR, candidates: defaults.Services},
 	}
 	pods, services := e.PodCIDR.String(), e.Services.String()
 	if e.Network.DualStack() {
@@ -38,7 +38,8 @@ func addresses(_ context.Context, e *examination) Finding {
 		}
 		networks = slices.Concat(networks, networks6)
 		ranges = append(ranges, addressRange{name: "pod", flag: "--pod-cidr", prefix: e.Network.Pods6}, addressRange{name: "Service", flag: "--service-cidr", prefix: e.Network.Services6})
-		pods, services = pods+","+e.Network.Pods6.String(), services+","+e.Network.Services6.String()
+		pods += "," + e.Network.Pods6.String()
+		services += "," + e.Network.Services6.String()
 	}
 	var found, remedies []string
 	status := Warn
@@ -65,10 +66,13 @@ func addresses(_ context.Context, e *examination) Finding {
 func (r addressRange) conflict(networks []host.Network, cni bool) (worst host.Network, status Status) {
 	status = OK
 	for _, n := range networks {
+		if !n.Prefix.Overlaps(r.prefix) {
+			continue
+		}
+		withinRange := n.Prefix.Bits() >= r.prefix.Bits()
 		switch {
-		case !n.Prefix.Overlaps(r.prefix):
-		case cni && !n.Uplink && n.Prefix.Bits() >= r.prefix.Bits():
-		case !n.Routed || n.Prefix.Bits() >= r.prefix.Bits():
+		case cni && !n.Uplink && withinRange: // added by a CNI plugin
+		case !n.Routed || withinRange:
 			return n, Fail
 		case status == OK:
 			worst, status = n, Warn

@@ -134,7 +134,7 @@ func cgroups(_ context.Context, e *examination) Finding {
 	var have []string
 	hybrid := ""
 	for line := range strings.Lines(mounts) {
-		f := strings.Fields(line)
+		f := strings.Fields(line) // device, mount point, type, options
 		if len(f) < 4 || !strings.HasPrefix(f[1], "/sys/fs/cgroup") {
 			continue
 		}
@@ -219,7 +219,8 @@ func firewalls(ctx context.Context, e *examination) Finding {
 	if len(found.Left) > 0 {
 		var why, remedies []string
 		for _, b := range found.Left {
-			why, remedies = append(why, b.Firewall+": "+b.Why), append(remedies, b.Remedy)
+			why = append(why, b.Firewall+": "+b.Why)
+			remedies = append(remedies, b.Remedy)
 		}
 		return warn("pod traffic is blocked by "+strings.Join(why, "; "), strings.Join(remedies, "; "))
 	}
@@ -314,7 +315,7 @@ func runc(ctx context.Context, e *examination) Finding {
 	if len(f) == 0 {
 		return unknown(fmt.Errorf("%s --version printed nothing", path))
 	}
-	v, err := version.ParseGeneric(f[len(f)-1])
+	v, err := version.ParseGeneric(f[len(f)-1]) // as in "runc version 1.1.12"
 	switch {
 	case err != nil:
 		return unknown(fmt.Errorf("%s --version: %q: %w", path, first, err))
@@ -381,10 +382,11 @@ func memory(_ context.Context, e *examination) Finding {
 		return unknown(fmt.Errorf("/proc/meminfo: MemAvailable: %w", err))
 	}
 	found := fmt.Sprintf("%d MiB available", kib/1024)
-	if kib<<10 < host.MemoryReserved {
+	available := kib * 1024
+	if available < host.MemoryReserved {
 		return fail(fmt.Sprintf("%s: below %d MiB the node accepts only pods that request memory or CPU", found, host.MemoryReserved/mib), "stop other processes, or add memory to the host")
 	}
-	if kib<<10 < lowMemory {
+	if available < lowMemory {
 		return warn(found+": the agent itself needs up to 80 MiB", "stop other processes, or add memory to the host")
 	}
 	return ok(found)
@@ -406,7 +408,9 @@ func limits(_ context.Context, e *examination) Finding {
 	}
 	var low, raise []string
 	if files < lowOpenFiles {
-		low, raise = append(low, fmt.Sprintf("at most %d open files, enough for about %d pods", files, files/20)), append(raise, "ulimit -Hn 1048576")
+		const filesPerPod = 20
+		low = append(low, fmt.Sprintf("at most %d open files, enough for about %d pods", files, files/filesPerPod))
+		raise = append(raise, "ulimit -Hn 1048576")
 	}
 	for _, s := range []struct {
 		file, key, what string
@@ -424,7 +428,8 @@ func limits(_ context.Context, e *examination) Finding {
 			return unknown(fmt.Errorf("%s: %w", s.file, err))
 		}
 		if n < s.recommended {
-			low, raise = append(low, fmt.Sprintf("at most %d %s", n, s.what)), append(raise, fmt.Sprintf("sysctl -w %s=%d", s.key, 4*s.recommended))
+			low = append(low, fmt.Sprintf("at most %d %s", n, s.what))
+			raise = append(raise, fmt.Sprintf("sysctl -w %s=%d", s.key, 4*s.recommended))
 		}
 	}
 	if len(low) > 0 {
@@ -486,6 +491,7 @@ func clusterDNS(ctx context.Context, e *examination) Finding {
 	case !errors.Is(err, ErrTaken):
 		return unknown(err)
 	}
+	// The address is in use. A query shows whether the listener is a cluster DNS server.
 	switch err := e.Names(ctx, at, e.Domain); {
 	case err == nil && e.agent.PID == 0:
 		return fail(fmt.Sprintf("%s is served by an agent whose run directory is not %s", at, e.Dirs.Run), "run \"troupe doctor\" with that agent's --run-dir")

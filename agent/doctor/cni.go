@@ -69,6 +69,7 @@ func cniPlugins(_ context.Context, e *examination) Finding {
 	if e.CNIChain == "" {
 		return ignored
 	}
+	// Report the chain, unless only the ignored plugins are a problem.
 	if chain := requiredPlugins(e); chain.Status != OK || ignored.Status == OK {
 		return chain
 	}
@@ -140,7 +141,8 @@ func pluginTypes(p Probe, path string) (types []string, _ error) {
 	}
 	text, err := p.ReadFile(path)
 	if err == nil {
-		err = json.Unmarshal([]byte(strings.TrimPrefix(text, "\ufeff")), &network)
+		const byteOrderMark = "\ufeff"
+		err = json.Unmarshal([]byte(strings.TrimPrefix(text, byteOrderMark)), &network)
 	}
 	if err != nil {
 		return nil, err
@@ -148,7 +150,8 @@ func pluginTypes(p Probe, path string) (types []string, _ error) {
 	for _, p := range append(network.Plugins, network.plugin) {
 		types = append(types, p.Type, p.IPAM.Type)
 	}
-	if types = slices.DeleteFunc(types, func(name string) bool { return name == "" }); len(types) == 0 {
+	types = slices.DeleteFunc(types, func(name string) bool { return name == "" })
+	if len(types) == 0 {
 		return nil, errors.New("it names no plugin")
 	}
 	return types, nil

@@ -29,7 +29,7 @@ func (d Discovery) Finding() (f Finding) {
 }
 
 func nodeDiscovery(_ context.Context, e *examination) Finding {
-	if e.agent.Node == "" { // the agent check reports that
+	if e.agent.Node == "" { // no agent responded, which the check "agent" reports
 		return ok("not checked: needs a running agent")
 	}
 	return e.agent.Discovery.Finding()

@@ -49,13 +49,13 @@ type Subject struct {
 	Version    string       // version of the CLI
 	Role       Role
 
-	Network    clusternet.Options
-	CNIConfDir string // empty for the default
-	CNIBinDir  string // colon-separated; empty for the default
-	CNIChain   string // empty if there is none
+	Network    clusternet.Options // the IPv6 ranges, and whether CNI plugins provide the pod network
+	CNIConfDir string             // empty for the default
+	CNIBinDir  string             // colon-separated; empty for the default
+	CNIChain   string             // empty if there is none
 
-	ResolvConf string // empty for the host's
-	DNSRecords custom.Records
+	ResolvConf string         // empty for the host's
+	DNSRecords custom.Records // from --dns-record
 }
 
 // Role is a node's cluster membership, which determines the settings that can still change.

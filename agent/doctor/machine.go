@@ -29,6 +29,9 @@ import (
 // dialTimeout limits each connection attempt and query.
 const dialTimeout = 2 * time.Second
 
+// currentNetns selects the current network namespace where a namespace's file descriptor is expected.
+const currentNetns = 0
+
 // Machine is the [Probe] of the local host. Ask queries the agent's API with the caller's clients.
 type Machine struct {
 	Ask func(context.Context, Subject) (Agent, error)
@@ -130,7 +133,7 @@ func (Machine) Links() error {
 // Nftables implements [Probe].
 func (Machine) Nftables() error {
 	return inNewNamespaces(unix.CLONE_NEWNET, func() error {
-		if err := nft.New(0).Change(context.Background(), everyRule()); err != nil {
+		if err := nft.New(currentNetns).Change(context.Background(), everyRule()); err != nil {
 			return fmt.Errorf("create NAT rules: %w", err)
 		}
 		return nil
@@ -142,7 +145,7 @@ func (Machine) Firewalls(ctx context.Context, p netproxy.Passage) (netproxy.Admi
 	if os.Geteuid() != 0 {
 		return netproxy.Admission{}, ErrNotRoot
 	}
-	return firewall.New(0).Look(ctx, p)
+	return firewall.New(currentNetns).Look(ctx, p)
 }
 
 // everyRule returns a change that creates every kind of rule that an agent writes.
@@ -159,7 +162,7 @@ func everyRule() ruleset.Change {
 			{Addr: ruleset.Addr{192, 0, 2, 3}, Port: 1, Way: ruleset.BalancedLocal},
 		},
 	}}})
-	return plan.Repair(ruleset.NewRules())
+	return plan.Repair(ruleset.NewRules()) // the change from an empty table to the plan
 }
 
 // inNewNamespaces runs f in new namespaces, which are deleted when its thread exits.

@@ -69,7 +69,8 @@ func (m *Monitor) prerequisites(ctx context.Context, e *examination) []Finding {
 		if f.Status == OK {
 			f = vethPairs(ctx, e)
 		}
-		all, m.vethWorks = append(all, f), f.Status == OK
+		all = append(all, f)
+		m.vethWorks = f.Status == OK
 	}
 	if m.NeedsRunc {
 		if _, err := e.Program("runc"); errors.Is(err, ErrNotFound) {

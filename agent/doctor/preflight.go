@@ -19,7 +19,8 @@ func Preflight(ctx context.Context, p Probe, s Subject) []Finding {
 	findings := make([]Finding, len(checks))
 	var running sync.WaitGroup
 	for i, c := range checks {
-		if !slices.Contains(agentChecks, c.name) && c.name != queueCheck { // which never fails, and loads kernel modules
+		// queueCheck is skipped because it only warns, and loads kernel modules.
+		if !slices.Contains(agentChecks, c.name) && c.name != queueCheck {
 			running.Go(func() { findings[i] = c.run(ctx, e) })
 		}
 	}

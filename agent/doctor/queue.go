@@ -29,7 +29,7 @@ func packetQueue(_ context.Context, e *examination) Finding {
 // PacketQueue implements [Probe] with the calls that the agent makes for its first sleeping Service.
 func (Machine) PacketQueue() error {
 	return inNewNamespaces(unix.CLONE_NEWNET, func() error {
-		if err := nft.New(0).CheckQueue(); err != nil {
+		if err := nft.New(currentNetns).CheckQueue(); err != nil {
 			return err
 		}
 		queue, err := nfqueue.Kernel{}.Listen(func(hold.Packet) {})

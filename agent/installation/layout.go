@@ -86,7 +86,7 @@ func (r Release) Archive() string {
 	if r == "" {
 		return ""
 	}
-	text, _ := os.ReadFile(filepath.Join(string(r), checksumFile)) // programs from a server have none
+	text, _ := os.ReadFile(filepath.Join(string(r), checksumFile)) // missing if the programs were downloaded from a server
 	return strings.TrimSpace(string(text))
 }
 
@@ -108,7 +108,8 @@ func (root Root) Others(keep ...Release) ([]Release, error) {
 	entries, err := os.ReadDir(filepath.Join(string(root), releasesDir))
 	var others []Release
 	for _, e := range entries {
-		if r := root.release(e.Name()); !strings.HasPrefix(e.Name(), ".") && !slices.Contains(keep, r) {
+		incomplete := strings.HasPrefix(e.Name(), ".") // such as stagingDir
+		if r := root.release(e.Name()); !incomplete && !slices.Contains(keep, r) {
 			others = append(others, r)
 		}
 	}

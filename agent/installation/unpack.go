@@ -48,6 +48,7 @@ func (root Root) Unpack(archive io.Reader, checksum string) (Release, error) {
 	if err != nil {
 		return "", fmt.Errorf("unpack the archive in %s: %w", filepath.Dir(staging), err)
 	}
+	// The checksum also covers the bytes that extract did not read.
 	if _, err := io.Copy(io.Discard, io.LimitReader(archive, maxBytes)); err != nil {
 		return "", err
 	}
@@ -78,7 +79,8 @@ func extract(archive io.Reader, dir string) (version string, err error) {
 	if err != nil {
 		return "", err
 	}
-	entries, left := tar.NewReader(plain), int64(maxBytes)
+	entries := tar.NewReader(plain)
+	bytesLeft := int64(maxBytes)
 	for count := 0; ; count++ {
 		entry, err := entries.Next()
 		if errors.Is(err, io.EOF) && count > 0 {
@@ -93,11 +95,12 @@ func extract(archive io.Reader, dir string) (version string, err error) {
 			return "", fmt.Errorf("%q is not in the directory troupe_VERSION_linux_ARCH", entry.Name)
 		}
 		version = match[1]
-		if left -= entry.Size; left < 0 || count >= maxEntries {
+		bytesLeft -= entry.Size
+		if bytesLeft < 0 || count >= maxEntries {
 			return "", fmt.Errorf("it has more than %d entries or %d GiB", maxEntries, maxBytes>>30)
 		}
 		switch entry.Typeflag {
-		case tar.TypeDir:
+		case tar.TypeDir: // writeFile creates the directories
 		case tar.TypeReg:
 			if err := writeFile(root, name, entry.FileInfo().Mode(), entries); err != nil {
 				return "", err

@@ -104,7 +104,8 @@ type failed struct {
 func (r *runner) run(actorCtx context.Context) any {
 	ctx, cancel := context.WithCancel(r.lifetime)
 	defer cancel()
-	defer context.AfterFunc(actorCtx, cancel)()
+	unregister := context.AfterFunc(actorCtx, cancel)
+	defer unregister()
 	select {
 	case r.running <- struct{}{}:
 		defer func() { <-r.running }()
@@ -123,8 +124,9 @@ func (r *runner) run(actorCtx context.Context) any {
 		r.lastLoggedError = err.Error()
 		r.log.Warn("service failed; retrying", "error", err)
 	}
-	if r.failures++; r.failures == 1 {
-		return failed{err, 0}
+	r.failures++
+	if r.failures == 1 {
+		return failed{err, 0} // the first retry is immediate
 	}
 	return failed{err, backoff.Delay(r.failures-1, minRetry, maxRetry)}
 }
@@ -142,7 +144,7 @@ func (r *runner) stop() {
 // the actor.
 type serviceActor struct {
 	runner *runner
-	work   mailbox.Work
+	work   mailbox.Work // runs a function in a goroutine, and sends its result to the actor
 }
 
 // Receive implements [actor.Actor].

@@ -22,7 +22,7 @@ const maxLogBytes = 64 << 20
 // detached agent.
 func New(node, file string, level *slog.LevelVar) *slog.Logger {
 	to := logTo(file, maxLogBytes, os.Stderr, os.Stdout)
-	if to == os.Stderr {
+	if to == os.Stderr { // standard error is not the log file
 		to = journald.Stderr()
 	}
 	log := slog.New(slog.NewTextHandler(logqueue.New(to), &slog.HandlerOptions{Level: level})).With("node", node)

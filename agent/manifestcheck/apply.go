@@ -177,6 +177,7 @@ func (a *applier) recheck(ctx context.Context, o *object) {
 		return
 	}
 	a.warnings = nil
+	// An empty patch runs admission again.
 	if _, err := client.Patch(ctx, key.Name, types.MergePatchType, []byte("{}"), metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}}); err == nil {
 		o.item.Warnings = a.warnings
 	}
@@ -187,9 +188,10 @@ func errorMessages(err error) (messages []string) {
 	if err == nil {
 		return nil
 	}
-	if status := (*apierrors.StatusError)(nil); errors.As(err, &status) && apierrors.IsInvalid(err) && status.ErrStatus.Details != nil {
+	var status *apierrors.StatusError
+	if errors.As(err, &status) && apierrors.IsInvalid(err) && status.ErrStatus.Details != nil {
 		for _, cause := range status.ErrStatus.Details.Causes {
-			if cause.Field != "" && cause.Field != "<nil>" {
+			if cause.Field != "" && cause.Field != "<nil>" { // a nil field.Path prints as "<nil>"
 				cause.Message = cause.Field + ": " + cause.Message
 			}
 			messages = append(messages, cause.Message)

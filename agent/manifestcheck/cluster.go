@@ -51,7 +51,8 @@ func startCluster(s *settings.Settings, log *slog.Logger, fail func(error)) (*cl
 		Fell: func(tree string, err error) { fail(fmt.Errorf("the %s tree failed: %w", tree, err)) },
 	})
 	a.Features = builtin.AdmissionOnly(a, s)
-	a.Lead(actors.ControlDeps{Seal: func(_ api.Key, value []byte) []byte { return value }})
+	noEncryption := func(_ api.Key, value []byte) []byte { return value }
+	a.Lead(actors.ControlDeps{Seal: noEncryption})
 	c := &cluster{agent: a}
 	// Only logs, exec, metrics and gRPC calls use the streams and the runtime, and a check makes no such request.
 	served, err := a.API(apiserver.Config{Streams: struct{ apiserver.Streams }{}}, agentapi.Deps{Runtime: struct{ container.Runtime }{}})
@@ -77,7 +78,7 @@ func (c *cluster) createDefaults(ctx context.Context) error {
 		apiservice.New(hub, services, netip.AddrPort{}),
 		dnsservice.New(hub, services.DNS()),
 		persistentvolumes.NewClass(hub),
-		accounts.New(hub, func() []byte { return nil }),
+		accounts.New(hub, func() []byte { return nil }), // there is no CA bundle
 	} {
 		if err := c.settle(ctx, controller(c.agent.Kernel.New())); err != nil {
 			return fmt.Errorf("create the default objects: %w", err)
@@ -89,7 +90,7 @@ func (c *cluster) createDefaults(ctx context.Context) error {
 // settle commits a controller's changes until it has none left.
 func (c *cluster) settle(ctx context.Context, d reconcile.Decider) error {
 	if follower, ok := d.(reconcile.Follower); ok {
-		follower.Reset()
+		follower.Reset() // makes the controller read the current state
 	}
 	for {
 		changes := d.Decide(time.Now()).Changes

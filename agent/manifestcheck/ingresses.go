@@ -27,9 +27,10 @@ func (c *cluster) addIngressProblems(objects []*object) {
 				continue
 			}
 			for _, p := range ingress.Problems(served, index, reconcile.Lookup(hub), ingressindex.List(state)) {
-				// A Service can be defined elsewhere, and none has endpoints here.
 				message := p.Message.In(served.Namespace)
-				if p.Reason != ingress.MissingService && !strings.HasSuffix(message, "has no ready endpoint") && !slices.Contains(o.item.Warnings, message) {
+				// A Service can be defined elsewhere, and none has endpoints here.
+				expected := p.Reason == ingress.MissingService || strings.HasSuffix(message, "has no ready endpoint")
+				if !expected && !slices.Contains(o.item.Warnings, message) {
 					o.item.Warnings = append(o.item.Warnings, message)
 				}
 			}

@@ -54,9 +54,10 @@ func (a *applier) awaitDefinitions(ctx context.Context, objects []*object) error
 	return nil
 }
 
-// settled reports whether the CRD o is served, or never will be.
+// settled reports whether the CRD o is served, or never will be. It records a conflict of names in o's errors.
 func (a *applier) settled(o *object) bool {
-	crd, ok := reconcile.Lookup(a.cluster.agent.Replica())(api.Key{Resource: api.Definitions, Name: o.item.Name}).(*apiextensionsv1.CustomResourceDefinition)
+	getObject := reconcile.Lookup(a.cluster.agent.Replica())
+	crd, ok := getObject(api.Key{Resource: api.Definitions, Name: o.item.Name}).(*apiextensionsv1.CustomResourceDefinition)
 	if !ok {
 		return true
 	}
@@ -64,10 +65,11 @@ func (a *applier) settled(o *object) bool {
 		o.item.Errors = []string{"spec.names: " + names.Message + ": rename the kind, or remove one of the CRDs"}
 		return true
 	}
-	return !slices.ContainsFunc(crd.Spec.Versions, func(v apiextensionsv1.CustomResourceDefinitionVersion) bool {
+	notDiscovered := func(v apiextensionsv1.CustomResourceDefinitionVersion) bool {
 		_, err := a.mapper.RESTMapping(schema.GroupKind{Group: crd.Spec.Group, Kind: crd.Spec.Names.Kind}, v.Name)
 		return v.Served && err != nil
-	})
+	}
+	return !slices.ContainsFunc(crd.Spec.Versions, notDiscovered)
 }
 
 func hasConversionWebhook(o *object) bool {
@@ -78,6 +80,7 @@ func hasConversionWebhook(o *object) bool {
 // unknownKind returns the error for a kind that the cluster does not serve.
 func (a *applier) unknownKind(gvk schema.GroupVersionKind) error {
 	remedy := cmp.Or(migration.Remedy(gvk.GroupKind()), "add its CRD to the input, and install the CRD and its controller first")
+	// Look for the kind in another version, or in the group to which it has moved.
 	groups := []string{gvk.Group}
 	if gvk.Group == "extensions" || gvk.Group == "" {
 		groups = append(groups, "apps", "batch", "networking.k8s.io")

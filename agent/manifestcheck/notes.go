@@ -23,7 +23,8 @@ func notes(applied []*object, generated int, assumed []string) []string {
 			unenforced = append(unenforced, o.item.Kind)
 		}
 	}
-	if slices.Sort(unenforced); len(unenforced) > 0 {
+	if len(unenforced) > 0 {
+		slices.Sort(unenforced)
 		all = append(all, "objects of these kinds were validated, but not enforced on the others: "+strings.Join(slices.Compact(unenforced), ", "))
 	}
 	return all

@@ -23,14 +23,14 @@ var (
 type phase int
 
 const (
-	namespaces phase = iota
-	definitions
+	namespaces  phase = iota
+	definitions       // CRDs
 	classes
 	configuration
 	fixedServices // their addresses and ports must not be allocated to other Services
-	controllers
+	controllers   // workloads that can be the controller of a class
 	others
-	consumers
+	consumers // refer to objects of the earlier phases
 )
 
 var phases = map[schema.GroupKind]phase{
@@ -84,7 +84,9 @@ func compareOrder(a, b *object) int {
 func generatedObjects(all []*object) (generated []*object) {
 	exported := map[types.UID]bool{}
 	for _, o := range all {
-		exported[o.GetUID()] = o.GetUID() != ""
+		if uid := o.GetUID(); uid != "" {
+			exported[uid] = true
+		}
 	}
 	for _, o := range all {
 		for _, ref := range o.GetOwnerReferences() {

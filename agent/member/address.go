@@ -14,7 +14,8 @@ import (
 // selectAddress selects the host's own address. A join can still change it.
 func (c *Cluster) selectAddress(ctx context.Context, saved nodemesh.Saved) error {
 	config := c.settings
-	if c.address = saved.Address; !c.address.IsValid() {
+	c.address = saved.Address
+	if !c.address.IsValid() {
 		last, _ := netip.ParseAddrPort(datadir.LastAddress(config)) // a new node has none
 		c.address = last.Addr()
 	}
@@ -28,7 +29,8 @@ func (c *Cluster) selectAddress(ctx context.Context, saved nodemesh.Saved) error
 	isSeed := func(addr netip.Addr) bool {
 		return slices.Contains(c.seeds.Addresses(), config.WithPort(addr).String())
 	}
-	return addresses.CheckNAT(isSeed(c.public) && !isSeed(c.address))
+	knownOnlyByPublic := isSeed(c.public) && !isSeed(c.address)
+	return addresses.CheckNAT(knownOnlyByPublic)
 }
 
 // FindAddresses resolves --advertise. Without it, a node keeps its address for as long as the host

@@ -28,10 +28,11 @@ import (
 // ConfigureAPI adds authentication by the cluster's CA, and the relays to other nodes.
 func (c *Cluster) ConfigureAPI(rest *apiserver.Config, rpc *agentapi.Deps) {
 	rest.Identify, rest.MayGet = c.identify, c.mayGet
+	const http1, http2 = false, true
 	rest.Streams = &apiserver.Relay{
-		Local: rest.Streams, Node: c.settings.Name, Address: c.addressOf, Transport: listener.Transport(c.store, c.nodeAt, false), Log: c.log,
+		Local: rest.Streams, Node: c.settings.Name, Address: c.addressOf, Transport: listener.Transport(c.store, c.nodeAt, http1), Log: c.log,
 	}
-	rpc.Relay = &agentapi.Relay{Address: c.addressOf, Transport: listener.Transport(c.store, c.nodeAt, true), Connect: c.Connect}
+	rpc.Relay = &agentapi.Relay{Address: c.addressOf, Transport: listener.Transport(c.store, c.nodeAt, http2), Connect: c.Connect}
 	if !c.IsServer() { // only a server's unix socket grants an administrator's permissions
 		rest.Local = rights.UserInfo(c.store.Identity())
 	}
@@ -68,11 +69,13 @@ func (c *Cluster) runListener(ctx context.Context, l *listener.Listener) error {
 
 // Serve supplies the server for the TLS port.
 func (c *Cluster) Serve(s *http.Server) {
-	s.Handler, c.http = c.serveIdentity(c.mesh.Serve(s.Handler, c.Sender)), s
+	s.Handler = c.serveIdentity(c.mesh.Serve(s.Handler, c.Sender))
+	c.http = s
 	close(c.serving)
 }
 
-// RegisterServer adds a server's gRPC services. The caller must close the feed server.
+// RegisterServer adds a server's gRPC services. The caller must close the feed server, which serves the
+// worker nodes' watch streams.
 func (c *Cluster) RegisterServer(r grpc.ServiceRegistrar, d members.Deps) (*join.Server, *feed.Server) {
 	feeds := feed.NewServer(feed.ServerConfig{
 		Log: c.log, Hub: c.Hub(), Open: c.sealer.Open,
@@ -86,7 +89,9 @@ func (c *Cluster) RegisterServer(r grpc.ServiceRegistrar, d members.Deps) (*join
 		Caller: c.caller, Selectors: c.agent.Features.FeedSelectors(),
 	})
 	messages.RegisterFeedsServer(r, feeds)
-	d.Cluster, d.Servers, d.Leader, d.LeaderName = c.store.Cluster().Name, c.journalServers, c.leaderClient, c.Leader
+	d.Cluster = c.store.Cluster().Name
+	d.Servers = c.journalServers
+	d.Leader, d.LeaderName = c.leaderClient, c.Leader
 	d.Responding = c.raft.Responding
 	messages.RegisterMembersServer(r, members.New(d))
 	c.joinServer = credentials.JoinServer(c.agent, join.Config{
@@ -142,7 +147,8 @@ func (p leaveForwarder) Leave(m *messages.Leave, stream grpc.ServerStreamingServ
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
-		if lastErr = err; status.Code(err) != codes.Unavailable {
+		lastErr = err
+		if status.Code(err) != codes.Unavailable {
 			break
 		}
 	}

@@ -98,7 +98,9 @@ func (c *Cluster) caller(ctx context.Context) (string, error) {
 		if err := c.agent.Verify(ctx); err != nil {
 			return "", status.Errorf(codes.Unavailable, "cannot verify that node %s is a member: %v", who.Node, err)
 		}
-		if err = rights.Known(c.Hub(), who); errors.Is(err, rights.ErrRemoved) { // by committed state, not by servers.json
+		// Decide by the committed state, which the replica now shows, and not by the local list of removed servers.
+		err = rights.Known(c.Hub(), who)
+		if errors.Is(err, rights.ErrRemoved) {
 			return "", fmt.Errorf("%w: %w", feed.ErrRemoved, err)
 		}
 	}

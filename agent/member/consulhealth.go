@@ -43,7 +43,7 @@ func (c *Cluster) observeConsul(ctx context.Context) ([]*messages.Observation, e
 	}
 	oneLine := strings.Join(strings.Fields(strings.ToValidUTF8(err.Error(), "")), " ")
 	cause := fmt.Sprintf("%.*s", maxConsulErrorLength, oneLine)
-	if !errors.Is(err, consul.ErrRights) { // which names the missing rules
+	if !errors.Is(err, consul.ErrRights) { // ErrRights already names the missing ACL rules
 		cause += "; check that Consul is running and has a leader, and check the agent's --consul flags"
 	}
 	r := why.Stuck("ConsulFailing", "cannot use Consul at %s: %s", c.settings.Consul, cause)

@@ -116,10 +116,13 @@ func (c *Cluster) join(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("--join: %w", err)
 	}
-	// Such a node's encryption keys differ from the cluster's, which would be noticed only after
-	// the token is spent. Keys without a journal can be left from an interrupted join.
-	if _, err := os.Stat(filepath.Join(config.DataDir, datadir.JournalDir)); token.Role.IsServer() && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("--join: %s exists, so this node has data of its own, and a joining server must be empty: run \"troupe down --purge\" first", filepath.Join(config.DataDir, datadir.JournalDir))
+	// A node with a journal has encryption keys that differ from the cluster's, which would be noticed only
+	// after the token is spent. Keys without a journal can be left from an interrupted join.
+	journalDir := filepath.Join(config.DataDir, datadir.JournalDir)
+	_, err = os.Stat(journalDir)
+	hasJournal := !errors.Is(err, os.ErrNotExist)
+	if token.Role.IsServer() && hasJournal {
+		return fmt.Errorf("--join: %s exists, so this node has data of its own, and a joining server must be empty: run \"troupe down --purge\" first", journalDir)
 	}
 	if config.Consul == "" && len(token.Servers()) == 0 {
 		return lifecycle.RefusedError{Err: errors.New("--join: the token has no server addresses: create a new one with \"troupe token create\", or add --cluster and --consul")}
@@ -198,7 +201,8 @@ func (c *Cluster) promote(ctx context.Context) (err error) {
 	return atomicfile.SyncDir(config.DataDir)
 }
 
-// openSealer creates the keys of a new node; datadir.Prepare has refused a node that lost them.
+// openSealer loads the keys for encryption at rest, or creates them on a new node. datadir.Prepare has
+// already refused a node that lost them.
 func (c *Cluster) openSealer() (err error) {
 	if c.sealer == nil {
 		c.sealer, err = seal.Load(filepath.Join(c.settings.DataDir, datadir.SealKey))

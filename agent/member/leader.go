@@ -18,7 +18,7 @@ func (c *Cluster) Leader() string {
 	if !c.started.Load() {
 		return ""
 	}
-	if c.raft == nil {
+	if c.raft == nil { // a worker node learns the leader's address from its watch stream
 		return c.nodeAt(c.workerFeed.Status().Leader)
 	}
 	id, _ := c.raft.Leader()
@@ -80,7 +80,7 @@ func (c *Cluster) Leadership() *heartbeats.Leadership {
 	recent := max(liveness.Every, c.settings.Failure.Election.Duration)
 	l := &heartbeats.Leadership{Transfer: c.raft.TransferLeadership, TransferTo: c.raft.TransferLeadershipTo, Responding: func() (ids []string) {
 		for _, s := range c.raft.Servers() {
-			respondedRecently := s.LastContact >= 0 && s.LastContact < recent
+			respondedRecently := s.LastContact >= 0 && s.LastContact < recent // negative: never
 			if s.Voter && !s.Leader && respondedRecently {
 				ids = append(ids, s.ID)
 			}

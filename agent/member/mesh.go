@@ -64,7 +64,8 @@ func (c *Cluster) disconnectMesh() {
 	}
 }
 
-// otherAddress returns the second TLS address of a node that has a WireGuard interface.
+// otherAddress returns the second TLS address of a node that has a WireGuard interface: the host's if the
+// node uses its mesh address, and otherwise the mesh address.
 func (c *Cluster) otherAddress() netip.AddrPort {
 	if c.meshAddress.IsValid() {
 		return c.settings.WithPort(c.address)
@@ -77,7 +78,10 @@ func (c *Cluster) otherAddress() netip.AddrPort {
 
 // inRaft reports whether a server is in this server's Raft configuration.
 func (c *Cluster) inRaft(p mesh.Peer) bool {
-	return c.started.Load() && c.raft != nil && slices.ContainsFunc(c.raft.Servers(), func(s raftlog.Server) bool {
+	if !c.started.Load() || c.raft == nil {
+		return false
+	}
+	return slices.ContainsFunc(c.raft.Servers(), func(s raftlog.Server) bool {
 		at, err := netip.ParseAddrPort(s.Address)
 		return err == nil && at.Addr() == mesh.Address(p.Pods)
 	})

@@ -19,8 +19,8 @@ import (
 
 const (
 	removalInterval = time.Second           // between checks that this node's Node exists
-	feedTimeout     = 2 * time.Second       // for a worker's feed to become current
-	feedInterval    = 50 * time.Millisecond // between checks of that
+	feedTimeout     = 2 * time.Second       // for a worker node's feed (its watch stream) to become current
+	feedInterval    = 50 * time.Millisecond // between checks of the feed
 )
 
 // removal is the result of watchForRemoval.
@@ -42,10 +42,13 @@ func (c *Cluster) RemovalChecked() <-chan struct{} { return c.removal.checked }
 // watchForRemoval checks the node's membership whenever its Node is missing. It also checks at the
 // start, because a removed server receives no more journal entries.
 func (c *Cluster) watchForRemoval(ctx context.Context) {
-	for gone := c.isRemoved(ctx); !gone; gone = !c.hasNode() && c.isRemoved(ctx) {
-		if c.removal.setChecked(); !lifecycle.Sleep(ctx, removalInterval) {
+	gone := c.isRemoved(ctx)
+	for !gone {
+		c.removal.setChecked()
+		if !lifecycle.Sleep(ctx, removalInterval) {
 			return
 		}
+		gone = !c.hasNode() && c.isRemoved(ctx)
 	}
 	c.reportRemoval()
 	c.removal.setConfirmed()
@@ -71,7 +74,7 @@ func (c *Cluster) AwaitReplica(ctx context.Context, settled <-chan struct{}, noQ
 		}
 	case <-confirmed:
 	}
-	c.clearReplica()
+	c.clearReplica() // the node was removed
 	return true, nil
 }
 
@@ -153,7 +156,8 @@ func (c *Cluster) confirmsLeftRaft(ctx context.Context, conn *grpc.ClientConn) b
 	steps, err := messages.NewClusterClient(conn).Leave(ctx, &messages.Leave{Node: c.settings.Name})
 	for err == nil {
 		var step *messages.Leaving
-		if step, err = steps.Recv(); step.GetStage() == messages.Leaving_STAGE_LEFT {
+		step, err = steps.Recv()
+		if step.GetStage() == messages.Leaving_STAGE_LEFT {
 			return true
 		}
 	}
@@ -167,8 +171,8 @@ func (c *Cluster) confirmsRemoval(ctx context.Context, conn *grpc.ClientConn) bo
 	if err != nil {
 		return false
 	}
-	part, err := stream.Recv() // a removed node gets an empty snapshot, and then the reason
-	if err != nil || !part.GetBase() {
+	part, err := stream.Recv()         // a removed node gets an empty snapshot, and then the reason
+	if err != nil || !part.GetBase() { // Base marks a snapshot
 		return false
 	}
 	if header, err := stream.Header(); err != nil || !feed.ConfirmsRemoval(c.raft.Hub().Snapshot(), header, part) {

@@ -60,6 +60,7 @@ func (c *Cluster) isLiveServer(ctx context.Context, m membership.Member) bool {
 	return err == nil && who.Machine == m.Machine
 }
 
+// hasMachine reports whether a Node may have that machine ID. A Node that cannot be decoded counts as a match.
 func hasMachine(state *journal.State, machine string) bool {
 	return slices.ContainsFunc(state.List("nodes", ""), func(r *journal.Record) bool {
 		o, err := r.Object()
@@ -99,16 +100,18 @@ func (c *Cluster) markOutdated(reason string) error {
 // explainJournalError handles a journal that did not open. Damage is final only if no other
 // servers have a quorum, which a data directory that was rolled back cannot know.
 func (c *Cluster) explainJournalError(d *datadir.Dir, err error) error {
-	if damage := (*raftlog.DamageError)(nil); !c.journalOptions.HasPeers && errors.As(err, &damage) {
+	var damage *raftlog.DamageError
+	if !c.journalOptions.HasPeers && errors.As(err, &damage) {
 		_ = c.listener.Close() // FindQuorum needs the port
 		if quorum := d.FindQuorum(); quorum != nil {
-			return c.rebuildFrom(quorum[0])
+			return c.rebuildFrom(quorum[0]) // any of the servers will do
 		}
 	}
 	return d.AdviseOnJournal(err)
 }
 
-// othersHaveQuorum is FindQuorum for a running server.
+// othersHaveQuorum is like [datadir.Dir.FindQuorum] for a running server. It returns the addresses of the
+// servers that have a quorum without this one, or nil.
 func (c *Cluster) othersHaveQuorum(ctx context.Context) []string {
 	responses := c.askServers(ctx, c.serverAddresses(), identity.Request{Address: c.tlsAddress(), Verify: true}, nil)
 	return datadir.ListServers(c.removedServers).Quorum(c.store.Machine(), responses)

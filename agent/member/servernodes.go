@@ -14,7 +14,7 @@ import (
 // finding them takes a scan of all Nodes.
 type serverNodes struct {
 	mu          sync.Mutex
-	incarnation uint64
+	incarnation uint64 // of the scanned state; a restore changes it
 	seq         uint64 // nodes is current as of this change; 0: there was no scan yet
 	nodes       []*corev1.Node
 }

@@ -20,5 +20,6 @@ func CrashLoop(h crashes.History, report string, now time.Time) *messages.Reason
 		details = ", when it was killed: check the agent's log, and the kernel log for the OOM killer"
 	}
 	r := why.Stuck(problem.AgentCrashLoop, "has crashed %d times within an hour, most recently at %s%s", len(h.Recent), timestamp(h.Last.Time), phrase.Admin(details, ""))
-	return why.Of("its agent", why.Since(why.Warn(r), h.Recent[0], time.Time{}))
+	firstCrash := h.Recent[0]
+	return why.Of("its agent", why.Since(why.Warn(r), firstCrash, time.Time{}))
 }

@@ -48,7 +48,7 @@ func CA(s *pki.CAState, now time.Time) (all []*messages.Reason) {
 	overdue := s.Previous != nil && now.Sub(s.Switched) > rotationLimit
 	podCAExpiring := s.ForPods != nil && s.ForPods.Certificate.NotAfter.Sub(now) < credentialNotice
 	if overdue || podCAExpiring {
-		why.Warn(r)
+		r = why.Warn(r)
 	}
 	return append(all, why.Of("the CA rotation", r))
 }

@@ -20,7 +20,8 @@ func journalReason(node string, r *messages.Reason) *messages.Reason {
 
 // Journal reports that a server cannot store writes.
 func Journal(node string, stalled bool, d Disk) *messages.Reason {
-	switch minFree := int64(raftlog.DefaultRoom().Least(uint64(d.Size))); {
+	minFree := int64(raftlog.DefaultRoom().Least(uint64(d.Size)))
+	switch {
 	case stalled:
 		return journalReason(node, why.Stuck("JournalStalled", "cannot store writes, because its disk hangs or fails: check the disk and the kernel log"))
 	case d.Free < minFree:

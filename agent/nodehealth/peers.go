@@ -48,7 +48,7 @@ func expectsTraffic(n *corev1.Node, now time.Time) bool {
 // Peers probes the pod network between one node and the others.
 type Peers struct {
 	Node   string
-	Routes *route.Routes
+	Routes *route.Routes // sends the probes
 	// PodNamespaces returns the network namespaces of a few local pods whose traffic is unrestricted.
 	PodNamespaces func() []string
 
@@ -76,7 +76,7 @@ func (p *Peers) selectPeers(nodes []*corev1.Node, now time.Time) (selected []pee
 			to.address6 = pathset.Hop(clusternet.IPv6.PodCIDR(n))
 		}
 		switch {
-		case !to.address.IsValid() || !expectsTraffic(n, now):
+		case !to.address.IsValid() || !expectsTraffic(n, now): // not probed
 		case p.failing[n.Name] && len(selected) < peersPerCall:
 			selected = append(selected, to)
 		default:
@@ -102,10 +102,13 @@ func (p *Peers) Observe(ctx context.Context, nodes []*corev1.Node) (found []*mes
 	for i, to := range peers {
 		probes.Go(func() {
 			var result route.Probe
-			if result, errs[i] = p.Routes.Probe(ctx, to.address); result.Reached {
+			result, errs[i] = p.Routes.Probe(ctx, to.address)
+			if result.Reached {
 				firstReached.Do(func() { found = p.observeForwarding(ctx, to) })
 			}
-			if results[i] = explainProbe(p.Node, to.name, result); results[i] == nil && to.address6.IsValid() && p.Routes.HasIPv6() {
+			results[i] = explainProbe(p.Node, to.name, result)
+			ipv4Works := results[i] == nil
+			if ipv4Works && to.address6.IsValid() && p.Routes.HasIPv6() {
 				result, errs[i] = p.Routes.Probe(ctx, to.address6)
 				results[i] = explainProbe6(p.Node, to.name, result)
 			}
@@ -133,7 +136,9 @@ func (p *Peers) observeForwarding(ctx context.Context, to peer) []*messages.Obse
 			blocked[i] = !reached && err == nil
 		})
 	}
-	if probes.Wait(); len(paths) == 0 || slices.Contains(blocked, false) {
+	probes.Wait()
+	allBlocked := len(paths) > 0 && !slices.Contains(blocked, false)
+	if !allBlocked {
 		return nil
 	}
 	r := why.Stuck("ForwardingBlocked", "reaches node %s, but its pods do not: remove the rule that drops their traffic from the firewall's FORWARD chain, and check net.ipv4.ip_forward", nodeKey(to.name))

@@ -45,10 +45,10 @@ func (n *Node) followAddress(ctx context.Context, watch *addressWatch) {
 // must not move to another one, such as Docker's bridge, because it would stay there.
 type addressWatch struct {
 	address netip.Addr
-	iface   string // that had own most recently
+	iface   string // the interface that had address most recently
 }
 
-// isGone reports whether no interface has the address any more.
+// isGone reports whether no interface has the address any more. Otherwise it updates w.iface.
 func (w *addressWatch) isGone(all []host.Network) bool {
 	i := slices.IndexFunc(all, func(n host.Network) bool { return n.Prefix.Addr() == w.address })
 	if i >= 0 {

@@ -66,7 +66,8 @@ func (n *Node) warnOfCoveredSearchDomain() {
 // the file is often a symbolic link or a mount, and programs replace it in many ways.
 func (n *Node) followResolvConf(ctx context.Context) {
 	failing := false
-	for previous := *n.resolvConf.Load(); lifecycle.Sleep(ctx, resolvConfInterval); {
+	previous := *n.resolvConf.Load()
+	for lifecycle.Sleep(ctx, resolvConfInterval) {
 		read, err := host.DNS(n.Settings.ResolvConf)
 		if err != nil {
 			if !failing {

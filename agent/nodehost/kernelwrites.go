@@ -32,14 +32,16 @@ func (t *tableStreaks) reason(subject string, now time.Time) *messages.Reason {
 
 // track replaces the network adapters in d with wrappers that record their results.
 func (k *kernelWrites) track(d *actors.NodeDeps) {
-	d.Table, d.Filter = trackedTable{d.Table, &k.services}, trackedFilter{d.Filter, &k.policies}
+	d.Table = trackedTable{d.Table, &k.services}
+	d.Filter = trackedFilter{d.Filter, &k.policies}
 	if d.Table6 != nil {
 		d.Table6 = trackedTable{d.Table6, &k.services6}
 	}
 	if d.Filter6 != nil {
 		d.Filter6 = trackedFilter{d.Filter6, &k.policies6}
 	}
-	d.Routes, d.Firewalls = trackedRoutes{d.Routes, k}, trackedFirewalls{d.Firewalls, k}
+	d.Routes = trackedRoutes{d.Routes, k}
+	d.Firewalls = trackedFirewalls{d.Firewalls, k}
 }
 
 func (k *kernelWrites) reasons(now time.Time) []*messages.Reason {
@@ -102,6 +104,6 @@ func (t trackedFirewalls) Admit(ctx context.Context, p netproxy.Passage) (netpro
 	for _, barrier := range admission.Left { // the firewalls that could not be changed
 		failure = errors.Join(failure, errors.New(barrier.String()))
 	}
-	_ = t.writes.firewalls.Record(failure, time.Now())
+	_ = t.writes.firewalls.Record(failure, time.Now()) // Record returns the error that it is given
 	return admission, err
 }

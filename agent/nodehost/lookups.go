@@ -29,7 +29,7 @@ func (n *Node) observeLookups(context.Context) (found []*messages.Observation, _
 		if err != nil || p.Spec.HostNetwork || p.Status.StartTime == nil {
 			continue
 		}
-		for _, failure := range failed[address] {
+		for _, failure := range failed[address] { // the most frequent first
 			// An earlier failure is that of another pod with this address. The start time is rounded down.
 			isOwn := failure.Last.After(p.Status.StartTime.Add(time.Second))
 			if !isOwn || failure.Count <= 1 {

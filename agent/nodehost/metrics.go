@@ -15,7 +15,10 @@ import (
 // metrics.
 func (n *Node) withMetrics(d actors.NodeDeps) actors.NodeDeps {
 	m := nodemetrics.New(n.Agent.Metrics, n.Agent.ProbeMetrics, n.nodePods)
-	d.Runtime, d.Volumes, d.Probes, d.Evicted = m.Runtime(d.Runtime), m.Volumes(d.Volumes), measuredProbes{d.Probes, m}, m.Evicted
+	d.Runtime = m.Runtime(d.Runtime)
+	d.Volumes = m.Volumes(d.Volumes)
+	d.Probes = measuredProbes{d.Probes, m}
+	d.Evicted = m.Evicted
 	return d
 }
 

@@ -67,12 +67,13 @@ type Node struct {
 	imageGC      atomic.Pointer[images.GC]
 	registryAuth atomic.Pointer[pod.Keyring]
 	lastHealth   atomic.Pointer[host.Health]
-	writes       kernelWrites
+	writes       kernelWrites // tracks the failures to configure the kernel's network
 }
 
 // Open inspects the host and creates the adapters. The mounter process runs until ctx ends.
 func Open(ctx context.Context, c Config) (*Node, error) {
-	n, s, log := &Node{Config: c}, c.Settings, c.Agent.Log
+	n := &Node{Config: c}
+	s, log := c.Settings, c.Agent.Log
 	deps := actors.NodeDeps{
 		Feed: feed.FromHub(c.Replica.Hub(), s.Name), Lease: c.Cluster.Lease(c.Runtime.Keeper), Clocks: member.Clocks{Cluster: c.Cluster},
 		Inspect: n.hostHealth(), Health: n.memberHealth(),
@@ -86,7 +87,9 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	}
 	address := s.Address
 	if c.Cluster != nil {
-		address, deps.Annotations, deps.Feed = c.Cluster.Address(), c.Cluster.Annotations(), feed.OfMember(c.Replica.Hub(), s.Name)
+		address = c.Cluster.Address()
+		deps.Annotations = c.Cluster.Annotations()
+		deps.Feed = feed.OfMember(c.Replica.Hub(), s.Name)
 	} else { // in a cluster, joining sets the role
 		deps.Labels = map[string]string{"node-role.kubernetes.io/control-plane": ""}
 	}
@@ -108,11 +111,13 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("inspect the host: %w", err)
 	}
-	deps.Host, deps.Public, deps.Machine = reclaimingHost{localHost, c.Runtime.DeletedLogs}, facts.Addr, n.podEnvironment(localHost, facts, deps.Feed)
-	if deps.Public6 = facts.Addr6; deps.MeshAddress.IsValid() {
+	deps.Host = reclaimingHost{localHost, c.Runtime.DeletedLogs}
+	deps.Public, deps.Public6 = facts.Addr, facts.Addr6
+	deps.Machine = n.podEnvironment(localHost, facts, deps.Feed)
+	if deps.MeshAddress.IsValid() {
 		addrs := []netip.Addr{deps.MeshAddress}
 		if s.Network.DualStack() {
-			addrs = append(addrs, c.Agent.Mapping().Addr(deps.MeshAddress))
+			addrs = append(addrs, c.Agent.Mapping().Addr(deps.MeshAddress)) // the corresponding IPv6 address
 		}
 		deps.Machine.Addrs = func() []netip.Addr { return addrs }
 	}
@@ -138,12 +143,15 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	reserved := &host.Reservations{Ranges: c.Agent.Ranges(), APIPort: uint16(s.Port), KubeletPort: deps.KubeletPort, Public: deps.Public, Private: deps.Private}
 	reserved.ConsulHost, reserved.ConsulPort = s.ConsulEndpoint()
 	c.Agent.Metrics.MustRegister(n.dns, c.Disks)
-	deps.DNS, deps.Routes, deps.Reserved = n.dns, routes, reserved.Scan
+	deps.DNS = n.dns
+	deps.Routes = routes
+	deps.Reserved = reserved.Scan
 	n.openServiceRules(&deps)
 	n.openPolicies(&deps)
 	n.writes.track(&deps)
 	n.setObservers(routes)
-	n.Deps, n.Services = n.withMetrics(deps), append(n.Services, n.services(facts.Addr)...)
+	n.Deps = n.withMetrics(deps)
+	n.Services = append(n.Services, n.services(facts.Addr)...)
 	return n, nil
 }
 

@@ -60,7 +60,7 @@ func (n *Node) nodeFailures(ctx context.Context) ([]*messages.Reason, error) {
 	disk, err := n.dataDisk()
 	all := append(n.writes.reasons(time.Now()), disk.Reason())
 	for _, tree := range n.Agent.Running() {
-		if tree != n.Agent.Control() {
+		if tree != n.Agent.Control() { // controlPlaneFailures covers the control tree
 			all = append(all, failedActors(tree)...)
 		}
 	}
@@ -142,7 +142,8 @@ func (n *Node) unrestrictedPodNamespaces() (paths []string) {
 			continue
 		}
 		if p, ok := reconcile.Object(record).(*corev1.Pod); ok && hasPlainNetwork(p) {
-			if paths = append(paths, sandbox.NetworkNamespace(n.Settings.RunDir, string(p.UID))); len(paths) == probingPods {
+			paths = append(paths, sandbox.NetworkNamespace(n.Settings.RunDir, string(p.UID)))
+			if len(paths) == probingPods {
 				break
 			}
 		}

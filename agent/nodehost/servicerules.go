@@ -18,9 +18,12 @@ func (n *Node) openServiceRules(d *actors.NodeDeps) {
 		d.Table6 = rules.Add(nft.NewOf(0, clusternet.IPv6))
 	}
 	n.Agent.Metrics.MustRegister(rules)
-	d.Table, d.Checks, d.LocalhostNodePorts = rules, healthcheck.New(n.Agent.Log), n.rewritesLocalhost()
+	d.Table = rules
+	d.Checks = healthcheck.New(n.Agent.Log)
+	d.LocalhostNodePorts = n.rewritesLocalhost()
 	if n.Settings.Network.CNI && !d.NoServiceRules {
-		if n.writes.bridgeFilterErr = podlink.FilterBridges(n.Settings.Network.Families()); n.writes.bridgeFilterErr != nil {
+		n.writes.bridgeFilterErr = podlink.FilterBridges(n.Settings.Network.Families())
+		if n.writes.bridgeFilterErr != nil {
 			n.Agent.Log.Warn("cannot turn on br_netfilter, so Services will not work between pods on one Linux bridge", "error", n.writes.bridgeFilterErr)
 		}
 	}

@@ -44,7 +44,7 @@ func (n *Node) openVolumes(ctx context.Context, m pod.Machine) (*volume.Volumes,
 
 // storage returns the source of the pods' persistent volumes.
 func (n *Node) storage(ctx context.Context) (*volume.Storage, error) {
-	config := n.API.NodeClient(user.SystemPrivilegedGroup) // which a server's certificate grants too
+	config := n.API.NodeClient(user.SystemPrivilegedGroup) // a server's certificate grants this group too
 	client, err := clientcorev1.NewForConfig(config)
 	if err != nil {
 		return nil, err
@@ -55,14 +55,18 @@ func (n *Node) storage(ctx context.Context) (*volume.Storage, error) {
 	}
 	// CSI, NFS and iSCSI volumes are mounted by an external process, which reaches the API through a reverse
 	// proxy.
+	apiProxy := &httputil.ReverseProxy{
+		Rewrite:       func(r *httputil.ProxyRequest) { r.SetURL(server) },
+		Transport:     config.Transport,
+		FlushInterval: -1, // after each write, for watches
+		ErrorLog:      slog.NewLogLogger(n.Agent.Log.Handler(), slog.LevelDebug),
+	}
 	o := n.Settings
-	return &volume.Storage{API: client, Log: n.Agent.Log, Disks: n.Disks, RunDir: filepath.Join(o.RunDir, "claims"), Counts: n.isActivePod, External: external.New(ctx, external.Config{
-		Settings: external.Settings{Node: o.Name, Dir: filepath.Clean(o.KubeletDir), RunDir: filepath.Join(o.RunDir, "mounts")}, DataDir: o.DataDir, Log: n.Agent.Log,
-		API: &httputil.ReverseProxy{
-			Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(server) }, Transport: config.Transport, FlushInterval: -1,
-			ErrorLog: slog.NewLogLogger(n.Agent.Log.Handler(), slog.LevelDebug),
-		},
-	})}, nil
+	mounter := external.New(ctx, external.Config{
+		Settings: external.Settings{Node: o.Name, Dir: filepath.Clean(o.KubeletDir), RunDir: filepath.Join(o.RunDir, "mounts")},
+		DataDir:  o.DataDir, Log: n.Agent.Log, API: apiProxy,
+	})
+	return &volume.Storage{API: client, Log: n.Agent.Log, Disks: n.Disks, RunDir: filepath.Join(o.RunDir, "claims"), Counts: n.isActivePod, External: mounter}, nil
 }
 
 // isActivePod reports whether a pod is bound to this node and has not terminated.
@@ -81,7 +85,7 @@ type podTokens struct {
 	hub   func() *journal.Hub
 }
 
-// Old implements [volume.Tokens].
+// Old implements [volume.Tokens]. A token is old if it comes from the CA that a rotation is retiring.
 func (t podTokens) Old(token string) bool {
 	return t.store != nil && t.store.Latest(t.hub().Snapshot()).Previous.IssuedToken(token)
 }
@@ -109,7 +113,8 @@ func (t podTokens) Token(ctx context.Context, p *corev1.Pod, source *corev1.Serv
 func tokenLifetime(r *authenticationv1.TokenRequest, now time.Time) time.Duration {
 	const leeway = time.Minute // of the API server, for a token's validity
 	life := time.Duration(*r.Spec.ExpirationSeconds) * time.Second
-	if (r.Status.ExpirationTimestamp.Sub(now) - life).Abs() > leeway {
+	clockSkew := (r.Status.ExpirationTimestamp.Sub(now) - life).Abs()
+	if clockSkew > leeway {
 		return leeway
 	}
 	return life

@@ -44,7 +44,8 @@ func (m *Mesh) AwaitHandshake(ctx context.Context, key mesh.Key) error {
 		if done {
 			return nil
 		}
-		if wake(m.wakeDevice); !lifecycle.Sleep(ctx, handshakePoll) {
+		wake(m.wakeDevice) // the device loop updates m.handshakes
+		if !lifecycle.Sleep(ctx, handshakePoll) {
 			return ctx.Err()
 		}
 	}
@@ -75,8 +76,9 @@ func (m *Mesh) Greet(server mesh.Announcement, addr netip.Addr) (stop func(), er
 			if peers, err := device.Peers(); err == nil && !peers[server.PublicKey].Handshake.IsZero() {
 				return
 			}
+			recreatePeer := meshplan.Change{Key: server.PublicKey, Remove: true, Add: true, Endpoint: endpoints[turn%len(endpoints)]}
 			// After an error there is no handshake, which the server reports.
-			_ = device.Apply([]meshplan.Change{{Key: server.PublicKey, Remove: true, Add: true, Endpoint: endpoints[turn%len(endpoints)]}})
+			_ = device.Apply([]meshplan.Change{recreatePeer})
 			lifecycle.Sleep(ctx, greetEvery)
 		}
 	})
@@ -91,7 +93,7 @@ func (m *Mesh) Greet(server mesh.Announcement, addr netip.Addr) (stop func(), er
 
 // Joined implements [join.NodeMesh].
 func (m *Mesh) Joined(t mesh.Topology) error {
-	m.adoptTopology(t, true)
+	m.adoptTopology(t, true) // even if it is older than the known one
 	_, err := m.save()
 	return err
 }

@@ -41,8 +41,8 @@ func (m *Mesh) Serve(next http.Handler, sender func(*http.Request) string) http.
 			} else if err := m.checkWithoutMesh(r.Context()); err != nil {
 				_, _ = io.WriteString(w, err.Error())
 			}
-		default:
-			body, _ := proto.Marshal(m.localView()) // its strings are valid
+		default: // viewRoute
+			body, _ := proto.Marshal(m.localView()) // fails only for invalid UTF-8, which localView removes
 			_, _ = w.Write(body)
 		}
 	})
@@ -63,7 +63,7 @@ func (m *Mesh) fetchTopology(ctx context.Context, store *pki.Store, servers []st
 			body, err := get(ctx, &http.Transport{TLSClientConfig: store.ToServer("http/1.1")}, "https://"+address+topologyRoute, requestTimeout)
 			var t mesh.Topology
 			if err == nil && json.Unmarshal(body, &t) == nil {
-				m.adoptTopology(t, false)
+				m.adoptTopology(t, false) // unless it is older than the known one
 			}
 		})
 	}

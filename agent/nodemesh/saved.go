@@ -43,7 +43,8 @@ func (m *Mesh) save() (mesh.Topology, error) {
 	next := m.stateToSave()
 	// A new version number alone is not worth a write.
 	previous := m.saved
-	if previous.Topology.Version = next.Topology.Version; reflect.DeepEqual(next, previous) {
+	previous.Topology.Version = next.Topology.Version
+	if reflect.DeepEqual(next, previous) {
 		return next.Topology, nil
 	}
 	if err := write(m.config.File, next); err != nil {

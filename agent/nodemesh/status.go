@@ -20,7 +20,7 @@ import (
 
 // This file reports the mesh's health: for "troupe wireguard status", as problems, and as metrics.
 
-// slowPhase is how long a phase can last before it is a problem.
+// slowPhase is how long a phase (a step in turning the mesh on or off) can last before it is a problem.
 const slowPhase = time.Minute
 
 const lowerMTU = "start the agent of one of the two nodes with a lower --wireguard-mtu, such as 1280"
@@ -71,7 +71,9 @@ func (m *Mesh) localView() *messages.MeshNode {
 // of a phase that does not complete.
 func (m *Mesh) Observe(context.Context) (found []*messages.Observation, _ error) {
 	m.mu.Lock()
-	topology, since, ipv6Err := m.topology, m.phaseSince, m.ipv6Err
+	topology := m.topology
+	since := m.phaseSince
+	ipv6Err := m.ipv6Err
 	m.mu.Unlock()
 	cluster := m.cluster.Load()
 	if topology.Active() && ipv6Err != nil {

@@ -32,7 +32,8 @@ func (r *Runtime) findContainerd(ctx context.Context) (address string, err error
 	// A private containerd is one that the agent starts itself.
 	private := address == "" && !isListening(hostContainerd)
 	if address == "" && hasPrevious {
-		if private = previous.PrivateContainerd; !private {
+		private = previous.PrivateContainerd
+		if !private {
 			address = previous.Containerd
 		}
 	}
@@ -84,7 +85,7 @@ func (r *Runtime) Services() []lifecycle.Service {
 		if err := daemon.Wait(ctx); err != nil {
 			return err
 		}
-		daemon = nil
+		daemon = nil // the error makes the supervisor call Run again, which starts a new daemon
 		return errors.New("containerd exited")
 	}}}
 }

@@ -51,8 +51,8 @@ func (l linkedLogs) Follow(ctx context.Context, log keeper.Log) error {
 	return nil
 }
 
-// deletedLogsMinFree lies above the threshold of node-pressure eviction, so that the logs of
-// deleted pods go before running pods do.
+// deletedLogsMinFree returns 11% of a disk's size, and at most 11 GiB. That lies above the threshold of
+// node-pressure eviction, so that the logs of deleted pods go before running pods do.
 func deletedLogsMinFree(size uint64) uint64 { return min(size/100*11, 11<<30) }
 
 // OpenDeletedLogs opens the archive with the logs of deleted pods.

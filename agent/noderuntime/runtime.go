@@ -40,7 +40,7 @@ type Runtime struct {
 
 // Open connects to containerd and the keeper. peers returns nodes that may have an image's layers.
 func Open(ctx context.Context, s *settings.Settings, peers func() map[string]http.RoundTripper, log *slog.Logger) (*Runtime, error) {
-	r := &Runtime{settings: s, log: log, HostPorts: nft.NewHostPorts(0)}
+	r := &Runtime{settings: s, log: log, HostPorts: nft.NewHostPorts(0)} // 0: the agent's own network namespace
 	r.HostPorts.Log = log
 	if err := r.open(ctx, peers); err != nil {
 		r.Close()

@@ -29,7 +29,7 @@ func (g healthGauges) collect(to chan<- prometheus.Metric, h *persistentvolumes.
 	if h == nil {
 		return
 	}
-	number := map[bool]float64{true: 1}
+	number := map[bool]float64{false: 0, true: 1}
 	to <- prometheus.MustNewConstMetric(g.lastSuccess, prometheus.GaugeValue, float64(max(h.LastSuccess.Unix(), 0)), labels...)
 	to <- prometheus.MustNewConstMetric(g.failing, prometheus.GaugeValue, number[h.Failing], labels...)
 	to <- prometheus.MustNewConstMetric(g.overdue, prometheus.GaugeValue, number[h.Overdue], labels...)

@@ -93,7 +93,9 @@ func checkSpareSpace(dir string) error {
 	if err := unix.Statfs(dir, &s); err != nil {
 		return fmt.Errorf("statfs %s: %w", dir, err)
 	}
-	free, need := s.Bavail*uint64(s.Bsize), 2*raftlog.DefaultRoom().Least(s.Blocks*uint64(s.Bsize))
+	blockSize := uint64(s.Bsize)
+	free := s.Bavail * blockSize
+	need := 2 * raftlog.DefaultRoom().Least(s.Blocks*blockSize)
 	if free < need {
 		return fmt.Errorf("the disk is nearly full: %d MB are free in %s, and the last %d are reserved for the journal; free disk space", free>>20, dir, need>>20)
 	}
@@ -123,7 +125,9 @@ func (r *Replica) Await(ctx context.Context) (err error) {
 		return err
 	}
 	var noQuorum <-chan time.Time // a new server has no last known state to fall back on
-	if _, registered := r.Hub().Get(api.Key{Resource: "nodes", Name: r.settings.Name}); registered && r.Journal.Recalled() {
+	_, registered := r.Hub().Get(api.Key{Resource: "nodes", Name: r.settings.Name})
+	hasLastKnownState := registered && r.Journal.Recalled()
+	if hasLastKnownState {
 		noQuorum = time.After(member.QuorumTimeout)
 	}
 	current, err := r.cluster.AwaitReplica(ctx, r.Journal.Settled(), noQuorum)

@@ -37,11 +37,11 @@ type Manager struct {
 	// API is the unix socket. Clients that connect wait until the agent serves it.
 	API *net.UnixListener
 
-	inherited  sockets
-	keeper     *keeper.Client
-	slowStart  *time.Timer
-	removePID  func()
-	restarting bool // another agent will follow and take over the socket
+	inherited  sockets        // the previous agent's
+	keeper     *keeper.Client // set by UseKeeper
+	slowStart  *time.Timer    // reports READY after startTimeout
+	removePID  func()         // set by Started
+	restarting bool           // another agent will follow and take over the socket
 }
 
 // Open takes over the previous agent's sockets and opens the API's. It changes the umask for a
@@ -121,8 +121,13 @@ func (m *Manager) Started(status string) (err error) {
 // StatusService keeps the line of "systemctl status" up to date.
 func (s *Systemd) StatusService(status func() string) lifecycle.Service {
 	return lifecycle.Service{Name: "systemd-status", Purpose: "reports the node's health to systemd", Run: lifecycle.Loop(func(ctx context.Context) {
-		for shown := ""; lifecycle.Sleep(ctx, time.Second); {
-			if current := status(); current != shown && s.notify(nil, "STATUS="+current) == nil {
+		shown := ""
+		for lifecycle.Sleep(ctx, time.Second) {
+			current := status()
+			if current == shown {
+				continue
+			}
+			if err := s.notify(nil, "STATUS="+current); err == nil {
 				shown = current
 			}
 		}

@@ -12,9 +12,11 @@ import (
 // exitTime is allowed for the agent's own exit, after the pods have stopped.
 const exitTime = 30 * time.Second
 
-// HostIsShuttingDown reports, after SIGTERM, whether the whole host is stopping.
+// HostIsShuttingDown reports, after SIGTERM, whether the whole host is stopping. If so, it removes the
+// shutdown marker and the PID file.
 func (m *Manager) HostIsShuttingDown(ctx context.Context) bool {
-	if requested := os.Remove(m.Dirs.ShutdownMarker()) == nil; !requested && !m.systemdIsStopping(ctx) {
+	markerExisted := os.Remove(m.Dirs.ShutdownMarker()) == nil
+	if !markerExisted && !m.systemdIsStopping(ctx) {
 		return false
 	}
 	os.Remove(m.Dirs.PIDFile()) // or the keeper would start the next agent, which would restart the pods
@@ -61,7 +63,9 @@ func isStopping(ctx context.Context, query func(context.Context) ([]byte, error)
 		limited, cancel := context.WithTimeout(ctx, systemctlTimeout)
 		out, err := query(limited) // systemctl fails for every state but running
 		cancel()
-		if state := strings.TrimSpace(string(out)); err == nil || state != "" && state != "unknown" {
+		state := strings.TrimSpace(string(out))
+		knownState := state != "" && state != "unknown"
+		if err == nil || knownState {
 			return state == "stopping", nil
 		}
 		if attempt == systemctlAttempts {

@@ -28,7 +28,9 @@ const listenFDsStart = 3
 // UnderSystemd returns nil unless systemd has started this process. It removes systemd's variables
 // from the environment, so that child processes cannot send notifications.
 func UnderSystemd() *Systemd {
-	notifySocket, pid, names := os.Getenv("NOTIFY_SOCKET"), os.Getenv("LISTEN_PID"), os.Getenv("LISTEN_FDNAMES")
+	notifySocket := os.Getenv("NOTIFY_SOCKET")
+	pid := os.Getenv("LISTEN_PID")
+	names := os.Getenv("LISTEN_FDNAMES")
 	for _, v := range []string{"NOTIFY_SOCKET", "LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"} {
 		os.Unsetenv(v)
 	}
@@ -86,7 +88,7 @@ func (s *Systemd) BackOff(ctx context.Context, d agentdirs.Dirs, uptime time.Dur
 	if s == nil {
 		return
 	}
-	file := d.Failures()
+	file := d.Failures() // holds the number of consecutive failures
 	if exitErr == nil || ctx.Err() != nil {
 		os.Remove(file) // a manual start must report its error immediately
 		return

@@ -41,7 +41,7 @@ func (s *Server) KubeletAPI(ctx context.Context, addrs func() []netip.Addr, priv
 	if opts.KubeletPort == 0 || s.Credentials.Store == nil {
 		return nil, func() int32 { return 0 }
 	}
-	internalIP := func() netip.Addr { return cmp.Or(addrs()...) }
+	internalIP := func() netip.Addr { return cmp.Or(addrs()...) } // the first valid address
 	k := &kubeletPort{
 		port: uint16(opts.KubeletPort), addrs: []netip.Addr{netip.IPv4Unspecified()}, // the address may change
 		accept: func(net.Conn) bool { return true }, server: s.kubeletServer(internalIP),
@@ -98,7 +98,8 @@ func (s *Server) withKubeletService(next http.Handler) http.Handler {
 
 // listen opens the port on all of k.addrs or on none.
 func (k *kubeletPort) listen(ctx context.Context) error {
-	for _, addr := range k.addrs[len(k.listeners):] {
+	notOpen := k.addrs[len(k.listeners):] // empty after a successful call
+	for _, addr := range notOpen {
 		l, err := listener.ListenTCP(ctx, netip.AddrPortFrom(addr, k.port), maxKubeletConnections)
 		if err != nil {
 			k.close()

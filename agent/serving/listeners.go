@@ -49,7 +49,8 @@ func (l *Listeners) CertifyAndServe(ctx context.Context, at netip.AddrPort) erro
 	if c.Signer() == nil {
 		return nil
 	}
-	if c.Store.AddSANs(at.Addr().String()); !c.Store.HasSANs() {
+	c.Store.AddSANs(at.Addr().String())
+	if !c.Store.HasSANs() {
 		if err := c.Renew(ctx); err != nil { // the renewal service tries again
 			c.Log.Warn("cannot add an address to the API certificate", "address", at.Addr(), "error", err)
 		}
@@ -79,7 +80,8 @@ func (s *Server) Services(socket *net.UnixListener) []lifecycle.Service {
 	}
 	return append(all, lifecycle.Service{Name: "api-socket", Purpose: "serves the API on the unix socket", Run: func(ctx context.Context) error {
 		accepting := netutil.LimitListener(listener.Borrow(socket), maxConnections)
-		defer context.AfterFunc(ctx, func() { _ = accepting.Close() })()
+		unregister := context.AfterFunc(ctx, func() { _ = accepting.Close() })
+		defer unregister()
 		return s.local.Serve(accepting)
 	}})
 }

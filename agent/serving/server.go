@@ -60,12 +60,14 @@ type Server struct {
 	audit *auditlog.Log
 	local *http.Server // on the unix socket
 	join  *join.Server // nil on a node that issues no credentials
-	feeds *feed.Server // nil except on the servers of a cluster
+	feeds *feed.Server // serves the worker nodes' watch streams; nil except on the servers of a cluster
 }
 
 // Open builds the API server. Its listeners are in [Server.Services].
 func Open(ctx context.Context, c Config) (s *Server, err error) {
-	opts, a, nodeRuntime := c.Settings, c.Agent, c.Runtime
+	opts := c.Settings
+	a := c.Agent
+	nodeRuntime := c.Runtime
 	s = &Server{Config: c, audit: auditlog.New(a.Log)}
 	if err := s.audit.Set(opts.AuditConfig()); err != nil {
 		return nil, err
@@ -75,7 +77,8 @@ func Open(ctx context.Context, c Config) (s *Server, err error) {
 		Streams: stream.New(stream.Config{Runtime: nodeRuntime.Containers, LogDir: poddir.LogDir(opts.DataDir), Drain: nodeRuntime.Keeper.Drain, Attach: nodeRuntime.Keeper.Attach, Log: a.Log}),
 		Version: version.Info{Major: "1", Minor: "36", GitVersion: build.Served(), Platform: "linux"},
 	}
-	rest.ExternalIPs.Deny, rest.DeletedPods.Logs = opts.DenyExternalIPs, nodeRuntime.DeletedLogs
+	rest.ExternalIPs.Deny = opts.DenyExternalIPs
+	rest.DeletedPods.Logs = nodeRuntime.DeletedLogs
 	rpc := agentapi.Deps{
 		Version: &messages.Version{Troupe: build.Version(), Kubernetes: build.Kubernetes(), Go: goruntime.Version(), Node: opts.Name},
 		Runtime: nodeRuntime.Containers, Catalog: c.Images, Level: c.LogLevel,
@@ -106,6 +109,7 @@ func Open(ctx context.Context, c Config) (s *Server, err error) {
 	s.local = s.API.Server()
 	if c.Cluster != nil {
 		peerServer := s.API.Server()
+		// Each wrapper serves its own routes, and passes other requests on.
 		peerServer.Handler = disks.Before(withDownloads(peerServer.Handler), c.Cluster.Sender)
 		peerServer.Handler = s.withKubeletService(a.Features.ServePeers(peerServer.Handler))
 		c.Cluster.Serve(peerServer)

@@ -15,7 +15,10 @@ import (
 const minIPv6MTU = 1280
 
 // SetNetwork puts the network options of the node's cluster in force.
-func (s *Settings) SetNetwork(o clusternet.Options) { s.Network, s.Services.Prefix6 = o, o.Services6 }
+func (s *Settings) SetNetwork(o clusternet.Options) {
+	s.Network = o
+	s.Services.Prefix6 = o.Services6
+}
 
 // NodeNetwork returns how this agent runs the network.
 func (s *Settings) NodeNetwork() clusternet.Node {

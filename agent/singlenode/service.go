@@ -27,7 +27,7 @@ type clusterService struct {
 	messages.UnimplementedClusterServer
 	node      *Node
 	agent     *agent.Agent
-	listening func(netip.AddrPort) bool
+	listening func(netip.AddrPort) bool // reports whether the agent itself has a port open
 }
 
 // CreateCredential implements [messages.ClusterServer].
@@ -94,7 +94,9 @@ func (s clusterService) CreateToken(ctx context.Context, m *messages.CreateToken
 // start as a server.
 func (s clusterService) checkPromotion(ctx context.Context) (netip.AddrPort, error) {
 	addresses, err := s.node.settings.FindAddresses(ctx)
-	if err = cmp.Or(err, addresses.CheckNAT(false)); err != nil {
+	const listenedBefore = false // the node has never been a server
+	err = cmp.Or(err, addresses.CheckNAT(listenedBefore))
+	if err != nil {
 		return netip.AddrPort{}, err
 	}
 	at := s.node.settings.WithPort(addresses.Own)

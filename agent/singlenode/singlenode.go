@@ -57,6 +57,7 @@ func Open(ctx context.Context, s *settings.Settings, sealer *seal.Sealer, exit l
 	if found.Own.IsValid() && found.Own != settings.Loopback {
 		n.Listen["advertised"] = s.WithPort(found.Own)
 	}
+	// The resulting order is: public address, own address, loopback.
 	for _, a := range []netip.Addr{found.Own, found.Public} {
 		if a.IsValid() {
 			n.clientAddrs = slices.Insert(n.clientAddrs, 0, s.WithPort(a))

@@ -19,7 +19,7 @@ const (
 // agentLog finds what the new agent has logged, for an administrator who is not on the node.
 type agentLog struct {
 	file   string // empty under systemd
-	offset int64  // the file's size when the trial began
+	offset int64  // the file's size before the new agent started
 }
 
 func openAgentLog(d agentdirs.Dirs, systemd bool) agentLog {

@@ -25,7 +25,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// trialDir holds the files of the latest trial. A newer agent reads those that an older one wrote.
+// trialDir holds the files of the latest trial: one attempt to run another release. A newer agent reads
+// the files that an older one wrote.
 type trialDir string
 
 func trialDirOf(d agentdirs.Dirs) trialDir { return trialDir(d.Upgrade()) }
@@ -48,8 +49,10 @@ func (d trialDir) begin(r installation.Release, t *messages.Trial) (lock *os.Fil
 		return nil, err
 	}
 	// Unlike flock, an OFD lock can be tested without acquiring it.
-	err = unix.FcntlFlock(lock.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK})
-	if err = errors.Join(err, os.Symlink(r.Agent(), d.file(programLink)), d.write(t)); err != nil {
+	lockErr := unix.FcntlFlock(lock.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK})
+	linkErr := os.Symlink(r.Agent(), d.file(programLink))
+	writeErr := d.write(t)
+	if err := errors.Join(lockErr, linkErr, writeErr); err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
 	return lock, nil
@@ -63,7 +66,8 @@ func (d trialDir) watchdogRunning() bool {
 	}
 	defer f.Close()
 	lock := unix.Flock_t{Type: unix.F_WRLCK}
-	return unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
+	err = unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) // sets Type to F_UNLCK if no other lock conflicts
+	return err == nil && lock.Type != unix.F_UNLCK
 }
 
 func (d trialDir) write(t *messages.Trial) error {
@@ -118,9 +122,10 @@ func Launch(dirs agentdirs.Dirs) error {
 		err = d.claimLaunch(os.Getpid())
 	}
 	if errors.Is(err, fs.ErrExist) {
-		return nil
+		return nil // the release has had its attempt
 	}
 	if err == nil {
+		// Exec returns only if it fails.
 		err = syscall.Exec(program, append([]string{program}, os.Args[1:]...), os.Environ())
 	}
 	return fmt.Errorf("start the release on trial: %w", err)

@@ -35,7 +35,7 @@ const (
 
 // watchdogConfig is what the agent passes to its watchdog.
 type watchdogConfig struct {
-	criteria
+	criteria          // what the new agent must meet to be kept
 	Dirs              agentdirs.Dirs
 	Socket            string
 	Previous, Release installation.Release
@@ -57,7 +57,9 @@ func (w watchdogConfig) start() error {
 		return err
 	}
 	c := exec.Command("/proc/self/exe", WatchdogCommand, string(settings))
-	c.Args[0], c.Stderr, c.ExtraFiles = "troupe-watchdog", os.Stderr, []*os.File{lock}
+	c.Args[0] = "troupe-watchdog" // the name that ps shows
+	c.Stderr = os.Stderr
+	c.ExtraFiles = []*os.File{lock} // becomes lockFD
 	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	return c.Start()
 }
@@ -83,25 +85,31 @@ func Watchdog(ctx context.Context, settings string, log *slog.Logger) error {
 	}
 	if rollbackCause == nil {
 		log.Info("keeping the new release", "version", w.Version)
-		return dir.write(w.record(messages.Trial_SUCCEEDED, w.cleanUp(ctx)))
+		cleanUpFailures := w.cleanUp(ctx)
+		return dir.write(w.record(messages.Trial_SUCCEEDED, cleanUpFailures))
 	}
 	log.Error("rolling back the new release", "version", w.Version, "cause", rollbackCause)
 	// Claiming the launch keeps the new agent from starting later.
-	if dir.claimLaunch(0) != nil { // it has started already, perhaps since the last poll
+	const noProcess = 0
+	if dir.claimLaunch(noProcess) != nil { // it has started already, perhaps since the last poll
 		agent = agent.withPID(dir.launchedPID())
 	}
 	agent.kill()
-	return errors.Join(dir.write(w.record(messages.Trial_ROLLED_BACK, rollbackCause.Error())), w.restart(ctx))
+	writeErr := dir.write(w.record(messages.Trial_ROLLED_BACK, rollbackCause.Error()))
+	return errors.Join(writeErr, w.restart(ctx))
 }
 
 // awaitHealthy returns nil once the new agent has proved itself. It sets agent to the new process.
 func (w watchdogConfig) awaitHealthy(ctx context.Context, agent *process, output agentLog) error {
-	dir, evaluator, began := trialDirOf(w.Dirs), trialEvaluator{criteria: w.criteria}, time.Now()
+	dir := trialDirOf(w.Dirs)
+	evaluator := trialEvaluator{criteria: w.criteria}
+	began := time.Now()
 	for lifecycle.Sleep(ctx, pollInterval) {
 		var status *messages.Installation
 		var err error
 		if pid := dir.launchedPID(); pid != 0 {
-			if *agent = agent.withPID(pid); agent.exited() {
+			*agent = agent.withPID(pid)
+			if agent.exited() {
 				return errors.New("the new agent exited" + output.lastError(ctx, pid))
 			}
 			status, err = w.probe(ctx)
@@ -156,7 +164,8 @@ func (w watchdogConfig) cleanUp(ctx context.Context) string {
 // restart starts the old agent unless its service manager does, or an administrator has stopped it.
 // systemd gives up after some exit codes, and a keeper that the new agent started may not guard it yet.
 func (w watchdogConfig) restart(ctx context.Context) error {
-	for deadline := time.Now().Add(restartWait); time.Now().Before(deadline) && lifecycle.Sleep(ctx, pollInterval); {
+	deadline := time.Now().Add(restartWait)
+	for time.Now().Before(deadline) && lifecycle.Sleep(ctx, pollInterval) {
 		if running, _ := w.Dirs.Taken(); running {
 			return nil
 		}
@@ -180,7 +189,8 @@ func (w watchdogConfig) restart(ctx context.Context) error {
 		return err
 	}
 	c := exec.Command(current.Agent(), w.Args...)
-	c.Stdout, c.Stderr, c.SysProcAttr = output, output, &syscall.SysProcAttr{Setsid: true}
+	c.Stdout, c.Stderr = output, output
+	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	return c.Start()
 }
 
