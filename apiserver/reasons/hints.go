@@ -69,7 +69,7 @@ func (q *inquiry) addHints(ctx context.Context, r *messages.Reason, o api.Object
 		}
 	}
 	for _, p := range pods[:min(len(pods), maxHintPods)] {
-		// Search the logs of a failing object only if it is explained by itself and r quotes no output yet.
+		// Search the logs of a failing object only outside a list, and only if r quotes no output yet.
 		withLogs := !needsAttention(r) || !q.forList && !hasOutput(r)
 		if found := q.podHints(ctx, p, withLogs); len(found) > 0 {
 			hints = append(hints, found...)

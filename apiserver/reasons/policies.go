@@ -119,9 +119,12 @@ func (q *inquiry) peerExists(namespace string, peer networkingv1.NetworkPolicyPe
 		})
 	}
 	hasProxy := !q.viewer.CanRead(ingressnet.Service) || q.object(ingressnet.Service) != nil
-	selectsProxy := q.peerMatcher(ingressnet.ProxyPod(ingressapi.HTTPPort), "") // by the ingress proxy's labels, without an address
+	selectsProxy := func() bool { // by the ingress proxy's labels, without an address
+		matches := q.peerMatcher(ingressnet.ProxyPod(ingressapi.HTTPPort), "")
+		return matches(namespace, peer)
+	}
 	switch {
-	case peer.IPBlock != nil, hasProxy && selectsProxy(namespace, peer):
+	case peer.IPBlock != nil, hasProxy && selectsProxy():
 		return true
 	case peer.NamespaceSelector == nil:
 		return hasPod(namespace)

@@ -57,7 +57,8 @@ func (v *Viewer) RequireSomePush(ctx context.Context) error {
 		return nil
 	}
 	if v.authorize != nil {
-		r := replica{v.objects}                                                             // serves as all four sources: Roles, ClusterRoles and their bindings
+		// r serves as all four sources: Roles, ClusterRoles and their bindings.
+		r := replica{v.objects}
 		rules, _ := validation.NewDefaultRuleResolver(r, r, r, r).RulesFor(ctx, v.user, "") // a missing role allows nothing
 		if slices.ContainsFunc(rules, func(rule rbacv1.PolicyRule) bool { return slices.ContainsFunc(rule.ResourceNames, v.canPushTo) }) {
 			return nil

@@ -58,7 +58,8 @@ func (j *job) run(ctx context.Context, fill func(context.Context, persistent.Pla
 			err = errors.New("the client has disconnected")
 		}
 	}
-	cancel(nil)                                                                 // stops the renewals
+	// Stop the renewals.
+	cancel(nil)
 	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), reportTimeout) // also after the client has gone
 	defer stop()
 	outcome := j.report(ctx, err)
