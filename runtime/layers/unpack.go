@@ -103,7 +103,7 @@ func decompress(to *bufio.Writer, from *bufio.Reader) error {
 
 // decompressed returns the tar file in a layer. window limits the memory for zstd.
 func decompressed(layer *bufio.Reader, window uint64) (io.ReadCloser, error) {
-	magic, _ := layer.Peek(10) // a shorter layer counts as uncompressed
+	magic, _ := layer.Peek(10) // a shorter layer yields fewer bytes
 	switch compression.DetectCompression(magic) {
 	case compression.Gzip:
 		return gzip.NewReader(layer)
