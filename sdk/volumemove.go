@@ -96,7 +96,7 @@ func (c *Client) volumeGroup(ctx context.Context, namespace, claim string) ([]ma
 			seen[name] = true
 			switch other, err := c.volumeOf(ctx, namespace, name); {
 			case errors.Is(err, ErrNotFound), errors.Is(err, ErrVolumeNotManaged), errors.Is(err, ErrForbidden):
-			// Such a PVC stays where it is.
+				// Such a PVC stays where it is.
 			case err != nil: // moving only a part would leave the pod unschedulable
 				return nil, err
 			case other.status.Node == first.status.Node:

@@ -29,7 +29,7 @@ func dropIngressPorts(rules *ruleset.Service, w netproxy.Work, node string) {
 				return ingressReserves(localNode, f.Port)
 			}
 			for _, n := range w.IngressNodes {
-				// A floating IP, which moves between nodes, always belongs to the ingress.
+				// n.Floating lists only the floating IPs of the ingress and of Gateways, which are always reserved.
 				if slices.Contains(n.Floating, addr) || ingressReserves(n, f.Port) && n.Covers(w.Service, addr) {
 					return true
 				}
