@@ -64,7 +64,8 @@ func Run(signaled context.Context, s *settings.Settings, systemd *servicemanager
 	unregister := context.AfterFunc(signaled, recorder.Stopping)
 	defer unregister()
 	err = run(signaled, s, manager, recorder, level, hangups)
-	recorder.Close()                                               // not deferred, so that a panic is not recorded as an orderly exit
+	// Not deferred, so that a panic is not recorded as an orderly exit.
+	recorder.Close()
 	if signaled.Err() != nil && errors.Is(err, context.Canceled) { // stopped while waiting for other nodes
 		return nil
 	}

@@ -177,7 +177,7 @@ func (s *Store) write(head *messages.HistoryHead, changes []journal.Changed, mer
 	if err != nil {
 		return err
 	}
-	capacity := prefixSize + 5*len(head.Marks) + len(packed) + 64 // at most 5 bytes per hash, and about 64 for the head's other fields
+	capacity := prefixSize + 5*len(head.Marks) + len(packed) + 64 // a generous estimate: each hash takes 4 bytes
 	block, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, prefixSize, capacity), head)
 	if err != nil {
 		return err

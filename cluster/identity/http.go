@@ -101,9 +101,11 @@ func (c Client) AskAll(ctx context.Context, addresses []string, request Request,
 // Probe looks at address for a running agent of the node with the ID machine.
 func (c Client) Probe(ctx context.Context, machine, address string) Sighting {
 	config := c.Store.ToMachine(machine, "http/1.1")
-	config.ServerName = pki.MachineName                                          // or a worker node would forward the connection
+	// Without this name, a worker node would forward the connection.
+	config.ServerName = pki.MachineName
 	r, presence, _ := c.roundTrip(ctx, address, config, Request{}, probeTimeout) // presence accounts for the error
-	if r.Moving {                                                                // a copy that is still waiting to be accepted does not act as the node
+	// A copy that is still waiting to be accepted does not act as the node.
+	if r.Moving {
 		presence = Absent
 	}
 	return Sighting{cmp.Or(r.Host, address), presence}

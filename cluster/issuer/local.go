@@ -69,7 +69,8 @@ func (*Issuer) Sign(ca certificate.KeyPair, hosts []string, now time.Time) (cert
 	}
 	pair, err := createKeyPair(leaf, &parent)
 	isIntermediate := parent.Leaf.CheckSignatureFrom(parent.Leaf) != nil // not self-signed
-	if isIntermediate {                                                  // clients need it in the chain
+	// Clients need an intermediate CA in the chain.
+	if isIntermediate {
 		for _, der := range parent.Certificate {
 			pair.Chain += encodePEM("CERTIFICATE", der)
 		}

@@ -195,7 +195,7 @@ func (s *state) cachedCount(key string, define func() podCount) *podCount {
 		return c
 	}
 	c := define()
-	c.perDomain = (domainCounts{})
+	c.perDomain = domainCounts{}
 	if c.tracksMin {
 		counted := make([]bool, len(c.domainIDs))
 		for _, ni := range s.sortedNodes {
