@@ -332,11 +332,11 @@ func readImageFile(root, name string) ([]byte, error) {
 }
 
 func (img *image) clone() container.Image {
-	status := img.Image
-	status.Names = slices.Clone(status.Names)
-	status.Digests = slices.Clone(status.Digests)
-	status.Pulled = maps.Clone(status.Pulled)
-	return status
+	clone := img.Image
+	clone.Names = slices.Clone(clone.Names)
+	clone.Digests = slices.Clone(clone.Digests)
+	clone.Pulled = maps.Clone(clone.Pulled)
+	return clone
 }
 
 // Image implements [container.Runtime].

@@ -1,6 +1,7 @@
 package controltest_test
 
 import (
+	"errors"
 	"net/netip"
 	"slices"
 	"testing"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/control/controltest"
 	"github.com/troupe-sh/troupe/actors/control/initial"
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 )
@@ -51,6 +53,35 @@ func TestNextLeaderRestoresDefaultRoles(t *testing.T) {
 		}
 		if b := w.Get(binding).(*rbacv1.ClusterRoleBinding); b.RoleRef.Name != "system:basic-user" {
 			t.Errorf("a binding leads to %s", b.RoleRef.Name)
+		}
+	})
+}
+
+func TestDefaultRolesAreComparedAgainOnlyAfterAFailedWrite(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		w.Advance(time.Second)
+		role := api.KindFor("clusterroles.rbac.authorization.k8s.io").Key("", "cluster-admin")
+		w.Delete(role)
+		controller := initial.New(w.Journal.Hub())(nil).(reconcile.Reviewer)
+		expectWrite := func(when string) []command.Change {
+			changes := controller.Decide(time.Time{}).Changes
+			if len(changes) != 1 || changes[0].Key != role {
+				w.T.Fatalf("%s: got %d changes, want one for %s", when, len(changes), role)
+			}
+			return changes
+		}
+		failure := errors.New("disk is full")
+
+		changes := expectWrite("at the start")
+		controller.Answered(changes, nil, failure)
+		changes = expectWrite("after a failed commit")
+		controller.Answered(changes, []command.Result{{Err: failure}}, nil)
+		changes = expectWrite("after a rejected change")
+		controller.Answered(changes, []command.Result{{}}, nil)
+
+		// Nothing was committed, so another comparison would find the role missing.
+		if len(controller.Decide(time.Time{}).Changes) > 0 {
+			w.T.Error("the roles were compared again after a successful write")
 		}
 	})
 }

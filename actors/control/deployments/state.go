@@ -176,15 +176,15 @@ func (s *state) changes(r *rollout, now time.Time) (changes []command.Change) {
 }
 
 // queueScalingEvent prepares the Event to record if the resize of a ReplicaSet is committed.
-func (s *state) queueScalingEvent(key api.Key, was, updated int32) {
-	if was == updated {
+func (s *state) queueScalingEvent(key api.Key, oldReplicas, newReplicas int32) {
+	if oldReplicas == newReplicas {
 		return
 	}
 	direction := "up"
-	if updated < was {
+	if newReplicas < oldReplicas {
 		direction = "down"
 	}
-	s.eventsOnCommit[key] = event{corev1.EventTypeNormal, "ScalingReplicaSet", fmt.Sprintf("Scaled %s replica set %s from %d to %d", direction, key.Name, was, updated)}
+	s.eventsOnCommit[key] = event{corev1.EventTypeNormal, "ScalingReplicaSet", fmt.Sprintf("Scaled %s replica set %s from %d to %d", direction, key.Name, oldReplicas, newReplicas)}
 }
 
 // deploymentChanges returns the write to the Deployment itself, if one is needed.

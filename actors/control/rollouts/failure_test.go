@@ -10,11 +10,11 @@ import (
 
 func TestAnExitAfterALongRunIsNoCrashLoop(t *testing.T) {
 	start := metav1.Unix(1_700_000_000, 0)
-	for goodID, fails := range map[time.Duration]bool{time.Second: true, 24 * time.Hour: false} {
-		exit := &corev1.ContainerStateTerminated{ExitCode: 1, StartedAt: start, FinishedAt: metav1.NewTime(start.Add(goodID))}
+	for ranFor, fails := range map[time.Duration]bool{time.Second: true, 24 * time.Hour: false} {
+		exit := &corev1.ContainerStateTerminated{ExitCode: 1, StartedAt: start, FinishedAt: metav1.NewTime(start.Add(ranFor))}
 		status := corev1.ContainerStatus{RestartCount: maxExits, State: corev1.ContainerState{Terminated: exit}}
 		if got := detectCrashLoop(&corev1.Pod{}, status); (got != nil) != fails {
-			t.Errorf("after a run of %s: %+v", goodID, got)
+			t.Errorf("after a run of %s: %+v", ranFor, got)
 		}
 	}
 }

@@ -109,16 +109,16 @@ func (s *state) updateCounts(info *podInfo, delta int) {
 // setNode replaces ni.node, with nil if the Node was deleted, and invalidates what depends on labels and taints.
 func (s *state) setNode(ni *nodeInfo, node *corev1.Node) {
 	s.dropCounts()
-	for _, entry := range ni.pods {
-		s.updateCounts(entry, -1)
+	for _, pod := range ni.pods {
+		s.updateCounts(pod, -1)
 	}
 	ni.node = node
 	ni.recompute()
-	for _, entry := range s.topologies {
-		entry.updateNode(ni)
+	for _, topology := range s.topologies {
+		topology.updateNode(ni)
 	}
-	for _, entry := range ni.pods {
-		s.updateCounts(entry, 1)
+	for _, pod := range ni.pods {
+		s.updateCounts(pod, 1)
 	}
 }
 

@@ -29,7 +29,7 @@ const offerTimeout = 10 * time.Second
 // installOffer tells a new host where to download the server's programs.
 type installOffer struct {
 	URL    string `json:"url"`
-	Pin    string `json:"pin"`    // the server's public key, for curl's --pinnedpubkey
+	Pin    string `json:"pin"`    // the hash of the server's public key, for curl's --pinnedpubkey
 	Header string `json:"header"` // the HTTP header that carries the join token
 	Arch   string `json:"arch"`
 }
