@@ -152,6 +152,7 @@ func (s *observedStream) RecvMsg(m any) error {
 	}
 	header, _ := s.Header() // empty after an error
 	stage := noResponse
+	// The agent confirms a watch with watchingHeader, so a watch counts as accepted even before its first event.
 	if s.received || len(header.Get(watchingHeader)) > 0 {
 		stage = interrupted
 	} else if len(header)+len(s.Trailer()) > 0 {

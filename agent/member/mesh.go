@@ -53,7 +53,8 @@ func (c *Cluster) connectMesh(ctx context.Context) error {
 	return nil
 }
 
-// disconnectMesh keeps this host from competing with another copy for the node's WireGuard sessions.
+// disconnectMesh takes the mesh down when another host, such as a clone of this one, has this node's identity. The two
+// would otherwise compete for the node's WireGuard sessions.
 func (c *Cluster) disconnectMesh() {
 	if c.stopMesh != nil {
 		c.stopMesh()

@@ -43,6 +43,7 @@ func (p *Page) spans(ctx context.Context, req *messages.ListSpans) (all []*messa
 	names := p.readyNodes()
 	ctx, cancel := context.WithTimeout(ctx, 2*nodeTimeout)
 	defer cancel()
+	// For a user who is not a cluster administrator, use FindSpans, which removes what that user cannot read.
 	if p.restricted() {
 		names = names[:1] // only the local node, whose FindSpans queries the others
 	}

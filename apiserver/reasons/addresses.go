@@ -29,6 +29,7 @@ var (
 
 // addressMistake explains a log line about a failed connection by its address, or returns "".
 func (q *inquiry) addressMistake(p *corev1.Pod, line string) string {
+	// withoutOutput is set for texts that leave the cluster, which must not draw on a container's output.
 	if q.withoutOutput || !connectError.MatchString(line) {
 		return ""
 	}

@@ -49,6 +49,7 @@ func (q *inquiry) groupByCause(ctx context.Context, failing []*messages.Reason) 
 		key := q.topOwner(why.KeyOf(r))
 		roots := []*messages.Reason{r}
 		if key == problem.Cluster {
+			// The cluster as a whole is not an object to repair, so each of its causes is treated as a separate failure.
 			roots = r.Causes
 		}
 		for _, root := range roots {

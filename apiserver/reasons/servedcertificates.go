@@ -95,6 +95,7 @@ func (t *routeChecker) ingressCertificates(ing *networkingv1.Ingress) (all []ser
 		}
 	}
 	for _, host := range hosts[:min(len(hosts), maxCheckedHosts)] {
+		// Allows is false if another namespace owns the host and does not share it.
 		if !t.ingresses().Allows(ing, host) || host == "" && len(ing.Spec.TLS) == 0 {
 			continue
 		}
@@ -163,7 +164,8 @@ func (t *routeChecker) checkCertificates(o api.Object) (causes, notes []*message
 	return causes, notes
 }
 
-// explainCertificate returns a problem, a note or nil.
+// explainCertificate returns a problem if c has a flaw. A flawless certificate whose issuer does not seem to be a
+// public CA (c.Trust is set) gets a note, except in a list of objects. Otherwise the result is nil.
 func (t *routeChecker) explainCertificate(c servedCertificate) *messages.Reason {
 	switch flaw := c.Check(c.host, t.now); {
 	case flaw == nil && (c.Trust == "" || t.forList):

@@ -12,6 +12,7 @@ import (
 
 // tls builds the TLS configuration from the current contents of the files.
 func (c Config) tls() (*tls.Config, error) {
+	// Consul's DefaultConfig reads the environment, where CONSUL_HTTP_SSL_VERIFY=false turns verification off.
 	options := api.TLSConfig{Address: c.ServerName, InsecureSkipVerify: api.DefaultConfig().TLSConfig.InsecureSkipVerify}
 	if c.CA != "" {
 		info, err := os.Stat(c.CA)

@@ -45,7 +45,7 @@ type view struct {
 	onReference func(source api.Key, referenced bool)
 }
 
-// activeSelector is a selector that applies to the node.
+// activeSelector is a [Selector], which adds a feature's objects such as Ingresses, with its filter for this node.
 type activeSelector struct {
 	Selector
 	selects func(*journal.Record) bool
@@ -131,7 +131,8 @@ func (v *view) sources(r *journal.Record) ([]api.Key, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A selected ConfigMap must stay in view when the pod that mounts it is gone.
+	// Sources that a selector is responsible for are not reference-counted. Otherwise a selected ConfigMap would be
+	// removed from the node with the last pod that mounts it.
 	return slices.DeleteFunc(podrefs.SourcesOf(p), func(key api.Key) bool { return v.selector(key) != nil }), nil
 }
 

@@ -128,7 +128,8 @@ func (p allowRule) args() string {
 // tagPrefix starts the comment of each of Troupe's rules. iptables prints such comments without quotes.
 const tagPrefix = "troupe-"
 
-// agentPrefix begins the comments of the rules for the kubelet API and the mesh.
+// agentPrefix begins the comments of the rules for the kubelet API and the mesh. Only the running agent knows their
+// ports, so a dry run recognizes these rules by the prefix and leaves them out of its comparison.
 const agentPrefix = tagPrefix + "kubelet-"
 
 func isAgentRule(r rule) bool { return strings.HasPrefix(r.tag, agentPrefix) }

@@ -286,7 +286,9 @@ func adjustCount[K comparable](counts map[K]int, key K, n int) bool {
 // flushBackend recomputes a backend, and adds it to u if it has changed. An unused one is deleted.
 func (p *Plan) flushBackend(port servicePort, u *table.Update) {
 	b := p.backends[port.service][port]
-	if port.clientNamespace != "" { // the NetworkPolicies of both namespaces affect this backend
+	// A backend with a clientNamespace has only the endpoints that a pod of that namespace could reach, so it depends on
+	// the NetworkPolicies of both namespaces.
+	if port.clientNamespace != "" {
 		p.policyBackends.set(port.clientNamespace, port, b.refCount > 0)
 		p.policyBackends.set(port.service.Namespace, port, b.refCount > 0)
 	}
@@ -320,6 +322,7 @@ func (p *Plan) flushBackend(port servicePort, u *table.Update) {
 func (p *Plan) endpoints(port servicePort) (ready []table.Endpoint, uids []types.UID) {
 	var terminating []table.Endpoint
 	family := p.familyOf(port.service)
+	// With CNI plugins, the proxy must connect to pods from a specific address for NetworkPolicies to recognize it.
 	source := p.sourceFor(family)
 	for _, key := range p.slices[port.service] {
 		slice, ok := p.lookup(key).(*discoveryv1.EndpointSlice)

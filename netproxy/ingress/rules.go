@@ -65,9 +65,11 @@ func (c cluster) translateIngress(ing *networkingv1.Ingress) *translation {
 		return t
 	}
 	b.addCertificates(ingressapi.Certificates(ing))
+	// An Ingress with ingress-nginx's canary annotation gets no traffic, so it contributes only its certificates.
 	if isCanary(ing) {
 		return t
 	}
+	// An Ingress is refused if it has an access restriction that cannot be enforced. Its rules then respond with 503.
 	t.refused = o.refused
 	if !t.refused {
 		t.addAnnotationFilters(ing, o)
@@ -156,6 +158,7 @@ func (b ruleBuilder) pathRule(host string, path networkingv1.HTTPIngressPath) ra
 		rule.rank = exactPath
 	}
 	if opts.priority != 0 {
+		// Traefik's router.priority annotation overrides the usual order, even for an exact path.
 		rule.rank = otherPath
 		rule.length = priorityAsLength(opts.priority, host)
 	}
@@ -163,7 +166,9 @@ func (b ruleBuilder) pathRule(host string, path networkingv1.HTTPIngressPath) ra
 		rule.Match.PathType, rule.Match.Path = table.PathRegexp, expression
 	}
 	problem, hasProblem := pathProblem(b.ing, path)
-	if b.hasAccessControl && rule.Match.PathType == table.PathPrefix { // an open route must not get what the original controller protects
+	// An Ingress with access control must match every request that Traefik or ingress-nginx would have matched.
+	// Otherwise such a request could fall through to an unprotected route.
+	if b.hasAccessControl && rule.Match.PathType == table.PathPrefix {
 		if hasProblem {
 			problem.Message = phrase.Format("%s; the Ingress restricts access, so the path responds with status 503", problem.Message)
 			problem.Blocks = true
@@ -236,6 +241,7 @@ func (b ruleBuilder) setBackend(r *rankedRule, backend networkingv1.IngressBacke
 	}
 	port, spec, err := resolveBackend(b.ing.Namespace, backend, b.lookupDependency)
 	ref := table.BackendRef{Name: port.String(), Weight: 1, Protocol: protocolOf(spec)}
+	// If resolveBackend has failed, port is zero and no Service is found, so that error is not overwritten.
 	if svc, ok := b.lookup(port.service).(*corev1.Service); ok {
 		err = applyTraefikService(&ref, svc, spec, b.options)
 	}

@@ -99,6 +99,7 @@ func (f *Filter) encodeFilter(conn *nftables.Conn, previous, desired *policyset.
 			errs = append(errs, updateElements(conn, f.peerSet(name, s), setElements(s, removed), setElements(s, added)))
 		}
 	}
+	// A chain's name includes a hash of its rules, so a changed chain appears as one added and one removed.
 	added := f.chainsOnlyInFirst(desired, previous)
 	removed := f.chainsOnlyInFirst(previous, desired)
 	for _, chain := range added {

@@ -78,6 +78,7 @@ func (p *policy) allow(d Direction, namespace string, peers []networkingv1.Netwo
 			q.namespace = namespace
 		}
 		rules = append(rules, Rule{Direction: d, Peers: p.addSet(q), Jump: jump})
+		// The ingress proxies run on the hosts, but a peer can select them by namespace and labels as if they were pods.
 		rules = append(rules, p.allowProxies(d, q, jump)...)
 	}
 	return rules

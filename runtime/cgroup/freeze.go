@@ -27,6 +27,7 @@ func Freeze(ctx context.Context, group string) error {
 			return fmt.Errorf("freeze cgroup %s: %w", group, err)
 		}
 		state, err := os.ReadFile(stateFile)
+		// A missing state file counts as success only if the cgroup has no processes, which would keep running.
 		if bytes.Contains(state, []byte(frozen)) || errors.Is(err, fs.ErrNotExist) && !Busy(group) {
 			return nil
 		}

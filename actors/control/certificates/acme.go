@@ -42,6 +42,7 @@ func (p *reconciliation) stepOrder() {
 		renewal := record.Issued != nil && record.Issued.Issuer == record.Issuer && slices.Equal(record.Issued.Hosts, record.Hosts)
 		record.Order = &certificate.Order{Renewal: renewal, DNSHosts: dnsHosts}
 		if renewal {
+			// The first attempts at a renewal bypass the namespace's limit on orders. Later attempts queue like new orders.
 			record.Issued.Renewals++
 			record.Order.Admitted = record.Issued.Renewals <= exemptRenewals
 		}
@@ -127,6 +128,8 @@ func (p *reconciliation) selfCheck() {
 	if !done {
 		return
 	}
+	// Served means that the cluster or the primary DNS server answers every challenge. A failing check may then be
+	// wrong, as behind a NAT gateway without hairpinning, so after a timeout the CA gets to try.
 	validateAnyway := checked.Served && elapsed >= shortenNearExpiry(checkTimeout(order, record.Failure), record.Issued, p.now)
 	if checked.Problem == nil || validateAnyway {
 		order.Obstacle = checked.Problem

@@ -84,8 +84,10 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		p.setTarget("", nil)
 		p.record.Issued, p.record.Failure, p.record.Wait, p.record.Ordered = nil, nil, nil, nil
 	case p.request.desired():
+		// An Ingress or Gateway needs the certificate, and neither a user nor another issuer provides it.
 		p.maintain(invalid)
 	case p.request.certManager.lacksKey:
+		// cert-manager is to take the Secret over, but has no private key yet. Troupe's key may be what blocks it.
 		p.handOver()
 	default:
 		p.releaseCertificate()
@@ -138,6 +140,7 @@ func (p *reconciliation) releaseCertificate() {
 	record := p.record
 	p.setTarget("", nil)
 	p.missingSince = time.Time{}
+	// A Failure is kept only while the CA forbids another attempt.
 	if !record.Failure.MustWait(p.now) || p.reachedOrRequeue(record.Failure.RetryAt) {
 		record.Failure = nil
 	}
@@ -145,6 +148,7 @@ func (p *reconciliation) releaseCertificate() {
 	case p.tlsSecret != nil && !certificate.Managed(p.tlsSecret):
 		record.Issued = nil
 	case p.request.referenced:
+		// The Secret is still in use, for example by an Ingress of another controller. It stays, but is not renewed.
 		record.Unused = time.Time{}
 		if p.tlsSecret == nil {
 			record.Issued = nil
@@ -159,6 +163,8 @@ func (p *reconciliation) releaseCertificate() {
 		}
 		if record.Unused.IsZero() {
 			record.Unused = p.now
+			// Troupe deletes this Secret itself. The next decision must not take that for a user's deletion and drop the
+			// certificate.
 			record.Issued.Delivered = false
 			p.unusedSince = p.now
 		}
@@ -210,6 +216,7 @@ func (p *reconciliation) maintain(invalidSettings error) {
 			record.Failure = nil
 		}
 	}
+	// If cert-manager wrote the Secret and was then uninstalled, its certificate is served until Troupe renews it.
 	if p.request.certManager.abandoned {
 		p.inherit()
 	}
@@ -222,6 +229,8 @@ func (p *reconciliation) maintain(invalidSettings error) {
 		p.followRenewalInfo()
 		return
 	}
+	// After a switch to ACME, the local CA's certificate is served until the order succeeds. The order pauses while
+	// renewInterim renews that certificate.
 	if p.renewInterim() || !p.mayIssue() {
 		return
 	}
@@ -242,6 +251,7 @@ func (p *reconciliation) deliverToSecret() bool {
 	}
 	if i := record.Issued; i != nil && p.tlsSecret == nil {
 		outdated := !slices.Equal(i.Hosts, record.Hosts) || !i.Expires.After(p.now)
+		// Delivered means that the Secret once held this certificate, so a user has deleted the Secret to get a new key.
 		if i.Delivered || outdated {
 			record.Issued = nil
 		}
@@ -258,6 +268,7 @@ func (p *reconciliation) deliverToSecret() bool {
 	}
 	desired := record.Issued.Secret(p.key.Namespace, p.key.Name, p.tlsSecret)
 	if p.request.certManager.annotation != "" {
+		// Naming a foreign issuer makes cert-manager replace this certificate instead of adopting it.
 		desired.Annotations[issuerGroupAnnotation] = "troupe.sh"
 	}
 	switch {

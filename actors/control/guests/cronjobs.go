@@ -12,9 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
-// pastCronJobs shows the CronJob controller its own start time in place of times in the future,
-// which would suspend a schedule until that date. The stored times remain until the next run: if
-// it is the present clock that is wrong, they keep the last run from being repeated.
+// pastCronJobs protects schedules from timestamps in the future, which a clock that ran ahead leaves behind. The
+// CronJob controller would start no Job until that date, so it is shown its own start time instead. The stored times
+// remain until the next run: if it is the present clock that is wrong, they keep the last run from being repeated.
 type pastCronJobs struct {
 	batchinformers.CronJobInformer
 	cronClock

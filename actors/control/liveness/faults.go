@@ -52,7 +52,9 @@ func (s *state) recordFault(node string, f liveness.Fault, now time.Time) {
 	tracked.lastBeat = now
 }
 
-// respondedLate restarts the timers of the faults that a slow leader causes.
+// respondedLate is called when the leader was slow to respond to heartbeats, or failed to verify its leadership.
+// Faults other than those of a disk may then be the leader's doing, so their timers restart. So does the wait before a
+// leadership transfer.
 func (s *state) respondedLate(now time.Time) {
 	s.postponeTransfer(now)
 	for _, tracked := range s.nodes {

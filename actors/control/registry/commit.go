@@ -26,6 +26,7 @@ type storedResult struct {
 // stageCommit stages each change of c independently, and returns the reply to send once the batch is durable.
 func (b *batch) stageCommit(c *command.Commit) *command.Committed {
 	if result, ok := b.hub.Command(c.ID); ok && c.ID != "" {
+		// This is a retry of a commit that is already durable. b.replayed lets it get its reply even if this batch fails.
 		reply := b.replay(c, result)
 		b.replayed[c.ID] = reply
 		return reply

@@ -34,7 +34,8 @@ func (s *state) ingressNodes(svc *corev1.Service, protocol corev1.Protocol, port
 	return nodes
 }
 
-// ingressConflict returns at most one conflict with the ingress at addr, which is invalid for a node port.
+// ingressConflict returns a problem if a node's ingress proxy takes the Service's port at the external address addr.
+// For a node port, addr is the zero value, and any node in r.ingress is a conflict.
 func (r reservations) ingressConflict(what string, addr netip.Addr) []problem {
 	for _, n := range r.ingress {
 		if !addr.IsValid() || n.Covers(r.service, addr.Unmap()) {

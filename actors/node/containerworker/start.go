@@ -68,7 +68,8 @@ func (s *state) launched(m launched, now time.Time) []effect {
 		todo = s.created()
 	}
 	if m.created && m.err != nil && !errors.Is(m.err, container.ErrInvalid) {
-		// The response may have been lost, or the container may have exited already.
+		// Only ErrInvalid, as for a command that does not exist, proves that the start has failed. After other errors, the
+		// response may have been lost, or the container may have run and exited already.
 		s.setPhase(checking)
 		s.start.ambiguousErr = m.err
 		return append(todo, inspect{s.id()})

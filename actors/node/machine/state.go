@@ -63,6 +63,8 @@ type state struct {
 	scanErr      error  // of the last scan for it
 	reserveTried bool   // it has been written, or refused, since that scan
 
+	// The Registration is what the agent's settings specify for the Node. Its labels are set only once after each start,
+	// because a cloud controller manager may change them.
 	labelsApplied bool // the Node has had the labels of the Registration since the start
 	registerTried bool // the Registration has been written, or refused, since the last check
 

@@ -37,6 +37,7 @@ func (s *state) resync(f pod.Found, now time.Time) []effect {
 	if s.phase == active && (f.Sandbox == nil || !f.Sandbox.Ready) {
 		effects = append(effects, inspectSandbox{}) // the listing may be outdated, so confirm it first
 	}
+	// If the node has got an IPv6 pod CIDR since the sandbox was created, the running pod now gets an IPv6 address.
 	s.sandbox.noticeIPv6(f.Sandbox)
 	return append(effects, s.addIPv6()...)
 }

@@ -23,7 +23,8 @@ const (
 	retryMax = 10 * time.Second
 )
 
-// state is the actor's state machine. Its methods read no clock and do no I/O.
+// state is the actor's state machine. Its methods read no clock and do no I/O. A link is a pod's network interface.
+// Links that a CNI plugin has created are inspected, because their traffic can bypass the filter.
 type state struct {
 	plans         []*policyset.Plan // they compute the desired rules; by IP family
 	links         links             // nil on the built-in network
@@ -215,6 +216,7 @@ func (s *state) written(m written) []effect {
 	return s.replyAll(&s.writing, nil)
 }
 
+// failed replies to all requests and starts the backoff. s.busy stays set until the actor's retry timer fires.
 func (s *state) failed(err error) []effect {
 	s.failures++
 	retry := retryLater{delay: backoff.Delay(s.failures, retryMin, retryMax), err: err, first: s.failures == 1}

@@ -27,6 +27,8 @@ func (x *exchange) recordOutcome(latency time.Duration) {
 	}
 	kind, relevant := x.classify(latency)
 	if !relevant {
+		// Two such responses are still recorded: a Gateway's 404 for a request that matches no route, which goes to the
+		// host's history, and a filter's rejection of credentials or of a CORS preflight.
 		if x.rule.isFallback() {
 			x.recordUnrouted(x.table)
 		}
@@ -36,6 +38,7 @@ func (x *exchange) recordOutcome(latency time.Duration) {
 		kind = outcome.Declined
 	}
 	failed := x.failedForClient(kind)
+	// Skip a success that would not change the history. Wants takes no lock, which keeps healthy routes fast.
 	if !failed && !x.rule.history.Wants(kind) {
 		return
 	}
@@ -77,6 +80,7 @@ func (x *exchange) classify(latency time.Duration) (_ outcome.Kind, relevant boo
 	case status < http.StatusBadRequest:
 		return outcome.Success, true
 	case x.endpoint.isTemporary(), status == http.StatusNotImplemented, status == http.StatusHTTPVersionNotSupported:
+		// A temporary endpoint is a terminating pod, or the address that wakes a workload that is scaled to zero.
 		return 0, false
 	case status == statusClientClosed:
 		relevant = latency >= minAbandonedWait && (x.body == nil || x.body.complete())

@@ -34,6 +34,8 @@ func (s *Server) CopyDisk(ctx context.Context, m *messages.CopyDisk) (done *mess
 		s.awaitIdle(ctx, m.Disk)
 	}
 	err = s.config.Store.Work(ctx, m.Disk, access, func(ctx context.Context, w *disk.Work) error {
+		// The sender records each generation before the receiver does. It can therefore be behind only if its disk was
+		// rolled back, and copying would then overwrite newer data.
 		if w.Generation < m.MinGeneration {
 			return errRolledBack
 		}
