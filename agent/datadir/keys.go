@@ -56,7 +56,7 @@ func moveAside(path string) error {
 
 func (d *Dir) checkWorker(joining bool) error {
 	if joining && !d.pkiFiles.Issued {
-		return nil
+		return nil // the node has no certificate, and the join is about to issue one
 	}
 	if err := cmp.Or(d.pkiFiles.Key, d.pkiFiles.Certificate); err != nil {
 		return d.lostIdentity(err)

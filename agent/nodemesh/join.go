@@ -76,6 +76,7 @@ func (m *Mesh) Greet(server mesh.Announcement, addr netip.Addr) (stop func(), er
 			if peers, err := device.Peers(); err == nil && !peers[server.PublicKey].Handshake.IsZero() {
 				return
 			}
+			// Removing and adding the peer makes WireGuard start a new handshake immediately.
 			recreatePeer := meshplan.Change{Key: server.PublicKey, Remove: true, Add: true, Endpoint: endpoints[turn%len(endpoints)]}
 			// After an error there is no handshake, which the server reports.
 			_ = device.Apply([]meshplan.Change{recreatePeer})

@@ -15,6 +15,7 @@ const exitTime = 30 * time.Second
 // HostIsShuttingDown reports, after SIGTERM, whether the whole host is stopping. If so, it removes the
 // shutdown marker and the PID file.
 func (m *Manager) HostIsShuttingDown(ctx context.Context) bool {
+	// "troupe down" writes the marker to have the pods terminated as in a host shutdown.
 	markerExisted := os.Remove(m.Dirs.ShutdownMarker()) == nil
 	if !markerExisted && !m.systemdIsStopping(ctx) {
 		return false

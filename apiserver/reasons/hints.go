@@ -76,7 +76,7 @@ func (q *inquiry) addHints(ctx context.Context, r *messages.Reason, o api.Object
 			break
 		}
 	}
-	addProblem(r, "Notice", "it may need attention", hints...)
+	addProblem(r, "Notice", "it may need attention", hints...) // does nothing without hints
 	rollUpCauses(r)
 }
 

@@ -190,9 +190,11 @@ func limitToWarning(r *messages.Reason) {
 // blockedForAll explains the first endpoint to which NetworkPolicies let no pod connect, or returns nil.
 func (q *inquiry) blockedForAll(ctx context.Context, endpoints []endpoint) *messages.Reason {
 	exists := func(namespace string, peer networkingv1.NetworkPolicyPeer) bool {
+		// Once the request has timed out, skip the search and assume that a client exists, which reports no problem.
 		return ctx.Err() != nil || q.peerExists(namespace, peer)
 	}
 	for _, e := range endpoints {
+		// The cases get stricter: do the rules allow any client, one of the endpoint's IP family, and one that exists?
 		switch i := q.isolationOf(e.pod, networkingv1.PolicyTypeIngress); {
 		case !i.allows(e.target, anyPeer):
 			return why.Stuck("IngressDenied", "is blocked by %s: no ingress rule allows %s port %d of pod %s, so only the pod's own node can connect", q.policyNames(i), e.protocol, e.port, e.pod.Name)

@@ -15,7 +15,8 @@ import (
 
 // This file encodes objects for the watch streams of worker nodes. What all nodes receive is encoded once;
 // a node's view (its own Node and pods, and what they reference) is encoded for that node. "Peer" Nodes
-// and pods are those of other nodes, trimmed to a few fields.
+// and pods are those of other nodes, trimmed to a few fields. Peer pods are sent only while the cluster has a
+// NetworkPolicy, which may select them.
 
 // encodedChange is a marshaled messages.FeedChange, which sessions can share.
 type encodedChange struct {

@@ -44,7 +44,9 @@ const (
 	updateLimit = 512 << 20
 )
 
-// encodeChange encodes a change with the given value, or a deletion if r is nil.
+// encodeChange encodes a change with the given value, or a deletion if r is nil. seq is when the change takes effect
+// in the node's replica. The object's resourceVersion, r.Seq, is lower if an existing object only now becomes
+// visible to the node.
 func encodeChange(seq uint64, key api.Key, r *journal.Record, value []byte, trace tracing.Context) ([]byte, error) {
 	m := &messages.FeedChange{
 		Key: &messages.ObjectKey{Resource: key.Resource, Namespace: key.Namespace, Name: key.Name}, At: seq, Trace: []byte(trace.Binary()),
@@ -90,7 +92,7 @@ func sendInParts(changes iter.Seq2[[]byte, error], last *messages.FeedPart, send
 // after, or a bookmark, which has no changes and only advances the position.
 type update struct {
 	base        bool
-	viewVersion uint32 // view version, set for a base
+	viewVersion uint32 // versions the choice of objects and fields that nodes receive; set only for a base
 	after       uint64
 	to          Position
 	leader      *string // the leader's address; nil if it is unchanged

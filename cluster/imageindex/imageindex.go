@@ -79,6 +79,8 @@ func (x *Index) Read(state *journal.State) (imagecatalog.Catalog, error) {
 	if !upToDate {
 		x.namespace = nil
 		_, c, err := Annotation(state)
+		// The annotation records which form is authoritative. If it is only a copy of the objects, CopyOf holds the
+		// catalog's ID and InObjects is true.
 		if c.InObjects() && (!x.Worker || state.Any(troupev1.ClusterImages)) {
 			c, err = Objects(state, c.CopyOf)
 		} else {

@@ -100,7 +100,8 @@ var _ portallocator.Interface = portAllocator{}
 // Allocate implements [portallocator.Interface].
 func (p portAllocator) Allocate(port int) error { return p.store.services.NodePorts.Check(port) }
 
-// AllocateNext implements [portallocator.Interface].
+// AllocateNext implements [portallocator.Interface]. Consecutive calls return different placeholders, because the
+// registry gives the same node port to those ports of a Service that share a placeholder.
 func (p portAllocator) AllocateNext() (int, error) {
 	return p.store.services.NodePorts.Placeholder(p.store.placeholderCount.Add(1)), nil
 }

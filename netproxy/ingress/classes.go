@@ -27,6 +27,8 @@ func (o *options) applyClass(class string, index *ingressapi.Index) {
 		if name, ok := strings.CutPrefix(key, ingressapi.NginxPrefix); ok && slices.Contains(classAnnotations, name) {
 			parse = nginxAnnotations[name]
 		}
+		// The second argument of report makes the routes fail closed with status 503. It is set if the annotation may
+		// control access, because ignoring it could expose the backend.
 		if parse != nil {
 			if err := parse(o, value); err != nil {
 				o.report("InvalidAnnotation", accessControl.MatchString(key), fmt.Sprintf("annotation %s of the IngressClass %s has an invalid value (%v)", key, class, err))

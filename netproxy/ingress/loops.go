@@ -25,7 +25,8 @@ func (p *Plan) loopID() string {
 
 // isPodAddress reports whether addr is in a node's pod CIDR, and is neither one of the first two
 // addresses, which the node itself uses, nor one that a CNI plugin has given a host. It trusts nothing
-// else that an EndpointSlice states.
+// else that an EndpointSlice states. Any other address may lead back to a proxy, so requests to it carry the loop
+// ID.
 func (p *Plan) isPodAddress(addr netip.Addr, node string) bool {
 	n, ok := p.lookup(api.Key{Resource: nodes, Name: node}).(*corev1.Node)
 	if !ok {

@@ -63,6 +63,8 @@ func (p *Plan) updateNode(name string, n *corev1.Node) {
 	if len(uids) == 0 {
 		delete(p.proxies, name)
 	}
+	// On the built-in network, masquerading into the tunnel would give the clients of Services the proxy's address.
+	// While this node runs a proxy, the rules give them the network address of its pod CIDR instead.
 	var cidr netip.Prefix
 	if len(uids) > 0 && !clusternet.OfNode(n).CNI {
 		cidr = p.Family.PodCIDR(n).Masked()

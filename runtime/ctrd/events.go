@@ -134,6 +134,7 @@ func (e *events) run(lifetimeCtx context.Context, s stream) {
 			}
 		}
 		e.runtime.config.Log.Info("reconnected to containerd")
+		// Events were not received during the outage, so the image cache may be stale, and subscribers must list again.
 		e.runtime.images.invalidate()
 		e.emit(container.Event{Kind: container.Gap, At: time.Now()})
 	}
@@ -178,7 +179,7 @@ func (e *events) handle(got *coreevents.Envelope) {
 				return
 			}
 			if cached.exitReported.Swap(true) {
-				return
+				return // removeTask has already reported the exit of the task that it killed
 			}
 		}
 		e.emit(container.Event{Kind: container.ContainerExited, ContainerID: v.ContainerID, ExitCode: v.ExitStatus, At: at})

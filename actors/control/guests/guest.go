@@ -117,7 +117,8 @@ func (g *guest) begin(ctx actor.Context) {
 	g.work.Go(ctx, func(c context.Context) any { return ended{g.run(c, inst, queue)} })
 }
 
-// watchClock stops the guest when the clock is stepped. Its family then starts it again.
+// watchClock stops the guest when the wall clock is stepped, and its family then starts it again. The CronJob
+// controller needs this, because its timers stand for times of day and would fire at the wrong time.
 func (g *guest) watchClock(ctx actor.Context) {
 	if wallclock.Step(g.restarts.lastStart, g.work.Now()) != 0 {
 		ctx.Stop(ctx.Self())

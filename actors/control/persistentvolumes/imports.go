@@ -35,6 +35,7 @@ func (v *volume) importObstacle() error {
 	case !r.Upload.Complete && v.reachedOrRequeue(v.renewal.seen.Add(persistent.UploadTimeout)):
 		return errors.New("the server that received the data has stopped")
 	}
+	// A terminating pod only delays the import, which continues when that pod has stopped.
 	for _, p := range v.podsBlockingImport() {
 		if p.DeletionTimestamp == nil {
 			return persistent.InUseError(p.Name)
@@ -46,7 +47,7 @@ func (v *volume) importObstacle() error {
 // podsBlockingImport returns the pods that can have the data that the import replaces.
 func (v *volume) podsBlockingImport() []*corev1.Pod {
 	if v.status.Disk == "" {
-		return nil
+		return nil // the volume has no disk yet, so no pod can have mounted it
 	}
 	return v.mountingPods()
 }

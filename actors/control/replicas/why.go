@@ -24,9 +24,10 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 		return r
 	}
 	controlled, _ := Claim[*corev1.Pod](hub, object, Selector(rs.Spec.Selector), "pods")
+	// A replacement that the rebalancer has started is not counted while the original pod is still active.
 	activePods := active(WithoutSurge(slices.Clone(controlled)))
 	wanted := int(*rs.Spec.Replicas)
-	ready, since, unreadyPods := reconcile.Unready(activePods)
+	ready, since, unreadyPods := reconcile.Unready(activePods) // since is the latest change of any pod's readiness
 	switch wait := rejectionBackoff(controlled, now); {
 	case s.failure != nil && len(activePods) != wanted:
 		r := why.Stuck("ReplicaFailure", "has %d of %s: %s", len(activePods), why.Count(wanted, "pod"), s.failure.Message)

@@ -89,7 +89,7 @@ func (s *state) removePod(ni *nodeInfo, key api.Key) *podInfo {
 // updateCounts adds a pod to podIndex and all affected counts (delta 1), or removes it (delta -1).
 func (s *state) updateCounts(info *podInfo, delta int) {
 	if info.host.node == nil {
-		return
+		return // the Node does not exist; setNode counts its pods if it appears
 	}
 	for key := range info.indexKeys() {
 		if delta > 0 {
@@ -98,6 +98,7 @@ func (s *state) updateCounts(info *podInfo, delta int) {
 			s.podIndex.remove(key, info)
 		}
 	}
+	// The pod's own affinity terms also apply to later pods, so each term counts its owners per domain.
 	for _, term := range info.terms {
 		term.owners.add(term.domainOf[info.host.index], delta)
 	}

@@ -321,6 +321,8 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 	}
 	s.clearNomination(key) // otherwise the pod would be counted twice
 	s.assign(key, pod, node)
+	// Bind the PVCs first. The pod keeps its capacity on the node, and waits in s.unschedulable until a change of a
+	// storage object requeues it.
 	if c := cycle.volumes; c != nil && len(c.unbound) > 0 {
 		s.unschedulable[key] = unschedulablePod{order: queueOrderOf(pod), pod: pod, reportedAt: now}
 		return c.bind(s.nodes[node].node)
@@ -330,6 +332,8 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 	bound.Status.Conditions = slices.Clone(pod.Status.Conditions)
 	bound.Spec.NodeName = node
 	bound.Status.NominatedNodeName = ""
+	// A volume with automatic failover can resume on another node while this one is unreachable. The annotation makes
+	// the node kill the pod when its lease expires, so that the pod never runs twice.
 	if c := cycle.volumes; c != nil && c.atMostOnce {
 		bound.Annotations = maps.Clone(pod.Annotations)
 		metav1.SetMetaDataAnnotation(&bound.ObjectMeta, api.AtMostOnceAnnotation, "true")

@@ -145,7 +145,9 @@ func isTransient(err error) bool {
 	return errors.Is(err, container.ErrGone) || errors.Is(err, container.ErrBusy)
 }
 
-// buildReport returns the report for the pod worker.
+// buildReport returns the report for the pod worker. That worker numbers its requests to run in a sandbox
+// (pod.Enter) and to vacate it (pod.Leave). Lost is the number of an Enter whose sandbox turned out to be missing,
+// and Left acknowledges a Leave once the container has stopped.
 func (s *state) buildReport() pod.ContainerReport {
 	live := s.phase.mayBeRunning()
 	stopping := s.termination.goal == stopPermanently
@@ -173,6 +175,7 @@ func (s *state) buildReport() pod.ContainerReport {
 		s.setResources(&r.Status)
 	}
 	if s.phase.isRunning() {
+		// For in-place resizing, report the resources that the container has now, and why a resize cannot be applied.
 		grant := s.resizing.actual
 		r.Grant, r.Hitch = &grant, s.resizing.lastError
 	}

@@ -38,9 +38,11 @@ func (s *state) drain(m ingress.Drain, who *actor.PID) []effect {
 	if who == nil {
 		return nil
 	}
-	// A node with the ingress turned off does not know the Ingresses, so it asks the other nodes about every pod.
+	// The plan remembers only this node's pods as endpoints, and LocalOnly marks a request about another node's pod.
+	// While a full table is pending, as after a relist, the proxy can have routes that the plan does not know.
 	neverRouted := !s.proxy.needsFullTable && !m.LocalOnly && !s.plan.WasEndpoint(m.Pod)
 	nothingToDrain := s.plan.Empty() || neverRouted
+	// A node with the ingress turned off does not know the Ingresses, so it asks the other nodes about every pod.
 	if nothingToDrain && !s.disabled {
 		return []effect{send{who, ingress.Drained{Done: true}}}
 	}

@@ -97,7 +97,8 @@ func (s *state) stopForShutdown(e *entry) []effect {
 }
 
 // mustPostpone reports whether e is a pod that has not started, and must wait: during a shutdown, or
-// for its predecessor.
+// for a predecessor, which is a deleted or evicted pod that is still stopping and has the same name, PVC or host
+// port.
 func (s *state) mustPostpone(e *entry, found pod.Found) bool {
 	blocked := s.shutdown.active || s.hasPredecessor(e.pod)
 	notStarted := found.Sandbox == nil && len(found.Containers) == 0

@@ -52,7 +52,8 @@ func (s *state) ensureSandbox() []effect {
 	}
 	var attachmentsErr error
 	spec.Attachments, attachmentsErr = pod.Attachments(s.pod, s.machine)
-	// With restartAll, the sandbox should be intact and have its additional networks already.
+	// With restartAll, the sandbox should be intact and have its additional networks already. runSandbox then reuses it,
+	// and fails with attachmentsErr only if it turns out to be broken.
 	if attachmentsErr != nil && !s.sandbox.restartAll {
 		return s.sandboxFailed(attachmentsErr)
 	}
@@ -93,6 +94,7 @@ func (s *state) sandboxCreated(m sandboxCreated, now time.Time) []effect {
 		}
 		return effects
 	case errors.Is(m.err, container.ErrGone), errors.Is(m.err, container.ErrNotReady):
+		// The runtime is unreachable or needs the call repeated. Both are transient, so the pod gets no Event.
 		return []effect{s.retryRuntime(sandboxRetry{s.epoch})}
 	}
 	return s.sandboxFailed(m.err)

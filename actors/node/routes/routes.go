@@ -96,6 +96,8 @@ func (r *routes) Receive(ctx actor.Context) {
 		r.logResult("failed to read the routes to other nodes' pods", m.err)
 		r.apply(ctx, r.state.readDone(m))
 	case changed:
+		// A new node can see the other nodes before it has the source address of its routes. The first failures for that
+		// reason are expected, and are not logged.
 		if !r.state.awaitsAddress(m.err) {
 			r.logResult("failed to update the routes to other nodes' pods", m.err)
 		}

@@ -91,7 +91,7 @@ func (u *rule) isFallback() bool { return u.Status == http.StatusNotFound && u.R
 func (x *exchange) recordUnrouted(routes *snapshot) {
 	for h := range routes.matchingHosts(routes.scopes(x.listener.port, x.peer.local), x.host) {
 		if len(h.rules) == 0 && !h.named {
-			continue
+			continue // the catch-all host matches every name, and counts only if it has rules
 		}
 		s := outcome.Sample{At: x.start, Kind: outcome.Unrouted, Status: http.StatusNotFound, Path: maphash.String(pathSeed, x.requested.path), Method: x.sampledMethod()}
 		x.describeFailure(&s)

@@ -101,7 +101,7 @@ func (c *capture) storeSettled(ctx context.Context) error {
 func (c *capture) store(ctx context.Context, it *item, from io.ReaderAt, offset int64) error {
 	id, _, err := writeObject(ctx, c.writer, io.NewSectionReader(from, offset, it.Entry.Size), it.Entry.Size)
 	it.Object = id.String()
-	it.fresh = true
+	it.fresh = true // this backup wrote the content, so verification always reads it back
 	return err
 }
 

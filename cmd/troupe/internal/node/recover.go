@@ -73,7 +73,9 @@ func RunOffline(ctx context.Context, f *AgentFlags, streams genericiooptions.IOS
 }
 
 // IsStopped reports whether the command addresses an agent of this host that has run before
-// and is stopped now. It locates the agent's directories in f.
+// and is stopped now. It locates the agent's directories in f. If flags name those directories, it also points a at
+// that agent's socket. In that case, or if the agent is stopped, it makes a ignore every kubeconfig, so that a
+// restore cannot reach another cluster.
 func IsStopped(cmd *cobra.Command, a *connection.Agent, f *AgentFlags) (bool, error) {
 	dirsGiven := f.file != "" || f.flags.Changed("data-dir") || f.flags.Changed("run-dir")
 	remoteFlag := a.RemoteFlag()
