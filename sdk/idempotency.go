@@ -79,6 +79,8 @@ func (o Objects[T]) checkKeyReuse(ctx context.Context, readVersion string, resul
 	}
 	message := fmt.Sprintf("%s: an earlier Modify with the key %q was applied, so this call wrote nothing; use a new key for a different change", o.describeCall("modify", result.GetName()), idOf(ctx))
 	if cumulative {
+		// Such a change has an effect even on its own result, so a legitimate repeat cannot be told from a reuse of
+		// the key. It counts as a repeat.
 		warn(ctx, []string{message})
 		return nil
 	}

@@ -158,6 +158,8 @@ func (c *Credentials) onCAChange(before *pki.CAState) {
 		if len(client.TLS.PeerCertificates) > 0 {
 			return old.Issued(client.TLS.PeerCertificates[0])
 		}
+		// client.Token is from the Authorization header. A WebSocket client can send its token in the subprotocol
+		// header instead. Its issuer is then unknown here, so the client must reconnect.
 		webSocketWithoutToken := client.Token == "" && client.WebSocket
 		return old.IssuedToken(client.Token) || webSocketWithoutToken
 	})

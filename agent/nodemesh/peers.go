@@ -83,6 +83,8 @@ func (m *Mesh) View(ctx context.Context, node string) *messages.MeshNode {
 	return view
 }
 
+// getFrom requests a route from another node's agent. The transport selects the node. The URL's host is only the TLS
+// server name that addresses the node itself instead of a server behind it.
 func (m *Mesh) getFrom(ctx context.Context, node, route string, timeout time.Duration) ([]byte, error) {
 	transport, err := m.cluster.Load().Transport(node)
 	if err != nil {

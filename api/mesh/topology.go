@@ -75,7 +75,9 @@ func (t Topology) MTU() (mtu int) {
 	return mtu
 }
 
-// ListensInMesh reports whether the agent of a node belongs at its mesh address in this phase.
+// ListensInMesh reports whether the agent of a node should listen at its mesh address instead of its host's. Agents
+// move to the mesh in the phase On, and back in Stopping. In Preparing they stay where they are, which can be in the
+// mesh if it was turned on again before Stopping had finished.
 func (t Topology) ListensInMesh(node string) bool {
 	p, ok := t.Peer(node)
 	alreadyMoved := t.Phase == troupev1.MeshPreparing && p.Meshed

@@ -112,6 +112,7 @@ func (cfg *Config) build() (*apiextensions.CustomResourceDefinitions, error) {
 	namer := openapinamer.NewDefinitionNamer(apiextensions.Scheme)
 	c.SkipOpenAPIInstallation = true // also disables the controllers that build every CRD's document in advance
 	c.OpenAPIV3Config = genericapiserver.DefaultOpenAPIV3Config(openapi.GetOpenAPIDefinitions, namer)
+	// With a MasterCount above 1, Kubernetes would wait five seconds before it marks a new CRD as Established.
 	config := apiextensions.Config{GenericConfig: c, ExtraConfig: apiextensions.ExtraConfig{
 		CRDRESTOptionsGetter: cfg.Storage,
 		MasterCount:          1,

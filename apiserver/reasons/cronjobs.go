@@ -80,6 +80,8 @@ func runFailure(cron *batchv1.CronJob, now time.Time) *messages.Reason {
 	case now.Sub(due) > runStartTimeout:
 		return why.Since(why.Warn(why.Waiting("RunMissed", "did not start the run that was due at %s%s", runTime(due), missedBecause(cron))), due, time.Time{})
 	case !succeeded.Before(started) || started.After(now) || successMayGoUnrecorded:
+		// The last run has succeeded, or the status cannot show a failure: its time is in the future, or the Job may
+		// have been deleted before its success was recorded.
 		return nil
 	case len(cron.Status.Active) == 0:
 		r := why.Stuck("RunFailed", "has recorded no success for its run of %s: to see why, keep failed Jobs with failedJobsHistoryLimit and ttlSecondsAfterFinished", runTime(started))

@@ -43,6 +43,8 @@ func lastWrite(o api.Object) time.Time {
 func flagOverdueStart(r *messages.Reason, p *corev1.Pod, now time.Time) {
 	isBatch := p.Spec.RestartPolicy != corev1.RestartPolicyAlways
 	batchStarted := isBatch && p.Status.Phase != corev1.PodPending
+	// For a pod, lacksReplicas means neither Ready nor terminated. needsAttention means that r or one of its causes
+	// already reports a problem.
 	if r.State == stateDone || !lacksReplicas(p) || batchStarted || needsAttention(rolledUp(r)) {
 		return
 	}

@@ -56,6 +56,8 @@ func (v *Viewer) RequireSomePush(ctx context.Context) error {
 	if v.canPushTo("") { // a rule without resource names allows every repository
 		return nil
 	}
+	// The authorizer can check only one name at a time, so try each name in the user's cluster-wide rules.
+	// v.authorize is nil for a user to whom no RBAC roles apply.
 	if v.authorize != nil {
 		// r serves as all four sources: Roles, ClusterRoles and their bindings.
 		r := replica{v.objects}

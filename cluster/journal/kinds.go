@@ -61,7 +61,8 @@ func (c *customKinds) load(s *State) {
 			c.add(r.Key.Name, api.Defined(outline))
 		}
 	}
-	// Objects can outlive a CRD that was force-deleted.
+	// Objects can outlive a CRD that was force-deleted. Every resource that was written has a watch history, so the
+	// keys of s.histories include the resources of such objects.
 	s.histories.Root().Walk(func(name []byte, _ watchHistory) bool {
 		if resource := string(name); api.IsCustom(resource) && c.byResource[resource] == nil {
 			if all := s.List(resource, ""); len(all) > 0 {

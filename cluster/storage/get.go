@@ -10,8 +10,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Get returns the current version of an object, or a NotFound error. The object is shared and must not be
-// modified.
+// Get returns an object, or a NotFound error. The read includes every write that completed before the call, so it
+// fails with ServiceUnavailable if there is no leader. The object is shared and must not be modified.
 func (s *Store) Get(ctx context.Context, key api.Key) (api.Object, error) {
 	state, err := s.State(ctx)
 	if err != nil {

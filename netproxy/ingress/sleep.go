@@ -28,6 +28,8 @@ func (p *Plan) backend(port servicePort) (*table.Backend, []types.UID) {
 	i := slices.IndexFunc(svc.Spec.Ports, func(s corev1.ServicePort) bool { return s.Name == port.port })
 	addr, err := netip.ParseAddr(svc.Spec.ClusterIP)
 	hasReady := len(endpoints) > 0 && !endpoints[0].Terminating // either all endpoints are terminating, or none
+	// Stopped covers a workload that is draining before it sleeps. Its pods can still be Ready, but must get no new
+	// connections.
 	usable := hasReady && !sleep.MarkerOf(svc).Stopped()
 	if usable || i < 0 || err != nil {
 		return &table.Backend{Endpoints: endpoints, Tracked: true}, ready

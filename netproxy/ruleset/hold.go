@@ -33,7 +33,8 @@ func (s Marked) String() string { return fmt.Sprintf("meta mark %#08x", s.Mark) 
 func (Queue) String() string    { return fmt.Sprintf("queue to %d", HoldQueue) }
 
 // Hold makes the TCP ports of s hold new connections while no endpoint is ready, instead of
-// refusing them or using terminating endpoints. With always set, they use no endpoint at all.
+// refusing them or using terminating endpoints. always is set while the workload drains or sleeps. The ports then
+// use no endpoint at all, not even one that is still Ready.
 func (s Service) Hold(always bool) {
 	unusable := func(e Endpoint) bool { return always || e.Leaving }
 	for i := range s.Ports {

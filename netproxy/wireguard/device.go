@@ -162,7 +162,8 @@ func (d *Device) Peers() (map[mesh.Key]meshplan.DevicePeer, error) {
 	return peers, nil
 }
 
-// Apply changes peers, in order.
+// Apply changes peers, in order. Add means that the peer must exist afterwards, so it also covers updates. A change
+// with both Remove and Add re-creates the peer, which starts a new handshake immediately.
 func (d *Device) Apply(changes []meshplan.Change) error {
 	if len(changes) == 0 {
 		return nil

@@ -80,8 +80,9 @@ func CloseAll(fds []int) {
 }
 
 // Hold makes the keeper hold a listening socket, so that clients wait during an agent restart until the next
-// agent calls Take. A nil socket releases the name. Without Guard, or with an older keeper, clients are
-// refused while the agent is down.
+// agent calls Take. A nil socket releases the name. The keeper gets the sockets only once [Client.Guard] has
+// registered this agent for restarts. Without that, or with an older keeper, clients are refused while the agent is
+// down.
 func (c *Client) Hold(ctx context.Context, name string, socket syscall.Conn) error {
 	fd := -1
 	if socket != nil {

@@ -68,6 +68,7 @@ func (v view) isAbandoned(secret *corev1.Secret) bool {
 // not prove that cert-manager runs, so Troupe renews its own Secret until a Certificate names it.
 func (v view) considerCertManager(r *request, secret *corev1.Secret, settings certificate.Settings) {
 	switch role := &r.certManager; {
+	// The Secret exists and is not Troupe's. Troupe takes it over only from an uninstalled cert-manager.
 	case r.foreignSecret: // the local CA must not replace a certificate that clients trust
 		role.abandoned = role.annotation != "" && settings.Mode == certificate.ModeACME && !r.useLocalCA && v.isAbandoned(secret)
 		r.foreignSecret = !role.abandoned
@@ -96,14 +97,16 @@ func lacksKey(o api.Object) bool {
 	})
 }
 
-// handOver unblocks cert-manager. With rotationPolicy Never, its default before 1.18, it waits
-// forever if the Secret has a key of another type. A valid ACME certificate stays in place, because
-// cert-manager might fail to replace it.
+// handOver runs while cert-manager should replace Troupe's certificate, but has generated no key. With
+// rotationPolicy Never, its default before 1.18, cert-manager waits forever if the Secret has a key of another type.
+// After handOverDelay, Troupe deletes the Secret to unblock it. A valid ACME certificate stays in place with a
+// warning, because cert-manager might fail to replace it.
 func (p *reconciliation) handOver() {
 	p.blockingSince = cmp.Or(p.blockingSince, p.now)
 	ownsSecret := p.tlsSecret != nil && certificate.Managed(p.tlsSecret) && p.tlsSecret.DeletionTimestamp == nil
 	switch issued := p.record.Issued; {
 	case issued == nil || !ownsSecret || !p.reachedOrRequeue(p.blockingSince.Add(handOverDelay)):
+		// Troupe stops renewing. The Secret stays while an Ingress or a Gateway refers to it.
 		p.releaseCertificate()
 	case issued.Issuer == certificate.LocalIssuer || p.reachedOrRequeue(issued.Expires):
 		p.write(command.BeginDelete(p.tlsSecret, p.now))

@@ -100,7 +100,8 @@ func (s *state) postponeTransfer(now time.Time) {
 	}
 }
 
-// beginTransfer reports whether to transfer leadership now.
+// beginTransfer reports whether to transfer leadership now. A leader that has regained leadership soon after a
+// transfer keeps it, because its successors were isolated too.
 func (s *state) beginTransfer(now time.Time) bool {
 	if i := s.isolation; i == nil || !i.widespread || s.regainedLeadership || now.Before(i.transferAt) {
 		return false

@@ -99,7 +99,9 @@ func (d *destination) timersOf(i incident) *incidentTimers {
 	return d.timers[i.Problem]
 }
 
-// nextMessage returns the message to send now. Those about nodes and the cluster go first.
+// nextMessage returns the message to send now. Incidents about nodes and the cluster go first. If it is too early
+// for a message, p.reachedOrRequeue schedules another decision. checksHealthy means that the last search for
+// problems was recent and succeeded. Otherwise pings stop, so that their receiver raises the alarm.
 func (d *destination) nextMessage(p *plan, checksHealthy bool) (m notify.Message, ok bool) {
 	switch {
 	case !p.reachedOrRequeue(d.pausedUntil):

@@ -78,6 +78,8 @@ func New(hub *journal.Hub, key api.Key, c Config) func(mailbox.Work) reconcile.D
 // change, and only if its endpoint has changed.
 func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 	return func(c journal.Changed) (keys []api.Key) {
+		// Two objects store cluster-wide state. The ConfigMap floating.Key has the table of floating addresses, and
+		// ingressnet.Service has the ports that are reserved for the ingress.
 		if key := cmp.Or(c.New, c.Old).Key; key == floating.Key {
 			return balancersAffectedBy(hub, c)
 		} else if key == ingressnet.Service {
@@ -97,6 +99,8 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 		case *corev1.Service: // other Services may gain or lose a contested port
 			old, _ := oldObject.(*corev1.Service)
 			current, _ := newObject.(*corev1.Service)
+			// A term is a key in the hub's index, here for a port or for an address with a port. Contested terms
+			// find the Services that can conflict with this one. Held terms are the ports in its status.
 			before, after := contestedTerms(old), contestedTerms(current)
 			if slices.Equal(before, after) && slices.Equal(heldPortTerms(old), heldPortTerms(current)) {
 				return nil
@@ -261,6 +265,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	changes = changes[:min(len(changes), commitMax)]
 	balancerStatus, portProblems, retrySoon := s.balancerStatus(svc)
 	if retrySoon {
+		// An older load balancer is about to take a free port that this Service also wants.
 		again = time.Second
 	}
 	problems = slices.Concat(problems, portProblems, s.externalIPConflicts(svc), s.conflicts(svc, balancerStatus))

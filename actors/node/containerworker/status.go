@@ -87,7 +87,9 @@ func (s *state) markWaiting(reason, message string) {
 	s.markNotStarted()
 }
 
-// showBackOff replaces a reported failure with the back-off that it caused.
+// showBackOff runs showFailureFor after a failure, such as ErrImagePull, and replaces it in the status with the
+// resulting back-off, such as ImagePullBackOff. epoch is from when the timer was set, and is outdated if the
+// container has changed its phase since.
 func (s *state) showBackOff(epoch uint64) []effect {
 	if epoch != s.epoch || s.nextWaiting == nil {
 		return nil

@@ -46,6 +46,7 @@ func (s *state) shutDown(m shutdown.StopPod, now time.Time) []effect {
 	case s.phase == stopping && s.termination.phase == stoppingContainers:
 		return s.stopContainers(s.termination.killAt, now) // which applies the deadline
 	case s.phase >= finishing:
+		// The containers have exited, or the pod is already being stopped or removed.
 		return nil
 	case s.pod.Spec.RestartPolicy == corev1.RestartPolicyNever && s.lastStatus.Phase == corev1.PodRunning:
 		s.failure = shutdownFailure
@@ -93,6 +94,7 @@ func (s *state) justStopped() bool {
 		s.shutdown.reported = true
 	case s.deleted(): // must be cleaned up first
 	case s.phase != stopping:
+		// shutDown moves every pod with running containers to stopping, so this pod has none.
 		s.shutdown.reported = true
 	case s.termination.phase == stoppingContainers:
 		s.shutdown.reported = s.allReports(func(r *pod.ContainerReport) bool { return r.Stopped })

@@ -68,7 +68,8 @@ func (a *Agent) Stop(ctx context.Context, grace time.Duration) (containers int, 
 	return r.stopped, err
 }
 
-// Purge removes everything that the agent created. It changes the network only if a.Here is set.
+// Purge removes everything that the agent created. It changes the network only if this process is in the network
+// namespace that the agent ran in (a.Here).
 func (a *Agent) Purge(ctx context.Context, grace time.Duration) error {
 	r := removal{Agent: a, grace: grace}
 	return r.run(ctx, purge)

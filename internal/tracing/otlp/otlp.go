@@ -62,6 +62,7 @@ func (e *Exporter) Export(s tracing.Span) {
 		attributes = append(attributes, attribute.StringSlice("troupe.objects", s.Objects))
 	}
 	if s.Why != "" {
+		// The span is of an API request, and Why names its user.
 		attributes = append(attributes, semconv.UserName(s.Why))
 	}
 	// SpanStub builds a finished OpenTelemetry span with the IDs that Troupe has already assigned.

@@ -127,6 +127,8 @@ func (p plan) runnable() (steps []step, reason string) {
 		case s.action == blocked || s.action == upToDate && s.installation.GetProblem() != "":
 			return nil, "server " + s.name + " is not healthy, and restarting another could cost the quorum"
 		case errors.Is(s.err, errors.ErrUnsupported):
+			// A node that tries a release requests longer failure timeouts in an annotation. A server that predates
+			// this command would ignore that as the leader, and could evict the node's pods.
 			return nil, "server " + s.name + " is too old to keep the pods of a restarting node"
 		case s.action == byHand:
 			serverPending = true
