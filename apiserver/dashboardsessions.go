@@ -207,6 +207,7 @@ func (s *Server) newDashboardLink(ctx context.Context) (*dashboardlink.Link, *ap
 	if !ok {
 		return nil, apierrors.NewBadRequest("a sign-in link needs a user's certificate, a bearer token or a server's unix socket")
 	}
+	// The link counts against a limit for its owner, beyond which CreateLink removes other links or sessions.
 	owner := who.GetName()
 	if namespace, _, err := serviceaccount.SplitUsername(owner); err == nil { // group ServiceAccounts by namespace: a tenant can create any number of them
 		owner = serviceaccount.MakeNamespaceGroupName(namespace)

@@ -117,6 +117,7 @@ func (c *Client) ensureVolume(ctx context.Context, template *corev1.PersistentVo
 // bindClaim calls reserve, which must set the volume's claimRef, and then creates the PVC if it is
 // new. A dry run comes first, so that no volume is reserved for a PVC that the API would reject.
 func (c *Client) bindClaim(ctx context.Context, claim *corev1.PersistentVolumeClaim, volume string, reserve func(context.Context) error) error {
+	// The caller's idempotency key can identify only one write, and this function makes several.
 	ctx = withoutID(ctx)
 	if claim.UID != "" { // the PersistentVolume controller binds an existing PVC
 		return reserve(ctx)

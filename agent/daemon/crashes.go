@@ -19,6 +19,7 @@ import (
 func recordingExit(recorder *crashes.Recorder, stop context.CancelCauseFunc) lifecycle.Exit {
 	return func(err error) {
 		if errors.Is(err, lifecycle.ErrRestart) || errors.As(err, &lifecycle.RefusedError{}) {
+			// Neither is a crash: the agent restarts on purpose, or refuses to run with its current settings.
 			recorder.Stopping()
 		} else {
 			recorder.Failed(err)

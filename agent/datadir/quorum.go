@@ -137,7 +137,8 @@ func ListServers(servers *removed.Servers) identity.ServerList {
 	return list
 }
 
-// ServerList returns the servers that the data directory knows.
+// ServerList returns the servers that the data directory knows. A server that is certainly the only one lists
+// itself, even if it is the cluster's first server and has saved no list yet.
 func (d *Dir) ServerList() identity.ServerList {
 	list := ListServers(d.Servers)
 	if d.isServer() && !d.hasPeers() {

@@ -51,6 +51,8 @@ func Run(ctx context.Context, s *settings.Settings, log *slog.Logger, request ch
 		*o.item = checkreport.Item{Source: d.Source, APIVersion: o.GetAPIVersion(), Kind: o.GetKind(), Namespace: o.GetNamespace(), Name: o.GetName()}
 		objects = append(objects, o)
 	}
+	// An export from a cluster also contains what built-in controllers have created for its objects, such as
+	// ReplicaSets and their pods. Only their owners are checked.
 	generated := generatedObjects(objects)
 	for _, o := range generated {
 		o.item.Result = checkreport.Skipped

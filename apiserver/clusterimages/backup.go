@@ -112,6 +112,7 @@ func (s *Service) Import(ctx context.Context, files fs.FS) (names []string, err 
 	if err != nil {
 		return nil, fmt.Errorf("the backup's %s is invalid: %w", catalogFile, errors.Unwrap(err))
 	}
+	// Announce that the store has new images, even if a later one fails to import.
 	defer s.config.Loaded()
 	for _, e := range saved.Images {
 		catalog, _ := s.readCatalog()

@@ -101,6 +101,8 @@ func (t *routeChecker) suspectTest() func(api.Object) bool {
 		ing, ok := o.(*networkingv1.Ingress)
 		switch {
 		case !ok:
+			// This is an object of Gateway API. Unsettled means that it has no conditions yet, or one that reports a
+			// problem.
 			custom, ok := o.(*api.Custom)
 			return ok && !reportedByOwner(o) && gatewayapi.Unsettled(custom)
 		case len(ing.Status.LoadBalancer.Ingress) == 0:

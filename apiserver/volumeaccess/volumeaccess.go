@@ -52,6 +52,7 @@ func New(c Config) *Server { return &Server{config: c} }
 
 // authorize requires the verbs on the PVC, and the permission to create pods in its namespace.
 // Such a user can mount the PVC anyway, whereas one who can only read objects cannot.
+// The request counts against the user's limit of concurrent calls until the caller calls end.
 func (s *Server) authorize(ctx context.Context, claim *volumedata.ClaimName, verbs ...string) (v *rights.Viewer, end func(), err error) {
 	audit.AddAuditAnnotation(ctx, auditedClaim, claim.GetNamespace()+"/"+claim.GetName())
 	if s.config.Worker {

@@ -155,6 +155,7 @@ func (s *kindStorage) Get(ctx context.Context, path string, opts storage.GetOpti
 	if err != nil {
 		return storage.NewCorruptObjError(path, err)
 	}
+	// Heartbeats do not write a node's Lease, so its renewTime is filled in when it is read.
 	o = s.store.withRenewal(record, o)
 	return s.internal(o.DeepCopyObject().(api.Object), out) // a dry run modifies the result
 }

@@ -94,6 +94,8 @@ func (t *translation) addAllowList(s *ingressapi.IPAllowList) error {
 	case s.RejectStatusCode != 0 && (s.RejectStatusCode < 200 || s.RejectStatusCode > 599):
 		return errors.New("rejectStatusCode is not a status code")
 	}
+	// An ipStrategy expects a proxy in front. Its depth and excluded IPs are not applied. Instead, Forwarded refuses
+	// a request unless a trusted proxy has stated the client's address.
 	forwarded := s.IPStrategy.Depth > 0 || len(s.IPStrategy.ExcludedIPs) > 0
 	t.addFilter(table.Filter{Sources: &table.SourceRanges{Allow: ranges, Forwarded: forwarded, Status: s.RejectStatusCode}})
 	return nil
@@ -159,6 +161,8 @@ func (t *translation) addHeaders(s *ingressapi.Headers) error {
 		}
 		t.addFilter(table.Filter{CORS: cors})
 	}
+	// The filter's HSTS field applies only to HTTPS. With forceSTSHeader, the value also becomes an ordinary
+	// response header, which is sent over HTTP too.
 	hsts := stringIf(s.STSSeconds > 0 && !s.IsDevelopment,
 		"max-age="+strconv.Itoa(s.STSSeconds)+stringIf(s.STSIncludeSubdomains, "; includeSubDomains")+stringIf(s.STSPreload, "; preload"))
 	security := map[string]string{

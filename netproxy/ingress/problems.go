@@ -126,6 +126,8 @@ func takenPaths(ing *networkingv1.Ingress, index *ingressapi.Index) (problems []
 				break
 			}
 			own, older := optionsOf(ing), optionsOf(other)
+			// The same path is no conflict if the two Ingresses have different priorities, or if only one of them is
+			// limited to port 80.
 			samePrecedence := own.httpOnly() == older.httpOnly() && own.priority == older.priority
 			if index.Allows(other, path.Host()) && !isCanary(other) && samePrecedence {
 				problems = append(problems, Problem{Reason: "PathTaken", Blocks: true, Message: phrase.Format("%.400s is not served: the older Ingress %s has the same one", path, ingressapi.KeyOf(other))})

@@ -76,6 +76,8 @@ func (e Env) addLocal(r Rules) {
 	// A pod with a host port has route_localnet on its interface, so the kernel would deliver
 	// its packets to the host's loopback services (CVE-2020-8558).
 	arriving := []Rule{rule(To{Prefix: loopback, Not: true}, Return{})}
+	// e.Localhost permits rules that rewrite packets to or from 127.0.0.1. Normally they serve node ports at that
+	// address. If another proxy serves Services, they only get the host's DNS queries past its filter.
 	switch {
 	case !e.Localhost:
 	case e.OtherProxy:

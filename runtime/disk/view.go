@@ -32,6 +32,8 @@ func (s *Store) View(ctx context.Context, id string, f func(ctx context.Context,
 	return err
 }
 
+// addReader mounts d and registers r. A crash can leave a copy from another node only partly applied, so that copy
+// is finished before anything reads the files.
 func (s *Store) addReader(d *disk, r *reader) error {
 	err := s.mount(d)
 	if err == nil && d.job == nil { // a running job has already called finishReceivedCopy

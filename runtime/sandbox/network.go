@@ -117,6 +117,8 @@ func (s *Store) Configure(_ context.Context, n container.Network) error {
 	if err != nil {
 		return fmt.Errorf("configure pod network %v: %w", n.PodCIDR, err)
 	}
+	// After a restart of the agent, n.MTU is 0 until the routes actor has reported one. Running pods may already
+	// have a lower MTU for a tunnel, so the MTU of the default route is not applied to them.
 	firstDetection := oldMTU == 0 && n.MTU == 0 // the agent has just started, and no MTU is configured
 	if mtu != oldMTU && !firstDetection {
 		s.limitMTU(mtu, oldMTU)

@@ -82,6 +82,7 @@ func (v *Volumes) Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (map[
 	if err != nil {
 		return nil, err
 	}
+	// Show the volumes in the kubelet directory too, if a pod reads that. A failure there is only logged.
 	v.publish(ctx, p, paths)
 	var errs []error
 	mounts := map[string][]container.Mount{}
@@ -151,6 +152,8 @@ func (v *Volumes) setup(ctx context.Context, p *corev1.Pod, vol corev1.Volume, s
 		path := filepath.Join(v.dir, string(p.UID), volumesDir, emptyDirPlugin, vol.Name)
 		return path, v.emptyDir(p, vol, path)
 	case vol.HostPath != nil:
+		// The path is unchanged, except for kubelet's directories for device plugins and the pod-resources API,
+		// which manifests hard-code and the agent can keep elsewhere.
 		here := corev1.HostPathVolumeSource{Path: v.machine.HostPath(vol.HostPath.Path), Type: vol.HostPath.Type}
 		return here.Path, ensureHostPath(&here)
 	case vol.Image != nil:
@@ -358,6 +361,8 @@ func (v *Volumes) mount(p *corev1.Pod, c corev1.Container, i int, paths map[stri
 	at := filepath.Join(v.dir, string(p.UID), subpathsDir, m.Name, c.Name, strconv.Itoa(i))
 	bindSubPath := bind
 	if agentWritesFiles {
+		// bindFile does not create a missing subPath in the volume, where the directory would block a key that is
+		// added later.
 		bindSubPath = bindFile
 	}
 	if err := bindSubPath(out.HostPath, sub, at); err != nil {

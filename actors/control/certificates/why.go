@@ -42,6 +42,8 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 		return s.explainUndesired(s.key, req)
 	}
 	order := record.Order
+	// awaited completes "waiting for", and is empty if the certificate is ready or unused. record.Paused is set
+	// while the certificate waits for something in the cluster rather than for the CA.
 	awaited := record.WaitingFor(now)
 	switch problem := record.Problem(); {
 	case problem != nil:
@@ -94,6 +96,7 @@ func (s *state) problemTimes(r *certificate.Record, now time.Time) (since, next 
 	}
 	switch o := r.Order; {
 	case o != nil && !o.Admitted:
+		// The namespace's limit on orders has not admitted this order yet.
 		next = s.nextAdmission(now)
 	case o != nil && (r.Problem() == o.Obstacle || r.Problem() == &o.Status.Problem): // the problem is that of the current order
 		next = s.nextRun

@@ -37,6 +37,8 @@ func (l *Leadership) transferredRecently(now time.Time) bool {
 // transferred is the result of a transfer.
 type transferred struct{ err error }
 
+// handOverIfWitness passes leadership from a witness to a healthy server that is not one. The previous leader
+// qualifies only once it has sent heartbeats for previousLeaderWait.
 func (e *monitor) handOverIfWitness(ctx actor.Context) {
 	l := e.config.Leadership
 	if l == nil || !e.state.leadsAsWitness() {
@@ -49,6 +51,8 @@ func (e *monitor) handOverIfWitness(ctx actor.Context) {
 	}
 }
 
+// transferIfIsolated steps down if this leader is isolated. Until then, detectIsolation also restarts the timers of
+// the nodes that the leader cannot reach, so that they are not marked as failed for its own fault.
 func (e *monitor) transferIfIsolated(ctx actor.Context) {
 	l := e.config.Leadership
 	now := e.work.Now()

@@ -62,6 +62,8 @@ func (d *destination) updateIncidents(c check, seen sightings) {
 	for _, p := range c.Problems {
 		inc := incidentOf(seen[p.ID])
 		wanted := p.ID != ownFailure && (d.settings.MinSeverity == notify.Warning || inc.Severity == notify.Error)
+		// An agent's crash loop counts as confirmed at first sight, because a crashing leader may never run a second
+		// check.
 		lasting := p.IsConfirmed() || seen[p.ID].duration >= reportAfter
 		hasIncident := d.refreshIncident(c.now, inc)
 		if !hasIncident && wanted && lasting {
@@ -124,6 +126,8 @@ func (d *destination) resolveIfOver(c check, i *incident) {
 	case timers.absentSince.IsZero():
 		timers.absentSince, timers.milderSince = c.now, time.Time{}
 	default:
+		// c.elapsed is the time since the last successful check. It is capped, so that a long gap in the checks does
+		// not count as absence.
 		timers.absentFor += c.elapsed
 		if timers.absentFor >= resolveAfter {
 			_, exists := c.replica.Get(key)

@@ -43,6 +43,8 @@ func (cycle *cycleState) blockedByPVC() string {
 }
 
 func (s *state) newCycleState(pod *corev1.Pod) *cycleState {
+	// Cached pod counts must be updated as pods come and go. Those under the zero indexKey are candidates for every
+	// pod, so they have a lower limit.
 	tooManyCounts := len(s.counts) > maxCounts || len(s.countIndex[indexKey{}]) > maxUnindexed
 	tooManyTopologies := len(s.topologies) > maxUnindexed+len(s.terms)
 	if tooManyCounts || tooManyTopologies {
@@ -196,6 +198,8 @@ func (ni *nodeInfo) filter(cycle *cycleState) (all []filterFailure) {
 	if ni.used.Occupied(cycle.demand) {
 		all = append(all, filterFailure{kind: hostPortConflict})
 	}
+	// The slower check of each resource is skipped in the common case: the pod requests only CPU and memory, and the
+	// node has enough of both and a free pod slot.
 	if !cycle.coreOnly || !ni.free.cover(cycle.core) {
 		for _, lack := range ni.used.Lacks(cycle.demand, ni.node.Status.Allocatable) {
 			all = append(all, filterFailure{kind: insufficientResource, lack: lack})

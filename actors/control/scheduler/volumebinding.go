@@ -189,6 +189,9 @@ func (c *podVolumes) match(node *corev1.Node) (volumes []*corev1.PersistentVolum
 			u.class.Provisioner == storagehelpers.NotSupportedProvisioner,
 			!v1helper.MatchTopologySelectorTerms(u.class.AllowedTopologies, node.Labels),
 			u.class.Provisioner == persistent.Provisioner && volumepolicy.Unfit(u.PersistentVolumeClaim) != "":
+			// No volume can be provisioned here: provisioning has begun on another node, the class has only static
+			// volumes or excludes this node, or the PVC needs a feature that built-in volumes lack, such as Block
+			// mode.
 			return nil, []filterFailure{{kind: volumeBindConflict}}
 		case provisioning: // skip the capacity check: the reported capacity may already exclude this volume
 		case slices.Contains(strings.Split(u.Annotations[persistent.RefusedAnnotation], ","), node.Name), // the node has already refused this PVC
@@ -200,6 +203,8 @@ func (c *podVolumes) match(node *corev1.Node) (volumes []*corev1.PersistentVolum
 }
 
 // bind returns the outstanding writes that pre-bind PersistentVolumes or request provisioning on node.
+// It also marks those volumes as bound in the scheduler's cache, so that the next pod cannot take them before the
+// writes are committed.
 func (c *podVolumes) bind(node *corev1.Node) (changes []command.Change) {
 	volumes, _ := c.match(node)
 	for i, v := range volumes {

@@ -138,6 +138,8 @@ func (s *state) pullStarted(m pod.ImagePulling, now time.Time) []effect {
 }
 
 // imageFound handles the images actor's reply, or its later notice that a missing image has appeared.
+// Here and in the functions below, setPhase(waiting) leaves the phase as it is. It starts a new epoch, which
+// invalidates pending retry timers, and drops a back-off status that was about to be shown.
 func (s *state) imageFound(m pod.ImageFound, now time.Time) []effect {
 	want := s.nextImage()
 	staleError := m.Err != nil && s.images.phase != requested
@@ -188,6 +190,7 @@ func (s *state) imageReady(want neededImage, m pod.ImageFound, waited time.Durat
 	s.images.own = m.Image
 	s.images.failures = 0
 	if m.Asked {
+		// This keeps the start from recording the Event that the image was "already present".
 		s.images.phase = pulled
 	}
 	return append(todo, s.tryStart()...)

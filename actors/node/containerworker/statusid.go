@@ -9,8 +9,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// importStatus returns a copy of a reported status with the runtime's container IDs, which the
-// worker uses internally. It notes the IDs that an earlier release reported in that form.
+// importStatus returns a copy of a reported status with the runtime's container IDs (UID.NAME.ATTEMPT), which the
+// worker uses internally. A pod's status has 64 hexadecimal digits instead, the only form that log shippers accept.
+// Earlier releases reported the runtime's IDs, and s.legacyIDs collects any of those.
 func (s *state) importStatus(old *corev1.ContainerStatus) *corev1.ContainerStatus {
 	if old == nil {
 		return nil

@@ -40,6 +40,7 @@ func (j *Journal) VerifyLeader(ctx context.Context) error {
 
 // ReadIndex implements [journal.Journal]. Followers forward the request to the leader.
 func (j *Journal) ReadIndex(ctx context.Context) (uint64, error) {
+	// Concurrent readers share one round trip. The error argument is the result if the journal is closed.
 	if j.raft.State() == raft.Leader {
 		return j.leaderReads.readIndex(ctx, journal.ErrNotLeader)
 	}
@@ -91,6 +92,8 @@ func (j *Journal) confirmReadIndex() (uint64, error) {
 		}
 		return j.Hub().Seq(), nil
 	}
+	// Raft's VerifyLeader counts non-voters, and responses that were in flight before the call. So it only triggers
+	// the heartbeats, and waitForQuorum counts the voters that respond to a request sent after readID.
 	readID := j.followers.nextReadID()
 	err := j.triggerHeartbeats(ctx)
 	if err == nil {

@@ -27,6 +27,7 @@ func (x *exchange) forward() {
 	ref := x.rule.pickBackend()
 	switch {
 	case ref == nil:
+		// No backend of the rule has a weight above zero.
 		x.respond(http.StatusInternalServerError)
 		return
 	case ref.Status != 0:
@@ -36,6 +37,8 @@ func (x *exchange) forward() {
 		return // rewrite has responded with an error
 	}
 	affinity := x.affinity(ref.Affinity)
+	// enterEndpoint picks an endpoint from the latest route table, which can be newer than x.table. The request then
+	// counts as in flight, and delays that endpoint's drain, until leaveEndpoint.
 	e, hasOtherEndpoints := x.listener.server.enterEndpoint(ref.Name, affinity, nil, x.start)
 	if e == nil {
 		if latest := x.listener.server.snapshot.Load(); latest != x.table && !x.subrequest {
@@ -126,12 +129,14 @@ func (x *exchange) roundTrip(ref *table.BackendRef, upgrade, others bool) (*http
 		x.inFlight = true
 		tried[attempt] = e
 		if e.spec.External {
+			// The address may lead back to one of the cluster's proxies, which refuse requests with this mark.
 			x.table.markLoop(x.header)
 		}
 		timeouts := x.rule.Timeouts
 		if others && attempt < maxAttempts-1 {
 			timeouts.Connect = min(timeouts.Connect, quickConnect)
 		}
+		// MinConnect is set for a workload that is scaled to zero, where connecting waits for a pod to start.
 		timeouts.Connect = max(timeouts.Connect, e.spec.MinConnect)
 		var response *http.Response
 		response, err = e.roundTrip(x.outgoing(), protocol, timeouts)

@@ -37,6 +37,8 @@ func (x *exchange) relay(response *http.Response) {
 		x.leaveEndpoint()
 	}
 	if x.r.ProtoMajor == 1 && x.r.ContentLength > 0 {
+		// A fast backend can respond before the request's body has been sent in full, which would cost an HTTP/1
+		// client its connection. Wait a moment for the rest.
 		x.body.awaitEnd()
 	}
 	compressor := x.startCompression(response)

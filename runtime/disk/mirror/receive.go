@@ -96,8 +96,9 @@ func (r Receiver) handshake(ctx context.Context, in *bufio.Reader, out *gob.Enco
 	return err
 }
 
-// receivePasses receives the rest of the copy. Passes are applied directly if there is no consistent copy to
-// protect.
+// receivePasses receives the rest of the copy. Each pass has the changes since the previous one. The last pass ends
+// with endConsistent if the result is a point-in-time copy, and otherwise with endInconsistent. Passes are applied
+// directly only if the tree has no consistent copy that an interruption could destroy.
 func (r Receiver) receivePasses(in *bufio.Reader) error {
 	if _, err := os.Stat(r.path(consistentFile)); !errors.Is(err, fs.ErrNotExist) {
 		return r.receiveAtomically(in)
