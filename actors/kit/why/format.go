@@ -65,9 +65,11 @@ func Kind(resource string) string {
 		plural, _, _ := strings.Cut(resource, ".") // of a custom resource
 		return plural
 	}
+	isLower := func(i int) bool { return i < len(k.Kind) && k.Kind[i] >= 'a' }
 	var b strings.Builder
 	for i, r := range k.Kind {
-		if i > 0 && 'A' <= r && r <= 'Z' {
+		// In a run of capitals, as in CSIDriver, only the last one starts a word.
+		if i > 0 && !isLower(i) && (isLower(i-1) || isLower(i+1)) {
 			b.WriteByte(' ')
 		}
 		b.WriteRune(r)
