@@ -50,6 +50,7 @@ func (n *Node) observeLookups(context.Context) (found []*messages.Observation, _
 // look up missing names as part of their work, and the names of a StatefulSet's pods come and go.
 func lookupReason(p *corev1.Pod, f repeats.Failure[string], domain string) *messages.Reason {
 	const advice = "check the spelling, and write SERVICE.NAMESPACE for a Service of another namespace"
+	// A name that the spec does not contain counts as the app's output, which only users who can read logs see.
 	r := why.Waiting("NameNotResolved", "cannot resolve a name (%s)%s", advice, phrase.Output(": "+f.Key))
 	if slices.ContainsFunc(hostrefs.InSpec(&p.Spec), func(ref hostrefs.Ref) bool { return ref.Host == f.Key }) {
 		r = why.Waiting("NameNotResolved", "cannot resolve the name %s: %s", f.Key, advice)

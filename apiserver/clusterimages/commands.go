@@ -31,6 +31,8 @@ func (s *Service) Load(ctx context.Context, archive io.Reader) (images []contain
 	defer func() { unlock() }()
 	images, entries, err := s.config.Store.Load(ctx, archive, func(name string) {
 		unlock() // no name has changed yet
+		// If a rollback or a reference by digest needs the image that loses this name, it stays listed under its
+		// digest.
 		s.keepReplaced(ctx, imagecatalog.Entry{Name: name, Arch: runtime.GOARCH}, allImages)
 		names = append(names, name)
 		unlock, _ = s.nameLocks.lock(ctx, names...) // if ctx has ended, the import fails too

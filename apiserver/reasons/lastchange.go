@@ -35,7 +35,9 @@ func (q *inquiry) changes(ctx context.Context, key api.Key, since, until time.Ti
 	}
 	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
 	defer cancel()
-	list, _ := q.deps.Changes(ctx, &messages.ListChanges{ // the history can be turned off
+	// The error is ignored because the history can be turned off. With Own, this server does not query the other
+	// servers if its history is incomplete.
+	list, _ := q.deps.Changes(ctx, &messages.ListChanges{
 		Key:   &messages.ObjectKey{Resource: key.Resource, Namespace: key.Namespace, Name: key.Name},
 		Since: why.Time(since), Until: why.Time(until), Limit: maxChanges, Own: true,
 	})
@@ -47,6 +49,7 @@ func (q *inquiry) changes(ctx context.Context, key api.Key, since, until time.Ti
 // r must be rendered, so that the note depends only on what the user sees.
 func (q *inquiry) noteLastChange(ctx context.Context, r *messages.Reason) {
 	isProblem := needsAttention(r) || r.State == stateStuck
+	// The code "Notice" marks an object that is healthy but has hints.
 	if q.forList || !isProblem && r.Code != "Notice" {
 		return
 	}

@@ -94,6 +94,8 @@ func (q *inquiry) failedExit(p *corev1.Pod, c *corev1.ContainerStatus) *corev1.C
 	case exit.Reason == pod.ReasonUnknown || exit.Reason == pod.ReasonStatusUnknown: // as after a reboot
 		return nil
 	}
+	// The node records a Killing event when it stops a container, so without one the container counts as having
+	// exited by itself. A stop for another reason than a probe or hook, such as a changed spec, is not a failure.
 	killing := q.killedBecause(p, c.Name, exit)
 	killedForFailure := strings.Contains(killing, " probe") || killing == failedHook
 	crashed := killing == "" && (exit.ExitCode != 0 || mustKeepRunning(p, c.Name))

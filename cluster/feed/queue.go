@@ -41,7 +41,8 @@ func (q *sendQueue) drain() []changeBatch {
 	return all
 }
 
-// mergeBatches yields the changes for node in sequence order.
+// mergeBatches yields the changes for node in sequence order. It skips the reduced copies of node's own Node and
+// pods, which are meant for the other nodes: node gets the full objects among its own changes.
 func mergeBatches(batches []changeBatch, node string) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for _, batch := range batches {

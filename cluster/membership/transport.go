@@ -273,6 +273,7 @@ func (s *screenedStream) RecvMsg(m any) error {
 		if err := s.ServerStream.RecvMsg(in); err != nil {
 			return err
 		}
+		// The peer is authenticated for every message, because a connection can outlive its certificate.
 		who, err := s.membership.config.Who(s.state)
 		if err != nil {
 			return status.Error(codes.Unauthenticated, err.Error())
@@ -282,6 +283,8 @@ func (s *screenedStream) RecvMsg(m any) error {
 			s.warned = true // once for each connection
 			s.log.Warn("dropping invalid messages from another node", "node", who.Node, "error", dropped)
 		}
+		// Only the connect request carries the sender's address. Admit checks it with the claim, which tells apart
+		// copies of a node that share an address. addCaller then makes it the address for messages to that node.
 		reported := in.GetConnectRequest().GetServerConnection().GetAddress()
 		s.address = cmp.Or(reported, s.address)
 		if admit := s.membership.config.Admit; admit != nil {

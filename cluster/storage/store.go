@@ -75,14 +75,16 @@ func (s *Store) write(ctx context.Context, verb string, c command.Change) (api.O
 	return o, err
 }
 
-// submit is like write, but does not record the write, so the request's next write of the
-// object has the same ID. In a replay it only looks up the first result.
+// submit is like write, but does not record the write, so the request's next write of the object has the same ID. A
+// replay is a retry of a creation that has already succeeded with the same Idempotency-Key. It skips admission, so it
+// must not write, and only looks up the first result.
 func (s *Store) submit(ctx context.Context, verb string, c command.Change) (api.Object, error) {
 	id := replayID(ctx)
 	if id == "" {
 		return s.send(ctx, commandID(ctx, verb, c), verb, c)
 	}
 	o, err := s.send(ctx, id, verb, resultLookup(c.Key))
+	// These errors mean that the registry no longer remembers the ID.
 	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
 		return nil, keyExpired(verb, c.Key)
 	}

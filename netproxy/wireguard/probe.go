@@ -92,6 +92,7 @@ func (p *Prober) Send(probe meshplan.Probe, mtu int) {
 	}
 	p.sendUDP(packet, probe.To)
 	if probe.Echo {
+		// The peer's kernel answers a ping even while its agent, which answers the UDP probe, is down.
 		echo, _ := (&icmp.Message{Type: ipv4.ICMPTypeEcho, Body: &icmp.Echo{ID: p.echoID, Data: packet}}).Marshal(nil) // ICMPv4 always encodes
 		_, _ = p.icmp.WriteTo(echo, &net.IPAddr{IP: probe.To.AsSlice()})
 	}

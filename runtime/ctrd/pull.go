@@ -77,7 +77,8 @@ func quiet(ctx context.Context) context.Context {
 	return log.WithLogger(ctx, logrus.NewEntry(l))
 }
 
-// pull downloads and unpacks an image, and records which credentials pulled it.
+// pull downloads and unpacks an image, and records which credentials pulled it. With repair, it also restores damaged
+// files of an image that was already unpacked before this pull.
 func (r *Runtime) pull(ctx context.Context, fullName string, auth container.Auth, p *container.Progress, repair bool) error {
 	began := time.Now()
 	lease := fmt.Sprintf("troupe-pull-%x", sha256.Sum256([]byte(fullName)))
@@ -145,6 +146,7 @@ func (r *Runtime) pull(ctx context.Context, fullName string, auth container.Auth
 		}
 		return pullError(err)
 	}
+	// The pull has overwritten the label. The earlier credentials still count if they pulled the same content.
 	if earlierFingerprints := before.Labels[labelPulledBy]; earlierFingerprints != "" && before.Target.Digest == pulled.Target().Digest {
 		return r.mergeFingerprints(ctx, pulled.Metadata(), earlierFingerprints)
 	}

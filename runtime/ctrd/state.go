@@ -95,6 +95,7 @@ func (r *Runtime) recordExit(id string, cached *cachedContainer, code uint32, at
 	if cached.sandbox == "" {
 		return e
 	}
+	// If the container was killed, its pod's CPU limit was lifted so that throttled processes could exit quickly.
 	r.cpuLimits.restore(cached)
 	if kills, err := cgroup.OOMKills(cached.cgroup); err == nil {
 		e.OOM = kills > 0 && code != 0

@@ -71,7 +71,8 @@ func lostUserNamespace(p Paths) bool {
 	return p.User != "" && slices.ContainsFunc([]string{p.Net, p.IPC, p.UTS, p.User}, func(pin string) bool { return !pinned(pin) })
 }
 
-// repin pins lost namespaces again from a process that still is in them.
+// repin restores missing bind mounts from a process that is still in the namespaces, so that the containers need not
+// restart. livePID returns such a process, or 0. Without one, enter creates new namespaces.
 func (s *Store) repin(p Paths, livePID func() uint32) error {
 	var pid uint32
 	for _, ns := range pins {

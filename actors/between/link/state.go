@@ -68,6 +68,8 @@ type state struct {
 	turn         int           // round-robin position in view.servers
 }
 
+// newState numbers requests from first+1. The link chooses first at random, so that a late response to a request from
+// before a restart does not match a new one.
 func newState(self string, first uint64) state {
 	return state{self: self, lastID: first, pending: map[uint64]*request{}}
 }
@@ -135,8 +137,8 @@ func (s *state) hasPendingSync(sender *actor.PID) bool {
 	return false
 }
 
-// forward sends a request to node. If node is empty, it uses the leader or, failing that, a server that may
-// know the leader.
+// forward sends a request to node. If node is empty, it prefers the leader that this node knows itself, then the
+// leader that a redirect has named, and then any server, which may know the leader.
 func (s *state) forward(id uint64, node string, v view) []effect {
 	r := s.pending[id]
 	if node == "" {

@@ -27,6 +27,8 @@ var policies = []Guest{
 		Name: "disruption", Why: "computes the disruptions that each PodDisruptionBudget allows", Kinds: []string{"poddisruptionbudgets.policy"},
 		Account: "disruption-controller", Package: controllers + "disruption",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
+			// The controller reads a custom workload's replicas through scales, whose discovery is refreshed to find
+			// new CRDs. ByLabels finds a budget's pods in the label index, where upstream scans the namespace.
 			scales, err := newScales(h)
 			if err != nil {
 				return nil, err
@@ -41,6 +43,8 @@ var policies = []Guest{
 		Name: "ttl", Why: "deletes finished Jobs when their TTL expires", Kinds: []string{"jobs.batch"},
 		Account: "ttl-after-finished-controller", Package: controllers + "ttlafterfinished",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
+			// The controller compares TTLs with the wall clock. Its informer and client are wrapped, so that a jump
+			// of that clock does not delete Jobs early.
 			jobs, err := newTimedJobs(h)
 			if err != nil {
 				return nil, err

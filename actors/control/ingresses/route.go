@@ -76,6 +76,7 @@ func (c Controller) competingIngresses(change journal.Changed) (keys []api.Key) 
 			if changed == nil {
 				continue
 			}
+			// Of the Ingresses that share a path, the oldest gets the traffic.
 			for _, path := range ingressapi.Paths(changed) {
 				for other := range index.Sharers(path) {
 					if ingressapi.CompareAge(changed, other) < 0 { // an older one keeps the path either way
@@ -83,12 +84,14 @@ func (c Controller) competingIngresses(change journal.Changed) (keys []api.Key) 
 					}
 				}
 			}
+			// The affected hosts are its own, and those of other Ingresses that its wildcards cover.
 			for _, host := range index.Affected(changed) {
 				// A host belongs to the namespace of its oldest Ingress, so a newer one cannot change the owner.
 				owner := index.Owner(host)
 				if owner == nil || ingressapi.CompareAge(changed, owner) > 0 {
 					continue
 				}
+				// Ownership matters only if another namespace owns the host or also lists it.
 				if owner.Namespace != changed.Namespace || index.Contested(host, changed.Namespace) {
 					for _, other := range index.Claimants(host) {
 						keys = append(keys, ingressapi.KeyOf(other))

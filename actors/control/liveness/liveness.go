@@ -136,6 +136,7 @@ func (e *monitor) Receive(ctx actor.Context) {
 func (e *monitor) begin(ctx actor.Context) {
 	e.changes.Follow(ctx)
 	e.state.self = e.config.Node
+	// If this node has just given leadership away and is elected again, another transfer would not help.
 	e.state.regainedLeadership = e.config.Leadership.transferredRecently(e.work.Now())
 	e.state.begin(e.nodes(), e.work.Now())
 	e.work.After(ctx, e.state.tickInterval, tick{})
@@ -190,7 +191,9 @@ func (e *monitor) verify(ctx actor.Context) {
 // respond acknowledges a batch of heartbeats. It grants leases only if the leadership check succeeded.
 func (e *monitor) respond(ctx actor.Context, v verified) {
 	now := e.work.Now()
-	if v.err != nil || now.Sub(v.began) > liveness.Every/2 { // liveness.Every is the heartbeat interval
+	// After a check that failed or took over half a heartbeat interval, nodes may report connectivity faults that
+	// this leader has caused. respondedLate restarts the timers of such faults.
+	if v.err != nil || now.Sub(v.began) > liveness.Every/2 {
 		e.state.respondedLate(now)
 	}
 	for _, b := range v.beats {

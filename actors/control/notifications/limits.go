@@ -57,6 +57,8 @@ func (s scope) limit() int {
 	return perClass
 }
 
+// scopesOf returns the limits that i counts against. A namespace's summary is about the Namespace, so it counts
+// against objectsClass. A class's summary is about the cluster, and counts against nothing.
 func scopesOf(i incident) scopes {
 	switch {
 	case i.Object.Namespace != "":
@@ -141,6 +143,7 @@ func summaryOf(now time.Time, s scope, rest []incident) incident {
 			i.Severity = notify.Error
 		}
 		if s == clusterClass {
+			// These problems all have the cluster as their object, so there is nothing to list.
 			continue
 		}
 		i.AffectedCount++

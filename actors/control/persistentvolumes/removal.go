@@ -30,7 +30,8 @@ func (v *volume) discard(place persistent.Place) {
 	}
 }
 
-// discardCopy gives up the standby copy. One that is newer than the volume is kept like a deleted PVC's data.
+// discardCopy gives up the standby copy. If the volume's disk was rolled back, the copy has newer data than the
+// volume, so it is kept like a deleted PVC's data.
 func (v *volume) discardCopy() {
 	if s := &v.status; s.CopyNewer {
 		s.Former = append(s.Former, s.Copy)
@@ -123,7 +124,9 @@ func (v *volume) trim() []command.Change {
 // retentionStep is how often the retention time is recorded, and so the most that a change of leader adds to it.
 const retentionStep = time.Hour
 
-// expire deletes a released volume at the end of its [persistent.Retention].
+// expire deletes a released volume once it has been kept for KeepDeleted. Leaders add up their running time in the
+// status, because a comparison of dates would delete the data when a clock is wrong. The count begins after the trim,
+// which shows that the volume's node is reachable.
 func (v *volume) expire() []command.Change {
 	awaitsTrim := v.status.Trimmed.IsZero() && v.status.Disk != "" && v.options.KeepDeleted > 0 && v.node(v.status.Node) != nil
 	if awaitsTrim || volumepolicy.KeptUntil(v.pv, v.status).IsZero() {

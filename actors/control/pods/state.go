@@ -94,6 +94,8 @@ func evictionInputs(record *journal.Record) string {
 			fmt.Fprintf(&b, "%s=%s,", t.Key, t.Value)
 		}
 	}
+	// Describe covers the node's own failure timeouts. Only a change matters here, so the cluster's can be left
+	// empty.
 	fmt.Fprint(&b, nodecondition.Ready(n).Status, n.Annotations[liveness.LeaseEnded], liveness.Patience{}.Describe(n))
 	return b.String()
 }

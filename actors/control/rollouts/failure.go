@@ -106,6 +106,8 @@ func (s *state) overdue(pass *reconcilePass) (time.Duration, bool) {
 		}
 		return time.Duration(*d.Spec.ProgressDeadlineSeconds) * time.Second, true
 	}
+	// Unlike a Deployment, a StatefulSet or DaemonSet reports no deadline, so it is timed here. The timer is reset
+	// while no progress is expected, as when a partition or the OnDelete strategy holds the rollout back.
 	ready := countReady(pass.updatedPods)
 	asleep := pass.GetAnnotations()[sleep.SinceAnnotation] != ""
 	if pass.heldByStrategy || asleep || pass.desired == 0 || pass.complete() {

@@ -103,6 +103,7 @@ func (s *state) leave(m pod.Leave, now time.Time) []effect {
 	if s.phase == idle || s.termination.goal == stopPermanently {
 		return []effect{reportStatus{}}
 	}
+	// The container now has no sandbox to start in. Its report acknowledges this Leave by repeating the number.
 	s.sandbox.enteredSeq, s.sandbox.leftSeq = 0, m.Number
 	forced := m.Again // restart whatever the restart policy is
 	s.termination.forceRestart = forced && s.role != pod.Ephemeral

@@ -164,6 +164,8 @@ func (a *ingressActor) begin(ctx actor.Context) {
 	a.unwatch = a.config.Proxy.Watch(func() { root.Send(self, proxyLost{}) })
 	a.state = newState(a.config.Node, a.config.Disabled, a.config.Settings, reconcile.Lookup(a.config.Hub), a.nodes)
 	a.state.host.watched = a.config.HostAddresses != nil
+	// The proxy leaves a port free for a while if a host process had it before the agent started, because after a
+	// reboot that process may start later than the agent.
 	if len(a.state.proxy.reserved) > 0 {
 		a.work.After(ctx, startupReserve, reserveEnded{})
 	}
@@ -225,6 +227,8 @@ func (a *ingressActor) observe(c journal.Changed) {
 	r := cmp.Or(c.New, c.Old)
 	switch r.Key.Resource {
 	case nodes:
+		// The plan reads only the hosts' own addresses in the pod ranges, which nodes report if a CNI plugin assigns
+		// them.
 		if a.config.Network.CNI {
 			a.state.plan.See(r.Key, reconcile.Object(c.New))
 		}
@@ -234,6 +238,7 @@ func (a *ingressActor) observe(c journal.Changed) {
 		if slices.Contains(r.Index, api.OnNode(a.config.Node)) {
 			a.state.plan.See(r.Key, reconcile.Object(c.New))
 		} else {
+			// Of another node's pod only the labels matter, because NetworkPolicies select backends by them.
 			a.state.plan.SeeLabels(r.Key.Namespace)
 		}
 	default:

@@ -80,6 +80,8 @@ func openWatermark(path string, value watermark, log *slog.Logger) (*watermarkFi
 			err = errors.Join(err, w.f.Close())
 		}
 	}
+	// On a full disk, the server can start without a watermark. An existing one must be kept up to date, or a later
+	// startup could take a truncation of the log for data loss.
 	diskFull := errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)
 	if before == (watermark{}) && diskFull {
 		log.Warn("journal: no space for the watermark; loss of the newest log entries may go undetected until the next restart", "file", path)

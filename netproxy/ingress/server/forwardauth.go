@@ -67,6 +67,7 @@ func (a *forwardAuth) filter(x *exchange) bool {
 	ctx, cancel := context.WithTimeout(x.r.Context(), authTimeout)
 	defer cancel()
 	request, err := a.request(ctx, x)
+	// If the request has used up its budget for regular expressions, withinBudget responds with 414.
 	if !x.withinBudget() {
 		return false
 	}
@@ -74,6 +75,8 @@ func (a *forwardAuth) filter(x *exchange) bool {
 		return a.fail(x, err)
 	}
 	response, err := a.send(x, request)
+	// A success or a request to sign in clears the earlier failures from the rule's findings. With Relay, the client
+	// gets the server's own response, so a redirect is valid too.
 	serverWorks := err == nil && (response.status/100 == 2 || response.status == http.StatusUnauthorized || a.Relay && response.status/100 == 3)
 	if serverWorks {
 		x.rule.history.Forget(outcome.AuthFailed)

@@ -130,6 +130,7 @@ func (s *Sender) handshake(in *gob.Decoder, conn io.Writer) error {
 func (s *Sender) sendPasses(ctx context.Context, to io.Writer) error {
 	for range maxPasses {
 		before := s.Sent
+		// Settle syncs the file system, so that later passes can recognize unchanged files by their inode and ctime.
 		if err := s.Tree.Settle(); err != nil {
 			return err
 		}

@@ -117,6 +117,7 @@ func NewUp(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Comma
 			return errors.New("--join is empty: pass a token from \"troupe token create\", or omit --join to create a new cluster")
 		}
 		err := u.run(cmd)
+		// These only print warnings. They also run after a failed start, which they may explain.
 		u.checkJoinedRanges(cmd.Context())
 		u.warnOfIgnoredRanges()
 		u.warnOfConsulFailure(cmd.Context())
@@ -451,6 +452,7 @@ func waitReady(ctx context.Context, a *connection.Agent, dirs agentdirs.Dirs) (s
 					}
 				case pid != 0:
 					message = reason
+					// Waiting does not help if the host lacks a prerequisite for pods, such as the memory cgroup.
 					if isBlocked(ctx, message) {
 						return startedNode{}, notReadyError{node: name, message: message}
 					}
