@@ -397,7 +397,8 @@ func (f *flagValue) String() string {
 	return fmt.Sprint(f.value.Interface())
 }
 
-// Set implements [pflag.Value]. An empty value unsets a key that has no default.
+// Set implements [pflag.Value]. An empty value unsets a key that has no default, unless it is one of fixedFlags, on
+// which existing pods depend.
 func (f *flagValue) Set(text string) error {
 	optionalString := f.value.Kind() == reflect.String && f.field.Tag.Get("default") == ""
 	if text == "" && optionalString && !slices.Contains(fixedFlags, f.flag()) {

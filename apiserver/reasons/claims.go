@@ -110,6 +110,8 @@ func (d *diagnosis) addLostNode(ctx context.Context, r *messages.Reason, nodes .
 	}
 }
 
+// isNodeLost reports whether a node is deleted, unreachable or fenced. A fenced node still sends heartbeats, but its
+// data directory has failed or the leader cannot reach it.
 func isNodeLost(hub *journal.State, name string) bool {
 	record, _ := hub.Get(api.Key{Resource: "nodes", Name: name})
 	n, ok := reconcile.Object(record).(*corev1.Node)

@@ -176,6 +176,8 @@ func (q *inquiry) suspects(ctx context.Context, namespace string) (keys, otherSe
 			if !visible {
 				continue
 			}
+			// Skip this version of the object if an earlier check found nothing wrong with it and it has no Warning
+			// event.
 			knownHealthy := q.knownHealthy != nil && q.knownHealthy(record) && !hasWarningEvent[record.Key]
 			if knownHealthy || q.budget.exhausted(record.Key.Namespace) || ctx.Err() != nil {
 				continue
@@ -193,6 +195,7 @@ func (q *inquiry) suspects(ctx context.Context, namespace string) (keys, otherSe
 					represented[group] = true
 				}
 			}
+			// A failed Job no longer counts once its CronJob has had a successful run.
 			stillFailing := failing && !q.isOutdatedFailure(o)
 			if stillFailing || seemsToWait(hub, o) || flaggedByFeature(o) {
 				since := o.GetCreationTimestamp().Time

@@ -251,6 +251,8 @@ func (r *Remote) follow(ctx context.Context, address string) (sawLeader bool, er
 	defer r.updateStatus(func(s *Status) { s.Current, s.Server = false, "" })
 
 	at := r.replica.at
+	// The view version identifies which objects and fields nodes receive. If the replica has another version than the
+	// server sends, the node gets a full snapshot.
 	withView := metadata.AppendToOutgoingContext(ctx, viewHeader, strconv.Itoa(viewVersion))
 	stream, err := messages.NewFeedsClient(conn).FollowFeed(withView, &messages.FollowFeed{
 		Node: r.config.Node, Incarnation: at.Incarnation, Term: at.Term, Sequence: at.Seq, View: r.replica.viewVersion,
@@ -273,7 +275,9 @@ func (r *Remote) follow(ctx context.Context, address string) (sawLeader bool, er
 			idleTimer.Reset(r.config.Silence) // a multi-part update is in progress
 			continue
 		}
-		if u.base && len(u.changes) == 0 { // an empty snapshot means that this node was removed
+		// An empty snapshot means that this node was removed, and stops all its pods. A server that has started a
+		// second cluster would send one too, so it counts only if the server's state continues this node's.
+		if u.base && len(u.changes) == 0 {
 			if header, err := stream.Header(); err != nil || !ConfirmsRemoval(r.replica.state, header, part) {
 				return sawLeader, errForeignRemoval
 			}
@@ -328,6 +332,7 @@ func (r *Remote) apply(u *update) error {
 	if err := r.checkpoint.save(r.replica.at, u, next, time.Now()); err != nil {
 		return err
 	}
+	// The replica has no view version until its first snapshot.
 	first := r.replica.viewVersion == 0
 	r.replica = next
 	r.hub.Publish(next.state)

@@ -185,6 +185,7 @@ func (s *Server) RevokeCredentials(ctx context.Context, m *messages.RevokeCreden
 		if err != nil {
 			return err
 		}
+		// This fails while a node runs an older release, which would still accept the revoked certificate.
 		if err := s.enableFeature(ctx, features.CredentialRevocation, command.Author{User: caller.User}); err != nil {
 			return err
 		}
@@ -217,6 +218,7 @@ func (s *Server) recordsToRevoke(replica *journal.State, m *messages.RevokeCrede
 			return nil, status.Errorf(codes.InvalidArgument, "invalid client certificate: %v", err)
 		}
 		holder, err := s.config.Store.Who(tls.ConnectionState{PeerCertificates: []*x509.Certificate{c}})
+		// ErrClock means that the certificate is not valid yet. It will become valid, so it can be revoked.
 		if err != nil && !errors.Is(err, pki.ErrClock) {
 			return nil, status.Errorf(codes.InvalidArgument, "nothing to revoke: %v", err)
 		}

@@ -114,6 +114,7 @@ func (l *Listener) Run(ctx context.Context, s *http.Server) error {
 	l.server.Store(s)
 	var routing sync.WaitGroup
 	defer routing.Wait()
+	// Closing a borrowed socket only interrupts Accept. The port stays open, and connections queue for the next Run.
 	socket := Borrow(l.listener)
 	limited := l.limited
 	limited.Listener = socket

@@ -17,6 +17,8 @@ import (
 // of nginx's phases.
 func (t *translation) addAnnotationFilters(ing *networkingv1.Ingress, o *options) {
 	t.ssoNamespaces = o.ssoNamespaces
+	// The IngressClass's client ranges get a filter of their own, so that the Ingress's annotations cannot widen
+	// them.
 	t.addSourceRanges(o.classSources)
 	if o.hsts != "" {
 		t.addFilter(table.Filter{Headers: &table.Headers{HSTS: o.hsts}})

@@ -27,6 +27,7 @@ func (t *portsTable) deleteStaleFlows(previous, desired container.Published) err
 	}
 	defer handle.Close()
 	_, err = handle.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(t.number()), staleHostFlows{previous, desired, local})
+	// A connection that closes during the dump interrupts it, but its entry needs no deletion.
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return fmt.Errorf("delete conntrack entries: %w", err)
 	}
@@ -46,6 +47,7 @@ func (f staleHostFlows) MatchConntrackFlow(e *netlink.ConntrackFlow) bool {
 	replier, ok2 := addrOf(e.Reverse.SrcIP)
 	to, backend := dst.IP(), replier.IP()
 	toHost := f.local[dst] || to.IsLoopback()
+	// Host ports do not apply to connections to Services, to other hosts or to the cluster DNS address.
 	if !ok || !ok2 || isService(e) || !toHost || to == f.desired.DNS {
 		return false
 	}

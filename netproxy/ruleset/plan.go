@@ -337,7 +337,9 @@ const (
 	sourcesChain = "src-" // enforces loadBalancerSourceRanges
 )
 
-// firstChain returns the chain at which connections start for w.
+// firstChain returns the chain at which connections start for w. The ways Inside and Outside stand for the internal
+// and external traffic policy Cluster, and the suffix Local for the policy Local. Balanced is Outside with
+// loadBalancerSourceRanges. A holding port is scaled to zero, and queues connections until a pod is ready.
 func (port Port) firstChain(w Way) string {
 	switch {
 	case port.holding():
@@ -383,6 +385,7 @@ func (p *Plan) render(port Port, to Rules) {
 		if alloc.local.count > 0 {
 			rest = localChain + port.Name
 		}
+		// With externalTrafficPolicy: Local, pods and the host still reach any endpoint, as with kube-proxy.
 		var rules []Rule
 		if p.env.ClusterCIDR.IsValid() {
 			rules = append(rules, rule(From{Prefix: p.env.ClusterCIDR}, Goto{anyChain + port.Name}))

@@ -34,7 +34,8 @@ func Spare(group string, limit int64) error {
 	return err
 }
 
-// Resize changes the limits of an existing cgroup.
+// Resize changes the limits of a pod's existing cgroup, unless the new memory limit is too low for its usage. It also
+// updates the CPU weight of the pod's QoS class, which is the sum of its pods' weights.
 func Resize(group string, r container.Resources) error {
 	if err := Spare(group, r.Memory); err != nil {
 		return err

@@ -79,6 +79,7 @@ func (p *Plugins) equip(ctx context.Context, resource string, s *container.Spec)
 func (p *Plugins) assign(ctx context.Context, client *plugin, resource string, s container.Spec) ([]string, error) {
 	count := int(s.Wants[resource])
 	p.mu.Lock()
+	// Reusable devices are already assigned to this container, as before a restart, or to its pod's init containers.
 	reusable, free := p.ledger.available(resource, s, client.healthy)
 	p.mu.Unlock()
 	var preferred []string

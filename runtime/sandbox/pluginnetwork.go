@@ -78,7 +78,8 @@ func (p pluginNetwork) applyPluginResult(r *record, l cni.List, result cni.Resul
 	})
 }
 
-// addClusterRoutes routes the cluster's ranges like the default route that the plugins have given eth.
+// addClusterRoutes routes the cluster's ranges like the default route that the plugins have given eth. Only a pod
+// with additional interfaces gets these routes, because one of those can take over the default route.
 func (p pluginNetwork) addClusterRoutes(pod *netlink.Handle, eth netlink.Link, r record) error {
 	for _, addr := range r.addrs() {
 		f := clusternet.FamilyOf(addr)

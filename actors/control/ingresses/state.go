@@ -151,9 +151,11 @@ func (s *state) ownsStatus(assessed assessment, want networkingv1.IngressLoadBal
 	case s.published != nil && equality.Semantic.DeepEqual(current, *s.published):
 		return true
 	case !assessed.served || s.published != nil:
+		// The Ingress belongs to another controller, or another controller has overwritten this actor's status.
 		return false
 	}
-	// A previous leader wrote it, if it points to the built-in ingress.
+	// The Ingress has no class, and its status is not from this actor. A previous leader wrote that status if it
+	// points to the built-in ingress.
 	return slices.ContainsFunc(current.Ingress, func(i networkingv1.IngressLoadBalancerIngress) bool {
 		isOwnAddress := assessed.nodes.ownAddresses[i.IP] && !assessed.nodes.hasPortConflict
 		return isOwnAddress || slices.ContainsFunc(want.Ingress, func(w networkingv1.IngressLoadBalancerIngress) bool { return w.IP == i.IP })

@@ -289,6 +289,7 @@ func (s *state) decide(nodes []*corev1.Node, lookup func(api.Key) api.Object, no
 // syncFailureMarks returns the next change that records a node's failure or recovery in its Node. An
 // unreachable node first gets Unknown conditions, then the taint, and LeaseEnded once its lease has expired.
 func (s *state) syncFailureMarks(n *corev1.Node, tracked *nodeState, lookup func(api.Key) api.Object, now time.Time) []command.Change {
+	// A node that sends heartbeats, but keeps reporting a fault of its disk or connectivity, is marked NotReady.
 	if changes := s.markFaulty(n, tracked, lookup, now); changes != nil {
 		return changes
 	}
@@ -311,6 +312,8 @@ func (s *state) syncFailureMarks(n *corev1.Node, tracked *nodeState, lookup func
 		}
 	}
 	confirmedDown := !tracked.unreachableSince.IsZero() && !tracked.evictionHeld && now.Sub(tracked.unreachableSince) >= confirmDelay
+	// A fenced node still sends heartbeats, but is denied leases because its data directory has failed or the leader
+	// cannot reach it. It gets LeaseEnded without the unreachable taint.
 	fenced := liveness.Fenced(n) && tracked.markedDown
 	leaseExpired := (confirmedDown || fenced) && now.Sub(tracked.leaseExpiry) >= liveness.Margin
 	if tracked.downBeforeTerm && !confirmedDown { // keep the taint until the node is seen or confirmed unreachable

@@ -33,6 +33,8 @@ func openRepository(ctx context.Context, hub *journal.Hub, disks Disks, name, pa
 	if err != nil {
 		return nil, err
 	}
+	// If an initialized location turns out to be empty, as when its disk is not mounted, the node reports an error
+	// instead of creating a new repository there.
 	r.Root.Initialized = r.Root.Initialized || holdsBackups(hub, persistent.LocationOf(secret))
 	if host == "" || host == node {
 		return r, nil

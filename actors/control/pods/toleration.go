@@ -73,7 +73,9 @@ func (s *state) toleration(pod *corev1.Pod, node *corev1.Node, t corev1.Taint) t
 	switch stopped := s.isStopped(pod, node); {
 	case t.Key == witness.Taint && witness.Is(node): // a witness only votes, and runs no pods
 		return 0
-	case unreachable && !stopped && (api.AtMostOnce(pod) || s.exclusiveUse(pod) != ""): // a second instance would be unsafe
+	// The pod may still be running, and a second instance would be unsafe. exclusiveUse finds what two pods must not
+	// share: a single-node volume, or the name of a StatefulSet's pod.
+	case unreachable && !stopped && (api.AtMostOnce(pod) || s.exclusiveUse(pod) != ""):
 		return forever
 	case explicit || !isNodeFailureTaint(t):
 		return tolerated
@@ -82,6 +84,7 @@ func (s *state) toleration(pod *corev1.Pod, node *corev1.Node, t corev1.Taint) t
 	case isBare(pod) || len(s.localClaims(pod)) > 0: // nothing could replace it on another node
 		return forever
 	case !unreachable && shutdown.Affects(pod):
+		// The node has begun to stop the pod for a host shutdown, so there is no recovery to wait for.
 		return 0
 	case s.isReplica(pod) || api.AtMostOnce(pod):
 		return timeout
@@ -107,7 +110,9 @@ func explicitToleration(pod *corev1.Pod, t corev1.Taint) (shortest time.Duration
 	return shortest, found
 }
 
-// isStopped reports whether the pod is known to do no more work, without confirmation by its node.
+// isStopped reports whether the pod is known to do no more work, without confirmation by its node: it has terminated,
+// it is an at-most-once pod whose node's lease has expired, or its local volume has failed over to another node and
+// it holds nothing else exclusively.
 func (s *state) isStopped(pod *corev1.Pod, node *corev1.Node) bool {
 	if api.Ended(pod.Status.Phase) || isFenced(pod, node) {
 		return true

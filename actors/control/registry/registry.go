@@ -164,6 +164,8 @@ func (r *Registry) proposeNextBatch(ctx actor.Context) {
 	}
 }
 
+// proposed handles the journal's result for the batch in flight. A Sync has no error reply, so the Syncs of a failed
+// batch are queued again.
 func (r *Registry) proposed(ctx actor.Context, err error) {
 	b := r.inFlight
 	r.inFlight = nil
@@ -218,6 +220,8 @@ func (r *Registry) handleDiskFull(ctx actor.Context, b *batch) {
 	if b.diskFull {
 		b.fail(ctx, insufficientStorage())
 		r.replyToDuplicates(ctx, func(id string) any {
+			// A replayed commit was applied by an earlier batch, so its retry stays queued to get the original
+			// result.
 			if has(b.ids, id) && b.replayed[id] == nil {
 				return &command.Committed{ID: id, Err: insufficientStorage()}
 			}

@@ -93,7 +93,9 @@ func (r *reports) updateNode(name string, node *corev1.Node) (c reportChange) {
 	return c
 }
 
-// undrained returns the nodes that have not confirmed a draining Service's version, sorted.
+// undrained returns the sorted nodes for which a workload must wait before it scales to zero. version is the
+// resourceVersion of its draining Service. A node confirms that version once it holds new connections and has then
+// checked for open ones.
 func (r *reports) undrained(version uint64) (names []string) {
 	for name, n := range r.nodes {
 		if n.reachable && n.Drained < version {

@@ -23,6 +23,7 @@ func (s *state) run(m pod.Run, now time.Time) []effect {
 	if !s.setSpec(m.Pod, m.Name) {
 		return []effect{reportStatus{}} // the pod has no such container: nothing to do
 	}
+	// The pod's status has container IDs in their published form, which importStatus converts to the runtime's.
 	m.Old = s.importStatus(m.Old)
 	s.status = pod.ContainerStatus(s.pod, s.spec, m.Old)
 	// Sort this container's attempts so that found[0] is the newest.
@@ -133,7 +134,9 @@ func (s *state) resumeWithoutContainer(old *corev1.ContainerStatus) []effect {
 			t.ContainerID = old.ContainerID
 		}
 		if t != nil {
-			completedInit := s.role == pod.Init && completed(t) // runs again despite its restart policy
+			// An init container that succeeded in the current sandbox goes to resumeCompleted. Any other success may
+			// be from an earlier sandbox, so the container runs again despite its restart policy.
+			completedInit := s.role == pod.Init && completed(t)
 			if !pod.Restarts(s.pod, s.spec, t.ExitCode) && !completedInit {
 				s.status.State = corev1.ContainerState{Terminated: t}
 				return s.finish()

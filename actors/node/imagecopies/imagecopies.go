@@ -158,6 +158,8 @@ func (a *copies) sync(ctx actor.Context, s scope) {
 		if err != nil {
 			return synced{err: err}
 		}
+		// r.absent are the images of which this server has no current copy. r.missing are those that it can try to
+		// download: all of them, or none in a single-node cluster.
 		r := compare(v)
 		if len(r.missing) > 0 {
 			r.inUse, r.err = port.InUse(r.missing)

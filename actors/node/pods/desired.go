@@ -66,10 +66,13 @@ func (s *state) update(c change, listed bool) []effect {
 		return s.sourcesChanged(uid, c.sources) // the pod itself is unchanged
 	}
 	previous := e.allocated
+	// The spec has changed, which may be a resize. The number records the order in which resizes were requested.
 	if c.Pod.Generation != e.pod.Generation {
 		s.resizeSeq++
 		e.resizeSeq = s.resizeSeq
 	}
+	// A pod that was evicted, or whose node was taken for lost, is marked Failed before its containers stop. Like a
+	// deleted pod, it is then a predecessor: a new pod may have to wait for its name, PVC or host port.
 	justFailed := e.phase == initialized && pod.FailedEarly(c.Pod) && !api.Ended(e.pod.Status.Phase)
 	e.failing = e.failing || justFailed
 	e.pod, e.gone = c.Pod, c.Gone

@@ -33,6 +33,8 @@ func (s *state) hello(uid types.UID, instance uint64) []effect {
 	e.workerStarts++
 	e.status, e.reportNumber = nil, 0 // the worker reports again
 	e.phase = awaitingKeep
+	// A listing of the runtime's containers that is already running may miss what the worker created just before it
+	// restarted, so the worker waits for the next listing.
 	if s.listing.done && s.listing.running {
 		e.phase = awaitingRelist
 	}

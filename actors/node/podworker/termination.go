@@ -53,10 +53,13 @@ func (s *state) advance(now time.Time) []effect {
 		case !s.allReports(func(r *pod.ContainerReport) bool { return r.Stopped }):
 			return append(s.stopEligible(now), s.saveCheckpoint(now)...)
 		case s.sandbox.phase == creating, s.suspended():
-			return nil // sandboxCreated calls advance again; a suspended pod stays in this phase until the host is off
+			// sandboxCreated calls advance again. A suspended pod was stopped for a host shutdown and runs again
+			// after the next boot, so it stays in this phase.
+			return nil
 		case s.deleted():
 			return s.remove(now)
 		}
+		// The Pod object remains, so finish has its final status stored before the containers are removed.
 		return s.finish(now)
 	}
 	return nil

@@ -140,6 +140,7 @@ func (j *Journal) checkHandshake(remote handshake) error {
 	case remote.History == "":
 		return fmt.Errorf("server %s has not been added to a cluster", remote.From)
 	case local.History == "":
+		// This server waits to be added. A status or read request does not add it; only a Raft connection does.
 		if remote.Purpose != purposeRaft {
 			return nil
 		}

@@ -112,6 +112,8 @@ func (t *translation) resolveConflicts(gateways []*gateway) {
 			switch {
 			case !l.accepted():
 			case !g.usesNodeAddresses:
+				// A Gateway's neighbors are the listeners on its address. With a floating address, those are only its
+				// own.
 				g.neighbors = append(g.neighbors, l)
 			case !previous.Address.IsValid() && slices.Contains(previous.Listeners, l.binding()):
 				incumbents = append(incumbents, l)

@@ -89,13 +89,16 @@ func (l *listener) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// dispatch serves the request by a snapshot's rule.
+// dispatch serves the request by a snapshot's rule. It is called again with a newer snapshot if the rule's backend
+// has no endpoint, because an update may have moved the route.
 func (x *exchange) dispatch(routes *snapshot) {
 	found := routes.route(routes.scopes(x.listener.port, x.peer.local), x)
 	x.routing = routing{} // forget an earlier dispatch
 	if !x.withinBudget() {
 		return
 	}
+	// An auth request is the ingress's own request to an authentication server, which has come back to the ingress.
+	// If that server's Ingress is missing, a catch-all rule must not answer in its place and so admit the client.
 	if found == nil || routes.isAuthRequest(x.r.Header) && !found.isForExactHost(x.host) {
 		x.listener.server.unmatched.Add(1)
 		if found == nil {

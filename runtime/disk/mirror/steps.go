@@ -114,6 +114,7 @@ func (a *applier) write(data []byte, offset int64) error {
 	a.written += len(data)
 	if a.written > 8*bufferSize {
 		a.written = 0
+		// This only starts the writeback, so that a later sync takes less time.
 		tree.Flush(a.file)
 	}
 	return tree.WriteSparse(a.file, data, offset)

@@ -110,7 +110,8 @@ func (s *Server) TrimDisk(ctx context.Context, m *messages.Disk) (*emptypb.Empty
 	return &emptypb.Empty{}, toStatus(s.config.Store.Trim(m.Id))
 }
 
-// RemoveDisk implements [messages.DisksServer].
+// RemoveDisk implements [messages.DisksServer]. m.Live and m.Generation are the caller's view of the disk. If they
+// show that it may hold data of which the caller is unaware, the disk is kept and the call still succeeds.
 func (s *Server) RemoveDisk(ctx context.Context, m *messages.Disk) (*emptypb.Empty, error) {
 	s.awaitIdle(ctx, m.Id)
 	return &emptypb.Empty{}, toStatus(s.config.Store.Remove(disk.Record{ID: m.Id, Live: m.Live, Generation: m.GetGeneration()}))

@@ -343,6 +343,8 @@ func (c *container) write(s *stream, now time.Time, text []byte, used int64) {
 			fmt.Appendf(nil, "troupe-keeper: %d bytes of output lost: %v\n", c.lostBytes, c.lossCause), flushAtEOF)
 		text = append(notice, text...)
 	}
+	// The journal records each write in advance, so that the next keeper can tell from the log's size whether the
+	// write completed. A rotation resets that size, so every stream stores its position first.
 	err := func() error {
 		if c.file.full(len(text)) {
 			for _, s := range c.streams {

@@ -34,7 +34,8 @@ func printStatus(w io.Writer, s *messages.MeshStatus) error {
 	return PrintPaths(w, s)
 }
 
-// PrintPaths prints one row for each pair of nodes, or two if its ends disagree.
+// PrintPaths prints one row for each pair of nodes. It prints two if the ends disagree, or if the second has no
+// endpoint: its row then shows the candidate addresses that it tries.
 func PrintPaths(w io.Writer, s *messages.MeshStatus) error {
 	rows := [][]string{{"FROM", "TO", "PATH", "ENDPOINT", "HANDSHAKE", "ROUND-TRIP"}}
 	printed := map[[2]string]string{} // the PATH column, by FROM and TO
