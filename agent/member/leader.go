@@ -87,6 +87,8 @@ func (c *Cluster) Leadership() *heartbeats.Leadership {
 		}
 		return ids
 	}}
+	// l remembers the last other leader, which may have stepped down because it is isolated. If this server is a
+	// witness (a server that runs no pods), it waits before it hands leadership back to that one.
 	c.raft.WatchLeader(func(id, _ string) {
 		if id != "" && id != c.raft.ID() {
 			l.Follows(id)

@@ -124,7 +124,9 @@ func (r *Replica) Await(ctx context.Context) (err error) {
 		_, err := r.cluster.AwaitReplica(ctx, r.feed.Settled(), nil)
 		return err
 	}
-	var noQuorum <-chan time.Time // a new server has no last known state to fall back on
+	// Settled needs a quorum. A server that has restored its previous state from disk (Recalled) gives up after a
+	// timeout and runs from that state. A new server has nothing to fall back on, so it keeps waiting.
+	var noQuorum <-chan time.Time
 	_, registered := r.Hub().Get(api.Key{Resource: "nodes", Name: r.settings.Name})
 	hasLastKnownState := registered && r.Journal.Recalled()
 	if hasLastKnownState {

@@ -136,6 +136,7 @@ func (c *Chain) forEachPlugin(ctx context.Context, a kadmission.Attributes, yiel
 		if !plugin.Handles(a.GetOperation()) {
 			continue
 		}
+		// Some plugins need objects that a controller may not have created yet.
 		if m.wait != nil {
 			m.wait(ctx, c.config.Hub, a)
 		}
@@ -150,12 +151,15 @@ func (c *Chain) forEachPlugin(ctx context.Context, a kadmission.Attributes, yiel
 func (c *Chain) Handles(kadmission.Operation) bool { return true }
 
 // Admit implements [kadmission.MutationInterface]. It runs the plugins a second time if one requests reinvocation.
+// Before that, it gives a new pod of a scale-to-zero workload a TCP readiness probe if it has none, so that held
+// connections are not released before the pod listens.
 func (c *Chain) Admit(ctx context.Context, a kadmission.Attributes, o kadmission.ObjectInterfaces) error {
 	addWakeProbe(c.config.Hub.Snapshot(), a)
 	admit := func() error {
 		return c.forEachPlugin(ctx, a, func(p kadmission.Interface) error {
 			if m, ok := p.(kadmission.MutationInterface); ok {
 				err := m.Admit(ctx, a, o)
+				// recordCall keeps track of failing webhooks, and returns err unchanged.
 				return c.recordCall(ctx, p, a, err)
 			}
 			return nil

@@ -49,6 +49,7 @@ func (s *Service) Sync(ctx context.Context, plan func(imagecopies.Inventory) ima
 }
 
 func (s *Service) inventory(ctx context.Context, only []imagecatalog.Entry) (v imagecopies.Inventory, err error) {
+	// A witness is a server that runs no pods. Unlike other servers, it downloads no copies.
 	v.Server = s.config.Server && !s.isWitness(s.config.Node)
 	v.SingleNode = s.singleNode()
 	v.Catalog, v.Mark = s.readCatalog()
@@ -75,6 +76,8 @@ func copyOfAny(entries []imagecatalog.Entry) func(imagecatalog.Copy) bool {
 }
 
 // apply labels copies with mark, which identifies the current catalog, deletes copies, and publishes local images.
+// A node deletes a copy only after the catalog of the copy's mark has dropped its name. A restore from a snapshot
+// changes the mark, so nodes keep the images that the restored catalog lacks.
 func (s *Service) apply(ctx context.Context, changes imagecopies.Changes, mark string) (err error) {
 	if !s.config.Server && len(changes.Remove) > 0 {
 		changes.Remove, err = s.confirmRemoved(ctx, changes.Remove, mark)

@@ -75,6 +75,7 @@ func (q *inquiry) proxyNodes() []*corev1.Node {
 func (t *routeChecker) blockedBackends(o api.Object) (causes []*messages.Reason) {
 	for _, b := range t.backends(o) {
 		namespace := b.service.Namespace
+		// reconcile.Named is the maximum number of causes that an explanation lists.
 		if len(t.list(networkPolicies, namespace)) == 0 || len(causes) == reconcile.Named || !t.isBuiltIn(o) ||
 			!t.viewer.CanList("pods", namespace) || !t.viewer.CanList(networkPolicies, namespace) {
 			continue
@@ -142,6 +143,7 @@ func (d *diagnosis) traceObservation(ctx context.Context, observation *messages.
 		container := &e.pod.Spec.Containers[max(serving, 0)] // the first, if none declares the port
 		observation.Output = d.readLog(ctx, LogQuery{Pod: api.KeyOf(e.pod), Container: container.Name, Lines: logLines})
 		why.Append(observation, " (pod %s)", e.pod.Name)
+		// A 403 or 404 can mean that a volume is mounted over the image's directory with the files to serve.
 		if observation.Code == "RequestsRejected" && (strings.Contains(observation.Text, "status 403;") || strings.Contains(observation.Text, "status 404;")) {
 			why.Append(observation, "%s", hidingMounts(container, observation.Output))
 		}
@@ -149,7 +151,9 @@ func (d *diagnosis) traceObservation(ctx context.Context, observation *messages.
 			why.Append(observation, "%s", phrase.LastOutput(summaryLine(observation.Output)))
 		}
 		if observation.Code == "BackendErrors" {
-			d.addMistake(observation, e.pod, container, "") // there is no start error
+			// The log may point to a known mistake in the pod's spec. The empty argument is the container's start
+			// error.
+			d.addMistake(observation, e.pod, container, "")
 		}
 	}
 	suspects = slices.DeleteFunc(suspects, func(key api.Key) bool { return !d.exists(key) || !d.viewer.CanRead(key) })

@@ -5,7 +5,8 @@ import "github.com/troupe-sh/troupe/api"
 // A session is synced once its node has caught up; the server then queues new changes for it. The
 // callers of these methods hold Server.mu, except for drain.
 
-// markSynced subscribes c to new changes.
+// markSynced subscribes c to new changes. That includes changes to its sources, which are the ConfigMaps and Secrets
+// that the node's pods and other objects reference, now or later.
 func (c *session) markSynced() {
 	if c.synced || c.server.sessions.byNode[c.node] != c { // already synced, or replaced by a newer session
 		return
@@ -23,12 +24,14 @@ func (c *session) setReferenced(source api.Key, referenced bool) {
 
 // push queues the changes of one Server.dispatch: common, which all nodes get and which has size bytes,
 // and those staged for c's node. If deferred is set, common alone does not wake c.
+// Large clusters defer changes to Nodes, because N nodes that join or fail together would otherwise cause N² messages.
 func (c *session) push(common []encodedChange, size int, deferred bool) {
 	hasOwn := len(c.queue.staged) > 0
 	if len(common) == 0 && !hasOwn {
 		return
 	}
 	if !c.queue.push(common, size) {
+		// The queue has exceeded its size limit.
 		c.resync()
 		return
 	}

@@ -138,6 +138,8 @@ func (c Client) roundTrip(ctx context.Context, address string, config *tls.Confi
 	context.AfterFunc(ctx, func() { raw.Close() })
 	conn := tls.Client(raw, config)
 	if err := conn.Handshake(); err != nil {
+		// An open port that times out may belong to a hung agent. Any other failure, such as another node's
+		// certificate, counts as the absence of the expected node.
 		if ctx.Err() != nil {
 			return Response{}, Unresponsive, err
 		}

@@ -32,6 +32,8 @@ func FeedSelector() feed.Selector {
 		Candidate: func(key api.Key) bool {
 			return slices.Contains(ingressapi.IndexResources, key.Resource) || gatewayapi.IsConfig(key)
 		},
+		// selectForNode's filter depends on whether the node's ingress is on, and on the IngressClasses. When either
+		// changes, the affected nodes get a full snapshot.
 		Invalidates: func(key api.Key, c journal.Changed) bool {
 			if key.Resource == "nodes" {
 				return isDisabled(c.Old) != isDisabled(c.New)

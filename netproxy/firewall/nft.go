@@ -231,6 +231,7 @@ func (r *rule) decodeExprData(name string, ad *netlink.AttributeDecoder) {
 			r.action = dynamic
 		}
 	case name == "lookup" && ad.Type() == unix.NFTA_LOOKUP_DREG && ad.Uint32() == unix.NFT_REG_VERDICT:
+		// The rule takes its verdict from a map. As with a userspace queue, the rule itself does not show the verdict.
 		r.action = dynamic
 	case name == "immediate" && ad.Type() == unix.NFTA_IMMEDIATE_DATA:
 		forEachNested(ad, func(ad *netlink.AttributeDecoder) {
@@ -279,6 +280,7 @@ func (t table) apply(conn *nftables.Conn, name string, e edit, wanted []allowRul
 				r.Exprs = p.nativeExprs(t.family)
 			}
 			r.Exprs = append(r.Exprs, &expr.Counter{}, &expr.Verdict{Kind: expr.VerdictAccept})
+			// e.before is the handle of the rule that must follow the allow rules, or 0 for the end of the chain.
 			if e.before == 0 {
 				conn.AddRule(r)
 			} else {

@@ -91,6 +91,8 @@ func (s *socket) transact(encode func(*nftables.Conn) error) error {
 	}
 	if err := send(s.conn, batch); err != nil {
 		s.close() // unread responses would be mistaken for those of the next transaction
+		// An object that is unexpectedly missing, present or in use means that another program has modified the table.
+		// ErrDiffers tells the caller to read the table and compute a new change.
 		for _, differs := range []error{unix.ENOENT, unix.EEXIST, unix.EBUSY, os.ErrNotExist, os.ErrExist} {
 			if errors.Is(err, differs) {
 				return fmt.Errorf("change table %s: %w: %w", s.describe(), netproxy.ErrDiffers, err)
@@ -122,6 +124,7 @@ func encodeBatch(encode func(*nftables.Conn) error) (batch []netlink.Message, er
 		return nil, nil // only the batch's begin and end markers
 	}
 	for i := range batch {
+		// The library cannot declare the byte order of a session affinity map's values, which nft needs to list them.
 		if err := declareValueByteOrder(&batch[i]); err != nil {
 			return nil, err
 		}

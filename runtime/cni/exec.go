@@ -51,6 +51,8 @@ func (e *executor) ExecPlugin(ctx context.Context, path string, config []byte, e
 	defer cancel(nil)
 
 	watchdog := exec.Command("/bin/sh", "-c", watchdogScript, "troupe-cni-watchdog")
+	// If the agent exits, the watchdog holds the lock until it has killed the plugin. The next agent therefore cannot
+	// run a plugin for this sandbox while the old one is still at work.
 	watchdog.ExtraFiles = []*os.File{e.lock}
 	watchdog.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	trigger, err := watchdog.StdinPipe()

@@ -37,6 +37,8 @@ func (s *state) decideOnNode(pod *corev1.Pod, node *corev1.Node, version uint64,
 func (s *state) evict(pod *corev1.Pod, node *corev1.Node, version uint64, now time.Time) []command.Change {
 	switch {
 	case isOutOfService(node), isFenced(pod, node), hasNoExecuteTaint(node, corev1.TaintNodeUnreachable) && s.needsNoConfirmation(pod, node):
+		// The node's confirmation is not awaited if an administrator has declared the node powered off, or if the pod
+		// is fenced: it is an at-most-once pod, which was killed when its node's lease expired.
 		return s.abandon(pod, version, fmt.Sprintf("Node %s which was running pod %s is unresponsive", node.Name, pod.Name), now)
 	case pod.DeletionTimestamp != nil:
 		return nil
@@ -50,9 +52,12 @@ func (s *state) evict(pod *corev1.Pod, node *corev1.Node, version uint64, now ti
 // needsNoConfirmation reports whether the pod can be abandoned on an unreachable node. A bare pod
 // that is abandoned keeps its object, so no second pod can take its name.
 func (s *state) needsNoConfirmation(pod *corev1.Pod, node *corev1.Node) bool {
+	// The pod does no more work if it has finished, is fenced, or has lost its volume to a failover.
 	if s.isStopped(pod, node) {
 		return true
 	}
+	// From here on, the pod may still be running. A replacement must not share what exclusiveUse names, such as a
+	// single-node volume or a StatefulSet pod's name. A replica, however, can run beside its replacement.
 	if api.AtMostOnce(pod) || s.exclusiveUse(pod) != "" {
 		return false
 	}

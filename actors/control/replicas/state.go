@@ -109,6 +109,8 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		decision.Changes = append(decision.Changes, command.Change{Op: command.Status, Key: s.key, Object: updated, UID: rs.UID})
 	}
 	decision.Again = cmp.Or(decision.Again, nextAvailable)
+	// rejectionBackoff delays the replacement of pods that their nodes rejected, because the new pods may land on the
+	// same nodes. It is separate from s.backOff, which follows a rejected write.
 	if left := rejectionBackoff(controlled, now); left > 0 && (decision.Again == 0 || left < decision.Again) {
 		decision.Again = left
 	}
@@ -166,6 +168,7 @@ func (s *state) scale(object api.Object, rs *appsv1.ReplicaSet, controlled []*co
 	if len(active) == wanted {
 		s.failure = nil // the rejected change is no longer needed
 	}
+	// An at-most-once pod must never run beside its replacement, so it is not missing until it has stopped.
 	missing := wanted - len(active) - terminatingAtMostOnce(controlled)
 	if missing > 0 && (rejectionBackoff(controlled, now) > 0 || reconcile.Closing(s.hub, rs.Namespace)) {
 		return nil // backing off, or the namespace is terminating

@@ -26,6 +26,8 @@ func (s *state) floatingStatus(svc *corev1.Service, table floating.Table, reques
 		if p := table.ServiceProblem(r, reconcile.Lookup(s.hub)); p.Reason != "" {
 			problems = append(problems, problem{p.Reason, p.Message})
 		}
+		// The allocated address is published if it satisfies the request. It also stays published while an annotation
+		// requests another address that is unavailable.
 		if a := table.For(r).Address; r.Tolerates(a) {
 			status.Ingress = append(status.Ingress, corev1.LoadBalancerIngress{IP: a.String(), IPMode: ptr.To(corev1.LoadBalancerIPModeVIP)})
 		}
@@ -33,6 +35,7 @@ func (s *state) floatingStatus(svc *corev1.Service, table floating.Table, reques
 	if len(status.Ingress) == 0 {
 		return status, problems
 	}
+	// The exception to "all ports" are those on which the nodes communicate with each other.
 	agents := s.agentPorts()
 	for _, p := range svc.Spec.Ports {
 		if agents[api.BalancerTerm(p)] {
@@ -55,6 +58,8 @@ func balancersAffectedBy(hub *journal.Hub, c journal.Changed) (keys []api.Key) {
 	for _, record := range hub.List("services", "") {
 		requests := floating.RequestsOf(reconcile.Object(record).(*corev1.Service))
 		owner := floating.ServiceOwner(record.Key.Namespace, record.Key.Name)
+		// A Service that still lacks an address is always included, because the reason may have changed. InUse, for
+		// example, lists the addresses that it cannot get because a host or an external IP has them.
 		unallocated := len(after[owner]) < len(requests)
 		changed := !samePool || !slices.Equal(after[owner], before[owner])
 		if len(requests) > 0 && (unallocated || changed) {

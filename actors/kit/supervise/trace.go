@@ -41,7 +41,8 @@ type tracingContext struct {
 
 var _ mailbox.Holder = tracingContext{}
 
-// Hold implements [mailbox.Holder].
+// Hold implements [mailbox.Holder]. It registers f so that the actor's status can list its pending timers and
+// background calls.
 func (w tracingContext) Hold(f mailbox.Flights) {
 	w.cell.mu.Lock()
 	defer w.cell.mu.Unlock()
@@ -106,6 +107,7 @@ func traceOf(e *actor.MessageEnvelope) tracing.Context {
 	if len(e.Header) > 0 {
 		return tracing.FromBinary(e.Header[traceHeader])
 	}
+	// The result of a background call has no header, and carries the context itself.
 	return mailbox.Because(e.Message)
 }
 

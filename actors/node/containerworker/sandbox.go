@@ -39,11 +39,16 @@ func (s *state) enter(m pod.Enter) []effect {
 	s.sandbox.mounts = m.Mounts
 	s.sandbox.mountErr = m.Err
 	if s.termination.goal == leaveSandbox && !s.phase.mayBeRunning() {
-		s.termination = termination{goal: keepRunning, epoch: s.termination.epoch + 1, armedEpoch: s.termination.armedEpoch} // the old deadline must not kill the next container
+		// The container has stopped for its move to this sandbox, so its termination is over. The new epoch
+		// invalidates the kill timer, which must not kill the next container.
+		s.termination = termination{goal: keepRunning, epoch: s.termination.epoch + 1, armedEpoch: s.termination.armedEpoch}
 	}
-	if s.restarts.awaitsRestartAll { // repeat the request, which the pod worker ignores without a sandbox
+	// The container's exit requires a restart of all the pod's containers, which the status report requests. The
+	// report is repeated, because the pod worker ignores that request while it has no sandbox.
+	if s.restarts.awaitsRestartAll {
 		return []effect{reportStatus{}}
 	}
+	// The container was adopted before its postStart hook had finished, so the hook runs again.
 	if s.phase == starting && s.start.hookInterrupted && s.termination.goal == keepRunning {
 		return s.postStart()
 	}

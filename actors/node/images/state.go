@@ -202,6 +202,8 @@ func (s *state) checkGC() []effect {
 // surveyed removes images if the survey calls for it.
 func (s *state) surveyed(v survey, now time.Time) []effect {
 	if v.err == nil {
+		// A shortfall is space that should be freed but cannot be. It gets the effect even without an image to remove,
+		// so that the actor logs a warning.
 		if c := s.selectGarbage(v, now); len(c.ids) > 0 || c.shortfall > 0 {
 			return []effect{remove{c}}
 		}
@@ -290,6 +292,8 @@ func usable(req *request, i container.Image) bool {
 	case err != nil || !pulled: // an imported image
 		return true
 	case req.policy == corev1.PullAlways, req.source.OtherArchs != "":
+		// OtherArchs means that the name is a cluster image, but only for other architectures. The registry's image of
+		// that name is no substitute.
 		return false
 	}
 	return req.hasOneOf(pulledWith)
@@ -346,6 +350,8 @@ func (s *state) replyOrPull(req *request, m looked, now time.Time) []effect {
 		p := &pull{number: s.lastPullNumber, name: req.name, namespace: req.namespace, key: req.key(), auths: req.auths, entry: req.source.Entry, repair: req.manual, progress: &container.Progress{}}
 		img.pulls = append(img.pulls, p)
 		fromRegistry := p.entry.Name == ""
+		// A placeholder stands for a credential provider plugin that matches the image. Plugins run only now that a
+		// pull is needed, and the pull is queued once they have responded.
 		p.resolving = fromRegistry && slices.ContainsFunc(p.auths, isPlaceholder)
 		if p.resolving {
 			return append(todo, resolve{p})

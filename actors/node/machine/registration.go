@@ -77,6 +77,8 @@ func (s *state) addresses(n *corev1.Node) (all []corev1.NodeAddress) {
 		}
 	}
 	if s.config.Registration.ExternalCloud {
+		// The agent's own earlier entries are the mesh addresses and the first other InternalIP. The remaining entries
+		// belong to the cloud controller manager, and are kept.
 		fromCloud := nodeaddress.Without(n.Status.Addresses, nodeaddress.OfAgent(n))
 		all = nodeaddress.Prepend(all, fromCloud)
 	}

@@ -89,7 +89,9 @@ func (s *state) relisted(m listed) []effect {
 		case !e.admissionDone: // waiting for admission
 		case e.suspended: // its next instance would start from this list, which is outdated by then
 		case e.phase == awaitingRelist:
-			e.phase = awaitingKeep // gets the next listing
+			// The worker started during this listing, which may therefore miss what the worker's previous instance
+			// created. It gets the next listing.
+			e.phase = awaitingKeep
 		case e.phase == awaitingKeep:
 			todo = append(todo, s.sendKeep(e, f)...)
 		case e.phase == initialized:
@@ -126,10 +128,12 @@ func (s *state) cleanUpOrphan(uid types.UID, f *pod.Found, strays []string) []ef
 // cleared unmounts an orphan's volumes once its other resources are removed.
 func (s *state) cleared(m cleared) []effect {
 	delete(s.listing.removing, m.uid)
+	// The UID is empty if only the stray sandboxes of an existing pod were removed.
 	if m.err != nil || m.uid == "" || s.entries[m.uid] != nil {
 		return nil // the next relist finds any leftovers
 	}
 	delete(s.orphans, m.uid)
+	// New pods may have been postponed because the orphan could hold their name, PVCs or host ports.
 	return append(s.startPostponed(), unmount{m.uid})
 }
 

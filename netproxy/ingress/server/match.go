@@ -101,6 +101,8 @@ func compileHost(h table.Host, previous *host, log *slog.Logger) *host {
 			}
 		}
 		compiled.rules = append(compiled.rules, r)
+		// A PathText prefix can end within a segment, so match, which looks up whole segments, would miss it in
+		// byPath.
 		if r.pattern != nil || r.Match.PathType == table.PathText {
 			compiled.patterns = append(compiled.patterns, r)
 			continue
@@ -184,6 +186,8 @@ func (h *host) match(x *exchange, namespace string) (best *rule) {
 // matches checks everything but a path prefix, which [host.match] has found by lookup.
 func (u *rule) matches(x *exchange, query *url.Values) bool {
 	r, path := x.r, x.requested.path
+	// PlainText requires that this connection has no TLS. Insecure requires that the client does not use HTTPS, not
+	// even to a trusted proxy in front of this one.
 	switch {
 	case u.Match.PathType == table.PathExact && path != u.Match.Path,
 		u.Match.PathType == table.PathText && !strings.HasPrefix(path, u.Match.Path),

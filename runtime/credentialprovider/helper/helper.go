@@ -91,6 +91,8 @@ func register(setup credentialprovider.Setup) error {
 	return plugin.RegisterCredentialProviderPlugins(fmt.Sprintf("/proc/self/fd/%d", fd), setup.BinDir, nil, nil)
 }
 
+// lookUp returns the plugin's credentials for a repository. The library holds the plugin's output in memory, so lookUp
+// watches the heap meanwhile. Above maxHeap it returns a Fatal response, which makes the agent replace this process.
 func lookUp(repository string, failures errorSink) credentialprovider.Response {
 	done := make(chan credentialprovider.Response, 1)
 	go func() {

@@ -24,7 +24,9 @@ import (
 
 const maxRestartDelay = time.Minute // for a mounter that keeps exiting
 
-// ensureMounter returns the mounter's client, and starts the mounter on first use.
+// ensureMounter returns the client of the mounter, the helper process that mounts CSI, NFS and iSCSI volumes. On first
+// use, it takes ownership of the kubelet directory, which fails if a kubelet or another agent uses it. It then starts
+// the mounter, and serves the Kubernetes API to it on a unix socket.
 func (v *Volumes) ensureMounter() (*rpc.Client, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

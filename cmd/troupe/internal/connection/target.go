@@ -142,6 +142,7 @@ func (a *Agent) selectTarget() (target, error) {
 	case kubeconfigFlag != "":
 		return a.remoteTarget(a.kube.file)
 	case a.kube.global == nil || a.kube.firstGiven("socket") != "" || os.Getenv("TROUPE_SOCKET") != "":
+		// The user has named a socket, or there is no command line (global is nil). The zero target is the socket.
 		return target{}, nil
 	case CanRunAgent && (mayExist(a.Socket) || mayExist(a.defaultDirs.Lockfile())): // a stopped agent counts
 		return a.targetOnNode(), nil

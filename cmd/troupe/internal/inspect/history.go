@@ -78,6 +78,8 @@ func NewHistory(a *connection.Agent, f cmdutil.Factory, streams genericiooptions
 				}
 				return o.print(streams.Out, streams.ErrOut, request.Key, history)
 			}
+			// For --spec, the client filters out status changes itself, and reads a limited number of pages. If it
+			// gives up before it has enough changes, stopped is the time of the oldest change that it read.
 			history, stopped, err := specChanges(cmd.Context(), c.Changes, request)
 			switch {
 			case err != nil:

@@ -44,6 +44,7 @@ func (l *localLeave) run(cmd *cobra.Command, a *connection.Agent, streams generi
 		if err != nil {
 			return err
 		}
+		// The data directory names its node only if an agent has come up far enough to write its settings.
 		if d.agent.CameUp && d.agent.Settings.Node != v.GetNode() {
 			return fmt.Errorf("the agent at the socket is node %s, but %s belongs to node %s: --socket, --data-dir and --run-dir must refer to the same agent", v.GetNode(), d.agent.Dirs.Data, d.agent.Settings.Node)
 		}
