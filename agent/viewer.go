@@ -29,6 +29,8 @@ var perObjectMethods = []string{
 	volumedata.VolumeData_ImportVolume_FullMethodName,
 }
 
+// authorizedPerObject reports whether a call's authorization is left to its method. That never applies to
+// anonymous clients or to nodes, which HasRoles excludes.
 func authorizedPerObject(ctx context.Context, method string) bool {
 	who, _ := request.UserFrom(ctx)
 	return rights.HasRoles(who) && slices.Contains(perObjectMethods, method)

@@ -29,6 +29,7 @@ func (s *Server) withAuthentication(h http.Handler) http.Handler {
 		}
 		who, err := s.authenticate(r)
 		if err != nil && s.ignoresInvalidToken(r) {
+			// A proxy in front of the dashboard can add a bearer token of its own. Treat the request as anonymous.
 			r.Header.Del("Authorization")
 			who, err = s.authenticate(r)
 		}

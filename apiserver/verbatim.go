@@ -48,7 +48,9 @@ func withVerbatim(h http.Handler) http.Handler {
 	})
 }
 
-// listedAsStored returns the kind that r lists if the stored version and encoding can be served, or nil.
+// listedAsStored returns the kind that r lists if the stored version and encoding can be served, or nil. That
+// excludes an Accept header with parameters (as for a Table), a list as of a past time, and the kinds of
+// troupe.sh, which are stored as JSON.
 func listedAsStored(r *http.Request) *api.Kind {
 	info, _ := request.RequestInfoFrom(r.Context())
 	accept := r.Header.Get("Accept")

@@ -201,6 +201,8 @@ func (o Objects[T]) Modify(ctx context.Context, name string, change func(T) erro
 		if err := change(object); err != nil {
 			return modified, err
 		}
+		// modifyKey leaves the object's content out of the idempotency key, because a repeated Modify reads the
+		// result of the first and so sends a different update.
 		written, err := o.Update(context.WithValue(ctx, modifyKey{}, true), object, metav1.UpdateOptions{})
 		if err == nil {
 			err = o.checkKeyReuse(ctx, version, written, change)

@@ -103,7 +103,8 @@ func (d *Dir) lostIdentity(problem error, first ...advice.Option) error {
 		options = append(options, d.rejoin())
 	}
 	onlyServer := d.isServer() && len(d.Servers.Current()) <= 1
-	// Outdated is the reason why the journal is known to be outdated, if it is.
+	// Offer a new CA only if nothing suggests that other servers exist: the journal is not known to be outdated,
+	// and FindQuorum, which queries the network, finds no servers that have a quorum without this one.
 	if onlyServer && d.Identity.State().Outdated == "" && d.FindQuorum() == nil {
 		newCA := advice.Option{Purpose: "create a new CA if this is the only server, which keeps all objects and invalidates all kubeconfigs and tokens (stop the worker nodes first; they must join again)"}
 		if d.has(PKIDir) {

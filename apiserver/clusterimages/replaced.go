@@ -30,8 +30,9 @@ func (s *Service) keepReplaced(ctx context.Context, next imagecatalog.Entry, rem
 	}
 }
 
-// keepIfUsed adds e to the catalog if a workload or a rollback needs it. It then drops the replaced images that are
-// no longer in use, so that they do not pile up.
+// keepIfUsed adds e to the catalog if a workload or a rollback needs it, after fetching any blobs that this node
+// lacks. It then drops the replaced images that are no longer in use, so that they do not pile up. removable
+// limits that to the repositories that the user can push to.
 func (s *Service) keepIfUsed(ctx context.Context, e imagecatalog.Entry, removable scope) error {
 	inUse, err := s.inUseFunc()
 	if err != nil || !inUse(e) {

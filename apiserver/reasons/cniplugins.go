@@ -49,7 +49,9 @@ func (d *diagnosis) forwardingNotes(_ context.Context, o api.Object) []*messages
 		"is limited: Troupe writes no Service rules on %s (--service-rules=false): connections work there only if another program forwards them", someNodes(names)))}
 }
 
-// refineDuplicateIP reports an address that a plugin has also assigned on another node.
+// refineDuplicateIP reports a pod whose CNI plugin gave it an address from another node's pod CIDR, if a pod on
+// that node has the address too. Only the pod outside its own node's CIDR gets the problem. The search is skipped
+// when "troupe why" lists many objects.
 func (d *diagnosis) refineDuplicateIP(_ context.Context, r *messages.Reason, o api.Object) {
 	p, ok := o.(*corev1.Pod)
 	if !ok || d.forList || p.Spec.HostNetwork || api.Ended(p.Status.Phase) {

@@ -8,6 +8,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// An inquiry is one request of "troupe why". A walk builds a tree of reasons by querying actors, and a diagnosis
+// then refines that tree with what the actors do not know, such as statuses and events.
+
 // Explainer holds a feature's hooks into "troupe why". Each feature builds its own in a file of this
 // package, so that all output passes the same authorization. Every field is optional.
 type Explainer struct {

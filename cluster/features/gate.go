@@ -98,7 +98,9 @@ func Enabled(r Replica) []string { return listedIn(systemNamespace(r)) }
 // IsEnabled reports whether the change of [Enable] was committed.
 func IsEnabled(r Replica, f Feature) bool { return slices.Contains(Enabled(r), string(f)) }
 
-// LongestLease returns the longest lease that the enabled features can give a node, or zero.
+// LongestLease returns the longest lease for at-most-once pods that the enabled features can give a node, or zero.
+// NodeTimeouts lets a Node's annotation set the lease. With WireGuard a node can be at another site, where the
+// default lease is longer.
 func LongestLease(r Replica) time.Duration {
 	switch {
 	case IsEnabled(r, NodeTimeouts):

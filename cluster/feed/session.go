@@ -156,8 +156,10 @@ func (c *session) bookmarkDelay() time.Duration {
 	return interval*3/4 + rand.N(interval/2+1)
 }
 
-// waitUntilFresh waits briefly for this server to reach the node's position, or to pass it if the
-// node's replica has another view version.
+// waitUntilFresh waits briefly for this server to reach the node's position. The view version says which objects
+// and fields a feed carries. If the node's replica has another one, as after an upgrade, the node needs a full
+// snapshot. This server must then be past the node's position, because a replica refuses a snapshot that differs
+// from it at the same sequence number.
 func (c *session) waitUntilFresh(ctx context.Context) error {
 	tick := time.NewTicker(c.server.config.Mark/20 + 1) // a ticker's interval must not be 0
 	defer tick.Stop()

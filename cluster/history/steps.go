@@ -6,8 +6,10 @@ import (
 	"time"
 )
 
-// After the wall clock is set back, one timestamp can refer to several points in the history. This file
-// splits the history into periods between such steps, and picks the period for a query's time.
+// After the wall clock is set back, one timestamp can refer to several points in the history. This file splits the
+// history into periods between such steps, and picks the period for a query's time. In a file, batch or segment,
+// "after" is the version that precedes it and "since" is that version's time. "earliest" and "until" bound the
+// times of its own changes, so earliest < since reveals a step.
 
 // startsWithClockStep reports whether the clock was set back before b's first change. That change gets
 // the first block of a new file, so times never decrease within a file, and the head of that block shows the step.

@@ -28,6 +28,7 @@ func (i *Issuer) Place(ctx context.Context, a certificate.Account, hosts, dnsHos
 	if placed.Key, err = i.NewKey(); err != nil {
 		return placed, err
 	}
+	// A host can delegate its DNS-01 challenge with a CNAME to another host, its alias.
 	aliases, err := i.findAliases(ctx, a.ACME, dnsHosts)
 	if err != nil {
 		return placed, err
@@ -123,6 +124,8 @@ func (i *Issuer) Advance(ctx context.Context, a certificate.Account, hosts []str
 			return err
 		}
 		if order.Status == acme.StatusReady {
+			// All namespaces share the account, and the CA reuses its authorizations. The order may thus be ready
+			// through a DNS-01 validation that this namespace is not allowed to use.
 			if err := s.rejectReusedDNS01(ctx, account, order, stored.DNSHosts); err != nil {
 				return err
 			}

@@ -54,6 +54,7 @@ func (s *Server) Leave(m *messages.Leave, to grpc.ServerStreamingServer[messages
 		}
 		return l.send(&messages.Leaving{Stage: messages.Leaving_STAGE_LEFT})
 	}
+	// The checks below read the local replica, so wait until it has every committed write.
 	if err := s.config.Verify(ctx); err != nil {
 		return s.toStatus("leave", m.GetNode(), unavailable(err))
 	}
@@ -96,6 +97,7 @@ func (l *nodeRemoval) authorize(ctx context.Context) error {
 			return nil
 		}
 	}
+	// A certificate outlives its node's removal, so check that the Node still exists and belongs to this host.
 	if err := rights.Known(s.config.Hub, caller); err != nil {
 		return status.Error(codes.PermissionDenied, err.Error())
 	}

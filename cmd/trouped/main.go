@@ -128,6 +128,7 @@ func run(args []string) (code int) {
 	case errors.As(err, &refused):
 		return exitSettings
 	}
+	// systemd restarts the agent after a fixed second, so an agent in a crash loop delays its own exit.
 	service.BackOff(ctx, opts.Dirs(), time.Since(began), err)
 	if err != nil {
 		return 1

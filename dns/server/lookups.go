@@ -43,7 +43,8 @@ func (s *Server) FailedLookups() map[netip.Addr][]repeats.Failure[string] {
 	return s.lookups.failed.Recent(time.Now())
 }
 
-// InZone reports whether a fully qualified name exists in the cluster's zone.
+// InZone reports whether a fully qualified name exists in the cluster's zone. A CNAME to a name outside the zone
+// does not count, because the zone cannot tell whether its target resolves.
 func (s *Server) InZone(name string) bool {
 	z := s.zone.Load()
 	if z == nil {

@@ -69,6 +69,7 @@ func (r *Runtime) create(ctx context.Context, s container.Spec) error {
 	}
 	cached := r.ensureCached(record)
 	if p.rootfs != nil {
+		// The first attempt to start the container uses these mounts instead of querying containerd for them.
 		cached.rootfs.Store(&p.rootfs)
 	}
 	if err := r.fillVolumes(ctx, &p.specInput, mounts); err != nil {

@@ -15,6 +15,7 @@ func (s *Store) syncHostPorts(r record) error {
 	if r.Spec.HostNetwork || handledByPlugin {
 		ports = nil
 	}
+	// If a host process serves DNS at 127.0.0.1, a pod's host port 53 must leave that address alone.
 	publishesDNS := slices.ContainsFunc(ports, func(p container.HostPort) bool { return p.HostPort == dnsPort })
 	resolver := publishesDNS && hostHasResolver()
 	// Lead installs the rules that forward the ports to the pod, replacing its earlier ones.

@@ -20,6 +20,7 @@ func (c StateBackups) Health(hub *journal.Hub, now time.Time) *Health {
 
 func (b *stateBackup) health(secret *corev1.Secret, now time.Time) *Health {
 	c := b.config
+	// An unusable repository is a failure only if the configuration names it. Otherwise backups are not set up.
 	switch writable := checkWritable(c.Repository, secret) == nil; {
 	case c.Interval == 0, !writable && c.Repository == "":
 		return nil
@@ -28,6 +29,8 @@ func (b *stateBackup) health(secret *corev1.Secret, now time.Time) *Health {
 	}
 	repoStatus := persistent.RepositoryStatusOf(secret)
 	due := secret.CreationTimestamp.Time
+	// Attached is when a location with existing state backups was added. The cluster is then probably about to be
+	// restored, so the next backup is due only after a full interval.
 	if last := latest(repoStatus.StateBackedUp, repoStatus.Attached); !last.IsZero() {
 		due = last.Add(c.Interval)
 	} else if op := b.taskByKind[backingUp]; op != nil { // the first backup, possibly to a new location of an old repository

@@ -140,6 +140,8 @@ func (s *state) nextRound(now time.Time) (changes []command.Change) {
 	s.run.Nodes, s.run.Pinned = plan.Nodes, plan.Pinned
 	for _, planned := range plan.Moves {
 		m, create := s.newMove(planned, now)
+		// Each planned move assumes the earlier ones, so the round ends at the first that cannot start: its pod or
+		// owner is gone, its workload is already moving a pod, or a pod has yet to leave its target node.
 		if m == nil || slices.ContainsFunc(s.moves, func(other *move) bool { return other.owner == m.owner || other.From == m.To }) {
 			break
 		}

@@ -66,6 +66,7 @@ func (p *plan) findMovable(ni *nodeInfo, pinned map[string]int) {
 	for _, key := range slices.SortedFunc(maps.Keys(ni.pods), api.Key.Compare) {
 		pod, ok := reconcile.Lookup(p.hub)(key).(*corev1.Pod)
 		if !ok || pod.DeletionTimestamp != nil {
+			// The pod is leaving anyway, so the simulation does not count it towards the node's load.
 			p.unassign(key)
 			continue
 		}

@@ -30,7 +30,9 @@ func statusChange(svc *corev1.Service, status corev1.LoadBalancerStatus) command
 }
 
 // statusWithoutBuiltIn returns the status of svc without the addresses that the built-in load balancer wrote
-// before it was turned off. Without managedFields, they are recognized by their values.
+// before it was turned off. The caller has ruled out that managedFields attribute the addresses to another
+// controller. If svc has no managedFields at all, the built-in addresses are recognized by their values: a
+// floating address from the pool, or a node's address with a list of ports.
 func (s *state) statusWithoutBuiltIn(svc *corev1.Service) (status corev1.LoadBalancerStatus) {
 	if len(svc.ManagedFields) > 0 {
 		return status // no field manager wrote the addresses, so they are the built-in ones

@@ -147,7 +147,8 @@ func (w *workload) serviceObstacle(svc *corev1.Service, multiNode bool) phrase.T
 	return phrase.Text{}
 }
 
-// awaitingEndpoints returns the marked Services that have no running pod to serve a connection.
+// awaitingEndpoints returns the Services that take part in scale to zero, as their [sleep.Marker] annotation
+// shows, and whose EndpointSlices have no ready endpoint or still offer a deleted pod.
 func (w *workload) awaitingEndpoints() (waiting []*corev1.Service) {
 	for _, svc := range w.services {
 		marked := sleep.MarkerOf(svc).Phase != "" && sleep.CanWake(svc)

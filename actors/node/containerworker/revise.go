@@ -45,6 +45,7 @@ func (s *state) applySpec(imageChanged bool, now time.Time) []effect {
 		return s.replaceImage()
 	}
 	if s.start.configFailed {
+		// The container waits with CreateContainerConfigError, which the updated pod or its sources may fix.
 		return s.tryStart()
 	}
 	if imageChanged && s.phase.isRunning() {
@@ -56,6 +57,7 @@ func (s *state) applySpec(imageChanged bool, now time.Time) []effect {
 // replaceImage switches a container that is not running to a new image.
 func (s *state) replaceImage() []effect {
 	if s.phase == backingOff {
+		// During a back-off, s.attempt is still the number of the container that exited.
 		s.attempt++
 		s.restarts.streak = 0 // the new image does not inherit the back-off
 	}

@@ -204,6 +204,8 @@ func (i *images) apply(ctx actor.Context, todo []effect) {
 			i.work.After(ctx, e.after, stepDue{})
 		case startSurvey:
 			gc := i.config.gc()
+			// The waiters have sent pod.CollectImages to have all unused images removed. protect marks the images
+			// that the cluster needs although no container on this node uses them.
 			pressure := len(i.state.gcWaiters) > 0
 			i.work.Go(ctx, func(c context.Context) any { return takeSurvey(c, runtime).protect(c, cluster, gc, pressure) })
 		case remove:

@@ -12,7 +12,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-// desiredNetwork returns the network that the runtime should have; false while the Node has no pod CIDR.
+// desiredNetwork returns the network that the runtime should have. It returns false while the Node has no pod
+// CIDR, or still has the old one after a single node's agent was started with another pod range.
 func (s *state) desiredNetwork(n *corev1.Node) (container.Network, bool) {
 	if n == nil {
 		return container.Network{}, false
@@ -40,7 +41,9 @@ func (s *state) podCIDR6(n *corev1.Node) netip.Prefix {
 	return mapping.Prefix(clusternet.IPv4.PodCIDR(n)) // the IPv6 subnet is derived from the IPv4 subnet
 }
 
-// configure returns the network with which to configure the runtime now; false if there is no need.
+// configure returns the network with which to configure the runtime now, and records that the call is in flight.
+// It returns false if no call is due. The node's periodic check clears s.configureFailed to allow a retry. With
+// CNI plugins it also sets s.recheck, because their configuration may have changed.
 func (s *state) configure(n *corev1.Node) (container.Network, bool) {
 	net, ok := s.desiredNetwork(n)
 	upToDate := s.configured && net == s.network && !s.recheck

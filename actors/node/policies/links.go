@@ -88,8 +88,8 @@ func (all links) bindings(ipv4 *policyset.Rules, dualStack bool) (bound []policy
 	return bound
 }
 
-// problem returns one of the inspection errors, preferably that of a pod that a NetworkPolicy selects. The
-// choice is stable.
+// problem returns one of the inspection errors, preferably that of a pod that a NetworkPolicy selects. The choice
+// is stable. fs.ErrNotExist does not count, because it means that the pod's network has been removed.
 func (all links) problem(selected func(types.UID) bool) (text string, isSelected bool) {
 	for uid, i := range all {
 		if i.err == nil || errors.Is(i.err, fs.ErrNotExist) {

@@ -30,6 +30,7 @@ func (t *translation) assignTLSHostnames(gateways []*gateway) {
 	for _, l := range newcomers {
 		namespace := l.gateway.Namespace
 		owner := cmp.Or(owners[l.Hostname], owners[ingressapi.Wildcard(l.Hostname)], namespace) // an unowned hostname goes to this namespace
+		// IngressOwner returns the zero Key unless an Ingress keeps this namespace from using the hostname.
 		if owner == namespace && t.IngressOwner(namespace, l.Hostname).Name == "" {
 			l.ownsTLSHostname = true
 			owners[l.Hostname] = namespace

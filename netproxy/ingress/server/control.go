@@ -73,6 +73,7 @@ func (s *Server) serveAgent(conn *control.Conn, build string, retired func()) {
 			response.Stats = s.Stats()
 		case control.OpRetire:
 			s.Retire()
+			// Respond first: after retired, a proxy without clients exits immediately.
 			_ = conn.Send(response, nil)
 			retired()
 			continue

@@ -108,7 +108,9 @@ func (l *listener) stopAccepting() {
 	l.socket.Close()
 }
 
-// shutdown lets the clients of a closed listener finish, within [Limits.Linger] and then [Limits.Shutdown].
+// shutdown lets the clients of a closed listener finish. Idle connections stay open for [Limits.Linger], so that a
+// client that is about to send a request still gets a response. Requests and upgraded connections then have
+// [Limits.Shutdown] to end. [http.Server.Shutdown] does not wait for upgraded connections.
 func (l *listener) shutdown() {
 	<-l.stopped
 	limits := l.server.config.Limits
@@ -238,6 +240,7 @@ func peerOf(r *http.Request) *peer {
 		p.addr = remote.Addr().Unmap().WithZone("")
 		p.addrHeader = []string{p.addr.String()}
 		if r.TLS != nil {
+			// This client accepted the host's certificate, so reset the count of handshakes that rejected it.
 			p.listener.clearRejections(p.local, r.TLS.ServerName)
 		}
 	})

@@ -28,6 +28,8 @@ type content struct{ size int64 }
 
 // Image implements [container.Runtime].
 func (r *Runtime) Image(_ context.Context, name string) (container.Image, error) {
+	// beginCall locks r and returns any fault that a test has injected. A method returns err instead of doing its
+	// work, and errAfterEffect after doing it. For a read, the two are the same.
 	errAfterEffect, err := r.beginCall("Image")
 	defer r.unlockAndDeliver()
 	if err := cmp.Or(err, errAfterEffect); err != nil {

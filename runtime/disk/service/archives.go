@@ -78,6 +78,8 @@ func (a Archives) ImportDisk(stream importStream) error {
 		}
 		extractor.Capacity = w.Size
 		extractor.Check = func() error { return nil }
+		// A plain disk has no enforced size, and a thin one has no reserved space. Room(0) fails once the node's
+		// free space is below its reserve.
 		if w.Plain || w.Thin { // nothing else keeps the data from filling the node's disk
 			extractor.Check = func() error { return w.Scratch.Room(0) }
 		}

@@ -35,7 +35,8 @@ func trimType(name string, prefixes ...string) string {
 	return name
 }
 
-// printConnection prints each step of a connection, and then the verdict.
+// printConnection prints each step of a connection, and then the verdict. The server stops at the first step that
+// does not pass, so only the last of steps can change the verdict.
 func printConnection(w io.Writer, format string, steps []*messages.Reason) error {
 	if format != "" {
 		return output.Messages(w, format, steps)
