@@ -35,6 +35,7 @@ func (a *Agent) Why(ctx context.Context, path string, about api.Key) (*messages.
 		return halted, err
 	}
 	wait := explainTimeout
+	// a.Stepped is set only in the single-threaded cluster simulation.
 	if deadline, ok := ctx.Deadline(); ok && !a.Stepped {
 		wait = min(wait, time.Until(deadline))
 	}

@@ -19,7 +19,9 @@ func (s *Server) Viewer(ctx context.Context) *rights.Viewer {
 	return s.authorizer.Viewer(ctx, who)
 }
 
-// authorizePast returns a 403 error unless the user can read the requested objects as they were at a time.
+// authorizePast returns a 403 error unless the user can read the requested objects as they were at a time. A role
+// in a namespace does not reach back before the namespace's creation, because an earlier namespace of the same
+// name may have been another team's.
 func (s *Server) authorizePast(ctx context.Context, info *request.RequestInfo, at time.Time) *apierrors.StatusError {
 	resource := schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}
 	key := api.Key{Resource: resource.String(), Namespace: info.Namespace, Name: info.Name}

@@ -26,6 +26,7 @@ func Check(dirs agentdirs.Dirs) agentdirs.DataCheck {
 	case errors.As(err, &advised):
 		return agentdirs.DataCheck{Refused: true, Found: advised.Problem.Error(), Remedy: advised.Remedy()}
 	case errors.As(err, &lifecycle.RefusedError{}):
+		// The data directory uses a feature that this version of Troupe lacks.
 		return agentdirs.DataCheck{Refused: true, Found: err.Error(), Remedy: "upgrade Troupe on this node"}
 	case err != nil:
 		return agentdirs.DataCheck{Refused: true, Found: err.Error(), Remedy: "check the disk and the permissions of " + dirs.Data}
@@ -56,6 +57,7 @@ func verify(dirs agentdirs.Dirs) (check agentdirs.DataCheck, err error) {
 		}
 		switch {
 		case report.Damage != nil && !d.hasPeers() && d.FindQuorum() == nil:
+			// No other server has the journal, so the agent cannot rebuild it.
 			return check, d.AdviseOnJournal(report.Damage)
 		case report.Damage != nil:
 			return agentdirs.DataCheck{Found: report.Damage.Error(), Remedy: "start the agent: it rebuilds the journal from the leader, if a majority of the servers is intact"}, nil

@@ -306,7 +306,8 @@ func (s *Service) publish(ctx context.Context, entries []imagecatalog.Entry, rem
 	return mark, nil
 }
 
-// withEntries adds entries to c. If c is full, it drops old entries that no workload refers to.
+// withEntries adds entries to c. If c is full, it drops old entries that no workload refers to. removable limits
+// that to the repositories that the user can push to. If the workloads cannot be read, nothing is dropped.
 func (s *Service) withEntries(c imagecatalog.Catalog, entries []imagecatalog.Entry, removable scope) imagecatalog.Catalog {
 	c = c.With(entries...)
 	if c.Fits() {

@@ -44,6 +44,7 @@ func failedCondition(o api.Object) *metav1.Condition {
 		return nil // a status of another shape
 	}
 	for _, c := range parsed.Status.Conditions {
+		// An autoscaler reports ScalingDisabled while its target is scaled to zero, which is not a failure.
 		unhealthy := c.Status == metav1.ConditionFalse && slices.Contains(healthConditions, c.Type) && c.Reason != "ScalingDisabled"
 		hasFailed := c.Status == metav1.ConditionTrue && slices.Contains(failureConditions, c.Type)
 		if unhealthy || hasFailed {

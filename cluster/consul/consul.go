@@ -216,7 +216,8 @@ type listing struct {
 	movingServers  []string // see metaMoving
 }
 
-// read lists the registrations as soon as they are newer than index, or after wait.
+// read lists the registrations as soon as they are newer than index, or after wait. via selects how Consul serves
+// the query: streaming is cheaper than a blocking query, but can miss a change before Consul 1.16.
 func (a *agentClient) read(ctx context.Context, via backend, index uint64, wait time.Duration) (all listing, err error) {
 	// Consul adds up to a sixteenth to wait, by its documentation.
 	ctx, cancel := context.WithTimeout(ctx, wait+wait/16+a.config.TTL/2)

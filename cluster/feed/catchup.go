@@ -54,6 +54,8 @@ func (c *session) sendMissing(to snapshot) error {
 		return c.sendBase(to)
 	}
 	changes, err := to.state.Since(c.position.Seq, c.server.selectors.resources...)
+	// Nodes receive other nodes' pods only while a NetworkPolicy exists, so the first policy and the deletion of
+	// the last one change the view (togglesPeerPods). A feature's selector can also require a new base.
 	if errors.Is(err, journal.ErrGone) || togglesPeerPods(to.state, changes) || c.server.selectors.needNewBase(c.node, changes...) {
 		return c.sendBase(to)
 	}
@@ -83,6 +85,7 @@ func (c *session) encodeMissing(state *journal.State, changes []journal.Changed)
 	history := newSourceHistory(state, changes)
 	var encoded []encodedChange
 	for _, changed := range changes {
+		// The node in exceptNode gets the full object from forNode instead of the version for all nodes.
 		if p, ok := c.server.encoder.forAllNodes(changed, history); ok && p.exceptNode != c.node {
 			encoded = append(encoded, p)
 		}

@@ -38,6 +38,7 @@ func (s *sessionIndex) affectedBy(c journal.Changed, features *selectors) (all [
 			}
 		}
 	case features.isCandidate(key):
+		// A feature may select this object for any node's feed, so every session must check it.
 		for node := range s.byNode {
 			add(node)
 		}

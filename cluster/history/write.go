@@ -55,7 +55,9 @@ func (s *Store) writeNext() error {
 			return err
 		}
 	}
-	// The block takes the first n changes, and rest stays pending.
+	// The block takes the first n changes, and rest stays pending. A batch covers the versions in (after, upTo],
+	// whose times are since and until. It is merged if the history fell behind the journal's compaction: each of
+	// its changes then stands for an unknown number of changes to one object.
 	n := b.nextBlockLen()
 	rest := &batch{after: b.after, since: b.since, merged: b.merged, upTo: b.upTo, until: b.until, changes: slices.Clone(b.changes[n:])}
 	head := &messages.HistoryHead{After: b.after, Since: b.since, Gap: b.gap, UpTo: b.upTo, Until: b.until}

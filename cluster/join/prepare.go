@@ -47,6 +47,8 @@ func (o Options) prepare(ctx context.Context, client messages.ClusterClient, req
 	req.Now = timestamppb.New(o.Now())
 	prepared, err := client.PrepareJoin(ctx, req, grpc.Peer(&server))
 	if status.Code(err) == codes.FailedPrecondition && announceErr != nil {
+		// A cluster with a mesh rejects a request without an announcement and blames the node's version, so add
+		// the real cause.
 		return nil, errors.Join(announceErr, fromStatus(err))
 	}
 	olderServer := status.Code(err) == codes.Unimplemented && server.LocalAddr != nil // an earlier release checks nothing

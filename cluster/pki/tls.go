@@ -125,6 +125,7 @@ func (s *Store) clientConfig(checkPeer func(Identity) error, protocols []string)
 	c.NextProtos = protocols
 	c.ServerName = ServerName // without a name a server presents its certificate for pods
 	if ca := s.CA(); ca != nil {
+		// During a CA rotation, this name makes the server present a certificate from that CA.
 		c.ServerName = ServerNameOf(ca)
 	}
 	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return s.certificate() }

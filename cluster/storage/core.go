@@ -64,6 +64,7 @@ func (s *Store) core(o options, a Around) (map[string]rest.Storage, error) {
 	if failed != nil {
 		return nil, failed
 	}
+	// An at-most-once pod's object stays until its node confirms the stop, even if the pod's grace period is 0.
 	pods.Pod.DeleteStrategy = atMostOnceStrategy{pods.Pod.DeleteStrategy}
 	services, serviceStatus, _, err := service.NewREST(o, core.IPv4Protocol, s.allocators(), portAllocator{store: s}, endpoints, pods.Pod, nil)
 	if err != nil {

@@ -58,6 +58,7 @@ func failureOf(resp *http.Response) *notify.Failure {
 	}
 	switch code {
 	case http.StatusBadRequest, http.StatusForbidden, http.StatusNotAcceptable, http.StatusRequestEntityTooLarge, http.StatusUnprocessableEntity:
+		// This message's content may be the cause, so other messages to the destination can still succeed.
 		f.Rejected = true
 	}
 	return f

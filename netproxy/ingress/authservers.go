@@ -86,6 +86,8 @@ func (t *translation) addForwardAuth(auth table.ForwardAuth) {
 		server.Backend = backend.String()
 		t.uses.backends = append(t.uses.backends, backend)
 	} else if name != "" {
+		// The name is neither a Service's nor empty, which stands for the request's own host. External lets the
+		// proxy connect to the name's address in DNS if none of its own rules serves the URL.
 		t.dependencies[policiesKey(t.key.Namespace)] = true
 		server.External = t.canReachInternet(t.key.Namespace, int32(port))
 	}

@@ -36,6 +36,8 @@ func (h *HostPorts) Exclude(addresses []netip.Addr) error {
 	return errors.Join(errs...)
 }
 
+// applyExcluded writes t.excluded to the kernel. If the table does not exist yet, it does nothing: the addresses
+// are added when a pod's host ports create the table.
 func (t *portsTable) applyExcluded() error {
 	conn, err := nftables.New(nftables.WithNetNSFd(t.ns))
 	if err != nil {

@@ -76,6 +76,7 @@ func (e Env) frontends(port Port) []Front {
 	})
 	if private, ok := AddrOf(e.Private); ok {
 		for _, f := range port.Fronts {
+			// UnlessLocal lists the external IPs that are forwarded only while they are not the node's own.
 			if f.Addr.IP() == e.Public && !slices.Contains(port.UnlessLocal, f.Addr) {
 				port.addFronts([]Addr{private}, int32(f.Port), f.Way)
 			}

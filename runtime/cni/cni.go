@@ -196,6 +196,7 @@ func (p *Plugins) Detach(ctx context.Context, id string) error {
 				return errors.Join(err, r.save())
 			}
 		}
+		// delete has removed the released networks from the attempt, so abandon does not repeat their DEL.
 		_, err := r.abandon(ctx)
 		return err
 	})

@@ -35,6 +35,8 @@ func (r *Runtime) RunSandbox(ctx context.Context, s container.SandboxSpec) (cont
 		return container.Sandbox{}, fmt.Errorf("sandbox %s: %w", s.ID, err)
 	}
 	done := r.startLimiter.acquire(ctx, prioritySandbox)
+	// Run also repairs an existing sandbox. It restores lost bind mounts of the namespaces from a running
+	// container's process, so that the containers need not restart.
 	sb, err := r.sandboxes.Run(ctx, s, func() uint32 { return r.runningPID(ctx, s.ID) })
 	done()
 	if err != nil {

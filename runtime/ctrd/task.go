@@ -115,6 +115,7 @@ func (r *Runtime) requestTask(ctx context.Context, cached *cachedContainer, requ
 			r.shimGroups.markHasTask(cached.sandbox, id)
 			return nil
 		}
+		// An interrupted earlier start can leave a shim, a dead task or a bundle directory that makes Create fail.
 		cleared, clearErr := r.clearLeftovers(ctx, id, cached, err)
 		switch {
 		case clearErr != nil:
@@ -160,6 +161,7 @@ func (r *Runtime) removeTask(ctx context.Context, id string, cached *cachedConta
 			r.events.emit(container.Event{Kind: container.ContainerExited, ContainerID: id, ExitCode: exit.ExitStatus, At: exit.ExitedAt.AsTime()})
 		}
 	}
+	// Let container starts go first: they contend for the same locks and are more urgent.
 	r.startLimiter.yield(ctx)
 	unlock := r.shimGroups.lockForDelete(cached.sandbox, id)
 	defer unlock()

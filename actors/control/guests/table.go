@@ -31,6 +31,7 @@ var workloads = []Guest{
 		Name: "job", Why: "runs the pods of Jobs to completion", Kinds: []string{"jobs.batch"},
 		Account: "job-controller", Package: controllers + "job", Left: hasTrackedPods,
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
+			// This informer keeps a jump of the wall clock from expiring a Job's time limits.
 			jobs, err := newTimedJobs(h)
 			if err != nil {
 				return nil, err
@@ -45,6 +46,8 @@ var workloads = []Guest{
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
 			batch := h.Informers.Batch().V1()
 			clock := cronClock{now: h.Now, started: h.Now()}
+			// The two wrappers hide timestamps in the future, which a clock that ran ahead leaves behind. The
+			// controller would otherwise start no Job until that date.
 			c, err := cronjob.NewControllerV2(ctx, pastJobs{batch.Jobs(), clock}, pastCronJobs{batch.CronJobs(), clock}, h.Client)
 			return func(ctx context.Context) { c.Run(ctx, 5) }, err
 		},
@@ -53,6 +56,7 @@ var workloads = []Guest{
 		Name: "statefulset", Why: "manages the pods of StatefulSets", Kinds: []string{"statefulsets.apps"},
 		Account: "statefulset-controller", Package: controllers + "statefulset",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
+			// awakeSets hides the StatefulSets that sleep for being idle, so that their pods are not re-created.
 			c := statefulset.NewStatefulSetController(ctx, h.Informers.Core().V1().Pods(), awakeSets{h.Informers.Apps().V1().StatefulSets(), h.Hub},
 				h.Informers.Core().V1().PersistentVolumeClaims(), h.Informers.Apps().V1().ControllerRevisions(), h.Client)
 			return func(ctx context.Context) { c.Run(ctx, 5) }, nil
@@ -62,6 +66,7 @@ var workloads = []Guest{
 		Name: "daemonset", Why: "runs the pod of each DaemonSet on every eligible node", Kinds: []string{"daemonsets.apps"},
 		Account: "daemon-set-controller", Package: controllers + "daemon",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
+			// withoutWitnesses hides the servers that only vote. Many DaemonSets would tolerate a taint on them.
 			c, err := daemon.NewDaemonSetsController(ctx, h.Informers.Apps().V1().DaemonSets(), h.Informers.Apps().V1().ControllerRevisions(),
 				h.Informers.Core().V1().Pods(), withoutWitnesses{h.Informers.Core().V1().Nodes()}, h.Client, flowcontrol.NewBackOff(time.Second, 15*time.Minute))
 			return func(ctx context.Context) { c.Run(ctx, 2) }, err

@@ -52,6 +52,8 @@ func HealthOfClaims(hub *journal.Hub, now time.Time) (all []ClaimHealth) {
 			h.Backup = &Health{LastSuccess: status.BackedUp}
 		}
 		if v.options.CopySchedule != nil {
+			// Trouble is the Event reason of a persistent failure. CopyNewer means that the volume's disk was
+			// rolled back, so the standby copy must not be overwritten from it.
 			failing := status.Trouble == failureReasons[copying] || status.CopyNewer || v.checkNodes(status.Node, status.Copy.Node) != nil
 			overdue := status.Trouble == noRecentCopy || !status.Copied.IsZero() && !now.Before(v.copyDeadline())
 			h.Standby = &Health{status.Copied, failing, overdue}
@@ -71,6 +73,8 @@ func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Ti
 // backupDeadline returns when the next backup becomes overdue. The volume must have a backup schedule.
 func (v *volume) backupDeadline() time.Time {
 	status, schedule := v.status, v.options.BackupSchedule
+	// BackedUp is when the last backup began, Scheduled when the last scheduled one finished, and Rescheduled when
+	// the schedule or its repository last changed.
 	due := schedule.Next(latest(v.pv.CreationTimestamp.Time, status.Rescheduled, status.Scheduled, status.BackedUp).UTC())
 	lastDuration := min(max(status.Scheduled.Sub(status.BackedUp), 0), 2*longestTransfer) // bounded, because a clock can have been wrong
 	// The backup gets a grace period, plus as much time as the last one took.

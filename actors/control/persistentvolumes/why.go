@@ -138,6 +138,8 @@ func explainFailedTask(kind taskKind, op *task) *messages.Reason {
 	return why.Since(why.Stuck(why.Code(failureReasons[kind]), "cannot be %s: %v", kind, phrase.Plain(op.err)), time.Time{}, op.nextAttempt)
 }
 
+// explainJob describes the stage of a request in progress. job.Next is the disk that will replace the current one,
+// and has a Path once it exists. job.Stopped is zero until the pods have been told to stop.
 func (v *volume) explainJob(job *persistent.Job) *messages.Reason {
 	switch pods := v.scheduledPods(); {
 	case job.Verb == persistent.BackUp:

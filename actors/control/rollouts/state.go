@@ -68,6 +68,8 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	secret, _ := hub.Get(recordKey(s.key))
 	object := reconcile.Object(stored)
 	rec := recordIn(secret)
+	// rec.Last is the rollback that is in progress or in effect. It is cleared when, for example, the user applies
+	// another template, and the workload's annotation about it must then be removed too.
 	hasRollback := rec != nil && rec.Last != nil
 	if object != nil && !hasRollback && object.GetAnnotations()[rollouts.RolledBackAnnotation] != "" {
 		cleared := object.DeepCopyObject().(api.Object)
@@ -78,6 +80,8 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	switch {
 	case rec == nil && !optedIn(stored):
 		return reconcile.Decision{}
+	// After an opt-out, a record with a rollback is kept for now. This pass clears the rollback below, the next
+	// one removes the annotation, and only then is the record deleted.
 	case workloadGone, rec != nil && !optedIn(stored) && !hasRollback:
 		*s = state{hub: s.hub, logs: s.logs, key: s.key}
 		return reconcile.Decision{Changes: []command.Change{{Op: command.Delete, Key: secret.Key, Version: secret.Seq}}}

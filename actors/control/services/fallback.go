@@ -79,8 +79,8 @@ func (f fallback) correctEndpoints(svc *corev1.Service) []command.Change {
 	return []command.Change{command.Replace(old, updated)}
 }
 
-// livePod returns the pod of an endpoint. It returns nil if the pod has finished, no longer has the
-// endpoint's address, or it or its node was deleted.
+// livePod returns the pod of an endpoint, or a copy that is not ready if its node is unreachable. It returns nil
+// if the pod has finished, no longer has the endpoint's address, or it or its node was deleted.
 func (f fallback) livePod(ref *corev1.ObjectReference, addresses ...string) *corev1.Pod {
 	if ref == nil {
 		return nil

@@ -93,6 +93,7 @@ func (s *state) restoreStop(c pod.ContainerStop, now time.Time) {
 	if c.Signaled {
 		s.termination.phase = signalDelivered
 	} else {
+		// The preStop hook runs again if time is left. Otherwise the container gets the minimum grace period.
 		c.Left = s.termination.resumeBeforeSignal(c.Left)
 	}
 	s.termination.message = c.Message

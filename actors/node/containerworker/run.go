@@ -59,7 +59,9 @@ func (s *state) inspectAfter(d time.Duration) effect {
 	return startTimer{d, look{s.watch.inspections}}
 }
 
-// acceptsInspection reports whether the container's state in the runtime matters in this phase.
+// acceptsInspection reports whether the container's state in the runtime matters in this phase. The worker is in
+// the phase checking after a start that returned an error but may have succeeded, and after adopting an exited
+// container, whose termination message it has yet to read.
 func (p phase) acceptsInspection() bool { return p == checking || p.isRunning() }
 
 // inspectDue handles the timer of inspectAfter. epoch is the value of watch.inspections when it was set.

@@ -66,6 +66,7 @@ func (s *state) continueRemoval(now time.Time) []effect {
 	case s.removal.next == cleanupSandbox:
 		return []effect{removeSandbox{}}
 	case s.removal.next == cleanupVolumes:
+		// The volumes actor does the unmounting. The timer repeats the request in case it is lost.
 		return []effect{unmount{}, wait{volumeTimeout, removeRetry{s.epoch}}}
 	case s.removal.next == cleanupFiles && s.deleted():
 		if s.checkpoint.writing {
@@ -98,6 +99,7 @@ func (s *state) removalStepDone(step cleanupStep, err error, now time.Time) []ef
 	s.removal.lastErr = err
 	s.epoch++
 	effects := []effect{wait{retryDelay(s.removal.failures), removeRetry{s.epoch}}}
+	// ErrGone only means that there is no connection to the container runtime, so the pod gets no Event for it.
 	if !errors.Is(err, container.ErrGone) {
 		effects = append(effects, recordEvent{corev1.EventTypeWarning, "FailedKillPod", fmt.Sprintf("error killing pod: %v", err)})
 	}

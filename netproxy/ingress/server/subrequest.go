@@ -132,6 +132,7 @@ func (a *forwardAuth) sendExternal(t *tenant, sub *exchange) bool {
 	if until := a.leadsToIngressUntil.Load(); until != nil && sub.start.Before(*until) {
 		return false
 	}
+	// reuseGuard keeps surplus bytes on a reused connection from being read as this request's response.
 	guarded := sub.r.WithContext(httptrace.WithClientTrace(sub.r.Context(), reuseGuard))
 	response, err := t.externalTransport(sub.listener.server, a.Server.SkipVerify).RoundTrip(guarded)
 	if errors.Is(err, errOwnIngress) {

@@ -81,6 +81,8 @@ func (r *Runtime) Pull(ctx context.Context, name string, auth container.Auth, p 
 	if err != nil {
 		return container.Image{}, err
 	}
+	// beginCall locks r and returns any fault that a test has injected: err instead of the pull, or errAfterEffect
+	// once the image is stored.
 	errAfterEffect, err := r.beginCall("Pull")
 	offered, ok := r.offers[fullName]
 	id := offered.id(fullName)

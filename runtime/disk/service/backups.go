@@ -41,6 +41,7 @@ func backupsOf(report order.Report) (all []*messages.Backup) {
 
 // BackUpDisk implements [messages.DisksServer].
 func (s *Server) BackUpDisk(ctx context.Context, m *messages.BackUpDisk) (*messages.Transfer, error) {
+	// Each namespace runs one backup at a time, so that one tenant cannot occupy all of the node's slots.
 	unlock, err := s.backupLocks.lock(ctx, s.namespaceOf(m.Disk))
 	if err != nil {
 		return nil, toStatus(err)
@@ -105,6 +106,7 @@ func (s *Server) runBackupProcess(ctx context.Context, r *messages.Repository, o
 	o.Root, o.Initialized = r.GetRoot().GetPath(), r.GetRoot().GetInitialized()
 	o.Key, o.Bucket = r.GetKey(), r.GetBucket()
 	if o.Bucket == nil {
+		// The repository is a directory, on this node or another. troupe-backup reaches it through a loopback URL.
 		if o.URL, err = s.serveRepository(ctx, r, cancel); err != nil {
 			return report, err
 		}
