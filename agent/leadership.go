@@ -37,6 +37,8 @@ func (a *Agent) onLeadershipChange(l journal.Leadership) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.terms.pending = append(a.terms.pending, l)
+	// Block until the trees match the change. The single-threaded simulation (Stepped) cannot wait, and calls Step
+	// instead.
 	for !a.applyPendingTerms() && !a.Stepped {
 		a.terms.awaitTree()
 	}
@@ -81,6 +83,8 @@ func (a *Agent) applyPendingTerms() bool {
 	}
 }
 
+// startControlTree starts the tree that a.Decides declares for a new term. A tree that cannot start is reported
+// like the failure of a root supervisor, through a.Fell.
 func (a *Agent) startControlTree(epoch journal.Epoch) {
 	d := a.terms.deps
 	d.Epoch, d.Client = epoch, a.guestClients(epoch)

@@ -59,7 +59,8 @@ func (d *apiDiscovery) forExtensions() aggregated.ResourceManager { return exten
 
 type extensionDiscovery struct{ aggregated.ResourceManager }
 
-// AddGroupVersion implements [aggregated.ResourceManager].
+// AddGroupVersion implements [aggregated.ResourceManager] by doing nothing. The groups of CRDs and APIServices are
+// not affected, because they are registered through the manager that WithSource returns.
 func (extensionDiscovery) AddGroupVersion(string, apidiscovery.APIVersionDiscovery) {}
 
 // serve handles /apis: aggregated discovery, or an APIGroupList for older clients.

@@ -49,6 +49,8 @@ func (s *Server) withAggregation(h http.Handler) http.Handler {
 			aggregator.ServeHTTP(w, r)
 		})
 		proxyOnceStarted := serveAfter(s.aggregator.Wait, proxy)
+		// If an installed metrics server responds with a server error, h serves the built-in resource metrics
+		// instead.
 		withMetricsFallback(proxyOnceStarted, h).ServeHTTP(w, r)
 	})
 }

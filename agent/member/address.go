@@ -24,8 +24,9 @@ func (c *Cluster) selectAddress(ctx context.Context, saved nodemesh.Saved) error
 		return err
 	}
 	c.address, c.public = addresses.Own, addresses.Public
-	// Seeds are the saved addresses of the servers. With the WireGuard mesh, they include both addresses of a
-	// server behind NAT.
+	// c.public is an advertised address that the host lacks, which is acceptable only behind NAT. Seeds are the
+	// saved addresses of the servers. With the WireGuard mesh, they include both addresses of a server behind NAT.
+	// If they have only c.public, this server has listened there before, so it is not a NAT's address.
 	isSeed := func(addr netip.Addr) bool {
 		return slices.Contains(c.seeds.Addresses(), config.WithPort(addr).String())
 	}

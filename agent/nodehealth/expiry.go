@@ -35,7 +35,9 @@ func NodeCertificate(node string, c *x509.Certificate, now time.Time) *messages.
 	return why.Of("the certificate of node "+node, why.Since(why.Warn(r), renewAt, time.Time{}))
 }
 
-// CA reports a CA that expires soon, and an unfinished rotation.
+// CA reports a CA that expires soon, and an unfinished rotation. During a rotation, Next is the new CA before it
+// signs, Previous is the old CA while it is still trusted, and ForPods is the old CA while it still signs the API
+// server's certificate for pods.
 func CA(s *pki.CAState, now time.Time) (all []*messages.Reason) {
 	expires := s.Signer.Certificate.NotAfter
 	if expires.Sub(now) < caNotice {

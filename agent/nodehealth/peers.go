@@ -34,8 +34,8 @@ func isSettled(n *corev1.Node, now time.Time) bool {
 	return nodecondition.InService(n) && now.Sub(nodecondition.Ready(n).LastTransitionTime.Time).Abs() >= settleTime
 }
 
-// expectsTraffic reports whether a node should respond to probes. It uses taints, because a worker node
-// does not receive the conditions of other nodes.
+// expectsTraffic reports whether a node should respond to probes. It uses taints, because a worker node does not
+// receive the conditions of other nodes. A node without the pod network label runs an older agent.
 func expectsTraffic(n *corev1.Node, now time.Time) bool {
 	down := slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
 		return t.Key == corev1.TaintNodeNotReady || t.Key == corev1.TaintNodeUnreachable
@@ -71,6 +71,7 @@ func (p *Peers) selectPeers(nodes []*corev1.Node, now time.Time) (selected []pee
 	}
 	var others []peer
 	for _, n := range slices.Concat(nodes[selfIndex+1:], nodes[:selfIndex]) {
+		// Hop is the node's own address in its pod CIDR.
 		to := peer{name: n.Name, address: pathset.Hop(clusternet.IPv4.PodCIDR(n))}
 		if clusternet.IPv6.PodCIDR(nodes[selfIndex]).IsValid() {
 			to.address6 = pathset.Hop(clusternet.IPv6.PodCIDR(n))

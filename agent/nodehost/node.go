@@ -89,6 +89,8 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	if c.Cluster != nil {
 		address = c.Cluster.Address()
 		deps.Annotations = c.Cluster.Annotations()
+		// Unlike FromHub, OfMember takes a missing Node to mean that this node was removed, and then lists no
+		// pods.
 		deps.Feed = feed.OfMember(c.Replica.Hub(), s.Name)
 	} else { // in a cluster, joining sets the role
 		deps.Labels = map[string]string{"node-role.kubernetes.io/control-plane": ""}
@@ -111,6 +113,8 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("inspect the host: %w", err)
 	}
+	// reclaimingHost trims the logs of deleted pods before it measures free space, so they never cause an
+	// eviction.
 	deps.Host = reclaimingHost{localHost, c.Runtime.DeletedLogs}
 	deps.Public, deps.Public6 = facts.Addr, facts.Addr6
 	deps.Machine = n.podEnvironment(localHost, facts, deps.Feed)

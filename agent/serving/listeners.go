@@ -79,6 +79,7 @@ func (s *Server) Services(socket *net.UnixListener) []lifecycle.Service {
 		}})
 	}
 	return append(all, lifecycle.Service{Name: "api-socket", Purpose: "serves the API on the unix socket", Run: func(ctx context.Context) error {
+		// Closing a borrowed listener leaves the socket open, so connections queue while this service restarts.
 		accepting := netutil.LimitListener(listener.Borrow(socket), maxConnections)
 		unregister := context.AfterFunc(ctx, func() { _ = accepting.Close() })
 		defer unregister()

@@ -99,6 +99,7 @@ func Open(ctx context.Context, c Config) (s *Server, err error) {
 		s.audit.Close()
 		return nil, err
 	}
+	// c.Disks.Watchdog finds troupe-backup, the program that runs both backups and the watchdog of paused pods.
 	disks := service.New(service.Config{
 		Node: opts.Name, Store: c.Disks, Runtime: nodeRuntime.Containers, RunDir: filepath.Join(opts.RunDir, "backups"), To: c.Cluster.Transport, Log: a.Log,
 		Program: c.Disks.Watchdog, State: c.Replica.State(a), Images: c.Images, Disks: DiskClients(opts, c.Cluster),

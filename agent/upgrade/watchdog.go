@@ -151,7 +151,8 @@ func (w watchdogConfig) keepRelease(log *slog.Logger) error {
 	return fmt.Errorf("switch to the new release: %w", err)
 }
 
-// cleanUp finishes a successful upgrade, and returns what has failed.
+// cleanUp finishes a successful upgrade, and returns what has failed. It updates the files outside the release,
+// such as the systemd unit, and deletes all releases except the new and the previous one.
 func (w watchdogConfig) cleanUp(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()

@@ -144,7 +144,9 @@ func (f *Failure) MustWait(now time.Time) bool {
 	return f != nil && f.Mandatory && now.Before(f.RetryAt)
 }
 
-// Problem returns what currently keeps the desired certificate from being issued, or nil.
+// Problem returns what currently keeps the desired certificate from being issued, or nil. A self-check can be
+// wrong, so the CA may be asked to validate although it fails. From then on, the Obstacle no longer delays the
+// order.
 func (r *Record) Problem() *Problem {
 	switch {
 	case len(r.Hosts) == 0:

@@ -73,7 +73,8 @@ func (r Request) CanJoin(owners []Request) bool {
 	return !slices.ContainsFunc(owners, func(o Request) bool { return r.sharing.obstacle(o.sharing) != "" })
 }
 
-// ServiceProblem is [Table.Problem] for a Service, which may be about to share an allocated address.
+// ServiceProblem explains why a Service's request has no address. [Table.Problem] ignores sharing, so its problem
+// is dropped if r can join all the Services at some allocated address that it accepts.
 func (t Table) ServiceProblem(r Request, lookup func(api.Key) api.Object) Problem {
 	problem := t.Problem(r)
 	if problem.Reason == "" || !r.Shares() {

@@ -64,7 +64,8 @@ func ClassOf(ing *networkingv1.Ingress) string {
 // ClassSet maps the name of each IngressClass to its controller.
 type ClassSet map[string]string
 
-// Serves reports whether the built-in ingress is responsible for ing.
+// Serves reports whether the built-in ingress is responsible for ing. An Ingress without a class is left to
+// another controller if one has an IngressClass. The built-in class works even without its IngressClass object.
 func (c ClassSet) Serves(ing *networkingv1.Ingress) bool {
 	name := ClassOf(ing)
 	if name == "" {

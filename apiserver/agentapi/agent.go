@@ -204,6 +204,8 @@ func (s *Server) PullImage(m *messages.PullImage, stream grpc.ServerStreamingSer
 	if err != nil {
 		return runtimeStatus(fmt.Sprintf("image %q", m.Name), err)
 	}
+	// If an image was pushed to the cluster under this name, remove it from the catalog, so that the name refers
+	// to the registry's image on every node. A pull that targets one node leaves the catalog alone.
 	warning, err := s.withdrawPulledName(stream.Context(), m.Name)
 	if err != nil {
 		return runtimeStatus(fmt.Sprintf("remove the cluster image %q", m.Name), err)

@@ -93,6 +93,8 @@ func (s *Service) PushImage(stream pushStream) error {
 	if err := requirePush(user, entries); err != nil {
 		return err
 	}
+	// A push reuses stored layers, and removes unused images if the catalog is full. canPush limits both to the
+	// repositories that the user can push to.
 	canPush := func(e imagecatalog.Entry) bool { return user.CanPush(e.Name) }
 	_, catalog, _ := s.readForUpdate() // the write below reports an invalid catalog
 	setLoadTime(entries)
@@ -118,6 +120,8 @@ func (s *Service) PushImage(stream pushStream) error {
 		for i, e := range entries {
 			entries[i] = stored
 			entries[i].Name, entries[i].Arch = e.Name, e.Arch
+			// The image that loses this tag stays listed under its digest if it is still needed, as for a
+			// rollback.
 			s.keepReplaced(ctx, entries[i], canPush)
 		}
 		return s.publishAndName(ctx, entries, canPush)

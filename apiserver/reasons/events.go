@@ -84,6 +84,8 @@ func (q *inquiry) warnings(o api.Object, r *messages.Reason) (shown []*corev1.Ev
 		case e.Type != corev1.EventTypeWarning:
 		case healthy && !q.isRecent(at):
 		case q.alreadyShows(r, api.KeyOf(o), q.eventText(e)):
+		// Skip the warnings about volumes and nodes that are outdated, or that are reported in another way, such
+		// as from the current state.
 		case q.isStaleVolumeWarning(e, o, r):
 		case q.isSettledNodeWarning(o, e):
 		case len(shown) == maxWarnings || slices.ContainsFunc(shown, func(other *corev1.Event) bool { return other.Reason == e.Reason }):

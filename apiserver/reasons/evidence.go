@@ -61,7 +61,8 @@ func appendDetail(r *messages.Reason, format string, args ...any) {
 	why.SetText(r, phrase.FromParts(parts...))
 }
 
-// addListeners adds what a pod listens on, if that is not the port of a probe.
+// addListeners adds what a pod listens on, if that is not the port of a probe. It adds nothing if the pod can
+// redirect packets or may have its own network stack, because its sockets then do not show which ports work.
 func (d *diagnosis) addListeners(ctx context.Context, r *messages.Reason, p *corev1.Pod, c *corev1.Container, probe *corev1.Probe) {
 	port := probedPort(c, probe)
 	if port == 0 || !socketsAreConclusive(p, corev1.ProtocolTCP) {

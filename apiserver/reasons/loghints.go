@@ -80,6 +80,7 @@ func (q *inquiry) loggedErrors(ctx context.Context, p *corev1.Pod, c *corev1.Con
 	}
 	r := why.Waiting("ErrorsInLog", "%s%s", text, phrase.LastOutput(summaryLine(lines)))
 	r.Output = lines
+	// If the lines point to a known mistake in the pod's configuration, name it in the hint.
 	q.addMistake(r, p, c, "") // there is no start error
 	return why.Since(r, since, time.Time{})
 }

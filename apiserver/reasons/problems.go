@@ -88,6 +88,8 @@ func (s *Server) Problems(ctx context.Context, known []api.Key) (_ problem.Repor
 	if s.deps.Leader() == "" {
 		return problem.Report{}, errors.New("there is no leader")
 	}
+	// decided holds the objects whose earlier problems are over unless this report repeats them. An object that
+	// still needs attention is normally undecided, because its problem may now be attributed to another object.
 	decided := map[api.Key]bool{}
 	for i, key := range toExamine {
 		r := reasons[i]
@@ -105,6 +107,7 @@ func (s *Server) Problems(ctx context.Context, known []api.Key) (_ problem.Repor
 		}
 		examined[key] = e
 	}
+	// A namespace that took too long to check completely is itself reported as a problem.
 	failing := q.budget.overruns()
 	for _, e := range examined {
 		if e.reason != nil {

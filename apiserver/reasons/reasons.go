@@ -135,6 +135,7 @@ func (a *agents) askActors(ctx context.Context, key api.Key) *messages.Reason {
 		r = why.Silent(statusUnknown, "has an unknown status: its actors did not respond in time")
 		r.Resource, r.Namespace, r.Name = key.Resource, key.Namespace, key.Name
 	}
+	// A problem with a PVC's backups or standby copy must not count against the pod that uses the PVC.
 	dropBackupCauses(r)
 	rollUpCauses(r)
 	return r
@@ -173,6 +174,7 @@ func (s *Server) GetReason(ctx context.Context, m *messages.GetReason) (*message
 	defer cancel()
 	q := s.newInquiry(ctx)
 	defer q.close()
+	// BeginCall limits the concurrent requests of a user who is not an administrator.
 	end, err := q.viewer.BeginCall()
 	if err != nil {
 		return nil, err

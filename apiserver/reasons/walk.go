@@ -161,6 +161,7 @@ func reasonFrom(a *messages.Reason, err error, q question) *messages.Reason {
 	if !why.Open(a) {
 		a.Actor = q.actor
 	}
+	// An older agent sends plain text, which cannot be redacted and is therefore shown only to administrators.
 	restrictUntyped(a)
 	setDefaultNode(a, q.node)
 	return a

@@ -60,7 +60,8 @@ func (q *inquiry) hasWorkingPod(ctx context.Context, key api.Key) bool {
 	return false
 }
 
-// refineWorkload adds an exceeded progress deadline, and the pods that fail although they count as ready.
+// refineWorkload adds the problems that a workload's reason may lack: an exceeded progress deadline, a StatefulSet
+// or DaemonSet that lacks pods and makes no progress, and pods that fail although they count as ready.
 func (d *diagnosis) refineWorkload(ctx context.Context, r *messages.Reason, o api.Object) {
 	if deployment, ok := o.(*appsv1.Deployment); ok {
 		if r.State != stateDone && r.Code != why.RolledBack && slices.ContainsFunc(deployment.Status.Conditions, func(c appsv1.DeploymentCondition) bool { return c.Reason == "ProgressDeadlineExceeded" }) {

@@ -133,6 +133,8 @@ func (s *Server) dispatch() uint64 {
 	}
 	changes, err := state.Since(s.dispatched.state.Seq(), s.selectors.resources...)
 	compactedOrRestored := err != nil || state.Incarnation() != s.dispatched.state.Incarnation()
+	// Every node needs a full snapshot if the set of objects in the feeds has been redefined. That happens when
+	// the first NetworkPolicy is created or the last one deleted, and when a change invalidates a Selector.
 	if compactedOrRestored || togglesPeerPods(state, changes) || s.selectors.needNewBase("", changes...) { // all views are outdated
 		for _, c := range s.sessions.byNode {
 			c.resync()

@@ -16,8 +16,9 @@ func (e *BeforeError) Error() string {
 	return fmt.Sprintf("no history for that time: the history begins at %s", e.Begins.Format(time.RFC3339))
 }
 
-// Past returns the selected objects as they were at a time, sorted by key. Objects that changed during a gap
-// are inferred from the changes around it, so some may be missing if gaps are returned.
+// Past returns the selected objects as they were at a time, sorted by key. Secrets have their keys, but empty
+// values. A gap is a time range whose changes the history lacks. Objects that changed during a gap are inferred
+// from the changes around it, so some may be missing if gaps are returned.
 func (s *Store) Past(which Select, at time.Time) ([]*Object, []Gap, error) {
 	v, err := s.view()
 	if err != nil {

@@ -33,7 +33,8 @@ func (*Issuer) NewKey() (string, error) {
 	return text, err
 }
 
-// NewCA implements [certificate.Issuer].
+// NewCA implements [certificate.Issuer]. The CA's validity starts no later than [wallclock.Earliest], so that a CA
+// created while the clock was ahead is still valid after the correction.
 func (*Issuer) NewCA(now time.Time) (certificate.KeyPair, error) {
 	return createKeyPair(&x509.Certificate{
 		// The suffix tells the CAs of several clusters apart in a trust store.

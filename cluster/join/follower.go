@@ -127,6 +127,8 @@ func (f Follower) apply(ctx context.Context, latest *pki.CAState) error {
 				return fmt.Errorf("get the new CA's key: %w", err)
 			}
 		}
+		// Adopt can store the new state and then fail to delete retired keys, so the state is checked before the
+		// error.
 		err := store.Adopt(latest)
 		if store.State() != previous {
 			f.Renewer.Log.Info("applied a step of the CA rotation", slog.Uint64("generation", latest.Generation), slog.String("signer", latest.Signer.ID()))

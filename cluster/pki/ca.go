@@ -60,6 +60,8 @@ func (c *CA) successor(now time.Time) (*CA, error) {
 	return selfSigned(subject, c.cluster, key, now)
 }
 
+// selfSigned creates a CA. Its validity starts far in the past, so that a CA created while the clock was ahead is
+// still valid after the clock is corrected.
 func selfSigned(subject pkix.Name, cluster string, key crypto.Signer, now time.Time) (*CA, error) {
 	template := &x509.Certificate{
 		Subject:               subject,

@@ -104,6 +104,8 @@ func (s *Store) Start(from *CAState) (*CAState, error) {
 	}
 	next := *from
 	next.retire(from.Next)
+	// Before the first rotation, the state has only the signer's certificate. This adds its token key and its
+	// front proxy CA.
 	if next.Signer, err = signer.public(); err != nil {
 		return nil, err
 	}

@@ -27,6 +27,7 @@ func (s *kindStorage) GetList(ctx context.Context, path string, opts storage.Lis
 		return err
 	}
 	prefix := s.root() + "/"
+	// state is nil unless the client reads a past time, as with "troupe get --at".
 	state, err := s.pastState(ctx, namespace, name)
 	after := ""
 	if state != nil {
@@ -44,6 +45,8 @@ func (s *kindStorage) GetList(ctx context.Context, path string, opts storage.Lis
 	itemSlice := reflect.ValueOf(items).Elem()
 	itemSlice.Set(reflect.MakeSlice(itemSlice.Type(), 0, 0))
 
+	// A retried deletecollection request must not delete objects that appeared after its first attempt. Other
+	// requests keep all candidates.
 	records, err := s.withoutNewerObjects(ctx, state, s.candidateRecords(state, namespace, name, opts.Predicate), &opts.Predicate)
 	if err != nil {
 		return err
@@ -190,6 +193,7 @@ func (s *kindStorage) decodeAndMatch(r *journal.Record, p *storage.SelectionPred
 	if err != nil {
 		return nil, false, storage.NewCorruptObjError(r.Key.String(), err)
 	}
+	// The renewals of a node's Lease are not stored, so withRenewal derives renewTime from the node's heartbeats.
 	return s.convertAndMatch(s.store.withRenewal(r, o), p)
 }
 

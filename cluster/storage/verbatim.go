@@ -23,6 +23,8 @@ func WithVerbatim(ctx context.Context, kind *api.Kind) (context.Context, *Verbat
 	return context.WithValue(ctx, verbatimKey{kind}, v), v
 }
 
+// modifiedOnRead reports whether clients can get other content than is stored. Kubernetes' storage code applies
+// defaults to Services and PVCs on every read, and a node's Lease gets its renewTime from withRenewal.
 func modifiedOnRead(resource string) bool {
 	return resource == "services" || resource == api.Claims || resource == leases
 }

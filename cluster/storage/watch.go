@@ -77,6 +77,7 @@ func (s *kindStorage) Watch(ctx context.Context, path string, opts storage.ListO
 	}
 	w.ctx, w.cancel = context.WithCancel(ctx)
 	woken := make(chan struct{}, 1)
+	// The send never blocks, because the hub does not call back again until the watcher has read all changes.
 	w.cursor = s.store.hub.Subscribe(seq, func() { woken <- struct{}{} }, s.kind.GroupResource().String())
 	go w.run(state, seq, announce, woken)
 	return w, nil

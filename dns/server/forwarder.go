@@ -44,7 +44,10 @@ type flight struct {
 
 func (f *flight) setLooped() { f.loopOnce.Do(func() { close(f.looped) }) }
 
-// resolve returns the upstream response to q within forwardTimeout.
+// resolve returns the upstream response to q within forwardTimeout. If a resolver forwards q back to this server,
+// the returned query joins the original one, and both would wait until the timeout. resolve therefore sends that
+// resolver a probe, a random subdomain of the name. If the probe arrives here, the returned query fails with
+// errLoop.
 func (f *forwarder) resolve(q question, fromPod bool) (*response, error) {
 	cached, hit := f.cache.get(q, time.Now())
 	f.metrics.cache[boolIndex(hit)].Add(1)

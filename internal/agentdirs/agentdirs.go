@@ -314,6 +314,8 @@ func (d Dirs) Write(s Settings) error {
 }
 
 func (d Dirs) writeSettings(f settingsFile) error {
+	// If the directory requires features, withLegacyGuard appends a note to serviceCIDR. That stops agents which
+	// are too old to check the requirements, because they refuse to start with a different serviceCIDR.
 	b, err := checkedjson.Marshal(f.withLegacyGuard())
 	if err != nil {
 		return err

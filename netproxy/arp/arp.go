@@ -85,6 +85,8 @@ func (h *Host) Announce(_ context.Context, claims []floating.Claim) error {
 	return first
 }
 
+// announce broadcasts one claim. Even after sending it, announce fails if the kernel would not answer requests for
+// the address, because the interface has no carrier or the sysctl arp_ignore is set.
 func (h *Host) announce(all attachments, c floating.Claim) error {
 	at, err := h.attachmentFor(all, c.Address)
 	if err != nil {

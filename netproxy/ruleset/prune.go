@@ -6,8 +6,9 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 )
 
-// Pruned returns a copy of s with only the endpoints that are still ready in current. A port that has none
-// keeps those that serve while they terminate (Leaving). It never adds an endpoint.
+// Pruned returns a copy of s with only the endpoints that are still ready in current. A port that has none keeps
+// those that serve while they terminate (Leaving). It never adds an endpoint. The proxy applies it to a Service's
+// last rules while the actor that computes them is suspended after repeated failures.
 func (s Service) Pruned(current []*discoveryv1.EndpointSlice) Service {
 	ready, draining := map[Addr]bool{}, map[Addr]bool{}
 	for _, slice := range current {

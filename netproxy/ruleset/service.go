@@ -164,8 +164,8 @@ type candidate struct {
 	hints          [2]hint // its topology hints, for nodes and for zones
 }
 
-// selectEndpoints sets p.Any and p.Local to the ready endpoints. If there are none, it falls back to those
-// that are serving and terminating (KEP-1669).
+// selectEndpoints sets p.Any and p.Local to the ready endpoints. If there are none, it falls back to those that
+// are serving and terminating (KEP-1669). Topology hints can narrow p.Any to the endpoints for this node or zone.
 func (p *Port) selectEndpoints(all []candidate, local bool) {
 	p.Any = serving(nearest(all))
 	if local {

@@ -66,7 +66,8 @@ func unmounted(s cgroup1.Subsystem) bool {
 	return ok && unix.Statfs(controller.Path("/"), &stat) == nil && stat.Type != unix.CGROUP_SUPER_MAGIC
 }
 
-// Make creates a pod's cgroup or updates its limits.
+// Make creates a pod's cgroup or updates its limits. It also sets the CPU weight of the pod's QoS class to the sum
+// of its pods' weights, because the kernel divides CPU among the classes first.
 func Make(group string, r container.Resources) error {
 	// The BestEffort class as a whole gets only the CPU that the others leave.
 	if parent := path.Dir(group); path.Base(parent) == bestEffort {

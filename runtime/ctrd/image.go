@@ -179,6 +179,8 @@ func (img *image) addName(record coreimages.Image) {
 	if index := indexOf(record); index != "" {
 		img.Digests = append(img.Digests, named.Name()+"@"+index.String())
 	}
+	// Pulled records the credentials with which each name was pulled. A record without labelPulledBy was imported,
+	// so any pod may use its name and digest, even if another record has pulled the same digest.
 	for _, n := range []string{named.String(), digested} {
 		switch by := record.Labels[labelPulledBy]; {
 		case by == "":

@@ -129,8 +129,9 @@ func entryOf(d ocispec.Descriptor, m ocispec.Manifest) imagecatalog.Entry {
 	return e
 }
 
-// Copies lists the images that did not come from a registry, one for each name. If entries are
-// given, it reads only the images with their names and architectures.
+// Copies lists the images that did not come from a registry, one for each name. If entries are given, it reads
+// only the images with their names and architectures. An image whose manifest is missing or damaged does not count
+// as a copy, and neither does a name to which no pod can refer.
 func (r *Runtime) Copies(ctx context.Context, only ...imagecatalog.Entry) ([]imagecatalog.Copy, error) {
 	ctx = r.withNamespace(ctx)
 	records, err := r.recordsOf(ctx, only)

@@ -46,6 +46,8 @@ func (r *Runtime) mountImages(ctx context.Context, in *specInput, dir string) ([
 			}
 			mounted = append(mounted, img.ID)
 		}
+		// RootPath resolves symbolic links as if mountPoint were the root, so a subPath cannot lead out of the
+		// image.
 		part, err := continuity.RootPath(mountPoint, m.SubPath)
 		if err == nil {
 			_, err = os.Lstat(part)
@@ -58,7 +60,8 @@ func (r *Runtime) mountImages(ctx context.Context, in *specInput, dir string) ([
 	return mounted, nil
 }
 
-// mountImage mounts an image where it is not mounted yet.
+// mountImage mounts a read-only snapshot of an image, and first unpacks the layers if they are missing. A repeated
+// call reuses the snapshot and the mount.
 func (r *Runtime) mountImage(ctx context.Context, id string, img *image, mountPoint string) error {
 	key := imageKey(id, mountPoint)
 	mounts, err := r.images.withUnpacked(ctx, img, func() ([]mount.Mount, error) {

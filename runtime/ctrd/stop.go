@@ -35,6 +35,7 @@ func (r *Runtime) Signal(ctx context.Context, id string, sig syscall.Signal) err
 // CPU limit until the exit, because throttled processes exit slowly.
 func (r *Runtime) kill(ctx context.Context, id string, sig syscall.Signal) error {
 	if sig != syscall.SIGKILL {
+		// Prefer to bypass containerd and runc, whose cost grows with the number of the host's mounts.
 		if cached := r.cache.get(id); cached != nil && cached.signalDirectly(sig) {
 			return nil
 		}
@@ -66,6 +67,7 @@ func (r *Runtime) remove(ctx context.Context, id string) error {
 	cached, err := r.lookup(ctx, id)
 	if errors.Is(err, container.ErrNotFound) {
 		cached = &cachedContainer{} // its task, snapshot or files may remain
+		// containerd cannot delete a task without a container record, so a remaining task gets a placeholder.
 		err = r.createRecordForStrayTask(ctx, id)
 	}
 	if err != nil {

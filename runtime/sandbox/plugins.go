@@ -47,7 +47,9 @@ func (s *Store) requireInstalled(l cni.List, err error) (*cni.List, error) {
 	return &l, nil
 }
 
-// keepsInterfaces reports whether a sandbox still has the interfaces that it was created with.
+// keepsInterfaces reports whether a sandbox still has the interfaces that it was created with. As a side effect,
+// it restores lost pins, the bind mounts that keep the namespaces alive. livePID returns a process that is still
+// in those namespaces, or 0.
 func (s *Store) keepsInterfaces(old record, livePID func() uint32) bool {
 	if !old.Addr.IsValid() || old.Plugins != nil && !old.Plugins.Done {
 		return false
@@ -102,6 +104,7 @@ func (s *Store) resetInterfaces(ctx context.Context, old record, id string, live
 			return err
 		}
 	}
+	// Abandon calls DEL for the earlier attempt, and retries it in the background if it fails.
 	if err := s.plugins.Abandon(ctx, id); err != nil {
 		return err
 	}

@@ -372,8 +372,8 @@ func (s *Store) ready(r record) bool {
 	return cgroup.Exists(p.Cgroup) && (r.Spec.HostNetwork || s.podNetwork.connected(r))
 }
 
-// List returns all sandboxes, including partly created or removed ones. It also repairs the host's part of the
-// pod network.
+// List returns all sandboxes, including partly created or removed ones. It also repairs the host's part of the pod
+// network and the host port rules, and retries the CNI command DEL for abandoned attachments in the background.
 func (s *Store) List() ([]container.Sandbox, error) {
 	if err := s.restoreHostNetwork(); err != nil {
 		return nil, fmt.Errorf("inspect the pod network: %w", err)

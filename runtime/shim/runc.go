@@ -86,6 +86,7 @@ func (r runc) call(ctx context.Context, dir string, files *stdio, args ...string
 	_, statErr := os.Stat(log)
 	failedWithoutLog := statErr != nil && (err != nil || end.code != 0)
 	if !ranInView || failedWithoutLog {
+		// The output of a failed attempt in the view must not pass for the output of the process.
 		files.dropOutput()
 		run()
 	}
@@ -132,6 +133,7 @@ func (r runc) start(ctx context.Context, process []byte, files *stdio) (started 
 			defer terminal.close()
 			args = append(args, "--console-socket", terminal.path)
 		}
+		// runc detaches, so the process can exit before its PID has been read. adopt still gets its exit status.
 		started, err = r.children.adopt(func() (int, error) {
 			if err := r.call(ctx, dir, files, append(args, r.id)...); err != nil {
 				return 0, err

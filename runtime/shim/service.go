@@ -101,6 +101,7 @@ func (s *service) Create(_ context.Context, r *task.CreateTaskRequest) (*task.Cr
 	if err != nil {
 		return nil, err
 	}
+	// The view is a mount namespace with only the paths that the container needs, in which runc starts faster.
 	runner := runc{children: s.children, namespace: s.namespace, bundle: b, id: r.ID, view: config.viewSpec(b)}
 	p := newProcess(runner, s.events, "", streams{r.Stdin, r.Stdout, r.Stderr, r.Terminal})
 	p.hasOwnPIDNamespace = config.hasOwnPIDNamespace()

@@ -136,6 +136,8 @@ func (s *Storage) mountBuiltIn(ctx context.Context, p *corev1.Pod, v corev1.Volu
 		}
 	}
 	path = s.Disks.Path(g.disk)
+	// Use mounts the disk, and calls the function only if the pod does not use the disk yet. fsGroup is therefore
+	// applied once per pod.
 	err = s.Disks.Use(g.disk, user, func() error {
 		if g.busy() { // another pod may have taken the disk since findGrant
 			return errBusy

@@ -46,9 +46,9 @@ func groupsOf(allocations []floating.Allocation) (groups []group) {
 	return groups
 }
 
-// moveTo gives the group's addresses to the node holder, except those in whose subnet it has no address. A moved
-// address gets a generation above both its old one and c.sequence. load, the number of addresses by node, is
-// kept up to date.
+// moveTo gives the group's addresses to the node holder, except those in whose subnet it has no address. If two
+// nodes announce an address, the higher generation wins, so a moved address gets a generation above both its old
+// one and the replica's sequence number. load, the number of addresses by node, is kept up to date.
 func (g group) moveTo(holder string, c planInput, load map[string]int) {
 	n, _ := findNode(c.nodes, holder)
 	var previous netip.Addr

@@ -34,7 +34,9 @@ func tryShare(t *floating.Table, r floating.Request, owners map[netip.Addr][]flo
 }
 
 // keepsAddress reports whether r keeps its current address, given the stored owners of each address. If r
-// specifies another address but tolerates the current one, it moves only once the other is available.
+// specifies another address, it normally loses the current one. An address in an annotation, however, may have
+// been written for an add-on's pool, so r then tolerates the current one and moves only once the other is
+// available.
 func keepsAddress(r floating.Request, current netip.Addr, pool floating.Pool, owners map[netip.Addr][]floating.Request) bool {
 	requested, _ := netip.ParseAddr(r.Address) // no pool contains the zero Addr
 	switch {

@@ -20,8 +20,9 @@ func (p *reconciliation) signLocally() {
 	}
 }
 
-// renewInterim renews a local certificate that is served until an ACME CA replaces it. It leaves
-// the order and its backoff as they are, and returns true while the order has to pause.
+// renewInterim renews a local certificate that is served until an ACME CA replaces it. It leaves the ACME order
+// and its backoff as they are. It returns true if the renewal is running or has just ended; the caller then skips
+// the order for this reconciliation. A record with more than maxHosts is misconfigured, and is not renewed.
 func (p *reconciliation) renewInterim() bool {
 	record, old := p.record, p.record.Issued
 	isInterim := record.Issuer != certificate.LocalIssuer && old != nil && old.Issuer == certificate.LocalIssuer

@@ -70,6 +70,8 @@ func (v *view) desiredStatus(o *object) any {
 		if status, ours := v.result.Gateways[key]; ours {
 			return status
 		}
+		// Troupe served this Gateway earlier, as its stored summary shows, but now its class does not exist. No
+		// other controller will replace the status that Troupe wrote.
 		if _, published := v.input.Published[key]; published && v.class(decoded) == nil {
 			return orphanStatus(decoded)
 		}

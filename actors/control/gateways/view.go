@@ -75,6 +75,9 @@ func buildView(replica *journal.State, configs []*corev1.ConfigMap, ingresses *i
 			v.keyPairErrors[s.ResourceVersion] = err
 			return err
 		},
+		// Gateways compete with Ingresses for hostnames. IngressOwner finds the Ingress that keeps a namespace
+		// from using a hostname, and CoveredIngress finds an Ingress of another namespace with a host below a
+		// wildcard.
 		IngressOwner: func(namespace, hostname string) (owner api.Key) {
 			v.readIngresses = true
 			ingresses.Read(func(_ *journal.State, index *ingressapi.Index) {

@@ -45,6 +45,7 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 		}
 	}
 	var causes []*messages.Reason
+	// A TLS entry without secretName is no cause if the default certificate is valid for its host.
 	for _, c := range ingressapi.Certificates(assessed.ing) {
 		if r := s.certificateReason(ingressapi.SecretKey(assessed.ing, c.Secret)); r != nil && len(causes) < reconcile.Named && !ingressindex.DefaultCovers(s.hub.Snapshot(), c) {
 			causes = append(causes, r)

@@ -71,6 +71,8 @@ func (s *state) recordTimeouts(n *corev1.Node, tracked *nodeState, now time.Time
 	if bound > 0 {
 		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, liveness.LongestLeaseAnnotation, bound.String())
 	}
+	// This leader grants no lease longer than recordedLease or the cluster's own. A lower bound therefore applies
+	// immediately, but a higher one only once it has been read back from the Node.
 	tracked.recordedLease = min(tracked.recordedLease, bound) // either value may be the one that the next leader finds
 	return []command.Change{command.Replace(n, updated)}
 }

@@ -78,6 +78,8 @@ func (b *stateBackup) backUpIfDue(secret *corev1.Secret, cluster string) []comma
 	repoStatus := persistent.RepositoryStatusOf(secret)
 	name := persistent.RepositoryName(secret)
 	last := repoStatus.StateBackedUp
+	// Attached is set if the repository already held state backups when it was added. The first backup then waits
+	// a full interval, because the cluster is probably about to be restored.
 	if repoStatus.Attached.After(last) {
 		last = repoStatus.Attached
 	}

@@ -71,7 +71,8 @@ func (s *state) explainUnscheduled(pod *corev1.Pod) *messages.Reason {
 	return why.Actor(why.Scheduler, s.key)
 }
 
-// explainUnreachable describes what happens to a pod whose node is unreachable.
+// explainUnreachable describes what happens to a pod whose node is unreachable. It names no particular obstacle if
+// the node has no NoExecute taint yet, is marked out of service, or the pod is known to have stopped.
 func (s *state) explainUnreachable(pod *corev1.Pod, node *corev1.Node) *messages.Reason {
 	causes := []*messages.Reason{why.Object(api.KeyOf(node))}
 	var r *messages.Reason

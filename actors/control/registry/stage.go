@@ -80,6 +80,7 @@ func (b *batch) stage(c command.Change) (api.Key, api.Object, error) {
 		object, err := b.put(key, prev, api.Shallow(c.Object))
 		return key, object, err
 	case command.Status:
+		// A pod's terminal phase is final, even if its node reports from an older status.
 		if err := api.MayFollow(prev.object, c.Object); err != nil {
 			return key, nil, conflict(key, err.Error())
 		}

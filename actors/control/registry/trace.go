@@ -18,6 +18,7 @@ const (
 func (r *Registry) recordSpan(ctx actor.Context, b *batch, i int) {
 	req := b.requests[i]
 	tracing.Follow(ctx, req.trace)
+	// Only a traced commit has receivedAt.
 	if req.receivedAt.IsZero() {
 		return
 	}

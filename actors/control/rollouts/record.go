@@ -93,6 +93,8 @@ func recordIn(stored *journal.Record) *record {
 func (r *record) save(stored *journal.Record) []command.Change {
 	key := recordKey(r.Workload)
 	data := map[string][]byte{recordField: encode(r)}
+	// The images that a rollback would return to are repeated in a field of their own, which other packages read
+	// without decoding the record.
 	ids := slices.Collect(maps.Values(r.GoodImages))
 	ids = slices.AppendSeq(ids, maps.Values(r.CandidateImages))
 	if len(ids) > 0 {

@@ -82,6 +82,8 @@ func (s *state) guardRollout(pass *reconcilePass) {
 		rec.Failed = append(rec.Failed[excess:], pass.templateDigest)
 		rec.dropCandidate()
 		rec.Last = &rollback{Time: pass.now.Truncate(time.Second), Template: pass.templateDigest, Revision: pass.revision, Cause: failure.cause, Output: s.failedOutput.text}
+		// A tag in the good template may refer to another image by now. Such a tag is pinned to the digest that
+		// ran.
 		rec.Last.Images = pass.pinMovedTags()
 	}
 }

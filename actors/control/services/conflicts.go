@@ -45,6 +45,8 @@ func (s *state) conflicts(svc *corev1.Service, status corev1.LoadBalancerStatus)
 			if addr, err := netip.ParseAddr(ingress.IP); err == nil && !api.WantsBuiltInBalancer(svc) {
 				all = append(all, reserved().ingressConflict(endpointText(addr.String(), p.Port, p.Protocol), addr)...)
 			}
+			// statusHasPort takes an entry without ports for a floating address, which holds only for the built-in
+			// load balancer. Such entries of another controller are skipped.
 			externalWithoutPorts := !api.WantsBuiltInBalancer(svc) && len(ingress.Ports) == 0
 			if !statusHasPort(status, ingress.IP, p) || externalWithoutPorts {
 				continue

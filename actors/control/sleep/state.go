@@ -167,6 +167,9 @@ func (s *state) selectedBy(svc *corev1.Service) (keys []api.Key) {
 	return keys
 }
 
+// nodeChanged reads a node's report, and marks the workloads that it concerns as dirty. All workloads are
+// concerned if the node was added or deleted, or its support for sleeping has changed. The draining workloads are
+// concerned if the node has confirmed a drain or was lost.
 func (s *state) nodeChanged(key api.Key) {
 	node, _ := reconcile.Lookup(s.hub)(key).(*corev1.Node)
 	change := s.reports.updateNode(key.Name, node)

@@ -190,6 +190,7 @@ func markServices(w *workload, tracked *tracking, phase sleep.Phase) (changes []
 func (s *state) drain(w *workload, tracked *tracking, now time.Time) []command.Change {
 	key := api.KeyOf(w.Object)
 	s.requeueAt[key] = now.Add(pollBlocked)
+	// The workload is not asleep here, so wake only unfreezes ReplicaSets that still have the annotation.
 	if changes := append(s.wake(w, ""), markServices(w, tracked, sleep.Draining)...); len(changes) > 0 || len(s.undrained(w)) > 0 {
 		return changes
 	}

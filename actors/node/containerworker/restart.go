@@ -61,6 +61,9 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, failur
 			sinceExit = max(sinceExit, ran) // as in Kubernetes, the back-off counts from the previous container's exit
 		}
 	case leaveSandbox:
+		// The container was stopped because the pod's sandbox is being replaced. enteredSeq and leftSeq number the
+		// latest pod.Enter and pod.Leave. An init container runs again in the new sandbox even if it has
+		// completed.
 		if s.sandbox.enteredSeq <= s.sandbox.leftSeq {
 			s.termination.goal = leaveSandbox // until it enters the next sandbox
 		}

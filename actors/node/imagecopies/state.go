@@ -175,6 +175,8 @@ func (s *state) schedule(pass synced, lowPercent int, now time.Time) (start []im
 		s.everStored[e] = true
 		nextPassWithin(retryMax) // garbage collection may delete it, and a workload may then refer to it
 	}
+	// In a single-node cluster, an absent image cannot be downloaded. The actor instead expires its entry, which
+	// means removing it from the catalog, but only once the image is unused.
 	if len(pass.absent) > len(pass.missing) {
 		nextPassWithin(recheckInterval) // in case the entries cannot be expired now
 	}

@@ -316,7 +316,9 @@ func (m *machine) node(ctx actor.Context) *corev1.Node {
 	return node
 }
 
-// report writes the next pending change of the Node.
+// report writes the next pending change of the Node, and is called again after each commit. A changed pod CIDR
+// goes first, then the Registration's settings, then the host's reserved ports, so that no load balancer uses them
+// once the node is Ready. The labels and the status follow, and finally the warnings.
 func (m *machine) report(ctx actor.Context) {
 	if !m.state.factsKnown || m.writer.Busy() || m.deferReport(ctx) {
 		return // the next check, commit result or recheckFault reports again

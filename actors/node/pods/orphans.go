@@ -32,6 +32,7 @@ func (signal) effect() {}
 func (s *state) stopOrphan(uid types.UID, f *pod.Found) (todo []effect, stopping bool) {
 	var last container.Container // any signaled container: it supplies the pod's name and grace period
 	for _, c := range f.Containers {
+		// The containers of an at-most-once pod have no grace period, so they are not given time to exit.
 		if c.State == container.Running && c.Grace > 0 {
 			todo = append(todo, signal{c.ID, c.StopSignal})
 			last = c

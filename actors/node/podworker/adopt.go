@@ -66,7 +66,8 @@ func (s *state) initialize(m pod.Keep, now time.Time) []effect {
 	return append(effects, s.ensureSandbox()...)
 }
 
-// blocksNewSandbox reports whether c must be stopped or removed before a broken sandbox is replaced.
+// blocksNewSandbox reports whether c must be stopped or removed before a broken sandbox is replaced. That includes
+// an init container that has exited, because it has to run again in the new sandbox.
 func (s *state) blocksNewSandbox(c container.Container) bool {
 	return c.State == container.Running || pod.PartOf(s.pod, c.Name).Role == pod.Init
 }

@@ -16,7 +16,8 @@ type checkpoint struct {
 }
 
 // saveCheckpoint saves the progress if it has changed. At most one write is in flight, and the next includes
-// whatever changed meanwhile.
+// whatever changed meanwhile. Nothing is saved for a suspended pod, which a host shutdown stops only until the
+// next boot.
 func (s *state) saveCheckpoint(now time.Time) []effect {
 	progress := pod.Ending{Left: s.termination.killAt.Sub(now)}
 	for _, name := range s.containerNames {

@@ -114,6 +114,8 @@ func (s *state) stopEligible(now time.Time) []effect {
 		if c.phase == running && c.killAt != killAt && mayStop {
 			c.killAt = killAt
 			m := pod.Stop{Grace: max(killAt.Sub(now), 0), Hooked: c.preStopStarted, Signaled: c.signaled, SkipHook: s.requestedGrace() == 0}
+			// Other containers may have used up the grace period while a sidecar waited. As in kubelet, the
+			// sidecar then still gets a short time to handle its stop signal.
 			missedItsTurn := graceExpired && (laterStillRunning || !c.signaled)
 			if c.role == pod.Sidecar && missedItsTurn && s.grace() > 0 {
 				m.Grace = pod.MinGrace

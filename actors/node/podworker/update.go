@@ -42,7 +42,8 @@ func (s *state) updatePod(m pod.Desired, now time.Time) []effect {
 		effects = append(effects, s.addEphemeralContainers()...)
 		effects = append(effects, s.armDeadline(now)...)
 	}
-	// pod.Follows: the pod has volumes whose content depends on these inputs.
+	// Mount again if the content of a volume depends on these inputs (pod.Follows), or if a container's mount has
+	// failed: its subPathExpr may resolve with the new inputs.
 	if s.phase < finishing && inputsChanged && (pod.Follows(s.pod) || len(s.volumes.containerErrs) > 0) {
 		effects = append(effects, s.remount()...)
 	}
@@ -69,7 +70,8 @@ func (s *state) handleExternalStatus(before *corev1.Pod) {
 		others := slices.DeleteFunc(s.lastStatus.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodReady })
 		s.lastStatus.Conditions = append(others, *ready)
 	case s.lastStatus != nil && sameRuntimeState(&before.Status, s.lastStatus) && !sameRuntimeState(&s.pod.Status, s.lastStatus) && !api.Ended(s.pod.Status.Phase):
-		// The latest report had arrived, so this status is not the echo of an earlier one.
+		// The latest report had arrived, so this status is not the echo of an earlier one: another writer, such as
+		// a snapshot restore, has replaced it. reportStatus now sends the status even if it equals lastStatus.
 		s.overwritten = true
 	}
 }

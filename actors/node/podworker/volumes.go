@@ -58,8 +58,9 @@ func (s *state) mountRetry(epoch uint64) []effect {
 	return s.mount()
 }
 
-// podForVolumes returns the pod to send to the volumes actor: with the pod IP if it is known, and without
-// the deferred mounts.
+// podForVolumes returns the pod to send to the volumes actor: with the pod IP if it is known, and without the
+// deferred mounts. A container with a subPath has its mounts deferred until the init containers before it have
+// run, because they may create that path.
 func (s *state) podForVolumes() *corev1.Pod {
 	p := *s.pod
 	if s.sandbox.observed != nil {

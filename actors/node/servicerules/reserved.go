@@ -23,6 +23,8 @@ func dropReserved(rules ruleset.Service, w netproxy.Work, node string) {
 	for i := range rules.Ports {
 		port := &rules.Ports[i]
 		port.Fronts = slices.DeleteFunc(port.Fronts, func(f ruleset.Front) bool {
+			// The EndpointSlices show whether the listener is the Service's own endpoint, such as a hostNetwork
+			// pod, which is no conflict.
 			conflicts := func(r api.Reserved, addr netip.Addr) bool {
 				return r.Conflict(addr, protocols[port.Proto], int32(f.Port), w.Slices) != api.NoConflict
 			}

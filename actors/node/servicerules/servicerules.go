@@ -43,9 +43,12 @@ func (s *service) compute(f clusternet.Family, w netproxy.Work) ruleset.Service 
 	if len(rules.Ports) == 0 {
 		return rules
 	}
+	// A Service must not take over the ports of host processes or of an ingress proxy.
 	dropReserved(rules, w, s.node)
 	dropIngressPorts(&rules, w, s.node)
 	if f == clusternet.IPv4 {
+		// Behind NAT, traffic to the node's ExternalIP arrives at an internal address, which needs the same rules.
+		// Node ports are also served at 127.0.0.1.
 		addTranslated(rules, w, s.node)
 		addLocalhost(rules, w.Reserved[s.node])
 	}

@@ -164,6 +164,8 @@ func (i *inspection) readSegments() error {
 		offsets, end := scanRecords(data, start)
 		span := segmentSpan{name: name, start: start, last: start + uint64(len(offsets)) - 1}
 		i.requiredIndex = max(i.requiredIndex, start-1)
+		// Unreadable bytes at the end may be an interrupted write, which is no loss. An intact record of a later
+		// batch among them, however, proves that the unreadable entry had been synced.
 		if rest := data[end:]; !allZero(rest) {
 			if index, ok := findLaterBatch(rest, span.last+1); ok {
 				i.requiredIndex = max(i.requiredIndex, index)

@@ -70,6 +70,8 @@ func (j *Journal) watchLeadership(observations <-chan raft.Observation) {
 				w.onSteppedDown()
 			}
 		case <-j.resigning:
+			// The disk has stalled. A resignation holds for one term, so it is ignored if this server has
+			// meanwhile been elected in a later one.
 			if j.resigned() || j.raft.State() != raft.Leader {
 				w.transitions++
 				w.onSteppedDown()

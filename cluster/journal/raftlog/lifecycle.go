@@ -71,6 +71,7 @@ func (j *Journal) Close() error {
 func (j *Journal) shutdown() error {
 	j.autopilot.close()
 	j.signalClose()
+	// Raft may be blocked in a disk write that keeps failing and is being retried.
 	j.stable.stopRetries()
 	j.leaderConn.close()
 	// Close the transport first: Raft's shutdown waits for outstanding RPCs.

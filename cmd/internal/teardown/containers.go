@@ -119,6 +119,7 @@ func (r *removal) awaitTasks(ctx context.Context, tasks []stoppingTask) (failed 
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
+		// Even killed processes need CPU time to exit, and under a pod's limit thousands of them take minutes.
 		if deadline.Err() != nil && !limitsLifted {
 			limitsLifted = true
 			if err := r.liftCPULimits(); err != nil {

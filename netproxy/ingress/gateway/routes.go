@@ -160,6 +160,9 @@ func (l *listener) otherKindAt(hostname, kind string) string {
 	return ""
 }
 
+// add appends a route's rules to each of hostnames, unless a more specific listener on the port gets that
+// hostname's requests. A route without a supported rule does not count as attached. Its rules are still added, and
+// respond with an error, so that a less specific rule does not get their requests.
 func (l *listener) add(route *gatewayapi.Route, hostnames []string, rules *ruleSet) {
 	if l.routes[route.Key] { // another parentRef has attached it already
 		return

@@ -138,6 +138,7 @@ func (g *gateway) listenerProblem() problem {
 // cmp.Or selects the first of several problems that is set.
 func (t *translation) status(g *gateway) (s GatewayStatus) {
 	nodes := t.Nodes
+	// A Gateway with a floating address is served only by the node that holds the address.
 	if !g.usesNodeAddresses {
 		nodes = slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return n.Name != g.allocation.Node })
 	}

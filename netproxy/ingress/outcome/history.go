@@ -128,6 +128,8 @@ func (h *History) Judge(route table.Route, namedHost bool, now time.Time, curren
 		return nil, Sample{}
 	}
 	s := mostCommon(v.failed)
+	// Rejected is the app's own 400, 403, 404 or 421. A Success among the failures is a response that still failed
+	// for its client, such as a 401. Declined stands for any other response that the client cannot use.
 	webSocketOrPreflight := s.Method == WebSocket || s.Method == Preflight
 	rejectsOnlySome := s.Kind == Rejected && (partial || webSocketOrPreflight)
 	if s.Kind == Success || rejectsOnlySome {

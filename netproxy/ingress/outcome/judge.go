@@ -37,6 +37,7 @@ type ruleFacts struct {
 // judge returns the most severe verdict on server failures, rejections, and advisory outcomes, which can
 // be intended (such as rate limiting). samples are oldest first.
 func judge(samples []Sample, rule ruleFacts) (worst verdict) {
+	// A Declined response concerns one path and method, not the rule, so it is left to judgeRequests.
 	samples = slices.DeleteFunc(slices.Clone(samples), func(s Sample) bool { return s.Kind == Declined })
 	for len(samples) > 0 && samples[0].Kind == Success && samples[0].Request != "" { // leading 401s must not dilute later failures
 		samples = samples[1:]

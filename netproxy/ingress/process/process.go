@@ -68,7 +68,8 @@ func (p *Proxy) Watch(lost func()) (stop func()) {
 	return func() { p.onExit.CompareAndSwap(&lost, nil) }
 }
 
-// Apply implements [ingress.Proxy].
+// Apply implements [ingress.Proxy]. It opens the ports of u's listeners, closes all others, and sends u to the
+// current proxy. Retired proxies get only the endpoints, so that their remaining clients follow a rollout.
 func (p *Proxy) Apply(ctx context.Context, u *table.Update) (ingress.Applied, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -95,7 +96,8 @@ func (p *Proxy) Apply(ctx context.Context, u *table.Update) (ingress.Applied, er
 	return applied, err
 }
 
-// connect adopts the running proxy or starts one, and retires all others.
+// connect adopts the running proxy of the same build or starts one, and retires all others. That proxy needs the
+// whole route table (u.Reset), so an incremental update fails with ErrNeedsTable.
 func (p *Proxy) connect(ctx context.Context, u *table.Update) (applied ingress.Applied, err error) {
 	program, build, err := p.program()
 	if err != nil {

@@ -221,6 +221,7 @@ func (r *Runtime) Configure(_ context.Context, n container.Network) error {
 		return fmt.Errorf("configure pod network: pod CIDR %v: %w", n.PodCIDR, container.ErrInvalid)
 	}
 	if n.PodCIDR6.IsValid() && !r.network.PodCIDR6.IsValid() {
+		// A Gap event makes subscribers list the sandboxes again, and so find those that lack an IPv6 address.
 		r.emit(container.Event{Kind: container.Gap})
 	}
 	r.network = n
@@ -455,6 +456,7 @@ func (r *Runtime) Create(_ context.Context, s container.Spec) error {
 		},
 		spec: s, behaviour: behaviour, target: target,
 	}
+	// Lease marks a container of an at-most-once pod, for which no grace period is recorded.
 	if !s.Lease {
 		r.containers[s.ID].Grace = s.Grace
 	}

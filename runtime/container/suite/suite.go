@@ -471,6 +471,8 @@ func sandboxRepair(s *fixture) {
 	s.awaitEvent(container.ContainerExited, "c1")
 }
 
+// gainsIPv6 enables IPv6 while a pod is running. The runtime must emit a Gap event, which tells subscribers to
+// list the sandboxes again, and must add the address without stopping the container.
 func gainsIPv6(s *fixture) {
 	before := s.sandbox("p1")
 	s.start("p1", "c1", Forever)
@@ -772,7 +774,8 @@ func usage(s *fixture) {
 	}
 }
 
-// resources checks that a resize needs no container restart and survives an agent restart.
+// resources checks that a resize needs no container restart and survives an agent restart. Grant is a string that
+// the runtime only stores, in which the agent records the resources from the pod spec.
 func resources(s *fixture) {
 	spec := s.spec("p1", "c1", Forever)
 	s.wantError("no sandbox", s.Runtime.LimitSandbox(s.ctx, "p1", container.Resources{}), container.ErrNotReady)

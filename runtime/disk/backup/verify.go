@@ -32,6 +32,7 @@ const (
 // with one Kopia repository per PVC. Unless o is read-only, verify also initializes the repository o.Path below
 // it, which is for the cluster state. It reports that repository's backups.
 func verify(ctx context.Context, o order.Order) (report order.Report, err error) {
+	// For a directory, the order already lists the repositories. A bucket has to be searched.
 	found := o.Found
 	if o.Bucket != nil {
 		if found, err = findInBucket(ctx, o, keyTries); err != nil {
@@ -79,6 +80,7 @@ func orderForRepository(o order.Order, path string) order.Order {
 
 // checkKey succeeds if the key of o opens one of the repositories, or if there are none.
 func checkKey(ctx context.Context, o order.Order, repositories []string) (failed error) {
+	// With this verb, openRepository connects read-only and initializes nothing.
 	o.Verb = order.List
 	for _, path := range repositories[:min(len(repositories), keyTries)] {
 		switch r, err := openRepository(ctx, orderForRepository(o, path)); {

@@ -38,6 +38,7 @@ func webdavHandler(dir string, root *messages.RepositoryRoot, prefix string) (ht
 	if err := unix.Statfs(dir, &stat); err != nil {
 		return nil, fmt.Errorf("stat %s: %w", dir, err)
 	}
+	// An upload is rejected if it would take the free space below the threshold at which pods are evicted.
 	room := tree.Scratch{Dir: dir, Spare: host.StorageLeast(int64(stat.Blocks) * stat.Bsize)}
 	files := &webdav.Handler{Prefix: prefix, FileSystem: syncingDir{webdav.Dir(dir)}, LockSystem: webdav.NewMemLS()}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -45,6 +45,8 @@ func Serve(ctx context.Context, s external.Settings, conn io.ReadWriteCloser) er
 	if err != nil {
 		return err
 	}
+	// The pods that need volumes are loaded from files first, because a restarted volume manager unmounts every
+	// volume that no pod needs.
 	pods, err := openPods(s)
 	if err != nil {
 		return err

@@ -37,6 +37,8 @@ func NewLogs(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Comma
 
 // runLogs handles deleted pods and following a workload itself, and leaves all other cases to kubectl.
 func runLogs(cmd *cobra.Command, f cmdutil.Factory, o *logs.LogsOptions, args []string, deleted bool) error {
+	// Complete sets o.Options before it looks up the object. If only that lookup fails, the options are usable,
+	// and the logs of a deleted pod may still exist.
 	lookupErr := o.Complete(f, cmd, args)
 	name, isPod := podNameOf(o.ResourceArg)
 	podMissing := isPod && o.Options != nil && apierrors.IsNotFound(lookupErr)

@@ -156,7 +156,8 @@ func (f *AgentFlags) completeForRunningAgent() bool {
 	return true
 }
 
-// args returns the arguments for trouped.
+// args returns the arguments for trouped. It omits empty flags that override nothing, because the keeper reuses
+// the arguments after a downgrade, when the agent may not know such a flag.
 func (f *AgentFlags) args() []string {
 	const workDir = "." // against which a relative --config is resolved
 	given := changedFlags(f.flags).withoutUnset(workDir)
