@@ -46,11 +46,15 @@ func (j *Journal) forwardRPCs(from <-chan raft.RPC, to chan<- raft.RPC) {
 // allowPromotedCandidate lets this server vote for a member whose promotion it has missed. The library
 // refuses that, and the promoted server has the longer log, so neither could elect the other.
 //
-// The library uses a vote request's ID only to look up the candidate's suffrage, so this server's own ID
-// takes its place. Raft's safety does not depend on that check: the candidate counts votes by its own
-// configuration, and one that has missed its demotion is refused for its older log.
+// The library uses a vote request's ID only to look up the candidate's suffrage, so the ID of any voter
+// takes its place; this server may have missed its own promotion too. Raft's safety does not depend on that
+// check: the candidate counts votes by its own configuration, and one that has missed its demotion is
+// refused for its older log.
 func (j *Journal) allowPromotedCandidate(request *raft.RPCHeader) {
-	if candidate, isMember := j.configuredServer(raft.ServerID(request.ID)); isMember && candidate.Suffrage == raft.Nonvoter {
-		request.ID = []byte(j.id)
+	if candidate, isMember := j.configuredServer(raft.ServerID(request.ID)); !isMember || candidate.Suffrage != raft.Nonvoter {
+		return
+	}
+	if voters := j.voters(); len(voters) > 0 {
+		request.ID = []byte(voters[0])
 	}
 }

@@ -9,6 +9,12 @@ import (
 
 func TestAFollowerElectsAServerWhosePromotionItMissed(t *testing.T) {
 	t.Parallel()
+	t.Run("as a voter", func(t *testing.T) { testMissedPromotion(t, false) })
+	t.Run("and its own", func(t *testing.T) { testMissedPromotion(t, true) })
+}
+
+func testMissedPromotion(t *testing.T, missesOwn bool) {
+	t.Parallel()
 	c := newCluster(t, func(o *Options) { o.StableTime = time.Hour })
 	c.start(1)
 	promote := func(leader, s *server) error {
@@ -22,8 +28,11 @@ func TestAFollowerElectsAServerWhosePromotionItMissed(t *testing.T) {
 		return s
 	}
 	second, third := add(), add()
-	must(t, c.onLeader(func(l *server) error { return promote(l, second) }))
+	if !missesOwn {
+		must(t, c.onLeader(func(l *server) error { return promote(l, second) }))
+	}
 	c.write("a", "1")
+	c.awaitConverged()
 
 	leader := c.leader()
 	follower := c.followers(leader)[0]
@@ -32,6 +41,9 @@ func TestAFollowerElectsAServerWhosePromotionItMissed(t *testing.T) {
 	}
 	c.network.set(true, leader.name, follower.name)
 	must(t, promote(leader, third))
+	if missesOwn {
+		must(t, promote(leader, follower))
+	}
 	c.kill(leader)
 
 	c.write("b", "1")
