@@ -54,7 +54,7 @@ func (c *Cluster) addressOf(node string) (string, error) {
 	return "", fmt.Errorf("the address of node %s is unknown", node)
 }
 
-// nodeAt is the inverse of addressOf.
+// nodeAt returns the member that has a TLS address, or "". After a move it can lag behind addressOf.
 func (c *Cluster) nodeAt(address string) string {
 	m, _ := c.members.Roster().Serving(address)
 	return m.Node
