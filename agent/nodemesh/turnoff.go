@@ -30,6 +30,9 @@ func (m *Mesh) turnOff(ctx context.Context, state *journal.State) error {
 		if err := forEachPeer(t.Peers, func(_ int, p mesh.Peer) error { return m.checkOn(ctx, p.Node) }); err != nil {
 			return status.Errorf(codes.FailedPrecondition, "%v, so the cluster needs WireGuard: correct that or remove the node, and try again", err)
 		}
+		if err := checkNoOtherRestarts(m.cluster.Load().Hub.Snapshot()); err != nil { // one may have begun during the checks
+			return err
+		}
 	}
 	return m.cluster.Load().commit(ctx, meshstate.SetPhase(state, troupev1.MeshStopping))
 }

@@ -106,15 +106,29 @@ func (e QuorumError) Error() string {
 	return fmt.Sprintf("server %s is down, so restarting another would cost the quorum: start it, or delete its Node", e.Down)
 }
 
-// Conflict returns a [BusyError] if an operation other than op is in progress.
+// Conflict returns a [BusyError] if an operation other than op is in progress. An unfinished change of the
+// mesh can always be reversed: that repairs one that has stalled, for which the others may be waiting.
 func (s Status) Conflict(op Operation) error {
+	if op == WireGuard && s.busy(WireGuard) != nil {
+		return nil
+	}
 	return s.firstBusy(slices.DeleteFunc(slices.Clone(Operations), func(other Operation) bool { return other == op }))
 }
 
 func (s Status) firstBusy(operations []Operation) error {
 	for _, op := range operations {
-		if nodes := s.pending[op]; len(nodes) > 0 {
-			return BusyError{op, nodes[0]}
+		if err := s.busy(op); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// busy ignores nodes that are down, which have no agent to restart and may never return.
+func (s Status) busy(op Operation) error {
+	for _, node := range s.pending[op] {
+		if !s.down[node] {
+			return BusyError{op, node}
 		}
 	}
 	return nil

@@ -79,6 +79,9 @@ func TestOperationsExcludeEachOther(t *testing.T) {
 		{troupev1.MeshOn, "s1:meshed w1:down", ""},
 		{troupev1.MeshOn, "s1:meshed w1:meshed", ""},
 		{troupev1.MeshStopping, "s1 w1:meshed", WireGuard},
+		{troupev1.MeshStopping, "s1 w1:meshed:down", ""},
+		{troupev1.MeshStopping, "s1 w0:meshed:down w1:meshed", WireGuard},
+		{troupev1.MeshOff, "s1 s2 s3:ipv6:down", ""},
 	} {
 		for _, op := range Operations {
 			var want error
@@ -88,6 +91,15 @@ func TestOperationsExcludeEachOther(t *testing.T) {
 			if got := statusOf(t, c.phase, c.nodes).Conflict(op); !errors.Is(got, want) {
 				t.Errorf("%s with %v: got %v, want %v", op, c, got, want)
 			}
+		}
+	}
+}
+
+func TestAStalledMeshCanBeReversedWhileIPv6WaitsForIt(t *testing.T) {
+	for _, phase := range []troupev1.MeshPhase{troupev1.MeshOn, troupev1.MeshStopping} {
+		s := statusOf(t, phase, "s1:meshed:ipv6 w1")
+		if blocker, conflict := s.Blocker(IPv6, "s1"), s.Conflict(WireGuard); blocker == nil || conflict != nil {
+			t.Errorf("%s: IPv6 is blocked by %v, and WireGuard by %v", phase, blocker, conflict)
 		}
 	}
 }
