@@ -1,10 +1,10 @@
 package upgrade
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,11 +13,11 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/troupe-sh/troupe/agent/diskspace"
 	"github.com/troupe-sh/troupe/agent/installation"
 	"github.com/troupe-sh/troupe/deploy"
 	"github.com/troupe-sh/troupe/messages"
@@ -65,10 +65,13 @@ func (s *Service) StageRelease(stream grpc.ClientStreamingServer[messages.Releas
 	if err := root.Prune(s.release); err != nil {
 		return err
 	}
-	archive := &spaceGuard{archive: &partReader{stream, first.GetData()}, target: string(root), dataDir: s.Dirs.Data, statfs: unix.Statfs}
-	r, err := root.Unpack(archive, first.GetArchive())
+	guard := diskspace.NewGuard(string(root), s.Dirs.Data)
+	r, err := root.Unpack(io.TeeReader(&partReader{stream, first.GetData()}, guard), first.GetArchive())
+	if refusal := guard.Refusal(); refusal != nil {
+		return status.Error(codes.FailedPrecondition, refusal.Error())
+	}
 	if err != nil {
-		return cmp.Or(archive.refusal, err)
+		return err
 	}
 	if _, err := s.checkRelease(stream.Context(), r); err != nil {
 		_ = root.Prune(s.release) // the next call tries again

@@ -44,7 +44,7 @@ var clients = map[string][]string{
 	"sdk":               {"sdk", "messages", "api/persistent", "internal/backoff"},
 	"api/persistent":    {"messages", "internal/advice"},
 	"messages":          {"messages"},
-	"cmd/troupe":        {"cmd/internal", "cmd/troupe/internal", "agent/config", "agent/defaults", "agent/doctor", "deploy", "internal", "sdk", "messages", "api"},
+	"cmd/troupe":        {"cmd/internal", "cmd/troupe/internal", "agent/config", "agent/defaults", "agent/diskspace", "agent/doctor", "deploy", "internal", "sdk", "messages", "api"},
 	"cmd/troupe-keeper": {"internal", "runtime/keeper"},
 
 	"cmd/troupe-ingress":            {"netproxy/ingress/server", "internal/privileges"},

@@ -5,6 +5,7 @@ package upgrade
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"syscall"
@@ -27,6 +28,7 @@ const (
 // NewCommand returns "troupe upgrade".
 func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
 	u := &upgrader{cluster: agents{a}, out: streams.Out, progress: streams.ErrOut}
+	u.guard = func(dir string) io.Writer { return localSpaceGuard(a.Socket, dir) }
 	cmd := &cobra.Command{
 		Use:   "upgrade RELEASE",
 		Short: "Upgrade all nodes to a release, one at a time",

@@ -128,7 +128,7 @@ func (r *release) open(ctx context.Context, name string) (io.ReadCloser, error) 
 }
 
 // fetch verifies an archive, and first downloads it if the release is at a URL.
-func (r *release) fetch(ctx context.Context, a *archive) (err error) {
+func (r *release) fetch(ctx context.Context, a *archive, guard spaceGuard) (err error) {
 	if a.path != "" {
 		return nil
 	}
@@ -146,7 +146,7 @@ func (r *release) fetch(ctx context.Context, a *archive) (err error) {
 			return err
 		}
 		defer file.Close()
-		to = io.MultiWriter(hash, file)
+		to = io.MultiWriter(guard(r.downloads), hash, file)
 		path = file.Name()
 	}
 	switch n, err := io.Copy(to, io.LimitReader(from, maxArchive+1)); {

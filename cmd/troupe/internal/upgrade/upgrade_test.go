@@ -62,7 +62,7 @@ func TestReleases(t *testing.T) {
 		for _, source := range []string{dir, server.URL, server.URL + "/"} {
 			r, err := openRelease(t.Context(), source)
 			if err == nil {
-				err = r.fetch(t.Context(), r.archives["amd64"])
+				err = r.fetch(t.Context(), r.archives["amd64"], enoughSpace)
 				r.close()
 			}
 			if !strings.Contains(fmt.Sprint(err), want) {
@@ -74,6 +74,33 @@ func TestReleases(t *testing.T) {
 			t.Errorf("a wrong URL: %v", err)
 		}
 		server.Close()
+	}
+}
+
+func enoughSpace(string) io.Writer { return io.Discard }
+
+var errDiskFull = errors.New("the disk is nearly full")
+
+type fullDisk struct{}
+
+func (fullDisk) Write([]byte) (int, error) { return 0, errDiskFull }
+
+func TestAFullLocalDiskStopsTheUpgrade(t *testing.T) {
+	dir := writeRelease(t, cleanSums)
+	server := httptest.NewServer(http.FileServer(http.Dir(dir)))
+	defer server.Close()
+	for source, calls := range map[string][]string{dir: {"snapshot"}, server.URL: nil} {
+		cluster := newFakeCluster()
+		u := &upgrader{cluster: cluster, out: io.Discard, progress: io.Discard, snapshotDir: t.TempDir(), guard: func(string) io.Writer { return fullDisk{} }}
+		r, err := openRelease(t.Context(), source)
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = u.run(t.Context(), r)
+		r.close()
+		if left, _ := os.ReadDir(u.snapshotDir); !errors.Is(err, errDiskFull) || !slices.Equal(cluster.calls, calls) || len(left) > 0 {
+			t.Errorf("%s: %v, calls %q, files %v", source, err, cluster.calls, left)
+		}
 	}
 }
 
@@ -123,9 +150,10 @@ func (c *fakeCluster) nodes(context.Context) (all []node, _ error) {
 	return all, nil
 }
 
-func (c *fakeCluster) saveSnapshot(context.Context, io.Writer) error {
+func (c *fakeCluster) saveSnapshot(_ context.Context, to io.Writer) error {
 	c.calls = append(c.calls, "snapshot")
-	return nil
+	_, err := io.WriteString(to, "the state")
+	return err
 }
 
 func (c *fakeCluster) installation(_ context.Context, node string) (*messages.Installation, error) {
@@ -199,7 +227,7 @@ func TestUpgrades(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := newFakeCluster()
-				u := &upgrader{cluster: cluster, out: io.Discard, progress: io.Discard, timeout: time.Minute, snapshotDir: t.TempDir()}
+				u := &upgrader{cluster: cluster, out: io.Discard, progress: io.Discard, timeout: time.Minute, snapshotDir: t.TempDir(), guard: enoughSpace}
 				c.prepare(cluster, u)
 				r, err := openRelease(t.Context(), writeRelease(t, cleanSums))
 				if err == nil {

@@ -31,6 +31,9 @@ const (
 	uploadStalled = 75 * time.Second
 )
 
+// spaceGuard returns a writer that fails if storing its input in dir would put this host's node under disk pressure.
+type spaceGuard func(dir string) io.Writer
+
 // upgrader runs one "troupe upgrade". It uploads the release to the nodes, then starts a trial on each in
 // turn: the agent restarts with the release, and the node rolls itself back unless it becomes healthy.
 type upgrader struct {
@@ -39,6 +42,7 @@ type upgrader struct {
 	dryRun            bool
 	timeout, minReady time.Duration
 	snapshotDir       string
+	guard             spaceGuard
 
 	reporting sync.Mutex
 }
@@ -61,7 +65,7 @@ func (u *upgrader) run(ctx context.Context, r *release) error {
 	}
 	steps, _ := p.runnable()
 	for _, s := range steps {
-		if err := r.fetch(ctx, s.archive); err != nil {
+		if err := r.fetch(ctx, s.archive, u.guard); err != nil {
 			return err
 		}
 	}
@@ -133,7 +137,7 @@ func (u *upgrader) saveSnapshot(ctx context.Context, r *release) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(u.cluster.saveSnapshot(ctx, f), f.Sync(), f.Close()); err != nil {
+	if err := errors.Join(u.cluster.saveSnapshot(ctx, io.MultiWriter(u.guard(filepath.Dir(f.Name())), f)), f.Sync(), f.Close()); err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
 	fmt.Fprintf(u.out, "saved a snapshot to %s\n", filepath.Clean(f.Name()))
