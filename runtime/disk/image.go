@@ -16,15 +16,15 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/api/persistent"
 )
 
 // image is the backend that stores a disk as an ext4 file system in file, loop-mounted at root.
 type image struct{ file, root string }
 
 const (
-	blockSize = 4096
-	// minSize leaves space for data besides ext4's journal.
-	minSize = 16 << 20
+	blockSize = persistent.BlockSize
 
 	ioctlResize = 0x40086610 // EXT4_IOC_RESIZE_FS
 	ioctlTrim   = 0xc0185879 // FITRIM

@@ -7,7 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/troupe-sh/troupe/api/persistent"
 )
+
+const minSize = persistent.MinDiskSize
 
 func TestPlainDiskLifecycle(t *testing.T) {
 	check := func(errs ...error) {
@@ -34,5 +38,27 @@ func TestPlainDiskLifecycle(t *testing.T) {
 	check(s.Remove(r))
 	if left, _ := os.ReadDir(dir); len(left) > 0 {
 		t.Errorf("left behind: %v", left)
+	}
+}
+
+func TestUseFailsIfTheDiskIsRemovedWhileItInterruptsAJob(t *testing.T) {
+	s := Open(t.TempDir(), "unused", slog.New(slog.DiscardHandler))
+	s.plain = true
+	r, err := s.Make(Record{ID: "a", Size: minSize, Thin: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	d, done := s.disks["a"], make(chan struct{})
+	d.job = &job{done: done, cancel: func(error) {
+		d.job = nil
+		go func() {
+			defer close(done)
+			if err := s.Remove(r); err != nil {
+				t.Error(err)
+			}
+		}()
+	}}
+	if err := s.Use("a", User{Pod: "p", Claim: "data"}, func() error { return nil }); !errors.Is(err, ErrNotFound) {
+		t.Errorf("got %v, want %v", err, ErrNotFound)
 	}
 }

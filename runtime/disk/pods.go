@@ -68,6 +68,9 @@ func (s *Store) addUser(d *disk, u User, prepare func() error) error {
 	if !d.record.Load().Live { // no pod has used the disk yet
 		d.interrupt() // an incoming copy must not overwrite the pod's data
 	}
+	if d.removed { // interrupt releases the lock
+		return ErrNotFound
+	}
 	if err := s.mount(d); err != nil {
 		return err
 	}
@@ -136,7 +139,8 @@ func (s *Store) Release(pod types.UID) error {
 
 // unmountIfIdle unmounts a disk that no job, reader or pod uses.
 func (s *Store) unmountIfIdle(d *disk) error {
-	if d.job != nil || len(d.readers) > 0 || len(s.podsOf(d)) > 0 {
+	inUse := d.job != nil || len(d.readers) > 0 || len(s.podsOf(d)) > 0
+	if inUse || d.removed {
 		return nil
 	}
 	if current := d.currentRecord(); current != *d.record.Load() {

@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
@@ -124,11 +125,6 @@ func checkID(id string) error {
 	return nil
 }
 
-// roundUpSize returns size in whole blocks, and at least minSize.
-func roundUpSize(size int64) int64 {
-	return (max(size, minSize) + blockSize - 1) / blockSize * blockSize
-}
-
 // Make creates an empty disk, unless the disk exists.
 func (s *Store) Make(r Record) (Record, error) {
 	if err := errors.Join(checkID(r.ID), os.MkdirAll(s.dir, 0o700)); err != nil {
@@ -140,7 +136,7 @@ func (s *Store) Make(r Record) (Record, error) {
 	if d != nil {
 		return d.currentRecord(), nil
 	}
-	r.Size, r.Project, r.Plain = roundUpSize(r.Size), 0, s.plain
+	r.Size, r.Project, r.Plain = persistent.DiskSize(r.Size), 0, s.plain
 	if !r.Plain {
 		r.Project = freeProject(s.dir)
 	}
@@ -243,7 +239,7 @@ func (s *Store) reserve(d *disk, size int64) error {
 
 // Grow expands a disk: immediately if possible, and otherwise before its next mount.
 func (s *Store) Grow(id string, size int64) (r Record, err error) {
-	size = roundUpSize(size)
+	size = persistent.DiskSize(size)
 	err = s.withDisk(id, func(d *disk) error {
 		defer func() { r = d.currentRecord() }()
 		if size <= d.record.Load().Size {

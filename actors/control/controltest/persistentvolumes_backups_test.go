@@ -107,7 +107,7 @@ func TestOrphanedDataIsFoundAndAdopted(t *testing.T) {
 		if failure := w.request(persistent.Request{Verb: persistent.Adopt, Node: "b", Disk: own}); !strings.Contains(failure, "belongs to a volume") {
 			t.Errorf("adopting a disk in use: %q", failure)
 		}
-		w.with(func() { w.data = map[string]int{"c/disk-moved": w.written} })
+		w.with(func() { w.data, w.live = map[string]int{"c/disk-moved": w.written}, "c/disk-moved" })
 		w.Advance(time.Minute)
 		w.explains(`node c has orphaned data of this PVC: "troupe volume adopt -n default data"`, "restore")
 		if w.status().Trouble != "DataMissing" {

@@ -29,6 +29,10 @@ type diskNodes struct {
 	unreadable  string            // a node that cannot list its disks
 	keeps       []int32           // the retention of each backup
 
+	sizes  map[string]int64 // by NODE/ID
+	live   string           // NODE/ID of a disk that a pod has used
+	listed []*messages.Backup
+
 	backupError error // of each backup
 	hung        bool  // backups never finish
 
@@ -65,6 +69,7 @@ func (m diskNode) MakeDisk(ctx context.Context, d *messages.Disk, _ ...grpc.Call
 		return nil, status.Error(codes.ResourceExhausted, "no room")
 	}
 	m.data[m.node+"/"+d.Id] += 0
+	m.grow(m.node+"/"+d.Id, d.Size)
 	return &messages.Disk{Path: "/" + d.Id}, nil
 }
 
@@ -78,7 +83,8 @@ func (m diskNode) has(disks ...string) error {
 }
 
 func (m diskNode) GrowDisk(_ context.Context, d *messages.Disk, _ ...grpc.CallOption) (*messages.Disk, error) {
-	return &messages.Disk{Size: d.Size, Path: "/" + d.Id, Generation: new(m.generations[m.node+"/"+d.Id])}, m.has(m.node + "/" + d.Id)
+	m.grow(m.node+"/"+d.Id, d.Size)
+	return &messages.Disk{Size: d.Size, Live: m.live == m.node+"/"+d.Id, Path: "/" + d.Id, Generation: new(m.generations[m.node+"/"+d.Id])}, m.has(m.node + "/" + d.Id)
 }
 
 func (m diskNode) TrimDisk(_ context.Context, d *messages.Disk, _ ...grpc.CallOption) (*emptypb.Empty, error) {
@@ -101,6 +107,9 @@ func (m diskNode) CopyDisk(ctx context.Context, c *messages.CopyDisk, _ ...grpc.
 	}
 	if m.generations[from] < c.MinGeneration {
 		return nil, status.Error(codes.DataLoss, "rolled back")
+	}
+	if m.sizes[to] < m.sizes[from] {
+		return nil, status.Error(codes.ResourceExhausted, "no space left on device")
 	}
 	m.generations[from]++
 	m.generations[to] = m.generations[from]
@@ -143,7 +152,7 @@ func (m diskNode) ListDisks(context.Context, *emptypb.Empty, ...grpc.CallOption)
 	list := &messages.DiskList{}
 	for disk := range m.data {
 		if id, ok := strings.CutPrefix(disk, m.node+"/"); ok {
-			list.Disks = append(list.Disks, &messages.Disk{Id: id, Claim: "default/data", Generation: new(m.generations[disk]), Fenced: !m.unfenced})
+			list.Disks = append(list.Disks, &messages.Disk{Id: id, Size: m.sizes[disk], Live: m.live == disk, Claim: "default/data", Generation: new(m.generations[disk]), Fenced: !m.unfenced})
 		}
 	}
 	return list, nil
@@ -158,4 +167,15 @@ func (m diskNode) BackUpState(ctx context.Context, b *messages.BackUpState, _ ..
 	}
 	m.states = append(m.states, b.To.Root.Path)
 	return &messages.Transfer{}, nil
+}
+
+func (m diskNode) ListBackups(context.Context, *messages.Repository, ...grpc.CallOption) (*messages.BackupList, error) {
+	return &messages.BackupList{Backups: m.listed}, nil
+}
+
+func (m *diskNodes) grow(disk string, size int64) {
+	if m.sizes == nil {
+		m.sizes = map[string]int64{}
+	}
+	m.sizes[disk] = max(m.sizes[disk], size)
 }

@@ -54,6 +54,7 @@ const (
 	copying      taskKind = "copied"
 	backingUp    taskKind = "backed up"
 	searching    taskKind = "found"
+	measuring    taskKind = "measured"
 	fencing      taskKind = "fenced"
 	verifying    taskKind = "verified"
 	requesting   taskKind = "processed" // a step of a request, such as a move or a restore
@@ -63,6 +64,9 @@ const (
 var failureReasons = map[taskKind]string{
 	provisioning: "ProvisioningFailed", growing: "VolumeResizeFailed", trimming: "TrimFailed", removing: "VolumeFailedDelete", copying: "CopyFailed", backingUp: backupFailed,
 }
+
+// bySeverity orders the kinds in failureReasons, starting with the failure that puts the data at most risk.
+var bySeverity = []taskKind{provisioning, backingUp, copying, growing, removing, trimming}
 
 // task is a background operation on nodes, with its outcome.
 type task struct {

@@ -19,8 +19,10 @@ import (
 // status.
 func (v *volume) grow() []command.Change {
 	requested, capacity := *v.claim.Spec.Resources.Requests.Storage(), *v.pv.Spec.Capacity.Storage()
+	reported := v.claim.Status.Capacity.Storage()
+	upToDate := reported.Cmp(requested) >= 0 && reported.Cmp(capacity) >= 0
 	switch {
-	case v.claim.Status.Phase != corev1.ClaimBound || !v.diskReachable() || v.claim.Status.Capacity.Storage().Cmp(requested) >= 0:
+	case v.claim.Status.Phase != corev1.ClaimBound || !v.diskReachable() || upToDate:
 		return nil
 	case capacity.Cmp(requested) >= 0:
 		updated := v.claim.DeepCopy()

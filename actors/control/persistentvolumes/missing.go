@@ -95,7 +95,7 @@ func (s *state) getDisk(ctx context.Context, at persistent.Place) (*messages.Dis
 	return nil, err
 }
 
-// orphans returns the disks of a PVC on reachable nodes that no volume refers to.
+// orphans returns the disks of a PVC on reachable nodes that a pod has used, and that no volume refers to.
 func (s *state) orphans(ctx context.Context, claim string) (all []persistent.Place) {
 	for _, node := range keysOf(s.hub, "nodes") {
 		if checkNodesAvailable(s.hub, node.Name) != nil {
@@ -103,7 +103,7 @@ func (s *state) orphans(ctx context.Context, claim string) (all []persistent.Pla
 		}
 		list, _ := callNode(ctx, s.disks, node.Name, messages.DisksClient.ListDisks, &emptypb.Empty{}) // the next search asks again
 		for _, d := range list.GetDisks() {
-			if at := (persistent.Place{Node: node.Name, Disk: d.Id}); d.Claim == claim && !s.referenced(at) {
+			if at := (persistent.Place{Node: node.Name, Disk: d.Id}); d.Claim == claim && d.Live && !s.referenced(at) {
 				all = append(all, at)
 			}
 		}

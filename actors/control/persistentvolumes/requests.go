@@ -37,6 +37,7 @@ const (
 // acceptRequest turns the volume's request annotation into a job.
 func (v *volume) acceptRequest() []command.Change {
 	status, job := &v.status, &persistent.Job{Request: *persistent.RequestOf(v.pv), Began: v.now}
+	delete(v.taskByKind, measuring) // an earlier failure must not fail this job
 	switch status.Job = job; {
 	case status.Disk == "" && !job.Verb.Replaces():
 		return v.finishJob(errors.New("the volume has no data yet: restore it from a backup, or import its data"))
@@ -80,6 +81,14 @@ func (v *volume) advanceJob() []command.Change {
 	if job.Verb == persistent.Import {
 		if err := v.importObstacle(); err != nil {
 			return v.finishJob(err)
+		}
+	}
+	if job.Verb == persistent.Move { // the target needs the size of the current disk
+		if measured, op := v.measureDisk(); measured == nil {
+			return v.failIfPermanent(op)
+		}
+		if changes := v.recordDiskSize(); changes != nil {
+			return changes
 		}
 	}
 	switch {
@@ -144,7 +153,7 @@ func (v *volume) checkJob(job *persistent.Job) error {
 		if metav1.GetControllerOf(p) == nil && p.DeletionTimestamp == nil && !waitsInPlace(job, p) {
 			return fmt.Errorf("pod %s must be stopped and has no controller to re-create it: delete the pod first", p.Name)
 		}
-		if to := v.node(job.Next.Node); job.Verb == persistent.Move {
+		if to := v.node(job.Next.Node); to != nil && job.Verb == persistent.Move {
 			if why := cmp.Or(placementObstacle(v.hub, to, p), resourceShortage(v.hub, to, p)); why != "" {
 				return phrase.Format("pod %s cannot run on node %s: %s", phrase.Name(api.KeyOf(p)), to.Name, why)
 			}
@@ -168,6 +177,9 @@ func waitsInPlace(job *persistent.Job, p *corev1.Pod) bool {
 // then lose the newest data for nothing.
 func (v *volume) failoverObstacle() error {
 	to := v.node(v.status.Copy.Node)
+	if to == nil { // it can be deleted after the caller has checked it
+		return fmt.Errorf("node %s, which had the standby copy, no longer exists", v.status.Copy.Node)
+	}
 	for _, p := range v.pods {
 		if why := placementObstacle(v.hub, to, p); why != "" {
 			return phrase.Format("pod %s cannot run on node %s: %s", phrase.Name(api.KeyOf(p)), to.Name, why)

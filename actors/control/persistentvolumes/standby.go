@@ -124,7 +124,7 @@ func (v *volume) updateCopy(target *persistent.Place) []command.Change {
 		return v.abandonCopy(target)
 	case errors.Is(op.err, errStandbyRolledBack):
 		return v.forgetCopyTime()
-	case status.Code(op.err) == codes.DataLoss:
+	case status.Code(op.err) == codes.DataLoss, errors.Is(op.err, errTargetLive):
 		if v.generationsCompared = false; target == &s.Replacement {
 			return v.abandonCopy(target)
 		}
@@ -175,19 +175,21 @@ func (v *volume) compareGenerations() []command.Change {
 	}
 	status, recorded, reachable := &v.status, v.status, v.checkNodes(v.status.Copy.Node) == nil
 	found, _ := ensureTask(&v.tasks, copying, fmt.Sprint("compare", status.Disk, status.Copy.Disk, reachable), func(ctx context.Context) (*result, error) {
-		generation := recorded.Generation
+		generation, failedOver := recorded.Generation, false
 		if reachable {
 			standby, err := v.getDisk(ctx, recorded.Copy)
 			if err != nil {
 				return nil, err
 			}
 			generation = max(generation, standby.GetGeneration())
+			failedOver = standby.GetLive() // a pod has used the copy, so the status predates a failover
 		}
 		primary, err := v.getDisk(ctx, recorded.Place)
 		if primary == nil {
 			return nil, cmp.Or(err, fmt.Errorf("its data is not on node %s", recorded.Node))
 		}
-		return &result{generation, primary.Generation != nil && *primary.Generation < generation}, nil
+		rolledBack := primary.Generation != nil && *primary.Generation < generation
+		return &result{generation, rolledBack || failedOver}, nil
 	})
 	switch {
 	case found == nil:
@@ -205,7 +207,7 @@ func (v *volume) compareGenerations() []command.Change {
 }
 
 func (v *volume) rolledBackAdvice() phrase.Text {
-	return phrase.Format("went back to older data on node %s, as after the restore of a VM snapshot. The standby copy on node %s has writes that the volume lacks, and is no longer updated. "+
+	return phrase.Format("went back to older data on node %s, as after the restore of a VM snapshot or a state snapshot. The standby copy on node %s has writes that the volume lacks, and is no longer updated. "+
 		`To switch to the copy, run %s. To keep the current data, set the annotation troupe.sh/copy-schedule to "never" and then back`,
 		v.status.Node, v.status.Copy.Node, phrase.AdminCommand("troupe volume failover --force -n "+v.claim.Namespace+" "+v.claim.Name))
 }

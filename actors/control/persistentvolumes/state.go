@@ -9,6 +9,7 @@
 package persistentvolumes
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -117,7 +118,7 @@ func (v *volume) steps() []step {
 	case persistent.RequestOf(v.pv) != nil:
 		return []step{v.acceptRequest}
 	case v.claim != nil:
-		return []step{v.recordClaimMetadata, v.findDisk, v.activateFailover, v.verifyStandby, v.failOver, v.grow, v.maintainStandby, v.runScheduledBackup, v.removeDiscardedDisks}
+		return []step{v.recordClaimMetadata, v.findDisk, v.activateFailover, v.verifyStandby, v.failOver, v.recordDiskSize, v.grow, v.maintainStandby, v.runScheduledBackup, v.removeDiscardedDisks}
 	case v.pv.DeletionTimestamp != nil:
 		return []step{v.finalize, v.removeDiscardedDisks}
 	case v.pv.Status.Phase == corev1.VolumeReleased:
@@ -144,15 +145,15 @@ func (v *volume) event(kind, reason, format string, args ...any) command.Change 
 // event.
 func (v *volume) reportFailures() (events []command.Change) {
 	trouble, backupError := "", v.status.BackupError
-	for _, kind := range v.taskKinds() {
+	for _, kind := range bySeverity {
 		op := v.taskByKind[kind]
-		if !op.wanted || op.err == nil || failureReasons[kind] == "" {
+		if op == nil || !op.wanted || op.err == nil {
 			continue
 		}
 		if kind == backingUp {
 			v.recordBackupError(v.options.BackupTo, op.err)
 		}
-		if trouble = max(trouble, failureReasons[kind]); !op.reported {
+		if trouble = cmp.Or(trouble, failureReasons[kind]); !op.reported {
 			op.reported = true
 			events = append(events, v.failureEvent(kind, op.err))
 		}

@@ -38,7 +38,10 @@ func (v *volume) makeDisk(at persistent.Place) func(context.Context) (*messages.
 	}
 }
 
-var errTargetGone = errors.New("the destination disk no longer exists on its node")
+var (
+	errTargetGone = errors.New("the destination disk no longer exists on its node")
+	errTargetLive = errors.New("a pod has used the destination disk, so it may have newer data")
+)
 
 // copyTo returns the transfer that copies the volume to another node's disk. It expands that disk, gets a
 // ticket that authorizes the source node to write to it, and has the source node send the data.
@@ -51,6 +54,8 @@ func (v *volume) copyTo(to persistent.Place, mode messages.CopyMode) transfer {
 			return nil, errTargetGone
 		case err != nil:
 			return nil, err
+		case target.Live:
+			return nil, errTargetLive
 		case to == recorded.Copy && isBehind(target, recorded): // an interrupted update would give the old data a new generation
 			return nil, errStandbyRolledBack
 		}
@@ -117,6 +122,9 @@ func (v *volume) restore(job persistent.Job) transfer {
 	return func(ctx context.Context) (*messages.Transfer, error) {
 		from, err := openRepository(ctx, v.hub, v.disks, cmp.Or(job.Repository, v.options.BackupTo), cmp.Or(job.Of, persistent.ClaimOf(v.pv)), job.Next.Node)
 		if err != nil {
+			return nil, err
+		}
+		if err := v.growForBackup(ctx, job, from); err != nil {
 			return nil, err
 		}
 		return callNode(ctx, v.disks, job.Next.Node, messages.DisksClient.RestoreDisk, &messages.RestoreDisk{Disk: job.Next.Disk, From: from, Backup: job.Backup})

@@ -21,7 +21,7 @@ func (v *volumes) newAdopt() *cobra.Command {
 		Short: "Bind a PVC to its orphaned data",
 		Long: templates.LongDesc(`
 			Bind a PVC to data that "troupe volume ls" lists as Orphaned. Data is orphaned by restoring a
-			state snapshot that is older than the PVC or than its last move, restore or failover.
+			state snapshot that is older than the PVC or, in a rebuilt cluster, than its last move, restore or failover.
 
 			Nothing is copied. The PVC's pods are re-created on the node that has the data, and the PVC's
 			current data, if any, is kept like that of a deleted PVC. A PVC that does not exist is created.`),
@@ -62,5 +62,27 @@ func (v *volumes) orphanOf(ctx context.Context, claim, chosen string) (volumeRow
 		return volumeRow{}, fmt.Errorf("no pod has used the orphaned disk of PVC %s, so it may be an incomplete copy: add --disk %s to adopt it anyway", claim, ids[0])
 	default:
 		return rows[ids[0]], nil
+	}
+}
+
+// adviseAdoption gives each orphaned disk in rows a warning with a command that orphanOf accepts.
+func adviseAdoption(rows map[string]volumeRow) {
+	orphans := map[string]int{} // by PVC
+	for _, r := range rows {
+		orphans[r.disk.GetClaim()]++
+	}
+	for id, r := range rows {
+		if r.disk == nil {
+			continue
+		}
+		command := fmt.Sprintf("troupe volume adopt -n %s %s", r.Namespace, r.Claim)
+		if orphans[r.disk.Claim] > 1 || !r.disk.Live {
+			command += " --disk " + id
+		}
+		r.Warning = fmt.Sprintf("node %s has orphaned data of it: %q binds it again", r.Node, command)
+		if !r.disk.Live {
+			r.Warning = fmt.Sprintf("node %s has an orphaned copy of it, which may be old or incomplete: if no better data is left, run %q", r.Node, command)
+		}
+		rows[id] = r
 	}
 }

@@ -184,6 +184,7 @@ func (v *volumes) volumeRows(ctx context.Context) (map[string]volumeRow, error) 
 		}
 		rows[pv.Name] = r
 	}
+	adviseAdoption(rows)
 	return rows, err
 }
 
@@ -195,7 +196,6 @@ func (v *volumes) diskRows(ctx context.Context) (map[string]volumeRow, error) {
 		for _, d := range list.GetDisks() {
 			r := volumeRow{Status: "Orphaned", Node: node, Path: d.Path, Size: d.Size, Used: &d.Used, Available: d.Available, disk: d}
 			r.Namespace, r.Claim, _ = strings.Cut(d.Claim, "/")
-			r.Warning = fmt.Sprintf("node %s has orphaned data of it: \"troupe volume adopt -n %s %s\" binds it again", node, r.Namespace, r.Claim)
 			rows[node+"/"+d.Id] = r
 		}
 	}

@@ -1,0 +1,94 @@
+package controltest_test
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// These tests cover volumes whose objects are older than their data, as after the restore of a state snapshot.
+
+// expectSize checks the size of the PVC, the volume and its disks.
+func (w *volumeWorld) expectSize(want int64) {
+	w.T.Helper()
+	s := w.status()
+	got := []int64{
+		w.Get(claimKey).(*corev1.PersistentVolumeClaim).Status.Capacity.Storage().Value(),
+		w.Get(w.volume).(*corev1.PersistentVolume).Spec.Capacity.Storage().Value(),
+	}
+	w.with(func() { got = append(got, w.sizes[s.Node+"/"+s.Disk], w.sizes[s.Copy.Node+"/"+s.Copy.Disk]) })
+	if slices.Min(got) != want || slices.Max(got) != want {
+		w.T.Errorf("the PVC, volume, disk and copy have the sizes %v, want %d: %+v", got, want, s.Outcome)
+	}
+}
+
+func TestCopiesAndMovesGetTheSizeOfTheDisk(t *testing.T) {
+	runWithDisks(t, map[string]string{"copySchedule": "@every 10s"}, func(w *volumeWorld) {
+		disk := "b/" + w.status().Disk
+		w.with(func() { w.grow(disk, 2<<30) })
+		w.Fail(why.Volumes + "/" + w.volume.Name) // a restore restarts the actor
+		w.Advance(time.Minute)
+		w.expectSize(2 << 30)
+
+		w.with(func() { w.grow(disk, 3<<30) })
+		w.ask(persistent.Move, "a")
+		w.Advance(time.Second)
+		w.work()
+		w.Advance(time.Minute)
+		w.expectNodes("a", "c")
+		w.expectSize(3 << 30)
+	})
+}
+
+func TestARestoreGetsTheSizeOfItsBackup(t *testing.T) {
+	for age, want := range map[time.Duration]int64{0: 2 << 30, time.Hour: 1 << 30} { // the older one is of a deleted PVC
+		runWithDisks(t, map[string]string{"copySchedule": "@every 10s"}, func(w *volumeWorld) {
+			w.addRepository()
+			w.with(func() { w.listed = []*messages.Backup{{Size: 2 << 30, Moment: timestamppb.New(time.Now().Add(-age))}} })
+			w.ask(persistent.Restore, "")
+			w.Advance(time.Second)
+			w.work()
+			w.Advance(time.Minute)
+			w.expectSize(want)
+		})
+	}
+}
+
+func TestAStandbyThatAPodHasUsedIsReportedAsNewer(t *testing.T) {
+	runWithDisks(t, map[string]string{"copySchedule": "@every 10s"}, func(w *volumeWorld) {
+		w.Advance(time.Second)
+		standby := w.status().Copy
+		w.with(func() { w.live = standby.Node + "/" + standby.Disk })
+		w.Advance(time.Minute)
+		w.explains("troupe volume failover --force", "adopt")
+	})
+}
+
+func TestAFailedBackupOutranksAFailedCopy(t *testing.T) {
+	runWithDisks(t, map[string]string{"copySchedule": "@every 10s", "backupSchedule": "*/5 * * * *"}, func(w *volumeWorld) {
+		w.addRepository()
+		w.Advance(time.Second)
+		disk := "b/" + w.status().Disk
+		w.with(func() { w.backupError = errors.New("access denied"); delete(w.data, disk) })
+		for _, p := range controltest.List[*corev1.Pod](w.World, "pods", "") { // so that nothing searches for the disk
+			controltest.Update(w.World, api.KeyOf(p), func(p *corev1.Pod) {
+				p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
+			})
+		}
+		for _, want := range []string{"CopyFailed", "BackupFailed"} {
+			if w.Advance(3 * time.Minute); w.status().Trouble != want {
+				t.Errorf("the status is %q, want %s", w.status().Trouble, want)
+			}
+		}
+	})
+}
