@@ -339,6 +339,7 @@ type SnapshotRestored struct {
 	Incarnation   uint64                 `protobuf:"varint,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Sequence      uint64                 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	Objects       uint64                 `protobuf:"varint,3,opt,name=objects,proto3" json:"objects,omitempty"`
+	Warnings      []string               `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"` // the parts of the snapshot that do not fit this cluster
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -394,6 +395,13 @@ func (x *SnapshotRestored) GetObjects() uint64 {
 	return 0
 }
 
+func (x *SnapshotRestored) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 var File_members_proto protoreflect.FileDescriptor
 
 const file_members_proto_rawDesc = "" +
@@ -420,11 +428,12 @@ const file_members_proto_rawDesc = "" +
 	"\fSaveSnapshot\"?\n" +
 	"\fSnapshotPart\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x1b\n" +
-	"\tseal_keys\x18\x02 \x01(\fR\bsealKeys\"j\n" +
+	"\tseal_keys\x18\x02 \x01(\fR\bsealKeys\"\x86\x01\n" +
 	"\x10SnapshotRestored\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\x04R\vincarnation\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x18\n" +
-	"\aobjects\x18\x03 \x01(\x04R\aobjects2\xd6\x01\n" +
+	"\aobjects\x18\x03 \x01(\x04R\aobjects\x12\x1a\n" +
+	"\bwarnings\x18\x04 \x03(\tR\bwarnings2\xd6\x01\n" +
 	"\aMembers\x12<\n" +
 	"\vListMembers\x12\x16.troupe.v1.ListMembers\x1a\x15.troupe.v1.MemberList\x12B\n" +
 	"\fSaveSnapshot\x12\x17.troupe.v1.SaveSnapshot\x1a\x17.troupe.v1.SnapshotPart0\x01\x12I\n" +

@@ -143,6 +143,7 @@ func Restore(s *settings.Settings, log *slog.Logger, out io.Writer) error {
 	// The snapshot is adapted to this cluster's ranges and encryption keys. The ranges come from the
 	// certificate's files, otherwise from the previous agent's settings, otherwise from the flags.
 	target := restore.Here{Services: d.pkiFiles.Cluster.Services, Network: d.pkiFiles.Cluster.Network, Own: sealer}
+	target.Warn = func(warning string) { fmt.Fprintln(os.Stderr, "Warning:", warning) }
 	if !target.Services.IsValid() {
 		if target.Network = lastNetwork(d.lastSettings); d.lastSettings.ServiceCIDR == "" {
 			target.Network = s.NetworkOptions()

@@ -29,32 +29,36 @@ func (r *Replica) Members(a *agent.Agent) members.Deps {
 			_, err := r.Journal.SaveSnapshot(w)
 			return err
 		},
-		Restore: func(ctx context.Context, from io.Reader, keys []byte) (int, error) {
+		Restore: func(ctx context.Context, from io.Reader, keys []byte) (int, []string, error) {
 			return r.restore(ctx, a, from, keys)
 		},
 	}
 }
 
 // restore replaces the cluster state with a snapshot, and returns when writes are accepted again.
-func (r *Replica) restore(ctx context.Context, a *agent.Agent, from io.Reader, keys []byte) (objects int, err error) {
+func (r *Replica) restore(ctx context.Context, a *agent.Agent, from io.Reader, keys []byte) (objects int, warnings []string, err error) {
 	// target adapts the snapshot to this cluster. Own are this node's encryption keys, and Theirs those of the
 	// node that saved the snapshot.
 	target := restore.Here{Services: r.settings.Services.Prefix, Network: r.settings.Network, Own: r.Sealer}
+	target.Warn = func(warning string) { warnings = append(warnings, warning) }
 	if len(keys) > 0 {
 		if target.Theirs, err = seal.Parse(bytes.NewReader(keys)); err != nil {
-			return 0, fmt.Errorf("--seal-key: %w", err)
+			return 0, nil, fmt.Errorf("--seal-key: %w", err)
 		}
 	}
 	saved, err := r.Journal.Restore(ctx, from, target.Amend)
 	if err != nil {
-		return 0, err
+		return 0, nil, err
+	}
+	for _, warning := range warnings { // the client may have disconnected
+		r.log.Warn("a part of the restored snapshot does not fit this cluster", "warning", warning)
 	}
 	ctx, cancel := context.WithTimeout(ctx, member.QuorumTimeout)
 	defer cancel()
 	if err := a.AwaitControl(ctx); err != nil { // the restore itself has succeeded
 		r.log.Warn("this server does not accept writes yet after the restore", "error", err)
 	}
-	return saved.Objects, nil
+	return saved.Objects, warnings, nil
 }
 
 // noRepository as snapshots.repository keeps state snapshots out of all repositories.

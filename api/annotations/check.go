@@ -132,3 +132,6 @@ func nearest(given string) (best string) {
 func sharesWord(name, given string) bool {
 	return slices.ContainsFunc(strings.Split(name, "-"), func(word string) bool { return len(word) > 3 && word != "with" && strings.Contains(given, word) })
 }
+
+// SetByTroupe returns the annotations and labels that Troupe writes, without their prefix.
+func SetByTroupe() []string { return slices.Clone(setByTroupe) }

@@ -51,7 +51,7 @@ type Deps struct {
 	// Save writes a snapshot of this server's state. Restore, on the leader, replaces the state and returns the number
 	// of objects. keys is the content of the key file that encrypts the snapshot's Secrets, if the client sent it.
 	Save    func(io.Writer) error
-	Restore func(ctx context.Context, r io.Reader, keys []byte) (objects int, err error)
+	Restore func(ctx context.Context, r io.Reader, keys []byte) (objects int, warnings []string, err error)
 }
 
 // Server implements [messages.MembersServer].
@@ -175,12 +175,12 @@ func (s *Server) RestoreSnapshot(stream grpc.ClientStreamingServer[messages.Snap
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	objects, err := s.deps.Restore(stream.Context(), &snapshotReader{stream: stream, rest: first.GetData()}, first.GetSealKeys())
+	objects, warnings, err := s.deps.Restore(stream.Context(), &snapshotReader{stream: stream, rest: first.GetData()}, first.GetSealKeys())
 	if err != nil {
 		return status.Errorf(codes.InvalidArgument, "restore snapshot: %v", err)
 	}
 	restored := s.deps.Hub.Snapshot()
-	return stream.SendAndClose(&messages.SnapshotRestored{Incarnation: restored.Incarnation(), Sequence: restored.Seq(), Objects: uint64(objects)})
+	return stream.SendAndClose(&messages.SnapshotRestored{Incarnation: restored.Incarnation(), Sequence: restored.Seq(), Objects: uint64(objects), Warnings: warnings})
 }
 
 // snapshotReader reads a snapshot from a gRPC stream.

@@ -10,6 +10,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/floating"
+	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -26,7 +28,7 @@ func Amend(saved, current *journal.State) (changes []journal.Change, err error) 
 		}
 	}
 	for _, r := range current.List(api.Secrets, metav1.NamespaceSystem) {
-		if isCredentialRecord(r.Key) {
+		if old, _ := saved.Get(r.Key); isCredentialRecord(r.Key) && old != r { // an offline restore can pass the snapshot as current
 			changes = append(changes, journal.Change{Key: r.Key, Value: r.Value, Index: r.Index})
 		}
 	}
@@ -61,7 +63,9 @@ func mergeLabelsAndTaints(current, saved *journal.Record) ([]byte, error) {
 	node, savedNode := currentObject.DeepCopyObject().(*corev1.Node), savedObject.(*corev1.Node)
 	labels := map[string]string{}
 	maps.Copy(labels, savedNode.Labels)
-	delete(labels, serverLabel)
+	for _, reported := range []string{serverLabel, api.PodNetworkLabel, floating.RefusalLabel} {
+		delete(labels, reported)
+	}
 	maps.Copy(labels, node.Labels)
 	node.Labels = labels
 	for _, t := range savedNode.Spec.Taints {
@@ -70,5 +74,6 @@ func mergeLabelsAndTaints(current, saved *journal.Record) ([]byte, error) {
 			node.Spec.Taints = append(node.Spec.Taints, t)
 		}
 	}
+	witness.Sync(node)
 	return api.Encode(node)
 }

@@ -44,7 +44,7 @@ func TestARestoreKeepsMembership(t *testing.T) {
 		return &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: name}}
 	}
 	saved := stateWith(t,
-		node("rebuilt", "old", map[string]string{"disk": "ssd", "arch": "arm64", serverLabel: ""}, "dedicated", "kept", corev1.TaintNodeUnreachable),
+		node("rebuilt", "old", map[string]string{"disk": "ssd", "arch": "arm64", serverLabel: "", api.PodNetworkLabel: "cni"}, "dedicated", "kept", corev1.TaintNodeUnreachable),
 		node("removed", "removed", nil), secret(tokenPrefix+"used"), secret("password"))
 	now := stateWith(t, node("rebuilt", "new", map[string]string{"arch": "amd64"}, "kept"), node("joined", "joined", nil), secret(tokenPrefix+"other"))
 	changes, err := Amend(saved, now)

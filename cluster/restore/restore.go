@@ -1,22 +1,18 @@
 // Package restore adapts a state snapshot to the cluster that restores it. That cluster
 // may have different nodes, keys and address ranges than the cluster that saved the
-// snapshot.
+// snapshot. Users' objects come from the snapshot. For Troupe's own state, sources.go decides.
 package restore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
-	"time"
-
-	"github.com/google/uuid"
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
+	"slices"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
-	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/join"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -29,6 +25,8 @@ type Here struct {
 	Network  clusternet.Options
 	Own      *seal.Sealer // its encryption keys
 	Theirs   *seal.Sealer // the keys of the cluster that saved the snapshot; nil if Own has them
+	// Warn, if set, is called for each part of the snapshot that does not fit this cluster.
+	Warn func(string)
 }
 
 // Amend returns the changes that adapt a snapshot to this cluster, for raftlog's Restore. It returns an error
@@ -37,22 +35,28 @@ func (h Here) Amend(saved, now *journal.State) ([]journal.Change, error) {
 	if err := errors.Join(features.CheckAgent(saved, "the snapshot"), h.checkAddresses(saved)); err != nil {
 		return nil, err
 	}
-	changes, err := join.Amend(saved, now)
+	reencrypted, err := h.reencryptSecrets(saved)
 	if err != nil {
 		return nil, err
 	}
-	for _, f := range []func(saved, now *journal.State) ([]journal.Change, error){h.reencryptSecrets, reschedulePods, resetRetention} {
-		more, err := f(saved, now)
+	members, err := join.Amend(saved, now)
+	if err != nil {
+		return nil, err
+	}
+	changes := append(reencrypted, members...) // the last change of a key counts
+	r := &restoration{Here: h, saved: saved, present: now}
+	for _, k := range kinds {
+		more, err := r.restoreKind(k)
 		if err != nil {
 			return nil, err
 		}
-		changes = append(more, changes...) // a token's deletion must follow its re-encryption
+		changes = append(changes, more...)
 	}
 	return changes, nil
 }
 
 // reencryptSecrets encrypts with h.Own the Secrets that only h.Theirs can decrypt.
-func (h Here) reencryptSecrets(saved, _ *journal.State) (changes []journal.Change, err error) {
+func (h Here) reencryptSecrets(saved *journal.State) (changes []journal.Change, err error) {
 	for _, r := range saved.List(api.Secrets, "") {
 		_, err := h.Own.Open(r.Key, r.Value)
 		if err == nil {
@@ -70,53 +74,78 @@ func (h Here) reencryptSecrets(saved, _ *journal.State) (changes []journal.Chang
 	return changes, nil
 }
 
-// reschedulePods unbinds the pods of nodes that are not in this cluster. They keep their names and get new
-// UIDs, so they cannot be confused with old pods that those nodes may still run.
-func reschedulePods(saved, now *journal.State) (changes []journal.Change, err error) {
-	for _, r := range saved.List("pods", "") {
-		o, err := r.Object()
-		if err != nil {
-			return nil, err
+// restoration is one call of [Here.Amend].
+type restoration struct {
+	Here
+	saved, present *journal.State
+
+	// Results of merges that later ones depend on.
+	rehearsal   bool               // the snapshot's cluster may still be running
+	volumeNodes map[api.Key]string // by PVC, the node that has its data now
+}
+
+func (r *restoration) warn(format string, args ...any) {
+	if r.Warn != nil {
+		r.Warn(fmt.Sprintf(format, args...))
+	}
+}
+
+// objects are shared with a replica, so they must be copied before a change.
+type objects map[api.Key]api.Object
+
+func (all objects) sortedKeys() []api.Key {
+	return slices.SortedFunc(maps.Keys(all), func(a, b api.Key) int {
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+	})
+}
+
+// restoreKind returns the changes to the snapshot's objects of one kind.
+func (r *restoration) restoreKind(k kind) (changes []journal.Change, err error) {
+	if k.source == nil {
+		return nil, nil
+	}
+	saved, err := r.read(r.saved, k)
+	if err != nil {
+		return nil, err
+	}
+	// An offline restore must succeed although the present state is damaged, or its encryption key is lost.
+	present, err := r.read(r.present, k)
+	if err != nil {
+		r.warn("unreadable objects of this cluster were not kept: %v", err)
+	}
+	restored := maps.Clone(saved)
+	k.source(r, restored, present)
+	for _, key := range saved.sortedKeys() {
+		if restored[key] == nil {
+			changes = append(changes, journal.Change{Key: key}) // no value: a deletion
 		}
-		p := o.(*corev1.Pod)
-		_, nodeExists := now.Get(api.Key{Resource: "nodes", Name: p.Spec.NodeName})
-		inactive := p.DeletionTimestamp != nil || api.Ended(p.Status.Phase)
-		if nodeExists || p.Spec.NodeName == "" || inactive {
-			continue
+	}
+	for _, key := range restored.sortedKeys() {
+		if o := restored[key]; o != saved[key] {
+			value, err := api.Encode(o)
+			if err != nil {
+				return nil, err
+			}
+			changes = append(changes, journal.Change{Key: key, Value: r.Own.Seal(key, value), Index: api.Indexes(o)})
 		}
-		p = p.DeepCopy()
-		p.UID, p.CreationTimestamp, p.Spec.NodeName = types.UID(uuid.NewString()), metav1.NewTime(time.Now()), ""
-		p.Status = corev1.PodStatus{Phase: corev1.PodPending, QOSClass: p.Status.QOSClass}
-		value, err := api.Encode(p)
-		if err != nil {
-			return nil, err
-		}
-		changes = append(changes, journal.Change{Key: r.Key, Value: value, Index: api.Indexes(p)})
 	}
 	return changes, nil
 }
 
-// resetRetention restarts the retention period of the volumes of deleted PVCs. Such a volume may have been
-// undeleted since the snapshot, and hold live data.
-func resetRetention(saved, _ *journal.State) (changes []journal.Change, err error) {
-	for _, r := range saved.List(api.Volumes, "") {
-		o, err := r.Object()
-		if err != nil {
-			return nil, err
-		}
-		v := o.(*corev1.PersistentVolume)
-		status, unreadable := persistent.StatusOf(v) // the volume's actor also ignores an unreadable status
-		// Trimmed is set once the retention period has begun.
-		if !persistent.Ours(v) || unreadable != nil || status.Trimmed.IsZero() {
+// read returns the readable objects of a kind, and the errors of the others.
+func (h Here) read(state *journal.State, k kind) (all objects, errs error) {
+	all = objects{}
+	for _, record := range state.List(k.resource, k.namespace) {
+		if !k.includes(record.Key.Name) {
 			continue
 		}
-		status.Trimmed, status.Retention = time.Time{}, persistent.Retention{}
-		v = persistent.With(v, status)
-		value, err := api.Encode(v)
-		if err != nil {
-			return nil, err
+		o, err := record.Object()
+		if err != nil && h.Theirs != nil {
+			o, err = h.Theirs.Decoder(api.Decode)(record.Key, record.Value, state.Seq())
 		}
-		changes = append(changes, journal.Change{Key: r.Key, Value: value, Index: api.Indexes(v)})
+		if errs = errors.Join(errs, err); err == nil {
+			all[record.Key] = o
+		}
 	}
-	return changes, nil
+	return all, errs
 }

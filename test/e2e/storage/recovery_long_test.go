@@ -34,15 +34,15 @@ func TestClusterSurvivesOldSnapshotAndTotalLoss(t *testing.T) {
 	s.removed(before)
 	s.finds("one", "keeper-0", "echo one | tee /data/file")
 	s.Troupe("snapshot", "restore", snapshot)
-	s.says(`"troupe volume adopt -n default data-keeper-0"`, "why", "pvc", "data-keeper-0")
-	s.refuses("node m2 has orphaned data", "volume", "restore", "--missing")
-	s.Troupe("volume", "adopt", "-n", "default", "data-keeper-0")
+	s.says("No PVC is missing", "volume", "restore", "--missing")
 	s.finds("one", "keeper-0", "cat /data/file")
 
 	words := strings.Fields(s.Troupe("volume", "repository", "default", "m2:"+repository))
 	s.says("(this cluster)", "snapshot", "backups")
 	s.Troupe("volume", "backup", "data-keeper-0")
 	s.Troupe("volume", "backup", "notes")
+	s.Troupe("volume", "restore", "data-keeper-0", "--to", "m1")
+	s.finds("one", "keeper-0", "cat /data/file")
 	if err := os.Rename(repository, repository+"-found"); err != nil {
 		t.Fatal(err)
 	}

@@ -200,7 +200,7 @@ func (v *volumes) saveRepository(ctx context.Context, s *corev1.Secret, status p
 	_, err := v.repositories().Create(ctx, s, metav1.CreateOptions{})
 	if apierrors.IsAlreadyExists(err) {
 		_, err = v.repositories().Modify(ctx, s.Name, func(existing *corev1.Secret) error {
-			if !bytes.Equal(bytes.TrimSpace(existing.Data[persistent.Key]), bytes.TrimSpace(s.Data[persistent.Key])) {
+			if !persistent.SameKey(existing, s) {
 				return errOtherKey(existing)
 			}
 			existing.Data = s.Data

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -166,8 +167,11 @@ func (v *volumes) restoreState(ctx context.Context, repository, id string, skipI
 		return err
 	}
 	fmt.Fprintf(v.Out, "%d objects restored from backup %s, as of %s\n", done.GetObjects(), b.Id, b.Moment.AsTime().Local().Format(time.DateTime))
-	if err := v.reattach(ctx, secret); err != nil {
-		return fmt.Errorf("the objects are restored, but repository %s has the snapshot's settings: run \"troupe volume repository %[1]s %s\": %w", repository, persistent.LocationOf(secret), err)
+	for _, warning := range done.GetWarnings() {
+		fmt.Fprintln(v.ErrOut, "Warning:", warning)
+	}
+	if err := v.confirmRepository(ctx, secret); err != nil {
+		return fmt.Errorf("the objects are restored, but repository %s may have the snapshot's settings: run \"troupe volume repository %[1]s %s\": %w", repository, persistent.LocationOf(secret), err)
 	}
 	return nil
 }
@@ -205,30 +209,28 @@ func chooseStateBackup(all []*messages.Backup, id, thisCluster string) (*message
 	return all[len(all)-1], nil
 }
 
-// reattach gives the restored cluster the location and credentials that worked before the restore.
-// It updates the restored repository with the same key, and never replaces another key.
-func (v *volumes) reattach(ctx context.Context, working *corev1.Secret) error {
+// confirmRepository prints the name and location that a repository has after a restore. A server of an earlier
+// release replaces the repository's settings with the snapshot's, so they are then written again.
+func (v *volumes) confirmRepository(ctx context.Context, before *corev1.Secret) error {
 	all, err := v.allRepositories(ctx)
 	if err != nil {
 		return err
 	}
-	hasSameName := func(s *corev1.Secret) bool { return s.Name == working.Name }
-	withSameKey := slices.DeleteFunc(slices.Clone(all), func(s *corev1.Secret) bool {
-		return !bytes.Equal(bytes.TrimSpace(s.Data[persistent.Key]), bytes.TrimSpace(working.Data[persistent.Key]))
+	status := persistent.RepositoryStatusOf(before)
+	kept := slices.IndexFunc(all, func(s *corev1.Secret) bool {
+		sameSettings := maps.EqualFunc(s.Data, before.Data, bytes.Equal) && persistent.RepositoryStatusOf(s).ReadOnly == status.ReadOnly
+		return s.UID == before.UID && sameSettings
 	})
-	s := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: working.Name}, Type: working.Type, Data: working.Data}
-	switch {
-	case slices.ContainsFunc(withSameKey, hasSameName):
-	case len(withSameKey) == 1:
-		s.Name = withSameKey[0].Name
-	case slices.ContainsFunc(all, hasSameName):
-		s.Name += "-restored"
+	var after *corev1.Secret
+	if kept >= 0 {
+		after = all[kept]
+	} else {
+		after = &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: persistent.RestoredName(before, all)}, Type: before.Type, Data: before.Data}
+		status.Attached = time.Now()
+		if err := v.saveRepository(ctx, after, status); err != nil {
+			return err
+		}
 	}
-	status := persistent.RepositoryStatusOf(working)
-	status.Attached = time.Now()
-	if err := v.saveRepository(ctx, s, status); err != nil {
-		return err
-	}
-	fmt.Fprintf(v.Out, "repository %s is at %s\n", persistent.RepositoryName(s), persistent.LocationOf(s))
+	fmt.Fprintf(v.Out, "repository %s is at %s\n", persistent.RepositoryName(after), persistent.LocationOf(after))
 	return nil
 }

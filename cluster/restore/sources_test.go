@@ -1,0 +1,228 @@
+package restore
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/floating"
+	"github.com/troupe-sh/troupe/api/mesh"
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/troupev1"
+	"github.com/troupe-sh/troupe/cluster/features"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/meshstate"
+	"github.com/troupe-sh/troupe/cluster/pki"
+)
+
+// outcome is the state after a restore.
+type outcome struct {
+	*journal.State
+	t        *testing.T
+	warnings string
+}
+
+// restoreOver restores a snapshot in a cluster with another encryption key.
+func restoreOver(t *testing.T, saved, present []api.Object) outcome {
+	t.Helper()
+	o := outcome{t: t}
+	here := Here{Own: keys(t), Theirs: keys(t), Warn: func(w string) { o.warnings += w + "\n" }}
+	var file bytes.Buffer
+	encodeErr := stateWith(t, here.Theirs, saved...).Encode(&file)
+	snapshot, err := journal.DecodeState(&file, here.Own.Decoder(api.Decode))
+	if err := errors.Join(encodeErr, err); err != nil {
+		t.Fatal(err)
+	}
+	changes, err := here.Amend(snapshot, stateWith(t, here.Own, present...))
+	if err == nil {
+		o.State, err = snapshot.Amended(changes)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return o
+}
+
+// restoredAs returns the restored object with the key of like, or nil.
+func restoredAs[T api.Object](o outcome, like T) (found T) {
+	o.t.Helper()
+	if r, ok := o.Get(api.KeyOf(like)); ok {
+		object, err := r.Object()
+		if err != nil {
+			o.t.Fatal(err)
+		}
+		found = object.(T)
+	}
+	return found
+}
+
+func nodeAt(name, ip string) *corev1.Node {
+	return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}, Status: corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: ip}}}}
+}
+
+func TestARestoreNeverChangesTheMesh(t *testing.T) {
+	in := func(phase troupev1.MeshPhase) []api.Object {
+		if phase == "" {
+			return nil
+		}
+		return []api.Object{&troupev1.Mesh{ObjectMeta: metav1.ObjectMeta{Name: mesh.ObjectKey.Name}, Spec: troupev1.MeshSpec{Phase: phase}}}
+	}
+	encrypts := map[troupev1.MeshPhase]bool{"": false, troupev1.MeshOff: false, troupev1.MeshPreparing: true, troupev1.MeshOn: true, troupev1.MeshStopping: false}
+	for saved := range encrypts {
+		for present := range encrypts {
+			got := restoreOver(t, in(saved), in(present))
+			wantWarning := encrypts[saved] && !encrypts[present]
+			if phase := meshstate.Phase(got.State); phase != present || strings.Contains(got.warnings, "wireguard on") != wantWarning {
+				t.Errorf("%q restored over %q: phase %q, warnings %q", saved, present, phase, got.warnings)
+			}
+		}
+	}
+}
+
+func TestTheSystemNamespaceIsMerged(t *testing.T) {
+	namespace := func(id string, f features.Feature) *corev1.Namespace {
+		return &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: system, UID: types.UID(id), Annotations: map[string]string{pki.StateAnnotation: id, features.Annotation: string(f)}}}
+	}
+	saved := namespace("saved", features.Ingress)
+	session := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: system, Name: "troupe-dashboard-1"}}
+	got := restoreOver(t, []api.Object{saved, session}, []api.Object{namespace("present", features.WireGuard)})
+	if ns := restoredAs(got, saved); ns.UID != "saved" || pki.Published(got.State) != "present" || len(features.Enabled(got)) != 2 {
+		t.Errorf("got %+v", ns.ObjectMeta)
+	}
+	if restoredAs(got, session) != nil {
+		t.Error("a session that had ended is valid again")
+	}
+}
+
+// repositories parses a comma-separated list of "NAME KEY LOCATION ro|rw".
+func repositories(list string) (all []api.Object) {
+	for text := range strings.SplitSeq(list, ",") {
+		f := strings.Fields(text)
+		s := &corev1.Secret{
+			ObjectMeta: metav1.ObjectMeta{Namespace: system, Name: persistent.RepositoryPrefix + f[0]},
+			Data:       map[string][]byte{persistent.Key: []byte(f[1]), persistent.Location: []byte(f[2])},
+		}
+		persistent.SetRepositoryStatus(s, persistent.RepositoryStatus{ReadOnly: f[3] == "ro"})
+		all = append(all, s)
+	}
+	return all
+}
+
+func TestARestoreKeepsThePresentRepositories(t *testing.T) {
+	for name, c := range map[string]struct{ saved, present, want, warning string }{
+		"rehearsal":           {"a k x rw", "a k y ro", "a k y ro", ""},
+		"another name":        {"a k x rw", "b k y ro", "a k y ro", "now named a"},
+		"another key":         {"a k x rw", "a l y rw", "a k x rw, a-restored l y rw", "now named a-restored"},
+		"exchanged names":     {"a k x rw, b l y rw", "a l y ro, b k x ro", "a k x ro, b l y ro", "now named"},
+		"shared key":          {"b k x rw", "a k y rw, b k z rw", "a k y rw, b k z rw", ""},
+		"shared location":     {"a k x rw, b k x rw", "c k x ro", "a k x ro, b k x ro, c k x ro", ""},
+		"second in rehearsal": {"a k x rw, b l y rw", "a k x ro", "a k x ro, b l y rw", "b at y is writable"},
+		"on a node that left": {"b l n:/y rw", "a k x rw", "a k x rw, b l n:/y rw", "on node n"},
+	} {
+		got, want := restoreOver(t, repositories(c.saved), repositories(c.present)), repositories(c.want)
+		if n := len(got.List(api.Secrets, system)); n != len(want) || !got.warned(c.warning) {
+			t.Errorf("%s: %d repositories, warnings %q", name, n, got.warnings)
+		}
+		for _, o := range want {
+			w := o.(*corev1.Secret)
+			if s := restoredAs(got, w); s == nil || !maps.EqualFunc(s.Data, w.Data, bytes.Equal) || isReadOnly(s) != isReadOnly(w) {
+				t.Errorf("%s: got %v, want %v", name, s, w)
+			}
+		}
+	}
+}
+
+// warned reports whether a warning contains text, or that there is none if text is empty.
+func (o outcome) warned(text string) bool {
+	return strings.Contains(o.warnings, text) && (text == "") == (o.warnings == "")
+}
+
+func TestFloatingAddressesMustFitThePresentCluster(t *testing.T) {
+	table := func(network, holder string, owners ...floating.Owner) api.Object {
+		pool, err := floating.ParsePool(network + ".200-" + network + ".209")
+		if err != nil {
+			t.Fatal(err)
+		}
+		table, addresses := floating.Table{Pool: pool}, slices.Collect(pool.All())
+		for i, owner := range owners {
+			table.Allocations = append(table.Allocations, floating.Allocation{Address: addresses[i], Owner: owner, Node: holder, Subnet: netip.MustParsePrefix(network + ".0/24")})
+		}
+		return &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: system, Name: floating.Key.Name}, Data: table.Data()}
+	}
+	saved := append(repositories("a k x rw"), table("10.0.1", "old", floating.API, "service/a/b", floating.Ingress))
+	near, far := nodeAt("new", "10.0.1.1"), nodeAt("new", "10.0.2.1")
+	for name, c := range map[string]struct {
+		present       []api.Object
+		want, warning string
+	}{
+		"same subnet":    {[]api.Object{near}, "api 10.0.1.200 old;service/a/b 10.0.1.201 old;ingress 10.0.1.202 old;", ""},
+		"another subnet": {[]api.Object{far}, "", "outside the nodes' subnets"},
+		"rehearsal":      {append(repositories("a k x ro"), near), "", "still uses it"},
+		"another pool":   {[]api.Object{far, table("10.0.2", "new", floating.API)}, "api 10.0.2.200 new;", "pool stays"},
+		"same pool": {
+			[]api.Object{near, table("10.0.1", "new", floating.API, floating.Ingress)},
+			"api 10.0.1.200 new;service/a/b 10.0.1.201 new;ingress 10.0.1.202 old;", "",
+		},
+	} {
+		got := restoreOver(t, saved, c.present)
+		var allocations strings.Builder
+		for _, a := range floating.Read(got.State).Allocations {
+			fmt.Fprintf(&allocations, "%s %s %s;", a.Owner, a.Address, a.Node)
+		}
+		if allocations.String() != c.want || !got.warned(c.warning) {
+			t.Errorf("%s: got %q, warnings %q", name, &allocations, got.warnings)
+		}
+	}
+}
+
+func volumeOn(name, node, size string, phase corev1.PersistentVolumePhase) *corev1.PersistentVolume {
+	v := &corev1.PersistentVolume{ObjectMeta: persistent.Meta(name), Status: corev1.PersistentVolumeStatus{Phase: phase}}
+	v.Spec.ClaimRef = &corev1.ObjectReference{Namespace: "default", Name: "data"}
+	v.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(size)}
+	return persistent.With(v, persistent.Status{Place: persistent.Place{Node: node, Disk: "disk-" + node}})
+}
+
+func TestVolumesKeepTheirPresentData(t *testing.T) {
+	user := pod("db", "a", corev1.PodRunning)
+	user.Spec.Volumes = []corev1.Volume{{VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
+	before, after := volumeOn("data", "a", "1Gi", corev1.VolumeBound), volumeOn("data", "b", "2Gi", corev1.VolumeBound)
+	persistent.Ask(before, persistent.Request{Verb: persistent.FailOver})
+	stale, adopted := volumeOn("former", "a", "1Gi", corev1.VolumeReleased), volumeOn("adopted", "b", "1Gi", corev1.VolumeReleased)
+	newer := volumeOn("newer", "c", "1Gi", corev1.VolumeBound)
+	got := restoreOver(t, []api.Object{user, before, adopted}, []api.Object{nodeAt("a", ""), nodeAt("b", ""), after, stale, newer})
+
+	if v := restoredAs(got, before); v.Spec.String() != after.Spec.String() || !maps.Equal(v.Annotations, after.Annotations) {
+		t.Errorf("got %v, want %v", v, after)
+	}
+	if node := restoredAs(got, user).Spec.NodeName; node != "" {
+		t.Errorf("the pod is bound to node %s, which has stale data", node)
+	}
+	for v, want := range map[*corev1.PersistentVolume]bool{stale: true, adopted: false, newer: false} { // the last two would expire with live data
+		if exists := restoredAs(got, v) != nil; exists != want {
+			t.Errorf("volume %s exists: %v", v.Name, exists)
+		}
+	}
+}
+
+func TestAnAtMostOncePodIsNotRevivedBesideItsSuccessor(t *testing.T) {
+	first, second := pod("first", "a", corev1.PodRunning), pod("second", "b", corev1.PodRunning)
+	for _, p := range []*corev1.Pod{first, second} {
+		p.Annotations = map[string]string{api.AtMostOnceAnnotation: "true"}
+		p.OwnerReferences = []metav1.OwnerReference{{UID: "db", Controller: new(true)}}
+	}
+	got := restoreOver(t, []api.Object{first}, []api.Object{nodeAt("a", ""), nodeAt("b", ""), second})
+	if restoredAs(got, first) != nil || restoredAs(got, second) == nil {
+		t.Errorf("got the pods %v", got.List("pods", ""))
+	}
+}

@@ -1,0 +1,85 @@
+package restore
+
+import (
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/persistent"
+)
+
+// mergeVolumes takes the volumes and their bindings from the snapshot, but the location and size of their data from
+// the present cluster. After a move or a failover, the snapshot's disk is gone or stale.
+func mergeVolumes(r *restoration, restored, present objects) {
+	r.volumeNodes = map[api.Key]string{}
+	inUse, unknown := diskSet{}, objects{}
+	for key, o := range restored {
+		current, status := builtInVolume(present[key])
+		if current == nil || current.UID != o.GetUID() || current.DeletionTimestamp != nil {
+			unknown[key] = o
+			continue
+		}
+		v := persistent.With(o.(*corev1.PersistentVolume), status)
+		v.Spec.Capacity = current.Spec.Capacity
+		delete(v.Annotations, persistent.RequestAnnotation)
+		if request := persistent.RequestOf(current); request != nil {
+			persistent.Ask(v, *request)
+		}
+		if claim := v.Spec.ClaimRef; claim != nil && v.Status.Phase == corev1.VolumeBound {
+			r.volumeNodes[api.Key{Resource: api.Claims, Namespace: claim.Namespace, Name: claim.Name}] = status.Node
+		}
+		restored[key] = v
+		inUse.add(status)
+	}
+	// A released volume deletes its disk when it expires, so it must not share the disk with another volume.
+	for _, key := range unknown.sortedKeys() {
+		if v, status := builtInVolume(unknown[key]); isReleased(v) && inUse[status.Disk] {
+			delete(restored, key)
+		} else {
+			inUse.add(status)
+		}
+	}
+	for key, o := range present { // such as the stale disk of a failover, which would otherwise be orphaned
+		if v, status := builtInVolume(o); isReleased(v) && restored[key] == nil && !inUse[status.Disk] {
+			restored[key] = v
+		}
+	}
+	resetRetention(restored)
+}
+
+// resetRetention restarts the retention period of the volumes of deleted PVCs. Such a volume may have been
+// undeleted since the snapshot, and hold live data.
+func resetRetention(volumes objects) {
+	for key, o := range volumes {
+		if v, status := builtInVolume(o); !status.Trimmed.IsZero() { // the retention period has begun
+			status.Trimmed, status.Retention = time.Time{}, persistent.Retention{}
+			volumes[key] = persistent.With(v, status)
+		}
+	}
+}
+
+// builtInVolume returns zero values unless o is a built-in volume with a readable status.
+func builtInVolume(o api.Object) (*corev1.PersistentVolume, persistent.Status) {
+	if v, ok := o.(*corev1.PersistentVolume); ok && persistent.Ours(v) {
+		if status, err := persistent.StatusOf(v); err == nil {
+			return v, status
+		}
+	}
+	return nil, persistent.Status{}
+}
+
+func isReleased(v *corev1.PersistentVolume) bool {
+	return v != nil && v.Status.Phase == corev1.VolumeReleased && v.DeletionTimestamp == nil
+}
+
+// diskSet is a set of disk IDs.
+type diskSet map[string]bool
+
+func (d diskSet) add(s persistent.Status) {
+	for _, place := range s.Places() {
+		if place.Disk != "" {
+			d[place.Disk] = true
+		}
+	}
+}
