@@ -36,7 +36,7 @@ func TestAllStateDeclaresItsSourceInARestore(t *testing.T) {
 			}
 		}
 	}
-	compare("object", systemObjectNames(s), names)
+	compare("object", append(systemObjectNames(s), "kube-system"), names)
 	compare("annotation or label", annotations.SetByTroupe(), metadata)
 }
 
