@@ -59,6 +59,7 @@ type Journal struct {
 
 	diskProber   *diskprobe.Prober
 	resignedTerm atomic.Uint64 // the last term in which this server resigned
+	transferTerm atomic.Uint64 // the last term in which this server tried to transfer leadership
 	resigning    chan struct{} // notifies watchLeadership of a resignation
 	retriedRead  writeTimer    // set by retryingLog
 

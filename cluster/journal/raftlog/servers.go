@@ -244,6 +244,7 @@ func (j *Journal) transfer(ctx context.Context, eligible func(id raft.ServerID, 
 		}
 	}
 	slices.SortFunc(candidates, func(a, b candidate) int { return cmp.Or(rank[a.ID]-rank[b.ID], cmp.Compare(b.index, a.index)) })
+	j.transferTerm.Store(term)
 	var errs []error
 	for _, c := range candidates {
 		err := j.awaitFuture(ctx, j.raft.LeadershipTransferToServer(c.ID, c.Address))

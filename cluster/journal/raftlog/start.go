@@ -113,7 +113,7 @@ func (j *Journal) buildTransport() raft.Transport {
 		localStatus: j.localStatus, demote: j.demote, admit: j.admit, slowDisk: j.slowDisk,
 	}).init()
 	w := newRaftTransport(j.network, j.followers, j.resolveAddress, j.isVoter)
-	w.resignedTerm = &j.resignedTerm
+	w.resignedTerm, w.mayAwait = &j.resignedTerm, j.mayAwaitFollower
 	j.network.running.Go(func() { j.forwardRPCs(w.NetworkTransport.Consumer(), w.incoming) })
 	return w
 }

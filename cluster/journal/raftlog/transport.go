@@ -371,6 +371,9 @@ type raftTransport struct {
 	incoming  chan raft.RPC // from Journal.forwardRPCs
 
 	resignedTerm *atomic.Uint64
+
+	mayAwait    func(id raft.ServerID, term uint64) bool
+	unreachable sync.Map // the IDs of the servers that have not responded since replication failed
 }
 
 var (
@@ -406,6 +409,11 @@ func (w *raftTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, r
 	err := w.NetworkTransport.AppendEntries(id, w.target(id, to), req, resp)
 	if err == nil && resp.Term == req.Term {
 		w.followers.recordResponse(id, readID, req, resp.Success)
+	}
+	if err == nil {
+		w.unreachable.Delete(id)
+	} else if !isHeartbeat(req) {
+		w.awaitFollower(id, req.Term)
 	}
 	return err
 }
