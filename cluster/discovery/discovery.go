@@ -33,7 +33,7 @@ type Config struct {
 	// an invalid address. Call [Provider.Invalidate] when its results change.
 	MovedTo func(node, machine string) netip.AddrPort
 	// Connected, if set, returns the TLS address that a node has reported on its open connection to this
-	// one; otherwise "".
+	// one; "" if it has none, or if a later claim has superseded that connection.
 	Connected func(node string) string
 	// ListedServers, if set, returns the directory's TLS addresses of servers outside any WireGuard mesh.
 	// It includes the servers that wait to be accepted at a new address, which are no members yet.
@@ -58,7 +58,7 @@ type Provider struct {
 	nextID   int
 }
 
-var _ membership.Provider = (*Provider)(nil)
+var _ membership.Locator = (*Provider)(nil)
 
 // New returns a Provider that knows only the seeds and the directory's members until
 // [Provider.Follow] runs.

@@ -12,25 +12,47 @@ import (
 )
 
 // Locate returns the current TLS address of n, which a node that has moved cannot publish until it is
-// reached. The first source that has an address wins: the node's claim, its open connection, the members,
-// then n itself. Another node can be at that address, so the caller must verify which one responds.
+// reached. Another node can be at that address, so the caller must verify which one responds.
 func (p *Provider) Locate(n *corev1.Node) string {
-	machine := n.Annotations[pki.MachineAnnotation]
-	if p.config.MovedTo != nil {
-		if claimed := p.config.MovedTo(n.Name, machine); claimed.IsValid() {
-			return claimed.String()
-		}
+	known := p.memberNamed(n.Name)
+	if machine := n.Annotations[pki.MachineAnnotation]; known.Machine != machine {
+		known = membership.Member{Node: n.Name, Machine: machine}
 	}
-	var connected, listed string
+	var connected string
 	if p.config.Connected != nil {
 		connected = p.config.Connected(n.Name)
 	}
-	members := p.Members()
-	i, found := slices.BinarySearchFunc(members, n.Name, func(m membership.Member, name string) int { return cmp.Compare(m.Node, name) })
-	if found && members[i].Machine == machine {
-		listed = members[i].TLS
+	return cmp.Or(p.locate(known, connected, func(m membership.Member) string { return m.TLS }), api.AddressOf(n))
+}
+
+// LocateActors implements [membership.Locator].
+func (p *Provider) LocateActors(node, connected string) string {
+	return p.locate(p.memberNamed(node), connected, func(m membership.Member) string { return m.Address })
+}
+
+// locate ranks the sources of m's address: its open connection, which is authenticated, its claim, then
+// the member list. addressOf selects the TLS address or the one for actor messages.
+func (p *Provider) locate(m membership.Member, connected string, addressOf func(membership.Member) string) string {
+	if connected != "" {
+		return connected
 	}
-	return cmp.Or(connected, listed, api.AddressOf(n))
+	isPeer := m.Machine != "" && m.Machine != p.config.Self.Machine
+	if isPeer && p.config.MovedTo != nil {
+		if claimed := p.config.MovedTo(m.Node, m.Machine); claimed.IsValid() {
+			m = node{address: claimed}.member(m.Cluster)
+		}
+	}
+	return addressOf(m)
+}
+
+// memberNamed returns the zero Member if the node is unknown.
+func (p *Provider) memberNamed(name string) membership.Member {
+	members := p.Members()
+	i, found := slices.BinarySearchFunc(members, name, func(m membership.Member, name string) int { return cmp.Compare(m.Node, name) })
+	if !found {
+		return membership.Member{}
+	}
+	return members[i]
 }
 
 // UnknownServers returns the TLS addresses of servers that only the directory has. A server that has moved

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/troupe-sh/troupe/cluster/membership"
@@ -22,7 +23,8 @@ func TestLocate(t *testing.T) {
 		"an entry of another host with the same name": {"other", "", "", published},
 		"the directory overrides an unreachable Node": {"id-a", "", "", listed},
 		"a connection overrides the directory":        {"id-a", connected, "", connected},
-		"a claim overrides a connection":              {"id-a", connected, claimed, claimed},
+		"a claim overrides the directory":             {"id-a", "", claimed, claimed},
+		"a connection overrides an earlier claim":     {"id-a", connected, claimed, connected},
 	} {
 		n := server("a", published, unreachable)
 		claim, _ := netip.ParseAddrPort(c.claimed)
@@ -35,6 +37,13 @@ func TestLocate(t *testing.T) {
 		p.nodes = readNodes(stateOf(t, n), quiet)
 		if got := p.Locate(n); got != c.want {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
+		}
+		if c.listedMachine != "id-a" {
+			continue // actor messages are addressed by name only
+		}
+		actorPort := strings.NewReplacer(":7420", ":7421").Replace
+		if got, want := p.LocateActors("a", actorPort(c.connected)), actorPort(c.want); got != want {
+			t.Errorf("%s: got %s for actor messages, want %s", name, got, want)
 		}
 	}
 }

@@ -51,3 +51,11 @@ type Provider interface {
 	// once. A returned slice is never modified.
 	Members() []Member
 }
+
+// Locator is a Provider that also chooses among a node's possible addresses.
+type Locator interface {
+	Provider
+	// LocateActors returns a node's current address for actor messages; "" if it is unknown. connected is
+	// the result of [Membership.Caller].
+	LocateActors(node, connected string) string
+}

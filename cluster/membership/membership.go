@@ -30,7 +30,7 @@ type Config struct {
 	Listen string // host:port of protoactor's remote on this node
 	// Advertise is the host:port that other nodes connect to. The default is the address that Listen was bound to.
 	Advertise string
-	Provider  Provider
+	Provider  Locator
 	// Server is the TLS configuration for incoming connections. It must require client certificates.
 	Server *tls.Config
 	// Client returns the TLS configuration for connecting to a member. It must reject a peer whose certificate is
@@ -82,6 +82,7 @@ type Membership struct {
 // caller is a node's incoming connection, with the address that the node has reported. The provider may not
 // know the node, or may have another address for it.
 type caller struct {
+	who     pki.Identity
 	address string
 	stream  *screenedStream
 }
@@ -282,10 +283,10 @@ func (m *Membership) logChanges(last, now *Roster) {
 }
 
 // addCaller records the address that a node has reported on its incoming stream.
-func (m *Membership) addCaller(node, address string, s *screenedStream) {
+func (m *Membership) addCaller(who pki.Identity, address string, s *screenedStream) {
 	m.connMu.Lock()
 	defer m.connMu.Unlock()
-	m.callers[node] = caller{address, s}
+	m.callers[who.Node] = caller{who, address, s}
 }
 
 // removeCaller forgets the address that was reported on s.
@@ -295,40 +296,50 @@ func (m *Membership) removeCaller(s *screenedStream) {
 	maps.DeleteFunc(m.callers, func(_ string, c caller) bool { return c.stream == s })
 }
 
-// memberAt returns the member with that address, or else a connected node that has reported it.
+// memberAt returns the member that is listed with that address, or else a node that is located there.
 func (m *Membership) memberAt(address string) (Member, bool) {
 	if member, ok := m.Roster().withAddress(address); ok {
 		return member, true
 	}
-	m.connMu.Lock()
-	defer m.connMu.Unlock()
-	for node, c := range m.callers {
-		if c.address == address {
-			return Member{Node: node, Address: address}, true
+	if node, ok := m.callerAt(address); ok {
+		return Member{Node: node, Address: address}, true
+	}
+	for _, member := range m.Members() {
+		if m.address(member.Node) == address {
+			return Member{Node: member.Node, Address: address}, true
 		}
 	}
 	return Member{}, false
 }
 
-// Caller returns the address for actor messages that a node has reported on its open
-// connection to this one; "" if it has none.
-func (m *Membership) Caller(node string) string {
+// callerAt returns a connected node that has reported that address.
+func (m *Membership) callerAt(address string) (string, bool) {
 	m.connMu.Lock()
 	defer m.connMu.Unlock()
-	return m.callers[node].address
+	for node, c := range m.callers {
+		if c.address == address {
+			return node, true
+		}
+	}
+	return "", false
 }
 
-// address returns a node's address for actor messages. The address that it has reported on an open connection
-// takes precedence, because that connection is authenticated.
-func (m *Membership) address(node string) string {
+// Caller returns the address for actor messages that a node has reported on its open connection to this
+// one; "" if it has none. It ignores a connection that Config.Admit now rejects, because the connection
+// from a node's previous address stays open until it times out.
+func (m *Membership) Caller(node string) string {
 	m.connMu.Lock()
 	c, ok := m.callers[node]
 	m.connMu.Unlock()
-	if ok {
-		return c.address
+	if admit := m.config.Admit; ok && admit != nil && admit(c.who, c.address, c.stream.claim) != nil {
+		return ""
 	}
-	member, _ := m.Roster().Named(node)
-	return member.Address
+	return c.address
+}
+
+// address returns a node's address for actor messages.
+func (m *Membership) address(node string) string {
+	return m.config.Provider.LocateActors(node, m.Caller(node))
 }
 
 // logConnections logs each change of a connection's state once, and returns the addresses of broken

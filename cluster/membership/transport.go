@@ -293,7 +293,7 @@ func (s *screenedStream) RecvMsg(m any) error {
 			}
 		}
 		if reported != "" {
-			s.membership.addCaller(who.Node, reported, s)
+			s.membership.addCaller(who, reported, s)
 		}
 		if in.GetMessageType() != nil { // otherwise all of it was dropped, so read the next message
 			return nil

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -111,9 +112,15 @@ func TestOnlyValidEnvelopesOfABatchPass(t *testing.T) {
 type directory struct {
 	Provider
 	members []Member
+	claimed map[string]string // addresses by node
 }
 
 func (d *directory) Members() []Member { return d.members }
+
+func (d *directory) LocateActors(node, connected string) string {
+	listed, _ := newRoster(d.members).Named(node)
+	return cmp.Or(connected, d.claimed[node], listed.Address)
+}
 
 // newMembership returns a Membership, its directory, and a function that connects it to n2 at address "1".
 func newMembership(members ...Member) (*Membership, *directory, func() (net.Conn, error)) {
@@ -160,6 +167,25 @@ func TestANodeAtAnotherNodesAddressIsRejected(t *testing.T) {
 	if _, err := connect(); err == nil {
 		t.Error("connected to n2 at n3's address")
 	}
+}
+
+func TestMessagesDoNotFollowASupersededConnection(t *testing.T) {
+	m, d, _ := newMembership(Member{Node: "n2", Address: "listed"})
+	expect := func(want string) {
+		t.Helper()
+		if got := (lookup{m}).Get(cluster.NewClusterIdentity("n2", Machine)).GetAddress(); got != want {
+			t.Errorf("got address %q, want %q", got, want)
+		}
+		if member, _ := m.memberAt(want); member.Node != "n2" {
+			t.Errorf("a connection to %q expects node %q, want n2", want, member.Node)
+		}
+	}
+	m.callers = map[string]caller{}
+	m.addCaller(n2, "connected", &screenedStream{})
+	expect("connected")
+	d.claimed = map[string]string{"n2": "claimed"}
+	m.config.Admit = func(pki.Identity, string, string) error { return errors.New("n2 has moved") }
+	expect("claimed")
 }
 
 func TestAConnectionToARemovedNodeIsRejected(t *testing.T) {

@@ -344,7 +344,7 @@ func TestStartFailsIfPortIsInUse(t *testing.T) {
 	b := newFixture(t, newConsul(t, ""))
 	m := b.run(b.nodeConfig("a"))
 	_, err := membership.Start(m.system, membership.Config{
-		Name: "test", Listen: m.membership.Members()[0].Address, Provider: m.provider, Server: m.identity.server(),
+		Name: "test", Listen: m.membership.Members()[0].Address, Provider: m.discovery, Server: m.identity.server(),
 		Client: m.identity.client, Who: authenticate, Gate: "x", Leader: func() string { return "" }, Log: b.log,
 	})
 	if err == nil || !strings.Contains(err.Error(), "free that port") {
