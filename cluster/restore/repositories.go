@@ -37,9 +37,15 @@ func mergeRepositories(r *restoration, restored, present objects) {
 		}
 	}
 	for _, s := range saved {
-		if kept[api.KeyOf(s)] == nil {
-			restored[api.KeyOf(s)] = r.adaptRepository(s, secretsIn(present))
+		key := api.KeyOf(s)
+		if kept[key] == nil {
+			restored[key] = r.adaptRepository(s, secretsIn(present))
+			continue
 		}
+		// State snapshots go to the oldest repository by default, which must remain the same one.
+		replacement := kept[key].(*corev1.Secret).DeepCopy()
+		replacement.CreationTimestamp = s.CreationTimestamp
+		kept[key] = replacement
 	}
 	maps.Copy(restored, kept)
 }

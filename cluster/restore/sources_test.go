@@ -143,6 +143,21 @@ func TestARestoreKeepsThePresentRepositories(t *testing.T) {
 	}
 }
 
+func TestStateSnapshotsStayInTheirRepository(t *testing.T) {
+	saved, present := repositories("state k x rw, data l y rw"), repositories("state k x rw")
+	for i, o := range slices.Concat(saved, present) {
+		o.SetCreationTimestamp(metav1.Unix(int64(i+1), 0))
+	}
+	got := restoreOver(t, saved, present)
+	var all []*corev1.Secret
+	for _, o := range saved {
+		all = append(all, restoredAs(got, o.(*corev1.Secret)))
+	}
+	if name := persistent.RepositoryName(persistent.StateRepository(all)); name != "state" {
+		t.Errorf("state snapshots go to repository %s", name)
+	}
+}
+
 // warned reports whether a warning contains text, or that there is none if text is empty.
 func (o outcome) warned(text string) bool {
 	return strings.Contains(o.warnings, text) && (text == "") == (o.warnings == "")
@@ -211,6 +226,27 @@ func TestVolumesKeepTheirPresentData(t *testing.T) {
 	for v, want := range map[*corev1.PersistentVolume]bool{stale: true, adopted: false, newer: false} { // the last two would expire with live data
 		if exists := restoredAs(got, v) != nil; exists != want {
 			t.Errorf("volume %s exists: %v", v.Name, exists)
+		}
+	}
+}
+
+func TestTheDiskOfAMovedVolumeAroundADeletion(t *testing.T) {
+	moved := volumeOn("data", "b", "1Gi", corev1.VolumeBound)
+	marked := moved.DeepCopy()
+	marked.DeletionTimestamp = new(metav1.Unix(1, 0))
+	for name, c := range map[string]struct {
+		saved   corev1.PersistentVolumePhase
+		present api.Object
+		want    string
+	}{
+		"marked for deletion": {corev1.VolumeBound, marked, "disk-b"},
+		"finalized":           {corev1.VolumeBound, persistent.With(marked, persistent.Status{}), "disk-a"},
+		"undeleted":           {corev1.VolumeReleased, moved, "disk-a"}, // disk-b is orphaned, so it never expires
+	} {
+		saved := volumeOn("data", "a", "1Gi", c.saved)
+		got := restoreOver(t, []api.Object{saved}, []api.Object{c.present})
+		if _, status := builtInVolume(restoredAs(got, saved)); status.Disk != c.want {
+			t.Errorf("%s: got disk %q, want %q", name, status.Disk, c.want)
 		}
 	}
 }

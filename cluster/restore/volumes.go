@@ -16,7 +16,7 @@ func mergeVolumes(r *restoration, restored, present objects) {
 	inUse, unknown := diskSet{}, objects{}
 	for key, o := range restored {
 		current, status := builtInVolume(present[key])
-		if current == nil || current.UID != o.GetUID() || current.DeletionTimestamp != nil {
+		if !followsPresentData(o.(*corev1.PersistentVolume), current, status) {
 			unknown[key] = o
 			continue
 		}
@@ -46,6 +46,16 @@ func mergeVolumes(r *restoration, restored, present objects) {
 		}
 	}
 	resetRetention(restored)
+}
+
+// followsPresentData reports whether a saved volume takes over status, which is that of current.
+func followsPresentData(saved, current *corev1.PersistentVolume, status persistent.Status) bool {
+	if current == nil || current.UID != saved.UID {
+		return false
+	}
+	finalized := current.DeletionTimestamp != nil && status.Disk == "" // a bound volume keeps its disk after a deletion
+	undeleted := isReleased(saved) && !isReleased(current)             // a newer disk must not expire with the saved volume
+	return !finalized && !undeleted
 }
 
 // resetRetention restarts the retention period of the volumes of deleted PVCs. Such a volume may have been
