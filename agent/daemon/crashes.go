@@ -19,7 +19,8 @@ import (
 func recordingExit(recorder *crashes.Recorder, stop context.CancelCauseFunc) lifecycle.Exit {
 	return func(err error) {
 		if errors.Is(err, lifecycle.ErrRestart) || errors.As(err, &lifecycle.RefusedError{}) {
-			// Neither is a crash: the agent restarts on purpose, or refuses to run with its current settings.
+			// Neither is a crash: the agent restarts on purpose, or refuses to run, as with conflicting settings,
+			// an outdated version or a duplicate node identity.
 			recorder.Stopping()
 		} else {
 			recorder.Failed(err)

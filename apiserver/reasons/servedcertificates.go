@@ -164,8 +164,9 @@ func (t *routeChecker) checkCertificates(o api.Object) (causes, notes []*message
 	return causes, notes
 }
 
-// explainCertificate returns a problem if c has a flaw. A flawless certificate whose issuer does not seem to be a
-// public CA (c.Trust is set) gets a note, except in a list of objects. Otherwise the result is nil.
+// explainCertificate returns a problem if c has a flaw, unless c has not expired and automatic HTTPS is replacing it.
+// A flawless certificate whose issuer does not seem to be a public CA (c.Trust is set) gets a note,
+// except in a list of objects. Otherwise the result is nil.
 func (t *routeChecker) explainCertificate(c servedCertificate) *messages.Reason {
 	switch flaw := c.Check(c.host, t.now); {
 	case flaw == nil && (c.Trust == "" || t.forList):

@@ -67,7 +67,7 @@ func unmounted(s cgroup1.Subsystem) bool {
 }
 
 // Make creates a pod's cgroup or updates its limits. It also sets the CPU weight of the pod's QoS class to the sum
-// of its pods' weights, because the kernel divides CPU among the classes first.
+// of its pods' weights, because the kernel divides CPU among the classes first. BestEffort gets the minimum.
 func Make(group string, r container.Resources) error {
 	// The BestEffort class as a whole gets only the CPU that the others leave.
 	if parent := path.Dir(group); path.Base(parent) == bestEffort {

@@ -35,7 +35,7 @@ func Spare(group string, limit int64) error {
 }
 
 // Resize changes the limits of a pod's existing cgroup, unless the new memory limit is too low for its usage. It also
-// updates the CPU weight of the pod's QoS class, which is the sum of its pods' weights.
+// updates the CPU weight of the pod's QoS class, which is the sum of its pods' weights except for BestEffort.
 func Resize(group string, r container.Resources) error {
 	if err := Spare(group, r.Memory); err != nil {
 		return err

@@ -89,7 +89,7 @@ func (s *state) removePod(ni *nodeInfo, key api.Key) *podInfo {
 // updateCounts adds a pod to podIndex and all affected counts (delta 1), or removes it (delta -1).
 func (s *state) updateCounts(info *podInfo, delta int) {
 	if info.host.node == nil {
-		return // the Node does not exist; setNode counts its pods if it appears
+		return // the Node does not exist or is a witness; setNode counts its pods if that changes
 	}
 	for key := range info.indexKeys() {
 		if delta > 0 {
