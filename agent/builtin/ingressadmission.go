@@ -22,6 +22,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
 
+// ingressAdmission keeps one namespace from taking over another's hostnames. A host belongs to the namespace of the
+// oldest Ingress that names it. A younger Ingress of another namespace is harmless, and only gets a warning. An
+// older one that is edited to name the host would become its owner, so that edit is rejected.
 func ingressAdmission(hub *journal.Hub) apiserver.Admission {
 	return apiserver.Admission{Check: protectGatewayConfig, Validate: ingressValidator{ingressindex.New(hub)}.validate}
 }
@@ -60,7 +63,8 @@ func (v ingressValidator) validate(req kadmission.Attributes, o api.Object, foun
 		return kadmission.NewForbidden(req, refusal)
 	case owner == nil:
 	case req.GetOperation() == kadmission.Create:
-		// Creation times have whole seconds. Clients retry on this status, and the new Ingress is then the younger one.
+		// A new Ingress can count as the older one if both were created in the same second. Clients retry on this
+		// status a second later, and the new Ingress is then the younger one.
 		return apierrors.NewTooManyRequests(fmt.Sprintf("an Ingress in another namespace has only just claimed the host %s: try again", host), 1)
 	default:
 		return kadmission.NewForbidden(req, fmt.Errorf(
@@ -73,9 +77,10 @@ func (v ingressValidator) validate(req kadmission.Attributes, o api.Object, foun
 	return nil
 }
 
-// protectGatewayConfig rejects a client's change or deletion of a translated Gateway. Until the leader
-// reverts it, a forged one would route any hostname and send any Secret to the worker nodes, and a
-// deleted one would interrupt the Gateway and release its address.
+// protectGatewayConfig rejects a client's write to the ConfigMaps in kube-system into which the leader translates
+// each Gateway and its routes for the nodes. Only their metadata may change. Until the leader reverts it, a forged
+// one would route any hostname and send any Secret to the worker nodes, and a deleted one would interrupt the
+// Gateway and release its address.
 func protectGatewayConfig(req kadmission.Attributes) error {
 	updated, _ := req.GetObject().(*core.ConfigMap)
 	stored, _ := req.GetOldObject().(*core.ConfigMap)

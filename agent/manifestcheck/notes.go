@@ -5,7 +5,10 @@ import (
 	"strings"
 )
 
-// notes describes what the check assumed or left out. assumed are the namespaces that it created.
+// notes returns the report's remarks about the input as a whole, which may be an export from another cluster.
+// applied are the objects that the check applied. generated counts those that it skipped because a controller
+// creates them, such as a Deployment's ReplicaSets. assumed are the namespaces that the input uses but does not
+// define, so that the check had to create them.
 func notes(applied []*object, generated int, assumed []string) []string {
 	all := []string{}
 	if len(assumed) > 0 {
@@ -17,6 +20,8 @@ func notes(applied []*object, generated int, assumed []string) []string {
 	if slices.ContainsFunc(applied, func(o *object) bool { return o.GetUID() != "" || o.GetResourceVersion() != "" }) {
 		all = append(all, "objects have the metadata.uid or metadata.resourceVersion of another cluster, so only their first apply succeeds: remove these fields")
 	}
+	// Webhooks, admission policies, APIServices and quotas are applied only as a dry run, so they could not reject
+	// any other object. Nodes are a dry run too, but have nothing to enforce.
 	var unenforced []string
 	for _, o := range applied {
 		if onlyValidated(o.kind()) && o.item.Kind != "Node" {

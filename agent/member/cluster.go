@@ -158,6 +158,7 @@ func (c *Cluster) open(ctx context.Context, config Config) error {
 	c.removedServers, c.identity = d.Servers, d.Identity
 	c.store.Refuse(c.removedServers.Refuse)
 	nodeSettings.Pods, nodeSettings.Services.Prefix, nodeSettings.ClusterDomain = c.store.Cluster().Pods, c.store.Cluster().Services, c.store.Cluster().Domain
+	// The two flags mean a multi-node cluster, and no existing pod sandboxes to consider.
 	if err := nodeSettings.ResumeNetwork(c.store.Cluster().Network, true, false); err != nil {
 		return err
 	}

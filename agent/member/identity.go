@@ -36,7 +36,8 @@ func (c *Cluster) describeStart(saved nodemesh.Saved) identity.Start {
 	return start
 }
 
-// ranSinceBoot reads the record that an agent writes once it holds the node's identity.
+// ranSinceBoot reports whether an agent has held the node's identity on this host since it booted. Such an agent has
+// recorded its Network: the boot ID and the network namespace.
 func (c *Cluster) ranSinceBoot() bool {
 	previous, _, readErr := c.settings.Dirs().Read()
 	network, err := agentdirs.Network()
@@ -61,6 +62,7 @@ func (c *Cluster) claimIdentity(ctx context.Context, d *datadir.Dir, start ident
 		}
 		return nil
 	}
+	// Another copy holds a newer claim. Leave the mesh, where this host would divert that copy's traffic.
 	if c.identity.State().Superseded(start.Machine) {
 		c.disconnectMesh()
 		meshDown = true

@@ -35,6 +35,7 @@ func (c *Cluster) OpenJournal(d *datadir.Dir) (_ *raftlog.Journal, _ *seal.Seale
 	if c.raft, err = raftlog.Open(options); err != nil {
 		return nil, nil, c.explainJournalError(d, err)
 	}
+	// Open has stored CatchUp in the journal, which now keeps a moved server from voting until it has caught up.
 	if err := c.identity.Update(func(s *identity.State) { s.CatchUp = false }); err != nil {
 		return nil, nil, errors.Join(err, c.raft.Close())
 	}
@@ -54,8 +55,9 @@ func (c *Cluster) OpenFeed() (_ *feed.Remote, err error) {
 	return c.workerFeed, err
 }
 
-// watchJournal stops the agent when its replica has diverged, and explains a rebuild that
-// finds no leader.
+// watchJournal stops the agent when its replica has diverged, and marks the journal as outdated, so that the next
+// agent rebuilds it from the leader. In that agent it clears the mark once the replica has caught up, and explains a
+// rebuild that finds no leader.
 func (c *Cluster) watchJournal(ctx context.Context) {
 	var rebuilt <-chan struct{}
 	if c.journalOptions.Outdated != "" {

@@ -14,29 +14,42 @@ import (
 	"github.com/troupe-sh/troupe/cluster/listener"
 )
 
+// A move is the check that a starting agent must pass if its data directory last ran at another address or on other
+// hardware, or if another host has claimed the node's identity. No data or pod moves. The host may be the same node
+// with a new IP address, or a clone of a node that still runs. The agent starts only if it finds no other copy, and
+// a majority of the other servers has recorded its claim to be the node.
+
 const (
 	moveRetry    = 500 * time.Millisecond
 	moveReminder = time.Minute // between two warnings with the same cause
 )
 
-// move asks the servers to accept this host as the node. The
-// host could be a clone, so each round probes the previous address and queries the servers. [identity.Move]
-// evaluates the rounds until the move is granted or refused.
+// move runs rounds until the move is granted, or is refused because another copy runs at outcome.Original. Each
+// round probes for such a copy and queries the servers, and [identity.Move] evaluates the results. All addresses are
+// those of agents' TLS ports:
+//
+//   - attempt.Address, the same as c.hostAddress(), is this host's own address, which it claims.
+//   - c.tlsAddress() is, with WireGuard, the node's address in the mesh, which all copies share.
+//   - lastAddress is where this data directory last ran.
+//   - attempt.Previous.Address is that of the latest known claim, which another copy may have made since.
+//   - consulServers are the servers' addresses outside the mesh, according to Consul.
+//   - r.Dialed is the address at which a server has responded.
 func (c *Cluster) move(ctx context.Context, d *datadir.Dir, start identity.Start) (outcome identity.Outcome, err error) {
 	log, state := c.log, c.identity.State()
 	attempt, lastAddress := state.NewMove(start, d.ServerList(), rand.Uint64()), state.LastAddress(start)
-	addresses := []string{attempt.Address}
+	listenAddresses := []string{attempt.Address}
 	if start.Meshed {
-		addresses = append(addresses, c.tlsAddress())
+		listenAddresses = append(listenAddresses, c.tlsAddress())
 	}
 	log.Info("checking that no other copy of this node is running", "address", attempt.Address, "previous", lastAddress)
 	if c.IsServer() {
-		stop, err := c.serveWhileMoving(addresses)
+		stop, err := c.serveWhileMoving(listenAddresses)
 		if err != nil {
 			return outcome, err
 		}
 		defer stop()
 	}
+	// A rendezvous finds the servers in Consul without overwriting the registration of a running original.
 	var rendezvous *consul.Rendezvous
 	if config := c.consulConfig(); config.Address != "" {
 		config.Self = c.self()
@@ -49,12 +62,17 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir, start identity.Start
 	var servers []string              // of all rounds: a server that has started reports only its mesh address
 	var responses []identity.Response // of the last round
 	for warned := map[string]time.Time{}; ; {
-		// Only a lack of servers calls for fetching their keys again.
+		// All copies share one WireGuard key, so a clone that connects to the mesh diverts the original's traffic.
+		// The mesh is therefore the last resort. It is connected, and its peers are refreshed, only if:
+		//   - the agent normally listens in the mesh (Meshed);
+		//   - too few servers have responded outside it, or this host has run the node since it booted (UsesMesh); and
+		//   - it is not connected yet (stopMesh is nil), or servers are still missing, whose keys may be unknown.
 		if start.Meshed && attempt.UsesMesh() && (c.stopMesh == nil || outcome.LacksServers) {
 			if err := c.askThroughMesh(ctx, responses); err != nil {
 				return outcome, err
 			}
 		}
+		// An administrator can run "troupe reconnect" meanwhile, to supply server addresses or to force the move.
 		attempt.Forced = c.takeReconnect().Force || attempt.Forced
 		var consulServers []string
 		var consulErr error
@@ -112,8 +130,9 @@ func (c *Cluster) askThroughMesh(ctx context.Context, responses []identity.Respo
 	return nil
 }
 
-// serveWhileMoving lets servers that have all moved confirm each other.
-func (c *Cluster) serveWhileMoving(addresses []string) (stop func(), err error) {
+// serveWhileMoving responds to identity requests until stop is called, and to all others with status 503. Servers
+// that have all moved would otherwise wait for each other's confirmation forever.
+func (c *Cluster) serveWhileMoving(listenAddresses []string) (stop func(), err error) {
 	var listeners []*listener.Listener
 	var serving sync.WaitGroup
 	stop = func() {
@@ -122,7 +141,8 @@ func (c *Cluster) serveWhileMoving(addresses []string) (stop func(), err error) 
 		}
 		serving.Wait()
 	}
-	for _, address := range addresses {
+	for _, address := range listenAddresses {
+		// Early binds the mesh address even though the WireGuard interface may not exist yet.
 		l, err := listener.Listen(listener.Config{Listen: address, Early: address != c.hostAddress(), Store: c.store, Limit: maxConnections, Log: c.log})
 		if err != nil {
 			stop()

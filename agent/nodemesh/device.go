@@ -79,6 +79,7 @@ func (r *deviceRunner) reconcile(ctx context.Context) (<-chan time.Time, error) 
 	case t.Phase != troupev1.MeshOff: // the phase is not known yet
 		return nil, nil
 	case r.device != nil && (since < removeDelay || r.listensInMesh):
+		// The mesh is off, but other nodes may still route through it, or this agent has yet to restart outside it.
 		return time.After(time.Second), nil
 	}
 	r.close()

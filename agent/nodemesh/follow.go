@@ -145,7 +145,9 @@ func (s *syncer) sync(ctx context.Context) (done bool, _ error) {
 	return done, saveErr
 }
 
-// mustRestart reports whether the agent should restart now, to listen at another address.
+// mustRestart reports whether the agent should restart now, to switch between its host's address and its mesh
+// address. saved is the topology on disk, from which the next agent starts. Servers take turns to keep their quorum,
+// and worker nodes follow, but no node waits for its turn longer than turnTimeout.
 func (s *syncer) mustRestart(saved mesh.Topology) bool {
 	s.mu.Lock()
 	mustRebind := saved.ListensInMesh(s.node) != s.listensInMesh && saved.Phase != troupev1.MeshPreparing

@@ -13,8 +13,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/service"
 )
 
-// registerVolumeData adds the gRPC services behind "troupe volume import" and "export".
+// registerVolumeData adds the two gRPC services behind "troupe volume import" and "export". The CLI calls VolumeData
+// on a server node. That authorizes the user in the PVC's namespace, with the permissions that Viewer returns, and
+// calls DiskData on the node that has the volume. DiskData transfers the files as a tar stream, and accepts only
+// administrators.
 func (s *Server) registerVolumeData() error {
+	// An import writes the PersistentVolume, which a namespace's user is not allowed to do. VolumeData therefore
+	// gets a privileged client, which calls this agent's API handler within the process.
 	importer := &user.DefaultInfo{Name: "system:troupe:volume-import", Groups: []string{user.SystemPrivilegedGroup, user.AllAuthenticated}}
 	client, err := clientcorev1.NewForConfig(loopback.Config(func() http.Handler { return s.API.REST.Handles() }, importer, "trouped"))
 	if err != nil {

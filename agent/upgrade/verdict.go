@@ -31,7 +31,9 @@ type trialEvaluator struct {
 }
 
 // observe takes the agent's response, or the error of the call, at a time since the trial began.
-// The error is the cause of a rollback.
+// The error is the cause of a rollback. The release is kept once the agent has been healthy for MinReady. Before
+// Timeout, a problem only restarts that count. After Timeout it causes a rollback, unless the agent was healthy
+// before and its lapses stay below lapseTolerance.
 func (j *trialEvaluator) observe(elapsed time.Duration, status *messages.Installation, callErr error) (keep bool, _ error) {
 	problem, overdue := j.problem(status, callErr), elapsed >= j.Timeout
 	if problem != "" {

@@ -72,7 +72,8 @@ func (p metadataSite) accepts(name string) bool {
 	return known && (p.kind == "" || slices.Contains(kinds, p.kind))
 }
 
-// advise returns how to correct a doubtful key, or "" if it does no harm.
+// advise returns how to correct a doubtful key, or "" if it does no harm. problem becomes [Finding.Problem]. places
+// are the object's own metadata, followed by that of its templates, and p is the one that has the key.
 func (p metadataSite) advise(field, key string, places []metadataSite) (advice string, problem bool) {
 	_, given, _ := strings.Cut(strings.ToLower(key), "/")
 	hasTroupePrefix := field == "annotation" && strings.HasPrefix(key, prefix)

@@ -12,6 +12,11 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 )
 
+// Unlike in Kubernetes, the reclaim policy Delete does not remove a built-in volume with its PVC. The volume stays
+// Released for the StorageClass's keepDeleted period, so that the deletion can be undone. Its node first trims it,
+// which returns the unused space to the host. The period starts then (Status.Trimmed), so it cannot run out for a
+// volume whose node has been down since the release.
+
 // KeptUntil returns the earliest time at which the volume of a deleted PVC is removed, or zero if it is never
 // removed automatically. The retention period starts only once the volume's node is reachable.
 func KeptUntil(v *corev1.PersistentVolume, s persistent.Status) time.Time {
@@ -22,11 +27,12 @@ func KeptUntil(v *corev1.PersistentVolume, s persistent.Status) time.Time {
 	if err != nil || !released || !wasBound || !deletable {
 		return time.Time{}
 	}
-	// Prefer the measured retention time, which a wrong clock does not affect.
+	// The leader counts the time that has passed, so that a wrong clock cannot expire the volume. The count had
+	// reached Elapsed at the time AsOf.
 	if r := s.Retention; r.Elapsed > 0 {
 		return r.AsOf.Add(o.KeepDeleted - r.Elapsed)
 	}
-	// The node trims a released volume, so Trimmed shows when the node was reachable.
+	// Nothing is counted yet, so estimate from the trim or, until that happens, from the release.
 	if s.Trimmed.After(v.Status.LastPhaseTransitionTime.Time) {
 		return s.Trimmed.Add(o.KeepDeleted)
 	}
@@ -44,7 +50,8 @@ func OverQuota(q *corev1.ResourceQuota, volumes []*corev1.PersistentVolume) (old
 		return nil
 	}
 	var used corev1.ResourceList
-	// Add up the usage from newest to oldest, so the last match is the oldest.
+	// Add up the usage from newest to oldest, so the last match is the oldest. Each volume is compared only with the
+	// limits that it counts against, so it is not removed for the excess of another StorageClass.
 	for _, v := range keptVolumes(q.Namespace, volumes) {
 		usage := quota.Mask(usageOf(v), quota.ResourceNames(q.Spec.Hard))
 		newest := len(used) == 0

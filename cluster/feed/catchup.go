@@ -15,14 +15,19 @@ import (
 // This file brings a worker node's watch stream (a session) up to date after it connects or falls behind.
 // The node gets the changes that it missed, or a base: a full snapshot of its view, the objects that it
 // may see.
+//
+// A position is a point in the cluster's history: Seq numbers the changes, and Incarnation counts the restores and
+// recoveries. c.position is how far the node is. Server.dispatched is the state up to which the server has queued
+// changes for its synced sessions, so a session can become synced only at exactly that position.
 
-// catchUp sends updates until the node reaches the server's dispatched position, and then marks the
-// session synced, so that new changes are queued for it.
+// catchUp sends updates until the node reaches the dispatched position, and then marks the session synced. It loops
+// because that position advances while an update is being sent.
 func (c *session) catchUp(ctx context.Context) error {
 	s := c.server
 	for {
 		s.mu.Lock()
 		atDispatched := s.dispatched.position.Incarnation == c.position.Incarnation && s.dispatched.position.Seq == c.position.Seq
+		// A new session has no view yet. sendMissing builds it, even if the node has missed nothing.
 		caughtUp := c.view != nil && atDispatched
 		if c.synced || caughtUp {
 			c.markSynced()
@@ -35,6 +40,7 @@ func (c *session) catchUp(ctx context.Context) error {
 			return err
 		}
 		if target.position.Compare(c.position) < 0 { // the node is ahead: dispatching may lag behind the hub
+			// Dispatch what the hub, this server's replica, already has. drain returns the new dispatched position.
 			s.dispatch()
 			if _, at, _ := c.drain(); at.Compare(c.position) < 0 {
 				return status.Errorf(codes.Unavailable, "this server rolled back to %s, and node %s is at %s: use another server", at, c.node, c.position)
@@ -50,6 +56,7 @@ func (c *session) catchUp(ctx context.Context) error {
 // sendMissing brings the node up to the given snapshot. It sends a base if the history is compacted,
 // the cluster was restored or the rules of the view changed, and otherwise only the changes.
 func (c *session) sendMissing(to snapshot) error {
+	// The versions are those of the rules that define a view. replicaVersion is 0 if the node has no data yet.
 	if c.replicaVersion != c.requestedVersion || to.position.Incarnation != c.position.Incarnation {
 		return c.sendBase(to)
 	}
@@ -71,7 +78,8 @@ func (c *session) sendMissing(to snapshot) error {
 
 // encodeMissing filters and encodes, for this node, the changes that led to state.
 func (c *session) encodeMissing(state *journal.State, changes []journal.Changed) ([]encodedChange, error) {
-	// Reconstruct the view at the node's position by undoing the changes.
+	// Which changes concern the node depends on its view, such as the Secrets that its pods use. A new session has
+	// none, so build the current view, and undo the changes to get the view at the node's position.
 	if c.view == nil {
 		v, err := c.server.selectors.newView(c.node, c.requestedVersion, state)
 		if err != nil {
@@ -82,10 +90,12 @@ func (c *session) encodeMissing(state *journal.State, changes []journal.Changed)
 		}
 		c.view = v
 	}
+	// history supplies the ConfigMaps and Secrets as they were at the time of each change.
 	history := newSourceHistory(state, changes)
 	var encoded []encodedChange
 	for _, changed := range changes {
-		// The node in exceptNode gets the full object from forNode instead of the version for all nodes.
+		// A change has a part for all nodes, such as a Service or a reduced copy of a Node or pod, and a part for
+		// this node only. The node in exceptNode skips the reduced copy, because forNode gives it the full object.
 		if p, ok := c.server.encoder.forAllNodes(changed, history); ok && p.exceptNode != c.node {
 			encoded = append(encoded, p)
 		}

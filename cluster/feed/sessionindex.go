@@ -7,13 +7,18 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// sessionIndex finds the sessions (open feed streams) that a change affects. Server.mu guards it.
+// sessionIndex finds the sessions (worker nodes' open watch streams) that a change affects, so that the server need
+// not check all of them. Only synced sessions count: one that is still catching up reads the change from the history
+// instead. A source is a ConfigMap or Secret, which a node receives if its pods reference it. Server.mu guards the
+// index.
 type sessionIndex struct {
 	byNode   map[string]*session
 	bySource map[api.Key]map[*session]struct{} // synced sessions, by referenced ConfigMap or Secret
 }
 
-// affectedBy returns the synced sessions whose node-specific objects the change c may affect.
+// affectedBy returns the synced sessions whose node-specific objects the change c may affect. The caller handles the
+// objects that all nodes receive. features holds the [Selector]s with which other parts of Troupe add objects to a
+// node's stream.
 func (s *sessionIndex) affectedBy(c journal.Changed, features *selectors) (all []*session) {
 	add := func(node string) {
 		sess := s.byNode[node]
@@ -27,6 +32,7 @@ func (s *sessionIndex) affectedBy(c journal.Changed, features *selectors) (all [
 	case key.Resource == nodeResource:
 		add(key.Name)
 	case key.Resource == podResource:
+		// A stored pod has index terms, one of which names its node, so the pod need not be decoded.
 		for _, r := range []*journal.Record{c.Old, c.New} {
 			if r == nil {
 				continue

@@ -78,6 +78,7 @@ func (m *Move) Step(now time.Time, sighting Sighting, responses []Response) Outc
 			m.Incumbent = false
 		}
 		m.Previous, m.Servers = Latest(m.Previous, r.Holder), m.Servers.Latest(r.Servers)
+		// The servers probe too, and the strongest evidence wins: Running, then Unresponsive, then Absent.
 		if r.Original.Presence > sighting.Presence {
 			sighting = r.Original
 		}

@@ -17,6 +17,14 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// With forward authentication, the proxy asks a server to approve each request. The Ingress's author chooses that
+// server's URL, but the proxy connects with its own network access. This file therefore limits the URL to what a pod
+// of the Ingress's namespace could reach. The URL's host is one of:
+//
+//   - a Service, whose endpoints the proxy calls as it does a backend's;
+//   - a variable such as $host, stored as "", which the proxy serves by its own routing rules;
+//   - any other host, to which the proxy connects only if NetworkPolicies allow egress to the internet.
+
 // authURL captures the scheme, host and URI of a forward authentication server. Each can use nginx variables.
 var authURL = regexp.MustCompile(`^(https?|\$scheme)://(\$[a-z_]+|[^/?$]+)(([/?]|\$request_uri).*)?$`)
 
@@ -59,8 +67,8 @@ func parseSSONamespaces(v string) ([]string, error) {
 	return names, nil
 }
 
-// addForwardAuth adds a filter that has an authentication server approve each request. So that it cannot
-// bypass NetworkPolicies, it reaches only the servers that a pod of the namespace could.
+// addForwardAuth resolves the server's host, and adds the filter. If the host names a Service that cannot be
+// resolved, the routes respond with status 503.
 func (t *translation) addForwardAuth(auth table.ForwardAuth) {
 	server := &auth.Server
 	name, portText, _ := strings.Cut(server.Host, ":")
@@ -80,6 +88,7 @@ func (t *translation) addForwardAuth(auth table.ForwardAuth) {
 			t.refuse(backendReason(err), fmt.Errorf("forward authentication at %.300s: %w", server.Host, err))
 			return
 		}
+		// clientNamespace keeps only the endpoints that a pod of that namespace could reach.
 		if service.Namespace != t.key.Namespace { // the namespace's own Services can be its backends anyway
 			backend.clientNamespace = t.key.Namespace
 		}
@@ -103,7 +112,8 @@ func (t *translation) serviceNamed(host string, secure bool) (api.Key, bool) {
 	}
 	namespace, zone, _ := strings.Cut(domain, ".")
 	key := api.Key{Resource: services, Namespace: namespace, Name: name}
-	// With HTTPS, the ambiguous forms are taken for public names, such as example.dev.
+	// NAME.NAMESPACE looks like a public name such as example.dev, and so does NAME.NAMESPACE.svc.DOMAIN with a
+	// custom cluster domain. These forms mean a Service with HTTP, and a public host with HTTPS.
 	clusterName := zone == "svc" || zone == "svc.cluster.local"
 	ambiguous := zone == "" || strings.HasPrefix(zone, "svc.")
 	return key, clusterName || ambiguous && !secure

@@ -11,8 +11,14 @@ import (
 	"github.com/troupe-sh/troupe/api/ingressnet"
 )
 
-// The ingress proxy competes with hostPorts and exposed Services for a node's ports, such as 80 and 443. This
-// file finds the object to which the proxy must leave a port.
+// The ingress proxy competes with hostPorts and exposed Services for a node's ports, such as 80 and 443. They need
+// no listening socket, so a successful bind does not show that a port is free. The leader reserves ports for the
+// ingress ([ingressnet.Claim]), and can exempt namespaces. A namespace is permitted to use a port if it is exempt,
+// or if the port is not reserved. The first of these gets the port:
+//
+//  1. A pod with that hostPort, if its namespace is permitted or its network is already set up.
+//  2. A permitted Service that has the port on this node, or that is a LoadBalancer about to get it.
+//  3. The proxy.
 
 // HostProcess is the holder of a port on which the proxy cannot listen.
 const HostProcess = "a host process"
@@ -38,13 +44,8 @@ func (u portUsers) observeService(key api.Key, o api.Object) {
 	}
 }
 
-// Holder names the pod or Service that has a port of the node, or returns "". previous is what
-// it returned last, possibly before a restart. nodes lists all nodes, and is called only if needed.
-//
-// The leader reserves ports for the ingress ([ingressnet.Claim]), and can exempt namespaces. An object that
-// the reservation excludes is no holder, unless it is a pod that already runs. A LoadBalancer's status is
-// not enough, because it drops a node's address while the node restarts. Until the port is reserved, a
-// LoadBalancer therefore holds it if it did so before, or if no Ingress or Gateway is older.
+// Holder names the pod or Service to which the proxy must leave a port, or returns "" if the proxy gets it. previous
+// is what Holder returned last, possibly before a restart. nodes lists all nodes, and is called only if needed.
 func (p *Plan) Holder(port uint16, previous string, nodes func() []*corev1.Node) string {
 	reservation := sync.OnceValue(func() ingressnet.Claim { return ingressnet.ClaimOf(p.lookup(ingressnet.Service)) })
 	thisNode := sync.OnceValue(func() ingressnet.Node { return ingressnet.NodeOf(p.lookup(api.Key{Resource: "nodes", Name: p.node})) })
@@ -69,9 +70,13 @@ func (p *Plan) Holder(port uint16, previous string, nodes func() []*corev1.Node)
 	for _, key := range candidates {
 		svc := p.ports.services[key]
 		name := "the Service " + key.Namespace + "/" + key.Name
+		// The Service already has the port here: as a node port, at an external IP or in its load balancer status.
 		if slices.ContainsFunc(all, func(n *corev1.Node) bool { return n.Name == p.node && ingressnet.NodeOf(n).UsedBy(svc, port) }) {
 			return name
 		}
+		// A LoadBalancer that uses the nodes' addresses lacks this node's while the Service is new or the node
+		// restarts. The proxy still leaves the port to it if its namespace is exempt, if it held the port before, or
+		// if no Ingress or Gateway is older.
 		if !ingressnet.BalancesOnNodes(svc, port, all) {
 			continue
 		}

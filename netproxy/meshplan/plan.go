@@ -67,6 +67,7 @@ func (p *Plan) Update(now time.Time, self mesh.Peer, peers []mesh.Peer, learned 
 		}
 		l.Peer, l.removedAt, current[peer.Node] = peer, time.Time{}, l
 	}
+	// A deleted node keeps its link until expire removes it, unless a current peer has its name, key or pod CIDR.
 	for name, l := range p.links {
 		replaced := current[name] != nil || slices.ContainsFunc(peers, func(peer mesh.Peer) bool {
 			return peer.Node == name || peer.PublicKey == l.PublicKey || peer.Pods.Overlaps(l.Pods)
@@ -207,6 +208,7 @@ func (p *Plan) adopt(now time.Time, l *link, device map[mesh.Key]DevicePeer) {
 
 // selectRelay returns the relay for l, or nil for the direct link.
 func (p *Plan) selectRelay(now time.Time, l *link) *link {
+	// A new link gets the time of one handshake attempt before it falls back to a relay.
 	if l.up || l.via == nil && now.Sub(l.createdAt) < attemptEvery {
 		return nil
 	}
@@ -281,6 +283,8 @@ func (p *Plan) Replied(now time.Time, r Reply) (changed bool) {
 		l.lastLargeReply, l.largeMissed = now, 0
 		return false
 	case !r.Echo && l.needsLargeProbe(now):
+		// A small probe got through. The large one that accompanied it counts as lost until its reply resets the
+		// count.
 		l.largeMissed++
 	}
 	changed = !l.up || r.Report && !slices.Equal(l.reaches, r.Reaches)

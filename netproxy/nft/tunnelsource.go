@@ -12,11 +12,14 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// NetworkPolicies identify a node's ingress proxy by the node's address in the pod network. Service traffic
-// that is masqueraded into the tunnel would get that address too, and with it the proxy's access. The chain in
-// this file gives such traffic the network address of the node's pod CIDR instead.
+// The tunnel carries pod traffic between nodes. When the ingress proxy connects to a pod on another node, its source
+// address is its node's address in the pod network, and NetworkPolicies recognize the proxy by that. A client of a
+// NodePort would get the same address from masquerading, and with it the proxy's access. The chain in this file
+// gives such clients another source: the network address of the node's pod CIDR, such as 10.244.1.0 for
+// 10.244.1.0/24.
 
-// encodeTunnelSource applies a change of [policyset.Rules.ProxyCIDR]. Its chain runs just before
+// encodeTunnelSource queues the changes of that chain on conn. previous and desired are values of
+// [policyset.Rules.ProxyCIDR]: the node's pod CIDR, or invalid while it runs no proxy. The chain runs just before
 // the Service rules masquerade, and the first translation of a connection wins.
 func (f *Filter) encodeTunnelSource(conn *nftables.Conn, previous, desired netip.Prefix) {
 	if previous == desired {
@@ -42,7 +45,8 @@ func (f *Filter) encodeTunnelSource(conn *nftables.Conn, previous, desired netip
 	for _, masqueraded := range [][]expr.Any{
 		// A connection that the Service rules have marked for masquerading.
 		f.family.exprs(ruleset.Tagged{Tag: ruleset.Masked}),
-		// An external client that has a route to cluster IPs.
+		// A Service connection that would normally keep its source (Plain), but comes from neither a local pod nor
+		// this host. Its client is external, and has a route to cluster IPs.
 		slices.Concat(f.family.exprs(ruleset.Tagged{Tag: ruleset.Plain}), f.family.exprs(ruleset.From{Prefix: desired, Not: true}), f.family.exprs(ruleset.FromMachine{Not: true})),
 	} {
 		conn.AddRule(&nftables.Rule{Table: f.table, Chain: chain, Exprs: slices.Concat(toTunnel, masqueraded, snat)})

@@ -15,6 +15,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This file is the agent's side of keeping its listening sockets open across a restart. The agent gives duplicates
+// to the keeper, a separate process that outlives it (Hold). While no agent runs, clients wait in the listen backlog
+// instead of being refused. The next agent fetches the sockets (Take). All this is optional, so most errors are
+// ignored: an agent that gets no sockets opens new ones.
+
 // SocketsMax is the maximum number of listening sockets that the keeper holds open while the agent restarts. They
 // are passed over its unix socket as SCM_RIGHTS messages.
 const SocketsMax = 16
@@ -112,7 +117,8 @@ func (c *Client) Hold(ctx context.Context, name string, socket syscall.Conn) err
 	return c.sendSockets(ctx, conn)
 }
 
-// sendSockets sends the sockets to the keeper, if an agent is registered.
+// sendSockets sends the whole set of sockets to the keeper. It does nothing until [Client.Guard] has set c.agent,
+// because clients would otherwise wait for an agent that the keeper does not restart.
 func (c *Client) sendSockets(ctx context.Context, conn net.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
@@ -146,14 +152,16 @@ func (c *Client) sendSockets(ctx context.Context, conn net.Conn) error {
 	return err
 }
 
-// Return announces a planned exit of this agent, so that the keeper restarts it immediately. It returns false
-// if no restart will happen because the keeper was stopped too, as during a host shutdown.
+// Return tells the keeper that this agent is about to exit and wants to come back, so that the keeper restarts it
+// immediately. It returns false if no restart will happen because the keeper was stopped too, as during a host
+// shutdown.
 func (c *Client) Return(ctx context.Context) bool {
 	c.cancel() // start no new keeper, which would miss the request
 	<-c.done
 	c.mu.Lock()
 	lost := c.lastKeeperExit
 	c.mu.Unlock()
+	// This client replaces a keeper that exits, so one may respond even during a shutdown. The recent exit shows it.
 	if !lost.IsZero() && time.Since(lost) < shutdownWindow {
 		return false
 	}

@@ -270,6 +270,7 @@ func (s *state) allocate(c planInput, requests []request, now time.Time) (table 
 		}
 	}
 	for _, a := range c.table.Allocations {
+		// An address that was just released counts as vacant without a probe.
 		if owners[a.Address] == nil { // its last holder may still answer a probe
 			s.vacancies[a.Address] = vacancy{subnet: a.Subnet, expires: now.Add(vacancyTTL)}
 		}
@@ -295,6 +296,7 @@ func (s *state) allocate(c planInput, requests []request, now time.Time) (table 
 			table.InUse = append(table.InUse, inUse...)
 			continue
 		}
+		// Without a recent probe, the address is only set aside for r. A later plan allocates it.
 		if v := s.vacancies[free[i]]; now.Before(v.expires) {
 			table.Allocations = append(table.Allocations, floating.Allocation{Address: free[i], Owner: r.Owner, Subnet: v.subnet})
 		} else {
@@ -330,7 +332,8 @@ func (s *state) fillSubnets(allocations []floating.Allocation, now time.Time) (u
 
 func lacksSubnet(a floating.Allocation) bool { return !a.Subnet.IsValid() }
 
-// rank orders the nodes as holders of one address. Lower is better.
+// rank orders the nodes as holders of one address. Lower is better, and 0 is a node without a drawback. Each
+// drawback is a bit, so it outweighs all lesser ones together.
 type rank int
 
 const (
@@ -404,7 +407,8 @@ func findNode(nodes []node, name string) (node, bool) {
 }
 
 // planProbes returns the probes for the holders, and for the suspected nodes until they answer
-// again or are no longer ready. The cost is independent of the number of other nodes.
+// again or are no longer ready. It removes the latter from s.unreachable. The cost is independent of the number of
+// other nodes.
 func (s *state) planProbes(t floating.Table, nodes []node) (r probeRound) {
 	self, _ := findNode(nodes, s.self)
 	r.leader = self.addressIn(netip.Prefix{})

@@ -14,9 +14,12 @@ import (
 	"github.com/troupe-sh/troupe/api/certificate"
 )
 
-// This file drives one certificate's ACME order. Its progress is stored in p.record. An order's Obstacle is the
-// problem that delays it, such as a failing self-check. await runs a named step in the background: done is
-// false until a later reconciliation finds the result.
+// This file drives one certificate's ACME order. Each reconciliation takes one step and updates p.record, which is
+// stored, so a new leader resumes the order. await runs a named network call in the background: done is false until
+// a later reconciliation finds the result. repeatAfter delays the next call of that name.
+//
+// Problems are kept in three places. Order.Obstacle is what Troupe's own check of the challenges has found.
+// Order.Status.Problem is what the CA reports, or that it is slow. The record's Failure is from a step that failed.
 
 // stepOrder takes the next step of an ACME order. Each step is recorded before the next begins:
 //
@@ -26,6 +29,8 @@ import (
 //	checked   have the CA validate them, then finalize the order and download the certificate
 func (p *reconciliation) stepOrder() {
 	record, issuer := p.record, p.issuer
+	// dnsHosts are validated by DNS-01, and the others by HTTP-01. The order starts over if the settings now select
+	// other hosts, or no longer have the zone of a TXT record. Alias is where a CNAME redirects that record.
 	dnsHosts := p.settings.ACME.DNS.Hosts(record.Namespace, record.Hosts)
 	outsideZones := func(c certificate.Challenge) bool {
 		return c.IsDNS() && p.settings.ACME.DNS.Zone(cmp.Or(c.Alias, c.Host)) == ""
@@ -154,6 +159,8 @@ func (p *reconciliation) pollOrder(account certificate.Account) {
 	progress, done, err := await(p, step, func(ctx context.Context) (certificate.Progress, error) {
 		return issuer.Advance(ctx, account, hosts, o)
 	})
+	// An unfinished order is given up soonest if validation keeps failing, later if a host's validation is merely
+	// pending, and last if the CA just does not issue the certificate.
 	switch {
 	case !done:
 	case err != nil:
@@ -175,6 +182,7 @@ func (p *reconciliation) pollOrder(account certificate.Account) {
 // recordStatus stores the result of a successful poll, and reports a new problem.
 func (p *reconciliation) recordStatus(status certificate.OrderStatus, elapsed time.Duration) {
 	r, o := p.record, p.record.Order
+	// A failure since validation began is that of an earlier poll, which this one resolves. An older failure stays.
 	if r.Failure != nil && !r.Failure.Since.Before(o.Validating) { // only polls have failed
 		r.Failure = nil
 	}
@@ -244,8 +252,8 @@ func (p *reconciliation) cleanUp() {
 	r.Cleanup = nil
 }
 
-// followRenewalInfo moves the renewal into the window that the CA suggests, for example because
-// the CA is about to revoke the certificate.
+// followRenewalInfo moves the renewal into the window that the CA suggests (ACME Renewal Information), for example
+// because the CA is about to revoke the certificate. If the query fails, the planned time stays.
 func (p *reconciliation) followRenewalInfo() {
 	issued := p.record.Issued
 	fromCurrentACME := issued.Issuer != certificate.LocalIssuer && issued.Issuer == p.record.Issuer

@@ -20,9 +20,14 @@ import (
 // controllers is the import path prefix of Kubernetes' controllers.
 const controllers = "k8s.io/kubernetes/pkg/controller/"
 
-// All lists the guests: the Kubernetes controllers that are embedded in the agent. Each runs while an object
-// of its Kinds exists, or while its Left function reports work. Their worker counts are Kubernetes'
-// defaults.
+// All lists the guests: the controllers of kube-controller-manager that are embedded in the agent. Their worker
+// counts, the numbers passed to Run, are Kubernetes' defaults. To change a controller's behavior without forking it,
+// an entry wraps the informers that the controller reads. In each entry:
+//
+//   - Kinds and Left decide when it runs: while an object of Kinds exists, or Left reports remaining work.
+//   - Account is the ServiceAccount as which it acts.
+//   - Package attributes a panic to it.
+//   - Scheduled restarts it when the wall clock jumps, because its timers stand for times of day.
 var All = slices.Concat(workloads, policies, certificates, tokens, scaling, storage)
 
 // workloads lists the workload controllers.
@@ -56,7 +61,8 @@ var workloads = []Guest{
 		Name: "statefulset", Why: "manages the pods of StatefulSets", Kinds: []string{"statefulsets.apps"},
 		Account: "statefulset-controller", Package: controllers + "statefulset",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
-			// awakeSets hides the StatefulSets that sleep for being idle, so that their pods are not re-created.
+			// awakeSets hides the StatefulSets that scale-to-zero has put to sleep, so that their pods are not
+			// re-created.
 			c := statefulset.NewStatefulSetController(ctx, h.Informers.Core().V1().Pods(), awakeSets{h.Informers.Apps().V1().StatefulSets(), h.Hub},
 				h.Informers.Core().V1().PersistentVolumeClaims(), h.Informers.Apps().V1().ControllerRevisions(), h.Client)
 			return func(ctx context.Context) { c.Run(ctx, 5) }, nil
@@ -66,7 +72,8 @@ var workloads = []Guest{
 		Name: "daemonset", Why: "runs the pod of each DaemonSet on every eligible node", Kinds: []string{"daemonsets.apps"},
 		Account: "daemon-set-controller", Package: controllers + "daemon",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
-			// withoutWitnesses hides the servers that only vote. Many DaemonSets would tolerate a taint on them.
+			// A witness is a server that only votes in Raft and runs no pods. withoutWitnesses hides those nodes,
+			// because a taint would not keep away the many DaemonSets that tolerate every taint.
 			c, err := daemon.NewDaemonSetsController(ctx, h.Informers.Apps().V1().DaemonSets(), h.Informers.Apps().V1().ControllerRevisions(),
 				h.Informers.Core().V1().Pods(), withoutWitnesses{h.Informers.Core().V1().Nodes()}, h.Client, flowcontrol.NewBackOff(time.Second, 15*time.Minute))
 			return func(ctx context.Context) { c.Run(ctx, 2) }, err

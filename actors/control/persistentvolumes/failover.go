@@ -37,7 +37,8 @@ func (v *volume) failOver() []command.Change {
 	if !due || !v.standbyVerified || !v.fenced() {
 		return nil
 	}
-	// A pod must be waiting. One that is still scheduled tolerates the outage, or is not fenced yet.
+	// A failover loses the newest writes, so it happens only for a replacement pod that waits to be scheduled. A pod
+	// that is still on the lost node tolerates the outage, or is not fenced yet.
 	podWaiting := len(v.scheduledPods()) == 0 && len(v.pods) > 0
 	if !podWaiting || !v.reachedOrRequeue(v.failoverRequested.Add(refusalTTL/4)) {
 		return nil
@@ -100,7 +101,8 @@ func (v *volume) maxCopyAge(s persistent.Status) time.Duration {
 	return o.CopySchedule.Next(s.Copied.UTC()).Sub(s.Copied) + 2*s.CopyTook + detection + copyMargin
 }
 
-// fenced reports whether it is certain that no pod uses the volume on its lost node.
+// fenced reports whether it is certain that no pod uses the volume on its lost node: the node is marked out of
+// service or deleted, or its lease has expired and only at-most-once pods could use the volume.
 func (v *volume) fenced() bool {
 	p := availabilityOf(v.node(v.status.Node))
 	return p >= nodeOutOfService || p == nodeLeaseExpired && v.status.FailsOver()
@@ -119,6 +121,7 @@ func (v *volume) activateFailover() []command.Change {
 		return nil
 	}
 	place, key := status.Place, status.Disk
+	// A new key repeats the task, so the node is asked again whenever the pods change.
 	for _, p := range v.scheduledPods() {
 		key += fmt.Sprint(p.UID, p.Status.Phase)
 	}

@@ -270,7 +270,9 @@ func (v *volume) stopMountingPods(job *persistent.Job) (changes []command.Change
 	return changes
 }
 
-// switchDisk makes the job's disk the volume's current disk.
+// switchDisk makes the job's disk the volume's current disk. A move has copied everything, so the old disk is
+// deleted. After any other job the old disk may hold data that the new one lacks, so it goes into Former, to be kept
+// as a released volume. The same goes for the standby copy after a restore, import or adoption (Replaces).
 func (v *volume) switchDisk() []command.Change {
 	status, job := &v.status, v.status.Job
 	if job.Verb == persistent.Move {

@@ -53,6 +53,8 @@ func (v *volume) maintainStandby() []command.Change {
 	case status.CopyNewer && standby != nodeRemoved:
 		return nil
 	case standby >= nodeOutOfService, v.copyRequestedElsewhere():
+		// The copy's node is out of service or deleted, or the user wants another. A later reconcile places a new
+		// copy.
 		return v.dropCopy()
 	case status.Replacement.Disk != "":
 		noLongerNeeded := standby == nodeReachable && !v.siblingCopyOn(status.Replacement.Node)

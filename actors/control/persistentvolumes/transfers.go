@@ -24,7 +24,9 @@ import (
 // transfer is a task that copies data.
 type transfer func(context.Context) (*messages.Transfer, error)
 
-// diskSpec returns the desired state of the volume's disk at the given place.
+// diskSpec returns the desired state of the volume's disk at the given place. Live and Generation protect data in a
+// removal: the node keeps a disk that a pod has used unless Live is set, and one that has reached a nonzero
+// Generation.
 func (v *volume) diskSpec(at persistent.Place) *messages.Disk {
 	return &messages.Disk{
 		Id: at.Disk, Claim: persistent.ClaimOf(v.pv), Size: v.pv.Spec.Capacity.Storage().Value(), Thin: v.options.Thin,

@@ -50,8 +50,8 @@ func newState(hub *journal.Hub, key api.Key, timeouts liveness.Patience, forecas
 // maxIdleActors is the number of pods that have an actor even if it is idle.
 const maxIdleActors = 2000
 
-// Dormancy makes idle pods go without an actor once there are more than beyond pods. If beyond is 0, the
-// default applies.
+// Dormancy lets the supervisor run no actor for an idle pod once the cluster has more pods than the limit beyond,
+// which defaults to maxIdleActors. A pod gets its actor when it needs work.
 func Dormancy(hub *journal.Hub, timeouts liveness.Patience, forecast Forecast, beyond int) family.Dormancy {
 	return family.Dormancy{Beyond: cmp.Or(beyond, maxIdleActors), Decider: func(key api.Key) family.Sleeper {
 		return newState(hub, key, timeouts, forecast)
@@ -63,8 +63,8 @@ func (s *state) Blank() bool {
 	return s.nodeMissingSince.IsZero() && len(s.taintFirstSeen) == 0 && s.outage.began.IsZero()
 }
 
-// Route returns the pods that a change of a Node affects. It releases the forecast when a node
-// recovers or is deleted.
+// Route returns a function that selects the pods whose actors a change of a Node must wake. The forecast is needed
+// only for the pods of failed nodes, so the function releases it when a node is Ready again or deleted.
 func Route(hub *journal.Hub, forecast Forecast) func(journal.Changed) []api.Key {
 	return func(c journal.Changed) (keys []api.Key) {
 		record := cmp.Or(c.New, c.Old)
@@ -94,8 +94,9 @@ func evictionInputs(record *journal.Record) string {
 			fmt.Fprintf(&b, "%s=%s,", t.Key, t.Value)
 		}
 	}
-	// Describe covers the node's own failure timeouts. Only a change matters here, so the cluster's can be left
-	// empty.
+	// The leader sets LeaseEnded once the node's at-most-once pods have certainly been killed. Describe prints the
+	// failure timeouts that the Node's annotations set. Only a change matters here, so the cluster's timeouts
+	// (Patience) can be left empty.
 	fmt.Fprint(&b, nodecondition.Ready(n).Status, n.Annotations[liveness.LeaseEnded], liveness.Patience{}.Describe(n))
 	return b.String()
 }
@@ -114,7 +115,9 @@ type state struct {
 	evictionBlocker  string               // why it stays although its toleration has expired
 }
 
-// Decide implements [reconcile.Decider].
+// Decide implements [reconcile.Decider]. It distinguishes a pod that is not scheduled, a pod whose Node exists,
+// which decideOnNode may evict, and a pod whose Node was deleted. After orphanTimeout, abandon deletes the latter,
+// or marks it Failed if it has no controller.
 func (s *state) Decide(now time.Time) reconcile.Decision {
 	record, ok := s.hub.Get(s.key)
 	if !ok {
@@ -141,8 +144,9 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	return reconcile.Decision{Changes: s.abandon(pod, record.Seq, "Node "+pod.Spec.NodeName+" which was running pod "+pod.Name+" is gone", now)}
 }
 
-// orphanTimeout returns how long a pod stays after its Node was deleted. The node can still hold a
-// lease, whose length was deleted with the Node, so this assumes the longest that the cluster can grant.
+// orphanTimeout returns how long a pod stays after its Node was deleted. An at-most-once pod must never run twice,
+// and its host may keep running it until the host's lease from the leader expires. The length of that lease was
+// deleted with the Node, so this assumes the longest that the cluster can grant.
 func (s *state) orphanTimeout(pod *corev1.Pod) time.Duration {
 	if !api.AtMostOnce(pod) {
 		return quarantine

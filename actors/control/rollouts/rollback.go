@@ -17,9 +17,15 @@ import (
 	"github.com/troupe-sh/troupe/api/rollouts"
 )
 
-// Automatic rollback keeps its state in the workload's record. A pod template that has rolled out completely
-// is the Candidate, and becomes Good after its probation. When a later template fails, the decision to
-// restore Good is first stored in Last, and then carried out by finishRollback.
+// A workload with the annotation troupe.sh/rollback-on-failure gets its last good pod template back when a rollout
+// fails. The state is kept in the workload's record, a Secret, in which digests identify templates. A template that
+// has rolled out completely is the Candidate, and becomes Good after its probation. When a later template fails, the
+// rollback takes several reconciles, so that a new leader can resume it:
+//
+//  1. guardRollout stores the decision in Last.
+//  2. restore writes Good to the workload, together with an annotation that describes the rollback.
+//  3. finishRollback sees that annotation, sets Last.Applied and emits the Event.
+//  4. deleteFailedPods removes the pods that the workload's controller would not replace.
 
 const (
 	// probation is how long the pods of a complete rollout must run without a restart. A pod
@@ -47,6 +53,8 @@ func (s *state) guardRollout(pass *reconcilePass) {
 		if rec.Template != "" {
 			rec.Since = pass.now.Truncate(time.Second)
 		}
+		// The template was replaced during its probation. None of its containers had restarted, so it counts as
+		// good.
 		if rec.Candidate != nil {
 			rec.promote(rec.Candidate, rec.CandidateImages)
 		}
@@ -55,16 +63,20 @@ func (s *state) guardRollout(pass *reconcilePass) {
 		s.progress = progress{}
 		s.failedOutput = nil
 	}
+	// Until the workload's controller has seen this spec, the status describes the previous rollout.
 	if !pass.generationObserved {
 		return
 	}
 	if rec.Good == nil { // the annotation was added together with a new template
+		// Fall back to the template of an earlier revision that still has a ready pod.
 		rec.Good, rec.GoodImages = pass.servingTemplate()
 	}
 	if rec.Good != nil && digest(rec.Good) == pass.templateDigest {
+		// A good template is never rolled back, but its tags may have come to refer to newer images.
 		pass.refreshGoodImages()
 		return
 	}
+	// Skipped means that an Event has already reported why this template is not rolled back.
 	if pass.promoteAfterProbation() || rec.Skipped {
 		return
 	}
@@ -99,7 +111,8 @@ func (r *record) dropCandidate() {
 	r.CandidateSince = time.Time{}
 }
 
-// promoteAfterProbation makes the current template the good one after its probation, and reports whether it did.
+// promoteAfterProbation makes the current template the good one after its probation, and reports whether it did. A
+// template with a restarted container is no Candidate, but still becomes good if its pods stay ready that long.
 func (s *reconcilePass) promoteAfterProbation() bool {
 	rec := s.record
 	restarted := slices.ContainsFunc(s.updatedPods, func(pod *corev1.Pod) bool {

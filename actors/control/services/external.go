@@ -16,13 +16,18 @@ import (
 )
 
 // This file lets an external load balancer controller, such as MetalLB, replace the built-in one.
+//
+// Both write status.loadBalancer, and managedFields show whose addresses it holds. An external controller writes
+// through the API server, which records it as a field manager ([api.OwnsBalancerStatus]). The built-in load balancer
+// bypasses the API server, so it never has such an entry.
 
 // statusChange writes a load balancer status, unless another controller has changed svc meanwhile.
 func statusChange(svc *corev1.Service, status corev1.LoadBalancerStatus) command.Change {
 	after := svc.DeepCopy()
 	after.Status.LoadBalancer = status
 	if slices.ContainsFunc(svc.ManagedFields, api.OwnsBalancerStatus) {
-		// The new status must not be attributed to the controller that wrote an earlier one.
+		// An external controller wrote an earlier status. Its entry would make the new addresses look like its own.
+		// The entry is in the metadata, so removing it takes a write of the whole Service.
 		after.ManagedFields = slices.DeleteFunc(after.ManagedFields, api.OwnsBalancerStatus)
 		return command.Replace(svc, after)
 	}
@@ -52,7 +57,8 @@ func (s *state) statusWithoutBuiltIn(svc *corev1.Service) (status corev1.LoadBal
 	return status
 }
 
-// explainBalancer adds the provider of the Service's address to r, which is about its backends.
+// explainBalancer extends r, what "troupe why" reports about the Service's backends, with who provides its address.
+// If no controller has provided one yet, that is reported only when the backends are healthy (DONE).
 func (s *state) explainBalancer(svc *corev1.Service, r *messages.Reason) *messages.Reason {
 	if manager, ok := api.ExternalBalancer(svc); ok {
 		why.Append(r, "; its address was set by %s", manager)

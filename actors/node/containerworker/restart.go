@@ -26,8 +26,14 @@ type restarts struct {
 	decided bool // the checkpoint shows that the adopted container's successor was about to start
 }
 
-// exited handles a container's exit, and decides whether and when it restarts. failure, if not nil, is the waiting
-// state to report before CrashLoopBackOff.
+// exited handles a container's exit. It ends in finish (no restart), restart or replace (immediately), or backOff.
+// Three things decide, in this order:
+//
+//  1. stopping.goal, the reason why this worker stopped the container. It is keepRunning if the worker did not.
+//  2. The checkpoint, if a previous worker had already handled this exit and was about to restart the container.
+//  3. The restart policy and the restart rules, applied to the exit code.
+//
+// failure, if not nil, is the waiting state to report before CrashLoopBackOff.
 func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, failure *corev1.ContainerStateWaiting) []effect {
 	ran, sinceExit := s.runDuration(t, now)
 	if t.FinishedAt.IsZero() { // unknown, so report when the exit was noticed
@@ -43,7 +49,8 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, failur
 	s.watch.startedAt = time.Time{}
 	s.start.exitedEarly = false
 	s.restarts.decided = false
-	// The flag survives only if it was restored from a checkpoint for this same exit.
+	// replacesUnhealthy tells the pod worker that a container which a probe has killed will restart, even after exit
+	// code 0. Keep the old value only if the checkpoint restored it for this same exit.
 	s.restarts.replacesUnhealthy = s.restarts.replacesUnhealthy && decided && stopping.goal != stopPermanently
 	s.status.State = corev1.ContainerState{Terminated: t}
 	s.markNotStarted()
@@ -55,15 +62,17 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, failur
 	case restartWithNewSpec:
 		return s.replace()
 	case stopUnhealthy:
+		// A probe or the postStart hook has failed. After a probe, the container restarts whatever its exit code,
+		// unless its policy is Never. After the hook, the exit code decides as usual.
 		if stopping.hookFailure == nil {
 			s.restarts.replacesUnhealthy = pod.RestartsUnhealthy(s.pod, s.spec)
 			shouldRestart = shouldRestart || s.restarts.replacesUnhealthy
 			sinceExit = max(sinceExit, ran) // as in Kubernetes, the back-off counts from the previous container's exit
 		}
 	case leaveSandbox:
-		// The container was stopped because the pod's sandbox is being replaced. enteredSeq and leftSeq number the
-		// latest pod.Enter and pod.Leave. An init container runs again in the new sandbox even if it has
-		// completed.
+		// The pod worker has sent pod.Leave, to replace the sandbox or to restart all containers. Its pod.Enter for
+		// the next sandbox has arrived only if enteredSeq is the higher number. An init container runs again there
+		// even if it has completed.
 		if s.sandbox.enteredSeq <= s.sandbox.leftSeq {
 			s.termination.goal = leaveSandbox // until it enters the next sandbox
 		}
@@ -75,6 +84,7 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, failur
 	if decided {
 		return s.restart()
 	}
+	// The exit code can match a RestartAllContainers rule, unless a restart of the whole pod caused this exit.
 	s.restarts.awaitsRestartAll = stopping.goal != leaveSandbox && pod.RestartsAll(s.spec, t.ExitCode)
 	if !shouldRestart && !s.restarts.awaitsRestartAll {
 		return s.finish()

@@ -12,6 +12,15 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// This file creates the pod's sandbox, and replaces it if it breaks. The methods do no I/O: they return effects,
+// whose results arrive as messages. s.phase is the phase of the whole pod, unlike s.sandbox.phase:
+//
+//   - preparing: ensureSandbox requests the sandbox, sandboxCreated gets the result, and activate ends the phase.
+//   - active: the containers run, until a broken sandbox or a RestartAllContainers rule leads to stopForRestart.
+//   - recreating: the containers stop, and sandboxVacated then returns to preparing.
+//
+// Each change of s.phase increments s.epoch, so a timer or result that carries an older epoch is ignored.
+
 type sandboxPhase uint8
 
 const (
@@ -71,6 +80,8 @@ func (s *state) sandboxCreated(m sandboxCreated, now time.Time) []effect {
 	reported := s.sandbox.noNetwork
 	s.sandbox.phase = absent
 	s.sandbox.noNetwork = ""
+	// The pod may have begun to terminate during the call. Its cleanup has then waited, so as not to leak the
+	// sandbox.
 	if s.phase == removing {
 		return s.continueRemoval(now)
 	}
@@ -136,6 +147,7 @@ func (s *state) activate(now time.Time) []effect {
 	if s.phase != preparing || s.sandbox.phase != ready || !s.volumes.mounted {
 		return nil
 	}
+	// No container starts until the NetworkPolicies are confirmed to be in force for the pod's IP address.
 	if s.needsIsolation() {
 		return s.isolate()
 	}
@@ -195,6 +207,8 @@ func (s *state) stopForRestart(event recordEvent, now time.Time) []effect {
 	return append(effects, s.reportStatus(now)...)
 }
 
+// leaveMessage tells the container workers to stop. For RestartAllContainers there is no grace period, and Again
+// restarts each container whatever its restart policy.
 func (s *state) leaveMessage() pod.Leave {
 	if s.sandbox.restartAll {
 		return pod.Leave{Number: s.sandbox.generation, Again: true}

@@ -14,7 +14,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// updatePod handles a change to the Pod or the objects that it references, including the Pod's deletion.
+// updatePod handles a change to the Pod or to its sources, the ConfigMaps and Secrets that it references. It does
+// nothing before the worker's initial message (idle), or once the pod is gone: removed from the API, or marked
+// Failed by another component. A gone pod is stopped like a deleted one, but its status is no longer reported.
 func (s *state) updatePod(m pod.Desired, now time.Time) []effect {
 	if s.phase == idle || s.gone {
 		return nil
@@ -30,11 +32,15 @@ func (s *state) updatePod(m pod.Desired, now time.Time) []effect {
 	if s.deleted() {
 		return s.handleDeletion(now)
 	}
+	// Start an in-place resize if the resources have changed. m.Pending describes one that is deferred or
+	// infeasible.
 	effects := s.updateAllocation(before, m.Pending)
 	effects = append(effects, s.syncPodCgroup()...)
 	inputsChanged := !s.sources.Equal(sources) || !maps.Equal(before.Labels, s.pod.Labels) || !maps.Equal(before.Annotations, s.pod.Annotations)
+	// The phases before finishing are those in which containers can still start.
 	if s.phase < finishing && (inputsChanged || !equality.Semantic.DeepEqual(before.Spec, s.pod.Spec)) {
-		// During a cgroup update the container workers get the new pod later, from sendDeferredUpdate.
+		// pod.Revise passes the new spec to the container workers. While the pod's cgroup is being resized, they get
+		// it later, from sendDeferredUpdate.
 		s.resize.updateDeferred = s.resize.updatingCgroup
 		if !s.resize.updateDeferred {
 			effects = append(effects, s.broadcast(pod.Revise{Pod: s.pod, Sources: s.sources})...)
@@ -58,6 +64,9 @@ func (s *state) updatePod(m pod.Desired, now time.Time) []effect {
 // handleExternalStatus handles a status that this worker did not write. A pod that was evicted, or failed
 // with its node, is stopped and no longer reported. A pod that was marked not ready while its node was
 // unreachable is reported again, and so is one whose status a restored snapshot has set back.
+//
+// reportStatus normally sends only a status that differs from lastStatus, the one that it sent last, so it would not
+// correct another writer's change by itself.
 func (s *state) handleExternalStatus(before *corev1.Pod) {
 	_, ready := podutil.GetPodCondition(&s.pod.Status, corev1.PodReady)
 	switch {

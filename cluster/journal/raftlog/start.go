@@ -27,6 +27,7 @@ func (j *Journal) start() error {
 		}
 		config.HeartbeatTimeout, config.ElectionTimeout = noElection, noElection
 	}
+	// If replay has restored the state, Raft must not overwrite it with the last snapshot.
 	if config.NoSnapshotRestoreOnStart, err = j.replay(j.snapshots); err != nil {
 		return err
 	}

@@ -351,6 +351,7 @@ func (s *server) forget(id string, c *container) error {
 	}
 	leased := s.lease.unregister(id)
 	if c == nil {
+		// resumeOne keeps the state file of an at-most-once container even if it cannot collect its output.
 		if leased {
 			return removeState(filepath.Join(s.dir, id))
 		}

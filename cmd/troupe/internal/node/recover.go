@@ -39,6 +39,7 @@ func NewRecover(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 			Afterwards, start the agent with "troupe up".`),
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			// locate finds the agent's directories. Taken reports whether a running agent holds their lock.
 			if err := f.locate(explicitSocket(cmd, a)); err != nil {
 				return err
 			}
@@ -57,7 +58,8 @@ func NewRecover(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 	return cmd
 }
 
-// RunOffline runs trouped with args on the data directory of a stopped agent.
+// RunOffline runs trouped, the agent's binary, with args on the data directory of a stopped agent. With --recover or
+// --restore, trouped only rewrites the journal and exits.
 func RunOffline(ctx context.Context, f *AgentFlags, streams genericiooptions.IOStreams, args ...string) error {
 	trouped, err := findAgent()
 	if err != nil {
@@ -72,10 +74,15 @@ func RunOffline(ctx context.Context, f *AgentFlags, streams genericiooptions.IOS
 	return err
 }
 
-// IsStopped reports whether the command addresses an agent of this host that has run before
-// and is stopped now. It locates the agent's directories in f. If flags name those directories, it also points a at
-// that agent's socket. In that case, or if the agent is stopped, it makes a ignore every kubeconfig, so that a
-// restore cannot reach another cluster.
+// IsStopped tells "troupe snapshot restore" whether to rewrite the files of a stopped agent on this host (true), or
+// to call a running agent's API (false). The target is:
+//
+//   - with --config, --data-dir or --run-dir, the agent with those directories, at whose socket it points a;
+//   - otherwise, with a flag for a remote server or for a user other than root, always an API;
+//   - otherwise this host's agent, which counts as stopped only if its lock file shows that it has run before.
+//
+// IsStopped stores the agent's directories in f. In the first case, or if the agent is stopped, it makes a ignore
+// every kubeconfig, so that a restore cannot reach another cluster.
 func IsStopped(cmd *cobra.Command, a *connection.Agent, f *AgentFlags) (bool, error) {
 	dirsGiven := f.file != "" || f.flags.Changed("data-dir") || f.flags.Changed("run-dir")
 	remoteFlag := a.RemoteFlag()
