@@ -10,14 +10,13 @@ import (
 
 // baseline is the state before an event.
 type baseline struct {
-	pods   map[string]string
-	runs   map[string][]string
-	drops  int
-	volume volume
+	pods  map[string]string
+	runs  map[string][]string
+	drops int
 }
 
 func (c *cluster) baseline() baseline {
-	return baseline{c.awaitPods(), c.runs(), len(c.droppedAddresses()), c.boundVolume()}
+	return baseline{c.awaitPods(), c.runs(), len(c.droppedAddresses())}
 }
 
 // check verifies the five guarantees after an event.
@@ -26,7 +25,7 @@ func (c *cluster) check(e event, before baseline) {
 	defer c.checkAtMostOnce() // also if the cluster does not recover
 	c.awaitRecovery()
 	c.checkAPIWrites()
-	c.checkDatabase(e, before.volume)
+	c.checkDatabase(e)
 	for _, f := range featuresNamed(c.enabled) {
 		if f.verify != nil {
 			c.logf("verify %s", f.name)
@@ -103,15 +102,24 @@ func (c *cluster) checkAPIWrites() {
 }
 
 // checkDatabase checks guarantee 1 for the volume.
-func (c *cluster) checkDatabase(e event, before volume) {
-	now := c.boundVolume()
-	if failedOver := now.Volume != before.Volume || now.Node != before.Node; failedOver && e.outage {
-		c.logf("the volume has failed over from %s to %s", before.Node, now.Node)
-		c.database.ForgetSince(before.Copied)
+func (c *cluster) checkDatabase(e event) {
+	before, now := c.volume, c.boundVolume()
+	if e.outage {
+		c.acceptFailover(now)
 	}
 	if lost := c.database.Missing(c.t, time.Now(), c.database.Dial); len(lost) > 0 {
 		c.t.Errorf("guarantee 1: the database lacks %s; its volume was %+v, and is %+v", lost, before, now)
 	}
+}
+
+// acceptFailover allows the loss of the writes since the last known standby copy, if the volume has failed over.
+func (c *cluster) acceptFailover(now volume) {
+	if now.Volume == c.volume.Volume && now.Node == c.volume.Node {
+		return
+	}
+	c.logf("the volume has failed over from %s to %s", c.volume.Node, now.Node)
+	c.database.ForgetSince(c.volume.Copied)
+	c.volume.Volume, c.volume.Node = now.Volume, now.Node
 }
 
 // checkAtMostOnce checks guarantee 2 for pods. A server that acts in two places also fails checkAPIWrites.

@@ -46,12 +46,11 @@ func cloneInMinority(s *scenario) {
 
 // cloneTakeover boots the clone of a node that is cut off but still runs. The clone stays in its place.
 func cloneTakeover(s *scenario) {
-	database := s.boundVolume().Node
 	original := pick(s, s.expendable())
 	clone := s.clone(original)
 	s.logf("partition %s", original)
 	s.network.Separate(original.Host)
-	if original.Name == database {
+	if original.Name == s.volume.Node {
 		s.awaitFailover(original) // the clone lacks the volume
 	}
 	s.nodes[slices.Index(s.nodes, original)] = clone

@@ -52,6 +52,7 @@ type cluster struct {
 	podCIDRs map[string][]string // by node name
 
 	clients
+	volume      volume // the database's, before the event or after its last failover
 	backups     backups
 	heartbeats  string // the directory in which at-most-once pods record that they run
 	localCA     string

@@ -106,6 +106,7 @@ func (c *cluster) runCase(tc testCase) {
 	}
 	c.logf("%s begins", tc)
 	before := c.baseline()
+	c.volume = c.boundVolume()
 	phase = "event"
 	tc.event.run(&scenario{c, newRandom(c.Seed, tc.String()), tc.interrupted})
 	phase = "check"
