@@ -59,6 +59,8 @@ type state struct {
 	regainedLeadership bool       // leadership came back after a transfer, so another would not help
 
 	nextHandOver time.Time // the earliest time of a witness's next transfer
+
+	plannedOutage time.Duration // how long an upgrade's trial can leave the cluster without a quorum
 }
 
 // nodeState is the liveness state of one Node.
@@ -83,6 +85,8 @@ type nodeState struct {
 	timeoutsText  string            // their description; empty if they are the cluster's
 	remote        bool              // its Node should have liveness.OtherSiteAnnotation
 	recordedLease time.Duration     // every later leader waits for a lease of this length
+	lastLease     time.Duration     // the length of the last lease that it was granted
+	onTrial       bool              // it is trying a new release
 }
 
 func newState(p liveness.Patience) *state {
@@ -110,6 +114,7 @@ func (s *state) observeNodes(nodes []*corev1.Node, now time.Time) {
 	}
 	exists := map[string]bool{}
 	sites := sitesOf(nodes, s.self)
+	s.plannedOutage = plannedOutage(nodes)
 	for _, n := range nodes {
 		exists[n.Name] = true
 		tracked := s.nodes[n.Name]
@@ -122,9 +127,10 @@ func (s *state) observeNodes(nodes []*corev1.Node, now time.Time) {
 		tracked.journalID = n.Annotations[api.JournalAnnotation]
 		tracked.server = tracked.journalID != ""
 		tracked.witness = witness.Is(n)
-		tracked.timeouts = s.timeouts.For(n)
+		tracked.timeouts = s.timeoutsOf(n)
 		tracked.timeoutsText = s.timeouts.Describe(n)
 		tracked.remote = sites.isRemote(n)
+		tracked.onTrial = liveness.UpgradeTimeout(n) > 0
 		markedDown := hasUnreachableTaint(n) || liveness.Fenced(n) || n.Annotations[liveness.LeaseEnded] != ""
 		if tracked.markedDown && !markedDown {
 			tracked.recoveredAt = now
@@ -186,6 +192,10 @@ func (s *state) grantLease(node string, now time.Time) time.Duration {
 	// A later leader waits only for the cluster's lease or the one recorded in the Node, so grant no more.
 	longestSafe := max(s.timeouts.Lease, tracked.recordedLease)
 	lease := min(tracked.timeouts.Lease, longestSafe)
+	if tracked.onTrial && !s.readyForOutage(now) { // its agent exits as soon as it has the long lease
+		lease = min(lease, s.timeouts.Lease)
+	}
+	tracked.lastLease = lease
 	if until := now.Add(lease); until.After(tracked.leaseExpiry) { // a node never shortens a lease that it holds
 		tracked.leaseExpiry = until
 	}

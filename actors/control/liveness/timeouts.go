@@ -66,7 +66,7 @@ func (s *state) recordTimeouts(n *corev1.Node, tracked *nodeState, now time.Time
 	if tracked.remote {
 		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, liveness.OtherSiteAnnotation, "true")
 	}
-	bound := s.leaseBound(n, tracked, s.timeouts.For(updated).Lease, now)
+	bound := s.leaseBound(n, tracked, s.timeoutsOf(updated).Lease, now)
 	delete(updated.Annotations, liveness.LongestLeaseAnnotation)
 	if bound > 0 {
 		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, liveness.LongestLeaseAnnotation, bound.String())
