@@ -108,10 +108,14 @@ func (c *Cluster) admit(name, machine, address, claim string) error {
 	return nil
 }
 
-// admitMember rejects the actor messages, and thus the heartbeats and writes, of a superseded copy.
+// admitMember rejects the actor messages, and thus the heartbeats and writes, of a superseded copy. A worker
+// node learns of moves late, from its replica, so it rejects only a claim that it knows to be superseded.
 func (c *Cluster) admitMember(who pki.Identity, actorAddress, claim string) error {
 	if !c.IsServer() {
-		return nil
+		superseded := claim != "" && c.latestClaim(who.Node, who.Machine).Supersedes(identity.ParseClaim(claim))
+		if !superseded {
+			return nil
+		}
 	}
 	return c.admit(who.Node, who.Machine, tlsAddressOf(actorAddress), claim)
 }

@@ -62,3 +62,23 @@ func TestOnlyTheHolderOfAClaimIsAdmitted(t *testing.T) {
 		}
 	}
 }
+
+func TestAWorkerRejectsOnlySupersededClaims(t *testing.T) {
+	const holder, other = "192.168.1.2:7420", "192.168.1.3:7420"
+	c := clusterWithIdentity(t, identity.State{Claims: identity.Claims{"id": {Generation: 2, Address: holder}}})
+	c.store = &pki.Store{} // without the server role
+	for name, test := range map[string]struct {
+		claim string
+		want  bool
+	}{
+		"the holder":                       {"2/" + holder, true},
+		"the original":                     {"0/" + other, false},
+		"the same address at another site": {"1/" + holder, false},
+		"a move that is not known yet":     {"3/" + other, true},
+		"an earlier release":               {"", true},
+	} {
+		if err := c.admitMember(pki.Identity{Node: "n", Machine: "id"}, "10.42.3.1:7421", test.claim); (err == nil) != test.want {
+			t.Errorf("%s: got %v, want admitted=%t", name, err, test.want)
+		}
+	}
+}
