@@ -27,9 +27,7 @@ func cloneInMinority(s *scenario) {
 	s.logf("partition %s with the clone", isolated)
 	s.network.Separate(isolated.Host, clone.Host)
 	if s.interrupted {
-		first := s.up(clone)
-		s.awaitInterruptionPoint(15 * time.Second)
-		first.kill()
+		s.interrupt(s.up(clone), 15*time.Second)
 		s.cutPower(clone)
 	}
 	if s.report(s.up(clone, "--wait=30s")) == nil {

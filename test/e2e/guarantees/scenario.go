@@ -19,6 +19,18 @@ func (s *scenario) awaitInterruptionPoint(usual time.Duration) {
 	time.Sleep(time.Duration(s.random.Int64N(int64(usual))))
 }
 
+// interrupt kills a command after a seeded part of its usual duration. If the command ends first, it returns
+// immediately, so that the caller's next fault meets the work that continues in the cluster.
+func (s *scenario) interrupt(cmd *command, usual time.Duration) {
+	select {
+	case <-cmd.done:
+		s.logf("the command has ended before its interruption: %s", cmd.output)
+	case <-time.After(time.Duration(s.random.Int64N(int64(usual)))):
+		s.logf("kill the command")
+		cmd.kill()
+	}
+}
+
 // killAgent kills a node's agent, unless it is between two starts. The keeper restarts it.
 func (s *scenario) killAgent(n *node) {
 	s.logf("kill the agent of %s", n)
@@ -31,9 +43,7 @@ func (s *scenario) operate(usual time.Duration, start func() *command) {
 	s.t.Helper()
 	if s.interrupted {
 		victim := pick(s, append([]*node{s.leader()}, s.nodes...))
-		first := start()
-		s.awaitInterruptionPoint(usual)
-		first.kill()
+		s.interrupt(start(), usual)
 		s.killAgent(victim)
 		s.awaitMembers()
 		// The first attempt can continue in the cluster, and restart the agent that serves the second.
@@ -66,8 +76,7 @@ func (s *scenario) boot(nodes ...*node) {
 	commands := s.upAll(nodes)
 	if s.interrupted {
 		i := s.random.IntN(len(nodes))
-		s.awaitInterruptionPoint(8 * time.Second)
-		commands[i].kill()
+		s.interrupt(commands[i], 8*time.Second)
 		s.cutPower(nodes[i])
 		commands[i] = s.upAll(nodes[i : i+1])[0]
 	}

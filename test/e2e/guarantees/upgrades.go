@@ -15,7 +15,13 @@ func goodUpgrade(s *scenario) {
 	s.release = without(s.good, s.release)[0]
 	if s.interrupted {
 		victim := pick(s, s.nodes)
-		s.interruptTrial(s.upgrade(s.release), victim, 4*time.Second)
+		cmd := s.upgrade(s.release)
+		s.awaitTrial(cmd, victim)
+		s.interrupt(cmd, 4*time.Second)
+		if s.random.IntN(2) == 0 { // not in hangingUpgrade, because only the watchdog ends a hanging agent
+			s.logf("kill the watchdog")
+			victim.KillProcesses("troupe-watchdog")
+		}
 		s.awaitTrialEnd(victim)
 	}
 	must(s.t, s.report(s.upgrade(s.release)))
@@ -27,8 +33,9 @@ func hangingUpgrade(s *scenario) {
 	first := append(without(s.voters(), leader), leader)[0] // followers are upgraded first
 	s.moveFloatingAddresses(first)
 	cmd := s.upgrade(pick(s, s.hanging))
+	s.awaitTrial(cmd, first) // or the rollback below could be that of an earlier case
 	if s.interrupted {
-		s.interruptTrial(cmd, first, 30*time.Second)
+		s.interrupt(cmd, 30*time.Second)
 	} else if s.report(cmd) == nil {
 		s.t.Fatal("the upgrade to a hanging release has succeeded")
 	}
@@ -51,8 +58,8 @@ func (s *scenario) moveFloatingAddresses(to *node) {
 	s.troupe("uncordon", "--selector", "kubernetes.io/hostname!="+to.Name)
 }
 
-// interruptTrial kills the command during a node's trial, and for some seeds the watchdog too.
-func (s *scenario) interruptTrial(cmd *command, n *node, usual time.Duration) {
+// awaitTrial waits until the command has started a node's trial.
+func (s *scenario) awaitTrial(cmd *command, n *node) {
 	lab.Eventually(s.t, commandTimeout, n.Name+" begins its trial", func() error {
 		if cmd.exited() {
 			s.t.Fatalf("the upgrade has ended before the trial of %s: %s", n, cmd.output)
@@ -62,13 +69,6 @@ func (s *scenario) interruptTrial(cmd *command, n *node, usual time.Duration) {
 		}
 		return nil
 	})
-	s.awaitInterruptionPoint(usual)
-	s.logf("kill the command during the trial of %s", n)
-	cmd.kill()
-	if s.random.IntN(2) == 0 {
-		s.logf("kill the watchdog")
-		n.KillProcesses("troupe-watchdog")
-	}
 }
 
 func (s *scenario) awaitTrialEnd(n *node) *messages.Trial { return s.installation(n).GetTrial() }
