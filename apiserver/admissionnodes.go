@@ -68,7 +68,7 @@ func (a admission) protectNodeWithLongLease(req kadmission.Attributes) error {
 	if outOfService || lease <= features.LongestLease(a.store.Hub()) {
 		return nil
 	}
-	return kadmission.NewForbidden(req, fmt.Errorf("since its upgrade the node holds a lease of up to %s for at-most-once pods: try again after that time, or add the taint %s if the node is off",
+	return kadmission.NewForbidden(req, fmt.Errorf("because of an upgrade, the node holds a lease of up to %s for at-most-once pods: try again after that time, or add the taint %s if the node is off",
 		lease, corev1.TaintNodeOutOfService))
 }
 
