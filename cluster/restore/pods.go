@@ -1,50 +1,84 @@
 package restore
 
 import (
-	"maps"
 	"slices"
+	"time"
 
 	"github.com/google/uuid"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/restore/displaced"
 )
 
 // mergePods takes the pods from the snapshot, except where the present nodes could not run them safely.
 func mergePods(r *restoration, restored, present objects) {
-	saved, running := atMostOncePods(restored), atMostOncePods(present)
 	for key, o := range restored {
 		if p := o.(*corev1.Pod); r.mustReschedule(p) {
 			restored[key] = unbind(p)
 		}
 	}
-	// A saved at-most-once pod would start while its successor is still stopping on another node. So the
-	// successor stays, and its controller replaces it if the restored template differs.
-	for controller, pods := range saved {
-		if successors := running[controller]; successors != nil {
-			for key := range pods {
-				delete(restored, key)
+	// An at-most-once pod keeps its object until it has stopped, because other pods wait for that.
+	kept, waitingNamespaces := map[api.Key]bool{}, map[string]bool{}
+	for _, key := range present.sortedKeys() {
+		if p := present[key].(*corev1.Pod); mayRunAtMostOnce(p) {
+			saved, _ := restored[key].(*corev1.Pod)
+			p = r.keepPod(saved, p)
+			restored[key], kept[key] = p, true
+			if displaced.MayBeRunning(p) {
+				waitingNamespaces[key.Namespace] = true
 			}
-			maps.Copy(restored, successors)
+		}
+	}
+	// A bound pod would start immediately, so these pods must pass the scheduler again.
+	for key, o := range restored {
+		p := o.(*corev1.Pod)
+		wouldStart := !kept[key] && mayRunAtMostOnce(p) && p.DeletionTimestamp == nil
+		switch {
+		case !wouldStart || !waitingNamespaces[key.Namespace]:
+		case controllerUID(p) != "":
+			delete(restored, key) // its controller re-creates it
+		default: // its user may have chosen the node
+			pending := unbind(p)
+			pending.Spec.NodeSelector = labels.Merge(p.Spec.NodeSelector, labels.Set{corev1.LabelHostname: p.Spec.NodeName})
+			restored[key] = pending
 		}
 	}
 }
 
-// atMostOncePods returns the non-terminal at-most-once pods by the UID of their controller.
-func atMostOncePods(pods objects) map[types.UID]objects {
-	all := map[types.UID]objects{}
-	for key, o := range pods {
-		p := o.(*corev1.Pod)
-		if controller := metav1.GetControllerOf(p); controller != nil && api.AtMostOnce(p) && !api.Ended(p.Status.Phase) {
-			if all[controller.UID] == nil {
-				all[controller.UID] = objects{}
-			}
-			all[controller.UID][key] = p
-		}
+// keepPod returns the restored object of a present at-most-once pod. saved is the snapshot's pod of that name, or nil.
+func (r *restoration) keepPod(saved, present *corev1.Pod) *corev1.Pod {
+	if saved == nil || saved.DeletionTimestamp != nil || api.Ended(saved.Status.Phase) {
+		return displaced.Terminate(present, time.Now())
 	}
-	return all
+	keepsRunning := present.DeletionTimestamp == nil && controllerUID(saved) == controllerUID(present)
+	samePod := saved.UID == present.UID && saved.Spec.NodeName == present.Spec.NodeName
+	if keepsRunning && samePod && api.AtMostOnce(saved) {
+		return saved
+	}
+	if controllerUID(saved) == "" {
+		r.warn("pod %s/%s was not restored, because an at-most-once pod of that name is on node %s: re-create it if you need the snapshot's version", saved.Namespace, saved.Name, present.Spec.NodeName)
+	}
+	if keepsRunning {
+		return present
+	}
+	return displaced.Terminate(present, time.Now())
+}
+
+// mayRunAtMostOnce reports whether p is an at-most-once pod that is bound and not terminal.
+func mayRunAtMostOnce(p *corev1.Pod) bool {
+	return api.AtMostOnce(p) && p.Spec.NodeName != "" && !api.Ended(p.Status.Phase)
+}
+
+// controllerUID returns "" for a pod without a controller.
+func controllerUID(p *corev1.Pod) types.UID {
+	if controller := metav1.GetControllerOf(p); controller != nil {
+		return controller.UID
+	}
+	return ""
 }
 
 // mustReschedule reports whether the node of p is not in this cluster, or no longer has one of its volumes.

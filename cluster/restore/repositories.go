@@ -50,18 +50,18 @@ func mergeRepositories(r *restoration, restored, present objects) {
 	maps.Copy(restored, kept)
 }
 
-// adaptRepository returns a repository that only the snapshot has. It becomes read-only if its location is.
+// adaptRepository returns a repository that only the snapshot has. It becomes read-only in a rehearsal, or if its
+// location is read-only.
 func (r *restoration) adaptRepository(s *corev1.Secret, present []*corev1.Secret) *corev1.Secret {
 	name, status := persistent.RepositoryName(s), persistent.RepositoryStatusOf(s)
+	if node := persistent.NodeOf(status.Location); node != "" && !r.hasNode(node) {
+		r.warn(`repository %s is on node %s, which is not in this cluster: join that node, or run "troupe volume repository %[1]s LOCATION"`, name, node)
+	}
 	protectsLocation := func(p *corev1.Secret) bool { return isReadOnly(p) && persistent.LocationOf(p) == status.Location }
-	switch node := persistent.NodeOf(status.Location); {
-	case slices.ContainsFunc(present, protectsLocation):
+	if !status.ReadOnly && (r.rehearsal || slices.ContainsFunc(present, protectsLocation)) {
 		s, status.ReadOnly = s.DeepCopy(), true
 		persistent.SetRepositoryStatus(s, status)
-	case node != "" && !r.hasNode(node):
-		r.warn(`repository %s is on node %s, which is not in this cluster: join that node, or run "troupe volume repository %[1]s LOCATION"`, name, node)
-	case r.rehearsal && !status.ReadOnly:
-		r.warn("repository %s at %s is writable: if the snapshot's cluster still uses it, add it again with --read-only", name, status.Location)
+		r.warn(`repository %s is now read-only: if no other cluster uses it, run "troupe volume repository %[1]s %s" to resume backups`, name, status.Location)
 	}
 	return s
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/meshstate"
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/cluster/restore/displaced"
 )
 
 // outcome is the state after a restore.
@@ -126,8 +127,9 @@ func TestARestoreKeepsThePresentRepositories(t *testing.T) {
 		"another key":         {"a k x rw", "a l y rw", "a k x rw, a-restored l y rw", "now named a-restored"},
 		"exchanged names":     {"a k x rw, b l y rw", "a l y ro, b k x ro", "a k x ro, b l y ro", "now named"},
 		"shared key":          {"b k x rw", "a k y rw, b k z rw", "a k y rw, b k z rw", ""},
-		"shared location":     {"a k x rw, b k x rw", "c k x ro", "a k x ro, b k x ro, c k x ro", ""},
-		"second in rehearsal": {"a k x rw, b l y rw", "a k x ro", "a k x ro, b l y rw", "b at y is writable"},
+		"shared location":     {"a k x rw, b k x rw", "c k x ro", "a k x ro, b k x ro, c k x ro", "b is now read-only"},
+		"second in rehearsal": {"a k x rw, b l y rw", "a k x ro", "a k x ro, b l y ro", "b is now read-only"},
+		"rehearsal, no node":  {"a k x rw, b l n:/y rw", "a k x ro, c m z rw", "a k x ro, b l n:/y ro, c m z rw", "on node n"},
 		"on a node that left": {"b l n:/y rw", "a k x rw", "a k x rw, b l n:/y rw", "on node n"},
 	} {
 		got, want := restoreOver(t, repositories(c.saved), repositories(c.present)), repositories(c.want)
@@ -241,7 +243,7 @@ func TestTheDiskOfAMovedVolumeAroundADeletion(t *testing.T) {
 	}{
 		"marked for deletion": {corev1.VolumeBound, marked, "disk-b"},
 		"finalized":           {corev1.VolumeBound, persistent.With(marked, persistent.Status{}), "disk-a"},
-		"undeleted":           {corev1.VolumeReleased, moved, "disk-a"}, // disk-b is orphaned, so it never expires
+		"undeleted":           {corev1.VolumeReleased, moved, "disk-b"},
 	} {
 		saved := volumeOn("data", "a", "1Gi", c.saved)
 		got := restoreOver(t, []api.Object{saved}, []api.Object{c.present})
@@ -251,14 +253,64 @@ func TestTheDiskOfAMovedVolumeAroundADeletion(t *testing.T) {
 	}
 }
 
-func TestAnAtMostOncePodIsNotRevivedBesideItsSuccessor(t *testing.T) {
-	first, second := pod("first", "a", corev1.PodRunning), pod("second", "b", corev1.PodRunning)
-	for _, p := range []*corev1.Pod{first, second} {
-		p.Annotations = map[string]string{api.AtMostOnceAnnotation: "true"}
-		p.OwnerReferences = []metav1.OwnerReference{{UID: "db", Controller: new(true)}}
+func TestAnUndeletedVolumeDoesNotExpire(t *testing.T) {
+	saved := volumeOn("data", "a", "1Gi", corev1.VolumeReleased)
+	for present, want := range map[*corev1.PersistentVolume]bool{
+		saved: false,
+		volumeOn("data", "a", "1Gi", corev1.VolumeBound):    true,
+		volumeOn("data", "b", "1Gi", corev1.VolumeBound):    true,
+		volumeOn("adopter", "a", "1Gi", corev1.VolumeBound): true,
+	} {
+		for round := range 2 {
+			v := restoredAs(restoreOver(t, []api.Object{saved}, []api.Object{present}), saved)
+			if retained := v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain; retained != want {
+				t.Errorf("restore %d over %v: retained is %v", round+1, present, retained)
+			}
+			present = v
+		}
 	}
-	got := restoreOver(t, []api.Object{first}, []api.Object{nodeAt("a", ""), nodeAt("b", ""), second})
-	if restoredAs(got, first) != nil || restoredAs(got, second) == nil {
-		t.Errorf("got the pods %v", got.List("pods", ""))
+}
+
+func TestNoAtMostOncePodStartsBesideAPresentOne(t *testing.T) {
+	once := func(name, node string, controller types.UID) *corev1.Pod {
+		p := pod(name, node, corev1.PodRunning)
+		p.UID, p.Annotations = types.UID(name+node), map[string]string{api.AtMostOnceAnnotation: "true"}
+		p.Spec.TerminationGracePeriodSeconds = new(int64(0))
+		if controller != "" {
+			p.OwnerReferences = []metav1.OwnerReference{{UID: controller, Controller: new(true)}}
+		}
+		return p
+	}
+	unrelated := once("y", "b", "")
+	unrelated.Namespace = "other"
+	for name, c := range map[string]struct {
+		saved, present *corev1.Pod
+		want, warning  string
+	}{
+		"unchanged":                 {once("x", "a", ""), once("x", "a", ""), "x runs on a;", ""},
+		"no controller":             {once("x", "a", ""), once("y", "b", ""), "x waits for a;y stops on b;", ""},
+		"same controller":           {once("x", "a", "1"), once("y", "b", "1"), "y stops on b;", ""},
+		"new controller":            {once("x", "a", "1"), once("y", "b", "2"), "y stops on b;", ""},
+		"same name":                 {once("x", "a", "1"), once("x", "b", "1"), "x runs on b;", ""},
+		"same name, no controller":  {once("x", "a", ""), once("x", "b", ""), "x runs on b;", "was not restored"},
+		"same name, new controller": {once("x", "a", "1"), once("x", "b", "2"), "x stops on b;", ""},
+		"another namespace":         {once("x", "a", ""), unrelated, "x runs on a;y stops on b;", ""},
+	} {
+		got := restoreOver(t, []api.Object{c.saved}, []api.Object{nodeAt("a", ""), nodeAt("b", ""), c.present})
+		var states []string
+		for _, like := range []*corev1.Pod{c.saved, c.present} {
+			switch p := restoredAs(got, like); {
+			case p == nil:
+			case p.Spec.NodeName == "":
+				states = append(states, p.Name+" waits for "+p.Spec.NodeSelector[corev1.LabelHostname]+";")
+			case displaced.MayBeRunning(p):
+				states = append(states, p.Name+" stops on "+p.Spec.NodeName+";")
+			default:
+				states = append(states, p.Name+" runs on "+p.Spec.NodeName+";")
+			}
+		}
+		if text := strings.Join(slices.Compact(states), ""); text != c.want || !got.warned(c.warning) {
+			t.Errorf("%s: got %q, warnings %q", name, text, got.warnings)
+		}
 	}
 }

@@ -45,6 +45,7 @@ func mergeVolumes(r *restoration, restored, present objects) {
 			restored[key] = v
 		}
 	}
+	r.retainLiveData(restored, present)
 	resetRetention(restored)
 }
 
@@ -54,12 +55,31 @@ func followsPresentData(saved, current *corev1.PersistentVolume, status persiste
 		return false
 	}
 	finalized := current.DeletionTimestamp != nil && status.Disk == "" // a bound volume keeps its disk after a deletion
-	undeleted := isReleased(saved) && !isReleased(current)             // a newer disk must not expire with the saved volume
-	return !finalized && !undeleted
+	return !finalized
+}
+
+// retainLiveData keeps a released volume from expiring if its disk has been in use since the snapshot, as after an
+// undelete. A disk that is already retained stays so, because the same snapshot can be restored again.
+func (r *restoration) retainLiveData(restored, present objects) {
+	const retain = corev1.PersistentVolumeReclaimRetain
+	live := diskSet{}
+	for _, o := range present {
+		if v, status := builtInVolume(o); v != nil && (v.Status.Phase != corev1.VolumeReleased || v.Spec.PersistentVolumeReclaimPolicy == retain) {
+			live.add(status)
+		}
+	}
+	for _, key := range restored.sortedKeys() {
+		if v, status := builtInVolume(restored[key]); isReleased(v) && live[status.Disk] && v.Spec.PersistentVolumeReclaimPolicy != retain {
+			v = v.DeepCopy()
+			v.Spec.PersistentVolumeReclaimPolicy = retain
+			restored[key] = v
+			r.warn(`volume %s of deleted PVC %s may hold newer data, so its reclaim policy is now Retain: "troupe volume undelete" recovers the PVC`, v.Name, persistent.ClaimOf(v))
+		}
+	}
 }
 
 // resetRetention restarts the retention period of the volumes of deleted PVCs. Such a volume may have been
-// undeleted since the snapshot, and hold live data.
+// undeleted since the snapshot, which a rebuilt cluster cannot know.
 func resetRetention(volumes objects) {
 	for key, o := range volumes {
 		if v, status := builtInVolume(o); !status.Trimmed.IsZero() { // the retention period has begun

@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/restore/displaced"
 )
 
 // staged is an object's state including the batch's changes. object is nil if it is deleted or missing.
@@ -88,6 +89,7 @@ func (b *batch) stage(c command.Change) (api.Key, api.Object, error) {
 		reportedStatus := reflect.ValueOf(c.Object).Elem().FieldByName("Status")
 		reflect.ValueOf(object).Elem().FieldByName("Status").Set(reportedStatus)
 		copyNetworkStatus(object, c.Object)
+		displaced.KeepMark(prev.object, object)
 		object, err := b.put(key, prev, object)
 		return key, object, err
 	case command.Delete:

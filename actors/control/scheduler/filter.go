@@ -34,6 +34,14 @@ type cycleState struct {
 	locality     imageLocality
 }
 
+// blocker returns why the pod is unschedulable on every node, or "".
+func (s *state) blocker(cycle *cycleState) string {
+	if message := cycle.blockedByPVC(); message != "" {
+		return message
+	}
+	return s.blockedByRestore(cycle)
+}
+
 // blockedByPVC returns why a PVC makes the pod unschedulable on every node, or "".
 func (cycle *cycleState) blockedByPVC() string {
 	if cycle.volumes == nil {
@@ -62,7 +70,7 @@ func (s *state) newCycleState(pod *corev1.Pod) *cycleState {
 
 // findNode filters and scores the nodes. It returns the best node, or else the FailedScheduling message.
 func (s *state) findNode(cycle *cycleState) (node, message string) {
-	if message := cycle.blockedByPVC(); message != "" {
+	if message := s.blocker(cycle); message != "" {
 		return "", message
 	}
 	reasons := map[string]int{}

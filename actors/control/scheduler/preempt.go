@@ -141,7 +141,7 @@ func (s *state) preempt(cycle *cycleState, now time.Time) (node string, changes 
 
 func (s *state) mayPreempt(cycle *cycleState) bool {
 	policy := cycle.pod.Spec.PreemptionPolicy
-	return (policy == nil || *policy != corev1.PreemptNever) && cycle.blockedByPVC() == "" && s.hasLowerPriorityPods(cycle.pod)
+	return (policy == nil || *policy != corev1.PreemptNever) && s.blocker(cycle) == "" && s.hasLowerPriorityPods(cycle.pod)
 }
 
 // bestCandidate returns the least disruptive way to make the pod fit, or nil.

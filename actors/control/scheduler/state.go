@@ -58,6 +58,7 @@ type state struct {
 	activeQueue    map[api.Key]queueOrder       // pods due for a scheduling attempt
 	unschedulable  map[api.Key]unschedulablePod // pods that fit no node or wait for volume binding
 	nominated      map[api.Key]nomination       // pods that wait for preemption victims to terminate
+	displaced      map[api.Key]string           // the nodes of the at-most-once pods that a restore is terminating
 	lastSummary    podSummary
 	buffers        scoreBuffers
 
@@ -118,6 +119,7 @@ func (s *state) Reset() {
 	s.activeQueue = map[api.Key]queueOrder{}
 	s.unschedulable = map[api.Key]unschedulablePod{}
 	s.nominated = map[api.Key]nomination{}
+	s.displaced = map[api.Key]string{}
 	s.namespaces = map[string]labels.Set{}
 	s.counts = map[string]*podCount{}
 	s.terms = map[string]*existingTerm{}
@@ -184,6 +186,7 @@ func awaitsNode(pod *corev1.Pod) bool {
 
 func (s *state) updatePod(key api.Key, pod *corev1.Pod) {
 	s.updateNomination(key, pod)
+	s.updateDisplaced(key, pod)
 	if !awaitsNode(pod) {
 		delete(s.activeQueue, key)
 		delete(s.unschedulable, key)
@@ -308,7 +311,7 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 	node, message := reserved, ""
 	ni := s.nodes[reserved]
 	nodeExists := ni != nil && ni.node != nil
-	stillFits := nodeExists && cycle.blockedByPVC() == "" && len(s.filterWithNominated(ni, cycle)) == 0
+	stillFits := nodeExists && s.blocker(cycle) == "" && len(s.filterWithNominated(ni, cycle)) == 0
 	if !stillFits {
 		node, message = s.findNode(cycle)
 		if reserved != "" {

@@ -45,7 +45,7 @@ func (s *state) explainPending(pod *corev1.Pod) *messages.Reason {
 		return why.Waiting("VolumeBinding", "is Pending: it will be scheduled to node %s once its PVCs are bound", at.node)
 	}
 	cycle := s.newCycleState(pod)
-	if blocker := cycle.blockedByPVC(); blocker != "" {
+	if blocker := s.blocker(cycle); blocker != "" {
 		return why.Stuck("Unschedulable", "is Pending: %s", blocker)
 	}
 	fits, failures := s.groupFailures(cycle)
