@@ -1,6 +1,7 @@
 package liveness
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -38,4 +39,20 @@ func TestTheOnlyServerGetsTheLeaseForItsTrialLast(t *testing.T) {
 	w.wantLease("n1", 15*time.Second)
 	w.wantLease("n2", time.Minute)
 	w.wantLease("n1", time.Minute)
+}
+
+func TestWhyNamesTheStepForAnUnreachableNodeOnTrial(t *testing.T) {
+	w := newFaultyWorld(t, 1, 4, "")
+	w.annotate(2, liveness.UpgradeAnnotation, "1m")
+	w.annotate(3, liveness.UpgradeAnnotation, "1m")
+	w.run(5 * time.Second)
+	w.silence("n3")
+	w.silence("n4")
+	w.run(2 * time.Minute)
+	for node, want := range map[string]bool{"n2": false, "n3": true, "n4": false} {
+		text := w.s.explain(node, w.now).GetText()
+		if got := strings.Contains(text, "on trial for an upgrade: to roll it back, kill"); got != want {
+			t.Errorf("node %s %s", node, text)
+		}
+	}
 }

@@ -23,7 +23,10 @@ func (s *state) explain(node string, now time.Time) *messages.Reason {
 }
 
 func (s *state) explainHeartbeats(tracked *nodeState, now time.Time) *messages.Reason {
+	unreachable := tracked.downBeforeTerm || !tracked.unreachableSince.IsZero()
 	switch {
+	case unreachable && tracked.onTrial:
+		return why.Stuck("NodeUnreachable", "is unreachable, and still on trial for an upgrade: to roll it back, kill its trouped process with SIGKILL and run \"troupe up\" there, or reboot the host")
 	case tracked.downBeforeTerm:
 		return why.Stuck("NodeUnreachable", "is unreachable: it has sent no heartbeat since before the current leader was elected")
 	case tracked.fault.Message() != "":
