@@ -211,8 +211,8 @@ func (s *Service) StartTrial(ctx context.Context, m *messages.StartTrial) (*mess
 		return nil, err
 	}
 	w := watchdogConfig{
-		criteria: c, Dirs: s.Dirs, Socket: s.Socket, Previous: s.release, Release: release, Version: version,
-		Agent: os.Getpid(), Args: os.Args[1:], Systemd: s.Systemd,
+		criteria: c, Socket: s.Socket, Previous: s.release, Release: release, Version: version,
+		Agent: os.Getpid(), agentCommand: agentCommand{Dirs: s.Dirs, Args: os.Args[1:], Systemd: s.Systemd},
 	}
 	if err := w.start(); err != nil {
 		return nil, fmt.Errorf("start the watchdog: %w", err)

@@ -3,8 +3,9 @@
 // The running agent stages the release, starts a watchdog of its own version and exits. The service
 // manager starts the old program again, because the installation's link has not changed. That process
 // finds the watchdog and replaces itself with the new agent, once ([Launch]). The watchdog moves the
-// link when the new agent has stayed healthy, and otherwise kills it. After any failure, including
-// a reboot or the watchdog's own, the next agent is therefore the old one.
+// link when the new agent has stayed healthy, and otherwise kills it. If the watchdog dies, a second
+// process kills the agent ([Guard]). After any failure, including a reboot,
+// the next agent is therefore the old one.
 package upgrade
 
 import (
@@ -32,10 +33,11 @@ type trialDir string
 func trialDirOf(d agentdirs.Dirs) trialDir { return trialDir(d.Upgrade()) }
 
 const (
-	lockFile    = "lock"       // locked while the watchdog runs
+	lockFile    = "lock"       // locked by the watchdog, and then briefly by the guard
 	recordFile  = "trial.json" // a messages.Trial
 	programLink = "program"    // the agent to try
 	launchLink  = "launched"   // points at the process ID of that agent
+	guardedFile = "guarded"    // exists once that agent has a guard
 )
 
 func (d trialDir) file(name string) string { return filepath.Join(string(d), name) }
@@ -81,21 +83,34 @@ func (d trialDir) write(t *messages.Trial) error {
 // read returns the latest trial, or nil. installed is the archive of the current release.
 func (d trialDir) read(installed func() string) *messages.Trial {
 	watched := d.watchdogRunning() // first, because the watchdog writes its result before it exits
+	t := d.readRecord()
+	switch {
+	case t == nil:
+	case watched:
+		t.State = messages.Trial_RUNNING
+	case t.State == messages.Trial_RUNNING:
+		inferResult(t, installed())
+	}
+	return t
+}
+
+// readRecord returns what was last written, or nil.
+func (d trialDir) readRecord() *messages.Trial {
 	t := &messages.Trial{}
 	text, err := os.ReadFile(d.file(recordFile))
 	if err != nil || (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(text, t) != nil {
 		return nil
 	}
-	switch {
-	case watched:
-		t.State = messages.Trial_RUNNING
-	case t.State != messages.Trial_RUNNING: // the watchdog has recorded its result
-	case t.Archive == installed():
-		t.State = messages.Trial_SUCCEEDED
-	default:
-		t.State, t.Message = messages.Trial_ROLLED_BACK, "the watchdog was stopped before it had a result"
-	}
 	return t
+}
+
+// inferResult sets the result of a trial whose watchdog has exited without recording one.
+func inferResult(t *messages.Trial, installed string) {
+	if t.Archive == installed {
+		t.State = messages.Trial_SUCCEEDED
+		return
+	}
+	t.State, t.Message = messages.Trial_ROLLED_BACK, "the watchdog was stopped before it had a result"
 }
 
 // claimLaunch records the process that tries the release. Only the first call succeeds.
@@ -114,6 +129,10 @@ func (d trialDir) launchedPID() int {
 // has had its attempt. It must run before the process changes its environment or inherited files.
 func Launch(dirs agentdirs.Dirs) error {
 	d := trialDirOf(dirs)
+	// The program that has launched this one may be too old to start a guard.
+	if d.launchedPID() == os.Getpid() && runsUnconfirmedRelease() {
+		return ensureGuard(dirs)
+	}
 	if !d.watchdogRunning() {
 		return nil
 	}
@@ -125,8 +144,21 @@ func Launch(dirs agentdirs.Dirs) error {
 		return nil // the release has had its attempt
 	}
 	if err == nil {
+		err = ensureGuard(dirs)
+	}
+	if err == nil {
 		// Exec returns only if it fails.
 		err = syscall.Exec(program, append([]string{program}, os.Args[1:]...), os.Environ())
 	}
 	return fmt.Errorf("start the release on trial: %w", err)
+}
+
+// runsUnconfirmedRelease reports whether this program belongs to a release other than the current one.
+func runsUnconfirmedRelease() bool {
+	release, ok := installation.Running()
+	if !ok {
+		return false
+	}
+	current, err := release.Root().Current()
+	return err == nil && current != release
 }

@@ -29,37 +29,40 @@ const (
 	refreshTimeout = 15 * time.Second
 	// restartWait is how long the service manager gets to start the old agent.
 	restartWait = 3 * time.Second
-	// lockFD is the descriptor with which the watchdog inherits the trial's lock.
+	// lockFD is the descriptor with which the watchdog and the guard inherit the trial's lock.
 	lockFD = 3
 )
 
 // watchdogConfig is what the agent passes to its watchdog.
 type watchdogConfig struct {
-	criteria          // what the new agent must meet to be kept
-	Dirs              agentdirs.Dirs
+	criteria // what the new agent must meet to be kept
+	agentCommand
 	Socket            string
 	Previous, Release installation.Release
 	Version           string
-	Agent             int      // the old agent's process ID
-	Args              []string // its arguments
-	Systemd           bool
+	Agent             int // the old agent's process ID
 }
 
-// start runs the watchdog in a session of its own, with the agent's directory and environment.
+// start begins the trial and runs its watchdog.
 func (w watchdogConfig) start() error {
 	lock, err := trialDirOf(w.Dirs).begin(w.Release, w.record(messages.Trial_RUNNING, ""))
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	settings, err := json.Marshal(w)
+	return startHelper("troupe-watchdog", WatchdogCommand, w, lock)
+}
+
+// startHelper runs a command of this program in a session of its own, with the agent's directory and environment.
+func startHelper(name, command string, config any, files ...*os.File) error {
+	settings, err := json.Marshal(config)
 	if err != nil {
 		return err
 	}
-	c := exec.Command("/proc/self/exe", WatchdogCommand, string(settings))
-	c.Args[0] = "troupe-watchdog" // the name that ps shows
+	c := exec.Command("/proc/self/exe", command, string(settings))
+	c.Args[0] = name // the name that ps shows
 	c.Stderr = os.Stderr
-	c.ExtraFiles = []*os.File{lock} // becomes lockFD
+	c.ExtraFiles = files // the first becomes lockFD
 	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	return c.Start()
 }
@@ -96,7 +99,7 @@ func Watchdog(ctx context.Context, settings string, log *slog.Logger) error {
 	}
 	agent.kill()
 	writeErr := dir.write(w.record(messages.Trial_ROLLED_BACK, rollbackCause.Error()))
-	return errors.Join(writeErr, w.restart(ctx))
+	return errors.Join(writeErr, w.restart(ctx, w.Previous.Root()))
 }
 
 // awaitHealthy returns nil once the new agent has proved itself. It sets agent to the new process.
@@ -162,34 +165,41 @@ func (w watchdogConfig) cleanUp(ctx context.Context) string {
 	return ""
 }
 
+// agentCommand describes how the node's agent is started.
+type agentCommand struct {
+	Dirs    agentdirs.Dirs
+	Args    []string
+	Systemd bool
+}
+
 // restart starts the old agent unless its service manager does, or an administrator has stopped it.
 // systemd gives up after some exit codes, and a keeper that the new agent started may not guard it yet.
-func (w watchdogConfig) restart(ctx context.Context) error {
+func (a agentCommand) restart(ctx context.Context, root installation.Root) error {
 	deadline := time.Now().Add(restartWait)
 	for time.Now().Before(deadline) && lifecycle.Sleep(ctx, pollInterval) {
-		if running, _ := w.Dirs.Taken(); running {
+		if running, _ := a.Dirs.Taken(); running {
 			return nil
 		}
 	}
 	if ctx.Err() != nil { // the host is shutting down
 		return nil
 	}
-	if w.Systemd {
+	if a.Systemd {
 		return restartFailedUnit(ctx)
 	}
-	if _, err := os.Stat(w.Dirs.PIDFile()); err != nil { // "troupe down" removes it
+	if _, err := os.Stat(a.Dirs.PIDFile()); err != nil { // "troupe down" removes it
 		return nil
 	}
-	output, err := os.OpenFile(w.Dirs.Log(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
+	output, err := os.OpenFile(a.Dirs.Log(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
 	if err != nil {
 		return err
 	}
 	defer output.Close()
-	current, err := w.Previous.Root().Current()
+	current, err := root.Current()
 	if err != nil {
 		return err
 	}
-	c := exec.Command(current.Agent(), w.Args...)
+	c := exec.Command(current.Agent(), a.Args...)
 	c.Stdout, c.Stderr = output, output
 	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	return c.Start()

@@ -57,7 +57,10 @@ func run(args []string) (code int) {
 		return provideCredentials()
 	}
 	if len(args) == 2 && args[0] == upgrade.WatchdogCommand {
-		return watchUpgrade(args[1])
+		return watchUpgrade("watchdog", upgrade.Watchdog, args[1])
+	}
+	if len(args) == 2 && args[0] == upgrade.GuardCommand {
+		return watchUpgrade("guard", upgrade.Guard, args[1])
 	}
 	if len(args) > 0 && args[0] == checkreport.Command {
 		return checkManifests(args[1:])
@@ -168,14 +171,14 @@ func provideCredentials() (code int) {
 	return 0
 }
 
-// watchUpgrade is the process that an agent starts before it tries another release.
-func watchUpgrade(settings string) (code int) {
+// watchUpgrade is one of the two processes that supervise the trial of another release.
+func watchUpgrade(name string, watch func(context.Context, string, *slog.Logger) error, settings string) (code int) {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a closed standard error must not stop a rollback
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
-	log := slog.New(slog.NewTextHandler(os.Stderr, nil)).With("process", "watchdog")
-	if err := upgrade.Watchdog(ctx, settings, log); err != nil {
-		log.Error("the watchdog has failed", "error", err)
+	log := slog.New(slog.NewTextHandler(os.Stderr, nil)).With("process", name)
+	if err := watch(ctx, settings, log); err != nil {
+		log.Error("cannot supervise the upgrade", "error", err)
 		return 1
 	}
 	return 0

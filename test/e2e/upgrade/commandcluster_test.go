@@ -209,7 +209,7 @@ func TestUpgradeFromTheEarliestVersion(t *testing.T) {
 }
 
 // TestAnUnconfirmedReleaseIsNotKept offers a release that fails its check, and then takes the
-// watchdog away, alone and with the whole host.
+// watchdog away from healthy and hanging agents: alone, with the guard, and with the whole host.
 func TestAnUnconfirmedReleaseIsNotKept(t *testing.T) {
 	t.Parallel()
 	old := lab.NewRelease(t, "1.0.0", lab.NoDefect)
@@ -218,6 +218,10 @@ func TestAnUnconfirmedReleaseIsNotKept(t *testing.T) {
 	h.Up()
 	during := func(release string, disturb func()) (said string) {
 		t.Helper()
+		// The previous trial's process may still run, which would satisfy awaitTrial.
+		if err := os.RemoveAll(filepath.Join(h.Run, "upgrade", "launched")); err != nil {
+			t.Fatal(err)
+		}
 		var stderr strings.Builder
 		command := h.TroupeCommand(t.Context(), upgradeCommand(t, release, "--min-ready=2m")...)
 		command.Stderr = &stderr
@@ -234,18 +238,47 @@ func TestAnUnconfirmedReleaseIsNotKept(t *testing.T) {
 
 	expectFailure(t, h, upgradeCommand(t, lab.NewRelease(t, "1.0.1", lab.BrokenHelper)), "troupe-wireguard does not run", "no node was restarted")
 
-	said := during(lab.NewRelease(t, "1.1.0", lab.NoDefect), func() { killWatchdog(h) })
-	if !strings.Contains(said, "the watchdog was stopped") {
-		t.Error(said)
+	rollsBack := func(release string, disturb func()) {
+		t.Helper()
+		if said := during(release, disturb); !strings.Contains(said, "the watchdog was stopped") {
+			t.Error(said)
+		}
+		checkRelease(t, h, old)
 	}
-	checkRelease(t, h, old)
+	good, hanging := lab.NewRelease(t, "1.1.0", lab.NoDefect), lab.NewRelease(t, "1.1.1", lab.HangsAtStart)
+	rollsBack(good, func() {
+		lab.Eventually(t, e2e.Timeout, "the guard starts", func() error {
+			if n := len(h.Processes("troupe-upgrade-guard")); n != 1 {
+				return fmt.Errorf("%d guards are running", n)
+			}
+			return nil
+		})
+		h.KillProcesses("troupe-upgrade-guard")
+		killWatchdog(h)
+	})
+	rollsBack(hanging, func() { killWatchdog(h) })
 
-	during(lab.NewRelease(t, "1.1.1", lab.HangsAtStart), func() {
+	during(hanging, func() {
 		h.Reboot()
 		h.Up()
 	})
 	checkRelease(t, h, old)
 	e2e.WaitOutput(t, h, "<none>", "get", "node", "m1", "--no-headers", "-o", `custom-columns=A:.metadata.annotations.troupe\.sh/upgrade-timeout`)
+
+	t.Log("after a downgrade, the previous version's watchdog is killed")
+	old = lab.NewReleaseOf(t, previous(t), "0.9.0", lab.NoDefect)
+	h.Troupe(upgradeCommand(t, old, "--min-ready=0")...)
+	rollsBack(lab.NewRelease(t, "1.1.2", lab.HangsWhenReady), func() {
+		pid := awaitTrial(t, h)
+		lab.Eventually(t, e2e.Timeout, "the new agent hangs", func() error {
+			status, err := os.ReadFile("/proc/" + pid + "/status")
+			if err == nil && !strings.Contains(string(status), "T (stopped)") {
+				err = errors.New("it is running")
+			}
+			return err
+		})
+		killWatchdog(h)
+	})
 }
 
 // TestANewFeatureWaitsForTheTrial uses a feature that only the new release has.
