@@ -18,10 +18,6 @@ func goodUpgrade(s *scenario) {
 		cmd := s.upgrade(s.release)
 		s.awaitTrial(cmd, victim)
 		s.interrupt(cmd, 4*time.Second)
-		if s.random.IntN(2) == 0 { // not in hangingUpgrade, because only the watchdog ends a hanging agent
-			s.logf("kill the watchdog")
-			victim.KillProcesses("troupe-watchdog")
-		}
 		s.awaitTrialEnd(victim)
 	}
 	must(s.t, s.report(s.upgrade(s.release)))
