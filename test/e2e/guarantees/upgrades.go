@@ -18,6 +18,7 @@ func goodUpgrade(s *scenario) {
 		cmd := s.upgrade(s.release)
 		s.awaitTrial(cmd, victim)
 		s.interrupt(cmd, 4*time.Second)
+		s.maybeKillWatchdog(victim)
 		s.awaitTrialEnd(victim)
 	}
 	must(s.t, s.report(s.upgrade(s.release)))
@@ -32,6 +33,7 @@ func hangingUpgrade(s *scenario) {
 	s.awaitTrial(cmd, first) // or the rollback below could be that of an earlier case
 	if s.interrupted {
 		s.interrupt(cmd, 30*time.Second)
+		s.maybeKillWatchdog(first)
 	} else if s.report(cmd) == nil {
 		s.t.Fatal("the upgrade to a hanging release has succeeded")
 	}
@@ -90,5 +92,13 @@ func (s *scenario) checkRelease() {
 		if i := s.installation(n); i.GetRunningArchive() != string(sums[:64]) {
 			s.t.Errorf("%s does not run %s: %v", n, sums, i)
 		}
+	}
+}
+
+// maybeKillWatchdog kills the watchdog of a node's trial, for half of the seeds.
+func (s *scenario) maybeKillWatchdog(n *node) {
+	if s.random.IntN(2) == 0 {
+		s.logf("kill the watchdog")
+		n.KillProcesses("troupe-watchdog")
 	}
 }
