@@ -3,6 +3,7 @@ package lab
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -137,7 +138,8 @@ func (s *Switch) plug(h *Host) error {
 		}
 		defer host.Close()
 		if old, err := netlink.LinkByName(port); err == nil { // left over from before a reboot
-			if err := netlink.LinkDel(old); err != nil {
+			// The kernel deletes it too, in the background, with the host's old network namespace.
+			if err := netlink.LinkDel(old); err != nil && !errors.Is(err, unix.ENODEV) {
 				return err
 			}
 		}
