@@ -2,7 +2,10 @@ package guarantees
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/troupe-sh/troupe/test/lab"
@@ -67,4 +70,9 @@ func (s *scenario) awaitRefusal(n *node) {
 		}
 		return nil
 	})
+	log, err := os.ReadFile(filepath.Join(n.Data, "trouped.log"))
+	must(s.t, err)
+	if !strings.Contains(string(log), "node "+n.Name+" is already running at") {
+		s.t.Errorf("guarantee 2: the agent of the second %s has exited without naming the other copy", n)
+	}
 }

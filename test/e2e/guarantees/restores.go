@@ -88,7 +88,7 @@ func recoverOnNewHosts(s *scenario) {
 		if args := strings.Fields(paths.Replace(line)); args[0] == "up" {
 			s.startNodes(initial)
 		} else {
-			s.operate(3*time.Second, func() *command { return s.start(s.nodes[0], args...) })
+			s.operate(3*time.Second, func() *command { return s.start(s.leader(), args...) })
 		}
 	}
 	s.forgetAPIWritesSince(s.backups.began)
