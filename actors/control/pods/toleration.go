@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/restore/displaced"
 )
 
 const (
@@ -77,6 +78,8 @@ func (s *state) toleration(pod *corev1.Pod, node *corev1.Node, t corev1.Taint) t
 	// share: a single-node volume, or the name of a StatefulSet's pod.
 	case unreachable && !stopped && (api.AtMostOnce(pod) || s.exclusiveUse(pod) != ""):
 		return forever
+	case stopped && displaced.MayBeRunning(pod): // its toleration must not block its namespace's other at-most-once pods
+		return 0
 	case explicit || !isNodeFailureTaint(t):
 		return tolerated
 	case stopped:
