@@ -77,6 +77,12 @@ func checkEntries(flag, dir string, allowed []string) error {
 	return nil
 }
 
+// VolumeStaging is the subdirectory of the volumes directory that holds temporary files.
+const VolumeStaging = "_staging"
+
+// IsReservedVolumeName reports whether an entry of the volumes directory is known not to be a volume.
+func IsReservedVolumeName(name string) bool { return name == VolumeStaging || name == "lost+found" }
+
 // isVolumesDir reports whether dir holds the volumes that a purge has kept, or is an empty disk
 // mounted for volumes, rather than an unrelated directory of the same name.
 func isVolumesDir(dir string) bool {
@@ -85,7 +91,7 @@ func isVolumesDir(dir string) bool {
 	}
 	entries, err := os.ReadDir(dir)
 	return err == nil && !slices.ContainsFunc(entries, func(e os.DirEntry) bool {
-		return e.Name() != "lost+found" && !strings.HasPrefix(e.Name(), "pvc-") && !strings.HasPrefix(e.Name(), "disk-")
+		return !IsReservedVolumeName(e.Name()) && !strings.HasPrefix(e.Name(), "pvc-") && !strings.HasPrefix(e.Name(), "disk-")
 	})
 }
 

@@ -226,7 +226,7 @@ func TestOwnRejectsUnrelatedFiles(t *testing.T) {
 			t.Errorf("Own of %+v: unexpected result %v", d, err)
 		}
 	}
-	for file, own := range map[string]bool{"kept/volumes/pvc-1/image": true, "mounted/volumes/lost+found/1": true, "library/volumes/first.txt": false} {
+	for file, own := range map[string]bool{"kept/volumes/pvc-1/image": true, "mounted/volumes/lost+found/1": true, "staged/volumes/_staging/1": true, "library/volumes/first.txt": false} {
 		put(file)
 		if err := (agentdirs.Dirs{Data: data(strings.Split(file, "/")[0]), Run: data("run")}).Own(); (err == nil) != own {
 			t.Errorf("with %s: %v", file, err)

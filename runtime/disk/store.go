@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
@@ -217,7 +218,7 @@ func (s *Store) freeSpace() (free, spare int64, err error) {
 }
 
 // StagingDir is for temporary files that are too large for memory. No disk can have its name.
-func (s *Store) StagingDir() string { return filepath.Join(s.dir, "_staging") }
+func (s *Store) StagingDir() string { return filepath.Join(s.dir, agentdirs.VolumeStaging) }
 
 // HasRoom fails if writing size bytes to StagingDir would put the node under disk pressure.
 func (s *Store) HasRoom(size int64) error {

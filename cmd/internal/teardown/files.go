@@ -12,6 +12,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/hostlogs"
 )
@@ -68,7 +69,7 @@ func (a *Agent) removeVolumes() (err error) {
 	for _, r := range records {
 		err = errors.Join(err, removeMounted(filepath.Join(dir, r.ID)))
 	}
-	return err
+	return errors.Join(err, removeMounted(filepath.Join(dir, agentdirs.VolumeStaging)))
 }
 
 // removeMounted unmounts everything in dir, and then removes dir.

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/volume/external"
@@ -32,7 +33,7 @@ func (a *Agent) Volumes() (all []Volume) {
 	entries, _ := os.ReadDir(disk.Dir(a.Dirs.Data))
 	for _, e := range entries { // a volume that has lost its record still has its data
 		recorded := slices.ContainsFunc(records, func(r disk.Record) bool { return r.ID == e.Name() })
-		if e.IsDir() && e.Name() != "lost+found" && !recorded {
+		if e.IsDir() && !agentdirs.IsReservedVolumeName(e.Name()) && !recorded {
 			all = append(all, Volume{Claim: e.Name()})
 		}
 	}
