@@ -139,3 +139,14 @@ func TestStateBackupProblems(t *testing.T) {
 		expect(time.Minute, "OK", "the last successful backup")
 	})
 }
+
+func TestLostVolumeWithoutARecordedBackupSuggestsARestore(t *testing.T) {
+	runWithDisks(t, nil, func(w *volumeWorld) {
+		w.Silence("b")
+		w.Advance(2 * time.Minute)
+		w.explains("troupe volume restore -n default data --to NODE", "--missing")
+		w.Commit(command.Change{Op: command.Delete, Key: api.Key{Resource: "nodes", Name: "b"}})
+		w.Advance(2 * time.Minute)
+		w.explains("troupe volume restore --missing", "--to NODE")
+	})
+}

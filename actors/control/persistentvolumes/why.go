@@ -206,7 +206,13 @@ func (v *volume) explainLostNode() *messages.Reason {
 	}
 	pvcArgs := "-n " + v.claim.Namespace + " " + v.claim.Name
 	failover := phrase.AdminCommand("troupe volume failover " + pvcArgs)
-	r := why.Stuck("VolumeNodeLost", "%s, and has neither a standby copy nor a backup: bring the node back", text)
+	// A status from a restored snapshot lacks the backups that finished after that snapshot.
+	restore := "troupe volume restore --missing"
+	if n != nil { // --missing skips the volumes of an unreachable node
+		restore = "troupe volume restore " + pvcArgs + " --to NODE"
+	}
+	r := why.Stuck("VolumeNodeLost", "%s, and has no standby copy and no recorded backup: bring the node back. If the cluster state was restored from a snapshot, the repository may hold a later backup: %srun %s",
+		text, fenceFirst, phrase.AdminCommand(restore))
 	backups := status.LastBackups(repositoriesIn(v.hub))
 	reachable := slices.IndexFunc(backups, v.restorable)
 	switch {
