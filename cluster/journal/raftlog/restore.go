@@ -63,7 +63,7 @@ func (j *Journal) SaveSnapshot(w io.Writer) (Saved, error) {
 func (j *Journal) Restore(ctx context.Context, r io.Reader, amend func(saved, current *journal.State) ([]journal.Change, error)) (Saved, error) {
 	saved, state, err := ReadSaved(r, j.stable.getString(clusterKey), j.options.Decode)
 	if err != nil {
-		return Saved{}, fmt.Errorf("restore: %w: nothing was changed", err)
+		return Saved{}, fmt.Errorf("restore: %w; no objects were restored", err)
 	}
 	j.proposeMu.Lock() // the parts must be consecutive in the log
 	defer j.proposeMu.Unlock()
@@ -80,7 +80,7 @@ func (j *Journal) Restore(ctx context.Context, r io.Reader, amend func(saved, cu
 		err = state.Encode(&b)
 	}
 	if err != nil {
-		return Saved{}, fmt.Errorf("restore: %w: nothing was changed", err)
+		return Saved{}, fmt.Errorf("restore: %w; no objects were restored", err)
 	}
 	saved.Objects = state.Len()
 	data := b.Bytes()
@@ -129,7 +129,7 @@ func ReadSaved(r io.Reader, cluster string, decode journal.Decoder) (Saved, *jou
 		return saved, nil, fmt.Errorf("decode the snapshot header: %w", err)
 	}
 	if saved.Cluster != "" && cluster != "" && saved.Cluster != cluster {
-		return saved, nil, fmt.Errorf("the snapshot belongs to cluster %q, but this cluster is %q", saved.Cluster, cluster)
+		return saved, nil, fmt.Errorf(`the snapshot belongs to cluster %q, but this cluster is %q: restore it on a fresh node started with "troupe up --cluster %[1]s"`, saved.Cluster, cluster)
 	}
 	state, err := journal.DecodeState(b, decode)
 	if err != nil {

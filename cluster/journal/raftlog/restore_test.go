@@ -44,9 +44,12 @@ func TestRestoreReplacesTheStateOnAllServers(t *testing.T) {
 		"damaged": bytes.Replace(file.Bytes(), []byte("xxx"), []byte("xyx"), 1),
 		"head":    bytes.Replace(file.Bytes(), []byte(`"objects":11`), []byte(`"objects":12`), 1),
 	} {
-		if _, err := l.Restore(t.Context(), bytes.NewReader(damaged), amend); err == nil || !strings.Contains(err.Error(), "nothing was changed") {
+		if _, err := l.Restore(t.Context(), bytes.NewReader(damaged), amend); err == nil || !strings.Contains(err.Error(), "no objects were restored") {
 			t.Errorf("%s: got %v, want a refusal that changes nothing", name, err)
 		}
+	}
+	if _, _, err := ReadSaved(bytes.NewReader(file.Bytes()), "other", nil); err == nil || !strings.HasSuffix(err.Error(), `"troupe up --cluster test"`) {
+		t.Errorf("another cluster name: got %v, want the flag that sets the name", err)
 	}
 	waits := c.server()
 	must(t, c.open(waits, true))

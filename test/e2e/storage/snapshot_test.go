@@ -47,7 +47,7 @@ func TestOneMachineIsSavedAndRestored(t *testing.T) {
 	}
 
 	other := e2e.StartWith(t, lab.Options{Containerd: ctrd}, "troupe-test")
-	if _, said, code := other.TryTroupe("", "snapshot", "restore", file); code == 0 || !strings.Contains(said, "--seal-key") || !strings.Contains(said, "nothing was changed") {
+	if _, said, code := other.TryTroupe("", "snapshot", "restore", file); code == 0 || !strings.Contains(said, "--seal-key") || !strings.Contains(said, "no objects were restored") {
 		t.Errorf("without the keys: %d, %s", code, said)
 	}
 	other.Troupe("snapshot", "restore", file, "--seal-key", filepath.Join(h.Data, "seal.key"))

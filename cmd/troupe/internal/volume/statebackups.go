@@ -157,13 +157,17 @@ func (v *volumes) restoreState(ctx context.Context, repository, id string, skipI
 	if err != nil {
 		return err
 	}
-	if b.Images != "" && !skipImages { // first, or the restored pods would pull these names from a registry
+	withImages := b.Images != "" && !skipImages
+	if withImages { // first, or the restored pods would pull these names from a registry
 		if err := v.restoreImages(ctx, secret, b.Images); err != nil {
 			return fmt.Errorf("no objects were restored, because the cluster images cannot be: %w; fix that, or push the images and add --skip-images", err)
 		}
 	}
 	done, err := v.client.RestoreSealedSnapshot(ctx, &snapshot, keys)
 	if err != nil {
+		if withImages {
+			fmt.Fprintln(v.ErrOut, `Warning: the restored images remain in this cluster; "troupe image rm" removes them.`)
+		}
 		return err
 	}
 	fmt.Fprintf(v.Out, "%d objects restored from backup %s, as of %s\n", done.GetObjects(), b.Id, b.Moment.AsTime().Local().Format(time.DateTime))
