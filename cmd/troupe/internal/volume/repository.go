@@ -106,12 +106,23 @@ func (v *volumes) listRepositories(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	return v.printRepositories(all)
+}
+
+func (v *volumes) printRepositories(all []*corev1.Secret) error {
 	rows := [][]string{{"NAME", "LOCATION"}}
 	for _, s := range all {
 		v.warnOfStateError(s)
+		v.noteReadOnly(s)
 		rows = append(rows, []string{persistent.RepositoryName(s), persistent.LocationOf(s)})
 	}
 	return output.Table(v.Out, rows)
+}
+
+func (v *volumes) noteReadOnly(s *corev1.Secret) {
+	if persistent.RepositoryStatusOf(s).ReadOnly {
+		fmt.Fprintf(v.ErrOut, "Repository %s is read-only: no backups are written to it until you add it again without --read-only.\n", persistent.RepositoryName(s))
+	}
 }
 
 // setRepository verifies a backup location, and stores it with its encryption key in a Secret in kube-system.
@@ -153,6 +164,7 @@ func (v *volumes) setRepository(ctx context.Context, name, location string, o re
 		return err
 	}
 	fmt.Fprintf(v.Out, "repository %s is at %s\n", name, location)
+	v.noteReadOnly(secret)
 	if isNew && o.keyFile == "" {
 		fmt.Fprintf(v.Out, "Keep its key outside the cluster; no backup can be read without it: %s\n", key)
 	}
