@@ -166,7 +166,7 @@ func (v *volumes) restoreState(ctx context.Context, repository, id string, skipI
 	done, err := v.client.RestoreSealedSnapshot(ctx, &snapshot, keys)
 	if err != nil {
 		if withImages {
-			fmt.Fprintln(v.ErrOut, `Warning: the restored images remain in this cluster; "troupe image rm" removes them.`)
+			fmt.Fprintln(v.ErrOut, "Warning: the restored images remain in this cluster.")
 		}
 		return err
 	}
