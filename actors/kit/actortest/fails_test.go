@@ -37,7 +37,7 @@ var bad = map[string]func(*testing.T){
 	"escalated past the parent": func(t *testing.T) {
 		actortest.Run(t, func() actor.Actor { panic("never") }, func(k *actortest.Kit) { k.Start() })
 	},
-	"no answer to actortest_test.ask": func(t *testing.T) {
+	"did not reply to actortest_test.ask": func(t *testing.T) {
 		actortest.Run(t, func() actor.Actor { return actor.ReceiveFunc(func(actor.Context) {}) },
 			func(k *actortest.Kit) { k.Ask(ask{}) })
 	},
