@@ -28,7 +28,7 @@ func (s *state) blockedByRestore(cycle *cycleState) string {
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(s.displaced), api.Key.Compare) {
 		if key.Namespace == cycle.pod.Namespace {
-			return fmt.Sprintf("at-most-once pod %s from before the restore must stop on node %s first", key.Name, s.displaced[key])
+			return fmt.Sprintf("at-most-once pod %s from before the restore must stop on node %s first, which can take its whole termination grace period", key.Name, s.displaced[key])
 		}
 	}
 	return ""
