@@ -102,7 +102,7 @@ func (s *Server) redactSpan(v *rights.Viewer, span *messages.Span) (readable, hi
 	written := len(span.Objects)
 	span.Objects = slices.DeleteFunc(span.Objects, func(object string) bool { return !v.CanRead(s.parseKey(object)) })
 	hidden = len(span.Objects) < written
-	// Who is "api" for an API request, whose user is in Why. Otherwise it is an actor's path.
+	// span.Who is "api" for an API request, whose user is in span.Why. Otherwise it is an actor's path.
 	var subjectReadable bool
 	if span.Who == "api" { // What is "METHOD TARGET [SUBRESOURCE]"
 		method, target, _ := strings.Cut(span.What, " ")

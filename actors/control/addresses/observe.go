@@ -146,10 +146,12 @@ func (config Config) affectsPlan(c journal.Changed, configured bool) bool {
 		if !configured {
 			return newObj != nil && newObj.Annotations[floating.PoolAnnotation] != ""
 		}
-		return oldObj == nil || newObj == nil || !reflect.DeepEqual(config.nodeOf(oldObj), config.nodeOf(newObj)) ||
-			oldObj.Annotations[ingressapi.NodeAnnotation] != newObj.Annotations[ingressapi.NodeAnnotation] ||
-			oldObj.Annotations[floating.PoolAnnotation] != newObj.Annotations[floating.PoolAnnotation] ||
-			oldObj.Annotations[floating.GrantsAnnotation] != newObj.Annotations[floating.GrantsAnnotation]
+		if oldObj == nil || newObj == nil {
+			return true
+		}
+		differs := func(key string) bool { return oldObj.Annotations[key] != newObj.Annotations[key] }
+		annotationsChanged := differs(ingressapi.NodeAnnotation) || differs(floating.PoolAnnotation) || differs(floating.GrantsAnnotation)
+		return annotationsChanged || !reflect.DeepEqual(config.nodeOf(oldObj), config.nodeOf(newObj))
 	case "services":
 		oldObj, _ := was.(*corev1.Service)
 		newObj, _ := is.(*corev1.Service)

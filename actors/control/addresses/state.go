@@ -353,7 +353,9 @@ func (s *state) rank(n node, a floating.Allocation, r request, others []*floatin
 		isAPI && (n.journalID == "" || n.refusal == floating.Restarting),
 		!isAPI && n.excluded:
 		return ineligible
-	case !n.ready || s.unreachable[nodeIP] || nodeIP.Is6() && s.unreachable[n.addresses[0]],
+	case !n.ready,
+		s.unreachable[nodeIP],
+		nodeIP.Is6() && s.unreachable[n.addresses[0]],
 		isAPI && s.lagging[n.journalID],
 		a.Owner == floating.Ingress && n.ingressPorts == 0,
 		r.endpoints != nil && !serves:
@@ -445,7 +447,10 @@ func (s *state) planProbes(t floating.Table, nodes []node) (r probeRound) {
 // referenceNodes returns the addresses of a few other nodes in subnet that should answer a probe.
 func (s *state) referenceNodes(subnet netip.Prefix, nodes []node) (all []netip.Addr) {
 	for _, n := range nodes {
-		if at := n.addressIn(subnet); at.IsValid() && n.ready && n.name != s.self && !s.unreachable[at] {
+		at := n.addressIn(subnet)
+		isNeighbor := at.IsValid() && n.name != s.self
+		shouldRespond := n.ready && !s.unreachable[at]
+		if isNeighbor && shouldRespond {
 			if all = append(all, at); len(all) == maxReferenceNodes {
 				break
 			}

@@ -70,7 +70,8 @@ func (v view) considerCertManager(r *request, secret *corev1.Secret, settings ce
 	switch role := &r.certManager; {
 	// The Secret exists and is not Troupe's. Troupe takes it over only from an uninstalled cert-manager.
 	case r.foreignSecret: // the local CA must not replace a certificate that clients trust
-		role.abandoned = role.annotation != "" && settings.Mode == certificate.ModeACME && !r.useLocalCA && v.isAbandoned(secret)
+		usesACME := settings.Mode == certificate.ModeACME && !r.useLocalCA
+		role.abandoned = role.annotation != "" && usesACME && v.isAbandoned(secret)
 		r.foreignSecret = !role.abandoned
 	case role.certificate != "":
 		r.declineReason = "cert-manager's Certificate " + role.certificate + " is responsible for it"

@@ -304,8 +304,10 @@ func (p *reconciliation) needsCertificate() bool {
 func (p *reconciliation) mayIssue() bool {
 	record := p.record
 	// A wait that this CA has demanded still applies after the Failure was reset, as by a change of hosts.
-	if w := record.Wait; w != nil && w.Issuer == record.Issuer && w.MustWait(p.now) && !record.Failure.MustWait(p.now) {
-		record.Failure = new(w.Failure)
+	wait := record.Wait
+	issuerDemandsWait := wait != nil && wait.Issuer == record.Issuer && wait.MustWait(p.now)
+	if issuerDemandsWait && !record.Failure.MustWait(p.now) {
+		record.Failure = new(wait.Failure)
 		record.Failure.Target, record.Failure.Config = p.targetDigest(), p.configDigest
 	}
 	dnsHosts := p.settings.ACME.DNS.Hosts(record.Namespace, record.Hosts)

@@ -98,7 +98,8 @@ func (s *state) unreadyServices(a assessment) (unready []*messages.Reason) {
 	}
 	for _, key := range ingressapi.ServiceKeys(a.ing) {
 		svc, exists := reconcile.Lookup(s.hub)(key).(*corev1.Service)
-		if exists && !ready[key.Name] && !sleep.WakesOnConnection(svc) && len(unready) < reconcile.Named {
+		cannotServe := exists && !ready[key.Name] && !sleep.WakesOnConnection(svc)
+		if cannotServe && len(unready) < reconcile.Named {
 			unready = append(unready, why.Object(key))
 		}
 	}

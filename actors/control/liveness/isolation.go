@@ -103,7 +103,9 @@ func (s *state) postponeTransfer(now time.Time) {
 // beginTransfer reports whether to transfer leadership now. A leader that has regained leadership soon after a
 // transfer keeps it, because its successors were isolated too.
 func (s *state) beginTransfer(now time.Time) bool {
-	if i := s.isolation; i == nil || !i.widespread || s.regainedLeadership || now.Before(i.transferAt) {
+	isolated := s.isolation != nil && s.isolation.widespread
+	transferDue := isolated && !now.Before(s.isolation.transferAt)
+	if !transferDue || s.regainedLeadership {
 		return false
 	}
 	s.postponeTransfer(now) // in case it fails

@@ -72,8 +72,8 @@ func (p *ports) listen(port uint16) error {
 	return nil
 }
 
-// inUse reports whether a port is taken, or cannot be checked. It binds without listening, which does not get
-// in the way of a server that is starting.
+// inUse reports whether a port is taken, or cannot be checked. It binds without listening, which does not
+// block a server that is starting.
 func inUse(port uint16) bool {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

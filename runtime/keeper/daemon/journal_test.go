@@ -246,7 +246,7 @@ func TestEntries(t *testing.T) {
 		"a longer line unfinished":     {data: long + "rest", want: at + "P " + long + "\n", left: "rest"},
 		"as long as one can be, waits": {data: long, left: long},
 		"nothing":                      {manner: flushAtEOF},
-		"somebody looks on":            {data: "a\r\nb\r", manner: flushAttached, want: at + "F a\r\n" + at + "P b\r\n"},
+		"a client is attached":         {data: "a\r\nb\r", manner: flushAttached, want: at + "F a\r\n" + at + "P b\r\n"},
 	} {
 		got, used := appendEntries(nil, now, "stdout", []byte(c.data), c.manner)
 		if string(got) != c.want || c.data[used:] != c.left {
