@@ -81,7 +81,7 @@ func (m *Mesh) followReplica(ctx context.Context, hub *journal.Hub) {
 	})
 }
 
-// syncer does the work that may block on the disk or the network, apart from the interface's loop.
+// syncer does the work that may block on the disk or the network, so that deviceRunner does not wait for it.
 type syncer struct {
 	*Mesh
 	Cluster

@@ -24,7 +24,7 @@ type dependency struct {
 	service *corev1.Service
 }
 
-// dependencies returns the Services of p that the user could check with "why --from". A pod's own Service is
+// dependencies returns the Services named in p's spec that the user could check with "why --from". A pod's own Service is
 // omitted: the pod usually advertises that address.
 func (q *inquiry) dependencies(p *corev1.Pod) (all []dependency) {
 	if p.Status.PodIP == "" || api.Ended(p.Status.Phase) || p.DeletionTimestamp != nil {

@@ -66,7 +66,7 @@ func (s *Store) Past(which Select, at time.Time) ([]*Object, []Gap, error) {
 	return objects, p.gaps, nil
 }
 
-// reconstruction reconstructs the objects at a time from their changes, which must be added in order.
+// reconstruction derives the objects as of a past time from their changes, which must be added in order.
 type reconstruction struct {
 	at      time.Time
 	period  period              // the range of versions during which the clock passed the requested time

@@ -20,7 +20,7 @@ type Response struct {
 	Address string `json:"address"`
 	Host    string `json:"host,omitempty"`   // Address, but outside any mesh
 	Moving  bool   `json:"moving,omitempty"` // the server's own address change is not accepted yet
-	Voting  bool   `json:"voting,omitempty"` // it is a Raft voter
+	Voting  bool   `json:"voting,omitempty"` // the server is a Raft voter and is not catching up
 	Leads   bool   `json:"leads,omitempty"`  // a quorum has just confirmed it as the leader
 
 	Holder   Claim    `json:"holder,omitzero"`   // the latest claim for the sender's identity

@@ -17,7 +17,7 @@ const (
 )
 
 // The conntrack mark of a Service connection consists of a tag and a slot number, which identifies
-// the selected backend. It does not affect
+// the selected backend. The mark does not affect
 // routing, and other connections keep the marks that other programs give them.
 const (
 	TagMask  uint32 = 0xff000000

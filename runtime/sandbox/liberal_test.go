@@ -20,7 +20,7 @@ func TestLiberalConntrackOnlyOnOldUnconfiguredKernels(t *testing.T) {
 			"proc/sys/kernel/osrelease": {Data: []byte(test.release)}, test.file: {Data: []byte(test.text)},
 		}
 		if got := needsTCPBeLiberal(root); got != test.want {
-			t.Errorf("%s: wantsLiberal wrongly returned %v", name, got)
+			t.Errorf("%s: needsTCPBeLiberal wrongly returned %v", name, got)
 		}
 	}
 }

@@ -21,7 +21,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// invocation is one invocation by containerd.
+// invocation holds the parameters with which containerd ran the shim.
 type invocation struct {
 	namespace    string
 	address      string // containerd's gRPC socket

@@ -121,7 +121,7 @@ func newState(self string, now time.Time) state {
 type probeRound struct {
 	leader       netip.Addr // the leader's internal address, which is not probed
 	nodes        []netip.Addr
-	checkServers bool         // their contact with the journal
+	checkServers bool         // also check the servers' contact with the journal
 	vacant       []netip.Addr // addresses that are about to be allocated, or whose subnet is unknown
 }
 

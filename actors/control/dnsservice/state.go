@@ -44,18 +44,18 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 	}
 	switch stored, exists := get(api.DNSService).(*corev1.Service); {
 	case !exists:
-		desired := s.setManagedFields(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: api.DNSService.Namespace, Name: api.DNSService.Name}})
+		desired := s.setClusterOwnedFields(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: api.DNSService.Namespace, Name: api.DNSService.Name}})
 		d.Changes = []command.Change{{Op: command.Create, Key: api.DNSService, Object: desired}}
 	case stored.Spec.ClusterIP == s.address:
-		if desired := s.setManagedFields(stored.DeepCopy()); !equality.Semantic.DeepEqual(stored, desired) {
+		if desired := s.setClusterOwnedFields(stored.DeepCopy()); !equality.Semantic.DeepEqual(stored, desired) {
 			d.Changes = []command.Change{command.Replace(stored, desired)}
 		}
 	}
 	return d
 }
 
-// setManagedFields sets the fields of svc that the cluster owns.
-func (s *state) setManagedFields(svc *corev1.Service) *corev1.Service {
+// setClusterOwnedFields sets the fields of svc that the cluster owns.
+func (s *state) setClusterOwnedFields(svc *corev1.Service) *corev1.Service {
 	svc.TypeMeta = metav1.TypeMeta{APIVersion: "v1", Kind: "Service"}
 	metav1.SetMetaDataLabel(&svc.ObjectMeta, "k8s-app", "kube-dns")
 	metav1.SetMetaDataLabel(&svc.ObjectMeta, proxyNameLabel, "troupe-dns")

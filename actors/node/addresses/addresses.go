@@ -1,7 +1,7 @@
 // Package addresses holds the floating addresses that the leader has granted to this node. It
 // adds them to the kernel, renews their leases and announces them by ARP or NDP. It keeps them
 // while there is no leader, unless another node announces a newer grant. Without a grant it has no
-// timer and no socket. A floating address is a virtual IP for a LoadBalancer Service or the API.
+// timer and no socket. A floating address is a virtual IP for the API, the ingress, a Gateway or a LoadBalancer Service.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     floating.HandOver *command.Committed writer.Retry

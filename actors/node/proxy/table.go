@@ -188,7 +188,7 @@ func (t *table) writeDone(err error) []effect {
 	if t.phase != writing {
 		return nil
 	}
-	unwritten := t.removalInFlight
+	attempted := t.removalInFlight
 	t.removalInFlight = map[types.UID]bool{}
 	if err == nil {
 		t.phase = idle
@@ -198,7 +198,7 @@ func (t *table) writeDone(err error) []effect {
 		return t.scheduleReadIfStale()
 	}
 	// The next write must cover the pod removals and conntrack entries of the failed one.
-	maps.Copy(t.removalPending, unwritten)
+	maps.Copy(t.removalPending, attempted)
 	t.change.Flows = append(t.flows, t.change.Flows...)
 	if errors.Is(err, netproxy.ErrDiffers) && t.fails == 0 { // the kernel's table was not as expected: reread it without backoff
 		t.fails++

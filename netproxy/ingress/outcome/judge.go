@@ -111,7 +111,7 @@ func recovered(failed []Sample, earlier int, after []Sample) bool {
 }
 
 // judgeRejections rates the unbroken run of rejections (such as 403 or 404) at the end of samples. Any client
-// can provoke those, so the severity is Info unless they suggest a misconfiguration.
+// can provoke rejections, so the severity is Info unless they suggest a misconfiguration.
 func judgeRejections(samples []Sample, rule ruleFacts) (v verdict) {
 	start := len(samples)
 	atRulePath := 0

@@ -119,7 +119,7 @@ func (x *exchange) dispatch(routes *snapshot) {
 	}
 }
 
-// selectRule selects a rule. Filters work on a copy of the headers, because the request may be dispatched again.
+// selectRule resets x.routing for r. Filters work on a copy of the headers, because the request may be dispatched again.
 func (x *exchange) selectRule(routes *snapshot, r *rule) {
 	x.routing = routing{rule: r, table: routes, target: x.requested, header: x.r.Header, backendHost: x.r.Host}
 	if r.Chain != "" {

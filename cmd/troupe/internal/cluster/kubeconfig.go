@@ -147,34 +147,34 @@ func prefixedNames(cluster, user string) entryNames {
 // issueKubeconfig generates a key, has the cluster sign a client certificate for it, and returns a
 // kubeconfig and the certificate's expiry time. addresses defaults to those of the servers.
 func issueKubeconfig(ctx context.Context, c *sdk.Client, user string, groups []string, ttl time.Duration, addresses []string, nameEntries func(cluster, user string) entryNames) (*clientcmdapi.Config, time.Time, error) {
-	noExpiry := time.Time{}
+	zeroTime := time.Time{}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, noExpiry, err
+		return nil, zeroTime, err
 	}
 	request, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
 	if err != nil {
-		return nil, noExpiry, err
+		return nil, zeroTime, err
 	}
 	issued, err := c.CreateCredential(ctx, user, groups, ttl, request)
 	if err != nil {
-		return nil, noExpiry, err
+		return nil, zeroTime, err
 	}
 	if len(addresses) == 0 {
 		addresses = issued.GetServers()
 	}
 	if len(addresses) == 0 {
 		if addresses, err = clusterServers(ctx, c); err != nil {
-			return nil, noExpiry, err
+			return nil, zeroTime, err
 		}
 	}
 	keyPEM, err := keyutil.MarshalPrivateKeyToPEM(key)
 	if err != nil {
-		return nil, noExpiry, err
+		return nil, zeroTime, err
 	}
 	addressesJSON, err := json.Marshal(addresses)
 	if err != nil {
-		return nil, noExpiry, err
+		return nil, zeroTime, err
 	}
 	certificate := func(der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}) }
 	config := clientcmdapi.NewConfig()

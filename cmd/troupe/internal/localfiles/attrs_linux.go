@@ -10,7 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/volumetar"
 )
 
-// metadataWarning describes the metadata that Scan cannot read on this platform. Linux has none.
+// metadataWarning describes the metadata that Scan cannot read on this platform. It is empty on Linux.
 const metadataWarning = ""
 
 // attrMax is the kernel's limit for an attribute, and for the list of their names.
