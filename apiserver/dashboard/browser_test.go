@@ -247,7 +247,7 @@ func watchTree(t *testing.T, w *world, b *browser, at string) {
 // TestInABrowser covers keyboard navigation, live updates and the phone layout. PICTURES=DIR saves a screenshot of
 // every page.
 func TestInABrowser(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	s := httptest.NewServer(as(admin, w.page))
 	defer s.Close()
 	b := browse(t)

@@ -39,7 +39,7 @@ func shows(t *testing.T, page string, wanted ...string) {
 }
 
 func TestTheOverviewListsProblems(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	page := w.get("").Body.String()
 	shows(t, page, "5 problems, 2 warnings",
 		"Warnings about memory and actors",
@@ -56,7 +56,7 @@ func TestTheOverviewListsProblems(t *testing.T) {
 
 // The overview lists what "troupe why -A" lists, in the same order, and nothing else.
 func TestTheOverviewAgreesWithWhy(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	list, err := w.reasons.ListReasons(t.Context(), &messages.ListReasons{})
 	if err != nil || len(list.Reasons) < 4 {
 		t.Fatal(list, err)
@@ -175,13 +175,13 @@ func (w *world) crawl(who user.Info) map[string]string {
 }
 
 func TestEveryLinkLeadsSomewhere(t *testing.T) {
-	if n := len(levelBusy(t).crawl(admin)); n < 60 {
+	if n := len(busyWorld(t).crawl(admin)); n < 60 {
 		t.Errorf("only %d pages", n)
 	}
 }
 
 func TestTheDashboardIsReadOnlyAndRequiresPermissions(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	req := func(who user.Info, method string) *httptest.ResponseRecorder {
 		a := httptest.NewRecorder()
 		as(who, w.page).ServeHTTP(a, httptest.NewRequest(method, dashboard.Path, nil))
@@ -200,7 +200,7 @@ func TestTheDashboardIsReadOnlyAndRequiresPermissions(t *testing.T) {
 }
 
 func TestMissingPagesAndObjects(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	for path, says := range map[string]string{
 		"object?of=pods/default/gone":          "pods/default/gone not found",
 		"object?of=pods/gone":                  "invalid object reference",
@@ -254,7 +254,7 @@ func TestUserTextIsEscaped(t *testing.T) {
 }
 
 func TestSecretsAreNotShown(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	page := w.get("object?of=secrets/shop/key").Body.String()
 	if strings.Contains(page, "hunter2") || strings.Contains(page, "aHVudGVyMg") {
 		t.Error(page)
@@ -263,7 +263,7 @@ func TestSecretsAreNotShown(t *testing.T) {
 }
 
 func TestAnObjectsPageShowsItsReasons(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	shows(t, w.get("object?of=pods/shop/report-27").Body.String(), "Stuck", "pod report-27", "is not scheduled", "the scheduler", "2 nodes lack memory", "next try in", "object?of=nodes%2Fn3", "is unreachable")
 	if page := w.get("object?of=nodes/n1").Body.String(); strings.Contains(page, "reasons") {
 		t.Errorf("a healthy node has reasons: %s", page)
@@ -271,7 +271,7 @@ func TestAnObjectsPageShowsItsReasons(t *testing.T) {
 }
 
 func TestHistory(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	page := w.get("object?of=deployments.apps/default/cart").Body.String()
 	shows(t, page, "Pods that it owns", "ImagePullBackOff", "ReplicaSets that it owns", "cart-5d9f8c7b6", "History", "ann (kubectl/v1.36)", "cart:1&#34; → &#34;registry.example/cart:2", "9h ago", "bob (troupe/1.0)", "spec.replicas 12 → 8", "created", "The history begins")
 	if strings.Contains(page, "status.availableReplicas") || strings.Contains(page, "metadata.generation") {
@@ -293,7 +293,7 @@ func TestHistory(t *testing.T) {
 }
 
 func TestTrace(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	shows(t, w.get("trace?of=deployments.apps/default/cart").Body.String(), "420ms from the first step", "api", "update", "control/registry", "commit",
 		"node/pods/default.cart-1", "start", "n2", "node/images", "pull", "360ms")
 	shows(t, w.get("trace?of=pods/shop/payments-0").Body.String(), "No trace available")
@@ -304,7 +304,7 @@ func TestTrace(t *testing.T) {
 }
 
 func TestFilters(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	for q, n := range map[string]int{"": 22, "cart": 8, "CART imagepull": 6, "ns:shop": 2, "on:n2": 7, "app=web on:n2": 6, "bad": 8, "app=web cart": 0} {
 		if got := strings.Count(w.get("pods?q="+escaped(q)).Body.String(), `<th role="rowheader"`); got != n {
 			t.Errorf("%q: %d pods, want %d", q, got, n)
@@ -318,7 +318,7 @@ func TestFilters(t *testing.T) {
 }
 
 func TestALargeFamilyIsCollapsed(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	page := w.get("actors").Body.String()
 	if strings.Contains(page, "default.web-7") {
 		t.Error("all 40 are shown at once")

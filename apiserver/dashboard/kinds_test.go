@@ -94,7 +94,7 @@ func text(page string) string {
 }
 
 func TestPagesOfEachKind(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	for path, want := range map[string][]string{
 		"deployments.apps":            {"web default Ready 12 of 12 0.9 1.0 GiB registry.example/web:1", "wiki default Sleeping 0 of 2"},
 		"deployments.apps?q=sleeping": {"Age wiki"},
@@ -124,7 +124,7 @@ func TestPagesOfEachKind(t *testing.T) {
 }
 
 func TestEvents(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	at := func(d time.Duration) string { return w.ago(d).UTC().Format("15:04:05 UTC") }
 	shows(t, text(w.get("events").Body.String()), "Event Last seen Count Object Message",
 		"BackOff Warning", "ago "+at(2*time.Minute)+" 31 payments-0 Pod in shop Back-off restarting failed container main",
@@ -137,7 +137,7 @@ func TestEvents(t *testing.T) {
 }
 
 func TestLogLinesInEventsNeedPermissionToReadLogs(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	w.put(&corev1.Event{
 		ObjectMeta: named("default", "web.1"), Message: "rolled back; last output: wrong password",
 		InvolvedObject: corev1.ObjectReference{APIVersion: "apps/v1", Kind: "Deployment", Namespace: "default", Name: "web"},
@@ -179,7 +179,7 @@ func TestTheSupervisionTreeFoldsFamilies(t *testing.T) {
 
 // A user with a role in the namespace default follows every link.
 func TestAUserOfOneNamespaceSeesNothingElse(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	w.changes = nil // the fake history does not authorize
 	dev := w.grant("dev", "default", "*")
 	w.put(&corev1.Event{

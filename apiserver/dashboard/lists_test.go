@@ -40,7 +40,7 @@ func (a agents) ListClusterImages(context.Context, *messages.ListClusterImages) 
 }
 
 func TestImages(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	shows(t, text(w.get("images").Body.String()), "shop:2 arm64 fedcba987654 31 MiB yes 4h ago", "shop:1 amd64 0123456789ab 30 MiB no")
 	omits(t, w.get("images?q=arm").Body.String(), "shop:1")
 	if a := w.getAs(w.grant("dev", "default", "*"), "images?of=pods/default/a"); a.Code != http.StatusForbidden {
@@ -49,7 +49,7 @@ func TestImages(t *testing.T) {
 }
 
 func TestBackups(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: named("shop", "orders"), Spec: corev1.PersistentVolumeClaimSpec{VolumeName: "pv-2"}}
 	claim.Annotations = map[string]string{"troupe.sh/backup-schedule": "@daily", "troupe.sh/backup-to": "offsite"}
 	w.volumes = append(w.volumes, &messages.VolumeSummary{Name: "pv-2", Claim: "shop/orders"})
@@ -64,7 +64,7 @@ func TestBackups(t *testing.T) {
 
 func TestCertificates(t *testing.T) {
 	for validity, want := range map[time.Duration]string{721 * time.Hour: " in 30d ", -721 * time.Hour: " Expired "} {
-		w := levelBusy(t)
+		w := busyWorld(t)
 		viewer := w.grant("viewer", "default", "pods", "ingresses")
 		shows(t, text(w.get("certificates").Body.String()), "wiki.example.org site Ingress in default", "the Secret does not exist")
 		shows(t, w.getAs(viewer, "certificates").Body.String(), "you cannot read the Secret")
@@ -81,7 +81,7 @@ func TestCertificates(t *testing.T) {
 }
 
 func TestIngressErrorsTakeOneQueryPerNode(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	w.put(&networkingv1.Ingress{ObjectMeta: named("shop", "site")}, &networkingv1.Ingress{ObjectMeta: named("shop", "idle")})
 	var queries atomic.Int32
 	w.page.RouteStats = func(context.Context, string, string, string) ([]table.RouteStats, error) {
@@ -98,7 +98,7 @@ func TestIngressErrorsTakeOneQueryPerNode(t *testing.T) {
 }
 
 func TestNamespaceSelector(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	for _, path := range []string{"", "pods", "services", "events", "changes", "backups", "certificates", "secrets"} {
 		page := w.get(path + "?ns=shop").Body.String()
 		shows(t, page, `action="./`+path+`"`, "<option>default<", "<option selected>shop<", `href="./pods?ns=shop"`)

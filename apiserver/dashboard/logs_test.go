@@ -13,7 +13,7 @@ import (
 const paymentsLog = "logs?of=pods/shop/payments-0"
 
 func TestLogs(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	initializing := waits(w.pod("shop", "slow", "n1", nil), "PodInitializing", "", w.ago(time.Minute))
 	initializing.Spec.InitContainers = []corev1.Container{{Name: "setup"}}
 	initializing.Status.InitContainerStatuses = []corev1.ContainerStatus{{Name: "setup"}}
@@ -46,7 +46,7 @@ func TestLogs(t *testing.T) {
 }
 
 func TestLogsAreBoundedAndEndWithTheNewestLine(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	fill := func(lines, width int) {
 		var log strings.Builder
 		for i := range lines {
@@ -71,7 +71,7 @@ func TestLogsAreBoundedAndEndWithTheNewestLine(t *testing.T) {
 }
 
 func TestLogLinesStayText(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	w.logs["payments-0/main"] = "<script>x()</script>\r\n\x1b[31mred\x1b[0m \xff\u202e\x00\n"
 	for _, path := range []string{paymentsLog, "object?of=pods/shop/payments-0"} {
 		page := w.get(path).Body.String()
@@ -83,7 +83,7 @@ func TestLogLinesStayText(t *testing.T) {
 }
 
 func TestLogsNeedTheirOwnPermission(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	reader := w.grant("reader", "shop", "pods")
 	w.changes = nil // the fake history does not authorize
 	for _, path := range []string{paymentsLog, paymentsLog + "&previous=yes", "logs?of=pods/shop/gone"} {

@@ -22,7 +22,7 @@ import (
 
 // TestSignInWithABrowser covers the script, the forms and the cookie. Package apiserver tests authentication.
 func TestSignInWithABrowser(t *testing.T) {
-	w, client := levelBusy(t), &fakecorev1.FakeCoreV1{Fake: &clienttesting.Fake{}}
+	w, client := busyWorld(t), &fakecorev1.FakeCoreV1{Fake: &clienttesting.Fake{}}
 	client.AddReactor("*", "*", clienttesting.ObjectReaction(clienttesting.NewObjectTracker(scheme.Scheme, scheme.Codecs.UniversalDecoder())))
 	read := func(ctx context.Context, key api.Key) (api.Object, error) {
 		return client.Secrets(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})

@@ -9,7 +9,7 @@ import (
 )
 
 func TestPagesDoNotDependOnAnotherNamespace(t *testing.T) {
-	w := levelBusy(t)
+	w := busyWorld(t)
 	w.changes = nil // the fake history does not authorize
 	dev := w.grant("dev", "default", "*")
 	w.put(&corev1.Event{

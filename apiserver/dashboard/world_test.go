@@ -394,8 +394,8 @@ func (w *world) deployment(name string, wanted, available int32) (*appsv1.Deploy
 	return d, r
 }
 
-// levelBusy returns a three-node cluster with several problems.
-func levelBusy(t testing.TB) *world {
+// busyWorld returns a three-node cluster with several problems.
+func busyWorld(t testing.TB) *world {
 	w := newWorld(t)
 	w.put(w.node("n1", corev1.ConditionTrue), w.node("n2", corev1.ConditionTrue), w.node("n3", corev1.ConditionUnknown))
 	w.use("n1", 1.3, "3.1Gi")
