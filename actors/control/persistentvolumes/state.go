@@ -46,7 +46,7 @@ type state struct {
 	nodeDownSince     time.Time            // since when the volume's node is down, by the leader's clock
 	failoverRequested time.Time            // the last automatic failover request
 	mayHaveMounted    map[types.UID]bool   // the pods that may have had the volume mounted when a job blocked new ones; nil: not known yet
-	noSpaceAt         map[string]time.Time // when each node last lacked space for a copy
+	noSpaceAt         map[string]time.Time // when each node last failed to create a copy's disk, for example for lack of space
 
 	renewal    renewal // of the running import
 	lastSearch search  // the last result of findDisk

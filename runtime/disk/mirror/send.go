@@ -94,7 +94,7 @@ func readAnswer(in *gob.Decoder, a *answer) error {
 	return fmt.Errorf("the other node reported: %s", a.Error)
 }
 
-// handshake performs the handshake, and loads the receiver's file list unless s.Memory is current.
+// handshake sends the greeting, and loads the receiver's file list unless s.Memory is current.
 func (s *Sender) handshake(in *gob.Decoder, conn io.Writer) error {
 	m := s.Memory
 	cachedVersion := m.version
