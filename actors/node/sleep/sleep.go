@@ -1,5 +1,5 @@
 // Package sleep is the node's part of scale to zero. It holds (queues) new connections to sleeping Services,
-// whose workloads have no replicas, and reports on the Node object which of the Services that can sleep are in
+// whose workloads have no pods, and reports on the Node object which of the Services that can sleep are in
 // use. While no Service can sleep, it opens no queue and sets no timer.
 //
 //	Supervisor  node: 5 restarts in 1m

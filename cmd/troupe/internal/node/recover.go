@@ -78,7 +78,7 @@ func RunOffline(ctx context.Context, f *AgentFlags, streams genericiooptions.IOS
 // to call a running agent's API (false). The target is:
 //
 //   - with --config, --data-dir or --run-dir, the agent with those directories, at whose socket it points a;
-//   - otherwise, with a flag for a remote server or for a user other than root, always an API;
+//   - otherwise, if a flag names a remote server or the user is not root, always an API;
 //   - otherwise this host's agent, which counts as stopped only if its lock file shows that it has run before.
 //
 // IsStopped stores the agent's directories in f. In the first case, or if the agent is stopped, it makes a ignore
