@@ -112,7 +112,7 @@ func (r *Registry) Receive(ctx actor.Context) {
 
 // enqueue checks and queues a request, and starts a batch if none is in flight.
 func (r *Registry) enqueue(ctx actor.Context, req request) {
-	if len(r.queue) >= maxQueued && req.commit != nil {
+	if req.commit != nil && r.queueIsFull() {
 		respond(ctx, req, &command.Committed{ID: req.commit.ID, Err: apierrors.NewTooManyRequests("too many writes are waiting for the journal", retryAfter)})
 		return
 	}
@@ -132,6 +132,21 @@ func (r *Registry) enqueue(ctx actor.Context, req request) {
 	r.queue = append(r.queue, req)
 	tracing.Follow(ctx, tracing.Context{}) // a batch belongs to no single trace
 	r.proposeNextBatch(ctx)
+}
+
+// queueIsFull reports whether maxQueued commits are waiting. Syncs do not count: they cost the journal nothing,
+// and every actor sends one when it starts.
+func (r *Registry) queueIsFull() bool {
+	if len(r.queue) < maxQueued {
+		return false
+	}
+	commits := 0
+	for _, req := range r.queue {
+		if req.commit != nil {
+			commits++
+		}
+	}
+	return commits >= maxQueued
 }
 
 // hasQueuedSync reports whether the last queued request from sender is a Sync.
