@@ -168,7 +168,7 @@ dirs   = $(sort $(patsubst %/,%,$(dir $(1))))
 only = $(if $(RUN),,-run "^($$(grep -ohP '^func \K(Test|Fuzz|Example)\w*' $(1) | paste -sd'|'))$$")
 
 # These packages wait for real timeouts. They start first, so that the others compile meanwhile.
-SLOWEST := ./apiserver ./test/sdk
+SLOWEST := ./cluster/journal/raftlog ./apiserver ./test/sdk
 
 unit: ## unit tests and architecture rules; needs no root
 	@$(call gotest,unit) -p 4 $(SLOWEST) $(filter-out ./test/sim $(SLOWEST),$(PACKAGES))
@@ -187,10 +187,17 @@ NO_PLUGINS := kustomize_disable_go_plugin_support
 NO_RACE := ./cluster/journal/raftlog ./test/sim
 # The packages that start goroutines or synchronize them, and the SDK's tests. Actors do neither.
 CONCURRENT = ./test/sdk $(call dirs,$(filter-out %_test.go %.pb.go ./test/% ./examples/%,$(call matching,*.go,^\s+go \w|"sync(/atomic)?"|/errgroup")))
+# Tests that repeat the code paths of other tests with many inputs, which is slow with the race detector.
+# "make unit" runs them without it, and "make race-all" with it.
+REPETITIVE := TestTheNodeConvergesAfterRandomFaults TestTheAnswersAreThoseOfKubernetes TestSnapshotRoundTrip \
+	TestADamagedSnapshotIsFound TestFaultsBySeed TestPastMatchesEarlierStates TestUpdatesAddUpToTheWholeTable \
+	TestCostGrowsNoFasterThanInput TestPagesShowAnyText TestPagesDoNotDependOnAnotherNamespace TestNamespaceLimit \
+	TestStateBackupsRotatePerCluster
 
 race: ## unit tests with the race detector, for the packages that share memory between goroutines
 	$(call install,gcc:gcc)
-	@$(RACE) $(call gotest,race) -race -tags $(NO_PLUGINS) -p 3 $(SLOWEST) $(filter-out $(NO_RACE) $(SLOWEST),$(filter $(CONCURRENT),$(PACKAGES)))
+	@$(RACE) $(call gotest,race) -race -tags $(NO_PLUGINS) -p 3 -skip "^($$(echo $(REPETITIVE) | tr ' ' '|'))$$" \
+		$(filter-out $(NO_RACE),$(SLOWEST) $(filter-out $(SLOWEST),$(filter $(CONCURRENT),$(PACKAGES))))
 
 sim: ## simulate clusters with faults: SEEDS=n seeds starting at FROM=n, or one SEED=n with its trace
 	@$(call gotest,sim) $(UNCACHED) ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -from=$(or $(FROM),1)) $(if $(POINTS),-points=$(POINTS))
