@@ -112,7 +112,9 @@ func (s *Service) event(n *corev1.Node, t *messages.Trial) command.Change {
 	if t.GetState() != messages.Trial_SUCCEEDED {
 		kind, reason, message = corev1.EventTypeWarning, "UpgradeRolledBack", fmt.Sprintf("The upgrade to %s was rolled back: %s", t.GetVersion(), t.GetMessage())
 	}
-	return command.Event(n, reconcile.Lookup(s.Hub()), "kubelet", n.Name, kind, reason, message, time.Now())
+	event := command.Event(n, reconcile.Lookup(s.Hub()), "kubelet", n.Name, kind, reason, message, time.Now())
+	event.Object.(*corev1.Event).Source.Host = n.Name // a worker may write only Events that name it as their source
+	return event
 }
 
 // Finish returns the service that restores the node's timeouts after each trial, in the old or the new agent.
