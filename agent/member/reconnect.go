@@ -69,21 +69,23 @@ func (c *Cluster) inContact() bool {
 
 // takeReconnect adopts the addresses of a pending "troupe reconnect".
 func (c *Cluster) takeReconnect() agentdirs.Reconnect {
-	request, err := c.settings.Dirs().TakeReconnect()
+	request, err := c.settings.Dirs().TakeReconnect(c.adoptServerAddress)
 	if err != nil {
 		c.log.Warn("cannot read the request of \"troupe reconnect\": run it again", "error", err)
 	}
-	for _, server := range request.Servers {
-		if ip, err := netip.ParseAddr(server); err == nil {
-			server = c.settings.WithPort(ip).String()
-		}
-		c.log.Info("looking for a server at a new address", "address", server)
-		if at, err := netip.ParseAddrPort(server); err == nil {
-			c.mesh.Hint(at.Addr())
-		}
-		c.addSeed(server)
-	}
 	return request
+}
+
+// adoptServerAddress makes this node look for a server at an IP or IP:PORT, now and after a restart.
+func (c *Cluster) adoptServerAddress(server string) {
+	if ip, err := netip.ParseAddr(server); err == nil {
+		server = c.settings.WithPort(ip).String()
+	}
+	c.log.Info("looking for a server at a new address", "address", server)
+	if at, err := netip.ParseAddrPort(server); err == nil {
+		c.mesh.Hint(at.Addr())
+	}
+	c.addSeed(server)
 }
 
 func (c *Cluster) addSeed(address string) {
