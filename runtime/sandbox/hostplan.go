@@ -13,11 +13,10 @@ import (
 )
 
 const (
-	// routeProtocol marks the routes that this package owns.
+	// routeProtocol marks the routes and routing rules that this package owns.
 	routeProtocol = 116
 	// serviceTable has the host's own route to Services. Its rule precedes that of the table main.
-	serviceTable    = 116
-	servicePriority = 32000
+	serviceTable = 116
 	// unreachableMetric lets every other route to the same prefix win.
 	unreachableMetric = 1 << 16
 	// addressLabel marks this package's addresses on lo.
@@ -57,12 +56,6 @@ func (p hostPlan) unreachable() []netip.Prefix {
 
 func (p hostPlan) linkName() string { return clusternet.Select(p.family, "lo", ipv6Link) }
 
-// isServiceRule reports whether r is the rule that routeServices adds.
-func (p hostPlan) isServiceRule(r netlink.Rule) bool {
-	toServices := p.services.IsValid() && r.Dst != nil && r.Dst.String() == p.services.String()
-	return r.Table == serviceTable && r.IifName == "lo" && toServices
-}
-
 // applied reports whether the host has everything in the plan.
 func (s *Store) applied(p hostPlan) (bool, error) {
 	family := netlinkFamily(p.family)
@@ -85,11 +78,8 @@ func (s *Store) applied(p hostPlan) (bool, error) {
 			return false, nil
 		}
 	}
-	if p.services.IsValid() {
-		rules, err := s.host.RuleList(family)
-		if err != nil || !slices.ContainsFunc(rules, p.isServiceRule) {
-			return false, err
-		}
+	if missing, stale, err := s.ruleChanges(p); err != nil || len(missing)+len(stale) > 0 {
+		return false, err
 	}
 	// Filtering by an unset table lists all tables, and not only main.
 	routes, err := s.host.RouteListFiltered(family, &netlink.Route{Protocol: routeProtocol}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
@@ -128,7 +118,7 @@ func (s *Store) apply(p hostPlan) error {
 	if err := s.routeServices(link, p); err != nil {
 		return fmt.Errorf("route to services: %w", err)
 	}
-	return nil
+	return s.setRules(p)
 }
 
 func (s *Store) addIPv6Link() error {
@@ -195,35 +185,11 @@ func (s *Store) setUnreachable(p hostPlan) error {
 // can translate the address. The route is in a table that only the host's own packets use, so that a pod's
 // packets to an unused cluster IP stay unreachable. Without p.hostAddr, the kernel selects the source address.
 func (s *Store) routeServices(link netlink.Link, p hostPlan) error {
-	rules, err := s.host.RuleList(netlinkFamily(p.family))
-	if err != nil {
-		return err
-	}
-	for _, r := range rules {
-		if r.Table == serviceTable && !p.isServiceRule(r) {
-			if err := s.host.RuleDel(&r); err != nil && !errors.Is(err, unix.ENOENT) {
-				return err
-			}
-		}
-	}
 	if !p.services.IsValid() {
 		return nil
 	}
-	err = s.host.RouteReplace(&netlink.Route{
+	return s.host.RouteReplace(&netlink.Route{
 		LinkIndex: link.Attrs().Index, Dst: ipNet(p.services), Src: p.hostAddr.AsSlice(),
 		Scope: netlink.SCOPE_LINK, Protocol: routeProtocol, Table: serviceTable,
 	})
-	if err != nil || slices.ContainsFunc(rules, p.isServiceRule) {
-		return err
-	}
-	rule := netlink.NewRule()
-	rule.Family = netlinkFamily(p.family)
-	rule.IifName = "lo" // matches the packets that the host itself sends
-	rule.Dst = ipNet(p.services)
-	rule.Table = serviceTable
-	rule.Priority = servicePriority
-	if err := s.host.RuleAdd(rule); err != nil && !errors.Is(err, unix.EEXIST) {
-		return err
-	}
-	return nil
 }

@@ -61,6 +61,7 @@ type Store struct {
 	addresses    *addresses
 	cores        *cgroup.Cores // nil without ExclusiveCores
 	strays       sync.Map      // unexpected directory entries that were already logged
+	stopWatch    func()        // stops watchRules
 
 	allocating sync.Mutex // held from choosing a range of user IDs until it is recorded
 
@@ -130,11 +131,16 @@ func Open(c Config) (*Store, error) {
 		s.host.Close()
 		return nil, fmt.Errorf("open sandboxes: open the agent's network namespace: %w", err)
 	}
+	if s.stopWatch, err = watchRules(s.reorderRules); err != nil {
+		s.host.Close()
+		return nil, errors.Join(fmt.Errorf("open sandboxes: watch routing rules: %w", err), unix.Close(s.hostNS))
+	}
 	return s, nil
 }
 
 // Close releases the Store's handles. The sandboxes remain.
 func (s *Store) Close() {
+	s.stopWatch()
 	s.plugins.Close()
 	s.host.Close()
 	_ = unix.Close(s.hostNS)

@@ -52,7 +52,7 @@ func removeRoutes(family int) error {
 		return err
 	}
 	for _, r := range rules {
-		if r.Table != serviceTable {
+		if !isOwnRule(r) {
 			continue
 		}
 		if err := netlink.RuleDel(&r); err != nil && !errors.Is(err, unix.ENOENT) {

@@ -29,6 +29,7 @@ func installTailscale(f family) {
 	f.addSink("tailscale0", address)
 	f.sh("ip route add default dev tailscale0 table 52",
 		"ip route add throw "+f.lan.Masked().String()+" table 52",
+		`for subnet in $(ip route show proto kernel | cut -d' ' -f1 | grep /); do ip route replace throw $subnet table 52; done`,
 		"ip rule add priority 5210 fwmark "+bypass+" table main",
 		"ip rule add priority 5230 fwmark "+bypass+" table default",
 		"ip rule add priority 5250 fwmark "+bypass+" unreachable",
