@@ -37,6 +37,7 @@ func (d NodeDeps) serviceEnv(f clusternet.Family) ruleset.Env {
 		env.Private = d.Private
 		env.DNS = d.DNSListener
 		env.Localhost = d.LocalhostNodePorts
+		env.OtherPolicies = d.OtherPolicies
 	}
 	return env
 }

@@ -21,6 +21,7 @@ func (n *Node) openServiceRules(d *actors.NodeDeps) {
 	d.Table = rules
 	d.Checks = healthcheck.New(n.Agent.Log)
 	d.LocalhostNodePorts = n.rewritesLocalhost()
+	d.OtherPolicies = d.NoNetworkPolicies && !userns.RunningInUserNS() // its rules rewrite packets too
 	if n.Settings.Network.CNI && !d.NoServiceRules {
 		n.writes.bridgeFilterErr = podlink.FilterBridges(n.Settings.Network.Families())
 		if n.writes.bridgeFilterErr != nil {

@@ -136,12 +136,20 @@ type hook struct {
 	priority *nftables.ChainPriority
 }
 
+// firstNATPriority is the lowest priority that the kernel accepts for a NAT chain.
+const firstNATPriority = -199
+
 // hooks has the attachment point of each base chain. The offsets only order the chains at one hook: a lower
 // priority runs first.
 var hooks = map[ruleset.Hook]hook{
 	ruleset.Prerouting:  {nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest},
 	ruleset.Output:      {nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest},
 	ruleset.Postrouting: {nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource},
+
+	ruleset.DNSPrerouting:     {nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityRef(firstNATPriority)},
+	ruleset.DNSOutput:         {nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityRef(firstNATPriority)},
+	ruleset.BeforeInputFilter: {nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityRef(*nftables.ChainPriorityFilter - 1)},
+	ruleset.AfterInputFilter:  {nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityRef(*nftables.ChainPriorityFilter + 1)},
 
 	ruleset.LoopbackPrerouting: {nftables.ChainTypeFilter, nftables.ChainHookPrerouting, nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest + 50)},
 	ruleset.LoopbackInput:      {nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource + 50)},

@@ -69,6 +69,19 @@ func (f family) translate(to ruleset.Backend) []expr.Any {
 	}
 }
 
+// transportChecksumAt has the offset of the checksum in each protocol's header.
+var transportChecksumAt = map[uint8]uint32{ruleset.UDP: 6, ruleset.TCP: 16}
+
+func setDestinationPort(s ruleset.SetPort) []expr.Any {
+	return []expr.Any{
+		&expr.Immediate{Register: reg0, Data: binary.BigEndian.AppendUint16(nil, s.Port)},
+		&expr.Payload{
+			OperationType: expr.PayloadWrite, SourceRegister: reg0, Base: expr.PayloadBaseTransportHeader, Offset: destPortOffset, Len: 2,
+			CsumType: expr.CsumTypeInet, CsumOffset: transportChecksumAt[s.Proto],
+		},
+	}
+}
+
 // setAddress overwrites the address at an offset of the IPv4 header, and corrects the checksums.
 func setAddress(at uint32, a ruleset.Addr) []expr.Any {
 	return []expr.Any{

@@ -100,6 +100,8 @@ func (f family) exprs(s ruleset.Statement) []expr.Any {
 		return setAddress(layouts[ipv4].srcAt, s.Addr)
 	case ruleset.SetDestination:
 		return setAddress(layouts[ipv4].dstAt, s.Addr)
+	case ruleset.SetPort:
+		return setDestinationPort(s)
 	case ruleset.Masquerade:
 		return []expr.Any{&expr.Masq{FullyRandom: true}}
 	case ruleset.Marked:

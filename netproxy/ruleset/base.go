@@ -54,6 +54,8 @@ type Env struct {
 	CNI bool
 	// OtherProxy means that another program forwards the traffic of Services.
 	OtherProxy bool
+	// OtherPolicies means that another program may enforce NetworkPolicies, and must see DNS queries at port 53.
+	OtherPolicies bool
 }
 
 // frontends returns a port's frontends on this node. It omits external frontends on a port of e.Agents, which

@@ -103,7 +103,13 @@ func (e Env) addDNS(r Rules, server Backend) {
 		rules = append(rules, rule(From{Prefix: e.ClusterCIDR}, markAsService))
 	}
 	r.Chains[dnsChain] = Chain{Rules: append(rules, rule(Over{UDP}, Translate{server}), rule(Over{TCP}, Translate{server}))}
-	r.prepend("services", rule(To{Prefix: server.Addr.prefix()}, ToPort{DNSPort}, Goto{dnsChain}))
+	// The address is local, so it also matches the rule with which Docker or portmap publishes port 53.
+	for _, at := range []Hook{DNSPrerouting, DNSOutput} {
+		r.Chains[at.String()] = Chain{at, []Rule{rule(To{Prefix: server.Addr.prefix()}, ToPort{DNSPort}, Goto{dnsChain})}}
+	}
+	if e.OtherPolicies {
+		addUntranslatedDNSPort(r, server)
+	}
 }
 
 // addLocalhost lets connections from 127.0.0.1 leave the host.

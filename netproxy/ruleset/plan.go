@@ -142,6 +142,9 @@ func (p *Plan) Repair(kernel Rules) Change {
 	}
 	if dns, ok := AddrOf(p.env.DNS.Addr()); ok && !c.Empty() {
 		c.Flows = append(c.Flows, UntranslatedDNS(dns))
+		if _, changed := c.Chains[DNSPrerouting.String()]; changed { // another program may have translated queries until now
+			c.Flows = append(c.Flows, Flow{Proto: UDP, Addr: dns, Port: DNSPort})
+		}
 	}
 	return c
 }

@@ -121,12 +121,19 @@ const (
 	AfterOutputFilter
 	SourceCheck // before conntrack
 	TunnelGuard // after destination NAT, before routing
+	BeforeInputFilter
+	AfterInputFilter
+
+	// The chains of these hooks see the first packet of a connection, before the NAT rules of other programs.
+	DNSPrerouting
+	DNSOutput
 )
 
 func (h Hook) String() string {
 	return [...]string{
 		"", "prerouting", "output", "postrouting", "loopback-prerouting", "loopback-input", "loopback-output",
 		"before-output-filter", "after-output-filter", "source-check", "tunnel-guard",
+		"before-input-filter", "after-input-filter", "dns-prerouting", "dns-output",
 	}[h]
 }
 

@@ -1,0 +1,123 @@
+//go:build integration
+
+package nft_test
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netns"
+
+	"github.com/troupe-sh/troupe/netproxy/addrtest"
+	"github.com/troupe-sh/troupe/netproxy/nft"
+	"github.com/troupe-sh/troupe/netproxy/pathset"
+	"github.com/troupe-sh/troupe/netproxy/policyset"
+	"github.com/troupe-sh/troupe/netproxy/ruleset"
+	"github.com/troupe-sh/troupe/test/hostsoftware"
+)
+
+func (l *lab) install(p hostsoftware.Program, services ...hostsoftware.Service) {
+	h := hostsoftware.Namespace{T: l.t, Handle: l.host}
+	setup := hostsoftware.Setup{
+		LAN:       []netip.Prefix{netip.MustParsePrefix(l.family.Text(machineIP + "/24"))},
+		PodRanges: []netip.Prefix{l.env().ClusterCIDR}, ServiceRanges: []netip.Prefix{l.env().ServiceCIDR}, Services: services,
+	}
+	p.Install(h, setup)
+	l.t.Cleanup(func() { p.Remove(h, setup) })
+}
+
+func (l *lab) expectClusterDNS(pod string) {
+	l.t.Helper()
+	for client, from := range map[string]netns.NsHandle{pod: l.pods[pod], dnsIP: l.host} {
+		l.expectServer(from, dnsIP+":53", dnsIP, client)
+		send := l.sender(from, dnsIP+":53")
+		if first, second := send(), send(); first != dnsIP || second != dnsIP {
+			l.t.Errorf("%s over UDP: got %q and %q", client, first, second)
+		}
+	}
+}
+
+func TestClusterDNSBesideAPublishedPort53(t *testing.T) {
+	const pod = "10.64.0.9"
+	for _, p := range []hostsoftware.Program{hostsoftware.Docker, hostsoftware.Portmap} {
+		t.Run(p.Name, func(t *testing.T) {
+			t.Parallel()
+			l := newLocalLab(t, pod)
+			l.install(p)
+			l.expectClusterDNS(pod)
+
+			// Now the program is first, and has translated a client's flow.
+			l.sh(l.host, "nft delete table ip troupe")
+			early, err := l.dial(l.host, "udp4", dnsIP+":53")
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, _ = early.Write([]byte("?"))
+			l.repair()
+			l.expectClusterDNS(pod)
+			_ = early.SetDeadline(time.Now().Add(testTimeout))
+			_, _ = early.Write([]byte("?"))
+			if _, err := early.Read(make([]byte, 100)); err != nil {
+				t.Errorf("the client that keeps its socket: %v", err)
+			}
+		})
+	}
+}
+
+// Like Calico, the rules apply a pod's egress policy in the chain INPUT.
+func TestAPluginsEgressPolicySeesDNSAtPort53(t *testing.T) {
+	const allowed, denied = "10.64.0.2", "10.64.0.3"
+	l := newLocalLab(t, allowed, denied)
+	l.respond(l.host, "0.0.0.0:53", "other")
+	l.sh(l.host, `for protocol in udp tcp; do iptables -A INPUT -s %s -d %s -p $protocol --dport 53 -j ACCEPT; done
+		iptables -A INPUT -s 10.64.0.0/24 -j DROP`, allowed, dnsIP)
+	for _, otherProxy := range []bool{false, true} {
+		env := labEnv
+		env.DNS, env.Localhost = netip.MustParseAddrPort(dnsIP+":8080"), true
+		env.OtherPolicies, env.OtherProxy = true, otherProxy
+		l.plan = ruleset.NewPlan(env, l.read())
+		l.repair()
+		l.expectClusterDNS(allowed)
+		if c := l.plan.Repair(l.read()); !c.Empty() {
+			t.Errorf("the kernel's table differs from the plan: %+v", c)
+		}
+	}
+	expectResponse(t, "the host's resolver", l.sender(l.outside, machineIP+":53"), "other")
+	if l.responds(denied, dnsIP+":53", 100*time.Millisecond) {
+		t.Error("a pod bypasses the plugin's policy")
+	}
+}
+
+func TestKubeProxysClientsDoNotGetTheIngressAddress(t *testing.T) {
+	const pod, networkAddress = "10.64.0.2", "10.64.0.0"
+	for _, p := range []hostsoftware.Program{hostsoftware.KubeProxyIPTables, hostsoftware.KubeProxyNFTables} {
+		t.Run(p.Name, func(t *testing.T) {
+			t.Parallel()
+			addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
+				l := newLabOf(t, f, pod)
+				l.sh(l.host, `ip link set oth down; ip link set oth name %[1]s; ip link set %[1]s up
+					ip addr replace 198.51.100.1/24 dev %[1]s; ip route replace 10.64.1.0/24 via 198.51.100.2 src %s`, pathset.TunnelName, gatewayIP)
+				l.serve(l.others, otherPod)
+				env := l.env()
+				env.OtherProxy = true
+				l.plan = ruleset.NewPlan(env, l.read())
+				l.repair()
+				rules := &policyset.Rules{ProxyCIDR: f.Prefix(netip.MustParsePrefix(networkAddress + "/24"))}
+				if err := nft.NewFilterOf(int(l.host), f.Family()).Change(t.Context(), nil, rules); err != nil {
+					t.Fatal(err)
+				}
+				l.install(p, hostsoftware.Service{
+					Protocol: "tcp", NodePort: 30080,
+					ClusterIP: netip.MustParseAddrPort(f.Text(serviceIP + ":80")), Endpoint: netip.MustParseAddrPort(f.Text(otherPod + ":8080")),
+				})
+				l.sh(l.host, "nft 'table inet marks { chain last { type filter hook postrouting priority 200; mark != 0 drop; }; }'")
+				l.expectServer(l.outside, machineIP+":30080", otherPod, networkAddress)
+				l.expectServer(l.outside, serviceIP+":80", otherPod, networkAddress)
+				l.expectServer(l.pods[pod], machineIP+":30080", otherPod, networkAddress)
+				l.expectServer(l.pods[pod], serviceIP+":80", otherPod, pod)
+				l.expectServer(l.host, otherPod+":8080", otherPod, gatewayIP)
+			})
+		})
+	}
+}
