@@ -35,6 +35,7 @@ var checks = []check{
 	{"nftables", natRules},
 	{queueCheck, packetQueue},
 	{"firewall", firewalls},
+	{rulesCheck, foreignRules},
 	{"programs", programs},
 	{"containerd", containerdVersion},
 	{"runc", runc},

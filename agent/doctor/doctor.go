@@ -1,5 +1,5 @@
 // Package doctor checks whether a host can run an agent. Each check reads the host through
-// a [Probe] and reports a finding, with a remedy if there is a problem. No check changes the host.
+// a [Probe] and reports a finding, with a remedy if there is a problem. No check leaves a change behind.
 package doctor
 
 import (
@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/dns/custom"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/netproxy"
+	"github.com/troupe-sh/troupe/netproxy/conflict"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
@@ -133,6 +134,8 @@ type Probe interface {
 	// Firewalls finds the firewalls that block pod traffic. The result's Made lists those
 	// to which the agent can add allow rules. ErrNotRoot.
 	Firewalls(ctx context.Context, p netproxy.Passage) (netproxy.Admission, error)
+	// RuleConflicts finds the rules of other programs that divert or drop traffic to a running agent's cluster. ErrNotRoot.
+	RuleConflicts(s Subject) ([]conflict.Conflict, error)
 	// Networks returns the host's addresses and routes, without Troupe's own.
 	Networks() ([]host.Network, error)
 	// Networks6 is Networks for IPv6.

@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/dns/custom"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/netproxy"
+	"github.com/troupe-sh/troupe/netproxy/conflict"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
@@ -20,6 +21,7 @@ type fit struct {
 	files      map[string]string
 	programs   map[string]string
 	output     string
+	conflicts  []conflict.Conflict
 	outputErr  error
 	rooms      map[string]Room
 	openFiles  uint64
@@ -116,13 +118,15 @@ func (f *fit) Output(context.Context, string, ...string) (string, error) {
 	return f.output, f.outputErr
 }
 
-func (f *fit) Room(dir string) (Room, error) { return f.rooms[dir], nil }
-func (f *fit) OpenFiles() (uint64, error)    { return f.openFiles, nil }
-func (f *fit) Root() bool                    { return f.root }
-func (f *fit) Namespaces() error             { return f.namespaces }
-func (f *fit) Links() error                  { return f.links }
-func (f *fit) Nftables() error               { return f.nftables }
-func (f *fit) PacketQueue() error            { return f.queue }
+func (f *fit) Room(dir string) (Room, error)                      { return f.rooms[dir], nil }
+func (f *fit) OpenFiles() (uint64, error)                         { return f.openFiles, nil }
+func (f *fit) Root() bool                                         { return f.root }
+func (f *fit) Namespaces() error                                  { return f.namespaces }
+func (f *fit) Links() error                                       { return f.links }
+func (f *fit) Nftables() error                                    { return f.nftables }
+func (f *fit) PacketQueue() error                                 { return f.queue }
+func (f *fit) RuleConflicts(Subject) ([]conflict.Conflict, error) { return f.conflicts, nil }
+
 func (f *fit) Firewalls(context.Context, netproxy.Passage) (netproxy.Admission, error) {
 	return f.firewalls, nil
 }
@@ -209,6 +213,9 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 		"no nftables":                    {"nftables", Fail, "no such file", "nf_tables", func(f *fit, _ *Subject) { f.nftables = errors.New("create NAT rules: no such file") }},
 		"a firewall for itself": {"firewall", Warn, "chain forward", "accept", func(f *fit, _ *Subject) {
 			f.firewalls.Left = []netproxy.Barrier{{Firewall: "chain forward", Why: "owned", Remedy: "accept pods"}}
+		}},
+		"another program's rule": {"rules", Warn, "routing rule 5 makes pods unreachable", "exclude", func(f *fit, _ *Subject) {
+			f.conflicts = []conflict.Conflict{{Rule: "routing rule 5", Effect: "makes pods unreachable", Remedy: "exclude them"}}
 		}},
 		"a firewall without an agent": {"firewall", OK, "will add allow rules for pods to chain FORWARD", "", func(f *fit, _ *Subject) {
 			f.firewalls.Made, f.agent, f.listens, f.free = []string{"chain FORWARD"}, Agent{}, ErrNotFound, nil

@@ -10,7 +10,7 @@ import (
 const AddressesCheck = "addresses"
 
 // agentChecks are about the agent itself, which reports such problems when it starts.
-var agentChecks = []string{"firewall", "names", "socket", "data", discoveryCheck, "agent"}
+var agentChecks = []string{"firewall", rulesCheck, "names", "socket", "data", discoveryCheck, "agent"}
 
 // Preflight runs the checks of the host concurrently. It returns those that fail, and the
 // warnings about overlapping addresses and a user namespace.

@@ -29,6 +29,7 @@ const probingPods = 2
 // control plane.
 func (n *Node) setObservers(routes *route.Routes) {
 	n.Agent.SetObserver("node", observer(api.Key{Resource: "nodes", Name: n.Settings.Name}, n.nodeFailures))
+	n.Agent.SetObserver("host rules", observer(api.Key{Resource: "nodes", Name: n.Settings.Name}, n.ruleConflicts))
 	n.Agent.SetObserver("control plane", observer(problem.Cluster, n.controlPlaneFailures))
 	n.Agent.SetObserver("expiries", observer(problem.Cluster, n.expiries))
 	if n.Cluster == nil || n.Settings.Network.CNI { // with plugins, the probed addresses need not exist

@@ -1,0 +1,21 @@
+package nodehost
+
+import (
+	"context"
+	"strings"
+
+	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/agent/doctor"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// ruleConflicts reports the rules of other programs that divert or drop the host's traffic to the cluster.
+func (n *Node) ruleConflicts(context.Context) (all []*messages.Reason, err error) {
+	s := n.Settings
+	found, err := doctor.Machine{}.RuleConflicts(doctor.Subject{PodCIDR: s.Pods, Services: s.Services.Prefix, Network: s.Network})
+	for _, c := range found {
+		r := why.Stuck("HostRuleConflict", "has a conflicting rule: %s %s; to fix this, %s", strings.ToValidUTF8(c.Rule, ""), c.Effect, c.Remedy)
+		all = append(all, why.Of("its host", why.Warn(r)))
+	}
+	return all, err
+}

@@ -1,0 +1,47 @@
+//go:build integration && long
+
+package network_test
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/hostsoftware"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+func TestDoctorAndWhyNameOnlyTheRulesThatWin(t *testing.T) {
+	t.Parallel()
+	lan := lab.NewSwitch(t)
+	h := lab.NewHost(t, lab.Options{Switch: lan, Settings: lab.SlowFailureDetection})
+	h.Up()
+	h.LoadImages("troupe-test")
+	svc := e2e.DeployService(t, h, "web", "ports: [{port: 80, targetPort: 8080}]")
+	setup := hostsoftware.Setup{LAN: []netip.Prefix{netip.PrefixFrom(h.Addr, lan.Prefix.Bits())}}
+	for _, p := range []hostsoftware.Program{hostsoftware.Docker, hostsoftware.Tailscale, hostsoftware.WGQuick} {
+		p.Install(h, setup)
+		defer p.Remove(h, setup)
+	}
+	e2e.WaitSource(t, "the node", h.In, netip.MustParseAddrPort(svc.Spec.ClusterIP+":80"), netip.Addr{})
+	expectDoctor := func(want string) {
+		t.Helper()
+		out, stderr, _ := h.TryTroupe("", "doctor", "--data-dir", h.Data, "--run-dir", h.Run)
+		if !strings.Contains(strings.Join(strings.Fields(out), " "), want) {
+			t.Errorf("doctor does not report %q:\n%s%s", want, out, stderr)
+		}
+	}
+	expectDoctor("no other program's rule")
+
+	const killSwitch = "OUTPUT ! -o wg0 -m mark ! --mark 51820 -m addrtype ! --dst-type LOCAL -j REJECT"
+	for _, c := range []struct{ add, remove, want string }{
+		{"iptables -I " + killSwitch, "iptables -D " + killSwitch, "ip filter OUTPUT"},
+		{"ip rule add priority 5 to 10.0.0.0/8 table 52", "ip rule delete priority 5", "routing rule 5"},
+	} {
+		h.Exec("sh", "-c", c.add)
+		expectDoctor(c.want)
+		e2e.WaitOutput(t, h, c.want, "why", "node", h.Name)
+		h.Exec("sh", "-c", c.remove)
+	}
+}
