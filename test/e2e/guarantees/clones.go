@@ -1,6 +1,7 @@
 package guarantees
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -62,17 +63,21 @@ func cloneTakeover(s *scenario) {
 	s.discard(original)
 }
 
+// awaitRefusal waits until the agent of a second copy has named the other copy and exited. It reads the log
+// first, because a superseded agent restarts once before it is refused.
 func (s *scenario) awaitRefusal(n *node) {
 	s.t.Helper()
 	s.eventually(fmt.Sprintf("guarantee 2: the agent of the second %s exits", n), func() error {
+		log, err := os.ReadFile(filepath.Join(n.Data, "trouped.log"))
+		if err != nil {
+			return err
+		}
+		if !strings.Contains(string(log), "node "+n.Name+" is already running at") {
+			return errors.New("its log does not name the other copy")
+		}
 		if agents := n.Processes("trouped"); len(agents) > 0 {
 			return fmt.Errorf("it runs as process %v", agents)
 		}
 		return nil
 	})
-	log, err := os.ReadFile(filepath.Join(n.Data, "trouped.log"))
-	must(s.t, err)
-	if !strings.Contains(string(log), "node "+n.Name+" is already running at") {
-		s.t.Errorf("guarantee 2: the agent of the second %s has exited without naming the other copy", n)
-	}
 }
