@@ -44,7 +44,7 @@ func run(args []string) error {
 	if err != nil {
 		return fmt.Errorf("create the TUN interface %s: %w", *name, err)
 	}
-	d := device.NewDevice(link, conn.NewDefaultBind(), device.NewLogger(device.LogLevelSilent, ""))
+	d := device.NewDevice(link, fragmentingBind{conn.NewDefaultBind()}, device.NewLogger(device.LogLevelSilent, ""))
 	defer d.Close()
 	// A low port and large socket buffers need root, so the port is opened now.
 	if err := errors.Join(d.IpcSet(fmt.Sprintf("listen_port=%d\n", *port)), d.Up()); err != nil {
