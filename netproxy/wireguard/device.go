@@ -196,8 +196,7 @@ func (d *Device) Apply(changes []meshplan.Change) error {
 
 // Remove removes the interface with its routes and rules, and ends troupe-wireguard.
 func Remove(runDir string) error {
-	var noGuard netip.Prefix // removes the rule that drops unencrypted pod traffic
-	guardErr := errors.Join(setPlaintextGuard(clusternet.IPv4, noGuard), setPlaintextGuard(clusternet.IPv6, noGuard))
+	guardErr := errors.Join(setTable(clusternet.IPv4, nil), setTable(clusternet.IPv6, nil))
 	if err := errors.Join(guardErr, removeLink(runDir), removeRoutes()); err != nil {
 		return fmt.Errorf("remove the WireGuard interface %s: %w", pathset.MeshName, err)
 	}

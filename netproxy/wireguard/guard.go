@@ -1,66 +1,49 @@
 package wireguard
 
 import (
-	"fmt"
-	"net"
 	"net/netip"
-	"slices"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
-	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// setPlaintextGuard makes the host drop packets with a source in cluster that come neither from the mesh, nor
-// from a local pod, nor from the host itself. An invalid prefix removes the family's rule.
-func setPlaintextGuard(f clusternet.Family, cluster netip.Prefix) error {
-	guardTable := &nftables.Table{Family: clusternet.Select(f, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6), Name: "troupe-mesh"}
-	guardChain := &nftables.Chain{
-		Table: guardTable, Name: "unencrypted", Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPrerouting, Priority: nftables.ChainPriorityRaw,
+// clusterLinks are the interfaces on which pod traffic needs no further encryption, the busiest first.
+var clusterLinks = []string{container.LinkPrefix + "*", pathset.MeshName, "lo"}
+
+// chains returns the content of one family's table.
+func (n Network) chains(f clusternet.Family) []chain {
+	pods := clusternet.Select(f, n.Cluster, n.Cluster6)
+	// Peers accept only sources in this node's pod CIDR, but a host process can bind any of the host's addresses.
+	// Forwarded packets are left alone, because NetworkPolicies would take them for the node's own.
+	hostSource := chain{
+		name: "host-source", kind: nftables.ChainTypeNAT, hook: nftables.ChainHookPostrouting, priority: *nftables.ChainPriorityNATSource + 1,
+		rules: []rule{{notFrom(pods), leavesBy(pathset.MeshName), fromHost, masquerade}},
 	}
-	conn, err := nftables.New()
-	if err != nil {
-		return err
+	// Before any translation, clients of node ports and replies to masqueraded pods have the host as their destination.
+	inbound := chain{name: "inbound", kind: nftables.ChainTypeFilter, hook: nftables.ChainHookPrerouting, priority: *nftables.ChainPriorityRaw}
+	// The mesh's routes are not enough, because another program's routing rule can override them.
+	outbound := chain{name: "outbound", kind: nftables.ChainTypeFilter, hook: nftables.ChainHookPostrouting, priority: *nftables.ChainPriorityFilter}
+	if !n.Exclusive {
+		return []chain{hostSource, inbound, outbound}
 	}
-	tables, err := conn.ListTablesOfFamily(guardTable.Family)
-	if err != nil {
-		return fmt.Errorf("list nftables tables: %w", err)
+	for _, link := range clusterLinks {
+		inbound.add(arrivesOn(link), accept)
+		outbound.add(leavesBy(link), accept)
 	}
-	exists := slices.ContainsFunc(tables, func(t *nftables.Table) bool { return t.Name == guardTable.Name })
-	if exists && cluster.IsValid() {
-		if rules, err := conn.GetRules(guardTable, guardChain); err == nil && len(rules) == 1 {
-			return nil // a cluster's pod range never changes
+	inbound.add(from(pods), drop)
+	for _, clients := range n.ExternalClients {
+		if f.Has(clients.Addr()) {
+			inbound.add(from(clients), accept)
 		}
 	}
-	if exists {
-		conn.DelTable(guardTable)
+	for _, internal := range []netip.Prefix{pods, clusternet.Select(f, n.Services, n.Services6)} {
+		if internal.IsValid() {
+			inbound.add(to(internal), drop)
+			outbound.add(to(internal), drop)
+		}
 	}
-	if cluster.IsValid() {
-		conn.AddTable(guardTable)
-		conn.AddRule(&nftables.Rule{Table: guardTable, Chain: conn.AddChain(guardChain), Exprs: guardRule(f, cluster)})
-	}
-	if err := conn.Flush(); err != nil {
-		return fmt.Errorf("write the nftables table %s: %w", guardTable.Name, err)
-	}
-	return nil
-}
-
-func guardRule(f clusternet.Family, cluster netip.Prefix) []expr.Any {
-	const register = unix.NFT_REG_1
-	// The source address starts at byte 12 of an IPv4 header, and at byte 8 of an IPv6 header.
-	sourceOffset := clusternet.Select[uint32](f, 12, 8)
-	size := uint32(f.Bits() / 8)
-	rule := []expr.Any{
-		&expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: sourceOffset, Len: size},
-		&expr.Bitwise{SourceRegister: register, DestRegister: register, Len: size, Mask: net.CIDRMask(cluster.Bits(), f.Bits()), Xor: make([]byte, size)},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: register, Data: cluster.Masked().Addr().AsSlice()},
-	}
-	for _, name := range []string{pathset.MeshName + "\x00", "lo\x00", container.LinkPrefix} { // without a NUL, only the prefix is compared
-		rule = append(rule, &expr.Meta{Key: expr.MetaKeyIIFNAME, Register: register}, &expr.Cmp{Op: expr.CmpOpNeq, Register: register, Data: []byte(name)})
-	}
-	return append(rule, &expr.Counter{}, &expr.Verdict{Kind: expr.VerdictDrop})
+	return []chain{hostSource, inbound, outbound}
 }

@@ -36,8 +36,13 @@ type Network struct {
 	MTU     int
 	// Cluster6 is the IPv6 pod range of a dual-stack cluster. The IPv6 pod CIDRs derive from the IPv4 ones.
 	Cluster6 netip.Prefix
-	// Exclusive drops packets with pod addresses that arrive outside the mesh.
+	// Services and Services6 are the ranges of the cluster IPs.
+	Services, Services6 netip.Prefix
+	// Exclusive drops packets for pod and cluster IPs that arrive or leave outside the mesh, and those
+	// that arrive there from a pod IP.
 	Exclusive bool
+	// ExternalClients are the hosts, of both families, that can send to pod and cluster IPs despite Exclusive.
+	ExternalClients []netip.Prefix
 	// CarriesAgents adds a host route to each peer's mesh address, which overrides the routes of package
 	// route. Their removal can need a quorum, which the agents have only if they reach each other.
 	CarriesAgents bool
@@ -46,6 +51,7 @@ type Network struct {
 // Equal reports whether n and other are the same.
 func (n Network) Equal(other Network) bool {
 	return n.Cluster == other.Cluster && n.Cluster6 == other.Cluster6 && n.Own == other.Own && n.MTU == other.MTU &&
+		n.Services == other.Services && n.Services6 == other.Services6 && slices.Equal(n.ExternalClients, other.ExternalClients) &&
 		n.Exclusive == other.Exclusive && n.CarriesAgents == other.CarriesAgents && slices.Equal(n.Peers, other.Peers)
 }
 
@@ -101,7 +107,7 @@ func (d *Device) SetNetwork(n Network) error {
 	if err == nil {
 		err = setLink(link, n)
 	}
-	return n.layout4().apply(link, n.Exclusive, err)
+	return n.layout4().apply(link, n.chains(clusternet.IPv4), err)
 }
 
 // SetNetwork6 is [Device.SetNetwork] for IPv6, and must follow it. It does nothing in an IPv4 cluster.
@@ -114,11 +120,11 @@ func (d *Device) SetNetwork6(n Network) error {
 	if err == nil && n.MTU < pathset.MinMTU6 {
 		err = fmt.Errorf("its MTU is %d, and IPv6 needs %d: on every node, raise --wireguard-mtu to that, and the MTU of the host's interface to %d", n.MTU, pathset.MinMTU6, pathset.MinMTU6+overhead)
 	}
-	return n.layout6().apply(link, n.Exclusive, err)
+	return n.layout6().apply(link, n.chains(clusternet.IPv6), err)
 }
 
 // apply writes l. If linkErr makes the interface unusable, it still keeps the traffic from going unencrypted.
-func (l layout) apply(link netlink.Link, exclusive bool, linkErr error) error {
+func (l layout) apply(link netlink.Link, chains []chain, linkErr error) error {
 	err := linkErr
 	if err == nil {
 		err = l.setAddresses(link)
@@ -126,11 +132,7 @@ func (l layout) apply(link netlink.Link, exclusive bool, linkErr error) error {
 	if err == nil {
 		err = l.setRoutes(link)
 	}
-	guarded := l.cluster
-	if !exclusive {
-		guarded = netip.Prefix{}
-	}
-	if err := errors.Join(err, Confine(l.cluster), setPlaintextGuard(l.family, guarded)); err != nil {
+	if err := errors.Join(err, Confine(l.cluster), setTable(l.family, chains)); err != nil {
 		return fmt.Errorf("WireGuard interface %s: %w", pathset.MeshName, err)
 	}
 	return nil

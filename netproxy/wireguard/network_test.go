@@ -187,7 +187,7 @@ func TestUnencryptedPodTrafficIsDropped(t *testing.T) {
 			if err := b.dial(a.meshAddress(f), 200*time.Millisecond); errors.Is(err, unix.ECONNREFUSED) || time.Now().After(deadline) {
 				t.Fatalf("%v: the rule drops nothing: %v", f, err)
 			}
-			if !strings.Contains(a.sh("nft list table %s troupe-mesh", clusternet.Select(f, "ip", "ip6")), "packets 0 ") {
+			if !strings.Contains(a.sh("nft list chain %s troupe-mesh inbound | grep saddr", clusternet.Select(f, "ip", "ip6")), "packets 0 ") {
 				break
 			}
 		}
