@@ -202,6 +202,7 @@ type NodeDeps struct {
 	Public6            netip.Addr            // its IPv6 address; invalid if it has none, or the cluster is not dual-stack
 	Private            netip.Addr            // the host's own address, behind NAT
 	MeshAddress        netip.Addr            // invalid unless other nodes reach the agent through WireGuard
+	Sites              netproxy.Sites        // of the WireGuard mesh; nil on a single node
 	Table              netproxy.Table        // for Services
 	Table6             netproxy.Table        // the same for IPv6; nil unless the cluster is dual-stack
 	Checks             netproxy.HealthChecks // of load balancers

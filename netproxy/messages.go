@@ -8,6 +8,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressnet"
+	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
@@ -29,6 +30,8 @@ type (
 		// ports go to the ingress instead of the Service. They are never modified.
 		IngressClaim ingressnet.Claim
 		IngressNodes map[string]ingressnet.Node
+		// Sites tells which external addresses are private to other sites.
+		Sites mesh.Sites
 	}
 
 	// Computed is the reply to Work.

@@ -39,6 +39,7 @@ func (h Host) wireGuard() agent.Feature {
 		f.Observer, f.Explainer = h.Mesh.Observe, reasons.Mesh(h.Mesh.View)
 		h.Agent.Metrics.MustRegister(h.Mesh)
 		f.Node = func(d *actors.NodeDeps) []supervise.Node {
+			d.Sites = h.Mesh
 			checkIngressPorts := d.Hooks.CheckPorts // set by the ingress feature, which comes earlier in All
 			d.Hooks.CheckPorts = func(p *corev1.Pod) error { return cmp.Or(checkIngressPorts(p), h.Mesh.CheckHostPorts(p)) }
 			return nil

@@ -350,6 +350,7 @@ var formats = map[string]func(string) error{
 	},
 	"address-pool":  parsesWith(floating.ParsePool),
 	"endpoints":     checkEndpoints,
+	"clients":       parsesWith(parseExternalClients),
 	"node-labels":   parsesWith(NodeLabels),
 	"node-taints":   parsesWith(NodeTaints),
 	"external-ips":  parsesWith(ExternalIPs),

@@ -78,7 +78,7 @@ failure: {silence: 5s, unreachable: 2s, notReady: 20s, hold: 4m, lease: 25s, ele
 ingress: {enabled: false, proxyProtocolFrom: 10.0.0.0/24, trustedProxies: "10.0.1.5,edge/tunnel", accessLog: true, maxConnections: 500, maxClientConnections: 50}
 node: {labels: disk=ssd, taints: "gpu:NoSchedule", externalIPs: 203.0.113.1, providerID: "cloud://1", cloudProvider: external}
 imageCredentialProvider: {config: /etc/providers.yaml, binDir: /opt/providers}
-wireguard: {enabled: true, port: 51821, endpoints: vpn.example.org, mtu: 1400}
+wireguard: {enabled: true, port: 51821, endpoints: vpn.example.org, mtu: 1400, externalClients: "192.168.1.0/24,fd00::7"}
 limits: {reads: 4, writes: 2, watches: 9}
 audit: {policyFile: /etc/policy.yaml, logPath: /var/log/audit.log, maxSize: 1, maxBackups: 2, maxAge: 3}
 `
@@ -125,7 +125,7 @@ func TestEveryKeyIsRead(t *testing.T) {
 		CNI:        CNI{ConfDir: "/srv/net.d", BinDir: "/srv/cni:/usr/lib/cni", NetnsDir: "/run/pods", Chain: "/etc/chain.conflist", Timeout: Duration{30 * time.Second}},
 		HostLogDir: "/srv/log",
 		Node:       Node{Labels: "disk=ssd", Taints: "gpu:NoSchedule", ExternalIPs: "203.0.113.1", ProviderID: "cloud://1", CloudProvider: "external"},
-		WireGuard:  WireGuard{Enabled: true, Port: 51821, Endpoints: "vpn.example.org", MTU: 1400},
+		WireGuard:  WireGuard{Enabled: true, Port: 51821, Endpoints: "vpn.example.org", MTU: 1400, ExternalClients: "192.168.1.0/24,fd00::7"},
 
 		ImageCredentialProvider: ImageCredentialProvider{Config: "/etc/providers.yaml", BinDir: "/opt/providers"},
 	}

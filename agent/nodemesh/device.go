@@ -180,10 +180,12 @@ func (r *deviceRunner) advancePlan(now time.Time, peers map[mesh.Key]meshplan.De
 		r.handshakes[key] = !p.Handshake.IsZero()
 	}
 	step := r.plan.Step(now, peers, r.config.InRaft)
+	r.updateSites()
 	self, _ := r.topology.Peer(r.node)
 	return step, wireguard.Network{
 		Cluster: r.config.Settings.Pods, Own: cmp.Or(self.Pods, r.network.Own), Peers: step.Routes, MTU: min(r.announcement.MTU, cmp.Or(r.topology.MTU(), r.announcement.MTU)),
 		Cluster6: r.config.Settings.Network.Pods6, Exclusive: r.listensInMesh && r.topology.Phase == troupev1.MeshOn,
+		Services: r.config.Settings.Services.Prefix, Services6: r.config.Settings.Network.Services6, ExternalClients: r.externalClients(r.topology),
 		CarriesAgents: r.listensInMesh || r.topology.ListensInMesh(r.node),
 	}, r.plan.Paths(now)
 }

@@ -52,6 +52,8 @@ type Mesh struct {
 	announcement   mesh.Announcement         // this node's key and endpoints; zero until the interface works
 	plan           *meshplan.Plan            // chooses the path to each peer
 	handshakes     map[mesh.Key]bool         // the peers of the interface that have completed one
+	sites          mesh.Sites                // as last sent to siteWatchers
+	siteWatchers   map[*func(mesh.Sites)]bool
 	implementation string
 	deviceErr      error // of the interface
 	ipv6Err        error // why the interface carries no IPv6 in a dual-stack cluster
@@ -61,7 +63,7 @@ type Mesh struct {
 func New(c Config, saved Saved) *Mesh {
 	return &Mesh{
 		config: c, node: c.Settings.Name, saved: saved, topology: saved.Topology, savedEndpoints: saved.Endpoints, phaseSince: time.Now(),
-		plan: meshplan.New(), wakeDevice: make(chan struct{}, 1), wakeSync: make(chan struct{}, 1),
+		plan: meshplan.New(), wakeDevice: make(chan struct{}, 1), wakeSync: make(chan struct{}, 1), siteWatchers: map[*func(mesh.Sites)]bool{},
 	}
 }
 
@@ -133,8 +135,10 @@ func (m *Mesh) adoptTopology(t mesh.Topology, force bool) {
 		m.config.Log.Info("the WireGuard mesh has a new phase", "phase", t.Phase)
 		m.phaseSince = time.Now()
 	}
+	t.Strict = t.Strict || m.topology.Strict // an older server omits the field
 	m.topology = t.WithKeysOf(m.topology)
 	m.updatePlan()
+	m.updateSites()
 	wake(m.wakeDevice)
 	wake(m.wakeSync)
 }

@@ -67,8 +67,8 @@ func (m *Mesh) localView() *messages.MeshNode {
 	return view
 }
 
-// Observe implements [reasons.Observer]. It warns of missing IPv6, of servers that depend on a relay, and
-// of a phase that does not complete.
+// Observe implements [reasons.Observer]. It warns of missing IPv6, of open cluster IPs, of servers that
+// depend on a relay, and of a phase that does not complete.
 func (m *Mesh) Observe(context.Context) (found []*messages.Observation, _ error) {
 	m.mu.Lock()
 	topology := m.topology
@@ -78,6 +78,10 @@ func (m *Mesh) Observe(context.Context) (found []*messages.Observation, _ error)
 	cluster := m.cluster.Load()
 	if topology.Active() && ipv6Err != nil {
 		r := why.Stuck("IPv6Disabled", "carries no IPv6: %s", strings.ToValidUTF8(ipv6Err.Error(), ""))
+		found = append(found, why.Observation(nodeKey(m.node), "", why.Of("WireGuard", why.Warn(r))))
+	}
+	if topology.Phase == troupev1.MeshOn && m.openByDefault(topology) {
+		r := why.Stuck("MeshOpen", "lets every host on this node's networks reach cluster IPs: restart the agent with --wireguard-external-clients=none, or list the hosts that need access")
 		found = append(found, why.Observation(nodeKey(m.node), "", why.Of("WireGuard", why.Warn(r))))
 	}
 	if !topology.Active() || cluster == nil || !cluster.Server {

@@ -16,6 +16,8 @@ const (
 	RelayLabel = "node-role.kubernetes.io/relay"
 	// ProbePort is the UDP port of the agents' probes, inside the mesh.
 	ProbePort = 7422
+	// StrictAnnotation of the Mesh object sets [Topology.Strict]. Unlike a field, it survives a write by an older server.
+	StrictAnnotation = "troupe.sh/strict-mesh"
 )
 
 // ObjectKey is the key of the cluster's Mesh object.
@@ -26,6 +28,9 @@ type Topology struct {
 	Version Version            `json:"version"`
 	Phase   troupev1.MeshPhase `json:"phase,omitempty"` // empty: the mesh was never turned on
 	Peers   []Peer             `json:"peers,omitempty"` // all nodes that have an agent, sorted by name
+	// Strict makes nodes refuse external clients by default, and ignore all private addresses of other sites.
+	// It is unset if an earlier release turned the mesh on, because apps can depend on both.
+	Strict bool `json:"strict,omitempty"`
 }
 
 // Version orders the states of a cluster.

@@ -22,6 +22,7 @@ func Read(s *journal.State) mesh.Topology {
 	t := mesh.Topology{Version: mesh.Version{Incarnation: s.Incarnation(), Sequence: s.Seq()}, Phase: Phase(s)}
 	if t.Active() {
 		t.Peers = Peers(s)
+		t.Strict = metav1.HasAnnotation(meshObject(s).ObjectMeta, mesh.StrictAnnotation)
 	}
 	return t
 }
@@ -99,6 +100,7 @@ func AspectOf(o api.Object) NodeAspect {
 }
 
 // SetPhase returns the change that sets the phase, provided that it is still the one in s.
+// Turning the mesh on makes it strict.
 func SetPhase(s *journal.State, phase troupev1.MeshPhase) command.Change {
 	next := &troupev1.Mesh{
 		TypeMeta:   metav1.TypeMeta{APIVersion: troupev1.GroupVersion.String(), Kind: "Mesh"},
@@ -106,9 +108,14 @@ func SetPhase(s *journal.State, phase troupev1.MeshPhase) command.Change {
 		Spec:       troupev1.MeshSpec{Phase: phase},
 	}
 	stored := meshObject(s)
+	if stored != nil {
+		next.ObjectMeta = *stored.DeepCopy()
+	}
+	if phase == troupev1.MeshPreparing {
+		metav1.SetMetaDataAnnotation(&next.ObjectMeta, mesh.StrictAnnotation, "true")
+	}
 	if stored == nil {
 		return command.Change{Op: command.Create, Key: mesh.ObjectKey, Object: next}
 	}
-	next.ObjectMeta = *stored.DeepCopy()
 	return command.Replace(stored, next)
 }

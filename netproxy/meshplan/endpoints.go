@@ -119,8 +119,7 @@ func (p *Plan) Learned() map[string]netip.AddrPort {
 // Nearby returns the servers that this node last reached at their own address on a private network.
 func (p *Plan) Nearby() (servers []string) {
 	for _, l := range p.sortedLinks() {
-		addr := l.lastGoodEndpoint.Addr()
-		own := slices.ContainsFunc(l.Networks, func(n netip.Prefix) bool { return n.Addr() == addr })
+		addr, own := l.lastGoodAddress()
 		if l.Server && l.removedAt.IsZero() && own && (addr.IsPrivate() || p.onLink(addr)) {
 			servers = append(servers, l.Node)
 		}

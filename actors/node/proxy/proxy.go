@@ -25,6 +25,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
@@ -38,6 +39,7 @@ type Config struct {
 	Feed   follow.Feed
 	Table  netproxy.Table
 	Checks netproxy.HealthChecks // nil: health check node ports are not served
+	Sites  netproxy.Sites        // nil: all nodes are at one site
 	Env    ruleset.Env
 	// Table6 and Env6 are the same for IPv6. Table6 is nil unless the cluster is dual-stack.
 	Table6  netproxy.Table
@@ -101,6 +103,7 @@ type (
 		counts map[string]map[string]uint64 // by Service, then by family and chain
 		err    error
 	}
+	sitesChanged struct{ sites mesh.Sites }
 )
 
 // Receive implements [actor.Actor].
@@ -122,6 +125,8 @@ func (p *proxy) Receive(ctx actor.Context) {
 		p.count(ctx, m.Services)
 	case counted:
 		ctx.Send(m.who, netproxy.Connections{Of: p.rates.update(m.counts, p.work.Now()), Err: m.err})
+	case sitesChanged:
+		p.apply(ctx, p.state.setSites(m.sites))
 	case touched:
 		p.apply(ctx, p.state.tables[m.family].markStale())
 	case look:
@@ -198,6 +203,9 @@ func (p *proxy) begin(ctx actor.Context) {
 			panic(err)
 		}
 		p.unwatch = append(p.unwatch, stop)
+	}
+	if p.config.Sites != nil {
+		p.unwatch = append(p.unwatch, p.config.Sites.WatchSites(func(s mesh.Sites) { root.Send(self, sitesChanged{s}) }))
 	}
 	p.apply(ctx, p.state.begin())
 	if !p.config.Env.OtherProxy {

@@ -14,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/ingressnet"
+	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
@@ -36,6 +37,7 @@ const loadWait = 5 * time.Second
 type state struct {
 	node                string
 	zone                string
+	sites               mesh.Sites
 	withdrawDelay       time.Duration
 	tables              []*table                // by family
 	services            map[string]*service     // by namespace/name; a deleted Service stays until its actor stops
@@ -319,7 +321,7 @@ func (s *state) sendWork(name string) []effect {
 	}
 	s.lastWorkNumber++
 	svc.workNumber = s.lastWorkNumber
-	work := netproxy.Work{Number: svc.workNumber, Service: svc.object, Zone: s.zone, Reserved: s.reserved, IngressClaim: s.ingressClaim, IngressNodes: s.ingressNodes}
+	work := netproxy.Work{Number: svc.workNumber, Service: svc.object, Zone: s.zone, Sites: s.sites, Reserved: s.reserved, IngressClaim: s.ingressClaim, IngressNodes: s.ingressNodes}
 	for _, name := range slices.Sorted(maps.Keys(svc.slices)) {
 		work.Slices = append(work.Slices, svc.slices[name])
 	}

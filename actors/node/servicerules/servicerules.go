@@ -43,6 +43,7 @@ func (s *service) compute(f clusternet.Family, w netproxy.Work) ruleset.Service 
 	if len(rules.Ports) == 0 {
 		return rules
 	}
+	dropRemote(rules, w.Sites)
 	// A Service must not take over the ports of host processes or of an ingress proxy.
 	dropReserved(rules, w, s.node)
 	dropIngressPorts(&rules, w, s.node)
