@@ -48,9 +48,11 @@ func extract(t *testing.T, dir string, archive io.Reader, privileged bool) (*Ext
 	return x, x.Extract(t.Context(), archive)
 }
 
-func scan(t *testing.T, dir string) []tree.Entry {
-	entries, err := openTree(t, dir).Scan(t.Context())
-	must(t, err)
+func scan(t *testing.T, dir string) (entries []tree.Entry) {
+	must(t, openTree(t, dir).Walk(t.Context(), func(e tree.Entry) error {
+		entries = append(entries, e)
+		return nil
+	}))
 	return entries
 }
 
@@ -75,9 +77,9 @@ func TestRoundTrips(t *testing.T) {
 			unix.Chmod(special+"/program", 0o4755), unix.Setxattr(special+"/program", "security.capability", []byte(capability), 0),
 			unix.Setxattr(special+"/program", "trusted.a", []byte("b"), 0), os.WriteFile(special+"/plain", nil, 0o600),
 			unix.Setxattr(special, volumetar.AccessACL, []byte(acl), 0), unix.Setxattr(special, volumetar.DefaultACL, []byte(acl), 0))
-		want, entries := treetest.Describe(t, from), scan(t, from)
+		want := treetest.Describe(t, from)
 		var ours bytes.Buffer
-		must(t, Write(t.Context(), &ours, source, entries, &volumetar.Warnings{}))
+		must(t, Write(t.Context(), &ours, source, &volumetar.Warnings{}))
 		if ours.Len() > 8<<20 {
 			t.Errorf("the archive has %d bytes, so it includes holes", ours.Len())
 		}
@@ -99,7 +101,7 @@ func TestRoundTrips(t *testing.T) {
 			if must(t, unix.Stat(to+"/special/program", &st)); st.Blocks > 100 {
 				t.Errorf("%s: a sparse file has %d blocks", name, st.Blocks)
 			}
-			if got := treetest.Describe(t, to); got != want || !slices.EqualFunc(scan(t, to), entries, tree.Entry.Like) {
+			if got := treetest.Describe(t, to); got != want || !slices.EqualFunc(scan(t, to), scan(t, from), tree.Entry.Like) {
 				t.Fatalf("seed %d, %s:\n%s\nwant:\n%s", seed, name, got, want)
 			}
 			must(t, os.RemoveAll(to))
@@ -179,17 +181,48 @@ func TestTenantsGainNoPrivileges(t *testing.T) {
 	}
 }
 
+// exportWhile exports base/from, calls change when the content "trigger" is written, and extracts to base/to.
+func exportWhile(t *testing.T, base string, change func()) (extracted []tree.Entry, warnings []string) {
+	archive := &triggerBuffer{change: change}
+	var w volumetar.Warnings
+	must(t, Write(t.Context(), archive, openTree(t, base+"/from"), &w))
+	_, err := extract(t, base+"/to", archive, true)
+	must(t, err)
+	return scan(t, base+"/to"), w.Lines()
+}
+
+type triggerBuffer struct {
+	bytes.Buffer
+	change func()
+}
+
+func (b *triggerBuffer) Write(p []byte) (int, error) {
+	if string(p) == "trigger" {
+		b.change()
+	}
+	return b.Buffer.Write(p)
+}
+
 func TestFilesThatVanishDuringAnExport(t *testing.T) {
 	base := treetest.Dir(t)
-	from, to := filepath.Join(base, "from"), filepath.Join(base, "to")
-	source := openTree(t, from)
-	must(t, os.WriteFile(from+"/a", []byte("data"), 0o600), os.Link(from+"/a", from+"/b"), os.Link(from+"/a", from+"/c"))
-	entries := scan(t, from)
-	var archive bytes.Buffer
-	var warnings volumetar.Warnings
-	must(t, os.Remove(from+"/a"), Write(t.Context(), &archive, source, entries, &warnings))
-	_, err := extract(t, to, &archive, true)
-	if got := scan(t, to); err != nil || len(got) != 3 || got[1].Size != 4 || got[2].SameAs != "b" || len(warnings.Lines()) != 1 {
-		t.Errorf("got error %v, entries %+v, warnings %q; want b, its link c and one warning", err, got, warnings.Lines())
+	from := base + "/from"
+	must(t, os.MkdirAll(from+"/a", 0o700), os.WriteFile(from+"/a/1", []byte("trigger"), 0o600),
+		os.WriteFile(from+"/a/2", []byte("data"), 0o600), os.Link(from+"/a/2", from+"/b"), os.Link(from+"/a/2", from+"/c"))
+	got, warnings := exportWhile(t, base, func() { must(t, os.Rename(from+"/a", base+"/moved")) })
+	if len(got) != 5 || got[3].Size != 4 || got[4].SameAs != "b" || len(warnings) != 1 {
+		t.Errorf("got entries %+v, warnings %q; want a/1, b, its link c and one warning", got, warnings)
+	}
+}
+
+func TestAReusedInodeIsNotExportedAsAHardLink(t *testing.T) {
+	base := treetest.Dir(t)
+	from := base + "/from"
+	must(t, os.MkdirAll(from+"/d", 0o700), os.WriteFile(from+"/a", []byte("old"), 0o600), os.Link(from+"/a", from+"/b"),
+		os.WriteFile(from+"/c", []byte("trigger"), 0o600), openTree(t, from).Settle())
+	got, _ := exportWhile(t, base, func() {
+		must(t, os.Remove(from+"/a"), os.Remove(from+"/b"), os.WriteFile(from+"/d/new", []byte("newer"), 0o600))
+	})
+	if last := got[len(got)-1]; last.Path != "d/new" || last.Size != 5 {
+		t.Errorf("got %+v", got)
 	}
 }

@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,36 +17,40 @@ import (
 
 const changedWarning = "files changed or disappeared while they were read"
 
-// Write writes entries, the result of [tree.Tree.Scan], as an archive. Pods can modify the tree
+// Write writes the files of t as an archive. Pods can modify the tree
 // meanwhile. The archive gets its end marker only if ctx has not ended.
-func Write(ctx context.Context, out io.Writer, t *tree.Tree, entries []tree.Entry, warnings *volumetar.Warnings) error {
+func Write(ctx context.Context, out io.Writer, t *tree.Tree, warnings *volumetar.Warnings) error {
 	w := volumetar.NewWriter(out, warnings)
 	// The content of hard-linked files is written once, under the first path. If that path has vanished, the next link
 	// takes over. replacementPath maps the vanished path to that link, or to "" until one is written.
-	replacementPath := map[string]string{}
-	for _, e := range entries {
+	replacementPath := map[tree.PackedPath]tree.PackedPath{}
+	err := t.Walk(ctx, func(e tree.Entry) error {
 		firstPath := e.Path
 		if e.SameAs != "" {
 			firstPath = e.SameAs
-			if name, ok := replacementPath[firstPath]; ok {
-				e.SameAs = name
+			if name, ok := replacementPath[tree.PackPath(firstPath)]; ok {
+				e.SameAs = name.String()
 			}
 		}
 		switch err := addEntry(w, t, e); {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case tree.Vanished(err):
-			replacementPath[firstPath] = ""
+			replacementPath[tree.PackPath(firstPath)] = tree.PackPath("")
 			warnings.Add(changedWarning, e.Path)
-			continue
+			return nil
 		case errors.Is(err, volumetar.ErrChanged):
 			warnings.Add(changedWarning, e.Path)
 		case err != nil:
 			return fmt.Errorf("file %.200q: %w", e.Path, err)
 		}
 		if e.HasContent() && firstPath != e.Path {
-			replacementPath[firstPath] = e.Path
+			replacementPath[tree.PackPath(firstPath)] = tree.PackPath(e.Path)
 		}
+		return nil
+	})
+	if err := cmp.Or(context.Cause(ctx), err); err != nil {
+		return err
 	}
 	return w.Close()
 }

@@ -23,7 +23,7 @@ type capture struct {
 	scratch  tree.Scratch
 	askAgent func(order.Report) error // sends a pause or resume request, and waits for its confirmation
 
-	items    []item // the volume's files; Object is set once the content is uploaded
+	items    []packedItem // the volume's files; object is set once the content is uploaded
 	pausedAt time.Time
 }
 
@@ -50,27 +50,28 @@ func (c *capture) run(ctx context.Context) error {
 		if it.Object != "" {
 			return nil
 		}
-		return c.store(ctx, it, spool, offsets[it.Entry.Path])
+		return c.store(ctx, it, spool, offsets[tree.PackPath(it.Entry.Path)])
 	})
 }
 
-// scan rebuilds c.items. Only unchanged files keep their Object.
+// scan rebuilds c.items. Only unchanged files keep their object.
 func (c *capture) scan(ctx context.Context) error {
-	stored := make(map[tree.Stamp]item, len(c.items))
+	stored := map[tree.Stamp]packedItem{}
 	for _, it := range c.items {
-		if it.Object != "" {
-			stored[it.Entry.Stamp] = it
+		if it.object != "" {
+			stored[it.entry.Unpack().Stamp] = it
 		}
 	}
-	entries, err := c.tree.Scan(ctx)
-	c.items = make([]item, len(entries))
-	for i, e := range entries {
-		if was := stored[e.Stamp]; e.HasContent() && e.Unchanged(was.Entry) {
-			c.items[i] = was
+	c.items = c.items[:0]
+	return c.tree.Walk(ctx, func(e tree.Entry) error {
+		var it packedItem
+		if was := stored[e.Stamp]; e.HasContent() && e.Unchanged(was.entry.Unpack()) {
+			it = was
 		}
-		c.items[i].Entry = e
-	}
-	return err
+		it.entry = e.Pack()
+		c.items = append(c.items, it)
+		return nil
+	})
 }
 
 // storeSettled rescans the volume, and uploads the settled files that are not stored yet.
@@ -106,22 +107,23 @@ func (c *capture) store(ctx context.Context, it *item, from io.ReaderAt, offset 
 }
 
 // spoolRemaining copies the files that are not stored yet into spool, and returns their offsets by path.
-func (c *capture) spoolRemaining(ctx context.Context, spool *os.File) (map[string]int64, error) {
+func (c *capture) spoolRemaining(ctx context.Context, spool *os.File) (map[tree.PackedPath]int64, error) {
 	if err := c.scan(ctx); err != nil {
 		return nil, err
 	}
 	const page = 4096 // a reflink needs an aligned offset
-	offsets := map[string]int64{}
+	offsets := map[tree.PackedPath]int64{}
 	end := int64(0)
 	for _, it := range c.items {
-		if !it.Entry.HasContent() || it.Object != "" {
+		if !it.entry.HasContent() || it.object != "" {
 			continue
 		}
-		if err := c.copyToSpool(it.Entry, spool, end); err != nil {
+		e := it.entry.Unpack()
+		if err := c.copyToSpool(e, spool, end); err != nil {
 			return nil, err
 		}
-		offsets[it.Entry.Path] = end
-		pages := (it.Entry.Size + page - 1) / page
+		offsets[it.entry.Path] = end
+		pages := (e.Size + page - 1) / page
 		end += pages * page
 	}
 	return offsets, spool.Truncate(end)

@@ -41,8 +41,17 @@ type item struct {
 	fresh bool // Object was written by this backup
 }
 
-// forEachFile calls f concurrently for the items that have content.
-func forEachFile(ctx context.Context, items []item, f func(context.Context, *item) error) error {
+// packedItem is an item as it is held in memory.
+type packedItem struct {
+	entry  tree.Packed
+	object string
+	fresh  bool
+}
+
+func (p packedItem) unpack() item { return item{p.entry.Unpack(), p.object, p.fresh} }
+
+// forEachFile calls f concurrently for the items that have content. f can set an item's Object and fresh.
+func forEachFile(ctx context.Context, items []packedItem, f func(context.Context, *item) error) error {
 	group, groupCtx := errgroup.WithContext(ctx)
 	var next atomic.Int64
 	for range concurrentFiles { // a goroutine for each small file would spend much of its time growing its stack
@@ -52,13 +61,14 @@ func forEachFile(ctx context.Context, items []item, f func(context.Context, *ite
 				if i >= int64(len(items)) || groupCtx.Err() != nil {
 					return nil
 				}
-				it := &items[i]
-				if !it.Entry.HasContent() {
+				if !items[i].entry.HasContent() {
 					continue
 				}
-				if err := f(groupCtx, it); err != nil {
+				it := items[i].unpack()
+				if err := f(groupCtx, &it); err != nil {
 					return fmt.Errorf("file %q: %w", it.Entry.Path, err)
 				}
+				items[i].object, items[i].fresh = it.Object, it.fresh
 			}
 		})
 	}
@@ -113,7 +123,7 @@ func (it *item) read(ctx context.Context, r repo.Repository, consume func(data [
 	return nil
 }
 
-func readListing(ctx context.Context, r repo.Repository, root *snapshot.DirEntry) ([]item, error) {
+func readListing(ctx context.Context, r repo.Repository, root *snapshot.DirEntry) ([]packedItem, error) {
 	file, err := snapshotfs.DirectoryEntry(r, root.ObjectID, nil).Child(ctx, listingFile)
 	if err != nil {
 		return nil, err
@@ -126,7 +136,7 @@ func readListing(ctx context.Context, r repo.Repository, root *snapshot.DirEntry
 	return decodeListing(in)
 }
 
-func decodeListing(in io.Reader) (items []item, err error) {
+func decodeListing(in io.Reader) (items []packedItem, err error) {
 	decoder := gob.NewDecoder(bufio.NewReader(in))
 	for {
 		var it item
@@ -138,19 +148,19 @@ func decodeListing(in io.Reader) (items []item, err error) {
 		case it.Entry.Size < 0:
 			return nil, fmt.Errorf("the backup's listing is damaged: file %q has size %d", it.Entry.Path, it.Entry.Size)
 		}
-		items = append(items, it)
+		items = append(items, packedItem{entry: it.Entry.Pack(), object: it.Object})
 	}
 }
 
 // writeRoot writes the listing and the directory tree, and returns the snapshot's root, which contains both.
-func writeRoot(ctx context.Context, w repo.RepositoryWriter, items []item) (*snapshot.DirEntry, error) {
+func writeRoot(ctx context.Context, w repo.RepositoryWriter, items []packedItem) (*snapshot.DirEntry, error) {
 	listing, out := io.Pipe()
 	defer listing.Close()
 	go func() {
 		var err error
 		encoder := gob.NewEncoder(out)
 		for i := 0; i < len(items) && err == nil; i++ {
-			err = encoder.Encode(items[i])
+			err = encoder.Encode(items[i].unpack())
 		}
 		out.CloseWithError(err)
 	}()
@@ -171,17 +181,20 @@ func writeRoot(ctx context.Context, w repo.RepositoryWriter, items []item) (*sna
 
 // writeDirs writes the items as Kopia directories and returns the topmost. Kopia garbage-collects objects that no
 // directory refers to.
-func writeDirs(ctx context.Context, w repo.RepositoryWriter, items []item) (entry *snapshot.DirEntry, err error) {
-	objects := map[string]string{}                // Kopia object IDs, by path
+func writeDirs(ctx context.Context, w repo.RepositoryWriter, items []packedItem) (entry *snapshot.DirEntry, err error) {
+	objects := map[tree.PackedPath]string{}       // Kopia object IDs, by path
 	children := map[string][]*snapshot.DirEntry{} // by the directory's path
 	for _, it := range items {
-		objects[it.Entry.Path] = it.Object + objects[it.Entry.SameAs] // a hard link has no Object, and shares its target's
+		if it.object != "" {
+			objects[it.entry.Path] = it.object
+		}
 	}
 	// In reverse order, a directory follows its contents, and the root comes last.
 	for _, it := range slices.Backward(items) {
-		e := it.Entry
+		e := it.entry.Unpack()
 		entry = &snapshot.DirEntry{
-			Name: path.Base(e.Path), Permissions: snapshot.Permissions(e.Mode & 0o777), FileSize: e.Size,
+			Name:        strings.Clone(path.Base(e.Path)), // a substring would keep the whole path in memory
+			Permissions: snapshot.Permissions(e.Mode & 0o777), FileSize: e.Size,
 			ModTime: fs.UTCTimestamp(e.Modified), UserID: e.UID, GroupID: e.GID,
 		}
 		if !utf8.ValidString(entry.Name) { // JSON could encode two such names identically
@@ -190,7 +203,7 @@ func writeDirs(ctx context.Context, w repo.RepositoryWriter, items []item) (entr
 		switch e.Type() {
 		case unix.S_IFREG:
 			entry.Type = snapshot.EntryTypeFile
-			entry.ObjectID, err = object.ParseID(objects[e.Path])
+			entry.ObjectID, err = object.ParseID(it.object + objects[it.entry.SameAs]) // a hard link has no object, and shares its target's
 		case unix.S_IFLNK:
 			entry.Type = snapshot.EntryTypeSymlink
 			entry.ObjectID, entry.FileSize, err = writeObject(ctx, w, strings.NewReader(e.Target), 0)

@@ -32,14 +32,14 @@ func restore(ctx context.Context, r repo.Repository, o order.Order, all []*snaps
 }
 
 // restoreFiles creates the items in dir, writes their content, and then sets their metadata, children first.
-func restoreFiles(ctx context.Context, r repo.Repository, dir string, items []item) error {
+func restoreFiles(ctx context.Context, r repo.Repository, dir string, items []packedItem) error {
 	t, err := tree.Open(dir)
 	if err != nil {
 		return err
 	}
 	defer t.Close()
 	for _, it := range items {
-		if err := t.Make(it.Entry); err != nil {
+		if err := t.Make(it.entry.Unpack()); err != nil {
 			return err
 		}
 	}
@@ -54,7 +54,7 @@ func restoreFiles(ctx context.Context, r repo.Repository, dir string, items []it
 		return err
 	}
 	for _, it := range slices.Backward(items) {
-		if err := t.Finish(it.Entry); err != nil {
+		if err := t.Finish(it.entry.Unpack()); err != nil {
 			return err
 		}
 	}

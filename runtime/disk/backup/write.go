@@ -84,8 +84,8 @@ func uploadSnapshot(ctx context.Context, c *capture, o order.Order) (*snapshot.M
 		m.Tags[imagesTag] = o.Images
 	}
 	for _, it := range c.items {
-		if it.Entry.HasContent() {
-			m.Stats.TotalFileSize += it.Entry.Size
+		if it.entry.HasContent() {
+			m.Stats.TotalFileSize += it.entry.Unpack().Size
 			m.Stats.TotalFileCount++
 		}
 	}

@@ -47,6 +47,14 @@ type file struct {
 	Blocks map[int64]xxh3.Uint128 // hashes by offset; holes have none
 }
 
+// packedFile is a file as it is held in memory.
+type packedFile struct {
+	entry  tree.Packed
+	blocks map[int64]xxh3.Uint128
+}
+
+func (f packedFile) unpack() file { return file{f.entry.Unpack(), f.blocks} }
+
 type op uint8
 
 // Within a pass, removals and truncations come first, to free space. A partly applied pass can be applied again.

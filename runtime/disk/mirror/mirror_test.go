@@ -165,3 +165,20 @@ func TestReceiverErrorReachesTheSender(t *testing.T) {
 		p.has(whole)
 	}
 }
+
+func TestTheSendersMemoryDoesNotGrowWithTheLengthOfPaths(t *testing.T) {
+	const files = 2000
+	p := newPair(t)
+	treetest.LongLinks(t, p.from, files)
+	before := treetest.LiveHeap()
+	for range 2 { // the second copy starts from the receiver's list
+		*p.sender.Memory = Memory{}
+		must(t, p.copy(unbroken))
+		if held := treetest.LiveHeap() - before; held > 1000*files || len(p.sender.Memory.files) < files {
+			t.Errorf("the sender holds %d bytes for %d files", held, len(p.sender.Memory.files))
+		}
+	}
+	if p.sender.Sent != 0 {
+		t.Errorf("the second copy sent %d bytes", p.sender.Sent)
+	}
+}

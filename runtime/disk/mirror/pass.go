@@ -16,8 +16,8 @@ type pass struct {
 	remote      *Memory // the files that the receiver has, updated as steps are emitted
 	out         *stepWriter
 	blockBuffer []byte
-	needsFinish map[string]bool // the paths whose metadata must be set at the end of the pass
-	totalBytes  int64           // the total size of all files
+	needsFinish map[tree.PackedPath]bool // the paths whose metadata must be set at the end of the pass
+	totalBytes  int64                    // the total size of all files
 	sentBytes   int64
 }
 
@@ -26,9 +26,8 @@ func (p *pass) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.totalBytes = tree.Bytes(entries)
 	p.blockBuffer = make([]byte, blockSize)
-	p.needsFinish = map[string]bool{}
+	p.needsFinish = map[tree.PackedPath]bool{}
 	p.removeStale(entries)
 	for _, e := range entries {
 		if err := p.syncEntry(ctx, e); err != nil {
@@ -37,7 +36,7 @@ func (p *pass) run(ctx context.Context) error {
 	}
 	for _, e := range slices.Backward(entries) {
 		if p.needsFinish[e.Path] {
-			p.out.emit(step{Op: opFinish, Entry: &e}, nil)
+			p.out.emit(step{Op: opFinish, Entry: new(e.Unpack())}, nil)
 		}
 	}
 	p.out.emit(step{Op: endPass}, nil)
@@ -45,13 +44,13 @@ func (p *pass) run(ctx context.Context) error {
 }
 
 // removeStale removes the files that were deleted or changed their kind, and truncates those that have shrunk.
-func (p *pass) removeStale(entries []tree.Entry) {
+func (p *pass) removeStale(entries []tree.Packed) {
 	remoteFiles := p.remote.files
-	kept := make(map[string]bool, len(entries))
+	kept := make(map[tree.PackedPath]bool, len(entries))
 	for _, e := range entries {
 		previous, ok := remoteFiles[e.Path]
-		linkTargetStays := e.SameAs == "" || kept[e.SameAs]
-		kept[e.Path] = ok && e.SameKind(previous.Entry) && linkTargetStays
+		linkTargetStays := e.SameAs == tree.PackPath("") || kept[e.SameAs]
+		kept[e.Path] = ok && e.Unpack().SameKind(previous.entry.Unpack()) && linkTargetStays
 	}
 	for name := range remoteFiles {
 		if kept[name] {
@@ -59,41 +58,48 @@ func (p *pass) removeStale(entries []tree.Entry) {
 		}
 		// Removal is recursive, so only the topmost stale path needs a step.
 		delete(remoteFiles, name)
-		if kept[path.Dir(name)] {
-			p.out.emit(step{Op: opRemove, Entry: &tree.Entry{Path: name}}, nil)
-			p.needsFinish[path.Dir(name)] = true
+		if dir := parentOf(name); kept[dir] {
+			p.out.emit(step{Op: opRemove, Entry: &tree.Entry{Path: name.String()}}, nil)
+			p.needsFinish[dir] = true
 		}
 	}
 	for _, e := range entries {
-		if e.HasContent() && e.Size < remoteFiles[e.Path].Entry.Size {
-			p.out.emit(step{Op: opCreate, Entry: &e}, nil) // truncates the file
+		if e.HasContent() && e.Unpack().Size < remoteFiles[e.Path].entry.Unpack().Size {
+			p.out.emit(step{Op: opCreate, Entry: new(e.Unpack())}, nil) // truncates the file
 		}
 	}
 }
 
+func parentOf(p tree.PackedPath) tree.PackedPath { return tree.PackPath(path.Dir(p.String())) }
+
 // syncEntry emits the steps that create or update one file.
-func (p *pass) syncEntry(ctx context.Context, e tree.Entry) error {
-	previous, exists := p.remote.files[e.Path]
+func (p *pass) syncEntry(ctx context.Context, packed tree.Packed) error {
+	remote, exists := p.remote.files[packed.Path]
+	e, previous := packed.Unpack(), remote.unpack()
+	if e.HasContent() {
+		p.totalBytes += e.Size
+	}
 	current := file{e, previous.Blocks}
 	mayHaveChanged := e.HasContent() && !e.Unchanged(previous.Entry)
 	if mayHaveChanged || !exists {
 		p.out.emit(step{Op: opCreate, Entry: &e}, nil)
 	}
 	if !exists {
-		p.needsFinish[path.Dir(e.Path)] = true
+		p.needsFinish[parentOf(packed.Path)] = true
 	}
 	if mayHaveChanged || !e.Like(previous.Entry) { // Like compares the metadata
-		p.needsFinish[e.Path] = true
+		p.needsFinish[packed.Path] = true
 	}
 	if mayHaveChanged {
 		current.Blocks = map[int64]xxh3.Uint128{}
 		if err := p.syncContent(ctx, previous, current); tree.Vanished(err) {
 			current.Entry.Stamp = tree.Stamp{} // the next pass handles the file
+			packed = current.Entry.Pack()
 		} else if err != nil {
 			return err
 		}
 	}
-	p.remote.files[e.Path] = current
+	p.remote.files[packed.Path] = packedFile{packed, current.Blocks}
 	return p.out.err
 }
 

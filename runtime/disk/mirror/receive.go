@@ -74,24 +74,23 @@ func (r Receiver) handshake(ctx context.Context, in *bufio.Reader, out *gob.Enco
 	if err != nil {
 		return err
 	}
-	files := make([]file, len(entries))
+	blocks := make([]map[int64]xxh3.Uint128, len(entries))
 	data := make([]byte, blockSize)
 	for i, e := range entries {
-		files[i].Entry = e
 		if !e.HasContent() {
 			continue
 		}
-		files[i].Blocks = map[int64]xxh3.Uint128{}
-		if err := readBlocks(ctx, r.Tree, e, data, func(offset int64, data []byte) error {
-			files[i].Blocks[offset] = xxh3.Hash128Seed(data, g.Seed)
+		blocks[i] = map[int64]xxh3.Uint128{}
+		if err := readBlocks(ctx, r.Tree, e.Unpack(), data, func(offset int64, data []byte) error {
+			blocks[i][offset] = xxh3.Hash128Seed(data, g.Seed)
 			return nil
 		}); err != nil {
 			return err
 		}
 	}
-	err = out.Encode(answer{Files: len(files)})
-	for i := 0; i < len(files) && err == nil; i++ {
-		err = out.Encode(files[i])
+	err = out.Encode(answer{Files: len(entries)})
+	for i := 0; i < len(entries) && err == nil; i++ {
+		err = out.Encode(file{entries[i].Unpack(), blocks[i]})
 	}
 	return err
 }

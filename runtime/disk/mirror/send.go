@@ -16,7 +16,7 @@ import (
 type Memory struct {
 	version string
 	seed    uint64 // of the block hashes; random, so that a pod cannot craft collisions
-	files   map[string]file
+	files   map[tree.PackedPath]packedFile
 }
 
 // Sender is the source of a copy.
@@ -113,14 +113,15 @@ func (s *Sender) handshake(in *gob.Decoder, conn io.Writer) error {
 	if cachedVersion != "" && a.Version == cachedVersion {
 		return nil // m.files is current, so the receiver sends no list
 	}
-	m.files = map[string]file{}
+	m.files = map[tree.PackedPath]packedFile{}
 	for range min(a.Files, tree.MostFiles) {
 		var f file
 		if err := in.Decode(&f); err != nil {
 			return wrapConnError(err)
 		}
 		f.Entry.Stamp = tree.Stamp{} // the receiver's inode and ctime cannot show that a local file is unchanged
-		m.files[f.Entry.Path] = f
+		entry := f.Entry.Pack()
+		m.files[entry.Path] = packedFile{entry, f.Blocks}
 	}
 	return nil
 }

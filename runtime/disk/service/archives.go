@@ -167,17 +167,15 @@ func (a Archives) ExportDisk(m *volumedata.DiskName, stream grpc.ServerStreaming
 		if len(a.Store.Users(m.Id)) > 0 {
 			first.Warnings = []string{inUseWarning}
 		}
-		entries, err := t.Scan(ctx)
-		if err != nil {
+		if first.Bytes, err = t.Bytes(ctx); err != nil {
 			return err
 		}
-		first.Bytes = tree.Bytes(entries)
 		if err := stream.Send(first); err != nil {
 			return err
 		}
 		var warnings volumetar.Warnings
 		out := bufio.NewWriterSize(download{stream}, volumedata.PartSize)
-		if err := archive.Write(ctx, out, t, entries, &warnings); err != nil {
+		if err := archive.Write(ctx, out, t, &warnings); err != nil {
 			return err
 		}
 		if err := out.Flush(); err != nil {

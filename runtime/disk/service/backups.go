@@ -8,11 +8,13 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/troupe-sh/troupe/internal/usage"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
@@ -42,11 +44,11 @@ func backupsOf(report order.Report) (all []*messages.Backup) {
 // BackUpDisk implements [messages.DisksServer].
 func (s *Server) BackUpDisk(ctx context.Context, m *messages.BackUpDisk) (*messages.Transfer, error) {
 	// Each namespace runs one backup at a time, so that one tenant cannot occupy all of the node's slots.
-	unlock, err := s.backupLocks.lock(ctx, s.namespaceOf(m.Disk))
-	if err != nil {
+	namespace := s.namespaceOf(m.Disk)
+	if err := s.backups.Acquire(ctx, namespace, 1, usage.Limit[int]{PerOwner: 1}); err != nil {
 		return nil, toStatus(err)
 	}
-	defer unlock()
+	defer s.backups.Release(namespace, 1)
 	return s.transfer(ctx, m.Disk, disk.Read, func(ctx context.Context, w *disk.Work) (order.Report, error) {
 		return s.runBackupProcess(ctx, m.To, order.Order{
 			Verb: order.BackUp, Path: w.Path, Scratch: w.Scratch,
@@ -55,6 +57,17 @@ func (s *Server) BackUpDisk(ctx context.Context, m *messages.BackUpDisk) (*messa
 			return s.withHooks(ctx, m.Hooks, func() error { return w.Pause(ctx, m.LongestPause.AsDuration(), f) })
 		})
 	})
+}
+
+// namespaceOf returns the namespace of a disk's PVC, or "" if there is no such disk.
+func (s *Server) namespaceOf(id string) string {
+	for _, r := range s.config.Store.List() {
+		if r.ID == id {
+			namespace, _, _ := strings.Cut(r.Claim, "/")
+			return namespace
+		}
+	}
+	return ""
 }
 
 // RestoreDisk implements [messages.DisksServer].

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 	"k8s.io/apimachinery/pkg/util/wait"
 
+	"github.com/troupe-sh/troupe/internal/usage"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/disk"
@@ -41,10 +42,10 @@ type Config struct {
 // Server implements [messages.DisksServer].
 type Server struct {
 	messages.UnimplementedDisksServer
-	config      Config
-	tickets     tickets
-	backupLocks namespaceLocks
-	slots       chan struct{} // a semaphore for backups and restores
+	config  Config
+	tickets tickets
+	backups usage.Ledger[string, int] // in progress, by namespace
+	slots   chan struct{}             // a semaphore for backups and restores
 }
 
 // maxTransfers limits a node's concurrent backups and restores, because schedules tend to coincide.

@@ -30,30 +30,62 @@ func (t *Tree) Settle() error {
 }
 
 // Scan lists all entries, each directory before its contents.
-func (t *Tree) Scan(ctx context.Context) ([]Entry, error) {
-	s := &scan{Tree: t, firstLink: map[uint64]int{}, buffer: make([]byte, attrMax)}
-	err := s.visit(ctx, t.root, ".", ".")
-	return s.entries, err
+func (t *Tree) Scan(ctx context.Context) (entries []Packed, err error) {
+	err = t.Walk(ctx, func(e Entry) error {
+		entries = append(entries, e.Pack())
+		return nil
+	})
+	return entries, err
 }
 
-// scan is the state of one call of [Tree.Scan].
+// Bytes returns the total size of the files' content.
+func (t *Tree) Bytes(ctx context.Context) (n int64, err error) {
+	err = t.Walk(ctx, func(e Entry) error {
+		if e.HasContent() {
+			n += e.Size
+		}
+		return nil
+	})
+	return n, err
+}
+
+// Walk calls found for each entry, in the order of [Tree.Scan]. It holds only the names in the current directories,
+// and one entry for each file with hard links. An error from found stops the walk, unless it satisfies [Vanished].
+func (t *Tree) Walk(ctx context.Context, found func(Entry) error) error {
+	s := &scan{Tree: t, found: found, firstLink: map[fileID]Packed{}, buffer: make([]byte, attrMax)}
+	return s.visit(ctx, t.root, ".", ".")
+}
+
+// scan is the state of one call of [Tree.Walk].
 type scan struct {
 	*Tree
-	entries   []Entry
-	firstLink map[uint64]int // the first entry of each inode with several names
+	found     func(Entry) error
+	visited   int
+	firstLink map[fileID]Packed // the first entry of each file with several names
 	buffer    []byte
 }
 
-// visit appends the file name in parent, and everything below it. relPath is its path from the tree's root.
+// fileID includes the creation time, because a new file can reuse a deleted file's inode during a walk.
+type fileID struct {
+	inode   uint64
+	created int64 // 0 if the file system does not record it
+}
+
+func unixNano(t unix.StatxTimestamp) int64 { return time.Unix(t.Sec, int64(t.Nsec)).UnixNano() }
+
+// visit reports the file name in parent, and everything below it. relPath is its path from the tree's root.
 func (s *scan) visit(ctx context.Context, parent *os.File, name, relPath string) error {
-	if len(s.entries) == MostFiles {
+	if s.visited == MostFiles {
 		return fmt.Errorf("the volume exceeds the limit of %d files that can be copied: spread the files over several PVCs", MostFiles)
 	}
 	e, err := s.readEntry(parent, name, relPath)
 	if err != nil {
 		return err
 	}
-	s.entries = append(s.entries, e)
+	s.visited++
+	if err := s.found(e); err != nil {
+		return err
+	}
 	if e.Type() != unix.S_IFDIR {
 		return context.Cause(ctx) // nil unless the scan was canceled
 	}
@@ -79,11 +111,11 @@ func (s *scan) visit(ctx context.Context, parent *os.File, name, relPath string)
 }
 
 func (s *scan) readEntry(parent *os.File, name, relPath string) (e Entry, err error) {
-	var st unix.Stat_t
-	if err := unix.Fstatat(int(parent.Fd()), name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+	var st unix.Statx_t
+	if err := unix.Statx(int(parent.Fd()), name, unix.AT_SYMLINK_NOFOLLOW|unix.AT_NO_AUTOMOUNT, unix.STATX_BASIC_STATS|unix.STATX_BTIME, &st); err != nil {
 		return e, pathError("stat", relPath, err)
 	}
-	e = Entry{Path: relPath, Mode: st.Mode, UID: st.Uid, GID: st.Gid, Modified: st.Mtim.Nano(), Device: st.Rdev}
+	e = Entry{Path: relPath, Mode: uint32(st.Mode), UID: st.Uid, GID: st.Gid, Modified: unixNano(st.Mtime), Device: unix.Mkdev(st.Rdev_major, st.Rdev_minor)}
 	if e.Attrs, err = attrs(fdPath(parent)+"/"+name, s.buffer); err != nil {
 		return e, pathError("read the attributes of", relPath, err)
 	}
@@ -98,16 +130,17 @@ func (s *scan) readEntry(parent *os.File, name, relPath string) (e Entry, err er
 		}
 		e.Target = string(s.buffer[:n])
 	case unix.S_IFREG:
-		e.Size = st.Size
-		if st.Ctim.Nano() < s.settledBefore {
-			e.Stamp = Stamp{st.Ino, st.Ctim.Nano()}
+		e.Size = int64(st.Size)
+		if unixNano(st.Ctime) < s.settledBefore {
+			e.Stamp = Stamp{st.Ino, unixNano(st.Ctime)}
 		}
-		if first, ok := s.firstLink[st.Ino]; ok {
-			e = s.entries[first]
+		id := fileID{st.Ino, unixNano(st.Btime)}
+		if first, ok := s.firstLink[id]; ok {
+			e = first.Unpack()
 			e.SameAs = e.Path
 			e.Path = relPath
 		} else if st.Nlink > 1 {
-			s.firstLink[st.Ino] = len(s.entries)
+			s.firstLink[id] = e.Pack()
 		}
 	}
 	return e, nil

@@ -59,16 +59,6 @@ func (e Entry) Like(o Entry) bool {
 	return e.SameKind(o) && e.Mode == o.Mode && e.UID == o.UID && e.GID == o.GID && e.Size == o.Size && e.Modified == o.Modified && maps.Equal(e.Attrs, o.Attrs)
 }
 
-// Bytes returns the total size of the entries' content.
-func Bytes(entries []Entry) (n int64) {
-	for _, e := range entries {
-		if e.HasContent() {
-			n += e.Size
-		}
-	}
-	return n
-}
-
 // Tree is an open directory tree.
 type Tree struct {
 	root          *os.File

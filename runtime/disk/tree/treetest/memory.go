@@ -1,0 +1,36 @@
+package treetest
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// LongLinks creates n hard links with paths of 3,500 bytes below dir. Half of them are names of a symbolic link
+// with an equally long target.
+func LongLinks(t testing.TB, dir string, n int) {
+	t.Helper()
+	long := strings.Repeat(strings.Repeat("d", 249)+"/", 14)
+	name := func(i int) string { return filepath.Join(dir, long, strconv.Itoa(i)) }
+	err := errors.Join(os.MkdirAll(filepath.Join(dir, long), 0o755), os.WriteFile(name(0), []byte("data"), 0o644), os.Symlink(long, name(1)))
+	for i := 2; i < n && err == nil; i++ {
+		err = unix.Link(name(i%2), name(i))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// LiveHeap returns the size of all reachable objects, in bytes.
+func LiveHeap() int {
+	var stats runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&stats)
+	return int(stats.HeapAlloc)
+}
