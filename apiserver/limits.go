@@ -17,7 +17,9 @@ import (
 	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/apiserver/pkg/endpoints/request"
 
+	"github.com/troupe-sh/troupe/apiserver/rights"
 	"github.com/troupe-sh/troupe/cluster/storage"
+	"github.com/troupe-sh/troupe/internal/usage"
 )
 
 // retryAfterSeconds is sent with a 429 response.
@@ -36,8 +38,7 @@ const (
 type client struct {
 	level priorityLevel
 	user  string
-	// flow is the unit of fairness. It is the user, except that the service accounts of a
-	// namespace share one flow, because a tenant can create any number of them.
+	// flow is the unit of fairness: the user, or its [rights.TenantOf].
 	flow string
 }
 
@@ -68,7 +69,7 @@ func clientOf(r *http.Request) (c client, exempt bool) {
 	case namespace == metav1.NamespaceSystem || slices.Contains(who.GetGroups(), user.NodesGroup):
 		c.level = systemLevel
 	case err == nil: // any other service account
-		c.flow = fmt.Sprintf("the service accounts of namespace %q", namespace)
+		c.flow = rights.TenantOf(who)
 	}
 	c.flow = cmp.Or(c.flow, c.user)
 	return c, false
@@ -89,7 +90,7 @@ type counter struct {
 type limiter struct {
 	mu                     sync.Mutex
 	reads, writes, watches int
-	used                   map[counter]int
+	used                   usage.Ledger[counter, int]
 }
 
 // acquire takes seats for a request, or returns why it cannot. Call release when the request ends.
@@ -101,11 +102,13 @@ func (l *limiter) acquire(c client, kind, seats int) (release func(), err error)
 	}
 	// Compact avoids counting twice for a user who is a flow of its own.
 	counters := slices.Compact([]counter{{c.level, kind, ""}, {c.level, kind, c.flow}, {c.level, kind, c.user}})
-	l.add(counters, seats)
+	for _, c := range counters {
+		l.used.Charge(c, seats)
+	}
 	return func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.add(counters, -seats)
+		for _, c := range counters {
+			l.used.Release(c, seats)
+		}
 	}, nil
 }
 
@@ -115,15 +118,14 @@ func (l *limiter) check(c client, kind int) error {
 	writes := cmp.Or(l.writes, maxWrites)
 	watches := cmp.Or(l.watches, maxWatches)
 	// The seats in use.
-	byLevel := l.used[counter{c.level, kind, ""}]
-	byFlow := l.used[counter{c.level, kind, c.flow}]
-	byUser := l.used[counter{c.level, kind, c.user}]
-	// A flow gets a read or write seat only while it holds fewer than are free. One flow can
-	// thus take half of the seats, the next one half of the rest, and so on.
+	byLevel := l.used.Held(counter{c.level, kind, ""})
+	byFlow := l.used.Held(counter{c.level, kind, c.flow})
+	byUser := l.used.Held(counter{c.level, kind, c.user})
+	hasSeat := func(seats int) bool { return usage.Limit[int]{Pool: seats}.Allows(1, byFlow, byLevel) }
 	switch {
-	case kind == reading && byFlow >= reads-byLevel:
+	case kind == reading && !hasSeat(reads):
 		return fmt.Errorf("too many concurrent read requests for %s: retry later, or raise limits.reads", c.flow)
-	case kind == mutating && byFlow >= writes-byLevel:
+	case kind == mutating && !hasSeat(writes):
 		return fmt.Errorf("too many concurrent write requests for %s: retry later, or raise limits.writes", c.flow)
 	case kind == streaming && byUser >= watches:
 		return fmt.Errorf("%d watches and streams are open for %s: close some, or raise limits.watches", byUser, c.user)
@@ -133,18 +135,6 @@ func (l *limiter) check(c client, kind int) error {
 		return fmt.Errorf("%d gRPC calls are open for %s: close some, or raise limits.watches", byFlow, c.flow)
 	}
 	return nil
-}
-
-func (l *limiter) add(counters []counter, seats int) {
-	if l.used == nil {
-		l.used = map[counter]int{}
-	}
-	for _, c := range counters {
-		l.used[c] += seats
-		if l.used[c] == 0 {
-			delete(l.used, c)
-		}
-	}
 }
 
 // Limit sets how many read and write requests are served concurrently. Requests in progress

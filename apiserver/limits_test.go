@@ -99,8 +99,8 @@ func TestOneTenantCannotStarveOthers(t *testing.T) {
 			f.open(serviceAccount("other", "a"), line, seats, seats/4)
 			f.open(person("ann"), line, 1, 1)
 			f.drain()
-			if len(f.limiter.used) > 0 {
-				t.Errorf("counters of idle clients: %v", f.limiter.used)
+			if len(f.limiter.used.Owners()) > 0 {
+				t.Errorf("counters of idle clients: %v", f.limiter.used.Owners())
 			}
 			f.open(serviceAccount("team", "b"), line, 1, 1)
 		})

@@ -55,7 +55,7 @@ type inquiry struct {
 	withHints     bool
 	// knownHealthy, if not nil, reports that an earlier inquiry found nothing wrong with this version of an object.
 	knownHealthy func(*journal.Record) bool
-	budget       scanBudget
+	budget       *scanBudget
 
 	skews     func() map[api.Key]phrase.Text // see clockSkews
 	servers   func() []string

@@ -75,7 +75,7 @@ func (s *Server) Problems(ctx context.Context, known []api.Key) (_ problem.Repor
 	defer q.close()
 	q.forList = true
 	q.withoutOutput = true
-	q.budget = scanBudget{}
+	q.budget = &scanBudget{}
 
 	toExamine, examined := s.checks.plan(ctx, q, known)
 	if ctx.Err() != nil {
