@@ -151,9 +151,9 @@ func (c Catalog) Fitting(entries []Entry) []Entry {
 	return entries[:firstExcess]
 }
 
-// Trimmed returns c without as many of its oldest expendable entries as it takes to fit the
-// limits. If all of them are not enough, the result does not fit either.
-func (c Catalog) Trimmed(expendable func(Entry) bool) Catalog {
+// Trimmed returns c without as many of its oldest expendable entries as it takes to satisfy
+// fits. If all of them are not enough, the result does not fit either.
+func (c Catalog) Trimmed(fits func(Catalog) bool, expendable func(Entry) bool) Catalog {
 	oldest := c.Without(func(e Entry) bool { return !expendable(e) }).Images
 	slices.SortStableFunc(oldest, func(a, b Entry) int { return cmp.Compare(a.Loaded, b.Loaded) })
 	rank := make(map[Entry]int, len(oldest)) // 1 for the oldest; 0 for an entry that must stay
@@ -163,7 +163,7 @@ func (c Catalog) Trimmed(expendable func(Entry) bool) Catalog {
 	without := func(n int) Catalog {
 		return c.Without(func(e Entry) bool { return rank[e] > 0 && rank[e] <= n })
 	}
-	toDrop := sort.Search(len(oldest), func(n int) bool { return without(n).Fits() })
+	toDrop := sort.Search(len(oldest), func(n int) bool { return fits(without(n)) })
 	return without(toDrop)
 }
 

@@ -12,6 +12,7 @@ import (
 // Permissions tells which images a user can push. rights.Viewer implements it and documents the methods.
 type Permissions interface {
 	Unrestricted() bool
+	Tenant() string
 	CanPush(image string) bool
 	RequirePush(image string) error
 	RequireSomePush(context.Context) error
@@ -20,8 +21,6 @@ type Permissions interface {
 // scope selects cluster images. A push removes unused images as a side effect, and reuses stored
 // layers. It does both only within the repositories that its user can push to.
 type scope func(imagecatalog.Entry) bool
-
-func allImages(imagecatalog.Entry) bool { return true }
 
 func requirePush(user Permissions, entries []imagecatalog.Entry) error {
 	for _, e := range entries {

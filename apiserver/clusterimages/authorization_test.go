@@ -2,6 +2,7 @@ package clusterimages
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -10,8 +11,8 @@ import (
 
 func TestARestrictedPushRemovesOnlyItsOwnImages(t *testing.T) {
 	c, n := migratedCluster(t, imagecatalog.MaxObjects)
-	only := func(suffix string) scope {
-		return func(e imagecatalog.Entry) bool { return strings.HasSuffix(e.Name, suffix) }
+	only := func(suffix string) publisher {
+		return publisher{restricted: true, owns: func(e imagecatalog.Entry) bool { return strings.HasSuffix(e.Name, suffix) }}
 	}
 	if _, err := n.service.publish(t.Context(), []imagecatalog.Entry{web}, only("/web:1")); !errors.Is(err, imagecatalog.ErrFull) || len(c.written) > 0 {
 		t.Errorf("in a catalog of others' images: wrote %v, error %v", c.written, err)
@@ -19,5 +20,42 @@ func TestARestrictedPushRemovesOnlyItsOwnImages(t *testing.T) {
 	_, err := n.service.publish(t.Context(), []imagecatalog.Entry{web}, only("/app:7"))
 	if err != nil || !c.lists(web) || c.lists(entry("app:7", "1")) || !c.lists(entry("app:0", "1")) {
 		t.Errorf("with an unused image of its own: wrote %v, error %v", c.written, err)
+	}
+}
+
+func ownerOf(repository string) publisher {
+	return publisher{restricted: true, owns: func(e imagecatalog.Entry) bool { return strings.Contains(e.Name, "/"+repository+":") }}
+}
+
+func TestAPublisherLeavesNamesForOthers(t *testing.T) {
+	c, n := migratedCluster(t, 0)
+	catalog := c.catalog
+	for _, team := range []struct {
+		repository string
+		share      int
+	}{{"shop", 2500}, {"blog", 1250}, {"wiki", 625}} {
+		var tags []imagecatalog.Entry
+		for i := range team.share + 1 {
+			tags = append(tags, entry(fmt.Sprint(team.repository, ":", i), "1"))
+		}
+		setLoadTime(tags)
+		_, err := n.service.withEntries(catalog, tags, ownerOf(team.repository))
+		if !errors.Is(err, errShareUsed) {
+			t.Errorf("%d names of %s: %v", len(tags), team.repository, err)
+		}
+		_, err = n.service.withEntries(catalog, tags, administrator)
+		c.must(err)
+		catalog, err = n.service.withEntries(catalog, tags[1:], ownerOf(team.repository))
+		c.must(err)
+	}
+}
+
+func TestAPublisherAboveItsShareDisplacesOneNamePerNewName(t *testing.T) {
+	const names = 3000
+	c, n := migratedCluster(t, names)
+	added := entry("app:new", "1")
+	_, err := n.service.publish(t.Context(), []imagecatalog.Entry{added}, ownerOf("app"))
+	if err != nil || !c.lists(added) || c.lists(entry("app:0", "1")) || len(c.catalog.Images) != names {
+		t.Errorf("%d names, error %v", len(c.catalog.Images), err)
 	}
 }

@@ -119,7 +119,7 @@ func (s *Service) Import(ctx context.Context, files fs.FS) (names []string, err 
 		if listed, ok := catalog.Get(e.Name, e.Arch); ok && listed.Manifest != e.Manifest {
 			e = e.Untagged()
 		}
-		publish := func() error { return s.publishAndName(ctx, []imagecatalog.Entry{e}, allImages) }
+		publish := func() error { return s.publishAndName(ctx, []imagecatalog.Entry{e}, administrator) }
 		if err := s.config.Store.ImportCopy(ctx, e, files, publish); err != nil {
 			return nil, fmt.Errorf("image %s: %w", e.Name, err)
 		}

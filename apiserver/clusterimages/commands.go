@@ -33,7 +33,7 @@ func (s *Service) Load(ctx context.Context, archive io.Reader) (images []contain
 		unlock() // no name has changed yet
 		// If a rollback or a reference by digest needs the image that loses this name, it stays listed under its
 		// digest.
-		s.keepReplaced(ctx, imagecatalog.Entry{Name: name, Arch: runtime.GOARCH}, allImages)
+		s.keepReplaced(ctx, imagecatalog.Entry{Name: name, Arch: runtime.GOARCH}, administrator)
 		names = append(names, name)
 		unlock, _ = s.nameLocks.lock(ctx, names...) // if ctx has ended, the import fails too
 	})

@@ -81,6 +81,11 @@ func (s *Service) PushImage(stream pushStream) error {
 	if err := cmp.Or(user.RequireSomePush(ctx), s.requireServer()); err != nil {
 		return err
 	}
+	end, err := s.beginPush(ctx, user)
+	if err != nil {
+		return err
+	}
+	defer end()
 	first, err := stream.Recv()
 	if err != nil {
 		return err
@@ -96,14 +101,15 @@ func (s *Service) PushImage(stream pushStream) error {
 	// A push reuses stored layers, and removes unused images if the catalog is full. canPush limits both to the
 	// repositories that the user can push to.
 	canPush := func(e imagecatalog.Entry) bool { return user.CanPush(e.Name) }
+	by := publisher{owns: canPush, restricted: !user.Unrestricted()}
 	_, catalog, _ := s.readForUpdate() // the write below reports an invalid catalog
 	setLoadTime(entries)
-	if !s.withEntries(catalog, entries, canPush).Fits() { // before the upload
-		return status.Error(codes.ResourceExhausted, imagecatalog.ErrFull.Error())
+	if _, err := s.withEntries(catalog, entries, by); err != nil { // before the upload
+		return status.Error(codes.ResourceExhausted, err.Error())
 	}
 	upload := layers.Upload{
 		Config: first.GetHeader().Config, DiffIDs: config.RootFS.DiffIDs,
-		Restricted: !user.Unrestricted(), Own: idsOf(catalog, canPush),
+		Restricted: by.restricted, Own: idsOf(catalog, canPush),
 		Request: func(missing []int) error {
 			step := &messages.PushStep{}
 			for _, i := range missing {
@@ -122,9 +128,9 @@ func (s *Service) PushImage(stream pushStream) error {
 			entries[i].Name, entries[i].Arch = e.Name, e.Arch
 			// The image that loses this tag stays listed under its digest if it is still needed, as for a
 			// rollback.
-			s.keepReplaced(ctx, entries[i], canPush)
+			s.keepReplaced(ctx, entries[i], by)
 		}
-		return s.publishAndName(ctx, entries, canPush)
+		return s.publishAndName(ctx, entries, by)
 	})
 	switch {
 	case status.Code(err) == codes.PermissionDenied:
@@ -173,13 +179,13 @@ func parseHeader(h *messages.PushHeader) (entries []imagecatalog.Entry, config o
 
 // publishAndName adds entries to the catalog, and then tags their images in the local store. In that order, a push
 // that cannot be recorded changes no tag.
-func (s *Service) publishAndName(ctx context.Context, entries []imagecatalog.Entry, removable scope) error {
+func (s *Service) publishAndName(ctx context.Context, entries []imagecatalog.Entry, by publisher) error {
 	unlock, err := s.nameLocks.lock(ctx, namesOf(entries)...)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	mark, err := s.publish(ctx, entries, removable)
+	mark, err := s.publish(ctx, entries, by)
 	if err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ import (
 // keepReplaced is called before next takes over its tag. If a rollback or a reference by digest
 // needs the tag's current image, that image is listed under its digest. A failure does not stop
 // the caller, who may be replacing an image of which no node has a copy.
-func (s *Service) keepReplaced(ctx context.Context, next imagecatalog.Entry, removable scope) {
+func (s *Service) keepReplaced(ctx context.Context, next imagecatalog.Entry, by publisher) {
 	catalog, _ := s.readCatalog()
 	old, listed := catalog.Get(next.Name, next.Arch)
 	sameImage := old.Manifest == next.Manifest
@@ -25,15 +25,15 @@ func (s *Service) keepReplaced(ctx context.Context, next imagecatalog.Entry, rem
 	if !s.config.Server || !listed || sameImage || untagged {
 		return
 	}
-	if err := s.keepIfUsed(ctx, old.Untagged(), removable); err != nil {
+	if err := s.keepIfUsed(ctx, old.Untagged(), by); err != nil {
 		s.config.Log.Warn("cannot keep a replaced cluster image for rollbacks", "image", old.Digested(), "error", err)
 	}
 }
 
 // keepIfUsed adds e to the catalog if a workload or a rollback needs it, after fetching any blobs that this node
-// lacks. It then drops the replaced images that are no longer in use, so that they do not pile up. removable
-// limits that to the repositories that the user can push to.
-func (s *Service) keepIfUsed(ctx context.Context, e imagecatalog.Entry, removable scope) error {
+// lacks. It then drops the replaced images that are no longer in use, so that they do not pile up. It drops
+// only the publisher's own images.
+func (s *Service) keepIfUsed(ctx context.Context, e imagecatalog.Entry, by publisher) error {
 	inUse, err := s.inUseFunc()
 	if err != nil || !inUse(e) {
 		return err
@@ -41,14 +41,14 @@ func (s *Service) keepIfUsed(ctx context.Context, e imagecatalog.Entry, removabl
 	if err := s.awaitCurrentReplica(ctx); err != nil {
 		return err
 	}
-	publish := func() error { return s.publishAndName(ctx, []imagecatalog.Entry{e}, removable) }
+	publish := func() error { return s.publishAndName(ctx, []imagecatalog.Entry{e}, by) }
 	if err := s.config.Store.FetchCopy(ctx, e, s.peerGroups(), nil, publish); err != nil {
 		return err
 	}
 	return s.updateCatalog(ctx, func(c imagecatalog.Catalog) imagecatalog.Catalog {
 		inUse, err := s.inUseFunc() // as of the replica that c is from
 		return c.Without(func(other imagecatalog.Entry) bool {
-			return err == nil && other.Replaced && removable(other) && !inUse(other)
+			return err == nil && other.Replaced && by.owns(other) && !inUse(other)
 		})
 	})
 }

@@ -33,6 +33,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/imageindex"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/usage"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/layers"
@@ -96,6 +97,9 @@ type Service struct {
 
 	copiesMu sync.Mutex
 	copies   []imagecatalog.Copy // as of the last inventory
+
+	pushes  usage.Ledger[string, int] // in progress, by tenant
+	shareMu sync.Mutex                // keeps concurrent pushes from each taking the same free share
 }
 
 // New returns a Service.
@@ -281,11 +285,16 @@ func (s *Service) commit(ctx context.Context, changes []command.Change) error {
 }
 
 // publish adds entries to the catalog, sets their time, and returns the mark for their copies.
-func (s *Service) publish(ctx context.Context, entries []imagecatalog.Entry, removable scope) (mark string, err error) {
+func (s *Service) publish(ctx context.Context, entries []imagecatalog.Entry, by publisher) (mark string, err error) {
+	if by.restricted {
+		s.shareMu.Lock()
+		defer s.shareMu.Unlock()
+	}
 	setLoadTime(entries)
 	var dropped []imagecatalog.Entry
-	err = s.updateCatalog(ctx, func(before imagecatalog.Catalog) imagecatalog.Catalog {
-		after := s.withEntries(before, entries, removable)
+	var refused error
+	err = s.updateCatalog(ctx, func(before imagecatalog.Catalog) (after imagecatalog.Catalog) {
+		after, refused = s.withEntries(before, entries, by)
 		_, trimmed := before.Diff(after)
 		for _, e := range trimmed {
 			if !slices.Contains(dropped, e) {
@@ -294,7 +303,7 @@ func (s *Service) publish(ctx context.Context, entries []imagecatalog.Entry, rem
 		}
 		return after
 	})
-	if err != nil {
+	if err := cmp.Or(err, refused); err != nil {
 		return "", err
 	}
 	catalog, mark := s.readCatalog()
@@ -306,19 +315,6 @@ func (s *Service) publish(ctx context.Context, entries []imagecatalog.Entry, rem
 	return mark, nil
 }
 
-// withEntries adds entries to c. If c is full, it drops old entries that no workload refers to. removable limits
-// that to the repositories that the user can push to. If the workloads cannot be read, nothing is dropped.
-func (s *Service) withEntries(c imagecatalog.Catalog, entries []imagecatalog.Entry, removable scope) imagecatalog.Catalog {
-	c = c.With(entries...)
-	if c.Fits() {
-		return c
-	}
-	inUse, err := s.inUseFunc()
-	return c.Trimmed(func(e imagecatalog.Entry) bool {
-		return err == nil && time.Since(time.Unix(e.Loaded, 0)) > keptWhenFull && removable(e) && !inUse(e)
-	})
-}
-
 func setLoadTime(entries []imagecatalog.Entry) {
 	for i := range entries {
 		entries[i].Loaded = time.Now().Unix()
@@ -327,7 +323,7 @@ func setLoadTime(entries []imagecatalog.Entry) {
 
 // publishAndMark publishes images that are named in the store, and marks them. The caller has locked the names.
 func (s *Service) publishAndMark(ctx context.Context, entries []imagecatalog.Entry) error {
-	mark, err := s.publish(ctx, entries, allImages)
+	mark, err := s.publish(ctx, entries, administrator)
 	if err != nil {
 		return err
 	}
