@@ -113,7 +113,7 @@ func (s *Server) resolve(m, q *dns.Msg, dnssecOK bool, from netip.Addr) {
 	forwarded := question{name: dns.CanonicalName(name), qtype: requested.Qtype, dnssecOK: dnssecOK, checkingDisabled: q.CheckingDisabled, authenticatedData: q.AuthenticatedData}
 	domainForwarder := s.routes.Load().find(forwarded.name)
 	fromPod := s.config.Clients.Contains(from)
-	found, err := domainForwarder.resolve(forwarded, fromPod)
+	found, err := domainForwarder.resolve(forwarded, from, fromPod)
 	// FORMERR and the extended codes of EDNS concern the upstream query, not the client's.
 	const maxHeaderRcode = 0xf
 	if err != nil || found.Rcode > maxHeaderRcode || found.Rcode == dns.RcodeFormatError {

@@ -212,16 +212,19 @@ func TestLoopAffectsOnlyItsOwnZone(t *testing.T) {
 	expectAddress(t, s, "a.loop.", fallbackIP)
 }
 
-func TestOverloadAffectsOnlyItsOwnDomain(t *testing.T) {
+func TestOverloadAffectsOnlyItsOwnClientAndDomain(t *testing.T) {
 	up := startResolver(t, answerWith(primaryIP))
 	s := newTestServer(t, Config{Upstreams: upstreams(up)})
 	s.Customize(nil, map[string][]string{"corp.": {up.addr}})
 	waiting := &s.routes.Load().find("corp.").waiting
-	waiting.Store(maxWaiting)
+	waiting.Charge(netip.Addr{}, maxWaiting/2)
+	if m := s.answer(query("b.corp.", dns.TypeA), netip.MustParseAddr("10.244.0.2")); m.Rcode != dns.RcodeSuccess {
+		t.Errorf("another client got %v", m)
+	}
 	expectServerFailure(t, s, "a.corp.")
 	expectAddress(t, s, "a.test.", primaryIP)
 	expectAddress(t, s, "web.default.svc.cluster.local.", "10.96.1.1")
-	waiting.Add(-1)
+	waiting.Release(netip.Addr{}, 1)
 	expectAddress(t, s, "a.corp.", primaryIP)
 }
 

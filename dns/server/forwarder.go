@@ -3,12 +3,15 @@ package server
 import (
 	"errors"
 	"log/slog"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/troupe-sh/troupe/internal/usage"
 )
 
-// maxWaiting limits the queries that wait for one domain's resolvers. Further queries fail.
+// maxWaiting limits the queries that wait for one domain's resolvers. One client can take half. Further queries fail.
 const maxWaiting = 2000
 
 var errBusy = errors.New("too many queries are in flight")
@@ -23,8 +26,8 @@ type forwarder struct {
 	metrics    *metrics
 	log        *slog.Logger
 	loops      loopDetector
-	waiting    atomic.Int64
-	failing    atomic.Bool // no resolver responded to the latest query
+	waiting    usage.Ledger[netip.Addr, int] // queries, by client
+	failing    atomic.Bool                   // no resolver responded to the latest query
 
 	mu       sync.Mutex
 	flights  map[question]*flight
@@ -48,7 +51,7 @@ func (f *flight) setLooped() { f.loopOnce.Do(func() { close(f.looped) }) }
 // the returned query joins the original one, and both would wait until the timeout. resolve therefore sends that
 // resolver a probe, a random subdomain of the name. If the probe arrives here, the returned query fails with
 // errLoop.
-func (f *forwarder) resolve(q question, fromPod bool) (*response, error) {
+func (f *forwarder) resolve(q question, client netip.Addr, fromPod bool) (*response, error) {
 	cached, hit := f.cache.get(q, time.Now())
 	f.metrics.cache[boolIndex(hit)].Add(1)
 	if hit {
@@ -57,10 +60,10 @@ func (f *forwarder) resolve(q question, fromPod bool) (*response, error) {
 	if f.loops.receiveProbe(q.name, f.log) {
 		return nil, errLoop
 	}
-	defer f.waiting.Add(-1)
-	if f.waiting.Add(1) > maxWaiting {
+	if !f.waiting.TryAcquire(client, 1, usage.Limit[int]{Pool: maxWaiting}) {
 		return nil, errBusy
 	}
+	defer f.waiting.Release(client, 1)
 	shared, joined := f.joinOrStart(q)
 	var looped <-chan struct{}
 	if joined && !fromPod { // the client may be the upstream resolver, sending this server's own query back

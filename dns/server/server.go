@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
-	"golang.org/x/net/netutil"
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/dns/custom"
@@ -28,7 +27,7 @@ import (
 const Port = 7453
 
 const (
-	// maxConnections limits the concurrent TCP connections. Further clients wait.
+	// maxConnections limits the concurrent TCP connections. One client can take half.
 	maxConnections = 1000
 	// udpReadTimeout is long, so that an idle server rarely wakes up.
 	udpReadTimeout = time.Hour
@@ -123,7 +122,7 @@ func (s *Server) Serve(ctx context.Context, packets *net.UDPConn, connections *n
 	stopped := make(chan error, 2)
 	servers := []*dns.Server{
 		{PacketConn: packets, Handler: s, UDPSize: udpSize, ReadTimeout: udpReadTimeout},
-		{Listener: netutil.LimitListener(connections, maxConnections), Handler: s},
+		{Listener: &fairListener{Listener: connections, limit: maxConnections}, Handler: s},
 	}
 	for _, server := range servers {
 		go func() { stopped <- server.ActivateAndServe() }()

@@ -503,7 +503,7 @@ func TestIdenticalQueriesAreForwardedOnce(t *testing.T) {
 		})
 	}
 	<-queried
-	eventually(t, "all twenty wait", func() bool { return s.routes.Load().find(".").waiting.Load() == 20 })
+	eventually(t, "all twenty wait", func() bool { return s.routes.Load().find(".").waiting.Total() == 20 })
 	close(release)
 	all.Wait()
 	if n, limit := up.total(), 1+int(time.Since(begun)/retransmitInterval); n < 1 || n > limit { // allow for retransmissions
