@@ -19,7 +19,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/fsnotify/fsnotify"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 )
@@ -65,15 +64,12 @@ func Read(ctx context.Context, path string, o Options, w io.Writer) error {
 	}
 	r.flusher, _ = w.(interface{ Flush() })
 	if o.Follow {
-		watcher, err := fsnotify.NewWatcher()
+		changed, cancel, err := changes.subscribe(filepath.Dir(path))
 		if err != nil {
 			return fmt.Errorf("follow %s: %w", path, err)
 		}
-		defer watcher.Close()
-		if err := watcher.Add(filepath.Dir(path)); err != nil {
-			return fmt.Errorf("follow %s: %w", path, err)
-		}
-		r.watcher = watcher
+		defer cancel()
+		r.changed = changed
 	}
 	err := r.run(ctx)
 	if r.file != nil {
@@ -89,7 +85,7 @@ func Read(ctx context.Context, path string, o Options, w io.Writer) error {
 type reader struct {
 	path    string
 	options Options
-	watcher *fsnotify.Watcher
+	changed <-chan struct{}
 
 	file         *os.File
 	fileInfo     fs.FileInfo // of file
@@ -140,11 +136,7 @@ func (r *reader) run(ctx context.Context) error {
 			return ctx.Err()
 		case <-r.options.Ended:
 			ended = true
-		case err := <-r.watcher.Errors:
-			if !errors.Is(err, fsnotify.ErrEventOverflow) { // after an overflow, just read again
-				return fmt.Errorf("follow %s: %w", r.path, err)
-			}
-		case <-r.watcher.Events:
+		case <-r.changed:
 		}
 	}
 }
