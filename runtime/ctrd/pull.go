@@ -108,11 +108,11 @@ func (r *Runtime) pull(ctx context.Context, fullName string, auth container.Auth
 	defer stop()
 	resolver := docker.NewResolver(docker.ResolverOptions{
 		Headers: http.Header{"User-Agent": {"troupe"}},
-		Hosts: config.ConfigureHosts(ctx, config.HostOptions{
+		Hosts: markTokenRequests(config.ConfigureHosts(ctx, config.HostOptions{
 			HostDir:      config.HostDirFromRoot(r.config.CertsDir),
 			Credentials:  func(string) (string, string, error) { return auth.Username, auth.Password, nil },
 			UpdateClient: func(c *http.Client) error { m.measure(c, limited); return nil },
-		}),
+		})),
 	})
 	// The proof keeps a registry from gaining access to stored private layers by only listing their digests.
 	proof := &pullProof{Resolver: resolver, runtime: r, name: fullName, auth: auth}
@@ -250,6 +250,7 @@ func (m *measuredTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		m.recordActivity(-1)
 		return nil, err
 	}
+	limitTokenResponse(r, response)
 	body := &measuredBody{ReadCloser: response.Body, meter: m.meter, blob: blobOf(r)}
 	if from, ok := strings.CutPrefix(response.Header.Get("Content-Range"), "bytes "); ok {
 		from, _, _ = strings.Cut(from, "-")

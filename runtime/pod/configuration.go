@@ -21,28 +21,35 @@ import (
 )
 
 // Environment returns a container's environment as a list and by name. If some variables cannot be resolved, it
-// returns the others and the first error.
+// returns the others and the first error. With [ErrTooLarge], it returns none.
 func Environment(p *corev1.Pod, c *corev1.Container, in Setting) (env []string, values map[string]string, err error) {
 	values = map[string]string{}
+	var x Expander
 	for _, from := range c.EnvFrom {
 		all, e := resolveEnvFrom(from, in.Sources)
 		err = cmp.Or(err, e)
 		for key, value := range all {
-			values[from.Prefix+key] = value
+			values[x.count(from.Prefix+key)] = x.count(value)
+			if x.Err() != nil {
+				return nil, nil, fmt.Errorf("envFrom: %w", x.Err())
+			}
 		}
 	}
 	names := slices.Sorted(maps.Keys(values))
 	links, e := serviceLinks(p, in.Machine)
 	err = cmp.Or(err, e)
 	for _, v := range c.Env {
-		value := expansion.Expand(v.Value, expansion.MappingFuncFor(values, links))
+		value := x.Expand(v.Value, expansion.MappingFuncFor(values, links))
 		if v.Value == "" && v.ValueFrom != nil {
 			resolved, found, resolveErr := resolveValueFrom(p, c, v.ValueFrom, in)
 			if !found || resolveErr != nil {
 				err = cmp.Or(err, resolveErr)
 				continue
 			}
-			value = resolved
+			value = x.count(resolved)
+		}
+		if x.Err() != nil {
+			return nil, nil, fmt.Errorf("env %.100q: %w", v.Name, x.Err())
 		}
 		if _, duplicate := values[v.Name]; !duplicate {
 			names = append(names, v.Name)

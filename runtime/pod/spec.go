@@ -14,7 +14,6 @@ import (
 	"github.com/moby/sys/signal"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/kubernetes/pkg/securitycontext"
-	"k8s.io/kubernetes/third_party/forked/golang/expansion"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -154,12 +153,10 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 	if err != nil {
 		return container.Spec{}, err
 	}
-	expand := func(all []string) []string {
-		var out []string
-		for _, s := range all {
-			out = append(out, expansion.Expand(s, expansion.MappingFuncFor(values)))
-		}
-		return out
+	var x Expander
+	command, args := x.Words(c.Command, values), x.Words(c.Args, values)
+	if err := x.Err(); err != nil {
+		return container.Spec{}, fmt.Errorf("command and args: %w", err)
 	}
 	mounts, devices := splitDevices(in.Mounts)
 	return container.Spec{
@@ -169,8 +166,8 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 		Name:                   c.Name,
 		Attempt:                attempt,
 		Image:                  c.Image,
-		Command:                expand(c.Command),
-		Args:                   expand(c.Args),
+		Command:                command,
+		Args:                   args,
 		WorkingDir:             c.WorkingDir,
 		Env:                    env,
 		Mounts:                 mounts,

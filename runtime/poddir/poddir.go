@@ -175,15 +175,24 @@ func (d *Dir) TerminationMessage(ctx context.Context, c container.Container, pol
 	if policy != corev1.TerminationMessageFallbackToLogsOnError || succeeded || c.LogPath == "" {
 		return ""
 	}
-	var b bytes.Buffer
-	if err := logs.Read(ctx, c.LogPath, logs.Options{Tail: tailLines}, &b); err != nil {
+	var tail tailBuffer
+	if err := logs.Read(ctx, c.LogPath, logs.Options{Tail: tailLines}, &tail); err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
 			d.log.Warn("cannot read the end of a container log", slog.String("container", c.ID), slog.Any("error", err))
 		}
 		return ""
 	}
-	tail := b.Bytes()
-	return string(bytes.ToValidUTF8(tail[max(len(tail)-tailMax, 0):], []byte("\uFFFD")))
+	return string(bytes.ToValidUTF8(tail, []byte("\uFFFD")))
+}
+
+// tailBuffer keeps the last tailMax bytes. A single line can be as long as the whole log.
+type tailBuffer []byte
+
+// Write implements [io.Writer].
+func (t *tailBuffer) Write(b []byte) (int, error) {
+	all := append(*t, b...)
+	*t = slices.Delete(all, 0, max(len(all)-tailMax, 0))
+	return len(b), nil
 }
 
 // readMessageFile reads up to messageMax bytes. A container controls the file, so symbolic links are not followed

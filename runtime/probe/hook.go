@@ -58,7 +58,7 @@ func (p *Prober) Command(ctx context.Context, id string, words []string) (string
 
 // hookClient sends HTTP hooks. It does not verify certificates, and any response counts as success.
 var hookClient = &http.Client{
-	Transport:     &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true},
+	Transport:     &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true, MaxResponseHeaderBytes: maxHeaderBytes},
 	CheckRedirect: httpprobe.RedirectChecker(false), // follows no redirect to another host
 }
 

@@ -15,10 +15,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// maxHeaderBytes limits a response's headers. Go's default would let each probe hold 10 MiB.
+const maxHeaderBytes = 256 << 10
+
 // newTransport behaves like the kubelet's: no proxy, reuse, compression or certificate check.
 func newTransport() *http.Transport {
 	return utilnet.SetTransportDefaults(&http.Transport{
-		DialContext: kubeprobe.ProbeDialer().DialContext, Proxy: http.ProxyURL(nil),
+		DialContext: kubeprobe.ProbeDialer().DialContext, Proxy: http.ProxyURL(nil), MaxResponseHeaderBytes: maxHeaderBytes,
 		DisableCompression: true, DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
 	})
 }

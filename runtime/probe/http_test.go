@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 func TestOnlyThePodsOwnResponseIsKept(t *testing.T) {
@@ -24,5 +26,26 @@ func TestOnlyThePodsOwnResponseIsKept(t *testing.T) {
 	to.Pod.Spec.HostNetwork = true
 	if a := ask(t, p, to, get("/")); a.Body != "" {
 		t.Errorf("with hostNetwork: %+v", a)
+	}
+}
+
+func TestResponseHeadersAreLimited(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/large":
+			w.Header().Set("Padding", strings.Repeat("x", maxHeaderBytes/2))
+		case "/huge":
+			w.Header().Set("Padding", strings.Repeat("x", 2*maxHeaderBytes))
+		case "/quoted":
+			w.Header().Set("Location", strings.Repeat("%", maxHeaderBytes/2))
+			w.WriteHeader(http.StatusFound)
+		}
+	}))
+	defer server.Close()
+	for path, want := range map[string]pod.Outcome{"/large": pod.Passed, "/huge": pod.Failed, "/quoted": pod.Failed} {
+		a := New(nil).Probe(t.Context(), target(server.Listener.Addr()), &corev1.Probe{ProbeHandler: get(path), TimeoutSeconds: 60})
+		if a.Outcome != want || len(a.Output) > messageMax {
+			t.Errorf("%s: %s with %d bytes of output, want %s", path, a.Outcome, len(a.Output), want)
+		}
 	}
 }

@@ -20,10 +20,10 @@ import (
 	execprobe "k8s.io/kubernetes/pkg/probe/exec"
 	grpcprobe "k8s.io/kubernetes/pkg/probe/grpc"
 	tcpprobe "k8s.io/kubernetes/pkg/probe/tcp"
-	"k8s.io/kubernetes/third_party/forked/golang/expansion"
 	"k8s.io/utils/exec"
 	"k8s.io/utils/ptr"
 
+	"github.com/troupe-sh/troupe/internal/shorten"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -52,6 +52,7 @@ func (p *Prober) Probe(ctx context.Context, t pod.Target, spec *corev1.Probe) po
 	for range tries {
 		var body strings.Builder
 		result, output, err := p.attempt(ctx, t, spec, &body)
+		output = strings.Clone(shorten.Bytes(output, messageMax))
 		a = pod.Answer{Outcome: pod.Outcome(result), Output: output, Body: body.String(), Err: err}
 		if err == nil || ctx.Err() != nil {
 			break
@@ -64,8 +65,12 @@ func (p *Prober) attempt(ctx context.Context, t pod.Target, spec *corev1.Probe, 
 	timeout := time.Duration(spec.TimeoutSeconds) * time.Second
 	switch {
 	case spec.Exec != nil:
+		words, err := expand(spec.Exec.Command, t.Container.Env)
+		if err != nil {
+			return kubeprobe.Unknown, "", err
+		}
 		return p.exec.Probe(&command{run: func() ([]byte, error) {
-			return p.runExec(ctx, t, expand(spec.Exec.Command, t.Container.Env), timeout)
+			return p.runExec(ctx, t, words, timeout)
 		}})
 	case spec.HTTPGet != nil:
 		return p.httpGet(ctx, t, spec.HTTPGet, timeout, body)
@@ -82,16 +87,14 @@ func (p *Prober) attempt(ctx context.Context, t pod.Target, spec *corev1.Probe, 
 }
 
 // expand replaces each $(NAME) with the literal value of NAME in env.
-func expand(command []string, env []corev1.EnvVar) []string {
+func expand(command []string, env []corev1.EnvVar) ([]string, error) {
 	values := map[string]string{}
 	for _, e := range env {
 		values[e.Name] = e.Value
 	}
-	var out []string
-	for _, word := range command {
-		out = append(out, expansion.Expand(word, expansion.MappingFuncFor(values)))
-	}
-	return out
+	var x pod.Expander
+	words := x.Words(command, values)
+	return words, x.Err()
 }
 
 // runExec runs an exec probe's command in the container, and returns its output.
@@ -114,6 +117,9 @@ func (p *Prober) runExec(ctx context.Context, t pod.Target, words []string, time
 
 // outputMax is how many bytes of output are kept.
 const outputMax = 10 << 10
+
+// messageMax limits a probe's result, which can also quote a response's headers or gRPC status.
+const messageMax = 2 * outputMax
 
 // output collects the start of a command's stdout and stderr. It needs a lock, because a command that timed out
 // may still be writing.

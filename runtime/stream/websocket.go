@@ -67,12 +67,17 @@ func serveWebSocket(w http.ResponseWriter, r *http.Request, o *remotecommand.Opt
 	_, _ = streams[remotecommand.StreamErr].Write(b) // fails only if the client has disconnected
 }
 
+// maxResizeBytes limits one resize message, which the decoder buffers.
+const maxResizeBytes = 4096
+
 func resizes(ctx context.Context, from io.Reader) <-chan remotecommand.TerminalSize {
 	to := make(chan remotecommand.TerminalSize)
 	go func() {
 		defer close(to)
-		in := json.NewDecoder(from)
+		limited := &io.LimitedReader{R: from}
+		in := json.NewDecoder(limited)
 		for {
+			limited.N = maxResizeBytes
 			var size remotecommand.TerminalSize
 			if in.Decode(&size) != nil {
 				return

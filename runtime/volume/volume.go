@@ -31,7 +31,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/kubernetes/pkg/apis/core/v1/helper"
-	"k8s.io/kubernetes/third_party/forked/golang/expansion"
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
@@ -75,7 +74,7 @@ var ownedDirs = []string{volumesDir, pluginsDir, subpathsDir}
 // others; the errors are joined. A problem with one container's mounts is a [pod.MountError], and the other
 // containers' mounts are still returned.
 func (v *Volumes) Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (map[string][]container.Mount, error) {
-	if err := checkOwners(p); err != nil {
+	if err := errors.Join(checkOwners(p), checkFileSize(p, s)); err != nil {
 		return nil, err
 	}
 	paths, err := v.setupAll(ctx, p, s)
@@ -392,13 +391,17 @@ func (v *Volumes) subPath(p *corev1.Pod, c corev1.Container, m corev1.VolumeMoun
 		addr, _ := netip.ParseAddr(p.Status.PodIP)
 		_, env, failed := pod.Environment(p, &c, pod.Setting{Machine: v.machine, Addr: addr, Addr6: clusternet.IPv6.PodIP(&p.Status), Sources: s})
 		var missing []string
-		sub = expansion.Expand(m.SubPathExpr, func(name string) string {
+		var x pod.Expander
+		sub = x.Expand(m.SubPathExpr, func(name string) string {
 			value, ok := env[name]
 			if !ok || value == "" {
 				missing = append(missing, name)
 			}
 			return value
 		})
+		if err := x.Err(); err != nil {
+			return "", fmt.Errorf("subPathExpr: %w", err)
+		}
 		if len(missing) > 0 {
 			return "", errors.Join(fmt.Errorf("subPathExpr %q: no value for %s", m.SubPathExpr, strings.Join(missing, ", ")), failed)
 		}

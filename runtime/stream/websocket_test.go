@@ -1,0 +1,18 @@
+package stream
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestEachResizeMessageIsLimited(t *testing.T) {
+	const valid = 1000
+	oversized := `{"Width": 80, "x": "` + strings.Repeat("x", 10*maxResizeBytes) + `"}`
+	n := 0
+	for range resizes(t.Context(), strings.NewReader(strings.Repeat(`{"Width": 80, "Height": 24}`, valid)+oversized)) {
+		n++
+	}
+	if n != valid {
+		t.Errorf("got %d sizes, want %d", n, valid)
+	}
+}

@@ -1,0 +1,40 @@
+package volume
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api"
+)
+
+func TestRepeatedKeysCountAgainstThePodsFileSize(t *testing.T) {
+	value := strings.Repeat("x", 1<<20)
+	s := api.Sources{
+		ConfigMaps: map[string]*corev1.ConfigMap{"m": {Data: map[string]string{"k": value}}},
+		Secrets:    map[string]*corev1.Secret{"m": {Data: map[string][]byte{"k": []byte(value)}}},
+	}
+	name := corev1.LocalObjectReference{Name: "m"}
+	annotation := []corev1.DownwardAPIVolumeFile{{FieldRef: &corev1.ObjectFieldSelector{FieldPath: "metadata.annotations['k']"}}}
+	projection := []corev1.VolumeProjection{{Secret: &corev1.SecretProjection{LocalObjectReference: name}}}
+	for n, want := range map[int]error{250: nil, 2500: errFilesTooLarge} {
+		for what, sources := range map[string][]corev1.VolumeSource{
+			"items":   {{ConfigMap: &corev1.ConfigMapVolumeSource{LocalObjectReference: name, Items: slices.Repeat([]corev1.KeyToPath{{Key: "k"}}, n)}}},
+			"volumes": slices.Repeat([]corev1.VolumeSource{{Secret: &corev1.SecretVolumeSource{SecretName: "m"}}}, n),
+			"fields":  {{DownwardAPI: &corev1.DownwardAPIVolumeSource{Items: slices.Repeat(annotation, n)}}},
+			"sources": {{Projected: &corev1.ProjectedVolumeSource{Sources: slices.Repeat(projection, n)}}},
+		} {
+			p := &corev1.Pod{}
+			p.Annotations = map[string]string{"k": value}
+			for _, source := range sources {
+				p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{VolumeSource: source})
+			}
+			if err := checkFileSize(p, s); !errors.Is(err, want) {
+				t.Errorf("%d %s: got %v, want %v", n, what, err, want)
+			}
+		}
+	}
+}
