@@ -14,6 +14,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/troupe-sh/troupe/internal/safetext"
 )
 
 // A destination is a Secret in kube-system with this type and this prefix in its name.
@@ -96,7 +98,7 @@ func DestinationOf(s *corev1.Secret) (Destination, error) {
 	name, prefixed := strings.CutPrefix(s.Name, SecretPrefix)
 	interval, intervalErr := time.ParseDuration(cmp.Or(value(KeyInterval), "1m"))
 	d := Destination{
-		Name: name, URL: value(KeyURL), Token: value(KeyToken), Interval: interval, Test: Truncate(value(KeyTest), maxTestID),
+		Name: name, URL: value(KeyURL), Token: value(KeyToken), Interval: interval, Test: safetext.Truncate(value(KeyTest), maxTestID),
 		Format: cmp.Or(value(KeyFormat), JSON), MinSeverity: cmp.Or(value(KeyMinSeverity), Warning),
 		DashboardURL: strings.TrimSuffix(strings.TrimRight(value(KeyDashboardURL), "/"), "/dashboard"),
 	}

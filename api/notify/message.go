@@ -2,7 +2,6 @@ package notify
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"github.com/troupe-sh/troupe/api/troupev1"
@@ -51,13 +50,4 @@ type Failure struct {
 	RetryAfter time.Duration
 	// Rejected means that the message's content may be the cause, so other messages can succeed.
 	Rejected bool
-}
-
-// Truncate returns valid UTF-8 of at most limit bytes, and marks a cut with "...".
-func Truncate(text string, limit int) string {
-	const mark = "..."
-	if len(text) > limit {
-		text = text[:max(limit-len(mark), 0)] + mark
-	}
-	return strings.ToValidUTF8(text, "")
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/notify"
 	"github.com/troupe-sh/troupe/internal/advice"
+	"github.com/troupe-sh/troupe/internal/safetext"
 )
 
 // The services' limits. Slack and Discord count characters, which are never more than bytes.
@@ -87,7 +88,7 @@ func slackPayload(m notify.Message) object {
 	var blocks []object
 	section := func(text object) { blocks = append(blocks, object{"type": "section", "text": text}) }
 	for _, line := range append([]string{m.Title}, bodyLines(m)...) {
-		section(object{"type": "plain_text", "emoji": false, "text": notify.Truncate(slackEscaper.Replace(line), slackSectionLimit)})
+		section(object{"type": "plain_text", "emoji": false, "text": safetext.Truncate(slackEscaper.Replace(line), slackSectionLimit)})
 	}
 	if m.Link != "" {
 		section(object{"type": "mrkdwn", "verbatim": true, "text": "<" + slackEscaper.Replace(m.Link) + "|Open the dashboard>"})
@@ -103,7 +104,7 @@ func discordRequest(ctx context.Context, url string, m notify.Message) (*http.Re
 		after += "\n<" + m.Link + ">"
 	}
 	text := strings.ReplaceAll(m.Title+"\n"+strings.Join(bodyLines(m), "\n"), "`", "'")
-	content := before + notify.Truncate(text, discordLimit-len(before)-len(after)) + after
+	content := before + safetext.Truncate(text, discordLimit-len(before)-len(after)) + after
 	req, err := postJSON(ctx, url, object{"content": content, "allowed_mentions": object{"parse": []string{}}, "flags": suppressEmbeds})
 	if err != nil {
 		return nil, err
@@ -115,12 +116,12 @@ func discordRequest(ctx context.Context, url string, m notify.Message) (*http.Re
 }
 
 func ntfyRequest(ctx context.Context, url string, m notify.Message) (*http.Request, error) {
-	body := notify.Truncate(strings.Join(bodyLines(m), "\n"), ntfyBodyLimit)
+	body := safetext.Truncate(strings.Join(bodyLines(m), "\n"), ntfyBodyLimit)
 	req, err := post(ctx, url, "text/plain; charset=utf-8", []byte(body))
 	if err != nil {
 		return nil, err
 	}
-	req.Header.Set("X-Title", mime.BEncoding.Encode("UTF-8", notify.Truncate(m.Title, ntfyTitleLimit)))
+	req.Header.Set("X-Title", mime.BEncoding.Encode("UTF-8", safetext.Truncate(m.Title, ntfyTitleLimit)))
 	req.Header.Set("X-Markdown", "no")
 	if m.Type == notify.TypeProblem && m.Severity == notify.Error {
 		req.Header.Set("X-Priority", "4") // high

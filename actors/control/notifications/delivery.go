@@ -54,6 +54,7 @@ type attempt struct {
 }
 
 func newDestination(now time.Time, spec troupev1.NotifierSpec) *destination {
+	shortenStored(spec.Incidents)
 	pause := min(max(time.Unix(spec.RetryAfter, 0).Sub(now), 0), notify.MaxRetryAfter) // the last leader's clock may have been wrong
 	return &destination{spec: spec, timers: map[string]*incidentTimers{}, pausedUntil: now.Add(pause)}
 }

@@ -2,8 +2,6 @@ package notifications
 
 import (
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/troupe-sh/troupe/api"
@@ -14,9 +12,6 @@ import (
 )
 
 const (
-	maxText     = 900
-	maxAffected = 5
-
 	// errorOverAfter is how long only a warning must remain of an error until that counts as resolved.
 	errorOverAfter = 15 * time.Minute
 
@@ -32,7 +27,7 @@ type incident = troupev1.Incident
 func incidentOf(s sighting) incident {
 	i := incident{
 		Problem: s.ID, Object: troupev1.Reference(s.Object), Severity: notify.Warning, Code: s.Code, Since: s.firstSeen.Unix(),
-		Text: oneLine(s.Text), NextStep: oneLine(s.NextStep), AffectedCount: int64(len(s.Affected)),
+		Text: s.Text, NextStep: s.NextStep, AffectedCount: int64(len(s.Affected)),
 	}
 	if s.Severity >= messages.Severity_SEVERITY_ERROR {
 		i.Severity = notify.Error
@@ -41,16 +36,6 @@ func incidentOf(s sighting) incident {
 		i.Affected = append(i.Affected, troupev1.Reference(key))
 	}
 	return i
-}
-
-// oneLine keeps users' text from imitating other lines of a message.
-func oneLine(text string) string {
-	return notify.Truncate(strings.Map(func(r rune) rune {
-		if !strconv.IsPrint(r) {
-			return ' '
-		}
-		return r
-	}, text), maxText)
 }
 
 // updateIncidents opens, escalates and resolves the destination's incidents.
@@ -130,9 +115,8 @@ func (d *destination) resolveIfOver(c check, i *incident) {
 		// not count as absence.
 		timers.absentFor += c.elapsed
 		if timers.absentFor >= resolveAfter {
-			_, exists := c.replica.Get(key)
 			i.Resolved = max(timers.absentSince.Unix(), i.Since)
-			i.Deleted = !exists && key != problem.Cluster
+			i.Deleted = key != problem.Cluster && !objectExists(c.replica, key)
 		}
 	}
 }

@@ -12,7 +12,13 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/notify"
 	"github.com/troupe-sh/troupe/api/problem"
-	"github.com/troupe-sh/troupe/internal/advice"
+	"github.com/troupe-sh/troupe/internal/safetext"
+)
+
+// These sizes, in bytes, leave space for the explanation in a Discord message.
+const (
+	maxSubject = 400
+	maxLink    = 700
 )
 
 // incidentID depends only on stored values, so every leader computes the same.
@@ -26,7 +32,7 @@ func (d *destination) messageOf(inc incident) notify.Message {
 	id, key := d.incidentID(inc), api.Key(inc.Object)
 	subject := key.Name
 	if key != problem.Cluster {
-		subject = oneLine(why.Kind(key.Resource) + " " + path.Join(key.Namespace, key.Name))
+		subject = safetext.Line(why.Kind(key.Resource)+" "+path.Join(key.Namespace, key.Name), maxSubject)
 	}
 	m := notify.Message{
 		ID: id + "-" + inc.Severity, Type: notify.TypeProblem, Title: strings.ToUpper(inc.Severity) + ": " + subject,
@@ -56,27 +62,36 @@ func testMessage(d notify.Destination) notify.Message {
 	}
 }
 
+// whyCommand returns the command that explains i. If the object's name cannot be an argument, the command lists
+// the problems of its namespace.
 func whyCommand(i incident) string {
-	switch key := api.Key(i.Object); {
+	key := api.Key(i.Object)
+	object := safetext.Argument(key.Resource + "/" + key.Name)
+	switch {
 	case i.Code == summaryCode && key != problem.Cluster: // the summary of a namespace's problems; key is the Namespace
-		return "troupe why -n " + advice.QuoteUntrusted(key.Name)
-	case i.Code == summaryCode:
+		return "troupe why -n " + safetext.Argument(key.Name)
+	case i.Code == summaryCode, object == safetext.Placeholder && key.Namespace == "":
 		return "troupe why -A"
 	case key == problem.Cluster:
 		return "troupe why --cluster"
 	case key.Namespace == "":
-		return "troupe why " + advice.QuoteUntrusted(key.String())
+		return "troupe why " + object
+	case object == safetext.Placeholder:
+		return "troupe why -n " + safetext.Argument(key.Namespace)
 	default:
-		return "troupe why " + advice.QuoteUntrusted(key.Resource+"/"+key.Name) + " -n " + advice.QuoteUntrusted(key.Namespace)
+		return "troupe why " + object + " -n " + safetext.Argument(key.Namespace)
 	}
 }
 
+// dashboardLink returns the URL of an object's page, or of the overview if the name is too long.
 func dashboardLink(d notify.Destination, key api.Key) string {
-	switch {
-	case d.DashboardURL == "":
+	if d.DashboardURL == "" {
 		return ""
-	case key == problem.Cluster:
-		return d.DashboardURL + "/dashboard/"
 	}
-	return d.DashboardURL + "/dashboard/object?of=" + strings.ReplaceAll(url.QueryEscape(key.String()), "%2F", "/")
+	overview := d.DashboardURL + "/dashboard/"
+	page := overview + "object?of=" + strings.ReplaceAll(url.QueryEscape(key.String()), "%2F", "/")
+	if key == problem.Cluster || safetext.IsShortened(key.Name) || len(page) > maxLink {
+		return overview
+	}
+	return page
 }

@@ -11,6 +11,7 @@ package notifications
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"time"
@@ -109,8 +110,13 @@ func (a *notifier) Receive(ctx actor.Context) {
 		a.runPlan(ctx)
 	case *command.Committed:
 		if _, results, err, ok := a.writer.Committed(ctx, m); ok {
-			succeeded := err == nil && !slices.ContainsFunc(results, func(r command.Result) bool { return r.Err != nil })
-			a.state.recordWrite(a.work.Now(), succeeded)
+			for _, r := range results {
+				err = errors.Join(err, r.Err)
+			}
+			if err != nil && !a.state.writeFailed {
+				a.config.Log.Warn("cannot store the delivery state of notifications, so tests time out and a new leader can repeat messages", "error", err)
+			}
+			a.state.recordWrite(a.work.Now(), err)
 			a.runPlan(ctx)
 		}
 	case writer.Retry:

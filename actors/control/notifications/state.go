@@ -39,8 +39,8 @@ type state struct {
 	lastCheck             time.Time // the end of the last successful check
 	nextCheck             time.Time
 
-	writing   bool
-	nextWrite time.Time
+	writing, writeFailed bool
+	nextWrite            time.Time
 }
 
 // plan is what the actor starts now. It reports each outcome to the state.
@@ -164,9 +164,10 @@ func (s *state) unsavedChanges(now time.Time) (changes []command.Change) {
 	return changes
 }
 
-func (s *state) recordWrite(now time.Time, succeeded bool) {
+func (s *state) recordWrite(now time.Time, err error) {
 	s.writing = false
-	if !succeeded {
+	s.writeFailed = err != nil
+	if s.writeFailed {
 		s.nextWrite = now.Add(writeRetry)
 	}
 }
@@ -198,6 +199,7 @@ func (s *state) recordCheck(now time.Time, report problem.Report, err error) {
 	if err != nil {
 		return
 	}
+	report.Problems = shortenProblems(report.Problems)
 	c := check{Report: report, now: now, elapsed: min(now.Sub(s.lastCheck), maxCheckGap), replica: s.replica}
 	s.lastCheck = now
 	s.sightings = s.sightings.updatedBy(c)

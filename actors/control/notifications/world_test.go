@@ -1,6 +1,7 @@
 package notifications
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -111,13 +112,15 @@ func (w *world) act() {
 }
 
 func (w *world) commit(changes []command.Change) {
-	if !w.readOnly {
-		for _, c := range changes {
-			w.writes++
-			w.store(c.Key, c.Object)
-		}
+	if w.readOnly {
+		w.state.recordWrite(w.now, errors.New("read-only"))
+		return
 	}
-	w.state.recordWrite(w.now, !w.readOnly)
+	for _, c := range changes {
+		w.writes++
+		w.store(c.Key, c.Object)
+	}
+	w.state.recordWrite(w.now, nil)
 }
 
 func (w *world) report(known []api.Key) problem.Report {

@@ -138,7 +138,7 @@ func (c client) test(ctx context.Context, secret *corev1.Secret) error {
 	})
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return fmt.Errorf(`the leader reported no result within %s: run "troupe why --cluster", then test again`, testTimeout)
+		return fmt.Errorf(`the leader reported no result within %s: run "troupe why --cluster" and read the leader's log, then test again`, testTimeout)
 	case err == nil && state.TestError != "":
 		return fmt.Errorf("the test failed: %s; check the URL, the format, and that the server nodes can reach the receiver", state.TestError)
 	}
