@@ -9,6 +9,7 @@ import (
 	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
@@ -49,5 +50,5 @@ func target(info *request.RequestInfo) string {
 	if info.Subresource != "" {
 		text += " " + info.Subresource
 	}
-	return text
+	return safetext.Line(text, safetext.MaxName)
 }

@@ -3,8 +3,6 @@ package member
 import (
 	"context"
 	"errors"
-	"fmt"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -13,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/agent"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/consul"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -41,8 +40,7 @@ func (c *Cluster) observeConsul(ctx context.Context) ([]*messages.Observation, e
 	if err == nil {
 		return nil, ctx.Err()
 	}
-	oneLine := strings.Join(strings.Fields(strings.ToValidUTF8(err.Error(), "")), " ")
-	cause := fmt.Sprintf("%.*s", maxConsulErrorLength, oneLine)
+	cause := safetext.Sentence(err.Error(), maxConsulErrorLength)
 	if !errors.Is(err, consul.ErrRights) { // ErrRights already names the missing ACL rules
 		cause += "; check that Consul is running and has a leader, and check the agent's --consul flags"
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/troupe-sh/troupe/api/phrase"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -30,24 +31,16 @@ func explains(cause, parent *messages.Reason) bool {
 	return cause.Code != Hidden && cause.Severity >= parent.Severity && cause.State >= parent.State
 }
 
-// maxText is the length of a summary in characters. Users' text, such as a command, can have any length.
+// maxText is the length of a summary in bytes. Users' text, such as a command, can have any length.
 const maxText = 500
 
 // Text describes the root cause of r. It omits the middle of a long text, whose end usually has the error.
 func Text(r *messages.Reason) string {
 	root := Of(r)
 	if root == r {
-		return shorten(r.Text)
+		return safetext.Line(r.Text, maxText)
 	}
-	return shorten(root.Subject + " " + root.Text)
-}
-
-func shorten(text string) string {
-	runes := []rune(text)
-	if len(runes) <= maxText {
-		return text
-	}
-	return string(runes[:maxText/2-1]) + "…" + string(runes[len(runes)-maxText/2:])
+	return safetext.Line(root.Subject+" "+root.Text, maxText)
 }
 
 // SplitOutput returns the text of r and the log lines to show below it. A single line stays in the text.

@@ -13,11 +13,11 @@ func TestTextOmitsTheMiddleOfALongText(t *testing.T) {
 	long := &messages.Reason{Subject: "container c", Text: "cannot run " + strings.Repeat("é", 5000) + ": not found"}
 	for _, r := range []*messages.Reason{long, {Causes: []*messages.Reason{long}}} {
 		got := Text(r)
-		if utf8.RuneCountInString(got) != maxText || !strings.Contains(got, "cannot run é") || !strings.Contains(got, "é…é") || !strings.HasSuffix(got, ": not found") {
+		if len(got) > maxText || !utf8.ValidString(got) || !strings.Contains(got, "cannot run é") || !strings.Contains(got, "é…é") || !strings.HasSuffix(got, ": not found") {
 			t.Errorf("got %q", got)
 		}
 	}
-	if fits := strings.Repeat("é", maxText); Text(&messages.Reason{Text: fits}) != fits {
+	if fits := strings.Repeat("é", maxText/2); Text(&messages.Reason{Text: fits}) != fits {
 		t.Error("a text within the limit was changed")
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/internal/tracing"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -24,7 +25,7 @@ func (s *Server) ListSpans(_ context.Context, q *messages.ListSpans) (*messages.
 	case len(q.GetTrace()) > 0:
 		return nil, status.Errorf(codes.InvalidArgument, "the trace ID is %d bytes, expected 16", len(q.Trace))
 	case q.GetObject() != "":
-		found = s.deps.Spans.Wrote(q.Object)
+		found = s.deps.Spans.Wrote(safetext.Key(q.Object))
 		found = found[:min(len(found), maxObjectSpans)]
 	default:
 		return nil, status.Error(codes.InvalidArgument, "specify a trace or an object")

@@ -24,6 +24,7 @@ import (
 
 	"github.com/troupe-sh/troupe/apiserver/dashboard/sessions"
 	"github.com/troupe-sh/troupe/apiserver/dashboard/sources"
+	"github.com/troupe-sh/troupe/internal/safetext"
 )
 
 // Path is the URL path of the dashboard.
@@ -138,7 +139,7 @@ func (p *Page) respond(w http.ResponseWriter, r *http.Request, code int, page []
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(code)
-	_, _ = w.Write(replaceControlChars(page)) // the client may have left
+	_, _ = safetext.NewWriter(w).Write(page) // the client may have left
 }
 
 func (p *Page) view(r *http.Request, name string) (view, error) {

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/internal/safetext"
 )
 
 // table is the view of a list. On a narrow screen each row becomes a block.
@@ -125,8 +126,14 @@ func cpuBar(used, capacity int64, text string) *bar {
 	return b
 }
 
-// linkTo returns the URL of an object's page.
-func linkTo(k api.Key) string { return pageURL("object", "of", k.String()) }
+// linkTo returns the URL of an object's page. An extremely long name would bloat every page that lists the object,
+// so it leads to the list of its kind instead.
+func linkTo(k api.Key) string {
+	if len(k.Name) > safetext.MaxMessage || safetext.IsShortened(k.Name) {
+		return pageURL(k.Resource, "ns", k.Namespace)
+	}
+	return pageURL("object", "of", k.String())
+}
 
 // parseKey is the inverse of [api.Key.String].
 func (p *Page) parseKey(s string) (api.Key, bool) {

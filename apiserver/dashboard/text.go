@@ -1,34 +1,21 @@
 package dashboard
 
 import (
-	"bytes"
 	"fmt"
 	"html/template"
 	"net/url"
 	"strconv"
-	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/troupe-sh/troupe/api/forecast"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/internal/shorten"
 )
 
-// replaceControlChars replaces control and bidi characters, with which a name or message could hide or reorder
-// text.
-func replaceControlChars(page []byte) []byte {
-	return bytes.Map(func(r rune) rune {
-		if r == '\n' || r == '\t' || !unicode.In(r, unicode.Cc, unicode.Bidi_Control) {
-			return r
-		}
-		return utf8.RuneError
-	}, page)
-}
-
 var functions = template.FuncMap{
+	"short":   func(text string) string { return safetext.Truncate(text, safetext.MaxMessage) },
 	"age":     age,
 	"clock":   func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
 	"iso":     func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
@@ -93,8 +80,7 @@ func countOf(n int, one string) string {
 
 // abbreviate collapses whitespace and truncates s to the given number of characters.
 func abbreviate(s string, limit int) string {
-	s = strings.Join(strings.Fields(s), " ")
-	return shorten.Runes(s, limit)
+	return shorten.Runes(safetext.Sentence(s, safetext.MaxMessage), limit)
 }
 
 // pageURL builds a relative URL from name and value pairs, omitting empty values.

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/troupe-sh/troupe/api"
@@ -44,7 +45,7 @@ func encodeGaps(all []history.Gap) (out []*messages.HistoryGap) {
 	return out
 }
 
-// encode converts l to a response. If whole objects are included, it stops after maxResponseBytes.
+// encode converts l to a response. It stops after maxResponseBytes.
 func (s *Server) encode(l *history.List, withObjects bool) (*messages.ChangeList, error) {
 	out := &messages.ChangeList{Gaps: encodeGaps(l.Gaps), Begins: timestamppb.New(l.Begins), Node: s.config.Node}
 	size, last := 0, uint64(0)
@@ -61,7 +62,7 @@ func (s *Server) encode(l *history.List, withObjects bool) (*messages.ChangeList
 		if m.Verb == messages.PastVerb_PAST_VERB_CHANGED && len(m.Fields) == 0 {
 			continue // only bookkeeping metadata changed
 		}
-		size += len(m.Old) + len(m.New)
+		size += proto.Size(m)
 		out.Changes = append(out.Changes, m)
 	}
 	if l.More {

@@ -46,7 +46,7 @@ func New(c Config) *Server { return &Server{config: c} }
 const (
 	defaultLimit     = 500             // changes
 	maxLimit         = 10_000          // changes
-	maxResponseBytes = 8 << 20         // of objects
+	maxResponseBytes = 8 << 20         // of changes
 	partSize         = 1 << 20         // bytes of objects in one message of ReadPast
 	peerTimeout      = 3 * time.Second // for queries to other servers
 )

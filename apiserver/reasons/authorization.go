@@ -8,6 +8,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/rootcause"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -30,6 +31,8 @@ func (q *inquiry) renderForUser(r *messages.Reason, about api.Key) {
 			why.SetText(r, phrase.Plain("is a cause, but you do not have permission to read it"))
 			return
 		}
+	} else {
+		r.Name = safetext.Truncate(r.Name, safetext.MaxName) // a label, such as an event's reason
 	}
 	if !q.viewer.Unrestricted() {
 		r.Node, r.Actor = "", ""
@@ -41,7 +44,7 @@ func (q *inquiry) renderForUser(r *messages.Reason, about api.Key) {
 	why.SetText(r, q.redactText(why.TextOf(r), about))
 	r.Text = printableLine(r.Text)
 	for _, p := range r.Parts {
-		p.Text = printable(p.Text)
+		p.Text = safetext.Compact(p.Text, safetext.MaxMessage)
 	}
 	for _, c := range slices.Concat(r.Causes, r.Notes) {
 		q.renderForUser(c, about)

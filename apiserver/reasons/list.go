@@ -20,6 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/problem"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -59,7 +60,7 @@ func (s *Server) ListReasons(ctx context.Context, m *messages.ListReasons) (*mes
 	// keys gets three sections: the suspects, the Services that seem healthy, and the candidates for hints, which
 	// are signs of a mistake in a working app.
 	suspectsEnd := min(len(keys), limit)
-	keys = append(keys[:suspectsEnd], otherServices[:min(len(otherServices), maxListedServices)]...)
+	keys = append(fairShare(keys, limit), fairShare(otherServices, maxListedServices)...)
 	servicesEnd := len(keys)
 	q.withHints = m.Namespace != ""
 	if q.withHints && list.More == 0 {
@@ -99,10 +100,20 @@ func (s *Server) ListReasons(ctx context.Context, m *messages.ListReasons) (*mes
 		return nil, status.Error(codes.FailedPrecondition, `cannot tell whether anything is waiting: there is no leader, and electing one requires a quorum of servers; an administrator can check them with "troupe members"`)
 	}
 	slices.SortStableFunc(list.Reasons, worstFirst)
+	shortenNames(list.Reasons)
 	if q.viewer.Unrestricted() {
 		list.UnobservedNodes = int64(q.countUnobserved(ctx, q.nodeNames()))
 	}
 	return list, nil
+}
+
+// shortenNames keeps extremely long names from making a list too large to send.
+func shortenNames(reasons []*messages.Reason) {
+	for _, r := range reasons {
+		r.Name, r.Actor = safetext.Identifier(r.Name, safetext.MaxMessage), safetext.Identifier(r.Actor, safetext.MaxMessage)
+		shortenNames(r.Causes)
+		shortenNames(r.Notes)
+	}
 }
 
 // authorizeList requires permission to list pods: in the namespace, or in at least one if it is empty.

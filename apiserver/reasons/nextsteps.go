@@ -6,6 +6,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -86,9 +87,9 @@ func logsCommand(r, cause *messages.Reason) string {
 	if pod == nil {
 		return "troupe logs"
 	}
-	command := "troupe logs " + pod.Name + " -n " + pod.Namespace
+	command := "troupe logs " + safetext.Argument(pod.Name) + " -n " + safetext.Argument(pod.Namespace)
 	if _, container, ok := strings.Cut(cause.Name, "container "); ok {
-		command += " -c " + container
+		command += " -c " + safetext.Argument(container)
 	}
 	if cause.Code == "CrashLoopBackOff" || cause.Code == "ContainerRestarted" {
 		command += " --previous"

@@ -164,9 +164,11 @@ func (c *checks) plan(ctx context.Context, q *inquiry, known []api.Key) (toExami
 			turns = append(turns, t)
 		}
 		slices.SortStableFunc(turns, func(a, b turn) int { return cmp.Or(cmp.Compare(a.rank, b.rank), a.at.Compare(b.at)) })
-		for _, t := range turns[:min(len(turns), limit)] {
-			toExamine = append(toExamine, t.key)
+		queue := make([]api.Key, len(turns))
+		for i, t := range turns {
+			queue[i] = t.key
 		}
+		toExamine = append(toExamine, fairShare(queue, limit)...)
 	}
 	take(slices.Concat(known, suspects), suspectsPerCheck)
 	take(otherServices, servicesPerCheck)

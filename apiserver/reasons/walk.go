@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
-	"unicode"
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
@@ -17,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/phrase"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -199,7 +198,7 @@ func rollUpCauses(r *messages.Reason) {
 	if why.Open(r) {
 		return
 	}
-	r.Subject, r.Text = printableLine(subject(r)), printableLine(r.Text)
+	r.Subject, r.Text = safetext.Sentence(subject(r), safetext.MaxName), printableLine(r.Text)
 	for _, c := range slices.Concat(r.Causes, r.Notes) {
 		rollUpCauses(c)
 	}
@@ -222,26 +221,8 @@ func rollUpCauses(r *messages.Reason) {
 	}
 }
 
-// printableLine is [printable] without spaces at the ends.
-func printableLine(text string) string { return strings.TrimSpace(printable(text)) }
-
-// printable collapses whitespace into single spaces, and escapes what could control a terminal.
-func printable(text string) string {
-	var b strings.Builder
-	for _, r := range text {
-		if unicode.IsSpace(r) {
-			if !strings.HasSuffix(b.String(), " ") {
-				b.WriteByte(' ')
-			}
-		} else if unicode.IsPrint(r) {
-			b.WriteRune(r)
-		} else {
-			quoted := strconv.QuoteRune(r)
-			b.WriteString(quoted[1 : len(quoted)-1])
-		}
-	}
-	return b.String()
-}
+// printableLine returns text as the text of a reason shows it.
+func printableLine(text string) string { return safetext.Sentence(text, safetext.MaxMessage) }
 
 func worstFirst(a, b *messages.Reason) int {
 	return cmp.Or(cmp.Compare(b.Severity, a.Severity), cmp.Compare(stateRank(b), stateRank(a)))

@@ -11,6 +11,8 @@ import (
 	"github.com/spf13/pflag"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
+
+	"github.com/troupe-sh/troupe/internal/safetext"
 )
 
 func main() {
@@ -22,7 +24,7 @@ func main() {
 	}
 	if err != nil && !errors.Is(err, pflag.ErrHelp) {
 		if !errors.Is(err, cmdutil.ErrExit) { // with ErrExit, the command has printed its error
-			fmt.Fprintln(os.Stderr, "error: "+err.Error())
+			fmt.Fprintln(os.Stderr, "error: "+safetext.Escape(err.Error()))
 		}
 		os.Exit(1)
 	}

@@ -52,6 +52,7 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/upgrade"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/volume"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/wireguard"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -59,7 +60,12 @@ import (
 const warningCode = 299
 
 // newRoot returns the root command with all its subcommands.
-func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
+//
+// Commands print text that other users wrote, so their streams escape control characters. A command gets the raw
+// streams only if it relays another program's output, or prints just the user's own input.
+func newRoot(raw genericiooptions.IOStreams) *cobra.Command {
+	stdout := safetext.NewWriter(raw.Out)
+	streams := genericiooptions.IOStreams{In: raw.In, Out: stdout, ErrOut: safetext.NewWriter(raw.ErrOut)}
 	root := &cobra.Command{
 		Use:   "troupe",
 		Short: "Run Kubernetes workloads on one or more nodes",
@@ -78,15 +84,19 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 	cmdutil.BehaviorOnFatal(kubectl.FatalHandler(streams.ErrOut, os.Exit))
 	kubectl.RejectSleepingWorkloads()
 
-	agent := connection.New(root, streams.ErrOut)
+	agent := connection.New(root, raw.ErrOut)
 	warningsAsErrors := root.PersistentFlags().Bool("warnings-as-errors", false, "Exit with an error if the server returns a warning")
 	var clientFlags connection.ClientFlags
 	clientFlags.Register(root)
 
-	warnings := rest.NewWarningWriter(streams.ErrOut, rest.WarningWriterOptions{Deduplicate: true, Color: term.AllowsColorOutput(streams.ErrOut)})
+	warnings := rest.NewWarningWriter(raw.ErrOut, rest.WarningWriterOptions{Deduplicate: true, Color: term.AllowsColorOutput(raw.ErrOut)})
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
-		rest.SetDefaultWarningHandler(warnings)
-		cmd.SetContext(sdk.WithWarnings(cmd.Context(), func(text string) { warnings.HandleWarningHeader(warningCode, "", text) }))
+		if printsData(cmd, raw.Out) {
+			stdout.Disable()
+		}
+		handler := escapedWarnings{warnings}
+		rest.SetDefaultWarningHandler(handler)
+		cmd.SetContext(sdk.WithWarnings(cmd.Context(), func(text string) { handler.HandleWarningHeader(warningCode, "", text) }))
 		if err := agent.SetScope(cmd); err != nil {
 			return err
 		}
@@ -124,8 +134,8 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 		}},
 		{Message: "Resource Commands:", Commands: []*cobra.Command{
 			kubectl.Upstream(kubectl.NewApply(f, streams)),
-			kubectl.Upstream(create.NewCmdCreate(f, streams)),
-			kubectl.Upstream(run.NewCmdRun(f, streams)),
+			kubectl.Upstream(create.NewCmdCreate(f, raw)),
+			kubectl.Upstream(run.NewCmdRun(f, raw)),
 			kubectl.Upstream(kubectl.NewGet(agent, f, streams)),
 			kubectl.Upstream(kubectl.NewDescribe(f, streams)),
 			inspect.NewHistory(agent, f, streams),
@@ -134,7 +144,7 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 			kubectl.Upstream(edit.NewCmdEdit(f, streams)),
 			kubectl.Upstream(patch.NewCmdPatch(f, streams)),
 			kubectl.Upstream(replace.NewCmdReplace(f, streams)),
-			kubectl.Upstream(diff.NewCmdDiff(f, streams)),
+			kubectl.Upstream(diff.NewCmdDiff(f, raw)),
 			kubectl.Upstream(label.NewCmdLabel(f, streams)),
 			kubectl.Upstream(annotate.NewCmdAnnotate("troupe", f, streams)),
 			kubectl.Upstream(scale.NewCmdScale(f, streams)),
@@ -145,17 +155,17 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 			kubectl.NewRollingUpdate(agent, f, streams),
 			kubectl.Upstream(wait.NewCmdWait(f, streams)),
 			kubectl.Upstream(delete.NewCmdDelete(f, streams)),
-			kubectl.Upstream(kustomize.NewCmdKustomize(streams)),
+			kubectl.Upstream(kustomize.NewCmdKustomize(raw)),
 			manifest.NewCheck(streams),
 			manifest.NewManifest(streams),
 		}},
 		{Message: "Container Commands:", Commands: []*cobra.Command{
-			kubectl.Upstream(kubectl.NewLogs(f, streams)),
-			kubectl.Upstream(exec.NewCmdExec(f, streams)),
-			kubectl.Upstream(attach.NewCmdAttach(f, streams)),
+			kubectl.Upstream(kubectl.NewLogs(f, raw)),
+			kubectl.Upstream(exec.NewCmdExec(f, raw)),
+			kubectl.Upstream(attach.NewCmdAttach(f, raw)),
 			kubectl.Upstream(portforward.NewCmdPortForward(f, streams)),
 			kubectl.Upstream(kubectl.NewCp(f, streams)),
-			kubectl.Upstream(kubectl.WithResourceCompletion(f, debug.NewCmdDebug(f, streams))),
+			kubectl.Upstream(kubectl.WithResourceCompletion(f, debug.NewCmdDebug(f, raw))),
 			inspect.NewTop(agent, f, streams),
 		}},
 		{Message: "Node Maintenance Commands:", Commands: []*cobra.Command{
@@ -180,13 +190,13 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 			kubectl.Upstream(certificates.NewCmdCertificate(f, streams)),
 		}},
 		{Message: "Settings Commands:", Commands: []*cobra.Command{
-			kubectl.Upstream(completion.NewCmdCompletion(streams.Out, "")),
+			kubectl.Upstream(completion.NewCmdCompletion(raw.Out, "")),
 			kubectl.NewConfig(f, streams),
 		}},
 	}
 	groups.Add(root)
 	templates.ActsAsRootCommand(root, []string{"options"}, groups...)
-	root.AddCommand(kubectl.Upstream(options.NewCmdOptions(streams.Out)))
+	root.AddCommand(kubectl.Upstream(options.NewCmdOptions(raw.Out)))
 	utilcomp.SetFactoryForCompletion(f)
 	cmdutil.CheckErr(root.RegisterFlagCompletionFunc("namespace", func(_ *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		return utilcomp.CompGetResource(f, "namespace", prefix), cobra.ShellCompDirectiveNoFileComp

@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/internal/advice"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/internal/wallclock"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -69,7 +69,7 @@ func explainCSR(o *capi.CertificateSigningRequest) *messages.Reason {
 	if c, ok := conditions[capi.CertificateApproved]; ok {
 		return why.Since(why.Waiting("SigningPending", "is approved and waiting for signer %s", o.Spec.SignerName), c.LastTransitionTime.Time, time.Time{})
 	}
-	return why.Waiting("ApprovalPending", "is waiting for approval: run \"troupe certificate approve %s\"", advice.QuoteUntrusted(o.Name))
+	return why.Waiting("ApprovalPending", "is waiting for approval: run \"troupe certificate approve %s\"", safetext.Argument(o.Name))
 }
 
 func explainJob(snapshot *journal.State, o *batchv1.Job) *messages.Reason {

@@ -4,6 +4,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
@@ -34,6 +35,8 @@ func (r *Registry) recordSpan(ctx actor.Context, b *batch, i int) {
 	tracing.Follow(ctx, commitSpan)
 }
 
+const maxSpanError = 1000 // bytes; an agent keeps thousands of spans
+
 // spanOf returns a span with the commit's written objects and its last error.
 func spanOf(c *command.Commit, reply *command.Committed) (s tracing.Span) {
 	s.What = statusSpanName
@@ -43,20 +46,20 @@ func spanOf(c *command.Commit, reply *command.Committed) (s tracing.Span) {
 		}
 	}
 	if reply.Err != nil { // nothing was written, and there are no results
-		s.Error = reply.Err.Error()
+		s.Error = safetext.Line(reply.Err.Error(), maxSpanError)
 		return s
 	}
 	for i, change := range c.Changes {
 		result := reply.Results[i]
 		if result.Err != nil {
-			s.Error = result.Err.Error()
+			s.Error = safetext.Line(result.Err.Error(), maxSpanError)
 			continue
 		}
 		key := change.Key
 		if result.Object != nil {
 			key.Name = result.Object.GetName()
 		}
-		s.Objects = append(s.Objects, key.String())
+		s.Objects = append(s.Objects, safetext.Key(key.String()))
 	}
 	return s
 }

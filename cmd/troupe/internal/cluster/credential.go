@@ -18,6 +18,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -86,7 +87,7 @@ func newCredentialList(a *connection.Agent, streams genericiooptions.IOStreams) 
 			rows := [][]string{{"ID", "USER", "GROUPS", "STATUS", "CA", "ISSUED BY", "AGE", "EXPIRES IN"}}
 			for _, c := range all {
 				rows = append(rows, []string{
-					c.GetId(), oneLine(c.GetUser()), orDash(oneLine(strings.Join(c.GetGroups(), ","))), credentialStatus(c), c.GetCa(), orDash(oneLine(c.GetIssuedBy())),
+					c.GetId(), c.GetUser(), orDash(strings.Join(c.GetGroups(), ",")), credentialStatus(c), c.GetCa(), orDash(c.GetIssuedBy()),
 					duration.HumanDuration(time.Since(c.GetIssued().AsTime())), duration.HumanDuration(time.Until(c.GetExpires().AsTime())),
 				})
 			}
@@ -95,12 +96,6 @@ func newCredentialList(a *connection.Agent, streams genericiooptions.IOStreams) 
 	}
 	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
 	return cmd
-}
-
-// oneLine escapes the control characters that a CertificateSigningRequest can put in a name.
-func oneLine(name string) string {
-	quoted := fmt.Sprintf("%q", name)
-	return quoted[1 : len(quoted)-1]
 }
 
 func credentialStatus(c *messages.CredentialState) string {
@@ -145,7 +140,7 @@ func newCredentialRevoke(a *connection.Agent, streams genericiooptions.IOStreams
 						return err
 					}
 					for _, r := range revoked {
-						fmt.Fprintf(streams.Out, "credential %s of user %s revoked\n", r.GetId(), oneLine(r.GetUser()))
+						fmt.Fprintf(streams.Out, "credential %s of user %s revoked\n", r.GetId(), safetext.Line(r.GetUser(), safetext.MaxName))
 					}
 					if user != "" && len(revoked) == 0 {
 						fmt.Fprintf(streams.ErrOut, "No certificate of user %q is recorded: check the spelling. Any unrecorded ones are now revoked.\n", user)

@@ -21,6 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/api/certificate"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -103,7 +104,7 @@ func saveHTTPSSettings(ctx context.Context, secrets systemSecrets, out io.Writer
 func printHTTPSSettings(out io.Writer, s certificate.Settings) {
 	line := func(label, value string) {
 		if value != "" {
-			fmt.Fprintf(out, "%-17s%s\n", label+":", output.Printable(value))
+			fmt.Fprintf(out, "%-17s%s\n", label+":", safetext.Line(value, safetext.MaxMessage))
 		}
 	}
 	switch s.Mode {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -182,7 +183,7 @@ func shortImageID(id string) string {
 
 func printImageWarning(w io.Writer, warning string) {
 	if warning != "" {
-		fmt.Fprintln(w, "Warning:", output.Printable(warning))
+		fmt.Fprintln(w, "Warning:", safetext.Line(warning, safetext.MaxMessage))
 	}
 }
 

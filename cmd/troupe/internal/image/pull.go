@@ -15,6 +15,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -60,7 +61,8 @@ func newImagePull(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 				return err
 			}
 			defer c.Close()
-			progress := &pullDisplay{out: streams.ErrOut, terminal: term.TTY{Out: streams.ErrOut}.IsTerminalOut()}
+			stderr := safetext.Unwrap(streams.ErrOut)
+			progress := &pullDisplay{out: stderr, terminal: term.TTY{Out: stderr}.IsTerminalOut()}
 			var pulled []*messages.Image
 			var failed []error
 			for _, image := range args {

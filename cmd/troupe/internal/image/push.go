@@ -20,6 +20,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cmd/internal/imagearchive"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -237,7 +238,8 @@ func selectImages(all []imagearchive.Image, name string, architectures []string)
 }
 
 func (o *imagePush) send(ctx context.Context, c *sdk.Client, image imagearchive.Image) error {
-	bar := &pushProgress{out: o.ErrOut, terminal: term.TTY{Out: o.ErrOut}.IsTerminalOut(), name: image.Names[0]}
+	stderr := safetext.Unwrap(o.ErrOut)
+	bar := &pushProgress{out: stderr, terminal: term.TTY{Out: stderr}.IsTerminalOut(), name: image.Names[0]}
 	sent := 0
 	pushed, err := c.PushImage(ctx, sdk.ImageUpload{
 		Names: image.Names, Config: image.Config,

@@ -14,7 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 
-	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/internal/shorten"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
@@ -74,7 +74,7 @@ func describeActor(w io.Writer, a *messages.Actor, container *corev1.ContainerSt
 	}
 	label = "Failures:"
 	for _, f := range a.RecentFailures {
-		fmt.Fprintf(w, "%-14s %s ago, at %s: %s\n", label, elapsedText(f.Time, now), f.Message, shorten.Runes(output.Printable(f.Reason), 80))
+		fmt.Fprintf(w, "%-14s %s ago, at %s: %s\n", label, elapsedText(f.Time, now), f.Message, shorten.Runes(safetext.Line(f.Reason, safetext.MaxMessage), 80))
 		label = ""
 	}
 	line("Last failure", "%s ago, at a message %s", elapsedText(a.LastFailureTime, now), a.LastMessage)

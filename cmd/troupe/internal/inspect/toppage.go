@@ -24,6 +24,7 @@ import (
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/internal/shorten"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
@@ -83,7 +84,7 @@ func runOverview(ctx context.Context, a *connection.Agent, streams genericioopti
 	if err != nil {
 		return err
 	}
-	in, out := fileOf(streams.In), fileOf(streams.Out)
+	in, out := fileOf(streams.In), fileOf(safetext.Unwrap(streams.Out))
 	if in == nil || out == nil || !term.IsTerminal(int(in.Fd())) || !term.IsTerminal(int(out.Fd())) {
 		latest, err := p.sample(ctx)
 		if err != nil {
@@ -435,7 +436,7 @@ func warningRows(sample topSample) [][]string {
 	for _, e := range events {
 		rows = append(rows, []string{
 			duration.HumanDuration(sample.at.Sub(last(e))) + " ago", strings.ToLower(e.InvolvedObject.Kind) + "/" + e.InvolvedObject.Name,
-			output.Printable(e.Reason + ": " + e.Message),
+			e.Reason + ": " + e.Message,
 		})
 	}
 	return rows

@@ -66,7 +66,7 @@ n1:node/images        Running   4         3s       0          <none>
 n1:control/registry   Running   0         0s       0          1s command.Commit
 
 WARNED    OBJECT     WHY
-60s ago   pod/busy   BackOff: again [2J and again`
+60s ago   pod/busy   BackOff: again\x1b[2J and again`
 	if d := cmp.Diff(want, strings.Join((&topPage{}).draw(l, 0, 0), "\n")); d != "" {
 		t.Error(d)
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -260,13 +261,15 @@ func relatedSpans(spans []*messages.Span, key string) []*messages.Span {
 	// The path of an object's actor contains /RESOURCE/NAMESPACE.NAME.
 	actorPath := "/" + kind + "/" + strings.ReplaceAll(name, "/", ".")
 	byID := spansByID(spans)
+	shortKey := safetext.Key(key)
+	isKey := func(object string) bool { return safetext.Key(object) == shortKey }
 	keep := map[*messages.Span]bool{}
 	for _, s := range spans {
 		underActor := false
 		for ancestor := s; ancestor != nil && !underActor; ancestor = byID[string(ancestor.Parent)] {
 			underActor = strings.HasSuffix(ancestor.Who, actorPath) || strings.Contains(ancestor.Who, actorPath+".") || strings.Contains(ancestor.Who, actorPath+"/")
 		}
-		if !underActor && !slices.Contains(s.Objects, key) {
+		if !underActor && !slices.ContainsFunc(s.Objects, isKey) {
 			continue
 		}
 		for ancestor := s; ancestor != nil && !keep[ancestor]; ancestor = byID[string(ancestor.Parent)] {

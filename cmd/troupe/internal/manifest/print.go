@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/troupe-sh/troupe/api/checkreport"
-	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/internal/safetext"
 )
 
 // printReport prints the objects with findings, the notes and a summary.
@@ -22,17 +22,17 @@ func printReport(w io.Writer, report *checkreport.Report) error {
 		if item.Kind != "" {
 			title = fmt.Sprintf("%s %s (%s)", item.Kind, path.Join(item.Namespace, cmp.Or(item.Name, "<no name>")), item.Source)
 		}
-		fmt.Fprintln(&b, output.Printable(title))
+		fmt.Fprintln(&b, safetext.Line(title, safetext.MaxMessage))
 		for _, message := range item.Errors {
-			fmt.Fprintln(&b, "  rejected:", output.Printable(message))
+			fmt.Fprintln(&b, "  rejected:", safetext.Line(message, safetext.MaxMessage))
 		}
 		for _, message := range item.Warnings {
-			fmt.Fprintln(&b, "  warning:", output.Printable(message))
+			fmt.Fprintln(&b, "  warning:", safetext.Line(message, safetext.MaxMessage))
 		}
 		b.WriteString("\n")
 	}
 	for _, note := range report.Notes {
-		fmt.Fprintln(&b, "Note:", output.Printable(note))
+		fmt.Fprintln(&b, "Note:", safetext.Line(note, safetext.MaxMessage))
 	}
 	fmt.Fprintf(&b, "%d accepted, %d with warnings, %d rejected", report.Count(checkreport.Accepted), report.Count(checkreport.Warned), report.Count(checkreport.Rejected))
 	if n := report.Count(checkreport.Skipped); n > 0 {

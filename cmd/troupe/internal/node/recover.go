@@ -15,6 +15,7 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/internal/safetext"
 )
 
 // Disaster recovery on a stopped agent. The journal is the Raft datastore, Troupe's counterpart of etcd.
@@ -66,7 +67,7 @@ func RunOffline(ctx context.Context, f *AgentFlags, streams genericiooptions.IOS
 		return err
 	}
 	c := exec.CommandContext(ctx, trouped, append(f.args(), args...)...)
-	c.Stdout, c.Stderr = streams.Out, streams.ErrOut
+	c.Stdout, c.Stderr = safetext.Unwrap(streams.Out), safetext.Unwrap(streams.ErrOut)
 	err = c.Run()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
 		return cmdutil.ErrExit // trouped has printed the reason

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 
 	"github.com/dustin/go-humanize"
@@ -13,6 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"k8s.io/cli-runtime/pkg/printers"
 	"sigs.k8s.io/yaml"
+
+	"github.com/troupe-sh/troupe/internal/safetext"
 )
 
 // Values of the -o flag.
@@ -56,7 +57,13 @@ func Value(w io.Writer, format string, v any) error {
 	return err
 }
 
-// Table prints rows in columns, as kubectl does.
+// The sizes of a table's cells, in bytes. A long cell widens every row, unless it is in the last column.
+const (
+	maxCell     = 1024
+	maxLastCell = 16 << 10
+)
+
+// Table prints rows in columns, as kubectl does. Each row is one line, whatever its cells contain.
 func Table(w io.Writer, rows [][]string) error {
 	t := printers.GetNewTabWriter(w)
 	for _, r := range rows {
@@ -64,7 +71,11 @@ func Table(w io.Writer, rows [][]string) error {
 			if i > 0 {
 				fmt.Fprint(t, "\t")
 			}
-			fmt.Fprint(t, Printable(cell))
+			limit := maxCell
+			if i == len(r)-1 {
+				limit = maxLastCell
+			}
+			fmt.Fprint(t, safetext.Line(cell, limit))
 		}
 		fmt.Fprintln(t)
 	}
@@ -75,15 +86,4 @@ func Table(w io.Writer, rows [][]string) error {
 func BinarySize(n int64) string {
 	// "1.2 GiB" becomes "1.2Gi", and "1.0 GiB" becomes "1Gi".
 	return strings.NewReplacer(".0 ", "", " ", "", "B", "").Replace(humanize.IBytes(uint64(n)))
-}
-
-// Printable replaces newlines and other unprintable characters with spaces, so that text cannot control
-// the terminal.
-func Printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if !strconv.IsPrint(r) {
-			return ' '
-		}
-		return r
-	}, text)
 }

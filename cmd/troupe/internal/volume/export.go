@@ -18,6 +18,7 @@ import (
 	"k8s.io/kubectl/pkg/util/term"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/localfiles"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/internal/volumetar"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -78,10 +79,11 @@ func (v *volumes) destination(ctx context.Context, dest string, bar *progress, w
 	lower := strings.ToLower(dest)
 	switch extension := filepath.Ext(lower); {
 	case dest == "-":
-		if (term.TTY{Out: v.Out}).IsTerminalOut() {
+		stdout := safetext.Unwrap(v.Out)
+		if (term.TTY{Out: stdout}).IsTerminalOut() {
 			return nil, errors.New("standard output is a terminal: redirect it, or name a file or a directory")
 		}
-		return func(archive io.Reader) error { return copyArchive(v.Out, archive, bar) }, nil
+		return func(archive io.Reader) error { return copyArchive(stdout, archive, bar) }, nil
 	case extension == ".tar", extension == ".tgz", strings.HasSuffix(lower, ".tar.gz"):
 		if _, err := os.Lstat(dest); err == nil {
 			return nil, fmt.Errorf("%s already exists: remove it, or choose another name", dest)

@@ -8,6 +8,8 @@ import (
 
 	"github.com/dustin/go-humanize"
 	"k8s.io/kubectl/pkg/util/term"
+
+	"github.com/troupe-sh/troupe/internal/safetext"
 )
 
 // progress shows the bytes of a transfer: on a terminal in one line that it redraws, and
@@ -31,6 +33,7 @@ const (
 )
 
 func newProgress(out io.Writer, action string) *progress {
+	out = safetext.Unwrap(out)
 	return &progress{out: out, action: action, terminal: term.TTY{Out: out}.IsTerminalOut()}
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -115,7 +116,7 @@ func (v *volumes) newCancel() *cobra.Command {
 // warnAboutPVC prints a warning about a PVC, unless it is empty.
 func (v *volumes) warnAboutPVC(namespace, claim, warning string) {
 	if warning != "" {
-		fmt.Fprintf(v.ErrOut, "Warning: PVC %s/%s: %s\n", namespace, claim, warning)
+		fmt.Fprintf(v.ErrOut, "Warning: PVC %s/%s: %s\n", namespace, claim, safetext.Line(warning, safetext.MaxMessage))
 	}
 }
 
