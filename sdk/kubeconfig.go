@@ -87,7 +87,15 @@ type kubeUser struct {
 	KeyFile         string `json:"client-key"`
 	Token           string `json:"token"`
 	TokenFile       string `json:"tokenFile"`
-	As              string `json:"as"`
+
+	As       string              `json:"as"`
+	AsUID    string              `json:"as-uid"`
+	AsGroups []string            `json:"as-groups"`
+	AsExtra  map[string][]string `json:"as-user-extra"`
+}
+
+func (u kubeUser) impersonates() bool {
+	return cmp.Or(u.As, u.AsUID) != "" || len(u.AsGroups) > 0 || len(u.AsExtra) > 0
 }
 
 func parseKubeconfig(text []byte, dir kubeconfigDir) (*Credential, error) {
@@ -143,6 +151,9 @@ func (c *Credential) setCluster(cluster kubeCluster, dir kubeconfigDir) error {
 }
 
 func (c *Credential) setUser(user kubeUser, dir kubeconfigDir) error {
+	if user.impersonates() { // ignoring it would give the program the user's own, wider permissions
+		return errors.New(`impersonation with "as" needs sdk.DialTransport`)
+	}
 	certificate, certificateErr := dir.dataOrFile(user.Certificate, user.CertificateFile)
 	key, keyErr := dir.dataOrFile(user.Key, user.KeyFile)
 	if err := cmp.Or(certificateErr, keyErr); err != nil {
@@ -155,8 +166,6 @@ func (c *Credential) setUser(user kubeUser, dir kubeconfigDir) error {
 	}
 	c.Token = strings.TrimSpace(user.Token)
 	switch {
-	case user.As != "":
-		return errors.New(`impersonation with "as" needs sdk.DialTransport`)
 	case user.TokenFile != "":
 		c.TokenFile = dir.resolve(user.TokenFile)
 		_, err := readToken(c.TokenFile)

@@ -54,6 +54,8 @@ func TestReadCredential(t *testing.T) {
 		{server, "client-certificate: crt", "key input"},
 		{server, "exec: {command: login}", "exec plugins"},
 		{server, "token: abc, as: ann", "impersonation"},
+		{server, "client-certificate: crt, client-key: key, as: ann", "impersonation"},
+		{server, "token: abc, as-groups: [team]", "impersonation"},
 		{server + ", certificate-authority: token", "token: abc", "is not a certificate"},
 		{server + ", insecure-skip-tls-verify: true", "token: abc", "is not supported"},
 		{"server: 'http://api.test'", "token: abc", "want https://"},
