@@ -48,7 +48,7 @@ func (h History) ListChanges(ctx context.Context, m *messages.ListChanges) (*mes
 	list.Changes = slices.DeleteFunc(list.Changes, func(c *messages.PastChange) bool { return !viewer.CanReadPast(keyOf(c.Key), c.Time.AsTime()) })
 	for _, c := range list.Changes {
 		if a := c.Author; a != nil {
-			actor, _ := viewer.ActorPath(a.Actor) // redacts the names that the user cannot read
+			actor, _ := viewer.ActorPath(a.Actor, c.Time.AsTime()) // redacts the names that the user cannot read
 			c.Author = &messages.Author{User: viewer.UserName(a.User), Client: a.Client, Actor: actor, Node: a.Node, Trace: a.Trace}
 		}
 	}

@@ -48,7 +48,7 @@ func teamViewer(t *testing.T) (*journal.Hub, *rights.Viewer) {
 func TestATraceOmitsOtherNamespaces(t *testing.T) {
 	hub, v := teamViewer(t)
 	span := func(id, parent, who, what string, objects ...string) *messages.Span {
-		return &messages.Span{Span: []byte(id), Parent: []byte(parent), Who: who, What: what, Objects: objects, Error: "error " + id}
+		return &messages.Span{Span: []byte(id), Parent: []byte(parent), Who: who, What: what, Objects: objects, Error: "error " + id, Begin: timestamppb.New(created)}
 	}
 	var got []string
 	for _, s := range New(Config{Hub: hub}).visibleSpans(v, []*messages.Span{
@@ -71,6 +71,21 @@ func TestATraceOmitsOtherNamespaces(t *testing.T) {
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
+	}
+}
+
+func TestATraceOmitsAnEarlierNamespaceOfTheSameName(t *testing.T) {
+	hub, v := teamViewer(t)
+	for at, want := range map[time.Time]int{created.Add(-time.Second): 0, created: 3} {
+		begin := timestamppb.New(at)
+		got := New(Config{Hub: hub}).visibleSpans(v, []*messages.Span{
+			{Span: []byte("1"), Begin: begin, Who: "api", What: "DELETE pods/team/web"},
+			{Span: []byte("2"), Begin: begin, Who: "control/registry", Objects: []string{"pods/team/web"}},
+			{Span: []byte("3"), Begin: begin, Who: "node/pods/team.web"},
+		})
+		if len(got) != want {
+			t.Errorf("%s after the namespace's creation: got %v, want %d spans", at.Sub(created), got, want)
+		}
 	}
 }
 

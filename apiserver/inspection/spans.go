@@ -99,8 +99,9 @@ func (s *Server) visibleSpans(v *rights.Viewer, spans []*messages.Span) []*messa
 // redactSpan removes from span what v cannot read. It reports whether the span concerns an object
 // that v can read, and whether it concerned one that v cannot.
 func (s *Server) redactSpan(v *rights.Viewer, span *messages.Span) (readable, hidden bool) {
+	at := span.Begin.AsTime()
 	written := len(span.Objects)
-	span.Objects = slices.DeleteFunc(span.Objects, func(object string) bool { return !v.CanRead(s.parseKey(object)) })
+	span.Objects = slices.DeleteFunc(span.Objects, func(object string) bool { return !v.CanReadPast(s.parseKey(object), at) })
 	hidden = len(span.Objects) < written
 	// span.Who is "api" for an API request, whose user is in span.Why. Otherwise it is an actor's path.
 	var subjectReadable bool
@@ -108,7 +109,7 @@ func (s *Server) redactSpan(v *rights.Viewer, span *messages.Span) (readable, hi
 		method, target, _ := strings.Cut(span.What, " ")
 		target, _, _ = strings.Cut(target, " ")
 		span.Why = v.UserName(span.Why)
-		subjectReadable = v.CanRead(s.parseKey(target))
+		subjectReadable = v.CanReadPast(s.parseKey(target), at)
 		if !subjectReadable {
 			span.What = method
 			span.Why = ""
@@ -116,7 +117,7 @@ func (s *Server) redactSpan(v *rights.Viewer, span *messages.Span) (readable, hi
 		}
 	} else {
 		path := span.Who
-		span.Who, subjectReadable = v.ActorPath(path)
+		span.Who, subjectReadable = v.ActorPath(path, at)
 		hidden = hidden || span.Who != path
 	}
 	if span.Error != "" && (!subjectReadable || hidden) { // a shared actor's error can name any object

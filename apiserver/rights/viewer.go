@@ -183,8 +183,8 @@ func (v *Viewer) UserName(name string) string {
 }
 
 // ActorPath returns an actor's path, and whether it is the actor of an object that the user can
-// list. The path of any other actor is cut off before the part that names an object.
-func (v *Viewer) ActorPath(path string) (shown string, own bool) {
+// list as of a past time. The path of any other actor is cut off before the part that names an object.
+func (v *Viewer) ActorPath(path string, at time.Time) (shown string, own bool) {
 	if v.unrestricted {
 		return path, true
 	}
@@ -198,7 +198,7 @@ func (v *Viewer) ActorPath(path string) (shown string, own bool) {
 	}
 	namespace, _, named := strings.Cut(parts[nameIndex], ".")
 	if named && slices.ContainsFunc(api.Kinds(), func(k *api.Kind) bool {
-		return k.Namespaced && k.GroupResource().Resource == parts[nameIndex-1] && v.CanList(k.GroupResource().String(), namespace)
+		return k.Namespaced && k.GroupResource().Resource == parts[nameIndex-1] && v.CanReadPast(api.Key{Resource: k.GroupResource().String(), Namespace: namespace}, at)
 	}) {
 		return path, true
 	}
