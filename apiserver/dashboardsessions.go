@@ -158,16 +158,18 @@ func (s *Server) userOf(ctx context.Context, c sessions.Credential) (user.Info, 
 
 // resumeSession returns r with the user and the impersonation of its session, or unchanged if it has no valid session.
 func (s *Server) resumeSession(r *http.Request) *http.Request {
-	cookie, err := r.Cookie(sessions.Cookie)
-	if err != nil {
-		return r
-	}
 	ctx, cancel := context.WithTimeout(r.Context(), sessionLookupTimeout)
 	defer cancel()
-	c, err := s.sessions.Credential(ctx, cookie.Value)
-	if err != nil {
+	var valid []sessions.Credential
+	for _, code := range sessions.Codes(r) {
+		if c, err := s.sessions.Credential(ctx, code); err == nil {
+			valid = append(valid, c)
+		}
+	}
+	if len(valid) != 1 { // of two sessions, either could have been planted
 		return r
 	}
+	c := valid[0]
 	who, ok := s.userOf(ctx, c)
 	if !ok {
 		return r

@@ -255,3 +255,12 @@ func TestDashboardSignInIgnoresTheTokenOfAProxy(t *testing.T) {
 	s.expect(s.browse(session, "POST", "/dashboard/sign-out", junk...), 303, "")
 	s.expectSignedOut(session)
 }
+
+func TestDashboardSessionIsNotShadowedByASiblingDomainsCookie(t *testing.T) {
+	s := startSignInServer(t)
+	own, planted := s.signIn(s.link()), s.signIn(s.link())
+	s.expect(s.browse(own, "GET", "/dashboard/pods", "Cookie", sessions.Cookie+"=junk"), 200, "Signed in")
+	s.expect(s.browse(own, "GET", "/dashboard/pods", "Cookie", sessions.Cookie+"="+planted), 401, "Sign in")
+	s.expect(s.browse(own, "POST", "/dashboard/sign-out", "Cookie", sessions.Cookie+"=junk"), 303, "")
+	s.expectSignedOut(own)
+}

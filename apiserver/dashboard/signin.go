@@ -59,8 +59,10 @@ func (p *Page) changeSession(w http.ResponseWriter, r *http.Request) {
 		cookie.MaxAge = int(sessions.Lifetime.Seconds())
 		code := link[strings.LastIndex(link, "#")+1:] // all of link if it has no "#"
 		cookie.Value, err = p.Sessions().SignIn(r.Context(), code)
-	} else if old, cookieErr := r.Cookie(sessions.Cookie); cookieErr == nil {
-		err = p.Sessions().SignOut(r.Context(), old.Value)
+	} else {
+		for _, code := range sessions.Codes(r) {
+			err = errors.Join(err, p.Sessions().SignOut(r.Context(), code))
+		}
 	}
 	switch {
 	case errors.Is(err, sessions.ErrInvalid):

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"net/url"
 	"strconv"
 	"strings"
@@ -51,6 +52,9 @@ func newDashboardLink(a *connection.Agent, streams genericiooptions.IOStreams) *
 			}
 			fmt.Fprintf(streams.Out, "%s%s#%s\n", base, link.Path, link.Code)
 			fmt.Fprintf(streams.ErrOut, "This link signs one browser in as %q. It expires in %d minutes.\n", link.User, link.ValidSeconds/60)
+			if sharesCookies(base) {
+				fmt.Fprintln(streams.ErrOut, sharedCookieWarning)
+			}
 			return nil
 		},
 	}
@@ -67,6 +71,20 @@ func dashboardBase(text string) (string, error) {
 	}
 	prefix, _, _ := strings.Cut(u.EscapedPath()+"/", dashboardPath)
 	return "https://" + u.Host + strings.TrimRight(prefix, "/"), nil
+}
+
+const sharedCookieWarning = `Warning: browsers send the session cookie to every port of this host, where another user's Ingress or Service could receive it. ` +
+	`Publish the dashboard under a host name of its own, or use "troupe dashboard".`
+
+// sharesCookies reports whether a dashboard URL bypasses the ingress's host ownership: it has another
+// port than 443, or an IP address, for which any namespace can add rules.
+func sharesCookies(base string) bool {
+	u, err := url.Parse(base)
+	if err != nil {
+		return true
+	}
+	otherPort := u.Port() != "" && u.Port() != "443"
+	return otherPort || net.ParseIP(u.Hostname()) != nil
 }
 
 func requestDashboardLink(ctx context.Context, a *connection.Agent) (link dashboardlink.Link, err error) {

@@ -17,3 +17,14 @@ func TestDashboardBase(t *testing.T) {
 		}
 	}
 }
+
+func TestDashboardURLsThatShareCookies(t *testing.T) {
+	for base, want := range map[string]bool{
+		"https://troupe.example.org": false, "https://troupe.example.org:443/prefix": false,
+		"https://server:7420": true, "https://192.0.2.1": true, "https://[2001:db8::1]": true,
+	} {
+		if got := sharesCookies(base); got != want {
+			t.Errorf("%s: got %t, want %t", base, got, want)
+		}
+	}
+}
