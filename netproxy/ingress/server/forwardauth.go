@@ -156,7 +156,7 @@ func (a *forwardAuth) copyIdentity(x *exchange, from http.Header) {
 		return a.responseHeaders[name] || a.headerPattern != nil && a.headerPattern.Match(name, &x.regexpBudget)
 	}
 	removeHeaders(x.header, func(name string) bool {
-		return isIdentity(name) && !isForwardingHeader(name) // the proxy has set those
+		return isIdentity(name) && (!isForwardingHeader(name) || setOnlyByOtherProxies(name)) // keep what the proxy has set
 	})
 	for name, values := range from {
 		if isIdentity(dashedName(name)) {

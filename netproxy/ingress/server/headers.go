@@ -32,7 +32,7 @@ func (x *exchange) prepareHeaders() (upgrade string) {
 	trailers := httpguts.HeaderValuesContainsToken(h["Te"], "trailers")
 	removeHopHeaders(h)
 	for name := range h {
-		if isForwardingHeader(name) && (!x.client.proxied || !describesURL(name)) {
+		if isForwardingHeader(name) && (!x.client.proxied || !keptFromTrustedProxy(name)) {
 			delete(h, name)
 		}
 	}
@@ -66,9 +66,19 @@ func (x *exchange) prepareHeaders() (upgrade string) {
 	return upgrade
 }
 
-// describesURL reports whether a trusted proxy's value of a header goes to the backend unchanged.
-func describesURL(name string) bool {
-	return name == "X-Forwarded-Host" || name == "X-Forwarded-Port" || name == "X-Forwarded-Prefix"
+// keptFromTrustedProxy reports whether a trusted proxy's value of a forwarding header goes to the backend unchanged.
+func keptFromTrustedProxy(name string) bool {
+	describesURL := name == "X-Forwarded-Host" || name == "X-Forwarded-Port" || name == "X-Forwarded-Prefix"
+	return describesURL || setOnlyByOtherProxies(name)
+}
+
+// setOnlyByOtherProxies reports whether name is a forwarding header that this proxy never sets for a backend.
+func setOnlyByOtherProxies(name string) bool {
+	switch name {
+	case "X-Forwarded-Uri", "X-Forwarded-Method", "X-Forwarded-Tls-Client-Cert", "X-Forwarded-Tls-Client-Cert-Info":
+		return true
+	}
+	return false
 }
 
 // dashedName returns the canonical name with dashes for underscores, which CGI-style servers do not tell apart.
@@ -97,12 +107,13 @@ func isForwardingHeader(name string) bool {
 	if name == "" || name[0] != 'X' {
 		return name == "Forwarded" || name == "Proxy"
 	}
-	switch dashedName(name) {
+	name = dashedName(name)
+	switch name {
 	case "X-Real-Ip", "X-Scheme", "X-Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Port", "X-Forwarded-Proto", "X-Forwarded-Protocol",
 		"X-Forwarded-Scheme", "X-Forwarded-Ssl", "X-Forwarded-Server", "X-Forwarded-Prefix", "X-Forwarded-Client-Cert", "X-Original-Forwarded-For":
 		return true
 	}
-	return false
+	return setOnlyByOtherProxies(name)
 }
 
 // removeHopHeaders removes the headers that concern only one connection (RFC 9110, section 7.6.1).
