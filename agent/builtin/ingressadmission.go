@@ -10,6 +10,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	kadmission "k8s.io/apiserver/pkg/admission"
 	"k8s.io/kubernetes/pkg/apis/core"
 
@@ -26,12 +27,13 @@ import (
 // oldest Ingress that names it. A younger Ingress of another namespace is harmless, and only gets a warning. An
 // older one that is edited to name the host would become its owner, so that edit is rejected.
 func ingressAdmission(hub *journal.Hub) apiserver.Admission {
-	return apiserver.Admission{Check: protectGatewayConfig, Validate: ingressValidator{ingressindex.New(hub)}.validate}
+	v := ingressValidator{ingressindex.New(hub)}
+	return apiserver.Admission{Check: protectGatewayConfig, Authorize: v.authorizeMiddleware, Validate: v.validate}
 }
 
 type ingressValidator struct{ *ingressindex.Tracker }
 
-// validate rejects an Ingress that would take a host from another namespace or exceed its
+// validate rejects an Ingress that would take a host or credentials from another namespace or exceed its
 // namespace's limit, and warns about what the built-in ingress will not serve. It ignores other objects.
 func (v ingressValidator) validate(req kadmission.Attributes, o api.Object, found *apiserver.Findings) error {
 	ing, ok := o.(*networkingv1.Ingress)
@@ -54,7 +56,8 @@ func (v ingressValidator) validate(req kadmission.Attributes, o api.Object, foun
 		}
 		if refusal = index.CheckLimit(ing); refusal == nil {
 			host, owner = index.Takeover(ing)
-			refusal = checkGatewayHosts(state, index, ing)
+			references := ingress.ReferenceCheck{Index: index, List: ingressindex.List(state), Can: found.Can}
+			refusal = cmp.Or(checkGatewayHosts(state, index, ing), references.Ingress(ing))
 			problems = slices.Concat(ingress.HostProblems(ing, index), ingress.AnnotationProblems(ing, index), ingress.PathProblems(ing))
 		}
 	})
@@ -73,6 +76,28 @@ func (v ingressValidator) validate(req kadmission.Attributes, o api.Object, foun
 	}
 	for _, p := range problems {
 		found.Warnings = append(found.Warnings, p.Message.In(ing.Namespace))
+	}
+	return nil
+}
+
+// authorizeMiddleware applies [ingress.ReferenceCheck] to a created or updated Middleware. It ignores other objects.
+func (v ingressValidator) authorizeMiddleware(req kadmission.Attributes, can apiserver.Permissions) error {
+	o, isCustom := req.GetObject().(*unstructured.Unstructured)
+	if !isCustom {
+		return nil
+	}
+	resource := req.GetResource().GroupResource().String()
+	if !ingressapi.IsMiddleware(resource) {
+		return nil
+	}
+	m := ingressapi.DecodeMiddleware(&api.Custom{Unstructured: *o, Resource: resource})
+	var refusal error
+	v.Read(func(state *journal.State, index *ingressapi.Index) {
+		references := ingress.ReferenceCheck{Index: index, List: ingressindex.List(state), Can: can}
+		refusal = references.Middleware(m)
+	})
+	if refusal != nil {
+		return kadmission.NewForbidden(req, refusal)
 	}
 	return nil
 }

@@ -53,7 +53,7 @@ func (w *world) lookup(key api.Key) api.Object { return w.objects[key] }
 
 func (w *world) list(resource, namespace string) (all []api.Object) {
 	for key, o := range w.objects {
-		if key.Resource == resource && key.Namespace == namespace {
+		if key.Resource == resource && (namespace == "" || key.Namespace == namespace) {
 			all = append(all, o)
 		}
 	}

@@ -34,9 +34,12 @@ func (t *translation) include(m *ingressapi.Middleware) error {
 	switch {
 	case len(t.middlewares) == ingressapi.MaxMiddlewares:
 		return fmt.Errorf("there are more than %d Middlewares, or a chain contains itself", ingressapi.MaxMiddlewares)
-	case m.Key.Namespace != t.key.Namespace && setsRequestHeaders(m) && !m.SharedWith.Has(t.key.Namespace):
-		return fmt.Errorf("the Middleware %s/%s sets request headers, which may be credentials: its annotation %s must list the namespace %s",
-			m.Key.Namespace, m.Key.Name, ingressapi.ShareHeadersAnnotation, t.key.Namespace)
+	case m.Key.Namespace == t.key.Namespace, m.SharedWith.Has(t.key.Namespace):
+	case lacksShareList(m): // see consent.go
+		t.problems = append(t.problems, Problem{Reason: InvalidMiddleware, Message: phrase.Format(
+			"%s; this existing reference still works", phrase.Plain(errNotShared(m, t.key.Namespace)))})
+	case setsRequestHeaders(m), forwardsCredentials(m):
+		return errNotShared(m, t.key.Namespace)
 	}
 	t.middlewares = append(t.middlewares, m)
 	t.addFilter(table.Filter{Include: chainName(m.Key)})

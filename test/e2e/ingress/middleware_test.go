@@ -46,6 +46,13 @@ func checkMiddlewareAndLimit(t *testing.T, server *lab.Host, viaWorker visitor) 
 	viaWorker.wait(t, "http://ann:password@staff.example.org/", "200 OK", "X-User: ann")
 	viaWorker.wait(t, "http://staff.example.org/", "401")
 
+	server.Troupe("create", "ingress", "early", "-n", "kube-public", "--rule=early.example.org/*=shop:80", "--annotation="+middlewaresAnnotation+"=default-token@kubernetescrd")
+	defer server.Troupe("delete", "ingress", "early", "-n", "kube-public")
+	token := "{apiVersion: traefik.io/v1alpha1, kind: Middleware, metadata: {name: token}, spec: {forwardAuth: {address: 'http://shop', authResponseHeaders: [Authorization]}}}"
+	if _, stderr, code := server.TryTroupe(token, "apply", "-f", "-"); code == 0 || !strings.Contains(stderr, "troupe.sh/share-headers-with") {
+		t.Errorf("a Middleware that would give a token to another namespace: exit code %d, %s", code, stderr)
+	}
+
 	large := []string{"create", "ingress", "large", "--annotation=nginx.ingress.kubernetes.io/use-regex=true"}
 	for range 30 {
 		large = append(large, "--rule=large.example.org/a{900}*=shop:80")
