@@ -121,7 +121,11 @@ func (x *exchange) comesFrom(ranges []netip.Prefix) bool {
 }
 
 func changeHeaders(spec *table.Headers) filter {
+	cost := fieldBytes * (fieldCount(spec.Request) + fieldCount(spec.Response)) // requests share the text
 	return func(x *exchange) bool {
+		if !x.hold(cost) {
+			return false
+		}
 		modifyHeaders(x.header, spec.Request)
 		if x.header["Host"] != nil {
 			x.backendHost = x.header.Get("Host")

@@ -26,7 +26,8 @@ func newCORS(spec *table.CORS) (filter, error) {
 // then returns false.
 func (c cors) filter(x *exchange) bool {
 	origin := x.header.Get("Origin")
-	allowed := c.allowedOrigin(origin, &x.regexpBudget)
+	var allowed string
+	x.evaluate(x.rule.Route.Namespace, func(b *pattern.Budget) { allowed = c.allowedOrigin(origin, b) })
 	if !x.withinBudget() { // the patterns took too much work, and the request has been refused
 		return false
 	}

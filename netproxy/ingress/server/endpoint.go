@@ -23,6 +23,11 @@ const (
 	maxIdleConns   = 1024 // per endpoint
 	backendIdle    = 30 * time.Second
 	maxReplyHeader = 256 << 10
+	// http2Window is how much of an HTTP/2 backend's response the proxy buffers for a slow client. The default is 4 MiB.
+	http2Window = 256 << 10
+	http2Frame  = 16 << 10 // the protocol's minimum; each connection keeps a buffer for its largest frame
+	// maxTransports bounds an endpoint's connection pools, of which each edit of a route's timeouts adds one.
+	maxTransports = 32
 	// transportIdle is below the keep-alive timeouts of common servers, 2 s and up. A request with a
 	// body cannot be repeated if the server closes the connection at the moment when it is reused.
 	transportIdle = 1500 * time.Millisecond
@@ -35,8 +40,8 @@ var backendProbes = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Int
 type backend struct {
 	endpoints  []*endpoint
 	roundRobin atomic.Uint32
-	usage      *usage // its requests in flight, and the time of the last one
-	tracked    bool   // its idle time is reported, for scaling to zero
+	activity   *activity // its requests in flight, and the time of the last one
+	tracked    bool      // its idle time is reported, for scaling to zero
 }
 
 // endpoint holds the connections to one address. The backends that list the address share it.
@@ -176,11 +181,12 @@ func (e *endpoint) transport(key transportKey) *http.Transport {
 	case table.H2C, table.H2:
 		t.Protocols.SetUnencryptedHTTP2(key.protocol == table.H2C)
 		t.Protocols.SetHTTP2(key.protocol == table.H2)
+		t.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: http2Window, MaxReadFrameSize: http2Frame}
 		t.IdleConnTimeout = backendIdle // HTTP/2 announces the end of a connection
 	default:
 		t.Protocols.SetHTTP1(true)
 	}
-	if e.transports == nil {
+	if e.transports == nil || len(e.transports) >= maxTransports { // the connections of dropped pools close when idle
 		e.transports = map[transportKey]*http.Transport{}
 	}
 	e.transports[key] = t

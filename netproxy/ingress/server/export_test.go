@@ -13,3 +13,17 @@ func (s *Server) ResolveExternalTo(address string) {
 		return new(net.Dialer).DialContext(ctx, network, address)
 	}
 }
+
+const FreeMatchBudget = int(freeMatchBudget)
+
+// CountedLoad returns the sum of the bytes and streams that count against all namespaces.
+func (s *Server) CountedLoad() int { return s.load.bytes.Total() + s.load.streams.Total() }
+
+// UseUpFreeStreams makes every HTTP/2 request count against its namespace.
+func (s *Server) UseUpFreeStreams() { s.load.allStreams.Add(freeStreams) }
+
+// OccupyMatcher acts as a costly expression of a namespace that runs until release is called.
+func (s *Server) OccupyMatcher(namespace string) (release func()) {
+	s.load.matches.Charge(namespace, 1)
+	return func() { s.load.matches.Release(namespace, 1) }
+}

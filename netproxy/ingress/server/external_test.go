@@ -62,7 +62,7 @@ func TestAnExternalServersSurplusResponseAdmitsNoOtherClient(t *testing.T) {
 		synctest.Wait()
 
 		auth, response := &forwardAuth{ForwardAuth: &table.ForwardAuth{}}, &recorder{header: http.Header{}}
-		second := &exchange{listener: &listener{server: s}, w: response, r: r, routing: routing{rule: adHocRule()}}
+		second := &exchange{memory: new(holding), listener: &listener{server: s}, w: response, r: r, routing: routing{rule: adHocRule()}}
 		go auth.sendExternal(owner, second)
 		synctest.Wait()
 		close(resume)

@@ -2,10 +2,10 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"net"
 	"net/http"
-	"net/http/httptrace"
 	"os"
 	"time"
 
@@ -35,6 +35,8 @@ func (x *exchange) forward() {
 		return
 	case x.rule.Rewrite != nil && !x.rewrite(x.rule.Rewrite.Path):
 		return // rewrite has responded with an error
+	case !x.hold(max(len(x.target.rawPath)+len(x.target.query)-len(x.r.RequestURI), 0)): // a rewrite can multiply the URL
+		return
 	}
 	affinity := x.affinity(ref.Affinity)
 	// enterEndpoint picks an endpoint from the latest route table, which can be newer than x.table. The request then
@@ -51,8 +53,8 @@ func (x *exchange) forward() {
 	}
 	x.endpoint = e
 	x.inFlight = true
-	backendUsage := x.table.beginRequest(ref.Name)
-	defer backendUsage.end()
+	backendActivity := x.table.beginRequest(ref.Name)
+	defer backendActivity.end()
 	modifyHeaders(x.header, x.rule.RequestHeaders)
 	if x.upgrade != "" {
 		restoreWebSocketNames(x.header)
@@ -72,8 +74,8 @@ func (x *exchange) forward() {
 }
 
 // outgoing returns the request for the backend, without the address of an endpoint.
-func (x *exchange) outgoing() *http.Request {
-	out := x.r.WithContext(httptrace.WithClientTrace(x.r.Context(), reuseGuard))
+func (x *exchange) outgoing(ctx context.Context) *http.Request {
+	out := x.r.WithContext(ctx)
 	out.URL = x.target.url()
 	out.Host = cmp.Or(x.backendHost, "_") // a placeholder: for "", net/http would send the endpoint's address
 	out.Header = x.header
@@ -139,7 +141,9 @@ func (x *exchange) roundTrip(ref *table.BackendRef, upgrade, others bool) (*http
 		// MinConnect is set for a workload that is scaled to zero, where connecting waits for a pod to start.
 		timeouts.Connect = max(timeouts.Connect, e.spec.MinConnect)
 		var response *http.Response
-		response, err = e.roundTrip(x.outgoing(), protocol, timeouts)
+		response, err = x.meteredRoundTrip(func(ctx context.Context) (*http.Response, error) {
+			return e.roundTrip(x.outgoing(ctx), protocol, timeouts)
+		})
 		if err == nil {
 			return response, nil
 		}

@@ -153,7 +153,7 @@ func (a *forwardAuth) request(ctx context.Context, x *exchange) (*http.Request, 
 // copyIdentity replaces the headers in which the server tells the backend about the user.
 func (a *forwardAuth) copyIdentity(x *exchange, from http.Header) {
 	isIdentity := func(name string) bool {
-		return a.responseHeaders[name] || a.headerPattern != nil && a.headerPattern.Match(name, &x.regexpBudget)
+		return a.responseHeaders[name] || a.headerPattern != nil && x.match(x.rule, a.headerPattern, name)
 	}
 	removeHeaders(x.header, func(name string) bool {
 		return isIdentity(name) && (!isForwardingHeader(name) || setOnlyByOtherProxies(name)) // keep what the proxy has set
@@ -184,6 +184,11 @@ func (a *forwardAuth) relay(x *exchange, server *url.URL, response *recorder) {
 		x.refusal = outcome.AuthFailed
 	}
 	x.writeHeader(response.status)
-	n, _ := x.w.Write(response.body) // the client may have left
-	x.sent = int64(n)
+	if x.r.ProtoMajor == 2 { // the client could otherwise hold the body for ever, by flow control
+		x.setWriteDeadline(time.Now().Add(x.listener.server.config.Limits.Stall))
+	}
+	for _, part := range response.body {
+		n, _ := x.w.Write(part) // the client may have left
+		x.sent += int64(n)
+	}
 }

@@ -41,6 +41,9 @@ type exchange struct {
 
 	routing
 
+	memory    *holding // ownMemory, or for a subrequest that of the client's exchange
+	ownMemory holding
+
 	body     *requestBody // nil if the request has none
 	endpoint *endpoint    // of the last attempt
 	inFlight bool         // the request counts against a drain of endpoint
@@ -112,7 +115,11 @@ func (x *exchange) dispatch(routes *snapshot) {
 		x.prepared = true
 	}
 	x.selectRule(routes, found)
-	if routes.isAuthRequest(x.r.Header) {
+	x.serveCounted()
+}
+
+func (x *exchange) serveSelected() {
+	if x.table.isAuthRequest(x.r.Header) {
 		x.serveAuthRule(strings.Fields(x.r.Header.Get(authNamespacesHeader)))
 	} else {
 		x.serveRule()

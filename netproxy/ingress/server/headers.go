@@ -52,16 +52,16 @@ func (x *exchange) prepareHeaders() (upgrade string) {
 	if x.client.addr.Is6() {
 		client = `"[` + client + `]"`
 	}
-	// One allocation holds the values of both X-Forwarded-Host and Forwarded.
-	values := []string{x.r.Host, "for=" + client + `;host="` + x.r.Host + `";proto=` + scheme[0]}
+	// One allocation holds the values of X-Forwarded-Host, X-Forwarded-Port and Forwarded.
+	values := []string{x.r.Host, strconv.Itoa(int(x.port())), "for=" + client + `;host="` + x.r.Host + `";proto=` + scheme[0]}
 	h["X-Forwarded-For"], h["X-Real-Ip"] = x.client.addrHeader, x.client.addrHeader
 	h["X-Forwarded-Proto"] = scheme
-	h["Forwarded"] = values[1:]
+	h["Forwarded"] = values[2:]
 	if h["X-Forwarded-Host"] == nil {
-		h["X-Forwarded-Host"] = values[:1:1] // capped, so that an append cannot overwrite Forwarded
+		h["X-Forwarded-Host"] = values[:1:1] // capped, so that an append cannot overwrite the next value
 	}
 	if h["X-Forwarded-Port"] == nil {
-		h["X-Forwarded-Port"] = []string{strconv.Itoa(int(x.port()))}
+		h["X-Forwarded-Port"] = values[1:2:2]
 	}
 	return upgrade
 }
@@ -148,6 +148,14 @@ func modifyHeaders(h http.Header, m *table.HeaderModifier) {
 	for _, name := range m.Remove {
 		h.Del(name)
 	}
+}
+
+// fieldCount returns how many fields m, which may be nil, adds at most.
+func fieldCount(m *table.HeaderModifier) int {
+	if m == nil {
+		return 0
+	}
+	return len(m.Set) + len(m.Add)
 }
 
 func hasInvalidName(h http.Header) bool {

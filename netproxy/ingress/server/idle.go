@@ -7,43 +7,43 @@ import (
 
 // This file measures how long each backend has had no request, so that idle workloads can be scaled to zero.
 
-// usage records the requests to a backend, including upgraded connections and streams. It passes
+// activity records the requests to a backend, including upgraded connections and streams. It passes
 // from one version of the backend to the next. Untracked backends have one too, because a stream
-// can be older than the request to report the backend's idle time (backend.tracked). A nil usage records nothing.
-type usage struct {
+// can be older than the request to report the backend's idle time (backend.tracked). A nil activity records nothing.
+type activity struct {
 	mu       sync.Mutex
 	inFlight int
 	last     time.Time // when a request last ended; zero: none has
 }
 
-// inheritUsage returns the usage for a backend that replaces old, which may be nil.
-func inheritUsage(old *backend) *usage {
+// inheritActivity returns the activity for a backend that replaces old, which may be nil.
+func inheritActivity(old *backend) *activity {
 	if old != nil {
-		return old.usage
+		return old.activity
 	}
-	return new(usage)
+	return new(activity)
 }
 
 // beginRequest counts a request to a backend. The caller must call end on the result.
-func (s *snapshot) beginRequest(name string) *usage {
+func (s *snapshot) beginRequest(name string) *activity {
 	b := s.backends[name]
 	if b == nil {
 		return nil
 	}
-	b.usage.mu.Lock()
-	defer b.usage.mu.Unlock()
-	b.usage.inFlight++
-	return b.usage
+	b.activity.mu.Lock()
+	defer b.activity.mu.Unlock()
+	b.activity.inFlight++
+	return b.activity
 }
 
-func (u *usage) end() {
-	if u == nil {
+func (a *activity) end() {
+	if a == nil {
 		return
 	}
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.inFlight--
-	u.last = time.Now()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.inFlight--
+	a.last = time.Now()
 }
 
 // idleTimes returns the value of [table.Stats.Idle].
@@ -53,7 +53,7 @@ func (s *snapshot) idleTimes() map[string]time.Duration {
 		if !b.tracked {
 			continue
 		}
-		if d, used := b.usage.idle(); used {
+		if d, used := b.activity.idle(); used {
 			if idle == nil {
 				idle = map[string]time.Duration{}
 			}
@@ -63,11 +63,11 @@ func (s *snapshot) idleTimes() map[string]time.Duration {
 	return idle
 }
 
-func (u *usage) idle() (d time.Duration, used bool) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.inFlight > 0 {
+func (a *activity) idle() (d time.Duration, used bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.inFlight > 0 {
 		return 0, true
 	}
-	return time.Since(u.last), !u.last.IsZero()
+	return time.Since(a.last), !a.last.IsZero()
 }

@@ -52,12 +52,12 @@ type valueMatcher struct {
 }
 
 // matches checks only the first value of a header or query parameter.
-func (m valueMatcher) matches(values []string, budget *pattern.Budget) bool {
+func (m valueMatcher) matches(x *exchange, r *rule, values []string) bool {
 	if len(values) == 0 {
 		return false
 	}
 	if m.pattern != nil {
-		return m.pattern.Match(values[0], budget)
+		return x.match(r, m.pattern, values[0])
 	}
 	return values[0] == m.value
 }
@@ -193,11 +193,11 @@ func (u *rule) matches(x *exchange, query *url.Values) bool {
 		u.Match.PathType == table.PathText && !strings.HasPrefix(path, u.Match.Path),
 		u.Match.Method != "" && r.Method != u.Match.Method,
 		u.Match.PlainText && r.TLS != nil, u.Match.Insecure && x.client.secure,
-		u.pattern != nil && !u.pattern.Match(path, &x.regexpBudget):
+		u.pattern != nil && !x.match(u, u.pattern, path):
 		return false
 	}
 	for _, m := range u.headers {
-		if !m.matches(r.Header[m.name], &x.regexpBudget) {
+		if !m.matches(x, u, r.Header[m.name]) {
 			return false
 		}
 	}
@@ -205,7 +205,7 @@ func (u *rule) matches(x *exchange, query *url.Values) bool {
 		*query = r.URL.Query()
 	}
 	for _, m := range u.query {
-		if !m.matches((*query)[m.name], &x.regexpBudget) {
+		if !m.matches(x, u, (*query)[m.name]) {
 			return false
 		}
 	}

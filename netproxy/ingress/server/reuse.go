@@ -2,31 +2,19 @@ package server
 
 import (
 	"crypto/tls"
+	"net"
 	"net/http/httptrace"
 	"sync"
 )
 
-// reuseGuard keeps the bytes that a backend has sent beyond one response from becoming the next
-// client's response. http.Transport closes such a connection when it looks at its read buffer, but
-// it can hand the connection to another request before that. The guard delays that request until
-// the transport reads from the socket, which shows that its buffer is empty, or has closed it.
-var reuseGuard = &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
-	conn := info.Conn
-	if secure, ok := conn.(*tls.Conn); ok {
-		conn = secure.NetConn()
-	}
-	if c, ok := conn.(*http1Conn); ok && info.Reused {
-		c.awaitRead()
-	}
-}}
-
-// http1Conn is a connection to a backend that knows whether it is being read.
+// http1Conn is a connection to a backend that knows whether it is being read, and for which request.
 type http1Conn struct {
 	stallConn
 
 	mu              sync.Mutex
 	changed         sync.Cond
 	reading, closed bool
+	meter           *headerMeter // nil unless a request waits for its response's header
 }
 
 func newHTTP1Conn(conn stallConn) *http1Conn {
@@ -35,30 +23,74 @@ func newHTTP1Conn(conn stallConn) *http1Conn {
 	return c
 }
 
+// http1ConnOf returns nil for an HTTP/2 connection.
+func http1ConnOf(conn net.Conn) *http1Conn {
+	if secure, ok := conn.(*tls.Conn); ok {
+		conn = secure.NetConn()
+	}
+	c, _ := conn.(*http1Conn)
+	return c
+}
+
+// begin gives the connection to the request that m meters.
+//
+// It also keeps the bytes that a backend has sent beyond one response from becoming the next
+// client's response. http.Transport closes such a connection when it looks at its read buffer, but
+// it can hand the connection to another request before that. begin delays that request until
+// the transport reads from the socket, which shows that its buffer is empty, or has closed it.
+func (c *http1Conn) begin(m *headerMeter, info httptrace.GotConnInfo) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for info.Reused && !c.reading && !c.closed {
+		c.changed.Wait()
+	}
+	c.meter = m
+}
+
+// end stops metering with m. After a response without a body, the next request may have begun already.
+func (c *http1Conn) end(m *headerMeter) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.meter == m {
+		c.meter = nil
+	}
+}
+
 // Read implements [net.Conn].
 func (c *http1Conn) Read(p []byte) (int, error) {
-	c.set(&c.reading, true)
-	defer c.set(&c.reading, false)
-	return c.stallConn.Read(p)
+	if err := c.beforeRead(); err != nil {
+		return 0, err
+	}
+	n, err := c.stallConn.Read(p)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.reading = false
+	if c.meter != nil {
+		c.meter.afterRead(p[:n])
+	}
+	return n, err
+}
+
+func (c *http1Conn) beforeRead() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.meter != nil {
+		if err := c.meter.beforeRead(); err != nil {
+			c.stallConn.Close() // the header's parser ignores some errors, and must not resume in the middle of a line
+			return err
+		}
+	}
+	c.reading = true
+	c.changed.Broadcast()
+	return nil
 }
 
 // Close implements [net.Conn].
 func (c *http1Conn) Close() error {
-	defer c.set(&c.closed, true)
-	return c.stallConn.Close()
-}
-
-func (c *http1Conn) set(flag *bool, value bool) {
+	err := c.stallConn.Close()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	*flag = value
+	c.closed = true
 	c.changed.Broadcast()
-}
-
-func (c *http1Conn) awaitRead() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for !c.reading && !c.closed {
-		c.changed.Wait()
-	}
+	return err
 }

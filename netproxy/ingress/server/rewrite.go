@@ -29,7 +29,7 @@ func (x *exchange) rewrite(rewrite *table.PathRewrite) bool {
 	case x.rule.pattern == nil:
 		return x.setPath(escapePath(rewrite.Value))
 	}
-	groups := x.rule.pattern.Groups(x.target.path, &x.regexpBudget)
+	groups := x.pathGroups(x.rule.pattern)
 	pathTemplate := x.rewriteQuery(rewrite.Value, groups) // also changes x.target.query
 	return x.setPath(x.expand(escapePath(pathTemplate), groups, escapePath))
 }
@@ -108,7 +108,7 @@ func (x *exchange) redirect(to *table.Redirect) {
 	if to.URL != "" {
 		var groups []string
 		if x.rule.pattern != nil {
-			groups = x.rule.pattern.Groups(x.target.path, &x.regexpBudget)
+			groups = x.pathGroups(x.rule.pattern)
 		}
 		template := to.URL
 		query := ""

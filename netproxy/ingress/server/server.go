@@ -1,7 +1,7 @@
 // Package server is the reverse proxy that runs in troupe-ingress. It serves the table that the
 // agent last sent, on sockets that the agent opened.
 //
-// A request reads one immutable snapshot of the table and takes no global lock.
+// An ordinary request reads one immutable snapshot of the table and takes no global lock.
 package server
 
 import (
@@ -54,6 +54,7 @@ type Server struct {
 	config   Config
 	snapshot atomic.Pointer[snapshot]
 	clients  clientCounter
+	load     load
 	fallback fallbackCertificate
 
 	dialExternal func(ctx context.Context, network, address string) (net.Conn, error)

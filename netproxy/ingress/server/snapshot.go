@@ -85,7 +85,7 @@ func (s *snapshot) withUpdate(u *table.Update, endpoints *endpointSet, log *slog
 		delete(next.backends, name)
 		if b != nil {
 			next.backends[name] = endpoints.acquire(b)
-			next.backends[name].usage = inheritUsage(s.backends[name])
+			next.backends[name].activity = inheritActivity(s.backends[name])
 		}
 	}
 	return next, released

@@ -2,6 +2,7 @@ package server
 
 import (
 	"encoding/json"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -130,7 +131,7 @@ func (x *exchange) log() {
 		entry.Endpoint = x.endpoint.address
 	}
 	if x.err != nil {
-		entry.Error = x.err.Error()
+		entry.Error = fmt.Sprintf("%.1000v", x.err) // it can quote a backend's whole header
 	}
 	_ = json.NewEncoder(x.listener.server.config.AccessLog).Encode(entry) // a full disk must not fail requests
 }

@@ -1,11 +1,11 @@
 package server
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"net/http"
-	"net/http/httptrace"
 	"slices"
 	"time"
 
@@ -25,10 +25,10 @@ const (
 // send returns the authentication server's response. It runs an exchange of its own, so retries,
 // draining and loop detection work as for a client's request.
 func (a *forwardAuth) send(x *exchange, r *http.Request) (response *recorder, err error) {
-	response = &recorder{header: http.Header{}}
+	response = &recorder{header: http.Header{}, memory: x.memory, keepsRefusal: a.Relay}
 	sub := &exchange{
 		listener: x.listener, w: response, r: r, peer: x.peer, client: x.client, start: x.start, regexpBudget: x.regexpBudget,
-		host: normalizeHost(r.Host), requested: targetOf(r.URL), subrequest: true,
+		host: normalizeHost(r.Host), requested: targetOf(r.URL), subrequest: true, memory: x.memory,
 	}
 	sub.client.secure = true // the request does not leave the proxy, so it needs no redirect to HTTPS
 	defer func() {
@@ -132,9 +132,8 @@ func (a *forwardAuth) sendExternal(t *tenant, sub *exchange) bool {
 	if until := a.leadsToIngressUntil.Load(); until != nil && sub.start.Before(*until) {
 		return false
 	}
-	// reuseGuard keeps surplus bytes on a reused connection from being read as this request's response.
-	guarded := sub.r.WithContext(httptrace.WithClientTrace(sub.r.Context(), reuseGuard))
-	response, err := t.externalTransport(sub.listener.server, a.Server.SkipVerify).RoundTrip(guarded)
+	transport := t.externalTransport(sub.listener.server, a.Server.SkipVerify)
+	response, err := sub.meteredRoundTrip(func(ctx context.Context) (*http.Response, error) { return transport.RoundTrip(sub.r.WithContext(ctx)) })
 	if errors.Is(err, errOwnIngress) {
 		a.leadsToIngressUntil.Store(new(sub.start.Add(ownNameTTL)))
 		return false
@@ -146,11 +145,15 @@ func (a *forwardAuth) sendExternal(t *tenant, sub *exchange) bool {
 	return true
 }
 
-// recorder keeps the response to a subrequest. It discards the body of a success.
+// recorder keeps the response to a subrequest. It discards a body that the client will not get.
 type recorder struct {
 	header http.Header
 	status int
-	body   []byte
+	body   [][]byte // in parts, because a growing slice would occupy more than is counted
+	size   int      // of a refusal's body
+
+	keepsRefusal bool
+	memory       *holding
 }
 
 // Header implements [http.ResponseWriter].
@@ -164,11 +167,19 @@ func (r *recorder) Flush() {}
 
 // Write implements [http.ResponseWriter].
 func (r *recorder) Write(p []byte) (int, error) {
-	if r.status/100 != 2 {
-		r.body = append(r.body, p...)
-		if len(r.body) > maxAuthBody {
-			return 0, errors.New("the server's response exceeds 256 KiB")
+	if r.status/100 == 2 {
+		return len(p), nil
+	}
+	r.size += len(p)
+	if r.size > maxAuthBody {
+		return 0, errors.New("the server's response exceeds 256 KiB")
+	}
+	if r.keepsRefusal {
+		const partBytes = 64 // the overhead of a part, however short it is
+		if err := r.memory.add(len(p) + partBytes); err != nil {
+			return 0, err
 		}
+		r.body = append(r.body, slices.Clone(p))
 	}
 	return len(p), nil
 }

@@ -30,7 +30,7 @@ func redirectURL(spec *table.RedirectURL) (filter, error) {
 	p, err := pattern.Compile(spec.Pattern, pattern.Anywhere)
 	return func(x *exchange) bool {
 		from := x.client.schemeName() + "://" + x.r.Host + x.target.canonicalPath() + x.target.query
-		to, _ := p.ReplaceAll(from, spec.Template, &x.regexpBudget)
+		to, _ := x.replaceAll(p, from, spec.Template)
 		if to != from {
 			x.redirectTo(redirectStatus(x.r.Method, spec.Permanent), to)
 		}
@@ -64,7 +64,7 @@ func stripPrefix(spec *table.StripPrefix) (filter, error) {
 			}
 		}
 		for _, p := range patterns {
-			if groups := p.Groups(x.target.path, &x.regexpBudget); groups != nil && groups[0] != "" { // group 0 is the whole match
+			if groups := x.pathGroups(p); groups != nil && groups[0] != "" { // group 0 is the whole match
 				return strip(x, groups[0])
 			}
 		}
@@ -75,7 +75,7 @@ func stripPrefix(spec *table.StripPrefix) (filter, error) {
 func replacePath(spec *table.Replacement) (filter, error) {
 	p, err := pattern.Compile(spec.Pattern, pattern.Anywhere)
 	return func(x *exchange) bool {
-		path, matched := p.ReplaceAll(x.target.canonicalPath(), spec.Template, &x.regexpBudget)
+		path, matched := x.replaceAll(p, x.target.canonicalPath(), spec.Template)
 		if !matched {
 			return true
 		}

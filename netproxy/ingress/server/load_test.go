@@ -1,0 +1,122 @@
+package server_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/troupe-sh/troupe/netproxy/ingress/server"
+	"github.com/troupe-sh/troupe/netproxy/ingress/table"
+)
+
+// serveTwoTenants serves the hosts a and b from the namespaces a and b, with the same backend and filters.
+func (p *proxy) serveTwoTenants(web table.Endpoint, filters ...table.Filter) {
+	p.apply(table.Update{
+		Hosts:    []table.Host{siteOf("a", "a", "a"), siteOf("b", "b", "b")},
+		Backends: map[string]*table.Backend{"web": {Endpoints: []table.Endpoint{web}}},
+		Chains:   map[string]*table.Chain{"a": {Namespace: "a", Filters: filters}, "b": {Namespace: "b", Filters: filters}},
+	})
+}
+
+func TestStalledResponsesCountAgainstTheirNamespace(t *testing.T) {
+	const requests, fitting = 100, 80 // each holds about 250 KB, of 16 MiB
+	const ok, bodyFollows = "HTTP/1.1 200 OK\r\nConnection: close\r\n", "Content-Length: 1\r\n\r\n"
+	large, fields := strings.Repeat("x", 250_000), map[string]string{}
+	for i := range 2000 {
+		fields[fmt.Sprint("F", i)] = "x"
+	}
+	auth := table.Filter{ForwardAuth: &table.ForwardAuth{Server: table.AuthServer{Backend: "web", Host: "web", URI: "$request_uri"}, Relay: true}}
+	for name, c := range map[string]struct {
+		first, rest     string // the backend stalls between them
+		filters         []table.Filter
+		served, refused string
+	}{
+		"an incomplete header": {ok + "Large: " + large, "\r\n\r\n", nil, "200 OK", "502 Bad"},
+		"many short fields":    {ok + strings.Repeat("A: b\r\n", 2000), "\r\n", nil, "200 OK", "502 Bad"},
+		"a complete header":    {ok + "Large: " + large + "\r\n" + bodyFollows, "x", nil, "200 OK", "502 Bad"},
+		"a refusal":            {"HTTP/1.1 401 No\r\nConnection: close\r\n\r\n" + large, "end", []table.Filter{auth}, large + "end", "500 Internal"},
+		"a filter's fields":    {ok + bodyFollows, "x", []table.Filter{{Headers: &table.Headers{Response: &table.HeaderModifier{Set: fields}}}}, "200 OK", "503 Service"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p, resumed := start(t), make(chan struct{})
+			_, web := backend(t, func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == "/small" {
+					return
+				}
+				conn, _, _ := http.NewResponseController(w).Hijack()
+				defer conn.Close()
+				_, _ = io.WriteString(conn, c.first) // the proxy may have refused it
+				if r.URL.Path == "/stall" {
+					<-resumed
+				}
+				_, _ = io.WriteString(conn, c.rest)
+			})
+			p.serveTwoTenants(web, c.filters...)
+			var clients sync.WaitGroup
+			var refused atomic.Int32
+			finish := sync.OnceFunc(func() {
+				close(resumed)
+				clients.Wait()
+			})
+			defer finish()
+			for range requests {
+				clients.Go(func() {
+					if strings.Contains(p.get("http://a/stall"), c.refused) {
+						refused.Add(1)
+					}
+				})
+			}
+			eventually(t, "the requests beyond the limit are refused", func() bool { return refused.Load() >= requests-fitting })
+			expect(t, p.get("http://b/"), c.served)
+			p.serveTwoTenants(web)
+			expect(t, p.get("http://a/small"), "200 OK")
+			finish()
+			eventually(t, "everything is released", func() bool { return p.CountedLoad() == 0 })
+		})
+	}
+}
+
+func TestHTTP2RequestsCountAgainstTheirNamespace(t *testing.T) {
+	p, resumed := start(t), make(chan struct{})
+	p.settings.MaxConnections = 4
+	p.UseUpFreeStreams()
+	_, web := backend(t, func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/stall" {
+			<-resumed
+		}
+	})
+	p.serveTwoTenants(web)
+	expect(t, p.get("https://a/"), "HTTP/2.0 200") // opens the connection that the others share
+	eventually(t, "the request is released", func() bool { return p.CountedLoad() == 0 })
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer close(resumed)
+	for range 8 {
+		clients.Go(func() { expect(t, p.get("https://a/stall"), "200 OK") })
+	}
+	eventually(t, "the namespace is at its limit", func() bool { return p.CountedLoad() == 8 })
+	expect(t, p.get("https://a/"), "503 Service")
+	expect(t, p.get("https://b/"), "200 OK")
+}
+
+func TestANamespaceRunsOneCostlyExpressionAtATime(t *testing.T) {
+	p := start(t)
+	p.serveTwoTenants(echo(t), table.Filter{StripPrefix: &table.StripPrefix{Patterns: []string{"/x*y{0,400}"}}})
+	costly := strings.Repeat("x", server.FreeMatchBudget/400) + "/rest"
+	release := p.OccupyMatcher("a")
+	waiting := make(chan string, 1)
+	go func() { waiting <- p.get("http://a/" + costly) }()
+	for range 10 {
+		expect(t, p.get("http://a/x/rest"), "got GET a/rest")
+		expect(t, p.get("http://b/"+costly), "got GET b/rest")
+	}
+	if len(waiting) > 0 {
+		t.Error("a second costly expression of the namespace did not wait")
+	}
+	release()
+	expect(t, <-waiting, "got GET a/rest")
+}
