@@ -20,6 +20,8 @@ const (
 	LimitPeriod = 24 * time.Hour
 	// LocalIssuer identifies the local CA. A directory URL identifies an ACME CA.
 	LocalIssuer = "local"
+	// LetsEncrypt is the directory of Let's Encrypt's production CA.
+	LetsEncrypt = "https://acme-v02.api.letsencrypt.org/directory"
 
 	recordPrefix = "troupe-certificate-"
 	recordKey    = "record.json"
@@ -47,10 +49,18 @@ type Record struct {
 
 	// Ordered holds the times of the orders that count against the namespace's limit.
 	Ordered []time.Time `json:"ordered,omitempty"`
+	// Issuances holds the new certificates that count against the CA's limit for their domains.
+	Issuances []Issuance `json:"issuances,omitempty"`
 	// Cleanup holds the DNS-01 challenges of past orders whose TXT records are not deleted yet.
 	Cleanup []Challenge `json:"cleanup,omitempty"`
 	// Unused is the time since which no Ingress or Gateway refers to the Secret.
 	Unused time.Time `json:"unused,omitzero"`
+}
+
+// Issuance is a certificate that was issued, and was no renewal.
+type Issuance struct {
+	At      time.Time `json:"at"`
+	Domains []string  `json:"domains"` // the registered domains of its hosts
 }
 
 // Order is an ACME order in progress. It is admitted under the namespace's limit, then placed at the CA, then validated.

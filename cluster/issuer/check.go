@@ -43,7 +43,7 @@ func (i *Issuer) Check(ctx context.Context, settings certificate.ACME, challenge
 	if err := i.checkSlots.acquire(ctx); err != nil {
 		return certificate.Checked{Problem: problemf(certificate.Failed, "%v", err)}
 	}
-	defer i.checkSlots.release()
+	defer i.checkSlots.release(ctx)
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	c := checker{i.options, newResolver(settings.Resolver), cluster}

@@ -27,7 +27,7 @@ func (i *Issuer) findAliases(ctx context.Context, settings certificate.ACME, dns
 	if err := i.checkSlots.acquire(ctx); err != nil {
 		return nil, err
 	}
-	defer i.checkSlots.release()
+	defer i.checkSlots.release(ctx)
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	c := checker{options: i.options, resolver: newResolver(settings.Resolver)}

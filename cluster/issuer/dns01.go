@@ -45,7 +45,7 @@ func (i *Issuer) CleanUp(ctx context.Context, d certificate.DNS, challenges []ce
 	if err := i.checkSlots.acquire(ctx); err != nil {
 		return err
 	}
-	defer i.checkSlots.release()
+	defer i.checkSlots.release(ctx)
 	for _, c := range challenges {
 		if r := challengeRecord(d, c); r.zone != "" {
 			if err := i.zoneWriter(d).remove(ctx, r); err != nil {

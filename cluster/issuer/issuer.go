@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/api/certificate"
+	"github.com/troupe-sh/troupe/internal/usage"
 )
 
 const (
@@ -54,18 +55,18 @@ func New(o Options) *Issuer {
 	o.HTTPPort = cmp.Or(o.HTTPPort, 80)
 	o.DNSPort = cmp.Or(o.DNSPort, 53)
 	o.HostsTimeout = cmp.Or(o.HostsTimeout, hostsTimeout)
-	return &Issuer{options: o, callSlots: make(semaphore, maxCalls), checkSlots: make(semaphore, maxChecks), registering: make(semaphore, 1)}
+	return &Issuer{options: o, callSlots: semaphore{slots: maxCalls}, checkSlots: semaphore{slots: maxChecks}, registering: semaphore{slots: 1}}
 }
 
-type semaphore chan struct{}
-
-func (s semaphore) acquire(ctx context.Context) error {
-	select {
-	case s <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+// semaphore shares its slots among the namespaces of its callers' contexts. One namespace gets at most half,
+// so that its slow hosts do not delay the renewals of others.
+type semaphore struct {
+	slots int
+	taken usage.Ledger[string, int]
 }
 
-func (s semaphore) release() { <-s }
+func (s *semaphore) acquire(ctx context.Context) error {
+	return s.taken.Acquire(ctx, certificate.NamespaceOf(ctx), 1, usage.Limit[int]{Pool: s.slots})
+}
+
+func (s *semaphore) release(ctx context.Context) { s.taken.Release(certificate.NamespaceOf(ctx), 1) }

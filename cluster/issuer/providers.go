@@ -15,6 +15,7 @@ import (
 	"github.com/libdns/libdns"
 
 	"github.com/troupe-sh/troupe/api/certificate"
+	"github.com/troupe-sh/troupe/internal/usage"
 )
 
 // This file writes the TXT records of DNS-01 challenges through a DNS provider's HTTP API, with libdns.
@@ -25,7 +26,14 @@ const (
 	// rewriteInterval is how long a record counts as present. Every self-check adds its records,
 	// which would otherwise exhaust the API's rate limit.
 	rewriteInterval = 10 * time.Minute
+
+	providerWindow = 5 * time.Minute // how long a request counts against providerLimit
+	// The requests that one change takes. A deletion first searches for the record.
+	addRequests, removeRequests = 1, 2
 )
+
+// providerLimit stays below the 1,200 requests in a providerWindow after which Cloudflare blocks all calls of the user.
+var providerLimit = usage.Limit[int]{Pool: 1000}
 
 type recordAPI interface {
 	libdns.RecordAppender
@@ -50,6 +58,7 @@ type providerClient struct {
 	name, token string
 	api         recordAPI
 	client      *http.Client
+	requests    usage.Ledger[string, int] // in the last providerWindow, by namespace
 
 	mu           sync.Mutex
 	writtenAt    map[txtRecord]time.Time
@@ -72,6 +81,11 @@ func (c *providerClient) add(ctx context.Context, r txtRecord) error {
 	if known && time.Since(at) < rewriteInterval {
 		return nil
 	}
+	namespace := certificate.NamespaceOf(ctx)
+	if !c.requests.TryAcquire(namespace, addRequests, providerLimit) {
+		return unavailableError{fmt.Errorf("the namespace has used its share of the API requests to %s: the order resumes within minutes", c.name)}
+	}
+	defer c.releaseLater(namespace, addRequests)
 	if err := c.change(ctx, r, c.api.AppendRecords); err != nil && !providers[c.name].duplicate.MatchString(err.Error()) {
 		return err
 	}
@@ -81,7 +95,17 @@ func (c *providerClient) add(ctx context.Context, r txtRecord) error {
 	return nil
 }
 
+func (c *providerClient) releaseLater(namespace string, requests int) {
+	time.AfterFunc(providerWindow, func() { c.requests.Release(namespace, requests) })
+}
+
+// remove waits for the namespace's share of requests, because a failed deletion is soon given up.
 func (c *providerClient) remove(ctx context.Context, r txtRecord) error {
+	namespace := certificate.NamespaceOf(ctx)
+	if err := c.requests.Acquire(ctx, namespace, removeRequests, providerLimit); err != nil {
+		return err
+	}
+	defer c.releaseLater(namespace, removeRequests)
 	err := c.change(ctx, r, c.api.DeleteRecords)
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -60,7 +60,7 @@ func (i *Issuer) callCA(ctx context.Context, settings certificate.ACME, f func(c
 	if err := i.callSlots.acquire(ctx); err != nil {
 		return 0, err
 	}
-	defer i.callSlots.release()
+	defer i.callSlots.release(ctx)
 	last := new(lastResponse)
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, lastResponseKey{}, last), callTimeout)
 	defer cancel()
@@ -82,7 +82,7 @@ func (i *Issuer) account(ctx context.Context, s *session, keyPEM string) (acme.A
 	if err := i.registering.acquire(ctx); err != nil {
 		return acme.Account{}, err
 	}
-	defer i.registering.release()
+	defer i.registering.release(ctx)
 	if s.key != keyPEM || s.account.Location == "" {
 		account, err := s.register(ctx, keyPEM)
 		if err != nil {

@@ -166,6 +166,7 @@ func (p *reconciliation) pollOrder(account certificate.Account) {
 	case err != nil:
 		p.recordFailure(err)
 	case progress.Chain != "":
+		p.countIssuance()
 		p.recordIssued(certificate.KeyPair{Chain: progress.Chain, Key: o.Key}, "") // only the local CA's certificate is passed along
 	case progress.Problem.Reason != "" && elapsed > revalidationTimeout:
 		p.recordFailure(&certificate.Error{Final: true, Problem: progress.Problem})

@@ -44,6 +44,9 @@ func (p *reconciliation) correctTimes() {
 		resetIfBeyond(&record.Order.Placed, 0)
 		resetIfBeyond(&record.Order.Validating, 0)
 	}
+	for i := range record.Issuances {
+		resetIfBeyond(&record.Issuances[i].At, 0)
+	}
 	for i := range record.Ordered { // the times of the orders that count against the namespace's limit
 		resetIfBeyond(&record.Ordered[i], 0)
 	}

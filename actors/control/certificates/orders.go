@@ -27,10 +27,16 @@ func newOrders(v view) func(mailbox.Work) reconcile.Decider {
 // orders decides about what all ACME orders share: each namespace's limit, and the ConfigMap of
 // HTTP-01 challenges. With a single writer, concurrent orders neither conflict nor exceed a limit.
 type orders struct {
-	view                                                   // read access to the cluster state
-	dirty           bool                                   // a reconcile is needed
-	nextAdmissionAt time.Time                              // when a namespace may order again; zero if none waits
-	parsed          map[*journal.Record]certificate.Record // without keys and certificates
+	view                      // read access to the cluster state
+	dirty           bool      // a reconcile is needed
+	nextAdmissionAt time.Time // when a namespace may order again; zero if none waits
+	parsed          map[*journal.Record]recordSummary
+}
+
+// recordSummary is what orders needs of a record, without its certificate.
+type recordSummary struct {
+	certificate.Record
+	domains []string // see limitedDomains
 }
 
 // Reset implements [reconcile.Follower].
@@ -62,7 +68,7 @@ func (o *orders) Decide(now time.Time) (d reconcile.Decision) {
 // those that have changed.
 func (o *orders) records() (all []*journal.Record) {
 	previous := o.parsed
-	o.parsed = make(map[*journal.Record]certificate.Record, len(previous))
+	o.parsed = make(map[*journal.Record]recordSummary, len(previous))
 	for _, stored := range o.hub.List(api.Secrets, metav1.NamespaceSystem) {
 		summary, ok := previous[stored]
 		if !ok {
@@ -70,7 +76,7 @@ func (o *orders) records() (all []*journal.Record) {
 			if r == nil {
 				continue
 			}
-			summary = certificate.Record{Namespace: r.Namespace, Order: r.Order, Ordered: r.Ordered}
+			summary = recordSummary{certificate.Record{Namespace: r.Namespace, Order: r.Order, Ordered: r.Ordered, Issuances: r.Issuances}, limitedDomains(r)}
 		}
 		o.parsed[stored] = summary
 		all = append(all, stored)
@@ -110,7 +116,7 @@ func (o *orders) publish(records []*journal.Record) []command.Change {
 	return []command.Change{command.Replace(current, updated)}
 }
 
-// admit lets queued orders proceed while their namespace is below its limit.
+// admit lets queued orders proceed while their namespace is below its limits.
 func (o *orders) admit(records []*journal.Record, now time.Time) (changes []command.Change) {
 	o.nextAdmissionAt = time.Time{}
 	settings, _ := o.settings()
@@ -119,8 +125,10 @@ func (o *orders) admit(records []*journal.Record, now time.Time) (changes []comm
 	}
 	limit := settings.ACME.NamespaceLimit
 	counted := map[string][]time.Time{} // the times of the orders that count against the limit, by namespace
+	domains := domainUsage{}
 	for _, stored := range records {
 		r := o.parsed[stored]
+		domains.addRecord(r)
 		counted[r.Namespace] = append(counted[r.Namespace], recent(r.Ordered, now)...)
 	}
 	for _, stored := range records {
@@ -129,7 +137,12 @@ func (o *orders) admit(records []*journal.Record, now time.Time) (changes []comm
 			continue
 		}
 		namespace := summary.Namespace
+		if problem := domains.obstacle(summary, domainLimit(settings.ACME)); problem != nil {
+			changes = append(changes, o.delay(stored, *problem, now)...)
+			continue
+		}
 		if len(counted[namespace]) < limit {
+			domains.addOrder(summary)
 			counted[namespace] = append(counted[namespace], now)
 			changes = append(changes, updateRecord(stored, func(r *certificate.Record) {
 				r.Order.Admitted = true
@@ -143,13 +156,18 @@ func (o *orders) admit(records []*journal.Record, now time.Time) (changes []comm
 		}
 		problem := certificate.Problemf(certificate.NamespaceLimit,
 			"namespace %s has reached its limit of ACME orders (%d in 24 hours): wait, or raise --namespace-limit of \"troupe https acme\"", namespace, limit)
-		// Obstacle is the stored reason why the order waits. Report it only when it changes.
-		if summary.Order.Obstacle == nil || *summary.Order.Obstacle != problem {
-			changes = append(changes, updateRecord(stored, func(r *certificate.Record) { r.Order.Obstacle = &problem }))
-			changes = append(changes, o.warningEvent(recordIn(stored), problem, now)...)
-		}
+		changes = append(changes, o.delay(stored, problem, now)...)
 	}
 	return changes
+}
+
+// delay stores and reports why an order waits, if that has changed.
+func (o *orders) delay(stored *journal.Record, problem certificate.Problem, now time.Time) []command.Change {
+	if known := o.parsed[stored].Order.Obstacle; known != nil && *known == problem {
+		return nil
+	}
+	update := updateRecord(stored, func(r *certificate.Record) { r.Order.Obstacle = &problem })
+	return append([]command.Change{update}, o.warningEvent(recordIn(stored), problem, now)...)
 }
 
 func updateRecord(stored *journal.Record, edit func(*certificate.Record)) command.Change {

@@ -83,6 +83,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	case closing:
 		p.setTarget("", nil)
 		p.record.Issued, p.record.Failure, p.record.Wait, p.record.Ordered = nil, nil, nil, nil
+		p.record.Issuances = nil
 	case p.request.desired():
 		// An Ingress or Gateway needs the certificate, and neither a user nor another issuer provides it.
 		p.maintain(invalid)
@@ -95,6 +96,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	p.cleanUp()
 	// Forget the orders that no longer count against the namespace's limit, and an expired wait.
 	p.record.Ordered = slices.DeleteFunc(p.record.Ordered, func(at time.Time) bool { return p.reachedOrRequeue(at.Add(certificate.LimitPeriod)) })
+	p.record.Issuances = slices.DeleteFunc(p.record.Issuances, func(i certificate.Issuance) bool { return p.reachedOrRequeue(i.At.Add(domainPeriod)) })
 	if w := p.record.Wait; w != nil && p.reachedOrRequeue(w.RetryAt) {
 		p.record.Wait = nil
 	}
@@ -113,7 +115,8 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 func (p *reconciliation) save(stored *corev1.Secret) (change command.Change, changed bool) {
 	r := p.record
 	updated := p.record.Store(stored)
-	empty := len(r.Hosts) == 0 && r.Issued == nil && r.Failure == nil && r.Wait == nil && len(r.Cleanup) == 0 && len(r.Ordered) == 0
+	counted := len(r.Ordered) > 0 || len(r.Issuances) > 0
+	empty := len(r.Hosts) == 0 && r.Issued == nil && r.Failure == nil && r.Wait == nil && len(r.Cleanup) == 0 && !counted
 	switch {
 	case stored == nil:
 		return command.Change{Op: command.Create, Key: api.KeyOf(updated), Object: updated}, !empty

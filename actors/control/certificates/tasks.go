@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/api/certificate"
 	"github.com/troupe-sh/troupe/api/command"
 )
 
@@ -50,10 +51,10 @@ func await[T any](p *reconciliation, step string, do func(context.Context) (T, e
 		return o.value.(T), true, o.err
 	}
 	if p.decision.Task == nil && (p.delayedTask != name || p.reachedOrRequeue(p.nextRun)) {
-		t := &p.state.tasks
+		t, namespace := &p.state.tasks, p.key.Namespace
 		p.decision.Task = &reconcile.Task{
 			Name: name,
-			Do:   func(ctx context.Context) (any, error) { return do(ctx) },
+			Do:   func(ctx context.Context) (any, error) { return do(certificate.ForNamespace(ctx, namespace)) },
 			Done: func(value any, err error) { t.outcome = &outcome{name, value, err} },
 		}
 	}

@@ -2,6 +2,7 @@ package controltest_test
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -78,5 +79,33 @@ func TestACNAMECannotLeadToAnotherNamespacesHost(t *testing.T) {
 		w.ca.edit(func(s *caState) { s.alias, s.processing = "team.example.org", false })
 		w.Advance(3 * time.Minute)
 		w.wantCertificate(tlsKey("*.team.test"), fromACME, "*.team.test")
+	})
+}
+
+func TestANamespaceLeavesOthersAShareOfADomain(t *testing.T) {
+	runWithIssuer(t, func(w certificateWorld) {
+		w.configure("directory", certificate.LetsEncrypt) // only a name: the fixture's CA serves every directory
+		w.Put(newIngress("kube-public", "first", "", "first.example.org"))
+		w.Advance(10 * time.Second)
+		var hosts []string
+		for i := range 45 {
+			hosts = append(hosts, fmt.Sprintf("h%d.team.example.org", i))
+		}
+		many := w.publish("many", hosts...)
+		w.wantOrders(1 + 40)
+
+		w.remove(many) // frees nothing
+		w.Advance(2 * certificate.LimitPeriod)
+		w.changeLeader()
+		w.Put(newIngress("kube-public", "second", "", "second.example.org"))
+		w.publish("shop", shop, "elsewhere.test")
+		w.wantOrders(1 + 40 + 2 + w.ca.state().renewals)
+		w.wantWhy(tlsKey(shop), "its share of Let's Encrypt's limit for example.org")
+
+		w.Advance(5 * certificate.LimitPeriod)
+		w.wantCertificate(tlsKey(shop), fromACME, shop)
+		if left := w.records(); len(left) != 4 {
+			t.Errorf("unused records are left after a week: %v", left)
+		}
 	})
 }

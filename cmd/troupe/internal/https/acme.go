@@ -20,7 +20,7 @@ import (
 
 // acmeDirectories are the short names that --directory accepts.
 var acmeDirectories = map[string]string{
-	"letsencrypt":         "https://acme-v02.api.letsencrypt.org/directory",
+	"letsencrypt":         certificate.LetsEncrypt,
 	"letsencrypt-staging": "https://acme-staging-v02.api.letsencrypt.org/directory",
 }
 
