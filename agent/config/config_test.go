@@ -47,7 +47,7 @@ loadBalancer: false
 podNetwork: cni
 serviceRules: false
 networkPolicies: false
-cni: {confDir: /srv/net.d, binDir: "/srv/cni:/usr/lib/cni", netnsDir: /run/pods, chain: /etc/chain.conflist, timeout: 30s}
+cni: {confDir: /srv/net.d, binDir: "/srv/cni:/usr/lib/cni", netnsDir: /run/pods, chain: /etc/chain.conflist, timeout: 30s, standardDNSPort: true}
 dns: {records: nas.lan=10.0.0.5, upstreams: corp.example=10.0.0.53}
 authenticationConfig: /etc/oidc.yaml
 publicMetrics: true
@@ -122,7 +122,7 @@ func TestEveryKeyIsRead(t *testing.T) {
 		Audit:   Audit{PolicyFile: "/etc/policy.yaml", LogPath: "/var/log/audit.log", MaxSize: 1, MaxBackups: 2, MaxAge: 3},
 
 		PodNetwork: "cni",
-		CNI:        CNI{ConfDir: "/srv/net.d", BinDir: "/srv/cni:/usr/lib/cni", NetnsDir: "/run/pods", Chain: "/etc/chain.conflist", Timeout: Duration{30 * time.Second}},
+		CNI:        CNI{ConfDir: "/srv/net.d", BinDir: "/srv/cni:/usr/lib/cni", NetnsDir: "/run/pods", Chain: "/etc/chain.conflist", StandardDNSPort: true, Timeout: Duration{30 * time.Second}},
 		HostLogDir: "/srv/log",
 		Node:       Node{Labels: "disk=ssd", Taints: "gpu:NoSchedule", ExternalIPs: "203.0.113.1", ProviderID: "cloud://1", CloudProvider: "external"},
 		WireGuard:  WireGuard{Enabled: true, Port: 51821, Endpoints: "vpn.example.org", MTU: 1400, ExternalClients: "192.168.1.0/24,fd00::7"},

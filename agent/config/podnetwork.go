@@ -21,6 +21,9 @@ type CNI struct {
 	NetnsDir string   `json:"netnsDir,omitempty" flag:"cni-netns-dir" format:"absolute" default:"/run/netns" doc:"Directory in which CNI plugins find the network namespaces of pods"`
 	Chain    string   `json:"chain,omitempty" flag:"cni-chain" format:"absolute" doc:"CNI configuration list whose plugins run for every pod after the built-in network, such as bandwidth or tuning"`
 	Timeout  Duration `json:"timeout,omitempty" flag:"cni-timeout" min:"1s" max:"10m" default:"2m" doc:"Time after which a CNI plugin that has not responded is killed"`
+
+	// StandardDNSPort is off by default, because existing policies may allow only port 7453.
+	StandardDNSPort bool `json:"standardDNSPort,omitempty" flag:"cni-standard-dns-port" doc:"Let a plugin that enforces NetworkPolicies see cluster DNS at port 53 instead of 7453"`
 }
 
 // PodRanges returns the IPv4 pod range of a validated configuration, and the IPv6 one if it has any.

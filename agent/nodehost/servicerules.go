@@ -21,13 +21,24 @@ func (n *Node) openServiceRules(d *actors.NodeDeps) {
 	d.Table = rules
 	d.Checks = healthcheck.New(n.Agent.Log)
 	d.LocalhostNodePorts = n.rewritesLocalhost()
-	d.OtherPolicies = d.NoNetworkPolicies && !userns.RunningInUserNS() // its rules rewrite packets too
+	d.OtherPolicies = n.rewritesDNSPort()
 	if n.Settings.Network.CNI && !d.NoServiceRules {
 		n.writes.bridgeFilterErr = podlink.FilterBridges(n.Settings.Network.Families())
 		if n.writes.bridgeFilterErr != nil {
 			n.Agent.Log.Warn("cannot turn on br_netfilter, so Services will not work between pods on one Linux bridge", "error", n.writes.bridgeFilterErr)
 		}
 	}
+}
+
+// rewritesDNSPort reports whether a plugin's policies see cluster DNS at port 53. Like the rules for 127.0.0.1,
+// those for the port do not work in a user namespace.
+func (n *Node) rewritesDNSPort() bool {
+	requested := n.Settings.CNI.StandardDNSPort && !n.Settings.NetworkPolicies
+	if requested && userns.RunningInUserNS() {
+		n.Agent.Log.Warn("--cni-standard-dns-port has no effect in a user namespace: allow port 7453 in egress policies")
+		return false
+	}
+	return requested
 }
 
 // rewritesLocalhost reports whether the table gets the rules for 127.0.0.1. They serve node ports there,

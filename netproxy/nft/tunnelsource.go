@@ -18,7 +18,7 @@ import (
 // gives such clients another source: the network address of the node's pod CIDR, such as 10.244.1.0 for
 // 10.244.1.0/24.
 
-// kubeMasqueradeBit is the bit of the packet mark with which kube-proxy requests masquerading, in all its modes.
+// kubeMasqueradeBit is the default bit of the packet mark with which kube-proxy requests masquerading, in all its modes.
 const kubeMasqueradeBit uint32 = 0x4000
 
 // encodeTunnelSource queues the changes of that chain on conn. previous and desired are values of
