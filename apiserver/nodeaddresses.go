@@ -1,11 +1,15 @@
 package apiserver
 
 import (
+	"slices"
+
 	corev1 "k8s.io/api/core/v1"
 	kadmission "k8s.io/apiserver/pkg/admission"
 	cloudapi "k8s.io/cloud-provider/api"
 	"k8s.io/kubernetes/pkg/apis/core"
 
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/nodeaddress"
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
@@ -23,9 +27,14 @@ func keepAgentAddresses(req kadmission.Attributes) {
 	if stored.Annotations[pki.MachineAnnotation] == "" && stored.Annotations[cloudapi.AnnotationAlphaProvidedIPAddr] == "" {
 		return // other nodes do not route to it, and it expects no cloud controller
 	}
-	agentAddresses := nodeaddress.OfAgent(&corev1.Node{
-		Spec: corev1.NodeSpec{PodCIDRs: stored.Spec.PodCIDRs}, Status: corev1.NodeStatus{Addresses: versionedAddresses(stored)},
-	})
+	node := &corev1.Node{
+		ObjectMeta: stored.ObjectMeta, Spec: corev1.NodeSpec{PodCIDRs: stored.Spec.PodCIDRs}, Status: corev1.NodeStatus{Addresses: versionedAddresses(stored)},
+	}
+	agentAddresses := nodeaddress.OfAgent(node)
+	// An IPv6 address that the agent does not report on an interface is the cloud controller's, or outdated.
+	if host6 := nodeaddress.Host(node, clusternet.IPv6); slices.Contains(api.ReservedOf(node).Addresses, host6) {
+		agentAddresses = nodeaddress.Prepend(agentAddresses, []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: host6.String()}})
+	}
 	all := nodeaddress.Prepend(agentAddresses, versionedAddresses(updated))
 	updated.Status.Addresses = nil
 	for _, a := range all {

@@ -8,12 +8,14 @@ import (
 	kadmission "k8s.io/apiserver/pkg/admission"
 	"k8s.io/kubernetes/pkg/apis/core"
 
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
 func TestACloudControllerCannotDisplaceTheMeshAddress(t *testing.T) {
 	mesh, host := core.NodeAddress{Type: core.NodeInternalIP, Address: "10.244.1.1"}, core.NodeAddress{Type: core.NodeInternalIP, Address: "192.0.2.1"}
 	public, second := core.NodeAddress{Type: core.NodeExternalIP, Address: "203.0.113.1"}, core.NodeAddress{Type: core.NodeInternalIP, Address: "192.0.2.2"}
+	host6, cloud6 := core.NodeAddress{Type: core.NodeInternalIP, Address: "2001:db8::1"}, core.NodeAddress{Type: core.NodeInternalIP, Address: "2001:db8::2"}
 	for _, c := range []struct {
 		machine               string
 		stored, written, want []core.NodeAddress
@@ -21,10 +23,12 @@ func TestACloudControllerCannotDisplaceTheMeshAddress(t *testing.T) {
 		{"m", []core.NodeAddress{mesh, host}, []core.NodeAddress{public, second, host}, []core.NodeAddress{mesh, host, public, second}},
 		{"m", []core.NodeAddress{mesh, host, public, second}, []core.NodeAddress{host}, []core.NodeAddress{mesh, host}},
 		{"m", []core.NodeAddress{host, second}, []core.NodeAddress{public}, []core.NodeAddress{host, public}},
+		{"m", []core.NodeAddress{host, host6}, []core.NodeAddress{host, public}, []core.NodeAddress{host, host6, public}},
+		{"m", []core.NodeAddress{host, cloud6}, []core.NodeAddress{host}, []core.NodeAddress{host}},
 		{"", []core.NodeAddress{host}, []core.NodeAddress{second}, []core.NodeAddress{second}},
 	} {
 		stored := &core.Node{Spec: core.NodeSpec{PodCIDRs: []string{"10.244.1.0/24"}}, Status: core.NodeStatus{Addresses: c.stored}}
-		stored.Annotations = map[string]string{pki.MachineAnnotation: c.machine}
+		stored.Annotations = map[string]string{pki.MachineAnnotation: c.machine, api.ReservedAnnotation: `{"addresses": ["2001:db8::1"]}`}
 		updated := stored.DeepCopy()
 		updated.Status.Addresses = c.written
 		keepAgentAddresses(kadmission.NewAttributesRecord(updated, stored, schema.GroupVersionKind{}, "", "n1", schema.GroupVersionResource{}, "status", kadmission.Update, nil, false, nil))

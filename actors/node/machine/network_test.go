@@ -197,3 +197,19 @@ func TestTheNodeIsNotReadyWhileItsChainIsMissing(t *testing.T) {
 		}
 	})
 }
+
+func TestACloudNodeReportsItsIPv6Address(t *testing.T) {
+	w := newWorld()
+	w.network, w.registration.ExternalCloud = dualStack, true
+	runAs(t, w, false, func(w *world) {
+		w.Start()
+		w.assignIPv6()
+		for _, ip := range []string{"2001:db8::1", "2001:db8::2"} {
+			w.set(func() { w.facts.Addr6 = netip.MustParseAddr(ip) })
+			w.Advance(time.Minute)
+			if got, want := texts(w.current().Status.Addresses), "192.0.2.1 "+ip+" n1"; got != want {
+				t.Errorf("got the addresses %s, want %s", got, want)
+			}
+		}
+	})
+}

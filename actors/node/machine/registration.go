@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	cloudapi "k8s.io/cloud-provider/api"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/api/nodeaddress"
 	"github.com/troupe-sh/troupe/runtime/host"
@@ -35,6 +36,7 @@ func (s *state) register(n *corev1.Node) *corev1.Node {
 	if !r.ExternalCloud {
 		nodeIP = ""
 	} else if s.facts.Addr.IsValid() {
+		// Without IPv6: a cloud controller rejects a node if it does not know every address in the annotation.
 		nodeIP = s.facts.Addr.String()
 	}
 	lacksProviderID := n.Spec.ProviderID == "" && r.ProviderID != ""
@@ -63,7 +65,7 @@ func (s *state) addresses(n *corev1.Node) (all []corev1.NodeAddress) {
 	if s.config.MeshAddress.IsValid() {
 		mesh6 = mesh.Address(s.podCIDR6(n))
 	}
-	if s.facts.Addr.IsValid() && !s.config.Registration.ExternalCloud { // IPv4 must stay the primary family
+	if s.facts.Addr.IsValid() { // IPv4 must stay the primary family
 		host6 = s.facts.Addr6
 	}
 	for _, addr := range []netip.Addr{s.config.MeshAddress, s.facts.Addr, mesh6, host6} {
@@ -80,6 +82,10 @@ func (s *state) addresses(n *corev1.Node) (all []corev1.NodeAddress) {
 		// The agent's own earlier entries are the mesh addresses and the first other InternalIP. The remaining entries
 		// belong to the cloud controller manager, and are kept.
 		fromCloud := nodeaddress.Without(n.Status.Addresses, nodeaddress.OfAgent(n))
+		if host6.IsValid() { // it replaces the first IPv6 InternalIP
+			previous := corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: nodeaddress.Host(n, clusternet.IPv6).String()}
+			fromCloud = nodeaddress.Without(fromCloud, []corev1.NodeAddress{previous})
+		}
 		all = nodeaddress.Prepend(all, fromCloud)
 	}
 	if !slices.ContainsFunc(all, func(a corev1.NodeAddress) bool { return a.Type == corev1.NodeHostName }) {
