@@ -219,6 +219,8 @@ type NodeDeps struct {
 	NoServiceRules     bool // another program forwards the traffic of Services
 	NoNetworkPolicies  bool // another program enforces NetworkPolicies
 
+	SourceExemptions netproxy.SourceExemptions // nil if CNI plugins provide the pod network
+
 	// Only servers have these.
 	History          history.Store
 	Snapshots        snapshots.Store // also nil if they are turned off
@@ -227,9 +229,9 @@ type NodeDeps struct {
 
 // Hooks are the points at which features take part in a pod's lifecycle. Each can be nil.
 type Hooks struct {
-	Images     images.Cluster          // is asked for an image before its registry
-	CheckPorts func(*corev1.Pod) error // can withhold a pod's host ports
-	Drain      func() *actor.PID       // is asked to drain a terminating pod
+	Images     images.Cluster            // is asked for an image before its registry
+	CheckPorts []func(*corev1.Pod) error // each can withhold a pod's host ports
+	Drain      func() *actor.PID         // is asked to drain a terminating pod
 }
 
 // Host inspects the operating system. runtime/host implements it.

@@ -24,6 +24,8 @@ type Reserved struct {
 	UDP []netip.AddrPort `json:"udp,omitempty"`
 	// Cluster are TCP endpoints that the cluster depends on, such as Consul's.
 	Cluster []netip.AddrPort `json:"cluster,omitempty"`
+	// ClusterUDP are such UDP endpoints: those of the WireGuard mesh.
+	ClusterUDP []netip.AddrPort `json:"clusterUDP,omitempty"`
 }
 
 // ReservedOf reads a Node's annotation. A missing or invalid one reserves nothing.
@@ -44,7 +46,7 @@ func (r Reserved) terms() (terms []string) {
 	for _, e := range slices.Concat(r.TCP, r.Cluster) {
 		terms = append(terms, ReservedTerm(corev1.ProtocolTCP, int32(e.Port())))
 	}
-	for _, e := range r.UDP {
+	for _, e := range slices.Concat(r.UDP, r.ClusterUDP) {
 		terms = append(terms, ReservedTerm(corev1.ProtocolUDP, int32(e.Port())))
 	}
 	slices.Sort(terms)
@@ -77,15 +79,15 @@ func (r Reserved) Conflict(addr netip.Addr, protocol corev1.Protocol, port int32
 		}
 		return e.Addr() == addr
 	}
-	var listeners []netip.AddrPort
+	var cluster, listeners []netip.AddrPort
 	switch protocol {
 	case corev1.ProtocolTCP:
-		if slices.ContainsFunc(r.Cluster, covers) {
-			return ClusterEndpoint
-		}
-		listeners = r.TCP
+		cluster, listeners = r.Cluster, r.TCP
 	case corev1.ProtocolUDP:
-		listeners = r.UDP
+		cluster, listeners = r.ClusterUDP, r.UDP
+	}
+	if slices.ContainsFunc(cluster, covers) {
+		return ClusterEndpoint
 	}
 	if slices.ContainsFunc(listeners, covers) && !r.isBackend(protocol, port, backends) {
 		return HostListens

@@ -15,7 +15,7 @@ func TestReservedEndpoints(t *testing.T) {
 	const tcp, udp, nodePort = corev1.ProtocolTCP, corev1.ProtocolUDP, ""
 	r := api.ReservedOf(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{api.ReservedAnnotation: `{
 		"addresses": ["192.0.2.1", "192.0.2.2"], "tcp": ["0.0.0.0:22", "192.0.2.2:80"], "udp": ["0.0.0.0:123"],
-		"cluster": ["0.0.0.0:7420", "192.0.2.9:8500"]}`}}})
+		"cluster": ["0.0.0.0:7420", "192.0.2.9:8500"], "clusterUDP": ["0.0.0.0:51820"]}`}}})
 	for _, c := range []struct {
 		addr     string
 		protocol corev1.Protocol
@@ -34,6 +34,9 @@ func TestReservedEndpoints(t *testing.T) {
 		{nodePort, tcp, 22, "", api.HostListens},
 		{nodePort, tcp, 80, "", api.HostListens},
 		{nodePort, tcp, 8500, "", api.NoConflict},
+		{"192.0.2.1", udp, 51820, "192.0.2.1", api.ClusterEndpoint},
+		{nodePort, udp, 51820, "", api.ClusterEndpoint},
+		{nodePort, tcp, 51820, "", api.NoConflict},
 		{"192.0.2.9", tcp, 8500, "", api.ClusterEndpoint},
 		{"192.0.2.1", tcp, 7420, "192.0.2.1", api.ClusterEndpoint},
 	} {

@@ -20,9 +20,16 @@ type Filter interface {
 type LinkFilter interface {
 	// Inspect finds the host's interface to a pod sandbox, which has the IPv4 and IPv6 addresses addrs. An error explains why a
 	// [Filter] would miss the pod's traffic. It is [io/fs.ErrNotExist] if the pod's network has been removed.
+	// A link that was found is returned even with an error.
 	Inspect(ctx context.Context, sandbox string, addrs [2]netip.Addr) (policyset.Link, error)
 	// Bind replaces the rules that tie each pod's interface to the pod's addresses. Without links, it removes the rules.
 	Bind(ctx context.Context, links []policyset.Link) error
 	// Watch is like [Filter.Watch].
 	Watch(changed func()) (stop func(), err error)
+}
+
+// SourceExemptions lets pods on the built-in network send from addresses that are not theirs.
+type SourceExemptions interface {
+	// Exempt exempts exactly these sandboxes from the source check.
+	Exempt(ctx context.Context, sandboxes []string) error
 }

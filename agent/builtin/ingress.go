@@ -62,7 +62,7 @@ func Ingress(node nodeingress.Deps) agent.Feature {
 				c.Settings.ClusterRanges = []netip.Prefix{d.Pods6, d.Services6}
 			}
 			d.Hooks.Drain = d.PID(actors.IngressPath)
-			d.Hooks.CheckPorts = c.CheckPorts
+			d.Hooks.CheckPorts = append(d.Hooks.CheckPorts, c.CheckPorts)
 			return []supervise.Node{supervise.Leaf("ingress", "runs the proxy that serves Ingresses", nodeingress.New(c))}
 		},
 	}

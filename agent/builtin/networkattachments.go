@@ -23,6 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/netattach"
 )
 
@@ -114,10 +115,25 @@ func (a attachmentAdmission) checkPod(req kadmission.Attributes) error {
 	if err := kubescheme.Scheme.Convert(updated, pod, nil); err != nil {
 		return apierrors.NewInternalError(err)
 	}
-	if _, err := netattach.Resolve(pod, a.get); err != nil {
+	if _, err := a.resolve(pod); err != nil {
 		return kadmission.NewForbidden(req, err)
 	}
 	return nil
+}
+
+// resolve returns a pod's additional interfaces, unless it requests a reserved address. The pod's node checks again.
+func (a attachmentAdmission) resolve(pod *corev1.Pod) ([]container.Attachment, error) {
+	attachments, err := netattach.Resolve(pod, a.get)
+	if len(attachments) == 0 {
+		return nil, err
+	}
+	reserved := netattach.Reserved{Nodes: reconcile.Objects[*corev1.Node](a.hub.List("nodes", ""))}
+	for _, attachment := range attachments {
+		if err := reserved.Check(netattach.Requested(attachment)); err != nil {
+			return nil, fmt.Errorf("annotation %s: %w", netattach.Annotation, err)
+		}
+	}
+	return attachments, nil
 }
 
 // changesNetworks reports whether req creates an object, or changes the annotation of a pod.
@@ -148,7 +164,7 @@ func (a attachmentAdmission) warn(req kadmission.Attributes, o api.Object, found
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Labels: meta.Labels, Annotations: meta.Annotations}, Spec: *spec}
 	_, isPod := o.(*corev1.Pod)
 	var warning string
-	switch attachments, err := netattach.Resolve(pod, a.get); {
+	switch attachments, err := a.resolve(pod); {
 	case a.get(netattach.CRD) == nil:
 		warning = fmt.Sprintf("the annotation %s has no effect: an administrator has not enabled additional pod networks", netattach.Annotation)
 	case err != nil:

@@ -1,10 +1,7 @@
 package builtin
 
 import (
-	"cmp"
-
 	"google.golang.org/grpc"
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/actors"
 	controller "github.com/troupe-sh/troupe/actors/control/mesh"
@@ -40,8 +37,6 @@ func (h Host) wireGuard() agent.Feature {
 		h.Agent.Metrics.MustRegister(h.Mesh)
 		f.Node = func(d *actors.NodeDeps) []supervise.Node {
 			d.Sites = h.Mesh
-			checkIngressPorts := d.Hooks.CheckPorts // set by the ingress feature, which comes earlier in All
-			d.Hooks.CheckPorts = func(p *corev1.Pod) error { return cmp.Or(checkIngressPorts(p), h.Mesh.CheckHostPorts(p)) }
 			return nil
 		}
 	}

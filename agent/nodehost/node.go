@@ -146,6 +146,9 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	n.Services, deps.KubeletPort = c.API.KubeletAPI(ctx, deps.Machine.Addrs, deps.Private)
 	reserved := &host.Reservations{Ranges: c.Agent.Ranges(), APIPort: uint16(s.Port), KubeletPort: deps.KubeletPort, Public: deps.Public, Private: deps.Private}
 	reserved.ConsulHost, reserved.ConsulPort = s.ConsulEndpoint()
+	reserved.Mesh = c.Cluster.Mesh().ReservedEndpoints
+	n.reserveHostPorts(&deps, reserved)
+	c.Runtime.CheckAttached = n.checkAttached
 	c.Agent.Metrics.MustRegister(n.dns, c.Disks)
 	deps.DNS = n.dns
 	deps.Routes = routes

@@ -44,5 +44,7 @@ func (n *Node) openPolicies(d *actors.NodeDeps) {
 		links := &linkFilter{Links: nft.NewLinks(0), Inspector: podlink.Inspector{Namespace: namespace}}
 		d.LinkFilter = links
 		n.Agent.SetObserver("pod links", observer(api.Key{Resource: "nodes", Name: n.Settings.Name}, links.failures))
+	} else {
+		d.SourceExemptions = podlink.Exemptions{Link: sandbox.HostLink}
 	}
 }

@@ -97,7 +97,10 @@ func (m *Mesh) setEnabled(ctx context.Context, enabled bool) (err error) {
 		case enabled == isEnabled:
 			return nil
 		case enabled:
-			err = c.turnOn(ctx, state)
+			// turnOnOnce omits this check: no pod may keep the encryption off after a restore or with --wireguard.
+			if err = m.checkPortsFree(state); err == nil {
+				err = c.turnOn(ctx, state)
+			}
 		default:
 			err = m.turnOff(ctx, state)
 		}

@@ -7,8 +7,6 @@ import (
 	"path/filepath"
 	"testing"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/api/troupev1"
@@ -66,22 +64,6 @@ func TestTheFileIsWrittenOnlyForAChange(t *testing.T) {
 		if _, err := m.save(); err != nil || newMesh(file).Topology().Version.Sequence != step.saved {
 			t.Errorf("the file has %+v, want the version %d: %v", newMesh(file).Topology(), step.saved, err)
 		}
-	}
-}
-
-func TestHostPortsCannotDivertTrafficBetweenNodes(t *testing.T) {
-	m := newMesh(filepath.Join(t.TempDir(), "mesh.json"))
-	m.config.Settings.Port, m.config.Settings.WireGuard.Port = 7420, 51820
-	allowed := func(port corev1.ContainerPort) bool {
-		return m.CheckHostPorts(&corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{port}}}}}) == nil
-	}
-	wireGuard := corev1.ContainerPort{HostPort: 51820, Protocol: corev1.ProtocolUDP}
-	if !allowed(wireGuard) || allowed(corev1.ContainerPort{HostPort: 7421}) || !allowed(corev1.ContainerPort{HostPort: 7421, HostIP: "127.0.0.1"}) {
-		t.Error("without a mesh, only the agent's ports are reserved, and not on loopback")
-	}
-	m.adoptTopology(topology(1, troupev1.MeshPreparing, "a"), false)
-	if allowed(wireGuard) || !allowed(corev1.ContainerPort{HostPort: 51820}) || !allowed(corev1.ContainerPort{ContainerPort: 51820, Protocol: corev1.ProtocolUDP}) {
-		t.Error("with a mesh, its UDP port is reserved too")
 	}
 }
 

@@ -32,6 +32,8 @@ type Runtime struct {
 	Devices     *devices.Plugins
 	HostPorts   *nft.HostPorts
 	DeletedLogs *deletedlogs.Archive
+	// CheckAttached needs the cluster state, which opens later. It must be set before the first pod starts.
+	CheckAttached sandbox.AttachedCheck
 
 	daemon   *ctrd.Daemon // the private containerd; nil if the host's is used
 	settings *settings.Settings
@@ -83,11 +85,13 @@ func (r *Runtime) open(ctx context.Context, peers func() map[string]http.RoundTr
 	if err != nil {
 		r.log.Warn("using containerd's default shim, so containers start more slowly", "error", err)
 	}
+	plugins := cniSettings(opts)
+	plugins.CheckAttached = func(p container.Pod, a container.Attached) error { return r.CheckAttached(p, a) }
 	r.Containers, err = ctrd.Connect(ctx, ctrd.Config{
 		Address: address, Namespace: opts.ContainerdNamespace, RunDir: opts.RunDir, DataDir: opts.DataDir, ExclusiveCores: opts.ExclusiveCores,
 		CgroupParent: opts.CgroupParent, Logs: r.publishLogs(), KeeperPath: keeperPath, CertsDir: opts.CertsDir, HostPorts: r.HostPorts, Log: r.log,
 		ShimPath: shimPath, Runtimes: handlers, Peers: peers, Node: opts.Name, Devices: r.Devices, CDIDirs: filepath.SplitList(opts.CDIDirs),
-		CNI: cniSettings(opts),
+		CNI: plugins,
 	})
 	return err
 }

@@ -3,6 +3,7 @@ package annotations
 import (
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -63,10 +64,13 @@ func resemblesDomain(given string) bool {
 	return strings.Contains(given, "troupe") || strings.HasPrefix(given, "t") && spelling.Distance(given, domain, 3) < 3
 }
 
+// singleHolders has the annotations that apply to only one object, with its [NAMESPACE/]NAME.
+var singleHolders = map[string]string{"yield-ports": "kube-system/troupe-ingress", "source-check-exempt": "kube-system"}
+
 // accepts reports whether an annotation can have an effect here. An operator can pass any on.
 func (p metadataSite) accepts(name string) bool {
 	kinds, known := kindsOf[name]
-	if name == "yield-ports" && p.GetName() != "troupe-ingress" {
+	if only, ok := singleHolders[name]; ok && p.GetName() != path.Base(only) {
 		return false
 	}
 	return known && (p.kind == "" || slices.Contains(kinds, p.kind))
@@ -104,8 +108,8 @@ func (p metadataSite) advise(field, key string, places []metadataSite) (advice s
 		}
 	case name == "progress-deadline" && places[0].kind == "Deployment":
 		steps = []string{"replace it with spec.progressDeadlineSeconds"}
-	case name == "yield-ports":
-		steps = append(steps, "move it to the annotations of the Service kube-system/troupe-ingress")
+	case singleHolders[name] != "":
+		steps = append(steps, "move it to the annotations of the "+kindsOf[name][0]+" "+singleHolders[name])
 	case target >= 0 && places[target].kind == pvc:
 		steps = append(steps, "move it to the annotations of the existing PersistentVolumeClaims, and for new ones to "+places[target].path+".annotations")
 	case target >= 0:

@@ -91,6 +91,7 @@ func TestCheck(t *testing.T) {
 		"a label":              {deployment(metav1.ObjectMeta{Labels: with(rollback).Annotations}, with()), "metadata.labels: move it to metadata.annotations", true},
 		"for a PVC template":   {set(with(schedule), with()), "to spec.volumeClaimTemplates[]", true},
 		"in a PVC template":    {set(with(), with("troupe.sh/backup-shedule")), "rename it", false},
+		"another Namespace":    {&corev1.Namespace{ObjectMeta: with("troupe.sh/source-check-exempt")}, "Namespace kube-system", true},
 		"another Service":      {&corev1.Service{ObjectMeta: with("troupe.sh/yield-ports")}, "troupe-ingress", true},
 		"a route":              {custom("gateway.networking.k8s.io/v1", "HTTPRoute", "troupe.sh/certificate-issuer"), "Ingress or Gateway", true},
 		"an operator's kind":   {custom("example.org/v1", "Database", schedule), "", false},

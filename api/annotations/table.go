@@ -32,8 +32,9 @@ var kindsOf = map[string][]string{
 	"share-headers-with": {"Middleware"},
 	"yield-ports":        {"Service"},
 
-	"attach-networks":    {"CustomResourceDefinition"},
-	"share-network-with": {"NetworkAttachmentDefinition"},
+	"source-check-exempt": {"Namespace"},
+	"attach-networks":     {"CustomResourceDefinition"},
+	"share-network-with":  {"NetworkAttachmentDefinition"},
 
 	"backup-schedule":  {pvc},
 	"backup-to":        {pvc},

@@ -157,6 +157,7 @@ var hooks = map[ruleset.Hook]hook{
 	ruleset.BeforeOutputFilter: {nftables.ChainTypeFilter, nftables.ChainHookOutput, nftables.ChainPriorityRef(*nftables.ChainPriorityFilter - 1)},
 	ruleset.AfterOutputFilter:  {nftables.ChainTypeFilter, nftables.ChainHookOutput, nftables.ChainPriorityRef(*nftables.ChainPriorityFilter + 1)},
 	ruleset.SourceCheck:        {nftables.ChainTypeFilter, nftables.ChainHookPrerouting, nftables.ChainPriorityRaw},
+	ruleset.AfterMasquerade:    {nftables.ChainTypeFilter, nftables.ChainHookPostrouting, nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource + 60)},
 	ruleset.TunnelGuard:        {nftables.ChainTypeFilter, nftables.ChainHookPrerouting, nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest + 60)},
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/google/nftables"
@@ -14,8 +15,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/policyset"
 )
 
-// Links keeps pods from evading NetworkPolicies with other addresses: a "bound" link (the host's end of a
-// veth pair from a CNI plugin) passes only its pod's addresses. It has a table of the family
+// Links restricts the host's ends of the veth pairs from CNI plugins. A pod sends only from its own addresses
+// (linksources.go), and an isolated pod uses only those that NetworkPolicies cover. It has a table of the family
 // inet for routed links, and one of the family bridge for the ports of bridges.
 type Links struct{ routed, bridged socket }
 
@@ -54,7 +55,7 @@ func bindLinks(s *socket, links []policyset.Link) error {
 			return nil
 		}
 		conn.AddTable(t.table)
-		return t.encode(conn, links)
+		return errors.Join(t.encodeSourceCheck(conn, links), t.encodeIsolation(conn, links))
 	})
 	if len(links) == 0 && (errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EAFNOSUPPORT)) {
 		return nil // the kernel lacks the family, so it has no such table
@@ -70,33 +71,40 @@ type linkTable struct {
 // bridgeFilterPriority precedes br_netfilter, and so the translation of source addresses.
 const bridgeFilterPriority = -200
 
-func (t linkTable) encode(conn *nftables.Conn, links []policyset.Link) (err error) {
-	add := func(set *nftables.Set, key func(policyset.Link) []byte) {
-		var elements []nftables.SetElement
-		for _, l := range links {
-			if k := key(l); k != nil {
-				elements = append(elements, nftables.SetElement{Key: k})
-			}
-		}
-		err = errors.Join(err, conn.AddSet(set, nil), updateElements(conn, set, nil, elements))
-	}
-	for _, f := range []family{ipv4, ipv6} {
-		add(t.addresses(f), func(l policyset.Link) []byte {
-			if !l.Addrs[f].IsValid() {
-				return nil
-			}
-			return append(linkName(l), l.Addrs[f].AsSlice()...)
-		})
-		for _, d := range policyset.Directions {
-			add(t.bound(d, f), func(l policyset.Link) []byte {
-				if !l.Bound[d][f] {
-					return nil
-				}
-				return linkName(l)
-			})
+// addSet adds a set with the keys of each link.
+func addSet(conn *nftables.Conn, set *nftables.Set, links []policyset.Link, keys func(policyset.Link) [][]byte) error {
+	var elements []nftables.SetElement
+	for _, l := range links {
+		for _, key := range keys(l) {
+			elements = append(elements, nftables.SetElement{Key: key})
 		}
 	}
+	return errors.Join(conn.AddSet(set, nil), updateElements(conn, set, nil, elements))
+}
+
+func nameKeys(l policyset.Link) [][]byte { return [][]byte{linkName(l)} }
+
+// addressKeys pairs a link's name with each of addrs that is of the family.
+func (f family) addressKeys(l policyset.Link, addrs []netip.Addr) (keys [][]byte) {
+	for _, addr := range addrs {
+		if addr.IsValid() && f.has(addr) {
+			keys = append(keys, append(linkName(l), addr.AsSlice()...))
+		}
+	}
+	return keys
+}
+
+// encodeIsolation adds a chain for each direction in which a pod is isolated.
+func (t linkTable) encodeIsolation(conn *nftables.Conn, links []policyset.Link) (err error) {
 	for _, d := range policyset.Directions {
+		isolated := slices.DeleteFunc(slices.Clone(links), func(l policyset.Link) bool { return !l.Isolated[d] })
+		if len(isolated) == 0 {
+			continue
+		}
+		err = errors.Join(err, addSet(conn, t.isolated(d), isolated, nameKeys))
+		for _, f := range []family{ipv4, ipv6} {
+			err = errors.Join(err, addSet(conn, t.addresses(d, f), isolated, func(l policyset.Link) [][]byte { return f.addressKeys(l, l.Addrs[:]) }))
+		}
 		chain := &nftables.Chain{Table: t.table, Name: d.String(), Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookForward, Priority: nftables.ChainPriorityFilter}
 		if t.bridged { // these hooks also see the traffic that the host routes from and to the bridge
 			chain.Hooknum = nftables.ChainHookPrerouting
@@ -120,33 +128,48 @@ func linkName(l policyset.Link) []byte {
 	return name
 }
 
-// addresses is the set of each link with its pod's address.
-func (t linkTable) addresses(f family) *nftables.Set {
-	return &nftables.Set{Table: t.table, Name: "addresses-" + f.String(), KeyType: concat(nftables.TypeIFName, f.addrType())}
+// afterLinkName is the next free register after a link's name in reg0.
+const afterLinkName = reg0 + unix.IFNAMSIZ/unix.NFT_REG32_SIZE
+
+func (t linkTable) nameSet(name string) *nftables.Set {
+	return &nftables.Set{Table: t.table, Name: name, KeyType: nftables.TypeIFName, KeyByteOrder: binaryutil.NativeEndian}
 }
 
-// bound is the set of the links on which only the pod's own address passes.
-func (t linkTable) bound(d policyset.Direction, f family) *nftables.Set {
-	return &nftables.Set{Table: t.table, Name: fmt.Sprintf("bound-%s-%s", d, f), KeyType: nftables.TypeIFName, KeyByteOrder: binaryutil.NativeEndian}
+// pairSet returns a set of link names, each with an address.
+func (t linkTable) pairSet(name string, address nftables.SetDatatype) *nftables.Set {
+	return &nftables.Set{Table: t.table, Name: name, KeyType: concat(nftables.TypeIFName, address)}
 }
 
-// rules returns the rules of one direction. They accept a pod's own addresses and drop the rest on bound
-// links. On a bridge, ARP and IPv6 neighbour discovery pass too.
+// isolated is the set of the links whose pods are isolated in a direction.
+func (t linkTable) isolated(d policyset.Direction) *nftables.Set {
+	return t.nameSet("isolated-" + d.String())
+}
+
+// addresses is the set of each of those links with its pod's address.
+func (t linkTable) addresses(d policyset.Direction, f family) *nftables.Set {
+	return t.pairSet(fmt.Sprintf("addresses-%s-%s", d, f), f.addrType())
+}
+
+func inSet(set *nftables.Set) expr.Any { return &expr.Lookup{SourceRegister: reg0, SetName: set.Name} }
+
+func notInSet(set *nftables.Set) expr.Any {
+	return &expr.Lookup{SourceRegister: reg0, SetName: set.Name, Invert: true}
+}
+
+// rules returns the rules of one direction. They accept an isolated pod's own addresses and drop the rest.
+// On a bridge, ARP, IPv6 neighbour discovery and a DHCP client's broadcasts pass too.
 func (t linkTable) rules(d policyset.Direction) (rules [][]expr.Any) {
 	link := &expr.Meta{Key: expr.MetaKeyIIFNAME, Register: reg0} // loads the name of the pod's link
 	if d == policyset.Ingress {
 		link.Key = expr.MetaKeyOIFNAME
 	}
-	const afterLinkName = reg0 + unix.IFNAMSIZ/unix.NFT_REG32_SIZE // the next free register
-	dropBound := func(f family) []expr.Any {
-		return []expr.Any{link, &expr.Lookup{SourceRegister: reg0, SetName: t.bound(d, f).Name}, drop}
-	}
+	dropIsolated := []expr.Any{link, inSet(t.isolated(d)), drop}
+	rules = append(rules, []expr.Any{link, notInSet(t.isolated(d)), accept})
 	for _, f := range []family{ipv4, ipv6} {
-		rules = append(rules, append(t.matchFamily(f),
-			link, podAddress(f, d, afterLinkName), &expr.Lookup{SourceRegister: reg0, SetName: t.addresses(f).Name}, accept))
+		rules = append(rules, append(t.matchFamily(f), link, podAddress(f, d, afterLinkName), inSet(t.addresses(d, f)), accept))
 	}
 	if !t.bridged {
-		return append(rules, append(t.matchFamily(ipv4), dropBound(ipv4)...), append(t.matchFamily(ipv6), dropBound(ipv6)...))
+		return append(rules, dropIsolated)
 	}
 	// A pod can receive, but not send, router advertisements and redirects from a link-local address.
 	discovery := [...][]struct{ first, last byte }{ // ranges of ICMPv6 types
@@ -158,9 +181,8 @@ func (t linkTable) rules(d policyset.Direction) (rules [][]expr.Any) {
 	}
 	return append(rules,
 		append(etherType(unix.ETH_P_ARP), accept),
-		append(t.matchFamily(ipv6), dropBound(ipv6)...),
-		append(t.matchFamily(ipv6), accept),
-		dropBound(ipv4), // and every other protocol: a frame with a VLAN tag would bypass br_netfilter
+		append(t.matchDHCPBroadcast(d), accept),
+		dropIsolated, // in every protocol: a frame with a VLAN tag would bypass br_netfilter
 	)
 }
 

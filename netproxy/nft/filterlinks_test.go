@@ -111,6 +111,9 @@ func (l *pluginLab) enforce(dualStack bool) {
 			if err != nil {
 				l.t.Fatal(err)
 			}
+			if !dualStack {
+				link.Unlisted6 = netip.MustParseAddr(fmt.Sprint("fd64::", n))
+			}
 			found = append(found, link)
 			plan.Arrive(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "a", UID: types.UID(link.Name), Labels: map[string]string{"n": fmt.Sprint(n)}}}, link.Addrs[f])
 		}
@@ -119,7 +122,7 @@ func (l *pluginLab) enforce(dualStack bool) {
 		}
 		for _, link := range found {
 			if f == clusternet.IPv4 {
-				links = append(links, link.Bind(plan.Rules(), dualStack))
+				links = append(links, link.Bind(plan.Rules()))
 			}
 		}
 	}
@@ -170,14 +173,18 @@ func (d datagram) send(link int, text string) error {
 }
 
 func taggedFrame(source, destination netip.Addr, text string) []byte {
+	ethernet := slices.Concat(slices.Repeat([]byte{0xff}, 6), []byte{2, 0, 0, 0, 0, 9, 0x81, 0, 0, 0, 8, 0})
+	return append(ethernet, udpPacket(source, destination, 99, 80, text)...)
+}
+
+func udpPacket(source, destination netip.Addr, from, to byte, text string) []byte {
 	ip := slices.Concat([]byte{0x45, 0, 0, byte(28 + len(text)), 0, 0, 0, 0, 64, unix.IPPROTO_UDP, 0, 0}, source.AsSlice(), destination.AsSlice())
 	var sum uint32
 	for word := range slices.Chunk(ip, 2) {
 		sum += uint32(binary.BigEndian.Uint16(word))
 	}
 	binary.BigEndian.PutUint16(ip[10:], ^uint16(sum+sum>>16))
-	ethernet := slices.Concat(slices.Repeat([]byte{0xff}, 6), []byte{2, 0, 0, 0, 0, 9, 0x81, 0, 0, 0, 8, 0})
-	return slices.Concat(ethernet, ip, []byte{0, 99, 0, 80, 0, byte(8 + len(text)), 0, 0}, []byte(text))
+	return slices.Concat(ip, []byte{0, from, 0, to, 0, byte(8 + len(text)), 0, 0}, []byte(text))
 }
 
 // await reads a pod's socket up to a text, and returns the texts before it.
@@ -254,7 +261,7 @@ func TestPoliciesHoldOnTheLinksOfPlugins(t *testing.T) {
 					}
 				}
 			}
-			l.sh(l.host, "nft list ruleset")
+			l.sh(l.host, `saved=$(nft list ruleset); nft flush ruleset; echo "$saved" | nft -f -`)
 			if err := nft.NewLinks(int(l.host)).Bind(t.Context(), nil); err != nil {
 				t.Fatal(err)
 			}

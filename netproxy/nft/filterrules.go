@@ -21,7 +21,9 @@ var (
 // ICMPv6 types.
 const (
 	listenerQuery         = 130
+	listenerReport        = 131
 	routerSolicitation    = 133
+	routerAdvertisement   = 134
 	neighborSolicitation  = 135
 	neighborAdvertisement = 136
 	redirectMessage       = 137
@@ -67,7 +69,8 @@ func (f *Filter) hookRules(d policyset.Direction) [][]expr.Any {
 		}))
 	}
 	if d == policyset.Egress {
-		// A pod that sent from another address would get that address's rules. [Links] covers CNI plugins.
+		// A pod that sent from another address would get that address's rules. Policies must not depend on
+		// rp_filter or on the Service table to prevent that. [Links] covers CNI plugins.
 		rules = append(rules, slices.Concat(matchFromPodLink(), matchSpoofed(), []expr.Any{drop}))
 	}
 	return append(rules,

@@ -21,8 +21,9 @@ type HostPorts struct {
 	// Log receives the failures that leave the rules intact. Set it before the first call.
 	Log *slog.Logger
 
-	mu     sync.Mutex // serializes the read-modify-write updates of the tables
-	tables []*portsTable
+	mu       sync.Mutex // serializes the read-modify-write updates of the tables
+	tables   []*portsTable
+	reserved func(container.HostPort) bool // see [HostPorts.Reserve]
 }
 
 // portsTable holds the host ports of one family. Its methods take the result of [family.published].
@@ -41,11 +42,19 @@ var _ container.HostPorts = (*HostPorts)(nil)
 
 // NewHostPorts returns the host port rules of a network namespace, given as with [NewOf].
 func NewHostPorts(ns int) *HostPorts {
-	h := &HostPorts{Log: slog.New(slog.DiscardHandler)}
+	h := &HostPorts{Log: slog.New(slog.DiscardHandler), reserved: func(container.HostPort) bool { return false }}
 	for _, f := range []family{ipv4, ipv6} {
 		h.tables = append(h.tables, &portsTable{family: f, ns: ns, table: f.table(portsName), published: map[string]container.Published{}})
 	}
 	return h
+}
+
+// Reserve makes later calls of Lead omit the ports for which reserved returns true. A running pod thereby loses
+// a port that the cluster has begun to use.
+func (h *HostPorts) Reserve(reserved func(container.HostPort) bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.reserved = reserved
 }
 
 // Lead implements [container.HostPorts]. It forwards exactly the pod's host ports to the pod,
@@ -57,19 +66,27 @@ func (h *HostPorts) Lead(pod container.Published) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, t := range h.tables {
-		p := t.family.published(pod)
+		requested := t.family.published(pod)
+		p := requested
+		p.Ports = slices.DeleteFunc(slices.Clone(p.Ports), h.reserved)
 		changed, err := t.sync(p)
 		if err != nil {
 			return fmt.Errorf("host ports: table %s %s: %w", t.family, portsName, err)
 		}
 		// An unknown pod's rules may be those of an agent that exited before it deleted the entries.
 		if was, known := t.published[p.Pod]; changed || !known {
+			if !known {
+				was = requested
+			}
+			if len(p.Ports) < len(requested.Ports) {
+				h.Log.Warn("a host port of a running pod is not forwarded, because the cluster uses it: give the pod another one", "sandbox", p.Pod, "requested", requested.Ports, "forwarded", p.Ports)
+			}
 			if err := t.deleteStaleFlows(was, p); err != nil {
 				h.Log.Warn("failed to delete stale conntrack entries of host ports", "sandbox", p.Pod, "error", err)
 			}
 		}
 		t.published[p.Pod] = p
-		if len(p.Ports) == 0 {
+		if len(requested.Ports) == 0 {
 			delete(t.published, p.Pod)
 		}
 	}

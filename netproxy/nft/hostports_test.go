@@ -91,3 +91,19 @@ func TestInvalidHostPortsAreRejected(t *testing.T) {
 		}
 	}
 }
+
+func TestARunningPodLosesAPortWhileTheClusterUsesIt(t *testing.T) {
+	ns := suite.NewNS(t)
+	h, pod := nft.NewHostPorts(int(ns)), published
+	pod.Ports = []container.HostPort{published.Ports[0], {Protocol: "UDP", HostPort: 51820, ContainerPort: 51820}}
+	for _, used := range []bool{false, true, false} {
+		h.Reserve(func(p container.HostPort) bool { return used && p.HostPort == 51820 })
+		if err := h.Lead(pod); err != nil {
+			t.Fatal(err)
+		}
+		rules, err := in(ns, "nft", "list ruleset")
+		if err != nil || strings.Contains(string(rules), "dport 51820") == used || !strings.Contains(string(rules), "dport 8080") {
+			t.Errorf("the cluster uses the port: %t; got %v:\n%s", used, err, rules)
+		}
+	}
+}

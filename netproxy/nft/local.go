@@ -16,13 +16,17 @@ import (
 const (
 	checksumAt     = 10     // in the IPv4 header
 	directionReply = 1      // IP_CT_DIR_REPLY
+	statusSNAT     = 1 << 4 // IPS_SRC_NAT
 	statusDNAT     = 1 << 5 // IPS_DST_NAT
 	loopbackIndex  = 1      // of the interface lo, in every network namespace
 )
 
-func matchDestinationPort(port uint16) []expr.Any {
+func matchSourcePort(port uint16) []expr.Any      { return matchPort(0, port) }
+func matchDestinationPort(port uint16) []expr.Any { return matchPort(destPortOffset, port) }
+
+func matchPort(offset uint32, port uint16) []expr.Any {
 	return []expr.Any{
-		&expr.Payload{DestRegister: reg0, Base: expr.PayloadBaseTransportHeader, Offset: destPortOffset, Len: 2},
+		&expr.Payload{DestRegister: reg0, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: 2},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: reg0, Data: binary.BigEndian.AppendUint16(nil, port)},
 	}
 }
@@ -41,11 +45,14 @@ func matchFromPodLink() []expr.Any {
 	}
 }
 
-// matchSpoofed matches packets whose source has no route through the interface on which they arrived.
+// matchSpoofed matches packets whose source has no route through the interface on which they arrived, unless
+// that interface is exempt.
 func matchSpoofed() []expr.Any {
 	return []expr.Any{
 		&expr.Fib{Register: reg0, FlagSADDR: true, FlagIIF: true, ResultOIF: true},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: reg0, Data: nativeUint32(0)},
+		&expr.Meta{Key: expr.MetaKeyIIFGROUP, Register: reg0},
+		&expr.Cmp{Op: expr.CmpOpNeq, Register: reg0, Data: nativeUint32(container.ExemptLinkGroup)},
 	}
 }
 
@@ -54,10 +61,13 @@ func matchFromNetwork() []expr.Any {
 }
 
 // matchTranslated matches connections whose destination was translated (DNAT).
-func matchTranslated(not bool) []expr.Any {
+func matchTranslated(not bool) []expr.Any { return matchStatus(statusDNAT, not) }
+
+// matchStatus matches connections that have a bit of the conntrack status.
+func matchStatus(bit uint32, not bool) []expr.Any {
 	return []expr.Any{
-		&expr.Ct{Register: reg0, Key: expr.CtKeySTATUS}, maskRegister(reg0, statusDNAT, 0),
-		&expr.Cmp{Op: compareOp(!not), Register: reg0, Data: nativeUint32(0)}, // translated means that the bit is not 0
+		&expr.Ct{Register: reg0, Key: expr.CtKeySTATUS}, maskRegister(reg0, bit, 0),
+		&expr.Cmp{Op: compareOp(!not), Register: reg0, Data: nativeUint32(0)},
 	}
 }
 

@@ -84,6 +84,8 @@ func (f family) exprs(s ruleset.Statement) []expr.Any {
 		return []expr.Any{loadMark(reg0), maskRegister(reg0, ruleset.SlotMask, 0), lookup(string(ruleset.Slots), reg0, reg0), f.dnat()}
 	case ruleset.ToPort:
 		return matchDestinationPort(s.Port)
+	case ruleset.MasqueradedTo:
+		return slices.Concat(matchSourcePort(s.Port), matchReply(true), matchStatus(statusSNAT, false))
 	case ruleset.Reply:
 		return matchReply(s.Not)
 	case ruleset.FromPodLink:

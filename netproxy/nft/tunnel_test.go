@@ -3,6 +3,7 @@
 package nft_test
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
 	"testing"
@@ -84,4 +85,41 @@ func (l *lab) reachesTunnelPort(from, to netns.NsHandle, source, target string, 
 	_ = server.SetDeadline(time.Now().Add(timeout))
 	_, err := server.Read(make([]byte, 1))
 	return err == nil
+}
+
+func TestAClientWithTheTunnelsSourcePortGetsReplies(t *testing.T) {
+	const server = "10.64.0.2"
+	l := newLab(t, server)
+	l.servePods()
+	env := l.env()
+	env.Agents = api.AgentPorts(machineIP + ":7420")
+	l.plan = ruleset.NewPlan(env, l.read())
+	l.repair()
+	for nodePort, way := range map[uint16]ruleset.Way{30053: ruleset.Outside, 30054: ruleset.OutsideLocal} {
+		l.set(fmt.Sprint(nodePort), func(p *ruleset.Port) { p.Proto = ruleset.UDP; atNode(nodePort, way)(p) }, server)
+		inside(t, l.outside, func() {
+			c, err := net.DialUDP("udp4", &net.UDPAddr{Port: api.TunnelPort}, &net.UDPAddr{IP: net.ParseIP(machineIP), Port: int(nodePort)})
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			defer c.Close()
+			_ = c.SetDeadline(time.Now().Add(testTimeout))
+			if _, err = c.Write([]byte("?")); err == nil {
+				_, err = c.Read(make([]byte, 100))
+			}
+			if err != nil {
+				t.Errorf("no reply from node port %d: %v", nodePort, err)
+			}
+		})
+	}
+
+	// Another program's masquerading can choose the tunnel's port.
+	l.sh(l.host, `nft 'table ip other { chain nat { type nat hook postrouting priority 50; udp dport 80 masquerade to :8472; udp dport 81 masquerade to :8473; }; }'`)
+	l.sh(l.outside, `nft 'table ip other { chain nat { type nat hook prerouting priority -100; udp dport 80-81 redirect to :8472; }; }'`)
+	for port, want := range map[string]bool{":80": false, ":81": true} {
+		if got := l.reachesTunnelPort(l.pods[server], l.outside, server, outsideIP+port, want); got != want {
+			t.Errorf("the masqueraded datagram for %s: delivered is %t, want %t", port, got, want)
+		}
+	}
 }

@@ -1,5 +1,6 @@
 // Package podlink checks whether the traffic of a pod interface that a CNI plugin has created passes
-// the node's packet filter, and finds the host's end of that interface.
+// the node's packet filter, and finds the host's end of that interface. It also exempts interfaces of the built-in
+// network from the source check.
 package podlink
 
 import (
@@ -31,42 +32,61 @@ type Inspector struct {
 
 // Inspect implements [netproxy.LinkFilter]. Its errors name no pod, because they are reported for the node.
 func (i Inspector) Inspect(_ context.Context, sandbox string, addrs [2]netip.Addr) (policyset.Link, error) {
-	link, err := hostEnd(i.Namespace(sandbox), addrs[clusternet.IPv4])
+	ns, err := netns.GetFromPath(i.Namespace(sandbox))
+	if err != nil {
+		return policyset.Link{}, fmt.Errorf("open a pod's network namespace: %w", err)
+	}
+	defer ns.Close()
+	podEnd, podAddrs, err := linkWith(ns, addrs[clusternet.IPv4])
 	if err != nil {
 		return policyset.Link{}, err
 	}
+	link, err := hostEnd(ns, podEnd)
+	if err != nil {
+		return policyset.Link{}, err
+	}
+	found := policyset.Link{Name: link.Attrs().Name, Index: link.Attrs().Index, Bridged: link.Attrs().MasterIndex != 0, Addrs: addrs}
+	copy(found.MAC[:], podEnd.Attrs().HardwareAddr)
+	found.LinkLocal = linkLocal(podAddrs, found.MAC)
+	return found, checkFiltered(link, addrs)
+}
+
+// linkLocal returns the oldest IPv6 link-local address of an interface, which the kernel lists last. A new
+// interface may have none yet, and will derive it from its MAC address (RFC 4291, appendix A).
+func linkLocal(addrs []netlink.Addr, mac [6]byte) netip.Addr {
+	for _, a := range slices.Backward(addrs) {
+		if addr, _ := netip.AddrFromSlice(a.IP); addr.Unmap().Is6() && addr.IsLinkLocalUnicast() {
+			return addr
+		}
+	}
+	return netip.AddrFrom16([16]byte{0xfe, 0x80, 8: mac[0] ^ 2, mac[1], mac[2], 0xff, 0xfe, mac[3], mac[4], mac[5]})
+}
+
+// checkFiltered returns an error if the traffic on the host's end of a pod's interface can bypass the packet filter.
+func checkFiltered(link netlink.Link, addrs [2]netip.Addr) (err error) {
 	routed := link // the interface to which the host routes the pod's address
 	master := link.Attrs().MasterIndex
 	if master != 0 {
 		if routed, err = netlink.LinkByIndex(master); err != nil {
-			return policyset.Link{}, fmt.Errorf("find the bridge of a pod's interface: %w", err)
+			return fmt.Errorf("find the bridge of a pod's interface: %w", err)
 		}
 		if err := checkBridge(routed, addrs); err != nil {
-			return policyset.Link{}, err
+			return err
 		}
 	}
 	routes, err := netlink.RouteGet(addrs[clusternet.IPv4].AsSlice())
 	if err != nil || len(routes) == 0 || routes[0].LinkIndex != routed.Attrs().Index { // RouteGet returns the one route that the kernel selects
-		return policyset.Link{}, errors.New("the host does not route to pods through their interfaces, so their traffic can bypass its packet filter: " + unsupportedNetworkAdvice)
+		return errors.New("the host does not route to pods through their interfaces, so their traffic can bypass its packet filter: " + unsupportedNetworkAdvice)
 	}
 	filters, _ := netlink.FilterList(link, netlink.HANDLE_MIN_INGRESS) // a kernel without traffic control has none
 	if slices.ContainsFunc(filters, func(f netlink.Filter) bool { return f.Type() == "bpf" }) {
-		return policyset.Link{}, errors.New("pod interfaces have BPF programs, which can bypass the host's packet filter: " + unsupportedNetworkAdvice)
+		return errors.New("pod interfaces have BPF programs, which can bypass the host's packet filter: " + unsupportedNetworkAdvice)
 	}
-	return policyset.Link{Name: link.Attrs().Name, Bridged: master != 0, Addrs: addrs}, nil
+	return nil
 }
 
-// hostEnd returns the peer of the veth interface that has addr in a pod's namespace.
-func hostEnd(path string, addr netip.Addr) (netlink.Link, error) {
-	ns, err := netns.GetFromPath(path)
-	if err != nil {
-		return nil, fmt.Errorf("open a pod's network namespace: %w", err)
-	}
-	defer ns.Close()
-	podEnd, err := linkWith(ns, addr)
-	if err != nil {
-		return nil, err
-	}
+// hostEnd returns the peer of a veth interface in a pod's namespace.
+func hostEnd(ns netns.NsHandle, podEnd netlink.Link) (netlink.Link, error) {
 	if podEnd.Type() != "veth" {
 		return nil, fmt.Errorf("pod interfaces of type %s bypass the host's packet filter: %s", podEnd.Type(), unsupportedNetworkAdvice)
 	}
@@ -81,26 +101,28 @@ func hostEnd(path string, addr netip.Addr) (netlink.Link, error) {
 	return peer, nil
 }
 
-// linkWith returns the interface of a network namespace that has the IPv4 address addr.
-func linkWith(ns netns.NsHandle, addr netip.Addr) (netlink.Link, error) {
+// linkWith returns the interface of a network namespace that has the IPv4 address addr, with all its addresses.
+func linkWith(ns netns.NsHandle, addr netip.Addr) (netlink.Link, []netlink.Addr, error) {
 	var statfs unix.Statfs_t
 	if err := unix.Fstatfs(int(ns), &statfs); err == nil && statfs.Type != unix.NSFS_MAGIC {
-		return nil, fmt.Errorf("the pod's network namespace is not mounted: %w", fs.ErrNotExist)
+		return nil, nil, fmt.Errorf("the pod's network namespace is not mounted: %w", fs.ErrNotExist)
 	}
 	pod, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 	if err != nil {
-		return nil, fmt.Errorf("enter a pod's network namespace: %w", err)
+		return nil, nil, fmt.Errorf("enter a pod's network namespace: %w", err)
 	}
 	defer pod.Close()
-	addrs, err := pod.AddrList(nil, netlink.FAMILY_V4)
+	addrs, err := pod.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
-		return nil, fmt.Errorf("list a pod's addresses: %w", err)
+		return nil, nil, fmt.Errorf("list a pod's addresses: %w", err)
 	}
 	i := slices.IndexFunc(addrs, func(a netlink.Addr) bool { return a.IP.Equal(addr.AsSlice()) })
 	if i < 0 {
-		return nil, fmt.Errorf("no interface of the pod has its address %s: %w", addr, fs.ErrNotExist)
+		return nil, nil, fmt.Errorf("no interface of the pod has its address %s: %w", addr, fs.ErrNotExist)
 	}
-	return pod.LinkByIndex(addrs[i].LinkIndex)
+	index := addrs[i].LinkIndex
+	link, err := pod.LinkByIndex(index)
+	return link, slices.DeleteFunc(addrs, func(a netlink.Addr) bool { return a.LinkIndex != index }), err
 }
 
 // checkBridge returns an error unless br_netfilter passes the traffic between the bridge's ports to the packet filter.

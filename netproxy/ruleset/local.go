@@ -25,7 +25,8 @@ type (
 	Reply struct{ Not bool }
 	// FromPodLink matches packets that arrive on a pod's interface.
 	FromPodLink struct{}
-	// Spoofed matches packets whose source is not routed through the interface on which they arrive.
+	// Spoofed matches packets whose source is not routed through the interface on which they arrive, unless
+	// that interface is exempt from the source check.
 	Spoofed struct{}
 	// FromNetwork matches packets that arrive on any interface but the loopback interface.
 	FromNetwork struct{}
@@ -52,7 +53,7 @@ func (SetDestination) statement() {}
 func (s ToPort) String() string         { return fmt.Sprintf("th dport %d", s.Port) }
 func (s Reply) String() string          { return "ct direction " + not(s.Not) + "reply" }
 func (FromPodLink) String() string      { return "iifname pod" }
-func (Spoofed) String() string          { return "fib saddr . iif oif missing" }
+func (Spoofed) String() string          { return "fib saddr . iif oif missing iifgroup != exempt" }
 func (FromNetwork) String() string      { return "iif != lo" }
 func (s Translated) String() string     { return "ct status " + not(s.Not) + "dnat" }
 func (s Translate) String() string      { return fmt.Sprintf("dnat to %v:%d", s.To.Addr, s.To.Port) }

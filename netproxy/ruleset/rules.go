@@ -15,7 +15,7 @@
 //	dns                                translates port 53 of the cluster DNS address
 //	loopback-*                         carry connections from 127.0.0.1 to node ports
 //	source-check                       drops IPv6 packets that a pod sends from another's address
-//	tunnel-guard                       keeps pods and Services away from the nodes' VXLAN port
+//	tunnel-guard, after-masquerade     keep pods and Services away from the nodes' VXLAN port
 //	*-output-filter                    carry the host's DNS queries past another Service proxy
 //
 // Each Service port has its own chains and slots, so a change to one Service never
@@ -121,6 +121,7 @@ const (
 	AfterOutputFilter
 	SourceCheck // before conntrack
 	TunnelGuard // after destination NAT, before routing
+	AfterMasquerade
 	BeforeInputFilter
 	AfterInputFilter
 
@@ -132,7 +133,7 @@ const (
 func (h Hook) String() string {
 	return [...]string{
 		"", "prerouting", "output", "postrouting", "loopback-prerouting", "loopback-input", "loopback-output",
-		"before-output-filter", "after-output-filter", "source-check", "tunnel-guard",
+		"before-output-filter", "after-output-filter", "source-check", "tunnel-guard", "after-masquerade",
 		"before-input-filter", "after-input-filter", "dns-prerouting", "dns-output",
 	}[h]
 }

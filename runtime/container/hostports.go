@@ -5,6 +5,9 @@ import "net/netip"
 // LinkPrefix is the name prefix of the host's end of a pod's veth pair.
 const LinkPrefix = "trp"
 
+// ExemptLinkGroup is the interface group of the links whose pods can send from any address.
+const ExemptLinkGroup = 116
+
 // HostPorts forwards ports of the host to pods.
 type HostPorts interface {
 	// Lead installs the forwarding rules for exactly the host ports in p, and leaves correct rules untouched. It

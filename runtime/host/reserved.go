@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -39,6 +40,10 @@ type Reservations struct {
 	// ConsulHost and ConsulPort are where the agent reaches Consul by TCP, if it does.
 	ConsulHost string
 	ConsulPort uint16
+	// Mesh returns the UDP endpoints of the WireGuard mesh, with :: for all addresses. It may be nil.
+	Mesh func() []netip.AddrPort
+
+	consulIsLocal atomic.Bool
 
 	mu               sync.Mutex
 	previousUDP      map[netip.AddrPort]bool // of the previous scan; nil before the first
@@ -89,11 +94,23 @@ func (r *Reservations) Scan(ctx context.Context) (api.Reserved, error) {
 	for _, addr := range r.consulAddrs(ctx) {
 		cluster = append(cluster, netip.AddrPortFrom(addr, r.ConsulPort))
 	}
+	r.consulIsLocal.Store(slices.ContainsFunc(r.consul, func(a netip.Addr) bool { return a.IsLoopback() || slices.Contains(out.Addresses, a.Unmap()) }))
 	udp = r.dropTransientUDP(udp)
 	out.TCP = append(r.claimableEndpoints(tcp), r.atLocalhost(tcp)...)
 	out.UDP = append(r.claimableEndpoints(udp), r.atLocalhost(udp)...)
 	out.Cluster = r.claimableEndpoints(cluster)
+	if r.Mesh != nil {
+		out.ClusterUDP = r.claimableEndpoints(r.Mesh())
+	}
 	return out, nil
+}
+
+// LocalConsulPort returns ConsulPort if the last scan found ConsulHost to be this host, and otherwise 0.
+func (r *Reservations) LocalConsulPort() uint16 {
+	if r.consulIsLocal.Load() {
+		return r.ConsulPort
+	}
+	return 0
 }
 
 func (r *Reservations) dualStack() bool { return r.Ranges.Pods6.IsValid() }

@@ -30,8 +30,8 @@ func podGateway(f clusternet.Family) netip.Addr {
 	return clusternet.Select(f, netip.AddrFrom4([4]byte{169, 254, 1, 1}), netip.AddrFrom16([16]byte{0: 0xfe, 1: 0x80, 15: 1}))
 }
 
-// hostLink is the name of the host's end of a sandbox's pair.
-func hostLink(id string) string {
+// HostLink is the name of the host's end of a sandbox's pair.
+func HostLink(id string) string {
 	sum := sha256.Sum256([]byte(id))
 	return container.LinkPrefix + hex.EncodeToString(sum[:6]) // a link's name has at most 15 characters
 }
@@ -93,7 +93,7 @@ func (b builtinNetwork) assignAddresses(r *record, n network, livePID func() uin
 func (b builtinNetwork) setUpPod(pod *netlink.Handle, r record, n network) error {
 	eth, err := b.ensureVethPair(pod, r, n.mtu)
 	if err != nil {
-		return fmt.Errorf("veth pair %s: %w", hostLink(r.Spec.ID), err)
+		return fmt.Errorf("veth pair %s: %w", HostLink(r.Spec.ID), err)
 	}
 	if err := pod.LinkSetUp(eth); err != nil {
 		return fmt.Errorf("link %s up: %w", podLink, err)
@@ -137,7 +137,7 @@ func addPodAddress(pod *netlink.Handle, eth netlink.Link, addr netip.Addr, r rec
 }
 
 func (b builtinNetwork) setUpHost(r record, n network) error {
-	name := hostLink(r.Spec.ID)
+	name := HostLink(r.Spec.ID)
 	host, err := b.host.LinkByName(name)
 	if err != nil {
 		return fmt.Errorf("link %s: %w", name, err)
@@ -146,7 +146,7 @@ func (b builtinNetwork) setUpHost(r record, n network) error {
 	if r.Addr6.IsValid() {
 		setIPv6 = enableIPv6
 	}
-	if err := setIPv6(name); err != nil {
+	if err := errors.Join(setIPv6(name), checkSources(host)); err != nil {
 		return fmt.Errorf("link %s: %w", name, err)
 	}
 	if err := b.host.LinkSetUp(host); err != nil {
@@ -169,7 +169,7 @@ func (b builtinNetwork) setUpHost(r record, n network) error {
 
 // ensureVethPair finds or creates the veth pair and returns the pod's end.
 func (b builtinNetwork) ensureVethPair(pod *netlink.Handle, r record, mtu int) (netlink.Link, error) {
-	name := hostLink(r.Spec.ID)
+	name := HostLink(r.Spec.ID)
 	eth, err := pod.LinkByName(podLink)
 	if err == nil {
 		if _, err = b.host.LinkByName(name); err == nil {
@@ -204,7 +204,7 @@ func (b builtinNetwork) ensureVethPair(pod *netlink.Handle, r record, mtu int) (
 // preparePlugins passes the veth pair to the chained plugins as their prevResult.
 func (b builtinNetwork) preparePlugins(l cni.List, r record) (cni.List, error) {
 	veth := cni.Veth{
-		HostName: hostLink(r.Spec.ID), HostMAC: gatewayMAC.String(), Name: podLink, MAC: podMAC(r.Addr).String(),
+		HostName: HostLink(r.Spec.ID), HostMAC: gatewayMAC.String(), Name: podLink, MAC: podMAC(r.Addr).String(),
 		Namespace: b.plugins.NamespacePath(r.Spec.ID), Addrs: r.addrs(),
 	}
 	for _, addr := range veth.Addrs {
@@ -224,7 +224,7 @@ func (b builtinNetwork) applyPluginResult(r *record, l cni.List, result cni.Resu
 // connected reports whether the pod's link is up and routed. It first restores missing routes, so that a flushed routing
 // table does not restart pods.
 func (b builtinNetwork) connected(r record) bool {
-	link, err := b.host.LinkByName(hostLink(r.Spec.ID))
+	link, err := b.host.LinkByName(HostLink(r.Spec.ID))
 	if err != nil || link.Attrs().Flags&net.FlagUp == 0 || link.Attrs().OperState == netlink.OperDown {
 		return false
 	}
@@ -251,7 +251,7 @@ func (b builtinNetwork) lacksIPv6(r record) bool {
 
 // deleteVeth removes a sandbox's pair, and with it the routes.
 func (s *Store) deleteVeth(id string) error {
-	link, err := s.host.LinkByName(hostLink(id))
+	link, err := s.host.LinkByName(HostLink(id))
 	if isLinkNotFound(err) {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package sandbox
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -83,9 +84,11 @@ func enableIPv6(link string) error {
 	return nil
 }
 
+// disableIPv6 also clears accept_ra, because a write to the setting all/disable_ipv6 turns IPv6 on again for every link.
 func disableIPv6(link string) error {
-	if err := setSysctl(ipv6Conf+link+"/disable_ipv6", "1"); !errors.Is(err, fs.ErrNotExist) {
-		return err
+	err := cmp.Or(setSysctl(ipv6Conf+link+"/accept_ra", "0"), setSysctl(ipv6Conf+link+"/disable_ipv6", "1"))
+	if errors.Is(err, fs.ErrNotExist) { // the kernel has no IPv6
+		return nil
 	}
-	return nil
+	return err
 }

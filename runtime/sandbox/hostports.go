@@ -48,7 +48,7 @@ func (s *Store) routeLocalnet(r record) error {
 		if !isVethOrItsBridge {
 			return nil
 		}
-	} else if link.Attrs().Name != hostLink(r.Spec.ID) {
+	} else if link.Attrs().Name != HostLink(r.Spec.ID) {
 		return nil
 	}
 	return setSysctl("net/ipv4/conf/"+link.Attrs().Name+"/route_localnet", "1")

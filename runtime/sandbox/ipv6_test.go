@@ -207,3 +207,21 @@ func TestTheHostKeepsItsRouterAndIgnoresPods(t *testing.T) {
 		t.Errorf("the host accepted a pod as its router:\n%s", routes)
 	}
 }
+
+func TestTheSourceChecksOfAPodLinkAreRestored(t *testing.T) {
+	n := startNode(t, ipv4Network)
+	n.run(spec("a"))
+	link := sandbox.HostLink("a")
+	acceptRA, rpFilter := "/proc/sys/net/ipv6/conf/"+link+"/accept_ra", "/proc/sys/net/ipv4/conf/"+link+"/rp_filter"
+	expect := func(when, want string) {
+		if got := command(t, "cat", acceptRA, rpFilter); got != want {
+			t.Errorf("%s: accept_ra and rp_filter are %q, want %q", when, got, want)
+		}
+	}
+	expect("at first", "0\n1\n")
+	for group, want := range map[int]string{0: "0\n1\n", container.ExemptLinkGroup: "0\n0\n"} {
+		command(t, "sh", "-ec", fmt.Sprintf("ip link set %s group %d; echo 2 >%s; echo 0 >%s", link, group, acceptRA, rpFilter))
+		n.only()
+		expect(fmt.Sprint("in the group ", group), want)
+	}
+}

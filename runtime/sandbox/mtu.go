@@ -33,7 +33,7 @@ func (s *Store) limitMTU(mtu, oldMTU int) {
 	n := s.network()
 	pinned, _ := os.ReadDir(s.pinsDir()) // it is missing until the first pod
 	for _, entry := range pinned {
-		link, err := s.host.LinkByName(hostLink(entry.Name()))
+		link, err := s.host.LinkByName(HostLink(entry.Name()))
 		if err != nil {
 			continue
 		}

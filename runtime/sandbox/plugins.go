@@ -8,6 +8,7 @@ import (
 
 	"github.com/troupe-sh/troupe/runtime/cni"
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/netattach"
 )
 
 // CNI configures the use of CNI plugins. With the zero value, no plugin is called.
@@ -19,6 +20,19 @@ type CNI struct {
 	Timeout  time.Duration
 	// NoServiceRoutes leaves the routes to cluster IPs to the plugins. It applies only with ConfDir.
 	NoServiceRoutes bool
+	// CheckAttached is called with the requested addresses of an additional interface before its plugins run, because
+	// they announce them, and again with the result. It can be nil.
+	CheckAttached AttachedCheck `json:"-"`
+}
+
+// AttachedCheck returns an error if a pod must not have the addresses of an additional interface.
+type AttachedCheck func(container.Pod, container.Attached) error
+
+func (s *Store) checkAttached(pod container.Pod, a container.Attached) error {
+	if check := s.config.CNI.CheckAttached; check != nil {
+		return check(pod, a)
+	}
+	return nil
 }
 
 // pluginState is the part of a sandbox's stored state ([record]) that only sandboxes with CNI plugins have.
@@ -87,6 +101,9 @@ func (s *Store) planPlugins(r record, n network) (plan pluginPlan, _ error) {
 		}
 	}
 	for _, a := range r.Spec.Attachments {
+		if err := s.checkAttached(r.Spec.Pod, netattach.Requested(a)); err != nil {
+			return plan, err
+		}
 		network, err := cni.AttachmentNetwork(a)
 		if err != nil {
 			return plan, err
@@ -126,8 +143,9 @@ func (s *Store) attach(ctx context.Context, r *record, plan pluginPlan) error {
 	err := s.plugins.Attach(ctx, sandbox, plan.networks, func(i int, result cni.Result) error {
 		n := plan.networks[i]
 		if i > 0 || !plan.hasPrimary {
-			r.Plugins.Attached = append(r.Plugins.Attached, container.Attached{Network: n.Name, Interface: n.Interface, MAC: result.MAC, IPs: result.IPs})
-			return nil
+			attached := container.Attached{Network: n.Name, Interface: n.Interface, MAC: result.MAC, IPs: result.IPs}
+			r.Plugins.Attached = append(r.Plugins.Attached, attached)
+			return s.checkAttached(r.Spec.Pod, attached)
 		}
 		r.Plugins.HostPorts = n.List.Declares(cni.PortMappings)
 		return s.podNetwork.applyPluginResult(r, n.List, result)

@@ -458,3 +458,22 @@ func TestAPluginThatCannotStartIsExplained(t *testing.T) {
 	must(t, os.Chmod(n.dir+"/bin/scripted", 0o644))
 	n.fails(spec("a"), "is not executable")
 }
+
+func TestAnAddressThatAPluginChoosesIsChecked(t *testing.T) {
+	n := newNode(t, ipv4Network)
+	n.config.CNI.CheckAttached = func(_ container.Pod, a container.Attached) error {
+		if len(a.IPs) > 0 {
+			return fmt.Errorf("%v is taken", a.IPs)
+		}
+		return nil
+	}
+	n.restart()
+	sp := spec("a")
+	sp.Attachments = []container.Attachment{n.lan(`{"type": "static", "addresses": [{"address": "192.0.2.50/24"}]}`)}
+	n.fails(sp, "[192.0.2.50] is taken")
+	if addrs := n.exec("a", "ip", "addr"); strings.Contains(addrs, "192.0.2.50") {
+		t.Errorf("the pod keeps the address:\n%s", addrs)
+	}
+	sp.Attachments[0].IPs = []string{"192.0.2.51/24"}
+	n.fails(sp, "[192.0.2.51] is taken") // without the plugin's address, so before it has run
+}

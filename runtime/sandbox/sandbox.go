@@ -420,6 +420,7 @@ func (s *Store) List() ([]container.Sandbox, error) {
 		switch {
 		case err == nil:
 			rec.Spec.ID = id
+			s.restoreSourceChecks(id)
 			isReady := s.ready(rec)
 			if isReady && len(rec.Spec.HostPorts) > 0 {
 				s.restoreHostPorts(id)

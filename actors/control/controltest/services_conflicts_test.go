@@ -67,7 +67,7 @@ func TestEachConflictIsReported(t *testing.T) {
 		}{
 			{"dns", externalIP("10.96.0.10", 53), "AddressReserved×1", "in the service range 10.96.0.0/16"},
 			{"pod", externalIP("10.244.0.7", 80), "AddressReserved×1", "in the pod range 10.244.0.0/16"},
-			{"consul", externalIP("192.0.2.9", 8500), "PortTaken×1", "the cluster's API or Consul"},
+			{"consul", externalIP("192.0.2.9", 8500), "PortTaken×1", "the cluster's API, mesh or Consul"},
 			{"ssh", externalIP("192.0.2.1", 22), "PortTaken×1", "a host process on node n1"},
 			{"node-port", nodePort(30022), "PortTaken×1", "node port 30022/TCP is not forwarded"},
 			{"covered", nodePort(30023), "PortTaken×1", "the LoadBalancer Service default/old-balancer"},

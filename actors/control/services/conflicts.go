@@ -136,7 +136,7 @@ func (r reservations) conflict(ip string) []problem {
 		case api.HostListens:
 			return []problem{{portTaken, phrase.Format("%s is not forwarded: a host process on node %s listens there; give the Service another port or stop that process", what, r.nodes[i])}}
 		case api.ClusterEndpoint:
-			return []problem{{portTaken, phrase.Format("%s is not forwarded: the cluster's API or Consul is reached there; give the Service another port or address", what)}}
+			return []problem{{portTaken, phrase.Format("%s is not forwarded: the cluster's API, mesh or Consul is reached there; give the Service another port or address", what)}}
 		case api.NoConflict:
 		}
 	}

@@ -26,8 +26,8 @@ type Config struct {
 	Container actor.Producer    // containerworker.New(…)
 	Probe     actor.Producer    // probe.New(…)
 	Machine   pod.Machine       // facts about this node
-	// CheckPorts returns an error while a pod must not have its host ports. It may be nil.
-	CheckPorts func(*corev1.Pod) error
+	// CheckPorts each return an error while a pod must not have its host ports.
+	CheckPorts []func(*corev1.Pod) error
 }
 
 // Disk stores a pod's local files. runtime/poddir implements it.

@@ -8,8 +8,8 @@ import (
 
 // createSandbox checks a pod's host ports first, because the sandbox installs their rules.
 func createSandbox(ctx context.Context, c Config, p *corev1.Pod, e runSandbox) sandboxCreated {
-	if c.CheckPorts != nil {
-		if err := c.CheckPorts(p); err != nil {
+	for _, check := range c.CheckPorts {
+		if err := check(p); err != nil {
 			return sandboxCreated{err: err}
 		}
 	}

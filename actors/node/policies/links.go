@@ -22,15 +22,17 @@ type links map[types.UID]inspection
 
 // inspection is a call of [netproxy.LinkFilter.Inspect] and its result.
 type inspection struct {
-	uid    types.UID
-	addrs  [2]netip.Addr  // by IP family
-	needed bool           // an inspection is due
-	link   policyset.Link // the last that was found, so that a pod cannot shed its rules by hiding its interface
-	err    error
+	uid       types.UID
+	addrs     [2]netip.Addr  // by IP family
+	unlisted6 netip.Addr     // see [policyset.Link]
+	needed    bool           // an inspection is due
+	link      policyset.Link // the last that was found, so that a pod cannot shed its rules by hiding its interface
+	err       error
 }
 
-// add queues a pod for inspection, and forgets any earlier pod with the same IPv4 address.
-func (all links) add(uid types.UID, addrs [2]netip.Addr) {
+// add queues a pod for inspection, and forgets any earlier pod with the same IPv4 address. ipv6 is the sandbox's
+// address, which addrs lacks in an IPv4 cluster.
+func (all links) add(uid types.UID, addrs [2]netip.Addr, ipv6 netip.Addr) {
 	if all == nil {
 		return
 	}
@@ -41,6 +43,9 @@ func (all links) add(uid types.UID, addrs [2]netip.Addr) {
 	i := all[uid]
 	i.uid = uid
 	i.addrs = addrs
+	if !addrs[clusternet.IPv6].IsValid() {
+		i.unlisted6 = ipv6
+	}
 	i.needed = true
 	all[uid] = i
 }
@@ -68,7 +73,10 @@ func (all links) record(results []inspection) {
 	for _, result := range results {
 		if i, ok := all[result.uid]; ok {
 			i.err = result.err
-			if i.err == nil {
+			if result.link.Index == i.link.Index { // a pod that changes these addresses does not get to own the new ones
+				result.link.MAC, result.link.LinkLocal = i.link.MAC, i.link.LinkLocal
+			}
+			if result.link.Name != "" {
 				i.link = result.link
 			}
 			all[i.uid] = i
@@ -76,12 +84,14 @@ func (all links) record(results []inspection) {
 	}
 }
 
-// bindings returns the known links, sorted by name, each with the address binding that the rules require against
-// spoofing.
-func (all links) bindings(ipv4 *policyset.Rules, dualStack bool) (bound []policyset.Link) {
+// bindings returns the known links, sorted by name, with their isolation and exemption.
+func (all links) bindings(ipv4 *policyset.Rules, exempt []string) (bound []policyset.Link) {
 	for _, i := range all {
 		if i.link.Name != "" {
-			bound = append(bound, i.link.Bind(ipv4, dualStack))
+			link := i.link.Bind(ipv4)
+			link.Unlisted6 = i.unlisted6
+			link.Exempt = slices.Contains(exempt, string(i.uid))
+			bound = append(bound, link)
 		}
 	}
 	slices.SortFunc(bound, func(a, b policyset.Link) int { return strings.Compare(a.Name, b.Name) })

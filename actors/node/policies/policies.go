@@ -1,7 +1,8 @@
 // Package policies keeps the node's packet filter in sync with the NetworkPolicies that select
 // its pods, in every IP family. A pod's worker calls it before starting any container, so a pod never
-// runs without its rules. While the cluster has no NetworkPolicy, the actor watches no other objects and
-// creates no nftables table. With CNI plugins, it also checks that each pod's traffic passes the filter.
+// runs without its rules. While the cluster has no NetworkPolicy, the actor watches no pods and
+// creates no policy table. With CNI plugins, it also ties each pod's interface to the pod's addresses, and checks that
+// its traffic passes the filter. It applies the exemptions from that source check on either network.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     pod.Isolate pod.Release *command.Committed writer.Retry
@@ -36,6 +37,9 @@ import (
 // recheckEvery is the interval at which the links of CNI plugins are inspected again.
 const recheckEvery = 30 * time.Second
 
+// idleResources are those that the actor follows while there is no policy.
+var idleResources = []string{api.NetworkPolicies, policyset.ExemptHolder.Resource}
+
 // Config holds the actor's dependencies.
 type Config struct {
 	Kernel   mailbox.Kernel // provides the clock, timers and background calls; not the Linux kernel
@@ -49,6 +53,8 @@ type Config struct {
 	Links    netproxy.LinkFilter // nil unless CNI plugins provide the pod network
 	Mapping  clusternet.Mapping  // derives a pod's IPv6 address from its IPv4 address; zero with CNI plugins
 	Disabled bool                // another program enforces the policies, and the actor only removes its rules
+
+	Exemptions netproxy.SourceExemptions // nil if CNI plugins provide the pod network
 }
 
 // filters returns the filter of each family.
@@ -79,6 +85,8 @@ type policies struct {
 	report  report
 	changes *follow.Changes[feed.ObjectChange]
 	unwatch []func() // empty while there is no policy
+
+	unwatchLinks func() // nil unless the actor binds links
 }
 
 // The actor's messages to itself.
@@ -101,10 +109,13 @@ type (
 func (p *policies) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case *actor.Started:
-		if !p.config.Disabled {
-			p.follow(ctx, api.NetworkPolicies)
+		if p.config.Disabled {
+			p.follow(ctx, policyset.ExemptHolder.Resource)
+		} else {
+			p.follow(ctx, idleResources...)
 		}
 		if p.state.links != nil {
+			p.unwatchLinks = watch(ctx, p.config.Links.Watch)
 			p.work.After(ctx, recheckEvery, recheck{})
 		}
 	case follow.Woken:
@@ -138,6 +149,10 @@ func (p *policies) Receive(ctx actor.Context) {
 	case *actor.Stopping, *actor.Restarting:
 		p.work.Cancel()
 		p.close()
+		if p.unwatchLinks != nil {
+			p.unwatchLinks()
+			p.unwatchLinks = nil
+		}
 		return
 	default:
 		supervise.Unknown(ctx)
@@ -148,34 +163,32 @@ func (p *policies) Receive(ctx actor.Context) {
 	p.publish(ctx)
 }
 
-// adjustWatches follows pods, namespaces and the kernel while there is a policy, and only then.
+// adjustWatches follows pods, nodes and the policy tables while there is a policy, and only then.
 func (p *policies) adjustWatches(ctx actor.Context) {
 	// This loops because follow lists the objects again, which can change anyPolicy.
 	watching := func() bool { return len(p.unwatch) > 0 }
 	for p.state.anyPolicy() != watching() {
 		p.close()
 		if !p.state.anyPolicy() {
-			p.follow(ctx, api.NetworkPolicies)
+			p.follow(ctx, idleResources...)
 			continue
 		}
 		for _, filter := range p.config.filters() {
-			p.watch(ctx, filter.Watch)
+			p.unwatch = append(p.unwatch, watch(ctx, filter.Watch))
 		}
-		if p.config.Links != nil {
-			p.watch(ctx, p.config.Links.Watch)
-			p.state.recheck()
-		}
+		p.state.recheck()
 		p.follow(ctx, policyset.Resources...)
 	}
 }
 
-func (p *policies) watch(ctx actor.Context, watch func(changed func()) (stop func(), err error)) {
+// watch sends touched to the actor whenever another program changes a table.
+func watch(ctx actor.Context, start func(changed func()) (stop func(), err error)) (stop func()) {
 	self, root := ctx.Self(), ctx.ActorSystem().Root
-	stop, err := watch(func() { root.Send(self, touched{}) })
+	stop, err := start(func() { root.Send(self, touched{}) })
 	if err != nil {
 		panic(err)
 	}
-	p.unwatch = append(p.unwatch, stop)
+	return stop
 }
 
 func (p *policies) follow(ctx actor.Context, resources ...string) {
@@ -251,6 +264,9 @@ func (c Config) write(ctx context.Context, w write) (err error) {
 	}
 	if c.Links != nil && (w.replace || !slices.Equal(w.current.links, w.desired.links)) {
 		err = errors.Join(err, c.Links.Bind(ctx, w.desired.links))
+	}
+	if c.Exemptions != nil && (w.replace || !slices.Equal(w.current.exempt, w.desired.exempt)) {
+		err = errors.Join(err, c.Exemptions.Exempt(ctx, w.desired.exempt))
 	}
 	return err
 }

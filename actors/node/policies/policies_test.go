@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -48,9 +49,15 @@ type node struct {
 	events  []string
 	linkErr error
 	bound   []policyset.Link
+	objects []api.Object
+	mac     [6]byte
+	exempt  []string
 }
 
-func (*node) All(...string) ([]api.Object, uint64, error)      { return []api.Object{guard, remote}, 1, nil }
+func (n *node) All(resources ...string) ([]api.Object, uint64, error) {
+	return slices.DeleteFunc(slices.Clone(n.objects), func(o api.Object) bool { return !slices.Contains(resources, api.KeyOf(o).Resource) }), 1, nil
+}
+
 func (*node) Pods() ([]*corev1.Pod, uint64, error)             { return nil, 1, nil }
 func (n *node) Follow(uint64, func(), ...string) feed.Follower { return n }
 func (*node) Next(int) ([]feed.ObjectChange, bool, error)      { return nil, false, nil }
@@ -61,7 +68,7 @@ func (*node) Close()                                           {}
 type links struct{ *node }
 
 func (l links) Inspect(_ context.Context, sandbox string, addrs [2]netip.Addr) (policyset.Link, error) {
-	return policyset.Link{Name: sandbox, Addrs: addrs}, l.linkErr
+	return policyset.Link{Name: sandbox, Index: 7, MAC: l.mac, Addrs: addrs}, l.linkErr
 }
 
 func (l links) Bind(_ context.Context, all []policyset.Link) error {
@@ -72,7 +79,7 @@ func (l links) Bind(_ context.Context, all []policyset.Link) error {
 func (links) Watch(func()) (stop func(), err error) { return func() {}, nil }
 
 func run(t *testing.T, configure func(*node, *policies.Config), body func(*node)) {
-	n := &node{object: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}}}
+	n := &node{objects: []api.Object{guard, remote}, object: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}}}
 	actortest.Run(t, func() actor.Actor {
 		c := policies.Config{
 			Kernel: mailbox.Real(), Log: n.Log(), Node: "n1", Feed: n, Runtime: containerfake.New(containerfake.Options{}),
@@ -181,6 +188,49 @@ func TestDisabledPoliciesAreRemovedAndBlockNoPod(t *testing.T) {
 	}, func(n *node) {
 		if err := n.isolate("a", addr, netip.Addr{}); err != nil || n.filters[0].Rules() != nil || n.filters[1].Rules() != nil || len(n.bound) > 0 {
 			t.Errorf("%v, or rules remain", err)
+		}
+	})
+}
+
+func (n *node) Exempt(_ context.Context, sandboxes []string) error {
+	n.exempt = sandboxes
+	return nil
+}
+
+func exempting(holder, namespaces string) api.Object {
+	return &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: holder, Annotations: map[string]string{policyset.ExemptAnnotation: namespaces}}}
+}
+
+func TestOnlyKubeSystemExemptsAndNeverFromAnEgressPolicy(t *testing.T) {
+	egress := guard.DeepCopy()
+	egress.Spec.PolicyTypes = []networkingv1.PolicyType{networkingv1.PolicyTypeEgress}
+	run(t, func(n *node, c *policies.Config) {
+		c.Exemptions = n
+		n.objects = []api.Object{egress, exempting("kube-system", "a, routers"), exempting("tenant", "tenant")}
+	}, func(n *node) {
+		err := errors.Join(n.isolate("a", addr, netip.Addr{}), n.isolate("tenant", addr.Next(), netip.Addr{}))
+		for range 2 { // the second time with a re-created interface
+			n.exempt = nil
+			if err := errors.Join(err, n.isolate("routers", addr.Prev(), netip.Addr{})); err != nil || !slices.Equal(n.exempt, []string{"routers"}) {
+				t.Errorf("got %v, %v; want only the pod in routers exempt", n.exempt, err)
+			}
+		}
+	})
+}
+
+func TestLinksAreBoundWithoutAPolicyAndKeepTheirFirstMAC(t *testing.T) {
+	run(t, func(n *node, c *policies.Config) {
+		c.Links, n.objects = links{n}, []api.Object{exempting("kube-system", "routers")}
+	}, func(n *node) {
+		first := [6]byte{2, 5: 1}
+		for _, n.mac = range [][6]byte{first, {2, 5: 2}} {
+			err := errors.Join(n.isolate("a", addr, netip.Addr{}), n.isolate("routers", addr.Next(), netip.Addr{}))
+			if err != nil || len(n.bound) != 2 {
+				t.Fatalf("got %v, %v; want two links", n.bound, err)
+			}
+			if n.bound[0].MAC != first || n.bound[0].Exempt || !n.bound[1].Exempt {
+				t.Errorf("got %+v, want the first MAC address, and only routers exempt", n.bound)
+			}
 		}
 	})
 }

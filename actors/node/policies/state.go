@@ -35,15 +35,21 @@ type state struct {
 	failures      int               // consecutive
 	waiting       []isolateRequest  // for the next write
 	writing       []isolateRequest  // for the current write
+
+	pods             map[types.UID]localPod
+	exemptNamespaces []string // see [policyset.ExemptAnnotation]
 }
 
-// rules are all that the kernel holds. The zero value is for a cluster without policies.
+// rules are all that the kernel holds. The zero value is for the built-in network without policies or exemptions.
 type rules struct {
 	tables [2]*policyset.Rules // by family
 	links  []policyset.Link
+	exempt []string // see [state.exemptPods]
 }
 
-func (r rules) equal(o rules) bool { return r.tables == o.tables && slices.Equal(r.links, o.links) }
+func (r rules) equal(o rules) bool {
+	return r.tables == o.tables && slices.Equal(r.links, o.links) && slices.Equal(r.exempt, o.exempt)
+}
 
 // isolateRequest is a pod worker's request to enforce its pod's NetworkPolicies before any container starts.
 type isolateRequest struct {
@@ -79,7 +85,7 @@ func (reply) effect()         {}
 func (retryLater) effect()    {}
 
 func newState(scopes []policyset.Scope, cni bool) *state {
-	s := &state{kernelUnknown: true}
+	s := &state{kernelUnknown: true, pods: map[types.UID]localPod{}}
 	for _, scope := range scopes {
 		plan := policyset.NewPlan()
 		plan.Scope = scope
@@ -96,12 +102,16 @@ func (s *state) anyPolicy() bool             { return s.plans[clusternet.IPv4].A
 func (s *state) selected(uid types.UID) bool { return s.plans[clusternet.IPv4].Selected(uid) }
 
 func (s *state) reset() {
+	s.exemptNamespaces = nil
 	for _, plan := range s.plans {
 		plan.Reset()
 	}
 }
 
 func (s *state) observe(key api.Key, o api.Object) {
+	if key == policyset.ExemptHolder {
+		s.exemptNamespaces = policyset.ExemptNamespaces(o)
+	}
 	for _, plan := range s.plans {
 		plan.See(key, o)
 	}
@@ -117,18 +127,23 @@ func (s *state) addPod(p *corev1.Pod, ipv4, ipv6 netip.Addr) {
 		addrs[f] = plan.Address(ipv4, ipv6)
 		plan.Arrive(p, addrs[f])
 	}
-	s.links.add(p.UID, addrs)
+	s.pods[p.UID] = localPod{p.Namespace, ipv4}
+	s.links.add(p.UID, addrs, ipv6)
 }
 
 func (s *state) release(uid types.UID) {
 	for _, plan := range s.plans {
 		plan.Depart(uid)
 	}
+	delete(s.pods, uid)
 	delete(s.links, uid)
 }
 
 func (s *state) isolate(m pod.Isolate, who *actor.PID) {
 	s.addPod(m.Pod, m.Addr, m.Addr6)
+	if slices.Contains(s.exemptNamespaces, m.Pod.Namespace) {
+		s.kernelUnknown = true // a re-created interface has lost its exemption
+	}
 	s.waiting = append(s.waiting, isolateRequest{who, m})
 }
 
@@ -136,23 +151,26 @@ func (s *state) desiredRules() (r rules) {
 	for f, plan := range s.plans {
 		r.tables[f] = plan.Rules()
 	}
-	if s.anyPolicy() {
-		dualStack := len(s.plans) > 1
-		r.links = s.links.bindings(r.tables[clusternet.IPv4], dualStack)
-	}
+	r.exempt = s.exemptPods(r.tables[clusternet.IPv4])
+	r.links = s.links.bindings(r.tables[clusternet.IPv4], r.exempt)
 	return r
+}
+
+// dependsOnPods reports whether a new pod can change the desired rules.
+func (s *state) dependsOnPods() bool {
+	return s.anyPolicy() || s.links != nil || len(s.exemptNamespaces) > 0
 }
 
 // next returns the step that brings the kernel closer to the plans.
 func (s *state) next() (todo []effect) {
-	if !s.anyPolicy() {
+	// Without a policy, a failure blocks no pod, so no pod waits for the retry.
+	if !s.dependsOnPods() || !s.anyPolicy() && s.failures > 0 {
 		todo = s.replyAll(&s.waiting, nil)
 	}
 	if s.busy {
 		return todo
 	}
-	// Links are inspected even without a policy, so that the first policy gets its warning.
-	if (s.anyPolicy() || s.links != nil) && !s.podsListed {
+	if s.dependsOnPods() && !s.podsListed {
 		s.busy = true
 		return append(todo, listSandboxes{})
 	}

@@ -1,0 +1,38 @@
+package nodehost
+
+import (
+	"net/netip"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api"
+)
+
+func TestHostPortsCannotDivertTheClustersTraffic(t *testing.T) {
+	const udp = corev1.ProtocolUDP
+	single := clusterPorts{api: 7420, kubelet: 10250, consul: func() uint16 { return 0 }, mesh: func() []netip.AddrPort { return nil }}
+	member := clusterPorts{
+		api: 7420, consul: func() uint16 { return 8500 }, agents: api.AgentPorts("192.0.2.1:7420"),
+		mesh: func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("[::]:51820")} },
+	}
+	for port, want := range map[corev1.ContainerPort][2]bool{ // refused by single and by member
+		{ContainerPort: 7420}:                 {false, false},
+		{HostPort: 7420}:                      {true, true},
+		{HostPort: 7420, HostIP: "127.0.0.1"}: {true, true},
+		{HostPort: 7420, HostIP: "127.0.0.2"}: {false, false},
+		{HostPort: 7420, Protocol: udp}:       {false, false},
+		{HostPort: 7421}:                      {false, true},
+		{HostPort: 7421, HostIP: "127.0.0.1"}: {false, false},
+		{HostPort: 8472, Protocol: udp}:       {false, true},
+		{HostPort: 8500}:                      {false, true},
+		{HostPort: 10250}:                     {true, false},
+		{HostPort: 51820}:                     {false, false},
+		{HostPort: 51820, Protocol: udp}:      {false, true},
+	} {
+		pod := &corev1.Pod{Spec: corev1.PodSpec{InitContainers: []corev1.Container{{Ports: []corev1.ContainerPort{port}}}}}
+		if got := [2]bool{single.checkPod(pod) != nil, member.checkPod(pod) != nil}; got != want {
+			t.Errorf("%+v: refused %v, want %v", port, got, want)
+		}
+	}
+}

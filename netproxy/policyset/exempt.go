@@ -1,0 +1,24 @@
+package policyset
+
+import (
+	"strings"
+	"unicode"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/api"
+)
+
+// ExemptAnnotation of [ExemptHolder] lists the namespaces whose pods can send from any address.
+const ExemptAnnotation = "troupe.sh/source-check-exempt"
+
+// ExemptHolder has [ExemptAnnotation]. The exempt namespace itself would not do: a Role can let its owner edit it.
+var ExemptHolder = api.Key{Resource: "namespaces", Name: metav1.NamespaceSystem}
+
+// ExemptNamespaces reads [ExemptAnnotation]. holder can be nil.
+func ExemptNamespaces(holder api.Object) []string {
+	if holder == nil {
+		return nil
+	}
+	return strings.FieldsFunc(holder.GetAnnotations()[ExemptAnnotation], func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+}
