@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"strings"
 	"time"
 
@@ -31,6 +32,8 @@ type Credential struct {
 	Token     string // a bearer token, in place of a client certificate
 	TokenFile string // overrides Token; it is read for each call, so the token can rotate
 	Namespace string // of the kubeconfig's context or of the pod; calls do not apply it by themselves
+
+	Impersonate http.Header // from the kubeconfig's "as" fields; see [Transport.Impersonate]
 }
 
 // Dial opens a TCP connection to the first reachable server. It does not perform the
@@ -62,7 +65,7 @@ func (c *Credential) dialers() (dialers []dialFunc) {
 // DialCluster returns a client for a cluster. The client uses one server at a time and
 // fails over to another when that server stops responding or has no leader.
 func DialCluster(c *Credential) (*Client, error) {
-	t := Transport{Address: strings.Join(c.Servers, ", "), TLS: cmp.Or(c.TLS, &tls.Config{}), Authorization: c.authorization}
+	t := Transport{Address: strings.Join(c.Servers, ", "), TLS: cmp.Or(c.TLS, &tls.Config{}), Authorization: c.authorization, Impersonate: c.Impersonate}
 	return t.client(c.dialers()...)
 }
 

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -21,7 +22,7 @@ import (
 
 // ReadCredential reads the current context of a kubeconfig file. Its user needs a client
 // certificate, a token or a tokenFile. Certificates and keys can be embedded, or be files
-// relative to the kubeconfig. For exec plugins, proxies and impersonation, use [DialTransport].
+// relative to the kubeconfig. For exec plugins and proxies, use [DialTransport].
 func ReadCredential(file string) (*Credential, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -94,8 +95,24 @@ type kubeUser struct {
 	AsExtra  map[string][]string `json:"as-user-extra"`
 }
 
-func (u kubeUser) impersonates() bool {
-	return cmp.Or(u.As, u.AsUID) != "" || len(u.AsGroups) > 0 || len(u.AsExtra) > 0
+// impersonation returns the user's Impersonate-* headers.
+func (u kubeUser) impersonation() http.Header {
+	h := http.Header{}
+	add := func(name string, values ...string) {
+		for _, value := range values {
+			if value != "" {
+				h.Add("Impersonate-"+name, value)
+			}
+		}
+	}
+	add("User", u.As)
+	add("Uid", u.AsUID)
+	add("Group", u.AsGroups...)
+	for key, values := range u.AsExtra {
+		// The server decodes only percent escapes, and gRPC allows no "~" in a name.
+		add("Extra-"+strings.NewReplacer("+", "%20", "~", "%7E").Replace(url.QueryEscape(key)), values...)
+	}
+	return h
 }
 
 func parseKubeconfig(text []byte, dir kubeconfigDir) (*Credential, error) {
@@ -151,8 +168,9 @@ func (c *Credential) setCluster(cluster kubeCluster, dir kubeconfigDir) error {
 }
 
 func (c *Credential) setUser(user kubeUser, dir kubeconfigDir) error {
-	if user.impersonates() { // ignoring it would give the program the user's own, wider permissions
-		return errors.New(`impersonation with "as" needs sdk.DialTransport`)
+	c.Impersonate = user.impersonation()
+	if len(c.Impersonate) > 0 && user.As == "" {
+		return errors.New(`impersonation needs a user name in "as"`)
 	}
 	certificate, certificateErr := dir.dataOrFile(user.Certificate, user.CertificateFile)
 	key, keyErr := dir.dataOrFile(user.Key, user.KeyFile)

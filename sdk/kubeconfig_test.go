@@ -45,7 +45,7 @@ func TestReadCredential(t *testing.T) {
 	writeFiles(t, dir, map[string]string{"crt": certificate, "key": key, "token": "from-file\n", "empty": ""})
 	const server = "server: 'https://api.test'"
 	for _, c := range []struct{ cluster, user, want string }{
-		{server, "token: abc", `[api.test:443] api.test team 0 "Bearer abc"`},
+		{server, "token: abc", `[api.test:443] api.test team 0 "Bearer abc" map[]`},
 		{server + ", tls-server-name: other", "token: abc, tokenFile: token", `other team 0 "Bearer from-file"`},
 		{"server: 'https://[::1]:7', certificate-authority: crt", "client-certificate: crt, client-key: key", `[[::1]:7] ::1 team 1 ""`},
 		{server + ", extensions: [{name: troupe.sh/servers, extension: ['a:1', 'b:1']}]", "token: abc", "[a:1 b:1]"},
@@ -53,8 +53,9 @@ func TestReadCredential(t *testing.T) {
 		{server, "tokenFile: missing", "read the token"},
 		{server, "client-certificate: crt", "key input"},
 		{server, "exec: {command: login}", "exec plugins"},
-		{server, "token: abc, as: ann", "impersonation"},
-		{server, "client-certificate: crt, client-key: key, as: ann", "impersonation"},
+		{server, "token: abc, as: ann, as-uid: u, as-groups: [a, b]", "map[Impersonate-Group:[a b] Impersonate-Uid:[u] Impersonate-User:[ann]]"},
+		{server, "token: abc, as: ann, as-user-extra: {a.test/b c: [d]}", "Impersonate-Extra-A.test%2fb%20c:[d]"},
+		{server, "client-certificate: crt, client-key: key, as: ann", `1 "" map[Impersonate-User:[ann]]`},
 		{server, "token: abc, as-groups: [team]", "impersonation"},
 		{server + ", certificate-authority: token", "token: abc", "is not a certificate"},
 		{server + ", insecure-skip-tls-verify: true", "token: abc", "is not supported"},
@@ -67,8 +68,13 @@ users: [{name: other, user: {token: wrong}}, {name: u, user: {%s}}]`, c.cluster,
 		credential, err := ReadCredential(filepath.Join(dir, "config"))
 		got := fmt.Sprint(err)
 		if err == nil {
+			client, err := DialCluster(credential) // it would connect on the first call
+			if err != nil {
+				t.Fatal(err)
+			}
+			client.Close()
 			header, _ := credential.authorization(t.Context())
-			got = fmt.Sprintf("%v %s %s %d %q", credential.Servers, credential.TLS.ServerName, credential.Namespace, len(credential.TLS.Certificates), header)
+			got = fmt.Sprintf("%v %s %s %d %q %v", credential.Servers, credential.TLS.ServerName, credential.Namespace, len(credential.TLS.Certificates), header, client.transport.Impersonate)
 		}
 		if !strings.Contains(got, c.want) {
 			t.Errorf("%s; %s: got %s, want %s", c.cluster, c.user, got, c.want)
