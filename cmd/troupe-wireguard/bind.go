@@ -12,7 +12,8 @@ import (
 // wireguard-go merges a batch with UDP segmentation offload, which the kernel rejects instead of fragmenting it.
 //
 // wireguard-go watches routes only for its own Bind type. With this one, a peer's cached source address lasts until
-// the peer's next packet, the next handshake attempt, or the agent's failover.
+// the peer's next packet, the next handshake attempt, or the agent's failover. It caches one only without UDP
+// receive offload, as before Linux 5.12.
 type fragmentingBind struct{ conn.Bind }
 
 // Send implements [conn.Bind].
