@@ -1,8 +1,6 @@
 package wireguard
 
 import (
-	"net/netip"
-
 	"github.com/google/nftables"
 
 	"github.com/troupe-sh/troupe/api/clusternet"
@@ -39,11 +37,13 @@ func (n Network) chains(f clusternet.Family) []chain {
 			inbound.add(from(clients), accept)
 		}
 	}
-	for _, internal := range []netip.Prefix{pods, clusternet.Select(f, n.Services, n.Services6)} {
-		if internal.IsValid() {
-			inbound.add(to(internal), drop)
-			outbound.add(to(internal), drop)
-		}
+	// Where the host's network overlaps a range, the host must stay online, and clients of node ports must get replies.
+	inbound.add(to(pods), notToInterface, drop)
+	outbound.add(to(pods), drop)
+	if services := clusternet.Select(f, n.Services, n.Services6); services.IsValid() {
+		inbound.add(to(services), notToInterface, drop)
+		outbound.add(to(services), isReply, accept)
+		outbound.add(to(services), drop)
 	}
 	return []chain{hostSource, inbound, outbound}
 }

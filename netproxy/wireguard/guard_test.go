@@ -104,6 +104,34 @@ func TestOnlyListedExternalClientsReachTheCluster(t *testing.T) {
 	}
 }
 
+func TestAHostWithAnAddressInTheClustersRangesStaysOnline(t *testing.T) {
+	a, _, neighbour := newLAN(t)
+	receive := a.listen()
+	for _, f := range families {
+		for _, own := range []netip.Addr{clusterIP(f), a.meshAddress(f).Next()} {
+			a.sh("ip address add %v dev eth0 nodad", own)
+			neighbour.sh("ip route add %v via %v", own, a.hostAddress(f))
+			if err := neighbour.send(neighbour.hostAddress(f), own, own.String()); err != nil {
+				t.Fatal(err)
+			}
+			if got, _ := receive(); got != own.String() {
+				t.Errorf("received %q at %v", got, own)
+			}
+		}
+	}
+}
+
+func TestAClientInTheServiceRangeGetsReplies(t *testing.T) {
+	a, _, neighbour := newLAN(t)
+	for _, f := range families {
+		a.sh("ip route add %v via %v", clusterIP(f), neighbour.hostAddress(f))
+		neighbour.sh("ip address add %v dev lo nodad; ip route add %v dev eth0 src %[1]v", clusterIP(f), a.hostAddress(f))
+		if err := neighbour.dial(a.hostAddress(f), timeout); !errors.Is(err, unix.ECONNREFUSED) {
+			t.Errorf("%v: got %v, want the host's refusal", f, err)
+		}
+	}
+}
+
 func TestARoutingRuleCannotDivertPodTraffic(t *testing.T) {
 	a, b, neighbour := newLAN(t)
 	for _, f := range families {
