@@ -17,15 +17,15 @@ import (
 	"github.com/troupe-sh/troupe/internal/thread"
 )
 
-func TestABatchCrossesAPathWithASmallerMTU(t *testing.T) {
-	bind := fragmentingBind{conn.NewDefaultBind()}
-	defer bind.Close()
-	var receiver net.PacketConn
+// openOnLoopback opens bind and a receiver in a new network namespace.
+func openOnLoopback(t *testing.T, bind conn.Bind) (receiver net.PacketConn) {
+	t.Helper()
+	t.Cleanup(func() { bind.Close() })
 	err := thread.Apart(func() (err error) {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return err
 		}
-		if out, err := exec.Command("ip", "link", "set", "lo", "up", "mtu", "1400").CombinedOutput(); err != nil {
+		if out, err := exec.Command("sh", "-ec", "ip link set lo up mtu 1400; ip route add local fd00::1 dev lo").CombinedOutput(); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		if _, _, err := bind.Open(0); err != nil {
@@ -37,9 +37,38 @@ func TestABatchCrossesAPathWithASmallerMTU(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer receiver.Close()
+	t.Cleanup(func() { receiver.Close() })
 	_ = receiver.SetReadDeadline(time.Now().Add(time.Minute))
+	return receiver
+}
 
+func TestAnIPv6DatagramArrivesAfterAnIPv4One(t *testing.T) {
+	bind := newFamilyBind()
+	for range 2 { // wireguard-go reopens its bind when the port is set
+		receiver := openOnLoopback(t, bind)
+		// Not ::1, which is truncated to :: and still arrives.
+		for _, address := range []string{"127.0.0.1:9000", "[fd00::1]:9000"} {
+			to, err := bind.ParseEndpoint(address)
+			if err == nil {
+				err = bind.Send([][]byte{[]byte(address)}, to)
+			}
+			if err != nil {
+				t.Fatalf("send to %s: %v", address, err)
+			}
+			got := make([]byte, 64)
+			if n, _, err := receiver.ReadFrom(got); err != nil || string(got[:n]) != address {
+				t.Fatalf("%s received %q: %v", address, got, err)
+			}
+		}
+		if err := bind.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestABatchCrossesAPathWithASmallerMTU(t *testing.T) {
+	bind := fragmentingBind{newFamilyBind()}
+	receiver := openOnLoopback(t, bind)
 	var batch [][]byte
 	for i := range byte(8) { // wireguard-go merges datagrams only into spare capacity
 		batch = append(batch, append(make([]byte, 0, device.MaxMessageSize), bytes.Repeat([]byte{i}, 1452)...))

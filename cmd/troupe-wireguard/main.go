@@ -13,7 +13,6 @@ import (
 	"os/signal"
 
 	"golang.org/x/sys/unix"
-	"golang.zx2c4.com/wireguard/conn"
 	"golang.zx2c4.com/wireguard/device"
 	"golang.zx2c4.com/wireguard/ipc"
 	"golang.zx2c4.com/wireguard/tun"
@@ -44,7 +43,7 @@ func run(args []string) error {
 	if err != nil {
 		return fmt.Errorf("create the TUN interface %s: %w", *name, err)
 	}
-	d := device.NewDevice(link, fragmentingBind{conn.NewDefaultBind()}, device.NewLogger(device.LogLevelSilent, ""))
+	d := device.NewDevice(link, fragmentingBind{newFamilyBind()}, device.NewLogger(device.LogLevelSilent, ""))
 	defer d.Close()
 	// A low port and large socket buffers need root, so the port is opened now.
 	if err := errors.Join(d.IpcSet(fmt.Sprintf("listen_port=%d\n", *port)), d.Up()); err != nil {
