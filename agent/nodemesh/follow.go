@@ -37,6 +37,9 @@ const (
 	resolveEvery = 5 * time.Second
 	// turnTimeout is how long a node waits for servers that should switch addresses before it.
 	turnTimeout = 20 * time.Second
+	// withdrawDelay lets all nodes learn of the phase On and withdraw their unencrypted routes before an agent restarts.
+	// Its node then drops unencrypted pod traffic, and its restart can interrupt replication.
+	withdrawDelay = 2 * time.Second
 	// trustReplicaAfter is how long the replica of a node with a leader can stay older than the known topology
 	// before it overrides that topology. A quorum recovery can lower the version.
 	trustReplicaAfter = time.Minute
@@ -152,12 +155,13 @@ func (s *syncer) mustRestart(saved mesh.Topology) bool {
 	s.mu.Lock()
 	mustRebind := saved.ListensInMesh(s.node) != s.listensInMesh && saved.Phase != troupev1.MeshPreparing
 	waited := min(time.Since(s.phaseSince), time.Since(s.lastBlocked))
+	peersAreSwitching := saved.Phase == troupev1.MeshOn && len(saved.Peers) > 1 && time.Since(s.phaseSince) < withdrawDelay
 	s.mu.Unlock()
 	if mustRebind && s.restartBlocked() {
 		s.lastBlocked = time.Now() // so that the servers still take turns afterwards
 		return false
 	}
-	return mustRebind && (saved.HasTurn(s.node) || waited >= turnTimeout)
+	return mustRebind && !peersAreSwitching && (saved.HasTurn(s.node) || waited >= turnTimeout)
 }
 
 // resetTopologyIfAhead falls back to the replica's topology after trustReplicaAfter.

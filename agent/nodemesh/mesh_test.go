@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api/mesh"
@@ -65,6 +66,23 @@ func TestTheFileIsWrittenOnlyForAChange(t *testing.T) {
 			t.Errorf("the file has %+v, want the version %d: %v", newMesh(file).Topology(), step.saved, err)
 		}
 	}
+}
+
+func TestAnAgentRestartsAfterItsPeersHadTimeToSwitchRoutes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &syncer{Mesh: newMesh(filepath.Join(t.TempDir(), "mesh.json")), Cluster: Cluster{InContact: func() bool { return false }}}
+		if !s.mustRestart(topology(1, troupev1.MeshOn, "a")) {
+			t.Error("a node without peers waits")
+		}
+		on := topology(1, troupev1.MeshOn, "a", "b")
+		if s.mustRestart(on) {
+			t.Error("the agent restarts at once")
+		}
+		s.phaseSince = s.phaseSince.Add(-withdrawDelay)
+		if !s.mustRestart(on) {
+			t.Error("the agent still waits after the delay")
+		}
+	})
 }
 
 func TestTheNodesThatOthersWaitForAreNamed(t *testing.T) {

@@ -38,6 +38,8 @@ const (
 )
 
 const (
+	// RouteProtocol marks the routes of [Paths] in the kernel.
+	RouteProtocol = 117
 	// MeshName is the name of the WireGuard interface.
 	MeshName = TunnelPrefix + "wg"
 	// TunnelPrefix begins TunnelName, MeshName and the names of Troupe's other host interfaces.

@@ -32,7 +32,7 @@ import (
 
 const (
 	// Protocol marks the routes of this package. Routes to local pods have a different number.
-	Protocol = 117
+	Protocol = pathset.RouteProtocol
 
 	// looseRPFilter accepts a packet even if the route to its source uses another link (rp_filter in
 	// Documentation/networking/ip-sysctl.rst).

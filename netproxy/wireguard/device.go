@@ -197,7 +197,7 @@ func (d *Device) Apply(changes []meshplan.Change) error {
 // Remove removes the interface with its routes and rules, and ends troupe-wireguard.
 func Remove(runDir string) error {
 	guardErr := errors.Join(setTable(clusternet.IPv4, nil), setTable(clusternet.IPv6, nil))
-	if err := errors.Join(guardErr, removeLink(runDir), removeRoutes()); err != nil {
+	if err := errors.Join(guardErr, removeLink(runDir), removeRoutes(netlink.FAMILY_ALL, protocol)); err != nil {
 		return fmt.Errorf("remove the WireGuard interface %s: %w", pathset.MeshName, err)
 	}
 	return nil

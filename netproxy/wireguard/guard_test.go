@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
 var families = []clusternet.Family{clusternet.IPv4, clusternet.IPv6}
@@ -130,6 +131,23 @@ func TestAClientInTheServiceRangeGetsReplies(t *testing.T) {
 			t.Errorf("%v: got %v, want the host's refusal", f, err)
 		}
 	}
+}
+
+func TestAnExclusiveMeshWithdrawsUnencryptedRoutes(t *testing.T) {
+	a, b, _ := newLAN(t)
+	for _, f := range families {
+		b.sh("ip route add %v via %v dev eth0 onlink proto %d", a.meshAddress(f), a.hostAddress(f), pathset.RouteProtocol)
+	}
+	for _, exclusive := range []bool{false, true} {
+		b.network.Exclusive = exclusive
+		b.apply()
+		for _, f := range families {
+			if got := b.sh("ip route get %v", a.meshAddress(f)); strings.Contains(got, "eth0") == exclusive {
+				t.Fatalf("exclusive %t: the route is %s", exclusive, got)
+			}
+		}
+	}
+	b.wantPath(a, families...)
 }
 
 func TestARoutingRuleCannotDivertPodTraffic(t *testing.T) {

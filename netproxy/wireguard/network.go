@@ -107,7 +107,7 @@ func (d *Device) SetNetwork(n Network) error {
 	if err == nil {
 		err = setLink(link, n)
 	}
-	return n.layout4().apply(link, n.chains(clusternet.IPv4), err)
+	return n.layout4().apply(link, n, err)
 }
 
 // SetNetwork6 is [Device.SetNetwork] for IPv6, and must follow it. It does nothing in an IPv4 cluster.
@@ -120,11 +120,11 @@ func (d *Device) SetNetwork6(n Network) error {
 	if err == nil && n.MTU < pathset.MinMTU6 {
 		err = fmt.Errorf("its MTU is %d, and IPv6 needs %d: on every node, raise --wireguard-mtu to that, and the MTU of the host's interface to %d", n.MTU, pathset.MinMTU6, pathset.MinMTU6+overhead)
 	}
-	return n.layout6().apply(link, n.chains(clusternet.IPv6), err)
+	return n.layout6().apply(link, n, err)
 }
 
 // apply writes l. If linkErr makes the interface unusable, it still keeps the traffic from going unencrypted.
-func (l layout) apply(link netlink.Link, chains []chain, linkErr error) error {
+func (l layout) apply(link netlink.Link, n Network, linkErr error) error {
 	err := linkErr
 	if err == nil {
 		err = l.setAddresses(link)
@@ -132,7 +132,11 @@ func (l layout) apply(link netlink.Link, chains []chain, linkErr error) error {
 	if err == nil {
 		err = l.setRoutes(link)
 	}
-	if err := errors.Join(err, Confine(l.cluster), setTable(l.family, chains)); err != nil {
+	if err == nil && n.Exclusive {
+		// The previous agent may have exited before it withdrew its unencrypted routes, whose traffic the table drops.
+		err = removeRoutes(l.netlinkFamily(), pathset.RouteProtocol)
+	}
+	if err := errors.Join(err, Confine(l.cluster), setTable(l.family, n.chains(l.family))); err != nil {
 		return fmt.Errorf("WireGuard interface %s: %w", pathset.MeshName, err)
 	}
 	return nil
@@ -197,7 +201,7 @@ func (l layout) setAddresses(link netlink.Link) error {
 }
 
 func (l layout) setRoutes(link netlink.Link) error {
-	routes, err := ownRoutes(l.netlinkFamily())
+	routes, err := listRoutes(l.netlinkFamily(), protocol)
 	if err != nil {
 		return err
 	}
@@ -225,9 +229,9 @@ func (l layout) setRoutes(link netlink.Link) error {
 	return nil
 }
 
-// ownRoutes can miss a route that changes meanwhile, which the next call finds.
-func ownRoutes(family int) ([]netlink.Route, error) {
-	routes, err := netlink.RouteListFiltered(family, &netlink.Route{Protocol: protocol}, netlink.RT_FILTER_PROTOCOL)
+// listRoutes can miss a route that changes meanwhile, which the next call finds.
+func listRoutes(family int, owner netlink.RouteProtocol) ([]netlink.Route, error) {
+	routes, err := netlink.RouteListFiltered(family, &netlink.Route{Protocol: owner}, netlink.RT_FILTER_PROTOCOL)
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
@@ -235,14 +239,15 @@ func ownRoutes(family int) ([]netlink.Route, error) {
 }
 
 func removeRoute(r netlink.Route) error {
+	r.Flags = 0 // they report state, such as a link that is down, and do not identify the route
 	if err := netlink.RouteDel(&r); err != nil && !errors.Is(err, unix.ESRCH) {
 		return fmt.Errorf("remove the route to %v: %w", r.Dst, err)
 	}
 	return nil
 }
 
-func removeRoutes() error {
-	routes, err := ownRoutes(netlink.FAMILY_ALL)
+func removeRoutes(family int, owner netlink.RouteProtocol) error {
+	routes, err := listRoutes(family, owner)
 	for _, r := range routes {
 		err = errors.Join(err, removeRoute(r))
 	}
