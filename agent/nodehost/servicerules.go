@@ -33,12 +33,17 @@ func (n *Node) openServiceRules(d *actors.NodeDeps) {
 // rewritesDNSPort reports whether a plugin's policies see cluster DNS at port 53. Like the rules for 127.0.0.1,
 // those for the port do not work in a user namespace.
 func (n *Node) rewritesDNSPort() bool {
-	requested := n.Settings.CNI.StandardDNSPort && !n.Settings.NetworkPolicies
-	if requested && userns.RunningInUserNS() {
-		n.Agent.Log.Warn("--cni-standard-dns-port has no effect in a user namespace: allow port 7453 in egress policies")
+	if n.Settings.NetworkPolicies {
 		return false
 	}
-	return requested
+	requested, possible := n.Settings.CNI.StandardDNSPort, !userns.RunningInUserNS()
+	switch {
+	case requested && !possible:
+		n.Agent.Log.Warn("--cni-standard-dns-port has no effect in a user namespace: allow port 7453 in egress policies")
+	case !requested && possible && n.Settings.Network.CNI:
+		n.Agent.Log.Warn("the CNI plugin's egress policies see cluster DNS at port 7453: allow port 53 in them, then set --cni-standard-dns-port")
+	}
+	return requested && possible
 }
 
 // rewritesLocalhost reports whether the table gets the rules for 127.0.0.1. They serve node ports there,
