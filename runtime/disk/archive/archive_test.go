@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -224,5 +225,20 @@ func TestAReusedInodeIsNotExportedAsAHardLink(t *testing.T) {
 	})
 	if last := got[len(got)-1]; last.Path != "d/new" || last.Size != 5 {
 		t.Errorf("got %+v", got)
+	}
+}
+
+func TestAnExportWarnsAboutFilesThatMoveOutOfItsWay(t *testing.T) {
+	for _, moved := range []string{"/c", "/d/file"} {
+		base := treetest.Dir(t)
+		from := base + "/from"
+		must(t, os.MkdirAll(from+"/d", 0o700), os.WriteFile(from+"/b", []byte("trigger"), 0o600), os.WriteFile(from+moved, nil, 0o600))
+		_, warnings := exportWhile(t, base, func() {
+			now := time.Now() // the kernel's clock for timestamps lags
+			must(t, os.Rename(from+moved, from+"/a"), os.Chtimes(filepath.Dir(from+moved), now, now))
+		})
+		if len(warnings) != 1 {
+			t.Errorf("%s is missing, with warnings %q", moved, warnings)
+		}
 	}
 }

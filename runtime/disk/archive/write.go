@@ -24,7 +24,13 @@ func Write(ctx context.Context, out io.Writer, t *tree.Tree, warnings *volumetar
 	// The content of hard-linked files is written once, under the first path. If that path has vanished, the next link
 	// takes over. replacementPath maps the vanished path to that link, or to "" until one is written.
 	replacementPath := map[tree.PackedPath]tree.PackedPath{}
-	err := t.Walk(ctx, func(e tree.Entry) error {
+	warnChanged := func(path string) { warnings.Add(changedWarning, path) }
+	began := time.Now().UnixNano()
+	err := t.WalkLive(ctx, func(e tree.Entry) error {
+		modifiedMeanwhile := began < e.Modified && e.Modified <= time.Now().UnixNano()
+		if e.Type() == unix.S_IFDIR && modifiedMeanwhile {
+			warnChanged(e.Path) // its files may have moved to a directory that is already written
+		}
 		firstPath := e.Path
 		if e.SameAs != "" {
 			firstPath = e.SameAs
@@ -37,10 +43,10 @@ func Write(ctx context.Context, out io.Writer, t *tree.Tree, warnings *volumetar
 			return context.Cause(ctx)
 		case tree.Vanished(err):
 			replacementPath[tree.PackPath(firstPath)] = tree.PackPath("")
-			warnings.Add(changedWarning, e.Path)
+			warnChanged(e.Path)
 			return nil
 		case errors.Is(err, volumetar.ErrChanged):
-			warnings.Add(changedWarning, e.Path)
+			warnChanged(e.Path)
 		case err != nil:
 			return fmt.Errorf("file %.200q: %w", e.Path, err)
 		}
@@ -48,7 +54,7 @@ func Write(ctx context.Context, out io.Writer, t *tree.Tree, warnings *volumetar
 			replacementPath[tree.PackPath(firstPath)] = tree.PackPath(e.Path)
 		}
 		return nil
-	})
+	}, warnChanged)
 	if err := cmp.Or(context.Cause(ctx), err); err != nil {
 		return err
 	}

@@ -52,7 +52,12 @@ func (t *Tree) Bytes(ctx context.Context) (n int64, err error) {
 // Walk calls found for each entry, in the order of [Tree.Scan]. It holds only the names in the current directories,
 // and one entry for each file with hard links. An error from found stops the walk, unless it satisfies [Vanished].
 func (t *Tree) Walk(ctx context.Context, found func(Entry) error) error {
-	s := &scan{Tree: t, found: found, firstLink: map[fileID]Packed{}, buffer: make([]byte, attrMax)}
+	return t.WalkLive(ctx, found, func(string) {})
+}
+
+// WalkLive is like [Tree.Walk], and calls vanished for each path that was listed, but gone when its turn came.
+func (t *Tree) WalkLive(ctx context.Context, found func(Entry) error, vanished func(path string)) error {
+	s := &scan{Tree: t, found: found, vanished: vanished, firstLink: map[fileID]Packed{}, buffer: make([]byte, attrMax)}
 	return s.visit(ctx, t.root, ".", ".")
 }
 
@@ -60,6 +65,7 @@ func (t *Tree) Walk(ctx context.Context, found func(Entry) error) error {
 type scan struct {
 	*Tree
 	found     func(Entry) error
+	vanished  func(path string)
 	visited   int
 	firstLink map[fileID]Packed // the first entry of each file with several names
 	buffer    []byte
@@ -103,7 +109,10 @@ func (s *scan) visit(ctx context.Context, parent *os.File, name, relPath string)
 	}
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) { // a directory that changes while it is read can list a name twice
-		if err := s.visit(ctx, dir, name, path.Join(relPath, name)); err != nil && !Vanished(err) {
+		child := path.Join(relPath, name)
+		if err := s.visit(ctx, dir, name, child); Vanished(err) {
+			s.vanished(child)
+		} else if err != nil {
 			return err
 		}
 	}
