@@ -2,7 +2,6 @@ package stream
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -24,6 +23,10 @@ const (
 	creationTimeout = remotecommand.DefaultStreamCreationTimeout
 )
 
+// maxDisconnectedExecs limits a namespace's processes that have outlived their clients. The API server no longer
+// counts them, but this node still reads their output.
+const maxDisconnectedExecs = 1000
+
 // streamHandler handles a client's streams. It reports an exit code as a [utilexec.ExitError].
 type streamHandler func(ctx context.Context, in io.Reader, out, errs io.WriteCloser, resize <-chan remotecommand.TerminalSize) error
 
@@ -44,6 +47,11 @@ func (s *Streams) ServeExec(w http.ResponseWriter, r *http.Request, p *corev1.Po
 		writeError(w, apierrors.NewBadRequest("exec requires a command"))
 		return
 	}
+	if n := s.disconnectedExecs.Held(p.Namespace); n >= maxDisconnectedExecs {
+		writeError(w, apierrors.NewTooManyRequests(fmt.Sprintf(
+			"namespace %q has %d exec processes on this node whose clients have disconnected: wait for them to exit, or restart their pods", p.Namespace, n), 0))
+		return
+	}
 	serve(w, r, &remotecommand.Options{Stdin: o.Stdin, Stdout: o.Stdout, Stderr: o.Stderr && !o.TTY, TTY: o.TTY},
 		func(ctx context.Context, in io.Reader, out, errs io.WriteCloser, resize <-chan remotecommand.TerminalSize) error {
 			// A stream that the client did not request may be non-nil but unconnected.
@@ -60,12 +68,12 @@ func (s *Streams) ServeExec(w http.ResponseWriter, r *http.Request, p *corev1.Po
 			if o.TTY {
 				spec.Resize = sizes(ctx, resize)
 			}
-			return s.exec(ctx, id, spec)
+			return s.exec(ctx, p.Namespace, id, spec)
 		})
 }
 
 // exec runs a process and waits for it until ctx ends. The process outlives ctx.
-func (s *Streams) exec(ctx context.Context, id string, spec container.ExecSpec) error {
+func (s *Streams) exec(ctx context.Context, namespace, id string, spec container.ExecSpec) error {
 	result := make(chan error, 1)
 	go func() {
 		code, err := s.config.Runtime.Exec(context.WithoutCancel(ctx), id, spec)
@@ -78,6 +86,11 @@ func (s *Streams) exec(ctx context.Context, id string, spec container.ExecSpec) 
 	case err := <-result:
 		return err
 	case <-ctx.Done():
+		s.disconnectedExecs.Charge(namespace, 1)
+		go func() {
+			<-result
+			s.disconnectedExecs.Release(namespace, 1)
+		}()
 		return ctx.Err()
 	}
 }
@@ -98,7 +111,8 @@ func sizes(ctx context.Context, in <-chan remotecommand.TerminalSize) <-chan con
 	return out
 }
 
-// serve opens the client's streams and connects do to them.
+// serve opens the client's streams and connects do to them. cri-streaming's server lacks v5.channel.k8s.io, and
+// buffers resize messages of any size.
 func serve(w http.ResponseWriter, r *http.Request, o *remotecommand.Options, do streamHandler) {
 	if !o.Stdin && !o.Stdout && !o.Stderr {
 		writeError(w, apierrors.NewBadRequest("you must specify at least 1 of stdin, stdout, stderr"))
@@ -109,20 +123,9 @@ func serve(w http.ResponseWriter, r *http.Request, o *remotecommand.Options, do 
 	// linger delays the close of the connection, so that the client gets the end of the output.
 	w = &hijackable{ResponseWriter: linger.ResponseWriter(w), gone: cancel}
 	r = r.WithContext(ctx)
-	if wsstream.IsWebSocketRequestWithStreamCloseProtocol(r) {
+	if wsstream.IsWebSocketRequest(r) {
 		serveWebSocket(w, r, o, do)
-		return
+	} else {
+		serveSPDY(w, r, o, do)
 	}
-	// The pod's name and UID, the container and the command are left empty, because do already knows them.
-	remotecommand.ServeExec(w, r, do, "", "", "", nil, o, idleTimeout, creationTimeout, remotecommand.SupportedStreamingProtocols)
-}
-
-// ExecInContainer implements [remotecommand.Executor].
-func (do streamHandler) ExecInContainer(ctx context.Context, _, _, _ string, _ []string, in io.Reader, out, errs io.WriteCloser, _ bool, resize <-chan remotecommand.TerminalSize, _ time.Duration) error {
-	err := do(ctx, in, out, errs, resize)
-	// remotecommand looks at the error itself, not at what it wraps.
-	if exit, ok := errors.AsType[utilexec.CodeExitError](err); ok {
-		return exit
-	}
-	return err
 }

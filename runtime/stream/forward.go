@@ -16,7 +16,14 @@ import (
 	"k8s.io/streaming/pkg/httpstream/wsstream"
 
 	"github.com/troupe-sh/troupe/internal/linger"
-	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/internal/usage"
+)
+
+const (
+	// maxForwarded limits the connections to a namespace's pods, because one request can carry any number of them.
+	maxForwarded = 2000
+	// maxChannelPorts follows from the protocol: a port takes two WebSocket channels, whose number is one byte.
+	maxChannelPorts = 128
 )
 
 // ServePortForward forwards a client's connections to a pod's ports until it disconnects. It supports SPDY,
@@ -42,28 +49,41 @@ func (s *Streams) forward(w http.ResponseWriter, r *http.Request, p *corev1.Pod,
 		writeError(w, apierrors.NewBadRequest("port forwarding over a WebSocket without SPDY must specify its ports, for example ?ports=80"))
 		return
 	}
+	if wsstream.IsWebSocketRequest(r) && len(o.Ports) > maxChannelPorts {
+		writeError(w, apierrors.NewBadRequest(fmt.Sprintf("a WebSocket without SPDY can forward at most %d ports: use several requests", maxChannelPorts)))
+		return
+	}
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel() // ends the connections of a client that has gone
-	portforward.ServePortForward(w, r.WithContext(ctx), forwarder{s.config.Runtime, ctx}, p.Name, string(p.UID),
+	portforward.ServePortForward(w, r.WithContext(ctx), forwarder{s, p.Namespace, ctx}, p.Name, string(p.UID),
 		&portforward.V4Options{Ports: o.Ports}, idleTimeout, creationTimeout, portforward.SupportedProtocols)
 }
 
 // forwarder dials the pod for one client.
 type forwarder struct {
-	runtime   container.Runtime
+	*Streams
+	namespace string
 	clientCtx context.Context // canceled when the client disconnects
 }
 
 // PortForward implements [portforward.PortForwarder].
 func (f forwarder) PortForward(_ context.Context, _, uid string, port int32, client io.ReadWriteCloser) error {
-	conn, err := f.runtime.Dial(f.clientCtx, uid, uint16(port))
+	if !f.forwarded.TryAcquire(f.namespace, 1, usage.Limit[int]{PerOwner: maxForwarded}) {
+		return fmt.Errorf("namespace %q has %d forwarded connections on this node: close some, or use a Service", f.namespace, maxForwarded)
+	}
+	// The connection counts until both directions have ended. The client's can outlast this call.
+	input, endInput := context.WithCancel(f.clientCtx)
+	defer func() { context.AfterFunc(input, func() { f.forwarded.Release(f.namespace, 1) }) }()
+	conn, err := f.config.Runtime.Dial(f.clientCtx, uid, uint16(port))
 	if err != nil {
+		endInput()
 		return err
 	}
 	defer conn.Close()
 	unregister := context.AfterFunc(f.clientCtx, func() { conn.Close() })
 	defer unregister()
 	go func() {
+		defer endInput()
 		// Pass on a half-close: the client may still be reading.
 		_, _ = io.Copy(conn, client)
 		if half, ok := conn.(interface{ CloseWrite() error }); ok {

@@ -22,6 +22,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/streaming/pkg/httpstream/wsstream"
 
+	"github.com/troupe-sh/troupe/internal/usage"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/logs"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -43,6 +44,8 @@ type Config struct {
 type Streams struct {
 	config      Config
 	unsubscribe func()
+
+	disconnectedExecs, forwarded usage.Ledger[string, int] // by namespace
 
 	mu       sync.Mutex
 	watchers map[string]map[chan struct{}]bool // notified of runtime events, by container ID

@@ -1,0 +1,95 @@
+package stream
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/remotecommand"
+	"k8s.io/client-go/transport/spdy"
+
+	"github.com/troupe-sh/troupe/internal/usage"
+	"github.com/troupe-sh/troupe/runtime/container"
+)
+
+// awaitRelease waits until the lab's namespace holds less than limit.
+func awaitRelease(t *testing.T, l *usage.Ledger[string, int], limit int) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := l.Acquire(ctx, "ns", 1, usage.Limit[int]{PerOwner: limit}); err != nil {
+		t.Fatalf("nothing was released: %v", err)
+	}
+	l.Release("ns", 1)
+}
+
+func TestDisconnectedExecsCountUntilTheyExit(t *testing.T) {
+	l := newLab(t)
+	l.streams.disconnectedExecs.Charge("ns", maxDisconnectedExecs-1)
+	stdin, keepOpen := io.Pipe()
+	defer keepOpen.Close()
+	disconnected, cancel := context.WithCancel(t.Context())
+	cancel()
+	_ = l.streams.exec(disconnected, "ns", running, container.ExecSpec{Command: []string{"cat"}, Stdin: stdin})
+	for namespace, want := range map[string]bool{"ns": true, "other": false} {
+		l.pod.Namespace = namespace
+		w := httptest.NewRecorder()
+		l.streams.ServeExec(w, httptest.NewRequest("POST", "/", nil), l.pod, &corev1.PodExecOptions{Command: []string{"true"}, Stdout: true})
+		if refused := w.Code == http.StatusTooManyRequests; refused != want {
+			t.Errorf("namespace %s: status %d", namespace, w.Code)
+		}
+	}
+	keepOpen.Close()
+	awaitRelease(t, &l.streams.disconnectedExecs, maxDisconnectedExecs)
+}
+
+func TestForwardedConnectionsCountUntilBothDirectionsEnd(t *testing.T) {
+	l := newLab(t)
+	l.serveTCP(t, func(net.Conn) error { return nil })
+	l.streams.forwarded.Charge("ns", maxForwarded-1)
+	client, stream := net.Pipe()
+	defer client.Close()
+	forward := func(namespace string, port int32) error {
+		return forwarder{l.streams, namespace, t.Context()}.PortForward(t.Context(), "p", "u1", port, stream)
+	}
+	if forward("ns", 81) == nil {
+		t.Fatal("connected to a closed port")
+	}
+	awaitRelease(t, &l.streams.forwarded, maxForwarded)
+	if last, excess, other := forward("ns", 80), forward("ns", 80), forward("other", 80); last != nil || excess == nil || other != nil {
+		t.Errorf("at the limit: %v; above it: %v; in another namespace: %v", last, excess, other)
+	}
+	client.Close()
+	awaitRelease(t, &l.streams.forwarded, maxForwarded)
+}
+
+func TestProtocolsBeforeV4ReportFailuresAsText(t *testing.T) {
+	l := newLab(t)
+	for _, protocol := range []string{"v2.channel.k8s.io", "v3.channel.k8s.io"} {
+		for _, code := range []string{"0", "3"} {
+			transport, upgrader, err := spdy.RoundTripperFor(&rest.Config{Host: l.server.URL})
+			if err != nil {
+				t.Fatal(err)
+			}
+			u := l.url(t, "exec", &corev1.PodExecOptions{Command: []string{"sh", "-c", "cat; exit " + code}, Stdin: true, Stdout: true})
+			e, err := remotecommand.NewSPDYExecutorForProtocols(transport, upgrader, "POST", u, protocol)
+			if err != nil {
+				t.Fatal(err)
+			}
+			var out bytes.Buffer
+			err = e.StreamWithContext(t.Context(), remotecommand.StreamOptions{Stdin: strings.NewReader("in"), Stdout: &out})
+			reported := err == nil && code == "0" || err != nil && strings.HasSuffix(err.Error(), "exit code "+code)
+			if out.String() != "in" || !reported {
+				t.Errorf("%s, exit code %s: stdout %q, %v", protocol, code, out.String(), err)
+			}
+		}
+	}
+}
