@@ -59,9 +59,7 @@ type image struct {
 	diffIDs     []digest.Digest
 	stopSignal  string
 
-	once          sync.Once // reads /etc/passwd and /etc/group into the fields below
-	passwd, group []byte
-	filesErr      error
+	accounts accountsCache
 }
 
 func newImages(c *client.Client, snapshotter string, s snapshots.Snapshotter) *images {
@@ -275,19 +273,19 @@ const (
 	removeTimeout    = 10 * time.Second
 )
 
-// user resolves a container's user. The image's passwd and group files are read only once.
+// user resolves a container's user.
 func (i *images) user(ctx context.Context, img *image, sec container.Security) (specs.User, error) {
-	img.once.Do(func() { img.filesErr = i.readUsers(ctx, img) })
-	if img.filesErr != nil {
+	files, err := img.accounts.get(func() (accounts, error) { return i.readUsers(ctx, img) })
+	if err != nil {
 		i.invalidate() // so that the next call retries
-		return specs.User{}, fmt.Errorf("read the users of image %s: %w", img.ID, translateError(img.filesErr))
+		return specs.User{}, fmt.Errorf("read the users of image %s: %w", img.ID, translateError(err))
 	}
-	return resolveUser(sec, img.config.User, img.passwd, img.group)
+	return resolveUser(sec, img.config.User, files.passwd, files.group)
 }
 
 // readUsers reads an image's passwd and group files. It ignores the cancellation of ctx, because other callers
 // share the result and its snapshot must be removed.
-func (i *images) readUsers(ctx context.Context, img *image) error {
+func (i *images) readUsers(ctx context.Context, img *image) (files accounts, err error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), readUsersTimeout)
 	defer cancel()
 	key := "troupe-users-" + rand.Text()
@@ -295,19 +293,19 @@ func (i *images) readUsers(ctx context.Context, img *image) error {
 		return i.snapshots.View(ctx, key, img.chainID, snapshots.WithLabels(map[string]string{labelManagedSnapshot: "true", labelGCRoot: "true"}))
 	})
 	if err != nil {
-		return err
+		return files, err
 	}
 	err = mount.WithReadonlyTempMount(ctx, mounts, func(dir string) error {
-		img.passwd, err = readImageFile(dir, "etc/passwd")
+		files.passwd, err = readImageFile(dir, "etc/passwd")
 		if err != nil {
 			return err
 		}
-		img.group, err = readImageFile(dir, "etc/group")
+		files.group, err = readImageFile(dir, "etc/group")
 		return err
 	})
 	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout)
 	defer cancel()
-	return errors.Join(err, i.snapshots.Remove(cleanupCtx, key))
+	return files, errors.Join(err, i.snapshots.Remove(cleanupCtx, key))
 }
 
 // accountsMax is far more than any image's accounts need.

@@ -3,11 +3,12 @@ package disk
 import (
 	"io/fs"
 	"os"
-	"path/filepath"
 	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/dirwalk"
 )
 
 // plain is a directory whose size is not enforced. An agent in a user namespace can neither
@@ -35,7 +36,7 @@ type measuredUsage struct {
 func (u *measuredUsage) measure(dir string) {
 	began := time.Now()
 	var bytes int64
-	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error { // files vanish during the walk
+	_ = dirwalk.Unsorted(dir, func(path string, _ fs.DirEntry, err error) error { // files vanish during the walk
 		var stat unix.Stat_t
 		if err == nil && unix.Lstat(path, &stat) == nil {
 			size := stat.Blocks * 512

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/internal/dirwalk"
 	"github.com/troupe-sh/troupe/runtime/logs"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -49,7 +50,7 @@ func walk(ctx context.Context, dir string, found func(path []string, size int64)
 	}
 	var entryErr error
 	countedInodes := map[uint64]bool{}
-	err = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+	err = dirwalk.Unsorted(dir, func(path string, e fs.DirEntry, err error) error {
 		var info unix.Statx_t
 		if err == nil {
 			info, err = stat(path)
