@@ -13,6 +13,7 @@ import (
 )
 
 // printsData reports whether the flags of cmd select output for programs, which must not be escaped.
+// Both people and scripts read plain names and values, so those count as data only if stdout is redirected.
 func printsData(cmd *cobra.Command, stdout io.Writer) bool {
 	value := func(name string) string {
 		if f := cmd.Flags().Lookup(name); f != nil {
@@ -20,13 +21,18 @@ func printsData(cmd *cobra.Command, stdout io.Writer) bool {
 		}
 		return ""
 	}
+	redirected := !printers.IsTerminal(stdout)
 	switch format, _, _ := strings.Cut(value("output"), "="); format {
 	case "":
+		listsValues := value("list") == "true" && (cmd.Name() == "env" || cmd.Name() == "annotate")
+		if listsValues || value("output-patch") == "true" {
+			return redirected
+		}
 		return value("raw") != "" || value("template") != ""
-	case output.Wide, "custom-columns", "custom-columns-file":
+	case output.Wide:
 		return false
-	case output.Name:
-		return !printers.IsTerminal(stdout)
+	case output.Name, "custom-columns", "custom-columns-file":
+		return redirected
 	}
 	return true
 }

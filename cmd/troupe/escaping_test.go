@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/api/certificate"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	webdashboard "github.com/troupe-sh/troupe/apiserver/dashboard"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
@@ -82,7 +83,7 @@ func TestOddTextInEveryOutput(t *testing.T) {
 			}
 			// kubectl's commands and errors keep their layout and length.
 			for _, line := range []string{
-				"get pdb,pvc,events -o wide", "get pdb -o custom-columns=N:.metadata.name", "describe pdb,pvc", "events", "label pdb --all a=b",
+				"get pdb,pvc,events -o wide", "describe pdb,pvc", "events", "label pdb --all a=b",
 				"wait pdb --all --for=delete --timeout=0", "history pdb/NAME extra", "delete pdb --all --wait=false",
 			} {
 				safetexttest.CheckEscaped(t, line, run(line))
@@ -133,6 +134,15 @@ func TestDataIsNotEscaped(t *testing.T) {
 	s := apiservertest.Start(t, fixedLog{containers(t), binary})
 	createOddObjects(t, s, name, binary)
 	troupe(t, s.Socket, pod, "create", "-f", "-").has(t)
+	const crlf, rightToLeft = "first\r\nsecond\r\n", "\u200fשלום"
+	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem}})
+	s.Must(&corev1.Secret{
+		ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: certificate.LocalCASecret},
+		Data:       map[string][]byte{corev1.TLSCertKey: []byte(crlf)},
+	})
+	troupe(t, s.Socket, rc, "create", "-f", "-").has(t)
+	troupe(t, s.Socket, "", "set", "env", "rc/web", "TEXT="+crlf).has(t)
+	troupe(t, s.Socket, "", "annotate", "rc/web", "note="+rightToLeft).has(t)
 	asJSON, err := json.Marshal(name)
 	if err != nil {
 		t.Fatal(err)
@@ -146,6 +156,11 @@ func TestDataIsNotEscaped(t *testing.T) {
 		"get pvc data -o jsonpath={.spec.volumeName}":       name,
 		"get pvc data --template={{.spec.volumeName}}":      name,
 		"get --raw /api/v1/namespaces/default/pods/one/log": binary,
+
+		"https ca":               crlf,
+		"set env rc/web --list":  crlf,
+		"annotate rc/web --list": rightToLeft,
+		"get rc/web -o custom-columns=:.metadata.annotations.note": rightToLeft,
 	} {
 		if r := troupe(t, s.Socket, binary, strings.Fields(line)...); !strings.Contains(r.out, want) {
 			t.Errorf("%q printed %q, want %q", line, r.out+r.err, want)

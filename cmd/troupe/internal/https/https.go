@@ -198,7 +198,7 @@ func printLocalCA(ctx context.Context, secrets systemSecrets, out io.Writer) err
 		return errors.New("the local CA does not exist yet: it is created for the first Ingress with a TLS host that no ACME CA serves")
 	}
 	if err == nil {
-		_, err = out.Write(ca.Data[corev1.TLSCertKey])
+		_, err = safetext.Unwrap(out).Write(ca.Data[corev1.TLSCertKey]) // an administrator's own CA can have CRLF line endings
 	}
 	return err
 }
