@@ -219,9 +219,10 @@ func TestTheSourceChecksOfAPodLinkAreRestored(t *testing.T) {
 		}
 	}
 	expect("at first", "0\n1\n")
-	for group, want := range map[int]string{0: "0\n1\n", container.ExemptLinkGroup: "0\n0\n"} {
-		command(t, "sh", "-ec", fmt.Sprintf("ip link set %s group %d; echo 2 >%s; echo 0 >%s", link, group, acceptRA, rpFilter))
+	const exempt = container.ExemptLinkGroup
+	for _, c := range []struct{ group, written, want int }{{0, 0, 1}, {0, 2, 1}, {exempt, 0, 0}, {exempt, 1, 2}} {
+		command(t, "sh", "-ec", fmt.Sprintf("ip link set %s group %d; echo 2 >%s; echo %d >%s", link, c.group, acceptRA, c.written, rpFilter))
 		n.only()
-		expect(fmt.Sprint("in the group ", group), want)
+		expect(fmt.Sprintf("%+v", c), fmt.Sprintf("0\n%d\n", c.want))
 	}
 }

@@ -13,26 +13,25 @@ import (
 // no address, so the check is strict even if the setting for all links is loose. It costs nothing: with routing rules,
 // the kernel looks up each packet's source anyway. IPv6 has no such setting, and uses an nftables rule.
 func checkSources(link netlink.Link) error {
-	if link.Attrs().Group == container.ExemptLinkGroup {
-		return nil
+	const strict, loose = "1", "2"
+	key := "net/ipv4/conf/" + link.Attrs().Name + "/rp_filter"
+	if link.Attrs().Group != container.ExemptLinkGroup {
+		return setSysctl(key, strict)
 	}
-	return setSysctl(rpFilterKey(link.Attrs().Name), strictRPFilter)
+	// systemd applies the host's sysctl files to each new link, possibly after the link became exempt.
+	if value, err := sysctl(key); err != nil || value != strict {
+		return err
+	}
+	return setSysctl(key, loose)
 }
-
-const strictRPFilter = "1"
-
-func rpFilterKey(link string) string { return "net/ipv4/conf/" + link + "/rp_filter" }
 
 // restoreSourceChecks applies the settings that protect the host from a running pod. The host's sysctl files can
 // overwrite them, and an earlier release may have created the link.
 func (s *Store) restoreSourceChecks(id string) {
 	name := HostLink(id)
-	value, err := sysctl(rpFilterKey(name))
-	if err == nil && value != strictRPFilter {
-		var link netlink.Link
-		if link, err = s.host.LinkByName(name); err == nil {
-			err = checkSources(link)
-		}
+	link, err := s.host.LinkByName(name)
+	if err == nil {
+		err = checkSources(link)
 	}
 	if err == nil {
 		err = setSysctl(ipv6Conf+name+"/accept_ra", "0")
