@@ -2,6 +2,7 @@ package nodehost
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -9,8 +10,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/actors"
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
@@ -31,6 +35,24 @@ func (n *Node) reserveHostPorts(d *actors.NodeDeps, r *host.Reservations) {
 	}
 	d.Hooks.CheckPorts = append(d.Hooks.CheckPorts, ports.checkPod)
 	n.Runtime.HostPorts.Reserve(func(p container.HostPort) bool { return ports.check(p) != nil })
+	n.Agent.SetObserver("host ports", func(context.Context) ([]*messages.Observation, error) {
+		withheld := n.Runtime.HostPorts.Withheld()
+		if len(withheld) == 0 {
+			return nil, nil
+		}
+		return ports.explainWithheld(reconcile.NonTerminalPods(n.Replica.Hub().Snapshot(), api.OnNode(n.Settings.Name)), withheld), nil
+	})
+}
+
+// explainWithheld returns a warning for each of pods that has lost a host port. withheld has those ports by pod UID.
+func (c clusterPorts) explainWithheld(pods []*corev1.Pod, withheld map[string]container.HostPort) (found []*messages.Observation) {
+	for _, p := range pods {
+		if err := c.check(withheld[string(p.UID)]); err != nil {
+			r := why.Warn(why.Stuck("PortTaken", "has stopped forwarding a port to it, because %v", err))
+			found = append(found, why.Observation(api.KeyOf(p), p.UID, why.Of("its node", r)))
+		}
+	}
+	return found
 }
 
 func (c clusterPorts) checkPod(p *corev1.Pod) error {

@@ -2,11 +2,14 @@ package nodehost
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/runtime/container"
 )
 
 func TestHostPortsCannotDivertTheClustersTraffic(t *testing.T) {
@@ -34,5 +37,17 @@ func TestHostPortsCannotDivertTheClustersTraffic(t *testing.T) {
 		if got := [2]bool{single.checkPod(pod) != nil, member.checkPod(pod) != nil}; got != want {
 			t.Errorf("%+v: refused %v, want %v", port, got, want)
 		}
+		pod.Spec.HostNetwork = true
+		if single.checkPod(pod) != nil || member.checkPod(pod) != nil {
+			t.Errorf("%+v: refused for a hostNetwork pod", port)
+		}
+	}
+}
+
+func TestAWithheldHostPortIsReportedForItsPod(t *testing.T) {
+	pods := []*corev1.Pod{{ObjectMeta: metav1.ObjectMeta{Name: "a", UID: "1"}}, {ObjectMeta: metav1.ObjectMeta{Name: "b", UID: "2"}}}
+	found := clusterPorts{kubelet: 10250}.explainWithheld(pods, map[string]container.HostPort{"2": {HostPort: 10250}})
+	if len(found) != 1 || found[0].Name != "b" || !strings.Contains(found[0].Reason.Text, "host port 10250/TCP serves the kubelet API") {
+		t.Errorf("got %v, want a warning for the pod b", found)
 	}
 }

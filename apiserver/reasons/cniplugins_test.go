@@ -66,6 +66,10 @@ func TestNextStepsForCNIFailures(t *testing.T) {
 	for says, want := range map[*messages.Reason]string{
 		why.Stuck("SandboxFailed", failed, `annotation kubernetes.io/egress-bandwidth is "10Mbps"`):     "Correct the annotation",
 		why.Stuck("SandboxFailed", failed, `network team/lan: plugin type="macvlan" failed (add)`):      "Check what the pod's annotations request",
+		why.Stuck("SandboxFailed", failed, "host port 10250/TCP serves the kubelet API"):                "Request another",
+		why.Stuck("SandboxFailed", failed, "hostPort 80 is not available"):                              "Request another",
+		why.Stuck("SandboxFailed", failed, "the address 192.0.2.1 on the network a/lan is in use"):      "Request another",
+		why.Stuck("SandboxFailed", failed, "host ports: table ip: permission denied"):                   "Check that the node's host",
 		why.Stuck("SandboxFailed", failed, "mount: no space left on device"):                            "Check that the node's host",
 		why.Stuck("NodeNotReady", "is not ready: %s", clusternet.PluginNotReady+"no CNI configuration"): "An administrator must install the network add-on",
 	} {

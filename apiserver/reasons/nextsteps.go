@@ -13,6 +13,9 @@ import (
 // failedNetwork matches the error of a sandbox for which a CNI plugin has failed.
 var failedNetwork = regexp.MustCompile(`: network \S+: `)
 
+// reservedByCluster matches the error of a sandbox that requests a host port or an address that the cluster uses.
+var reservedByCluster = regexp.MustCompile(`: (host port \d|hostPort \d|the (MAC )?address \S+ on the network )`)
+
 // nextStep returns general advice for cause, the root cause of r. It is empty for the codes whose texts give their own.
 func nextStep(r, cause *messages.Reason) string {
 	switch {
@@ -26,6 +29,8 @@ func nextStep(r, cause *messages.Reason) string {
 		return "Raise the limit or request for the resource that caused the eviction, or make the app use less of it."
 	case cause.Code == "SandboxFailed" && strings.Contains(cause.Text, ": annotation "):
 		return "Correct the annotation in the pod or its template and re-create the pod, unless the error asks for an administrator."
+	case cause.Code == "SandboxFailed" && reservedByCluster.MatchString(cause.Text):
+		return "Request another host port or address in the pod or its template, and re-create the pod."
 	case cause.Code == "SandboxFailed" && failedNetwork.MatchString(cause.Text):
 		return "Check what the pod's annotations request from the network that the error names. If that is correct, an administrator must check the network's CNI configuration and plugins."
 	case cause.Code == "NodeNotReady" && strings.Contains(cause.Text, clusternet.PluginNotReady), cause.Code == "NetworkNotReady":

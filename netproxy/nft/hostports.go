@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -24,6 +25,7 @@ type HostPorts struct {
 	mu       sync.Mutex // serializes the read-modify-write updates of the tables
 	tables   []*portsTable
 	reserved func(container.HostPort) bool // see [HostPorts.Reserve]
+	withheld map[string]container.HostPort // see [HostPorts.Withheld]
 }
 
 // portsTable holds the host ports of one family. Its methods take the result of [family.published].
@@ -42,7 +44,7 @@ var _ container.HostPorts = (*HostPorts)(nil)
 
 // NewHostPorts returns the host port rules of a network namespace, given as with [NewOf].
 func NewHostPorts(ns int) *HostPorts {
-	h := &HostPorts{Log: slog.New(slog.DiscardHandler), reserved: func(container.HostPort) bool { return false }}
+	h := &HostPorts{Log: slog.New(slog.DiscardHandler), reserved: func(container.HostPort) bool { return false }, withheld: map[string]container.HostPort{}}
 	for _, f := range []family{ipv4, ipv6} {
 		h.tables = append(h.tables, &portsTable{family: f, ns: ns, table: f.table(portsName), published: map[string]container.Published{}})
 	}
@@ -57,6 +59,13 @@ func (h *HostPorts) Reserve(reserved func(container.HostPort) bool) {
 	h.reserved = reserved
 }
 
+// Withheld returns, by pod, the first port that Lead has omitted because it is reserved.
+func (h *HostPorts) Withheld() map[string]container.HostPort {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return maps.Clone(h.withheld)
+}
+
 // Lead implements [container.HostPorts]. It forwards exactly the pod's host ports to the pod,
 // in one transaction for each family.
 func (h *HostPorts) Lead(pod container.Published) error {
@@ -65,6 +74,10 @@ func (h *HostPorts) Lead(pod container.Published) error {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	delete(h.withheld, pod.Pod)
+	if i := slices.IndexFunc(pod.Ports, h.reserved); i >= 0 {
+		h.withheld[pod.Pod] = pod.Ports[i]
+	}
 	for _, t := range h.tables {
 		requested := t.family.published(pod)
 		p := requested

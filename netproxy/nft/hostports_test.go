@@ -105,5 +105,8 @@ func TestARunningPodLosesAPortWhileTheClusterUsesIt(t *testing.T) {
 		if err != nil || strings.Contains(string(rules), "dport 51820") == used || !strings.Contains(string(rules), "dport 8080") {
 			t.Errorf("the cluster uses the port: %t; got %v:\n%s", used, err, rules)
 		}
+		if got := h.Withheld(); (got[pod.Pod] == pod.Ports[1]) != used {
+			t.Errorf("the cluster uses the port: %t; withheld are %v", used, got)
+		}
 	}
 }
