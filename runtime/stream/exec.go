@@ -2,6 +2,7 @@ package stream
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -111,8 +112,7 @@ func sizes(ctx context.Context, in <-chan remotecommand.TerminalSize) <-chan con
 	return out
 }
 
-// serve opens the client's streams and connects do to them. cri-streaming's server lacks v5.channel.k8s.io, and
-// buffers resize messages of any size.
+// serve opens the client's streams and connects do to them.
 func serve(w http.ResponseWriter, r *http.Request, o *remotecommand.Options, do streamHandler) {
 	if !o.Stdin && !o.Stdout && !o.Stderr {
 		writeError(w, apierrors.NewBadRequest("you must specify at least 1 of stdin, stdout, stderr"))
@@ -123,9 +123,20 @@ func serve(w http.ResponseWriter, r *http.Request, o *remotecommand.Options, do 
 	// linger delays the close of the connection, so that the client gets the end of the output.
 	w = &hijackable{ResponseWriter: linger.ResponseWriter(w), gone: cancel}
 	r = r.WithContext(ctx)
-	if wsstream.IsWebSocketRequest(r) {
+	if wsstream.IsWebSocketRequestWithStreamCloseProtocol(r) {
 		serveWebSocket(w, r, o, do)
-	} else {
-		serveSPDY(w, r, o, do)
+		return
 	}
+	// The pod's name and UID, the container and the command are left empty, because do already knows them.
+	remotecommand.ServeExec(w, r, do, "", "", "", nil, o, idleTimeout, creationTimeout, remotecommand.SupportedStreamingProtocols)
+}
+
+// ExecInContainer implements [remotecommand.Executor].
+func (do streamHandler) ExecInContainer(ctx context.Context, _, _, _ string, _ []string, in io.Reader, out, errs io.WriteCloser, _ bool, resize <-chan remotecommand.TerminalSize, _ time.Duration) error {
+	err := do(ctx, in, out, errs, resize)
+	// remotecommand looks at the error itself, not at what it wraps.
+	if exit, ok := errors.AsType[utilexec.CodeExitError](err); ok {
+		return exit
+	}
+	return err
 }

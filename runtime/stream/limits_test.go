@@ -1,20 +1,15 @@
 package stream
 
 import (
-	"bytes"
 	"context"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/remotecommand"
-	"k8s.io/client-go/transport/spdy"
 
 	"github.com/troupe-sh/troupe/internal/usage"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -69,27 +64,4 @@ func TestForwardedConnectionsCountUntilBothDirectionsEnd(t *testing.T) {
 	}
 	client.Close()
 	awaitRelease(t, &l.streams.forwarded, maxForwarded)
-}
-
-func TestProtocolsBeforeV4ReportFailuresAsText(t *testing.T) {
-	l := newLab(t)
-	for _, protocol := range []string{"v2.channel.k8s.io", "v3.channel.k8s.io"} {
-		for _, code := range []string{"0", "3"} {
-			transport, upgrader, err := spdy.RoundTripperFor(&rest.Config{Host: l.server.URL})
-			if err != nil {
-				t.Fatal(err)
-			}
-			u := l.url(t, "exec", &corev1.PodExecOptions{Command: []string{"sh", "-c", "cat; exit " + code}, Stdin: true, Stdout: true})
-			e, err := remotecommand.NewSPDYExecutorForProtocols(transport, upgrader, "POST", u, protocol)
-			if err != nil {
-				t.Fatal(err)
-			}
-			var out bytes.Buffer
-			err = e.StreamWithContext(t.Context(), remotecommand.StreamOptions{Stdin: strings.NewReader("in"), Stdout: &out})
-			reported := err == nil && code == "0" || err != nil && strings.HasSuffix(err.Error(), "exit code "+code)
-			if out.String() != "in" || !reported {
-				t.Errorf("%s, exit code %s: stdout %q, %v", protocol, code, out.String(), err)
-			}
-		}
-	}
 }

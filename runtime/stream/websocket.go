@@ -18,9 +18,8 @@ import (
 	utilexec "k8s.io/utils/exec"
 )
 
-const base64ProtocolV4 = "v4." + wsstream.Base64ChannelWebSocketProtocol
-
-// serveWebSocket serves exec and attach over WebSocket channels.
+// serveWebSocket serves v5.channel.k8s.io, which kubectl prefers and which can signal EOF on stdin.
+// cri-streaming supports only up to v4.
 func serveWebSocket(w http.ResponseWriter, r *http.Request, o *remotecommand.Options, do streamHandler) {
 	channels := make([]wsstream.ChannelType, 5) // all ignored unless asked for
 	channels[remotecommand.StreamErr] = wsstream.WriteChannel
@@ -34,16 +33,11 @@ func serveWebSocket(w http.ResponseWriter, r *http.Request, o *remotecommand.Opt
 	if o.Stderr {
 		channels[remotecommand.StreamStdErr] = wsstream.WriteChannel
 	}
-	binary := wsstream.ChannelProtocolConfig{Binary: true, Channels: channels}
-	protocols := wsstream.NewDefaultChannelProtocols(channels)
-	protocols[remotecommand.StreamProtocolV4Name] = binary
-	protocols[base64ProtocolV4] = wsstream.ChannelProtocolConfig{Channels: channels}
-	if wsstream.IsWebSocketRequestWithStreamCloseProtocol(r) { // preferred, because it can signal EOF on stdin
-		protocols = map[string]wsstream.ChannelProtocolConfig{remotecommand.StreamProtocolV5Name: binary}
-	}
-	conn := wsstream.NewConn(protocols)
+	conn := wsstream.NewConn(map[string]wsstream.ChannelProtocolConfig{
+		remotecommand.StreamProtocolV5Name: {Binary: true, Channels: channels},
+	})
 	conn.SetIdleTimeout(idleTimeout)
-	protocol, streams, err := conn.Open(w, r)
+	_, streams, err := conn.Open(w, r)
 	if err != nil {
 		return // Open has sent the error response
 	}
@@ -66,32 +60,18 @@ func serveWebSocket(w http.ResponseWriter, r *http.Request, o *remotecommand.Opt
 	}
 	err = do(r.Context(), in, streams[remotecommand.StreamStdOut], streams[remotecommand.StreamStdErr],
 		resizes(r.Context(), streams[remotecommand.StreamResize]))
-	writeOutcome(streams[remotecommand.StreamErr], protocol, outcome(err))
-}
-
-// writeOutcome writes to the error stream, which fails only if the client has disconnected. Protocols before v4
-// carry only a failure's message.
-func writeOutcome(w io.Writer, protocol string, status metav1.Status) {
-	message := []byte(status.Message)
-	switch protocol {
-	case remotecommand.StreamProtocolV5Name, remotecommand.StreamProtocolV4Name, base64ProtocolV4:
-		message, _ = json.Marshal(status) // plain strings and numbers
+	b, err := json.Marshal(outcome(err))
+	if err != nil {
+		panic(err) // plain strings and numbers
 	}
-	if len(message) > 0 {
-		_, _ = w.Write(message)
-	}
+	_, _ = streams[remotecommand.StreamErr].Write(b) // fails only if the client has disconnected
 }
 
 // maxResizeBytes limits one resize message, which the decoder buffers.
 const maxResizeBytes = 4096
 
-// resizes decodes terminal sizes up to the first invalid one. from can be nil.
 func resizes(ctx context.Context, from io.Reader) <-chan remotecommand.TerminalSize {
 	to := make(chan remotecommand.TerminalSize)
-	if from == nil {
-		close(to)
-		return to
-	}
 	go func() {
 		defer func() {
 			close(to)
