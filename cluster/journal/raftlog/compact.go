@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/hashicorp/raft"
@@ -20,7 +21,8 @@ func (j *Journal) compactLoop() {
 		select {
 		case <-j.snapshotRequests:
 			done := j.space.beginCompaction()
-			keep := min(trailingLogs, j.fsm.entriesPerSnapshot.Load())
+			// The count is 0 until the first regular snapshot. Without any entry, a follower rejects a repeated append.
+			keep := min(trailingLogs, cmp.Or(j.fsm.entriesPerSnapshot.Load(), trailingLogsLowSpace))
 			if j.space.isLow() {
 				keep = min(trailingLogsLowSpace, keep)
 			}

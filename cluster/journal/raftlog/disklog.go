@@ -96,6 +96,9 @@ func openDiskLog(dir string, segmentSize int64, spares int, log *slog.Logger) (*
 		l.Close()
 		return nil, fmt.Errorf("open log %s: %w", dir, err)
 	}
+	if err := l.fillHoles(); err != nil {
+		log.Warn("journal: cannot reserve space for use when the disk is full", "error", err)
+	}
 	if l.readySpares == 0 {
 		l.prepareSpare()
 	}

@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"errors"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -36,4 +37,18 @@ func (j *Journal) mayAwaitFollower(id raft.ServerID, term uint64) bool {
 	leads := j.raft.State() == raft.Leader && j.raft.CurrentTerm() == term
 	_, isMember := j.configuredServer(id)
 	return leads && isMember && j.transferTerm.Load() != term
+}
+
+var errFollowerCannotWrite = errors.New("the follower cannot write to its log: check its disk")
+
+// mustRepeat reports whether a rejection must reach Raft as an error, so that it sends the same entries again.
+// Raft answers each rejection with older entries, even if the follower has only failed to write. That search ends
+// with a snapshot if the leader has compacted its log. If only the follower has, it never ends.
+func (w *raftTransport) mustRepeat(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) bool {
+	if resp.Success || resp.Term != req.Term {
+		return false
+	}
+	logsMatch := resp.LastLog == req.PrevLogEntry && !resp.NoRetryBackoff
+	first, _ := w.logBounds()
+	return logsMatch && first == 1
 }

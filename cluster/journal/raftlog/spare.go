@@ -61,6 +61,18 @@ func (l *diskLog) countSpares() error {
 	return nil
 }
 
+// fillHoles allocates the last segment and the spares again. In a sparse copy of the data directory, they have
+// their sizes but not their disk space.
+func (l *diskLog) fillHoles() (err error) {
+	if n := len(l.segments); n > 0 {
+		err = reserve(l.segments[n-1].f.Name(), l.segmentSize)
+	}
+	for i := range l.readySpares {
+		err = errors.Join(err, reserve(l.spareName(i), l.segmentSize))
+	}
+	return err
+}
+
 func (l *diskLog) isSpare(name string) bool {
 	for i := range l.readySpares {
 		if l.spareName(i) == name {

@@ -371,6 +371,7 @@ type raftTransport struct {
 	incoming  chan raft.RPC // from Journal.forwardRPCs
 
 	resignedTerm *atomic.Uint64
+	logBounds    func() (first, last uint64)
 
 	mayAwait    func(id raft.ServerID, term uint64) bool
 	unreachable sync.Map // the IDs of the servers that have not responded since replication failed
@@ -414,6 +415,9 @@ func (w *raftTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, r
 		w.unreachable.Delete(id)
 	} else if !isHeartbeat(req) {
 		w.awaitFollower(id, req.Term)
+	}
+	if err == nil && w.mustRepeat(req, resp) {
+		return errFollowerCannotWrite
 	}
 	return err
 }

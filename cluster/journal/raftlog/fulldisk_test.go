@@ -1,0 +1,54 @@
+package raftlog
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/hashicorp/raft"
+	"golang.org/x/sys/unix"
+)
+
+func TestACompactedFollowerCatchesUpAfterFailedWrites(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, nil)
+	c.start(3)
+	c.write("a", "1")
+	c.awaitConverged()
+	follower := c.followers(c.leader())[0]
+	must(t, follower.reconfigure(func(c *raft.ReloadableConfig) { c.TrailingLogs = 1 }))
+	must(t, follower.raft.Snapshot().Error())
+	follower.disk.fails.Store(3)
+	c.write("a", "2")
+	c.awaitConverged()
+	follower.mustShow(t, "a", "2")
+}
+
+func TestASparseCopyOfTheLogGetsItsReserveBack(t *testing.T) {
+	const segmentSize = 1 << 20
+	dir := t.TempDir()
+	l, err := openDiskLog(dir, segmentSize, 1, testLog(t))
+	must(t, err)
+	must(t, l.StoreLog(&raft.Log{Index: 1}))
+	must(t, l.Close())
+	files, err := filepath.Glob(filepath.Join(dir, "*"))
+	if len(files) != 2 {
+		t.Fatalf("found %v (%v), want a segment and a spare", files, err)
+	}
+	for _, name := range files {
+		must(t, os.Truncate(name, 4096))
+		must(t, os.Truncate(name, segmentSize))
+	}
+
+	l, err = openDiskLog(dir, segmentSize, 1, testLog(t))
+	must(t, err)
+	defer l.Close()
+	must(t, l.GetLog(1, new(raft.Log)))
+	for _, name := range files {
+		var stat unix.Stat_t
+		must(t, unix.Stat(name, &stat))
+		if allocated := stat.Blocks * 512; allocated < segmentSize {
+			t.Errorf("%s has %d bytes of disk space, want %d", name, allocated, segmentSize)
+		}
+	}
+}
