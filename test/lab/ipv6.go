@@ -15,8 +15,7 @@ import (
 func (s *Switch) EnableIPv6(hosts ...*Host) *Switch {
 	s.t.Helper()
 	if !s.Prefix6.IsValid() {
-		s.Prefix6 = netip.MustParsePrefix("fd77:77::/64")
-		s.ip("address", "add", netip.PrefixFrom(s.Addr6(), s.Prefix6.Bits()).String(), "dev", bridge, "nodad")
+		s.setPrefix6(netip.MustParsePrefix("fd77:77::/64"))
 	}
 	for _, h := range hosts {
 		h.Addr6 = s.IPv6Of(h.Addr)
@@ -25,6 +24,12 @@ func (s *Switch) EnableIPv6(hosts ...*Host) *Switch {
 		}
 	}
 	return s
+}
+
+func (s *Switch) setPrefix6(prefix netip.Prefix) {
+	s.t.Helper()
+	s.Prefix6 = prefix
+	s.ip("address", "add", netip.PrefixFrom(s.Addr6(), s.Prefix6.Bits()).String(), "dev", bridge, "nodad")
 }
 
 // IPv6Of returns the address in Prefix6 with the same last byte as a result of [Switch.Next]. It

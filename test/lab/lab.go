@@ -82,6 +82,12 @@ func Kubectl(t TB) string {
 	return built(t, "kubectl", "clients", "kubectl")
 }
 
+// KubeProxy is the path of kube-proxy.
+func KubeProxy(t TB) string {
+	t.Helper()
+	return built(t, "kube-proxy", "kube-proxy")
+}
+
 // Image is the path of an image archive.
 func Image(t TB, name string) string {
 	t.Helper()

@@ -50,6 +50,20 @@ func (s *Switch) NewSite() *Site {
 	return site
 }
 
+// EnableIPv6 gives the site's later hosts private IPv6 addresses, which the router masquerades, and returns s.
+// The internet must have IPv6.
+func (s *Site) EnableIPv6() *Site {
+	s.t.Helper()
+	s.internet.EnableIPv6(s.Router)
+	s.setPrefix6(netip.MustParsePrefix("fd77:78::/64"))
+	s.Router.Exec("sysctl", "-w", "net.ipv6.conf.all.forwarding=1")
+	s.nft(`table ip6 router {
+		chain postrouting { type nat hook postrouting priority srcnat; oifname eth0 masquerade fully-random; }
+		chain forward { type filter hook forward priority 0; iifname eth0 ct state new drop; }
+	}`)
+	return s
+}
+
 // Forward forwards a port of the router to a host.
 func (s *Site) Forward(protocol string, port int, to *Host, toPort int) {
 	s.t.Helper()

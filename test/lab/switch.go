@@ -264,6 +264,12 @@ func (s *Switch) Confine() {
 	}
 }
 
+// ConfineBetween is [Switch.Confine] for the IPv4 packets between two hosts.
+func (s *Switch) ConfineBetween(a, b *Host) {
+	s.t.Helper()
+	s.nft(fmt.Sprintf("add rule bridge lab forward iifname { %s, %s } oifname { %[1]s, %[2]s } ip saddr != %s drop", s.ports[a.ID], s.ports[b.ID], s.Prefix))
+}
+
 // Slow limits the traffic to h, in kilobits per second.
 func (s *Switch) Slow(h *Host, kilobits int) {
 	s.t.Helper()

@@ -1,0 +1,29 @@
+//go:build integration && long
+
+package reachability_test
+
+import (
+	"testing"
+
+	"github.com/troupe-sh/troupe/test/hostsoftware"
+	"github.com/troupe-sh/troupe/test/reachability"
+)
+
+func TestReachability(t *testing.T) {
+	t.Parallel()
+	for _, mode := range reachability.Modes {
+		t.Run(string(mode), func(t *testing.T) {
+			t.Parallel()
+			c, expectations := newCluster(t, mode), reachability.Expectations(mode)
+			c.start()
+			t.Run("alone/without-policies", func(t *testing.T) { c.check(t, c.probes(expectations)) })
+			c.startIsolatedPods()
+			t.Run("alone/with-policies", func(t *testing.T) { c.checkEveryCell(t, expectations) })
+			for _, program := range hostsoftware.All {
+				if twoProxies := program.ServiceProxy && mode == reachability.OtherProxy; !twoProxies {
+					t.Run(program.Name, func(t *testing.T) { c.checkBeside(t, program) })
+				}
+			}
+		})
+	}
+}
