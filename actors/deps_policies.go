@@ -22,7 +22,7 @@ func (d NodeDeps) policiesConfig() policies.Config {
 // allow.
 func (d NodeDeps) firewallConfig() firewall.Config {
 	return firewall.Config{
-		Kernel: d.Kernel, Log: d.Log, Firewalls: d.Firewalls, Feed: d.Feed, Machine: d.PID(MachinePath),
+		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Firewalls: d.Firewalls, Feed: d.Feed, Machine: d.PID(MachinePath),
 		Passage: netproxy.Passage{Pods: d.Pods, Pods6: d.Pods6, DNS: d.Machine.ClusterDNS},
 	}
 }

@@ -18,6 +18,9 @@ type Passage struct {
 	// Mesh is the agent's TLS port while the node has a WireGuard interface; otherwise 0. Other nodes
 	// then connect to it, and to the next port, from the pod network.
 	Mesh uint16
+	// Nodes are the other nodes' host addresses. On a routed pod network, the clients of their node
+	// ports are masqueraded to these addresses.
+	Nodes []netip.Addr
 }
 
 // Barrier is a firewall that blocks required traffic, with the reason and a remedy.

@@ -174,7 +174,7 @@ func (op operation) syncTable(t *table, result *netproxy.Admission) {
 			return
 		}
 		if !op.dryRun {
-			conn, err := nftables.New()
+			conn, err := nftables.New(nftables.WithSockOptions(growBuffers))
 			if err == nil {
 				err = t.apply(conn, name, e, wanted)
 			}
@@ -187,6 +187,12 @@ func (op operation) syncTable(t *table, result *netproxy.Admission) {
 			result.Made = append(result.Made, chain)
 		}
 	})
+}
+
+// growBuffers makes a socket hold a transaction with a rule for each node, and its responses.
+func growBuffers(conn *netlink.Conn) error {
+	const limit = 64 << 20 // not an allocation
+	return errors.Join(conn.SetWriteBuffer(limit), conn.SetReadBuffer(limit))
 }
 
 // Watch implements [netproxy.Firewalls]. It runs a goroutine until stop is called.

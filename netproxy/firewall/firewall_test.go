@@ -278,6 +278,29 @@ func TestAllowRulesInHostFirewalls(t *testing.T) {
 	}
 }
 
+func TestOtherNodesReachPods(t *testing.T) {
+	cluster := passage
+	for i := range 1000 { // more rules than a default netlink buffer holds
+		cluster.Nodes = append(cluster.Nodes, netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)}))
+	}
+	cluster.Nodes = append(cluster.Nodes, netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("2001:db8::2"))
+	for _, backend := range []string{"nft", "legacy"} {
+		m := newMachine(t)
+		sh(t, m.host, dockerWall(backend).load)
+		for _, p := range []netproxy.Passage{cluster, passage} {
+			if done, err := firewall.New(int(m.host)).Admit(t.Context(), p); err != nil || len(done.Left) > 0 {
+				t.Fatal(backend, err, done.Left)
+			}
+			for _, pod := range []string{"10.99.0.5:80", "[fd99::5]:80"} {
+				isNode := len(p.Nodes) > 0
+				if err := reaches(m.external, pod); (err == nil) != isNode {
+					t.Errorf("iptables-%s, the client is a node: %t; connection to %s: %v", backend, isNode, pod, err)
+				}
+			}
+		}
+	}
+}
+
 // Tables left by an uninstalled firewall must not prevent the removal of an agent.
 func TestRemoveSucceedsWithoutFirewallPrograms(t *testing.T) {
 	host := suite.NewNS(t)

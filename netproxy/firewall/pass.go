@@ -43,7 +43,7 @@ type allowRule struct {
 	port     uint16
 	conn     connMatch
 	ingress  bool // it opens a port of the ingress proxy, for IPv4 and IPv6
-	agent    bool // it lets the pod network reach a port that only the running agent knows
+	agent    bool // it has a port or an address that only the running agent knows
 }
 
 // allowRules returns the rules for a hook of a table that filters the given families.
@@ -71,7 +71,13 @@ func podRules(h hook, p netproxy.Passage, f clusternet.Family) []allowRule {
 	case !pods.IsValid():
 		return nil
 	case h == forward:
-		return []allowRule{{from: pods}, {to: pods, conn: connEstablished}, {to: pods, conn: connDNAT}, {conn: connService}}
+		all := []allowRule{{from: pods}, {to: pods, conn: connEstablished}, {to: pods, conn: connDNAT}, {conn: connService}}
+		for _, node := range p.Nodes {
+			if f.Has(node) {
+				all = append(all, allowRule{from: netip.PrefixFrom(node, node.BitLen()), to: pods, agent: true})
+			}
+		}
+		return all
 	case h == output:
 		return []allowRule{{to: pods}, {conn: connService}}
 	}
@@ -128,8 +134,8 @@ func (p allowRule) args() string {
 // tagPrefix starts the comment of each of Troupe's rules. iptables prints such comments without quotes.
 const tagPrefix = "troupe-"
 
-// agentPrefix begins the comments of the rules for the kubelet API and the mesh. Only the running agent knows their
-// ports, so a dry run recognizes these rules by the prefix and leaves them out of its comparison.
+// agentPrefix begins the comments of the rules for the kubelet API, the mesh and other nodes. Only the running agent
+// knows them, so a dry run recognizes these rules by the prefix and leaves them out of its comparison.
 const agentPrefix = tagPrefix + "kubelet-"
 
 func isAgentRule(r rule) bool { return strings.HasPrefix(r.tag, agentPrefix) }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
+	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
@@ -32,20 +33,26 @@ import (
 type Config struct {
 	Kernel    mailbox.Kernel // the source of time, timers and background work
 	Log       *slog.Logger
+	Node      string             // this node's name
 	Firewalls netproxy.Firewalls // nil: there are none
-	Passage   netproxy.Passage   // the traffic to allow; the actor fills in the ports from the Node
+	Passage   netproxy.Passage   // the traffic to allow; the actor fills in the ports and the other nodes
 	Machine   func() *actor.PID  // the actor that writes the Node's status
-	Feed      Feed               // nil: there is no ingress
+	Feed      Feed               // nil: there are no ingress and no other nodes
 }
 
-// Feed provides the Node object, whose annotation lists the ingress's ports also across a restart of the agent.
+// Feed provides the Nodes. This node's annotation lists the ingress's ports also across a restart of the agent.
 type Feed interface {
+	follow.Feed
 	WatchNode(wake func()) feed.NodeWatch
 }
 
 // New returns the actor's producer.
 func New(c Config) actor.Producer {
-	return func() actor.Actor { return &firewall{config: c, work: c.Kernel.New()} }
+	return func() actor.Actor {
+		f := &firewall{config: c, work: c.Kernel.New(), peers: peers{self: c.Node}}
+		f.nodes = follow.Objects(c.Feed, "nodes", f.nodesListed, f.nodesChanged, "nodes")
+		return f
+	}
 }
 
 type firewall struct {
@@ -54,6 +61,9 @@ type firewall struct {
 	state   state
 	unwatch func()
 	node    feed.NodeWatch
+	nodes   *follow.Changes[feed.ObjectChange]
+	peers   peers
+	begun   bool // the first sync has started
 	failing bool // the last sync failed
 }
 
@@ -79,6 +89,8 @@ func (f *firewall) Receive(ctx actor.Context) {
 		if f.node != nil && f.readPorts(ctx) {
 			f.apply(ctx, f.state.portsChanged())
 		}
+	case follow.Woken:
+		f.nodes.Read(ctx, m)
 	case look:
 		f.apply(ctx, f.state.syncDue(m))
 	case admitted:
@@ -86,6 +98,7 @@ func (f *firewall) Receive(ctx actor.Context) {
 		f.apply(ctx, f.state.syncFinished(m))
 	case *actor.Stopping, *actor.Restarting:
 		f.work.Cancel()
+		f.nodes.Close()
 		if f.unwatch != nil {
 			f.unwatch()
 		}
@@ -110,8 +123,23 @@ func (f *firewall) begin(ctx actor.Context) {
 	if f.config.Feed != nil {
 		f.watchNode(ctx)
 		f.readPorts(ctx)
+		f.nodes.Follow(ctx)
 	}
+	f.begun = true
 	f.apply(ctx, f.state.begin())
+}
+
+func (f *firewall) nodesListed(ctx actor.Context, all []api.Object, _ uint64) {
+	f.peers.replaceAll(all)
+	if f.begun {
+		f.apply(ctx, f.state.firewallChanged())
+	}
+}
+
+func (f *firewall) nodesChanged(ctx actor.Context, changes []feed.ObjectChange) {
+	if f.peers.follow(changes) {
+		f.apply(ctx, f.state.firewallChanged())
+	}
 }
 
 func (f *firewall) watchNode(ctx actor.Context) {
@@ -159,8 +187,10 @@ func (f *firewall) apply(ctx actor.Context, todo []effect) {
 	for _, e := range todo {
 		switch e := e.(type) {
 		case startSync:
+			passage := c.Passage
+			passage.Nodes = f.peers.addresses()
 			f.work.Go(ctx, func(ctx context.Context) any {
-				done, err := c.Firewalls.Admit(ctx, c.Passage)
+				done, err := c.Firewalls.Admit(ctx, passage)
 				return admitted{done, err}
 			})
 		case startTimer:
