@@ -10,7 +10,7 @@ permissions:
 
 jobs:
   # The parts of "make test-all", one job each. "storage" and "published" are missing
-  # because their inputs are not in this repository.
+  # because their inputs are not in this repository, and "reachability" because it needs micromamba.
   test-all:
     strategy:
       fail-fast: false
