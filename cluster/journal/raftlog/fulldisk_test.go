@@ -11,17 +11,28 @@ import (
 
 func TestACompactedFollowerCatchesUpAfterFailedWrites(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, nil)
-	c.start(3)
-	c.write("a", "1")
-	c.awaitConverged()
-	follower := c.followers(c.leader())[0]
-	must(t, follower.reconfigure(func(c *raft.ReloadableConfig) { c.TrailingLogs = 1 }))
-	must(t, follower.raft.Snapshot().Error())
-	follower.disk.fails.Store(3)
-	c.write("a", "2")
-	c.awaitConverged()
-	follower.mustShow(t, "a", "2")
+	for name, leaderCompacts := range map[string]bool{"the leader has its whole log": false, "the leader has an older snapshot": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t, nil)
+			c.start(3)
+			writeAndCompact := func(s *server, value string) {
+				c.write("a", value)
+				c.awaitConverged()
+				must(t, s.reconfigure(func(c *raft.ReloadableConfig) { c.TrailingLogs = 1 }))
+				must(t, s.raft.Snapshot().Error())
+			}
+			if leaderCompacts {
+				writeAndCompact(c.leader(), "0")
+			}
+			follower := c.followers(c.leader())[0]
+			writeAndCompact(follower, "1")
+			follower.disk.fails.Store(3)
+			c.write("a", "2")
+			c.awaitConverged()
+			follower.mustShow(t, "a", "2")
+		})
+	}
 }
 
 func TestASparseCopyOfTheLogGetsItsReserveBack(t *testing.T) {

@@ -42,13 +42,22 @@ func (j *Journal) mayAwaitFollower(id raft.ServerID, term uint64) bool {
 var errFollowerCannotWrite = errors.New("the follower cannot write to its log: check its disk")
 
 // mustRepeat reports whether a rejection must reach Raft as an error, so that it sends the same entries again.
-// Raft answers each rejection with older entries, even if the follower has only failed to write. That search ends
-// with a snapshot if the leader has compacted its log. If only the follower has, it never ends.
+// Raft answers each rejection with older entries, even if the follower has only failed to write. Once that search
+// has passed the follower's first entry, only a snapshot ends it.
 func (w *raftTransport) mustRepeat(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) bool {
 	if resp.Success || resp.Term != req.Term {
 		return false
 	}
 	logsMatch := resp.LastLog == req.PrevLogEntry && !resp.NoRetryBackoff
-	first, _ := w.logBounds()
-	return logsMatch && first == 1
+	return logsMatch && !w.canReplaceLog(resp.LastLog)
+}
+
+// canReplaceLog reports whether Raft's search would end with a snapshot that covers a follower's log up to last.
+// An older snapshot would make the follower discard entries that it has acknowledged, and then reject all appends.
+func (j *Journal) canReplaceLog(last uint64) bool {
+	if first, _ := j.wal.bounds(); first == 1 {
+		return false // Raft sends a snapshot only in place of a missing entry
+	}
+	newestFirst, err := j.snapshots.List()
+	return err == nil && len(newestFirst) > 0 && newestFirst[0].Index >= last
 }

@@ -115,7 +115,7 @@ func (j *Journal) buildTransport() raft.Transport {
 	}).init()
 	w := newRaftTransport(j.network, j.followers, j.resolveAddress, j.isVoter)
 	w.resignedTerm, w.mayAwait = &j.resignedTerm, j.mayAwaitFollower
-	w.logBounds = j.wal.bounds
+	w.canReplaceLog = j.canReplaceLog
 	j.network.running.Go(func() { j.forwardRPCs(w.NetworkTransport.Consumer(), w.incoming) })
 	return w
 }

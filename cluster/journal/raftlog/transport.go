@@ -370,8 +370,8 @@ type raftTransport struct {
 	isVoter   func(id raft.ServerID) bool
 	incoming  chan raft.RPC // from Journal.forwardRPCs
 
-	resignedTerm *atomic.Uint64
-	logBounds    func() (first, last uint64)
+	resignedTerm  *atomic.Uint64
+	canReplaceLog func(last uint64) bool
 
 	mayAwait    func(id raft.ServerID, term uint64) bool
 	unreachable sync.Map // the IDs of the servers that have not responded since replication failed
