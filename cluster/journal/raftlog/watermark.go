@@ -171,13 +171,33 @@ func (l watermarkedLog) StoreLog(log *raft.Log) error { return l.StoreLogs([]*ra
 
 // StoreLogs implements [raft.LogStore].
 func (l watermarkedLog) StoreLogs(logs []*raft.Log) error {
+	if len(logs) == 0 {
+		return nil
+	}
 	l.writes.begin()
-	err := l.diskLog.StoreLogs(logs)
-	if err == nil && len(logs) > 0 {
+	err := l.dropSuperseded(logs[0].Index)
+	if err == nil {
+		err = l.diskLog.StoreLogs(logs)
+	}
+	if err == nil {
 		l.watermark.logStored(logs[len(logs)-1].Index)
 	}
 	l.writes.end(err)
 	return err
+}
+
+// dropSuperseded deletes the log if it ends before the snapshot that the entry next follows. Raft deletes it after
+// it has installed that snapshot, but does not repeat the deletion after a crash in between.
+func (l watermarkedLog) dropSuperseded(next uint64) error {
+	first, last := l.bounds()
+	if last == 0 || next <= last+1 {
+		return nil
+	}
+	newestFirst, err := l.snapshots.List()
+	if err != nil || len(newestFirst) == 0 || newestFirst[0].Index+1 != next {
+		return err
+	}
+	return l.DeleteRange(first, last)
 }
 
 // DeleteRange implements [raft.LogStore].

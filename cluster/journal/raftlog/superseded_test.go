@@ -1,0 +1,28 @@
+package raftlog
+
+import (
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+func TestTheLogContinuesAfterASnapshotThatHasSupersededIt(t *testing.T) {
+	c := newCluster(t, nil)
+	c.start(1)
+	server := c.leader()
+	must(t, server.raft.Shutdown().Error()) // leaves the stores open
+	store := server.logStore()
+	_, last := store.bounds()
+	installed := last + 10
+	store.snapshots = raft.NewInmemSnapshotStore()
+	_, err := store.snapshots.Create(raft.SnapshotVersionMax, installed, 1, raft.Configuration{}, 1, nil)
+	must(t, err)
+
+	if store.StoreLog(&raft.Log{Index: installed + 2}) == nil {
+		t.Error("the log accepted an entry after a gap")
+	}
+	must(t, store.StoreLog(&raft.Log{Index: installed + 1}))
+	if first, last := store.bounds(); first != installed+1 || last != first {
+		t.Errorf("the log spans %d to %d, want only %d", first, last, installed+1)
+	}
+}
