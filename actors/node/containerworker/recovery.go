@@ -122,12 +122,11 @@ func (s *state) resumeCompleted(old *corev1.ContainerStatus) []effect {
 }
 
 // resumeWithoutContainer initializes the worker when there is nothing to adopt: no container was created yet, or
-// the last was removed.
+// the last was removed. The back-off starts again, as after a reboot.
 func (s *state) resumeWithoutContainer(old *corev1.ContainerStatus) []effect {
 	if old != nil && old.ContainerID != "" {
 		s.status.ContainerID, s.status.ImageID = old.ContainerID, old.ImageID
 		s.attempt = uint32(old.RestartCount)
-		s.restarts.streak = int(old.RestartCount)
 		t := old.State.Terminated
 		if t == nil && old.State.Running != nil {
 			t = pod.Lost("", old.State.Running.StartedAt.Time) // it vanished while running; the ID is set next

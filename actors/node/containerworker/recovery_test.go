@@ -114,3 +114,16 @@ func TestAnAdoptedContainerKeepsItsReadiness(t *testing.T) {
 		}
 	}
 }
+
+// After a recovery on a new host, the status still counts the restarts of the pod's whole life.
+func TestEarlierRestartsCauseNoBackOffOnANewHost(t *testing.T) {
+	old := &corev1.ContainerStatus{
+		Name: "c", RestartCount: 6, ContainerID: "containerd://u1.c.6",
+		State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: metav1.NewTime(noon)}},
+	}
+	s := fresh()
+	s.run(pod.Run{Pod: object(corev1.RestartPolicyAlways), Name: "c", Old: old}, noon)
+	if delay := s.backoffDelay(s.restarts.streak); delay != 0 {
+		t.Errorf("the first exit would cause a back-off of %s, want none", delay)
+	}
+}
