@@ -43,6 +43,7 @@ func (config Config) nodeOf(n *corev1.Node) node {
 		name: n.Name, journalID: n.Annotations[api.JournalAnnotation], cordoned: n.Spec.Unschedulable, excluded: excluded,
 		refusal: floating.Refusal(n.Labels[floating.RefusalLabel]), ingressPorts: len(ingressapi.NodeStatusOf(n).ForIngresses().Ports),
 		ready: nodecondition.InService(n), witness: witness.Is(n), failureTimeout: liveness.Patience{Silence: config.Silence}.For(n).Silence,
+		onTrial: liveness.UpgradeTimeout(n) > 0,
 	}
 	dualStack := clusternet.OfNode(n).IPv6
 	for _, a := range mesh.HostAddresses(n) {

@@ -43,6 +43,7 @@ type node struct {
 	ready          bool
 	cordoned       bool
 	excluded       bool             // from load balancers
+	onTrial        bool             // it is being upgraded, so it stays Ready without an agent
 	witness        bool             // the role, which holds no address
 	failureTimeout time.Duration    // how long it can miss heartbeats
 	refusal        floating.Refusal // the node's own report of why its addresses should move
@@ -340,6 +341,7 @@ const (
 	cordoned   rank = 1 << iota
 	degraded        // it has only terminating endpoints, or serves only one of the ingress's ports or of the owner's addresses
 	failing         // it reports that it cannot announce
+	absent          // it may have no agent to take over an address
 	unfit           // it cannot serve now: it gets no address, but keeps one that no other node can take
 	ineligible      // it must not hold the address
 )
@@ -376,6 +378,9 @@ func (s *state) rank(n node, a floating.Allocation, r request, others []*floatin
 	}
 	if n.refusal == floating.Failing {
 		penalty |= failing
+	}
+	if n.onTrial && n.name != a.Node {
+		penalty |= absent
 	}
 	return penalty
 }

@@ -231,6 +231,8 @@ func TestHolderSelection(t *testing.T) {
 		"a cordoned node keeps it if all are":     {service, nil, func(a, b *node) { a.cordoned, b.cordoned = true, true }, "a"},
 		"an unready node keeps it if all are":     {service, nil, func(a, b *node) { a.ready, b.ready = false, false }, "a"},
 		"a stopping node never keeps it":          {service, nil, func(a, b *node) { a.refusal, b.ready = floating.Stopping, false }, ""},
+		"a node on trial keeps a Service's":       {service, nil, func(a, _ *node) { a.onTrial = true }, "a"},
+		"a node on trial takes over none":         {service, nil, func(a, b *node) { a.cordoned, b.onTrial = true, true }, "a"},
 		"a restarting node keeps a Service's":     {service, nil, func(a, _ *node) { a.refusal = floating.Restarting }, "a"},
 		"a restarting node loses the API's":       {floating.API, nil, func(a, _ *node) { a.refusal = floating.Restarting }, "b"},
 		"cordoned is better than failing":         {service, nil, func(a, b *node) { a.refusal, b.cordoned = floating.Failing, true }, "b"},
