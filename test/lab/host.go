@@ -25,7 +25,6 @@ import (
 
 	"github.com/troupe-sh/troupe/internal/envtest"
 	"github.com/troupe-sh/troupe/internal/thread"
-	"github.com/troupe-sh/troupe/runtime/cgroup"
 )
 
 const (
@@ -487,7 +486,10 @@ func (h *Host) Reboot() {
 		for _, p := range all {
 			_ = unix.Kill(p.pid, unix.SIGKILL)
 		}
-		_ = cgroup.ThawPods(h.Cgroup) // frozen processes would not exit
+		// In cgroup v1, frozen processes do not exit. The agent freezes pods, and runc freezes containers.
+		for _, c := range cgroups(h.Cgroup) {
+			_ = os.WriteFile(filepath.Join(c, "freezer.state"), []byte("THAWED"), 0o644) // only the freezer has this file
+		}
 	}
 	for _, m := range slices.Backward(mounts(h.Dir)) {
 		if m == h.ns || m == h.Options.DataDir {
