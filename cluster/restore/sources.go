@@ -90,7 +90,7 @@ var (
 		"other-site", "pod-network", "public-address", "reserved-endpoints", "service-activity", "upgrade-timeout", "wireguard", "witness",
 	}
 	// mergedMetadata is handled by the source of the object that has it.
-	mergedMetadata = []string{"ca-state", "required-features", "repository", "request", "volume"}
+	mergedMetadata = []string{"ca-state", "required-features", "repository", "request", "strict-mesh", "volume"}
 	// snapshotMetadata comes from the snapshot.
 	snapshotMetadata = []string{
 		"certificate-checksum", "cluster-images", "config-change", "refused-by", "replaces", "rolled-back",
