@@ -41,7 +41,11 @@ type fsm struct {
 	log           *slog.Logger
 }
 
-var _ raft.FSM = (*fsm)(nil)
+var _ raft.ConfigurationStore = (*fsm)(nil)
+
+// StoreConfiguration implements [raft.ConfigurationStore]. Without the method, Raft refuses snapshots
+// from a membership change until the next write, which a full disk would prevent.
+func (*fsm) StoreConfiguration(uint64, raft.Configuration) {}
 
 // Apply implements [raft.FSM]. It returns nil, or the error with which the entry was rejected.
 func (m *fsm) Apply(log *raft.Log) any {

@@ -20,7 +20,7 @@ func TestACompactedFollowerCatchesUpAfterFailedWrites(t *testing.T) {
 				c.write("a", value)
 				c.awaitConverged()
 				must(t, s.reconfigure(func(c *raft.ReloadableConfig) { c.TrailingLogs = 1 }))
-				must(t, s.raft.Snapshot().Error())
+				s.awaitSnapshot(t)
 			}
 			if leaderCompacts {
 				writeAndCompact(c.leader(), "0")
@@ -33,6 +33,23 @@ func TestACompactedFollowerCatchesUpAfterFailedWrites(t *testing.T) {
 			follower.mustShow(t, "a", "2")
 		})
 	}
+}
+
+func TestASnapshotNeedsNoWriteAfterAMembershipChange(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, nil)
+	c.start(1)
+	c.write("a", "1")
+	leader := c.leader()
+	self := leader.raft.GetConfiguration().Configuration().Servers[0]
+	must(t, leader.raft.AddVoter(self.ID, self.Address, 0, 0).Error())
+	leader.awaitSnapshot(t)
+}
+
+// awaitSnapshot takes a snapshot. Raft refuses one that coincides with a membership change.
+func (s *server) awaitSnapshot(t *testing.T) {
+	t.Helper()
+	eventually(t, "a snapshot is taken", func() bool { return s.raft.Snapshot().Error() == nil })
 }
 
 func TestASparseCopyOfTheLogGetsItsReserveBack(t *testing.T) {

@@ -120,10 +120,7 @@ func TestRestoreReplacesTheStateOnAllServers(t *testing.T) {
 	c.write("c", "after")
 	c.awaitConverged()
 	// The restore survives a restart of all servers, with and without a Raft snapshot.
-	eventually(t, "a snapshot is taken", func() bool {
-		c.write("c", "after") // raft takes none right after a server was promoted
-		return c.leader().raft.Snapshot().Error() == nil
-	})
+	c.leader().awaitSnapshot(t)
 	for _, s := range c.all() {
 		must(t, s.Close())
 		must(t, c.open(s, false))
