@@ -1,6 +1,7 @@
 package notifications
 
 import (
+	"cmp"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -49,11 +50,38 @@ func shortenStored(incidents []incident) {
 	}
 }
 
+func shortenKeys(set map[api.Key]bool) map[api.Key]bool {
+	short := make(map[api.Key]bool, len(set))
+	for key, value := range set {
+		key.Name = shortName(key.Name)
+		short[key] = value
+	}
+	return short
+}
+
+// withFullNames returns a copy of keys in which the objects that still exist have their full names again.
+func withFullNames(replica *journal.Hub, keys []api.Key) []api.Key {
+	type collection struct{ resource, namespace string }
+	fullNames := map[collection]map[string]string{} // so that each long name is hashed only once
+	full := slices.Clone(keys)
+	for i, key := range keys {
+		if !safetext.IsShortened(key.Name) {
+			continue
+		}
+		c := collection{key.Resource, key.Namespace}
+		if fullNames[c] == nil {
+			fullNames[c] = map[string]string{}
+			for _, r := range replica.List(c.resource, c.namespace) {
+				fullNames[c][shortName(r.Key.Name)] = r.Key.Name
+			}
+		}
+		full[i].Name = cmp.Or(fullNames[c][key.Name], key.Name)
+	}
+	return full
+}
+
 // objectExists looks up an object whose name may have been shortened.
 func objectExists(replica *journal.Hub, key api.Key) bool {
-	if safetext.IsShortened(key.Name) {
-		return slices.ContainsFunc(replica.List(key.Resource, key.Namespace), func(r *journal.Record) bool { return shortName(r.Key.Name) == key.Name })
-	}
-	_, exists := replica.Get(key)
+	_, exists := replica.Get(withFullNames(replica, []api.Key{key})[0])
 	return exists
 }

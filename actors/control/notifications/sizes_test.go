@@ -70,6 +70,27 @@ func TestLongNamesKeepTheirIdentity(t *testing.T) {
 	w.expect("ops", "RESOLVED: role team/"+opened[0].Object.Name, "RESOLVED: role team/"+opened[1].Object.Name+" was deleted")
 }
 
+func TestAnUndecidedObjectWithALongNameIsNotResolved(t *testing.T) {
+	w := newWorld(t, "ops")
+	long := strings.Repeat("a", 253)
+	undecided, repaired := w.failRole("team", long+"1", "fails"), w.failRole("team", long+"2", "fails")
+	w.run(2 * time.Minute)
+	w.take("ops")
+
+	clear(w.problems)
+	w.undecided[undecided] = true
+	w.run(5 * time.Minute)
+	w.expect("ops", "RESOLVED: role team/"+shortName(repaired.Name))
+
+	w.changeLeader()
+	w.run(5 * time.Minute)
+	w.expect("ops")
+
+	clear(w.undecided)
+	w.run(5 * time.Minute)
+	w.expect("ops", "RESOLVED: role team/"+shortName(undecided.Name))
+}
+
 func TestOddTextInEveryFormat(t *testing.T) {
 	w := newWorld(t)
 	w.configure("ops", map[string]string{notify.KeyDashboardURL: "https://troupe.test/" + strings.Repeat("a", 180)})

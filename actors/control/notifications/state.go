@@ -115,7 +115,7 @@ func (s *state) decide(now time.Time) plan {
 	}
 	if len(s.destinations) > 0 && !s.checking && p.reachedOrRequeue(s.nextCheck) {
 		p.check = true
-		p.recheck = s.knownObjects()
+		p.recheck = withFullNames(s.replica, s.knownObjects())
 		s.checking = true
 	}
 	checksHealthy := !s.checkFailed && now.Sub(s.lastCheck) <= maxCheckGap
@@ -200,6 +200,7 @@ func (s *state) recordCheck(now time.Time, report problem.Report, err error) {
 		return
 	}
 	report.Problems = shortenProblems(report.Problems)
+	report.Undecided = shortenKeys(report.Undecided)
 	c := check{Report: report, now: now, elapsed: min(now.Sub(s.lastCheck), maxCheckGap), replica: s.replica}
 	s.lastCheck = now
 	s.sightings = s.sightings.updatedBy(c)
