@@ -41,6 +41,7 @@ func (c *cluster) check(t *testing.T, probes []*probe) {
 		sendAll(denied)
 	}
 	report(t, "sent nothing to", sendUntil(denied, (*probe).sent))
+	c.checkCapture(t, controls)
 	report(t, "is not encrypted on the way to", filter(probes, c.leaked))
 	for _, p := range controls {
 		p.token = newToken()
@@ -62,12 +63,36 @@ func (p *probe) delivered() bool {
 
 func (p *probe) succeeded() bool { return p.delivered() && (p.err == nil || p.oneWay) }
 
-// leaked reports whether a probe that belongs in the mesh was readable on a node's LAN.
-func (c *cluster) leaked(p *probe) bool {
+// onPodNetwork reports whether a node or its pod sends the probe to a pod IP or a cluster IP.
+func (p *probe) onPodNetwork() bool {
 	to := p.to.addr.Addr()
 	toCluster := podRanges[familyOf(to)].Contains(to) || serviceRanges[familyOf(to)].Contains(to)
-	belongsInMesh := c.mode == reachability.WireGuard && p.from.node != nil && toCluster
-	return belongsInMesh && slices.ContainsFunc(c.nodes, func(n *node) bool { return n.lan.saw(p.token) })
+	return p.from.node != nil && toCluster
+}
+
+func (c *cluster) readableOnLAN(p *probe) bool {
+	return slices.ContainsFunc(c.nodes, func(n *node) bool { return n.lan.saw(p.token) })
+}
+
+// leaked reports whether a probe that belongs in the mesh was readable on a node's LAN.
+func (c *cluster) leaked(p *probe) bool {
+	return c.mode == reachability.WireGuard && p.onPodNetwork() && c.readableOnLAN(p)
+}
+
+// checkCapture is the positive control for leaked. Without the mesh, the capture must see all pod traffic
+// between nodes. With the mesh, it must still see the hosts outside the cluster.
+func (c *cluster) checkCapture(t *testing.T, delivered []*probe) {
+	unencrypted := filter(delivered, func(p *probe) bool {
+		if c.mode == reachability.WireGuard {
+			return p.from.node == nil
+		}
+		staysOnNode := slices.ContainsFunc(p.to.receivers, func(r *place) bool { return r.node == p.from.node })
+		return p.onPodNetwork() && !staysOnNode
+	})
+	if len(unencrypted) == 0 {
+		t.Error("the capture on the LAN has no positive control")
+	}
+	report(t, "is not captured on the way to", sendUntil(unencrypted, c.readableOnLAN))
 }
 
 // sendUntil repeats each probe until it is done, and returns those that time out.

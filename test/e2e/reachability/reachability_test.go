@@ -20,9 +20,12 @@ func TestReachability(t *testing.T) {
 			c.startIsolatedPods()
 			t.Run("alone/with-policies", func(t *testing.T) { c.checkEveryCell(t, expectations) })
 			for _, program := range hostsoftware.All {
-				if twoProxies := program.ServiceProxy && mode == reachability.OtherProxy; !twoProxies {
-					t.Run(program.Name, func(t *testing.T) { c.checkBeside(t, program) })
-				}
+				t.Run(program.Name, func(t *testing.T) {
+					if program.ServiceProxy && mode == reachability.OtherProxy {
+						t.Skip("this mode already runs kube-proxy, and a node can have only one Service proxy")
+					}
+					c.checkBeside(t, program)
+				})
 			}
 		})
 	}
