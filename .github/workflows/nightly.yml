@@ -10,13 +10,14 @@ permissions:
 
 jobs:
   # The parts of "make test-all", one job each. "storage" and "published" are missing
-  # because their inputs are not in this repository, and "reachability" because it needs micromamba.
+  # because their inputs are not in this repository.
   test-all:
     strategy:
       fail-fast: false
       matrix:
-        part: [gate, e2e, race-all, soak, stress, faults, guarantees, containerd2, dist-check, e2e-clients, addons, gateway-api, conformance, specs, kernel]
+        part: [gate, e2e, race-all, soak, stress, faults, guarantees, reachability, containerd2, dist-check, e2e-clients, addons, gateway-api, conformance, specs, kernel]
     uses: ./.github/workflows/privileged.yml
     with:
       name: ${{ matrix.part }}
       command: make ${{ matrix.part }}
+      micromamba: ${{ matrix.part == 'reachability' }}

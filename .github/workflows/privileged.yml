@@ -12,6 +12,10 @@ on:
         description: Shell command
         type: string
         required: true
+      micromamba:
+        description: Whether the command needs micromamba
+        type: boolean
+        default: false
 
 permissions:
   contents: read
@@ -39,6 +43,10 @@ jobs:
           path: /var/cache/tests
           key: ${{ inputs.name }}-${{ hashFiles('**/go.sum') }}
           restore-keys: ${{ inputs.name }}-
+      - uses: mamba-org/setup-micromamba@v2
+        if: inputs.micromamba
+        with:
+          init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: ${{ inputs.command }}
       - uses: actions/upload-artifact@v4
