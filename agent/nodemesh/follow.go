@@ -161,7 +161,11 @@ func (s *syncer) mustRestart(saved mesh.Topology) bool {
 		s.lastBlocked = time.Now() // so that the servers still take turns afterwards
 		return false
 	}
-	return mustRebind && !peersAreSwitching && (saved.HasTurn(s.node) || waited >= turnTimeout)
+	if !mustRebind || peersAreSwitching {
+		return false
+	}
+	turnIsOverdue := waited >= turnTimeout
+	return saved.HasTurn(s.node) || turnIsOverdue
 }
 
 // resetTopologyIfAhead falls back to the replica's topology after trustReplicaAfter.

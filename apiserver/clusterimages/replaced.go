@@ -48,7 +48,9 @@ func (s *Service) keepIfUsed(ctx context.Context, e imagecatalog.Entry, by publi
 	return s.updateCatalog(ctx, func(c imagecatalog.Catalog) imagecatalog.Catalog {
 		inUse, err := s.inUseFunc() // as of the replica that c is from
 		return c.Without(func(other imagecatalog.Entry) bool {
-			return err == nil && other.Replaced && by.owns(other) && !inUse(other)
+			usageKnown := err == nil
+			ownAndReplaced := other.Replaced && by.owns(other)
+			return usageKnown && ownAndReplaced && !inUse(other)
 		})
 	})
 }

@@ -51,7 +51,9 @@ func (s *Service) withEntries(c imagecatalog.Catalog, entries []imagecatalog.Ent
 	}
 	inUse, err := s.inUseFunc()
 	after = after.Trimmed(fits, func(e imagecatalog.Entry) bool {
-		return err == nil && time.Since(time.Unix(e.Loaded, 0)) > keptWhenFull && by.owns(e) && !inUse(e)
+		usageKnown := err == nil
+		ownAndOld := time.Since(time.Unix(e.Loaded, 0)) > keptWhenFull && by.owns(e)
+		return usageKnown && ownAndOld && !inUse(e)
 	})
 	switch {
 	case len(after.Images) > len(c.Images) && !after.Fits():

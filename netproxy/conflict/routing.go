@@ -63,9 +63,12 @@ func (t target) matches(r netlink.Rule) bool {
 	covers := func(n *net.IPNet, a netip.Addr) bool { return n == nil || prefixOf(n).Contains(a) }
 	fromHost := (r.IifName == "" || r.IifName == "lo") && r.OifName == ""
 	fromRoot := r.UIDRange == nil || r.UIDRange.Start == 0
-	anyProtocol := r.IPProto == 0 && r.Sport == nil && r.Dport == nil && r.Tos == 0
+	anyPort := r.Sport == nil && r.Dport == nil
+	anyProtocol := r.IPProto == 0 && anyPort && r.Tos == 0
 	addresses := covers(r.Src, t.from) && covers(r.Dst, t.to)
-	return (fromHost && fromRoot && anyProtocol && addresses && r.Mark == 0) != r.Invert
+	selectsSender := fromHost && fromRoot
+	selectsPacket := anyProtocol && addresses && r.Mark == 0
+	return (selectsSender && selectsPacket) != r.Invert
 }
 
 // lookup returns the longest match for t in a table, or nil.

@@ -50,9 +50,12 @@ type Network struct {
 
 // Equal reports whether n and other are the same.
 func (n Network) Equal(other Network) bool {
-	return n.Cluster == other.Cluster && n.Cluster6 == other.Cluster6 && n.Own == other.Own && n.MTU == other.MTU &&
-		n.Services == other.Services && n.Services6 == other.Services6 && slices.Equal(n.ExternalClients, other.ExternalClients) &&
-		n.Exclusive == other.Exclusive && n.CarriesAgents == other.CarriesAgents && slices.Equal(n.Peers, other.Peers)
+	samePodRanges := n.Cluster == other.Cluster && n.Cluster6 == other.Cluster6
+	sameServiceRanges := n.Services == other.Services && n.Services6 == other.Services6
+	sameRanges := samePodRanges && sameServiceRanges && n.Own == other.Own
+	sameRouting := n.MTU == other.MTU && n.CarriesAgents == other.CarriesAgents && slices.Equal(n.Peers, other.Peers)
+	sameFiltering := n.Exclusive == other.Exclusive && slices.Equal(n.ExternalClients, other.ExternalClients)
+	return sameRanges && sameRouting && sameFiltering
 }
 
 // Confine keeps packets for the pod range from taking the default route, also while the interface is missing.

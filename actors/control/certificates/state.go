@@ -116,7 +116,9 @@ func (p *reconciliation) save(stored *corev1.Secret) (change command.Change, cha
 	r := p.record
 	updated := p.record.Store(stored)
 	counted := len(r.Ordered) > 0 || len(r.Issuances) > 0
-	empty := len(r.Hosts) == 0 && r.Issued == nil && r.Failure == nil && r.Wait == nil && len(r.Cleanup) == 0 && !counted
+	inUse := len(r.Hosts) > 0 || r.Issued != nil
+	unfinished := r.Failure != nil || r.Wait != nil || len(r.Cleanup) > 0
+	empty := !inUse && !unfinished && !counted
 	switch {
 	case stored == nil:
 		return command.Change{Op: command.Create, Key: api.KeyOf(updated), Object: updated}, !empty
