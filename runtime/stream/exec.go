@@ -53,7 +53,7 @@ func (s *Streams) ServeExec(w http.ResponseWriter, r *http.Request, p *corev1.Po
 			"namespace %q has %d exec processes on this node whose clients have disconnected: wait for them to exit, or restart their pods", p.Namespace, n), 0))
 		return
 	}
-	serve(w, r, &remotecommand.Options{Stdin: o.Stdin, Stdout: o.Stdout, Stderr: o.Stderr && !o.TTY, TTY: o.TTY},
+	s.serve(w, r, p.Namespace, &remotecommand.Options{Stdin: o.Stdin, Stdout: o.Stdout, Stderr: o.Stderr && !o.TTY, TTY: o.TTY},
 		func(ctx context.Context, in io.Reader, out, errs io.WriteCloser, resize <-chan remotecommand.TerminalSize) error {
 			// A stream that the client did not request may be non-nil but unconnected.
 			spec := container.ExecSpec{Command: o.Command, TTY: o.TTY, Stdout: io.Discard, Stderr: io.Discard}
@@ -113,22 +113,40 @@ func sizes(ctx context.Context, in <-chan remotecommand.TerminalSize) <-chan con
 }
 
 // serve opens the client's streams and connects do to them.
-func serve(w http.ResponseWriter, r *http.Request, o *remotecommand.Options, do streamHandler) {
+func (s *Streams) serve(w http.ResponseWriter, r *http.Request, namespace string, o *remotecommand.Options, do streamHandler) {
 	if !o.Stdin && !o.Stdout && !o.Stderr {
 		writeError(w, apierrors.NewBadRequest("you must specify at least 1 of stdin, stdout, stderr"))
 		return
 	}
-	ctx, cancel := context.WithCancel(r.Context())
-	defer cancel()
 	// linger delays the close of the connection, so that the client gets the end of the output.
-	w = &hijackable{ResponseWriter: linger.ResponseWriter(w), gone: cancel}
-	r = r.WithContext(ctx)
+	session, err := s.openSession(linger.ResponseWriter(w), r, namespace)
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	defer session.end()
+	session.command = true
+	w, r, do = session, r.WithContext(session.ctx), do.countedIn(session)
 	if wsstream.IsWebSocketRequestWithStreamCloseProtocol(r) {
 		serveWebSocket(w, r, o, do)
 		return
 	}
 	// The pod's name and UID, the container and the command are left empty, because do already knows them.
 	remotecommand.ServeExec(w, r, do, "", "", "", nil, o, idleTimeout, creationTimeout, remotecommand.SupportedStreamingProtocols)
+}
+
+// countedIn returns a handler that frees the input that do reads, and fails if s refuses input.
+func (do streamHandler) countedIn(s *session) streamHandler {
+	return func(ctx context.Context, in io.Reader, out, errs io.WriteCloser, resize <-chan remotecommand.TerminalSize) error {
+		if in != nil && !s.webSocket {
+			in = countedInput{in, s.memory}
+		}
+		err := do(ctx, in, out, errs, resize)
+		if cause := context.Cause(s.ctx); isRefusal(cause) {
+			return cause
+		}
+		return err
+	}
 }
 
 // ExecInContainer implements [remotecommand.Executor].

@@ -53,9 +53,19 @@ func (s *Streams) forward(w http.ResponseWriter, r *http.Request, p *corev1.Pod,
 		writeError(w, apierrors.NewBadRequest(fmt.Sprintf("a WebSocket without SPDY can forward at most %d ports: use several requests", maxChannelPorts)))
 		return
 	}
+	session, err := s.openSession(w, r, p.Namespace)
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	defer session.end()
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel() // ends the connections of a client that has gone
-	portforward.ServePortForward(w, r.WithContext(ctx), forwarder{s, p.Namespace, ctx}, p.Name, string(p.UID),
+	var to portforward.PortForwarder = forwarder{s, p.Namespace, ctx}
+	if !session.webSocket {
+		to = countedForwarder{to, session.memory}
+	}
+	portforward.ServePortForward(session, r.WithContext(ctx), to, p.Name, string(p.UID),
 		&portforward.V4Options{Ports: o.Ports}, idleTimeout, creationTimeout, portforward.SupportedProtocols)
 }
 
@@ -89,6 +99,7 @@ func (f forwarder) PortForward(_ context.Context, _, uid string, port int32, cli
 		if half, ok := conn.(interface{ CloseWrite() error }); ok {
 			_ = half.CloseWrite()
 		}
+		_, _ = io.Copy(io.Discard, client) // what the pod did not accept would stay queued, even after the session
 	}()
 	_, err = io.Copy(client, conn)
 	if f.clientCtx.Err() != nil {

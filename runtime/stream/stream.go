@@ -47,13 +47,16 @@ type Streams struct {
 
 	disconnectedExecs, forwarded usage.Ledger[string, int] // by namespace
 
+	memory        usage.Ledger[string, int64] // bytes by namespace
+	memoryTimeout time.Duration
+
 	mu       sync.Mutex
 	watchers map[string]map[chan struct{}]bool // notified of runtime events, by container ID
 }
 
 // New returns a Streams that is subscribed to the runtime's events until Close.
 func New(c Config) *Streams {
-	s := &Streams{config: c, watchers: map[string]map[chan struct{}]bool{}}
+	s := &Streams{config: c, memoryTimeout: memoryTimeout, watchers: map[string]map[chan struct{}]bool{}}
 	s.unsubscribe = c.Runtime.Subscribe(s.onEvent)
 	return s
 }

@@ -1,14 +1,11 @@
 package stream
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strconv"
 
@@ -117,47 +114,4 @@ func outcome(err error) metav1.Status {
 		Message: fmt.Sprintf("Internal error occurred: error executing command in container: %v", err),
 		Code:    http.StatusInternalServerError,
 	}
-}
-
-// hijackable calls gone when the client disconnects. WebSocket and SPDY read continuously, so a disconnect
-// shows as a read error. SPDY also closes the connection after a GOAWAY.
-type hijackable struct {
-	http.ResponseWriter
-	gone func()
-}
-
-// Hijack implements [http.Hijacker].
-func (h *hijackable) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	conn, rw, err := http.NewResponseController(h.ResponseWriter).Hijack()
-	if err != nil {
-		return nil, nil, err
-	}
-	watched := &watchedConn{Conn: conn, gone: h.gone}
-	// What was read from the connection already comes first.
-	early, err := rw.Reader.Peek(rw.Reader.Buffered())
-	if err != nil {
-		return nil, nil, err
-	}
-	in := io.MultiReader(bytes.NewReader(bytes.Clone(early)), watched)
-	return watched, bufio.NewReadWriter(bufio.NewReader(in), bufio.NewWriter(watched)), nil
-}
-
-type watchedConn struct {
-	net.Conn
-	gone func()
-}
-
-// Read implements [net.Conn].
-func (c *watchedConn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	if err != nil {
-		c.gone()
-	}
-	return n, err
-}
-
-// Close implements [net.Conn].
-func (c *watchedConn) Close() error {
-	c.gone()
-	return c.Conn.Close()
 }
