@@ -13,7 +13,7 @@ type Ingress struct {
 	ProxyProtocolFrom    string `json:"proxyProtocolFrom,omitempty" flag:"ingress-proxy-protocol-from" format:"ranges" doc:"Comma-separated addresses or CIDR ranges of load balancers that may send a PROXY protocol header"`
 	TrustedProxies       string `json:"trustedProxies,omitempty" flag:"ingress-trusted-proxies" format:"proxies" list:"true" doc:"Proxies and tunnels whose X-Forwarded-For and X-Forwarded-Proto describe the client: comma-separated addresses, CIDR ranges, and NAMESPACE/SERVICE for the pods of a Service"`
 	AccessLog            bool   `json:"accessLog,omitempty" flag:"ingress-access-log" default:"false" doc:"Log every request to DATA-DIR/ingress/access.log"`
-	MaxConnections       int    `json:"maxConnections,omitempty" min:"1" max:"1000000" default:"10000" doc:"Maximum number of client connections to this node's proxy; further connections are closed"`
+	MaxConnections       int    `json:"maxConnections,omitempty" min:"1" max:"1000000" default:"10000" doc:"Maximum client connections to this node's proxy, plus 10% for less busy namespaces"`
 	MaxClientConnections int    `json:"maxClientConnections,omitempty" min:"1" max:"1000000" default:"2000" doc:"Maximum number of connections from one address, or one public IPv6 /64, except for those in proxyProtocolFrom and trustedProxies"`
 }
 

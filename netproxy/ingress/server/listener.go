@@ -16,6 +16,7 @@ import (
 
 	"github.com/pires/go-proxyproto"
 
+	"github.com/troupe-sh/troupe/internal/usage"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
@@ -48,7 +49,7 @@ func (s *Server) listen(port uint16, socket *net.TCPListener) *listener {
 		ErrorLog:  log.New(io.Discard, "", 0), // clients could fill the disk with handshake errors
 		ConnState: l.recordRejection,
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
-			return context.WithValue(ctx, peerKey{}, &peer{listener: l, local: localAddr(conn)})
+			return context.WithValue(ctx, peerKey{}, &peer{listener: l, conn: clientConnOf(conn), local: localAddr(conn)})
 		},
 	}
 	l.http.Protocols.SetHTTP1(true)
@@ -149,6 +150,8 @@ type clientCounter struct {
 	total    int
 	bySource map[netip.Addr]int
 	rejected uint64
+
+	byNamespace usage.Ledger[string, int]
 }
 
 // admit counts a new connection, unless it exceeds a limit. A load balancer is exempt from the limit per
@@ -156,7 +159,7 @@ type clientCounter struct {
 func (c *clientCounter) admit(source netip.Addr, limits table.Settings, balancer bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	atTotalLimit := limits.MaxConnections > 0 && c.total >= limits.MaxConnections
+	atTotalLimit := limits.MaxConnections > 0 && c.total >= withReserve(limits.MaxConnections)
 	atClientLimit := limits.MaxClientConnections > 0 && !balancer && c.bySource[source] >= limits.MaxClientConnections
 	if atTotalLimit || atClientLimit {
 		c.rejected++
@@ -170,9 +173,12 @@ func (c *clientCounter) admit(source netip.Addr, limits table.Settings, balancer
 	return true
 }
 
-func (c *clientCounter) release(source netip.Addr) {
+func (c *clientCounter) release(conn *clientConn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.unassign(conn)
+	conn.released = true
+	source := conn.source
 	c.total--
 	c.bySource[source]--
 	if c.bySource[source] == 0 {
@@ -186,12 +192,26 @@ type clientConn struct {
 	listener *listener
 	source   netip.Addr // see clientKey
 	once     sync.Once
+
+	namespace atomic.Pointer[string] // see clientCounter.assign
+	released  bool                   // guarded by clientCounter.mu
+}
+
+// clientConnOf unwraps a connection from [listener.Accept].
+func clientConnOf(conn net.Conn) *clientConn {
+	if secure, ok := conn.(*tls.Conn); ok {
+		conn = secure.NetConn()
+	}
+	if proxied, ok := conn.(*proxyproto.Conn); ok {
+		conn = proxied.Raw()
+	}
+	return conn.(*clientConn)
 }
 
 // Close implements [net.Conn].
 func (c *clientConn) Close() error {
 	c.once.Do(func() {
-		c.listener.server.clients.release(c.source)
+		c.listener.server.clients.release(c)
 		c.listener.open.Add(-1)
 	})
 	return c.Conn.Close()
@@ -225,6 +245,7 @@ func closeWrite(conn any) error {
 // protocol header is not available earlier.
 type peer struct {
 	listener   *listener
+	conn       *clientConn
 	local      netip.Addr // to which the client connected
 	once       sync.Once
 	addr       netip.Addr

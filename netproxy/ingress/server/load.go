@@ -68,6 +68,12 @@ func (x *exchange) serveCounted() {
 	x.ownMemory = holding{load: load, namespace: namespace}
 	x.memory = &x.ownMemory
 	defer x.memory.release()
+	if !x.listener.server.clients.assign(x.peer.conn, namespace, x.table.settings.MaxConnections) {
+		x.err = errConnectionLimit
+		x.w.Header().Set("Connection", "close") // on HTTP/2, net/http sends GOAWAY
+		x.respond(http.StatusServiceUnavailable)
+		return
+	}
 	if x.r.ProtoMajor == 2 { // the limit on connections bounds HTTP/1 requests
 		defer load.allStreams.Add(-1)
 		if load.allStreams.Add(1) > freeStreams {

@@ -120,3 +120,37 @@ func TestANamespaceRunsOneCostlyExpressionAtATime(t *testing.T) {
 	release()
 	expect(t, <-waiting, "got GET a/rest")
 }
+
+func TestOneNamespaceLeavesConnectionsForOthers(t *testing.T) {
+	const limit, upgrade = 100, "Connection: Upgrade\r\nUpgrade: websocket\r\n"
+	for name, c := range map[string]struct{ headers, response string }{
+		"stalled":  {},
+		"upgraded": {upgrade, "HTTP/1.1 101 Switching Protocols\r\n" + upgrade + "\r\n"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := start(t)
+			p.settings.MaxConnections = limit
+			var held atomic.Int32
+			_, web := backend(t, func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == "/hold" {
+					conn, _, _ := http.NewResponseController(w).Hijack()
+					defer conn.Close()
+					_, _ = io.WriteString(conn, c.response)
+					held.Add(1)
+					<-t.Context().Done()
+				}
+			})
+			p.serveTwoTenants(web)
+			for range limit {
+				p.connect("GET /hold HTTP/1.1\r\nHost: a\r\n" + c.headers + "\r\n")
+			}
+			eventually(t, "one namespace has used the whole limit", func() bool { return held.Load() == limit })
+			for range 10 * limit {
+				expect(t, p.raw("GET / HTTP/1.1\r\nHost: a\r\n\r\n"), "503 Service")
+			}
+			expect(t, p.get("https://a/"), "HTTP/2.0 503")
+			expect(t, p.get("http://b/"), "200 OK")
+			expect(t, p.get("https://b/"), "200 OK")
+		})
+	}
+}

@@ -1,11 +1,8 @@
 package server
 
 import (
-	"crypto/tls"
 	"net"
 	"net/netip"
-
-	"github.com/pires/go-proxyproto"
 )
 
 // scopes returns the scopes that a port serves at one of the node's addresses. A scope names a
@@ -21,12 +18,6 @@ func (s *snapshot) scopes(port uint16, local netip.Addr) []string {
 // localAddr returns the address of the node at which conn arrived. It does not wait for a PROXY
 // protocol header, which names the balancer's address instead.
 func localAddr(conn net.Conn) netip.Addr {
-	if c, ok := conn.(*tls.Conn); ok {
-		conn = c.NetConn()
-	}
-	if c, ok := conn.(*proxyproto.Conn); ok {
-		conn = c.Raw()
-	}
-	local, _ := conn.LocalAddr().(*net.TCPAddr)
+	local, _ := clientConnOf(conn).LocalAddr().(*net.TCPAddr)
 	return local.AddrPort().Addr().Unmap().WithZone("")
 }

@@ -49,7 +49,7 @@ type Addresses struct {
 // Settings apply to the whole proxy.
 type Settings struct {
 	// MaxConnections limits all client connections, and MaxClientConnections those from one
-	// address, or from one public IPv6 /64. Zero means no limit.
+	// address, or from one public IPv6 /64. Zero means no limit. Less busy namespaces can exceed MaxConnections by 10%.
 	MaxConnections       int `json:"maxConnections,omitempty"`
 	MaxClientConnections int `json:"maxClientConnections,omitempty"`
 	// ProxyProtocolFrom are the sources that may send a PROXY protocol header. They are exempt
