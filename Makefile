@@ -72,7 +72,7 @@ build: ## build bin/troupe, the agent bin/trouped, and its helper programs
 deb: nfpm ## build a Debian package into bin (VERSION=1.2.3 overrides the version from git)
 	@GOGC=400 TARGETS=linux/$$(go env GOARCH) FORMATS=deb deploy/release bin
 
-dist: $(if $(filter deb rpm,$(or $(FORMATS),deb)),nfpm) ## build a release into dist: archives, packages, container images, checksums and install.sh (TARGETS=… and FORMATS=… select parts)
+dist: $(if $(filter deb rpm,$(or $(FORMATS),deb)),nfpm) ## build a release into dist: archives, packages, container images, SBOMs, checksums and install.sh (TARGETS=… and FORMATS=… select parts)
 	$(call install,$(if $(filter windows/%,$(or $(TARGETS),$(FROM),windows/)),zip:zip))
 	@rm -rf dist
 	@GOGC=400 deploy/release dist

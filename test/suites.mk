@@ -52,8 +52,8 @@ reachability: test-packages build images kube-proxy ## who can reach what in doc
 
 dist-check: export VERSION := $(or $(VERSION),0.0.1-check)
 dist-check: test-packages images dist ## build a release, install it on hosts with systemd, run arm64 under emulation, and try "go install"
-	$(call install,qemu-aarch64-static:qemu-user-static rpm:rpm)
-	@$(call roottest,dist,dist) $(if $(RUN),,-run '^TestDist') ./test/e2e/install
+	$(call install,qemu-aarch64-static:qemu-user-static rpm:rpm unzip:unzip)
+	@$(call roottest,dist,dist) $(if $(RUN),,-run '^TestDist') -p 1 ./test/release ./test/e2e/install
 
 containerd2: test-packages ## the runtime tests against containerd 2.x instead of the installed containerd
 	@test/cached test/containerd bin/containerd2 '$(BUILD) -o "$$OUT/" tool'

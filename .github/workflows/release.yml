@@ -37,7 +37,7 @@ jobs:
       - run: sudo apt-get update && sudo apt-get -y install debian-archive-keyring # for the container images
       - run: make dist
         env:
-          FORMATS: archive deb rpm image installer # so that a missing image is an error
+          FORMATS: archive deb rpm image sbom installer # so that a missing image is an error
           VERSION: ${{ github.ref_name }}
           DEBIAN_MIRROR: ${{ vars.DEBIAN_MIRROR }} # the runner's apt sources are Ubuntu's
       - name: Check that the archive installs and reports the tag

@@ -69,6 +69,8 @@ func TestDistFiles(t *testing.T) {
 		"install.sh", "troupe-V.aarch64.rpm", "troupe-V.x86_64.rpm", "troupe_V_amd64.deb", "troupe_V_arm64.deb",
 		"troupe_V_linux_amd64.tar.gz", "troupe_V_linux_arm64.tar.gz", "troupe-image_V_linux_amd64.tar", "troupe-image_V_linux_arm64.tar",
 		"troupe-cli_V_darwin_amd64.tar.gz", "troupe-cli_V_darwin_arm64.tar.gz", "troupe-cli_V_windows_amd64.zip",
+		"troupe_V_linux_amd64.cdx.json", "troupe_V_linux_arm64.cdx.json",
+		"troupe-cli_V_darwin_amd64.cdx.json", "troupe-cli_V_darwin_arm64.cdx.json", "troupe-cli_V_windows_amd64.cdx.json",
 	} {
 		want = append(want, r.name(pattern)+": OK")
 	}
