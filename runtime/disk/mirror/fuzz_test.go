@@ -19,7 +19,7 @@ import (
 var hugeMessage = []byte{0xfc, 0xff, 0xff, 0xff, 0xff}
 
 // encoded returns values as one gob stream. Each step is followed by its data.
-func encoded(f *testing.F, values ...any) []byte {
+func encoded(f testing.TB, values ...any) []byte {
 	f.Helper()
 	var out bytes.Buffer
 	encoder := gob.NewEncoder(&out)

@@ -41,19 +41,11 @@ type answer struct {
 	Files   int // the number of file messages that follow if the versions differ
 }
 
-// file describes a file that the receiver has.
+// file describes a file that the receiver has. Files are sent in the order of [tree.Tree.Scan].
 type file struct {
 	Entry  tree.Entry
 	Blocks map[int64]xxh3.Uint128 // hashes by offset; holes have none
 }
-
-// packedFile is a file as it is held in memory.
-type packedFile struct {
-	entry  tree.Packed
-	blocks map[int64]xxh3.Uint128
-}
-
-func (f packedFile) unpack() file { return file{f.entry.Unpack(), f.blocks} }
 
 type op uint8
 

@@ -174,8 +174,8 @@ func TestTheSendersMemoryDoesNotGrowWithTheLengthOfPaths(t *testing.T) {
 	for range 2 { // the second copy starts from the receiver's list
 		*p.sender.Memory = Memory{}
 		must(t, p.copy(unbroken))
-		if held := treetest.LiveHeap() - before; held > 1000*files || len(p.sender.Memory.files) < files {
-			t.Errorf("the sender holds %d bytes for %d files", held, len(p.sender.Memory.files))
+		if held := treetest.LiveHeap() - before; held > 1000*files || p.sender.Memory.files.entries.Len() < files {
+			t.Errorf("the sender holds %d bytes for %d files", held, p.sender.Memory.files.entries.Len())
 		}
 	}
 	if p.sender.Sent != 0 {

@@ -6,17 +6,21 @@ import (
 	"slices"
 
 	"github.com/zeebo/xxh3"
+	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// pass scans the tree once, and emits the steps that bring the receiver up to date.
+// pass scans the tree once, and emits the steps that bring the receiver up to date. A volume's size limits its
+// inodes, but hardly its hard links, so no map has a key for each name.
 type pass struct {
 	tree        *tree.Tree
-	remote      *Memory // the files that the receiver has, updated as steps are emitted
+	remote      *Memory  // the files that the receiver has before the pass
+	updated     fileList // the files that it has afterwards
 	out         *stepWriter
 	blockBuffer []byte
-	needsFinish map[tree.PackedPath]bool // the paths whose metadata must be set at the end of the pass
+	needsFinish []bool                   // by index in the scan: the metadata must be set at the end of the pass
+	changedDirs map[tree.PackedPath]bool // likewise, because files were created or removed in them
 	totalBytes  int64                    // the total size of all files
 	sentBytes   int64
 }
@@ -27,89 +31,95 @@ func (p *pass) run(ctx context.Context) error {
 		return err
 	}
 	p.blockBuffer = make([]byte, blockSize)
-	p.needsFinish = map[tree.PackedPath]bool{}
-	p.removeStale(entries)
-	for _, e := range entries {
-		if err := p.syncEntry(ctx, e); err != nil {
+	p.needsFinish = make([]bool, entries.Len())
+	p.changedDirs = map[tree.PackedPath]bool{}
+	kept := p.removeStale(entries)
+	for m := range join(entries, &p.remote.files) {
+		if !m.hasLocal() {
+			continue
+		}
+		if !kept[m.index] {
+			m.remote, m.blocks = tree.Entry{}, nil
+		}
+		if err := p.syncEntry(ctx, m); err != nil {
 			return err
 		}
 	}
-	for _, e := range slices.Backward(entries) {
-		if p.needsFinish[e.Path] {
-			p.out.emit(step{Op: opFinish, Entry: new(e.Unpack())}, nil)
-		}
-	}
+	p.remote.files = p.updated
+	p.finish(entries)
 	p.out.emit(step{Op: endPass}, nil)
 	return p.out.flush()
 }
 
-// removeStale removes the files that were deleted or changed their kind, and truncates those that have shrunk.
-func (p *pass) removeStale(entries []tree.Packed) {
-	remoteFiles := p.remote.files
-	kept := make(map[tree.PackedPath]bool, len(entries))
-	for _, e := range entries {
-		previous, ok := remoteFiles[e.Path]
-		linkTargetStays := e.SameAs == tree.PackPath("") || kept[e.SameAs]
-		kept[e.Path] = ok && e.Unpack().SameKind(previous.entry.Unpack()) && linkTargetStays
-	}
-	for name := range remoteFiles {
-		if kept[name] {
+// removeStale removes the files that were deleted or changed their kind, and truncates those that have shrunk. It
+// reports for each entry whether the receiver still has that file.
+func (p *pass) removeStale(entries *tree.List) []bool {
+	kept := make([]bool, entries.Len())
+	keptPaths := map[tree.PackedPath]bool{} // only of directories and link targets
+	linkTargets := entries.LinkTargets()
+	var shrunk tree.List
+	for m := range join(entries, &p.remote.files) {
+		if !m.hasRemote() {
 			continue
 		}
-		// Removal is recursive, so only the topmost stale path needs a step.
-		delete(remoteFiles, name)
-		if dir := parentOf(name); kept[dir] {
-			p.out.emit(step{Op: opRemove, Entry: &tree.Entry{Path: name.String()}}, nil)
-			p.needsFinish[dir] = true
+		e := m.local
+		linkTargetStays := e.SameAs == "" || keptPaths[tree.PackPath(e.SameAs)]
+		if stays := m.hasLocal() && e.SameKind(m.remote) && linkTargetStays; !stays {
+			// Removal is recursive, so only the topmost stale path needs a step.
+			if dir := parentOf(m.remote); keptPaths[dir] {
+				p.out.emit(step{Op: opRemove, Entry: &tree.Entry{Path: m.remote.Path}}, nil)
+				p.changedDirs[dir] = true
+			}
+			continue
+		}
+		kept[m.index] = true
+		if name := tree.PackPath(e.Path); e.Type() == unix.S_IFDIR || linkTargets[name] {
+			keptPaths[name] = true
+		}
+		if e.HasContent() && e.Size < m.remote.Size {
+			shrunk.Append(e)
 		}
 	}
-	for _, e := range entries {
-		if e.HasContent() && e.Unpack().Size < remoteFiles[e.Path].entry.Unpack().Size {
-			p.out.emit(step{Op: opCreate, Entry: new(e.Unpack())}, nil) // truncates the file
-		}
+	for _, e := range shrunk.All() {
+		p.out.emit(step{Op: opCreate, Entry: &e}, nil) // truncates the file
 	}
+	return kept
 }
 
-func parentOf(p tree.PackedPath) tree.PackedPath { return tree.PackPath(path.Dir(p.String())) }
+func parentOf(e tree.Entry) tree.PackedPath { return tree.PackPath(path.Dir(e.Path)) }
 
 // syncEntry emits the steps that create or update one file.
-func (p *pass) syncEntry(ctx context.Context, packed tree.Packed) error {
-	remote, exists := p.remote.files[packed.Path]
-	e, previous := packed.Unpack(), remote.unpack()
+func (p *pass) syncEntry(ctx context.Context, m match) (err error) {
+	e, blocks := m.local, m.blocks
 	if e.HasContent() {
 		p.totalBytes += e.Size
 	}
-	current := file{e, previous.Blocks}
-	mayHaveChanged := e.HasContent() && !e.Unchanged(previous.Entry)
-	if mayHaveChanged || !exists {
-		p.out.emit(step{Op: opCreate, Entry: &e}, nil)
+	mayHaveChanged := e.HasContent() && !e.Unchanged(m.remote)
+	if mayHaveChanged || !m.hasRemote() {
+		p.out.emit(step{Op: opCreate, Entry: new(e)}, nil)
 	}
-	if !exists {
-		p.needsFinish[parentOf(packed.Path)] = true
+	if !m.hasRemote() {
+		p.changedDirs[parentOf(e)] = true
 	}
-	if mayHaveChanged || !e.Like(previous.Entry) { // Like compares the metadata
-		p.needsFinish[packed.Path] = true
-	}
+	p.needsFinish[m.index] = mayHaveChanged || !e.Like(m.remote) // Like compares the metadata
 	if mayHaveChanged {
-		current.Blocks = map[int64]xxh3.Uint128{}
-		if err := p.syncContent(ctx, previous, current); tree.Vanished(err) {
-			current.Entry.Stamp = tree.Stamp{} // the next pass handles the file
-			packed = current.Entry.Pack()
+		if blocks, err = p.syncContent(ctx, e, m.blocks); tree.Vanished(err) {
+			e.Stamp = tree.Stamp{} // the next pass handles the file
 		} else if err != nil {
 			return err
 		}
 	}
-	p.remote.files[packed.Path] = packedFile{packed, current.Blocks}
+	p.updated.add(e, blocks)
 	return p.out.err
 }
 
-// syncContent sends the blocks whose hashes differ from previous, and fills current.Blocks. Blocks that no longer
-// exist become holes.
-func (p *pass) syncContent(ctx context.Context, previous, current file) error {
-	err := readBlocks(ctx, p.tree, current.Entry, p.blockBuffer, func(offset int64, data []byte) error {
+// syncContent sends the blocks whose hashes differ from previous. Blocks that no longer exist become holes. It
+// returns the receiver's new hashes, even if the file has vanished.
+func (p *pass) syncContent(ctx context.Context, e tree.Entry, previous blockHashes) (current blockHashes, err error) {
+	err = readBlocks(ctx, p.tree, e, p.blockBuffer, func(offset int64, data []byte) error {
 		sum := xxh3.Hash128Seed(data, p.remote.seed)
-		current.Blocks[offset] = sum
-		switch old, had := previous.Blocks[offset]; {
+		current = append(current, blockHash{offset, sum})
+		switch old, had := previous.at(offset); {
 		case !had:
 			p.out.emit(step{Op: opWrite, Offset: offset}, data)
 		case old != sum:
@@ -120,10 +130,26 @@ func (p *pass) syncContent(ctx context.Context, previous, current file) error {
 		p.sentBytes += int64(len(data))
 		return p.out.err
 	})
-	for offset := range previous.Blocks {
-		if _, has := current.Blocks[offset]; !has && offset < current.Entry.Size {
-			p.out.emit(step{Op: opOverwrite, Offset: offset}, nil)
+	for _, b := range previous {
+		if _, has := current.at(b.offset); !has && b.offset < e.Size {
+			p.out.emit(step{Op: opOverwrite, Offset: b.offset}, nil)
 		}
 	}
-	return err
+	return current, err
+}
+
+// finish emits the steps that set metadata, each directory's after those of its contents.
+func (p *pass) finish(entries *tree.List) {
+	var dirs []tree.Packed
+	for i, e := range entries.All() {
+		switch {
+		case e.Type() == unix.S_IFDIR && (p.needsFinish[i] || p.changedDirs[tree.PackPath(e.Path)]):
+			dirs = append(dirs, e.Pack())
+		case p.needsFinish[i]:
+			p.out.emit(step{Op: opFinish, Entry: new(e)}, nil)
+		}
+	}
+	for _, dir := range slices.Backward(dirs) {
+		p.out.emit(step{Op: opFinish, Entry: new(dir.Unpack())}, nil)
+	}
 }

@@ -70,29 +70,43 @@ func (r Receiver) handshake(ctx context.Context, in *bufio.Reader, out *gob.Enco
 	if version != "" && version == g.Version {
 		return out.Encode(answer{Version: version})
 	}
-	entries, err := r.Tree.Scan(ctx)
+	files, err := r.hashFiles(ctx, g.Seed)
 	if err != nil {
 		return err
 	}
-	blocks := make([]map[int64]xxh3.Uint128, len(entries))
-	data := make([]byte, blockSize)
-	for i, e := range entries {
-		if !e.HasContent() {
-			continue
-		}
-		blocks[i] = map[int64]xxh3.Uint128{}
-		if err := readBlocks(ctx, r.Tree, e.Unpack(), data, func(offset int64, data []byte) error {
-			blocks[i][offset] = xxh3.Hash128Seed(data, g.Seed)
-			return nil
-		}); err != nil {
+	if err := out.Encode(answer{Files: files.entries.Len()}); err != nil {
+		return err
+	}
+	for e, blocks := range files.all() {
+		if err := out.Encode(file{e, blocks.byOffset()}); err != nil {
 			return err
 		}
 	}
-	err = out.Encode(answer{Files: len(entries)})
-	for i := 0; i < len(entries) && err == nil; i++ {
-		err = out.Encode(file{entries[i].Unpack(), blocks[i]})
+	return nil
+}
+
+// hashFiles lists the tree's files with their block hashes.
+func (r Receiver) hashFiles(ctx context.Context, seed uint64) (*fileList, error) {
+	entries, err := r.Tree.Scan(ctx)
+	if err != nil {
+		return nil, err
 	}
-	return err
+	files := &fileList{entries: *entries}
+	data := make([]byte, blockSize)
+	for _, e := range entries.All() {
+		if !e.HasContent() {
+			continue
+		}
+		var blocks blockHashes
+		if err := readBlocks(ctx, r.Tree, e, data, func(offset int64, data []byte) error {
+			blocks = append(blocks, blockHash{offset, xxh3.Hash128Seed(data, seed)})
+			return nil
+		}); err != nil {
+			return nil, err
+		}
+		files.blocks = append(files.blocks, blocks)
+	}
+	return files, nil
 }
 
 // receivePasses receives the rest of the copy. Each pass has the changes since the previous one. The last pass ends

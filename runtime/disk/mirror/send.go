@@ -16,7 +16,7 @@ import (
 type Memory struct {
 	version string
 	seed    uint64 // of the block hashes; random, so that a pod cannot craft collisions
-	files   map[tree.PackedPath]packedFile
+	files   fileList
 }
 
 // Sender is the source of a copy.
@@ -113,15 +113,19 @@ func (s *Sender) handshake(in *gob.Decoder, conn io.Writer) error {
 	if cachedVersion != "" && a.Version == cachedVersion {
 		return nil // m.files is current, so the receiver sends no list
 	}
-	m.files = map[tree.PackedPath]packedFile{}
-	for range min(a.Files, tree.MostFiles) {
+	m.files = fileList{}
+	var previous string
+	for i := range min(a.Files, tree.MostFiles) {
 		var f file
 		if err := in.Decode(&f); err != nil {
 			return wrapConnError(err)
 		}
+		if i > 0 && !tree.Precedes(previous, f.Entry.Path) {
+			return fmt.Errorf("the other node listed file %.200q out of order, which protocol %s does not allow", f.Entry.Path, Protocol)
+		}
+		previous = f.Entry.Path
 		f.Entry.Stamp = tree.Stamp{} // the receiver's inode and ctime cannot show that a local file is unchanged
-		entry := f.Entry.Pack()
-		m.files[entry.Path] = packedFile{entry, f.Blocks}
+		m.files.add(f.Entry, sortHashes(f.Blocks))
 	}
 	return nil
 }

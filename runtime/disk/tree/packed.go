@@ -40,7 +40,7 @@ func (p PackedPath) String() string {
 	return strings.Join(chunks, "")
 }
 
-// Packed is the form in which lists of [Entry] are held in memory. A hard link takes only a few bytes of a volume,
+// Packed is the form in which slices and maps hold an [Entry]. A hard link takes only a few bytes of a volume,
 // but its path, target and attributes can take kilobytes each, so packed entries share those.
 type Packed struct {
 	Path, SameAs   PackedPath

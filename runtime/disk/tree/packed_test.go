@@ -50,8 +50,8 @@ func TestMemoryDoesNotGrowWithTheLengthOfPaths(t *testing.T) {
 		t.Errorf("Walk holds %d bytes for %d files: %v", held, visited, err)
 	}
 	entries, err := root.Scan(t.Context())
-	if held := treetest.LiveHeap() - before; err != nil || len(entries) != visited || held > 500*files {
-		t.Errorf("Scan holds %d bytes for %d files: %v", held, len(entries), err)
+	if held := treetest.LiveHeap() - before; err != nil || entries.Len() != visited || held > 100*files {
+		t.Errorf("Scan holds %d bytes for %d files: %v", held, entries.Len(), err)
 	}
 	runtime.KeepAlive(entries)
 }

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// MostFiles is the maximum number of files in a scan. Each takes about 400 bytes of memory.
+// MostFiles is the maximum number of files in a scan.
 const MostFiles = 5_000_000
 
 // clockLag exceeds the lag of the kernel's coarse clock for file timestamps.
@@ -29,10 +29,11 @@ func (t *Tree) Settle() error {
 	return t.Sync()
 }
 
-// Scan lists all entries, each directory before its contents.
-func (t *Tree) Scan(ctx context.Context) (entries []Packed, err error) {
-	err = t.Walk(ctx, func(e Entry) error {
-		entries = append(entries, e.Pack())
+// Scan lists all entries, each directory before its contents, which are sorted by name.
+func (t *Tree) Scan(ctx context.Context) (*List, error) {
+	entries := &List{}
+	err := t.Walk(ctx, func(e Entry) error {
+		entries.Append(e)
 		return nil
 	})
 	return entries, err
