@@ -21,6 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/atomicfile"
+	"github.com/troupe-sh/troupe/internal/usage"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 	"github.com/troupe-sh/troupe/runtime/host"
@@ -50,6 +51,8 @@ type Store struct {
 	mu    sync.Mutex // lock after all others
 	disks map[string]*disk
 	pods  map[types.UID]map[string]*disk // by pod and PVC name
+
+	walks usage.Ledger[string, int] // running calls of ViewInTurn, by disk
 
 	checkScheduled bool // a check of the reservations is scheduled; under mu
 	checkEvery     time.Duration

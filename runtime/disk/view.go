@@ -3,6 +3,8 @@ package disk
 import (
 	"context"
 	"errors"
+
+	"github.com/troupe-sh/troupe/internal/usage"
 )
 
 var errRemoved = errors.New("the volume was moved, replaced or deleted meanwhile")
@@ -30,6 +32,21 @@ func (s *Store) View(ctx context.Context, id string, f func(ctx context.Context,
 		return context.Cause(ctx)
 	}
 	return err
+}
+
+// walkLimit bounds the concurrent calls of [Store.ViewInTurn] for one disk.
+var walkLimit = usage.Limit[int]{PerOwner: 2}
+
+// ViewInTurn is like [Store.View] for an f that walks the files, and so holds whole directories in memory. It waits
+// while too many such calls read the same disk.
+func (s *Store) ViewInTurn(ctx context.Context, id string, f func(ctx context.Context, dir string) error) error {
+	return s.View(ctx, id, func(ctx context.Context, dir string) error {
+		if err := s.walks.Acquire(ctx, id, 1, walkLimit); err != nil {
+			return err
+		}
+		defer s.walks.Release(id, 1)
+		return f(ctx, dir)
+	})
 }
 
 // addReader mounts d and registers r. A crash can leave a copy from another node only partly applied, so that copy

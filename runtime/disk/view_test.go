@@ -27,3 +27,24 @@ func TestViewOutlastsJobsButNotRemoval(t *testing.T) {
 		t.Errorf("after the disk's removal: %v", err)
 	}
 }
+
+func TestWalksOfOneDiskTakeTurns(t *testing.T) {
+	s := Open(treetest.Dir(t), cgroupParent, slog.Default())
+	for _, id := range []string{"a", "b"} {
+		_, err := s.Make(Record{ID: id, Size: minSize, Thin: true})
+		must(t, err)
+	}
+	canceled, cancel := context.WithCancel(t.Context()) // a call that has to wait fails
+	cancel()
+	var nest func(ids ...string) error
+	nest = func(ids ...string) error {
+		if len(ids) == 0 {
+			return nil
+		}
+		return s.ViewInTurn(canceled, ids[0], func(context.Context, string) error { return nest(ids[1:]...) })
+	}
+	if err := nest("a", "a", "a"); !errors.Is(err, context.Canceled) {
+		t.Errorf("the third walk did not wait: %v", err)
+	}
+	must(t, nest("a", "a", "b", "b"))
+}

@@ -157,7 +157,7 @@ func (u *upload) Read(b []byte) (int, error) {
 // ExportDisk implements [volumedata.DiskDataServer].
 func (a Archives) ExportDisk(m *volumedata.DiskName, stream grpc.ServerStreamingServer[volumedata.ExportPart]) error {
 	const inUseWarning = "a pod uses the volume, so the export is not a consistent snapshot: stop the pod first if it runs a database"
-	return archiveStatus(a.Store.View(stream.Context(), m.Id, func(ctx context.Context, dir string) error {
+	return archiveStatus(a.Store.ViewInTurn(stream.Context(), m.Id, func(ctx context.Context, dir string) error {
 		t, err := tree.Open(dir)
 		if err != nil {
 			return err

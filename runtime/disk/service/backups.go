@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/troupe-sh/troupe/internal/usage"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
@@ -43,9 +42,8 @@ func backupsOf(report order.Report) (all []*messages.Backup) {
 
 // BackUpDisk implements [messages.DisksServer].
 func (s *Server) BackUpDisk(ctx context.Context, m *messages.BackUpDisk) (*messages.Transfer, error) {
-	// Each namespace runs one backup at a time, so that one tenant cannot occupy all of the node's slots.
 	namespace := s.namespaceOf(m.Disk)
-	if err := s.backups.Acquire(ctx, namespace, 1, usage.Limit[int]{PerOwner: 1}); err != nil {
+	if err := s.backups.Acquire(ctx, namespace, 1, backupLimit); err != nil {
 		return nil, toStatus(err)
 	}
 	defer s.backups.Release(namespace, 1)
@@ -79,12 +77,11 @@ func (s *Server) RestoreDisk(ctx context.Context, m *messages.RestoreDisk) (*mes
 
 // transfer waits for a free slot, runs the backup or restore f with the disk mounted, and converts its report.
 func (s *Server) transfer(ctx context.Context, id string, a disk.Access, f func(context.Context, *disk.Work) (order.Report, error)) (done *messages.Transfer, err error) {
-	select {
-	case s.slots <- struct{}{}:
-		defer func() { <-s.slots }()
-	case <-ctx.Done():
-		return nil, toStatus(ctx.Err())
+	namespace := s.namespaceOf(id)
+	if err := s.slots.Acquire(ctx, namespace, 1, slotLimit); err != nil {
+		return nil, toStatus(err)
 	}
+	defer s.slots.Release(namespace, 1)
 	began := time.Now()
 	err = s.config.Store.Work(ctx, id, a, func(ctx context.Context, w *disk.Work) error {
 		report, err := f(ctx, w)

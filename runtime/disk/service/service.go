@@ -45,15 +45,20 @@ type Server struct {
 	config  Config
 	tickets tickets
 	backups usage.Ledger[string, int] // in progress, by namespace
-	slots   chan struct{}             // a semaphore for backups and restores
+	slots   usage.Ledger[string, int] // backups and restores in progress, by namespace
 }
 
-// maxTransfers limits a node's concurrent backups and restores, because schedules tend to coincide.
-const maxTransfers = 2
+var (
+	// slotLimit bounds a node's backups and restores. One namespace gets at most two slots, and gets the last free
+	// one only if it holds none.
+	slotLimit = usage.Limit[int]{Pool: 3}
+	// backupLimit is lower, because schedules tend to coincide.
+	backupLimit = usage.Limit[int]{PerOwner: 1, Pool: 2}
+)
 
 // New returns a Server.
 func New(c Config) *Server {
-	return &Server{config: c, tickets: tickets{bySecret: map[string]*ticket{}}, slots: make(chan struct{}, maxTransfers)}
+	return &Server{config: c, tickets: tickets{bySecret: map[string]*ticket{}}}
 }
 
 // errUnavailable means that another node cannot be reached or no longer accepts a ticket.

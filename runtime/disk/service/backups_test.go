@@ -1,0 +1,48 @@
+//go:build integration
+
+package service
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"strconv"
+	"testing"
+
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/disk"
+	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
+)
+
+func TestOneNamespaceCannotOccupyAllRestoreSlots(t *testing.T) {
+	store := disk.Open(treetest.Dir(t), "", slog.Default())
+	claims := []string{"a/1", "a/2", "a/3", "b/1", "c/1"}
+	for i, claim := range claims {
+		_, err := store.Make(disk.Record{ID: strconv.Itoa(i), Claim: claim, Size: 16 << 20, Thin: true})
+		must(t, err)
+	}
+	canceled, cancel := context.WithCancel(t.Context()) // a restore that has to wait fails
+	cancel()
+	s := New(Config{Store: store, RunDir: t.TempDir()})
+	var running []string
+	requested := 0
+	requestRest := func() {
+		for requested < len(claims) {
+			requested++
+			_, _ = s.RestoreDisk(canceled, &messages.RestoreDisk{Disk: strconv.Itoa(requested - 1)})
+		}
+	}
+	s.config.Program = func() (string, error) { // called while the restore holds its slot
+		running = append(running, claims[requested-1])
+		requestRest()
+		return "", errors.New("no program")
+	}
+	requestRest()
+	if want := []string{"a/1", "a/2", "b/1"}; !slices.Equal(running, want) {
+		t.Errorf("concurrent restores: %v, want %v", running, want)
+	}
+	if n := s.slots.Total(); n != 0 {
+		t.Errorf("%d slots were not released", n)
+	}
+}
