@@ -53,17 +53,19 @@ type batch struct {
 	diskFull    bool               // accept only deletions and what allowedOnFullDisk permits
 	staged      map[api.Key]staged // the batch's changes so far, which overlay hub
 	allocations serviceAllocations
+	network     *networkTotals
 }
 
 // buildBatch dequeues and stages requests until the batch is full.
 func (r *Registry) buildBatch() *batch {
 	hub := r.config.Journal.Hub()
 	b := &batch{
-		config: r.config, hub: hub, work: r.work,
+		config: r.config, hub: hub, work: r.work, network: &r.network,
 		ids: map[string]int{}, replayed: map[string]any{}, spans: map[*command.Commit]tracing.Context{},
 		staged: map[api.Key]staged{}, allocations: serviceAllocations{owners: map[string]api.Key{}, exhaustedAt: &r.exhaustedAt},
 		entry: journal.Entry{Epoch: r.config.Epoch, Base: hub.Seq(), Time: r.work.Now().UnixNano()},
 	}
+	r.network.startAt(b.entry.Base)
 	for len(r.queue) > 0 {
 		req := r.queue[0]
 		overflows := req.commit != nil && (len(b.entry.Changes)+len(req.commit.Changes) > maxBatchChanges || b.size > maxBatchBytes)
@@ -86,6 +88,7 @@ func (r *Registry) buildBatch() *batch {
 			b.replies = append(b.replies, b.stageCommit(req.commit))
 		}
 	}
+	r.network.seq += uint64(len(b.entry.Changes))
 	return b
 }
 

@@ -48,6 +48,7 @@ type Registry struct {
 	lingering       bool // the next batch is delayed by lingerTime
 	queue           []request
 	exhaustedAt     [2]uint64 // see serviceAllocations.exhaustedAt
+	network         networkTotals
 }
 
 // request is a queued Commit or Sync. A Sync gets its reply once all earlier writes are resolved.
@@ -269,6 +270,7 @@ func (r *Registry) replyToDuplicates(ctx actor.Context, replyFor func(id string)
 // settle pauses batching until a Raft barrier confirms that all earlier proposals have been applied.
 func (r *Registry) settle(ctx actor.Context) {
 	r.awaitingBarrier = true
+	r.network = networkTotals{} // other changes may have taken the last batch's sequence numbers
 	j := r.config.Journal
 	r.work.Go(ctx, func(c context.Context) any { return settled{j.Barrier(c)} })
 }

@@ -195,6 +195,9 @@ func (b *batch) put(key api.Key, prev staged, object api.Object) (api.Object, er
 	case b.size+len(value) > maxEntryBytes:
 		return nil, apierrors.NewTooManyRequests(fmt.Sprintf("%s: the batch that contains this write is too large; try again", key), retryAfter)
 	}
+	if err := b.chargeNetwork(key, prev.object, object); err != nil {
+		return nil, err
+	}
 	version := b.add(change)
 	object.SetResourceVersion(strconv.FormatUint(version, 10))
 	b.staged[key] = staged{object, value, version}
@@ -222,6 +225,7 @@ func (b *batch) markDeleted(key api.Key, prev staged) (api.Object, error) {
 func (b *batch) remove(key api.Key, prev staged) api.Object {
 	version := b.add(journal.Change{Key: key})
 	b.staged[key] = staged{version: version}
+	b.network.release(key, prev.object)
 	b.markReleased(prev.object)
 	object := prev.object.DeepCopyObject().(api.Object)
 	object.SetResourceVersion(strconv.FormatUint(version, 10))
