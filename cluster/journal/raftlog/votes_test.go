@@ -2,7 +2,6 @@ package raftlog
 
 import (
 	"testing"
-	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -15,14 +14,17 @@ func TestAFollowerElectsAServerWhosePromotionItMissed(t *testing.T) {
 
 func testMissedPromotion(t *testing.T, missesOwn bool) {
 	t.Parallel()
-	c := newCluster(t, func(o *Options) { o.StableTime = time.Hour })
+	c := newCluster(t, nil)
 	c.start(1)
+	// A long StableTime would not prevent promotions: autopilot ignores it until it has run for that long.
+	c.leader().autopilot.pilot.DisableReconciliation()
 	promote := func(leader, s *server) error {
 		return leader.waitConfigChange(t.Context(), leader.raft.AddVoter(s.id, raft.ServerAddress(s.address), 0, 0))
 	}
 	add := func() *server {
 		s := c.server()
 		must(t, c.open(s, true))
+		s.autopilot.pilot.DisableReconciliation()
 		c.add(s)
 		eventually(t, "the new server has caught up", func() bool { return !s.CatchingUp() })
 		return s
