@@ -145,6 +145,9 @@ func (s *Service) finish(ctx context.Context) error {
 	if s.release != "" {
 		result = s.latestTrial()
 	}
+	if result != nil && result.State == messages.Trial_RUNNING { // the guard has just taken the watchdog's lock
+		return nil
+	}
 	// This agent runs the rejected release, so it must make way for the old one.
 	if result.GetState() == messages.Trial_ROLLED_BACK && result.GetArchive() == s.release.Archive() {
 		s.Restart("its upgrade was not confirmed: " + result.GetMessage())
