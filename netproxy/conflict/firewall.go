@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// waitTimeout limits the wait for a DNS response, and for a trace. A late response only causes a needless trace.
+	// waitTimeout limits the wait for a DNS response. A late response only causes a needless trace.
 	waitTimeout    = 100 * time.Millisecond
 	dnsHeaderLen   = 12
 	ownTablePrefix = "troupe"

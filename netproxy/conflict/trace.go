@@ -51,7 +51,12 @@ func traceDrop(sourcePort uint16, send func()) (drop *traceEvent, err error) {
 	if err := withTracing(port, send); err != nil {
 		return nil, err
 	}
-	if err := events.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
+	// The kernel has queued the events by now, so the acknowledgment of this request marks their end.
+	if _, err := events.Send(netlink.Message{Header: netlink.Header{Type: netlink.Noop, Flags: netlink.Request | netlink.Acknowledge}}); err != nil {
+		return nil, err
+	}
+	const timeout = 5 * time.Second // a full buffer loses the acknowledgment
+	if err := events.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return nil, err
 	}
 	isProbe := map[uint32]bool{} // an administrator may be tracing other packets
@@ -64,6 +69,9 @@ func traceDrop(sourcePort uint16, send func()) (drop *traceEvent, err error) {
 			return nil, err
 		}
 		for _, m := range all {
+			if m.Header.Type == netlink.Error { // the acknowledgment; Receive returns real errors
+				return nil, nil
+			}
 			e, err := decodeEvent(m.Data)
 			if err != nil {
 				return nil, err
