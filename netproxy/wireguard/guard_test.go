@@ -33,6 +33,18 @@ func (n *node) apply() {
 	}
 }
 
+// addAddress returns when the address receives packets. Even without duplicate address detection, the kernel adds
+// the local route of an IPv6 address asynchronously.
+func (n *node) addAddress(addr netip.Addr, link string) {
+	n.t.Helper()
+	n.sh("ip address add %v dev %s nodad", addr, link)
+	for deadline := time.Now().Add(timeout); !strings.Contains(n.sh("ip route show table all"), "local "+addr.String()+" "); {
+		if time.Now().After(deadline) {
+			n.t.Fatalf("%v has no local route", addr)
+		}
+	}
+}
+
 // newLAN returns two dual-stack nodes of a mesh, and another host on their link.
 func newLAN(t *testing.T) (a, b, neighbour *node) {
 	nodes := newNodes(t, 3)
@@ -84,7 +96,7 @@ func TestOnlyListedExternalClientsReachTheCluster(t *testing.T) {
 	receive := a.listen()
 	for _, f := range families {
 		source := neighbour.hostAddress(f)
-		a.sh("ip address add %v dev lo", clusterIP(f))
+		a.addAddress(clusterIP(f), "lo")
 		neighbour.sh("ip route add default via %v", a.hostAddress(f))
 		for _, clients := range []netip.Prefix{{}, netip.PrefixFrom(source, f.Bits()), netip.PrefixFrom(b.hostAddress(f), f.Bits()), netip.PrefixFrom(source, 0)} {
 			a.network.ExternalClients = []netip.Prefix{clients}
@@ -110,7 +122,7 @@ func TestAHostWithAnAddressInTheClustersRangesStaysOnline(t *testing.T) {
 	receive := a.listen()
 	for _, f := range families {
 		for _, own := range []netip.Addr{clusterIP(f), a.meshAddress(f).Next()} {
-			a.sh("ip address add %v dev eth0 nodad", own)
+			a.addAddress(own, "eth0")
 			neighbour.sh("ip route add %v via %v", own, a.hostAddress(f))
 			if err := neighbour.send(neighbour.hostAddress(f), own, own.String()); err != nil {
 				t.Fatal(err)
