@@ -50,13 +50,24 @@ func Of(o runtime.Object) (c Cost) {
 		for _, e := range o.Endpoints {
 			addresses += len(e.Addresses)
 		}
-		c.amounts[endpoints] = pairs(addresses, len(o.Ports))
+		c.amounts[endpointMeasure(o.Labels)] = pairs(addresses, len(o.Ports))
 	case *corev1.Endpoints: // mirrored to EndpointSlices
 		for _, s := range o.Subsets {
-			c.amounts[endpoints] += pairs(len(s.Addresses)+len(s.NotReadyAddresses), len(s.Ports))
+			c.amounts[endpointMeasure(o.Labels)] += pairs(len(s.Addresses)+len(s.NotReadyAddresses), len(s.Ports))
 		}
 	}
 	return c
+}
+
+// endpointMeasure counts the endpoints of Services with selectors separately, so that many pods cannot block an app
+// that writes its own, as a database does at failover. Clients can forge the labels, so both measures have a limit.
+func endpointMeasure(labels map[string]string) measure {
+	generatedSlice := labels[discoveryv1.LabelManagedBy] == "endpointslice-controller.k8s.io"
+	generatedEndpoints := labels["endpoints.kubernetes.io/managed-by"] == "endpoint-controller"
+	if generatedSlice || generatedEndpoints {
+		return podEndpoints
+	}
+	return endpoints
 }
 
 // addRule multiplies peers by ports, because a packet passes through the port list once for each matching peer.

@@ -58,6 +58,31 @@ func slice(addresses, portCount int) *discoveryv1.EndpointSlice {
 	}
 }
 
+func TestGeneratedEndpointsCountSeparately(t *testing.T) {
+	subsets := []corev1.EndpointSubset{{Addresses: make([]corev1.EndpointAddress, 100)}}
+	for _, c := range []struct {
+		label, controller string
+		object            runtime.Object
+	}{
+		{discoveryv1.LabelManagedBy, "endpointslice-controller.k8s.io", slice(100, 1)},
+		{"endpoints.kubernetes.io/managed-by", "endpoint-controller", &corev1.Endpoints{Subsets: subsets}},
+	} {
+		custom := Of(c.object)
+		c.object.(metav1.Object).SetLabels(map[string]string{c.label: c.controller})
+		generated := Of(c.object)
+		var total Total
+		for range 1500 {
+			total.Replace(Cost{}, generated)
+		}
+		if err := total.TryReplace(Cost{}, custom); err != nil {
+			t.Errorf("%T beside 150,000 pods: %v", c.object, err)
+		}
+		if total.TryReplace(Cost{}, generated) == nil {
+			t.Errorf("%T with a forged label has no limit", c.object)
+		}
+	}
+}
+
 func TestEachLimit(t *testing.T) {
 	same := func(o runtime.Object) func(int) runtime.Object { return func(int) runtime.Object { return o } }
 	long := &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{{Values: make([]string, 999)}}}

@@ -15,6 +15,7 @@ const (
 	servicePorts
 	serviceAddresses
 	endpoints
+	podEndpoints
 	measureCount
 )
 
@@ -30,6 +31,7 @@ var limits = [measureCount]struct {
 	servicePorts:     {20_000, "Service ports"},
 	serviceAddresses: {100_000, "external addresses and source ranges of Services (counted once per port)"},
 	endpoints:        {50_000, "endpoint addresses (counted once per port)"},
+	podEndpoints:     {50_000, "endpoint addresses with a built-in controller's managed-by label (counted once per port)"},
 }
 
 // Total is the cost of a namespace's objects of one resource. Its zero value is empty.
