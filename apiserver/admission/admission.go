@@ -101,7 +101,7 @@ func (c *Chain) initPlugin(p pluginSpec, objects kinformers.SharedInformerFactor
 	return plugins.InitPlugin(p.name, nil, kadmission.PluginInitializers{
 		initializer.New(client, unstructured, objects, c.config.Authorizer, utilfeature.DefaultFeatureGate,
 			compatibility.DefaultBuildEffectiveVersion(), c.config.Done, mapper),
-		webhook.NewPluginInitializer(nil, reach.New(c.config.Hub)), // reach resolves a webhook's Service to an address
+		webhook.NewPluginInitializer(reach.GuardRedirects, reach.New(c.config.Hub)), // reach resolves a webhook's Service to an address
 		quotaInitializer{evaluators},
 	})
 }

@@ -91,7 +91,10 @@ func (t schemalessTransport) RoundTrip(r *http.Request) (*http.Response, error) 
 }
 
 func (c *Config) webhookAuth() webhook.AuthenticationInfoResolverWrapper {
-	return webhook.NewDefaultAuthenticationInfoResolverWrapper(nil, nil, c.Client, noop.NewTracerProvider())
+	withDefaults := webhook.NewDefaultAuthenticationInfoResolverWrapper(nil, nil, c.Client, noop.NewTracerProvider())
+	return func(next webhook.AuthenticationInfoResolver) webhook.AuthenticationInfoResolver {
+		return withDefaults(reach.GuardRedirects(next))
+	}
 }
 
 func (cfg *Config) build() (*apiextensions.CustomResourceDefinitions, error) {

@@ -4,29 +4,37 @@ package oidc
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"reflect"
 	"slices"
 	"sync"
+	"time"
 
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apiserver/pkg/apis/apiserver"
 	"k8s.io/apiserver/pkg/apis/apiserver/install"
 	"k8s.io/apiserver/pkg/apis/apiserver/validation"
 	"k8s.io/apiserver/pkg/authentication/authenticator"
 	"k8s.io/apiserver/pkg/authentication/cel"
 	"k8s.io/apiserver/pkg/authentication/token/union"
-	"k8s.io/apiserver/pkg/server/dynamiccertificates"
 	jwt "k8s.io/apiserver/plugin/pkg/authenticator/token/oidc"
+	"k8s.io/client-go/util/cert"
 
 	"github.com/troupe-sh/troupe/api/yamlsize"
+	"github.com/troupe-sh/troupe/internal/redirect"
 )
 
 // maxExpanded is the size limit of a configuration with its YAML aliases expanded.
 const maxExpanded = 1 << 20
+
+// requestTimeout limits a request to a provider, as in kube-apiserver.
+const requestTimeout = 30 * time.Second
 
 // Config is a validated AuthenticationConfiguration. The zero value has no providers.
 type Config struct{ providers []apiserver.JWTAuthenticator }
@@ -130,13 +138,15 @@ func stopExcept(providers, keep []provider) {
 }
 
 func start(config apiserver.JWTAuthenticator) (provider, error) {
-	options := jwt.Options{JWTAuthenticator: config, SupportedSigningAlgs: jwt.AllValidSigningAlgorithms()}
+	trust := &tls.Config{}
 	if ca := config.Issuer.CertificateAuthority; ca != "" {
 		var err error
-		if options.CAContentProvider, err = dynamiccertificates.NewStaticCAContent("oidc", []byte(ca)); err != nil {
+		if trust.RootCAs, err = cert.NewPoolFromBytes([]byte(ca)); err != nil {
 			return provider{}, err
 		}
 	}
+	client := &http.Client{Transport: redirect.Guard(utilnet.SetTransportDefaults(&http.Transport{TLSClientConfig: trust})), Timeout: requestTimeout}
+	options := jwt.Options{JWTAuthenticator: config, SupportedSigningAlgs: jwt.AllValidSigningAlgorithms(), Client: client}
 	ctx, stop := context.WithCancel(context.Background())
 	token, err := jwt.New(ctx, options)
 	if err != nil {

@@ -20,6 +20,7 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"github.com/troupe-sh/troupe/cluster/membership"
+	"github.com/troupe-sh/troupe/internal/redirect"
 )
 
 // Config specifies the connection to Consul and this node's registration.
@@ -104,6 +105,7 @@ func newAgentClient(c Config) (a *agentClient, err error) {
 			return nil, err
 		}
 		options.Transport.DialTLSContext = c.dialTLS
+		redirect.GuardTransport(options.Transport)
 		options.HttpClient = &http.Client{Transport: options.Transport}
 	}
 	if a.client, err = api.NewClient(options); err != nil {

@@ -12,10 +12,12 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
+	"github.com/troupe-sh/troupe/internal/redirect"
 	"github.com/troupe-sh/troupe/internal/safetext"
 )
 
 func main() {
+	redirect.GuardDefault()
 	streams := genericiooptions.IOStreams{In: os.Stdin, Out: os.Stdout, ErrOut: os.Stderr}
 	root := newRoot(streams)
 	err := checkArguments(root, os.Args[1:], streams.ErrOut)

@@ -26,6 +26,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/build"
 	"github.com/troupe-sh/troupe/internal/journald"
+	"github.com/troupe-sh/troupe/internal/redirect"
 	"github.com/troupe-sh/troupe/runtime/credentialprovider"
 	"github.com/troupe-sh/troupe/runtime/credentialprovider/helper"
 	"github.com/troupe-sh/troupe/runtime/volume/external"
@@ -44,6 +45,7 @@ const (
 func main() {
 	// Pods read the files and layers that the agent and its child processes create. Private files have modes of their own.
 	syscall.Umask(0o022)
+	redirect.GuardDefault()
 	os.Exit(run(os.Args[1:]))
 }
 

@@ -29,6 +29,7 @@ import (
 	"github.com/sirupsen/logrus"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/redirect"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/layers"
 )
@@ -101,7 +102,9 @@ func (r *Runtime) pull(ctx context.Context, fullName string, auth container.Auth
 	ctx, cancel := context.WithCancelCause(leases.WithLease(ctx, lease))
 	defer cancel(nil)
 	m := &meter{progress: p, last: time.Now()}
-	limited := func(next http.RoundTripper) http.RoundTripper { return r.rateLimits.transport(auth, next) }
+	limited := func(next http.RoundTripper) http.RoundTripper {
+		return r.rateLimits.transport(auth, redirect.Guard(next))
+	}
 	stop := m.watchStall(stallMax, func(after time.Duration) {
 		cancel(fmt.Errorf("the registry has sent nothing for %s: %w", after, container.ErrUnreachable))
 	})

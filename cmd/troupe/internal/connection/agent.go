@@ -37,6 +37,7 @@ import (
 
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/build"
+	"github.com/troupe-sh/troupe/internal/redirect"
 )
 
 // socketURL is the placeholder base URL of requests to the agent's socket.
@@ -155,6 +156,7 @@ func (a *Agent) ToRESTConfig() (*rest.Config, error) {
 		return nil, err
 	}
 	c.Dial, c.Proxy = a.dial, a.proxy
+	c.Wrap(redirect.Guard)
 	c.Wrap(func(rt http.RoundTripper) http.RoundTripper { return webSocketOnly{rt} })
 	if !a.At.IsZero() {
 		c.Wrap(func(rt http.RoundTripper) http.RoundTripper { return pastTimeTransport{rt, a.At} })
