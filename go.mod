@@ -3,6 +3,7 @@ module github.com/troupe-sh/troupe
 go 1.26.7
 
 require (
+	aead.dev/minisign v0.3.0
 	github.com/anishathalye/porcupine v1.1.0
 	github.com/asynkron/protoactor-go v0.0.0-20240822202345-3c0e61ca19c9
 	github.com/aws/aws-sdk-go-v2 v1.47.8

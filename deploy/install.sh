@@ -20,6 +20,9 @@ service troupe. It does not start the service: run "troupe up --detach" afterwar
 On macOS it installs only the CLI.
 
   --prefix DIR   install the programs in DIR/bin (default /usr/local)
+  --release-key FILE
+                 require a signature by one of the public keys in FILE; needs minisign
+                 (default for a node: releaseKey in /etc/troupe/agent.yaml)
   --client       install only the CLI; root is not needed if you can write to DIR
   --no-service   do not install the systemd service
   --uninstall    stop the agent and its pods, and remove the installed files;
@@ -35,7 +38,7 @@ fail() {
 has() { command -v "$1" >/dev/null 2>&1; }
 
 parse_arguments() {
-	prefix=/usr/local client='' service=yes uninstall='' refresh='' source=''
+	prefix=/usr/local client='' service=yes uninstall='' refresh='' source='' key_file=''
 	here=
 	if [ -f "$0" ]; then here=$(cd "$(dirname "$0")" && pwd); fi
 	case $here in */lib/troupe) prefix=${here%/lib/troupe} ;; esac # the installed copy
@@ -47,6 +50,13 @@ parse_arguments() {
 			shift
 			;;
 		--prefix=*) prefix=${1#*=} ;;
+		--release-key)
+			[ -n "${2:-}" ] || fail "--release-key needs a file"
+			key_file=$2
+			shift
+			;;
+		--release-key=) fail "--release-key needs a file" ;;
+		--release-key=*) key_file=${1#*=} ;;
 		--client) client=yes ;;
 		--no-service) service= ;;
 		--uninstall) uninstall=yes ;;
@@ -104,12 +114,38 @@ check_host() {
 	[ -w "$prefix/bin" ] || fail "cannot write to $prefix/bin: run this as root, or choose another --prefix"
 }
 
+# wget_https URL FILE follows redirects itself, because wget cannot limit them to HTTPS.
+wget_https() {
+	url=$1
+	wget --help 2>&1 | grep -q -e --max-redirect || fail "this wget would follow a redirect to plain HTTP: install curl"
+	for _ in 1 2 3 4 5 6 7 8 9 10; do
+		if wget --quiet --server-response --max-redirect 0 --tries 1 --timeout 60 --output-document "$2" "$url" 2>"$work/headers"; then return; fi
+		location=$(tr -d '\r' <"$work/headers" | awk 'tolower($1) == "location:" { print $2; exit }')
+		url=${url%%\?*}
+		case ${location%%\?*} in
+		'') return 1 ;;
+		https://*) url=$location ;;
+		//*) url=https:$location ;;
+		/*) url=$(printf %s "$url" | cut -d / -f 1-3)$location ;;
+		*://*) fail "refused a redirect from HTTPS to ${location%%:*}: configure the server to redirect to HTTPS" ;;
+		*) url=${url%/*}/$location ;;
+		esac
+	done
+	return 1
+}
+
 # fetch NAME copies a file of the release into $work.
 fetch() {
 	case $source in
 	http://* | https://*)
+		scheme=${source%%:*}
 		if has curl; then
-			curl --fail --silent --show-error --location --connect-timeout 20 --speed-limit 1 --speed-time 60 --output "$work/$1" "${source%/}/$1"
+			curl --fail --silent --show-error --location --proto-redir "=https,$scheme" --connect-timeout 20 --speed-limit 1 --speed-time 60 --output "$work/$1" "${source%/}/$1" || {
+				[ $? != 1 ] || fail "refused a redirect that does not lead to HTTPS: configure the server to redirect to HTTPS"
+				false
+			}
+		elif has wget && [ "$scheme" = https ]; then
+			wget_https "${source%/}/$1" "$work/$1"
 		elif has wget; then
 			wget --quiet --tries 1 --timeout 60 --output-document "$work/$1" "${source%/}/$1"
 		else
@@ -117,11 +153,41 @@ fetch() {
 		fi
 		;;
 	*) cp -- "$source/$1" "$work/$1" ;;
-	esac || fail "cannot get $1 from $source, which must hold the files of a release"
+	esac || fail "cannot get $1 from $source, which must hold the files of a ${key_file:+signed }release"
 }
 
 sha256() {
 	if has sha256sum; then sha256sum <"$1"; else shasum -a 256 <"$1"; fi | cut -d ' ' -f 1
+}
+
+# plain_text prints ASCII text that was saved in UTF-8 or UTF-16, without byte order marks and carriage returns.
+plain_text() { LC_ALL=C tr -cd '\11\12\15\40-\176' | tr '\r' '\n'; }
+
+# find_key_file defaults $key_file to the agent's setting. It fails rather than overlook one.
+find_key_file() {
+	if [ -n "$key_file$client" ] || [ ! -e "$config" ]; then return; fi
+	setting=$(plain_text <"$config" | sed -E 's/(^|[[:space:]])#.*//' | grep releaseKey) || return 0
+	key_file=$(printf %s "$setting" | sed -E "s/^ *releaseKey *:[[:space:]]*[\"']?//; s/[\"']?[[:space:]]*\$//")
+	case $key_file in /*) ;; *) fail "$config: write releaseKey on one line with an absolute path, or add --release-key FILE" ;; esac
+}
+
+# verify_signature checks $work/SHA256SUMS against the keys in $key_file.
+verify_signature() {
+	if [ -z "$key_file" ]; then
+		echo "install.sh: warning: without --release-key, the release's signature is not verified" >&2
+		return
+	fi
+	has minisign || fail "verifying the release needs minisign: install that package, then run this again"
+	[ -r "$key_file" ] || fail "--release-key: cannot read the file $key_file"
+	keys=$(plain_text <"$key_file" | sed 's/untrusted comment:.*//; s/#.*//' | awk '{ for (i = 1; i <= NF; i++) print $i }')
+	if printf '%s\n' "$keys" | grep -qvxE 'RW[A-Za-z0-9+/]{54}'; then
+		fail "$key_file must hold only minisign public keys: use the .pub file of \"minisign -G\""
+	fi
+	fetch SHA256SUMS.minisig
+	for key in $keys; do
+		if minisign -V -q -P "$key" -m "$work/SHA256SUMS" 2>/dev/null; then return; fi
+	done
+	fail "SHA256SUMS was changed, or no key in $key_file has signed it, so nothing was installed: check the key, and download the release again"
 }
 
 # unpack sets $tree to a directory with the contents of this platform's archive, and $checksum to the archive's.
@@ -129,11 +195,14 @@ unpack() {
 	checksum=
 	source=${source:-$here}
 	[ -n "$source" ] || fail "specify the directory or base URL of a release; see --help"
+	find_key_file
 	if [ -f "$source/bin/troupe" ] && [ -f "$source/install.sh" ]; then # an unpacked archive
+		[ -z "$key_file" ] || fail "$source is an unpacked archive, which has no signature: specify the directory or base URL of a signed release"
 		tree=$source
 		return
 	fi
 	fetch SHA256SUMS
+	verify_signature
 	entry=$(grep -E "^[0-9a-f]{64}  ${product}_[^/ ]+_${os}_$arch\.tar\.gz\$" "$work/SHA256SUMS") ||
 		fail "$source has no archive for $os/$arch"
 	[ "$(echo "$entry" | wc -l)" -eq 1 ] || fail "SHA256SUMS in $source lists several versions for $os/$arch: keep one release in each directory"
@@ -143,6 +212,7 @@ unpack() {
 		fail "$archive does not match its checksum in SHA256SUMS, so nothing was installed: download the release again"
 	tar -xzof "$work/$archive" -C "$work" || fail "cannot unpack $archive in $work; set TMPDIR to a directory with more free space"
 	tree=$work/${archive%.tar.gz}
+	[ -d "$tree" ] || fail "$archive holds another version or architecture than its name says, so nothing was installed"
 }
 
 # dnf_install_containerd runs before the other packages are chosen, because Docker's

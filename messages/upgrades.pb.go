@@ -133,7 +133,7 @@ func (x Trial_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Trial_State.Descriptor instead.
 func (Trial_State) EnumDescriptor() ([]byte, []int) {
-	return file_upgrades_proto_rawDescGZIP(), []int{2, 0}
+	return file_upgrades_proto_rawDescGZIP(), []int{4, 0}
 }
 
 // GetInstallation is the request for an Installation.
@@ -184,9 +184,10 @@ type Installation struct {
 	RunningArchive string `protobuf:"bytes,5,opt,name=running_archive,json=runningArchive,proto3" json:"running_archive,omitempty"`
 	StagedArchive  string `protobuf:"bytes,6,opt,name=staged_archive,json=stagedArchive,proto3" json:"staged_archive,omitempty"`
 	// Why the node is not healthy; empty if it is Ready and has contact with a leader.
-	Problem       string   `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`
-	FailedActors  []string `protobuf:"bytes,8,rep,name=failed_actors,json=failedActors,proto3" json:"failed_actors,omitempty"`
-	Trial         *Trial   `protobuf:"bytes,9,opt,name=trial,proto3" json:"trial,omitempty"` // the latest since the host booted
+	Problem       string       `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`
+	FailedActors  []string     `protobuf:"bytes,8,rep,name=failed_actors,json=failedActors,proto3" json:"failed_actors,omitempty"`
+	Trial         *Trial       `protobuf:"bytes,9,opt,name=trial,proto3" json:"trial,omitempty"`                                 // the latest since the host booted
+	ReleaseKeys   *ReleaseKeys `protobuf:"bytes,10,opt,name=release_keys,json=releaseKeys,proto3" json:"release_keys,omitempty"` // unset if the node accepts unsigned releases
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -284,6 +285,119 @@ func (x *Installation) GetTrial() *Trial {
 	return nil
 }
 
+func (x *Installation) GetReleaseKeys() *ReleaseKeys {
+	if x != nil {
+		return x.ReleaseKeys
+	}
+	return nil
+}
+
+// ReleaseKeys is the content of the file of a node's --release-key.
+type ReleaseKeys struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keys          []string               `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`       // minisign public keys in base64
+	Problem       string                 `protobuf:"bytes,2,opt,name=problem,proto3" json:"problem,omitempty"` // why the file is unusable; the node then refuses every release
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReleaseKeys) Reset() {
+	*x = ReleaseKeys{}
+	mi := &file_upgrades_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReleaseKeys) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReleaseKeys) ProtoMessage() {}
+
+func (x *ReleaseKeys) ProtoReflect() protoreflect.Message {
+	mi := &file_upgrades_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReleaseKeys.ProtoReflect.Descriptor instead.
+func (*ReleaseKeys) Descriptor() ([]byte, []int) {
+	return file_upgrades_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ReleaseKeys) GetKeys() []string {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *ReleaseKeys) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+// SignedChecksums authenticates a release to a node with ReleaseKeys.
+type SignedChecksums struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Checksums     []byte                 `protobuf:"bytes,1,opt,name=checksums,proto3" json:"checksums,omitempty"` // the file SHA256SUMS
+	Signature     []byte                 `protobuf:"bytes,2,opt,name=signature,proto3" json:"signature,omitempty"` // the file SHA256SUMS.minisig
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignedChecksums) Reset() {
+	*x = SignedChecksums{}
+	mi := &file_upgrades_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignedChecksums) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignedChecksums) ProtoMessage() {}
+
+func (x *SignedChecksums) ProtoReflect() protoreflect.Message {
+	mi := &file_upgrades_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignedChecksums.ProtoReflect.Descriptor instead.
+func (*SignedChecksums) Descriptor() ([]byte, []int) {
+	return file_upgrades_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *SignedChecksums) GetChecksums() []byte {
+	if x != nil {
+		return x.Checksums
+	}
+	return nil
+}
+
+func (x *SignedChecksums) GetSignature() []byte {
+	if x != nil {
+		return x.Signature
+	}
+	return nil
+}
+
 // Trial is one attempt to run a release.
 type Trial struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -298,7 +412,7 @@ type Trial struct {
 
 func (x *Trial) Reset() {
 	*x = Trial{}
-	mi := &file_upgrades_proto_msgTypes[2]
+	mi := &file_upgrades_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -310,7 +424,7 @@ func (x *Trial) String() string {
 func (*Trial) ProtoMessage() {}
 
 func (x *Trial) ProtoReflect() protoreflect.Message {
-	mi := &file_upgrades_proto_msgTypes[2]
+	mi := &file_upgrades_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -323,7 +437,7 @@ func (x *Trial) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trial.ProtoReflect.Descriptor instead.
 func (*Trial) Descriptor() ([]byte, []int) {
-	return file_upgrades_proto_rawDescGZIP(), []int{2}
+	return file_upgrades_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Trial) GetState() Trial_State {
@@ -359,13 +473,14 @@ type ReleasePart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
 	Archive       string                 `protobuf:"bytes,2,opt,name=archive,proto3" json:"archive,omitempty"` // in the first part: the expected checksum
+	Signed        *SignedChecksums       `protobuf:"bytes,3,opt,name=signed,proto3" json:"signed,omitempty"`   // in the first part
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReleasePart) Reset() {
 	*x = ReleasePart{}
-	mi := &file_upgrades_proto_msgTypes[3]
+	mi := &file_upgrades_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -377,7 +492,7 @@ func (x *ReleasePart) String() string {
 func (*ReleasePart) ProtoMessage() {}
 
 func (x *ReleasePart) ProtoReflect() protoreflect.Message {
-	mi := &file_upgrades_proto_msgTypes[3]
+	mi := &file_upgrades_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -390,7 +505,7 @@ func (x *ReleasePart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasePart.ProtoReflect.Descriptor instead.
 func (*ReleasePart) Descriptor() ([]byte, []int) {
-	return file_upgrades_proto_rawDescGZIP(), []int{3}
+	return file_upgrades_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ReleasePart) GetData() []byte {
@@ -407,6 +522,13 @@ func (x *ReleasePart) GetArchive() string {
 	return ""
 }
 
+func (x *ReleasePart) GetSigned() *SignedChecksums {
+	if x != nil {
+		return x.Signed
+	}
+	return nil
+}
+
 // StartTrial selects the release and the conditions for keeping it.
 type StartTrial struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -414,14 +536,16 @@ type StartTrial struct {
 	// The time that the new agent has to become healthy.
 	Timeout *durationpb.Duration `protobuf:"bytes,2,opt,name=timeout,proto3" json:"timeout,omitempty"`
 	// How long it must then stay healthy.
-	MinReady      *durationpb.Duration `protobuf:"bytes,3,opt,name=min_ready,json=minReady,proto3" json:"min_ready,omitempty"`
+	MinReady *durationpb.Duration `protobuf:"bytes,3,opt,name=min_ready,json=minReady,proto3" json:"min_ready,omitempty"`
+	// The node verifies the release again, because its keys can have changed since it was staged.
+	Signed        *SignedChecksums `protobuf:"bytes,4,opt,name=signed,proto3" json:"signed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StartTrial) Reset() {
 	*x = StartTrial{}
-	mi := &file_upgrades_proto_msgTypes[4]
+	mi := &file_upgrades_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -433,7 +557,7 @@ func (x *StartTrial) String() string {
 func (*StartTrial) ProtoMessage() {}
 
 func (x *StartTrial) ProtoReflect() protoreflect.Message {
-	mi := &file_upgrades_proto_msgTypes[4]
+	mi := &file_upgrades_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -446,7 +570,7 @@ func (x *StartTrial) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartTrial.ProtoReflect.Descriptor instead.
 func (*StartTrial) Descriptor() ([]byte, []int) {
-	return file_upgrades_proto_rawDescGZIP(), []int{4}
+	return file_upgrades_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *StartTrial) GetArchive() string {
@@ -470,12 +594,19 @@ func (x *StartTrial) GetMinReady() *durationpb.Duration {
 	return nil
 }
 
+func (x *StartTrial) GetSigned() *SignedChecksums {
+	if x != nil {
+		return x.Signed
+	}
+	return nil
+}
+
 var File_upgrades_proto protoreflect.FileDescriptor
 
 const file_upgrades_proto_rawDesc = "" +
 	"\n" +
 	"\x0eupgrades.proto\x12\ttroupe.v1\x1a\x1egoogle/protobuf/duration.proto\"\x11\n" +
-	"\x0fGetInstallation\"\xb4\x03\n" +
+	"\x0fGetInstallation\"\xef\x03\n" +
 	"\fInstallation\x126\n" +
 	"\x06method\x18\x01 \x01(\x0e2\x1e.troupe.v1.Installation.MethodR\x06method\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\"\n" +
@@ -485,7 +616,9 @@ const file_upgrades_proto_rawDesc = "" +
 	"\x0estaged_archive\x18\x06 \x01(\tR\rstagedArchive\x12\x18\n" +
 	"\aproblem\x18\a \x01(\tR\aproblem\x12#\n" +
 	"\rfailed_actors\x18\b \x03(\tR\ffailedActors\x12&\n" +
-	"\x05trial\x18\t \x01(\v2\x10.troupe.v1.TrialR\x05trial\"Y\n" +
+	"\x05trial\x18\t \x01(\v2\x10.troupe.v1.TrialR\x05trial\x129\n" +
+	"\frelease_keys\x18\n" +
+	" \x01(\v2\x16.troupe.v1.ReleaseKeysR\vreleaseKeys\"Y\n" +
 	"\x06Method\x12\x16\n" +
 	"\x12METHOD_UNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
@@ -494,7 +627,13 @@ const file_upgrades_proto_rawDesc = "" +
 	"\x03RPM\x10\x03\x12\r\n" +
 	"\tCONTAINER\x10\x04\x12\n" +
 	"\n" +
-	"\x06MANUAL\x10\x05\"\xd0\x01\n" +
+	"\x06MANUAL\x10\x05\";\n" +
+	"\vReleaseKeys\x12\x12\n" +
+	"\x04keys\x18\x01 \x03(\tR\x04keys\x12\x18\n" +
+	"\aproblem\x18\x02 \x01(\tR\aproblem\"M\n" +
+	"\x0fSignedChecksums\x12\x1c\n" +
+	"\tchecksums\x18\x01 \x01(\fR\tchecksums\x12\x1c\n" +
+	"\tsignature\x18\x02 \x01(\fR\tsignature\"\xd0\x01\n" +
 	"\x05Trial\x12,\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x16.troupe.v1.Trial.StateR\x05state\x12\x18\n" +
 	"\aarchive\x18\x02 \x01(\tR\aarchive\x12\x18\n" +
@@ -504,15 +643,17 @@ const file_upgrades_proto_rawDesc = "" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aRUNNING\x10\x01\x12\r\n" +
 	"\tSUCCEEDED\x10\x02\x12\x0f\n" +
-	"\vROLLED_BACK\x10\x03\";\n" +
+	"\vROLLED_BACK\x10\x03\"o\n" +
 	"\vReleasePart\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x18\n" +
-	"\aarchive\x18\x02 \x01(\tR\aarchive\"\x93\x01\n" +
+	"\aarchive\x18\x02 \x01(\tR\aarchive\x122\n" +
+	"\x06signed\x18\x03 \x01(\v2\x1a.troupe.v1.SignedChecksumsR\x06signed\"\xc7\x01\n" +
 	"\n" +
 	"StartTrial\x12\x18\n" +
 	"\aarchive\x18\x01 \x01(\tR\aarchive\x123\n" +
 	"\atimeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x126\n" +
-	"\tmin_ready\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\bminReady2\xd3\x01\n" +
+	"\tmin_ready\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\bminReady\x122\n" +
+	"\x06signed\x18\x04 \x01(\v2\x1a.troupe.v1.SignedChecksumsR\x06signed2\xd3\x01\n" +
 	"\bUpgrades\x12F\n" +
 	"\x0fGetInstallation\x12\x1a.troupe.v1.GetInstallation\x1a\x17.troupe.v1.Installation\x12A\n" +
 	"\fStageRelease\x12\x16.troupe.v1.ReleasePart\x1a\x17.troupe.v1.Installation(\x01\x12<\n" +
@@ -532,34 +673,39 @@ func file_upgrades_proto_rawDescGZIP() []byte {
 }
 
 var file_upgrades_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_upgrades_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_upgrades_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_upgrades_proto_goTypes = []any{
 	(Installation_Method)(0),    // 0: troupe.v1.Installation.Method
 	(Trial_State)(0),            // 1: troupe.v1.Trial.State
 	(*GetInstallation)(nil),     // 2: troupe.v1.GetInstallation
 	(*Installation)(nil),        // 3: troupe.v1.Installation
-	(*Trial)(nil),               // 4: troupe.v1.Trial
-	(*ReleasePart)(nil),         // 5: troupe.v1.ReleasePart
-	(*StartTrial)(nil),          // 6: troupe.v1.StartTrial
-	(*durationpb.Duration)(nil), // 7: google.protobuf.Duration
+	(*ReleaseKeys)(nil),         // 4: troupe.v1.ReleaseKeys
+	(*SignedChecksums)(nil),     // 5: troupe.v1.SignedChecksums
+	(*Trial)(nil),               // 6: troupe.v1.Trial
+	(*ReleasePart)(nil),         // 7: troupe.v1.ReleasePart
+	(*StartTrial)(nil),          // 8: troupe.v1.StartTrial
+	(*durationpb.Duration)(nil), // 9: google.protobuf.Duration
 }
 var file_upgrades_proto_depIdxs = []int32{
-	0, // 0: troupe.v1.Installation.method:type_name -> troupe.v1.Installation.Method
-	4, // 1: troupe.v1.Installation.trial:type_name -> troupe.v1.Trial
-	1, // 2: troupe.v1.Trial.state:type_name -> troupe.v1.Trial.State
-	7, // 3: troupe.v1.StartTrial.timeout:type_name -> google.protobuf.Duration
-	7, // 4: troupe.v1.StartTrial.min_ready:type_name -> google.protobuf.Duration
-	2, // 5: troupe.v1.Upgrades.GetInstallation:input_type -> troupe.v1.GetInstallation
-	5, // 6: troupe.v1.Upgrades.StageRelease:input_type -> troupe.v1.ReleasePart
-	6, // 7: troupe.v1.Upgrades.StartTrial:input_type -> troupe.v1.StartTrial
-	3, // 8: troupe.v1.Upgrades.GetInstallation:output_type -> troupe.v1.Installation
-	3, // 9: troupe.v1.Upgrades.StageRelease:output_type -> troupe.v1.Installation
-	3, // 10: troupe.v1.Upgrades.StartTrial:output_type -> troupe.v1.Installation
-	8, // [8:11] is the sub-list for method output_type
-	5, // [5:8] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	0,  // 0: troupe.v1.Installation.method:type_name -> troupe.v1.Installation.Method
+	6,  // 1: troupe.v1.Installation.trial:type_name -> troupe.v1.Trial
+	4,  // 2: troupe.v1.Installation.release_keys:type_name -> troupe.v1.ReleaseKeys
+	1,  // 3: troupe.v1.Trial.state:type_name -> troupe.v1.Trial.State
+	5,  // 4: troupe.v1.ReleasePart.signed:type_name -> troupe.v1.SignedChecksums
+	9,  // 5: troupe.v1.StartTrial.timeout:type_name -> google.protobuf.Duration
+	9,  // 6: troupe.v1.StartTrial.min_ready:type_name -> google.protobuf.Duration
+	5,  // 7: troupe.v1.StartTrial.signed:type_name -> troupe.v1.SignedChecksums
+	2,  // 8: troupe.v1.Upgrades.GetInstallation:input_type -> troupe.v1.GetInstallation
+	7,  // 9: troupe.v1.Upgrades.StageRelease:input_type -> troupe.v1.ReleasePart
+	8,  // 10: troupe.v1.Upgrades.StartTrial:input_type -> troupe.v1.StartTrial
+	3,  // 11: troupe.v1.Upgrades.GetInstallation:output_type -> troupe.v1.Installation
+	3,  // 12: troupe.v1.Upgrades.StageRelease:output_type -> troupe.v1.Installation
+	3,  // 13: troupe.v1.Upgrades.StartTrial:output_type -> troupe.v1.Installation
+	11, // [11:14] is the sub-list for method output_type
+	8,  // [8:11] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_upgrades_proto_init() }
@@ -573,7 +719,7 @@ func file_upgrades_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_upgrades_proto_rawDesc), len(file_upgrades_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   5,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -36,7 +36,7 @@ type UpgradesClient interface {
 	// GetInstallation reports how the node is installed, and the state of its upgrade.
 	GetInstallation(ctx context.Context, in *GetInstallation, opts ...grpc.CallOption) (*Installation, error)
 	// StageRelease unpacks a release's archive, and checks that its programs can run on this node.
-	// FAILED_PRECONDITION: the node cannot run the release, or was not installed by install.sh.
+	// FAILED_PRECONDITION: the node cannot run the release, refuses its signature, or was not installed by install.sh.
 	StageRelease(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ReleasePart, Installation], error)
 	// StartTrial restarts the agent from the staged release. It returns before the restart. The node
 	// then keeps the release or rolls it back without further calls.
@@ -95,7 +95,7 @@ type UpgradesServer interface {
 	// GetInstallation reports how the node is installed, and the state of its upgrade.
 	GetInstallation(context.Context, *GetInstallation) (*Installation, error)
 	// StageRelease unpacks a release's archive, and checks that its programs can run on this node.
-	// FAILED_PRECONDITION: the node cannot run the release, or was not installed by install.sh.
+	// FAILED_PRECONDITION: the node cannot run the release, refuses its signature, or was not installed by install.sh.
 	StageRelease(grpc.ClientStreamingServer[ReleasePart, Installation]) error
 	// StartTrial restarts the agent from the staged release. It returns before the restart. The node
 	// then keeps the release or rolls it back without further calls.

@@ -18,6 +18,12 @@ func (c *Client) Installation(ctx context.Context) (*messages.Installation, erro
 // StageRelease sends the node a release's tar.gz archive with its SHA-256 checksum in hexadecimal.
 // The node verifies that it can run the release, and keeps running the old one.
 func (c *Client) StageRelease(ctx context.Context, archive io.Reader, checksum string) (*messages.Installation, error) {
+	return c.StageSignedRelease(ctx, archive, checksum, nil)
+}
+
+// StageSignedRelease is [Client.StageRelease] with the signature that a node with --release-key
+// requires. Pass it to [Client.StartTrial] too.
+func (c *Client) StageSignedRelease(ctx context.Context, archive io.Reader, checksum string, signed *messages.SignedChecksums) (*messages.Installation, error) {
 	ctx, cancel := context.WithCancel(ctx) // aborts the call after a read error
 	defer cancel()
 	upload, err := c.upgrades.StageRelease(ctx)
@@ -31,13 +37,13 @@ func (c *Client) StageRelease(ctx context.Context, archive io.Reader, checksum s
 			return nil, readErr
 		}
 		// The cause of a failed Send comes with the response.
-		sendErr := upload.Send(&messages.ReleasePart{Data: part[:n], Archive: checksum})
+		sendErr := upload.Send(&messages.ReleasePart{Data: part[:n], Archive: checksum, Signed: signed})
 		atEOF := readErr != nil
 		if sendErr != nil || atEOF {
 			i, err := upload.CloseAndRecv()
 			return i, c.translateError(ctx, err)
 		}
-		checksum = "" // only the first part carries it
+		checksum, signed = "", nil // only the first part carries them
 	}
 }
 

@@ -35,8 +35,16 @@ jobs:
           go-version-file: go.mod
           cache: false # a release is compiled from its sources alone
       - run: sudo apt-get update && sudo apt-get -y install debian-archive-keyring # for the container images
-      - run: make dist
+      - name: Build the release, and sign it if the repository has a key
+        run: |
+          if [ -n "$KEY" ]; then
+            export SIGNING_KEY=$RUNNER_TEMP/release.key
+            (umask 077; printf '%s\n' "$KEY" >"$SIGNING_KEY")
+          fi
+          make dist
         env:
+          KEY: ${{ secrets.SIGNING_KEY }}
+          SIGNING_PASSWORD: ${{ secrets.SIGNING_PASSWORD }}
           FORMATS: archive deb rpm image sbom installer # so that a missing image is an error
           VERSION: ${{ github.ref_name }}
           DEBIAN_MIRROR: ${{ vars.DEBIAN_MIRROR }} # the runner's apt sources are Ubuntu's

@@ -16,7 +16,7 @@ func (h Host) upgrades() agent.Feature {
 	a := h.Agent
 	s := upgrade.New(upgrade.Config{
 		Agent: a, Node: a.Node, Hub: a.Replica, Commit: a.Asker().Commit,
-		Dirs: h.Settings.Dirs(), Socket: h.Settings.Socket, Systemd: h.Systemd, Lease: h.LeaseLeft,
+		Dirs: h.Settings.Dirs(), Socket: h.Settings.Socket, Systemd: h.Systemd, Lease: h.LeaseLeft, ReleaseKey: h.Settings.ReleaseKey,
 		Restart: func(because string) {
 			a.Features.Stopping()
 			h.Exit(lifecycle.RestartError(because))

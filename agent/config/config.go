@@ -107,6 +107,8 @@ type Config struct {
 	Shutdown  Shutdown  `json:"shutdown,omitempty" doc:"Graceful termination of pods when the host shuts down or reboots"`
 	Snapshots Snapshots `json:"snapshots,omitempty" doc:"Scheduled snapshots of the cluster state; set the same on every server"`
 
+	ReleaseKey string `json:"releaseKey,omitempty" flag:"release-key" format:"path" doc:"File with minisign public keys, read at each upgrade; the node refuses a release that none of them has signed. Set it on every node"`
+
 	HostLogDir string `json:"hostLogDir,omitempty" flag:"host-log-dir" format:"host-log-dir" doc:"Directory in which container logs appear for log shippers, in pods and containers; none turns this off (default $TROUPE_HOST_LOG_DIR, otherwise /var/log)"`
 }
 

@@ -70,6 +70,7 @@ cdiDirs: /opt/cdi
 historyAge: 24h
 historySize: 100
 hostLogDir: /srv/log
+releaseKey: /etc/release.pub
 deletedLogs: {maxAge: 0s, maxSize: 64}
 snapshots: {interval: 0s, keep: 3, repository: offsite}
 shutdown: {gracePeriod: 3m, gracePeriodCriticalPods: 20s}
@@ -124,6 +125,7 @@ func TestEveryKeyIsRead(t *testing.T) {
 		PodNetwork: "cni",
 		CNI:        CNI{ConfDir: "/srv/net.d", BinDir: "/srv/cni:/usr/lib/cni", NetnsDir: "/run/pods", Chain: "/etc/chain.conflist", StandardDNSPort: true, Timeout: Duration{30 * time.Second}},
 		HostLogDir: "/srv/log",
+		ReleaseKey: "/etc/release.pub",
 		Node:       Node{Labels: "disk=ssd", Taints: "gpu:NoSchedule", ExternalIPs: "203.0.113.1", ProviderID: "cloud://1", CloudProvider: "external"},
 		WireGuard:  WireGuard{Enabled: true, Port: 51821, Endpoints: "vpn.example.org", MTU: 1400, ExternalClients: "192.168.1.0/24,fd00::7"},
 

@@ -6,6 +6,7 @@ import (
 	"compress/gzip"
 	"crypto/sha256"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -51,7 +52,7 @@ func TestAReleaseIsUnpackedSelectedAndPruned(t *testing.T) {
 	var all []Release
 	for _, name := range []string{"a", "b", "c"} {
 		archive, checksum := archiveOf(t, tar.Header{Name: top, Typeflag: tar.TypeDir}, tar.Header{Name: top + "bin/trouped", Mode: 0o4700}, tar.Header{Name: top + name, Mode: 0o600})
-		r, err := root.Unpack(bytes.NewReader(archive), checksum)
+		r, err := root.Unpack(bytes.NewReader(archive), Archive{Checksum: checksum}, io.Discard)
 		if err != nil || r.Archive() != checksum {
 			t.Fatalf("%s has the checksum %q: %v", r, r.Archive(), err)
 		}
@@ -91,14 +92,16 @@ func TestABadArchiveLeavesNothing(t *testing.T) {
 		archive  []byte
 		checksum string
 	}
+	intact := func(archive []byte) input { return input{archive, fmt.Sprintf("%x", sha256.Sum256(archive))} }
 	with := func(h tar.Header) input {
 		archive, checksum := archiveOf(t, program, h)
 		return input{archive, checksum}
 	}
 	for want, in := range map[string]input{
 		"arrived with the checksum":       {whole, strings.Repeat("0", 64)},
-		"unexpected EOF":                  {whole[:len(whole)/2], checksum},
-		"invalid header":                  {[]byte("<html>Not Found</html>"), checksum},
+		"unexpected EOF":                  intact(whole[:len(whole)/2]),
+		"invalid header":                  intact([]byte("<html>Not Found</html>")),
+		"instead of " + checksum:          {[]byte("not parsed"), checksum},
 		`"../x" is not in`:                with(tar.Header{Name: "../x"}),
 		`/../../x" is not in`:             with(tar.Header{Name: top + "../../x"}),
 		`"/etc/x" is not in`:              with(tar.Header{Name: "/etc/x"}),
@@ -108,11 +111,24 @@ func TestABadArchiveLeavesNothing(t *testing.T) {
 		"file exists":                     with(program),
 	} {
 		root := newRoot(t)
-		if _, err := root.Unpack(bytes.NewReader(in.archive), in.checksum); !strings.Contains(fmt.Sprint(err), want) {
+		if _, err := root.Unpack(bytes.NewReader(in.archive), Archive{Checksum: in.checksum}, io.Discard); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 		if left, _ := filepath.Glob(filepath.Join(string(root), "*", "*")); len(left) > 0 {
 			t.Errorf("%s: left %v", want, left)
+		}
+	}
+}
+
+func TestAnArchiveMustMatchItsName(t *testing.T) {
+	archive, checksum := archiveOf(t, tar.Header{Name: top + "bin/trouped"})
+	for name, want := range map[string]string{
+		"troupe_1.2.3_linux_amd64.tar.gz": "<nil>",
+		"troupe_1.2.4_linux_amd64.tar.gz": "but contains troupe_1.2.3_linux_amd64",
+		"troupe_1.2.3_linux_arm64.tar.gz": "but contains troupe_1.2.3_linux_amd64",
+	} {
+		if _, err := newRoot(t).Unpack(bytes.NewReader(archive), Archive{Checksum: checksum, Name: name}, io.Discard); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %q", name, err, want)
 		}
 	}
 }

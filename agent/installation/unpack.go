@@ -25,15 +25,22 @@ const (
 	maxEntries = 10_000
 )
 
-// stagingDir is where an archive is unpacked until it is verified.
+// stagingDir is where an archive is unpacked until it is complete.
 const stagingDir = ".staging"
 
 // releaseName matches the archive's only top-level directory.
 var releaseName = regexp.MustCompile(`^troupe_([0-9][0-9A-Za-z.+~-]{0,99})_linux_[a-z0-9]+$`)
 
-// Unpack adds the release in a tar.gz archive to the installation, if the archive has the SHA-256
-// checksum. The result is on disk. Calls must not overlap.
-func (root Root) Unpack(archive io.Reader, checksum string) (Release, error) {
+// Archive identifies a release's tar.gz archive.
+type Archive struct {
+	Checksum string // SHA-256, in hexadecimal
+	Name     string // if set, the file name, which the top-level directory must match
+}
+
+// Unpack adds the release in an archive to the installation, after it has verified the checksum. The
+// result is on disk. guard receives the content while it is stored and again while it is unpacked, and can
+// stop both with an error. Calls must not overlap.
+func (root Root) Unpack(content io.Reader, want Archive, guard io.Writer) (Release, error) {
 	staging := string(root.release(stagingDir))
 	if err := os.RemoveAll(staging); err != nil { // of an agent that was killed
 		return "", err
@@ -42,18 +49,26 @@ func (root Root) Unpack(archive io.Reader, checksum string) (Release, error) {
 		return "", err
 	}
 	defer os.RemoveAll(staging)
-	hash := sha256.New()
-	archive = bufio.NewReader(io.TeeReader(archive, hash))
-	version, err := extract(archive, staging)
+	stored, err := os.CreateTemp(staging, "")
 	if err != nil {
-		return "", fmt.Errorf("unpack the archive in %s: %w", filepath.Dir(staging), err)
-	}
-	// The checksum also covers the bytes that extract did not read.
-	if _, err := io.Copy(io.Discard, io.LimitReader(archive, maxBytes)); err != nil {
 		return "", err
 	}
-	if got := hex.EncodeToString(hash.Sum(nil)); got != checksum {
-		return "", fmt.Errorf("the archive arrived with the checksum %s instead of %s", got, checksum)
+	defer stored.Close()
+	if err := os.Remove(stored.Name()); err != nil { // it is no part of the release
+		return "", err
+	}
+	hash := sha256.New()
+	size, err := io.Copy(io.MultiWriter(guard, hash, stored), io.LimitReader(content, maxBytes))
+	if err != nil {
+		return "", fmt.Errorf("store the archive in %s: %w", filepath.Dir(staging), err)
+	}
+	checksum := hex.EncodeToString(hash.Sum(nil))
+	if checksum != want.Checksum {
+		return "", fmt.Errorf("the archive arrived with the checksum %s instead of %s", checksum, want.Checksum)
+	}
+	version, err := extract(bufio.NewReader(io.TeeReader(io.NewSectionReader(stored, 0, size), guard)), want.Name, staging)
+	if err != nil {
+		return "", fmt.Errorf("unpack the archive in %s: %w", filepath.Dir(staging), err)
 	}
 	if err := os.WriteFile(filepath.Join(staging, checksumFile), []byte(checksum+"\n"), 0o644); err != nil {
 		return "", err
@@ -69,7 +84,7 @@ func (root Root) Unpack(archive io.Reader, checksum string) (Release, error) {
 }
 
 // extract writes the content of the archive's top-level directory to dir, and returns the version in its name.
-func extract(archive io.Reader, dir string) (version string, err error) {
+func extract(archive io.Reader, fileName, dir string) (version string, err error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return "", err
@@ -93,6 +108,9 @@ func extract(archive io.Reader, dir string) (version string, err error) {
 		match := releaseName.FindStringSubmatch(top)
 		if match == nil || version != "" && match[1] != version {
 			return "", fmt.Errorf("%q is not in the directory troupe_VERSION_linux_ARCH", entry.Name)
+		}
+		if fileName != "" && fileName != top+".tar.gz" {
+			return "", fmt.Errorf("it is named %s, but contains %s", fileName, top)
 		}
 		version = match[1]
 		bytesLeft -= entry.Size

@@ -56,6 +56,8 @@ type Config struct {
 	Dirs    agentdirs.Dirs
 	Socket  string
 	Systemd bool
+	// ReleaseKey is the file with the public keys of which one must have signed a release, or "".
+	ReleaseKey string
 	// Lease returns the time that is left of the node's lease for at-most-once pods.
 	Lease func() time.Duration
 	// Restart makes the agent hand over its work and exit for a restart.
@@ -86,7 +88,7 @@ func New(c Config) *Service {
 
 // GetInstallation implements [messages.UpgradesServer].
 func (s *Service) GetInstallation(ctx context.Context, _ *messages.GetInstallation) (*messages.Installation, error) {
-	i := &messages.Installation{Method: s.method(), Version: build.Version(), Architecture: runtime.GOARCH, FailedActors: s.failedActors()}
+	i := &messages.Installation{Method: s.method(), Version: build.Version(), Architecture: runtime.GOARCH, FailedActors: s.failedActors(), ReleaseKeys: s.releaseKeys()}
 	if self, err := os.Executable(); err == nil {
 		i.Directory = filepath.Dir(self)
 	}
@@ -185,14 +187,19 @@ func (s *Service) lockInstallation() error {
 
 // StartTrial implements [messages.UpgradesServer].
 func (s *Service) StartTrial(ctx context.Context, m *messages.StartTrial) (*messages.Installation, error) {
-	c := criteria{Archive: m.GetArchive(), Timeout: m.GetTimeout().AsDuration(), MinReady: m.GetMinReady().AsDuration(), FailedBefore: s.failedActors()}
+	c := criteria{Archive: m.GetArchive(), Timeout: m.GetTimeout().AsDuration(), MinReady: m.GetMinReady().AsDuration()}
 	if c.Timeout < minTimeout || c.MinReady < 0 || c.Timeout > maxTrial-c.MinReady {
 		return nil, status.Errorf(codes.InvalidArgument, "the timeout must be at least %s, and together with the minimum ready time at most %s", minTimeout, maxTrial)
+	}
+	// The staged release can predate the keys, or be the one that ran before.
+	if _, err := s.authenticate(c.Archive, m.GetSigned()); err != nil {
+		return nil, err
 	}
 	if err := s.lockInstallation(); err != nil {
 		return nil, err
 	}
 	defer s.busy.Unlock()
+	c.FailedBefore = s.failedActors()
 	release := s.stagedRelease()
 	if c.Archive == "" || release.Archive() != c.Archive {
 		return nil, status.Error(codes.FailedPrecondition, "the release is not staged on this node: repeat the upgrade")

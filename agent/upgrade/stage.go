@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -54,6 +53,10 @@ func (s *Service) StageRelease(stream grpc.ClientStreamingServer[messages.Releas
 	if !checksumPattern.MatchString(first.GetArchive()) {
 		return status.Error(codes.InvalidArgument, "the first part needs the archive's SHA-256 checksum in lower-case hexadecimal")
 	}
+	archive, err := s.authenticate(first.GetArchive(), first.GetSigned())
+	if err != nil {
+		return err
+	}
 	if err := s.lockInstallation(); err != nil {
 		return err
 	}
@@ -66,7 +69,7 @@ func (s *Service) StageRelease(stream grpc.ClientStreamingServer[messages.Releas
 		return err
 	}
 	guard := diskspace.NewGuard(string(root), s.Dirs.Data)
-	r, err := root.Unpack(io.TeeReader(&partReader{stream, first.GetData()}, guard), first.GetArchive())
+	r, err := root.Unpack(&partReader{stream, first.GetData()}, archive, guard)
 	if refusal := guard.Refusal(); refusal != nil {
 		return status.Error(codes.FailedPrecondition, refusal.Error())
 	}

@@ -37,7 +37,15 @@ check_installed() {
 	echo "troupe $version is already installed"
 }
 
+has_release_key() {
+	case " $* " in *" --release-key"[\ =][!\ ]*) return 0 ;; esac
+	grep -qs '^[^#]*releaseKey' /etc/troupe/agent.yaml
+}
+
 install_from_server() {
+	if has_release_key "$@"; then
+		fail "this host has a release key, but a server's programs have no signature: install the signed release $version with \"install.sh --release-key FILE\", then run this command again"
+	fi
 	work=$(mktemp -d)
 	trap 'rm -rf "$work"' EXIT
 	trap 'exit 1' HUP INT TERM
@@ -56,7 +64,7 @@ install_from_server() {
 main() {
 	PATH=$PATH:/usr/local/bin
 	check_platform
-	if command -v trouped >/dev/null; then check_installed; else install_from_server; fi
+	if command -v trouped >/dev/null; then check_installed; else install_from_server "$@"; fi
 	PATH=$PATH:/usr/sbin:/sbin exec "$troupe" up --detach --join "$token" "$@"
 }
 

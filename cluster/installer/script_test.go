@@ -56,3 +56,14 @@ func TestJoinScript(t *testing.T) {
 		})
 	}
 }
+
+func TestAHostWithAReleaseKeyRefusesTheProgramsOfAServer(t *testing.T) {
+	_, script, _ := strings.Cut(joinScript, "<<'END'\n")
+	functions, _, _ := strings.Cut(script, "\nmain() {")
+	for _, flags := range []string{"--release-key file", "--name n2 --release-key=file"} {
+		out, err := exec.Command("sh", "-euc", functions+"version=v1.2.3; install_from_server "+flags).CombinedOutput()
+		if err == nil || !strings.Contains(string(out), "install the signed release v1.2.3") {
+			t.Errorf("%s: want a refusal, got %v: %s", flags, err, out)
+		}
+	}
+}

@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/oidc"
 	"github.com/troupe-sh/troupe/apiserver/tokens"
 	"github.com/troupe-sh/troupe/cmd/internal/auditpolicy"
+	"github.com/troupe-sh/troupe/deploy/signature"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
@@ -110,6 +111,11 @@ func complete(opts *settings.Settings) (err error) {
 	if opts.Authentication != "" {
 		if opts.OIDC, err = oidc.Load(opts.Authentication, tokens.Issuers(opts.ClusterDomain)); err != nil {
 			return err
+		}
+	}
+	if opts.ReleaseKey != "" {
+		if _, err := signature.LoadKeys(opts.ReleaseKey); err != nil {
+			return fmt.Errorf("--release-key: %w", err)
 		}
 	}
 	// The agent deletes unknown containers and cgroups there, so two agents must not share them.

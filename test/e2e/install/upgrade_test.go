@@ -63,7 +63,7 @@ func TestUpgradeCommandUnderSystemd(t *testing.T) {
 		}
 	}
 
-	if out := m.run("troupe", "upgrade", offer(lab.NewRelease(t, "1.2.0", lab.NoDefect), "good"), "--snapshot-dir", "/media", "--timeout=2m"); strings.Contains(out, "Warning") {
+	if out := m.run("troupe", "upgrade", offer(lab.NewRelease(t, "1.2.0", lab.NoDefect), "good"), "--snapshot-dir", "/media", "--timeout=2m"); strings.Contains(out, "Warning: node ") {
 		t.Error(out)
 	}
 	m.run("systemctl", "restart", "containerd") // it needs the shim's path from before the upgrade

@@ -31,7 +31,7 @@ type cluster interface {
 	nodes(ctx context.Context) ([]node, error)
 	saveSnapshot(ctx context.Context, to io.Writer) error
 	installation(ctx context.Context, node string) (*messages.Installation, error)
-	stage(ctx context.Context, node string, archive io.Reader, checksum string) error
+	stage(ctx context.Context, node string, archive io.Reader, checksum string, signed *messages.SignedChecksums) error
 	startTrial(ctx context.Context, node string, trial *messages.StartTrial) error
 }
 
@@ -94,9 +94,9 @@ func (a agents) installation(ctx context.Context, node string) (i *messages.Inst
 	return i, err
 }
 
-func (a agents) stage(ctx context.Context, node string, archive io.Reader, checksum string) error {
+func (a agents) stage(ctx context.Context, node string, archive io.Reader, checksum string, signed *messages.SignedChecksums) error {
 	return a.call(func(c *sdk.Client) error {
-		_, err := c.On(node).StageRelease(ctx, archive, checksum)
+		_, err := c.On(node).StageSignedRelease(ctx, archive, checksum, signed)
 		return err
 	})
 }

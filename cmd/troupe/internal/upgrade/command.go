@@ -38,7 +38,7 @@ func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 			The command saves a snapshot, and stages and verifies the release on every node. It then
 			restarts the agents of the followers, the leader and the workers in turn. Containers keep
 			running. A node whose new agent exits or does not become healthy rolls itself back, and
-			the upgrade stops there.
+			the upgrade stops there. A node with --release-key accepts only a signed release.
 
 			You can interrupt the command and run it again. For a node that a package manager owns,
 			it prints that manager's command. It needs a cluster administrator, and exits with 0 only
@@ -69,7 +69,7 @@ func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 		},
 	}
 	flags := cmd.Flags()
-	flags.BoolVar(&u.dryRun, "dry-run", false, "Verify the checksums and print the plan, without changing anything")
+	flags.BoolVar(&u.dryRun, "dry-run", false, "Verify the release and print the plan, without changing anything")
 	flags.DurationVar(&u.timeout, "timeout", 30*time.Second, "Time that a node's new agent has to become healthy before it is rolled back")
 	flags.DurationVar(&u.minReady, "min-ready", 5*time.Second, "Time for which a node's new agent must stay healthy before the node keeps it")
 	flags.StringVar(&u.snapshotDir, "snapshot-dir", ".", "Directory for the snapshot of the cluster state that is saved first")

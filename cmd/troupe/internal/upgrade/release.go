@@ -15,29 +15,26 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
+	"github.com/troupe-sh/troupe/deploy/signature"
+	"github.com/troupe-sh/troupe/messages"
 )
 
 const (
-	checksumsFile   = "SHA256SUMS"
+	checksumsFile   = signature.ChecksumsFile
 	maxChecksums    = 1 << 20
 	maxArchive      = 2 << 30
 	downloadStalled = time.Minute
 )
 
-var (
-	checksumLine = regexp.MustCompile(`^([0-9a-fA-F]{64}) [ *]?(?:\./)?([^/\\]+)$`)
-	archiveName  = regexp.MustCompile(`^troupe_([0-9][0-9A-Za-z.+~-]*)_linux_([a-z0-9]+)\.tar\.gz$`)
-	// commitVersion matches the end of a release's version between tags.
-	commitVersion = regexp.MustCompile(`^(?:0~\d+|.*\+\d+)\.([0-9a-f]{7,})$`)
-)
+// commitVersion matches the end of a release's version between tags.
+var commitVersion = regexp.MustCompile(`^(?:0~\d+|.*\+\d+)\.([0-9a-f]{7,})$`)
 
 // release is a directory or a base URL with the files of "make dist".
 type release struct {
 	source    string
 	base      *url.URL // nil for a directory
 	version   string
+	signed    *messages.SignedChecksums // without the signature before release.verify
 	files     map[string]bool
 	archives  map[string]*archive // by architecture
 	downloads string              // a temporary directory, or ""
@@ -60,37 +57,39 @@ func openRelease(ctx context.Context, source string) (*release, error) {
 	} else if info, err := os.Stat(source); err == nil && !info.IsDir() {
 		return nil, fmt.Errorf("%s is a file: specify the directory that holds it and %s", source, checksumsFile)
 	}
-	body, err := r.open(ctx, checksumsFile)
+	checksums, err := r.read(ctx, checksumsFile, maxChecksums)
 	if err != nil {
 		return nil, fmt.Errorf("%w; specify a directory or base URL with the files of \"make dist\"", err)
 	}
-	defer body.Close()
-	decoded := transform.NewReader(io.LimitReader(body, maxChecksums), unicode.BOMOverride(transform.Nop)) // Windows also saves UTF-16
-	text, err := io.ReadAll(decoded)
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", r.location(checksumsFile), err)
-	}
-	return r, r.parseChecksums(string(text))
+	r.signed = &messages.SignedChecksums{Checksums: checksums}
+	return r, r.parseChecksums(checksums)
 }
 
-func (r *release) parseChecksums(text string) error {
-	for line := range strings.FieldsFuncSeq(text, func(c rune) bool { return c == '\n' || c == '\r' }) {
-		entry := checksumLine.FindStringSubmatch(strings.TrimSpace(line))
-		if entry == nil {
+// read returns at most limit bytes of a file.
+func (r *release) read(ctx context.Context, name string, limit int64) ([]byte, error) {
+	body, err := r.open(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	defer body.Close()
+	content, err := io.ReadAll(io.LimitReader(body, limit))
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", r.location(name), err)
+	}
+	return content, nil
+}
+
+func (r *release) parseChecksums(checksums []byte) error {
+	for _, e := range signature.Entries(checksums) {
+		r.files[e.File] = true
+		if e.Version == "" {
 			continue
 		}
-		checksum, file := entry[1], entry[2]
-		r.files[file] = true
-		parts := archiveName.FindStringSubmatch(file)
-		if parts == nil {
-			continue
+		if r.version != "" && r.version != e.Version {
+			return fmt.Errorf("%s lists the versions %s and %s: keep one release in each directory", r.location(checksumsFile), r.version, e.Version)
 		}
-		version, architecture := parts[1], parts[2]
-		if r.version != "" && r.version != version {
-			return fmt.Errorf("%s lists the versions %s and %s: keep one release in each directory", r.location(checksumsFile), r.version, version)
-		}
-		r.version = version
-		r.archives[architecture] = &archive{name: file, checksum: strings.ToLower(checksum)}
+		r.version = e.Version
+		r.archives[e.Architecture] = &archive{name: e.File, checksum: e.Checksum}
 	}
 	if r.version == "" {
 		return fmt.Errorf("%s lists no file troupe_VERSION_linux_ARCH.tar.gz: specify a release that \"make dist\" has built with the formats archive and installer", r.location(checksumsFile))

@@ -163,9 +163,12 @@ func (c *fakeCluster) installation(_ context.Context, node string) (*messages.In
 	return proto.CloneOf(c.all[node]), nil
 }
 
-func (c *fakeCluster) stage(_ context.Context, node string, archive io.Reader, checksum string) error {
+func (c *fakeCluster) stage(_ context.Context, node string, archive io.Reader, checksum string, signed *messages.SignedChecksums) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.all[node].ReleaseKeys != nil && signed.GetSignature() == nil {
+		return errors.New("not signed")
+	}
 	if data, _ := io.ReadAll(archive); string(data) != content || c.all[node].Directory == "full" {
 		return errors.New("no space left on device")
 	}
@@ -175,6 +178,9 @@ func (c *fakeCluster) stage(_ context.Context, node string, archive io.Reader, c
 
 func (c *fakeCluster) startTrial(_ context.Context, node string, trial *messages.StartTrial) error {
 	i := c.all[node]
+	if i.ReleaseKeys != nil && trial.GetSigned().GetSignature() == nil {
+		return errors.New("not signed")
+	}
 	if i.StagedArchive != trial.Archive {
 		return errors.New("not staged")
 	}

@@ -27,8 +27,8 @@ const (
 	recoveryTimeout = time.Minute
 	// startTimeout covers a node's checks before its restart.
 	startTimeout = 90 * time.Second
-	// uploadStalled is how long a node can accept no data. It covers the checks after the last byte.
-	uploadStalled = 75 * time.Second
+	// uploadStalled is how long a node can accept no data. It covers the unpacking and the checks after the last byte.
+	uploadStalled = 2 * time.Minute
 )
 
 // spaceGuard returns a writer that fails if storing its input in dir would put this host's node under disk pressure.
@@ -61,6 +61,9 @@ func (u *upgrader) run(ctx context.Context, r *release) error {
 	}
 	p, err := newPlan(nodes, r)
 	if err != nil {
+		return err
+	}
+	if err := u.checkSignature(ctx, p, r); err != nil {
 		return err
 	}
 	steps, _ := p.runnable()
@@ -116,7 +119,7 @@ func (u *upgrader) apply(ctx context.Context, steps []step, r *release) error {
 	if err := u.saveSnapshot(ctx, r); err != nil {
 		return fmt.Errorf("save a snapshot: %w; no node was changed, and --snapshot-dir selects another directory", err)
 	}
-	if err := u.stageAll(ctx, steps); err != nil {
+	if err := u.stageAll(ctx, steps, r); err != nil {
 		return fmt.Errorf("%w; no node was restarted", err)
 	}
 	for upgraded := 0; len(steps) > 0; upgraded++ {
@@ -144,7 +147,7 @@ func (u *upgrader) saveSnapshot(ctx context.Context, r *release) error {
 	return nil
 }
 
-func (u *upgrader) stageAll(ctx context.Context, steps []step) error {
+func (u *upgrader) stageAll(ctx context.Context, steps []step, r *release) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(concurrentUploads)
 	for _, s := range steps {
@@ -153,7 +156,7 @@ func (u *upgrader) stageAll(ctx context.Context, steps []step) error {
 		}
 		group.Go(func() error {
 			u.report(s.name, "uploading the release")
-			if err := u.stage(ctx, s); err != nil {
+			if err := u.stage(ctx, s, r); err != nil {
 				return fmt.Errorf("stage the release on node %s: %w", s.name, err)
 			}
 			u.report(s.name, "staged and verified")
@@ -163,7 +166,7 @@ func (u *upgrader) stageAll(ctx context.Context, steps []step) error {
 	return group.Wait()
 }
 
-func (u *upgrader) stage(ctx context.Context, s step) error {
+func (u *upgrader) stage(ctx context.Context, s step, r *release) error {
 	f, err := os.Open(s.archive.path)
 	if err != nil {
 		return err
@@ -171,7 +174,7 @@ func (u *upgrader) stage(ctx context.Context, s step) error {
 	ctx, body := watchReads(ctx, uploadStalled)
 	body.body = f
 	defer body.Close()
-	if err := u.cluster.stage(ctx, s.name, body, s.archive.checksum); err != nil {
+	if err := u.cluster.stage(ctx, s.name, body, s.archive.checksum, r.signed); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	return nil
@@ -211,7 +214,7 @@ func (u *upgrader) upgradeNode(ctx context.Context, s step, r *release) error {
 	u.report(s.name, "restarting the agent")
 	starting, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	startErr := u.cluster.startTrial(starting, s.name, &messages.StartTrial{Archive: s.archive.checksum, Timeout: durationpb.New(u.timeout), MinReady: durationpb.New(u.minReady)})
+	startErr := u.cluster.startTrial(starting, s.name, &messages.StartTrial{Archive: s.archive.checksum, Signed: r.signed, Timeout: durationpb.New(u.timeout), MinReady: durationpb.New(u.minReady)})
 	if startErr != nil && !errors.Is(startErr, sdk.ErrNoAgent) { // a response can be lost in the restart
 		return fmt.Errorf("node %s: %w", s.name, startErr)
 	}
