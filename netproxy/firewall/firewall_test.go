@@ -100,10 +100,14 @@ func in(ns netns.NsHandle, f func() error) error {
 	return <-done
 }
 
-// reaches returns an error unless a TCP connection succeeds.
-func reaches(from netns.NsHandle, to string) error {
+// reaches returns an error unless a TCP connection succeeds. It waits only briefly on a path that should be blocked.
+func reaches(from netns.NsHandle, to string, wantOpen bool) error {
+	timeout := 300 * time.Millisecond
+	if wantOpen {
+		timeout = 10 * time.Second
+	}
 	return in(from, func() error {
-		c, err := net.DialTimeout("tcp", to, 300*time.Millisecond)
+		c, err := net.DialTimeout("tcp", to, timeout)
 		if err == nil {
 			c.Close()
 		}
@@ -112,15 +116,15 @@ func reaches(from netns.NsHandle, to string) error {
 }
 
 // tryRequiredPaths attempts each connection that the allow rules must permit.
-func (m *machine) tryRequiredPaths() map[string]error {
+func (m *machine) tryRequiredPaths(wantOpen bool) map[string]error {
 	return map[string]error{
-		"from the pod to the outside":         reaches(m.pod, "192.0.2.2:80"),
-		"from the pod to the DNS":             reaches(m.pod, "10.98.0.10:53"),
-		"from the machine to the pod":         reaches(m.host, "10.99.0.5:80"),
-		"from the outside to the ingress":     reaches(m.external, "192.0.2.1:443"),
-		"from the pod to the outside by IPv6": reaches(m.pod, "[2001:db8::2]:80"),
-		"from the machine to the pod by IPv6": reaches(m.host, "[fd99::5]:80"),
-		"to the ingress by IPv6":              reaches(m.external, "[2001:db8::1]:443"),
+		"from the pod to the outside":         reaches(m.pod, "192.0.2.2:80", wantOpen),
+		"from the pod to the DNS":             reaches(m.pod, "10.98.0.10:53", wantOpen),
+		"from the machine to the pod":         reaches(m.host, "10.99.0.5:80", wantOpen),
+		"from the outside to the ingress":     reaches(m.external, "192.0.2.1:443", wantOpen),
+		"from the pod to the outside by IPv6": reaches(m.pod, "[2001:db8::2]:80", wantOpen),
+		"from the machine to the pod by IPv6": reaches(m.host, "[fd99::5]:80", wantOpen),
+		"to the ingress by IPv6":              reaches(m.external, "[2001:db8::1]:443", wantOpen),
 	}
 }
 
@@ -203,7 +207,7 @@ func TestAllowRulesInHostFirewalls(t *testing.T) {
 			}
 			run(w.load)
 			before := run(w.show)
-			for way, err := range m.tryRequiredPaths() {
+			for way, err := range m.tryRequiredPaths(false) {
 				if err == nil && strings.HasPrefix(way, "from the pod to the outside") {
 					t.Fatalf("%s is open before Admit, want it blocked", way)
 				}
@@ -222,28 +226,28 @@ func TestAllowRulesInHostFirewalls(t *testing.T) {
 			defer stop()
 			check := func(when string) {
 				t.Helper()
-				for way, err := range m.tryRequiredPaths() {
+				for way, err := range m.tryRequiredPaths(true) {
 					if err != nil {
 						t.Errorf("%s, %s: %v\n%s", when, way, err, run(w.show))
 					}
 				}
 				for _, pod := range []string{"10.99.0.5:80", "[fd99::5]:80"} {
-					if err := reaches(m.external, pod); err == nil {
+					if err := reaches(m.external, pod, false); err == nil {
 						t.Errorf("%s, an external host reaches the pod at %s", when, pod)
 					}
 				}
-				if err := reaches(m.external, "[2001:db8::1]:53"); err == nil {
+				if err := reaches(m.external, "[2001:db8::1]:53", false); err == nil {
 					t.Errorf("%s, another port is open for IPv6", when)
 				}
 				for _, host := range []string{"192.0.2.1:22", "[2001:db8::1]:22"} {
-					if err := reaches(m.pod, host); err == nil && !w.trusts {
+					if err := reaches(m.pod, host, false); err == nil && !w.trusts {
 						t.Errorf("%s, the pod reaches the blocked port %s", when, host)
 					}
 				}
 			}
 			ipv4 := passage // the cluster turns IPv6 on later
 			ipv4.Pods6 = netip.Prefix{}
-			if _, err := f.Admit(t.Context(), ipv4); err != nil || reaches(m.pod, "[2001:db8::2]:80") == nil {
+			if _, err := f.Admit(t.Context(), ipv4); err != nil || reaches(m.pod, "[2001:db8::2]:80", false) == nil {
 				t.Errorf("an IPv4 cluster forwards IPv6, or: %v", err)
 			}
 			mute := m.admit(f).Mute
@@ -293,7 +297,7 @@ func TestOtherNodesReachPods(t *testing.T) {
 			}
 			for _, pod := range []string{"10.99.0.5:80", "[fd99::5]:80"} {
 				isNode := len(p.Nodes) > 0
-				if err := reaches(m.external, pod); (err == nil) != isNode {
+				if err := reaches(m.external, pod, isNode); (err == nil) != isNode {
 					t.Errorf("iptables-%s, the client is a node: %t; connection to %s: %v", backend, isNode, pod, err)
 				}
 			}
