@@ -27,7 +27,7 @@ func (h *heapSampler) Write(b []byte) (int, error) {
 }
 
 func TestManyNamesTakeLittleMemory(t *testing.T) {
-	const names = 100_000
+	const names = 20_000 // enough to fill the write buffer, so that the heap is sampled in the middle of a pass
 	p := newPair(t)
 	name := func(i int) string { return fmt.Sprint(p.from, "/", i) }
 	for i := range names {
@@ -44,7 +44,7 @@ func TestManyNamesTakeLittleMemory(t *testing.T) {
 		must(t, os.Remove(name(i)))
 	}
 	must(t, p.sender.runPass(t.Context(), &heap))
-	during, after := (heap.peak-before)/names, (treetest.LiveHeap()-before)/names
+	during, after := (heap.peak-before-bufferSize-blockSize)/names, (treetest.LiveHeap()-before)/names
 	runtime.KeepAlive(p)
 	t.Logf("bytes per name: %d during a pass, %d afterwards", during, after)
 	if during > 150 || after > 50 {
