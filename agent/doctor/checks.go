@@ -227,7 +227,7 @@ func firewalls(ctx context.Context, e *examination) Finding {
 	}
 	switch {
 	case len(found.Made) == 0:
-		return ok("no firewall blocks pod traffic")
+		return ok("no firewall denies pod traffic by default")
 	case e.agent.PID != 0:
 		return warn("allow rules for pods are missing in "+strings.Join(found.Made, ", "), "the agent adds them within seconds: check its log if this warning persists")
 	}

@@ -2,11 +2,15 @@ package doctor
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net/netip"
 	"strings"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/netproxy/conflict"
+	"github.com/troupe-sh/troupe/netproxy/firewall"
+	"github.com/troupe-sh/troupe/netproxy/wireguard"
 )
 
 const rulesCheck = "rules"
@@ -16,14 +20,24 @@ func (m Machine) RuleConflicts(s Subject) ([]conflict.Conflict, error) {
 	if !m.Root() {
 		return nil, ErrNotRoot
 	}
-	return conflict.Find(conflict.Cluster{
+	port, peers, _ := wireguard.Endpoints(s.Dirs.Run) // the mesh reports an interface that cannot be read
+	all, probeErr := conflict.Find(conflict.Cluster{
 		Pods:     []netip.Prefix{s.PodCIDR, s.Network.Pods6},
 		Services: []netip.Prefix{s.Services, s.Network.Services6},
 		DNS:      api.ServiceRange{Prefix: s.Services}.DNS(),
+		MeshPort: port, MeshPeers: peers,
 	})
+	drops, err := firewall.RangeDrops(s.PodCIDR, s.Network.Pods6) // the host's own datagrams are not forwarded
+	for _, d := range drops {
+		all = append(all, conflict.Conflict{
+			Rule: conflict.DescribeRule(d.Table, d.Chain, d.Handle), Effect: "drops traffic between pods",
+			Remedy: fmt.Sprintf("accept traffic from and to %s before that rule", d.Pods),
+		})
+	}
+	return all, errors.Join(probeErr, err)
 }
 
-// foreignRules looks for rules of other programs that divert or drop the host's traffic to the cluster.
+// foreignRules looks for rules of other programs that divert or drop the cluster's traffic.
 func foreignRules(_ context.Context, e *examination) Finding {
 	if e.agent.PID == 0 {
 		return ok("other programs' rules are checked while an agent runs")

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -18,6 +19,8 @@ import (
 type Cluster struct {
 	Pods, Services []netip.Prefix
 	DNS            netip.Addr
+	MeshPort       uint16           // WireGuard's UDP port on this host
+	MeshPeers      []netip.AddrPort // the endpoints of its peers
 }
 
 // Conflict describes a rule of another program.
@@ -27,6 +30,37 @@ type Conflict struct {
 	Remedy string
 }
 
+// finding is a [Conflict] whose remedy can still grow.
+type finding struct {
+	rule, effect string
+	verb         string // what the remedy does with traffic
+	traffic      []string
+}
+
+type findings []*finding
+
+// add merges f, which can be nil, with an earlier finding of its rule, so that one remedy is enough.
+func (all *findings) add(f *finding) {
+	if f == nil {
+		return
+	}
+	for _, earlier := range *all {
+		if earlier.rule == f.rule {
+			earlier.traffic = slices.Compact(append(earlier.traffic, f.traffic...))
+			return
+		}
+	}
+	*all = append(*all, f)
+}
+
+func (all *findings) conflicts() (conflicts []Conflict) {
+	for _, f := range *all {
+		remedy := fmt.Sprintf("%s %s in the program that added the rule", f.verb, strings.Join(f.traffic, " and "))
+		conflicts = append(conflicts, Conflict{Rule: f.rule, Effect: f.effect, Remedy: remedy})
+	}
+	return conflicts
+}
+
 // Find checks the network namespace of the calling thread, and returns each conflicting rule once.
 func Find(c Cluster) ([]Conflict, error) {
 	// Filtering by an unset table lists all tables.
@@ -34,20 +68,20 @@ func Find(c Cluster) ([]Conflict, error) {
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) { // pods' routes change all the time
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
-	var all []Conflict
+	var all findings
 	for _, t := range c.targets(routes) {
 		found, err := t.checkRoute(routes)
 		if err == nil && found == nil && t.port != 0 {
 			found, err = t.checkFirewall()
 		}
 		if err != nil {
-			return all, fmt.Errorf("check the path to %s: %w", t.name, err)
+			return all.conflicts(), fmt.Errorf("check the path to %s: %w", t.name, err)
 		}
-		if found != nil && !slices.ContainsFunc(all, func(c Conflict) bool { return c.Rule == found.Rule }) {
-			all = append(all, *found)
-		}
+		all.add(found)
 	}
-	return all, nil
+	found, err := c.checkMesh()
+	all.add(found)
+	return all.conflicts(), err
 }
 
 const (

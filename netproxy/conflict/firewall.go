@@ -21,7 +21,7 @@ const (
 )
 
 // checkFirewall returns the netfilter rule that drops a datagram to t, or nil.
-func (t target) checkFirewall() (*Conflict, error) {
+func (t target) checkFirewall() (*finding, error) {
 	conn, err := net.ListenUDP("udp", &net.UDPAddr{IP: t.from.AsSlice()})
 	if err != nil {
 		return nil, err
@@ -29,28 +29,33 @@ func (t target) checkFirewall() (*Conflict, error) {
 	defer conn.Close()
 	// A DNS server rejects a header without a question, and does not count it as a query.
 	probe := make([]byte, dnsHeaderLen)
-	dropped := false
-	send := func() {
+	send := func() (dropped bool) {
 		_, err := conn.WriteToUDPAddrPort(probe, netip.AddrPortFrom(t.to, t.port))
-		dropped = errors.Is(err, unix.EPERM) // netfilter causes no other error
+		return errors.Is(err, unix.EPERM) // netfilter causes no other error
 	}
-	send()
-	if !dropped && (t.port != ruleset.DNSPort || getsResponse(conn)) {
+	if dropped := send(); !dropped && (t.port != ruleset.DNSPort || getsResponse(conn)) {
 		return nil, nil
 	}
-	at, err := traceDrop(uint16(conn.LocalAddr().(*net.UDPAddr).Port), send)
-	found := &Conflict{Effect: "drops the host's traffic to " + t.name, Remedy: fmt.Sprintf("allow %s in the program that added the rule", t.within)}
+	rule, err := droppingRule(uint16(conn.LocalAddr().(*net.UDPAddr).Port), send)
+	if rule == "" {
+		return nil, err
+	}
+	return &finding{rule, "drops the host's traffic to " + t.name, "allow", []string{t.within.String()}}, nil
+}
+
+// droppingRule names another program's rule that drops the datagram which send sends from a port, or returns "".
+func droppingRule(sourcePort uint16, send func() (dropped bool)) (string, error) {
+	dropped := false
+	at, err := traceDrop(sourcePort, func() { dropped = send() })
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("trace a lost datagram: %w", err)
+		return "", fmt.Errorf("trace a lost datagram: %w", err)
 	case at == nil && dropped:
-		found.Rule = `a rule outside nftables ("iptables-legacy-save")`
+		return `a rule outside nftables ("iptables-legacy-save")`, nil
 	case at == nil, strings.HasPrefix(at.table, ownTablePrefix):
-		return nil, nil
-	default:
-		found.Rule = at.String()
+		return "", nil
 	}
-	return found, nil
+	return at.String(), nil
 }
 
 func getsResponse(conn *net.UDPConn) bool {

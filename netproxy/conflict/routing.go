@@ -13,7 +13,7 @@ import (
 const mainPriority = 32766 // of the kernel's rule for the table main
 
 // checkRoute returns the routing rule that keeps the kernel from using the cluster's route to t, or nil.
-func (t target) checkRoute(routes []netlink.Route) (*Conflict, error) {
+func (t target) checkRoute(routes []netlink.Route) (*finding, error) {
 	selected, err := netlink.RouteGetWithOptions(t.to.AsSlice(), &netlink.RouteGetOptions{SrcAddr: t.from.AsSlice(), FIBMatch: true})
 	routed := err == nil && len(selected) > 0
 	if routed && isWithin(prefixOf(selected[0].Dst), t.within) { // in any table, because CNI plugins have their own
@@ -42,10 +42,8 @@ func (t target) checkRoute(routes []netlink.Route) (*Conflict, error) {
 		default:
 			continue
 		}
-		return &Conflict{
-			Rule: fmt.Sprintf(`routing rule %d ("%s rule show priority %[1]d")`, r.Priority, ip), Effect: effect,
-			Remedy: fmt.Sprintf("exclude %s in the program that added the rule", t.within),
-		}, nil
+		rule := fmt.Sprintf(`routing rule %d ("%s rule show priority %[1]d")`, r.Priority, ip)
+		return &finding{rule, effect, "exclude", []string{t.within.String()}}, nil
 	}
 	return nil, nil
 }

@@ -29,11 +29,16 @@ func (e traceEvent) String() string {
 	family := map[byte]string{
 		unix.NFPROTO_IPV4: "ip", unix.NFPROTO_IPV6: "ip6", unix.NFPROTO_INET: "inet", unix.NFPROTO_BRIDGE: "bridge", unix.NFPROTO_NETDEV: "netdev",
 	}[e.family]
+	return DescribeRule(family+" "+e.table, e.chain, e.handle)
+}
+
+// DescribeRule returns [Conflict.Rule] for an nftables rule. table begins with the family, and handle 0 is the chain's policy.
+func DescribeRule(table, chain string, handle uint64) string {
 	rule := "the policy"
-	if e.handle != 0 {
-		rule = fmt.Sprint("the rule with handle ", e.handle)
+	if handle != 0 {
+		rule = fmt.Sprint("the rule with handle ", handle)
 	}
-	return fmt.Sprintf(`%s in chain %s ("nft -a list chain %s %s %[2]s")`, rule, e.chain, family, e.table)
+	return fmt.Sprintf(`%s in chain %s ("nft -a list chain %s %[2]s")`, rule, chain, table)
 }
 
 // traceDrop returns the event that drops the datagram which send sends from a port, or nil.

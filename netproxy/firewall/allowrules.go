@@ -31,9 +31,10 @@ const (
 
 // rule holds the properties of a firewall rule that affect where the allow rules go.
 type rule struct {
-	tag         string // the identifying comment of a rule of Troupe; "" for other rules
-	handle      uint64 // the rule's ID in nftables
-	conditional bool   // it matches only some packets
+	tag         string      // the identifying comment of a rule of Troupe; "" for other rules
+	handle      uint64      // the rule's ID in nftables
+	conditional bool        // it matches only some packets
+	conditions  []condition // only in nftables
 	logs        bool
 	action      verdict
 	to          string // the target chain of jump and goTo

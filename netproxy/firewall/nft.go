@@ -184,21 +184,30 @@ func readRule(ad *netlink.AttributeDecoder) (table, chain string, r rule) {
 		case unix.NFTA_RULE_USERDATA:
 			r.tag = tagOf(netproxy.Comment(ad.Bytes()))
 		case unix.NFTA_RULE_EXPRESSIONS:
-			forEachNested(ad, func(ad *netlink.AttributeDecoder) {
-				name := ""
-				forEachNested(ad, func(ad *netlink.AttributeDecoder) {
-					switch ad.Type() {
-					case unix.NFTA_EXPR_NAME:
-						name = ad.String()
-						r.decodeExprName(name)
-					case unix.NFTA_EXPR_DATA:
-						forEachNested(ad, func(ad *netlink.AttributeDecoder) { r.decodeExprData(name, ad) })
-					}
-				})
-			})
+			forEachNested(ad, r.decodeExpr)
 		}
 	}
 	return table, chain, r
+}
+
+// decodeExpr updates r for one of its expressions.
+func (r *rule) decodeExpr(ad *netlink.AttributeDecoder) {
+	var c condition
+	r.conditional = false // until the end, it describes only this expression
+	forEachNested(ad, func(ad *netlink.AttributeDecoder) {
+		switch ad.Type() {
+		case unix.NFTA_EXPR_NAME:
+			c.name = ad.String()
+			r.decodeExprName(c.name)
+		case unix.NFTA_EXPR_DATA:
+			c.data = ad.Bytes()
+			forEachNested(ad, func(ad *netlink.AttributeDecoder) { r.decodeExprData(c.name, ad) })
+		}
+	})
+	if r.conditional {
+		r.conditions = append(r.conditions, c)
+	}
+	r.conditional = len(r.conditions) > 0
 }
 
 // decodeExprName updates r for the type of one of its expressions.

@@ -78,11 +78,7 @@ func open(c Config) (*Device, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Device{name: pathset.MeshName, index: link.Attrs().Index}
-	d.userspace = link.Type() != "wireguard"
-	if d.userspace {
-		d.name = socketName(c.RunDir)
-	}
+	d := deviceOf(link, c.RunDir)
 	if d.client, err = wgctrl.New(); err != nil { // after create, which loads the kernel module
 		return nil, err
 	}
@@ -90,6 +86,15 @@ func open(c Config) (*Device, error) {
 		return nil, errors.Join(err, d.Close())
 	}
 	return d, nil
+}
+
+// deviceOf returns a Device without a client.
+func deviceOf(link netlink.Link, runDir string) *Device {
+	d := &Device{name: pathset.MeshName, index: link.Attrs().Index, userspace: link.Type() != "wireguard"}
+	if d.userspace {
+		d.name = socketName(runDir)
+	}
+	return d
 }
 
 func create(c Config) (netlink.Link, error) {

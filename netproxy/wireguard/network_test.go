@@ -152,6 +152,13 @@ func TestARelayCarriesBothFamilies(t *testing.T) {
 	a.connect(relay, b)
 	b.connect(relay, a)
 	a.wantPath(b, clusternet.IPv4)
+	a.must(func() error {
+		own, peers, err := wireguard.Endpoints(a.config.RunDir)
+		if own != port || !slices.Equal(peers, []netip.AddrPort{netip.AddrPortFrom(relay.addr, port)}) {
+			t.Errorf("got port %d and endpoints %v, want %d and the relay's", own, peers, port)
+		}
+		return err
+	})
 	if got := a.sh("nft list tables; ip -6 route show proto 118"); got != "table ip troupe-mesh\n" {
 		t.Errorf("an IPv4 node has:\n%s", got)
 	}

@@ -37,6 +37,7 @@ func TestDoctorAndWhyNameOnlyTheRulesThatWin(t *testing.T) {
 	const killSwitch = "OUTPUT ! -o wg0 -m mark ! --mark 51820 -m addrtype ! --dst-type LOCAL -j REJECT"
 	for _, c := range []struct{ add, remove, want string }{
 		{"iptables -I " + killSwitch, "iptables -D " + killSwitch, "ip filter OUTPUT"},
+		{"iptables -I FORWARD -d 10.0.0.0/8 -j DROP", "iptables -D FORWARD -d 10.0.0.0/8 -j DROP", "ip filter FORWARD"},
 		{"ip rule add priority 5 to 10.0.0.0/8 table 52", "ip rule delete priority 5", "routing rule 5"},
 	} {
 		h.Exec("sh", "-c", c.add)

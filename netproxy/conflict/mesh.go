@@ -1,0 +1,39 @@
+package conflict
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+
+	"golang.org/x/sys/unix"
+)
+
+// checkMesh returns the netfilter rule that drops WireGuard's datagrams to the first blocked peer, or nil.
+func (c Cluster) checkMesh() (*finding, error) {
+	for _, peer := range c.MeshPeers {
+		if !isDropped(c.MeshPort, peer) {
+			continue
+		}
+		rule, err := droppingRule(c.MeshPort, func() bool { return isDropped(c.MeshPort, peer) })
+		if rule == "" {
+			return nil, err
+		}
+		return &finding{rule, "drops WireGuard's traffic to " + peer.String(), "allow", []string{fmt.Sprint("UDP from port ", c.MeshPort)}}, nil
+	}
+	return nil, nil
+}
+
+// isDropped sends a datagram too short for WireGuard, and reports whether the host's firewall drops it.
+// The socket is raw because WireGuard has bound sourcePort.
+func isDropped(sourcePort uint16, to netip.AddrPort) bool {
+	conn, err := net.DialIP("ip:udp", nil, &net.IPAddr{IP: to.Addr().AsSlice()})
+	if err != nil {
+		return false // the host has no route, which the mesh reports
+	}
+	defer conn.Close()
+	const length, noChecksum, payload = 10, 0, 0
+	err = binary.Write(conn, binary.BigEndian, []uint16{sourcePort, to.Port(), length, noChecksum, payload})
+	return errors.Is(err, unix.EPERM)
+}
