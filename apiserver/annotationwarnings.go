@@ -11,9 +11,10 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/annotations"
+	"github.com/troupe-sh/troupe/netproxy/policyset"
 )
 
-// warnAboutAnnotations warns a user about misspelled and misplaced annotations. Controllers only
+// warnAboutAnnotations warns a user about misspelled, misplaced and invalid annotations. Controllers only
 // copy them, and get no warning. o is the request's object if that is of a built-in kind.
 func warnAboutAnnotations(ctx context.Context, req kadmission.Attributes, o api.Object) {
 	if custom, ok := req.GetObject().(*unstructured.Unstructured); ok {
@@ -29,5 +30,10 @@ func warnAboutAnnotations(ctx context.Context, req kadmission.Attributes, o api.
 	}
 	for _, f := range annotations.Check(o) {
 		warning.AddWarning(ctx, "", "the "+f.Subject+" "+f.Text)
+	}
+	if _, isNamespace := o.(*corev1.Namespace); isNamespace {
+		if text := policyset.ExemptWarning(o); text != "" {
+			warning.AddWarning(ctx, "", text)
+		}
 	}
 }

@@ -73,9 +73,9 @@ func (c *ReferenceCheck) Middleware(m *ingressapi.Middleware) error {
 	users := c.users(m.Key)
 	delete(users, m.Key.Namespace)
 	for _, target := range targets {
-		if c.addsRecipient(target.Key, slices.Collect(maps.Keys(users))) {
-			return fmt.Errorf("other namespaces refer to this Middleware, and would get headers that may be credentials: list the permitted namespaces, or only %s, in the annotation %s of the Middleware %[1]s/%[3]s",
-				target.Key.Namespace, ingressapi.ShareHeadersAnnotation, target.Key.Name)
+		if added := c.newRecipients(target.Key, slices.Sorted(maps.Keys(users))); len(added) > 0 {
+			return fmt.Errorf(`the namespace %s refers to this Middleware, and would get headers that may be credentials: add the annotation "%s: %s" to the Middleware %[3]s/%s to refuse other namespaces, or list the permitted ones there`,
+				added[0], ingressapi.ShareHeadersAnnotation, target.Key.Namespace, target.Key.Name)
 		}
 	}
 	return nil
@@ -84,7 +84,7 @@ func (c *ReferenceCheck) Middleware(m *ingressapi.Middleware) error {
 // checkWriter returns an error unless the writer may let namespace use the targets.
 func (c *ReferenceCheck) checkWriter(namespace string, targets []*ingressapi.Middleware) error {
 	for _, target := range targets {
-		if !c.owns(target.Key) && c.addsRecipient(target.Key, []string{namespace}) {
+		if !c.owns(target.Key) && len(c.newRecipients(target.Key, []string{namespace})) > 0 {
 			return errNotShared(target, namespace)
 		}
 	}
@@ -112,18 +112,15 @@ func (c *ReferenceCheck) checkName(key api.Key) error {
 
 func (c *ReferenceCheck) owns(key api.Key) bool { return c.Can("update", key.Resource, key.Namespace) }
 
-// addsRecipient reports whether one of the namespaces does not get the credentials of the stored target yet.
+// newRecipients returns the namespaces that do not get the credentials of the stored target yet.
 // It modifies namespaces.
-func (c *ReferenceCheck) addsRecipient(target api.Key, namespaces []string) bool {
+func (c *ReferenceCheck) newRecipients(target api.Key, namespaces []string) []string {
 	namespaces = slices.DeleteFunc(namespaces, func(namespace string) bool { return namespace == target.Namespace })
-	if len(namespaces) == 0 {
-		return false
-	}
-	if !lacksShareList(c.Index.Middleware(target)) {
-		return true
+	if len(namespaces) == 0 || !lacksShareList(c.Index.Middleware(target)) {
+		return namespaces
 	}
 	recipients := c.users(target)
-	return slices.ContainsFunc(namespaces, func(namespace string) bool { return !recipients[namespace] })
+	return slices.DeleteFunc(namespaces, func(namespace string) bool { return recipients[namespace] })
 }
 
 // unlistedTargets returns the Middlewares that [lacksShareList] among those to which ids lead, also through chains.

@@ -35,7 +35,8 @@ func TestAStoredReferenceToCredentialsWorksUntilTheOwnerListsNamespaces(t *testi
 
 func TestANewReferenceToCredentialsNeedsConsent(t *testing.T) {
 	type objects = []api.Object
-	const allowed, unlisted, exposes = "<nil>", "must list the namespace a", "or only sso, in the annotation"
+	const allowed, unlisted = "<nil>", "must list the namespace a"
+	const exposes = `the namespace a refers to this Middleware, and would get headers that may be credentials: add the annotation "troupe.sh/share-headers-with: sso" to the Middleware sso/login`
 	uses := func(name, id string) api.Object { return annotated(site(name, "shop/"), using(id)) }
 	chain := func(name, members string) api.Object { return middleware(name, "chain: {middlewares: ["+members+"]}") }
 	token, profile := loginSharedWith(""), loginWith("authResponseHeaders: [Remote-User, x-auth-request-email]")
