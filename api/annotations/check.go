@@ -65,7 +65,11 @@ func resemblesDomain(given string) bool {
 }
 
 // singleHolders has the annotations that apply to only one object, with its [NAMESPACE/]NAME.
-var singleHolders = map[string]string{"yield-ports": "kube-system/troupe-ingress", "source-check-exempt": "kube-system"}
+var singleHolders = map[string]string{
+	"yield-ports":           "kube-system/troupe-ingress",
+	"source-check-exempt":   "kube-system",
+	"network-limits-exempt": "kube-system",
+}
 
 // accepts reports whether an annotation can have an effect here. An operator can pass any on.
 func (p metadataSite) accepts(name string) bool {

@@ -32,9 +32,10 @@ var kindsOf = map[string][]string{
 	"share-headers-with": {"Middleware"},
 	"yield-ports":        {"Service"},
 
-	"source-check-exempt": {"Namespace"},
-	"attach-networks":     {"CustomResourceDefinition"},
-	"share-network-with":  {"NetworkAttachmentDefinition"},
+	"source-check-exempt":   {"Namespace"},
+	"network-limits-exempt": {"Namespace"},
+	"attach-networks":       {"CustomResourceDefinition"},
+	"share-network-with":    {"NetworkAttachmentDefinition"},
 
 	"backup-schedule":  {pvc},
 	"backup-to":        {pvc},

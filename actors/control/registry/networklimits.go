@@ -2,8 +2,11 @@ package registry
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/netproxy/netcost"
@@ -11,6 +14,9 @@ import (
 
 // The registry enforces the limits of package netcost. In admission, each of many concurrent requests could use a
 // namespace's whole limit.
+
+// exemptAnnotation on the Namespace kube-system lists the namespaces that have no such limits.
+const exemptAnnotation = "troupe.sh/network-limits-exempt"
 
 // networkTotals caches the costs of namespaces, including staged changes.
 type networkTotals struct {
@@ -38,9 +44,22 @@ func (b *batch) chargeNetwork(key api.Key, old, updated api.Object) error {
 		return apierrors.NewInternalError(err)
 	}
 	if err := total.TryReplace(oldCost, newCost); err != nil {
-		return apierrors.NewForbidden(groupResource(key), key.Name, err)
+		if !b.exemptFromNetworkLimits(key.Namespace) {
+			return apierrors.NewForbidden(groupResource(key), key.Name,
+				fmt.Errorf("%w; an administrator can list the namespace in kube-system's annotation %s", err, exemptAnnotation))
+		}
+		total.Replace(oldCost, newCost)
 	}
 	return nil
+}
+
+func (b *batch) exemptFromNetworkLimits(namespace string) bool {
+	system, err := b.current(api.Key{Resource: "namespaces", Name: metav1.NamespaceSystem})
+	if err != nil || system.object == nil {
+		return false
+	}
+	list := system.object.GetAnnotations()[exemptAnnotation]
+	return slices.Contains(strings.Fields(strings.ReplaceAll(list, ",", " ")), namespace)
 }
 
 // record updates the total to which key belongs, if it is cached.

@@ -28,6 +28,9 @@ func TestNetworkLimitsHoldWithinAndAcrossBatches(t *testing.T) {
 	namespace := func(name string) request {
 		return write(tenant, create, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}})
 	}
+	exempt := func(op command.Op, list string) request {
+		return write(controller, op, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "kube-system", Annotations: map[string]string{exemptAnnotation: list}}})
+	}
 	// policy uses a percentage of the limit on entries.
 	policy := func(namespace, name string, percent int) api.Object {
 		rule := networkingv1.NetworkPolicyIngressRule{From: make([]networkingv1.NetworkPolicyPeer, percent), Ports: make([]networkingv1.NetworkPolicyPort, 500)}
@@ -54,6 +57,8 @@ func TestNetworkLimitsHoldWithinAndAcrossBatches(t *testing.T) {
 		{"controller", false, "+", []request{write(controller, create, policy("a", "large", 1000))}},
 		{"above the limit", false, "-+", []request{own(update, "p", 61), own(update, "large", 999)}},
 		{"below it again", false, "+++-", []request{own(remove, "large", 0), own(remove, "r", 0), own(update, "p", 100), own(create, "q", 1)}},
+		{"exemption", false, "++-", []request{exempt(create, "c, a"), own(create, "q", 100), write(tenant, create, policy("b", "q", 1))}},
+		{"revoked exemption", false, "++-", []request{exempt(update, "c"), own(remove, "p", 0), own(create, "r", 1)}},
 	} {
 		r.queue = step.requests
 		b, got := r.buildBatch(), ""
