@@ -3,6 +3,7 @@ package stream
 import (
 	"strings"
 	"testing"
+	"time"
 
 	gwebsocket "github.com/gorilla/websocket"
 	corev1 "k8s.io/api/core/v1"
@@ -31,5 +32,31 @@ func TestLogByWebSocket(t *testing.T) {
 	_, answer, err := (&gwebsocket.Dialer{Subprotocols: []string{"v4.channel.k8s.io"}}).Dial(address, nil)
 	if err == nil || answer == nil || answer.StatusCode != 400 {
 		t.Errorf("by a protocol that it does not have: %+v, %v", answer, err)
+	}
+}
+
+func TestOnlyALargeFrameClosesALogWebSocket(t *testing.T) {
+	l := newLab(t)
+	l.put(t, 1, "")
+	u := l.url(t, "log", &corev1.PodLogOptions{Follow: true})
+	u.Scheme = "ws"
+	conn, _, err := (&gwebsocket.Dialer{WriteBufferSize: 2 * maxLogFrameBytes}).Dial(u.String(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
+	gotPong := false
+	conn.SetPongHandler(func(string) error {
+		gotPong = true
+		return conn.WriteMessage(gwebsocket.BinaryMessage, make([]byte, maxLogFrameBytes+1))
+	})
+	_ = conn.WriteMessage(gwebsocket.BinaryMessage, make([]byte, maxLogFrameBytes)) // a failure recurs in the next write
+	err = conn.WriteMessage(gwebsocket.PingMessage, nil)
+	for err == nil {
+		_, _, err = conn.ReadMessage()
+	}
+	if !gotPong || !gwebsocket.IsCloseError(err, gwebsocket.CloseNormalClosure) {
+		t.Errorf("got a pong: %t; ended with %v", gotPong, err)
 	}
 }
