@@ -139,7 +139,7 @@ func (s *Streams) serve(w http.ResponseWriter, r *http.Request, namespace string
 func (do streamHandler) countedIn(s *session) streamHandler {
 	return func(ctx context.Context, in io.Reader, out, errs io.WriteCloser, resize <-chan remotecommand.TerminalSize) error {
 		if in != nil && !s.webSocket {
-			in = countedInput{in, s.memory}
+			in = s.streams.input(in)
 		}
 		err := do(ctx, in, out, errs, resize)
 		if cause := context.Cause(s.ctx); isRefusal(cause) {

@@ -63,7 +63,7 @@ func (s *Streams) forward(w http.ResponseWriter, r *http.Request, p *corev1.Pod,
 	defer cancel() // ends the connections of a client that has gone
 	var to portforward.PortForwarder = forwarder{s, p.Namespace, ctx}
 	if !session.webSocket {
-		to = countedForwarder{to, session.memory}
+		to = countedForwarder{to, session.streams}
 	}
 	portforward.ServePortForward(session, r.WithContext(ctx), to, p.Name, string(p.UID),
 		&portforward.V4Options{Ports: o.Ports}, idleTimeout, creationTimeout, portforward.SupportedProtocols)

@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"runtime"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/streaming/pkg/httpstream/wsstream"
@@ -20,6 +19,7 @@ import (
 type session struct {
 	http.ResponseWriter
 	memory    *account
+	streams   *spdyStreams
 	log       *slog.Logger
 	webSocket bool // otherwise SPDY
 	command   bool // exec or attach
@@ -36,23 +36,23 @@ func (s *Streams) openSession(w http.ResponseWriter, r *http.Request, namespace 
 		return nil, apierrors.NewTooManyRequests(errMemoryLimit.Error(), 0)
 	}
 	ctx, cancel := context.WithCancelCause(r.Context())
+	memory := &account{ledger: &s.memory, namespace: namespace, timeout: s.memoryTimeout, charged: sessionBytes}
 	return &session{
 		ResponseWriter: w, log: s.config.Log, webSocket: wsstream.IsWebSocketRequest(r),
-		memory: &account{ledger: &s.memory, namespace: namespace, timeout: s.memoryTimeout, charged: sessionBytes},
-		ctx:    ctx, cancel: cancel, ended: make(chan struct{}),
+		memory: memory, streams: newSPDYStreams(memory),
+		ctx: ctx, cancel: cancel, ended: make(chan struct{}),
 	}, nil
 }
 
-// end disconnects the client. An upgraded session counts until the library closes or drops its [sessionConn],
-// because SPDY's goroutines can outlive the request, along with their frames.
+// end disconnects the client and releases the memory. It does not wait for the library to close its [sessionConn],
+// which may never happen if the client disconnects while it creates streams.
 func (s *session) end() {
 	s.cancel(nil)
 	close(s.ended)
-	if s.conn == nil {
-		s.memory.close()
-		return
+	s.memory.close()
+	if s.conn != nil {
+		s.conn.Close()
 	}
-	s.conn.Close()
 }
 
 // Hijack implements [http.Hijacker].
@@ -72,8 +72,6 @@ func (s *session) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	}
 	s.conn = conn
 	counted := &sessionConn{Conn: conn, session: s, frames: frames, rest: io.LimitedReader{R: in}}
-	// cri-streaming does not close the connection of a client that creates too few streams.
-	runtime.AddCleanup(counted, (*account).close, s.memory)
 	return counted, bufio.NewReadWriter(bufio.NewReader(counted), bufio.NewWriter(counted)), nil
 }
 

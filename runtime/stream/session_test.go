@@ -3,17 +3,18 @@ package stream
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"runtime"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/gorilla/websocket"
+	"github.com/moby/spdystream"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/remotecommand"
@@ -69,7 +70,7 @@ func TestSessionsCountAgainstTheirNamespace(t *testing.T) {
 	}
 }
 
-func TestADroppedConnectionIsReleased(t *testing.T) {
+func TestASessionIsReleasedThoughTheLibraryKeepsItsConnection(t *testing.T) {
 	l := newLab(t)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s, _ := l.streams.openSession(w, r, "ns") // the ledger is empty
@@ -83,10 +84,8 @@ func TestADroppedConnectionIsReleased(t *testing.T) {
 		response.Body.Close()
 		t.Fatal("the connection was not closed")
 	}
-	for deadline := time.Now().Add(time.Minute); l.streams.memory.Total() > 0; runtime.GC() {
-		if time.Now().After(deadline) {
-			t.Fatal("the session still counts")
-		}
+	if l.streams.memory.Total() > 0 {
+		t.Error("the session still counts")
 	}
 }
 
@@ -172,6 +171,43 @@ func TestFinishedForwardsDoNotCount(t *testing.T) {
 		}
 		<-ended
 		size = request
+	}
+}
+
+func TestAbortedForwardsDoNotCount(t *testing.T) {
+	for protocol, dialer := range forwarders {
+		for name, port := range map[string]string{"closed by the pod": "80", "refused": "81"} {
+			t.Run(protocol+"/"+name, func(t *testing.T) {
+				l := newLab(t)
+				l.leaveMemory(t, sessionBytes)
+				ended := l.serveTCP(t, func(net.Conn) error { return nil })
+				conn := dialSPDY(t, dialer(t, l))
+				for request := range 2 * sessionBytes / streamBytes {
+					errs := createStream(t, conn, corev1.StreamTypeError, request)
+					errs.Close()
+					go func() { _, _ = io.Copy(io.Discard, errs) }()
+					headers := streamHeaders(corev1.StreamTypeData, strconv.Itoa(request))
+					headers[corev1.PortHeader] = []string{port}
+					data, err := conn.CreateStream(headers)
+					if errors.Is(err, spdystream.ErrReset) { // the refusal overtook the reply
+						continue
+					}
+					if err != nil {
+						t.Fatalf("request %d: %v", request, err)
+					}
+					// A failure of the session shows in the next request.
+					if name == "refused" {
+						_, _ = data.Write(make([]byte, streamBytes))
+					}
+					_, _ = io.Copy(io.Discard, data)
+					_ = data.Reset()
+					_, _ = data.Write(make([]byte, streamBytes))
+					if name != "refused" {
+						<-ended
+					}
+				}
+			})
+		}
 	}
 }
 

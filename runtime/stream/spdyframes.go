@@ -3,14 +3,12 @@ package stream
 import (
 	"bufio"
 	"bytes"
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 
 	"github.com/moby/spdystream/spdy"
-	"k8s.io/cri-streaming/pkg/streaming/portforward"
 )
 
 const (
@@ -34,7 +32,6 @@ var errControlFrame = errors.New("the client sent an oversized or unsupported SP
 type spdyFrames struct {
 	session *session
 	in      *bufio.Reader
-	open    map[spdy.StreamId]bool // streams that the client has not closed
 
 	parser  *spdy.Framer // reads control, with limits that cri-streaming has no options for
 	control bytes.Reader
@@ -46,7 +43,7 @@ type spdyFrames struct {
 }
 
 func newSPDYFrames(s *session, in *bufio.Reader) (f *spdyFrames, err error) {
-	f = &spdyFrames{session: s, in: in, open: map[spdy.StreamId]bool{}}
+	f = &spdyFrames{session: s, in: in}
 	f.parser, err = spdy.NewFramerWithOptions(io.Discard, &f.control,
 		spdy.WithMaxHeaderCount(maxStreamHeaders), spdy.WithMaxHeaderFieldSize(maxHeaderFieldBytes))
 	return f, err
@@ -68,11 +65,17 @@ func (f *spdyFrames) next() (header []byte, n int64, err error) {
 	}
 	length := min(f.remaining, maxDataBytes)
 	f.remaining -= length
+	if !f.session.streams.receive(f.stream, int64(length)) { // kubectl keeps sending briefly after it resets a stream
+		if _, err := f.in.Discard(int(length)); err != nil {
+			return nil, 0, err
+		}
+		length = 0
+	}
 	header = binary.BigEndian.AppendUint32(nil, uint32(f.stream))
 	header = binary.BigEndian.AppendUint32(header, length)
 	if f.remaining == 0 && f.flags&spdy.DataFlagFin != 0 {
 		header[4] = byte(spdy.DataFlagFin)
-		f.closeStream(f.stream)
+		f.session.streams.close(f.stream)
 	}
 	return header, int64(length), f.session.memory.take(f.session.ctx, int64(length))
 }
@@ -98,7 +101,7 @@ func (f *spdyFrames) admitControl(size int) error {
 	case *spdy.SynStreamFrame:
 		return f.openStream(frame)
 	case *spdy.RstStreamFrame:
-		f.closeStream(frame.StreamId)
+		f.session.streams.close(frame.StreamId)
 	case *spdy.HeadersFrame, *spdy.SynReplyFrame: // nothing would read them
 		return errControlFrame
 	}
@@ -113,44 +116,9 @@ func (f *spdyFrames) openStream(frame *spdy.SynStreamFrame) error {
 	if values > maxStreamHeaders || frame.AssociatedToStreamId != 0 { // a stream keeps its parent in memory
 		return errControlFrame
 	}
-	f.open[frame.StreamId] = true
+	f.session.streams.add(frame.StreamId)
 	if frame.CFHeader.Flags&spdy.ControlFlagFin != 0 {
-		f.closeStream(frame.StreamId)
+		f.session.streams.close(frame.StreamId)
 	}
 	return f.session.memory.take(f.session.ctx, 2*streamBytes)
-}
-
-func (f *spdyFrames) closeStream(id spdy.StreamId) {
-	if f.open[id] {
-		delete(f.open, id)
-		f.session.memory.free(streamBytes)
-	}
-}
-
-// countedInput frees what is read from a SPDY stream.
-type countedInput struct {
-	stream io.Reader
-	memory *account
-}
-
-// Read implements [io.Reader].
-func (c countedInput) Read(b []byte) (int, error) {
-	n, err := c.stream.Read(b)
-	c.memory.free(int64(n))
-	return n, err
-}
-
-// countedForwarder frees a pair of SPDY streams and its data.
-type countedForwarder struct {
-	inner  portforward.PortForwarder
-	memory *account
-}
-
-// PortForward implements [portforward.PortForwarder].
-func (c countedForwarder) PortForward(ctx context.Context, name, uid string, port int32, client io.ReadWriteCloser) error {
-	defer c.memory.free(2 * streamBytes)
-	return c.inner.PortForward(ctx, name, uid, port, struct {
-		io.Reader
-		io.WriteCloser
-	}{countedInput{client, c.memory}, client})
 }
