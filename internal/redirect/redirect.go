@@ -5,6 +5,7 @@
 package redirect
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"net/url"
@@ -13,7 +14,17 @@ import (
 // ErrInsecure is the error of a refused request.
 var ErrInsecure = errors.New("refused a redirect from HTTPS to plain HTTP: configure the server to redirect to HTTPS")
 
+type allowedKey struct{}
+
+// AllowInsecure sets whether a context's requests are exempt. Exempt only those whose response is verified by a digest.
+func AllowInsecure(ctx context.Context, allowed bool) context.Context {
+	return context.WithValue(ctx, allowedKey{}, allowed)
+}
+
 func isInsecure(r *http.Request) bool {
+	if allowed, _ := r.Context().Value(allowedKey{}).(bool); allowed {
+		return false
+	}
 	redirected := r.Response != nil && r.Response.Request != nil
 	return redirected && r.Response.Request.URL.Scheme == "https" && r.URL.Scheme != "https"
 }

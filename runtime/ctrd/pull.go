@@ -109,14 +109,14 @@ func (r *Runtime) pull(ctx context.Context, fullName string, auth container.Auth
 		cancel(fmt.Errorf("the registry has sent nothing for %s: %w", after, container.ErrUnreachable))
 	})
 	defer stop()
-	resolver := docker.NewResolver(docker.ResolverOptions{
+	resolver := plainStorageResolver{docker.NewResolver(docker.ResolverOptions{
 		Headers: http.Header{"User-Agent": {"troupe"}},
 		Hosts: markTokenRequests(config.ConfigureHosts(ctx, config.HostOptions{
 			HostDir:      config.HostDirFromRoot(r.config.CertsDir),
 			Credentials:  func(string) (string, string, error) { return auth.Username, auth.Password, nil },
 			UpdateClient: func(c *http.Client) error { m.measure(c, limited); return nil },
 		})),
-	})
+	})}
 	// The proof keeps a registry from gaining access to stored private layers by only listing their digests.
 	proof := &pullProof{Resolver: resolver, runtime: r, name: fullName, auth: auth}
 	unpacking := ctx

@@ -5,6 +5,8 @@ import (
 	"net/http"
 
 	"github.com/containerd/containerd/v2/core/remotes/docker"
+
+	"github.com/troupe-sh/troupe/internal/redirect"
 )
 
 // containerd reads the whole response of a registry's token server into memory, and a pod's author chooses the
@@ -27,6 +29,7 @@ type markingAuthorizer struct{ docker.Authorizer }
 
 // Authorize implements [docker.Authorizer].
 func (a markingAuthorizer) Authorize(ctx context.Context, r *http.Request) error {
+	ctx = redirect.AllowInsecure(ctx, false) // a download's exemption does not cover its token
 	return a.Authorizer.Authorize(context.WithValue(ctx, tokenRequestKey{}, true), r)
 }
 
