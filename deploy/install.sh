@@ -114,10 +114,23 @@ check_host() {
 	[ -w "$prefix/bin" ] || fail "cannot write to $prefix/bin: run this as root, or choose another --prefix"
 }
 
+# busybox_wget_https URL FILE rejects a download that left HTTPS, because BusyBox's wget follows every redirect.
+busybox_wget_https() {
+	timeout=
+	if wget --help 2>&1 | grep -q -e '-T SEC'; then timeout=60; fi # optional in BusyBox
+	wget -q -S ${timeout:+-T "$timeout"} -O "$2" "$1" 2>"$work/headers" || return
+	if grep -iE '^ *location:' "$work/headers" | grep -qivE '^ *location:[[:space:]]*(https://|/)'; then
+		fail "refused a redirect that does not lead to HTTPS: configure the server to redirect to HTTPS"
+	fi
+}
+
 # wget_https URL FILE follows redirects itself, because wget cannot limit them to HTTPS.
 wget_https() {
 	url=$1
-	wget --help 2>&1 | grep -q -e --max-redirect || fail "this wget would follow a redirect to plain HTTP: install curl"
+	if ! wget --help 2>&1 | grep -q -e --max-redirect; then
+		busybox_wget_https "$@"
+		return
+	fi
 	for _ in 1 2 3 4 5 6 7 8 9 10; do
 		if wget --quiet --server-response --max-redirect 0 --tries 1 --timeout 60 --output-document "$2" "$url" 2>"$work/headers"; then return; fi
 		location=$(tr -d '\r' <"$work/headers" | awk 'tolower($1) == "location:" { print $2; exit }')

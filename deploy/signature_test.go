@@ -149,3 +149,21 @@ func TestTheScriptFollowsNoRedirectToHTTP(t *testing.T) {
 		}
 	}
 }
+
+func TestBusyBoxWgetInstallsOnlyWhatArrivedOverHTTPS(t *testing.T) {
+	dir := fakeRelease(t, "")
+	mux := http.NewServeMux()
+	plain, secure := httptest.NewServer(mux), httptest.NewTLSServer(mux)
+	defer plain.Close()
+	defer secure.Close()
+	targets := map[string]string{"absolute": secure.URL, "path": "", "plain": plain.URL, "back": plain.URL + "/absolute"}
+	mux.Handle("/", http.FileServer(http.Dir(dir)))
+	mux.HandleFunc("/{kind}/{file}", func(w http.ResponseWriter, r *http.Request) {
+		http.Redirect(w, r, targets[r.PathValue("kind")]+"/"+r.PathValue("file"), http.StatusFound)
+	})
+	// BusyBox 1.35 fails to verify the test server, which has only an IP address.
+	const setup = `has() { [ $1 != curl ]; }; wget() { busybox wget --no-check-certificate "$@"; }`
+	for kind, want := range map[string]string{"": "", "absolute": "", "path": "", "plain": "refused a redirect", "back": "refused a redirect", "path/missing": "cannot get"} {
+		unpack(t, want, setup, secure.URL+"/"+kind)
+	}
+}
