@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/removed"
 	"github.com/troupe-sh/troupe/internal/advice"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
+	"github.com/troupe-sh/troupe/netproxy/wireguard"
 )
 
 // Names in the data directory.
@@ -33,7 +34,7 @@ const (
 	SingleNodeDir     = "api"               // a single node's CA and certificate, until it becomes PKIDir
 	FounderFile       = "founder"           // in either of the two: marks a cluster's first node
 	SeedsFile         = "seeds.json"        // the servers' addresses
-	MeshFile          = "mesh.json"         // the peers and endpoints of the WireGuard mesh
+	MeshFile          = wireguard.SavedFile // the peers and endpoints of the WireGuard mesh
 	ConsulMembersFile = "members.json"      // the members that Consul listed last
 )
 

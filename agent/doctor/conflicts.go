@@ -20,7 +20,7 @@ func (m Machine) RuleConflicts(s Subject) ([]conflict.Conflict, error) {
 	if !m.Root() {
 		return nil, ErrNotRoot
 	}
-	port, peers, _ := wireguard.Endpoints(s.Dirs.Run) // the mesh reports an interface that cannot be read
+	port, peers, _ := wireguard.Endpoints(s.Dirs.Data, s.Dirs.Run) // the mesh reports its own failures
 	all, probeErr := conflict.Find(conflict.Cluster{
 		Pods:     []netip.Prefix{s.PodCIDR, s.Network.Pods6},
 		Services: []netip.Prefix{s.Services, s.Network.Services6},

@@ -13,21 +13,15 @@ import (
 	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 	"github.com/troupe-sh/troupe/internal/checkedjson"
+	"github.com/troupe-sh/troupe/netproxy/wireguard"
 )
 
-// Saved is what a node needs to bring the mesh up without any other node. It contains no secret.
-type Saved struct {
-	Topology  mesh.Topology             `json:"topology"`
-	Endpoints map[string]netip.AddrPort `json:"endpoints,omitempty"` // that worked last, by node
-	Address   netip.Addr                `json:"address,omitzero"`    // the host's own
-}
+// Saved is the content of the mesh's file.
+type Saved = wireguard.Saved
 
 // Load reads the file. A damaged one counts as missing, because the replica has the peers too.
-func Load(file string, log *slog.Logger) (saved Saved) {
-	text, err := os.ReadFile(file)
-	if err == nil {
-		err = checkedjson.Unmarshal(text, &saved)
-	}
+func Load(file string, log *slog.Logger) Saved {
+	saved, err := wireguard.ReadSaved(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		log.Warn("ignoring the saved peers of the WireGuard mesh", "file", file, "error", err)
 		return Saved{}

@@ -20,7 +20,7 @@ type Cluster struct {
 	Pods, Services []netip.Prefix
 	DNS            netip.Addr
 	MeshPort       uint16           // WireGuard's UDP port on this host
-	MeshPeers      []netip.AddrPort // the endpoints of its peers
+	MeshPeers      []netip.AddrPort // where its peers were last reached
 }
 
 // Conflict describes a rule of another program.

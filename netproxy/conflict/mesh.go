@@ -33,7 +33,21 @@ func isDropped(sourcePort uint16, to netip.AddrPort) bool {
 		return false // the host has no route, which the mesh reports
 	}
 	defer conn.Close()
+	if to.Addr().Is6() && enableChecksum(conn) != nil {
+		return false
+	}
 	const length, noChecksum, payload = 10, 0, 0
 	err = binary.Write(conn, binary.BigEndian, []uint16{sourcePort, to.Port(), length, noChecksum, payload})
 	return errors.Is(err, unix.EPERM)
+}
+
+// enableChecksum makes the kernel fill in the UDP checksum, without which an IPv6 peer counts a checksum error.
+func enableChecksum(conn *net.IPConn) error {
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return err
+	}
+	const offset = 6 // in the UDP header
+	controlErr := raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IPV6, unix.IPV6_CHECKSUM, offset) })
+	return errors.Join(controlErr, err)
 }

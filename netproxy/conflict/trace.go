@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"os"
 	"time"
 
@@ -97,7 +98,8 @@ func withTracing(port []byte, send func()) error {
 	if err != nil {
 		return err
 	}
-	table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: fmt.Sprintf("%s-trace-%x", ownTablePrefix, port)})
+	name := fmt.Sprintf("%s-trace-%x", ownTablePrefix, rand.Uint32()) // concurrent checks trace the same WireGuard port
+	table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: name})
 	chain := conn.AddChain(&nftables.Chain{
 		Table: table, Name: "output", Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookOutput, Priority: nftables.ChainPriorityRef(math.MinInt16),
 	})

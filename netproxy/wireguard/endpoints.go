@@ -2,7 +2,9 @@ package wireguard
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
+	"path/filepath"
 	"slices"
 
 	"github.com/vishvananda/netlink"
@@ -11,9 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
-// Endpoints returns the interface's UDP port and the sorted endpoints of its peers, or nothing if the host has
-// no interface. Unlike [Open], it changes nothing.
-func Endpoints(runDir string) (port uint16, peers []netip.AddrPort, _ error) {
+// Endpoints returns the interface's UDP port and the sorted endpoints at which its peers were last reached, or nothing
+// if the host has no interface. It ignores the interface's own endpoints: for a peer that is down or relayed, those
+// are guesses, which a firewall may rightly block. Unlike [Open], it changes nothing.
+func Endpoints(dataDir, runDir string) (port uint16, peers []netip.AddrPort, _ error) {
 	link, err := netlink.LinkByName(pathset.MeshName)
 	if isGone(err) {
 		return 0, nil, nil
@@ -30,11 +33,9 @@ func Endpoints(runDir string) (port uint16, peers []netip.AddrPort, _ error) {
 	if err != nil {
 		return 0, nil, fmt.Errorf("read the WireGuard interface %s: %w", pathset.MeshName, err)
 	}
-	for _, p := range actual.Peers {
-		if at := p.Endpoint.AddrPort(); at.IsValid() {
-			peers = append(peers, netip.AddrPortFrom(at.Addr().Unmap(), at.Port()))
-		}
+	saved, err := ReadSaved(filepath.Join(dataDir, SavedFile))
+	if err != nil {
+		return 0, nil, err
 	}
-	slices.SortFunc(peers, netip.AddrPort.Compare)
-	return uint16(actual.ListenPort), peers, nil
+	return uint16(actual.ListenPort), slices.SortedFunc(maps.Values(saved.Endpoints), netip.AddrPort.Compare), nil
 }

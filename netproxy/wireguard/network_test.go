@@ -153,9 +153,13 @@ func TestARelayCarriesBothFamilies(t *testing.T) {
 	b.connect(relay, a)
 	a.wantPath(b, clusternet.IPv4)
 	a.must(func() error {
-		own, peers, err := wireguard.Endpoints(a.config.RunDir)
-		if own != port || !slices.Equal(peers, []netip.AddrPort{netip.AddrPortFrom(relay.addr, port)}) {
-			t.Errorf("got port %d and endpoints %v, want %d and the relay's", own, peers, port)
+		dataDir, saved := t.TempDir(), `{"endpoints": {"relay": "192.0.2.77:4000"}}`
+		if err := os.WriteFile(filepath.Join(dataDir, wireguard.SavedFile), []byte(saved), 0o600); err != nil {
+			return err
+		}
+		own, peers, err := wireguard.Endpoints(dataDir, a.config.RunDir)
+		if own != port || !slices.Equal(peers, []netip.AddrPort{netip.MustParseAddrPort("192.0.2.77:4000")}) {
+			t.Errorf("got port %d and endpoints %v, want %d and only the saved one", own, peers, port)
 		}
 		return err
 	})
