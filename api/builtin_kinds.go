@@ -22,6 +22,7 @@ import (
 	resourcev1 "k8s.io/api/resource/v1"
 	schedulingv1 "k8s.io/api/scheduling/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	storagemigrationv1 "k8s.io/api/storagemigration/v1"
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
@@ -70,6 +71,8 @@ var kinds = append([]*Kind{
 	theirs[rbacv1.ClusterRole](rbacv1.SchemeGroupVersion, "clusterroles", cluster, ""),
 	theirs[rbacv1.ClusterRoleBinding](rbacv1.SchemeGroupVersion, "clusterrolebindings", cluster, ""),
 	theirs[certificatesv1.CertificateSigningRequest](certificatesv1.SchemeGroupVersion, "certificatesigningrequests", cluster, ""),
+	theirs[certificatesv1.ClusterTrustBundle](certificatesv1.SchemeGroupVersion, "clustertrustbundles", cluster, ""),
+	theirs[certificatesv1.PodCertificateRequest](certificatesv1.SchemeGroupVersion, "podcertificaterequests", namespaced, ""),
 	theirs[storagev1.StorageClass](storagev1.SchemeGroupVersion, "storageclasses", cluster, ""),
 	theirs[storagev1.VolumeAttachment](storagev1.SchemeGroupVersion, "volumeattachments", cluster, ""),
 	theirs[storagev1.VolumeAttributesClass](storagev1.SchemeGroupVersion, "volumeattributesclasses", cluster, ""),
@@ -87,9 +90,11 @@ var kinds = append([]*Kind{
 	theirs[flowcontrolv1.FlowSchema](flowcontrolv1.SchemeGroupVersion, "flowschemas", cluster, "the agent's limits setting controls request concurrency instead"),
 	theirs[flowcontrolv1.PriorityLevelConfiguration](flowcontrolv1.SchemeGroupVersion, "prioritylevelconfigurations", cluster, "the agent's limits setting controls request concurrency instead"),
 	theirs[resourcev1.DeviceClass](resourcev1.SchemeGroupVersion, "deviceclasses", cluster, "Dynamic Resource Allocation is not implemented"),
+	theirs[resourcev1.DeviceTaintRule](resourcev1.SchemeGroupVersion, "devicetaintrules", cluster, "Dynamic Resource Allocation is not implemented"),
 	theirs[resourcev1.ResourceClaim](resourcev1.SchemeGroupVersion, "resourceclaims", namespaced, "Dynamic Resource Allocation is not implemented"),
 	theirs[resourcev1.ResourceClaimTemplate](resourcev1.SchemeGroupVersion, "resourceclaimtemplates", namespaced, "Dynamic Resource Allocation is not implemented"),
 	theirs[resourcev1.ResourceSlice](resourcev1.SchemeGroupVersion, "resourceslices", cluster, "Dynamic Resource Allocation is not implemented"),
+	theirs[storagemigrationv1.StorageVersionMigration](storagemigrationv1.SchemeGroupVersion, "storageversionmigrations", cluster, "stored objects are not migrated"),
 }, troupeKinds()...)
 
 // RuntimeClasses is the resource name of RuntimeClass objects.

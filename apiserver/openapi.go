@@ -19,6 +19,7 @@ import (
 	"k8s.io/kube-openapi/pkg/validation/spec"
 	"sigs.k8s.io/structured-merge-diff/v6/typed"
 
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/apiserver/ondemand"
 )
 
@@ -88,6 +89,9 @@ func (s *Server) installOpenAPI(mux *routeMux) {
 	}))
 	builtInIndex := v3Index{}
 	for _, group := range documentedGroups() {
+		if !kubescheme.ServesVersion(groupVersionOfPath("/" + group)) {
+			continue
+		}
 		data := embeddedV3(group, ".json.gz")
 		mux.Handle("GET /openapi/v3/"+group, s.withAggregation(documentHandler("v3", data, embeddedV3(group, ".pb.gz"))))
 		builtInIndex[group] = v3IndexEntry{v3URL(group, hash(data()))}

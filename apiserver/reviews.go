@@ -13,6 +13,8 @@ import (
 	"k8s.io/kubernetes/pkg/registry/authorization/selfsubjectaccessreview"
 	"k8s.io/kubernetes/pkg/registry/authorization/selfsubjectrulesreview"
 	"k8s.io/kubernetes/pkg/registry/authorization/subjectaccessreview"
+
+	"github.com/troupe-sh/troupe/api/kubescheme"
 )
 
 // reviews returns the authentication and authorization review resources, which are not stored.
@@ -23,10 +25,10 @@ func (s *Server) reviews() map[schema.GroupVersion]map[string]rest.Storage {
 			"tokenreviews":       tokenreview.NewREST(s.tokens, s.audiences()),
 		},
 		authorizationv1.SchemeGroupVersion: {
-			"localsubjectaccessreviews": localsubjectaccessreview.NewREST(s.authorizer),
-			"selfsubjectaccessreviews":  selfsubjectaccessreview.NewREST(s.authorizer),
+			"localsubjectaccessreviews": localsubjectaccessreview.NewREST(s.authorizer, kubescheme.Scheme),
+			"selfsubjectaccessreviews":  selfsubjectaccessreview.NewREST(s.authorizer, kubescheme.Scheme),
 			"selfsubjectrulesreviews":   selfsubjectrulesreview.NewREST(s.authorizer),
-			"subjectaccessreviews":      subjectaccessreview.NewREST(s.authorizer),
+			"subjectaccessreviews":      subjectaccessreview.NewREST(s.authorizer, kubescheme.Scheme),
 		},
 	}
 }

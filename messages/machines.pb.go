@@ -332,13 +332,15 @@ type Joined struct {
 	ServiceCidr string                 `protobuf:"bytes,5,opt,name=service_cidr,json=serviceCidr,proto3" json:"service_cidr,omitempty"`
 	Domain      string                 `protobuf:"bytes,6,opt,name=domain,proto3" json:"domain,omitempty"`
 	// Only for servers: the keys that encrypt Secrets at rest, and the CAs with their keys (PEM).
-	SealingKeys   []byte `protobuf:"bytes,7,opt,name=sealing_keys,json=sealingKeys,proto3" json:"sealing_keys,omitempty"`
-	CaKey         []byte `protobuf:"bytes,8,opt,name=ca_key,json=caKey,proto3" json:"ca_key,omitempty"`
-	CaState       string `protobuf:"bytes,9,opt,name=ca_state,json=caState,proto3" json:"ca_state,omitempty"` // signed; empty if the CA was never rotated
-	Mesh          []byte `protobuf:"bytes,10,opt,name=mesh,proto3" json:"mesh,omitempty"`                     // the nodes of the WireGuard mesh, as JSON; empty without a mesh
-	Network       []byte `protobuf:"bytes,11,opt,name=network,proto3" json:"network,omitempty"`               // the IPv6 ranges and the source of the pod network, as JSON; empty for the defaults
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SealingKeys []byte `protobuf:"bytes,7,opt,name=sealing_keys,json=sealingKeys,proto3" json:"sealing_keys,omitempty"`
+	CaKey       []byte `protobuf:"bytes,8,opt,name=ca_key,json=caKey,proto3" json:"ca_key,omitempty"`
+	CaState     string `protobuf:"bytes,9,opt,name=ca_state,json=caState,proto3" json:"ca_state,omitempty"` // signed; empty if the CA was never rotated
+	Mesh        []byte `protobuf:"bytes,10,opt,name=mesh,proto3" json:"mesh,omitempty"`                     // the nodes of the WireGuard mesh, as JSON; empty without a mesh
+	Network     []byte `protobuf:"bytes,11,opt,name=network,proto3" json:"network,omitempty"`               // the IPv6 ranges and the source of the pod network, as JSON; empty for the defaults
+	// The features that the cluster requires of every agent. They determine its Kubernetes version.
+	RequiredFeatures []string `protobuf:"bytes,12,rep,name=required_features,json=requiredFeatures,proto3" json:"required_features,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Joined) Reset() {
@@ -444,6 +446,13 @@ func (x *Joined) GetMesh() []byte {
 func (x *Joined) GetNetwork() []byte {
 	if x != nil {
 		return x.Network
+	}
+	return nil
+}
+
+func (x *Joined) GetRequiredFeatures() []string {
+	if x != nil {
+		return x.RequiredFeatures
 	}
 	return nil
 }
@@ -1856,7 +1865,7 @@ const file_machines_proto_rawDesc = "" +
 	"\x05Taint\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x16\n" +
-	"\x06effect\x18\x03 \x01(\tR\x06effect\"\xad\x02\n" +
+	"\x06effect\x18\x03 \x01(\tR\x06effect\"\xda\x02\n" +
 	"\x06Joined\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x0e\n" +
 	"\x02ca\x18\x02 \x01(\fR\x02ca\x12\x18\n" +
@@ -1869,7 +1878,8 @@ const file_machines_proto_rawDesc = "" +
 	"\bca_state\x18\t \x01(\tR\acaState\x12\x12\n" +
 	"\x04mesh\x18\n" +
 	" \x01(\fR\x04mesh\x12\x18\n" +
-	"\anetwork\x18\v \x01(\fR\anetwork\"\a\n" +
+	"\anetwork\x18\v \x01(\fR\anetwork\x12+\n" +
+	"\x11required_features\x18\f \x03(\tR\x10requiredFeatures\"\a\n" +
 	"\x05Renew\"+\n" +
 	"\aRenewed\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\"1\n" +

@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/crashes"
 	"github.com/troupe-sh/troupe/agent/credentials"
 	"github.com/troupe-sh/troupe/agent/datadir"
+	"github.com/troupe-sh/troupe/agent/emulation"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/agent/logging"
 	"github.com/troupe-sh/troupe/agent/member"
@@ -23,6 +24,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/serving"
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/apiserver/clusterimages"
+	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/listener"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/build"
@@ -104,6 +106,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	disks.Watchdog = func() (string, error) { return settings.Program("troupe-backup") }
 
 	// Cluster membership. On a single node, cluster is nil.
+	createsCluster := datadir.CreatesCluster(s)
 	clients := &listener.Clients{}
 	cluster, err := member.Open(ctx, member.Config{Settings: s, System: system, Clients: clients, Start: tree.Start, Exit: exit, Log: log})
 	if err != nil {
@@ -112,6 +115,17 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	defer closeAndReport(cluster)
 	if cluster != nil {
 		defer tree.Start(append(cluster.PortServices(), priorityService(log))...)()
+	}
+
+	// The Kubernetes version, which must be set before Kubernetes' code runs.
+	if !cluster.IsWorker() {
+		unrecorded := cluster.RequiredAtJoin()
+		if createsCluster {
+			unrecorded = features.OfNewCluster()
+		}
+		if err := emulation.Select(s.Dirs(), unrecorded, log); err != nil {
+			return err
+		}
 	}
 
 	// The cluster state and the container runtime.
@@ -221,6 +235,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	if err := manager.Started(statusLine(a)); err != nil {
 		return err
 	}
+	defer tree.Start(emulation.Service(s.Name, s.Dirs(), state.Hub(), exit))()
 	if cluster != nil && manager.Systemd != nil {
 		defer tree.Start(manager.Systemd.StatusService(func() string { return statusLine(a) }))()
 	}

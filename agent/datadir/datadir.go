@@ -145,6 +145,12 @@ func MultiNode(s *settings.Settings) bool {
 	return isFounder || configured || HasJoined(s.DataDir)
 }
 
+// CreatesCluster reports whether the agent is about to create a cluster, instead of joining or resuming one.
+func CreatesCluster(s *settings.Settings) bool {
+	d := Dir{Dirs: s.Dirs()}
+	return s.Join == "" && !HasJoined(s.DataDir) && !d.hadJournal()
+}
+
 // LastAddress returns the TLS address at which the node last held its identity; "" for a new node.
 func LastAddress(s *settings.Settings) string {
 	return identity.Open(filepath.Join(s.DataDir, identityFile), slog.New(slog.DiscardHandler)).State().Own.Address

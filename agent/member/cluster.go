@@ -83,6 +83,7 @@ type Cluster struct {
 	removedServers *removed.Servers
 	identity       *identity.File  // which host holds each node's identity; see claims.go
 	journalOptions raftlog.Options // of a server, as its data directory determines them
+	requiredAtJoin []string
 
 	// Callbacks that can run before Serve read these three only if started is set.
 	raft       *raftlog.Journal // nil on a worker node

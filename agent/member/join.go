@@ -164,7 +164,17 @@ func (c *Cluster) tryToJoin(ctx context.Context, token pki.Token) error {
 		Store: c.store, SealPath: filepath.Join(config.DataDir, datadir.SealKey), Token: config.Join, Servers: servers, Node: config.Name,
 		Locate: c.adoptSourceAddress, Mesh: c.mesh, RequireMesh: config.WireGuard.Enabled,
 		Address: config.WithPort(c.address), Version: build.KubeletVersion(), Labels: node.Labels, Taints: taints, ProviderID: node.Spec.ProviderID,
+		Requires: func(features []string) { c.requiredAtJoin = features },
 	})
+}
+
+// RequiredAtJoin returns the features that the cluster required when this agent joined it. It returns nil if an
+// earlier agent joined. c can be nil.
+func (c *Cluster) RequiredAtJoin() []string {
+	if c == nil {
+		return nil
+	}
+	return c.requiredAtJoin
 }
 
 // promote makes a single node's CA the CA of a new cluster. After a crash it can run again.

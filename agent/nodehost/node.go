@@ -26,6 +26,8 @@ import (
 	"github.com/troupe-sh/troupe/agent/replica"
 	"github.com/troupe-sh/troupe/agent/serving"
 	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/api/kubescheme"
+	"github.com/troupe-sh/troupe/api/kubeversion"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/dns/server"
 	"github.com/troupe-sh/troupe/internal/build"
@@ -94,6 +96,10 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 		deps.Feed = feed.OfMember(c.Replica.Hub(), s.Name)
 	} else { // in a cluster, joining sets the role
 		deps.Labels = map[string]string{"node-role.kubernetes.io/control-plane": ""}
+		deps.Annotations = map[string]string{}
+	}
+	if !c.Cluster.IsWorker() {
+		deps.Annotations[kubeversion.Annotation] = kubescheme.Emulated().String()
 	}
 	deps.Annotations = n.withNetworkAnnotation(deps.Annotations)
 	deps.Registration = machine.Registration{

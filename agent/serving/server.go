@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	goruntime "runtime"
+	"strconv"
 	"time"
 
 	"k8s.io/apimachinery/pkg/version"
@@ -21,6 +22,8 @@ import (
 	"github.com/troupe-sh/troupe/agent/replica"
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/agent/singlenode"
+	"github.com/troupe-sh/troupe/api/kubescheme"
+	"github.com/troupe-sh/troupe/api/kubeversion"
 	"github.com/troupe-sh/troupe/apiserver"
 	"github.com/troupe-sh/troupe/apiserver/agentapi"
 	"github.com/troupe-sh/troupe/apiserver/auditlog"
@@ -75,7 +78,7 @@ func Open(ctx context.Context, c Config) (s *Server, err error) {
 	rest := apiserver.Config{
 		Audit: s.audit, Usage: s.usages, Tokens: c.Credentials.Tokens,
 		Streams: stream.New(stream.Config{Runtime: nodeRuntime.Containers, LogDir: poddir.LogDir(opts.DataDir), Drain: nodeRuntime.Keeper.Drain, Attach: nodeRuntime.Keeper.Attach, Log: a.Log}),
-		Version: version.Info{Major: "1", Minor: "36", GitVersion: build.Served(), Platform: "linux"},
+		Version: versionInfo(),
 	}
 	rest.ExternalIPs.Deny = opts.DenyExternalIPs
 	rest.DeletedPods.Logs = nodeRuntime.DeletedLogs
@@ -184,4 +187,13 @@ func (s *Server) offerPrograms(api *apiserver.Config) (withDownloads func(http.H
 	api.Also["GET "+installer.OfferPath] = http.HandlerFunc(downloads.ServeOffer)
 	api.Also["GET "+installer.JoinFlagsPath] = http.HandlerFunc(downloads.ServeJoinFlags)
 	return downloads.Before
+}
+
+// versionInfo returns the content of /version. As in Kubernetes, only the emulation fields show an emulated version.
+func versionInfo() version.Info {
+	minor := func(m kubeversion.Minor) string { return strconv.Itoa(int(m)) }
+	return version.Info{
+		Major: "1", Minor: minor(kubeversion.Latest), GitVersion: build.Served(), Platform: "linux",
+		EmulationMajor: "1", EmulationMinor: minor(kubescheme.Emulated()),
+	}
 }

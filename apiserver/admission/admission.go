@@ -16,7 +16,6 @@ import (
 	webhook "k8s.io/apiserver/pkg/admission/plugin/webhook/initializer"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 	serverstorage "k8s.io/apiserver/pkg/server/storage"
-	"k8s.io/apiserver/pkg/util/compatibility"
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	"k8s.io/client-go/discovery/cached/memory"
 	"k8s.io/client-go/dynamic"
@@ -26,6 +25,7 @@ import (
 	"k8s.io/client-go/restmapper"
 	"k8s.io/kubernetes/pkg/quota/v1/install"
 
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/apiserver/reach"
 	"github.com/troupe-sh/troupe/cluster/informers"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -100,7 +100,7 @@ func (c *Chain) initPlugin(p pluginSpec, objects kinformers.SharedInformerFactor
 	mapper := restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(client.Discovery()))
 	return plugins.InitPlugin(p.name, nil, kadmission.PluginInitializers{
 		initializer.New(client, unstructured, objects, c.config.Authorizer, utilfeature.DefaultFeatureGate,
-			compatibility.DefaultBuildEffectiveVersion(), c.config.Done, mapper),
+			kubescheme.EffectiveVersion(), c.config.Done, mapper),
 		webhook.NewPluginInitializer(reach.GuardRedirects, reach.New(c.config.Hub)), // reach resolves a webhook's Service to an address
 		quotaInitializer{evaluators},
 	})

@@ -17,7 +17,6 @@ import (
 	"k8s.io/apiserver/pkg/registry/generic"
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	serverstorage "k8s.io/apiserver/pkg/server/storage"
-	"k8s.io/apiserver/pkg/util/compatibility"
 	"k8s.io/client-go/rest"
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 	"k8s.io/kube-aggregator/pkg/apis/apiregistration/v1/helper"
@@ -26,6 +25,7 @@ import (
 	"k8s.io/kube-aggregator/pkg/generated/openapi"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/apiserver/ondemand"
 	"github.com/troupe-sh/troupe/apiserver/reach"
 	"github.com/troupe-sh/troupe/cluster/informers"
@@ -147,7 +147,7 @@ func (cfg *Config) build(ctx context.Context) (*apiserver.APIAggregator, error) 
 	c := genericapiserver.NewRecommendedConfig(scheme.Codecs)
 	c.ExternalAddress = "localhost:443" // required, although this server does not listen
 	c.LoopbackClientConfig = cfg.Client
-	c.EffectiveVersion = compatibility.DefaultBuildEffectiveVersion()
+	c.EffectiveVersion = kubescheme.EffectiveVersion()
 	c.BuildHandlerChainFunc = func(h http.Handler, _ *genericapiserver.Config) http.Handler { return h } // Troupe's filters have already run
 	c.RESTOptionsGetter = cfg.Storage
 	c.MergedResourceConfig = serverstorage.NewResourceConfig()

@@ -20,12 +20,12 @@ import (
 	openapinamer "k8s.io/apiserver/pkg/endpoints/openapi"
 	"k8s.io/apiserver/pkg/registry/generic"
 	genericapiserver "k8s.io/apiserver/pkg/server"
-	"k8s.io/apiserver/pkg/util/compatibility"
 	"k8s.io/apiserver/pkg/util/webhook"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/apiserver/ondemand"
 	"github.com/troupe-sh/troupe/apiserver/reach"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -102,7 +102,7 @@ func (cfg *Config) build() (*apiextensions.CustomResourceDefinitions, error) {
 	c.ExternalAddress = "localhost:443" // required, although this server does not listen
 	c.LoopbackClientConfig = rest.CopyConfig(cfg.Client)
 	c.LoopbackClientConfig.Transport = schemalessTransport{cfg.Client.Transport}
-	c.EffectiveVersion = compatibility.DefaultBuildEffectiveVersion()
+	c.EffectiveVersion = kubescheme.EffectiveVersion()
 	c.BuildHandlerChainFunc = func(h http.Handler, _ *genericapiserver.Config) http.Handler { return h } // Troupe's filters have already run
 	c.RESTOptionsGetter = cfg.Storage
 	c.MergedResourceConfig = apiextensions.DefaultAPIResourceConfigSource()

@@ -54,6 +54,16 @@ func New(c Config) *Judge {
 	return j
 }
 
+// ConditionsAwareAuthorize implements [authorizer.Authorizer]. Roles have no conditions.
+func (j *Judge) ConditionsAwareAuthorize(ctx context.Context, a authorizer.Attributes) authorizer.ConditionsAwareDecision {
+	return authorizer.ConditionsAwareDecisionFromParts(j.Authorize(ctx, a))
+}
+
+// EvaluateConditions implements [authorizer.Authorizer].
+func (j *Judge) EvaluateConditions(context.Context, authorizer.ConditionsAwareDecision, authorizer.ConditionsData) (authorizer.Decision, string, error) {
+	return authorizer.DecisionDeny, "", authorizer.ErrorConditionEvaluationNotSupported
+}
+
 // Authorize implements [authorizer.Authorizer].
 func (j *Judge) Authorize(ctx context.Context, a authorizer.Attributes) (authorizer.Decision, string, error) {
 	if isMaster(a.GetUser()) {

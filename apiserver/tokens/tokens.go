@@ -8,6 +8,7 @@ import (
 	"errors"
 	"net/http"
 
+	admissionv1 "k8s.io/api/admissionregistration/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apiserver/pkg/authentication/authenticator"
 	"k8s.io/apiserver/pkg/authentication/group"
@@ -111,4 +112,14 @@ func (o Objects) GetSecret(ctx context.Context, namespace, name string) (*corev1
 // GetNode implements [serviceaccount.ServiceAccountTokenGetter].
 func (o Objects) GetNode(ctx context.Context, name string) (*corev1.Node, error) {
 	return read[*corev1.Node](ctx, o, "nodes", "", name)
+}
+
+// GetValidatingWebhookConfiguration implements [serviceaccount.ServiceAccountTokenGetter].
+func (o Objects) GetValidatingWebhookConfiguration(ctx context.Context, name string) (*admissionv1.ValidatingWebhookConfiguration, error) {
+	return read[*admissionv1.ValidatingWebhookConfiguration](ctx, o, "validatingwebhookconfigurations.admissionregistration.k8s.io", "", name)
+}
+
+// GetMutatingWebhookConfiguration implements [serviceaccount.ServiceAccountTokenGetter].
+func (o Objects) GetMutatingWebhookConfiguration(ctx context.Context, name string) (*admissionv1.MutatingWebhookConfiguration, error) {
+	return read[*admissionv1.MutatingWebhookConfiguration](ctx, o, "mutatingwebhookconfigurations.admissionregistration.k8s.io", "", name)
 }

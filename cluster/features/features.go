@@ -32,6 +32,7 @@ const (
 	GatewayAPI           Feature = "Troupe/gatewayAPI"
 	GatewayHTTPS         Feature = "Troupe/gatewayHTTPS"
 	Ingress              Feature = "Troupe/ingress"
+	Kubernetes137        Feature = "Troupe/kubernetes137" // see package kubeversion
 	NetworkAttachments   Feature = "Troupe/networkAttachments"
 	NodeDiscovery        Feature = "Troupe/nodeDiscovery"
 	NodeTimeouts         Feature = "Troupe/nodeTimeouts"
@@ -58,6 +59,7 @@ var descriptions = map[Feature]string{
 	GatewayAPI:           "Gateway API",
 	GatewayHTTPS:         "automatic HTTPS for Gateways",
 	Ingress:              "the built-in ingress",
+	Kubernetes137:        "Kubernetes 1.37",
 	NetworkAttachments:   "additional pod networks",
 	NodeDiscovery:        "clusters without Consul",
 	NodeTimeouts:         "failure timeouts for single nodes",
@@ -74,7 +76,7 @@ var descriptions = map[Feature]string{
 }
 
 // core are the features that every agent runs. An agent.Feature declares each of the others.
-var core = []Feature{CARotation, CredentialRevocation, DualStack, NodeDiscovery, NodeTimeouts, PodNetworkCNI, RepositoryOptions, SecurityProfiles, UserNamespaces, VolumeAdoption, VolumeImport, WireGuard, Witness}
+var core = []Feature{CARotation, CredentialRevocation, DualStack, Kubernetes137, NodeDiscovery, NodeTimeouts, PodNetworkCNI, RepositoryOptions, SecurityProfiles, UserNamespaces, VolumeAdoption, VolumeImport, WireGuard, Witness}
 
 // All returns the features that this version knows.
 func All() []Feature { return slices.Sorted(maps.Keys(descriptions)) }

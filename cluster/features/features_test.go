@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubeversion"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -123,5 +124,24 @@ func TestFeaturesAreValidAndDocumented(t *testing.T) {
 	}
 	if !slices.IsSorted(Declared()) {
 		t.Errorf("not sorted: %v", Declared())
+	}
+}
+
+func TestEveryKubernetesVersionHasAFeature(t *testing.T) {
+	for m := kubeversion.Oldest + 1; m <= kubeversion.Latest; m++ {
+		if !slices.Contains(With(), m.Feature()) {
+			t.Errorf("agents do not declare %s", m.Feature())
+		}
+	}
+}
+
+func TestOnlyNodesWithTheClustersKubernetesVersionCanJoin(t *testing.T) {
+	upgraded, confirmed := replica(t, ""), replica(t, string(Kubernetes137))
+	older, newer := node("older", "v1.36.8+troupe.v0.2.0"), node("newer", "v1.37.2+troupe.v0.3.0")
+	if err := errors.Join(CheckJoin(upgraded, older), CheckJoin(upgraded, newer), CheckJoin(confirmed, newer)); err != nil {
+		t.Error(err)
+	}
+	if err := CheckJoin(confirmed, older); err == nil || !strings.Contains(err.Error(), "too old for this cluster's Kubernetes 1.37") {
+		t.Errorf("an older node in a confirmed cluster: %v", err)
 	}
 }

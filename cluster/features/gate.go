@@ -11,6 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/kubeversion"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
@@ -92,6 +93,9 @@ func Enable(r Replica, f Feature) ([]command.Change, error) {
 	return []command.Change{command.Replace(namespace, updated)}, nil
 }
 
+// OfNewCluster returns the features that a cluster requires from its creation.
+func OfNewCluster() []string { return []string{kubeversion.Latest.Feature()} }
+
 // Enabled returns the features that the cluster requires of every agent.
 func Enabled(r Replica) []string { return listedIn(systemNamespace(r)) }
 
@@ -149,4 +153,14 @@ func CheckVersion(n *corev1.Node) error {
 		return fmt.Errorf("node %s reports version %s, which is too old for this cluster: upgrade Troupe on that node", n.Name, n.Status.NodeInfo.KubeletVersion)
 	}
 	return nil
+}
+
+// CheckJoin returns an error if the agent of n, which is joining and has not declared its features yet, is known to be
+// too old for this agent or for the cluster's Kubernetes version.
+func CheckJoin(r Replica, n *corev1.Node) error {
+	version, required := n.Status.NodeInfo.KubeletVersion, kubeversion.Required(Enabled(r))
+	if kubeversion.Precedes(version, required) {
+		return fmt.Errorf("node %s reports version %s, which is too old for this cluster's Kubernetes %s: upgrade Troupe on that node", n.Name, version, required)
+	}
+	return CheckVersion(n)
 }

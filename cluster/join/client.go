@@ -47,6 +47,9 @@ type Options struct {
 	Mesh        NodeMesh
 	RequireMesh bool // a cluster without one is an error
 
+	// Requires, if set, is called after the join with the features that the cluster requires of every agent.
+	Requires func(features []string)
+
 	Now func() time.Time // nil: time.Now
 }
 
@@ -193,6 +196,9 @@ func (o Options) save(m *messages.Joined) error {
 		if err := o.saveCA(m); err != nil {
 			return err
 		}
+	}
+	if o.Requires != nil {
+		o.Requires(m.RequiredFeatures)
 	}
 	return o.Store.JoinRotated(ca, m.CaState, certificate, cluster) // CaState describes any rotation of the CA
 }

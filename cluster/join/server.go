@@ -235,7 +235,7 @@ func (s *Server) checkToken(r joinRequest, t *token, node *corev1.Node, joinedAs
 	if !r.token.Proves(t.id, t.role, t.proof) || expired || boundToOtherHost {
 		return errToken
 	}
-	if err := errors.Join(pki.Clocks(now, r.nodeTime), features.CheckVersion(r.node)); err != nil {
+	if err := errors.Join(pki.Clocks(now, r.nodeTime), features.CheckJoin(s.config.Hub, r.node)); err != nil {
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}
 	switch {
@@ -427,6 +427,7 @@ func (s *Server) joinResponse(ctx context.Context, r joinRequest, role pki.Role)
 	m := &messages.Joined{
 		Certificate: c.Raw, Ca: ca.Certificate().Raw, CaState: ca.State.Signed(), Cluster: cluster.Name,
 		PodCidr: cluster.Pods.String(), ServiceCidr: cluster.Services.String(), Domain: cluster.Domain,
+		RequiredFeatures: features.Enabled(s.config.Hub),
 	}
 	if cluster.Network != (clusternet.Options{}) {
 		if m.Network, err = json.Marshal(cluster.Network); err != nil {

@@ -12,8 +12,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubeversion"
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/troupev1"
+	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/cluster/meshstate"
@@ -24,16 +26,17 @@ type Operation string
 
 // The operations.
 const (
-	Upgrade   Operation = "an upgrade"
-	WireGuard Operation = "turning WireGuard on or off"
-	IPv6      Operation = "turning IPv6 on"
+	Upgrade    Operation = "an upgrade"
+	WireGuard  Operation = "turning WireGuard on or off"
+	IPv6       Operation = "turning IPv6 on"
+	Kubernetes Operation = "the switch to a newer Kubernetes version"
 )
 
 // Operations lists all operations. If several are in progress, the earlier one goes first.
-var Operations = []Operation{Upgrade, WireGuard, IPv6}
+var Operations = []Operation{Upgrade, WireGuard, IPv6, Kubernetes}
 
 // Resources are those on which a [Status] depends.
-var Resources = []string{"nodes", troupev1.Meshes, troupev1.ClusterNetworks}
+var Resources = []string{"nodes", features.Holder.Resource, troupev1.Meshes, troupev1.ClusterNetworks}
 
 // Status is the progress of all operations.
 type Status struct {
@@ -45,6 +48,7 @@ type Status struct {
 // Read returns the status in state.
 func Read(state *journal.State) Status {
 	s := Status{pending: map[Operation][]string{}, down: map[string]bool{}}
+	required := kubeversion.Required(features.Enabled(state))
 	for _, r := range state.List("nodes", "") {
 		o, _ := r.Object() // discovery reports a Node that cannot be decoded
 		n, ok := o.(*corev1.Node)
@@ -56,8 +60,13 @@ func Read(state *journal.State) Status {
 		}
 		if isDown(n) { // its trial, if any, has timed out
 			s.down[n.Name] = true
-		} else if liveness.UpgradeTimeout(n) > 0 {
+			continue
+		}
+		if liveness.UpgradeTimeout(n) > 0 {
 			s.pending[Upgrade] = append(s.pending[Upgrade], n.Name)
+		}
+		if kubeversion.Precedes(n.Annotations[kubeversion.Annotation], required) {
+			s.pending[Kubernetes] = append(s.pending[Kubernetes], n.Name)
 		}
 	}
 	topology := meshstate.Read(state)
@@ -88,6 +97,11 @@ func (s Status) Down(node string) bool { return s.down[node] }
 
 // WaitsFor reports whether op is in progress and waits for a node.
 func (s Status) WaitsFor(op Operation, node string) bool { return slices.Contains(s.pending[op], node) }
+
+// HasTurn reports whether node is the first for which op waits, and nothing blocks its restart.
+func (s Status) HasTurn(op Operation, node string) bool {
+	return slices.Index(s.pending[op], node) == 0 && s.Blocker(op, node) == nil
+}
 
 // BusyError means that an operation is in progress, and waits for Node.
 type BusyError struct {

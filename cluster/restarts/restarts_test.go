@@ -11,8 +11,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubeversion"
 	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/api/troupev1"
+	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/cluster/meshstate"
@@ -27,7 +29,10 @@ func statusOf(t *testing.T, phase troupev1.MeshPhase, nodes string) Status {
 		TypeMeta:   metav1.TypeMeta{APIVersion: troupev1.GroupVersion.String(), Kind: "ClusterNetwork"},
 		ObjectMeta: metav1.ObjectMeta{Name: troupev1.ClusterNetworkName},
 	}
-	objects := []api.Object{network, meshstate.SetPhase(empty, phase).Object}
+	confirmed := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
+		Name: features.Holder.Name, Annotations: map[string]string{features.Annotation: kubeversion.Latest.Feature()},
+	}}
+	objects := []api.Object{confirmed, network, meshstate.SetPhase(empty, phase).Object}
 	for i, word := range strings.Fields(nodes) {
 		name, flags, _ := strings.Cut(word, ":")
 		n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{pki.MachineAnnotation: name}}}
@@ -43,6 +48,8 @@ func statusOf(t *testing.T, phase troupev1.MeshPhase, nodes string) Status {
 				n.Annotations[liveness.UpgradeAnnotation] = "1m"
 			case "meshed":
 				n.Annotations[api.AddressAnnotation] = netip.AddrPortFrom(mesh.Address(mesh.PodCIDR(n)), 7420).String()
+			case "emulating":
+				n.Annotations[kubeversion.Annotation] = kubeversion.Oldest.String()
 			case "ipv6":
 				network.Spec.Restarting = append(network.Spec.Restarting, name)
 			}
@@ -74,6 +81,7 @@ func TestOperationsExcludeEachOther(t *testing.T) {
 		{troupev1.MeshOff, "s1 w1:trial", Upgrade},
 		{troupev1.MeshOff, "s1 w1:trial:down", ""},
 		{troupev1.MeshOff, "s1 w1:ipv6", IPv6},
+		{troupev1.MeshOff, "s1 w1:emulating", Kubernetes},
 		{troupev1.MeshPreparing, "w1", WireGuard},
 		{troupev1.MeshOn, "s1:meshed w1", WireGuard},
 		{troupev1.MeshOn, "s1:meshed w1:down", ""},
@@ -131,6 +139,24 @@ func TestRestartsKeepTheQuorum(t *testing.T) {
 		for _, op := range Operations {
 			if got := statusOf(t, troupev1.MeshOff, nodes).Blocker(op, nodes[:2]); !errors.Is(got, want) {
 				t.Errorf("%s with %s: got %v, want %v", op, nodes, got, want)
+			}
+		}
+	}
+}
+
+func TestServersSwitchTheKubernetesVersionOneAtATime(t *testing.T) {
+	for nodes, want := range map[string]string{
+		"s1:emulating s2:emulating s3:emulating":          "s1",
+		"s1 s2:emulating s3:emulating":                    "s2",
+		"s1 s2 s3":                                        "",
+		"s1:emulating:down s2:emulating s3:emulating":     "", // a restart would cost the quorum
+		"s1:emulating:down s2:emulating s3 s4 s5":         "s2",
+		"s1:emulating s2:emulating s3:emulating w1:trial": "",
+	} {
+		status := statusOf(t, troupev1.MeshOff, nodes)
+		for _, name := range status.servers {
+			if got := status.HasTurn(Kubernetes, name); got != (name == want) {
+				t.Errorf("%s: %s has its turn: %t, but it should be that of %q", nodes, name, got, want)
 			}
 		}
 	}

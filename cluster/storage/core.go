@@ -59,14 +59,16 @@ func (s *Store) core(o options, a Around) (map[string]rest.Storage, error) {
 	secrets, err := secret.NewREST(o)
 	keepFirstError(err)
 	const noMaxExpiration, extendExpiration = 0, true
-	accounts, err := serviceaccount.NewREST(o, a.Tokens, a.Audiences, noMaxExpiration, pods.Pod, secrets, nodes.Node, extendExpiration, tokens.ExpirationExtensionSeconds*time.Second)
+	webhooks := a.Client.AdmissionregistrationV1()
+	accounts, err := serviceaccount.NewREST(o, a.Tokens, a.Audiences, a.Authorizer, noMaxExpiration, pods.Pod, secrets, nodes.Node,
+		webhooks.ValidatingWebhookConfigurations(), webhooks.MutatingWebhookConfigurations(), extendExpiration, tokens.ExpirationExtensionSeconds*time.Second)
 	keepFirstError(err)
 	if failed != nil {
 		return nil, failed
 	}
 	// An at-most-once pod's object stays until its node confirms the stop, even if the pod's grace period is 0.
 	pods.Pod.DeleteStrategy = atMostOnceStrategy{pods.Pod.DeleteStrategy}
-	services, serviceStatus, _, err := service.NewREST(o, core.IPv4Protocol, s.allocators(), portAllocator{store: s}, endpoints, pods.Pod, nil)
+	services, serviceStatus, _, err := service.NewREST(o, core.IPv4Protocol, s.allocators(), portAllocator{store: s}, nil, pods.Pod, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -35,9 +35,11 @@ import (
 	resource "k8s.io/kubernetes/pkg/registry/resource/rest"
 	scheduling "k8s.io/kubernetes/pkg/registry/scheduling/rest"
 	storagegroup "k8s.io/kubernetes/pkg/registry/storage/rest"
+	storagemigration "k8s.io/kubernetes/pkg/registry/storagemigration/rest"
 	"k8s.io/kubernetes/pkg/serviceaccount"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/api/troupev1"
 )
 
@@ -73,6 +75,7 @@ func (s *Store) Storages(a Around) (map[schema.GroupVersion]map[string]rest.Stor
 	if all[troupev1.GroupVersion], err = troupeStorages(o); err != nil {
 		return nil, err
 	}
+	served := servedResources()
 	for _, p := range []provider{
 		admissionregistration.RESTStorageProvider{Authorizer: a.Authorizer, DiscoveryClient: a.Client.Discovery()},
 		apps.StorageProvider{},
@@ -90,6 +93,7 @@ func (s *Store) Storages(a Around) (map[schema.GroupVersion]map[string]rest.Stor
 		resource.RESTStorageProvider{NamespaceClient: a.Client.CoreV1().Namespaces(), Authorizer: a.Authorizer},
 		scheduling.RESTStorageProvider{},
 		storagegroup.RESTStorageProvider{},
+		storagemigration.RESTStorageProvider{},
 	} {
 		group, err := p.NewRESTStorage(served, o)
 		if err != nil {
@@ -105,12 +109,17 @@ func (s *Store) Storages(a Around) (map[schema.GroupVersion]map[string]rest.Stor
 	return all, nil
 }
 
-// served are the versions that Kubernetes serves by default.
-var served = func() *serverstorage.ResourceConfig {
+// servedResources returns the resources that the emulated Kubernetes version serves by default.
+func servedResources() *serverstorage.ResourceConfig {
 	c := serverstorage.NewResourceConfig()
 	c.EnableVersions(api.Versions()...)
+	for _, k := range api.Kinds() {
+		if !kubescheme.Serves(k) {
+			c.DisableResources(k.GroupVersion().WithResource(k.Resource))
+		}
+	}
 	return c
-}()
+}
 
 // DeleteCollectionWorkers is how many objects one deletecollection request deletes
 // concurrently, so that the deletes share commits.

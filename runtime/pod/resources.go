@@ -1,6 +1,7 @@
 package pod
 
 import (
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -40,12 +41,11 @@ func cpuQuota(milli int64) int64 {
 func Limits(p *corev1.Pod, m Machine) container.Resources {
 	cpuLimited, memoryLimited := true, true
 	requests := resource.PodRequests(p, resource.PodResourcesOptions{})
-	limits := resource.PodLimits(p, resource.PodResourcesOptions{
-		ContainerFn: func(r corev1.ResourceList, _ resource.ContainerType) {
-			cpuLimited = cpuLimited && !r.Cpu().IsZero()
-			memoryLimited = memoryLimited && !r.Memory().IsZero()
-		},
-	})
+	limits := resource.PodLimits(p, resource.PodResourcesOptions{})
+	for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
+		cpuLimited = cpuLimited && !c.Resources.Limits.Cpu().IsZero()
+		memoryLimited = memoryLimited && !c.Resources.Limits.Memory().IsZero()
+	}
 	if resource.IsPodLevelResourcesSet(p) {
 		cpuLimited = cpuLimited || !p.Spec.Resources.Limits.Cpu().IsZero()
 		memoryLimited = memoryLimited || !p.Spec.Resources.Limits.Memory().IsZero()

@@ -81,7 +81,7 @@ func (p *Prober) attempt(ctx context.Context, t pod.Target, spec *corev1.Probe, 
 		}
 		return p.tcp.Probe(cmp.Or(spec.TCPSocket.Host, t.Addr), port, timeout)
 	case spec.GRPC != nil:
-		return p.grpc.Probe(t.Addr, ptr.Deref(spec.GRPC.Service, ""), int(spec.GRPC.Port), timeout)
+		return p.grpc.Probe(t.Addr, ptr.Deref(spec.GRPC.Service, ""), int(spec.GRPC.Port), timeout, grpcprobe.ProbeOptions{})
 	}
 	return kubeprobe.Unknown, "", fmt.Errorf("missing probe handler for %s:%s", pod.Format(t.Pod), t.Container.Name)
 }

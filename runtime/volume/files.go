@@ -62,7 +62,7 @@ func Files(p *corev1.Pod, vol corev1.Volume, s api.Sources, m pod.Machine) (Payl
 		c := vol.Secret
 		return secretFiles(s, c.SecretName, c.Items, c.DefaultMode, c.Optional)
 	case vol.DownwardAPI != nil:
-		return downwardapi.CollectData(vol.DownwardAPI.Items, p, node{allocatable: m.Allocatable}, vol.DownwardAPI.DefaultMode)
+		return downwardapi.CollectData(vol.DownwardAPI.Items, p, node{allocatable: m.Allocatable}, vol.DownwardAPI.DefaultMode, nil)
 	case vol.Projected != nil:
 		return projectedFiles(p, vol.Projected, s, m)
 	}
@@ -78,7 +78,7 @@ func configMapFiles(s api.Sources, name string, items []corev1.KeyToPath, mode *
 	if err != nil {
 		return nil, err
 	}
-	return configmap.MakePayload(items, m, mode, isOptional)
+	return configmap.MakePayload(items, m, mode, nil, isOptional)
 }
 
 func secretFiles(s api.Sources, name string, items []corev1.KeyToPath, mode *int32, optional *bool) (Payload, error) {
@@ -90,7 +90,7 @@ func secretFiles(s api.Sources, name string, items []corev1.KeyToPath, mode *int
 	if err != nil {
 		return nil, err
 	}
-	return secret.MakePayload(items, m, mode, isOptional)
+	return secret.MakePayload(items, m, mode, nil, isOptional)
 }
 
 // projectedFiles merges the files of all sources. If two have the same path, the later one wins.
@@ -108,7 +108,7 @@ func projectedFiles(p *corev1.Pod, v *corev1.ProjectedVolumeSource, s api.Source
 			c := source.Secret
 			files, err = secretFiles(s, c.Name, c.Items, v.DefaultMode, c.Optional)
 		case source.DownwardAPI != nil:
-			files, err = downwardapi.CollectData(source.DownwardAPI.Items, p, node{allocatable: m.Allocatable}, v.DefaultMode)
+			files, err = downwardapi.CollectData(source.DownwardAPI.Items, p, node{allocatable: m.Allocatable}, v.DefaultMode, nil)
 		case source.ServiceAccountToken != nil: // see projectTokens
 		default:
 			err = fmt.Errorf("this type of projected source is %w; use configMap, secret, downwardAPI or serviceAccountToken", ErrUnsupported)

@@ -9,7 +9,7 @@ const (
 	moreHead = `# Kubernetes end-to-end test results beyond conformance
 
 ` + "`make specs`" + ` runs these tests on three nodes in about an hour, and writes this page. They are the end-to-end tests of
-Kubernetes 1.36 that are not marked as [conformance](conformance.md), slow, disruptive or flaky, and that need no optional
+Kubernetes 1.37 that are not marked as [conformance](conformance.md), slow, disruptive or flaky, and that need no optional
 feature except NetworkPolicy.
 
 The run omits the [storage tests](storage.md). It also omits tests that need a public registry, AppArmor, a shell on

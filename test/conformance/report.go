@@ -100,7 +100,7 @@ func summary(results []result) string {
 const (
 	conformanceHead = `# Kubernetes conformance test results
 
-` + "`make conformance`" + ` runs all conformance tests of Kubernetes 1.36, unmodified, on a cluster of one server and one worker
+` + "`make conformance`" + ` runs all conformance tests of Kubernetes 1.37, unmodified, on a cluster of one server and one worker
 node, and writes this page. It fails if a test in Kubernetes' own list is missing or does not pass. The test images are built
 locally from Kubernetes' source and Debian's packages. Troupe is not a certified Kubernetes distribution.
 

@@ -19,7 +19,7 @@ const (
 	storageHead = `# Kubernetes storage (CSI) test results
 
 ` + "`make storage CSI=DIRECTORY`" + ` runs these tests on a worker node and writes this page. They are the end-to-end tests of
-Kubernetes 1.36 for the CSI hostpath driver with its sidecars, for the CSI mock driver, and for PV and PVC protection.
+Kubernetes 1.37 for the CSI hostpath driver with its sidecars, for the CSI mock driver, and for PV and PVC protection.
 The directory must contain the programs that ` + "`test/images/csi.go`" + ` lists. This repository does not build them.
 
 The run omits tests that are slow, serial or disruptive, and tests of features that the driver does not support. It also

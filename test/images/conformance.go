@@ -34,7 +34,7 @@ func conformance(dir string) []image {
 	}
 	return []image{
 		{
-			name: "e2e-busybox", tags: []string{registry + "busybox:1.37.0-1", registry + "busybox:1.36.1-1"},
+			name: "e2e-busybox", tags: []string{registry + "busybox:1.37.0-2", registry + "busybox:1.36.1-1"},
 			busybox: true, packages: []string{"bash"},
 			dirs:   []string{"tmp", "root", "home", "var/tmp", "proc", "sys", "dev", "run"},
 			links:  map[string]string{"usr/bin/sh": "bash", "bin/bash": "/usr/bin/bash", "usr/bin/env": "../../bin/env", "lib": "usr/lib", "lib64": "usr/lib64", "var/run": "/run"},
@@ -46,13 +46,13 @@ func conformance(dir string) []image {
 			config: v1.Config{Env: []string{searchPath}, Cmd: []string{"sh"}, User: "1234"},
 		},
 		{
-			name: "e2e-tools", tags: []string{registry + "glibc-dns-testing:2.0.0", registry + "ipc-utils:1.4"}, base: "e2e-busybox",
+			name: "e2e-tools", tags: []string{registry + "glibc-dns-testing:2.1.1", registry + "ipc-utils:1.4"}, base: "e2e-busybox",
 			packages: []string{"bind9-dnsutils", "bind9-host", "bind9-libs", "curl", "iproute2", "libc-bin", "netcat-openbsd", "util-linux", "wget"},
 			links:    map[string]string{"bin/sh": "/usr/bin/bash", "bin/nc": "/usr/bin/nc.openbsd", "usr/bin/nc": "nc.openbsd", "bin/wget": "/usr/bin/wget", "bin/nslookup": "/usr/bin/nslookup"},
 			config:   shell,
 		},
 		{
-			name: "e2e-agnhost", tags: []string{registry + "agnhost:2.63.0", registry + "agnhost:2.55"}, base: "e2e-tools",
+			name: "e2e-agnhost", tags: []string{registry + "agnhost:2.66.1", registry + "agnhost:2.55"}, base: "e2e-tools",
 			// agnhost serves TLS with the certificate, and some probes request the file.
 			built: map[string]string{"agnhost": program("agnhost"), "localhost.crt": program("localhost.crt"), "localhost.key": program("localhost.key")},
 			links: map[string]string{"agnhost-2": "agnhost"}, dirs: []string{"uploads"},
@@ -61,7 +61,7 @@ func conformance(dir string) []image {
 		pictures("nautilus"),
 		pictures("kitten"),
 		{
-			name: "e2e-nginx", tags: []string{registry + "nginx:1.15-4", registry + "nginx:1.27-0"}, base: "e2e-busybox", links: bash,
+			name: "e2e-nginx", tags: []string{registry + "nginx:1.27.0-2", registry + "nginx:1.28.0-2"}, base: "e2e-busybox", links: bash,
 			files:  map[string]string{"www/index.html": "<html><title>Welcome to nginx!</title></html>\n"},
 			config: v1.Config{Env: []string{searchPath}, Cmd: []string{"httpd", "-f", "-p", "80", "-h", "/www"}, ExposedPorts: map[string]struct{}{"80/tcp": {}}},
 		},
@@ -81,7 +81,7 @@ func conformance(dir string) []image {
 			config: v1.Config{Env: []string{searchPath}, Entrypoint: []string{"/sample-apiserver"}},
 		},
 		{
-			name: "e2e-etcd", tags: []string{"registry.k8s.io/etcd:3.6.8-0"}, base: "etcd",
+			name: "e2e-etcd", tags: []string{"registry.k8s.io/etcd:3.7.0-0"}, base: "etcd",
 			config: v1.Config{Env: []string{searchPath}, Cmd: []string{"etcd"}},
 		},
 	}

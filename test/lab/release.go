@@ -25,6 +25,9 @@ const (
 	NoDefect Defect = ""
 	// CrashesAtStart exits with the code after which systemd does not restart the agent.
 	CrashesAtStart Defect = `echo "trouped: this release is broken" >&2; exit 78`
+	// CrashesIfMarked does that only on a host whose [Host.Prefix] contains the file [CrashMark].
+	CrashesIfMarked = `real=$(readlink -f "$0"); if [ -e "${real%/lib/troupe/*}/` + CrashMark + `" ]; then ` + CrashesAtStart + `; fi`
+	CrashMark       = "crash"
 	// CrashesWhenReady and HangsWhenReady first replace the keeper and take over the sockets.
 	CrashesWhenReady Defect = `(` + awaitUp + `; kill -SEGV $$) &`
 	HangsWhenReady   Defect = `(` + awaitUp + `; kill -STOP $$) &`

@@ -21,6 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/pki"
@@ -106,7 +107,7 @@ func desiredAPIServices(snapshot *journal.State) map[string]*apiregistrationv1.A
 		}
 	}
 	for _, gv := range api.Versions() {
-		if gv != apiregistrationv1.SchemeGroupVersion { // the registration API does not register itself
+		if gv != apiregistrationv1.SchemeGroupVersion && kubescheme.ServesVersion(gv) { // the registration API does not register itself
 			add(gv, builtIn, api.GroupPriority(gv.Group), api.VersionPriority)
 		}
 	}

@@ -36,7 +36,7 @@ var policies = []Guest{
 			core, apps := h.Informers.Core().V1(), h.Informers.Apps().V1()
 			c := disruption.NewDisruptionController(ctx, informers.ByLabels(h.Hub, core.Pods()), h.Informers.Policy().V1().PodDisruptionBudgets(), core.ReplicationControllers(),
 				apps.ReplicaSets(), apps.Deployments(), apps.StatefulSets(), h.Client, scales.mapper, scales, scales.discovery)
-			return scales.withRediscovery(c.Run), nil
+			return scales.withRediscovery(func(ctx context.Context) { c.Run(ctx, 1) }), nil
 		},
 	},
 	{

@@ -47,8 +47,8 @@ var storage = []Guest{
 		Name: "pvprotection", Why: "delays the deletion of a PersistentVolume while it is bound", Kinds: []string{api.Volumes},
 		Account: "pv-protection-controller", Package: controllers + "volume/pvprotection",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
-			c := pvprotection.NewPVProtectionController(klog.FromContext(ctx), h.Informers.Core().V1().PersistentVolumes(), h.Client)
-			return func(ctx context.Context) { c.Run(ctx, 1) }, nil
+			c, err := pvprotection.NewPVProtectionController(klog.FromContext(ctx), h.Informers.Core().V1().PersistentVolumes(), h.Client)
+			return func(ctx context.Context) { c.Run(ctx, 1) }, err
 		},
 	},
 	{

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -17,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/strategy"
+	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -45,7 +47,11 @@ func (f *bootstrapper) Decide(time.Time) (d reconcile.Decision) {
 		if _, ok := f.hub.Get(key); ok {
 			continue
 		}
-		ns, err := strategy.Prepare(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}})
+		meta := metav1.ObjectMeta{Name: name}
+		if key == features.Holder { // it cannot be deleted, so the cluster is new
+			meta.Annotations = map[string]string{features.Annotation: strings.Join(features.OfNewCluster(), ",")}
+		}
+		ns, err := strategy.Prepare(&corev1.Namespace{ObjectMeta: meta})
 		if err != nil {
 			panic(fmt.Errorf("initial namespace %s: %w", name, err))
 		}

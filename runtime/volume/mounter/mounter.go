@@ -63,8 +63,9 @@ func Serve(ctx context.Context, s external.Settings, conn io.ReadWriteCloser) er
 		return err
 	}
 	const controllerAttachDetachEnabled = true
+	const noHealthProbes = 0 // they need the alpha feature CSIVolumeHealth, as does the updater of their status
 	manager := volumemanager.NewVolumeManager(controllerAttachDetachEnabled, types.NodeName(s.Node), pods, pods, client, plugins, h.mounter, h.GetHostUtil(),
-		h.GetPodsDir(), h.events, volumepathhandler.NewBlockVolumePathHandler())
+		h.GetPodsDir(), h.events, volumepathhandler.NewBlockVolumePathHandler(), nil, noHealthProbes)
 	drivers := pluginmanager.NewPluginManager(filepath.Join(s.Dir, external.RegistryDir), h.events)
 	drivers.AddHandler(registration.CSIPlugin, csi.PluginHandler)
 

@@ -212,10 +212,11 @@ func TestUpgradeFromTheEarliestVersion(t *testing.T) {
 // watchdog away from healthy and hanging agents: alone, with the guard, and with the whole host.
 func TestAnUnconfirmedReleaseIsNotKept(t *testing.T) {
 	t.Parallel()
-	old := lab.NewRelease(t, "1.0.0", lab.NoDefect)
+	older, old := lab.NewReleaseOf(t, previous(t), "0.9.0", lab.NoDefect), lab.NewRelease(t, "1.0.0", lab.NoDefect)
 	h := e2e.NewHost(t, lab.Options{Name: "m1", Restart: true})
-	h.Install(old)
+	h.Install(older) // a cluster that this version creates cannot be downgraded
 	h.Up()
+	h.Troupe(upgradeCommand(t, old, "--min-ready=0")...)
 	during := func(release string, disturb func()) (said string) {
 		t.Helper()
 		// The previous trial's process may still run, which would satisfy awaitTrial.
@@ -266,7 +267,7 @@ func TestAnUnconfirmedReleaseIsNotKept(t *testing.T) {
 	e2e.WaitOutput(t, h, "<none>", "get", "node", "m1", "--no-headers", "-o", `custom-columns=A:.metadata.annotations.troupe\.sh/upgrade-timeout`)
 
 	t.Log("after a downgrade, the previous version's watchdog is killed")
-	old = lab.NewReleaseOf(t, previous(t), "0.9.0", lab.NoDefect)
+	old = older
 	h.Troupe(upgradeCommand(t, old, "--min-ready=0")...)
 	rollsBack(lab.NewRelease(t, "1.1.2", lab.HangsWhenReady), func() {
 		pid := awaitTrial(t, h)

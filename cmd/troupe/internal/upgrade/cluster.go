@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubeversion"
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/messages"
@@ -21,8 +23,11 @@ import (
 // queryTimeout lets the next query reach another server if this one hangs.
 const queryTimeout = 10 * time.Second
 
-// upgradeAnnotation mirrors liveness.UpgradeAnnotation, which the CLI does not import.
-const upgradeAnnotation = "troupe.sh/upgrade-timeout"
+// These mirror liveness.UpgradeAnnotation and features.Annotation, whose packages the CLI does not import.
+const (
+	upgradeAnnotation  = "troupe.sh/upgrade-timeout"
+	featuresAnnotation = "troupe.sh/required-features"
+)
 
 // cluster is what an upgrade does to the nodes. stage uploads a release to a node. startTrial restarts
 // the node's agent with it, on trial: the node rolls itself back unless the new agent becomes healthy.
@@ -33,6 +38,8 @@ type cluster interface {
 	installation(ctx context.Context, node string) (*messages.Installation, error)
 	stage(ctx context.Context, node string, archive io.Reader, checksum string, signed *messages.SignedChecksums) error
 	startTrial(ctx context.Context, node string, trial *messages.StartTrial) error
+	// requireFeature makes the cluster require a feature of every agent, permanently.
+	requireFeature(ctx context.Context, name string) error
 }
 
 // agents is the real cluster. Each call has a connection of its own, because the servers restart.
@@ -66,6 +73,8 @@ func (a agents) nodes(ctx context.Context) (all []node, err error) {
 		for _, o := range list.Items {
 			n := node{name: o.Name, role: worker, version: o.Status.NodeInfo.KubeletVersion}
 			n.restarting = o.Annotations[upgradeAnnotation] != "" && !nodecondition.IsUnreachable(o)
+			n.kubernetes = o.Annotations[kubeversion.Annotation]
+			n.supportsLatest = slices.Contains(o.Status.DeclaredFeatures, kubeversion.Latest.Feature())
 			if single || n.name == members.GetLeader() {
 				n.role = leader
 			} else if o.Annotations[api.JournalAnnotation] != "" { // only servers store the journal, the Raft datastore
@@ -104,6 +113,16 @@ func (a agents) stage(ctx context.Context, node string, archive io.Reader, check
 func (a agents) startTrial(ctx context.Context, node string, trial *messages.StartTrial) error {
 	return a.call(func(c *sdk.Client) error {
 		_, err := c.On(node).StartTrial(ctx, trial)
+		return err
+	})
+}
+
+func (a agents) requireFeature(ctx context.Context, name string) error {
+	return a.call(func(c *sdk.Client) error {
+		_, err := sdk.For[*corev1.Namespace](c).Modify(ctx, metav1.NamespaceSystem, func(ns *corev1.Namespace) error {
+			metav1.SetMetaDataAnnotation(&ns.ObjectMeta, featuresAnnotation, name) // the API server keeps the other features
+			return nil
+		})
 		return err
 	})
 }

@@ -29,8 +29,9 @@ const (
 func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
 	u := &upgrader{cluster: agents{a}, out: streams.Out, progress: streams.ErrOut}
 	u.guard = func(dir string) io.Writer { return localSpaceGuard(a.Socket, dir) }
+	var confirm bool
 	cmd := &cobra.Command{
-		Use:   "upgrade RELEASE",
+		Use:   "upgrade (RELEASE | --confirm)",
 		Short: "Upgrade all nodes to a release, one at a time",
 		Long: templates.LongDesc(`
 			Upgrade the cluster to the release in a directory or at a base URL, as "make dist" writes it.
@@ -42,15 +43,33 @@ func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 
 			You can interrupt the command and run it again. For a node that a package manager owns,
 			it prints that manager's command. It needs a cluster administrator, and exits with 0 only
-			if every node runs the release.`),
+			if every node runs the release.
+
+			After an upgrade to a newer Kubernetes version, the cluster behaves as the previous one, and
+			can be downgraded. --confirm ends that permanently: the servers' agents restart in turn with
+			the new version.`),
 		Example: templates.Examples(`
 			# Show what would be done
 			troupe upgrade ./dist --dry-run
 
 			# Upgrade from a web server
-			troupe upgrade https://example.com/troupe/1.2.3`),
-		Args: cobra.ExactArgs(1),
+			troupe upgrade https://example.com/troupe/1.2.3
+
+			# Move to the release's Kubernetes version, and give up the downgrade
+			troupe upgrade --confirm`),
+		Args: func(cmd *cobra.Command, args []string) error {
+			if !confirm {
+				return cobra.ExactArgs(1)(cmd, args)
+			}
+			if len(args) > 0 {
+				return errors.New("--confirm takes no release: upgrade first, check your applications, and then confirm")
+			}
+			return nil
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if confirm {
+				return u.confirm(cmd.Context())
+			}
 			if u.timeout < minTimeout || u.minReady < 0 || u.timeout > maxTrial-u.minReady {
 				return fmt.Errorf("--timeout %s, --min-ready %s: the timeout must be at least %s, and both together at most %s", u.timeout, u.minReady, minTimeout, maxTrial)
 			}
@@ -69,6 +88,7 @@ func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 		},
 	}
 	flags := cmd.Flags()
+	flags.BoolVar(&confirm, "confirm", false, "Move an upgraded cluster to the Kubernetes version of its release, after which it cannot be downgraded")
 	flags.BoolVar(&u.dryRun, "dry-run", false, "Verify the release and print the plan, without changing anything")
 	flags.DurationVar(&u.timeout, "timeout", 30*time.Second, "Time that a node's new agent has to become healthy before it is rolled back")
 	flags.DurationVar(&u.minReady, "min-ready", 5*time.Second, "Time for which a node's new agent must stay healthy before the node keeps it")

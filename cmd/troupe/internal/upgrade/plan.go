@@ -31,6 +31,9 @@ type node struct {
 	restarting   bool   // its Node shows that it is trying a new release
 	installation *messages.Installation
 	err          error // of the query
+
+	kubernetes     string // the Kubernetes version as which a server behaves; empty for other nodes and for older agents
+	supportsLatest bool   // it declares the feature of kubeversion.Latest
 }
 
 // action is what a node needs.

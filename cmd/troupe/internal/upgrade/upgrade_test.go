@@ -188,6 +188,10 @@ func (c *fakeCluster) startTrial(_ context.Context, node string, trial *messages
 	return c.afterTrial(node)
 }
 
+func (c *fakeCluster) requireFeature(context.Context, string) error {
+	return errors.New("an upgrade must not confirm itself")
+}
+
 func TestUpgrades(t *testing.T) {
 	const all = "snapshot stage stage stage stage "
 	for name, c := range map[string]struct {

@@ -87,6 +87,7 @@ func (u *upgrader) run(ctx context.Context, r *release) error {
 		return errors.New(rest)
 	case len(steps) == 0 || !u.dryRun:
 		fmt.Fprintf(u.out, "all nodes run %s\n", r.version)
+		u.suggestConfirmation(ctx)
 	}
 	return nil
 }

@@ -1,0 +1,23 @@
+package kubeversion
+
+import "testing"
+
+func TestRequired(t *testing.T) {
+	if got := Required([]string{"Troupe/wireGuard"}); got != Oldest {
+		t.Errorf("without a version's feature: got %s, want %s", got, Oldest)
+	}
+	if got := Required([]string{"Troupe/kubernetes137", "Troupe/wireGuard"}); got != 37 {
+		t.Errorf("with the feature of 1.37: got %s", got)
+	}
+}
+
+func TestPrecedes(t *testing.T) {
+	for text, want := range map[string]bool{
+		"1.36": true, "1.9": true, "v1.36.8+troupe.v0.2.0": true,
+		"1.37": false, "v1.37.2+troupe": false, "1.100": false, "": false, "unknown": false,
+	} {
+		if got := Precedes(text, 37); got != want {
+			t.Errorf("%q precedes 1.37: got %t, want %t", text, got, want)
+		}
+	}
+}
