@@ -127,12 +127,15 @@ func (s *Streams) serve(w http.ResponseWriter, r *http.Request, namespace string
 	defer session.end()
 	session.command = true
 	w, r, do = session, r.WithContext(session.ctx), do.countedIn(session)
-	if wsstream.IsWebSocketRequestWithStreamCloseProtocol(r) {
+	switch {
+	case !session.webSocket:
+		serveSPDY(w, r, o, do)
+	case wsstream.IsWebSocketRequestWithStreamCloseProtocol(r):
 		serveWebSocket(w, r, o, do)
-		return
+	default:
+		// The pod's name and UID, the container and the command are left empty, because do already knows them.
+		remotecommand.ServeExec(w, r, do, "", "", "", nil, o, idleTimeout, creationTimeout, remotecommand.SupportedStreamingProtocols)
 	}
-	// The pod's name and UID, the container and the command are left empty, because do already knows them.
-	remotecommand.ServeExec(w, r, do, "", "", "", nil, o, idleTimeout, creationTimeout, remotecommand.SupportedStreamingProtocols)
 }
 
 // countedIn returns a handler that frees the input that do reads, and fails if s refuses input.

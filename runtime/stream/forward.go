@@ -61,11 +61,13 @@ func (s *Streams) forward(w http.ResponseWriter, r *http.Request, p *corev1.Pod,
 	defer session.end()
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel() // ends the connections of a client that has gone
-	var to portforward.PortForwarder = forwarder{s, p.Namespace, ctx}
+	r = r.WithContext(ctx)
+	to := forwarder{s, p.Namespace, ctx}
 	if !session.webSocket {
-		to = countedForwarder{to, session.streams}
+		forwardSPDY(session, r, p, countedForwarder{to, session.streams})
+		return
 	}
-	portforward.ServePortForward(session, r.WithContext(ctx), to, p.Name, string(p.UID),
+	portforward.ServePortForward(session, r, to, p.Name, string(p.UID),
 		&portforward.V4Options{Ports: o.Ports}, idleTimeout, creationTimeout, portforward.SupportedProtocols)
 }
 

@@ -45,7 +45,7 @@ func (s *Streams) openSession(w http.ResponseWriter, r *http.Request, namespace 
 }
 
 // end disconnects the client and releases the memory. It does not wait for the library to close its [sessionConn],
-// which may never happen if the client disconnects while it creates streams.
+// which SPDY does in the background.
 func (s *session) end() {
 	s.cancel(nil)
 	close(s.ended)

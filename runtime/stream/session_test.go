@@ -3,7 +3,6 @@ package stream
 import (
 	"bytes"
 	"context"
-	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -14,7 +13,6 @@ import (
 	"time"
 
 	"github.com/gorilla/websocket"
-	"github.com/moby/spdystream"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/remotecommand"
@@ -189,9 +187,6 @@ func TestAbortedForwardsDoNotCount(t *testing.T) {
 					headers := streamHeaders(corev1.StreamTypeData, strconv.Itoa(request))
 					headers[corev1.PortHeader] = []string{port}
 					data, err := conn.CreateStream(headers)
-					if errors.Is(err, spdystream.ErrReset) { // the refusal overtook the reply
-						continue
-					}
 					if err != nil {
 						t.Fatalf("request %d: %v", request, err)
 					}

@@ -33,7 +33,7 @@ type spdyFrames struct {
 	session *session
 	in      *bufio.Reader
 
-	parser  *spdy.Framer // reads control, with limits that cri-streaming has no options for
+	parser  *spdy.Framer // reads control, with limits that the upgrader has no options for
 	control bytes.Reader
 
 	// The current data frame.

@@ -61,7 +61,7 @@ func (s *spdyStreams) free(id spdy.StreamId, n int64) {
 	}
 }
 
-// input wraps a SPDY stream from cri-streaming.
+// input wraps an accepted SPDY stream.
 func (s *spdyStreams) input(stream io.Reader) countedInput {
 	return countedInput{stream, spdy.StreamId(stream.(httpstream.Stream).Identifier()), s}
 }
@@ -94,7 +94,7 @@ func (c countedForwarder) PortForward(ctx context.Context, name, uid string, por
 		io.Reader
 		io.WriteCloser
 	}{in, client})
-	if err != nil { // cri-streaming resets the stream, which drops its data, and the client will not close it
+	if err != nil { // the caller resets the stream, which drops its data, and the client will not close it
 		c.streams.close(in.id)
 		c.streams.free(in.id, math.MaxInt64)
 	}

@@ -57,18 +57,32 @@ func serveWebSocket(w http.ResponseWriter, r *http.Request, o *remotecommand.Opt
 	}
 	err = do(r.Context(), in, streams[remotecommand.StreamStdOut], streams[remotecommand.StreamStdErr],
 		resizes(r.Context(), streams[remotecommand.StreamResize]))
-	b, err := json.Marshal(outcome(err))
-	if err != nil {
-		panic(err) // plain strings and numbers
+	writeOutcome(streams[remotecommand.StreamErr], remotecommand.StreamProtocolV5Name, err)
+}
+
+// writeOutcome writes a streamHandler's result to the error stream, which fails only if the client has disconnected.
+// Protocols before v4 carry only a failure's message.
+func writeOutcome(w io.Writer, protocol string, result error) {
+	status := outcome(result)
+	message := []byte(status.Message)
+	if protocol == remotecommand.StreamProtocolV4Name || protocol == remotecommand.StreamProtocolV5Name {
+		message, _ = json.Marshal(status) // plain strings and numbers
 	}
-	_, _ = streams[remotecommand.StreamErr].Write(b) // fails only if the client has disconnected
+	if len(message) > 0 {
+		_, _ = w.Write(message)
+	}
 }
 
 // maxResizeBytes limits one resize message, which the decoder buffers.
 const maxResizeBytes = 4096
 
+// resizes decodes terminal sizes up to the first invalid one. from can be nil.
 func resizes(ctx context.Context, from io.Reader) <-chan remotecommand.TerminalSize {
 	to := make(chan remotecommand.TerminalSize)
+	if from == nil {
+		close(to)
+		return to
+	}
 	go func() {
 		defer func() {
 			close(to)
