@@ -313,6 +313,7 @@ func (s *Store) Remove(known Record) error {
 			return err
 		}
 		d.removed = true
+		d.senderCache.Close()
 		return nil
 	})
 	if keep || err != nil && !errors.Is(err, ErrNotFound) {

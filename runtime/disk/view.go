@@ -3,8 +3,10 @@ package disk
 import (
 	"context"
 	"errors"
+	"path/filepath"
 
 	"github.com/troupe-sh/troupe/internal/usage"
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
 var errRemoved = errors.New("the volume was moved, replaced or deleted meanwhile")
@@ -37,7 +39,7 @@ func (s *Store) View(ctx context.Context, id string, f func(ctx context.Context,
 // walkLimit bounds the concurrent calls of [Store.ViewInTurn] for one disk.
 var walkLimit = usage.Limit[int]{PerOwner: 2}
 
-// ViewInTurn is like [Store.View] for an f that walks the files, and so holds whole directories in memory. It waits
+// ViewInTurn is like [Store.View] for an f that walks the files, and so needs buffers and temporary files. It waits
 // while too many such calls read the same disk.
 func (s *Store) ViewInTurn(ctx context.Context, id string, f func(ctx context.Context, dir string) error) error {
 	return s.View(ctx, id, func(ctx context.Context, dir string) error {
@@ -47,6 +49,11 @@ func (s *Store) ViewInTurn(ctx context.Context, id string, f func(ctx context.Co
 		defer s.walks.Release(id, 1)
 		return f(ctx, dir)
 	})
+}
+
+// Scratch returns the directory for the file lists of a disk's readers.
+func (s *Store) Scratch(id string) tree.Scratch {
+	return tree.Scratch{Dir: filepath.Join(s.dir, id, transitDir)}
 }
 
 // addReader mounts d and registers r. A crash can leave a copy from another node only partly applied, so that copy

@@ -44,13 +44,15 @@ func openTree(t *testing.T, dir string) *tree.Tree {
 	return opened
 }
 
+func scratch(t *testing.T) tree.Scratch { return tree.Scratch{Dir: t.TempDir()} }
+
 func extract(t *testing.T, dir string, archive io.Reader, privileged bool) (*Extractor, error) {
 	x := &Extractor{Tree: openTree(t, dir), Privileged: privileged, Check: func() error { return nil }}
 	return x, x.Extract(t.Context(), archive)
 }
 
 func scan(t *testing.T, dir string) (entries []tree.Entry) {
-	must(t, openTree(t, dir).Walk(t.Context(), func(e tree.Entry) error {
+	must(t, openTree(t, dir).Walk(t.Context(), scratch(t), func(e tree.Entry) error {
 		entries = append(entries, e)
 		return nil
 	}))
@@ -80,7 +82,7 @@ func TestRoundTrips(t *testing.T) {
 			unix.Setxattr(special, volumetar.AccessACL, []byte(acl), 0), unix.Setxattr(special, volumetar.DefaultACL, []byte(acl), 0))
 		want := treetest.Describe(t, from)
 		var ours bytes.Buffer
-		must(t, Write(t.Context(), &ours, source, &volumetar.Warnings{}))
+		must(t, Write(t.Context(), &ours, source, scratch(t), &volumetar.Warnings{}))
 		if ours.Len() > 8<<20 {
 			t.Errorf("the archive has %d bytes, so it includes holes", ours.Len())
 		}
@@ -186,7 +188,7 @@ func TestTenantsGainNoPrivileges(t *testing.T) {
 func exportWhile(t *testing.T, base string, change func()) (extracted []tree.Entry, warnings []string) {
 	archive := &triggerBuffer{change: change}
 	var w volumetar.Warnings
-	must(t, Write(t.Context(), archive, openTree(t, base+"/from"), &w))
+	must(t, Write(t.Context(), archive, openTree(t, base+"/from"), scratch(t), &w))
 	_, err := extract(t, base+"/to", archive, true)
 	must(t, err)
 	return scan(t, base+"/to"), w.Lines()
@@ -240,5 +242,28 @@ func TestAnExportWarnsAboutFilesThatMoveOutOfItsWay(t *testing.T) {
 		if len(warnings) != 1 {
 			t.Errorf("%s is missing, with warnings %q", moved, warnings)
 		}
+	}
+}
+
+// heapSampler discards its input, and records the largest live heap at every MiB.
+type heapSampler struct{ bytes, peak int }
+
+func (h *heapSampler) Write(b []byte) (int, error) {
+	if h.bytes += len(b); h.bytes >= 1<<20 {
+		h.bytes, h.peak = 0, max(h.peak, treetest.LiveHeap())
+	}
+	return len(b), nil
+}
+
+func TestAnExportsMemoryDoesNotGrowWithTheNumberOfFiles(t *testing.T) {
+	dir := treetest.Dir(t)
+	treetest.BulkyFiles(t, dir, 3000)
+	before := treetest.LiveHeap()
+	var heap heapSampler
+	must(t, Write(t.Context(), &heap, openTree(t, dir), scratch(t), &volumetar.Warnings{}))
+	held := heap.peak - before
+	t.Logf("the export holds %d KiB", held>>10)
+	if heap.peak == 0 || held > 3<<20 {
+		t.Error("want at most 3 MiB")
 	}
 }

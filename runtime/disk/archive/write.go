@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/internal/volumetar"
+	"github.com/troupe-sh/troupe/runtime/disk/spill"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
@@ -19,14 +20,17 @@ const changedWarning = "files changed or disappeared while they were read"
 
 // Write writes the files of t as an archive. Pods can modify the tree
 // meanwhile. The archive gets its end marker only if ctx has not ended.
-func Write(ctx context.Context, out io.Writer, t *tree.Tree, warnings *volumetar.Warnings) error {
+func Write(ctx context.Context, out io.Writer, t *tree.Tree, scratch tree.Scratch, warnings *volumetar.Warnings) error {
 	w := volumetar.NewWriter(out, warnings)
 	// The content of hard-linked files is written once, under the first path. If that path has vanished, the next link
 	// takes over. replacementPath maps the vanished path to that link, or to "" until one is written.
-	replacementPath := map[tree.PackedPath]tree.PackedPath{}
+	space := scratch.Space()
+	defer space.Close()
+	replacementPath := space.NewTable()
+	replace := func(vanished, link string) { replacementPath.Put(vanished, int64(replacementPath.Intern(link))) }
 	warnChanged := func(path string) { warnings.Add(changedWarning, path) }
 	began := time.Now().UnixNano()
-	err := t.WalkLive(ctx, func(e tree.Entry) error {
+	err := t.WalkLive(ctx, scratch, func(e tree.Entry) error {
 		modifiedMeanwhile := began < e.Modified && e.Modified <= time.Now().UnixNano()
 		if e.Type() == unix.S_IFDIR && modifiedMeanwhile {
 			warnChanged(e.Path) // its files may have moved to a directory that is already written
@@ -34,15 +38,15 @@ func Write(ctx context.Context, out io.Writer, t *tree.Tree, warnings *volumetar
 		firstPath := e.Path
 		if e.SameAs != "" {
 			firstPath = e.SameAs
-			if name, ok := replacementPath[tree.PackPath(firstPath)]; ok {
-				e.SameAs = name.String()
+			if link, ok := replacementPath.Get(firstPath); ok {
+				e.SameAs = replacementPath.Text(spill.Ref(link[0]))
 			}
 		}
 		switch err := addEntry(w, t, e); {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case tree.Vanished(err):
-			replacementPath[tree.PackPath(firstPath)] = tree.PackPath("")
+			replace(firstPath, "")
 			warnChanged(e.Path)
 			return nil
 		case errors.Is(err, volumetar.ErrChanged):
@@ -51,11 +55,11 @@ func Write(ctx context.Context, out io.Writer, t *tree.Tree, warnings *volumetar
 			return fmt.Errorf("file %.200q: %w", e.Path, err)
 		}
 		if e.HasContent() && firstPath != e.Path {
-			replacementPath[tree.PackPath(firstPath)] = tree.PackPath(e.Path)
+			replace(firstPath, e.Path)
 		}
 		return nil
 	}, warnChanged)
-	if err := cmp.Or(context.Cause(ctx), err); err != nil {
+	if err := cmp.Or(context.Cause(ctx), space.Err(), err); err != nil {
 		return err
 	}
 	return w.Close()

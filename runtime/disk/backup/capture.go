@@ -63,7 +63,7 @@ func (c *capture) scan(ctx context.Context) error {
 		}
 	}
 	c.items = c.items[:0]
-	return c.tree.Walk(ctx, func(e tree.Entry) error {
+	return c.tree.Walk(ctx, c.scratch, func(e tree.Entry) error {
 		var it packedItem
 		if was := stored[e.Stamp]; e.HasContent() && e.Unchanged(was.entry.Unpack()) {
 			it = was

@@ -2,47 +2,80 @@ package mirror
 
 import (
 	"cmp"
+	"encoding/binary"
 	"iter"
-	"slices"
 
-	"github.com/zeebo/xxh3"
-
+	"github.com/troupe-sh/troupe/runtime/disk/spill"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
 // fileList holds a receiver's files in the order of [tree.Tree.Scan].
 type fileList struct {
-	entries tree.List
-	blocks  []blockHashes // one for each entry that has content
+	space   *spill.Space
+	entries *tree.List
+	spans   *spill.Log // one for each entry that has content
+
+	hashes    *hashLog // shared with earlier lists, and closed separately
+	usedBytes int64    // the total length of spans
 }
 
-func (l *fileList) add(e tree.Entry, blocks blockHashes) {
+func newFileList(scratch tree.Scratch, hashes *hashLog) *fileList {
+	space := scratch.Space()
+	return &fileList{space: space, entries: tree.NewList(space), spans: space.NewLog(), hashes: hashes}
+}
+
+// add appends a file whose blocks are in l.hashes.
+func (l *fileList) add(e tree.Entry, blocks span) {
 	l.entries.Append(e)
 	if e.HasContent() {
-		l.blocks = append(l.blocks, blocks)
+		l.spans.Append(binary.AppendVarint(binary.AppendVarint(nil, blocks.start), blocks.length))
+		l.usedBytes += blocks.length
 	}
 }
 
-func (l *fileList) all() iter.Seq2[tree.Entry, blockHashes] {
-	return func(yield func(tree.Entry, blockHashes) bool) {
-		rest := l.blocks
-		for _, e := range l.entries.All() {
-			var blocks blockHashes
+// all ends early after a read error, which l.err reports.
+func (l *fileList) all() iter.Seq2[tree.Entry, span] {
+	return func(yield func(tree.Entry, span) bool) {
+		spans := l.spans.Reader(0, l.spans.Len())
+		for e := range l.entries.All() {
+			var blocks span
 			if e.HasContent() {
-				blocks, rest = rest[0], rest[1:]
+				blocks.start, _ = binary.ReadVarint(spans)
+				blocks.length, _ = binary.ReadVarint(spans)
 			}
-			if !yield(e, blocks) {
+			if l.err() != nil || !yield(e, blocks) {
 				return
 			}
 		}
 	}
 }
 
+func (l *fileList) err() error { return cmp.Or(l.space.Err(), l.hashes.space.Err()) }
+
+// successor returns an empty list for the files after the next pass. It shares l.hashes, so that a pass does not
+// rewrite the hashes of unchanged files, unless most of those hashes are outdated.
+func (l *fileList) successor(scratch tree.Scratch) *fileList {
+	if l.hashes.log.Len() > 2*l.usedBytes {
+		return newFileList(scratch, newHashLog(scratch))
+	}
+	return newFileList(scratch, l.hashes)
+}
+
+// close releases the files of l that kept does not use. Both can be nil.
+func (l *fileList) close(kept *fileList) {
+	if l == nil || l == kept {
+		return
+	}
+	l.space.Close()
+	if kept == nil || kept.hashes != l.hashes {
+		l.hashes.space.Close()
+	}
+}
+
 // match is one path on both sides. The entry of a side that lacks the path is zero.
 type match struct {
-	index         int // of local in its list
 	local, remote tree.Entry
-	blocks        blockHashes // of remote
+	blocks        span // of remote
 }
 
 func (m match) hasLocal() bool  { return m.local.Path != "" }
@@ -54,13 +87,13 @@ func join(local *tree.List, remote *fileList) iter.Seq[match] {
 		next, stop := iter.Pull2(remote.all())
 		defer stop()
 		r, blocks, more := next()
-		for i, e := range local.All() {
+		for e := range local.All() {
 			for ; more && tree.Precedes(r.Path, e.Path); r, blocks, more = next() {
 				if !yield(match{remote: r, blocks: blocks}) {
 					return
 				}
 			}
-			m := match{index: i, local: e}
+			m := match{local: e}
 			if more && r.Path == e.Path {
 				m.remote, m.blocks = r, blocks
 				r, blocks, more = next()
@@ -73,39 +106,4 @@ func join(local *tree.List, remote *fileList) iter.Seq[match] {
 			r, blocks, more = next()
 		}
 	}
-}
-
-// blockHashes holds the hashes of a file's blocks, sorted by offset. Holes have none.
-type blockHashes []blockHash
-
-type blockHash struct {
-	offset int64
-	sum    xxh3.Uint128
-}
-
-func (h blockHashes) at(offset int64) (sum xxh3.Uint128, found bool) {
-	i, found := slices.BinarySearchFunc(h, offset, func(b blockHash, offset int64) int { return cmp.Compare(b.offset, offset) })
-	if found {
-		sum = h[i].sum
-	}
-	return sum, found
-}
-
-// byOffset returns h in the form of the wire protocol.
-func (h blockHashes) byOffset() map[int64]xxh3.Uint128 {
-	sums := make(map[int64]xxh3.Uint128, len(h))
-	for _, b := range h {
-		sums[b.offset] = b.sum
-	}
-	return sums
-}
-
-// sortHashes is the inverse of [blockHashes.byOffset].
-func sortHashes(sums map[int64]xxh3.Uint128) blockHashes {
-	h := make(blockHashes, 0, len(sums))
-	for offset, sum := range sums {
-		h = append(h, blockHash{offset, sum})
-	}
-	slices.SortFunc(h, func(a, b blockHash) int { return cmp.Compare(a.offset, b.offset) })
-	return h
 }

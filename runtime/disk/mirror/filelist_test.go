@@ -5,12 +5,11 @@ package mirror
 import (
 	"bytes"
 	"encoding/gob"
-	"fmt"
 	"io"
 	"math/rand/v2"
+	"net"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 
@@ -18,38 +17,70 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
 )
 
-// heapSampler discards its input, and records the largest live heap at any write.
-type heapSampler struct{ peak int }
-
-func (h *heapSampler) Write(b []byte) (int, error) {
-	h.peak = max(h.peak, treetest.LiveHeap())
-	return len(b), nil
+// heapSampler records the largest live heap at every MiB that passes through it.
+type heapSampler struct {
+	io.ReadWriteCloser
+	bytes, peak int
 }
 
-func TestManyNamesTakeLittleMemory(t *testing.T) {
-	const names = 20_000 // enough to fill the write buffer, so that the heap is sampled in the middle of a pass
+func (h *heapSampler) Write(b []byte) (int, error) {
+	if h.bytes += len(b); h.bytes >= 1<<20 {
+		h.bytes, h.peak = 0, max(h.peak, treetest.LiveHeap())
+	}
+	return h.ReadWriteCloser.Write(b)
+}
+
+func TestMemoryDoesNotGrowWithTheNumberOfFiles(t *testing.T) {
 	p := newPair(t)
-	name := func(i int) string { return fmt.Sprint(p.from, "/", i) }
-	for i := range names {
-		if i < 10 {
-			must(t, os.WriteFile(name(i), []byte("data"), 0o600))
-		} else {
-			must(t, os.Link(name(i%10), name(i)))
+	p.sender.Scratch.Dir = t.TempDir()
+	treetest.BulkyFiles(t, p.from, 3000)
+	before := treetest.LiveHeap()
+	for _, round := range []string{"the first copy", "a copy from the receiver's list"} {
+		p.sender.Memory.Close()
+		near, far := net.Pipe()
+		sender, receiver := &heapSampler{ReadWriteCloser: near}, &heapSampler{ReadWriteCloser: far}
+		received := make(chan error)
+		go func() { received <- p.receiver.Receive(t.Context(), receiver) }()
+		must(t, p.sender.Send(t.Context(), sender), <-received)
+		during, after := max(sender.peak, receiver.peak)-before, treetest.LiveHeap()-before
+		t.Logf("%s holds %d KiB, and %d KiB afterwards", round, during>>10, after>>10)
+		if during > 6<<20 || after > 2<<20 {
+			t.Error("want at most 6 MiB and 2 MiB")
+		}
+		p.has(treetest.Describe(t, p.from))
+	}
+}
+
+func TestOutdatedHashesAreDropped(t *testing.T) {
+	const blocks = 10
+	p := newPair(t)
+	must(t, os.WriteFile(p.from+"/static", bytes.Repeat([]byte("x"), blocks*blockSize), 0o600))
+	for round := range 8 {
+		must(t, os.WriteFile(p.from+"/changing", bytes.Repeat([]byte{byte(round + 1)}, blocks*blockSize), 0o600), p.copy(unbroken))
+		if stored := p.sender.Memory.files.hashes.log.Len() / hashBytes; stored > 3*2*blocks {
+			t.Fatalf("round %d: %d hashes are stored for %d blocks", round, stored, 2*blocks)
 		}
 	}
-	before := treetest.LiveHeap()
-	var heap heapSampler
-	must(t, p.sender.handshake(gob.NewDecoder(bytes.NewReader(encoded(t, answer{}))), io.Discard), p.sender.runPass(t.Context(), &heap))
-	for i := range 10 { // the second pass re-creates every link
-		must(t, os.Remove(name(i)))
+	must(t, os.Chmod(p.from+"/static", 0o644), p.copy(unbroken))
+	if p.sender.Sent != 0 {
+		t.Errorf("%d bytes of unchanged content were sent", p.sender.Sent)
 	}
-	must(t, p.sender.runPass(t.Context(), &heap))
-	during, after := (heap.peak-before-bufferSize-blockSize)/names, (treetest.LiveHeap()-before)/names
-	runtime.KeepAlive(p)
-	t.Logf("bytes per name: %d during a pass, %d afterwards", during, after)
-	if during > 150 || after > 50 {
-		t.Error("want at most 150 and 50")
+	p.has(treetest.Describe(t, p.from))
+}
+
+func TestAnUnreadableListFailsTheCopy(t *testing.T) {
+	p := newPair(t)
+	treetest.BulkyFiles(t, p.from, 150)
+	must(t, p.copy(unbroken))
+	whole := treetest.Describe(t, p.from)
+	must(t, os.WriteFile(p.from+"/new", nil, 0o600))
+	p.sender.Memory.files.space.Close()
+	if err := p.copy(unbroken); err == nil || !strings.Contains(err.Error(), "temporary file list") {
+		t.Errorf("got %v", err)
 	}
+	p.has(whole)
+	must(t, p.copy(unbroken))
+	p.has(treetest.Describe(t, p.from))
 }
 
 // The directories' names sort differently as whole paths than in a scan.
@@ -64,7 +95,7 @@ func TestCopyFromTheReceiversListIsExact(t *testing.T) {
 				must(t, os.RemoveAll(dir))
 			}
 		}
-		*p.sender.Memory = Memory{}
+		p.sender.Memory.Close()
 		must(t, p.copy(unbroken))
 		p.has(treetest.Describe(t, p.from))
 	}

@@ -122,7 +122,8 @@ func FuzzSend(f *testing.F) {
 	f.Fuzz(func(t *testing.T, response []byte) {
 		root, dir := openConfined(t)
 		before := treetest.Describe(t, dir)
-		s := Sender{Tree: root, Memory: &Memory{}}
+		s := Sender{Tree: root, Memory: &Memory{}, Scratch: tree.Scratch{Dir: t.TempDir()}}
+		defer s.Memory.Close()
 		var err error
 		treetest.CheckAllocation(t, response, func() { err = s.handshake(gob.NewDecoder(bytes.NewReader(response)), io.Discard) })
 		if err != nil {

@@ -48,6 +48,7 @@ func newPair(t *testing.T) *pair {
 	p := &pair{t: t, from: dir + "/from", to: dir + "/to"}
 	p.sender = Sender{Tree: open(p.from), Memory: &Memory{}, Scratch: tree.Scratch{Dir: dir}, Idle: true}
 	p.receiver = Receiver{Tree: open(p.to), Scratch: tree.Scratch{Dir: dir}, Version: new("")}
+	t.Cleanup(p.sender.Memory.Close)
 	return p
 }
 
@@ -138,7 +139,7 @@ func TestOnlyChangedBlocksAreSent(t *testing.T) {
 	defer func() { must(t, unix.Munmap(mapped)) }()
 	for round := range 4 {
 		if round == 3 { // simulate an agent restart
-			*p.sender.Memory = Memory{}
+			p.sender.Memory.Close()
 		}
 		mapped[1<<20]++ // the same page, again and again
 		if must(t, p.copy(unbroken)); p.sender.Sent != blockSize {
@@ -172,7 +173,7 @@ func TestTheSendersMemoryDoesNotGrowWithTheLengthOfPaths(t *testing.T) {
 	treetest.LongLinks(t, p.from, files)
 	before := treetest.LiveHeap()
 	for range 2 { // the second copy starts from the receiver's list
-		*p.sender.Memory = Memory{}
+		p.sender.Memory.Close()
 		must(t, p.copy(unbroken))
 		if held := treetest.LiveHeap() - before; held > 1000*files || p.sender.Memory.files.entries.Len() < files {
 			t.Errorf("the sender holds %d bytes for %d files", held, p.sender.Memory.files.entries.Len())

@@ -70,43 +70,42 @@ func (r Receiver) handshake(ctx context.Context, in *bufio.Reader, out *gob.Enco
 	if version != "" && version == g.Version {
 		return out.Encode(answer{Version: version})
 	}
-	files, err := r.hashFiles(ctx, g.Seed)
-	if err != nil {
+	files := newFileList(r.Scratch, newHashLog(r.Scratch))
+	defer files.close(nil)
+	if err := r.hashFiles(ctx, g.Seed, files); err != nil {
 		return err
 	}
 	if err := out.Encode(answer{Files: files.entries.Len()}); err != nil {
 		return err
 	}
 	for e, blocks := range files.all() {
-		if err := out.Encode(file{e, blocks.byOffset()}); err != nil {
+		f := file{e, files.hashes.byOffset(blocks)}
+		if err := files.err(); err != nil {
+			return err
+		}
+		if err := out.Encode(f); err != nil {
 			return err
 		}
 	}
-	return nil
+	return files.err()
 }
 
-// hashFiles lists the tree's files with their block hashes.
-func (r Receiver) hashFiles(ctx context.Context, seed uint64) (*fileList, error) {
-	entries, err := r.Tree.Scan(ctx)
-	if err != nil {
-		return nil, err
-	}
-	files := &fileList{entries: *entries}
+// hashFiles adds the tree's files to files, with their block hashes.
+func (r Receiver) hashFiles(ctx context.Context, seed uint64, files *fileList) error {
 	data := make([]byte, blockSize)
-	for _, e := range entries.All() {
-		if !e.HasContent() {
-			continue
+	return r.Tree.Walk(ctx, r.Scratch, func(e tree.Entry) error {
+		var blocks span
+		if e.HasContent() {
+			if err := readBlocks(ctx, r.Tree, e, data, func(offset int64, data []byte) error {
+				files.hashes.add(&blocks, offset, xxh3.Hash128Seed(data, seed))
+				return nil
+			}); err != nil {
+				return err
+			}
 		}
-		var blocks blockHashes
-		if err := readBlocks(ctx, r.Tree, e, data, func(offset int64, data []byte) error {
-			blocks = append(blocks, blockHash{offset, xxh3.Hash128Seed(data, seed)})
-			return nil
-		}); err != nil {
-			return nil, err
-		}
-		files.blocks = append(files.blocks, blocks)
-	}
-	return files, nil
+		files.add(e, blocks)
+		return nil
+	})
 }
 
 // receivePasses receives the rest of the copy. Each pass has the changes since the previous one. The last pass ends

@@ -16,7 +16,13 @@ import (
 type Memory struct {
 	version string
 	seed    uint64 // of the block hashes; random, so that a pod cannot craft collisions
-	files   fileList
+	files   *fileList
+}
+
+// Close empties the cache and releases its disk space.
+func (m *Memory) Close() {
+	m.files.close(nil)
+	*m = Memory{}
 }
 
 // Sender is the source of a copy.
@@ -113,7 +119,8 @@ func (s *Sender) handshake(in *gob.Decoder, conn io.Writer) error {
 	if cachedVersion != "" && a.Version == cachedVersion {
 		return nil // m.files is current, so the receiver sends no list
 	}
-	m.files = fileList{}
+	m.files.close(nil)
+	m.files = newFileList(s.Scratch, newHashLog(s.Scratch))
 	var previous string
 	for i := range min(a.Files, tree.MostFiles) {
 		var f file
@@ -125,8 +132,9 @@ func (s *Sender) handshake(in *gob.Decoder, conn io.Writer) error {
 		}
 		previous = f.Entry.Path
 		f.Entry.Stamp = tree.Stamp{} // the receiver's inode and ctime cannot show that a local file is unchanged
-		m.files.add(f.Entry, sortHashes(f.Blocks))
+		m.files.add(f.Entry, m.files.hashes.addAll(f.Blocks))
 	}
+	m.files.entries.Seal()
 	return nil
 }
 
@@ -162,7 +170,7 @@ func (s *Sender) sendPasses(ctx context.Context, to io.Writer) error {
 }
 
 func (s *Sender) runPass(ctx context.Context, to io.Writer) error {
-	p := &pass{tree: s.Tree, remote: s.Memory, out: newStepWriter(to)}
+	p := &pass{tree: s.Tree, scratch: s.Scratch, remote: s.Memory, out: newStepWriter(to)}
 	err := p.run(ctx)
 	s.Bytes = p.totalBytes
 	s.Sent += p.sentBytes

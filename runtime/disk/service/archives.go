@@ -163,11 +163,12 @@ func (a Archives) ExportDisk(m *volumedata.DiskName, stream grpc.ServerStreaming
 			return err
 		}
 		defer t.Close()
+		scratch := a.Store.Scratch(m.Id)
 		first, last := &volumedata.ExportPart{}, &volumedata.ExportPart{}
 		if len(a.Store.Users(m.Id)) > 0 {
 			first.Warnings = []string{inUseWarning}
 		}
-		if first.Bytes, err = t.Bytes(ctx); err != nil {
+		if first.Bytes, err = t.Bytes(ctx, scratch); err != nil {
 			return err
 		}
 		if err := stream.Send(first); err != nil {
@@ -175,7 +176,7 @@ func (a Archives) ExportDisk(m *volumedata.DiskName, stream grpc.ServerStreaming
 		}
 		var warnings volumetar.Warnings
 		out := bufio.NewWriterSize(download{stream}, volumedata.PartSize)
-		if err := archive.Write(ctx, out, t, &warnings); err != nil {
+		if err := archive.Write(ctx, out, t, scratch, &warnings); err != nil {
 			return err
 		}
 		if err := out.Flush(); err != nil {

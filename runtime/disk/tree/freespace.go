@@ -6,6 +6,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/runtime/disk/spill"
 )
 
 // ErrNoRoom means that an operation would leave the node too little free disk space.
@@ -42,6 +44,10 @@ func (s Spool) Write(b []byte) (int, error) {
 	}
 	return s.File.Write(b)
 }
+
+// Space returns a space for file lists, which the caller must close. It can use s.Spare, because the alternative is
+// the node's memory.
+func (s Scratch) Space() *spill.Space { return spill.NewSpace(s.Temp) }
 
 // Temp creates an unlinked file in s.Dir, which disappears when it is closed or the process crashes.
 func (s Scratch) Temp() (*os.File, error) {

@@ -2,35 +2,26 @@ package tree
 
 import (
 	"encoding/binary"
+	"io"
 	"iter"
-	"unique"
+
+	"github.com/troupe-sh/troupe/runtime/disk/spill"
 )
 
-// List is a compact sequence of entries. Each is encoded as its difference from the previous one, so in the order of
-// [Tree.Scan] a name takes about as much memory as it takes of its directory. The zero value is empty.
+// List is a sequence of entries in a [spill.Space]. Each is encoded as its difference from the previous one, so in the
+// order of [Tree.Scan] a name takes about as much space as it takes of its directory.
 type List struct {
-	encoded   []byte
-	length    int
-	last      Entry
-	texts     []texts
-	textIndex map[texts]int
+	encoded     *spill.Log
+	length      int
+	codec       codec
+	lastPath    string
+	lastNumbers numbers
+	buffer      []byte
 }
 
-// texts holds the long fields of an entry, which the names of one inode have in common.
-type texts struct {
-	sameAs, target PackedPath
-	attrs          unique.Handle[string]
-}
-
-// numbers holds the numeric fields of an entry.
-type numbers [8]int64
-
-func numbersOf(e Entry) numbers {
-	return numbers{int64(e.Mode), int64(e.UID), int64(e.GID), e.Size, e.Modified, int64(e.Device), int64(e.Stamp.Inode), e.Stamp.Changed}
-}
-
-func (n numbers) entry() Entry {
-	return Entry{Mode: uint32(n[0]), UID: uint32(n[1]), GID: uint32(n[2]), Size: n[3], Modified: n[4], Device: uint64(n[5]), Stamp: Stamp{uint64(n[6]), n[7]}}
+// NewList returns an empty List, which is valid until space is closed.
+func NewList(space *spill.Space) *List {
+	return &List{encoded: space.NewLog(), codec: codec{table: space.NewTable()}}
 }
 
 // Len returns the number of entries.
@@ -38,69 +29,96 @@ func (l *List) Len() int { return l.length }
 
 // Append adds e at the end.
 func (l *List) Append(e Entry) {
-	put := func(n int64) { l.encoded = binary.AppendVarint(l.encoded, n) }
-	common := commonPrefix(l.last.Path, e.Path)
-	put(int64(common))
-	put(int64(len(e.Path) - common))
-	l.encoded = append(l.encoded, e.Path[common:]...)
-	previous := numbersOf(l.last)
-	for i, n := range numbersOf(e) {
-		put(n - previous[i]) // the addition in All undoes an overflow
+	common := commonPrefix(l.lastPath, e.Path)
+	b := binary.AppendVarint(l.buffer[:0], int64(common))
+	b = binary.AppendVarint(b, int64(len(e.Path)-common))
+	current := l.codec.encode(e)
+	for i, n := range current {
+		b = binary.AppendVarint(b, n-l.lastNumbers[i]) // the addition in All undoes an overflow
 	}
-	put(int64(l.intern(texts{PackPath(e.SameAs), PackPath(e.Target), packAttrs(e.Attrs)})))
-	l.last = e
+	l.buffer = append(b, e.Path[common:]...)
+	l.encoded.Append(l.buffer)
+	l.lastPath, l.lastNumbers = e.Path, current
 	l.length++
 }
 
-// intern returns the index of t in l.texts, and adds t if it is new.
-func (l *List) intern(t texts) int {
-	if i, ok := l.textIndex[t]; ok {
-		return i
-	}
-	if l.textIndex == nil {
-		l.textIndex = map[texts]int{}
-	}
-	l.textIndex[t] = len(l.texts)
-	l.texts = append(l.texts, t)
-	return len(l.texts) - 1
+// Seal frees the memory that only Append needs.
+func (l *List) Seal() {
+	l.codec.table.Seal()
+	l.codec = codec{table: l.codec.table}
 }
 
-// All yields the entries with their indexes.
-func (l *List) All() iter.Seq2[int, Entry] {
-	return func(yield func(int, Entry) bool) {
-		rest := l.encoded
-		next := func() int64 {
-			n, width := binary.Varint(rest)
-			rest = rest[width:]
+// All yields the entries. It ends early after a read error, which [spill.Space.Err] reports.
+func (l *List) All() iter.Seq[Entry] {
+	return func(yield func(Entry) bool) {
+		in, codec := l.encoded.Reader(0, l.encoded.Len()), codec{table: l.codec.table}
+		var err error
+		next := func() (n int64) {
+			if err == nil {
+				n, err = binary.ReadVarint(in)
+			}
 			return n
 		}
 		var path []byte
 		var current numbers
-		for index := range l.length {
+		for range l.length {
 			common, added := next(), next()
-			path = append(path[:common], rest[:added]...)
-			rest = rest[added:]
 			for i := range current {
 				current[i] += next()
 			}
-			e, t := current.entry(), l.texts[next()]
-			e.Path, e.SameAs, e.Target, e.Attrs = string(path), t.sameAs.String(), t.target.String(), unpackAttrs(t.attrs)
-			if !yield(index, e) {
+			if err != nil {
+				return
+			}
+			path = append(path[:common], make([]byte, added)...)
+			if _, err := io.ReadFull(in, path[common:]); err != nil || !yield(codec.decode(string(path), current)) {
 				return
 			}
 		}
 	}
 }
 
-// LinkTargets returns the set of paths that occur as an [Entry.SameAs].
-func (l *List) LinkTargets() map[PackedPath]bool {
-	targets := map[PackedPath]bool{}
-	for _, t := range l.texts {
-		if t.sameAs != (PackedPath{}) {
-			targets[t.sameAs] = true
-		}
+// numbers holds all fields of an entry but its path. The long fields, which the names of one inode have in common,
+// are references into a table.
+type numbers [11]int64
+
+// codec converts between entries and numbers.
+type codec struct {
+	table                 *spill.Table
+	sameAs, target, attrs recentText
+}
+
+func (c *codec) encode(e Entry) numbers {
+	return numbers{
+		int64(e.Mode), int64(e.UID), int64(e.GID), e.Size, e.Modified, int64(e.Device), int64(e.Stamp.Inode), e.Stamp.Changed,
+		c.sameAs.intern(c.table, e.SameAs), c.target.intern(c.table, e.Target), c.attrs.intern(c.table, encodeAttrs(e.Attrs)),
 	}
-	return targets
+}
+
+func (c *codec) decode(path string, n numbers) Entry {
+	return Entry{
+		Path: path, Mode: uint32(n[0]), UID: uint32(n[1]), GID: uint32(n[2]), Size: n[3], Modified: n[4], Device: uint64(n[5]), Stamp: Stamp{uint64(n[6]), n[7]},
+		SameAs: c.sameAs.load(c.table, n[8]), Target: c.target.load(c.table, n[9]), Attrs: decodeAttrs(c.attrs.load(c.table, n[10])),
+	}
+}
+
+// recentText saves a lookup if a field repeats, as an inherited ACL does.
+type recentText struct {
+	text string
+	ref  spill.Ref
+}
+
+func (r *recentText) intern(table *spill.Table, text string) int64 {
+	if text != r.text {
+		*r = recentText{text, table.Intern(text)}
+	}
+	return int64(r.ref)
+}
+
+func (r *recentText) load(table *spill.Table, n int64) string {
+	if ref := spill.Ref(n); ref != r.ref {
+		*r = recentText{table.Text(ref), ref}
+	}
+	return r.text
 }
 
 // Precedes reports whether [Tree.Scan] lists path a before path b.

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"testing"
 	"testing/quick"
 
@@ -14,7 +15,9 @@ import (
 func TestListKeepsEveryField(t *testing.T) {
 	r := rand.New(rand.NewSource(1))
 	roundTrips := func(entries []tree.Entry) bool {
-		var list tree.List
+		space := tree.Scratch{Dir: t.TempDir()}.Space()
+		defer space.Close()
+		list := tree.NewList(space)
 		var want, got []tree.Entry
 		previous := ""
 		for _, e := range append(entries, entries...) {
@@ -26,7 +29,7 @@ func TestListKeepsEveryField(t *testing.T) {
 			list.Append(e)
 			want = append(want, e)
 		}
-		for _, e := range list.All() {
+		for e := range list.All() {
 			got = append(got, e)
 		}
 		return reflect.DeepEqual(got, want) && list.Len() == len(want)
@@ -51,12 +54,16 @@ func TestPrecedesIsTheOrderOfAScan(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer root.Close()
-	entries, err := root.Scan(t.Context())
+	scratch := tree.Scratch{Dir: t.TempDir()}
+	space := scratch.Space()
+	defer space.Close()
+	entries, err := root.Scan(t.Context(), scratch, space)
 	if err != nil || entries.Len() != 111 {
 		t.Fatalf("scanned %d entries: %v", entries.Len(), err)
 	}
-	for i, a := range entries.All() {
-		for j, b := range entries.All() {
+	all := slices.Collect(entries.All())
+	for i, a := range all {
+		for j, b := range all {
 			if got := tree.Precedes(a.Path, b.Path); got != (i < j) {
 				t.Fatalf("Precedes(%q, %q) = %t", a.Path, b.Path, got)
 			}

@@ -71,10 +71,24 @@ func (p Packed) Unpack() Entry {
 // HasContent is [Entry.HasContent] without the cost of unpacking.
 func (p Packed) HasContent() bool { return Entry{Mode: p.mode, SameAs: p.SameAs.rest}.HasContent() }
 
-// packAttrs encodes the sorted names and values, each after its length.
 func packAttrs(attrs map[string]string) (packed unique.Handle[string]) {
 	if len(attrs) == 0 {
 		return packed
+	}
+	return unique.Make(encodeAttrs(attrs))
+}
+
+func unpackAttrs(packed unique.Handle[string]) map[string]string {
+	if packed == (unique.Handle[string]{}) {
+		return nil
+	}
+	return decodeAttrs(packed.Value())
+}
+
+// encodeAttrs encodes the sorted names and values, each after its length.
+func encodeAttrs(attrs map[string]string) string {
+	if len(attrs) == 0 {
+		return ""
 	}
 	var encoded []byte
 	for _, name := range slices.Sorted(maps.Keys(attrs)) {
@@ -82,14 +96,14 @@ func packAttrs(attrs map[string]string) (packed unique.Handle[string]) {
 			encoded = append(binary.AppendUvarint(encoded, uint64(len(s))), s...)
 		}
 	}
-	return unique.Make(string(encoded))
+	return string(encoded)
 }
 
-func unpackAttrs(packed unique.Handle[string]) map[string]string {
-	if packed == (unique.Handle[string]{}) {
+func decodeAttrs(text string) map[string]string {
+	if text == "" {
 		return nil
 	}
-	encoded := []byte(packed.Value())
+	encoded := []byte(text)
 	next := func() string {
 		length, n := binary.Uvarint(encoded)
 		s := encoded[n:][:length]

@@ -1,7 +1,9 @@
 package tree
 
 import (
+	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -12,10 +14,14 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/runtime/disk/spill"
 )
 
 // MostFiles is the maximum number of files in a scan.
 const MostFiles = 5_000_000
+
+var errTooManyFiles = fmt.Errorf("the volume exceeds the limit of %d files that can be copied: spread the files over several PVCs", MostFiles)
 
 // clockLag exceeds the lag of the kernel's coarse clock for file timestamps.
 const clockLag = 25 * time.Millisecond
@@ -29,19 +35,21 @@ func (t *Tree) Settle() error {
 	return t.Sync()
 }
 
-// Scan lists all entries, each directory before its contents, which are sorted by name.
-func (t *Tree) Scan(ctx context.Context) (*List, error) {
-	entries := &List{}
-	err := t.Walk(ctx, func(e Entry) error {
+// Scan lists all entries, each directory before its contents, which are sorted by name. The result is stored in
+// space.
+func (t *Tree) Scan(ctx context.Context, scratch Scratch, space *spill.Space) (*List, error) {
+	entries := NewList(space)
+	err := t.Walk(ctx, scratch, func(e Entry) error {
 		entries.Append(e)
 		return nil
 	})
+	entries.Seal()
 	return entries, err
 }
 
 // Bytes returns the total size of the files' content.
-func (t *Tree) Bytes(ctx context.Context) (n int64, err error) {
-	err = t.Walk(ctx, func(e Entry) error {
+func (t *Tree) Bytes(ctx context.Context, scratch Scratch) (n int64, err error) {
+	err = t.Walk(ctx, scratch, func(e Entry) error {
 		if e.HasContent() {
 			n += e.Size
 		}
@@ -50,32 +58,40 @@ func (t *Tree) Bytes(ctx context.Context) (n int64, err error) {
 	return n, err
 }
 
-// Walk calls found for each entry, in the order of [Tree.Scan]. It holds only the names in the current directories,
-// and one entry for each file with hard links. An error from found stops the walk, unless it satisfies [Vanished].
-func (t *Tree) Walk(ctx context.Context, found func(Entry) error) error {
-	return t.WalkLive(ctx, found, func(string) {})
+// Walk calls found for each entry, in the order of [Tree.Scan]. The names in the current directories, and the files
+// with hard links, spill to scratch. An error from found stops the walk, unless it satisfies [Vanished].
+func (t *Tree) Walk(ctx context.Context, scratch Scratch, found func(Entry) error) error {
+	return t.WalkLive(ctx, scratch, found, func(string) {})
 }
 
 // WalkLive is like [Tree.Walk], and calls vanished for each path that was listed, but gone when its turn came.
-func (t *Tree) WalkLive(ctx context.Context, found func(Entry) error, vanished func(path string)) error {
-	s := &scan{Tree: t, found: found, vanished: vanished, firstLink: map[fileID]Packed{}, buffer: make([]byte, attrMax)}
+func (t *Tree) WalkLive(ctx context.Context, scratch Scratch, found func(Entry) error, vanished func(path string)) error {
+	space := scratch.Space()
+	defer space.Close()
+	s := &scan{
+		Tree: t, found: found, vanished: vanished, buffer: make([]byte, attrMax),
+		space: space, names: space.NewLog(), links: codec{table: space.NewTable()},
+	}
 	return s.visit(ctx, t.root, ".", ".")
 }
 
 // scan is the state of one call of [Tree.Walk].
 type scan struct {
 	*Tree
-	found     func(Entry) error
-	vanished  func(path string)
-	visited   int
-	firstLink map[fileID]Packed // the first entry of each file with several names
-	buffer    []byte
+	found    func(Entry) error
+	vanished func(path string)
+	visited  int
+	buffer   []byte
+
+	space *spill.Space
+	names *spill.Log // of the current directory and its ancestors
+	links codec      // its table maps the fileID of a file with several names to the entry of the later ones
 }
 
-// fileID includes the creation time, because a new file can reuse a deleted file's inode during a walk.
-type fileID struct {
-	inode   uint64
-	created int64 // 0 if the file system does not record it
+// fileID includes the creation time, because a new file can reuse a deleted file's inode during a walk. That time
+// is 0 if the file system does not record it.
+func fileID(st *unix.Statx_t) string {
+	return string(binary.AppendVarint(binary.AppendUvarint(nil, st.Ino), unixNano(st.Btime)))
 }
 
 func unixNano(t unix.StatxTimestamp) int64 { return time.Unix(t.Sec, int64(t.Nsec)).UnixNano() }
@@ -83,10 +99,10 @@ func unixNano(t unix.StatxTimestamp) int64 { return time.Unix(t.Sec, int64(t.Nse
 // visit reports the file name in parent, and everything below it. relPath is its path from the tree's root.
 func (s *scan) visit(ctx context.Context, parent *os.File, name, relPath string) error {
 	if s.visited == MostFiles {
-		return fmt.Errorf("the volume exceeds the limit of %d files that can be copied: spread the files over several PVCs", MostFiles)
+		return errTooManyFiles
 	}
 	e, err := s.readEntry(parent, name, relPath)
-	if err != nil {
+	if err := cmp.Or(s.space.Err(), err); err != nil {
 		return err
 	}
 	s.visited++
@@ -104,12 +120,12 @@ func (s *scan) visit(ctx context.Context, parent *os.File, name, relPath string)
 		return err
 	}
 	defer dir.Close()
-	names, err := dir.Readdirnames(0)
+	defer s.names.Truncate(s.names.Len())
+	names, err := sortedNames(dir, s.names)
 	if err != nil {
 		return err
 	}
-	slices.Sort(names)
-	for _, name := range slices.Compact(names) { // a directory that changes while it is read can list a name twice
+	for name := range names {
 		child := path.Join(relPath, name)
 		if err := s.visit(ctx, dir, name, child); Vanished(err) {
 			s.vanished(child)
@@ -117,7 +133,7 @@ func (s *scan) visit(ctx context.Context, parent *os.File, name, relPath string)
 			return err
 		}
 	}
-	return nil
+	return s.space.Err()
 }
 
 func (s *scan) readEntry(parent *os.File, name, relPath string) (e Entry, err error) {
@@ -144,13 +160,14 @@ func (s *scan) readEntry(parent *os.File, name, relPath string) (e Entry, err er
 		if unixNano(st.Ctime) < s.settledBefore {
 			e.Stamp = Stamp{st.Ino, unixNano(st.Ctime)}
 		}
-		id := fileID{st.Ino, unixNano(st.Btime)}
-		if first, ok := s.firstLink[id]; ok {
-			e = first.Unpack()
-			e.SameAs = e.Path
-			e.Path = relPath
+		id := fileID(&st)
+		if link, ok := s.links.table.Get(id); ok {
+			e = s.links.decode(relPath, numbers(link))
 		} else if st.Nlink > 1 {
-			s.firstLink[id] = e.Pack()
+			later := e
+			later.SameAs = relPath
+			link := s.links.encode(later)
+			s.links.table.Put(id, link[:]...)
 		}
 	}
 	return e, nil

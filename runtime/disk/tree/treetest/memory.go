@@ -2,6 +2,7 @@ package treetest
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -24,6 +25,21 @@ func LongLinks(t testing.TB, dir string, n int) {
 	}
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+// BulkyFiles creates n empty files in dir, each with its own 2 KiB attribute and with four names of 250 bytes.
+func BulkyFiles(t testing.TB, dir string, n int) {
+	t.Helper()
+	name := func(link, i int) string { return fmt.Sprintf("%s/%d-%d-%0240d", dir, link, i, 0) }
+	for i := range n {
+		err := errors.Join(os.WriteFile(name(0, i), nil, 0o644), unix.Setxattr(name(0, i), "user.bulk", fmt.Appendf(nil, "%-2048d", i), 0))
+		for link := 1; link < 4 && err == nil; link++ {
+			err = unix.Link(name(0, i), name(link, i))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 

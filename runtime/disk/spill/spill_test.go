@@ -1,0 +1,99 @@
+package spill
+
+import (
+	"bytes"
+	"io"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
+)
+
+func newSpace(t *testing.T) *Space {
+	dir := t.TempDir()
+	s := NewSpace(func() (*os.File, error) { return os.CreateTemp(dir, "") })
+	t.Cleanup(s.Close)
+	return s
+}
+
+func TestALogKeepsItsBytesWhateverTheDiskDoes(t *testing.T) {
+	for name, s := range map[string]*Space{
+		"free space": newSpace(t),
+		"no file":    NewSpace(func() (*os.File, error) { return nil, os.ErrPermission }),
+		"disk full":  NewSpace(func() (*os.File, error) { return os.OpenFile("/dev/full", os.O_RDWR, 0) }),
+	} {
+		defer s.Close()
+		r, log := rand.New(rand.NewPCG(1, 2)), s.NewLog()
+		var want []byte
+		for round := range 300 {
+			if r.IntN(10) == 0 {
+				want = want[:r.IntN(len(want)+1)]
+				log.Truncate(int64(len(want)))
+			}
+			data := make([]byte, r.IntN(writeBufferBytes))
+			_, _ = rand.NewChaCha8([32]byte{byte(round)}).Read(data)
+			log.Append(data)
+			want = append(want, data...)
+			start := r.IntN(len(want) + 1)
+			if got, err := io.ReadAll(log.Reader(int64(start), log.Len())); err != nil || !bytes.Equal(got, want[start:]) {
+				t.Fatalf("%s, round %d: read %d bytes, %v; want the last %d", name, round, len(got), err, len(want)-start)
+			}
+		}
+	}
+}
+
+func TestATablesMemoryIsBounded(t *testing.T) {
+	const keys = 5 * buckets
+	before := treetest.LiveHeap()
+	table := newSpace(t).NewTable()
+	for i := range int64(keys) {
+		table.Put(strconv.FormatInt(i, 10), i, -i)
+	}
+	if held := treetest.LiveHeap() - before; held > 6<<20 {
+		t.Errorf("%d keys take %d bytes", keys, held)
+	}
+	for i := int64(0); i < keys; i += 101 {
+		key := strconv.FormatInt(i, 10)
+		if got, _ := table.Get(key); !slices.Equal(got, []int64{i, -i}) || table.Has("x"+key) {
+			t.Fatalf("key %s has %v", key, got)
+		}
+	}
+	table.Put("0")
+	if got, found := table.Get("0"); len(got) > 0 || !found {
+		t.Errorf("a replaced key has %v, %t", got, found)
+	}
+}
+
+func TestTextsShareTheirPrefixes(t *testing.T) {
+	table := newSpace(t).NewTable()
+	for _, length := range []int{0, 1, chunkBytes, chunkBytes + 1, 4000, 1 << 20} {
+		text := strings.Repeat("0123456", length)[:length]
+		if ref := table.Intern(text); table.Text(ref) != text || table.Intern(text) != ref || table.Has(text) {
+			t.Errorf("a text of %d bytes is not stored once, apart from the keys", length)
+		}
+	}
+	dir, before := strings.Repeat("d/", 2000), table.records.Len()
+	for i := range 1000 {
+		table.Intern(dir + strconv.Itoa(i))
+	}
+	if perPath := (table.records.Len() - before) / 1000; perPath > 2*chunkBytes {
+		t.Errorf("a path in a deep directory takes %d bytes", perPath)
+	}
+}
+
+func TestATruncatedFileIsAnError(t *testing.T) {
+	s := newSpace(t)
+	table := s.NewTable()
+	table.Put("key")
+	ref := table.Intern(strings.Repeat("x", 2*writeBufferBytes))
+	if err := s.files[0].Truncate(0); err != nil {
+		t.Fatal(err)
+	}
+	if _, found := table.Get("key"); found || table.Text(ref) != "" || s.Err() == nil {
+		t.Errorf("the key was found: %t; the error is %v", found, s.Err())
+	}
+}
