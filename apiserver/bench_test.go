@@ -9,10 +9,13 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
+	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
@@ -36,6 +39,48 @@ func BenchmarkCreatePod(b *testing.B) {
 			b.Fatal(w.Code, w.Body)
 		}
 	}
+}
+
+// The difference between the two results is the cost of authenticating and authorizing a pod.
+func BenchmarkCreateConfigMap(b *testing.B) {
+	for _, client := range []string{"root", "token"} {
+		b.Run(client, func(b *testing.B) {
+			s := start(b)
+			root := s.Client("")
+			token := must[*authenticationv1.TokenRequest](b)(root.CoreV1().ServiceAccounts("default").CreateToken(b.Context(), "robot", boundTo(robot(b, s)), none)).Status.Token
+			s.Must(&rbacv1.Role{
+				ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "writer"},
+				Rules:      []rbacv1.PolicyRule{{Verbs: []string{"create"}, APIGroups: []string{""}, Resources: []string{"configmaps"}}},
+			})
+			must[*rbacv1.RoleBinding](b)(root.RbacV1().RoleBindings("default").Create(b.Context(), bound("Role", "writer", account), none))
+			h := s.API.Handler(nil)
+			body := []byte(`{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "bench-"}, "data": {"key": "value"}}`)
+			b.ReportAllocs()
+			before := cpuTime(b)
+			for b.Loop() {
+				r := httptest.NewRequest(http.MethodPost, "/api/v1/namespaces/default/configmaps", bytes.NewReader(body))
+				r.Header.Set("Content-Type", runtime.ContentTypeJSON)
+				if client == "token" {
+					r.Header.Set("Authorization", "Bearer "+token)
+				}
+				w := httptest.NewRecorder()
+				h.ServeHTTP(w, r)
+				if w.Code != http.StatusCreated {
+					b.Fatal(w.Code, w.Body)
+				}
+			}
+			b.ReportMetric(float64((cpuTime(b)-before).Microseconds())/float64(b.N), "cpu-µs/op")
+		})
+	}
+}
+
+// cpuTime returns the CPU time that this process has used. Other processes affect it less than the elapsed time.
+func cpuTime(b *testing.B) time.Duration {
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+		b.Fatal(err)
+	}
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
 func BenchmarkGetPod(b *testing.B) {

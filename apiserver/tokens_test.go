@@ -22,7 +22,7 @@ import (
 const account = "system:serviceaccount:default:robot"
 
 // robot creates a ServiceAccount and returns its pod on node n1.
-func robot(t *testing.T, s *apiservertest.Server) *corev1.Pod {
+func robot(t testing.TB, s *apiservertest.Server) *corev1.Pod {
 	t.Helper()
 	must[*corev1.ServiceAccount](t)(s.Client("application/json").CoreV1().ServiceAccounts("default").Create(t.Context(),
 		&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "robot"}}, none))
