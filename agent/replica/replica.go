@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/agent/datadir"
-	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/agent/member"
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api"
@@ -155,17 +154,4 @@ func (r *Replica) LastContact() map[string]time.Duration {
 		contact[s.ID] = s.LastContact
 	}
 	return contact
-}
-
-// CacheService evicts unused decoded objects of the most numerous resources. A decoded object is
-// several times as large as its stored form.
-func (r *Replica) CacheService() lifecycle.Service {
-	return lifecycle.Service{Name: "object-cache", Purpose: "evicts unused decoded objects from the replica", Run: lifecycle.Loop(func(ctx context.Context) {
-		for lifecycle.Sleep(ctx, 10*time.Second) {
-			state := r.Hub().Snapshot()
-			for _, resource := range []string{"pods", "events", "deployments.apps", "replicasets.apps", "endpoints"} {
-				state.Tidy(resource)
-			}
-		}
-	})}
 }

@@ -325,6 +325,7 @@ func (r *Remote) encrypt(key api.Key, plain []byte) []byte {
 
 // apply writes u to the checkpoint and then publishes it to watchers.
 func (r *Remote) apply(u *update) error {
+	r.replica.state = r.hub.Snapshot() // the same objects, but the hub may have compacted the watch history
 	next, err := r.replica.apply(u)
 	if err != nil {
 		return err

@@ -3,8 +3,8 @@
 //
 // Each server writes its own history from its replica of the journal, asynchronously
 // and in blocks. Changes that were not written before a crash are read from the journal
-// again. If the journal has already compacted them, the history records a gap and
-// continues from the current state.
+// again, so [Store.Sync] precedes the journal's compaction by age. If the journal has
+// compacted them nevertheless, the history records a gap and continues from the current state.
 //
 // A file in format version 1 has a header line, followed by compressed
 // [messages.HistoryBlock] blocks, each preceded by a [messages.HistoryHead]. Files are
@@ -61,6 +61,7 @@ type Store struct {
 	lastFileNumber uint64              // the highest file number so far, including unreadable files
 	ages           *wallclock.FileAges // how long the agent has run since each file was written
 	out            *os.File
+	syncedUpTo     uint64              // the version up to which Sync has made the files durable
 	writtenKeys    map[uint64]struct{} // hashes of the keys already written to out
 	redactor       redactor            // for the Secrets in out
 
@@ -131,6 +132,27 @@ func (s *Store) Size() (total int64) {
 func (s *Store) Take() (upTo uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return s.take(0)
+}
+
+// Sync makes the changes up to seq durable, so that the journal need not retain them. It returns false if
+// recording has not begun. Like Take, it drops changes that cannot be written.
+func (s *Store) Sync(seq uint64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.take(seq)
+	if s.out != nil && s.syncedUpTo < seq {
+		if err := s.syncFile(s.out); err != nil {
+			s.dropPending(err)
+		} else {
+			s.syncedUpTo = max(seq, s.files[len(s.files)-1].upTo)
+		}
+	}
+	return s.collected != nil
+}
+
+// take implements Take. The changes up to dueSeq are due whatever their age. The caller holds mu.
+func (s *Store) take(dueSeq uint64) (upTo uint64) {
 	upTo = s.options.Hub().Seq()
 	defer func() {
 		if p := recover(); p != nil {
@@ -145,7 +167,8 @@ func (s *Store) Take() (upTo uint64) {
 		b := s.pending[0]
 		old := len(b.changes) > 0 && time.Since(time.Unix(0, b.changes[0].Time)).Abs() > blockAge
 		full := len(b.changes) >= blockChanges || b.bytes >= blockBytes
-		if len(s.pending) == 1 && !old && !full {
+		requested := len(b.changes) > 0 && b.changes[0].Seq <= dueSeq
+		if len(s.pending) == 1 && !old && !full && !requested {
 			break
 		}
 		if err := s.writeNext(); err != nil {

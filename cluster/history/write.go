@@ -21,6 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/atomicfile"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -157,19 +158,24 @@ func (s *Store) rotateFile() error {
 	return nil
 }
 
-// closeFile closes the current file, and deletes it if it has no block.
+// closeFile syncs and closes the current file, and deletes it if it has no block.
 func (s *Store) closeFile() error {
 	if s.out == nil {
 		return nil
 	}
 	out := s.out
 	s.out, s.writtenKeys = nil, nil
-	err := out.Close()
+	err := errors.Join(s.syncFile(out), out.Close())
 	if last := len(s.files) - 1; s.files[last].size == int64(len(magic)) {
 		err = errors.Join(err, os.Remove(s.files[last].path))
 		s.files = s.files[:last]
 	}
 	return err
+}
+
+// syncFile makes out and its directory entry durable.
+func (s *Store) syncFile(out *os.File) error {
+	return errors.Join(out.Sync(), atomicfile.SyncDir(s.options.Dir))
 }
 
 // write appends a block. It does not sync, because the changes can be read from the journal after a crash.

@@ -44,7 +44,7 @@ const (
 
 // State is the replicated state machine: the objects, their indexes, each resource's watch history,
 // and the results of recent commands. It is immutable; Apply returns a new State. The same entries
-// produce the same State on every server.
+// produce the same State on every server, except for how far back its watch history reaches ([Hub.Compact]).
 type State struct {
 	decode        Decoder
 	incarnation   uint64
@@ -396,17 +396,7 @@ func (h watchHistory) append(changed []Changed) watchHistory {
 	for _, c := range changed {
 		h.bytes += c.retainedBytes()
 	}
-	dropped := 0
-	for h.changes.length-dropped > PastLimit || h.bytes > PastBytes {
-		oldest := h.changes.at(dropped)
-		h.bytes -= oldest.retainedBytes()
-		h.compactedSeq = oldest.Seq
-		dropped++
-	}
-	if dropped > 0 {
-		h.changes = h.changes.drop(dropped)
-	}
-	return h
+	return h.trimmed(h.changes.length, PastLimit, PastBytes)
 }
 
 // lastSeq returns the sequence number of the last change, even if it was compacted.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // This file implements the Idempotency-Key request header. Each write is a command to the registry actor, which
@@ -121,6 +122,17 @@ func commandID(ctx context.Context, verb string, c command.Change) string {
 	defer i.mu.Unlock()
 	earlierWrites := len(i.written[name])
 	return i.collection + fmt.Sprintf("%s %s %s %s %d", user, i.key, verb, name, earlierWrites)
+}
+
+// HasIdempotencyKeys reports whether a client can still repeat a request by its key. The response to the
+// repetition is read from the watch history, which must therefore reach back for [journal.CommandAge].
+func HasIdempotencyKeys(state *journal.State) bool {
+	for id := range state.CommandIDs("") {
+		if strings.Contains(id, " ") { // see commandID; the IDs of other writes have no spaces
+			return true
+		}
+	}
+	return false
 }
 
 // lastWritten returns the object as the current request last wrote it. It is nil if the request has

@@ -147,6 +147,20 @@ func TestCommandIDs(t *testing.T) {
 	}
 }
 
+func TestOnlyCommandsWithAKeyCountAsIdempotencyKeys(t *testing.T) {
+	for key, want := range map[string]bool{"": false, "k": true} {
+		id := commandID(WithIdempotencyKey(t.Context(), key), "create", change)
+		empty := journal.NewState(api.Decode)
+		state, err := empty.Apply(0, journal.Entry{Epoch: empty.Epoch(), Commands: []journal.Command{{ID: id}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := HasIdempotencyKeys(state); got != want {
+			t.Errorf("with the command %q: got %v, want %v", id, got, want)
+		}
+	}
+}
+
 func TestReadersShareALeadershipCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var rounds atomic.Int32

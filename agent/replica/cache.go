@@ -1,0 +1,55 @@
+package replica
+
+import (
+	"context"
+	"time"
+
+	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/storage"
+)
+
+const (
+	tidyInterval = 10 * time.Second
+	// watchHistoryAge is how long changes are kept for watches. Kubernetes compacts etcd at this interval.
+	watchHistoryAge = 5 * time.Minute
+)
+
+// CacheService compacts old changes in the watch history, and evicts unused decoded objects of the most
+// numerous resources. A decoded object is several times as large as its stored form.
+func (r *Replica) CacheService() lifecycle.Service {
+	return lifecycle.Service{Name: "object-cache", Purpose: "evicts unused decoded objects and old watch history from the replica", Run: lifecycle.Loop(func(ctx context.Context) {
+		var past timeline
+		for lifecycle.Sleep(ctx, tidyInterval) {
+			state := r.Hub().Snapshot()
+			for _, resource := range []string{"pods", "events", "deployments.apps", "replicasets.apps", "endpoints"} {
+				state.Tidy(resource)
+			}
+			past.record(state.Seq())
+			age := watchHistoryAge
+			if storage.HasIdempotencyKeys(state) {
+				age = journal.CommandAge
+			}
+			r.compact(past.seqBefore(age))
+		}
+	})}
+}
+
+// compact drops the changes up to seq from the watch history, once the change history has them on disk.
+func (r *Replica) compact(seq uint64) {
+	if r.History == nil || r.History.Sync(seq) {
+		r.Hub().Compact(seq)
+	}
+}
+
+// timeline holds the replica's sequence number after each of the last tidyIntervals, newest first. Counting
+// intervals measures running time, whereas the timestamps of changes come from the leader's wall clock.
+type timeline [journal.CommandAge/tidyInterval + 1]uint64
+
+func (t *timeline) record(seq uint64) {
+	copy(t[1:], t[:])
+	t[0] = seq
+}
+
+// seqBefore returns the sequence number of age ago, or 0 if that was before the first record.
+func (t *timeline) seqBefore(age time.Duration) uint64 { return t[age/tidyInterval] }

@@ -1,0 +1,121 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/history"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+const burstSize = 1000
+
+// emptyReplica returns a replica without a change history, as on a worker node.
+func emptyReplica() *Replica {
+	hub := journal.NewHub(journal.NewState(api.Decode))
+	return &Replica{Hub: func() *journal.Hub { return hub }}
+}
+
+// runCacheService runs r's service until the test ends.
+func runCacheService(t *testing.T, r *Replica) {
+	ctx, cancel := context.WithCancel(t.Context())
+	t.Cleanup(cancel)
+	go func() { _ = r.CacheService().Run(ctx) }()
+}
+
+// burst applies one command that changes a ConfigMap burstSize times, at the leader's time now.
+func burst(t *testing.T, r *Replica, commandID string, now time.Time) {
+	t.Helper()
+	s := r.Hub().Snapshot()
+	e := journal.Entry{Epoch: s.Epoch(), Base: s.Seq(), Time: now.UnixNano(), Commands: []journal.Command{{ID: commandID}}}
+	for i := range burstSize {
+		e.Changes = append(e.Changes, journal.Change{Key: api.Key{Resource: api.ConfigMaps, Namespace: "default", Name: "a"}, Value: fmt.Append(nil, i)})
+	}
+	next, err := s.Apply(s.Epoch().Term, e)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Hub().Publish(next)
+}
+
+func advance(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+func isCompacted(r *Replica, from uint64) bool {
+	_, err := r.Hub().Snapshot().Since(from)
+	return errors.Is(err, journal.ErrGone)
+}
+
+func TestChangesExpireByRunningTime(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	for name, c := range map[string]struct {
+		commandID   string
+		clockOffset time.Duration // of the leader
+		want        time.Duration
+	}{
+		"a controller's write":    {"control/scheduler#a#1", 0, 5 * time.Minute},
+		"a clock that is ahead":   {"control/scheduler#a#1", year, 5 * time.Minute},
+		"a clock that is behind":  {"control/scheduler#a#1", -year, 5 * time.Minute},
+		"with an idempotency key": {"ann key update/ configmaps/default/a 0", 0, 10 * time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := emptyReplica()
+				runCacheService(t, r)
+				advance(time.Hour - time.Second)
+				burst(t, r, c.commandID, time.Now().Add(c.clockOffset))
+				advance(c.want)
+				if isCompacted(r, 0) {
+					t.Errorf("the changes expired within %s", c.want)
+				}
+				burst(t, r, "later", time.Now().Add(c.clockOffset))
+				advance(tidyInterval)
+				if !isCompacted(r, 0) {
+					t.Errorf("the changes are still kept after %s", c.want+tidyInterval)
+				}
+				if isCompacted(r, burstSize) {
+					t.Error("the later changes expired too")
+				}
+			})
+		})
+	}
+}
+
+// The change history writes in blocks, and relies on the journal for the changes that a crash interrupts.
+func TestCompactedChangesAreInTheHistoryAfterACrash(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := emptyReplica()
+		options := history.Options{Dir: t.TempDir(), Hub: r.Hub, Log: slog.New(slog.DiscardHandler), Limits: history.Limits{Age: time.Hour, Bytes: 1 << 30}}
+		var err error
+		if r.History, err = history.Open(options); err != nil {
+			t.Fatal(err)
+		}
+		defer r.History.Close()
+		runCacheService(t, r)
+		burst(t, r, "id", time.Now())
+		advance(watchHistoryAge + tidyInterval)
+		if !isCompacted(r, 0) {
+			t.Fatal("the changes were not compacted")
+		}
+		restarted, err := history.Open(options) // the first store was not closed
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer restarted.Close()
+		list, err := restarted.List(history.Query{Limit: 2 * burstSize})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if len(list.Changes) != burstSize || !list.Complete {
+			t.Errorf("got %d changes and the gaps %v, want all %d changes", len(list.Changes), list.Gaps, burstSize)
+		}
+	})
+}

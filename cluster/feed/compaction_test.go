@@ -1,0 +1,40 @@
+package feed_test
+
+import (
+	"errors"
+	"strconv"
+	"testing"
+
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+func TestAFeedContinuesFromCompactedReplicas(t *testing.T) {
+	h := newHistory(t)
+	h.set(namespace("default"), nodeWithStatus("n1", "10.0.1.0/24", 3), podWithSources("a", "n1", 1, "map:conf"))
+	s := h.serve("s1", mark)
+	m := follow(t, "n1", t.TempDir(), s)
+	m.reaches(h, "n1")
+	start := h.state.Seq()
+	for i := range 200 {
+		h.set(configMap("conf", strconv.Itoa(i)))
+	}
+	publish(h, s)
+	m.reaches(h, "n1")
+	w := watch(t, m.Hub())
+
+	s.hub.Compact(h.state.Seq())
+	isCompacted := func() bool {
+		_, err := m.Hub().Snapshot().Since(start)
+		return errors.Is(err, journal.ErrGone)
+	}
+	// An update that is being applied undoes a compaction, so it can take several attempts.
+	eventually(t, "the worker's compaction outlasts an update", func() bool {
+		m.Hub().Compact(h.state.Seq())
+		h.state = s.hub.Snapshot()
+		h.set(configMap("conf", "after "+strconv.FormatUint(h.state.Seq(), 10)))
+		publish(h, s)
+		m.reaches(h, "n1")
+		w.expectEvents("+configmaps/conf")
+		return isCompacted()
+	})
+}
