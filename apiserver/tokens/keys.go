@@ -9,6 +9,7 @@ import (
 
 	"gopkg.in/go-jose/go-jose.v2/jwt"
 	"k8s.io/kubernetes/pkg/serviceaccount"
+	"k8s.io/utils/lru"
 )
 
 // keyring signs and verifies tokens with keys that a CA rotation replaces.
@@ -22,11 +23,13 @@ type keyring struct {
 type keySet struct {
 	generators map[string]serviceaccount.TokenGenerator // by issuer name
 	public     serviceaccount.PublicKeysGetter
+
+	validSignatures map[string]*lru.Cache // by key ID; see verifier
 }
 
 // SetKeys makes signer sign new tokens. Tokens of signer and of others are accepted.
 func (i *Issuer) SetKeys(signer *ecdsa.PrivateKey, others ...crypto.PublicKey) (err error) {
-	next := &keySet{generators: map[string]serviceaccount.TokenGenerator{}}
+	next := &keySet{generators: map[string]serviceaccount.TokenGenerator{}, validSignatures: map[string]*lru.Cache{}}
 	for _, name := range []string{i.name, serviceaccount.LegacyIssuer} {
 		if next.generators[name], err = serviceaccount.JWTTokenGenerator(name, signer); err != nil {
 			return err
@@ -38,6 +41,9 @@ func (i *Issuer) SetKeys(signer *ecdsa.PrivateKey, others ...crypto.PublicKey) (
 	}
 	if next.public, err = serviceaccount.StaticPublicKeysGetter(public); err != nil {
 		return err
+	}
+	for _, key := range next.public.GetPublicKeys(context.Background(), "") {
+		next.validSignatures[key.KeyID] = lru.New(maxSignatures)
 	}
 	i.keys.mu.Lock()
 	defer i.keys.mu.Unlock()

@@ -68,8 +68,8 @@ func (i *Issuer) Authenticator(cached, consistent Objects, secrets clientcorev1.
 			return nil, err
 		}
 		all = append(all,
-			serviceaccount.JWTTokenAuthenticator([]string{i.name}, i.keys, i.Audiences(), serviceaccount.NewValidator(objects)),
-			serviceaccount.JWTTokenAuthenticator([]string{serviceaccount.LegacyIssuer}, i.keys, i.Audiences(), old))
+			serviceaccount.JWTTokenAuthenticator([]string{i.name}, verifiers{i.keys}, i.Audiences(), serviceaccount.NewValidator(objects)),
+			serviceaccount.JWTTokenAuthenticator([]string{serviceaccount.LegacyIssuer}, verifiers{i.keys}, i.Audiences(), old))
 	}
 	for _, e := range external {
 		all = append(all, authenticator.WrapAudienceAgnosticToken(i.Audiences(), e))

@@ -1,0 +1,170 @@
+package tokens
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"errors"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"gopkg.in/go-jose/go-jose.v2/jwt"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apiserver/pkg/authentication/authenticator"
+	clientcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/kubernetes/pkg/serviceaccount"
+	"k8s.io/utils/lru"
+
+	"github.com/troupe-sh/troupe/api"
+)
+
+// fixture is an issuer with the objects that its tokens are bound to.
+type fixture struct {
+	t         *testing.T
+	key       *ecdsa.PrivateKey
+	issuer    *Issuer
+	objects   map[string]api.Object // by resource
+	audiences authenticator.Audiences
+	auth      authenticator.Request
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func newKey() *ecdsa.PrivateKey { return must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) }
+
+var meta = metav1.ObjectMeta{Namespace: "default", Name: "robot", UID: "1"}
+
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{t: t, key: newKey(), objects: map[string]api.Object{
+		"serviceaccounts": &corev1.ServiceAccount{ObjectMeta: meta}, "pods": &corev1.Pod{ObjectMeta: meta}, "secrets": &corev1.Secret{ObjectMeta: meta},
+	}}
+	f.issuer = must(New(f.key, "cluster.local"))
+	f.audiences = f.issuer.Audiences()
+	get := func(_ context.Context, key api.Key) (api.Object, error) {
+		if o, ok := f.objects[key.Resource]; ok {
+			return o, nil
+		}
+		return nil, errors.New("not found")
+	}
+	f.auth = must(f.issuer.Authenticator(get, get, &clientcorev1.CoreV1Client{}))
+	return f
+}
+
+// token returns a token that is valid for lifetime, and is bound to the pod and the Secret.
+func (f *fixture) token(lifetime time.Duration) string {
+	ref := map[string]any{"name": meta.Name, "uid": meta.UID}
+	return must(f.issuer.GenerateToken(f.t.Context(),
+		&jwt.Claims{Audience: jwt.Audience(f.audiences), Expiry: jwt.NewNumericDate(time.Now().Add(lifetime))},
+		map[string]any{"kubernetes.io": map[string]any{"namespace": meta.Namespace, "serviceaccount": ref, "pod": ref, "secret": ref}}))
+}
+
+// legacyToken returns a token that is stored in the Secret.
+func (f *fixture) legacyToken() string {
+	secret := f.objects["secrets"].(*corev1.Secret)
+	public, private := serviceaccount.LegacyClaims(corev1.ServiceAccount{ObjectMeta: meta}, *secret)
+	token := must(f.issuer.Old.GenerateToken(f.t.Context(), public, private))
+	secret.Data = map[string][]byte{corev1.ServiceAccountTokenKey: []byte(token)}
+	secret.Labels = map[string]string{serviceaccount.LastUsedLabelKey: time.Now().UTC().Format(time.DateOnly)} // so no write is needed
+	return token
+}
+
+func (f *fixture) accepts(token string) bool {
+	r := &http.Request{Header: http.Header{"Authorization": {"Bearer " + token}}}
+	_, ok, _ := f.auth.AuthenticateRequest(r.WithContext(authenticator.WithAudiences(f.t.Context(), f.audiences)))
+	return ok
+}
+
+// remembered returns the valid signatures of the only key.
+func (f *fixture) remembered() *lru.Cache {
+	current := f.issuer.keys.current.Load()
+	return current.validSignatures[current.public.GetPublicKeys(f.t.Context(), "")[0].KeyID]
+}
+
+func TestASignatureIsVerifiedOnce(t *testing.T) {
+	f := newFixture(t)
+	used, unused := f.token(time.Hour), f.token(time.Hour)
+	if !f.accepts(used) {
+		t.Fatal("the token was rejected")
+	}
+	f.key.PublicKey = newKey().PublicKey // from now on, every verification fails
+	if f.accepts(unused) {
+		t.Error("a new signature was not verified")
+	}
+	if !f.accepts(used) {
+		t.Error("the signature was verified again")
+	}
+}
+
+func TestARememberedTokenIsRevokedImmediately(t *testing.T) {
+	bound := func(f *fixture) string { return f.token(time.Hour) }
+	deletion := func(resource string) func(*fixture) { return func(f *fixture) { delete(f.objects, resource) } }
+	rotation := func(f *fixture) {
+		if err := f.issuer.SetKeys(newKey()); err != nil {
+			f.t.Fatal(err)
+		}
+	}
+	for name, c := range map[string]struct {
+		issue  func(*fixture) string
+		revoke func(*fixture)
+	}{
+		"expiry":                         {bound, func(*fixture) { time.Sleep(time.Hour + jwt.DefaultLeeway + time.Second) }},
+		"another audience":               {bound, func(f *fixture) { f.audiences = authenticator.Audiences{"bank"} }},
+		"deleted pod":                    {bound, deletion("pods")},
+		"deleted Secret":                 {bound, deletion("secrets")},
+		"deleted ServiceAccount":         {bound, deletion("serviceaccounts")},
+		"retired key":                    {bound, rotation},
+		"legacy, deleted Secret":         {(*fixture).legacyToken, deletion("secrets")},
+		"legacy, deleted ServiceAccount": {(*fixture).legacyToken, deletion("serviceaccounts")},
+		"legacy, retired key":            {(*fixture).legacyToken, rotation},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFixture(t)
+				token := c.issue(f)
+				if !f.accepts(token) || f.remembered().Len() != 1 {
+					t.Fatal("the token was not accepted and remembered")
+				}
+				c.revoke(f)
+				if f.accepts(token) {
+					t.Error("the token is still accepted")
+				}
+			})
+		})
+	}
+}
+
+func TestARememberedSignatureFitsOnlyItsToken(t *testing.T) {
+	f := newFixture(t)
+	short, long := f.token(time.Hour), f.token(2*time.Hour)
+	if !f.accepts(short) || !f.accepts(long) {
+		t.Fatal("a token was rejected")
+	}
+	mixed := long[:strings.LastIndex(long, ".")] + short[strings.LastIndex(short, "."):]
+	for range 2 { // a failure must not be remembered as a success
+		if f.accepts(mixed) {
+			t.Error("one token's claims were accepted with another's signature")
+		}
+	}
+}
+
+func TestRememberedSignaturesAreBounded(t *testing.T) {
+	f := newFixture(t)
+	for range maxSignatures + 1 {
+		if !f.accepts(f.token(time.Hour)) {
+			t.Fatal("a token was rejected")
+		}
+	}
+	if n := f.remembered().Len(); n != maxSignatures {
+		t.Errorf("%d signatures are remembered, want %d", n, maxSignatures)
+	}
+}
