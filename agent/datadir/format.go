@@ -7,8 +7,12 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
@@ -60,4 +64,29 @@ func FormatService(dirs agentdirs.Dirs, hub *journal.Hub, exit lifecycle.Exit) l
 		}
 		return nil
 	}}
+}
+
+// keepRequiredFeatures adds the features that the data directory requires to s, which replaces the journal and can
+// predate them. The cluster would otherwise admit agents that this server's state is too new for.
+func (d *Dir) keepRequiredFeatures(s *journal.State) (*journal.State, error) {
+	format, err := d.Format()
+	if err != nil {
+		return nil, err
+	}
+	required := slices.Compact(slices.Sorted(slices.Values(append(features.Enabled(s), format.Features...))))
+	record, ok := s.Get(features.Holder)
+	if !ok || slices.Equal(required, features.Enabled(s)) {
+		return s, nil
+	}
+	stored, err := record.Object()
+	if err != nil {
+		return nil, err
+	}
+	ns := stored.DeepCopyObject().(*corev1.Namespace)
+	metav1.SetMetaDataAnnotation(&ns.ObjectMeta, features.Annotation, strings.Join(required, ","))
+	value, err := api.Encode(ns)
+	if err != nil {
+		return nil, err
+	}
+	return s.Amended([]journal.Change{{Key: record.Key, Value: value, Index: record.Index}})
 }

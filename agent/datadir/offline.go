@@ -73,7 +73,14 @@ func Recover(s *settings.Settings, log *slog.Logger) error {
 // resetJournal replaces the journal with the state that choose derives from its readable part. It also
 // records that the next start needs no confirmation from other servers.
 func (d *Dir) resetJournal(o raftlog.Options, choose func(*journal.State) (*journal.State, error)) error {
-	if err := raftlog.Reset(o, choose); err != nil || !d.has(identityFile) {
+	err := raftlog.Reset(o, func(readable *journal.State) (*journal.State, error) {
+		chosen, err := choose(readable)
+		if err != nil {
+			return nil, err
+		}
+		return d.keepRequiredFeatures(chosen)
+	})
+	if err != nil || !d.has(identityFile) {
 		return err
 	}
 	return d.Identity.Update(func(s *identity.State) { s.Recovered, s.CatchUp, s.Outdated = true, false, "" })

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	genericapirequest "k8s.io/apiserver/pkg/endpoints/request"
+	"k8s.io/apiserver/pkg/registry/rest"
 	"k8s.io/kubernetes/pkg/apis/core/validation"
 
 	"github.com/troupe-sh/troupe/api"
@@ -45,7 +46,7 @@ func Prepare(o api.Object) (api.Object, error) {
 		APIGroup: kind.Group, APIVersion: kind.Version, Resource: kind.Resource, Namespace: o.GetNamespace(),
 	}) // some validations read the RequestInfo
 	strategy.PrepareForCreate(ctx, internal)
-	if errs := strategy.Validate(ctx, internal); len(errs) > 0 {
+	if errs := rest.ValidateCreate(ctx, internal, strategy); len(errs) > 0 {
 		return nil, apierrors.NewInvalid(kind.GroupKind(), cmp.Or(o.GetName(), o.GetGenerateName()), errs)
 	}
 	strategy.Canonicalize(internal)

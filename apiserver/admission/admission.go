@@ -103,6 +103,7 @@ func (c *Chain) initPlugin(p pluginSpec, objects kinformers.SharedInformerFactor
 			kubescheme.EffectiveVersion(), c.config.Done, mapper),
 		webhook.NewPluginInitializer(reach.GuardRedirects, reach.New(c.config.Hub)), // reach resolves a webhook's Service to an address
 		quotaInitializer{evaluators},
+		exclusionInitializer{},
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	quota "k8s.io/apiserver/pkg/quota/v1"
 	"k8s.io/dynamic-resource-allocation/deviceclass/extendedresourcecache"
 	"k8s.io/klog/v2"
+	"k8s.io/kubernetes/pkg/kubeapiserver/admission/exclusion"
 	evaluators "k8s.io/kubernetes/pkg/quota/v1/evaluator/core"
 )
 
@@ -23,4 +24,15 @@ func (q quotaInitializer) Initialize(p kadmission.Interface) {
 // DeviceClass maps to an extended resource in Troupe.
 func (q quotaInitializer) Evaluators() []quota.Evaluator {
 	return append(q.Configuration.Evaluators(), evaluators.NewResourceClaimEvaluator(nil, extendedresourcecache.NewExtendedResourceCache(klog.Background()), nil, nil))
+}
+
+// exclusionInitializer keeps admission policies and webhooks from intercepting authentication and authorization
+// reviews, which a broken one would block for the whole cluster.
+type exclusionInitializer struct{}
+
+// Initialize implements [kadmission.PluginInitializer].
+func (exclusionInitializer) Initialize(p kadmission.Interface) {
+	if wants, ok := p.(initializer.WantsExcludedAdmissionResources); ok {
+		wants.SetExcludedAdmissionResources(exclusion.Excluded())
+	}
 }

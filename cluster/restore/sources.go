@@ -86,7 +86,7 @@ var (
 	// nodeMetadata belongs to the present cluster, like the Nodes.
 	nodeMetadata = []string{
 		"address", "address-claim", "address-pool", "ca-progress", "floating-addresses", "floating-refusal", "ingress-status",
-		"join-token", "journal-server", "lease-ended", "longest-lease", "machine-id", "network", "network-policy-problem",
+		"join-token", "journal-server", "kubernetes-version", "lease-ended", "longest-lease", "machine-id", "network", "network-policy-problem",
 		"other-site", "pod-network", "public-address", "reserved-endpoints", "service-activity", "upgrade-timeout", "wireguard", "witness",
 	}
 	// mergedMetadata is handled by the source of the object that has it.

@@ -72,6 +72,7 @@ func (s *Store) core(o options, a Around) (map[string]rest.Storage, error) {
 	if err != nil {
 		return nil, err
 	}
+	services.AfterDelete = deletingEndpoints(endpoints, services.AfterDelete)
 	all := map[string]rest.Storage{
 		"bindings":                      pods.LegacyBinding,
 		"configmaps":                    configMaps,

@@ -7,7 +7,6 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/rest"
-	"k8s.io/kubectl/pkg/cmd/annotate"
 	"k8s.io/kubectl/pkg/cmd/apiresources"
 	"k8s.io/kubectl/pkg/cmd/attach"
 	"k8s.io/kubectl/pkg/cmd/autoscale"
@@ -20,7 +19,6 @@ import (
 	"k8s.io/kubectl/pkg/cmd/drain"
 	"k8s.io/kubectl/pkg/cmd/edit"
 	"k8s.io/kubectl/pkg/cmd/events"
-	"k8s.io/kubectl/pkg/cmd/exec"
 	"k8s.io/kubectl/pkg/cmd/explain"
 	"k8s.io/kubectl/pkg/cmd/expose"
 	"k8s.io/kubectl/pkg/cmd/kustomize"
@@ -146,7 +144,7 @@ func newRoot(raw genericiooptions.IOStreams) *cobra.Command {
 			kubectl.Upstream(replace.NewCmdReplace(f, streams)),
 			kubectl.Upstream(diff.NewCmdDiff(f, raw)),
 			kubectl.Upstream(label.NewCmdLabel(f, streams)),
-			kubectl.Upstream(annotate.NewCmdAnnotate("troupe", f, streams)),
+			kubectl.Upstream(kubectl.NewAnnotate(f, streams)),
 			kubectl.Upstream(scale.NewCmdScale(f, streams)),
 			kubectl.Upstream(autoscale.NewCmdAutoscale(f, streams)),
 			kubectl.Upstream(set.NewCmdSet(f, streams)),
@@ -161,7 +159,7 @@ func newRoot(raw genericiooptions.IOStreams) *cobra.Command {
 		}},
 		{Message: "Container Commands:", Commands: []*cobra.Command{
 			kubectl.Upstream(kubectl.NewLogs(f, raw)),
-			kubectl.Upstream(exec.NewCmdExec(f, raw)),
+			kubectl.Upstream(kubectl.NewExec(f, raw)),
 			kubectl.Upstream(attach.NewCmdAttach(f, raw)),
 			kubectl.Upstream(portforward.NewCmdPortForward(f, streams)),
 			kubectl.Upstream(kubectl.NewCp(f, streams)),

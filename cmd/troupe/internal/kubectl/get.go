@@ -31,6 +31,7 @@ func NewGet(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOS
 			a.At, err = ParsePastTime(at, time.Now())
 			cmdutil.CheckErr(err)
 		}
+		cmdutil.CheckErr(ignoreLabelColumns(cmd.Flags()))
 		run(cmd, args)
 	}
 	return cmd

@@ -72,7 +72,8 @@ func (a agents) nodes(ctx context.Context) (all []node, err error) {
 		}
 		for _, o := range list.Items {
 			n := node{name: o.Name, role: worker, version: o.Status.NodeInfo.KubeletVersion}
-			n.restarting = o.Annotations[upgradeAnnotation] != "" && !nodecondition.IsUnreachable(o)
+			n.unreachable = nodecondition.IsUnreachable(o)
+			n.restarting = o.Annotations[upgradeAnnotation] != "" && !n.unreachable
 			n.kubernetes = o.Annotations[kubeversion.Annotation]
 			n.supportsLatest = slices.Contains(o.Status.DeclaredFeatures, kubeversion.Latest.Feature())
 			if single || n.name == members.GetLeader() {

@@ -21,6 +21,9 @@ func (u *upgrader) confirm(ctx context.Context) error {
 	if outdated := namesOf(nodes, func(n node) bool { return n.restarting || !n.supportsLatest }); outdated != "" {
 		return fmt.Errorf("cannot confirm Kubernetes %s until these nodes have finished their upgrade: %s; upgrade them, or delete those that are permanently lost", target, outdated)
 	}
+	if down := namesOf(nodes, func(n node) bool { return n.emulates() && n.unreachable }); down != "" {
+		return fmt.Errorf("cannot confirm Kubernetes %s while these servers are down, because the others must restart: %s; start them, or delete those that are permanently lost", target, down)
+	}
 	if u.dryRun {
 		fmt.Fprintf(u.out, "all nodes support Kubernetes %s (dry run)\n", target)
 		return nil

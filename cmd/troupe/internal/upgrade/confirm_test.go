@@ -51,6 +51,7 @@ func TestConfirm(t *testing.T) {
 		"a dry run":                 {func(_ *emulatingCluster, u *upgrader) { u.dryRun = true }, "(dry run)\n<nil>", false},
 		"a worker is not upgraded":  {func(c *emulatingCluster, _ *upgrader) { c.all[2].supportsLatest = false }, "finished their upgrade: w;", false},
 		"a server can roll back":    {func(c *emulatingCluster, _ *upgrader) { c.all[1].restarting = true }, "finished their upgrade: b;", false},
+		"a server is down":          {func(c *emulatingCluster, _ *upgrader) { c.all[1].unreachable = true }, "must restart: b;", false},
 		"a server does not restart": {func(c *emulatingCluster, _ *upgrader) { c.stuck = "a" }, "have not restarted: a.", true},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -33,7 +33,8 @@ type node struct {
 	err          error // of the query
 
 	kubernetes     string // the Kubernetes version as which a server behaves; empty for other nodes and for older agents
-	supportsLatest bool   // it declares the feature of kubeversion.Latest
+	unreachable    bool
+	supportsLatest bool // it declares the feature of kubeversion.Latest
 }
 
 // action is what a node needs.

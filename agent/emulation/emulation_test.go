@@ -1,0 +1,129 @@
+package emulation
+
+import (
+	"errors"
+	"log/slog"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
+	"github.com/troupe-sh/troupe/api/kubeversion"
+	"github.com/troupe-sh/troupe/api/strategy"
+	"github.com/troupe-sh/troupe/cluster/features"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
+)
+
+// The emulated version belongs to the process, so these tests do not run in parallel.
+
+func newDataDirectory(t *testing.T) agentdirs.Dirs {
+	t.Helper()
+	dirs := agentdirs.Dirs{Data: t.TempDir(), Run: t.TempDir()}
+	if err := dirs.Write(agentdirs.Settings{Node: "s2"}); err != nil {
+		t.Fatal(err)
+	}
+	return dirs
+}
+
+func selectVersion(t *testing.T, dirs agentdirs.Dirs, unrecorded ...string) kubeversion.Minor {
+	t.Helper()
+	if err := Select(dirs, unrecorded, slog.New(slog.DiscardHandler)); err != nil {
+		t.Fatal(err)
+	}
+	return kubescheme.Emulated()
+}
+
+func TestLatestIsTheVersionOfTheLibraries(t *testing.T) {
+	if linked := kubescheme.EffectiveVersion().BinaryVersion().Minor(); kubeversion.Minor(linked) != kubeversion.Latest {
+		t.Errorf("the libraries have Kubernetes 1.%d, but kubeversion.Latest is %s: see docs/internals/extending.md", linked, kubeversion.Latest)
+	}
+}
+
+func TestOnlyANewClusterHasTheKindsAndFieldsOfTheLatestVersion(t *testing.T) {
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"}, Spec: corev1.PodSpec{
+		Containers: []corev1.Container{{Name: "web", Image: "web"}},
+		Volumes: []corev1.Volume{{Name: "roots", VolumeSource: corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{
+			Sources: []corev1.VolumeProjection{{ClusterTrustBundle: &corev1.ClusterTrustBundleProjection{Name: new("roots"), Path: "roots.pem"}}},
+		}}}},
+	}}
+	for name, c := range map[string]struct {
+		required   []string
+		unserved   []string
+		keepsField bool
+	}{
+		"upgraded": {unserved: []string{"ClusterTrustBundle", "PodCertificateRequest", "DeviceTaintRule", "StorageVersionMigration"}},
+		"new":      {required: features.OfNewCluster(), keepsField: true},
+	} {
+		selectVersion(t, newDataDirectory(t), c.required...)
+		var unserved []string
+		for _, k := range api.Kinds() {
+			if !kubescheme.Serves(k) {
+				unserved = append(unserved, k.Kind)
+			}
+		}
+		if !slices.Equal(unserved, c.unserved) {
+			t.Errorf("%s cluster: the kinds %v are not served, want %v", name, unserved, c.unserved)
+		}
+		prepared, err := strategy.Prepare(pod)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if kept := prepared.(*corev1.Pod).Spec.Volumes[0].Projected.Sources[0].ClusterTrustBundle != nil; kept != c.keepsField {
+			t.Errorf("%s cluster: the field clusterTrustBundle is kept: %t", name, kept)
+		}
+	}
+}
+
+func TestAServerRestartsInItsTurnAfterTheConfirmation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dirs, hub := newDataDirectory(t), journal.NewHub(journal.NewState(api.Decode))
+		store := func(o api.Object) {
+			t.Helper()
+			value, err := api.Encode(o)
+			if err != nil {
+				t.Fatal(err)
+			}
+			entry := journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}, Changes: []journal.Change{{Key: api.KeyOf(o), Value: value}}}
+			next, err := hub.Snapshot().Apply(hub.Seq()+1, entry)
+			if err != nil {
+				t.Fatal(err)
+			}
+			hub.Publish(next)
+			synctest.Wait()
+		}
+		server := func(name string, version kubeversion.Minor) *corev1.Node {
+			annotations := map[string]string{api.JournalAnnotation: name, kubeversion.Annotation: version.String()}
+			return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: annotations}}
+		}
+		exits := make(chan error, 1)
+		running := selectVersion(t, dirs)
+		go func() {
+			if err := Service("s2", dirs, hub, func(err error) { exits <- err }).Run(t.Context()); err != nil {
+				t.Error(err)
+			}
+		}()
+
+		store(server("s2", running))
+		store(server("s1", running))
+		store(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
+			Name: features.Holder.Name, Annotations: map[string]string{features.Annotation: kubeversion.Latest.Feature()},
+		}})
+		if len(exits) > 0 {
+			t.Fatalf("s2 exited before s1 had restarted: %v", <-exits)
+		}
+
+		store(server("s1", kubeversion.Latest))
+		if _, restarts := errors.AsType[lifecycle.RestartError](<-exits); !restarts {
+			t.Error("the agent exited without asking for a restart")
+		}
+		if next := selectVersion(t, dirs); next != kubeversion.Latest {
+			t.Errorf("the next agent behaves as Kubernetes %s", next)
+		}
+	})
+}
