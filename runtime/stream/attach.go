@@ -51,17 +51,17 @@ func (s *Streams) ServeAttach(w http.ResponseWriter, r *http.Request, p *corev1.
 	s.serve(w, r, p.Namespace, &remotecommand.Options{Stdin: o.Stdin, Stdout: o.Stdout, Stderr: o.Stderr && !o.TTY, TTY: o.TTY},
 		func(ctx context.Context, in io.Reader, out, errs io.WriteCloser, resize <-chan remotecommand.TerminalSize) error {
 			ready, detached := make(chan struct{}), make(chan struct{})
-			if stdin != nil {
+			if stdin != nil && in != nil {
 				go s.copyInput(ctx, ready, detached, id, c, in, stdin)
 			}
 			if c.TTY && o.TTY {
 				go s.resize(ctx, id, resize)
 			}
 			outputs := map[string]io.Writer{}
-			if o.Stdout {
+			if o.Stdout && out != nil {
 				outputs["stdout"] = out
 			}
-			if o.Stderr && !o.TTY {
+			if o.Stderr && !o.TTY && errs != nil {
 				outputs["stderr"] = errs
 			}
 			return s.copyOutput(ctx, id, path, outputs, ready, detached)

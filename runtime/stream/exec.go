@@ -28,7 +28,8 @@ const (
 // counts them, but this node still reads their output.
 const maxDisconnectedExecs = 1000
 
-// streamHandler handles a client's streams. It reports an exit code as a [utilexec.ExitError].
+// streamHandler handles a client's streams. It reports an exit code as a [utilexec.ExitError]. Even a requested
+// stream can be nil, because a SPDY client can create another in its place.
 type streamHandler func(ctx context.Context, in io.Reader, out, errs io.WriteCloser, resize <-chan remotecommand.TerminalSize) error
 
 // ServeExec runs a process in a container. As in Kubernetes, a client that disconnects closes the

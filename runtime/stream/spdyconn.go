@@ -34,7 +34,7 @@ type offer struct {
 }
 
 // upgradeSPDY returns a connection that accepts the streams that pass check, until ctx ends. The caller must close it.
-// The result is nil if the client has got an error response instead.
+// The result is nil if the upgrade fails; the response is then already sent.
 func upgradeSPDY(ctx context.Context, w http.ResponseWriter, r *http.Request, protocols []string, check func(http.Header) error) *spdyConn {
 	protocol, err := httpstream.Handshake(r, w, protocols)
 	if err != nil {

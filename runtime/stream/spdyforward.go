@@ -50,8 +50,8 @@ func forwardSPDY(w http.ResponseWriter, r *http.Request, p *corev1.Pod, to portf
 	}
 }
 
-// forward connects the pair to the pod. Afterwards no data can wait on either stream: after a success, to reads the
-// data stream to its end. Writes fail only if the client has disconnected.
+// forward connects the pair to the pod. Afterwards no data can wait on either stream: each is reset, except that the
+// forwarder drains the data stream after a success. Writes fail only if the client has disconnected.
 func (s streamPair) forward(ctx context.Context, p *corev1.Pod, to portforward.PortForwarder) {
 	port, _ := portOf(s.data.Headers()) // checkForwardStream has accepted it
 	if err := to.PortForward(ctx, p.Name, string(p.UID), port, s.data); err != nil {

@@ -506,6 +506,37 @@ func TestAttachWithStdin(t *testing.T) {
 	})
 }
 
+func TestAttachIgnoresStreamsThatTheClientDoesNotCreate(t *testing.T) {
+	for missing, c := range map[string]struct {
+		requested *corev1.PodAttachOptions
+		created   remotecommand.StreamOptions
+	}{
+		"stdin":  {&corev1.PodAttachOptions{Stdin: true, Stdout: true}, remotecommand.StreamOptions{Stderr: io.Discard}},
+		"stderr": {&corev1.PodAttachOptions{Stdout: true, Stderr: true}, remotecommand.StreamOptions{Stdin: strings.NewReader("")}},
+	} {
+		t.Run(missing, func(t *testing.T) {
+			l := newLab(t)
+			l.put(t, 1, "")
+			l.pod.Spec.Containers[0].Stdin = true
+			_, l.stdin = io.Pipe()
+			e, err := executors["SPDY"](&rest.Config{Host: l.server.URL}, l.url(t, "attach", c.requested))
+			if err != nil {
+				t.Fatal(err)
+			}
+			var out bytes.Buffer
+			c.created.Stdout = &out
+			done := make(chan error, 1)
+			go func() { done <- e.StreamWithContext(t.Context(), c.created) }()
+			<-l.attached
+			l.put(t, 1, at+"stdout F out\n"+at+"stderr F err\n")
+			l.set(running, container.Exited, container.Event{Kind: container.ContainerExited, ContainerID: running})
+			if err := <-done; err != nil || out.String() != "out\n" {
+				t.Errorf("stdout %q, %v; want the container's output", &out, err)
+			}
+		})
+	}
+}
+
 // TestAttachHoldsInputUntilOutputIsUnbuffered also checks that input is passed on if the keeper refuses.
 func TestAttachHoldsInputUntilOutputIsUnbuffered(t *testing.T) {
 	for name, refusal := range map[string]error{"confirmed": nil, "refused": errors.New("refused")} {
