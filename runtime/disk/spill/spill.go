@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -98,9 +100,10 @@ func (l *Log) Truncate(n int64) {
 // ReadAt implements [io.ReaderAt]. An error other than io.EOF also shows in [Space.Err].
 func (l *Log) ReadAt(b []byte, offset int64) (n int, err error) {
 	if offset < l.flushed {
-		if n, err = l.file.ReadAt(b[:min(int64(len(b)), l.flushed-offset)], offset); err != nil {
+		n, err = l.file.ReadAt(b[:min(int64(len(b)), l.flushed-offset)], offset)
+		if err := cmp.Or(err, writebackError(l.file)); err != nil {
 			l.space.err = cmp.Or(l.space.err, fmt.Errorf("read a temporary file list: %v", err)) // not %w: io.EOF is a failure here
-			return n, l.space.err
+			return 0, l.space.err
 		}
 	}
 	if inTail := offset + int64(n) - l.flushed; inTail >= 0 && inTail < int64(len(l.tail)) {
@@ -110,6 +113,18 @@ func (l *Log) ReadAt(b []byte, offset int64) (n int, err error) {
 		return n, io.EOF
 	}
 	return n, nil
+}
+
+// writebackError reports whether the kernel has failed to store a part of f. Once that part has left the page cache,
+// reading it yields zeros or stale data instead of an error. Unlike fsync, this check writes nothing.
+func writebackError(f *os.File) error {
+	const beyondEnd = 1 << 40 // no page there can be waited for; errors are recorded for the whole file
+	switch err := unix.SyncFileRange(int(f.Fd()), beyondEnd, 1, unix.SYNC_FILE_RANGE_WAIT_BEFORE); err {
+	case unix.EIO, unix.ENOSPC, unix.EDQUOT:
+		return err
+	default: // a kernel without this check must not prevent copies
+		return nil
+	}
 }
 
 // Reader returns a reader of the bytes from start to end. The log can grow meanwhile.

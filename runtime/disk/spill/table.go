@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// buckets bounds a table's memory to about 5 MiB. A lookup reads one record for every that many in the table.
+	// buckets bounds a table's memory to about 5 MiB. A lookup reads the records of one bucket.
 	buckets = 200_000
 
 	// Texts share their prefixes in chunks. A very long text has larger chunks, so that it has at most maxChunks.
@@ -51,7 +51,7 @@ func (s *Space) NewTable() *Table {
 	return &Table{records: s.NewLog(), newest: map[uint32]Ref{}, seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}}
 }
 
-// Put sets the numbers of key, of which there can be none.
+// Put maps key to numbers, which can be empty.
 func (t *Table) Put(key string, numbers ...int64) {
 	var value []byte
 	for _, n := range numbers {

@@ -36,7 +36,7 @@ func (t *Tree) Settle() error {
 }
 
 // Scan lists all entries, each directory before its contents, which are sorted by name. The result is stored in
-// space.
+// space, whose Err the caller must check after reading it.
 func (t *Tree) Scan(ctx context.Context, scratch Scratch, space *spill.Space) (*List, error) {
 	entries := NewList(space)
 	err := t.Walk(ctx, scratch, func(e Entry) error {
