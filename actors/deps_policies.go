@@ -11,6 +11,7 @@ func (d NodeDeps) policiesConfig() policies.Config {
 	c := policies.Config{
 		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Feed: d.Feed, Runtime: d.Runtime,
 		Filter: d.Filter, Filter6: d.Filter6, Links: d.LinkFilter, Exemptions: d.SourceExemptions, Disabled: d.NoNetworkPolicies,
+		OtherProxy: d.NoServiceRules,
 	}
 	if !d.CNI {
 		c.Mapping = d.Mapping() // only the built-in pod network derives a pod's IPv6 address from its IPv4 address

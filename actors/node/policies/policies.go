@@ -52,7 +52,10 @@ type Config struct {
 	Filter6  netproxy.Filter     // nil unless the cluster is dual-stack
 	Links    netproxy.LinkFilter // nil unless CNI plugins provide the pod network
 	Mapping  clusternet.Mapping  // derives a pod's IPv6 address from its IPv4 address; zero with CNI plugins
-	Disabled bool                // another program enforces the policies, and the actor only removes its rules
+	Disabled bool                // another program enforces the policies, and the actor only checks source addresses
+
+	// OtherProxy means that another program forwards the traffic of Services.
+	OtherProxy bool
 
 	Exemptions netproxy.SourceExemptions // nil if CNI plugins provide the pod network
 }
@@ -65,6 +68,11 @@ func (c Config) filters() []netproxy.Filter {
 	return []netproxy.Filter{c.Filter, c.Filter6}
 }
 
+// mayRewriteSources reports whether a plugin may implement Services in eBPF, as Calico and Cilium can. Their programs
+// on a routed link put a Service's address into a pod's replies before nftables sees them, so the source check would
+// drop those. Calico attaches its program after the pod's network is ready, so an inspection would miss it.
+func (c Config) mayRewriteSources() bool { return c.Disabled && c.OtherProxy }
+
 // New returns the actor's producer.
 func New(c Config) actor.Producer {
 	scopes := []policyset.Scope{{Node: c.Node}}
@@ -73,7 +81,9 @@ func New(c Config) actor.Producer {
 	}
 	return func() actor.Actor {
 		work := c.Kernel.New()
-		return &policies{config: c, work: work, writer: writer.New(c.Registry, work), state: newState(scopes, c.Links != nil && !c.Disabled)}
+		s := newState(scopes, c.Links != nil)
+		s.bridgedOnly = c.mayRewriteSources()
+		return &policies{config: c, work: work, writer: writer.New(c.Registry, work), state: s}
 	}
 }
 

@@ -51,6 +51,7 @@ type node struct {
 	bound   []policyset.Link
 	objects []api.Object
 	mac     [6]byte
+	bridged bool
 	exempt  []string
 }
 
@@ -68,7 +69,7 @@ func (*node) Close()                                           {}
 type links struct{ *node }
 
 func (l links) Inspect(_ context.Context, sandbox string, addrs [2]netip.Addr) (policyset.Link, error) {
-	return policyset.Link{Name: sandbox, Index: 7, MAC: l.mac, Addrs: addrs}, l.linkErr
+	return policyset.Link{Name: sandbox, Index: 7, MAC: l.mac, Bridged: l.bridged, Addrs: addrs}, l.linkErr
 }
 
 func (l links) Bind(_ context.Context, all []policyset.Link) error {
@@ -179,15 +180,18 @@ func TestAnInterfaceThatBypassesTheFilterBlocksSelectedPodsAndIsReported(t *test
 
 func TestDisabledPoliciesAreRemovedAndBlockNoPod(t *testing.T) {
 	run(t, func(n *node, c *policies.Config) {
-		c.Links, c.Disabled, n.linkErr, n.bound = links{n}, true, errors.New("it is macvlan"), make([]policyset.Link, 1)
+		c.Links, c.Disabled, n.linkErr = links{n}, true, errors.New("it has BPF programs")
 		for f := range n.filters {
 			if err := n.filters[f].Change(t.Context(), nil, &policyset.Rules{}); err != nil {
 				t.Error(err)
 			}
 		}
 	}, func(n *node) {
-		if err := n.isolate("a", addr, netip.Addr{}); err != nil || n.filters[0].Rules() != nil || n.filters[1].Rules() != nil || len(n.bound) > 0 {
+		if err := n.isolate("a", addr, netip.Addr{}); err != nil || n.filters[0].Rules() != nil || n.filters[1].Rules() != nil {
 			t.Errorf("%v, or rules remain", err)
+		}
+		if len(n.events) > 0 || len(n.object.Annotations) > 0 {
+			t.Errorf("got events %v and annotations %v, want no report", n.events, n.object.Annotations)
 		}
 	})
 }
@@ -233,4 +237,33 @@ func TestLinksAreBoundWithoutAPolicyAndKeepTheirFirstMAC(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestSourcesAreCheckedUnlessAPluginMayRewriteThem(t *testing.T) {
+	for name, c := range map[string]struct{ disabled, otherProxy, bridged, checked bool }{
+		"Calico with iptables":      {disabled: true, checked: true},
+		"kube-router's firewall":    {disabled: true, bridged: true, checked: true},
+		"kube-router's proxy too":   {disabled: true, otherProxy: true, bridged: true, checked: true},
+		"ptp with kube-proxy":       {otherProxy: true, checked: true},
+		"Calico or Cilium, in eBPF": {disabled: true, otherProxy: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(n *node, config *policies.Config) {
+				config.Links, config.Disabled, config.OtherProxy = links{n}, c.disabled, c.otherProxy
+				n.bridged, n.objects = c.bridged, append(n.objects, exempting("kube-system", "routers"))
+			}, func(n *node) {
+				err := errors.Join(n.isolate("a", addr, netip.Addr{}), n.isolate("routers", addr.Next(), netip.Addr{}))
+				var want []policyset.Link
+				if c.checked {
+					want = []policyset.Link{
+						{Name: "a", Index: 7, Bridged: c.bridged, Addrs: [2]netip.Addr{addr}, Isolated: [2]bool{policyset.Ingress: !c.disabled}},
+						{Name: "routers", Index: 7, Bridged: c.bridged, Addrs: [2]netip.Addr{addr.Next()}, Exempt: true},
+					}
+				}
+				if err != nil || !slices.Equal(n.bound, want) {
+					t.Errorf("got %+v, %v; want %+v", n.bound, err, want)
+				}
+			})
+		})
+	}
 }

@@ -32,7 +32,8 @@ type reportAgain struct{}
 // publish sends the next write that the report needs: the Node's annotation, then an Event if a selected pod is affected.
 func (p *policies) publish(ctx actor.Context) {
 	r := &p.report
-	if p.state.links == nil || !p.state.podsListed || p.state.busy || r.paused || p.writer.Busy() {
+	enforcesOnLinks := p.state.links != nil && !p.config.Disabled
+	if !enforcesOnLinks || !p.state.podsListed || p.state.busy || r.paused || p.writer.Busy() {
 		return
 	}
 	problem, selected := p.state.problem()

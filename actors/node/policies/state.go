@@ -28,6 +28,7 @@ const (
 type state struct {
 	plans         []*policyset.Plan // they compute the desired rules; by IP family
 	links         links             // nil on the built-in network
+	bridgedOnly   bool              // routed links get no rules; see [Config.mayRewriteSources]
 	podsListed    bool              // the plans know the pods that were here before this actor
 	applied       rules             // what the kernel has
 	kernelUnknown bool              // another program, or an earlier actor, may have changed the kernel's rules
@@ -153,6 +154,9 @@ func (s *state) desiredRules() (r rules) {
 	}
 	r.exempt = s.exemptPods(r.tables[clusternet.IPv4])
 	r.links = s.links.bindings(r.tables[clusternet.IPv4], r.exempt)
+	if s.bridgedOnly {
+		r.links = slices.DeleteFunc(r.links, func(l policyset.Link) bool { return !l.Bridged })
+	}
 	return r
 }
 
