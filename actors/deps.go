@@ -215,6 +215,7 @@ type NodeDeps struct {
 	DNSListener        netip.AddrPort // invalid: port 53 is not translated
 	LocalhostNodePorts bool
 	OtherPolicies      bool // see ruleset.Env
+	ClusterDNSPort     bool // see proxy.Config
 	CNIChain           bool // plugins run after the built-in pod network
 	NoServiceRules     bool // another program forwards the traffic of Services
 	NoNetworkPolicies  bool // another program enforces NetworkPolicies

@@ -8,6 +8,7 @@ import (
 	kadmission "k8s.io/apiserver/pkg/admission"
 	"k8s.io/kubernetes/pkg/apis/core"
 
+	"github.com/troupe-sh/troupe/api/dnsport"
 	"github.com/troupe-sh/troupe/cluster/features"
 )
 
@@ -31,5 +32,13 @@ func keepRequiredFeatures(req kadmission.Attributes) {
 	if len(names) > 0 {
 		slices.Sort(names)
 		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, features.Annotation, strings.Join(slices.Compact(names), ","))
+	}
+}
+
+// keepDNSPort restores [dnsport.Annotation] if an update omits it. An update can change its value.
+func keepDNSPort(req kadmission.Attributes) {
+	stored, updated, ok := UpdatesSystemNamespace(req)
+	if ok && metav1.HasAnnotation(stored.ObjectMeta, dnsport.Annotation) && !metav1.HasAnnotation(updated.ObjectMeta, dnsport.Annotation) {
+		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, dnsport.Annotation, stored.Annotations[dnsport.Annotation])
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/dnsport"
 	"github.com/troupe-sh/troupe/api/imagecatalog"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	"github.com/troupe-sh/troupe/cluster/features"
@@ -35,6 +36,7 @@ func TestClientsCannotLoseTheAnnotationsOfKubeSystem(t *testing.T) {
 	}
 
 	stored := map[string]string{imagecatalog.Annotation: `{"id":"new"}`, features.Annotation: string(features.CARotation + "," + features.UserNamespaces)}
+	stored[dnsport.Annotation] = "true"
 	store(stored)
 	export := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
 		Name: metav1.NamespaceSystem, Annotations: map[string]string{imagecatalog.Annotation: `{"id":"old"}`, features.Annotation: string(features.UserNamespaces)},
@@ -50,6 +52,10 @@ func TestClientsCannotLoseTheAnnotationsOfKubeSystem(t *testing.T) {
 		if got, err := write(); err != nil || !reflect.DeepEqual(got.Annotations, stored) {
 			t.Errorf("%s: got %v, %v; want the stored annotations", name, got.Annotations, err)
 		}
+	}
+
+	if got, err := patch(`{"` + dnsport.Annotation + `": "false"}`); err != nil || dnsport.IsStandard(got) {
+		t.Errorf("changing the DNS port: %v, %v", got.Annotations, err)
 	}
 
 	store(map[string]string{imagecatalog.Annotation: "{"})

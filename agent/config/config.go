@@ -164,6 +164,16 @@ type Duration struct{ time.Duration }
 // MarshalText implements [encoding.TextMarshaler].
 func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
+// OptionalBool is a boolean key whose default depends on the cluster.
+type OptionalBool string
+
+// The values of an [OptionalBool].
+const (
+	Unset OptionalBool = ""
+	True  OptionalBool = "true"
+	False OptionalBool = "false"
+)
+
 // Dirs returns the data and run directories.
 func (c *Config) Dirs() agentdirs.Dirs { return agentdirs.Dirs{Data: c.DataDir, Run: c.RunDir} }
 
@@ -201,6 +211,10 @@ func keyName(f reflect.StructField) string {
 
 var durationType = reflect.TypeFor[Duration]()
 
+var optionalBoolType = reflect.TypeFor[OptionalBool]()
+
+func isBool(t reflect.Type) bool { return t.Kind() == reflect.Bool || t == optionalBoolType }
+
 func isObject(t reflect.Type) bool { return t.Kind() == reflect.Struct && t != durationType }
 
 // Default returns the default configuration.
@@ -231,12 +245,16 @@ func (k key) set(text string) error {
 			return fmt.Errorf("%q is not an integer", text)
 		}
 		k.value.SetInt(int64(n))
-	case k.field.Type.Kind() == reflect.Bool:
+	case isBool(k.field.Type):
 		enabled, err := strconv.ParseBool(text)
 		if err != nil {
 			return fmt.Errorf("%q is neither true nor false", text)
 		}
-		k.value.SetBool(enabled)
+		if k.field.Type == optionalBoolType {
+			k.value.SetString(strconv.FormatBool(enabled))
+		} else {
+			k.value.SetBool(enabled)
+		}
 	default:
 		k.value.SetString(text)
 	}
@@ -379,7 +397,7 @@ func AddFlags(flags *pflag.FlagSet, c *Config, except ...string) {
 	for _, k := range keys(c) {
 		if k.flag() != "" && !slices.Contains(except, k.flag()) {
 			f := flags.VarPF(&flagValue{key: k}, k.flag(), "", k.field.Tag.Get("doc"))
-			if k.field.Type.Kind() == reflect.Bool {
+			if isBool(k.field.Type) {
 				f.NoOptDefVal = "true"
 			}
 		}
@@ -427,7 +445,7 @@ func (f *flagValue) Type() string {
 		return "duration"
 	case f.field.Type.Kind() == reflect.Int:
 		return "int"
-	case f.field.Type.Kind() == reflect.Bool:
+	case isBool(f.field.Type):
 		return "bool"
 	}
 	return "string"

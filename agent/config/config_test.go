@@ -123,7 +123,7 @@ func TestEveryKeyIsRead(t *testing.T) {
 		Audit:   Audit{PolicyFile: "/etc/policy.yaml", LogPath: "/var/log/audit.log", MaxSize: 1, MaxBackups: 2, MaxAge: 3},
 
 		PodNetwork: "cni",
-		CNI:        CNI{ConfDir: "/srv/net.d", BinDir: "/srv/cni:/usr/lib/cni", NetnsDir: "/run/pods", Chain: "/etc/chain.conflist", StandardDNSPort: true, Timeout: Duration{30 * time.Second}},
+		CNI:        CNI{ConfDir: "/srv/net.d", BinDir: "/srv/cni:/usr/lib/cni", NetnsDir: "/run/pods", Chain: "/etc/chain.conflist", StandardDNSPort: True, Timeout: Duration{30 * time.Second}},
 		HostLogDir: "/srv/log",
 		ReleaseKey: "/etc/release.pub",
 		Node:       Node{Labels: "disk=ssd", Taints: "gpu:NoSchedule", ExternalIPs: "203.0.113.1", ProviderID: "cloud://1", CloudProvider: "external"},

@@ -55,7 +55,7 @@ func setLine(text []byte, k key, value string) []byte {
 	switch {
 	case value == "" && k.field.Tag.Get("default") == "":
 		line = ""
-	case k.value.Kind() == reflect.String:
+	case k.value.Kind() == reflect.String && !isBool(k.field.Type):
 		line = indent + name + ": " + strconv.Quote(value)
 	}
 	// Group 1 is the key's existing line.

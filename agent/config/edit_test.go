@@ -72,3 +72,22 @@ func TestTheTLSSANFlag(t *testing.T) {
 		}
 	}
 }
+
+func TestAnOptionalBoolTellsFalseFromUnset(t *testing.T) {
+	const flag = "--cni-standard-dns-port"
+	for arg, want := range map[string]OptionalBool{flag: True, flag + "=0": False, flag + "=": Unset} {
+		c, flags := Default(), pflag.NewFlagSet("", pflag.ContinueOnError)
+		AddFlags(flags, c)
+		if err := flags.Parse([]string{flag, arg}); err != nil || c.CNI.StandardDNSPort != want {
+			t.Errorf("%s: got %q, %v; want %q", arg, c.CNI.StandardDNSPort, err, want)
+		}
+		saved := Default()
+		text, err := edit("f", []byte("cni:\n  standardDNSPort: true\n"), []Change{{Key: "cni.standardDNSPort", To: string(want)}})
+		if err == nil {
+			err = Parse(saved, "f", text)
+		}
+		if err != nil || saved.CNI.StandardDNSPort != want {
+			t.Errorf("%s: saved %q, %v", arg, text, err)
+		}
+	}
+}

@@ -165,7 +165,7 @@ func (p *parser) parseValue(n *yaml.Node, k key) {
 		want = "a duration, such as 10s"
 	case k.field.Type.Kind() == reflect.Int:
 		want, tag = "an integer", "!!int"
-	case k.field.Type.Kind() == reflect.Bool:
+	case isBool(k.field.Type):
 		want, tag = "true or false", "!!bool"
 	}
 	switch {

@@ -22,9 +22,7 @@ type CNI struct {
 	Chain    string   `json:"chain,omitempty" flag:"cni-chain" format:"absolute" doc:"CNI configuration list whose plugins run for every pod after the built-in network, such as bandwidth or tuning"`
 	Timeout  Duration `json:"timeout,omitempty" flag:"cni-timeout" min:"1s" max:"10m" default:"2m" doc:"Time after which a CNI plugin that has not responded is killed"`
 
-	// StandardDNSPort is off by default, because existing policies may allow only port 7453.
-	// A new cluster gets such policies too, when an older cluster's snapshot is restored into it.
-	StandardDNSPort bool `json:"standardDNSPort,omitempty" flag:"cni-standard-dns-port" doc:"Let a plugin that enforces NetworkPolicies see cluster DNS at port 53 instead of 7453"`
+	StandardDNSPort OptionalBool `json:"standardDNSPort,omitempty" flag:"cni-standard-dns-port" doc:"Let a plugin that enforces NetworkPolicies see cluster DNS at port 53 instead of 7453 (default true; false if an earlier release created the cluster)"`
 }
 
 // PodRanges returns the IPv4 pod range of a validated configuration, and the IPv6 one if it has any.

@@ -60,7 +60,7 @@ func propertySchema(f reflect.StructField) map[string]any {
 	case f.Type.Kind() == reflect.Int:
 		p["type"] = "integer"
 		p["minimum"], p["maximum"] = bounds(tag, strconv.Atoi)
-	case f.Type.Kind() == reflect.Bool:
+	case isBool(f.Type):
 		p["type"] = "boolean"
 	default:
 		maps.Copy(p, patterns[tag.Get("format")])

@@ -4,6 +4,7 @@ import (
 	"github.com/moby/sys/userns"
 
 	"github.com/troupe-sh/troupe/actors"
+	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/healthcheck"
@@ -21,7 +22,7 @@ func (n *Node) openServiceRules(d *actors.NodeDeps) {
 	d.Table = rules
 	d.Checks = healthcheck.New(n.Agent.Log)
 	d.LocalhostNodePorts = n.rewritesLocalhost()
-	d.OtherPolicies = n.rewritesDNSPort()
+	d.OtherPolicies, d.ClusterDNSPort = n.rewritesDNSPort()
 	if n.Settings.Network.CNI && !d.NoServiceRules {
 		n.writes.bridgeFilterErr = podlink.FilterBridges(n.Settings.Network.Families())
 		if n.writes.bridgeFilterErr != nil {
@@ -30,20 +31,19 @@ func (n *Node) openServiceRules(d *actors.NodeDeps) {
 	}
 }
 
-// rewritesDNSPort reports whether a plugin's policies see cluster DNS at port 53. Like the rules for 127.0.0.1,
-// those for the port do not work in a user namespace.
-func (n *Node) rewritesDNSPort() bool {
-	if n.Settings.NetworkPolicies {
-		return false
+// rewritesDNSPort reports whether a plugin's policies see cluster DNS at port 53: always, or if the cluster has that
+// default. Like the rules for 127.0.0.1, those for the port do not work in a user namespace.
+func (n *Node) rewritesDNSPort() (always, byCluster bool) {
+	s := n.Settings
+	if s.NetworkPolicies {
+		return false, false
 	}
-	requested, possible := n.Settings.CNI.StandardDNSPort, !userns.RunningInUserNS()
-	switch {
-	case requested && !possible:
+	always, byCluster = s.CNI.StandardDNSPort == config.True, s.CNI.StandardDNSPort == config.Unset && s.Network.CNI
+	if (always || byCluster) && userns.RunningInUserNS() {
 		n.Agent.Log.Warn("--cni-standard-dns-port has no effect in a user namespace: allow port 7453 in egress policies")
-	case !requested && possible && n.Settings.Network.CNI:
-		n.Agent.Log.Warn("the CNI plugin's egress policies see cluster DNS at port 7453: allow port 53 in them, then set --cni-standard-dns-port")
+		return false, false
 	}
-	return requested && possible
+	return always, byCluster
 }
 
 // rewritesLocalhost reports whether the table gets the rules for 127.0.0.1. They serve node ports there,

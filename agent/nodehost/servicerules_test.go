@@ -11,21 +11,26 @@ import (
 	"github.com/troupe-sh/troupe/agent/settings"
 )
 
-// An existing egress policy may allow cluster DNS only at port 7453.
-func TestTheDNSPortIsRewrittenOnlyOnRequest(t *testing.T) {
-	for text, want := range map[string]bool{
-		"networkPolicies: false":                                 false,
-		"cni: {standardDNSPort: true}":                           false,
-		"{networkPolicies: false, cni: {standardDNSPort: true}}": !userns.RunningInUserNS(),
+func TestTheClusterChoosesTheDNSPortUnlessTheNodeDoes(t *testing.T) {
+	type choice struct{ always, byCluster bool }
+	possible := !userns.RunningInUserNS()
+	for text, want := range map[string]choice{
+		"podNetwork: cni":                           {},
+		"networkPolicies: false":                    {},
+		"cni: {standardDNSPort: true}":              {},
+		"{podNetwork: cni, networkPolicies: false}": {byCluster: possible},
+		"{podNetwork: cni, networkPolicies: false, cni: {standardDNSPort: false}}": {},
+		"{podNetwork: cni, networkPolicies: false, cni: {standardDNSPort: true}}":  {always: possible},
 	} {
 		c := config.Default()
 		if err := config.Parse(c, "config.yaml", []byte(text)); err != nil {
 			t.Fatal(err)
 		}
-		n := &Node{Config: Config{Settings: &settings.Settings{Config: *c}, Agent: &agent.Agent{}}}
+		n := &Node{Config: Config{Settings: &settings.Settings{Config: *c, Network: c.NetworkOptions()}, Agent: &agent.Agent{}}}
 		n.Agent.Log = slog.New(slog.DiscardHandler)
-		if got := n.rewritesDNSPort(); got != want {
-			t.Errorf("%s: got %t, want %t", text, got, want)
+		var got choice
+		if got.always, got.byCluster = n.rewritesDNSPort(); got != want {
+			t.Errorf("%s: got %+v, want %+v", text, got, want)
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/floating"
+	"github.com/troupe-sh/troupe/api/dnsport"
 	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/troupev1"
@@ -107,6 +108,17 @@ func TestTheSystemNamespaceIsMerged(t *testing.T) {
 }
 
 // repositories parses a comma-separated list of "NAME KEY LOCATION ro|rw".
+func TestTheDNSPortComesFromTheSnapshotLikeItsPolicies(t *testing.T) {
+	older := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: system}}
+	newer := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: system, Annotations: map[string]string{dnsport.Annotation: "true"}}}
+	for saved, present := range map[*corev1.Namespace]*corev1.Namespace{older: newer, newer: older} {
+		got := restoredAs(restoreOver(t, []api.Object{saved}, []api.Object{present}), saved)
+		if dnsport.IsStandard(got) != dnsport.IsStandard(saved) {
+			t.Errorf("got %v, want %v", got.Annotations, saved.Annotations)
+		}
+	}
+}
+
 func repositories(list string) (all []api.Object) {
 	for text := range strings.SplitSeq(list, ",") {
 		f := strings.Fields(text)

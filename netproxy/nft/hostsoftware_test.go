@@ -83,6 +83,16 @@ func TestAPluginsEgressPolicySeesDNSAtPort53(t *testing.T) {
 			t.Errorf("the kernel's table differs from the plan: %+v", c)
 		}
 	}
+	for _, standard := range []bool{false, true} { // as after restores of snapshots
+		if err := nft.New(int(l.host)).Change(t.Context(), l.plan.SetOtherPolicies(standard)); err != nil {
+			t.Fatal(err)
+		}
+		if standard {
+			l.expectClusterDNS(allowed)
+		} else if l.responds(allowed, dnsIP+":53", 100*time.Millisecond) {
+			t.Error("the policy still sees port 53")
+		}
+	}
 	expectResponse(t, "the host's resolver", l.sender(l.outside, machineIP+":53"), "other")
 	if l.responds(denied, dnsIP+":53", 100*time.Millisecond) {
 		t.Error("a pod bypasses the plugin's policy")

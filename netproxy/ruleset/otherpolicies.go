@@ -12,6 +12,14 @@ func (SetPort) statement() {}
 
 func (s SetPort) String() string { return fmt.Sprintf("th dport set %d", s.Port) }
 
+// SetOtherPolicies changes [Env.OtherPolicies], on which no Service's rules depend.
+func (p *Plan) SetOtherPolicies(on bool) Change {
+	before := p.base
+	p.env.OtherPolicies = on
+	p.base = p.env.base()
+	return Diff(before, p.base)
+}
+
 // addUntranslatedDNSPort lets a network plugin's egress policies see DNS queries at port 53.
 //
 // Calico filters a pod's traffic to its node at the input hook, where the queries already have the server's port.

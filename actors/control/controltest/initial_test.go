@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/dnsport"
 )
 
 func TestNextLeaderRestoresDefaultRoles(t *testing.T) {
@@ -82,6 +84,18 @@ func TestDefaultRolesAreComparedAgainOnlyAfterAFailedWrite(t *testing.T) {
 		// Nothing was committed, so another comparison would find the role missing.
 		if len(controller.Decide(time.Time{}).Changes) > 0 {
 			w.T.Error("the roles were compared again after a successful write")
+		}
+	})
+}
+
+func TestOnlyANewClusterGetsTheStandardDNSPort(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		if w.Advance(time.Second); !dnsport.IsStandard(w.Get(dnsport.Holder)) {
+			t.Error("a new cluster lacks the annotation")
+		}
+		controltest.Update(w, dnsport.Holder, func(ns *corev1.Namespace) { ns.Annotations = nil })
+		if w.Advance(time.Second); dnsport.IsStandard(w.Get(dnsport.Holder)) {
+			t.Error("an older cluster got the annotation")
 		}
 	})
 }

@@ -1,7 +1,7 @@
 // Package proxy maintains the nftables tables that forward Service traffic on this node, one for
 // each IP family. It watches Services and EndpointSlices, has one child actor per Service compute the
 // rules, and applies each table's changes in one transaction. A pod's worker has it withdraw the pod
-// from the tables before the pod terminates. If another program forwards Service traffic, it watches no objects.
+// from the tables before the pod terminates. If another program forwards Service traffic, it watches no Services.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     netproxy.Hello netproxy.Computed pod.Withdraw netproxy.AskConnections supervise.Suspended
@@ -25,6 +25,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/api/dnsport"
 	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/netproxy"
@@ -48,6 +49,19 @@ type Config struct {
 	// Others delays pod.Withdrawn, so that other nodes can also remove the pod from their rules. It is 0 on a single
 	// node.
 	Others time.Duration
+	// ClusterDNSPort takes Env.OtherPolicies from [dnsport.Annotation].
+	ClusterDNSPort bool
+}
+
+// resources returns what the actor watches.
+func (c Config) resources() (all []string) {
+	if !c.Env.OtherProxy {
+		all = []string{nodes, services, endpointSlices}
+	}
+	if c.ClusterDNSPort {
+		all = append(all, dnsport.Holder.Resource)
+	}
+	return all
 }
 
 // New returns the actor's producer. Spawn it as a supervise.Family.
@@ -65,7 +79,7 @@ func New(c Config) actor.Producer {
 		p.services = follow.Objects(c.Feed, "services",
 			func(ctx actor.Context, all []api.Object, _ uint64) { p.apply(ctx, p.state.replaceAll(all)) },
 			func(ctx actor.Context, changes []feed.ObjectChange) { p.apply(ctx, p.state.applyChanges(changes)) },
-			nodes, services, endpointSlices)
+			c.resources()...)
 		return p
 	}
 }
@@ -208,7 +222,7 @@ func (p *proxy) begin(ctx actor.Context) {
 		p.unwatch = append(p.unwatch, p.config.Sites.WatchSites(func(s mesh.Sites) { root.Send(self, sitesChanged{s}) }))
 	}
 	p.apply(ctx, p.state.begin())
-	if !p.config.Env.OtherProxy {
+	if len(p.config.resources()) > 0 {
 		p.services.Follow(ctx)
 	}
 }
@@ -261,6 +275,8 @@ func (p *proxy) apply(ctx actor.Context, todo []effect) {
 			ctx.Send(e.who, pod.Withdrawn{UID: e.uid})
 		case logWarning:
 			p.config.Log.Warn(e.text, slog.String("service", e.service), slog.Any("error", e.err))
+		case logDNSPort:
+			p.config.Log.Warn("the CNI plugin's egress policies see cluster DNS at port 7453: allow port 53 in them, then set --cni-standard-dns-port")
 		case logRepair:
 			p.config.Log.Warn("another process changed the nftables rules for Services, restoring them",
 				slog.String("family", e.family.String()), slog.Int("chains", e.chains), slog.Int("elements", e.elements))

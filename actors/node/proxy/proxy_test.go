@@ -47,25 +47,29 @@ type follower struct {
 	of   *objects
 	next int
 	wake func()
+
+	resources []string
 }
 
 func newObjects() *objects {
 	return &objects{all: map[api.Key]api.Object{}, followers: map[*follower]bool{}}
 }
 
-func (o *objects) All(...string) ([]api.Object, uint64, error) {
+func (o *objects) All(resources ...string) ([]api.Object, uint64, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var all []api.Object
 	for _, key := range slices.SortedFunc(maps.Keys(o.all), api.Key.Compare) {
-		all = append(all, o.all[key])
+		if slices.Contains(resources, key.Resource) {
+			all = append(all, o.all[key])
+		}
 	}
 	return all, o.seq, nil
 }
 
-func (o *objects) Follow(from uint64, wake func(), _ ...string) feed.Follower {
+func (o *objects) Follow(from uint64, wake func(), resources ...string) feed.Follower {
 	o.mu.Lock()
-	f := &follower{of: o, wake: wake}
+	f := &follower{of: o, wake: wake, resources: resources}
 	for f.next < len(o.log) && o.log[f.next].Seq <= from {
 		f.next++
 	}
@@ -80,7 +84,8 @@ func (f *follower) Next(most int) ([]feed.ObjectChange, bool, error) {
 	defer f.of.mu.Unlock()
 	out := f.of.log[f.next:min(len(f.of.log), f.next+most)]
 	f.next += len(out)
-	return slices.Clone(out), len(out) == most, nil
+	unwatched := func(c feed.ObjectChange) bool { return !slices.Contains(f.resources, c.Key.Resource) }
+	return slices.DeleteFunc(slices.Clone(out), unwatched), len(out) == most, nil
 }
 
 func (f *follower) Close() {

@@ -48,6 +48,8 @@ type state struct {
 	reserved            map[string]api.Reserved // by node; replaced, never modified, because children read it
 	reservedAnnotations map[string]string       // the annotations that reserved was read from
 
+	warnedOfDNSPort bool
+
 	ingressClaim ingressnet.Claim           // the ports that the ingress reserves
 	ingressNodes map[string]ingressnet.Node // all nodes; replaced, never modified
 
@@ -94,7 +96,8 @@ type (
 		text, service string
 		err           error
 	}
-	logRepair struct {
+	logDNSPort struct{}
+	logRepair  struct {
 		family           clusternet.Family
 		chains, elements int
 	}
@@ -112,6 +115,7 @@ func (read) effect()              {}
 func (write) effect()             {}
 func (confirmWithdrawal) effect() {}
 func (logWarning) effect()        {}
+func (logDNSPort) effect()        {}
 func (logRepair) effect()         {}
 func (wait) effect()              {}
 
@@ -240,6 +244,9 @@ func (s *state) applyChanges(changes []feed.ObjectChange) []effect {
 			touched[name] = true
 			continue
 		}
+		if c.Key.Resource != endpointSlices {
+			continue
+		}
 		// An EndpointSlice changed. before and after name its Service, or are "" for none.
 		before := s.owners[c.Key]
 		slice, _ := c.Object.(*discoveryv1.EndpointSlice)
@@ -258,7 +265,7 @@ func (s *state) applyChanges(changes []feed.ObjectChange) []effect {
 		touched[before], touched[after] = true, true
 	}
 	delete(touched, "")
-	var todo []effect
+	todo := s.trackDNSPort(changes)
 	for _, name := range slices.Sorted(maps.Keys(touched)) {
 		todo = append(todo, s.recompute(name)...)
 	}
