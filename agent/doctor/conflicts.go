@@ -27,7 +27,7 @@ func (m Machine) RuleConflicts(s Subject) ([]conflict.Conflict, error) {
 		DNS:      api.ServiceRange{Prefix: s.Services}.DNS(),
 		MeshPort: port, MeshPeers: peers,
 	})
-	drops, err := firewall.RangeDrops(s.PodCIDR, s.Network.Pods6) // the host's own datagrams are not forwarded
+	drops, err := forwardDrops(s) // the host's own datagrams are not forwarded
 	for _, d := range drops {
 		all = append(all, conflict.Conflict{
 			Rule: conflict.DescribeRule(d.Table, d.Chain, d.Handle), Effect: "drops traffic between pods",
@@ -35,6 +35,17 @@ func (m Machine) RuleConflicts(s Subject) ([]conflict.Conflict, error) {
 		})
 	}
 	return all, errors.Join(probeErr, err)
+}
+
+// forwardDrops returns the rules that drop forwarded traffic between pods.
+func forwardDrops(s Subject) (_ []firewall.RangeDrop, err error) {
+	pods := []netip.Prefix{s.PodCIDR, s.Network.Pods6}
+	if s.Network.CNI { // a plugin can have a range of its own, and leave the cluster's unused
+		if pods, err = conflict.Routed(pods...); err != nil {
+			return nil, err
+		}
+	}
+	return firewall.RangeDrops(pods...)
 }
 
 // foreignRules looks for rules of other programs that divert or drop the cluster's traffic.

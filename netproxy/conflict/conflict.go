@@ -63,10 +63,9 @@ func (all *findings) conflicts() (conflicts []Conflict) {
 
 // Find checks the network namespace of the calling thread, and returns each conflicting rule once.
 func Find(c Cluster) ([]Conflict, error) {
-	// Filtering by an unset table lists all tables.
-	routes, err := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{}, netlink.RT_FILTER_TABLE)
-	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) { // pods' routes change all the time
-		return nil, fmt.Errorf("list routes: %w", err)
+	routes, err := listRoutes()
+	if err != nil {
+		return nil, err
 	}
 	var all findings
 	for _, t := range c.targets(routes) {
@@ -82,6 +81,25 @@ func Find(c Cluster) ([]Conflict, error) {
 	found, err := c.checkMesh()
 	all.add(found)
 	return all.conflicts(), err
+}
+
+// Routed returns the ranges within which the network namespace of the calling thread has a route to pods.
+func Routed(pods ...netip.Prefix) ([]netip.Prefix, error) {
+	routes, err := listRoutes()
+	var routed []netip.Prefix
+	for _, t := range (Cluster{Pods: pods}).targets(routes) {
+		routed = append(routed, t.within)
+	}
+	return slices.Compact(routed), err
+}
+
+func listRoutes() ([]netlink.Route, error) {
+	// Filtering by an unset table lists all tables.
+	routes, err := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{}, netlink.RT_FILTER_TABLE)
+	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) { // pods' routes change all the time
+		return nil, fmt.Errorf("list routes: %w", err)
+	}
+	return routes, nil
 }
 
 const (
