@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/miekg/dns"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/test/e2e"
@@ -27,7 +29,7 @@ spec:
 `
 
 // startWithPolicyPods starts a node whose pod network is one plugin, with the pods web, friend and stranger.
-func startWithPolicyPods(t *testing.T, plugin string) (h *lab.Host, pods map[string]*corev1.Pod) {
+func startWithPolicyPods(t *testing.T, plugin string, flags ...string) (h *lab.Host, pods map[string]*corev1.Pod) {
 	dir := t.TempDir()
 	config := fmt.Sprintf(`{"cniVersion": "1.0.0", "name": "pods", "plugins": [{%s,
 		"ipam": {"type": "host-local", "subnet": "10.244.0.0/24", "routes": [{"dst": "0.0.0.0/0"}], "dataDir": %q}}]}`, plugin, t.TempDir())
@@ -36,7 +38,7 @@ func startWithPolicyPods(t *testing.T, plugin string) (h *lab.Host, pods map[str
 	}
 	h = e2e.StartWith(t, lab.Options{
 		Switch: lab.NewSwitch(t), Containerd: lab.StartContainerd(t),
-		Flags: []string{"--pod-network", "cni", "--pod-cidr", "10.244.0.0/16", "--cni-conf-dir", dir, "--cni-bin-dir", "/usr/lib/cni"},
+		Flags: append([]string{"--pod-network", "cni", "--pod-cidr", "10.244.0.0/16", "--cni-conf-dir", dir, "--cni-bin-dir", "/usr/lib/cni"}, flags...),
 	}, "troupe-test")
 	pods = map[string]*corev1.Pod{}
 	for _, name := range []string{"web", "friend", "stranger"} {
@@ -102,4 +104,52 @@ func TestAPolicyThatCannotBeEnforcedIsReported(t *testing.T) {
 	if late, web := e2e.Pod(t, h, "late"), e2e.Pod(t, h, "web"); late.Status.Phase != corev1.PodPending || !e2e.IsReady(web) {
 		t.Errorf("the new pod is %s, and the running one %s", e2e.ContainerStates(late), e2e.ContainerStates(web))
 	}
+}
+
+func TestAPluginThatEnforcesPoliciesItself(t *testing.T) {
+	t.Parallel()
+	h, pods := startWithPolicyPods(t, `"type": "bridge", "isGateway": true`, "--network-policies=false", "--service-cidr", "10.96.0.0/16")
+	t.Cleanup(func() { h.Exec("ip", "link", "delete", "cni0") }) // the plugin never removes its bridge
+	inPod := h.InPod(pods["stranger"].UID)
+
+	// Like Calico's, this egress policy is at the input hook.
+	h.Exec("nft", "table ip plugin { chain egress { type filter hook input priority 0; iifname cni0 udp dport != 53 drop; }; }")
+	t.Cleanup(func() { h.Exec("nft", "delete table ip plugin") })
+	expectDNS := func(want bool) {
+		t.Helper()
+		lab.Eventually(t, e2e.Timeout, fmt.Sprint("DNS works is ", want), func() error {
+			err := inPod(func() error {
+				_, err := dns.Exchange(new(dns.Msg).SetQuestion("kubernetes.default.svc.cluster.local.", dns.TypeA), "10.96.0.10:53")
+				return err
+			})
+			if (err == nil) != want {
+				return fmt.Errorf("got the error %v", err)
+			}
+			return nil
+		})
+	}
+	expectDNS(true)
+	h.Troupe("annotate", "--overwrite", "namespace", "kube-system", "troupe.sh/standard-dns-port=false")
+	expectDNS(false)
+
+	const otherAddress = "10.244.0.99"
+	if err := inPod(func() error { return exec.Command("ip", "addr", "add", otherAddress+"/24", "dev", "eth0").Run() }); err != nil {
+		t.Fatal(err)
+	}
+	connectFrom := func(source string) error {
+		return inPod(func() error {
+			dialer := net.Dialer{Timeout: time.Second, LocalAddr: &net.TCPAddr{IP: net.ParseIP(source)}}
+			conn, err := dialer.Dial("tcp", pods["web"].Status.PodIP+":8080")
+			if err == nil {
+				conn.Close()
+			}
+			return err
+		})
+	}
+	lab.Eventually(t, e2e.Timeout, "the pod connects from its own address", func() error { return connectFrom(pods["stranger"].Status.PodIP) })
+	if err := connectFrom(otherAddress); !os.IsTimeout(err) {
+		t.Errorf("from another address: got %v, want a timeout", err)
+	}
+	h.Troupe("annotate", "namespace", "kube-system", "troupe.sh/source-check-exempt=default")
+	lab.Eventually(t, e2e.Timeout, "the exempt pod connects from another address", func() error { return connectFrom(otherAddress) })
 }
