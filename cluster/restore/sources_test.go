@@ -16,8 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/dnsport"
+	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/troupev1"
@@ -107,7 +107,6 @@ func TestTheSystemNamespaceIsMerged(t *testing.T) {
 	}
 }
 
-// repositories parses a comma-separated list of "NAME KEY LOCATION ro|rw".
 func TestTheDNSPortComesFromTheSnapshotLikeItsPolicies(t *testing.T) {
 	older := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: system}}
 	newer := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: system, Annotations: map[string]string{dnsport.Annotation: "true"}}}
@@ -119,6 +118,7 @@ func TestTheDNSPortComesFromTheSnapshotLikeItsPolicies(t *testing.T) {
 	}
 }
 
+// repositories parses a comma-separated list of "NAME KEY LOCATION ro|rw".
 func repositories(list string) (all []api.Object) {
 	for text := range strings.SplitSeq(list, ",") {
 		f := strings.Fields(text)

@@ -23,7 +23,7 @@ func (s *state) trackDNSPort(changes []feed.ObjectChange) (todo []effect) {
 	return todo
 }
 
-// setOtherPolicies changes that setting of the table's Env.
+// setOtherPolicies changes the table's Env.OtherPolicies, and its rules if it has a plan.
 func (t *table) setOtherPolicies(on bool) {
 	t.env.OtherPolicies = on
 	if t.plan != nil {

@@ -48,7 +48,7 @@ type state struct {
 	reserved            map[string]api.Reserved // by node; replaced, never modified, because children read it
 	reservedAnnotations map[string]string       // the annotations that reserved was read from
 
-	warnedOfDNSPort bool
+	warnedOfDNSPort bool // the log already says that a plugin's policies see port 7453
 
 	ingressClaim ingressnet.Claim           // the ports that the ingress reserves
 	ingressNodes map[string]ingressnet.Node // all nodes; replaced, never modified
