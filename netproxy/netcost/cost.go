@@ -16,7 +16,7 @@ import (
 // Cost is what one object adds to a [Total].
 type Cost struct {
 	amounts [measureCount]int64
-	sets    []podSet
+	sets    []selectedSet
 }
 
 // podSet identifies a peer's selectors or a named port. A node holds the matching pods once, however many
@@ -24,6 +24,17 @@ type Cost struct {
 type podSet struct {
 	measure measure
 	hash    [sha256.Size]byte
+}
+
+// selectedSet is a podSet with its selectors. Those of a named port are empty.
+type selectedSet struct {
+	podSet
+	peer networkingv1.NetworkPolicyPeer
+}
+
+func newPodSet(m measure, definition interface{ Marshal() ([]byte, error) }, peer networkingv1.NetworkPolicyPeer) selectedSet {
+	encoded, _ := definition.Marshal() // sorts labels, and cannot fail for selectors, peers and ports
+	return selectedSet{podSet{m, sha256.Sum256(encoded)}, peer}
 }
 
 // IsZero reports whether the object costs nothing.
@@ -43,7 +54,7 @@ func Of(o runtime.Object) (c Cost) {
 		}
 	case *corev1.Service:
 		addresses := len(o.Spec.ExternalIPs) + len(o.Spec.LoadBalancerSourceRanges) + len(o.Status.LoadBalancer.Ingress)
-		c.amounts[servicePorts] = int64(len(o.Spec.Ports))
+		c.amounts[servicePorts] = portCount(o)
 		c.amounts[serviceAddresses] = int64(addresses) * c.amounts[servicePorts]
 	case *discoveryv1.EndpointSlice:
 		addresses := 0
@@ -79,22 +90,25 @@ func (c *Cost) addRule(peers []networkingv1.NetworkPolicyPeer, ports []networkin
 		case peer.IPBlock != nil:
 			exceptions += len(peer.IPBlock.Except)
 		case peer.NamespaceSelector != nil:
-			c.addSet(clusterSelectors, &peer)
+			c.sets = append(c.sets, newPodSet(clusterSelectors, &peer, peer))
 		default:
-			c.addSet(localSelectors, &peer)
+			c.sets = append(c.sets, newPodSet(localSelectors, &peer, peer))
 		}
 	}
 	for _, port := range ports {
 		if port.Port != nil && port.Port.Type == intstr.String { // resolved in the pods of all namespaces
-			c.addSet(clusterSelectors, &port)
+			c.sets = append(c.sets, newPodSet(clusterSelectors, &port, networkingv1.NetworkPolicyPeer{}))
 		}
 	}
 	c.amounts[policyEntries] += pairs(len(peers)+exceptions, len(ports))
 }
 
-func (c *Cost) addSet(m measure, definition interface{ Marshal() ([]byte, error) }) {
-	encoded, _ := definition.Marshal() // sorts labels, and cannot fail for peers and ports
-	c.sets = append(c.sets, podSet{m, sha256.Sum256(encoded)})
+// portCount counts a selector without ports as one port, because its pods still get endpoints and DNS records.
+func portCount(s *corev1.Service) int64 {
+	if len(s.Spec.Ports) == 0 && len(s.Spec.Selector) > 0 {
+		return 1
+	}
+	return int64(len(s.Spec.Ports))
 }
 
 // selectorTerms returns the number of comparisons that matching s can take.

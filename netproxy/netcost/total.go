@@ -1,5 +1,6 @@
 // Package netcost measures and limits what a namespace's NetworkPolicies, Services and endpoints make every node
-// hold. A cost depends only on its object, so pods that start or stop do not change a policy's cost.
+// hold. A cost depends only on its object, so pods that start or stop do not change a policy's cost. [Matches] limits
+// the product of pods and selectors.
 package netcost
 
 import "fmt"
@@ -68,13 +69,13 @@ func (t *Total) add(c Cost, sign int64) {
 		t.setUses = map[podSet]int64{}
 	}
 	for _, set := range c.sets {
-		if t.setUses[set] == 0 {
+		if t.setUses[set.podSet] == 0 {
 			t.amounts[set.measure]++
 		}
-		t.setUses[set] += sign
-		if t.setUses[set] == 0 {
+		t.setUses[set.podSet] += sign
+		if t.setUses[set.podSet] == 0 {
 			t.amounts[set.measure]--
-			delete(t.setUses, set)
+			delete(t.setUses, set.podSet)
 		}
 	}
 }

@@ -1,6 +1,8 @@
 package registry
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -15,51 +17,36 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/model"
 )
 
-func TestNetworkLimitsHoldWithinAndAcrossBatches(t *testing.T) {
+var tenant, controller = command.Author{User: "tenant"}, command.Author{Actor: "controller"}
+
+const create, update, remove = command.Create, command.Update, command.Delete
+
+func write(author command.Author, op command.Op, o api.Object) request {
+	return request{commit: &command.Commit{Author: author, Changes: []command.Change{{Op: op, Key: api.KeyOf(o), Object: o}}}}
+}
+
+func namespace(name string) request {
+	return write(tenant, create, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}})
+}
+
+func exempt(op command.Op, list string) request {
+	return write(controller, op, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "kube-system", Annotations: map[string]string{exemptAnnotation: list}}})
+}
+
+// step is one batch. want has a + for each accepted request, and a - for each forbidden one.
+type step struct {
+	name     string
+	lost     bool // the batch is never written, so the registry recounts
+	want     string
+	requests []request
+}
+
+func runSteps(t *testing.T, steps []step) {
 	j := model.New(model.Options{Decode: api.Decode})
 	var term journal.Leadership
 	j.Leadership(func(l journal.Leadership) { term = l })
 	r := &Registry{work: mailbox.Real().New(), config: Config{Journal: j, Epoch: term.Epoch, Seal: func(_ api.Key, value []byte) []byte { return value }}}
-	tenant, controller := command.Author{User: "tenant"}, command.Author{Actor: "controller"}
-	const create, update, remove = command.Create, command.Update, command.Delete
-	write := func(author command.Author, op command.Op, o api.Object) request {
-		return request{commit: &command.Commit{Author: author, Changes: []command.Change{{Op: op, Key: api.KeyOf(o), Object: o}}}}
-	}
-	namespace := func(name string) request {
-		return write(tenant, create, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}})
-	}
-	exempt := func(op command.Op, list string) request {
-		return write(controller, op, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "kube-system", Annotations: map[string]string{exemptAnnotation: list}}})
-	}
-	// policy uses a percentage of the limit on entries.
-	policy := func(namespace, name string, percent int) api.Object {
-		rule := networkingv1.NetworkPolicyIngressRule{From: make([]networkingv1.NetworkPolicyPeer, percent), Ports: make([]networkingv1.NetworkPolicyPort, 500)}
-		return &networkingv1.NetworkPolicy{
-			ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name},
-			Spec:       networkingv1.NetworkPolicySpec{Ingress: []networkingv1.NetworkPolicyIngressRule{rule}},
-		}
-	}
-	own := func(op command.Op, name string, percent int) request {
-		return write(tenant, op, policy("a", name, percent))
-	}
-	for _, step := range []struct {
-		name     string
-		lost     bool // the batch is never written
-		want     string
-		requests []request
-	}{
-		{"namespaces", false, "++", []request{namespace("a"), namespace("b")}},
-		{"lost creation", true, "+", []request{own(create, "lost", 100)}},
-		{"concurrent writes", false, "+-+", []request{own(create, "p", 60), own(create, "q", 60), own(create, "q", 40)}},
-		{"other namespace", false, "-+", []request{own(create, "r", 1), write(tenant, create, policy("b", "p", 100))}},
-		{"lost deletion", true, "+", []request{own(remove, "p", 0)}},
-		{"recount with a staged deletion", false, "+-+", []request{own(remove, "q", 0), own(create, "r", 41), own(create, "r", 40)}},
-		{"controller", false, "+", []request{write(controller, create, policy("a", "large", 1000))}},
-		{"above the limit", false, "-+", []request{own(update, "p", 61), own(update, "large", 999)}},
-		{"below it again", false, "+++-", []request{own(remove, "large", 0), own(remove, "r", 0), own(update, "p", 100), own(create, "q", 1)}},
-		{"exemption", false, "++-", []request{exempt(create, "c, a"), own(create, "q", 100), write(tenant, create, policy("b", "q", 1))}},
-		{"revoked exemption", false, "++-", []request{exempt(update, "c"), own(remove, "p", 0), own(create, "r", 1)}},
-	} {
+	for _, step := range steps {
 		r.queue = step.requests
 		b, got := r.buildBatch(), ""
 		for _, reply := range b.replies {
@@ -81,4 +68,74 @@ func TestNetworkLimitsHoldWithinAndAcrossBatches(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestNetworkLimitsHoldWithinAndAcrossBatches(t *testing.T) {
+	// policy uses a percentage of the limit on entries.
+	policy := func(namespace, name string, percent int) api.Object {
+		rule := networkingv1.NetworkPolicyIngressRule{From: make([]networkingv1.NetworkPolicyPeer, percent), Ports: make([]networkingv1.NetworkPolicyPort, 500)}
+		return &networkingv1.NetworkPolicy{
+			ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name},
+			Spec:       networkingv1.NetworkPolicySpec{Ingress: []networkingv1.NetworkPolicyIngressRule{rule}},
+		}
+	}
+	own := func(op command.Op, name string, percent int) request {
+		return write(tenant, op, policy("a", name, percent))
+	}
+	runSteps(t, []step{
+		{"namespaces", false, "++", []request{namespace("a"), namespace("b")}},
+		{"lost creation", true, "+", []request{own(create, "lost", 100)}},
+		{"concurrent writes", false, "+-+", []request{own(create, "p", 60), own(create, "q", 60), own(create, "q", 40)}},
+		{"other namespace", false, "-+", []request{own(create, "r", 1), write(tenant, create, policy("b", "p", 100))}},
+		{"lost deletion", true, "+", []request{own(remove, "p", 0)}},
+		{"recount with a staged deletion", false, "+-+", []request{own(remove, "q", 0), own(create, "r", 41), own(create, "r", 40)}},
+		{"controller", false, "+", []request{write(controller, create, policy("a", "large", 1000))}},
+		{"above the limit", false, "-+", []request{own(update, "p", 61), own(update, "large", 999)}},
+		{"below it again", false, "+++-", []request{own(remove, "large", 0), own(remove, "r", 0), own(update, "p", 100), own(create, "q", 1)}},
+		{"exemption", false, "++-", []request{exempt(create, "c, a"), own(create, "q", 100), write(tenant, create, policy("b", "q", 1))}},
+		{"revoked exemption", false, "++-", []request{exempt(update, "c"), own(remove, "p", 0), own(create, "r", 1)}},
+	})
+}
+
+func TestPodMatchesAreLimited(t *testing.T) {
+	web := map[string]string{"app": "web"}
+	service := func(author command.Author, op command.Op, name string, ports int) request {
+		return write(author, op, &corev1.Service{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: name},
+			Spec:       corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Selector: web, Ports: make([]corev1.ServicePort, ports)},
+		})
+	}
+	// pods writes the pods numbered from first to last. Those of the controller have an owner.
+	pods := func(author command.Author, op command.Op, phase corev1.PodPhase, first, last int) (all []request) {
+		for i := first; i <= last; i++ {
+			p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: fmt.Sprint("p", i), Labels: web}, Status: corev1.PodStatus{Phase: phase}}
+			if author == controller {
+				p.OwnerReferences = []metav1.OwnerReference{{Controller: new(true)}}
+			}
+			all = append(all, write(author, op, p))
+		}
+		return all
+	}
+	accepted := func(n int) string { return strings.Repeat("+", n) }
+	recount := step{"recount", true, "+", []request{namespace("lost")}}
+	runSteps(t, []step{
+		{"10,000 matches per pod", false, "++", []request{namespace("a"), service(tenant, create, "s", 10_000)}},
+		{"bare pods", false, accepted(25) + "-", pods(tenant, create, "", 1, 26)},
+		{"a further Service", false, "-", []request{service(tenant, create, "t", 10_000)}},
+		{"the rejected Service holds no ports", false, "+", []request{write(tenant, create, &corev1.Service{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "u"},
+			Spec:       corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Ports: make([]corev1.ServicePort, 10_000)},
+		})}},
+		{"the reserve", false, accepted(25) + "-", pods(controller, create, "", 26, 51)},
+		recount,
+		{"no growth after a recount", false, "-", pods(controller, create, "", 51, 51)},
+		{"a status", false, "+", pods(controller, command.Status, corev1.PodRunning, 49, 49)},
+		{"a deleted pod", false, "++-", append(pods(controller, remove, "", 50, 50), pods(controller, create, "", 51, 52)...)},
+		{"an evicted pod", false, "++-", append(pods(controller, command.Status, corev1.PodFailed, 49, 49), pods(controller, create, "", 52, 53)...)},
+		{"an exemption", false, accepted(51), append([]request{exempt(create, "a")}, pods(controller, create, "", 101, 150)...)},
+		{"revoked", false, "+-", append([]request{exempt(update, "")}, pods(tenant, create, "", 151, 151)...)},
+		recount,
+		{"far above the limit, as after an upgrade", false, accepted(60), append(pods(controller, remove, "", 101, 150), pods(controller, remove, "", 26, 35)...)},
+		{"replacements and surge", false, accepted(85) + "-", pods(controller, create, "", 201, 286)},
+	})
 }

@@ -224,8 +224,8 @@ func (b *batch) markDeleted(key api.Key, prev staged) (api.Object, error) {
 // remove stages the deletion of key, and returns the object with the deletion's resourceVersion.
 func (b *batch) remove(key api.Key, prev staged) api.Object {
 	version := b.add(journal.Change{Key: key})
+	b.releaseNetwork(key, prev.object)
 	b.staged[key] = staged{version: version}
-	b.network.release(key, prev.object)
 	b.markReleased(prev.object)
 	object := prev.object.DeepCopyObject().(api.Object)
 	object.SetResourceVersion(strconv.FormatUint(version, 10))
