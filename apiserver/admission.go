@@ -103,6 +103,9 @@ func (a admission) Validate(ctx context.Context, req kadmission.Attributes, o ka
 	if err == nil {
 		err = a.plugins.Validate(ctx, req, o)
 	}
+	if err == nil && req.IsDryRun() {
+		err = a.checkNetworkLimits(ctx, req)
+	}
 	if err != nil || object == nil {
 		return err
 	}

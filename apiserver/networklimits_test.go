@@ -34,3 +34,40 @@ func TestANamespaceAboveItsNetworkLimitCannotGrow(t *testing.T) {
 	expect("tenant", http.MethodDelete, tenantPolicies+"/old", "", http.StatusOK, "")
 	expect("tenant", http.MethodPost, tenantPolicies, policy("new", 500), http.StatusCreated, "")
 }
+
+func manyPortsService(name string, ports int) string {
+	var list []string
+	for i := range ports {
+		list = append(list, fmt.Sprintf(`{"name": "p%d", "port": %[1]d}`, i+1))
+	}
+	return fmt.Sprintf(`{"apiVersion": "v1", "kind": "Service", "metadata": {"name": %q}, "spec": {"selector": {"app": "web"}, "ports": [%s]}}`, name, strings.Join(list, ","))
+}
+
+func TestDryRunsAgreeWithWritesOnNetworkLimits(t *testing.T) {
+	const services, deployments = "/api/v1/namespaces/default/services", "/apis/apps/v1/namespaces/default/deployments"
+	deployment := func(replicas int) string {
+		return fmt.Sprintf(`{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": {"replicas": %d, "selector": {"matchLabels": {"app": "web"}},
+			"template": {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [{"name": "c", "image": "web"}]}}}}`, replicas)
+	}
+	ingress := func(addresses int) string {
+		return fmt.Sprintf(`{"status": {"loadBalancer": {"ingress": [%s{"ip": "192.0.2.1"}]}}}`, strings.Repeat(`{"hostname": "a.example"},`, addresses-1))
+	}
+	_, expect := startWithTenant(t)
+	for _, c := range []struct {
+		method, path, body string
+		code               int
+		text               string
+	}{
+		{http.MethodPost, services, manyPortsService("web", 500), http.StatusCreated, ""},
+		{http.MethodPost, services, manyPortsService("large", 19_501), http.StatusForbidden, "Service ports, and the limit is 20000"},
+		{http.MethodPatch, services + "/web", `{"spec": {"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false}}`, http.StatusOK, ""},
+		{http.MethodPatch, services + "/web/status", ingress(201), http.StatusForbidden, "external addresses"},
+		{http.MethodPost, deployments, deployment(501), http.StatusForbidden, "250000 pod matches"},
+		{http.MethodPost, deployments, deployment(0), http.StatusCreated, ""},
+		{http.MethodPatch, deployments + "/web/scale", `{"spec": {"replicas": 501}}`, http.StatusForbidden, "250000 pod matches"},
+		{http.MethodPatch, deployments + "/web/scale", `{"spec": {"replicas": 1}}`, http.StatusOK, ""},
+	} {
+		expect("tenant", c.method, c.path+"?dryRun=All", c.body, c.code, c.text)
+		expect("tenant", c.method, c.path, c.body, c.code, c.text)
+	}
+}

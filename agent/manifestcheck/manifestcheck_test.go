@@ -170,3 +170,18 @@ spec:
 		t.Errorf("want 4 accepted items and a note about the webhook: %+v", report)
 	}
 }
+
+func TestNetworkLimitsApply(t *testing.T) {
+	var ports []string
+	for i := range 100 {
+		ports = append(ports, fmt.Sprintf("{name: p%d, port: %[1]d}", i+1))
+	}
+	report := check(t, defaultServices, []string{
+		`{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [` + strings.Join(ports, ",") + `]}}`,
+		`{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {replicas: 2501, selector: {matchLabels: {app: web}},
+  template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: web}]}}}}`,
+	})
+	if got := report.Items[1].Errors; !matches(got, []string{"pod matches"}) {
+		t.Errorf("the Deployment's errors are %q, want the limit on pod matches", got)
+	}
+}

@@ -28,6 +28,7 @@ const (
 	classes
 	configuration
 	fixedServices // their addresses and ports must not be allocated to other Services
+	selectors     // workloads are checked against the limit on pod matches
 	controllers   // workloads that can be the controller of a class
 	others
 	consumers // refer to objects of the earlier phases
@@ -48,6 +49,8 @@ var phases = map[schema.GroupKind]phase{
 	{Kind: "Secret"}:           configuration,
 	{Kind: "ServiceAccount"}:   configuration,
 
+	{Group: "networking.k8s.io", Kind: "NetworkPolicy"}: selectors,
+
 	{Group: "apps", Kind: "DaemonSet"}:  controllers,
 	{Group: "apps", Kind: "Deployment"}: controllers,
 
@@ -66,6 +69,7 @@ func (o *object) phase() phase {
 		if ip, _, _ := unstructured.NestedString(o.Object, "spec", "clusterIP"); ip != "" || bytes.Contains(o.text, []byte(`odePort":`)) {
 			return fixedServices
 		}
+		return selectors
 	}
 	return others
 }
