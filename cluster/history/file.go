@@ -30,6 +30,10 @@ type file struct {
 	since, until int64
 	earliest     int64     // no change is dated earlier; below since if the clock was set back
 	written      time.Time // the start of its retention period
+
+	usage    map[string]int64 // the approximate bytes of each namespace; nil until the file is measured
+	damaged  bool             // found when it was measured
+	replaced *replacedFiles   // set in a view
 }
 
 func (f *file) beginWith(head *messages.HistoryHead) {
@@ -135,22 +139,22 @@ func (f *file) readBounds(all bool) error {
 	}
 }
 
-func (f *file) open() (*os.File, error) {
-	r, err := os.Open(f.path)
+func (f *file) open() (openFile, error) {
+	r, err := f.replaced.open(f.path)
 	if err != nil {
-		return nil, err
+		return r, err
 	}
 	line := make([]byte, len(magic))
-	if _, err := io.ReadFull(r, line); err != nil || string(line) != magic {
+	if _, err := r.ReadAt(line, 0); err != nil || string(line) != magic {
 		r.Close()
-		return nil, fmt.Errorf("%w: header is %q, expected %q: truncated, or written by a newer agent", errDamaged, line, magic)
+		return r, fmt.Errorf("%w: header is %q, expected %q: truncated, or written by a newer agent", errDamaged, line, magic)
 	}
 	return r, nil
 }
 
 // blockReader reads a file's blocks in order.
 type blockReader struct {
-	r            *os.File
+	r            io.ReaderAt
 	blockEnd     int64 // the end offset of the current block; 0 before the first
 	fileEnd      int64
 	bodyStart    int64 // the offset of the current block's body
@@ -212,6 +216,11 @@ func (b *blockReader) read() (*messages.HistoryBlock, error) {
 	block := &messages.HistoryBlock{}
 	if err := proto.Unmarshal(body, block); err != nil {
 		return nil, fmt.Errorf("%w: %w", errDamaged, err)
+	}
+	for _, r := range block.Records {
+		if int(r.Key) >= len(block.Keys) || int(r.Author) > len(block.Authors) {
+			return nil, fmt.Errorf("%w: a change has an invalid key or author index", errDamaged)
+		}
 	}
 	return block, nil
 }

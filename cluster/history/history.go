@@ -21,6 +21,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"runtime/debug"
 	"slices"
 	"sync"
@@ -31,7 +32,7 @@ import (
 )
 
 // Limits is the retention policy. A file is deleted when the agent has run for Age since writing it, or
-// earlier if the files exceed Bytes.
+// earlier if the files exceed Bytes. A large namespace then loses its oldest changes first.
 type Limits struct {
 	Age   time.Duration
 	Bytes int64
@@ -64,6 +65,7 @@ type Store struct {
 	syncedUpTo     uint64              // the version up to which Sync has made the files durable
 	writtenKeys    map[uint64]struct{} // hashes of the keys already written to out
 	redactor       redactor            // for the Secrets in out
+	views          map[*view]struct{}  // of the running queries
 
 	collected *journal.State // the state up to which changes were collected; nil at first
 	until     int64          // the time of the last collected change, in Unix milliseconds
@@ -95,7 +97,8 @@ func Open(o Options) (*Store, error) {
 	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("history: %w", err)
 	}
-	s := &Store{options: o, ages: wallclock.OpenFileAges(o.Dir, time.Now())}
+	s := &Store{options: o, ages: wallclock.OpenFileAges(o.Dir, time.Now()), views: map[*view]struct{}{}}
+	_ = os.Remove(filepath.Join(o.Dir, rewriteName)) // left by a crash, if it exists
 	var err error
 	s.files, s.unreadable, s.lastFileNumber, err = scanDir(o.Dir, o.Log)
 	for _, f := range slices.Concat(s.files, s.unreadable) {

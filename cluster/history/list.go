@@ -45,8 +45,9 @@ func (s *Store) List(q Query) (*List, error) {
 	if err != nil {
 		return nil, err
 	}
+	defer s.closeView(v)
 	result := &List{Begins: v.begins()}
-	result.Gaps = v.gaps(q.Since)
+	result.Gaps = v.gaps(q.Select, q.Since)
 	if !q.Until.IsZero() {
 		result.Gaps = slices.DeleteFunc(result.Gaps, func(g Gap) bool { return g.Since.After(q.Until) })
 	}

@@ -24,12 +24,13 @@ func (s *Store) Past(which Select, at time.Time) ([]*Object, []Gap, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+	defer s.closeView(v)
 	if begins := v.begins(); at.Before(begins) {
 		return nil, nil, &BeforeError{begins}
 	}
 	segments := v.segments()           // the files, then the unwritten changes
 	period := v.periodAt(at, segments) // resolves an ambiguous time if the clock was set back
-	gaps := slices.DeleteFunc(v.gaps(at), func(g Gap) bool { return g.after < period.after })
+	gaps := slices.DeleteFunc(v.gaps(which, at), func(g Gap) bool { return g.after < period.after })
 	p := reconstruction{at: at, period: period, gaps: gaps, objects: map[api.Key]*Object{}}
 	for i, seg := range segments {
 		// Earlier segments are needed only if there are later gaps.
@@ -50,7 +51,7 @@ func (s *Store) Past(which Select, at time.Time) ([]*Object, []Gap, error) {
 	}
 	// An object without recorded changes was the same then as it is now.
 	for r := range v.currentRecords(which) {
-		if _, known := p.objects[r.Key]; !known && !p.inGap(r.Seq) {
+		if _, known := p.objects[r.Key]; !known && !p.inGap(r.Key, r.Seq) {
 			p.objects[r.Key] = v.object(r)
 		}
 	}
@@ -71,7 +72,7 @@ type reconstruction struct {
 	at      time.Time
 	period  period              // the range of versions during which the clock passed the requested time
 	gaps    []Gap               // those after the requested time
-	objects map[api.Key]*Object // a nil value: the object did not exist
+	objects map[api.Key]*Object // a nil value: the object did not exist, or is unknown
 }
 
 // add keeps the result of an object's last change up to p.at, or else what its first later change
@@ -81,13 +82,20 @@ func (p *reconstruction) add(c *Change) {
 		p.objects[c.Key] = c.New
 		return
 	}
-	if _, known := p.objects[c.Key]; !known && (c.Old == nil || !p.inGap(c.Old.Version)) {
-		p.objects[c.Key] = c.Old
+	if _, known := p.objects[c.Key]; known {
+		return
+	}
+	p.objects[c.Key] = c.Old
+	if c.Old != nil && p.inGap(c.Key, c.Old.Version) {
+		p.objects[c.Key] = nil // later versions reveal nothing either
 	}
 }
 
-// inGap reports whether version was written during a gap after p.at. Such a version reveals nothing about the
+// inGap reports whether an object's version was written during a gap after p.at. Such a version reveals nothing about the
 // object at p.at.
-func (p *reconstruction) inGap(version uint64) bool {
-	return slices.ContainsFunc(p.gaps, func(g Gap) bool { return g.after < version && version <= g.upTo })
+func (p *reconstruction) inGap(key api.Key, version uint64) bool {
+	return slices.ContainsFunc(p.gaps, func(g Gap) bool {
+		applies := g.namespace == "" || g.namespace == key.Namespace
+		return applies && g.after < version && version <= g.upTo
+	})
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"iter"
+	"os"
 	"slices"
 	"time"
 
@@ -24,6 +25,14 @@ type Select api.Key
 func (s Select) matches(k api.Key) bool {
 	matches := func(want, got string) bool { return want == "" || want == got }
 	return matches(s.Resource, k.Resource) && matches(s.Namespace, k.Namespace) && matches(s.Name, k.Name)
+}
+
+// canMatch reports whether s can select objects in a namespace.
+func (s Select) canMatch(namespace string) bool {
+	if kind := api.KindFor(s.Resource); kind != nil && !kind.Namespaced {
+		return false
+	}
+	return s.Namespace == "" || s.Namespace == namespace
 }
 
 // indexHash returns a hash that is in the head of every block with selected objects. It returns false if any block
@@ -66,6 +75,7 @@ type Gap struct {
 	Reason       string
 	// The versions in (after, upTo] are missing. The two are equal if changes were only merged.
 	after, upTo uint64
+	namespace   string // if set, only this namespace's changes are missing
 }
 
 // view is a snapshot of the history.
@@ -74,12 +84,13 @@ type view struct {
 	pending  []batch // not yet written
 	redactor redactor
 	state    *journal.State // the state after the last change
+	replaced replacedFiles
 }
 
 // ErrNone reports that there is no history yet.
 var ErrNone = errors.New("this agent has no history yet: try again in a moment")
 
-// view collects the latest changes and returns a snapshot.
+// view collects the latest changes and returns a snapshot. The caller must pass it to closeView.
 func (s *Store) view() (*view, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -88,8 +99,11 @@ func (s *Store) view() (*view, error) {
 		return nil, ErrNone
 	}
 	v := &view{state: s.collected, redactor: newRedactor()}
-	for _, f := range s.files {
+	v.replaced.byPath = map[string]*os.File{}
+	s.views[v] = struct{}{}
+	for i, f := range s.files {
 		v.files = append(v.files, *f)
+		v.files[i].replaced = &v.replaced
 	}
 	for _, b := range s.pending {
 		v.pending = append(v.pending, *b)
@@ -124,14 +138,15 @@ func (v *view) startsAtOrigin() bool {
 // Since to Until. head.Gap is the reason if changes are missing or merged.
 func (l *position) advance(head *messages.HistoryHead) (Gap, bool) {
 	before := *l
+	reason, _ := splitGap(head.Gap)
 	*l = position{upTo: head.UpTo, until: head.Until, known: true}
 	switch {
-	case !before.known || head.Gap == "" && head.After <= before.upTo:
+	case !before.known || reason == "" && head.After <= before.upTo:
 		return Gap{}, false
 	case head.After <= before.upTo: // each object's changes were merged into one
-		return Gap{Since: time.UnixMilli(head.Since), Until: time.UnixMilli(head.Until), Reason: head.Gap, after: head.After, upTo: head.After}, true
+		return Gap{Since: time.UnixMilli(head.Since), Until: time.UnixMilli(head.Until), Reason: reason, after: head.After, upTo: head.After}, true
 	}
-	reason := cmp.Or(head.Gap, "a history file is damaged")
+	reason = cmp.Or(reason, "a history file is damaged")
 	return Gap{Since: time.UnixMilli(before.until), Until: time.UnixMilli(head.Since), Reason: reason, after: before.upTo, upTo: head.After}, true
 }
 
@@ -142,8 +157,8 @@ type position struct {
 	known bool
 }
 
-// gaps returns the gaps that end after since, oldest first.
-func (v *view) gaps(since time.Time) (all []Gap) {
+// gaps returns the gaps that end after since and can affect the selected objects, oldest first.
+func (v *view) gaps(which Select, since time.Time) (all []Gap) {
 	var at position
 	for i := range v.files {
 		if i+1 < len(v.files) && v.files[i+1].since < since.UnixMilli() {
@@ -156,6 +171,9 @@ func (v *view) gaps(since time.Time) (all []Gap) {
 			}
 			if g, ok := at.advance(head); ok && g.Until.After(since) {
 				all = append(all, g)
+			}
+			if head.Until > since.UnixMilli() {
+				all = withEvictions(all, head, which)
 			}
 		}
 	}
@@ -237,10 +255,6 @@ func unpack(head *messages.HistoryHead, block *messages.HistoryBlock, which Sele
 	for _, r := range block.Records {
 		version += uint64(r.Version)
 		at += r.Time
-		if int(r.Key) >= len(block.Keys) || int(r.Author) > len(block.Authors) {
-			yield(nil, fmt.Errorf("%w: a change has an invalid key or author index", errDamaged))
-			return false
-		}
 		k := block.Keys[r.Key]
 		key := api.Key{Resource: k.Resource, Namespace: k.Namespace, Name: k.Name}
 		if !which.matches(key) {

@@ -132,9 +132,12 @@ func (s *Store) dropPending(why error) {
 
 func (s *Store) shouldRotate() bool {
 	f := s.files[len(s.files)-1]
-	sizeLimit := min(max(s.options.Limits.Bytes/filesPerSizeLimit, minFileSize), maxFileSize)
 	span := time.UnixMilli(s.pending[0].until).Sub(time.UnixMilli(f.earliest))
-	return f.size > sizeLimit || span > s.options.Limits.Age/filesPerRetention
+	return f.size > s.rotationSize() || span > s.options.Limits.Age/filesPerRetention
+}
+
+func (s *Store) rotationSize() int64 {
+	return min(max(s.options.Limits.Bytes/filesPerSizeLimit, minFileSize), maxFileSize)
 }
 
 // rotateFile closes the current file and opens a new one.
@@ -143,7 +146,7 @@ func (s *Store) rotateFile() error {
 		return err
 	}
 	s.lastFileNumber++
-	f := &file{number: s.lastFileNumber, path: filepath.Join(s.options.Dir, fmt.Sprintf(nameFormat, s.lastFileNumber)), size: int64(len(magic))}
+	f := &file{number: s.lastFileNumber, path: filepath.Join(s.options.Dir, fmt.Sprintf(nameFormat, s.lastFileNumber)), size: int64(len(magic)), usage: map[string]int64{}}
 	out, err := os.OpenFile(f.path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return fmt.Errorf("write the history: %w", err)
@@ -181,20 +184,11 @@ func (s *Store) syncFile(out *os.File) error {
 // write appends a block. It does not sync, because the changes can be read from the journal after a crash.
 func (s *Store) write(head *messages.HistoryHead, changes []journal.Changed, merged bool) error {
 	f := s.files[len(s.files)-1]
-	packed, err := compressBlock(s.encode(head, changes, merged))
+	records := s.encode(head, changes, merged)
+	block, err := frameBlock(head, records)
 	if err != nil {
 		return err
 	}
-	capacity := prefixSize + 5*len(head.Marks) + len(packed) + 64 // a generous estimate: each hash takes 4 bytes
-	block, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, prefixSize, capacity), head)
-	if err != nil {
-		return err
-	}
-	binary.LittleEndian.PutUint32(block, uint32(len(block)-prefixSize))
-	binary.LittleEndian.PutUint32(block[4:], uint32(len(packed)))
-	binary.LittleEndian.PutUint32(block[8:], crc32.Update(crc32.Checksum(block[:8], castagnoli), castagnoli, block[prefixSize:]))
-	binary.LittleEndian.PutUint32(block[12:], crc32.Checksum(packed, castagnoli))
-	block = append(block, packed...)
 	if _, err := s.out.Write(block); err != nil {
 		return errors.Join(err, s.out.Truncate(f.size)) // a partial block would corrupt the file
 	}
@@ -202,10 +196,29 @@ func (s *Store) write(head *messages.HistoryHead, changes []journal.Changed, mer
 		f.beginWith(head)
 	}
 	f.size += int64(len(block))
+	f.addUsage(records, len(block))
 	f.upTo = head.UpTo
 	f.until = head.Until
 	f.written = time.Now()
 	return nil
+}
+
+// frameBlock returns a block as it is stored.
+func frameBlock(head *messages.HistoryHead, records *messages.HistoryBlock) ([]byte, error) {
+	packed, err := compressBlock(records)
+	if err != nil {
+		return nil, err
+	}
+	capacity := prefixSize + 5*len(head.Marks) + len(packed) + 64 // a generous estimate: each hash takes 4 bytes
+	block, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, prefixSize, capacity), head)
+	if err != nil {
+		return nil, err
+	}
+	binary.LittleEndian.PutUint32(block, uint32(len(block)-prefixSize))
+	binary.LittleEndian.PutUint32(block[4:], uint32(len(packed)))
+	binary.LittleEndian.PutUint32(block[8:], crc32.Update(crc32.Checksum(block[:8], castagnoli), castagnoli, block[prefixSize:]))
+	binary.LittleEndian.PutUint32(block[12:], crc32.Checksum(packed, castagnoli))
+	return append(block, packed...), nil
 }
 
 func compressBlock(block *messages.HistoryBlock) (_ []byte, err error) {
@@ -346,23 +359,30 @@ func indexHashes(k api.Key) [3]uint32 {
 	return [3]uint32{kind, namespace, h.Sum32()}
 }
 
-// prune deletes the files that exceed the limits. The caller holds mu.
+// prune deletes changes until the files are within the limits. The caller holds mu.
 func (s *Store) prune() {
 	defer s.saveAges()
-	total := int64(0)
-	for _, f := range slices.Concat(s.unreadable, s.files) {
-		total += f.size
-	}
+	total := s.totalSize()
 	expired := func(f *file) bool { return time.Since(f.written) > s.options.Limits.Age }
 	for len(s.unreadable) > 0 && (total > s.options.Limits.Bytes || expired(s.unreadable[0])) {
 		total -= s.unreadable[0].size
 		s.delete(s.unreadable[0])
 		s.unreadable = s.unreadable[1:]
 	}
-	for len(s.files) > 1 && (total > s.options.Limits.Bytes || expired(s.files[0])) {
-		total -= s.files[0].size
-		s.removeOldest()
+	for steps := 0; len(s.files) > 1 && (total > s.options.Limits.Bytes || expired(s.files[0])); steps++ {
+		canEvict := !expired(s.files[0]) && steps < maxEvictionSteps
+		if !canEvict || !s.evictionStep() {
+			s.removeOldest()
+		}
+		total = s.totalSize()
 	}
+}
+
+func (s *Store) totalSize() (total int64) {
+	for _, f := range slices.Concat(s.unreadable, s.files) {
+		total += f.size
+	}
+	return total
 }
 
 func (s *Store) saveAges() {

@@ -1,0 +1,111 @@
+package history_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/cluster/history"
+)
+
+var (
+	quiet = history.Select{Resource: "configmaps", Namespace: "default"}
+	noisy = history.Select{Resource: "configmaps", Namespace: "noisy"}
+)
+
+// flood writes 20 KiB to the namespace noisy in each round, and a small change to default in every third. It returns
+// the number of small changes.
+func (w *world) flood(r *rand.Rand, rounds int) (small int) {
+	for i := range rounds {
+		noise := make([]byte, 20<<10)
+		for j := range noise {
+			noise[j] = byte('a' + r.IntN(26))
+		}
+		large := configMap("noise", string(noise))
+		large.SetNamespace(noisy.Namespace)
+		w.apply(set(large, false, &command.Author{User: "noise"}))
+		if i%3 == 0 {
+			name := fmt.Sprint("c", r.IntN(5))
+			w.apply(set(configMap(name, fmt.Sprint(w.now.Unix()+1)), false, &command.Author{User: name}))
+			small++
+		}
+		if i%2 == 1 { // so that some blocks have both namespaces
+			w.store.Take()
+		}
+	}
+	return small
+}
+
+func newSmallWorld(t *testing.T) *world {
+	w := newWorld(t)
+	w.o.Limits.Bytes = 1 << 20
+	w.open()
+	return w
+}
+
+func TestAFloodEvictsOnlyItsOwnNamespace(t *testing.T) {
+	w, r := newSmallWorld(t), rand.New(rand.NewPCG(1, 1))
+	made := 0
+	for range 3 { // each part exceeds the limit several times
+		made += w.flood(r, 240)
+		if err := w.store.Close(); err != nil {
+			t.Fatal(err)
+		}
+		w.open()
+	}
+	if size, count := w.store.Size(), len(files(t, w.o.Dir)); size > w.o.Limits.Bytes || count > 30 {
+		t.Errorf("%d bytes in %d files", size, count)
+	}
+	l := w.list(history.Query{Select: quiet})
+	if len(l.Changes) != made || len(l.Gaps) > 0 || !l.Complete {
+		t.Fatalf("%d of %d changes, gaps %v", len(l.Changes), made, l.Gaps)
+	}
+	for _, c := range l.Changes {
+		if c.Author.User != c.Key.Name || !strings.Contains(string(c.New.Value), fmt.Sprint(c.Time.Unix())) {
+			t.Fatalf("version %d of %s has the author %v and the time %s", c.Version, c.Key, c.Author, c.Time)
+		}
+	}
+	for i := 0; i < len(w.truth); i += 37 {
+		m := w.truth[i]
+		got, gaps := w.past(m.at) // of all namespaces
+		if noise, ok := got["noise"]; ok && noise != m.objects["noise"] || !ok && len(gaps) == 0 {
+			t.Fatalf("at %s, the noisy object is wrong, or missing without a gap", m.at)
+		}
+		got["noise"] = m.objects["noise"]
+		if diff := cmp.Diff(m.objects, got); diff != "" {
+			t.Fatalf("at %s: %s", m.at, diff)
+		}
+	}
+	l = w.list(history.Query{Select: noisy})
+	if len(l.Changes) < 20 || len(l.Gaps) != 1 || !strings.Contains(l.Gaps[0].Reason, "largest namespace") || l.Complete {
+		t.Fatalf("the noisy namespace has %d changes and the gaps %v", len(l.Changes), l.Gaps)
+	}
+	if oldest := l.Changes[len(l.Changes)-1].Time; oldest.Before(l.Gaps[0].Until) || oldest.Sub(l.Gaps[0].Until) > 2*time.Second {
+		t.Errorf("the gap ends at %s, but the changes begin at %s", l.Gaps[0].Until, oldest)
+	}
+	if gaps := w.list(history.Query{Select: history.Select{Resource: "nodes"}}).Gaps; len(gaps) > 0 {
+		t.Errorf("Nodes have the gaps %v", gaps)
+	}
+}
+
+func TestAQuerySurvivesAnEviction(t *testing.T) {
+	w, r := newSmallWorld(t), rand.New(rand.NewPCG(2, 2))
+	made := w.flood(r, 120)
+	flooded := false
+	floodOnce := func(api.Key, time.Time) bool {
+		if !flooded {
+			flooded = true
+			w.flood(r, 120)
+		}
+		return true
+	}
+	if l := w.list(history.Query{Select: quiet, Filter: floodOnce}); len(l.Changes) != made || len(l.Gaps) > 0 {
+		t.Errorf("%d of %d changes, gaps %v", len(l.Changes), made, l.Gaps)
+	}
+}
