@@ -24,7 +24,9 @@ const (
 
 // Fetch downloads and unpacks an image for a pod.
 func (s *Service) Fetch(ctx context.Context, e imagecatalog.Entry, p *container.Progress) (container.Image, error) {
-	err := s.download(ctx, e, p)
+	err := s.download(ctx, e, func(groups []layers.Nodes, name func() error) error {
+		return s.config.Store.FetchCopy(ctx, e, groups, p, name)
+	})
 	if errors.Is(err, layers.ErrNoCopy) {
 		err = fmt.Errorf(`%s is a cluster image, but %w: push it again with "troupe image push", or remove it with "troupe image rm" to use the registry`, e.Name, err)
 	}
@@ -34,15 +36,18 @@ func (s *Service) Fetch(ctx context.Context, e imagecatalog.Entry, p *container.
 	return s.config.Store.Unpack(ctx, e.Name)
 }
 
-// Replicate downloads an image without unpacking it.
+// Replicate downloads an image without unpacking it. It never causes disk pressure, because any tenant's push leads
+// to it.
 func (s *Service) Replicate(ctx context.Context, e imagecatalog.Entry) error {
-	return s.download(ctx, e, nil)
+	return s.download(ctx, e, func(groups []layers.Nodes, name func() error) error {
+		return s.config.Store.ReplicateCopy(ctx, e, groups, name)
+	})
 }
 
-func (s *Service) download(ctx context.Context, e imagecatalog.Entry, p *container.Progress) error {
+func (s *Service) download(ctx context.Context, e imagecatalog.Entry, fetch func(groups []layers.Nodes, name func() error) error) error {
 	groups := s.peerGroups()
 	for attempt := 1; ; attempt++ {
-		err := s.config.Store.FetchCopy(ctx, e, groups, p, func() error {
+		err := fetch(groups, func() error {
 			return s.ifListed(ctx, e, func(mark string) error { return s.config.Store.NameCopy(ctx, imagecatalog.Copy{Entry: e, Mark: mark}) })
 		})
 		if !errors.Is(err, layers.ErrNoCopy) {

@@ -42,7 +42,7 @@ func (s *Service) keepIfUsed(ctx context.Context, e imagecatalog.Entry, by publi
 		return err
 	}
 	publish := func() error { return s.publishAndName(ctx, []imagecatalog.Entry{e}, by) }
-	if err := s.config.Store.FetchCopy(ctx, e, s.peerGroups(), nil, publish); err != nil {
+	if err := s.config.Store.ReplicateCopy(ctx, e, s.peerGroups(), publish); err != nil {
 		return err
 	}
 	return s.updateCatalog(ctx, func(c imagecatalog.Catalog) imagecatalog.Catalog {

@@ -54,6 +54,7 @@ type Store interface {
 	Load(ctx context.Context, archive io.Reader, beforeNaming func(name string)) ([]container.Image, []imagecatalog.Entry, error)
 	Receive(ctx context.Context, u layers.Upload, name func(imagecatalog.Entry) error) error
 	FetchCopy(ctx context.Context, e imagecatalog.Entry, groups []layers.Nodes, p *container.Progress, name func() error) error
+	ReplicateCopy(ctx context.Context, e imagecatalog.Entry, groups []layers.Nodes, name func() error) error
 	ImportCopy(ctx context.Context, e imagecatalog.Entry, blobs fs.FS, name func() error) error
 	NameCopy(ctx context.Context, c imagecatalog.Copy) error
 	MarkCopy(ctx context.Context, c imagecatalog.Copy) error

@@ -321,20 +321,23 @@ func (r *Runtime) leaseBlob(ctx context.Context, d digest.Digest) (bool, error) 
 	return err == nil, translateError(err)
 }
 
-// availableDiskBytes returns the free space for images, less the reserve.
-func (r *Runtime) availableDiskBytes(ctx context.Context) (int64, error) {
-	disk, err := r.ImageDisk(ctx)
-	return max(0, disk.Free-diskReserve), err
-}
-
 // FetchCopy downloads the missing blobs of an image from other nodes, and then calls assignName, which must call
 // NameCopy. It tries the groups of peers in order.
 func (r *Runtime) FetchCopy(ctx context.Context, e imagecatalog.Entry, groups []layers.Nodes, p *container.Progress, assignName func() error) error {
+	return r.storeCopy(ctx, e, p, minimalReserve, assignName, r.fromPeers(e, groups))
+}
+
+// ReplicateCopy is FetchCopy for a copy that nothing waits for. It stops before the disk comes under pressure.
+func (r *Runtime) ReplicateCopy(ctx context.Context, e imagecatalog.Entry, groups []layers.Nodes, assignName func() error) error {
+	return r.storeCopy(ctx, e, nil, pressureReserve, assignName, r.fromPeers(e, groups))
+}
+
+func (r *Runtime) fromPeers(e imagecatalog.Entry, groups []layers.Nodes) blobSource {
 	var peers []*layers.Peers
 	for _, nodes := range groups {
 		peers = append(peers, layers.NewPeers(r.config.Node, nodes, e.Manifest.String(), r.client.ContentStore(), r.config.Log))
 	}
-	return r.storeCopy(ctx, e, p, assignName, func(ctx context.Context, d ocispec.Descriptor, onProgress func(int64)) error {
+	return func(ctx context.Context, d ocispec.Descriptor, onProgress func(int64)) error {
 		failure := layers.ErrNoCopy
 		for _, group := range peers {
 			err := group.Fetch(ctx, d, onProgress)
@@ -346,12 +349,12 @@ func (r *Runtime) FetchCopy(ctx context.Context, e imagecatalog.Entry, groups []
 			}
 		}
 		return failure
-	})
+	}
 }
 
 // ImportCopy is FetchCopy from files that are named by the hexadecimal part of their digests.
 func (r *Runtime) ImportCopy(ctx context.Context, e imagecatalog.Entry, blobs fs.FS, assignName func() error) error {
-	return r.storeCopy(ctx, e, nil, assignName, func(ctx context.Context, d ocispec.Descriptor, _ func(int64)) error {
+	return r.storeCopy(ctx, e, nil, minimalReserve, assignName, func(ctx context.Context, d ocispec.Descriptor, _ func(int64)) error {
 		if err := d.Digest.Validate(); err != nil {
 			return err
 		}
@@ -369,9 +372,13 @@ type blobSource func(ctx context.Context, d ocispec.Descriptor, onProgress func(
 
 // storeCopy stores an image's missing blobs. It calls assignName while a containerd lease still protects them
 // from garbage collection.
-func (r *Runtime) storeCopy(ctx context.Context, e imagecatalog.Entry, p *container.Progress, assignName func() error, from blobSource) error {
+func (r *Runtime) storeCopy(ctx context.Context, e imagecatalog.Entry, p *container.Progress, keep reserve, assignName func() error, from blobSource) error {
 	return r.withTransferLease(ctx, func(ctx context.Context) error {
-		if err := r.fetchBlob(ctx, from, ocispec.Descriptor{Digest: e.Manifest, Size: e.ManifestSize}, nil); err != nil {
+		guard, err := r.newDiskGuard(ctx, keep)
+		if err != nil {
+			return err
+		}
+		if err := r.fetchBlob(ctx, from, guard, ocispec.Descriptor{Digest: e.Manifest, Size: e.ManifestSize}, nil); err != nil {
 			return err
 		}
 		target, m, err := r.readManifest(ctx, e.Manifest)
@@ -382,7 +389,7 @@ func (r *Runtime) storeCopy(ctx context.Context, e imagecatalog.Entry, p *contai
 			p.Expect(layer.Digest.String(), layer.Size, false)
 		}
 		for _, d := range slices.Concat([]ocispec.Descriptor{m.Config}, m.Layers) {
-			if err := r.fetchBlob(ctx, from, d, p); err != nil {
+			if err := r.fetchBlob(ctx, from, guard, d, p); err != nil {
 				return err
 			}
 		}
@@ -393,23 +400,29 @@ func (r *Runtime) storeCopy(ctx context.Context, e imagecatalog.Entry, p *contai
 	})
 }
 
-func (r *Runtime) fetchBlob(ctx context.Context, from blobSource, d ocispec.Descriptor, p *container.Progress) error {
-	onProgress := func(bytes int64) { p.Here(d.Digest.String(), bytes) }
+func (r *Runtime) fetchBlob(ctx context.Context, from blobSource, guard diskGuard, d ocispec.Descriptor, p *container.Progress) error {
 	if stored, err := r.leaseBlob(ctx, d.Digest); stored || err != nil {
-		onProgress(d.Size)
+		p.Here(d.Digest.String(), d.Size)
 		return err
 	}
-	free, err := r.availableDiskBytes(ctx)
+	if err := guard(d.Size); err != nil {
+		return err
+	}
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	err := from(ctx, d, func(bytes int64) {
+		p.Here(d.Digest.String(), bytes)
+		if err := guard(d.Size - bytes); errors.Is(err, errDiskReserve) {
+			stop(err)
+		}
+	})
+	if cause := context.Cause(ctx); errors.Is(cause, errDiskReserve) {
+		return cause
+	}
 	if err != nil {
 		return err
 	}
-	if d.Size > free {
-		return fmt.Errorf("blob %s has %d bytes, but only %d are available on the node's disk", d.Digest, d.Size, free)
-	}
-	if err := from(ctx, d, onProgress); err != nil {
-		return err
-	}
-	onProgress(d.Size)
+	p.Here(d.Digest.String(), d.Size)
 	return nil
 }
 

@@ -31,6 +31,14 @@ import (
 // manifest is therefore written here. The image keeps its ID.
 func (r *Runtime) Receive(ctx context.Context, upload layers.Upload, assignName func(imagecatalog.Entry) error) error {
 	return r.withTransferLease(ctx, func(ctx context.Context) error {
+		keep := minimalReserve
+		if upload.Restricted {
+			keep = pressureReserve
+		}
+		guard, err := r.newDiskGuard(ctx, keep)
+		if err != nil {
+			return err
+		}
 		stored := map[digest.Digest]ocispec.Descriptor{}
 		reusable := r.reusableLayers(ctx, upload)
 		var missing []int
@@ -54,7 +62,7 @@ func (r *Runtime) Receive(ctx context.Context, upload layers.Upload, assignName 
 			return err
 		}
 		for _, i := range missing {
-			d, err := r.writeLayer(ctx, upload.Next(), upload.DiffIDs[i])
+			d, err := r.writeLayer(ctx, upload.Next(), upload.DiffIDs[i], guard)
 			if err != nil {
 				return fmt.Errorf("layer %d of %d: %w", i+1, len(upload.DiffIDs), translateError(err))
 			}
@@ -63,6 +71,9 @@ func (r *Runtime) Receive(ctx context.Context, upload layers.Upload, assignName 
 		m := ocispec.Manifest{Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: ocispec.MediaTypeImageManifest, Layers: []ocispec.Descriptor{}}
 		for _, id := range upload.DiffIDs {
 			m.Layers = append(m.Layers, stored[id])
+		}
+		if err := guard(int64(len(upload.Config))); err != nil {
+			return fmt.Errorf("%w: %w", err, container.ErrInvalid)
 		}
 		target, err := r.writeManifest(ctx, &m, upload.Config)
 		if err != nil {
@@ -153,12 +164,8 @@ func layerMediaType(layer *bufio.Reader) string {
 }
 
 // writeLayer stores a layer as it arrives, if its uncompressed content has that diff ID.
-func (r *Runtime) writeLayer(ctx context.Context, layer io.Reader, diffID digest.Digest) (ocispec.Descriptor, error) {
+func (r *Runtime) writeLayer(ctx context.Context, layer io.Reader, diffID digest.Digest, guard diskGuard) (ocispec.Descriptor, error) {
 	var d ocispec.Descriptor
-	free, err := r.availableDiskBytes(ctx)
-	if err != nil {
-		return d, err
-	}
 	w, err := r.client.ContentStore().Writer(ctx, content.WithRef("troupe-push-"+rand.Text()))
 	if err != nil {
 		return d, err
@@ -166,7 +173,7 @@ func (r *Runtime) writeLayer(ctx context.Context, layer io.Reader, diffID digest
 	defer w.Close() // an incomplete blob is deleted with the lease
 	const callSize = 1 << 20
 	out := bufio.NewWriterSize(w, callSize) // each write is a call to containerd
-	copied := &layerCopy{from: layer, to: out, digester: digest.Canonical.Digester(), limit: free}
+	copied := &layerCopy{from: layer, to: out, digester: digest.Canonical.Digester(), guard: guard}
 	in := bufio.NewReaderSize(copied, callSize)
 	d.MediaType = layerMediaType(in)
 	if err = layers.Verify(in, diffID); err == nil {
@@ -192,11 +199,12 @@ func (r *Runtime) writeLayer(ctx context.Context, layer io.Reader, diffID digest
 // layerCopy writes what is read from it. It keeps its own error, so that a broken connection or
 // a full disk is not reported as a damaged layer.
 type layerCopy struct {
-	from        io.Reader
-	to          io.Writer
-	digester    digest.Digester
-	size, limit int64
-	err         error
+	from     io.Reader
+	to       io.Writer
+	digester digest.Digester
+	size     int64
+	guard    diskGuard
+	err      error
 }
 
 // Read implements [io.Reader].
@@ -207,8 +215,8 @@ func (c *layerCopy) Read(b []byte) (int, error) {
 	n, err := c.from.Read(b)
 	c.digester.Hash().Write(b[:n])
 	c.size += int64(n)
-	if c.size > c.limit {
-		err = fmt.Errorf(`it exceeds the %d bytes that are available on the server's disk: free disk space, for example with "troupe image rm": %w`, c.limit, container.ErrInvalid)
+	if full := c.guard(int64(n)); full != nil {
+		err = fmt.Errorf("%w: %w", full, container.ErrInvalid)
 	} else if _, failed := c.to.Write(b[:n]); failed != nil {
 		err = failed
 	}
