@@ -9,7 +9,8 @@ import (
 )
 
 // evictionNote, followed by namespaces, ends the Gap of a block that has lost those namespaces' records. Only queries
-// of those namespaces report it. An older agent shows it as the reason of a gap in every query.
+// of those namespaces report it. An older agent shows it as the reason of a gap in every query, except
+// for the first block that the query reads.
 const evictionNote = "the history was full, and dropped the changes of its largest namespace: "
 
 // evictionReason omits the namespace, which the client of a query across namespaces may not be allowed to see.

@@ -30,7 +30,10 @@ func (s *Store) Past(which Select, at time.Time) ([]*Object, []Gap, error) {
 	}
 	segments := v.segments()           // the files, then the unwritten changes
 	period := v.periodAt(at, segments) // resolves an ambiguous time if the clock was set back
-	gaps := slices.DeleteFunc(v.gaps(which, at), func(g Gap) bool { return g.after < period.after })
+	gaps := slices.DeleteFunc(v.gaps(which, at), func(g Gap) bool {
+		evictionReachesPeriod := g.namespace != "" && g.upTo > period.after // it can span a clock step
+		return g.after < period.after && !evictionReachesPeriod
+	})
 	p := reconstruction{at: at, period: period, gaps: gaps, objects: map[api.Key]*Object{}}
 	for i, seg := range segments {
 		// Earlier segments are needed only if there are later gaps.
