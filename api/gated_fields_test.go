@@ -33,8 +33,6 @@ func TestNewlyImplementedPodFieldsNeedAFeatureGate(t *testing.T) {
 		"Pod.volumes[].scaleIO",
 		"Pod.volumes[].storageos",
 		"Pod.volumes[].vsphereVolume",
-		"Pod.volumes[].projected.sources[].clusterTrustBundle",
-		"Pod.volumes[].projected.sources[].podCertificate",
 	} {
 		if r, ok := rules[field]; !ok || r.verdict == acts {
 			t.Errorf("%s is now implemented: gate it in apiserver/features.go (see docs/internals/extending.md), then remove it from this list", field)

@@ -3,6 +3,7 @@ package api
 import (
 	"maps"
 
+	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 )
@@ -11,13 +12,20 @@ import (
 const (
 	ConfigMaps = "configmaps"
 	Secrets    = "secrets"
+
+	ClusterTrustBundles    = "clustertrustbundles.certificates.k8s.io"
+	PodCertificateRequests = "podcertificaterequests.certificates.k8s.io"
 )
 
-// Sources holds the existing ConfigMaps and Secrets that a pod refers to, by name. The objects are shared and must
-// not be modified.
+// Sources holds the existing objects that a pod takes its configuration from, by name. The objects are shared and
+// must not be modified.
 type Sources struct {
 	ConfigMaps map[string]*corev1.ConfigMap
 	Secrets    map[string]*corev1.Secret
+	// TrustBundles are all of the cluster's bundles, if the pod projects any.
+	TrustBundles map[string]*certificatesv1.ClusterTrustBundle
+	// CertificateRequests are those that the pod owns, if it projects a certificate.
+	CertificateRequests map[string]*certificatesv1.PodCertificateRequest
 }
 
 // ConfigMap returns the named ConfigMap or a NotFound error.
@@ -38,7 +46,8 @@ func (s Sources) Secret(name string) (*corev1.Secret, error) {
 
 // Equal tells whether both are the same objects in the same versions.
 func (s Sources) Equal(o Sources) bool {
-	return sameVersions(s.ConfigMaps, o.ConfigMaps) && sameVersions(s.Secrets, o.Secrets)
+	return sameVersions(s.ConfigMaps, o.ConfigMaps) && sameVersions(s.Secrets, o.Secrets) &&
+		sameVersions(s.TrustBundles, o.TrustBundles) && sameVersions(s.CertificateRequests, o.CertificateRequests)
 }
 
 func sameVersions[T Object](a, b map[string]T) bool {

@@ -35,7 +35,6 @@ type rule struct {
 
 const (
 	noVolume = "use a persistentVolumeClaim with the default StorageClass or this storage system's CSI driver"
-	noBundle = "store the data in a ConfigMap or Secret and project that instead"
 	onlyIPv4 = "endpoint addresses must be IPv4, because the cluster has no IPv6 ranges"
 )
 
@@ -238,10 +237,10 @@ var rules = map[string]rule{
 	"Pod.volumes[].vsphereVolume":         {refuses, noVolume, nil},
 
 	"Pod.volumes[].projected.defaultMode":                   {verdict: acts},
-	"Pod.volumes[].projected.sources[].clusterTrustBundle":  {refuses, noBundle, nil},
+	"Pod.volumes[].projected.sources[].clusterTrustBundle":  {verdict: acts},
 	"Pod.volumes[].projected.sources[].configMap":           {verdict: acts},
 	"Pod.volumes[].projected.sources[].downwardAPI":         {verdict: acts},
-	"Pod.volumes[].projected.sources[].podCertificate":      {refuses, noBundle, nil},
+	"Pod.volumes[].projected.sources[].podCertificate":      {verdict: acts},
 	"Pod.volumes[].projected.sources[].secret":              {verdict: acts},
 	"Pod.volumes[].projected.sources[].serviceAccountToken": {verdict: acts},
 }

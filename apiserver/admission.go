@@ -155,6 +155,7 @@ func (a admission) checkBuiltIn(ctx context.Context, req kadmission.Attributes) 
 		err = cmp.Or(
 			rejectNodeIdentityCSR(req),
 			restrictNodeWrites(req),
+			a.restrictNodeCertificateRequest(ctx, req, o),
 			protectAtMostOnce(req),
 			checkNodeAnnotations(req),
 			a.keepOffWitnesses(req),

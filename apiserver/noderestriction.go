@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
+	certificatesv1 "k8s.io/api/certificates/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
@@ -36,6 +37,26 @@ func (a admission) restrictNodeTokenRequest(ctx context.Context, req kadmission.
 		return err
 	}
 	if why := rights.Token(state, node, req.GetNamespace(), tokenRequest.Spec, a.audiences); why != nil {
+		return kadmission.NewForbidden(req, why)
+	}
+	return nil
+}
+
+// restrictNodeCertificateRequest rejects a node's new PodCertificateRequest unless [rights.CertificateRequest] allows it.
+func (a admission) restrictNodeCertificateRequest(ctx context.Context, req kadmission.Attributes, o api.Object) error {
+	request, isRequest := o.(*certificatesv1.PodCertificateRequest)
+	if !isRequest || req.GetOperation() != kadmission.Create {
+		return nil
+	}
+	node, isNode := nodeidentifier.NewDefaultNodeIdentifier().NodeIdentity(req.GetUserInfo())
+	if !isNode {
+		return nil
+	}
+	state, err := a.store.State(ctx)
+	if err != nil {
+		return err
+	}
+	if why := rights.CertificateRequest(state, node, request); why != nil {
 		return kadmission.NewForbidden(req, why)
 	}
 	return nil

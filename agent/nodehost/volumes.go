@@ -10,10 +10,12 @@ import (
 	"time"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
+	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apiserver/pkg/authentication/user"
+	clientcertificatesv1 "k8s.io/client-go/kubernetes/typed/certificates/v1"
 	clientcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
@@ -24,7 +26,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/volume/external"
 )
 
-const tokenTimeout = 10 * time.Second
+const requestTimeout = 10 * time.Second // for a token or certificate
 
 // openVolumes creates the adapter that sets up all kinds of pod volumes.
 func (n *Node) openVolumes(ctx context.Context, m pod.Machine) (*volume.Volumes, error) {
@@ -38,6 +40,11 @@ func (n *Node) openVolumes(ctx context.Context, m pod.Machine) (*volume.Volumes,
 	if v.Storage, err = n.storage(ctx); err != nil {
 		return nil, err
 	}
+	requests, err := clientcertificatesv1.NewForConfig(n.API.NodeClient(user.SystemPrivilegedGroup)) // as in storage
+	if err != nil {
+		return nil, err
+	}
+	v.RequestCertificates(podCertificates{v.Storage.API, requests})
 	n.Agent.SetObserver("volumes", volumeFaultObserver(v.Storage))
 	return v, nil
 }
@@ -92,7 +99,7 @@ func (t podTokens) Old(token string) bool {
 
 // Token implements [volume.Tokens].
 func (t podTokens) Token(ctx context.Context, p *corev1.Pod, source *corev1.ServiceAccountTokenProjection) (string, time.Duration, error) {
-	ctx, cancel := context.WithTimeout(ctx, tokenTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	r := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
 		ExpirationSeconds: source.ExpirationSeconds,
@@ -118,4 +125,26 @@ func tokenLifetime(r *authenticationv1.TokenRequest, now time.Time) time.Duratio
 		return leeway
 	}
 	return life
+}
+
+// podCertificates creates the PodCertificateRequests of this node's pods.
+type podCertificates struct {
+	core     clientcorev1.CoreV1Interface
+	requests clientcertificatesv1.PodCertificateRequestsGetter
+}
+
+// Request implements [volume.Certificates].
+func (c podCertificates) Request(ctx context.Context, r *certificatesv1.PodCertificateRequest) (*certificatesv1.PodCertificateRequest, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	account, err := c.core.ServiceAccounts(r.Namespace).Get(ctx, r.Spec.ServiceAccountName, metav1.GetOptions{})
+	if err != nil {
+		return nil, err
+	}
+	node, err := c.core.Nodes().Get(ctx, string(r.Spec.NodeName), metav1.GetOptions{})
+	if err != nil {
+		return nil, err
+	}
+	r.Spec.ServiceAccountUID, r.Spec.NodeUID = account.UID, node.UID
+	return c.requests.PodCertificateRequests(r.Namespace).Create(ctx, r, metav1.CreateOptions{})
 }

@@ -10,6 +10,7 @@ import (
 	mutatingwebhook "k8s.io/apiserver/pkg/admission/plugin/webhook/mutating"
 	validatingwebhook "k8s.io/apiserver/pkg/admission/plugin/webhook/validating"
 	"k8s.io/kubernetes/plugin/pkg/admission/certificates/approval"
+	"k8s.io/kubernetes/plugin/pkg/admission/certificates/ctbattest"
 	"k8s.io/kubernetes/plugin/pkg/admission/certificates/signing"
 	"k8s.io/kubernetes/plugin/pkg/admission/certificates/subjectrestriction"
 	"k8s.io/kubernetes/plugin/pkg/admission/limitranger"
@@ -22,6 +23,7 @@ import (
 	"k8s.io/kubernetes/plugin/pkg/admission/storage/storageclass/setdefault"
 	"k8s.io/kubernetes/plugin/pkg/admission/storage/storageobjectinuseprotection"
 
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -70,6 +72,7 @@ var pluginSpecs = []pluginSpec{
 	{name: podresize.PluginName, register: podresize.Register, resources: []string{"pods"}},
 	{name: approval.PluginName, register: approval.Register, resources: []string{csrResource}},
 	{name: signing.PluginName, register: signing.Register, resources: []string{csrResource}},
+	{name: ctbattest.PluginName, register: ctbattest.Register, resources: []string{api.ClusterTrustBundles}},
 	{name: subjectrestriction.PluginName, register: subjectrestriction.Register, resources: []string{csrResource}},
 	{name: defaultingressclass.PluginName, register: defaultingressclass.Register, resources: []string{"ingresses.networking.k8s.io"}, enabledBy: []string{"ingressclasses.networking.k8s.io"}},
 	{name: mutating.PluginName, register: mutating.Register, enabledBy: []string{mutatingPolicies}, needsInformers: true, perPod: true},

@@ -1,8 +1,8 @@
 // Package feed implements the feed, the watch stream that gives a worker node its
 // desired state. A feed carries the node's Node object, the pods bound to the node, and
-// the ConfigMaps and Secrets that those pods reference. It also carries what every node
-// needs: Services and their endpoints, NetworkPolicies, RuntimeClasses, and the served
-// Ingresses with their Secrets.
+// their ConfigMaps, Secrets and PodCertificateRequests. It also carries what every node
+// needs: Services and their endpoints, NetworkPolicies, RuntimeClasses, ClusterTrustBundles,
+// and the served Ingresses with their Secrets.
 package feed
 
 import (
@@ -23,10 +23,10 @@ import (
 type Feed interface {
 	// Pods lists the pods bound to this node, sorted by key, with the list's sequence number.
 	Pods() ([]*corev1.Pod, uint64, error)
-	// Watch follows changes after from to this node's pods and to ConfigMaps and Secrets. See
+	// Watch follows changes after from to this node's pods and to the kinds in [api.Sources]. See
 	// [journal.Hub.Subscribe] for when wake is called.
 	Watch(from uint64, wake func()) Cursor
-	// Sources returns the current ConfigMaps and Secrets that p, a pod of this node, references.
+	// Sources returns the current objects that p, a pod of this node, takes its configuration from.
 	Sources(p *corev1.Pod) (api.Sources, error)
 	// Services lists the Services of a namespace, sorted by name.
 	Services(namespace string) ([]*corev1.Service, error)
@@ -56,7 +56,8 @@ type Cursor interface {
 }
 
 // Change is a watch event. Pod is the pod's new state, or its last state if Gone is set. If Pod is
-// nil, Source names a changed ConfigMap or Secret, which this node's pods may or may not reference.
+// nil, Source names a changed ConfigMap or Secret, which this node's pods may or may not reference, or a
+// collection as in [podrefs.CollectionsOf].
 type Change struct {
 	Pod    *corev1.Pod
 	Gone   bool
@@ -138,7 +139,7 @@ func decodePod(r *journal.Record) (*corev1.Pod, error) {
 }
 
 func (l *hubFeed) Watch(from uint64, wake func()) Cursor {
-	resources := []string{podResource, api.ConfigMaps, api.Secrets}
+	resources := []string{podResource, api.ConfigMaps, api.Secrets, api.ClusterTrustBundles, api.PodCertificateRequests}
 	if l.member {
 		resources = append(resources, nodeResource)
 	}
@@ -166,7 +167,7 @@ func (l *hubFeed) Sources(p *corev1.Pod) (api.Sources, error) {
 			return api.Sources{}, fmt.Errorf("read %s: unexpected type %T", key, o)
 		}
 	}
-	return found, nil
+	return found, addCertificateSources(&found, s, p)
 }
 
 func (l *hubFeed) Services(namespace string) ([]*corev1.Service, error) {
@@ -295,7 +296,7 @@ func (c *podCursor) Next(max int) ([]Change, bool, error) {
 			continue
 		}
 		if r.Key.Resource != podResource {
-			out = append(out, Change{Source: r.Key, trace: ch.Because()})
+			out = append(out, Change{Source: sourceKey(r.Key), trace: ch.Because()})
 			continue
 		}
 		if !slices.Contains(r.Index, c.indexTerm) {

@@ -39,7 +39,7 @@ func newSelectors(all []Selector) *selectors {
 		shared:    []string{"endpointslices.discovery.k8s.io", "namespaces", api.NetworkPolicies, api.RuntimeClasses, serviceResource},
 		resources: []string{api.ConfigMaps, nodeResource, podResource, api.Secrets},
 	}
-	for _, one := range all {
+	for _, one := range append([]Selector{certificateSelector}, all...) {
 		s.shared = append(s.shared, one.Shared...)
 		for _, scope := range one.Scopes {
 			s.resources = append(s.resources, scope.Resource)

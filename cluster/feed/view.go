@@ -18,7 +18,7 @@ import (
 
 // viewVersion is raised when the objects or fields that nodes receive change. A node whose replica has
 // another version gets a new base (a full snapshot).
-const viewVersion = 6
+const viewVersion = 7
 
 // oldestView is the version of the oldest supported agent, and the default.
 const oldestView = 3

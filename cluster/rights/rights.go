@@ -45,6 +45,8 @@ const (
 	nodes  = "nodes"
 	pods   = "pods"
 	events = "events"
+
+	serviceAccounts = "serviceaccounts"
 )
 
 // maxProviderID limits the length of a Node's spec.providerID. A join request has the same limit.

@@ -23,6 +23,13 @@ func Mounts(o Objects, node, verb string, key api.Key, subresource string) bool 
 		return key.Name == node
 	case "create " + api.CSINodes + "/", "list " + api.CSIDrivers + "/", "watch " + api.CSIDrivers + "/":
 		return true
+	case "create " + api.PodCertificateRequests + "/": // see [CertificateRequest]
+		return true
+	case "get " + serviceAccounts + "/": // a PodCertificateRequest has the account's UID
+		return slices.ContainsFunc(o.Index(api.OnNode(node), pods), func(r *journal.Record) bool {
+			pod, err := decode[*corev1.Pod](r)
+			return err == nil && accountOf(pod) == key && projectsCertificate(pod)
+		})
 	case "get " + api.Claims + "/", "patch " + api.Claims + "/status":
 		// A pod that uses the PVC must be bound to the node.
 		podsUsingPVC := o.Index(api.Claiming(key), pods)

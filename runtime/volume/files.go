@@ -109,9 +109,12 @@ func projectedFiles(p *corev1.Pod, v *corev1.ProjectedVolumeSource, s api.Source
 			files, err = secretFiles(s, c.Name, c.Items, v.DefaultMode, c.Optional)
 		case source.DownwardAPI != nil:
 			files, err = downwardapi.CollectData(source.DownwardAPI.Items, p, node{allocatable: m.Allocatable}, v.DefaultMode, nil)
+		case source.ClusterTrustBundle != nil:
+			files, err = trustBundleFiles(p, s, source.ClusterTrustBundle, v.DefaultMode)
 		case source.ServiceAccountToken != nil: // see projectTokens
+		case source.PodCertificate != nil: // see projectCertificates
 		default:
-			err = fmt.Errorf("this type of projected source is %w; use configMap, secret, downwardAPI or serviceAccountToken", ErrUnsupported)
+			err = fmt.Errorf("this type of projected source is %w; use configMap, secret, downwardAPI, serviceAccountToken, clusterTrustBundle or podCertificate", ErrUnsupported)
 		}
 		if err != nil {
 			errs = append(errs, err)

@@ -274,12 +274,11 @@ func TestProjected(t *testing.T) {
 
 func TestMissingSourcesFailSetup(t *testing.T) {
 	v, root := volumes(t)
-	bundle := corev1.VolumeProjection{ClusterTrustBundle: &corev1.ClusterTrustBundleProjection{Path: "ca"}}
 	for want, vol := range map[string]corev1.Volume{
 		`configmap "none" not found`:                     configMapVolume("v", "none", 0o644),
 		`secret "none" not found`:                        secretVolume("v", "none", 0o644),
 		"references non-existent secret key: b":          secretVolume("v", "key", 0o644, corev1.KeyToPath{Key: "b", Path: "b"}),
-		"this type of projected source is not supported": projected(bundle),
+		"this type of projected source is not supported": projected(corev1.VolumeProjection{}),
 		`[configmap "one" not found, secret "two" not found]`: projected(
 			corev1.VolumeProjection{ConfigMap: &corev1.ConfigMapProjection{LocalObjectReference: named("one")}},
 			corev1.VolumeProjection{Secret: &corev1.SecretProjection{LocalObjectReference: named("two")}}),

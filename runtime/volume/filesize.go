@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/kubernetes/pkg/apis/certificates"
 	"k8s.io/kubernetes/pkg/fieldpath"
 
 	"github.com/troupe-sh/troupe/api"
@@ -14,6 +15,8 @@ const (
 	maxFileBytes = 256 << 20
 	// fileOverhead is counted for each file, because even a small one takes a page.
 	fileOverhead = 4096
+	// certificateBytes is counted for a podCertificate source: three files, of which two have the longest valid chain.
+	certificateBytes = 3*fileOverhead + 2*certificates.MaxCertificateChainSize
 )
 
 var errFilesTooLarge = fmt.Errorf("the pod's configMap, secret, downwardAPI and projected volumes exceed %d MiB together: "+
@@ -58,6 +61,10 @@ func (f *fileSize) addProjected(sources []corev1.VolumeProjection) {
 			f.addSecret(source.Secret.Name, source.Secret.Items)
 		case source.DownwardAPI != nil:
 			f.addFields(source.DownwardAPI.Items)
+		case source.ClusterTrustBundle != nil:
+			f.addTrustBundles(source.ClusterTrustBundle)
+		case source.PodCertificate != nil:
+			f.bytes += certificateBytes
 		}
 	}
 }
@@ -71,6 +78,17 @@ func (f *fileSize) addConfigMap(name string, items []corev1.KeyToPath) {
 func (f *fileSize) addSecret(name string, items []corev1.KeyToPath) {
 	if s := f.sources.Secrets[name]; s != nil && !f.exceeded() {
 		f.bytes += keyBytes(s.Data, items)
+	}
+}
+
+func (f *fileSize) addTrustBundles(source *corev1.ClusterTrustBundleProjection) {
+	if f.exceeded() {
+		return
+	}
+	f.bytes += fileOverhead
+	bundles, _ := selectTrustBundles(f.sources, source) // Files reports the error
+	for _, b := range bundles {
+		f.bytes += int64(len(b.Spec.TrustBundle))
 	}
 }
 

@@ -54,18 +54,14 @@ type tokenCache struct {
 	byPod map[types.UID]map[string]token
 }
 
-// Again returns the time until Setup must be called again to renew a pod's tokens, or false if it has none.
-func (v *Volumes) Again(uid types.UID) (time.Duration, bool) {
-	h := &v.tokens
+// renewals returns the times at which a pod's tokens are due.
+func (h *tokenCache) renewals(uid types.UID) (all []time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	first := time.Time{}
 	for _, t := range h.byPod[uid] {
-		if first.IsZero() || t.renewAt.Before(first) {
-			first = t.renewAt
-		}
+		all = append(all, t.renewAt)
 	}
-	return max(first.Sub(h.now()), time.Second), !first.IsZero()
+	return all
 }
 
 // OldTokens counts the pods' tokens that are signed by a key that is being retired.
@@ -132,9 +128,9 @@ func (h *tokenCache) get(ctx context.Context, p *corev1.Pod, path, savedPath str
 		t = token{text: text, renewAt: h.now()}
 	case err == nil:
 		t = token{text: text, renewAt: h.now().Add(min(life*4/5, maxTokenAge) - rand.N(renewJitter))}
-		h.save(savedPath, text)
+		save(h.cipher, savedTokenName, savedPath, []byte(text))
 	case !hasToken: // the request failed, as in the cases below
-		if text = h.load(savedPath); text == "" {
+		if text = string(load(h.cipher, savedTokenName, savedPath)); text == "" {
 			return "", err
 		}
 		t = token{text: text, restored: true}
@@ -148,10 +144,10 @@ func (h *tokenCache) get(ctx context.Context, p *corev1.Pod, path, savedPath str
 	return t.text, nil
 }
 
-// tokenFile returns the file for a projected token. If the pod sets runAsUser or fsGroup, other users cannot read
-// it.
-func tokenFile(p *corev1.Pod, text string, mode *int32) util.FileProjection {
-	f := util.FileProjection{Data: []byte(text), Mode: ptr.Deref(mode, corev1.ProjectedVolumeSourceDefaultMode), FsUser: util.FsUserFrom(p)}
+// credentialFile returns the file for a projected token, certificate or trust bundle. If the pod sets runAsUser or
+// fsGroup, other users cannot read it.
+func credentialFile(p *corev1.Pod, data []byte, mode *int32) util.FileProjection {
+	f := util.FileProjection{Data: data, Mode: ptr.Deref(mode, corev1.ProjectedVolumeSourceDefaultMode), FsUser: util.FsUserFrom(p)}
 	if c := p.Spec.SecurityContext; f.FsUser != nil || c != nil && c.FSGroup != nil {
 		f.Mode = 0o600 // applying fsGroup adds the group's read permission
 	}
@@ -171,7 +167,7 @@ func (v *Volumes) projectTokens(ctx context.Context, p *corev1.Pod, vol corev1.V
 		if err != nil {
 			return err
 		}
-		files[s.ServiceAccountToken.Path] = tokenFile(p, text, vol.Projected.DefaultMode)
+		files[s.ServiceAccountToken.Path] = credentialFile(p, []byte(text), vol.Projected.DefaultMode)
 	}
 	return nil
 }

@@ -7,13 +7,14 @@
 //
 //	volumes/PLUGIN/NAME                    the volume: kubernetes.io~empty-dir, kubernetes.io~secret …
 //	plugins/kubernetes.io~empty-dir/NAME   contains the file "ready" once permissions are set
-//	plugins/kubernetes.io~projected/NAME   encrypted copies of the volume's tokens
+//	plugins/kubernetes.io~projected/NAME   encrypted copies of the volume's tokens and certificates
 //	volume-subpaths/NAME/CONTAINER/N       the bind mount for the subPath of the Nth mount
 //
 // While a pod reads the kubelet directory, the volumes are also mounted there; see kubeletView.
 package volume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,12 +52,27 @@ type Volumes struct {
 	dir     string // DATA/pods
 	machine pod.Machine
 	tokens  tokenCache
+	certs   certificateCache
 	view    kubeletView
 }
 
 // New returns the Volumes of node m, stored under dataDir. If t is nil, no service account token can be requested.
 func New(dataDir string, m pod.Machine, t Tokens) *Volumes {
-	return &Volumes{dir: filepath.Join(dataDir, "pods"), machine: m, tokens: tokenCache{issuer: t, now: time.Now, byPod: map[types.UID]map[string]token{}}}
+	return &Volumes{
+		dir: filepath.Join(dataDir, "pods"), machine: m,
+		tokens: tokenCache{issuer: t, now: time.Now, byPod: map[types.UID]map[string]token{}},
+		certs:  certificateCache{now: time.Now, byPod: map[types.UID]map[string]certificateState{}},
+	}
+}
+
+// Again returns the time until Setup must be called again to renew a pod's tokens and certificates, or false if
+// none will be due.
+func (v *Volumes) Again(uid types.UID) (time.Duration, bool) {
+	due := append(v.tokens.renewals(uid), v.certs.renewals(uid)...)
+	if len(due) == 0 {
+		return 0, false
+	}
+	return max(slices.MinFunc(due, time.Time.Compare).Sub(v.tokens.now()), time.Second), true
 }
 
 const (
@@ -170,7 +186,12 @@ func (v *Volumes) setup(ctx context.Context, p *corev1.Pod, vol corev1.Volume, s
 	if err := v.projectTokens(ctx, p, vol, path, files); err != nil {
 		return "", err
 	}
-	return path, v.write(p, vol, path, files)
+	// A certificate that cannot be refreshed is reported, but does not hold back the volume's other files.
+	complete, err := v.projectCertificates(ctx, p, vol, s, files)
+	if !complete {
+		return "", err
+	}
+	return path, cmp.Or(v.write(p, vol, path, files), err)
 }
 
 // emptyDir creates a directory that all of the pod's containers can write to. It sets the permissions only once,
@@ -425,6 +446,7 @@ func (v *Volumes) Teardown(ctx context.Context, uid types.UID) error {
 		return fmt.Errorf("invalid pod UID %q", uid)
 	}
 	v.tokens.forget(uid)
+	v.certs.forget(uid)
 	if err := v.unpublish(uid); err != nil {
 		return err
 	}

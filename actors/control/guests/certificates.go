@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
 	capi "k8s.io/api/certificates/v1"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
@@ -11,13 +12,14 @@ import (
 	"k8s.io/kubernetes/pkg/controller/certificates/cleaner"
 	"k8s.io/kubernetes/pkg/controller/certificates/signer"
 
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/internal/memfile"
 )
 
 const csrResource = "certificatesigningrequests.certificates.k8s.io"
 
-// certificates lists the guests (embedded Kubernetes controllers) that handle CertificateSigningRequests.
+// certificates lists the guests (embedded Kubernetes controllers) that handle certificate requests.
 // The number passed to each Run is the controller's worker count.
 var certificates = []Guest{
 	{
@@ -44,7 +46,28 @@ var certificates = []Guest{
 			}, nil
 		},
 	},
+	{
+		Name: "podcertificatecleaner", Why: "deletes old pod certificate requests", Kinds: []string{api.PodCertificateRequests},
+		Account: "podcertificaterequestcleaner", Package: controllers + "certificates/cleaner",
+		New: func(_ context.Context, h Host) (func(context.Context), error) {
+			const maxAge, interval = 15 * time.Minute, 5 * time.Minute // as in kube-controller-manager
+			c := cleaner.NewPCRCleanerController(h.Client, h.Informers.Certificates().V1().PodCertificateRequests(), hostClock(h.Now), maxAge, interval)
+			return func(ctx context.Context) {
+				h.Informers.WaitForCacheSync(ctx.Done())
+				c.Run(ctx, 1)
+			}, nil
+		},
+	},
 }
+
+// hostClock adapts [Host.Now] to the clock interface of Kubernetes' controllers.
+type hostClock func() time.Time
+
+// Now returns the current time.
+func (c hostClock) Now() time.Time { return c() }
+
+// Since returns the time that has elapsed since t.
+func (c hostClock) Since(t time.Time) time.Duration { return c().Sub(t) }
 
 // signers lists the signer names that the embedded signing controller serves.
 var signers = []string{capi.KubeAPIServerClientSignerName, capi.KubeAPIServerClientKubeletSignerName, capi.KubeletServingSignerName}

@@ -103,9 +103,14 @@ func (e *entry) desired() pod.Desired {
 	return pod.Desired{Pod: e.allocated, Gone: e.gone, Sources: e.sources, Pending: e.pendingResize}
 }
 
+// sourceKeys returns the values of [feed.Change.Source] that concern p.
+func sourceKeys(p *corev1.Pod) []api.Key {
+	return append(podrefs.SourcesOf(p), podrefs.CollectionsOf(p)...)
+}
+
 // indexSources records the objects that e's pod references.
 func (s *state) indexSources(e *entry) {
-	for _, key := range podrefs.SourcesOf(e.pod) {
+	for _, key := range sourceKeys(e.pod) {
 		if s.readers[key] == nil {
 			s.readers[key] = map[types.UID]bool{}
 		}
@@ -115,7 +120,7 @@ func (s *state) indexSources(e *entry) {
 
 // forget removes an entry.
 func (s *state) forget(e *entry) {
-	for _, key := range podrefs.SourcesOf(e.pod) {
+	for _, key := range sourceKeys(e.pod) {
 		delete(s.readers[key], e.pod.UID)
 		if len(s.readers[key]) == 0 {
 			delete(s.readers, key)

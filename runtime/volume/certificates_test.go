@@ -1,0 +1,254 @@
+//go:build integration
+
+package volume
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"math/big"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	certificatesv1 "k8s.io/api/certificates/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal/seal"
+)
+
+// signing is a pod with a podCertificate source, its node and its signer.
+type signing struct {
+	t       *testing.T
+	v       *Volumes
+	pod     *corev1.Pod
+	dir     string // the volume
+	cipher  Cipher
+	now     time.Time
+	sources api.Sources
+	created int64 // the number of requests
+	err     error // of the API
+}
+
+func newSigning(t *testing.T, keyType string) *signing {
+	v, data := volumes(t)
+	cipher, err := seal.Load(filepath.Join(t.TempDir(), "key"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &signing{t: t, v: v, cipher: cipher, now: time.Now(), dir: filepath.Join(data, "pods/u1/volumes", projectedPlugin, "v")}
+	s.sources.CertificateRequests = map[string]*certificatesv1.PodCertificateRequest{}
+	s.pod = aPod([]corev1.Volume{projected(corev1.VolumeProjection{PodCertificate: &corev1.PodCertificateProjection{
+		SignerName: "example.com/a", KeyType: keyType, CredentialBundlePath: "bundle", KeyPath: "key", CertificateChainPath: "chain",
+	}})})
+	s.restartAgent()
+	return s
+}
+
+func (s *signing) restartAgent() {
+	s.v = New(filepath.Dir(s.v.dir), s.v.machine, nil)
+	s.v.RequestCertificates(s)
+	s.v.SaveTokens(s.cipher)
+	now := func() time.Time { return s.now }
+	s.v.tokens.now, s.v.certs.now = now, now
+}
+
+// Request implements [Certificates].
+func (s *signing) Request(_ context.Context, r *certificatesv1.PodCertificateRequest) (*certificatesv1.PodCertificateRequest, error) {
+	if s.err != nil {
+		return nil, s.err
+	}
+	s.created++
+	r.Name, r.UID = fmt.Sprint(r.GenerateName, s.created), types.UID(fmt.Sprint(s.created))
+	s.sources.CertificateRequests[r.Name] = r
+	return r, nil
+}
+
+func (s *signing) lastRequest() *certificatesv1.PodCertificateRequest {
+	return s.sources.CertificateRequests[fmt.Sprint("req-", s.created)]
+}
+
+// issue signs the last request for an hour. The request's number is the serial number.
+func (s *signing) issue() {
+	s.t.Helper()
+	r := s.lastRequest()
+	csr, err := x509.ParseCertificateRequest(r.Spec.StubPKCS10Request)
+	if err != nil || csr.CheckSignature() != nil {
+		s.t.Fatalf("the request has no valid proof: %v", err)
+	}
+	template := &x509.Certificate{SerialNumber: big.NewInt(s.created)}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, csr.PublicKey, ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	r.Status = certificatesv1.PodCertificateRequestStatus{
+		Conditions:       []metav1.Condition{{Type: certificatesv1.PodCertificateRequestConditionTypeIssued}},
+		CertificateChain: "a comment\n" + string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})),
+		BeginRefreshAt:   &metav1.Time{Time: s.now.Add(30 * time.Minute)}, NotAfter: &metav1.Time{Time: s.now.Add(time.Hour)},
+	}
+}
+
+// setup checks Setup's error, of which problem is a part, and the number of requests so far.
+func (s *signing) setup(problem string, requests int64) {
+	s.t.Helper()
+	_, err := s.v.Setup(s.t.Context(), s.pod, s.sources)
+	if (err == nil) != (problem == "") || !strings.Contains(fmt.Sprint(err), problem) || s.created != requests {
+		s.t.Fatalf("Setup: %v, after %d requests; want %q, after %d", err, s.created, problem, requests)
+	}
+}
+
+func (s *signing) issueFirst() {
+	s.t.Helper()
+	s.setup("not issued yet", 1)
+	s.issue()
+	s.setup("", 1)
+}
+
+// waitUntilDue advances the clock to the time that Again returns.
+func (s *signing) waitUntilDue(least, most time.Duration) {
+	s.t.Helper()
+	wait, due := s.v.Again(s.pod.UID)
+	if !due || wait < least || wait > most {
+		s.t.Fatalf("Again = %s, %v; want %s to %s", wait, due, least, most)
+	}
+	s.now = s.now.Add(wait)
+}
+
+// has checks that the files hold the certificate with a serial number and its key, which it returns.
+func (s *signing) has(serial int64) (key []byte) {
+	s.t.Helper()
+	read := func(name string) []byte {
+		data, err := os.ReadFile(filepath.Join(s.dir, name))
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		return data
+	}
+	key, chain := read("key"), read("chain")
+	if pair, err := tls.X509KeyPair(chain, key); err != nil || pair.Leaf.SerialNumber.Int64() != serial {
+		s.t.Fatalf("the files do not hold certificate %d: %v", serial, err)
+	}
+	if string(read("bundle")) != string(key)+string(chain) || bytes.Contains(chain, []byte("comment")) {
+		s.t.Errorf("the bundle is\n%s", read("bundle"))
+	}
+	return key
+}
+
+func TestACertificateIsIssuedForEachKeyType(t *testing.T) {
+	for _, keyType := range []string{"RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"} {
+		s := newSigning(t, keyType)
+		s.issueFirst()
+		s.has(1)
+	}
+}
+
+func TestACertificateIsRefreshedWithANewKey(t *testing.T) {
+	s := newSigning(t, "ED25519")
+	s.issueFirst()
+	first := s.has(1)
+	s.waitUntilDue(30*time.Minute, 30*time.Minute+renewJitter)
+	s.err = errors.New("no quorum")
+	s.setup("", 1)
+	s.waitUntilDue(time.Second, renewRetryDelay)
+	s.err = nil
+	s.setup("", 2)
+	s.now = s.now.Add(time.Hour)
+	s.setup("certificate has expired", 2)
+	s.has(1)
+	s.issue()
+	s.setup("", 2)
+	if bytes.Equal(s.has(2), first) {
+		t.Error("the key was reused")
+	}
+	if err := s.v.Teardown(t.Context(), s.pod.UID); err != nil {
+		t.Fatal(err)
+	}
+	if _, due := s.v.Again(s.pod.UID); due {
+		t.Error("a refresh is scheduled after Teardown")
+	}
+}
+
+func TestADeletedCertificateRequestIsRepeated(t *testing.T) {
+	s := newSigning(t, "ED25519")
+	s.setup("not issued yet", 1)
+	s.issue()
+	s.lastRequest().UID = "another request of that name"
+	s.setup("not issued yet", 1) // the replica may be behind
+	s.waitUntilDue(requestInterval, requestInterval)
+	s.setup("not issued yet", 2)
+	s.issue()
+	s.setup("", 2)
+	s.has(2)
+}
+
+func TestARefusedCertificateRequestIsFinal(t *testing.T) {
+	for _, outcome := range []string{certificatesv1.PodCertificateRequestConditionTypeDenied, certificatesv1.PodCertificateRequestConditionTypeFailed} {
+		refuse := func(s *signing) {
+			t.Helper()
+			s.lastRequest().Status.Conditions = []metav1.Condition{{Type: outcome, Reason: "Policy"}}
+			requests := s.created
+			s.setup(outcome+` (reason "Policy"`, requests)
+			clear(s.sources.CertificateRequests)
+			s.now = s.now.Add(time.Hour)
+			s.setup(outcome, requests)
+		}
+		s := newSigning(t, "ED25519")
+		s.setup("not issued yet", 1)
+		refuse(s)
+
+		s = newSigning(t, "ED25519")
+		s.issueFirst()
+		s.waitUntilDue(0, time.Hour)
+		s.setup("", 2)
+		refuse(s)
+		s.has(1)
+	}
+}
+
+func TestACertificateOutlastsARestartAndABoot(t *testing.T) {
+	s := newSigning(t, "ED25519")
+	s.issueFirst()
+	key := s.has(1)
+	saved, err := os.ReadFile(s.v.savedCertificatePath(s.pod, s.pod.Spec.Volumes[0], 0))
+	if err != nil || bytes.Contains(saved, []byte(`"chain"`)) {
+		t.Fatalf("the copy is %q, %v", saved, err)
+	}
+	s.err = errors.New("no quorum")
+	s.restartAgent()
+	s.setup("", 1)
+	if err := unmountAndRemove(s.dir); err != nil { // a boot
+		t.Fatal(err)
+	}
+	s.restartAgent()
+	s.setup("", 1)
+	if !bytes.Equal(s.has(1), key) {
+		t.Error("the key has changed")
+	}
+	s.waitUntilDue(30*time.Minute, 30*time.Minute+renewJitter)
+
+	s.now = s.now.Add(time.Hour)
+	s.restartAgent()
+	s.setup("no quorum", 1) // no container starts with an expired certificate
+	s.has(1)
+}
+
+func TestAClockThatIsAheadCausesNoFloodOfRequests(t *testing.T) {
+	s := newSigning(t, "ED25519")
+	s.setup("not issued yet", 1)
+	s.issue()
+	s.lastRequest().Status.BeginRefreshAt.Time = s.now.Add(-time.Minute)
+	s.setup("", 1)
+	s.waitUntilDue(requestInterval, requestInterval)
+	s.setup("", 2)
+}
