@@ -167,7 +167,10 @@ func (l *hubFeed) Sources(p *corev1.Pod) (api.Sources, error) {
 			return api.Sources{}, fmt.Errorf("read %s: unexpected type %T", key, o)
 		}
 	}
-	return found, addCertificateSources(&found, s, p)
+	if err := addCertificateSources(&found, s, p); err != nil {
+		return api.Sources{}, err
+	}
+	return found, nil
 }
 
 func (l *hubFeed) Services(namespace string) ([]*corev1.Service, error) {
