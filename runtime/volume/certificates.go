@@ -32,8 +32,8 @@ type Certificates interface {
 // RequestCertificates enables podCertificate sources. Call it before Setup.
 func (v *Volumes) RequestCertificates(c Certificates) { v.certs.issuer = c }
 
-// requestInterval is the minimum time between a source's requests. A request that is not among the pod's sources
-// after that time has been deleted.
+// requestInterval is the minimum time between the requests that a source creates. A request that is not among the
+// pod's sources after that time is presumed deleted.
 const requestInterval = time.Minute
 
 // certificate is an issued certificate. Its JSON form is saved on disk, encrypted.

@@ -113,8 +113,9 @@ func projectedFiles(p *corev1.Pod, v *corev1.ProjectedVolumeSource, s api.Source
 			files, err = trustBundleFiles(p, s, source.ClusterTrustBundle, v.DefaultMode)
 		case source.ServiceAccountToken != nil: // see projectTokens
 		case source.PodCertificate != nil: // see projectCertificates
-		default:
-			err = fmt.Errorf("this type of projected source is %w; use configMap, secret, downwardAPI, serviceAccountToken, clusterTrustBundle or podCertificate", ErrUnsupported)
+		default: // an API server that emulates Kubernetes 1.36 leaves the newer sources empty
+			err = fmt.Errorf("this type of projected source is %w; use configMap, secret, downwardAPI or serviceAccountToken, "+
+				`or run "troupe upgrade --confirm" and apply the manifest again for clusterTrustBundle and podCertificate`, ErrUnsupported)
 		}
 		if err != nil {
 			errs = append(errs, err)
