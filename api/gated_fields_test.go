@@ -6,6 +6,9 @@ import "testing"
 // node would ignore it or fail to start the pod, so the field needs a feature gate.
 func TestNewlyImplementedPodFieldsNeedAFeatureGate(t *testing.T) {
 	for _, field := range []string{
+		"Pod.evictionResponders",
+		"Pod.containers[].volumeMounts[].bindMountOptions",
+		"Pod.volumes[].projected.defaultUser",
 		"Pod.os",
 		"Pod.resourceClaims",
 		"Pod.schedulingGroup",

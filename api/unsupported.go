@@ -35,6 +35,7 @@ type rule struct {
 
 const (
 	noVolume = "use a persistentVolumeClaim with the default StorageClass or this storage system's CSI driver"
+	alpha    = "it is an alpha field, which Kubernetes drops too"
 	onlyIPv4 = "endpoint addresses must be IPv4, because the cluster has no IPv6 ranges"
 )
 
@@ -52,13 +53,14 @@ var rules = map[string]rule{
 
 	"Namespace.finalizers": {verdict: acts},
 
-	"Node.configSource":  {ignores, "configure a node with its agent's flags or configuration file", nil},
-	"Node.externalID":    {ignores, "use providerID", nil},
-	"Node.podCIDR":       {verdict: acts},
-	"Node.podCIDRs":      {verdict: acts},
-	"Node.providerID":    {verdict: acts},
-	"Node.taints":        {verdict: acts},
-	"Node.unschedulable": {verdict: acts},
+	"Node.configSource":        {ignores, "configure a node with its agent's flags or configuration file", nil},
+	"Node.externalID":          {ignores, "use providerID", nil},
+	"Node.podCIDR":             {verdict: acts},
+	"Node.podCIDRs":            {verdict: acts},
+	"Node.podPreemptionPolicy": {ignores, alpha, nil},
+	"Node.providerID":          {verdict: acts},
+	"Node.taints":              {verdict: acts},
+	"Node.unschedulable":       {verdict: acts},
 
 	"ReplicaSet.minReadySeconds":   {verdict: acts},
 	"ReplicaSet.replicas":          {verdict: acts},
@@ -102,6 +104,7 @@ var rules = map[string]rule{
 	"Pod.dnsConfig":                     {verdict: acts},
 	"Pod.dnsPolicy":                     {verdict: acts},
 	"Pod.enableServiceLinks":            {verdict: acts},
+	"Pod.evictionResponders":            {ignores, alpha, nil},
 	"Pod.hostAliases":                   {verdict: acts},
 	"Pod.hostIPC":                       {verdict: acts},
 	"Pod.hostNetwork":                   {verdict: acts},
@@ -195,6 +198,7 @@ var rules = map[string]rule{
 	"Pod.containers[].securityContext.seccompProfile":           {verdict: acts},
 	"Pod.containers[].securityContext.windowsOptions":           {ignores, "all nodes run Linux", nil},
 
+	"Pod.containers[].volumeMounts[].bindMountOptions":  {ignores, alpha, nil},
 	"Pod.containers[].volumeMounts[].mountPath":         {verdict: acts},
 	"Pod.containers[].volumeMounts[].mountPropagation":  {verdict: acts},
 	"Pod.containers[].volumeMounts[].name":              {verdict: acts},
@@ -237,6 +241,7 @@ var rules = map[string]rule{
 	"Pod.volumes[].vsphereVolume":         {refuses, noVolume, nil},
 
 	"Pod.volumes[].projected.defaultMode":                   {verdict: acts},
+	"Pod.volumes[].projected.defaultUser":                   {ignores, alpha, nil},
 	"Pod.volumes[].projected.sources[].clusterTrustBundle":  {verdict: acts},
 	"Pod.volumes[].projected.sources[].configMap":           {verdict: acts},
 	"Pod.volumes[].projected.sources[].downwardAPI":         {verdict: acts},
