@@ -17,10 +17,14 @@ const (
 	fileOverhead = 4096
 	// certificateBytes is counted for a podCertificate source: three files, of which two have the longest valid chain.
 	certificateBytes = 3*fileOverhead + 2*certificates.MaxCertificateChainSize
+	// maxCertificates limits a pod's podCertificate sources, each of which costs a key and a request.
+	maxCertificates = 16
 )
 
 var errFilesTooLarge = fmt.Errorf("the pod's configMap, secret, downwardAPI and projected volumes exceed %d MiB together: "+
 	"mount fewer keys, or put the data into an image or a PVC", maxFileBytes>>20)
+
+var errTooManyCertificates = fmt.Errorf("the pod has more than %d podCertificate sources: let its containers share a volume", maxCertificates)
 
 // checkFileSize measures the result of [Files] for all of p's volumes, without building it. Files reports missing sources.
 func checkFileSize(p *corev1.Pod, s api.Sources) error {
@@ -40,6 +44,9 @@ func checkFileSize(p *corev1.Pod, s api.Sources) error {
 	if size.exceeded() {
 		return errFilesTooLarge
 	}
+	if size.certificates > maxCertificates {
+		return errTooManyCertificates
+	}
 	return nil
 }
 
@@ -48,6 +55,8 @@ type fileSize struct {
 	pod     *corev1.Pod
 	sources api.Sources
 	bytes   int64
+
+	certificates int // the number of podCertificate sources
 }
 
 func (f *fileSize) exceeded() bool { return f.bytes > maxFileBytes }
@@ -65,6 +74,7 @@ func (f *fileSize) addProjected(sources []corev1.VolumeProjection) {
 			f.addTrustBundles(source.ClusterTrustBundle)
 		case source.PodCertificate != nil:
 			f.bytes += certificateBytes
+			f.certificates++
 		}
 	}
 }

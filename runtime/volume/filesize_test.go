@@ -38,3 +38,14 @@ func TestRepeatedKeysCountAgainstThePodsFileSize(t *testing.T) {
 		}
 	}
 }
+
+func TestAPodsCertificatesAreLimited(t *testing.T) {
+	source := []corev1.VolumeProjection{{PodCertificate: &corev1.PodCertificateProjection{}}}
+	volume := corev1.Volume{VolumeSource: corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{Sources: source}}}
+	for n, want := range map[int]error{maxCertificates: nil, maxCertificates + 1: errTooManyCertificates} {
+		p := &corev1.Pod{Spec: corev1.PodSpec{Volumes: slices.Repeat([]corev1.Volume{volume}, n)}}
+		if err := checkFileSize(p, api.Sources{}); !errors.Is(err, want) {
+			t.Errorf("%d certificates: got %v, want %v", n, err, want)
+		}
+	}
+}
