@@ -23,6 +23,9 @@ const (
 	protectedShare = 8
 	// maxEvictionSteps bounds the files that one prune reads, because the Store is locked meanwhile.
 	maxEvictionSteps = 32
+	// A prune that runs out of steps can leave an excess of the size limit divided by excessDivisor. After a start,
+	// measuring takes many prunes, and each would otherwise delete the oldest file of all namespaces.
+	excessDivisor = 8
 	// A rewritten file is appended to its predecessor if that is below the rotation size divided by mergeDivisor.
 	// Otherwise a flood would leave a nearly empty file for each file that it filled.
 	mergeDivisor = 4

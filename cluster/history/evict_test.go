@@ -109,3 +109,24 @@ func TestAQuerySurvivesAnEviction(t *testing.T) {
 		t.Errorf("%d of %d changes, gaps %v", len(l.Changes), made, l.Gaps)
 	}
 }
+
+func TestARestartDuringAFloodKeepsOtherNamespaces(t *testing.T) {
+	w, r := newWorld(t), rand.New(rand.NewPCG(3, 3))
+	w.o.Limits.Bytes = 4 << 20
+	w.open()
+	made := w.flood(r, 480)
+	if err := w.store.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if count := len(files(t, w.o.Dir)); count < 40 {
+		t.Fatalf("one prune can measure all %d files", count)
+	}
+	w.open()
+	made += w.flood(r, 30)
+	if l := w.list(history.Query{Select: quiet}); len(l.Changes) != made || len(l.Gaps) > 0 {
+		t.Errorf("%d of %d changes, gaps %v", len(l.Changes), made, l.Gaps)
+	}
+	if size := w.store.Size(); size > w.o.Limits.Bytes {
+		t.Errorf("%d bytes still exceed the limit", size)
+	}
+}

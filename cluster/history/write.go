@@ -359,7 +359,7 @@ func indexHashes(k api.Key) [3]uint32 {
 	return [3]uint32{kind, namespace, h.Sum32()}
 }
 
-// prune deletes changes until the files are within the limits. The caller holds mu.
+// prune deletes changes until the files are within the limits, but see excessDivisor. The caller holds mu.
 func (s *Store) prune() {
 	defer s.saveAges()
 	total := s.totalSize()
@@ -370,8 +370,12 @@ func (s *Store) prune() {
 		s.unreadable = s.unreadable[1:]
 	}
 	for steps := 0; len(s.files) > 1 && (total > s.options.Limits.Bytes || expired(s.files[0])); steps++ {
-		canEvict := !expired(s.files[0]) && steps < maxEvictionSteps
-		if !canEvict || !s.evictionStep() {
+		outOfSteps := steps >= maxEvictionSteps
+		smallExcess := total-s.options.Limits.Bytes <= s.options.Limits.Bytes/excessDivisor
+		if outOfSteps && smallExcess && !expired(s.files[0]) {
+			return // the next prune continues
+		}
+		if outOfSteps || expired(s.files[0]) || !s.evictionStep() {
 			s.removeOldest()
 		}
 		total = s.totalSize()
