@@ -3,6 +3,7 @@ package history
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"os"
@@ -30,8 +31,8 @@ const (
 	// Otherwise a flood would leave a nearly empty file for each file that it filled.
 	mergeDivisor = 4
 
-	rewriteName    = "rewrite.tmp"
-	recordOverhead = 16 // an estimate of a record's bytes besides its values and name
+	rewriteFormat  = "%08d-%08d.tmp" // the numbers of the first and the last file that it replaces
+	recordOverhead = 16              // an estimate of a record's bytes besides its values and name
 )
 
 // evictionStep measures or rewrites one file. It returns false if the oldest file should be deleted instead. The
@@ -140,7 +141,7 @@ func (s *Store) evict(namespace string, i int) error {
 	if err != nil {
 		return err
 	}
-	temporary := filepath.Join(s.options.Dir, rewriteName)
+	temporary := filepath.Join(s.options.Dir, fmt.Sprintf(rewriteFormat, result.number, s.files[i].number))
 	defer os.Remove(temporary) // after a failure
 	if err := writeLike(temporary, content, s.files[i].path); err != nil {
 		return err
@@ -150,7 +151,7 @@ func (s *Store) evict(namespace string, i int) error {
 			return err
 		}
 	}
-	// A crash between the two steps leaves a gap. In the other order, it would leave the same changes twice.
+	// After a crash between the two steps, recoverRewrites takes the second.
 	if from < i {
 		if err := os.Remove(s.files[i].path); err != nil {
 			return err
@@ -162,6 +163,29 @@ func (s *Store) evict(namespace string, i int) error {
 	}
 	s.files[from] = &result
 	return nil
+}
+
+// recoverRewrites cleans up after a crash in evict. A temporary file is complete once the last file that it replaces
+// is gone, and is then the only copy of that file's changes.
+func recoverRewrites(dir string) error {
+	missing := func(number uint64) bool {
+		_, err := os.Stat(filepath.Join(dir, fmt.Sprintf(nameFormat, number)))
+		return errors.Is(err, os.ErrNotExist)
+	}
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		var first, last uint64
+		if _, err := fmt.Sscanf(e.Name(), rewriteFormat, &first, &last); err != nil {
+			continue
+		}
+		temporary := filepath.Join(dir, e.Name())
+		if missing(last) && !missing(first) {
+			err = errors.Join(err, os.Rename(temporary, filepath.Join(dir, fmt.Sprintf(nameFormat, first))))
+		} else {
+			err = errors.Join(err, os.Remove(temporary))
+		}
+	}
+	return err
 }
 
 func (s *Store) canAppendTo(first, second *file) bool {

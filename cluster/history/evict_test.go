@@ -1,8 +1,12 @@
 package history_test
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -128,5 +132,38 @@ func TestARestartDuringAFloodKeepsOtherNamespaces(t *testing.T) {
 	}
 	if size := w.store.Size(); size > w.o.Limits.Bytes {
 		t.Errorf("%d bytes still exceed the limit", size)
+	}
+}
+
+func TestACrashDuringAMergeLosesNothing(t *testing.T) {
+	for _, crash := range []string{"while writing", "before renaming"} {
+		t.Run(crash, func(t *testing.T) {
+			w := newSmallWorld(t)
+			made := w.flood(rand.New(rand.NewPCG(4, 4)), 30)
+			if err := w.store.Close(); err != nil {
+				t.Fatal(err)
+			}
+			path := func(name string) string { return filepath.Join(w.o.Dir, name) }
+			first, err1 := os.ReadFile(path("00000001.history"))
+			second, err2 := os.ReadFile(path("00000002.history"))
+			_, blocks, _ := bytes.Cut(second, []byte("\n"))
+			merged, temporary := append(first, blocks...), path("00000001-00000002.tmp")
+			var err error
+			if crash == "while writing" {
+				merged = merged[:len(first)/2]
+			} else {
+				err = os.Remove(path("00000002.history"))
+			}
+			if err := errors.Join(err1, err2, err, os.WriteFile(temporary, merged, 0o600)); err != nil {
+				t.Fatal(err)
+			}
+			w.open()
+			if l := w.list(history.Query{Select: quiet}); len(l.Changes) != made || len(l.Gaps) > 0 {
+				t.Errorf("%d of %d changes, gaps %v", len(l.Changes), made, l.Gaps)
+			}
+			if _, err := os.Stat(temporary); !errors.Is(err, os.ErrNotExist) {
+				t.Errorf("the temporary file remains: %v", err)
+			}
+		})
 	}
 }

@@ -21,7 +21,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"runtime/debug"
 	"slices"
 	"sync"
@@ -98,7 +97,9 @@ func Open(o Options) (*Store, error) {
 		return nil, fmt.Errorf("history: %w", err)
 	}
 	s := &Store{options: o, ages: wallclock.OpenFileAges(o.Dir, time.Now()), views: map[*view]struct{}{}}
-	_ = os.Remove(filepath.Join(o.Dir, rewriteName)) // left by a crash, if it exists
+	if err := recoverRewrites(o.Dir); err != nil {
+		o.Log.Warn("history: cannot recover an interrupted rewrite", "error", err)
+	}
 	var err error
 	s.files, s.unreadable, s.lastFileNumber, err = scanDir(o.Dir, o.Log)
 	for _, f := range slices.Concat(s.files, s.unreadable) {
