@@ -173,7 +173,8 @@ func (m *Matches) admitsPod(pod *corev1.Pod, namespace labels.Set, limit int64) 
 }
 
 // Inherit keeps pods replaceable in a namespace that is above all limits, as after an upgrade, a restore or an
-// exemption. No checked write leads there, so repeated calls cannot raise the limit of another namespace.
+// exemption. Each call can raise its limit again. No checked write leads there, so other namespaces gain nothing,
+// even just below maxControlledMatches: a tenant can reach that count, and would then grow with each new leader.
 func (m *Matches) Inherit(namespace labels.Set) {
 	if count := m.count(namespace); count > maxControlledMatches {
 		m.inherited = max(m.inherited, count)
