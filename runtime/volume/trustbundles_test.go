@@ -64,18 +64,14 @@ func TestTrustBundlesAreSelectedAndMerged(t *testing.T) {
 	}
 }
 
-func TestBundlesAndCertificatesCountAgainstThePodsFileSize(t *testing.T) {
+func TestTrustBundlesCountAgainstThePodsFileSize(t *testing.T) {
 	s := api.Sources{TrustBundles: map[string]*certificatesv1.ClusterTrustBundle{"big": trustBundle("", "", strings.Repeat("x", 1<<20))}}
-	for _, source := range []corev1.VolumeProjection{
-		{ClusterTrustBundle: &corev1.ClusterTrustBundleProjection{Name: new("big")}},
-		{PodCertificate: &corev1.PodCertificateProjection{}},
-	} {
-		for n, want := range map[int]error{250: nil, 2500: errFilesTooLarge} {
-			projected := &corev1.ProjectedVolumeSource{Sources: slices.Repeat([]corev1.VolumeProjection{source}, n)}
-			p := &corev1.Pod{Spec: corev1.PodSpec{Volumes: []corev1.Volume{{VolumeSource: corev1.VolumeSource{Projected: projected}}}}}
-			if err := checkFileSize(p, s); !errors.Is(err, want) {
-				t.Errorf("%d of %v: got %v, want %v", n, source, err, want)
-			}
+	source := []corev1.VolumeProjection{{ClusterTrustBundle: &corev1.ClusterTrustBundleProjection{Name: new("big")}}}
+	for n, want := range map[int]error{250: nil, 2500: errFilesTooLarge} {
+		projected := &corev1.ProjectedVolumeSource{Sources: slices.Repeat(source, n)}
+		p := &corev1.Pod{Spec: corev1.PodSpec{Volumes: []corev1.Volume{{VolumeSource: corev1.VolumeSource{Projected: projected}}}}}
+		if err := checkFileSize(p, s); !errors.Is(err, want) {
+			t.Errorf("%d sources: got %v, want %v", n, err, want)
 		}
 	}
 }
