@@ -91,7 +91,7 @@ func TestServerSideApply(t *testing.T) {
 		"managedFields":   {"one", strings.Replace(first, "name: web,", "name: web, managedFields: [{manager: x}],", 1), apierrors.IsBadRequest, "metadata.managedFields must be nil"},
 		"no such field":   {"one", first + "status: {color: red}\n", nil, ".status.color: field not declared in schema"},
 		"a wrong type":    {"one", strings.Replace(first, "value: '1'", "value: [1]", 1), nil, `.spec.containers[name="a"].env[name="X"].value: expected string`},
-		"no YAML":         {"one", "{{{{", apierrors.IsBadRequest, "error decoding YAML"},
+		"no YAML":         {"one", "{{{{", apierrors.IsBadRequest, "error converting YAML to JSON"},
 		"an old version":  {"one", strings.Replace(first, "name: web,", "name: web, resourceVersion: '1',", 1), apierrors.IsConflict, "the object has been modified"},
 		"another UID":     {"one", strings.Replace(first, "name: web,", "name: web, uid: nobody,", 1), apierrors.IsInvalid, "metadata.uid: Invalid value"},
 		"a name too long": {"one", `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"` + strings.Repeat("x", 300) + `"}}`, apierrors.IsBadRequest, ""},

@@ -89,8 +89,8 @@ func TestAServerRestartsInItsTurnAfterTheConfirmation(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			entry := journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}, Changes: []journal.Change{{Key: api.KeyOf(o), Value: value}}}
-			next, err := hub.Snapshot().Apply(hub.Seq()+1, entry)
+			entry := journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}, Base: hub.Seq(), Changes: []journal.Change{{Key: api.KeyOf(o), Value: value}}}
+			next, err := hub.Snapshot().Apply(1, entry)
 			if err != nil {
 				t.Fatal(err)
 			}

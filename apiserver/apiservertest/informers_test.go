@@ -71,7 +71,7 @@ func TestAnInformerSharesTheReplicasObjects(t *testing.T) {
 	next("deleted after")
 
 	generic, err := f.ForResource(corev1.SchemeGroupVersion.WithResource("configmaps"))
-	if err != nil || generic.Informer() != informer.Informer() {
+	if err != nil || generic.Informer().GetStore() != informer.Informer().GetStore() {
 		t.Errorf("another informer for the same resource: %v", err)
 	}
 	if _, err := f.ForResource(eventsv1.SchemeGroupVersion.WithResource("events")); err == nil {

@@ -5,9 +5,9 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	batchinformers "k8s.io/client-go/informers/batch/v1"
 	batchlisters "k8s.io/client-go/listers/batch/v1"
+	"k8s.io/client-go/tools/cache"
 
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
@@ -62,34 +62,35 @@ type pastJobs struct {
 	cronClock
 }
 
-// Lister implements [batchinformers.JobInformer].
-func (i pastJobs) Lister() batchlisters.JobLister {
-	return pastJobLister{i.JobInformer.Lister(), i.cronClock}
+// Informer implements [batchinformers.JobInformer]. The controller finds a CronJob's Jobs in its index.
+func (i pastJobs) Informer() cache.SharedIndexInformer {
+	return pastJobInformer{i.JobInformer.Informer(), i.cronClock}
 }
 
-type pastJobLister struct {
-	batchlisters.JobLister
+type pastJobInformer struct {
+	cache.SharedIndexInformer
 	cronClock
 }
 
-// Jobs implements [batchlisters.JobLister].
-func (l pastJobLister) Jobs(namespace string) batchlisters.JobNamespaceLister {
-	return pastJobsIn{l.JobLister.Jobs(namespace), l.cronClock}
+// GetIndexer implements [cache.SharedIndexInformer].
+func (i pastJobInformer) GetIndexer() cache.Indexer {
+	return pastJobIndexer{i.SharedIndexInformer.GetIndexer(), i.cronClock}
 }
 
-type pastJobsIn struct {
-	batchlisters.JobNamespaceLister
+type pastJobIndexer struct {
+	cache.Indexer
 	cronClock
 }
 
-// List implements [batchlisters.JobNamespaceLister].
-func (l pastJobsIn) List(selector labels.Selector) ([]*batchv1.Job, error) {
-	jobs, err := l.JobNamespaceLister.List(selector)
-	for i, job := range jobs {
-		if l.isFuture(job.Status.StartTime) || l.isFuture(job.Status.CompletionTime) {
+// ByIndex implements [cache.Indexer].
+func (x pastJobIndexer) ByIndex(index, value string) ([]any, error) {
+	jobs, err := x.Indexer.ByIndex(index, value)
+	for i, o := range jobs {
+		if job := o.(*batchv1.Job); x.isFuture(job.Status.StartTime) || x.isFuture(job.Status.CompletionTime) {
 			epoch := metav1.Unix(0, 0)
-			jobs[i] = job.DeepCopy()
-			jobs[i].Status.StartTime, jobs[i].Status.CompletionTime = &epoch, &epoch
+			job = job.DeepCopy()
+			job.Status.StartTime, job.Status.CompletionTime = &epoch, &epoch
+			jobs[i] = job
 		}
 	}
 	return jobs, err

@@ -151,7 +151,6 @@ func publish(t testing.TB, hub *journal.Hub, changes ...journal.Change) {
 // TestTheAnswersAreThoseOfKubernetes changes random clusters step by step, and compares Troupe's
 // incrementally maintained results with kube-scheduler's.
 func TestTheAnswersAreThoseOfKubernetes(t *testing.T) {
-	withoutDynamicResources(t)
 	met := map[string]int{}
 	for seed := range uint64(40) {
 		r := dice{Rand: rand.New(rand.NewPCG(seed, 0)), plain: seed%2 == 0, stores: seed%4 < 2}

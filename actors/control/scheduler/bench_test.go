@@ -51,7 +51,6 @@ func apart(s *corev1.PodSpec, like *metav1.LabelSelector) {
 // BenchmarkDecide binds 10,000 pods on 5,000 nodes in 3 zones. For comparison, it reports the rate at which
 // kube-scheduler's plugins count the resulting cluster, which is only their first step.
 func BenchmarkDecide(b *testing.B) {
-	withoutDynamicResources(b)
 	for _, sort := range sorts {
 		b.Run(sort.name, func(b *testing.B) {
 			s := &state{hub: pending(b, sort.applications, sort.ask)}

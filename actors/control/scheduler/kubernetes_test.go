@@ -8,14 +8,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
+	resourcev1 "k8s.io/api/resource/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	"k8s.io/client-go/informers"
 	clientset "k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/workqueue"
-	featuretesting "k8s.io/component-base/featuregate/testing"
 	fwk "k8s.io/kube-scheduler/framework"
-	"k8s.io/kubernetes/pkg/features"
 	"k8s.io/kubernetes/pkg/scheduler/apis/config/latest"
 	"k8s.io/kubernetes/pkg/scheduler/backend/cache"
 	"k8s.io/kubernetes/pkg/scheduler/framework"
@@ -45,12 +43,14 @@ type kubernetes struct {
 // features.
 var foreign = []string{names.DynamicResources, names.NodeDeclaredFeatures}
 
-func withoutDynamicResources(t testing.TB) {
-	featuretesting.SetFeatureGateDuringTest(t, utilfeature.DefaultFeatureGate, features.DRAExtendedResource, false)
-	metrics.Register()
-}
+// noDeviceClasses is the DRA manager of a cluster in which no DeviceClass provides an extended resource.
+type noDeviceClasses struct{ fwk.SharedDRAManager }
+
+func (n noDeviceClasses) DeviceClassResolver() fwk.DeviceClassResolver             { return n }
+func (noDeviceClasses) GetDeviceClass(corev1.ResourceName) *resourcev1.DeviceClass { return nil }
 
 func newKubernetes(t testing.TB, all map[api.Key]api.Object) *kubernetes {
+	metrics.Register()
 	k := &kubernetes{t: t, factory: informers.NewSharedInformerFactory(nil, 0), weights: map[string]int{}}
 	defaults, err := latest.Default()
 	k.must(err)
@@ -101,11 +101,12 @@ func (k *kubernetes) load(all map[api.Key]api.Object) {
 	k.must(err)
 }
 
-func (k *kubernetes) SnapshotSharedLister() fwk.SharedLister                 { return k.snapshot }
-func (k *kubernetes) SharedInformerFactory() informers.SharedInformerFactory { return k.factory }
-func (k *kubernetes) Parallelizer() fwk.Parallelizer                         { return k }
-func (k *kubernetes) ClientSet() clientset.Interface                         { return nil }
-func (k *kubernetes) SharedDRAManager() fwk.SharedDRAManager                 { return nil }
+func (k *kubernetes) SnapshotSharedLister() fwk.SharedLister                       { return k.snapshot }
+func (k *kubernetes) MutableSnapshotSharedLister() fwk.MutableSnapshotSharedLister { return k.snapshot }
+func (k *kubernetes) SharedInformerFactory() informers.SharedInformerFactory       { return k.factory }
+func (k *kubernetes) Parallelizer() fwk.Parallelizer                               { return k }
+func (k *kubernetes) ClientSet() clientset.Interface                               { return nil }
+func (k *kubernetes) SharedDRAManager() fwk.SharedDRAManager                       { return noDeviceClasses{} }
 
 func (k *kubernetes) SharedCSIManager() fwk.CSIManager {
 	return nodevolumelimits.NewCSIManager(k.factory.Storage().V1().CSINodes().Lister())
