@@ -574,17 +574,28 @@ func TestRotation(t *testing.T) {
 	if err != nil || len(files) != 3 {
 		t.Fatalf("files %v, %v; want 3", files, err)
 	}
+	// A file is rotated when the next batch of lines does not fit. Batches vary in size, so only the two files
+	// together are certain to exceed the limit.
+	var rotatedBytes int64
 	for _, f := range files[1:] {
-		if st, err := os.Stat(f); err != nil || st.Size() < 10_000 || st.Size() > 100_000 {
-			t.Errorf("%s has %d bytes, %v", f, st.Size(), err)
+		st, err := os.Stat(f)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if rotatedBytes += st.Size(); st.Size() > l.MaxSize {
+			t.Errorf("%s has %d bytes", f, st.Size())
 		}
 		stamp := strings.TrimPrefix(f, l.Path+".")
 		if _, err := time.Parse("20060102-150405", stamp[:15]); err != nil {
 			t.Errorf("%s: invalid timestamp in the name: %v", f, err)
 		}
 	}
+	if rotatedBytes <= l.MaxSize {
+		t.Errorf("the rotated files have %d bytes together, so one was rotated too early", rotatedBytes)
+	}
+	const linesInOneFile = 680 // with their timestamps
 	got := logged(t, l.Path, "stdout")
-	if !bytes.HasSuffix(got, []byte(line+"the end\n")) || bytes.Count(got, []byte(line)) < 1000 {
+	if !bytes.HasSuffix(got, []byte(line+"the end\n")) || bytes.Count(got, []byte(line)) < linesInOneFile {
 		t.Errorf("log ends with %q", got[max(0, len(got)-200):])
 	}
 }
