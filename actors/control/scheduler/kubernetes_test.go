@@ -101,12 +101,14 @@ func (k *kubernetes) load(all map[api.Key]api.Object) {
 	k.must(err)
 }
 
-func (k *kubernetes) SnapshotSharedLister() fwk.SharedLister                       { return k.snapshot }
+func (k *kubernetes) SnapshotSharedLister() fwk.SharedLister { return k.snapshot }
+
 func (k *kubernetes) MutableSnapshotSharedLister() fwk.MutableSnapshotSharedLister { return k.snapshot }
-func (k *kubernetes) SharedInformerFactory() informers.SharedInformerFactory       { return k.factory }
-func (k *kubernetes) Parallelizer() fwk.Parallelizer                               { return k }
-func (k *kubernetes) ClientSet() clientset.Interface                               { return nil }
-func (k *kubernetes) SharedDRAManager() fwk.SharedDRAManager                       { return noDeviceClasses{} }
+
+func (k *kubernetes) SharedInformerFactory() informers.SharedInformerFactory { return k.factory }
+func (k *kubernetes) Parallelizer() fwk.Parallelizer                         { return k }
+func (k *kubernetes) ClientSet() clientset.Interface                         { return nil }
+func (k *kubernetes) SharedDRAManager() fwk.SharedDRAManager                 { return noDeviceClasses{} }
 
 func (k *kubernetes) SharedCSIManager() fwk.CSIManager {
 	return nodevolumelimits.NewCSIManager(k.factory.Storage().V1().CSINodes().Lister())

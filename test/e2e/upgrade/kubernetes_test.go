@@ -108,7 +108,7 @@ func TestCrossingAKubernetesVersion(t *testing.T) {
 	if got := first.Troupe("get", "statefulset", "confirmed", "-o", "jsonpath={.spec.updateStrategy.rollingUpdate.maxUnavailable}"); got != "2" {
 		t.Errorf("a new StatefulSet has maxUnavailable %q, want 2", got)
 	}
-	expectFailure(t, laptop, upgradeCommand(t, old), kubeversion.Latest.Feature(), "no node was restarted")
+	expectFailure(t, laptop, upgradeCommand(t, old), kubeversion.Latest.Feature(), "stopped after 0 of 4")
 	for _, h := range c.Hosts {
 		startPod(t, first, h.Name)
 	}
