@@ -132,7 +132,10 @@ func volumeStatus(hub *journal.State, c *corev1.PersistentVolumeClaim) (persiste
 // pvcMayHaveProblem reports whether a PVC lacks a volume that it needs, or its volume is busy or failing.
 func pvcMayHaveProblem(hub *journal.State, c *corev1.PersistentVolumeClaim) bool {
 	_, volumeExists := hub.Get(api.Key{Resource: api.Volumes, Name: c.Spec.VolumeName})
-	if !volumeExists || c.Status.Phase != corev1.ClaimBound || len(c.Status.Conditions) > 0 {
+	isChanging := slices.ContainsFunc(c.Status.Conditions, func(c corev1.PersistentVolumeClaimCondition) bool {
+		return c.Type != corev1.PersistentVolumeClaimUnused // every PVC has that one
+	})
+	if !volumeExists || c.Status.Phase != corev1.ClaimBound || isChanging {
 		return !awaitsConsumer(hub, c)
 	}
 	s, ok := volumeStatus(hub, c)

@@ -198,9 +198,10 @@ func (s stores) fullAndGrown() {
 
 	s.Troupe("patch", "pvc", "data-keeper-0", "-p", `{"spec": {"resources": {"requests": {"storage": "80Mi"}}}}`)
 	// The volume grows online or, if the agent lacks CAP_SYS_RESOURCE, with the next pod.
-	s.says("taken", "get", "pvc", "data-keeper-0", "-o", `go-template={{if or .status.conditions (eq .status.capacity.storage "80Mi")}}taken{{end}}`)
+	s.says("taken", "get", "pvc", "data-keeper-0", "-o",
+		`go-template={{if eq .status.capacity.storage "80Mi"}}taken{{else}}{{range .status.conditions}}{{if ne .type "Unused"}}taken{{end}}{{end}}{{end}}`)
 	s.Troupe("delete", "pod", "keeper-0")
-	s.says("80Mi.", "get", "pvc", "data-keeper-0", "-o", "jsonpath={.status.capacity.storage}{.status.conditions}.")
+	s.says("80Mi.", "get", "pvc", "data-keeper-0", "-o", `jsonpath={.status.capacity.storage}{.status.conditions[?(@.type!="Unused")]}.`)
 	s.finds("keeper-0", "keeper-0", "dd if=/dev/zero of=/data/full bs=1M count=60 && cat /data/name")
 }
 

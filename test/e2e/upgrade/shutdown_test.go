@@ -3,6 +3,7 @@
 package upgrade_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -88,7 +89,16 @@ func TestVersionsAndShutdown(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		newer := regexp.MustCompile(`"checksum": "\w+"`).ReplaceAll(text, []byte(`"requires": {"features": ["Troupe/future"], "version": "v9"}`))
+		var settings map[string]any
+		if err := json.Unmarshal(text, &settings); err != nil {
+			t.Fatal(err)
+		}
+		delete(settings, "checksum")
+		settings["requires"] = map[string]any{"features": []string{"Troupe/future"}, "version": "v9"}
+		newer, err := json.Marshal(settings)
+		if err != nil {
+			t.Fatal(err)
+		}
 		if err := os.WriteFile(file, newer, 0o644); err != nil {
 			t.Fatal(err)
 		}
