@@ -20,7 +20,7 @@ func hostpathDriver(dir string) []image {
 	driver.packages = []string{"bash", "coreutils", "gzip", "mount", "tar", "util-linux"}
 	driver.links = map[string]string{"bin": "usr/bin", "sbin": "usr/sbin", "lib": "usr/lib", "lib64": "usr/lib64", "usr/bin/sh": "bash"}
 	return []image{
-		driver, of("csi-attacher", "v4.11.0"), of("csi-node-driver-registrar", "v2.16.0"), of("csi-provisioner", "v6.1.1"),
-		of("csi-resizer", "v2.1.0"), of("csi-snapshotter", "v8.5.0"), of("livenessprobe", "v2.18.0"), of("snapshot-controller", "v8.5.0"),
+		driver, of("csi-attacher", "v4.12.0"), of("csi-node-driver-registrar", "v2.17.0"), of("csi-provisioner", "v6.3.0"),
+		of("csi-resizer", "v2.2.0"), of("csi-snapshotter", "v8.6.0"), of("livenessprobe", "v2.19.0"), of("snapshot-controller", "v8.6.0"),
 	}
 }
