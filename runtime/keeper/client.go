@@ -333,9 +333,10 @@ func readResponse(conn net.Conn) (Response, error) {
 	return a, nil
 }
 
-// stop stops the keeper and waits until it closes conn.
+// stop stops the keeper and waits until it closes conn. A keeper that is already exiting closes conn without a
+// response.
 func stop(ctx context.Context, conn net.Conn) error {
-	if _, err := exchange(ctx, conn, Request{Op: OpStop}); err != nil {
+	if _, err := exchange(ctx, conn, Request{Op: OpStop}); err != nil && !errors.Is(err, errUnreachable) {
 		return err
 	}
 	return awaitClose(ctx, conn)

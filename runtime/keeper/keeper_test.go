@@ -748,3 +748,16 @@ func TestStartErrorsNameTheCause(t *testing.T) {
 		t.Errorf("no such program: %v", err)
 	}
 }
+
+func TestStopSucceedsWhileTheKeeperExits(t *testing.T) {
+	c := start(t, config(runDir(t), quiet()))
+	var all sync.WaitGroup
+	for range 20 {
+		all.Go(func() {
+			if err := c.Stop(t.Context()); err != nil {
+				t.Errorf("a concurrent Stop: %v", err)
+			}
+		})
+	}
+	all.Wait()
+}
