@@ -138,6 +138,24 @@ func (l *lab) sh(ns netns.NsHandle, script string, arg ...any) {
 	if out, err := in(ns, "sh", "-ec", script); err != nil {
 		l.t.Fatalf("%s: %v: %s", script, err, out)
 	}
+	if l.family == addrtest.IPv6 && strings.Contains(script, "ip addr add") {
+		l.awaitAddresses(ns)
+	}
+}
+
+// awaitAddresses waits until a namespace's IPv6 addresses are usable. The kernel activates a new address in the
+// background, even on a link without duplicate address detection.
+func (l *lab) awaitAddresses(ns netns.NsHandle) {
+	l.t.Helper()
+	for deadline := time.Now().Add(testTimeout); ; time.Sleep(5 * time.Millisecond) {
+		tentative, err := in(ns, "ip", "-6", "-oneline", "addr", "show", "scope", "global", "tentative")
+		if err != nil || time.Now().After(deadline) {
+			l.t.Fatalf("wait for tentative addresses: %v: %s", err, tentative)
+		}
+		if len(tentative) == 0 {
+			return
+		}
+	}
 }
 
 // join connects a namespace's eth0 to the host.

@@ -36,7 +36,7 @@ func (h *host) enableIPv6(t *testing.T) {
 	t.Helper()
 	h.restartDualStack(t)
 	sh(t, h.ns, `echo 1 > /proc/sys/net/ipv6/conf/all/forwarding
-		ip addr add %v/128 dev lo
+		ip addr add %v/128 dev lo nodad
 		ip addr add fe80::1/64 dev trp0 nodad
 		ip route add unreachable %v proto 116 metric 65536
 		ip route add %v dev trp0 proto 116`, pathset.Hop(h.Pods6), mapping.Pods6, mapping.Addr(h.podAddr))

@@ -193,7 +193,7 @@ func TestUnencryptedPodTrafficIsDropped(t *testing.T) {
 	b.sh("ip address add fe80::2/64 dev eth0 nodad")
 	for f, via := range map[clusternet.Family]string{clusternet.IPv4: a.addr.String(), clusternet.IPv6: "fe80::1"} {
 		// b is a node that has missed the start of the mesh.
-		b.sh("ip address add %v dev lo; ip route add %v via %s dev eth0 src %[1]v", b.meshAddress(f), a.meshAddress(f), via)
+		b.sh("ip address add %v dev lo nodad; ip route add %v via %s dev eth0 src %[1]v", b.meshAddress(f), a.meshAddress(f), via)
 		for deadline := time.Now().Add(timeout); ; {
 			if err := b.dial(a.meshAddress(f), 200*time.Millisecond); errors.Is(err, unix.ECONNREFUSED) || time.Now().After(deadline) {
 				t.Fatalf("%v: the rule drops nothing: %v", f, err)
