@@ -35,11 +35,14 @@ var MatchedResources = []string{"pods", "services", api.NetworkPolicies}
 //
 // The count is an upper bound: a selector counts the pods that have its rarest label. That needs only the number of
 // pods per label, so no write reads other pods.
+//
+// The pods of other namespaces do not count, or one tenant's growth could block another's writes. The limit on
+// clusterSelectors bounds how often a namespace can select each of them.
 type Matches struct {
 	pods      int64
 	counters  map[label]*counter
 	selectors map[podSet]*selector
-	inherited int64       // see [Matches.Inherit]
+	inherited int64       // a raised maxControlledMatches; see [Matches.Inherit]
 	estimate  *estimate   // nil if it is out of date
 	rejected  *corev1.Pod // the last new pod that exceeded the limit, until the next change
 }
@@ -129,7 +132,7 @@ func (m *Matches) Check(old, updated runtime.Object, namespace labels.Set) error
 	limit := int64(maxMatches)
 	pod, _ := updated.(*corev1.Pod)
 	if pod != nil && metav1.GetControllerOfNoCopy(pod) != nil {
-		limit = max(maxControlledMatches, m.inherited+maxMatches)
+		limit = max(maxControlledMatches, m.inherited)
 	}
 	if pod != nil && old == nil {
 		if m.admitsPod(pod, namespace, limit) {
@@ -173,12 +176,11 @@ func (m *Matches) admitsPod(pod *corev1.Pod, namespace labels.Set, limit int64) 
 }
 
 // Inherit keeps pods replaceable in a namespace that is above all limits, as after an upgrade, a restore or an
-// exemption. Each call can raise its limit again. No checked write leads there, so other namespaces gain nothing,
-// even just below maxControlledMatches: a tenant can reach that count, and would then grow with each new leader.
+// exemption. It raises the limit to the count, rounded up to a multiple of maxControlledMatches. Each new leader calls
+// it, so a fixed margin above the count would let the namespace grow without bound.
 func (m *Matches) Inherit(namespace labels.Set) {
-	if count := m.count(namespace); count > maxControlledMatches {
-		m.inherited = max(m.inherited, count)
-	}
+	multiples := (m.count(namespace) + maxControlledMatches - 1) / maxControlledMatches
+	m.inherited = max(m.inherited, multiples*maxControlledMatches)
 }
 
 // count returns the matches, and renews m.estimate.

@@ -132,10 +132,12 @@ func TestPodMatchesAreLimited(t *testing.T) {
 		{"a status", false, "+", pods(controller, command.Status, corev1.PodRunning, 49, 49)},
 		{"a deleted pod", false, "++-", append(pods(controller, remove, "", 50, 50), pods(controller, create, "", 51, 52)...)},
 		{"an evicted pod", false, "++-", append(pods(controller, command.Status, corev1.PodFailed, 49, 49), pods(controller, create, "", 52, 53)...)},
-		{"an exemption", false, accepted(51), append([]request{exempt(create, "a")}, pods(controller, create, "", 101, 150)...)},
-		{"revoked", false, "+-", append([]request{exempt(update, "")}, pods(tenant, create, "", 151, 151)...)},
+		{"an exemption", false, accepted(61), append([]request{exempt(create, "a")}, pods(controller, create, "", 101, 160)...)},
+		{"revoked", false, "+-", append([]request{exempt(update, "")}, pods(tenant, create, "", 161, 161)...)},
 		recount,
 		{"far above the limit, as after an upgrade", false, accepted(60), append(pods(controller, remove, "", 101, 150), pods(controller, remove, "", 26, 35)...)},
-		{"replacements and surge", false, accepted(85) + "-", pods(controller, create, "", 201, 286)},
+		{"replacements and surge", false, accepted(100) + "-", pods(controller, create, "", 201, 301)},
+		recount,
+		{"no growth of a raised limit", false, "-", pods(controller, create, "", 301, 301)},
 	})
 }
