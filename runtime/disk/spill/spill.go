@@ -97,12 +97,16 @@ func (l *Log) Truncate(n int64) {
 	l.tail = l.tail[:n-l.flushed]
 }
 
-// ReadAt implements [io.ReaderAt]. An error other than io.EOF also shows in [Space.Err].
+// ReadAt implements [io.ReaderAt]. An error other than io.EOF also shows in [Space.Err], and fails all later reads,
+// because the kernel reports a lost write only once.
 func (l *Log) ReadAt(b []byte, offset int64) (n int, err error) {
+	if l.space.err != nil {
+		return 0, l.space.err
+	}
 	if offset < l.flushed {
 		n, err = l.file.ReadAt(b[:min(int64(len(b)), l.flushed-offset)], offset)
 		if err := cmp.Or(err, writebackError(l.file)); err != nil {
-			l.space.err = cmp.Or(l.space.err, fmt.Errorf("read a temporary file list: %v", err)) // not %w: io.EOF is a failure here
+			l.space.err = fmt.Errorf("read a temporary file list: %v", err) // not %w: io.EOF is a failure here
 			return 0, l.space.err
 		}
 	}

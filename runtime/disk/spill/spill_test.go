@@ -97,3 +97,23 @@ func TestATruncatedFileIsAnError(t *testing.T) {
 		t.Errorf("the key was found: %t; the error is %v", found, s.Err())
 	}
 }
+
+func TestStaleDataIsNotDecodedAfterAnError(t *testing.T) {
+	s := newSpace(t)
+	table := s.NewTable()
+	ref := table.Intern("text")
+	table.Intern(strings.Repeat("x", 2*writeBufferBytes))
+	if err := s.files[0].Truncate(0); err != nil {
+		t.Fatal(err)
+	}
+	if table.Text(ref); s.Err() == nil {
+		t.Fatal("reading a truncated file succeeded")
+	}
+	stale := bytes.Repeat([]byte{0x7f}, writeBufferBytes) // decodes as a record of an impossible length
+	if _, err := s.files[0].WriteAt(stale, 0); err != nil {
+		t.Fatal(err)
+	}
+	if got := table.Text(ref); got != "" {
+		t.Errorf("got %.20q, want no text", got)
+	}
+}
