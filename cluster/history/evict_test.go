@@ -167,3 +167,17 @@ func TestACrashDuringAMergeLosesNothing(t *testing.T) {
 		})
 	}
 }
+
+func TestAnEvictionAcrossAClockStepIsReported(t *testing.T) {
+	w, r := newSmallWorld(t), rand.New(rand.NewPCG(5, 5))
+	w.now = w.now.Add(3 * time.Hour)
+	w.flood(r, 12)
+	w.now = w.now.Add(-3 * time.Hour)
+	w.flood(r, 12)
+	evicted := w.truth[len(w.truth)-1]
+	w.flood(r, 240)
+	got, gaps := w.past(evicted.at)
+	if _, shown := got["noise"]; shown || len(gaps) != 1 {
+		t.Errorf("the evicted object is shown: %t, with the gaps %v; want only a gap", shown, gaps)
+	}
+}
