@@ -172,7 +172,8 @@ func (s *Store) take(dueSeq uint64) (upTo uint64) {
 		old := len(b.changes) > 0 && time.Since(time.Unix(0, b.changes[0].Time)).Abs() > blockAge
 		full := len(b.changes) >= blockChanges || b.bytes >= blockBytes
 		requested := len(b.changes) > 0 && b.changes[0].Seq <= dueSeq
-		if len(s.pending) == 1 && !old && !full && !requested {
+		due := old || full || requested
+		if len(s.pending) == 1 && !due {
 			break
 		}
 		if err := s.writeNext(); err != nil {

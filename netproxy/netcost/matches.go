@@ -69,7 +69,8 @@ func ChangesMatches(old, updated runtime.Object) bool {
 	if before.planned || after.planned {
 		return after.count > before.count || relabelled
 	}
-	return before.count != after.count || relabelled || hasSelectors(old) || hasSelectors(updated)
+	podsChanged := before.count != after.count || relabelled
+	return podsChanged || hasSelectors(old) || hasSelectors(updated)
 }
 
 func hasSelectors(o runtime.Object) bool {

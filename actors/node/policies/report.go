@@ -33,7 +33,9 @@ type reportAgain struct{}
 func (p *policies) publish(ctx actor.Context) {
 	r := &p.report
 	enforcesOnLinks := p.state.links != nil && !p.config.Disabled
-	if !enforcesOnLinks || !p.state.podsListed || p.state.busy || r.paused || p.writer.Busy() {
+	settled := p.state.podsListed && !p.state.busy
+	canWrite := !r.paused && !p.writer.Busy()
+	if !enforcesOnLinks || !settled || !canWrite {
 		return
 	}
 	problem, selected := p.state.problem()
