@@ -130,3 +130,65 @@ func TestPoliciesInCEL(t *testing.T) {
 		}
 	}
 }
+
+// denyingPolicy returns the manifests of an admission policy that denies an operation on a resource.
+func denyingPolicy(operation, resource string) string {
+	return fmt.Sprintf(`apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: deny}
+spec:
+  matchConstraints: {resourceRules: [{operations: [%q], apiGroups: ["*"], apiVersions: ["*"], resources: [%q]}]}
+  validations: [{expression: "false"}]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: deny}
+spec: {policyName: deny, validationActions: [Deny]}
+`, operation, resource)
+}
+
+func TestAdmissionDoesNotInterceptReviews(t *testing.T) {
+	const unreachableHook = `apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingWebhookConfiguration
+metadata: {name: deny}
+webhooks:
+- name: deny.example.com
+  clientConfig: {service: {namespace: default, name: missing}}
+  rules: [{operations: [CREATE], apiGroups: ["*"], apiVersions: ["*"], resources: ["*"]}]
+  sideEffects: None
+  admissionReviewVersions: [v1]
+`
+	const access = `"resourceAttributes": {"namespace": "default", "verb": "get", "resource": "pods"}`
+	reviews := map[string]string{
+		"authentication.k8s.io/v1/tokenreviews":                                `{"spec": {"token": "x"}}`,
+		"authentication.k8s.io/v1/selfsubjectreviews":                          `{}`,
+		"authorization.k8s.io/v1/subjectaccessreviews":                         `{"spec": {"user": "ann", ` + access + `}}`,
+		"authorization.k8s.io/v1/namespaces/default/localsubjectaccessreviews": `{"spec": {"user": "ann", ` + access + `}}`,
+		"authorization.k8s.io/v1/selfsubjectaccessreviews":                     `{"spec": {` + access + `}}`,
+		"authorization.k8s.io/v1/selfsubjectrulesreviews":                      `{"spec": {"namespace": "default"}}`,
+	}
+	for name, manifest := range map[string]string{"policy": denyingPolicy("CREATE", "*"), "webhook": unreachableHook} {
+		t.Run(name, func(t *testing.T) {
+			s := start(t)
+			if out, failed := kubectl(t, s, manifest, "create"); failed {
+				t.Fatal(out)
+			}
+			client := s.Client("").Discovery().RESTClient()
+			post := func(path, body string) error {
+				return client.Post().AbsPath(path).SetHeader("Content-Type", "application/json").Body([]byte(body)).Do(t.Context()).Error()
+			}
+			eventually(t, "a ConfigMap is rejected", func() error {
+				err := post("/api/v1/namespaces/default/configmaps", `{"metadata": {"name": "a"}}`)
+				if err == nil || !strings.Contains(err.Error(), "deny") {
+					return fmt.Errorf("got %v", err)
+				}
+				return nil
+			})
+			for path, body := range reviews {
+				if err := post("/apis/"+path, body); err != nil {
+					t.Errorf("%s: %v", path, err)
+				}
+			}
+		})
+	}
+}
