@@ -17,6 +17,9 @@ const (
 	PodCertificateRequests = "podcertificaterequests.certificates.k8s.io"
 )
 
+// ServingSigner is the signer name of the ClusterTrustBundle that verifies the API server.
+const ServingSigner = "kubernetes.io/kube-apiserver-serving"
+
 // Sources holds the existing objects that a pod takes its configuration from, by name. The objects are shared and
 // must not be modified.
 type Sources struct {
@@ -46,8 +49,12 @@ func (s Sources) Secret(name string) (*corev1.Secret, error) {
 
 // Equal tells whether both are the same objects in the same versions.
 func (s Sources) Equal(o Sources) bool {
-	return sameVersions(s.ConfigMaps, o.ConfigMaps) && sameVersions(s.Secrets, o.Secrets) &&
-		sameVersions(s.TrustBundles, o.TrustBundles) && sameVersions(s.CertificateRequests, o.CertificateRequests)
+	return sameVersions(s.ConfigMaps, o.ConfigMaps) && sameVersions(s.Secrets, o.Secrets) && s.SameCertificates(o)
+}
+
+// SameCertificates is like Equal, but compares only the trust bundles and certificate requests.
+func (s Sources) SameCertificates(o Sources) bool {
+	return sameVersions(s.TrustBundles, o.TrustBundles) && sameVersions(s.CertificateRequests, o.CertificateRequests)
 }
 
 func sameVersions[T Object](a, b map[string]T) bool {

@@ -3,6 +3,7 @@ package nodetest_test
 import (
 	"strings"
 	"testing"
+	"time"
 
 	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -11,6 +12,8 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/node/nodetest"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/runtime/container/fake"
 )
 
 func TestAVolumeFollowsTrustBundles(t *testing.T) {
@@ -50,5 +53,40 @@ func TestAVolumeFollowsTrustBundles(t *testing.T) {
 		expect(2)
 		w.Delete(api.KeyOf(first))
 		expect(1)
+	})
+}
+
+func TestATerminatingPodFollowsItsCertificateRequests(t *testing.T) {
+	nodetest.Run(t, func(w *nodetest.World) {
+		w.Runtime.AddImage("stubborn:1", fake.Behaviour{IgnoreTERM: true})
+		p := w.Make(nodetest.Pod("web", func(p *corev1.Pod) {
+			p.Spec.Containers[0].Image = "stubborn:1"
+			source := &corev1.PodCertificateProjection{SignerName: "example.com/a", KeyType: "ED25519", CredentialBundlePath: "bundle"}
+			p.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{
+				Projected: &corev1.ProjectedVolumeSource{Sources: []corev1.VolumeProjection{{PodCertificate: source}}},
+			}}}
+		}))
+		w.Want("web", "Running, c#0 running ready")
+		w.DeletePod("web", time.Hour)
+		w.Advance(time.Minute)
+		for _, name := range []string{"first", "second"} {
+			before := w.Volumes.Setups()
+			r := &certificatesv1.PodCertificateRequest{
+				ObjectMeta: metav1.ObjectMeta{
+					Namespace: p.Namespace, Name: name,
+					OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: p.Name, UID: p.UID}},
+				},
+				Spec: certificatesv1.PodCertificateRequestSpec{NodeName: nodetest.Node},
+			}
+			w.Commit(command.Change{Op: command.Create, Key: api.KeyOf(r), Object: r})
+			w.Advance(time.Minute)
+			if got := w.Volumes.Setups() - before; got != 1 {
+				t.Errorf("the %s request refreshed the volumes %d times, want once", name, got)
+			}
+		}
+		w.Advance(58 * time.Minute)
+		if w.Pod("web") != nil {
+			t.Error("the pod has outlived its grace period")
+		}
 	})
 }

@@ -145,9 +145,10 @@ func (s *state) sourcesChanged(uid types.UID, sources api.Sources) []effect {
 	if e == nil || e.gone || e.sources.Equal(sources) {
 		return nil
 	}
+	concernsWorker := e.pod.DeletionTimestamp == nil || !e.sources.SameCertificates(sources) // a terminating pod follows only certificates
 	e.sources = sources
-	if e.phase < initialized || e.pod.DeletionTimestamp != nil {
-		return nil // Keep will carry the change, or the pod is terminating
+	if e.phase < initialized || !concernsWorker { // Keep carries the change to a worker that is not initialized
+		return nil
 	}
 	return []effect{send{uid, e.desired()}}
 }

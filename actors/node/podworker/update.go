@@ -30,7 +30,8 @@ func (s *state) updatePod(m pod.Desired, now time.Time) []effect {
 		s.handleExternalStatus(before)
 	}
 	if s.deleted() {
-		return s.handleDeletion(now)
+		effects := s.handleDeletion(now)
+		return append(effects, s.refreshCertificates(sources)...)
 	}
 	// Start an in-place resize if the resources have changed. m.Pending describes one that is deferred or
 	// infeasible.
@@ -53,6 +54,7 @@ func (s *state) updatePod(m pod.Desired, now time.Time) []effect {
 	if s.phase < finishing && inputsChanged && (pod.Follows(s.pod) || len(s.volumes.containerErrs) > 0) {
 		effects = append(effects, s.remount()...)
 	}
+	effects = append(effects, s.refreshCertificates(sources)...)
 	effects = append(effects, s.advanceResize()...) // a resize that changes no limit gets no reply that would complete it
 	effects = append(effects, s.reportStatus(now)...)
 	if s.pod.Spec.HostNetwork { // the probes follow the node's address

@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -49,6 +50,16 @@ func (s *state) remount() []effect {
 		return nil
 	}
 	return s.mount()
+}
+
+// refreshCertificates updates a terminating pod's volumes if its certificate sources differ from before, because a
+// grace period can outlast a certificate. No container waits for the reply, so volumesMounted ignores it.
+func (s *state) refreshCertificates(before api.Sources) []effect {
+	usesVolumes := s.phase == stopping && s.volumes.mounted && s.mayBeRunning()
+	if !usesVolumes || s.sources.SameCertificates(before) {
+		return nil
+	}
+	return []effect{mount{}}
 }
 
 func (s *state) mountRetry(epoch uint64) []effect {
