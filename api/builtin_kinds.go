@@ -94,7 +94,7 @@ var kinds = append([]*Kind{
 	theirs[resourcev1.ResourceClaim](resourcev1.SchemeGroupVersion, "resourceclaims", namespaced, "Dynamic Resource Allocation is not implemented"),
 	theirs[resourcev1.ResourceClaimTemplate](resourcev1.SchemeGroupVersion, "resourceclaimtemplates", namespaced, "Dynamic Resource Allocation is not implemented"),
 	theirs[resourcev1.ResourceSlice](resourcev1.SchemeGroupVersion, "resourceslices", cluster, "Dynamic Resource Allocation is not implemented"),
-	theirs[storagemigrationv1.StorageVersionMigration](storagemigrationv1.SchemeGroupVersion, "storageversionmigrations", cluster, "stored objects are not migrated"),
+	theirs[storagemigrationv1.StorageVersionMigration](storagemigrationv1.SchemeGroupVersion, "storageversionmigrations", cluster, ""),
 }, troupeKinds()...)
 
 // RuntimeClasses is the resource name of RuntimeClass objects.

@@ -28,6 +28,7 @@ import (
 	"k8s.io/client-go/informers/resource"
 	"k8s.io/client-go/informers/scheduling"
 	"k8s.io/client-go/informers/storage"
+	"k8s.io/client-go/informers/storagemigration"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
@@ -118,3 +119,7 @@ func (f *factory) Rbac() rbac.Interface                 { return rbac.New(f, "",
 func (f *factory) Resource() resource.Interface         { return resource.New(f, "", nil) }
 func (f *factory) Scheduling() scheduling.Interface     { return scheduling.New(f, "", nil) }
 func (f *factory) Storage() storage.Interface           { return storage.New(f, "", nil) }
+
+func (f *factory) Storagemigration() storagemigration.Interface {
+	return storagemigration.New(f, "", nil)
+}
