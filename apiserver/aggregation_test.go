@@ -291,7 +291,7 @@ func TestEachVersionHasItsAPIService(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		has := map[string]bool{"v1.apiregistration.k8s.io": true, "v1beta1.metrics.k8s.io": true} // itself, and what others may bring
+		has := map[string]bool{"v1.apiregistration.k8s.io": true, "v1.metrics.k8s.io": true, "v1beta1.metrics.k8s.io": true} // itself, and what others may bring
 		for _, a := range all.Items {
 			has[a.Name] = true
 		}

@@ -20,8 +20,8 @@ import (
 	"k8s.io/kubernetes/pkg/apis/core"
 	"k8s.io/metrics/pkg/apis/metrics"
 	metricsinstall "k8s.io/metrics/pkg/apis/metrics/install"
-	"k8s.io/metrics/pkg/apis/metrics/v1beta1"
 
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -33,22 +33,31 @@ var metricsScheme = func() *runtime.Scheme {
 	return s
 }()
 
-// installMetrics serves metrics.k8s.io/v1beta1 like metrics-server, for the pods and nodes in core.
+// metricsVersions returns the versions of metrics.k8s.io that the emulated Kubernetes version has.
+func metricsVersions() []schema.GroupVersion {
+	return slices.DeleteFunc(metricsScheme.PrioritizedVersionsForGroup(metrics.GroupName), func(gv schema.GroupVersion) bool {
+		return !kubescheme.ServesVersion(gv)
+	})
+}
+
+// installMetrics serves metrics.k8s.io like metrics-server, for the pods and nodes in core.
 func (s *Server) installMetrics(d *apiDiscovery, core map[string]rest.Storage) error {
-	gv := v1beta1.SchemeGroupVersion
 	codecs := serializer.NewCodecFactory(metricsScheme)
 	pods := &metricsStorage[metrics.PodMetrics]{
-		server: s, objects: core["pods"].(reader), resource: gv.WithResource("pods").GroupResource(), kind: "PodMetrics", singular: "pod", namespaced: true,
+		server: s, objects: core["pods"].(reader), resource: metrics.Resource("pods"), kind: "PodMetrics", singular: "pod", namespaced: true,
 		new: func() runtime.Object { return &metrics.PodMetrics{} }, list: func() runtime.Object { return &metrics.PodMetricsList{} },
 		node: nodeOfPod, measured: podMetrics, row: podRow,
 	}
 	nodes := &metricsStorage[metrics.NodeMetrics]{
-		server: s, objects: core["nodes"].(reader), resource: gv.WithResource("nodes").GroupResource(), kind: "NodeMetrics", singular: "node",
+		server: s, objects: core["nodes"].(reader), resource: metrics.Resource("nodes"), kind: "NodeMetrics", singular: "node",
 		new: func() runtime.Object { return &metrics.NodeMetrics{} }, list: func() runtime.Object { return &metrics.NodeMetricsList{} },
 		node: nameOfNode, measured: nodeMetrics, row: nodeRow,
 	}
-	return s.installGroup(d, map[schema.GroupVersion]map[string]rest.Storage{gv: {"pods": pods, "nodes": nodes}}, metricsScheme, codecs,
-		managedfields.NewDeducedTypeConverter()) // nothing is stored
+	versions := map[schema.GroupVersion]map[string]rest.Storage{}
+	for _, gv := range metricsVersions() {
+		versions[gv] = map[string]rest.Storage{"pods": pods, "nodes": nodes}
+	}
+	return s.installGroup(d, versions, metricsScheme, codecs, managedfields.NewDeducedTypeConverter()) // nothing is stored
 }
 
 // reader is the storage of pods or nodes.

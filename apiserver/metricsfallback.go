@@ -3,11 +3,13 @@ package apiserver
 import (
 	"maps"
 	"net/http"
+	"slices"
 
 	apidiscovery "k8s.io/api/apidiscovery/v2"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/endpoints/discovery/aggregated"
-	"k8s.io/metrics/pkg/apis/metrics/v1beta1"
+	"k8s.io/metrics/pkg/apis/metrics"
 )
 
 // An APIService for metrics.k8s.io, such as metrics-server's, replaces the built-in resource
@@ -18,7 +20,7 @@ import (
 // metrics and extension responds with a server error, builtIn serves it instead.
 func withMetricsFallback(extension, builtIn http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method != http.MethodGet || groupVersionOfPath(r.URL.Path) != v1beta1.SchemeGroupVersion {
+		if r.Method != http.MethodGet || !isBuiltInMetrics(groupVersionOfPath(r.URL.Path)) {
 			extension.ServeHTTP(w, r)
 			return
 		}
@@ -28,6 +30,10 @@ func withMetricsFallback(extension, builtIn http.Handler) http.Handler {
 			builtIn.ServeHTTP(w, r)
 		}
 	})
+}
+
+func isBuiltInMetrics(gv schema.GroupVersion) bool {
+	return gv.Group == metrics.GroupName && slices.Contains(metricsVersions(), gv)
 }
 
 // successWriter passes a response on unless it is a server error.
@@ -83,7 +89,7 @@ type freshMetrics struct{ aggregated.ResourceManager }
 // AddGroupVersion implements [aggregated.ResourceManager].
 func (f freshMetrics) AddGroupVersion(group string, v apidiscovery.APIVersionDiscovery) {
 	gv := metav1.GroupVersion{Group: group, Version: v.Version}
-	if gv == metav1.GroupVersion(v1beta1.SchemeGroupVersion) && v.Freshness == apidiscovery.DiscoveryFreshnessStale {
+	if isBuiltInMetrics(schema.GroupVersion(gv)) && v.Freshness == apidiscovery.DiscoveryFreshnessStale {
 		f.RemoveGroupVersion(gv)
 		return
 	}

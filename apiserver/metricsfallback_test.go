@@ -9,20 +9,28 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/kube-aggregator/pkg/client/clientset_generated/clientset"
-	"k8s.io/metrics/pkg/apis/metrics/v1beta1"
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	words "github.com/troupe-sh/troupe/runtime/pod"
 )
 
 func TestBuiltInMetricsReplaceAnUnavailableExtension(t *testing.T) {
+	for _, version := range []string{"v1", "v1beta1"} {
+		t.Run(version, func(t *testing.T) {
+			testMetricsFallback(t, schema.GroupVersion{Group: "metrics.k8s.io", Version: version})
+		})
+	}
+}
+
+func testMetricsFallback(t *testing.T, gv schema.GroupVersion) {
 	s := apiservertest.StartControl(t, nil)
 	s.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: apiservertest.Node}})
 	s.Measure(&words.Usage{Node: words.Rates{CPU: 1e9, Memory: 1 << 30, At: time.Now(), Window: time.Second}})
 	discovery := s.Client("").Discovery()
 	nodes := func(want string) error {
-		body, err := discovery.RESTClient().Get().AbsPath("/apis/metrics.k8s.io/v1beta1/nodes").DoRaw(t.Context())
+		body, err := discovery.RESTClient().Get().AbsPath("/apis", gv.String(), "nodes").DoRaw(t.Context())
 		if err != nil || !strings.Contains(string(body), want) {
 			return fmt.Errorf("want %s: %s (%v)", want, body, err)
 		}
@@ -31,7 +39,7 @@ func TestBuiltInMetricsReplaceAnUnavailableExtension(t *testing.T) {
 	discovers := func(resource string) error {
 		_, lists, err := discovery.ServerGroupsAndResources()
 		for _, l := range lists {
-			if err == nil && l.GroupVersion == v1beta1.SchemeGroupVersion.String() && slices.ContainsFunc(l.APIResources, func(r metav1.APIResource) bool { return r.Name == resource }) {
+			if err == nil && l.GroupVersion == gv.String() && slices.ContainsFunc(l.APIResources, func(r metav1.APIResource) bool { return r.Name == resource }) {
 				return nil
 			}
 		}
@@ -40,17 +48,25 @@ func TestBuiltInMetricsReplaceAnUnavailableExtension(t *testing.T) {
 
 	e := extend(t, s)
 	apiServices := must[*clientset.Clientset](t)(clientset.NewForConfig(s.Config())).ApiregistrationV1().APIServices()
-	if _, err := apiServices.Create(t.Context(), e.register(v1beta1.SchemeGroupVersion), none); err != nil {
+	if _, err := apiServices.Create(t.Context(), e.register(gv), none); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the extension serves the metrics", func() error { return nodes("FlunderList") })
 	eventually(t, "discovery has the extension's resources", func() error { return discovers("flunders") })
+	eventually(t, "clients prefer the extension's version", func() error {
+		var group metav1.APIGroup
+		err := discovery.RESTClient().Get().AbsPath("/apis", gv.Group).Do(t.Context()).Into(&group)
+		if err != nil || group.PreferredVersion.Version != gv.Version {
+			return fmt.Errorf("got %v (%v)", group, err)
+		}
+		return nil
+	})
 
 	e.http.Close()
 	if err := nodes(`"memory":"1Gi"`); err != nil {
 		t.Errorf("before the APIService is marked unavailable: %v", err)
 	}
-	broken := e.register(v1beta1.SchemeGroupVersion)
+	broken := e.register(gv)
 	broken.Spec.Service.Name = "missing" // unlike a closed port, this is noticed immediately
 	if err := apiServices.Delete(t.Context(), broken.Name, metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
@@ -66,7 +82,7 @@ func TestBuiltInMetricsReplaceAnUnavailableExtension(t *testing.T) {
 		t.Errorf("while the APIService is unavailable: %v", err)
 	}
 	metrics, err := discovery.RESTClient().Get().AbsPath("/metrics").DoRaw(t.Context())
-	if want := `aggregator_unavailable_apiservice{name="v1beta1.metrics.k8s.io"} 1`; err != nil || !strings.Contains(string(metrics), want) {
+	if want := `aggregator_unavailable_apiservice{name="` + broken.Name + `"} 1`; err != nil || !strings.Contains(string(metrics), want) {
 		t.Errorf("/metrics lacks %s (%v)", want, err)
 	}
 }

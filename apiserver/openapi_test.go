@@ -32,6 +32,7 @@ import (
 	"k8s.io/kube-openapi/pkg/spec3"
 	"k8s.io/kube-openapi/pkg/validation/spec"
 	generated "k8s.io/kubernetes/pkg/generated/openapi"
+	metricsv1 "k8s.io/metrics/pkg/apis/metrics/v1"
 	"k8s.io/metrics/pkg/apis/metrics/v1beta1"
 
 	"github.com/troupe-sh/troupe/api/troupev1"
@@ -87,7 +88,7 @@ func TestOpenAPIMatchesKubernetesForServedPaths(t *testing.T) {
 		name := strings.ReplaceAll(group, "/", "__")
 		var whole []byte
 		switch group {
-		case "apis/" + v1beta1.SchemeGroupVersion.String():
+		case "apis/" + metricsv1.SchemeGroupVersion.String(), "apis/" + v1beta1.SchemeGroupVersion.String():
 			whole = buildMetricsDocument(t, s)
 		case "apis/" + troupev1.GroupVersion.String():
 			whole = withTroupeKinds(t, []byte("{}"), false)
@@ -138,7 +139,7 @@ func published(t *testing.T, file string) []byte {
 	return data
 }
 
-// buildMetricsDocument builds the document of metrics.k8s.io/v1beta1 from its routes and generated definitions.
+// buildMetricsDocument builds the document of a version of metrics.k8s.io from its routes and generated definitions.
 func buildMetricsDocument(t *testing.T, s *restful.WebService) []byte {
 	doc, err := builder3.BuildOpenAPISpec([]*restful.WebService{s}, &common.OpenAPIV3Config{
 		Info:                  &spec.Info{},

@@ -44,8 +44,14 @@ func Serves(k *api.Kind) bool {
 	return kubeversion.Minor(introduced) <= Emulated()
 }
 
-// ServesVersion reports false for a group version that has built-in kinds, but none in the emulated version.
+// introducedIn has the first Kubernetes version of the group versions whose types do not declare it.
+var introducedIn = map[schema.GroupVersion]kubeversion.Minor{{Group: "metrics.k8s.io", Version: "v1"}: 37}
+
+// ServesVersion reports false for a built-in group version that has no kinds in the emulated version.
 func ServesVersion(gv schema.GroupVersion) bool {
+	if introducedIn[gv] > Emulated() {
+		return false
+	}
 	kinds := slices.DeleteFunc(slices.Clone(api.Kinds()), func(k *api.Kind) bool { return k.GroupVersion() != gv })
 	return len(kinds) == 0 || slices.ContainsFunc(kinds, Serves)
 }
