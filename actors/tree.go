@@ -39,6 +39,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/scheduler"
 	"github.com/troupe-sh/troupe/actors/control/servers"
 	"github.com/troupe-sh/troupe/actors/control/services"
+	"github.com/troupe-sh/troupe/actors/control/trustbundle"
 	"github.com/troupe-sh/troupe/actors/kit/family"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
@@ -138,6 +139,7 @@ func Control(d ControlDeps, features ...supervise.Node) supervise.Node {
 	if len(d.Guests) > 0 { // the full Kubernetes API is served
 		controllers = append(controllers,
 			supervise.Leaf("accounts", "creates each namespace's default ServiceAccount and CA ConfigMap", reconcile.New(shell, accounts.New(hub, d.CA), accounts.Resources...)),
+			supervise.Leaf("trustbundle", "publishes the API server's CA as a ClusterTrustBundle", reconcile.New(shell, trustbundle.New(hub, d.CA), trustbundle.Resources...)),
 			supervise.Leaf("dnsservice", "maintains the kube-dns Service", reconcile.New(shell, dnsservice.New(hub, d.Services.DNS()), dnsservice.Resources...)),
 			supervise.Leaf("clusterroles", "aggregates ClusterRoles", reconcile.New(shell, clusterroles.New(hub), clusterroles.Resource)),
 			supervise.Leaf("aggregation", "maintains local APIServices and the authentication ConfigMap for extension API servers", reconcile.New(shell, aggregation.New(hub, d.Signer), aggregation.Resources...)))

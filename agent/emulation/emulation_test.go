@@ -6,10 +6,14 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	metricsv1 "k8s.io/metrics/pkg/apis/metrics/v1"
 
+	"github.com/troupe-sh/troupe/actors/control/trustbundle"
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/kubescheme"
@@ -126,4 +130,18 @@ func TestAServerRestartsInItsTurnAfterTheConfirmation(t *testing.T) {
 			t.Errorf("the next agent behaves as Kubernetes %s", next)
 		}
 	})
+}
+
+func TestOnlyTheLatestVersionHasTheServingTrustBundleAndStableMetrics(t *testing.T) {
+	for want, required := range map[bool][]string{false: nil, true: features.OfNewCluster()} {
+		version := selectVersion(t, newDataDirectory(t), required...)
+		d := trustbundle.New(journal.NewHub(journal.NewState(api.Decode)), func() []byte { return []byte("CA") })(nil).(reconcile.Follower)
+		d.Reset()
+		if got := len(d.Decide(time.Time{}).Changes) > 0; got != want {
+			t.Errorf("Kubernetes %s publishes the bundle: %t", version, got)
+		}
+		if got := kubescheme.ServesVersion(metricsv1.SchemeGroupVersion); got != want {
+			t.Errorf("Kubernetes %s serves metrics.k8s.io/v1: %t", version, got)
+		}
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
@@ -189,8 +190,7 @@ func countOldPods(result *messages.CAStatus, replica *journal.State, state *pki.
 		}
 		p := o.(*corev1.Pod)
 		hasOldContainer := slices.ContainsFunc(p.Status.ContainerStatuses, isOld) || slices.ContainsFunc(p.Status.InitContainerStatuses, isOld)
-		caBundle := api.Key{Resource: api.ConfigMaps, Namespace: p.Namespace, Name: "kube-root-ca.crt"}
-		if !hasOldContainer || !slices.Contains(podrefs.SourcesOf(p), caBundle) {
+		if !hasOldContainer || !mountsCABundle(p) {
 			continue
 		}
 		result.OldPods++
@@ -199,6 +199,15 @@ func countOldPods(result *messages.CAStatus, replica *journal.State, state *pki.
 		}
 	}
 	return nil
+}
+
+// mountsCABundle reports whether p gets the API server's CA from its ConfigMap or its ClusterTrustBundle.
+func mountsCABundle(p *corev1.Pod) bool {
+	configMap := api.Key{Resource: api.ConfigMaps, Namespace: p.Namespace, Name: "kube-root-ca.crt"}
+	selectsSigner := func(s corev1.VolumeProjection) bool {
+		return s.ClusterTrustBundle != nil && ptr.Deref(s.ClusterTrustBundle.SignerName, "") == api.ServingSigner
+	}
+	return slices.Contains(podrefs.SourcesOf(p), configMap) || podrefs.Projects(p, selectsSigner)
 }
 
 // removeAllTokens deletes the join tokens, which an administrator of the old CA may have created.

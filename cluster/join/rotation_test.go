@@ -154,13 +154,20 @@ func TestForcingAFinishKeepsTheOldCAForPods(t *testing.T) {
 		Spec:       corev1.PodSpec{NodeName: "n1", Volumes: []corev1.Volume{{Name: "ca", VolumeSource: bundle}}},
 		Status:     corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: started}}}}},
 	}
-	must(w.srv.commitChange(ctx, rotationAuthor, command.Change{Op: command.Create, Key: api.KeyOf(pod), Object: pod}))
+	projecting := pod.DeepCopy()
+	projecting.Name = "projecting"
+	projecting.Spec.Volumes[0].VolumeSource = corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{
+		Sources: []corev1.VolumeProjection{{ClusterTrustBundle: &corev1.ClusterTrustBundleProjection{SignerName: new(api.ServingSigner)}}},
+	}}
+	for _, pod := range []*corev1.Pod{pod, projecting} {
+		must(w.srv.commitChange(ctx, rotationAuthor, command.Change{Op: command.Create, Key: api.KeyOf(pod), Object: pod}))
+	}
 	old := must(w.srv.RotateCA(ctx, &messages.RotateCA{Start: true})).Signer
 	w.follow(t, 0, w.store, worker)
 	must(w.srv.RotateCA(ctx, &messages.RotateCA{}))
 	w.follow(t, 1, w.store, worker)
 
-	if s := must(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{Force: true})); s.Previous != "" || s.ForPods != old || s.OldPods != 1 {
+	if s := must(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{Force: true})); s.Previous != "" || s.ForPods != old || s.OldPods != 2 {
 		t.Fatalf("with Force: %v", s)
 	}
 	w.follow(t, 0, w.store, worker)

@@ -102,7 +102,8 @@ func TestCrossingAKubernetesVersion(t *testing.T) {
 		if got := emulatedVersion(t, h); got != kubeversion.Latest.String() {
 			t.Errorf("after the confirmation, %s behaves as Kubernetes %s", h.Name, got)
 		}
-		h.Troupe("get", "--raw", "/apis/certificates.k8s.io/v1/clustertrustbundles")
+		e2e.WaitOutput(t, h, "kube-apiserver-serving", "get", "--raw", "/apis/certificates.k8s.io/v1/clustertrustbundles")
+		h.Troupe("get", "--raw", "/apis/metrics.k8s.io/v1")
 	}
 	createVersionedObjects(t, first, "confirmed")
 	if got := first.Troupe("get", "statefulset", "confirmed", "-o", "jsonpath={.spec.updateStrategy.rollingUpdate.maxUnavailable}"); got != "2" {

@@ -1,0 +1,62 @@
+package controltest_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	certificatesv1 "k8s.io/api/certificates/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/actors/control/trustbundle"
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/strategy"
+	"github.com/troupe-sh/troupe/cluster/pki"
+)
+
+func TestTheServingTrustBundleFollowsTheCA(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		newCA := func() string {
+			ca, err := pki.NewCA("test", time.Now())
+			if err != nil {
+				t.Fatal(err)
+			}
+			return string(pki.InitialAuthority(ca).State.PodBundle())
+		}
+		ca, hub := newCA(), w.Journal.Hub()
+		w.Create(&certificatesv1.ClusterTrustBundle{
+			ObjectMeta: metav1.ObjectMeta{Name: "unrelated"}, Spec: certificatesv1.ClusterTrustBundleSpec{TrustBundle: newCA()},
+		})
+		d := trustbundle.New(hub, func() []byte { return []byte(ca) })(nil).(reconcile.Follower)
+		publishes := func(want ...command.Op) api.Key {
+			t.Helper()
+			var got []command.Op
+			d.Changed(nil)
+			for range len(want) + 1 {
+				for _, c := range d.Decide(time.Time{}).Changes {
+					got = append(got, c.Op)
+					w.Commit(c)
+				}
+			}
+			all := hub.List(api.ClusterTrustBundles, "")
+			if !slices.Equal(got, want) || len(all) != 2 {
+				t.Fatalf("the writes %v left %d bundles, want %v and 2", got, len(all), want)
+			}
+			bundle := reconcile.Object(all[0]).(*certificatesv1.ClusterTrustBundle)
+			if _, err := strategy.Prepare(bundle.DeepCopy()); err != nil || bundle.Spec.TrustBundle != ca {
+				t.Fatalf("want a valid bundle with the current CA, got %v (%v)", bundle, err)
+			}
+			return all[0].Key
+		}
+		key := publishes(command.Create)
+		controltest.Update(w, key, func(b *certificatesv1.ClusterTrustBundle) { b.Spec.TrustBundle = newCA() })
+		publishes(command.Update)
+		w.Delete(key)
+		publishes(command.Create)
+		ca += newCA()
+		publishes(command.Create, command.Delete)
+	})
+}
