@@ -1,4 +1,4 @@
-package migration
+package guests
 
 import (
 	"context"
@@ -34,7 +34,7 @@ func newRewriter(client kubernetes.Interface, objects metadata.Interface, mapper
 	backoff := workqueue.NewTypedItemExponentialFailureRateLimiter[string](100*time.Millisecond, 5*time.Minute)
 	r := &rewriter{
 		client: client, objects: objects, mapper: mapper, migrations: migrations.Lister(),
-		queue: workqueue.NewTypedRateLimitingQueueWithConfig(backoff, workqueue.TypedRateLimitingQueueConfig[string]{Name: Account}),
+		queue: workqueue.NewTypedRateLimitingQueueWithConfig(backoff, workqueue.TypedRateLimitingQueueConfig[string]{Name: migrationAccount}),
 	}
 	// The filter calls AddFunc when a migration becomes due. Later updates, such as the rewriter's own, do not shorten
 	// the back-off.
@@ -101,7 +101,7 @@ func (r *rewriter) rewrite(ctx context.Context, m *migrationv1.StorageVersionMig
 		if _, err := r.migrations.Get(m.Name); err != nil {
 			return errors.New("the migration was deleted")
 		}
-		_, err := client.Namespace(o.Namespace).Patch(ctx, o.Name, types.MergePatchType, []byte("{}"), metav1.PatchOptions{FieldManager: Account})
+		_, err := client.Namespace(o.Namespace).Patch(ctx, o.Name, types.MergePatchType, []byte("{}"), metav1.PatchOptions{FieldManager: migrationAccount})
 		if err != nil && !apierrors.IsNotFound(err) {
 			return fmt.Errorf("rewrite %s (object %d of %d): %w", cache.MetaObjectToName(&o), i+1, len(all.Items), err)
 		}
