@@ -142,7 +142,7 @@ func run(ctx context.Context, t lab.TB, o options) {
 	reportAgentErrors(t, cluster.Hosts, o.reportDir)
 	fmt.Print(summary(results))
 	if o.page != "" {
-		if err := write(filepath.Join(root, o.page), o.head, results); err != nil {
+		if err := write(filepath.Join(root, o.page), o.head, results, all); err != nil {
 			t.Fatalf("%v", err)
 		}
 	}

@@ -104,7 +104,7 @@ const (
 node, and writes this page. It fails if a test in Kubernetes' own list is missing or does not pass. The test images are built
 locally from Kubernetes' source and Debian's packages. Troupe is not a certified Kubernetes distribution.
 
-The four tests of dynamic resource allocation cover only its API. Troupe stores these objects but does not allocate devices with them.
+The tests of dynamic resource allocation cover only its API. Troupe stores these objects but does not allocate devices with them.
 
 ` + "`make conformance FOCUS=pattern`" + ` runs the matching tests and updates only their rows. See also the results of the
 [other end-to-end tests](e2e.md) and the [storage tests](storage.md), and [Differences from Kubernetes](../../docs/reference/kubernetes.md).
@@ -120,15 +120,22 @@ var line = regexp.MustCompile("(?m)^\\| `(.*)` \\| (" + passedMark + "|" + faile
 // cell makes text safe for a Markdown table cell.
 var cell = strings.NewReplacer("`", "'", "|", "/", "\n", " ").Replace
 
-// write merges results into the page, and keeps the rows of tests that did not run.
-func write(page, head string, results []result) error {
+// write merges results into the page. It keeps the rows of tests that did not run, unless their names are no longer
+// in suite.
+func write(page, head string, results []result, suite []string) error {
+	exists := map[string]bool{}
+	for _, name := range suite {
+		exists[cell(name)] = true
+	}
 	all := map[string]result{}
 	old, err := os.ReadFile(page)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	for _, m := range line.FindAllStringSubmatch(string(old), -1) {
-		all[m[1]] = result{name: m[1], passed: m[2] == passedMark, why: m[3]}
+		if exists[m[1]] {
+			all[m[1]] = result{name: m[1], passed: m[2] == passedMark, why: m[3]}
+		}
 	}
 	for _, r := range results {
 		r.name, r.why = cell(r.name), reasonOf(r)

@@ -11,29 +11,32 @@ const report = `[{"SpecReports": [
  {"LeafNodeType": "BeforeSuite", "State": "passed"},
  {"LeafNodeType": "It", "State": "skipped", "LeafNodeText": "is of no interest"},
  {"LeafNodeType": "It", "State": "passed", "ContainerHierarchyTexts": ["[sig-node] Pods"], "LeafNodeText": "should start"},
+ {"LeafNodeType": "It", "State": "passed", "ContainerHierarchyTexts": ["[sig-node] Pods"], "LeafNodeText": "is removed later"},
  {"LeafNodeType": "It", "State": "failed", "ContainerHierarchyTexts": ["[sig-apps] Job"], "LeafNodeText": "should end", "Failure": {"Message": "it ran on"}}]}]`
 
-func TestPartialRunKeepsOtherResults(t *testing.T) {
+func TestPartialRunKeepsTheResultsOfExistingTests(t *testing.T) {
 	file, page := filepath.Join(t.TempDir(), "report.json"), filepath.Join(t.TempDir(), "page.md")
 	results := func(text string) []result {
 		t.Helper()
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		r, _, err := read(file)
+		r, suite, err := read(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := write(page, conformanceHead, r); err != nil {
+		if err := write(page, conformanceHead, r, suite); err != nil {
 			t.Fatal(err)
 		}
 		return r
 	}
 	first := results(report)
-	if len(first) != 2 || first[0].message != "it ran on" || !strings.Contains(summary(first), "apps                   0 of   1") {
+	if len(first) != 3 || first[0].message != "it ran on" || !strings.Contains(summary(first), "apps                   0 of   1") {
 		t.Errorf("%+v\n%s", first, summary(first))
 	}
-	results(`[{"SpecReports": [{"LeafNodeType": "It", "State": "passed", "ContainerHierarchyTexts": ["[sig-apps] Job"], "LeafNodeText": "should end"}]}]`)
+	results(`[{"SpecReports": [
+ {"LeafNodeType": "It", "State": "skipped", "ContainerHierarchyTexts": ["[sig-node] Pods"], "LeafNodeText": "should start"},
+ {"LeafNodeType": "It", "State": "passed", "ContainerHierarchyTexts": ["[sig-apps] Job"], "LeafNodeText": "should end"}]}]`)
 	got, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
