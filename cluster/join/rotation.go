@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -205,7 +206,12 @@ func countOldPods(result *messages.CAStatus, replica *journal.State, state *pki.
 func mountsCABundle(p *corev1.Pod) bool {
 	configMap := api.Key{Resource: api.ConfigMaps, Namespace: p.Namespace, Name: "kube-root-ca.crt"}
 	selectsSigner := func(s corev1.VolumeProjection) bool {
-		return s.ClusterTrustBundle != nil && ptr.Deref(s.ClusterTrustBundle.SignerName, "") == api.ServingSigner
+		bundle := s.ClusterTrustBundle
+		if bundle == nil {
+			return false
+		}
+		namePrefix := strings.ReplaceAll(api.ServingSigner, "/", ":") + ":" // the API requires it of a signer's bundles
+		return ptr.Deref(bundle.SignerName, "") == api.ServingSigner || strings.HasPrefix(ptr.Deref(bundle.Name, ""), namePrefix)
 	}
 	return slices.Contains(podrefs.SourcesOf(p), configMap) || podrefs.Projects(p, selectsSigner)
 }

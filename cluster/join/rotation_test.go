@@ -159,7 +159,10 @@ func TestForcingAFinishKeepsTheOldCAForPods(t *testing.T) {
 	projecting.Spec.Volumes[0].VolumeSource = corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{
 		Sources: []corev1.VolumeProjection{{ClusterTrustBundle: &corev1.ClusterTrustBundleProjection{SignerName: new(api.ServingSigner)}}},
 	}}
-	for _, pod := range []*corev1.Pod{pod, projecting} {
+	byName := projecting.DeepCopy()
+	byName.Name = "by-name"
+	byName.Spec.Volumes[0].Projected.Sources[0].ClusterTrustBundle = &corev1.ClusterTrustBundleProjection{Name: new("kubernetes.io:kube-apiserver-serving:1a")}
+	for _, pod := range []*corev1.Pod{pod, projecting, byName} {
 		must(w.srv.commitChange(ctx, rotationAuthor, command.Change{Op: command.Create, Key: api.KeyOf(pod), Object: pod}))
 	}
 	old := must(w.srv.RotateCA(ctx, &messages.RotateCA{Start: true})).Signer
@@ -167,7 +170,7 @@ func TestForcingAFinishKeepsTheOldCAForPods(t *testing.T) {
 	must(w.srv.RotateCA(ctx, &messages.RotateCA{}))
 	w.follow(t, 1, w.store, worker)
 
-	if s := must(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{Force: true})); s.Previous != "" || s.ForPods != old || s.OldPods != 2 {
+	if s := must(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{Force: true})); s.Previous != "" || s.ForPods != old || s.OldPods != 3 {
 		t.Fatalf("with Force: %v", s)
 	}
 	w.follow(t, 0, w.store, worker)
