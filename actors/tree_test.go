@@ -89,7 +89,7 @@ func draw(t *testing.T) string {
 	for _, g := range guests.All {
 		kinds := strings.Join(g.Kinds, ", ")
 		if g.Only != nil {
-			kinds = "such " + kinds
+			kinds = "certain " + kinds
 		}
 		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", g.Name, g.Why, kinds)
 	}

@@ -83,6 +83,11 @@ func TestStorageVersionMigration(t *testing.T) {
 	run(fmt.Sprintf(storageMigration, "built-in", "", "namespaces"), "create")
 	awaitOutcome("built-in", "Succeeded")
 
+	t.Log("a migration of Secrets does not suggest that old keys are unused")
+	run(fmt.Sprintf(storageMigration, "secrets", "", "secrets"), "create")
+	awaitOutcome("secrets", "Failed")
+	await("get storageversionmigration secrets -o json", "keep the old lines of seal.key")
+
 	t.Log("a server error is reported and retried")
 	run(storeV1, "apply")
 	run(unreachableWidgetHook, "create")

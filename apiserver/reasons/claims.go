@@ -132,8 +132,8 @@ func volumeStatus(hub *journal.State, c *corev1.PersistentVolumeClaim) (persiste
 // pvcMayHaveProblem reports whether a PVC lacks a volume that it needs, or its volume is busy or failing.
 func pvcMayHaveProblem(hub *journal.State, c *corev1.PersistentVolumeClaim) bool {
 	_, volumeExists := hub.Get(api.Key{Resource: api.Volumes, Name: c.Spec.VolumeName})
-	isChanging := slices.ContainsFunc(c.Status.Conditions, func(c corev1.PersistentVolumeClaimCondition) bool {
-		return c.Type != corev1.PersistentVolumeClaimUnused // every PVC has that one
+	isChanging := slices.ContainsFunc(c.Status.Conditions, func(condition corev1.PersistentVolumeClaimCondition) bool {
+		return condition.Type != corev1.PersistentVolumeClaimUnused // every PVC has that one
 	})
 	if !volumeExists || c.Status.Phase != corev1.ClaimBound || isChanging {
 		return !awaitsConsumer(hub, c)

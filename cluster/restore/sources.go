@@ -79,6 +79,7 @@ var kinds = []kind{
 	{api.ConfigMaps, system, "extension-apiserver-authentication", regenerated},
 	{"services", system, "troupe-ingress", regenerated},
 	{"services", system, "kube-dns", regenerated},
+	{api.ClusterTrustBundles, "", "", regenerated}, // only the API server's bundle has a controller
 }
 
 // The annotations and labels that Troupe writes, without their prefix.

@@ -144,21 +144,27 @@ func (f *family) relist(ctx actor.Context) {
 	f.syncGuests(ctx)
 }
 
-// track updates selected for one object. r is nil if the object was deleted.
-func (f *family) track(key api.Key, r *journal.Record) {
+// track updates selected for one object, and reports whether a guest no longer selects it. r is nil if the object was
+// deleted.
+func (f *family) track(key api.Key, r *journal.Record) (deselected bool) {
 	for i := range f.config.Guests {
 		g := &f.config.Guests[i]
 		selected := f.selected[g.Name]
 		if selected == nil || !slices.Contains(g.Kinds, key.Resource) {
 			continue
 		}
+		wasSelected := selected[key]
 		delete(selected, key)
 		if r != nil {
 			if o, err := r.Peek(); err == nil && g.Only(o) { // Peek keeps no decoded copy
 				selected[key] = true
 			}
 		}
+		if wasSelected && !selected[key] {
+			deselected = true
+		}
 	}
+	return deselected
 }
 
 // needed reports whether g has work.
@@ -184,14 +190,14 @@ func (f *family) syncGuests(ctx actor.Context) {
 	}
 }
 
-// applyChanges starts the guests that new objects need, and schedules a check for idle guests after a
-// deletion.
+// applyChanges starts the guests that new objects need, and schedules a check for idle guests when an object
+// is deleted or no longer selected.
 func (f *family) applyChanges(ctx actor.Context, changes []journal.Changed) {
 	created := map[string]bool{}
 	gone := false
 	for _, c := range changes {
-		f.track(cmp.Or(c.New, c.Old).Key, c.New)
-		gone = gone || c.New == nil
+		deselected := f.track(cmp.Or(c.New, c.Old).Key, c.New)
+		gone = gone || deselected || c.New == nil
 		if c.Old == nil && c.New != nil {
 			created[c.New.Key.Resource] = true
 		}

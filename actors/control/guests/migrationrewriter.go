@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	migrationv1 "k8s.io/api/storagemigration/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -19,6 +20,9 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/workqueue"
 )
+
+// errSecrets fails a migration of Secrets. In Kubernetes, its success means that old encryption keys can be removed.
+var errSecrets = errors.New("a migration does not re-encrypt Secrets: keep the old lines of seal.key")
 
 // rewriter sends an empty patch to each object of a migration's resource, which stores it in the current storage
 // version, and reports the outcome. It handles one migration at a time.
@@ -77,6 +81,8 @@ func (r *rewriter) migrate(ctx context.Context, name string) (done bool) {
 	switch err := r.rewrite(ctx, m); {
 	case err == nil:
 		set(migrationv1.MigrationSucceeded, "StorageVersionMigrationSucceeded", "Migration completed")
+	case errors.Is(err, errSecrets):
+		set(migrationv1.MigrationFailed, "StorageVersionMigrationFailed", err.Error())
 	case isPermanent(err):
 		set(migrationv1.MigrationFailed, "StorageVersionMigrationFailed", fmt.Sprintf("%v: correct this, and create another migration", err))
 	default:
@@ -92,19 +98,26 @@ func (r *rewriter) rewrite(ctx context.Context, m *migrationv1.StorageVersionMig
 	if err != nil {
 		return err
 	}
+	if resource.GroupResource() == corev1.Resource("secrets") {
+		return errSecrets
+	}
 	client := r.objects.Resource(resource)
 	all, err := client.List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("list %s: %w", resource.GroupResource(), err)
 	}
 	for i, o := range all.Items {
-		if _, err := r.migrations.Get(m.Name); err != nil {
+		if current, err := r.migrations.Get(m.Name); err != nil || current.UID != m.UID {
 			return errors.New("the migration was deleted")
 		}
 		_, err := client.Namespace(o.Namespace).Patch(ctx, o.Name, types.MergePatchType, []byte("{}"), metav1.PatchOptions{FieldManager: migrationAccount})
 		if err != nil && !apierrors.IsNotFound(err) {
 			return fmt.Errorf("rewrite %s (object %d of %d): %w", cache.MetaObjectToName(&o), i+1, len(all.Items), err)
 		}
+	}
+	// A patch also gets NotFound if the version is no longer served.
+	if _, err := client.List(ctx, metav1.ListOptions{Limit: 1}); err != nil {
+		return fmt.Errorf("check that %s is still served as %s: %w", resource.GroupResource(), resource.Version, err)
 	}
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"k8s.io/apiextensions-apiserver/pkg/apihelpers"
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	apply "k8s.io/apiextensions-apiserver/pkg/client/applyconfiguration/apiextensions/v1"
 	apiextensions "k8s.io/apiextensions-apiserver/pkg/client/clientset/clientset/typed/apiextensions/v1"
@@ -22,13 +23,15 @@ func (g storedVersionsGuard) ApplyStatus(ctx context.Context, crd *apply.CustomR
 	succeeded := slices.ContainsFunc(crd.Status.Conditions, func(c apply.CustomResourceDefinitionConditionApplyConfiguration) bool {
 		return ptr.Deref(c.Reason, "") == "MigrationSucceeded"
 	})
-	if !succeeded || len(crd.Status.StoredVersions) == 0 {
+	current, err := g.Get(ctx, *crd.Name, metav1.GetOptions{})
+	if err != nil {
+		return nil, err
+	}
+	// If the controller repeats its last step, it no longer notices that the CRD changed during the migration.
+	firstAttempt := apihelpers.IsCRDConditionTrue(current, apiextensionsv1.StorageMigrating)
+	if !succeeded || !firstAttempt || len(crd.Status.StoredVersions) == 0 {
 		// Omitting the field would delete it if an earlier migration has applied it. crd has a resourceVersion, so a
 		// concurrent change causes a conflict.
-		current, err := g.Get(ctx, *crd.Name, metav1.GetOptions{})
-		if err != nil {
-			return nil, err
-		}
 		crd.Status.StoredVersions = current.Status.StoredVersions
 	}
 	return g.CustomResourceDefinitionInterface.ApplyStatus(ctx, crd, o)

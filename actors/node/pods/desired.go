@@ -145,7 +145,7 @@ func (s *state) sourcesChanged(uid types.UID, sources api.Sources) []effect {
 	if e == nil || e.gone || e.sources.Equal(sources) {
 		return nil
 	}
-	concernsWorker := e.pod.DeletionTimestamp == nil || !e.sources.SameCertificates(sources) // a terminating pod follows only certificates
+	concernsWorker := e.pod.DeletionTimestamp == nil || !e.sources.SameCertificates(sources) // only a certificate change updates a terminating pod
 	e.sources = sources
 	if e.phase < initialized || !concernsWorker { // Keep carries the change to a worker that is not initialized
 		return nil
