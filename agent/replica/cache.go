@@ -15,7 +15,7 @@ const (
 	watchHistoryAge = 5 * time.Minute
 )
 
-// CacheService compacts old changes in the watch history, and evicts unused decoded objects of the most
+// CacheService frees old watch history and command results, and evicts unused decoded objects of the most
 // numerous resources. A decoded object is several times as large as its stored form.
 func (r *Replica) CacheService() lifecycle.Service {
 	return lifecycle.Service{Name: "object-cache", Purpose: "evicts unused decoded objects and old watch history from the replica", Run: lifecycle.Loop(func(ctx context.Context) {
@@ -25,12 +25,13 @@ func (r *Replica) CacheService() lifecycle.Service {
 			for _, resource := range []string{"pods", "events", "deployments.apps", "replicasets.apps", "endpoints"} {
 				state.Tidy(resource)
 			}
-			past.record(state.Seq())
+			past.record(position{state.Seq(), state.Time()})
+			r.Hub().ExpireCommands(past.before(journal.CommandAge).entryTime)
 			age := watchHistoryAge
 			if storage.HasIdempotencyKeys(state) {
 				age = journal.CommandAge
 			}
-			r.compact(past.seqBefore(age))
+			r.compact(past.before(age).seq)
 		}
 	})}
 }
@@ -42,14 +43,20 @@ func (r *Replica) compact(seq uint64) {
 	}
 }
 
-// timeline holds the replica's sequence number after each of the last tidyIntervals, newest first. Counting
-// intervals measures running time, whereas the timestamps of changes come from the leader's wall clock.
-type timeline [journal.CommandAge/tidyInterval + 1]uint64
-
-func (t *timeline) record(seq uint64) {
-	copy(t[1:], t[:])
-	t[0] = seq
+// position is how far a replica has applied the journal.
+type position struct {
+	seq       uint64
+	entryTime int64
 }
 
-// seqBefore returns the sequence number of age ago, or 0 if that was before the first record.
-func (t *timeline) seqBefore(age time.Duration) uint64 { return t[age/tidyInterval] }
+// timeline holds the replica's position after each of the last tidyIntervals, newest first. Counting
+// intervals measures running time, whereas the timestamps of changes come from the leader's wall clock.
+type timeline [journal.CommandAge/tidyInterval + 1]position
+
+func (t *timeline) record(p position) {
+	copy(t[1:], t[:])
+	t[0] = p
+}
+
+// before returns the position of age ago, or zero if that was before the first record.
+func (t *timeline) before(age time.Duration) position { return t[age/tidyInterval] }

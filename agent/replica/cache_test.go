@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -118,4 +119,53 @@ func TestCompactedChangesAreInTheHistoryAfterACrash(t *testing.T) {
 			t.Errorf("got %d changes and the gaps %v, want all %d changes", len(list.Changes), list.Gaps, burstSize)
 		}
 	})
+}
+
+func TestCommandsExpireWithoutAWrite(t *testing.T) {
+	for name, gap := range map[string]time.Duration{"a steady clock": 2 * time.Minute, "a clock that jumps ahead": 8 * time.Minute} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := emptyReplica()
+				runCacheService(t, r)
+				start := time.Now()
+				burst(t, r, "old", start)
+				advance(2 * time.Minute)
+				burst(t, r, "retryable", start.Add(gap))
+				burst(t, r, "last", start.Add(gap+time.Second))
+				published := r.Hub().Snapshot()
+				advance(journal.CommandAge - 2*time.Minute)
+				wantCommands(t, r.Hub().Snapshot(), "last", "old", "retryable")
+				advance(2*time.Minute + tidyInterval)
+				wantCommands(t, r.Hub().Snapshot(), "last", "retryable")
+				advance(time.Hour) // as without a quorum
+				wantCommands(t, r.Hub().Snapshot(), "last", "retryable")
+				wantCommands(t, published, "last", "old", "retryable")
+			})
+		})
+	}
+}
+
+// After the clock is set back, new commands get the timestamp of old ones.
+func TestNewCommandsStayAfterTheClockIsSetBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := emptyReplica()
+		runCacheService(t, r)
+		ahead := time.Now().Add(time.Hour)
+		burst(t, r, "old", ahead)
+		advance(time.Hour - time.Minute)
+		burst(t, r, "new", time.Now())
+		advance(3 * time.Minute)
+		burst(t, r, "last", time.Now())
+		advance(journal.CommandAge - 3*time.Minute)
+		if _, ok := r.Hub().Command("new"); !ok {
+			t.Errorf("the command expired within %s", journal.CommandAge)
+		}
+	})
+}
+
+func wantCommands(t *testing.T, s *journal.State, want ...string) {
+	t.Helper()
+	if got := slices.Collect(s.CommandIDs("")); !slices.Equal(got, want) {
+		t.Errorf("the state has the commands %q, want %q", got, want)
+	}
 }

@@ -44,7 +44,8 @@ const (
 
 // State is the replicated state machine: the objects, their indexes, each resource's watch history,
 // and the results of recent commands. It is immutable; Apply returns a new State. The same entries
-// produce the same State on every server, except for how far back its watch history reaches ([Hub.Compact]).
+// produce the same State on every server, except for how far back its watch history reaches ([Hub.Compact])
+// and how soon it frees expired commands ([Hub.ExpireCommands]).
 type State struct {
 	decode        Decoder
 	incarnation   uint64
@@ -438,21 +439,31 @@ func (s *State) applyCommands(done []Command) {
 		}
 		s.commandsByAge = s.commandsByAge.push(added)
 	}
-	dropped := 0
-	for dropped < s.commandsByAge.length {
-		oldest := s.commandsByAge.at(dropped)
-		if s.commandsByAge.length-dropped <= CommandLimit && s.maxEntryTime-oldest.time <= int64(CommandAge) {
-			break
-		}
-		if kept, _ := commands.get(oldest.id); kept == oldest { // otherwise the ID was recorded again later
-			commands.delete(oldest.id)
-		}
-		dropped++
-	}
-	if dropped > 0 {
-		s.commandsByAge = s.commandsByAge.drop(dropped)
-	}
 	s.commands = commands
+	overLimit := s.commandsByAge.length - CommandLimit
+	s.dropCommands(max(overLimit, s.commandsBefore(s.maxEntryTime-int64(CommandAge))))
+}
+
+// commandsBefore returns the number of commands that were recorded before the entry time t.
+func (s *State) commandsBefore(t int64) (n int) {
+	for n < s.commandsByAge.length && s.commandsByAge.at(n).time < t {
+		n++
+	}
+	return n
+}
+
+// dropCommands forgets the n oldest commands. s.commands must be an unshared copy.
+func (s *State) dropCommands(n int) {
+	if n == 0 {
+		return
+	}
+	for i := range n {
+		oldest := s.commandsByAge.at(i)
+		if kept, _ := s.commands.get(oldest.id); kept == oldest { // otherwise the ID was recorded again later
+			s.commands.delete(oldest.id)
+		}
+	}
+	s.commandsByAge = s.commandsByAge.drop(n)
 }
 
 // The trees are keyed by strings joined with a byte that sorts before all
