@@ -1,6 +1,6 @@
 # The long suites and the benchmarks. The Makefile includes this file.
 
-.PHONY: test-all e2e race-all bench control-plane kube-proxy
+.PHONY: test-all e2e race-all bench kubernetes kube-proxy
 .PHONY: soak stress faults guarantees reachability containerd2 e2e-clients addons programs published gateway-api conformance conformance-quick specs dual-stack storage kernel
 
 # A directory of published manifests, which are not part of this repository; see test/results/manifests.md.
@@ -108,10 +108,10 @@ kernel: build nfpm node-image pebble kubectl ## the deb, the demo, the container
 	$(call install,mmdebstrap:mmdebstrap qemu-system-x86_64:qemu-system-x86 mkfs.ext4:e2fsprogs)
 	@test/kernel/run
 
-control-plane:
-	@test/cached test/bench/controlplane bin/control-plane ./build
+kubernetes:
+	@test/cached test/kubenode/programs bin/kubernetes ./build
 
-bench: build images node-image consul control-plane ## run the benchmarks and compare with baselines: plain containerd, rsync, Kubernetes (needs micromamba), …
+bench: build images node-image consul kubernetes ## run the benchmarks and compare with baselines: plain containerd, rsync, Kubernetes (needs micromamba), …
 	$(call install,$(TEST_NEEDS) rsync:rsync openssl:openssl wrk:wrk)
 	@$(GO) build -o bin/wireguard-go golang.zx2c4.com/wireguard
 	@go run ./test/bench

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -138,19 +137,4 @@ func (s *apiServer) deliver(bursts, size int) time.Duration {
 	}
 	events := time.Duration(bursts * size)
 	return (used() - events*s.podCost) / events / watchers
-}
-
-// cpuMeter returns a function that reports the CPU time that processes have used since. It reads
-// their CPU clocks, because /proc has a resolution of 10 ms.
-func cpuMeter(b *bench, pids []int) func() time.Duration {
-	read := func() (sum time.Duration) {
-		for _, pid := range pids {
-			var t unix.Timespec
-			b.must(unix.ClockGettime(int32(^pid<<3|2), &t)) // the ID that clock_getcpuclockid(3) returns
-			sum += time.Duration(t.Nano())
-		}
-		return sum
-	}
-	before := read()
-	return func() time.Duration { return read() - before }
 }

@@ -6,9 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
@@ -36,33 +34,10 @@ func (b *bench) repositoryPath(path string) string {
 	return filepath.Join(root, path)
 }
 
-// installedKubernetes returns the directory of the programs that "make control-plane" installs.
-func installedKubernetes(b *bench) string {
-	programs := b.repositoryPath("bin/control-plane")
-	if _, err := os.Stat(filepath.Join(programs, "kube-apiserver")); err != nil {
-		b.Fatalf("%v: run \"make control-plane\"", err)
-	}
-	return programs
-}
-
 // startAPIServer starts kube-apiserver and etcd, and returns their process IDs too.
 func startAPIServer(b *bench) (upstream, []int) {
 	k := startKubernetes(b, builtKubernetes(b), "api")
 	return k, pidsOf(findPrograms(b, k.Host, 1, "kube-apiserver", "etcd"))
-}
-
-// startControlPlane starts a control plane without nodes, and returns once its startup work is done.
-func startControlPlane(b *bench) []program {
-	k := startKubernetes(b, installedKubernetes(b), "control-plane")
-	lab.Eventually(b, waitTimeout, "the controllers and the scheduler run", func() error {
-		_, err := k.client.CoreV1().ServiceAccounts("default").Get(context.Background(), "default", metav1.GetOptions{})
-		if err == nil {
-			_, err = k.client.CoordinationV1().Leases("kube-system").Get(context.Background(), "kube-scheduler", metav1.GetOptions{})
-		}
-		return err
-	})
-	time.Sleep(10 * time.Second) // or the controllers' first pass would count as idle CPU usage
-	return findPrograms(b, k.Host, 1, "kube-apiserver", "etcd", "kube-controller-manager", "kube-scheduler")
 }
 
 // builtKubernetes builds current releases from source, and returns their directory. Comparisons
@@ -111,8 +86,8 @@ func (b *bench) besideKubernetes(what, format string, ours, theirs, limit float6
 }
 
 // post creates an object that is written in YAML.
-func (b *bench) post(c *kubernetes.Clientset, path, manifest string) {
-	b.must(c.RESTClient().Post().AbsPath(path).SetHeader("Content-Type", "application/yaml").Body([]byte(manifest)).Do(context.Background()).Error())
+func (b *bench) post(c kubernetes.Interface, path, manifest string) {
+	b.must(c.Discovery().RESTClient().Post().AbsPath(path).SetHeader("Content-Type", "application/yaml").Body([]byte(manifest)).Do(context.Background()).Error())
 }
 
 // serveMetrics registers metrics-server as an APIService. It allows anonymous access, because kube-apiserver has

@@ -1,6 +1,6 @@
 // Command bench measures Troupe and prints each figure next to a baseline, such as bare
 // containerd or the disk's fsync rate. Ratios carry over to other hardware better than
-// times do. It needs root and the output of "make build images control-plane".
+// times do. It needs root and the output of "make build images kubernetes".
 package main
 
 import (
@@ -76,7 +76,7 @@ var measures = []measure{
 	{"writes", writes},
 	{"names", dnsThroughput},
 	{"endpoints", dnsPropagation},
-	{"node in use", nodeInUse},
+	{"whole node", wholeNode},
 	{"memory of pods", podMemory},
 	{"machines", machines},
 	{"upgrade", upgrade},

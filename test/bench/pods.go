@@ -26,6 +26,7 @@ import (
 // Sample counts, and the timeout of all waits.
 const (
 	sequential  = 40
+	tailSamples = 200 // with 100 or fewer, p99 would be the maximum
 	restarts    = 21
 	batchSize   = 3
 	waitTimeout = 2 * time.Minute
@@ -41,13 +42,15 @@ const (
 func pods(b *bench) {
 	p, r, _ := startPodBench(b)
 	var ours, beside, filtered []time.Duration
-	for range sequential { // alternate, to even out background load
+	for range tailSamples { // alternate, to even out background load
 		ours, beside = append(ours, p.timeStarts(1)...), append(beside, r.timeStarts(1)...)
 		filtered = append(filtered, r.timeStarts(1, seccomp.WithDefaultProfile())...)
 	}
 	b.ratio("one pod, created → Ready", ours, "raw", beside, podStartLimit)
 	b.addWithoutLimit("the same beside a container with a seccomp filter, as pods have", percentile(ours, 50), percentile(filtered, 50))
 	b.addWithoutLimit("one pod, created → Ready, p99", percentile(ours, 99), percentile(beside, 99))
+	b.addWithoutLimit(fmt.Sprint("one pod, created → Ready, slowest of ", tailSamples), slices.Max(ours), slices.Max(beside))
+	b.Logf("pod starts, in order: %v\nbare containers: %v", ours, beside)
 	inTurn := func(what string, ours, raw func(int) []time.Duration, limit float64) {
 		var took, beside []time.Duration
 		for range restarts / batchSize {
@@ -155,14 +158,16 @@ func (p *podBench) startWatch() (until func(what string, f func(*corev1.Pod, boo
 }
 
 // create creates a pod, waits until it is Ready, and returns it with the time taken.
-func (p *podBench) create() (*corev1.Pod, time.Duration) {
+func (p *podBench) create() (*corev1.Pod, time.Duration) { return p.createWith(spec()) }
+
+func (p *podBench) createWith(s corev1.PodSpec) (*corev1.Pod, time.Duration) {
 	until, stop := p.startWatch()
 	defer stop()
 	p.n++
 	name := "p" + strconv.Itoa(p.n)
 	pause()
 	from := time.Now()
-	_, err := p.api.Create(context.Background(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: spec()}, metav1.CreateOptions{})
+	_, err := p.api.Create(context.Background(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: s}, metav1.CreateOptions{})
 	p.b.must(err)
 	var made *corev1.Pod
 	at := until(name+" is Ready", func(o *corev1.Pod, _ bool) bool {
@@ -337,35 +342,4 @@ func startToReady(b *bench) {
 	}
 	d := percentile(took, 50)
 	b.add(figure{what: "process start → first pod Ready, p50 of 5", ours: formatMedian(took), limit: "≤ 0.6s", missed: d > 600*time.Millisecond})
-}
-
-// cpu returns the total CPU time of the processes.
-func cpu(b *bench, pids []int) time.Duration {
-	var all time.Duration
-	for _, pid := range pids {
-		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		b.must(err)
-		f := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+2:]))
-		for _, ticks := range f[11:13] { // user and system
-			n, err := strconv.ParseInt(ticks, 10, 64)
-			b.must(err)
-			all += time.Duration(n) * 10 * time.Millisecond
-		}
-	}
-	return all
-}
-
-// residentOf returns a memory field of /proc/PID/status, such as VmRSS, in bytes.
-func residentOf(b *bench, pid int, kind string) int64 {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	b.must(err)
-	for line := range strings.Lines(string(status)) {
-		if f := strings.Fields(line); f[0] == kind+":" {
-			n, err := strconv.ParseInt(f[1], 10, 64)
-			b.must(err)
-			return n << 10
-		}
-	}
-	b.Fatalf("process %d has no %s", pid, kind)
-	return 0
 }

@@ -154,7 +154,7 @@ var testImages = []image{
 		programs: map[string]string{"bin/plugin": "k8s.io/kubernetes/test/images/sample-device-plugin"},
 		config:   v1.Config{Env: []string{searchPath}, Entrypoint: []string{"plugin"}},
 	},
-	{name: "pause", tags: []string{"pause:1"}, base: "busybox", config: v1.Config{Env: []string{searchPath}, Entrypoint: []string{"sleep", "86400"}}}, // for Kubernetes in test/bench
+	{name: "pause", tags: []string{"pause:1"}, base: "busybox", config: v1.Config{Env: []string{searchPath}, Entrypoint: []string{"sleep", "86400"}}}, // for Kubernetes in test/kubenode and test/bench
 	standIn("stress", 0, "", "vish/stress:latest"),
 	{
 		name:   "liveness",
