@@ -2,6 +2,7 @@ package volume
 
 import (
 	"fmt"
+	"os"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/kubernetes/pkg/apis/certificates"
@@ -13,12 +14,15 @@ import (
 const (
 	// maxFileBytes limits the files that the agent builds for one pod, which can list the same key any number of times.
 	maxFileBytes = 256 << 20
-	// fileOverhead is counted for each file, because even a small one takes a page.
-	fileOverhead = 4096
-	// certificateBytes is counted for a podCertificate source: three files, of which two have the longest valid chain.
-	certificateBytes = 3*fileOverhead + 2*certificates.MaxCertificateChainSize
 	// maxCertificates limits a pod's podCertificate sources, each of which costs a key and a request.
 	maxCertificates = 16
+)
+
+var (
+	// fileOverhead is counted for each file, because even a small one takes a page.
+	fileOverhead = int64(os.Getpagesize())
+	// certificateBytes is counted for a podCertificate source: three files, of which two have the longest valid chain.
+	certificateBytes = 3*fileOverhead + 2*certificates.MaxCertificateChainSize
 )
 
 var errFilesTooLarge = fmt.Errorf("the pod's configMap, secret, downwardAPI and projected volumes exceed %d MiB together: "+

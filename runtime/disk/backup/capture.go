@@ -111,7 +111,8 @@ func (c *capture) spoolRemaining(ctx context.Context, spool *os.File) (map[tree.
 	if err := c.scan(ctx); err != nil {
 		return nil, err
 	}
-	const page = 4096 // a reflink needs an aligned offset
+	// A reflink needs an offset at a block boundary. On arm64, Btrfs and XFS can have blocks as large as a page.
+	page := int64(os.Getpagesize())
 	offsets := map[tree.PackedPath]int64{}
 	end := int64(0)
 	for _, it := range c.items {
