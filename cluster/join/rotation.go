@@ -205,7 +205,7 @@ func countOldPods(result *messages.CAStatus, replica *journal.State, state *pki.
 // mountsCABundle reports whether p gets the API server's CA from its ConfigMap or its ClusterTrustBundle.
 func mountsCABundle(p *corev1.Pod) bool {
 	configMap := api.Key{Resource: api.ConfigMaps, Namespace: p.Namespace, Name: "kube-root-ca.crt"}
-	selectsSigner := func(s corev1.VolumeProjection) bool {
+	selectsServingBundle := func(s corev1.VolumeProjection) bool {
 		bundle := s.ClusterTrustBundle
 		if bundle == nil {
 			return false
@@ -213,7 +213,7 @@ func mountsCABundle(p *corev1.Pod) bool {
 		namePrefix := strings.ReplaceAll(api.ServingSigner, "/", ":") + ":" // the API requires it of a signer's bundles
 		return ptr.Deref(bundle.SignerName, "") == api.ServingSigner || strings.HasPrefix(ptr.Deref(bundle.Name, ""), namePrefix)
 	}
-	return slices.Contains(podrefs.SourcesOf(p), configMap) || podrefs.Projects(p, selectsSigner)
+	return slices.Contains(podrefs.SourcesOf(p), configMap) || podrefs.Projects(p, selectsServingBundle)
 }
 
 // removeAllTokens deletes the join tokens, which an administrator of the old CA may have created.

@@ -115,7 +115,7 @@ func (r *rewriter) rewrite(ctx context.Context, m *migrationv1.StorageVersionMig
 			return fmt.Errorf("rewrite %s (object %d of %d): %w", cache.MetaObjectToName(&o), i+1, len(all.Items), err)
 		}
 	}
-	// A patch also gets NotFound if the version is no longer served.
+	// A patch's NotFound can also mean that the version is no longer served.
 	if _, err := client.List(ctx, metav1.ListOptions{Limit: 1}); err != nil {
 		return fmt.Errorf("check that %s is still served as %s: %w", resource.GroupResource(), resource.Version, err)
 	}

@@ -28,8 +28,8 @@ func (g storedVersionsGuard) ApplyStatus(ctx context.Context, crd *apply.CustomR
 		return nil, err
 	}
 	// If the controller repeats its last step, it no longer notices that the CRD changed during the migration.
-	firstAttempt := apihelpers.IsCRDConditionTrue(current, apiextensionsv1.StorageMigrating)
-	if !succeeded || !firstAttempt || len(crd.Status.StoredVersions) == 0 {
+	stillMigrating := apihelpers.IsCRDConditionTrue(current, apiextensionsv1.StorageMigrating)
+	if !succeeded || !stillMigrating || len(crd.Status.StoredVersions) == 0 {
 		// Omitting the field would delete it if an earlier migration has applied it. crd has a resourceVersion, so a
 		// concurrent change causes a conflict.
 		crd.Status.StoredVersions = current.Status.StoredVersions
