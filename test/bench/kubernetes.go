@@ -40,8 +40,8 @@ func startAPIServer(b *bench) (upstream, []int) {
 	return k, pidsOf(findPrograms(b, k.Host, 1, "kube-apiserver", "etcd"))
 }
 
-// builtKubernetes builds current releases from source, and returns their directory. Comparisons
-// of speed use them, because with conda-forge's old etcd kube-apiserver does not serve
+// builtKubernetes builds current releases from source, and returns their directory. The API
+// benchmarks use them, because with conda-forge's old etcd kube-apiserver does not serve
 // consistent lists from its cache.
 func builtKubernetes(b *bench) string {
 	if programs := os.Getenv(prebuiltKubernetes); programs != "" {

@@ -31,6 +31,7 @@ done
 for file in $(find proc/sys -type f); do mount -n --bind $file /$file; done
 mount -n --make-rshared /
 echo 1 >/proc/sys/net/ipv4/ip_forward
+[ -d /proc/sys/net/bridge ] || modprobe br_netfilter
 echo 1 >/proc/sys/net/bridge/bridge-nf-call-iptables
 echo "$pid"
 cat

@@ -2,7 +2,7 @@
 // root, Debian's CNI plugins and the output of "make build images kubernetes".
 //
 // The node has etcd, the control plane, kubelet, kube-proxy and containerd, but no cluster DNS, metrics-server or
-// StorageClass. It changes nothing outside its namespaces, its directory and its cgroup.
+// StorageClass. It may load kernel modules, but changes nothing else outside its namespaces, directory and cgroup.
 package kubenode
 
 import (
