@@ -104,8 +104,11 @@ storage: test-packages build consul conformance-suite ## Kubernetes' storage tes
 	@go run ./test/images -csi '$(or $(CSI),$(error set CSI to a directory with the programs that test/images/csi.go lists))' >/dev/null
 	@go run $(ISOLATED) ./test/conformance -storage $(if $(FOCUS),-focus '$(FOCUS)') -page test/results/storage.md
 
-kernel: build nfpm node-image pebble kubectl ## the deb, the demo, the container image and tests on Debian 13 in QEMU (PART=…, PKG=… and RUN=… select some; see test/kernel)
-	$(call install,mmdebstrap:mmdebstrap qemu-system-x86_64:qemu-system-x86 mkfs.ext4:e2fsprogs)
+AMD64_GUEST := $(filter-out arm64,$(or $(PART),all))
+ARM64_GUEST := $(filter arm64,$(or $(PART),arm64))
+kernel: build nfpm $(if $(AMD64_GUEST),node-image pebble kubectl) ## the deb, the demo, the container image, tests and an arm64 node on Debian 13 in QEMU (PART=…, PKG=… and RUN=… select some; see test/kernel)
+	$(call install,$(if $(AMD64_GUEST),mmdebstrap:mmdebstrap qemu-system-x86_64:qemu-system-x86 mkfs.ext4:e2fsprogs))
+	$(call install,$(if $(ARM64_GUEST),$(RUN_NEEDS) qemu-system-aarch64:qemu-system-arm busybox:busybox-static depmod:kmod cpio:cpio xz:xz-utils))
 	@test/kernel/run
 
 kubernetes:

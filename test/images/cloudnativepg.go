@@ -2,7 +2,6 @@ package main
 
 import (
 	"path/filepath"
-	"runtime"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
@@ -11,7 +10,7 @@ import (
 // The operator runs PostgreSQL as user 26, which needs a name.
 func cloudNativePG(dir string) []image {
 	bases, _ := withBases(testImages, []string{"postgres"}) // the name exists
-	manager := "operator/manager_" + runtime.GOARCH
+	manager := "operator/manager_" + arch
 	return append(bases, image{
 		name: "cloudnative-pg", tags: []string{"ghcr.io/cloudnative-pg/cloudnative-pg:1.30.2"},
 		built: map[string]string{manager: filepath.Join(dir, "manager")}, links: map[string]string{"manager": manager},

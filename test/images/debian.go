@@ -57,11 +57,11 @@ func matchesAny(packages []string, name string) bool {
 	})
 }
 
-// distribution identifies the host's release. Cache keys include it, because the programs of
+// distribution identifies the source of packages. Cache keys include it, because the programs of
 // one release do not run with the libraries of another.
 var distribution = sync.OnceValue(func() string {
 	text, _ := os.ReadFile("/etc/os-release") // optional
-	return string(text)
+	return string(text) + os.Getenv("APT_CONFIG")
 })
 
 // fetch returns the archives of the packages and of the libraries that they depend on.

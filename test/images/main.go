@@ -31,7 +31,11 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 )
 
+// arch is the images' architecture.
+var arch = runtime.GOARCH
+
 func main() {
+	flag.StringVar(&arch, "arch", arch, "architecture of the images; another than the host's needs busybox, and an APT_CONFIG that selects its packages")
 	out := flag.String("out", "bin/images", "where the archives go")
 	cache := flag.String("cache", cmp.Or(os.Getenv("TROUPE_TEST_CACHE"), ".cache"), "directory that keeps Debian packages and built archives")
 	theirs := flag.String("conformance", "", "build the images of Kubernetes' own tests too, with the programs in that folder")
@@ -146,10 +150,10 @@ func sources(images []image) []string {
 	return slices.Compact(all)
 }
 
-// key hashes an image's inputs: the recipe, the distribution, its base image and its programs.
+// key hashes an image's inputs: the recipe, the architecture, the distribution, its base image and its programs.
 func (b *builder) key(i image) string {
 	h := sha256.New()
-	fmt.Fprintf(h, "%x %q %s", b.recipe, distribution(), b.keys[i.base])
+	fmt.Fprintf(h, "%x %s %q %s", b.recipe, arch, distribution(), b.keys[i.base])
 	for _, files := range []map[string]string{i.programs, i.built} {
 		for _, p := range slices.Sorted(maps.Keys(files)) {
 			fmt.Fprintf(h, " %x", sha256.Sum256(b.programs[files[p]]))
@@ -170,7 +174,7 @@ func compile(source string) ([]byte, error) {
 		source = "github.com/troupe-sh/troupe/" + source
 	}
 	c := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w -buildid=", "-o", bin, source)
-	c.Env = append(os.Environ(), "CGO_ENABLED=0")
+	c.Env = append(os.Environ(), "CGO_ENABLED=0", "GOARCH="+arch)
 	c.Stderr = os.Stderr
 	if err := c.Run(); err != nil {
 		return nil, fmt.Errorf("build %s: %w", source, err)
@@ -233,7 +237,7 @@ func (b *builder) build(i image, file string) error {
 		return err
 	}
 	cf = cf.DeepCopy()
-	cf.Architecture, cf.OS, cf.Config, cf.Created = runtime.GOARCH, "linux", i.config, v1.Time{}
+	cf.Architecture, cf.OS, cf.Config, cf.Created = arch, "linux", i.config, v1.Time{}
 	if img, err = mutate.ConfigFile(img, cf); err != nil {
 		return err
 	}
@@ -390,6 +394,9 @@ func (b *builder) busybox(t tree) error {
 	bin := filepath.Join(dir, "busybox")
 	if err := os.WriteFile(bin, program, 0o755); err != nil {
 		return err
+	}
+	if arch != runtime.GOARCH {
+		bin = "busybox" // the image's program cannot run here, so the host's names the applets
 	}
 	applets, err := exec.Command(bin, "--list").Output()
 	if err != nil {

@@ -179,6 +179,13 @@ func (s *Switch) plug(h *Host) error {
 	})
 }
 
+// AddTap adds a port for a virtual machine, which must run in [Switch.Command].
+func (s *Switch) AddTap(name string) {
+	s.t.Helper()
+	s.ip("tuntap", "add", name, "mode", "tap")
+	s.ip("link", "set", name, "master", bridge, "up")
+}
+
 // Move gives a host a new address, as a DHCP server might. Its agent must not be running.
 func (s *Switch) Move(h *Host) {
 	s.t.Helper()
