@@ -7,13 +7,14 @@ import (
 
 	certificatesv1 "k8s.io/api/certificates/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/kubernetes/pkg/apis/certificates"
+	"k8s.io/kubernetes/pkg/apis/certificates/validation"
 
 	"github.com/troupe-sh/troupe/actors/control/controltest"
 	"github.com/troupe-sh/troupe/actors/control/trustbundle"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
-	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
@@ -27,7 +28,7 @@ func TestTheServingTrustBundleFollowsTheCA(t *testing.T) {
 			return string(pki.InitialAuthority(ca).State.PodBundle())
 		}
 		ca, hub := newCA(), w.Journal.Hub()
-		w.Create(&certificatesv1.ClusterTrustBundle{
+		w.Put(&certificatesv1.ClusterTrustBundle{
 			ObjectMeta: metav1.ObjectMeta{Name: "unrelated"}, Spec: certificatesv1.ClusterTrustBundleSpec{TrustBundle: newCA()},
 		})
 		d := trustbundle.New(hub, func() []byte { return []byte(ca) })(nil).(reconcile.Follower)
@@ -46,7 +47,9 @@ func TestTheServingTrustBundleFollowsTheCA(t *testing.T) {
 				t.Fatalf("the writes %v left %d bundles, want %v and 2", got, len(all), want)
 			}
 			bundle := reconcile.Object(all[0]).(*certificatesv1.ClusterTrustBundle)
-			if _, err := strategy.Prepare(bundle.DeepCopy()); err != nil || bundle.Spec.TrustBundle != ca {
+			internal := &certificates.ClusterTrustBundle{ObjectMeta: bundle.ObjectMeta, Spec: certificates.ClusterTrustBundleSpec(bundle.Spec)}
+			err := validation.ValidateClusterTrustBundle(internal, validation.ValidateClusterTrustBundleOptions{}).ToAggregate()
+			if err != nil || bundle.Spec.TrustBundle != ca {
 				t.Fatalf("want a valid bundle with the current CA, got %v (%v)", bundle, err)
 			}
 			return all[0].Key
