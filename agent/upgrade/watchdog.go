@@ -24,9 +24,10 @@ import (
 const WatchdogCommand = "upgrade-watchdog"
 
 const (
-	pollInterval   = 100 * time.Millisecond
-	probeTimeout   = 3 * time.Second
-	refreshTimeout = 15 * time.Second
+	pollInterval = 100 * time.Millisecond
+	probeTimeout = 3 * time.Second
+	// refreshTimeout ends within the minute that the CLI waits beyond a trial.
+	refreshTimeout = 50 * time.Second
 	// restartWait is how long the service manager gets to start the old agent.
 	restartWait = 3 * time.Second
 	// lockFD is the descriptor with which the watchdog and the guard inherit the trial's lock.
