@@ -322,7 +322,7 @@ install_service() {
 		file=/usr/local/lib/systemd/system/${unit##*/}
 		record "$file"
 		sed "s#/usr/bin/troupe#$prefix/bin/troupe#g; s#/usr/share/doc/troupe#$manual#g" "$unit" >"$file"
-		[ -d "$manual" ] || sed -i '/^Documentation=/d' "$file"
+		[ -f "$manual/README.md" ] || sed -i '/^Documentation=/d' "$file"
 	done
 	if [ ! -e $config ]; then
 		mkdir -p "${config%/*}"

@@ -3,6 +3,7 @@ package installer
 import (
 	"archive/tar"
 	"compress/gzip"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -45,10 +46,33 @@ func writeArchive(w io.Writer, dir string) error {
 			return err
 		}
 	}
+	if err := addLicenses(archive, dir); err != nil {
+		return err
+	}
 	if err := archive.Close(); err != nil {
 		return err
 	}
 	return compressed.Close()
+}
+
+// docDirs are the places of a release's documents, relative to its programs: that of install.sh,
+// and that of the packages and the image.
+var docDirs = []string{"../doc", "../share/doc/troupe"}
+
+// addLicenses adds the licences that were installed with the programs in dir. A checkout has none.
+func addLicenses(archive *tar.Writer, dir string) error {
+	for _, name := range []string{"copyright", "THIRD_PARTY_LICENSES"} {
+		for _, docs := range docDirs {
+			err := addFile(archive, os.DirFS(filepath.Join(dir, docs)), name, tar.Header{Name: "doc/" + name, Mode: 0o644})
+			if err == nil {
+				break
+			}
+			if !errors.Is(err, fs.ErrNotExist) {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 func addFile(archive *tar.Writer, from fs.FS, name string, header tar.Header) error {

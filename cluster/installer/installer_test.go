@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"testing/synctest"
 
 	"github.com/troupe-sh/troupe/deploy"
@@ -82,8 +83,10 @@ func TestOfferLeadsToTheScript(t *testing.T) {
 	}
 }
 
-func TestArchiveHasEverythingThatInstallNeeds(t *testing.T) {
-	compressed, err := gzip.NewReader(newFixture(t, "").request(t, http.MethodGet, archivePath, validToken).Body)
+// readArchive returns the contents of a tar.gz by file name.
+func readArchive(t *testing.T, r io.Reader) map[string]string {
+	t.Helper()
+	compressed, err := gzip.NewReader(r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,6 +104,31 @@ func TestArchiveHasEverythingThatInstallNeeds(t *testing.T) {
 		}
 		files[header.Name] = string(content)
 	}
+	return files
+}
+
+func TestArchivePassesOnTheInstalledLicences(t *testing.T) {
+	for _, docs := range []string{"doc", "share/doc/troupe"} {
+		f := newFixture(t, "")
+		installed := fstest.MapFS{"copyright": {Data: []byte("ours")}, "THIRD_PARTY_LICENSES": {Data: []byte("theirs")}}
+		dir := filepath.Join(f.config.Dir, "..", docs)
+		if err := os.CopyFS(dir, installed); err != nil {
+			t.Fatal(err)
+		}
+		files := readArchive(t, f.request(t, http.MethodGet, archivePath, validToken).Body)
+		for name, want := range installed {
+			if got := files["doc/"+name]; got != string(want.Data) {
+				t.Errorf("%s from %s: got %q, want %q", name, docs, got, want.Data)
+			}
+		}
+		if err := os.RemoveAll(dir); err != nil { // the fixtures share a parent directory
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestArchiveHasEverythingThatInstallNeeds(t *testing.T) {
+	files := readArchive(t, newFixture(t, "").request(t, http.MethodGet, archivePath, validToken).Body)
 	want := map[string]string{"install.sh": "#!/bin/sh", "troupe.service": "ExecStart=", "agent.yaml": "troupe config schema"}
 	for _, name := range deploy.Programs() {
 		want["bin/"+name] = "program " + name
