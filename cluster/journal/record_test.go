@@ -3,6 +3,7 @@ package journal
 import (
 	"fmt"
 	"runtime"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -47,5 +48,25 @@ func TestUnusedDecodedObjectsAreEvicted(t *testing.T) {
 	}
 	if decoded["busy"] != 1 || decoded["idle"] != 2 {
 		t.Errorf("decoded so often: %v", decoded)
+	}
+}
+
+func TestFewLargeOldObjectsStayDecoded(t *testing.T) {
+	const versions, fitting = 20, 4
+	s := NewState(decode)
+	var records []*Record
+	for range versions {
+		s = must(t, s, set(pod("large"), strings.Repeat("x", decodedOldBytes/fitting)))
+		r, _ := s.Get(pod("large"))
+		if _, err := r.Object(); err != nil {
+			t.Fatal(err)
+		}
+		records = append(records, r)
+	}
+	for i, r := range records {
+		laterVersions := versions - 1 - i
+		if got, want := r.object != nil, laterVersions <= fitting; got != want {
+			t.Errorf("version %d of %d: decoded is %t, want %t", i+1, versions, got, want)
+		}
 	}
 }

@@ -30,7 +30,9 @@ const (
 	// decodedOldLimit is how many recent changes per resource keep their old object decoded. Watchers that
 	// keep up read no older changes.
 	decodedOldLimit = 256
-	// decodedNewLimit is the same for new objects. By then every watcher has seen them.
+	// decodedOldBytes limits those objects by their stored size. A rollout rewrites a large EndpointSlice for each pod.
+	decodedOldBytes = 256 << 10
+	// decodedNewLimit is decodedOldLimit for new objects. By then every watcher has seen them.
 	decodedNewLimit = 2048
 
 	// maxSkew is how far an entry's time may lag an earlier entry's and still count as clock skew; its changes
@@ -381,10 +383,10 @@ func (txn *writeTxn) commit() {
 
 // append returns the history with changed added and its oldest changes compacted to fit the limits.
 func (h watchHistory) append(changed []Changed) watchHistory {
-	before := h.changes.length
+	before, wasDecodedFrom := h.changes.length, h.firstDecodedOld()
 	h.changes = h.changes.push(changed)
-	// Free the decoded objects of the changes that have just moved past decodedOldLimit or decodedNewLimit.
-	for i := max(0, before-decodedOldLimit); i < h.changes.length-decodedOldLimit; i++ {
+	// Free the decoded objects that have just moved past their limits.
+	for i, end := wasDecodedFrom, h.firstDecodedOld(); i < end; i++ {
 		if old := h.changes.at(i).Old; old != nil {
 			old.evictDecoded()
 		}
@@ -398,6 +400,15 @@ func (h watchHistory) append(changed []Changed) watchHistory {
 		h.bytes += c.retainedBytes()
 	}
 	return h.trimmed(h.changes.length, PastLimit, PastBytes)
+}
+
+// firstDecodedOld returns the index of the oldest change that may keep its old object decoded.
+func (h watchHistory) firstDecodedOld() int {
+	first, limit := h.changes.length, max(0, h.changes.length-decodedOldLimit)
+	for size := 0; first > limit && size < decodedOldBytes; first-- {
+		size += h.changes.at(first - 1).retainedBytes()
+	}
+	return first
 }
 
 // lastSeq returns the sequence number of the last change, even if it was compacted.
