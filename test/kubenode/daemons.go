@@ -1,13 +1,19 @@
 package kubenode
 
 import (
+	"bytes"
 	"context"
+	"fmt"
 	"maps"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"syscall"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/test/lab"
 )
 
 const bridge = "cni0"
@@ -83,8 +89,10 @@ func (n *Node) expand(text string) string {
 	return os.Expand(text, func(name string) string { return values[name] })
 }
 
-func (n *Node) writeConfiguration() {
-	for name, text := range configFiles {
+func (n *Node) writeConfiguration(kubeletSettings []string) {
+	files := maps.Clone(configFiles)
+	files["kubelet.yaml"] += strings.Join(kubeletSettings, "\n")
+	for name, text := range files {
 		n.writeFile(name, n.expand(text))
 	}
 }
@@ -92,7 +100,7 @@ func (n *Node) writeConfiguration() {
 // start starts daemons, which run until the node's namespaces end. A failed test prints the ends of their logs.
 func (n *Node) start(daemons ...string) {
 	for _, name := range daemons {
-		log, err := os.Create(n.path(name + ".log"))
+		log, err := os.OpenFile(n.path(name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 		n.must(err)
 		c := n.Command(context.Background(), name, strings.Fields(n.expand(daemonFlags[name]))...)
 		c.Stdout, c.Stderr = log, log
@@ -107,4 +115,33 @@ func (n *Node) start(daemons ...string) {
 			}
 		})
 	}
+}
+
+// RestartKubelet kills kubelet, starts it again and waits until it serves its pods. Errors go to t.
+func (n *Node) RestartKubelet(t lab.TB) {
+	n = &Node{Host: n.Host, t: t, programs: n.programs, initPID: n.initPID}
+	for _, pid := range n.Processes("kubelet") {
+		_ = syscall.Kill(pid, syscall.SIGKILL) // a child that kubelet has just forked may be gone
+		n.await("kubelet has exited", func(context.Context) error {
+			if syscall.Kill(pid, 0) == nil {
+				return fmt.Errorf("process %d exists", pid)
+			}
+			return nil
+		})
+	}
+	n.start("kubelet")
+	core := n.Client().CoreV1()
+	n.await("kubelet knows the running pods", func(ctx context.Context) error {
+		running, err := core.Pods("").List(ctx, metav1.ListOptions{FieldSelector: "status.phase=Running"})
+		if err != nil {
+			return err
+		}
+		known, err := core.RESTClient().Get().AbsPath("/api/v1/nodes", n.Host.Name, "proxy/pods").DoRaw(ctx)
+		for _, pod := range running.Items {
+			if err == nil && !bytes.Contains(known, []byte(pod.UID)) {
+				return fmt.Errorf("it lacks %s/%s", pod.Namespace, pod.Name)
+			}
+		}
+		return err
+	})
 }

@@ -41,8 +41,9 @@ type Node struct {
 	initPID  int    // of process 1 in the node's namespaces
 }
 
-// Start returns a node that accepts pods and routes Services. It is removed when the test ends.
-func Start(t lab.TB) *Node {
+// Start returns a node that accepts pods and routes Services. It is removed when the test ends. kubeletSettings are
+// further lines of kubelet's configuration file.
+func Start(t lab.TB, kubeletSettings ...string) *Node {
 	t.Helper()
 	n := &Node{t: t}
 	root, err := lab.Root()
@@ -53,7 +54,7 @@ func Start(t lab.TB) *Node {
 	}
 	n.Host = lab.NewHost(t, lab.Options{Switch: lab.NewSwitch(t)})
 	n.writeCredentials()
-	n.writeConfiguration()
+	n.writeConfiguration(kubeletSettings)
 	n.createNamespaces()
 
 	n.start("containerd", "etcd", "kube-apiserver")

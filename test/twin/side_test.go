@@ -1,0 +1,136 @@
+//go:build integration && long
+
+package twin
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+const (
+	busyboxImage = "busybox:1.28"
+	stepTimeout  = 4 * time.Minute // for a condition or a command, even on a heavily loaded machine
+)
+
+// side is one node's run of a case. Only the case's goroutine may fail it or record observations.
+type side struct {
+	lab.TB
+	*testNode
+	ctx          context.Context
+	namespace    string // the same on both sides
+	observations []observation
+}
+
+func (s *side) isTroupe() bool { return s.testNode == troupeNode }
+
+func (s *side) must(err error) { mustSucceed(s, err) }
+
+// await waits until check returns nil.
+func (s *side) await(what string, check func() error) { lab.Eventually(s, stepTimeout, what, check) }
+
+// dir returns the case's directory for hostPath volumes. The node and the test see it at the same path.
+func (s *side) dir() string { return filepath.Join(s.host.Dir, s.namespace) }
+
+func (s *side) createNamespace() {
+	s.must(os.Mkdir(s.dir(), 0o755))
+	core := s.client.CoreV1()
+	_, err := core.Namespaces().Create(s.ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: s.namespace}}, metav1.CreateOptions{})
+	s.must(err)
+	s.Cleanup(func() {
+		if s.Failed() {
+			out, _ := s.tryKubectl("", "get", "pods,events")
+			s.Logf("%s", out)
+		}
+		s.must(core.Namespaces().Delete(s.ctx, s.namespace, metav1.DeleteOptions{}))
+	})
+	s.await("the default ServiceAccount exists", func() error {
+		_, err := core.ServiceAccounts(s.namespace).Get(s.ctx, "default", metav1.GetOptions{})
+		return err
+	})
+}
+
+// expand replaces $IMAGE (busybox), $NAMESPACE, $NODE and $DIR, and no other variable.
+func (s *side) expand(text string) string {
+	return strings.NewReplacer("$IMAGE", busyboxImage, "$NAMESPACE", s.namespace, "$NODE", s.host.Name, "$DIR", s.dir()).Replace(text)
+}
+
+// apply expands and applies YAML documents.
+func (s *side) apply(manifest string) {
+	if out, code := s.tryKubectl(s.expand(manifest), "apply", "--server-side", "--force-conflicts", "-f", "-"); code != 0 {
+		s.Fatalf("kubectl apply: %s", out)
+	}
+}
+
+// kubectlCommand returns an unstarted kubectl for the case's namespace.
+func (s *side) kubectlCommand(args ...string) *exec.Cmd {
+	return s.host.Command(s.stepContext(), lab.Kubectl(s), append([]string{
+		"--kubeconfig", s.kubeconfig, "--cache-dir", filepath.Join(s.host.Dir, "kubectl"), "--namespace", s.namespace,
+	}, args...)...)
+}
+
+// kubectl returns the output of a kubectl command that must succeed.
+func (s *side) kubectl(args ...string) string { return s.output(s.kubectlCommand(args...)) }
+
+// tryKubectl returns both output streams and the exit code.
+func (s *side) tryKubectl(stdin string, args ...string) (string, int) {
+	c := s.kubectlCommand(args...)
+	c.Stdin = strings.NewReader(stdin)
+	out, err := c.CombinedOutput()
+	if exit, ok := errors.AsType[*exec.ExitError](err); err != nil && (!ok || !exit.Exited()) {
+		s.Fatalf("kubectl %s: %v: %s", strings.Join(args, " "), err, out)
+	}
+	return strings.TrimSpace(string(out)), c.ProcessState.ExitCode()
+}
+
+// onNode expands a shell script, runs it on the node and returns its output. It must succeed.
+func (s *side) onNode(script string) string {
+	return s.output(s.command(s.stepContext(), "sh", "-ec", s.expand(script)))
+}
+
+// loadImage loads busybox with an edited configuration and further layers, and returns the image's name.
+func (s *side) loadImage(tag string, edit func(*v1.Config), layers ...v1.Layer) string {
+	image, err := mutate.AppendLayers(lab.ImageOf(s, "busybox"), layers...)
+	s.must(err)
+	file, err := image.ConfigFile()
+	s.must(err)
+	edit(&file.Config)
+	image, err = mutate.Config(image, file.Config)
+	s.must(err)
+	ref, err := name.NewTag("registry.invalid/" + s.namespace + ":" + tag)
+	s.must(err)
+	archive := s.dir() + "-image.tar"
+	s.must(tarball.WriteToFile(archive, ref, image))
+	s.output(s.importCommand(s.stepContext(), archive))
+	return ref.String()
+}
+
+// output returns the trimmed standard output of a command that must succeed.
+func (s *side) output(c *exec.Cmd) string {
+	var stderr strings.Builder
+	c.Stderr = &stderr
+	out, err := c.Output()
+	if err != nil {
+		s.Fatalf("%s: %v: %s%s", c, err, out, &stderr)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+func (s *side) stepContext() context.Context {
+	ctx, cancel := context.WithTimeout(s.ctx, stepTimeout)
+	s.Cleanup(cancel)
+	return ctx
+}
