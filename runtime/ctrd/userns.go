@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -49,10 +48,7 @@ func (in *specInput) userNamespace(s *specs.Spec) {
 	ids := []specs.LinuxIDMapping{{HostID: in.rootHostUID, Size: sandbox.IDsPerPod}}
 	s.Linux.UIDMappings, s.Linux.GIDMappings = ids, ids
 	s.Linux.Namespaces = append(s.Linux.Namespaces, specs.LinuxNamespace{Type: specs.UserNamespace, Path: in.paths.User})
-	// Only the user namespace's own root may write IPC sysctls, so they are left to runc. The agent has set the
-	// pod's other sysctls when it created the sandbox.
-	s.Linux.Sysctl = maps.Clone(in.sandboxSpec.Sysctls)
-	maps.DeleteFunc(s.Linux.Sysctl, func(key, _ string) bool { return !sandbox.IPCSysctl(key) })
+	s.Linux.Sysctl = sandbox.ContainerSysctls(in.sandboxSpec)
 }
 
 // redirectBinds returns mounts with the bind mounts' sources in the staging directory, and

@@ -25,15 +25,16 @@ func TestWhichPodsANodeRejects(t *testing.T) {
 		pod  *corev1.Pod
 		want string
 	}{
-		"any sysctl by default":        {Confinement{}, sysctl("net.ipv4.ip_forward"), ""},
-		"a safe sysctl":                {restricted, sysctl("net/ipv4/tcp_syncookies"), ""},
-		"a listed sysctl":              {restricted, sysctl("net.core.somaxconn"), ""},
-		"a sysctl by prefix":           {restricted, sysctl("kernel.msgmax"), ""},
-		"a name is no prefix":          {restricted, sysctl("net.core.somaxconn2"), "SysctlForbidden"},
-		"an unsafe sysctl":             {restricted, sysctl("net.ipv4.ip_forward"), "SysctlForbidden"},
-		"a profile without AppArmor":   {Confinement{}, profile(corev1.AppArmorProfileTypeRuntimeDefault), "AppArmor"},
-		"Unconfined without AppArmor":  {Confinement{}, profile(corev1.AppArmorProfileTypeUnconfined), ""},
-		"a profile where there is one": {Confinement{AppArmor: true}, profile(corev1.AppArmorProfileTypeRuntimeDefault), ""},
+		"any sysctl by default":         {Confinement{}, sysctl("net.ipv4.ip_forward"), ""},
+		"a safe sysctl":                 {restricted, sysctl("net/ipv4/tcp_syncookies"), ""},
+		"a sysctl that is safe in 1.37": {restricted, sysctl("net.ipv4.tcp_notsent_lowat"), ""},
+		"a listed sysctl":               {restricted, sysctl("net.core.somaxconn"), ""},
+		"a sysctl by prefix":            {restricted, sysctl("kernel.msgmax"), ""},
+		"a name is no prefix":           {restricted, sysctl("net.core.somaxconn2"), "SysctlForbidden"},
+		"an unsafe sysctl":              {restricted, sysctl("net.ipv4.ip_forward"), "SysctlForbidden"},
+		"a profile without AppArmor":    {Confinement{}, profile(corev1.AppArmorProfileTypeRuntimeDefault), "AppArmor"},
+		"Unconfined without AppArmor":   {Confinement{}, profile(corev1.AppArmorProfileTypeUnconfined), ""},
+		"a profile where there is one":  {Confinement{AppArmor: true}, profile(corev1.AppArmorProfileTypeRuntimeDefault), ""},
 	} {
 		got := ""
 		if refusal := c.node.Refuse(c.pod); refusal != nil {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net/netip"
 	"os"
@@ -34,8 +35,7 @@ func (s *Store) writeFiles(r record) error {
 		path    string
 		content []byte
 	}{{p.Hosts, hosts}, {p.ResolvConf, resolv}, {p.Hostname, []byte(name + "\n")}} {
-		old, err := os.ReadFile(f.path)
-		if err == nil && bytes.Equal(old, f.content) {
+		if hasContent(f.path, f.content) {
 			continue
 		}
 		if err := os.WriteFile(f.path, f.content, 0o644); err != nil {
@@ -46,6 +46,17 @@ func (s *Store) writeFiles(r record) error {
 		}
 	}
 	return nil
+}
+
+// hasContent reports whether a file equals content. It limits the read, because a container can grow the file.
+func hasContent(path string, content []byte) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	start, err := io.ReadAll(io.LimitReader(f, int64(len(content))+1))
+	return err == nil && bytes.Equal(start, content)
 }
 
 // The headers that kubelet writes to /etc/hosts; tools look for them.

@@ -4,19 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
-	"sync"
 
-	"github.com/moby/sys/user"
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/internal/thread"
-	"github.com/troupe-sh/troupe/runtime/container"
 )
 
 // pins are the namespaces that a sandbox may pin, by file name. A pin is a bind mount of a namespace, which keeps it
@@ -125,11 +119,19 @@ func (s *Store) enter(r record, p Paths, n network) error {
 			return fmt.Errorf("set hostname %q: %w", r.Spec.Hostname, err)
 		}
 	}
-	if err := setSysctls(r.Spec); err != nil {
-		return err
+	if missing&unix.CLONE_NEWNET != 0 {
+		if err := writeSysctls(defaultSysctls()); err != nil {
+			return err
+		}
 	}
 	if p.Net != "" {
 		if err := s.setUpPod(r, n); err != nil {
+			return err
+		}
+	}
+	// The pod's sysctls can name its interfaces. If plugins have yet to create some, attach sets the sysctls.
+	if r.Plugins == nil || r.Plugins.Done {
+		if err := setSysctls(r.Spec); err != nil {
 			return err
 		}
 	}
@@ -210,70 +212,4 @@ func (s *Store) unpin(id string) error {
 		}
 	}
 	return os.Remove(dir)
-}
-
-// defaultSysctls let any user listen on any port and ping in the pod's own network namespace,
-// as with Docker and containerd's CRI.
-var defaultSysctls = sync.OnceValue(func() map[string]string {
-	groups, _ := user.CurrentProcessGIDMap() // missing if the kernel has no user namespaces
-	return map[string]string{
-		"net.ipv4.ip_unprivileged_port_start": "0",
-		"net.ipv4.ping_group_range":           pingGroupRange(groups),
-	}
-})
-
-// pingGroupRange returns the widest range from group 0 that the kernel accepts under the agent's
-// group ID map. Both ends must be mapped, and in ascending order outside the user namespace too.
-func pingGroupRange(groups []user.IDMap) string {
-	last := int64(math.MaxInt32)
-	if root := slices.IndexFunc(groups, func(g user.IDMap) bool { return g.ID == 0 }); root >= 0 {
-		var highest int64
-		for _, g := range groups {
-			if g.ParentID >= groups[root].ParentID && g.ID <= last {
-				highest = max(highest, g.ID+g.Count-1)
-			}
-		}
-		last = min(last, highest)
-	}
-	return fmt.Sprint("0 ", last)
-}
-
-// setSysctls applies a pod's sysctls in the calling thread's namespaces.
-func setSysctls(spec container.SandboxSpec) error {
-	all := map[string]string{}
-	if !spec.HostNetwork {
-		maps.Copy(all, defaultSysctls())
-	}
-	maps.Copy(all, spec.Sysctls)
-	for _, key := range slices.Sorted(maps.Keys(all)) {
-		if err := checkNamespaced(key, spec); err != nil {
-			return err
-		}
-		if spec.UserNamespace && IPCSysctl(key) {
-			continue // only the namespace's own root may write it, so runc does
-		}
-		path := filepath.Join("/proc/sys", strings.ReplaceAll(key, ".", "/"))
-		if err := os.WriteFile(path, []byte(all[key]), 0o644); err != nil {
-			return fmt.Errorf("sysctl %s=%s: %w", key, all[key], err)
-		}
-	}
-	return nil
-}
-
-// IPCSysctl reports whether a sysctl belongs to the IPC namespace.
-func IPCSysctl(key string) bool {
-	k := strings.ReplaceAll(key, "/", ".")
-	return k == "kernel.sem" || strings.HasPrefix(k, "kernel.shm") || strings.HasPrefix(k, "kernel.msg") || strings.HasPrefix(k, "fs.mqueue.")
-}
-
-// checkNamespaced rejects a sysctl that would affect the host.
-func checkNamespaced(key string, spec container.SandboxSpec) error {
-	k := strings.ReplaceAll(key, "/", ".")
-	escapesPath := strings.Contains(key, "..")
-	inPodIPC := IPCSysctl(k) && !spec.HostIPC
-	inPodNetwork := strings.HasPrefix(k, "net.") && !spec.HostNetwork
-	if !escapesPath && (inPodIPC || inPodNetwork) {
-		return nil
-	}
-	return fmt.Errorf("sysctl %s would affect the host, not only the pod: %w", key, container.ErrInvalid)
 }

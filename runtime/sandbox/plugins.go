@@ -156,6 +156,9 @@ func (s *Store) attach(ctx context.Context, r *record, plan pluginPlan) error {
 	if err := s.writeFiles(*r); err != nil {
 		return err
 	}
+	if err := s.joinAndSetSysctls(r.Spec); err != nil {
+		return err
+	}
 	r.Plugins.Done = true
 	return s.writeRecord(*r)
 }

@@ -477,3 +477,29 @@ func TestAnAddressThatAPluginChoosesIsChecked(t *testing.T) {
 	sp.Attachments[0].IPs = []string{"192.0.2.51/24"}
 	n.fails(sp, "[192.0.2.51] is taken") // without the plugin's address, so before it has run
 }
+
+func TestSysctlsAreSetOnceTheInterfacesExist(t *testing.T) {
+	tuning := `{"type": "tuning", "dataDir": "$DIR/tuning", "sysctl": {"net.core.somaxconn": "99"}}`
+	for name, plugins := range map[string][]string{"built-in": nil, "plugins": {ptp, tuning}} {
+		t.Run(name, func(t *testing.T) {
+			n := startNode(t, ipv4Network, plugins...)
+			sp := spec("a")
+			sp.Sysctls = map[string]string{"net.ipv4.conf.eth7.arp_notify": "1"}
+			for range 2 { // a failed attempt must not leave a ready sandbox
+				n.fails(sp, "sysctl net.ipv4.conf.eth7.arp_notify")
+			}
+			sp.Sysctls = map[string]string{
+				"net.ipv4.conf.eth0.arp_notify": "1", "net/core/somaxconn": "77", "kernel.domainname": "example.test", "kernel.msgmax": "4321",
+				"net.ipv4.ip_local_port_range": "1000\t60000", // needs the default of ip_unprivileged_port_start first
+			}
+			n.run(sp)
+			p := n.Paths(sp)
+			for key, want := range sp.Sysctls {
+				got := command(t, "nsenter", "--net="+p.Net, "--ipc="+p.IPC, "--uts="+p.UTS, "cat", "/proc/sys/"+strings.ReplaceAll(key, ".", "/"))
+				if strings.TrimSpace(got) != want {
+					t.Errorf("%s is %q, want %q", key, got, want)
+				}
+			}
+		})
+	}
+}
