@@ -176,6 +176,8 @@ type Mount struct {
 // Spec is one container.
 type Spec struct {
 	ID                     string // ContainerID
+	StatusID               string // its ID in the pod's status, which names its cgroup
+	Node                   string // the node's name, which is the default HOSTNAME with HostNetwork
 	Sandbox                string
 	Pod                    Pod
 	Name                   string

@@ -2,6 +2,7 @@ package ctrd
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -28,31 +29,37 @@ func (in *specInput) devices(s *specs.Spec) error {
 		s.Linux.Devices = all
 	}
 	for _, requested := range in.Devices {
-		d, err := deviceAt(requested.HostPath)
-		if err != nil {
+		if err := addDevices(s, requested); err != nil {
 			return fmt.Errorf("device %s: %w: %w", requested.HostPath, err, container.ErrInvalid)
 		}
-		d.Path = cmp.Or(requested.ContainerPath, requested.HostPath)
-		s.Linux.Devices = slices.DeleteFunc(s.Linux.Devices, func(o specs.LinuxDevice) bool { return o.Path == d.Path })
-		if userns.RunningInUserNS() { // runc cannot call mknod there, and would look for d.Path on the host
-			s.Mounts = append(s.Mounts, specs.Mount{Destination: d.Path, Type: "bind", Source: requested.HostPath, Options: []string{"bind"}})
-		} else {
-			s.Linux.Devices = append(s.Linux.Devices, *d)
-		}
-		s.Linux.Resources.Devices = append(s.Linux.Resources.Devices, specs.LinuxDeviceCgroup{
-			Allow: true, Type: d.Type, Major: &d.Major, Minor: &d.Minor, Access: cmp.Or(requested.Access, "rwm"),
-		})
 	}
 	return in.injectCDIDevices(s)
 }
 
-// deviceAt follows links, such as those that udev makes.
-func deviceAt(path string) (*specs.LinuxDevice, error) {
-	target, err := filepath.EvalSymlinks(path)
+// addDevices adds a device, or all devices in a directory such as /dev/snd. It follows a link, such as those
+// that udev makes.
+func addDevices(s *specs.Spec, requested container.Device) error {
+	target, err := filepath.EvalSymlinks(requested.HostPath)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return oci.DeviceFromPath(target)
+	found := &specs.Linux{Resources: &specs.LinuxResources{}}
+	find := oci.WithDevices(target, "", cmp.Or(requested.Access, "rwm"))
+	if err := find(context.Background(), nil, nil, &specs.Spec{Linux: found}); err != nil {
+		return err
+	}
+	for _, d := range found.Devices {
+		source := d.Path
+		d.Path = filepath.Join(cmp.Or(requested.ContainerPath, requested.HostPath), strings.TrimPrefix(source, target))
+		s.Linux.Devices = slices.DeleteFunc(s.Linux.Devices, func(o specs.LinuxDevice) bool { return o.Path == d.Path })
+		if userns.RunningInUserNS() { // runc cannot call mknod there, and would look for d.Path on the host
+			s.Mounts = append(s.Mounts, specs.Mount{Destination: d.Path, Type: "bind", Source: source, Options: []string{"bind"}})
+		} else {
+			s.Linux.Devices = append(s.Linux.Devices, d)
+		}
+	}
+	s.Linux.Resources.Devices = append(s.Linux.Resources.Devices, found.Resources.Devices...)
+	return nil
 }
 
 // injectCDIDevices adds Container Device Interface devices. Their specs are not cached, because plugins write

@@ -23,6 +23,9 @@ import (
 
 const initBinary = "/troupe-keeper"
 
+// initOOMScoreAdj is below that of any container, because the exit of PID 1 kills them all.
+const initOOMScoreAdj = -998
+
 func initID(sandbox string) string { return sandbox + "-init" }
 
 func (r *Runtime) initPin(sandbox string) string {
@@ -75,8 +78,9 @@ func (r *Runtime) runInit(ctx context.Context, s container.SandboxSpec) error {
 	in := specInput{
 		Spec: container.Spec{
 			ID: id, Sandbox: s.ID, Command: []string{initBinary, "init"},
-			Mounts:   []container.Mount{{HostPath: r.config.KeeperPath, ContainerPath: initBinary, ReadOnly: true}},
-			Security: container.Security{ReadOnlyRoot: true, NoNewPrivs: true, MaskedPaths: true},
+			Mounts:    []container.Mount{{HostPath: r.config.KeeperPath, ContainerPath: initBinary, ReadOnly: true}},
+			Resources: container.Resources{OOMScoreAdj: initOOMScoreAdj},
+			Security:  container.Security{ReadOnlyRoot: true, NoNewPrivs: true, MaskedPaths: true},
 		},
 		sandboxSpec: s, paths: r.sandboxes.Paths(s), oomFloor: r.oomFloor, shimGroup: r.shimGroups.join(s.ID, id), blankMountNS: r.blankMountNSPath(),
 		user: specs.User{AdditionalGids: []uint32{0}}, rootHostUID: rootHostUID, rlimits: r.rlimits(),

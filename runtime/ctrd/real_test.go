@@ -142,6 +142,9 @@ func TestSpecFieldsTakeEffectInTheContainer(t *testing.T) {
 		{"fewer capabilities", "grep CapEff /proc/self/status", func(s *container.Spec) {
 			s.Security.DropCaps, s.Security.AddCaps = []string{"ALL"}, []string{"NET_BIND_SERVICE"}
 		}, "CapEff:\t0000000000000400\n"},
+		{"unknown capabilities", "grep CapEff /proc/self/status", func(s *container.Spec) {
+			s.Security.DropCaps, s.Security.AddCaps = []string{"SYS_MKNOD"}, []string{"FLY"}
+		}, "CapEff:\t00000000a80425fb\n"},
 		{"no new privileges", "grep NoNewPrivs /proc/self/status", func(s *container.Spec) { s.Security.NoNewPrivs = true }, "NoNewPrivs:\t1\n"},
 		{"seccomp by default", "grep ^Seccomp: /proc/self/status", nil, "Seccomp:\t2\n"},
 		{"no seccomp", "grep ^Seccomp: /proc/self/status", func(s *container.Spec) { s.Security.Seccomp = "Unconfined" }, "Seccomp:\t0\n"},
@@ -150,6 +153,16 @@ func TestSpecFieldsTakeEffectInTheContainer(t *testing.T) {
 		}, "Seccomp:\t2\nno\n"},
 		{"masked paths", "touch /proc/sys/x 2>/dev/null || echo no", func(s *container.Spec) { s.Security.MaskedPaths = true }, "no\n"},
 		{"a root that cannot be written", "touch /x 2>/dev/null || echo no", func(s *container.Spec) { s.Security.ReadOnlyRoot = true }, "no\n"},
+		{"masked interrupts", "wc -c </proc/interrupts", func(s *container.Spec) { s.Security.MaskedPaths = true }, "0\n"},
+		{"hosts with a read-only root", "touch /etc/hosts && echo yes", func(s *container.Spec) { s.Security.ReadOnlyRoot = true }, "yes\n"},
+		{"a relative message path", "ls /message", func(s *container.Spec) { s.TerminationMessagePath = "message" }, "/message\n"},
+		{"a directory of devices", "head -c 3 /dev/cards/zero | wc -c", func(s *container.Spec) {
+			dir := t.TempDir()
+			if err := unix.Mknod(dir+"/zero", unix.S_IFCHR|0o666, int(unix.Mkdev(1, 5))); err != nil {
+				t.Fatal(err)
+			}
+			s.Devices = []container.Device{{HostPath: dir, ContainerPath: "/dev/cards"}}
+		}, "3\n"},
 		{"its own process IDs", "echo $$", nil, "1\n"},
 		{"files of the pod", "cat /etc/hostname; hostname; grep -c host-p1 /etc/hosts; test -f /etc/resolv.conf && echo yes", nil, "host-p1\nhost-p1\n1\nyes\n"},
 		{"address of the pod", "ip -4 -o addr show eth0 | awk '{print $4}'", nil, sb.Addr.String() + "/32\n"},
@@ -190,7 +203,6 @@ func TestSpecFieldsTakeEffectInTheContainer(t *testing.T) {
 	}{
 		{"unknown-user", func(s *container.Spec) { s.Security.User = "nobody-knows" }, "nobody-knows"},
 		{"root-refused", func(s *container.Spec) { s.Security.RunAsNonRoot = true }, "runAsNonRoot"},
-		{"unknown-capability", func(s *container.Spec) { s.Security.AddCaps = []string{"FLY"} }, "FLY"},
 		{"unknown-profile", func(s *container.Spec) { s.Security.Seccomp = "x" }, `"x"`},
 		{"no-such-profile", func(s *container.Spec) { s.Security.Seccomp = "localhost/none.json" }, m.config.DataDir + "/seccomp/none.json"},
 		{"profile-elsewhere", func(s *container.Spec) { s.Security.Seccomp = "localhost/../x.json" }, `"../x.json"`},
@@ -754,6 +766,11 @@ func TestSharedProcessIDs(t *testing.T) {
 	out := m.output(t, m.spec("p1", "c2", "cat /proc/1/cmdline | tr '\\0' ' '; ps | grep -c '[s]leep 777'"))
 	if out != "/troupe-keeper init 1\n" {
 		t.Errorf("seen in c2: %q", out)
+	}
+	guaranteed := m.spec("p1", "guaranteed", "test $(cat /proc/1/oom_score_adj) -le $(cat /proc/self/oom_score_adj) && echo yes")
+	guaranteed.Resources.OOMScoreAdj = -997
+	if m.output(t, guaranteed) != "yes\n" {
+		t.Error("the OOM killer prefers the init process to a container")
 	}
 	all, err := m.Containers(t.Context())
 	if err != nil || len(all) != 1 {

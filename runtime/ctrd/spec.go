@@ -1,7 +1,6 @@
 package ctrd
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -16,10 +15,10 @@ import (
 
 	"github.com/containerd/containerd/v2/contrib/seccomp"
 	"github.com/containerd/containerd/v2/pkg/cap"
-	"github.com/moby/sys/user"
 	"github.com/moby/sys/userns"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"github.com/opencontainers/runtime-spec/specs-go"
+	"k8s.io/kubernetes/pkg/securitycontext"
 
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -54,20 +53,13 @@ var defaultCaps = []string{
 	"CAP_NET_BIND_SERVICE", "CAP_NET_RAW", "CAP_SETFCAP", "CAP_SETGID", "CAP_SETPCAP", "CAP_SETUID", "CAP_SYS_CHROOT",
 }
 
-var (
-	maskedPaths = []string{
-		"/proc/asound", "/proc/acpi", "/proc/kcore", "/proc/keys", "/proc/latency_stats", "/proc/timer_list",
-		"/proc/timer_stats", "/proc/sched_debug", "/proc/scsi", "/sys/firmware", "/sys/devices/virtual/powercap",
-	}
-	readonlyPaths = []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"}
-)
-
 const defaultPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// cgroup returns the container's cgroup, below its pod's. Only the pod's cgroup has the UID in its name,
-// because Kubernetes tools search by it.
+// cgroup returns the cgroup of a new container, below its pod's. Tracing and security tools look in that path
+// for the container's ID in the pod's status, and for the one directory with the pod's UID. An existing
+// container can have another path, which labelCgroup records.
 func (in *specInput) cgroup() string {
-	return path.Join(in.paths.Cgroup, "container"+strings.TrimPrefix(in.ID, in.Sandbox))
+	return path.Join(in.paths.Cgroup, cmp.Or(in.StatusID, "container"+strings.TrimPrefix(in.ID, in.Sandbox)))
 }
 
 // oci builds the OCI runtime spec.
@@ -117,7 +109,8 @@ func (in *specInput) oci() (*specs.Spec, error) {
 		s.Linux.Resources.Unified = map[string]string{"memory.oom.group": "1"}
 	}
 	if in.Security.MaskedPaths && !in.Security.Privileged {
-		s.Linux.MaskedPaths, s.Linux.ReadonlyPaths = maskedPaths, readonlyPaths
+		s.Linux.MaskedPaths = securitycontext.ConvertToRuntimeMaskedPaths(nil)
+		s.Linux.ReadonlyPaths = securitycontext.ConvertToRuntimeReadonlyPaths(nil)
 	}
 	return s, errors.Join(checkMapped(in.user), in.seccomp(s), setAppArmor(s, in.Security, in.appArmor), setSELinux(s, in.Spec, in.seLinux))
 }
@@ -125,27 +118,30 @@ func (in *specInput) oci() (*specs.Spec, error) {
 // args are the command: the container's own replaces the image's entry point
 // and, with it, the image's arguments.
 func (in *specInput) args() []string {
+	entrypoint := in.image.Entrypoint
+	if slices.Equal(entrypoint, []string{""}) { // a Dockerfile's way to clear that of its base image
+		entrypoint = nil
+	}
 	switch {
 	case len(in.Command) > 0:
 		return slices.Concat(in.Command, in.Args)
 	case len(in.Args) > 0:
-		return slices.Concat(in.image.Entrypoint, in.Args)
+		return slices.Concat(entrypoint, in.Args)
 	}
-	return slices.Concat(in.image.Entrypoint, in.image.Cmd)
+	return slices.Concat(entrypoint, in.image.Cmd)
 }
 
-// env merges the default, image and container environments. Later values take precedence.
+// env merges the default, image and container environments. Later values take precedence, and a name
+// without "=" unsets the variable.
 func (in *specInput) env() []string {
-	all := []string{defaultPath}
+	defaults := []string{defaultPath}
 	if in.TTY {
-		all = append(all, "TERM=xterm")
+		defaults = append(defaults, "TERM=xterm")
 	}
-	if in.sandboxSpec.Hostname != "" {
-		all = append(all, "HOSTNAME="+in.sandboxSpec.Hostname)
-	}
+	defaults = append(defaults, "HOSTNAME="+cmp.Or(in.sandboxSpec.Hostname, in.Node))
 	var out []string
 	at := map[string]int{}
-	for _, e := range slices.Concat(all, in.image.Env, in.Env) {
+	for _, e := range slices.Concat(defaults, in.image.Env, in.Env) {
 		name, _, _ := strings.Cut(e, "=")
 		if i, ok := at[name]; ok {
 			out[i] = e
@@ -154,7 +150,7 @@ func (in *specInput) env() []string {
 		at[name] = len(out)
 		out = append(out, e)
 	}
-	return out
+	return slices.DeleteFunc(out, func(e string) bool { return !strings.Contains(e, "=") })
 }
 
 // namespaces lists new namespaces without a path and the pod's with one. Those shared with the host are
@@ -180,26 +176,25 @@ func (in *specInput) namespaces() []specs.LinuxNamespace {
 
 // mounts adds the standard mounts, the pod's files and the container's volumes.
 func (in *specInput) mounts(s *specs.Spec) error {
-	sys := "ro"
-	if in.Security.Privileged {
-		sys = "rw"
+	sys, err := in.sysMounts()
+	if err != nil {
+		return err
 	}
 	s.Mounts = []specs.Mount{
 		{Destination: "/proc", Type: "proc", Source: "proc", Options: []string{"nosuid", "noexec", "nodev"}},
 		{Destination: "/dev", Type: "tmpfs", Source: "tmpfs", Options: []string{"nosuid", "strictatime", "mode=755", "size=65536k"}},
 		{Destination: "/dev/pts", Type: "devpts", Source: "devpts", Options: []string{"nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"}},
 		{Destination: "/dev/mqueue", Type: "mqueue", Source: "mqueue", Options: []string{"nosuid", "noexec", "nodev"}},
-		{Destination: "/sys", Type: "sysfs", Source: "sysfs", Options: []string{"nosuid", "noexec", "nodev", sys}},
-		{Destination: "/sys/fs/cgroup", Type: "cgroup", Source: "cgroup", Options: []string{"nosuid", "noexec", "nodev", "relatime", sys}},
 	}
+	s.Mounts = append(s.Mounts, sys...)
 	podFiles := []container.Mount{
 		{HostPath: in.paths.Shm, ContainerPath: "/dev/shm"},
-		{HostPath: in.paths.Hosts, ContainerPath: "/etc/hosts", ReadOnly: in.Security.ReadOnlyRoot},
+		{HostPath: in.paths.Hosts, ContainerPath: "/etc/hosts"}, // always writable, as with kubelet
 		{HostPath: in.paths.ResolvConf, ContainerPath: "/etc/resolv.conf", ReadOnly: in.Security.ReadOnlyRoot},
 		{HostPath: in.paths.Hostname, ContainerPath: "/etc/hostname", ReadOnly: in.Security.ReadOnlyRoot},
 	}
 	if in.messageFile != "" {
-		podFiles = append(podFiles, container.Mount{HostPath: in.messageFile, ContainerPath: in.TerminationMessagePath})
+		podFiles = append(podFiles, container.Mount{HostPath: in.messageFile, ContainerPath: path.Join("/", in.TerminationMessagePath)})
 	}
 	// The container's mounts replace default mounts at the same path.
 	requested := map[string]bool{}
@@ -307,17 +302,10 @@ func capabilities(sec container.Security) ([]string, error) {
 	}
 	for _, list := range changes {
 		for _, name := range list.names {
-			if strings.EqualFold(name, "ALL") {
-				continue
-			}
-			c := "CAP_" + strings.TrimPrefix(strings.ToUpper(name), "CAP_")
-			if !slices.Contains(known, c) {
-				return nil, fmt.Errorf("capability %q: %w: unknown to the kernel", name, container.ErrInvalid)
-			}
-			set[c] = list.on
+			set["CAP_"+strings.TrimPrefix(strings.ToUpper(name), "CAP_")] = list.on
 		}
 	}
-	// The agent can grant only the capabilities that it has.
+	// The agent can grant only the capabilities that it has. This also ignores unknown names, as runc does.
 	var out []string
 	for _, c := range agentCaps {
 		if set[c] {
@@ -343,30 +331,4 @@ func oomFloor() (int, error) {
 		return 0, err
 	}
 	return strconv.Atoi(strings.TrimSpace(string(raw)))
-}
-
-// resolveUser resolves the user and groups against the image's /etc/passwd and /etc/group.
-func resolveUser(sec container.Security, imageUser string, passwd, group []byte) (specs.User, error) {
-	name := cmp.Or(sec.User, imageUser)
-	got, err := user.GetExecUser(name, nil, bytes.NewReader(passwd), bytes.NewReader(group))
-	if err != nil {
-		return specs.User{}, fmt.Errorf("user %q: %w: %w", name, err, container.ErrInvalid)
-	}
-	if sec.RunAsNonRoot && got.Uid == 0 {
-		return specs.User{}, fmt.Errorf("runAsNonRoot is set and the container would run as user 0: %w", container.ErrInvalid)
-	}
-	u := specs.User{UID: uint32(got.Uid), GID: uint32(got.Gid)}
-	if sec.RunAsGroup != nil {
-		u.GID = uint32(*sec.RunAsGroup)
-	}
-	gids := []uint32{u.GID}
-	for _, g := range got.Sgids {
-		gids = append(gids, uint32(g))
-	}
-	for _, g := range sec.Groups {
-		gids = append(gids, uint32(g))
-	}
-	slices.Sort(gids)
-	u.AdditionalGids = slices.Compact(gids)
-	return u, nil
 }

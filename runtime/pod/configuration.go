@@ -56,13 +56,6 @@ func Environment(p *corev1.Pod, c *corev1.Container, in Setting) (env []string, 
 		}
 		values[v.Name] = value
 	}
-	if _, hasHostname := values["HOSTNAME"]; !hasHostname {
-		host := kernelHostname(p, in.Machine)
-		if p.Spec.HostNetwork {
-			host = in.Machine.Name
-		}
-		env = append(env, "HOSTNAME="+host)
-	}
 	for _, name := range slices.Sorted(maps.Keys(links)) { // declared variables take precedence
 		if _, declared := values[name]; !declared {
 			names = append(names, name)

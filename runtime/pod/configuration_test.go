@@ -74,22 +74,22 @@ func TestEnvironmentResolvesReferences(t *testing.T) {
 	}{
 		"one key of each": {
 			env:  []corev1.EnvVar{{Name: "A", ValueFrom: fromConfigMap("game", "LIVES", nil)}, {Name: "B", ValueFrom: fromSecret("key", "USER", nil)}},
-			want: "HOSTNAME=web A=3 B=admin",
+			want: "A=3 B=admin",
 		},
 		"all keys, whatever their names, in their order": {
 			from: []corev1.EnvFromSource{allOfConfigMap("game", "", nil), allOfSecret("key", "S_", nil)},
-			want: "HOSTNAME=web 2D=no LIVES=3 S_PASSWORD=a$(LIVES)b S_USER=admin color.good=purple",
+			want: "2D=no LIVES=3 S_PASSWORD=a$(LIVES)b S_USER=admin color.good=purple",
 		},
 		"the later of two, and env before envFrom": {
 			from: []corev1.EnvFromSource{allOfConfigMap("game", "", nil), allOfConfigMap("late", "", nil)},
 			env:  []corev1.EnvVar{{Name: "2D", Value: "yes"}, {Name: "X", Value: "1"}, {Name: "X", Value: "$(X)2"}},
-			want: "HOSTNAME=web 2D=yes LIVES=5 color.good=purple X=12",
+			want: "2D=yes LIVES=5 color.good=purple X=12",
 		},
 		"what they bring is expanded in what follows and in arguments": {
 			from: []corev1.EnvFromSource{allOfSecret("key", "", nil)},
 			env:  []corev1.EnvVar{{Name: "LOGIN", Value: "$(USER):$(PASSWORD) $$(USER) $(NONE)"}},
 			args: []string{"--login=$(LOGIN)"},
-			want: "HOSTNAME=web PASSWORD=a$(LIVES)b USER=admin LOGIN=admin:a$(LIVES)b $(USER) $(NONE) --login=admin:a$(LIVES)b $(USER) $(NONE)",
+			want: "PASSWORD=a$(LIVES)b USER=admin LOGIN=admin:a$(LIVES)b $(USER) $(NONE) --login=admin:a$(LIVES)b $(USER) $(NONE)",
 		},
 		"its own host name": {env: []corev1.EnvVar{{Name: "HOSTNAME", Value: "me"}}, want: "HOSTNAME=me"},
 		"what is missing and may be": {
@@ -101,7 +101,7 @@ func TestEnvironmentResolvesReferences(t *testing.T) {
 				{Name: "D", ValueFrom: fromSecret("key", "k", &yes)},
 				{Name: "E", Value: "$(A)"},
 			},
-			want: "HOSTNAME=web E=$(A)",
+			want: "E=$(A)",
 		},
 		"requests and limits, rounded up by the divisor": {
 			env: []corev1.EnvVar{
@@ -111,7 +111,7 @@ func TestEnvironmentResolvesReferences(t *testing.T) {
 				{Name: "D", ValueFrom: ofResource("", "requests.memory", "1Mi")},
 				{Name: "E", ValueFrom: ofResource("other", "limits.memory", "1Mi")},
 			},
-			want: "HOSTNAME=web A=1 B=125 C=250 D=32 E=64",
+			want: "A=1 B=125 C=250 D=32 E=64",
 		},
 		"what has no limit is bound by the machine": {
 			env: []corev1.EnvVar{
@@ -119,12 +119,12 @@ func TestEnvironmentResolvesReferences(t *testing.T) {
 				{Name: "B", ValueFrom: ofResource("other", "limits.cpu", "1")},
 				{Name: "C", ValueFrom: ofResource("", "limits.ephemeral-storage", "1Gi")},
 			},
-			want: "HOSTNAME=web A=16 B=8 C=90",
+			want: "A=16 B=8 C=90",
 		},
 		"or by its pod": {
 			env:    []corev1.EnvVar{{Name: "A", ValueFrom: ofResource("", "limits.memory", "1Gi")}, {Name: "B", ValueFrom: ofResource("other", "limits.cpu", "1")}},
 			limits: corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("2Gi"), corev1.ResourceCPU: resource.MustParse("3")},
-			want:   "HOSTNAME=web A=2 B=3",
+			want:   "A=2 B=3",
 		},
 		"no such ConfigMap":          {env: []corev1.EnvVar{{Name: "A", ValueFrom: fromConfigMap("none", "k", nil)}}, fails: `configmap "none" not found`},
 		"no such Secret":             {env: []corev1.EnvVar{{Name: "A", ValueFrom: fromSecret("none", "k", nil)}}, fails: `secret "none" not found`},
@@ -186,15 +186,15 @@ func TestServiceLinkVariables(t *testing.T) {
 		args  []string
 		want  string
 	}{
-		"those of the pod's namespace, and the API's": {want: "HOSTNAME=web" + kubernetes + leader},
-		"the API's alone": {links: &no, want: "HOSTNAME=web" + kubernetes},
+		"those of the pod's namespace, and the API's": {want: strings.TrimSpace(kubernetes) + leader},
+		"the API's alone": {links: &no, want: strings.TrimSpace(kubernetes)},
 		"what is declared goes before them": {
 			links: &no, env: []corev1.EnvVar{{Name: "KUBERNETES_SERVICE_HOST", Value: "mine"}},
-			want: "HOSTNAME=web KUBERNETES_SERVICE_HOST=mine" + strings.Replace(kubernetes, " KUBERNETES_SERVICE_HOST=10.96.0.1", "", 1),
+			want: "KUBERNETES_SERVICE_HOST=mine" + strings.Replace(kubernetes, " KUBERNETES_SERVICE_HOST=10.96.0.1", "", 1),
 		},
 		"what is declared can refer to them, and so can arguments": {
 			links: &yes, env: []corev1.EnvVar{{Name: "AT", Value: "$(REDIS_LEADER_SERVICE_HOST):$(REDIS_LEADER_SERVICE_PORT)"}}, args: []string{"$(AT)", "$(KUBERNETES_SERVICE_HOST)"},
-			want: "HOSTNAME=web AT=10.96.0.3:6379" + kubernetes + leader + " 10.96.0.3:6379 10.96.0.1",
+			want: "AT=10.96.0.3:6379" + kubernetes + leader + " 10.96.0.3:6379 10.96.0.1",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -35,7 +35,7 @@ func TestDownwardAPIEnvironment(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []string{
-		"HOSTNAME=web", "NODE=n1", "NAME=web", "NS=ns", "UID=u1", "IP=10.244.0.7", "HOST=192.0.2.1", "ACCOUNT=default", "TIER=front", "BOTH=web@n1",
+		"NODE=n1", "NAME=web", "NS=ns", "UID=u1", "IP=10.244.0.7", "HOST=192.0.2.1", "ACCOUNT=default", "TIER=front", "BOTH=web@n1",
 	}
 	if !slices.Equal(spec.Env, want) {
 		t.Errorf("environment %v\nwant %v", spec.Env, want)

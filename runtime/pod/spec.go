@@ -159,8 +159,11 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 		return container.Spec{}, fmt.Errorf("command and args: %w", err)
 	}
 	mounts, devices := splitDevices(in.Mounts)
+	id := ContainerID(p.UID, c.Name, attempt)
 	return container.Spec{
-		ID:                     ContainerID(p.UID, c.Name, attempt),
+		ID:                     id,
+		StatusID:               HexID(id),
+		Node:                   in.Machine.Name,
 		Sandbox:                string(p.UID),
 		Pod:                    Of(p),
 		Name:                   c.Name,

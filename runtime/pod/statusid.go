@@ -14,7 +14,7 @@ const (
 	attemptDigits = 8
 )
 
-// HexID returns the 64 hexadecimal digits that identify a container in its pod's status and in
+// HexID returns the 64 hexadecimal digits that identify a container in its pod's status, its cgroup and
 // /var/log/containers, where log shippers accept no other form. id is a [ContainerID]. The last
 // digits are the attempt, so that [RuntimeID] needs no table.
 func HexID(id string) string {

@@ -89,7 +89,7 @@ func TestAnEnvironmentWaitsForItsSources(t *testing.T) {
 		}
 		setLives(w, lives("3"))
 		w.Want("web", "Running, c#0 running ready")
-		if got := env(w, p, 0); !slices.Equal(got, []string{"HOSTNAME=web", "LIVES=3"}) {
+		if got := env(w, p, 0); !slices.Equal(got, []string{"LIVES=3"}) {
 			t.Errorf("environment %q", got)
 		}
 		// A running container keeps the old value, and a later one gets the new.
@@ -99,7 +99,7 @@ func TestAnEnvironmentWaitsForItsSources(t *testing.T) {
 		w.Runtime.Exit(id(p, 0), 1)
 		w.Advance(0)
 		w.Want("web", "Running, c#1 running ready (1 Error)")
-		if got := env(w, p, 1); !slices.Equal(got, []string{"HOSTNAME=web", "LIVES=4"}) {
+		if got := env(w, p, 1); !slices.Equal(got, []string{"LIVES=4"}) {
 			t.Errorf("environment %q", got)
 		}
 		if n := w.Volumes.Setups(); n != 1 {

@@ -57,7 +57,10 @@ func TestAPodRuns(t *testing.T) {
 			t.Errorf("events: %s", got)
 		}
 		spec, _ := w.Runtime.Spec(id(p, 0))
-		if !slices.Equal(env(w, p, 0), []string{"HOSTNAME=web", "A=1", "B=1$(C)"}) || !slices.Equal(spec.Args, []string{"--b=1$(C)"}) {
+		if spec.StatusID != pod.HexID(id(p, 0)) {
+			t.Errorf("the runtime got the status ID %q, want that of the pod's status", spec.StatusID)
+		}
+		if !slices.Equal(env(w, p, 0), []string{"A=1", "B=1$(C)"}) || !slices.Equal(spec.Args, []string{"--b=1$(C)"}) {
 			t.Errorf("env %q, args %q", spec.Env, spec.Args)
 		}
 		if spec.Resources.Memory != 1<<30 || spec.LogPath != "/logs/default_web_"+string(p.UID)+"/c/0.log" || len(spec.Mounts) != 1 {
