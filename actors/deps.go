@@ -35,7 +35,6 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/resolver"
 	"github.com/troupe-sh/troupe/actors/node/snapshots"
 	"github.com/troupe-sh/troupe/actors/node/usage"
-	"github.com/troupe-sh/troupe/actors/node/volumes"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
@@ -186,7 +185,7 @@ type NodeDeps struct {
 
 	// Pods and images. The functions can be nil.
 	Runtime   container.Runtime
-	Volumes   volumes.Port
+	Volumes   Volumes
 	Probes    Probes
 	Disk      Disk
 	Machine   pod.Machine   // the node's settings that shape its pods, such as cluster DNS

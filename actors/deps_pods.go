@@ -7,10 +7,17 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/pods"
 	"github.com/troupe-sh/troupe/actors/node/podworker"
 	"github.com/troupe-sh/troupe/actors/node/probe"
+	"github.com/troupe-sh/troupe/actors/node/volumes"
 )
 
 // This file configures the actors that do the kubelet's work on pods. The pods actor starts a pod worker for each
 // pod, which starts the container workers and probe actors. An actor.Producer is the constructor of such a child.
+
+// Volumes sets up the volumes of pods, and the mounts of their containers.
+type Volumes interface {
+	volumes.Port
+	containerworker.Volumes
+}
 
 func (d NodeDeps) podsConfig(worker actor.Producer) pods.Config {
 	return pods.Config{
@@ -30,7 +37,7 @@ func (d NodeDeps) podWorkerConfig(container, probe actor.Producer) podworker.Con
 func (d NodeDeps) containerWorkerConfig() containerworker.Config {
 	return containerworker.Config{
 		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Disk: d.Disk, Hooks: d.Probes, Images: d.PID(ImagesPath),
-		Machine: d.Machine, Backoff: d.Backoff,
+		Machine: d.Machine, Backoff: d.Backoff, Volumes: d.Volumes,
 	}
 }
 

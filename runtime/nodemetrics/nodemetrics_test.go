@@ -81,7 +81,7 @@ func TestRuntimeOperationsAndEvictions(t *testing.T) {
 
 type volumes struct{ nodemetrics.Volumes }
 
-func (volumes) Setup(context.Context, *corev1.Pod, api.Sources) (map[string][]container.Mount, error) {
+func (volumes) Setup(context.Context, *corev1.Pod, api.Sources) (pod.VolumePaths, error) {
 	return nil, nil
 }
 

@@ -10,11 +10,13 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 // Volumes sets up and tears down the volumes of pods. runtime/volume implements it.
 type Volumes interface {
-	Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (map[string][]container.Mount, error)
+	Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (pod.VolumePaths, error)
+	Mounts(ctx context.Context, p *corev1.Pod, c *corev1.Container, in pod.Setting) ([]container.Mount, error)
 	Teardown(ctx context.Context, uid types.UID) error
 	Pods(ctx context.Context) ([]types.UID, error)
 	Again(uid types.UID) (time.Duration, bool) // the time until Setup must renew the pod's tokens, if it has any
@@ -42,13 +44,13 @@ func (v measuredVolumes) observe(operation string, start time.Time, err *error) 
 }
 
 // Setup implements [Volumes].
-func (v measuredVolumes) Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (_ map[string][]container.Mount, err error) {
+func (v measuredVolumes) Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (_ pod.VolumePaths, err error) {
 	defer v.observe("volume_mount", time.Now(), &err)
-	mounts, err := v.Volumes.Setup(ctx, p, s)
+	paths, err := v.Volumes.Setup(ctx, p, s)
 	if err == nil {
 		v.metrics.pods.mounted.Store(p.UID, len(p.Spec.Volumes))
 	}
-	return mounts, err
+	return paths, err
 }
 
 // Teardown implements [Volumes].

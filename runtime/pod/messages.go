@@ -4,7 +4,6 @@
 package pod
 
 import (
-	"fmt"
 	"net/netip"
 	"time"
 
@@ -14,20 +13,6 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
-
-// MountError is a problem with a volume mount of one container.
-type MountError struct {
-	Container, Path string
-	Err             error
-}
-
-// Error implements [error].
-func (e *MountError) Error() string {
-	return fmt.Sprintf("mount %s of container %q: %v", e.Path, e.Container, e.Err)
-}
-
-// Unwrap returns the cause.
-func (e *MountError) Unwrap() error { return e.Err }
 
 // Found is a pod's sandbox and containers as they exist in the runtime.
 type Found struct {
@@ -122,13 +107,12 @@ type (
 	}
 
 	// Enter lets the worker create its container: the sandbox exists and volumes are mounted. Number exceeds that of
-	// any earlier Enter or Leave. After an Enter with Err, it is repeated each time the mounts are retried.
+	// any earlier Enter or Leave.
 	Enter struct {
-		Number uint64
-		Addr   netip.Addr // of the pod
-		Addr6  netip.Addr // the pod's IPv6 address, if any; Enter is repeated when a running pod gets one
-		Mounts []container.Mount
-		Err    error // the container's mounts failed, so it cannot be created
+		Number  uint64
+		Addr    netip.Addr // of the pod
+		Addr6   netip.Addr // the pod's IPv6 address, if any; Enter is repeated when a running pod gets one
+		Volumes VolumePaths
 	}
 
 	// Leave announces that the sandbox must be re-created. The container must stop within Grace, and an init container
@@ -276,12 +260,11 @@ type (
 		Sources api.Sources
 	}
 
-	// Mounted is the reply to Mount, with the mounts by container name. A MountError in Err affects only its
-	// container.
+	// Mounted is the reply to Mount. Err joins the errors of all volumes.
 	Mounted struct {
-		UID    types.UID
-		Mounts map[string][]container.Mount
-		Err    error
+		UID     types.UID
+		Volumes VolumePaths // nil if Err concerns the whole pod
+		Err     error
 	}
 
 	// Unmount tears down a pod's volumes. The reply is Unmounted.

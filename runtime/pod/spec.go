@@ -140,10 +140,11 @@ type Setting struct {
 	Addr6   netip.Addr  // invalid unless the pod has an IPv6 address
 	Sources api.Sources // the pod's ConfigMaps and Secrets
 	Image   container.Image
-	Mounts  []container.Mount
+	Volumes VolumePaths
 }
 
-// ContainerSpec returns the runtime specification of a container. An error is a CreateContainerConfigError.
+// ContainerSpec returns the runtime specification of a container, without its mounts. An error is a
+// CreateContainerConfigError.
 func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint32) (container.Spec, error) {
 	security, err := effectiveSecurity(p, c, in.Image, in.Machine.Confinement)
 	if err != nil {
@@ -158,7 +159,6 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 	if err := x.Err(); err != nil {
 		return container.Spec{}, fmt.Errorf("command and args: %w", err)
 	}
-	mounts, devices := splitDevices(in.Mounts)
 	id := ContainerID(p.UID, c.Name, attempt)
 	return container.Spec{
 		ID:                     id,
@@ -173,8 +173,6 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 		Args:                   args,
 		WorkingDir:             c.WorkingDir,
 		Env:                    env,
-		Mounts:                 mounts,
-		Devices:                devices,
 		Resources:              ContainerResources(p, c, in.Machine),
 		Stdin:                  c.Stdin,
 		TTY:                    c.TTY,
@@ -192,8 +190,8 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 	}, nil
 }
 
-// splitDevices separates file system mounts from raw block volumes.
-func splitDevices(all []container.Mount) (mounts []container.Mount, devices []container.Device) {
+// SplitDevices separates file system mounts from raw block volumes.
+func SplitDevices(all []container.Mount) (mounts []container.Mount, devices []container.Device) {
 	for _, m := range all {
 		switch {
 		case !m.Device:

@@ -12,7 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/runtime/disk"
-	"github.com/troupe-sh/troupe/runtime/volume/external"
+	"github.com/troupe-sh/troupe/runtime/pod"
 	"github.com/troupe-sh/troupe/runtime/volume/health"
 )
 
@@ -41,7 +41,7 @@ type ClaimFault struct {
 }
 
 // recordWriters remembers the volumes that p has mounted for writing, for [Storage.Faults].
-func (s *Storage) recordWriters(p *corev1.Pod, mounts map[string]external.Mount) {
+func (s *Storage) recordWriters(p *corev1.Pod, mounts pod.VolumePaths) {
 	var writers []Writer
 	since := time.Now()
 	if earlier, ok := s.writers.Load(p.UID); ok {

@@ -22,6 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/runtime/disk"
+	"github.com/troupe-sh/troupe/runtime/pod"
 	"github.com/troupe-sh/troupe/runtime/volume/external"
 	"github.com/troupe-sh/troupe/runtime/volume/health"
 )
@@ -50,11 +51,11 @@ func needsStorage(v corev1.Volume) bool {
 	return v.PersistentVolumeClaim != nil || v.Ephemeral != nil || v.CSI != nil || v.NFS != nil || v.ISCSI != nil
 }
 
-// setup mounts the Storage volumes that p's containers use, and adds them to all by name.
-func (s *Storage) setup(ctx context.Context, p *corev1.Pod, all map[string]external.Mount) (errs []error) {
+// setup mounts p's Storage volumes, and adds them to all by name.
+func (s *Storage) setup(ctx context.Context, p *corev1.Pod, all pod.VolumePaths) (errs []error) {
 	var others []corev1.Volume // not built in, so left to s.External
 	for _, v := range p.Spec.Volumes {
-		if mounts, devices := mountsAndDevices(p, v); !needsStorage(v) || len(mounts)+len(devices) == 0 {
+		if !needsStorage(v) {
 			continue
 		}
 		path, err := s.mountBuiltIn(ctx, p, v)
@@ -64,7 +65,7 @@ func (s *Storage) setup(ctx context.Context, p *corev1.Pod, all map[string]exter
 		case path == "":
 			others = append(others, v)
 		default:
-			all[v.Name] = external.Mount{Path: path, ReadOnly: claimedReadOnly(v)}
+			all[v.Name] = pod.VolumePath{Path: path, ReadOnly: claimedReadOnly(v)}
 		}
 	}
 	if len(others) == 0 || len(errs) > 0 {
@@ -78,8 +79,9 @@ func (s *Storage) setup(ctx context.Context, p *corev1.Pod, all map[string]exter
 		m, ok := mounts[v.Name]
 		if !ok {
 			errs = append(errs, setupFailed(v, errors.New("it is not mounted yet")))
+			continue
 		}
-		all[v.Name] = external.Mount{Path: m.Path, ReadOnly: m.ReadOnly || claimedReadOnly(v)}
+		all[v.Name] = pod.VolumePath{Path: m.Path, ReadOnly: m.ReadOnly || claimedReadOnly(v)}
 	}
 	return errs
 }

@@ -138,13 +138,16 @@ func (n node) GetNodeAllocatable() (corev1.ResourceList, error) { return n.alloc
 // write replaces a volume's files atomically. All types but configMap are on tmpfs, because they may contain
 // Secrets.
 func (v *Volumes) write(p *corev1.Pod, vol corev1.Volume, path string, files Payload) error {
+	lock := v.locksOf(p.UID).filesOf(vol.Name)
+	lock.Lock()
+	defer lock.Unlock()
 	if err := os.MkdirAll(path, 0o750); err != nil {
 		return err
 	}
 	if vol.ConfigMap == nil {
 		mounted, err := mountinfo.Mounted(path)
 		if err == nil && !mounted {
-			err = mountTmpfs(path)
+			err = mountInMemory("tmpfs", path, "")
 		}
 		if err != nil {
 			return err
@@ -154,7 +157,7 @@ func (v *Volumes) write(p *corev1.Pod, vol corev1.Volume, path string, files Pay
 	if err != nil {
 		return err
 	}
-	if !hasData {
+	if !hasData && vol.ConfigMap != nil { // a tmpfs keeps its mode of 1777, as with kubelet
 		if err := unix.Chmod(path, 0o777); err != nil {
 			return fmt.Errorf("chmod %s: %w", path, err)
 		}
@@ -172,18 +175,6 @@ func (v *Volumes) write(p *corev1.Pod, vol corev1.Volume, path string, files Pay
 		}
 		return volume.NewVolumeOwnership(readOnly{}, path, p.Spec.SecurityContext.FSGroup, nil, nil).ChangePermissions()
 	})
-}
-
-// mountTmpfs mounts a tmpfs, with noswap if the kernel supports it (Linux 6.4).
-func mountTmpfs(path string) error {
-	err := unix.Mount("tmpfs", path, "tmpfs", 0, "noswap")
-	if errors.Is(err, unix.EINVAL) {
-		err = unix.Mount("tmpfs", path, "tmpfs", 0, "")
-	}
-	if err != nil {
-		return fmt.Errorf("mount tmpfs on %s: %w", path, err)
-	}
-	return nil
 }
 
 // clearUnfinished removes the leftovers of an interrupted AtomicWriter. The next writer would fail on the

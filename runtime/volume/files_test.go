@@ -137,7 +137,7 @@ func TestConfigMapVolumeIsUpdated(t *testing.T) {
 	p := aPod([]corev1.Volume{configMapVolume("v", "game", 0o644)}, corev1.VolumeMount{Name: "v", MountPath: "/etc/game"})
 	s := configMaps("game", "lives", "3", "game", "color", "purple")
 	s.ConfigMaps["game"].BinaryData = map[string][]byte{"icon": {0, 1}}
-	mounts, err := v.Setup(t.Context(), p, s)
+	mounts, err := start(t, v, p, s)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -311,8 +311,8 @@ func TestFSGroupOwnsSecretFiles(t *testing.T) {
 				t.Errorf("%s is of group %d", path, st.Gid)
 			}
 		}
-		if m, _ := mode(t, dir); m != os.ModeDir|os.ModeSetgid|0o777 {
-			t.Errorf("%s has mode %v, want setgid and 0777", dir, m)
+		if m, _ := mode(t, dir); m != os.ModeDir|os.ModeSetgid|os.ModeSticky|0o777 {
+			t.Errorf("%s has mode %v, want 3777", dir, m)
 		}
 	}
 }
@@ -322,7 +322,7 @@ func TestConfigMapSubPath(t *testing.T) {
 	p := aPod([]corev1.Volume{configMapVolume("v", "game", 0o644)}, corev1.VolumeMount{Name: "v", MountPath: "/etc/lives", SubPath: "lives"})
 	at := func(s api.Sources) string {
 		t.Helper()
-		mounts, err := v.Setup(t.Context(), p, s)
+		mounts, err := start(t, v, p, s)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -16,6 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/runtime/pod"
 	"github.com/troupe-sh/troupe/runtime/volume/external"
 )
 
@@ -37,7 +38,7 @@ type kubeletView struct {
 
 // publish notes the volumes of p, and publishes them if there is a reader. Failures are only
 // logged, because p can run without the view.
-func (v *Volumes) publish(ctx context.Context, p *corev1.Pod, paths map[string]external.Mount) {
+func (v *Volumes) publish(ctx context.Context, p *corev1.Pod, paths pod.VolumePaths) {
 	if v.Storage == nil {
 		return
 	}
@@ -72,7 +73,7 @@ func (v *Volumes) publish(ctx context.Context, p *corev1.Pod, paths map[string]e
 
 // publishable returns the directories of p's volumes by PLUGIN/NAME. As with the kubelet, the name
 // of a PVC's directory is that of its PersistentVolume.
-func (v *Volumes) publishable(ctx context.Context, p *corev1.Pod, paths map[string]external.Mount) map[string]string {
+func (v *Volumes) publishable(ctx context.Context, p *corev1.Pod, paths pod.VolumePaths) map[string]string {
 	volumes := map[string]string{}
 	for _, vol := range p.Spec.Volumes {
 		path := paths[vol.Name].Path
@@ -114,7 +115,7 @@ func (k *kubeletView) bind(uid types.UID) error {
 	dir := filepath.Join(k.dir, string(uid), volumesDir)
 	err := os.MkdirAll(dir, 0o750)
 	for name, path := range k.volumes[uid] {
-		err = errors.Join(err, bind(path, ".", filepath.Join(dir, name)))
+		err = errors.Join(err, binding{root: path, sub: ".", at: filepath.Join(dir, name)}.bind())
 	}
 	return err
 }

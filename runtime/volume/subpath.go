@@ -11,37 +11,55 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// bind bind-mounts the subpath sub of root onto at. A container can create symbolic links out of its volume at any
-// time, so the kernel resolves sub confined to root, and the result is mounted by its file descriptor.
-func bind(root, sub, at string) error {
-	fd, err := openBeneath(root, sub)
+// binding is a bind mount of the subpath sub of root onto at. A container can create symbolic links out of its volume
+// at any time, so the kernel resolves sub confined to root, and the result is mounted by its file descriptor.
+type binding struct {
+	root, sub, at string
+
+	// keepRoot makes at an empty directory if sub is missing. Creating sub in a volume of [Files] would block a key
+	// that is added later.
+	keepRoot  bool
+	hostLinks bool // a symbolic link may be absolute or pass outside root, if its target is inside
+	shared    bool // mounts below at propagate to root
+}
+
+// bind creates the mount, or replaces it if sub has become another file.
+func (b binding) bind() error {
+	fd, err := b.open()
+	if b.keepRoot && errors.Is(err, unix.ENOENT) {
+		if err := unbind(b.at); err != nil {
+			return err
+		}
+		return os.MkdirAll(b.at, 0o755)
+	}
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
-	return bindTo(fd, at)
+	if err := bindTo(fd, b.at); err != nil || b.shared {
+		return err
+	}
+	// Later unmounts below at must not propagate to the source.
+	if err := unix.Mount("", b.at, "", unix.MS_SLAVE, ""); err != nil {
+		return fmt.Errorf("make %s a slave mount: %w", b.at, err)
+	}
+	return nil
 }
 
-// bindFile is bind for the volumes of [Files]. It creates nothing in root, where a directory would block a file
-// that is added later. If sub is missing, at becomes an empty directory.
-func bindFile(root, sub, at string) error {
-	base, err := unix.Open(root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return fmt.Errorf("open %s: %w", root, err)
+// detach unmounts at, without affecting the mounts in its source. A failure shows when at is removed.
+func detach(at string) {
+	if unix.Mount("", at, "", unix.MS_SLAVE|unix.MS_REC, "") == nil && unix.Unmount(at, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) == nil {
+		detach(at) // mounts can be stacked
 	}
-	defer unix.Close(base)
-	fd, err := openConfined(base, sub)
-	if errors.Is(err, unix.ENOENT) {
-		if err := unmountAndRemove(at); err != nil {
-			return err
-		}
-		return os.MkdirAll(at, 0o755)
+}
+
+// unbind removes a mount point. It cannot delete a volume's files.
+func unbind(at string) error {
+	detach(at)
+	if err := os.Remove(at); !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
-	if err != nil {
-		return fmt.Errorf("open %s: %w", sub, err)
-	}
-	defer unix.Close(fd)
-	return bindTo(fd, at)
+	return nil
 }
 
 // bindTo bind-mounts the open file fd onto at.
@@ -50,14 +68,11 @@ func bindTo(fd int, at string) error {
 	if err := unix.Fstat(fd, &want); err != nil {
 		return err
 	}
-	if err := unix.Lstat(at, &have); err == nil {
-		if have.Dev == want.Dev && have.Ino == want.Ino {
-			return nil // bound already
-		}
-		if err := unmountAndRemove(at); err != nil {
-			return err
-		}
-	} else if !errors.Is(err, fs.ErrNotExist) {
+	// Lstat also fails for a mount that must be replaced, such as a stale NFS handle.
+	if err := unix.Lstat(at, &have); err == nil && have.Dev == want.Dev && have.Ino == want.Ino {
+		return nil // bound already
+	}
+	if err := unbind(at); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(filepath.Dir(at), 0o750); err != nil {
@@ -75,18 +90,14 @@ func bindTo(fd int, at string) error {
 	if err := unix.Mount(fmt.Sprintf("/proc/self/fd/%d", fd), at, "", unix.MS_BIND, ""); err != nil {
 		return fmt.Errorf("bind to %s: %w", at, err)
 	}
-	// Later unmounts below at must not propagate to the source.
-	if err := unix.Mount("", at, "", unix.MS_SLAVE, ""); err != nil {
-		return fmt.Errorf("make %s a slave mount: %w", at, err)
-	}
 	return nil
 }
 
-// openBeneath opens sub, confined to root. It creates missing directories with the mode of the directory root.
-func openBeneath(root, sub string) (int, error) {
-	parent, err := unix.Open(root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+// open opens sub, confined to root. It creates missing directories with the mode of the directory root.
+func (b binding) open() (int, error) {
+	parent, err := unix.Open(b.root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return -1, fmt.Errorf("open %s: %w", root, err)
+		return -1, fmt.Errorf("open %s: %w", b.root, err)
 	}
 	base := parent
 	defer unix.Close(base)
@@ -94,11 +105,15 @@ func openBeneath(root, sub string) (int, error) {
 	if err := unix.Fstat(base, &st); err != nil {
 		return -1, err
 	}
-	parts := strings.Split(sub, "/")
-	for i, part := range parts {
-		path := strings.Join(parts[:i+1], "/")
+	path := ""
+	for part := range strings.SplitSeq(b.sub, "/") {
+		path = filepath.Join(path, part)
 		fd, err := openConfined(base, path)
-		if errors.Is(err, unix.ENOENT) {
+		if b.hostLinks && errors.Is(err, unix.EXDEV) {
+			path = withoutLinks(b.root, path)
+			fd, err = openConfined(base, path)
+		}
+		if errors.Is(err, unix.ENOENT) && !b.keepRoot {
 			err = unix.Mkdirat(parent, part, 0o700)
 			created := err == nil
 			if created || errors.Is(err, unix.EEXIST) {
@@ -123,6 +138,18 @@ func openBeneath(root, sub string) (int, error) {
 		parent = fd
 	}
 	return parent, nil
+}
+
+// withoutLinks resolves path, which is relative to root, as the host sees it. If that fails or ends outside root, it
+// returns path. The links can change at any time, so the result must still be opened with openConfined.
+func withoutLinks(root, path string) string {
+	realRoot, rootErr := filepath.EvalSymlinks(root)
+	target, targetErr := filepath.EvalSymlinks(filepath.Join(root, path))
+	direct, err := filepath.Rel(realRoot, target)
+	if errors.Join(rootErr, targetErr, err) != nil || !filepath.IsLocal(direct) {
+		return path
+	}
+	return direct
 }
 
 func openConfined(base int, path string) (int, error) {

@@ -19,27 +19,20 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
+	"sync"
 	"time"
 
-	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/kubernetes/pkg/apis/core/v1/helper"
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/clusternet"
-	"github.com/troupe-sh/troupe/runtime/container"
-	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/pod"
-	"github.com/troupe-sh/troupe/runtime/volume/external"
 )
 
 // ErrUnsupported means that Troupe does not support a volume type or setting.
@@ -54,6 +47,7 @@ type Volumes struct {
 	tokens  tokenCache
 	certs   certificateCache
 	view    kubeletView
+	locks   sync.Map // by pod UID: *podLocks
 }
 
 // New returns the Volumes of node m, stored under dataDir. If t is nil, no service account token can be requested.
@@ -85,51 +79,23 @@ const (
 // ownedDirs are the subdirectories of a pod's directory that this package creates.
 var ownedDirs = []string{volumesDir, pluginsDir, subpathsDir}
 
-// Setup creates whatever p's volumes still need, and returns the mounts by container name. It keeps data that
-// containers have written, and updates the files that are derived from s. One volume's failure does not stop the
-// others; the errors are joined. A problem with one container's mounts is a [pod.MountError], and the other
-// containers' mounts are still returned.
-func (v *Volumes) Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (map[string][]container.Mount, error) {
+// Setup creates whatever the volumes that p's containers use still need, and returns their locations. It keeps data
+// that containers have written, and updates the files that are derived from s. One volume's failure does not stop
+// the others; the errors are joined. The result is nil if an error concerns the whole pod.
+func (v *Volumes) Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (pod.VolumePaths, error) {
+	p = new(*p)
+	p.Spec.Volumes = pod.UsedVolumes(p)
 	if err := errors.Join(checkOwners(p), checkFileSize(p, s)); err != nil {
 		return nil, err
 	}
-	paths, err := v.setupAll(ctx, p, s)
-	if err != nil {
-		return nil, err
-	}
-	// Show the volumes in the kubelet directory too, if a pod reads that. A failure there is only logged.
-	v.publish(ctx, p, paths)
-	var errs []error
-	mounts := map[string][]container.Mount{}
-	for _, c := range containers(p) {
-		var all []container.Mount
-		for _, d := range c.VolumeDevices {
-			all = append(all, container.Mount{HostPath: paths[d.Name].Path, ContainerPath: filepath.Join("/", d.DevicePath), ReadOnly: paths[d.Name].ReadOnly, Device: true})
-		}
-		for i, m := range c.VolumeMounts {
-			mount, err := v.mount(p, c, i, paths, s)
-			if err != nil {
-				errs = append(errs, &pod.MountError{Container: c.Name, Path: m.MountPath, Err: err})
-				all = nil
-				break
-			}
-			all = append(all, mount)
-		}
-		if len(all) > 0 {
-			mounts[c.Name] = all
-		}
-	}
-	return mounts, errors.Join(errs...)
-}
-
-// setupAll sets up a pod's volumes, and returns their locations by name.
-func (v *Volumes) setupAll(ctx context.Context, p *corev1.Pod, s api.Sources) (map[string]external.Mount, error) {
-	paths := map[string]external.Mount{}
+	paths := pod.VolumePaths{}
 	var errs []error
 	if v.Storage != nil {
+		if err := v.Storage.External.Expect(p); err != nil { // starts driver registration if p is a CSI driver
+			return nil, err
+		}
 		defer v.Storage.recordWriters(p, paths) // once paths is filled
 		errs = v.Storage.setup(ctx, p, paths)
-		errs = append(errs, v.Storage.External.Expect(p)) // starts driver registration if p is a CSI driver
 	}
 	for _, vol := range p.Spec.Volumes {
 		if err := ctx.Err(); err != nil {
@@ -142,9 +108,22 @@ func (v *Volumes) setupAll(ctx context.Context, p *corev1.Pod, s api.Sources) (m
 		if err != nil {
 			errs = append(errs, setupFailed(vol, err))
 		}
-		paths[vol.Name] = external.Mount{Path: path}
+		if err == nil || survivesFailure(vol, path) {
+			paths[vol.Name] = pod.VolumePath{Path: path, Stale: err != nil}
+		}
 	}
+	// Show the volumes in the kubelet directory too, if a pod reads that. A failure there is only logged.
+	v.publish(ctx, p, paths)
 	return paths, errors.Join(errs...)
+}
+
+// survivesFailure reports whether the result of an earlier setup of vol can be mounted after a failed one.
+func survivesFailure(vol corev1.Volume, path string) bool {
+	if filePluginDir(vol) == "" {
+		return vol.HostPath != nil // Mounts checks it again
+	}
+	hasFiles, _ := exists(filepath.Join(path, dataLink))
+	return hasFiles
 }
 
 // setupFailed wraps err in kubelet's message.
@@ -160,7 +139,7 @@ func containers(p *corev1.Pod) []corev1.Container {
 	return all
 }
 
-// setup sets up one volume and returns its path.
+// setup sets up one volume and returns its path, even after a failure.
 func (v *Volumes) setup(ctx context.Context, p *corev1.Pod, vol corev1.Volume, s api.Sources) (string, error) {
 	switch {
 	case vol.EmptyDir != nil:
@@ -169,8 +148,11 @@ func (v *Volumes) setup(ctx context.Context, p *corev1.Pod, vol corev1.Volume, s
 	case vol.HostPath != nil:
 		// The path is unchanged, except for kubelet's directories for device plugins and the pod-resources API,
 		// which manifests hard-code and the agent can keep elsewhere.
-		here := corev1.HostPathVolumeSource{Path: v.machine.HostPath(vol.HostPath.Path), Type: vol.HostPath.Type}
-		return here.Path, ensureHostPath(&here)
+		path := v.machine.HostPath(vol.HostPath.Path)
+		if ptr.Deref(vol.HostPath.Type, corev1.HostPathUnset) == corev1.HostPathUnset {
+			return path, nil // an init container may create it as a file; otherwise Mounts creates a directory
+		}
+		return path, ensureHostPath(path, vol.HostPath.Type)
 	case vol.Image != nil:
 		return "", nil // the runtime mounts it for each container
 	case vol.VolumeSource == corev1.VolumeSource{}:
@@ -178,265 +160,20 @@ func (v *Volumes) setup(ctx context.Context, p *corev1.Pod, vol corev1.Volume, s
 	case filePluginDir(vol) == "":
 		return "", fmt.Errorf("this volume type is %w: use a persistentVolumeClaim", ErrUnsupported)
 	}
+	path := filepath.Join(v.dir, string(p.UID), volumesDir, filePluginDir(vol), vol.Name)
 	files, err := Files(p, vol, s, v.machine)
 	if err != nil {
-		return "", err
+		return path, err
 	}
-	path := filepath.Join(v.dir, string(p.UID), volumesDir, filePluginDir(vol), vol.Name)
 	if err := v.projectTokens(ctx, p, vol, path, files); err != nil {
-		return "", err
+		return path, err
 	}
 	// A certificate that cannot be refreshed is reported, but does not hold back the volume's other files.
 	complete, err := v.projectCertificates(ctx, p, vol, s, files)
 	if !complete {
-		return "", err
+		return path, err
 	}
 	return path, cmp.Or(v.write(p, vol, path, files), err)
-}
-
-// emptyDir creates a directory that all of the pod's containers can write to. It sets the permissions only once,
-// because containers may change them.
-func (v *Volumes) emptyDir(p *corev1.Pod, vol corev1.Volume, path string) error {
-	plugin := filepath.Join(v.dir, string(p.UID), pluginsDir, emptyDirPlugin, vol.Name)
-	ready := filepath.Join(plugin, "ready")
-	initialized, err := exists(path)
-	if err != nil {
-		return err
-	}
-	if initialized {
-		if initialized, err = exists(ready); err != nil {
-			return err
-		}
-	}
-	if err := os.MkdirAll(path, 0o750); err != nil {
-		return err
-	}
-	fsType, options, err := emptyDirFileSystem(p, vol.EmptyDir)
-	if err != nil {
-		return err
-	}
-	if fsType != "" {
-		mounted, err := mountinfo.Mounted(path)
-		if err != nil {
-			return err
-		}
-		if !mounted {
-			initialized = false // any ready file is from before a reboot
-			if err := unix.Mount(fsType, path, fsType, 0, options); err != nil {
-				return fmt.Errorf("mount %s on %s: %w", fsType, path, err)
-			}
-		}
-	}
-	if initialized {
-		return nil
-	}
-	mode := uint32(0o777)
-	if vol.EmptyDir.Medium == corev1.StorageMediumMemory {
-		mode |= unix.S_ISVTX // as kubelet leaves it
-	}
-	if c := p.Spec.SecurityContext; c != nil && c.FSGroup != nil {
-		mode |= unix.S_ISGID
-		if err := os.Chown(path, -1, int(*c.FSGroup)); err != nil {
-			return err
-		}
-	}
-	if err := unix.Chmod(path, mode); err != nil {
-		return fmt.Errorf("chmod %s: %w", path, err)
-	}
-	if err := os.MkdirAll(plugin, 0o750); err != nil {
-		return err
-	}
-	return os.WriteFile(ready, nil, 0o640)
-}
-
-// emptyDirFileSystem returns the file system to mount for e; none for the default medium.
-func emptyDirFileSystem(p *corev1.Pod, e *corev1.EmptyDirVolumeSource) (fsType, options string, err error) {
-	switch {
-	case e.Medium == corev1.StorageMediumDefault:
-		return "", "", nil
-	case e.Medium == corev1.StorageMediumMemory:
-		return "tmpfs", tmpfsOptions(p, e), nil
-	case helper.IsHugePageMedium(e.Medium):
-		options, err = hugetlbfsOptions(p, e.Medium)
-		return "hugetlbfs", options, err
-	}
-	return "", "", fmt.Errorf("medium %q is %w; use \"\", Memory or HugePages", e.Medium, ErrUnsupported)
-}
-
-// tmpfsOptions limits a tmpfs to the lower of its sizeLimit and the pod's memory limit, against which it counts.
-func tmpfsOptions(p *corev1.Pod, e *corev1.EmptyDirVolumeSource) string {
-	size := int64(0)
-	if e.SizeLimit != nil {
-		size = e.SizeLimit.Value()
-	}
-	sum := int64(0)
-	for _, c := range p.Spec.Containers {
-		limit := c.Resources.Limits.Memory().Value()
-		if limit == 0 {
-			sum = 0 // one unlimited container makes the pod unlimited
-			break
-		}
-		sum += limit
-	}
-	if sum > 0 && (size == 0 || sum < size) {
-		size = sum
-	}
-	if size == 0 {
-		return ""
-	}
-	return "size=" + strconv.FormatInt(size, 10)
-}
-
-// ensureHostPath checks the type of a hostPath volume, and creates a missing path if the type allows that.
-func ensureHostPath(h *corev1.HostPathVolumeSource) error {
-	want := ptr.Deref(h.Type, corev1.HostPathUnset)
-	st, err := os.Stat(h.Path)
-	if errors.Is(err, fs.ErrNotExist) {
-		switch want {
-		case corev1.HostPathUnset, corev1.HostPathDirectoryOrCreate:
-			return os.MkdirAll(h.Path, 0o755)
-		case corev1.HostPathFileOrCreate:
-			f, err := os.OpenFile(h.Path, os.O_CREATE|os.O_WRONLY, 0o644)
-			if err != nil {
-				return fmt.Errorf("%w: FileOrCreate does not create the parent directory", err)
-			}
-			return f.Close()
-		}
-	} else if err != nil {
-		return err
-	}
-	is := func(t fs.FileMode) bool { return st != nil && st.Mode().Type() == t }
-	wrong := func(what string) error { return fmt.Errorf("hostPath type check failed: %s is not %s", h.Path, what) }
-	switch want {
-	case corev1.HostPathUnset:
-		return nil
-	case corev1.HostPathDirectoryOrCreate, corev1.HostPathDirectory:
-		if !is(fs.ModeDir) {
-			return wrong("a directory")
-		}
-	case corev1.HostPathFileOrCreate, corev1.HostPathFile:
-		if !is(0) { // a regular file has no type bits
-			return wrong("a file")
-		}
-	case corev1.HostPathSocket:
-		if !is(fs.ModeSocket) {
-			return wrong("a socket file")
-		}
-	case corev1.HostPathCharDev:
-		if !is(fs.ModeDevice | fs.ModeCharDevice) {
-			return wrong("a character device")
-		}
-	case corev1.HostPathBlockDev:
-		if !is(fs.ModeDevice) {
-			return wrong("a block device")
-		}
-	default:
-		return fmt.Errorf("%s is an invalid volume type", want)
-	}
-	return nil
-}
-
-// mount converts c.VolumeMounts[i] to a runtime mount, and binds its subPath.
-func (v *Volumes) mount(p *corev1.Pod, c corev1.Container, i int, paths map[string]external.Mount, s api.Sources) (container.Mount, error) {
-	m := c.VolumeMounts[i]
-	from, ok := paths[m.Name]
-	out := container.Mount{HostPath: from.Path, ContainerPath: filepath.Join("/", m.MountPath), ReadOnly: m.ReadOnly || from.ReadOnly}
-	if !ok {
-		return out, fmt.Errorf("the pod has no volume %q", m.Name)
-	}
-	// Volumes whose files the agent maintains are always read-only.
-	agentWritesFiles := slices.ContainsFunc(p.Spec.Volumes, func(vol corev1.Volume) bool {
-		return vol.Name == m.Name && filePluginDir(vol) != ""
-	})
-	out.ReadOnly = out.ReadOnly || agentWritesFiles
-	hasSELinuxOptions := pod.SELinux(p, &c) != container.SELinux{}
-	out.Relabel = hasSELinuxOptions && v.managed(p, m.Name, from.Path)
-	if m.RecursiveReadOnly != nil && *m.RecursiveReadOnly == corev1.RecursiveReadOnlyEnabled {
-		return out, fmt.Errorf("recursiveReadOnly: Enabled is %w", ErrUnsupported)
-	}
-	switch mode := m.MountPropagation; {
-	case mode == nil || *mode == corev1.MountPropagationNone:
-	case *mode == corev1.MountPropagationHostToContainer:
-		out.Propagation = "rslave"
-	case *mode == corev1.MountPropagationBidirectional:
-		out.Propagation = "rshared"
-	default:
-		return out, fmt.Errorf("invalid mountPropagation %q", *mode)
-	}
-	sub, err := v.subPath(p, c, m, s)
-	if err != nil {
-		return out, err
-	}
-	for _, vol := range p.Spec.Volumes {
-		if vol.Name == m.Name && vol.Image != nil {
-			out.Image = vol.Image.Reference
-			out.SubPath = sub
-			out.ReadOnly = true
-			return out, nil
-		}
-	}
-	if sub == "" {
-		return out, nil
-	}
-	at := filepath.Join(v.dir, string(p.UID), subpathsDir, m.Name, c.Name, strconv.Itoa(i))
-	bindSubPath := bind
-	if agentWritesFiles {
-		// bindFile does not create a missing subPath in the volume, where the directory would block a key that is
-		// added later.
-		bindSubPath = bindFile
-	}
-	if err := bindSubPath(out.HostPath, sub, at); err != nil {
-		return out, fmt.Errorf("subPath %q of volume %q: %w", sub, m.Name, err)
-	}
-	out.HostPath = at
-	return out, nil
-}
-
-// managed reports whether the agent created the volume at path, so that its files may be
-// relabeled. Those of hostPath volumes and of other storage systems belong to others.
-func (v *Volumes) managed(p *corev1.Pod, name, path string) bool {
-	hostPath := slices.ContainsFunc(p.Spec.Volumes, func(vol corev1.Volume) bool { return vol.Name == name && vol.HostPath != nil })
-	if hostPath {
-		return false
-	}
-	podDir := filepath.Join(v.dir, string(p.UID))
-	dataDir := filepath.Dir(v.dir)
-	return strings.HasPrefix(path, podDir+"/") || strings.HasPrefix(path, disk.Dir(dataDir)+"/")
-}
-
-// subPath returns m's expanded and validated subPath, or "" for the whole volume.
-func (v *Volumes) subPath(p *corev1.Pod, c corev1.Container, m corev1.VolumeMount, s api.Sources) (string, error) {
-	sub := m.SubPath
-	if m.SubPathExpr != "" {
-		// The pod's address is known once its status has it.
-		addr, _ := netip.ParseAddr(p.Status.PodIP)
-		_, env, failed := pod.Environment(p, &c, pod.Setting{Machine: v.machine, Addr: addr, Addr6: clusternet.IPv6.PodIP(&p.Status), Sources: s})
-		var missing []string
-		var x pod.Expander
-		sub = x.Expand(m.SubPathExpr, func(name string) string {
-			value, ok := env[name]
-			if !ok || value == "" {
-				missing = append(missing, name)
-			}
-			return value
-		})
-		if err := x.Err(); err != nil {
-			return "", fmt.Errorf("subPathExpr: %w", err)
-		}
-		if len(missing) > 0 {
-			return "", errors.Join(fmt.Errorf("subPathExpr %q: no value for %s", m.SubPathExpr, strings.Join(missing, ", ")), failed)
-		}
-	}
-	if filepath.IsAbs(sub) {
-		return "", fmt.Errorf("subPath %q must not be an absolute path", sub)
-	}
-	if slices.Contains(strings.Split(sub, "/"), "..") {
-		return "", fmt.Errorf("subPath %q must not contain \"..\"", sub)
-	}
-	if sub = filepath.Clean(sub); sub == "." {
-		return "", nil
-	}
-	return sub, nil
 }
 
 // Teardown unmounts and removes what was set up for a pod. Unknown pods are no
@@ -445,6 +182,10 @@ func (v *Volumes) Teardown(ctx context.Context, uid types.UID) error {
 	if uid == "" || strings.ContainsAny(string(uid), "/") || uid == "." || uid == ".." {
 		return fmt.Errorf("invalid pod UID %q", uid)
 	}
+	locks := v.locksOf(uid)
+	locks.subPaths.Lock()
+	defer locks.subPaths.Unlock()
+	defer v.locks.Delete(uid)
 	v.tokens.forget(uid)
 	v.certs.forget(uid)
 	if err := v.unpublish(uid); err != nil {
@@ -463,6 +204,10 @@ func (v *Volumes) removeOwnedDirs(ctx context.Context, uid types.UID) error {
 	}
 	if err != nil {
 		return err
+	}
+	subPaths, _ := fs.Glob(os.DirFS(dir), subpathsDir+"/*/*/*") // the pattern is valid
+	for _, at := range subPaths {
+		detach(filepath.Join(dir, at))
 	}
 	for _, sub := range ownedDirs {
 		if err := ctx.Err(); err != nil {

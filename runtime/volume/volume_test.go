@@ -3,6 +3,7 @@
 package volume
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -39,7 +40,31 @@ func volumes(t *testing.T) (*Volumes, string) {
 	return New(dir, pod.Machine{Name: "n1", Addrs: func() []netip.Addr { return []netip.Addr{netip.MustParseAddr("192.0.2.1")} }}, nil), dir
 }
 
+// start sets up p's volumes, and returns the mounts for a start of each container.
+func start(t *testing.T, v *Volumes, p *corev1.Pod, s api.Sources) (map[string][]container.Mount, error) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	paths, err := v.Setup(ctx, p, s)
+	if err != nil {
+		return nil, err
+	}
+	addr, _ := netip.ParseAddr(p.Status.PodIP)
+	all := map[string][]container.Mount{}
+	for _, c := range pod.Parts(p) {
+		if all[c.Name], err = v.Mounts(ctx, p, c.Container, pod.Setting{Machine: v.machine, Addr: addr, Sources: s, Volumes: paths}); err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+// aPod returns a pod with one container, which mounts all volumes unless mounts are given.
 func aPod(vols []corev1.Volume, mounts ...corev1.VolumeMount) *corev1.Pod {
+	if len(mounts) == 0 {
+		for _, vol := range vols {
+			mounts = append(mounts, corev1.VolumeMount{Name: vol.Name, MountPath: "/" + vol.Name})
+		}
+	}
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "p", UID: "u1"},
 		Spec: corev1.PodSpec{
@@ -63,7 +88,7 @@ func host(name, path string, kind corev1.HostPathType) corev1.Volume {
 
 func setup(t *testing.T, v *Volumes, p *corev1.Pod) []container.Mount {
 	t.Helper()
-	m, err := v.Setup(t.Context(), p, api.Sources{})
+	m, err := start(t, v, p, api.Sources{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +118,7 @@ func TestEmptyDir(t *testing.T) {
 	group := int64(4711)
 	p.Spec.SecurityContext = &corev1.PodSecurityContext{FSGroup: &group}
 	p.Spec.InitContainers = []corev1.Container{{Name: "i", VolumeMounts: p.Spec.Containers[0].VolumeMounts[:1]}}
-	mounts, err := v.Setup(t.Context(), p, api.Sources{})
+	mounts, err := start(t, v, p, api.Sources{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -188,19 +213,27 @@ func TestTeardownKeepsUnrelatedFiles(t *testing.T) {
 }
 
 func TestTmpfsSize(t *testing.T) {
-	p := aPod(nil)
-	limit, memory := resource.MustParse("2Mi"), resource.MustParse("1Mi")
-	if got := tmpfsOptions(p, &corev1.EmptyDirVolumeSource{}); got != "" {
-		t.Errorf("no limit: %s", got)
+	memory := func(size string) corev1.ResourceRequirements {
+		return corev1.ResourceRequirements{Limits: corev1.ResourceList{corev1.ResourceMemory: resource.MustParse(size)}}
 	}
-	p.Spec.Containers[0].Resources.Limits = corev1.ResourceList{corev1.ResourceMemory: memory}
-	if got := tmpfsOptions(p, &corev1.EmptyDirVolumeSource{SizeLimit: &limit}); got != "size=1048576" {
-		t.Errorf("the pod's limit: %s", got)
+	p, e := aPod(nil), &corev1.EmptyDirVolumeSource{}
+	check := func(what, want string) {
+		t.Helper()
+		if got := tmpfsOptions(p, e, pod.Machine{Allocatable: memory("9k").Limits}); got != want {
+			t.Errorf("%s: got %s, want %s", what, got, want)
+		}
 	}
+	check("no limit", "size=9000")
+	p.Spec.Containers[0].Resources = memory("1k")
+	check("a container's limit", "size=1000")
+	p.Spec.InitContainers = []corev1.Container{{Resources: memory("3k")}}
+	check("a larger init container", "size=3000")
 	p.Spec.Containers = append(p.Spec.Containers, corev1.Container{})
-	if got := tmpfsOptions(p, &corev1.EmptyDirVolumeSource{SizeLimit: &limit}); got != "size=2097152" {
-		t.Errorf("its own limit: %s", got)
-	}
+	check("an unlimited container", "size=9000")
+	p.Spec.Resources = new(memory("5k"))
+	check("a pod-level limit", "size=5000")
+	e.SizeLimit = new(resource.MustParse("2k"))
+	check("sizeLimit", "size=2000")
 }
 
 func TestHostPath(t *testing.T) {
@@ -245,7 +278,7 @@ func TestHostPath(t *testing.T) {
 		{"/dev/null", corev1.HostPathBlockDev, "is not a block device"},
 		{at("file"), "Other", "Other is an invalid volume type"},
 	} {
-		_, err := v.Setup(t.Context(), aPod([]corev1.Volume{host("h", c.path, c.kind)}), api.Sources{})
+		_, err := start(t, v, aPod([]corev1.Volume{host("h", c.path, c.kind)}), api.Sources{})
 		if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.HasSuffix(err.Error(), c.want)) {
 			t.Errorf("%s as %q: %v, want %q", c.path, c.kind, err, c.want)
 		}
@@ -276,24 +309,9 @@ func TestInvalidVolumesAndMountsAreRejected(t *testing.T) {
 		"must not be an absolute path":                                   aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", SubPath: "/a"}),
 		"no value for NONE":                                              aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", SubPathExpr: "$(NONE)"}),
 	} {
-		if _, err := v.Setup(t.Context(), p, api.Sources{}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := start(t, v, p, api.Sources{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
-	}
-}
-
-func TestMountErrorAffectsOnlyItsContainer(t *testing.T) {
-	v, _ := volumes(t)
-	p := aPod([]corev1.Volume{empty("d", corev1.EmptyDirVolumeSource{})}, corev1.VolumeMount{Name: "d", MountPath: "/x"})
-	bad := corev1.VolumeMount{Name: "d", MountPath: "/y", SubPath: "/absolute"}
-	p.Spec.Containers = append(p.Spec.Containers, corev1.Container{Name: "bad", VolumeMounts: []corev1.VolumeMount{{Name: "d", MountPath: "/x"}, bad}})
-	mounts, err := v.Setup(t.Context(), p, api.Sources{})
-	own := (*pod.MountError)(nil)
-	if !errors.As(err, &own) || own.Container != "bad" || own.Path != "/y" {
-		t.Errorf("got %v, want a MountError for /y of container bad", err)
-	}
-	if len(mounts["c"]) != 1 || len(mounts["bad"]) != 0 {
-		t.Errorf("mounts %v", mounts)
 	}
 }
 
@@ -317,7 +335,7 @@ func TestSubPathExprWithDownwardAPI(t *testing.T) {
 			Name: name, ValueFrom: &corev1.EnvVarSource{FieldRef: &corev1.ObjectFieldSelector{APIVersion: "v1", FieldPath: field}},
 		})
 	}
-	if _, err := v.Setup(t.Context(), p, api.Sources{}); err == nil || !strings.Contains(err.Error(), "no value for IP") || !strings.Contains(err.Error(), "no IP address yet") {
+	if _, err := start(t, v, p, api.Sources{}); err == nil || !strings.Contains(err.Error(), "no value for IP") || !strings.Contains(err.Error(), "no IP address yet") {
 		t.Errorf("before it has an address: %v", err)
 	}
 	p.Status.PodIP = "10.0.0.7"
@@ -382,7 +400,7 @@ func TestSubPath(t *testing.T) {
 	if err != nil || len(after) != len(before) || len(after) != 4 {
 		t.Errorf("mounts %d then %d, %v", len(before), len(after), err)
 	}
-	// Replacing the file makes Setup bind it again.
+	// Replacing the file makes the next start bind it again.
 	if err := errors.Join(os.Rename(filepath.Join(real, "conf"), filepath.Join(real, "old")), os.WriteFile(filepath.Join(real, "conf"), []byte("new"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
@@ -415,7 +433,7 @@ func TestSubPathStaysInside(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, sub := range []string{"absolute", "absolute/new", "up", "up/new/er", "in/deep", "inner/deep/x", "loop", "dangling", "dangling/x"} {
-		_, err := v.Setup(t.Context(), aPod([]corev1.Volume{host("h", real, "")}, corev1.VolumeMount{Name: "h", MountPath: "/x", SubPath: sub}), api.Sources{})
+		_, err := start(t, v, aPod([]corev1.Volume{host("h", real, "")}, corev1.VolumeMount{Name: "h", MountPath: "/x", SubPath: sub}), api.Sources{})
 		if err == nil || !strings.HasPrefix(err.Error(), `mount /x of container "c": subPath "`+sub+`" of volume "h": `) {
 			t.Errorf("%s: got %v, want a subPath error", sub, err)
 		}

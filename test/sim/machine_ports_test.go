@@ -328,12 +328,12 @@ func (v *volumes) call(what string, do func() error) error {
 }
 
 // Setup implements volumes.Port.
-func (v *volumes) Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (mounts map[string][]container.Mount, err error) {
-	err = v.call("set up volumes "+string(p.UID), func() (err error) { mounts, err = v.Volumes.Setup(ctx, p, s); return err })
+func (v *volumes) Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (paths pod.VolumePaths, err error) {
+	err = v.call("set up volumes "+string(p.UID), func() (err error) { paths, err = v.Volumes.Setup(ctx, p, s); return err })
 	if err != nil {
 		return nil, err
 	}
-	return mounts, nil
+	return paths, nil
 }
 
 // Teardown implements volumes.Port. It fails the test if the pod has a running container.

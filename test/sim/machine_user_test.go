@@ -395,6 +395,7 @@ func (u *user) addProbes(c *corev1.Container) {
 func (u *user) configure(p *corev1.PodSpec) {
 	which := corev1.LocalObjectReference{Name: u.configMap()}
 	if u.w.Rand().IntN(4) == 0 {
+		p.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "config", MountPath: "/config"}, {Name: "self", MountPath: "/self"}}
 		p.Volumes = []corev1.Volume{
 			{Name: "config", VolumeSource: corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{LocalObjectReference: which}}},
 			{Name: "self", VolumeSource: corev1.VolumeSource{DownwardAPI: &corev1.DownwardAPIVolumeSource{Items: []corev1.DownwardAPIVolumeFile{

@@ -21,6 +21,7 @@ type Config struct {
 	Runtime container.Runtime
 	Disk    Disk
 	Hooks   Hooks
+	Volumes Volumes
 	Images  func() *actor.PID // the images actor
 	Machine pod.Machine       // the node's settings that shape its pods
 	Backoff time.Duration     // before the second restart; doubles up to 5 minutes. 0: 10 s
@@ -29,6 +30,12 @@ type Config struct {
 // Hooks runs postStart and preStop hooks. runtime/probe implements it.
 type Hooks interface {
 	Hook(ctx context.Context, t pod.Target, h *corev1.LifecycleHandler) error
+}
+
+// Volumes prepares a container's mounts. runtime/volume implements it.
+type Volumes interface {
+	// Mounts returns the mounts for one start of c. The caller cancels ctx when that start has finished.
+	Mounts(ctx context.Context, p *corev1.Pod, c *corev1.Container, in pod.Setting) ([]container.Mount, error)
 }
 
 // Disk stores the containers' files. runtime/poddir implements it.

@@ -52,10 +52,11 @@ type scheduledRetry struct {
 // An epoch is the value of a counter that the state increments to invalidate its earlier timers and calls.
 type (
 	launched struct {
-		id       string
-		created  bool
-		observed container.Container // if err is nil
-		err      error
+		id          string
+		mountFailed bool
+		created     bool
+		observed    container.Container // if err is nil
+		err         error
 	}
 	inspected struct {
 		id         string
@@ -174,7 +175,7 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 		case launch:
 			w.afterCheckpoint(ctx, func(ctx actor.Context) {
 				w.cancelHook() // of the previous container, which has exited
-				w.work.Go(ctx, func(c context.Context) any { return createAndStart(c, runtime, e.spec) })
+				w.work.Go(ctx, func(c context.Context) any { return createAndStart(c, runtime, w.config.Volumes, e) })
 			})
 		case inspect:
 			policy := w.state.spec.TerminationMessagePolicy
@@ -227,7 +228,15 @@ func (w *worker) cancelHook() {
 }
 
 // createAndStart creates and starts a container. The result shows which step failed.
-func createAndStart(ctx context.Context, r container.Runtime, s container.Spec) launched {
+func createAndStart(ctx context.Context, r container.Runtime, volumes Volumes, e launch) launched {
+	s := e.spec
+	mountCtx, release := context.WithCancel(ctx)
+	defer release()
+	mounts, err := volumes.Mounts(mountCtx, e.pod, e.container, e.setting)
+	if err != nil {
+		return launched{id: s.ID, mountFailed: true, err: err}
+	}
+	s.Mounts, s.Devices = pod.SplitDevices(mounts)
 	m := launched{id: s.ID}
 	if m.err = r.Create(ctx, s); m.err != nil {
 		return m

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 // effect is an action that the state machine returns for the actor to execute.
@@ -24,8 +25,13 @@ type (
 		image  string
 		policy corev1.PullPolicy
 	}
-	launch  struct{ spec container.Spec } // create and start the container
-	inspect struct{ id string }           // read the container's state from the runtime
+	launch struct { // prepare the mounts, then create and start the container
+		spec      container.Spec
+		pod       *corev1.Pod
+		container *corev1.Container
+		setting   pod.Setting
+	}
+	inspect struct{ id string } // read the container's state from the runtime
 	signal  struct {
 		id  string
 		sig syscall.Signal

@@ -3,7 +3,6 @@ package containerworker
 import (
 	"net/netip"
 
-	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -16,14 +15,12 @@ type sandbox struct {
 	leftSeq    uint64 // of the last Leave
 	addr       netip.Addr
 	addr6      netip.Addr
-	mounts     []container.Mount
-	mountErr   error // prevents the container's creation
+	volumes    pod.VolumePaths
 }
 
-// isNew reports whether m must be handled. An Enter with a mount error is repeated with the same number.
+// isNew reports whether m must be handled.
 func (b *sandbox) isNew(m pod.Enter) bool {
-	retriesMounts := m.Number == b.enteredSeq && b.mountErr != nil
-	return m.Number > max(b.lostSeq, b.leftSeq) && (m.Number > b.enteredSeq || retriesMounts)
+	return m.Number > max(b.lostSeq, b.leftSeq, b.enteredSeq)
 }
 
 // enter handles the pod worker's permission to start in a ready sandbox.
@@ -36,8 +33,7 @@ func (s *state) enter(m pod.Enter) []effect {
 	}
 	s.sandbox.enteredSeq = m.Number
 	s.sandbox.addr = m.Addr
-	s.sandbox.mounts = m.Mounts
-	s.sandbox.mountErr = m.Err
+	s.sandbox.volumes = m.Volumes
 	if s.termination.goal == leaveSandbox && !s.phase.mayBeRunning() {
 		// The container has stopped for its move to this sandbox, so its termination is over. The new epoch
 		// invalidates the kill timer, which must not kill the next container.

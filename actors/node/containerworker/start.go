@@ -29,21 +29,23 @@ func (s *state) tryStart() []effect {
 	if s.phase != waiting || !inSandbox || !s.images.allPresent() || heldBack {
 		return nil
 	}
-	if s.sandbox.mountErr != nil { // the pod worker repeats pod.Enter when that changes
-		s.markWaiting("CreateContainerConfigError", s.sandbox.mountErr.Error())
-		return []effect{containerEvent{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Error: %v", s.sandbox.mountErr)}, reportStatus{}}
+	setting := pod.Setting{
+		Machine: s.machine, Addr: s.sandbox.addr, Addr6: s.sandbox.addr6, Sources: s.sources, Image: s.images.own, Volumes: s.sandbox.volumes,
 	}
-	spec, err := pod.ContainerSpec(s.pod, s.spec, pod.Setting{
-		Machine: s.machine, Addr: s.sandbox.addr, Addr6: s.sandbox.addr6, Sources: s.sources, Image: s.images.own, Mounts: s.sandbox.mounts,
-	}, s.attempt)
+	spec, err := pod.ContainerSpec(s.pod, s.spec, setting, s.attempt)
 	if err != nil {
-		todo := s.createFailed("CreateContainerConfigError", err)
-		s.start.configFailed = true // after createFailed, which clears it
-		return todo
+		return s.configFailed(err)
 	}
 	s.setPhase(creating)
 	s.start.exitedEarly, s.start.ambiguousErr = false, nil
-	return []effect{launch{spec}}
+	return []effect{launch{spec, s.pod, s.spec, setting}}
+}
+
+// configFailed backs off after an error that an update of the pod or its sources may fix sooner.
+func (s *state) configFailed(err error) []effect {
+	todo := s.createFailed("CreateContainerConfigError", err)
+	s.start.configFailed = true // after createFailed, which clears it
+	return todo
 }
 
 // createFailed backs off after a failure to create the container.
@@ -83,6 +85,9 @@ func (s *state) launched(m launched, now time.Time) []effect {
 	switch {
 	case m.err == nil:
 		return append(todo, s.started(m.observed, now)...)
+	case m.mountFailed:
+		s.start.failures = 0 // the delay must not grow, because no message announces a change in a volume
+		return s.configFailed(m.err)
 	case m.created:
 		return append(todo, s.startFailed(m.err, now)...)
 	case isTransient(m.err):

@@ -52,20 +52,19 @@ func TestCreationWaitsForReferencedObjects(t *testing.T) {
 	}
 }
 
-// The pod worker repeats pod.Enter when the error is resolved.
-func TestAMountErrorBlocksCreation(t *testing.T) {
+func TestAMountErrorIsRetried(t *testing.T) {
 	s := fresh()
 	s.run(pod.Run{Pod: object(""), Name: "c"}, noon)
 	s.imageFound(pod.ImageFound{Name: "app:1"}, noon)
+	s.enter(pod.Enter{Number: 1})
 	for _, why := range []string{"no value for A", "no value for B"} {
-		todo := s.enter(pod.Enter{Number: 1, Err: errors.New(why)})
-		expect(t, why, todo, "report")
+		todo := s.launched(launched{id: "u1.c.0", mountFailed: true, err: errors.New(why)}, noon)
+		expect(t, why, todo, "report, wait 10s retry")
 		if w := s.buildReport().Status.State.Waiting; notes(todo) != "Failed" || w == nil || w.Reason != "CreateContainerConfigError" || w.Message != why {
 			t.Errorf("notes %s, shows %+v", notes(todo), w)
 		}
+		expect(t, "after an update", s.revise(pod.Revise{Pod: object("")}, noon), "launch u1.c.0")
 	}
-	expect(t, "right", s.enter(pod.Enter{Number: 1}), "launch u1.c.0")
-	expect(t, "twice", s.enter(pod.Enter{Number: 1}), "")
 }
 
 func TestNoStartErrorCausesABusyLoop(t *testing.T) {

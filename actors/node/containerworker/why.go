@@ -68,7 +68,7 @@ func (s *state) reason() *messages.Reason {
 		return why.Stuck("ImagePullFailed", "cannot pull image %s: %s", s.nextImage().image, pullFailure(s.images.lastError))
 	case !s.images.allPresent() && waitingMessage != "":
 		return why.Stuck("ImageUnavailable", "cannot get its image: %s", waitingMessage)
-	case s.start.failures > 0 || s.sandbox.mountErr != nil:
+	case s.start.failures > 0:
 		return why.Stuck("CreateContainerFailed", "cannot be created: %s", waitingMessage)
 	case s.sandbox.enteredSeq == 0: // the pod worker has not let it start yet
 		return nil

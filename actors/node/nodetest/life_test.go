@@ -63,7 +63,7 @@ func TestAPodRuns(t *testing.T) {
 		if !slices.Equal(env(w, p, 0), []string{"A=1", "B=1$(C)"}) || !slices.Equal(spec.Args, []string{"--b=1$(C)"}) {
 			t.Errorf("env %q, args %q", spec.Env, spec.Args)
 		}
-		if spec.Resources.Memory != 1<<30 || spec.LogPath != "/logs/default_web_"+string(p.UID)+"/c/0.log" || len(spec.Mounts) != 1 {
+		if spec.Resources.Memory != 1<<30 || spec.LogPath != "/logs/default_web_"+string(p.UID)+"/c/0.log" {
 			t.Errorf("spec %+v", spec)
 		}
 	})

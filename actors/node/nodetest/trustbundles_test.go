@@ -20,6 +20,7 @@ func TestAVolumeFollowsTrustBundles(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		p := w.Make(nodetest.Pod("web", func(p *corev1.Pod) {
 			source := &corev1.ClusterTrustBundleProjection{SignerName: new("example.com/a"), LabelSelector: &metav1.LabelSelector{}, Path: "ca"}
+			p.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "v", MountPath: "/v"}}
 			p.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{
 				Projected: &corev1.ProjectedVolumeSource{Sources: []corev1.VolumeProjection{{ClusterTrustBundle: source}}},
 			}}}
@@ -62,6 +63,7 @@ func TestATerminatingPodFollowsItsCertificateRequests(t *testing.T) {
 		p := w.Make(nodetest.Pod("web", func(p *corev1.Pod) {
 			p.Spec.Containers[0].Image = "stubborn:1"
 			source := &corev1.PodCertificateProjection{SignerName: "example.com/a", KeyType: "ED25519", CredentialBundlePath: "bundle"}
+			p.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "v", MountPath: "/v"}}
 			p.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{
 				Projected: &corev1.ProjectedVolumeSource{Sources: []corev1.VolumeProjection{{PodCertificate: source}}},
 			}}}

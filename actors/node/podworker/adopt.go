@@ -48,6 +48,7 @@ func (s *state) initialize(m pod.Keep, now time.Time) []effect {
 	if s.deleted() {
 		return append(effects, s.beginTermination()...)
 	}
+	s.volumes.adopted = s.sandbox.phase == ready && len(m.Found.Containers) > 0
 	effects = append(effects, s.mount()...)
 	effects = append(effects, s.armDeadline(now)...)
 	switch {

@@ -1,10 +1,7 @@
 package podworker
 
 import (
-	"slices"
 	"time"
-
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -32,11 +29,8 @@ type child struct {
 	report            *pod.ContainerReport  // the latest
 	initialized       bool                  // an init container succeeded or a sidecar started
 	enteredGeneration uint64                // the sandbox generation of the last pod.Enter
-	mountFailed       bool                  // that pod.Enter carried a mount error
 	killAt            time.Time             // the deadline of the last pod.Stop
 
-	expectedMounts int  // how many mounts to wait for, if they are set up after the pod's
-	mountsDeferred bool // not requested yet, because init containers may create the subPaths
 	adoptedExited  bool // it had containers at adoption, and all had exited
 	preStopStarted bool // possibly before an agent restart
 	signaled       bool // the stop signal was sent, possibly before an agent restart
@@ -45,12 +39,6 @@ type child struct {
 // addChild registers a container without spawning its worker.
 func (s *state) addChild(part pod.Part, found []container.Container) *child {
 	c := &child{role: part.Role, found: found}
-	mayFollowInit := len(s.containerNames) > 0 && len(s.pod.Spec.InitContainers) > 0
-	c.mountsDeferred = part.Role != pod.Ephemeral && len(found) == 0 && mayFollowInit &&
-		slices.ContainsFunc(part.VolumeMounts, func(m corev1.VolumeMount) bool { return m.SubPath != "" || m.SubPathExpr != "" })
-	if part.Role == pod.Ephemeral || c.mountsDeferred {
-		c.expectedMounts = len(part.VolumeMounts) + len(part.VolumeDevices)
-	}
 	s.containerNames = append(s.containerNames, part.Name)
 	s.children[part.Name] = c
 	return c
@@ -65,15 +53,11 @@ func (s *state) spawn(name string) effect {
 // addEphemeralContainers spawns workers for newly added ephemeral containers.
 func (s *state) addEphemeralContainers() []effect {
 	var effects []effect
-	newMounts := 0
 	for _, part := range pod.Parts(s.pod) {
 		if part.Role == pod.Ephemeral && s.children[part.Name] == nil {
-			newMounts += s.addChild(part, nil).expectedMounts
+			s.addChild(part, nil)
 			effects = append(effects, s.spawn(part.Name))
 		}
-	}
-	if newMounts > 0 {
-		effects = append(effects, s.remount()...)
 	}
 	return effects
 }

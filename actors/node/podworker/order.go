@@ -30,14 +30,9 @@ func (s *state) startEligible() []effect {
 		case mayBeCompleted && (c.role == pod.Init || c.role == pod.Sidecar): // must not run again if the pod turns out to be complete
 		case c.phase == notSpawned:
 			effects = append(effects, s.spawn(name))
-		case c.mountsDeferred: // the init containers before c have had their chance to create its subPaths
-			c.mountsDeferred = false
-			effects = append(effects, s.remount()...)
-		case s.needsEnter(c) && s.hasMounts(name):
-			mountErr := s.volumes.containerErrs[name]
+		case s.needsEnter(c) && s.hasVolumes(name):
 			c.enteredGeneration = s.sandbox.generation
-			c.mountFailed = mountErr != nil
-			effects = append(effects, send{name, pod.Enter{Number: c.enteredGeneration, Addr: s.sandbox.observed.Addr, Addr6: s.sandbox.observed.Addr6, Mounts: s.volumes.mounts[name], Err: mountErr}})
+			effects = append(effects, send{name, pod.Enter{Number: c.enteredGeneration, Addr: s.sandbox.observed.Addr, Addr6: s.sandbox.observed.Addr6, Volumes: s.volumes.paths}})
 		}
 		blocked = blocked || s.children[name].blocks()
 	}

@@ -245,7 +245,7 @@ func (w *worker) apply(ctx actor.Context, effects []effect) {
 				return nil // the next resync retries
 			})
 		case mount:
-			ctx.Request(w.config.Volumes(), pod.Mount{Pod: w.state.podForVolumes(), Sources: w.state.sources})
+			ctx.Request(w.config.Volumes(), pod.Mount{Pod: w.state.pod, Sources: w.state.sources})
 		case isolate:
 			ctx.Request(w.config.Policies(), pod.Isolate{Pod: w.state.pod, Addr: w.state.sandbox.observed.Addr, Addr6: w.state.sandbox.observed.Addr6})
 		case unmount: // the sandbox is already removed

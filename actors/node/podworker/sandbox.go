@@ -154,9 +154,6 @@ func (s *state) activate(now time.Time) []effect {
 	s.setPhase(active)
 	s.sandbox.generation++
 	effects := append(s.syncPodCgroup(), s.addIPv6()...)
-	if len(s.volumes.containerErrs) > 0 && !s.volumes.hadPodIP { // a subPathExpr may need the pod IP
-		effects = append(effects, s.remount()...)
-	}
 	effects = append(effects, s.startEligible()...)
 	return append(effects, s.reportStatus(now)...)
 }

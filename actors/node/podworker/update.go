@@ -48,11 +48,11 @@ func (s *state) updatePod(m pod.Desired, now time.Time) []effect {
 		}
 		effects = append(effects, s.addEphemeralContainers()...)
 		effects = append(effects, s.armDeadline(now)...)
-	}
-	// Mount again if the content of a volume depends on these inputs (pod.Follows), or if a container's mount has
-	// failed: its subPathExpr may resolve with the new inputs.
-	if s.phase < finishing && inputsChanged && (pod.Follows(s.pod) || len(s.volumes.containerErrs) > 0) {
-		effects = append(effects, s.remount()...)
+		// The files of a volume can depend on the inputs and on resources, and a new ephemeral container can need a
+		// volume that was unused.
+		if pod.Follows(s.pod) || len(pod.UsedVolumes(s.pod)) > len(pod.UsedVolumes(before)) {
+			effects = append(effects, s.remount()...)
+		}
 	}
 	effects = append(effects, s.refreshCertificates(sources)...)
 	effects = append(effects, s.advanceResize()...) // a resize that changes no limit gets no reply that would complete it

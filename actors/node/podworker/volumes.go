@@ -1,14 +1,13 @@
 package podworker
 
 import (
-	"errors"
+	"maps"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -25,21 +24,19 @@ func (p volumesPhase) String() string { return [...]string{"idle", "pending", "o
 
 // volumes tracks the setup of the pod's volumes.
 type volumes struct {
-	phase         volumesPhase
-	epoch         uint64 // invalidates the timers of earlier requests
-	hadPodIP      bool   // the last request included the pod IP
-	mounted       bool   // all volumes have been mounted at least once
-	mounts        map[string][]container.Mount
-	containerErrs map[string]error // mount errors that affect only one container, by its name
-	failures      int              // consecutive
-	lastErr       error
+	phase    volumesPhase
+	epoch    uint64          // invalidates the timers of earlier requests
+	adopted  bool            // containers used the volumes before this worker started, so stale ones are usable
+	mounted  bool            // the volumes of all but the ephemeral containers have been set up
+	paths    pod.VolumePaths // the usable volumes; shared with the container workers, so never modified
+	failures int             // consecutive
+	lastErr  error
 }
 
 // mount requests the pod's volumes, and retries if no reply arrives within volumeTimeout.
 func (s *state) mount() []effect {
 	s.volumes.epoch++
 	s.volumes.phase = mountPending
-	s.volumes.hadPodIP = s.sandbox.observed != nil
 	return []effect{mount{}, wait{volumeTimeout, mountRetry{s.volumes.epoch}}}
 }
 
@@ -69,34 +66,6 @@ func (s *state) mountRetry(epoch uint64) []effect {
 	return s.mount()
 }
 
-// podForVolumes returns the pod to send to the volumes actor: with the pod IP if it is known, and without the
-// deferred mounts. A container with a subPath has its mounts deferred until the init containers before it have
-// run, because they may create that path.
-func (s *state) podForVolumes() *corev1.Pod {
-	p := *s.pod
-	if s.sandbox.observed != nil {
-		p.Status.PodIP = pod.AddrOf(s.pod, s.machine, s.sandbox.observed.Addr)
-		p.Status.PodIPs = pod.IPs(s.pod, s.machine, s.sandbox.observed.Addr, s.sandbox.observed.Addr6)
-	}
-	var placeholder corev1.Container // mounts the deferred volumes without subPaths, so that they count as used
-	for _, all := range []*[]corev1.Container{&p.Spec.InitContainers, &p.Spec.Containers} {
-		*all = slices.Clone(*all)
-		for i, c := range *all {
-			if child := s.children[c.Name]; child == nil || !child.mountsDeferred {
-				continue
-			}
-			for _, m := range c.VolumeMounts {
-				placeholder.VolumeMounts = append(placeholder.VolumeMounts, corev1.VolumeMount{Name: m.Name, MountPath: m.MountPath})
-			}
-			(*all)[i].VolumeMounts = nil
-		}
-	}
-	if placeholder.VolumeMounts != nil {
-		p.Spec.InitContainers = append(p.Spec.InitContainers, placeholder)
-	}
-	return &p
-}
-
 // volumesMounted handles the reply of the volumes actor.
 func (s *state) volumesMounted(m pod.Mounted, now time.Time) []effect {
 	if s.phase == idle || m.UID != s.pod.UID || s.volumes.phase == mountIdle || s.phase >= finishing {
@@ -105,13 +74,13 @@ func (s *state) volumesMounted(m pod.Mounted, now time.Time) []effect {
 	changed := s.volumes.phase == mountOutdated
 	s.volumes.phase = mountIdle
 	s.volumes.epoch++ // invalidates the timeout
-	containerErrs, effects := splitMountErrors(m.Err)
-	mounted := len(effects) == 0 // no error affects the whole pod
-	if mounted {
-		s.volumes.mounts = m.Mounts
-		s.volumes.containerErrs = containerErrs
+	s.volumes.add(m.Volumes)
+	if m.Err == nil || m.Volumes != nil && s.hasRequiredVolumes() {
 		s.volumes.mounted = true
-		s.retryFailedMounts()
+	}
+	var effects []effect
+	for _, err := range unjoin(m.Err) {
+		effects = append(effects, recordEvent{corev1.EventTypeWarning, "FailedMount", err.Error()})
 	}
 	s.volumes.lastErr = m.Err
 	if m.Err == nil {
@@ -125,27 +94,24 @@ func (s *state) volumesMounted(m pod.Mounted, now time.Time) []effect {
 	case m.Err != nil:
 		effects = append(effects, wait{retryDelay(s.volumes.failures), mountRetry{s.volumes.epoch}})
 	}
-	if !mounted {
-		// Report the pod IP now, because a subPathExpr may need it.
+	if !s.volumes.mounted {
 		return append(effects, s.reportStatus(now)...)
 	}
 	effects = append(effects, s.activate(now)...)
 	return append(effects, s.startEligible()...)
 }
 
-// splitMountErrors returns the errors that affect a single container, by its name, and FailedMount Events
-// for those that affect the whole pod.
-func splitMountErrors(err error) (containerErrs map[string]error, events []effect) {
-	containerErrs = map[string]error{}
-	for _, err := range unjoin(err) {
-		var mountErr *pod.MountError
-		if errors.As(err, &mountErr) {
-			containerErrs[mountErr.Container] = mountErr
-		} else {
-			events = append(events, recordEvent{corev1.EventTypeWarning, "FailedMount", err.Error()})
+// add records volumes that have been set up. A volume stays usable if a later setup fails, as it does when its
+// source is deleted.
+func (v *volumes) add(latest pod.VolumePaths) {
+	paths := pod.VolumePaths{}
+	maps.Copy(paths, v.paths)
+	for name, path := range latest {
+		if !path.Stale || v.adopted {
+			paths[name] = path
 		}
 	}
-	return containerErrs, events
+	v.paths = paths
 }
 
 // unjoin is the inverse of [errors.Join].
@@ -159,20 +125,15 @@ func unjoin(err error) []error {
 	return []error{err}
 }
 
-// retryFailedMounts makes startEligible resend pod.Enter to the containers that had a mount error.
-func (s *state) retryFailedMounts() {
-	for _, c := range s.children {
-		if c.mountFailed {
-			c.enteredGeneration, c.mountFailed = 0, false
-		}
-	}
+// hasRequiredVolumes reports whether the pod can start. A volume that only ephemeral containers use blocks only those.
+func (s *state) hasRequiredVolumes() bool {
+	return !slices.ContainsFunc(pod.Parts(s.pod), func(part pod.Part) bool {
+		return part.Role != pod.Ephemeral && !s.volumes.paths.Covers(part.Container)
+	})
 }
 
-// hasMounts reports whether a container's mounts, or its mount error, are known. An error is withheld while
-// a new request is in flight.
-func (s *state) hasMounts(name string) bool {
-	if s.volumes.containerErrs[name] != nil {
-		return s.volumes.phase == mountIdle
-	}
-	return len(s.volumes.mounts[name]) >= s.children[name].expectedMounts
+// hasVolumes reports whether a container's volumes are usable.
+func (s *state) hasVolumes(name string) bool {
+	c := pod.PartOf(s.pod, name).Container
+	return c == nil || s.volumes.paths.Covers(c)
 }

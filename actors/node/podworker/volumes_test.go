@@ -13,14 +13,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// A subPathExpr may need the pod IP.
 func TestThePodsAddressIsKnownWhileVolumesWait(t *testing.T) {
 	p := twoContainers()
 	s := state{
 		pod: p, lastStatus: &p.Status, phase: preparing, volumes: volumes{phase: mountPending}, children: map[string]*child{},
 		sandbox: sandbox{phase: ready, observed: &container.Sandbox{ID: "u1", Addr: netip.MustParseAddr("10.0.0.7"), Ready: true}},
 	}
-	todo := s.volumesMounted(pod.Mounted{UID: "u1", Err: errors.New("no value for IP")}, noon)
+	todo := s.volumesMounted(pod.Mounted{UID: "u1", Err: errors.New("no such device")}, noon)
 	if r, ok := todo[len(todo)-1].(report); !ok || r.status.PodIP != "10.0.0.7" {
 		t.Errorf("todo %v", todo)
 	}
@@ -67,71 +66,24 @@ func TestChangesDuringVolumeSetupAreCoalesced(t *testing.T) {
 	}
 }
 
-// A mount error blocks only its own container, which is notified after each attempt.
-func TestAMountErrorBlocksOnlyItsContainer(t *testing.T) {
-	s := scene(preparing, "main a waits", "main b waits")
-	s.volumes.phase = mountPending
-	s.sandbox.observe(nil)
-	wrong := pod.Mounted{UID: "u1", Err: errors.Join(&pod.MountError{Container: "b", Path: "/x", Err: errors.New("no value for IP")})}
-	if got := line(s.volumesMounted(wrong, noon)); got != "wait 1s podworker.mountRetry" && got != "wait 1s mountRetry" {
-		t.Errorf("before there is a sandbox: %s", got)
-	}
-	// The error may be caused by the missing pod IP.
-	made := sandboxCreated{sandbox: container.Sandbox{ID: "u1", Addr: netip.MustParseAddr("10.0.0.7"), Ready: true}}
-	if got := line(s.sandboxCreated(made, noon)); got != "isolate, wait 1s isolateRetry" {
-		t.Errorf("with a sandbox: %s", got)
-	}
-	if got := line(s.isolated(pod.Isolated{Addr: made.sandbox.Addr}, noon)); got != "mount, wait 1m0s mountRetry, enter a, report" {
-		t.Errorf("with its policies in force: %s", got)
-	}
-	if got := s.podForVolumes().Status.PodIP; got != "10.0.0.7" {
-		t.Errorf("the volumes hear of address %q", got)
-	}
-	for range 2 {
-		todo := s.volumesMounted(wrong, noon)
-		if m := errOf(todo, "b"); m == nil || errOf(todo, "a") != nil {
-			t.Errorf("todo %s, b hears %v", line(todo), m)
-		}
-		if got := line(s.containerReported("b", *reportOf("waits"), noon)); got != "" {
-			t.Errorf("when b has said so: %s", got)
-		}
-		s.mountRetry(s.volumes.epoch)
-	}
-	if todo := s.volumesMounted(pod.Mounted{UID: "u1"}, noon); line(todo) != "enter b" || errOf(todo, "b") != nil {
-		t.Errorf("once it is right: %s", line(todo))
-	}
-}
-
-// errOf returns the mount error that is sent to a container worker.
-func errOf(todo []effect, name string) error {
-	for _, e := range todo {
-		if told, ok := e.(send); ok && told.name == name {
-			if enter, ok := told.message.(pod.Enter); ok && enter.Err != nil {
-				return enter.Err
-			}
-		}
-	}
-	return nil
-}
-
-// The mounts are requested when the container is added.
 func TestAnEphemeralContainerWaitsForItsMounts(t *testing.T) {
 	s := scene(active, "main c started")
 	s.volumes.mounted = true
 	s.startEligible()
 	e := corev1.EphemeralContainer{EphemeralContainerCommon: corev1.EphemeralContainerCommon{Name: "e", VolumeMounts: []corev1.VolumeMount{{Name: "v", MountPath: "/v"}}}}
 	s.pod.Spec.EphemeralContainers = append(s.pod.Spec.EphemeralContainers, e)
-	if got := line(s.addEphemeralContainers()); got != "spawn e, mount, wait 1m0s mountRetry" {
+	if got := line(s.addEphemeralContainers()); got != "spawn e" {
 		t.Errorf("it comes: %s", got)
 	}
 	if got := line(s.addEphemeralContainers()); got != "" {
 		t.Errorf("it comes again: %s", got)
 	}
+	s.remount()
 	s.children["e"].phase, s.children["e"].report = running, reportOf("waits")
 	if got := line(s.startEligible()); got != "" {
 		t.Errorf("before its mounts: %s", got)
 	}
-	todo := s.volumesMounted(pod.Mounted{UID: "u1", Mounts: map[string][]container.Mount{"e": {{ContainerPath: "/v"}}}}, noon)
+	todo := s.volumesMounted(pod.Mounted{UID: "u1", Volumes: pod.VolumePaths{"v": {}}}, noon)
 	if got := line(todo); got != "enter e" {
 		t.Errorf("with them: %s", got)
 	}

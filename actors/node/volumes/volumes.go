@@ -17,15 +17,15 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 // Port sets volumes up. Every method may be called again after a crash at any
 // point.
 type Port interface {
-	// Setup prepares the pod's volumes, writes their files from the sources, and returns the mounts by container name.
-	Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (map[string][]container.Mount, error)
+	// Setup prepares the pod's volumes, writes their files from the sources, and returns their locations, even if
+	// some volumes fail.
+	Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (pod.VolumePaths, error)
 	// Teardown removes a pod's volumes. An unknown pod is not an error.
 	Teardown(ctx context.Context, uid types.UID) error
 	// Pods lists the pods that have volumes.
@@ -73,9 +73,9 @@ type step struct {
 // Results of the Port's calls, and the refresh timer.
 type (
 	mounted struct {
-		uid    types.UID
-		mounts map[string][]container.Mount
-		err    error
+		uid   types.UID
+		paths pod.VolumePaths
+		err   error
 	}
 	unmounted struct {
 		uid types.UID
@@ -106,7 +106,7 @@ func (v *volumes) Receive(ctx actor.Context) {
 		}
 	case mounted:
 		v.scheduleRefresh(ctx, m.uid)
-		v.finishStep(ctx, m.uid, pod.Mounted{UID: m.uid, Mounts: m.mounts, Err: m.err})
+		v.finishStep(ctx, m.uid, pod.Mounted{UID: m.uid, Volumes: m.paths, Err: m.err})
 	case unmounted:
 		v.cancelRefresh(m.uid)
 		v.finishStep(ctx, m.uid, pod.Unmounted{UID: m.uid, Err: m.err})
@@ -154,8 +154,8 @@ func (v *volumes) startStep(ctx actor.Context, uid types.UID) {
 		if s.pod == nil {
 			return unmounted{uid, port.Teardown(c, uid)}
 		}
-		mounts, err := port.Setup(c, s.pod, s.sources)
-		return mounted{uid, mounts, err}
+		paths, err := port.Setup(c, s.pod, s.sources)
+		return mounted{uid, paths, err}
 	})
 }
 

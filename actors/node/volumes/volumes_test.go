@@ -16,7 +16,6 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/node/volumes"
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -42,8 +41,8 @@ func (p *port) step(name string, uid types.UID) error {
 	return p.err
 }
 
-func (p *port) Setup(_ context.Context, o *corev1.Pod, _ api.Sources) (map[string][]container.Mount, error) {
-	return map[string][]container.Mount{"c": {{HostPath: "/v", ContainerPath: "/v"}}}, p.step("up", o.UID)
+func (p *port) Setup(_ context.Context, o *corev1.Pod, _ api.Sources) (pod.VolumePaths, error) {
+	return pod.VolumePaths{"v": {Path: "/v"}}, p.step("up", o.UID)
 }
 
 func (p *port) Teardown(_ context.Context, uid types.UID) error { return p.step("down", uid) }
@@ -89,8 +88,8 @@ func TestStepsOfAPodFollowEachOther(t *testing.T) {
 		for _, m := range k.Messages("asker") {
 			switch m := m.(type) {
 			case pod.Mounted:
-				if mounted++; m.Err != nil || len(m.Mounts["c"]) != 1 {
-					t.Errorf("got %+v, want no error and one mount", m)
+				if mounted++; m.Err != nil || len(m.Volumes) != 1 {
+					t.Errorf("got %+v, want no error and one volume", m)
 				}
 			case pod.Unmounted:
 				unmounted++

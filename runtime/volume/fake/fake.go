@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -77,32 +79,47 @@ func (v *Volumes) injectedFailure() error {
 }
 
 // Setup fakes [volume.Volumes.Setup].
-func (v *Volumes) Setup(_ context.Context, p *corev1.Pod, s api.Sources) (map[string][]container.Mount, error) {
+func (v *Volumes) Setup(_ context.Context, p *corev1.Pod, s api.Sources) (pod.VolumePaths, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.setups++
 	if err := v.injectedFailure(); err != nil {
 		return nil, err
 	}
-	files := map[string]string{}
-	for _, vol := range p.Spec.Volumes {
+	files, paths := map[string]string{}, pod.VolumePaths{}
+	var errs []error
+	for _, vol := range pod.UsedVolumes(p) {
+		dir := "/pods/" + string(p.UID) + "/" + vol.Name
 		payload, err := volume.Files(p, vol, s, v.machine)
 		if err != nil {
-			return nil, fmt.Errorf("MountVolume.SetUp failed for volume %q : %w", vol.Name, err)
+			errs = append(errs, fmt.Errorf("MountVolume.SetUp failed for volume %q : %w", vol.Name, err))
+			for path, content := range v.filesByPod[p.UID] {
+				if strings.HasPrefix(path, vol.Name+"/") {
+					files[path] = content
+					paths[vol.Name] = pod.VolumePath{Path: dir, Stale: true}
+				}
+			}
+			continue
 		}
+		paths[vol.Name] = pod.VolumePath{Path: dir}
 		for path, f := range payload {
 			files[vol.Name+"/"+path] = string(f.Data)
 		}
 	}
-	v.filesByPod[p.UID] = files
-	mounts := map[string][]container.Mount{}
-	for _, c := range p.Spec.Containers {
-		mounts[c.Name] = []container.Mount{{HostPath: "/pods/" + string(p.UID), ContainerPath: "/data"}}
+	if len(paths) > 0 || len(errs) == 0 {
+		v.filesByPod[p.UID] = files
 	}
-	for _, e := range p.Spec.EphemeralContainers {
-		for _, m := range e.VolumeMounts {
-			mounts[e.Name] = append(mounts[e.Name], container.Mount{HostPath: "/pods/" + string(p.UID) + "/" + m.Name, ContainerPath: m.MountPath})
+	return paths, errors.Join(errs...)
+}
+
+// Mounts fakes [volume.Volumes.Mounts]. A subPathExpr is expanded, and appended to the volume's path.
+func (v *Volumes) Mounts(_ context.Context, p *corev1.Pod, c *corev1.Container, in pod.Setting) (mounts []container.Mount, _ error) {
+	for _, m := range c.VolumeMounts {
+		sub, err := volume.SubPath(p, c, m, in)
+		if err != nil {
+			return nil, err
 		}
+		mounts = append(mounts, container.Mount{HostPath: filepath.Join(in.Volumes[m.Name].Path, sub), ContainerPath: m.MountPath})
 	}
 	return mounts, nil
 }

@@ -54,7 +54,8 @@ func TestNoSecretIsInALog(t *testing.T) {
 	}
 	h.TryTroupe("", "patch", "secret", "s", "--type=json", "-p", `[{"op": "test", "path": "/data/k", "value": "planted-patch"}]`)
 
-	h.TroupeIn(e2e.PodManifest("p", "busybox", []string{"sleep", "1000"}, "volumes: [{name: s, secret: {secretName: s}}]"), "apply", "-f", "-")
+	h.TroupeIn(`{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {terminationGracePeriodSeconds: 1, volumes: [{name: s, secret: {secretName: s}}],
+  containers: [{name: c, image: busybox, imagePullPolicy: Never, args: [sleep, "1000"], volumeMounts: [{name: s, mountPath: /s}]}]}}`, "apply", "-f", "-")
 	h.TroupeIn(`{apiVersion: v1, kind: Pod, metadata: {name: q}, spec: {terminationGracePeriodSeconds: 1, containers: [{name: c, image: busybox, imagePullPolicy: Never,
   env: [{name: K, valueFrom: {secretKeyRef: {name: s, key: k}}}], args: [sleep, "1000"],
   readinessProbe: {exec: {command: [sh, -c, 'test -n "$K"']}}}]}}`, "apply", "-f", "-")
