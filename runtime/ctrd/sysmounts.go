@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/containerd/containerd/v2/core/mount"
+	"github.com/moby/sys/userns"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"github.com/troupe-sh/troupe/runtime/cgroup"
@@ -19,7 +20,8 @@ func (in *specInput) sysMounts() ([]specs.Mount, error) {
 		return []specs.Mount{kernelMount("sysfs", "/sys", "ro"), kernelMount("cgroup", cgroupDir, "relatime", "ro")}, nil
 	}
 	mounts := []specs.Mount{kernelMount("sysfs", "/sys", "rw")}
-	if !in.sandboxSpec.HostNetwork {
+	canRemount := !in.sandboxSpec.UserNamespace && !userns.RunningInUserNS() // it needs the host's root user
+	if canRemount && !in.sandboxSpec.HostNetwork {
 		// A network namespace has one sysfs superblock, which is read-only if an unprivileged container mounted it
 		// first. That container's own mount stays read-only.
 		mounts = append(mounts, kernelMount("sysfs", "/sys", "remount", "rw"))

@@ -75,7 +75,9 @@ func TestUserNamespaces(t *testing.T) {
 		if _, err := m.Exec(t.Context(), s.ID, container.ExecSpec{Command: []string{"sh", "-c", script}, Stdout: &out}); err != nil || strings.TrimSpace(out.String()) != want {
 			t.Errorf("%s: exec prints %q, %v; want %q", id, out.String(), err, want)
 		}
-		m.start(t, m.spec(id, id+"-second", script))
+		second := m.spec(id, id+"-second", script)
+		second.Security.Privileged = id == "shared" // which must not try to remount /sys
+		m.start(t, second)
 		eventually(t, "the second container prints", func() bool { return m.logs.of(id+"-second") != "" })
 		if got := strings.TrimSpace(m.logs.of(id + "-second")); got != want {
 			t.Errorf("%s: a second container prints %q, want %q", id, got, want)
