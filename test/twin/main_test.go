@@ -76,7 +76,7 @@ func startTroupe(t lab.TB) *testNode {
 }
 
 func startKubernetes(t lab.TB) *testNode {
-	k := kubenode.Start(t, "syncFrequency: 10s",
+	k := kubenode.Start(t, "syncFrequency: 10s", "allowedUnsafeSysctls: [net.*]",
 		"featureGates: {KubeletCrashLoopBackOffMax: true}", "crashLoopBackOff: {maxContainerRestartPeriod: 3s}")
 	k.LoadImages(preloadedImages...)
 	return connectNode(t, &testNode{
