@@ -159,6 +159,7 @@ func (a admission) checkBuiltIn(ctx context.Context, req kadmission.Attributes) 
 			protectAtMostOnce(req),
 			checkNodeAnnotations(req),
 			a.keepOffWitnesses(req),
+			a.checkRequiredFeatures(ctx, req),
 			a.runFeatureChecks(ctx, req),
 			protectRevocation(req),
 			protectTroupeGroup(req),

@@ -10,9 +10,11 @@ import (
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	kadmission "k8s.io/apiserver/pkg/admission"
+	"k8s.io/apiserver/pkg/authorization/authorizer"
 	psadmission "k8s.io/pod-security-admission/admission"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubeversion"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/liveness"
@@ -25,12 +27,6 @@ import (
 // gateFeatures records the features that o requires of every agent, and rejects o if a node lacks one.
 func (a admission) gateFeatures(ctx context.Context, req kadmission.Attributes, o api.Object) (err error) {
 	switch o := o.(type) {
-	case *corev1.Namespace:
-		if api.KeyOf(o) == features.Holder {
-			if err := a.checkRequiredFeatures(o); err != nil {
-				return kadmission.NewForbidden(req, err)
-			}
-		}
 	case *corev1.Node:
 		if liveness.HasTimeouts(o.Annotations) {
 			err = a.enableFeature(ctx, req, features.NodeTimeouts)
@@ -64,16 +60,31 @@ func (a admission) enableFeature(ctx context.Context, req kadmission.Attributes,
 	return a.store.EnableFeature(ctx, f)
 }
 
-// checkRequiredFeatures keeps a client from stopping agents by adding a feature that they lack.
-func (a admission) checkRequiredFeatures(ns *corev1.Namespace) error {
-	names := features.Parse(ns.Annotations[features.Annotation])
+// checkRequiredFeatures checks the features that a request adds to kube-system, also through a subresource.
+// A client could otherwise stop agents by adding a feature that they lack.
+func (a admission) checkRequiredFeatures(ctx context.Context, req kadmission.Attributes) error {
+	stored, updated, ok := UpdatesSystemNamespace(req)
+	if !ok {
+		return nil
+	}
+	before, names := features.Parse(stored.Annotations[features.Annotation]), features.Parse(updated.Annotations[features.Annotation])
 	if unknown := features.Unknown(names); len(unknown) > 0 {
-		return fmt.Errorf("annotation %s: unknown features %q: leave this annotation unchanged", features.Annotation, unknown)
+		return kadmission.NewForbidden(req, fmt.Errorf("annotation %s: unknown features %q: leave this annotation unchanged", features.Annotation, unknown))
+	}
+	// A newer Kubernetes version restarts the servers, and cannot be undone.
+	if version := kubeversion.Required(names); version > kubeversion.Required(before) && !a.isFromAdministrator(ctx, req) {
+		return kadmission.NewForbidden(req, fmt.Errorf("annotation %s: only a cluster administrator can confirm Kubernetes %s: leave this annotation unchanged", features.Annotation, version))
 	}
 	for _, name := range names {
 		if _, err := features.Enable(a.store.Hub(), features.Feature(name)); err != nil { // only checks; nothing is stored
-			return err
+			return kadmission.NewForbidden(req, err)
 		}
 	}
 	return nil
+}
+
+func (a admission) isFromAdministrator(ctx context.Context, req kadmission.Attributes) bool {
+	everything := authorizer.AttributesRecord{User: req.GetUserInfo(), ResourceRequest: true, Verb: "*", APIGroup: "*", Resource: "*"}
+	decision, _, _ := a.authorizer.Authorize(ctx, everything) // an error is no permission
+	return decision == authorizer.DecisionAllow
 }

@@ -1,11 +1,13 @@
 package apiserver_test
 
 import (
+	"net/http"
 	"strings"
 	"testing"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -13,6 +15,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/kubeversion"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	"github.com/troupe-sh/troupe/cluster/features"
@@ -87,5 +90,34 @@ func TestFeaturesWaitForEveryNode(t *testing.T) {
 	}
 	if err := annotate("Troupe/future", nil); !apierrors.IsForbidden(err) {
 		t.Errorf("an unknown feature: %v", err)
+	}
+}
+
+func TestOnlyAnAdministratorConfirmsAKubernetesVersion(t *testing.T) {
+	s := apiservertest.Start(t, nil)
+	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem}})
+	s.Must(&rbacv1.ClusterRole{
+		ObjectMeta: metav1.ObjectMeta{Name: "operator"},
+		Rules:      []rbacv1.PolicyRule{{Verbs: []string{"patch"}, APIGroups: []string{""}, Resources: []string{"namespaces", "namespaces/status"}}},
+	})
+	s.Must(&rbacv1.ClusterRoleBinding{
+		ObjectMeta: metav1.ObjectMeta{Name: "operator"},
+		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: "operator"},
+		Subjects:   []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: "operator"}},
+	})
+	const path = "/api/v1/namespaces/kube-system"
+	ask := newRequester(t, s.HTTP())
+	patch := `{"metadata":{"annotations":{"` + features.Annotation + `":"` + kubeversion.Latest.Feature() + `"}}}`
+	for _, subresource := range []string{"", "/status"} {
+		code, text := ask(http.MethodPatch, path+subresource, patch, "Content-Type", mergePatch, "Impersonate-User", "operator")
+		if code != http.StatusForbidden || !strings.Contains(text, "only a cluster administrator") {
+			t.Errorf("the operator patches %s: %d %s", path+subresource, code, text)
+		}
+	}
+	if code, text := ask(http.MethodPatch, path, patch, "Content-Type", mergePatch); code != http.StatusOK {
+		t.Fatalf("the administrator confirms: %d %s", code, text)
+	}
+	if code, text := ask(http.MethodPatch, path, patch, "Content-Type", mergePatch, "Impersonate-User", "operator"); code != http.StatusOK {
+		t.Errorf("the operator repeats the confirmed value: %d %s", code, text)
 	}
 }
