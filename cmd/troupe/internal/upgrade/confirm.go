@@ -22,7 +22,7 @@ func (u *upgrader) confirm(ctx context.Context) error {
 		return fmt.Errorf("cannot confirm Kubernetes %s until these nodes have finished their upgrade: %s; upgrade them, or delete those that are permanently lost", target, outdated)
 	}
 	if down := namesOf(nodes, func(n node) bool { return n.emulates() && n.unreachable }); down != "" {
-		return fmt.Errorf("cannot confirm Kubernetes %s while these servers are down, because the others must restart: %s; start them, or delete those that are permanently lost", target, down)
+		return fmt.Errorf("cannot confirm Kubernetes %s while these servers are down, because the others must restart: %s; start them, or delete those that are permanently lost. An earlier confirmation remains in effect", target, down)
 	}
 	if u.dryRun {
 		fmt.Fprintf(u.out, "all nodes support Kubernetes %s (dry run)\n", target)
@@ -31,9 +31,14 @@ func (u *upgrader) confirm(ctx context.Context) error {
 	if err := u.cluster.requireFeature(ctx, target.Feature()); err != nil {
 		return fmt.Errorf("confirm Kubernetes %s: %w", target, err)
 	}
+	reported := ""
 	err = poll(ctx, recoveryTimeout*time.Duration(countServers(nodes)), func() error {
 		nodes, err := u.cluster.nodes(ctx)
 		if pending := namesOf(nodes, node.emulates); pending != "" {
+			if pending != reported {
+				u.report(pending, "waiting for a restart")
+				reported = pending
+			}
 			return errors.New("these servers have not restarted: " + pending)
 		}
 		return err

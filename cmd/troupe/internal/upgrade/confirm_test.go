@@ -47,7 +47,7 @@ func TestConfirm(t *testing.T) {
 		want      string // in the output or the error
 		confirmed bool
 	}{
-		"all nodes are upgraded":    {func(*emulatingCluster, *upgrader) {}, "the cluster serves Kubernetes 1.37\n<nil>", true},
+		"all nodes are upgraded":    {func(*emulatingCluster, *upgrader) {}, "b: waiting for a restart\nthe cluster serves Kubernetes 1.37\n<nil>", true},
 		"a dry run":                 {func(_ *emulatingCluster, u *upgrader) { u.dryRun = true }, "(dry run)\n<nil>", false},
 		"a worker is not upgraded":  {func(c *emulatingCluster, _ *upgrader) { c.all[2].supportsLatest = false }, "finished their upgrade: w;", false},
 		"a server can roll back":    {func(c *emulatingCluster, _ *upgrader) { c.all[1].restarting = true }, "finished their upgrade: b;", false},
@@ -58,7 +58,7 @@ func TestConfirm(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var out strings.Builder
 				cluster := newEmulatingCluster()
-				u := &upgrader{cluster: cluster, out: &out}
+				u := &upgrader{cluster: cluster, out: &out, progress: &out}
 				c.prepare(cluster, u)
 				fmt.Fprint(&out, u.confirm(t.Context()))
 				if confirmed := len(cluster.required) > 0; confirmed != c.confirmed || !strings.Contains(out.String(), c.want) {

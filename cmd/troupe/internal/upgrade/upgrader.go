@@ -80,6 +80,9 @@ func (u *upgrader) run(ctx context.Context, r *release) error {
 			return err
 		}
 	}
+	if len(steps) > 0 && u.dryRun {
+		fmt.Fprintln(u.progress, "A dry run uploads nothing, so no node has checked that this release accepts its configuration and data.")
+	}
 	switch rest := p.describeRemaining(); {
 	case rest != "" && u.dryRun:
 		fmt.Fprintln(u.progress, "Warning:", rest)
@@ -129,7 +132,11 @@ func (u *upgrader) apply(ctx context.Context, steps []step, r *release) error {
 			err = u.upgradeNode(ctx, steps[next], r)
 		}
 		if err != nil {
-			return fmt.Errorf("%w\nThe upgrade stopped after %d of %d nodes. Correct the cause and run the command again, or run it with the previous release to go back", err, upgraded, upgraded+len(steps))
+			advice := "Correct the cause and run the command again"
+			if upgraded > 0 {
+				advice += ", or run it with the previous release to go back"
+			}
+			return fmt.Errorf("%w\nThe upgrade stopped after %d of %d nodes. %s", err, upgraded, upgraded+len(steps), advice)
 		}
 		steps = slices.Delete(steps, next, next+1)
 	}
