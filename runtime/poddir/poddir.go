@@ -195,7 +195,7 @@ func (t *tailBuffer) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// readMessageFile reads up to messageMax bytes. A container controls the file, so symbolic links are not followed
+// readMessageFile reads the last messageMax bytes. A container controls the file, so symbolic links are not followed
 // and only a regular file is read.
 func readMessageFile(path string) ([]byte, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
@@ -203,8 +203,9 @@ func readMessageFile(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	if st, err := f.Stat(); err != nil || !st.Mode().IsRegular() {
+	st, err := f.Stat()
+	if err != nil || !st.Mode().IsRegular() {
 		return nil, err
 	}
-	return io.ReadAll(io.LimitReader(f, messageMax))
+	return io.ReadAll(io.NewSectionReader(f, max(st.Size()-messageMax, 0), messageMax))
 }

@@ -126,8 +126,8 @@ func TestTerminationMessage(t *testing.T) {
 	if err := os.Remove(message); err != nil {
 		t.Fatal(err)
 	}
-	put(t, message, strings.Repeat("y", 5000))
+	put(t, message, "start"+strings.Repeat("y", 5000))
 	if got := d.TerminationMessage(t.Context(), failed, fallback); got != strings.Repeat("y", 4096) {
-		t.Errorf("the message is %d bytes, want the first 4096", len(got))
+		t.Errorf("the message is %d bytes, want the last 4096", len(got))
 	}
 }
