@@ -64,7 +64,9 @@ func (s *state) start(m pod.Examine, now time.Time) []effect {
 	first, period := seconds(spec.InitialDelaySeconds), seconds(spec.PeriodSeconds)
 	switch m.Kind {
 	case pod.Liveness:
-		first = max(first, period) // gives the app time to start; nothing waits for this probe
+		// kubelet first probes up to a period after the initial delay. An app that starts in time there must not be
+		// killed here, and nothing waits for this probe.
+		first += period
 	case pod.Readiness:
 		if spec.Exec == nil && spec.SuccessThreshold == 1 && !m.Adopted {
 			s.earlyDelay = firstEarlyDelay

@@ -62,7 +62,7 @@ func TestInitialDelay(t *testing.T) {
 		{"start-up, at once", examine(pod.Startup), noon, "forget, wait 0s"},
 		{"liveness, after a period", examine(pod.Liveness), noon, "forget, wait 10s"},
 		{"after its delay", examine(pod.Readiness, delayed), noon, "forget, wait 25s"},
-		{"after its delay, liveness too", examine(pod.Liveness, delayed), noon, "forget, wait 25s"},
+		{"liveness, a period after its delay", examine(pod.Liveness, delayed), noon, "forget, wait 35s"},
 		{"after what is left of it", examine(pod.Readiness, delayed), noon.Add(20 * time.Second), "forget, wait 5s"},
 		{"of one that has long run", examine(pod.Readiness, delayed), noon.Add(time.Hour), "forget, wait 0s"},
 		{"of one that runs since tomorrow, by a clock that was set back", examine(pod.Readiness, delayed), noon.Add(-24 * time.Hour), "forget, wait 25s"},
