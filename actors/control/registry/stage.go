@@ -16,6 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/podcondition"
 	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/restore/displaced"
@@ -88,6 +89,9 @@ func (b *batch) stage(c command.Change) (api.Key, api.Object, error) {
 		object := api.Shallow(prev.object)
 		reportedStatus := reflect.ValueOf(c.Object).Elem().FieldByName("Status")
 		reflect.ValueOf(object).Elem().FieldByName("Status").Set(reportedStatus)
+		if p, isPod := object.(*corev1.Pod); isPod && c.Version == 0 { // a node's report, which may be based on an older pod
+			p.Status.Conditions = podcondition.Merge(prev.object.(*corev1.Pod).Status.Conditions, p.Status.Conditions)
+		}
 		copyNetworkStatus(object, c.Object)
 		displaced.KeepMark(prev.object, object)
 		object, err := b.put(key, prev, object)
