@@ -129,6 +129,8 @@ type (
 		Hooked   bool // the preStop hook was started before the agent or worker restarted
 		Signaled bool // the stop signal was sent before such a restart
 		SkipHook bool // its preStop hook is not started
+
+		HoldSignal bool // only the preStop hook runs; the stop signal and SIGKILL wait for a Stop without HoldSignal
 	}
 
 	// Seen is an observation of one container's runtime state. Like Look, it may be stale.

@@ -33,6 +33,7 @@ const (
 	reasonNotReady       = "ContainersNotReady"
 	reasonNotInitialized = "ContainersNotInitialized"
 	reasonGates          = "ReadinessGatesNotReady"
+	reasonRestartingAll  = "RestartAllContainersStarted"
 )
 
 // The exit codes that are reported when the real one is unknown.
@@ -171,6 +172,8 @@ type Facts struct {
 	Heals      bool                  // a container that failed a probe will restart, whatever its exit code
 	Resizes    []corev1.PodCondition // the conditions of a pending or running resize
 	Now        time.Time
+
+	RestartingAll bool // the containers are stopping because of a RestartAllContainers rule
 }
 
 // Failure is why a pod as a whole has failed.
@@ -409,7 +412,7 @@ func conditions(f Facts, s *corev1.PodStatus) []corev1.PodCondition {
 	for _, c := range f.Pod.Status.Conditions {
 		switch c.Type {
 		case corev1.PodReadyToStartContainers, corev1.PodInitialized, corev1.PodReady, corev1.ContainersReady, corev1.PodScheduled,
-			corev1.PodResizePending, corev1.PodResizeInProgress:
+			corev1.PodResizePending, corev1.PodResizeInProgress, corev1.AllContainersRestarting:
 		default:
 			all = append(all, c)
 		}
@@ -432,6 +435,9 @@ func conditions(f Facts, s *corev1.PodStatus) []corev1.PodCondition {
 		initializedCondition(f, s), ready, containers,
 		{Type: corev1.PodScheduled, Status: corev1.ConditionTrue},
 	}
+	if podutil.AllContainersCouldRestart(&f.Pod.Spec) {
+		nodeOwned = append(nodeOwned, restartingAllCondition(f, s.Phase))
+	}
 	for _, c := range nodeOwned {
 		c.ObservedGeneration = f.Pod.Generation
 		c.LastTransitionTime = Time(f.Now)
@@ -446,6 +452,19 @@ func conditions(f Facts, s *corev1.PodStatus) []corev1.PodCondition {
 		all = append(all, c)
 	}
 	return all
+}
+
+func restartingAllCondition(f Facts, phase corev1.PodPhase) corev1.PodCondition {
+	c := corev1.PodCondition{Type: corev1.AllContainersRestarting, Status: corev1.ConditionFalse}
+	switch {
+	case phase == corev1.PodSucceeded:
+		c.Reason = reasonPodCompleted
+	case phase == corev1.PodFailed:
+		c.Reason = reasonPodFailed
+	case f.RestartingAll:
+		c.Status, c.Reason = corev1.ConditionTrue, reasonRestartingAll
+	}
+	return c
 }
 
 func conditionStatus(b bool) corev1.ConditionStatus {

@@ -150,7 +150,7 @@ func restartAllScript() script {
 		mayRestartTwice: true,
 		setup:           []action{{createObject(p), "c#0 ready peer#0 ready"}},
 		actions:         []action{{exit, "Running init#1 exited 0 c#1 ready peer#1 ready"}},
-		lifecycles:      []string{"c#0 app:1 [start exit]", "init#0 prep:1 [start exit]", "peer#0 app:1 [start KILL exit]"},
+		lifecycles:      []string{"c#0 app:1 [start exit]", "init#0 prep:1 [start exit]", "peer#0 app:1 [start TERM exit]"},
 	}
 }
 

@@ -38,10 +38,13 @@ func postStartError(message string) *corev1.ContainerStateWaiting {
 	return &corev1.ContainerStateWaiting{Reason: "PostStartHookError", Message: message}
 }
 
-// postStartFinished reports the container as running, and stops it if the hook failed.
+// postStartFinished reports the container as running. If the hook failed, it stops the container instead, which
+// therefore gets no traffic and does not let later containers start.
 func (s *state) postStartFinished(err error, now time.Time) []effect {
 	s.phase = running
-	s.markRunning()
+	if err == nil {
+		s.markRunning()
+	}
 	if err == nil || s.termination.goal != keepRunning { // termination may be what made the hook fail
 		todo := []effect{reportStatus{}}
 		todo = append(todo, s.restartIfChanged(now)...)
@@ -50,7 +53,7 @@ func (s *state) postStartFinished(err error, now time.Time) []effect {
 	s.termination.hookFailure = postStartError(err.Error())
 	// The error can contain secrets, so the Event omits it.
 	todo := []effect{containerEvent{corev1.EventTypeWarning, "FailedPostStartHook", "PostStartHook failed"}, reportStatus{}}
-	return append(todo, s.terminate(stopUnhealthy, pod.Grace(s.pod), now, "FailedPostStartHook")...)
+	return append(todo, s.stopForRestart(stopUnhealthy, pod.Grace(s.pod), now, "FailedPostStartHook")...)
 }
 
 // preStop starts the preStop hook, which cancels a running postStart hook.

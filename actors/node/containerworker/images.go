@@ -35,6 +35,7 @@ type images struct {
 	requestEpoch uint64          // the epoch of the pending request
 	mounted      map[string]bool // the image volumes that are present, by reference
 	own          container.Image // set once all images are present
+	ownName      string          // the spec's image that own was requested for
 	pulling      time.Time       // when the current pull began; zero if there is none
 	failures     int             // failed pulls
 	lastError    string          // of the last failed pull
@@ -187,7 +188,7 @@ func (s *state) imageReady(want neededImage, m pod.ImageFound, waited time.Durat
 		return append(todo, s.ensureImages()...)
 	}
 	s.images.phase = present
-	s.images.own = m.Image
+	s.images.own, s.images.ownName = m.Image, m.Name
 	s.images.failures = 0
 	if m.Asked {
 		// This keeps the start from recording the Event that the image was "already present".
@@ -234,12 +235,12 @@ func (s *state) pullFailed(want neededImage, m pod.ImageFound) []effect {
 	}
 }
 
-// resetImages prepares the next attempt: images with the pull policy Always are requested again.
+// resetImages prepares the next attempt: a changed image, and those with the pull policy Always, are requested again.
 func (s *state) resetImages() {
 	if s.images.phase == pulled {
 		s.images.phase = present
 	}
-	if s.spec.ImagePullPolicy == corev1.PullAlways {
+	if s.spec.ImagePullPolicy == corev1.PullAlways || s.spec.Image != s.images.ownName {
 		s.images.phase = missing
 	}
 	for _, v := range s.imageVolumes() {

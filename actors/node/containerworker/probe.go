@@ -31,5 +31,5 @@ func (s *state) probeResult(m pod.Health, now time.Time) []effect {
 // restartUnhealthy stops a container whose liveness or startup probe failed. exited decides whether it restarts.
 func (s *state) restartUnhealthy(kind pod.ProbeKind, now time.Time) []effect {
 	why, grace := pod.Unhealthy(s.pod, s.spec, kind)
-	return append([]effect{reportStatus{}}, s.terminate(stopUnhealthy, grace, now, why)...)
+	return append([]effect{reportStatus{}}, s.stopForRestart(stopUnhealthy, grace, now, why)...)
 }

@@ -51,7 +51,7 @@ func (s *state) resize(now time.Time) []effect {
 	case want.Equal(s.resizing.actual):
 		return nil
 	case s.resizing.actual.Restarts(s.spec, want):
-		return s.terminate(restartWithNewSpec, pod.Grace(s.pod), now, fmt.Sprintf("Container %s resize requires restart", s.spec.Name))
+		return s.stopForRestart(restartWithNewSpec, pod.Grace(s.pod), now, fmt.Sprintf("Container %s resize requires restart", s.spec.Name))
 	}
 	s.resizing.busy = true
 	return []effect{updateResources{s.id(), pod.ContainerResources(s.pod, s.spec, s.machine), want}}

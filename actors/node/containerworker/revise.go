@@ -34,6 +34,10 @@ func (s *state) revise(m pod.Revise, now time.Time) []effect {
 	}
 	imageChanged := s.spec.Image != oldImage
 	if s.status.Resources != nil && !oldResources.Equal(pod.GrantOf(s.pod, s.spec)) { // resized; the status shows the allocation
+		s.restarts.streak = 0 // the new resources may end a crash loop
+		if s.phase == backingOff {
+			return s.restart()
+		}
 		return append([]effect{reportStatus{}}, s.applySpec(imageChanged, now)...)
 	}
 	return s.applySpec(imageChanged, now)
@@ -47,9 +51,6 @@ func (s *state) applySpec(imageChanged bool, now time.Time) []effect {
 	if s.start.configFailed {
 		// The container waits with CreateContainerConfigError, which the updated pod or its sources may fix.
 		return s.tryStart()
-	}
-	if imageChanged && s.phase.isRunning() {
-		s.images.phase = missing // the next attempt needs the new image, whatever causes the restart
 	}
 	return append(s.restartIfChanged(now), s.resize(now)...)
 }
@@ -81,5 +82,5 @@ func (s *state) restartIfChanged(now time.Time) []effect {
 	if s.role == pod.Sidecar {
 		why = fmt.Sprintf("Init container %s definition changed", s.spec.Name)
 	}
-	return s.terminate(restartWithNewSpec, pod.Grace(s.pod), now, why)
+	return s.stopForRestart(restartWithNewSpec, pod.Grace(s.pod), now, why)
 }

@@ -17,7 +17,7 @@ import (
 
 const (
 	recheck  = 2 * time.Second // between SIGKILL and the inspection that verifies it
-	minGrace = 2 * time.Second // the minimum grace period after a preStop hook
+	minGrace = pod.MinGrace    // the minimum time between the stop signal and SIGKILL
 )
 
 // goal is the container's desired state.
@@ -54,6 +54,7 @@ type termination struct {
 	phase          terminationPhase
 	forceRestart   bool   // restart in the next sandbox regardless of the restart policy
 	preStopStarted bool   // the preStop hook has started
+	signalHeld     bool   // a sidecar's signals wait until other containers have stopped
 	message        string // the message of the Killing Event
 	killAt         time.Time
 	epoch          uint64                        // incremented when killAt changes, to invalidate timers
@@ -78,8 +79,23 @@ func (e *termination) resumeBeforeSignal(left time.Duration) time.Duration {
 	return minGrace
 }
 
-// overdue reports whether the grace period has expired.
-func (e *termination) overdue(now time.Time) bool { return !e.killAt.IsZero() && !now.Before(e.killAt) }
+// overdue reports whether the container must be killed because its grace period has expired.
+func (e *termination) overdue(now time.Time) bool {
+	return !e.signalHeld && !e.killAt.IsZero() && !now.Before(e.killAt)
+}
+
+// releaseSignal ends a sidecar's wait for the other containers. They may have used up the grace period, so the
+// deadline is dropped for that of the new pod.Stop, unless the preStop hook still has time.
+func (e *termination) releaseSignal(now time.Time) {
+	e.signalHeld = false
+	if e.phase == preStopping {
+		if !e.overdue(now) {
+			return
+		}
+		e.phase = unsignaled
+	}
+	e.killAt = time.Time{}
+}
 
 // stop terminates the container permanently.
 func (s *state) stop(m pod.Stop, now time.Time) []effect {
@@ -95,6 +111,12 @@ func (s *state) stop(m pod.Stop, now time.Time) []effect {
 	case m.Hooked && s.termination.phase == notTerminating: // the preStop hook had started
 		m.Grace = s.termination.resumeBeforeSignal(m.Grace)
 	}
+	switch {
+	case m.HoldSignal:
+		s.termination.signalHeld = s.termination.phase < signaling
+	case s.termination.signalHeld:
+		s.termination.releaseSignal(now)
+	}
 	return s.terminate(stopPermanently, m.Grace, now, fmt.Sprintf("Stopping container %s", s.spec.Name))
 }
 
@@ -109,6 +131,7 @@ func (s *state) leave(m pod.Leave, now time.Time) []effect {
 	s.termination.forceRestart = forced && s.role != pod.Ephemeral
 	if forced {
 		s.restarts.awaitsRestartAll = false
+		s.termination.preStopStarted = true // RestartAllContainers runs no preStop hook
 	}
 	completedInit := s.role == pod.Init && completed(s.status.State.Terminated)
 	if s.phase == ended && (s.termination.forceRestart || completedInit) {
@@ -116,6 +139,13 @@ func (s *state) leave(m pod.Leave, now time.Time) []effect {
 		return s.restart() // waits for pod.Enter for the next sandbox
 	}
 	return s.terminate(leaveSandbox, m.Grace, now, fmt.Sprintf("Stopping container %s", s.spec.Name))
+}
+
+// stopForRestart stops the container of a pod that keeps running. As in kubelet, a grace period of zero skips the
+// preStop hook, but not the stop signal.
+func (s *state) stopForRestart(g goal, grace time.Duration, now time.Time, why string) []effect {
+	s.termination.preStopStarted = grace == 0
+	return s.terminate(g, max(grace, minGrace), now, why)
 }
 
 // terminate stops the container within the grace period. It never extends an earlier deadline.
@@ -153,7 +183,7 @@ func (s *state) terminateNotRunning() []effect {
 // signal sets the SIGKILL timer, and runs the preStop hook or, after that, sends the stop signal.
 func (s *state) signal(now time.Time) []effect {
 	left := s.termination.killAt.Sub(now)
-	if left <= 0 {
+	if left <= 0 && !s.termination.signalHeld {
 		return s.kill()
 	}
 	var todo []effect
@@ -167,6 +197,10 @@ func (s *state) signal(now time.Time) []effect {
 	todo = append(todo, s.killingEvent()...)
 	if l := s.spec.Lifecycle; l != nil && l.PreStop != nil && !s.termination.preStopStarted {
 		return append(todo, s.preStop(l.PreStop)...)
+	}
+	if s.termination.signalHeld {
+		s.termination.phase = unsignaled
+		return todo
 	}
 	s.termination.phase = signaling
 	return append(todo, signal{s.id(), cmp.Or(s.observed.StopSignal, syscall.SIGTERM)})
@@ -189,7 +223,7 @@ func (s *state) kill() []effect {
 
 func (s *state) killDue(epoch uint64) []effect {
 	switch {
-	case epoch != s.termination.epoch || !s.phase.isRunning():
+	case epoch != s.termination.epoch || !s.phase.isRunning() || s.termination.signalHeld:
 		return nil
 	case s.termination.phase == preStopping:
 		return s.preStopFinished(nil, s.termination.killAt) // the hook has timed out

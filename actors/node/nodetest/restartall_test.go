@@ -38,12 +38,12 @@ func TestAnExitRestartsAllContainers(t *testing.T) {
 				w.StartAgent()
 			}
 			exit("init", 1, 0)
-			w.Want("p", "Running, c#1 running ready (9 Error), done#1 running ready (0 Completed), runs#1 running ready (137 Error)")
+			w.Want("p", "Running, c#1 running ready (9 Error), done#1 running ready (0 Completed), runs#1 running ready (0 Completed)")
 			if s := w.Pod("p").Status; s.PodIP != address || s.InitContainerStatuses[0].RestartCount != 1 {
 				t.Errorf("it had %s: %+v", address, s)
 			}
 			exit("runs", 1, 9)
-			w.Want("p", "Running, c#1 running ready (9 Error), done#1 running ready (0 Completed), runs#1 9 Error (137 Error)")
+			w.Want("p", "Running, c#1 running ready (9 Error), done#1 running ready (0 Completed), runs#1 9 Error (0 Completed)")
 		})
 	}
 }

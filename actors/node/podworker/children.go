@@ -30,6 +30,7 @@ type child struct {
 	initialized       bool                  // an init container succeeded or a sidecar started
 	enteredGeneration uint64                // the sandbox generation of the last pod.Enter
 	killAt            time.Time             // the deadline of the last pod.Stop
+	signalHeld        bool                  // that pod.Stop had HoldSignal
 
 	adoptedExited  bool // it had containers at adoption, and all had exited
 	preStopStarted bool // possibly before an agent restart

@@ -30,7 +30,7 @@ func (s *state) startEligible() []effect {
 		case mayBeCompleted && (c.role == pod.Init || c.role == pod.Sidecar): // must not run again if the pod turns out to be complete
 		case c.phase == notSpawned:
 			effects = append(effects, s.spawn(name))
-		case s.needsEnter(c) && s.hasVolumes(name):
+		case s.needsEnter(c) && s.hasVolumes(name) && !s.heldByPostStart(name):
 			c.enteredGeneration = s.sandbox.generation
 			effects = append(effects, send{name, pod.Enter{Number: c.enteredGeneration, Addr: s.sandbox.observed.Addr, Addr6: s.sandbox.observed.Addr6, Volumes: s.volumes.paths}})
 		}
@@ -97,8 +97,9 @@ func (s *state) mayBeRunning() bool {
 	return s.phase != finishing && s.phase < removing && !s.allReports(func(r *pod.ContainerReport) bool { return r.Over || r.Stopped })
 }
 
-// stopEligible sends pod.Stop to the containers that may stop now. A sidecar waits until all main containers
-// and later sidecars have stopped, or until the grace period expires.
+// stopEligible sends pod.Stop to the containers that may stop now. A sidecar's stop signal waits until all main
+// containers and later sidecars have stopped, or until the grace period expires. Its preStop hook does not wait,
+// because it may be what lets the main containers finish.
 func (s *state) stopEligible(now time.Time) []effect {
 	var effects []effect
 	killAt := s.termination.killAt
@@ -106,14 +107,16 @@ func (s *state) stopEligible(now time.Time) []effect {
 	for _, name := range slices.Backward(s.containerNames) {
 		c := s.children[name]
 		mayStop := c.role != pod.Sidecar || !laterStillRunning || graceExpired
-		if c.phase == running && c.killAt != killAt && mayStop {
-			c.killAt = killAt
+		alreadySent := c.killAt == killAt && (!c.signalHeld || !mayStop)
+		if c.phase == running && !alreadySent && (mayStop || s.hooksOf(name).PreStop != nil) {
+			c.killAt, c.signalHeld = killAt, !mayStop
 			m := pod.Stop{Grace: max(killAt.Sub(now), 0), Hooked: c.preStopStarted, Signaled: c.signaled, SkipHook: s.requestedGrace() == 0}
+			m.HoldSignal = c.signalHeld
 			// Other containers may have used up the grace period while a sidecar waited. As in kubelet, the
 			// sidecar then still gets a short time to handle its stop signal.
-			missedItsTurn := graceExpired && (laterStillRunning || !c.signaled)
-			if c.role == pod.Sidecar && missedItsTurn && s.grace() > 0 {
-				m.Grace = pod.MinGrace
+			needsTime := mayStop && (laterStillRunning || !c.signaled)
+			if c.role == pod.Sidecar && needsTime && s.grace() > 0 {
+				m.Grace = max(m.Grace, pod.MinGrace)
 			}
 			effects = append(effects, send{name, m})
 		}

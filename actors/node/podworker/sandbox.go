@@ -186,7 +186,7 @@ func (s *state) recreateSandbox(now time.Time) []effect {
 	return s.stopForRestart(sandboxChanged, now)
 }
 
-// restartAll handles a RestartAllContainers rule: all containers are killed and restart in the same sandbox.
+// restartAll handles a RestartAllContainers rule: all containers stop and restart in the same sandbox.
 func (s *state) restartAll(name string, now time.Time) []effect {
 	s.sandbox.restartAll = true
 	return s.stopForRestart(recordEvent{corev1.EventTypeNormal, "RestartingAllContainers", "Container " + name + " exited with a code that restarts all containers"}, now)
@@ -204,11 +204,11 @@ func (s *state) stopForRestart(event recordEvent, now time.Time) []effect {
 	return append(effects, s.reportStatus(now)...)
 }
 
-// leaveMessage tells the container workers to stop. For RestartAllContainers there is no grace period, and Again
+// leaveMessage tells the container workers to stop. For RestartAllContainers the grace period is minimal, and Again
 // restarts each container whatever its restart policy.
 func (s *state) leaveMessage() pod.Leave {
 	if s.sandbox.restartAll {
-		return pod.Leave{Number: s.sandbox.generation, Again: true}
+		return pod.Leave{Number: s.sandbox.generation, Grace: pod.MinGrace, Again: true}
 	}
 	return pod.Leave{Number: s.sandbox.generation, Grace: s.grace()}
 }

@@ -31,7 +31,7 @@ func (s *state) reportStatus(now time.Time) []effect {
 		Pod: s.pod, Old: s.lastStatus, Machine: s.machine, Sandbox: s.sandbox.observed, Containers: statuses,
 		Begun: s.initialized(), Held: s.mayBeRunning(), Heals: restartsAfterProbe, Failure: s.failure,
 		Ending: s.phase == finishing || s.phase >= removing, Ended: s.phase >= removing, Now: now,
-		Resizes: s.resizeConditions(),
+		Resizes: s.resizeConditions(), RestartingAll: s.phase == recreating && s.sandbox.restartAll,
 	})
 	s.markShutdown(status, now)
 	// overwritten means that another writer changed the stored status, so even an equal status is sent again.

@@ -146,10 +146,10 @@ func (s *state) requestedGrace() time.Duration {
 // grace is how long the pod's containers have to exit. It can be zero, which kills them without a stop signal,
 // only for an at-most-once pod: one that must never run at the same time as its replacement.
 func (s *state) grace() time.Duration {
-	if grace := s.requestedGrace(); grace > 0 || api.AtMostOnce(s.pod) {
-		return grace
+	if api.AtMostOnce(s.pod) {
+		return s.requestedGrace()
 	}
-	return pod.MinGrace
+	return max(s.requestedGrace(), pod.MinGrace)
 }
 
 // stopContainers starts stopping the containers, with killAt as their deadline.

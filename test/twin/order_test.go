@@ -1,0 +1,105 @@
+//go:build integration && long
+
+package twin
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// createRecordingPod creates the pod "app". In spec, $RECORDER gives a container the image, and the case's directory
+// as its working directory, where it appends to the file "steps". $IDLE is a loop that lets a shell run its traps.
+func (s *side) createRecordingPod(spec string) {
+	s.createPod("app", "volumes: [{name: d, hostPath: {path: $DIR}}]"+strings.NewReplacer(
+		"$RECORDER", "image: $IMAGE, workingDir: /d, volumeMounts: [{name: d, mountPath: /d}]",
+		"$IDLE", "while true; do sleep 1000 & wait; done",
+	).Replace(spec))
+}
+
+// awaitStep returns the recorded steps once they include step.
+func (s *side) awaitStep(step string) (steps string) {
+	s.await("the step "+step, func() error {
+		if steps = s.onNode("touch $DIR/steps; cat $DIR/steps"); !strings.Contains(steps, step) {
+			return fmt.Errorf("the steps are %q", steps)
+		}
+		return nil
+	})
+	return steps
+}
+
+func TestPostStartHoldsTheNextContainer(t *testing.T) {
+	compare(t, func(s *side) {
+		s.createRecordingPod(`
+containers:
+- {name: absent, image: "absent:1", imagePullPolicy: Never, lifecycle: {postStart: {sleep: {seconds: 1}}}}
+- {name: proxy, $RECORDER, command: [sleep, "3600"], lifecycle: {postStart: {exec: {command: [sh, -c, "sleep 8; echo hook >>steps"]}}}}
+- {name: app, $RECORDER, command: [sh, -c, "echo app >>steps; $IDLE"]}`)
+		s.observe("steps", s.awaitStep("app"))
+	})
+}
+
+func TestASidecarWhosePostStartFailedHasNotStarted(t *testing.T) {
+	compare(t, func(s *side) {
+		s.createRecordingPod(`
+terminationGracePeriodSeconds: 8
+initContainers:
+- {name: proxy, $RECORDER, restartPolicy: Always, command: [sleep, "3600"],
+   lifecycle: {postStart: {exec: {command: [sh, -c, "echo hook >>steps; ! mkdir failed-once"]}}}}
+containers: [{name: app, $RECORDER, command: [sh, -c, "echo app >>steps; $IDLE"]}]`)
+		s.observe("steps", s.awaitStep("app"))
+	})
+}
+
+func TestASidecarsPreStopRunsWhileTheAppStops(t *testing.T) {
+	compare(t, func(s *side) {
+		s.createRecordingPod(`
+terminationGracePeriodSeconds: 90
+initContainers:
+- {name: proxy, $RECORDER, restartPolicy: Always, command: [sh, -c, "trap 'echo proxy exits >>steps; exit' TERM; $IDLE"],
+   lifecycle: {preStop: {exec: {command: [sh, -c, "echo drained >>steps"]}}}}
+containers:
+- {name: app, $RECORDER, command: [sh, -c, "echo runs >>steps; until grep drained steps; do sleep 1; done; sleep 3; echo app exits >>steps"]}`)
+		s.awaitReady("app")
+		s.awaitStep("runs")
+		s.kubectl("delete", "pod", "app", "--wait=false")
+		s.observe("steps", s.awaitStep("proxy exits"))
+	})
+}
+
+func TestARestartWithoutGracePeriodSendsTheStopSignal(t *testing.T) {
+	compare(t, func(s *side) {
+		s.createRecordingPod(`
+terminationGracePeriodSeconds: 0
+restartPolicy: Never
+containers:
+- {name: c, $RECORDER, command: [sh, -c, "trap 'exit 7' TERM; echo runs >>steps; $IDLE"],
+   lifecycle: {preStop: {exec: {command: [sh, -c, "echo hook >>steps"]}}},
+   livenessProbe: {exec: {command: [test, "!", -e, steps]}, periodSeconds: 2, timeoutSeconds: 60, failureThreshold: 1}}`)
+		s.observe("status", summarizePod(s.awaitPhase("app", corev1.PodFailed)))
+		s.observe("steps", s.awaitStep("runs"))
+	})
+}
+
+func TestALongTerminationMessageKeepsItsEnd(t *testing.T) {
+	compare(t, func(s *side) {
+		s.createPod("app", `{restartPolicy: Never, containers: [{name: c, image: $IMAGE, command: [sh, -c, "seq -s , 2000 >/dev/termination-log"]}]}`)
+		s.observe("message", containerStatus(s.awaitPhase("app", corev1.PodSucceeded), "c").State.Terminated.Message)
+	})
+}
+
+func TestTheNodeKeepsOtherWritersConditions(t *testing.T) {
+	compare(t, func(s *side) {
+		s.createPod("app", `{containers: [{name: c, image: $IMAGE, command: [sleep, "3600"]}]}`)
+		for i := range 40 {
+			patch := fmt.Appendf(nil, `{"status": {"conditions": [{"type": "example.com/gate-%d", "status": "True"}]}}`, i)
+			_, err := s.pods().Patch(s.ctx, "app", types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
+			s.must(err)
+		}
+		s.observe("conditions", len(s.awaitReady("app").Status.Conditions))
+	})
+}
