@@ -102,6 +102,9 @@ func (r *Runtime) plan(ctx context.Context, s container.Spec) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := checkVolumeDevices(s.Devices); err != nil { // before device plugins add theirs
+		return nil, err
+	}
 	if r.config.Devices != nil {
 		if s, err = r.config.Devices.Equip(ctx, s); err != nil {
 			return nil, err

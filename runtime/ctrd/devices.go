@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -34,6 +35,21 @@ func (in *specInput) devices(s *specs.Spec) error {
 		}
 	}
 	return in.injectCDIDevices(s)
+}
+
+// checkVolumeDevices rejects directories, which only device plugins may pass. A pod can create a file for any host
+// device in its own volume, and addDevices would grant access to it.
+func checkVolumeDevices(devices []container.Device) error {
+	for _, d := range devices {
+		info, err := os.Stat(d.HostPath)
+		if err != nil {
+			return fmt.Errorf("device %s: %w: %w", d.ContainerPath, err, container.ErrInvalid)
+		}
+		if info.IsDir() {
+			return fmt.Errorf("device %s: %w: it is a file system volume: list it in volumeMounts, not in volumeDevices", d.ContainerPath, container.ErrInvalid)
+		}
+	}
+	return nil
 }
 
 // addDevices adds a device, or all devices in a directory such as /dev/snd. It follows a link, such as those

@@ -156,13 +156,6 @@ func TestSpecFieldsTakeEffectInTheContainer(t *testing.T) {
 		{"masked interrupts", "wc -c </proc/interrupts", func(s *container.Spec) { s.Security.MaskedPaths = true }, "0\n"},
 		{"hosts with a read-only root", "touch /etc/hosts && echo yes", func(s *container.Spec) { s.Security.ReadOnlyRoot = true }, "yes\n"},
 		{"a relative message path", "ls /message", func(s *container.Spec) { s.TerminationMessagePath = "message" }, "/message\n"},
-		{"a directory of devices", "head -c 3 /dev/cards/zero | wc -c", func(s *container.Spec) {
-			dir := t.TempDir()
-			if err := unix.Mknod(dir+"/zero", unix.S_IFCHR|0o666, int(unix.Mkdev(1, 5))); err != nil {
-				t.Fatal(err)
-			}
-			s.Devices = []container.Device{{HostPath: dir, ContainerPath: "/dev/cards"}}
-		}, "3\n"},
 		{"its own process IDs", "echo $$", nil, "1\n"},
 		{"files of the pod", "cat /etc/hostname; hostname; grep -c host-p1 /etc/hosts; test -f /etc/resolv.conf && echo yes", nil, "host-p1\nhost-p1\n1\nyes\n"},
 		{"address of the pod", "ip -4 -o addr show eth0 | awk '{print $4}'", nil, sb.Addr.String() + "/32\n"},
