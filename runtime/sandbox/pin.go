@@ -120,7 +120,7 @@ func (s *Store) enter(r record, p Paths, n network) error {
 		}
 	}
 	if missing&unix.CLONE_NEWNET != 0 {
-		if err := writeSysctls(defaultSysctls()); err != nil {
+		if err := writeSysctls(initialSysctls(r.Spec)); err != nil {
 			return err
 		}
 	}

@@ -503,3 +503,18 @@ func TestSysctlsAreSetOnceTheInterfacesExist(t *testing.T) {
 		})
 	}
 }
+
+func TestInterfacesInheritThePodsDefaultSysctls(t *testing.T) {
+	for name, plugins := range map[string][]string{"built-in": nil, "plugins": {ptp}} {
+		t.Run(name, func(t *testing.T) {
+			n := startNode(t, ipv4Network, plugins...)
+			sp := spec("a")
+			sp.Sysctls = map[string]string{"net.ipv4.conf.default.arp_announce": "2", "net/ipv6/conf/default/hop_limit": "77"}
+			n.run(sp)
+			got := n.exec("a", "cat", "/proc/sys/net/ipv4/conf/eth0/arp_announce", "/proc/sys/net/ipv6/conf/eth0/hop_limit")
+			if want := "2\n77"; strings.TrimSpace(got) != want {
+				t.Errorf("eth0 has %q, want %q", got, want)
+			}
+		})
+	}
+}

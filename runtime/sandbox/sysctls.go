@@ -43,6 +43,19 @@ func pingGroupRange(groups []user.IDMap) string {
 	return fmt.Sprint("0 ", last)
 }
 
+// initialSysctls returns what to set in a new network namespace: the defaults, and those sysctls of the pod that
+// an interface inherits when it is created.
+func initialSysctls(spec container.SandboxSpec) map[string]string {
+	values := maps.Clone(defaultSysctls())
+	for key, value := range spec.Sysctls {
+		inherited := strings.Contains(strings.ReplaceAll(key, "/", "."), ".conf.default.")
+		if inherited && sysctlNamespace(key) == unix.CLONE_NEWNET {
+			values[key] = value
+		}
+	}
+	return values
+}
+
 // joinAndSetSysctls applies a pod's sysctls in its pinned namespaces.
 func (s *Store) joinAndSetSysctls(spec container.SandboxSpec) error {
 	if len(spec.Sysctls) == 0 {
