@@ -77,7 +77,10 @@ func Open(ctx context.Context, c Config) (s *Server, err error) {
 	}
 	rest := apiserver.Config{
 		Audit: s.audit, Usage: s.usages, Tokens: c.Credentials.Tokens,
-		Streams: stream.New(stream.Config{Runtime: nodeRuntime.Containers, LogDir: poddir.LogDir(opts.DataDir), Drain: nodeRuntime.Keeper.Drain, Attach: nodeRuntime.Keeper.Attach, Log: a.Log}),
+		Streams: stream.New(stream.Config{
+			Runtime: nodeRuntime.Containers, LogDir: poddir.LogDir(opts.DataDir), DeletedLogDir: nodeRuntime.DeletedLogs.Dir(),
+			Drain: nodeRuntime.Keeper.Drain, Attach: nodeRuntime.Keeper.Attach, Log: a.Log,
+		}),
 		Version: versionInfo(),
 	}
 	rest.ExternalIPs.Deny = opts.DenyExternalIPs

@@ -79,6 +79,9 @@ func Open(c Config) *Archive {
 	return a
 }
 
+// Dir returns the archive's directory.
+func (a *Archive) Dir() string { return a.config.Dir }
+
 // Close stops the periodic check.
 func (a *Archive) Close() {
 	a.mu.Lock()

@@ -47,9 +47,13 @@ func TestDiskFull(t *testing.T) {
 		t.Fatalf("wrote %d, %v", n, err)
 	}
 	f.Close()
+	detach := attach(t, c, "c0")
 	// The container must not block.
 	if _, err := out.w.Write(bytes.Repeat([]byte("lost in a full disk\n"), 20_000)); err != nil {
 		t.Fatal(err)
+	}
+	if err := detach(); err == nil || !strings.Contains(err.Error(), "bytes of output lost") {
+		t.Errorf("the attached client got %v, want the loss", err)
 	}
 	if err := os.Remove(ballast); err != nil {
 		t.Fatal(err)

@@ -123,7 +123,8 @@ const (
 	OpHold   Op = "hold"   // Sockets: replace the held sockets; OpGuard or the agent's final exit closes them
 	OpTake   Op = "take"   // hand over the held sockets
 	OpReturn Op = "return" // the agent's next exit is planned, so restart it immediately
-	OpAttach Op = "attach" // ContainerID: no line buffering until the connection closes
+	OpAttach Op = "attach" // ContainerID: no line buffering, and wait for lossless readers, until the connection closes
+	OpDetach Op = "detach" // end this connection's OpAttach
 )
 
 // Request is one line from the client.
@@ -142,6 +143,7 @@ type Response struct {
 	Error   string   `json:"error,omitempty"`
 	Logs    []Log    `json:"logs,omitempty"`    // sorted by ContainerID
 	Sockets []string `json:"sockets,omitempty"` // as in a request
+	Loss    string   `json:"loss,omitempty"`    // for OpDetach: the output that could not be logged since OpAttach
 }
 
 // BootClock returns CLOCK_BOOTTIME in nanoseconds. All processes on the host share this clock, it cannot be

@@ -35,6 +35,10 @@ type Options struct {
 	Follow bool
 	Ended  <-chan struct{}
 	Begun  chan<- struct{} // if not nil, closed once the start position is fixed
+
+	// Lossless locks the file that is being read, so that the keeper waits instead of deleting it. If unread
+	// entries may have been deleted anyway, Read fails with [ErrIncomplete].
+	Lossless bool
 }
 
 // OptionsOf converts the options of a request that arrived at now.
@@ -58,7 +62,12 @@ var errLimit = errors.New("limit reached")
 // Read writes the log at path to w. If w has a Flush method, Read calls it whenever it has caught up. The
 // error is fs.ErrNotExist for a missing log, or ctx.Err() after cancellation.
 func Read(ctx context.Context, path string, o Options, w io.Writer) error {
-	r := &reader{path: path, options: o, w: bufio.NewWriterSize(w, 32<<10), bytesLeft: math.MaxInt64, atLineStart: true}
+	dir, err := os.OpenRoot(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	r := &reader{dir: dir, name: filepath.Base(path), options: o, w: bufio.NewWriterSize(w, 32<<10), bytesLeft: math.MaxInt64, atLineStart: true}
 	if o.Limit > 0 {
 		r.bytesLeft = o.Limit
 	}
@@ -71,7 +80,7 @@ func Read(ctx context.Context, path string, o Options, w io.Writer) error {
 		defer cancel()
 		r.changed = changed
 	}
-	err := r.run(ctx)
+	err = r.run(ctx)
 	if r.file != nil {
 		r.file.Close()
 	}
@@ -83,7 +92,8 @@ func Read(ctx context.Context, path string, o Options, w io.Writer) error {
 
 // reader goes through the files of one log.
 type reader struct {
-	path    string
+	dir     *os.Root // stays valid when the logs of a deleted pod are moved
+	name    string   // of the newest file
 	options Options
 	changed <-chan struct{}
 
@@ -126,7 +136,7 @@ func (r *reader) run(ctx context.Context) error {
 			continue
 		}
 		if !r.options.Follow || ended {
-			return nil
+			return r.checkEnd()
 		}
 		if err := r.flush(); err != nil {
 			return err
@@ -148,7 +158,7 @@ func (r *reader) seekStart() error {
 		return err
 	}
 	if len(files) == 0 {
-		return fmt.Errorf("log %s: %w", r.path, fs.ErrNotExist)
+		return fmt.Errorf("log %s: %w", filepath.Join(r.dir.Name(), r.name), fs.ErrNotExist)
 	}
 	start, offset, err := r.findStart(files)
 	for i, f := range files {
@@ -199,6 +209,9 @@ func (r *reader) findStart(files []*os.File) (start int, offset int64, err error
 
 // switchTo closes the current file, and continues with f.
 func (r *reader) switchTo(f *os.File) error {
+	if r.options.Lossless {
+		lockForReading(f) // before the current file is unlocked
+	}
 	if r.file != nil {
 		r.file.Close()
 	}
@@ -220,14 +233,14 @@ func (r *reader) switchTo(f *os.File) error {
 // open opens a consistent set of the log's files, oldest first.
 func (r *reader) open() ([]*os.File, error) {
 	for {
-		before, err := statIfExists(r.path)
+		before, err := r.statNewest()
 		if err != nil {
 			return nil, err
 		}
 		var files []*os.File
-		names, err := Files(r.path)
+		names, err := fileNames(r.dir.FS(), r.name)
 		for _, name := range names {
-			f, e := os.Open(name)
+			f, e := r.dir.Open(name)
 			if errors.Is(e, fs.ErrNotExist) {
 				continue
 			}
@@ -237,7 +250,7 @@ func (r *reader) open() ([]*os.File, error) {
 			}
 			files = append(files, f)
 		}
-		after, e := statIfExists(r.path)
+		after, e := r.statNewest()
 		err = errors.Join(err, e)
 		if err == nil && sameFile(before, after) {
 			return files, nil
@@ -252,8 +265,9 @@ func (r *reader) open() ([]*os.File, error) {
 	}
 }
 
-func statIfExists(path string) (fs.FileInfo, error) {
-	st, err := os.Stat(path)
+// statNewest returns nil during a rotation and after the log's removal.
+func (r *reader) statNewest() (fs.FileInfo, error) {
+	st, err := r.dir.Stat(r.name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -267,9 +281,9 @@ func sameFile(a, b fs.FileInfo) bool {
 	return os.SameFile(a, b)
 }
 
-// Files returns the existing files of the log at path, oldest first.
-func Files(path string) ([]string, error) {
-	entries, err := os.ReadDir(filepath.Dir(path))
+// fileNames returns the existing files of a log in dir, oldest first.
+func fileNames(dir fs.FS, log string) ([]string, error) {
+	entries, err := fs.ReadDir(dir, ".")
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -277,26 +291,26 @@ func Files(path string) ([]string, error) {
 	current := false
 	for _, e := range entries { // sorted
 		switch name := e.Name(); {
-		case name == filepath.Base(path):
+		case name == log:
 			current = true
-		case strings.HasPrefix(name, filepath.Base(path)+"."):
-			files = append(files, filepath.Join(filepath.Dir(path), name))
+		case strings.HasPrefix(name, log+"."):
+			files = append(files, name)
 		}
 	}
 	if current {
-		files = append(files, path)
+		files = append(files, log)
 	}
 	return files, nil
 }
 
 // openNext opens the file after the current one. It returns nil if there is none.
 func (r *reader) openNext() (*os.File, error) {
-	st, err := statIfExists(r.path)
+	st, err := r.statNewest()
 	if err != nil {
 		return nil, err
 	}
 	if st == nil || os.SameFile(st, r.fileInfo) {
-		return nil, nil // st is nil during a rotation or after removal
+		return nil, nil
 	}
 	files, err := r.open()
 	if err != nil {
@@ -309,13 +323,17 @@ func (r *reader) openNext() (*os.File, error) {
 			next = i + 1
 		}
 	}
+	incomplete := next == 0 && r.options.Lossless
 	var found *os.File
 	for i, f := range files {
-		if i == next {
+		if i == next && !incomplete {
 			found = f
 			continue
 		}
 		f.Close()
+	}
+	if incomplete {
+		return nil, ErrIncomplete
 	}
 	return found, nil
 }
@@ -429,13 +447,14 @@ func (r *reader) flush() error {
 // Remove removes one attempt's log with its rotated parts. A log that is not
 // there is no error.
 func Remove(path string) error {
-	files, err := Files(path)
+	dir := filepath.Dir(path)
+	files, err := fileNames(os.DirFS(dir), filepath.Base(path))
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for _, f := range slices.Backward(files) {
-		if err := os.Remove(f); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := os.Remove(filepath.Join(dir, f)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)
 		}
 	}

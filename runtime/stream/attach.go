@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -21,7 +22,8 @@ import (
 // terminal if it has them. If stdin stays open for other clients (stdinOnce: false), the session ends with
 // this client's input.
 //
-// Output is read from the log, so a slow client never blocks the container.
+// Output is read from the log, so a slow client blocks the container only when rotation would delete unread
+// output. If output is lost anyway, the session fails.
 func (s *Streams) ServeAttach(w http.ResponseWriter, r *http.Request, p *corev1.Pod, o *corev1.PodAttachOptions) {
 	name, err := containerName(p, o.Container)
 	if err != nil {
@@ -70,7 +72,7 @@ func (s *Streams) ServeAttach(w http.ResponseWriter, r *http.Request, p *corev1.
 
 // copyOutput streams a container's new output until it exits or detached is closed. It closes ready once no
 // output can be missed.
-func (s *Streams) copyOutput(ctx context.Context, id, path string, outputs map[string]io.Writer, ready chan<- struct{}, detached <-chan struct{}) error {
+func (s *Streams) copyOutput(ctx context.Context, id, path string, outputs map[string]io.Writer, ready chan struct{}, detached <-chan struct{}) error {
 	ended := either(ctx, s.watchExit(ctx, id), detached)
 	if len(outputs) == 0 {
 		close(ready)
@@ -88,10 +90,12 @@ func (s *Streams) copyOutput(ctx context.Context, id, path string, outputs map[s
 		started := make(chan struct{})
 		readersStarted = append(readersStarted, started)
 		readers.Go(func() error {
-			return logs.Read(ctx, path, logs.Options{Follow: true, Ended: ended, Stream: stream, Begun: started}, w)
+			return logs.Read(ctx, path, logs.Options{Follow: true, Ended: ended, Stream: stream, Begun: started, Lossless: true}, w)
 		})
 	}
+	loss := make(chan error, 1)
 	go func() {
+		defer close(loss)
 		for _, started := range readersStarted { // otherwise a flushed partial line could precede the readers' start position
 			select {
 			case <-started:
@@ -102,11 +106,19 @@ func (s *Streams) copyOutput(ctx context.Context, id, path string, outputs map[s
 		// Input waits until line buffering is off: a line-buffered log drops the carriage returns from the replies.
 		acceptInput := sync.OnceFunc(func() { close(ready) })
 		defer acceptInput()
-		if err := s.config.Attach(attachCtx, id, acceptInput); err != nil {
-			s.config.Log.Warn("cannot attach to unbuffered output; showing complete lines only", "container", id, "error", err)
+		err := s.config.Attach(attachCtx, id, acceptInput)
+		select {
+		case <-ready: // the keeper has confirmed the attachment
+			loss <- err
+		default:
+			if err != nil {
+				s.config.Log.Warn("cannot attach to unbuffered output; showing complete lines only", "container", id, "error", err)
+			}
 		}
 	}()
-	return readers.Wait()
+	err := readers.Wait()
+	cancel()
+	return cmp.Or(err, <-loss)
 }
 
 // either returns a channel that is closed when a or b is, unless ctx is done first.

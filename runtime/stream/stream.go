@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"net/http"
+	"os"
 	"path"
 	"strconv"
 	"strings"
@@ -32,10 +33,12 @@ import (
 type Config struct {
 	Runtime container.Runtime
 	LogDir  string // DATA/logs/pods
+	// DeletedLogDir has the logs of pods that the node has removed, although a finalizer may keep their objects.
+	DeletedLogDir string
 	// Drain waits until all output of an exited container is in its log.
 	Drain func(ctx context.Context, containerID string) error
 	// Attach turns off line buffering for a container's log until ctx ends. It calls attached,
-	// possibly more than once, when the change has taken effect.
+	// possibly more than once, when the change has taken effect. An error after that means that output was lost.
 	Attach func(ctx context.Context, containerID string, attached func()) error
 	Log    *slog.Logger
 }
@@ -203,7 +206,11 @@ func (s *Streams) logPath(p *corev1.Pod, name, id string) (string, error) {
 	if err != nil {
 		return "", apierrors.NewInternalError(fmt.Errorf("container ID %q of container %q in pod %q has no attempt number", id, name, p.Name))
 	}
-	return pod.LogPath(p, name, pod.Machine{LogDir: s.config.LogDir}, uint32(n)), nil
+	live := pod.LogPath(p, name, pod.Machine{LogDir: s.config.LogDir}, uint32(n))
+	if _, err := os.Stat(path.Dir(live)); errors.Is(err, fs.ErrNotExist) && p.DeletionTimestamp != nil {
+		return pod.LogPath(p, name, pod.Machine{LogDir: s.config.DeletedLogDir}, uint32(n)), nil
+	}
+	return live, nil
 }
 
 // defaultContainer is the annotation that selects the container if a request names none.

@@ -384,6 +384,22 @@ func TestLog(t *testing.T) {
 	}
 }
 
+func TestLogOfAPodThatAFinalizerKeeps(t *testing.T) {
+	l := newLab(t)
+	l.put(t, 1, at+"stdout F one\n")
+	l.pod.DeletionTimestamp = new(metav1.Now())
+	l.streams.config.DeletedLogDir = filepath.Join(t.TempDir(), "deleted")
+	if _, got, _ := l.get(t, &corev1.PodLogOptions{}); got != "one\n" {
+		t.Errorf("while the pod stops: got %q, want its log", got)
+	}
+	if err := os.Rename(l.dir, l.streams.config.DeletedLogDir); err != nil {
+		t.Fatal(err)
+	}
+	if _, got, _ := l.get(t, &corev1.PodLogOptions{}); got != "one\n" {
+		t.Errorf("after the node has removed the pod: got %q, want its log", got)
+	}
+}
+
 func TestFollowLog(t *testing.T) {
 	l := newLab(t)
 	l.put(t, 1, "")
@@ -461,6 +477,22 @@ func TestAttach(t *testing.T) {
 		l.set(running, container.Exited, container.Event{Kind: container.ContainerExited, ContainerID: running})
 		if err := <-done; err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+func TestAttachFailsIfOutputIsLost(t *testing.T) {
+	eachProtocol(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
+		l.put(t, 1, "")
+		l.streams.config.Attach = func(ctx context.Context, _ string, attached func()) error {
+			attached()
+			l.set(running, container.Exited, container.Event{Kind: container.ContainerExited, ContainerID: running})
+			<-ctx.Done()
+			return errors.New("output lost")
+		}
+		err := open("attach", &corev1.PodAttachOptions{Stdout: true}).StreamWithContext(t.Context(), remotecommand.StreamOptions{Stdout: io.Discard})
+		if err == nil || !strings.Contains(err.Error(), "output lost") {
+			t.Errorf("got %v, want the loss", err)
 		}
 	})
 }

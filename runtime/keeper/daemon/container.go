@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -29,10 +30,12 @@ type container struct {
 	mu        sync.Mutex // guards what follows, and the position in each stream's journal
 	file      *logFile
 	lostBytes int64 // bytes dropped since the last successful write
+	totalLost int64
 	lossCause error
 	attached  int // number of attached clients
 
-	streams []*stream
+	draining atomic.Int32 // calls of drain in progress
+	streams  []*stream
 }
 
 // stream is one of a container's FIFOs.
@@ -151,6 +154,8 @@ func (c *container) halt() {
 
 // drain waits until the FIFOs have no writers and all their data is in the log, or until ctx is done.
 func (c *container) drain(ctx context.Context) {
+	c.draining.Add(1)
+	defer c.draining.Add(-1)
 	var seen []<-chan struct{}
 	for _, s := range c.streams {
 		ch := make(chan struct{})
@@ -166,21 +171,6 @@ func (c *container) drain(ctx context.Context) {
 		case <-c.streams[i].done:
 		case <-ctx.Done():
 		}
-	}
-}
-
-// attach turns off line buffering until detach is called.
-func (c *container) attach() (detach func()) {
-	c.mu.Lock()
-	c.attached++
-	c.mu.Unlock()
-	for _, s := range c.streams {
-		s.wake() // flush a partial line that is already buffered
-	}
-	return func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.attached--
 	}
 }
 
@@ -231,6 +221,7 @@ func (s *stream) run() {
 	s.flush(flushWholeLines) // data that the previous keeper left in the journal
 	limiter := rateLimiter{rate: s.c.spec.Rate}
 	for {
+		s.awaitClients()
 		s.mu.Lock()
 		stop := s.stop
 		eofWaiters := s.eofWaiters
@@ -378,6 +369,7 @@ func (c *container) recordLoss(n int64, why error) {
 		c.log.Warn("output lost", "error", why)
 	}
 	c.lostBytes += n
+	c.totalLost += n
 	c.lossCause = why
 }
 

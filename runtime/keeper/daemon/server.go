@@ -210,7 +210,7 @@ func (s *server) halt() {
 func (s *server) serve(ctx context.Context, conn *receiver) {
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	defer conn.Close()
-	detach := func() {}
+	detach := notAttached
 	defer func() { detach() }()
 	in := bufio.NewScanner(conn)
 	in.Buffer(nil, requestMax)
@@ -225,6 +225,9 @@ func (s *server) serve(ctx context.Context, conn *receiver) {
 		case request.Op == keeper.OpAttach:
 			detach()
 			detach, err = s.attach(request.ContainerID)
+		case request.Op == keeper.OpDetach:
+			response.Loss = detach()
+			detach = notAttached
 		case request.Op == keeper.OpHold:
 			err, received = s.sockets.hold(request.Sockets, received), nil
 			if err == nil {
@@ -308,13 +311,16 @@ func (s *server) handle(ctx context.Context, request keeper.Request) ([]keeper.L
 	return nil, fmt.Errorf("operation %q is not known to this keeper", request.Op)
 }
 
-func (s *server) attach(id string) (detach func(), err error) {
+// notAttached is the detach function of a connection without an attachment.
+func notAttached() (loss string) { return "" }
+
+func (s *server) attach(id string) (detach func() (loss string), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if c := s.containers[id]; c != nil {
 		return c.attach(), nil
 	}
-	return func() {}, fmt.Errorf("the output of container %s is not being collected", id)
+	return notAttached, fmt.Errorf("the output of container %s is not being collected", id)
 }
 
 func (s *server) follow(spec keeper.Log) error {
