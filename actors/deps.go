@@ -122,6 +122,8 @@ type ControlDeps struct {
 	NodeLeases     bool                           // each node gets a Lease in kube-node-lease
 	NoLoadBalancer bool                           // LoadBalancer Services are left to other controllers
 
+	MaxTerminatedPods int // 0: the default
+
 	// A single node has only API, where it serves its pods. A cluster has the other two.
 	API        netip.AddrPort
 	Servers    servers.Port           // changes Raft's configuration

@@ -8,6 +8,7 @@
 package actors
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -39,6 +40,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/scheduler"
 	"github.com/troupe-sh/troupe/actors/control/servers"
 	"github.com/troupe-sh/troupe/actors/control/services"
+	"github.com/troupe-sh/troupe/actors/control/terminatedpods"
 	"github.com/troupe-sh/troupe/actors/control/trustbundle"
 	"github.com/troupe-sh/troupe/actors/kit/family"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
@@ -92,6 +94,7 @@ func Control(d ControlDeps, features ...supervise.Node) supervise.Node {
 				return reconcile.New(shell, pods.New(hub, key, d.Patience, forecast))
 			},
 		}),
+		supervise.Leaf("terminatedpods", "limits the number of terminated pods", reconcile.New(shell, terminatedpods.New(hub, cmp.Or(d.MaxTerminatedPods, terminatedpods.Threshold)), "pods")),
 		d.Family("replicationcontrollers", "maintains the desired number of pods", []string{"pods"}, replicationcontrollers.Route(hub), func(key api.Key) actor.Producer {
 			return reconcile.New(shell, replicationcontrollers.New(hub, key))
 		}),

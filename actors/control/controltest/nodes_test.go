@@ -48,6 +48,7 @@ func TestTaintsFollowConditions(t *testing.T) {
 			{func() { short(corev1.NodeMemoryPressure) }, []string{"mine", corev1.TaintNodeMemoryPressure}},
 			{func() { short(corev1.NodeDiskPressure) }, []string{"mine", corev1.TaintNodeDiskPressure}},
 			{func() { short(corev1.NodePIDPressure) }, []string{"mine", corev1.TaintNodePIDPressure}},
+			{func() { short(corev1.NodeNetworkUnavailable) }, []string{"mine", corev1.TaintNodeNetworkUnavailable}},
 			{func() { ready(corev1.ConditionTrue) }, []string{"mine"}},
 			{func() { controltest.Update(w, key, func(n *corev1.Node) { n.Spec.Unschedulable = true }) }, []string{"mine", corev1.TaintNodeUnschedulable}},
 			{func() { controltest.Update(w, key, func(n *corev1.Node) { n.Spec.Unschedulable = false }) }, []string{"mine"}},

@@ -1,5 +1,5 @@
 // Package nodes keeps a node's taints in sync with its conditions. The taints keep new pods
-// off a node that is not ready, is cordoned, or has memory, disk or PID pressure, and evict
+// off a node that is not ready, is cordoned, lacks its network, or has memory, disk or PID pressure, and evict
 // pods from a node that stays not ready
 // (https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/). Package
 // liveness sets the NoExecute taint of an unreachable node, because it delays eviction when
@@ -57,6 +57,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	syncTaint(update, corev1.TaintNodeMemoryPressure, corev1.TaintEffectNoSchedule, status[corev1.NodeMemoryPressure] == corev1.ConditionTrue, now)
 	syncTaint(update, corev1.TaintNodeDiskPressure, corev1.TaintEffectNoSchedule, status[corev1.NodeDiskPressure] == corev1.ConditionTrue, now)
 	syncTaint(update, corev1.TaintNodePIDPressure, corev1.TaintEffectNoSchedule, status[corev1.NodePIDPressure] == corev1.ConditionTrue, now)
+	syncTaint(update, corev1.TaintNodeNetworkUnavailable, corev1.TaintEffectNoSchedule, status[corev1.NodeNetworkUnavailable] == corev1.ConditionTrue, now)
 	syncTaint(update, corev1.TaintNodeUnschedulable, corev1.TaintEffectNoSchedule, node.Spec.Unschedulable, now)
 	witnessChanged := witness.Sync(update) // a witness is a server that votes but runs no workloads
 	sameTaints := len(update.Spec.Taints) == len(node.Spec.Taints) && slices.EqualFunc(update.Spec.Taints, node.Spec.Taints, func(a, b corev1.Taint) bool { return a.MatchTaint(&b) })

@@ -20,6 +20,9 @@ func (s *state) decideOnNode(pod *corev1.Pod, node *corev1.Node, version uint64,
 		return reconcile.Decision{}
 	}
 	left := s.timeUntilEviction(pod, node, now)
+	if pod.DeletionTimestamp != nil && isOutOfService(node) {
+		left = 0 // whatever the pod tolerates, the node will never confirm its deletion
+	}
 	changes, wait := s.markNotReady(pod, node, version, now)
 	if left > 0 {
 		wait = min(wait, left) // the toleration has not expired yet
@@ -79,6 +82,9 @@ func (s *state) abandon(pod *corev1.Pod, version uint64, message string, now tim
 		return nil
 	}
 	failed := pod.DeepCopy()
+	if !isDisrupted(pod) {
+		failed = withDisruption(pod, "DeletionByPodGC", message, now)
+	}
 	failed.Status.Phase = corev1.PodFailed
 	failed.Status.Reason = api.ReasonNodeLost
 	failed.Status.Message = message
@@ -90,6 +96,12 @@ func (s *state) abandon(pod *corev1.Pod, version uint64, message string, now tim
 		}
 	}
 	return []command.Change{{Op: command.Status, Key: s.key, Object: failed, UID: pod.UID, Version: version}, event}
+}
+
+func isDisrupted(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.DisruptionTarget && c.Status == corev1.ConditionTrue
+	})
 }
 
 // withDisruption returns a copy of pod with the condition that a Job's podFailurePolicy matches.

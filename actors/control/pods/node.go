@@ -17,7 +17,7 @@ func hasNoExecuteTaint(n *corev1.Node, key string) bool {
 // isOutOfService reports whether an administrator has confirmed that a failed node runs nothing
 // (https://kubernetes.io/docs/concepts/cluster-administration/node-shutdown/#non-graceful-node-shutdown).
 func isOutOfService(n *corev1.Node) bool {
-	return !nodecondition.IsReady(n) && hasNoExecuteTaint(n, corev1.TaintNodeOutOfService)
+	return !nodecondition.IsReady(n) && slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeOutOfService })
 }
 
 // isFenced reports whether the pod is known to have been killed. A node runs at-most-once pods only while it

@@ -97,7 +97,7 @@ func evictionInputs(record *journal.Record) string {
 	// The leader sets LeaseEnded once the node's at-most-once pods have certainly been killed. Describe prints the
 	// failure timeouts that the Node's annotations set. Only a change matters here, so the cluster's timeouts
 	// (Patience) can be left empty.
-	fmt.Fprint(&b, nodecondition.Ready(n).Status, n.Annotations[liveness.LeaseEnded], liveness.Patience{}.Describe(n))
+	fmt.Fprint(&b, nodecondition.Ready(n).Status, isOutOfService(n), n.Annotations[liveness.LeaseEnded], liveness.Patience{}.Describe(n))
 	return b.String()
 }
 
@@ -126,10 +126,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	pod := reconcile.Object(record).(*corev1.Pod)
 	if pod.Spec.NodeName == "" {
 		s.nodeMissingSince = time.Time{}
-		if pod.DeletionTimestamp != nil && len(pod.Finalizers) == 0 {
-			return reconcile.Decision{Changes: []command.Change{{Op: command.Delete, Key: s.key, UID: pod.UID, Version: record.Seq}}} // no node has to stop it
-		}
-		return reconcile.Decision{}
+		return reconcile.Decision{Changes: s.finishUnscheduled(pod, record.Seq)}
 	}
 	if node, ok := s.hub.Get(api.Key{Resource: "nodes", Name: pod.Spec.NodeName}); ok {
 		s.nodeMissingSince = time.Time{}
@@ -142,6 +139,23 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		return reconcile.Decision{Again: rest}
 	}
 	return reconcile.Decision{Changes: s.abandon(pod, record.Seq, "Node "+pod.Spec.NodeName+" which was running pod "+pod.Name+" is gone", now)}
+}
+
+// finishUnscheduled completes the deletion of a pod that no node has to stop. If finalizers keep the pod, it becomes
+// Failed: a Job can wait for that before it removes its finalizer.
+func (s *state) finishUnscheduled(pod *corev1.Pod, version uint64) []command.Change {
+	switch {
+	case pod.DeletionTimestamp == nil:
+		return nil
+	case len(pod.Finalizers) == 0:
+		return []command.Change{{Op: command.Delete, Key: s.key, UID: pod.UID, Version: version}}
+	case api.Ended(pod.Status.Phase):
+		return nil
+	}
+	failed := pod.DeepCopy()
+	failed.Status.Phase = corev1.PodFailed
+	failed.Status.ObservedGeneration = pod.Generation
+	return []command.Change{{Op: command.Status, Key: s.key, Object: failed, UID: pod.UID, Version: version}}
 }
 
 // orphanTimeout returns how long a pod stays after its Node was deleted. An at-most-once pod must never run twice,
