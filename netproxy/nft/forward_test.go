@@ -384,6 +384,19 @@ func TestSourceAddressSeenByBackend(t *testing.T) {
 	})
 }
 
+func TestTheNodeReachesAUDPServerOnItsOwnNetwork(t *testing.T) {
+	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
+		l := newLabOf(t, f)
+		l.sh(l.host, "ip route add 10.96.0.20 dev out src %s", gatewayIP)
+		l.respond(l.host, ":8080", "host")
+		l.set("statsd", func(p *ruleset.Port) {
+			p.Proto = ruleset.UDP
+			at("10.96.0.20", 80)(p)
+		}, machineIP)
+		expectResponse(t, "the cluster IP", l.sender(l.host, "10.96.0.20:80"), "host")
+	})
+}
+
 func TestNoEndpointsRejectsImmediately(t *testing.T) {
 	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
 		l := newLabOf(t, f, "10.64.0.9")

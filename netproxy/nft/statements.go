@@ -106,6 +106,8 @@ func (f family) exprs(s ruleset.Statement) []expr.Any {
 		return setDestinationPort(s)
 	case ruleset.Masquerade:
 		return []expr.Any{&expr.Masq{FullyRandom: true}}
+	case ruleset.MirrorSource:
+		return []expr.Any{f.destination(reg0), &expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(f.number()), RegAddrMin: reg0}}
 	case ruleset.Marked:
 		return markedExprs(s.Mark)
 	case ruleset.Reset:

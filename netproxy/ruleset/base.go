@@ -122,9 +122,14 @@ func (e Env) base() Rules {
 
 // addMasquerading adds the rules for connections to Services whose replies would bypass this node.
 func (e Env) addMasquerading(r Rules) {
+	toClusterIP := Meant{e.ServiceCIDR} // matches the destination before translation
+	if e.ServiceCIDR.IsValid() {
+		// A UDP server on the wildcard address replies to a client on its own host from that client's address. The
+		// reply matches the connection only if that is also the endpoint's address.
+		r.append("postrouting", Over{UDP}, Tagged{Plain}, toClusterIP, ToMachine{}, FromMachine{}, MirrorSource{})
+	}
 	r.append("postrouting", Tagged{Masked}, Masquerade{})
 	r.append("postrouting", Returns{}, Masquerade{}) // a pod that reaches itself
-	toClusterIP := Meant{e.ServiceCIDR}              // matches the destination before translation
 	notFromPod := From{Prefix: e.ClusterCIDR, Not: true}
 	switch {
 	case !e.ServiceCIDR.IsValid() || !e.ClusterCIDR.IsValid():

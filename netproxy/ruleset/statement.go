@@ -53,6 +53,8 @@ type (
 	Forward struct{}
 	// Masquerade translates the source to an address of the node.
 	Masquerade struct{}
+	// MirrorSource translates the source address to the destination address.
+	MirrorSource struct{}
 	// Reset refuses a TCP connection.
 	Reset struct{}
 	// Unreachable rejects a packet with ICMP port unreachable.
@@ -67,25 +69,26 @@ type (
 	Jump struct{ Chain string }
 )
 
-func (From) statement()        {}
-func (To) statement()          {}
-func (Meant) statement()       {}
-func (FromMachine) statement() {}
-func (ToMachine) statement()   {}
-func (Over) statement()        {}
-func (Tagged) statement()      {}
-func (Returns) statement()     {}
-func (Count) statement()       {}
-func (Dispatch) statement()    {}
-func (Pick) statement()        {}
-func (Forward) statement()     {}
-func (Masquerade) statement()  {}
-func (Reset) statement()       {}
-func (Unreachable) statement() {}
-func (Drop) statement()        {}
-func (Return) statement()      {}
-func (Goto) statement()        {}
-func (Jump) statement()        {}
+func (From) statement()         {}
+func (To) statement()           {}
+func (Meant) statement()        {}
+func (FromMachine) statement()  {}
+func (ToMachine) statement()    {}
+func (Over) statement()         {}
+func (Tagged) statement()       {}
+func (Returns) statement()      {}
+func (Count) statement()        {}
+func (Dispatch) statement()     {}
+func (Pick) statement()         {}
+func (Forward) statement()      {}
+func (Masquerade) statement()   {}
+func (MirrorSource) statement() {}
+func (Reset) statement()        {}
+func (Unreachable) statement()  {}
+func (Drop) statement()         {}
+func (Return) statement()       {}
+func (Goto) statement()         {}
+func (Jump) statement()         {}
 
 func not(n bool) string {
 	if n {
@@ -117,14 +120,15 @@ func (s Pick) String() string {
 func (Forward) String() string {
 	return fmt.Sprintf("dnat to ct mark & %#08x map @%s", SlotMask, Slots)
 }
-func (Count) String() string       { return "counter" }
-func (Masquerade) String() string  { return "masquerade fully-random" }
-func (Reset) String() string       { return "reject with tcp reset" }
-func (Unreachable) String() string { return "reject with icmp port-unreachable" }
-func (Drop) String() string        { return "drop" }
-func (Return) String() string      { return "return" }
-func (s Goto) String() string      { return "goto " + s.Chain }
-func (s Jump) String() string      { return "jump " + s.Chain }
+func (Count) String() string        { return "counter" }
+func (Masquerade) String() string   { return "masquerade fully-random" }
+func (MirrorSource) String() string { return "snat to ip daddr" }
+func (Reset) String() string        { return "reject with tcp reset" }
+func (Unreachable) String() string  { return "reject with icmp port-unreachable" }
+func (Drop) String() string         { return "drop" }
+func (Return) String() string       { return "return" }
+func (s Goto) String() string       { return "goto " + s.Chain }
+func (s Jump) String() string       { return "jump " + s.Chain }
 
 func text(do []Statement) string {
 	words := make([]string, len(do))

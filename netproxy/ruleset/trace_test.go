@@ -156,7 +156,7 @@ func (k *kernel) rule(f *flight, name string, do []Statement) (done bool) {
 				f.to, f.port = v.Backend.Addr.IP(), v.Backend.Port
 				f.over = true
 			}
-		case Masquerade:
+		case Masquerade, MirrorSource:
 			f.end.masked, f.over = true, true
 		case Reset, Unreachable:
 			f.end.verdict, f.over = "refused", true
