@@ -47,7 +47,7 @@ func (admission) Handles(kadmission.Operation) bool { return true }
 
 // Admit implements [kadmission.MutationInterface].
 func (a admission) Admit(ctx context.Context, req kadmission.Attributes, o kadmission.ObjectInterfaces) error {
-	if a.isReplay(ctx, req) {
+	if readsLog(req) || a.isReplay(ctx, req) {
 		return nil
 	}
 	if createsInNamespace(req) && !a.namespaceActive(req.GetNamespace()) { // check first, or the plugins would report a missing object in the namespace
@@ -67,6 +67,13 @@ func (a admission) Admit(ctx context.Context, req kadmission.Attributes, o kadmi
 		}
 	}
 	return nil
+}
+
+// readsLog reports whether req is for pods/log. Troupe serves that as a connection, but in Kubernetes it is a read,
+// which no webhook or policy sees.
+func readsLog(req kadmission.Attributes) bool {
+	_, ok := req.GetObject().(*core.PodLogOptions)
+	return ok
 }
 
 // isReplay reports whether req repeats a create that was committed under the same Idempotency-Key. Such a request
@@ -96,6 +103,9 @@ func (a admission) namespaceActive(namespace string) bool {
 
 // Validate implements [kadmission.ValidationInterface].
 func (a admission) Validate(ctx context.Context, req kadmission.Attributes, o kadmission.ObjectInterfaces) error {
+	if readsLog(req) {
+		return nil
+	}
 	object, err := a.checkBuiltIn(ctx, req)
 	if a.isReplay(ctx, req) { // checkBuiltIn comes first: it brings a stale replica up to date
 		return nil

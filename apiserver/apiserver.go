@@ -155,7 +155,7 @@ func New(c Config) (*Server, error) {
 	mux.Handle("/apis/{$}", s.afterExtensionsReady(s.readOnly(s.discovery.serve())))
 	mux.Handle("/apis/{group}", s.afterExtensionsReady(s.readOnly(s.discovery.group(unknown))))
 	mux.Handle("/apis/{group}/{$}", s.afterExtensionsReady(s.readOnly(s.discovery.group(unknown))))
-	mux.Handle("/apis/", s.withAggregation(http.HandlerFunc(s.container.Dispatch))) // Dispatch also passes unknown paths to the error handler
+	mux.Handle("/apis/", s.withAggregation(s.withFirstCRD(http.HandlerFunc(s.container.Dispatch)))) // Dispatch also passes unknown paths to the error handler
 	mux.Handle(serviceaccount.OpenIDConfigPath, s.container)
 	mux.Handle(serviceaccount.JWKSPath, s.container)
 	mux.HandleFunc("GET /version", s.version)

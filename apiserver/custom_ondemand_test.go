@@ -30,6 +30,26 @@ func expectKubectl(t *testing.T, s *apiservertest.Server, manifest, args, want s
 	}
 }
 
+func TestTheFirstCRDHasConditionsOnceItIsCreated(t *testing.T) {
+	const crds = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+	const crd = crds + "/crontabs.stable.example.com"
+	for method, c := range map[string]struct{ path, contentType string }{
+		http.MethodPost:  {crds, "application/yaml"},
+		http.MethodPatch: {crd + "?fieldManager=test", "application/apply-patch+yaml"},
+	} {
+		t.Run(method, func(t *testing.T) {
+			s := apiservertest.StartControl(t, nil)
+			response, text, _ := send(t, s.HTTP(), method, c.path, map[string]string{"Content-Type": c.contentType}, strings.NewReader(crontabs))
+			if response.StatusCode != http.StatusCreated {
+				t.Fatalf("create the CRD: %s", text)
+			}
+			if got := get(t, s.HTTP(), crd, "application/json", http.StatusOK); !strings.Contains(got, `"NamesAccepted"`) {
+				t.Errorf("got %s, want conditions", got)
+			}
+		})
+	}
+}
+
 // The controllers that write a CRD's status see it without its schemas and its last applied configuration.
 func TestCRDControllersLoseNoData(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)

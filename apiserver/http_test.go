@@ -266,8 +266,9 @@ func TestStreams(t *testing.T) {
 	p.Spec.Containers = append(p.Spec.Containers, corev1.Container{Name: "side", Image: "busybox"})
 	must[*corev1.Pod](t)(c.CoreV1().Pods("default").Create(t.Context(), p, none))
 	base := "/api/v1/namespaces/default/pods/a/"
-	if _, text, status := send(t, s.HTTP(), http.MethodGet, base+"log?container=main", nil, nil); status.Reason != metav1.StatusReasonBadRequest || status.Message != "pod a does not have a host assigned" {
-		t.Errorf("log of an unscheduled pod: %s", text)
+	get(t, s.HTTP(), base+"log?container=main", "*/*", http.StatusNoContent)
+	if _, text, status := send(t, s.HTTP(), http.MethodGet, base+"attach?container=main", nil, nil); status.Reason != metav1.StatusReasonBadRequest || status.Message != "pod a does not have a host assigned" {
+		t.Errorf("attach to an unscheduled pod: %s", text)
 	}
 	bind(t, s, c, "a", "n1")
 	for _, q := range []struct{ method, path, want string }{

@@ -107,6 +107,9 @@ func (s *stream[In, Out]) Connect(ctx context.Context, name string, in runtime.O
 		return nil, err
 	}
 	if pod.Spec.NodeName == "" {
+		if _, isLog := in.(*core.PodLogOptions); isLog { // an error would fail "kubectl logs -l" for all selected pods
+			return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }), nil
+		}
 		return nil, apierrors.NewBadRequest(fmt.Sprintf("pod %s does not have a host assigned", name))
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, pod, out) }), nil

@@ -147,6 +147,27 @@ spec: {policyName: deny, validationActions: [Deny]}
 `, operation, resource)
 }
 
+func TestAdmissionDoesNotInterceptLogs(t *testing.T) {
+	s := start(t)
+	c := s.Client("")
+	must[*corev1.Pod](t)(c.CoreV1().Pods("default").Create(t.Context(), pod("a"), none))
+	bind(t, s, c, "a", "n1")
+	for _, kind := range []string{"Validating", "Mutating"} {
+		expectKubectl(t, s, `apiVersion: admissionregistration.k8s.io/v1
+kind: `+kind+`WebhookConfiguration
+metadata: {name: deny}
+webhooks:
+- name: deny.example.com
+  clientConfig: {service: {namespace: default, name: missing}}
+  rules: [{operations: ["*"], apiGroups: [""], apiVersions: [v1], resources: [pods/*]}]
+  sideEffects: None
+  admissionReviewVersions: [v1]
+`, "create", "created")
+		get(t, s.HTTP(), "/api/v1/namespaces/default/pods/a/attach?stdout=true", "*/*", http.StatusInternalServerError)
+		get(t, s.HTTP(), "/api/v1/namespaces/default/pods/a/log", "*/*", http.StatusOK)
+	}
+}
+
 func TestAdmissionDoesNotInterceptReviews(t *testing.T) {
 	const unreachableHook = `apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 )
 
 // logPingTimeout is how long a quiet log's connection goes unchecked, and how long the check can take.
@@ -40,6 +41,9 @@ func (c *Client) Logs(ctx context.Context, namespace, pod string, o corev1.PodLo
 	log := &logReader{stream: stream, body: response.Body}
 	if response.StatusCode != http.StatusOK {
 		defer log.Close()
+		if response.StatusCode == http.StatusNoContent {
+			return nil, &Error{status: apierrors.NewBadRequest("pod " + pod + " does not have a host assigned").Status()}
+		}
 		return nil, responseError(response)
 	}
 	stream.warn(response)

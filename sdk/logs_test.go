@@ -11,17 +11,16 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 )
 
-func TestAnInterruptedLogNamesOnlyItsServer(t *testing.T) {
-	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.(http.Flusher).Flush()
-		<-r.Context().Done()
-	}))
+func startLogServer(t *testing.T, h http.HandlerFunc) (*httptest.Server, *Client) {
+	t.Helper()
+	server := httptest.NewUnstartedServer(h)
 	server.Config.Protocols = new(http.Protocols)
 	server.Config.Protocols.SetUnencryptedHTTP2(true)
 	server.Start()
-	defer server.Close()
+	t.Cleanup(server.Close)
 	address := server.Listener.Addr().String()
 	client, err := DialTransport(Transport{Dial: func(ctx context.Context) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "tcp", address)
@@ -29,7 +28,23 @@ func TestAnInterruptedLogNamesOnlyItsServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer client.Close()
+	t.Cleanup(func() { client.Close() })
+	return server, client
+}
+
+func TestTheLogOfAnUnscheduledPodIsAnError(t *testing.T) {
+	_, client := startLogServer(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
+	if _, err := client.Logs(t.Context(), "default", "web", corev1.PodLogOptions{}); !apierrors.IsBadRequest(err) {
+		t.Errorf("got %v, want BadRequest", err)
+	}
+}
+
+func TestAnInterruptedLogNamesOnlyItsServer(t *testing.T) {
+	server, client := startLogServer(t, func(w http.ResponseWriter, r *http.Request) {
+		w.(http.Flusher).Flush()
+		<-r.Context().Done()
+	})
+	address := server.Listener.Addr().String()
 	client.target = address + ", healthy.test:7420"
 	log, err := client.Logs(t.Context(), "default", "web", corev1.PodLogOptions{Follow: true})
 	if err != nil {
