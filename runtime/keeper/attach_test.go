@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -29,6 +30,29 @@ func attach(t *testing.T, c *keeper.Client, id string) (detach func() error) {
 	return func() error {
 		cancel()
 		return <-done
+	}
+}
+
+func TestAttachFailsIfTheKeeperStaysDown(t *testing.T) {
+	dir := runDir(t)
+	c := start(t, config(dir, quiet()))
+	if err := c.Follow(t.Context(), logOf(dir, "c0")); err != nil {
+		t.Fatal(err)
+	}
+	detach := attach(t, c, "c0")
+	if err := c.Close(); err != nil { // so that nothing restarts the keeper
+		t.Fatal(err)
+	}
+	pid, err := keeperPID(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	until(t, func() bool { return syscall.Kill(pid, 0) != nil }, func() string { return "the keeper still runs" })
+	if err := detach(); !errors.Is(err, keeper.ErrOutputDamaged) {
+		t.Errorf("got %v, want ErrOutputDamaged", err)
 	}
 }
 

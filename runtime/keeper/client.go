@@ -52,11 +52,10 @@ type Client struct {
 }
 
 const (
-	startTimeout     = 30 * time.Second // allows for an overloaded host
-	retryFirst       = 10 * time.Millisecond
-	responseTimeout  = 20 * time.Second // longer than the keeper's drain timeout
-	keeperLogMax     = 1 << 20
-	attachRetryDelay = 50 * time.Millisecond // when the keeper is being replaced
+	startTimeout    = 30 * time.Second // allows for an overloaded host
+	retryFirst      = 10 * time.Millisecond
+	responseTimeout = 20 * time.Second // longer than the keeper's drain timeout
+	keeperLogMax    = 1 << 20
 )
 
 // errUnreachable means that the keeper is unreachable, perhaps only briefly.
@@ -149,53 +148,6 @@ func (c *Client) Forget(ctx context.Context, id string) error {
 	delete(c.heldFIFOs, id)
 	delete(c.leased, id)
 	return nil
-}
-
-// Attach turns off line buffering for a container's log until ctx ends. Partial lines are then
-// written immediately, and a carriage return before a newline is kept. Attach reconnects when the
-// keeper is replaced, and calls attached each time that a keeper has confirmed the request.
-//
-// Meanwhile the keeper pauses the container's output rather than delete a log file that a reader has locked.
-// Attach returns an error if the keeper had to drop output, as on a full disk.
-func (c *Client) Attach(ctx context.Context, id string, attached func()) error {
-	for {
-		conn, err := dial(ctx, c.cfg.RunDir)
-		if err == nil {
-			if _, err = exchange(ctx, conn, Request{Op: OpAttach, ContainerID: id}); err == nil {
-				attached()
-				if loss := stayAttached(ctx, conn); loss != "" {
-					conn.Close()
-					return errors.New(loss)
-				}
-				err = errUnreachable // the keeper has exited, unless ctx has ended
-			}
-			conn.Close()
-		}
-		if ctx.Err() != nil {
-			return nil
-		}
-		if !errors.Is(err, errUnreachable) {
-			return fmt.Errorf("attach to output of container %s: %w", id, err)
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(attachRetryDelay):
-		}
-	}
-}
-
-// stayAttached waits until the keeper closes conn, or detaches when ctx ends. It returns [Response.Loss].
-func stayAttached(ctx context.Context, conn net.Conn) (loss string) {
-	const detachTimeout = 10 * time.Second
-	stop := context.AfterFunc(ctx, func() {
-		// If either call fails, so does the read.
-		_ = conn.SetDeadline(time.Now().Add(detachTimeout))
-		_ = json.NewEncoder(conn).Encode(Request{Op: OpDetach})
-	})
-	defer stop()
-	response, _ := readResponse(conn) // an older keeper rejects OpDetach
-	return response.Loss
 }
 
 // List returns the logs that the keeper collects, sorted by container ID.

@@ -727,8 +727,8 @@ func TestAttached(t *testing.T) {
 	says("a")
 	shows("F one|P $ |P l|F s\r|P a")
 	cancel()
-	if err := <-done; err != nil {
-		t.Error(err)
+	if err := <-done; !errors.Is(err, keeper.ErrOutputDamaged) {
+		t.Errorf("after the keeper's restart: got %v, want ErrOutputDamaged", err)
 	}
 	if err := c.Attach(t.Context(), "nobody", func() { t.Error("attached to an unknown container") }); err == nil || !strings.Contains(err.Error(), "the output of container nobody is not being collected") {
 		t.Errorf("attach to nobody: %v", err)

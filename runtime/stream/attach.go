@@ -3,6 +3,7 @@ package stream
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -14,6 +15,7 @@ import (
 	"k8s.io/cri-streaming/pkg/streaming/remotecommand"
 
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/keeper"
 	"github.com/troupe-sh/troupe/runtime/logs"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -72,7 +74,7 @@ func (s *Streams) ServeAttach(w http.ResponseWriter, r *http.Request, p *corev1.
 
 // copyOutput streams a container's new output until it exits or detached is closed. It closes ready once no
 // output can be missed.
-func (s *Streams) copyOutput(ctx context.Context, id, path string, outputs map[string]io.Writer, ready chan struct{}, detached <-chan struct{}) error {
+func (s *Streams) copyOutput(ctx context.Context, id, path string, outputs map[string]io.Writer, ready chan<- struct{}, detached <-chan struct{}) error {
 	ended := either(ctx, s.watchExit(ctx, id), detached)
 	if len(outputs) == 0 {
 		close(ready)
@@ -106,14 +108,10 @@ func (s *Streams) copyOutput(ctx context.Context, id, path string, outputs map[s
 		// Input waits until line buffering is off: a line-buffered log drops the carriage returns from the replies.
 		acceptInput := sync.OnceFunc(func() { close(ready) })
 		defer acceptInput()
-		err := s.config.Attach(attachCtx, id, acceptInput)
-		select {
-		case <-ready: // the keeper has confirmed the attachment
+		if err := s.config.Attach(attachCtx, id, acceptInput); errors.Is(err, keeper.ErrOutputDamaged) {
 			loss <- err
-		default:
-			if err != nil {
-				s.config.Log.Warn("cannot attach to unbuffered output; showing complete lines only", "container", id, "error", err)
-			}
+		} else if err != nil {
+			s.config.Log.Warn("cannot attach to unbuffered output; showing complete lines only", "container", id, "error", err)
 		}
 	}()
 	err := readers.Wait()

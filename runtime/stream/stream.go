@@ -38,7 +38,7 @@ type Config struct {
 	// Drain waits until all output of an exited container is in its log.
 	Drain func(ctx context.Context, containerID string) error
 	// Attach turns off line buffering for a container's log until ctx ends. It calls attached,
-	// possibly more than once, when the change has taken effect. An error after that means that output was lost.
+	// possibly more than once, when the change has taken effect. Only keeper.ErrOutputDamaged fails the session.
 	Attach func(ctx context.Context, containerID string, attached func()) error
 	Log    *slog.Logger
 }

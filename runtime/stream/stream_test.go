@@ -28,6 +28,7 @@ import (
 	utilexec "k8s.io/client-go/util/exec"
 
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/keeper"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -484,14 +485,13 @@ func TestAttach(t *testing.T) {
 func TestAttachFailsIfOutputIsLost(t *testing.T) {
 	eachProtocol(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
 		l.put(t, 1, "")
-		l.streams.config.Attach = func(ctx context.Context, _ string, attached func()) error {
-			attached()
+		l.streams.config.Attach = func(ctx context.Context, _ string, _ func()) error { // a keeper that is down never confirms
 			l.set(running, container.Exited, container.Event{Kind: container.ContainerExited, ContainerID: running})
 			<-ctx.Done()
-			return errors.New("output lost")
+			return keeper.ErrOutputDamaged
 		}
 		err := open("attach", &corev1.PodAttachOptions{Stdout: true}).StreamWithContext(t.Context(), remotecommand.StreamOptions{Stdout: io.Discard})
-		if err == nil || !strings.Contains(err.Error(), "output lost") {
+		if err == nil || !strings.Contains(err.Error(), keeper.ErrOutputDamaged.Error()) {
 			t.Errorf("got %v, want the loss", err)
 		}
 	})
