@@ -115,7 +115,9 @@ func (p *Page) logs(r *http.Request) (view, error) {
 		page.Containers = append(page.Containers, menuEntry{cmp.Or(name, "(default)"), page.link(name, ""), name == page.Container})
 	}
 	page.Runs = []menuEntry{{"Current", page.link(page.Container, ""), !page.Previous}, {"Previous", page.link(page.Container, "yes"), page.Previous}}
-	if exists && page.Previous && containerStatus(o, page.Container).LastTerminationState.Terminated == nil {
+	if exists && o.Spec.NodeName == "" {
+		page.Note = "This pod is not scheduled, so it has no log."
+	} else if exists && page.Previous && containerStatus(o, page.Container).LastTerminationState.Terminated == nil {
 		page.Note = "This container has not been restarted, so it has no previous log."
 	} else if err := page.read(ctx, p.PodLog); err != nil {
 		page.Error = "Cannot read the log: " + err.Error()

@@ -24,6 +24,7 @@ func TestLogs(t *testing.T) {
 		paymentsLog + "&previous=yes":           "03:04:05 the run before",
 		paymentsLog + "&q=PANIC":                "Show 03:04:05 panic: connection refused 1 of the last 2 lines",
 		"logs?of=pods/shop/gone":                "last words",
+		"logs?of=pods/shop/report-27":           "is not scheduled, so it has no log",
 		"logs?of=pods/shop/slow":                "The log is empty.",
 		"logs?of=pods/shop/slow&previous=yes":   "has no previous log",
 		"logs?of=pods/shop/slow&container=main": "Cannot read the log: the node has no such log",
