@@ -12,6 +12,8 @@ var reasons = []struct {
 	why   string
 }{
 	{regexp.MustCompile(`metrics from kubelet|ContainerTerminationMetrics|kube-proxy urls`), "The test needs kube-proxy's port, or a kubelet metric that Troupe does not have."},
+	{regexp.MustCompile(`NativeHistograms`), "Troupe exports only classic histograms."},
+	{regexp.MustCompile(`Volume metrics (PVC|Ephemeral)`), "The test needs the CSI hostpath driver, which this run lacks."},
 	{regexp.MustCompile(`should proxy logs on node`), "Troupe does not serve the node's /var/log."},
 	{regexp.MustCompile(`health handlers`), "The test expects kube-apiserver's individual health checks, such as etcd."},
 	{regexp.MustCompile(`requests can be classified|different Service CIDRs`), "Troupe stores this kind with a warning, and it has no effect."},
