@@ -117,7 +117,7 @@ func (s *state) sendRun(m lookupResult, now time.Time) []effect {
 	}
 	c.phase = running
 	effects := []effect{send{name, pod.Run{
-		Pod: s.pod, Name: name, Found: m.found, Checkpoint: m.checkpoint, Old: s.lastContainerStatus(name), Sources: s.sources,
+		Pod: s.pod, Name: name, Found: m.found, Checkpoint: m.checkpoint, Old: s.lastContainerStatus(name), Sources: s.containerSources(),
 		Done: c.role == pod.Init && c.initialized,
 	}}}
 	switch s.phase {

@@ -137,7 +137,7 @@ func (s *state) sendDeferredUpdate() []effect {
 		return nil
 	}
 	s.resize.updateDeferred = false
-	return s.broadcast(pod.Revise{Pod: s.pod, Sources: s.sources})
+	return s.broadcast(pod.Revise{Pod: s.pod, Sources: s.containerSources()})
 }
 
 func (s *state) retryPodCgroup(epoch uint64) []effect {

@@ -38,13 +38,14 @@ func (s *state) updatePod(m pod.Desired, now time.Time) []effect {
 	effects := s.updateAllocation(before, m.Pending)
 	effects = append(effects, s.syncPodCgroup()...)
 	inputsChanged := !s.sources.Equal(sources) || !maps.Equal(before.Labels, s.pod.Labels) || !maps.Equal(before.Annotations, s.pod.Annotations)
+	specChanged := !equality.Semantic.DeepEqual(before.Spec, s.pod.Spec)
 	// The phases before finishing are those in which containers can still start.
-	if s.phase < finishing && (inputsChanged || !equality.Semantic.DeepEqual(before.Spec, s.pod.Spec)) {
-		// pod.Revise passes the new spec to the container workers. While the pod's cgroup is being resized, they get
-		// it later, from sendDeferredUpdate.
-		s.resize.updateDeferred = s.resize.updatingCgroup
-		if !s.resize.updateDeferred {
-			effects = append(effects, s.broadcast(pod.Revise{Pod: s.pod, Sources: s.sources})...)
+	if s.phase < finishing && (inputsChanged || specChanged) {
+		if inputsChanged && pod.Follows(s.pod) && s.volumes.written == nil {
+			s.volumes.written = &sources
+		}
+		if specChanged || s.volumes.written == nil { // otherwise releaseSources sends the update
+			effects = append(effects, s.reviseContainers()...)
 		}
 		effects = append(effects, s.addEphemeralContainers()...)
 		effects = append(effects, s.armDeadline(now)...)
@@ -94,4 +95,14 @@ func sameRuntimeState(a, b *corev1.PodStatus) bool {
 	}
 	return a.Phase == b.Phase && slices.Equal(a.PodIPs, b.PodIPs) && slices.Equal(a.HostIPs, b.HostIPs) &&
 		slices.EqualFunc(a.ContainerStatuses, b.ContainerStatuses, same) && slices.EqualFunc(a.InitContainerStatuses, b.InitContainerStatuses, same)
+}
+
+// reviseContainers passes the pod and its sources to the container workers. While the pod's cgroup is being resized,
+// they get them later, from sendDeferredUpdate.
+func (s *state) reviseContainers() []effect {
+	s.resize.updateDeferred = true
+	if s.resize.updatingCgroup {
+		return nil
+	}
+	return s.sendDeferredUpdate()
 }

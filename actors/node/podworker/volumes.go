@@ -6,6 +6,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -31,12 +32,16 @@ type volumes struct {
 	paths    pod.VolumePaths // the usable volumes; shared with the container workers, so never modified
 	failures int             // consecutive
 	lastErr  error
+
+	requested api.Sources  // of the latest request
+	written   *api.Sources // what the files contain while they await an update; otherwise nil
 }
 
 // mount requests the pod's volumes, and retries if no reply arrives within volumeTimeout.
 func (s *state) mount() []effect {
 	s.volumes.epoch++
 	s.volumes.phase = mountPending
+	s.volumes.requested = s.sources
 	return []effect{mount{}, wait{volumeTimeout, mountRetry{s.volumes.epoch}}}
 }
 
@@ -63,7 +68,24 @@ func (s *state) mountRetry(epoch uint64) []effect {
 	if epoch != s.volumes.epoch || s.phase < preparing || s.phase >= finishing {
 		return nil
 	}
-	return s.mount()
+	effects := s.releaseSources() // a setup that hangs must not withhold them forever
+	return append(effects, s.mount()...)
+}
+
+// containerSources returns the sources for the container workers, which are no newer than the volumes' files.
+// Otherwise a container that waits for a key would start before that key's file exists.
+func (s *state) containerSources() api.Sources { return ptr.Deref(s.volumes.written, s.sources) }
+
+// releaseSources gives the container workers the sources of the request that has just finished.
+func (s *state) releaseSources() []effect {
+	if s.volumes.written == nil {
+		return nil
+	}
+	s.volumes.written = nil
+	if s.volumes.phase == mountOutdated {
+		s.volumes.written = new(s.volumes.requested)
+	}
+	return s.reviseContainers()
 }
 
 // volumesMounted handles the reply of the volumes actor.
@@ -71,6 +93,7 @@ func (s *state) volumesMounted(m pod.Mounted, now time.Time) []effect {
 	if s.phase == idle || m.UID != s.pod.UID || s.volumes.phase == mountIdle || s.phase >= finishing {
 		return nil // when idle, the request predates this actor's restart
 	}
+	effects := s.releaseSources()
 	changed := s.volumes.phase == mountOutdated
 	s.volumes.phase = mountIdle
 	s.volumes.epoch++ // invalidates the timeout
@@ -78,7 +101,6 @@ func (s *state) volumesMounted(m pod.Mounted, now time.Time) []effect {
 	if m.Err == nil || m.Volumes != nil && s.hasRequiredVolumes() {
 		s.volumes.mounted = true
 	}
-	var effects []effect
 	for _, err := range unjoin(m.Err) {
 		effects = append(effects, recordEvent{corev1.EventTypeWarning, "FailedMount", err.Error()})
 	}

@@ -88,3 +88,28 @@ func TestAnEphemeralContainerWaitsForItsMounts(t *testing.T) {
 		t.Errorf("with them: %s", got)
 	}
 }
+
+func TestContainersGetSourcesAfterTheirFilesAreWritten(t *testing.T) {
+	s := scene(active, "main c waits")
+	s.pod.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{}}}}
+	sentVersion := func(todo []effect) (version string) {
+		for _, e := range todo {
+			sent, _ := e.(send)
+			if m, ok := sent.message.(pod.Revise); ok {
+				version += m.Sources.ConfigMaps["game"].ResourceVersion
+			}
+		}
+		return version
+	}
+	for _, version := range []string{"1", "2"} {
+		sources := api.Sources{ConfigMaps: map[string]*corev1.ConfigMap{"game": {ObjectMeta: metav1.ObjectMeta{ResourceVersion: version}}}}
+		if got := sentVersion(s.updatePod(pod.Desired{Pod: s.pod, Sources: sources}, noon)); got != "" {
+			t.Errorf("version %s was sent before its files were written", got)
+		}
+	}
+	for _, want := range []string{"1", "2"} {
+		if got := sentVersion(s.volumesMounted(pod.Mounted{UID: "u1"}, noon)); got != want {
+			t.Errorf("got version %q after a setup, want %s", got, want)
+		}
+	}
+}
