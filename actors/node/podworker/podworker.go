@@ -165,7 +165,7 @@ func (w *worker) Receive(ctx actor.Context) {
 	case cgroupUpdated:
 		w.apply(ctx, w.state.podCgroupUpdated(m, w.work.Now()))
 	case cgroupRetry:
-		w.apply(ctx, w.state.retryPodCgroup(m.epoch))
+		w.apply(ctx, w.state.retryPodCgroup(m.epoch, w.work.Now()))
 	case removeRetry:
 		w.apply(ctx, w.state.removeRetry(m.epoch, w.work.Now()))
 	case inspectRetry:

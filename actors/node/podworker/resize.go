@@ -22,6 +22,7 @@ type resize struct {
 	pending        *pod.Pending // a resize that the node has deferred or found infeasible
 	updatingCgroup bool         // a cgroup update is in flight, and containers wait for it
 	updateDeferred bool         // the container workers have not been sent the current pod
+	backingOff     bool         // a cgroup update has failed, and the next waits for its timer
 	failures       int          // consecutive failed cgroup updates
 	epoch          uint64       // invalidates the retry timers of earlier failures
 	lastErr        string       // of the cgroup update
@@ -61,6 +62,7 @@ func (s *state) updateAllocation(before *corev1.Pod, pending *pod.Pending) []eff
 		return effects
 	}
 	s.resize.generation = max(s.pod.Generation, 1)
+	s.resize.backingOff = false
 	s.resize.lastErr = ""
 	s.resize.reportedErr = ""
 	return append(effects, recordEvent{corev1.EventTypeNormal, events.ResizeStarted, events.PodResizeStartedMsg(klog.Background(), s.pod, s.pod.Generation)})
@@ -70,7 +72,8 @@ func (s *state) updateAllocation(before *corev1.Pod, pending *pod.Pending) []eff
 // sandbox that was being created when the pod changed.
 func (s *state) syncPodCgroup() []effect {
 	inactive := s.phase != preparing && s.phase != active
-	if s.resize.generation == 0 || s.resize.updatingCgroup || s.sandbox.phase != ready || inactive {
+	mustWait := s.resize.updatingCgroup || s.resize.backingOff
+	if s.resize.generation == 0 || mustWait || s.sandbox.phase != ready || inactive {
 		return nil
 	}
 	want := pod.Limits(s.pod, s.machine)
@@ -111,16 +114,23 @@ func (s *state) podCgroupUpdated(m cgroupUpdated, now time.Time) []effect {
 	}
 	if m.err != nil {
 		s.resize.lastErr = m.err.Error()
+		s.resize.backingOff = true
 		s.resize.failures++
 		s.resize.epoch++
 		effects := []effect{wait{backoff.Delay(s.resize.failures, retryMin, retryMax), cgroupRetry{s.resize.epoch}}}
 		effects = append(effects, s.reportResizeError()...)
+		effects = append(effects, s.startEligible()...) // a container's turn may have come during the update
 		return append(effects, s.reportStatus(now)...)
 	}
-	s.resize.lastErr, s.resize.failures = "", 0
 	last := *s.sandbox.observed
 	last.Resources = m.applied
 	s.sandbox.observed = &last
+	return s.continueResize(now)
+}
+
+// continueResize takes the steps that were waiting for the pod's cgroup.
+func (s *state) continueResize(now time.Time) []effect {
+	s.resize.lastErr, s.resize.failures = "", 0
 	effects := s.syncPodCgroup() // the pod may have changed again
 	if s.resize.updatingCgroup {
 		return effects
@@ -140,15 +150,19 @@ func (s *state) sendDeferredUpdate() []effect {
 	return s.broadcast(pod.Revise{Pod: s.pod, Sources: s.containerSources()})
 }
 
-func (s *state) retryPodCgroup(epoch uint64) []effect {
-	if epoch != s.resize.epoch || s.resize.updatingCgroup {
+func (s *state) retryPodCgroup(epoch uint64, now time.Time) []effect {
+	if epoch != s.resize.epoch || !s.resize.backingOff {
 		return nil
 	}
+	s.resize.backingOff = false
 	effects := s.syncPodCgroup()
 	if s.resize.updatingCgroup { // syncPodCgroup started an update; podCgroupUpdated continues
 		return effects
 	}
-	return s.sendDeferredUpdate()
+	if s.phase >= finishing {
+		return nil
+	}
+	return s.continueResize(now) // this step needs no update any more, as in a new sandbox
 }
 
 // advanceResize takes the next step, and completes the resize once the cgroup and all containers are updated.

@@ -91,7 +91,7 @@ func TestLimitsGrowFromOutsideAndShrinkFromInside(t *testing.T) {
 	if todo = s.podCgroupUpdated(cgroupUpdated{err: errors.New("no")}, noon); line(todo) != "wait 1s cgroupRetry, ResizeError, report" || resizing(s) != "PodResizeInProgress Error" {
 		t.Errorf("it cannot be set: %s, %s", line(todo), resizing(s))
 	}
-	todo = s.retryPodCgroup(s.resize.epoch)
+	todo = s.retryPodCgroup(s.resize.epoch, noon)
 	if todo = s.podCgroupUpdated(cgroupUpdated{applied: todo[0].(updateCgroup).resources}, noon); line(todo) != "ResizeCompleted, report" || resizing(s) != "" {
 		t.Errorf("it can: %s, %s", line(todo), resizing(s))
 	}
@@ -153,4 +153,60 @@ func TestAResizeThatSetsNothingIsDoneAtOnce(t *testing.T) {
 	if todo := s.updatePod(pod.Desired{Pod: asks(2, "200Mi")}, noon); !strings.Contains(line(todo), "ResizeCompleted") || resizing(s) != "" {
 		t.Errorf("got %s; %s, want a completed resize", line(todo), resizing(s))
 	}
+}
+
+// shrinking is a pod whose containers are resized, and whose cgroup is being lowered to a quota of 15,000.
+func shrinking() *state {
+	s := activeWith(sized(1, "100m", "100m"))
+	s.updatePod(pod.Desired{Pod: sized(2, "50m", "100m")}, noon)
+	s.containerReported("a", runs(s.pod, "a"), noon)
+	return s
+}
+
+func relabeled(p *corev1.Pod) pod.Desired {
+	p = p.DeepCopy()
+	p.Labels = map[string]string{"new": "label"}
+	return pod.Desired{Pod: p}
+}
+
+func TestAFailedCgroupUpdate(t *testing.T) {
+	failure := cgroupUpdated{err: container.ErrInUse}
+	t.Run("is not repeated for the echo of its status", func(t *testing.T) {
+		s := shrinking()
+		s.podCgroupUpdated(failure, noon)
+		if got := line(s.updatePod(pod.Desired{Pod: s.pod}, noon)); got != "" {
+			t.Errorf("got %q, want nothing before the timer", got)
+		}
+	})
+	t.Run("is retried after an unrelated change", func(t *testing.T) {
+		s := shrinking()
+		s.updatePod(relabeled(s.pod), noon)
+		s.podCgroupUpdated(failure, noon)
+		if todo := s.retryPodCgroup(s.resize.epoch, noon); quota(todo) != 15_000 {
+			t.Errorf("got %q, want another update", line(todo))
+		}
+	})
+	t.Run("keeps containers from outgrowing the pod", func(t *testing.T) {
+		s := activeWith(sized(1, "100m", "100m"))
+		s.updatePod(pod.Desired{Pod: sized(2, "300m", "100m")}, noon)
+		s.podCgroupUpdated(failure, noon)
+		if got := line(s.updatePod(relabeled(s.pod), noon)); strings.Contains(got, "Revise") {
+			t.Errorf("got %q, want the containers to wait", got)
+		}
+	})
+	t.Run("releases a container that waited for it", func(t *testing.T) {
+		s := shrinking()
+		s.children["b"].enteredGeneration = 0
+		if got := line(s.podCgroupUpdated(failure, noon)); !strings.Contains(got, "enter b") {
+			t.Errorf("got %q, want b to enter", got)
+		}
+	})
+	t.Run("ends once a new sandbox has the limits", func(t *testing.T) {
+		s := shrinking()
+		s.podCgroupUpdated(failure, noon)
+		s.sandbox.observed.Resources = pod.Limits(s.pod, s.machine)
+		if got := line(s.retryPodCgroup(s.resize.epoch, noon)); got != "ResizeCompleted, report" {
+			t.Errorf("got %q, want a completed resize", got)
+		}
+	})
 }

@@ -100,8 +100,9 @@ func sameRuntimeState(a, b *corev1.PodStatus) bool {
 // reviseContainers passes the pod and its sources to the container workers. While the pod's cgroup is being resized,
 // they get them later, from sendDeferredUpdate.
 func (s *state) reviseContainers() []effect {
+	awaitsRetry := s.resize.updateDeferred && s.resize.backingOff
 	s.resize.updateDeferred = true
-	if s.resize.updatingCgroup {
+	if s.resize.updatingCgroup || awaitsRetry {
 		return nil
 	}
 	return s.sendDeferredUpdate()
