@@ -35,4 +35,5 @@ const (
 	PostStartFailed StopCause = "PostStartFailed"
 	SpecChanged     StopCause = "SpecChanged"
 	SandboxLost     StopCause = "SandboxLost"
+	RestartingAll   StopCause = "RestartingAll"
 )

@@ -30,8 +30,11 @@ func (s *state) checkpoint() (c checkpoint, ok bool) {
 	switch {
 	case s.termination.goal == restartWithNewSpec:
 		c.Stop.Cause = pod.SpecChanged
-	case s.termination.goal == leaveSandbox && !s.termination.forceRestart && s.phase.isRunning():
+	case s.termination.goal == leaveSandbox && s.phase.isRunning():
 		c.Stop.Cause = pod.SandboxLost
+		if s.termination.forceRestart {
+			c.Stop.Cause = pod.RestartingAll
+		}
 	case s.termination.goal != stopUnhealthy:
 		return c, true // there is no stop to resume
 	case s.termination.hookFailure != nil:
@@ -82,6 +85,10 @@ func (s *state) restoreStop(c pod.ContainerStop, now time.Time) {
 		s.termination.goal = restartWithNewSpec
 	case pod.SandboxLost:
 		s.termination.goal = leaveSandbox
+	case pod.RestartingAll: // the container's exit must not complete the pod
+		s.termination.goal = leaveSandbox
+		s.termination.forceRestart = true
+		s.termination.preStopStarted = true
 	case pod.ProbeFailed:
 		s.termination.goal = stopUnhealthy
 	case pod.PostStartFailed:

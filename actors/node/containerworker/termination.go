@@ -53,7 +53,7 @@ type termination struct {
 	goal           goal
 	phase          terminationPhase
 	forceRestart   bool   // restart in the next sandbox regardless of the restart policy
-	preStopStarted bool   // the preStop hook has started
+	preStopStarted bool   // the preStop hook has started, or is skipped
 	signalHeld     bool   // a sidecar's signals wait until other containers have stopped
 	message        string // the message of the Killing Event
 	killAt         time.Time

@@ -169,13 +169,7 @@ func TestAContainerHasTwoSecondsAfterItsStopSignal(t *testing.T) {
 
 func TestRestartAllContainersSignalsWithoutAHook(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
-		p := w.Make(nodetest.Pod("web", hooked("/stop"), ignoringTERM(w), followedBy("d", nodetest.Image), func(p *corev1.Pod) {
-			p.Spec.Containers[1].RestartPolicy = new(corev1.ContainerRestartPolicyNever)
-			p.Spec.Containers[1].RestartPolicyRules = []corev1.ContainerRestartRule{{
-				Action:    corev1.ContainerRestartRuleActionRestartAllContainers,
-				ExitCodes: &corev1.ContainerRestartRuleOnExitCodes{Operator: corev1.ContainerRestartRuleOnExitCodesOpIn, Values: []int32{9}},
-			}}
-		}))
+		p := w.Make(nodetest.Pod("web", hooked("/stop"), ignoringTERM(w), followedBy("d", nodetest.Image), restartingAll(1)))
 		w.Runtime.Exit(idOf(p, "d", 0), 9)
 		for _, want := range []string{"True", "False"} {
 			w.Advance(1500 * time.Millisecond)

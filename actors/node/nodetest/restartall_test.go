@@ -7,8 +7,21 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/actors/node/nodetest"
+	"github.com/troupe-sh/troupe/runtime/container/fake"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
+
+// restartingAll makes exit code 9 of the main container at index restart all containers.
+func restartingAll(index int) func(*corev1.Pod) {
+	return func(p *corev1.Pod) {
+		c := &p.Spec.Containers[index]
+		c.RestartPolicy = new(corev1.ContainerRestartPolicyNever)
+		c.RestartPolicyRules = []corev1.ContainerRestartRule{{
+			Action:    corev1.ContainerRestartRuleActionRestartAllContainers,
+			ExitCodes: &corev1.ContainerRestartRuleOnExitCodes{Operator: corev1.ContainerRestartRuleOnExitCodesOpIn, Values: []int32{9}},
+		}}
+	}
+}
 
 func TestAnExitRestartsAllContainers(t *testing.T) {
 	for _, away := range []bool{false, true} {
@@ -16,12 +29,7 @@ func TestAnExitRestartsAllContainers(t *testing.T) {
 			p := w.Make(nodetest.Pod("p", nodetest.Policy(corev1.RestartPolicyNever), func(p *corev1.Pod) {
 				p.Spec.Containers = append(p.Spec.Containers, corev1.Container{Name: "done", Image: nodetest.Image}, corev1.Container{Name: "runs", Image: nodetest.Image})
 				p.Spec.InitContainers = []corev1.Container{{Name: "init", Image: nodetest.Image}}
-				p.Spec.Containers[0].RestartPolicy = new(corev1.ContainerRestartPolicyNever)
-				p.Spec.Containers[0].RestartPolicyRules = []corev1.ContainerRestartRule{{
-					Action:    corev1.ContainerRestartRuleActionRestartAllContainers,
-					ExitCodes: &corev1.ContainerRestartRuleOnExitCodes{Operator: corev1.ContainerRestartRuleOnExitCodesOpIn, Values: []int32{9}},
-				}}
-			}))
+			}, restartingAll(0)))
 			exit := func(name string, attempt, code uint32) {
 				w.Advance(5 * time.Second)
 				w.Runtime.Exit(pod.ContainerID(p.UID, name, attempt), code)
@@ -46,4 +54,18 @@ func TestAnExitRestartsAllContainers(t *testing.T) {
 			w.Want("p", "Running, c#1 running ready (9 Error), done#1 running ready (0 Completed), runs#1 9 Error (0 Completed)")
 		})
 	}
+}
+
+func TestAnInterruptedRestartOfAllContainersDoesNotCompleteThePod(t *testing.T) {
+	nodetest.Run(t, func(w *nodetest.World) {
+		w.Runtime.AddImage("slow:1", fake.Behaviour{TermAfter: time.Second})
+		p := w.Make(nodetest.Pod("job", nodetest.Policy(corev1.RestartPolicyNever), followedBy("d", "slow:1"), restartingAll(0), firstAsSidecar))
+		w.Runtime.Exit(id(p, 0), 9)
+		w.Advance(500 * time.Millisecond)
+		w.StopAgent()
+		w.Advance(time.Second) // d exits with code 0 because of its stop signal
+		w.StartAgent()
+		w.Advance(time.Minute)
+		w.Want("job", "Running, d#1 running ready (0 Completed)")
+	})
 }
