@@ -243,7 +243,7 @@ func startupAdvice(p *corev1.Pod, c *corev1.Container, t *corev1.ContainerStateT
 		}
 	default:
 		earliestFailure := int64(probe.InitialDelaySeconds + probe.FailureThreshold*probe.PeriodSeconds + probe.TimeoutSeconds)
-		gracePeriod := ptr.Deref(p.Spec.TerminationGracePeriodSeconds, 0)
+		gracePeriod := max(ptr.Deref(p.Spec.TerminationGracePeriodSeconds, 0), int64(pod.MinGrace.Seconds()))
 		if ranSeconds := t.FinishedAt.Unix() - t.StartedAt.Unix(); ranSeconds <= earliestFailure+gracePeriod {
 			return "; that was soon after its start" + advice
 		}
