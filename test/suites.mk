@@ -114,8 +114,10 @@ kernel: build nfpm $(if $(AMD64_GUEST),node-image pebble kubectl) ## the deb, th
 kubernetes:
 	@test/cached test/kubenode/programs bin/kubernetes ./build
 
-twin: test-packages build images kubectl kubernetes ## the same pods on Troupe and on a real Kubernetes node (RUN=pattern selects cases; PROGRAMS_DIR=directory tests other programs; needs micromamba)
-	@$(call roottest,twin,long) -timeout 2h -parallel 20 ./test/twin -args -programs='$(abspath $(or $(PROGRAMS_DIR),bin))'
+twin: test-packages build images kubectl kubernetes ## the same pods on Troupe and on a real Kubernetes node (RUN=pattern selects cases; SEEDS=n new seeds or those from FROM=n, or one SEED=n; PROGRAMS_DIR=directory tests other programs; needs micromamba)
+	@$(call roottest,twin,long) -timeout 2h -parallel 20 $(if $(SEED),-run TestSeeds) ./test/twin -args -programs='$(abspath $(or $(PROGRAMS_DIR),bin))' \
+		-seeds=$(if $(SEED),1,$(SEEDS)) -from=$(or $(SEED),$(FROM),$$(date +%s)000) || failed=1; \
+	grep -o 'seeds from [0-9]*: [^\\]*' $(RESULTS)/twin.json || true; exit $${failed:-0}
 
 bench: build images node-image consul kubernetes ## run the benchmarks and compare with baselines: plain containerd, rsync, Kubernetes (needs micromamba), …
 	$(call install,$(TEST_NEEDS) rsync:rsync openssl:openssl wrk:wrk)

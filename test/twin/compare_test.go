@@ -67,6 +67,7 @@ func (s *side) runCase(t *testing.T, run func(*side)) {
 	ok := lab.Outside(&log, func(tb lab.TB) {
 		s.TB, s.ctx = tb, t.Context()
 		s.createNamespace()
+		s.Cleanup(s.deleteNamespace)
 		run(s)
 	})
 	if !ok {

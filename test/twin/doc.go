@@ -26,4 +26,17 @@
 //
 // The Kubernetes node runs 1.34 with the host's containerd, so the sources in go.mod overrule it. For such a value, or
 // for a deliberate difference, call observeListed with the value that Troupe must have and the reason.
+//
+// # Seeds
+//
+// For each seed, TestSeeds creates the same pod on both nodes, applies random operations to it
+// (seedoperations_test.go), and deletes it in a random phase (seedlifecycle_test.go). After each step, it waits until
+// Kubernetes shows the step's effect, and then until Troupe has the same status, events and logs, and its containers
+// see the same environment, files and limits. seedlisted_test.go lists the accepted differences.
+//
+// Events here are the starts, hooks and signals that containers record, and not Event objects, which kubelet drops
+// freely. To compare their order without timing, the test holds a container in an event and compares the others.
+//
+// A failed seed prints its trace. DIFFERENT marks a difference between the nodes. UNEXPECTED means that the generator
+// has predicted Kubernetes wrongly. A seed repeats its operations, but not the agent restarts that other seeds caused.
 package twin

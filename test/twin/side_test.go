@@ -50,17 +50,22 @@ func (s *side) createNamespace() {
 	core := s.client.CoreV1()
 	_, err := core.Namespaces().Create(s.ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: s.namespace}}, metav1.CreateOptions{})
 	s.must(err)
-	s.Cleanup(func() {
-		if s.Failed() {
-			out, _ := s.tryKubectl("", "get", "pods,events")
-			s.Logf("%s", out)
-		}
-		s.must(core.Namespaces().Delete(s.ctx, s.namespace, metav1.DeleteOptions{}))
-	})
 	s.await("the default ServiceAccount exists", func() error {
 		_, err := core.ServiceAccounts(s.namespace).Get(s.ctx, "default", metav1.GetOptions{})
 		return err
 	})
+}
+
+func (s *side) logIfFailed() {
+	if s.Failed() {
+		out, _ := s.tryKubectl("", "get", "pods,events")
+		s.Logf("pods and Events on %s:\n%s", s.product, out)
+	}
+}
+
+func (s *side) deleteNamespace() {
+	s.logIfFailed()
+	s.must(s.client.CoreV1().Namespaces().Delete(s.ctx, s.namespace, metav1.DeleteOptions{}))
 }
 
 // expand replaces $IMAGE (busybox), $NAMESPACE, $NODE and $DIR, and no other variable.

@@ -1,0 +1,134 @@
+//go:build integration && long
+
+package twin
+
+import (
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// createPod takes the pod through scheduling to its first running containers, unless it is deleted on the way.
+func (sc *scenario) createPod() {
+	spec, description := sc.generatePod()
+	sc.step("create a pod with "+description, func(s *side) {
+		s.prepareSeed()
+		s.writeSource("secret", "0")
+		for _, c := range sc.containers {
+			s.holdEvent(c.name, "postStart")
+		}
+		s.createPod(seedPod, spec)
+		// The finalizer keeps the final status.
+		s.patchSeedPod(`{metadata: {labels: {version: "0"}, finalizers: [example.com/hold]}}`)
+	})
+	if sc.oneIn(40) {
+		sc.deletePod()
+		return
+	}
+	schedule := func(s *side) { s.patchSeedPod(`{spec: {schedulingGates: null}}`) }
+	createConfig := func(s *side) { s.writeSource("config", "0") }
+	if sc.oneIn(8) {
+		sc.step("schedule it without its ConfigMap", schedule)
+		sc.settle(snapshot{"a state": "waiting.*"})
+		if sc.oneIn(3) {
+			sc.deletePod()
+			return
+		}
+		sc.step("create the ConfigMap", createConfig)
+	} else {
+		sc.step("create the ConfigMap", createConfig)
+		sc.step("schedule the pod", schedule)
+	}
+	sc.startContainers()
+}
+
+// startContainers follows the first starts up to the init container or the end, and compares in each postStart hook.
+func (sc *scenario) startContainers() {
+	for _, c := range sc.containers {
+		if c.starts > 0 {
+			continue
+		}
+		c.start()
+		if c.role == roleInit {
+			break
+		}
+		if c.postStart {
+			sc.settleEvents(c, "postStart")
+			if sc.oneIn(15) {
+				// Whether further containers start depends on when kubelet sees the deletion. The pod must only go.
+				sc.requestDeletion(1)
+				sc.step("finish the hooks", func(s *side) { s.releaseEvent("*", "postStart") })
+				return
+			}
+			sc.step("finish the postStart hook of "+c.name, func(s *side) { s.releaseEvent(c.name, "postStart") })
+		}
+	}
+	sc.settle(nil)
+}
+
+// exited follows the consequences of a container's exit.
+func (sc *scenario) exited(c *containerModel, code int) {
+	c.running = false
+	policyRestarts := sc.policy == corev1.RestartPolicyAlways || sc.policy == corev1.RestartPolicyOnFailure && code != 0
+	switch {
+	case c.role == roleEphemeral:
+	case c.role == roleInit && code == 0:
+		sc.startContainers()
+		return
+	case c.role == roleSidecar || policyRestarts:
+		c.start()
+	case len(sc.running(roleApp)) == 0:
+		sc.finish()
+	}
+	sc.settle(nil)
+}
+
+func (sc *scenario) finish() {
+	sc.finished = true
+	for _, c := range sc.containers {
+		c.running = false
+	}
+}
+
+func (sc *scenario) requestDeletion(grace int64) {
+	sc.deleted = true
+	sc.step(fmt.Sprintf("delete the pod with a grace period of %d s", grace), func(s *side) {
+		s.must(s.pods().Delete(s.ctx, seedPod, metav1.DeleteOptions{GracePeriodSeconds: &grace}))
+	})
+}
+
+// deletePod stops the containers one event at a time, or lets the grace period expire.
+func (sc *scenario) deletePod() {
+	sc.onBoth(func(s *side) {
+		for _, c := range sc.running() {
+			s.holdEvent(c.name, "preStop")
+			s.holdEvent(c.name, "SIGTERM")
+		}
+	})
+	if sc.oneIn(4) {
+		sc.requestDeletion(pickOne[int64](sc, 1, 3))
+		sc.finish()
+		sc.converge(sc.expectedStatus(), sc.readStatus) // on a busy machine, SIGKILL can overtake any event
+		return
+	}
+	sc.requestDeletion(3600)
+	sidecars := sc.running(roleSidecar)
+	slices.Reverse(sidecars)
+	for _, c := range append(sc.running(roleInit, roleApp, roleEphemeral), sidecars...) {
+		if c.preStop {
+			sc.settleEvents(c, "preStop")
+			sc.step("finish the preStop hook of "+c.name, func(s *side) { s.releaseEvent(c.name, "preStop") })
+		}
+		sc.settleEvents(c, "SIGTERM")
+		sc.step("let "+c.name+" exit", func(s *side) { s.releaseEvent(c.name, "SIGTERM") })
+	}
+	sc.finish()
+	sc.settle(nil)
+}
+
+func (sc *scenario) removeFinalizer() {
+	sc.step("remove the finalizer", func(s *side) { s.patchSeedPod(`{metadata: {finalizers: null}}`) })
+	sc.converge(snapshot{"phase": "gone"}, sc.readStatus)
+}

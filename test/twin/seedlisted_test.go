@@ -1,0 +1,76 @@
+//go:build integration && long
+
+package twin
+
+import (
+	"slices"
+	"strings"
+)
+
+// listedDifference is a harmless difference that the seeds accept.
+type listedDifference struct {
+	fact, troupe, kubernetes string                               // patterns
+	when                     func(sc *scenario, fact string) bool // nil: always
+	reason                   string
+}
+
+var listedDifferences = []listedDifference{
+	{
+		fact: "has an IP|condition PodReadyToStartContainers", troupe: "[Tt]rue", kubernetes: "[Ff]alse", when: whenNothingStarted,
+		reason: "Troupe creates the sandbox while it waits for the volumes, so that pods start sooner",
+	},
+	{
+		fact: "condition (Containers)?Ready", troupe: "False PodFailed", kubernetes: "False ContainersNotReady .*", when: whenFinished,
+		reason: "kubelet keeps the earlier reason if it sets the phase only after the pod's last sync",
+	},
+	{
+		fact: "has an IP", troupe: "true", kubernetes: "false", when: whenFinished,
+		reason: "kubelet sometimes drops the address of a finished pod",
+	},
+	{
+		fact: "unobserved generations", troupe: "0", kubernetes: "1", when: whenFinished,
+		reason: "kubelet does not sync a finished pod again when it is deleted",
+	},
+	{
+		fact: ".* last state", troupe: "terminated.*", kubernetes: "none",
+		reason: "kubelet forgets the previous run when it removes its container, at times even while the next one starts",
+	},
+	{
+		fact: ".* previous log", troupe: `run \d+`, kubernetes: ".*previous terminated container .* not found.*|unable to retrieve container logs .*",
+		reason: "kubelet removes the log with that container",
+	},
+	{
+		fact: "(proxy|logger) state", troupe: `waiting\(ErrImageNeverPull\)`, kubernetes: `terminated\(Completed 0\).*`, when: whenSidecarLacksImage,
+		reason: "kubelet does not show why a sidecar that has exited with 0 cannot restart",
+	},
+	{
+		fact: "(proxy|logger) last state", troupe: `terminated\(Completed 0\).*`, kubernetes: "terminated.*", when: whenSidecarLacksImage,
+		reason: "kubelet shows that exit as the sidecar's state",
+	},
+	{
+		fact: "condition Initialized", troupe: "True", kubernetes: "False ContainersNotInitialized .*", when: whenDeletedDuringInit,
+		reason: "Troupe reports an init container that exits with 0 after SIGTERM at once, and kubelet only after the sidecars have stopped",
+	},
+	{
+		fact: "[ab] state", troupe: `terminated\(ContainerStatusUnknown 137\).*`, kubernetes: `waiting\(PodInitializing\)`, when: whenDeletedDuringInit,
+		reason: "kubelet does not count a deleted pod as initialized while its init container has a last state",
+	},
+}
+
+func whenNothingStarted(sc *scenario, _ string) bool { return sc.containers[0].starts == 0 }
+
+func whenFinished(sc *scenario, _ string) bool { return sc.finished }
+
+func whenSidecarLacksImage(sc *scenario, fact string) bool {
+	return slices.ContainsFunc(sc.containers, func(c *containerModel) bool { return c.imageMissing && strings.HasPrefix(fact, c.name+" ") })
+}
+
+func whenDeletedDuringInit(sc *scenario, _ string) bool {
+	return sc.deleted && slices.ContainsFunc(sc.containers, func(c *containerModel) bool { return c.role == roleApp && c.starts == 0 })
+}
+
+func (sc *scenario) isListed(fact, ours, theirs string) bool {
+	return slices.ContainsFunc(listedDifferences, func(d listedDifference) bool {
+		return (d.when == nil || d.when(sc, fact)) && matchesWhole(d.fact, fact) && matchesWhole(d.troupe, ours) && matchesWhole(d.kubernetes, theirs)
+	})
+}

@@ -1,0 +1,68 @@
+//go:build integration && long
+
+package twin
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// agentRestarter restarts Troupe's agent and kubelet under all running seeds.
+//
+// The agent is killed in the middle of the other seeds' steps. kubelet is killed between them, because an interrupted
+// kubelet skips hooks and fails container starts at random, and would be no oracle.
+type agentRestarter struct {
+	troupeAPI sync.RWMutex // read-locked by requests that must not fail
+	kubelet   sync.RWMutex // read-locked by incomplete steps
+	count     atomic.Int64 // of the restarts that have begun
+
+	mu                         sync.Mutex // held by the seed that restarts
+	runningSeeds, waitingSeeds atomic.Int64
+}
+
+// restart returns after a restart that began after the call. A restart holds up every seed, so it begins only
+// once a third of them wait for it.
+func (r *agentRestarter) restart(ours, theirs *side) {
+	before := r.count.Load()
+	r.waitingSeeds.Add(1)
+	defer r.waitingSeeds.Add(-1)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.count.Load() > before {
+		return
+	}
+	for 3*r.waitingSeeds.Load() < r.runningSeeds.Load() {
+		time.Sleep(100 * time.Millisecond)
+	}
+	r.count.Add(1)
+	restartLocked := func(s *side, lock sync.Locker) {
+		lock.Lock()
+		defer lock.Unlock()
+		s.restartAgent(s)
+	}
+	restartLocked(ours, &r.troupeAPI)
+	restartLocked(theirs, &r.kubelet)
+}
+
+func (sc *scenario) restartAgents() bool {
+	sc.step("restart the agent and kubelet", func(*side) {})
+	sc.releaseKubelet()
+	sc.restarter.restart(sc.ours, sc.theirs)
+	sc.settle(nil)
+	return true
+}
+
+func (sc *scenario) holdKubelet() {
+	if !sc.holdsKubelet {
+		sc.restarter.kubelet.RLock()
+		sc.holdsKubelet = true
+	}
+}
+
+func (sc *scenario) releaseKubelet() {
+	if sc.holdsKubelet {
+		sc.restarter.kubelet.RUnlock()
+		sc.holdsKubelet = false
+	}
+}
