@@ -207,7 +207,7 @@ func (s *Storage) findGrant(ctx context.Context, p *corev1.Pod, v corev1.Volume)
 	case err != nil:
 		return g, err
 	case len(devices) > 0:
-		return g, errors.New("it is a file system volume: list it in volumeMounts, not in volumeDevices")
+		return g, errNotBlock
 	case status.Node != p.Spec.NodeName:
 		return g, fmt.Errorf("its data is on node %s: re-create the pod without nodeName", status.Node)
 	case status.Held():

@@ -115,7 +115,8 @@ func projectedFiles(p *corev1.Pod, v *corev1.ProjectedVolumeSource, s api.Source
 		case source.PodCertificate != nil: // see projectCertificates
 		default: // an API server that emulates Kubernetes 1.36 leaves the newer sources empty
 			err = fmt.Errorf("this type of projected source is %w; use configMap, secret, downwardAPI or serviceAccountToken, "+
-				`or run "troupe upgrade --confirm" and apply the manifest again for clusterTrustBundle and podCertificate`, ErrUnsupported)
+				`or run "troupe upgrade --confirm" and apply the manifest again for clusterTrustBundle and podCertificate `+
+				"(delete a bare Pod or a Job first, because its volumes cannot be changed)", ErrUnsupported)
 		}
 		if err != nil {
 			errs = append(errs, err)

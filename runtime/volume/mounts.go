@@ -17,6 +17,11 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+var (
+	errNotBlock      = errors.New("it is a file system volume: list it in volumeMounts, not in volumeDevices")
+	errNotFileSystem = errors.New("it is a block volume: list it in volumeDevices, not in volumeMounts")
+)
+
 // Mounts returns the mounts for one start of c, from the volumes that Setup has returned. Like kubelet, it resolves
 // subPaths anew each time, because their files may have been created, replaced or renamed.
 //
@@ -26,6 +31,9 @@ func (v *Volumes) Mounts(ctx context.Context, p *corev1.Pod, c *corev1.Container
 	v.holdFiles(ctx, p, c)
 	var all []container.Mount
 	for _, d := range c.VolumeDevices {
+		if !isBlock(p, d.Name) {
+			return nil, fmt.Errorf("device %s of container %q: volume %q: %w", d.DevicePath, c.Name, d.Name, errNotBlock)
+		}
 		from := in.Volumes[d.Name]
 		all = append(all, container.Mount{HostPath: from.Path, ContainerPath: filepath.Join("/", d.DevicePath), ReadOnly: from.ReadOnly, Device: true})
 	}
@@ -39,6 +47,20 @@ func (v *Volumes) Mounts(ctx context.Context, p *corev1.Pod, c *corev1.Container
 	return all, nil
 }
 
+// isBlock reports whether a volume that Setup has returned is a raw block device. Setup has checked the volume's mode
+// against the first container that uses it, but not against ephemeral containers that were added since.
+func isBlock(p *corev1.Pod, volume string) bool {
+	for _, c := range containers(p) {
+		if slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == volume }) {
+			return false
+		}
+		if slices.ContainsFunc(c.VolumeDevices, func(d corev1.VolumeDevice) bool { return d.Name == volume }) {
+			return true
+		}
+	}
+	return false
+}
+
 // mount converts c.VolumeMounts[i] to a runtime mount, and binds its subPath.
 func (v *Volumes) mount(ctx context.Context, p *corev1.Pod, c *corev1.Container, i int, in pod.Setting) (container.Mount, error) {
 	m := c.VolumeMounts[i]
@@ -47,6 +69,9 @@ func (v *Volumes) mount(ctx context.Context, p *corev1.Pod, c *corev1.Container,
 	index := slices.IndexFunc(p.Spec.Volumes, func(vol corev1.Volume) bool { return vol.Name == m.Name })
 	if !ok || index < 0 {
 		return out, fmt.Errorf("the pod has no volume %q", m.Name)
+	}
+	if isBlock(p, m.Name) {
+		return out, fmt.Errorf("volume %q: %w", m.Name, errNotFileSystem)
 	}
 	vol := p.Spec.Volumes[index]
 	if vol.HostPath != nil {

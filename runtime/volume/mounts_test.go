@@ -135,3 +135,29 @@ func TestABidirectionalSubPathPropagatesMounts(t *testing.T) {
 	succeed(t, v.Teardown(t.Context(), p.UID))
 	wantContent(t, root+"/sub/inner/file", "x")
 }
+
+func TestEachStartChecksTheVolumeMode(t *testing.T) {
+	v, dir := volumes(t)
+	mounts := corev1.Container{VolumeMounts: []corev1.VolumeMount{{Name: "v", MountPath: "/x"}}}
+	maps := corev1.Container{VolumeDevices: []corev1.VolumeDevice{{Name: "v", DevicePath: "/x"}}}
+	in := pod.Setting{Volumes: pod.VolumePaths{"v": {Path: dir}}}
+	for name, c := range map[string]struct {
+		app, debugger corev1.Container
+		want          error
+	}{
+		"file system":             {mounts, mounts, nil},
+		"block":                   {maps, maps, nil},
+		"file system as a device": {mounts, maps, errNotBlock},
+		"block as a mount":        {maps, mounts, errNotFileSystem},
+	} {
+		p := aPod([]corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{}}}})
+		p.Spec.Containers = []corev1.Container{c.app}
+		p.Spec.EphemeralContainers = []corev1.EphemeralContainer{{EphemeralContainerCommon: corev1.EphemeralContainerCommon(c.debugger)}}
+		if _, err := v.Mounts(t.Context(), p, &c.debugger, in); !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		}
+		if _, err := v.Mounts(t.Context(), p, &c.app, in); err != nil {
+			t.Errorf("%s: the app cannot restart: %v", name, err)
+		}
+	}
+}
