@@ -90,10 +90,19 @@ func claimedReadOnly(v corev1.Volume) bool {
 	return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly
 }
 
+// mountsAndDevices returns the uses of v. It omits those of ephemeral containers in the wrong mode, which
+// [Volumes.Mounts] rejects: such a container cannot be removed, and would block the whole pod after a reboot.
 func mountsAndDevices(p *corev1.Pod, v corev1.Volume) (mounts []corev1.VolumeMount, devices []corev1.VolumeDevice) {
-	for _, c := range containers(p) {
+	for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
 		mounts = append(mounts, c.VolumeMounts...)
 		devices = append(devices, c.VolumeDevices...)
+	}
+	for _, c := range p.Spec.EphemeralContainers {
+		if isBlock(p, v.Name) {
+			devices = append(devices, c.VolumeDevices...)
+		} else {
+			mounts = append(mounts, c.VolumeMounts...)
+		}
 	}
 	return slices.DeleteFunc(mounts, func(m corev1.VolumeMount) bool { return m.Name != v.Name }),
 		slices.DeleteFunc(devices, func(d corev1.VolumeDevice) bool { return d.Name != v.Name })

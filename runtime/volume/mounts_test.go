@@ -159,5 +159,9 @@ func TestEachStartChecksTheVolumeMode(t *testing.T) {
 		if _, err := v.Mounts(t.Context(), p, &c.app, in); err != nil {
 			t.Errorf("%s: the app cannot restart: %v", name, err)
 		}
+		uses := podForMounter(p, p.Spec.Volumes).Spec.Containers[0]
+		if len(uses.VolumeMounts) > 0 && len(uses.VolumeDevices) > 0 {
+			t.Errorf("%s: the next setup requests both modes", name)
+		}
 	}
 }
