@@ -5,8 +5,14 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // stalling is a writer that calls meanwhile during its first write.
@@ -58,4 +64,35 @@ func TestLosslessReadIsCompleteOrFails(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAStalledClientReleasesTheLogUntilItContinues(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "0.log")
+	put(t, path, strings.Repeat(day+"0Z stdout F "+strings.Repeat("x", 999)+"\n", 100))
+	file, err := os.Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	synctest.Test(t, func(t *testing.T) {
+		delays := []time.Duration{stallTimeout / 2, 2 * stallTimeout, 0} // of the first writes
+		var locked []bool
+		client := &stalling{meanwhile: func() {
+			if len(locked) == len(delays) {
+				return
+			}
+			time.Sleep(delays[len(locked)])
+			lock := unix.Flock_t{Type: unix.F_WRLCK}
+			if err := unix.FcntlFlock(file.Fd(), unix.F_OFD_GETLK, &lock); err != nil {
+				t.Error(err)
+			}
+			locked = append(locked, lock.Type != unix.F_UNLCK)
+		}}
+		if err := Read(t.Context(), path, Options{Tail: -1, Lossless: true}, client); err != nil || client.Len() != 100_000 {
+			t.Errorf("read %d bytes: %v", client.Len(), err)
+		}
+		if want := []bool{true, false, true}; !slices.Equal(locked, want) {
+			t.Errorf("locked after delays of %v: %v, want %v", delays, locked, want)
+		}
+	})
 }

@@ -71,6 +71,9 @@ func Read(ctx context.Context, path string, o Options, w io.Writer) error {
 	if o.Limit > 0 {
 		r.bytesLeft = o.Limit
 	}
+	if o.Lossless {
+		r.w.Reset(stallGuard{client: w, reader: r})
+	}
 	r.flusher, _ = w.(interface{ Flush() })
 	if o.Follow {
 		changed, cancel, err := changes.subscribe(filepath.Dir(path))

@@ -25,7 +25,7 @@ import (
 // this client's input.
 //
 // Output is read from the log, so a slow client blocks the container only when rotation would delete unread
-// output. If output is lost anyway, the session fails.
+// output, and only while it keeps reading. If output is lost anyway, the session fails.
 func (s *Streams) ServeAttach(w http.ResponseWriter, r *http.Request, p *corev1.Pod, o *corev1.PodAttachOptions) {
 	name, err := containerName(p, o.Container)
 	if err != nil {
