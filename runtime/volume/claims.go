@@ -51,7 +51,7 @@ func needsStorage(v corev1.Volume) bool {
 	return v.PersistentVolumeClaim != nil || v.Ephemeral != nil || v.CSI != nil || v.NFS != nil || v.ISCSI != nil
 }
 
-// setup mounts p's Storage volumes, and adds them to all by name.
+// setup mounts p's Storage volumes, and adds them to all by name. One failure does not stop the others.
 func (s *Storage) setup(ctx context.Context, p *corev1.Pod, all pod.VolumePaths) (errs []error) {
 	var others []corev1.Volume // not built in, so left to s.External
 	for _, v := range p.Spec.Volumes {
@@ -68,20 +68,19 @@ func (s *Storage) setup(ctx context.Context, p *corev1.Pod, all pod.VolumePaths)
 			all[v.Name] = pod.VolumePath{Path: path, ReadOnly: claimedReadOnly(v)}
 		}
 	}
-	if len(others) == 0 || len(errs) > 0 {
+	if len(others) == 0 {
 		return errs
 	}
 	mounts, err := s.External.Mount(ctx, podForMounter(p, others))
 	if err != nil {
-		return []error{err}
+		errs = append(errs, err)
 	}
 	for _, v := range others {
-		m, ok := mounts[v.Name]
-		if !ok {
+		if m, ok := mounts[v.Name]; ok {
+			all[v.Name] = pod.VolumePath{Path: m.Path, ReadOnly: m.ReadOnly || claimedReadOnly(v)}
+		} else if err == nil {
 			errs = append(errs, setupFailed(v, errors.New("it is not mounted yet")))
-			continue
 		}
-		all[v.Name] = pod.VolumePath{Path: m.Path, ReadOnly: m.ReadOnly || claimedReadOnly(v)}
 	}
 	return errs
 }

@@ -91,26 +91,33 @@ func (v *Volumes) TakePodsDir() (string, error) {
 	return filepath.EvalSymlinks(v.PodsDir())
 }
 
-// Mount mounts all volumes of p, and returns them by name.
+// Mount mounts all volumes of p, and returns them by name. After an error, it returns those that are mounted.
 func (v *Volumes) Mount(ctx context.Context, p *corev1.Pod) (map[string]Mount, error) {
 	var mounts map[string]Mount
 	if err := v.call(ctx, "Mount", p, &mounts); err != nil {
-		return nil, err
+		_, mounted := v.readRecord(p.UID) // net/rpc sends no reply with an error
+		return mounted, err
 	}
 	return mounts, nil
 }
 
 // Has reports whether the mount of a pod's volume has been requested since boot.
 func (v *Volumes) Has(uid types.UID, name string) bool {
-	var r struct{ Pod corev1.Pod }
+	requested, _ := v.readRecord(uid)
+	return slices.ContainsFunc(requested, func(v corev1.Volume) bool { return v.Name == name })
+}
+
+// readRecord returns a pod's volumes according to [Settings.Record], or none if that cannot be read.
+func (v *Volumes) readRecord(uid types.UID) (requested []corev1.Volume, mounted map[string]Mount) {
+	var r struct {
+		Pod    corev1.Pod
+		Mounts map[string]Mount
+	}
 	text, err := os.ReadFile(v.config.Record(uid))
-	if err != nil {
-		return false
+	if err != nil || json.Unmarshal(text, &r) != nil {
+		return nil, nil
 	}
-	if err := json.Unmarshal(text, &r); err != nil {
-		return false
-	}
-	return slices.ContainsFunc(r.Pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == name })
+	return r.Pod.Spec.Volumes, r.Mounts
 }
 
 // Unmount unmounts a pod's external volumes, if it has any.

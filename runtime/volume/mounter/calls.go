@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -40,7 +41,7 @@ type mounter struct {
 	manager volumemanager.VolumeManager
 }
 
-// Mount returns when all volumes of a pod are mounted.
+// Mount returns when all volumes of a pod are mounted. If some fail, it still records the others.
 func (m *mounter) Mount(p *corev1.Pod, mounts *map[string]external.Mount) (err error) {
 	*mounts, err = m.pods.add(p)
 	if err != nil {
@@ -49,15 +50,10 @@ func (m *mounter) Mount(p *corev1.Pod, mounts *map[string]external.Mount) (err e
 	if len(*mounts) == len(p.Spec.Volumes) { // an earlier call has mounted them all
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(m.ctx, callTimeout)
-	defer cancel()
-	if err := m.manager.WaitForAttachAndMount(ctx, p); err != nil {
-		if warning := m.pods.lastWarning(p.UID); warning != "" {
-			return errors.New(warning)
-		}
-		return fmt.Errorf("unable to attach or mount volumes: %w", err)
-	}
+	waitErr := m.awaitMounts(p)
+	earlier := *mounts // a restarted manager omits them until it has checked them
 	*mounts = map[string]external.Mount{}
+	maps.Copy(*mounts, earlier)
 	for name, v := range m.manager.GetMountedVolumesForPod(volumetypes.UniquePodName(p.UID)) {
 		if v.BlockVolumeMapper != nil {
 			(*mounts)[name] = external.Mount{Path: filepath.Join(v.BlockVolumeMapper.GetPodDeviceMapPath()), ReadOnly: v.ReadOnly}
@@ -71,7 +67,19 @@ func (m *mounter) Mount(p *corev1.Pod, mounts *map[string]external.Mount) (err e
 			(*mounts)[name] = external.Mount{Path: v.Mounter.GetPath(), ReadOnly: v.Mounter.GetAttributes().ReadOnly}
 		}
 	}
-	return m.pods.save(record{p, *mounts})
+	return errors.Join(waitErr, m.pods.save(record{p, *mounts}))
+}
+
+func (m *mounter) awaitMounts(p *corev1.Pod) error {
+	ctx, cancel := context.WithTimeout(m.ctx, callTimeout)
+	defer cancel()
+	if err := m.manager.WaitForAttachAndMount(ctx, p); err != nil {
+		if warning := m.pods.lastWarning(p.UID); warning != "" {
+			return errors.New(warning)
+		}
+		return fmt.Errorf("unable to attach or mount volumes: %w", err)
+	}
+	return nil
 }
 
 // Unmount returns when a pod's volumes are unmounted and its directory is removed.
