@@ -117,7 +117,8 @@ func (n *Node) start(daemons ...string) {
 	}
 }
 
-// RestartKubelet kills kubelet, starts it again and waits until it serves its pods. Errors go to t.
+// RestartKubelet kills kubelet, starts it again and waits until it serves its pods. It may not have mounted their
+// volumes again by then: only an update of a volume's files shows that. Errors go to t.
 func (n *Node) RestartKubelet(t lab.TB) {
 	n = &Node{Host: n.Host, t: t, programs: n.programs, initPID: n.initPID}
 	for _, pid := range n.Processes("kubelet") {

@@ -32,7 +32,7 @@
 // For each seed, TestSeeds creates the same pod on both nodes, applies random operations to it
 // (seedoperations_test.go), and deletes it in a random phase (seedlifecycle_test.go). After each step, it waits until
 // Kubernetes shows the step's effect, and then until Troupe has the same status, events and logs, and its containers
-// see the same environment, files and limits. seedlisted_test.go lists the accepted differences.
+// see the same files, limits and five environment variables. seedlisted_test.go lists the accepted differences.
 //
 // Events here are the starts, hooks and signals that containers record, and not Event objects, which kubelet drops
 // freely. To compare their order without timing, the test holds a container in an event and compares the others.

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 
@@ -32,7 +31,8 @@ func (s *side) prepareSeed() {
 	s.writeControl("container.sh", seedContainerScript)
 }
 
-// removeSeed ends the pod of a failed seed. The namespace stays, because deleting it takes a hundred requests.
+// removeSeed runs after every seed, and deletes the pod if it still exists. The namespace stays, because deleting it
+// takes a hundred requests.
 func (s *side) removeSeed() {
 	s.logIfFailed()
 	s.releaseEvent("*", "*")
@@ -71,27 +71,26 @@ func (s *side) releaseEvent(container, event string) {
 	}
 }
 
-// askContainer has a container's main process run one line of shell, and returns the output.
-func (s *side) askContainer(container, request string) string {
+// askContainer has a container's main process run one line of shell, and returns its output and errors.
+func (s *side) askContainer(container, request string) (output, failures string) {
+	patience := *kubernetesPatience
+	if s.isTroupe() {
+		patience = *troupePatience
+	}
 	s.writeControl(container+".request", request)
-	lab.Eventually(s, *seedPatience, "container "+container+" on "+s.product+" responds", func() error {
+	lab.Eventually(s, patience, "container "+container+" on "+s.product+" responds", func() error {
 		if s.readControl(container+".request") != "" {
 			return errors.New("its request is pending: " + request)
 		}
 		return nil
 	})
-	return s.readControl(container + ".response")
+	return s.readControl(container + ".response"), s.readControl(container + ".errors")
 }
 
 // killContainer sends SIGKILL from the node.
 func (s *side) killContainer(container string) {
-	entries, err := os.ReadDir("/proc")
-	s.must(err)
-	for _, e := range entries {
-		argv, _ := os.ReadFile("/proc/" + e.Name() + "/cmdline") // empty if the process has exited
-		if pid, err := strconv.Atoi(e.Name()); err == nil && strings.HasSuffix(string(argv), "\x00main\x00"+s.controlPath(container)+"\x00") {
-			_ = syscall.Kill(pid, syscall.SIGKILL) // a subshell ends with its parent
-		}
+	for _, pid := range s.processes("\x00main\x00" + s.controlPath(container) + "\x00") {
+		_ = syscall.Kill(pid, syscall.SIGKILL) // a subshell ends with its parent
 	}
 }
 

@@ -5,6 +5,7 @@ package twin
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -70,7 +71,7 @@ func (sc *scenario) startContainers() {
 
 // exited follows the consequences of a container's exit.
 func (sc *scenario) exited(c *containerModel, code int) {
-	c.running = false
+	c.stop(code)
 	policyRestarts := sc.policy == corev1.RestartPolicyAlways || sc.policy == corev1.RestartPolicyOnFailure && code != 0
 	switch {
 	case c.role == roleEphemeral:
@@ -108,9 +109,7 @@ func (sc *scenario) deletePod() {
 		}
 	})
 	if sc.oneIn(4) {
-		sc.requestDeletion(pickOne[int64](sc, 1, 3))
-		sc.finish()
-		sc.converge(sc.expectedStatus(), sc.readStatus) // on a busy machine, SIGKILL can overtake any event
+		sc.expireGracePeriod(pickOne[int64](sc, 1, 5))
 		return
 	}
 	sc.requestDeletion(3600)
@@ -128,7 +127,27 @@ func (sc *scenario) deletePod() {
 	sc.settle(nil)
 }
 
+// expireGracePeriod deletes a pod whose containers do not exit. Load can only delay SIGKILL, so its earliest time is
+// checked.
+func (sc *scenario) expireGracePeriod(grace int64) {
+	const rounding = 2 * time.Second // of the deadline and of finishedAt
+	held, requested := sc.running(), time.Now()
+	sc.requestDeletion(grace)
+	sc.finish()
+	sc.converge(sc.expectedStatus(), sc.readStatus) // on a busy machine, SIGKILL can overtake any event
+	sc.onTroupe(func(s *side) {
+		pod := s.pod(seedPod)
+		for _, c := range held {
+			exit := containerStatus(pod, c.name).State.Terminated
+			if exit == nil || exit.FinishedAt.Add(rounding).Sub(requested) < time.Duration(grace)*time.Second {
+				s.Fatalf("Troupe did not give %s its grace period of %d s from %s: %v", c.name, grace, requested, exit)
+			}
+		}
+	})
+}
+
 func (sc *scenario) removeFinalizer() {
 	sc.step("remove the finalizer", func(s *side) { s.patchSeedPod(`{metadata: {finalizers: null}}`) })
 	sc.converge(snapshot{"phase": "gone"}, sc.readStatus)
+	sc.onTroupe((*side).awaitNoProcesses)
 }

@@ -3,14 +3,16 @@
 package twin
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 )
 
 // listedDifference is a harmless difference that the seeds accept.
 type listedDifference struct {
-	fact, troupe, kubernetes string                               // patterns
-	when                     func(sc *scenario, fact string) bool // nil: always
+	fact, troupe, kubernetes string                                  // patterns
+	when                     func(sc *scenario, fact string) bool    // nil: always
+	model                    func(*scenario, *containerModel) string // returns the pattern for Troupe, in place of troupe
 	reason                   string
 }
 
@@ -32,11 +34,11 @@ var listedDifferences = []listedDifference{
 		reason: "kubelet does not sync a finished pod again when it is deleted",
 	},
 	{
-		fact: ".* last state", troupe: "terminated.*", kubernetes: "none",
+		fact: ".* last state", model: modelLastState, kubernetes: "none",
 		reason: "kubelet forgets the previous run when it removes its container, at times even while the next one starts",
 	},
 	{
-		fact: ".* previous log", troupe: `run \d+`, kubernetes: ".*previous terminated container .* not found.*|unable to retrieve container logs .*",
+		fact: ".* previous log", model: modelPreviousLog, kubernetes: ".*previous terminated container .* not found.*|unable to retrieve container logs .*",
 		reason: "kubelet removes the log with that container",
 	},
 	{
@@ -57,6 +59,18 @@ var listedDifferences = []listedDifference{
 	},
 }
 
+func modelLastState(sc *scenario, c *containerModel) string {
+	switch {
+	case c.imageMissing && sc.deleted: // the latest exit may have become the container's state
+		return c.stateAfter(c.starts) + "|" + c.stateAfter(c.starts-1)
+	case c.imageMissing:
+		return c.stateAfter(c.starts)
+	}
+	return c.stateAfter(c.starts - 1)
+}
+
+func modelPreviousLog(_ *scenario, c *containerModel) string { return fmt.Sprint("run ", c.starts-1) }
+
 func whenNothingStarted(sc *scenario, _ string) bool { return sc.containers[0].starts == 0 }
 
 func whenFinished(sc *scenario, _ string) bool { return sc.finished }
@@ -71,6 +85,11 @@ func whenDeletedDuringInit(sc *scenario, _ string) bool {
 
 func (sc *scenario) isListed(fact, ours, theirs string) bool {
 	return slices.ContainsFunc(listedDifferences, func(d listedDifference) bool {
+		for _, c := range sc.containers {
+			if d.model != nil && strings.HasPrefix(fact, c.name+" ") {
+				d.troupe = d.model(sc, c)
+			}
+		}
 		return (d.when == nil || d.when(sc, fact)) && matchesWhole(d.fact, fact) && matchesWhole(d.troupe, ours) && matchesWhole(d.kubernetes, theirs)
 	})
 }

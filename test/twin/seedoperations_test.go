@@ -24,8 +24,14 @@ var seedOperations = []func(*scenario) bool{
 	(*scenario).restartAgents,
 }
 
+// runIn runs a script in a container. It may fail, for example on a file that an earlier step removed, but only in the
+// same way on both nodes.
 func (sc *scenario) runIn(c *containerModel, script string) {
-	sc.step("in "+c.name+": "+script, func(s *side) { s.askContainer(c.name, script) })
+	failures := map[*side]string{}
+	sc.step("in "+c.name+": "+script, func(s *side) { _, failures[s] = s.askContainer(c.name, script) })
+	if ours, theirs := failures[sc.ours], failures[sc.theirs]; ours != theirs {
+		sc.t.Fatalf("DIFFERENT errors of the trace's last script: Troupe %q, Kubernetes %q", ours, theirs)
+	}
 }
 
 func (sc *scenario) exit(c *containerModel, code int) {
@@ -98,7 +104,8 @@ func (sc *scenario) writeConfigMap() {
 
 // deleteConfigMap ends a container while the source of a mounted volume is missing.
 func (sc *scenario) deleteConfigMap() bool {
-	sc.sourceMissing = true
+	sc.needsSameKubelet = true
+	sc.writeConfigMap() // shows that kubelet has mounted the volume since its last restart
 	sc.step("delete the ConfigMap", func(s *side) {
 		s.must(s.client.CoreV1().ConfigMaps(s.namespace).Delete(s.ctx, "config", metav1.DeleteOptions{}))
 	})
@@ -106,7 +113,7 @@ func (sc *scenario) deleteConfigMap() bool {
 	if !sc.finishInit() {
 		sc.endContainer()
 	}
-	sc.sourceMissing = false
+	sc.needsSameKubelet = false
 	if !sc.finished && !sc.deleted {
 		sc.writeConfigMap()
 	}
@@ -144,7 +151,8 @@ func (sc *scenario) changeImage() bool {
 	}
 	if sc.policy == corev1.RestartPolicyAlways && sc.oneIn(3) {
 		sc.patchContainer(c, "image: registry.invalid/absent")
-		c.running, c.imageMissing = false, true
+		c.stop(c.stopCode)
+		c.imageMissing = true
 		state := `waiting\(ErrImageNeverPull\)`
 		if c.role == roleSidecar && c.stopCode == 0 {
 			state = "terminated.*" // see listedDifferences

@@ -31,11 +31,35 @@ type containerModel struct {
 	image                      int  // an index of scenario.images
 
 	starts           int
+	exitCodes        []int // of the runs that ended before the pod did
 	running, unready bool
 	imageMissing     bool
 }
 
-func (c *containerModel) start() { c.starts, c.running, c.unready = c.starts+1, true, false }
+// start begins the next run, after stopping the current one with SIGTERM.
+func (c *containerModel) start() {
+	if c.running {
+		c.stop(c.stopCode)
+	}
+	c.starts, c.running, c.unready = c.starts+1, true, false
+}
+
+func (c *containerModel) stop(code int) { c.running, c.exitCodes = false, append(c.exitCodes, code) }
+
+// stateAfter returns a pattern for the state in which a run has ended. The first run is 1.
+func (c *containerModel) stateAfter(run int) string {
+	if run < 1 {
+		return "none"
+	}
+	switch code := c.exitCodes[run-1]; code {
+	case 0:
+		return fmt.Sprintf(`terminated\(Completed 0\) exit 0 of run %d`, run)
+	case 137:
+		return `terminated\(Error 137\) `
+	default:
+		return fmt.Sprintf(`terminated\(Error %d\) exit %[1]d of run %d`, code, run)
+	}
+}
 
 // list returns the field of the pod's spec that has the container.
 func (c *containerModel) list() string {

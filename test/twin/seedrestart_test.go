@@ -12,10 +12,14 @@ import (
 //
 // The agent is killed in the middle of the other seeds' steps. kubelet is killed between them, because an interrupted
 // kubelet skips hooks and fails container starts at random, and would be no oracle.
+//
+// A restart never holds or waits for both troupeAPI and kubelet, so a seed that holds one can always get the other.
 type agentRestarter struct {
-	troupeAPI sync.RWMutex // read-locked by requests that must not fail
-	kubelet   sync.RWMutex // read-locked by incomplete steps
-	count     atomic.Int64 // of the restarts that have begun
+	troupeAPI   sync.RWMutex // read-locked by requests that must not fail, and by comparisons until the nodes agree
+	kubelet     sync.RWMutex // read-locked by incomplete steps
+	count       atomic.Int64 // of the restarts that have begun
+	completed   atomic.Int64
+	kubeletDown atomic.Bool
 
 	mu                         sync.Mutex // held by the seed that restarts
 	runningSeeds, waitingSeeds atomic.Int64
@@ -36,33 +40,43 @@ func (r *agentRestarter) restart(ours, theirs *side) {
 		time.Sleep(100 * time.Millisecond)
 	}
 	r.count.Add(1)
-	restartLocked := func(s *side, lock sync.Locker) {
-		lock.Lock()
-		defer lock.Unlock()
-		s.restartAgent(s)
-	}
-	restartLocked(ours, &r.troupeAPI)
-	restartLocked(theirs, &r.kubelet)
+	defer r.completed.Add(1)
+	r.restartTroupe(ours)
+	r.restartKubelet(theirs)
+}
+
+func (r *agentRestarter) restartTroupe(s *side) {
+	r.troupeAPI.Lock()
+	defer r.troupeAPI.Unlock()
+	s.restartAgent(s)
+}
+
+func (r *agentRestarter) restartKubelet(s *side) {
+	r.kubelet.Lock()
+	defer r.kubelet.Unlock()
+	r.kubeletDown.Store(true)
+	defer r.kubeletDown.Store(false)
+	s.restartAgent(s)
 }
 
 func (sc *scenario) restartAgents() bool {
 	sc.step("restart the agent and kubelet", func(*side) {})
-	sc.releaseKubelet()
+	sc.allowKubeletRestart()
 	sc.restarter.restart(sc.ours, sc.theirs)
 	sc.settle(nil)
 	return true
 }
 
-func (sc *scenario) holdKubelet() {
-	if !sc.holdsKubelet {
+func (sc *scenario) blockKubeletRestart() {
+	if !sc.blocksKubeletRestart {
 		sc.restarter.kubelet.RLock()
-		sc.holdsKubelet = true
+		sc.blocksKubeletRestart = true
 	}
 }
 
-func (sc *scenario) releaseKubelet() {
-	if sc.holdsKubelet {
+func (sc *scenario) allowKubeletRestart() {
+	if sc.blocksKubeletRestart {
 		sc.restarter.kubelet.RUnlock()
-		sc.holdsKubelet = false
+		sc.blocksKubeletRestart = false
 	}
 }

@@ -21,13 +21,13 @@ import (
 var (
 	seedCount          = flag.Uint64("seeds", 1, "the number of seeds")
 	firstSeed          = flag.Uint64("from", 1, "the first seed")
-	seedPatience       = flag.Duration("patience", 3*time.Minute, "how long the nodes may differ after a step")
+	troupePatience     = flag.Duration("patience", 3*time.Minute, "how long the nodes may differ after a step")
 	kubernetesPatience = flag.Duration("kubernetes-patience", 8*time.Minute, "how long Kubernetes may take for a step")
 )
 
 const (
 	concurrentSeeds = 24
-	maxFailedSeeds  = 20 // each waits for seedPatience
+	maxFailedSeeds  = 20 // each waits for troupePatience
 )
 
 // seedEnvironment is what all seeds share.
@@ -50,12 +50,14 @@ type scenario struct {
 	finished   bool              // the pod's phase is terminal
 	deleted    bool
 
-	version       int  // the last value that was written to a file or an object
-	sourceMissing bool // a restarted kubelet could not mount the pod's volumes
-	holdsKubelet  bool
-	restartsSeen  int64
-	last          snapshot // Kubernetes', after the previous step
-	trace         strings.Builder
+	version              int  // the last value that was written to a file or an object
+	needsSameKubelet     bool // a restarted kubelet could not mount the pod's volumes
+	blocksKubeletRestart bool
+	restartsSeen         int64
+	transition           *transition
+	eventTransitions     map[containerEvent]*transition // in which each event first occurred
+	last                 snapshot                       // Kubernetes', after the previous step
+	trace                strings.Builder
 }
 
 // TestSeeds applies random operations to live pods, and compares the nodes after each step.
@@ -76,11 +78,16 @@ func TestSeeds(t *testing.T) {
 	group.SetLimit(concurrentSeeds)
 	for seed := *firstSeed; seed < *firstSeed+*seedCount && failed.Load() < maxFailedSeeds; seed++ {
 		group.Go(func() error {
-			if t.Run(fmt.Sprint(seed), func(t *testing.T) { runSeed(t, seed, shared) }) {
-				passed.Add(1)
-			} else {
-				failed.Add(1)
-			}
+			t.Run(fmt.Sprint(seed), func(t *testing.T) {
+				defer func() {
+					if t.Failed() {
+						failed.Add(1)
+					} else {
+						passed.Add(1)
+					}
+				}()
+				runSeed(t, seed, shared)
+			})
 			return nil
 		})
 	}
@@ -95,7 +102,10 @@ func runSeed(t *testing.T, seed uint64, shared seedEnvironment) {
 		t: t, random: rand.New(rand.NewPCG(seed, 0)), seedEnvironment: shared, restartsSeen: shared.restarter.count.Load(), last: snapshot{},
 		ours:   &side{TB: t, testNode: troupeNode, ctx: t.Context(), namespace: namespace},
 		theirs: &side{TB: t, testNode: kubernetesNode, ctx: t.Context(), namespace: namespace},
+
+		eventTransitions: map[containerEvent]*transition{},
 	}
+	sc.beginTransition()
 	defer func() {
 		if t.Failed() || *seedCount == 1 {
 			t.Logf("the trace of \"make twin SEED=%d\", with the changes on Kubernetes after each step:\n%s", seed, &sc.trace)
@@ -103,8 +113,9 @@ func runSeed(t *testing.T, seed uint64, shared seedEnvironment) {
 	}()
 	sc.restarter.runningSeeds.Add(1)
 	defer sc.restarter.runningSeeds.Add(-1)
-	defer sc.releaseKubelet()
-	defer sc.onBoth((*side).removeSeed)
+	defer sc.allowKubeletRestart()
+	defer sc.theirs.removeSeed()
+	defer sc.onTroupe((*side).removeSeed)
 
 	sc.createPod()
 	for left := 2 + sc.random.IntN(9); left > 0 && !sc.deleted && !sc.finished; {
@@ -132,14 +143,18 @@ func (sc *scenario) nextVersion() string {
 
 // step adds a line to the trace, and acts on both nodes. A call of settle completes the step.
 func (sc *scenario) step(description string, act func(*side)) {
-	sc.holdKubelet()
+	sc.blockKubeletRestart()
 	fmt.Fprintf(&sc.trace, "%s %s\n", time.Now().Format(time.TimeOnly), description)
 	sc.onBoth(act)
 }
 
 func (sc *scenario) onBoth(act func(*side)) {
+	sc.onTroupe(act)
+	act(sc.theirs)
+}
+
+func (sc *scenario) onTroupe(act func(*side)) {
 	sc.restarter.troupeAPI.RLock()
 	defer sc.restarter.troupeAPI.RUnlock()
 	act(sc.ours)
-	act(sc.theirs)
 }

@@ -27,14 +27,16 @@ func (sc *scenario) settle(want snapshot) {
 	}
 	for _, c := range sc.running() {
 		status[c.name+" events"] = fmt.Sprintf("(start.*){%d}", c.starts)
+		views[c.name+" environment"], views[c.name+" mode of /v/data"] = fmt.Sprintf("image=%d .*", c.image), "d.*"
 	}
 	sc.awaitKubernetes(status, sc.readStatus, sc.readEvents)
-	if !sc.sourceMissing {
-		sc.releaseKubelet()
+	if !sc.needsSameKubelet {
+		sc.allowKubeletRestart()
 	}
 	sc.converge(status, sc.readStatus, sc.readEvents)
 	sc.converge(views, sc.readViews)
 	sc.converge(nil, sc.readLogs)
+	sc.beginTransition()
 }
 
 // settleEvents completes a step that leaves a container held in an event. Comparing then shows what the nodes do before
@@ -77,26 +79,32 @@ func (sc *scenario) awaitKubernetes(want snapshot, readers ...snapshotReader) sn
 	}
 }
 
-// converge waits until the facts on Kubernetes match the patterns, and Troupe has the same facts. Nothing changes a
-// pod between steps, so waiting hides only a difference in speed.
+// converge waits until the facts on Kubernetes match the patterns, and Troupe has the same facts. A restart of the
+// agent could repair a difference, so it waits from the first comparison until the nodes agree. A restart between the
+// step and that comparison can still hide one.
 func (sc *scenario) converge(want snapshot, readers ...snapshotReader) {
 	theirs := sc.awaitKubernetes(want, readers...)
+	sc.restarter.troupeAPI.RLock()
+	defer sc.restarter.troupeAPI.RUnlock()
+	var waited time.Duration // for Troupe alone
 	for start := time.Now(); ; theirs = sc.awaitKubernetes(want, readers...) {
 		sc.traceChanges(theirs)
+		attempt := time.Now()
 		err := sc.compareWithTroupe(theirs, readers)
 		if err == nil {
 			return
 		}
-		if time.Since(start) > *seedPatience {
+		if waited > *troupePatience {
 			sc.t.Fatalf("after the last step of the trace:\n%v", err)
 		}
 		pauseSince(start)
+		if !sc.restarter.kubeletDown.Load() {
+			waited += time.Since(attempt)
+		}
 	}
 }
 
 func (sc *scenario) compareWithTroupe(theirs snapshot, readers []snapshotReader) error {
-	sc.restarter.troupeAPI.RLock()
-	defer sc.restarter.troupeAPI.RUnlock()
 	ours, err := readSnapshot(sc.ours, nil, readers)
 	if err != nil {
 		return err

@@ -18,14 +18,6 @@ type snapshot map[string]string
 // snapshotReader adds facts to a snapshot. After an error, it is called again.
 type snapshotReader func(*side, snapshot) error
 
-// readEvents reads the starts, hooks and signals that each container has recorded, in their order.
-func (sc *scenario) readEvents(s *side, facts snapshot) error {
-	for _, c := range sc.containers {
-		facts[c.name+" events"] = strings.ReplaceAll(s.readControl(c.name+".events"), "\n", " ")
-	}
-	return nil
-}
-
 func (sc *scenario) getPod(s *side) (*corev1.Pod, error) {
 	if s.isTroupe() {
 		return s.pods().Get(s.ctx, seedPod, metav1.GetOptions{})
@@ -84,10 +76,12 @@ func (sc *scenario) readLogs(s *side, facts snapshot) error {
 	return nil
 }
 
-// readViews reads the environment, files and limits that the running containers see.
+// readViews reads the five variables, files and limits that the running containers see.
 func (sc *scenario) readViews(s *side, facts snapshot) error {
 	for _, c := range sc.running() {
-		for line := range strings.Lines(s.askContainer(c.name, "view")) {
+		view, failures := s.askContainer(c.name, "view")
+		facts[c.name+" view errors"] = failures
+		for line := range strings.Lines(view) {
 			name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
 			facts[c.name+" "+name] = value
 		}

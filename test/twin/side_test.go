@@ -5,9 +5,11 @@ package twin
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
@@ -104,6 +106,29 @@ func (s *side) tryKubectl(stdin string, args ...string) (string, int) {
 // onNode expands a shell script, runs it on the node and returns its output. It must succeed.
 func (s *side) onNode(script string) string {
 	return s.output(s.command(s.stepContext(), "sh", "-ec", s.expand(script)))
+}
+
+// processes returns the IDs of the processes whose command line contains text.
+func (s *side) processes(text string) (pids []int) {
+	entries, err := os.ReadDir("/proc")
+	s.must(err)
+	for _, e := range entries {
+		argv, _ := os.ReadFile("/proc/" + e.Name() + "/cmdline") // empty if the process has exited
+		if pid, err := strconv.Atoi(e.Name()); err == nil && strings.Contains(string(argv), text) {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}
+
+// awaitNoProcesses waits until no process has a path in the case's directory as an argument.
+func (s *side) awaitNoProcesses() {
+	s.await("the containers' processes on "+s.product+" have exited", func() error {
+		if pids := s.processes(s.dir() + "/"); len(pids) > 0 {
+			return fmt.Errorf("the processes %v remain", pids)
+		}
+		return nil
+	})
 }
 
 // loadImage loads busybox with an edited configuration and further layers, and returns the image's name.

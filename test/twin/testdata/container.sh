@@ -5,10 +5,9 @@ me=/control/$NAME
 
 pause() { read -r -t 0.2 _ <>/control/idle; } # a FIFO without a writer; sleep would cost a process
 
-# event NAME records an event, and waits while the test holds it. Hooks and signals are delivered at least
-# once, so a repetition in the same container is not recorded.
+# event NAME records an event, and waits while the test holds it.
 event() {
-	[ -e "/tmp/$1" ] || echo "$1" >>"$me.events"
+	echo "$1" >>"$me.events"
 	: >"/tmp/$1"
 	while [ -e "$me.hold-$1" ]; do pause; done
 }
@@ -48,7 +47,7 @@ until [ "$stopping" ]; do
 	if [ -e "$me.request" ]; then
 		read -r request <"$me.request"
 		code=
-		eval "$request" >"$me.response" 2>/dev/null
+		eval "$request" >"$me.response" 2>"$me.errors" || echo "exit code $?" >>"$me.errors"
 		rm "$me.request"
 		[ -z "$code" ] || quit "$code"
 	fi
