@@ -7,6 +7,7 @@ import (
 	"path"
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
+	"github.com/containerd/containerd/api/types/task"
 	"github.com/containerd/typeurl/v2"
 
 	"github.com/troupe-sh/troupe/runtime/cgroup"
@@ -15,7 +16,25 @@ import (
 
 // LimitSandbox implements [container.Runtime].
 func (r *Runtime) LimitSandbox(ctx context.Context, id string, res container.Resources) error {
+	if err := r.liftCPULimitsOfExited(r.withNamespace(ctx), id); err != nil {
+		return fmt.Errorf("limit sandbox %s: %w", id, err)
+	}
 	return r.sandboxes.Limit(ctx, id, res)
+}
+
+// liftCPULimitsOfExited lets a sandbox shrink. An exited container keeps its cgroup until it is removed, and
+// cgroup v1 rejects a CPU limit below that of any child.
+func (r *Runtime) liftCPULimitsOfExited(ctx context.Context, sandboxID string) error {
+	for id, cached := range r.cache.inSandbox(sandboxID) {
+		p, err := r.task(ctx, id)
+		if err == nil && p.Status == task.Status_STOPPED {
+			err = cgroup.LimitCPU(cached.cgroup, 0)
+		}
+		if err != nil && !errors.Is(err, container.ErrNotFound) {
+			return fmt.Errorf("container %s: %w", id, err)
+		}
+	}
+	return nil
 }
 
 // Update implements [container.Runtime].

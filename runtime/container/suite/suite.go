@@ -102,6 +102,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Subject) {
 		{"pull errors and credentials", refusals},
 		{"usage covers only running containers", usage},
 		{"CPU and memory are resized in place", resources},
+		{"a sandbox shrinks below the limit of an exited container", shrinksAfterExit},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 4*waitTimeout)
@@ -806,4 +807,14 @@ func resources(s *fixture) {
 	if len(sandboxes) != 1 || !reflect.DeepEqual(sandboxes[0].Resources, more) {
 		s.Errorf("sandboxes %+v", sandboxes)
 	}
+}
+
+func shrinksAfterExit(s *fixture) {
+	s.sandbox("p1")
+	spec := s.spec("p1", "c1", Exit3)
+	spec.Resources = container.Resources{CPUShares: 100, CPUQuota: 50_000, CPUPeriod: 100_000}
+	s.must(s.Runtime.Create(s.ctx, spec))
+	s.must(s.Runtime.Start(s.ctx, "c1"))
+	s.awaitEvent(container.ContainerExited, "c1")
+	s.must(s.Runtime.LimitSandbox(s.ctx, "p1", container.Resources{CPUShares: 100, CPUQuota: 30_000, CPUPeriod: 100_000}))
 }
