@@ -113,6 +113,8 @@ func (w *worker) Receive(ctx actor.Context) {
 		w.apply(ctx, w.state.launched(m, w.work.Now()))
 	case inspected:
 		w.apply(ctx, w.state.inspected(m, w.work.Now()))
+	case lastMessageRead:
+		w.apply(ctx, w.state.addLastMessage(m))
 	case signaled:
 		w.apply(ctx, w.state.signaled(m))
 	case hooked:
@@ -176,6 +178,11 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 			w.afterCheckpoint(ctx, func(ctx actor.Context) {
 				w.cancelHook() // of the previous container, which has exited
 				w.work.Go(ctx, func(c context.Context) any { return createAndStart(c, runtime, w.config.Volumes, e) })
+			})
+		case readLastMessage:
+			policy := w.state.spec.TerminationMessagePolicy
+			w.work.Go(ctx, func(c context.Context) any {
+				return lastMessageRead{e.previous.ID, disk.TerminationMessage(c, e.previous, policy)}
 			})
 		case inspect:
 			policy := w.state.spec.TerminationMessagePolicy

@@ -36,6 +36,9 @@ type (
 		id  string
 		sig syscall.Signal
 	}
+	readLastMessage struct { // read the termination message of the previous container
+		previous container.Container
+	}
 	removeContainer struct { // remove an earlier container
 		id  string
 		log string // the path of its log; empty keeps the log
@@ -54,5 +57,6 @@ func (findImage) effect()       {}
 func (launch) effect()          {}
 func (inspect) effect()         {}
 func (signal) effect()          {}
+func (readLastMessage) effect() {}
 func (removeContainer) effect() {}
 func (startTimer) effect()      {}

@@ -59,15 +59,16 @@ func (s *state) adopt(found []container.Container, old *corev1.ContainerStatus, 
 	s.observed, s.attempt = found[0], found[0].Attempt
 	s.restarts.streak = int(s.attempt) // an estimate, which a checkpoint overrides
 	s.restore(saved, now)
+	var todo []effect
 	if len(found) > 1 {
 		previous := found[1]
 		if previous.State == container.Exited && !isExitOf(s.status.LastTerminationState.Terminated, previous.ID) {
-			s.status.LastTerminationState.Terminated = pod.Terminated(previous, "") // without a termination message
+			s.status.LastTerminationState.Terminated = pod.Terminated(previous, "")
+			todo = append(todo, readLastMessage{previous})
 		}
 	}
 	s.loadActualResources(old)
 	s.setIdentity()
-	var todo []effect
 	for _, c := range found {
 		if c.Attempt+1 < s.attempt { // keep the last two attempts
 			todo = append(todo, s.removeAttempt(c.Attempt))
@@ -84,6 +85,23 @@ func (s *state) adopt(found []container.Container, old *corev1.ContainerStatus, 
 		s.setPhase(checking) // to read its termination message
 		return append(todo, inspect{s.id()})
 	}
+}
+
+// lastMessageRead is the result of readLastMessage.
+type lastMessageRead struct{ id, message string }
+
+// addLastMessage completes lastState with the termination message of an exit that no earlier worker has reported.
+func (s *state) addLastMessage(m lastMessageRead) []effect {
+	last := s.status.LastTerminationState.Terminated.DeepCopy() // a report may share it
+	if m.message == "" || !isExitOf(last, m.id) {
+		return nil
+	}
+	last.Message = m.message
+	s.status.LastTerminationState.Terminated = last
+	if s.phase == checking { // the first report is still to come
+		return nil
+	}
+	return []effect{reportStatus{}}
 }
 
 // adoptRunning resumes the start or stop of a running container. An interrupted postStart hook waits

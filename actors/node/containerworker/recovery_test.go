@@ -127,3 +127,16 @@ func TestEarlierRestartsCauseNoBackOffOnANewHost(t *testing.T) {
 		t.Errorf("the first exit would cause a back-off of %s, want none", delay)
 	}
 }
+
+func TestAnUnreportedExitKeepsItsTerminationMessage(t *testing.T) {
+	s, previous := fresh(), fact(0, container.Exited)
+	todo := s.run(pod.Run{Pod: object(""), Name: "c", Found: []container.Container{previous, fact(1, container.Running)}}, noon)
+	if read, ok := todo[0].(readLastMessage); !ok || read.previous.ID != previous.ID {
+		t.Fatalf("the previous container's message is not read: %v", todo)
+	}
+	expect(t, "its message", s.addLastMessage(lastMessageRead{previous.ID, "no database"}), "report")
+	expect(t, "another container's", s.addLastMessage(lastMessageRead{"other", "wrong"}), "")
+	if got := s.status.LastTerminationState.Terminated.Message; got != "no database" {
+		t.Errorf("lastState has the message %q", got)
+	}
+}
