@@ -67,7 +67,7 @@ func (m *mounter) Mount(p *corev1.Pod, mounts *map[string]external.Mount) (err e
 			(*mounts)[name] = external.Mount{Path: v.Mounter.GetPath(), ReadOnly: v.Mounter.GetAttributes().ReadOnly}
 		}
 	}
-	return errors.Join(waitErr, m.pods.save(record{p, *mounts}))
+	return errors.Join(waitErr, m.pods.update(record{p, *mounts}))
 }
 
 func (m *mounter) awaitMounts(p *corev1.Pod) error {

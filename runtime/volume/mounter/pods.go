@@ -51,21 +51,30 @@ func openPods(s external.Settings) (*pods, error) {
 
 // add records that pod needs its volumes, and returns those that are already mounted.
 func (p *pods) add(pod *corev1.Pod) (map[string]external.Mount, error) {
-	p.mu.Lock()
-	r := p.all[pod.UID]
-	p.mu.Unlock()
 	mkdirErr := os.MkdirAll(filepath.Join(p.settings.Dir, external.PodsDir, string(pod.UID)), 0o750)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r := p.all[pod.UID]
 	saveErr := p.save(record{Pod: pod, Mounts: r.Mounts})
 	return r.Mounts, errors.Join(mkdirErr, saveErr)
 }
 
+// update replaces a pod's record, unless the pod was dropped while its volumes were being mounted.
+func (p *pods) update(r record) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if _, wanted := p.all[r.Pod.UID]; !wanted {
+		return errors.New("the pod's volumes were unmounted meanwhile")
+	}
+	return p.save(r)
+}
+
+// save stores a record. The caller holds p.mu.
 func (p *pods) save(r record) error {
 	text, err := json.Marshal(r)
 	if err != nil {
 		return err
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
 	p.all[r.Pod.UID] = r
 	return atomicfile.Write(p.settings.Record(r.Pod.UID), text, 0o600)
 }
