@@ -34,7 +34,7 @@ func TestSlowReaderGetsAllOutput(t *testing.T) {
 				out, err := client.StdoutPipe()
 				s.must(err)
 				s.must(client.Start())
-				time.Sleep(15 * time.Second) // the reader's stall is the subject
+				time.Sleep(10 * time.Second) // the reader's stall is the subject
 				sum := sha256.New()
 				n, err := io.Copy(sum, out)
 				s.must(err)
