@@ -188,3 +188,42 @@ containers: [{`+restartable+`, resources: {limits: {memory: 64Mi}}, volumeMounts
 		s.observe("limit", s.exec("app", "c", "while grep -q 64 /d/memory; do sleep 1; done; cat /d/memory"))
 	})
 }
+
+func TestMountsSubPathExprAtEachStart(t *testing.T) {
+	compare(t, func(s *side) {
+		s.onNode("cd $DIR; mkdir v v2; echo 1 >v/x; echo 2 >v2/x")
+		s.kubectl("create", "configmap", "version", "--from-literal=dir=v")
+		s.createPod("app", `
+volumes: [{name: d, hostPath: {path: $DIR}}, {name: version, configMap: {name: version}}]
+containers:
+- {`+restartable+`, envFrom: [{configMapRef: {name: version}}],
+    volumeMounts: [{name: d, mountPath: /d, subPathExpr: "$(dir)"}, {name: version, mountPath: /version}]}`)
+		s.awaitReady("app")
+		s.kubectl("patch", "configmap", "version", "-p", "data: {dir: v2}")
+		s.observe("before the restart", s.exec("app", "c", "until grep -q v2 /version/dir; do sleep 1; done; cat /d/x"))
+		s.requestExit()
+		s.awaitRunning("app", "c", 1)
+		s.observe("after the restart", s.exec("app", "c", "cat /d/x"))
+	})
+}
+
+func TestMountsSubPathThroughALinkThatReturns(t *testing.T) {
+	compare(t, func(s *side) {
+		s.onNode("cd $DIR; mkdir -p app/1; echo 1 >app/1/x; ln -s ../app/1 app/current")
+		s.createPod("app", `
+volumes: [{name: d, hostPath: {path: $DIR/app}}]
+containers: [{`+restartable+`, volumeMounts: [{name: d, mountPath: /app, subPath: current}]}]`)
+		s.awaitReady("app")
+		s.observe("file", s.exec("app", "c", "cat /app/x"))
+	})
+}
+
+func TestMountsMemoryIsNotSwapped(t *testing.T) {
+	compare(t, func(s *side) {
+		s.createPod("app", `
+volumes: [{name: d, emptyDir: {medium: Memory}}]
+containers: [{`+restartable+`, volumeMounts: [{name: d, mountPath: /d}]}]`)
+		s.awaitReady("app")
+		s.observe("noswap", s.exec("app", "c", "grep ' /d ' /proc/mounts | grep -o noswap || echo absent"))
+	})
+}

@@ -103,3 +103,23 @@ func TestTheNodeKeepsOtherWritersConditions(t *testing.T) {
 		s.observe("conditions", len(s.awaitReady("app").Status.Conditions))
 	})
 }
+
+func TestTheCPULimitShrinksAfterARestart(t *testing.T) {
+	compare(t, func(s *side) {
+		s.createPod("app", `containers: [{`+restartable+`, resources: {requests: {cpu: 10m}, limits: {cpu: 500m}}}]`)
+		s.awaitReady("app")
+		s.requestExit()
+		s.awaitRunning("app", "c", 1)
+		s.kubectl("patch", "pod", "app", "--subresource=resize", "-p", "spec: {containers: [{name: c, resources: {limits: {cpu: 300m}}}]}")
+		pod := s.awaitPod("app", "the resize is complete", func(p *corev1.Pod) bool {
+			for _, c := range p.Status.Conditions {
+				if c.Type == corev1.PodResizeInProgress {
+					return false
+				}
+			}
+			actual := containerStatus(p, "c").Resources
+			return actual != nil && actual.Limits.Cpu().MilliValue() == 300
+		})
+		s.observe("status", summarizePod(pod))
+	})
+}
