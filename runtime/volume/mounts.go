@@ -23,7 +23,7 @@ var (
 )
 
 // Mounts returns the mounts for one start of c, from the volumes that Setup has returned. Like kubelet, it resolves
-// subPaths anew each time, because their files may have been created, replaced or renamed.
+// subPaths again each time, because their files may have been created, replaced or renamed.
 //
 // The caller must cancel ctx when the start has finished. Until then, Setup does not replace the files that
 // c mounts by subPath, because Linux cannot mount a deleted file.

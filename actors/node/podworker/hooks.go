@@ -26,7 +26,8 @@ func (s *state) heldByPostStart(name string) bool {
 	hasHook := s.hooksOf(name).PostStart != nil
 	for _, earlier := range s.containerNames[:slices.Index(s.containerNames, name)] {
 		e := s.children[earlier]
-		if e.role == pod.Main && e.isStarting() && (hasHook || s.hooksOf(earlier).PostStart != nil) {
+		eitherHasHook := hasHook || s.hooksOf(earlier).PostStart != nil
+		if e.role == pod.Main && e.isStarting() && eitherHasHook {
 			return true
 		}
 	}

@@ -108,7 +108,8 @@ func (s *state) stopEligible(now time.Time) []effect {
 		c := s.children[name]
 		mayStop := c.role != pod.Sidecar || !laterStillRunning || graceExpired
 		alreadySent := c.killAt == killAt && (!c.signalHeld || !mayStop)
-		if c.phase == running && !alreadySent && (mayStop || s.hooksOf(name).PreStop != nil) {
+		awaitsRequest := c.phase == running && !alreadySent
+		if awaitsRequest && (mayStop || s.hooksOf(name).PreStop != nil) {
 			c.killAt, c.signalHeld = killAt, !mayStop
 			m := pod.Stop{Grace: max(killAt.Sub(now), 0), Hooked: c.preStopStarted, Signaled: c.signaled, SkipHook: s.requestedGrace() == 0}
 			m.HoldSignal = c.signalHeld

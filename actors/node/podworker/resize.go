@@ -72,8 +72,9 @@ func (s *state) updateAllocation(before *corev1.Pod, pending *pod.Pending) []eff
 // sandbox that was being created when the pod changed.
 func (s *state) syncPodCgroup() []effect {
 	inactive := s.phase != preparing && s.phase != active
-	mustWait := s.resize.updatingCgroup || s.resize.backingOff
-	if s.resize.generation == 0 || mustWait || s.sandbox.phase != ready || inactive {
+	mustWait := s.resize.updatingCgroup || s.resize.backingOff || s.sandbox.phase != ready
+	resizing := s.resize.generation != 0
+	if !resizing || mustWait || inactive {
 		return nil
 	}
 	want := pod.Limits(s.pod, s.machine)
