@@ -12,7 +12,7 @@ const (
 Kubernetes 1.37 that are not marked as [conformance](conformance.md), slow, disruptive or flaky, and that need no optional
 feature except NetworkPolicy.
 
-The run omits the [storage tests](storage.md). It also omits tests that need a public registry, AppArmor, a shell on
+The run omits the [storage tests](storage.md). It also omits most tests that need a public registry, AppArmor, a shell on
 the node, a negative OOM score, dynamic resource allocation, or the metrics of Kubernetes' own components. A test that skips
 itself is counted as failing.
 
