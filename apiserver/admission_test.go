@@ -20,6 +20,9 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
 
+// startAPIServer (common_test.go) runs no controllers and has only the namespace default; StartControl runs all
+// controllers. s.Must stores an object without admission. pod (objects_test.go) has one container without resources.
+
 func cpuResources(cpu string) corev1.ResourceList {
 	return corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu)}
 }
@@ -206,7 +209,8 @@ func TestAdmissionAppliesToPodsOfControllers(t *testing.T) {
 }
 
 // Controllers submit pods in batches. A recount of the quota would miss pods that are admitted but not yet written, so
-// only one is admitted. The others are not refused: the controller retries them.
+// only one is admitted. The others are not refused: the controller retries them. s.Admit is their path through
+// admission. The quota of 9 would fit all three pods.
 func TestUnderAQuotaOnePodIsAdmittedAtATime(t *testing.T) {
 	s := startAPIServer(t)
 	batch := make([]command.Change, 3)

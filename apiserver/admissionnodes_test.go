@@ -17,6 +17,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
+// s.Must stores an object without admission. A want of "<nil>" is a printed nil error: the request succeeds.
+
 // Annotations override a node's failure timeouts. An administrator can set valid ones, but the node cannot, and no
 // client can change those that Troupe maintains. The accepted last case makes the cluster require the feature.
 func TestAnnotationsOfNodesAreChecked(t *testing.T) {
@@ -37,6 +39,7 @@ func TestAnnotationsOfNodesAreChecked(t *testing.T) {
 		{node, liveness.UnreachableAnnotation, "1h", "a node cannot set failure timeouts", nil},
 		{admin, liveness.LongestLeaseAnnotation, "1s", "cannot be changed", []string{"status"}},
 		{admin, liveness.OtherSiteAnnotation, "true", "cannot be changed", nil},
+		// The annotation marks a witness, a server that runs no workloads. A node must rejoin to change that role.
 		{admin, witness.Annotation, "true", "troupe leave", nil},
 		{admin, liveness.LeaseAnnotation, "1m", "<nil>", nil},
 	} {
@@ -45,6 +48,7 @@ func TestAnnotationsOfNodesAreChecked(t *testing.T) {
 			t.Errorf("%s=%s: %v, want %q", c.key, c.value, err, c.want)
 		}
 	}
+	// The hub is the server's replica of the cluster state.
 	if !features.IsEnabled(s.Journal.Hub(), features.NodeTimeouts) {
 		t.Error("an older leader could still take over, and would not wait for the lease")
 	}

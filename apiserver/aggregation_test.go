@@ -115,7 +115,8 @@ func (e *extension) trust(t *testing.T, c kubernetes.Interface) {
 	}
 }
 
-// ServeHTTP implements [http.Handler].
+// ServeHTTP implements [http.Handler]. A list has one Flunder, named "for-USER", whose annotations repeat the user's
+// groups and extra fields. Clients of the test server are the user root unless they impersonate another.
 func (e *extension) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("Authorization") != "" {
 		http.Error(w, "the client's Authorization header was forwarded", http.StatusBadRequest)
@@ -278,7 +279,7 @@ func TestRequestsAreProxiedToAnExtensionServer(t *testing.T) {
 	})
 }
 
-// Discovery and the APIService objects must agree.
+// Discovery and the APIService objects must agree. The CRD crontabs (custom_test.go) adds stable.example.com/v1.
 func TestEachVersionHasItsAPIService(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
 	applyCRD(t, s, crontabs)
@@ -321,6 +322,8 @@ func TestEachVersionHasItsAPIService(t *testing.T) {
 	})
 }
 
+// The client certificate that the API server presents to an extension must come from the current cluster CA's front
+// proxy CA.
 func TestTheFrontProxyFollowsACARotation(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
 	e := startExtension(t, s)

@@ -33,6 +33,7 @@ func TestServerSideApply(t *testing.T) {
 	yes := true
 	const first = "apiVersion: v1\nkind: Pod\nmetadata: {name: web, labels: {app: web, tier: front}}\nspec: {containers: [{name: a, image: nginx, env: [{name: X, value: '1'}]}]}\n"
 
+	// Seq is the datastore's revision, which every write increments.
 	before := s.Journal.Hub().Seq()
 	if got, err := apply("one", first, metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}}); err != nil || got.UID == "" || s.Journal.Hub().Seq() != before {
 		t.Errorf("a dry run: %v, %d changes", err, s.Journal.Hub().Seq()-before)
@@ -62,6 +63,7 @@ func TestServerSideApply(t *testing.T) {
 		t.Errorf("conflicts in %v, want the label tier and the image: %v", fields, err)
 	}
 	forced := must[*corev1.Pod](t)(apply("two", `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web","labels":{"tier":"back"}},"spec":{"containers":[{"name":"a","image":"redis"}]}}`, metav1.PatchOptions{Force: &yes}))
+	// The annotation note is gone, because its only manager, two, has now omitted it.
 	if forced.Spec.Containers[0].Image != "redis" || forced.Labels["tier"] != "back" || forced.Labels["app"] != "web" || forced.Annotations["note"] != "" {
 		t.Errorf("forced to %v %v %v", forced.Labels, forced.Annotations, forced.Spec.Containers[0].Image)
 	}
@@ -137,6 +139,8 @@ func TestServerSideApply(t *testing.T) {
 	}
 }
 
+// The ConfigMap has the data {"a": "1"}, and the pod has one container (objects_test.go). The patch many has one
+// operation more than Kubernetes' limit of 10,000.
 func TestInvalidPatchesAreRejected(t *testing.T) {
 	s := startAPIServer(t)
 	s.Must(configMap("a"))

@@ -22,7 +22,8 @@ import (
 )
 
 // The policy requests full bodies, but a Secret's value and a registry password must not reach the log, whether in
-// plain text, in base64 or in an error. gRPC calls are audited like REST requests.
+// plain text, in base64 or in an error. gRPC calls are audited like REST requests. Clients of the test server's unix
+// socket are root.
 func TestTheAuditLogRecordsRequestsWithoutSecrets(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	path := filepath.Join(t.TempDir(), "audit.log")
@@ -51,6 +52,8 @@ func TestTheAuditLogRecordsRequestsWithoutSecrets(t *testing.T) {
 	grpcClient := must[*sdk.Client](t)(sdk.Dial(s.Socket))
 	defer grpcClient.Close()
 	must[*corev1.ConfigMap](t)(sdk.For[*corev1.ConfigMap](grpcClient).Create(ctx, configMap("by-grpc"), createOptions))
+	// Two calls of Troupe's own API fail: no actor (a component of the agent) has that path, and the fake container
+	// runtime knows no such registry.
 	if err := grpcClient.RestartActor(ctx, "control/nobody"); err == nil {
 		t.Error("restarting an unknown actor succeeded")
 	}

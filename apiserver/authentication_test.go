@@ -14,6 +14,7 @@ import (
 
 var anonymousUser = &user.DefaultInfo{Name: user.Anonymous, Groups: []string{user.AllUnauthenticated}}
 
+// Config.Local is the user of a request without TLS. serveOK always responds with 200, so a 403 comes from the filters.
 func TestAnonymousClientsReachOnlyPublicPaths(t *testing.T) {
 	g := &Server{requestMetrics: newRequestMetrics(), config: Config{Local: anonymousUser, Log: slog.New(slog.DiscardHandler)}}
 	h := g.withFilterChain(http.HandlerFunc(serveOK))
@@ -37,7 +38,8 @@ func TestAnonymousClientsReachOnlyPublicPaths(t *testing.T) {
 	}
 }
 
-// The gRPC call Join needs no credentials, so a client that sends only its headers must not keep it open.
+// The gRPC call Join needs no credentials, so a client that sends only its headers must not keep it open. serveOnPipes
+// and sendCallHeaders (writetimeout_test.go) speak HTTP/2 over in-memory connections, in virtual time.
 func TestAnIncompleteAnonymousCallTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ended := make(chan error, 1)

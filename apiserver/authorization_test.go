@@ -28,6 +28,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
+// authorizationTable has a row for each resource or path, and a column for each kind of client. A cell has a letter for
+// each allowed verb, or "-". L and W stand for list and watch across all namespaces.
 const authorizationTable = "testdata/authorization.txt"
 
 // verbOrder is the order of the letters in a cell; the table's header explains them.
@@ -110,7 +112,9 @@ func authorized(t *testing.T, c *http.Client, method, path string) bool {
 	return response.StatusCode != http.StatusUnauthorized && response.StatusCode != http.StatusForbidden
 }
 
-// columnClients returns a client for each of the table's columns.
+// columnClients returns a client for each of the table's columns. "pod" has the token of a ServiceAccount without a
+// role. "view" and "edit" have those ClusterRoles in the namespace default. "node" is a worker node without pods, and
+// "admin" is in system:masters.
 func columnClients(t *testing.T, s *apiservertest.Server) (names []string, clients map[string]*http.Client) {
 	token := must[*authenticationv1.TokenRequest](t)(s.Client("").CoreV1().ServiceAccounts("default").CreateToken(t.Context(), "robot", tokenRequestFor(createRobotPod(t, s)), createOptions))
 	s.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", Annotations: map[string]string{pki.MachineAnnotation: "id"}}})

@@ -28,6 +28,7 @@ func TestAddingABackupHookNeedsExecPermission(t *testing.T) {
 		patch   = `{"metadata":{"annotations":{%s}}}`
 		binding = `{"metadata":{"name":"NAME","annotations":{%s}},"target":{"name":"n1"}}`
 	)
+	// do takes the method, path and body, and then header names and values. podJSON has one container, named c.
 	do := newRequester(t, s.HTTP())
 	for i, c := range []struct {
 		path, body, annotations string

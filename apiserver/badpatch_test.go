@@ -25,7 +25,8 @@ func callHandler(h http.Handler, method, path, contentType string, body []byte) 
 
 var patchTypes = []types.PatchType{types.JSONPatchType, types.MergePatchType, types.StrategicMergePatchType, types.ApplyYAMLPatchType}
 
-// malformedPatches make Kubernetes' code panic or respond with 500.
+// malformedPatches make Kubernetes' code panic or respond with 500. Kind 0 is a JSON patch, 2 a strategic merge patch,
+// and 3 a server-side apply. They are sent to the pod p, whose only container is main.
 var malformedPatches = []struct {
 	kind    byte // in patchTypes
 	patch   string

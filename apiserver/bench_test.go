@@ -21,7 +21,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// The handler alone, without a socket and with a journal in memory.
+// The handler alone, without a socket and with a journal in memory. The journal is Troupe's datastore, so the result
+// includes no Raft or disk time.
 func BenchmarkCreatePod(b *testing.B) {
 	s := startAPIServer(b)
 	h := s.API.Handler(nil)
@@ -41,7 +42,8 @@ func BenchmarkCreatePod(b *testing.B) {
 	}
 }
 
-// The difference between the two results is the cost of authenticating and authorizing a pod.
+// The difference between the two results is the cost of authenticating and authorizing a pod. A request without a token
+// is root's. The token is bound to a pod of the ServiceAccount robot, whose user name is account (tokens_test.go).
 func BenchmarkCreateConfigMap(b *testing.B) {
 	for _, client := range []string{"root", "token"} {
 		b.Run(client, func(b *testing.B) {

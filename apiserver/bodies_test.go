@@ -17,8 +17,13 @@ import (
 	"github.com/troupe-sh/troupe/api/kubescheme"
 )
 
+// send (http_test.go) takes headers and a body, defaults to JSON, and returns the response, its text and the decoded
+// Status. s.Must stores an object directly, in the namespace default.
+
 const configMapsPath = "/api/v1/namespaces/default/configmaps"
 
+// CBOR is not enabled. JSON's null decodes to an empty object, which then fails validation, and the JSON decoder
+// replaces invalid UTF-8 instead of rejecting it.
 func TestBodiesOfEveryType(t *testing.T) {
 	s := startAPIServer(t)
 	c := s.HTTP()
@@ -176,6 +181,8 @@ func TestValidationReportsEveryInvalidField(t *testing.T) {
 	}
 }
 
+// Each body has unknown or duplicate fields, which strict describes. Strict rejects them, Ignore is silent, and Warn,
+// the default, reports them in Warning headers.
 func TestFieldValidationModes(t *testing.T) {
 	s := startAPIServer(t)
 	c := s.HTTP()

@@ -45,8 +45,10 @@ const (
 		affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: {}, matchLabelKeys: [app]}]}}}`
 )
 
-// The cases without policies, webhooks and quotas come first: the first such object in the cluster
-// turns off the reuse of one result for a whole batch.
+// The cases without policies, webhooks and quotas come first: the first such object in the cluster turns off the reuse
+// of one result for a whole batch. limitRange sets a default CPU request of 100m, which fits a quota of 1 and exceeds
+// one of 50m. The webhook /privileged makes the container privileged, and /refuse denies with "USER may not"
+// (webhooks_test.go).
 var admissionCases = []admissionCase{
 	{name: "plain", want: "serviceAccountName: default"},
 	{name: "pod-security", enforce: "restricted", want: `violates PodSecurity "restricted:latest"`},

@@ -29,6 +29,9 @@ func newCronTab(namespace, name string) *unstructured.Unstructured {
 	}}
 }
 
+// crontabs (custom_test.go) is the CRD of the namespaced kind CronTab. Down and Up restart the server and its
+// controllers on the same data. Afterwards, deleting an owner must delete its dependent, and a finalizer must hold up
+// the deletion of a namespace.
 func TestCustomResourcesSurviveARestartAndAreGarbageCollected(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
 	applyCRD(t, s, crontabs)

@@ -20,6 +20,10 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
 
+// The manifests are in custom_test.go. The CRD crontabs (short name ct) has the description "CronTab runs an image now
+// and then.", the subresources status and scale, and the rule self.replicas < 10 with the message "fewer than ten".
+// crontab is the object "mine", with 3 replicas.
+
 // expectKubectl runs kubectl, whose output must match want. A leading ! in want means that kubectl fails.
 func expectKubectl(t *testing.T, s *apiservertest.Server, manifest, args, want string) {
 	t.Helper()
@@ -149,6 +153,7 @@ func TestOpenAPIFollowsCRDs(t *testing.T) {
 		t.Helper()
 		var doc map[string]any
 		body := decode("/openapi/v2", &doc)
+		// The document is merged from parts, whose placeholder title "part" must not replace its own.
 		got, _ := doc["definitions"].(map[string]any)["com.example.stable.v1.CronTab"].(map[string]any)
 		if fmt.Sprint(got["description"]) != description || doc["info"].(map[string]any)["title"] == "part" {
 			t.Errorf("v2 %v describes CronTab as %q, want %q", doc["info"], got["description"], description)
@@ -162,6 +167,7 @@ func TestOpenAPIFollowsCRDs(t *testing.T) {
 	expectV2("CronTab runs an image now and then.")
 	first := v3URL("v1")
 	body, _ := get(first, "application/com.github.proto-openapi.spec.v3@v1.0+protobuf", http.StatusOK)
+	// The five paths are the list of all namespaces, that of one namespace, the object, its status and its scale.
 	var doc openapiv3.Document
 	if err := proto.Unmarshal(body, &doc); err != nil || len(doc.GetPaths().GetPath()) != 5 {
 		t.Errorf("v3 as protobuf has %d paths: %v", len(doc.GetPaths().GetPath()), err)

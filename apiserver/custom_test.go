@@ -68,6 +68,8 @@ func applyCRD(t *testing.T, s *apiservertest.Server, definition string) {
 	}
 }
 
+// The steps build on each other. kubectl (kubectl_test.go) runs in this process, so a write without a field manager is
+// attributed to the test binary, "apiserver.test".
 func TestKubectlOnCustomResources(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
 	applyCRD(t, s, crontabs)
@@ -91,6 +93,7 @@ func TestKubectlOnCustomResources(t *testing.T) {
 		{args: "get ct -l a=b -o name", want: "mine"},
 		{args: "scale ct mine --replicas=4", want: "^crontab.stable.example.com/mine scaled\n$"},
 		{args: `patch ct mine --subresource=status --type=merge -p {"status":{"replicas":2},"spec":{"replicas":1}}`, want: "patched"},
+		// The status patch ignored spec.replicas, so only the scaling has incremented the generation.
 		{args: "get ct mine -o jsonpath={.spec.replicas}/{.status.replicas}/{.metadata.generation}", want: "^4/2/2$"},
 		{args: "apply --server-side --field-manager=me", manifest: crontab, want: `!conflict with "apiserver.test" with subresource "scale"`},
 		{args: "apply --server-side --field-manager=me --force-conflicts", manifest: crontab, want: "serverside-applied"},

@@ -25,7 +25,8 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/dashboard/sessions"
 )
 
-// signInServer treats a request for an https URL as one on the TLS port, and any other as one on the socket.
+// signInServer treats a request for an https URL as one on the TLS port, and any other as one on the socket. Without
+// credentials, a client is anonymous on the TLS port and root on the socket.
 type signInServer struct {
 	*apiservertest.Server
 	t *testing.T
@@ -102,8 +103,8 @@ func (s signInServer) stored() []corev1.Secret {
 	return must[*corev1.SecretList](s.t)(s.Client("").CoreV1().Secrets("kube-system").List(s.t.Context(), metav1.ListOptions{FieldSelector: "type=troupe.sh/dashboard-session"})).Items
 }
 
-// Even root's session gives no access to the API. A link is not a session, and only a POST from the
-// same site uses it up.
+// Even root's session gives no access to the API. A link is not a session, and only a POST from the same site uses it
+// up. In the table, 403 is the response to an anonymous user, and 307 redirects to the canonical path.
 func TestDashboardSessionReadsOnlyTheDashboard(t *testing.T) {
 	s := startSignInServer(t)
 	link := s.link()
@@ -128,6 +129,7 @@ func TestDashboardSessionReadsOnlyTheDashboard(t *testing.T) {
 	s.expect(s.send("GET", dashboardHost+"/api/v1/secrets", "", "Authorization", "Bearer "+session), 401, "")
 	s.expect(s.browse(session, "POST", "/dashboard/sign-out"), 303, "")
 	s.expectSignedOut(session)
+	// Without a session, an existing object gets the same page as an unknown path.
 	s.expect(s.browse("", "GET", "/dashboard/object?of=namespaces/default"), 401, s.browse("", "GET", "/dashboard/nothing").Body.String())
 }
 
@@ -144,6 +146,8 @@ func TestDashboardLinkWorksOnce(t *testing.T) {
 	}
 }
 
+// A link lasts 10 minutes and a session 12 hours. A user has at most 32 of both together, and creating a link deletes
+// the expired ones.
 func TestDashboardSessionsExpireAndAreBounded(t *testing.T) {
 	s := startSignInServer(t)
 	now := time.Now()
@@ -183,6 +187,7 @@ func TestDashboardSessionFollowsItsCredential(t *testing.T) {
 	own := s.signIn(s.link("Authorization", token))
 	s.expect(s.browse(own, "GET", "/dashboard/pods"), 200, "Signed in as "+account)
 	s.expect(s.browse(own, "GET", "/dashboard/secrets"), 403, "cannot list secrets")
+	// The cookie's secret part follows the dash.
 	_, key, _ := strings.Cut(own, "-")
 	if data := fmt.Sprintf("%s", s.stored()[0].Data); strings.Contains(data, token) || strings.Contains(data, key) {
 		t.Error("the Secret has the token or the key")

@@ -26,6 +26,7 @@ func TestExternalIPsPolicy(t *testing.T) {
 		stored, ips string // no stored addresses: a create
 		want        metav1.StatusReason
 	}{
+		// 10.96.0.10 is in the Service range, 10.244.3.4 in the pod range, and 192.0.2.x in neither.
 		{false, "", "192.0.2.7", allowed},
 		{false, "", "192.0.2.7 10.96.0.10", invalid},
 		{false, "192.0.2.7", "10.244.3.4", invalid},

@@ -22,7 +22,9 @@ import (
 )
 
 // A request that needs a new feature is forbidden until every node supports it. Its first real use then enables the
-// feature, which keeps older agents out. A node whose version lacks a Troupe release counts as old.
+// feature, which keeps older agents out. A node whose version lacks a Troupe release counts as old. An annotation of
+// kube-system lists the enabled features. hostUsers needs userNamespaces, and a read-only backup repository needs
+// repositoryOptions. CARotation is requested only in dry runs, so it is never enabled.
 func TestFeaturesWaitForEveryNode(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem}})
@@ -95,7 +97,8 @@ func TestFeaturesWaitForEveryNode(t *testing.T) {
 	}
 }
 
-// This annotation of kube-system rules out a downgrade, so the permission to patch namespaces is not enough.
+// This annotation of kube-system rules out a downgrade, so the permission to patch namespaces is not enough. A request
+// without Impersonate-User is an administrator's.
 func TestOnlyAnAdministratorConfirmsAKubernetesVersion(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem}})

@@ -19,7 +19,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
 
-// blockedServer is a server whose reads wait until release is called.
+// blockedServer is a server whose reads wait until release is called. The store calls Verify before a read, to confirm
+// that its replica of the cluster state (the hub) is current.
 func blockedServer(t *testing.T) (h http.Handler, release func()) {
 	wait := make(chan struct{})
 	d := storage.New(storage.Config{Hub: journal.NewHub(journal.NewState(api.Decode)), Verify: func(ctx context.Context) error {
@@ -71,6 +72,7 @@ func TestARequestHonoursItsTimeout(t *testing.T) {
 	}
 }
 
+// The response points to the log, and must not quote the panic's value.
 func TestAHandlerPanicReturns500(t *testing.T) {
 	g := &Server{requestMetrics: newRequestMetrics(), config: Config{Log: slog.New(slog.NewTextHandler(io.Discard, nil))}}
 	h := g.withFilterChain(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("a bug") }))

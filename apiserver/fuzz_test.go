@@ -16,7 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
 
-// No patch may cause a server error.
+// No patch may cause a server error. kind indexes patchTypes (badpatch_test.go): 0 is a JSON patch, 1 a merge patch, 2
+// a strategic merge patch and 3 a server-side apply. The pod's only container is main.
 func FuzzPatches(f *testing.F) {
 	s := apiservertest.Start(f, echo{})
 	s.Must(pod("p"))
@@ -43,6 +44,7 @@ func FuzzPatches(f *testing.F) {
 	})
 }
 
+// No list options may cause a server error, except for the 504 that reports a future resourceVersion.
 func FuzzSelectors(f *testing.F) {
 	s := apiservertest.Start(f, echo{})
 	s.Must(pod("p"))
@@ -67,6 +69,8 @@ func FuzzSelectors(f *testing.F) {
 	})
 }
 
+// No continue token may cause a server error. The seeds are JSON in base64: one has the version -1 and control
+// characters in its start key, and the other starts at "../../".
 func FuzzContinue(f *testing.F) {
 	s := apiservertest.Start(f, echo{})
 	s.Must(pod("p"))
@@ -81,7 +85,7 @@ func FuzzContinue(f *testing.F) {
 	})
 }
 
-// Any path, with any method.
+// Any path, with any method. None may cause a panic, which the server reports as "hit a bug".
 func FuzzPaths(f *testing.F) {
 	s := apiservertest.Start(f, echo{})
 	s.Must(pod("p"))
@@ -108,6 +112,7 @@ func FuzzPaths(f *testing.F) {
 	})
 }
 
+// No body of a create may cause a server error.
 func FuzzBodies(f *testing.F) {
 	s := apiservertest.Start(f, echo{})
 	c := s.HTTP()

@@ -23,6 +23,8 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
 
+// configMap (objects_test.go) has the data {"a": "1"}, and configMapsPath is its collection in the namespace default.
+
 func dial(t testing.TB, s *apiservertest.Server) net.Conn {
 	t.Helper()
 	c := must[net.Conn](t)(net.Dial("unix", s.Socket))
@@ -99,6 +101,7 @@ func TestTheServerSurvivesMalformedInput(t *testing.T) {
 	expectNoGoroutineLeak(t, before)
 }
 
+// Each copy doubles the value. A JSON patch can copy at most 3 MiB, the limit of a request's body.
 func TestAPatchThatDoublesItselfIsRefused(t *testing.T) {
 	s := startAPIServer(t)
 	s.Must(configMap("a"))
@@ -115,7 +118,7 @@ func TestAPatchThatDoublesItselfIsRefused(t *testing.T) {
 }
 
 // The cost of a patch grows with its depth times its size, so only the combination is rejected. Braces inside a string
-// do not count as nesting.
+// do not count as nesting. The limit of the product is 64 MiB (maxCopied), and 1000 levels of 100 kB come to 100 MB.
 func TestADeepAndLargePatchIsRejected(t *testing.T) {
 	s := startAPIServer(t)
 	s.Must(configMap("a"))

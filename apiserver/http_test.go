@@ -22,6 +22,9 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
+// startAPIServer (common_test.go) runs no controllers and no node, and reports Kubernetes 1.36.3. s.Must and s.Change
+// write directly to its datastore, which s.Journal.Hub() reads. pod (objects_test.go) has one container, main.
+
 // send sends a request, as JSON by default. It returns the response, its body, and the body as a Status if it is one.
 func send(t testing.TB, c *http.Client, method, path string, header map[string]string, body io.Reader) (*http.Response, string, metav1.Status) {
 	t.Helper()
@@ -86,6 +89,7 @@ func TestAnIgnoredFieldCausesAWarning(t *testing.T) {
 	}
 }
 
+// A body can have 3 MiB. A ConfigMap of 2 MiB passes that limit, and fails Kubernetes' validation, which allows 1 MiB.
 func TestABodyTooLargeIsRefused(t *testing.T) {
 	s := startAPIServer(t)
 	resp, text, _ := send(t, s.HTTP(), http.MethodPost, "/api/v1/namespaces/default/configmaps", nil, bytes.NewReader(make([]byte, 4<<20)))
@@ -263,6 +267,8 @@ func TestDiscovery(t *testing.T) {
 	}
 }
 
+// The fake node, echo (common_test.go), responds with a line that describes the request, such as "log of a/main
+// follow=true". The other texts are the API server's errors. An unscheduled pod has an empty log.
 func TestStreams(t *testing.T) {
 	s := startAPIServer(t)
 	c := s.Client("")
@@ -301,6 +307,8 @@ func (echo) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Request: r, Body: io.NopCloser(strings.NewReader(body))}, nil
 }
 
+// Without a port, the proxy uses a pod's first port or a Service's only port. It reaches a Service at its cluster IP,
+// and a headless one at a ready pod, on the EndpointSlice's port.
 func TestPodAndServiceProxy(t *testing.T) {
 	s := startAPIServer(t)
 	c := s.Client("")

@@ -31,9 +31,10 @@ func clientAs(h http.Handler, who user.Info) *http.Client {
 	return &http.Client{Transport: loopback.Config(func() http.Handler { return h }, who, "test").Transport}
 }
 
-// expiringKeys returns a client of a second API server on s's journal. After expire, that server's
-// replica still has every Idempotency-Key but the registry has forgotten them, and before runs
-// ahead of each commit.
+// expiringKeys returns a client of a second API server on s's journal. After expire, that server's replica still has
+// every Idempotency-Key but the registry has forgotten them, and before runs ahead of each commit. The journal is the
+// datastore, and the hub is its replica. Changing a commit's ID makes the registry see an unknown key. do takes the
+// method, path and body, and then header names and values.
 func expiringKeys(t *testing.T, s *apiservertest.Server) (do requester, expire func(before func())) {
 	var expired atomic.Pointer[func()]
 	store := storage.New(storage.Config{
@@ -50,6 +51,8 @@ func expiringKeys(t *testing.T, s *apiservertest.Server) (do requester, expire f
 	return newRequester(t, clientAs(server.Handler(nil), administrator)), func(before func()) { expired.Store(&before) }
 }
 
+// The second request reuses the key for a privileged pod, which Pod Security would reject. The first result is no
+// longer known, so the response is 410.
 func TestAnExpiredIdempotencyKeyDoesNotBypassAdmission(t *testing.T) {
 	const pods = "/api/v1/namespaces/team/pods"
 	for name, c := range map[string]struct{ method, path, contentType, metadata string }{
@@ -80,6 +83,7 @@ func TestAnExpiredIdempotencyKeyDoesNotBypassAdmission(t *testing.T) {
 	}
 }
 
+// The ConfigMap is re-created just before the repeated delete is committed.
 func TestAnExpiredIdempotencyKeyDoesNotDeleteANewObject(t *testing.T) {
 	s := startAPIServer(t)
 	do, expire := expiringKeys(t, s)
@@ -94,6 +98,7 @@ func TestAnExpiredIdempotencyKeyDoesNotDeleteANewObject(t *testing.T) {
 	}
 }
 
+// A dry run always goes through admission, so Pod Security rejects the privileged pod.
 func TestADryRunWithAKnownIdempotencyKeyIsAdmitted(t *testing.T) {
 	s := startAPIServer(t)
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "team", Labels: map[string]string{"pod-security.kubernetes.io/enforce": "baseline"}}})

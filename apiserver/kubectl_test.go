@@ -77,6 +77,9 @@ spec:
       - {name: web, image: nginx, ports: [{containerPort: 80}]}
 `
 
+// The steps build on each other. The server runs no controllers and no node, so pods stay Pending, workloads get no
+// pods, and there are no events. The pod p has the label app=p and the container main (objects_test.go). Its log comes
+// from the fake echo (common_test.go), which describes the request.
 func TestKubectl(t *testing.T) {
 	s := startAPIServer(t)
 	s.Must(&corev1.Node{

@@ -20,6 +20,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
+// A body and a stored object can each have 3 MiB (3145728 bytes), and annotations 256 KiB. big(n) has n times 100 kB.
 func TestTooLarge(t *testing.T) {
 	s, ctx := startAPIServer(t), t.Context()
 	c := s.HTTP()

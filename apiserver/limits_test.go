@@ -29,7 +29,8 @@ const (
 	slowCall    = "POST " + messages.Objects_WatchObjects_FullMethodName
 )
 
-// flooded is a server whose requests stay open until drain.
+// flooded is a server whose requests stay open until drain. Limit(reads, writes) sets its seats, which default to 400
+// and 200.
 type flooded struct {
 	*Server
 	t       *testing.T
@@ -54,7 +55,8 @@ func (f *flooded) drain() {
 	f.done = make(chan struct{})
 }
 
-// expectServed sends n requests, one after another, and checks that want of them are being served.
+// expectServed sends n requests, one after another, and checks that want of them are being served. Each of the others
+// must get status 429, or gRPC's ResourceExhausted (8).
 func (f *flooded) expectServed(who user.Info, line string, n, want int) {
 	f.t.Helper()
 	method, path, _ := strings.Cut(line, " ")
@@ -129,11 +131,14 @@ func TestTheClusterWorksWhileTenantsHoldEverySeat(t *testing.T) {
 	})
 }
 
-// Each request takes storage.DeleteCollectionWorkers seats, so seven use up the tenant's half of maxWrites.
+// Each request takes storage.DeleteCollectionWorkers seats, so seven use up the tenant's half of maxWrites. That is 16
+// seats each: six requests hold 96 of 100, so one more is admitted.
 func TestDeleteCollectionTakesASeatForEachWorker(t *testing.T) {
 	withFlooded(t, func(f *flooded) { f.expectServed(person("ann"), slowDeletes, 20, 7) })
 }
 
+// ann gets half of 2 seats, and then 3 more to reach half of 8. Her 4 open requests exceed the lowered limit, so bob
+// gets none until they end.
 func TestLimitsCanBeChanged(t *testing.T) {
 	withFlooded(t, func(f *flooded) {
 		f.Limit(2, 2)

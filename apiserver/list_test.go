@@ -98,6 +98,8 @@ func TestPaginatedListsAreConsistent(t *testing.T) {
 	})
 }
 
+// A list returns the current state, with both ConfigMaps, whenever its options allow that. Unlike etcd, the server
+// cannot list an arbitrary past version.
 func TestListsOfAVersion(t *testing.T) {
 	s, ctx := startAPIServer(t), t.Context()
 	c := s.Client("")
@@ -155,6 +157,7 @@ func get(t *testing.T, c *http.Client, path, accept string, code int) string {
 	return body
 }
 
+// pod (objects_test.go) has one busybox container. The server has no scheduler, so the pod stays Pending.
 func TestTables(t *testing.T) {
 	s := startAPIServer(t)
 	c := s.Client("")

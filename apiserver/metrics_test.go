@@ -28,8 +28,9 @@ func rates(cpu, memory int64) words.Rates {
 	return words.Rates{CPU: cpu, Memory: memory, At: measuredAt, Window: 15 * time.Second}
 }
 
-// createMeasuredPods creates nodes and pods, and sets their usage: a and b are running and measured, c is running but not
-// measured, and d is measured but has terminated.
+// createMeasuredPods creates nodes and pods, and sets their usage: a and b are running and measured, c is running but
+// not measured, and d is measured but has terminated. Only the node n1 (apiservertest.Node) is measured. Each pod has
+// the label app=NAME.
 func createMeasuredPods(t *testing.T, s *apiservertest.Server) {
 	t.Helper()
 	s.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: apiservertest.Node, Labels: map[string]string{"disk": "ssd"}}})
@@ -117,6 +118,7 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
+// A pod's row adds up its containers: 250m + 1n of CPU, and 1Mi or 2Mi + 1Ki of memory.
 func TestMetricsAsATable(t *testing.T) {
 	s := startAPIServer(t)
 	createMeasuredPods(t, s)

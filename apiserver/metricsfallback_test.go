@@ -48,6 +48,7 @@ func testMetricsFallback(t *testing.T, gv schema.GroupVersion) {
 		return fmt.Errorf("discovery lacks %s (%v)", resource, err)
 	}
 
+	// The extension (aggregation_test.go) serves any group version, with the one resource flunders.
 	e := startExtension(t, s)
 	apiServices := must[*clientset.Clientset](t)(clientset.NewForConfig(s.Config())).ApiregistrationV1().APIServices()
 	if _, err := apiServices.Create(t.Context(), e.apiService(gv), createOptions); err != nil {

@@ -39,6 +39,9 @@ webhooks:
 `
 )
 
+// A migration rewrites every object in the storage version, and only its success removes the old version from the CRD's
+// storedVersions. A migration of Secrets always fails, with advice about seal.key, the file of keys for encryption at
+// rest.
 func TestStorageVersionMigration(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
 	run := func(manifest, args string) {
@@ -61,6 +64,7 @@ func TestStorageVersionMigration(t *testing.T) {
 		t.Helper()
 		await("get storageversionmigration "+name+" -o jsonpath={.status.conditions[*].reason}", "MigrationCompleted StorageVersionMigration"+want)
 	}
+	// expectStored checks the widget's version in the datastore, and the CRD's storedVersions.
 	expectStored := func(version, listed string) {
 		t.Helper()
 		await("get crd widgets.example.com -o jsonpath={.status.storedVersions}", listed)

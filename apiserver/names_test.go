@@ -12,6 +12,7 @@ import (
 	"k8s.io/utils/ptr"
 )
 
+// The maps tell whether a name is valid. A ConfigMap's must be a DNS subdomain, and a Namespace's a DNS label.
 func TestNames(t *testing.T) {
 	s, ctx := startAPIServer(t), t.Context()
 	client := s.Client("").CoreV1()
@@ -81,7 +82,8 @@ func TestPreconditions(t *testing.T) {
 	}
 }
 
-// As in Kubernetes, only a change of the spec or the start of a deletion increments metadata.generation.
+// As in Kubernetes, only a change of the spec or the start of a deletion increments metadata.generation. controller
+// (objects_test.go) starts with 2 replicas, and the steps build on each other.
 func TestGenerations(t *testing.T) {
 	s, ctx := startAPIServer(t), t.Context()
 	client := s.Client("").CoreV1()
@@ -127,6 +129,7 @@ func TestGenerations(t *testing.T) {
 	}
 }
 
+// No scheduler or node runs, so all three pods are Pending, with the default restartPolicy and schedulerName.
 func TestFieldSelectors(t *testing.T) {
 	s, ctx := startAPIServer(t), t.Context()
 	client := s.Client("").CoreV1()
@@ -176,6 +179,7 @@ func TestFieldSelectors(t *testing.T) {
 	}
 }
 
+// No garbage collector runs, so the orphan finalizer keeps the last two ConfigMaps.
 func TestCollectionsAreDeletedAsAsked(t *testing.T) {
 	s, ctx := startAPIServer(t), t.Context()
 	client := s.Client("").CoreV1()

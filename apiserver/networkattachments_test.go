@@ -32,6 +32,8 @@ const (
 	networkRejected = "does not exist, or the namespace default is not allowed to use it"
 )
 
+// attachmentCRD returns the CRD of NetworkAttachmentDefinitions, with the annotation that makes Troupe implement them.
+// Until it is installed, a pod's request for networks causes only a warning.
 func attachmentCRD(t *testing.T) string {
 	return string(must[[]byte](t)(yaml.YAMLToJSON(must[[]byte](t)(os.ReadFile("../deploy/network-attachments.yaml")))))
 }
@@ -138,6 +140,7 @@ func TestTheNetworksOfAnotherProgramAreLeftAlone(t *testing.T) {
 	expect("", http.MethodPatch, crd, enable, http.StatusOK, "")
 }
 
+// Nodes report their network mode, and any obstacle to enforcement, in annotations. The cluster starts without nodes.
 func TestANetworkPolicyWarnsOfNodesThatDoNotEnforceIt(t *testing.T) {
 	s, expect := startWithTenant(t)
 	if got := expect("tenant", http.MethodPost, tenantPolicies, denyAllPolicy, http.StatusCreated, ""); strings.Contains(got, "299 - ") {
@@ -150,6 +153,7 @@ func TestANetworkPolicyWarnsOfNodesThatDoNotEnforceIt(t *testing.T) {
 	expect("tenant", http.MethodPost, tenantPolicies, denyAllPolicy, http.StatusCreated, "cannot be enforced on node lan, where running pods stay unfiltered and new pods that a policy selects do not start: it has macvlan")
 }
 
+// The file's second document is a ClusterRole that is aggregated to view. ann has view only in the namespace default.
 func TestViewersReadTheDefinitionsOfTheirNamespace(t *testing.T) {
 	s, expect := startWithTenant(t)
 	_, role, _ := strings.Cut(string(must[[]byte](t)(os.ReadFile("../deploy/network-attachments.yaml"))), "\n---\n")

@@ -13,8 +13,11 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
+// startWithTenant (networkattachments_test.go) gives the user "tenant" all permissions in the namespace default. expect
+// takes the user, method, path and body, and then the expected status and a part of the response.
+
 // The policy "old" is stored without admission, and exceeds the namespace's limit on peers. Only writes that add peers
-// are then rejected.
+// are then rejected. The limit is 500 distinct peers with a namespaceSelector. denyAllPolicy has no peers.
 func TestANamespaceAboveItsNetworkLimitCannotGrow(t *testing.T) {
 	policy := func(name string, selectors int) string {
 		var peers []string
@@ -45,8 +48,9 @@ func manyPortsService(name string, ports int) string {
 	return fmt.Sprintf(`{"apiVersion": "v1", "kind": "Service", "metadata": {"name": %q}, "spec": {"selector": {"app": "web"}, "ports": [%s]}}`, name, strings.Join(list, ","))
 }
 
-// The Service's 500 ports count once per external address and per selected pod. Each rejected case
-// just exceeds a limit.
+// The Service's 500 ports count once per external address and per selected pod. Each rejected case just exceeds a
+// limit. A namespace can have 20,000 ports (500 + 19,501 is more), 100,000 external addresses (500 × 201) and 250,000
+// pod matches (500 × 501).
 func TestDryRunsAgreeWithWritesOnNetworkLimits(t *testing.T) {
 	const services, deployments = "/api/v1/namespaces/default/services", "/apis/apps/v1/namespaces/default/deployments"
 	deployment := func(replicas int) string {

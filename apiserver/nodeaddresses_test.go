@@ -14,6 +14,8 @@ import (
 
 // A cloud controller manager replaces a Node's whole address list, and does not know its WireGuard (mesh) address.
 // Other nodes route to the agent's own addresses, so those stay first. A Node without a machine ID is not protected.
+// The agent's addresses are mesh, which is in the pod CIDR, the first other IPv4 InternalIP, and host6, which its
+// ReservedAnnotation lists.
 func TestACloudControllerCannotDisplaceTheMeshAddress(t *testing.T) {
 	mesh, host := core.NodeAddress{Type: core.NodeInternalIP, Address: "10.244.1.1"}, core.NodeAddress{Type: core.NodeInternalIP, Address: "192.0.2.1"}
 	public, second := core.NodeAddress{Type: core.NodeExternalIP, Address: "203.0.113.1"}, core.NodeAddress{Type: core.NodeInternalIP, Address: "192.0.2.2"}

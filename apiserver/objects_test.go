@@ -20,6 +20,10 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
+// startAPIServer (common_test.go) has only the namespace default. It runs no controllers and no node, so nothing
+// removes finalizers or finishes a pod's termination. s.Must and s.Change write directly to the journal (the
+// datastore), whose revision is s.Journal.Hub().Seq().
+
 func configMap(name string) *corev1.ConfigMap {
 	return &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default"}, Data: map[string]string{"a": "1"}}
 }
@@ -242,6 +246,7 @@ func TestServerSideApplyKnowsWhoOwnsAField(t *testing.T) {
 	if err := apply("two", "2", false); !apierrors.IsConflict(err) || !strings.Contains(err.Error(), `conflict with "one"`) {
 		t.Errorf("another manager's field: got %v, want a conflict", err)
 	}
+	// With force, two takes over the field.
 	if err := apply("two", "2", true); err != nil {
 		t.Error(err)
 	}
@@ -315,6 +320,7 @@ func TestDeletion(t *testing.T) {
 			if err := pods.Delete(ctx, "bound", metav1.DeleteOptions{GracePeriodSeconds: grace}); err != nil {
 				t.Fatal(err)
 			}
+			// The first delete applies the default of 30 seconds, which a later one cannot extend.
 			want := int64(30)
 			if grace != nil && *grace < want {
 				want = *grace

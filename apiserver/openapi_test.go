@@ -42,8 +42,9 @@ import (
 
 var update = flag.Bool("update", false, "regenerate the embedded documents")
 
-// The documents are those of the pinned Kubernetes release, without unserved paths and unreferenced types.
-// Kubernetes has none for metrics.k8s.io, so that one is generated from the handlers.
+// The documents are those of the pinned Kubernetes release, without unserved paths and unreferenced types. Kubernetes
+// has none for metrics.k8s.io, so that one is generated from the handlers. withTroupeKinds (openapi_troupe_test.go)
+// adds the group troupe.sh; its last argument selects OpenAPI v2 instead of v3.
 func TestOpenAPIMatchesKubernetesForServedPaths(t *testing.T) {
 	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "k8s.io/kubernetes").Output()
 	if err != nil {

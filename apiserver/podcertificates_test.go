@@ -63,6 +63,7 @@ func grantCertificates(t *testing.T, s *apiservertest.Server, verb, resource str
 func TestANodeRequestsCertificatesOnlyForItsOwnPods(t *testing.T) {
 	s := startAPIServer(t)
 	own, other := requestOfNode(t, s, "n2"), requestOfNode(t, s, "n3")
+	// A node's UID as a user is the machine ID in its Node's annotation. The client calls the handlers in-process.
 	who := &user.DefaultInfo{Name: "system:node:n2", UID: "id", Groups: []string{user.NodesGroup, user.AllAuthenticated}}
 	node := must[*kubernetes.Clientset](t)(kubernetes.NewForConfig(loopback.Config(s.API.Handles, who, "test")))
 	requests := node.CertificatesV1().PodCertificateRequests("default")

@@ -55,6 +55,7 @@ func TestPodSecurityFollowsNamespaceLabels(t *testing.T) {
 
 	expect("a new privileged pod", http.StatusForbidden, violation)(do(http.MethodPost, pods, podJSON("second", privileged)))
 	expect("a dry run", http.StatusForbidden, violation)(do(http.MethodPost, pods+"?dryRun=All", podJSON("second", privileged)))
+	// A repeated Idempotency-Key returns the first result without admission, so the new level does not reject it.
 	expect("a retry of the first create", http.StatusCreated, `"first"`)(do(http.MethodPost, pods, podJSON("first", privileged), "Idempotency-Key", "k"))
 	expect("another image for the first", http.StatusForbidden, violation)(
 		do(http.MethodPatch, pods+"/first", `{"spec":{"containers":[{"name":"c","image":"y"}]}}`, "Content-Type", "application/strategic-merge-patch+json"))

@@ -11,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 )
 
+// The default client is root, an administrator. The user "reader" has no role.
 func TestProfilesAreForAdministrators(t *testing.T) {
 	s := startAPIServer(t)
 	if raw, err := s.Client("").RESTClient().Get().AbsPath("/debug/pprof/heap").DoRaw(t.Context()); err != nil || len(raw) == 0 {

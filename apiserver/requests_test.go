@@ -24,6 +24,8 @@ func read(t *testing.T, c *http.Client, path string) string {
 	return string(b)
 }
 
+// The series have Kubernetes' names and labels. The second create conflicts (409), and the watch has ended when
+// apiserver_longrunning_requests is 0.
 func TestRequestsAreCounted(t *testing.T) {
 	s := startAPIServer(t)
 	c := s.HTTP()

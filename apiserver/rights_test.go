@@ -78,6 +78,7 @@ func TestRolesGrantPermissions(t *testing.T) {
 			`at the cluster scope`,
 		},
 		"discovery": {func() error { _, err := ann.Discovery().ServerVersion(); return err }, ""},
+		// Exec always needs the verb create, even for the GET of a WebSocket client.
 		"exec with only the verb get": {
 			func() error {
 				return ann.CoreV1().RESTClient().Get().Namespace("default").Resource("pods").Name("p").SubResource("exec").Param("command", "id").Do(t.Context()).Error()
@@ -119,6 +120,7 @@ func TestRolesGrantPermissions(t *testing.T) {
 	}
 }
 
+// Kubernetes' built-in role system:aggregate-to-view can read pods and Services, but cannot delete them.
 func TestAccessAndRulesReviews(t *testing.T) {
 	s := apiservertest.StartControl(t, echo{})
 	root := s.Client("")

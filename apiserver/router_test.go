@@ -36,6 +36,7 @@ func TestTheRouterChoosesAsTheLibraryDoes(t *testing.T) {
 			t.Fatalf("%s %s %v: %v, %v; want %v, %v", r.Method, path, r.Header, got, gotErr, want, wantErr)
 		}
 	}
+	// The service has 10 routes. This check shows that the comparison has exercised the cache.
 	if ours.cache.Len() < 10 {
 		t.Errorf("%d routes are cached, want at least 10", ours.cache.Len())
 	}

@@ -19,6 +19,9 @@ import (
 	"k8s.io/utils/ptr"
 )
 
+// The cluster of startAPIServer (common_test.go) has only IPv4: the Service range is 10.96.0.0/16, with 10.96.0.10
+// reserved for DNS, and node ports are 30000-32767. It runs no controllers and starts without Services.
+
 func service(name string, changes ...func(*corev1.ServiceSpec)) *corev1.Service {
 	s := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default"},
@@ -78,6 +81,7 @@ func TestServicesGetAddressesAndPorts(t *testing.T) {
 			t.Errorf("%s has node port %d", p.Name, p.NodePort)
 		}
 	}
+	// As in Kubernetes, TCP and UDP ports with the same number share a node port.
 	if p[1].NodePort != 31000 || p[2].NodePort != p[3].NodePort || p[0].NodePort == p[2].NodePort || p[0].NodePort == 31000 {
 		t.Errorf("node ports %+v; want 31000 for b, one port for c and d, and another for a", p)
 	}

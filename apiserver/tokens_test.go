@@ -111,6 +111,7 @@ func TestANodeGetsTokensOnlyForItsOwnPods(t *testing.T) {
 	}
 }
 
+// The test cluster has the domain cluster.local and a single ECDSA signing key.
 func TestIssuerDiscoveryServesTheTokenKeys(t *testing.T) {
 	s := startAPIServer(t)
 	var about struct {

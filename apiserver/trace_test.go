@@ -29,6 +29,7 @@ func TestAClientsTraceIsContinued(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
+	// header is a W3C traceparent with a placeholder for the trace ID, and parent is the client's span in it.
 	const header, parent = "00-%s-00f067aa0ba902b7-01", "00f067aa0ba902b7"
 	for traceID, create := range map[string]func(id string) error{
 		"4bf92f3577b34da6a3ce929d0e0e4736": func(id string) error {

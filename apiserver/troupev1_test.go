@@ -28,6 +28,8 @@ func TestTheTroupeGroup(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer w.Stop()
+	// A ClusterImage records an image that was pushed to the cluster. Its name is the image's short name and a hash.
+	// s.Change and s.Commit write as Troupe's controllers do, bypassing the REST API.
 	image := imagecatalog.Entry{Name: "docker.io/library/web:1", Arch: "amd64", ID: digest.FromString("id"), Manifest: digest.FromString("1"), Size: 3 << 20}.Object()
 	s.Change(command.Change{Op: command.Create, Key: api.KeyOf(image), Object: image})
 	if e := <-w.ResultChan(); e.Type != watch.Added || e.Object.(metav1.Object).GetName() != image.Name {

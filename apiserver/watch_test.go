@@ -194,7 +194,8 @@ func TestWhereAWatchBegins(t *testing.T) {
 	})
 }
 
-// churn makes more changes than the hub retains for watches.
+// churn makes more changes than the hub retains for watches. The hub is the server's in-memory replica. s.Churn creates
+// an object and updates it that many times.
 func churn(t *testing.T, s *apiservertest.Server) {
 	t.Helper()
 	const remembered = 10000
@@ -214,6 +215,8 @@ func TestAWatchFromTooFarBackIsGone(t *testing.T) {
 	}
 }
 
+// The first 500 updates block the connection. The following ones exceed the 10,000 changes that are retained, so the
+// watch cannot catch up and ends with 410.
 func TestASlowWatchExpiresWithoutBlockingWrites(t *testing.T) {
 	s := startAPIServer(t)
 	created := must[*corev1.ConfigMap](t)(s.Client("").CoreV1().ConfigMaps("default").Create(t.Context(), configMap("a"), createOptions))

@@ -47,6 +47,8 @@ func startWebhookServer(t *testing.T) (url string, ca []byte) {
 	return s.URL, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw})
 }
 
+// Each validating webhook matches only the pod of its name. /sleep outlasts the timeout of 1 second, so the
+// failurePolicy decides. The test's client is the user root.
 func TestAdmissionWebhooksAreCalled(t *testing.T) {
 	s := startAPIServer(t)
 	c := s.Client("")
@@ -169,6 +171,7 @@ webhooks:
 	}
 }
 
+// A policy or webhook that blocks every create must not break authentication and authorization reviews.
 func TestAdmissionDoesNotInterceptReviews(t *testing.T) {
 	const unreachableHook = `apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration

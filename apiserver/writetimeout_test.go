@@ -67,6 +67,8 @@ func serveOnPipes(t *testing.T, server *http.Server) (dial func() net.Conn) {
 	}
 }
 
+// The client never reads. A write can block for a minute, after an ordinary request's own minute. A log gets 4 hours,
+// because people read it in a pager.
 func TestAnUnreadResponseTimesOut(t *testing.T) {
 	for path, want := range map[string]time.Duration{
 		"/api/v1/pods":                         requestTimeout + writeTimeout,
@@ -113,6 +115,7 @@ func (largeResponseAgent) PullImage(_ *messages.PullImage, down grpc.ServerStrea
 func sendCall(t *testing.T, c net.Conn, method string) *http2.Framer {
 	t.Helper()
 	f := sendCallHeaders(t, c, method)
+	// This ends stream 1 with gRPC's 5-byte prefix of a message of length 0.
 	if err := f.WriteData(1, true, make([]byte, 5)); err != nil {
 		t.Error(err)
 	}
@@ -182,6 +185,7 @@ func TestAnUnreadGRPCResponseTimesOut(t *testing.T) {
 	}
 }
 
+// The pauses of 5 hours exceed every timeout of the server. Only a blocked write may time out.
 func TestAnIdleWatchStaysOpen(t *testing.T) {
 	for _, proto := range []string{"HTTP/1.1", "HTTP/2.0"} {
 		synctest.Test(t, func(t *testing.T) {

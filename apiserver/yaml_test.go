@@ -15,6 +15,7 @@ func TestYAMLAliasesCannotExceedTheBodyLimit(t *testing.T) {
 		custom = "/apis/stable.example.com/v1/namespaces/default/crontabs"
 		apply  = "application/apply-patch+yaml"
 	)
+	// custom is the collection of the CRD crontabs. do takes header names and values after the body.
 	do := newRequester(t, s.HTTP())
 	large := "x: &x " + strings.Repeat("x", 10_000) + "\nz: [" + strings.Repeat("*x,", 400) + "]\n"
 	for _, c := range []struct{ method, path, contentType string }{
@@ -39,7 +40,8 @@ func TestYAMLAliasesCannotExceedTheBodyLimit(t *testing.T) {
 	}
 }
 
-// Every authenticated user can send these requests, even without a role.
+// Every authenticated user can send these requests, even without a role. Their limit is therefore 64 KiB
+// (maxSelfReview).
 func TestSelfReviewsHaveASmallBodyLimit(t *testing.T) {
 	body := `{"spec":{"nonResourceAttributes":{"verb":"get","path":"/` + strings.Repeat("x", 100_000) + `"}}}`
 	code, text := newRequester(t, startAPIServer(t).HTTP())(http.MethodPost, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", body)

@@ -30,6 +30,8 @@ func TestOnlyAnnotatedWorkloadsGetTheWakeProbe(t *testing.T) {
 		meta.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: kind, Name: owner, UID: types.UID(owner), Controller: new(true)}}
 		return meta
 	}
+	// The objects form one entry of the journal (the datastore), from which the cluster state, hub, is built. The
+	// Namespace's annotation enables scaling to zero for the cluster.
 	entry := journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}}
 	for _, o := range []api.Object{
 		&corev1.Namespace{

@@ -27,7 +27,8 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// tree is one supervision tree with two actors.
+// tree is one supervision tree with two actors. An actor is a restartable component of the agent, and Mailbox counts
+// its queued messages. Fail forces a restart.
 type tree struct{ failed []string }
 
 func (t *tree) Actors() []supervise.Status {
@@ -188,6 +189,8 @@ func TestAMissingSocketReturnsErrNoAgent(t *testing.T) {
 	}
 }
 
+// serve offers web:1 and secret:1 at docker.io, and reports one fixed step of progress. The fake runtime treats a
+// registry without offers as unreachable.
 func TestPulls(t *testing.T) {
 	c, _ := serve(t)
 	var steps []string

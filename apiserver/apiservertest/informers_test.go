@@ -81,6 +81,7 @@ func TestAnInformerSharesTheReplicasObjects(t *testing.T) {
 	}
 }
 
+// ByLabels wraps a pod informer with Troupe's own lookup by labels. want has the one-letter names of the selected pods.
 func TestPodsAreListedByLabelsAsClientGoListsThem(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	for name, has := range map[string]labels.Set{"a": {"app": "web", "tier": "x"}, "b": {"app": "web"}, "c": {"app": "db"}, "d": nil} {

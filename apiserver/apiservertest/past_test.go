@@ -121,7 +121,8 @@ func TestClientsReadPastStates(t *testing.T) {
 	}
 }
 
-// startHistoryServer serves the change history of hub by gRPC. With a nil hub, it can only query the others.
+// startHistoryServer serves the change history of hub by gRPC. With a nil hub, it can only query the others. A hub is a
+// server's replica of the cluster state.
 func startHistoryServer(t *testing.T, node string, hub *journal.Hub, others map[string]messages.HistoryClient) messages.HistoryClient {
 	t.Helper()
 	var store *history.Store
@@ -158,7 +159,9 @@ func startHistoryServer(t *testing.T, node string, hub *journal.Hub, others map[
 	return messages.NewHistoryClient(conn)
 }
 
-// A server that joined later has a shorter history, and a worker node has none.
+// A server that joined later has a shorter history, and a worker node has none. The ConfigMap gets the values 1, 2 and
+// 3 at 0, 10 and 20 seconds. "whole" has all three changes, and "part" only the last. Own restricts a query to the
+// server's own history.
 func TestTheMostCompleteHistoryIsUsed(t *testing.T) {
 	ctx := t.Context()
 	apply := func(s *journal.State, value string, at time.Time) *journal.State {
@@ -204,6 +207,7 @@ func TestTheMostCompleteHistoryIsUsed(t *testing.T) {
 	}
 }
 
+// The last key is valid, but this node has neither a history nor a server to query.
 func TestInvalidHistoryQueriesAreRejected(t *testing.T) {
 	s := past.New(past.Config{})
 	for want, key := range map[string]*messages.ObjectKey{

@@ -14,7 +14,10 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
 
-// BenchmarkPages scrapes an agent with many pods, and reports the size of the responses.
+// BenchmarkPages scrapes an agent with many pods, and reports the size of the responses. 150,000 pods is Kubernetes'
+// limit for a cluster. /metrics has the agent's own metrics, and /metrics/state has series for each object, as
+// kube-state-metrics does. storePods (scrape_test.go) stores one encoded pod under many keys. packed-B is the size
+// after gzip.
 func BenchmarkPages(b *testing.B) {
 	for _, pods := range []int{1000, 150_000} {
 		s := apiservertest.Start(b, nil)

@@ -90,7 +90,8 @@ func TestTheMetricsFormatFollowsTheAcceptHeader(t *testing.T) {
 	}
 }
 
-// The agent's own metrics are per kind, never per object.
+// The agent's own metrics are per kind, never per object. The margin of 100 allows for series that first appear between
+// the two scrapes.
 func TestTheSeriesCountDoesNotGrowWithPods(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	before := countSeries(scrapeMetrics(t, s, "/metrics"))
@@ -140,7 +141,8 @@ func countSeries(all map[string]*dto.MetricFamily) (n int) {
 	return n
 }
 
-// runPod creates a pod with a running container on the node of s.
+// runPod creates a pod with a running container on the node of s. That node is n1. The fake runtime reports 3 MiB of
+// memory for the container, whose ID is "id". The ID in the pod's status tests the escaping of label values.
 func runPod(t *testing.T, s *apiservertest.Server, name string) *corev1.Pod {
 	t.Helper()
 	s.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: apiservertest.Node}})
@@ -199,6 +201,7 @@ func TestResourceUsageEndpoints(t *testing.T) {
 	}
 }
 
+// /metrics/state has the series of kube-state-metrics. "aHVudGVyMg" is hunter2 in base64.
 func TestObjectStateMetrics(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	p := runPod(t, s, "web")
@@ -227,8 +230,8 @@ func TestObjectStateMetrics(t *testing.T) {
 	}
 }
 
-// The path /metrics/targets is for Prometheus' HTTP service discovery. Other nodes are scraped through
-// this node's proxy.
+// The path /metrics/targets is for Prometheus' HTTP service discovery. Other nodes are scraped through this node's
+// proxy. "agent" is the host in the URL that read requests.
 func TestTargets(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	for _, name := range []string{apiservertest.Node, "n2"} {

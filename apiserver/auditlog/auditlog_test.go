@@ -65,6 +65,8 @@ func TestEventsLostToAFullDiskAreCounted(t *testing.T) {
 	})
 }
 
+// The test enqueues twice what the queue's 16 MiB hold, at an estimated eventSize each. The margin of 2 MiB covers a
+// large event that crosses the limit. Closing gives up on the disk after closeWait.
 func TestABlockedDiskDoesNotBlockRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var agentLog bytes.Buffer
@@ -90,6 +92,7 @@ func TestABlockedDiskDoesNotBlockRequests(t *testing.T) {
 	})
 }
 
+// MaxSize is in megabytes, so the second event of 900 KiB starts a new file.
 func TestAFullLogIsRotated(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "new", "audit.log")
 	l := New(slog.New(slog.NewTextHandler(t.Output(), nil)))

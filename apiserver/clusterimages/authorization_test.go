@@ -9,6 +9,9 @@ import (
 	"github.com/troupe-sh/troupe/api/imagecatalog"
 )
 
+// migratedCluster(t, n) (objects_test.go) is one server whose catalog of pushed images has n of at most 5000 entries.
+// entry takes a name and a version of the content, web is the entry web:1, and c.written has the keys of all writes.
+
 // The cluster's image catalog is full with app:0, app:1 and so on. A push normally drops the oldest unused image,
 // app:0, but a restricted user can displace only images that it has permission for.
 func TestARestrictedPushRemovesOnlyItsOwnImages(t *testing.T) {

@@ -46,7 +46,8 @@ type cluster struct {
 	written    []api.Key
 }
 
-// node is a Service with its Store. Its replica changes only in refresh.
+// node is a Service with its Store. Its replica changes only in refresh. The replica, hub, is its local view of the
+// cluster state.
 type node struct {
 	Store
 	service    *Service

@@ -11,6 +11,10 @@ import (
 	"github.com/troupe-sh/troupe/api/imagecatalog"
 )
 
+// newCluster (cluster_test.go) takes the catalog's entries and the nodes; names that start with "s" are servers. entry
+// takes a name and a version of the content, and web is an entry web:1. A fake node's Load imports n.archive and calls
+// n.unpack. c.used has the images of pods, and c.lists reports whether the catalog has an entry with that content.
+
 // To withdraw an image is to remove it from the cluster's catalog. a and b are two names of one image. "image rm" with
 // a digest or ID withdraws both, but a pull withdraws only the exact name.
 func TestWhatRemovalsAndPullsWithdraw(t *testing.T) {

@@ -8,6 +8,10 @@ import (
 	"github.com/troupe-sh/troupe/api/troupev1"
 )
 
+// The catalog lists the images that were pushed to the cluster, and a copy is such an image in a node's store. The
+// annotation holds 500 entries (MaxEntries), and the objects 5000 (MaxObjects). The fake cluster (cluster_test.go)
+// records its writes in c.written, and counts the copies that a store returns in n.copiesRead. web is the entry web:1.
+
 // migratedCluster has one server, which stores n images. The oldest is app:0. Its catalog has moved from an annotation,
 // which older agents read, to ClusterImage objects.
 func migratedCluster(t *testing.T, n int) (*cluster, *node) {
@@ -22,6 +26,8 @@ func migratedCluster(t *testing.T, n int) (*cluster, *node) {
 	return c, c.nodes[0]
 }
 
+// The first Sync reads all copies. The second is restricted to web, so it reads one and remembers the others. The plan
+// forUnlisted(false) removes unlisted copies, of which there are none.
 func TestANewImageCostsOneObjectAndOneReadOfACopy(t *testing.T) {
 	for size, writes := range map[int]int{1: 2, 2 * imagecatalog.MaxEntries: 1} { // a small catalog is also copied to the annotation
 		c, n := migratedCluster(t, size)

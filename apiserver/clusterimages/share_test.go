@@ -35,6 +35,8 @@ func (s *stalledPush) Recv() (*messages.PushPart, error) {
 	return nil, io.EOF
 }
 
+// A tenant can run maxPushes (4) image pushes concurrently, and administrators have no limit. A push counts as admitted
+// once the server reads from its stream.
 func TestATenantsExcessPushWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &Service{config: Config{Server: true}}

@@ -28,6 +28,9 @@ func forUnlisted(publish bool) func(imagecopies.Inventory) imagecopies.Changes {
 	}
 }
 
+// newCluster (cluster_test.go) takes the catalog's entries and the nodes; names that start with "s" are servers. The
+// entry web (web:1) is added after the replicas were filled, so its copy wrongly seems unlisted. testMark records that
+// this catalog has listed the copy.
 func TestAStaleReplicaDeletesNoCopy(t *testing.T) {
 	for i, role := range []string{"server", "worker"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -49,7 +52,7 @@ func TestAStaleReplicaDeletesNoCopy(t *testing.T) {
 }
 
 // A server publishes local images that the catalog lacks. Its stale replica lacks web:1 too, but the old copy must not
-// replace the catalog's newer image.
+// replace the catalog's newer image. The second argument of entry is a version of the content.
 func TestConversionIsVerifiedAndLogged(t *testing.T) {
 	c := newCluster(t, nil, "server")
 	n, newer, redis := c.nodes[0], entry("web:1", "2"), entry("redis:7", "1")
@@ -83,6 +86,8 @@ func TestAServerProtectsWhatTheCurrentStateUses(t *testing.T) {
 	}
 }
 
+// s1 decides, and keeps the entry unless every Node confirms that it has no copy. In "a Node is no member", s1 gets the
+// worker's own list of other workers, which is empty, so it cannot query the worker.
 func TestAnEntryExpiresOnlyIfNoNodeHasACopy(t *testing.T) {
 	copies := []imagecatalog.Copy{{Entry: web}}
 	for name, test := range map[string]struct {

@@ -15,6 +15,7 @@ import (
 // Kubernetes delays creates just after a CRD is established, so that other API servers can catch up. A single node
 // avoids that by backdating the condition. A second call must not backdate it further.
 func TestOnlyASingleNodeSkipsTheDelayAfterANewCRD(t *testing.T) {
+	// j is an in-memory datastore. Only the number of Nodes in it matters, so join stores a dummy value.
 	j := model.New(model.Options{Decode: api.Decode})
 	s := &Config{Hub: j.Hub()}
 	join := func(name string) {

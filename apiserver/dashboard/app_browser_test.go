@@ -10,6 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/dashboard"
 )
 
+// The map of tangledWorld (app_test.go) has 8 boxes: an Ingress, three tiers of a Service and a Deployment, and a
+// Service of another namespace. One pod crashes with the log line "out of stock". browse (browser_test.go) starts
+// Chromium, and b.until waits for a script to be true.
 func TestTheAppMapInABrowser(t *testing.T) {
 	w := tangledWorld(t)
 	s := httptest.NewServer(as(admin, w.page))
@@ -39,7 +42,8 @@ func TestTheAppMapInABrowser(t *testing.T) {
 		}
 	}
 
-	// A refresh redraws the map, and keeps the focus on the link to the log.
+	// A refresh redraws the map, and keeps the focus on the link to the log. The new tier search (1 replica, no crash),
+	// which front now uses, adds two boxes.
 	b.eval("visible('.broken a')[0].focus()")
 	w.addTier("search", 1, "")
 	w.addTier("front", 2, "", "search")

@@ -18,9 +18,15 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// The app map draws an object with those that it routes or connects to. newWorld (world_test.go) is an empty fake
+// cluster, in which w.why sets what "troupe why" reports for an object, and w.activity has every pod's measured
+// connections. w.deployment takes the desired and available replicas. shows requires its texts in order, and text
+// strips the markup.
+
 const storeMap = "app?of=ingresses.networking.k8s.io/default/store"
 
 // addTier adds a Deployment and its Service. Its pods use the given Services, and the last pod crashes if crash is set.
+// crash is that pod's log.
 func (w *world) addTier(name string, replicas int32, crash string, uses ...string) {
 	d, set := w.deployment(name, replicas, replicas)
 	all := []api.Object{d, set, &corev1.Service{ObjectMeta: named("default", name), Spec: corev1.ServiceSpec{
@@ -70,6 +76,7 @@ func tangledWorld(t testing.TB) *world {
 	return w
 }
 
+// A box lists 3 pods, which leaves 197 of orders' 200.
 func TestTheAppMapLeadsToTheCause(t *testing.T) {
 	w := tangledWorld(t)
 	page := w.get(storeMap).Body.String()
@@ -87,6 +94,7 @@ func TestTheAppMapShowsAMissingService(t *testing.T) {
 	shows(t, w.get(storeMap).Body.String(), "has no backend", "✕ /absent fails here", `state bad"><i></i>Missing`)
 }
 
+// The connection is a cause only when the pod has crashed and its log names the destination.
 func TestARefusedConnectionIsMarkedOnlyIfItIsACause(t *testing.T) {
 	const path = "app?of=deployments.apps/default/front"
 	w := newWorld(t)
@@ -143,6 +151,7 @@ func TestTheAppMapDoesNotDependOnTheOrderOfConnections(t *testing.T) {
 	}
 }
 
+// The user can read four resources in the namespace default, but no logs and nothing in finance.
 func TestTheAppMapOfATenant(t *testing.T) {
 	w := tangledWorld(t)
 	shows(t, w.get(storeMap).Body.String(), "Service in finance")
@@ -157,6 +166,7 @@ func TestTheAppMapOfATenant(t *testing.T) {
 	}
 }
 
+// The 20 tiers exceed the map's limit of 80 objects.
 func TestALargeAppMapKeepsTheFailingPath(t *testing.T) {
 	w := newWorld(t)
 	var names []string
@@ -169,6 +179,8 @@ func TestALargeAppMapKeepsTheFailingPath(t *testing.T) {
 	shows(t, w.get(storeMap).Body.String(), "<svg", "at-fault", "last-00004", "too large")
 }
 
+// In busyWorld, the Ingress site routes wiki.example.org/docs to wiki, which is scaled to zero while idle (Sleeping)
+// and mounts the PVC pages.
 func TestEachPartOfAnAppLinksToItsMap(t *testing.T) {
 	w := busyWorld(t)
 	for _, key := range []string{"ingresses.networking.k8s.io/default/site", "services/default/wiki", "deployments.apps/default/wiki"} {
@@ -186,6 +198,8 @@ func TestEachPartOfAnAppLinksToItsMap(t *testing.T) {
 	}
 }
 
+// In busyWorld, shop has a crashing pod (payments-0), an unschedulable pod and a Service without endpoints. The failing
+// Deployment cart is in default.
 func TestANamespacesPageShowsItsProblems(t *testing.T) {
 	w := busyWorld(t)
 	page := text(w.get("object?of=namespaces/shop").Body.String())

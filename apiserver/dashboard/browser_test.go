@@ -209,7 +209,8 @@ const (
 		.filter(a => a.checkVisibility() && a.getBoundingClientRect().right <= innerWidth && a.getBoundingClientRect().bottom <= innerHeight).length`
 )
 
-// followLog checks that a log shows new lines, except while the user has scrolled up.
+// followLog checks that a log shows new lines, except while the user has scrolled up. The log is laid out from its end,
+// so scrollTop is 0 there and negative above. The element "said" is the status message.
 func followLog(t *testing.T, w *world, b *browser, at string) {
 	write := func(text string) {
 		w.mu.Lock()
@@ -230,7 +231,9 @@ func followLog(t *testing.T, w *world, b *browser, at string) {
 	b.until(fmt.Sprintf(newestIsVisible, "second"))
 }
 
-// watchTree checks that a family expands in place, and stays expanded while the counters change.
+// watchTree checks that a family expands in place, and stays expanded while the counters change. The tree shows the
+// agent's actors (its components), and a family has one actor for each object. That of the pods has 40, including
+// default.web-7.
 func watchTree(t *testing.T, w *world, b *browser, at string) {
 	b.open(at + "actors")
 	b.eval("window.samePage = true; document.querySelector('.fold').click()")
@@ -245,7 +248,8 @@ func watchTree(t *testing.T, w *world, b *browser, at string) {
 }
 
 // TestInABrowser covers keyboard navigation, live updates and the phone layout. PICTURES=DIR saves a screenshot of
-// every page.
+// every page. In busyWorld (world_test.go), the Deployment cart is one of the problems, and payments-0 is the only pod
+// that matches "payments". The viewports are a desktop in light mode (1280 wide) and a phone (390).
 func TestInABrowser(t *testing.T) {
 	w := busyWorld(t)
 	s := httptest.NewServer(as(admin, w.page))

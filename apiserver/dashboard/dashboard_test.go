@@ -24,6 +24,12 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// newWorld (world_test.go) is an empty fake cluster. w.get requests a page as an administrator, w.why sets what "troupe
+// why" reports for an object, and w.deployment takes the desired and available replicas. busyWorld has the nodes n1 to
+// n3 and 22 pods: 12 of web, half of them on n2, and 8 of cart in default, and payments-0 (on n2) and report-27 in
+// shop. Its five problems are the unreachable n3, cart (6 pods cannot pull their image), the crashing payments-0, the
+// unschedulable report-27, and the Service payments, which has no endpoints.
+
 // shows fails unless a page has all of these, in this order.
 func shows(t *testing.T, page string, wanted ...string) {
 	t.Helper()
@@ -38,6 +44,8 @@ func shows(t *testing.T, page string, wanted ...string) {
 	}
 }
 
+// The two warnings are a failed actor (a component of the agent) and n2's memory. n2 uses 7.2 of 8 GiB, and has grown
+// by 4.2 GiB in 80 minutes, which is 806 MiB in 15.
 func TestTheOverviewListsProblems(t *testing.T) {
 	w := busyWorld(t)
 	page := w.get("").Body.String()
@@ -75,6 +83,7 @@ func TestTheOverviewAgreesWithWhy(t *testing.T) {
 	}
 }
 
+// A list of "why" has at most 50 rows, so 3 of 53 failing pods are only counted.
 func TestTheOverviewCountsWhatWhyReports(t *testing.T) {
 	const key = "deployments.apps/default/web"
 	for name, c := range map[string]struct {
@@ -253,6 +262,7 @@ func TestUserTextIsEscaped(t *testing.T) {
 	}
 }
 
+// The Secret's password is hunter2 (7 bytes, "aHVudGVyMg" in base64), and its last-applied annotation repeats it.
 func TestSecretsAreNotShown(t *testing.T) {
 	w := busyWorld(t)
 	page := w.get("object?of=secrets/shop/key").Body.String()
@@ -270,6 +280,9 @@ func TestAnObjectsPageShowsItsReasons(t *testing.T) {
 	}
 }
 
+// In busyWorld's history, ann created cart, bob scaled it from 12 to 8 nine hours ago, ann deleted the pod gone and
+// changed cart's image, and a controller updated cart's status. Pages show the newest first. The list of changes
+// includes those of controllers only with all=yes.
 func TestHistory(t *testing.T) {
 	w := busyWorld(t)
 	page := w.get("object?of=deployments.apps/default/cart").Body.String()
@@ -292,6 +305,8 @@ func TestHistory(t *testing.T) {
 	shows(t, w.get("changes?all=yes").Body.String(), "control/controllers/deployments/default.cart on n1", "status.availableReplicas 3 → 2")
 }
 
+// busyWorld has one trace of 420 ms, for an update of cart. It includes an image pull on n2 from 40 to 400 ms. The
+// numbers of w.span are the span's ID, its parent's ID, and its start, wait and end in milliseconds.
 func TestTrace(t *testing.T) {
 	w := busyWorld(t)
 	shows(t, w.get("trace?of=deployments.apps/default/cart").Body.String(), "420ms from the first step", "api", "update", "control/registry", "commit",
@@ -303,6 +318,9 @@ func TestTrace(t *testing.T) {
 	shows(t, w.get("trace?of=deployments.apps/default/cart").Body.String(), "</html>")
 }
 
+// All words of a filter must match. "bad" selects the failing pods: 6 of cart and both of shop. The pods of web use 40
+// to 139 MiB, in steps of 9. Cart's pod 02eee is its first failing one, and 00000 is ready. Each of the two ready nodes
+// reports 7 connections in 10 seconds, which makes 1.4/s.
 func TestFilters(t *testing.T) {
 	w := busyWorld(t)
 	for q, n := range map[string]int{"": 22, "cart": 8, "CART imagepull": 6, "ns:shop": 2, "on:n2": 7, "app=web on:n2": 6, "bad": 8, "app=web cart": 0} {
@@ -317,6 +335,8 @@ func TestFilters(t *testing.T) {
 	shows(t, w.get("object?of=services/default/web").Body.String(), "10.96.3.4", "Connections", "1.4/s", "Endpoints", "web-5d9f8c7b6-00000", "Ready", "10.244.1.7")
 }
 
+// A family is a supervisor with one actor for each object. That of the pods has 40, and more than 30 are collapsed. The
+// scheduler has spent 9 s on 1200 messages (7.5 ms each), and 840 ms on the slowest. n3 reports no actors.
 func TestALargeFamilyIsCollapsed(t *testing.T) {
 	w := busyWorld(t)
 	page := w.get("actors").Body.String()

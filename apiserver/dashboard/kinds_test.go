@@ -24,12 +24,16 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// busyWorld (world_test.go) is a fake cluster with the objects of addOtherKinds and several others. The namespace
+// default has the healthy Deployment web and its only problem, the Deployment cart; its pods log "listening". shop has
+// the crashing pod payments-0, and the node n3 is unreachable. shows requires its texts in order.
+
 func named(namespace, name string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Namespace: namespace, Name: name}
 }
 
-// addOtherKinds adds a healthy object of each further kind that has a page of its own. The
-// Deployment wiki sleeps.
+// addOtherKinds adds a healthy object of each further kind that has a page of its own. The Deployment wiki sleeps. That
+// is, it is scaled to zero until a connection arrives.
 func (w *world) addOtherKinds() {
 	wiki, wikis := w.deployment("wiki", 2, 2)
 	wiki.Annotations = map[string]string{sleep.AfterAnnotation: "5m", sleep.SinceAnnotation: "2026-01-02T03:04:05Z"}
@@ -93,6 +97,7 @@ func text(page string) string {
 	return markup.ReplaceAllString(main, " ")
 }
 
+// The texts are table rows without their markup. The 12 pods of web use 0.9 cores and 1.0 GiB together.
 func TestPagesOfEachKind(t *testing.T) {
 	w := busyWorld(t)
 	for path, want := range map[string][]string{
@@ -123,6 +128,8 @@ func TestPagesOfEachKind(t *testing.T) {
 	}
 }
 
+// There are two events: wiki's from addOtherKinds, and a BackOff warning of payments-0, seen 31 times until 2 minutes
+// ago.
 func TestEvents(t *testing.T) {
 	w := busyWorld(t)
 	at := func(d time.Duration) string { return w.ago(d).UTC().Format("15:04:05 UTC") }
@@ -149,6 +156,8 @@ func TestLogLinesInEventsNeedPermissionToReadLogs(t *testing.T) {
 	}
 }
 
+// A filter explains only 200 objects (maxTriaged). The stuck pod sorts after the 300 restarted ones, and must be among
+// those 200.
 func TestRestartedPodsDoNotHideAStuckOne(t *testing.T) {
 	w := newWorld(t)
 	d, r := w.deployment("web", 301, 300)
@@ -161,6 +170,8 @@ func TestRestartedPodsDoNotHideAStuckOne(t *testing.T) {
 	shows(t, w.get("pods?q=stuck").Body.String(), "web-last")
 }
 
+// Actors are the agent's components, and a family has one for each object. A collapsed family adds up the queued
+// messages (1 + 6) and restarts (2 + 3), and still shows a failed child.
 func TestTheSupervisionTreeFoldsFamilies(t *testing.T) {
 	w := newWorld(t)
 	w.actors["n1"] = []*messages.Actor{

@@ -22,6 +22,10 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// busyWorld (world_test.go) is a fake cluster with two ready nodes, the pods of cart in default, and payments-0 in
+// shop. w.get is an administrator's request, and w.grant(user, namespace, resources...) creates a user who can only
+// read those. shows requires its texts in order, and text strips the markup.
+
 func omits(t *testing.T, page string, unwanted ...string) {
 	t.Helper()
 	for _, u := range unwanted {
@@ -48,6 +52,8 @@ func TestImages(t *testing.T) {
 	}
 }
 
+// busyWorld's PVC pages was backed up 5 hours ago, and copied to its standby on n1 20 minutes ago. The Secret defines a
+// backup repository, and records the last backup of the cluster state.
 func TestBackups(t *testing.T) {
 	w := busyWorld(t)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: named("shop", "orders"), Spec: corev1.PersistentVolumeClaimSpec{VolumeName: "pv-2"}}
@@ -62,6 +68,8 @@ func TestBackups(t *testing.T) {
 	omits(t, page, "orders", "offsite", "cluster state")
 }
 
+// busyWorld's Ingress site serves wiki.example.org with the Secret tls, which is missing at first. 721 hours are just
+// over 30 days.
 func TestCertificates(t *testing.T) {
 	for validity, want := range map[time.Duration]string{721 * time.Hour: " in 30d ", -721 * time.Hour: " Expired "} {
 		w := busyWorld(t)
@@ -80,6 +88,8 @@ func TestCertificates(t *testing.T) {
 	}
 }
 
+// Statuses counts 2xx at index 1 and 5xx at index 4. Both nodes report the same counts, so default/site has 2 failures
+// in 8 requests. The HTTPRoute of the same name must not count.
 func TestIngressErrorsTakeOneQueryPerNode(t *testing.T) {
 	w := busyWorld(t)
 	w.put(&networkingv1.Ingress{ObjectMeta: named("shop", "site")}, &networkingv1.Ingress{ObjectMeta: named("shop", "idle")})

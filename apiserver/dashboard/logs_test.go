@@ -10,6 +10,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
+// In busyWorld (world_test.go), payments-0 has crashed with code 1 after logging two lines, and its previous log is
+// "the run before". The pod gone is deleted but its log is kept, and report-27 is unscheduled. w.logs has the logs by
+// POD/CONTAINER, and the fake node stamps each line 03:04:05. text strips a page's markup.
+
 const paymentsLog = "logs?of=pods/shop/payments-0"
 
 func TestLogs(t *testing.T) {
@@ -46,6 +50,8 @@ func TestLogs(t *testing.T) {
 	}
 }
 
+// A page offers 100, 500 or 2000 lines, and any other number means 500. It reads at most 1 MiB, and shows 4000 bytes of
+// a line.
 func TestLogsAreBoundedAndEndWithTheNewestLine(t *testing.T) {
 	w := busyWorld(t)
 	fill := func(lines, width int) {
@@ -83,6 +89,7 @@ func TestLogLinesStayText(t *testing.T) {
 	shows(t, w.get(paymentsLog).Body.String(), "</time>red ")
 }
 
+// w.grant creates a user who can read the given resources in a namespace. w.crawl follows every link as that user.
 func TestLogsNeedTheirOwnPermission(t *testing.T) {
 	w := busyWorld(t)
 	reader := w.grant("reader", "shop", "pods")

@@ -15,7 +15,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// A page's size and allocations stay bounded with 10,000 pods.
+// A page's size and allocations stay bounded with 10,000 pods. newWorld (world_test.go) is an empty fake cluster. Every
+// tenth pod fails, so 9,000 are available, and each pod has an actor (its controller in the agent). The app map lists 3
+// pods and counts the rest. Pages separate thousands with U+202F, a narrow space.
 func TestTenThousandPods(t *testing.T) {
 	w := newWorld(t)
 	w.put(w.node("n1", corev1.ConditionTrue))

@@ -20,7 +20,9 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/dashboard/sessions"
 )
 
-// TestSignInWithABrowser covers the script, the forms and the cookie. Package apiserver tests authentication.
+// TestSignInWithABrowser covers the script, the forms and the cookie. Package apiserver tests authentication. browse
+// (browser_test.go) starts Chromium, and b.until waits for a script to be true. admin is the user ann. Opening the
+// one-time link must not use it up; only its button does.
 func TestSignInWithABrowser(t *testing.T) {
 	w, client := busyWorld(t), &fakecorev1.FakeCoreV1{Fake: &clienttesting.Fake{}}
 	client.AddReactor("*", "*", clienttesting.ObjectReaction(clienttesting.NewObjectTracker(scheme.Scheme, scheme.Codecs.UniversalDecoder())))
@@ -44,6 +46,7 @@ func TestSignInWithABrowser(t *testing.T) {
 		t.Fatal(err)
 	}
 	b, at := browse(t), s.URL+dashboard.Path
+	// A desktop window in light mode.
 	b.size(1280, 860, false)
 	for range 2 { // the first visit is a preview
 		b.open(at)
@@ -54,6 +57,7 @@ func TestSignInWithABrowser(t *testing.T) {
 	b.press("Enter")
 	b.until("document.title.startsWith('Overview') && !document.cookie")
 
+	// The cookie, which scripts cannot read, must also be sent when a link on another site leads to the dashboard.
 	b.open("data:text/html,chat")
 	b.eval("location.href = " + quoted(at+"backups"))
 	b.until("document.querySelector('footer')?.innerText.includes('Signed in as ann')")

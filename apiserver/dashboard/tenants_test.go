@@ -8,6 +8,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
+// dev can read everything in the namespace default of the fake cluster (world_test.go), and w.crawl returns every page
+// that dev's links lead to. Apart from times, none may change when the namespace finance appears, not even the event
+// that guesses the name of its pod.
 func TestPagesDoNotDependOnAnotherNamespace(t *testing.T) {
 	w := busyWorld(t)
 	w.changes = nil // the fake history does not authorize

@@ -15,6 +15,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// newWorld (world_test.go) is an empty fake cluster, and w.pod is ready. w.why sets the reason that "troupe why" gives
+// for an object. why.Waiting is informational and why.Stuck an error, unless why.Warn grades them as a warning. The CSS
+// class "poor" is the colour of a warning, and "busy" that of information. shows requires its texts in order.
+
 func TestColoursComeFromSeverity(t *testing.T) {
 	for _, r := range []*messages.Reason{why.Waiting("NotListening", "is slow"), why.Stuck("NotListening", "is slow")} {
 		w := newWorld(t)
@@ -49,6 +53,8 @@ func (c withReason) Invoke(ctx context.Context, method string, request, response
 	return err
 }
 
+// The cluster counts as one problem, but both causes are shown. w.crawl returns all linked pages by path; "" is the
+// overview.
 func TestTheOverviewShowsEachProblemOfTheCluster(t *testing.T) {
 	w := newWorld(t)
 	r := why.For(why.Of("cluster", why.Waiting("ClusterDegraded", "needs attention")), why.Of("the CA", why.Stuck("Test", "expires")), why.Of("the state backup", why.Stuck("Test", "is late")))
@@ -61,6 +67,8 @@ func TestTheOverviewShowsEachProblemOfTheCluster(t *testing.T) {
 	shows(t, text(w.crawl(admin)[""]), "1 problem", "Stuck Cluster", "the CA expires", "the state backup is late", "Next step: rotate the CA")
 }
 
+// Control characters, noncharacters, invalid UTF-8 and very long text must break no page. "Cannot " and "unknown
+// status" are how a page reports a failed query.
 func TestPagesShowAnyText(t *testing.T) {
 	for _, odd := range []string{"\u0080\u0099", "\x7f\x00\x1b", "\ufffe\uffff\u0085\u2028", "\xff\xed\xa0\x80", strings.Repeat("€", 30_000)} {
 		odd = "before" + odd

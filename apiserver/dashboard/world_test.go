@@ -50,7 +50,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// world is a fake cluster with a dashboard.
+// world is a fake cluster with a dashboard. hub holds its objects. Actors are the components of a node's agent, and
+// "troupe why" queries them for the reason of an object's state.
 type world struct {
 	t       testing.TB
 	hub     *journal.Hub
@@ -357,6 +358,7 @@ func (w *world) node(name string, ready corev1.ConditionStatus) *corev1.Node {
 	}}
 }
 
+// use sets a node's current resource usage.
 func (w *world) use(node string, cores float64, memory string) {
 	w.usage[node] = &pod.Usage{Node: rates(cores, memory), Pods: map[types.UID]pod.PodUsage{}}
 }
@@ -409,7 +411,9 @@ func (w *world) deployment(name string, wanted, available int32) (*appsv1.Deploy
 	return d, r
 }
 
-// busyWorld returns a three-node cluster with several problems.
+// busyWorld returns a three-node cluster with several problems. The node n3 is unreachable, 6 of cart's 8 pods cannot
+// pull their image, payments-0 crashes, report-27 is unschedulable, and the Service payments has no endpoints. In
+// addition, n2's memory is filling up and one actor has failed.
 func busyWorld(t testing.TB) *world {
 	w := newWorld(t)
 	w.put(w.node("n1", corev1.ConditionTrue), w.node("n2", corev1.ConditionTrue), w.node("n3", corev1.ConditionUnknown))
@@ -421,6 +425,7 @@ func busyWorld(t testing.TB) *world {
 	web, webs := w.deployment("web", 12, 12)
 	cart, carts := w.deployment("cart", 8, 2)
 	w.put(web, webs, cart, carts)
+	// The factors 7919 and 6007 only make the pods' names look generated.
 	for i := range 12 {
 		p := w.pod("default", fmt.Sprintf("%s-%05x", webs.Name, i*7919), fmt.Sprintf("n%d", 1+i%2), webs)
 		w.put(p)

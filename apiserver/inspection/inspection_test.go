@@ -22,7 +22,7 @@ import (
 // created is the creation time of the namespace team.
 var created = time.Unix(1000, 0)
 
-// teamViewer returns a user who can read the pods of the namespace team.
+// teamViewer returns a user who can read the pods of the namespace team. The hub holds the cluster state.
 func teamViewer(t *testing.T) (*journal.Hub, *rights.Viewer) {
 	t.Helper()
 	meta := metav1.ObjectMeta{Namespace: "team", Name: "ann"}
@@ -47,7 +47,8 @@ func teamViewer(t *testing.T) (*journal.Hub, *rights.Viewer) {
 }
 
 // A user sees the spans about readable objects (3 and 4), their ancestors, and the descendants that concern no hidden
-// object (5). Other objects' names are removed, and so are error texts that could contain them.
+// object (5). Other objects' names are removed, and so are error texts that could contain them. A span's Who is the
+// path of a component, in which "team.web" stands for the pod team/web.
 func TestATraceOmitsOtherNamespaces(t *testing.T) {
 	hub, v := teamViewer(t)
 	span := func(id, parent, who, what string, objects ...string) *messages.Span {

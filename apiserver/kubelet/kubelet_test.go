@@ -39,7 +39,9 @@ func byToken(_ context.Context, q Request) (Decision, error) {
 	}
 }
 
-// As with kubelet, each path of the kubelet API requires permission for a subresource of the Node.
+// As with kubelet, each path of the kubelet API requires permission for a subresource of the Node. Authorization comes
+// first, so only an authorized request gets 404 for a path that is not served, or 405. nodes/proxy also covers /pods
+// and unknown paths such as /metricsx, but not the metrics.
 func TestHandler(t *testing.T) {
 	pages := map[string]http.Handler{}
 	for _, path := range Paths {
@@ -145,7 +147,8 @@ func newServer(t *testing.T, nodes map[string]string) *server {
 }
 
 // A worker node has a server authorize its kubelet API requests. It reuses a positive decision for freshFor, and during
-// an outage for staleFor. The last argument of expect is the total number of calls to the server.
+// an outage for staleFor. The last argument of expect is the total number of calls to the server. The boolean before it
+// is the expected decision. Denials are never cached.
 func TestDelegateCachesAllowedRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, allowed := newServer(t, map[string]string{"w1": "10.0.0.2"}), false
@@ -184,6 +187,7 @@ func TestDelegateCachesAllowedRequests(t *testing.T) {
 }
 
 // The request's source address must be the InternalIP that the worker node reports, and must belong to nothing else.
+// The reserved addresses are the server's own, one in the Service range, and loopback.
 func TestAWorkerIsCertifiedOnlyForItsOwnAddress(t *testing.T) {
 	for _, c := range []struct{ source, reported, refusal string }{
 		{"10.0.0.2", "10.0.0.9", "not its InternalIP"},

@@ -62,7 +62,8 @@ func node(name, journal string, ready corev1.ConditionStatus, cordoned bool) *co
 }
 
 // Only the leader knows the servers' replication lag. A follower forwards the call, and falls back to its own list
-// without the lag. The Raft server 9 has no Node and is left out.
+// without the lag. The Raft server 9 has no Node and is left out. a is the leader, b a cordoned server without a vote,
+// and c a worker node. The incarnation and term are those that hub stores.
 func TestListMembersOnLeaderAndFollower(t *testing.T) {
 	h := hub(t, node("a", "1", corev1.ConditionTrue, false), node("b", "2", corev1.ConditionFalse, true), node("c", "", corev1.ConditionUnknown, false))
 	leads := true
@@ -101,6 +102,7 @@ func TestListMembersOnLeaderAndFollower(t *testing.T) {
 	want("there is no leader", with(""))
 }
 
+// A single node that does not lead yet has no other leader to refer to. Unavailable tells the client to retry.
 func TestRestoreIsUnavailableOnAStartingSingleNode(t *testing.T) {
 	s := New(Deps{Leads: func() bool { return false }})
 	if err := s.RestoreSnapshot(nil); status.Code(err) != codes.Unavailable {
@@ -108,7 +110,8 @@ func TestRestoreIsUnavailableOnAStartingSingleNode(t *testing.T) {
 	}
 }
 
-// Without a leader nothing updates the Nodes, so their Ready conditions cannot be trusted.
+// Without a leader nothing updates the Nodes, so their Ready conditions cannot be trusted. Only the server a responds.
+// b is cordoned, and c is a worker node.
 func TestWithoutALeaderOnlyRespondingServersAreReady(t *testing.T) {
 	h := hub(t, node("a", "1", corev1.ConditionTrue, false), node("b", "2", corev1.ConditionTrue, true), node("c", "", corev1.ConditionTrue, false))
 	l, err := New(Deps{
@@ -127,6 +130,7 @@ func TestWithoutALeaderOnlyRespondingServersAreReady(t *testing.T) {
 	}
 }
 
+// A witness is a server that runs no workloads, so it lacks the role "node".
 func TestAWitnessIsListedWithItsRole(t *testing.T) {
 	n := node("w", "1", corev1.ConditionTrue, false)
 	witness.Set(n, true)

@@ -152,6 +152,7 @@ func TestAnEmptyNameDoesNotSelectTheCollection(t *testing.T) {
 	}
 }
 
+// The allowance is the number of events that the client has requested with More. These amounts would overflow a uint32.
 func TestTheAllowanceIsCapped(t *testing.T) {
 	a := newAllowance(1 << 31)
 	a.add(1 << 31)

@@ -15,8 +15,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/model"
 )
 
-// A part of the API server that starts on demand fails four times, and starts after 15 seconds. The first Wait
-// gives up before that.
+// A part of the API server that starts on demand fails four times, and starts after 15 seconds. The first Wait gives up
+// before that. Its limit is 10 seconds (startWait), so 6 more are enough. The Hub, the cluster state, is empty.
 func TestAFailedStartIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries := 0

@@ -18,6 +18,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// These tests check the advice of "troupe why". newWatched (problems_test.go) is a fake cluster with one node, and
+// w.pod adds a ready pod with the container c to the namespace team. w.log is every container's log, w.says has what
+// the controllers report, and w.dial(pod, host, address, result, time) records a connection attempt.
+
 // expectAdvice checks whether the root cause, the next step or the notes of o contain text.
 func (w *watched) expectAdvice(t *testing.T, o api.Object, text string, want bool) {
 	t.Helper()
@@ -35,12 +39,14 @@ func (w *watched) expectAdvice(t *testing.T, o api.Object, text string, want boo
 	}
 }
 
+// observe makes the node report r as its only measurement, about p.
 func (w *watched) observe(p *corev1.Pod, r *messages.Reason) {
 	w.observer = func(context.Context) ([]*messages.Observation, error) {
 		return []*messages.Observation{why.Observation(api.KeyOf(p), p.UID, why.Of("it", r))}, nil
 	}
 }
 
+// killedPod adds a pod whose container started 2 minutes ago and has just exited with code 137.
 func (w *watched) killedPod(name string) *corev1.Pod {
 	p := w.pod(name)
 	p.Status.ContainerStatuses[0] = corev1.ContainerStatus{Name: "c", State: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 137, StartedAt: minutesAgo(2), FinishedAt: minutesAgo(0)}}}
@@ -75,6 +81,7 @@ func TestAnEmptyVolumeCountsOnlyForAReadyPod(t *testing.T) {
 	}
 }
 
+// The advice applies only if the name that was not found would resolve to the unready pod db-0 of the Service db.
 func TestTheNameOfAnUnreadyPeer(t *testing.T) {
 	for name, want := range map[string]bool{"db-0.db": true, "db-0.db.team.svc": true, "db-9.db": false, "db-0.bd": false} {
 		w := newWatched()
@@ -97,6 +104,8 @@ func TestEvictionsAndDeadlinesHaveTheirOwnNextStep(t *testing.T) {
 	w.expectAdvice(t, job, "activeDeadlineSeconds", true)
 }
 
+// A pod that has been unready for 3 minutes was never ready in this run of 2 minutes, so it may need a startupProbe.
+// One that became unready a minute ago had finished starting.
 func TestALivenessKillDuringStartup(t *testing.T) {
 	for unreadyFor, want := range map[int]bool{3: true, 1: false} {
 		w := newWatched()
@@ -131,6 +140,8 @@ func TestAScheduleWithHoursButNoMinute(t *testing.T) {
 	}
 }
 
+// The Secret changed 5 minutes ago. A container that has run for 9 minutes may still use the old certificate, unlike
+// one that started a minute ago.
 func TestHintsAfterAChangeOfASecret(t *testing.T) {
 	change := func(minutes int, field string) []*messages.PastChange {
 		return []*messages.PastChange{{Time: why.Time(minutesAgo(minutes).Time), Author: &messages.Author{User: "ann"}, Fields: []*messages.FieldChange{{Path: field, Secret: true}}}}
@@ -146,6 +157,7 @@ func TestHintsAfterAChangeOfASecret(t *testing.T) {
 	}
 }
 
+// w.workload adds the pod app-x and then its ReplicaSet. Notifications (checkProblems) must give the same next step.
 func TestNextStepsNameThePod(t *testing.T) {
 	for code, want := range map[why.Code]string{
 		catalog.CrashLoopBackOff: `"troupe logs app-x -n team -c c --previous"`,

@@ -13,6 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// Spec.Restarting lists the nodes whose agents restart to turn IPv6 on. n1 is the leader of three servers, which
+// JournalAnnotation marks as Raft members, and each case changes n3. Waiting for n3's upgrade is normal. With n3 down,
+// the restart would lose quorum, which needs an administrator. flatten joins the texts of an explanation, and
+// problemSummary (nodes_test.go) lists the codes of the cluster's problems.
 func TestWhyAnAgentDoesNotRestart(t *testing.T) {
 	network := &troupev1.ClusterNetwork{
 		TypeMeta:   metav1.TypeMeta{APIVersion: troupev1.GroupVersion.String(), Kind: "ClusterNetwork"},

@@ -11,6 +11,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// backup-schedule belongs on a PVC, which is a warning. The unknown annotation colour is only a note, and the
+// ReplicaSet's inherited copies are not reported again. If the Deployment fails for another reason, both are notes.
+// serve (inquiry_test.go) takes the resources that the user can read, the controllers' reports by object name, and the
+// objects.
 func TestAMisplacedAnnotationIsOneProblem(t *testing.T) {
 	d := &appsv1.Deployment{ObjectMeta: meta("team", "db"), Spec: appsv1.DeploymentSpec{Replicas: new(int32)}}
 	d.Annotations = map[string]string{"troupe.sh/backup-schedule": "@daily", "troupe.sh/colour": "red"}

@@ -17,6 +17,11 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// "troupe why" gets a reason from the actor (the controller) of each object. A reason's text consists of typed parts,
+// such as an object's name or a log line (phrase.LastOutput), which are authorized separately. The user of serve
+// (inquiry_test.go) can read only the given resources in the namespace team. flatten joins a reason and its causes with
+// " | ".
+
 // explainPod returns what a user without pods/log sees of a pod whose actor reports says.
 func explainPod(t *testing.T, says *messages.Reason, objects ...api.Object) *messages.Reason {
 	t.Helper()
@@ -28,6 +33,8 @@ func explainPod(t *testing.T, says *messages.Reason, objects ...api.Object) *mes
 	return r
 }
 
+// "payroll" is the hidden word. 99 is a part kind and a protobuf field that only a newer agent knows. An older agent
+// sends no parts, so all of its text is hidden.
 func TestNoFieldCarriesWhatAUserCannotRead(t *testing.T) {
 	assigned, newer := why.Stuck("Test", "fails"), why.Stuck("Test", "fails")
 	assigned.Text += " for payroll"
@@ -57,6 +64,7 @@ func TestNoFieldCarriesWhatAUserCannotRead(t *testing.T) {
 	}
 }
 
+// Each text imitates Troupe's own wording or a format string, and must come out unchanged.
 func TestUsersTextIsNotInterpreted(t *testing.T) {
 	for _, text := range []string{"is managed by the actor a", "a; last output: b", `"troupe volume move x"`, "%s %[1]v {0}", "is a cause, but you do not have permission to read it"} {
 		r := explainPod(t, why.For(why.Waiting("Test", "waits"), why.Of("c", why.Stuck("Test", "%s%s", text, phrase.LastOutput("key")))))
@@ -72,6 +80,7 @@ func TestUsersTextIsNotInterpreted(t *testing.T) {
 	}
 }
 
+// An event that repeats the reason is omitted. If hidden text counted, a user could guess a log line by writing events.
 func TestEventsAreNotComparedWithHiddenText(t *testing.T) {
 	event := &corev1.Event{
 		ObjectMeta: meta("team", "x.1"), Type: corev1.EventTypeWarning, Reason: "Guess", Message: "pay", LastTimestamp: metav1.Now(),
@@ -85,6 +94,7 @@ func TestEventsAreNotComparedWithHiddenText(t *testing.T) {
 	}
 }
 
+// AskActor is the call between agents. Typed declares that the caller authorizes the parts.
 func TestOnlyCallersThatAuthorizePartsGetThem(t *testing.T) {
 	for _, typed := range []bool{false, true} {
 		says := why.For(why.Waiting("Test", "waits"), why.Of("c", why.Stuck("Test", "fails%s", phrase.LastOutput("key"))))
@@ -95,6 +105,7 @@ func TestOnlyCallersThatAuthorizePartsGetThem(t *testing.T) {
 	}
 }
 
+// The node n2 is down (see explainPod). The user cannot read it, so its code is hidden, but its severity counts.
 func TestAReasonIsAsSevereAsItsCauses(t *testing.T) {
 	for want, cause := range map[messages.Severity]*messages.Reason{
 		messages.Severity_SEVERITY_INFO:    why.Done("is ready"),

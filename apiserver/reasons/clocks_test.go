@@ -33,6 +33,9 @@ func (c *clockOffsets) Offset(_ context.Context, node string) (time.Duration, er
 	return (*c.Load())[node], nil
 }
 
+// The real clock actor (a component of the agent) runs on n1 in virtual time, and measures the others' offsets from n1
+// once a minute. A node is skewed if it is more than 10 seconds from the median clock, so n1 itself is reported when n2
+// and n3 agree. Of only two nodes, both are reported. flatten joins a reason and its causes with " | ".
 func TestClockSkewIsReportedByName(t *testing.T) {
 	e := journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}}
 	for _, name := range []string{"n1", "n2", "n3"} {

@@ -14,12 +14,16 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// nodeInMode returns a Node with a network mode: "cni" if CNI plugins set up its pods, or "no-service-rules" if Troupe
+// does not route cluster IPs there.
 func nodeInMode(name, cidr, mode string) *corev1.Node {
 	n := &corev1.Node{ObjectMeta: meta("", name), Spec: corev1.NodeSpec{PodCIDR: cidr, PodCIDRs: []string{cidr}}}
 	n.Annotations = map[string]string{clusternet.Annotation: mode}
 	return n
 }
 
+// explainX runs "troupe why" on the object team/x, for a user who can read only the namespace team. says is what x's
+// controller reports; nil means "is ready".
 func explainX(t *testing.T, resource string, says *messages.Reason, objects ...api.Object) *messages.Reason {
 	t.Helper()
 	r, err := serve(t, []string{"*"}, map[string]*messages.Reason{"x": says}, objects...).GetReason(t.Context(), &messages.GetReason{Resource: resource, Namespace: "team", Name: "x"})
@@ -29,6 +33,7 @@ func explainX(t *testing.T, resource string, says *messages.Reason, objects ...a
 	return r
 }
 
+// x has 10.244.0.2. Nothing is reported if the other pod has another IP, has terminated, or is unreadable.
 func TestADuplicatePodIPIsReportedToThoseWhoCanReadBothPods(t *testing.T) {
 	pod := func(namespace, name, node, ip string, phase corev1.PodPhase) *corev1.Pod {
 		return &corev1.Pod{
@@ -50,6 +55,7 @@ func TestADuplicatePodIPIsReportedToThoseWhoCanReadBothPods(t *testing.T) {
 	}
 }
 
+// A headless Service needs no rules, so it gets no note.
 func TestAServiceHasANoteWithoutServiceRules(t *testing.T) {
 	for _, c := range []struct {
 		mode, clusterIP string
@@ -62,6 +68,7 @@ func TestAServiceHasANoteWithoutServiceRules(t *testing.T) {
 	}
 }
 
+// A variant (why.As) refines a reason's code, and selects its advice in the package catalog.
 func TestNextStepsForCNIFailures(t *testing.T) {
 	failed := func(variant catalog.Variant) *messages.Reason {
 		return why.As(variant, why.Stuck("SandboxFailed", "is Pending"))

@@ -20,6 +20,14 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// These tests check when "troupe why" takes a failed connection for the cause of a failure, and when only for a hint
+// (severity Info). newWatched (problems_test.go) is a fake cluster whose first object is the node n1. w.pod adds a
+// ready pod, w.killedPod one that has just exited, and w.service a Service at 10.96.0.9:80 with a pod of the same name
+// and a target port. Pods listen on 8080 and all log w.log; w.says has the controllers' reports. newSite adds an
+// Ingress, a Service and a pod (s.app), all named web. The last argument of expectAdvice tells whether the explanation
+// has the text.
+
+// dial records that p tried three times to connect, last at the given time. address is empty if the lookup failed.
 func (w *watched) dial(p *corev1.Pod, host, address string, result messages.ConnectionResult, at time.Time) {
 	if w.activity[p.Name] == nil {
 		w.activity[p.Name] = &messages.PodActivity{}
@@ -28,6 +36,7 @@ func (w *watched) dial(p *corev1.Pod, host, address string, result messages.Conn
 	a.Connections = append(a.Connections, &messages.PodConnection{Host: host, Address: address, Result: result, Count: 3, LastSeen: timestamppb.New(at)})
 }
 
+// failRequests reports that all requests to p have failed. The last one lasted from from to to.
 func (w *watched) failRequests(p *corev1.Pod, code why.Code, from, to time.Time) {
 	r := why.Stuck(code, "fails")
 	why.Details(r).Requests = &messages.FailedRequests{Failed: 9, Total: 9, LastStarted: timestamppb.New(from), LastEnded: timestamppb.New(to)}
@@ -65,6 +74,7 @@ func TestWhatBlocksTheConnectionOfAWorkingAppIsAHint(t *testing.T) {
 	}
 }
 
+// The Service api works now, and the connection to localhost has succeeded over IPv4.
 func TestAFailureThatIsOverIsNoHint(t *testing.T) {
 	w, now := newWatched(), time.Now()
 	w.service("api", 8080)
@@ -75,6 +85,9 @@ func TestAFailureThatIsOverIsNoHint(t *testing.T) {
 	w.expectAdvice(t, p, "connect", false)
 }
 
+// An attempt during the failed request is enough, unless the log has another error. An exit needs a recent attempt and
+// a last log line about it. In log, "|" separates lines that are 10 ms apart, and "&" simultaneous ones. Problems are
+// sent out as notifications, so they must not name the destination.
 func TestAConnectionIsACauseOnlyWithEvidence(t *testing.T) {
 	for name, c := range map[string]struct {
 		exits   bool
@@ -138,6 +151,8 @@ func TestOnlyALineAboutAnUnresolvedNameMakesItACause(t *testing.T) {
 	}
 }
 
+// The variable of the pod api names the broken Service db, but no connection to it is recorded. That rules db out only
+// if the record is complete.
 func TestOnlyACompleteRecordShowsThatAServiceIsUnused(t *testing.T) {
 	for _, incomplete := range []bool{false, true} {
 		w, now := newWatched(), time.Now()
@@ -179,6 +194,7 @@ func TestReplicasAndTheirDatabaseAreOneProblem(t *testing.T) {
 	}
 }
 
+// A failed lookup is quick, so it explains no timeout. A full accept queue does, and the server's takes precedence.
 func TestTimeoutsLeadToTheAcceptQueue(t *testing.T) {
 	w, now := newWatched(), time.Now()
 	w.service("api", 8080)
@@ -192,6 +208,7 @@ func TestTimeoutsLeadToTheAcceptQueue(t *testing.T) {
 	w.expectAdvice(t, p, "pod api has not accepted 9", true)
 }
 
+// app connects to api, and api to db. The refusal by db counts only if it coincides with app's failed request.
 func TestFailedRequestsAreFollowedThroughAReadyServer(t *testing.T) {
 	for offset, want := range map[time.Duration]bool{0: true, 5 * time.Second: false} {
 		w, at := newWatched(), time.Now().Add(-time.Minute)
@@ -209,6 +226,8 @@ func TestFailedRequestsAreFollowedThroughAReadyServer(t *testing.T) {
 	}
 }
 
+// The activity lists writes outside the PVC. Below the PVC's mount, they are in a VOLUME of the image and get lost.
+// Elsewhere, they matter only if the PVC stays empty.
 func TestDataOutsideAVolume(t *testing.T) {
 	w := newWatched()
 	p := w.pod("app")
@@ -228,6 +247,7 @@ var dialerActivity = &messages.PodActivity{Connections: []*messages.PodConnectio
 	{Address: "10.96.0.5:81", Result: graph.Refused, LastSeen: timestamppb.New(time.Now().Add(time.Hour))},
 }}
 
+// The user of serve (inquiry_test.go) can read the given resources, and only in the namespace team.
 func TestConnectionsRevealNothingThatAUserCannotRead(t *testing.T) {
 	p := newWatched().pod("dialer")
 	foreign := &corev1.Service{ObjectMeta: meta("other", "db"), Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.5"}}

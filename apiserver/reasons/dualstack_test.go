@@ -12,7 +12,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// dualStackApp returns the pods client and web, the dual-stack Service web, and a policy that lets only cidrs reach web.
+// dualStackApp returns the pods client and web, the dual-stack Service web, and a policy that lets only cidrs reach
+// web. In serve (inquiry_test.go), a container with the ID "ipv4-only" listens on 0.0.0.0:8080.
 func dualStackApp(cidrs ...string) []api.Object {
 	running := func(name, host string) *corev1.Pod {
 		return &corev1.Pod{
@@ -44,6 +45,8 @@ func dualStackApp(cidrs ...string) []api.Object {
 	return all
 }
 
+// IPv4 works in both cases. IPv6 is blocked by the policy or, once that allows it, by the listener. For the Service
+// that is only a warning, because most clients fall back to IPv4.
 func TestBothFamiliesOfAServiceAreChecked(t *testing.T) {
 	for want, cidrs := range map[string][]string{"needs one such as ::/0": {"0.0.0.0/0"}, "listens only on IPv4": {"0.0.0.0/0", "::/0"}} {
 		s := serve(t, []string{"*"}, nil, dualStackApp(cidrs...)...)

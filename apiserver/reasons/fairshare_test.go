@@ -13,6 +13,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// The leader's periodic check for problems examines 1000 objects, and the list of "troupe why" has 50 rows. noisy has
+// enough failing ReplicaSets to fill both. w.says sets a controller's report in the fake cluster (problems_test.go).
 func TestOneNamespaceDoesNotDisplaceAnother(t *testing.T) {
 	w := newWatched()
 	for i, namespace := range append(slices.Repeat([]string{"noisy"}, 1100), "quiet") {

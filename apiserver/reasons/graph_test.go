@@ -20,6 +20,12 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// newWatched (problems_test.go) is a fake cluster with the node n1. newSite (outcome_test.go) adds a healthy Ingress,
+// Service, ReplicaSet (s.set) and pod (s.app), all named web. says has the controllers' reports, and observations are
+// the node's measurements. expectEverywhere checks an object's severity and root cause in "troupe why", its list and
+// the notifications. A hint has the severity Info.
+
+// A Deployment manages only ReplicaSets, so its explanation cannot stand for a pod that it owns directly.
 func TestAPodThatItsOwnerDoesNotManageIsListed(t *testing.T) {
 	w, manager := newWatched(), &appsv1.Deployment{ObjectMeta: meta("team", "manager"), Spec: appsv1.DeploymentSpec{Replicas: new(int32)}}
 	w.objects = append(w.objects, manager)
@@ -58,6 +64,8 @@ func (s site) serviceWithoutPods(name string) *corev1.Service {
 	return svc
 }
 
+// A Service without pods is a harmless leftover unless something needs it. The route must count although an explanation
+// follows only 20 backends of an Ingress.
 func TestTheLastOfManyBackendsIsNotLeftOver(t *testing.T) {
 	s, paths := newSite(), &networkingv1.HTTPIngressRuleValue{}
 	route := func(name string) {
@@ -84,6 +92,7 @@ func TestAnOldWarningLeavesALeftoverServiceAHint(t *testing.T) {
 	s.expectEverywhere(t, svc, rule.Info, catalog.NoPods)
 }
 
+// An explanation names only reconcile.Named (5) causes, and the failure is the sixth observation.
 func TestMinorObservationsDoNotDisplaceAFailure(t *testing.T) {
 	s := newSite()
 	s.observer = func(context.Context) (all []*messages.Observation, _ error) {
@@ -95,6 +104,7 @@ func TestMinorObservationsDoNotDisplaceAFailure(t *testing.T) {
 	s.expectEverywhere(t, s.ingress, rule.Error, catalog.BackendErrors)
 }
 
+// Missing metrics are normal for 2 minutes (metricsDelay).
 func TestAnAutoscalerWaitsForItsFirstMetrics(t *testing.T) {
 	w, hpa := newWatched(), &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: meta("team", "web")}
 	hpa.Status.Conditions = []autoscalingv2.HorizontalPodAutoscalerCondition{{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionFalse, LastTransitionTime: minutesAgo(0)}}
@@ -104,6 +114,7 @@ func TestAnAutoscalerWaitsForItsFirstMetrics(t *testing.T) {
 	w.expectEverywhere(t, hpa, rule.Error, catalog.ConditionFailed)
 }
 
+// An older agent identifies its DNS server only by the component's path, host/dns.
 func TestTheFailedDNSServerOfAnOlderNode(t *testing.T) {
 	s := newSite()
 	s.app.Spec.DNSPolicy = corev1.DNSClusterFirst

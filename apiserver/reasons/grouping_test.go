@@ -16,6 +16,11 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// A problem is one object to repair, with the others that it affects; checkProblems returns all of a cluster's.
+// newWatched (problems_test.go) is a fake cluster whose first object is its only node. w.says has the controllers'
+// reports, to which why.For adds causes. w.pod adds a ready pod, and w.workload(name, inBackOff("")) a ReplicaSet whose
+// pod is in CrashLoopBackOff.
+
 const (
 	severityWarning = messages.Severity_SEVERITY_WARNING
 	severityError   = messages.Severity_SEVERITY_ERROR
@@ -44,6 +49,7 @@ func (w *watched) replicas(failing int) (set, svc api.Key, pods []*corev1.Pod) {
 	return set, svc, pods
 }
 
+// The failure is a warning while one replica still works, and an error once none does.
 func TestFailingReplicasAreOneProblemThatEscalates(t *testing.T) {
 	for failing, want := range map[int]messages.Severity{1: severityWarning, 2: severityError} {
 		w := newWatched()
@@ -102,6 +108,8 @@ func TestAMissingSecretIsOneProblemForAllWorkloads(t *testing.T) {
 	}
 }
 
+// newSite has an Ingress, a Service and a ReplicaSet with the pod s.app. Its requests fail just when db refuses its
+// connection, so its ReplicaSet and Ingress are notes on db's row.
 func TestAChainIsOneRow(t *testing.T) {
 	s := newSite()
 	db := s.workload("db", inBackOff(""))

@@ -12,6 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// A hint is what "troupe why" remarks on an app that seems to work. newWatched (problems_test.go) is a fake cluster as
+// an administrator sees it. w.pod adds a ready pod, whose log is w.log.
+
 // hintsOf returns the codes in the list of the namespace, none of which may be a problem.
 func hintsOf(t *testing.T, w *watched) (codes string) {
 	t.Helper()
@@ -27,6 +30,8 @@ func hintsOf(t *testing.T, w *watched) (codes string) {
 	return codes
 }
 
+// "|" separates lines. An error of the last 10 minutes counts if it ends the log, or has occurred twice in the last 3
+// minutes. A missing favicon and harmless uses of words such as "failed" are not errors.
 func TestErrorsInTheLogOfAReadyPod(t *testing.T) {
 	for _, c := range []struct {
 		lines string
@@ -56,6 +61,8 @@ func TestErrorsInTheLogOfAReadyPod(t *testing.T) {
 	}
 }
 
+// Kubernetes expands only $(NAME), and in env only from earlier variables. $$ is a deliberate escape, Services define
+// *_SERVICE_HOST, and $NAME or ${NAME} needs a shell.
 func TestVariablesThatAreNotExpanded(t *testing.T) {
 	for _, c := range []struct {
 		env, command string
@@ -89,6 +96,7 @@ func TestANewlineInASecretIsShownOnlyToItsReaders(t *testing.T) {
 	if got := hintsOf(t, w); got != "TrailingNewline" {
 		t.Errorf("an administrator gets %q", got)
 	}
+	// The user of expectVerdict (workloads_test.go) cannot read Secrets. "OK OK" is the severity and the code.
 	expectVerdict(t, "OK OK", nil, p, secret)
 }
 

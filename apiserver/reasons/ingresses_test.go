@@ -27,6 +27,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
 
+// serve (inquiry_test.go) returns the server of "troupe why". It takes the resources that the user can read in the
+// namespace team, the controllers' reports by object name (by default "is ready"), and the objects.
+
 const siteHost = "shop.example.org"
 
 // siteSecret has a certificate that is valid between two days relative to now. In chain, "l"
@@ -72,6 +75,9 @@ func expectSiteCause(t *testing.T, s *reasons.Server, resource, code string) *me
 	return r
 }
 
+// A certificate expires soon only in the last tenth of its lifetime: 2 days of 90, but not 2 of 6. A valid one gets one
+// note, about its private CA. An Ingress without a Secret uses the cluster's default certificate, whose Secret the user
+// must not see named.
 func TestCertificatesThatClientsReject(t *testing.T) {
 	fallback := siteSecret(t, "li", -9, -1, "*.example.org")
 	fallback.ObjectMeta = meta(ingressapi.DefaultCertificate.Namespace, ingressapi.DefaultCertificate.Name)
@@ -114,6 +120,7 @@ func TestAChainInTheWrongOrderIsNoKeyMismatch(t *testing.T) {
 	}
 }
 
+// The problem is the expired Secret's, and affects both Ingresses.
 func TestASharedCertificateIsOneProblem(t *testing.T) {
 	second := siteIngress(siteHost, "cert")
 	second.ObjectMeta = meta("team", "second")
@@ -149,6 +156,7 @@ func TestRoutesFollowBackendsAndGateways(t *testing.T) {
 	}
 	gateway := object(gatewayapi.Gateways, "Gateway", "{listeners: [{name: a, protocol: HTTPS, port: 443, tls: {certificateRefs: [{name: cert}]}}]}")
 	route := object(gatewayapi.HTTPRoutes, "HTTPRoute", "{parentRefs: [{name: site}], hostnames: ["+siteHost+"], rules: [{backendRefs: [{name: web, port: 80}]}]}")
+	// Troupe's controller writes this ConfigMap for each Gateway that it serves, with the Secrets that it may use.
 	config := func(summary string) api.Object {
 		key := gatewayapi.ConfigKey(api.KeyOf(gateway))
 		return &corev1.ConfigMap{ObjectMeta: meta(key.Namespace, key.Name), Data: map[string]string{gatewayapi.SummaryData: summary}}
@@ -160,6 +168,7 @@ func TestRoutesFollowBackendsAndGateways(t *testing.T) {
 	}{
 		{[]api.Object{permitted, expired}, "CertificateExpired", "CertificateExpired"},
 		{[]api.Object{config("{}"), expired}, "OK", "OK"}, // a Secret that is not permitted is not read
+		// Only the route has a host name and a backend, so the next two failures are not the Gateway's.
 		{[]api.Object{permitted, siteSecret(t, "li", -1, 9, "example.org")}, "OK", "CertificateHostMismatch"},
 		{[]api.Object{permitted, &corev1.Service{ObjectMeta: meta("team", "web")}}, "OK", "NotListening"},
 		{nil, "NotServed", "NotServed"},

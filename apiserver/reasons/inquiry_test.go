@@ -39,8 +39,10 @@ func meta(namespace, name string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Namespace: namespace, Name: name, UID: types.UID(namespace + name), Labels: map[string]string{"app": name}}
 }
 
-// serve returns a Server for the user ann, who can get and list resources in the namespace team.
-// Actors respond with says, by object name, and otherwise report no problem.
+// serve returns a Server for the user ann, who can get and list resources in the namespace team. Actors respond with
+// says, by object name, and otherwise report no problem. The Server implements "troupe why", and actors are the
+// controllers that it queries. A reason is Done, Waiting or Stuck; why.For adds its causes, and why.Object refers to
+// another object's reason.
 func serve(t *testing.T, resources []string, says map[string]*messages.Reason, objects ...api.Object) *reasons.Server {
 	t.Helper()
 	objects = append(objects,
@@ -135,6 +137,7 @@ func TestADenialDoesNotRevealWhetherAnObjectExists(t *testing.T) {
 	}
 }
 
+// A healthy object's warning counts for 10 minutes, or until its source reports a Normal event.
 func TestWarningsCountUntilTheyAreOutdated(t *testing.T) {
 	set := &appsv1.StatefulSet{ObjectMeta: meta("team", "db"), Spec: appsv1.StatefulSetSpec{Replicas: ptr.To[int32](0)}}
 	event := func(kind string, age time.Duration) api.Object {
@@ -178,6 +181,7 @@ func TestAnOperatorsObjectsAreListed(t *testing.T) {
 	}
 }
 
+// The list has 50 rows, and More counts the omitted objects. The 60 restarted pods must share one row.
 func TestThePodsOfOneWorkloadDoNotFillTheList(t *testing.T) {
 	set := &appsv1.StatefulSet{ObjectMeta: meta("team", "db"), Spec: appsv1.StatefulSetSpec{Replicas: ptr.To[int32](0)}}
 	objects := []api.Object{set}
@@ -218,6 +222,8 @@ func TestAUsersConcurrentCallsAreLimited(t *testing.T) {
 	}
 }
 
+// The client, 10.0.0.1, connects to port 80 of the Service, which leads to the pod's port 8080, named http. meta labels
+// each pod and namespace with app=NAME.
 func TestConnectionsFollowNetworkPolicies(t *testing.T) {
 	running := func(name, address string) *corev1.Pod {
 		return &corev1.Pod{

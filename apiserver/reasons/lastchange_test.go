@@ -11,6 +11,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// "troupe why" notes only the changes before a failure began. This pod last worked 5 minutes ago; its brief readiness
+// between two crashes a minute ago does not count. A change of its Secret 9 minutes ago is therefore noted, and one 3
+// minutes ago is not. In the fake cluster (problems_test.go), w.changes is each object's history, newest first, and
+// w.says has the controllers' reports.
 func TestAChangeDuringACrashLoopIsNotNoted(t *testing.T) {
 	for changed, noted := range map[int]bool{9: true, 3: false} {
 		w := newWatched()

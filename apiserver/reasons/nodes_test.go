@@ -23,6 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// observationsByNode has the failures that each node measures and reports to "troupe why".
 type observationsByNode map[string][]*messages.Observation
 
 // observingPeer is another node's agent, whose actors are never queried.
@@ -37,7 +38,7 @@ func (p observingPeer) ListObservations(context.Context, *messages.ListObservati
 	return &messages.ObservationList{Observations: p.found}, nil
 }
 
-// serveNodes returns the Server of node n1, whose actors report no problem.
+// serveNodes returns the Server of node n1, whose actors report no problem. Actors are the agent's controllers.
 func serveNodes(t *testing.T, leader string, observed observationsByNode, objects ...api.Object) *reasons.Server {
 	t.Helper()
 	e := journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}}
@@ -67,6 +68,7 @@ func workingNode(name string) *corev1.Node {
 	return &corev1.Node{ObjectMeta: meta("", name), Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}}}
 }
 
+// problemSummary returns "OBJECT CODE" for each warning or error in the cluster.
 func problemSummary(t *testing.T, s *reasons.Server) string {
 	t.Helper()
 	report, err := s.Problems(t.Context(), nil)
@@ -80,6 +82,8 @@ func problemSummary(t *testing.T, s *reasons.Server) string {
 	return strings.Join(all, ", ")
 }
 
+// The node has two pods that request 1 CPU each. A taint or a full node is explained, but is no problem. A cloud
+// controller manager gets 5 minutes, and a /30 has an address for only one pod.
 func TestWhyANodeGetsNoPods(t *testing.T) {
 	pod := func(name string) api.Object {
 		requests := corev1.ResourceRequirements{Requests: corev1.ResourceList{"cpu": resource.MustParse("1")}}
@@ -122,6 +126,7 @@ func TestWhyANodeGetsNoPods(t *testing.T) {
 	}
 }
 
+// The first three events are Troupe's own, and are history once the node works. An unknown warning still counts.
 func TestOldWarningsOfARecoveredNode(t *testing.T) {
 	for reason, want := range map[string]string{"HostServiceFailed": "", "ReplicaStale": "", "LeaderIsolated": "", "FromAnAddOn": "n1 WarningEvent"} {
 		event := &corev1.Event{
@@ -134,6 +139,8 @@ func TestOldWarningsOfARecoveredNode(t *testing.T) {
 	}
 }
 
+// "12" means that n1 cannot reach n2. Each connected group of broken paths is attributed to the node with the most
+// unreachable peers, and in a tie to the last by name. n5 does not exist.
 func TestANetworkOutageIsOneProblem(t *testing.T) {
 	for paths, want := range map[string]string{
 		"12 21 23 32 24 42": "n2 PeerUnreachable",
@@ -156,6 +163,7 @@ func TestANetworkOutageIsOneProblem(t *testing.T) {
 	}
 }
 
+// The journal is the Raft datastore. It is the cluster's problem, unless the node that it refers to has one itself.
 func TestAFullJournalBelongsToItsFailingNode(t *testing.T) {
 	node := workingNode("n1")
 	full := why.Observation(problem.Cluster, "", why.For(why.Of("the journal", why.Stuck("JournalFull", "is full")), why.Object(api.KeyOf(node))))

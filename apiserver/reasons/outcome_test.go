@@ -29,6 +29,11 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// The severity in "troupe why" follows the outcome for an app's users: a warning or error is a problem, and Info is
+// only a hint. newWatched (problems_test.go) is a fake cluster with the node n1, whose pods listen only on 8080. says
+// has the controllers' reports, and observe sets a measurement by the node. service adds a pod, a Service with port 80
+// and its EndpointSlice, killedPod adds a pod that has just exited with 137, and dial records a connection attempt.
+
 // site is an Ingress, a Service and a ReplicaSet, all named web, with one ready pod.
 type site struct {
 	*watched
@@ -55,6 +60,7 @@ func newSite() site {
 	return s
 }
 
+// failRequests makes the ingress proxy report that the pod has answered all requests with 500.
 func (s site) failRequests() (at time.Time) {
 	at = time.Now()
 	r := why.Relate(why.Of("path /", why.Stuck(catalog.BackendErrors, "fails")), api.KeyOf(s.svc))
@@ -122,6 +128,7 @@ func TestTheGraphHasOnlyWhatItsUserCanRead(t *testing.T) {
 	}
 }
 
+// A suspicion is a sign of trouble that a working app can have too, such as denied API requests.
 func TestASuspicionCountsOnlyBesideAFailure(t *testing.T) {
 	s := newSite()
 	s.observe(s.app, why.Warn(why.Stuck(catalog.APIRequestsForbidden, "is denied")))
@@ -132,6 +139,7 @@ func TestASuspicionCountsOnlyBesideAFailure(t *testing.T) {
 	}
 }
 
+// A workload without pods is harmless until it fails to create them. In a terminating namespace, failures are expected.
 func TestARouteWithoutABackend(t *testing.T) {
 	s := newSite()
 	s.objects = []api.Object{s.ingress, s.svc, s.set}
@@ -173,6 +181,8 @@ func TestAServiceWithoutPodsIsAProblemIfItIsNeeded(t *testing.T) {
 	}
 }
 
+// Nothing listens on port 90, which matters only once the Ingress uses it. A crashing container is the better
+// explanation.
 func TestAClosedPort(t *testing.T) {
 	s := newSite()
 	s.svc.Spec.Ports = append(s.svc.Spec.Ports, corev1.ServicePort{Name: "metrics", Port: 90, Protocol: corev1.ProtocolTCP})
@@ -207,6 +217,8 @@ func TestAnotherControllersRouteToAMissingPort(t *testing.T) {
 	s.expectEverywhere(t, s.ingress, rule.Error, catalog.NoReadyEndpoints)
 }
 
+// The ingress proxy on the pod's own node can connect despite the policy. Without the route, the Service has no such
+// client.
 func TestAPolicyThatAdmitsOnlyTheLocalProxy(t *testing.T) {
 	s, deny := newSite(), &networkingv1.NetworkPolicy{ObjectMeta: meta("team", "deny")}
 	deny.Spec.PolicyTypes = []networkingv1.PolicyType{networkingv1.PolicyTypeIngress}
@@ -216,6 +228,7 @@ func TestAPolicyThatAdmitsOnlyTheLocalProxy(t *testing.T) {
 	s.expectEverywhere(t, s.svc, rule.Error, catalog.IngressDenied)
 }
 
+// A Job is assumed to make progress for an hour, or until its deadline if it has one.
 func TestARunThatOutlastsItsInterval(t *testing.T) {
 	w, job := newWatched(), &batchv1.Job{ObjectMeta: meta("team", "sync-1")}
 	cron := &batchv1.CronJob{
@@ -233,6 +246,7 @@ func TestARunThatOutlastsItsInterval(t *testing.T) {
 	w.expectEverywhere(t, cron, rule.Info, catalog.RunMissed)
 }
 
+// Failed attempts are normal for a Job, and become a warning after an hour. age is in minutes.
 func TestAJobThatRetries(t *testing.T) {
 	w, job := newWatched(), &batchv1.Job{ObjectMeta: meta("team", "import")}
 	p := w.killedPod("import-1")
@@ -251,6 +265,7 @@ func TestAJobThatRetries(t *testing.T) {
 	}
 }
 
+// The list has 50 rows, so 31 of the 81 workloads are only counted in More.
 func TestHintsDoNotDisplaceAProblem(t *testing.T) {
 	w := newWatched()
 	for i := range 80 {
@@ -263,6 +278,8 @@ func TestHintsDoNotDisplaceAProblem(t *testing.T) {
 	}
 }
 
+// An IP address as externalName is a hint on a healthy object. Those do not count in More, which makes --exit-code
+// fail.
 func TestOmittedHintsLeaveAListComplete(t *testing.T) {
 	w := newWatched()
 	for i := range 60 {
@@ -275,6 +292,7 @@ func TestOmittedHintsLeaveAListComplete(t *testing.T) {
 	}
 }
 
+// An explanation names only reconcile.Named (5) causes, and the broken backend is the sixth.
 func TestIdleBackendsDoNotHideABrokenOne(t *testing.T) {
 	s, paths := newSite(), &networkingv1.HTTPIngressRuleValue{}
 	for i := range reconcile.Named + 1 {
@@ -339,6 +357,7 @@ func (w *watched) firstFailure(policy corev1.RestartPolicy) (*batchv1.Job, *core
 	return job, p
 }
 
+// The running proxy keeps the pod from ending, so the Job never replaces it.
 func TestAJobThatCannotRetry(t *testing.T) {
 	w := newWatched()
 	job, p := w.firstFailure(corev1.RestartPolicyNever)
@@ -355,6 +374,7 @@ func TestAJobThatRetriesAConnection(t *testing.T) {
 	w.expectEverywhere(t, job, rule.Info, catalog.DependencyUnreachable)
 }
 
+// A known problem stays undecided, instead of resolved, until the proxy that saw it responds again.
 func TestASilentProxyIsNoRecovery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite()
@@ -372,6 +392,8 @@ func TestASilentProxyIsNoRecovery(t *testing.T) {
 	})
 }
 
+// minutes is the length of the run, and serves tells whether a Service selects the pod. An exit with code 0 after at
+// least 2 minutes is taken for deliberate, but behind a Service the back-off is still an outage.
 func TestTheBackOffAfterACleanExit(t *testing.T) {
 	for name, c := range map[string]struct {
 		minutes  int

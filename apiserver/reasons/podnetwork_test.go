@@ -16,6 +16,12 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// newWatched (problems_test.go) is a fake cluster for "troupe why", with its pods on the node n1. observer returns the
+// failures that n1 measures. newSite adds an Ingress, a Service and a pod (s.app), all named web. failRequests sets an
+// observer that reports failed HTTP requests.
+
+// The Service db is at 10.96.0.9:80, and its pod, objects[1], moves to n2. Both clients fail to connect to it. The map
+// gives the node that has each network failure.
 func TestClientsOfAFailingNodeAreOneProblem(t *testing.T) {
 	for code, node := range map[why.Code]string{catalog.ForwardingBlocked: "n1", catalog.ServiceRulesFailed: "n1", catalog.PeerUnreachable: "n2"} {
 		w, now := newWatched(), time.Now()
@@ -38,6 +44,7 @@ func TestClientsOfAFailingNodeAreOneProblem(t *testing.T) {
 	}
 }
 
+// Of these warnings, only a conflict with the host's rules can drop packets.
 func TestOnlySomeWarningsOfANodeExplainAnUnreachableBackend(t *testing.T) {
 	for code, want := range map[why.Code]bool{catalog.MeshOpen: false, catalog.DataDiskFull: false, catalog.HostRuleConflict: true} {
 		s := newSite()
@@ -55,6 +62,7 @@ func TestOnlySomeWarningsOfANodeExplainAnUnreachableBackend(t *testing.T) {
 	}
 }
 
+// The note must appear exactly when the node's observer has failed.
 func TestMissingMeasurementsAreNoted(t *testing.T) {
 	for _, err := range []error{nil, context.DeadlineExceeded} {
 		s := newSite()

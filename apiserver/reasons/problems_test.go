@@ -30,7 +30,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// watched is a cluster whose leader n1 is checked for problems. Pods listen on port 8080.
+// watched is a cluster whose leader n1 is checked for problems. Pods listen on port 8080. A problem is an object to
+// repair, with the others that it affects. Actors are the agent's controllers, and observer returns the failures that
+// the node measures.
 type watched struct {
 	objects  []api.Object
 	says     map[api.Key]*messages.Reason // what actors report; otherwise no problem
@@ -138,6 +140,8 @@ func (w *watched) serve(t *testing.T) *reasons.Server {
 	})
 }
 
+// checkProblems runs the leader's periodic check once. known are the objects of earlier problems. The report lists one
+// as Undecided if its problem is not known to be over.
 func checkProblems(t *testing.T, s *reasons.Server, known ...api.Key) problem.Report {
 	t.Helper()
 	report, err := s.Problems(t.Context(), known)
@@ -147,6 +151,7 @@ func checkProblems(t *testing.T, s *reasons.Server, known ...api.Key) problem.Re
 	return report
 }
 
+// Problems are sent out as notifications, so their text omits the log line "secret".
 func TestProblemsAreGroupedByCause(t *testing.T) {
 	w := newWatched()
 	lost := w.node("n2", corev1.ConditionUnknown)
@@ -192,6 +197,8 @@ func TestAFailedMeasurementIsNoRecovery(t *testing.T) {
 	}
 }
 
+// The observation with another UID is about an earlier pod, and is ignored. Each one about the cluster is a problem of
+// its own.
 func TestObservationsMakeProblemsOfReadyObjects(t *testing.T) {
 	w := newWatched()
 	app, replaced := w.pod("app"), w.pod("replaced")
@@ -212,6 +219,7 @@ func TestObservationsMakeProblemsOfReadyObjects(t *testing.T) {
 	}
 }
 
+// A check examines 25 Services that seem healthy, so the third has reached all 71. Later checks must keep the problem.
 func TestServicesTakeTurnsAndKeepTheirProblems(t *testing.T) {
 	w := newWatched()
 	for i := range 70 {
@@ -228,6 +236,8 @@ func TestServicesTakeTurnsAndKeepTheirProblems(t *testing.T) {
 	}
 }
 
+// The Service api has only port 80, and elsewhere is not a Service. With hostNetwork, ClusterFirst uses the host's DNS.
+// hintsOf (hints_test.go) returns the codes of the namespace's informational findings.
 func TestAPodThatCannotConnectToItsService(t *testing.T) {
 	for _, c := range []struct {
 		url, want           string
@@ -263,6 +273,7 @@ func TestAWarningOfAnotherObjectDoesNotStandForAnOutage(t *testing.T) {
 	}
 }
 
+// An outage has its own ID, so that an earlier, lesser problem of the node does not hide it.
 func TestANodesOutageDiffersFromItsOtherProblems(t *testing.T) {
 	ids := map[string]bool{}
 	for _, ready := range []corev1.ConditionStatus{corev1.ConditionTrue, corev1.ConditionUnknown} {

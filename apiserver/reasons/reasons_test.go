@@ -19,7 +19,9 @@ import (
 
 func key(name string) api.Key { return api.Key{Resource: "pods", Namespace: "default", Name: name} }
 
-// explainWith explains pod a, given the actors' responses by path.
+// explainWith explains pod a, given the actors' responses by path. Actors are the agent's components, which "troupe
+// why" queries. The result has "SUBJECT TEXT STATE" for the reason and each cause; the state "silent" means that there
+// was no response. agent connects to another node.
 func explainWith(says map[string]*messages.Reason, agent func(string) (reasons.Agent, error)) string {
 	d := reasons.Deps{
 		Node: "n1", Leader: func() string { return "n1" }, Agent: agent,
@@ -43,8 +45,12 @@ func explainWith(says map[string]*messages.Reason, agent func(string) (reasons.A
 	return strings.Join(all, ", ")
 }
 
+// own, followed by a pod's name, is the path of that pod's actor.
 const own = "control/controllers/pods/default."
 
+// why.Actor refers the query to another actor, why.Object to another object's actor, and why.On to another node.
+// why.For adds causes. The garbage collector responds for an object without an actor. Waiting for a stuck cause counts
+// as stuck.
 func TestWhyFollowsReferencesBetweenActors(t *testing.T) {
 	away := func(string) (reasons.Agent, error) { return nil, errors.New("no route") }
 	for _, c := range []struct {
@@ -74,6 +80,7 @@ func TestWhyFollowsReferencesBetweenActors(t *testing.T) {
 	}
 }
 
+// b is stuck, d is older than a, and the ready c is not listed.
 func TestAListHasTheWorstFirstAndThenTheOldest(t *testing.T) {
 	says := map[string]*messages.Reason{"a": why.Waiting("Test", "begins"), "b": why.Stuck("Test", "is stuck"), "c": why.Done("is ready"), "d": why.Waiting("Test", "begins")}
 	e := journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}}

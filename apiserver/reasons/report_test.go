@@ -12,6 +12,11 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// GetEvidence returns a Markdown report on an object and its surroundings. The user of serve (inquiry_test.go) can read
+// the given resources, and only in the namespace team.
+
+// A report has at most 32,000 bytes, so a.js is cut, and b.conf loses its comments but keeps its settings. Credentials
+// are replaced by numbered masks. "aHVudGVyMg" is hunter2 in base64.
 func TestEvidenceHasWhatTheUserCanReadWithoutSecrets(t *testing.T) {
 	pod := &corev1.Pod{ObjectMeta: meta("team", "web"), Spec: corev1.PodSpec{Containers: []corev1.Container{{
 		Name: "c", Args: []string{"--password", "hunter2"}, Env: []corev1.EnvVar{{Name: "DB_PASSWORD", Value: "hunter2"}, {Name: "DB_HOST", Value: "typo"}},
@@ -52,6 +57,7 @@ func TestEvidenceHasWhatTheUserCanReadWithoutSecrets(t *testing.T) {
 	}
 }
 
+// For a user who cannot read the Secret, a mask would reveal which guess is right.
 func TestEvidenceMasksCopiesOnlyOfReadableSecrets(t *testing.T) {
 	pod := &corev1.Pod{ObjectMeta: meta("team", "web"), Status: corev1.PodStatus{Message: "tried right-guess and wrong-guess"}}
 	pod.Spec.Containers = []corev1.Container{{Name: "c"}}

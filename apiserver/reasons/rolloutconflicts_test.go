@@ -13,6 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// The new pod web-a is unschedulable because of failure, and holder is the revision of the running web-b. A conflict
+// with an old pod blocks the rollout; that text includes its remedy, so there is no separate next step. A conflict
+// within one revision only names web-b, and a taint has nothing to do with it. serve (inquiry_test.go) returns the
+// server of "troupe why", with says as the controllers' reports.
 func TestAPodThatConflictsWithItsOwnDeployment(t *testing.T) {
 	replica := func(name, hash, node string) *corev1.Pod {
 		p := &corev1.Pod{ObjectMeta: meta("team", name), Spec: corev1.PodSpec{

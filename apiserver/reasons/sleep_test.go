@@ -16,12 +16,18 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// serve (inquiry_test.go) returns the server of "troupe why". It takes the resources that the user can read, the
+// controllers' reports by object name, and the objects. flatten joins a reason and its causes with " | ".
+
 func completeDeployment(name string) *appsv1.Deployment {
 	d := &appsv1.Deployment{ObjectMeta: meta("team", name), Status: appsv1.DeploymentStatus{Replicas: 1, UpdatedReplicas: 1, AvailableReplicas: 1}}
 	d.Spec.Replicas, d.Spec.Template.Labels = new(int32(1)), d.Labels
 	return d
 }
 
+// To sleep is to scale to zero while idle. It needs a Service that the controller has marked, and nodes that can hold
+// connections until a pod is ready. The controller always reports a failure here, but the list queries it only if the
+// objects show an obstacle.
 func TestAWorkloadThatCannotSleepIsListed(t *testing.T) {
 	web := completeDeployment("web")
 	web.Annotations = map[string]string{sleep.AfterAnnotation: "5m"}
@@ -47,6 +53,8 @@ func TestAWorkloadThatCannotSleepIsListed(t *testing.T) {
 	}
 }
 
+// Troupe can roll a failed rollout back automatically. "last output" quotes a log, so it needs pods/log.
+// RollbackSkipped is outdated once the workload is healthy, or a later ScalingReplicaSet event shows a new rollout.
 func TestRollbackWarnings(t *testing.T) {
 	web := completeDeployment("web")
 	set := &appsv1.StatefulSet{ObjectMeta: meta("team", "db"), Spec: appsv1.StatefulSetSpec{Replicas: new(int32(0))}}

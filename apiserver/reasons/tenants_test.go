@@ -16,6 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// The user of serve (inquiry_test.go) can read only four resources in the namespace team. Every output of "troupe why"
+// must be the same with and without a case's hidden objects, or it would reveal them. The policies select app=payroll,
+// the label that meta gives to an object of that name, and the foreign pod claims the user's StatefulSet as its owner.
 func TestExplanationsDoNotDependOnUnreadableObjects(t *testing.T) {
 	now := metav1.Now()
 	running := func(namespace, name, address string) *corev1.Pod {

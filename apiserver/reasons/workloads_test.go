@@ -21,7 +21,9 @@ func minutesAgo(n int) metav1.Time {
 	return metav1.NewTime(time.Now().Add(-time.Duration(n) * time.Minute))
 }
 
-// expectVerdict checks the severity and the root cause of the first object, alone and in the list. Its user cannot read Secrets.
+// expectVerdict checks the severity and the root cause of the first object, alone and in the list. Its user cannot read
+// Secrets. want is "SEVERITY CODE", as "troupe why" reports them. actor is the report of the object's controller; nil
+// means "is ready".
 func expectVerdict(t *testing.T, want string, actor *messages.Reason, objects ...api.Object) {
 	t.Helper()
 	key := api.KeyOf(objects[0])
@@ -45,6 +47,10 @@ func podRunningFor(minutes int) *corev1.Pod {
 	return p
 }
 
+// restarted takes the restart count, the exit code, and the minutes of the last and the current run. Two restarts are a
+// warning and three an error, unless the last run lasted an hour or the current one is stable. It is stable after twice
+// the last run, or after a very short run ten times that and at least 30 seconds. A harmless restart is forgotten after
+// 10 minutes.
 func TestOnlyRepeatedRestartsAreAProblem(t *testing.T) {
 	restarted := func(count, code int32, ran, running int) *corev1.Pod {
 		p := podRunningFor(running)
@@ -65,6 +71,7 @@ func TestOnlyRepeatedRestartsAreAProblem(t *testing.T) {
 	exit.StartedAt.Time = exit.FinishedAt.Add(-5 * time.Second)
 	expectVerdict(t, "INFO ContainerRestarted", nil, slowStart)
 
+	// Six pods with a single restart must not hide the seventh, which has two.
 	set := &appsv1.StatefulSet{ObjectMeta: meta("team", "db"), Spec: appsv1.StatefulSetSpec{Replicas: new(int32)}}
 	objects := []api.Object{set}
 	for i, count := range []int32{1, 1, 1, 1, 1, 1, 2} {
@@ -76,6 +83,7 @@ func TestOnlyRepeatedRestartsAreAProblem(t *testing.T) {
 	expectVerdict(t, "WARNING ContainerRestarted", nil, objects...)
 }
 
+// A failed pod with restartPolicy Never is listed for 10 minutes. One that should keep running stays listed.
 func TestAFailedOneOffPodLeavesTheList(t *testing.T) {
 	failed := func(policy corev1.RestartPolicy, minutes int) *corev1.Pod {
 		p := podRunningFor(minutes)
@@ -92,6 +100,8 @@ func TestAFailedOneOffPodLeavesTheList(t *testing.T) {
 	}
 }
 
+// The limits (rules/overdue.go) are 5 minutes for an init container, 15 for an image pull, and 2 for other steps,
+// including termination and scaling. A startup probe adds its own allowance, here 10 minutes.
 func TestWaitingTooLongIsAProblem(t *testing.T) {
 	unready := func(minutes int) *corev1.Pod {
 		p := podRunningFor(minutes)
@@ -132,11 +142,15 @@ func TestMissingConfigurationOfARunningPod(t *testing.T) {
 	expectVerdict(t, "WARNING ConfigMissing", nil, p)
 	expectVerdict(t, "WARNING ConfigMissing", nil, p, &corev1.ConfigMap{ObjectMeta: meta("team", "settings")})
 	expectVerdict(t, "OK OK", nil, p, &corev1.ConfigMap{ObjectMeta: meta("team", "settings"), Data: map[string]string{"a": ""}})
+	// The owner's template no longer refers to the ConfigMap, so the pod's replacement will not need it.
 	updated := &appsv1.StatefulSet{ObjectMeta: meta("team", "db"), Spec: appsv1.StatefulSetSpec{Replicas: new(int32)}}
 	p.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(updated, appsv1.SchemeGroupVersion.WithKind("StatefulSet"))}
 	expectVerdict(t, "OK OK", nil, p, updated)
 }
 
+// hourly takes the minutes since the last start and the last success, and the number of active Jobs. A start 70 minutes
+// ago means a missed run. A success 69 minutes ago belongs to the previous run, and one 189 minutes ago leaves two runs
+// without success.
 func TestACronJobWorksIfItsLastDueRunSucceeded(t *testing.T) {
 	hourly := func(started, succeeded, active int) *batchv1.CronJob {
 		return &batchv1.CronJob{
@@ -150,6 +164,7 @@ func TestACronJobWorksIfItsLastDueRunSucceeded(t *testing.T) {
 	expectVerdict(t, "ERROR RunFailed", nil, hourly(10, 69, 0))
 	expectVerdict(t, "WARNING RunUnfinished", nil, hourly(10, 189, 1))
 	cron := hourly(70, 69, 0)
+	// The CronJob was edited after the run was due, so its schedule may be new.
 	cron.ManagedFields = []metav1.ManagedFieldsEntry{{Time: new(minutesAgo(5))}}
 	expectVerdict(t, "OK OK", nil, cron)
 	cron.Spec.Schedule = "0 0 31 2 *"

@@ -7,6 +7,7 @@ import (
 	"testing"
 )
 
+// An Edge is {From, To} by index, so the chain is 2 → 0 → 1. It needs only one of the 3 columns that Arrange may use.
 func TestAChainIsAStraightLine(t *testing.T) {
 	p := Arrange([]Node{{Height: 50}, {Height: 90}, {Height: 50}}, []Edge{{2, 0}, {0, 1}}, 3)
 	if p.Size.X != BoxWidth+2*margin {
@@ -19,6 +20,7 @@ func TestAChainIsAStraightLine(t *testing.T) {
 	}
 }
 
+// With 1 column, the edges must pass the boxes in a lane, a vertical strip beside the column.
 func TestEdgesFromOneNodeShareALane(t *testing.T) {
 	nodes, edges := []Node{{Height: 50}}, []Edge{}
 	for i := range 30 {
@@ -35,6 +37,7 @@ func TestNothingOverlaps(t *testing.T) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		nodes, edges := make([]Node, 1+random.IntN(20)), make([]Edge, random.IntN(30))
 		for i := range nodes {
+			// A random height, with or without a label.
 			nodes[i] = Node{40 + random.IntN(100), random.IntN(2) == 0}
 		}
 		for i := range edges {

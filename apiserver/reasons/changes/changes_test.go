@@ -58,7 +58,8 @@ func (h versions) History(q view.HistoryQuery) *messages.ChangeList {
 	return list
 }
 
-// changesOf describes the changes before a problem that began in a given minute.
+// changesOf describes the changes before a problem that began in a given minute. The first version in all is written in
+// minute 1. Each change reads "MINUTE VERB [FIELDS]".
 func changesOf(resource string, began int, all ...string) string {
 	v := view.New(view.Request{}, nil, versions{all: append([]string{""}, all...)}, rights.Unrestricted())
 	var texts []string
@@ -68,6 +69,9 @@ func changesOf(resource string, began int, all ...string) string {
 	return strings.Join(texts, ", ")
 }
 
+// Each step is one version: a letter sets the image, "works" and "fails" set the status, and "restart" is a rollout
+// restart. The current image is compared with the last different one that worked. In "a works b c", the status still
+// belongs to a. The last case spans several pages of 100 changes.
 func TestATemplateIsComparedWithTheLastGoodOne(t *testing.T) {
 	const replicated = `{"spec":{"replicas":1,"template":%[1]s},"status":{"replicas":1,"updatedReplicas":1,"availableReplicas":%[2]d}}`
 	for resource, format := range map[string]string{
@@ -108,6 +112,7 @@ func TestATemplateIsComparedWithTheLastGoodOne(t *testing.T) {
 	}
 }
 
+// A Service's creation is not reported, and minute 2000 is beyond the Window of 24 hours.
 func TestOnlyChangesBeforeTheProblemCount(t *testing.T) {
 	all := []string{`{"spec":{"port":1}}`, `{"spec":{"port":2}}`, "", `{"spec":{"port":3}}`}
 	for began, want := range map[int]string{1: "", 2: "2 changed [spec.port: 1 → 2]", 3: "3 deleted []", 4: "4 re-created [spec.port: 2 → 3]", 2000: ""} {
@@ -123,6 +128,8 @@ func TestASecretShowsOnlyItsKeys(t *testing.T) {
 	}
 }
 
+// Each case has the old value of the field f, the new value and the description. Long values are cut around their
+// difference, and a change that is too large to mask only names the field.
 func TestValuesAreShortAndHaveNoCredentials(t *testing.T) {
 	lines, long := strings.Repeat(`x 1\n`, 50), strings.Repeat("é", 200)
 	for _, c := range [][3]string{
@@ -148,6 +155,7 @@ func TestEmbeddedControllersAreNotUsers(t *testing.T) {
 	}
 }
 
+// A query reads at most 1000 changes. The status updates after the problem began in minute 3 must not use them up.
 func TestALongFailureDoesNotHideItsChange(t *testing.T) {
 	const format = `{"spec":{"replicas":1,"template":{"spec":{"hostname":%q}}},"status":{"availableReplicas":%d}}`
 	all := []string{fmt.Sprintf(format, "a", 1)}

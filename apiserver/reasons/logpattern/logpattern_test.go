@@ -19,6 +19,8 @@ func logged(container string, seconds int, lines string) []Entry {
 	return Parse(container, log.String())
 }
 
+// telling returns the patterns (lines that differ only in numbers and IDs) that may explain the failure, the likeliest
+// first. failed is the container that failed, or "". usual is the baseline: what the app logged 10 minutes earlier.
 func telling(failed, usual string, entries ...[]Entry) []Pattern {
 	var b Baseline
 	b.Add(logged("app", -600, usual), failure)
@@ -32,6 +34,7 @@ func expectFirst(t *testing.T, patterns []Pattern, want string) {
 	}
 }
 
+// The three entries are "starting", the trace and "worker failed".
 func TestAStackTraceIsOneEntryThatItsExceptionSummarizes(t *testing.T) {
 	for want, trace := range map[string]string{
 		"shop.Unconfigured: set DB": pythonTraceback + "\n  File \"a.py\", line 1, in <module>\n    env[k]\n    ~~~^^^\nKeyError: 'DB'\n\n" +
@@ -71,6 +74,8 @@ func TestTheTellingLine(t *testing.T) {
 	}
 }
 
+// The lines a minute away are outside the margin of 2 seconds, and "tick" is in the baseline. The excerpt labels the
+// lines of containers other than app.
 func TestTheMomentSelectsTheLines(t *testing.T) {
 	patterns := telling("", "tick 1", logged("app", -60, "FATAL earlier"), logged("app", 0, "tick 2\nGET / 502"), logged("app", 60, "later"), logged("php", 1, "out of memory"))
 	expectFirst(t, patterns, "out of memory")

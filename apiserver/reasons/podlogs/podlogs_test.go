@@ -29,7 +29,7 @@ type logFile struct {
 	bytesRead int
 }
 
-// writeLog writes a line for each millisecond from start.
+// writeLog writes a line for each millisecond from start. Each line is routine, except at the offsets in special.
 func writeLog(t *testing.T, length time.Duration, routine string, special map[time.Duration]string) *logFile {
 	t.Helper()
 	var text []byte
@@ -60,6 +60,8 @@ func (f *logFile) Log(q view.LogQuery) string {
 	return out.String()
 }
 
+// summary returns the line that "troupe why" appends to a failure's text. The purpose is an explanation of one object
+// (Single), a List, or a notification (Background), which leaves the cluster and so quotes no log.
 func (f *logFile) summary(purpose view.Purpose, failure Failure) string {
 	return f.quote(purpose, failure).Summary.String()
 }
@@ -69,6 +71,9 @@ func (f *logFile) quote(purpose view.Purpose, failure Failure) Quotation {
 	return Quote(v, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "team", Name: "web"}}, "app", failure)
 }
 
+// The log has about 9 MB, and its routine error also precedes the failure, so only the new line explains it. Requests
+// takes the time of the first failure and the failed request's period, by the proxy's clock, which can be 2 seconds
+// off.
 func TestAFailedRequestIsFoundInALargeLog(t *testing.T) {
 	f := writeLog(t, time.Minute, "ERROR cache miss "+strings.Repeat(".", 100), map[time.Duration]string{30 * time.Second: "Tabelle fehlt"})
 	for _, skew := range []time.Duration{0, time.Second, -time.Second} {
@@ -90,6 +95,7 @@ func TestLongLinesDoNotHideTheLastOutput(t *testing.T) {
 	}
 }
 
+// The container is stopped after 1 second, so the later error is a consequence.
 func TestAShutdownDoesNotExplainAFailedProbe(t *testing.T) {
 	f := writeLog(t, 2*time.Second, "GET / 200", map[time.Duration]string{0: "loading the index", 2 * time.Second: "ERROR interrupted"})
 	killed := Killed("app", &corev1.ContainerStateTerminated{StartedAt: metav1.NewTime(start)}, &corev1.Probe{}, start.Add(time.Second))
@@ -98,6 +104,8 @@ func TestAShutdownDoesNotExplainAFailedProbe(t *testing.T) {
 	}
 }
 
+// The container has been unhealthy from its start until now, a minute later. An error that it still logs ranks above
+// one that it logged once.
 func TestARecurringErrorExplainsAnOngoingFailure(t *testing.T) {
 	f := writeLog(t, time.Minute, "GET / 200", map[time.Duration]string{0: "ERROR no locale", time.Second: "ERROR no database", time.Minute: "ERROR no database"})
 	if got := f.summary(view.Single, Unhealthy("app", start, start, start.Add(time.Minute))); !strings.HasSuffix(got, "no database") {
@@ -105,6 +113,7 @@ func TestARecurringErrorExplainsAnOngoingFailure(t *testing.T) {
 	}
 }
 
+// Messages are the lines that are searched for known mistakes. They omit the routine line and the one marked as info.
 func TestHarmlessLinesSuggestNoMistake(t *testing.T) {
 	const notice = "start.sh: info: can not modify /etc/nginx/conf.d/default.conf (read-only file system?)"
 	f := writeLog(t, 5*time.Second, "open /data/cache: permission denied", map[time.Duration]string{4 * time.Second: notice, 5 * time.Second: "[emerg] unknown directive"})
@@ -114,6 +123,7 @@ func TestHarmlessLinesSuggestNoMistake(t *testing.T) {
 	}
 }
 
+// The trace has 3000 lines, and the tail that is read first has 500.
 func TestAStackTraceThatExceedsTheTailIsOneEntry(t *testing.T) {
 	f := writeLog(t, 3*time.Second, "\tat a.B.c(B.java:1)", map[time.Duration]string{0: "java.lang.StackOverflowError"})
 	exit := Exit("app", &corev1.ContainerStateTerminated{StartedAt: metav1.NewTime(start), FinishedAt: metav1.NewTime(start.Add(3 * time.Second))})

@@ -36,6 +36,8 @@ func TestConfigurationIsKept(t *testing.T) {
 	}
 }
 
+// The numbers let a reader compare credentials without seeing them. A trailing newline, a common mistake, is pointed
+// out.
 func TestEqualCredentialsGetTheSameNumber(t *testing.T) {
 	var m redact.Masker
 	got := append(m.Arguments([]string{"redis-cli", "-a", "a", "--token", "b", "c"}), m.Value("DB_PASS", "a\n"), m.Value("URL", "x://u:b@h"))
@@ -51,6 +53,9 @@ func TestErrorMessagesStayReadable(t *testing.T) {
 	}
 }
 
+// Copies masks further occurrences of the given secrets and of earlier masked values. 5432 stays because it is shorter
+// than 6 bytes, and postgres because it is part of the second argument, which is public. Only 256 KiB of values are
+// searched.
 func TestCopiesAreMasked(t *testing.T) {
 	var m redact.Masker
 	m.Value("DB_PASSWORD", "hunter2")

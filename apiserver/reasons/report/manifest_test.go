@@ -7,6 +7,8 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 )
 
+// manifest prepares an object for a diagnostic report of at most MaxBytes. It omits what is nested deeper than 24
+// levels.
 func TestDeepNestingIsCut(t *testing.T) {
 	fields := map[string]any{}
 	for range 500 {
@@ -17,6 +19,8 @@ func TestDeepNestingIsCut(t *testing.T) {
 	}
 }
 
+// In the annotation and under basicAuth, the value is known to be the name of a Secret. Under jwt, it is the credential
+// itself.
 func TestNamesOfSecretsStayVisible(t *testing.T) {
 	got := toYAML(manifest(&unstructured.Unstructured{Object: map[string]any{
 		"annotations": map[string]any{"nginx.ingress.kubernetes.io/auth-secret": "users"},

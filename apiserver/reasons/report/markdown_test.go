@@ -7,6 +7,8 @@ import (
 	"unicode/utf8"
 )
 
+// A report has 32,000 bytes (MaxBytes), which long sections share by weight. A section that cannot get 400 bytes is
+// listed under "Omitted", which happens only with 500 others. The multi-byte letters check where the text is cut.
 func TestSpaceIsSharedByRelevance(t *testing.T) {
 	for _, others := range []int{0, 10, 500} {
 		sections := []section{
@@ -32,6 +34,8 @@ func TestSpaceIsSharedByRelevance(t *testing.T) {
 	}
 }
 
+// The subject loses its backtick and newline, the fence is longer than the one in the text, and control characters are
+// escaped.
 func TestUsersTextStaysInItsBlock(t *testing.T) {
 	got := render("", []section{{title: "Log", subject: "a`\n# b", text: "```\n# c\r\x1b[2J", weight: 1}})
 	if want := "\n## Log `a' # b`\n``````\n```\n# c\\r\\x1b[2J\n``````\n"; got != want {

@@ -14,6 +14,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
+// Both rules of "troupe why" report that a Secret is missing. The zero Viewer can read nothing, so for it the Secret
+// only seems missing. The view records the refused read and Run drops the finding, unless the rule has read through
+// Optional.
 func TestFindingsThatNeedAnUnreadableObjectAreDropped(t *testing.T) {
 	missing := func(name string, through func(view.View) view.View) rule.Rule {
 		return rule.For(rule.Find, func(v view.View, _ *corev1.Pod) []rule.Finding {

@@ -6,6 +6,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
+// A mount is reported as hiding the image's files only if the log names its path and the volume is a ConfigMap or
+// Secret. Any other volume, such as shared, can get its files from elsewhere.
 func TestAMountIsBlamedOnlyWithEvidence(t *testing.T) {
 	p := &corev1.Pod{Spec: corev1.PodSpec{Volumes: []corev1.Volume{
 		{Name: "shared"}, {Name: "config", VolumeSource: corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{}}},

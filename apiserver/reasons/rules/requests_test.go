@@ -9,6 +9,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// RouteObserver converts the ingress proxy's findings about failed requests into observations for "troupe why". The
+// endpoint, the request's times and the backend's Service must survive, because they lead to the pod and its log lines.
 func TestRouteObservationsIdentifyTheFailedRequest(t *testing.T) {
 	f := outcome.Finding{
 		Route: table.Route{Kind: "Ingress", Namespace: "shop", Name: "site"}, Kind: outcome.ServerError, Status: 500, Failed: 3, Total: 4,

@@ -7,6 +7,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
+// A startupProbe is advised if the liveness probe may never have passed. Such a container runs for up to 38 seconds: 5
+// + 3*10 + 1 for the probe, and a grace period of at least 2, although the pod specifies 0.
 func TestStartupAdviceAllowsForTheMinimumGracePeriod(t *testing.T) {
 	p := &corev1.Pod{Spec: corev1.PodSpec{TerminationGracePeriodSeconds: new(int64(0))}}
 	c := &corev1.Container{LivenessProbe: &corev1.Probe{InitialDelaySeconds: 5, PeriodSeconds: 10, FailureThreshold: 3, TimeoutSeconds: 1}}
