@@ -14,7 +14,8 @@ import (
 )
 
 // A node whose address has changed looks up the servers through a Rendezvous. It may be unable to use the WireGuard
-// mesh, so it needs the servers' host addresses.
+// mesh, so it needs the servers' host addresses. Server b must therefore be returned with its metaOutside address. The
+// worker is omitted, and the caller is node n1 (registration in view_test.go), which is none of these entries.
 func TestRendezvousFindsServersOutsideTheMesh(t *testing.T) {
 	var entries []api.ServiceEntry
 	for _, meta := range []map[string]string{

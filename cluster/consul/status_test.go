@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// A failure at startup is reported immediately. Once Consul has worked, only an outage that lasts toleratedOutage is,
-// so that a quick restart of Consul raises no alarm.
+// A failure at startup is reported immediately. Once Consul has worked, only an outage that lasts toleratedOutage (5
+// seconds) is, so that a quick restart of Consul raises no alarm. The provider is never started: recordResult injects
+// the results of its two request loops, registering and watching, and recordListed marks Consul as having worked.
 func TestCheckReportsFirstAndLastingFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, err := New(Config{Name: "x", Address: "127.0.0.1:1", Self: registration(1).Member, Log: slog.New(slog.DiscardHandler)})

@@ -59,6 +59,8 @@ func update(v *view, now time.Time, records []record, alive string) (warnings []
 	return warnings
 }
 
+// In each step, records is what Consul lists, and want names the members other than n1. After a successful probe, the
+// next is due one TTL later, and that interval doubles each time.
 func TestViewTracksMembers(t *testing.T) {
 	type step struct {
 		after   time.Duration // since the step before
@@ -180,6 +182,7 @@ func TestViewStartsFromCachedMembers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// A cached member of another cluster must be ignored.
 	foreign := registration(4)
 	foreign.Cluster = "c2"
 	v := newView(registration(1), ttl, append(known, foreign))

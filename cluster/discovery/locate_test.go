@@ -20,7 +20,8 @@ func (d fixedDirectory) Members() []membership.Member { return d.members }
 
 // A node that has moved cannot update its Node until it is reached. Locate therefore prefers the address of an open
 // connection, then the one that the node has claimed (see package identity), then the one listed in the directory, to
-// the one published in the unreachable Node. Node a has the machine ID id-a.
+// the one published in the unreachable Node. Node a has the machine ID id-a. The helper server (discovery_test.go)
+// builds its Node. Port 7420 is an agent's TLS port, and actor messages use the next port.
 func TestLocate(t *testing.T) {
 	const published, listed, connected, claimed = "10.0.0.1:7420", "10.0.0.2:7420", "10.0.0.3:7420", "10.0.0.4:7420"
 	for name, c := range map[string]struct{ listedMachine, connected, claimed, want string }{
@@ -52,6 +53,8 @@ func TestLocate(t *testing.T) {
 	}
 }
 
+// ListedServers are the servers in the directory, and the seeds are those in the node's replica of the cluster state.
+// The replica gains one server in each round, and UnknownServers must return the rest.
 func TestAListedServerIsUnknownUntilTheReplicaShowsIt(t *testing.T) {
 	listed := []string{"203.0.113.1:7420", "203.0.113.2:7420"}
 	seeds := OpenSeeds(filepath.Join(t.TempDir(), "seeds.json"), quiet)

@@ -102,6 +102,7 @@ func TestUpdateWithoutObjectIsAccepted(t *testing.T) {
 	}
 }
 
+// An annotation of envelope.Max (16 MiB) alone fills a message.
 func TestOversizedMessagesAreErrors(t *testing.T) {
 	big := pod("a", "1")
 	big.Annotations = map[string]string{"x": strings.Repeat("x", envelope.Max)}
@@ -148,6 +149,7 @@ func TestBadCommitsAreErrors(t *testing.T) {
 	}
 }
 
+// A commit may have at most 10,000 changes (maxChanges).
 func TestACommitOfVeryManyChangesIsAnError(t *testing.T) {
 	m := &messages.CommitChanges{Id: "1"}
 	for range 10_001 {

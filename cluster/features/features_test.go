@@ -17,6 +17,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
+// A cluster may begin to use a feature only if all agents list it in their Nodes' status.declaredFeatures. Declared
+// returns the complete list of this release. The features in use are recorded in an annotation of Holder, the
+// kube-system Namespace.
+
 // Values of a Node's kubeletVersion. A legacy agent predates declared features, so it supports none, whatever its Node
 // still lists from before a downgrade.
 const legacy, current = "v1.36.3+troupe", "v1.36.3+troupe.v0.2.0"
@@ -99,6 +103,8 @@ func TestEnable(t *testing.T) {
 	}
 }
 
+// CheckVersion checks another node's agent. CheckAgent checks this agent against the features in use, of which
+// Troupe/future stands for one from a later release.
 func TestAgentsThatAreTooOld(t *testing.T) {
 	used, newer := replica(t, string(CARotation)), replica(t, "Troupe/caRotation,Troupe/future")
 	if err := errors.Join(CheckVersion(node("joining", current)), CheckVersion(node("current", current, Declared()...)), CheckAgent(used, "the cluster")); err != nil {

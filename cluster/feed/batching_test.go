@@ -13,7 +13,9 @@ import (
 )
 
 // If N nodes changed together, sending each change to every worker would take N² messages. A large cluster therefore
-// defers further changes of other Nodes until a worker's next update or bookmark. The fixtures are in remote_test.go.
+// defers further changes of other Nodes until a worker's next update or bookmark. A bookmark is the periodic message on
+// an idle feed, the stream from a server to a worker. h is the committed state, which reaches the server s through
+// publish (remote_test.go).
 func TestChangesOfNodesAreBatchedInLargeClusters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const nodes = 40 // more than manySessions
@@ -32,7 +34,7 @@ func TestChangesOfNodesAreBatchedInLargeClusters(t *testing.T) {
 			publish(h, s)
 			synctest.Wait()
 		}
-		// expect checks the size and the delay of the next message to worker i.
+		// expect checks that the next message to worker i has that number of changes, and arrives within that time.
 		expect := func(what string, i, changes int, within time.Duration) {
 			t.Helper()
 			from := time.Now()
@@ -48,6 +50,8 @@ func TestChangesOfNodesAreBatchedInLargeClusters(t *testing.T) {
 			change(node("n0", fmt.Sprintf("10.1.%d.0/24", i)))
 			expect("the node's own Node", 0, 1, 0)
 		}
+		// n1 gets the first of n0's three changes immediately. The other two arrive with the Service, which makes
+		// three.
 		expect("the first change of another Node", 1, 1, 0)
 		change(service("default", "web"))
 		expect("a Service, after the deferred changes", 1, 3, 0)

@@ -17,7 +17,8 @@ import (
 )
 
 // A feed is the stream of objects that a server sends to one worker node. The fixtures are in remote_test.go: h is the
-// committed state, s a server, and m the worker.
+// committed state, s a server, and m the worker n1. publish passes changes of h to the server, and m.Hub() is the
+// worker's replica.
 
 func trustBundle(name string) *certificatesv1.ClusterTrustBundle {
 	return &certificatesv1.ClusterTrustBundle{ObjectMeta: metav1.ObjectMeta{Name: name}}
@@ -67,6 +68,7 @@ func TestANodeSeesTrustBundlesAndOnlyItsOwnCertificateRequests(t *testing.T) {
 	p.Spec.Volumes = []corev1.Volume{{VolumeSource: corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{Sources: []corev1.VolumeProjection{
 		{ClusterTrustBundle: &corev1.ClusterTrustBundleProjection{}}, {PodCertificate: &corev1.PodCertificateProjection{}},
 	}}}}}
+	// The request "neighbour" is on this node too, but belongs to pod r.
 	expectSources("b", "mine")
 }
 

@@ -100,6 +100,8 @@ func contents(s *journal.State) (all string) {
 	return all
 }
 
+// A restart must never bring back outdated pods or an earlier leader, so those changes are synced to disk. Other
+// changes are only appended.
 func TestPodAndEpochChangesAreDurableBeforeTheyApply(t *testing.T) {
 	k := newCheckpointer(t)
 	must := func(err error) {
@@ -108,6 +110,7 @@ func TestPodAndEpochChangesAreDurableBeforeTheyApply(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// expectLoaded checks the objects and the sequence number that a restarted agent would have.
 	expectLoaded := func(want string, at uint64) {
 		t.Helper()
 		r, err := k.loaded()
@@ -226,6 +229,7 @@ func TestTheCheckpointStaysSmall(t *testing.T) {
 		if err := k.apply(updateBetween(seq, seq+1, changed(seq+1, "services", "s", value))); err != nil {
 			t.Fatal(err)
 		}
+		// A busy checkpoint may grow to a few times minCompactBytes (1 MiB). An idle one must shrink below it.
 		if most := int64(5*minCompactBytes + 1<<20); k.c.size > most {
 			t.Fatalf("the checkpoint has %d bytes for one object, want at most %d", k.c.size, most)
 		}
@@ -289,6 +293,8 @@ func samples(t testing.TB) []*messages.FeedPart {
 	)
 }
 
+// The base of samples takes at least two parts, and each later update one. Of its three objects, pod a is deleted, and
+// a Secret and pod b are added, which leaves four.
 func TestMultiPartUpdateIsReassembled(t *testing.T) {
 	all := samples(t)
 	if len(all) < 4 {

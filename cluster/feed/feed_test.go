@@ -72,6 +72,7 @@ func TestFeedHasOnlyThisNodesPods(t *testing.T) {
 	if err != nil || len(pods) != 2 || pods[0].Name != "a" || pods[1].Name != "d" || pods[0].ResourceVersion == "" {
 		t.Fatalf("got %v, %v; want pods a and d", pods, err)
 	}
+	// The watch begins after the list, so it omits the creation of a and d.
 	woken := 0
 	c := f.Watch(seq, func() { woken++ })
 	defer c.Close()
@@ -80,6 +81,7 @@ func TestFeedHasOnlyThisNodesPods(t *testing.T) {
 	if woken != 1 {
 		t.Fatalf("woken %d times before the first read, want 1", woken)
 	}
+	// The limit of 2 counts changes before they are filtered by node, so the first read covers b2 and c.
 	changes, more, err := c.Next(2)
 	if err != nil || !more || len(changes) != 1 || changes[0].Pod.Name != "c" || changes[0].Gone {
 		t.Errorf("got %+v, more %v, %v; want pod c, and more to read", changes, more, err)

@@ -14,7 +14,8 @@ import (
 
 // A Gateway's configuration reaches the nodes in a ConfigMap that lists its Secrets. A ConfigMap of that name in a
 // tenant's namespace must not expose any Secret. The fixtures are in remote_test.go: h is the committed state, s a
-// server, and m the worker.
+// server, and m the worker. The helper secret creates Secrets in the namespace default. Only key.Namespace, where
+// Troupe writes the configuration, is trusted.
 func TestANodeSeesOnlyTheSecretsThatGatewaysMayUse(t *testing.T) {
 	key := gatewayapi.ConfigKey(api.Key{Namespace: "infra", Name: "web"})
 	config := func(namespace, secret string) *corev1.ConfigMap {
@@ -26,6 +27,7 @@ func TestANodeSeesOnlyTheSecretsThatGatewaysMayUse(t *testing.T) {
 	h.set(node("n1", ""), secret("a", "1"), secret("b", "1"), secret("c", "1"), config("default", "c"))
 	s := h.serve("s1", bookmarkInterval)
 	m := follow(t, "n1", dir, s)
+	// expect checks the names of the ConfigMaps and Secrets in the worker's replica.
 	expect := func(when string, want ...string) {
 		t.Helper()
 		publish(h, s)

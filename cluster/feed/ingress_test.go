@@ -16,6 +16,9 @@ import (
 
 // A feed is the stream of objects that a server sends to one worker node. The fixtures are in remote_test.go: h is the
 // committed state, s a server, and m the worker.
+//
+// publish passes changes of h to the server. Each expect lists the names in the worker's replica, m.Hub(). Calling
+// follow again with the same directory restarts the worker from its saved replica.
 
 func tlsIngress(name, class, secret string) *networkingv1.Ingress {
 	return &networkingv1.Ingress{
@@ -47,6 +50,7 @@ func TestANodeSeesOnlyServedIngressesAndTheirSecrets(t *testing.T) {
 			t.Errorf("%s, the node has %v, want %v", when, got, want)
 		}
 	}
+	// The only Ingress belongs to nginx, so the node needs neither it, nor its Secret c, nor the challenges.
 	expect("at first")
 	h.set(tlsIngress("shop", "", "a"))
 	expect("with an Ingress", "shop", "a", challenges.Name)
@@ -92,6 +96,8 @@ func TestTheDefaultViewIsTheOldestSupported(t *testing.T) {
 	}
 }
 
+// Troupe's ingress proxy supports Traefik's Middleware resources. A node gets only the Secret that the Middleware
+// currently names.
 func TestANodeSeesMiddlewaresAndTheirSecrets(t *testing.T) {
 	login := func(secret string) *api.Custom {
 		m := &api.Custom{Resource: ingressapi.Middlewares}

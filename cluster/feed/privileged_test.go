@@ -12,8 +12,9 @@ import (
 	"testing"
 )
 
-// A node with a full disk keeps applying pod changes, and has them after a restart. The checkpoint is the file with
-// its replica; see checkpoint_test.go for the helpers.
+// A node with a full disk keeps applying pod changes, and has them after a restart. The checkpoint is the file with its
+// replica. k.apply (checkpoint_test.go) saves an update, and k.loaded reads the file as a restarted agent would. The
+// replica starts empty at sequence number 1, and 999 updates each rewrite one of ten pods.
 func TestTheCheckpointIsWritableOnAFullDisk(t *testing.T) {
 	k := newCheckpointer(t)
 	dir := filepath.Dir(k.c.path)

@@ -42,8 +42,16 @@ import (
 // A feed is the stream by which a server keeps a worker node's replica current. It starts with a base (a full
 // snapshot), followed by changes and bookmarks. The worker saves them in a checkpoint file. In these tests, h is the
 // committed state, s a server and m a worker. A server sees changes of h only after publish.
+//
+// A hub is a node's in-memory replica, and a bookmark is an update without changes. A Position is a sequence number,
+// like etcd's revision, and an epoch: the leader's Raft term, and an incarnation that each restore raises. A worker is
+// Settled once it has a usable replica, from its checkpoint or a server. It is Current while it hears from a server
+// that knows a leader.
+//
+// The helpers node(name, podCIDR), pod(name, node) and service(namespace, name) are in feed_test.go.
 
-// history is the cluster's committed state.
+// history is the cluster's committed state. It starts empty, in incarnation 1 and term 1. Its sealer encrypts Secrets
+// at rest.
 type history struct {
 	t      testing.TB
 	sealer *seal.Sealer
@@ -61,6 +69,7 @@ func newHistory(t testing.TB) *history {
 	return h
 }
 
+// set creates or updates the objects in one transaction. Each takes the next sequence number.
 func (h *history) set(objects ...api.Object) {
 	h.t.Helper()
 	var changes []journal.Change
@@ -98,7 +107,7 @@ func (h *history) apply(changes ...journal.Change) {
 	h.state = next
 }
 
-// restore installs an old state at a higher sequence number.
+// restore installs an old state in the next incarnation, at the sequence number past.
 func (h *history) restore(to *journal.State, past uint64) {
 	h.t.Helper()
 	var records []journal.Placed
@@ -166,7 +175,8 @@ func (c countingConn) Read(p []byte) (int, error) {
 
 const bookmarkInterval = 20 * time.Millisecond
 
-// serve starts a feed server whose replica has the current state.
+// serve starts a feed server whose replica has the current state. The server reports a leader at 10.0.0.1:7420, which
+// is never dialed. Mark is the interval between its bookmarks, and Patience is how long a send may block.
 func (h *history) serve(address string, bookmarkInterval time.Duration) *server {
 	s := &server{address: address, hub: journal.NewHub(h.state), listen: bufconn.Listen(256 << 10)}
 	leader := "10.0.0.1:7420"
@@ -244,6 +254,8 @@ func (l *lines) String() string {
 	return l.all.String()
 }
 
+// config returns the settings of a worker in cluster "c", and its captured log. The worker leaves a server that is idle
+// or leaderless for Silence, and waits at most PauseMost before it reconnects.
 func config(t testing.TB, node, dir string, servers ...*server) (feed.RemoteConfig, *lines) {
 	log := &lines{}
 	return feed.RemoteConfig{
@@ -316,7 +328,9 @@ func (m *worker) expectView(h *history, node string) {
 	}
 }
 
-// visible is a naive reference implementation of a node's view of s.
+// visible is a naive reference implementation of a node's view of s. A node sees its own pods with their ConfigMaps and
+// Secrets, and all Services, EndpointSlices, Namespaces, NetworkPolicies and Nodes. Of another Node's status it sees
+// only the addresses. While a NetworkPolicy exists, it also sees a trimmed copy of every other pod that has an IP.
 func visible(t testing.TB, s *journal.State, node string) []*journal.Record {
 	var all []*journal.Record
 	refs := map[api.Key]bool{}
@@ -491,7 +505,8 @@ func slice(name string, addresses ...string) *discoveryv1.EndpointSlice {
 	}
 }
 
-// podWithSources is a pod that refers to secrets and ConfigMaps ("map:" before the name).
+// podWithSources returns a pod on node, with a UID derived from the number uid. It mounts each source: "x" is the
+// Secret x, and "map:x" the ConfigMap x.
 func podWithSources(name, node string, uid int, sources ...string) *corev1.Pod {
 	p := pod(name, node)
 	p.UID = types.UID(fmt.Sprint("uid-", uid))
@@ -507,6 +522,8 @@ func podWithSources(name, node string, uid int, sources ...string) *corev1.Pod {
 	return p
 }
 
+// nodeWithStatus returns a Node that lists that many images. Changing the number changes a part of the status that only
+// the node itself receives.
 func nodeWithStatus(name, cidr string, images int) *corev1.Node {
 	n := node(name, cidr)
 	n.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "192.0.2.1"}}
@@ -562,6 +579,8 @@ func TestANodeSeesTheSourcesOfItsPods(t *testing.T) {
 		w.expectEvents(want...)
 	}
 
+	// The Secret "none" does not exist yet. A pod and the sources that it brings along share a sequence number, and
+	// their events are sorted by resource.
 	h.set(podWithSources("a", "n1", 2, "token", "map:conf", "none"))
 	step("+configmaps/conf", "+pods/a", "+secrets/token")
 	pods, _, err := wanted.Pods()
@@ -583,6 +602,7 @@ func TestANodeSeesTheSourcesOfItsPods(t *testing.T) {
 	h.set(podWithSources("b", "n1", 3, "token"), nodeWithStatus("n2", "10.0.2.0/24", 9), nodeWithStatus("n1", "10.0.1.0/24", 9))
 	step("+pods/b", "+nodes/n1") // n1 does not receive n2's status
 	h.remove(podWithSources("a", "n1", 2))
+	// The Secret token stays, because pod b still mounts it.
 	step("-configmaps/conf", "-pods/a", "-secrets/none")
 	h.set(podWithSources("c", "n1", 4, "fresh"), secret("fresh", "1"), secret("fresh", "2")) // in one batch, the pod first
 	step("+pods/c", "+secrets/fresh", "+secrets/fresh")
@@ -635,6 +655,8 @@ func TestANodeGetsOnlyItsOwnFeed(t *testing.T) {
 	m.awaitSync(h, "n2")
 }
 
+// A server sends a removed node an empty base, so that it stops its pods and forgets its Secrets. The replica must stay
+// empty after a restart.
 func TestARemovedNodeEmptiesItsReplica(t *testing.T) {
 	h := newHistory(t)
 	n1 := node("n1", "10.0.0.0/24")
@@ -669,6 +691,7 @@ func TestASecondClusterCannotRemoveANode(t *testing.T) {
 	}
 	own, second := newHistory(t), newHistory(t)
 	own.set(system("own"), node("n1", "10.0.0.0/24"), podWithSources("a", "n1", 1))
+	// Put the second cluster ahead, so that the worker cannot dismiss it as a lagging server.
 	for second.state.Seq() <= own.state.Seq() {
 		second.set(system("second"))
 	}
@@ -739,6 +762,7 @@ func TestANodeFollowsOnlyTheRestoredCluster(t *testing.T) {
 	m.awaitSync(h, "n1")
 	w := watch(t, m.Hub())
 	last := h.state
+	// A real restore also skips a billion sequence numbers, so that no resource version is reused.
 	h.restore(old, h.state.Seq()+1_000_000_000)
 	publish(h, restored)
 	old1.links.cut()
@@ -802,6 +826,8 @@ func TestANodeRejectsStaleUpdates(t *testing.T) {
 	m.awaitSync(h, "n1")
 	at := r.Status().At
 	leader := "x"
+	// The worker is at sequence number 2 of incarnation 1 and term 5. Sequence is where an update ends, and After where
+	// it begins. View is the version of the set of kinds in a base, and must not be 0.
 	for name, part := range map[string]*messages.FeedPart{
 		"an older base":                 {Base: true, View: 1, Incarnation: 1, Term: 5, Sequence: 1, Leader: &leader},
 		"a base of an older term":       {Base: true, View: 1, Incarnation: 1, Term: 4, Sequence: 100, Leader: &leader},
@@ -953,6 +979,7 @@ func TestADamagedCheckpointWaitsForAServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// base is the file before pod b was added, so the update after it begins at len(base), with its length field.
 	flipped := func(at int) []byte {
 		d := bytes.Clone(whole)
 		d[at] ^= 0x10
@@ -1073,6 +1100,8 @@ func TestRandomHistories(t *testing.T) {
 	}
 }
 
+// randomChanges returns up to five changes, a third of them deletions. It uses few names, so that objects are often
+// updated, re-created and shared between pods.
 func randomChanges(h *history, r *rand.Rand, uid *int) (changes []journal.Change) {
 	for range 1 + r.IntN(5) {
 		n := r.IntN(4)

@@ -9,7 +9,8 @@ import (
 )
 
 // A checkpoint is the file with a worker node's replica. Applying a base (a full snapshot) rewrites it through a
-// temporary file. The helpers are in checkpoint_test.go.
+// temporary file. The helpers are in checkpoint_test.go: baseOf(5, …) is a base at sequence number 5, k.apply saves it,
+// and k.loaded reads the file as a restarted agent would. An invalidated file fails to load with errCorrupt.
 
 // Without the directory sync, a power failure could undo the rename and bring back outdated pods.
 func TestAFailedDirectorySyncInvalidatesTheCheckpoint(t *testing.T) {

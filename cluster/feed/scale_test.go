@@ -18,6 +18,10 @@ import (
 
 // A base is the full snapshot with which a worker node's feed starts. The fixtures are in remote_test.go: h is the
 // committed state, s a server, and m a worker.
+//
+// A feed is the stream from a server to a worker, and a hub is a node's replica. The duration passed to h.serve is the
+// interval between bookmarks, and publish passes changes of h to the server. podWithSources takes a name, a node, a
+// number for the UID and the Secrets to mount. In expectEvents, "+" is a creation or an update, and "-" a deletion.
 
 // services creates n Services with ten endpoints each.
 func (h *history) services(n int) {
@@ -74,6 +78,7 @@ func TestABaseOfTenThousandServices(t *testing.T) {
 	}
 	t.Logf("%d bytes", bytes)
 	c, _ := config(t, "n1", t.TempDir(), s)
+	// Keep the worker from giving up on the server while it prepares the large base.
 	c.Silence = time.Minute
 	for range 2 { // from the server, then from the checkpoint
 		r, err := feed.Open(c)
@@ -125,6 +130,7 @@ func TestANodeBehindCompactionGetsTheDifference(t *testing.T) {
 	w.expectEvents("+services/web", "-pods/a", "+pods/a", "-services/old")
 }
 
+// The test server disconnects a node after a send has blocked for two seconds.
 func TestANodeThatStopsReadingIsDisconnected(t *testing.T) {
 	h := newHistory(t)
 	h.set(podWithSources("a", "n1", 1))
@@ -170,6 +176,7 @@ func TestASlowNodeMissesNothing(t *testing.T) {
 	m := &worker{r, t, log}
 	m.awaitSync(h, "n1")
 	w := watch(t, r.Hub())
+	// Block the worker's reads while the changes pile up.
 	s.links.reading.Lock()
 	big := strings.Repeat("x", 64<<10)
 	for i := range 100 {
@@ -223,6 +230,7 @@ func TestTwoHundredNodes(t *testing.T) {
 		h.set(secret(fmt.Sprint("s", i), "2"))
 		publish(h, s)
 	}
+	// n7 now lists 5 images instead of 2, which is of no interest to other nodes.
 	h.set(service("default", "web"), nodeWithStatus("n7", "10.0.0.0/24", 5))
 	publish(h, s)
 	for i, parts := range streams {

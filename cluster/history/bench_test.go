@@ -16,7 +16,12 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// podLifecycles returns the changes of 200 pods from creation to deletion, grouped by step.
+// The history is a server's on-disk record of changes to objects. Store.Take copies new changes into it from the hub,
+// the server's in-memory replica of the cluster state.
+
+// podLifecycles returns the changes of 200 pods from creation to deletion, grouped by step. The five steps are created,
+// scheduled (on one of 50 nodes), running, ready and deleted. The pods are numbered starting at from. They have
+// realistic fields, because the history stores compressed differences; the primes 7919 and 104729 only vary the IDs.
 func podLifecycles(from int) (steps [][]journal.Change) {
 	steps = make([][]journal.Change, 5)
 	start := metav1.NewTime(time.Now().Truncate(time.Second))
@@ -61,7 +66,8 @@ func podLifecycles(from int) (steps [][]journal.Change) {
 	return steps
 }
 
-// BenchmarkTake measures the time and the disk space per change.
+// BenchmarkTake measures the time and the disk space per change. Each iteration commits 1,000 changes, and times only
+// the Take that stores them. The limits are generous, so that pruning does not distort the size.
 func BenchmarkTake(b *testing.B) {
 	hub := journal.NewHub(journal.NewState(api.Decode))
 	store, err := history.Open(history.Options{
@@ -76,6 +82,7 @@ func BenchmarkTake(b *testing.B) {
 		b.StopTimer()
 		for _, step := range podLifecycles(changes) {
 			s := hub.Snapshot()
+			// Commit the step as one transaction of a new cluster's first leader, in Raft term 1.
 			next, err := s.Apply(1, journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}, Base: s.Seq(), Time: time.Now().UnixNano(), Changes: step})
 			if err != nil {
 				b.Fatal(err)

@@ -18,6 +18,10 @@ import (
 // The fixture is in history_test.go. w.apply(set(o, false, nil)) writes o to the journal without an author,
 // w.store.Take copies new changes to the history's files, and w.open restarts the store. A gap is a period whose
 // changes are missing.
+//
+// The history is a server's on-disk record of changes, and w.hub is the replica that it reads them from. Each Take
+// appends a block to the current file. The files are numbered from 00000001.history, and a write after w.close begins
+// the next. w.now dates the changes, and the retention period is 7 days.
 
 // expectChanges fails unless the history has that many changes and no gap.
 func (w *world) expectChanges(changes int) {
@@ -34,7 +38,8 @@ func (w *world) close() {
 	}
 }
 
-// After a power failure the replica is behind until there is a quorum, however long that takes.
+// After a power failure the replica is behind until there is a quorum, however long that takes. Closing Settled signals
+// that the replica has caught up. Until then, files checks that the history's files still exist.
 func TestFilesAreKeptUntilTheReplicaSettles(t *testing.T) {
 	w := newWorld(t)
 	w.apply(set(configMap("a", "1"), false, nil))
@@ -159,6 +164,7 @@ func TestAFailedWriteLeavesAGap(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// Both limits, 10 more bytes here and 30 for a new file, cut a block short. Only the two "kept" changes remain.
 	limitFileSize(uint64(info.Size()) + 10)
 	for i := range 3 { // the first goes into the same file, the others into new ones
 		w.apply(set(configMap("a", fmt.Sprint("lost", i)), false, nil))
@@ -183,6 +189,7 @@ func TestAFailedWriteLeavesAGap(t *testing.T) {
 }
 
 // This node's clock has jumped ahead by a month. The changes look older than the retention period, but must be kept.
+// The store is closed after the fourth and the fifth change, which makes two files.
 func TestAClockThatIsFarAhead(t *testing.T) {
 	w := newWorld(t)
 	w.now = w.now.Add(-30 * 24 * time.Hour)

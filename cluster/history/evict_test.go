@@ -19,7 +19,12 @@ import (
 )
 
 // At its size limit, the history evicts the oldest changes of the largest namespace, so that one tenant cannot erase
-// the others' records. Queries report the evicted period as a gap. The fixture is in history_test.go.
+// the others' records. Queries report the evicted period as a gap.
+//
+// The history is a server's on-disk record of changes to objects. In the fixture (history_test.go), w.apply(set(o,
+// false, author)) stores o one second after the previous change, w.store.Take writes new changes to disk, and w.open
+// restarts the store. w.states has the true ConfigMap values after each change, and w.past returns the history's
+// version of them.
 
 var (
 	quiet = history.Select{Resource: "configmaps", Namespace: "default"}
@@ -67,6 +72,7 @@ func TestAFloodEvictsOnlyItsOwnNamespace(t *testing.T) {
 		}
 		w.open()
 	}
+	// Evictions leave small files, which must be merged instead of accumulating. 30 is a loose bound.
 	if size, count := w.store.Size(), len(files(t, w.o.Dir)); size > w.o.Limits.Bytes || count > 30 {
 		t.Errorf("%d bytes in %d files, want at most 1 MiB in 30 files", size, count)
 	}
@@ -79,6 +85,7 @@ func TestAFloodEvictsOnlyItsOwnNamespace(t *testing.T) {
 			t.Fatalf("version %d of %s has the author %v and the time %s", c.Version, c.Key, c.Author, c.Time)
 		}
 	}
+	// Check a sample of the earlier states.
 	for i := 0; i < len(w.states); i += 37 {
 		m := w.states[i]
 		got, gaps := w.past(m.at) // of all namespaces
@@ -94,6 +101,7 @@ func TestAFloodEvictsOnlyItsOwnNamespace(t *testing.T) {
 	if len(l.Changes) < 20 || len(l.Gaps) != 1 || !strings.Contains(l.Gaps[0].Reason, "largest namespace") || l.Complete {
 		t.Fatalf("the noisy namespace has %d changes and the gaps %v, want at least 20 changes and one gap for the eviction", len(l.Changes), l.Gaps)
 	}
+	// The noisy changes are at most two seconds apart, so the gap must end that close to the oldest that is left.
 	if oldest := l.Changes[len(l.Changes)-1].Time; oldest.Before(l.Gaps[0].Until) || oldest.Sub(l.Gaps[0].Until) > 2*time.Second {
 		t.Errorf("the gap ends at %s, but the changes begin at %s", l.Gaps[0].Until, oldest)
 	}
@@ -175,6 +183,8 @@ func TestACrashDuringAMergeLosesNothing(t *testing.T) {
 	}
 }
 
+// The first changes are dated three hours ahead, and then the clock is corrected. The last flood evicts both periods,
+// and the gap must cover the second although its dates are earlier.
 func TestAnEvictionAcrossAClockStepIsReported(t *testing.T) {
 	w, r := newSmallWorld(t), rand.New(rand.NewPCG(5, 5))
 	w.now = w.now.Add(3 * time.Hour)

@@ -260,6 +260,7 @@ func TestMissedChangesAreMerged(t *testing.T) {
 			w.open()
 		}
 		l := w.list(history.Query{Select: configMaps})
+		// Newest first: a=4, the merged changes of a and b (marked Several), and the two creations.
 		if len(l.Changes) != 5 || !l.Changes[1].Several || !l.Changes[2].Several || l.Changes[3].Several || len(l.Gaps) != 1 {
 			t.Errorf("%d changes, gaps %v; want one gap and 5 changes, of which the second and third are merged", len(l.Changes), l.Gaps)
 		}
@@ -355,6 +356,7 @@ func TestADamagedFile(t *testing.T) {
 		w.open()
 		w.apply(set(configMap("last", "1"), false, nil))
 		l := w.list(history.Query{Select: configMaps})
+		// There were 41 changes: ten in each of four files, and the last one.
 		if len(l.Changes) < 31 && len(l.Gaps) == 0 {
 			t.Errorf("seed %d: %d changes and no gap; want a gap, or the loss of at most one file's 10 changes", seed, len(l.Changes))
 		}
@@ -436,6 +438,7 @@ func TestADiskThatIsNearlyFull(t *testing.T) {
 	w.apply(set(configMap("a", "kept"), false, nil))
 	w.store.Close()
 	l := w.list(history.Query{Select: configMaps})
+	// The newest of the five files has survived with its one change, and "kept" is the other.
 	if len(l.Gaps) != 1 || len(l.Changes) != 2 {
 		t.Errorf("%d changes, gaps %+v; want 2 changes and one gap", len(l.Changes), l.Gaps)
 	}
@@ -491,6 +494,7 @@ func TestAnUnreadableFileExpires(t *testing.T) {
 	if _, err := os.Stat(unreadable); err != nil {
 		t.Errorf("the file was deleted before it expired: %v", err)
 	}
+	// newWorld sets a retention period of 7 days.
 	old := time.Now().Add(-8 * 24 * time.Hour)
 	if err := os.Chtimes(unreadable, old, old); err != nil {
 		t.Fatal(err)

@@ -11,10 +11,15 @@ import (
 	"github.com/troupe-sh/troupe/cluster/history"
 )
 
+// The history is a server's on-disk record of changes to objects. In the fixture (history_test.go), w.apply(set(o,
+// false, nil)) stores o, dated by the clock w.now, and appends the true ConfigMap values to w.states. w.past returns
+// the history's version of them, and the gaps in its record. w.store.Take writes new changes to disk, and w.close and
+// w.open restart the store.
+
 const day = 24 * time.Hour
 
 // The clock is wrong twice and is corrected each time, amid random restarts. A query for a correctly dated moment must
-// return that moment's objects. The fixture is in history_test.go.
+// return that moment's objects.
 func TestThePastIsCorrectAfterAWrongClock(t *testing.T) {
 	for seed := range uint64(24) {
 		w, r := newWorld(t), rand.New(rand.NewPCG(seed, 0))

@@ -11,6 +11,9 @@ import (
 // A lease permits a node to run at-most-once pods. After a node's address has changed, a clone at the old address may
 // still hold one. Lease therefore passes no lease on to Next until that one has expired, counting from when the node's
 // claim to the new address is published in its Node.
+//
+// An at-most-once pod must never run on two hosts. Extend receives each lease from the leader, with the time at which
+// its heartbeat was sent. liveness.Margin is a safety margin of 3 seconds after a lease's expiry.
 
 // The node's own leases last 15 seconds, but the previous holder's may last 90. That wait applies even if its record
 // disappears afterwards.

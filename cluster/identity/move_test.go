@@ -27,6 +27,8 @@ func TestMove(t *testing.T) {
 		responses     []Response
 		want          Outcome
 	}{
+		// The boolean is forced. A server that is moving itself counts for another server, but not for a worker. A
+		// Legacy server does not know claims, so the generation stays 0.
 		{"a worker node", "w", false, []Response{b, c}, granted},
 		{"a server beside a quorum", "a", false, []Response{b, c}, Outcome{Granted: true, Claim: Claim{1, "new"}, AwaitLease: true, CatchUp: true}},
 		{"all servers", "a", false, moving, granted},
@@ -54,7 +56,7 @@ func TestMove(t *testing.T) {
 
 // In a WireGuard mesh, a clone diverts the original's traffic, so the wait is extended by Settle. The grant comes in
 // second 14: the first round, 2+10 seconds of waiting, and a round for the claim. A round without responses restarts
-// the wait.
+// the wait. A forced move and the only server skip Settle, and are granted in second 4.
 func TestAMoveGivesADivertedOriginalTimeToReturn(t *testing.T) {
 	both := []Response{{Machine: "b"}, {Machine: "c"}}
 	for name, test := range map[string]struct {

@@ -9,6 +9,8 @@ import (
 // which the servers record a new Claim (a generation and an address). State is what the directory stores, and Start
 // describes the present host.
 
+// Own is the directory's claim, and Claims has the latest known claims by machine ID. In the takeover, another copy has
+// claimed generation 1. Meshed means that the agent listens in a WireGuard mesh.
 func TestWhichStartsNeedAMove(t *testing.T) {
 	state := State{Own: Claim{Address: "here"}, Hardware: "board"}
 	for name, test := range map[string]struct {
@@ -51,7 +53,8 @@ func TestAnUpgradeInTheMeshIsNoMove(t *testing.T) {
 	}
 }
 
-// runMove steps m once a second, and returns the granted claim and the number of rounds.
+// runMove steps m once a second, and returns the granted claim and the number of rounds. The other two of threeServers
+// (move_test.go), b and c, always respond and see no original. holder is the claim that b has on record at first.
 func runMove(t *testing.T, m *Move, holder Claim) (Claim, int64) {
 	t.Helper()
 	for round := int64(1); round < 60; round++ {

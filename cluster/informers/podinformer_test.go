@@ -51,6 +51,7 @@ func (h *podHub) put(p *corev1.Pod) journal.Change {
 	return journal.Change{Key: api.KeyOf(p), Value: value, Index: api.Indexes(p)}
 }
 
+// apply commits the changes. Each gets the next resource version, starting at 1, and one without a value is a deletion.
 func (h *podHub) apply(changes ...journal.Change) {
 	next, err := h.Snapshot().Amended(changes)
 	if err != nil {

@@ -13,8 +13,10 @@ import (
 	"testing"
 )
 
-// TestJoinScript runs the install command with curl and sh, on a host where Troupe v1.2.3
-// appears to be installed. test/e2e/install covers a fresh host.
+// TestJoinScript runs the install command with curl and sh, on a host where Troupe v1.2.3 appears to be installed.
+// test/e2e/install covers a fresh host. newFixture (installer_test.go) starts an HTTPS server that offers v1.2.3 and
+// accepts only validToken. The fake troupe prints its arguments after "ran:". With a wrong pin, curl fails, but the
+// pipeline succeeds because sh gets an empty script.
 func TestJoinScript(t *testing.T) {
 	bin := t.TempDir()
 	for _, name := range []string{"troupe", "trouped"} {
@@ -57,6 +59,8 @@ func TestJoinScript(t *testing.T) {
 	}
 }
 
+// --release-key demands signed programs, which a server's archive does not provide. The test cuts the shell functions
+// out of joinScript, and calls the download step alone.
 func TestAHostWithAReleaseKeyRefusesTheProgramsOfAServer(t *testing.T) {
 	_, script, _ := strings.Cut(joinScript, "<<'END'\n")
 	functions, _, _ := strings.Cut(script, "\nmain() {")

@@ -35,6 +35,8 @@ func TestDNS01AndCNAMEsWithPebble(t *testing.T) {
 				s.dns.SetCNAME(name, target)
 			}
 			hosts := []string{"*.example.test", "example.test", "a.tunnel.example.test", "*.inside.example.test", "outside.test"}
+			// obtain completes an order and verifies its certificate. The second list permits DNS-01 for all hosts, and
+			// "" means that no certificate is being renewed. Each s.leader() is a new Issuer.
 			_, order := s.obtain(hosts, hosts, "")
 			for _, c := range order.Challenges {
 				if (c.Alias == "alias.example.test") != (c.Host == "inside.example.test" || c.Host == "outside.test") {

@@ -21,6 +21,10 @@ import (
 	"github.com/troupe-sh/troupe/test/acmetest"
 )
 
+// The issuer obtains certificates for Ingresses, from an ACME CA or from the cluster's local CA. Place creates an ACME
+// order, Check is the self-check of its challenges, and Advance takes its next step. acmetest.StartDNS starts a local
+// DNS server that accepts TSIG-signed updates of acmetest.Zone, example.test.
+
 var (
 	loopback      = netip.MustParseAddr("127.0.0.1")
 	otherLoopback = netip.MustParseAddr("127.0.0.2") // the tests' servers do not listen here
@@ -73,6 +77,7 @@ func TestLocalCA(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// This name exceeds the 64 characters of a certificate's common name.
 	long := strings.Repeat("a", 63) + ".example.test"
 	leaf, err := i.Sign(ca, []string{long, "*.example.org"}, now)
 	if err != nil {
@@ -83,6 +88,7 @@ func TestLocalCA(t *testing.T) {
 
 	_, err = i.Sign(leaf, []string{"a.test"}, now)
 	wantError(t, err, certificate.Misconfigured, "not a CA certificate")
+	// The CA is valid for ten years.
 	_, err = i.Sign(ca, []string{"a.test"}, now.AddDate(11, 0, 0))
 	wantError(t, err, certificate.Misconfigured, "expired")
 	_, err = i.Sign(certificate.KeyPair{Chain: ca.Chain, Key: leaf.Key}, []string{"a.test"}, now)
@@ -210,6 +216,7 @@ func TestSelfCheck(t *testing.T) {
 	}
 }
 
+// The host's address is excluded first as a loopback address, and then as a part of the cluster's own ranges.
 func TestSelfCheckAvoidsExcludedAddresses(t *testing.T) {
 	dns := acmetest.StartDNS(t, acmetest.Loopback())
 	dns.SetAddress("a.test", loopback)

@@ -80,8 +80,10 @@ func startScriptedCA(t *testing.T, changes script) (certificate.Account, certifi
 	}}, certificate.Order{URL: server.URL + "/order", Key: newKey(t)}
 }
 
-// The cases follow step-ca's source, and logs of ZeroSSL in the bug reports of ACME clients.
+// The cases follow step-ca's source, and logs of ZeroSSL in the bug reports of ACME clients. Advance takes an order's
+// next step. A final error ends the order, and a transient one is retried.
 func TestResponsesOfOtherCAs(t *testing.T) {
+	// validating matches an order that still waits for a.test and has no problem.
 	const validating, finalized = "Unvalidated:a.test Finalized:false Problem:{Reason: ", "Finalized:true"
 	failed := challengeIs("pending", acmeProblem("connection"))
 	for name, test := range map[string]struct {
@@ -123,6 +125,8 @@ func TestResponsesOfOtherCAs(t *testing.T) {
 	}
 }
 
+// The scripted CA's directory has no renewalInfo (ARI) endpoint. Its own TLS certificate, CABundle, stands in for the
+// certificate to renew.
 func TestACAWithoutRenewalInformation(t *testing.T) {
 	i := issuer.New(issuer.Options{})
 	account, _ := startScriptedCA(t, script{"/order": {{201, orderIs("pending").body}}})

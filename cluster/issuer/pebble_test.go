@@ -116,6 +116,7 @@ func TestOrdersWithPebble(t *testing.T) {
 		start := time.Now().Add(time.Hour).Truncate(time.Second)
 		s.pebble.SetRenewalWindow(t, chain, start, start.Add(time.Hour))
 		info, err := s.leader().RenewalInfo(t.Context(), s.account.ACME, chain)
+		// Pebble sends a Retry-After of six hours with its renewal information.
 		if err != nil || !info.Start.Equal(start) || !info.End.Equal(start.Add(time.Hour)) || info.RetryAfter != 6*time.Hour {
 			t.Errorf("renewal information: %+v, %v; want the window that was set, and a retry after 6h", info, err)
 		}
@@ -140,6 +141,8 @@ func TestOrdersWithPebble(t *testing.T) {
 		}
 	})
 	run("failed validations", func(t *testing.T, s site) {
+		// Nothing listens on otherLoopback (127.0.0.2). On loopback, the web server responds with 404, because only
+		// obtain gives it the tokens.
 		s.dns.SetAddress("closed.example.test", otherLoopback)
 		s.dns.SetAddress("unserved.example.test", loopback)
 		for host, reason := range map[string]certificate.Reason{"closed.example.test": certificate.PortClosed, "unserved.example.test": certificate.WrongDNS} {
@@ -149,6 +152,7 @@ func TestOrdersWithPebble(t *testing.T) {
 			}
 		}
 	})
+	// acmetest.StartPebble puts blocked.test on Pebble's block list.
 	run("a rejected host", func(t *testing.T, s site) {
 		_, err := s.leader().Place(t.Context(), s.account, []string{"blocked.test"}, nil, "")
 		if e := wantError(t, err, certificate.Failed, "forbidden by policy"); !e.Final {

@@ -16,7 +16,8 @@ func cloudflareSettings() certificate.DNS {
 }
 
 // The issuer writes DNS-01 records through a fake of Cloudflare's API. It must avoid needless requests, honour
-// Retry-After, and keep the API token out of its messages.
+// Retry-After, and keep the API token out of its messages. The fake has only the zone example.test, and stores its
+// records in dns. SetOutage replaces its responses.
 func TestCloudflare(t *testing.T) {
 	dns := acmetest.StartDNS(t, acmetest.Loopback())
 	dns.SetNameServer("ns.test")
@@ -35,6 +36,7 @@ func TestCloudflare(t *testing.T) {
 			t.Errorf("%s after %d requests, want %q after %d", got, api.Requests()-before, want, requests)
 		}
 	}
+	// One request looks up the zone, and one adds each record. The issuer then remembers that it wrote them.
 	check("<nil>", 3)
 	check("<nil>", 0)
 	certIssuer = issuer.New(options) // finds that the records exist

@@ -26,8 +26,8 @@ func (a *countingAPI) DeleteRecords(context.Context, string, []libdns.Record) ([
 	return nil, nil
 }
 
-// All namespaces share the DNS provider's rate limit, so one of them gets only half of it: 500 requests per
-// providerWindow. Beyond that, an addition fails and a deletion waits.
+// All namespaces share the DNS provider's rate limit, so one of them gets only half of it: 500 of the 1,000 requests
+// per providerWindow (5 minutes). Beyond that, an addition fails and a deletion waits.
 func TestANamespaceGetsAShareOfTheProvidersRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, api := newProviderClient(certificate.DNS{Provider: certificate.Cloudflare, Token: "token"}, nil), new(countingAPI)
@@ -50,6 +50,8 @@ func TestANamespaceGetsAShareOfTheProvidersRequests(t *testing.T) {
 	})
 }
 
+// An issuer runs at most maxChecks (32) self-checks of ACME challenges concurrently. One namespace gets half of those
+// slots.
 func TestSlowChecksOfOneNamespaceLeaveSlotsForOthers(t *testing.T) {
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel() // acquire fails instead of waiting

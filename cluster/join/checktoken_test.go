@@ -30,6 +30,7 @@ func TestValidToken(t *testing.T) {
 	expect("wrong secret", wrongSecret.Text(), false)
 	expect("wrong role", wrongRole.Text(), false)
 	expect("checked before", token.Text(), true)
+	// Move the server's clock past the token's lifetime of one minute.
 	w.clock.set(2 * time.Minute)
 	expect("expired", token.Text(), false)
 }

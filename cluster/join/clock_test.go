@@ -17,6 +17,8 @@ import (
 
 // w is a cluster of one server (join_test.go). w.clock.set sets the offset of all nodes' clocks from the real time.
 
+// Found creates a cluster's CA and its first server's certificate, which lasts 24 hours. Every step therefore
+// invalidates that certificate, and the Renewer must replace it within two seconds.
 func TestAClockStepRenewsAServersCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var clock clocktest.Clock
@@ -37,7 +39,8 @@ func TestAClockStepRenewsAServersCertificate(t *testing.T) {
 }
 
 // While the clock is ahead, the revoked credential looks expired. Its record must survive, because the certificate is
-// valid again once the clock is corrected.
+// valid again once the clock is corrected. A credential is a user's client certificate. It lasts pki.UserLife (24
+// hours), and pki.Leeway (5 minutes) is the tolerated clock skew.
 func TestAClockJumpUndoesNoRevocation(t *testing.T) {
 	w := newWorld(t)
 	c := w.credential(t, "ann")
@@ -48,8 +51,8 @@ func TestAClockJumpUndoesNoRevocation(t *testing.T) {
 	w.expectRevoked(t, true, c)
 }
 
-// The clocks go back by more than pki.Renewable, the time for which an expired certificate can be renewed. Neither
-// that step nor its correction may lock the worker out.
+// The clocks go back by more than pki.Renewable, the time for which an expired certificate can be renewed. Neither that
+// step nor its correction may lock the worker out. IssueOwn renews the server's own certificate first.
 func TestAWorkerRenewsWhileTheClocksAreBehindAndAfterwards(t *testing.T) {
 	w := newWorld(t)
 	r := Renewer{Store: w.joinWorker(t, "n1").Store, Servers: func() []string { return []string{w.address} }}

@@ -22,7 +22,8 @@ import (
 )
 
 // A credential is a user's client certificate. The cluster records each one in a Secret, so that it can be listed and
-// revoked. w is a cluster of one server (join_test.go).
+// revoked. w is a cluster of one server (join_test.go). Direct calls of w.srv count as the user root, and w.clock.set
+// offsets the clock from the real time.
 
 func must[T any](v T, err error) T {
 	if err != nil {
@@ -42,6 +43,7 @@ func (w *world) unrecorded(user string) *x509.Certificate {
 	return must(w.store.Authority().User(user, nil, must(pki.NewKey()).Public(), 0, w.clock.now()))
 }
 
+// expectRevoked checks that the server rejects all the certificates as revoked or, if want is false, accepts them all.
 func (w *world) expectRevoked(t *testing.T, want bool, certificates ...*x509.Certificate) {
 	t.Helper()
 	for i, c := range certificates {
@@ -131,12 +133,15 @@ func TestACredentialIsRecordedAtFirstUseAndUntilItExpires(t *testing.T) {
 	if err := hub.Until(t.Context(), recorded, api.Secrets); err != nil {
 		t.Fatal(err)
 	}
+	// Move past the credential's lifetime and the tolerated clock skew. Issuing another deletes expired records.
 	w.clock.set(pki.UserLife + 2*pki.Leeway)
 	if w.credential(t, "bob"); recorded(hub.Snapshot()) {
 		t.Error("the record of an expired credential is kept")
 	}
 }
 
+// The snapshot saved predates both revocations and the second credential. Amend returns the changes that a restore
+// applies to it.
 func TestARestoreKeepsRevocations(t *testing.T) {
 	w := newWorld(t)
 	hub := w.reg.Journal.Hub()

@@ -38,6 +38,11 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// A host joins with a single-use token, which is stored as a Secret and lasts TokenLife (one hour). The server makes
+// three writes: it binds the token to the host's key, creates the Node, and deletes the token. A pki.Store holds a
+// node's key and certificates, and the machine ID is derived from that key. Hub() is the server's replica of the
+// cluster state.
+
 var (
 	address = netip.MustParseAddr("10.0.0.9")
 	network = pki.Cluster{Name: "demo", Pods: netip.MustParsePrefix("10.244.0.0/16"), Services: netip.MustParsePrefix("10.96.0.0/16"), Domain: "cluster.local"}
@@ -62,6 +67,8 @@ type world struct {
 	intercept func(c *command.Commit, do func() (*command.Committed, error)) (*command.Committed, error) // optional
 }
 
+// newWorld starts the server. Direct calls of w.srv count as requests on its unix socket, which have the identity
+// admin.
 func newWorld(t *testing.T) *world {
 	t.Helper()
 	w := &world{reg: apiservertest.Start(t, nil), clock: &clock{}}
@@ -675,6 +682,7 @@ func TestExpiredTokensAreDeleted(t *testing.T) {
 	}
 	value := string(r.Value)
 	secret := base64.StdEncoding.EncodeToString(parsed.Secret[:])
+	// The last 84 characters of a token's text encode its secret.
 	if strings.Contains(value, string(parsed.Secret[:])) || strings.Contains(value, secret) || strings.Contains(value, old[len(old)-84:]) {
 		t.Error("the Secret contains the token")
 	}
@@ -690,6 +698,7 @@ func TestExpiredTokensAreDeleted(t *testing.T) {
 	}
 }
 
+// The first server never joins. Enrol records its machine ID in its existing Node, or creates the Node from fresh.
 func TestAServerEnrolsItsOwnNode(t *testing.T) {
 	w := newWorld(t)
 	fresh := &corev1.Node{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Node"}, ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"zone": "a"}}}
@@ -719,7 +728,8 @@ func TestAServerEnrolsItsOwnNode(t *testing.T) {
 	}
 }
 
-// The leader may be lost at any moment of a start.
+// The leader may be lost at any moment of a start. The first attempt fails its leadership check, the second fails its
+// write, and the third succeeds.
 func TestEnrolWaitsForALeader(t *testing.T) {
 	w := newWorld(t)
 	verify, calls, written := w.srv.config.Verify, 0, 0
@@ -756,6 +766,7 @@ func TestEnrolWaitsForALeader(t *testing.T) {
 func TestDue(t *testing.T) {
 	w := newWorld(t)
 	c := w.store.Certificate()
+	// Certificates are backdated by pki.Leeway, so this is the time of issue.
 	begin := c.NotBefore.Add(pki.Leeway)
 	for at, want := range map[time.Duration][2]bool{
 		0:                             {false, false},

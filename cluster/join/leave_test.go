@@ -22,6 +22,10 @@ import (
 
 // Leave removes a node gracefully and reports its stages: PODS while it drains the node, JOURNAL while a server leaves
 // Raft, and LEFT. w is a cluster of one server (join_test.go), and config.Servers fakes the IDs of the Raft members.
+//
+// A joined server's Raft ID is its machine ID, Store.Machine(); "1" and "other" stand for another server.
+// Store.ToServer returns a node's client credentials. No agent runs on the joined nodes, so the tests set their Ready
+// conditions and remove their stopped pods.
 
 // leave calls Leave with the credentials in config, and returns the reported stages.
 func (w *world) leave(t *testing.T, config *tls.Config, m *messages.Leave, onProgress func(*messages.Leaving)) ([]messages.Leaving_Stage, error) {
@@ -182,6 +186,7 @@ func TestLeaveIsRefused(t *testing.T) {
 		w.setReady(t, name, corev1.ConditionTrue)
 	}
 	w.setReady(t, "n1", corev1.ConditionUnknown)
+	// This pod has no controller that would replace it.
 	w.createPod("lonely", "n2", false)
 	for name, c := range map[string]struct {
 		as       Options

@@ -33,7 +33,8 @@ func stateWith(t *testing.T, objects ...api.Object) *journal.State {
 }
 
 // A restore does not roll back which hosts are members. The current Nodes stay, and regain only the user's labels and
-// taints from the snapshot. Join tokens are dropped, because they may have been used.
+// taints from the snapshot. Join tokens are dropped, because they may have been used. Amend returns the changes that
+// adapt the snapshot (saved) to the running cluster (now).
 func TestARestoreKeepsMembership(t *testing.T) {
 	node := func(name, machine string, labels map[string]string, taints ...string) *corev1.Node {
 		n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels, Annotations: map[string]string{pki.MachineAnnotation: machine}}}
@@ -68,6 +69,8 @@ func TestARestoreKeepsMembership(t *testing.T) {
 	if names := slices.Sorted(maps.Keys(nodes)); !slices.Equal(names, []string{"joined", "rebuilt"}) {
 		t.Fatalf("got the Nodes %v, want joined and rebuilt", names)
 	}
+	// The present machine ID and arch label win. The server and pod network labels and the unreachable taint are the
+	// system's, so they do not return.
 	want := node("rebuilt", "new", map[string]string{"disk": "ssd", "arch": "amd64"}, "kept", "dedicated")
 	n := nodes["rebuilt"]
 	if d := cmp.Diff(want.Annotations, n.Annotations) + cmp.Diff(want.Labels, n.Labels) + cmp.Diff(want.Spec, n.Spec); d != "" {

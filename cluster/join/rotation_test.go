@@ -23,6 +23,10 @@ import (
 // A CA rotation has three steps. Start publishes the Next CA. Once all nodes trust it, RotateCA makes it the Signer,
 // and the old CA becomes Previous. Finish retires that one, although pods can still need it (ForPods). w is a cluster
 // of one server (join_test.go).
+//
+// A pki.Store holds one node's key and certificates, and w.store is that of the first server. No agents run, so a node
+// learns of a step only when the test calls w.follow. The number in that call is how many ServiceAccount tokens of the
+// old CA the node's pods still have.
 
 // follower returns the Follower that applies CA states on the node with store.
 func (w *world) follower(store *pki.Store, oldTokens int) Follower {
@@ -151,6 +155,7 @@ func TestForcingAFinishKeepsTheOldCAForPods(t *testing.T) {
 	w := newWorld(t)
 	ctx, worker := t.Context(), w.joinWorker(t, "n1").Store
 	w.reg.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "tenant"}})
+	// Three pods have run since before the rotation. Each mounts the CA bundle in a different way.
 	started := metav1.NewTime(time.Now().Add(-time.Hour))
 	bundle := corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{LocalObjectReference: corev1.LocalObjectReference{Name: "kube-root-ca.crt"}}}
 	pod := &corev1.Pod{

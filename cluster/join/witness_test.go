@@ -37,6 +37,7 @@ func TestAWitnessJoinsAsAServer(t *testing.T) {
 		servers = append(servers, n.Annotations[api.JournalAnnotation])
 	}
 	w.srv.config.Servers = func() []string { return servers }
+	// The argument true is force, which must not override this check.
 	mayLeave := func(name string) error {
 		return (&nodeRemoval{server: w.srv, node: api.Key{Resource: "nodes", Name: name}}).checkCanLeave(true)
 	}
@@ -48,6 +49,7 @@ func TestAWitnessJoinsAsAServer(t *testing.T) {
 	}
 }
 
+// The node "old" declares another feature, but not the support for witnesses.
 func TestAWitnessTokenWaitsForEveryNode(t *testing.T) {
 	w := newWorld(t)
 	w.joinWorker(t, "old")

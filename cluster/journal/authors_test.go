@@ -10,6 +10,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// An Entry is one transaction of the journal, the cluster's datastore. It batches the changes of several commands
+// (write requests). A change's author is a user, or an actor such as control/scheduler. set(pod("a"), "1") stores the
+// value "1" as pod a (state_test.go), and Epoch{1, 1} identifies a new cluster's first leader.
+
 // Older agents recorded only the last command's author for a whole entry. With several commands, the author of a
 // change is therefore unknown.
 func TestTheAuthorOfAnOlderAgentsEntry(t *testing.T) {

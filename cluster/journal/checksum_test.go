@@ -8,7 +8,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
 )
 
-// Servers compare checksums to detect a diverged replica.
+// Servers compare checksums to detect a diverged replica. suite.Set(name, value) stores a pod, and each change takes
+// the next sequence number. So s has only a=1, with resource version 3, and is at sequence number 4. Raised returns the
+// state as after a restore, in the next incarnation.
 func TestChecksum(t *testing.T) {
 	state := func(changes ...journal.Change) *journal.State {
 		t.Helper()

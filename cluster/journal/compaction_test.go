@@ -12,8 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// Hub.Compact drops old changes from the watch history. It spares each resource's last few, up to sparedChanges and
-// sparedBytes, so that a watch of a quiet resource can resume. The helpers are in state_test.go and hub_test.go.
+// Hub.Compact drops old changes from the watch history. It spares each resource's last few, up to sparedChanges (100)
+// and sparedBytes (256 KiB), so that a watch of a quiet resource can resume. A Hub is a node's replica of the cluster
+// state. mustApply (state_test.go) numbers changes from 1, and Compact takes the last number that it may drop.
 
 // rewrites returns n changes of one pod to a value of size bytes.
 func rewrites(n, size int) []Change {
@@ -57,6 +58,8 @@ func TestCompactionKeepsNewChangesAndTheLastFew(t *testing.T) {
 	}
 }
 
+// A cursor is a watch. follow (hub_test.go) opens one and counts its wakes, and next(t, 10) reads up to ten changes.
+// The pod's deletion wakes both cursors, and the Node's change has also woken the second.
 func TestCompactionDoesNotDisturbOpenCursors(t *testing.T) {
 	h := NewHub(mustApply(t, NewState(decode), rewrites(10, sparedBytes+1)...))
 	cursors := []*follower{follow(h, h.Seq(), "pods"), follow(h, h.Seq())} // of pods, and of all resources

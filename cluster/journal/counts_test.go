@@ -14,6 +14,8 @@ func TestCountsAndSizeFollowTheObjects(t *testing.T) {
 	random, s := rand.New(rand.NewPCG(1, 2)), NewState(decode)
 	randomText := func(most int) string { return strings.Repeat("x", random.IntN(most)) }
 	for round := range 300 {
+		// Command results count towards Size and expire after CommandAge, which here is ten rounds. The extra arguments
+		// of set are index terms.
 		e := Entry{Epoch: Epoch{1, 1}, Base: s.Seq(), Time: int64(round) * int64(CommandAge) / 10, Commands: []Command{{ID: fmt.Sprint(round), Result: []byte(randomText(500))}}}
 		for range random.IntN(4) {
 			c := set(pod(fmt.Sprint(random.IntN(6))), randomText(20_000), "a"+randomText(200), "b")
@@ -40,6 +42,8 @@ func TestCountsAndSizeFollowTheObjects(t *testing.T) {
 				t.Fatalf("round %d: %d pods are counted, of %d", round, got, want)
 			}
 		}
+		// Size adds frameOverhead for each object and command. There are fewer than 20: six pods and about ten
+		// commands.
 		if got := next.Size(); got < size || got > size+20*frameOverhead || got != read.Size() {
 			t.Fatalf("round %d: the size is %d, and %d when it is read again; the snapshot has %d", round, got, read.Size(), size)
 		}

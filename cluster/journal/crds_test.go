@@ -12,7 +12,8 @@ import (
 )
 
 // Decoded schemas are large. A record therefore keeps only the outline, which is the CRD without its schemas and
-// last-applied annotation, and shares the whole CRD only while a reader holds it.
+// last-applied annotation, and shares the whole CRD only while a reader holds it. numberedCRD(0), from kinds_test.go,
+// defines the kind Thing0. Object and Peek both return the whole CRD.
 func TestRecordKeepsOnlyTheOutlineOfACRD(t *testing.T) {
 	crd := numberedCRD(0).(*apiextensionsv1.CustomResourceDefinition)
 	crd.Annotations = map[string]string{corev1.LastAppliedConfigAnnotation: "{}", "kept": "yes"}

@@ -15,6 +15,9 @@ import (
 
 // A Hub is a node's replica of the cluster state, and a Cursor is a watch on it. The hub calls a cursor's wake
 // function once when changes are waiting, and again only after a read has returned fewer changes than its limit.
+//
+// The helpers are in state_test.go: set(key, value) is a change, and mustApply returns the state after its changes,
+// which are numbered consecutively from 1. h.parked holds the cursors that wait for a wake.
 
 // follower reads through a cursor as an actor does: when it is woken.
 type follower struct {
@@ -91,6 +94,7 @@ func TestACursorOfSeveralResourcesReadsThemInOneOrder(t *testing.T) {
 	for two.next(t, 1) == 1 {
 	}
 	all.next(t, 100)
+	// Changes 2 and 5 are the pod's. The cursor skips them, but its position still reaches 5.
 	if got, want := fmt.Sprint(two.seen, two.upTo, two.wakes), "[1 3 4] 5 1"; got != want {
 		t.Errorf("two resources: the changes, position and wakes are %s, want %s", got, want)
 	}
@@ -189,6 +193,7 @@ func TestManyWatchersBesideAWriter(t *testing.T) {
 	}
 }
 
+// The helper decode fails for the value "broken". A replaced version stays decoded for decodedOldLimit more changes.
 func TestObjectsAreDecodedOnceAndShared(t *testing.T) {
 	calls := 0
 	s := NewState(func(key api.Key, value []byte, seq uint64) (api.Object, error) {

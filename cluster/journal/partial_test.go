@@ -16,6 +16,10 @@ import (
 
 // A partial replica is the subset of the cluster state that a worker node has. Follow applies changes to it, and
 // Replace a full list, like an informer's relist.
+//
+// Their number argument is the sequence number that the replica reaches, like etcd's revision. An Epoch identifies the
+// leader: its Raft term, and an incarnation that each restore raises. A Hub publishes states to cursors, which are
+// watches.
 
 // decodeUID decodes a value "uid:…".
 func decodeUID(key api.Key, value []byte, seq uint64) (api.Object, error) {
@@ -87,6 +91,7 @@ func TestAPartialReplicaEmitsWatchEvents(t *testing.T) {
 				t.Errorf("batch size %d: got %q, want %q", most, got, want)
 			}
 		}
+		// Pod c brings two older Secrets into the node's view. Events with the same number are sorted by resource.
 		follow(15,
 			placed(12, 4, "secrets", "old", "u4:x"), placed(12, 5, "secrets", "older", "u5:x"), placed(12, 12, "pods", "c", "u6:x"),
 			placed(13, 3, "pods", "b", "u2:x"), // already in the replica
@@ -109,6 +114,8 @@ func TestAPartialReplicaEmitsWatchEvents(t *testing.T) {
 			t.Fatal(err)
 		}
 		hub.Publish(next)
+		// An object that is newer than the replica (20) appears at its resource version. All other differences appear
+		// at 30, the version of the list.
 		expectEvents("21 +d=u10:x@21", "25 -b", "25 +b=u9:x@25", "30 old=u4:y@4", "30 +came=u11:x@7", "30 -older", "30 -s")
 		if hub.Snapshot().Incarnation() != 2 {
 			t.Error("Replace did not adopt incarnation 2")
@@ -215,6 +222,7 @@ func TestReplaceEmitsTheDifference(t *testing.T) {
 	}
 }
 
+// The list has one pod more than the watch history holds (PastLimit). Their versions run from 2 to PastLimit+2.
 func TestAnOversizedReplaceExpiresWatches(t *testing.T) {
 	s, err := NewState(decodeUID).Replace(firstEpoch, 1, nil)
 	if err != nil {

@@ -12,9 +12,11 @@ import (
 )
 
 // A Record stores an encoded object and caches its decoded form. These tests check when that cache is dropped to save
-// memory. The helpers are in state_test.go.
+// memory. mustApply (state_test.go) returns the state after changes such as set(key, value). Record.Object decodes the
+// value unless it is cached.
 
-// After decodedNewLimit later changes, a record keeps only a weak pointer to its pod.
+// After decodedNewLimit later changes, a record keeps only a weak pointer to its pod. The test still references "held",
+// so only "seen" is collected and decoded again.
 func TestAnOldPodStaysDecodedWhileReferenced(t *testing.T) {
 	decoded := map[string]int{}
 	s := mustApply(t, NewState(func(key api.Key, _ []byte, _ uint64) (api.Object, error) {

@@ -13,6 +13,9 @@ import (
 // An Epoch is a leader's fencing token: the Raft term, and an incarnation that each restore raises. A restore sends a
 // snapshot through the log in consecutive parts. It advances the sequence number by a billion, so that no resource
 // version is reused.
+//
+// Apply takes the Raft term in which an entry was logged. suite.Set(name, value) stores a pod, and each change takes
+// the next sequence number. A Hub publishes states to watchers.
 
 func TestTheEpochIsThatOfTheLastEntry(t *testing.T) {
 	s := journal.NewState(suite.Decode)
@@ -109,6 +112,7 @@ func TestRestoreTakesItsPartsInOrderOrNotAtAll(t *testing.T) {
 	if r, ok := next.Get(suite.Pod("a")); !ok || string(r.Value) != "saved" || r.Seq != 1 {
 		t.Errorf("a is %v, want the saved version", r)
 	}
+	// Three changes preceded the restore: a twice, and b.
 	if next.Len() != 1 || next.Incarnation() != 2 || next.Seq() != 3+1_000_000_000 || next.Epoch().Term != epoch.Term {
 		t.Errorf("%d objects, epoch %v, change %d; want one object, incarnation 2 in the same term, and change 1000000003", next.Len(), next.Epoch(), next.Seq())
 	}
@@ -127,6 +131,7 @@ func TestRestoreTakesItsPartsInOrderOrNotAtAll(t *testing.T) {
 	}
 }
 
+// The state reaches sequence number 2, so two waiters return, and the third waits until it is canceled.
 func TestReachedWaitsForANumber(t *testing.T) {
 	h := journal.NewHub(journal.NewState(suite.Decode))
 	ctx, cancel := context.WithCancel(t.Context())

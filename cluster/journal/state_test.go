@@ -23,6 +23,10 @@ import (
 // State is the journal's immutable state machine. Each change gets the next sequence number, like etcd's revision. An
 // Entry is a transaction. It applies only if its Epoch{incarnation, term} is the current leader's, and its Base is the
 // state's sequence number.
+//
+// The first argument of Apply is the Raft term in which the entry was logged. A new state has incarnation 1, and each
+// restore raises it. NewHub(s).Subscribe(n, …) watches the changes after n. Each resource's watch history holds
+// PastLimit (10,000) changes and PastBytes (64 MiB); an older position gets ErrGone.
 
 // decode is a Decoder that needs no kinds: the value becomes an annotation.
 func decode(key api.Key, value []byte, seq uint64) (api.Object, error) {
@@ -105,6 +109,7 @@ func TestAnEntryIsRefusedAsAWhole(t *testing.T) {
 	}
 }
 
+// Deleting the missing pod "none" uses up sequence number 4.
 func TestChangesAreNumbered(t *testing.T) {
 	s := mustApply(t, NewState(decode), set(pod("b"), "1"), set(pod("a"), "1"), set(pod("b"), "2"), del(pod("none")))
 	s2 := mustApply(t, s, del(pod("a")), set(api.Key{Resource: "nodes", Name: "n1"}, "1"))

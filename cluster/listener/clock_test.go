@@ -12,8 +12,9 @@ import (
 )
 
 // An offset of 1,000 hours makes the peer's certificate look expired or not yet valid. ClockOffset must still measure
-// it, and must still verify the peer's name and CA. s2 is a server and w1 a worker; the helpers are in
-// listener_test.go.
+// it, and must still verify the peer's name and CA. s2 is a server and w1 a worker; newNode (listener_test.go) takes
+// that role as its boolean, and open starts the node's TLS listener. Both use the real clock, so setting the caller's
+// clock back puts them ahead. newFirstServer creates an unrelated cluster.
 func TestClockOffsetIsMeasuredDespiteInvalidDates(t *testing.T) {
 	var clock clocktest.Clock
 	own := must(pki.Open(t.TempDir(), clock.Now))(t)

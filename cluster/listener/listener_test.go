@@ -21,6 +21,8 @@ import (
 
 // A node's TLS port carries both HTTP requests and the Raft connections of the journal, the cluster's datastore. In
 // these tests, s1 and s2 are servers, and w1 is a worker node.
+//
+// A pki.Store holds a node's key and certificates. Its ToServer returns the TLS configuration for dialing any server.
 
 var (
 	local  = netip.MustParseAddr("127.0.0.1")
@@ -201,6 +203,8 @@ func TestAWorkerForwardsClientsToAServer(t *testing.T) {
 	if got, err := httpGet(client, e.address()); err != nil || got != "s1 HTTP/2.0" {
 		t.Errorf("a client: %q, %v; want the response of s1", got, err)
 	}
+	// Transport addresses one node, so the worker responds itself. The function gives the node name to expect, unless
+	// Want overrides it, and the boolean selects HTTP/2.
 	if got, err := httpGet(Transport(first, func(string) string { return "w1" }, false), e.address()); err != nil || got != "w1 HTTP/1.1" {
 		t.Errorf("a request for the node itself: %q, %v; want the response of w1", got, err)
 	}
@@ -233,6 +237,7 @@ func TestAWorkerForwardsClientsToAServer(t *testing.T) {
 	}
 }
 
+// One address may use an eighth of the listener's limit.
 func TestOneAddressDoesNotTakeAllConnections(t *testing.T) {
 	store, _ := newFirstServer(t)
 	e := open(t, store, nil) // allows 100 connections, 12 per address

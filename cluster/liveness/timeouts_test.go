@@ -9,6 +9,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
+// There are four timeouts. silence (by default 4s, at least 2s) is how long a node may miss heartbeats. unreachable and
+// notReady (30s) are how long pods stay on a node with that taint. lease (15s, or 90s at another site) is how long a
+// node may run at-most-once pods without a response from the leader.
+
 // A Node's annotations override the cluster's failure timeouts (Patience). Describe lists the result with the source
 // of each override, and is empty if there is none. An upgrade raises shorter timeouts to its own, up to five minutes.
 func TestTimeoutsOfANode(t *testing.T) {

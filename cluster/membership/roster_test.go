@@ -5,8 +5,9 @@ import (
 	"testing"
 )
 
-// A Roster indexes the members by name (Named) and TLS address (Serving). Among duplicates the first wins: twin has
-// b's name and a's TLS address.
+// A Roster indexes the members by name (Named) and TLS address (Serving). Among duplicates the first wins: twin has b's
+// name and a's TLS address. newMembership (transport_test.go) returns a Membership and the fake directory d that lists
+// its members. Address is a member's port for actor messages.
 func TestTheRosterFollowsTheMembers(t *testing.T) {
 	a := Member{Node: "a", Address: "a:1", TLS: "a:2", Roles: []string{Server}}
 	b, twin := Member{Node: "b", Address: "b:1"}, Member{Node: "b", Address: "c:1", TLS: "a:2"}

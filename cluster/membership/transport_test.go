@@ -44,7 +44,8 @@ func envelopeBytes(t *testing.T, node string) []byte {
 	return data
 }
 
-// batchOf returns a batch with a single message.
+// batchOf returns a batch with a single message. Serializer 0 is protobuf, the only one that is accepted. The batch has
+// a forged sender, target address and header, which must not survive.
 func batchOf(typeName, target string, data []byte, serializer int32) *remote.RemoteMessage {
 	return &remote.RemoteMessage{MessageType: &remote.RemoteMessage_MessageBatch{MessageBatch: &remote.MessageBatch{
 		TypeNames: []string{typeName}, Targets: []*actor.PID{actor.NewPID("10.0.0.66:7421", target)}, Senders: []*actor.PID{actor.NewPID("10.0.0.66:7421", "evil")},
@@ -126,7 +127,8 @@ func (d *directory) LocateActors(node, connected string) string {
 	return cmp.Or(connected, d.claimed[node], listed.Address)
 }
 
-// newMembership returns a Membership, its directory, and a function that connects it to n2 at address "1".
+// newMembership returns a Membership, its directory, and a function that connects it to n2 at address "1". The peer
+// always authenticates as the worker n2, whatever the directory lists.
 func newMembership(members ...Member) (*Membership, *directory, func() (net.Conn, error)) {
 	d := &directory{members: members}
 	m := &Membership{outbound: map[string]*outboundConn{}, config: Config{

@@ -10,6 +10,9 @@ import (
 
 // The helpers are in pki_test.go. Each node has its own fake clock, Time, which starts at begin. Who authenticates a
 // client, and WhoRenews does so for a certificate renewal, with looser rules for the dates.
+//
+// founder creates a cluster with its server s1, and joined adds a worker whose certificate is dated by the server's
+// clock. handshake returns the client's error last. A node's certificate lasts 24 hours, and a CA's ten years (caLife).
 
 // The server's clock is set back by 40 days. It must still issue its own certificate, and the errors on both sides
 // must point to the clocks.
@@ -20,6 +23,7 @@ func TestAServerStartsWithItsClockBeforeItsCA(t *testing.T) {
 	if err := s.IssueOwn(s.ca, address); err != nil {
 		t.Fatal(err)
 	}
+	// For the worker, the server's new certificate expired 39 days ago: 40 days less its lifetime.
 	if _, _, err := handshake(s.Listener(), n.ToServer()); !errors.Is(err, ErrExpired) || !strings.Contains(err.Error(), "at least 39d ahead") {
 		t.Errorf("the worker reports: %v; want ErrExpired with the clock offset", err)
 	}

@@ -28,6 +28,10 @@ import (
 // A Store holds a node's key and certificates. Listener and MachineListener return TLS configurations for serving; the
 // latter admits only nodes. ToServer, ToNode and ToMachine return those for dialing any server, a node by name, or a
 // node by machine ID. Who authenticates the client of a connection.
+//
+// A node's certificate lasts 24 hours. Certificates are backdated by Leeway (5 minutes), the tolerated clock skew.
+// CA.Machine issues a node's certificate, and CA.User a user's, with the default lifetime if its duration is 0. Joining
+// configures a new host that knows only the CA's hash. A sealer encrypts the CA's key at rest.
 
 var (
 	begin   = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -222,6 +226,7 @@ func TestACachedCertificateIsStillChecked(t *testing.T) {
 	}
 }
 
+// Refuse installs a check of outgoing connections. ToPeer, the configuration for Raft, is exempt.
 func TestRefuseBlocksAllButRaftConnections(t *testing.T) {
 	s := founder(t)
 	n := joined(t, s, Identity{Node: "n1"})
@@ -342,6 +347,7 @@ func TestClockSkewIsReported(t *testing.T) {
 	n.Time = begin.Add(-time.Hour)
 	for name, c := range map[string]*tls.Config{"a member": n.ToServer(), "a joining host": Joining(Hash(s.ca.certificate), n.clock.now)} {
 		_, _, clientErr := handshake(s.Listener(), c)
+		// The times are the client's clock, and the start of the certificate's validity: begin minus Leeway.
 		if !errors.Is(clientErr, ErrClock) || !strings.Contains(clientErr.Error(), "2026-01-02T02:04:05Z") || !strings.Contains(clientErr.Error(), "2026-01-02T02:59:05Z") {
 			t.Errorf("%s: got %v, want ErrClock with both times", name, clientErr)
 		}
@@ -375,6 +381,7 @@ func TestAStoreSurvivesARestart(t *testing.T) {
 	if err != nil || !again.certificate.Equal(s.ca.certificate) || s.Cluster().Name != "demo" || s.Identity().Node != "s1" {
 		t.Errorf("a second Found: got %v, %v, %v; want the original CA, cluster and name", err, s.Cluster(), s.Identity())
 	}
+	// The five files are the node's key and certificate, the CA's key and certificate, and the cluster's settings.
 	files, err := os.ReadDir(filepath.Join(s.dir, "pki"))
 	if err != nil || len(files) != 5 {
 		t.Errorf("%d files, %v; want 5", len(files), err)
@@ -477,6 +484,8 @@ func TestAMemberCannotJoinAnotherCluster(t *testing.T) {
 	}
 }
 
+// The test prepends a line "ID KEY" to the sealer's key file, which makes that the current key. OpenCA must then
+// re-encrypt the CA's key.
 func TestTheCAKeyIsEncryptedWithTheNewestKey(t *testing.T) {
 	s := founder(t)
 	file := filepath.Join(s.dir, "seal.key")
@@ -520,7 +529,8 @@ func TestTheCARejectsInvalidRequests(t *testing.T) {
 	}
 }
 
-// The CA's signature is not enough if the identity in the certificate is malformed.
+// The CA's signature is not enough if the identity in the certificate is malformed. A node's identity is exactly one
+// URI of the form troupe://CLUSTER/ROLE/NODE/MACHINE-ID.
 func TestMalformedIdentitiesAreRejected(t *testing.T) {
 	s := founder(t)
 	good := s.Identity()
@@ -648,6 +658,7 @@ func FuzzRequest(f *testing.F) {
 	})
 }
 
+// The token key signs ServiceAccount tokens, so all servers of a cluster need the same one.
 func TestTheTokenKeyIsDerivedFromTheCA(t *testing.T) {
 	ca, err := NewCA("c", time.Now())
 	if err != nil {

@@ -23,6 +23,9 @@ import (
 // A CA rotation has three steps: Start makes a new CA trusted, Switch makes it sign, and Finish retires the old one.
 // Each returns a signed CAState for the nodes to adopt. Running pods keep getting a serving certificate from their old
 // CA until Finish is called with releasePods, its boolean argument.
+//
+// From pki_test.go, founder creates a cluster with the server s1, and joined adds a node. All clocks stand at begin,
+// and 10.96.0.1 is the IP of the kubernetes Service. Joining configures a host whose join token has that CA's hash.
 
 func must[T any](v T, err error) T {
 	if err != nil {
@@ -169,6 +172,8 @@ func TestRotation(t *testing.T) {
 	}
 }
 
+// Latest returns the published state if the node accepts it, and otherwise the node's own. Outdated tells a server that
+// the published state must be replaced.
 func TestOnlyANewerStateOfATrustedCAIsAdopted(t *testing.T) {
 	r := newRotating(t)
 	old := r.server.ca

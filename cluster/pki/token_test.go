@@ -8,6 +8,9 @@ import (
 	"testing"
 )
 
+// A join token carries a role, an ID, a secret, the SHA-256 hash of the cluster's CA, and optionally server addresses.
+// The array passed to NewToken is that hash, whose value does not matter here.
+
 func TestATokenIsOneWord(t *testing.T) {
 	for _, role := range []Role{RoleServer, RoleNode} {
 		token := NewToken(role, [32]byte{1, 2, 3})
@@ -57,6 +60,7 @@ func TestACutOrMistypedTokenIsNoticed(t *testing.T) {
 			}
 		}
 	}
+	// The token's checksum must catch each change. No error may quote what follows the 7 characters of "troupe_".
 	for _, b := range bad {
 		if _, err := ParseToken(b); err == nil {
 			t.Errorf("%q was accepted", b)

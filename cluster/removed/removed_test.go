@@ -57,7 +57,8 @@ func TestRemovedServersAreTracked(t *testing.T) {
 	}
 }
 
-// The test follows a real hub, and includes a restart.
+// Servers follows a hub, the node's replica of the cluster state, and saves its findings in a file that survives a
+// restart. m1 and m2 are servers, and m3 is a worker.
 func TestAServerThatIsDeletedIsRefused(t *testing.T) {
 	state := journal.NewState(api.Decode)
 	apply := func(changes ...journal.Change) *journal.State {
@@ -93,6 +94,7 @@ func TestAServerThatIsDeletedIsRefused(t *testing.T) {
 		}
 		return s
 	}
+	// expectRefused checks whether m2's server certificate is refused. As a worker, m2 must always be accepted.
 	expectRefused := func(s *Servers, want bool) {
 		t.Helper()
 		synctest.Wait()

@@ -77,6 +77,8 @@ func statusOf(t *testing.T, phase troupev1.MeshPhase, nodes string) Status {
 	return Read(state)
 }
 
+// In the phase MeshOn, the mesh waits for the nodes that are not meshed yet, and in MeshStopping for those that still
+// are. The cases with "down" check that an unreachable node does not keep its operation in progress.
 func TestOperationsExcludeEachOther(t *testing.T) {
 	for _, c := range []struct {
 		phase   troupev1.MeshPhase
@@ -118,6 +120,7 @@ func TestAStalledMeshCanBeReversedWhileIPv6WaitsForIt(t *testing.T) {
 	}
 }
 
+// The mesh is on, so s1 also has to restart for WireGuard unless it is meshed. Precedence decides.
 func TestOneOfSimultaneousOperationsProceeds(t *testing.T) {
 	for nodes, want := range map[string]Operation{"s1:ipv6:trial": Upgrade, "s1:ipv6": WireGuard, "s1:ipv6:meshed": IPv6} {
 		s := statusOf(t, troupev1.MeshOn, nodes)

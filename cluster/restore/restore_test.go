@@ -143,6 +143,8 @@ func TestRetentionOfDeletedVolumesRestarts(t *testing.T) {
 	}
 }
 
+// The table maps the present cluster's IPv6 ranges to a part of the expected error. Only the snapshot's own ranges are
+// accepted, and no error may advise purging the node.
 func TestADualStackSnapshotNeedsItsRanges(t *testing.T) {
 	own, prefix := newKeys(t), netip.MustParsePrefix
 	options := clusternet.Options{Pods6: prefix("fd77:1::/56"), Services6: prefix("fd77:2::/112")}

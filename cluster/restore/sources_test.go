@@ -31,6 +31,8 @@ import (
 // A restore takes what users have requested from the snapshot (saved). What it cannot roll back, such as the network,
 // disks and backup locations, comes from the running cluster (present). A rehearsal is a trial restore from a
 // read-only backup repository, which must not disturb the original cluster.
+//
+// system is the namespace kube-system. pod(name, node, phase), from restore_test.go, returns a pod in default.
 
 // outcome is the state after a restore.
 type outcome struct {
@@ -77,6 +79,8 @@ func nodeAt(name, ip string) *corev1.Node {
 	return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}, Status: corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: ip}}}}
 }
 
+// The mesh is the WireGuard network between the nodes. The phase "" means that there is no Mesh object. A warning is
+// due if the snapshot's cluster encrypted its traffic and the present one does not.
 func TestARestoreNeverChangesTheMesh(t *testing.T) {
 	meshInPhase := func(phase troupev1.MeshPhase) []api.Object {
 		if phase == "" {
@@ -97,7 +101,7 @@ func TestARestoreNeverChangesTheMesh(t *testing.T) {
 }
 
 // kube-system gets the snapshot's UID, which identifies the cluster in backups, the present CA state, and the required
-// features of both.
+// features of both. The Secret is a dashboard session, which must not be restored.
 func TestTheSystemNamespaceIsMerged(t *testing.T) {
 	namespace := func(id string, f features.Feature) *corev1.Namespace {
 		return &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: system, UID: types.UID(id), Annotations: map[string]string{pki.StateAnnotation: id, features.Annotation: string(f)}}}
@@ -113,6 +117,7 @@ func TestTheSystemNamespaceIsMerged(t *testing.T) {
 	}
 }
 
+// The annotation selects port 53 for cluster DNS. The NetworkPolicies of a cluster without it may allow only port 7453.
 func TestTheDNSPortComesFromTheSnapshotLikeItsPolicies(t *testing.T) {
 	older := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: system}}
 	newer := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: system, Annotations: map[string]string{dnsport.Annotation: "true"}}}
@@ -190,6 +195,7 @@ func (o outcome) warned(text string) bool {
 // Floating addresses are virtual IPs that one node holds at a time. Saved addresses return to their owners if the pool
 // is usable here, but none changes its node. want lists "OWNER ADDRESS NODE;".
 func TestFloatingAddressesMustFitThePresentCluster(t *testing.T) {
+	// table allocates NETWORK.200, .201 and so on to the owners, all on the node holder.
 	table := func(network, holder string, owners ...floating.Owner) api.Object {
 		pool, err := floating.ParsePool(network + ".200-" + network + ".209")
 		if err != nil {
@@ -241,6 +247,8 @@ func TestVolumesKeepTheirPresentData(t *testing.T) {
 	user.Spec.Volumes = []corev1.Volume{{VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
 	before, after := volumeOn("data", "a", "1Gi", corev1.VolumeBound), volumeOn("data", "b", "2Gi", corev1.VolumeBound)
 	persistent.Ask(before, persistent.Request{Verb: persistent.FailOver})
+	// A released volume deletes its disk when it expires. stale is the copy left on a, and adopted is the snapshot's
+	// record of the disk on b, which now has the live data. newer was created after the snapshot.
 	stale, adopted := volumeOn("former", "a", "1Gi", corev1.VolumeReleased), volumeOn("adopted", "b", "1Gi", corev1.VolumeReleased)
 	newer := volumeOn("newer", "c", "1Gi", corev1.VolumeBound)
 	got := restoreOver(t, []api.Object{user, before, adopted}, []api.Object{nodeAt("a", ""), nodeAt("b", ""), after, stale, newer})
@@ -258,6 +266,8 @@ func TestVolumesKeepTheirPresentData(t *testing.T) {
 	}
 }
 
+// The snapshot has the volume on disk-a, and it has since moved to disk-b. The present disk wins, unless the deletion
+// has already removed it from the volume's status.
 func TestTheDiskOfAMovedVolumeAroundADeletion(t *testing.T) {
 	moved := volumeOn("data", "b", "1Gi", corev1.VolumeBound)
 	marked := moved.DeepCopy()

@@ -23,6 +23,9 @@ import (
 // Package rights authorizes nodes, like Kubernetes' Node authorizer and NodeRestriction admission plugin. A node's
 // identity has a name and a machine ID, which must match its Node's annotation. Most requests here come from the
 // worker n1.
+//
+// A command.Change is one write. Status updates only the status, and Purge deletes despite finalizers. Its UID and
+// Version are preconditions. The extra arguments of rights.Write are annotations that a node may set on its Node.
 
 const (
 	id1 = "00000000-0000-8000-8000-000000000001"
@@ -187,6 +190,7 @@ func (v *vanishing) Get(key api.Key) (*journal.Record, bool) {
 	return v.Objects.Get(key)
 }
 
+// The first lookup, which checks the node's membership, still finds the Node.
 func TestANodeDeletedDuringAuthorizationIsForbidden(t *testing.T) {
 	s := cluster(t)
 	for name, c := range map[string]command.Change{
@@ -290,6 +294,8 @@ func TestStaleWritesGetConflictOrNotFound(t *testing.T) {
 	}
 }
 
+// Nodes, Namespaces, Services and their endpoints are readable by all nodes. The Secrets a and pull-a and the ConfigMap
+// env-a belong to n1's pod; those with b belong to n2's.
 func TestNodeReadPermissions(t *testing.T) {
 	s := cluster(t)
 	key := func(resource, name string) api.Key {

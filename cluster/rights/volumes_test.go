@@ -16,7 +16,8 @@ import (
 
 // Each entry creates a pod, a PVC, a PV and a VolumeAttachment. The PVC "grasping" names a PV that is bound to another
 // PVC, which must not give n1 access. The Secret mine-attach is only for the CSI controller. want lists the names that
-// n1 can access.
+// n1 can access. The helper state (rights_test.go) gives each object its name as its UID, so each PV's ClaimRef names
+// the PVC of the same entry. api.Claims and api.Volumes are the resources of PVCs and PVs.
 func TestANodeCanAccessTheVolumesOfItsPods(t *testing.T) {
 	var objects []api.Object
 	for _, c := range []struct{ name, node, volume string }{{"mine", "n1", "mine"}, {"other", "n2", "other"}, {"grasping", "n1", "other"}} {
@@ -66,8 +67,8 @@ func TestANodeCanAccessTheVolumesOfItsPods(t *testing.T) {
 	}
 }
 
-// Mounted checks the content of the writes that a node makes to mount volumes. Only the case without a name is
-// allowed.
+// Mounted checks the content of the writes that a node makes to mount volumes. Only the case without a name is allowed.
+// It takes the node's name, the old object and the new one. id1 is n1's machine ID, and id2 another host's.
 func TestMountedAllowsOnlyVolumeFields(t *testing.T) {
 	for name, change := range map[string]func(*corev1.Node){
 		"": func(n *corev1.Node) {

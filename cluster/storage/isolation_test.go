@@ -13,8 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// A server that has had no leader for isolatedAfter ends its watches, so that clients move to a server with current
-// data. A shorter loss, as in an election, must not disturb them.
+// A server that has had no leader for isolatedAfter (10 seconds) ends its watches, so that clients move to a server
+// with current data. A shorter loss, as in an election, must not disturb them. RequireLeader admits a watch, and the
+// channel from isolationOf is closed when that watch must end.
 func TestOnlyALongLossOfTheLeaderEndsWatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var leaderless atomic.Bool
@@ -57,7 +58,8 @@ func TestOnlyALongLossOfTheLeaderEndsWatches(t *testing.T) {
 	})
 }
 
-// With an idempotency key, the client can safely retry on another server, so it gets the error early.
+// With an idempotency key, the client can safely retry on another server, so it gets the error early. Here no commit
+// ever learns whether it took effect. change (store_test.go) creates a ConfigMap.
 func TestAWriteWithAKeyDoesNotWaitForALostLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(Config{Commit: func(context.Context, *command.Commit) (*command.Committed, error) {

@@ -92,6 +92,7 @@ func TestRegistryErrorsAreReturned(t *testing.T) {
 	}
 }
 
+// Every attempt reports a conflict at the same resource version, 7, so wait pauses until the deadline passes.
 func TestAWriteThatKeepsConflictingTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -204,6 +205,8 @@ func TestAnUnconfirmedReadIsRefused(t *testing.T) {
 	}
 }
 
+// A read waits up to 3 seconds (leaderWait) for a leader. moves is how long there is none, and want is whether the read
+// succeeds.
 func TestAReadWaitsWhileLeadershipMoves(t *testing.T) {
 	value, err := api.Encode(change.Object)
 	if err != nil {
@@ -240,7 +243,8 @@ func TestAReadWaitsWhileLeadershipMoves(t *testing.T) {
 	}
 }
 
-// A pin keeps the state that a client is paging through, so that all its pages are consistent.
+// A pin keeps the state that a client is paging through, so that all its pages are consistent. At most pinMax (64)
+// states are kept, each for pinFor (5 minutes).
 func TestPinsAreFewAndShortLived(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		states := make([]*journal.State, pinMax+1)

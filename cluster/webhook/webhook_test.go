@@ -85,6 +85,7 @@ func TestUsersTextCannotMentionOrFormat(t *testing.T) {
 		t.Errorf("Discord: %s %s, want wait=true, no mentions, and one code block and the link within 2000 bytes", req.URL, body)
 	}
 
+	// Priority 4 is ntfy's "high", which a problem of severity Error gets.
 	req, body = receive(t, notify.Ntfy, m)
 	if len(body) >= 4096 || !utf8.ValidString(body) || req.Header.Get("X-Markdown") != "no" || req.Header.Get("X-Click") != m.Link || req.Header.Get("X-Priority") != "4" {
 		t.Errorf("ntfy: %v %s, want plain UTF-8 below 4096 bytes, with the link and priority 4", req.Header, body)
@@ -95,6 +96,8 @@ func TestUsersTextCannotMentionOrFormat(t *testing.T) {
 	}
 }
 
+// Rejected means that the message's content may be the cause, so other messages can still succeed. Retry-After is
+// capped at MaxRetryAfter (24 hours), and a date counts from the response's Date header.
 func TestResponses(t *testing.T) {
 	const tooMany = "HTTP 429 Too Many Requests"
 	for _, c := range []struct {

@@ -16,6 +16,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/membership"
 )
 
+// The fixture b (node_test.go) runs the membership layer of nodes against a real Consul, in which the cluster "test" is
+// the service troupe-test. A member list is written as "a b c", and watch records every list that a node sees.
+// consul.Begin bootstraps a cluster, and consul.Find looks one up for a join; both return the existing members.
+
 const managementToken = "c0ffee00-1111-2222-3333-444455556666"
 
 // The ACL rules that a node's token needs.

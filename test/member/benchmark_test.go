@@ -12,6 +12,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/consul"
 )
 
+// The fixture (node_test.go) runs the membership layer of nodes against a real Consul. w.start starts servers, of which
+// a is the leader. w.run adds a node in this process, and w.spawn one in a child process. consul.DefaultTTL is the
+// production lifetime of a registration, 2 seconds, which governs how soon a killed node is noticed.
+
 // report reports the median and the maximum.
 func report(b *testing.B, took []time.Duration) {
 	slices.Sort(took)
@@ -57,8 +61,8 @@ func BenchmarkKill(b *testing.B) {
 	report(b, took)
 }
 
-// BenchmarkRequest measures the round trip of one write through the link to the leader's fake
-// registry.
+// BenchmarkRequest measures the round trip of one write of a 2 KiB pod from node b to the leader, which acknowledges it
+// without storing it. The first write only opens the connection.
 func BenchmarkRequest(b *testing.B) {
 	w := newFixture(b, startConsul(b, ""))
 	all := w.start("a", "b")

@@ -211,7 +211,8 @@ func (s *consulServer) reverseProxy() *httputil.ReverseProxy {
 	return proxy
 }
 
-// registered returns the node names and cluster IDs of the passing registrations.
+// registered returns the node names and cluster IDs of the passing registrations. Nodes of the cluster "test" register
+// as the service troupe-test. managementToken (acl_test.go) matters only with ACLs.
 func (s *consulServer) registered() (nodes, clusters []string, err error) {
 	var all []struct {
 		Service struct{ Meta map[string]string }

@@ -13,7 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/membership"
 )
 
-// The Consul agents have ACLs and TLS, and open only the ports that the manual lists.
+// The Consul agents have ACLs and TLS, and open only the ports that the manual lists. There are three Consul servers,
+// and one client agent, b.consul, through which Troupe's nodes a, b and c register. The member list that a sees (watch)
+// must not change while that agent restarts and its registrations are lost. A new node must be discovered after
+// Consul's leader has died. The ACL settings are in acl_test.go.
 func TestDiscoverySurvivesFailuresOfRedundantConsul(t *testing.T) {
 	t.Parallel()
 	b := newFixture(t, nil)
@@ -59,8 +62,9 @@ func TestDiscoverySurvivesFailuresOfRedundantConsul(t *testing.T) {
 	b.waitForMembers("a b c", append(nodes, start("c"))...)
 }
 
-// Basic authentication needs a proxy, and namespaces and partitions need Consul Enterprise, so a
-// proxy checks and removes them.
+// Basic authentication needs a proxy, and namespaces and partitions need Consul Enterprise, so a proxy checks and
+// removes them. startHardenedConsul (acl_test.go) starts a server with ACLs and TLS. consul.Find, the lookup of a
+// joining node, both registers and queries.
 func TestConsulVariablesApplyToEveryRequest(t *testing.T) {
 	server := startHardenedConsul(t)
 	proxy := server.reverseProxy()

@@ -27,6 +27,11 @@ import (
 // These tests run the membership layer of several nodes against a real Consul. The fixture b is in node_test.go:
 // b.start starts servers, b.run a node in this process, and b.spawn one in a child process. Node a is the leader, and
 // a member list is written as "a b c".
+//
+// b.nodeConfig without a role describes a worker. Each node registers in "cluster-1", with the machine ID
+// machine-of-NAME, version v1 and the unused TLS address 127.0.0.1:1. Its registration expires after b.ttl, by default
+// 5 seconds. That is also the grace period for which members are kept after an outage of Consul. write sends a commit
+// to the leader, and a gate is the actor that receives other nodes' requests.
 
 // memberHistory records every member list that a node's watchers receive, until stop is called.
 type memberHistory struct {
@@ -73,6 +78,8 @@ func (b *fixture) waitForRegistered(want string) {
 	})
 }
 
+// withEachProvider (providers_test.go) runs the test with Consul alone, with Node objects alone (b.nodes), and with
+// Node objects plus Consul on b and d. A Node publishes the TLS port just below the actor port, and no version.
 func TestNodesDiscoverEachOther(t *testing.T) { withEachProvider(t, testNodesDiscoverEachOther) }
 
 func testNodesDiscoverEachOther(t *testing.T, b *fixture) {
@@ -101,7 +108,8 @@ func testNodesDiscoverEachOther(t *testing.T, b *fixture) {
 			t.Errorf("member is %+v, want %+v on loopback", m, want)
 		}
 	}
-	// A node's identity resolves to that node, and those of the control tree resolve to the leader.
+	// A node's identity resolves to that node, and those of the control tree resolve to the leader. Each entry is an
+	// identity, its kind and the expected node.
 	for _, id := range [][3]string{{"b", membership.Machine, "b"}, {"registry", membership.Control, "a"}, {"nodes", membership.Control, "a"}} {
 		pid := worker.membership.Find(id[0], id[1])
 		if want := worker.membership.Gate(id[2]); pid == nil || !pid.Equal(want) {
@@ -287,6 +295,7 @@ func cpu(t *testing.T, pid int) time.Duration {
 	}
 	fields := strings.Fields(string(text[strings.LastIndex(string(text), ")")+1:]))
 	var ticks int64 // of 10 ms: proc(5)
+	// These fields are utime and stime.
 	for _, field := range fields[11:13] {
 		n, err := strconv.ParseInt(field, 10, 64)
 		if err != nil {

@@ -48,8 +48,9 @@ type nodeConfig struct {
 	CA            authority
 }
 
-// testNode has the cluster parts of an agent: membership, the tree for node-to-node messages and, on
-// the leader, a fake registry actor.
+// testNode has the cluster parts of an agent: membership, the tree for node-to-node messages and, on the leader, a fake
+// registry actor. In an agent, the registry commits all writes. A node's link actor forwards them to the leader's gate
+// actor, which passes them to the registry.
 type testNode struct {
 	nodeConfig
 	identity   *identity
@@ -62,6 +63,8 @@ type testNode struct {
 	written    atomic.Int64 // the commits that the registry has received
 }
 
+// run starts a node in this process. It has no datastore: the read index 42 and the sequence number 41 are arbitrary,
+// and the TLS address is a placeholder.
 func run(s nodeConfig, log *slog.Logger) (m *testNode, err error) {
 	m = &testNode{nodeConfig: s, system: supervise.NewSystem(log)}
 	name := s.CertifiedAs

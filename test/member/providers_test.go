@@ -37,7 +37,8 @@ func (n *nodeObjects) write(name string, value []byte) {
 	n.hub.Publish(next)
 }
 
-// add writes the Node of m, and lets m follow the replica.
+// add writes the Node of m, and lets m follow the replica. A Node publishes its agent's TLS port, and discovery expects
+// actor messages on the next port, hence the -1. JournalAnnotation marks a server.
 func (n *nodeObjects) add(m *testNode) {
 	self, _ := m.membership.Roster().Named(m.Node)
 	at := netip.MustParseAddrPort(self.Address)
@@ -86,6 +87,8 @@ func withEachProvider(t *testing.T, test func(*testing.T, *fixture)) {
 	}
 }
 
+// The worker c joins the servers a and b twice, each time on a new port, and its write must get a response from the
+// leader a. watch (membership_test.go) records a's member lists: at least the initial one, an arrival and a departure.
 func TestANodeThatReturnsIsReached(t *testing.T) {
 	withEachProvider(t, func(t *testing.T, b *fixture) {
 		all := b.start("a", "b")

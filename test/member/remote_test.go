@@ -38,6 +38,10 @@ import (
 // A node forwards writes through its link actor to the leader's gate actor, in Envelope messages. The fixture b is in
 // node_test.go. Node a is the leader unless b.leader is set; it acknowledges every commit, and its read index is
 // always 42.
+//
+// b.start starts servers, b.run one node in this process, and b.spawn one in a child process. written counts the
+// commits that a node has received as the leader. withEachProvider repeats a test with discovery through Consul, Node
+// objects and both.
 
 // createPod returns a commit that creates a pod with an annotation of size bytes.
 func createPod(id string, size int) *command.Commit {
@@ -80,7 +84,8 @@ func testRequestsReachTheLeader(t *testing.T, b *fixture) {
 	}
 }
 
-// Concurrent commits of 3 MiB must get through, and one of 20 MiB must be rejected as too large.
+// Concurrent commits of 3 MiB must get through, and one of 20 MiB must be rejected, because an envelope holds at most
+// 16 MiB.
 func TestBigMessages(t *testing.T) {
 	b := newFixture(t, startConsul(t, ""))
 	all := b.start("a", "b")
@@ -112,8 +117,8 @@ func TestBigMessages(t *testing.T) {
 	}
 }
 
-// The link bounds the number of requests in flight. Those that it has sent time out with an unknown outcome, and the
-// excess is rejected with TooManyRequests.
+// The link allows 1,024 requests in flight. Those that it has sent time out with an unknown outcome, and the excess is
+// rejected with TooManyRequests.
 func TestStalledLeaderCausesBackpressure(t *testing.T) {
 	t.Parallel()
 	b := newFixture(t, startConsul(t, ""))
@@ -179,8 +184,8 @@ func TestImpostorReceivesNoWrites(t *testing.T) {
 	}
 }
 
-// A node can register any role in Consul. Writes can contain Secrets, so only certified servers may
-// receive or acknowledge them.
+// A node can register any role in Consul. Writes can contain Secrets, so only certified servers may receive or
+// acknowledge them. The tests' authenticate (authority_test.go) treats the name "worker" as a worker's certificate.
 func TestWorkerRegisteredAsServerReceivesNoWrites(t *testing.T) {
 	t.Parallel()
 	b := newFixture(t, startConsul(t, ""))

@@ -13,6 +13,13 @@ import (
 	"github.com/troupe-sh/troupe/cluster/membership"
 )
 
+// The fixture b (node_test.go) runs the membership layer of nodes against a real Consul. waitForRegistered checks the
+// nodes that Consul lists, and waitForMembers those that the given nodes know. watch records every member list of a
+// node.
+
+// Consul requires a client certificate from ca, and ca.files writes valid settings. Consul's own certificate is only
+// for server.dc1.consul. Without that name, the client verifies the address 127.101.x.y, which then appears in the
+// error.
 func TestConsulWithTLS(t *testing.T) {
 	t.Parallel()
 	ca, err := newAuthority()

@@ -58,7 +58,9 @@ func newBackendProxy(t *testing.T, server *consulServer) *backendProxy {
 }
 
 // Before Consul 1.16, a stream can miss a change. The race is too rare to provoke, so this checks which backend
-// responds. Clusters of up to 50 nodes must use blocking queries, and larger ones Consul's streaming backend.
+// responds. Clusters of up to 50 nodes must use blocking queries, and larger ones Consul's streaming backend. Only node
+// a runs (node_test.go); the others are bare registrations of the cluster's service, troupe-test. A query's backend
+// depends on the size before the change, so node 52 is the first to be streamed.
 func TestOnlyLargeClustersUseStreaming(t *testing.T) {
 	t.Parallel()
 	server := startHardenedConsul(t)

@@ -16,6 +16,10 @@ import (
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
+// newFiveNodes (cluster_test.go) simulates three servers and two workers in virtual time. f.act makes a random API
+// request, and d injects faults. The quiesce methods end both, and f.settle fails unless the cluster converges.
+// f.audit.starts counts container starts.
+
 // TestClockSteps steps the clocks of a cluster amid other faults, and then corrects them. The
 // cluster must converge. A step in a healthy cluster must restart nothing, and must be reported.
 func TestClockSteps(t *testing.T) {
@@ -50,6 +54,8 @@ func TestClockSteps(t *testing.T) {
 		// The cluster is healthy again. It is calm if no container is expected to restart by itself.
 		m, step, starts, calm := d.randomNode(), pick(w, steps), f.audit.starts, !f.user.expectsChurn() && f.countUnhealthy() == 0
 		m.host.StepClock(step)
+		// An agent looks for clock steps every StepCheck (10 seconds). "troupe why" must then name this node and the
+		// step.
 		w.Run(mailbox.StepCheck + 3*time.Second)
 		r, err := m.agent.Why(context.Background(), why.Clock, api.Key{})
 		if c := r.GetCauses(); len(c) != 1 || c[0].Name != m.name || !strings.Contains(c[0].Text, wallclock.Describe(step)) {

@@ -20,6 +20,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
+// A World (world.go) runs hosts in virtual time, once for each seed. A copy that starts at a new address or on other
+// hardware needs a move, in which the servers look for the original and then record the copy's claim. The keeper is the
+// host process that enforces the lease, and the gate is the leader's actor for requests from other nodes.
+
 // TestClones clones a server or a worker node while hosts crash, addresses change and links fail.
 // One identity never acts in two places: no two copies hold a lease, and no two can form a quorum.
 //
@@ -90,6 +94,7 @@ func cloneScenario(world *World) {
 	}
 	survivor.boot()
 	since := w.Now()
+	// A lease lasts 15 seconds, so one that ends a minute from now was granted after this boot.
 	if !w.Until(2*time.Minute, func() bool { return survivor.lease.After(since.Add(time.Minute)) }) {
 		w.Failf("%s is the only copy, but gets no lease", survivor.Name)
 	}
@@ -102,6 +107,8 @@ func (w *cloneWorld) checkRebootNeedsNoServer(c *nodeCopy) {
 	}
 }
 
+// checkNewAddressKeepsLease checks that, on a healthy network, a running host completes its move before its lease
+// expires.
 func (w *cloneWorld) checkNewAddressKeepsLease(c *nodeCopy) {
 	w.Wire.Loss, w.followDelay = 0, time.Second
 	w.Run(5 * time.Second)
@@ -111,6 +118,8 @@ func (w *cloneWorld) checkNewAddressKeepsLease(c *nodeCopy) {
 	}
 }
 
+// newCloneWorld creates one to four other servers. In half of the worlds, the cloned node is a server too. The leader's
+// replica has only the Node m0 (readyNodes), which the long Silence keeps from being marked unreachable.
 func newCloneWorld(world *World) *cloneWorld {
 	w := &cloneWorld{
 		World: world, claims: map[string]identity.Claims{}, published: identity.Claim{Address: firstAddress},

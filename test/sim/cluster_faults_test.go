@@ -5,6 +5,10 @@ import (
 	"time"
 )
 
+// fiveNodes (cluster_test.go) has three servers followed by two workers, and f.group models their Raft. A lease permits
+// a node to run at-most-once pods, and lasts 15 seconds. The three arguments of w.delay are its usual, rare and extreme
+// upper bounds.
+
 // clusterInjector injects faults from which a cluster must recover. Its trace lines start with "fault:".
 type clusterInjector struct {
 	f     *fiveNodes
@@ -48,6 +52,7 @@ func (d *clusterInjector) randomNode() *member { return pick(d.w, d.f.members) }
 
 // cut partitions two sets of nodes, in one direction or both.
 func (d *clusterInjector) cut(some, others []*member) {
+	// 0 cuts only the traffic to some, 1 only the traffic from some, and 2 and 3 cut both.
 	direction := d.w.Rand().IntN(4)
 	set := func(cut bool) {
 		for _, a := range some {
@@ -104,6 +109,7 @@ func (d *clusterInjector) staleLeader() {
 	if l == nil {
 		return
 	}
+	// The jitter extends how long a leader continues without a quorum.
 	l.jitter = d.w.between(time.Second, 40*time.Second)
 	some := []*member{d.f.member(l.host.Name), pick(d.w, d.f.members[3:])} // a worker node
 	others := slices.DeleteFunc(slices.Clone(d.f.members), func(m *member) bool { return slices.Contains(some, m) })
@@ -174,7 +180,8 @@ func (d *clusterInjector) degradeNetwork() {
 	d.healLater(func() { d.w.Wire = d.wire })
 }
 
-// failCalls makes a fraction of one node's calls to its runtime, disk and kernel fail.
+// failCalls makes a fraction of one node's calls to its runtime, disk and kernel fail. Up to half fail before they take
+// effect, and up to half afterwards.
 func (d *clusterInjector) failCalls() {
 	m := d.randomNode()
 	m.faults = faults{before: d.w.Rand().Float64() * 0.5, after: d.w.Rand().Float64() * 0.5}

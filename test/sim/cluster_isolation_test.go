@@ -23,6 +23,8 @@ func TestIsolatedLeader(t *testing.T) {
 		if *oneSeed == 0 && w.Seed()%4 != 0 {
 			return
 		}
+		// Three servers and two workers (cluster_test.go) run at-most-once pods, without random elections, message loss
+		// or long stalls. Hold, the pause after many nodes become unreachable together, is set to outlast the test.
 		f := newFiveNodes(w)
 		f.timeouts.Hold, f.group.stable = 5*time.Minute, true
 		w.Stall, w.Wire.Loss, f.user.atMostOnce = 300*time.Millisecond, 0, true
@@ -34,6 +36,7 @@ func TestIsolatedLeader(t *testing.T) {
 		w.Wire.Drop = func(from, to string) bool {
 			return fault == "everywhere" || fault == "inbound" && to == leader || fault == "outbound" && from == leader
 		}
+		// A lease lasts 15 seconds, so this covers several renewals.
 		if w.Until(90*time.Second, func() bool {
 			return fault != "everywhere" && slices.ContainsFunc(f.members, func(m *member) bool { return m.name != leader && !m.lease.valid() })
 		}) {
@@ -45,6 +48,7 @@ func TestIsolatedLeader(t *testing.T) {
 				w.Failf("%s on %s: %s is fenced: %t", fault, leader, n.Name, fenced)
 			}
 		}
+		// Each server may try the leadership once.
 		if elections := int(f.group.term - term); elections > len(f.group.servers) {
 			w.Failf("%s: %d elections", fault, elections)
 		}

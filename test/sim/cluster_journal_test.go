@@ -11,8 +11,10 @@ import (
 )
 
 // raftGroup models a journal that Raft replicates: an entry commits once a majority has it, terms increase, and a
-// partitioned leader takes a while to step down. Elections and replication are modelled, but every state comes
-// from the journal's real state machine.
+// partitioned leader takes a while to step down. Elections and replication are modelled, but every state comes from the
+// journal's real state machine. The journal is the cluster's datastore, and a hub publishes its states to readers. An
+// entry's epoch names the term of the leader that proposed it. The methods for disk faults (writers, writersHaveQuorum
+// and resigns) are in cluster_partial_test.go.
 type raftGroup struct {
 	w         *World
 	servers   []*server
@@ -248,7 +250,9 @@ func (s *server) knownLeader() *server {
 	return nil
 }
 
-// Propose implements [journal.Journal].
+// Propose implements [journal.Journal]. It randomly injects two faults: a re-election just before the entry, which
+// makes its epoch stale, and a loss of leadership during it, which leaves its outcome unknown. A full disk admits only
+// vital entries, such as deletions.
 func (s *server) Propose(_ context.Context, e journal.Entry) error {
 	g := s.group
 	if !s.leads {

@@ -22,6 +22,8 @@ func TestPartialFailure(t *testing.T) {
 		if *oneSeed == 0 && w.Seed()%4 != 0 {
 			return
 		}
+		// The cluster has three servers and two workers (cluster_test.go). The NotReady timeout is shortened from 30
+		// seconds, and the simulator's random stalls are kept too short to cost a lease.
 		f := newFiveNodes(w)
 		f.timeouts.NotReady = 8 * time.Second
 		f.start()
@@ -47,6 +49,7 @@ func TestPartialFailure(t *testing.T) {
 	})
 }
 
+// partialFaults are a hanging disk, a failing disk and a firewall, each with the reason that the leader must record.
 var partialFaults = []struct {
 	reason string // if the fault lasts
 	inject func(*member) (heal func())
@@ -86,7 +89,8 @@ func (m *machine) diskError(call string) error {
 	return fmt.Errorf("%s: %w", call, errBroken)
 }
 
-// dropInbound drops the connections that other nodes open. A worker opens its feed itself.
+// dropInbound drops the connections that other nodes open. A worker still receives objects, because it opens its watch
+// stream itself.
 func (m *member) dropInbound() (heal func()) {
 	set := func(drop bool) {
 		m.firewalled = drop
@@ -115,7 +119,8 @@ func (s *server) writers() []*server {
 
 func (s *server) writersHaveQuorum() bool { return len(s.writers())*2 > len(s.group.servers) }
 
-// resigns reports whether a leader gives up because of its disk, as in package raftlog.
+// resigns reports whether a leader gives up because of its disk, as in package raftlog. The 3 seconds are that
+// package's default stall timeout.
 func (s *server) resigns() bool {
 	fault := s.diskFault
 	return s.leads && fault != nil && (fault.err != nil || s.group.w.now-fault.since > 3*time.Second && s.writersHaveQuorum())

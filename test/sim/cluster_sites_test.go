@@ -22,6 +22,8 @@ func TestSiteOutage(t *testing.T) {
 		if *oneSeed == 0 && w.Seed()%8 != 0 {
 			return
 		}
+		// n1 to n3 are servers, and n4 and n5 workers (cluster_test.go). Random elections, message loss and long stalls
+		// are turned off, so that the outage is the only fault.
 		f := newFiveNodes(w)
 		f.group.stable = true
 		w.Stall, w.Wire.Loss, f.user.atMostOnce = 300*time.Millisecond, 0, w.Rand().IntN(3) > 0
@@ -64,6 +66,7 @@ func TestSiteOutage(t *testing.T) {
 		hasEnded := func() bool {
 			return f.user.get(api.Key{Resource: "nodes", Name: "n4"}).GetAnnotations()[liveness.LeaseEnded] != ""
 		}
+		// The limit allows a new leader to begin the wait of 90 seconds again.
 		if !w.Until(4*time.Minute, hasEnded) || f.member("n4").lease.valid() {
 			w.Failf("the leader has ended the lease of n4: %t; it is valid on the node: %t", hasEnded(), f.member("n4").lease.valid())
 		}
@@ -79,7 +82,8 @@ func (f *fiveNodes) updateNode(name string, change func(*corev1.Node)) {
 	f.user.update(api.Key{Resource: "nodes", Name: name}, func(o api.Object) { change(o.(*corev1.Node)) }, func(*desired) {})
 }
 
-// announceSites writes what the nodes of two sites publish in a mesh.
+// announceSites writes what the nodes of two sites publish in a mesh. Nearby lists the servers at the node's own site,
+// from which the leader learns which nodes are at another site. The WireGuard key, port and MTU are placeholders.
 func (f *fiveNodes) announceSites(site []string) {
 	f.w.Run(5 * time.Second)
 	for _, m := range f.members {

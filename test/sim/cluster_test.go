@@ -25,6 +25,11 @@ import (
 	"github.com/troupe-sh/troupe/cluster/rights"
 )
 
+// Run (run.go) repeats a scenario for many seeds, in virtual time. The user (machine_user_test.go) makes random API
+// requests and tracks the desired state, and the auditor (machine_audit_test.go) checks invariants after every step.
+// The journal is the Raft datastore, a hub is a node's replica of it, and a feed is a worker's watch stream. A lease
+// permits a node to run at-most-once pods, which must never run twice.
+
 // TestCluster runs five nodes, three of them servers, each with all the trees of a real agent. The network drops,
 // duplicates and delays messages, and is partitioned, sometimes in one direction. Leaders change, agents crash at
 // any step, nodes lose power, and clocks are skewed. After the last fault, the cluster must converge to the
@@ -74,10 +79,13 @@ type member struct {
 	firewalled bool // inbound connections are dropped
 }
 
+// newFiveNodes creates n1 to n5 at 192.0.2.1 to 192.0.2.5, of which the first three are servers. Their clocks are off
+// by up to 90 seconds, and drift by up to 0.5%.
 func newFiveNodes(w *World) *fiveNodes {
 	w.Wire = Wire{Min: 100 * time.Microsecond, Max: 20 * time.Millisecond, Loss: 0.005, Double: 0.005}
 	w.Stall = 5 * time.Second // Raft's timeout for a response
 	f := &fiveNodes{cluster: newCluster(w)}
+	// Hold is how long no pods are replaced after many nodes become unreachable together. The default is 5 minutes.
 	f.timeouts = liveness.Patience{Hold: 20 * time.Second}
 	var hosts []*Host
 	for i := range 5 {
@@ -98,6 +106,7 @@ func newFiveNodes(w *World) *fiveNodes {
 	f.hub = func() *journal.Hub { return f.group.committed }
 	f.api = f.pickServer
 	f.user = newUser(f.cluster)
+	// All these images keep running. On SIGTERM, app:1 exits, slow:1 takes 3 seconds, and deaf:1 ignores it.
 	f.user.images = []string{"app:1", "app:1", "app:1", "deaf:1", "slow:1"}
 	return f
 }
@@ -332,7 +341,8 @@ func (f *fiveNodes) settle() {
 	})
 }
 
-// unsettled returns an error until there is one leader, and every remaining node has a lease and its desired state.
+// unsettled returns an error until there is one leader, and every remaining node has a lease and its desired state. A
+// lease lasts 15 seconds and is renewed every second, so one with less than 10 left has missed renewals.
 func (f *fiveNodes) unsettled() error {
 	leaders := 0
 	for _, m := range f.members {

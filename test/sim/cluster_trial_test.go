@@ -31,6 +31,8 @@ func TestHangingTrial(t *testing.T) {
 		if *oneSeed == 0 && w.Seed()%8 != 0 {
 			return
 		}
+		// Three servers and two workers (cluster_test.go) run without random elections, message loss or long stalls.
+		// The node's lease permits it to run at-most-once pods, and normally lasts 15 seconds.
 		f := newFiveNodes(w)
 		f.group.stable = true
 		w.Stall, w.Wire.Loss, f.user.atMostOnce = 300*time.Millisecond, 0, w.Rand().IntN(2) == 0
@@ -76,6 +78,8 @@ func TestHangingTrial(t *testing.T) {
 		}
 
 		f.updateNode(m.name, func(n *corev1.Node) { delete(n.Annotations, liveness.UpgradeAnnotation) })
+		// A grant assigns a floating address to a node for LeaseSeconds. The trial's long leases must become short
+		// again.
 		extended := func(g floating.Grant) bool { return g.LeaseSeconds > 10 }
 		if !w.Until(time.Minute, func() bool { return !slices.ContainsFunc(floating.GrantsOf(node()), extended) }) {
 			w.Failf("after its trial, %s still has the grants %v", m.name, floating.GrantsOf(node()))
@@ -83,7 +87,8 @@ func TestHangingTrial(t *testing.T) {
 	})
 }
 
-// startTrial takes the steps of package agent/upgrade up to the old agent's exit.
+// startTrial takes the steps of package agent/upgrade up to the old agent's exit. It announces the trial, and waits for
+// a lease that covers it to within three heartbeats (liveness.Every).
 func (m *member) startTrial(timeout time.Duration) {
 	m.five.updateNode(m.name, func(n *corev1.Node) { n.Annotations[liveness.UpgradeAnnotation] = timeout.String() })
 	if !m.w.Until(time.Minute, func() bool {
@@ -115,6 +120,7 @@ func (f *fiveNodes) addFloatingAddresses() (s subnet) {
 	return s
 }
 
+// responds reports whether a is a node's own address, 192.0.2.1 to 192.0.2.5, or a floating address that a node holds.
 func (s subnet) responds(a netip.Addr) bool {
 	isNode := int(a.As4()[3]) <= len(s)
 	return isNode || slices.ContainsFunc(s, func(k *leasingKernel) bool { return k.expiry[a] > k.w.now })

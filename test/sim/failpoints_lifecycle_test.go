@@ -13,6 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// TestFailurePoints (failpoints_test.go) runs a script of API actions once undisturbed, and then replays it with one
+// actor panic or agent crash, at r.failedAt. A crashed agent is down for one second (agentDowntime). This file checks
+// that the containers cannot tell the difference. Setting r.lastChange makes the current step a failure point.
+
 // milestone is something that a container's process can observe. A hook counts when it has finished.
 type milestone string
 

@@ -15,6 +15,11 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// TestFailurePoints (failpoints_test.go) replays a script with one injected failure at a time. The wrappers in this
+// file report to the replay r. Setting r.lastChange makes the current step a failure point, and r.reached records a
+// milestone in a container's lifecycle. Grace periods and back-offs may differ from those of the undisturbed run by
+// graceTolerance (3 seconds).
+
 // The paths of the scripts' hooks.
 const (
 	postStartPath = "/after"
@@ -160,7 +165,8 @@ func (o observedProbes) Hook(ctx context.Context, t pod.Target, h *corev1.Lifecy
 	return o.Probes.Hook(ctx, t, h)
 }
 
-// allowStop tells the auditor that the agent has a reason to stop a container.
+// allowStop tells the auditor that the agent has a reason to stop a container. The auditor (machine_audit_test.go)
+// fails the test for any stop without one.
 func (r *replay) allowStop(id string) { r.probes.unhealthy[id] = true }
 
 type observedTable struct {

@@ -16,6 +16,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
+// TestFailurePoints (failpoints_test.go) runs each script of failpoints_scripts_test.go once undisturbed, and then once
+// for each failure point: a step at which an actor panics or the agent is killed. r.hub() is the committed cluster
+// state, r.user makes the API requests, and r.audit checks the invariants.
+
 // script is a fixed sequence of actions on a single-node cluster.
 type script struct {
 	name    string
@@ -163,6 +167,8 @@ func (r *replay) summarize(o api.Object) string {
 	return api.KeyOf(o).String()
 }
 
+// summarizePod returns text such as "pod web Running c#1 ready 64Mi in 64Mi [Ready …]": the app, the phase, each
+// container with its restart count and state, the memory limits of containers and sandbox, and the true conditions.
 func (r *replay) summarizePod(p *corev1.Pod) string {
 	words := []string{"pod", p.Labels["app"], string(p.Status.Phase), p.Status.Reason}
 	for _, s := range statuses(p) {

@@ -16,6 +16,10 @@ import (
 // to wait for (see replay.summary). "c#1" is container c with restart count 1, and "64Mi in 64Mi" gives the memory
 // limits of a container and its sandbox. An image's name selects its behaviour (see images): app:1 exits on SIGTERM,
 // slow:1 does so after a delay, deaf:1 ignores it, and prep:1 and done:1 exit by themselves.
+//
+// The setup runs without failures. lifecycles lists, in alphabetical order, what each container must experience: its
+// start, finished hooks, signals and exit. "2 of 2" is a controller's actual and desired replicas. The auditor
+// (machine_audit_test.go) rejects any container stop without a reason, and allowStop supplies one.
 
 func scripts() []script {
 	return []script{
@@ -80,6 +84,7 @@ func livenessScript() script {
 	}
 }
 
+// In failedHookScript the hook at failOncePath fails only in c#0, which is therefore stopped and restarted.
 func failedHookScript() script {
 	p, c := scriptPod("web", "deaf:1", corev1.RestartPolicyAlways)
 	c.Lifecycle = &corev1.Lifecycle{PostStart: hook(failOncePath)}

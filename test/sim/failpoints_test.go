@@ -18,8 +18,10 @@ var (
 	onePoint   = flag.Int("point", -1, "run only this failure point of TestFailurePoints")
 )
 
-// TestFailurePoints runs each script undisturbed and records its steps. It then replays the script once
-// per failure point, with the same seed, and expects the same outcome.
+// TestFailurePoints runs each script undisturbed and records its steps. It then replays the script once per failure
+// point, with the same seed, and expects the same outcome. A script (failpoints_scripts_test.go) is a sequence of
+// actions on a simulated single node. A step is one event of the simulator, such as an actor's message. The outcome is
+// the objects' state after each action, and the hooks and signals that each container gets.
 func TestFailurePoints(t *testing.T) {
 	gcPercent := debug.SetGCPercent(400)
 	t.Cleanup(func() { debug.SetGCPercent(gcPercent) })
@@ -31,6 +33,7 @@ func TestFailurePoints(t *testing.T) {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
 			undisturbed := &replay{script: s}
+			// try (run.go) returns a failure report. false skips its second run, which checks determinism.
 			if report := try(t.Name(), seed, undisturbed.run, false); report != "" {
 				t.Fatal(report)
 			}
@@ -145,6 +148,7 @@ func (r *replay) recordSteps() {
 	})
 }
 
+// canFail selects the actors of the agent's control plane and node, and excludes the test's own client.
 func canFail(actorPath string) bool {
 	return strings.HasPrefix(actorPath, "control/") || strings.HasPrefix(actorPath, "node/")
 }

@@ -28,6 +28,9 @@ func TestLeaderHandlesHeartbeatsOfAThousandNodes(t *testing.T) {
 	}
 }
 
+// thousandNodes runs the real heartbeat and liveness actors in virtual time. Each node sends a heartbeat per second,
+// and each response renews its lease; 90% of those renewals are required. The registry, which commits writes, is a fake
+// that fails the test: the leader has nothing to write while all nodes stay Ready.
 func thousandNodes(w *World) {
 	const (
 		nodeCount = 1000
@@ -74,6 +77,7 @@ func thousandNodes(w *World) {
 	start(w, workers, all...)
 	w.Run(duration)
 
+	// An even spread would put 10 heartbeats in each bucket. The limit is 100 at first, and 33 after a minute.
 	for at, n := range arrived {
 		most := nodeCount / 10 // after one second they are spread over 200 ms
 		if at*bucket > time.Minute {
@@ -88,6 +92,7 @@ func thousandNodes(w *World) {
 			w.Failf("m%d was given %d leases in %s, want at least %d", i, n, duration, minLeases)
 		}
 	}
+	// The leader collects heartbeats for 25 ms, so that they share one leadership check.
 	if most := int(duration / (25 * time.Millisecond)); verified > most {
 		w.Failf("the leader verified its leadership %d times in %s, want at most %d", verified, duration, most)
 	}

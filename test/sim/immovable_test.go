@@ -16,6 +16,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
+// newFiveNodes (cluster_test.go) simulates three servers and two workers. d.act injects a random fault, such as a
+// partition or an agent crash, that heals by itself; with d.slow it can last up to 50 seconds. The image app:1 runs
+// until it is stopped, and desired is the state that f.converge and f.settle wait for.
+
 // TestOutagesSpareImmovablePods checks that an outage that heals never restarts a pod that could not have moved to
 // another node: evicting it would gain nothing. None of the pods is at-most-once, so no lease stops them. A run of
 // many seeds uses every fourth.

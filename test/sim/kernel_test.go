@@ -18,6 +18,9 @@ import (
 
 // These tests check the simulator itself. A World runs the actors of several hosts one step at a time, on a virtual
 // clock and a lossy network (Wire). Its seed determines every delay and order.
+//
+// Run repeats a scenario for many seeds. By default the wire loses 2% of the messages, and a step stalls for up to 15
+// seconds on rare occasions, which is why the tests wait so long.
 
 type (
 	ping struct{ n int }
@@ -101,6 +104,7 @@ func threeHosts(w *World) {
 			return &caller{work: h.Kernel().New(), peer: actor.NewPID("a", "node/echo"), got: got[h], terminated: terminated}
 		}))
 	}
+	// expectMore runs the world for d, and checks whether the caller on h gets any more responses.
 	expectMore := func(what string, h *Host, d time.Duration, want bool) {
 		before := *got[h]
 		w.Run(d)
@@ -381,6 +385,7 @@ func TestFailuresAreReported(t *testing.T) {
 		},
 		"two runs differ": func(w *World) { n++; w.Note("%d", n) },
 	} {
+		// try runs seed 9, and with true runs it again to compare the traces.
 		report := try("TestX", 9, scenario, true)
 		if !strings.Contains(report, wantText) || !strings.Contains(report, "go test ./test/sim -run '^TestX$' -seed 9\n") || strings.Contains(report, "never reached") {
 			t.Errorf("want a report with %s and the replay command, got %q", wantText, report)

@@ -23,6 +23,11 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// The simulations call auditor.step after every event, and auditor.unsettled while they wait for convergence. The
+// journal is the cluster's datastore, the hub publishes its committed state, and a command is one write request. A
+// stray is a container or sandbox that a fault has created behind the agent's back. An at-most-once pod must never run
+// twice, even if its node is unreachable.
+
 // createdBy is the annotation with the ID of the command that created an object.
 const createdBy = "sim/made-by"
 
@@ -221,6 +226,7 @@ func (a *auditor) checkServiceAllocation(o api.Object) error {
 	}
 	svc := o.(*corev1.Service)
 	terms := api.ServiceTerms(svc)
+	// There is one index term for the cluster IP and one for each node port, so a NodePort Service needs two or more.
 	if !netip.MustParsePrefix(serviceRange).Contains(netip.MustParseAddr(svc.Spec.ClusterIP)) || len(terms) == 1 && svc.Spec.Type == corev1.ServiceTypeNodePort {
 		return fmt.Errorf("service %s/%s was given %v", svc.Namespace, svc.Name, terms)
 	}
@@ -323,8 +329,8 @@ func (a *auditor) checkProbesPassed(p *corev1.Pod) error {
 	return nil
 }
 
-// mayRunOnLostNode reports whether p's node is or recently was unreachable. The control plane can then terminate
-// or delete p while it still runs, unless it is an at-most-once pod.
+// mayRunOnLostNode reports whether p's node is or recently was unreachable. The control plane can then terminate or
+// delete p while it still runs, unless it is an at-most-once pod. Recently means within stale (15 seconds).
 func (a *auditor) mayRunOnLostNode(p *corev1.Pod) bool {
 	at, ever := a.unreachableAt[p.Spec.NodeName]
 	return ever && a.c.w.now-at < stale && !api.AtMostOnce(p)
@@ -406,7 +412,8 @@ func (a *auditor) recentPodLimit(uid types.UID) (most int32) {
 	return most
 }
 
-// checkPodLimit checks that p's controller has not created too many pods.
+// checkPodLimit checks that p's controller has not created too many pods. It ignores the pods that the simulated user
+// has created or relabelled (the label "was"), which the controller may have adopted.
 func (a *auditor) checkPodLimit(p *corev1.Pod) error {
 	owner := metav1.GetControllerOf(p)
 	if owner == nil {
@@ -516,7 +523,8 @@ func (a *auditor) checkRuntimes() error {
 	return nil
 }
 
-// started counts a container start, and checks that it is allowed and in the right order.
+// started counts a container start, and checks that it is allowed and in the right order. lease is set for a container
+// of an at-most-once pod.
 func (a *auditor) started(c container.Container, lease bool) {
 	a.starts++
 	a.dirty = true
@@ -599,7 +607,8 @@ func (a *auditor) checkStop(how string, which func(container.Container) bool) {
 	}
 }
 
-// checkPreStop checks that a container's preStop hook began before its stop signal.
+// checkPreStop checks that a container's preStop hook began before its stop signal. A container ID has the form
+// UID.NAME.ATTEMPT, and all preStop hooks of the simulation request the path /before.
 func (a *auditor) checkPreStop(id string) {
 	uid, name := pod.UIDOf(id), strings.Split(id, ".")[1]
 	key, ok := a.pods[uid]
@@ -819,8 +828,9 @@ func (a *auditor) podUnsettled(p *corev1.Pod, sandbox container.Sandbox, hasSand
 	return nil
 }
 
-// checkConfiguration checks that a pod's volume files match their current sources, and that its containers have
-// the expected environment.
+// checkConfiguration checks that a pod's volume files match their current sources, and that its containers have the
+// expected environment. user.configure (machine_user_test.go) defines them: the file v and the variable V come from a
+// ConfigMap, and the file app from the pod's label.
 func (a *auditor) checkConfiguration(p *corev1.Pod, all []container.Container) error {
 	files := a.c.nodeOf(p).volumes.Files(p.UID)
 	for _, vol := range p.Spec.Volumes {

@@ -13,6 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
+// m is the simulated node of machine_test.go, with a fake container runtime and a model of its datastore (m.model).
+// Faults record their damage in m.audit, the invariant checker, so that it does not blame the agent.
+
 // nodeInjector injects faults from which a single node must recover. Its trace lines start with "fault:".
 type nodeInjector struct {
 	m           *machine
@@ -123,6 +126,7 @@ func (d *nodeInjector) createStray() {
 			return // the network is not configured yet
 		}
 	}
+	// The attempt number starts above 100 to avoid the IDs of real containers. The image deaf:1 ignores SIGTERM.
 	c := container.Spec{ID: fmt.Sprintf("%s.%s.%d", owner.UID, name, 100+d.ids), Sandbox: id, Pod: owner, Name: name, Image: "deaf:1"}
 	d.w.Note("fault: create %s in %s", c.ID, id)
 	d.m.audit.strays[c.ID] = true
@@ -142,7 +146,8 @@ func (d *nodeInjector) failCalls() {
 	d.healLater(func() { d.m.faults = faults{} })
 }
 
-// panicActor makes a random actor panic, but stays below the restart limits, which package supervise tests itself.
+// panicActor makes a random actor panic, but stays below the restart limits, which package supervise tests itself. One
+// panic per actor in 3 minutes is fewer than the permitted 5 in 10 minutes.
 func (d *nodeInjector) panicActor() {
 	if !d.m.host.Up() {
 		return
@@ -191,7 +196,7 @@ func (d *nodeInjector) restartAgent(how func()) {
 	d.healLater(d.m.start)
 }
 
-// killInCall kills the agent during one of its next port calls.
+// killInCall kills the agent during one of its next 12 calls to the runtime, disk or kernel.
 func (d *nodeInjector) killInCall() {
 	if !d.m.host.Up() || d.m.killAt > 0 {
 		return
@@ -234,6 +239,8 @@ func (d *nodeInjector) dropEvents() {
 	})
 }
 
+// loseLeadership deposes the leader now, or during its next write. That write has one of three fates: it is lost,
+// committed, or committed in the next term.
 func (d *nodeInjector) loseLeadership() {
 	d.w.Note("fault: depose")
 	if d.w.Rand().IntN(2) == 0 {

@@ -12,7 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/dns/zone"
 )
 
-// checkDNS compares the node's DNS zone with one built from the journal.
+// checkDNS compares the node's DNS zone with one built from scratch from the committed objects, m.hub(). The
+// simulations use it as a condition for convergence. m.names is a fake DNS server that keeps the last zone from the
+// agent, and the cluster domain is cluster.local.
 func (m *machine) checkDNS() error {
 	if m.names.Zone() == nil {
 		return fmt.Errorf("the node's DNS server has no zone")

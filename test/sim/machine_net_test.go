@@ -20,6 +20,10 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
+// m is a simulated node (machine_test.go), and a life is one run of its agent. m.call (machine_ports_test.go) can fail
+// a call before or after it takes effect, and ignores the calls of a crashed agent. m.hub() is the committed cluster
+// state.
+
 // faultyTable wraps the nftables table for one agent process, with fault injection.
 type faultyTable struct {
 	table *netfake.Table
@@ -135,6 +139,7 @@ func (d *nodeInjector) editTable() {
 // changeManualService creates or deletes a Service without a selector, or changes its EndpointSlice.
 func (u *user) changeManualService() {
 	name := fmt.Sprintf("hand%d", u.w.Rand().IntN(4))
+	// A missing object is created. Otherwise 0 deletes the Service, 1 deletes its slice, and 2 and 3 update the slice.
 	kind := u.w.Rand().IntN(4)
 	service := api.Key{Resource: "services", Namespace: "default", Name: name}
 	slice := api.Key{Resource: "endpointslices.discovery.k8s.io", Namespace: "default", Name: name + "-hand"}
@@ -214,6 +219,8 @@ func (m *machine) checkServiceRules() error {
 			want = append(want, fmt.Sprint(p.Fronts[0].Addr, to))
 		}
 	}
+	// The Services map leads from a cluster IP to a chain. The chain's Pick chooses among Of consecutive entries of the
+	// Slots map, starting at First, and each entry holds a backend.
 	rules := m.table.Rules()
 	var got []string
 	for k, v := range rules.Elements {

@@ -22,6 +22,9 @@ import (
 
 // A port is an interface through which the agent uses the host, such as the container runtime or the disk. This file
 // wraps the ports' fakes with fault injection. A life is one run of the agent's process.
+//
+// m is a simulated node (machine_test.go), and m.audit checks the invariants (machine_audit_test.go). Probes and hooks
+// are identified by their HTTP paths: /startup, /live, /ready, /after (postStart) and /before (preStop).
 
 // describe returns the node properties that package pod needs.
 func describe(name string, addr netip.Addr) pod.Machine {
@@ -156,6 +159,7 @@ func (p *faultyRuntime) Start(ctx context.Context, id string) error {
 	return p.call("Start "+id, func() error {
 		before, _ := p.Runtime.Container(ctx, id)
 		spec, _ := p.m.runtime.Spec(id)
+		// A container of an at-most-once pod may start only while the node has a lease from the leader.
 		if spec.Lease && !p.m.lease.valid() {
 			return fmt.Errorf("start %s: %w: this machine has no lease", id, container.ErrBusy)
 		}

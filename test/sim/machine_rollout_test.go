@@ -24,6 +24,8 @@ const (
 )
 
 // TestRollouts runs only Deployments on a single node, with few enough faults that rollouts make progress.
+// runSingleNode (machine_test.go) calls the function 15 to 39 times, with the simulated user u and the fault injector
+// d. checkRolloutLimits runs on every change of a ReplicaSet, and checkDeployment must pass in the end.
 func TestRollouts(t *testing.T) {
 	Run(t, func(w *World) {
 		runSingleNode(w, func(u *user, d *nodeInjector) {
@@ -47,7 +49,8 @@ func TestRollouts(t *testing.T) {
 	})
 }
 
-// rolloutImage picks an image. One of them cannot start, which stalls a rollout at maxSurge and maxUnavailable.
+// rolloutImage picks an image. On SIGTERM, app:1 exits, slow:1 takes 3 seconds, and deaf:1 ignores it. bad:1 cannot
+// start, which stalls a rollout at maxSurge and maxUnavailable.
 func (u *user) rolloutImage() string {
 	return pick(u.w, []string{"app:1", "app:1", "deaf:1", "slow:1", "slow:1", "bad:1"})
 }
@@ -55,6 +58,7 @@ func (u *user) rolloutImage() string {
 func (u *user) createDeployment() {
 	name := fmt.Sprintf("dep%d", u.w.Rand().IntN(2))
 	n, image, surge := int32(u.w.Rand().IntN(5)), u.rolloutImage(), u.w.Rand().IntN(3)
+	// maxSurge and maxUnavailable must not both be 0.
 	least := 0
 	if surge == 0 {
 		least = 1
@@ -233,6 +237,7 @@ func (a *auditor) checkRolloutLimits(key api.Key, old, now *journal.Record) erro
 	switch {
 	case *current.Spec.Replicas >= *previous.Spec.Replicas, !metav1.IsControlledBy(previous, d), ever && a.c.w.now-at < stale:
 	case previous.Annotations["deployment.kubernetes.io/desired-replicas"] != strconv.Itoa(int(*d.Spec.Replicas)): // the user scaled the Deployment
+	// The scale-down has removed available pods, and leaves fewer than replicas minus maxUnavailable.
 	case after < min(after-serving(current)+serving(previous), *d.Spec.Replicas-unavailable):
 		return fmt.Errorf("%s shrank from %d to %d pods, and %d of %d serve", key, *previous.Spec.Replicas, *current.Spec.Replicas, after, *d.Spec.Replicas)
 	}

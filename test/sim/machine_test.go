@@ -30,6 +30,11 @@ import (
 	volumefake "github.com/troupe-sh/troupe/runtime/volume/fake"
 )
 
+// An agent's actors form supervision trees: the control tree has the scheduler and the controllers, and the node tree
+// does kubelet's work. The journal is the datastore, and its hub is the in-memory replica. Run (run.go) repeats a
+// scenario for many seeds, in virtual time. The user is in machine_user_test.go, and the auditor in
+// machine_audit_test.go.
+
 // TestMachine runs a single node's control and node trees on the journal model and the fake runtime. A user
 // changes objects while faults are injected. Afterwards the node must converge to the desired state. The auditor
 // checks the invariants at every step.
@@ -75,6 +80,7 @@ func newSingleNode(w *World, journalFaults model.Faults) *machine {
 
 // runSingleNode calls act at random intervals, then ends all faults and checks that the node converges.
 func runSingleNode(w *World, act func(*user, *nodeInjector), prepare ...func(*machine)) {
+	// 1% of the writes lose leadership, for up to two seconds, and 1% find the disk full.
 	m := newSingleNode(w, model.Faults{Lose: 0.01, NoRoom: 0.01, Away: 2 * time.Second})
 	for _, f := range prepare {
 		f(m)
@@ -196,6 +202,7 @@ func (m *machine) start() {
 	m.startNode(actors.NodeDeps{Feed: feed.FromHub(m.hub(), m.name)})
 }
 
+// injectedFailure is the text of a panic that a test has requested. Any other panic fails the scenario.
 const injectedFailure = "failure injected on request"
 
 // boot prepares the host for a new agent.

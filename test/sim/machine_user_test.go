@@ -30,6 +30,19 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// This file has no test of its own. Scenarios such as TestMachine call user.act amid faults, then user.quiesce, and
+// wait until user.unsettled returns nil. The user bypasses the API server: it sends commits (write requests) to the
+// registry, the actor that commits each ID only once. It reads the committed state from the hub, and reports each
+// response to the auditor (machine_audit_test.go), which checks the invariants.
+//
+// An image's name selects the behaviour of its fake containers (machine_ports_test.go). app:1, slow:1 and deaf:1 keep
+// running; on SIGTERM, the first exits, the second takes 3 seconds, and the third ignores it. Within seconds, prep:1
+// and done:1 succeed, fail:1 fails, and oom:1 is OOM-killed. bad:1 cannot start, and unhealthyImage fails its liveness
+// probe after 6 seconds. late:N is missing until loadImage provides it, and then acts like app:1.
+//
+// Names come from small sets, such as rc0 to rc2, so that requests often meet the same object. Repeated cases and list
+// entries are weights.
+
 // user makes random API requests, and tracks the state that the responses promise.
 type user struct {
 	c          *cluster
@@ -115,6 +128,8 @@ func (u *user) send(c *command.Commit, r request) {
 	}
 }
 
+// handleResponse starts a new attempt after a rejected commit or a conflict, and abandons the request after any other
+// error.
 func (u *user) handleResponse(c *command.Commit, a *command.Committed, r request) {
 	if a.Err != nil {
 		u.c.audit.refused(c.ID)
@@ -147,7 +162,8 @@ func (u *user) handleResponse(c *command.Commit, a *command.Committed, r request
 // ask makes the client actor send a commit.
 type ask struct{ commit *command.Commit }
 
-// startClient starts the actor that forwards the user's commits to the registry.
+// startClient starts the actor that forwards the user's commits to the registry. It also relays the queries of
+// machine.ask (wonder, in machine_why_test.go).
 func (m *machine) startClient() {
 	registry := m.agent.Registry
 	_, err := m.host.Start(supervise.Group("user", supervise.OneForOne, generousBudget, supervise.Leaf("client", "", func() actor.Actor {
@@ -342,6 +358,7 @@ func (u *user) template(name, image string, policy corev1.RestartPolicy) corev1.
 	grace := 1 + int64(u.w.Rand().IntN(12))
 	c := corev1.Container{Name: "c", Image: image, ImagePullPolicy: pick(u.w, []corev1.PullPolicy{corev1.PullIfNotPresent, corev1.PullIfNotPresent, corev1.PullAlways})}
 	u.addProbes(&c)
+	// 0 gives both hooks, 1 and 2 only preStop, 3 only postStart, and the other half none.
 	hooks := u.w.Rand().IntN(8)
 	if hooks < 4 {
 		c.Lifecycle = &corev1.Lifecycle{}
@@ -360,6 +377,7 @@ func (u *user) template(name, image string, policy corev1.RestartPolicy) corev1.
 		},
 	}
 	u.configure(&t.Spec)
+	// An at-most-once pod must never run twice, even while its node is unreachable.
 	if u.atMostOnce || len(u.c.machines) > 1 && u.w.Rand().IntN(2) == 0 {
 		t.Annotations = map[string]string{api.AtMostOnceAnnotation: "true"}
 	}
@@ -370,7 +388,8 @@ func hook(path string) *corev1.LifecycleHandler {
 	return &corev1.LifecycleHandler{HTTPGet: &corev1.HTTPGetAction{Path: path, Port: intstr.FromInt32(80)}}
 }
 
-// addProbes adds a random set of probes to c.
+// addProbes adds a random set of probes to c. The fake probes go by path: /live passes immediately, /startup after one
+// second, and /ready after two. The startup probe's high threshold keeps it from killing the container meanwhile.
 func (u *user) addProbes(c *corev1.Container) {
 	period := int32(1 + u.w.Rand().IntN(4))
 	probe := func(path string) *corev1.Probe {
@@ -493,7 +512,8 @@ func (u *user) deleteController(resource string) {
 	}, func() {})
 }
 
-// deletePod deletes a random pod, with or without a controller.
+// deletePod deletes a random pod, with or without a controller. A grace period of 0 forces the deletion, so the auditor
+// must allow the object to disappear while its containers run.
 func (u *user) deletePod() {
 	all := u.c.hub().List("pods", "")
 	if len(all) == 0 {
@@ -536,7 +556,7 @@ func (u *user) debug() {
 	}, func(*desired) {})
 }
 
-// relabel moves a pod out of its controller's selector, or back into it.
+// relabel moves a pod out of its controller's selector, or back into it. The label "was" remembers the original value.
 func (u *user) relabel() {
 	var keys []api.Key
 	for _, record := range u.c.hub().List("pods", "") {
@@ -774,6 +794,7 @@ func (u *user) unsettled() error {
 	return nil
 }
 
+// checkObject returns an error until the object at key matches want.
 func (u *user) checkObject(key api.Key, want *desired) error {
 	object := u.get(key)
 	same := object != nil && string(object.GetUID()) == want.uid
@@ -803,12 +824,14 @@ func (u *user) checkObject(key api.Key, want *desired) error {
 			}
 			return nil
 		}
+		// Such a pod may never become ready, or has been given up with its node, so nothing is expected of it.
 		if hasFailingInit(o) || u.c.audit.nodeLost[o.UID] {
 			return nil
 		}
 		if terminal(o) && want.policy != corev1.RestartPolicyAlways {
 			return nil
 		}
+		// The only container succeeds and is not restarted, so the pod has yet to finish.
 		if !keepsRunning(want.image) && want.policy != corev1.RestartPolicyAlways && want.image == "done:1" && len(o.Spec.Containers) == 1 {
 			return fmt.Errorf("%s is %s, want a terminal phase", key, o.Status.Phase)
 		}

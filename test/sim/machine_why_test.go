@@ -11,7 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// wonder makes the client actor send a request, such as a "why" query, to another actor.
+// wonder makes the client actor send a request, such as a "why" query, to another actor. The client actor (startClient
+// in machine_user_test.go) stores the response in answer.
 type wonder struct {
 	about   *actor.PID
 	message any
@@ -29,7 +30,9 @@ func (m *machine) ask(to *actor.PID, message any, wait time.Duration) (any, erro
 	return w.answer, nil
 }
 
-// queryWhy runs "troupe why" on a random object. Under any fault, it must get an explanation that reports no bug.
+// queryWhy runs "troupe why" on a random object. Under any fault, it must get an explanation that reports no bug. The
+// command explains an object's state as a tree of reasons, which it collects from actors. m is a node that serves the
+// API, and besides has the other running agents.
 func (u *user) queryWhy() {
 	m := u.c.api()
 	if m == nil {

@@ -27,8 +27,10 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-// TestPublishing adds Ingresses with certificates of the local CA, and an address pool, to
-// [TestMachine]. It uses every fourth seed, because most of its steps repeat that test.
+// TestPublishing adds Ingresses with certificates of the local CA, and an address pool, to [TestMachine]. It uses every
+// fourth seed, because most of its steps repeat that test. The simulated user u makes random requests, d injects
+// faults, and publishing.unsettled must pass in the end. The pool has floating addresses: virtual IPs that the leader
+// assigns to a node by a grant.
 func TestPublishing(t *testing.T) {
 	Run(t, func(w *World) {
 		if w.Seed()%4 != 0 {
@@ -148,6 +150,7 @@ func (p *publishing) unsettled() error {
 			return fmt.Errorf("%s has the status %v; the ingress has the address %s, and the node holds %v", api.KeyOf(ing), status, address, p.held)
 		}
 		host := ing.Spec.Rules[0].Host
+		// An Ingress that has lost the competition for its host needs no certificate.
 		if has := m.user.get(ingressapi.SecretKey(ing, ingressapi.SecretName(host))) != nil; !has && index.Allows(ing, host) {
 			return fmt.Errorf("%s has no certificate for %s", api.KeyOf(ing), host)
 		}
@@ -155,7 +158,8 @@ func (p *publishing) unsettled() error {
 	return nil
 }
 
-// faultyProxy implements [ingress.Proxy] for one agent process.
+// faultyProxy implements [ingress.Proxy] for one agent process. m.call (machine_ports_test.go) randomly fails its
+// calls, and ignores them once that process (life) has crashed.
 type faultyProxy struct {
 	*publishing
 	life *life

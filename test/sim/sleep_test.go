@@ -24,6 +24,11 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
+// A Deployment sleeps, that is, scales to zero, after sleepAfter without connections. Each node's nftables table then
+// sends the Service's traffic to a hold chain, which queues SYNs while the Deployment wakes. A connection may be
+// refused only after hold.Timeout (2 minutes). newFiveNodes (cluster_test.go) simulates the cluster, hub() is its
+// committed state, and converge runs it until a check passes.
+
 const sleepAfter = 8 * time.Second
 
 var (
@@ -60,6 +65,8 @@ func TestSleep(t *testing.T) {
 				pick(w, f.members).packets.connect()
 				w.Run(w.between(0, 150*time.Millisecond))
 			}
+			// Wait until the Deployment has woken and begins to sleep again, so that the next connections race with
+			// that.
 			w.Until(3*sleepAfter, func() bool { return s.phase == sleep.Awake })
 			w.Until(3*sleepAfter, func() bool { return s.phase != sleep.Awake })
 			w.Run(w.delay(200*time.Millisecond, time.Second, 4*time.Second))
@@ -100,6 +107,8 @@ type client struct {
 	pod     types.UID // empty: the backend's address belonged to no pod
 }
 
+// deploy creates the Service and the Deployment. On SIGTERM, the image app:1 exits immediately, and slow:1 after 3
+// seconds.
 func (s *sleeper) deploy() {
 	labels := map[string]string{"app": "sleeper"}
 	s.converge(func() error {
@@ -292,7 +301,7 @@ func (p *packets) chain() string {
 	return p.m.table.Rules().Elements[key].Chain
 }
 
-// route sends a SYN through the node's table.
+// route sends a SYN through the node's table. refuse is set if the agent has given up holding the packet.
 func (p *packets) route(c *client, refuse bool) {
 	w, chain := p.m.w, p.chain()
 	if !c.alive() || c.open || chain == "" {
@@ -315,7 +324,8 @@ func (p *packets) route(c *client, refuse bool) {
 	}
 }
 
-// establish connects c to a random backend, and closes the connection after a random time.
+// establish connects c to a random backend, and closes the connection after a random time. The chain's Pick statement
+// gives the backends as a range of the Slots map.
 func (p *packets) establish(c *client) {
 	w, rules := p.m.w, p.m.table.Rules()
 	var backends []string

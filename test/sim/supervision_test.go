@@ -16,7 +16,9 @@ import (
 
 // TestSupervision makes actors panic at every point of their lifecycle while families start and stop them. Each actor
 // must have at most one live instance, the tree must be complete after the last fault, and no actor may outlive a tree
-// that has stopped or exceeded its restart limit. A family is a supervisor that creates its children on demand.
+// that has stopped or exceeded its restart limit. A family is a supervisor that creates its children on demand. Run
+// repeats the scenario for many seeds, in virtual time. tick, bang and pong are plain messages, and generousBudget
+// allows 100 restarts per second (kernel_test.go).
 func TestSupervision(t *testing.T) { Run(t, supervision) }
 
 // instanceTracker records the live instance of each actor.
@@ -43,6 +45,7 @@ type (
 	probe  struct{ path string }
 )
 
+// producer returns a constructor of flakyActors, which are families if family is set, and leaves otherwise.
 func (s *instanceTracker) producer(family bool) actor.Producer {
 	return func() actor.Actor {
 		s.maybePanic(30, "the producer panics")
@@ -172,6 +175,8 @@ func supervision(w *World) {
 	s := &instanceTracker{w: w, h: h, alive: map[string]*flakyActor{}, faulty: true}
 	rootFailed := false
 	smallBudget := supervise.Budget{Restarts: 2, Within: 2 * time.Second}
+	// A Budget is a restart limit. The root's is random, so that some seeds exceed it. OneForOne restarts only the
+	// failed child, and RestForOne also the children after it. The actors' names have no significance.
 	running, err := h.Start(supervise.Group("control", supervise.RestForOne, supervise.Budget{Restarts: w.Rand().IntN(40), Within: time.Minute},
 		supervise.Leaf("registry", "", s.producer(false)),
 		supervise.Family("pods", "", smallBudget, s.producer(true)),

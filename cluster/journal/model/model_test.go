@@ -53,7 +53,9 @@ func (c *timers) run() {
 	}
 }
 
-// A seed always produces the same history, and no acknowledged write is lost.
+// A seed always produces the same history, and no acknowledged write is lost. suite.Propose commits a change as the
+// leader of epoch. The timers, which end leaderless periods, run after every third write, and the journal restarts
+// after every fiftieth.
 func TestFaultsBySeed(t *testing.T) {
 	run := func(seed uint64) string {
 		clock := &timers{}

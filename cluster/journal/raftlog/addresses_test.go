@@ -3,8 +3,10 @@ package raftlog
 import "testing"
 
 // Raft members are identified by ID, because their addresses can change or be reused, as with DHCP. Options.Known
-// reports where each was last seen. The fixture is in cluster_test.go; c.open(s, true) starts a server that waits to
-// be added, and an empty s.address makes it pick a new one.
+// reports where each was last seen. The fixture is in cluster_test.go; c.open(s, true) starts a server that waits to be
+// added, and an empty s.address makes it pick a new one. With false, it restarts a member. c.start(n) starts n voters,
+// c.add and c.join ask the leader to add a server, and c.awaitAddresses waits until the Raft configuration has every
+// server's actual address.
 
 func TestServersThatExchangeAddressesKeepTheirVotes(t *testing.T) {
 	t.Parallel()
@@ -54,6 +56,7 @@ func TestANewServerAtAMembersAddressDoesNotReplaceIt(t *testing.T) {
 	c.awaitConverged()
 }
 
+// The request names a wrong address, the leader's own. The leader must use the one from Options.Known.
 func TestAServerIsAddedAtItsLastSeenAddress(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)

@@ -40,8 +40,9 @@ func BenchmarkDisk(b *testing.B) {
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "fsyncs/s")
 }
 
-// BenchmarkChanges measures concurrent callers that each wait for their own write. One proposer batches the
-// waiting writes, as the registry does.
+// BenchmarkChanges measures concurrent callers that each wait for their own write. One proposer batches the waiting
+// writes, as does the registry, the actor that orders a cluster's writes. The journal has a single server, and the
+// writes cycle through 5,000 objects. suite.Led waits for its leadership.
 func BenchmarkChanges(b *testing.B) {
 	for _, callers := range []int{1, 16, 64} {
 		b.Run(fmt.Sprint(callers), func(b *testing.B) {
@@ -120,6 +121,7 @@ func BenchmarkChanges(b *testing.B) {
 func BenchmarkOpen(b *testing.B) {
 	for _, objects := range []int{0, 1000} {
 		b.Run(fmt.Sprint(objects), func(b *testing.B) {
+			// Room keeps the required free space and the preallocated reserve small.
 			options := Options{Decode: suite.Decode, Log: slog.New(slog.DiscardHandler), Room: Room{Percent: 1, Most: 64 << 20, Reserve: 1}}
 			prepared := b.TempDir()
 			fill := func(dir string) {

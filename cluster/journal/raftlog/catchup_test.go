@@ -17,7 +17,12 @@ import (
 
 // A server whose journal is damaged moves it aside and rebuilds it from the leader. It may have forgotten votes and
 // acknowledged entries, so it must not count towards a quorum until it has caught up. The founder is the server that
-// bootstrapped the cluster, and the ballot file holds a server's term and vote. The fixture is in cluster_test.go.
+// bootstrapped the cluster, and the ballot file holds a server's term and vote.
+//
+// In the fixture (cluster_test.go), the founder is c.all()[0]. c.kill crashes a server, and c.open restarts it; the
+// boolean is Options.Join, without which a new server would bootstrap its own cluster. Recalled reports that a server
+// has replayed its state from disk, and Settled that a quorum has confirmed it as current. The watermark file records
+// the journal's progress outside its directory, and so reveals lost entries.
 
 // startRebuildable starts three servers that rebuild a damaged journal when they are opened again. They compare their
 // states' checksums at the interval compare.
@@ -76,7 +81,8 @@ func TestAFounderThatLostItsJournalRejoins(t *testing.T) {
 	}
 }
 
-// The first entries of the log name the founder as the only voter.
+// The first entries of the log name the founder as the only voter. It could therefore elect itself before it has the
+// rest. Setting catchUpKey marks its rebuild as unfinished.
 func TestAHalfRebuiltFounderStartsNoElection(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, func(o *Options) { o.Heartbeat = 20 * time.Millisecond })
@@ -147,6 +153,7 @@ func TestADivergedReplicaIsRebuilt(t *testing.T) {
 		if role == "follower" {
 			victim = c.followers(victim)[0]
 		}
+		// Give the victim's in-memory replica (Hub) another value at the same sequence number.
 		wrong, err := before.Amended([]journal.Change{suite.Set(role, "wrong")})
 		must(t, err)
 		victim.Hub().Publish(wrong)

@@ -21,6 +21,14 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
 )
 
+// A Journal is one server's part of the cluster's Raft datastore, and its Hub is the in-memory replica. Each change
+// gets a sequence number, like etcd's revision. A write carries its leader's Epoch, which includes the Raft term.
+// Settled is closed once a quorum has confirmed that a started server is up to date. suite.Set(name, value) stores a
+// pod with that value.
+//
+// Each server has a fake disk (raftlog_test.go): lost fails all its writes, and full makes it report too little free
+// space.
+
 // network is loopback TCP that a test can partition. Writes on a cut link block.
 type network struct {
 	mu      sync.Mutex
@@ -701,6 +709,7 @@ func TestAServerBehindCompactionGetsASnapshot(t *testing.T) {
 	must(t, c.open(lagging, false))
 	await(t, lagging.Settled(), "settled replica")
 	c.awaitConverged()
+	// Object 499 was last written by change 999 of batch 99.
 	lagging.expectValue(t, "499", "99-999")
 	// The snapshot includes the watch history.
 	from := lagging.Hub().Seq() - 5000
@@ -864,6 +873,7 @@ func TestDeadServersAreRemoved(t *testing.T) {
 	dead.expectValue(t, "a", "2")
 }
 
+// With one of three servers dead, removing the live follower would leave one of two. The dead server must go first.
 func TestRemoveServerPreservesQuorum(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
@@ -888,7 +898,7 @@ func TestServerIdentityIsVerified(t *testing.T) {
 	expectError(t, c.join("other", follower.address), "this is server "+follower.ID())
 	expectError(t, c.join("other", "127.0.0.1:1"), "cannot connect to it")
 
-	// A directory that was copied.
+	// A directory that was copied. The ballot file holds the server's ID.
 	twin := c.server()
 	must(t, os.MkdirAll(twin.dir, 0o700))
 	ballot, err := os.ReadFile(filepath.Join(follower.dir, "ballot"))
@@ -915,7 +925,9 @@ func TestServerIdentityIsVerified(t *testing.T) {
 	expectError(t, other.open(named, false), "was never added")
 }
 
-// Responses from non-voters, or to earlier requests, do not confirm leadership.
+// Responses from non-voters, or to earlier requests, do not confirm leadership. The leader "self" is in term 7, and
+// needs one of b and c. recordResponse takes the latest read ID at the time of sending, and whether the follower
+// accepted the entries.
 func TestOnlyFreshVoterResponsesConfirmLeadership(t *testing.T) {
 	p := newProgressTracker()
 	voters := func() ([]raft.ServerID, error) { return []raft.ServerID{"self", "b", "c"}, nil }

@@ -25,6 +25,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
 )
 
+// The journal's Raft log is a series of segment files with one record per entry. suite.Led waits until a single server
+// leads, suite.Set(name, value) stores a pod, and Hub() is the in-memory state. The numbers passed to openDiskLog are
+// the segment size and the number of preallocated spare segments.
+
 const crashDir = "RAFTLOG_CRASH_DIR"
 
 // The test binary also serves as the child process that tests kill or pause.
@@ -146,6 +150,7 @@ func TestNothingAcknowledgedIsLostInACrash(t *testing.T) {
 				continue
 			}
 			found++
+			// Each object is named after the sequence number that preceded its change.
 			if n, err := strconv.ParseUint(r.Key.Name, 10, 64); err != nil || r.Seq != n+1 {
 				t.Errorf("%s was written as change %d", r.Key, r.Seq)
 			}
@@ -190,6 +195,7 @@ func writeJournal(t *testing.T, dir string, n int) (file string, ends []int64) {
 	return tail.f.Name(), ends
 }
 
+// The last of the ten objects is in the torn record, so nine must remain.
 func TestATornLastRecordIsDropped(t *testing.T) {
 	for name, tear := range map[string]func(f *os.File, start, end int64) error{
 		"cut in the middle": func(f *os.File, start, end int64) error { return f.Truncate((start + end) / 2) },
@@ -260,6 +266,7 @@ func rewindProgress(t *testing.T, dir string, index uint64) {
 	must(t, errors.Join(applied.set(index-1), applied.f.Close()))
 }
 
+// The damage is inside the fifth record. Intact records follow it, so it cannot be an interrupted write.
 func TestACorruptOlderRecordIsReported(t *testing.T) {
 	dir := t.TempDir()
 	file, ends := writeJournal(t, dir, 10)
@@ -332,7 +339,7 @@ func TestAVoteIsWrittenAtomically(t *testing.T) {
 	}
 }
 
-// An interrupted bootstrap is repeated.
+// An interrupted bootstrap is repeated. The crash has left Raft's first term on disk, but no log entry.
 func TestACrashDuringBootstrap(t *testing.T) {
 	dir := t.TempDir()
 	b, err := openStableStore(filepath.Join(dir, "ballot"), testLog(t))

@@ -20,6 +20,8 @@ import (
 
 // The watermark is a file that records how far the journal has got, which reveals a shortened or outdated log. Recover
 // resets a damaged journal to its readable state, as "troupe recover" does.
+//
+// Readable only returns that state, and Reset installs a state of the caller's choice.
 
 // inDataDir are the options of a single node with the data directory dir.
 func inDataDir(dir string) Options {
@@ -29,8 +31,8 @@ func inDataDir(dir string) Options {
 	return o
 }
 
-// writeRange opens the journal, writes the objects from..to-1 and closes it. It takes a
-// snapshot after the object snapshotAt.
+// writeRange opens the journal, writes the objects from..to-1 and closes it. It takes a snapshot after the object
+// snapshotAt, or none if that is -1.
 func writeRange(t *testing.T, o Options, from, to, snapshotAt int) {
 	t.Helper()
 	j, err := Open(o)
@@ -149,7 +151,8 @@ func TestDamageOfAnyFileLosesNothingSilently(t *testing.T) {
 	}
 }
 
-// A data directory of an earlier release has no watermark.
+// A data directory of an earlier release has no watermark. The stored index of the last applied entry still reveals the
+// loss. writeJournal (crash_test.go) writes ten objects, and returns the log file and the end offsets of its records.
 func TestAShortenedLogIsRefusedWithoutAWatermark(t *testing.T) {
 	dir := t.TempDir()
 	file, ends := writeJournal(t, dir, 10)
@@ -163,11 +166,13 @@ func TestAShortenedLogIsRefusedWithoutAWatermark(t *testing.T) {
 		expectError(t, err, "is missing or unreadable")
 	}
 	o := smallOptions(t.TempDir(), testLog(t))
+	// Other files prove that this empty directory once held a journal.
 	o.Existed = true
 	_, err := Open(o)
 	expectError(t, err, "has stored data before")
 }
 
+// Offset 1000 lies within the first few objects of 200 bytes each, well before the snapshot after object 10.
 func TestRecoverySkipsDamageThatASnapshotCovers(t *testing.T) {
 	o := inDataDir(t.TempDir())
 	o.SegmentSize = 64 << 10

@@ -16,6 +16,10 @@ import (
 // On a nearly full disk, the journal accepts only vital writes, such as deletions. They go into the reserve:
 // preallocated log segments, which a compaction refills. r.check(size, vital) admits or rejects a write, and returns a
 // channel to wait on if a compaction may help.
+//
+// DefaultRoom has a reserve of 64 MiB, so its last quarter is 16 MiB. The two functions passed to newSpaceMonitor
+// return the bytes left in the reserve and the bytes logged so far. The monitor requests a compaction, which is a Raft
+// snapshot, on the channel compact.
 
 // Ordinary writes need 5% of the disk to be free, or 1 GiB if that is less. Vital ones are admitted until the reserve
 // is down to its last quarter.
@@ -67,6 +71,7 @@ func TestCompactionRefillsTheReserve(t *testing.T) {
 	room := DefaultRoom()
 	room.Stat = func(string) (uint64, uint64, error) { return 0, 1 << 30, nil }
 	r := newSpaceMonitor(room, t.TempDir(), func() int64 { return reserveBytes }, func() int64 { return logged }, compact, testLog(t))
+	// check tries a vital write. The booleans are whether it gets a channel to wait on, and whether it gets an error.
 	check := func(what string, waits, refused bool) <-chan struct{} {
 		t.Helper()
 		wait, err := r.check(100, true)

@@ -9,7 +9,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
 )
 
-// BenchmarkFailover measures the time from a leader's crash to the next write, with three servers.
+// BenchmarkFailover measures the time from a leader's crash to the next write, with three servers. They run in this
+// process (cluster_test.go). A Heartbeat of 0 selects the production timeout of 500 ms instead of the fixture's second.
+// After each round, the old leader restarts and catches up (Settled).
 func BenchmarkFailover(b *testing.B) {
 	c := newCluster(b, func(o *Options) { o.Heartbeat = 0 })
 	c.start(3)

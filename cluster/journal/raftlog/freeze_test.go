@@ -64,8 +64,10 @@ func serveCommands(dir string) error {
 	return j.Close()
 }
 
-// A leader is paused by SIGSTOP with its followers' responses still in its sockets, and a new leader
-// writes meanwhile. On resuming, it gets a read and a write before it learns of the new term.
+// A leader is paused by SIGSTOP with its followers' responses still in its sockets, and a new leader writes meanwhile.
+// On resuming, it gets a read and a write before it learns of the new term. Two servers run in this process
+// (cluster_test.go), and only they count for c.leader and c.write. The third is the child, in which TestMain
+// (crash_test.go) calls serveCommands.
 func TestAPausedLeaderServesNothingStale(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, func(o *Options) { o.Known = nil })
@@ -100,6 +102,7 @@ func TestAPausedLeaderServesNothingStale(t *testing.T) {
 	eventually(t, "the child is added", func() bool { return c.leader().AddServer(t.Context(), id, address) == nil })
 	eventually(t, "the child votes", func() bool { return len(c.leader().voters()) == 3 })
 	var failedOver atomic.Bool
+	// Whether a read fails over depends on timing, so the test allows up to eight rounds for it.
 	for round := 0; round < 2 || !failedOver.Load() && round < 8; round++ {
 		old, fresh := fmt.Sprint("old-", round), fmt.Sprint("new-", round)
 		eventually(t, "the child leads", func() bool {

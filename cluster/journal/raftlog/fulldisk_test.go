@@ -9,9 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Raft responds to a rejected append with older entries, even if the follower has only failed to write. A follower
-// that has compacted those entries would never catch up, so the leader must resend the same ones. The fixture is in
-// cluster_test.go.
+// Raft responds to a rejected append with older entries, even if the follower has only failed to write. A follower that
+// has compacted those entries would never catch up, so the leader must resend the same ones. c.start(3) runs three
+// voters (cluster_test.go), and c.awaitConverged waits until all have the leader's state. With TrailingLogs at 1, a
+// snapshot compacts all but the last entry.
 func TestACompactedFollowerCatchesUpAfterFailedWrites(t *testing.T) {
 	t.Parallel()
 	for name, leaderCompacts := range map[string]bool{"the leader has its whole log": false, "the leader has an older snapshot": true} {
@@ -46,6 +47,7 @@ func TestASnapshotNeedsNoWriteAfterAMembershipChange(t *testing.T) {
 	c.write("a", "1")
 	leader := c.leader()
 	self := leader.raft.GetConfiguration().Configuration().Servers[0]
+	// Adding the only voter again logs a membership change. The zeros mean no precondition and no timeout.
 	must(t, leader.raft.AddVoter(self.ID, self.Address, 0, 0).Error())
 	leader.awaitSnapshot(t)
 }
@@ -56,7 +58,8 @@ func (s *server) awaitSnapshot(t *testing.T) {
 	eventually(t, "a snapshot is taken", func() bool { return s.raft.Snapshot().Error() == nil })
 }
 
-// The reserve is disk space that the log preallocates for use on a full disk. A sparse copy of the files loses it.
+// The reserve is disk space that the log preallocates for use on a full disk. A sparse copy of the files loses it. The
+// log has one spare segment. Shrinking and extending each file makes it sparse.
 func TestASparseCopyOfTheLogGetsItsReserveBack(t *testing.T) {
 	const segmentSize = 1 << 20
 	dir := t.TempDir()

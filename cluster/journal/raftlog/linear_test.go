@@ -101,7 +101,8 @@ func (c *client) run(ctx context.Context) {
 	}
 }
 
-// write makes one attempt. As in the registry, a command ID is executed only once.
+// write makes one attempt. As in the registry, the actor that orders a cluster's writes, a command ID is executed only
+// once. The journal refuses an entry unless its Epoch is the current leader's and its Base the latest sequence number.
 func (c *client) write(ctx context.Context, s *server, in registerInput, id string) bool {
 	now := s.announced()
 	if !now.Leader {
@@ -131,6 +132,7 @@ func (c *client) write(ctx context.Context, s *server, in registerInput, id stri
 	return false
 }
 
+// read is a linearizable read: it waits until the server's replica (Hub) has reached the leader's read index.
 func (s *server) read(ctx context.Context, key int) (string, error) {
 	seq, err := s.ReadIndex(ctx)
 	if err == nil {
@@ -163,6 +165,8 @@ func TestHistoriesAreLinearizable(t *testing.T) {
 		running.Go(func() { one.run(ctx) })
 	}
 	random := rand.New(rand.NewPCG(seed, 1000))
+	// The booleans of setLinksCut (cluster_test.go) cut the outbound and the inbound links. A fault lasts 0.3 to 1.5
+	// seconds, so only some outlast the fixture's heartbeat timeout of one second.
 	fault := func(victim *server, kind int) {
 		pause := time.NewTimer(time.Duration(300+random.IntN(1200)) * time.Millisecond)
 		defer pause.Stop()

@@ -7,6 +7,9 @@ import (
 	"testing"
 )
 
+// In the fixture (cluster_test.go), c.start(3) runs three voters on loopback, c.kill crashes one, and c.open(s, false)
+// restarts it from its files. c.awaitConverged waits until all running servers have the leader's state.
+
 // failureCounter counts the failed requests that Raft logs.
 type failureCounter struct {
 	slog.Handler
@@ -27,9 +30,9 @@ func (f *failureCounter) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// Raft doubles its pause after each failed append, up to 10 s, which would delay a follower that returns. The
-// transport therefore holds back the error, so that a whole outage counts as one failure. Each case is an event that
-// must end that wait. The fixture is in cluster_test.go.
+// Raft doubles its pause after each failed append, up to 10 s, which would delay a follower that returns. The transport
+// therefore holds back the error, so that a whole outage counts as one failure. Each case is an event that must end
+// that wait. Failed heartbeats are not held back, so they measure the outage's length.
 func TestAnOutageDoesNotGrowTheReplicationBackoff(t *testing.T) {
 	t.Parallel()
 	for name, endWait := range map[string]func(c *cluster, down *server){
@@ -48,10 +51,13 @@ func TestAnOutageDoesNotGrowTheReplicationBackoff(t *testing.T) {
 			term, down := leader.raft.CurrentTerm(), c.followers(leader)[0]
 			failed.appends.Store(0)
 			c.kill(down)
+			// The other two servers commit this entry, and the leader tries to append it to the dead follower.
 			c.write("a", "1")
 			failed.heartbeats.Store(0)
+			// Six is arbitrary: without the wait, several appends would fail in that time too.
 			eventually(t, "several heartbeats fail", func() bool { return failed.heartbeats.Load() >= 6 })
-			// A last response and each new term can end one wait.
+			// Normally no failure has reached Raft yet. The limit allows one for a response that was in flight at the
+			// crash, which looks like the follower's return, and one for each election since.
 			if got, limit := failed.appends.Load(), int64(1+c.leader().raft.CurrentTerm()-term); got > limit {
 				t.Fatalf("replication failed %d times during the outage, want at most %d", got, limit)
 			}

@@ -13,8 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
 )
 
-// Another process repeatedly fills a real file system. Writes that need no more space
-// keep succeeding, also after a restart, and nothing is lost.
+// Another process repeatedly fills a real file system. Writes that need no more space keep succeeding, also after a
+// restart, and nothing is lost. The disk is a tmpfs of 32 MiB. Ordinary writes need 20% of it free. Deletions and
+// changes marked Vital may use the reserve, 4 MiB of preallocated log.
 func TestADiskThatFillsUp(t *testing.T) {
 	mount := mountSmall(t, "32m")
 	options := Options{
@@ -73,6 +74,7 @@ func TestADiskThatFillsUp(t *testing.T) {
 			}
 		}
 	}
+	// Hold back the next snapshot until the reserve is used up (diskspace_test.go).
 	delaySnapshot(j)
 	churn()
 	if err := suite.Propose(t, j, epoch, suite.Delete("0")); err != nil {
@@ -95,6 +97,7 @@ func TestADiskThatFillsUp(t *testing.T) {
 		}
 	}()
 	epoch = suite.Led(t, j)
+	// Object 0 was deleted and "status" was added, so the count is unchanged.
 	if n := len(j.Hub().List("pods", "")); n != written {
 		t.Errorf("%d objects, want %d", n, written)
 	}

@@ -17,6 +17,10 @@ import (
 	"github.com/troupe-sh/troupe/internal/diskprobe"
 )
 
+// A Journal is the cluster's Raft datastore, here with one server, and its Hub is the in-memory replica. suite.Led
+// waits for leadership and returns the epoch that writes must carry. suite.Set(name, value) stores a pod. j.wal is the
+// Raft log, and j.stable stores the term and the vote.
+
 // disk injects disk faults into a journal.
 type disk struct {
 	full  atomic.Bool
@@ -26,6 +30,7 @@ type disk struct {
 	stalled sync.RWMutex // writes wait while it is locked
 }
 
+// stat reports a disk of 100 GiB. When full, it has 100 MiB free, less than the 1 GiB that ordinary writes need.
 func (d *disk) stat(string) (free, total uint64, err error) {
 	if d.full.Load() {
 		return 100 << 20, 100 << 30, nil

@@ -14,7 +14,11 @@ import (
 )
 
 // A restore or a recovery starts a new incarnation, which is part of the epoch and so fences earlier leaders. It also
-// advances the sequence number by a billion, so that no resource version is reused. The fixture is in cluster_test.go.
+// advances the sequence number by a billion, so that no resource version is reused.
+//
+// In the fixture (cluster_test.go), c.start(3) runs three voters of a cluster named "test", and c.write(name, value)
+// stores one object. c.open(s, true) starts a new server that waits to be added, and c.open(s, false) restarts a
+// member. Hub() is a server's replica, and announced is the leadership that it last reported.
 
 func TestRestoreReplacesTheStateOnAllServers(t *testing.T) {
 	t.Parallel()

@@ -20,6 +20,7 @@ func TestASnapshotIsReadWhileNewerOnesAreWritten(t *testing.T) {
 		t.Helper()
 		index++
 		text := bytes.Repeat([]byte{byte(index)}, size)
+		// The ones are the snapshot's format version, its term and its configuration's index.
 		k, err := s.Create(1, index, 1, raft.Configuration{}, 1, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -38,6 +39,7 @@ func TestASnapshotIsReadWhileNewerOnesAreWritten(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The list is newest first, so this opens the second snapshot.
 	_, file, err := s.Open(all[0].ID)
 	if err != nil {
 		t.Fatal(err)

@@ -24,7 +24,8 @@ func (d *disk) awaitResume() error {
 }
 
 // A leader whose disk hangs still sends heartbeats, so no follower would start an election. Barrier gives it a write
-// that blocks. The fixture is in cluster_test.go.
+// that blocks. It must resign after stallTimeout, which is 4 seconds with the servers of cluster_test.go. announced
+// returns the leadership that a server last reported, which is zero on a follower.
 func TestALeaderWithAStalledDiskResigns(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
@@ -63,6 +64,8 @@ func TestAStalledLeaderWithoutASuccessorKeepsServingReads(t *testing.T) {
 			resume := leader.stall(t)
 			written := make(chan error, 1)
 			go func() { written <- leader.Barrier(t.Context()) }()
+			// pendingWrite is how long the write has hung. dialTimeout allows for the leader's queries of its
+			// followers.
 			eventually(t, "the leader has considered resigning", func() bool {
 				must(t, leader.VerifyLeader(t.Context()))
 				return leader.pendingWrite() > leader.stallTimeout()+dialTimeout

@@ -15,6 +15,7 @@ func TestTheLogContinuesAfterASnapshotThatHasSupersededIt(t *testing.T) {
 	must(t, server.raft.Shutdown().Error()) // leaves the stores open
 	store := server.logStore()
 	_, last := store.bounds()
+	// Fake a snapshot ten entries beyond the log of this single server. Its term and configuration do not matter.
 	installed := last + 10
 	store.snapshots = raft.NewInmemSnapshotStore()
 	_, err := store.snapshots.Create(raft.SnapshotVersionMax, installed, 1, raft.Configuration{}, 1, nil)

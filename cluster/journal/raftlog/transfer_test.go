@@ -5,8 +5,9 @@ import (
 	"testing"
 )
 
-// A witness is a server that votes but runs no workloads. A transfer without a target must choose another server. The
-// fixture is in cluster_test.go.
+// A witness is a server that votes but runs no workloads. A transfer without a target must choose another server.
+// c.start(3) runs three voters (cluster_test.go), and Options.Known tells them which one is the witness. Before each
+// transfer all have the same log, so the witness is as eligible as the other follower.
 func TestLeadershipGoesToAWitnessOnlyOnRequest(t *testing.T) {
 	t.Parallel()
 	var witness atomic.Value

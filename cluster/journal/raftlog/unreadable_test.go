@@ -8,6 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// In the fixture (cluster_test.go), c.start(3) runs three voters, and c.awaitConverged waits until all have the
+// leader's state. c.open restarts a server from its files, and disk.lost makes all its writes fail.
+
 // reopenLog changes the access mode of the server's open log segments. With O_WRONLY, reads fail as on a broken disk.
 func (s *server) reopenLog(t *testing.T, mode int) {
 	t.Helper()
@@ -22,6 +25,8 @@ func (s *server) reopenLog(t *testing.T, mode int) {
 	}
 }
 
+// A follower reads its log to apply committed entries. While it cannot, it must report Stalled instead of crashing, and
+// it must catch up after the repair.
 func TestAFollowerSurvivesAnUnreadableLog(t *testing.T) {
 	t.Parallel()
 	for _, repair := range []string{"in place", "restart"} {

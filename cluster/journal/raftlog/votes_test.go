@@ -6,15 +6,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// In the fixture (cluster_test.go), c.start(n) runs n voters. c.open(s, true) and c.add bring in another server as a
+// non-voter, which autopilot would promote. c.write succeeds only once a leader is elected.
+
 // The leader promotes the third server while the follower is cut off, and then dies. hashicorp/raft would refuse the
-// vote to a supposed non-voter, which has the longer log, so neither survivor could be elected. The fixture is in
-// cluster_test.go.
+// vote to a supposed non-voter, which has the longer log, so neither survivor could be elected.
 func TestAFollowerElectsAServerWhosePromotionItMissed(t *testing.T) {
 	t.Parallel()
 	t.Run("as a voter", func(t *testing.T) { testMissedPromotion(t, false) })
 	t.Run("and its own", func(t *testing.T) { testMissedPromotion(t, true) })
 }
 
+// With missesOwn, the follower also misses its own promotion, and so considers itself a non-voter.
 func testMissedPromotion(t *testing.T, missesOwn bool) {
 	t.Parallel()
 	c := newCluster(t, nil)
@@ -81,6 +84,7 @@ func TestVotesDependOnTermAndLog(t *testing.T) {
 		{"a voter", leader.id, lastTerm, true},
 		{"another server at the same address, in the same term", demoted.id, lastTerm, false},
 	} {
+		// The term and the index are well ahead of the voter's, so lastTerm alone decides whose log is newer.
 		request := raft.RequestVoteRequest{
 			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(step.id), Addr: []byte(leader.address)},
 			Term:      lastTerm + 10, LastLogTerm: step.lastTerm, LastLogIndex: lastIndex + 10,
