@@ -106,7 +106,7 @@ func (c *Client) ensureVolume(ctx context.Context, template *corev1.PersistentVo
 	if err != nil {
 		return nil, err
 	}
-	status := persistent.Status{Place: persistent.Place{Node: agent.Node}, Parameters: class.Parameters}
+	status := persistent.Status{Place: persistent.Place{Node: agent.Node}, Parameters: persistent.ParametersFor(claim, class)}
 	volume := persistent.New("restored-"+string(uuid.NewUUID()), claim, class, status)
 	return volume, c.bindClaim(ctx, claim, volume.Name, func(ctx context.Context) error {
 		_, err := c.pvs().Create(ctx, volume, metav1.CreateOptions{})

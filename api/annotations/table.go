@@ -19,6 +19,12 @@ var kindsOf = map[string][]string{
 	"after-backup":     {pod},
 	"backup-container": {pod},
 
+	"fill-from-image":   {pod},
+	"image-healthcheck": {pod},
+	"run-as":            {pod},
+	"dns-aliases":       {"Service"},
+	"thin":              {pvc},
+
 	"scale-to-zero-after":      {"Deployment", "StatefulSet"},
 	"rollback-on-failure":      {"Deployment", "StatefulSet", "DaemonSet"},
 	"restart-on-config-change": {"Deployment", "StatefulSet", "DaemonSet"},

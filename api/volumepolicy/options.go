@@ -44,7 +44,7 @@ type option struct {
 }
 
 var options = []option{
-	{"thin", "", func(o *Options, text string) (err error) {
+	{persistent.ThinParameter, "", func(o *Options, text string) (err error) {
 		if o.Thin, err = strconv.ParseBool(text); err != nil {
 			return errors.New(`must be "true" or "false"`)
 		}

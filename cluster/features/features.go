@@ -27,6 +27,7 @@ const (
 	ClusterImageObjects  Feature = "Troupe/clusterImageObjects"
 	ClusterImages        Feature = "Troupe/clusterImages"
 	CredentialRevocation Feature = "Troupe/credentialRevocation"
+	DockerCompat         Feature = "Troupe/dockerCompat"
 	DualStack            Feature = "Troupe/dualStack"
 	FloatingAddresses    Feature = "Troupe/floatingAddresses"
 	GatewayAPI           Feature = "Troupe/gatewayAPI"
@@ -54,6 +55,7 @@ var descriptions = map[Feature]string{
 	ClusterImageObjects:  "ClusterImage objects",
 	ClusterImages:        "cluster images",
 	CredentialRevocation: "credential revocation",
+	DockerCompat:         "the annotations for Compose",
 	DualStack:            "IPv6",
 	FloatingAddresses:    "floating addresses",
 	GatewayAPI:           "Gateway API",
@@ -76,7 +78,7 @@ var descriptions = map[Feature]string{
 }
 
 // core are the features that every agent runs. An agent.Feature declares each of the others.
-var core = []Feature{CARotation, CredentialRevocation, DualStack, Kubernetes137, NodeDiscovery, NodeTimeouts, PodNetworkCNI, RepositoryOptions, SecurityProfiles, UserNamespaces, VolumeAdoption, VolumeImport, WireGuard, Witness}
+var core = []Feature{CARotation, CredentialRevocation, DockerCompat, DualStack, Kubernetes137, NodeDiscovery, NodeTimeouts, PodNetworkCNI, RepositoryOptions, SecurityProfiles, UserNamespaces, VolumeAdoption, VolumeImport, WireGuard, Witness}
 
 // All returns the features that this version knows.
 func All() []Feature { return slices.Sorted(maps.Keys(descriptions)) }

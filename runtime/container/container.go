@@ -171,6 +171,10 @@ type Mount struct {
 	// Image is the ID or name of an image to mount read-only instead of HostPath. SubPath optionally selects a
 	// path in it.
 	Image, SubPath string
+
+	// FillVia, if set, makes Create copy the image's files at ContainerPath to HostPath, if that is empty. It is a
+	// directory on the same file system that belongs to this volume, and that containers cannot reach.
+	FillVia string
 }
 
 // Spec is one container.
@@ -202,6 +206,9 @@ type Spec struct {
 	// from the control plane.
 	Lease bool // Start fails without the lease, and its expiry kills the container
 
+	// Healthcheck is only stored, so that it outlasts the agent and the image.
+	Healthcheck *Healthcheck
+
 	// Target names the container whose PID namespace this one joins, and with which it therefore exits. It is
 	// ignored with SharePID or HostPID.
 	Target string
@@ -216,7 +223,7 @@ type Spec struct {
 
 // Security is a container's confinement.
 type Security struct {
-	User         string // "", uid, uid:gid or a name of the image
+	User         string // USER[:GROUP], as numbers or as names of the image; "" selects the image's
 	RunAsGroup   *int64
 	Groups       []int64
 	AddCaps      []string // without CAP_; ALL allowed
@@ -268,6 +275,7 @@ type Container struct {
 	LogPath                string
 	TerminationMessagePath string         // on the host
 	StopSignal             syscall.Signal // from the spec or the image; SIGTERM by default
+	Healthcheck            *Healthcheck   // see [Spec.Healthcheck]
 
 	// Grace is the termination grace period to use if the Pod object no longer exists. It is 0 with [Spec.Lease].
 	Grace time.Duration
@@ -312,6 +320,8 @@ type Image struct {
 	Size    int64    // bytes
 	User    string
 	At      time.Time // when one of its names was last updated
+
+	Healthcheck *Healthcheck // nil if it has none
 
 	// Pulled maps each pulled name and digest to the fingerprints of the credentials that pulled it. Other names
 	// were imported, and any pod may use them.

@@ -153,6 +153,8 @@ type (
 		Ending  bool      // it is being stopped, for any reason
 		Heals   bool      // it was killed for failing a probe, and restarts whatever its exit code
 
+		ImageProbe *corev1.Probe // the readiness probe from its image, if it uses that
+
 		Grant *Grant // its current resources; nil unless it is running
 		Hitch string // why a resize cannot be applied
 	}
@@ -173,6 +175,9 @@ type (
 		Target  Target
 		Since   time.Time // when the container started
 		Adopted bool      // it was running before its worker started, so the first probe is not urgent
+
+		// FromImage means that the probe is an image's HEALTHCHECK, whose period was not chosen to delay traffic.
+		FromImage bool
 	}
 
 	// Rest stops probing.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
@@ -184,6 +185,7 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 		TerminationMessagePath: c.TerminationMessagePath,
 		StopSignal:             stopSignal(c),
 		Grace:                  max(Grace(p), MinGrace),
+		Healthcheck:            healthcheck(p, c, in.Image),
 		Lease:                  api.AtMostOnce(p),
 		Target:                 PartOf(p, c.Name).Target,
 		Wants:                  extendedResources(c.Resources.Limits),
@@ -245,10 +247,15 @@ func Hash(c *corev1.Container) string {
 // effectiveSecurity merges a container's security context with its pod's.
 func effectiveSecurity(p *corev1.Pod, c *corev1.Container, image container.Image, node Confinement) (container.Security, error) {
 	sc := securitycontext.DetermineEffectiveSecurityContext(p, c)
-	if err := checkNonRoot(p, c, sc, image.User); err != nil {
-		return container.Security{}, catalog.RunsAsRoot.Wrap(err)
+	user := dockercompat.User(p.Annotations, c.Name)
+	// Only the runtime can look up the annotation's user. It enforces RunAsNonRoot on the result.
+	if user == "" || sc.RunAsUser != nil {
+		if err := checkNonRoot(p, c, sc, image.User); err != nil {
+			return container.Security{}, catalog.RunsAsRoot.Wrap(err)
+		}
 	}
 	s := container.Security{
+		User:         user,
 		RunAsGroup:   sc.RunAsGroup,
 		Privileged:   sc.Privileged != nil && *sc.Privileged,
 		ReadOnlyRoot: sc.ReadOnlyRootFilesystem != nil && *sc.ReadOnlyRootFilesystem,
