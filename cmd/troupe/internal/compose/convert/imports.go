@@ -1,0 +1,67 @@
+package convert
+
+import (
+	"errors"
+	"io/fs"
+	"path"
+	"path/filepath"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// mountCopiedDirectory replaces a bind mount with a PVC, into which the directory is imported.
+func (s *service) mountCopiedDirectory(m mount) {
+	root := s.outermostBind(m.Source)
+	shown := s.displayPath(root)
+	name := "bind-" + shown
+	if Name(name) != name {
+		name = uniqueName("bind/" + shown)
+	}
+	switch _, err := s.options.Files.Stat(root); {
+	case err == nil:
+		s.plan.Imports = appendNew(s.plan.Imports, Import{PVC: name, Directory: root})
+	case errors.Is(err, fs.ErrNotExist):
+		s.warnf("volumes", "%s does not exist here, so the PVC %q starts as an empty directory", shown, name)
+	default:
+		s.failf("volumes", "%v; correct the path or its permissions", err)
+	}
+	if propagation(m) != types.PropagationPrivate {
+		s.warnf("volumes.bind.propagation", "ignored; %s is copied", shown)
+	}
+	subPath := strings.TrimPrefix(filepath.ToSlash(m.Source[len(root):]), "/")
+	s.attachData(m, s.usePVC(s.about("directory", shown), name, settings{}), subPath)
+}
+
+// outermostBind returns the highest mounted directory that contains source. Mounts of ./data and ./data/uploads
+// must share a PVC to see the same files. Disabled services count, so that profiles do not change the PVC.
+func (c *converter) outermostBind(source string) string {
+	for _, config := range c.project.AllServices() {
+		for _, volume := range config.Volumes {
+			other := volume.Source
+			if volume.Type != types.VolumeTypeBind {
+				other = boundDirectory(c.project.Volumes[volume.Source])
+			}
+			if other != "" && within(other, source) && !c.isSystemPath(filepath.Clean(other)) {
+				source = filepath.Clean(other)
+			}
+		}
+	}
+	return source
+}
+
+// displayPath is relative for a path in or beside the project's directory. PVCs are named after it, so they keep
+// their names in another checkout of the project.
+func (c *converter) displayPath(source string) string {
+	if within(filepath.Dir(c.project.WorkingDir), source) {
+		source, _ = filepath.Rel(c.project.WorkingDir, source) // cannot fail below a common directory
+	}
+	return filepath.ToSlash(source)
+}
+
+func (c *converter) absolute(source string) string {
+	if filepath.IsAbs(source) || path.IsAbs(source) {
+		return source
+	}
+	return filepath.Join(c.project.WorkingDir, source)
+}

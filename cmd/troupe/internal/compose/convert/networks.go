@@ -1,0 +1,88 @@
+package convert
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// networkLabelPrefix and a network's name form the label of the pods on that network.
+const networkLabelPrefix = "compose.troupe.sh/network-"
+
+// ingressProxy can reach every service, as the host can in Docker, so that the user's own Ingresses work too.
+var ingressProxy = networkingv1.NetworkPolicyPeer{
+	NamespaceSelector: &metav1.LabelSelector{MatchLabels: map[string]string{corev1.LabelMetadataName: metav1.NamespaceSystem}},
+	PodSelector:       &metav1.LabelSelector{MatchLabels: map[string]string{"app.kubernetes.io/name": "troupe-ingress"}},
+}
+
+// joinNetworks adds a NetworkPolicy that admits the service's networks, and anyone to its published ports.
+func (s *service) joinNetworks() {
+	if s.pod.Spec.HostNetwork {
+		return
+	}
+	var peers []networkingv1.NetworkPolicyPeer
+	internal := true
+	networks := s.networks()
+	for _, key := range sortedKeys(networks) {
+		peers = append(peers, s.joinNetwork(key, networks[key]))
+		internal = internal && networks[key].Internal
+	}
+	spec := networkingv1.NetworkPolicySpec{
+		PodSelector: metav1.LabelSelector{MatchLabels: s.serviceLabels()},
+		PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress},
+	}
+	if internal {
+		spec.PolicyTypes = append(spec.PolicyTypes, networkingv1.PolicyTypeEgress)
+	}
+	if len(peers) > 0 { // a rule without peers would allow everything
+		spec.Ingress = []networkingv1.NetworkPolicyIngressRule{{From: append(slices.Clip(peers), ingressProxy)}}
+		if internal {
+			spec.Egress = []networkingv1.NetworkPolicyEgressRule{{To: peers}}
+		}
+	}
+	var public networkingv1.NetworkPolicyIngressRule
+	for _, port := range s.published {
+		public.Ports = append(public.Ports, networkingv1.NetworkPolicyPort{Protocol: &port.Protocol, Port: &port.TargetPort})
+	}
+	if len(public.Ports) > 0 {
+		spec.Ingress = append(spec.Ingress, public)
+	}
+	s.addSharedObject("networking.k8s.io/v1", "NetworkPolicy", &networkingv1.NetworkPolicy{ObjectMeta: s.metadata(""), Spec: spec})
+}
+
+// networks returns the networks of a service that is not on the host's.
+func (s *service) networks() types.Networks {
+	networks := types.Networks{}
+	for key := range s.config.Networks {
+		networks[key] = s.project.Networks[key]
+	}
+	switch mode := s.config.NetworkMode; {
+	case mode == "none", len(networks) > 0:
+	case mode == "", mode == "default", mode == "bridge":
+		key := cmp.Or(mode, "default")
+		networks[key] = types.NetworkConfig{Name: s.project.Name + "_" + key}
+	default:
+		networks[mode] = types.NetworkConfig{Name: mode, External: true}
+	}
+	return networks
+}
+
+// joinNetwork labels the pod as a member of a network, and returns the selector of all members.
+func (s *service) joinNetwork(key string, network types.NetworkConfig) networkingv1.NetworkPolicyPeer {
+	report := s.about("network", key)
+	if !slices.Contains([]string{"", "default", "bridge", "overlay"}, network.Driver) {
+		report.failf("driver", `%s is not supported; use "network_mode: host", or request an additional pod network in the service's annotations`, network.Driver)
+	}
+	label := networkLabelPrefix + uniqueName(network.Name)
+	s.pod.Labels[label] = "true"
+	peer := networkingv1.NetworkPolicyPeer{PodSelector: &metav1.LabelSelector{MatchLabels: map[string]string{label: "true"}}}
+	if network.External {
+		peer.NamespaceSelector = &metav1.LabelSelector{}
+		report.warnf("external", "any project in the cluster can join this network; reach another project's services as SERVICE.NAMESPACE")
+	}
+	return peer
+}

@@ -1,0 +1,87 @@
+package convert
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/api/dockercompat"
+)
+
+// defaultSize is generous, because Docker's volumes have no limit and a thin volume reserves no space.
+const defaultSize = "100Gi"
+
+// pvc is a PersistentVolumeClaim of the project.
+type pvc struct {
+	reporter
+	storage map[string]string // by key of x-troupe
+}
+
+// usePVC adds a PVC to the project. A volume's own settings take precedence over the service's.
+func (s *service) usePVC(report reporter, name string, own settings) corev1.VolumeSource {
+	report.reserve("name", fmt.Sprintf("the PVC %q", name), "rename one of them")
+	if s.pvcs[name] == nil {
+		s.pvcs[name] = &pvc{report, map[string]string{}}
+	}
+	storage := s.pvcs[name].storage
+	for _, key := range storageKeys {
+		value := cmp.Or(own.storage[key], s.extension.storage[key], storage[key])
+		if storage[key] != "" && storage[key] != value {
+			s.failf("x-troupe."+key, "another service sets %q for the PVC %q; use one value, or set it on the volume", storage[key], name)
+		}
+		storage[key] = value
+	}
+	s.pvcNames.Insert(name)
+	return pvcSource(name)
+}
+
+func pvcSource(name string) corev1.VolumeSource {
+	return corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}}
+}
+
+// pvcSetting returns the value of a storage key for a PVC, or else the project's.
+func (c *converter) pvcSetting(name, key string) string {
+	return cmp.Or(c.pvcs[name].storage[key], c.storage.storage[key])
+}
+
+func isScheduled(schedule string) bool { return schedule != "" && schedule != "never" }
+
+func (c *converter) addPVCs() {
+	for _, name := range sortedKeys(c.pvcs) {
+		annotations := map[string]string{dockercompat.ThinAnnotation: "true"}
+		for key, annotation := range storageAnnotations {
+			if value := c.pvcSetting(name, key); value != "" {
+				annotations[annotation] = value
+			}
+		}
+		if c.pvcSetting(name, "failover") != "" && !isScheduled(c.pvcSetting(name, "standby")) {
+			c.pvcs[name].failf("x-troupe.failover", `needs a standby copy; add standby: "@every 1m"`)
+		}
+		size, _ := resource.ParseQuantity(cmp.Or(c.pvcSetting(name, "size"), defaultSize)) // readSettings has checked it
+		c.pvcs[name].addSharedObject("v1", "PersistentVolumeClaim", &corev1.PersistentVolumeClaim{
+			ObjectMeta: metav1.ObjectMeta{Name: name, Labels: c.projectLabels(), Annotations: annotations},
+			Spec: corev1.PersistentVolumeClaimSpec{
+				AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
+				Resources:   corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: size}},
+			},
+		})
+	}
+	c.checkUnusedVolumes()
+}
+
+// checkUnusedVolumes finds a misspelled volume in an override file, which would leave the real one without backups.
+func (c *converter) checkUnusedVolumes() {
+	for _, name := range sortedKeys(c.project.Volumes) {
+		mountsIt := func(config types.ServiceConfig) bool {
+			return slices.ContainsFunc(config.Volumes, func(v types.ServiceVolumeConfig) bool { return v.Source == name })
+		}
+		if c.project.Volumes[name].Extensions[extensionKey] != nil && !c.anyService(mountsIt) {
+			c.about("volume", name).failf(extensionKey, "no service mounts this volume; correct its name, or remove it")
+		}
+	}
+}
