@@ -16,7 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// startPrometheus runs bin/alerts on h. await returns once a query has a result.
+// startPrometheus runs bin/alerts on h. await returns once a query has a result. That program (test/alerts) embeds
+// Prometheus's scraper and query engine.
 func startPrometheus(t *testing.T, h *lab.Host, root, dir string) (await func(format string, args ...any)) {
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)
@@ -52,8 +53,10 @@ func TestPrometheusSurvivesTheLossOfServers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The cluster has three servers and one worker. A node counts as unreachable after 20 s without a heartbeat.
 	c := e2e.StartDetectingCluster(t, 3, 1, "silence: 20s, election: 2s")
 	servers, worker := slices.Clone(c.Hosts[:3]), c.Hosts[3]
+	// dir has deploy/prometheus.yml, pointed at the servers' API port 7420, and the alert rules (prometheus_test.go).
 	dir := configurePrometheus(t, root, servers...)
 	rules, err := os.ReadFile(filepath.Join(dir, "troupe-alerts.yml"))
 	if err != nil {
@@ -70,7 +73,9 @@ func TestPrometheusSurvivesTheLossOfServers(t *testing.T) {
 		c.Net.Cut(lost)
 		for _, await := range []func(string, ...any){running, startPrometheus(t, worker, root, dir)} {
 			await(`max(up{via="%s:7420"}) == 0`, lost.Addr)
+			// Each remaining node has one series of each metric, and the alert TroupeAgentDown matches each lost node.
 			await(`count(troupe_build_info) == %d and count(machine_memory_bytes) == %[1]d and count(%s) == %d`, len(c.Hosts)-down, agentDown, down)
+			// While there is quorum, the metrics about API objects must still list all four Nodes, without duplicates.
 			if down == 1 {
 				await(`count(kube_node_info{via=""}) == 4 and count(kube_namespace_created{namespace="default", node=""}) == 1`)
 			}

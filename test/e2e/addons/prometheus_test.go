@@ -82,15 +82,16 @@ func configurePrometheus(t *testing.T, root string, servers ...*lab.Host) string
 	return dir
 }
 
-// TestPrometheusReadsACluster scrapes a cluster with Prometheus's own libraries. It uses the
-// configuration in deploy and a credential that permits nothing else.
+// TestPrometheusReadsACluster scrapes a cluster with Prometheus's own libraries. It uses the configuration in deploy
+// and a credential that permits nothing else. Every query of the Grafana dashboard and of the alert rules must find a
+// series, so the test first creates pods, an Ingress and a PVC.
 func TestPrometheusReadsACluster(t *testing.T) {
 	t.Parallel()
 	root, err := lab.Root()
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := e2e.StartCluster(t, 1, 1)
+	c := e2e.StartCluster(t, 1, 1) // one server and one worker
 	server := c.Hosts[0]
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
@@ -114,6 +115,8 @@ func TestPrometheusReadsACluster(t *testing.T) {
 	if err := program.Start(); err != nil {
 		t.Fatalf("%v: \"make alerts\" builds it", err)
 	}
+	// The program exits once TroupeActorFails fires. An actor is a supervised component of the agent, and "actors
+	// restart" crashes one.
 	exited := make(chan error, 1)
 	go func() { exited <- program.Wait() }()
 	for running := true; running; { // an actor fails again and again
@@ -132,6 +135,7 @@ func TestPrometheusReadsACluster(t *testing.T) {
 	if err := json.Unmarshal(out.Bytes(), &found); err != nil {
 		t.Fatalf("%v: %s", err, &out)
 	}
+	// The lower bounds only show that the queries were extracted from both files.
 	if len(found.Panels) < 20 || len(found.Alerts) < 20 {
 		t.Errorf("only %d queries of panels and %d of alerts", len(found.Panels), len(found.Alerts))
 	}

@@ -49,6 +49,7 @@ const (
 )
 
 var (
+	// The API takes the pool's first address and the ingress the next. The Service web requests its own.
 	apiAddress     = netip.MustParseAddr("192.168.77.200")
 	ingressAddress = netip.MustParseAddr("192.168.77.201")
 	webAddress     = netip.MustParseAddr("192.168.77.205")
@@ -123,7 +124,9 @@ func (s site) waitForAPI(config *rest.Config) {
 	})
 }
 
-// The cluster's node failure timeout is minutes long, so only the probes can move an address.
+// The leader probes each holder by ARP. The cluster's node failure timeout is minutes long, so only those probes can
+// detect a lost holder. The test starts with one node on 192.168.77.0/24, and then adds two servers and a worker
+// (Hosts[3]).
 func TestFloatingAddresses(t *testing.T) {
 	t.Parallel()
 	c := lab.NewClusterWithoutConsul(t)
@@ -188,11 +191,13 @@ func TestFloatingAddresses(t *testing.T) {
 		e2e.WaitHTTP(t, s.client, ingressURL)
 		traffic, proxied := e2e.StartTraffic(t, s.client, webURL), e2e.StartTraffic(t, s.client, ingressURL)
 		worker.Kill()
+		// StartTraffic sends at most 600 requests a second, so the agent stays down for more than a second.
 		traffic.WaitResponses(t, 700)
 		worker.Up()
 		traffic.WaitResponses(t, 300)
 		traffic.StopAndCheck(t)
 		proxied.StopAndCheck(t)
+		// With externalTrafficPolicy Local, only the holder's pod responds. A second pod would mean a second holder.
 		if pods := traffic.Responses(); len(pods) != 1 || s.holder(webAddress) != worker {
 			t.Errorf("the address has moved: responses %v", pods)
 		}

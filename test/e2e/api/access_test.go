@@ -64,6 +64,7 @@ func TestStandardClientsAuthenticate(t *testing.T) {
 		return h.Exec(lab.Kubectl(t), append([]string{"--kubeconfig", file}, args...)...)
 	}
 
+	// "troupe kubeconfig" issues a certificate for the user admin in the group system:masters.
 	t.Run("kubectl as released", func(t *testing.T) {
 		if out := kubectl("auth", "whoami"); !strings.Contains(out, "admin") || !strings.Contains(out, "system:masters") {
 			t.Errorf("whoami shows the wrong user or groups:\n%s", out)
@@ -82,6 +83,7 @@ func TestStandardClientsAuthenticate(t *testing.T) {
 		}
 	})
 
+	// "troupe-test api PATH" gets the path with the pod's ServiceAccount token. Troupe signs such tokens with ES256.
 	t.Run("a program in a pod", func(t *testing.T) {
 		for path, want := range map[string]string{
 			"/api/v1/namespaces/default/pods":    `"kind":"PodList"`,

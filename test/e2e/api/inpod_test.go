@@ -48,6 +48,7 @@ func TestAPodFindsTheAPI(t *testing.T) {
 	runInPod := func(script string) string {
 		return strings.TrimSpace(h.Troupe("exec", "asks", "--", "sh", "-c", script+" 2>&1; true"))
 	}
+	// 10.96.0.1 is the first address of the default Service range. The mount shows that the pod is really privileged.
 	for script, want := range map[string]string{
 		"echo $KUBERNETES_SERVICE_HOST:$KUBERNETES_SERVICE_PORT $KUBERNETES_SERVICE_PORT_HTTPS $KUBERNETES_PORT_443_TCP": "10.96.0.1:443 443 tcp://10.96.0.1:443",
 		"troupe-test check https://kubernetes.default/version":                                                           `"major":"1"`,

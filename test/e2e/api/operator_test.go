@@ -32,8 +32,9 @@ import (
 )
 
 // TestAnOperator installs a controller-runtime operator (test/clients/operator) with two replicas, a CRD, a
-// ServiceAccount and webhooks. It copies the text of each Notice, its custom resource, into a ConfigMap of the
-// same name.
+// ServiceAccount and webhooks. It copies the text of each Notice, its custom resource, into a ConfigMap of the same
+// name. Its webhooks reject a blank text and warn about upper case. The leading replica records its pod's name in
+// status.postedBy, and a finalizer saves the text of a deleted Notice in the ConfigMap "archive".
 func TestAnOperator(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t)

@@ -36,9 +36,11 @@ spec:
       - clusterTrustBundle: {signerName: example.com/pods, labelSelector: {}, path: ca}
 `
 
+// The test process acts as the signer example.com/pods: it issues the requested certificates and publishes its CA as a
+// ClusterTrustBundle. Each node runs one pod, named after the node, whose certificate must verify against that bundle.
 func TestPodsGetCertificatesAndTrustBundles(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 1, 1)
+	c := e2e.StartCluster(t, 1, 1) // one server and one worker
 	server, worker := c.Hosts[0], c.Hosts[1]
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")

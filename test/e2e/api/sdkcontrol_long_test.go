@@ -161,6 +161,8 @@ func TestSDKControlsTheCluster(t *testing.T) {
 	t.Run("logs", func(t *testing.T) { checkSDKLogs(t, h.For(t)) })
 }
 
+// checkSDKVolumes backs up, restores and moves a local volume. The first restore finds no backup, and the cancellation
+// conflicts because no operation is running.
 func checkSDKVolumes(t *testing.T, h *lab.Host) {
 	c := e2e.DialSDK(t, h)
 	ctx := sdk.WithID(sdkContext(t), "not-for-volumes")
@@ -187,6 +189,7 @@ func checkSDKVolumes(t *testing.T, h *lab.Host) {
 	waitForDatabase(t, c, "team")
 	requireOutput(t, c, "cat /data/file", "first\n")
 
+	// The pod needs both of its PVCs on one node, so moving data-db-0 also moves wal-db-0.
 	moved, err := c.MoveVolume(ctx, "team", claim, sdk.MoveOptions{Node: "m2"})
 	requireError(t, err, nil)
 	if node := waitForDatabase(t, c, "team").Spec.NodeName; len(moved) != 2 || node != "m2" {
@@ -272,6 +275,7 @@ func checkSDKRoles(t *testing.T, h *lab.Host) {
 	requireError(t, errorFrom(editor.RestoreVolume(ctx, "team", "data-db-0", sdk.RestoreOptions{})), sdk.ErrForbidden)
 	requireError(t, errorFrom(editor.MoveVolume(ctx, "team", "data-db-0", sdk.MoveOptions{Node: "m1"})), sdk.ErrForbidden)
 
+	// Volume operations are requested on the cluster-scoped PersistentVolume, which the role edit does not cover.
 	h.Troupe("create", "clusterrole", "volumes", "--verb=get,update", "--resource=persistentvolumes")
 	h.Troupe("create", "clusterrolebinding", "volumes", "--clusterrole=volumes", "--serviceaccount=team:editor")
 	requireError(t, errorFrom(editor.BackUpVolume(ctx, "team", "data-db-0", sdk.BackupOptions{})), nil)
@@ -318,6 +322,7 @@ func checkSDKTokens(t *testing.T, h *lab.Host) {
 	}
 }
 
+// checkSDKLogs checks how a followed log ends when the client closes, the pod is deleted, and the agent is killed.
 func checkSDKLogs(t *testing.T, h *lab.Host) {
 	c, ctx := e2e.DialSDK(t, h), sdkContext(t)
 	requireLine := func(log *bufio.Reader, want string) {

@@ -104,10 +104,11 @@ webhooks:
 // Pods on a worker node reach the API and are authenticated, and the API server reaches webhooks there.
 func TestWorkerPodsAndTheAPIReachEachOther(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 1, 1)
+	c := e2e.StartCluster(t, 1, 1) // one server (m1) and one worker (m2)
 	server, worker := c.Hosts[0], c.Hosts[1]
 	worker.LoadImages("troupe-test")
 
+	// "troupe-test api PATH" gets the path with the pod's token. A denial that names the account proves authentication.
 	t.Run("the first pod of a namespace", func(t *testing.T) {
 		h := server.For(t)
 		h.TroupeIn(firstPodManifest, "apply", "-f", "-")
@@ -118,6 +119,7 @@ func TestWorkerPodsAndTheAPIReachEachOther(t *testing.T) {
 		}
 	})
 
+	// reader (access_test.go) is a Deployment whose ServiceAccount can list the pods of the namespace default.
 	t.Run("a ServiceAccount with permissions", func(t *testing.T) {
 		h := server.For(t)
 		h.TroupeIn(strings.Replace(reader, "serviceAccountName: reader", "serviceAccountName: reader\n      nodeName: m2", 1), "apply", "-f", "-")
@@ -151,6 +153,7 @@ func TestWorkerPodsAndTheAPIReachEachOther(t *testing.T) {
 		e2e.CheckUnchanged(t, "a restart of the agent", was, e2e.Identities(e2e.Pods(t, h, "reader")))
 	})
 
+	// In the webhook's pod, /label adds the label by=webhook, /refuse denies the request, and /sleep never responds.
 	t.Run("webhooks that are pods", func(t *testing.T) {
 		h := server.For(t)
 		certificate, key, err := cert.GenerateSelfSignedCertKey("hook.default.svc", nil, nil)

@@ -32,6 +32,7 @@ func TestDebug(t *testing.T) {
 		return p
 	}
 
+	// PodManifest names its container c. The debugger shares c's PID namespace, so process 1 is "sleep 7777".
 	s := runInTerminal(t, h, "debug", "-it", "web", "--image=busybox", "--image-pull-policy=Never", "--target=c", "--profile=general")
 	s.Expect("Defaulting debug container name to debugger-")
 	s.Type("\r")

@@ -14,7 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/test/e2e"
 )
 
-// TestCommandsThroughAKubeconfig runs each kind of connection with KUBECONFIG and no socket.
+// TestCommandsThroughAKubeconfig runs each kind of connection with KUBECONFIG and no socket. By default, the CLI uses
+// the agent's unix socket. The kubeconfig is for the user admin. The pod serves its /etc over HTTP.
 func TestCommandsThroughAKubeconfig(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)
@@ -59,6 +60,7 @@ func TestCommandsThroughAKubeconfig(t *testing.T) {
 	expect("admin", "auth", "whoami")
 	expect("ann", "auth", "whoami", "--as", "ann")
 	expect("node "+h.Name, "version")
+	// Only administrators can list credentials, so impersonation must apply here too. "ID" is a column heading.
 	expect("ID", "credential", "ls", "--as", "ann", "--as-group", "system:masters")
 	if out, err := command("credential", "ls", "--as", "ann").CombinedOutput(); err == nil || !strings.Contains(string(out), `"ann" is not in the group system:masters`) {
 		t.Errorf("credentials as another user: %v: %s", err, out)

@@ -67,6 +67,7 @@ func TestTheVerbsOfKubectl(t *testing.T) {
 	e2e.WaitReady(t, h, "nginx", 0)
 }
 
+// "get -w" must show both the first and the last phase of the pod p, whose container exits immediately with code 0.
 func TestWatchShowsAPodsLife(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)

@@ -30,6 +30,7 @@ func TestK9s(t *testing.T) {
 	s := e2e.StartTerminal(t, c)
 	s.Expect("ground") // the first row is selected
 	s.Expect("attic")
+	// The key d describes the selected pod.
 	s.Type("d")
 	s.Expect("default/ground")
 	s.Expect("Service Account")

@@ -115,7 +115,8 @@ func waitAsleep(t *testing.T, h *lab.Host) (since string) {
 	return since
 }
 
-// expectText sends one request to each Service, without a retry.
+// expectText sends one request to each Service, without a retry. The first line of the response is the server's -text
+// argument, which is the chart's value "text".
 func expectText(t *testing.T, h *lab.Host, want string) {
 	t.Helper()
 	client := h.HTTP()

@@ -45,8 +45,10 @@ func guidePolicy(t *testing.T) string {
 	return strings.ReplaceAll(policy, "aws://", "fake://")
 }
 
-// A cloud controller manager deletes an unreachable Node for which it finds no instance. The guide's admission
-// policy must protect "home", which is outside the cloud. identityPath prints "PROVIDER-ID ZONE [TAINTS]".
+// A cloud controller manager deletes an unreachable Node for which it finds no instance. The guide's admission policy
+// must protect "home", which is outside the cloud. identityPath prints "PROVIDER-ID ZONE [TAINTS]". The fake cloud
+// (main_test.go) gives each instance the provider ID fake://NAME and the zone north-1. It gives each load balancer
+// balancerIP, and logs its hosts.
 func TestNodesOutsideTheCloud(t *testing.T) {
 	t.Parallel()
 	c, instances := e2e.NewCluster(t), cloud(t.TempDir())
@@ -132,6 +134,7 @@ func TestNodeSettingsInEveryRole(t *testing.T) {
 			t.Fatalf("%s: exit code %d: %s%s", invalid, code, out, stderr)
 		}
 	}
+	// The worker starts without the fourth flag, --provider-id.
 	worker.Options.Flags = append(worker.Options.Flags, settings(3)[:3]...)
 	worker.Up() // with the same token
 	for i, h := range append(c.Hosts, worker) {

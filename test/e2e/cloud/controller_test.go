@@ -18,11 +18,15 @@ func TestACloudControllerInitializesANode(t *testing.T) {
 	h := e2e.StartWith(t, lab.Options{
 		Name: "vm", Switch: lab.NewSwitch(t), Flags: []string{"--cloud-provider=external", "--node-label=disk=ssd"},
 	}, "troupe-test")
+	// web is a Deployment with a LoadBalancer Service. Until the cloud takes over, Troupe's own load balancer gives the
+	// Service the node's address.
 	exposeWeb(h)
 	waitWhy(t, h, "node/vm", "waiting for its cloud controller manager")
 	waitWhy(t, h, "deployment/web", "waiting for a cloud controller manager")
 	waitGet(t, h, "service/web", "{.status.loadBalancer.ingress[*].ip}", h.Addr.String())
 
+	// The fake cloud reports the provider ID fake://NAME and the zone north-1, and gives load balancers balancerIP. Of
+	// the two internal IPs, the Node keeps only the one that the agent uses.
 	c := cloud(t.TempDir())
 	c.addInstance(t, "vm", externalIP("203.0.113.1"), internalIP("172.16.0.1"), internalIP(h.Addr))
 	c.startController(t, h, true) // with the route controller

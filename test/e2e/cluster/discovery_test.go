@@ -17,6 +17,7 @@ import (
 func TestAClusterWithoutConsul(t *testing.T) {
 	t.Parallel()
 	c := lab.NewClusterWithoutConsul(t)
+	// Pods stay on an unreachable node for 15 s, which is long enough for its agent to restart.
 	c.Settings = "failure: {unreachable: 15s}"
 	c.Start(3, 2)
 	testCluster(t, c)
@@ -35,6 +36,7 @@ func TestDiscoveryChanges(t *testing.T) {
 		h.LoadImages("troupe-test")
 		h.Options.Flags = h.Options.Flags[:2] // without the token
 	}
+	// checkCanary verifies that two pods, started here, still respond and have not restarted.
 	checkCanary := e2e.StartCanary(t, servers[0])
 	pods := 0
 	checkHealthy := func(t *testing.T) {
@@ -57,6 +59,8 @@ func TestDiscoveryChanges(t *testing.T) {
 			checkCanary(t)
 		}
 	}
+	// The cluster is named after its first node, m1. "troupe up" restarts a running agent if flags have changed, and
+	// names those flags on standard error.
 	consul := c.Net.StartConsul()
 	t.Run("Consul is adopted", restartEachWith("--cluster", "m1", "--consul", consul.Address))
 	t.Run("a flag is valid together with the earlier ones", func(t *testing.T) {

@@ -22,7 +22,9 @@ import (
 )
 
 // Three servers and two workers lose no acknowledged write when a server or Consul, which they use for discovery,
-// fails. startWriters (writes_test.go) writes and watches through each server in the background.
+// fails. startWriters (writes_test.go) writes and watches through each server in the background. Hosts[:3] are the
+// servers, and web has five replicas, one for each node. Voters(h, 3) succeeds once h reports a leader, three Raft
+// voters and only Ready nodes.
 func TestServersAndConsulFail(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 3, 2, "unreachable: 15s") // pods stay on a node while its agent restarts
@@ -214,6 +216,7 @@ func (c *fixture) consulFails() {
 	c.Consul.Start()
 	began = time.Now()
 	lab.Eventually(t, e2e.Timeout, "all nodes are registered in Consul", func() error {
+		// Nodes register as the Consul service troupe-CLUSTER, and the test cluster's name is "lab".
 		page, err := e2e.Get(c.Hosts[4], "http://"+c.Consul.Address+"/v1/health/service/troupe-lab?passing")
 		if err != nil {
 			return err
@@ -315,6 +318,7 @@ func (c *fixture) drain(h *lab.Host) {
 	server.Troupe("uncordon", h.Name)
 	server.Troupe("delete", "deployment", "slow", "--wait=false")
 	server.TroupeIn(e2e.PodManifest("bare", "troupe-test", nil), "apply", "-f", "-")
+	// The drained node has the least load, so the scheduler must choose it.
 	if p := e2e.WaitPod(t, server, "bare", "is ready", e2e.IsReady); p.Spec.NodeName != h.Name {
 		t.Errorf("%s has nothing, and a new pod is on %s", h.Name, p.Spec.NodeName)
 	}

@@ -61,8 +61,9 @@ func waitWritable(t *testing.T, hosts ...*lab.Host) {
 	}
 }
 
-// checkRunsPod starts a pod on a node and reads its log through a server, which uses that
-// node's feed, its link to the leader and its TLS port.
+// checkRunsPod starts a pod on a node and reads its log through a server, which uses that node's feed, its link to the
+// leader and its TLS port. The feed is the watch stream through which a node gets its objects. The pod logs "NAME
+// listens" when it starts.
 func checkRunsPod(t *testing.T, server, node *lab.Host, name string) {
 	t.Helper()
 	server = server.For(t)
@@ -77,6 +78,8 @@ func TestASingleNodeGrowsIntoACluster(t *testing.T) {
 	t.Parallel()
 	c := e2e.NewCluster(t)
 	first := c.Host("m1")
+	// Without --advertise, the API (port 7420) is closed to other hosts. Restart makes the keeper, a helper process,
+	// restart an agent that exits.
 	first.Options.Flags, first.Options.Restart = nil, true
 	first.Up()
 	c.Hosts = append(c.Hosts, first)
@@ -175,6 +178,8 @@ func TestASingleNodeGrowsIntoACluster(t *testing.T) {
 		mustRefuse(t, other, []string{"--join", token}, "runs a single-node cluster", "troupe down --purge")
 		mustRefuse(t, other, []string{"--join", token[:len(token)-1]}, "incomplete or mistyped")
 		own := other.Troupe("token", "create", "--role", "node") // an agent without a keeper restarts itself
+		// The first join token turns a single node into a cluster with the node's name. Standard output has only the
+		// token.
 		if m := lab.MembersOf(t, other); m.Cluster != "other" || !slices.Equal(strings.Fields(own), []string{strings.TrimSpace(own)}) {
 			t.Errorf("members %+v after the token %q", m, own)
 		}

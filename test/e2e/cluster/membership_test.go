@@ -30,7 +30,9 @@ func niceValue(t *testing.T, pid int) int32 {
 	return attr.Nice
 }
 
-// testCluster takes three servers and two workers through their life, with either kind of discovery.
+// testCluster takes three servers and two workers through their life, with either kind of discovery. The subtests build
+// on each other. Hosts[:3] are the servers. The ten pods of web serve HTTP on port 8080, and log "NAME listens".
+// Voters(h, n) succeeds once h reports a leader, n Raft voters and only Ready nodes.
 func testCluster(t *testing.T, c *lab.Cluster) {
 	server, worker := c.Hosts[1], c.Hosts[4] // neither leads
 	for _, h := range c.Hosts {
@@ -53,6 +55,8 @@ func testCluster(t *testing.T, c *lab.Cluster) {
 			t.Errorf("pods by node = %v, want some on every node", used)
 		}
 	})
+	// An agent that starts at nice 0 switches to -10, to protect Raft and heartbeats. The keeper is its helper process
+	// that collects logs.
 	t.Run("agents have CPU priority, and the processes that they start do not", func(t *testing.T) {
 		inherited := niceValue(t, os.Getpid())
 		for _, h := range []*lab.Host{server, worker} {
@@ -124,6 +128,7 @@ func testCluster(t *testing.T, c *lab.Cluster) {
 			}
 			return nil
 		})
+		// Actors are the agent's supervised components. A worker sends heartbeats, but runs no control plane.
 		if out := server.For(t).Troupe("actors", "--node", worker.Name); !strings.Contains(out, "heartbeat") || strings.Contains(out, "scheduler") {
 			t.Errorf("actors of %s: %s", worker.Name, out)
 		}
@@ -283,6 +288,7 @@ func testCluster(t *testing.T, c *lab.Cluster) {
 			if !strings.Contains(out, "node/"+h.Name+" has left") || !strings.Contains(out, "agent stopped") || strings.Contains(out, "starts them again") {
 				t.Errorf("%s: %s", h.Name, out)
 			}
+			// Of the five members, four remain after the worker has left, and three after the leader.
 			waitPodsOnMembers(t, server.For(t), 4-i)
 			if running := h.For(t).Ctr("tasks", "ls", "-q"); running != "" {
 				t.Errorf("on %s still: %s", h.Name, running)
@@ -296,7 +302,7 @@ func testCluster(t *testing.T, c *lab.Cluster) {
 // (seal.key). When one of two servers is lost, "troupe recover" makes the other writable again.
 func TestSnapshotRestoreAndRecoveryFromLostQuorum(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 2, 0)
+	c := e2e.StartCluster(t, 2, 0) // two servers and no workers
 	first, second := c.Hosts[0], c.Hosts[1]
 	first.Troupe("create", "configmap", "kept", "--from-literal=a=1")
 	first.Troupe("create", "secret", "generic", "password", "--from-literal=word=open")

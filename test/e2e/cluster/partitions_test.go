@@ -24,9 +24,10 @@ import (
 // unreachable is how long pods stay on an unreachable node in [TestNodeLossAndPartitions].
 const unreachable = 5 * time.Second
 
-// The subtests share three servers and two workers. A node counts as unreachable after "silence" without a
-// heartbeat. A pod annotated at-most-once is killed when its node's "lease" expires, and is replaced only after
-// that. startWriters (writes_test.go) writes and watches through each server in the background.
+// The subtests share three servers and two workers. A node counts as unreachable after "silence" without a heartbeat. A
+// pod annotated at-most-once is killed when its node's "lease" expires, and is replaced only after that. startWriters
+// (writes_test.go) writes and watches through each server in the background. Hosts[:3] are the servers. Voters(h, 3)
+// succeeds once h reports a leader, three Raft voters and only Ready nodes.
 func TestNodeLossAndPartitions(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir() // pods write there until the cluster is gone
@@ -119,6 +120,7 @@ func (c *fixture) twoNodesAreLost(dir string) {
 		})
 	}
 	e2e.WaitPod(t, server, "bare", "is ready", e2e.IsReady)
+	// The server gets both labels only now, so that it runs the replacements and none of the originals.
 	for _, at := range []string{"a=here", "b=here"} {
 		server.Troupe("label", "node", server.Name, at)
 	}
@@ -407,6 +409,7 @@ func (c *fixture) manyNodesUnreachable() {
 		}
 		return nil
 	})
+	// Six seconds outlast even the cluster's default toleration, the constant unreachable.
 	lab.Never(t, 6*time.Second, "nothing is replaced", func() error {
 		all, err := e2e.TryPods(t, leader, "web")
 		if err != nil && !apierrors.IsServiceUnavailable(err) { // a leader of two servers may change

@@ -39,6 +39,7 @@ func startWithWitness(t *testing.T) (c *fixture, witness *lab.Host) {
 	witness.Options.Flags = append(witness.Options.Flags, "--join", strings.TrimSpace(token))
 	witness.Up()
 	c.Hosts = append(c.Hosts, witness)
+	// Journal is a member's role in the Raft datastore.
 	if m := lab.MembersOf(t, witness).Members; len(m) != 3 || m[2].Journal != "voter" || strings.Join(m[2].Roles, ",") != "server,witness" {
 		t.Fatalf("the members after the witness is up: %+v", m)
 	}
@@ -61,6 +62,7 @@ func TestTwoServersAndAWitness(t *testing.T) {
 	t.Parallel()
 	c, witness := startWithWitness(t)
 	first, second := c.Hosts[0], c.Hosts[1]
+	// A loaded image is copied to the other servers, except for a witness.
 	first.LoadImages("troupe-test")
 	first.TroupeIn(everywhereManifest, "apply", "-f", "-")
 	lab.Eventually(t, e2e.Timeout, "the DaemonSet is ready on the main servers, and the witness has no ingress", func() error {
@@ -77,6 +79,7 @@ func TestTwoServersAndAWitness(t *testing.T) {
 	if images := witness.Ctr("images", "list", "-q"); strings.Contains(images, "troupe-test") {
 		t.Errorf("the witness has a copy of the image: %s", images)
 	}
+	// "troupe why" explains an object's state. Without arguments, it lists the problems.
 	if got := first.Troupe("why", "node", witness.Name); !strings.Contains(got, "is a witness") {
 		t.Errorf("why does not name the node's role: %s", got)
 	}

@@ -16,6 +16,7 @@ import (
 // pause of the writes.
 func TestAWitnessKeepsTheClusterWritable(t *testing.T) {
 	t.Parallel()
+	// Hosts are the main servers m1 and m2, and the witness m3 (witness_test.go).
 	c, witness := startWithWitness(t)
 	mains := c.Hosts[:2]
 	for round := range 8 {
@@ -32,6 +33,7 @@ func TestAWitnessKeepsTheClusterWritable(t *testing.T) {
 		}
 		survivor := without(mains, lost)[0]
 		t.Logf("round %d: %s leads, %s is lost", round, leader.Name, lost.Name)
+		// The writer increments a counter. stopAndVerify fails if an acknowledged write is lost (writes_test.go).
 		writers := startWriters(t, fmt.Sprint("round", round), survivor)
 		writers.awaitProgress("before the failure", survivor)
 		c.Net.Cut(lost)
@@ -42,6 +44,7 @@ func TestAWitnessKeepsTheClusterWritable(t *testing.T) {
 	}
 
 	lab.Eventually(t, e2e.Timeout, "all servers vote", func() error { return c.Voters(witness, 3) })
+	// The cluster can shrink to one server, but that server must not be the witness.
 	mains[0].Troupe("drain", witness.Name)
 	mains[0].Troupe("leave", mains[1].Name)
 	if _, stderr, code := mains[0].TryTroupe("", "leave", mains[0].Name); code == 0 || !strings.Contains(stderr, "not a witness") {

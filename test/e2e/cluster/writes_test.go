@@ -154,7 +154,7 @@ func (l *writes) stopAndVerify() {
 	l.writing.Wait() // bounded by the SDK's timeout for an unknown outcome
 	sum := int64(0)
 	for _, w := range l.writers {
-		sum += w.acked.Load() + 1
+		sum += w.acked.Load() + 1 // counters start at 0
 	}
 	lab.Eventually(t, e2e.Timeout, "every write is seen by every watch", func() error {
 		for _, w := range l.writers {

@@ -47,9 +47,11 @@ subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: tenant}]
 // neither define a network nor use another namespace's, until an administrator shares it.
 func TestAPodOnAWorkerGetsItsOwnLANAddress(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 1, 1, "--cni-bin-dir", "/usr/lib/cni")
+	c := e2e.StartCluster(t, 1, 1, "--cni-bin-dir", "/usr/lib/cni") // one server and one worker
 	server, worker := c.Hosts[0], c.Hosts[1]
 	worker.LoadImages("troupe-test")
+	// The client is a host on the nodes' LAN, and addr is an unused address there. The pod that gets addr responds on
+	// port 8080 with its own name.
 	client, addr := e2e.OutsideClient(t, worker), c.Net.Next()
 	pod := func(name string) string { return fmt.Sprintf(lanPod, name, addr, c.Net.Prefix.Bits(), worker.Name) }
 	root, err := lab.Root()

@@ -61,8 +61,9 @@ func startBridgedNodes(t *testing.T, prefix string) *lab.Host {
 	return front
 }
 
-// expectEdge checks the ingress from outside and from a pod, which finds it by DNS. The backend must see source as
-// the proxy's address. Cluster DNS, whose server listens on port 7453, must not be reachable from outside.
+// expectEdge checks the ingress from outside and from a pod, which finds it by DNS. The backend must see source as the
+// proxy's address. Cluster DNS, whose server listens on port 7453, must not be reachable from outside. The backend
+// echoes its client's address after "from:". Pods reach cluster DNS at 10.96.0.10.
 func expectEdge(t *testing.T, front *lab.Host, source string) (outside *lab.Host) {
 	t.Helper()
 	outside, client := e2e.OutsideClient(t, front), e2e.Pod(t, front, "client")

@@ -56,6 +56,7 @@ func TestNodesWaitForTheirNetworkAddOn(t *testing.T) {
 	server, worker := c.Hosts[0], c.Hosts[1]
 	server.TroupeIn(addOnDaemonSet, "apply", "-f", "-")
 	e2e.WaitReady(t, server, "add-on", 2)
+	// Troupe's WireGuard mesh needs the built-in pod network.
 	if _, stderr, code := server.TryTroupe("", "wireguard", "on"); code == 0 || !strings.Contains(stderr, "--pod-network cni") {
 		t.Errorf("troupe wireguard on: exit code %d: %s", code, stderr)
 	}
@@ -80,6 +81,7 @@ func TestNodesWaitForTheirNetworkAddOn(t *testing.T) {
 		t.Fatal(err)
 	}
 	server.TroupeIn(e2e.PodManifest("app", "busybox", []string{"sleep", "3600"}), "apply", "-f", "-")
+	// The IPAM plugin host-local keeps one file for each allocated address.
 	lease := filepath.Join(leases, "test", e2e.WaitPod(t, server, "app", "is ready", e2e.IsReady).Status.PodIP)
 	// The agent marks its routes to other nodes with protocol 117. Here, routing is the add-on's job.
 	if routes := worker.Exec("ip", "route", "show", "proto", "117"); routes != "" {

@@ -15,6 +15,7 @@ import (
 // DEL calls. Afterwards, the IPAM plugin host-local must have exactly one reserved address for each pod.
 func TestAgentKillsAndARebootLeakNoAddress(t *testing.T) {
 	t.Parallel()
+	// This is a single node whose pods get addresses in 10.0.0.0/8 from the plugins ptp and host-local (pods_test.go).
 	n := startPluginNode(t)
 	n.configure()
 	n.TroupeIn(e2e.RCManifest("app", 2, "troupe-test", "signals"), "apply", "-f", "-")
@@ -25,6 +26,7 @@ func TestAgentKillsAndARebootLeakNoAddress(t *testing.T) {
 		n.Kill()
 		n.Up()
 	}
+	// The last cycle has scaled to three pods.
 	e2e.WaitReady(t, n.Host, "app", 3)
 	n.waitForReservations(3)
 

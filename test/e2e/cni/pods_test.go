@@ -86,6 +86,7 @@ func TestPluginsProvideThePodNetwork(t *testing.T) {
 	n.TroupeIn(manifest, "apply", "-f", "-")
 	n.waitForReason("no CNI configuration in " + n.dir)
 
+	// In the CNI specification, error code 11 means "try again later".
 	n.write("ADD", `{"code": 11, "msg": "the daemon is not running"}`)
 	n.configure()
 	n.waitForReason(`type="faulty" failed (add): the daemon is not running`)
@@ -101,7 +102,7 @@ func TestPluginsProvideThePodNetwork(t *testing.T) {
 	if now := e2e.Pod(t, n.Host, "app"); e2e.ContainerID(now) != e2e.ContainerID(app) || now.Status.PodIP != app.Status.PodIP {
 		t.Errorf("the agent's restart changed the pod: %+v", now.Status)
 	}
-	n.waitForReservations(2)
+	n.waitForReservations(2) // app, and the one pod of web
 
 	n.write("DEL", "out of order")
 	n.remove("10-pods.conflist")

@@ -28,7 +28,8 @@ spec:
   ingress: [{from: [{podSelector: {matchLabels: {app: friend}}}]}]
 `
 
-// startWithPolicyPods starts a node whose pod network is one plugin, with the pods web, friend and stranger.
+// startWithPolicyPods starts a node whose pod network is one plugin, with the pods web, friend and stranger. Each pod
+// has the label app=NAME and serves HTTP on port 8080.
 func startWithPolicyPods(t *testing.T, plugin string, flags ...string) (h *lab.Host, pods map[string]*corev1.Pod) {
 	dir := t.TempDir()
 	config := fmt.Sprintf(`{"cniVersion": "1.0.0", "name": "pods", "plugins": [{%s,
@@ -76,6 +77,7 @@ func TestNetworkPoliciesWorkWithPlugins(t *testing.T) {
 				}
 				return connect("friend")
 			})
+			// A new pod that the policy selects must start. Its own node can always reach it, as in Kubernetes.
 			h.TroupeIn(e2e.ShellPodManifest("late", "true", ""), "apply", "-f", "-")
 			e2e.WaitHTTP(t, h, "http://"+e2e.WaitPod(t, h, "late", "is ready", e2e.IsReady).Status.PodIP+":8080/")
 		})

@@ -59,6 +59,8 @@ func TestServicesWorkWithPlugins(t *testing.T) {
 			e2e.WaitSource(t, "the node", h.In, netip.MustParseAddrPort("127.0.0.1:30080"), netip.Addr{})
 			e2e.WaitSource(t, "a client", outside.In, netip.AddrPortFrom(h.Addr, 30080), netip.Addr{})
 			for _, in := range []func(func() error) error{inClient, h.In} {
+				// The idle Deployment scales to zero. The next connection must be held until a pod serves it, without a
+				// retry.
 				e2e.PutToSleep(t, h, "web")
 				if _, err := e2e.SourceSeen(in, clusterIP, e2e.Timeout); err != nil {
 					t.Fatalf("the first connection to a sleeping Service: %v", err)

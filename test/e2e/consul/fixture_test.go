@@ -46,6 +46,7 @@ type fixture struct {
 	tokenFile string
 }
 
+// newFixture starts a Consul server that requires TLS and an ACL token. The token has the manual's policy.
 func newFixture(t *testing.T, c *lab.Cluster) *fixture {
 	t.Helper()
 	f := &fixture{Cluster: c, consul: c.Net.StartSecureConsul(), tokenFile: filepath.Join(t.TempDir(), "the node's token")} // a shell needs it quoted

@@ -39,6 +39,9 @@ func TestConsulStartsWithTheDocumentedCommand(t *testing.T) {
 	up(t, h, strings.Fields(local.Replace(fromPage(t, `troupe up --detach (.*)# the first server`)))...)
 }
 
+// newFixture starts Consul with TLS and ACLs, for a cluster named "lab". f.policy has the page's two ACL rules, one on
+// each line, and replaceToken gives all nodes a token with other rules. waitForReports waits until the diagnostics name
+// a cause, or none if it is empty (fixture_test.go). Without --join, "troupe up" tries to create the cluster.
 func TestJoiningWithConsul(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, e2e.NewCluster(t))
@@ -99,6 +102,7 @@ func TestConsulHoldsOnlyAddressHints(t *testing.T) {
 		t.Fatal(err)
 	}
 	keys := strings.Fields("troupe-cluster troupe-life troupe-machine troupe-node troupe-outside troupe-roles troupe-tls troupe-version")
+	// No agent listens at the switch's own address. members.json is where an agent saves the addresses that it learns.
 	wrong := f.Net.Addr().String()
 	for i, e := range entries {
 		if got := slices.Sorted(maps.Keys(e.ServiceMeta)); !slices.Equal(got, keys) {
@@ -115,6 +119,8 @@ func TestConsulHoldsOnlyAddressHints(t *testing.T) {
 	runPod(t, server, worker, "despite-wrong-entries")
 }
 
+// The three nodes get their Consul settings from flags, from the configuration file and from Consul's environment
+// variables. The canary pods must not restart.
 func TestAddingAndRemovingConsul(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, e2e.NewCluster(t))

@@ -126,6 +126,8 @@ func TestDNSAndTheIngressInBothFamilies(t *testing.T) {
 	t.Log("clients and backends of either family")
 	h.Troupe("create", "ingress", "families", "--rule=/six=six:80", "--rule=/both=both:80")
 	h.Troupe("create", "ingress", "private", "--rule=/private=web:80", "--annotation=nginx.ingress.kubernetes.io/whitelist-source-range="+client.Addr6.String())
+	// The proxy connects from the first address of its node's pod CIDR. It reaches the dual-stack Service "both" by
+	// IPv4, whatever the client's family.
 	waitResponse(t, client, site6+"six", "to: ["+pod6.String(), "from: [fd77:1::1]", "X-Forwarded-For: "+client.Addr6.String(), `for="[`+client.Addr6.String()+`]"`)
 	waitResponse(t, client, site4+"six", "to: ["+pod6.String(), "X-Forwarded-For: "+client.Addr.String())
 	waitResponse(t, client, site6+"both", "to: "+pod4.String())
@@ -178,7 +180,7 @@ func TestFloatingAddressesInBothFamilies(t *testing.T) {
 	c := e2e.NewDualStackCluster(t, "--address-pool", "192.168.77.200-192.168.77.209,fd77:77::1:0/112")
 	client := c.Host("client")
 	client.Exec("ip", "address", "add", "fd77:77::1:0/128", "dev", "eth0", "nodad", "preferred_lft", "0")
-	c.Start(1, 2)
+	c.Start(1, 2) // one server and two workers
 	server := c.Hosts[0]
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
@@ -212,6 +214,7 @@ func TestFloatingAddressesInBothFamilies(t *testing.T) {
 	server.Troupe("label", "node", server.Name, "node.kubernetes.io/exclude-from-external-load-balancers=")
 	server.TroupeIn(strings.Replace(e2e.WebManifest(1, "troupe-test"), "      containers:", "      nodeName: "+server.Name+"\n      containers:", 1)+
 		webServiceManifest("public", "type: LoadBalancer, ipFamilyPolicy: RequireDualStack, loadBalancerIP: 'fd77:77::1:f00d'"), "apply", "-f", "-")
+	// Addresses are allocated in order, unless one is requested. The API has 192.168.77.200 and fd77:77::1:1.
 	waitLoadBalancerIPs(t, server, "service/public", "192.168.77.201", "fd77:77::1:f00d")
 	server.Troupe("create", "ingress", "web", "--default-backend=web:80")
 	waitLoadBalancerIPs(t, server, "ingress/web", "192.168.77.202", "fd77:77::1:2")
@@ -220,6 +223,8 @@ func TestFloatingAddressesInBothFamilies(t *testing.T) {
 		e2e.WaitHTTP(t, client, url)
 	}
 	first := holder(nil, "192.168.77.201", "fd77:77::1:f00d")
+	// A grant is the leader's annotation that assigns an address to a node. The node must not also report that address
+	// as one of its own.
 	if node := server.Troupe("get", "node", first.Name, "-o", "yaml"); strings.Count(node, "fd77:77::1:f00d") != 1 {
 		t.Errorf("the Node has the floating address as more than a grant:\n%s", node)
 	}

@@ -34,7 +34,7 @@ type podPair struct {
 }
 
 func startPodPair(t *testing.T, flags ...string) podPair {
-	c := e2e.StartCluster(t, 1, 1, flags...)
+	c := e2e.StartCluster(t, 1, 1, flags...) // one server and one worker
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
 		c.Hosts[0].TroupeIn(e2e.PodManifest(h.Name, "troupe-test:1", []string{"serve"}, "nodeName: "+h.Name), "apply", "-f", "-")
@@ -136,6 +136,7 @@ func TestIPv6TakesEachKindOfPath(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		// A node lists its own endpoints in ReservedAnnotation, so that no Service can take them over.
 		if nodeaddress.Host(n, clusternet.IPv6) != h.Addr6 || !strings.Contains(n.Annotations[api.ReservedAnnotation], h.Addr6.String()) {
 			t.Errorf("node %s has the addresses %v, and reserves %s", h.Name, n.Status.Addresses, n.Annotations[api.ReservedAnnotation])
 		}
@@ -152,6 +153,8 @@ func TestIPv6TakesEachKindOfPath(t *testing.T) {
 	p.waitPath("eth0")
 }
 
+// The cluster starts with IPv4 only. Repeating "troupe up" on the server with IPv6 ranges makes it dual-stack, while no
+// IPv4 request may fail.
 func TestAMeshTurnsIPv6OnWithoutLosingIPv4(t *testing.T) {
 	t.Parallel()
 	p := startPodPair(t, "--wireguard")

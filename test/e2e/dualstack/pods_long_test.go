@@ -20,12 +20,14 @@ func TestARunningPodSeesItsIPv6Address(t *testing.T) {
 	t.Parallel()
 	h := e2e.StartWith(t, lab.Options{Switch: lab.NewSwitch(t).EnableIPv6()}, "troupe-test")
 	client := e2e.OutsideClient(t, h)
+	// The container runs the script at each start, and then serves HTTP on port 8080.
 	h.TroupeIn(e2e.ShellPodManifest("app", "echo pod=$POD host=$HOST", `ports: [{containerPort: 8080, hostPort: 8081}],
     env: [{name: POD, valueFrom: {fieldRef: {fieldPath: status.podIPs}}}, {name: HOST, valueFrom: {fieldRef: {fieldPath: status.hostIPs}}}]`), "apply", "-f", "-")
 	h.TroupeIn(e2e.PodManifest("host", "troupe-test", []string{"signals"}, "hostNetwork: true"), "apply", "-f", "-")
 	e2e.WaitPod(t, h, "host", "is ready", e2e.IsReady)
 	before := e2e.ContainerID(e2e.WaitPod(t, h, "app", "is ready", e2e.IsReady))
 
+	// Repeating "troupe up" with IPv6 pod and Service ranges turns dual-stack on.
 	if _, stderr, code := h.TryUp(e2e.DualStackFlags()...); code != 0 {
 		t.Fatalf("exit code %d: %s", code, stderr)
 	}

@@ -40,7 +40,7 @@ spec:
 func TestNetworkPoliciesCoverBothFamilies(t *testing.T) {
 	t.Parallel()
 	c := e2e.NewDualStackCluster(t)
-	c.Start(1, 1)
+	c.Start(1, 1) // one server and one worker
 	server, worker := c.Hosts[0], c.Hosts[1]
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
@@ -133,6 +133,8 @@ func TestOnlyTheIngressProxyHasItsIdentityInBothFamilies(t *testing.T) {
 	server, worker := c.Hosts[0], c.Hosts[1]
 	client := e2e.OutsideClient(t, server)
 	worker.LoadImages("troupe-test")
+	// The label sends the worker's pod traffic through the VXLAN tunnel. The first policy has no peers, so it admits
+	// all.
 	server.Troupe("label", "--overwrite", "node", worker.Name, "troupe.sh/pod-network=tunnel")
 	server.TroupeIn(fmt.Sprintf(policyOfWeb, "")+fmt.Sprintf(policyPod, "web", worker.Name)+policyEntrances, "apply", "-f", "-")
 	web := e2e.WaitPod(t, server, "web", "is ready with two addresses", func(p *corev1.Pod) bool { return e2e.IsReady(p) && len(p.Status.PodIPs) == 2 })

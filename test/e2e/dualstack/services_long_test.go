@@ -72,8 +72,10 @@ func everyServiceType(t *testing.T, s serviceSite) {
 		e2e.WaitHTTP(t, s.client, e2e.URL(node, uint16(svc.Spec.HealthCheckNodePort)))
 	}
 	e2e.WaitSource(t, "a client of the external IP", s.client.In, endpointAt(external, 8081), s.client.Addr6)
+	// As with kube-proxy, node ports are not served at ::1.
 	expectRefusal(t, s.node.In, endpointAt(netip.IPv6Loopback(), svc.Spec.Ports[0].NodePort))
 
+	// The agent must restore its IPv6 Service rules.
 	s.node.Exec("nft", "delete", "table", "ip6", "troupe")
 	e2e.WaitSource(t, "after the table's deletion, a pod", s.inPod, endpointAt(clusternet.IPv6.ClusterIP(svc), 8081), s.pod[clusternet.IPv6])
 }
@@ -143,6 +145,7 @@ func wakingOverIPv6(t *testing.T, s serviceSite) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
+	// PutToSleep has set an idle period of one second.
 	lab.Never(t, 4*time.Second, "an open IPv6 connection keeps the Deployment awake", func() error {
 		if state := s.node.Troupe("get", "service", "sleeper", "-o", "jsonpath={.metadata.annotations}"); strings.Contains(state, "Sleeping") {
 			return errors.New(state)

@@ -49,6 +49,7 @@ func TestARunningClusterTurnsIPv6On(t *testing.T) {
 	}
 	first, worker := hosts[0], hosts[3]
 	first.LoadImages("troupe-test")
+	// web has four pods that serve HTTP on port 8080. before maps their names to container IDs (turnon_test.go).
 	url := e2e.DeployWeb(t, first, 4)
 	first.TroupeIn(isolatedPod, "apply", "-f", "-")
 	e2e.WaitReady(t, first, "isolated", 1)
@@ -105,6 +106,7 @@ func TestARunningClusterTurnsIPv6On(t *testing.T) {
 	late.Up()
 	first.TroupeIn(e2e.PodManifest("late", "troupe-test:1", []string{"serve"}, "nodeName: late"), "apply", "-f", "-")
 	e2e.WaitHTTP(t, first, e2e.URL(waitIPv6(t, first, "late"), 8080))
+	// The cluster's IPv6 pod range is fd77:1::/56, from DualStackFlags.
 	if _, stderr, code := first.TryUp("--pod-cidr", "10.244.0.0/16,fd99::/56", "--service-cidr", "10.96.0.0/16,"+e2e.ServiceRange6); code == 0 || !strings.Contains(stderr, "cannot change") {
 		t.Errorf("another IPv6 range: exit code %d: %s", code, stderr)
 	}

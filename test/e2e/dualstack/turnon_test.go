@@ -38,6 +38,7 @@ func makeWebDualStack(t *testing.T, h *lab.Host) string {
 func TestARunningSingleNodeTurnsIPv6On(t *testing.T) {
 	t.Parallel()
 	h := e2e.StartWith(t, lab.Options{}, "troupe-test") // a reboot needs its own containerd
+	// web is a Service with two pods. WaitRoundRobin waits until both respond at a URL.
 	url := e2e.DeployWeb(t, h, 2)
 	ipv4, dual := filepath.Join(h.Dir, "ipv4.snap"), filepath.Join(h.Dir, "dual.snap")
 	h.Troupe("snapshot", "save", ipv4)
@@ -54,6 +55,7 @@ func TestARunningSingleNodeTurnsIPv6On(t *testing.T) {
 
 	t.Log("the pods keep both addresses when an older or a newer snapshot is restored")
 	h.Troupe("snapshot", "save", dual)
+	// In the older snapshot, the Service has only IPv4, so it must be patched again.
 	h.Troupe("snapshot", "restore", ipv4)
 	e2e.WaitRoundRobin(t, h, makeWebDualStack(t, h), 2)
 	h.Troupe("snapshot", "restore", dual)

@@ -37,6 +37,7 @@ func (s *system) startOrFollowAdvice(n *node, what string, random *rand.Rand) (f
 		return nil
 	}
 	alone := len(s.nodes) == 1
+	// Skip the remedy that discards all objects, and those that are meant for a cluster of another size.
 	options := slices.DeleteFunc(parseAdvice(stderr), func(o option) bool {
 		return strings.Contains(o.purpose, "no objects at all") ||
 			strings.Contains(o.purpose, "only server") && !alone || strings.Contains(o.purpose, "join the cluster again") && alone
@@ -64,7 +65,8 @@ func (s *system) startOrFollowAdvice(n *node, what string, random *rand.Rand) (f
 	return []string{o.purpose}
 }
 
-// run runs an advised command in a shell, on the node that it is meant for.
+// run runs an advised command in a shell, on the node that it is meant for. It fills in the advice's placeholders with
+// the encryption key from an older copy of the data directory, and the snapshot that start has saved (system_test.go).
 func (s *system) run(n *node, command string) string {
 	s.t.Helper()
 	command = strings.NewReplacer("PATH-TO-COPY", filepath.Join(n.stale, "seal.key"), "SNAPSHOT-FILE", s.snapshot).Replace(command)

@@ -27,9 +27,10 @@ type faultCase struct {
 	run  func() outcome
 }
 
-// TestEveryFault damages every file of the data directory in every way, and injects every kind of outage, in a
-// seeded order. After each case, the node must have started, or have refused with advice that works. system.verify
-// then checks that the acknowledged writes are present.
+// TestEveryFault damages every file of the data directory in every way, and injects every kind of outage, in a seeded
+// order. After each case, the node must have started, or have refused with advice that works. system.verify then checks
+// that the acknowledged writes are present. Each node has its own disk and runs one pod (system_test.go). Zero servers
+// stands for a standalone node that has never formed a cluster.
 func TestEveryFault(t *testing.T) {
 	for _, shape := range []struct {
 		name             string
@@ -64,7 +65,8 @@ func TestEveryFault(t *testing.T) {
 	}
 }
 
-// damageCases are all kinds of damage to every file of the first server, the last server and the worker.
+// damageCases are all kinds of damage to every file of the first server, the last server and the worker. A pattern is a
+// path with * for its generated parts. "stale" replaces a file with an older copy (damage_test.go).
 func (s *system) damageCases(random *rand.Rand) (cases []faultCase) {
 	for i, n := range s.nodes {
 		if i == 1 && len(s.servers()) > 2 {
@@ -85,6 +87,7 @@ func (s *system) damageCases(random *rand.Rand) (cases []faultCase) {
 // outageCases are kills, freezes, partitions and power cuts under a stream of writes.
 func (s *system) outageCases(random *rand.Rand) (cases []faultCase) {
 	pause := func(most time.Duration) { time.Sleep(time.Duration(random.Int64N(int64(most)))) }
+	// restarted lists the nodes whose containers the outage is allowed to restart.
 	add := func(name string, restarted []*node, outage func()) {
 		for range outageRounds {
 			cases = append(cases, faultCase{name, func() outcome {

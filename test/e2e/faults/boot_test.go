@@ -45,6 +45,8 @@ spec:
 // ServiceAccount tokens, so their pods must start with the saved ones, which are renewed once quorum is back.
 func TestPodsStartAfterABootWithoutQuorum(t *testing.T) {
 	t.Parallel()
+	// nodes[:3] are the servers, and nodes[3] is the worker. CutPower discards a node's unsynced data and leaves it
+	// off.
 	s, out := start(t, 3, 1), t.TempDir()
 	s.nodes[0].TroupeIn(fmt.Sprintf(tokenReporter, out), "apply", "-f", "-")
 	e2e.WaitReady(t, s.nodes[0].Host, "reporter", len(s.nodes))
@@ -78,6 +80,7 @@ func TestPodsStartAfterABootWithoutQuorum(t *testing.T) {
 			t.Errorf("the pod on %s did not start with its last token", n.Name)
 		}
 	}
+	// The clock check must work without quorum too. The worker can reach only one other node.
 	awaitClockComparison(t, s.nodes[3])
 
 	s.startAll(s.nodes[1:3])

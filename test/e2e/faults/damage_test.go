@@ -55,6 +55,7 @@ func stateEntries(t *testing.T, dir string) (names []string) {
 	return names
 }
 
+// variable matches the generated parts of a path: UIDs, pod names, hashes, timestamps and sequence numbers.
 var variable = regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f-]{27}|canary-[a-z0-9]{5}|[0-9a-f]{12,}|[0-9][0-9.TZ-]*[0-9Z]|[0-9]`)
 
 // patterns maps the files and directories in a data directory to their paths, with * for
@@ -103,7 +104,7 @@ func readUsed(path string) (data []byte, used int) {
 	return data, len(bytes.TrimRight(data, "\x00"))
 }
 
-// inflict damages a path in a node's data directory.
+// inflict damages a path in a node's data directory. n.stale is a copy of that directory from earlier in the test.
 func (s *system) inflict(n *node, name string, kind damageKind, random *rand.Rand) {
 	t, path := s.t, filepath.Join(n.Data, name)
 	data, used := readUsed(path)
@@ -128,8 +129,9 @@ func (s *system) inflict(n *node, name string, kind damageKind, random *rand.Ran
 	}
 }
 
-// damage kills a node's agent, damages a path that matches pattern, starts the agent,
-// follows its advice if it refuses, and checks the invariants.
+// damage kills a node's agent, damages a path that matches pattern, starts the agent, follows its advice if it refuses,
+// and checks the invariants. They are that every acknowledged write is present, and that no other node restarts its
+// container (system_test.go).
 func (s *system) damage(n *node, pattern string, kind damageKind, random *rand.Rand) outcome {
 	s.t.Helper()
 	names := []string{wholeDirectory}
@@ -151,6 +153,8 @@ func (s *system) damage(n *node, pattern string, kind damageKind, random *rand.R
 	if len(followed) > 0 {
 		result = refused
 	}
+	// A remedy that announces a loss of data is acceptable only without other servers. The lost writes are then
+	// excused.
 	if slices.ContainsFunc(followed, func(purpose string) bool { return strings.Contains(purpose, "losing all") }) {
 		if len(s.servers()) > 1 {
 			s.t.Errorf("%s: advised to lose data that the other servers have: %v", what, followed)

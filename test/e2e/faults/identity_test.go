@@ -88,7 +88,7 @@ func (c *identities) setWireGuard(state string) {
 
 func startIdentities(t *testing.T, cluster *lab.Cluster) *identities {
 	c := &identities{Cluster: cluster, t: t}
-	c.Start(1, 0)
+	c.Start(1, 0) // one server and no workers
 	for i, role := range []string{"server", "server", "node"} {
 		token := strings.TrimSpace(c.Hosts[0].Troupe("token", "create", "--role", role))
 		if i == 0 {
@@ -187,6 +187,7 @@ func withHostDirs(h *lab.Host, args ...string) []string {
 	return append(args, "--data-dir", h.Data, "--run-dir", h.Run)
 }
 
+// refusesClones starts clones of the third server and of the worker while their originals are running.
 func (c *identities) refusesClones() {
 	for _, original := range c.Hosts[2:] {
 		clone, pid := c.clone(original), original.PID()
@@ -294,7 +295,8 @@ func (c *identities) fencesAPartitionedLeader() {
 	c.waitHealthy("the original leader was refused")
 }
 
-// refuseRecovery checks that "troupe recover" refuses while the other servers have quorum, and returns its advice.
+// refuseRecovery checks that "troupe recover" refuses while the other servers have quorum, and returns its advice. That
+// command makes one server the whole control plane, which would split a working cluster.
 func (c *identities) refuseRecovery(h *lab.Host) []option {
 	c.t.Helper()
 	out, stderr, code := h.TryTroupe("", withHostDirs(h, "recover")...)
@@ -319,6 +321,7 @@ func (c *identities) rebuildsARolledBackFounder() {
 
 	founder.Up() // waits for the restarted agent
 	rollBack()
+	// Run the first command that the refusal advises. The journal is the server's Raft datastore.
 	founder.Exec("sh", "-ec", c.refuseRecovery(founder)[0].commands[0])
 	if out, stderr, _ := founder.TryTroupe("", withHostDirs(founder, "doctor")...); !strings.Contains(out+stderr, "rebuilds the journal from the leader") {
 		c.t.Errorf("doctor does not advise a rebuild: %s%s", out, stderr)
@@ -327,6 +330,7 @@ func (c *identities) rebuildsARolledBackFounder() {
 	c.waitHealthy("following the advice of recover")
 }
 
+// survivesNewAddresses moves all nodes together. Without Consul, each needs "troupe reconnect" to find a server.
 func (c *identities) survivesNewAddresses() {
 	for _, h := range c.Hosts {
 		h.Kill()

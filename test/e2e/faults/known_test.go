@@ -21,8 +21,12 @@ func (s *system) expectAfterDamage(want outcome, n *node, pattern string, kind d
 	}
 }
 
+// The agent can issue its own certificate (machine.crt) again, from the same CA. A truncated Raft log may have lost
+// acknowledged writes, so it must refuse that.
 func TestASingleNodeKeepsItsCAAndRefusesAShortenedLog(t *testing.T) {
 	t.Parallel()
+	// start takes the numbers of servers and workers, where no server means a standalone node. It also saves a
+	// snapshot, and the copy of each data directory that the damage "stale" puts back (system_test.go).
 	s := start(t, 0, 0)
 	n := s.nodes[0]
 	readCA := func() []byte {

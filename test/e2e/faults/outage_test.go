@@ -49,6 +49,7 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 16Mi}}}
 // gets its grace period when the worker returns.
 func TestAnOutageStopsOnlyPodsThatCanMove(t *testing.T) {
 	t.Parallel()
+	// The cluster has one server and one worker. A node counts as unreachable after 8 s without a heartbeat.
 	c, saved := e2e.StartDetectingCluster(t, 1, 1, "silence: 8s"), t.TempDir()
 	server, worker := c.Hosts[0], c.Hosts[1]
 	server.LoadImages("busybox")

@@ -30,9 +30,11 @@ func TestPartialFailures(t *testing.T) {
 	s := &system{t: t, acked: map[string]bool{}, cluster: e2e.NewDetectingCluster(t, "silence: 10s, notReady: 10s")}
 	s.cluster.Containerd = nil
 	for i := range 4 {
-		s.add(i < 3)
+		s.add(i < 3) // three servers, and then the worker
 	}
 	first, worker := s.nodes[0], s.nodes[3]
+	// workload has a DaemonSet. verify checks that all servers have every acknowledged write. The last arguments of
+	// checkContainers are the nodes whose containers may have restarted (system_test.go).
 	first.TroupeIn(strings.Replace(workload, "metadata: {labels:", `metadata: {annotations: {troupe.sh/at-most-once: "true"}, labels:`, 1), "apply", "-f", "-")
 	s.uid = first.Troupe("get", "namespace", "kube-system", "-o", "jsonpath={.metadata.uid}")
 	credential := first.Troupe("kubeconfig")
@@ -55,6 +57,7 @@ func TestPartialFailures(t *testing.T) {
 		}
 	}
 
+	// A leader that exchanges no heartbeats must hand over the leadership, and is then the only node that fails.
 	for hook, reason := range map[string]string{"input": liveness.UnreachableFromLeader, "output": "NodeStatusUnknown"} {
 		run("the leader drops heartbeats on "+hook, func(t *testing.T, leader, follower *node) {
 			before := s.containers()
@@ -80,6 +83,7 @@ func TestPartialFailures(t *testing.T) {
 		s.checkContainers("the stall", before)
 	})
 
+	// A stall counts as a failure after four times notReady, which is 40 s here.
 	run("a worker's disk stalls for long", func(t *testing.T, leader, _ *node) {
 		before := s.containers()
 		resume := worker.disk.Stall(t)
@@ -106,6 +110,8 @@ func TestPartialFailures(t *testing.T) {
 		s.checkContainers("the stall", before)
 	})
 
+	// Port 7420 carries the API and Raft, and 7421 the heartbeats. The follower loses only replication, so it keeps its
+	// lease.
 	run("inbound connections are dropped", func(t *testing.T, leader, follower *node) {
 		for n, ports := range map[*node]string{worker: "7420-7421", follower: "7420"} {
 			n.Exec("nft", "add table ip deny; add chain ip deny in { type filter hook input priority 0; }; add rule ip deny in tcp dport "+ports+" drop")
@@ -188,7 +194,8 @@ func TestPartialFailures(t *testing.T) {
 	})
 }
 
-// dropHeartbeats blocks the actors' port of n in one direction. Raft keeps working.
+// dropHeartbeats blocks the actors' port of n in one direction. Raft keeps working. That port, 7421, carries the
+// messages between agents.
 func dropHeartbeats(n *node, hook string) (restore func()) {
 	n.Exec("nft", "add table ip deny; add chain ip deny c { type filter hook "+hook+" priority 0; }; add rule ip deny c tcp dport 7421 drop")
 	return func() { n.Exec("nft", "delete table ip deny") }

@@ -68,7 +68,7 @@ func start(t *testing.T, servers, workers int) *system {
 		s.cluster.Settings = lab.SlowFailureDetection
 		s.cluster.Containerd = nil // a host that reboots runs its own
 	}
-	first := s.add(true)
+	first := s.add(true) // a server
 	first.TroupeIn(workload, "apply", "-f", "-")
 	s.uid = first.Troupe("get", "namespace", "kube-system", "-o", "jsonpath={.metadata.uid}")
 	e2e.WaitReady(t, first.Host, "canary", 1)

@@ -24,13 +24,14 @@ func TestPublishASiteOnThreeNodes(t *testing.T) {
 	t.Parallel()
 	c := lab.NewClusterWithoutConsul(t, "--address-pool", "192.168.77.200-192.168.77.209")
 	c.Settings = lab.SlowFailureDetection
-	c.Start(3, 0)
+	c.Start(3, 0) // three servers and no workers
 	outside, first := startInternet(t, c.Net), c.Hosts[0]
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
 		h.Exec("nft", "add table ip closed; add chain ip closed input { type filter hook input priority 0; }; add rule ip closed input tcp dport 80 drop")
 	}
 	e2e.DeployWeb(t, first, 3)
+	// configure makes Pebble the cluster's ACME CA (https_test.go). The firewall above blocks its HTTP-01 challenge.
 	outside.configure(t, first)
 	first.Troupe("create", "ingress", "shop", "--rule="+shop+"/*=web:80,tls")
 	var address netip.Addr
@@ -73,6 +74,7 @@ func TestPublishASiteOnThreeNodes(t *testing.T) {
 	if page := browse(t, outside, address, ""); !strings.Contains(page, "ERR_CERT_AUTHORITY_INVALID") {
 		t.Errorf("a browser without the CA shows:\n%.2000s", page)
 	}
+	// The pods of web echo their name after "host:", and the request's headers.
 	if page := browse(t, outside, address, outside.pebble.Root); !strings.Contains(page, "host: web-") || !strings.Contains(page, "X-Forwarded-Proto: https") {
 		t.Errorf("the browser shows:\n%.2000s", page)
 	}

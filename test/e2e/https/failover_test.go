@@ -28,12 +28,15 @@ const (
 	visitTimeout = 30 * time.Second
 )
 
-// TestASiteOutlivesARolloutARestartAndANode keeps visiting a site with an ACME certificate at its
-// floating address. It logs how long the site is unreachable after the loss of the address's holder.
+// TestASiteOutlivesARolloutARestartAndANode keeps visiting a site with an ACME certificate at its floating address. It
+// logs how long the site is unreachable after the loss of the address's holder. A floating address is a virtual IP from
+// the pool, for which one node, the holder, answers ARP requests. The host "outside" runs the clients, DNS and the test
+// CA Pebble (https_test.go). Requests may fail only when a node is lost.
 func TestASiteOutlivesARolloutARestartAndANode(t *testing.T) {
 	t.Parallel()
 	c := lab.NewClusterWithoutConsul(t, "--address-pool", "192.168.77.200-192.168.77.209")
 	c.Settings = lab.SlowFailureDetection // so a lost node's pod stays an endpoint, which is the worst case
+	// The cluster has three servers and no workers.
 	c.Start(3, 0)
 	s, first := site{t: t, Cluster: c, outside: startInternet(t, c.Net)}, c.Hosts[0]
 	for _, h := range c.Hosts {

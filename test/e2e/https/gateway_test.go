@@ -44,12 +44,14 @@ spec:
   rules: [{backendRefs: [{name: web, port: 80}]}]
 `
 
-// TestAutomaticHTTPSForAGateway has a worker node answer the challenge, in a cluster without Ingresses.
+// TestAutomaticHTTPSForAGateway has a worker node answer the challenge, in a cluster without Ingresses. The host
+// "outside" runs the client, DNS and the ACME test CA Pebble (https_test.go). waitHTTPS takes the root that must have
+// issued the certificate: the cluster's local CA at first, and Pebble's once configure has selected it.
 func TestAutomaticHTTPSForAGateway(t *testing.T) {
 	t.Parallel()
 	c := lab.NewClusterWithoutConsul(t)
 	c.Settings = lab.SlowFailureDetection
-	c.Start(1, 1)
+	c.Start(1, 1) // one server and one worker
 	outside, server, worker := startInternet(t, c.Net), c.Hosts[0], c.Hosts[1]
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")

@@ -90,6 +90,8 @@ func waitWhy(t *testing.T, node *lab.Host, ingress, cause string) {
 	})
 }
 
+// An Ingress with TLS but no Secret gets a certificate from the cluster's own CA. Once ACME is configured, a
+// certificate from Pebble, Let's Encrypt's test CA, replaces it.
 func TestAutomaticHTTPS(t *testing.T) {
 	t.Parallel()
 	network := lab.NewSwitch(t)
@@ -115,6 +117,7 @@ func TestAutomaticHTTPS(t *testing.T) {
 	t.Log("DNS-01 validates a wildcard")
 	node.Troupe("create", "ingress", "apps", "--rule=*.apps."+acmetest.Zone+"/*=web:80,tls")
 	outside.waitHTTPS(t, node.Addr, "any.apps."+acmetest.Zone, outside.pebble.Root)
+	// The two certificates are the shop's and the wildcard.
 	e2e.WaitOutput(t, node, `troupe_https_certificates{issuer="acme",state="Ready"} 2`, "get", "--raw", "/metrics")
 
 	t.Log("deleting the Ingresses leaves no Secret, token or TXT record")

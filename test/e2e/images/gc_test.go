@@ -24,6 +24,7 @@ func TestUnusedImagesAreCollectedOnAFullDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// Collection starts when disk usage exceeds highPercent, so this turns it off. SIGHUP reloads the file.
 	configure("imageGC: {highPercent: 100}\n")
 	h := e2e.StartWith(t, lab.Options{Containerd: lab.StartContainerd(t), Flags: []string{"--config", config}}, "troupe-test")
 	h.TroupeIn(e2e.PodManifest("user", "troupe-test:latest", nil), "apply", "-f", "-")

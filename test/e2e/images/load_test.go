@@ -57,6 +57,7 @@ func TestInvalidImageArchives(t *testing.T) {
 func TestImages(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t)
+	// The archive has several tags, among them busybox:latest and busybox:1.28.
 	if out := h.Troupe("image", "load", lab.Image(t, "busybox")); !strings.Contains(out, "docker.io/library/busybox:latest") {
 		t.Errorf("load does not print the image's name: %s", out)
 	}

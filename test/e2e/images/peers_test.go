@@ -18,6 +18,7 @@ func TestNodesPullLayersFromEachOther(t *testing.T) {
 	certs := t.TempDir()
 	c := e2e.NewCluster(t, "--certs-dir", certs)
 	c.Containerd = nil // a shared containerd would already have the layers
+	// The cluster has one server and one worker.
 	c.Start(1, 1)
 	server, worker := c.Hosts[0], c.Hosts[1]
 	registry := server.ShareRegistry(certs, "far.test")

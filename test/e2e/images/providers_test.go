@@ -89,5 +89,6 @@ func TestCredentialProviders(t *testing.T) {
 	rotate("third")
 	e2e.WaitPod(t, h, "denied", "runs", e2e.IsReady)
 
+	// As in kubelet, a plugin times out after one minute.
 	waitWhy("slow0", "credential provider hanging did not finish within 1m0s")
 }

@@ -83,8 +83,10 @@ func TestClusterImagesSurviveTheFirstNode(t *testing.T) {
 	t.Parallel()
 	c := e2e.NewCluster(t)
 	c.Containerd = nil
-	c.Start(1, 0)
+	c.Start(1, 0) // one server (m1) and no workers
 	first := c.Hosts[0]
+	// versionArchive takes a tag and a version, and adds one random layer to busybox. startVersionPod runs an image on
+	// the second host that it is given, and expectVersion checks which version ran (push_test.go).
 	first.Ctr("images", "import", versionArchive(t, "old:1", "1", runtime.GOARCH)) // as an earlier release left it
 	first.Kill()
 	first.Up()
@@ -101,7 +103,7 @@ func TestClusterImagesSurviveTheFirstNode(t *testing.T) {
 		c.Hosts = append(c.Hosts, h)
 	}
 	second, third := c.Hosts[1], c.Hosts[2]
-	waitListed(t, second, "library/old:1", true)
+	waitListed(t, second, "library/old:1", true) // until m2 has a copy
 	first.Troupe("image", "push", versionArchive(t, "new:1", "2", runtime.GOARCH))
 	first.Freeze()
 	defer first.Thaw()
@@ -117,5 +119,6 @@ func TestClusterImagesSurviveTheFirstNode(t *testing.T) {
 		expectVersion(t, second, "old", "1")
 		expectVersion(t, second, "new", "2")
 	}
+	// A push works without the first server too. The cluster already has the busybox layer.
 	contains(t, second.Troupe("image", "push", versionArchive(t, "new:1", "3", runtime.GOARCH)), "1 of 2 layers sent")
 }

@@ -28,6 +28,8 @@ rules:
 func TestPushPermissions(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t)
+	// Both images have busybox as their base layer, and one random layer. The second string is the version that
+	// expectVersion finds in a pod of that image (push_test.go).
 	foreign, own := versionArchive(t, "db:1", "db", runtime.GOARCH), versionArchive(t, "web:1", "web", runtime.GOARCH)
 	h.Troupe("image", "push", foreign)
 	listed := func() string { return h.Troupe("get", "clusterimages", "-o", "jsonpath={.items[*].spec}") }
@@ -69,6 +71,7 @@ func TestPushPermissions(t *testing.T) {
 	// The base layer is stored, but belongs to another repository until the first push.
 	contains(t, h.Troupe(token, "image", "push", own), "2 of 2 layers sent")
 	contains(t, h.Troupe(token, "image", "push", own, "--name", "example.com/shop/api:any"), "0 of 2 layers sent")
+	// The account must also send db's own layer: knowing a digest must not give access to another repository's data.
 	contains(t, h.Troupe(token, "image", "push", foreign, "--name", "index.docker.io/library/web:1"), "1 of 2 layers sent")
 	if out := h.Troupe(token, "image", "ls", "--cluster"); strings.Contains(out, "db:1") || !strings.Contains(out, "web:1") {
 		t.Errorf("the ServiceAccount lists:\n%s", out)

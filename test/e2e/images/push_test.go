@@ -128,9 +128,11 @@ func TestClusterImages(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// Image garbage collection starts when disk usage exceeds highPercent: never with 100, and always with 1.
 	configure("{highPercent: 100}")
 	c := e2e.NewCluster(t, "--config", config)
 	c.Containerd = nil // a shared one would have the layers already
+	// The cluster has one server (m1) and no workers.
 	c.Start(1, 0)
 	first := c.Hosts[0]
 	join := func(name, role string) *lab.Host {

@@ -44,6 +44,7 @@ func TestImagesSurviveRollbackAndRecovery(t *testing.T) {
 	t.Parallel()
 	repository, key := filepath.Join(t.TempDir(), "backups"), filepath.Join(t.TempDir(), "key")
 	h := e2e.StartWith(t, lab.Options{Name: "lost"})
+	// add stores a busybox image whose environment has VERSION=version (push_test.go).
 	add := func(verb, name, version string) {
 		h.Troupe("image", verb, versionArchive(t, "troupe.example/"+name+":latest", version, runtime.GOARCH))
 	}
@@ -52,6 +53,7 @@ func TestImagesSurviveRollbackAndRecovery(t *testing.T) {
 		h.Troupe("delete", "deployment", "web", "--ignore-not-found", "--cascade=foreground")
 		h.TroupeIn(guardedDeployment, "apply", "-f", "-")
 		h.Troupe("rollout", "status", "deployment/web")
+		// Wait until the cluster has recorded the images of the successful rollout.
 		waitPrinted(t, h, "images:", "get", "secrets", "-n", "kube-system", "--field-selector=type=troupe.sh/rollout", "-o", "yaml")
 		add(verb, "web", "bad")
 		add(verb, "web", "worse")
@@ -62,6 +64,7 @@ func TestImagesSurviveRollbackAndRecovery(t *testing.T) {
 		h.Troupe("delete", "pods", "-l", "app=web")
 		e2e.WaitReady(t, h, "web", 1)
 	}
+	// Of all overwritten images, only the pinned one is kept. It is listed by its digest.
 	if listed := h.Troupe("image", "ls", "--cluster"); strings.Count(listed, "web@") != 1 {
 		t.Errorf("want one replaced image:\n%s", listed)
 	}
@@ -71,6 +74,7 @@ func TestImagesSurviveRollbackAndRecovery(t *testing.T) {
 	h.Troupe("create", "deployment", "idle", "--image", "troupe.example/idle", "--replicas", "0")
 	// The last word of the output is the backup repository's encryption key.
 	words := strings.Fields(h.Troupe("volume", "repository", "default", repository))
+	// A new repository gets a backup of the cluster's state automatically.
 	waitPrinted(t, h, "(this cluster)", "snapshot", "backups")
 	h.Down("--purge", "--delete-volumes", "--grace=1s")
 	if err := os.WriteFile(key, []byte(words[len(words)-1]), 0o600); err != nil {
@@ -79,6 +83,7 @@ func TestImagesSurviveRollbackAndRecovery(t *testing.T) {
 
 	c := e2e.NewCluster(t)
 	c.Containerd = nil // a shared one would share the layers
+	// The cluster has one server and one worker.
 	c.Start(1, 1)
 	server, worker := c.Hosts[0], c.Hosts[1]
 	server.Troupe("volume", "repository", "default", worker.Name+":"+repository, "--key-file", key)

@@ -26,10 +26,12 @@ func TestPublishedDashboard(t *testing.T) {
 func checkPublishedDashboard(t *testing.T, servers ...*lab.Host) {
 	const base = "https://troupe.example.org"
 	h, kubeconfig := servers[0], filepath.Join(t.TempDir(), "ann")
+	// The API server serves the dashboard, so the backend is the Service kubernetes. No other API path may be exposed.
 	h.Troupe("create", "ingress", "dashboard", "-n", "default", "--rule=troupe.example.org/dashboard*=kubernetes:443,tls", "--annotation=nginx.ingress.kubernetes.io/backend-protocol=HTTPS")
 	h.Troupe("create", "rolebinding", "ann", "--clusterrole=view", "--user=ann")
 	h.Troupe("credential", "create", "--user=ann", "--group=team", kubeconfig)
 	waitFor(t, h, "yes", "auth", "can-i", "list", "pods", "--as=ann")
+	// signIn opens a session as the CLI's user: root without flags, or the user of a kubeconfig.
 	signIn := func(flags ...string) visitor {
 		v := newVisitor(t, h, h, nil)
 		v.Jar, _ = cookiejar.New(nil)

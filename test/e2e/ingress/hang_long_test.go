@@ -12,15 +12,19 @@ import (
 	"github.com/troupe-sh/troupe/test/e2e"
 )
 
+// lockableApp is a web server whose page /cgi-bin/cart hangs while /tmp/lock exists.
 const lockableApp = `mkdir -p /tmp/w/cgi-bin; cat >/tmp/w/cgi-bin/cart <<X
 #!/bin/sh
 while [ -e /tmp/lock ]; do echo waiting for the lock >&2; sleep 1; done; printf "Status: 200 OK\r\n\r\n"
 X
 chmod +x /tmp/w/cgi-bin/cart; DB_PASSWORD=hunter2 exec httpd -f -p 8080 -h /tmp/w`
 
+// The diagnostic command "troupe why" must report requests that have neither finished nor timed out. Its --evidence
+// adds details, with passwords masked. v is an HTTP client of the node's ingress, and waitFor waits for a text in a
+// troupe command's output (fixture_test.go).
 func TestWhyReportsRequestsThatStillHang(t *testing.T) {
 	t.Parallel()
-	h := e2e.StartCluster(t, 1, 0).Hosts[0]
+	h := e2e.StartCluster(t, 1, 0).Hosts[0] // one server and no workers
 	h.LoadImages("busybox")
 	h.Troupe("create", "deployment", "shop", "--image=busybox:1.28", "--", "sh", "-c", lockableApp)
 	h.Troupe("expose", "deployment", "shop", "--port=80", "--target-port=8080")

@@ -15,12 +15,14 @@ const sameNamespaceOnly = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolic
 // app's /set sets the status code of a path. proxyOnly is a NetworkPolicy that admits the ingress proxy.
 func TestWhyJudgesAnIngressByItsOutcome(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 1, 1)
+	c := e2e.StartCluster(t, 1, 1) // one server and one worker
 	server, worker := c.Hosts[0], c.Hosts[1]
 	server.LoadImages("troupe-test")
 	server.TroupeIn(strings.Replace(shop(1), "      containers:", "      nodeName: "+server.Name+"\n      containers:", 1), "apply", "-f", "-")
 	server.Troupe("create", "ingress", "shop", "--rule="+shopHost+"/*=shop:80")
 	const site = "http://" + shopHost
+	// v sends its requests to the worker's proxy, so the server must collect the results from another node. The one pod
+	// of shop (fixture_test.go) logs "listens on 8080".
 	v := newVisitor(t, server, worker, nil)
 	waitProblem := func(text string) {
 		t.Helper()
@@ -28,6 +30,7 @@ func TestWhyJudgesAnIngressByItsOutcome(t *testing.T) {
 		waitFor(t, server, text, "why")
 		t.Log(server.Troupe("why", "ingress", "shop"))
 	}
+	// REASON_STATE_DONE is the state of an object without a problem.
 	waitHealthy := func() {
 		t.Helper()
 		waitFor(t, server, "REASON_STATE_DONE", "why", "ingress", "shop", "-o", "json")

@@ -27,11 +27,13 @@ iptables -A INPUT -p tcp --dport 7420:7421 -j ACCEPT; iptables -P INPUT DROP`
 // command's output, and a visitor is an HTTP client that connects to one node (fixture_test.go).
 func TestIngress(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 1, 1)
+	c := e2e.StartCluster(t, 1, 1) // one server (m1) and one worker (m2)
 	server, worker, outside := c.Hosts[0], c.Hosts[1], e2e.NewHost(t, lab.Options{Switch: c.Net})
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
 	}
+	// shop is a Service with one pod, which echoes each request's line and headers, and logs "got terminated" on
+	// SIGTERM.
 	server.TroupeIn(shop(1), "apply", "-f", "-")
 	worker.Exec("sh", "-ec", defaultDeny)
 	t.Cleanup(func() {
@@ -66,6 +68,7 @@ func TestIngress(t *testing.T) {
 			newVisitor(t, outside, node, nil).wait(t, "https://"+shopHost+"/cart", "200 OK", "request: GET /cart", "X-Forwarded-For: "+outside.Addr.String())
 		}
 		waitFor(t, server, fmt.Sprintf("[%s %s]", server.Addr, worker.Addr), "get", "ingress", "shop", "-o", addresses)
+		// The proxy must run as nobody (65534), without capabilities.
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", waitProxies(t, worker, 1)[0]))
 		for _, want := range []string{"Uid:\t65534\t65534\t65534", "CapPrm:\t0000000000000000", "NoNewPrivs:\t1"} {
 			if !strings.Contains(string(status), want) {
@@ -77,6 +80,8 @@ func TestIngress(t *testing.T) {
 	step("a certificate and a challenge reach every node", func(t *testing.T) {
 		roots := createCertificate(t, server, "shop-tls")
 		server.Troupe("patch", "ingress", "shop", "--type=json", "-p", `[{"op":"add","path":"/spec/tls/0/secretName","value":"shop-tls"}]`)
+		// The proxies answer the HTTP-01 challenges in this ConfigMap. Other tokens go to the backend, without a
+		// redirect.
 		server.Troupe("create", "configmap", "troupe-acme-challenges", "-n", "kube-system", "--from-literal=token=token.thumbprint")
 		for _, node := range c.Hosts {
 			v := newVisitor(t, outside, node, roots)

@@ -67,11 +67,13 @@ func (l *load) await(t *testing.T) {
 // it stops.
 func TestNoRequestFailsOnThreeNodes(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 1, 2)
+	c := e2e.StartCluster(t, 1, 2) // one server and two workers
 	server, outside := c.Hosts[0], e2e.NewHost(t, lab.Options{Switch: c.Net})
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
 	}
+	// shop is a Service with three pods. Pods of this image respond with "host: POD". A visitor is an HTTP client on
+	// the host outside that connects to one node's ingress (fixture_test.go).
 	server.TroupeIn(shop(3), "apply", "-f", "-")
 	server.Troupe("create", "ingress", "shop", "--rule="+shopHost+"/*=shop:80,tls", "--annotation=nginx.ingress.kubernetes.io/ssl-redirect=false")
 	rolledOut := func(name string) { server.Troupe("rollout", "status", "deployment", name, "--timeout=3m") }

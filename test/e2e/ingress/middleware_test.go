@@ -34,7 +34,9 @@ func applyMiddleware(h *lab.Host, name, spec string) {
 }
 
 // checkMiddlewareAndLimit is a step of TestIngress. The ingress implements Traefik's Middleware CRD. A route whose
-// Middleware is missing responds with 503, so that it is never served without its authentication.
+// Middleware is missing responds with 503, so that it is never served without its authentication. viaWorker.wait
+// repeats a request to the worker's proxy until the response has all the texts. The backend shop echoes the request's
+// headers. An annotation names a Middleware as NAMESPACE-NAME@kubernetescrd.
 func checkMiddlewareAndLimit(t *testing.T, server *lab.Host, viaWorker visitor) {
 	server.Troupe("create", "ingress", "staff", "--rule=staff.example.org/*=shop:80", "--annotation="+middlewaresAnnotation+"=default-login@kubernetescrd")
 	defer server.Troupe("delete", "ingress", "staff")
@@ -47,6 +49,7 @@ func checkMiddlewareAndLimit(t *testing.T, server *lab.Host, viaWorker visitor) 
 	viaWorker.wait(t, "http://ann:password@staff.example.org/", "200 OK", "X-User: ann")
 	viaWorker.wait(t, "http://staff.example.org/", "401")
 
+	// Another namespace refers to a Middleware before it exists. Creating it must not hand that namespace a token.
 	server.Troupe("create", "ingress", "early", "-n", "kube-public", "--rule=early.example.org/*=shop:80", "--annotation="+middlewaresAnnotation+"=default-token@kubernetescrd")
 	defer server.Troupe("delete", "ingress", "early", "-n", "kube-public")
 	token := "{apiVersion: traefik.io/v1alpha1, kind: Middleware, metadata: {name: token}, spec: {forwardAuth: {address: 'http://shop', authResponseHeaders: [Authorization]}}}"

@@ -139,6 +139,7 @@ func TestIngressNetwork(t *testing.T) {
 		})
 	})
 
+	// The worker's firewall now admits only VXLAN (8472) and, by defaultDeny (ingress_test.go), the agent's own ports.
 	worker.Exec("sh", "-ec", "iptables -A INPUT -p udp --dport 8472 -j ACCEPT\n"+defaultDeny)
 	t.Cleanup(func() {
 		worker.Exec("iptables", "-P", "INPUT", "ACCEPT")
@@ -185,6 +186,7 @@ func TestIngressNetwork(t *testing.T) {
 		service.wait(t, site, fromShop, fromTunnel, "from: "+proxyOf(server)+":")
 
 		server.Troupe("expose", "pod", "rival", "-n", "other", "--type=LoadBalancer", "--port=80", "--target-port=8080")
+		// The annotation gives port 80 to the namespace other.
 		server.Troupe("annotate", "service", "troupe-ingress", "-n", "kube-system", "troupe.sh/yield-ports=80=other")
 		atServer.wait(t, site, "host: rival")
 		server.Troupe("annotate", "service", "troupe-ingress", "-n", "kube-system", "troupe.sh/yield-ports-")

@@ -56,10 +56,12 @@ func startOAuth2Proxy(t *testing.T, h *lab.Host) (stop func()) {
 	return stop
 }
 
-// TestOAuth2Proxy protects one site for each way in which a URL can name the server.
+// TestOAuth2Proxy protects one site for each way in which a URL can name the server. Each site must show the password
+// form, accept one shared session, and fail closed without oauth2-proxy. ann is an htpasswd line with the password
+// "password" (middleware_test.go). The backend shop echoes each request with its headers.
 func TestOAuth2Proxy(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 1, 1)
+	c := e2e.StartCluster(t, 1, 1) // one server and one worker
 	server, worker, outside := c.Hosts[0], c.Hosts[1], e2e.NewHost(t, lab.Options{Switch: c.Net})
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")

@@ -101,6 +101,7 @@ func TestContainerImage(t *testing.T) {
 	if err := os.WriteFile(kubeconfig, []byte(first.Exec("kubeconfig --address 127.0.0.1:6443")), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	// The node takes its name from the container's host name, and its capacity from the container's memory limit.
 	waitOutput("first 1Gi", func() *exec.Cmd {
 		return engine.Command(lab.Kubectl(t), "--kubeconfig", kubeconfig, "get", "nodes", "-o", "jsonpath={.items[*].metadata.name} {.items[*].status.capacity.memory}")
 	})
@@ -121,6 +122,7 @@ func TestContainerImage(t *testing.T) {
 	waitDiary(first, "started")
 	waitOutput("/dev/loop", inPod("grep ' /data ' /proc/mounts"))
 	waitOutput("192.0.2.7", inPod("nslookup -type=a registry.test."))
+	// This is the pod's memory limit of 64Mi.
 	waitOutput("67108864", inPod("cat /sys/fs/cgroup/memory.max || cat /sys/fs/cgroup/memory/memory.limit_in_bytes"))
 	first.Exec("mount --mkdir -t tmpfs propagated /tmp/new")
 	waitOutput("propagated", inPod("cat /proc/mounts"))
@@ -148,6 +150,7 @@ func TestContainerImage(t *testing.T) {
 	first.Remove()
 	second := engine.Create(lab.ContainerOptions{Hostname: "second", Volume: "data"})
 	startNode(t, second)
+	// SIGKILL gave the pod no time to write "stopped".
 	waitDiary(second, "started", "stopped", "started", "started")
 	waitOutput("<first "+second.Addr.String()+">", func() *exec.Cmd {
 		return troupe("get", "nodes", "-o", `jsonpath=<{.items[*].metadata.name} {.items[*].status.addresses[?(@.type=="InternalIP")].address}>`)

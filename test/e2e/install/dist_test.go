@@ -81,6 +81,7 @@ func TestDistFiles(t *testing.T) {
 		t.Errorf("SHA256SUMS verifies %q, want %q", got, want)
 	}
 
+	// In deb and rpm versions, "~" marks a prerelease.
 	version := strings.ReplaceAll(r.version, "-", "~")
 	for arch, rpmArch := range map[string]string{"amd64": "x86_64", "arm64": "aarch64"} {
 		contains(t, output(t, r.dir, nil, "dpkg-deb", "--field", r.name("troupe_V_"+arch+".deb")), "Version: "+version+"\n", "Architecture: "+arch+"\n")
@@ -109,7 +110,8 @@ func TestDistFiles(t *testing.T) {
 	}
 }
 
-// bootWith boots a machine that has these files in /media.
+// bootWith boots a machine that has these files in /media. A machine is a host in its own namespaces, with systemd
+// (package_test.go). Its /media is m.dir/media for the test.
 func bootWith(t *testing.T, files ...string) *machine {
 	t.Helper()
 	m := newMachine(t)
@@ -202,6 +204,7 @@ apt-get -qq -y remove nftables`)
 		fresh.waitServiceState("active")
 		fresh.run("systemctl", "is-enabled", "troupe")
 		server.run("troupe", "wait", "--for=condition=Ready", "node/n2", "--timeout=2m")
+		// A join token works only once.
 		fresh.expectFailure(join, "the join token is not valid")
 		for _, m := range []*machine{server, fresh} {
 			if strings.Contains(m.run("journalctl", "--no-pager"), token) {

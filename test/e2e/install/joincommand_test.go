@@ -15,12 +15,13 @@ import (
 
 var installCommand = regexp.MustCompile(`(?m)^  (curl .*) \| sh$`)
 
-// TestTokenAuthorizesTheDownload runs the download of the command that "troupe token create"
-// prints. TestDistOnHosts runs the whole command.
+// TestTokenAuthorizesTheDownload runs the download of the command that "troupe token create" prints. TestDistOnHosts
+// runs the whole command. The command has the form "curl ... | sh". It gets an install script from the server, and that
+// script contains the join token.
 func TestTokenAuthorizesTheDownload(t *testing.T) {
 	t.Parallel()
 	c := lab.NewClusterWithoutConsul(t)
-	c.Start(1, 0)
+	c.Start(1, 0) // one server and no workers
 	h := c.Hosts[0]
 	out, help, code := h.TryTroupe("", "token", "create", "--role", "node")
 	token, command := strings.TrimSpace(out), installCommand.FindStringSubmatch(help)

@@ -22,6 +22,7 @@ var (
 func TestTheManualOfThePackage(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
+	// This builds a deb with an arbitrary version into m.dir/media (package_test.go).
 	m.build("0~1")
 	root := t.TempDir()
 	packed, err := filepath.Glob(filepath.Join(m.dir, "media", "*.deb"))
@@ -51,6 +52,7 @@ func TestTheManualOfThePackage(t *testing.T) {
 		}
 		return nil
 	})
+	// The lower bound only shows that the manual was found.
 	if err != nil || links < 20 {
 		t.Fatalf("checked %d links, want at least 20: %v", links, err)
 	}

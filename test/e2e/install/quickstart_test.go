@@ -25,9 +25,10 @@ var (
 
 const disconnectMark = "<!-- test: disconnect n1 -->"
 
-// TestQuickStart runs the commands of docs/start/quickstart.md on three hosts with systemd and on a
-// laptop. The hosts reach no registry, so they have the page's public image already. The laptop
-// has stand-ins for ssh and for Docker.
+// TestQuickStart runs the commands of docs/start/quickstart.md on three hosts with systemd and on a laptop. The hosts
+// reach no registry, so they have the page's public image already. The laptop has stand-ins for ssh and for Docker. The
+// page makes n1, n2 and n3 servers, and then disconnects n1. Its first pod appends "started" to /data/starts at each
+// start. Its app is replaced by a test server, which responds with "host: POD".
 func TestQuickStart(t *testing.T) {
 	t.Parallel()
 	root, err := lab.Root()
@@ -74,6 +75,7 @@ func TestQuickStart(t *testing.T) {
 	if out, err := n2.try("troupe", "up", "--detach", "--advertise", "10.0.0.2", "--port", "7420", "--authentication-config", "/missing"); err == nil || !strings.Contains(out, "previous settings again") {
 		t.Errorf("a flag with which the service fails: %v: %s", err, out)
 	}
+	// "troupe up" saves its flags in the configuration file, but must not keep those of the failed attempt.
 	if config := n2.run("grep", "-v", "^#", "/etc/troupe/agent.yaml"); config != "maxPods: 50" {
 		t.Errorf("the configuration is %q", config)
 	}

@@ -17,6 +17,8 @@ import (
 // the unit's stop timeout, which the agent must therefore extend.
 func TestPoweringOffTerminatesPods(t *testing.T) {
 	t.Parallel()
+	// m is a host in its own namespaces, whose /media is m.dir/media for the test (package_test.go). The version is
+	// arbitrary.
 	m := newMachine(t)
 	deb := m.build("0~1")
 	m.boot()
@@ -58,6 +60,7 @@ spec:
 	m.run("troupe", "apply", "-f", "/media/db.yaml")
 	await("started")
 
+	// Restarting or stopping only the service must leave the pod alone.
 	m.run("systemctl", "restart", "troupe")
 	m.run("systemctl", "stop", "troupe")
 	m.run("systemctl", "start", "troupe")

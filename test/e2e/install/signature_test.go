@@ -10,6 +10,8 @@ import (
 // TestDistSignature packs the release's programs as two signed releases, with a password-protected key
 // from minisign. A node installs one and upgrades to the other, but refuses changed copies.
 func TestDistSignature(t *testing.T) {
+	// r is the output of "make dist". m is a fresh host with systemd, whose /media is the directory media. output runs
+	// a command outside that host, given a directory and extra environment variables (dist_test.go).
 	r, m, work := findRelease(t), bootWith(t), t.TempDir()
 	media := filepath.Join(m.dir, "media")
 	output(t, work, nil, "sh", "-euc", `printf 'secret\nsecret\n' | minisign -G -p "$0/key.pub" -s key`, media)

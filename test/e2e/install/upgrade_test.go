@@ -12,8 +12,10 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// TestUpgradeCommandUnderSystemd rolls back releases that systemd restarts and that it gives up
-// on, and keeps a good one across a reboot.
+// TestUpgradeCommandUnderSystemd rolls back releases that systemd restarts and that it gives up on, and keeps a good
+// one across a reboot. m is a host in its own namespaces (package_test.go). lab.NewRelease packs this checkout's
+// programs with a version and a defect. With CrashesAtStart, the agent exits with code 78, after which systemd does not
+// restart it.
 func TestUpgradeCommandUnderSystemd(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)

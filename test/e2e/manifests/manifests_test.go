@@ -19,6 +19,8 @@ import (
 
 const welcome = "Welcome to nginx!"
 
+// Each manifest in test/manifests is applied, checked against the table ours, and deleted. The table's texts, ports and
+// counts are those that the manifest of that name specifies.
 func TestManifestsRun(t *testing.T) {
 	t.Parallel()
 	// The node has an address and a private containerd. With a shared containerd, a hostNetwork pod would
@@ -94,6 +96,7 @@ var ours = map[string][]outcome{
 		{pod: "orchestra", n: 2, port: 8080, page: "A-minor"},
 	},
 	"resources.yaml": {
+		// The pod allocates 40 MiB.
 		{pod: "anvil", becomes: ofClass(corev1.PodQOSGuaranteed), log: "took 41943040 bytes"},
 		{pod: "lathe", becomes: ofClass(corev1.PodQOSBurstable)},
 		{pod: "broom", becomes: ofClass(corev1.PodQOSBestEffort)},
@@ -108,6 +111,7 @@ var ours = map[string][]outcome{
 			"grep -c ^overlay./.overlay.ro /proc/mounts": "1",
 			"grep CapBnd /proc/1/status":                 "CapBnd:\t0000000000000000",
 		}},
+		// The mask is the default set of capabilities, plus NET_ADMIN and SYS_TIME.
 		{pod: "rigger", exec: map[string]string{"grep CapBnd /proc/1/status": "CapBnd:\t00000000aa0435fb"}},
 		{pod: "director", exec: map[string]string{"grep -c ^root: /machine/passwd": "1"}},
 	},

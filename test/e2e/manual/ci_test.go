@@ -45,6 +45,8 @@ func TestDeployFromCI(t *testing.T) {
 		return string(out), err
 	}
 	steps := e2e.Steps(strings.ReplaceAll(string(page), "192.0.2.10", node.Addr.String()))
+	// The page's last block is the pipeline. It pushes web.tar with the tag $COMMIT, applies web.yaml (two replicas),
+	// and rolls back if the rollout fails. It authenticates with the token in the Secret ci/shop-token.
 	setUp, pipeline := steps[:len(steps)-1], steps[len(steps)-1].Commands
 	for _, s := range setUp {
 		s.Run(t, func() (string, error) { return run(node, s.Commands, "TROUPE_SOCKET="+node.Socket) })
@@ -68,6 +70,7 @@ func TestDeployFromCI(t *testing.T) {
 	_, err = release("canceled", "exit 2", untilCanceled)
 	must(err)
 	out, err := release("broken", "exit 3", strings.Replace(pipeline, "--timeout 5m", "--timeout 3s", 1))
+	// The releases differ only in their command, so the cluster already has their one layer.
 	if err == nil || !strings.Contains(out, "0 of 1 layers sent") || !strings.Contains(out, "rolled back") || !strings.HasSuffix(out, "successfully rolled out\n") {
 		t.Errorf("the broken release was not pushed, rolled back and reported: %v", err)
 	}

@@ -49,6 +49,8 @@ echo 'Welcome to the shop' >storage/pvc-5f0c1e52_shop_data/public/index.html`); 
 {apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {storageClassName: local-path, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}
 ---
 {apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: wiki}}`
+	// "troupe check" validates manifests offline. It warns about k3s's StorageClass local-path, and rejects the
+	// HelmChart.
 	out, stderr, code := h.TryTroupe(manifest, "check", "-n", "probe", "-f", "-", "-o", "json")
 	var report checkreport.Report
 	if err := json.Unmarshal([]byte(out), &report); err != nil || code != 2 || report.Count(checkreport.Warned) != 1 || report.Count(checkreport.Rejected) != 1 {
@@ -69,7 +71,9 @@ echo 'Welcome to the shop' >storage/pvc-5f0c1e52_shop_data/public/index.html`); 
 	}
 }
 
-// TestCheckExitCodes runs the check without privileges and without a network.
+// TestCheckExitCodes runs the check without privileges and without a network. The exit code is 2 if an object is
+// rejected, and 1 if the check cannot run or finds no objects. -R has no effect on standard input, and stands for no
+// flag.
 func TestCheckExitCodes(t *testing.T) {
 	t.Parallel()
 	root, err := lab.Root()

@@ -24,7 +24,8 @@ func TestTutorial(t *testing.T) {
 	follow(t, "start/tutorial.md")
 }
 
-// follow runs the steps of a page in docs on a new node.
+// follow runs the steps of a page in docs on a new node. A step is an "sh" block. It must succeed, and print the lines
+// of the "text" block that follows it (doc_test.go).
 func follow(t *testing.T, name string) {
 	root, err := lab.Root()
 	if err != nil {

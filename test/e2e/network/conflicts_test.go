@@ -31,6 +31,7 @@ func checkReservedEndpoints(t *testing.T, h *lab.Host) {
 
 	h.TroupeIn(`{apiVersion: v1, kind: Service, metadata: {name: greedy}, spec: {type: LoadBalancer, selector: {app: web}, externalIPs: [192.0.2.2],
   ports: [{name: host, port: 2222, targetPort: 8080}, {name: api, port: 7420, targetPort: 8080}, {name: free, port: 2223, targetPort: 8080}]}}`, "apply", "-f", "-")
+	// The caller, TestKindsOfServices, runs two pods.
 	e2e.WaitRoundRobin(t, h, "http://192.0.2.2:2223/", 2)
 	lab.Eventually(t, e2e.Timeout, "the host keeps its ports, and why reports it", func() error {
 		why, _, _ := h.TryTroupe("", "why", "service/greedy")
@@ -46,6 +47,7 @@ func checkReservedEndpoints(t *testing.T, h *lab.Host) {
 		return nil
 	})
 
+	// The default ranges are 10.96.0.0/16 for Services and 10.244.0.0/16 for pods.
 	for ip, want := range map[string]string{"10.96.0.10": "must not be in the service range", "10.244.0.2": "must not be in the pod range"} {
 		if _, stderr, code := h.TryTroupe("", "patch", "service", "greedy", "-p", `{"spec":{"externalIPs":["`+ip+`"]}}`); code == 0 || !strings.Contains(stderr, want) {
 			t.Errorf("external IP %s: exit code %d, %s", ip, code, stderr)

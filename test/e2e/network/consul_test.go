@@ -16,11 +16,12 @@ import (
 func TestAServiceCannotTakeConsulsAddress(t *testing.T) {
 	t.Parallel()
 	c := e2e.NewCluster(t).WithConsul()
-	c.Start(1, 1)
+	c.Start(1, 1) // one server and one worker
 	server, worker := c.Hosts[0], c.Hosts[1]
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
 	}
+	// The one pod responds with its name, so "web-" in a response shows that the Service got the request.
 	e2e.DeployWeb(t, server, 1)
 	host, port, _ := net.SplitHostPort(c.Consul.Address)
 	const service = "{apiVersion: v1, kind: Service, metadata: {name: consul}, spec: {selector: {app: web}, ports: [{targetPort: 8080, port: %s}], externalIPs: [%s]}}"

@@ -184,7 +184,8 @@ ports: [{port: 80}]
 endpoints:
 `
 
-// Pods and the host resolve Service names with each of the common resolvers.
+// Pods and the host resolve Service names with each of the common resolvers. Cluster DNS is part of the agent, and has
+// the address 10.96.0.10 on the host's loopback interface.
 func TestNames(t *testing.T) {
 	t.Parallel()
 	h := e2e.NewHost(t, lab.Options{Resolvers: []string{firstUpstream}, Restart: true})
@@ -277,6 +278,7 @@ func TestNames(t *testing.T) {
 			}
 		}
 		want("an address", runInPod("ask", "getent", "hosts", db), db+" db-0.db.default.svc.cluster.local")
+		// getent exits with 2 if it finds no address. "ring" is a CNAME to itself.
 		for _, name := range []string{"none", "none.default.svc.cluster.local", "none.example.com", "ring"} {
 			if got := runInPod("ask", "getent", "ahosts", name); !strings.HasPrefix(got, "code 2 ") {
 				t.Errorf("unexpected result for %s: %q", name, got)
@@ -316,6 +318,8 @@ func TestNames(t *testing.T) {
 		}
 		for client, dig := range clients {
 			for _, network := range []string{"+notcp", "+tcp"} {
+				// An SRV record has priority, weight, port and target. For a headless Service, the port is the pod's.
+				// 1.1.0 is the version of Kubernetes' DNS specification.
 				for question, answer := range map[string]string{
 					"web.default.svc.cluster.local A":              "10.96.7.7",
 					"web.default.svc.cluster.local AAAA":           "",
@@ -361,7 +365,7 @@ func TestNames(t *testing.T) {
 	})
 	t.Run("across an agent restart", func(t *testing.T) {
 		before := e2e.Identities([]corev1.Pod{*e2e.Pod(t, h, "ask"), *e2e.Pod(t, h, "db-0")})
-		h.Kill()
+		h.Kill() // with the option Restart, a new agent starts by itself
 		if lo := h.Exec("ip", "-4", "addr", "show", "dev", "lo"); !strings.Contains(lo, "inet 10.96.0.10/32") {
 			t.Errorf("the address has gone with the agent: %s", lo)
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// dockerFirewall has the rules of a host with Docker and a strict firewall. It drops forwarded and
-// incoming packets, except for the traffic between nodes.
+// dockerFirewall has the rules of a host with Docker and a strict firewall. It drops forwarded and incoming packets,
+// except for the traffic between nodes. That uses TCP ports 7420 and 7421 for the agents, and UDP port 8472 for VXLAN.
 const dockerFirewall = `
 iptables -N DOCKER-USER; iptables -A DOCKER-USER -j RETURN
 iptables -A FORWARD -j DOCKER-USER; iptables -A FORWARD -i docker0 ! -o docker0 -j ACCEPT

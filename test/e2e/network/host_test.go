@@ -48,6 +48,8 @@ func TestSharingTheHost(t *testing.T) {
 		return fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {selector: {app: web}, %s}}", name, spec)
 	}
 
+	// Only secondUpstream has a server (dns_test.go). It resolves www.example.com to 192.0.2.1, and at.example.com to
+	// its own address. The settings forward the first name there, and the second needs the changed resolv.conf.
 	t.Run("DNS settings", func(t *testing.T) {
 		expectAddress(t, h, "nas.lan", "192.0.2.5")
 		expectAddress(t, h, "www.example.com", "192.0.2.1")

@@ -36,6 +36,8 @@ func TestDoctorAndWhyNameOnlyTheRulesThatWin(t *testing.T) {
 	}
 	expectDoctor("no other program's rule")
 
+	// This is wg-quick's documented kill switch. 10.0.0.0/8 covers the pod and Service ranges, and table 52 is
+	// Tailscale's.
 	const killSwitch = "OUTPUT ! -o wg0 -m mark ! --mark 51820 -m addrtype ! --dst-type LOCAL -j REJECT"
 	for _, c := range []struct{ add, remove, want string }{
 		{"iptables -I " + killSwitch, "iptables -D " + killSwitch, "ip filter OUTPUT"},

@@ -51,7 +51,8 @@ spec:
 // netnsRunner runs a function in the network namespace from which a test connects.
 type netnsRunner func(func() error) error
 
-// greet returns a troupe-test server's greeting, which identifies the server and the client.
+// greet returns a troupe-test server's greeting, which identifies the server and the client. It contains "host: POD"
+// and "from: ADDRESS".
 func greet(from netnsRunner, network, address string) (response string, err error) {
 	err = from(func() error {
 		c, err := net.DialTimeout(network, address, 2*time.Second)
@@ -99,7 +100,7 @@ func awaitDropped(t *testing.T, from netnsRunner, address string) {
 // client pod is on m3, and the host "outside" is not in the cluster.
 func TestTrafficBetweenNodes(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 1, 2)
+	c := e2e.StartCluster(t, 1, 2) // one server (m1) and two workers (m2, m3)
 	m1, m2, m3, outside := c.Hosts[0], c.Hosts[1], c.Hosts[2], e2e.NewHost(t, lab.Options{Switch: c.Net})
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
@@ -157,6 +158,8 @@ func TestTrafficBetweenNodes(t *testing.T) {
 	})
 	t.Run("UDP and SCTP", func(t *testing.T) {
 		udp, sctp := service(t, "udp", "port: 80, protocol: UDP, nodePort: 30053", "type: NodePort"), service(t, "sctp", "port: 80, protocol: SCTP", "")
+		// Each attempt uses a new source port, so that conntrack treats it as a new flow, which may get the backend on
+		// m2.
 		port := uint16(2000)
 		lab.Eventually(t, e2e.Timeout, "all arrive", func() error {
 			_, err := greet(client, "udp", udp+":80")

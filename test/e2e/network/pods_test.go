@@ -11,6 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/test/e2e"
 )
 
+// "troupe-test serve", the image's default, responds on port 8080 with "host: POD" and "from: CLIENT-ADDRESS". "check"
+// prints the response from a URL, and "signals" only waits. The pod range is 10.244.0.0/16.
 func TestPodConnectivity(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)

@@ -18,6 +18,7 @@ import (
 func TestConnectionsGoToEachPodInTurn(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)
+	// url is the Service of the Deployment web, whose three pods respond with "host: POD".
 	url := e2e.DeployWeb(t, h, 3)
 	e2e.WaitRoundRobin(t, h, url, 3) // from now on nothing changes
 	perPod := map[string]int{}
@@ -47,6 +48,8 @@ func TestConnectionsGoToEachPodInTurn(t *testing.T) {
 	}
 }
 
+// Clients keep opening connections to the Service, and StopAndCheck fails if any request has failed. WaitResponses
+// waits for that many more responses, so that traffic flows in every phase.
 func TestARolloutLosesNothing(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)

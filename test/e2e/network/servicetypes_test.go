@@ -70,6 +70,8 @@ func TestKindsOfServices(t *testing.T) {
 		}
 		return s
 	}
+	// Troupe balances by exact round robin, so each pod gets five of ten connections. Backend returns the responding
+	// pod.
 	checkBalanced := func(t *testing.T, url string) {
 		t.Helper()
 		e2e.WaitRoundRobin(t, h, url, 2) // both listen

@@ -23,10 +23,13 @@ webhooks:
   rules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [configmaps]}]
 `
 
+// Each fault breaks a worker's network or the cluster's admission. The diagnostic command "troupe why" must name the
+// cause, and report no problem once it is removed.
 func TestWhyFindsFailuresOfNodesAndTheCluster(t *testing.T) {
 	t.Parallel()
 	c := e2e.NewCluster(t)
 	c.Net.Confine() // the nodes use the tunnel
+	// The cluster has one server and two workers.
 	c.Start(1, 2)
 	server, worker := c.Hosts[0], c.Hosts[1]
 	for name, h := range map[string]*lab.Host{"client": server, "web": worker} {
@@ -56,6 +59,7 @@ func TestWhyFindsFailuresOfNodesAndTheCluster(t *testing.T) {
 		})
 	}
 	defer worker.Exec("nft", "delete", "table", "ip", "filter")
+	// The VXLAN tunnel uses UDP port 8472. Its MTU is 1450: the link's 1500 bytes, less 50 for the headers.
 	for _, fault := range []struct{ command, want string }{
 		{"iptables -%s INPUT -p udp --dport 8472 -j DROP", "allow UDP port 8472"},
 		{"iptables -%s FORWARD -p tcp -j DROP", "FORWARD chain"},

@@ -29,6 +29,7 @@ func TestConfiguration(t *testing.T) {
 		}
 	}
 	base := []string{"name: " + h.Name, "dataDir: " + h.Data, "runDir: " + h.Run}
+	// base has three lines, so errors in the added keys are reported from line 4 on.
 	configure(append(base, "nodeName: x")...)
 	if _, stderr, code := h.TryTroupe("", "up", "--detach", "--config", file); code != 1 || !strings.Contains(stderr, file+`:4: unknown key "nodeName"`) {
 		t.Errorf("up with a wrong file: exit code %d: %s", code, stderr)

@@ -42,6 +42,8 @@ func TestDevicesAndRuntimes(t *testing.T) {
 	h := e2e.StartWith(t, lab.Options{Containerd: lab.StartContainerd(t), Flags: []string{"--cdi-dirs", dir, "--runtimes", "noting=" + runtime}},
 		"troupe-test", "sample-device-plugin")
 
+	// The plugin offers Dev-1 and Dev-2 as example.com/resource. A pod sees its device twice in /tmp, as Dev-N and
+	// CDI-Dev-N. The allocation must survive an agent restart.
 	t.Run("each device is allocated to one pod", func(t *testing.T) {
 		h := h.For(t)
 		devicePod := func(name string) string {
@@ -60,6 +62,7 @@ func TestDevicesAndRuntimes(t *testing.T) {
 		})
 		h.TroupeIn(devicePod("b"), "apply", "-f", "-")
 		e2e.WaitOutput(t, h, "has CDI-Dev-2 Dev-2.", "logs", "b")
+		// The pod-resources API must report Dev-1 for the pod a, and both devices as allocatable.
 		checkPodResources(t, h, "a", "Dev-1", "Dev-1", "Dev-2")
 		h.TroupeIn(devicePod("c"), "apply", "-f", "-")
 		e2e.WaitOutput(t, h, "lacks example.com/resource", "why", "pod/c")

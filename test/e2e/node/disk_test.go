@@ -107,6 +107,7 @@ func TestTheDiskIsFull(t *testing.T) {
 	}
 
 	t.Run("pods that use most of it are evicted", func(t *testing.T) {
+		// 60 MiB is less than a tenth of the disk, which causes disk pressure. Evicting hog frees enough to end it.
 		fill(t, big, 60<<20)
 		waitDiskPressure(corev1.ConditionTrue)
 		waitEvent(h.Name, "NodeHasDiskPressure")

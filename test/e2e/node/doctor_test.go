@@ -77,6 +77,7 @@ func TestDoctor(t *testing.T) {
 	if found, code = runDoctor(t, h, "--pod-cidr", "127.0.0.0/8"); code != 0 {
 		t.Errorf("an overlap with only the loopback interface must pass: %+v", found["addresses"])
 	}
+	// The default pod range is 10.244.0.0/16.
 	h.Exec("ip", "link", "add", "lan", "type", "veth")
 	h.Exec("ip", "addr", "add", "10.244.200.1/24", "dev", "lan")
 	if found, code = runDoctor(t, h); code != 1 || found["addresses"].Status != "FAIL" || !strings.Contains(found["addresses"].Found, "10.244.200.1/24") {

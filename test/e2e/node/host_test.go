@@ -37,7 +37,9 @@ const hostPods = `{apiVersion: v1, kind: Pod, metadata: {name: plain}, spec: {no
 
 func checkSingleNodeHost(t *testing.T) {
 	t.Parallel()
+	// With Hostname and Unnamed, h.Name is the host name, and the agent gets no --name.
 	h := e2e.NewHost(t, lab.Options{Name: "first", Switch: lab.NewSwitch(t), Hostname: true, Unnamed: true})
+	// The LAN overlaps the default pod range 10.244.0.0/16, so the new cluster chooses 10.245.0.0/16.
 	addInterface(t, h, "lan", "10.244.0.5/24")
 	if stderr := mustUp(t, h); strings.Contains(stderr, "overlaps") {
 		t.Errorf("a new node has not avoided its LAN: %s", stderr)
@@ -67,11 +69,13 @@ func checkSingleNodeHost(t *testing.T) {
 	waitPodIn(t, h, advice[1])
 }
 
+// checkJoiningHost joins a node whose VPN overlaps the cluster's Service range. It cannot choose another range, so it
+// must warn.
 func checkJoiningHost(t *testing.T) {
 	t.Parallel()
 	c := lab.NewClusterWithoutConsul(t, "--cluster", "c", "--service-cidr", "10.50.0.0/16")
 	c.Settings = lab.SlowFailureDetection
-	c.Start(1, 0)
+	c.Start(1, 0) // one server and no workers
 	server := c.Hosts[0]
 	h := e2e.NewHost(t, lab.Options{Name: "first", Switch: c.Net, Hostname: true, Unnamed: true})
 	addInterface(t, h, "vpn", "198.51.100.1/24")
@@ -157,7 +161,7 @@ func waitPodIn(t *testing.T, h *lab.Host, cidr string) {
 // changeAddress gives h a new address, and waits until the API at server shows it everywhere.
 func changeAddress(t *testing.T, h, server *lab.Host) {
 	t.Helper()
-	const next = "192.168.77.100"
+	const next = "192.168.77.100" // unused, in the subnet of the lab's switch
 	before := e2e.WaitPod(t, server, "hosted", "is Ready", e2e.IsReady)
 	h.Exec("ip", "addr", "del", h.Addr.String()+"/24", "dev", "eth0")
 	h.Exec("ip", "addr", "add", next+"/24", "dev", "eth0")

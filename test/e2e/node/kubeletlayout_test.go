@@ -152,6 +152,7 @@ func TestTheNodeLooksLikeAKubeletsToAddOns(t *testing.T) {
 		e2e.WaitOutput(t, h, "stored", "exec", "app", "--", "cat", "/data/file")
 	})
 
+	// Troupe does not store Lease renewals, so renewTime advances while the resourceVersion stays the same.
 	t.Run("role and Lease", func(t *testing.T) {
 		e2e.WaitOutput(t, host.For(t), "control-plane", "get", "nodes")
 		list, err := leases.List(e2e.RequestContext(t), metav1.ListOptions{})
@@ -182,7 +183,7 @@ func TestTheNodeLooksLikeAKubeletsToAddOns(t *testing.T) {
 		if left, err := os.ReadDir(h.LogDir()); len(left) > 0 || err != nil {
 			t.Errorf("left in the log directory: %v, %v", left, err)
 		}
-		h.SetHugePages(2)
+		h.SetHugePages(2) // of 2 MiB each
 		h.Up()
 		e2e.WaitOutput(t, h, "4Mi", "get", "node", h.Name, "-o", "jsonpath={.status.allocatable.hugepages-2Mi}")
 		h.TroupeIn(hugePagesUser, "apply", "-f", "-")

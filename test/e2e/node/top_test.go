@@ -29,6 +29,7 @@ func TestTop(t *testing.T) {
 		e2e.WaitPod(t, h, name, "runs", e2e.InPhase(corev1.PodRunning))
 	}
 	prioritizeCPU(t, h)
+	// The burner spins on one core, and the hog holds 64 MiB. The bounds are loose, because the test host is shared.
 	var shown map[string][2]int64
 	lab.Eventually(t, e2e.Timeout, "top shows the expected usage of all three pods", func() error {
 		shown = top(t, h, "pods")

@@ -53,6 +53,7 @@ func TestPodsRunInAnUnprivilegedContainer(t *testing.T) {
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &inherited); err != nil {
 		t.Fatal(err)
 	}
+	// Containers get 1,048,576 open files, or the inherited hard limit if that is lower.
 	limits := fmt.Sprintf("files %d %[1]d.", min(inherited.Max, 1048576))
 	e2e.WaitOutput(t, h, limits, "exec", "client", "--", "busybox", "wget", "-qO-", "http://web")
 	if got := h.Troupe("exec", "web", "--", "sh", "-c", `echo "files $(ulimit -Sn) $(ulimit -Hn)."`); !strings.Contains(got, limits) {

@@ -18,6 +18,8 @@ import (
 
 var quietFor = flag.Duration("quiet-for", 3*time.Minute, "how long TestAHealthyClusterSendsNoMessage keeps changing the cluster")
 
+// watchCluster adds two notification destinations, which lead to one recording webhook (notify_test.go). "ops" gets a
+// message when a problem begins or ends, and "alive" gets a ping every 20 s.
 func watchCluster(t *testing.T, c *lab.Cluster) *receiver {
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
@@ -43,8 +45,12 @@ func (r *receiver) waitMessage(t *testing.T, messageType, name string) (found no
 	return found
 }
 
+// There are two causes: a crashing workload, and the loss of the leader's node with four workloads on it. Each gets one
+// message when it begins and one when it ends, which makes four. The change of leader may repeat one of them.
 func TestOneMessagePerCauseAcrossLeaders(t *testing.T) {
 	t.Parallel()
+	// The cluster has three servers (m1, m2, m3) and no workers. A node counts as unreachable after 20 s without a
+	// heartbeat.
 	c := e2e.StartDetectingCluster(t, 3, 0, "silence: 20s, election: 2s")
 	r := watchCluster(t, c)
 	lost := c.Leader(c.Hosts[0])
@@ -58,6 +64,7 @@ func TestOneMessagePerCauseAcrossLeaders(t *testing.T) {
 		e2e.WaitReady(t, h, fmt.Sprint("app", i), 3)
 	}
 
+	// "password-42" appears only in the container's log. The message must omit it, but name a command that shows it.
 	crash := r.waitMessage(t, notify.TypeProblem, "crash")
 	if strings.Contains(fmt.Sprint(crash), "password-42") || crash.NextStep == "" {
 		t.Errorf("the message has the container's log, or no next step: %+v", crash)
@@ -107,6 +114,7 @@ spec:
       volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
 `
 
+// Routine operations must not be reported as problems: drains, scaling, rollouts, CronJobs and scale to zero.
 func TestAHealthyClusterSendsNoMessage(t *testing.T) {
 	t.Parallel()
 	c := e2e.StartCluster(t, 3, 0)

@@ -16,6 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
+// Three crashes of the agent within an hour are a crash loop. SIGKILL counts as a crash, SIGABRT as a panic, and
+// SIGTERM not at all. With the option Restart, the keeper, a helper process, starts the next agent. r is a webhook that
+// records the notifications (notify_test.go).
 func TestRepeatedCrashesAreReported(t *testing.T) {
 	t.Parallel()
 	h := e2e.StartWith(t, lab.Options{Restart: true})
@@ -61,6 +64,7 @@ func TestRepeatedCrashesAreReported(t *testing.T) {
 		t.Errorf("a tenant must see the problem without the crash's message:\n%s", out)
 	}
 
+	// "troupe down" resets the counts, but keeps the last crash's report.
 	h.Down()
 	h.Up()
 	expectMetrics(`crashes_total{cause="killed"} 0`, "crash_looping 0")

@@ -79,6 +79,8 @@ func (r *receiver) waitPing(t *testing.T, after int64) {
 	})
 }
 
+// A destination is a webhook that the cluster notifies of problems. Its URL is a credential, so no output may contain
+// it. Destinations are stored as Secrets in kube-system, but even that namespace's administrator must not manage them.
 func TestDestinations(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t)

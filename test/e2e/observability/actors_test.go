@@ -10,6 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/test/e2e"
 )
 
+// "troupe actors" lists the agent's supervised components. The tree "control" has the registry, which orders API
+// writes, and the scheduler. The tree "node" runs pods. Each workload and pod has an actor named NAMESPACE.NAME. Ten is
+// only a loose lower bound for their number.
 func TestActorsAreShown(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)

@@ -11,6 +11,9 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
+// The diagnostic command "troupe why" reports a ready pod's failed DNS lookups and denied API requests as hints, which
+// do not affect its exit code. "troupe-test resolve" and "troupe-test api" cause those failures. The helper why takes
+// the command's arguments, and waits for the texts in order (why_test.go).
 func TestWhyReportsTheFailingRequestsOfAReadyPod(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)

@@ -12,10 +12,14 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
+// The diagnostic command "troupe why" uses the connections that pods have attempted. db keeps crashing. web calls the
+// missing Service collector once, and returns status 500 whenever it cannot reach db. The helper why takes the
+// command's arguments, and waits for the texts in order (why_test.go). shows does the same for a dashboard page, in any
+// order.
 func TestWhyFollowsRealConnections(t *testing.T) {
 	t.Parallel()
 	c := e2e.NewDualStackCluster(t)
-	c.Start(1, 1)
+	c.Start(1, 1) // one server and one worker
 	h, worker := c.Hosts[0], c.Hosts[1]
 	worker.LoadImages("busybox")
 	h.Troupe("cordon", h.Name) // so that the evidence comes from another node
@@ -63,6 +67,7 @@ func TestWhyFollowsRealConnections(t *testing.T) {
 
 	t.Log("the attempts of a pod outlast its sandbox")
 	h.Troupe("run", "once", "--image=busybox", "--restart=Never", "--", "nc", "::1", "5432")
+	// The advice names db, because that Service has the port that the pod tried on localhost.
 	why(t, h, "pod once", "Failed", "cannot connect to localhost:5432", "host name db")
 
 	t.Log("a pod in the host's network reveals nothing")

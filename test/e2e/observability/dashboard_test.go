@@ -76,6 +76,7 @@ func TestTheDashboard(t *testing.T) {
 	shows("logs?of=pods/"+h.Namespace+"/chatty", "</time>second run")
 	shows("logs?previous=yes&of=pods/"+h.Namespace+"/chatty", "</time>first run")
 	shows("events?q=ns:"+h.Namespace+"+warning", "BackOff", " ago", "Back-off restarting failed container")
+	// Actors are the agent's supervised components. A pod has one in the control plane, and one on its node.
 	broken := h.Namespace + ".broken"
 	shows("actors?node="+h.Name+"&q="+broken, "control/controllers/pods/"+broken, "node/pods/"+broken)
 

@@ -11,10 +11,13 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// The pods run on a worker node, so that logs and traces cross nodes.
+// The pods run on a worker node, so that logs and traces cross nodes. The diagnostic command "troupe why" must quote
+// the log line that explains a failure. Those lines are in German, so that no English keyword can select them.
+// brokenWorkload builds a manifest from a kind, a name, container fields and pod fields. viewer.sees runs a command
+// with the role view until it prints the texts in order (mistakes_test.go).
 func TestWhyShowsTheLogAndTheChangeBehindAFailure(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 1, 1)
+	c := e2e.StartCluster(t, 1, 1) // one server and one worker
 	server, worker := c.Hosts[0], c.Hosts[1]
 	worker.LoadImages("busybox")
 	server.Troupe("create", "namespace", "team")
@@ -68,6 +71,7 @@ func TestWhyShowsTheLogAndTheChangeBehindAFailure(t *testing.T) {
 			return nil
 		})
 	})
+	// "troupe trace" shows what a request has caused, here from the PATCH to the removal of the old pod.
 	t.Run("a trace covers the whole rollout", func(t *testing.T) {
 		h := server.For(t)
 		w := brokenWorkload("Deployment", "traced", httpd+", readinessProbe: {tcpSocket: {port: 8080}, initialDelaySeconds: 1, periodSeconds: 1}", onWorker)

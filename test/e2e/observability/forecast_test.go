@@ -32,7 +32,7 @@ spec:
 // The forecast needs 90 seconds of measurements.
 func TestTheDashboardForecastsWhichNodeRunsOutOfMemory(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 3, 0)
+	c := e2e.StartCluster(t, 3, 0) // three servers (m1, m2, m3) and no workers
 	m1 := c.Hosts[0]
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")

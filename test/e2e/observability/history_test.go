@@ -17,7 +17,7 @@ import (
 // servers still report the author.
 func TestTheHistoryTellsWhoDidIt(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 3, 0)
+	c := e2e.StartCluster(t, 3, 0) // three servers and no workers
 	leader := c.Leader(c.Hosts[0])
 	ann := filepath.Join(t.TempDir(), "ann.kubeconfig")
 	leader.Troupe("credential", "create", "--user", "ann", "--group", "system:masters", ann)
@@ -45,6 +45,7 @@ func TestTheHistoryTellsWhoDidIt(t *testing.T) {
 	for _, h := range rest {
 		lab.Eventually(t, e2e.Timeout, h.Name+" tells who it was", func() error {
 			out, said, code := h.TryTroupe("", "history", "deploy/web", "--spec")
+			// An author is shown as "USER (FIELD-MANAGER) on SERVER". A client of the agent's unix socket is root.
 			want := []string{"root (kubectl-create) on " + leader.Name, "created", "ann (troupe) on ", "spec.replicas: 2 → 1", "deleted"}
 			for rest := out; len(want) > 0; want = want[1:] {
 				_, after, found := strings.Cut(rest, want[0])
@@ -55,6 +56,7 @@ func TestTheHistoryTellsWhoDidIt(t *testing.T) {
 			}
 			return nil
 		})
+		// --at reads an object as it was at that time.
 		was := h.Troupe("get", "deploy", "web", "--at", before.Format(time.RFC3339Nano), "-o", "jsonpath={.spec.replicas}")
 		if was != "2" {
 			t.Errorf("%s: it had %q replicas", h.Name, was)

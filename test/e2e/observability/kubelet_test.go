@@ -78,6 +78,8 @@ func (c kubeletClient) expect(t *testing.T, at netip.AddrPort, path string, code
 	lab.Eventually(t, e2e.Timeout, at.String()+path, func() error { return c.check(at, path, code, text) })
 }
 
+// Troupe has no kubelet, but each agent serves kubelet's monitoring endpoints, with the same RBAC subresources. The
+// server's port is occupied at first, so its Node must publish port 0 until the port is free.
 func TestKubeletAPI(t *testing.T) {
 	t.Parallel()
 	cluster := e2e.NewCluster(t)
@@ -123,6 +125,7 @@ func TestKubeletAPI(t *testing.T) {
 			invalid.expect(t, at, "/healthz", http.StatusUnauthorized, "invalid bearer token")
 			scraper.expect(t, at, "/healthz", http.StatusOK, "ok")
 			scraper.expect(t, at, "/metrics/resource", http.StatusOK, "node_cpu_usage_seconds_total")
+			// The metrics about API objects are not part of the kubelet API.
 			scraper.expect(t, at, "/metrics/state", http.StatusNotFound, "")
 		}
 		scraper.expect(t, atServer, "/pods", http.StatusForbidden, "user=system:serviceaccount:default:scraper")
@@ -173,6 +176,7 @@ func TestKubeletAPI(t *testing.T) {
 		}
 	})
 
+	// A single node without --advertise serves only its own host and pods. Its API listens at 10.96.0.10:7420.
 	t.Run("a single node", func(t *testing.T) {
 		single := e2e.StartWith(t, lab.Options{Name: "single", Switch: cluster.Net})
 		client := kubeletClient{from: single, roots: x509.NewCertPool()}

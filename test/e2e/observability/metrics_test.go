@@ -35,6 +35,7 @@ func TestMetricsForEverybody(t *testing.T) {
 		"/api/v1/pods": http.StatusForbidden, "/apis": http.StatusForbidden, "/api/v1/nodes/" + h.Name + "/proxy/metrics": http.StatusForbidden,
 	} {
 		lab.Eventually(t, e2e.Timeout, path, func() error { // the listener for pods opens last
+			// A single node serves its API to pods at the tenth address of the Service range.
 			r, err := client.Get("https://10.96.0.10:7420" + path)
 			if err != nil {
 				return err

@@ -94,6 +94,8 @@ var healthy = documents(
 	"{apiVersion: v1, kind: Secret, metadata: {name: token}, stringData: {token: hunter2}}",
 )
 
+// mistakes has the cases. After the name, brokenPod and brokenWorkload take container fields and pod fields, and
+// brokenService takes the selected app and port fields. The remaining arguments are the expected texts.
 var mistakes = []mistake{
 	brokenPod("memory", sleeper+", resources: {requests: {memory: 900Gi}}", "", "lacks memory"),
 	brokenPod("cpu", sleeper+`, resources: {requests: {cpu: "900"}}`, "", "lacks CPU"),
@@ -150,6 +152,7 @@ var mistakes = []mistake{
 		"ingress/bad-backend", documents(ingressYAML("bad-backend", "b", "backend"), serviceYAML("backend", "web", "targetPort: 3001")),
 		[]string{"a backend has a problem", "has targetPort 3001"},
 	},
+	// The test gives this host to an Ingress of another namespace first.
 	{"ingress/taken", ingressYAML("taken", "taken", "web"), []string{"belongs to the older Ingress (in another namespace)"}},
 	{
 		"deployment/sleepless", `{apiVersion: apps/v1, kind: Deployment, metadata: {name: sleepless, annotations: {troupe.sh/scale-to-zero-after: 1s}},

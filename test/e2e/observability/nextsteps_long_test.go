@@ -9,6 +9,8 @@ import (
 	"github.com/troupe-sh/troupe/test/e2e"
 )
 
+// Each pod is broken in one way. The diagnostic command "troupe why" must print the cause, and then the matching
+// advice. The Secret db lacks the key password, and nothing listens at 127.0.0.1:1.
 func TestTheNextStepIsSpecificToTheCause(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)

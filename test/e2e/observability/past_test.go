@@ -10,7 +10,10 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// checkPastWithView runs "troupe get --at" as a user with view in the namespace team, which did not exist at beforeTeam.
+// checkPastWithView runs "troupe get --at" as a user with view in the namespace team, which did not exist at
+// beforeTeam. --at reads objects as they were at a past time, and needs the same permissions as a current read. The
+// caller (mistakes_test.go) has created settings, web, crash, quota and the Secret token there. secretWord names
+// another team's namespace and pod. sees expects the texts in the command's output.
 func checkPastWithView(t *testing.T, h *lab.Host, viewer teamUser, beforeTeam time.Time) {
 	at := func(when time.Time) string { return " --at " + when.UTC().Format(time.RFC3339Nano) }
 	h.Troupe("create", "configmap", "retired", "--from-literal=colour=green")

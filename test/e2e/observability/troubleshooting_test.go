@@ -17,7 +17,7 @@ import (
 // The CLI and the dashboard are enough to diagnose problems in a three-node cluster under load.
 func TestTroubleshootingUnderLoad(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 3, 0)
+	c := e2e.StartCluster(t, 3, 0) // three servers (m1, m2, m3) and no workers
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
 	}
@@ -47,6 +47,8 @@ spec:
 			t.Errorf("what waits: %s", out)
 		}
 	})
+	// Actors are the agent's supervised components, named NODE:PATH. The pattern takes the name and latency of the
+	// slowest from "actors --hot", and "actors describe" must agree. "actors restart" injects a failure.
 	t.Run("which actor is slow", func(t *testing.T) {
 		lab.Eventually(t, e2e.Timeout, "the slowest says so itself", func() error { // its latency can grow between the queries
 			out, said, _ := m1.For(t).TryTroupe("", "actors", "--hot")

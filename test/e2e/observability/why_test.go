@@ -78,6 +78,8 @@ spec:
         readinessProbe: {httpGet: {path: /ready, port: 8080}, periodSeconds: 1}
 `
 
+// "troupe why" explains the state of an object, or lists all problems. Each pod in waiting is stuck for another reason.
+// The Deployment web is healthy until its probe moves to 8081, because troupe-test listens only on 8080.
 func TestWhy(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)
@@ -102,6 +104,7 @@ func TestWhy(t *testing.T) {
 // "troupe why" explains the pods of another node, and reports when that node is unreachable.
 func TestWhyOfAnotherMachine(t *testing.T) {
 	t.Parallel()
+	// The cluster has one server and one worker. Pods stay bound to an unreachable node for five minutes.
 	c := e2e.StartDetectingCluster(t, 1, 1, "unreachable: 5m")
 	server, other := c.Hosts[0], c.Hosts[1]
 	other.LoadImages("troupe-test")

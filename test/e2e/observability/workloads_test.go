@@ -11,10 +11,14 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
+// scriptsYAML has programs that cannot be executed. "foreign" is only the start of an ELF header.
 const scriptsYAML = `{apiVersion: v1, kind: ConfigMap, metadata: {name: scripts}, data: {
   crlf.sh: "#!/bin/sh\r\nsleep 1000\r\n", bash.sh: "#!/bin/bash\nsleep 1000\n", bare.sh: "sleep 1000\n", httpd.conf: "E404:/s/error\n", error: "no database"},
   binaryData: {foreign: f0VMRgIBAQA=}}`
 
+// workloadMistakes returns broken workloads. After the name, brokenPod and brokenWorkload take container fields, pod
+// fields, and the texts that the diagnostic command "troupe why" must print in order. sleeper is an idle busybox
+// container, and shell one that runs a script (mistakes_test.go). defaultMode 493 is 0755.
 func workloadMistakes() []mistake {
 	const (
 		scripts = "volumes: [{name: v, configMap: {name: scripts, defaultMode: 493}}],"
@@ -47,6 +51,7 @@ func workloadMistakes() []mistake {
 		brokenWorkload("Deployment", "throttled", shell("while :; do :; done")+", resources: {limits: {cpu: 20m}}", "", "throttled by its CPU limit of 20m"),
 		// With cgroup v2, the kernel kills the whole container.
 		brokenPod("child-oom", shell("dd if=/dev/zero of=/dev/null bs=200M count=1; sleep 1000")+", resources: {limits: {memory: 32Mi}}", "", "ran out of memory", "32Mi"),
+		// The test sets --pod-pids-limit=64, and /dev/shm has 64 MiB.
 		brokenPod("forks", shell("(for i in $(seq 100); do sleep 1000 & done); exec sleep 1000"), "", "could not start a process", "at most 64"),
 		brokenPod("shm", shell("dd if=/dev/zero of=/dev/shm/f bs=1M count=65; sleep 1000"), "", "full /dev/shm"),
 		cron("forgotten", "failedJobsHistoryLimit: 0", shell("exit 1"), "no success", "failedJobsHistoryLimit"),
@@ -74,6 +79,7 @@ func TestWhyNamesTheMistakesOfWorkloads(t *testing.T) {
 			viewer.sees(t, "why", want)
 		}
 	})
+	// The pod has started with used=1. Its environment is stale only while that key has another value.
 	t.Run("configuration", func(t *testing.T) {
 		for _, step := range []struct {
 			data  string

@@ -98,6 +98,7 @@ func TestConfigurationReachesAPodThatRuns(t *testing.T) {
 	awaitExecOutput(t, h, "game", "3 64", "sh", "-c", "echo $LIVES $MEMORY")
 	awaitExecOutput(t, h, "game", "3 purple 3", "sh", "-c", "echo $(cat /game/lives) $(cat /game/color) $(cat /lives)")
 	awaitExecOutput(t, h, "game", password+" 1", "sh", "-c", "echo $(cat /all/key/password) $(cat /all/level)")
+	// fsGroup sets the file's group, and adds the group's read permission to the mode 0400.
 	awaitExecOutput(t, h, "game", "440 4711", "stat", "-L", "-c", "%a %g", "/all/key/password")
 	if out := h.Troupe("exec", "game", "--", "sh", "-c", "grep ' /all ' /proc/mounts"); !strings.HasPrefix(out, "tmpfs /all tmpfs ro,") {
 		t.Errorf("the Secret is mounted as %s", out)

@@ -68,6 +68,7 @@ spec:
 	if out := h.Troupe("logs", "web", "-c", "second"); out != "first\nside\nsecond\n" {
 		t.Errorf("the log of second is\n%s", out)
 	}
+	// The READY column counts the sidecar and the main container.
 	if out := h.Troupe("get", "pod", "web"); !strings.Contains(out, "2/2") {
 		t.Errorf("get shows the wrong status:\n%s", out)
 	}

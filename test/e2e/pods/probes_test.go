@@ -57,6 +57,7 @@ spec:
 	unready := func(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodRunning && !e2e.IsReady(p) }
 	before := e2e.WaitPod(t, h, "web", "is ready", ready)
 	e2e.WaitPod(t, h, "file", "is ready", ready)
+	// The troupe-test server responds with 200 on every path, until /set gives a path another status code.
 	setStatusCode := func(path string, code int) {
 		e2e.WaitHTTP(t, h, fmt.Sprintf("http://%s:8080/set?path=%s&code=%d", before.Status.PodIP, path, code))
 	}

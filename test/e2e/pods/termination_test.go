@@ -54,8 +54,8 @@ func TestAContainerIsKilled(t *testing.T) {
 	e2e.WaitHTTP(t, h, "http://"+before.Status.PodIP+":8080/")
 }
 
-// TestHowPodsEnd checks the status after a success, an error with a termination message, an OOM kill and a crash
-// loop.
+// TestHowPodsEnd checks the status after a success, an error with a termination message, an OOM kill and a crash loop.
+// "troupe-test exit" exits with the given code, and "troupe-test memory" allocates the given amount.
 func TestHowPodsEnd(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)
@@ -91,6 +91,8 @@ func TestHowPodsEnd(t *testing.T) {
 func TestAGracefulEnd(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)
+	// "signals" logs "got terminated" on SIGTERM, and exits after --linger. PodManifest's grace period is 2 s, which
+	// this pod raises to 30 s.
 	m := strings.Replace(e2e.PodManifest("slow", "troupe-test", []string{"signals", "--linger", "15s"}), "Seconds: 2", "Seconds: 30", 1)
 	h.TroupeIn(m, "apply", "-f", "-")
 	e2e.WaitPod(t, h, "slow", "runs", e2e.IsReady)

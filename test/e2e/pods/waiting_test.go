@@ -131,6 +131,8 @@ spec:
 			})
 		}
 		waitStates(map[string]string{
+			// "path" has an absolute subPath, "late" and "variable" lack their ConfigMap and Secret, and "user" would
+			// run as root.
 			"right": "runs", "address": "runs", "path": "CreateContainerConfigError", "late": "CreateContainerConfigError",
 			"variable": "CreateContainerConfigError", "name": "InvalidImageName", "absent": "ErrImageNeverPull",
 			"command": "CrashLoopBackOff", "user": "CreateContainerConfigError",

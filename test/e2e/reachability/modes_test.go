@@ -19,7 +19,9 @@ import (
 
 const cniPlugins = "/usr/lib/cni"
 
-// modeSetups has, for each kind of pod network, the steps that configure it before and after the agents start.
+// modeSetups has, for each kind of pod network, the steps that configure it before and after the agents start. The
+// cluster has a server and a worker on one LAN. Its ranges and addresses are indexed by family, with IPv4 first
+// (cluster_test.go).
 var modeSetups = map[reachability.Mode]struct{ beforeAgents, afterAgents func(*cluster) }{
 	reachability.Routed:            {nil, waitForPodRoutes("eth0")},
 	reachability.VXLAN:             {dropPodAddresses, waitForPodRoutes(pathset.TunnelName)},

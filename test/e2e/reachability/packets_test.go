@@ -27,7 +27,9 @@ const (
 	attemptTimeout = time.Second
 )
 
-// send sends the probe's token once, and waits for the response if the endpoint gives one.
+// send sends the probe's token once, and waits for the response if the endpoint gives one. A probe is one sender's
+// attempt to reach one endpoint (probes_test.go). Its token is a unique text, by which packet captures detect delivery
+// even without a response.
 func (p *probe) send() error {
 	dialer := net.Dialer{Timeout: attemptTimeout, Control: func(_, _ string, raw syscall.RawConn) (err error) {
 		failed := raw.Control(func(fd uintptr) { err = p.setSocketOptions(int(fd)) })
@@ -107,6 +109,7 @@ func udpPacket(from, to netip.Addr, payload []byte) []byte {
 	addrs, length := slices.Concat(from.AsSlice(), to.AsSlice()), udpHeader+len(payload)
 	udp := words(discardPort, discardPort, length)
 	udp = slices.Concat(udp, checksum(addrs, words(unix.IPPROTO_UDP, length), udp, payload), payload)
+	// 0x6000 begins an IPv6 header, and 0x4500 an IPv4 header without options.
 	if to.Is6() {
 		return slices.Concat(words(0x6000, 0, length, unix.IPPROTO_UDP<<8|hopLimit), addrs, udp)
 	}

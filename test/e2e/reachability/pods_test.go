@@ -47,7 +47,8 @@ spec:
   ingress: [{from: [{podSelector: {matchLabels: {role: open}}}]}]
 `
 
-// backend is a pod with an echo server and its own Service.
+// backend is a pod with an echo server and its own Service. The test process runs that server in the pod's network
+// namespace, which the embedded place describes (cluster_test.go).
 type backend struct {
 	*place
 	clusterIPs addrPair
@@ -78,7 +79,8 @@ func (c *cluster) startIsolatedPods() {
 	batch.start()
 }
 
-// podBatch starts pods concurrently. They have no addresses or taps until start returns.
+// podBatch starts pods concurrently. They have no addresses or taps until start returns. A tap is a packet capture
+// (taps_test.go).
 type podBatch struct {
 	cluster   *cluster
 	manifests []string

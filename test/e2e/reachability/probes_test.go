@@ -76,6 +76,8 @@ func (c *cluster) probes(expectations map[reachability.Pair]reachability.Access)
 			if !applies || toItself {
 				continue
 			}
+			// OwnNode allows only senders on the target's node. With OneWayIfBound, a sender that binds its host's
+			// address may get no response.
 			denied := access == reachability.Denied || access == reachability.OwnNode && !sameNode
 			oneWay := denied || from.forges() || access == reachability.OneWayIfBound && from.source != nil
 			probes = append(probes, &probe{cell: cell, from: from, to: to, allowed: !denied, oneWay: oneWay, token: newToken()})
@@ -84,6 +86,9 @@ func (c *cluster) probes(expectations map[reachability.Pair]reachability.Access)
 	return probes
 }
 
+// senders lists the sources of packets. client is a pod on the server, neighbour is a host on the nodes' LAN, and
+// remoteHost and remoteNode are behind NAT (cluster_test.go). Each node has a pod "open" that no NetworkPolicy selects.
+// Its pod "isolated", if any, admits only the open pods (pods_test.go).
 func (c *cluster) senders() []sender {
 	all := []sender{
 		{place: c.client, kind: reachability.Pod},

@@ -16,8 +16,10 @@ import (
 	"github.com/troupe-sh/troupe/test/reachability"
 )
 
-// checkBeside tests both orders of installation, which decide between netfilter hooks and routing rules
-// of equal priority. For the first, the agents restart on hosts without their rules, as after a boot.
+// checkBeside tests both orders of installation, which decide between netfilter hooks and routing rules of equal
+// priority. For the first, the agents restart on hosts without their rules, as after a boot. A program is the firewall
+// rules and routes of other host software, such as Docker or Tailscale. Beside it, each cell (a sender and a target) of
+// the table in test/reachability must still hold.
 func (c *cluster) checkBeside(t *testing.T, program hostsoftware.Program) {
 	expectations := expectationsBeside(c.mode, program)
 	tables := map[*node][]string{}
@@ -44,7 +46,8 @@ func (c *cluster) checkBeside(t *testing.T, program hostsoftware.Program) {
 	t.Run("after-the-agent", func(t *testing.T) { c.checkEveryCell(t, expectations) })
 }
 
-// excludePodsFromVPN is the step that docs/start/requirements.md leaves to the users of a CNI plugin.
+// excludePodsFromVPN is the step that docs/start/requirements.md leaves to the users of a CNI plugin. Priority 5000
+// puts the rule before Tailscale's.
 func (c *cluster) excludePodsFromVPN(t *testing.T) {
 	for _, n := range c.nodes {
 		for family, flag := range []string{"-4", "-6"} {

@@ -19,7 +19,7 @@ func TestARestartLimitIsExceeded(t *testing.T) {
 	h.TroupeIn(e2e.RCManifest("web", 1, "troupe-test"), "apply", "-f", "-")
 	before := e2e.Identities(e2e.WaitReady(t, h, "web", 1))
 	const child, parent = "control/controllers/scheduler", "control/controllers"
-	for range 20 {
+	for range 20 { // an upper bound: the loop ends when the failure escalates
 		if e2e.Actors(t, h)[parent].Restarts > 0 {
 			break
 		}

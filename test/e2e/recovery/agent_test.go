@@ -76,6 +76,7 @@ func TestTheAgentIsKilledUnderThirtyPods(t *testing.T) {
 	h := e2e.Start(t, "troupe-test")
 	h.TroupeIn(e2e.RCManifest("count", 30, "troupe-test", "count", "--rate", "50"), "apply", "-f", "-")
 	before := e2e.WaitReady(t, h, "count", 30)
+	// This pod exits 4 s after SIGTERM, so PodManifest's grace period of 2 s is raised.
 	slow := strings.Replace(e2e.PodManifest("slow", "troupe-test", []string{"signals", "--linger", "4s"}), "Seconds: 2", "Seconds: 30", 1)
 	h.TroupeIn(slow, "apply", "-f", "-")
 	e2e.WaitPod(t, h, "slow", "runs", e2e.IsReady)

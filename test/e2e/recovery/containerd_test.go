@@ -36,6 +36,7 @@ func TestExternalChangesInContainerdAreReverted(t *testing.T) {
 
 	// A container and a network namespace that belong to no pod are removed.
 	h.Ctr("run", "-d", "--snapshotter", "overlayfs", "docker.io/library/troupe-test:latest", "stranger", "troupe-test", "signals")
+	// The agent mounts each pod's network namespace at netns/UID/net. No pod has this UID.
 	pin := filepath.Join(h.Run, "netns", "00000000-0000-0000-0000-000000000000")
 	if err := os.MkdirAll(pin, 0o755); err != nil {
 		t.Fatal(err)
@@ -51,6 +52,7 @@ func TestExternalChangesInContainerdAreReverted(t *testing.T) {
 		return nil
 	})
 	all := e2e.WaitReady(t, h, "web", 2)
+	// Troupe runs no pause containers, so each of these pods has one task.
 	if n := len(e2e.Tasks(h)); n != 2 {
 		t.Errorf("%d containers run for %d pods", n, len(all))
 	}
@@ -92,6 +94,7 @@ func TestContainerdIsKilledWhilePodsStart(t *testing.T) {
 	c := lab.StartContainerd(t)
 	h := e2e.StartWith(t, lab.Options{Containerd: c}, "troupe-test")
 	h.TroupeIn(e2e.RCManifest("web", 16, "troupe-test"), "apply", "-f", "-")
+	// Four of 16 shims mean that the pods' start is under way.
 	lab.Eventually(t, e2e.Timeout, "some have their shim", func() error {
 		if n := len(h.Processes("containerd-shim-troupe-v2")); n < 4 {
 			return fmt.Errorf("%d shims", n)

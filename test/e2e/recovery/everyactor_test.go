@@ -18,8 +18,9 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// TestEveryActorFails crashes each leaf of the agent's supervision trees in turn. Only that actor may restart,
-// scaling must still work, and the first pods must be untouched.
+// TestEveryActorFails crashes each leaf of the agent's supervision trees in turn. Only that actor may restart, scaling
+// must still work, and the first pods must be untouched. An actor is a component of the agent, with a path in those
+// trees. The lower bounds on the number of actors in this file only guard against an incomplete listing.
 func TestEveryActorFails(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t, "troupe-test")
@@ -85,7 +86,7 @@ func TestEveryActorFailsInTheHostTreesOfACluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := e2e.StartCluster(t, 1, 1)
+	c := e2e.StartCluster(t, 1, 1) // one server (m1) and one worker (m2)
 	server, worker := c.Hosts[0], c.Hosts[1]
 	for _, h := range c.Hosts {
 		pid, failed := h.PID(), 0
@@ -119,6 +120,7 @@ func TestEveryActorFailsInTheHostTreesOfACluster(t *testing.T) {
 	c.Invite(late, "node")
 	late.Up()
 	for _, h := range []*lab.Host{worker, late} {
+		// api-cluster is one of each node's actors, so its name shows that the server has reached that node.
 		e2e.WaitOutput(t, server, "api-cluster", "actors", "--node", h.Name)
 	}
 }

@@ -146,6 +146,7 @@ func TestTheRegistryFailsUnderLoad(t *testing.T) {
 	})
 }
 
+// In each round, eight callers write until the agent is killed at a random point. No acknowledged write may be lost.
 func TestTheAgentIsKilledUnderWrites(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t)

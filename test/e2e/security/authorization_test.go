@@ -239,7 +239,9 @@ func callers(t *testing.T, c *trustFixture, server *lab.Host) map[string]caller 
 	}
 }
 
-// grpcAuthorization calls every gRPC method as every identity.
+// grpcAuthorization calls every gRPC method as every identity. It is a step of TestTrust (trust_test.go), where
+// Hosts[0] is a server, node is a worker, and outsider is a host outside the cluster. "pod" is a ServiceAccount without
+// a role. An authorized call may still fail, for example with NotFound.
 func grpcAuthorization(t *testing.T, c *trustFixture) {
 	methods, identities := grpcMethods(), callers(t, c, c.Hosts[0])
 	for name := range grpcCallers {

@@ -40,6 +40,7 @@ func TestNoSecretIsInALog(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// The cluster has one server and one worker.
 	c := e2e.StartCluster(t, 1, 1, "--log-level", "debug", "--audit-policy-file", policy, "--registry-auth", keys, "--certs-dir", certs)
 	h := c.Hosts[0]
 	h.LoadImages("busybox")
@@ -128,6 +129,8 @@ func TestNoSecretIsInALog(t *testing.T) {
 	if logs < 7 { // agents', keepers', audit logs and containerd's
 		t.Errorf("searched %d logs, want at least 7", logs)
 	}
+	// These are the exec (101 is the protocol upgrade), the Secret's creation, the pull with the wrong password, and
+	// the request with the invalid token, which has no user. A client of the agent's unix socket is root.
 	assertAudited(t, filepath.Join(h.Data, "audit", "audit.log"), "get pods/exec q 101 root", "create secrets/ s 201 root", "post /troupe.v1.Agent/PullImage 403 root", "get secrets/ s 401 ")
 }
 

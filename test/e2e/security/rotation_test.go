@@ -90,7 +90,8 @@ func statusOf(t *testing.T, h *lab.Host, config *tls.Config, token, path string)
 	return response.StatusCode, response.Body.Close()
 }
 
-// stolenAdmin is an administrator's certificate, made with the CA key on a server's disk.
+// stolenAdmin is an administrator's certificate, made with the CA key on a server's disk. seal.key decrypts that key.
+// The cluster has no record of the certificate.
 func stolenAdmin(t *testing.T, h *lab.Host) []tls.Certificate {
 	t.Helper()
 	sealer, err := seal.Read(filepath.Join(h.Data, "seal.key"))
@@ -114,7 +115,7 @@ func stolenAdmin(t *testing.T, h *lab.Host) []tls.Certificate {
 // throughout.
 func TestRevocationAndCARotation(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 2, 1)
+	c := e2e.StartCluster(t, 2, 1) // two servers and one worker
 	first, second, worker := c.Hosts[0], c.Hosts[1], c.Hosts[2]
 	worker.LoadImages("troupe-test")
 	// The container copies its first CA bundle, as a program does that reads it only once.
@@ -165,6 +166,7 @@ func TestRevocationAndCARotation(t *testing.T) {
 			}
 		}
 	}
+	// The pod calls the API with its current CA bundle, and with the copy from its start.
 	checkPod := func() {
 		t.Helper()
 		first.Troupe("exec", "app", "--", "troupe-test", "api", "/api")
@@ -186,6 +188,7 @@ func TestRevocationAndCARotation(t *testing.T) {
 	}
 	expectFailure(t, first, "lock you out", "--credential", oldConfig, "ca", "finish")
 
+	// The command counts the running pods that predate the rotation. The completed pod "done" does not count.
 	if out := worker.Troupe("--credential", newConfig, "ca", "finish"); !strings.Contains(out, "1, such as default/app") {
 		t.Errorf("ca finish printed:\n%s", out)
 	}
@@ -207,6 +210,7 @@ func TestRevocationAndCARotation(t *testing.T) {
 	first.Troupe("delete", "pod", "app")
 	first.TroupeIn(pod, "apply", "-f", "-")
 	e2e.WaitPod(t, first, "app", "is Ready", e2e.IsReady)
+	// No such pod is left, so the output is a single line.
 	if out := first.Troupe("ca", "finish"); strings.Count(out, "\n") != 1 {
 		t.Errorf("the last ca finish printed:\n%s", out)
 	}
@@ -237,6 +241,7 @@ func TestRevocationAndCARotationOnASingleNode(t *testing.T) {
 	h.Down()
 	h.Up()
 	expectFailure(t, h, "before a CA rotation", "--credential", old, "get", "nodes")
+	// The credential old is listed as CARetired, and current as Active.
 	if out := h.Troupe("--credential", current, "credential", "ls"); strings.Count(out, "CARetired") != 1 || strings.Count(out, "Active") != 1 {
 		t.Errorf("credential ls:\n%s", out)
 	}

@@ -16,7 +16,7 @@ import (
 // Secret. Tokens issued during the rotation stay valid, also under the next leader.
 func TestTokenSecretsSurviveRotationAndFailover(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 3, 0)
+	c := e2e.StartCluster(t, 3, 0) // three servers and no workers
 	leader := c.Leader(c.Hosts[0])
 	h := c.Hosts[slices.IndexFunc(c.Hosts, func(h *lab.Host) bool { return h.Name != leader.Name })]
 	create := func(name string) {

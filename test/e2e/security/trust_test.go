@@ -147,6 +147,7 @@ func newTrustFixture(t *testing.T) *trustFixture {
 	for i, role := range []string{"server", "server", "server", "node"} {
 		h := c.Host(fmt.Sprintf("m%d", i+1))
 		if i == 0 {
+			// The CA must predate the three-day-old certificates that backdate issues.
 			c.ca = installOldCA(t, h, 4*24*time.Hour)
 		} else {
 			c.usedToken = strings.TrimSpace(c.Hosts[0].Troupe("token", "create", "--role", role))
@@ -226,6 +227,7 @@ func invalidTokens(t *testing.T, c *trustFixture) {
 	raised := good
 	raised.Role = pki.RoleServer
 	short := strings.TrimSpace(c.Hosts[1].Troupe("token", "create", "--role", "node", "--ttl", "1s"))
+	// A token's third field, between underscores, is the ID that "token list" shows.
 	lab.Eventually(t, e2e.Timeout, "the short token has expired", func() error {
 		if out := c.Hosts[1].Troupe("token", "list"); strings.Contains(out, strings.Split(short, "_")[2]) {
 			return errors.New(out)
@@ -343,7 +345,8 @@ func invalidSettings(t *testing.T, c *trustFixture) {
 	}
 }
 
-// threeDaysOff stops all nodes, and starts them concurrently with certificates from three days ago.
+// threeDaysOff stops all nodes, and starts them concurrently with certificates from three days ago. Node certificates
+// last 24 hours, so all have expired, and the nodes must renew them by themselves.
 func threeDaysOff(t *testing.T, c *trustFixture) {
 	all := func(do func(*lab.Host)) {
 		var each sync.WaitGroup
@@ -431,7 +434,8 @@ type intruder struct {
 	requests uint64
 }
 
-// commit requests one change while claiming to be a server.
+// commit requests one change while claiming to be a server. It addresses the gate, the actor that receives other nodes'
+// requests.
 func (i *intruder) commit(c command.Change) {
 	i.t.Helper()
 	body, err := envelope.EncodeCommit(&command.Commit{ID: uuid.NewString(), Author: command.Author{User: "intruder"}, Changes: []command.Change{c}})
@@ -678,6 +682,7 @@ func untrustedClients(t *testing.T, c *trustFixture) {
 			part.assertNoAccess(t, part.outsider, part.Hosts[1], q.store, q.node)
 		})
 	}
+	// Renewal is what an expired certificate still permits, so that a member can return after a long outage.
 	t.Run("an old certificate is renewed", func(t *testing.T) {
 		conn := connect(t, c.outsider, hostPort(c.Hosts[1], agentPort), clientTLS(old, "h2"))
 		if _, err := messages.NewClusterClient(conn).Renew(t.Context(), &messages.Renew{}); err != nil {

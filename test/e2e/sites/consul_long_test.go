@@ -17,6 +17,8 @@ func TestNodesBehindNATFindAMovedServerInConsul(t *testing.T) {
 	n := newNetwork(t, lab.SlowElections)
 	n.containerd = lab.StartContainerd(t)
 	vps := n.host("vps", n.internet)
+	// home and office are private networks, each behind its own NAT router (sites_test.go). A witness is a server that
+	// only votes.
 	n.addSites()
 	server, witness, worker := n.host("server", n.home.Switch), n.host("witness", n.home.Switch), n.host("worker", n.office.Switch)
 	consul := n.internet.StartConsul()
@@ -27,6 +29,7 @@ func TestNodesBehindNATFindAMovedServerInConsul(t *testing.T) {
 	up(t, server, "--join", joinToken(vps, "server"))
 	up(t, witness, "--join", joinToken(vps, "witness"))
 	up(t, worker, "--join", joinToken(vps, "node"))
+	// Neither site can dial the other, so vps relays the WireGuard traffic between the worker and the server.
 	waitPath(t, vps, "worker", "server", "via vps")
 
 	vps.Down()

@@ -116,12 +116,16 @@ func TestThreeSites(t *testing.T) {
 	vps := n.host("vps", n.internet)
 	n.addSites()
 	home, office, relay := n.host("home", n.home.Switch), n.host("office", n.office.Switch), n.host("relay", n.internet)
+	// The guide joins these four nodes, and publishes the nginx Deployment web through an Ingress.
 	n.followGuide()
 	up(t, n.host("home2", n.home.Switch), "--join", joinToken(vps, "node"))
+	// Nodes of one site connect over their LAN, where home has 192.168.1.2. 51820 is WireGuard's port.
 	if path := waitPath(t, vps, "home2", "home", "direct"); path.Endpoint != "192.168.1.2:51820" || path.RoundTrip == nil || path.HandshakeAge == nil {
 		t.Errorf("the path between neighbours is %v", path)
 	}
 	waitPath(t, vps, "home", "office", "via relay")
+	// Each node gets a pod with the label app=peer. plainTextPackets counts the packets on the switches in which those
+	// pods' traffic is readable (sites_test.go).
 	pods := n.startPeers(vps)
 	if packets := n.plainTextPackets(pods, n.internet, n.home.Switch, n.office.Switch); packets > 0 {
 		t.Errorf("%d packets show the payload", packets)
@@ -134,6 +138,7 @@ func TestThreeSites(t *testing.T) {
 	e2e.WaitOutput(t, vps, "listens on 8080", "logs", atHome.Name)
 	e2e.WaitOutput(t, vps, "nginx version", "exec", "deployment/web", "--", "sh", "-c", "nginx -v 2>&1")
 	e2e.WaitOutput(t, vps, "office", "top", "nodes")
+	// The office needs a relay for two peers, home and home2.
 	e2e.WaitOutput(t, vps, `troupe_wireguard_paths{kind="relayed"} 2`, "get", "--raw", "/api/v1/nodes/office/proxy/metrics")
 	if addresses := vps.Troupe("get", "ingress", "web", "-o", "jsonpath={.status}"); strings.Contains(addresses, "10.244.") || !strings.Contains(addresses, vps.Addr.String()) {
 		t.Errorf("the Ingress has the addresses %s", addresses)
@@ -183,6 +188,7 @@ func TestThreeSites(t *testing.T) {
 	e2e.WaitHTTP(t, office, "http://"+vps.Addr.String()+"/")
 
 	t.Log("a clone is refused, and a deleted node loses its key")
+	// A clone is a second host with a copy of a node's keys and saved state.
 	clone := lab.NewHost(t, lab.Options{Name: "home", Switch: n.office.Switch})
 	home.Exec("sh", "-c", `mkdir -p "$1" && cd "$0" && cp -a pki feed seeds.json mesh.json "$1"`, home.Data, clone.Data)
 	expectUpFails(t, clone, nil, "node home is already running")

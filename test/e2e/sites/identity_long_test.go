@@ -24,6 +24,8 @@ func TestClonesAndMovesBehindNAT(t *testing.T) {
 	n := newNetwork(t, lab.SlowElections)
 	n.containerd = lab.StartContainerd(t)
 	vps := n.host("vps", n.internet)
+	// home and office are each behind a NAT router, and vps is public (sites_test.go). Every site gives its first host
+	// 192.168.1.2. A witness is a server that only votes.
 	n.addSites()
 	server, witness, worker := n.host("server", n.home.Switch), n.host("witness", n.home.Switch), n.host("worker", n.office.Switch)
 	up(t, vps, "--wireguard")
@@ -150,6 +152,8 @@ func TestANewAddressDoesNotInterruptAtMostOncePods(t *testing.T) {
 	worker.End()
 	n.internet.Move(worker)
 	up(t, worker)
+	// A claim records the address of a node's identity, and a move raises its generation. AwaitLease is set while a
+	// lease for the previous address may still be valid.
 	lab.Eventually(t, e2e.Timeout, "the worker renews its lease under a new claim", func() error {
 		state := identity.Open(filepath.Join(worker.Data, "pki", "identity.json"), slog.New(slog.DiscardHandler)).State()
 		if state.Own.Generation == 0 || state.AwaitLease {

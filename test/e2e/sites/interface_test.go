@@ -91,6 +91,8 @@ func connect(t *testing.T) (a, b *meshHost) {
 	return hosts[0], hosts[1]
 }
 
+// probe repeats p until it gets a matching reply. Report requests the list that the peer's Requested returns. Large
+// fills the MTU of 1420. Echo adds an ICMP ping, whose reply has no report.
 func (e *meshHost) probe(p meshplan.Probe) (reply meshplan.Reply) {
 	e.t.Helper()
 	lab.Eventually(e.t, e2e.Timeout, "a reply to a probe", func() error {
@@ -120,6 +122,7 @@ func TestInterfaceProbesAndAdoption(t *testing.T) {
 	if t.Logf("implementation: %s", a.device.Implementation()); a.device.Implementation() != want {
 		t.Errorf("want the implementation %s", want)
 	}
+	// A node answers probes at its link address, which is derived from its pod CIDR.
 	link := mesh.LinkAddress(b.pods)
 	if r := a.probe(meshplan.Probe{To: link, Report: true}); r.From != link || r.RoundTrip <= 0 || fmt.Sprint(r.Reaches) != fmt.Sprint([]netip.Addr{b.Addr}) {
 		t.Errorf("the reply is %+v", r)

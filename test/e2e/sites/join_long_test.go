@@ -16,8 +16,9 @@ func block(h *lab.Host, rule string) (allow func()) {
 	return func() { h.Exec("nft", "delete table inet block") }
 }
 
-// A join through a closed port fails with the port to open, and the same token works afterwards. Unencrypted
-// traffic causes a warning only for a node with a public address.
+// A join through a closed port fails with the port to open, and the same token works afterwards. Unencrypted traffic
+// causes a warning only for a node with a public address. Agents use TCP ports 7420 and 7421, and WireGuard uses UDP
+// port 51820. Hosts on n.internet have public addresses (sites_test.go).
 func TestAJoinWorksOrSaysWhy(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, lab.SlowElections)
@@ -41,6 +42,7 @@ func TestAJoinWorksOrSaysWhy(t *testing.T) {
 	}
 	node.End()
 	up(t, node)
+	// Members are sorted by name, so the first is "node".
 	if address := lab.MembersOf(t, server).Members[0].Address; address != "10.1.0.2:7420" {
 		t.Errorf("after a restart, the node is at %s", address)
 	}
@@ -76,6 +78,7 @@ func TestEndpoints(t *testing.T) {
 	n := newNetwork(t, lab.SlowElections)
 	n.containerd = lab.StartContainerd(t)
 	vps, other := n.host("vps", n.internet), n.host("other", n.internet)
+	// home and office are each behind a NAT router. Without a forwarded port, the path between them would need a relay.
 	n.addSites()
 	home, office := n.host("home", n.home.Switch), n.host("office", n.office.Switch)
 	up(t, vps, "--wireguard")

@@ -13,11 +13,13 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// Raft's leader alone could tell a server about new nodes, but it needs the server to know its key.
+// Raft's leader alone could tell a server about new nodes, but it needs the server to know its key. That is the
+// leader's WireGuard key, so the returning server must get it from another node. Of five servers, one leaves and four
+// remain.
 func TestAServerLearnsOfALeaderThatJoinedWhileItWasDown(t *testing.T) {
 	t.Parallel()
 	c := e2e.NewCluster(t)
-	c.Start(3, 0)
+	c.Start(3, 0) // three servers (m1, m2, m3) and no workers
 	first, second, absent := c.Hosts[0], c.Hosts[1], c.Hosts[2]
 	first.Troupe("wireguard", "on")
 	absent.Down()
@@ -49,11 +51,13 @@ func TestAnOutageOfASiteEvictsNothing(t *testing.T) {
 	n := newNetwork(t, "failure: {election: 2s}")
 	n.containerd = lab.StartContainerd(t)
 	vps := n.host("vps", n.internet)
+	// home and office are private networks behind NAT routers (sites_test.go).
 	n.addSites()
 	up(t, vps, "--wireguard")
 	up(t, n.host("m2", n.home.Switch), "--join", joinToken(vps, "node"))
 	vps.Troupe("image", "push", lab.Image(t, "troupe-test"))
 	vps.Troupe("cordon", "vps")
+	// fencedPod (switch_long_test.go) is the at-most-once pod: m2 kills it if its lease from the leader expires.
 	vps.TroupeIn(e2e.RCManifest("web", 2, "troupe-test:1", "serve")+"---\n"+fencedPod, "apply", "-f", "-")
 	running := func() map[string]e2e.Identity {
 		return e2e.Identities(append(e2e.WaitReady(t, vps, "web", 2), e2e.WaitReady(t, vps, "fenced", 1)...))

@@ -194,6 +194,7 @@ func TestNodesBehindNAT(t *testing.T) {
 	up(t, vps)
 	first, warning, _ := vps.TryTroupe("", "token", "create", "--role", "node")
 	join := []string{"--join", strings.TrimSpace(first)}
+	// 192.168.1.2 is home's private address. "742" matches either of the agent's ports, 7420 and 7421.
 	expectUpFails(t, home, join, "cannot reach this node at 192.168.1.2, TCP port 742", n.home.Router.Addr.String(), "troupe wireguard on")
 	if _, second, _ := vps.TryTroupe("", "token", "create", "--role", "node"); !strings.Contains(warning, "not encrypted") || !strings.Contains(second, "not encrypted") {
 		t.Errorf("no warning about the public address:\n%s\n%s", warning, second)

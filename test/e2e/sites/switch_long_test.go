@@ -32,13 +32,15 @@ func TestARunningClusterTurnsWireGuardOnAndOff(t *testing.T) {
 			if discovery == "Consul" {
 				c.WithConsul()
 			}
-			c.Start(3, 1)
+			c.Start(3, 1) // three servers (m1, m2, m3) and one worker (m4)
 			first, worker, n := c.Hosts[0], c.Hosts[3], &network{t: t, hosts: map[string]*lab.Host{}}
 			for _, h := range c.Hosts {
 				n.hosts[h.Name] = h
 			}
 			worker.Exec("nft", firewall)
 			t.Cleanup(func() { worker.Exec("nft", "delete table inet host") })
+			// Each node gets one pod. plainTextPackets counts the packets in which their traffic is readable
+			// (sites_test.go).
 			pods := n.startPeers(first)
 			first.TroupeIn(fencedPod, "apply", "-f", "-")
 			before := e2e.Identities(append(e2e.WaitReady(t, first, "fenced", 1), pods...))
@@ -54,6 +56,7 @@ func TestARunningClusterTurnsWireGuardOnAndOff(t *testing.T) {
 			if packets := n.plainTextPackets(pods, c.Net); packets > 0 {
 				t.Errorf("%d packets show the payload", packets)
 			}
+			// WireGuard's headers take 80 of the link's 1500 bytes.
 			if route := routeOf(); !strings.Contains(route, "mtu 1420") {
 				t.Errorf("a running pod has the route %s", route)
 			}

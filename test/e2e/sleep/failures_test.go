@@ -15,6 +15,7 @@ import (
 // mustRequest does not retry, so it fails if that connection is lost.
 func TestSleepAndWakeUnderFailures(t *testing.T) {
 	t.Parallel()
+	// The cluster has three servers and no workers. A node counts as unreachable after 8 s without a heartbeat.
 	c := e2e.StartDetectingCluster(t, 3, 0, "silence: 8s")
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
@@ -26,6 +27,8 @@ func TestSleepAndWakeUnderFailures(t *testing.T) {
 		h.Up()
 		lab.Eventually(t, e2e.Timeout, "all nodes are ready", func() error { return c.Voters(h, 3) })
 	}
+	// web sleeps after one idle second. The last arguments of waitAsleep name lost nodes, on which pods may remain
+	// (fixture_test.go).
 	web := app{kind: "Deployment", name: "web", replicas: 1, port: 80}
 	svc := web.deploy(t, c.Hosts[0])
 	url := clusterURL(svc)
@@ -57,6 +60,7 @@ func TestSleepAndWakeUnderFailures(t *testing.T) {
 	victim := others(c.Leader(leader))[0]
 	rest = others(victim)
 	web.waitAsleep(t, rest[0])
+	// The pod that the next connection wakes can then run only on the victim.
 	rest[0].Troupe("cordon", rest[0].Name, rest[1].Name)
 	conn, err := victim.Dial(t.Context(), "tcp", svc.Spec.ClusterIP+":80")
 	if err != nil {

@@ -31,6 +31,8 @@ func TestANodeThatCannotHoldConnections(t *testing.T) {
 	}
 	release := sync.OnceFunc(queue.Close)
 	defer release()
+	// deploy creates the Deployment, with an idle period of one second, and its Service (fixture_test.go). 7420 is the
+	// number of Troupe's queue.
 	web := app{kind: "Deployment", name: "web", replicas: 1, port: 80}
 	svc := web.deploy(t, h)
 
@@ -56,6 +58,8 @@ func TestANodeThatCannotHoldConnections(t *testing.T) {
 	mustRequest(t, h, clusterURL(svc))
 }
 
+// After a restore of the cluster's state, the first request must still wake the workload. node/sleep is the agent's
+// component that holds connections, and a failure would put its name in the log.
 func TestAWorkloadSleepsThroughARestore(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t, "troupe-test")

@@ -26,7 +26,7 @@ type site struct{ server, worker, client *lab.Host }
 func TestScaleToZero(t *testing.T) {
 	t.Parallel()
 	c := e2e.NewCluster(t)
-	c.Start(1, 1)
+	c.Start(1, 1) // one server and one worker
 	client := c.Host("client")
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test", "busybox")
@@ -49,6 +49,7 @@ func addressesWake(t *testing.T, s site) {
 	web := app{kind: "Deployment", name: "web", replicas: 2, service: ", type: LoadBalancer", port: 8081}
 	svc := web.deploy(t, s.server)
 	web.waitAsleep(t, s.server)
+	// The columns are NAME, READY, UP-TO-DATE and AVAILABLE.
 	expectOutput(t, s.server, "web Sleeping 0 0", "get", "deployment", "web")
 	expectOutput(t, s.server, "replicas 2, generation 1", "get", "deployment", "web", "-o", "jsonpath=replicas {.spec.replicas}, generation {.metadata.generation}")
 	expectOutput(t, s.server, "is sleeping: it had no connection for 1s, and the next one to Service web starts 2 pods", "why", "deployment", "web")
@@ -86,6 +87,7 @@ func ingressWakes(t *testing.T, s site) {
 	mustRequest(t, s.client, url)
 
 	shop.waitAsleep(t, s.server)
+	// -text sets the first line of the server's responses.
 	s.server.Troupe("patch", "deployment", "shop", "--type=json", "-p", `[{"op": "add", "path": "/spec/template/spec/containers/0/args/-", "value": "-text=new"}]`)
 	s.server.Troupe("rollout", "status", "deployment", "shop", "--timeout=3m")
 	shop.waitAsleep(t, s.server)
@@ -95,6 +97,7 @@ func ingressWakes(t *testing.T, s site) {
 }
 
 func openConnection(t *testing.T, s site) {
+	// With -grace, the server keeps responding for 2 s after SIGTERM. Each response has the pod's name.
 	chat := app{kind: "Deployment", name: "chat", replicas: 1, args: ", -grace, 2s", port: 80}
 	svc := chat.deploy(t, s.server)
 	chat.waitAsleep(t, s.server)
@@ -128,6 +131,8 @@ func openConnection(t *testing.T, s site) {
 	}
 }
 
+// appWakesDatabase wakes front, whose init container wakes db. Sleeping is not a scale-down, so whenScaled: Delete must
+// not apply.
 func appWakesDatabase(t *testing.T, s site) {
 	db := app{kind: "StatefulSet", name: "db", replicas: 1, port: 80, spec: `, persistentVolumeClaimRetentionPolicy: {whenScaled: Delete},
   volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 64Mi}}}}]`}

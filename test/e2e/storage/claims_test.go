@@ -198,6 +198,7 @@ func (s volumeHost) checkReinstall() {
 func (s volumeHost) checkFullAndExpanded() {
 	s.waitPodOutput("No space left", "keeper-0", "dd if=/dev/zero of=/data/full bs=1M count=40 2>&1; sync /data/full")
 	s.waitPodOutput("written", "keeper-1", "dd if=/dev/urandom of=/data/some bs=1M count=4 && echo written")
+	// The file system's own overhead takes a part of the 32Mi.
 	s.waitVolume("data-keeper-0", "is full", func(v listedVolume) bool { return v.Used > 24<<20 && slices.Equal(v.Pods, []string{"keeper-0"}) })
 	s.waitOutput(`kubelet_volume_stats_used_bytes{namespace="default",persistentvolumeclaim="data-keeper-0"}`, "get", "--raw", "/metrics")
 
@@ -222,6 +223,7 @@ func (s volumeHost) checkBackups(dir string) {
 	s.expectFailure("troupe.sh/before-backup in container c", "volume", "backup", name)
 
 	s.t.Log(s.Troupe("volume", "restore", name))
+	// The restored volume has /data/hooks, which shows that the backup was taken between the two hooks.
 	s.waitPodOutput("keeper-1 before", pod, "cat /data/name /data/hooks")
 	// The data that the restore replaced is kept as a deleted volume.
 	s.waitVolumeStatus(name, "Deleted")

@@ -23,7 +23,8 @@ type databases struct {
 	writers []*dbWriter
 }
 
-// dbWriter writes to a database through its Service.
+// dbWriter writes to a database through its Service. It stores consecutive numbers, and records when each was
+// acknowledged. AwaitProgress waits for that many more.
 type dbWriter struct {
 	*ledger.Writer
 	name      string
@@ -69,8 +70,10 @@ parameters: {failoverAfter: 1s}
 func TestDatabasesKeepWhatTheyAcknowledge(t *testing.T) {
 	t.Parallel()
 	backups := t.TempDir()
+	// A node is unreachable after 8 s without a heartbeat. After 10 s, it kills the pods that must not run twice.
 	c := e2e.NewDetectingCluster(t, "silence: 8s, unreachable: 2s, lease: 10s")
 	c.Containerd = nil // the test powers nodes off
+	// The cluster has one server (m1) and two workers (m2, m3).
 	c.Start(1, 2)
 	d := databases{volumeHost: volumeHost{c.Hosts[0], t}, cluster: c}
 	for _, h := range c.Hosts[1:] {
@@ -131,6 +134,7 @@ func (d databases) killedInAMove() {
 	for i, victim := range []*lab.Host{hosts[1], hosts[1], hosts[0]} {
 		to := hosts[1+i%2].Name
 		for _, w := range d.writers {
+			// The annotation requests a move as the CLI does, but without waiting. The moves go to m2, m3 and m2.
 			d.Troupe("annotate", "pv", d.waitVolumeStatus(w.claim(), "Bound").Volume, fmt.Sprintf(`troupe.sh/request={"id": "%d", "verb": "move", "node": %q}`, i, to))
 		}
 		victim.Kill()
@@ -217,6 +221,7 @@ func (d databases) lost() {
 	for _, w := range d.writers {
 		d.waitVolume(w.claim(), "stays, and is copied back", func(v listedVolume) bool { return v.Node == "m3" && v.CopyOn == "m2" && !v.Copied.IsZero() })
 	}
+	// Each of the two databases has left one volume behind in its restore, and one in its failover.
 	if n := strings.Count(d.Troupe("get", "pv"), "Released"); n != 4 {
 		d.t.Errorf("%d volumes are kept, want those from before the restores and the failovers", n)
 	}

@@ -71,7 +71,7 @@ spec:
 func TestStaticAndCSIVolumes(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	c := e2e.StartCluster(t, 1, 1)
+	c := e2e.StartCluster(t, 1, 1) // one server (m1) and one worker (m2)
 	s, m2 := volumeHost{c.Hosts[0], t}, c.Hosts[1]
 	m2.LoadImages("busybox", "csi-driver")
 	image := filepath.Join(dir, "image")
@@ -80,6 +80,8 @@ func TestStaticAndCSIVolumes(t *testing.T) {
 	}
 	device := strings.TrimSpace(m2.Exec("losetup", "--find", "--show", image))
 	defer m2.Exec("losetup", "--detach", device)
+	// podWithVolume mounts its volume at /data. waitPodOutput takes the expected text, a pod and a script
+	// (claims_test.go).
 	s.apply(fmt.Sprintf(csiDriver, m2.KubeletDir()),
 		staticVolume("local", "Filesystem", "local: {path: "+dir+"}"), podWithVolume("local", pvcSource("local")),
 		staticVolume("path", "Filesystem", "hostPath: {path: "+dir+"/new}"), podWithVolume("path", pvcSource("path, readOnly: true")),
@@ -90,6 +92,7 @@ func TestStaticAndCSIVolumes(t *testing.T) {
 	s.waitPodOutput("blocks.", "block", "test -b /data && head -1 /data")
 	s.expectFailure("no Troupe-managed volume", "volume", "backup", "local")
 
+	// The driver reports this topology label when it registers.
 	s.waitOutput("m2", "get", "nodes", "-l", "folders.troupe.test/shelf=top")
 	s.apply(staticVolume("csi", "Filesystem", "csi: {driver: folders.troupe.test, volumeHandle: one, nodePublishSecretRef: {namespace: kube-system, name: shelf}}"),
 		podWithVolume("csi", pvcSource("csi")), podWithVolume("inline", "csi: {driver: folders.troupe.test}", "nodeName: m2"))
@@ -105,6 +108,7 @@ func TestStaticAndCSIVolumes(t *testing.T) {
 	m2.Kill()
 	m2.Up()
 	s.Troupe("delete", "pods", "inline", "local", "path")
+	// The driver logs the ID of each volume that it unpublishes. Generated IDs of inline volumes begin with "csi-".
 	if log := s.Troupe("logs", "driver"); strings.Contains(log, "unpublished: one") || !strings.Contains(log, "unpublished: csi-") {
 		t.Errorf("want only the inline volume unpublished, but the driver logged:\n%s", log)
 	}

@@ -14,7 +14,8 @@ import (
 )
 
 // Each subtest causes a problem with a volume. The diagnosis of "troupe why" must report it, and stop reporting it
-// after the repair. keeperClaim is the PVC that the pod keeper-0 mounts at /data.
+// after the repair. keeperClaim is the PVC that the pod keeper-0 mounts at /data. It has 32Mi. waitOutput takes the
+// expected text and a troupe command, and waitPodOutput the text, a pod and a script (claims_test.go).
 func TestVolumeHealth(t *testing.T) {
 	t.Parallel()
 	backups, hostDir := filepath.Join(t.TempDir(), "backups"), filepath.Join(t.TempDir(), "volume")
@@ -59,6 +60,7 @@ func (s volumeHost) waitOutputLacks(text string, args ...string) {
 	})
 }
 
+// reportsFull exhausts the volume's space with 40 MB, and then its inodes with 3000 files: it has one for each 16 KiB.
 func (s volumeHost) reportsFull() {
 	s.waitPodOutput("No space left", "keeper-0", "dd if=/dev/zero of=/data/full bs=4k count=10000 2>&1; true")
 	for _, object := range [][]string{{"pvc", keeperClaim}, {"pod", "keeper-0"}, {"statefulset", "keeper"}, nil} {
@@ -85,6 +87,7 @@ func (s volumeHost) reportsBackups(dir string) {
 	metric("troupe_state_backup_failing 0")
 	s.waitOutputLacks("troupe_state_backup_last_success_timestamp_seconds 0", "get", "--raw", "/metrics")
 
+	// Without the repository's directory, backups fail. That is a problem of the PVC, and not of its workload.
 	if err := os.Rename(dir, dir+".away"); err != nil {
 		s.t.Fatal(err)
 	}

@@ -20,10 +20,13 @@ import (
 // must fail visibly, and leave the volume unchanged. stallImport starts an import whose input stops halfway.
 func TestImportAcrossNodes(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 2, 1, "--wireguard")
+	c := e2e.StartCluster(t, 2, 1, "--wireguard") // two servers and one worker
 	s, worker := volumeHost{c.Hosts[1], t}, c.Hosts[2]
 	remote := []string{"--kubeconfig", e2e.Kubeconfig(t, s.Host)}
 	source := sourceTree(t, "first")
+	// The StatefulSet keeper has no replicas yet, but data-keeper-0 will be its first PVC. The import must therefore
+	// create the volume on the node that the template selects. expectFiles compares an export with a directory
+	// (import_test.go).
 	s.subtest("the node follows the workload", func(s volumeHost) {
 		pinned := strings.Replace(keeperStatefulSet(0), "      terminationGrace", "      nodeSelector: {kubernetes.io/hostname: "+worker.Name+"}\n      terminationGrace", 1)
 		s.apply(pinned)
@@ -54,6 +57,7 @@ func TestImportAcrossNodes(t *testing.T) {
 		s.waitOutput("the server that received the data has stopped", "get", "events")
 		s.expectFiles("data-keeper-0", source)
 	})
+	// With endMarker, this is a complete tar archive. Its 100 MiB exceed all buffers, so an unread export blocks.
 	s.TroupeIn(unfinishedArchive(t, 100<<20)+endMarker, "volume", "import", "large", "-", "--size", "160Mi", "--to", worker.Name)
 	s.subtest("an export that is not read fails with the cause", func(s volumeHost) {
 		export, err := e2e.DialSDK(s.t, s.Host).ExportVolume(s.t.Context(), "default", "large")

@@ -22,7 +22,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// sourceTree returns a directory with every type of file, and the file "name" with that content.
+// sourceTree returns a directory with every type of file, and the file "name" with that content. That file has the
+// owner 999:998 and the mode 4755. A sparse file of 40 MiB fits the tests' volumes only if it stays sparse.
 func sourceTree(t *testing.T, name string) string {
 	dir := t.TempDir()
 	treetest.Stir(mathrand.New(mathrand.NewPCG(1, 2)), dir, 100)
@@ -104,6 +105,8 @@ func TestImportAndExport(t *testing.T) {
 	t.Parallel()
 	s := volumeHost{e2e.StartWith(t, lab.Options{}, "busybox"), t}
 	source := sourceTree(t, "first")
+	// claim is a PVC, and podWithVolume mounts a volume at /data. The helpers of s take the expected text first
+	// (claims_test.go).
 	s.apply(claim("data", "16Mi"))
 	s.subtest("a pending PVC gets no pod until an import succeeds", func(s volumeHost) {
 		s.expectFailure(`"nowhere" is not a Ready node`, "volume", "import", "data", source, "--size", "32Mi", "--to", "nowhere")
@@ -123,6 +126,7 @@ func TestImportAndExport(t *testing.T) {
 		s.waitOutput("32Mi", "get", "pvc", "data")
 		s.expectFiles("data", source)
 	})
+	// A volume has one inode for each 16 KiB, so 16Mi hold 1024 files.
 	s.subtest("too many files", func(s volumeHost) {
 		many := s.t.TempDir()
 		s.Exec("sh", "-c", `cd "$0" && seq 1100 | xargs touch`, many)
@@ -158,6 +162,7 @@ func TestImportAndExport(t *testing.T) {
 		s.expectFiles("copy", source, edit...)
 		s.waitOutput("setuid and setgid bits", append(edit, "volume", "import", "data", file, "--replace")...)
 		s.waitOutput(`User "editor" imported`, "get", "events")
+		// The data that --replace has replaced is kept as a deleted volume.
 		s.waitVolumeStatus("data", "Deleted")
 		s.apply(podWithVolume("app", pvcSource("data")))
 		s.waitPodOutput("first 999:998 755", "app", `cat /data/name; stat -c ' %u:%g %a' /data/name`)

@@ -25,6 +25,8 @@ func TestOnDebiansKernel(t *testing.T) {
 		nsenter --net=/proc/1/ns/net sh -ec 'ip addr add 192.0.2.1/24 dev lab; ip link set lab up'`)
 	h.Up()
 	h.LoadImages("busybox")
+	// podWithVolume mounts a volume at /data. waitPodOutput takes the expected text, a pod and a script
+	// (claims_test.go). staticVolume is a PersistentVolume on the node m2 with its PVC (drivers_test.go).
 	s := volumeHost{h, t}
 	for name, source := range map[string]string{
 		"nfs":   "nfs: {server: 192.0.2.1, path: /srv/shared}",

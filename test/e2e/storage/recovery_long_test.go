@@ -18,13 +18,15 @@ import (
 func TestClusterSurvivesOldSnapshotAndTotalLoss(t *testing.T) {
 	t.Parallel()
 	repository, snapshot := filepath.Join(t.TempDir(), "backups"), filepath.Join(t.TempDir(), "snapshot")
-	c := e2e.StartCluster(t, 1, 1)
+	c := e2e.StartCluster(t, 1, 1) // one server (m1) and one worker (m2)
 	for _, h := range c.Hosts {
 		h.LoadImages("busybox")
 	}
 	s := volumeHost{c.Hosts[0], t}
 	s.Troupe("create", "secret", "generic", "password", "--from-literal=word=open")
 	s.Troupe("cordon", "m2")
+	// The pod keeper-0 mounts the PVC data-keeper-0 at /data, and bare mounts notes. waitPodOutput takes the expected
+	// text, a pod and a script (claims_test.go).
 	s.apply(keeperStatefulSet(1), claim("notes", "16Mi"), podWithVolume("bare", pvcSource("notes")))
 	s.waitPodOutput("old", "keeper-0", "echo old | tee /data/file")
 	s.waitPodOutput("two", "bare", "echo two | tee /data/file")
@@ -51,6 +53,7 @@ func TestClusterSurvivesOldSnapshotAndTotalLoss(t *testing.T) {
 	}
 	s.expectFailure("mount its disk", "volume", "backup", "notes")
 
+	// recoverOn runs the manual's procedure. checkRecovered expects "one", "two" and the Secret (recovery_test.go).
 	fresh := e2e.NewHost(t, lab.Options{Containerd: c.Containerd})
 	recoverOn(t, fresh, repository+"-found", words[len(words)-1]).checkRecovered(repository + "-found")
 }

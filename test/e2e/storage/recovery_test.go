@@ -39,9 +39,13 @@ func loseNode(t *testing.T, o lab.Options) (repository, key string) {
 	repository = filepath.Join(t.TempDir(), "backups")
 	s := volumeHost{e2e.StartWith(t, o, "busybox"), t}
 	s.Troupe("create", "secret", "generic", "password", "--from-literal=word=open")
+	// The pod keeper-0 mounts the PVC data-keeper-0 at /data, and bare mounts notes. waitPodOutput takes the expected
+	// text, a pod and a script (claims_test.go).
 	s.apply(keeperStatefulSet(1), claim("notes", "16Mi"), podWithVolume("bare", pvcSource("notes")))
 	s.waitPodOutput("one", "keeper-0", "echo one | tee /data/file")
 	s.waitPodOutput("two", "bare", "echo two | tee /data/file")
+	// The last word of the output is the repository's encryption key. The cluster's state is backed up there
+	// automatically.
 	words := strings.Fields(s.Troupe("volume", "repository", "default", repository))
 	s.Troupe("volume", "backup", "data-keeper-0")
 	s.waitOutput("its only backups are on its own node", "volume", "backup", "notes")

@@ -12,7 +12,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// keeperClaim is the PVC of the first pod of keeperStatefulSet.
+// keeperClaim is the PVC of the first pod of keeperStatefulSet. In that StatefulSet (claims_test.go), the pod keeper-N
+// mounts the PVC data-keeper-N at /data.
 const keeperClaim = "data-keeper-0"
 
 // writeAndCopy writes text to a pod's volume, and waits until the standby copy on node has it.
@@ -29,8 +30,10 @@ func (s volumeHost) writeAndCopy(pod, text, node string) {
 func TestStandbyCopiesSurviveNodeFaults(t *testing.T) {
 	t.Parallel()
 	snapshot := filepath.Join(t.TempDir(), "volumes")
+	// A node is unreachable after 8 s without a heartbeat, and kills its fenced pods after 15 s. Unplug is a power cut.
 	c := e2e.NewDetectingCluster(t, "silence: 8s, lease: 15s")
 	c.Containerd = nil // nodes are powered off
+	// The cluster has one server (m1) and two workers (m2, m3).
 	c.Start(1, 2)
 	s, m2, m3 := volumeHost{c.Hosts[0], t}, c.Hosts[1], c.Hosts[2]
 	s.LoadImages("busybox")
@@ -64,6 +67,7 @@ func TestStandbyCopiesSurviveNodeFaults(t *testing.T) {
 	s.Troupe("uncordon", "m1")
 	m2.Unplug()
 	s.Troupe("annotate", "pvc", keeperClaim, "troupe.sh/failover-after=1s")
+	// Fencing is set up when a pod starts. Annotating the running pod is not enough, so it must be replaced.
 	s.waitOutput("pod keeper-0 started without fencing", "why", "pvc", keeperClaim)
 	s.Troupe("annotate", "pod", "keeper-0", "troupe.sh/at-most-once=true")
 	s.waitOutput("does not confirm that its pods are fenced", "why", "pvc", keeperClaim)

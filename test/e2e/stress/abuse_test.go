@@ -29,6 +29,7 @@ import (
 func TestClientsThatMisbehave(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t, "troupe-test")
+	// checkOtherPods verifies that two HTTP server pods, started here, still respond and have not restarted.
 	checkOtherPods := e2e.StartCanary(t, h)
 	agent := h.PID()
 	open := func() net.Conn {
@@ -64,7 +65,8 @@ func withShortDeadline(c net.Conn) net.Conn {
 	return c
 }
 
-// The bomb's processes sleep, so that they leave the pod's limited CPU time for forking.
+// The bomb's processes sleep, so that they leave the pod's limited CPU time for forking. While the bomb is at its PID
+// limit, other pods must run and start, and both a deletion and "troupe down" must stop it.
 func TestAForkBomb(t *testing.T) {
 	t.Parallel()
 	h := e2e.StartWith(t, lab.Options{Containerd: lab.StartContainerd(t), Flags: []string{"--pod-pids-limit", "1000"}}, "troupe-test", "busybox")

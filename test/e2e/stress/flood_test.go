@@ -39,6 +39,8 @@ func memoryOf(t *testing.T, h *lab.Host, line string) int64 {
 	return n << 10
 }
 
+// The agent may throttle 500 concurrent writers, but must store every object, with bounded memory and without a
+// restart. checkOtherPods verifies that two earlier pods still respond and have not restarted.
 func TestTenThousandObjectsAtOnce(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t, "troupe-test")
@@ -101,6 +103,7 @@ func TestAFloodOfLogs(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t, "troupe-test")
 	checkOtherPods := e2e.StartCanary(t, h)
+	// "count" prints "line 1", "line 2" and so on, at --rate lines a second, or as fast as possible with 0.
 	h.TroupeIn(e2e.PodManifest("slow", "troupe-test", []string{"count", "--rate", "50"}), "apply", "-f", "-")
 	e2e.WaitPod(t, h, "slow", "runs", e2e.IsReady)
 	const lines, width = 1_050_000, 1023 // and a line break: over 1 GB

@@ -18,7 +18,8 @@ func upgradeCommand(t *testing.T, release string, flags ...string) []string {
 	return append([]string{"upgrade", release, "--snapshot-dir", t.TempDir(), "--timeout=2m"}, flags...)
 }
 
-// checkRelease verifies that the host's agent runs a version, and that the same one starts next time.
+// checkRelease verifies that the host's agent runs a version, and that the same one starts next time. A release is
+// identified by its archive's SHA-256, the first 64 characters of SHA256SUMS.
 func checkRelease(t *testing.T, h *lab.Host, release string) {
 	t.Helper()
 	sums, err := os.ReadFile(filepath.Join(release, "SHA256SUMS"))

@@ -22,7 +22,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// startInstalledCluster starts three servers and a worker that install has set up.
+// startInstalledCluster starts three servers and a worker that install has set up. On each, the keeper, a helper
+// process, restarts an agent that exits.
 func startInstalledCluster(t *testing.T, settings string, install func(*lab.Host)) *lab.Cluster {
 	t.Helper()
 	c := lab.NewClusterWithoutConsul(t)
@@ -50,8 +51,9 @@ func newLaptop(t *testing.T, c *lab.Cluster) *lab.Host {
 	return lab.NewHost(t, lab.Options{Name: "laptop", Switch: c.Net, Env: []string{"TROUPE_SOCKET=", "KUBECONFIG=" + e2e.Kubeconfig(t, c.Hosts[0])}})
 }
 
-// startLoad runs pods and an at-most-once pod on every node, and sends requests to a Service and
-// through each node's ingress. check verifies that nothing has restarted or failed.
+// startLoad runs pods and an at-most-once pod on every node, and sends requests to a Service and through each node's
+// ingress. check verifies that nothing has restarted or failed. A node kills an at-most-once pod when its lease from
+// the leader expires, so those pods detect an agent that is down for too long.
 func startLoad(t *testing.T, c *lab.Cluster, client *lab.Host) (check func()) {
 	t.Helper()
 	first, worker := c.Hosts[0], c.Hosts[3]
@@ -108,8 +110,10 @@ func killWatchdog(h *lab.Host) {
 	}
 }
 
-// TestUpgradeCommandUnderLoad upgrades three servers and a worker from a laptop with a crashing, a
-// hanging and a good release.
+// TestUpgradeCommandUnderLoad upgrades three servers and a worker from a laptop with a crashing, a hanging and a good
+// release. lab.NewRelease packs this checkout's programs with a version and a defect. With CrashesAtStart, the agent
+// prints "this release is broken". --min-ready is how long a new agent must stay healthy. Followers are upgraded first,
+// then the leader, then workers.
 func TestUpgradeCommandUnderLoad(t *testing.T) {
 	t.Parallel()
 	old := lab.NewRelease(t, "1.0.0", lab.NoDefect)
@@ -238,6 +242,7 @@ func TestAnUnconfirmedReleaseIsNotKept(t *testing.T) {
 		return output.String()
 	}
 
+	// In this release, the program troupe-wireguard fails.
 	expectFailure(t, h, upgradeCommand(t, lab.NewRelease(t, "1.0.1", lab.BrokenHelper)), "troupe-wireguard does not run", "no node was restarted")
 
 	expectRollback := func(release string, disturb func()) {
@@ -265,6 +270,7 @@ func TestAnUnconfirmedReleaseIsNotKept(t *testing.T) {
 		h.Up()
 	})
 	checkRelease(t, h, old)
+	// The annotation that extends the node's failure timeouts during an upgrade must be gone.
 	e2e.WaitOutput(t, h, "<none>", "get", "node", "m1", "--no-headers", "-o", `custom-columns=A:.metadata.annotations.troupe\.sh/upgrade-timeout`)
 
 	t.Log("after a downgrade, the previous version's watchdog is killed")
@@ -287,6 +293,7 @@ func TestAnUnconfirmedReleaseIsNotKept(t *testing.T) {
 // rollback is still possible.
 func TestANewFeatureWaitsForTheTrial(t *testing.T) {
 	t.Parallel()
+	// The old agent declares the feature Troupe/olderFeature in place of Troupe/volumeImport.
 	old, release := lab.NewRelease(t, "1.0.0", lab.LacksVolumeImport), lab.NewRelease(t, "1.1.0", lab.NoDefect)
 	h := e2e.NewHost(t, lab.Options{Name: "m1", Restart: true})
 	h.Install(old)

@@ -14,7 +14,7 @@ import (
 // shutdown, so even a StatefulSet's pod moves. The node accepts pods again when it returns.
 func TestAShutdownMovesPodsWithoutLosingRequests(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 1, 1)
+	c := e2e.StartCluster(t, 1, 1) // one server and one worker
 	server, worker := c.Hosts[0], c.Hosts[1]
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
@@ -32,6 +32,8 @@ spec:
 `, "apply", "-f", "-")
 	e2e.WaitReady(t, server, "db", 1)
 	server.Troupe("uncordon", server.Name)
+	// The four pods of web run on both nodes, while db-0 is on the worker. StopAndCheck fails if any request has
+	// failed.
 	url := e2e.DeployWeb(t, server, 4)
 	e2e.WaitRoundRobin(t, server, url, 4)
 	traffic := e2e.StartTraffic(t, server, url)

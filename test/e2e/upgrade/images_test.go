@@ -60,6 +60,8 @@ func TestTheImageCatalogMigrates(t *testing.T) {
 		lab.Eventually(t, e2e.Timeout, fmt.Sprintf("%d objects, and %d images in the annotation", objects, annotated), func() error {
 			list, _, _ := server.TryTroupe("", "get", "--raw", "/apis/troupe.sh/v1/clusterimages")
 			holder, _, _ := server.TryTroupe("", "get", "--raw", "/api/v1/namespaces/kube-system")
+			// Each image's entry has one field manifestSize, and an annotation that is only a copy has the field
+			// copyOf.
 			o, a, copied := strings.Count(list, "manifestSize"), strings.Count(holder, "manifestSize"), strings.Contains(holder, "copyOf")
 			if o != objects || a != annotated || copied != (objects > 0) {
 				return fmt.Errorf("%d and %d; the annotation is a copy: %t", o, a, copied)
@@ -81,6 +83,7 @@ func TestTheImageCatalogMigrates(t *testing.T) {
 	install(worker, earliest(t))
 	install(server, earliest(t))
 	push("downgraded", 1)
+	// Two images remain, old and downgraded. The next upgrade must take these changes over from the annotation.
 	server.Troupe("image", "rm", "mixed:0", "upgraded:0")
 	install(server, current)
 	install(worker, current)
@@ -95,7 +98,7 @@ func TestTheImageCatalogMigrates(t *testing.T) {
 	}
 
 	server.Troupe("snapshot", "restore", snapshot)
-	waitCatalog(1, 1)
+	waitCatalog(1, 1) // the snapshot has only the image old
 	if out := worker.Troupe("image", "ls"); !strings.Contains(out, "beyond:0") {
 		t.Errorf("the restore deleted a copy:\n%s", out)
 	}

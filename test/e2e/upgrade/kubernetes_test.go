@@ -65,9 +65,10 @@ func crashOn(t *testing.T, h *lab.Host) {
 }
 
 // TestCrossingAKubernetesVersion takes three servers and a worker under load from the previous release to one that
-// crashes halfway, back, to this release, and to its Kubernetes version. No container restarts, and no request
-// fails. Until "troupe upgrade --confirm", upgraded servers emulate the older Kubernetes version, so that a
-// downgrade loses no field.
+// crashes halfway, back, to this release, and to its Kubernetes version. No container restarts, and no request fails.
+// Until "troupe upgrade --confirm", upgraded servers emulate the older Kubernetes version, so that a downgrade loses no
+// field. kubeversion.Oldest is the previous release's version, and Latest is this one's. Hosts[3] is the worker m4,
+// which is upgraded last. check verifies the pods and requests of startLoad (commandcluster_test.go).
 func TestCrossingAKubernetesVersion(t *testing.T) {
 	t.Parallel()
 	old := lab.NewReleaseOf(t, previous(t), "1.0.0", lab.NoDefect)
@@ -104,6 +105,7 @@ func TestCrossingAKubernetesVersion(t *testing.T) {
 		if got := emulatedVersion(t, h); got != kubeversion.Latest.String() {
 			t.Errorf("after the confirmation, %s behaves as Kubernetes %s", h.Name, got)
 		}
+		// Each server must now serve the newer version's APIs.
 		e2e.WaitOutput(t, h, "kube-apiserver-serving", "get", "--raw", "/apis/certificates.k8s.io/v1/clustertrustbundles")
 		h.Troupe("get", "--raw", "/apis/metrics.k8s.io/v1")
 	}
@@ -118,7 +120,9 @@ func TestCrossingAKubernetesVersion(t *testing.T) {
 	check()
 }
 
-// TestJoiningServersTakeTheClustersKubernetesVersion joins a server to an upgraded cluster and to a new one.
+// TestJoiningServersTakeTheClustersKubernetesVersion joins a server to an upgraded cluster and to a new one. install
+// switches a node to this checkout's programs (previous_test.go). The upgrade is not confirmed, so that cluster stays
+// at the older version and still admits the previous release.
 func TestJoiningServersTakeTheClustersKubernetesVersion(t *testing.T) {
 	t.Parallel()
 	for want, programs := range map[kubeversion.Minor]string{kubeversion.Oldest: previous(t), kubeversion.Latest: current} {

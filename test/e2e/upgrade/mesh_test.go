@@ -14,6 +14,8 @@ import (
 func TestAMeshUpgradesAndReturns(t *testing.T) {
 	t.Parallel()
 	old := lab.NewReleaseOf(t, previous(t), "1.0.0", lab.NoDefect)
+	// The cluster has three servers and a worker. startLoad runs pods and sends requests, which check verifies at the
+	// end (commandcluster_test.go). The releases' version numbers are only labels.
 	c := startInstalledCluster(t, lab.SlowFailureDetection, func(h *lab.Host) { h.Install(old) })
 	first := c.Hosts[0]
 	first.Troupe("wireguard", "on")

@@ -30,6 +30,8 @@ func TestRollingUpgrade(t *testing.T) {
 		h.LoadImages("busybox", "troupe-test")
 		c.Hosts = append(c.Hosts, h)
 	}
+	// These are m1, m3 and m4. All run the earliest version that can share a cluster with this checkout, "current".
+	// install restarts an agent with other programs (previous_test.go).
 	first, last, worker := c.Hosts[0], c.Hosts[2], c.Hosts[3]
 	url := e2e.DeployWeb(t, first, 4)
 	web := e2e.Identities(e2e.WaitReady(t, first, "web", 4))

@@ -37,6 +37,7 @@ spec:
 
 func TestVersionsAndShutdown(t *testing.T) {
 	t.Parallel()
+	// With Restart, the keeper, a helper process, starts a new agent whenever one exits.
 	node := e2e.StartWith(t, lab.Options{Restart: true}, "busybox")
 
 	t.Run("the Node shows the version", func(t *testing.T) {
@@ -68,6 +69,7 @@ func TestVersionsAndShutdown(t *testing.T) {
 			return err
 		})
 
+		// As in kubelet's graceful node shutdown, the lowest priority stops first.
 		h.Down("--host-shutdown")
 		if got, want := recorded(), "app:preStop app:exit db:preStop db:exit agent:preStop agent:exit"; got != want {
 			t.Errorf("got %q, want %q", got, want)

@@ -50,6 +50,8 @@ func startEarliestNode(t *testing.T, network *lab.Switch) (h *lab.Host, check fu
 	return h, check
 }
 
+// install restarts the agent with other programs: "current" is this checkout, and "earliest" is the oldest compatible
+// version. startPod checks that a new pod runs on the named node (previous_test.go).
 func TestAnUpgradedSingleNodeAcceptsASecondNode(t *testing.T) {
 	t.Parallel()
 	network := lab.NewSwitch(t)
@@ -87,6 +89,8 @@ func TestASingleNodeCanBeDowngradedUntilItUsesANewFeature(t *testing.T) {
 		check()
 	}
 	h.Troupe("ca", "rotate")
+	// This records the use of a feature that the earliest version lacks, so that version must refuse the data
+	// directory.
 	h.Troupe(requireNewFeature...)
 	expectDowngradeRefused(t, h)
 	check()

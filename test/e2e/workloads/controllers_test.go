@@ -74,7 +74,7 @@ spec:
 // objects, and is then listed by "troupe actors".
 func TestKubernetesOwnControllers(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 1, 2)
+	c := e2e.StartCluster(t, 1, 2) // one server (m1) and two workers (m2, m3)
 	for _, h := range c.Hosts {
 		h.LoadImages("busybox")
 	}

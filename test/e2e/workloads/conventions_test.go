@@ -39,6 +39,7 @@ func TestKubernetesConventions(t *testing.T) {
 		big := strings.Replace(e2e.PodManifest("big", "troupe-test", nil, "nodeName: "+h.Name), "{name: c,", "{name: c, resources: {requests: {cpu: 900}},", 1)
 		h.TroupeIn(big, "apply", "-f", "-")
 		p := e2e.WaitPod(t, h, "big", "has failed", func(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodFailed })
+		// As kubelet does, the message gives the 900 CPUs in millicores.
 		if p.Status.Reason != "OutOfcpu" || !strings.Contains(p.Status.Message, "requested: 900000") {
 			t.Errorf("want OutOfcpu with the requested amount, got %s: %s", p.Status.Reason, p.Status.Message)
 		}

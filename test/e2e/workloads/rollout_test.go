@@ -83,6 +83,7 @@ func TestADeploymentIsRolledOut(t *testing.T) {
 	checkServes()
 	h.Troupe("rollout", "undo", web)
 	waitRolledOut("rolled back", map[string]int{old: 2})
+	// The undo has turned revision 1 into revision 3.
 	if out := h.Troupe("rollout", "history", web); !strings.Contains(out, "\n2 ") || !strings.Contains(out, "\n3 ") {
 		t.Errorf("want revisions 2 and 3 in the history:\n%s", out)
 	}
@@ -140,6 +141,7 @@ func TestAnInterruptedRollingUpdateResumes(t *testing.T) {
 		t.Fatal(err)
 	}
 	for lines := bufio.NewScanner(output); lines.Scan(); {
+		// Interrupt the command when it scales the new controller to two of three replicas.
 		if strings.HasSuffix(lines.Text(), " up to 2") {
 			if err := c.Process.Signal(os.Interrupt); err != nil {
 				t.Fatal(err)

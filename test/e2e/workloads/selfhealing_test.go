@@ -70,7 +70,7 @@ func expectContains(t *testing.T, what, got string, parts ...string) {
 // TestSelfProtectingWorkloads runs its pods on a worker node, so that logs cross nodes.
 func TestSelfProtectingWorkloads(t *testing.T) {
 	t.Parallel()
-	c := e2e.StartCluster(t, 1, 1, "--restart-backoff=1s")
+	c := e2e.StartCluster(t, 1, 1, "--restart-backoff=1s") // one server (m1) and one worker (m2)
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
 	}
@@ -102,6 +102,7 @@ func checkGuardedWorkload(t *testing.T, h *lab.Host, kind string) {
 	waitFollowedLog("mode good greeting two")
 	h.Troupe("rollout", "status", workload)
 	args := []string{"logs", first.Name}
+	// A StatefulSet's new pod has the same name, so --deleted must select the old one.
 	if kind == "StatefulSet" {
 		args = append(args, "--deleted")
 	}
@@ -154,6 +155,8 @@ func checkRollbackOutputNeedsLogs(t *testing.T, h *lab.Host, name, workload stri
 	}
 }
 
+// checkDeletedLogPermissions checks that a deleted pod's log needs the permission pods/log. The plain Kubernetes API
+// path must still report that the pod is not found.
 func checkDeletedLogPermissions(t *testing.T, h *lab.Host, pod string) {
 	h.Troupe("create", "role", "pods", "--verb=get", "--resource=pods")
 	h.Troupe("create", "rolebinding", "pods", "--role=pods", "--user=no-logs")
@@ -219,6 +222,7 @@ func checkDrainAndRebalance(t *testing.T, h *lab.Host) {
 	for _, pod := range e2e.WaitReady(t, h, "spread", 3) {
 		nodes[pod.Spec.NodeName]++
 	}
+	// m1 also runs stored-0, so one move leaves two pods on each node.
 	if nodes["m1"] != 1 || nodes["m2"] != 2 {
 		t.Errorf("pods by node after the rebalance: %v, want 1 on m1 and 2 on m2", nodes)
 	}
