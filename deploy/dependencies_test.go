@@ -10,7 +10,9 @@ import (
 	"testing"
 )
 
-// TestDependenciesWithDnf runs install_dependencies with only a scripted dnf on the PATH.
+// TestDependenciesWithDnf runs install_dependencies with only a scripted dnf on the PATH. The function, in install.sh,
+// first installs containerd. If that fails, it must explain how to add a repository. Otherwise it installs the packages
+// that are still missing, which must not include a runc that came with containerd.
 func TestDependenciesWithDnf(t *testing.T) {
 	script, err := os.ReadFile("install.sh")
 	functions, found := strings.CutSuffix(string(script), "main \"$@\"\n")

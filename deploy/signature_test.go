@@ -18,6 +18,10 @@ import (
 	"github.com/troupe-sh/troupe/deploy/signature"
 )
 
+// fakeRelease (install_test.go) returns a directory with the archive releaseName.tar.gz and its SHA256SUMS. A signature
+// covers SHA256SUMS. "has signed it" is part of the script's error for a release that none of the given keys has
+// signed.
+
 func read(t *testing.T, path ...string) string {
 	t.Helper()
 	content, err := os.ReadFile(filepath.Join(path...))

@@ -22,6 +22,9 @@ import (
 
 // The examples need a cluster, so "go test" only compiles them. TestSDKExamples in test/e2e/api
 // runs them in this order on real nodes, and checks the output under each "Prints:".
+//
+// That test provides the nodes m1 and m2, a backup repository, and the StatefulSet db. Its one pod starts on m1, logs
+// "started", and uses the PVC data-db-0.
 
 // dial connects to the agent of this node, as the first example does.
 func dial() *sdk.Client {

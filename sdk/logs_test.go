@@ -32,6 +32,7 @@ func startLogServer(t *testing.T, h http.HandlerFunc) (*httptest.Server, *Client
 	return server, client
 }
 
+// As in Kubernetes, the API server responds with 204 No Content for a pod that has no node yet.
 func TestTheLogOfAnUnscheduledPodIsAnError(t *testing.T) {
 	_, client := startLogServer(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
 	if _, err := client.Logs(t.Context(), "default", "web", corev1.PodLogOptions{}); !apierrors.IsBadRequest(err) {
@@ -39,6 +40,7 @@ func TestTheLogOfAnUnscheduledPodIsAnError(t *testing.T) {
 	}
 }
 
+// target is the list of servers that the client's errors normally name. The second server is never contacted.
 func TestAnInterruptedLogNamesOnlyItsServer(t *testing.T) {
 	server, client := startLogServer(t, func(w http.ResponseWriter, r *http.Request) {
 		w.(http.Flusher).Flush()

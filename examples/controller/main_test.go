@@ -54,7 +54,8 @@ func (w *fixture) create(name string) *corev1.Pod {
 	return pod
 }
 
-// A card is the ConfigMap that the controller maintains for each labelled pod.
+// A card is the ConfigMap that the controller maintains for each labelled pod. The label's key is wanted (main.go). A
+// card names its pod's node, which is empty here because the test server has no nodes.
 func TestEveryPodHasItsCard(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
 	client, err := sdk.Dial(s.Socket)

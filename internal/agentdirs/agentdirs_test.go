@@ -170,6 +170,8 @@ func TestResolveRequiresDedicatedDirectories(t *testing.T) {
 	if err := os.Symlink("/", root); err != nil {
 		t.Fatal(err)
 	}
+	// Both directories must be set. Neither may resolve to / or a directory directly below it, and the run directory
+	// must not contain the data directory.
 	for _, d := range []agentdirs.Dirs{
 		{},
 		{Data: dir},

@@ -36,6 +36,7 @@ func TestFormatOutlivesSettingsAndStopsLegacyAgents(t *testing.T) {
 
 	must(d.Require("v1", "B"))
 	must(d.Require("v2", "A"))
+	// Require takes the agent's version and its features. v3 adds no feature, so the format stays at v2.
 	must(d.Require("v3", "A", "B"))
 	must(d.Write(settings))
 	if f, err := d.Format(); err != nil || f.Version != "v2" || !slices.Equal(f.Features, []string{"A", "B"}) {

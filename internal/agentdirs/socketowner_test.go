@@ -11,8 +11,9 @@ import (
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
-// An agent is found through its socket's owner file, or through the settings in its
-// data directory.
+// An agent is found through its socket's owner file, or through the settings in its data directory. The owner file is
+// SOCKET.json, and names the agent's directories. Write creates it if the settings have a socket, At reads it, and
+// Forget removes it. Socket() is the default path, troupe.sock in the run directory.
 func TestFindBySocketOrDirectories(t *testing.T) {
 	dir := t.TempDir()
 	agent := func(name, socket string) agentdirs.Dirs {

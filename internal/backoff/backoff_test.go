@@ -6,6 +6,7 @@ import (
 	"time"
 )
 
+// The initial delay of 100 applies up to the first failure, and the limit is 1000.
 func TestDelayDoublesUpToLimit(t *testing.T) {
 	for failures, want := range map[int]time.Duration{-1: 100, 0: 100, 1: 100, 2: 200, 3: 400, 5: 1000, math.MaxInt: 1000} {
 		if got := Delay(failures, 100, 1000); got != want {

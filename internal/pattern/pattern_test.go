@@ -51,6 +51,8 @@ func TestRandomExpressions(t *testing.T) {
 	}
 }
 
+// The first three exceed MaxSize (2000), in which large Unicode classes and case-folded ranges count extra. The last
+// exceeds the limit of 32 groups.
 func TestExpensiveExpressionsAreRefused(t *testing.T) {
 	for _, expression := range []string{"a{1000}b{1000}", `\pL{100}`, "(?i)" + strings.Repeat(`[B-\x{1E942}]`, 3), strings.Repeat("()", 40)} {
 		if _, err := pattern.Size(expression); err == nil {

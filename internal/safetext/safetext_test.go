@@ -9,7 +9,10 @@ import (
 )
 
 // The functions make untrusted text safe to print, and the numbers are limits in bytes. Argument quotes a word for a
-// suggested shell command, or returns Placeholder if the word is unusable there.
+// suggested shell command, or returns Placeholder if the word is unusable there. Escape keeps tabs and newlines. Line
+// replaces line breaks with spaces and shortens in the middle, Compact collapses runs of spaces, and Sentence also
+// trims them. "…" takes three bytes. An argument is unusable if it looks like a flag, contains NUL, is too long or was
+// shortened.
 func TestExamples(t *testing.T) {
 	for _, c := range []struct{ got, want string }{
 		{Escape("größe\t👩\u200d💻\\n\n"), "größe\t👩\u200d💻\\n\n"},
@@ -34,6 +37,8 @@ func TestExamples(t *testing.T) {
 	}
 }
 
+// safetexttest.Text(seed, size) returns at least size bytes with control characters and invalid UTF-8. CheckEscaped
+// fails if any remain. CheckLines also fails if the text starts a new line or exceeds the limit.
 func TestOddTextIsEscapedAndShortened(t *testing.T) {
 	for seed := range uint64(500) {
 		text, limit := safetexttest.Text(seed, 600), 20+int(seed)*3

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 )
 
+// Each owner, here a namespace, may hold one unit. "second" must wait for "first", while "other" starts immediately.
 func TestAnOwnerWaitsInOrderAndDelaysNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var l Ledger[string, int]

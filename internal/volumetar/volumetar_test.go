@@ -99,6 +99,7 @@ func TestTextACLs(t *testing.T) {
 	}
 }
 
+// The file has data in every second one of its first 60 pages. extentsOf must merge these 30 extents to meet a limit.
 func TestSparseFileWithManyHoles(t *testing.T) {
 	f, err := os.Create(filepath.Join(t.TempDir(), "sparse"))
 	if err != nil {

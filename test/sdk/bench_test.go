@@ -13,6 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
+// start (objects_test.go) runs an API server in this process, and connects a client to its unix socket. Its journal,
+// the datastore, involves no Raft or disk. s.Must stores an object directly.
+
 // Over the socket, with a journal in memory; client and agent share the cores.
 func BenchmarkGet(b *testing.B) {
 	s, c := start(b)

@@ -17,6 +17,10 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
+// start (objects_test.go) runs an API server without controllers. s.Must stores an object, and s.Down and s.Up kill and
+// restart the server without losing data. configMap(name) is in the namespace default and has the value 1, which
+// setValue changes. lab.Follow runs a cache, and returns once it has synced.
+
 // changeRecorder records the changes that a cache delivers.
 type changeRecorder struct {
 	mu       sync.Mutex

@@ -125,6 +125,8 @@ func TestErrorsOfWritesWithoutAKey(t *testing.T) {
 	}
 }
 
+// The server accepts 3 MiB in a REST request, and gRPC 4 MiB in a message. With its metadata, each ConfigMap is just
+// above one of these limits.
 func TestErrorsOfBadArguments(t *testing.T) {
 	_, c := start(t)
 	ctx := t.Context()

@@ -19,6 +19,10 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
+// A replica (replicas_test.go) is a further API server on the datastore of s, and configMapsAt returns a new client
+// that tries the given replicas in order. A leaderless replica responds with 503. An event reads "TYPE name=value", and
+// a new ConfigMap has the value 1. lab.Follow runs a cache, and returns once it has synced.
+
 func errorOf[T any](_ T, err error) error { return err }
 
 func firstError[T any](events iter.Seq2[T, error]) error {
@@ -79,9 +83,11 @@ func TestFailover(t *testing.T) {
 				}
 			}
 			running.Wait()
+			// Besides a, the datastore must hold one object from the connected client and one from the new client.
 			if n := len(s.Journal.Hub().List("configmaps", "default")) - 1; n != 2 {
 				t.Errorf("two calls created %d objects", n)
 			}
+			// The watch and the cache have one gRPC stream each, and both must move to the second server.
 			first.waitForStreams(t, 0)
 			setValue(t, configMapsAt(t, second), "a", "2")
 			expectEvents(t, pull, "MODIFIED a=2")

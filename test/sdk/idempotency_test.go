@@ -13,6 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
+// configMap(name) in objects_test.go has the data a=1, and s.Must stores it. s.Journal.Hub() is the server's datastore,
+// whose Seq counts all changes. s.Down and s.Up restart the server without losing data.
+
 // WithID sets an idempotency key. A call with the same key and arguments returns its first result, so of the writes x,
 // y, x, y only two change the store.
 func TestAKeyAppliesEachDistinctWriteOnce(t *testing.T) {
@@ -50,7 +53,8 @@ func TestAKeyAppliesEachDistinctWriteOnce(t *testing.T) {
 }
 
 // A key allows one Modify per object, and a later one writes nothing. It is a conflict if it sets other values. A
-// cumulative change, such as extend, always counts as a repeat and causes a warning.
+// cumulative change, such as extend, always counts as a repeat and causes a warning. Each step lists the key, the
+// change, the value stored afterwards, the error, and whether there is a warning.
 func TestModifyWithAKey(t *testing.T) {
 	s, c := start(t)
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")

@@ -16,6 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
+// start (objects_test.go) runs an API server, and s.Down kills it. expectEvents (watch_test.go) reads events as "TYPE
+// name=value", where a new ConfigMap has the value 1. "end" means that the watch has ended without an error.
+
 func TestCloseEndsWatchesAndCaches(t *testing.T) {
 	for _, agentDown := range []bool{false, true} {
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -37,6 +40,7 @@ func TestCloseEndsWatchesAndCaches(t *testing.T) {
 			s.Down()
 			defer s.Up()
 		}
+		// On returns a client for another node that shares c's connection, so closing it also closes c.
 		c.On("n2").Close()
 		for range cap(ended) {
 			if err := <-ended; !errors.Is(err, sdk.ErrClosed) {
@@ -46,6 +50,7 @@ func TestCloseEndsWatchesAndCaches(t *testing.T) {
 	}
 }
 
+// The stub server closes the client while it handles the request, so the client cannot know whether it was applied.
 func TestCloseEndsAWriteInProgress(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s")
 	c := dial(t, socket)
@@ -73,7 +78,8 @@ func TestWatchTimeout(t *testing.T) {
 	}
 }
 
-// Both consumers stall at their first event until the server has disconnected them.
+// Both consumers stall at their first event until the server has disconnected them. The server sends at most 256 events
+// ahead of a consumer, so 300 exceed that window. r is an API server that counts its open streams (replicas_test.go).
 func TestSlowConsumersGetEveryEvent(t *testing.T) {
 	t.Parallel()
 	s, _ := start(t)

@@ -22,7 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// start runs an API server without controllers, and returns it with an SDK client.
+// start runs an API server without controllers, and returns it with an SDK client. s.Must stores an object directly.
 func start(t testing.TB) (*apiservertest.Server, *sdk.Client) {
 	t.Helper()
 	s := apiservertest.Start(t, nil)
@@ -83,6 +83,7 @@ func TestObjectLifecycle(t *testing.T) {
 		t.Errorf("no defaults: %v", created.Spec)
 	case created.Kind != "Pod" || created.APIVersion != "v1":
 		t.Errorf("no type: %v", created.TypeMeta)
+	// The default field manager is the program's name, here that of the test binary.
 	case created.ManagedFields[0].Manager != "sdk.test":
 		t.Errorf("managed by %q", created.ManagedFields[0].Manager)
 	case wanted.UID != "" || wanted.Kind != "":
@@ -438,6 +439,7 @@ func TestListsAndPages(t *testing.T) {
 	}
 }
 
+// The list has 12 MB, well above gRPC's default limit of 4 MiB for one message.
 func TestALargeListIsComplete(t *testing.T) {
 	s, c := start(t)
 	for i := range 12 {
@@ -456,6 +458,7 @@ func TestALargeListIsComplete(t *testing.T) {
 	}
 }
 
+// WithID sets an idempotency key. A repeated call with that key returns its first result and writes nothing.
 func TestTheSameWriteUnderOneIDIsDoneOnce(t *testing.T) {
 	_, c := start(t)
 	ctx := sdk.WithID(t.Context(), "once")

@@ -108,6 +108,7 @@ func TestTheSDKWorksInAModuleOutside(t *testing.T) {
 	run("go", "mod", "init", "example.com/outside")
 	run("go", "get", published.Path+"/sdk@"+published.Version)
 	run("go", "build", "-o", "outside", ".")
+	// The test server's node is n1, the cache holds the program's one ConfigMap, and "inside" is not found.
 	if out := run(filepath.Join(dir, "m", "outside"), s.Socket); out != "n1 1 true\n" {
 		t.Errorf("the program printed %q, want n1 1 true", out)
 	}

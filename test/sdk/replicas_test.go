@@ -26,6 +26,9 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
+// This is the fixture for tests with several API servers. They share one journal, the in-memory datastore, so no Raft
+// is involved. A leaderless replica fails its leadership checks and writes with 503. Every client is clusterAdmin.
+
 var clusterAdmin = &user.DefaultInfo{Name: "admin", Groups: []string{user.SystemPrivilegedGroup, user.AllAuthenticated}}
 
 // replica is an additional API server on a test server's journal. It listens with TLS on loopback.
@@ -91,6 +94,7 @@ func (r *replica) waitForStreams(t *testing.T, want int32) {
 func configMapsAt(t *testing.T, replicas ...*replica) sdk.Objects[*corev1.ConfigMap] {
 	t.Helper()
 	roots := replicas[0].Client().Transport.(*http.Transport).TLSClientConfig.RootCAs
+	// All httptest servers share one certificate, which is valid for example.com.
 	credential := &sdk.Credential{TLS: &tls.Config{RootCAs: roots, ServerName: "example.com"}}
 	for _, r := range replicas {
 		credential.Servers = append(credential.Servers, r.Listener.Addr().String())

@@ -11,6 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
+// On its first call, the condition deletes a, restarts the API server (s.Down and s.Up), and stores two ConfigMaps
+// (s.Must). Wait must reconnect, ignore "other", and return the new a.
 func TestWaitSurvivesARestartAndAReplacement(t *testing.T) {
 	s, c := start(t)
 	configMaps := sdk.For[*corev1.ConfigMap](c).Namespace("default")

@@ -16,6 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
+// start (objects_test.go) runs an API server, which s.Down and s.Up restart without losing data. configMap(name) has
+// the value 1. s.Must stores it, and s.Churn also updates it n times, with the update's number under the key "turn".
+
 const testTimeout = 3 * time.Minute
 
 // nextEvent pulls the next event as "ADDED name=value".
@@ -132,7 +135,7 @@ func TestInvalidWatch(t *testing.T) {
 	}
 }
 
-// The watch has more events than its flow control window.
+// The watch has more events than its flow control window. The window is 256 events.
 func TestAWatchExceedsItsWindow(t *testing.T) {
 	s, c := start(t)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)

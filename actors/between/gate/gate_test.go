@@ -29,6 +29,10 @@ import (
 // leader, it passes commits (writes) and syncs (waits for earlier writes) to the registry, the actor that orders all
 // writes. It passes heartbeats to the liveness actor, and other nodes' responses to the link actor. All three are
 // fakes here.
+//
+// The kit runs the gate in virtual time. Play starts a fake actor, and Messages returns what that fake has received
+// since the last call. A sequence is a position in the journal, the Raft datastore, and an epoch identifies a leader's
+// term.
 
 const (
 	registry     = "control/registry"
@@ -54,7 +58,8 @@ type world struct {
 	read       func(context.Context) (uint64, error)
 }
 
-// run starts the gate of the leader n1, with receive as its registry, and calls body.
+// run starts the gate of the leader n1, with receive as its registry, and calls body. The fake journal reports the
+// sequence 17 for a sync, and 41 for a read index.
 func run(t *testing.T, receive func(actor.Context), body func(*world)) {
 	w := &world{t: t, leadership: gate.Leadership{Leads: true, Leader: "n1", Epoch: journal.Epoch{Incarnation: 1, Term: 4}}}
 	w.read = func(context.Context) (uint64, error) { return 41, nil }
@@ -95,7 +100,7 @@ func run(t *testing.T, receive func(actor.Context), body func(*world)) {
 // n2 is a worker node.
 var n2 = pki.Identity{Cluster: "c", Node: "n2", Machine: "machine2"}
 
-// send delivers a request from n2 to the gate.
+// send delivers a request from n2 to the gate. id is an arbitrary request ID, which the response repeats.
 func (w *world) send(kind messages.EnvelopeKind, id uint64, body []byte) {
 	w.sendAs(n2, kind, id, body)
 }
@@ -346,6 +351,7 @@ func TestHeartbeatResponseReachesSender(t *testing.T) {
 		}
 		w.kit.Tell(liveness.Heard{Number: numbers[1], Epoch: w.leadership.Epoch, Lease: 3 * time.Second})
 		e := w.response()
+		// The body has no heartbeat number. DecodeHeard fills in the caller's, here 9.
 		heard, err := envelope.DecodeHeard(e.Body, 9)
 		if err != nil || e.Id != 6 || e.Kind != messages.EnvelopeKind_ENVELOPE_KIND_HEARTBEAT_HEARD ||
 			heard != (liveness.Heard{Number: 9, Epoch: w.leadership.Epoch, Lease: 3 * time.Second}) {
@@ -359,6 +365,8 @@ func TestHeartbeatResponseReachesSender(t *testing.T) {
 	})
 }
 
+// A worker may have 100 pending requests. A server forwards for API clients, so it may have 1024. The registry never
+// responds here, and the gate forgets a request after 10 s.
 func TestPendingRequestsAreLimitedPerNode(t *testing.T) {
 	for limit, who := range map[uint64]pki.Identity{
 		100:  n2, // the registry queues 1024, shared with other writers

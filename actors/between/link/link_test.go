@@ -26,6 +26,8 @@ import (
 
 // The link is the actor that forwards a node's commits (writes), reads and heartbeats to the leader's gate actor,
 // and returns the responses. The tests play the servers' gates and the local actor that sends the requests.
+//
+// Time is virtual. kit.Messages returns what a fake actor has received since the last call.
 
 const requester = "node/pods"
 
@@ -347,6 +349,8 @@ func TestALostLeader(t *testing.T) {
 	})
 }
 
+// A Sync waits for all earlier writes. The leader reports the sequence number of its last write, here 12, and the link
+// replies once n9's copy of the cluster state has reached it. That takes a minute here.
 func TestSyncWaitsForLocalReplica(t *testing.T) {
 	run(t, func(w *world) {
 		w.leader = "n1"
@@ -397,6 +401,8 @@ func TestUnexpectedResponsesAreIgnored(t *testing.T) {
 	})
 }
 
+// A valid response has version 1 and kind 2 (CHANGES_COMMITTED). After an unreadable response, the commit may have been
+// applied. After an explicit rejection (Unanswered), it was not. The loop replaces the request ID 0.
 func TestBadResponsesFailTheCommit(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer *messages.Envelope
@@ -422,6 +428,7 @@ func TestBadResponsesFailTheCommit(t *testing.T) {
 	}
 }
 
+// The link holds at most 1024 pending requests (maxPending in state.go).
 func TestPendingRequestsAreLimited(t *testing.T) {
 	run(t, func(w *world) {
 		w.leader = "n1"

@@ -17,6 +17,8 @@ import (
 
 // The leader allocates floating (virtual) IPs from a pool. An address's owner is the API or a Service, and its
 // holder is the node that announces it. An owner's IPv4 and IPv6 addresses should have the same holder.
+//
+// The IPv4 subnet, lan in state_test.go, is 10.0.0.0/24, so n2 has 10.0.0.2 and fd00::2.
 
 var lan6 = netip.MustParsePrefix("fd00::/64")
 
@@ -73,6 +75,8 @@ func (w *dualStackWorld) expect(owner floating.Owner, want string) {
 	}
 }
 
+// The API gets the first free address of each family, and web the next. In IPv6 these are ::5 and ::6, because the
+// nodes and another host use ::1 to ::4. Both of web's addresses move when its holder stops responding in one family.
 func TestBothFamiliesHaveOneHolder(t *testing.T) {
 	w, web := newDualStackWorld(t, "10.0.0.200-10.0.0.205,fd00::/64"), floating.ServiceOwner("a", "web")
 	w.answers["fd00::4"] = true // another host

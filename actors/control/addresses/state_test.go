@@ -39,6 +39,8 @@ type world struct {
 	writes      int
 }
 
+// newWorld returns the nodes n1 to n5 at 10.0.0.1 to 10.0.0.5. n1 is the leader, and all serve both ingress ports. Two
+// addresses of the pool must never be allocated: n5's, and the foreign host's 10.0.0.202.
 func newWorld() *world {
 	w := &world{now: time.Unix(1e9, 0), unreachable: map[string]bool{}, agentDown: map[string]bool{}, foreign: onLAN(202)}
 	w.pool = mustPool("10.0.0.5,10.0.0.200-10.0.0.205") // with a node's address
@@ -272,6 +274,7 @@ func TestLeases(t *testing.T) {
 	}}
 	nodes := newWorld().nodes
 	nodes[0].failureTimeout, nodes[4].failureTimeout = 4*time.Second, time.Minute
+	// The leases are in seconds, for the API, the ingress and the Service.
 	for _, want := range [][3]int{{4, 8, 64}, {600, 600, 64}} { // with three servers, then with two
 		all := grants(table, nodes)
 		if got := [3]int{all["n1"][0].LeaseSeconds, all["n1"][1].LeaseSeconds, all["n5"][0].LeaseSeconds}; got != want {

@@ -22,6 +22,9 @@ import (
 
 // The catalog lists the images that were loaded into the cluster. Older releases store it in an annotation. The
 // controller migrates it to ClusterImage objects, and then maintains the annotation as a copy for older agents.
+//
+// An Index reads the catalog from either form, and InObjects reports whether the migration is complete. r.run(20, …)
+// allows more writes than these small catalogs need.
 
 // catalogOf returns a catalog of the images app:from to app:to-1. version determines their digests.
 func catalogOf(from, to int, version string) imagecatalog.Catalog {
@@ -96,6 +99,7 @@ func (r *replica) pending() []command.Change {
 	return New(journal.NewHub(r.state))(nil).Decide(time.Time{}).Changes
 }
 
+// The migration takes five writes: one object for each of the four images, and then the annotation.
 func TestTheMigrationSurvivesLeaderChangesAndOlderWriters(t *testing.T) {
 	before, after := catalogOf(0, 4, "1"), catalogOf(2, 6, "2")
 	for progress := range 6 { // at 5, the migration is complete before the older server writes
@@ -110,6 +114,8 @@ func TestTheMigrationSurvivesLeaderChangesAndOlderWriters(t *testing.T) {
 	}
 }
 
+// Two things block the migration: a node that supports only the annotation, and a user's CRD with the name of the
+// ClusterImage resource. Only the old node is reported as mere information.
 func TestTheMigrationWaitsForOlderNodesAndAUsersCRD(t *testing.T) {
 	old := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "old"}}
 	old.Status.NodeInfo.KubeletVersion, old.Status.DeclaredFeatures = "v1.36.8+troupe.old", []string{string(features.ClusterImages)}
@@ -157,6 +163,8 @@ func TestTheCopyEndsAtItsLimitAfterOlderAgentsAreLockedOut(t *testing.T) {
 	}
 }
 
+// CopyOf marks the catalog as migrated, but this replica has none of its objects. A worker must then use the
+// annotation. The Pod under an image's key represents a damaged object.
 func TestReadersOfAnIncompleteReplica(t *testing.T) {
 	c := catalogOf(0, 2, "1")
 	c.CopyOf = c.ID

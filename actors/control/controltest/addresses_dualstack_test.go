@@ -23,8 +23,12 @@ import (
 	"github.com/troupe-sh/troupe/api/ingressnet"
 )
 
-// These tests cover floating (virtual) IPs, which the leader allocates from the pool given to setPool. The API gets
-// the first address of each family. The helpers are in addresses_test.go and gateways_test.go.
+// These tests cover floating (virtual) IPs, which the leader allocates from the pool given to setPool. The API gets the
+// first address of each family. Without a usable pool, a LoadBalancer Service gets the nodes' own addresses.
+// wantFloatingAddresses (addresses_test.go) checks the Service's status in both cases.
+//
+// bothFamilies (dualstack_test.go) turns on IPv6, with pods in fd77:1::/56 and Services in fd77:2::/124. w.want checks
+// that its first argument contains the others, and w.Why is the output of "troupe why".
 
 // routedPool is a network in which the leader can probe nothing.
 type routedPool struct{}
@@ -56,6 +60,8 @@ func runWithAnIPv6Node(t *testing.T, options clusternet.Options, body func(w gat
 	}, builtin.FloatingAddresses(addresses.Host{Prober: routedPool{}, APIPort: 7420}, nil, ""))
 }
 
+// A pool with only IPv6 addresses does not serve this Service, whose primary family is IPv4. An IPv4 pool gives it one
+// address, and a pool with both families two.
 func TestADualStackLoadBalancerFollowsThePool(t *testing.T) {
 	runWithAnIPv6Node(t, bothFamilies, func(g gatewayWorld) {
 		w := g.World
@@ -97,6 +103,7 @@ func TestAGatewayHasBothFamilies(t *testing.T) {
 		gateway := w.create("Gateway", "web", "spec: {gatewayClassName: troupe, listeners: [{name: http, port: 80, protocol: HTTP}]}")
 		w.want(w.status(gateway), `"value":"203.0.113.1"},{"type":"IPAddress","value":"2001:db8::1"`)
 		slice, _ := w.Get(api.Key{Resource: "endpointslices.discovery.k8s.io", Namespace: "kube-system", Name: "troupe-ingress-http-ipv6"}).(*discoveryv1.EndpointSlice)
+		// The built-in ingress has an IPv6 cluster IP. Its endpoint is the first address of the node's pod CIDR.
 		w.want(fmt.Sprint(w.Get(ingressnet.Service).(*corev1.Service).Spec.ClusterIPs, slice), "fd77:2::", "[fd77:1::1]")
 
 		setPool(w.World, "leader", "203.0.113.200/30,2001:db8::200/120")

@@ -12,8 +12,11 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 )
 
-// LoadBalancer Services get floating (virtual) IPs from a pool, and one node, the holder, announces each. See
-// addresses_test.go for the helpers.
+// LoadBalancer Services get floating (virtual) IPs from a pool, and one node, the holder, announces each. The API takes
+// the pool's first address, so the first Service gets 10.0.0.201.
+//
+// runOnLAN (addresses_test.go) starts three nodes in 10.0.0.0/24. wantAddressProblem checks that a Service has no
+// address, an Event with the reason, and the text in the output of "troupe why".
 
 // MetalLB's and kube-vip's annotations let Services of one namespace share an address, unless their ports or traffic
 // policies conflict. A shared address has one holder, and moves for all its Services together.

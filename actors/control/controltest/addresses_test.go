@@ -27,6 +27,9 @@ import (
 // With an address pool, the leader allocates a floating (virtual) IP to the API, which gets the first, and to each
 // LoadBalancer Service. It grants each address to one node, the holder, and probes the LAN for failed holders and
 // foreign hosts. Without a pool, a Service gets the nodes' own addresses. w.Why is the output of "troupe why".
+//
+// Events are written as "REASON×COUNT". floating.Key names the stored table of allocations. w.Journal.Hub() is the
+// cluster state, whose Seq counts all writes.
 
 // lan is a subnet in which the listed hosts answer.
 type lan struct {
@@ -79,7 +82,8 @@ func (l *lan) Probe(_ context.Context, targets []netip.Addr) (map[netip.Addr]flo
 	return results, nil
 }
 
-// runOnLAN starts a control tree with the servers leader, n2 and n3.
+// runOnLAN starts a control tree with the servers leader, n2 and n3. Their addresses are 10.0.0.1 to 10.0.0.3. The
+// control tree is the set of the leader's controllers, and runs in virtual time here.
 func runOnLAN(t *testing.T, body func(w *controltest.World, l *lan)) {
 	l := &lan{hosts: []string{"10.0.0.2", "10.0.0.3"}}
 	controltest.RunWith(t, actors.ControlDeps{}, func(w *controltest.World) {
@@ -205,6 +209,8 @@ func TestPendingServicesSayWhy(t *testing.T) {
 	})
 }
 
+// The leader probes every 500 ms, so about 20 times in 10 s. Once its link is up, it finds a foreign host at 10.0.0.201
+// and allocates the next address.
 func TestAnAddressThatCannotBeProbedIsNotAllocated(t *testing.T) {
 	runOnLAN(t, func(w *controltest.World, l *lan) {
 		l.set("10.0.0.2", "10.0.0.3", "10.0.0.201")
@@ -253,6 +259,7 @@ func TestOnlyAFailureCausesWrites(t *testing.T) {
 		seq, probes := w.Journal.Hub().Seq(), l.probes()
 		w.Fail("control/controllers/addresses")
 		w.Advance(time.Minute)
+		// A minute has about 120 rounds of probes.
 		if w.Journal.Hub().Seq() != seq || l.probes()-probes < 100 {
 			t.Errorf("%d writes during %d probes", w.Journal.Hub().Seq()-seq, l.probes()-probes)
 		}

@@ -19,12 +19,16 @@ import (
 	"github.com/troupe-sh/troupe/api/strategy"
 )
 
+// The leader maintains the Service default/kubernetes (api.APIService), whose endpoints are the server nodes. It gets
+// the first address of the fixture's Service range, 10.96.0.0/16. w.Silence stops a node's heartbeats.
+
 var (
 	apiEndpointsKey = api.Key{Resource: "endpoints", Namespace: "default", Name: "kubernetes"}
 	anySlice        = api.Key{Resource: "endpointslices.discovery.k8s.io", Namespace: "default"}
 )
 
-// serverNode returns a server's Node as its agent writes it.
+// serverNode returns a server's Node as its agent writes it. JournalAnnotation holds the server's Raft ID, and a worker
+// node has none.
 func serverNode(name, address string) *corev1.Node {
 	return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{
 		api.AddressAnnotation: address, api.JournalAnnotation: "id-of-" + name,

@@ -16,6 +16,10 @@ import (
 
 // Troupe issues the certificates of Ingresses itself, here from the fake CAs in certificates_fixture_test.go. w.pair
 // reads a Secret's key pair, and w.wantWhy checks the output of "troupe why".
+//
+// Certificates come from the cluster's local CA (fromCA) until w.configureACME selects the ACME CA (fromACME). Its
+// arguments are further settings, as keys and values. An ACME certificate lasts certificateLifetime, and is renewed
+// after about two thirds of that.
 
 const certManagerResource = "certificates.cert-manager.io"
 
@@ -84,8 +88,9 @@ func TestCertManagerArrivesAndLeaves(t *testing.T) {
 	})
 }
 
-// A Certificate that stays Issuing without a next private key is stuck on the key in Troupe's Secret. Troupe deletes
-// a local certificate to unblock it. A trusted ACME certificate is kept for now, with advice to the user.
+// A Certificate that stays Issuing without a next private key is stuck on the key in Troupe's Secret. Troupe deletes a
+// local certificate to unblock it. A trusted ACME certificate is kept for now, with advice to the user. Troupe acts
+// after the Certificate has been stuck for a minute.
 func TestCertManagerCannotReuseTheKey(t *testing.T) {
 	for _, issuer := range []string{fromCA, fromACME} {
 		t.Run(issuer, func(t *testing.T) {

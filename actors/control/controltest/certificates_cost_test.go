@@ -44,6 +44,7 @@ func TestCertificateCostGrowsWithTheInput(t *testing.T) {
 			return (after.Mallocs - before.Mallocs) / uint64(n)
 		}
 		perItem(1) // initializes the codecs
+		// With linear growth, the cost per item is constant. Quadratic growth would make it up to eight times as high.
 		small, large := perItem(25), perItem(200)
 		if t.Logf("%s: %d allocations for each of 25, and %d for each of 200", name, small, large); large > small*3/2 {
 			t.Errorf("%s: the cost grows faster than the input", name)

@@ -24,6 +24,7 @@ func TestTheDefaultCertificateSavesAnOrder(t *testing.T) {
 			ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: ingressapi.DefaultCertificate.Name},
 			Data:       map[string][]byte{corev1.TLSCertKey: chain, corev1.TLSPrivateKeyKey: key},
 		})
+		// Each host would get its own Secret, tlsKey(host). Only other.test is outside the wildcard.
 		w.createIngress("shop", "shop.home.test", "other.test")
 		w.Advance(20 * time.Second)
 		w.wantCertificate(tlsKey("other.test"), fromACME, "other.test")

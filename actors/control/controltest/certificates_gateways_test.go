@@ -13,6 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/features"
 )
 
+// The fixture has one node, n1, and a fake ACME CA that completes every order. w.configureACME selects that CA and
+// replaces all settings. namespace-limit is the number of orders that a namespace may place in a day. A host belongs to
+// the namespace that used it first. wantWhy and Why query "troupe why".
+
 // Troupe fills the Secret that a Gateway's listeners refer to, once an issuer is configured and the nodes support
 // it. It skips listeners without a hostname, with an invalid or foreign Secret, or with a host that another
 // namespace owns. The fixtures are in certificates_fixture_test.go and gateways_test.go.

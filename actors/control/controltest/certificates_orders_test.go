@@ -9,15 +9,19 @@ import (
 	"github.com/troupe-sh/troupe/api/certificate"
 )
 
-// These tests order certificates for Ingresses from the fake ACME CA in certificates_fixture_test.go. shop is a host
-// name, wantOrders counts all orders so far, and wantWhy checks the output of "troupe why".
+// These tests order certificates for Ingresses from the fake ACME CA in certificates_fixture_test.go, one for each
+// host. shop is shop.example.org. wantOrders counts all orders so far, and wantWhy checks the output of "troupe why".
+// advanceErr fails each poll of an order, and validationFailed is the final error "the CA could not connect".
+// changeLeader restarts the certificate controller.
 
 // reportOrder makes the CA return status for every poll, with a Retry-After of a day.
 func (w certificateWorld) reportOrder(status certificate.OrderStatus) {
 	w.ca.edit(func(s *caState) { s.progress = &certificate.Progress{OrderStatus: status, RetryAfter: 24 * time.Hour} })
 }
 
-// An order that is never validated is replaced. A finalized order is polled until its certificate arrives.
+// An order that is never validated is replaced. A finalized order is polled until its certificate arrives. A slow order
+// is reported after 5 minutes, and validation times out after an hour. Despite the Retry-After, polls are at most 10
+// minutes apart.
 func TestASlowOrderIsExplainedAndPolled(t *testing.T) {
 	runWithIssuer(t, func(w certificateWorld) {
 		w.configureACME()
@@ -43,6 +47,8 @@ func TestASlowOrderIsExplainedAndPolled(t *testing.T) {
 	})
 }
 
+// While the CA reports a failed validation but keeps the order open, Troupe waits 10 minutes. It then backs off and
+// places a new order.
 func TestAnOrderWithARepeatableFailureIsReportedAndEnded(t *testing.T) {
 	runWithIssuer(t, func(w certificateWorld) {
 		w.configureACME()
@@ -58,6 +64,8 @@ func TestAnOrderWithARepeatableFailureIsReportedAndEnded(t *testing.T) {
 	})
 }
 
+// The certificate lasts 9 hours, and its renewal fails until the last 30 minutes. The backoff would be hours by then,
+// but shrinks to 15 minutes near the expiry.
 func TestBackoffDoesNotOutlastAShortCertificate(t *testing.T) {
 	runWithIssuer(t, func(w certificateWorld) {
 		w.configureACME()
@@ -106,11 +114,13 @@ func TestANamespaceLeavesOthersAShareOfADomain(t *testing.T) {
 		w.changeLeader()
 		w.Put(newIngress("kube-public", "second", "", "second.example.org"))
 		w.createIngress("shop", shop, "elsewhere.test")
+		// Two days (LimitPeriod) later, second.example.org and elsewhere.test are ordered, but shop still waits.
 		w.wantOrders(1 + 40 + 2 + w.ca.state().renewals)
 		w.wantWhy(tlsKey(shop), "its share of Let's Encrypt's limit for example.org")
 
 		w.Advance(5 * certificate.LimitPeriod)
 		w.wantCertificate(tlsKey(shop), fromACME, shop)
+		// The controller stores a record for each certificate. Four are in use: first, second, shop and elsewhere.
 		if left := w.records(); len(left) != 4 {
 			t.Errorf("unused records are left after a week: %v, want 4", left)
 		}

@@ -21,6 +21,12 @@ import (
 // from an ACME CA once that is configured. Each certificate has an actor (w.children) and a record of its progress
 // in kube-system (w.records). w.ca scripts the ACME CA, and w.wantWhy checks the output of "troupe why". See
 // certificates_fixture_test.go.
+//
+// w.configureACME takes further settings as keys and values. In the CA's script, placeErr fails new orders, advanceErr
+// fails polls, and processing keeps orders pending. checkProblem is the result of the self-check, Troupe's own test of
+// a challenge before the CA validates it. advanced counts the polls, and wantOrders all orders, including rejected
+// ones. newIngress takes a namespace, a name, a secretName and hosts. Without a secretName, each host gets the Secret
+// tlsKey(host).
 
 const (
 	shop     = "shop.example.org"
@@ -199,6 +205,8 @@ func TestFailedValidationsBackOff(t *testing.T) {
 
 var wrongDNS = &certificate.Problem{Reason: certificate.WrongDNS, Message: "it has no DNS record"}
 
+// While the self-check fails, the CA validates anyway after 30 s, then after 15 minutes, and then after an hour. The
+// self-check itself is repeated at least once a minute.
 func TestWrongDNSCostsFewValidationsAndACorrectionActsSoon(t *testing.T) {
 	runWithIssuer(t, func(w certificateWorld) {
 		w.configureACME()
@@ -227,6 +235,8 @@ func TestTheCAOverrulesAFailingSelfCheck(t *testing.T) {
 	})
 }
 
+// The fake CA's certificates last 9 hours. The renewal must happen between 59% and 68% of that time. info is the CA's
+// renewal information (RFC 9773), whose Start and End suggest when to renew.
 func TestRenewal(t *testing.T) {
 	runWithIssuer(t, func(w certificateWorld) {
 		w.configureACME("namespace-limit", "1") // which renewals bypass
@@ -280,6 +290,8 @@ func TestWildcardsNeedDNS01(t *testing.T) {
 	})
 }
 
+// namespace-limit is the number of orders that a namespace may place in LimitPeriod, a day. In the end, only shop and
+// other.test need a record.
 func TestNamespaceLimit(t *testing.T) {
 	runWithIssuer(t, func(w certificateWorld) {
 		w.configureACME("namespace-limit", "20")
@@ -536,6 +548,7 @@ func TestCertificatesOfANamespaceAreLimited(t *testing.T) {
 		w.Put(newIngress("kube-public", "other", "", "other.test"))
 		w.remove(api.Key{Resource: ingressapi.Ingresses, Namespace: "default", Name: "z"})
 		w.wantCertificate(secretKey("kube-public", "tls-other.test"), fromCA, "other.test")
+		// x and y have 170 certificates each, and a.test and other.test one each.
 		if n := len(w.children()); n != 342 {
 			t.Errorf("%d actors, want one for each of 342 certificates", n)
 		}
@@ -573,6 +586,8 @@ func TestRetryAfterOutlastsEditsOfTheIngress(t *testing.T) {
 	})
 }
 
+// Local certificates last 90 days. localAge backdates this one, so that it would expire after two hours, while the ACME
+// CA's Retry-After lasts three.
 func TestALocalCertificateIsRenewedWhileACMEFails(t *testing.T) {
 	runWithIssuer(t, func(w certificateWorld) {
 		w.ca.edit(func(s *caState) { s.localAge = 90*24*time.Hour - 2*time.Hour })

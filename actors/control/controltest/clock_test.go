@@ -30,6 +30,8 @@ func stepTreeClock(w *controltest.World, step time.Duration) {
 	w.Advance(3 * mailbox.StepCheck)
 }
 
+// The cluster's local CA and the certificate for the host shop are created while the clock is far ahead. The first step
+// also leaves the year 2000, in which virtual time starts.
 func TestClockStepsRenewALocalCertificate(t *testing.T) {
 	runWithIssuer(t, func(w certificateWorld) {
 		w.Clock.Step(wallclock.Earliest.Sub(w.Clock.Now()) + time.Hour + farAhead)
@@ -50,6 +52,8 @@ func TestClockStepsRenewALocalCertificate(t *testing.T) {
 	})
 }
 
+// The fake ACME CA has the correct time, and its certificates last 9 hours. They look expired to a leader whose clock
+// is far ahead.
 func TestClockCorrectionEndsAnACMEBackoff(t *testing.T) {
 	runWithIssuer(t, func(w certificateWorld) {
 		w.configureACME()
@@ -61,6 +65,7 @@ func TestClockCorrectionEndsAnACMEBackoff(t *testing.T) {
 	})
 }
 
+// An unused certificate is kept for a day of elapsed time, so the re-created Ingress needs no second order.
 func TestClockJumpKeepsAnUnusedCertificate(t *testing.T) {
 	runWithIssuer(t, func(w certificateWorld) {
 		w.configureACME()
@@ -73,6 +78,7 @@ func TestClockJumpKeepsAnUnusedCertificate(t *testing.T) {
 	})
 }
 
+// An Event expires an hour after its last update.
 func TestClockStepsDoNotChangeTheAgeOfEvents(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		for _, step := range []time.Duration{farAhead, -farAhead} {
@@ -115,6 +121,7 @@ func TestAClockAheadKeepsARepeatedEventForAnHour(t *testing.T) {
 	}
 }
 
+// The Deployment's one pod never becomes ready, and its progress deadline is the default of 10 minutes.
 func TestClockStepsDoNotMoveAProgressDeadline(t *testing.T) {
 	for _, step := range []time.Duration{farAhead, -farAhead} {
 		controltest.Run(t, func(w *controltest.World) {

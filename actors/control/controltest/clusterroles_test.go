@@ -13,6 +13,8 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
+// The fixture creates Kubernetes' default roles, and the test calls the aggregation controller itself. Reset starts it,
+// Changed notifies it of a change, and Decide returns its writes.
 func TestClusterRolesAreAggregated(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Advance(time.Second) // the default roles

@@ -18,6 +18,9 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
+// controltest.Run starts the leader's controllers in virtual time, and each write returns after they have reacted. No
+// node runs pods, so a pod stays unready until makeImageReady. Events are written as "REASON×COUNT".
+
 // deployment returns the Deployment web with n replicas, maxSurge 1 and maxUnavailable 0.
 func deployment(n int32, image string) *appsv1.Deployment {
 	return &appsv1.Deployment{
@@ -126,6 +129,7 @@ func TestDeploymentRollsOutAndBack(t *testing.T) {
 			t.Errorf("replica sets %v, the first was %v; %v", sets, first, getDeployment(w).Annotations)
 		}
 		reasons := w.Reasons("default", "web")
+		// The creation scales once, and the first rollout three times up and three times down.
 		if n := len(slices.DeleteFunc(reasons, func(r string) bool { return !strings.HasPrefix(r, "ScalingReplicaSet×") })); n < 7 {
 			t.Errorf("events: %v", reasons)
 		}
@@ -141,6 +145,7 @@ func TestABrokenRolloutKeepsItsLimitsAndExceedsItsDeadline(t *testing.T) {
 		makeImageReady(w, "a")
 		setImage(w, "broken")
 		w.Advance(29 * time.Second)
+		// Of 4 replicas, at least 3 must be available, and at most 5 pods may exist.
 		wantCounts(t, "at maxSurge and maxUnavailable", podsByImage(w), map[string]int{"a": 3, "broken": 2})
 		if c := deploymentConditions(w); c["Progressing"] != "True ReplicaSetUpdated" || c["Available"] != "True MinimumReplicasAvailable" {
 			t.Errorf("before the deadline: %v", c)
@@ -213,10 +218,12 @@ func TestScaledAmidARollout(t *testing.T) {
 		wantCounts(t, "the example of Kubernetes' documentation", podsByImage(w), map[string]int{"a": 8, "broken": 5})
 		updateDeployment(w, func(d *appsv1.Deployment) { d.Spec.Replicas = new(int32(15)) })
 		makeImageReady(w, "a")
+		// 15 replicas and a surge of 3 allow 18 pods, which are divided in the ratio 8 to 5.
 		wantCounts(t, "scaled in proportion", podsByImage(w), map[string]int{"a": 11, "broken": 7})
 	})
 }
 
+// The images v0 to v5 are the revisions 1 to 6. The current ReplicaSet and two old ones remain.
 func TestTheHistoryIsLimited(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		d := deployment(1, "v0")
@@ -303,6 +310,7 @@ func TestARefusedReplicaSetIsACondition(t *testing.T) {
 	})
 }
 
+// w.Fail restarts an actor: that of this Deployment, its supervisor, and the registry, which orders all writes.
 func TestARestartAmidARolloutChangesNothing(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(deployment(3, "a"))

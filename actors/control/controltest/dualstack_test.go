@@ -26,6 +26,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/features"
 )
 
+// The fixture's IPv4 ranges are 10.244.0.0/16 for pods and 10.96.0.0/16 for Services (controltest.go). runBackend(w,
+// service, name, ip) in services_test.go adds a ready pod that the Service selects.
+
 var bothFamilies = clusternet.Options{Pods6: netip.MustParsePrefix("fd77:1::/56"), Services6: netip.MustParsePrefix("fd77:2::/124")}
 
 func runDualStack(t *testing.T, body func(w *controltest.World)) {

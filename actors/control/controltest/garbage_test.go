@@ -14,6 +14,9 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
+// The garbage collector runs with the leader's other controllers in virtual time, and each write returns after they
+// have reacted. w.Fail restarts it. w.Reasons lists an object's Events as "REASON×COUNT".
+
 // owned returns a ConfigMap with ownerReferences to the given ConfigMaps.
 func owned(name string, owners ...api.Object) *corev1.ConfigMap {
 	c := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name}}

@@ -103,6 +103,7 @@ func TestAGatewayIsPublishedWhileItsClassExists(t *testing.T) {
 		w.want(w.status(class), `"reason":"Accepted"`, `{"name":"HTTPRoute"}`)
 		w.want(w.status(gateway), `"value":"10.0.0.1"`, `"observedGeneration":1,"reason":"Programmed"`)
 		w.want(w.Why(gateway), "is served at 10.0.0.1")
+		// Unsettled would mean that the status has no conditions yet, or reports a problem.
 		if gatewayapi.Unsettled(w.Get(gateway).(*api.Custom)) {
 			t.Errorf("unsettled: %s", w.status(gateway))
 		}
@@ -126,6 +127,8 @@ func TestAGatewayIsPublishedWhileItsClassExists(t *testing.T) {
 	})
 }
 
+// A missing backend shows in the status immediately, but causes an Event only after 10 s, because a manifest may create
+// the Service after the route.
 func TestARouteKeepsAnotherControllersStatus(t *testing.T) {
 	const foreign = `{"conditions":[],"controllerName":"example.org/other","future":1,"parentRef":{"name":"theirs"}}`
 	runWithGateways(t, func(w gatewayWorld) {

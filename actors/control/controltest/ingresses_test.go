@@ -76,6 +76,7 @@ func TestStatusListsTheNodesThatServe(t *testing.T) {
 		reportIngressStatus(w, "b", serving)
 		expectIngressAddresses(w, shop, "192.0.2.1 192.0.2.2")
 
+		// shop names no class, so Troupe stops serving it when another controller's IngressClass appears.
 		w.Put(&networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "nginx"}, Spec: networkingv1.IngressClassSpec{Controller: "k8s.io/ingress-nginx"}})
 		expectIngressAddresses(w, shop, "")
 		expectIngressWhy(w, shop, "set spec.ingressClassName to troupe or nginx")
@@ -123,6 +124,8 @@ func TestAnIngressLearnsThatItLostAPathOrAHost(t *testing.T) {
 	})
 }
 
+// shop's auth-url points to a host that kube-public serves, which shop must allow with SSOAnnotation. The Event must
+// name that annotation, but must not reveal the other namespace.
 func TestAnEventHidesTheNamespaceThatServesALoginHost(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addIngressNode(w, "a", "192.0.2.1", serving)
@@ -149,6 +152,7 @@ func TestWhyAndEvents(t *testing.T) {
 		addIngressNode(w, "a", "192.0.2.1", serving)
 		shop := addIngress(w, "default", "shop", map[string]string{ingressapi.NginxPrefix + "enable-opentelemetry": "true"})
 		expectIngressWhy(w, shop, "has a problem: the Service web does not exist; annotation nginx.ingress.kubernetes.io/enable-opentelemetry is not supported and is ignored")
+		// A missing Service causes an Event after 10 s.
 		w.Advance(11 * time.Second)
 		if got, want := strings.Join(w.Reasons("default", "shop"), " "), "ServiceNotFound×1 UnsupportedAnnotation×1"; got != want {
 			t.Errorf("events: %q, want %q", got, want)

@@ -18,6 +18,10 @@ import (
 // The Service kube-system/troupe-ingress leads to the built-in ingress proxies. It also records the port claim: the
 // ports that the ingress reserves on the nodes, and exceptions for namespaces that used a port first.
 // expectBalancerIngress checks each Service's addresses, followed by its Events as "REASON×COUNT".
+//
+// addIngressNode (ingresses_test.go) adds a node with its address and its proxy's status: serving means ports 80 and
+// 443, and "" that there is no report yet. service (services_test.go) uses port 80 in the namespace default. A
+// LoadBalancer Service gets the address of each node on which its port is free.
 
 // expectPortClaim checks the reserved ports and their exceptions, as in "[80 443]443=NAMESPACE".
 func expectPortClaim(w *controltest.World, want string) {
@@ -91,6 +95,7 @@ func TestTheIngressYieldsToTheNamespaceThatHadAPortFirst(t *testing.T) {
 			t.Errorf("the reinstalled controller has %q", got)
 		}
 		w.Delete(defaultKey("services", "again"))
+		// An unused exception expires after 10 minutes. The pod's hostPort still uses the one for 443.
 		w.Advance(12 * time.Minute)
 		expectPortClaim(w, "[80 443]443=default")
 	})

@@ -19,6 +19,9 @@ import (
 	"github.com/troupe-sh/troupe/api/dnsport"
 )
 
+// The controller of package initial creates the objects that every cluster has. controltest.Run has already run it
+// once, with the Service range 10.96.0.0/16. w.Journal.Hub() is the cluster state.
+
 // As in Kubernetes, a start restores missing roles and rules, keeps added rules, and skips roles that opt out.
 func TestNextLeaderRestoresDefaultRoles(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
@@ -91,7 +94,8 @@ func TestDefaultRolesAreComparedAgainOnlyAfterAFailedWrite(t *testing.T) {
 	})
 }
 
-// An older cluster's NetworkPolicies may allow only the previous DNS port, so the annotation is never added later.
+// An older cluster's NetworkPolicies may allow only the previous DNS port, so the annotation is never added later. The
+// annotation is on the Namespace dnsport.Holder, and removing it imitates an older cluster.
 func TestOnlyANewClusterGetsTheStandardDNSPort(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		if w.Advance(time.Second); !dnsport.IsStandard(w.Get(dnsport.Holder)) {

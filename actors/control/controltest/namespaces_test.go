@@ -139,6 +139,9 @@ func TestNamespaceDeletionDeletesPodsFirst(t *testing.T) {
 	})
 }
 
+// The test sends creations directly to the registry, the actor that orders all writes, without waiting for them. Each
+// must be rejected, or be deleted with the namespace. Every second ConfigMap has a finalizer, and the controller
+// deletes 500 objects per batch.
 func TestNamespaceDeletionWithConcurrentWrites(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "x"}})

@@ -41,6 +41,7 @@ func TestTaintsFollowConditions(t *testing.T) {
 			do   func()
 			want []string
 		}{
+			// A new Node has no Ready condition, which counts as Unknown.
 			{func() {}, []string{"mine", corev1.TaintNodeUnreachable}},
 			// The key appears twice: for NoSchedule and for NoExecute.
 			{func() { setReady(corev1.ConditionFalse) }, []string{"mine", corev1.TaintNodeNotReady, corev1.TaintNodeNotReady}},
@@ -63,6 +64,7 @@ func TestTaintsFollowConditions(t *testing.T) {
 }
 
 // An agent that reports no Troupe version is outdated. Its warning is repeated after each Reminder period.
+// addNodeWithVersion sets the kubeletVersion, in which Troupe's version follows "+troupe.". "×2" is the Event's count.
 func TestAnUnsupportedVersionIsReported(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNodeWithVersion(w, "old", "v1.36.3+troupe")

@@ -20,6 +20,10 @@ import (
 
 // runWithDisks (persistentvolumes_test.go) starts the nodes a, b and c with fake disks, and a pod whose PVC has a
 // built-in volume on b. w.Silence makes a node unreachable.
+//
+// The PVC is default/data. w.status() is the volume's location and state, and its Trouble is the reason of a lasting
+// failure. A request without a Repository uses the one named default. w.locked gives access to the fake disks
+// (persistentvolumes_machines_test.go).
 
 // repository returns the Secret that configures a backup repository, at NODE:/PATH or in S3.
 func repository(name, location string) *corev1.Secret {
@@ -77,7 +81,8 @@ func TestBackupsOnOwnNodeAreNotTrusted(t *testing.T) {
 	})
 }
 
-// The Secret has no status, and the volume's status is that of an earlier release.
+// The Secret has no status, and the volume's status is that of an earlier release. mustExist records for each backup
+// whether it required an existing repository. Only the first may create one.
 func TestUnverifiedRepositoryMustExistAfterFirstBackup(t *testing.T) {
 	runWithDisks(t, nil, func(w *volumeWorld) {
 		w.Create(repository("default", "b:/backups"))
@@ -112,6 +117,7 @@ func TestOrphanedDataIsFoundAndAdopted(t *testing.T) {
 		if failure := w.request(persistent.Request{Verb: persistent.Adopt, Node: "b", Disk: own}); !strings.Contains(failure, "belongs to a volume") {
 			t.Errorf("adopting a disk in use: %q", failure)
 		}
+		// The only disk, written as NODE/ID, is now on c. It has the pod's latest data, and is marked as used.
 		w.locked(func() { w.data, w.live = map[string]int{"c/disk-moved": w.written}, "c/disk-moved" })
 		w.Advance(time.Minute)
 		w.expectWhy(`node c has orphaned data of this PVC: "troupe volume adopt -n default data"`, "restore")
@@ -139,8 +145,9 @@ func TestOrphanedDataIsFoundAndAdopted(t *testing.T) {
 	})
 }
 
-// The cluster state is backed up every 10 minutes, even across a restart. It stays with the first repository until
-// one is named default. A failed backup is reported and retried.
+// The cluster state is backed up every 10 minutes, even across a restart. It stays with the first repository until one
+// is named default. A failed backup is reported and retried. m.states lists the directories of the backups since the
+// last check, and m.full names a node whose backups fail.
 func TestStateBackupSchedule(t *testing.T) {
 	m := &diskNodes{}
 	deps := actors.ControlDeps{Disks: m.disks, StateBackups: persistentvolumes.StateBackups{Interval: 10 * time.Minute, Keep: 7}}

@@ -23,6 +23,10 @@ import (
 // (persistentvolumes_test.go) starts a pod whose PVC has a built-in volume on node b, and addRepository puts a
 // backup repository on a. w.annotate sets a troupe.sh/ annotation of the PVC, w.Silence makes a node unreachable,
 // and w.expectWhy takes one text that must appear and one that must not.
+//
+// In the fake disks, backupError fails every backup, and hung keeps it from finishing. A backup that is scheduled every
+// minute is overdue when it is 10 minutes late. The map given to runWithDisks holds StorageClass parameters, where
+// copyTo names the node for a standby copy of the volume. A state backup is a backup of the cluster's API objects.
 
 func reasonsOf(w *controltest.World) *reasons.Server {
 	return reasons.New(reasons.Deps{Node: w.Agent.Node, Hub: w.Agent.Replica, Leader: func() string { return w.Agent.Node }, Actor: w.Agent.Why})
@@ -98,6 +102,7 @@ func TestBackupFailureIsNoCauseOfAnOutage(t *testing.T) {
 	})
 }
 
+// Whichever of its three nodes fails, the PVC must appear in exactly one problem, that of the failed node.
 func TestLostNodeIsTheOnlyProblemOfAVolume(t *testing.T) {
 	for role, node := range map[string]string{"repository": "a", "volume": "b", "standby": "c"} {
 		runWithDisks(t, map[string]string{"backupSchedule": "@every 30s", "copySchedule": "@every 30s", "copyTo": "c"}, func(w *volumeWorld) {

@@ -15,6 +15,10 @@ import (
 // An import uploads data to a new disk (Job.Next), and then switches the volume to it. runWithDisks
 // (persistentvolumes_test.go) starts a pod whose volume is on node b. A fake disk's data is a number. w.runPods
 // checks that the pod sees w.written, and returns its node.
+//
+// The pod belongs to the ReplicationController db. runPods also removes terminating pods, and returns "" if no pod is
+// scheduled. w.submit requests an operation, which is the status's Job while it runs and its Outcome afterwards.
+// w.expectDisks counts the disks on all nodes.
 
 func (w *volumeWorld) scale(replicas int32) {
 	controltest.Update(w.World, api.Key{Resource: "replicationcontrollers", Namespace: "default", Name: "db"}, func(rc *corev1.ReplicationController) { rc.Spec.Replicas = &replicas })
@@ -73,6 +77,7 @@ func TestAbandonedImportLeavesTheOldData(t *testing.T) {
 	})
 }
 
+// The copySchedule maintains a standby copy (Copy) on another node. The number 1000 represents the uploaded data.
 func TestImportKeepsTheOldDiskAndRenewsTheStandby(t *testing.T) {
 	runWithDisks(t, map[string]string{"copySchedule": "@every 10s"}, func(w *volumeWorld) {
 		w.Advance(15 * time.Second)

@@ -15,6 +15,9 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 )
 
+// runWithDisks (persistentvolumes_test.go) starts the nodes a, b and c with fake disks, and binds one volume named
+// pvc-UID. w.Silence makes a node unreachable, and w.expectDisks counts the disks on all nodes.
+
 // release adds a 1 GiB volume whose PVC has just been deleted.
 func (w *volumeWorld) release(name, namespace, node string, policy corev1.PersistentVolumeReclaimPolicy) {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "gone", UID: "gone"}}

@@ -19,6 +19,10 @@ import (
 // These tests cover volumes whose objects are older than their data, as after the restore of a state snapshot.
 // runWithDisks (persistentvolumes_test.go) starts a pod with a 1 GiB volume on node b. A copySchedule adds a standby
 // copy on c. w.expectWhy takes one text that "troupe why" must contain, and one that it must not.
+//
+// w.grow enlarges a fake disk, written as NODE/ID, without changing any object. w.submit requests an operation with its
+// destination node, and w.runPods lets the pod terminate for it. w.listed is the repository's list of backups, and
+// w.live marks a disk as used by a pod.
 
 // expectSize checks the size of the PVC, the volume and its disks.
 func (w *volumeWorld) expectSize(want int64) {
@@ -77,6 +81,8 @@ func TestAStandbyThatAPodHasUsedIsReportedAsNewer(t *testing.T) {
 	})
 }
 
+// The volume's disk is gone, so copies fail from the start. The first backup fails at minute 5, between the two checks.
+// Trouble holds only one reason.
 func TestAFailedBackupOutranksAFailedCopy(t *testing.T) {
 	runWithDisks(t, map[string]string{"copySchedule": "@every 10s", "backupSchedule": "*/5 * * * *"}, func(w *volumeWorld) {
 		w.addRepository()

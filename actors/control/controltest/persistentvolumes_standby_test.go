@@ -20,6 +20,10 @@ import (
 // (persistentvolumes_test.go) takes StorageClass parameters, and starts the nodes a, b and c with the volume on b.
 // w.Silence makes a node unreachable. w.expectWhy takes one text that "troupe why" must contain, and one that it
 // must not.
+//
+// The standby starts on c. After a failover to c, the new standby is on a, the only other healthy node. w.expectDisks
+// counts the disks on all nodes. Fake disks are named NODE/ID, and w.full is a node without free space. Each copy
+// increases the generation of both disks, so a lower generation reveals a rollback.
 
 const wrongClock = 400 * 24 * time.Hour
 
@@ -54,6 +58,7 @@ func (w *volumeWorld) expectPrimaryAndStandby(primary, standby string) {
 	}
 }
 
+// A standby is replaced after its node has been down for a minute. The old disk is deleted when that node returns.
 func TestStandbyOnDeadNodeIsReplaced(t *testing.T) {
 	runWithDisks(t, map[string]string{"copySchedule": "@every 10s"}, func(w *volumeWorld) {
 		w.Advance(15 * time.Second)
@@ -71,7 +76,8 @@ func TestStandbyOnDeadNodeIsReplaced(t *testing.T) {
 	})
 }
 
-// A failover to a stale copy loses data, so the user must request it or raise the age limit.
+// A failover to a stale copy loses data, so the user must request it or raise the age limit. The default limit is the
+// copy interval plus a little over a minute, about 94 s here. The copy is older than that when b fails.
 func TestStandbyAgeLimitsAutomaticFailover(t *testing.T) {
 	for _, accept := range []func(*volumeWorld){
 		func(w *volumeWorld) { w.submit(persistent.FailOver, "") },
@@ -98,6 +104,8 @@ func TestStandbyAgeLimitsAutomaticFailover(t *testing.T) {
 // The primary's disk reverts to older data, as after the restore of a VM snapshot. The newer standby must never be
 // overwritten, whichever copy the user then chooses.
 func TestStandbySurvivesRolledBackPrimary(t *testing.T) {
+	// withStatus also reverts the volume's status. standbyDown keeps c unreachable while b returns. unnoticed reverts
+	// the disk without an outage of b. keepPrimary makes the user choose the older data.
 	type scenario struct{ withStatus, standbyDown, unnoticed, keepPrimary bool }
 	for _, c := range []scenario{{}, {withStatus: true}, {standbyDown: true}, {unnoticed: true}, {keepPrimary: true}} {
 		runWithDisks(t, map[string]string{"copySchedule": "@every 10s"}, func(w *volumeWorld) {
@@ -139,6 +147,7 @@ func TestStandbySurvivesRolledBackPrimary(t *testing.T) {
 				w.request(persistent.Request{Verb: persistent.FailOver, Force: true})
 				w.expectPrimaryAndStandby("c", "a")
 			}
+			// The disk that the user rejected is retained beside the primary and its new standby.
 			w.expectDisks(3)
 			w.locked(func() {
 				if w.data[standby] != w.written || w.status().Trouble != "" {
@@ -192,7 +201,8 @@ func TestFailoverByRequestFromFailedDisk(t *testing.T) {
 	})
 }
 
-// The backup that a clock jump causes keeps two more than backupKeep, so that it displaces no older backup.
+// The backup that a clock jump causes keeps two more than backupKeep, so that it displaces no older backup. w.keeps
+// records the retention count of each backup.
 func TestVolumeSchedulesSurviveClockJumps(t *testing.T) {
 	for _, offset := range []time.Duration{wrongClock, -wrongClock} {
 		runWithDisks(t, map[string]string{"copySchedule": "@every 1m", "backupSchedule": "@every 1m", "backupKeep": "3"}, func(w *volumeWorld) {

@@ -23,6 +23,10 @@ import (
 
 // A built-in volume is a disk on one node. It can have a standby copy on another node, to which it can fail over,
 // and backups in a repository. w.Silence makes a node unreachable, and w.Why is the output of "troupe why".
+//
+// A fake disk's data is a number in w.data, by NODE/ID. A copySchedule creates the standby on c, and keepDeleted is how
+// long a disk that is no longer needed is retained. In w.status(), Job is the running operation, Outcome the result of
+// the last request, and Trouble the reason of a lasting failure.
 
 var claimKey = api.Key{Resource: api.Claims, Namespace: "default", Name: "data"}
 
@@ -172,6 +176,8 @@ func TestMovesLoseNothingAndLeaveNothing(t *testing.T) {
 	}
 }
 
+// Automatic failover makes the pod at-most-once: its node kills it when its lease from the leader expires, so it cannot
+// keep writing to the old disk.
 func TestVolumeFailsOverAfterItsClassDelay(t *testing.T) {
 	runWithDisks(t, map[string]string{"copySchedule": "@every 10s", "failoverAfter": "10m"}, func(w *volumeWorld) {
 		w.Advance(15 * time.Second)
@@ -292,6 +298,7 @@ func TestDeletedPVCsDataIsRetained(t *testing.T) {
 	}
 }
 
+// The pod writes once a minute, and w.backups records the data of each backup. The data therefore shows its minute.
 func TestBackupsKeepTheirScheduleBesideCopies(t *testing.T) {
 	runWithDisks(t, map[string]string{"backupSchedule": "*/5 * * * *", "copySchedule": "@every 1s"}, func(w *volumeWorld) {
 		w.addRepository()
@@ -309,7 +316,8 @@ func TestBackupsKeepTheirScheduleBesideCopies(t *testing.T) {
 
 func (w *volumeWorld) addRepository() { w.Create(repository("default", "a:/backups")) }
 
-// An undeleted volume keeps the name that it got from its disk.
+// An undeleted volume keeps the name that it got from its disk. That name, former-ID, is taken here, and the restore
+// must still retain the replaced disk. This makes three volumes.
 func TestARestoreKeepsADiskThatWasKeptBefore(t *testing.T) {
 	runWithDisks(t, nil, func(w *volumeWorld) {
 		w.addRepository()

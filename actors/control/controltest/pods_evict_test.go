@@ -18,9 +18,12 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
-// w.Silence stops a node's heartbeats, and w.Speak resumes them. The node is unreachable after 4 s, and tainted
-// about a second later. Unlike Kubernetes, Troupe then replaces a ReplicaSet's pods without waiting 300 s. The tests
-// add n2 after the pods, so that those start on n1. runInBothActorModes is in pods_test.go.
+// w.Silence stops a node's heartbeats, and w.Speak resumes them. The node is unreachable after 4 s, and tainted about a
+// second later. Unlike Kubernetes, Troupe then replaces a ReplicaSet's pods without waiting 300 s. If a node reports
+// NotReady itself, Troupe waits 30 s. The tests add n2 after the pods, so that those start on n1.
+//
+// runInBothActorModes (pods_test.go) runs a test twice, with the eviction controller's modes for small and for large
+// clusters. bound(name, node) returns a pod without an owner.
 
 // addReadyNodes creates Ready Nodes.
 func addReadyNodes(w *controltest.World, names ...string) {
@@ -68,7 +71,8 @@ func replicaSet(name string, n int32, edit func(*corev1.PodTemplateSpec)) *appsv
 	return rs
 }
 
-// podNodes returns the sorted node names of a ReplicaSet's pods.
+// podNodes returns the sorted node names of a ReplicaSet's pods. It includes terminating pods, which no node removes
+// here, so "n1 n2" can be an evicted pod and its replacement.
 func podNodes(w *controltest.World, app string) string {
 	var at []string
 	for _, p := range controltest.List[*corev1.Pod](w, "pods", "default") {
@@ -159,6 +163,7 @@ func atMostOnce(p *corev1.PodTemplateSpec) {
 	p.Annotations = map[string]string{api.AtMostOnceAnnotation: "true"}
 }
 
+// Each step advances the time further. want lists the nodes of plain, minute, ever and once.
 func TestTolerationsDelayEviction(t *testing.T) {
 	runInBothActorModes(t, func(w *controltest.World) {
 		addReadyNodes(w, "n1")
@@ -388,6 +393,7 @@ func TestMassFailureDelaysEviction(t *testing.T) {
 	})
 }
 
+// The liveness actor tracks heartbeats. After its restart (w.Fail), every node gets the full 4 s again.
 func TestLivenessRestartResetsFailureTimeout(t *testing.T) {
 	runInBothActorModes(t, func(w *controltest.World) {
 		addReadyNodes(w, "n1")

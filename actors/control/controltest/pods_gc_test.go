@@ -14,9 +14,11 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
-// These tests cover the work of Kubernetes' pod garbage collector. bound(name, node) returns a pod without an owner.
-// It and runInBothActorModes are in pods_test.go.
+// These tests cover the work of Kubernetes' pod garbage collector. bound(name, node) returns a pod without an owner,
+// and no Node exists unless a test creates it. runInBothActorModes (pods_test.go) runs a test with the pod controller's
+// modes for small and for large clusters.
 
+// The orphan is bound to a Node that does not exist. The controller waits 40 s for that Node to appear.
 func TestDeletedPodWithoutANodeFailsIfAFinalizerKeepsIt(t *testing.T) {
 	runInBothActorModes(t, func(w *controltest.World) {
 		for _, pod := range []*corev1.Pod{bound("unscheduled", ""), bound("orphan", "deleted")} {

@@ -13,6 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 )
 
+// failuresOfN1 (pods_protection_test.go) makes n1 either unreachable or NotReady. persistent.With sets a volume's node
+// affinity, and persistent.Meta marks it as provisioned by Troupe. An unreachable node is tainted after about 5 s.
+
 // runWithLocalVolume starts a pod on n1 whose PVC is bound to a volume on volumeNode.
 func runWithLocalVolume(w *controltest.World, volume metav1.ObjectMeta, volumeNode, ownerKind string) *corev1.Pod {
 	size := corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}

@@ -17,6 +17,10 @@ import (
 // Troupe evicts a ReplicaSet's pods from a failed node within seconds. These tests cover the exceptions: pods whose
 // replacement could not run, and pods that keep "Kubernetes' protection", its 300 s toleration. w.Silence stops a
 // node's heartbeats, and w.Why is the output of "troupe why". Most helpers are in pods_evict_test.go.
+//
+// Each node has 8 CPUs. replicaSet takes a name and a replica count. podNodes lists the nodes of its pods, including
+// terminating ones, and notEvicted names all pods that are not terminating. runBackend(w, service, name, ip) adds a
+// ready pod on n1. An atMostOnce pod is replaced when its node's 15 s lease has expired.
 
 // failuresOfN1 are the ways in which the node n1 can fail.
 var failuresOfN1 = map[string]func(*controltest.World){
@@ -80,6 +84,7 @@ func TestAReplicaStaysUntilItsReplacementCanRun(t *testing.T) {
 					if why := w.Why(key); !strings.Contains(why, c.obstacle) {
 						t.Errorf("no %q in: %s", c.obstacle, why)
 					}
+					// The controller checks the obstacle again every 5 s.
 					addLabelledNodes(w, "n3")
 					if w.Advance(6 * time.Second); strings.Contains(podNodes(w, "web"), "n3") != c.movable {
 						t.Errorf("with a new node, the pods are on %q", podNodes(w, "web"))
@@ -90,6 +95,7 @@ func TestAReplicaStaysUntilItsReplacementCanRun(t *testing.T) {
 	}
 }
 
+// web fills n1, and other takes half of n2. The remaining 4 CPUs fit two replicas.
 func TestOnlyAsManyReplicasAreEvictedAsFitElsewhere(t *testing.T) {
 	runInBothActorModes(t, func(w *controltest.World) {
 		addReadyNodes(w, "n1")
@@ -139,6 +145,8 @@ func TestAnOperatorsPodHasKubernetesProtection(t *testing.T) {
 	}
 }
 
+// The pod stops getting traffic within seconds. Its Ready condition, on which an operator may act, changes only after
+// the 50 s that Kubernetes takes to detect a failed node.
 func TestAnOperatorsPodLeavesItsServiceBeforeItIsMarkedNotReady(t *testing.T) {
 	runInBothActorModes(t, func(w *controltest.World) {
 		addReadyNodes(w, "n1", "n2")

@@ -12,6 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
+// replicaSet(name, replicas, edit) in pods_evict_test.go labels its pods app=name. They all start on n1, the only node
+// at that time. Without a shutdown, they would stay on a NotReady node for 30 s.
+
 // In a graceful node shutdown, a replica is evicted as soon as its node reports it as stopped, if another node
 // exists. A pod stays if it has not stopped yet ("later"), tolerates a NotReady node, or has no controller ("bare").
 func TestPodsStoppedForAShutdownAreReplacedOnOtherNodes(t *testing.T) {

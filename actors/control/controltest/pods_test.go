@@ -57,7 +57,8 @@ func TestIdlePodsBeyondTheLimitHaveNoActor(t *testing.T) {
 	})
 }
 
-// After a grace period, a deleted node's pods are removed. A pod without a controller stays as Failed.
+// After a grace period, a deleted node's pods are removed. A pod without a controller stays as Failed. The grace period
+// is 40 s.
 func TestPodsOfANodeThatIsGone(t *testing.T) {
 	runInBothActorModes(t, func(w *controltest.World) {
 		w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}})
@@ -90,6 +91,7 @@ func TestPodWaitsForTheLeaseOfADeletedNode(t *testing.T) {
 		once := bound("once", "n")
 		once.Annotations = map[string]string{api.AtMostOnceAnnotation: "true"}
 		w.Create(once)
+		// This reconciles the pod once, with a lease of an hour and without its Node. Again is the requeue delay.
 		d := pods.New(w.Journal.Hub(), podKey("once"), liveness.Patience{Lease: time.Hour}, nil)(nil).Decide(time.Now())
 		if d.Again <= time.Hour || len(d.Changes) > 0 {
 			t.Errorf("requeued after %v with %d changes, want a wait for the lease", d.Again, len(d.Changes))

@@ -63,6 +63,7 @@ func (c *rebalanceWorld) addNode(name string) {
 	})
 }
 
+// deploy creates a Deployment with ready pods. The tests deploy before they add nodes, so that the pods start on n1.
 func (c *rebalanceWorld) deploy(name string, replicas int32, edit func(*appsv1.DeploymentSpec)) {
 	labels := map[string]string{"app": name}
 	d := &appsv1.Deployment{
@@ -154,6 +155,7 @@ func TestReplacementsStartBeforePodsStop(t *testing.T) {
 	})
 }
 
+// Either the replacement never becomes ready, or the original's eviction is refused. A move times out after 5 minutes.
 func TestFailedMoveKeepsThePod(t *testing.T) {
 	for want, refuse := range map[string]bool{"was not ready within": false, "would violate the budget": true} {
 		runRebalancer(t, func(c *rebalanceWorld) {
@@ -216,6 +218,7 @@ func TestPodsThatStay(t *testing.T) {
 	}
 }
 
+// The automatic policy checks the balance every minute, and uses a node only after it has been ready for 2 minutes.
 func TestAutomaticPolicy(t *testing.T) {
 	runRebalancer(t, func(c *rebalanceWorld) {
 		c.deploy("a", 2, nil)

@@ -25,6 +25,9 @@ import (
 // The registry is the actor that orders all writes, and stores them in batches in the journal, the Raft datastore. A
 // commit is a list of changes, each with its own result. A retry with the same commit ID gets the stored results. A
 // Sync waits for all earlier commits.
+//
+// w.Commit generates an ID, and w.CommitAs takes one. w.Journal is a fake: SetFull simulates a full disk, Hold blocks
+// writes, Depose ends the leadership, and Lose drops the next write's confirmation. w.Fail restarts an actor.
 
 func configMap(name string) *corev1.ConfigMap {
 	return &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name}, Data: map[string]string{"a": "1"}}
@@ -162,7 +165,8 @@ func TestUnknownOutcomeIsReported(t *testing.T) {
 	}
 }
 
-// Existing objects can still terminate and report status, and Events can report the full disk.
+// Existing objects can still terminate and report status, and Events can report the full disk. Another update may grow
+// an object by at most 4 KiB.
 func TestFullDiskAcceptsEssentialWrites(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		node := w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}}).(*corev1.Node)
@@ -313,6 +317,7 @@ func TestARegistryThatPanicsLosesAndDoublesNothing(t *testing.T) {
 	})
 }
 
+// Each node gets the first free /24 of the fixture's pod range, 10.244.0.0/16.
 func TestNodesGetPodCIDRs(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		for i, want := range []string{"10.244.0.0/24", "10.244.1.0/24", "10.244.2.0/24"} {
@@ -427,6 +432,7 @@ func TestPurgeChecksVersionAndIgnoresFinalizers(t *testing.T) {
 	})
 }
 
+// Half of all writes fail for lack of space. Both attempts must report what actually happened to the object.
 func TestRejectedCommitIsNotAppliedByAQueuedRetry(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Journal.SetFaults(model.Faults{NoRoom: 0.5})
@@ -478,6 +484,8 @@ func TestUnstorableObjectDoesNotBlockWrites(t *testing.T) {
 	})
 }
 
+// One journal entry takes about 6 MiB of objects, so these 20 MiB need several commits. The changes that do not fit get
+// TooManyRequests.
 func TestACommitTooLargeForOneEntryIsDoneInParts(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		var left []command.Change

@@ -13,6 +13,8 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
+// The ReplicaSet has two replicas with one container, "c" (replicasets_test.go). The controller retries a rejected pod
+// every second, but records the failure only once: "×1" is the Event's count.
 func TestPodSecurityAppliesToAReplicaSetsPods(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		const enforce = "pod-security.kubernetes.io/enforce"

@@ -15,6 +15,9 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
+// controltest.Run starts the leader's controllers without nodes, so no pod becomes ready. Each write returns after the
+// controllers have reacted.
+
 func replicaSetSelecting(name string, n int32, selector metav1.LabelSelector) *appsv1.ReplicaSet {
 	return &appsv1.ReplicaSet{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name},
@@ -66,6 +69,7 @@ func TestReplicaSetAdoptsBySelector(t *testing.T) {
 		if owner := metav1.GetControllerOf(w.Get(podKey("orphan"))); owner == nil || owner.Kind != "ReplicaSet" || owner.APIVersion != "apps/v1" {
 			t.Errorf("the orphan's owner: %+v", owner)
 		}
+		// The adopted pod counts as a replica, but lacks the template's label set=web.
 		if s := w.Get(replicaSetKey("web")).(*appsv1.ReplicaSet).Status; s.Replicas != 3 || s.FullyLabeledReplicas != 2 {
 			t.Errorf("status: %+v", s)
 		}
@@ -169,6 +173,7 @@ func TestRejectedPodSetsReplicaFailure(t *testing.T) {
 			t.Fatalf("conditions: %+v", c)
 		}
 		w.Advance(40 * time.Minute) // an event is kept for an hour
+		// The Event of a lasting failure is repeated every 30 minutes, so its count is now 2.
 		if got := w.Reasons("default", "web"); !slices.Contains(got, "FailedCreate×2") {
 			t.Errorf("events: %v", got)
 		}

@@ -14,6 +14,9 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
+// controltest.Run starts the leader's controllers without nodes, and each write returns after they have reacted. The
+// ReplicationController and rcPod share the label app=web. The controller writes at most 500 pods or 4 MiB in a batch.
+
 var rcPodSpec = corev1.PodSpec{Containers: []corev1.Container{{Name: "c", Image: "nginx"}}}
 
 func replicationController(n int32) *corev1.ReplicationController {
@@ -62,6 +65,7 @@ func TestRCMaintainsReplicas(t *testing.T) {
 	})
 }
 
+// Twenty pods of 700 KiB need several batches.
 func TestLargePodsAreMadeAndDeletedInSmallerBatches(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		rc := replicationController(20)
@@ -109,6 +113,7 @@ func TestRCAdoptsAndReleasesByLabel(t *testing.T) {
 	})
 }
 
+// The ReplicationController wants no replicas, so the deletion of the pod half shows that it was adopted.
 func TestRCAdoptsPodWithNonControllerReference(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		rc := w.Create(replicationController(0))
@@ -182,6 +187,8 @@ func TestScaleDownOrder(t *testing.T) {
 	})
 }
 
+// w.Fail restarts an actor: that of this ReplicationController, its supervisor, and the registry, which orders all
+// writes.
 func TestRestartCreatesNoDuplicatePods(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(replicationController(4))

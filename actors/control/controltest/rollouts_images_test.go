@@ -13,6 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/api/rollouts"
 )
 
+// annotatedDeployment runs the image "good", and opts in to automatic rollback. An image counts as working after a
+// minute, and as crashing after three exits. A pod reports an image from a registry as NAME@DIGEST (Digested), and one
+// that was pushed to the cluster by its ID.
+
 // A restart picks up a broken image under the same tag, so restoring the old template would not help. The automatic
 // rollback pins the last digest that worked, if it is still available. The helpers are in rollouts_test.go.
 func TestRollbackReturnsToTheDigestThatRan(t *testing.T) {

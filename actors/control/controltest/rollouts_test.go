@@ -94,6 +94,8 @@ func startPods(w *controltest.World, image string) {
 	}
 }
 
+// crashPods reports the pods of an image as crashed. They have exited once more than they have restarted, and the third
+// exit fails a rollout.
 func crashPods(w *controltest.World, image string, restarts int32) {
 	for _, pod := range controltest.List[*corev1.Pod](w, "pods", "default") {
 		if pod.Spec.Containers[0].Image == image {
@@ -172,6 +174,7 @@ func TestCrashingTemplateIsRolledBackOnce(t *testing.T) {
 	})
 }
 
+// The cluster has no nodes, so the new pod cannot be scheduled. The progress deadline is the default of 10 minutes.
 func TestDeadlineRollsBack(t *testing.T) {
 	runRollouts(t, func(w *controltest.World) {
 		w.Create(annotatedDeployment())
@@ -301,6 +304,7 @@ func TestConfigChangeRestarts(t *testing.T) {
 		expectRevisions(w, 2, "after two changes in a row")
 		want := fmt.Sprintf("configmap/settings@%s, secret/password@%s", m.ResourceVersion, s.ResourceVersion)
 		d := w.Get(rolloutKey).(*appsv1.Deployment)
+		// The Deployment's own two annotations are the opt-in and its revision.
 		if got := d.Spec.Template.Annotations; len(got) != 1 || got[rollouts.ConfigChangeAnnotation] != want || len(d.Annotations) != 2 {
 			t.Errorf("annotations %v and %v: want only names and versions, %q", d.Annotations, got, want)
 		}
@@ -326,6 +330,7 @@ func TestBadConfigIsRolledBackWithoutALoop(t *testing.T) {
 	})
 }
 
+// The record is a Secret in kube-system, in which the controller stores a workload's state.
 func TestOnlyAnnotatedWorkloadsHaveAnActorAndARecord(t *testing.T) {
 	runRollouts(t, func(w *controltest.World) {
 		expect := func(want int, when string) {

@@ -37,6 +37,7 @@ func TestPodAffinityAndAntiAffinity(t *testing.T) {
 		w.Create(dbPod("a", 5))
 		w.Create(dbPod("b", 1))
 		w.Create(dbPod("c", 1))
+		// a takes the node with the most free CPU, and web follows it. b takes the other node, and c gets none.
 		if got, want := nodeOf(w, "web")+" "+nodeOf(w, "a")+" "+nodeOf(w, "b")+" "+nodeOf(w, "c"), "big big small "; got != want {
 			t.Errorf("placed on %q, want %q", got, want)
 		}

@@ -15,6 +15,9 @@ import (
 	"github.com/troupe-sh/troupe/api/catalog"
 )
 
+// addNode (scheduler_test.go) takes a node's name and its number of CPUs. Every PVC here requests 2 GiB of the
+// StorageClass c, and every volume belongs to the CSI driver d.
+
 // stored is an object of a resource, in YAML.
 type stored struct{ resource, text string }
 
@@ -146,6 +149,9 @@ func placement(w *controltest.World) string {
 	return strings.Join(explanation, "; ")
 }
 
+// "troupe why" suggests a next step for a Pending pod, and the reason's variant selects that advice. The pod first
+// takes port 81 and one of small's two CPUs. Two CPUs would fit that node if it were empty (Insufficient), but three
+// fit no node (TooLarge).
 func TestTheNextStepAddressesTheNodeClosestToFitting(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNode(w, "small", "2", nil)

@@ -16,6 +16,10 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
+// addNode (scheduler_test.go) takes a node's name and its number of CPUs. No node runs pods, so a victim stays
+// Terminating until the test deletes it.
+
+// withPriority returns a pod with a CPU request and a priority.
 func withPriority(name, cpu string, priority int32) *corev1.Pod {
 	return podWithCPU(name, cpu, func(s *corev1.PodSpec) { s.Priority = &priority })
 }
@@ -30,6 +34,7 @@ func preempted(w *controltest.World, names ...string) (all []string) {
 	return all
 }
 
+// Four pods of one CPU each fill the node. Their priorities are 0, 10, 50 and 100.
 func TestPodPreemptsLowerPriorityPods(t *testing.T) {
 	names := []string{"low", "middle", "high", "equal"}
 	for name, test := range map[string]struct {

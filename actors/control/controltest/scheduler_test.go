@@ -18,6 +18,9 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
+// The scheduler runs in virtual time on a server named "leader", and each write returns after it has reacted. w.Reasons
+// lists a pod's Events as "REASON×COUNT", and w.Fail restarts an actor.
+
 // addNode creates a Ready node with the given CPUs, 1 GiB of memory and capacity for four pods.
 func addNode(w *controltest.World, name, cpu string, change func(*corev1.Node)) {
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"kubernetes.io/hostname": name}}}
@@ -99,6 +102,8 @@ func TestPlacement(t *testing.T) {
 	}
 }
 
+// a takes the untainted node. b no longer fits there, and takes the node with the fewest taints. c tolerates all
+// taints, and takes the node with the most free CPU.
 func TestPreferNoScheduleTaints(t *testing.T) {
 	preferNoSchedule := func(keys ...string) func(*corev1.Node) {
 		return func(n *corev1.Node) {
@@ -168,6 +173,7 @@ func TestPendingPodIsScheduledWhenCapacityAppears(t *testing.T) {
 	})
 }
 
+// The Event is recorded at the start, and again after 30 and 60 minutes.
 func TestFailedSchedulingEventIsRepeated(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(podWithCPU("a", "", nil))
@@ -281,6 +287,8 @@ func TestARestartedSchedulerKnowsWhatIsTaken(t *testing.T) {
 	})
 }
 
+// Decide returns the scheduler's writes, and Answered passes it their result. An unschedulable pod needs two: its
+// condition and an Event.
 func TestRejectedSchedulingStatusIsRetried(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(podWithCPU("a", "", nil))

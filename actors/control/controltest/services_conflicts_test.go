@@ -16,6 +16,9 @@ import (
 // The built-in load balancer publishes the nodes' own addresses, so a Service could take a port from a host process
 // or from another Service. expectBalancerIngress (services_test.go) checks each Service's addresses, followed by its
 // Events as "REASON×COUNT".
+//
+// service(name) uses port 80, and runBackend(w, service, name, ip) adds a ready pod on n1. The fixture's Service range
+// is 10.96.0.0/16, and its pod range 10.244.0.0/16. An Event remains after its conflict has ended.
 
 // reserve reports a node's addresses, its host's listeners and the cluster's own endpoints, as its agent does.
 func reserve(w *controltest.World, node, reserved string) {

@@ -13,6 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 )
 
+// The helpers are in services_test.go. service(name, loadBalancer) is a LoadBalancer Service on port 80, and addNodeAt
+// adds a Ready node with an address. A floating address is a virtual IP from Troupe's own pool.
+
 // writeBalancerStatus changes a Service as a request to its status subresource does.
 func writeBalancerStatus(w *controltest.World, name string, ingress ...corev1.LoadBalancerIngress) {
 	controltest.Update(w, defaultKey("services", name), func(s *corev1.Service) {

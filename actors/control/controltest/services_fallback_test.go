@@ -14,6 +14,9 @@ import (
 // and retries a second later. Meanwhile a fallback actor updates or removes the existing endpoints, so that dead
 // pods get no traffic. An endpoint of a slice is followed by its true conditions. In Endpoints, unready addresses
 // are in parentheses.
+//
+// service("a") has one unnamed port, shown as ":80/TCP", and runBackend(w, service, name, ip) adds a ready pod to it. A
+// healthy slice reads "10.1.0.1 :80/TCP ready serving". These helpers are in services_test.go.
 
 func TestSlicesOfASuspendedServiceActorFollowReadiness(t *testing.T) {
 	const path = "control/controllers/services/default.a"
@@ -32,6 +35,7 @@ func TestSlicesOfASuspendedServiceActorFollowReadiness(t *testing.T) {
 		runBackend(w, "a", "a1", "10.1.0.1")
 		healthy := sliceEndpoints(w, "a")
 		for range 6 {
+			// The restart limit is five.
 			w.Fail(path)
 		}
 		expect(healthy, true)

@@ -27,6 +27,9 @@ import (
 // Endpoints are written as "IP PORTNAME:PORT/PROTOCOL", and Events as "REASON×COUNT". Without an address pool, the
 // built-in load balancer publishes the nodes' own addresses, so LoadBalancer Services compete for their ports.
 // w.Fail makes an actor panic and restart.
+//
+// w.Journal.Hub() is the cluster state, whose Seq increases by one for each written object. An Event remains after its
+// conflict has ended, and a second one is added when the port passes to a different Service.
 
 const sliceResource = "endpointslices.discovery.k8s.io"
 
@@ -295,7 +298,8 @@ func TestAHeadlessServiceNeedsNoTargetPort(t *testing.T) {
 	})
 }
 
-// The NoPods warning waits for pods to appear, skips a workload that is scaled to zero, and is recorded once.
+// The NoPods warning waits for pods to appear, skips a workload that is scaled to zero, and is recorded once. The wait
+// is 10 s.
 func TestASelectorThatMatchesNothing(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(&corev1.ReplicationController{
@@ -534,6 +538,8 @@ func TestLoadBalancerKeepsItsPort(t *testing.T) {
 	})
 }
 
+// A node reserves its API port, here 7420, the next port for messages between agents, and UDP port 8472 for VXLAN. TCP
+// port 8472 is free.
 func TestServicesCannotUseAgentPorts(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNodeAt(w, "n1", "192.0.2.1")
@@ -766,6 +772,7 @@ func TestManyEndpoints(t *testing.T) {
 		}
 		before := w.Journal.Hub().Seq()
 		setReady(w, "p0007", corev1.ConditionFalse)
+		// Only the pod, the Endpoints and one slice are written.
 		if got := w.Journal.Hub().Seq() - before; got != 3 {
 			t.Errorf("%d changes when one of many is not ready, want 3", got)
 		}

@@ -23,6 +23,9 @@ import (
 // gets longer timeouts. "Silence" is the time without heartbeats until a node is not ready, and "unreachable" the
 // time until its pods are evicted. The "lease" is how long it may keep running at-most-once pods, such as "once"
 // here.
+//
+// Silence is 4 s by default. At another site, the other two are 90 s (OtherSiteTimeout). The leader waits a further 3 s
+// (Margin) after a lease. w.Silence stops a node's heartbeats, and w.Speak resumes them.
 
 func annotateNode(w *controltest.World, name, key, value string) {
 	controltest.Update(w, nodeKey(name), func(n *corev1.Node) { metav1.SetMetaDataAnnotation(&n.ObjectMeta, key, value) })
@@ -122,6 +125,7 @@ func TestAShorterTimeoutAppliesDuringAnOutage(t *testing.T) {
 	})
 }
 
+// A deleted Node's annotations are gone, so the leader waits for the longest lease that the cluster's features allow.
 func TestADeletedNodeMayHoldALongLease(t *testing.T) {
 	for feature, lease := range map[features.Feature]time.Duration{features.WireGuard: liveness.OtherSiteTimeout, features.NodeTimeouts: liveness.MaxNodeLease} {
 		controltest.Run(t, func(w *controltest.World) {
@@ -140,6 +144,8 @@ func TestADeletedNodeMayHoldALongLease(t *testing.T) {
 	}
 }
 
+// runWithDisks (persistentvolumes_test.go) puts the volume on b, and its standby copy is on c. A failover must wait for
+// b's lease, which outlasts the outage of a minute.
 func TestAVolumeDoesNotFailOverInAShortOutage(t *testing.T) {
 	runWithDisks(t, map[string]string{"copySchedule": "@every 10s", "copyTo": "c", "failoverAfter": "1s"}, func(w *volumeWorld) {
 		moveToOtherSite(w.World, "b")
@@ -152,7 +158,8 @@ func TestAVolumeDoesNotFailOverInAShortOutage(t *testing.T) {
 	})
 }
 
-// The lease of a virtual IP is its node's heartbeat timeout, here a minute, plus a margin of 4 s.
+// The lease of a virtual IP is its node's heartbeat timeout, here a minute, plus a margin of 4 s. The API takes the
+// pool's first address, so web gets 10.0.0.201. The leader records it as a grant on the Node that announces it.
 func TestAFloatingAddressOutlastsItsNodesSilence(t *testing.T) {
 	runOnLAN(t, func(w *controltest.World, _ *lan) {
 		for _, name := range []string{"leader", "n2", "n3"} {

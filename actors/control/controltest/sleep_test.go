@@ -21,6 +21,9 @@ import (
 // A Deployment with the sleep annotation scales to zero when its Service has been idle for that long. The Service is
 // first Draining, until every node holds (queues) new connections and confirms that none is open. It is then
 // Sleeping, until a node reports it as active. The tests play the nodes.
+//
+// In a test without nodes, no confirmation is needed. The phase "" means that the Service is not marked for scale to
+// zero.
 
 var (
 	sleeperLabels     = map[string]string{"app": "web"}
@@ -62,6 +65,8 @@ func makeSleeperReady(w *controltest.World) {
 	}
 }
 
+// addNodeWithVersion adds a cordoned Node with a kubeletVersion. "v1.36.3+troupe" is an old agent that declares no
+// features, and a Node with an empty version blocks none.
 func addNodeWithVersion(w *controltest.World, name, version string) {
 	w.Put(&corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.NodeSpec{Unschedulable: true},
@@ -71,7 +76,8 @@ func addNodeWithVersion(w *controltest.World, name, version string) {
 	})
 }
 
-// reportActivity sets a node's report. The node confirms the Service's current version.
+// reportActivity sets a node's report. The node confirms the Service's current version. active is whether the Service
+// is in use there, and problem is why the node cannot hold connections.
 func reportActivity(w *controltest.World, node string, active bool, problem string) {
 	svc := w.Get(sleeperServiceKey).(*corev1.Service)
 	r := sleep.Report{Drained: api.VersionOf(svc), Error: problem}
@@ -122,6 +128,7 @@ func TestPodsStopOnlyAfterEveryNodeHasDrained(t *testing.T) {
 	})
 }
 
+// A new template results in three pods: the two old replicas and one surge pod.
 func TestChangesWakeASleepingDeployment(t *testing.T) {
 	edit := func(change func(*appsv1.Deployment)) func(*controltest.World) {
 		return func(w *controltest.World) {

@@ -12,6 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 )
 
+// addIngressNode (ingresses_test.go) adds a node with the status of its ingress proxy, and addIngress always uses the
+// host shop.example.org. The older object wins a conflict, so the namespace default loses here.
+
 // Two namespaces compete for an Ingress host and an external IP, and a pod's hostPort blocks the ingress. The
 // loser's Events must report each conflict without revealing the other tenant's names.
 func TestEventsOfConflictsNameNoOtherNamespace(t *testing.T) {

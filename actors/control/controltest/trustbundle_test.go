@@ -47,6 +47,7 @@ func TestTheServingTrustBundleFollowsTheCA(t *testing.T) {
 				}
 			}
 			all := hub.List(api.ClusterTrustBundles, "")
+			// The controller's bundle sorts before "unrelated", which must remain.
 			if !slices.Equal(got, want) || len(all) != 2 {
 				t.Fatalf("the writes %v left %d bundles, want %v and 2", got, len(all), want)
 			}
@@ -63,6 +64,7 @@ func TestTheServingTrustBundleFollowsTheCA(t *testing.T) {
 		expectWrites(command.Update)
 		w.Delete(key)
 		expectWrites(command.Create)
+		// The bundle's name depends on its content, so a new CA needs a new object.
 		ca += newCA()
 		expectWrites(command.Create, command.Delete)
 	})

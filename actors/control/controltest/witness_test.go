@@ -20,6 +20,8 @@ import (
 
 var tolerateAll = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
 
+// The four replicas tolerate every taint. If the witness counted as an empty topology domain, maxSkew would allow only
+// one pod on each other node.
 func TestAWitnessGetsNoPods(t *testing.T) {
 	runInBothActorModes(t, func(w *controltest.World) {
 		addReadyNodes(w, "n1", "n2", "w")
@@ -64,6 +66,9 @@ func TestAWitnessKeepsItsTaintAndLabels(t *testing.T) {
 	})
 }
 
+// The nodes leader, n2 and n3 are at 10.0.0.1 to 10.0.0.3, and a LoadBalancer Service first gets their addresses. With
+// a pool, the API gets the virtual IP 10.0.0.200 and web the next. The witness must announce neither, even when the
+// other nodes are unreachable (w.Silence).
 func TestAWitnessGetsNoAddresses(t *testing.T) {
 	runOnLAN(t, func(w *controltest.World, _ *lan) {
 		annotateNode(w, "leader", witness.Annotation, "true")
@@ -80,6 +85,8 @@ func TestAWitnessGetsNoAddresses(t *testing.T) {
 	})
 }
 
+// Requests to put the standby copy or the volume on the witness a must change nothing: the only two disks stay on b and
+// c.
 func TestAWitnessGetsNoVolumes(t *testing.T) {
 	runWithDisks(t, map[string]string{"copySchedule": "@every 10s", "copyTo": "c"}, func(w *volumeWorld) {
 		w.Advance(15 * time.Second)

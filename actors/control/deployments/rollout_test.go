@@ -139,6 +139,8 @@ func TestRecreatedPodsWaitForTheLastOldOne(t *testing.T) {
 	}
 }
 
+// The ReplicaSets have the given sizes when the Deployment changes from was to updated. As in Kubernetes, the new
+// replicas plus maxSurge are divided among them in proportion.
 func TestAScaledRolloutKeepsItsProportions(t *testing.T) {
 	for name, c := range map[string]struct {
 		was, updated *appsv1.Deployment
@@ -220,6 +222,8 @@ func TestReplicaSetsBeyondHistoryLimitAreDeleted(t *testing.T) {
 	}
 }
 
+// A rollback gives the old ReplicaSet the next revision, 3, and records its previous one. The maximum of 2 replicas
+// includes maxSurge.
 func TestRevisions(t *testing.T) {
 	d := rolling(1, 1, 1, 0)
 	d.Annotations = map[string]string{"kubernetes.io/change-cause": "because", corev1.LastAppliedConfigAnnotation: "{}"}
@@ -342,6 +346,7 @@ func TestAPausedRolloutStaysAsItIsAndIsScaled(t *testing.T) {
 	if got, want := sizes(reconcileOnce(d, epoch, a, b)), []int32{3, 2}; !slices.Equal(got, want) {
 		t.Errorf("paused amid: %v, want %v", got, want)
 	}
+	// With maxSurge, the total doubles from 5 to 10.
 	d.Spec.Replicas = ptr.To[int32](9)
 	if got, want := sizes(reconcileOnce(d, epoch, a, b)), []int32{6, 4}; !slices.Equal(got, want) {
 		t.Errorf("paused and scaled: %v, want %v", got, want)

@@ -12,6 +12,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
+// attachablePods limits what Kubernetes' attach/detach controller sees of the hub, the local copy of the cluster state.
+// Only d is left out, because an emptyDir never needs attaching.
 func TestTheAttachDetachControllerListsPodsWithAttachableVolumes(t *testing.T) {
 	var changes []journal.Change
 	for name, source := range map[string]corev1.VolumeSource{

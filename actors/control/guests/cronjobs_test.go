@@ -91,6 +91,7 @@ func TestAClockStepRestartsTheCronJobController(t *testing.T) {
 		Kernel: actortest.Kernel(&clock), Hub: journal.NewHub(journal.NewState(api.Decode)), Guests: []guests.Guest{g},
 		Client: func(context.Context, string) *rest.Config { return &rest.Config{} },
 	}), func(k *actortest.Kit) {
+		// The controller starts once, and again after each nonzero step. Steps are detected within mailbox.StepCheck.
 		for i, step := range []time.Duration{0, 3 * time.Hour, -3 * time.Hour} {
 			k.Advance(150 * time.Minute)
 			clock.Step(step)

@@ -37,6 +37,9 @@ import (
 
 // A guest is one of Kubernetes' own controllers, embedded in the agent as an actor. It starts with the first object
 // of its kind, and stops when the leader's Raft term ends.
+//
+// StartControl runs an API server with all controllers, and StartGuests with only the given guests. s.Journal is its
+// fake Raft datastore, on which Depose and Elect begin a new term. s.Down and s.Up kill and restart the agent.
 
 const timeout = time.Minute
 
@@ -194,6 +197,7 @@ func TestAnEvictionHeedsABudget(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// allowed waits for the budget's disruptionsAllowed and currentHealthy.
 	allowed := func(want, healthy int32) {
 		t.Helper()
 		waitFor(t, "the budget is counted", func() bool {

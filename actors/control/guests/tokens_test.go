@@ -31,6 +31,7 @@ func TestTokenSecrets(t *testing.T) {
 			Type:       corev1.SecretTypeServiceAccountToken, Data: map[string][]byte{corev1.ServiceAccountTokenKey: token},
 		}, metav1.CreateOptions{}))
 	}
+	// await returns a Secret's token once it differs from notToken and the Secret holds ca.
 	await := func(name string, ca *pki.CA, notToken []byte) (token []byte) {
 		waitFor(t, "the token and the CA of "+name, func() bool {
 			secret, err := secrets.Get(t.Context(), name, metav1.GetOptions{})
@@ -77,6 +78,7 @@ func TestTokenSecrets(t *testing.T) {
 		t.Error("a token that the user had stored was replaced")
 	}
 
+	// The controller must also resume after a restart of the agent.
 	s.Down()
 	s.Up()
 	must(nil, accounts.Delete(t.Context(), "ci", metav1.DeleteOptions{}))

@@ -14,6 +14,9 @@ import (
 // and may fence it: it stops renewing the 15 s lease without which the node kills its at-most-once pods. The world
 // is in state_test.go. wantUnhealthy lists nodes with their Ready status.
 // "ended" means that the lease has expired.
+//
+// The nodes are n1, n2 and so on. w.run advances the time, with a heartbeat from each node every second. A lease counts
+// as expired after 18 s, which includes a margin of 3 s.
 
 // newFaultyWorld returns a cluster whose first nodes are servers, and in which some report a fault.
 func newFaultyWorld(t *testing.T, servers, workers int, reason string, faulty ...string) *world {
@@ -38,6 +41,7 @@ func (w *world) wantMarked(node int, reason string, leased bool) {
 	}
 }
 
+// The grace period is 3 s for a failed disk, and one lease for a node to which the leader cannot connect.
 func TestAFaultyNodeIsFencedUntilItRecovers(t *testing.T) {
 	for reason, grace := range map[string]time.Duration{liveness.DataDirectoryFailed: diskErrorGrace, liveness.UnreachableFromLeader: 15 * time.Second} {
 		w := newFaultyWorld(t, 3, 0, reason, "n2")
@@ -61,6 +65,7 @@ func TestAFaultyNodeIsFencedUntilItRecovers(t *testing.T) {
 	}
 }
 
+// A stalled disk marks the node after 20 s. After 2 minutes it counts as failed, and the lease is no longer renewed.
 func TestAStallIsFencedOnlyAfterMinutes(t *testing.T) {
 	w := newFaultyWorld(t, 1, 1, liveness.DataDirectoryStalled, "n2")
 	w.run(stallGrace)
@@ -69,10 +74,12 @@ func TestAStallIsFencedOnlyAfterMinutes(t *testing.T) {
 	w.wantMarked(2, liveness.DataDirectoryStalled, true)
 	w.run(30 * time.Second)
 	w.wantUnhealthy("after minutes", "n2 False ended")
+	// A new leader times the stall from zero, but must keep the node fenced.
 	w.s = newState(liveness.Patience{})
 	w.s.begin(w.nodes, w.now)
 	w.run(time.Minute)
 	w.wantMarked(2, liveness.DataDirectoryFailed, false)
+	// The heartbeat timeout is 4 s.
 	w.stopHeartbeats("n2")
 	w.run(4500 * time.Millisecond)
 	w.wantUnhealthy("powered off", "n2 Unknown ended")

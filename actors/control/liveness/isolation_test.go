@@ -7,6 +7,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
+// newFaultyWorld (faults_test.go) names the nodes n1, n2 and so on, servers first. w.run advances the time, with a
+// heartbeat every second from each node that is not muted. Normally a node is marked after 4 s without one. The
+// "witness" below is a worker whose heartbeats show that the leader is reachable.
+
 // Heartbeats and Raft use different ports. If heartbeats fail with most servers that still respond to Raft, the
 // fault is probably the leader's (n1). It then marks no node as unhealthy for some minutes, and transfers leadership
 // if another leader is likely to do better.

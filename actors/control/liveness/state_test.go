@@ -34,6 +34,8 @@ type world struct {
 	transferred bool
 }
 
+// newWorld returns a new leader with the Ready nodes n1, n2 and so on. An empty Patience selects the default timeouts.
+// The margin is 3 s, so a lease is marked as expired 18 s after it was granted.
 func newWorld(t *testing.T, nodes int) *world {
 	w := &world{t: t, s: newState(liveness.Patience{}), now: time.Unix(1000, 0), mute: map[string]bool{}}
 	for i := range nodes {
@@ -298,6 +300,7 @@ func TestNodeWithoutHeartbeatsIsUnknown(t *testing.T) {
 	}
 }
 
+// A new leader extends the first timeout by a second for every reconnectsPerSecond nodes.
 func TestANewLeaderOfManyNodesWaitsForThemToReconnect(t *testing.T) {
 	w := newWorld(t, 3*reconnectsPerSecond)
 	w.mute["n1"] = true

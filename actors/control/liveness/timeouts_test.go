@@ -19,6 +19,10 @@ import (
 // outage between sites can cut off from the quorum gets 90 s. The leader records a long lease on the Node, so that
 // its successor waits for it too. The world is in state_test.go.
 // In "n4 Unknown away ended", Unknown is the Ready status, "away" the unreachable taint, and "ended" an expired lease.
+//
+// newWorld takes a number of nodes, and newFaultyWorld the numbers of servers and workers. Servers come first. w.run
+// advances the time with heartbeats, and w.write stores the leader's changes. A lease is marked as expired after a
+// margin of 3 s, so after 18 s or 93 s. A witness is a server that only votes in Raft.
 
 // newSites returns a cluster in the mesh with the leader n1. sites has one letter per node.
 func newSites(t *testing.T, servers int, sites string) *world {
@@ -144,6 +148,8 @@ func TestAGrantedLeaseOutlastsAShorterTimeout(t *testing.T) {
 	}
 }
 
+// Every new leader waits for the default lease of 15 s anyway. The record of a 120 s lease is therefore needed for
+// 105 s.
 func TestTheRecordOfALeaseIsRemovedWhenItHasExpired(t *testing.T) {
 	w := newWorld(t, 2)
 	w.annotate(2, liveness.LeaseAnnotation, "2m")
@@ -165,6 +171,7 @@ func TestTheRecordOfALeaseIsRemovedWhenItHasExpired(t *testing.T) {
 	w.wantLease("n2", 2*time.Minute)
 }
 
+// n2 has a heartbeat timeout of 20 s, and n3 the default of 4 s.
 func TestANodeHasItsOwnHeartbeatTimeout(t *testing.T) {
 	w := newWorld(t, 9)
 	w.annotate(2, liveness.SilenceAnnotation, "20s")

@@ -11,6 +11,10 @@ import (
 // An upgraded agent is "on trial" until it proves healthy or is rolled back. If the quorum depends on it, there may
 // be no leader to renew the nodes' leases meanwhile, and their at-most-once pods would be killed. All leases must
 // then cover the trial. newFaultyWorld takes the numbers of servers and workers, and annotate a node's number.
+//
+// The fixture (state_test.go) names its nodes n1, n2 and so on, servers first. UpgradeAnnotation puts a node on trial,
+// and its value is the lease that the trial needs. The default lease is 15 s. An at-most-once pod must never run twice,
+// so it runs only while its node has a lease.
 
 func TestAllLeasesOutlastATrialThatCostsTheQuorum(t *testing.T) {
 	const usual = 15 * time.Second

@@ -22,6 +22,13 @@ import (
 	"github.com/troupe-sh/troupe/internal/safetext/safetexttest"
 )
 
+// The leader reports a problem to each webhook destination, here "ops", after a minute, and resolves it after 2 minutes
+// of absence. It stores a destination's reported problems (incidents) in one Notifier object, with names shortened to
+// 253 bytes.
+//
+// In the fixture (world_test.go), w.problems is what each check of the cluster finds, and w.run advances the time.
+// w.take returns a destination's new messages, and w.expect checks their titles.
+
 // failRole stores a Role, which can have almost any name, and reports a problem about it.
 func (w *world) failRole(namespace, name, text string) api.Key {
 	role := &rbacv1.Role{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}}
@@ -33,6 +40,7 @@ func (w *world) failRole(namespace, name, text string) api.Key {
 	return key
 }
 
+// At most perClass (50) objects get their own incident, and one more incident summarizes the rest.
 func TestTheLargestStateFitsOneObject(t *testing.T) {
 	w := newWorld(t, "ops")
 	long := strings.Repeat("<", 20_000) // six bytes each in JSON
@@ -47,6 +55,8 @@ func TestTheLargestStateFitsOneObject(t *testing.T) {
 	}
 }
 
+// The names differ only in their last byte. A shortened name is useless in a command, so the message suggests one for
+// the namespace.
 func TestLongNamesKeepTheirIdentity(t *testing.T) {
 	w := newWorld(t, "ops")
 	long := strings.Repeat("a", 400_000)
@@ -70,6 +80,7 @@ func TestLongNamesKeepTheirIdentity(t *testing.T) {
 	w.expect("ops", "RESOLVED: role team/"+opened[0].Object.Name, "RESOLVED: role team/"+opened[1].Object.Name+" was deleted")
 }
 
+// An object is undecided if a check cannot establish its health. Both names are one byte too long.
 func TestAnUndecidedObjectWithALongNameIsNotResolved(t *testing.T) {
 	w := newWorld(t, "ops")
 	long := strings.Repeat("a", 253)
@@ -91,6 +102,8 @@ func TestAnUndecidedObjectWithALongNameIsNotResolved(t *testing.T) {
 	w.expect("ops", "RESOLVED: role team/"+shortName(undecided.Name))
 }
 
+// safetexttest generates text with control characters, shell syntax and markup, which contains its Marker. Each problem
+// causes two messages, a report and a resolution. Bash must parse their commands into the intended arguments.
 func TestOddTextInEveryFormat(t *testing.T) {
 	w := newWorld(t)
 	w.configure("ops", map[string]string{notify.KeyDashboardURL: "https://troupe.test/" + strings.Repeat("a", 180)})
@@ -147,6 +160,7 @@ func checkFormats(t *testing.T, m notify.Message) {
 		for _, text := range texts {
 			safetexttest.CheckLines(t, format, text, limit)
 		}
+		// "<!" begins a mention in Slack. Discord's text is one code block, whose fences have six backticks.
 		switch shown := strings.Join(texts, " "); {
 		case !strings.Contains(shown, safetexttest.Marker):
 			t.Errorf("%s omits the text: %q", format, shown)

@@ -16,6 +16,15 @@ import (
 	"github.com/troupe-sh/troupe/api/problem"
 )
 
+// The leader checks the cluster every 20 s, and sends its problems to destinations (webhooks). A problem is reported
+// after a minute, and resolved after 2 minutes of absence. Each destination's problems are stored as incidents in a
+// Notifier object, so that a new leader does not repeat them.
+//
+// newWorld (world_test.go) takes the destinations' names. w.fail adds a problem with the text "is\nbroken", and the
+// severity failure is shown as ERROR. w.undecided marks an object whose health a check cannot establish, and w.checkErr
+// fails the whole check. w.expect checks the titles of a destination's new messages. Pods and namespaces are never
+// stored, so their resolutions say "was deleted".
+
 func TestNothingRunsWithoutADestination(t *testing.T) {
 	w := newWorld(t)
 	if w.run(time.Hour); w.checks+w.writes > 0 || !w.timer.IsZero() {
@@ -34,6 +43,7 @@ func TestLifeOfAProblem(t *testing.T) {
 	w := newWorld(t, "ops")
 	w.configure("pager", map[string]string{notify.KeyMinSeverity: notify.Error, notify.KeyDashboardURL: "https://troupe.test/dashboard/"})
 	n1 := w.node("n1")
+	// The problem is present too briefly to be reported, and absent too briefly to be resolved.
 	flap := func() {
 		for range 10 {
 			w.fail(n1, warning)
@@ -73,6 +83,7 @@ func TestLifeOfAProblem(t *testing.T) {
 	w.expect("pager", "RESOLVED: node n1")
 }
 
+// An error counts as resolved when only a warning has remained for 15 minutes.
 func TestALastingWarningHidesNoLaterError(t *testing.T) {
 	w := newWorld(t, "ops")
 	n1 := w.node("n1")
@@ -85,6 +96,7 @@ func TestALastingWarningHidesNoLaterError(t *testing.T) {
 	w.expect("ops", "ERROR: node n1", "RESOLVED: node n1", "WARNING: node n1", "ERROR: node n1")
 }
 
+// While the pod is undecided between crashes, its problem's duration pauses, so the periods of 30 s add up.
 func TestACrashLoopCountsAcrossItsRestarts(t *testing.T) {
 	w, web := newWorld(t, "ops"), pod("shop", "web")
 	w.undecided[web] = true
@@ -99,6 +111,8 @@ func TestACrashLoopCountsAcrossItsRestarts(t *testing.T) {
 	w.expect("ops", "ERROR: pod shop/web", "RESOLVED: pod shop/web was deleted")
 }
 
+// A namespace gets at most perNamespace (10) incidents, and all objects together perClass (50). One more message
+// summarizes the rest. Nodes have a separate limit.
 func TestATenantCannotFloodOrDisplaceANode(t *testing.T) {
 	for namespaces, want := range map[int]int{1: perNamespace + 1, 20: perClass + 1, 500: perClass + 1} {
 		w := newWorld(t, "ops")
@@ -122,6 +136,8 @@ func TestATenantCannotFloodOrDisplaceANode(t *testing.T) {
 	}
 }
 
+// A namespace may open 2*perNamespace incidents in an hour. Each causes a report and a resolution, and one summary
+// covers the rest. The last problem of team must wait for the end of that hour.
 func TestChangingProblemsAreRateLimited(t *testing.T) {
 	w := newWorld(t, "ops")
 	for round := range 10 {
@@ -141,6 +157,8 @@ func TestChangingProblemsAreRateLimited(t *testing.T) {
 	w.expect("ops", "ERROR: pod other/web", "ERROR: pod team/last", "RESOLVED: namespace team was deleted")
 }
 
+// Retries back off from 10 s to 5 minutes, which allows fewer than 20 in an hour. A destination is not notified of its
+// own failure. After its recovery, it also gets nothing about n2, whose problem ended more than an hour before.
 func TestADeadDestination(t *testing.T) {
 	w := newWorld(t, "dead", "ops")
 	w.respond = func(a attempt) *notify.Failure {
@@ -177,6 +195,7 @@ func TestARejectedMessageBlocksNoOther(t *testing.T) {
 	w.expect("ops", "ERROR: node n2")
 }
 
+// KeyTest requests a test message. Neither that request nor a new leader may cut the Retry-After of an hour short.
 func TestRetryAfterBindsTestsAndTheNextLeader(t *testing.T) {
 	w := newWorld(t, "ops")
 	w.respond = func(attempt) *notify.Failure { return &notify.Failure{Reason: "HTTP 429", RetryAfter: time.Hour} }
@@ -210,6 +229,7 @@ func TestMessagesAreSentWhileWritesFail(t *testing.T) {
 	w.expect("ops")
 }
 
+// A ping destination is a dead man's switch. It gets no problems, only one ping a minute while checks succeed.
 func TestPingsNeedSuccessfulChecks(t *testing.T) {
 	w := newWorld(t)
 	w.checkErr = errors.New("timeout")
@@ -236,6 +256,8 @@ func TestLeaderChangesAndFailingDestinations(t *testing.T) {
 	}
 }
 
+// simulate changes problems, destinations and the leader at random for 45 minutes. No stored incident may be lost, and
+// each change of leader may repeat at most one message per destination.
 func simulate(w *world, random *rand.Rand) {
 	down, leaders, stored := map[string]bool{}, 0, map[string]bool{}
 	sent, repeatedBy := map[string]bool{}, map[string]int{}

@@ -20,10 +20,15 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This is the fixture for the notification tests. The state under test periodically checks the cluster for problems,
+// and sends them to destinations, which are webhooks configured in Secrets. It stores its progress in the hub, the
+// in-memory cluster state.
+
 const warning, failure = messages.Severity_SEVERITY_WARNING, messages.Severity_SEVERITY_ERROR
 
-// world drives a state as its actor does: it decides only after an outcome or a requested timer.
-// Each check, write and request takes one second.
+// world drives a state as its actor does: it decides only after an outcome or a requested timer. Each check, write and
+// request takes one second. A check returns problems, the undecided objects (whose health is unknown) and checkErr.
+// readOnly fails all writes, and respond, if set, decides whether a delivery fails.
 type world struct {
 	*testing.T
 	state    *state
@@ -83,11 +88,13 @@ func (w *world) reload() {
 	w.act()
 }
 
+// changeLeader discards everything that is not stored, including the outcomes of work in progress.
 func (w *world) changeLeader() {
 	w.state, w.outcomes = &state{replica: w.hub, cluster: "prod"}, nil
 	w.reload()
 }
 
+// act makes one decision, and queues the outcomes of its work for the next second.
 func (w *world) act() {
 	p := w.state.decide(w.now)
 	if w.timer = (time.Time{}); p.requeueAfter > 0 {
@@ -148,6 +155,7 @@ func (w *world) run(d time.Duration) {
 	}
 }
 
+// fail makes every later check report a problem about key.
 func (w *world) fail(key api.Key, severity messages.Severity) {
 	w.problems[key.String()] = problem.Problem{ID: key.String(), Object: key, Severity: severity, Code: "Broken", Text: "is\nbroken"}
 }
@@ -168,6 +176,7 @@ func (w *world) take(destination string) []notify.Message {
 	return w.received[destination]
 }
 
+// expect checks the titles of a destination's new messages, without the cluster's name, and returns the messages.
 func (w *world) expect(destination string, titles ...string) []notify.Message {
 	w.Helper()
 	var got []string

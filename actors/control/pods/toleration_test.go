@@ -37,6 +37,7 @@ func TestAFencedDisplacedPodIsRemovedDespiteItsToleration(t *testing.T) {
 		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n", Annotations: map[string]string{liveness.LeaseEnded: c.leaseEnded}}}
 		node.Spec.Taints = []corev1.Taint{{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}}
 		s := &state{hub: journal.NewHub(journal.NewState(api.Decode)), key: api.KeyOf(c.pod)}
+		// 1 is the pod's resourceVersion.
 		changes := s.decideOnNode(c.pod, node, 1, now).Changes
 		if changed := len(changes) > 0; changed != c.removed || changed && changes[0].Op != command.Delete {
 			t.Errorf("%s: got %v, want removed=%t", name, changes, c.removed)

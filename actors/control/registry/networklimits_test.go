@@ -20,6 +20,8 @@ import (
 // Every node holds rules for each namespace's NetworkPolicies and Services, so package netcost limits their size.
 // The registry, which orders all writes in batches, enforces the limits so that concurrent requests cannot exceed
 // them.
+//
+// A step's fields are its name, whether the batch is lost, the expected outcomes and the requests.
 
 var tenant, controller = command.Author{User: "tenant"}, command.Author{Actor: "controller"}
 
@@ -77,7 +79,8 @@ func runSteps(t *testing.T, steps []step) {
 
 // Only API clients are rejected, and a namespace above its limit can still shrink.
 func TestNetworkLimitsHoldWithinAndAcrossBatches(t *testing.T) {
-	// policy uses a percentage of the limit on entries.
+	// policy uses a percentage of the limit on entries. Each pair of a peer and a port is an entry, and the limit is
+	// 50,000.
 	policy := func(namespace, name string, percent int) api.Object {
 		rule := networkingv1.NetworkPolicyIngressRule{From: make([]networkingv1.NetworkPolicyPeer, percent), Ports: make([]networkingv1.NetworkPolicyPort, 500)}
 		return &networkingv1.NetworkPolicy{
@@ -145,6 +148,7 @@ func TestPodMatchesAreLimited(t *testing.T) {
 		{"revoked", false, "+-", append([]request{exempt(update, "")}, pods(tenant, create, "", 161, 161)...)},
 		recount,
 		{"far above the limit, as after an upgrade", false, accepted(60), append(pods(controller, remove, "", 101, 150), pods(controller, remove, "", 26, 35)...)},
+		// The recount found 110 pods, which raised the limit to 150. The deletions have left 50.
 		{"replacements and surge", false, accepted(100) + "-", pods(controller, create, "", 201, 301)},
 		recount,
 		{"no growth of a raised limit", false, "-", pods(controller, create, "", 301, 301)},

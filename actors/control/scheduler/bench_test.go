@@ -20,7 +20,8 @@ import (
 
 const nodeCount, pods = 5_000, 10_000
 
-// scenarios are the benchmark's kinds of constraints. like selects the pod's own application.
+// scenarios are the benchmark's kinds of constraints. like selects the pod's own application. aim is a target rate,
+// against which the result is reported but not checked.
 var scenarios = []struct {
 	name         string
 	aim          float64 // binds a second

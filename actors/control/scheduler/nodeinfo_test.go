@@ -53,6 +53,7 @@ func TestDeletedNodesLeaveTheCache(t *testing.T) {
 	s.updatePod(podKey, nil)
 	s.updateAttachment("v", nil)
 	expect("without them", "d3")
+	// The indexes were freed in the order 0, 1, 2, and the last is reused first.
 	addNodes("e", "f", "g", "h")
 	expect("with new nodes", "d3 e2 f1 g0 h4")
 }

@@ -84,6 +84,7 @@ func run(t *testing.T, port *raft, body func(*actortest.Kit, replica)) {
 	})
 }
 
+// The grace period is 10 s, so b is still a member after a second, and removed after a minute.
 func TestServersFollowTheNodes(t *testing.T) {
 	port := &raft{servers: map[string]string{"1": "a:1"}}
 	run(t, port, func(k *actortest.Kit, r replica) {
@@ -109,6 +110,7 @@ func TestServersFollowTheNodes(t *testing.T) {
 	})
 }
 
+// The calls at 0, 1, 2 and 3 s fail, and the fifth succeeds. k.Crash restarts the actor.
 func TestFailedMembershipChangeIsRetried(t *testing.T) {
 	port := &raft{servers: map[string]string{"1": "a:1"}, refuse: errors.New("no quorum")}
 	run(t, port, func(k *actortest.Kit, r replica) {

@@ -19,6 +19,7 @@ func node(name, id, address string) *corev1.Node {
 	return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{api.JournalAnnotation: id, api.AddressAnnotation: address}}}
 }
 
+// orphanGrace is 10 s, so 6 s remain after 4 s. With nothing to do, the next check is after resyncPeriod.
 func TestNextMembershipStep(t *testing.T) {
 	plain := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w"}}
 	three := []*corev1.Node{node("a", "1", "a:1"), node("b", "2", "b:1"), node("c", "3", "c:1"), plain}

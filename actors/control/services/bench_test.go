@@ -18,6 +18,7 @@ import (
 func BenchmarkDecide(b *testing.B) {
 	for _, n := range []struct{ endpoints, pods int }{{10, 1000}, {100, 1000}, {1000, 1000}, {10, 10000}} {
 		b.Run(fmt.Sprintf("%d of %d", n.endpoints, n.pods), func(b *testing.B) {
+			// The hub is the in-memory cluster state. Decide reads it and returns the controller's writes.
 			hub := journal.NewHub(journal.NewState(api.Decode))
 			seq := uint64(0)
 			write := func(objects ...api.Object) {
@@ -72,6 +73,8 @@ func BenchmarkDecide(b *testing.B) {
 			write(pod(0, corev1.ConditionFalse))
 			b.ReportAllocs()
 			for b.Loop() {
+				// The Endpoints and one EndpointSlice change. They are not stored, so each iteration does the same
+				// work.
 				if d := s.Decide(time.Now()); len(d.Changes) != 2 {
 					b.Fatalf("%d changes, want 2", len(d.Changes))
 				}

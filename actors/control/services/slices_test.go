@@ -28,6 +28,7 @@ func TestReconcileSlicesKeepsItsInvariants(t *testing.T) {
 		for range 12 {
 			want := map[groupKey]*group{}
 			wanted := map[string]bool{}
+			// A slice holds 100 endpoints (sliceMax), so most rounds need several.
 			n := random.IntN(350)
 			for i := range n {
 				if random.IntN(3) == 0 {
@@ -38,6 +39,7 @@ func TestReconcileSlicesKeepsItsInvariants(t *testing.T) {
 					TargetRef:  &corev1.ObjectReference{UID: types.UID(fmt.Sprint(i))},
 					Conditions: discoveryv1.EndpointConditions{Ready: ptr.To(random.IntN(4) > 0)},
 				}
+				// One endpoint in eight has the second set of ports, which needs separate slices.
 				p := random.IntN(8) / 7
 				addToGroup(want, clusternet.IPv4, ports[p], e)
 				wanted[fmt.Sprint(p, identity(e))] = true

@@ -53,6 +53,7 @@ func (c *counter) Receive(ctx actor.Context) {
 
 func store(ctx actor.Context) { ctx.Respond(saved{ctx.Message().(save).n}) }
 
+// The counter queries the store at 0, 1 and 2 hours. The store echoes the count, and the counter then adds one.
 func TestPlayedActorAnswersAndTimePasses(t *testing.T) {
 	actortest.Run(t, newCounter, func(k *actortest.Kit) {
 		k.Play("control/store", store)
@@ -93,6 +94,7 @@ func TestCrashRestartsTheActorAndItsChildrenAlone(t *testing.T) {
 	})
 }
 
+// Background work (work.Go) must run inside the testing/synctest bubble, so that its timers use virtual time.
 func TestWorkRunsInTheBubble(t *testing.T) {
 	slow := func() actor.Actor {
 		work := mailbox.Real().New()

@@ -12,6 +12,10 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/actortest"
 )
 
+// The Kit runs one actor at the path test/parent/actor. ask and save are arbitrary messages from actortest_test.go. A
+// dead letter is a message to an actor that does not exist, and a failure escalates when the actor exceeds its restart
+// limit.
+
 const badCase = "ACTORTEST_BAD"
 
 // bad holds tests that the Kit must fail, by the expected message.

@@ -17,6 +17,7 @@ import (
 // An aspect is one projection of an object, here a Node's spec.unschedulable. The watcher is notified once at the
 // start, and then only when an object is added or deleted or its aspect changes. The counts are cumulative.
 func TestAnAspectIsReportedOnlyWhenItChanges(t *testing.T) {
+	// The hub is a node's copy of the cluster state. Publishing a change sends Woken to the actors that follow it.
 	hub, notifications := journal.NewHub(journal.NewState(api.Decode)), 0
 	cordons := follow.Aspect(hub, "nodes", func(o api.Object) bool { return o.(*corev1.Node).Spec.Unschedulable }, func(actor.Context) { notifications++ })
 	receive := actor.ReceiveFunc(func(ctx actor.Context) {

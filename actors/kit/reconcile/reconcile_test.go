@@ -74,6 +74,7 @@ func TestChangesDuringAShortFaultDoNotExtendTheBackoff(t *testing.T) {
 	})
 }
 
+// The backoff doubles from 50 ms to 30 s, which results in about a dozen attempts in the first minute.
 func TestRetriesBackOffDuringALongFault(t *testing.T) {
 	runWithRejectedWrites(t, func(k *actortest.Kit, accept *bool, tries *int) {
 		k.Advance(time.Minute)

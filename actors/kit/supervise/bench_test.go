@@ -10,6 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 )
 
+// A Leaf is an actor, a Group supervises a fixed list of children, and a Family those that it spawns at run time.
+// twoPerMinute is a restart limit, which does not matter here.
+
 // BenchmarkActor spawns b.N idle actors in a family and reports the memory per actor.
 func BenchmarkActor(b *testing.B) {
 	system := supervise.NewSystem(nil)

@@ -79,7 +79,8 @@ func TestHealthOfASlowActor(t *testing.T) {
 		if len(kind.Messages) != 2 || kind.Messages[1] != (supervise.MessageKind{Type: "supervise_test.sleep", Handled: 2, Busy: 4 * time.Second}) {
 			t.Errorf("messages by type: %+v", kind.Messages)
 		}
-		// The first waited for nothing, the second a second, the third 3.6 s.
+		// The first waited for nothing, the second a second, the third 3.6 s. Bucket 5 ends at 1 s, and bucket 6 at
+		// 10 s (supervise.Bounds).
 		if kind.Waited.Sum != 4600*time.Millisecond || kind.Waited.Counts[5] != 1 || kind.Waited.Counts[6] != 1 {
 			t.Errorf("got the histogram %+v, want waits of 1s and 3.6s", kind.Waited)
 		}

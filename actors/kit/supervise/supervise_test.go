@@ -21,6 +21,8 @@ import (
 // Supervision follows Erlang/OTP. A Leaf is an actor, a Group supervises a fixed list of children, and a Family
 // those that it spawns at run time. A Budget is a restart limit. Beyond it, a Group fails in turn (escalates), and a
 // Family suspends the child and retries later.
+//
+// The second argument of Leaf and Family is a description, which a status shows as Why.
 
 // These messages make a scripted actor panic, spawn or stop a child, or stop itself.
 type (
@@ -159,6 +161,7 @@ func TestOneForOneRestartsTheFailedChildAlone(t *testing.T) {
 	})
 }
 
+// With crashes 31 s apart, no minute has more than the two that are allowed.
 func TestBudgetIsRefilledByTime(t *testing.T) {
 	run(t, func(j *eventLog) supervise.Node {
 		return supervise.Group("node", supervise.OneForOne, twoPerMinute, supervise.Leaf("a", "", j.scripted("a")))
@@ -175,6 +178,8 @@ func TestBudgetIsRefilledByTime(t *testing.T) {
 
 var errBoom = errors.New("boom")
 
+// Every third crash of dns exceeds edge's limit, and fails edge with all its children. The root restarts edge once, and
+// fails the second time.
 func TestPastTheBudgetTheGroupFailsAndThenTheRoot(t *testing.T) {
 	run(t, func(j *eventLog) supervise.Node {
 		return supervise.Group("node", supervise.OneForOne, supervise.Budget{Restarts: 1, Within: time.Minute},
@@ -628,6 +633,7 @@ func TestStart(t *testing.T) {
 			r.Stop()
 			r.Stop()
 		}
+		// x has started and stopped three times.
 		if got := events.take(); len(got) != 6 {
 			t.Errorf("events %q, want 6", got)
 		}

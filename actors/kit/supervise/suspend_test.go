@@ -34,6 +34,7 @@ func TestRetryDelayGrowsAndResets(t *testing.T) {
 		}
 		w.tell("node/pods", spawn{supervise.Leaf("x", "", w.events.scripted("x"))})
 		useUpLimit()
+		// The child must be suspended until one nanosecond before each delay ends.
 		for _, seconds := range []time.Duration{1, 2, 4, 8, 16, 32, 64, 120, 120, 120, 120, 120, 120} {
 			w.tell(path, crash{"boom"})
 			after(seconds*time.Second-1, supervise.Failed)

@@ -84,6 +84,8 @@ func TestATraceGoesFromActorToActor(t *testing.T) {
 			got = append(got, fmt.Sprintf("%s %s because of %s, %s", s.Who, s.What, names[s.Parent], s.End.Sub(s.Begin)))
 		}
 		slices.Sort(got)
+		// Each span reads "ACTOR MESSAGE because of PARENT, DURATION". The background work in read takes 2 s, and its
+		// span is named after its result, fetched. A handler that causes nothing, as for idle, has no span.
 		want := []string{
 			"node/asker supervise_test.fetched because of node/store supervise_test.fetched, 0s",
 			"node/asker/child-1 actor.Started because of node/asker supervise_test.fetched, 0s",

@@ -14,7 +14,9 @@ import (
 // A Reason is one statement in the output of "troupe why". Stuck, Waiting and Silent create one with a code from the
 // catalog. Warn and Hint request a severity, and As sets the variant.
 
-// Where the catalog fixes a code's severity, the constructor cannot change it. Other codes keep the requested one.
+// Where the catalog fixes a code's severity, the constructor cannot change it. Other codes keep the requested one. The
+// catalog (api/catalog) fixes NodeCordoned as INFO, BackupFailed as WARNING and VolumeFull as ERROR. Otherwise Stuck
+// requests ERROR, Warn WARNING and Hint INFO.
 func TestTheCatalogDecidesTheSeverity(t *testing.T) {
 	for want, reasons := range map[messages.Severity][]*messages.Reason{
 		messages.Severity_SEVERITY_INFO:    {Warn(Stuck(catalog.NodeCordoned, "x")), Hint(Stuck(catalog.ProbeFailed, "x"))},
@@ -29,8 +31,9 @@ func TestTheCatalogDecidesTheSeverity(t *testing.T) {
 	}
 }
 
-// NextStep is the advice for the user. It is empty unless the code has some, and the objects that it names are
-// known.
+// NextStep is the advice for the user. It is empty unless the code has some, and the objects that it names are known. A
+// variant distinguishes the causes of one code. An unknown variant keeps the code's advice, and Explained suppresses
+// it. The last two errors carry no reference to their Secret.
 func TestNextStepIsSpecificOrAbsent(t *testing.T) {
 	crash := func() *messages.Reason { return OfContainer("app", Stuck(catalog.CrashLoopBackOff, "x")) }
 	mount := func(err error) *messages.Reason {

@@ -44,6 +44,7 @@ func (b *client) Receive(ctx actor.Context) {
 	}
 }
 
+// A Sync is sent again after a second without a reply.
 func TestALostSyncIsRetried(t *testing.T) {
 	const registry = "control/registry"
 	var k *actortest.Kit
@@ -70,7 +71,8 @@ func TestALostSyncIsRetried(t *testing.T) {
 	})
 }
 
-// A commit is retried with backoff until the registry accepts it.
+// A commit is retried with backoff until the registry accepts it. The delay doubles from 500 ms to 2 s, so requests are
+// sent at 0, 0.5 and 1.5 s, and then every 2 s. That makes 13 after 21.6 s.
 func TestACommitIsRetriedWithBackoff(t *testing.T) {
 	const registry = "control/registry"
 	var k *actortest.Kit

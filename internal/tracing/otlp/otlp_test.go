@@ -31,6 +31,8 @@ func (s sink) Export(_ context.Context, m *collector.ExportTraceServiceRequest) 
 	return &collector.ExportTraceServiceResponse{}, nil
 }
 
+// The exporter is for node n1 at version v1. A span's Who is the actor, What the message, Why the user, and Waited the
+// time in the actor's mailbox, which is exported in microseconds.
 func TestACollectorGetsSpans(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
