@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/kubeversion"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/apiserver/dockerannotations"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/runtime/netattach"
@@ -44,6 +45,9 @@ func (a admission) gateFeatures(ctx context.Context, req kadmission.Attributes, 
 		if spec != nil && spec.HostUsers != nil && !*spec.HostUsers {
 			err = a.enableFeature(ctx, req, features.UserNamespaces)
 		}
+	}
+	if err == nil && dockerannotations.Used(o) {
+		err = a.enableFeature(ctx, req, features.DockerCompat)
 	}
 	if _, unsupported := errors.AsType[*features.UnsupportedError](err); unsupported {
 		return kadmission.NewForbidden(req, err)

@@ -14,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/rollouts"
 	"github.com/troupe-sh/troupe/api/volumepolicy"
+	"github.com/troupe-sh/troupe/apiserver/dockerannotations"
 )
 
 // Admission holds the hooks that one of Troupe's features adds to admission. Each function can be nil.
@@ -67,7 +68,7 @@ func (a admission) validateObject(ctx context.Context, req kadmission.Attributes
 	ignored, unsupported := api.UnsupportedWith(a.network, o)
 	found := Findings{
 		Warnings: ignored,
-		Errors:   slices.Concat(unsupported, volumepolicy.Check(o), rollouts.Check(o)),
+		Errors:   slices.Concat(unsupported, volumepolicy.Check(o), rollouts.Check(o), dockerannotations.Check(o)),
 		Can:      a.permissions(ctx, req),
 	}
 	for _, f := range a.features {

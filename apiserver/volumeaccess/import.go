@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"maps"
 	"time"
 
 	"google.golang.org/grpc"
@@ -150,7 +149,7 @@ func (s *Server) newVolume(claim *corev1.PersistentVolumeClaim, node string) (_ 
 	if node, err = selectNode(s.config.Hub, claim, class, node); err != nil {
 		return nil, err
 	}
-	initial := persistent.Status{Place: persistent.Place{Node: node}, Parameters: maps.Clone(class.Parameters), Labels: claim.Labels, Annotations: volumepolicy.OptionsIn(claim.Annotations)}
+	initial := persistent.Status{Place: persistent.Place{Node: node}, Parameters: persistent.ParametersFor(claim, class), Labels: claim.Labels, Annotations: volumepolicy.OptionsIn(claim.Annotations)}
 	return persistent.New(provisionedName(claim), claim, class, initial), nil
 }
 

@@ -99,7 +99,7 @@ func isMetaType(qtype uint16) bool {
 func (s *Server) resolve(m, q *dns.Msg, dnssecOK bool, from netip.Addr) {
 	requested := q.Question[0]
 	name := requested.Name
-	a, inZone := s.zone.Load().Lookup(name, requested.Qtype)
+	a, inZone := s.lookupInZone(requested, from)
 	if inZone {
 		m.Authoritative = true
 		m.Rcode = a.Rcode

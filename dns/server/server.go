@@ -20,6 +20,7 @@ import (
 
 	"github.com/troupe-sh/troupe/dns/custom"
 	"github.com/troupe-sh/troupe/dns/zone"
+	"github.com/troupe-sh/troupe/internal/usage"
 )
 
 // Port is where an agent's server listens. The Service rules translate port 53 to it, so that
@@ -52,6 +53,7 @@ type Server struct {
 	routes  atomic.Pointer[routes] // the upstream resolvers of each domain
 	metrics *metrics
 	queries queryLogs
+	pending usage.Ledger[netip.Addr, int] // the queries that wait for an address, by client
 
 	mu        sync.Mutex // orders the writers of zone and routes
 	records   custom.Records

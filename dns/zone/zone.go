@@ -46,6 +46,7 @@ type Zone struct {
 	services   *iradix.Tree[*service]                   // <namespace>/<service>
 	slices     *iradix.Tree[*discoveryv1.EndpointSlice] // <namespace>/<slice>
 	reverse    *iradix.Tree[owner]                      // see reverseKey
+	aliases    *iradix.Tree[[]byte]                     // <namespace>/<alias>/<service>, with the key in services
 	custom     custom.Records
 }
 
@@ -58,6 +59,7 @@ func New(o Options) *Zone {
 		services:   iradix.New[*service](),
 		slices:     iradix.New[*discoveryv1.EndpointSlice](),
 		reverse:    iradix.New[owner](),
+		aliases:    iradix.New[[]byte](),
 	}
 }
 
@@ -68,6 +70,8 @@ type Answer struct {
 	// Alias is set if Answer ends with a CNAME whose target is outside the zone. The caller must resolve
 	// that target too.
 	Alias string
+	// Pending means that the name is one of a Service with aliases, which has no address yet.
+	Pending bool
 }
 
 // Lookup answers a query of class IN. It returns false if the name is outside the zone.
@@ -113,6 +117,8 @@ func (z *Zone) followAliases(n nameRecords, name string, qtype uint16) Answer {
 		if qtype == dns.TypeSRV {
 			answer.Extra = n.targets
 		}
+	case n.pending: // without a SOA record, clients do not cache the response
+		answer.Rcode, answer.Pending = dns.RcodeNameError, true
 	case n.exists:
 		answer.Ns = []dns.RR{z.soa(n.apex)}
 	default:
@@ -137,6 +143,7 @@ func withQueryCase(name, canonical string, records []dns.RR) []dns.RR {
 type nameRecords struct {
 	apex    string // the owner name of the SOA record in negative responses
 	exists  bool   // the name has records or subdomains
+	pending bool   // see [Answer.Pending]
 	alias   *dns.CNAME
 	rrs     []dns.RR // all other records, grouped by type
 	targets []dns.RR // the address records of the SRV targets
@@ -204,10 +211,7 @@ func (z *Zone) lookupInDomain(path, name string) nameRecords {
 		case top == "pod":
 			return podRecords(rest, name, exists)
 		}
-		rest, service := cutLastLabel(rest)
-		if s, ok := z.services.Get(key(namespace, service)); ok {
-			return s.find(rest)
-		}
+		return z.lookupInNamespace(namespace, rest, name)
 	}
 	return nameRecords{}
 }
@@ -394,11 +398,12 @@ type Edit struct {
 	services   *iradix.Txn[*service]
 	slices     *iradix.Txn[*discoveryv1.EndpointSlice]
 	reverse    *iradix.Txn[owner]
+	aliases    *iradix.Txn[[]byte]
 }
 
 // Edit starts a new version of z.
 func (z *Zone) Edit() *Edit {
-	return &Edit{from: z, namespaces: z.namespaces.Txn(), services: z.services.Txn(), slices: z.slices.Txn(), reverse: z.reverse.Txn()}
+	return &Edit{from: z, namespaces: z.namespaces.Txn(), services: z.services.Txn(), slices: z.slices.Txn(), reverse: z.reverse.Txn(), aliases: z.aliases.Txn()}
 }
 
 // Done returns the edited zone. version becomes its serial number and must increase.
@@ -409,6 +414,7 @@ func (e *Edit) Done(version uint64) *Zone {
 	next.services = e.services.Commit()
 	next.slices = e.slices.Commit()
 	next.reverse = e.reverse.Commit()
+	next.aliases = e.aliases.Commit()
 	return &next
 }
 
@@ -438,6 +444,12 @@ func (e *Edit) setService(k []byte, o *corev1.Service) {
 	}
 	for _, a := range clusterIPs(o) {
 		e.reverse.Insert(reverseKey(a, self), self)
+	}
+	for _, alias := range aliasKeys(old.object) {
+		e.aliases.Delete(alias)
+	}
+	for _, alias := range aliasKeys(o) {
+		e.aliases.Insert(alias, k)
 	}
 	e.put(k, o, old.slices)
 }

@@ -56,11 +56,15 @@ func (r *Runtime) create(ctx context.Context, s container.Spec) error {
 	}
 	record := containers.Container{
 		ID: s.ID, Image: p.storedImage.recordNames[0], Spec: spec, Snapshotter: r.snapshotter, SnapshotKey: s.ID, // any of the image's names will do
-		Runtime: p.runtime,
-		Labels:  p.labels(),
+		Runtime:    p.runtime,
+		Labels:     p.labels(),
+		Extensions: p.extensions(),
 	}
 	if oci.Linux.MountLabel != "" {
 		record.Labels[labelMountLabel] = oci.Linux.MountLabel
+	}
+	if err := r.fillMounts(ctx, p); err != nil { // a long copy must not hold up the starts of other containers
+		return err
 	}
 	release := r.startLimiter.acquire(ctx, priorityContainer)
 	defer release()

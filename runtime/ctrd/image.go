@@ -213,7 +213,7 @@ func (i *images) read(ctx context.Context, record coreimages.Image) (*image, err
 		return nil, err
 	}
 	img := &image{
-		Image:      container.Image{ID: manifest.Config.Digest.String(), User: config.Config.User, Size: manifest.Config.Size},
+		Image:      container.Image{ID: manifest.Config.Digest.String(), User: config.Config.User, Size: manifest.Config.Size, Healthcheck: imageHealthcheck(raw)},
 		config:     config.Config,
 		chainID:    identity.ChainID(config.RootFS.DiffIDs).String(),
 		diffIDs:    config.RootFS.DiffIDs,
@@ -288,14 +288,7 @@ func (i *images) user(ctx context.Context, img *image, sec container.Security) (
 func (i *images) readUsers(ctx context.Context, img *image) (files accounts, err error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), readUsersTimeout)
 	defer cancel()
-	key := "troupe-users-" + rand.Text()
-	mounts, err := i.withUnpacked(ctx, img, func() ([]mount.Mount, error) {
-		return i.snapshots.View(ctx, key, img.chainID, snapshots.WithLabels(map[string]string{labelManagedSnapshot: "true", labelGCRoot: "true"}))
-	})
-	if err != nil {
-		return files, err
-	}
-	err = mount.WithReadonlyTempMount(ctx, mounts, func(dir string) error {
+	err = i.withFiles(ctx, img, func(dir string) error {
 		files.passwd, err = readImageFile(dir, "etc/passwd")
 		if err != nil {
 			return err
@@ -303,9 +296,22 @@ func (i *images) readUsers(ctx context.Context, img *image) (files accounts, err
 		files.group, err = readImageFile(dir, "etc/group")
 		return err
 	})
+	return files, err
+}
+
+// withFiles calls read with a mount of the image, which no container can change.
+func (i *images) withFiles(ctx context.Context, img *image, read func(root string) error) error {
+	key := "troupe-view-" + rand.Text()
+	mounts, err := i.withUnpacked(ctx, img, func() ([]mount.Mount, error) {
+		return i.snapshots.View(ctx, key, img.chainID, snapshots.WithLabels(map[string]string{labelManagedSnapshot: "true", labelGCRoot: "true"}))
+	})
+	if err != nil {
+		return err
+	}
+	err = mount.WithReadonlyTempMount(ctx, mounts, read)
 	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout)
 	defer cancel()
-	return files, errors.Join(err, i.snapshots.Remove(cleanupCtx, key))
+	return errors.Join(err, i.snapshots.Remove(cleanupCtx, key))
 }
 
 // accountsMax is far more than any image's accounts need.

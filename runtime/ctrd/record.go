@@ -95,6 +95,7 @@ func fromRecord(c containers.Container) container.Container {
 		Pod:   container.Pod{Namespace: c.Labels[labelNamespace], Name: c.Labels[labelPod], UID: c.Labels[labelUID]},
 		Image: c.Labels[labelImage], ImageID: c.Labels[labelImageID], ImageRef: cmp.Or(c.Labels[labelImageRef], c.Labels[labelImageID]),
 		State: container.Created, CreatedAt: c.CreatedAt, LogPath: c.Labels[labelLog], StopSignal: syscall.SIGTERM,
+		Healthcheck: storedHealthcheck(c),
 	}
 	if sig, err := signal.ParseSignal(c.Labels[labelStop]); err == nil {
 		v.StopSignal = sig

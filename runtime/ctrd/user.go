@@ -5,12 +5,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
 	"github.com/moby/sys/user"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
+	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
@@ -21,12 +23,16 @@ func resolveUser(sec container.Security, imageUser string, passwd, group []byte)
 	}
 	fullName := cmp.Or(sec.User, imageUser)
 	name, _, hasGroup := strings.Cut(fullName, ":")
+	if sec.User != "" { // as in Docker, a group in it must exist, and replaces the account's groups
+		name, hasGroup = fullName, false
+	}
 	account, err := lookUp(name)
 	if err != nil {
 		return specs.User{}, fmt.Errorf("user %q: %w: %w", fullName, err, container.ErrInvalid)
 	}
-	if sec.RunAsNonRoot && account.Uid == 0 {
-		return specs.User{}, fmt.Errorf("runAsNonRoot is set and the container would run as user 0: %w", container.ErrInvalid)
+	// The image's passwd file can have any number. A large one wraps around, and -1 would leave the user unchanged.
+	if uid := uint32(account.Uid); sec.RunAsNonRoot && (uid == 0 || uid == math.MaxUint32) {
+		return specs.User{}, catalog.RunsAsRoot.Wrap(fmt.Errorf("runAsNonRoot is set and the container would run as user 0: %w", container.ErrInvalid))
 	}
 	u := specs.User{UID: uint32(account.Uid), GID: uint32(account.Gid)}
 	var gids []uint32

@@ -14,7 +14,6 @@ import (
 	"strings"
 
 	"github.com/containerd/containerd/v2/core/mount"
-	continuity "github.com/containerd/continuity/fs"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -84,20 +83,11 @@ func (r *Runtime) fillVolumes(ctx context.Context, in *specInput, mounts []specs
 // fill copies a directory of the image. If the image lacks it, fill creates an empty one for the container's
 // user.
 func (in *specInput) fill(root, containerPath, to string) error {
-	from, err := continuity.RootPath(root, containerPath)
-	if err != nil {
-		return fmt.Errorf("%w: %w", container.ErrInvalid, err)
-	}
-	switch st, err := os.Lstat(from); {
-	case errors.Is(err, fs.ErrNotExist):
-		if err := os.Mkdir(to, 0o755); err != nil {
-			return err
-		}
-		return os.Chown(to, int(in.user.UID), int(in.user.GID))
-	case err != nil:
+	if found, err := copyImageDir(root, containerPath, to); found || err != nil {
 		return err
-	case !st.IsDir():
-		return fmt.Errorf("the path is a file in the image, not a directory: %w", container.ErrInvalid)
 	}
-	return continuity.CopyDir(to, from, continuity.WithXAttrExclude("security.selinux"))
+	if err := os.Mkdir(to, 0o755); err != nil {
+		return err
+	}
+	return os.Chown(to, int(in.user.UID), int(in.user.GID))
 }

@@ -6,6 +6,7 @@
 //	disk.json   the [Record]; written last and removed first
 //	image       the file system image, if there is one
 //	root/data   the directory that pods mount; the image is mounted at root
+//	root/fill.* used by the runtime to fill root/data from a container image
 //	pods/UID    one file per pod that uses the disk, containing the name of the PVC;
 //	            an at-most-once pod (see [User.Fenced]) also has the empty file pods/UID.fenced
 //	transit     changes being transferred from or to another node

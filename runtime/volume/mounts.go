@@ -12,6 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -106,6 +108,7 @@ func (v *Volumes) mount(ctx context.Context, p *corev1.Pod, c *corev1.Container,
 		return out, nil
 	}
 	if sub == "" {
+		out.FillVia = v.fillDir(p, vol, from)
 		return out, nil
 	}
 	out.HostPath = filepath.Join(v.dir, string(p.UID), subpathsDir, m.Name, c.Name, strconv.Itoa(i))
@@ -117,6 +120,18 @@ func (v *Volumes) mount(ctx context.Context, p *corev1.Pod, c *corev1.Container,
 		return out, fmt.Errorf("subPath %q of volume %q: %w", sub, m.Name, err)
 	}
 	return out, nil
+}
+
+// fillDir returns [container.Mount.FillVia]. Only a built-in volume has a private directory around its data.
+func (v *Volumes) fillDir(p *corev1.Pod, vol corev1.Volume, from pod.VolumePath) string {
+	if v.Storage == nil || from.ReadOnly || !dockercompat.Fills(p.Annotations, vol.Name) {
+		return ""
+	}
+	id, builtIn := v.Storage.Disks.Of(disk.User{Pod: p.UID, Claim: api.ClaimOf(p, &vol)})
+	if !builtIn || v.Storage.Disks.Path(id) != from.Path {
+		return ""
+	}
+	return filepath.Dir(from.Path)
 }
 
 func (v *Volumes) bindSubPath(ctx context.Context, uid types.UID, b binding) error {

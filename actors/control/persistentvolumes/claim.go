@@ -3,7 +3,6 @@ package persistentvolumes
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -107,7 +106,8 @@ func (c *claim) step(pvc *corev1.PersistentVolumeClaim, class *storagev1.Storage
 
 // provision creates the disk on its node, and then the PersistentVolume.
 func (c *claim) provision(pvc *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, place persistent.Place) []command.Change {
-	options, _ := volumepolicy.OptionsOf(class.Parameters, nil) // validated by the API
+	parameters := persistent.ParametersFor(pvc, class)
+	options, _ := volumepolicy.OptionsOf(parameters, nil) // validated by the API
 	request := &messages.Disk{Id: place.Disk, Claim: pvc.Namespace + "/" + pvc.Name, Size: pvc.Spec.Resources.Requests.Storage().Value(), Thin: options.Thin}
 	created, creation := ensureTask(&c.tasks, provisioning, place.Node+place.Disk, func(ctx context.Context) (*messages.Disk, error) {
 		return callNode(ctx, c.disks, place.Node, messages.DisksClient.MakeDisk, request)
@@ -124,13 +124,12 @@ func (c *claim) provision(pvc *corev1.PersistentVolumeClaim, class *storagev1.St
 		return nil // the call is still running, or will be retried
 	}
 	place.Path = created.Path
-	s := persistent.Status{Place: place, Parameters: map[string]string{}, Labels: pvc.Labels, Annotations: volumepolicy.OptionsIn(pvc.Annotations)}
+	s := persistent.Status{Place: place, Parameters: parameters, Labels: pvc.Labels, Annotations: volumepolicy.OptionsIn(pvc.Annotations)}
 	for node := range strings.SplitSeq(pvc.Annotations[persistent.RefusedAnnotation], ",") {
 		if node != "" && node != place.Node { // the node may have created a disk although its response was lost
 			s.Waste = append(s.Waste, persistent.Place{Node: node, Disk: place.Disk}) // queues the disk for removal
 		}
 	}
-	maps.Copy(s.Parameters, class.Parameters)
 	if owner := metav1.GetControllerOf(pvc); owner != nil && owner.Kind == "Pod" { // an ephemeral volume
 		s.Parameters[volumepolicy.KeepDeleted] = "0"
 	}

@@ -6,9 +6,14 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// hasProbe reports whether the current container has a probe, from its spec or from its image.
+func (s *state) hasProbe(kind pod.ProbeKind) bool {
+	return pod.ProbeOf(s.spec, kind) != nil || kind == pod.Readiness && s.observed.Healthcheck != nil
+}
+
 // probeResult applies the verdict of a probe.
 func (s *state) probeResult(m pod.Health, now time.Time) []effect {
-	if !s.phase.isRunning() || m.ID != s.id() || pod.ProbeOf(s.spec, m.Kind) == nil {
+	if !s.phase.isRunning() || m.ID != s.id() || !s.hasProbe(m.Kind) {
 		return nil
 	}
 	wasStarted, wasReady := *s.status.Started, s.status.Ready
@@ -16,7 +21,7 @@ func (s *state) probeResult(m pod.Health, now time.Time) []effect {
 	case m.Kind == pod.Readiness:
 		s.setReadiness(wasStarted, m.Healthy)
 	case m.Kind == pod.Startup && m.Healthy:
-		s.setReadiness(true, s.spec.ReadinessProbe == nil) // started, and ready unless a readiness probe must pass first
+		s.setReadiness(true, !s.hasProbe(pod.Readiness)) // started, and ready unless a readiness probe must pass first
 	case m.Healthy || s.termination.goal != keepRunning:
 		return nil
 	default:

@@ -1,6 +1,10 @@
 package containerworker
 
-import "time"
+import (
+	"time"
+
+	"github.com/troupe-sh/troupe/runtime/pod"
+)
 
 // replaceQuietly is how long a replacement may take before the old container's exit is reported.
 const replaceQuietly = time.Second
@@ -16,7 +20,7 @@ type replaceOverdue struct{ attempt uint32 }
 // the exit, so that Services stop sending traffic to the pod.
 func (s *state) replace() []effect {
 	s.restarts.streak = 0
-	if s.spec.StartupProbe != nil || s.spec.ReadinessProbe != nil || s.hasPostStart() {
+	if s.spec.StartupProbe != nil || s.hasProbe(pod.Readiness) || s.hasPostStart() {
 		return s.restart()
 	}
 	todo := s.nextAttempt()

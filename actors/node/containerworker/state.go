@@ -175,6 +175,7 @@ func (s *state) buildReport() pod.ContainerReport {
 		s.setResources(&r.Status)
 	}
 	if s.phase.isRunning() {
+		r.ImageProbe = pod.ImageProbe(s.observed.Healthcheck)
 		// For in-place resizing, report the resources that the container has now, and why a resize cannot be applied.
 		grant := s.resizing.actual
 		r.Grant, r.Hitch = &grant, s.resizing.lastError

@@ -40,7 +40,7 @@ func (s *state) markNotStarted() { s.setReadiness(false, false) }
 // resetReadiness sets the flags of a container that has not been probed yet. Without probes, it is started and
 // ready.
 func (s *state) resetReadiness() {
-	s.setReadiness(s.spec.StartupProbe == nil, s.spec.ReadinessProbe == nil)
+	s.setReadiness(s.spec.StartupProbe == nil, !s.hasProbe(pod.Readiness))
 }
 
 // setReadiness sets the started and ready flags. An init container is ready once it has succeeded. An ephemeral
@@ -65,7 +65,7 @@ func (s *state) restoreReadiness(old *corev1.ContainerStatus) {
 	}
 	reportedStarted := old.Started != nil && *old.Started
 	started := *s.status.Started || reportedStarted
-	s.setReadiness(started, s.spec.ReadinessProbe == nil || old.Ready)
+	s.setReadiness(started, !s.hasProbe(pod.Readiness) || old.Ready)
 }
 
 // wasRunning reports whether old shows the current container as running.

@@ -155,6 +155,9 @@ func (s *state) containerReported(name string, r pod.ContainerReport, now time.T
 	effects := s.startEligible()
 	effects = append(effects, s.advanceResize()...)
 	effects = append(effects, s.reportStatus(now)...)
+	if r.ImageProbe != nil && s.phase < removing {
+		effects = append(effects, s.ensureProbe(pod.PartOf(s.pod, name).Container, pod.Readiness)...)
+	}
 	effects = append(effects, s.syncProbes()...)
 	return append(effects, s.advance(now)...)
 }

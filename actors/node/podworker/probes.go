@@ -24,15 +24,22 @@ func (s *state) spawnProbes() []effect {
 	for _, part := range pod.Parts(s.pod) {
 		c := part.Container
 		for _, kind := range pod.ProbeKinds {
-			if pod.ProbeOf(c, kind) == nil {
-				continue
+			if pod.ProbeOf(c, kind) != nil {
+				effects = append(effects, s.ensureProbe(c, kind)...)
 			}
-			p := &prober{name: c.Name + "." + strings.ToLower(string(kind)), container: c, kind: kind}
-			s.probes = append(s.probes, p)
-			effects = append(effects, spawnProbe{p.name})
 		}
 	}
 	return effects
+}
+
+// ensureProbe spawns the actor of a probe, unless it exists.
+func (s *state) ensureProbe(c *corev1.Container, kind pod.ProbeKind) []effect {
+	name := c.Name + "." + strings.ToLower(string(kind))
+	if s.probeOf(name) != nil {
+		return nil
+	}
+	s.probes = append(s.probes, &prober{name: name, container: c, kind: kind})
+	return []effect{spawnProbe{name}}
 }
 
 func (s *state) probeOf(name string) *prober {
@@ -96,9 +103,15 @@ func (s *state) desiredProbe(p *prober) *pod.Examine {
 	if r.Status.State.Running == nil || wrongStage || skipped {
 		return nil
 	}
+	spec := p.container
+	fromImage := p.kind == pod.Readiness && r.ImageProbe != nil
+	if fromImage {
+		spec = new(*spec)
+		spec.ReadinessProbe = r.ImageProbe
+	}
 	return &pod.Examine{
-		Kind: p.kind, Since: r.Since, Adopted: r.Adopted,
-		Target: pod.Target{ID: r.ID, Addr: s.lastStatus.PodIP, Pod: s.pod, Container: p.container},
+		Kind: p.kind, Since: r.Since, Adopted: r.Adopted, FromImage: fromImage,
+		Target: pod.Target{ID: r.ID, Addr: s.lastStatus.PodIP, Pod: s.pod, Container: spec},
 	}
 }
 

@@ -71,6 +71,8 @@ func (s *state) start(m pod.Examine, now time.Time) []effect {
 	case pod.Readiness:
 		if spec.Exec == nil && spec.SuccessThreshold == 1 && !m.Adopted {
 			s.earlyDelay = firstEarlyDelay
+		} else if m.FromImage && !m.Adopted {
+			s.earlyDelay = firstImageDelay
 		}
 	case pod.Startup:
 		s.ignoreFailure = true // the immediate first attempt must not shorten the time allowed for startup
@@ -89,6 +91,9 @@ func (s *state) start(m pod.Examine, now time.Time) []effect {
 // firstEarlyDelay precedes the first early retry of a new container's readiness probe. The delay grows by half
 // until the first period ends. Exec probes are too expensive for this.
 const firstEarlyDelay = 20 * time.Millisecond
+
+// firstImageDelay is firstEarlyDelay for an image's HEALTHCHECK, whose period can be minutes.
+const firstImageDelay = time.Second
 
 func seconds(n int32) time.Duration { return time.Duration(n) * time.Second }
 

@@ -452,7 +452,7 @@ func (r *Runtime) Create(_ context.Context, s container.Spec) error {
 		Container: container.Container{
 			ID: s.ID, Sandbox: s.Sandbox, Pod: s.Pod, Name: s.Name, Attempt: s.Attempt, Hash: s.Hash, Grant: s.Grant,
 			Image: s.Image, ImageID: image.ID, ImageRef: image.Ref(s.Image), Mounted: slices.Compact(mounted), State: container.Created, CreatedAt: r.clock.Now(),
-			LogPath: s.LogPath, StopSignal: behaviour.StopSignal,
+			LogPath: s.LogPath, StopSignal: behaviour.StopSignal, Healthcheck: s.Healthcheck,
 		},
 		spec: s, behaviour: behaviour, target: target,
 	}
