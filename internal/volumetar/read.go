@@ -9,6 +9,7 @@ import (
 	"math"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -21,6 +22,9 @@ const maxPath = 4095
 
 // Reader reads the entries of an archive.
 type Reader struct {
+	// Announced is the number from [Writer.Announce] once Next has been called, or 0.
+	Announced int64
+
 	source   io.Reader
 	tar      *tar.Reader
 	warnings *Warnings
@@ -64,6 +68,7 @@ func (r *Reader) Next() (Entry, error) {
 		case err != nil && !errors.Is(err, tar.ErrInsecurePath): // entryOf has the better message
 			return Entry{}, err
 		case h.Typeflag == tar.TypeXGlobalHeader, h.Typeflag == 'V': // a comment or a label
+			r.Announced, _ = strconv.ParseInt(h.PAXRecords[filesRecord], 10, 64) // other programs do not write it
 		case h.Typeflag == tar.TypeChar, h.Typeflag == tar.TypeBlock:
 			r.warnings.Add(skippedDevices, fmt.Sprintf("%.200s", h.Name))
 		default:

@@ -49,6 +49,15 @@ func headerOf(e Entry) *tar.Header {
 	return h
 }
 
+const filesRecord = "TROUPE.files"
+
+// Announce starts the archive with the number of its files, so that an import that cannot fit fails early.
+func (w *Writer) Announce(files int) error {
+	out := tar.NewWriter(w.out)
+	err := out.WriteHeader(&tar.Header{Typeflag: tar.TypeXGlobalHeader, PAXRecords: map[string]string{filesRecord: strconv.Itoa(files)}})
+	return errors.Join(err, out.Flush())
+}
+
 // Add writes an entry of any type but File.
 func (w *Writer) Add(e Entry) error {
 	if e.Type == Device {

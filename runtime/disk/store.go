@@ -205,7 +205,7 @@ func (s *Store) checkFits(d *disk, size int64) error {
 		}
 	}
 	if need > free {
-		return fmt.Errorf("%w for %dMi in %s, where %dMi are left for volumes: free disk space, or use a new PVC that requests less storage or has the annotation %s: \"true\"",
+		return fmt.Errorf("%w for %dMi in %s, where %dMi are left for volumes: free disk space or, if the PVC has no data yet, delete it and re-create it with a smaller request or the annotation %s: \"true\"",
 			tree.ErrNoRoom, need>>20, s.dir, max(free, 0)>>20, persistent.ThinAnnotation)
 	}
 	return nil

@@ -3,6 +3,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,6 +29,8 @@ type Extractor struct {
 	Tree *tree.Tree
 	// Capacity is the volume's size in bytes.
 	Capacity int64
+	// MaxFiles is how many files, with the root, fit into Capacity. 0: the size does not limit them.
+	MaxFiles int64
 	// Privileged keeps setuid and setgid bits, and attributes that only the host's root can set.
 	Privileged bool
 	// Check is called after each write, and stops the extraction with its error.
@@ -36,7 +39,8 @@ type Extractor struct {
 	Entries, Bytes int64
 	Warnings       volumetar.Warnings
 
-	parent tree.Entry // the directory being filled, with the modification time to restore
+	hardLinks int64      // among Entries
+	parent    tree.Entry // the directory being filled, with the modification time to restore
 }
 
 var fileTypes = map[volumetar.Type]uint32{
@@ -56,14 +60,20 @@ func (x *Extractor) Extract(ctx context.Context, archive io.Reader) error {
 		}
 		x.Entries++
 		if x.Entries > tree.MostFiles {
-			return fmt.Errorf("the archive exceeds the limit of %d files: spread the files over several PVCs", tree.MostFiles)
+			return errMostFiles
+		}
+		if e.Type == volumetar.HardLink {
+			x.hardLinks++
+		}
+		if err := x.checkFileCount(r.Announced); err != nil {
+			return err
 		}
 		if e.Size-maxHoles > x.Capacity-x.Bytes { // x.Bytes+e.Size > x.Capacity+maxHoles, without overflow
 			return fmt.Errorf("entry %.200q: the files, with their holes, exceed the volume's size by more than %d TiB: leave out large sparse files, or use a larger PVC", e.Path, maxHoles>>40)
 		}
 		x.Bytes += e.Size
 		if err := x.extract(ctx, r, x.sanitizedEntry(e)); err != nil {
-			return fmt.Errorf("entry %.200q: %w", e.Path, err)
+			return cmp.Or(x.explainNoSpace(r, err), fmt.Errorf("entry %.200q: %w", e.Path, err))
 		}
 	}
 }

@@ -83,12 +83,11 @@ func (a Archives) ImportDisk(stream importStream) error {
 		if w.Plain || w.Thin { // nothing else keeps the data from filling the node's disk
 			extractor.Check = func() error { return w.Scratch.Room(0) }
 		}
-		err = extractor.Extract(ctx, newUpload(ctx, stream))
 		var stat unix.Statfs_t
-		outOfInodes := errors.Is(err, unix.ENOSPC) && unix.Statfs(w.Path, &stat) == nil && stat.Files > 0 && stat.Ffree == 0
-		if outOfInodes {
-			return fmt.Errorf("the volume's %dMi hold at most %d files: raise the PVC's storage request in proportion, and import again", w.Size>>20, stat.Files)
+		if isImage := !w.Plain && w.Project == 0; isImage && unix.Statfs(w.Path, &stat) == nil {
+			extractor.MaxFiles = int64(stat.Ffree) + 1
 		}
+		err = extractor.Extract(ctx, newUpload(ctx, stream))
 		if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
 			return fmt.Errorf("the data does not fit into the volume's %dMi: raise the PVC's storage request, and import again (%w)", w.Size>>20, err)
 		}

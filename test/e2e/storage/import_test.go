@@ -130,7 +130,17 @@ func TestImportAndExport(t *testing.T) {
 	s.subtest("too many files", func(s volumeHost) {
 		many := s.t.TempDir()
 		s.Exec("sh", "-c", `cd "$0" && seq 1100 | xargs touch`, many)
-		s.expectFailure("hold at most 1024 files", "volume", "import", "many", many, "--size", "16Mi")
+		const advice = "the source has 1101: import again with --size 20Mi"
+		s.expectFailure(advice, "volume", "import", "many", many, "--size", "16Mi")
+		archive := filepath.Join(s.t.TempDir(), "many.tar")
+		s.Exec("tar", "-C", many, "-cf", archive, ".")
+		s.expectFailure(advice, "volume", "import", "many", archive)
+		s.Troupe("volume", "import", "many", archive, "--size", "20Mi")
+	})
+	s.subtest("a request that exceeds the node's disk", func(s volumeHost) {
+		s.expectFailure("delete it and re-create it", "volume", "import", "huge", source, "--size", "15Ti")
+		s.Troupe("delete", "pvc", "huge")
+		s.Troupe("volume", "import", "huge", source, "--size", "32Mi")
 	})
 	s.subtest("a volume in use", func(s volumeHost) {
 		s.expectFailure("pod app uses the volume", "volume", "import", "data", source, "--replace")

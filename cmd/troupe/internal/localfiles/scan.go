@@ -20,6 +20,7 @@ type Directory struct {
 
 	root     string
 	files    []file
+	inodes   int // that an import creates
 	warnings *volumetar.Warnings
 }
 
@@ -77,6 +78,9 @@ func Scan(ctx context.Context, dir string, warnings *volumetar.Warnings) (*Direc
 		if e.Type == volumetar.File {
 			d.Bytes += s.stored
 		}
+		if e.Type != volumetar.HardLink && e.Type != volumetar.Device {
+			d.inodes++
+		}
 		d.files = append(d.files, file{e, s.inode})
 		return err
 	})
@@ -114,6 +118,9 @@ func entryOf(root, path string, info fs.FileInfo, s stat) (e volumetar.Entry, er
 // Write writes the files as an archive. It fails if one of them has changed since the scan.
 func (d *Directory) Write(out io.Writer) error {
 	w := volumetar.NewWriter(out, d.warnings)
+	if err := w.Announce(d.inodes); err != nil {
+		return err
+	}
 	for _, f := range d.files {
 		path := filepath.Join(d.root, filepath.FromSlash(f.Path))
 		if err := addToArchive(w, f, path); errors.Is(err, volumetar.ErrChanged) || errors.Is(err, fs.ErrNotExist) {

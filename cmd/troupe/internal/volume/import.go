@@ -3,7 +3,6 @@ package volume
 import (
 	"bufio"
 	"bytes"
-	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
@@ -129,7 +128,7 @@ func (v *volumes) expandClaim(ctx context.Context, claim *corev1.PersistentVolum
 	case 0:
 		return nil
 	case -1:
-		return fmt.Errorf("--size %s: PVC %s/%s already requests %s, and cannot shrink: omit --size, or import into a new PVC", &size, v.namespace, claim.Name, requested)
+		return fmt.Errorf("--size %s: PVC %s/%s already requests %s, and cannot shrink: omit --size, import into a new PVC, or delete this one first if it has no data", &size, v.namespace, claim.Name, requested)
 	}
 	o.DryRun = true
 	if _, err := v.client.ImportVolume(ctx, v.namespace, claim.Name, nil, o); err != nil {
@@ -194,7 +193,7 @@ func decompress(name string, source io.Reader) (_ io.Reader, err error) {
 	head, _ := buffered.Peek(len(gzipMagic)) // a read error is returned again below
 	isGzip := string(head) == gzipMagic
 	if isGzip {
-		source, err = gzip.NewReader(buffered)
+		source, err = newPaddedGzip(buffered)
 	}
 	for format, magic := range otherFormats {
 		if start, _ := buffered.Peek(len(magic)); !isGzip && string(start) == magic {
