@@ -59,6 +59,12 @@ func TestFeaturesWaitForEveryNode(t *testing.T) {
 			return err
 		},
 		"a read-only repository": repository,
+		"an annotation for Compose": func(o metav1.CreateOptions) error {
+			_, err := client.CoreV1().Services("default").Create(ctx, &corev1.Service{
+				ObjectMeta: metav1.ObjectMeta{Name: "db", Annotations: map[string]string{"troupe.sh/dns-aliases": "my_db"}}, Spec: corev1.ServiceSpec{ClusterIP: "None"},
+			}, o)
+			return err
+		},
 		"the annotation": func(metav1.CreateOptions) error {
 			return annotate(string(features.CARotation), []string{metav1.DryRunAll})
 		},
@@ -83,7 +89,7 @@ func TestFeaturesWaitForEveryNode(t *testing.T) {
 		enabled string
 	}{
 		{metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}, ""},
-		{metav1.CreateOptions{}, "Troupe/repositoryOptions,Troupe/userNamespaces"},
+		{metav1.CreateOptions{}, "Troupe/dockerCompat,Troupe/repositoryOptions,Troupe/userNamespaces"},
 	} {
 		for name, request := range requests {
 			if err := request(step.options); err != nil {
