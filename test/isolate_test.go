@@ -12,6 +12,9 @@ import (
 	"testing"
 )
 
+// The script test/isolate runs a program in its own mount and PID namespaces, with an empty /run and a filtered
+// environment. Afterwards, it removes the program's mounts, loop devices, temporary files and cgroups.
+
 // untidy leaves a mount, two loop devices and a frozen daemon in a cgroup, and prints what it sees.
 const untidy = `
 mkdir "$TMPDIR/mnt"; mount -t tmpfs tmpfs "$TMPDIR/mnt"
@@ -47,6 +50,7 @@ func TestIsolateLeavesNothingAfterAnInterrupt(t *testing.T) {
 	if c.Wait() == nil {
 		t.Error("an interrupted run succeeded")
 	}
+	// A fourth field would be TROUPE_CREDENTIAL or the host's directory in /run, which must both be hidden.
 	seen := strings.Fields(line)
 	if len(seen) != 3 {
 		t.Fatalf("the program printed %q, want its cgroup, image and directory, and nothing of the host's", line)

@@ -88,6 +88,7 @@ func TestLimitsAreSetAndUpdated(t *testing.T) {
 			t.Errorf("pids limit %s; want 100", got)
 		}
 	}
+	// A quota is in microseconds per period of 100000, and LimitCPU with 0 removes it.
 	quota, none := "cpu.cfs_quota_us", "-1"
 	if cgroup.Unified() {
 		quota, none = "cpu.max", "max 100000"

@@ -10,6 +10,7 @@ import (
 
 // Fake files describe the same containers in cgroup v1 (first) and v2. The container /p/c has limits, where a quota of
 // 5000 per 100000 is 50 millicores, and its pod /p limits processes. /q/c has the kernel's values for "unlimited".
+// Refaults are counted in pages and reported in bytes. "max 3" in pids.events means three failed forks.
 func TestLimitsInBothVersions(t *testing.T) {
 	root := t.TempDir()
 	for file, text := range map[string]string{

@@ -71,6 +71,7 @@ func TestContainersFollowTheCoresOfTheirPods(t *testing.T) {
 	must(Remove(greedy))
 	must(cores.Release(greedy))
 	runsOn(late, all.Difference(first))
+	// A request for 0 exclusive CPUs returns the pod to the shared ones.
 	must(cores.Give(late, 0))
 	for _, pod := range []string{before, late, after} {
 		runsOn(pod, all)

@@ -39,6 +39,7 @@ func TestUsageInBothVersions(t *testing.T) {
 	}
 }
 
+// The host's working set is MemTotal minus MemFree and Inactive(file): 1000 - 300 - 100 KiB in the fake file.
 func TestHostUsage(t *testing.T) {
 	use, err := Usage("/")
 	if err != nil {

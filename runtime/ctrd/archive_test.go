@@ -101,6 +101,7 @@ func importArchive(t testing.TB, store content.Store, data []byte) error {
 	return coreimages.Walk(ctx, coreimages.ChildrenHandler(store), index)
 }
 
+// localStore returns an empty content store that limits reads to metadataMax, 4 MiB.
 func localStore(t testing.TB) content.Store {
 	t.Helper()
 	s, err := local.NewStore(t.TempDir())
@@ -118,6 +119,8 @@ func TestArchivesPassTheCheck(t *testing.T) {
 	}
 }
 
+// An archive can have entriesMax (20,000) files, 4 MiB of names and link targets, and a manifest or index of
+// metadataMax (4 MiB). An import must leave diskReserve bytes free. Five names of almost 1 MiB exceed their limit.
 func TestArchivesOverTheLimitsAreRejected(t *testing.T) {
 	many := func(n int, f file) (files []file) {
 		for range n {

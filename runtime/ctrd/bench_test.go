@@ -21,6 +21,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
+// These benchmarks measure what a Troupe pod, with its namespaces and network, costs relative to a plain container.
+// Both run busybox in the real containerd of newTestNode (ctrd_test.go).
+
 // raw is the baseline: containerd's client without Troupe.
 type raw struct {
 	client *client.Client
@@ -117,6 +120,7 @@ func BenchmarkPod(b *testing.B) {
 	report(b, "remove", podEnds, rawEnds)
 }
 
+// report records both medians in milliseconds, and their ratio.
 func report(b *testing.B, what string, ours, raw []time.Duration) {
 	median := func(d []time.Duration) float64 {
 		slices.Sort(d)

@@ -16,6 +16,8 @@ import (
 // The StatusID is the container's ID in the pod's status, and names its cgroup. After an upgrade, a resize, the usage
 // and the removal must still find a cgroup with the old name.
 func TestAContainerKeepsTheCgroupThatItWasCreatedWith(t *testing.T) {
+	// The node (ctrd_test.go) runs real containers, and m.restart simulates an agent restart. The container's ID,
+	// p1.main.0, is SANDBOX.NAME.ATTEMPT, and the old cgroup name ends with its last two parts.
 	m := newTestNode(t)
 	m.sandbox(t, sandboxSpec("p1"))
 	statusID := strings.Repeat("5a", 32)

@@ -36,6 +36,8 @@ func confinedSpec(sec container.Security, host appArmorHost) (*specs.Spec, error
 	return in.oci()
 }
 
+// The fake kernel has only the profile "web", which "eb" must not match. An empty result means unconfined, which is the
+// default for a privileged container.
 func TestAppArmorProfileInTheSpec(t *testing.T) {
 	const refused = "refused"
 	for _, c := range []struct {
@@ -93,6 +95,8 @@ func TestSELinuxLabelsInTheSpec(t *testing.T) {
 	}
 }
 
+// SELinux relabeling covers the mounts with Relabel, and the sandbox's files below the agent's data and run
+// directories, which are the arguments of relabeled. This pod's /dev/shm is the host's.
 func TestHostFilesAreNotRelabeled(t *testing.T) {
 	p := plan{specInput: specInput{
 		Spec:  container.Spec{Mounts: []container.Mount{{HostPath: "/data/pods/p1/empty", Relabel: true}, {HostPath: "/data/journal"}}},

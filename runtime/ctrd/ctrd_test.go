@@ -134,6 +134,7 @@ func (r *fakeKeeper) Follow(_ context.Context, l keeper.Log) error {
 	return nil
 }
 
+// May allows every container to start.
 func (r *fakeKeeper) May(context.Context, string) error { return nil }
 
 func (r *fakeKeeper) Forget(_ context.Context, id string) error {
@@ -312,7 +313,9 @@ func runSuite(t *testing.T, shim string) {
 	})
 }
 
-// startRegistry starts a plain HTTP registry and returns a function that publishes images in it.
+// startRegistry starts a plain HTTP registry and returns a function that publishes images in it. That function takes
+// "REPOSITORY:TAG", a version that distinguishes the content, and the credentials that a pull needs. It returns the
+// image's full name.
 func startRegistry(t *testing.T) func(*testing.T, string, string, container.Auth) string {
 	r := suite.NewRegistry()
 	server := httptest.NewServer(r)

@@ -31,6 +31,8 @@ func TestOnlyAPluginCanPassADirectoryOfDevices(t *testing.T) {
 	if err := unix.Mknod(cards.HostPath+"/zero", unix.S_IFCHR|0o666, int(unix.Mkdev(1, 5))); err != nil {
 		t.Fatal(err)
 	}
+	// The node runs real containers. m.spec(SANDBOX, ID, SCRIPT) is a busybox container (real_test.go). Devices in the
+	// spec itself come from the pod's volumeDevices.
 	m := newTestNode(t)
 	m.sandbox(t, sandboxSpec("p1"))
 	s := m.spec("p1", "volume", "true")

@@ -66,7 +66,8 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
-// push sends an image with one new layer of 32 MiB.
+// push sends an image with one new layer of 32 MiB. restricted makes it a tenant's push, and halfway runs in the middle
+// of the layer.
 func (m *testNode) push(t *testing.T, restricted bool, halfway func()) (pushed imagecatalog.Entry, err error) {
 	var layer bytes.Buffer
 	w := tar.NewWriter(&layer)
@@ -116,6 +117,8 @@ func (h holder) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestTenantsImagesLeaveTheDiskOutOfPressure(t *testing.T) {
 	m, leaveSpare := nodeWithSmallDisk(t)
 	nothing := func() {}
+	// The 32 MiB layer fits in 64 MiB of spare space, but not in 2 MiB. A concurrent transfer takes all the spare space
+	// and 64 MiB more.
 	concurrentTransfer := func() { leaveSpare(-64 << 20) }
 	expect := func(what string, err error, fits bool) {
 		t.Helper()
@@ -140,6 +143,7 @@ func TestTenantsImagesLeaveTheDiskOutOfPressure(t *testing.T) {
 		expect("a push by "+c.name, err, c.fits)
 	}
 
+	// The small node now copies an image from another node. The last argument of expect is whether it must fit.
 	other := newTestNode(t)
 	e, err := other.push(t, false, nothing)
 	if err != nil {

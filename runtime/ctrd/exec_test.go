@@ -59,6 +59,8 @@ func (hungTasks) DeleteProcess(ctx context.Context, _ *tasks.DeleteProcessReques
 	return nil, errgrpc.ToGRPC(ctx.Err())
 }
 
+// Each hung cleanup call may add cleanupTimeout to the caller's own timeout. Without a deadline, Exec also allows the
+// shim maxShimDrain to finish the output. Both are 10 s.
 func TestExecTimesOutIfTheShimHangs(t *testing.T) {
 	for name, c := range map[string]struct {
 		early                bool

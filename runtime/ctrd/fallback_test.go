@@ -20,6 +20,8 @@ func TestContainerdsShimReplacesOneThatCannotStart(t *testing.T) {
 			if err := os.WriteFile(broken, []byte("#!/bin/sh\necho unknown protocol >&2\nexit 1\n"), mode); err != nil {
 				t.Fatal(err)
 			}
+			// The helpers are in ctrd_test.go and real_test.go. The pod p1 has the hostname host-p1, and m.restart
+			// restarts the agent with a changed configuration.
 			m := newTestNode(t)
 			m.restart(t, func(c *ctrd.Config) { c.ShimPath = broken })
 			m.sandbox(t, sandboxSpec("p1"))

@@ -50,7 +50,8 @@ func TestReadImageFileHandlesHostileImages(t *testing.T) {
 	}
 }
 
-// Any passwd and group files must yield a non-root user or ErrInvalid.
+// Any passwd and group files must yield a non-root user or ErrInvalid. The fuzzed name overrides the image's USER,
+// which is "0".
 func FuzzUsers(f *testing.F) {
 	f.Add("", "root:x:0:0::/:/bin/sh\nu:x:1000:1000::/:\n", "g:x:5:u\n")
 	f.Add("u:g", "u:x:4294967295:-1\n:::\n\n", "g:x:99999999999:u,u,\n")

@@ -18,6 +18,8 @@ import (
 func TestImageVolumeMounts(t *testing.T) {
 	m := newTestNode(t)
 	m.sandbox(t, sandboxSpec("p1"))
+	// "tools" is another busybox image. Its /etc/group starts with root, and its /etc/passwd ends with the user app.
+	// m.output (real_test.go) runs a real container and returns what it printed.
 	m.importImage(t, "tools")
 	mounting := func(id, script string, mounts ...container.Mount) container.Spec {
 		s := m.spec("p1", id, script)

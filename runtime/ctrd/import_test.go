@@ -25,6 +25,7 @@ import (
 func TestAnImportOverAPulledName(t *testing.T) {
 	m := newTestNode(t)
 	auth := container.Auth{Username: "me", Password: "secret"}
+	// A local registry (ctrd_test.go) publishes version "1" of the image, and requires auth. app is its full name.
 	app := startRegistry(t)(t, "team/app:1", "1", auth)
 	pulled, err := m.Pull(t.Context(), app, auth, nil)
 	if err != nil || len(pulled.Pulled[app]) != 1 {

@@ -25,6 +25,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container/suite"
 )
 
+// newTestNode (ctrd_test.go) uses a real containerd, into which busybox was imported rather than pulled. Closing and
+// connecting it again applies a changed configuration.
+
 // publishLayers publishes busybox with additional layers, and returns its name and the image.
 func publishLayers(t *testing.T, layers ...[]tar.Header) (string, v1.Image) {
 	t.Helper()
@@ -90,6 +93,7 @@ func TestLayersAreUnpackedInParallel(t *testing.T) {
 	m.sandbox(t, sandboxSpec("layers"))
 	s := m.spec("layers", "c", "cd /x; stat -c '%n %a %u' * */*")
 	s.Image = name
+	// Each line is "NAME MODE UID". The third layer deletes "twice", and the fifth restores it.
 	const want = "emptied 1777 0\nlink 4755 8\nown 750 7\ntwice 666 0\nemptied/new 4755 8\nown/file 600 0"
 	if got := m.output(t, s); strings.TrimSpace(got) != want {
 		t.Errorf("the container sees\n%s\nwant\n%s", got, want)

@@ -30,7 +30,8 @@ import (
 )
 
 // containerd stores content by digest, and skips what it already has. A tenant who knows only the digests of another's
-// private image must not get it that way: the tenant's registry or push must supply the content as proof.
+// private image must not get it that way: the tenant's registry or push must supply the content as proof. A diff ID is
+// the digest of an uncompressed layer. newTestNode (ctrd_test.go) uses a real containerd.
 
 // rawRegistry serves one manifest under every name, whether or not it has the manifest's blobs.
 type rawRegistry struct {
@@ -150,6 +151,7 @@ func pullPrivateImage(t *testing.T, m *testNode) privateImage {
 // chainText is the text whose digest names the snapshot of both layers.
 func (p privateImage) chainText() []byte { return []byte(p.diffIDs[0] + " " + p.diffIDs[1]) }
 
+// In each case, another registry refers to a part of the private image by digest, without having its content.
 func TestARegistryCannotClaimAPrivateImage(t *testing.T) {
 	m := newTestNode(t)
 	p := pullPrivateImage(t, m)
@@ -187,6 +189,8 @@ func TestARegistryCannotClaimAPrivateImage(t *testing.T) {
 	}
 }
 
+// Each step pulls an image with the private image's first layer from a new registry. The anonymous download in the
+// second step proves that the layer is public.
 func TestSharedLayersAreDownloadedOnlyAsProof(t *testing.T) {
 	m := newTestNode(t)
 	p := pullPrivateImage(t, m)

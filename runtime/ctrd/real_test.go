@@ -28,7 +28,9 @@ import (
 )
 
 // These tests run real containers. newTestNode (ctrd_test.go) connects to a private containerd with a busybox image,
-// whose user "app" has the UID 1000 and the groups 1001 and 2002.
+// whose user "app" has the UID 1000 and the groups 1001 and 2002. The image runs "echo command of the image" in /home,
+// sets the variables FROM and BOTH to "image", and has the stop signal SIGQUIT. m.logs collects the containers' output,
+// and m.restart simulates an agent restart.
 
 // waitTimeout limits every wait in these tests.
 const waitTimeout = 3 * time.Minute
@@ -142,6 +144,7 @@ func TestSpecFieldsTakeEffectInTheContainer(t *testing.T) {
 			g := int64(50)
 			s.Security.RunAsGroup, s.Security.Groups = &g, []int64{60}
 		}, "0\n50\n50 60\n"},
+		// a80425fb is the mask of containerd's default capabilities, and 400 is NET_BIND_SERVICE alone.
 		{"default capabilities", "grep CapEff /proc/self/status", nil, "CapEff:\t00000000a80425fb\n"},
 		{"fewer capabilities", "grep CapEff /proc/self/status", func(s *container.Spec) {
 			s.Security.DropCaps, s.Security.AddCaps = []string{"ALL"}, []string{"NET_BIND_SERVICE"}
@@ -150,6 +153,7 @@ func TestSpecFieldsTakeEffectInTheContainer(t *testing.T) {
 			s.Security.DropCaps, s.Security.AddCaps = []string{"SYS_MKNOD"}, []string{"FLY"}
 		}, "CapEff:\t00000000a80425fb\n"},
 		{"no new privileges", "grep NoNewPrivs /proc/self/status", func(s *container.Spec) { s.Security.NoNewPrivs = true }, "NoNewPrivs:\t1\n"},
+		// In /proc, the seccomp mode 2 means that a filter is active.
 		{"seccomp by default", "grep ^Seccomp: /proc/self/status", nil, "Seccomp:\t2\n"},
 		{"no seccomp", "grep ^Seccomp: /proc/self/status", func(s *container.Spec) { s.Security.Seccomp = "Unconfined" }, "Seccomp:\t0\n"},
 		{"seccomp by a profile of the machine", "grep ^Seccomp: /proc/self/status; chmod 600 /tmp 2>/dev/null || echo no", func(s *container.Spec) {
@@ -462,6 +466,7 @@ func TestExecIsKilledWithItsContext(t *testing.T) {
 		t.Errorf("exec: %v; want context.Canceled", err)
 	}
 	eventually(t, "the process is gone", func() bool { return !runs() })
+	// Only the container's own stdout and stderr must remain.
 	if left, err := os.ReadDir(filepath.Join(m.config.RunDir, "io/c1")); err != nil || len(left) != 2 {
 		t.Errorf("FIFOs left: %v, %v", left, err)
 	}

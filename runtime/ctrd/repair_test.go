@@ -25,6 +25,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/ctrd"
 )
 
+// nodeWithOwnContainerd (torn_test.go) starts a containerd that stores its data in base/NAME/data. m.output runs a
+// container, and fails the test unless it exits with 0.
+
 func command(t *testing.T, name string, args ...string) {
 	t.Helper()
 	if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {
@@ -121,6 +124,7 @@ func TestLoadingOrPullingAgainRepairsAnImage(t *testing.T) {
 			t.Error(err)
 		}
 	}()
+	// The image is busybox with two more layers. The whiteout ".wh.deleted" removes a file of the layer below.
 	name, img := publishLayers(t,
 		[]tar.Header{{Name: "x/", Mode: 0o750}, {Name: "x/deleted"}, {Name: "x/file", Mode: 0o640, Uid: 7}},
 		[]tar.Header{{Name: "x/.wh.deleted"}, {Name: "x/link", Typeflag: tar.TypeSymlink, Linkname: "file"}},

@@ -14,6 +14,7 @@ import (
 // The test evaluates its rules for socket(2). AF_ALG (kernel cryptography) and AF_VSOCK (the hypervisor) must be
 // denied.
 func TestDefaultSeccompProfileRestrictsSocketFamilies(t *testing.T) {
+	// This is the OCI spec of a container without a securityContext, on a host without AppArmor.
 	s, err := confinedSpec(container.Security{}, nil)
 	if err != nil {
 		t.Fatal(err)

@@ -22,7 +22,9 @@ import (
 )
 
 // These tests run real containers under Troupe's own containerd shim, of which each pod has one. An empty ShimPath
-// selects containerd's shim. m.spec(SANDBOX, ID, SCRIPT) is a busybox container, and m.restart restarts the agent.
+// selects containerd's shim. m.spec(SANDBOX, ID, SCRIPT) is a busybox container, and m.restart restarts the agent. The
+// pod p1 has the hostname host-p1, and "app" is an unprivileged user of the image. These helpers are in ctrd_test.go
+// and real_test.go.
 
 // shimOf returns the parent process of a running container.
 func (m *testNode) shimOf(t *testing.T, id string) (pid int, name string) {
@@ -155,7 +157,9 @@ func TestShimSetsUpStdioAndEnvironment(t *testing.T) {
 		with         container.ExecSpec
 		want         string
 	}{
+		// The output is the three standard descriptors, an empty mask and two counts of zero.
 		{"no file, signal mask or variable leaks from the shim", `ls /proc/1/fd; grep SigBlk /proc/self/status; grep -c GOMAXPROCS /proc/1/environ; env | grep -c GOMAXPROCS`, container.ExecSpec{}, "0\n1\n2\nSigBlk:\t0000000000000000\n0\n0\n"},
+		// 141 is 128 + SIGPIPE.
 		{"SIGPIPE is not ignored", `(yes; echo $? >&3) 3>/dev/shm/code | true; cat /dev/shm/code`, container.ExecSpec{}, "141\n"},
 		{"input larger than the pipe buffers", "cat", container.ExecSpec{Stdin: bytes.NewReader(noise)}, string(noise)},
 		{"stdin and stdout can be reopened", "sleep 0.1; cat /dev/stdin >/dev/stdout", container.ExecSpec{Stdin: strings.NewReader("again")}, "again"},

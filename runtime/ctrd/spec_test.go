@@ -36,7 +36,8 @@ func TestAnEmptyEntrypointIsNone(t *testing.T) {
 	}
 }
 
-// user is the image's USER, and want is "UID GID [GROUPS]".
+// user is the image's USER, and want is "UID GID [GROUPS]". As in Docker, the group in USER becomes the GID if it
+// exists. The account's own group, which kubelet would use, stays a supplementary one. runAsGroup replaces both.
 func TestGroupsOfTheImagesUser(t *testing.T) {
 	passwd, group := []byte("app:x:1000:1001::/:\n"), []byte("app:x:1001:\nstaff:x:50:\nextra:x:2002:app\n")
 	for _, c := range []struct {

@@ -39,6 +39,7 @@ func (s *slowTasks) Delete(context.Context, *tasks.DeleteTaskRequest, ...grpc.Ca
 // The marker is a file that records that the container was started.
 func TestStartTimeoutKeepsTheStartMarker(t *testing.T) {
 	r := &Runtime{config: Config{DataDir: t.TempDir()}, tasks: &slowTasks{now: task.Status_CREATED}}
+	// "p" is the sandbox and "c" the container. ErrInvalid would mean that the container cannot start at all.
 	mark := r.stateDir("p", "c").started()
 	if err := errors.Join(os.MkdirAll(filepath.Dir(mark), 0o755), touch(mark, 0o644)); err != nil {
 		t.Fatal(err)

@@ -39,7 +39,8 @@ func TestStartLimiterPriorityAndTimeout(t *testing.T) {
 }
 
 // A removal polls every idleAfter until no start has run for that long, but waits at most maxYield. The map gives the
-// wait for each duration of a start.
+// wait for each duration of a start. A start of 1.5 intervals has been over for a whole interval at 2.5, which the
+// third poll sees.
 func TestRemovalsLetStartsGoFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var limiter startLimiter

@@ -15,7 +15,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// A tenant chooses the registry, whose token response the agent reads into memory.
+// A tenant chooses the registry, whose token response the agent reads into memory. The limit is 4 MiB. The test's
+// server adds token authentication to a registry with one valid image (pullproof_test.go).
 func TestATokenResponseIsLimited(t *testing.T) {
 	m := newTestNode(t)
 	registry, layer := newRawRegistry(t), tarOf(t, t.Name())

@@ -24,6 +24,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/ctrd"
 )
 
+// A testNode (ctrd_test.go) is Troupe's runtime on a real containerd. m.spec(SANDBOX, ID, SCRIPT) is a busybox
+// container, and m.wipe removes everything and fails the test on a leak.
+
 // nodeWithOwnContainerd returns a node whose containerd the test may kill.
 func nodeWithOwnContainerd(t *testing.T, name string) (*testNode, *ctrd.Daemon, ctrd.PrivateConfig) {
 	t.Helper()
@@ -98,6 +101,8 @@ func TestInterruptedStartsAreRecovered(t *testing.T) {
 		}
 		return nil
 	}
+	// "dir" is only a bundle, "shim" adds a running shim, "lost" is a shim without its address file, and "runc" is only
+	// runc's state directory.
 	leftovers := map[string]func(id string) error{
 		"dir":  directory,
 		"shim": shim,
@@ -165,7 +170,8 @@ func TestInterruptedStartsAreRecovered(t *testing.T) {
 	eventually(t, "no shim is left", func() bool { return m.shims(t) == "" })
 }
 
-// A snapshot without a record is not reused. A task without a record is listed and can be removed.
+// A snapshot without a record is not reused. A task without a record is listed and can be removed. The record is
+// containerd's container object.
 func TestSnapshotsAndTasksWithoutARecord(t *testing.T) {
 	m := newTestNode(t)
 	c, err := client.New(m.config.Address)
@@ -198,7 +204,8 @@ func TestSnapshotsAndTasksWithoutARecord(t *testing.T) {
 	}
 }
 
-// keeperWithoutLease is a keeper without the lease that a node needs to run at-most-once pods.
+// keeperWithoutLease is a keeper without the lease that a node needs to run at-most-once pods. The keeper is the
+// process that collects logs, and kills such pods when the lease expires. May asks it whether a container can start.
 type keeperWithoutLease struct {
 	*fakeKeeper
 	refuses bool

@@ -17,6 +17,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
+// dockerArchive (archive_test.go) is a small, valid "docker save" archive. The byte strings in these tests start with
+// the magic numbers of their formats.
+
 // compress compresses data with the given writer.
 func compress(t testing.TB, data []byte, by func(io.Writer) (io.WriteCloser, error)) []byte {
 	t.Helper()
@@ -51,6 +54,7 @@ func TestCompressedArchivesAreRead(t *testing.T) {
 		"with bzip2": bzipped,
 		"with xz":    compress(t, text, intoXZ),
 		"with zstd":  compress(t, text, intoZstd),
+		// pzstd writes a skippable frame before the data.
 		"with pzstd": append([]byte("\x50\x2a\x4d\x18\x04\x00\x00\x00size"), compress(t, text, intoZstd)...),
 	} {
 		r, err := decompress(bytes.NewReader(data))

@@ -33,6 +33,7 @@ func TestUserNamespaces(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := newTestNode(t)
+	// troupe-keeper is PID 1 of a pod with a shared PID namespace, like the pause container.
 	keeper, err := build("troupe-keeper")
 	if err != nil {
 		t.Fatal(err)
@@ -41,6 +42,7 @@ func TestUserNamespaces(t *testing.T) {
 	volume := t.TempDir()
 	roots := map[uint32]bool{0: true}
 	for _, id := range []string{"plain", "shared"} {
+		// The pod's hostname is host-ID (real_test.go), which the container uses as a file name in the volume.
 		spec := sandboxSpec(id)
 		spec.UserNamespace, spec.SharePID = true, id == "shared"
 		spec.Sysctls = map[string]string{"kernel.shm_rmid_forced": "1", "net.core.somaxconn": "77"}
@@ -72,7 +74,7 @@ func TestUserNamespaces(t *testing.T) {
 		}
 		m.sandbox(t, spec)
 		const script = `echo $(cat /proc/self/uid_map /proc/sys/kernel/shm_rmid_forced /proc/sys/net/core/somaxconn) $(stat -c %u /bin/busybox /etc/hosts /dev/shm/file)`
-		// The UID map, the two sysctls, and the owners of the three files.
+		// The UID map, the two sysctls, and the owners of the three files. A pod gets 65536 IDs.
 		want := fmt.Sprintf("0 %d 65536 1 77 0 0 0", root)
 		var out bytes.Buffer
 		if _, err := m.Exec(t.Context(), s.ID, container.ExecSpec{Command: []string{"sh", "-c", script}, Stdout: &out}); err != nil || strings.TrimSpace(out.String()) != want {

@@ -16,7 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container/suite"
 )
 
-// importImage imports a busybox image that declares volumes.
+// importImage imports a busybox image that declares volumes. Its /home and /home/app belong to root and have mode 777,
+// and its user "app" is 1000:1001.
 func (m *testNode) importImage(t *testing.T, name string, volumes ...string) {
 	t.Helper()
 	config := v1.Config{Env: []string{"PATH=/bin"}, Volumes: map[string]struct{}{}}
@@ -36,6 +37,7 @@ func (m *testNode) importImage(t *testing.T, name string, volumes ...string) {
 // own mount takes precedence, and "/" and the kernel's file systems are not covered.
 func TestVolumesThatAnImageDeclares(t *testing.T) {
 	m := newTestNode(t)
+	// The pod's hostname is host-p1. m.output (real_test.go) runs a real container and returns what it printed.
 	m.sandbox(t, sandboxSpec("p1"))
 	m.importImage(t, "declares", "/new/folder", "relative", "/home/", "/etc", "/asked", "/", "/sys/fs/cgroup")
 	host := t.TempDir()

@@ -65,6 +65,7 @@ func TestLimits(t *testing.T) {
 
 		a = deletedlogs.Open(c)
 		defer a.Close()
+		// b will then be 65 minutes old, and c 45.
 		time.Sleep(25 * time.Minute)
 		expectKept(t, a, "after a restart and the age limit", "c")
 	})
@@ -84,6 +85,8 @@ func TestNothingIsKept(t *testing.T) {
 	}
 }
 
+// A log is named after the container's attempt, which must be compared as a number, and a rotated file has a time as
+// its suffix. Find's second argument selects the previous attempt, as in "kubectl logs --previous".
 func TestFind(t *testing.T) {
 	c := config(t)
 	a := deletedlogs.Open(c)

@@ -99,6 +99,7 @@ func TestDeviceAssignment(t *testing.T) {
 	// expectDevices requests n devices for a container. want is the end of "CARDS=IDS", or of the error.
 	expectDevices := func(pod, name string, n int64, want string) {
 		t.Helper()
+		// example.com/counted is an extended resource without a plugin, which Equip must ignore.
 		s, err := p.Equip(t.Context(), container.Spec{Sandbox: pod, Name: name, Init: name == "init", Wants: map[string]int64{cards: n, "example.com/counted": 1}})
 		got := strings.Join(s.Env, " ")
 		if err != nil {
@@ -124,6 +125,7 @@ func TestDeviceAssignment(t *testing.T) {
 	expectDevices("p", "two", 1, "=b")
 	must(t, p.Release("p"))
 	expectDevices("r", "one", 2, "=bc")
+	// There is one call for each successful request above.
 	if n := cardPlugin.prepared.Load(); n != 6 {
 		t.Errorf("%d calls of PreStartContainer, want 6", n)
 	}

@@ -11,6 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// Measure(ctx, root, mountPath, maxEntries) returns the topmost directories that directly contain a non-empty file,
+// each as {Path, Bytes, Files} with everything below it. root appears as mountPath, and "/" counts only its own files.
+
 func tree(t *testing.T, files map[string]string) string {
 	root := t.TempDir()
 	for name, data := range files {

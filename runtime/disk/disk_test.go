@@ -29,7 +29,8 @@ import (
 )
 
 // A disk holds the data of one built-in volume: a directory with a size limit. Use mounts it for a pod, and Work runs
-// a job on it, such as a backup (Read) or a restore (Fill).
+// a job on it, such as a backup (Read) or a restore (Fill). The limit comes from a loop-mounted image, or from a
+// project quota with -quota.
 
 var quotas = flag.Bool("quota", false, "TMPDIR enforces project quotas")
 
@@ -120,7 +121,8 @@ func TestDiskEnforcesItsSizeAndGrows(t *testing.T) {
 	}
 }
 
-// A disk reserves its size, unless it is Thin or has been trimmed. Creating the same disk twice reserves it once.
+// A disk reserves its size, unless it is Thin or has been trimmed. Creating the same disk twice reserves it once. Each
+// added disk has half of the free space.
 func TestSpaceIsNotOvercommitted(t *testing.T) {
 	s := newStore(t)
 	free, _, err := s.freeSpace()
@@ -134,7 +136,8 @@ func TestSpaceIsNotOvercommitted(t *testing.T) {
 	must(t, s.Trim("b"), add(Record{ID: "c"}))
 }
 
-// A disk is Live once a pod has used it. That interrupts a running Fill, and forbids later ones.
+// A disk is Live once a pod has used it. That interrupts a running Fill, and forbids later ones. ReadIdle is a job that
+// requires that no pod uses the disk.
 func TestLiveDiskIsNotOverwritten(t *testing.T) {
 	s := newStore(t)
 	filling, filled := make(chan struct{}), make(chan error)
@@ -157,6 +160,7 @@ func TestLiveDiskIsNotOverwritten(t *testing.T) {
 			}
 		}
 	}
+	// Remove silently keeps a live disk if the caller's record is not Live, so the job still finds it.
 	must(t, s.Release(user.Pod), s.Remove(Record{ID: "a"}), work(ReadIdle))
 	if work(Fill) == nil || s.Remove(Record{ID: ".."}) == nil || s.Remove(Record{}) == nil {
 		t.Error("Fill of a live disk or Remove of an invalid ID succeeded")
@@ -228,6 +232,7 @@ func TestPausedPodAlwaysResumes(t *testing.T) {
 
 	self, err := os.Executable()
 	must(t, err)
+	// A stopped agent's pause ends at its time limit. A killed agent's pause must end without waiting for the limit.
 	for signal, longest := range map[unix.Signal]string{unix.SIGSTOP: "1s", unix.SIGKILL: "1h"} {
 		var output strings.Builder
 		agent := exec.Command(self, "agent", s.dir, s.cgroupParent, longest, strconv.Itoa(int(signal)))
@@ -246,6 +251,8 @@ func TestPausedPodAlwaysResumes(t *testing.T) {
 	}
 }
 
+// fstrim punches holes in the image, and a periodic check must allocate all 32 MiB again. Space that Store.Trim has
+// returned on purpose must stay free.
 func TestSpaceIsReservedAgainAfterFstrim(t *testing.T) {
 	if *quotas {
 		t.Skip("a quota reserves no blocks")

@@ -14,7 +14,8 @@ import (
 const minSize = persistent.MinDiskSize
 
 // A plain disk is a volume's directory with neither a quota nor an image, as in a user namespace. Its size is not
-// enforced.
+// enforced. Use and Release attach and detach a pod, and Trim returns unused space to the host. A Thin disk reserves no
+// space. The second argument of Open is the pods' parent cgroup.
 func TestPlainDiskLifecycle(t *testing.T) {
 	check := func(errs ...error) {
 		t.Helper()
@@ -43,7 +44,8 @@ func TestPlainDiskLifecycle(t *testing.T) {
 	}
 }
 
-// Use cancels the disk's job and waits for it to finish. The fake job removes the disk during that wait.
+// Use cancels the disk's job and waits for it to finish. The fake job removes the disk during that wait. A job is
+// background work on a disk, such as a backup.
 func TestUseFailsIfTheDiskIsRemovedWhileItInterruptsAJob(t *testing.T) {
 	s := Open(t.TempDir(), "unused", slog.New(slog.DiscardHandler))
 	s.plain = true

@@ -49,6 +49,7 @@ func TestInvalidResolvConf(t *testing.T) {
 	}
 }
 
+// A sandbox without any DNS setting would get the host's file, so the resolver's default, ndots:1, is made explicit.
 func TestEmptyResolvConfInheritsNothing(t *testing.T) {
 	d, err := DNS(os.DevNull)
 	if got, want := fmt.Sprint(d.Servers, d.Searches, d.Options), "[] [] [ndots:1]"; err != nil || got != want {

@@ -7,6 +7,7 @@ import (
 	"testing"
 )
 
+// New takes the data directory and the node's configured address. With the zero address, it detects one.
 func TestFactsOfThisHost(t *testing.T) {
 	want := netip.MustParseAddr("192.0.2.7")
 	h := New(t.TempDir(), want)

@@ -52,6 +52,7 @@ func TestSelectIPv6(t *testing.T) {
 // The ports of host processes are reserved, so that no Service takes them over. [::] covers both families. Loopback,
 // link-local and pod addresses need no reservation.
 func TestADualStackNodeReservesIPv6Listeners(t *testing.T) {
+	// An IPv6 pod range makes the node dual-stack.
 	r := Reservations{Ranges: api.Ranges{Pods6: netip.MustParsePrefix("fd77:1::/56")}}
 	got := r.claimableEndpoints(endpoints("[::]:22", "0.0.0.0:23", "[::1]:25", "[fd77:1::1]:80", "[fe80::1]:80", "[2001:db8::1]:81"))
 	if want := endpoints("0.0.0.0:22", "[::]:22", "0.0.0.0:23", "[2001:db8::1]:81"); !slices.Equal(got, want) {

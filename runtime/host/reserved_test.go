@@ -42,7 +42,8 @@ func TestSocketsFindsListeners(t *testing.T) {
 }
 
 // A Service's external IP could take over a host process's port, such as SSH's, so the node reserves those ports.
-// Behind NAT, a port of the private address is also reserved at the public one. This node has only IPv4.
+// Behind NAT, a port of the private address is also reserved at the public one. This node has only IPv4. So [::] counts
+// as 0.0.0.0, and the IPv6, loopback and cluster IP listeners are dropped.
 func TestOnlyWhatAServiceCouldTakeIsReserved(t *testing.T) {
 	r := Reservations{
 		Ranges: api.Ranges{Services: netip.MustParsePrefix("10.96.0.0/16")},

@@ -17,7 +17,9 @@ import (
 )
 
 // The keeper is the process that copies containers' output to log files, from which an attached client reads. openShim
-// (keeper_test.go) writes that output as a container would.
+// (keeper_test.go) writes that output as a container would. startKeeper runs a real keeper and returns its client.
+// Follow registers a container's FIFOs and log file (logOf), and Forget collects the remaining output and unregisters
+// it.
 
 // attach attaches to a container's output. detach returns the result of Attach.
 func attach(t *testing.T, c *keeper.Client, id string) (detach func() error) {

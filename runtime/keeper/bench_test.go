@@ -11,6 +11,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
+// The keeper is the process that copies containers' output from FIFOs to log files. startKeeper (keeper_test.go) runs a
+// real one, Follow registers a container, openShim opens the container's end of a FIFO, and Drain waits until all
+// output is logged. logOf rotates at 256 KiB.
+
 // rss returns the keeper's resident memory in MB.
 func rss(b *testing.B, dir string) float64 {
 	pid, err := keeperPID(dir)
@@ -45,6 +49,7 @@ func BenchmarkFlood(b *testing.B) {
 		b.Fatal(err)
 	}
 	s := openShim(b, l.Stdout)
+	// 655 lines just fit in a pipe's buffer of 64 KiB.
 	piece := bytes.Repeat([]byte(strings.Repeat("z", 99)+"\n"), 655)
 	b.SetBytes(int64(len(piece)))
 	b.ResetTimer()

@@ -19,7 +19,9 @@ import (
 )
 
 // The keeper, the process that collects logs, also restarts an agent that has registered with Guard. The test's agent
-// appends one byte to the file "starts" each time it starts.
+// appends one byte to the file "starts" each time it starts. Both are real processes of the test binary (TestMain in
+// keeper_test.go), and the agent's client in turn restarts a keeper that dies. The keeper logs to the file
+// "keeper.log".
 
 // guardedRole is a supervised agent that is restarted even after SIGTERM. It sends its PID to clients of the
 // socket "api". If dir contains a file "broken", it exits at startup. With a file "old", it acts as a version
@@ -74,6 +76,7 @@ func guardedRole(dir string) error {
 		return err
 	}
 	<-ctx.Done()
+	// Return requests an immediate restart, and is false if the keeper was stopped too.
 	if !c.Return(context.Background()) {
 		return os.Remove(pidFile)
 	}

@@ -282,6 +282,8 @@ type load struct {
 	errs chan error
 }
 
+// startLoad writes that many lines to each stream of the containers c0, c1 and so on. between, if not nil, runs after
+// each write.
 func startLoad(t testing.TB, dir string, containers, lines int, between func(written int)) *load {
 	l := &load{errs: make(chan error, 2*containers)}
 	for i := range containers {
@@ -660,6 +662,7 @@ func TestRequests(t *testing.T) {
 	}
 	defer conn.Close()
 	r := bufio.NewReader(conn)
+	// Every response has the protocol's version, keeper.Version.
 	for request, want := range map[string]string{
 		`{"op":"attach","containerID":"c0"}`: `{"version":3,"error":"the output of container c0 is not being collected"}`,
 		`{"op":"dance"}`:                     `{"version":3,"error":"operation \"dance\" is not known to this keeper"}`,

@@ -22,6 +22,8 @@ import (
 
 // An at-most-once pod runs only while its node holds a lease, which the agent extends. When the lease expires, the
 // keeper, a separate process, kills everything in the containers' cgroups. May returns nil if a container can start.
+// startKeeper (keeper_test.go) starts or adopts a real keeper, and returns a client that restarts it if it dies. A new
+// run directory has no lease.
 
 // newCgroup creates a cgroup that is removed after the test.
 func newCgroup(t *testing.T) string {
@@ -106,6 +108,7 @@ func followWithLease(t *testing.T, c *keeper.Client, dir, id string) string {
 	return l.Lease
 }
 
+// extendLease makes the lease last for d from now, and returns its approximate expiry. The tests allow 100 ms of error.
 func extendLease(t *testing.T, c *keeper.Client, d time.Duration) (until int64) {
 	t.Helper()
 	until = clock(t) + d.Nanoseconds() // the approximate expiry
@@ -190,6 +193,7 @@ func TestAKeeperThatIsStartedAgainKeepsTheLease(t *testing.T) {
 	}
 }
 
+// There is no lease at first, so each new keeper must kill the process, although it cannot resume the container's log.
 func TestARestartedKeeperEnforcesTheLeaseWithoutTheLog(t *testing.T) {
 	for name, damage := range map[string]func(keeper.Log) error{
 		"the log cannot be opened": func(l keeper.Log) error { return errors.Join(os.Remove(l.Path), os.Mkdir(l.Path, 0o700)) },

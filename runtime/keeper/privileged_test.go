@@ -34,6 +34,8 @@ func TestDiskFull(t *testing.T) {
 			t.Error(err)
 		}
 	})
+	// The helpers are in keeper_test.go. logOf puts the log below dir/logs, which is the small tmpfs, and openShim
+	// opens the container's end of a FIFO.
 	c := startKeeper(t, config(dir, discardLog()))
 	l := logOf(dir, "c0")
 	if err := c.Follow(t.Context(), l); err != nil {

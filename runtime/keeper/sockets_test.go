@@ -18,7 +18,8 @@ import (
 
 // The keeper, which restarts the agent, holds copies of its listening sockets, so that clients wait instead of being
 // refused. startGuarded (guard_test.go) runs such an agent. The file "broken" makes it fail at startup, and "old"
-// makes it act as a version without socket handover.
+// makes it act as a version without socket handover. The agent sends its PID to each client of the socket "api", and
+// appends a byte to "starts" at each start. awaitNewAgent waits for a PID other than its argument.
 
 // servingPID connects once, waits for the response and returns the PID of the agent that sent it.
 func (g guarded) servingPID() int {
@@ -48,6 +49,7 @@ func (g guarded) waitExit(pid int) {
 	})
 }
 
+// The first crash has no backoff, and after SIGTERM this agent requests an immediate restart, so every delay is 0 s.
 func TestClientsWaitDuringAnAgentRestart(t *testing.T) {
 	g := startGuarded(t)
 	pid := g.awaitNewAgent(0)

@@ -57,6 +57,7 @@ func (frozen) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Body: body}, nil
 }
 
+// The node m1 fetches a layer of the repository "large" from m2, which stalls after the five bytes of "begun".
 func TestStalledPeerTimesOut(t *testing.T) {
 	store, err := local.NewStore(t.TempDir())
 	if err != nil {

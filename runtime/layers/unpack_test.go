@@ -15,7 +15,7 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// tarOf returns an archive that repeats one entry.
+// tarOf returns an archive that repeats one entry. The 10240 zero bytes at its end are tar's end marker and padding.
 func tarOf(t *testing.T, h tar.Header, times int) []byte {
 	t.Helper()
 	var plain bytes.Buffer

@@ -9,7 +9,7 @@ import (
 )
 
 // Whatever a log and its rotated file contain, Tail yields a suffix of the whole output (Tail: -1), and Limit a
-// prefix.
+// prefix. Valid entries have the CRI format, "TIME STREAM F|P TEXT", for a full or a partial line.
 func FuzzRead(f *testing.F) {
 	const at = "2026-03-01T12:00:00.000000001Z "
 	f.Add([]byte(at+"stdout F one\n"+at+"stderr P tw"), []byte(at+"stdout P tw\n"+at+"stdout F o\n"), int64(1), int64(3))

@@ -15,6 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// timePrefix+"0Z stdout F TEXT" (read_test.go) is a CRI log entry for one full line. Tail: -1 reads from the start, and
+// closing Ended reports that the container has exited.
+
 // stalling is a writer that calls meanwhile during its first write.
 type stalling struct {
 	bytes.Buffer
@@ -27,7 +30,8 @@ func (s *stalling) Write(b []byte) (int, error) {
 }
 
 // A lossless read, as for attach, must not skip output silently. While the client handles the first line, the log is
-// rotated, which leaves a backlog, and then files are moved or deleted.
+// rotated, which leaves a backlog, and then files are moved or deleted. Each rotation N renames the log to 0.log.N, and
+// starts a new one with the line N.
 func TestLosslessReadIsCompleteOrFails(t *testing.T) {
 	removeAll := func(dir string) error { return os.RemoveAll(dir) }
 	for name, c := range map[string]struct {

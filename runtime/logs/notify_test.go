@@ -19,7 +19,8 @@ func inotifyInstances() (n int) {
 }
 
 // The kernel allows each user few inotify instances, 128 by default. Stopping one follower of a file must not remove
-// the watch of another.
+// the watch of another. The files have CRI log entries, Tail: -1 reads them from the start, and out.await
+// (read_test.go) waits until the output ends with a text.
 func TestFollowersShareOneInotifyInstance(t *testing.T) {
 	follow := func(path string) (out *outputBuffer, stop func()) {
 		ctx, cancel := context.WithCancel(t.Context())

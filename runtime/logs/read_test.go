@@ -43,6 +43,8 @@ func TestOptionsSelectEntries(t *testing.T) {
 	if err := os.Chtimes(path+".20260726-100000", old, old); err != nil {
 		t.Fatal(err)
 	}
+	// Tail: -1 selects everything. Otherwise, Tail counts lines of the files, including the unfinished "five", the
+	// invalid "no entry" and both halves of "three". Limit is in bytes.
 	all := Options{Tail: -1}
 	for name, c := range map[string]struct {
 		change func(*Options)
@@ -205,6 +207,7 @@ func TestOptionsOf(t *testing.T) {
 	}
 }
 
+// Paths are NAMESPACE_POD_UID/CONTAINER/ATTEMPT.log. Removing a log includes its rotated files, and can be repeated.
 func TestRemove(t *testing.T) {
 	dir := t.TempDir()
 	for _, p := range []string{"ns_a_u1/c/0.log", "ns_a_u1/c/1.log", "ns_a_u1/c/1.log.20260726-100000", "ns_b_u2/c/0.log", "other"} {

@@ -33,6 +33,7 @@ func networkDefinition(namespace, name, config string, annotations map[string]st
 }
 
 // lookup returns the test's networks and their CRD. enabled is the CRD's annotation that makes Troupe implement it.
+// ShareAnnotation lists the other namespaces that can use a network.
 func lookup(enabled string) netattach.Lookup {
 	objects := []api.Object{&apiextensionsv1.CustomResourceDefinition{
 		ObjectMeta: metav1.ObjectMeta{Name: netattach.Resource, Annotations: map[string]string{netattach.EnableAnnotation: enabled}},
@@ -53,6 +54,8 @@ func pod(networks string) *corev1.Pod {
 	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Annotations: map[string]string{netattach.Annotation: networks}}}
 }
 
+// As in Multus, an interface's default name is "net" plus its position in the list. A configuration without a name gets
+// that of its object.
 func TestResolve(t *testing.T) {
 	for text, want := range map[string][]container.Attachment{
 		" ":     nil,
@@ -119,6 +122,7 @@ func TestTheAnnotationIsIgnoredWithoutTroupesCRD(t *testing.T) {
 	}
 }
 
+// key and value are an annotation of the network. want is part of the first error, or empty for a valid network.
 func TestValidate(t *testing.T) {
 	for _, c := range []struct{ config, key, value, want string }{
 		{config: static, key: netattach.ShareAnnotation, value: "a, b,*"},

@@ -18,10 +18,13 @@ import (
 func TestAnInterfaceCannotHaveAnAddressOfTheCluster(t *testing.T) {
 	addr := netip.MustParseAddr
 	node := &corev1.Node{Status: corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Address: "192.0.2.1"}}}}
+	// The first annotation has the node's other addresses and the endpoints that the cluster needs. The second has
+	// the floating addresses that are assigned (granted) to the node.
 	node.Annotations = map[string]string{
 		api.ReservedAnnotation:    `{"addresses": ["2001:db8::1"], "cluster": ["192.0.2.9:8500"]}`,
 		floating.GrantsAnnotation: floating.EncodeGrants([]floating.Grant{{Address: addr("192.0.2.100"), Owner: floating.ServiceOwner("a", "b")}}),
 	}
+	// Neighbours is the host's ARP table, which shows that the MAC address ending in 0a belongs to a node.
 	reserved := netattach.Reserved{
 		Nodes: []*corev1.Node{node}, Ranges: api.Ranges{Pods: netip.MustParsePrefix("10.244.0.0/16")}, Gateways: []netip.Addr{addr("192.0.2.254")},
 		Neighbours: map[string][]netip.Addr{"02:00:00:00:00:0a": {addr("192.0.2.1")}, "02:00:00:00:00:50": {addr("192.0.2.50")}},

@@ -54,6 +54,7 @@ func TestProbeSeriesEndWithTheirPod(t *testing.T) {
 	for _, a := range []pod.Answer{{Outcome: pod.Passed}, {Outcome: pod.Warned}, {Outcome: pod.Failed}, {Err: errors.New("no runtime")}} {
 		m.Probed(t.Context(), target, c.LivenessProbe, a, time.Now())
 	}
+	// A warning counts as successful. A probe with an error counts as unknown, and is the only one without a duration.
 	const series = `prober_probe_total{container="c",namespace="n",pod="p",pod_uid="u",probe_type="Liveness",result=`
 	expect(t, r, series+`"successful"} 2`, series+`"failed"} 1`, series+`"unknown"} 1`,
 		`prober_probe_duration_seconds_count{container="c",namespace="n",pod="p",probe_type="Liveness"} 3`)
@@ -69,6 +70,7 @@ func TestProbeSeriesEndWithTheirPod(t *testing.T) {
 	}
 }
 
+// An eviction's signal is derived from the pod's status message. The other signals' series exist with the value 0.
 func TestRuntimeOperationsAndEvictions(t *testing.T) {
 	m, r := setUp()
 	if err := m.Runtime(fake.New(fake.Options{})).Start(t.Context(), "missing"); !errors.Is(err, container.ErrNotFound) {

@@ -40,6 +40,7 @@ func allOfSecret(name, prefix string, optional *bool) corev1.EnvFromSource {
 	}}
 }
 
+// ofResource returns a resourceFieldRef. An empty container means the variable's own, and the divisor "0" means 1.
 func ofResource(container, name, divisor string) *corev1.EnvVarSource {
 	return &corev1.EnvVarSource{ResourceFieldRef: &corev1.ResourceFieldSelector{
 		ContainerName: container, Resource: name, Divisor: resource.MustParse(divisor),
@@ -149,6 +150,7 @@ func TestEnvironmentResolvesReferences(t *testing.T) {
 			if c.limits != nil {
 				p.Spec.Resources = &corev1.ResourceRequirements{Limits: c.limits}
 			}
+			// The last argument is the container's attempt number.
 			spec, err := pod.ContainerSpec(p, &p.Spec.Containers[0], in, 0)
 			if c.fails != "" {
 				if err == nil || err.Error() != c.fails {
@@ -163,6 +165,8 @@ func TestEnvironmentResolvesReferences(t *testing.T) {
 	}
 }
 
+// The pod is in the namespace shop, and links is its enableServiceLinks. As in kubelet, a Service without a cluster IP
+// has no variables. want is the environment followed by the arguments.
 func TestServiceLinkVariables(t *testing.T) {
 	service := func(namespace, name, ip string, ports ...corev1.ServicePort) *corev1.Service {
 		return &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}, Spec: corev1.ServiceSpec{ClusterIP: ip, Ports: ports}}

@@ -47,6 +47,8 @@ func TestWhichPodsANodeRejects(t *testing.T) {
 	}
 }
 
+// A container's setting replaces the pod's, except that empty SELinux options count as unset. This node (Machine) has
+// SeccompUnconfined, which is the default for a pod without a profile.
 func TestProfilesAndLabelsReachTheRuntime(t *testing.T) {
 	type profiles struct {
 		seccomp, appArmor string

@@ -28,6 +28,7 @@ func TestDownwardAPIEnvironment(t *testing.T) {
 			},
 		}}},
 	}
+	// Machine describes the node, and addr is the pod's IP. ContainerSpec's last argument is the attempt number.
 	m := pod.Machine{Name: "n1", Addrs: func() []netip.Addr { return []netip.Addr{netip.MustParseAddr("192.0.2.1")} }}
 	addr := netip.MustParseAddr("10.244.0.7")
 	spec, err := pod.ContainerSpec(p, &p.Spec.Containers[0], pod.Setting{Machine: m, Addr: addr}, 0)

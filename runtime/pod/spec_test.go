@@ -18,6 +18,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
+// newPod (status_test.go) takes a restart policy and container names, and returns the pod default/web with the UID u1.
+
 func resourceList(pairs ...string) corev1.ResourceList {
 	l := corev1.ResourceList{}
 	for i := 0; i < len(pairs); i += 2 {
@@ -26,6 +28,7 @@ func resourceList(pairs ...string) corev1.ResourceList {
 	return l
 }
 
+// containerd allows at most 76 characters and no repeated separators, which valid container names could violate.
 func TestContainerIDs(t *testing.T) {
 	valid := regexp.MustCompile(`^[A-Za-z0-9]+(?:[._-][A-Za-z0-9]+)*$`) // containerd's rule for IDs
 	seen := map[string]bool{}
@@ -44,7 +47,9 @@ func TestContainerIDs(t *testing.T) {
 	}
 }
 
-// The values follow kubelet's formulas, for a pod with two equal containers on a node (Machine) with 10 GiB.
+// The values follow kubelet's formulas, for a pod with two equal containers on a node (Machine) with 10 GiB. One CPU is
+// 1024 shares, between 2 and 262144, and a quota of 100,000, at least 1000. OOMScoreAdj is 1000 for BestEffort and -997
+// for Guaranteed. For Burstable, it is 1000 minus the requested thousandths of the node's memory, and at most 999.
 func TestResources(t *testing.T) {
 	m := Machine{Memory: 10 << 30, PIDs: 4096}
 	for _, c := range []struct {
@@ -111,6 +116,8 @@ func TestResources(t *testing.T) {
 	})
 }
 
+// The hostname is cut to 63 characters, and then loses its trailing hyphen. The node has no cluster DNS address, so
+// dnsConfig is merged into the host's settings.
 func TestSandboxSpec(t *testing.T) {
 	yes := true
 	two := "2"
@@ -158,6 +165,8 @@ func TestSandboxSpec(t *testing.T) {
 	}
 }
 
+// own is the host's resolv.conf, and host is the same without trailing dots. The limits and warnings (omitted) are
+// kubelet's.
 func TestDNS(t *testing.T) {
 	empty := ""
 	own := container.DNS{Servers: []string{"192.0.2.53"}, Searches: []string{"example.", ".", "c.test"}, Options: []string{"timeout:1"}}
@@ -235,6 +244,8 @@ func TestDNS(t *testing.T) {
 	}
 }
 
+// own is the container's securityContext, and image is the image's USER. Unlike in kubelet, seccomp defaults to
+// RuntimeDefault.
 func TestSecurity(t *testing.T) {
 	yes, no, root, user := true, false, int64(0), int64(1000)
 	unmasked := corev1.UnmaskedProcMount
@@ -277,6 +288,7 @@ func TestSecurity(t *testing.T) {
 	}
 }
 
+// A changed hash restarts the container.
 func TestHashChangesWithImageButNotEnvironment(t *testing.T) {
 	a := corev1.Container{Name: "c", Image: "app:1"}
 	b := a

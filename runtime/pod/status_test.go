@@ -12,6 +12,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
+// Status computes a pod's status by kubelet's rules from Facts, in which Old is the previous status and Machine is the
+// node.
+
+// noon has 500 ns, which the status must drop, because the API stores whole seconds.
 var noon = time.Date(2026, 1, 2, 12, 0, 0, 500, time.UTC)
 
 func running(name string) corev1.ContainerStatus {
@@ -104,6 +108,7 @@ func TestPhase(t *testing.T) {
 	})
 }
 
+// want has "TYPE STATUS [REASON] [MESSAGE]" for each condition, with the types abbreviated as in the map short.
 func TestConditions(t *testing.T) {
 	earlier := metav1.NewTime(noon.Add(-time.Hour).Truncate(time.Second))
 	for _, c := range []struct {
@@ -230,6 +235,8 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
+// The codes and reasons are those of kubelet with containerd. Lost is for a container that has disappeared from the
+// runtime, and Unstarted for one whose command could not be run.
 func TestTerminatedStates(t *testing.T) {
 	c := container.Container{ID: "c1", ExitKnown: true, StartedAt: noon, FinishedAt: noon.Add(time.Minute)}
 	for want, change := range map[string]func(*container.Container){

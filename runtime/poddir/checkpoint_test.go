@@ -14,7 +14,8 @@ import (
 )
 
 // A checkpoint lets a restarted agent resume a container's hook or stop. It is void after a reboot. Stop.Left is the
-// remaining grace period, which keeps running, so the test rounds it.
+// remaining grace period, which keeps running, so the test rounds it. "u1" is the pod's UID, and "c" the container. The
+// saved values are arbitrary.
 func TestContainerCheckpoint(t *testing.T) {
 	data, ctx := t.TempDir(), t.Context()
 	d := poddir.New(data, slog.Default())

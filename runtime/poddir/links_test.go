@@ -42,6 +42,7 @@ func TestLinksFollowTheLogFiles(t *testing.T) {
 			t.Fatalf("%s: %s", step, diff)
 		}
 	}
+	// id is UID.CONTAINER.ATTEMPT, and HexID is the form in which the pod's status shows it.
 	name := func(id string) string { return "web_shop_c-" + pod.HexID(id) + ".log" }
 
 	first := write("shop_web_a/c/0.log")

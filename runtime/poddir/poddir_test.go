@@ -56,6 +56,8 @@ func TestGraceOutlivesTheAgent(t *testing.T) {
 	}
 }
 
+// Pods lists the UIDs that have logs (u1) or a termination record (u2 and u3). Volumes are not this package's to
+// remove.
 func TestPodsAndRemove(t *testing.T) {
 	data := t.TempDir()
 	d := poddir.New(data, slog.Default())

@@ -11,6 +11,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// target (probe_test.go) is a pod whose IP and port are those of the test's server. A result's Output is the probe's
+// message, and Body is kept apart from it. HTTP probes need no container runtime, hence New(nil).
+
 // A failed probe's response body helps to diagnose it. With httpGet.host or hostNetwork, the server may not be the
 // pod's, and keeping the body would let a tenant read from any server that the node reaches.
 func TestOnlyThePodsOwnResponseIsKept(t *testing.T) {

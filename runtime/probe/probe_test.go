@@ -23,6 +23,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// The outcomes and messages are kubelet's. New takes the container runtime, which only exec handlers need.
+
 // target is the container c, whose port named web is at addr.
 func target(addr net.Addr) pod.Target {
 	t := pod.Target{
@@ -155,6 +157,8 @@ func (c *execRuntime) Exec(ctx context.Context, id string, e container.ExecSpec)
 	return c.exec(ctx, e)
 }
 
+// As in kubelet, the command expands only literal values, so $(SECRET) becomes empty and the undefined $(NONE) stays. A
+// probe that cannot be run is attempted tries (3) times.
 func TestExec(t *testing.T) {
 	for _, c := range []struct {
 		name    string
@@ -254,6 +258,8 @@ func runHook(t *testing.T, r container.Runtime, to pod.Target, h corev1.Lifecycl
 	return ""
 }
 
+// Errors name the pod as NAME_NAMESPACE(UID), which is "_()" for the test's empty pod. The fake command's exit code is
+// its number of arguments.
 func TestHooks(t *testing.T) {
 	requests := make(chan string, 10)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

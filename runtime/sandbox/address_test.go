@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// Allocation depends on the release times, which must survive an agent restart.
+// Allocation depends on the release times, which must survive an agent restart. For reuseDelay (a minute), a released
+// address is used only if no other is free.
 func TestAddressReuseDelaySurvivesRestarts(t *testing.T) {
 	dir, cidr := t.TempDir(), netip.MustParsePrefix("10.1.0.0/29") // five for pods
 	// open simulates an agent that starts after some time.

@@ -22,9 +22,12 @@ import (
 
 // startNode (podnetwork_test.go) returns a store of pod sandboxes in the test's network namespace. expectResponse
 // connects from a pod, or from the host for "", and the servers respond with "NAME to CLIENT-IP". 116 is Troupe's
-// routing table and route protocol.
+// routing table and route protocol. ipv4Network has the pod CIDR 10.77.0.0/24. dualNetwork adds fd77:1::/64, out of the
+// cluster's fd77:1::/56, and the Service range fd77:2::/112. In each pod CIDR, the host has address 1 and the first pod
+// gets 2. spec("a") has the hostname host-a. n.restart restarts the agent with n.network.
 
-// Other releases read this file, so IPv6 and CNI must add no fields on a node that uses neither.
+// Other releases read this file, so IPv6 and CNI must add no fields on a node that uses neither. The only link is the
+// pod's veth.
 func TestAnIPv4RecordKeepsItsFormat(t *testing.T) {
 	n := startNode(t, ipv4Network)
 	sp := spec("a")
@@ -85,6 +88,8 @@ func TestRunningPodsGetIPv6(t *testing.T) {
 	}
 }
 
+// n.onlySandbox lists the sandboxes, which also repairs the host's network. The link troupe.host carries the host's own
+// IPv6 address and routes.
 func TestIPv6IsRestoredAndRemoved(t *testing.T) {
 	n := startNode(t, dualNetwork)
 	sb := n.run(spec("a"))

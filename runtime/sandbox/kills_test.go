@@ -14,6 +14,8 @@ import (
 // The node's cleanup fails the test if host-local has a reservation left.
 func TestAgentKillsLeakNoAddress(t *testing.T) {
 	n := scriptedNode(t, scripted, bridge, portmap)
+	// The scripted plugin (plugins_test.go) runs this file for the pod a, and returns an empty result. The real bridge
+	// plugin then allocates the address, which n.reserved lists.
 	n.write("ADD-a", `echo '{}'; exit`)
 	for range 100 {
 		adds := strings.Count(n.read("calls"), "ADD")

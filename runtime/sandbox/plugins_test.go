@@ -30,6 +30,10 @@ import (
 
 // These tests run real CNI plugins on a node from podnetwork_test.go. n.write and n.read access files in its
 // directory, n.reserved lists the addresses that host-local has allocated, and its cleanup fails the test on any leak.
+// ptp and bandwidth configure the reference plugins of those names. ipv4Network has the pod CIDR 10.77.0.0/24, the
+// Service range 10.96.0.0/16 and the DNS address 10.96.0.10. spec("a") is the pod default/a with the UID a. n.restart
+// restarts the agent, and n.reopen does so without configuring the network. n.lan returns the macvlan network
+// default/lan, on the link lan0.
 
 // scripted is a chained plugin for faults. It logs its calls, runs the file COMMAND-POD if that exists,
 // and otherwise passes its prevResult on through the reference plugin tuning.
@@ -86,6 +90,8 @@ func (n *node) childExits() {
 	})
 }
 
+// Neither a restart nor a resize may call the plugin again, and DEL must get the same arguments after the configuration
+// file is gone. The burst is the minimum, 128 KiB, in bits.
 func TestPluginsGetTheArgumentsOfContainerd(t *testing.T) {
 	n := scriptedNode(t, ptp, `{"type": "scripted", "dataDir": "$DIR/tuning", "capabilities": {
 		"portMappings": true, "bandwidth": true, "dns": true, "cgroupPath": true, "io.kubernetes.cri.pod-annotations": true}}`)
@@ -295,6 +301,7 @@ func TestAFirstInterfaceThatBypassesTheHostHasAWarning(t *testing.T) {
 	must(t, n.Remove(t.Context(), "b"))
 }
 
+// DetachAll runs DEL for every pod. One pod's failure must not stop the others, and can be retried.
 func TestDetachAll(t *testing.T) {
 	n := scriptedNode(t, ptp, scripted)
 	n.run(spec("a"))
@@ -311,6 +318,7 @@ func TestDetachAll(t *testing.T) {
 	}
 }
 
+// The node's cleanup does the check: without a DEL, the address would stay reserved.
 func TestALostSandboxRecordStillGetsItsDEL(t *testing.T) {
 	n := startNode(t, ipv4Network, ptp)
 	n.run(spec("a"))
@@ -424,6 +432,8 @@ func TestPluginsDieWithTheAgent(t *testing.T) {
 	}
 }
 
+// The annotations are in bits per second. The burst is 0.1 s of traffic and at least 128 KiB, but never more than 200 s
+// of traffic, which limits "1k". Each direction has one token bucket filter.
 func TestTheBurstIsInProportionToTheRate(t *testing.T) {
 	n := startNode(t, ipv4Network, ptp, bandwidth)
 	for rate, want := range map[string]struct{ rate, burst float64 }{ // in bytes

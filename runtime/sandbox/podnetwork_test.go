@@ -25,6 +25,10 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
+// A Store manages pod sandboxes, and "the host" is the test's own network namespace. From sandbox_test.go: cidr is
+// 10.77.0.0/24, spec("a") is a pod with the hostname host-a, and the servers of listen (in a pod) and serve respond
+// with "NAME to CLIENT-IP".
+
 const (
 	referencePlugins = "/usr/lib/cni" // of the package containernetworking-plugins
 	waitLimit        = time.Minute
@@ -258,7 +262,8 @@ func (n *node) hostAddr(pod netip.Addr) netip.Addr {
 	return n.network.PodCIDR6.Addr().Next()
 }
 
-// TestPodNetwork is the suite that both adapters of the pod network pass.
+// TestPodNetwork is the suite that both adapters of the pod network pass. They are the built-in network and CNI
+// plugins.
 func TestPodNetwork(t *testing.T) {
 	adapters := map[string]func(*testing.T) *node{
 		"built-in":            func(t *testing.T) *node { return startNode(t, ipv4Network) },
@@ -299,6 +304,7 @@ func testTraffic(t *testing.T, n *node) {
 			t.Errorf("/etc/hosts lacks %v:\n%s", b[i], hosts)
 		}
 	}
+	// The cluster DNS address belongs to the host.
 	n.expectResponse("a", n.network.DNS, 90, "host to "+a[0].String())
 
 	// The host has no default route, and reaches a cluster IP through a rule like those of Services.
@@ -421,6 +427,7 @@ func testAttachedDefaultRoute(t *testing.T, n *node) {
 	must(t, n.Remove(t.Context(), "a"))
 }
 
+// net1 has the default routes, so eth0 needs four routes: to the pod and Service ranges of both families.
 func TestIPv6ArrivesNextToAnAttachedDefaultRoute(t *testing.T) {
 	n := startNode(t, ipv4Network)
 	sp := spec("a")

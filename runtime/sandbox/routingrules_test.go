@@ -16,6 +16,10 @@ import (
 	"github.com/troupe-sh/troupe/test/hostsoftware"
 )
 
+// The node (podnetwork_test.go) has the addresses 10.77.0.1 and fd77:1::1. The cluster's pod ranges are 10.77.0.0/16
+// and fd77:1::/56, and its Service ranges 10.96.0.0/16 and fd77:2::/112. Troupe marks its rules with protocol 116. The
+// priorities 0, 32766 and 32767 are the kernel's own rules.
+
 // testHost is the network namespace of the test process.
 type testHost struct{ t *testing.T }
 
@@ -55,12 +59,14 @@ func TestClusterRoutesWinOverAVPN(t *testing.T) {
 				}()
 				h.waitFor("ip route get 10.96.0.5", "table 116 src 10.77.0.1")
 				h.waitFor("ip route get fd77:2::5", "src fd77:1::1")
+				// Unused pod addresses must be unreachable, and not leak into the tunnel.
 				h.waitFor("ip route get 10.77.9.9", "No route to host")
 				h.waitFor("ip route get fd77:1:0:9::9", "No route to host")
 				h.waitFor("ip route get 203.0.113.9", "dev "+vpn.Tunnel)
 				server := n.run(spec("a"))
 				n.run(spec("b"))
 				listen(t, n.Paths(spec("a")), ":80", "a")
+				// "" connects from the host. The server responds with "a to CLIENT-IP".
 				for _, from := range []string{"", "b"} {
 					n.expectResponse(from, server.Addr, 80, "a to 10.77.0.")
 					n.expectResponse(from, server.Addr6, 80, "a to fd77:1::")
@@ -71,7 +77,8 @@ func TestClusterRoutesWinOverAVPN(t *testing.T) {
 }
 
 // want lists the priorities of Troupe's rules. The Service rule is normally at 32000, and the pod range needs one only
-// to precede another program's catch-all. Rules that are specific, or have a priority below 10, stay first.
+// to precede another program's catch-all. Rules that are specific, or have a priority below 10, stay first. To overtake
+// a rule, Troupe uses its priority minus one.
 func TestOnlyCatchAllRulesAreOvertaken(t *testing.T) {
 	for rule, want := range map[string]string{
 		"priority 100 table 7":                 "99 99",

@@ -34,6 +34,8 @@ import (
 
 // A sandbox is a pod's namespaces, IP address, cgroup and files. A pin is a bind mount that keeps one of its
 // namespaces open without a process. The tests run in their own network namespace, which is "the host", at 10.77.0.1.
+// Pods get addresses from 10.77.0.2 upwards. Opening a second Store on the same configuration simulates an agent
+// restart.
 
 func TestMain(m *testing.M) {
 	if config := os.Getenv(agentVariable); config != "" {
@@ -467,7 +469,8 @@ func TestRunRepairsABrokenSandbox(t *testing.T) {
 	}
 }
 
-// Network managers remove routes and addresses that they did not create.
+// Network managers remove routes and addresses that they did not create. List restores them. 116 is Troupe's routing
+// table and route protocol.
 func TestFlushedHostRoutesAreRestored(t *testing.T) {
 	s := open(t, config(t))
 	before := run(t, s, spec("a"))
@@ -566,6 +569,7 @@ func TestRemovalLeavesNothing(t *testing.T) {
 	}
 }
 
+// A crash has left only a directory for pins (x1), a cgroup (x2) or an address (x3). Volumes alone are not a sandbox.
 func TestPartialSandboxesAreListedAndRemoved(t *testing.T) {
 	c := config(t)
 	open(t, c)
@@ -659,6 +663,7 @@ func TestHostPorts(t *testing.T) {
 	check("one left", map[string]string{"10.77.0.1:8081": "b to 10.77.0.1"})
 }
 
+// A /29 has five addresses for pods, without the network, host and broadcast addresses.
 func TestAddressExhaustionIsReported(t *testing.T) {
 	c := config(t)
 	s, err := sandbox.Open(c)
@@ -789,6 +794,7 @@ func benchmarkSandbox(b *testing.B, n container.Network) {
 	b.ReportMetric(float64(remove.Microseconds())/1000/float64(i), "ms/remove")
 }
 
+// Neither name is a valid sandbox ID.
 func TestAnUnexpectedEntryIsLoggedOnce(t *testing.T) {
 	c := config(t)
 	var log bytes.Buffer

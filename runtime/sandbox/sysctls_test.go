@@ -10,7 +10,8 @@ import (
 )
 
 // The kernel accepts a ping_group_range only if both ends are mapped in the agent's user namespace, and ascend outside
-// it too. Each key is a gid_map, with lines of "INSIDE OUTSIDE COUNT".
+// it too. Each key is a gid_map, with lines of "INSIDE OUTSIDE COUNT". Without a user namespace, the range ends at the
+// kernel's maximum, 2147483647.
 func TestPingGroupRangeIsMapped(t *testing.T) {
 	for gidMap, want := range map[string]string{
 		"":                                      "0 2147483647",

@@ -13,6 +13,8 @@ import (
 // Each setting, rule, route and address is removed in turn, and List must restore it.
 // List returns the sandboxes, and also repairs the host's network. Table 116 has the host's route to cluster IPs.
 func TestListRestoresEachPartOfTheHostNetwork(t *testing.T) {
+	// open (sandbox_test.go) configures the test's network namespace with the pod range 10.77.0.0/16, the Service range
+	// 10.96.0.0/16 and the DNS address 10.96.0.10. Each range has a last-resort route that rejects unused addresses.
 	s := open(t, config(t))
 	published := spec("published")
 	published.HostPorts = []container.HostPort{{HostPort: 8099, ContainerPort: 80, Protocol: "TCP"}}

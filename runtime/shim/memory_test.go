@@ -9,7 +9,8 @@ import (
 )
 
 // Every pod has a shim. The first collection costs more memory than it frees, so it is postponed, and an idle shim
-// never has one. A shim that keeps allocating then collects often.
+// never has one. A shim that keeps allocating then collects often. GOGC falls from firstGCPercent (75) to
+// laterGCPercent (25).
 func TestGarbageIsCollectedOftenAfterTheFirstTime(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
 	runtime.GC() // so that none is due

@@ -20,6 +20,7 @@ func TestTheShimOutlivesTheExecStartsOfADeletedContainer(t *testing.T) {
 		<-p.startCtx.Done()
 		killed.Store(true)
 	}()
+	// An empty exec ID means the container's main process. "probe" above is the ID of the exec.
 	s.forget("container", "")
 	s.awaitDiscards()
 	if !killed.Load() {

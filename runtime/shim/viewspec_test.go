@@ -18,6 +18,7 @@ func TestViewSpecListsThePathsThatRuncNeeds(t *testing.T) {
 		`"mounts": [{"type": "bind", "source": "/a", "options": ["rslave"]}]`:  nil,
 		`"mounts": [{"type": "overlay", "options": ["lowerdir=/one:/other"]}]`: nil,
 	} {
+		// The annotation names the empty mount namespace from which views are cloned.
 		b := bundle(t.TempDir())
 		if err := os.WriteFile(b.file("config.json"), []byte(`{"annotations": {"troupe.sh/blank-mounts": "/blank"}, `+rest+`}`), 0o600); err != nil {
 			t.Fatal(err)

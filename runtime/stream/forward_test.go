@@ -25,6 +25,7 @@ import (
 )
 
 // newLab (stream_test.go) serves the streams of one pod, with the UID u1. Its port 80 is serveTCP's, and 81 is closed.
+// The pod's name is p, and stubRuntime is the lab's fake container runtime.
 
 // Dial connects to a server of the test, in place of port 80.
 func (m *stubRuntime) Dial(ctx context.Context, sandbox string, port uint16) (net.Conn, error) {

@@ -15,6 +15,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
+// newLab (stream_test.go) serves the pod ns/p, with the UID u1 and the container runningID. Its execs are local
+// processes, serveTCP handles its port 80, and port 81 is closed. A Ledger counts usage per namespace, and Charge adds
+// to it without checking the limit.
+
 // awaitRelease waits until the lab's namespace holds less than limit.
 func awaitRelease(t *testing.T, l *usage.Ledger[string, int], limit int) {
 	t.Helper()

@@ -9,6 +9,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
+// newLab (stream_test.go) serves one pod, whose running container is attempt 1. appendLog writes to that attempt's log,
+// in which timestamp+"stdout F TEXT" is one full line.
+
 func TestLogByWebSocket(t *testing.T) {
 	l := newLab(t)
 	l.appendLog(t, 1, timestamp+"stdout F one\n"+timestamp+"stdout F two\n")

@@ -21,7 +21,9 @@ import (
 
 // A session is one exec, attach or port-forward connection. It counts against its namespace's memory with
 // sessionBytes, its streams and its unread input. The tests leave little memory, so anything that is wrongly counted
-// fails the session. newLab (stream_test.go) serves one pod in the namespace "ns".
+// fails the session. newLab (stream_test.go) serves one pod in the namespace "ns". Its execs are local processes,
+// serveTCP handles its port 80, and port 81 is closed. sessionBytes (256 KiB) is a session's minimum charge, and an
+// open SPDY stream counts 2*streamBytes (16 KiB).
 
 // leaveMemory uses up the namespace's memory except for n bytes, and checks at the end that those are released.
 func (l *lab) leaveMemory(t *testing.T, n int64) {
@@ -105,6 +107,7 @@ func TestInputThatIsReadDoesNotCount(t *testing.T) {
 	})
 }
 
+// The container has no stdin, so nothing reads the input. appendLog creates the log of its running attempt.
 func TestUnreadSPDYInputFailsTheCommand(t *testing.T) {
 	l := newLab(t)
 	l.leaveMemory(t, sessionBytes)
@@ -119,6 +122,7 @@ func TestUnreadSPDYInputFailsTheCommand(t *testing.T) {
 	}
 }
 
+// Channel 0 is stdin, and 4 carries terminal sizes as JSON, in which spaces never complete a message.
 func TestWebSocketInputIsLimited(t *testing.T) {
 	for name, c := range map[string]struct {
 		channel        byte
@@ -152,6 +156,7 @@ func TestWebSocketInputIsLimited(t *testing.T) {
 	}
 }
 
+// A forward has two streams, and so counts 4*streamBytes. Together, the requests would need ten times the free memory.
 func TestFinishedForwardsDoNotCount(t *testing.T) {
 	const free = 2 << 20
 	l := newLab(t)
@@ -210,6 +215,7 @@ func TestAbortedForwardsDoNotCount(t *testing.T) {
 	}
 }
 
+// accepted is the number of streams that succeed, and last is the request ID of the one that exceeds a limit.
 func TestExcessiveStreamsCloseTheSession(t *testing.T) {
 	for protocol, dialer := range forwarders {
 		for name, c := range map[string]struct {

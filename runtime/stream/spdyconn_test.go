@@ -22,12 +22,16 @@ import (
 	"k8s.io/streaming/pkg/httpstream"
 )
 
+// newLab (stream_test.go) serves one pod, whose execs are local processes and whose port 80 is handled by serveTCP.
+// streamHeaders(TYPE, REQUEST-ID) describes a port-forward stream to that port.
+
 // trackedWriter stays in memory for as long as any part of its session.
 type trackedWriter struct{ http.ResponseWriter }
 
 func (w *trackedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// interruptedClient creates streams without waiting for the replies, sends data on each, and disconnects.
+// interruptedClient creates streams without waiting for the replies, sends data on each, and disconnects. With
+// awaitReplies, it reads one frame before it disconnects.
 func interruptedClient(t *testing.T, u *url.URL, protocol string, streams []http.Header, awaitReplies bool) {
 	t.Helper()
 	conn := dial(t, u.Host)

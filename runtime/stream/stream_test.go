@@ -131,7 +131,9 @@ func thePod() *corev1.Pod {
 	}
 }
 
-// lab is a node with one pod, whose streams are served as by the API server.
+// lab is a node with one pod, whose streams are served as by the API server. Drain and Attach stand in for the keeper,
+// the process that writes container logs. An attached client reads its output from the log, and the keeper confirms
+// once it has stopped buffering lines.
 type lab struct {
 	*stubRuntime
 	pod     *corev1.Pod
@@ -419,6 +421,7 @@ func TestFollowLog(t *testing.T) {
 			t.Fatalf("got %q, %v; want the line just written", line, err)
 		}
 	}
+	// Neither another container's exit nor a Gap, which means that events may have been missed, must end the stream.
 	l.set("u1.other.0", container.Exited, container.Event{Kind: container.ContainerExited, ContainerID: "u1.other.0"})
 	l.stubRuntime.emit(container.Event{Kind: container.Gap})
 	l.appendLog(t, 1, timestamp+"stdout P the end")
@@ -680,6 +683,7 @@ func TestAttachWithTerminal(t *testing.T) {
 	})
 }
 
+// what is the subresource, and o has the fields of its options in JSON.
 func TestInvalidRequestsGetAStatus(t *testing.T) {
 	waiting := func(reason string) func(*corev1.Pod) {
 		return func(p *corev1.Pod) {
@@ -731,6 +735,7 @@ func TestInvalidRequestsGetAStatus(t *testing.T) {
 	}
 }
 
+// During a postStart hook, the status is still Waiting, but already has the ID of the new attempt, here 2.
 func TestContainerInPostStartCountsAsRunning(t *testing.T) {
 	for id, want := range map[string]string{
 		"containerd://u.c.2": "u.c.2",
@@ -771,6 +776,7 @@ func TestLogContainerIDSelectsTheLastAttempt(t *testing.T) {
 		c.status.Name = "c"
 		p.Status.ContainerStatuses = nil
 		p.Status.InitContainerStatuses = []corev1.ContainerStatus{c.status}
+		// false requests the current log rather than the previous one.
 		got, err := logContainerID(p, "c", false)
 		if err != nil {
 			got = err.Error()

@@ -28,6 +28,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 )
 
+// Setup writes a pod's volumes, and creates a PodCertificateRequest when one is due. s.sources is the node's local
+// replica of those requests. Requests are at least requestInterval apart, and a failed one is retried within
+// renewRetryDelay (both a minute). A refresh can be renewJitter (10 s) late.
+
 // signing is a pod with a podCertificate source, its node and its signer.
 type signing struct {
 	t       *testing.T
@@ -79,7 +83,8 @@ func (s *signing) lastRequest() *certificatesv1.PodCertificateRequest {
 	return s.sources.CertificateRequests[fmt.Sprint("req-", s.created)]
 }
 
-// issue signs the last request for an hour. The request's number is the serial number.
+// issue signs the last request for an hour. The request's number is the serial number. The refresh is due after 30
+// minutes.
 func (s *signing) issue() {
 	s.t.Helper()
 	r := s.lastRequest()
@@ -180,6 +185,7 @@ func TestACertificateIsRefreshedWithANewKey(t *testing.T) {
 	}
 }
 
+// A request that the node does not see for requestInterval is presumed deleted.
 func TestADeletedCertificateRequestIsRepeated(t *testing.T) {
 	s := newSigning(t, "ED25519")
 	s.expectSetup("not issued yet", 1)

@@ -18,6 +18,10 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
+// newPod (volume_test.go) returns the pod ns/p with the UID u1 and the container "c". api.Sources holds the ConfigMaps
+// and Secrets that exist. As in kubelet, each file is a link through "..data", which is a link to a timestamped
+// directory.
+
 func pointerTo[T any](v T) *T { return &v }
 
 func named(name string) corev1.LocalObjectReference {
@@ -157,6 +161,7 @@ func TestConfigMapVolumeIsUpdated(t *testing.T) {
 	}
 	setUpVolume(t, v, p, configMaps("game", "lives", "4", "game", "new", "1"))
 	expectFiles(t, dir, "lives 0644 4, new 0644 1")
+	// The entries are the two files' links, "..data" and its directory.
 	if entries, err := os.ReadDir(dir); err != nil || len(entries) != 4 || version(t, dir) == was {
 		t.Errorf("left: %v, %v; want no outdated files", entries, err)
 	}
@@ -220,6 +225,7 @@ func TestSecretVolumeIsOnlyInMemory(t *testing.T) {
 	}
 }
 
+// The container has no memory limit, so "memory" shows the node's allocatable 16 GiB.
 func TestDownwardAPIVolume(t *testing.T) {
 	v, _ := newVolumes(t)
 	v.machine.Allocatable = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("8"), corev1.ResourceMemory: resource.MustParse("16Gi")}
@@ -300,6 +306,7 @@ func TestMissingSourcesFailSetup(t *testing.T) {
 	expectFiles(t, filepath.Join(v.dir, "u1/volumes/kubernetes.io~configmap/x"), "lives 0644 3")
 }
 
+// fsGroup adds read permission for the group, so 0400 becomes 0440.
 func TestFSGroupOwnsSecretFiles(t *testing.T) {
 	v, _ := newVolumes(t)
 	p := newPod([]corev1.Volume{secretVolume("v", "key", 0o400)})
@@ -384,6 +391,7 @@ func TestInterruptedWriteIsCleanedUp(t *testing.T) {
 	}
 	setUpVolume(t, v, p, secrets("key", "a", "2"))
 	expectFiles(t, dir, "a 0400 2")
+	// Only "a", "..data" and its directory must remain.
 	if entries, err := os.ReadDir(dir); err != nil || len(entries) != 3 {
 		t.Errorf("left: %v, %v; want no outdated files", entries, err)
 	}

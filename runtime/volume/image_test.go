@@ -17,6 +17,7 @@ func TestImageVolumeIsLeftToTheRuntime(t *testing.T) {
 		corev1.VolumeMount{Name: "tools", MountPath: "/all"},
 		corev1.VolumeMount{Name: "tools", MountPath: "/part", SubPathExpr: "$(DIR)/x"})
 	p.Spec.Containers[0].Env = []corev1.EnvVar{{Name: "DIR", Value: "opt"}}
+	// setup (volume_test.go) prepares the volumes, and returns the mounts of the pod's only container.
 	got := setup(t, v, p)
 	want := []container.Mount{
 		{Image: "tools:1", ContainerPath: "/all", ReadOnly: true},

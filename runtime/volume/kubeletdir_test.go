@@ -34,6 +34,8 @@ func TestWhichPodsReadThePodDirectories(t *testing.T) {
 	}
 }
 
+// want is part of the mount options, with the page size in bytes, or of the error. A medium without a size takes it
+// from the pod's requests.
 func TestThePageSizeOfAHugePagesVolume(t *testing.T) {
 	for _, c := range []struct{ medium, requests, want string }{
 		{"HugePages", "cpu hugepages-2Mi", "pagesize=2097152"},

@@ -16,7 +16,9 @@ import (
 )
 
 // Setup prepares a pod's volumes, and Mounts resolves them for each start of a container. configMaps and secrets take
-// triples of name, key and value. The helpers are in volume_test.go and files_test.go.
+// triples of name, key and value. The helpers are in volume_test.go and files_test.go. newPod's only container mounts
+// all volumes unless mounts are given, and setup returns its resolved mounts. secretVolume and configMapVolume take the
+// volume's name, the object's name and a file mode.
 
 func must(t *testing.T, errs ...error) {
 	t.Helper()
@@ -64,6 +66,7 @@ func TestSubPathFollowsLinksThatEndInAHostPath(t *testing.T) {
 	}
 }
 
+// An absolute link is rejected even if it leads back into the volume. EXDEV is openat2's error for a path that escapes.
 func TestLinksInAnEmptyDirAreNotResolvedOnTheHost(t *testing.T) {
 	v, _ := newVolumes(t)
 	p := newPod([]corev1.Volume{emptyDirVolume("d", corev1.EmptyDirVolumeSource{})})

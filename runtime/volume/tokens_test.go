@@ -22,7 +22,9 @@ import (
 )
 
 // expectFiles compares "PATH MODE CONTENT", and a fake token's content is "POD AUDIENCE NUMBER". Volumes.Again returns
-// the time until the next renewal, which is due at about 80% of a token's lifetime.
+// the time until the next renewal, which is due at about 80% of a token's lifetime. The pod of newPod is named p, and
+// projected (files_test.go) has the default mode 0440. Without an audience, a token has two consecutive spaces.
+// setUpVolume calls Setup, which renews the tokens that are due, and returns the volume's directory.
 
 // fakeIssuer issues numbered tokens that are valid for an hour.
 type fakeIssuer struct {
@@ -115,6 +117,7 @@ func TestTokenIsPrivateToRunAsUser(t *testing.T) {
 	expectFiles(t, setUpVolume(t, v, p, api.Sources{}), "token 0600 p  1")
 }
 
+// A step of the wall clock in either direction causes exactly one renewal, although Setup runs twice.
 func TestATokenIsRenewedAfterAClockStep(t *testing.T) {
 	v, _ := newVolumes(t)
 	var clock clocktest.Clock

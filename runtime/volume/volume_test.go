@@ -400,6 +400,7 @@ func TestSubPath(t *testing.T) {
 	}
 	setup(t, v, p)
 	after, err := mountinfo.GetMounts(mountinfo.PrefixFilter(filepath.Join(dir, "pods")))
+	// Each subPath has a bind mount, except "./", which is the volume itself.
 	if err != nil || len(after) != len(before) || len(after) != 4 {
 		t.Errorf("mounts %d then %d, %v; want 4 both times", len(before), len(after), err)
 	}
@@ -422,6 +423,8 @@ func TestSubPath(t *testing.T) {
 	}
 }
 
+// Each subPath leads through a link that leaves the volume or cannot be resolved. Afterwards, dir must still contain
+// only "real" and "secret".
 func TestSubPathStaysInside(t *testing.T) {
 	v, dir := newVolumes(t)
 	real, secret := filepath.Join(dir, "real"), filepath.Join(dir, "secret")

@@ -17,6 +17,10 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
+// A lab host is a network namespace whose eth0 is on a virtual switch, and s.Next returns an unused address of the
+// switch's subnet. A Grant tells a node to hold an address, for LeaseSeconds or else forever. A Claim is a node's
+// broadcast that it holds one, and the higher generation wins.
+
 // node is a host on the lab's switch, with its adapter. The adapter implements floating addresses, which move
 // between nodes by ARP or neighbour discovery, as in MetalLB's layer 2 mode.
 type node struct {

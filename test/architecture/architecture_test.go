@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestModule checks the module against every rule.
+// TestModule checks the module against every rule. Laws (source.go) lists the architecture rules, such as the direction
+// of imports, and Load parses the repository's Go files.
 func TestModule(t *testing.T) {
 	s, err := Load(os.DirFS("../.."))
 	if err != nil {

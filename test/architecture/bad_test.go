@@ -112,15 +112,17 @@ func TestEachRuleDetectsViolations(t *testing.T) {
 		files map[string]string
 		want  string
 	}{
-		"a message too many":          {Laws[0].Name, edited(t, "*command.Committed, pod.Look", "*command.Committed, pod.Look, journal.Gone"), "journal.Gone"},
-		"a message too few":           {Laws[0].Name, edited(t, "*command.Committed, pod.Look", "*command.Committed"), "pod.Look"},
-		"a value for a pointer":       {Laws[0].Name, edited(t, "case *Ask", "case Ask"), "accepts"},
-		"self-messages in Accepts":    {Laws[0].Name, edited(t, "*command.Committed pod.Look", "*command.Committed pod.Look late"), "late"},
-		"no contract":                 {Laws[0].Name, edited(t, "//	Accepts     *command.Committed pod.Look\n//	            *Ask\n", ""), `no line "Accepts"`},
-		"no line about restarts":      {Laws[0].Name, edited(t, "//	On restart  looks again\n", ""), `no line "On restart"`},
-		"unknown messages dropped":    {Laws[1].Name, edited(t, "	default:\n", ""), "no default"},
-		"work that outlives it":       {Laws[2].Name, edited(t, "*actor.Stopping, *actor.Restarting", "*actor.Stopping"), "*actor.Restarting"},
-		"work that is not cancelled":  {Laws[2].Name, edited(t, "		p.work.Cancel()\n", ""), "*actor.Stopping"},
+		// Laws 0 to 2: Receive matches the contract, has a default case, and cancels its work when the actor stops.
+		"a message too many":         {Laws[0].Name, edited(t, "*command.Committed, pod.Look", "*command.Committed, pod.Look, journal.Gone"), "journal.Gone"},
+		"a message too few":          {Laws[0].Name, edited(t, "*command.Committed, pod.Look", "*command.Committed"), "pod.Look"},
+		"a value for a pointer":      {Laws[0].Name, edited(t, "case *Ask", "case Ask"), "accepts"},
+		"self-messages in Accepts":   {Laws[0].Name, edited(t, "*command.Committed pod.Look", "*command.Committed pod.Look late"), "late"},
+		"no contract":                {Laws[0].Name, edited(t, "//	Accepts     *command.Committed pod.Look\n//	            *Ask\n", ""), `no line "Accepts"`},
+		"no line about restarts":     {Laws[0].Name, edited(t, "//	On restart  looks again\n", ""), `no line "On restart"`},
+		"unknown messages dropped":   {Laws[1].Name, edited(t, "	default:\n", ""), "no default"},
+		"work that outlives it":      {Laws[2].Name, edited(t, "*actor.Stopping, *actor.Restarting", "*actor.Stopping"), "*actor.Restarting"},
+		"work that is not cancelled": {Laws[2].Name, edited(t, "		p.work.Cancel()\n", ""), "*actor.Stopping"},
+		// Law 3: actors are deterministic.
 		"time.Now":                    {Laws[3].Name, actorWithStatement(t, "_ = time.Now()"), "time.Now"},
 		"time.Now as a value":         {Laws[3].Name, actorWithStatement(t, "p.now = time.Now"), "time.Now"},
 		"time.Sleep":                  {Laws[3].Name, actorWithStatement(t, "time.Sleep(1)"), "time.Sleep"},
@@ -132,6 +134,8 @@ func TestEachRuleDetectsViolations(t *testing.T) {
 		"random numbers":              {Laws[3].Name, packageWith("actors/control/pods", "pods", "import \"math/rand/v2\"\n\nvar x = rand.Int()\n"), "math/rand"},
 		"files":                       {Laws[3].Name, packageWith("actors/control/pods", "pods", "import \"os\"\n\nvar x = os.Args\n"), "os.Args"},
 
+		// Law 4: imports point to lower layers. A port is an interface package, an adapter implements it, and the kit
+		// is the actors' shared library.
 		"upwards":                     {Laws[4].Name, importing(t, "cluster/journal", modulePrefix+"actors/control/pods"), "point down"},
 		"from api to journal":         {Laws[4].Name, importing(t, "api", modulePrefix+"cluster/journal"), "point down"},
 		"a sibling layer":             {Laws[4].Name, importing(t, "cluster/feed", modulePrefix+"runtime/container"), "do not know each other"},
@@ -147,6 +151,7 @@ func TestEachRuleDetectsViolations(t *testing.T) {
 		"the API server to the SDK":   {Laws[4].Name, importing(t, "apiserver/agentapi", modulePrefix+"sdk"), "for clients"},
 		"the keeper to the runtime":   {Laws[4].Name, importing(t, "cmd/troupe-keeper", modulePrefix+"runtime/ctrd"), "knows only"},
 
+		// Law 5 confines third-party libraries to certain packages. Law 14: the agent's goroutines are supervised.
 		"protoactor's remote":          {Laws[5].Name, importing(t, "apiserver", "github.com/asynkron/protoactor-go/remote"), "remote"},
 		"protoactor's cluster, tested": {Laws[5].Name, map[string]string{"actors/control/pods/x_test.go": "package pods\n\nimport _ \"github.com/asynkron/protoactor-go/router\"\n"}, "router"},
 		"Kubernetes in an actor":       {Laws[5].Name, importing(t, "actors/control/pods", "k8s.io/kubernetes/pkg/apis/core"), "k8s.io/kubernetes"},
@@ -155,16 +160,19 @@ func TestEachRuleDetectsViolations(t *testing.T) {
 		"agent code below cmd":         {Laws[14].Name, importing(t, "cmd/trouped/host", "fmt"), "below agent"},
 		"raft in the agent":            {Laws[5].Name, importing(t, "cmd/trouped", "github.com/hashicorp/raft"), "raft"},
 
+		// The reasons that "troupe why" shows must use declared codes.
 		"a format for a code": {"every reason has a code", packageWith("agent", "agent", "import \""+modulePrefix+"actors/kit/why\"\n\nvar r = why.Stuck(\"is %s\", x)\n"), "must be a code"},
 		"a literal code":      {"every reason has a code", packageWith("agent", "agent", "import \""+modulePrefix+"actors/kit/why\"\n\nvar r = x.Code == \"New\"\n"), "must be a code"},
 
 		"the server in a test of the SDK": {"tests of public packages import no server code", importChain("sdk/x_test.go", modulePrefix+"api"), "move the test to test/sdk"},
 
-		"os in api":             {Laws[6].Name, packageWith("api", "api", "import \"os\"\n\nvar x = os.Args\n"), "os.Args"},
-		"net in a state":        {Laws[6].Name, map[string]string{"actors/control/pods/state.go": "package pods\n\nimport \"net\"\n\nvar x = net.Dial\n"}, "net.Dial"},
-		"panic in a port":       {Laws[7].Name, packageWith("runtime/ctrd", "ctrd", "\nfunc f() { panic(1) }\n"), "panics"},
-		"exit in a package":     {Laws[8].Name, packageWith("apiserver", "apiserver", "import \"os\"\n\nfunc f() { os.Exit(1) }\n"), "os.Exit"},
-		"log.Fatal":             {Laws[8].Name, packageWith("apiserver", "apiserver", "import \"log\"\n\nfunc f() { log.Fatalf(\"\") }\n"), "log.Fatalf"},
+		// Laws 6 to 8: pure code does no I/O, adapters do not panic, and only commands exit.
+		"os in api":         {Laws[6].Name, packageWith("api", "api", "import \"os\"\n\nvar x = os.Args\n"), "os.Args"},
+		"net in a state":    {Laws[6].Name, map[string]string{"actors/control/pods/state.go": "package pods\n\nimport \"net\"\n\nvar x = net.Dial\n"}, "net.Dial"},
+		"panic in a port":   {Laws[7].Name, packageWith("runtime/ctrd", "ctrd", "\nfunc f() { panic(1) }\n"), "panics"},
+		"exit in a package": {Laws[8].Name, packageWith("apiserver", "apiserver", "import \"os\"\n\nfunc f() { os.Exit(1) }\n"), "os.Exit"},
+		"log.Fatal":         {Laws[8].Name, packageWith("apiserver", "apiserver", "import \"log\"\n\nfunc f() { log.Fatalf(\"\") }\n"), "log.Fatalf"},
+		// Laws 9 and 10: each package has one comment, and exported names are documented.
 		"no package comment":    {Laws[9].Name, map[string]string{"dns/zone/x.go": "package zone\n"}, "has 0 package comments"},
 		"two package comments":  {Laws[9].Name, map[string]string{"dns/zone/x.go": "// Package zone is.\npackage zone\n", "dns/zone/y.go": "// Package zone is.\npackage zone\n"}, "has 2 package comments"},
 		"a licence as comment":  {Laws[9].Name, map[string]string{"dns/zone/x.go": "// Copyright.\npackage zone\n"}, "does not begin"},
@@ -174,6 +182,7 @@ func TestEachRuleDetectsViolations(t *testing.T) {
 		"undocumented type":     {Laws[10].Name, packageWith("api", "api", "\ntype X int\n"), "X has no comment"},
 		"undocumented constant": {Laws[10].Name, packageWith("api", "api", "\nconst X = 1\n"), "X has no comment"},
 
+		// Laws 11 to 13 restrict which packages can link all actors, large libraries and the dashboard.
 		"controltest in a controller's test": {Laws[11].Name, importChain("actors/control/nodes/x_test.go", "actors/control/controltest/x.go", modulePrefix+"agent"), "nodes/x_test.go -> actors/control/controltest -> agent"},
 		"the trees in a fixture":             {Laws[11].Name, importChain("test/e2e/x.go", modulePrefix+"actors"), "test/e2e links every actor"},
 		"the agent below an allowed package": {Laws[11].Name, importChain("apiserver/past/x_test.go", modulePrefix+"agent"), "apiserver/past links every actor"},
@@ -197,6 +206,8 @@ func TestEachRuleDetectsViolations(t *testing.T) {
 	}
 }
 
+// Besides the sample actor, the files exercise the rules' exceptions, such as tests, fakes, generated code, other
+// modules and a panic with a comment.
 func TestValidSourcesPassAllRules(t *testing.T) {
 	s := sources(t, map[string]string{
 		"actors/control/pods/pods.go":      actorFile,
@@ -222,6 +233,7 @@ func TestValidSourcesPassAllRules(t *testing.T) {
 	}
 }
 
+// Like the go command, Load skips directories that start with "." or "_". The walk reaches a/c before a/x.go.
 func TestLoadFindsTheModule(t *testing.T) {
 	s := sources(t, map[string]string{"b/x.go": "package b", "a/x.go": "package a", "a/c/x.go": "package c", ".git/x.go": "package ???", "_old/x.go": "package ???"})
 	var dirs []string

@@ -9,7 +9,8 @@ import (
 )
 
 // TestTheQuickListNamesTestsThatRun keeps a renamed or retagged test from silently leaving
-// the gate: a pattern that matches nothing does not fail "go test".
+// the gate: a pattern that matches nothing does not fail "go test". The gate is the set of checks that a change must
+// pass. core.txt and quick.txt list its end-to-end tests, as lines of "PACKAGE TEST CAPABILITY".
 func TestTheQuickListNamesTestsThatRun(t *testing.T) {
 	read := func(name string) string {
 		text, err := os.ReadFile(name)

@@ -14,7 +14,9 @@ import (
 )
 
 // TestAllStateDeclaresItsSourceInARestore compares the declarations in package restore with Troupe's API kinds,
-// the names of its Secrets, ConfigMaps, Leases and other objects, and the annotations and labels that it writes.
+// the names of its Secrets, ConfigMaps, Leases and other objects, and the annotations and labels that it writes. When a
+// cluster is restored from a snapshot, each of those either reverts or keeps its present value, so new state needs an
+// explicit decision.
 func TestAllStateDeclaresItsSourceInARestore(t *testing.T) {
 	s, err := Load(os.DirFS("../.."))
 	if err != nil {

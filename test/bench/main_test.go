@@ -6,6 +6,8 @@ import (
 	"testing"
 )
 
+// A measure is one named benchmark, and a figure is one line of the results table.
+
 func TestAnInterruptedRunCleansUpAndKeepsOnlyCompletedFigures(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
@@ -31,6 +33,7 @@ func TestAnInterruptedRunCleansUpAndKeepsOnlyCompletedFigures(t *testing.T) {
 	}
 }
 
+// The flag -only selects the benchmark with exactly that name, or else all whose names contain it.
 func TestSelectMeasures(t *testing.T) {
 	all := []measure{{name: "endpoints"}, {name: "endpoint"}, {name: "pods"}}
 	for only, want := range map[string][]string{

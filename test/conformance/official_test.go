@@ -7,6 +7,8 @@ import (
 	"testing"
 )
 
+// The file imitates Kubernetes' official list of conformance tests, in which YAML can fold a long name. checkComplete
+// compares it with the suite's tests, and ignores those without the tag [Conformance].
 func TestAnOmittedConformanceTestIsAnError(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "conformance.yaml")
 	list := "- testname: one\n  codename: '[sig-node] a\n    [Conformance]'\n- codename: '[sig-node] b [Conformance]'\n"

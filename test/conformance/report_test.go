@@ -16,7 +16,8 @@ const report = `[{"SpecReports": [
  {"LeafNodeType": "It", "State": "failed", "ContainerHierarchyTexts": ["[sig-apps] Job"], "LeafNodeText": "should end", "Failure": {"Message": "it ran on"}}]}]`
 
 // The second run skips one test, passes the one that had failed, and no longer has the third. The results page
-// must keep the first result, update the second and drop the third.
+// must keep the first result, update the second and drop the third. Totals are per SIG, as the number of tests that
+// passed and the number that ran.
 func TestPartialRunKeepsTheResultsOfExistingTests(t *testing.T) {
 	file, page := filepath.Join(t.TempDir(), "report.json"), filepath.Join(t.TempDir(), "page.md")
 	updatePage := func(text string) []result {

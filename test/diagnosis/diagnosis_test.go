@@ -37,6 +37,9 @@ type appCase struct {
 	FalseAlarm string
 }
 
+// Each directory in casesDir has a run.sh that deploys a real app, healthy or with a mistake, and a case.json with the
+// expected diagnosis. "troupe why" must explain the mistakes, and report no problem for the healthy apps. All cases
+// share a single-node cluster.
 func TestRealApps(t *testing.T) {
 	root, err := lab.Root()
 	if err != nil {

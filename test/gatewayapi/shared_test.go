@@ -21,6 +21,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
+// site's backend responds with JSON that includes its POD_NAME. The HTTPS listener's Secret is in another namespace, so
+// it needs the ReferenceGrant below.
 const site = `apiVersion: v1
 kind: Pod
 metadata: {name: shop, labels: {app: shop}}
@@ -69,6 +71,8 @@ spec:
 // TestWithoutAPool follows a Gateway that shares the nodes' addresses with an Ingress, which the
 // conformance suite cannot test.
 func TestWithoutAPool(t *testing.T) {
+	// startCluster (conformance_test.go) runs a server and a worker node, here without an address pool for Gateways.
+	// The client is a third host on their network. "troupe why" explains the state of an object.
 	c := startCluster(t)
 	server, worker, client := c.Hosts[0], c.Hosts[1], c.Host("client")
 	const served, shopPod = "https://shop.example.org/", `"pod": "shop"`

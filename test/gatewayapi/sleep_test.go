@@ -14,6 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
+// sleepySite is scaled to zero after one idle second. Its backend responds with JSON that includes its POD_NAME, after
+// the time in the query parameter "delay".
 const sleepySite = `apiVersion: v1
 kind: Service
 metadata: {name: shop}
@@ -48,6 +50,8 @@ spec:
 // The idle Deployment "sleeps": it is scaled to zero. A request through any node's Gateway must be held until a
 // pod serves it.
 func TestAnHTTPRouteWakesADeployment(t *testing.T) {
+	// c.Hosts are a server and a worker node (conformance_test.go), and both serve the Gateway. The client is a third
+	// host. awaitPage and awaitOutput retry a request or a CLI command until the result contains the given text.
 	c := startCluster(t)
 	server, client := c.Hosts[0], c.Host("client")
 	server.TroupeIn(sleepySite, "apply", "-f", "-")

@@ -35,6 +35,7 @@ func TestRemoveUndoesInstall(t *testing.T) {
 			}
 			before := state()
 			p.Install(h, setup)
+			// An imitation of kube-proxy is installed again whenever Services change.
 			if p.ServiceProxy {
 				p.Install(h, setup)
 			}

@@ -12,6 +12,9 @@ import (
 	"github.com/google/go-containerregistry/pkg/name"
 )
 
+// This program builds the tests' container images. images lists their recipes, and a tree maps the paths of a layer to
+// its files.
+
 func TestRecipesAreOrderedAndTagsAreUnique(t *testing.T) {
 	var built, tags []string
 	for _, i := range images {
@@ -43,6 +46,8 @@ func TestNoRecipeNamesAVersionedPackage(t *testing.T) {
 	}
 }
 
+// example-redis is based on redis and that on debian, and example-guestbook on guestbook and that on busybox. The
+// result is in the order of the recipes.
 func TestSelectingImages(t *testing.T) {
 	selected, err := withBases(images, []string{"example-redis", "example-guestbook"})
 	var names []string
@@ -121,6 +126,7 @@ func TestLayersAreReproducible(t *testing.T) {
 	}
 }
 
+// Images have Debian's merged-/usr layout, in which /bin and /lib are links. An empty result drops the entry.
 func TestPathsMoveIntoUsr(t *testing.T) {
 	for in, want := range map[string]string{
 		"./bin/bash":                  "usr/bin/bash",

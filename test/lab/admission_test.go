@@ -17,6 +17,7 @@ func TestAgentsAreLimitedAcrossReservations(t *testing.T) {
 	if !cluster.tryReserve(3, limit) || !next.tryReserve(0, limit) {
 		t.Fatal("a test is refused below the limit")
 	}
+	// Running agents count even beyond the three slots that the cluster has reserved.
 	for _, host := range []string{"a", "b", "c", "d"} {
 		cluster.setRunning(host, true)
 	}

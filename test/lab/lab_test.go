@@ -9,6 +9,9 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
+// A lab host has its own network namespace, with only lo unless it is on a switch. Left lists what an agent would have
+// leaked there, each item after its kind, hence "table table". The test removes its leaks, which would fail the
+// cleanup.
 func TestHostNetworkIsIsolatedAndLeaksAreDetected(t *testing.T) {
 	h := lab.NewHost(t, lab.Options{})
 	if out := h.Exec("ip", "-o", "link"); strings.Count(out, "\n") != 1 || !strings.Contains(out, "lo:") || !strings.Contains(out, "UP") {
@@ -29,6 +32,7 @@ func TestHostNetworkIsIsolatedAndLeaksAreDetected(t *testing.T) {
 	h.Exec("ip", "addr", "del", "10.1.2.3/32", "dev", "lo")
 }
 
+// Start fails the test if containerd does not come up.
 func TestSharedContainerdRestartsAfterKill(t *testing.T) {
 	c := lab.StartContainerd(t)
 	c.Kill()

@@ -30,6 +30,8 @@ func reaches(b, a *Host) error {
 	return c.Close()
 }
 
+// The hosts are network namespaces on a virtual switch. Cut disconnects a host, Drop discards the packets from one host
+// to another, Slow limits the traffic to a host in kbit/s, and Heal undoes them all.
 func TestSwitchInjectsAndHealsFaults(t *testing.T) {
 	s := NewSwitch(t)
 	a, b, c := NewHost(t, Options{Switch: s}), NewHost(t, Options{Switch: s}), NewHost(t, Options{Switch: s})

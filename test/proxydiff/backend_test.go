@@ -13,6 +13,9 @@ import (
 	"testing"
 )
 
+// This file has the server behind the proxies that compare_test.go compares, nginx and Troupe's ingress proxy. An
+// exchange is one test case, and message.describe renders a request as one line.
+
 // Only the cases that set exchange.forwarding compare these headers.
 var forwardingHeaders = []string{
 	"forwarded", "x-forwarded-for", "x-forwarded-host", "x-forwarded-port", "x-forwarded-proto", "x-forwarded-scheme",

@@ -16,6 +16,9 @@ import (
 	"time"
 )
 
+// This file has the client with which compare_test.go sends the same requests through nginx and Troupe's ingress proxy.
+// message.describe renders a response as one line, without the headers that it is given.
+
 // fromBackend marks a backend's error response. Of a proxy's own error page, only the status is compared.
 const fromBackend = "X-From: backend"
 

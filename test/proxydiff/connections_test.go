@@ -10,7 +10,11 @@ import (
 )
 
 // Each exchange runs through nginx and through Troupe's ingress proxy, and the results must be equal. For an accepted
-// difference, why is the reason, and troupe is "what the backend received => what the client received".
+// difference, why is the reason, and troupe is "what the backend received => what the client received". Messages are
+// shown as START-LINE [HEADER] "BODY". script drives the client, and replies are the backend's reactions in order,
+// after which it responds with 204. A reply is sent before the request's body is read if early is set, and is followed
+// by its then. unbuffered turns off nginx's request buffering. hello is a complete 200 response. The types are in
+// compare_test.go and backend_test.go.
 
 func TestConnections(t *testing.T) {
 	upload := post("Content-Length: 5") + "hello"

@@ -21,6 +21,8 @@ import (
 // startProxy starts a proxy that sends every request to backend, and returns the proxy's address.
 type startProxy func(t *testing.T, x exchange, backend netip.AddrPort) string
 
+// startTroupe runs Troupe's ingress proxy in this process, with one rule for all hosts and paths. The proxy treats the
+// socket as port 80. Its timeouts exceed the test's, so that they cannot end an exchange.
 func startTroupe(t *testing.T, _ exchange, backend netip.AddrPort) string {
 	socket := listen(t)
 	s := server.New(server.Config{
@@ -39,6 +41,7 @@ func startTroupe(t *testing.T, _ exchange, backend netip.AddrPort) string {
 	return socket.Addr().String()
 }
 
+// startNginx runs the reference proxy, with the options of the test case x.
 func startNginx(t *testing.T, x exchange, backend netip.AddrPort) string {
 	socket, dir := listen(t), t.TempDir()
 	defer socket.Close()

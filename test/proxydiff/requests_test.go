@@ -8,7 +8,10 @@ import (
 )
 
 // Each exchange runs through nginx and through Troupe's ingress proxy, and the results must be equal. For an accepted
-// difference, why is the reason, and troupe is "what the backend received => what the client received".
+// difference, why is the reason, and troupe is "what the backend received => what the client received". Messages are
+// shown as START-LINE [HEADER] "BODY", and a proxy's own error page as only its status. The client at 127.0.0.1 sends
+// "GET /" by default, to example.com on what the proxy treats as port 80. The backend always responds with 204. Headers
+// such as X-Forwarded-For are compared only with forwarding: true. The named reasons are in reasons_test.go.
 
 func TestRequestTargets(t *testing.T) {
 	compare(t, []exchange{
@@ -183,6 +186,8 @@ func TestRequestHeaders(t *testing.T) {
 	})
 }
 
+// chunked is the Transfer-Encoding header, and chunks is "hello" in two chunks. pipeline sends its requests on one
+// connection, and "aborted" means that one got no complete response.
 func TestRequestBodies(t *testing.T) {
 	expectContinue := func(c *client) {
 		c.open(post("Content-Length: 5", "Expect: 100-continue"))

@@ -9,6 +9,10 @@ import (
 
 // The backend sends replies through nginx and through Troupe's ingress proxy, and the results must be equal. For an
 // accepted difference, why is the reason, and troupe is "what the backend received => what the client received".
+// Messages are shown as START-LINE [HEADER] "BODY", with a length and checksum for long text. A proxy's own error page,
+// which lacks the header fromBackend, is shown as only its status. The default request is "GET /". ok and noContent
+// build the head of a 200 and a 204 response, and chunks is "hello" in two chunks. twoClients adds a request from
+// another client, which reveals a corrupted backend connection. The named reasons are in reasons_test.go.
 
 var hello = ok("Content-Length: 5") + "hello"
 

@@ -9,6 +9,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the table in the security model")
 
+// Markdown renders this package's table of which network connections are allowed. The security model must show the
+// same.
 func TestDocsShowTheTable(t *testing.T) {
 	const (
 		page  = "../../docs/security/model.md"

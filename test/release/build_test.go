@@ -10,6 +10,9 @@ import (
 	"testing"
 )
 
+// shell(t, DIR, SCRIPT, ARGS...) runs a bash script that must succeed, and try returns its error instead
+// (contents_test.go). checkout is this repository's root, whose dist directory must already contain a release.
+
 // buildRelease is a script that builds this host's archive and SBOM into dist.
 const buildRelease = `TARGETS=linux/` + runtime.GOARCH + ` FORMATS='archive sbom' FROM= deploy/release dist`
 
@@ -70,6 +73,8 @@ func TestDistNeedsALicenceForEachModule(t *testing.T) {
 	shell(t, dir, "test ! -e dist")
 }
 
+// The steps accumulate. An untagged commit gets a Go pseudo-version, with the commit's time and hash, that sorts after
+// the last tag. smallCheckout fixes the time of the first commit.
 func TestDistVersionsFromGit(t *testing.T) {
 	dir := smallCheckout(t)
 	for _, step := range []struct{ change, want string }{

@@ -59,6 +59,8 @@ func artefacts(t *testing.T, patterns string) []string {
 	return strings.Fields(shell(t, dist, "shopt -s nullglob; echo "+patterns))
 }
 
+// The test inspects the release in dist. Every module in a program's Go build information must be in the archive's
+// licence file and in its SBOM. The deb, the rpm and the container image must have the same licence file.
 func TestDistLicencesAndSBOM(t *testing.T) {
 	archives := artefacts(t, "*.tar.gz *.zip")
 	if len(archives) == 0 {

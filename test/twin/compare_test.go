@@ -14,6 +14,9 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
+// A case runs on two single-node clusters: Troupe (ours) and real Kubernetes (theirs). A side (side_test.go) is one of
+// those runs. Kubernetes supplies the expected values.
+
 // observation is a named value that one side has seen.
 type observation struct {
 	name, value string

@@ -12,7 +12,9 @@ import (
 // Each case runs on a Troupe node and on a real Kubernetes node. Every wait must succeed on both, and the observed
 // values must be equal; see doc.go.
 
-// startPodIgnoringSIGTERM starts a container that records SIGTERM, and exits once the file "exit" exists.
+// startPodIgnoringSIGTERM starts a container that records SIGTERM, and exits once the file "exit" exists. The pod is
+// named "app". $RECORDER (order_test.go) runs busybox in $DIR, the case's directory on the node, and awaitStep waits
+// for a line in the file "steps" there. The argument $DIR/c identifies the container's process.
 func (s *side) startPodIgnoringSIGTERM() {
 	s.createRecordingPod(`
 containers:
@@ -58,6 +60,8 @@ func TestASecondDeletionShortensTheGracePeriod(t *testing.T) {
 	})
 }
 
+// No container is running, so the pod must finish without waiting for its grace period of an hour. The finalizer keeps
+// its last status readable.
 func TestDeletionInCrashLoopBackOff(t *testing.T) {
 	compare(t, func(s *side) {
 		s.createPod("app", `{containers: [{name: c, image: $IMAGE, command: [sh, -c, exit 3]}]}`)

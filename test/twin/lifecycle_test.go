@@ -10,6 +10,7 @@ import (
 )
 
 // Each case runs on a Troupe node and on a real Kubernetes node, and the observed values must be equal; see doc.go.
+// $IMAGE is busybox, and loadImage loads a variant of it with the given tag. $DIR is the case's directory on the node.
 
 func TestExitCode(t *testing.T) {
 	compare(t, func(s *side) {
@@ -20,6 +21,8 @@ func TestExitCode(t *testing.T) {
 	})
 }
 
+// restartAgent kills and restarts Troupe's agent or kubelet, so no other case can run in parallel. The container starts
+// with 0 restarts, and another start would lose the file in its /tmp.
 func TestPodSurvivesAgentRestart(t *testing.T) {
 	compareAlone(t, func(s *side) {
 		s.onNode("echo from the node >$DIR/file")

@@ -40,6 +40,8 @@ var troupeNode, kubernetesNode *testNode
 
 var preloadedImages = []string{"busybox", "debian", "troupe-test"}
 
+// TestMain starts the two clusters that all cases share and compare. Both have short restart backoffs, to save time.
+// lab.Outside provides a substitute for testing.T, and runs its cleanups.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	code := 1

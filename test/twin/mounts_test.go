@@ -10,7 +10,9 @@ import (
 )
 
 // Each case runs on a Troupe node and on a real Kubernetes node, and the observed values must be equal; see doc.go.
-// $DIR is the case's directory on the node, and $IMAGE is busybox.
+// $DIR is the case's directory on the node, and $IMAGE is busybox. s.exec(POD, CONTAINER, SCRIPT) and s.onNode return a
+// script's output, and the number in awaitRunning is the minimum restart count. compareAlone keeps other cases from
+// running in parallel.
 
 // restartable is a container that exits on request; see requestExit.
 const restartable = `name: c, image: $IMAGE, command: [sh, -c, 'until [ -e /exit ]; do sleep 1; done; sleep 1']`
@@ -141,6 +143,7 @@ containers: [{`+restartable+`, volumeMounts: [{name: file, mountPath: /file}, {n
 			c := containerStatus(p, "c")
 			return c.RestartCount > 1 || summarizeState(c.State) == rejected
 		})
+		// This is an accepted difference: Troupe must reject the start, whatever Kubernetes does.
 		s.observeListed("without the Directory", summarizeState(containerStatus(pod, "c").State), rejected, "no empty directory replaces missing data")
 	})
 }

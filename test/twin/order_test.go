@@ -13,6 +13,7 @@ import (
 )
 
 // Each case runs on a Troupe node and on a real Kubernetes node, and the observed values must be equal; see doc.go.
+// $IMAGE is busybox, and $DIR is the case's directory on the node.
 
 // createRecordingPod creates the pod "app". In spec, $RECORDER gives a container the image, and the case's directory
 // as its working directory, where it appends to the file "steps". $IDLE is a loop that lets a shell run its traps.
@@ -34,6 +35,7 @@ func (s *side) awaitStep(step string) (steps string) {
 	return steps
 }
 
+// "hook" must precede "app", although the hook takes 8 s. A container whose image is missing must not block the others.
 func TestPostStartHoldsTheNextContainer(t *testing.T) {
 	compare(t, func(s *side) {
 		s.createRecordingPod(`
@@ -58,6 +60,7 @@ containers: [{name: app, $RECORDER, command: [sh, -c, "echo app >>steps; $IDLE"]
 	})
 }
 
+// The app exits only after the sidecar's preStop hook, and the sidecar must get SIGTERM only after the app has exited.
 func TestASidecarsPreStopRunsWhileTheAppStops(t *testing.T) {
 	compare(t, func(s *side) {
 		s.createRecordingPod(`
@@ -74,6 +77,7 @@ containers:
 	})
 }
 
+// The liveness probe fails once the container has written "steps". The exit code 7 shows that it got SIGTERM.
 func TestARestartWithoutGracePeriodSendsTheStopSignal(t *testing.T) {
 	compare(t, func(s *side) {
 		s.createRecordingPod(`
@@ -88,6 +92,7 @@ containers:
 	})
 }
 
+// The message has almost 9,000 bytes, and the limit is 4096.
 func TestALongTerminationMessageKeepsItsEnd(t *testing.T) {
 	compare(t, func(s *side) {
 		s.createPod("app", `{restartPolicy: Never, containers: [{name: c, image: $IMAGE, command: [sh, -c, "seq -s , 2000 >/dev/termination-log"]}]}`)
@@ -108,6 +113,7 @@ func TestTheNodeKeepsOtherWritersConditions(t *testing.T) {
 	})
 }
 
+// restartable (mounts_test.go) is the container "c", which requestExit stops. The resize follows its first restart.
 func TestTheCPULimitShrinksAfterARestart(t *testing.T) {
 	compare(t, func(s *side) {
 		s.createPod("app", `containers: [{`+restartable+`, resources: {requests: {cpu: 10m}, limits: {cpu: 500m}}}]`)

@@ -20,7 +20,9 @@ import (
 )
 
 // TestSeeds controls its containers through files in a hostPath directory, which their script,
-// testdata/container.sh, reads and writes.
+// testdata/container.sh, reads and writes. A seed is one random pod with random operations, and a side is its run on
+// either Troupe or Kubernetes. The script executes NAME.request and then deletes it, and blocks in an event while
+// NAME.hold-EVENT exists. It sleeps by reading the FIFO "idle" with a timeout.
 
 //go:embed testdata/container.sh
 var seedContainerScript string

@@ -4,7 +4,9 @@ package twin
 
 import "strings"
 
-// TestSeeds compares the order of events in containers on Troupe and Kubernetes. These are not Event objects.
+// TestSeeds compares the order of events in containers on Troupe and Kubernetes. These are not Event objects. Each
+// container appends "start", "postStart", "preStop" and "SIGTERM" to its file NAME.events. A pod is settled when both
+// nodes agree after a step. "Restart" here means that of Troupe's agent and kubelet, which sc.restarter counts.
 
 // transition spans the steps from one settled state of a pod to the next.
 type transition struct {

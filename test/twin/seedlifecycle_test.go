@@ -12,7 +12,9 @@ import (
 )
 
 // These are the first and last steps of a random pod in TestSeeds. sc.step acts on both the Troupe and the Kubernetes
-// node, and sc.settle waits until they agree. sc.oneIn(n) is true with the probability 1/n.
+// node, and sc.settle waits until they agree. sc.oneIn(n) is true with the probability 1/n. A snapshot argument has
+// patterns that Kubernetes must reach first, such as for the state of the container "a". holdEvent blocks a container's
+// hook or SIGTERM handler until releaseEvent. c.start and c.stop update only the test's model of a container.
 
 // createPod takes the pod through scheduling to its first running containers, unless it is deleted on the way.
 func (sc *scenario) createPod() {

@@ -8,6 +8,10 @@ import (
 	"strings"
 )
 
+// TestSeeds runs a random pod on both systems. Its sidecars are named proxy and logger, and its app containers a and b.
+// Each logs "run N" at its Nth start. A containerModel (seedpod_test.go) is a container's expected state, and its
+// stateAfter(N) is a pattern for the state in which run N ended.
+
 // listedDifference is a harmless difference between Troupe and Kubernetes that TestSeeds accepts. A fact is a named
 // value of a pod's [snapshot].
 type listedDifference struct {

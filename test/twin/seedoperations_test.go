@@ -11,7 +11,9 @@ import (
 )
 
 // These are the random operations of TestSeeds. Each acts on both the Troupe and the Kubernetes node (sc.step), updates
-// the model of the containers, and waits until the nodes agree (sc.settle).
+// the model of the containers, and waits until the nodes agree (sc.settle). A snapshot argument has patterns that show
+// the step's effect, such as the content for "CONTAINER PATH". Containers mount each volume at /v/NAME, and subPaths of
+// the volume "data" at /v/sub-* (seedpod_test.go).
 
 // seedOperations apply to a pod with a running container. Each returns false if it does not apply to the pod's
 // state. A repeated entry is chosen more often.
@@ -37,6 +39,7 @@ func (sc *scenario) runIn(c *containerModel, script string) {
 	}
 }
 
+// exit sets the variable "code" in the container's script, which then exits with that value.
 func (sc *scenario) exit(c *containerModel, code int) {
 	sc.step(fmt.Sprintf("%s exits with %d", c.name, code), func(s *side) { s.runInMainProcess(c.name, fmt.Sprint("code=", code)) })
 	sc.exited(c, code)
@@ -61,7 +64,7 @@ func (sc *scenario) endContainer() bool {
 }
 
 // changeFiles changes what the subPath mounts refer to. A file never becomes a directory, because kubelet cannot
-// mount that again.
+// mount that again. "@" stands for a new number.
 func (sc *scenario) changeFiles() bool {
 	script := pickOne(sc,
 		"echo @ >file",
@@ -147,6 +150,7 @@ func (sc *scenario) resize() bool {
 	return true
 }
 
+// changeImage switches between the two test images, sometimes by way of one that does not exist.
 func (sc *scenario) changeImage() bool {
 	c := sc.pickRunning(roleApp, roleSidecar)
 	if c == nil {
@@ -173,6 +177,7 @@ func (sc *scenario) changeImage() bool {
 	return true
 }
 
+// changeProbeResult removes or restores the files that the liveness and readiness probes fetch over HTTP.
 func (sc *scenario) changeProbeResult() bool {
 	c := sc.pickRunning()
 	switch {

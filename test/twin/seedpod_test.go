@@ -10,7 +10,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// This file generates the random pod that TestSeeds runs on both Troupe and Kubernetes.
+// This file generates the random pod that TestSeeds runs on both Troupe and Kubernetes. Every container runs
+// testdata/container.sh, which the test controls through files in $DIR on the node. It serves the probes' paths, and
+// writes the termination message "exit CODE of run N" unless it is killed (137). sc.oneIn(n) is true with the
+// probability 1/n, and repeating an argument of pickOne makes it likelier.
 
 const seedPod = "app"
 

@@ -8,6 +8,9 @@ import (
 	"time"
 )
 
+// A seed is one random pod of TestSeeds, with its sequence of steps. Many seeds run concurrently on the same Troupe
+// node (ours) and Kubernetes node (theirs), whose behaviour is the reference.
+
 // agentRestarter restarts Troupe's agent and kubelet under all running seeds.
 //
 // The agent is killed in the middle of the other seeds' steps. kubelet is killed between them, because an interrupted

@@ -60,7 +60,9 @@ type scenario struct {
 	trace                strings.Builder
 }
 
-// TestSeeds applies random operations to live pods, and compares the nodes after each step.
+// TestSeeds applies random operations to live pods, and compares the nodes after each step. One node runs Troupe
+// (ours), and the other real Kubernetes (theirs). Each random seed yields one pod and up to ten operations
+// (seedoperations_test.go). The two images are busybox with different variables, so that a change of image is visible.
 func TestSeeds(t *testing.T) {
 	images := make([]string, 2)
 	for _, n := range []*testNode{troupeNode, kubernetesNode} {

@@ -15,7 +15,9 @@ import (
 )
 
 // After each step, TestSeeds compares the facts of a [snapshot] on Troupe (ours) and Kubernetes (theirs). The expected
-// patterns only tell when Kubernetes has completed the step.
+// patterns only tell when Kubernetes has completed the step. A snapshot maps names such as "phase", "CONTAINER state"
+// or "CONTAINER /PATH" to text. Views are what a container sees of its variables and files, and events are its recorded
+// starts, hooks and signals. isListed accepts the known differences in seedlisted_test.go.
 
 // settle completes a step by comparing everything. want has patterns for facts that show the step's effect, beyond
 // the containers' states.

@@ -12,6 +12,8 @@ import (
 	"k8s.io/utils/ptr"
 )
 
+// TestSeeds reads these facts on each side, Troupe and Kubernetes, and requires them to be equal.
+
 // snapshot holds named facts about a pod. The name of a fact about a container starts with the container's name.
 type snapshot map[string]string
 
@@ -76,7 +78,8 @@ func (sc *scenario) readLogs(s *side, facts snapshot) error {
 	return nil
 }
 
-// readViews reads the five variables, files and limits that the running containers see.
+// readViews reads the five variables, files and limits that the running containers see. "view" is a function of
+// testdata/container.sh that prints them as lines of "NAME: VALUE".
 func (sc *scenario) readViews(s *side, facts snapshot) error {
 	for _, c := range sc.running() {
 		view, failures := s.runInMainProcess(c.name, "view")

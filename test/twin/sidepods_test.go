@@ -23,6 +23,9 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
+// These are the pod helpers of a side (side_test.go), which is one case's run on either Troupe or Kubernetes, in its
+// own namespace. Each wait fails the case after four minutes.
+
 func (s *side) pods() typedcorev1.PodInterface { return s.client.CoreV1().Pods(s.namespace) }
 
 // createPod creates a pod from the expanded YAML of its spec. The default grace period is one second.

@@ -17,7 +17,8 @@ import (
 )
 
 // Each case runs on a Troupe node and on a real Kubernetes node, and the observed values must be equal. For an accepted
-// difference, observeListed takes the value that Troupe must have, and the reason; see doc.go.
+// difference, observeListed takes the value that Troupe must have, and the reason; see doc.go. $IMAGE is busybox, and
+// loadImage(TAG, EDIT, LAYERS...) loads a variant of it.
 
 func TestImageEnvironmentAndEntrypoint(t *testing.T) {
 	compare(t, func(s *side) {
@@ -53,6 +54,7 @@ func TestGroupsOfTheImagesUser(t *testing.T) {
 		}
 		s.observe("the account's group", identity("app"))
 		s.observe("an unknown group", identity("missing"))
+		// The groups are staff, the account's own, extra and the fsGroup.
 		s.observeListed("another group", identity("staff"), "1000:50 1001 2002 3000 /home/app", "USER sets the GID, as in Docker")
 	})
 }
@@ -66,6 +68,7 @@ func TestCapabilityNames(t *testing.T) {
 				securityContext: {capabilities: {add: [CAP_CHOWN], drop: [ALL]}}}]}`)
 		s.awaitPhase("app", corev1.PodSucceeded)
 		s.observe("unknown names", s.logs("app", "unknown"))
+		// CAP_CHOWN is bit 0 of the mask.
 		s.observeListed("the prefix CAP_", s.logs("app", "prefix"), "CapEff:\t0000000000000001", "the prefix is accepted, as in Docker")
 	})
 }

@@ -19,7 +19,9 @@ import (
 )
 
 // Each case runs on a Troupe node and on a real Kubernetes node, and the observed values must be equal. For an accepted
-// difference, observeListed takes the value that Troupe must have, and the reason; see doc.go.
+// difference, observeListed takes the value that Troupe must have, and the reason; see doc.go. $IMAGE is busybox, and
+// $NAMESPACE is the case's own. compareAlone is for cases that affect the whole cluster. The first argument of
+// tryKubectl is its stdin.
 
 func TestSlowReaderGetsAllOutput(t *testing.T) {
 	// More than the rotated logs hold, with the line ends that a log would change.
@@ -176,6 +178,7 @@ func TestNetworkUnavailableTaintsTheNode(t *testing.T) {
 	})
 }
 
+// A new CRD must have conditions immediately, so that "kubectl wait" can follow "kubectl apply".
 func TestWaitForTheFirstCRD(t *testing.T) {
 	compareAlone(t, func(s *side) {
 		s.apply(`

@@ -130,6 +130,7 @@ func TestRebootAndDisconnect(t *testing.T) {
 	}
 }
 
+// A released address is withheld for a minute. p1 releases one of the five, a to d take the rest, and e must wait.
 func TestAddressReuseDelayAndExhaustion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := fake.New(fake.Options{})
@@ -214,6 +215,8 @@ func script(s container.Spec) (fake.Behaviour, bool) {
 	return b, true
 }
 
+// run imitates the commands that the suite executes in a container. Complain copies stdin to stdout, prints "bad" to
+// stderr and exits with 5.
 func run(ctx context.Context, e container.ExecSpec) (int, error) {
 	switch {
 	case slices.Equal(e.Command, suite.Complain):

@@ -65,6 +65,7 @@ func write(t *testing.T, file, text string) {
 	}
 }
 
+// Both images are in one registry, which is the cache key. The plugin runs twice only if its response has expired.
 func TestResponsesAreCachedUntilTheyExpire(t *testing.T) {
 	p, _ := install(t, map[string]string{"lasting": respond("1h"), "expiring": respond("1ns")})
 	for name, want := range map[string]string{"lasting": "run-1", "expiring": "run-2"} {

@@ -47,11 +47,13 @@ func openTree(t *testing.T, dir string) *tree.Tree {
 
 func scratch(t *testing.T) tree.Scratch { return tree.Scratch{Dir: t.TempDir()} }
 
+// extract unpacks an archive into dir. privileged is true for an administrator's import, and false for a tenant's.
 func extract(t *testing.T, dir string, archive io.Reader, privileged bool) (*Extractor, error) {
 	x := &Extractor{Tree: openTree(t, dir), Privileged: privileged, Check: func() error { return nil }}
 	return x, x.Extract(t.Context(), archive)
 }
 
+// scan lists dir depth-first in name order, starting with dir itself. A hard link has its file's first name in SameAs.
 func scan(t *testing.T, dir string) (entries []tree.Entry) {
 	must(t, openTree(t, dir).Walk(t.Context(), scratch(t), func(e tree.Entry) error {
 		entries = append(entries, e)
@@ -69,7 +71,8 @@ func gnuTar(t *testing.T, in []byte, args ...string) []byte {
 	return out
 }
 
-// Every combination of this package and GNU tar keeps all metadata.
+// Every combination of this package and GNU tar keeps all metadata. treetest.Describe lists the files with all that a
+// copy must preserve. "program" is one byte followed by a hole of 16 MiB.
 func TestRoundTrips(t *testing.T) {
 	base := treetest.Dir(t)
 	for seed := range uint64(3) {
@@ -185,6 +188,7 @@ func TestTenantsGainNoPrivileges(t *testing.T) {
 	if len(got) != 3 || got[1].Mode != unix.S_IFDIR|0o2775 || got[2].Mode != unix.S_IFREG|0o755 || got[2].UID != 7 || len(got[2].Attrs) != 1 || got[2].Attrs["user.d"] != "e" {
 		t.Errorf("extracted %+v; want no device, and a program with mode 0755 and only user.d", got)
 	}
+	// There is one warning each for the device, the privileged metadata and the macOS attribute.
 	if len(x.Warnings.Lines()) != 3 {
 		t.Errorf("warnings: %q; want 3", x.Warnings.Lines())
 	}
@@ -212,6 +216,7 @@ func (b *triggerBuffer) Write(p []byte) (int, error) {
 	return b.Buffer.Write(p)
 }
 
+// a/2 disappears before it is read, so its hard link b must carry the content. The entries are ".", a, a/1, b and c.
 func TestFilesThatVanishDuringAnExport(t *testing.T) {
 	base := treetest.Dir(t)
 	from := base + "/from"
@@ -223,6 +228,7 @@ func TestFilesThatVanishDuringAnExport(t *testing.T) {
 	}
 }
 
+// d/new can get the inode number of a and b, which have already been exported.
 func TestAReusedInodeIsNotExportedAsAHardLink(t *testing.T) {
 	base := treetest.Dir(t)
 	from := base + "/from"
@@ -262,6 +268,7 @@ func (h *heapSampler) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
+// Each bulky file has about 3 KiB of names and attributes, so holding all of them would take about 9 MiB.
 func TestAnExportsMemoryDoesNotGrowWithTheNumberOfFiles(t *testing.T) {
 	dir := treetest.Dir(t)
 	treetest.BulkyFiles(t, dir, 3000)

@@ -28,6 +28,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
 )
 
+// Backups go to a Kopia repository. An order.Order is the agent's request to the backup process: Path is the volume's
+// directory, URL (WebDAV) or Bucket is the repository, and Keep is the number of backups to retain.
+
 func must(t *testing.T, errs ...error) {
 	t.Helper()
 	if err := errors.Join(errs...); err != nil {
@@ -127,6 +130,8 @@ func TestScheduleExpiresOnlyItsOwnBackups(t *testing.T) {
 	}
 }
 
+// The noise cannot be compressed, whereas "salaries" shrinks to almost nothing. 100,000 bytes is an allowance for
+// metadata. The walk checks that no plaintext is stored, and corrupts the large files for the last step.
 func TestBackupIsDeduplicatedEncryptedAndVerified(t *testing.T) {
 	dir := t.TempDir()
 	s := newFixture(t, order.Order{Path: treetest.Dir(t), URL: serveDir(t, dir), Keep: 1})
@@ -165,6 +170,7 @@ func TestBackupIsDeduplicatedEncryptedAndVerified(t *testing.T) {
 	}
 }
 
+// The first backup is dated 400 days ahead, and must still be the one that expires.
 func TestBackupsKeepTheirOrderAfterAClockJump(t *testing.T) {
 	s := newFixture(t, order.Order{Path: t.TempDir(), Keep: 2, URL: serveDir(t, t.TempDir())})
 	_, err := s.backUp()

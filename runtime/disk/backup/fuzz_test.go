@@ -30,6 +30,8 @@ func (o fixedObject) Length() int64 { return o.Size() }
 
 // Whatever the listing of a backup contains, a restore writes only inside its destination.
 // treetest.Confined fails the test if anything beside its directory changes. Populate adds links that point there.
+// CheckAllocation fails if memory is allocated for a length that the input only claims. In the seeds, SameAs is a hard
+// link's target, and 8 is the length of "restored".
 func FuzzRestore(f *testing.F) {
 	add := func(entries ...tree.Entry) {
 		var listing bytes.Buffer

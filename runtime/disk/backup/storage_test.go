@@ -38,7 +38,8 @@ func (p *countedPack) GetBlob(_ context.Context, _ blob.ID, offset, length int64
 }
 
 // Kopia stores thousands of small files in one pack, a blob whose ID starts with "p", and reads each separately.
-// Reading ahead must save requests when all are read, and waste few bytes when only one in oneIn is.
+// Reading ahead must save requests when all are read, and waste few bytes when only one in oneIn is. A scheduled backup
+// verifies a sample of one in sampleOneIn (16) files.
 func TestReadAhead(t *testing.T) {
 	const size = 2100
 	for name, c := range map[string]struct {
@@ -80,6 +81,8 @@ func TestReadAhead(t *testing.T) {
 	}
 }
 
+// Reading ahead starts once small reads have taken denseBytes from one region. Each loop reads twice that amount, so it
+// covers both direct reads and reading ahead.
 func TestReadAheadReportsErrors(t *testing.T) {
 	pack := newCountedPack()
 	s, end := newBufferedStorage(pack), int64(len(pack.data))

@@ -115,6 +115,7 @@ func TestVolumesAreFrozenBeforeTheFileSystemOfTheirImages(t *testing.T) {
 			must(t, os.WriteFile(filepath.Join(volume, "dirty"), make([]byte, 1<<20), 0o600))
 		}
 		replayFreeze(t, outer)
+		// The mounts are the outer one, the bind mounts, and each volume with one marker.
 		if got, most := len(table()), 1+binds+2*len(volumes); got > most {
 			t.Fatalf("%d mounts, want at most %d: markers pile up", got, most)
 		}

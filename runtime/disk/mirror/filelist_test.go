@@ -18,7 +18,8 @@ import (
 )
 
 // A pair (mirror_test.go) replicates the directory p.from. The sender's Memory caches the receiver's files and block
-// hashes. Closing it simulates a restart, after which the receiver must send its list.
+// hashes. Closing it simulates a restart, after which the receiver must send its list. p.copy(unbroken) runs one copy
+// over a reliable connection, and p.expectReplica compares the destination with a listing from treetest.Describe.
 
 // heapSampler records the largest live heap at every MiB that passes through it.
 type heapSampler struct {
@@ -33,6 +34,7 @@ func (h *heapSampler) Write(b []byte) (int, error) {
 	return h.ReadWriteCloser.Write(b)
 }
 
+// Each bulky file has about 3 KiB of names and attributes, so one list in memory would take about 9 MiB.
 func TestMemoryDoesNotGrowWithTheNumberOfFiles(t *testing.T) {
 	p := newPair(t)
 	p.sender.Scratch.Dir = t.TempDir()
@@ -54,6 +56,8 @@ func TestMemoryDoesNotGrowWithTheNumberOfFiles(t *testing.T) {
 	}
 }
 
+// The log of hashes is rewritten once more than half of it is outdated. With one more round's hashes, it stays within
+// three times the blocks of the two files. The static file's hashes must survive, so a chmod sends no content.
 func TestOutdatedHashesAreDropped(t *testing.T) {
 	const blocks = 10
 	p := newPair(t)
@@ -78,6 +82,7 @@ func TestAnUnreadableListFailsTheCopy(t *testing.T) {
 	must(t, p.copy(unbroken))
 	whole := treetest.Describe(t, p.from)
 	must(t, os.WriteFile(p.from+"/new", nil, 0o600))
+	// This closes the temporary files that hold the sender's list.
 	p.sender.Memory.files.space.Close()
 	if err := p.copy(unbroken); err == nil || !strings.Contains(err.Error(), "temporary file list") {
 		t.Errorf("got %v; want an error about the temporary file list", err)
@@ -105,6 +110,7 @@ func TestCopyFromTheReceiversListIsExact(t *testing.T) {
 	}
 }
 
+// The receiver's response announces two files, whose paths must be strictly ascending.
 func TestUnorderedListIsRejected(t *testing.T) {
 	for _, second := range []string{"a", "b"} {
 		response := encoded(t, answer{Files: 2}, file{Entry: tree.Entry{Path: "b"}}, file{Entry: tree.Entry{Path: second}})

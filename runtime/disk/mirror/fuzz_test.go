@@ -15,6 +15,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
 )
 
+// The protocol replicates a directory. The sender starts with a greeting, and the receiver responds with an answer that
+// announces its list of files. Passes follow, each a sequence of steps (file operations). endConsistent ends a transfer
+// that is a point-in-time copy.
+
 // hugeMessage is the start of a gob message that claims to have 4 GiB.
 var hugeMessage = []byte{0xfc, 0xff, 0xff, 0xff, 0xff}
 
@@ -83,6 +87,8 @@ func FuzzReceive(f *testing.F) {
 	f.Fuzz(func(t *testing.T, stream []byte, consistent bool) {
 		root, dir := openConfined(t)
 		r := Receiver{Tree: root, Scratch: tree.Scratch{Dir: treetest.MemoryDir(t)}, Version: new("")}
+		// This file marks the tree as a consistent copy. The receiver then stages passes in incomingDir, and applies
+		// them from committedDir. Version is set only after a complete transfer.
 		if consistent {
 			if err := os.WriteFile(r.path(consistentFile), nil, 0o600); err != nil {
 				t.Fatal(err)

@@ -23,6 +23,8 @@ import (
 
 // pair replicates the directory from to the directory to. A copy consists of passes, which each send the changes since
 // the last. treetest.Stir changes files at random, and treetest.Describe lists all that a copy must preserve.
+// Sender.Idle means that the source has no writers. Otherwise, the last pass runs inside Sender.Pause. Sender.Memory
+// caches the receiver's file list.
 type pair struct {
 	t        *testing.T
 	from, to string
@@ -133,6 +135,7 @@ func TestInterruptedPassCanBeReplayed(t *testing.T) {
 	}
 }
 
+// The file is changed through a memory mapping, where repeated writes to a page need not update its timestamps.
 func TestOnlyChangedBlocksAreSent(t *testing.T) {
 	p := newPair(t)
 	f, err := os.Create(filepath.Join(p.from, "table"))
@@ -158,6 +161,8 @@ func TestOnlyChangedBlocksAreSent(t *testing.T) {
 	}
 }
 
+// Spare is the space that the receiver must leave free. With enough space, the copy is still refused: the sender is
+// neither idle nor able to pause, so the result would be inconsistent.
 func TestReceiverErrorReachesTheSender(t *testing.T) {
 	p := newPair(t)
 	must(t, p.copy(unbroken))
@@ -173,6 +178,7 @@ func TestReceiverErrorReachesTheSender(t *testing.T) {
 	}
 }
 
+// LongLinks creates paths of 3,500 bytes, so 1,000 bytes per file is too little to hold them.
 func TestTheSendersMemoryDoesNotGrowWithTheLengthOfPaths(t *testing.T) {
 	const files = 2000
 	p := newPair(t)

@@ -10,7 +10,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk"
 )
 
-// Callers take the gRPC code Unavailable to mean that the node is down.
+// Callers take the gRPC code Unavailable to mean that the node is down. archiveStatus converts the error of a volume's
+// import or export, so it must report an interruption as Aborted.
 func TestAnInterruptedTransferDoesNotLookLikeANodeThatIsDown(t *testing.T) {
 	for err, want := range map[error]codes.Code{
 		nil:                 codes.OK,

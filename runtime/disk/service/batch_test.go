@@ -22,6 +22,7 @@ func (w *recordedWrites) Write(p []byte) (int, error) {
 // Short reads are combined into writes of batchSize. A truncated body must still fail, although a short last batch is
 // normal.
 func TestABodyIsCopiedInBatches(t *testing.T) {
+	// The data fills two batches and a third of another.
 	data := bytes.Repeat([]byte("0123456"), batchSize/3)
 	for end, want := range map[error]error{io.EOF: nil, io.ErrUnexpectedEOF: io.ErrUnexpectedEOF} {
 		var w recordedWrites

@@ -20,7 +20,8 @@ import (
 )
 
 // A location (repository_test.go) is a backup repository's Secret and a node that uses it. with sets a key of the
-// Secret, and the argument of verify is readOnly.
+// Secret, and the argument of verify is readOnly. backUp takes a path in the repository and a cluster's UID.
+// initialized records that the repository was created before, so that finding none is an error.
 
 func serve(t *testing.T, h http.HandlerFunc) string {
 	server := httptest.NewServer(h)
@@ -86,6 +87,7 @@ func TestVerifyBucket(t *testing.T) {
 	l := withKeys(newLocation(t, s3+"/backups/some/prefix"))
 	_, err = l.with(persistent.SessionToken, "").verify(false)
 	expectError(t, "no session token", err, "expired")
+	// After a backup, verify must accept only the encryption key that the backup used.
 	checkKeyIsVerified(l)
 }
 

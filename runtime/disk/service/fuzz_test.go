@@ -30,6 +30,7 @@ func FuzzRepositoryRequests(f *testing.F) {
 	}
 	f.Add(holder, "PROPFIND", "/", "", []byte(`<propfind xmlns="DAV:"><prop><getcontentlength/></prop></propfind>`))
 	f.Fuzz(func(t *testing.T, node, method, path, destination string, body []byte) {
+		// Confined fails the test if anything beside dir changes. ../outside/secret contains treetest.Secret.
 		dir, s := treetest.Confined(t), New(Config{})
 		ticket, err := s.CreateTicket(t.Context(), &messages.CreateTicket{Holder: holder, To: &messages.CreateTicket_Folder{Folder: dir}})
 		must(t, err, os.WriteFile(filepath.Join(dir, "blob"), []byte(stored), 0o600))
@@ -39,6 +40,7 @@ func FuzzRepositoryRequests(f *testing.F) {
 		r, response := httptest.NewRequestWithContext(t.Context(), "GET", "/", bytes.NewReader(body)), httptest.NewRecorder()
 		r.Method, r.URL = method, &url.URL{Path: prefix + path}
 		r.Header.Set("Destination", prefix+destination)
+		// The callback returns the name of the authenticated node.
 		h := s.Before(http.NotFoundHandler(), func(*http.Request) string { return node })
 		treetest.CheckAllocation(t, body, func() { h.ServeHTTP(response, r) })
 

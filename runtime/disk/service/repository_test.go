@@ -46,6 +46,7 @@ func expectError(t *testing.T, what string, err error, want string) {
 	}
 }
 
+// fixedState stands in for the cluster's datastore, whose backup has a snapshot and the keys for encryption at rest.
 type fixedState struct{ snapshot []byte }
 
 func (s *fixedState) Save(_ context.Context, w io.Writer) error {
@@ -63,6 +64,7 @@ type location struct {
 	secret *corev1.Secret
 }
 
+// newLocation returns a repository with the encryption key "key". at is "node:DIRECTORY" or "s3:URL".
 func newLocation(t *testing.T, at string) location {
 	state := &fixedState{[]byte("objects")}
 	s := New(Config{Program: os.Executable, RunDir: t.TempDir(), State: state, Log: slog.New(slog.NewTextHandler(t.Output(), nil))})
@@ -88,10 +90,12 @@ func (l location) repositoryAt(path string) *messages.Repository {
 	return r
 }
 
+// verify checks that the repository is usable. Unless readOnly is set, it creates one that has never existed.
 func (l location) verify(readOnly bool) (*messages.RepositoryVerified, error) {
 	return l.VerifyRepository(l.t.Context(), &messages.VerifyRepository{Repository: l.repositoryAt(persistent.StatePath), ReadOnly: readOnly})
 }
 
+// backUp stores l.state at a path in the repository, for the cluster with that UID. A PVC's path is NAMESPACE/NAME.
 func (l location) backUp(path, cluster string) error {
 	_, err := l.BackUpState(l.t.Context(), &messages.BackUpState{To: l.repositoryAt(path), ClusterUid: cluster, Keep: 1})
 	return err

@@ -50,6 +50,7 @@ func TestALogKeepsItsBytesWhateverTheDiskDoes(t *testing.T) {
 	}
 }
 
+// A table keeps only its 200,000 buckets in memory, about 5 MiB, however many keys it has.
 func TestATablesMemoryIsBounded(t *testing.T) {
 	const keys = 5 * buckets
 	before := treetest.LiveHeap()
@@ -72,6 +73,7 @@ func TestATablesMemoryIsBounded(t *testing.T) {
 	}
 }
 
+// Texts are stored in chunks of chunkBytes (256), so a path of 4,000 bytes in a known directory adds only its last one.
 func TestTextsShareTheirPrefixes(t *testing.T) {
 	table := newSpace(t).NewTable()
 	for _, length := range []int{0, 1, chunkBytes, chunkBytes + 1, 4000, 1 << 20} {
@@ -89,6 +91,7 @@ func TestTextsShareTheirPrefixes(t *testing.T) {
 	}
 }
 
+// The long text overflows the write buffer, which forces the key into the file.
 func TestATruncatedFileIsAnError(t *testing.T) {
 	s := newSpace(t)
 	table := s.NewTable()

@@ -12,7 +12,8 @@ import (
 )
 
 // No entry from another node or from a backup reads or changes a file outside the tree.
-// Populate creates the links "to-dir" and "to-file", which point outside. sameAs is the target of a hard link.
+// Populate creates the links "to-dir" and "to-file", which point outside. sameAs is the target of a hard link. Confined
+// fails the test if anything outside changes, such as ../outside/secret, which contains treetest.Secret.
 func FuzzEntries(f *testing.F) {
 	for _, path := range []string{"new", "dir/new", ".", "..", "../new", "to-dir/new", "to-dir/secret", "to-dir/.", "to-file", "dir/../../outside/secret"} {
 		f.Add(path, uint32(unix.S_IFREG|0o644), "", "", "")

@@ -13,7 +13,7 @@ import (
 )
 
 // Each random path shares a prefix with the previous one, as in a real scan, and each entry's other fields occur
-// twice.
+// twice. A List stores file metadata compactly in the temporary files of a Space, and must return it unchanged.
 func TestListKeepsEveryField(t *testing.T) {
 	r := rand.New(rand.NewSource(1))
 	roundTrips := func(entries []tree.Entry) bool {

@@ -23,6 +23,8 @@ func linkMany(t *testing.T, dir string, n int) {
 	}
 }
 
+// Each tree has at least 2 MiB of paths. The counts include the root, and LongLinks puts its 3,500-byte paths below 14
+// nested directories.
 func TestAWalksMemoryDoesNotGrowWithTheTree(t *testing.T) {
 	for name, fill := range map[string]func(dir string) (entries int){
 		"long paths":       func(dir string) int { treetest.LongLinks(t, dir, 5000); return 5000 + 15 },

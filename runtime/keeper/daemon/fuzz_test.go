@@ -16,7 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
-// Any input must get valid responses or a closed connection.
+// Any input must get valid responses or a closed connection. The server is that of the keeper, the process that
+// collects container logs, and reads one JSON request per line. The final "stop" ends the connection.
 func FuzzRequests(f *testing.F) {
 	f.Add([]byte(`{"op":"ping"}` + "\n" + `{"op":"drain","containerID":"x"}` + "\n{\n\n"))
 	f.Add([]byte(`{"op":"follow","log":{"containerID":"../x","path":"relative","stdout":"/x"}}` + "\n"))

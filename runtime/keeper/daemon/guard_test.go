@@ -36,6 +36,7 @@ func TestSocketsAreDroppedDuringALongBackoff(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	g := newGuard(slog.New(slog.DiscardHandler), cancel)
+	// The agent has only just started, and the backoff is already at its maximum of a minute.
 	g.started, g.wait = time.Now(), backoffMax
 	g.restart(ctx, keeper.Agent{})
 	if ctx.Err() != context.Canceled {

@@ -13,7 +13,9 @@ import (
 )
 
 // The journal here is a write-ahead file between a container's FIFO and its log, unrelated to the cluster's datastore.
-// Log entries have the CRI format: "TIME STREAM F|P TEXT", for a full or a partial line.
+// Log entries have the CRI format: "TIME STREAM F|P TEXT", for a full or a partial line. The keeper is the process that
+// writes both files. openLog takes a path, the size at which to rotate and the number of files to keep. openJournal
+// takes a path, the log's size and a function that truncates the log.
 
 // diskState is the content of the files that survive a keeper's crash.
 type diskState struct{ journal, log []byte }
@@ -189,6 +191,7 @@ func (s *crashTest) compact() {
 	}
 	half := &journal{f: f}
 	defer half.close()
+	// During a compaction, truncateMark is 1 + the size of the remaining data.
 	if err := half.writeHeader(header{truncateMark: int64(len(rest)) + 1}); err != nil {
 		s.t.Fatal(err)
 	}
@@ -221,6 +224,7 @@ func TestExternallyTruncatedLogIsNotRepaired(t *testing.T) {
 		t.Fatal(err)
 	}
 	j.end = 8
+	// The arguments are the offset in the log, the size of the entries, and the bytes that they consume in the journal.
 	if err := j.beginWrite(1000, 100, 4); err != nil {
 		t.Fatal(err)
 	}
@@ -234,6 +238,7 @@ func TestExternallyTruncatedLogIsNotRepaired(t *testing.T) {
 	}
 }
 
+// left is the input that stays unconsumed. A line longer than maxLine (16 KiB) is split, and timestamps are in UTC.
 func TestEntries(t *testing.T) {
 	now := time.Date(2026, 7, 26, 10, 11, 12, 13000, time.FixedZone("", 7200))
 	const stamp = "2026-07-26T08:11:12.000013000Z stdout "
@@ -302,6 +307,7 @@ func FuzzEntries(f *testing.F) {
 	})
 }
 
+// Each rotated file contains its sequence number, so reading them in order must give 0 to 6.
 func TestNamesSortByAge(t *testing.T) {
 	dir := t.TempDir()
 	l, err := openLog(filepath.Join(dir, "0.log"), 10, 100)

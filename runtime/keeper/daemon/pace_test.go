@@ -6,7 +6,8 @@ import (
 )
 
 // After an idle time, a container can log paceBurst (60 MiB) without delay. The rest is read at rate, in MiB/s, where
-// 0 means unlimited.
+// 0 means unlimited. For example, 160 MiB at 10 MiB/s take (160 - 60) / 10 seconds. The output arrives in reads of 64
+// KiB, 16 per MiB.
 func TestRateLimitAppliesOnlyAfterTheBurst(t *testing.T) {
 	var p rateLimiter
 	now := time.Unix(1000, 0)

@@ -16,7 +16,8 @@ func codeOf(f *Fault) string {
 }
 
 // Each case changes the statfs and stat results of a healthy, half-full volume. The pod runs as user 1000, and the
-// volume was writable before.
+// volume was writable before. A volume is nearly full below both 10% and 10 GiB of free space, or below 5% of free
+// inodes. want is the fault's code.
 func TestFaults(t *testing.T) {
 	for _, c := range []struct {
 		name, want string
@@ -48,6 +49,7 @@ func TestFaults(t *testing.T) {
 			t.Errorf("%s: got %v, want %q", c.name, f, c.want)
 		}
 	}
+	// The arguments of fault are the users that need to write, and whether the volume was ever writable.
 	if f := (sample{fs: unix.Statfs_t{Flags: unix.ST_RDONLY, Bsize: 4096, Blocks: 1000}}).fault(nil, false); f != nil {
 		t.Errorf("a volume that was always read-only: %v", f)
 	}
@@ -73,7 +75,8 @@ func TestHungProbeIsReportedAndNotRepeated(t *testing.T) {
 	})
 }
 
-// An advisory fault may be intended. The volume here is empty, and only root can write to it.
+// An advisory fault may be intended. The volume here is empty, and only root can write to it. DataPath is set once a
+// container has had time to write data, and Users are the UIDs of the containers that mount the volume.
 func TestAdvisoryFaults(t *testing.T) {
 	s := sample{fs: unix.Statfs_t{Type: unix.EXT4_SUPER_MAGIC}, root: unix.Stat_t{Mode: unix.S_IFDIR | 0o755}, empty: true}
 	for _, c := range []struct {

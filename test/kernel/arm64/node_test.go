@@ -18,9 +18,12 @@ type cluster struct {
 }
 
 // TestMixedCluster joins an emulated arm64 VM to an amd64 server. The pod "diary" appends its architecture to a
-// file on its volume at each start, so that file shows every move and restart.
+// file on its volume at each start, so that file shows every move and restart. The VM (guest_test.go) runs Debian, and
+// has the arm64 releases 1.0.0 and 1.0.1 in /media. c.arm.run runs a root shell script there. The steps build on each
+// other.
 func TestMixedCluster(t *testing.T) {
 	hosts := lab.NewClusterWithoutConsul(t)
+	// Emulation is slow, so the timeouts of failure detection are long.
 	hosts.Settings = "failure: {silence: 5m, election: 2s, notReady: 10m}"
 	server := hosts.Host("amd")
 	server.Options.Restart = true
@@ -125,6 +128,8 @@ sha256sum dense sparse >sums`)...)
 	t.Log(c.server.Troupe("volume", "move", "diary", "--to", "arm", "--wait", "3m30s"))
 	c.await(t, "^x86_64\naarch64\n$", inDiary("sha256sum -cs sums; cat diary")...)
 
+	// The volume grows from 32 to 64 MiB, each plus 4 KiB, so neither size is a multiple of a 16 KiB page. The 40 MB
+	// file fits only afterwards.
 	c.server.Troupe("patch", "pvc", "diary", "-p", `{"spec": {"resources": {"requests": {"storage": "65540Ki"}}}}`)
 	c.await(t, "^65540Ki$", "get", "pvc", "diary", "-o", "jsonpath={.status.capacity.storage}")
 	c.server.Troupe(inDiary("fallocate -l 40000000 large; rm large")...)
@@ -134,7 +139,8 @@ func (c cluster) upgradePackage(t *testing.T) {
 	c.checkUpgrade(t, func() { c.arm.run(t, "dpkg --install /media/1.0.1/troupe_1.0.1_arm64.deb") })
 }
 
-// upgradeCluster first reinstalls the node with install.sh, because "troupe upgrade" leaves a deb to apt.
+// upgradeCluster first reinstalls the node with install.sh, because "troupe upgrade" leaves a deb to apt. Removing the
+// package restarts the pod, which adds the second "aarch64".
 func (c cluster) upgradeCluster(t *testing.T) {
 	c.arm.run(t, "dpkg --remove troupe; /media/1.0.0/install.sh; troupe up --detach --wait 5m")
 	c.await(t, "^x86_64\naarch64\naarch64\n$", inDiary("cat diary")...)
