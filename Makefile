@@ -174,7 +174,7 @@ unit: ## unit tests and architecture rules; needs no root
 	@$(call gotest,unit) -p 4 $(SLOWEST) $(filter-out ./test/sim $(SLOWEST),$(PACKAGES))
 
 # "make unit" runs the other tests of these packages. The slowest package starts first.
-PRIVILEGED = $(filter-out ./test/e2e/% ./test/gatewayapi/% ./test/twin/% ./test/diagnosis/% $(MEMBER)/%,$(call tagged,integration))
+PRIVILEGED = $(filter-out ./test/e2e/% ./test/gatewayapi/% ./test/twin/% ./test/diagnosis/% ./test/composediff/% $(MEMBER)/%,$(call tagged,integration))
 PRIVILEGED_PACKAGES = $(if $(PKG),./$(PKG),./runtime/ctrd $(filter-out ./runtime/ctrd,$(call dirs,$(PRIVILEGED))))
 integration: test-packages build pebble firewalld nginx ## privileged tests of single packages: nftables, cgroups, containerd, a browser (PKG=netproxy/nft selects one)
 	@$(call roottest,integration) -p 4 $(call only,$(PRIVILEGED)) $(PRIVILEGED_PACKAGES)

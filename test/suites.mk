@@ -1,13 +1,13 @@
 # The long suites and the benchmarks. The Makefile includes this file.
 
 .PHONY: test-all e2e race-all bench kubernetes kube-proxy
-.PHONY: soak stress faults guarantees reachability twin diagnosis containerd2 e2e-clients addons programs published gateway-api conformance conformance-quick specs dual-stack storage kernel
+.PHONY: soak stress faults guarantees reachability twin diagnosis compose containerd2 e2e-clients addons programs published gateway-api conformance conformance-quick specs dual-stack storage kernel
 
 # A directory of published manifests, which are not part of this repository; see test/results/manifests.md.
 override PUBLISHED_MANIFESTS := $(abspath $(PUBLISHED_MANIFESTS))
 export PUBLISHED_MANIFESTS
 
-ALL := gate e2e race-all soak stress faults guarantees reachability twin diagnosis containerd2 dist-check e2e-clients $(if $(PUBLISHED_MANIFESTS),published) \
+ALL := gate e2e race-all soak stress faults guarantees reachability twin diagnosis compose containerd2 dist-check e2e-clients $(if $(PUBLISHED_MANIFESTS),published) \
 	addons gateway-api conformance specs dual-stack $(if $(CSI),storage) kernel
 test-all: ## the gate and every long suite; continues after a failure (RESUME=1 skips what passed, ALL='stress kernel' selects parts)
 	@test/parts --keep-going test-all $(ALL) || failed=1; \
@@ -29,7 +29,7 @@ soak: ## 2,000 simulation seeds that are new for each run, every failure point, 
 	@from=$$(date +%s)0000; echo "seeds start at $$from"; $(MAKE) --no-print-directory sim SEEDS=2000 POINTS=0 FROM=$$from
 	@$(RACE) $(call gotest,sim-race) -race -count=1 ./test/sim -args -seeds=100 -points=10
 
-LONG = $(filter-out ./test/e2e/faults/% ./test/e2e/guarantees/% ./test/e2e/reachability/% ./test/twin/% ./test/diagnosis/%,$(call tagged,integration && long))
+LONG = $(filter-out ./test/e2e/faults/% ./test/e2e/guarantees/% ./test/e2e/reachability/% ./test/twin/% ./test/diagnosis/% ./test/composediff/%,$(call tagged,integration && long))
 stress: test-packages build images node-image kubectl consul pebble oauth2-proxy previous earliest nfpm ## long fault-injection tests; floods of objects, requests, logs and processes
 	@$(call roottest,long,long) -p 3 $(call only,$(LONG)) $(call dirs,$(LONG))
 	@$(call roottest,stress) -parallel 3 ./test/e2e/stress
@@ -126,6 +126,9 @@ diagnosis: test-packages build ## "troupe why" on 40 real apps, broken or untidy
 	@test/cached $(APPS_IMAGE) bin/diagnosis "./build # $$(find $(APPS_IMAGE) -type f | LC_ALL=C sort | xargs cat | sha256sum)"
 	@$(call roottest,diagnosis,long) -parallel 14 -run '/$(FOCUS)' ./test/diagnosis || failed=1; \
 	grep -o 'known miss: [^\\]*' $(RESULTS)/diagnosis.json || true; exit $${failed:-0}
+
+compose: test-packages build ## "troupe compose" against recordings of Docker Compose (FOCUS=pattern selects projects)
+	@$(call roottest,compose,long) -parallel 6 -run '/$(FOCUS)' ./test/composediff
 
 bench: build images node-image consul kubernetes ## run the benchmarks and compare with baselines: plain containerd, rsync, Kubernetes (needs micromamba), …
 	$(call install,$(TEST_NEEDS) rsync:rsync openssl:openssl wrk:wrk)

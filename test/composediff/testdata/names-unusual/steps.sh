@@ -1,0 +1,2 @@
+up
+request client my_db api.internal 2Fa 2fa

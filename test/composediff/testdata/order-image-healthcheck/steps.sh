@@ -1,0 +1,2 @@
+up
+inside app 'cat /log/order'

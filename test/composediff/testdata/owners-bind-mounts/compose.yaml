@@ -1,0 +1,4 @@
+services:
+  app:
+    image: plain:1
+    volumes: ["./inbox:/inbox", "./created/below:/seeded", "./app.conf:/etc/app.conf:ro"]

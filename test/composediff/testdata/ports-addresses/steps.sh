@@ -1,0 +1,3 @@
+up
+request app app
+published 18011 18012 18013

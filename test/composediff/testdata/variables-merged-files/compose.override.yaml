@@ -1,0 +1,4 @@
+services:
+  app:
+    command: serve override
+    environment: [V_OVERRIDE=override]

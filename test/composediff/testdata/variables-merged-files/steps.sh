@@ -1,0 +1,3 @@
+up
+variables app
+inside app 'cat /tmp/args'
