@@ -50,6 +50,9 @@ func (s *state) next(nodes []*corev1.Node, servers map[string]string, now time.T
 }
 
 // steps returns all needed steps in order, and the delay until the next check.
+//
+// Removals come first. A replacement that voted beside its deleted predecessor would raise the quorum from two of
+// three to three of four, so that three apparently healthy servers could not survive one failure.
 func (s *state) steps(nodes []*corev1.Node, servers map[string]string, now time.Time) (steps []step, again time.Duration) {
 	wanted := map[string]string{}
 	for _, n := range nodes {
@@ -62,12 +65,8 @@ func (s *state) steps(nodes []*corev1.Node, servers map[string]string, now time.
 	} else if s.hadNode && len(wanted) > 0 && servers[s.self] != "" { // its Node was deleted, so the other servers no longer accept it
 		steps = append(steps, step{id: s.self, remove: true})
 	}
-	for _, id := range slices.Sorted(maps.Keys(wanted)) {
-		if _, isMember := servers[id]; !isMember && id != s.self {
-			steps = append(steps, step{id: id, address: wanted[id]})
-		}
-	}
 	again = resyncPeriod
+	removalPending := false
 	since := map[string]time.Time{}
 	for _, id := range slices.Sorted(maps.Keys(servers)) {
 		_, hasNode := wanted[id]
@@ -81,10 +80,19 @@ func (s *state) steps(nodes []*corev1.Node, servers map[string]string, now time.
 		}
 		if rest := orphanGrace - now.Sub(since[id]); rest > 0 {
 			again = min(again, rest)
+			removalPending = removalPending || id != s.self
 		} else {
 			steps = append(steps, step{id: id, remove: true})
 		}
 	}
 	s.orphanedSince = since
+	if removalPending {
+		return steps, again
+	}
+	for _, id := range slices.Sorted(maps.Keys(wanted)) {
+		if _, isMember := servers[id]; !isMember && id != s.self {
+			steps = append(steps, step{id: id, address: wanted[id]})
+		}
+	}
 	return steps, again
 }

@@ -40,7 +40,9 @@ func TestNextMembershipStep(t *testing.T) {
 		"one's node was deleted":           {three[:2], map[string]string{"1": "a:1", "2": "b:1", "3": "c:1"}, orphanGrace, &step{id: "3", remove: true}, 0},
 		"the leader's node is not written": {nil, map[string]string{"1": "a:1"}, orphanGrace, nil, resyncPeriod},
 		"the leader's node was deleted":    {three[1:], map[string]string{"1": "a:1", "2": "b:1", "3": "c:1"}, orphanGrace, &step{id: "1", remove: true}, 0},
-		"adding comes before removing":     {three[1:], map[string]string{"1": "a:1", "2": "b:1", "4": "d:1"}, 0, &step{id: "3", address: "c:1"}, 0},
+		"a join waits for a removal":       {three, map[string]string{"1": "a:1", "2": "b:1", "4": "c:1"}, 0, nil, orphanGrace},
+		"removing comes before adding":     {three, map[string]string{"1": "a:1", "2": "b:1", "4": "c:1"}, orphanGrace, &step{id: "4", remove: true}, 0},
+		"a join before the leader's node":  {three[1:], map[string]string{"1": "a:1", "2": "b:1"}, 0, &step{id: "3", address: "c:1"}, 0},
 		"the lowest ID is removed first":   {three[:1], map[string]string{"1": "a:1", "2": "b:1", "3": "c:1"}, orphanGrace, &step{id: "2", remove: true}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -104,7 +106,7 @@ func TestFailedStepDoesNotBlockOthers(t *testing.T) {
 	s.next(all, servers, now)
 	now = now.Add(orphanGrace)
 	for range 2 { // starts over once all steps have failed
-		for _, want := range []step{{id: "2", address: "b:1"}, {id: "3", address: "c:1"}, {id: "4", remove: true}, {id: "5", remove: true}} {
+		for _, want := range []step{{id: "4", remove: true}, {id: "5", remove: true}, {id: "2", address: "b:1"}, {id: "3", address: "c:1"}} {
 			got, _ := s.next(all, servers, now)
 			if got == nil || *got != want {
 				t.Fatalf("%+v, want %+v", got, want)
