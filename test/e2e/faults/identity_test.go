@@ -347,7 +347,10 @@ func (c *identities) survivesNewAddresses() {
 	}
 	if c.Consul == nil {
 		for _, h := range c.Hosts[1:] {
-			c.waitLog(h, "troupe reconnect SERVER-IP")
+			// WireGuard can follow the peers that moved first, so that the node needs no advice.
+			if !c.meshed {
+				c.waitLog(h, "troupe reconnect SERVER-IP")
+			}
 			h.Troupe(withHostDirs(h, "reconnect", c.Hosts[0].Addr.String())...)
 		}
 	}
