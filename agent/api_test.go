@@ -15,8 +15,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Root on a worker node's socket has only the node's permissions. A cluster-wide call is refused,
-// because its result would be incomplete.
+// Root on a worker node's socket has only the node's permissions. A cluster-wide call is refused, because its result
+// would be incomplete. alsoMachine means that the node's identity may call the method, and not only an administrator.
 func TestAWorkersSocketRefusesClusterWideCalls(t *testing.T) {
 	store := storage.New(storage.Config{Hub: model.New(model.Options{Decode: api.Decode}).Hub()})
 	rest, err := apiserver.New(apiserver.Config{Store: store, Streams: &apiserver.Relay{}, Log: slog.New(slog.DiscardHandler)})

@@ -16,7 +16,8 @@ import (
 )
 
 // The gRPC API pulls through the node's images actor. The caller gets the progress and the result, and the pull stops
-// when its only caller gives up.
+// when its only caller gives up. Offer puts an image in the fake registry, which delivers it in four equal steps, here
+// of 100 bytes.
 func TestPullFromOutsideAnActor(t *testing.T) {
 	r := fake.New(fake.Options{})
 	actortest.Run(t, images.New(images.Config{Kernel: mailbox.Real(), Runtime: r}), func(k *actortest.Kit) {

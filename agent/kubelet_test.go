@@ -12,8 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// The metrics have kubelet's names, and count only the pods of n1: a is running, b is pending, and each has a
-// finished init container.
+// The metrics have kubelet's names, and count only the pods of n1: a is running, b is pending, and each has a finished
+// init container. They are read from the hub, the node's replica of the cluster state, which the test fills with one
+// entry.
 func TestKubeletMetricsForDashboards(t *testing.T) {
 	hub := journal.NewHub(journal.NewState(api.Decode))
 	was := hub.Snapshot()

@@ -16,7 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
-// pool allocates cluster IPs and node ports to Services, and records their owners.
+// pool allocates cluster IPs and node ports to Services, and records their owners. A term is the index key of one
+// address or port.
 type pool struct {
 	api.ServiceRange
 	held    map[string]types.UID
@@ -48,6 +49,7 @@ func anyService(uid string, t corev1.ServiceType, ports ...int32) *corev1.Servic
 	return s
 }
 
+// The DNS server has .10, which leaves 15 of the low addresses .1 to .16. They are allocated last.
 func TestEveryAddressOfARangeIsGivenOnce(t *testing.T) {
 	p := newPool("10.9.8.0/24")
 	seen := map[string]int{}

@@ -28,6 +28,7 @@ var (
 	}
 )
 
+// The resourceVersion is not stored. Decode sets it from its last argument.
 func TestEveryKindIsEncodedAndDecodedUnchanged(t *testing.T) {
 	for _, k := range api.Kinds() {
 		o := k.New()
@@ -100,6 +101,8 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
+// Indexes returns the terms by which the datastore finds a pod: its owners' UIDs, its node and, if it has no
+// controller, its namespace ("orphan").
 func TestNewPodIsWhatKubernetesWouldCreate(t *testing.T) {
 	p, err := newPod("default", template, owner)
 	if err != nil {

@@ -34,6 +34,8 @@ func TestPlaceholdersAreValidPortsOutsideTheRange(t *testing.T) {
 	}
 }
 
+// anyService (allocate_test.go) takes a UID, a type and node ports, where 0 or a placeholder requests any free port.
+// Service a requests 80 and any other, which can only be 81.
 func TestACustomNodePortRange(t *testing.T) {
 	p := newPool("10.96.0.0/16")
 	p.NodePorts, _ = api.ParsePortRange("80-81")

@@ -18,6 +18,7 @@ import (
 // Among many supported fields, the spec has one that Troupe ignores (warned) and two that it rejects (refused). Exactly
 // those must be reported, in a pod and in templates.
 func TestUnsupported(t *testing.T) {
+	// newPod (api_test.go) applies Kubernetes' defaults and validation. template has one nginx container.
 	plain, err := newPod("default", template, owner)
 	if err != nil {
 		t.Fatal(err)

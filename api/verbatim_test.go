@@ -33,6 +33,7 @@ func TestAppendItemSetsTheResourceVersion(t *testing.T) {
 			if got, err := api.AppendItem(nil, value, seq); err != nil || !bytes.Equal(got, want) {
 				t.Fatalf("%s: %v\n%q, want\n%q", kind.Kind, err, got, want)
 			}
+			// The last four bytes are optional fields of the envelope, so the cut must come before them.
 			if cut := value[:random.IntN(len(value)-4)]; isAccepted(cut) {
 				t.Fatalf("%s: a truncated value was accepted: %q", kind.Kind, cut)
 			}

@@ -10,6 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
+// Troupe warns about a field that it ignores, such as windowsOptions, but not about an empty one. loadBalancerIP needs
+// an address pool, if Troupe is the Service's load balancer. A DaemonSet that can write to /etc/cni/net.d is taken for
+// a CNI plugin, which the built-in pod network does not use.
 func TestOnlyFieldsThatAskForSomethingGetWarnings(t *testing.T) {
 	windows := func(o corev1.WindowsSecurityContextOptions) api.Object {
 		return &corev1.Pod{Spec: corev1.PodSpec{SecurityContext: &corev1.PodSecurityContext{WindowsOptions: &o, SELinuxOptions: &corev1.SELinuxOptions{}}}}

@@ -16,6 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
+// A notification destination is a Secret in kube-system. The only node declares no optional features, so admission
+// refuses a new destination (old is nil), but allows updates and deletions (updated is nil). want is a part of the
+// error, which must never quote a secret value ("hidden"). The user is always an administrator.
 func TestDestinationsInAClusterWithAnOlderNode(t *testing.T) {
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "old"}}
 	node.Status.NodeInfo.KubeletVersion, node.Status.DeclaredFeatures = "v1.36.8+troupe.v0.1.0", features.With()

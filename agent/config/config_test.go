@@ -86,7 +86,7 @@ audit: {policyFile: /etc/policy.yaml, logPath: /var/log/audit.log, maxSize: 1, m
 `
 
 // Only a leader renews a node's lease for its at-most-once pods, so the lease must outlast a Raft election. It needs
-// six election timeouts.
+// six election timeouts. The defaults are a lease of 15 s and an election timeout of 500 ms.
 func TestAnElectionMustFitIntoTheLease(t *testing.T) {
 	for settings, valid := range map[string]bool{"election: 2500ms": true, "election: 3s": false, "election: 3s, lease: 18s": true, "lease: 5s": true} {
 		c := Default()

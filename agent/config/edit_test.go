@@ -40,8 +40,8 @@ func TestEditKeepsTheRestOfTheFile(t *testing.T) {
 	}
 }
 
-// Fixed marks a setting that cannot change while pods run. If such a setting is unset, like the name here,
-// it keeps its value.
+// Fixed marks a setting that cannot change while pods run. If such a setting is unset, like the name here, it keeps its
+// value. 10.244.0.0/16 and 110 are the defaults.
 func TestChanges(t *testing.T) {
 	was, next := Default(), Default()
 	was.Name, was.Advertise, next.MaxPods, next.PodCIDR = "a", "10.0.0.1", 5, "10.1.0.0/16"

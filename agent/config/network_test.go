@@ -5,6 +5,8 @@ import (
 	"testing"
 )
 
+// Custom records and upstream servers, both NAME=ADDRESS, must not override names in the default cluster domain,
+// cluster.local. A name that only ends in the same letters is allowed, and so is a parent domain.
 func TestDNSSettingsStayOutOfTheClusterDomain(t *testing.T) {
 	for dns, want := range map[DNS]string{
 		{Records: "*.svc.cluster.local=10.0.0.1"}:                         "--dns-record: *.svc.cluster.local is in the cluster domain",

@@ -34,6 +34,8 @@ func TestNodeFlagsCanBeRepeated(t *testing.T) {
 	}
 }
 
+// A join request holds 64 labels and 64 taints, and one taint is left for --cloud-provider. 10.244.0.1 is in the
+// default pod range.
 func TestInvalidNodeFlags(t *testing.T) {
 	var many []string
 	for i := range 65 {

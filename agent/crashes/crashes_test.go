@@ -62,7 +62,9 @@ func actAsAgent(dirs agentdirs.Dirs, steps []string) {
 }
 
 // An exit is counted by the next agent, so each case ends with one more start of v1. message is a part of the last
-// crash's message, and report a part of the crash report file.
+// crash's message, and report a part of the crash report file. A kill does not count if it was evidently deliberate:
+// the agent was stopping, its PID file was removed, or another release replaced it. A reboot or a damaged record resets
+// the history.
 func TestOnlyUnplannedExitsCount(t *testing.T) {
 	type counts = map[Cause]int
 	for name, c := range map[string]struct {

@@ -94,7 +94,8 @@ func TestAJournalWithoutItsKeyIsNotOpened(t *testing.T) {
 }
 
 // An annotation of kube-system (features.Holder) lists the features that every agent must support. The agent copies
-// them to its data directory, so that an older release refuses to start there. An unknown feature stops the agent.
+// them to its data directory, so that an older release refuses to start there. An unknown feature stops the agent. The
+// hub is the node's replica of the cluster state, to which require publishes that annotation.
 func TestAnAgentRecordsKnownFeaturesAndStopsAtOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		must := func(err error) {

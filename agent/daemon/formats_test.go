@@ -57,7 +57,8 @@ func testSettings(dir string) *settings.Settings {
 	return s
 }
 
-// startControlPlane runs the journal, the control tree and the API on a data directory.
+// startControlPlane runs the journal, the control tree and the API on a data directory. The journal is the Raft
+// datastore, and the control tree has the controllers. The replica's Hub holds the current cluster state.
 func startControlPlane(t *testing.T, dir string) (*replica.Replica, *kubernetes.Clientset) {
 	t.Helper()
 	check := func(err error) {
@@ -90,7 +91,8 @@ func startControlPlane(t *testing.T, dir string) (*replica.Replica, *kubernetes.
 	return state, c
 }
 
-// After an upgrade, every old object decodes, and the controllers work without replacing existing pods.
+// After an upgrade, every old object decodes, and the controllers work without replacing existing pods. The Deployment
+// web has two of the three pods. The old pods have neither a ServiceAccount nor its token volume.
 func TestDataOfFormat1Opens(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS(format1)); err != nil {

@@ -14,7 +14,8 @@ import (
 )
 
 // A restored state can predate a feature that the data directory already requires. It must then require both its own
-// features and that one, or the cluster would admit agents that are too old.
+// features and that one, or the cluster would admit agents that are too old. A state lists its features in an
+// annotation of the Namespace kube-system (features.Holder).
 func TestAnOlderStateGetsTheFeaturesOfTheDataDirectory(t *testing.T) {
 	check := func(err error) {
 		t.Helper()

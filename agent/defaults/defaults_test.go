@@ -11,7 +11,9 @@ import (
 )
 
 // A node's name and ranges come from the given configuration, else from its last start. Otherwise the ranges are chosen
-// to avoid the host's networks. want is "[NAME] POD-CIDR SERVICE-CIDR".
+// to avoid the host's networks. want is "[NAME] POD-CIDR SERVICE-CIDR". The first free /16 is taken. For pods, the
+// candidates are 10.244 to 10.247, 172.28, 172.26 and 198.18. For Services, they are 10.96 to 10.99, 172.29, 172.27 and
+// 198.19.
 func TestApply(t *testing.T) {
 	usual := config.Default().PodCIDR + " " + config.Default().ServiceCIDR
 	existing := agentdirs.Settings{Node: "old", PodCIDR: "10.244.0.0/16", ServiceCIDR: "10.2.0.0/16"}

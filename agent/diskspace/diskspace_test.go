@@ -12,7 +12,8 @@ import (
 )
 
 // Copying a release to /usr must stop before it causes disk pressure on the data directory, /var. The fake disk's free
-// space shrinks as the archive is read. If /var is on another disk, it does not matter that it is full.
+// space shrinks as the archive is read. If /var is on another disk, it does not matter that it is full. Pressure begins
+// below 10% free, and the guard keeps a quarter more: 1,250,000 bytes here. The first case leaves 1,300,000.
 func TestAWriteStopsBeforeDiskPressure(t *testing.T) {
 	const disk, release = 10_000_000, 1_000_000
 	for name, c := range map[string]struct {

@@ -8,6 +8,9 @@ import (
 	"time"
 )
 
+// healthyHost (doctor_test.go) is a fake host that passes every check. subject is an agent with the built-in pod
+// network, the pod range 10.244.0.0/16 and the Service range 10.96.0.0/16, which the added routes overlap.
+
 // Monitor runs the checks that an agent reports on its Node. Each key is a part of the remedy in the blocker's text.
 func TestMonitorBlocksUntilTheHostIsRepaired(t *testing.T) {
 	for want, breakHost := range map[string]func(*fakeHost){

@@ -5,7 +5,9 @@ import (
 	"testing"
 )
 
-// On a host without the required programs, the remedies use the package manager that fits /etc/os-release.
+// On a host without the required programs, the remedies use the package manager that fits /etc/os-release. RHEL's
+// relatives, including Oracle Linux (ol), get containerd from Docker's package containerd.io. The unsynchronized clock
+// adds another remedy that installs a package.
 func TestRemediesFitTheDistribution(t *testing.T) {
 	for release, want := range map[string]string{
 		"ID=ubuntu\nID_LIKE=debian\n":                    "apt-get install containerd",

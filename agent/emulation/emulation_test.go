@@ -51,8 +51,8 @@ func TestLatestIsTheVersionOfTheLibraries(t *testing.T) {
 	}
 }
 
-// An upgraded cluster emulates the previous Kubernetes version until "troupe upgrade --confirm", so that it can
-// still be downgraded.
+// An upgraded cluster emulates the previous Kubernetes version until "troupe upgrade --confirm", so that it can still
+// be downgraded. The four kinds and the field clusterTrustBundle are enabled only in the latest version.
 func TestOnlyANewClusterHasTheKindsAndFieldsOfTheLatestVersion(t *testing.T) {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"}, Spec: corev1.PodSpec{
 		Containers: []corev1.Container{{Name: "web", Image: "web"}},
@@ -89,7 +89,8 @@ func TestOnlyANewClusterHasTheKindsAndFieldsOfTheLatestVersion(t *testing.T) {
 }
 
 // The annotation of the Namespace confirms the new version. Servers then restart one at a time to keep their quorum, so
-// s2 waits until s1 reports that version.
+// s2 waits until s1 reports that version. store writes to the hub, the node's replica of the cluster state.
+// JournalAnnotation, a Raft ID, marks a Node as a server.
 func TestAServerRestartsInItsTurnAfterTheConfirmation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dirs, hub := newDataDirectory(t), journal.NewHub(journal.NewState(api.Decode))

@@ -51,6 +51,7 @@ func TestALargeLogIsRotated(t *testing.T) {
 	}
 }
 
+// An error about a closed connection ("d") is routine, so it is lowered to debug too.
 func TestLibraryInfoIsLoggedAsDebug(t *testing.T) {
 	for level, want := range map[slog.Level]string{
 		slog.LevelInfo:  "level=WARN msg=b x=y\nlevel=ERROR msg=c x=y\n",

@@ -171,6 +171,7 @@ spec:
 	}
 }
 
+// A namespace is limited to 250,000 pod matches. 100 Service ports times 2501 pods are just above that.
 func TestNetworkLimitsApply(t *testing.T) {
 	var ports []string
 	for i := range 100 {

@@ -74,7 +74,8 @@ func TestSharedConnectionsAreReplacedAfterARenewal(t *testing.T) {
 }
 
 // The cache lists the Nodes that have a journal (Raft) ID, shown here as NAME=ID. A Node without one is a worker node,
-// whose changes must not rebuild the list.
+// whose changes must not rebuild the list. The hub is the node's replica of the cluster state, and a change without a
+// value is a deletion.
 func TestServerNodesFollowTheReplica(t *testing.T) {
 	hub := journal.NewHub(journal.NewState(api.Decode))
 	apply := func(c journal.Change) {

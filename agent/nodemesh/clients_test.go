@@ -10,6 +10,8 @@ import (
 
 // The setting lists the hosts outside the cluster that can reach pods through this node. Its default is none in a
 // strict WireGuard mesh. A mesh from an older release is not strict: it stays open to all hosts, with a warning.
+// topology (mesh_test.go) takes a version, a phase and the member nodes. The second newMesh simulates a restart.
+// Version 2 lacks the field Strict, which must not clear it.
 func TestOnlyAnUpgradedMeshIsOpenByDefault(t *testing.T) {
 	for _, c := range []struct {
 		strict        bool

@@ -15,7 +15,9 @@ import (
 )
 
 // Pods and Services must leave these UDP endpoints to the WireGuard mesh: its two ports on all addresses, and the
-// node's public endpoints that are IP addresses.
+// node's public endpoints that are IP addresses. The second port, 7422, is for the agents' probes. newMesh
+// (mesh_test.go) returns node a's view of a mesh that is off, and topology takes a version, a phase and the member
+// nodes.
 func TestOnlyAnActiveMeshReservesEndpoints(t *testing.T) {
 	m := newMesh(filepath.Join(t.TempDir(), "mesh.json"))
 	m.config.Settings.WireGuard.Port = 51820

@@ -12,6 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
+// summarize merges a pod's recorded TCP handshakes, open sockets and DNS lookups into its outgoing connections, most
+// recent first. It omits the incoming connection to port 80, the attempt that has not been retransmitted yet, and the
+// lookup that is older than ten minutes. Listeners on the same address count as one, with a queue of 3 + 4.
 func TestSourcesAreCombined(t *testing.T) {
 	at, now := netip.MustParseAddrPort, time.Now()
 	db, earlier := at("[fd00::9]:5432"), connlog.Events{Count: 2, Last: now.Add(-5 * time.Minute)}
@@ -51,6 +54,7 @@ func TestPathsArePrintable(t *testing.T) {
 	}
 }
 
+// The agent tests the paths to other nodes from a pod's network namespace, at the tunnel's port, 8472.
 func TestTheAgentsProbesAreNoConnectionsOfThePod(t *testing.T) {
 	now := time.Now()
 	once := connlog.Events{Count: 1, Last: now}

@@ -16,7 +16,8 @@ import (
 )
 
 // A node's replica keeps recent changes for watches, and the results of recent commands (writes), so that a retry is
-// not applied twice. CacheService frees both as they age.
+// not applied twice. CacheService frees both as they age. It checks every 10 s (tidyInterval), and keeps changes for 5
+// minutes (watchHistoryAge) and commands for 10 (CommandAge). The hub holds the replica's current state.
 
 const burstSize = 1000
 
@@ -53,6 +54,8 @@ func advance(d time.Duration) {
 	synctest.Wait()
 }
 
+// isCompacted reports whether a watch from that sequence number would fail. The first burst follows 0, and the second
+// follows burstSize.
 func isCompacted(r *Replica, from uint64) bool {
 	_, err := r.Hub().Snapshot().Since(from)
 	return errors.Is(err, journal.ErrGone)

@@ -13,7 +13,8 @@ import (
 )
 
 // The systemd unit restarts the agent after a fixed second, so a failing agent delays its own exit. A long uptime, a
-// stop or a clean exit resets the delay. A nil Systemd means that systemd is not used.
+// stop or a clean exit resets the delay. A nil Systemd means that systemd is not used. The first failure is not
+// delayed, and the delay then doubles from 1 s to 30 s.
 func TestACrashLoopBacksOff(t *testing.T) {
 	dirs, failed := agentdirs.Dirs{Run: t.TempDir()}, errors.New("no containerd")
 	synctest.Test(t, func(t *testing.T) {

@@ -13,6 +13,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// The catalog lists the codes with which "troupe why" explains an object's state. A variant refines a code.
+
 // released.txt has the codes of 7298beac, on which users' programs depend.
 func TestReleasedCodesRemain(t *testing.T) {
 	released, err := os.ReadFile("testdata/released.txt")
@@ -44,6 +46,8 @@ func TestEntriesAreWellFormed(t *testing.T) {
 	}
 }
 
+// A suspicion is a finding that a working app can have too, so it is only a hint while the app serves. The variants
+// PreviousRunActive and Unconfirmed make any code a suspicion. An unknown code is none.
 func TestSuspicions(t *testing.T) {
 	for _, c := range []struct {
 		code    Code

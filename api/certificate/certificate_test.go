@@ -17,6 +17,8 @@ var validSettings = map[string]string{
 	"dns-server": "ns.test", "dns-zones": "Example.org., lab.example.org", "dns-namespaces": "web", "tsig-name": "key.", "tsig-secret": "c2VjcmV0",
 }
 
+// The key for ACME external account binding (EAB) becomes unpadded base64url. Port 53, the namespace limit of 50 and
+// hmac-sha256 are defaults.
 func TestSettingsAreNormalized(t *testing.T) {
 	s, err := certificate.SettingsOf(certificate.NewSettingsSecret(validSettings))
 	a := s.ACME
@@ -64,7 +66,8 @@ func TestInvalidSettingsNameTheKey(t *testing.T) {
 }
 
 // Certificates with the same window must renew on all of its days. A window that is far too early or too late must
-// cause neither an immediate renewal nor an expiry.
+// cause neither an immediate renewal nor an expiry. A renewal is at least an hour after the issuance, and before the
+// last 5% of the lifetime, here 4.5 days.
 func TestRenewalsSpreadOverTheWindowAndStayInTheLifetime(t *testing.T) {
 	const day = 24 * time.Hour
 	random, now := rand.New(rand.NewPCG(1, 2)), time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)

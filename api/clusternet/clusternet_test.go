@@ -36,6 +36,7 @@ func TestMapping(t *testing.T) {
 	}
 }
 
+// The IPv4 range is between a /8 and a /24. The IPv6 prefix has at most 96+bits4 bits, so it holds as many addresses.
 func TestMappingKeepsAddressesDistinctAndInTheirNodesRange(t *testing.T) {
 	random := rand.New(rand.NewPCG(48, 0))
 	for range 2000 {
@@ -57,6 +58,7 @@ func TestMappingKeepsAddressesDistinctAndInTheirNodesRange(t *testing.T) {
 	}
 }
 
+// The IPv6 pod range must hold as many addresses as the IPv4 /16, which takes a /112.
 func TestValidate(t *testing.T) {
 	for _, c := range []struct{ pods, services, want string }{
 		{"", "", ""},

@@ -67,6 +67,7 @@ func TestParsePoolRejects(t *testing.T) {
 	}
 }
 
+// Automatic allocation considers the three IPv4 addresses, and only MaxPoolSize (1024) addresses of the /64.
 func TestALargeIPv6PoolHasABoundedCost(t *testing.T) {
 	pool, err := floating.ParsePool("10.0.0.1-10.0.0.3,fd00::/64")
 	if err != nil {

@@ -23,7 +23,9 @@ func samples(d time.Duration, n int, used func(i int) float64) (all []forecast.P
 	return all
 }
 
-// Full predicts when 8 GiB will be used up. Only steady, significant growth may give a forecast.
+// Full predicts when 8 GiB will be used up. Only steady, significant growth may give a forecast. It uses the last 15
+// minutes, and needs at least 90 s of samples and a growth of 1% of the capacity. In "it grows", 4.5 GiB at 0.05 GiB a
+// minute last 90 minutes.
 func TestFull(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for name, c := range map[string]struct {
@@ -66,6 +68,7 @@ func TestAGrowingPodIsDetectedDespiteNodeFluctuations(t *testing.T) {
 	}
 }
 
+// Usage grows by a byte a second, from 512 s ago to 1 s ago.
 func TestSteadyAcceptsUnevenlySpacedPoints(t *testing.T) {
 	var points []forecast.Point
 	for ago := int64(512); ago > 0; ago /= 2 {

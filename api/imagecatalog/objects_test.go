@@ -9,7 +9,9 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// Each catalog entry is stored as a ClusterImage, whose name is derived from the image's name and architecture.
+// Each catalog entry is stored as a ClusterImage, whose name is derived from the image's name and architecture. entry
+// (catalog_test.go) takes a name, an architecture and a version. The literal name pins the hash, which must not change
+// between releases.
 func TestObjectNamesAreValidDistinctAndStable(t *testing.T) {
 	seen := map[string]bool{}
 	for _, e := range []Entry{

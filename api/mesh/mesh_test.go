@@ -32,7 +32,8 @@ func TestParseEndpoint(t *testing.T) {
 	}
 }
 
-// An announcement tells other nodes how to reach a node by WireGuard. Each edit breaks one field of its JSON.
+// An announcement tells other nodes how to reach a node by WireGuard. Each edit breaks one field of its JSON. "AQAA" is
+// the start of the public key in base64, and 68 is too small an MTU.
 func TestAnnouncementsAreValidated(t *testing.T) {
 	valid := mesh.Announcement{PublicKey: mesh.Key{1}, Port: 1, MTU: 1420, Endpoints: []string{"home"}, Networks: []netip.Prefix{netip.MustParsePrefix("10.0.0.1/8")}}.String()
 	if a, err := mesh.ParseAnnouncement(valid); err != nil || a.String() != valid {
@@ -55,7 +56,7 @@ func TestAnnouncementsAreValidated(t *testing.T) {
 }
 
 // A node is in the mesh if its agent listens on the first address of its pod CIDR. It is exposed if unencrypted pod
-// traffic reaches it at a public address.
+// traffic reaches it at a public address. The link address is the last one of the pod CIDR.
 func TestAddresses(t *testing.T) {
 	n := &corev1.Node{Spec: corev1.NodeSpec{PodCIDR: "10.244.2.0/23"}}
 	own := corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: "203.0.113.5"}

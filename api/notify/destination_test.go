@@ -5,6 +5,8 @@ import (
 	"testing"
 )
 
+// A destination is a Secret that configures where notifications are sent. In "ann:99999@", the number is a password and
+// not a port. That case is skipped for the dashboard's URL, which must not contain credentials.
 func TestADestinationNeedsValidPorts(t *testing.T) {
 	for host, valid := range map[string]bool{
 		"a.example": true, "a.example:65535": true, "[::1]": true, "ann:99999@a.example:1": true,

@@ -6,6 +6,8 @@ import (
 	"github.com/troupe-sh/troupe/api/catalog"
 )
 
+// "troupe why" classifies the messages of Killing and Unhealthy Events. The empty variant means no match, as for a
+// container that is merely named "probe", an app's own output, or a probe of another kind than the one requested.
 func TestKubeletsMessagesAreUnderstood(t *testing.T) {
 	for message, want := range map[string]catalog.Variant{
 		"Container c failed liveness probe, will be restarted": catalog.LivenessFailed,

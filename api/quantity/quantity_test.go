@@ -102,6 +102,8 @@ func FuzzJSON(f *testing.F) {
 // Kubernetes' decoder ignores the wire types in a map entry, and lets its value extend beyond it.
 func TestMalformedMapEntriesAreRefused(t *testing.T) {
 	field := func(tag byte, value string) string { return string([]byte{tag, byte(len(value))}) + value }
+	// A tag is the field number times 8 plus the wire type. 0x0a, 0x12 and 0x7a are the length-delimited fields 1, 2
+	// and 15. In a map entry, field 1 is the key and field 2 the value.
 	const limits, unknown = 0x0a, 0x7a
 	key, value := field(0x0a, "cpu"), field(0x0a, "1e5000")
 	for name, message := range map[string]string{

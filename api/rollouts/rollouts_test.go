@@ -10,6 +10,8 @@ import (
 	"github.com/troupe-sh/troupe/api/rollouts"
 )
 
+// Check validates Troupe's rollout annotations on a workload: two booleans and a duration. err is a part of the
+// expected error, or empty for none.
 func TestCheck(t *testing.T) {
 	for name, c := range map[string]struct {
 		workload map[string]string

@@ -9,6 +9,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// A Reason is a tree of causes, as "troupe why" prints it. Text describes its root cause in at most maxText bytes.
+
 func TestTextOmitsTheMiddleOfALongText(t *testing.T) {
 	long := &messages.Reason{Subject: "container c", Text: "cannot run " + strings.Repeat("é", 5000) + ": not found"}
 	for _, r := range []*messages.Reason{long, {Causes: []*messages.Reason{long}}} {
@@ -31,6 +33,7 @@ func TestSplitOutputKeepsTheOtherLogParts(t *testing.T) {
 	}
 }
 
+// The pod is named only if the Reason is about another object, such as one that depends on it.
 func TestTextNamesThePodOfAContainer(t *testing.T) {
 	pod := &messages.Reason{Resource: "pods", Subject: "pod db-0", Causes: []*messages.Reason{{Subject: "container c", Text: "crashes"}}}
 	client := &messages.Reason{Resource: "pods", Subject: "pod web", Causes: []*messages.Reason{pod}}

@@ -13,7 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// lastChangeOf returns the indexes of the steps that belong to the last change. Each step has a trace of its own.
+// lastChangeOf returns the indexes of the steps that belong to the last change. Each step has a trace of its own. The
+// steps are oldest first: "api" is a client's request, "writes" a controller's write, "reports" a status update, and
+// "pause" an idle hour.
 func lastChangeOf(t *testing.T, steps string) (selected []byte, omitted int) {
 	t.Helper()
 	var writes []*messages.Span
@@ -39,6 +41,8 @@ func lastChangeOf(t *testing.T, steps string) (selected []byte, omitted int) {
 	return selected, omitted
 }
 
+// A change begins with the last request, or else with the first write of the last series. A pause of more than ten
+// minutes ends a series. If there are only status updates, the newest is selected.
 func TestAChangeLastsFromTheRequestToItsLastEffect(t *testing.T) {
 	for steps, want := range map[string]string{
 		"api writes api reports writes reports": "[2 3 4 5]",
@@ -53,6 +57,7 @@ func TestAChangeLastsFromTheRequestToItsLastEffect(t *testing.T) {
 	}
 }
 
+// The request and its maxTraces+4 status updates are five traces too many.
 func TestTracesBeyondTheLimitAreCounted(t *testing.T) {
 	if got, omitted := lastChangeOf(t, "api"+strings.Repeat(" reports", maxTraces+4)); len(got) != maxTraces || omitted != 5 {
 		t.Errorf("got %d traces and %d omitted, want %d and 5", len(got), omitted, maxTraces)

@@ -33,6 +33,8 @@ func doubling(n int) string {
 	return text
 }
 
+// Check limits the size of a document after its aliases are expanded, and accepts any document without aliases. long is
+// a quarter of the limit, so the original and four aliases exceed it.
 var documents = map[string]struct {
 	text     string
 	tooLarge bool

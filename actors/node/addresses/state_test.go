@@ -14,7 +14,8 @@ import (
 
 // A floating address is a virtual IP that one node, the holder, answers for. The leader assigns it in a grant, whose
 // generation grows with each move. The holder adds it to the kernel with a lifetime (the lease), and announces it by
-// ARP in claims. A node gives the address up when it sees a newer claim.
+// ARP in claims. A node gives the address up when it sees a newer claim. The holder renews the lease every second
+// (renewEvery), and announces every 3 s (announceEvery), or more often during its first 10 s (burst).
 
 const (
 	tick  = 50 * time.Millisecond
@@ -160,6 +161,7 @@ func TestExactlyOneNodeAnswersAfterAnyFaults(t *testing.T) {
 	}
 }
 
+// The agent is down for 4 s of every 10, which the address's 8 s lease in the kernel outlasts.
 func TestTheHolderKeepsTheAddressWithoutALeaderAndAcrossRestarts(t *testing.T) {
 	s := newSubnet(2)
 	h := s.hosts[0]
@@ -178,6 +180,7 @@ func TestTheHolderKeepsTheAddressWithoutALeaderAndAcrossRestarts(t *testing.T) {
 	}
 }
 
+// A node that loses its grant keeps the address for another 500 ms (linger).
 func TestAMoveLeavesNoGap(t *testing.T) {
 	s := newSubnet(2)
 	s.move(s.hosts[0])

@@ -11,9 +11,13 @@ import (
 )
 
 // A checkpoint on disk lets a restarted container worker resume unfinished work. pod.Run passes it in, with the
-// containers found in the runtime (fact) and the last reported status (Old). See formatEffects in state_test.go for
-// the notation of effects.
+// containers found in the runtime (fact) and the last reported status (Old). The helpers are in state_test.go: fact(1,
+// ...) is attempt 1 of container c, with the ID "u1.c.1". Among the effects, "report" sends the status to the pod
+// worker, and "hook 1" runs this worker's first hook. "wait" sets a timer for SIGKILL (killDue), for the inspection
+// after it (look) or for a restart (retry).
 
+// withHooks returns a pod with postStart and preStop hooks, and enter announces that its sandbox is ready. A container
+// is reported as running only after its hook, so such a status overrides an outdated checkpoint.
 func TestOnlyAnUnfinishedPostStartRunsAgain(t *testing.T) {
 	pending := pod.ContainerCheckpoint{Attempt: 1, PostStartPending: true}
 	reported := &corev1.ContainerStatus{
@@ -55,7 +59,8 @@ func TestAnInterruptedStopResumes(t *testing.T) {
 	}
 }
 
-// The streak counts consecutive quick exits. It determines the back-off, and the total of nine restarts does not.
+// The streak counts consecutive quick exits. It determines the back-off, and the total of nine restarts does not. A
+// streak of 1 gives the first back-off, 10 s.
 func TestBackOffIgnoresRestartsBeforeTheStreak(t *testing.T) {
 	s, exited := idleState(), fact(9, container.Exited)
 	s.run(pod.Run{Pod: podWithPolicy(""), Name: "c", Found: []container.Container{exited}, Checkpoint: pod.ContainerCheckpoint{Attempt: 9, Streak: 1}}, noon)

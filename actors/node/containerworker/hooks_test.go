@@ -27,7 +27,8 @@ func withHooks() *corev1.Pod {
 	return p
 }
 
-// launchedWithHooks is a state whose container has been started.
+// launchedWithHooks is a state whose container has been started. "u1.c.0" and fact(0, ...) are attempt 0 of the
+// container c. Its pod has the default restart policy, Always, and the default grace period, 30 s.
 func launchedWithHooks(t *testing.T) *state {
 	t.Helper()
 	s := idleState()
@@ -38,6 +39,8 @@ func launchedWithHooks(t *testing.T) *state {
 	return s
 }
 
+// A status reads "#RESTARTS STATE after LAST-STATE", and readiness adds the started and ready flags. The effect
+// "report" sends the status to the pod worker, and the timer killDue ends the grace period.
 func TestPostStartHook(t *testing.T) {
 	s := launchedWithHooks(t)
 	if got, want := statusLine(s), "#0 ContainerCreating"; got != want {
@@ -106,6 +109,7 @@ func TestAHookAfterARestart(t *testing.T) {
 	s.run(pod.Run{Pod: p, Name: "c", Found: []container.Container{fact(0, container.Running)}}, noon)
 	s.imageFound(pod.ImageFound{Name: "app:1"}, noon)
 	s.enter(pod.Enter{Number: 1})
+	// The liveness probe fails, so the container restarts although it exits with code 0.
 	s.probeResult(health(pod.Liveness, false), noon)
 	s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited)}, noon)
 	s.imageFound(pod.ImageFound{Name: "app:1"}, noon)
@@ -119,7 +123,8 @@ func TestAHookAfterARestart(t *testing.T) {
 	}
 }
 
-// The hook runs before SIGTERM, within the grace period. The container then has at least two seconds until SIGKILL.
+// The hook runs before SIGTERM, within the grace period. The container then has at least two seconds until SIGKILL. Two
+// seconds after SIGKILL, the timer "look" verifies the exit.
 func TestPreStopHook(t *testing.T) {
 	running := func() *state {
 		s := launchedWithHooks(t)
@@ -176,6 +181,8 @@ func TestPreStopHook(t *testing.T) {
 	expectEffects(t, "a Stop after the signal", s.stop(pod.Stop{Grace: 3 * time.Second, Hooked: true}, noon), "wait 3s killDue")
 }
 
+// s.reason is the explanation for "troupe why". A hook's error can contain secrets, so it must be marked as log output,
+// which only users with permission to read logs see.
 func TestWhyShowsAHooksErrorOnlyAsLogOutput(t *testing.T) {
 	s := launchedWithHooks(t)
 	expectReason := func(code catalog.Code) {
@@ -190,6 +197,7 @@ func TestWhyShowsAHooksErrorOnlyAsLogOutput(t *testing.T) {
 			}
 		}
 	}
+	// After three quick exits, the next one causes a back-off.
 	s.restarts.streak = 3
 	s.hookFinished(hooked{epoch: 1, err: errors.New("hunter2")}, noon)
 	expectReason(catalog.Restarting)

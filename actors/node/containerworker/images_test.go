@@ -12,9 +12,11 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// The container worker requests its image ("find") from the images actor, and repeats an "unanswered" request. In
-// the reply, Asked means that a registry was contacted. After a failure, the timer "settled" turns ErrImagePull into
-// ImagePullBackOff. See state_test.go for the notation of effects and statuses.
+// The container worker requests its image ("find") from the images actor, and repeats an "unanswered" request. In the
+// reply, Asked means that a registry was contacted. After a failure, the timer "settled" turns ErrImagePull into
+// ImagePullBackOff. That takes 2 s, a request times out after 10 s, and the pull back-off doubles from 10 s to 5
+// minutes. The pod (state_test.go) has one container, c, with the image app:1. "launch u1.c.0" starts its attempt 0,
+// "report" sends its status, and "#0" is its restart count.
 
 // awaitingImage returns a state that has a sandbox and has requested its image.
 func awaitingImage(t *testing.T, policy corev1.PullPolicy) *state {
@@ -27,6 +29,7 @@ func awaitingImage(t *testing.T, policy corev1.PullPolicy) *state {
 	return s
 }
 
+// Lacking lists the pull Secrets that do not exist.
 func TestAPull(t *testing.T) {
 	s := awaitingImage(t, corev1.PullIfNotPresent)
 	effects := s.pullStarted(pod.ImagePulling{Name: "app:1", Lacking: []string{"a", "b"}}, noon)
@@ -135,7 +138,8 @@ func presentImage(name string) pod.ImageFound {
 	return pod.ImageFound{Name: name, Image: container.Image{ID: "sha256:" + name}}
 }
 
-// Image volumes are requested first, and the container's status shows the wait.
+// Image volumes are requested first, and the container's status shows the wait. The volume "others" is not mounted, so
+// its image is never requested. app:1 is requested twice: for the volume "same", and for the container.
 func TestImageVolumes(t *testing.T) {
 	p := podWithPolicy(corev1.RestartPolicyAlways)
 	p.Spec.Volumes = []corev1.Volume{

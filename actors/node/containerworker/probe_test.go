@@ -11,8 +11,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// These tests pass probe verdicts to the container worker's state machine. See state_test.go for its messages and
-// the notation of effects. In a report, Heals means that a failed probe forces a restart whatever the exit code.
+// These tests pass probe verdicts to the container worker's state machine. In a report, Heals means that a failed probe
+// forces a restart whatever the exit code. The helpers are in state_test.go. "u1.c.0" and fact(0, ...) are attempt 0 of
+// container c, which exits with code 0 by default. The effect "report" sends its status, and "find" requests an image.
+// The timer killDue ends the grace period: the liveness probe's own 5 s, or else the pod's default of 30 s.
 
 // runningWithProbes returns a state whose first container is running and has all three probes.
 func runningWithProbes(t *testing.T, policy corev1.RestartPolicy) *state {

@@ -12,10 +12,15 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// A new container worker adopts what it finds. pod.Run gives it the runtime's containers (Found, built by fact from
-// an attempt number and a state) and the last reported status (Old). See state_test.go for the notation of effects
-// and statuses.
+// A new container worker adopts what it finds. pod.Run gives it the runtime's containers (Found, built by fact from an
+// attempt number and a state) and the last reported status (Old). In these helpers (state_test.go), attempt N has the
+// ID "u1.c.N" and the image app:1. It started a minute before noon, and any exit was at noon with code 0. A status
+// reads "#RESTARTS STATE after LAST-STATE".
 
+// Among the effects, "report" sends the status, and "find" requests the image for a new start, with a timeout of 10 s.
+// "clean" removes a container, because only one previous attempt is kept. Without a checkpoint, the attempt number
+// determines the back-off: none for 0, and 20 s for 2. A reboot causes no back-off. killDue ends the default grace
+// period of 30 s.
 func TestInitialStateFromExistingContainers(t *testing.T) {
 	ran := &corev1.ContainerStatus{
 		Name: "c", RestartCount: 4, ContainerID: "containerd://u1.c.4",
@@ -86,6 +91,7 @@ func TestInitialStateFromExistingContainers(t *testing.T) {
 	}
 }
 
+// withProbes returns a pod with all three probes and the default restart policy. want has the started and ready flags.
 func TestAnAdoptedContainerKeepsItsReadiness(t *testing.T) {
 	yes, no := true, false
 	status := func(id string, started *bool, ready bool) *corev1.ContainerStatus {

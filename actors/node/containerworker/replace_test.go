@@ -8,8 +8,10 @@ import (
 )
 
 // When its image changes, a container is replaced. Its exit is not reported for up to a second (the timer
-// replaceOverdue), so a quick replacement never makes the pod unready. See state_test.go for the notation of
-// effects.
+// replaceOverdue), so a quick replacement never makes the pod unready. runningState (state_test.go) runs app:1 as
+// attempt 0, "u1.c.0", without probes. The effect "report" sends the status, which reads "#RESTARTS STATE after
+// LAST-STATE". killDue ends the default grace period of 30 s, and "find" requests an image with a timeout of 10 s. The
+// argument of replaceOverdue is the successor's attempt number.
 func TestStatusWhileTheImageIsReplaced(t *testing.T) {
 	p := podWithPolicy("")
 	p.Spec.Containers[0].Image = "app:2"

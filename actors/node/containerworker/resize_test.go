@@ -13,9 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// revise passes an updated pod to the container worker's state machine, and resized the runtime's result. A grant is
-// a container's actual resources, and a report's Hitch is why a resize cannot be applied. See state_test.go for the
-// notation of effects.
+// revise passes an updated pod to the container worker's state machine, and resized the runtime's result. A grant is a
+// container's actual resources, and a report's Hitch is why a resize cannot be applied. "u1.c.0" and fact(0, ...) are
+// attempt 0 of the pod's only container (state_test.go). The effect "report" sends its status. "wait" sets a timer: for
+// the first retry of a resize (resizeDue), or for the end of the default grace period (killDue).
 
 // podWithMemory returns a pod whose container has the given memory and resize policy.
 func podWithMemory(memory string, policy corev1.ResourceResizeRestartPolicy) *corev1.Pod {
@@ -31,7 +32,8 @@ func reportedMemory(s *state) string {
 	return s.buildReport().Status.Resources.Limits.Memory().String()
 }
 
-// runsWith returns a state that has adopted a running container with the given memory.
+// runsWith returns a state that has adopted a running container with the given memory. now is the pod's current spec,
+// which can differ.
 func runsWith(t *testing.T, memory string, now *corev1.Pod) *state {
 	t.Helper()
 	s, was := idleState(), podWithMemory(memory, corev1.NotRequired)

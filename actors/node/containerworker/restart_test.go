@@ -10,9 +10,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// See state_test.go for the container worker's messages and the notation of effects. The streak counts consecutive
-// quick exits, and determines the back-off. A report's Over means that the container will not restart.
+// The streak counts consecutive quick exits, and determines the back-off. A report's Over means that the container will
+// not restart. As in kubelet, the first restart is immediate, and the back-off then doubles from 10 s to 5 minutes. In
+// the helpers (state_test.go), "u1.c.N" and fact(N, ...) are attempt N of container c, which runs app:1 and exits with
+// code 0 by default. The effect "report" sends its status, "#RESTARTS STATE after LAST-STATE", and "find" requests an
+// image.
 
+// A streak of 3 gives a back-off of 40 s. The new image makes that timer, which its epoch identifies, obsolete.
 func TestANewImageResetsTheBackoff(t *testing.T) {
 	s := runningState(t, "")
 	s.restarts.streak = 3
@@ -93,7 +97,8 @@ func TestRestartRulesAndPolicies(t *testing.T) {
 	}
 }
 
-// Neither the pod's restart policy nor the exit code matters.
+// Neither the pod's restart policy nor the exit code matters. enter announces a ready sandbox, and leave its
+// replacement. Their numbers only order these messages.
 func TestAnEphemeralContainerRunsOnce(t *testing.T) {
 	p := podWithPolicy(corev1.RestartPolicyAlways)
 	p.Spec.EphemeralContainers = []corev1.EphemeralContainer{{EphemeralContainerCommon: corev1.EphemeralContainerCommon(p.Spec.Containers[0])}}

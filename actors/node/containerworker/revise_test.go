@@ -10,8 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// revise passes an updated pod to the container worker's state machine. See state_test.go for its other messages and
-// the notation of effects.
+// revise passes an updated pod to the container worker's state machine. The pod (state_test.go) has one container with
+// the image app:1 and the restart policy Always. "u1.c.N" and fact(N, ...) are its attempt N. The effect "report" sends
+// its status, and "launch" starts an attempt.
 
 // More memory may be the fix for a crash loop, so the container restarts immediately.
 func TestAResizeEndsTheBackOff(t *testing.T) {
@@ -25,7 +26,9 @@ func TestAResizeEndsTheBackOff(t *testing.T) {
 	expectEffects(t, "more memory", s.revise(pod.Revise{Pod: p}, noon), "report, launch u1.c.1")
 }
 
-// The container that was being launched has the old image, so it is replaced.
+// The container that was being launched has the old image, so it is replaced. The launch begins with enter, which
+// announces the sandbox. In the end, the worker requests the new image with a timeout of 10 s, and withholds the report
+// of the exit for 1 s (replaceOverdue).
 func TestAnImageThatChangesDuringTheStartIsRequested(t *testing.T) {
 	s := idleState()
 	s.run(pod.Run{Pod: podWithPolicy(""), Name: "c"}, noon)

@@ -10,7 +10,9 @@ import (
 )
 
 // These tests cover how the container worker follows the runtime. "u1.c.0" is attempt 0 of container c, and fact
-// returns the runtime's record of an attempt. See state_test.go for the notation of effects.
+// returns the runtime's record of an attempt. In runningState (state_test.go), attempt 0 is running. The effect
+// "inspect" reads a container from the runtime, and "clean" removes it. The timer "look" repeats a failed inspection,
+// at first after 500 ms.
 
 // The start result still says running, so the worker must remember the event and inspect the container.
 func TestAnExitEventBeforeTheStartResult(t *testing.T) {

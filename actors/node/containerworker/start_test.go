@@ -12,8 +12,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// A container is launched once its worker has the spec (run), the image (imageFound) and a sandbox (enter). See
-// state_test.go for the notation of effects.
+// A container is launched once its worker has the spec (run), the image (imageFound) and a sandbox (enter). The pod
+// (state_test.go) has one container with the image app:1, and "u1.c.0" is its first attempt. launched delivers the
+// result of the effect "launch", and "report" sends the status. A configuration error is retried after 10 s, or as soon
+// as revise delivers an update. An epoch tells a current timer from a stale one.
 
 func TestImageAndSandboxInAnyOrder(t *testing.T) {
 	s := idleState()
@@ -70,7 +72,8 @@ func TestAMountErrorIsRetried(t *testing.T) {
 	}
 }
 
-// Transient runtime errors are retried with backoff, and repeat no Events.
+// Transient runtime errors are retried with backoff, and repeat no Events. The delay doubles from 500 ms to 5 s.
+// created means that the container was created before the call failed.
 func TestNoStartErrorCausesABusyLoop(t *testing.T) {
 	for name, c := range map[string]struct {
 		created bool

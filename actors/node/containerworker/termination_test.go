@@ -11,8 +11,11 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// See state_test.go for the container worker's messages and the notation of effects. In a report, Stopped means that
-// the container has stopped for good, and Over that its restart policy allows no restart.
+// In a report, Stopped means that the container has stopped for good, and Over that its restart policy allows no
+// restart. In runningState (state_test.go), attempt 0 of container c, "u1.c.0", is running; "" is the default restart
+// policy, Always. The effect "report" sends the status, "#RESTARTS STATE after LAST-STATE". The timer killDue ends the
+// grace period, "look" verifies a SIGKILL after 2 s, and "insist" repeats a failed signal after 500 ms. An epoch tells
+// a current timer from a stale one.
 
 func TestStop(t *testing.T) {
 	t.Run("signal, then kill", func(t *testing.T) {
@@ -79,6 +82,7 @@ func TestStop(t *testing.T) {
 	})
 	t.Run("in its back-off it shows how it ended", func(t *testing.T) {
 		s := runningState(t, "")
+		// After three quick exits, the next one causes a back-off.
 		s.restarts.streak = 3
 		s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited)}, noon)
 		if got, want := statusLine(s), "#0 CrashLoopBackOff after Completed"; got != want {

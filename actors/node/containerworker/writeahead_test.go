@@ -39,7 +39,9 @@ func (r signalRecorder) Signal(_ context.Context, _ string, sig syscall.Signal) 
 }
 
 // The container worker saves a checkpoint before it acts, so that it can resume after a restart. Here it adopts a
-// running container that was being stopped for a failed probe. A disk that hangs must not block that forever.
+// running container that was being stopped for a failed probe. A disk that hangs must not block that forever. The
+// limit, checkpointTimeout, is 2 s. A minute of the grace period is left, so the signal is SIGTERM. k.Messages("")
+// returns what the worker has sent to its parent.
 func TestAHungDiskDelaysEffectsOnlyUntilTheTimeout(t *testing.T) {
 	signals := make(chan syscall.Signal, 10)
 	config := Config{Kernel: mailbox.Real(), Log: slog.New(slog.DiscardHandler), Runtime: signalRecorder{signals: signals}, Disk: hungDisk{}}

@@ -76,6 +76,8 @@ func (w *world) takeMessages() string {
 	return messages
 }
 
+// receive plays the other actors: image garbage collection, the recorder of Events (pod.Note), and the registry, which
+// stores API writes. An evicted pod's space is freed immediately.
 func (w *world) receive(ctx actor.Context) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -120,7 +122,8 @@ func run(t *testing.T, body func(w *world)) {
 	})
 }
 
-// Disk pressure begins below 10 GiB free.
+// Disk pressure begins below 10 GiB free. The actor checks every 10 s, collects images at most every 5 minutes, and
+// waits up to 30 s for an evicted pod's files to disappear. It spares a pod that uses less than 1% of the shortfall.
 func TestImagesAreRemovedBeforeTheLargestPodIsEvicted(t *testing.T) {
 	run(t, func(w *world) {
 		w.add("small", 2*gib)

@@ -34,6 +34,7 @@ func TestTheOrderOfEvictions(t *testing.T) {
 		add("large", 0, "500Mi", 600)
 		add("greedy", 0, "0", 200)
 		s, now := newState(), time.Unix(1000, 0)
+		// Both memory and PIDs are below their thresholds.
 		if next := s.observe(host.Facts{Memory: 4 << 30, MemoryFree: 50 << 20, PIDs: 990, PIDsMax: 1000}); next != minCheckInterval {
 			t.Errorf("the next check is in %s, want minCheckInterval", next)
 		}
@@ -55,6 +56,8 @@ func TestTheOrderOfEvictions(t *testing.T) {
 	}
 }
 
+// A container's usage is its writable layer (containers) plus its logs: 60 + 41 exceeds 100. The pod's usage is all
+// layers plus all files: 90 + 90 + 21 exceeds 200.
 func TestAPodsOwnLimits(t *testing.T) {
 	limit := corev1.ResourceRequirements{Limits: corev1.ResourceList{disk: resource.MustParse("100")}}
 	p := &corev1.Pod{Spec: corev1.PodSpec{

@@ -41,6 +41,7 @@ func run(t *testing.T, body func(k *actortest.Kit, f *fake.Firewalls, reports *[
 	})
 }
 
+// A firewall without notifications is polled every 15 s.
 func TestAllowRulesAreRestoredAfterAReload(t *testing.T) {
 	run(t, func(k *actortest.Kit, f *fake.Firewalls, _ *[]netproxy.Barred) {
 		if allowed, _ := f.Room(); !allowed {
@@ -60,6 +61,7 @@ func TestAllowRulesAreRestoredAfterAReload(t *testing.T) {
 	})
 }
 
+// A sync follows 500 ms after a change, so a second of changes causes at most three.
 func TestFrequentChangesAreCoalesced(t *testing.T) {
 	run(t, func(k *actortest.Kit, f *fake.Firewalls, _ *[]netproxy.Barred) {
 		_, before := f.Room()
@@ -74,6 +76,8 @@ func TestFrequentChangesAreCoalesced(t *testing.T) {
 	})
 }
 
+// The first two failures in a row are not reported. The retry delay doubles from a second to a minute, which gives
+// about 15 syncs in ten minutes.
 func TestAFailureIsReportedOnceAndRetried(t *testing.T) {
 	run(t, func(k *actortest.Kit, f *fake.Firewalls, reports *[]netproxy.Barred) {
 		f.Load([]netproxy.Barrier{{Firewall: "one", Why: "it is starting", Remedy: "wait"}}, false, nil)

@@ -12,7 +12,8 @@ import (
 // The leader's response to a heartbeat (Heard) grants a lease, without which the node kills its at-most-once pods.
 // An epoch identifies the leader's term.
 
-// Counting from the sending makes the lease expire on the node before it does on the leader.
+// Counting from the sending makes the lease expire on the node before it does on the leader. begin's argument seeds the
+// heartbeat numbers, so "b" stands for a restarted actor. A heartbeat expires after 10 s.
 func TestALeaseCountsFromWhenItsHeartbeatWasSent(t *testing.T) {
 	var s state
 	s.begin("a")
@@ -53,8 +54,9 @@ func TestALeaseCountsFromWhenItsHeartbeatWasSent(t *testing.T) {
 	}
 }
 
-// Without a valid lease, the node's pods may have been replaced elsewhere. A new lease therefore begins only once
-// the node's replica of the cluster state has synced. A valid lease is extended immediately.
+// Without a valid lease, the node's pods may have been replaced elsewhere. A new lease therefore begins only once the
+// node's replica of the cluster state has synced. A valid lease is extended immediately. lease(n) is a grant for the
+// seconds n to n+15, and acceptGrant reports whether it takes effect at the given time.
 func TestAFirstLeaseWaitsForTheReplica(t *testing.T) {
 	var s state
 	s.begin("a")
@@ -79,6 +81,7 @@ func TestAFirstLeaseWaitsForTheReplica(t *testing.T) {
 	}
 }
 
+// The interval is a second, with up to 10% of jitter that is derived from the argument.
 func TestHeartbeatsAreSpread(t *testing.T) {
 	var s state
 	seen := map[time.Duration]bool{}

@@ -25,8 +25,9 @@ func entry(name, version string, age time.Duration) imagecatalog.Entry {
 	return imagecatalog.Entry{Name: name, Arch: "amd64", ID: d, Manifest: d, Size: 10, Loaded: now.Add(-age).Unix()}
 }
 
-// A copy is marked with the identity of the catalog that listed it, and is removed only if that same catalog drops
-// it. Only a single node publishes unlisted images, because other nodes may run a different image under the name.
+// A copy is marked with the identity of the catalog that listed it, and is removed only if that same catalog drops it.
+// Only a single node publishes unlisted images, because other nodes may run a different image under the name. copyMark
+// is the copy's mark, and mark the current catalog's. An empty one means an unmarked copy, or no catalog.
 func TestPlan(t *testing.T) {
 	listed, outdated, unlisted := entry("web", "2", 0), entry("web", "1", 0), entry("db", "1", 0)
 	for name, c := range map[string]struct {
@@ -86,7 +87,9 @@ func TestOnlyServersMissImages(t *testing.T) {
 	}
 }
 
-// A spare image is neither new nor in use. It is not downloaded if garbage collection would remove it again.
+// A spare image is neither new nor in use. It is not downloaded if garbage collection would remove it again. An image
+// is new for two minutes. Each has 10 bytes, so a download with 205 of 1000 bytes free would exceed 80%. Only one spare
+// image is downloaded at a time.
 func TestSpareImagesWaitForFreeSpace(t *testing.T) {
 	fresh, used, spare, another := entry("a", "1", 0), entry("b", "1", time.Hour), entry("c", "1", time.Hour), entry("d", "1", time.Hour)
 	r := synced{missing: []imagecatalog.Entry{fresh, spare, another, used}, inUse: []imagecatalog.Entry{used}, disk: container.Disk{Size: 1000, Free: 205}}

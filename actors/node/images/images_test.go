@@ -24,9 +24,10 @@ import (
 )
 
 // The images actor pulls images for the container workers, which "asker", "other" and "third" play. On the fake
-// runtime, Offer puts an image in the registry, and AddImage loads it on the node without a pull.
+// runtime, Offer puts an image in the registry, and AddImage loads it on the node without a pull. Until the first
+// Offer, the registry is unreachable. k.Play creates a fake actor, and k.TellFrom sends a message in its name.
 
-// secretFeed is a feed with Secrets.
+// secretFeed is a feed with Secrets. A feed is the node's source of API objects.
 type secretFeed map[string]*corev1.Secret
 
 func (s secretFeed) Sources(*corev1.Pod) (api.Sources, error) { return api.Sources{Secrets: s}, nil }
@@ -279,6 +280,8 @@ func TestSlowPullsOfOneNamespaceDoNotBlockAnother(t *testing.T) {
 	})
 }
 
+// a0 to a3 occupy all four pull slots. Once a0 has stopped and "asker" has moved on, no one needs app:0, and the queued
+// quick:1 gets its slot.
 func TestAnUnneededPullIsCancelled(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		for n := range 6 {
@@ -410,6 +413,8 @@ func presentImages(t *testing.T, r *fake.Runtime) string {
 	return strings.Join(names, " ")
 }
 
+// With kubelet's defaults, collection starts at 85% disk usage, aims at 80%, and spares images that were added or used
+// in the last two minutes. It runs every five minutes, and on ImagesLoaded.
 func TestHighDiskUsageRemovesUnusedImages(t *testing.T) {
 	const mib = 1 << 20 // the size of each image
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
@@ -453,6 +458,7 @@ func TestHighDiskUsageRemovesUnusedImages(t *testing.T) {
 	})
 }
 
+// Only new:1 is below the minimum age of two minutes.
 func TestDiskPressureRemovesAllUnusedImages(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		for _, image := range []string{"a:1", "b:1"} {
@@ -469,6 +475,8 @@ func TestDiskPressureRemovesAllUnusedImages(t *testing.T) {
 	})
 }
 
+// The low threshold of 80% requires 4 MiB free, and each image has 1 MiB. The least recently used are a:1, whose first
+// removal fails, and c:1.
 func TestCollectionStopsAtTheLowThreshold(t *testing.T) {
 	const mib = 1 << 20
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {

@@ -20,7 +20,8 @@ import (
 )
 
 // These tests cover kubelet credential provider plugins. r.Offer puts an image in the fake registry. The fake actor
-// "asker" requests it with find, and expectReplies checks what it has received (both in images_test.go).
+// "asker" requests it with find, and expectReplies checks what it has received (both in images_test.go). find's empty
+// policy is IfNotPresent. "present" means that no pull was needed.
 
 // providers has the plugins good, failing and hanging. Each matches the images that start with its name.
 type providers struct{ calls, hanging atomic.Int32 }
@@ -85,6 +86,8 @@ func TestAFailingPluginFailsOnlyPullsThatNeedIt(t *testing.T) {
 	})
 }
 
+// Ten hanging lookups would fill all four pull slots. In the end, pod0 requests another image, which cancels its
+// lookup.
 func TestAHangingPluginHoldsNoPullSlot(t *testing.T) {
 	runWithProviders(t, func(k *actortest.Kit, r *fake.Runtime, p *providers) {
 		const waiting = 10

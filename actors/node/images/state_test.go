@@ -33,6 +33,7 @@ func TestANameWithoutRequestsIsDropped(t *testing.T) {
 	}
 }
 
+// The disk has no free space, so garbage collection removes every image that it can.
 func TestAnImageThatAContainerMountsIsInUse(t *testing.T) {
 	s, noon := newState(GC{}), time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 	got := s.selectGarbage(survey{

@@ -22,10 +22,11 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-// The actor configures this node's ingress proxy, a separate process. The tests call its state machine and compare
-// the effects: "apply" sends the proxy an update (the whole table if reset), "stop" stops it, "status" annotates the
-// Node, and "wait" sets a timer. To drain a terminating pod, "await" waits for its requests in flight here and on
-// the listed nodes, and "reply" responds to its worker.
+// The actor configures this node's ingress proxy, a separate process. The tests call its state machine and compare the
+// effects: "apply" sends the proxy an update (the whole table if reset), "stop" stops it, "status" annotates the Node,
+// and "wait" sets a timer. To drain a terminating pod, "await" waits for its requests in flight here and on the listed
+// nodes, and "reply" responds to its worker. "ports=2" stands for 80 and 443. The retry delay after a failure doubles
+// from 50 ms. A port in use is checked again after 2 s, and a drain request expires after 2 s.
 
 var (
 	noon      = time.Date(2026, time.January, 1, 12, 0, 0, 0, time.UTC)
@@ -41,6 +42,7 @@ type fixture struct {
 	objects map[api.Key]api.Object
 }
 
+// newFixture returns a fixture without Ingresses. disabled turns the ingress off on n1.
 func newFixture(t *testing.T, disabled bool, nodes ...*corev1.Node) *fixture {
 	s := &fixture{t: t, objects: map[api.Key]api.Object{}}
 	for _, n := range nodes {
@@ -61,7 +63,7 @@ func (s *fixture) put(objects ...api.Object) {
 	}
 }
 
-// putSite stores an Ingress with one pod behind it.
+// putSite stores an Ingress with one pod behind it. terminating is the condition of that pod's endpoint.
 func (s *fixture) putSite(terminating bool) {
 	s.put(
 		&corev1.Pod{ObjectMeta: webMeta},
@@ -132,6 +134,8 @@ func TestARestartedAgentKeepsItsStatus(t *testing.T) {
 	s.expect(s.applied(bothPorts, noon), "")
 }
 
+// The Node's last status names a conflict on port 80. The proxy leaves that port alone for a minute, so that the host
+// process can start. Clearing reserved simulates the end of that time.
 func TestAHostProcessKeepsItsPortAfterAReboot(t *testing.T) {
 	s := newFixture(t, false, node("n1", `{"ports":[443],"conflicts":{"80":"a host process"}}`))
 	s.putSite(false)
@@ -166,6 +170,7 @@ func TestAHostPortTakesPrecedence(t *testing.T) {
 	s.expect(s.applied(applied{result: ingress.Applied{Listening: []uint16{80}}}, noon), `status {"ports":[80],"conflicts":{"443":"the hostPort of pod edge/nginx"}}`)
 }
 
+// Only n2 can have requests in flight: n3 serves no ports, and n4 is unreachable.
 func TestADrainWaitsForTheTableAndThenForOtherNodes(t *testing.T) {
 	const serving = `{"ports":[80,443]}`
 	others := []*corev1.Node{node("n2", serving), node("n3", ""), node("n4", serving, corev1.Taint{Key: corev1.TaintNodeUnreachable})}
@@ -187,6 +192,8 @@ func TestADrainWaitsForTheTableAndThenForOtherNodes(t *testing.T) {
 	off.expect(off.drainPod("web"), "wait 2s, await [n2]")
 }
 
+// The Service troupe-ingress claims the ports, even while the proxy is down. Its annotation yields ports as
+// PORT=NAMESPACE. The rivals are in "edge", so the proxy gives up only 443.
 func TestTheProxyKeepsItsPortsAgainstLaterObjects(t *testing.T) {
 	own := node("n1", `{"ports":[80,443]}`)
 	own.Status.Addresses = []corev1.NodeAddress{{Address: "192.0.2.1"}}

@@ -31,7 +31,7 @@ import (
 )
 
 // The machine actor maintains this node's Node object, as kubelet does. Time is virtual, and w.Crash restarts the
-// actor.
+// actor. It checks the host and the runtime every 5 s, so the tests advance by 6 s to see a change.
 
 // world fakes the actor's surroundings: the registry (which stores its writes), the feed (its watch of the Node) and
 // the host.
@@ -162,6 +162,7 @@ func newWorld() *world {
 	}
 }
 
+// A cluster member's Node is created when it joins, so a missing Node means that it was removed.
 func TestARemovedNodeDoesNotRegisterAgain(t *testing.T) {
 	runAs(t, newWorld(), clusterMember, func(w *world) {
 		w.Start()
@@ -200,6 +201,7 @@ func runAs(t *testing.T, w *world, joined bool, body func(w *world)) {
 	})
 }
 
+// A warning with Repeat is recorded every five minutes: at 0, 5 and 10.
 func TestAWarningIsRepeatedOnRequestWhileItLasts(t *testing.T) {
 	w, warnings := newWorld(), []host.Warning{{Reason: "Once"}, {Reason: "Lasting", Repeat: true}}
 	w.inspect = func(context.Context) (h host.Health) {
@@ -219,6 +221,7 @@ func TestAWarningIsRepeatedOnRequestWhileItLasts(t *testing.T) {
 	})
 }
 
+// Reserved endpoints are the host's listening ports, which Services must not take over.
 func TestReservedEndpointsAreReportedWhenTheyChange(t *testing.T) {
 	w, listener := newWorld(), netip.MustParseAddrPort("0.0.0.0:22")
 	w.reserved = func(context.Context) (api.Reserved, error) {
@@ -242,7 +245,8 @@ func TestReservedEndpointsAreReportedWhenTheyChange(t *testing.T) {
 	})
 }
 
-// An upgrade is on trial, and can be rolled back, while the Node has the annotation.
+// An upgrade is on trial, and can be rolled back, while the Node has the annotation. features.With() lists this
+// release's features, and older lacks the first of them.
 func TestNewFeaturesAreDeclaredOnlyAfterAnUpgradeHasSucceeded(t *testing.T) {
 	w, older := newWorld(), features.With()[1:]
 	w.store(&corev1.Node{
@@ -340,6 +344,7 @@ func TestAWarningSurvivesARejectedCommit(t *testing.T) {
 	})
 }
 
+// The allocatable resources exclude the eviction thresholds: 100 MiB of memory and 10% of the disk.
 func TestANodeRegisters(t *testing.T) {
 	run(t, func(w *world) {
 		w.Start()
@@ -388,6 +393,8 @@ func TestANodeRegisters(t *testing.T) {
 	})
 }
 
+// An unchanged status is written only every five minutes. DiskPressure (Conditions[1]) begins below 10 GiB free, and
+// ends at 12 GiB.
 func TestAnUnchangedStatusIsNotWritten(t *testing.T) {
 	run(t, func(w *world) {
 		w.Start()

@@ -19,9 +19,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container/fake"
 )
 
-// These tests cover how the actor that maintains the Node configures the pod network. The world is in
-// machine_test.go. w.written returns the Node's writes since the last call, and w.set changes the fakes under their
-// lock.
+// These tests cover how the actor that maintains the Node configures the pod network. The world is in machine_test.go.
+// w.written returns the Node's writes since the last call, and w.set changes the fakes under their lock. The node is
+// n1, with the host address 192.0.2.1 and the pod CIDR 10.1.0.0/24. Its actor checks the network every 5 s, and every
+// 500 ms while a CNI configuration is missing. "status True" is a status write with that Ready condition.
 
 // scriptedRuntime lets world.configure decide whether Configure succeeds.
 type scriptedRuntime struct {
@@ -116,7 +117,8 @@ func TestAnIPv6FailureLeavesTheNodeReady(t *testing.T) {
 	})
 }
 
-// The node's addresses in the WireGuard mesh come first in each family, and are not offered to clients.
+// The node's addresses in the WireGuard mesh come first in each family, and are not offered to clients. They are the
+// first addresses of its pod CIDRs: 10.1.0.1 and fd77:1::1.
 func TestAddressesOfADualStackNode(t *testing.T) {
 	w := newWorld()
 	w.network, w.mesh = dualStack, netip.MustParseAddr("10.1.0.1")

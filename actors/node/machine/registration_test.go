@@ -15,7 +15,8 @@ import (
 )
 
 // A Registration holds the labels, taints and cloud settings with which an agent registers its Node, like kubelet's
-// flags. The world is in machine_test.go.
+// flags. The world is in machine_test.go. Its node is n1, with the host address 192.0.2.1. A singleNode creates its own
+// Node, and a clusterMember finds one in w.node. w.written returns the Node's writes since the last call.
 
 func existingNode(addresses ...corev1.NodeAddress) *corev1.Node {
 	return &corev1.Node{
@@ -33,6 +34,7 @@ var cloudRegistration = machine.Registration{
 	Labels: map[string]string{"disk": "ssd"}, Taints: []corev1.Taint{{Key: "gpu", Effect: corev1.TaintEffectNoSchedule}}, ProviderID: "cloud://1", ExternalCloud: true,
 }
 
+// The two taints are "gpu" and "k", which runAs always configures.
 func TestANewNodeRegistersWithItsSettings(t *testing.T) {
 	w := newWorld()
 	w.registration = cloudRegistration
@@ -122,6 +124,7 @@ func TestAddresses(t *testing.T) {
 	} {
 		w := newWorld()
 		w.node, w.registration, w.mesh = existingNode(slices.Concat(c.own, ofCloud)...), c.registration, c.mesh
+		// The annotation records 192.0.2.7 as the agent's previous host address.
 		w.node.Annotations = map[string]string{cloudapi.AnnotationAlphaProvidedIPAddr: "192.0.2.7"}
 		runAs(t, w, clusterMember, func(w *world) {
 			w.Start()

@@ -15,6 +15,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
+// nodetest.Run starts a single-node cluster in virtual time, and w.Make creates a pod. In w.Want, "c#0" is the pod's
+// only container, c, without restarts. defaultGrace selects the pod's own grace period.
+
 // cpus sets a pod's CPU request.
 func cpus(n string) func(*corev1.Pod) {
 	return func(p *corev1.Pod) {

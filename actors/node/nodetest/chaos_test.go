@@ -81,6 +81,7 @@ func chaos(t *testing.T, w *nodetest.World, r *rand.Rand) {
 				}
 			}))
 		case k == 3 && p != nil:
+			// -1 selects the pod's own grace period.
 			w.DeletePod(p.Name, []time.Duration{-1, 0, 5 * time.Second, time.Minute}[r.IntN(4)])
 		case k == 4 && !disconnected:
 			w.Runtime.Exit(randomContainer(), uint32(r.IntN(2)))
@@ -98,6 +99,7 @@ func chaos(t *testing.T, w *nodetest.World, r *rand.Rand) {
 				disconnected = true
 			}
 		case k == 9:
+			// With Done, the call takes effect before it fails.
 			w.Runtime.Inject(fake.Fault{
 				Method: methods[r.IntN(len(methods))], Done: r.IntN(2) == 0,
 				Err: []error{errInjected, fmt.Errorf("%w: %w", errInjected, container.ErrGone), fmt.Errorf("%w: %w", errInjected, container.ErrBusy)}[r.IntN(3)],
@@ -124,6 +126,7 @@ func chaos(t *testing.T, w *nodetest.World, r *rand.Rand) {
 		w.Advance([]time.Duration{0, time.Millisecond, time.Second, 13 * time.Second, 200 * time.Second}[r.IntN(5)])
 	}
 	reconnect()
+	// This outlasts every back-off, of which the longest is five minutes.
 	w.Advance(20 * time.Minute)
 	for _, name := range names {
 		p := w.Pod(name)
@@ -134,6 +137,7 @@ func chaos(t *testing.T, w *nodetest.World, r *rand.Rand) {
 		switch {
 		case p.DeletionTimestamp != nil:
 			t.Errorf("%s is still there: %s", name, state)
+		// These pods can have exited or be in back-off. Only the others must be running.
 		case image == "crash:1" || image == "job:1" || p.Spec.RestartPolicy != corev1.RestartPolicyAlways:
 			if p.Status.Phase == corev1.PodPending {
 				t.Errorf("%s (%s, %s): got %s, want a phase after Pending", name, image, p.Spec.RestartPolicy, state)

@@ -15,8 +15,9 @@ import (
 )
 
 // The pods read the key "lives" of the ConfigMap "game", through a variable or a volume. w.Want checks a pod's phase
-// and containers: "Running, c#1 running ready (3 Error)" means that container c has restarted once, after exit code
-// 3.
+// and containers: "Running, c#1 running ready (3 Error)" means that container c has restarted once, after exit code 3.
+// containerID(p, n) and env(w, p, n) refer to the container after n restarts, and the last argument of w.Runtime.Exit
+// is the exit code.
 
 func configMap(namespace, name string, data map[string]string) *corev1.ConfigMap {
 	return &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}, Data: data}
@@ -168,6 +169,7 @@ func TestAnUpdateThatFailsIsTriedAgain(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		setGameConfig(w, lives("3"))
 		p := w.Make(nodetest.Pod("web", volumeOfGame))
+		// The next volume setup fails, and is retried after a second.
 		w.Volumes.Fail(1)
 		setGameConfig(w, lives("4"))
 		if got := w.Volumes.File(p.UID, "v", "lives"); got != "3" {
@@ -190,6 +192,7 @@ func TestAnUpdateThatFailsIsTriedAgain(t *testing.T) {
 	})
 }
 
+// w.Crash restarts an actor: the volume manager, the pods' supervisor, the pod's worker or its container's worker.
 func TestChangesWhileSomethingIsDownAreSeen(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		setGameConfig(w, lives("3"))

@@ -15,8 +15,12 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container/fake"
 )
 
-// The ephemeral container is named "look". w.Want checks a pod's phase and containers: "Running, c#1 running ready
-// (3 Error)" means that container c has restarted once, after exit code 3.
+// The ephemeral container is named "look". w.Want checks a pod's phase and containers: "Running, c#1 running ready (3
+// Error)" means that container c has restarted once, after exit code 3. Unless its fake.Behaviour differs, an image
+// runs forever and exits with code 0 on SIGTERM. An image that was not added cannot be pulled. Exit(containerID(p, n),
+// code) ends c's attempt n. withInitContainers (init_test.go) gives each container the image NAME:1, and makes "side" a
+// sidecar. wantSteps also lists init containers, and ends with the Initialized condition. w.Nothing checks that no pod
+// has left anything on the node.
 
 // addEphemeral adds an ephemeral container to a pod, as the API's subresource does.
 func addEphemeral(w *nodetest.World, pod string, change ...func(*corev1.EphemeralContainer)) {
@@ -209,6 +213,7 @@ func TestEphemeralContainers(t *testing.T) {
 			p := w.Make(nodetest.Pod("web", func(p *corev1.Pod) {
 				p.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}}}
 			}))
+			// The next volume setup fails, and is retried after a second.
 			w.Volumes.Fail(1)
 			addEphemeral(w, "web", func(e *corev1.EphemeralContainer) {
 				e.VolumeMounts = []corev1.VolumeMount{{Name: "v", MountPath: "/v"}}

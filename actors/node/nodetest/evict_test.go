@@ -13,8 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-// Under disk pressure, only the pod that has written 20 GiB is evicted, and it stays so after an agent restart.
-// "c#0" is container c without restarts.
+// Under disk pressure, only the pod that has written 20 GiB is evicted, and it stays so after an agent restart. "c#0"
+// is container c without restarts. The fake host's disk has 100 GiB. Pressure begins below 10 GiB free, and is checked
+// every 10 s.
 func TestAPodThatFillsTheDiskIsEvicted(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Runtime.AddImage("hog:1", fake.Behaviour{Written: 20 << 30})

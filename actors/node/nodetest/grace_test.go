@@ -16,7 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container/fake"
 )
 
-// startIgnoringSignals starts the pod "db", which has a grace period of 20 s and uses all of it.
+// startIgnoringSignals starts the pod "db", which has a grace period of 20 s and uses all of it. "c#0" is its only
+// container, without restarts.
 func startIgnoringSignals(w *nodetest.World, edit ...func(*corev1.Pod)) *corev1.Pod {
 	w.Runtime.AddImage("stubborn:1", fake.Behaviour{IgnoreTERM: true})
 	p := nodetest.Pod("db", append(edit, nodetest.Grace(20*time.Second))...)
@@ -43,6 +44,8 @@ func whileAgentIsDown(remove func(*nodetest.World, string)) func(*nodetest.World
 	}
 }
 
+// markNodeLost (silence_test.go) sets the pod's phase to Failed, as the control plane does on an unreachable node. A
+// force deletion leaves the minimum grace period of 2 s.
 func TestARemovedPodGetsItsStopSignalAndGracePeriod(t *testing.T) {
 	for name, c := range map[string]struct {
 		remove func(*nodetest.World, string)
@@ -84,7 +87,8 @@ func TestARemovedAtMostOncePodIsKilled(t *testing.T) {
 }
 
 // A predecessor is a removed pod that is still stopping, and has the new pod's name or host port. It is an orphan if
-// the agent knows it only from its containers.
+// the agent knows it only from its containers. The checks come 15 s and 21 s into its grace period of 20 s. w.Why
+// returns the output of "troupe why".
 func TestAPodWaitsForItsPredecessorToStop(t *testing.T) {
 	hostPort := func(p *corev1.Pod) {
 		p.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: 5432, HostPort: 5432}}

@@ -20,9 +20,12 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// These tests cover a node's recovery from failures. w.Want checks a pod's phase and containers: "Running, c#1
-// running ready (3 Error)" means that container c has restarted once, after exit code 3. RemoveBehind removes a
-// container without the agent's knowledge, and w.Crash makes an actor panic and restart.
+// These tests cover a node's recovery from failures. w.Want checks a pod's phase and containers: "Running, c#1 running
+// ready (3 Error)" means that container c has restarted once, after exit code 3. RemoveBehind removes a container
+// without the agent's knowledge, and w.Crash makes an actor panic and restart. Exit(containerID(p, n), code) ends c's
+// attempt n. The default image runs forever and exits with code 0 on SIGTERM. As in kubelet, a vanished container is
+// reported with code 137, and one lost in a reboot with 255. The agent relists the runtime every 30 s, hence the waits
+// of 31 s.
 
 func TestARestartedAgentAdopts(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
@@ -72,6 +75,7 @@ func TestARestartedAgentAdopts(t *testing.T) {
 		if got, want := w.Runtime.Signals(containerID(terminating, 0)), []syscall.Signal{syscall.SIGTERM}; !slices.Equal(got, want) {
 			t.Errorf("signals %v, want %v", got, want)
 		}
+		// About 21 s of its 60 have passed.
 		w.Advance(38*time.Second - 200*time.Millisecond) // less the time of the force deletion's second write
 		w.Want("going", "Running, c#0 running ready")
 		w.Advance(time.Second)
@@ -103,6 +107,7 @@ func TestARemovalWhileTheAgentIsDownCountsAsARestart(t *testing.T) {
 	})
 }
 
+// The third exit causes a back-off of 20 s. The agent restarts after 15 s, so 5 s remain.
 func TestABackoffOutlivesTheAgent(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		p := w.Make(nodetest.Pod("web"))
@@ -354,6 +359,8 @@ func TestAnyCallMayFail(t *testing.T) {
 	}
 }
 
+// The pod's worker, its container's worker and their supervisor each get internal messages that are duplicates,
+// outdated or about an unknown pod. No container may be created, and the pod must not be written.
 func TestDoubleAndForeignMessagesChangeNothing(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		p := w.Make(nodetest.Pod("web"))

@@ -20,7 +20,8 @@ import (
 
 // w.Want checks a pod's phase and containers: "Running, c#1 running ready (3 Error)" means that container c has
 // restarted once, after exit code 3. w.Probes.Hooks returns the hooks that ran since the last call, as
-// "CONTAINER/PATH@IP".
+// "CONTAINER/PATH@IP". The default image exits with code 0 on SIGTERM. containerID(p, n) is c after n restarts, and
+// defaultGrace selects the pod's own grace period.
 
 // withHooks adds HTTP hooks to the first container: "/start" as postStart, and "/stop" as preStop.
 func withHooks(path ...string) func(*corev1.Pod) {
@@ -71,6 +72,8 @@ func TestPostStart(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			w.Probes.OnHook(hookTaking(0, errors.New("HTTP lifecycle hook (/start) failed")))
 			p := w.Make(nodetest.Pod("web", withHooks("/start")))
+			// The first restart is immediate, so the hook has failed twice. The error shows for 2 s of the 10 s
+			// back-off.
 			w.Want("web", "Running, c#1 PostStartHookError (0 Completed)")
 			if got, want := w.Pod("web").Status.ContainerStatuses[0].State.Waiting.Message, "HTTP lifecycle hook (/start) failed"; got != want {
 				t.Errorf("message %q, want %q", got, want)
@@ -213,6 +216,7 @@ func TestPreStop(t *testing.T) {
 	})
 	t.Run("also after a failed liveness probe", func(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
+			// The probe fails every 10 s, and the third failure stops the container. setFailing() then lets it pass.
 			h := fakeProbes(w, "/live")
 			p := w.Make(nodetest.Pod("web", withHooks("/stop"), withProbes(nil, probe("/live"), nil)))
 			w.Advance(30 * time.Second)
@@ -264,6 +268,7 @@ func TestPreStop(t *testing.T) {
 	}
 }
 
+// The spec's stop signal overrides the image's. SIGRTMAX is 64 on Linux.
 func TestStopSignal(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Runtime.AddImage("quits:1", fake.Behaviour{StopSignal: syscall.SIGQUIT, TermAfter: time.Second})

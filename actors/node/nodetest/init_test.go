@@ -20,7 +20,9 @@ import (
 
 // wantSteps checks a pod's phase, then each container as "NAME#RESTARTS STATE", and last the Initialized condition.
 // w.Crash restarts the actor of a pod (nodetest.Path) or of one of its containers. w.Nothing checks that no pod has
-// left anything on the node.
+// left anything on the node. Each pod has the main container c, which runs until SIGTERM and then exits with code 0.
+// Exit(containerIDOf(p, name, n), code) ends a container's attempt n, and RemoveBehind removes it without the agent's
+// knowledge. The first restart is immediate, and the second follows after 10 s.
 
 // withInitContainers adds init containers with the images NAME:1. Names that begin with "side" are sidecars.
 func withInitContainers(names ...string) func(*corev1.Pod) {
@@ -192,6 +194,7 @@ func TestARestartedAgentAdoptsInitContainers(t *testing.T) {
 	})
 }
 
+// A container that was running at a reboot is reported as "255 Unknown".
 func TestInANewSandboxInitContainersRunAgain(t *testing.T) {
 	const (
 		first = "Pending, a#1 runs, b#0 0 Completed ready, c#0 255 Unknown, True"
@@ -314,6 +317,7 @@ func TestSidecars(t *testing.T) {
 			}
 			wantSteps(w, "job", "Running, side1#0 runs ready, side2#0 137 Error, c#0 0 Completed, True")
 			w.Advance(2 * time.Second)
+			// side1 got only the minimum of 2 s after its signal, but needs 3 s, so it was killed too.
 			wantSteps(w, "job", "Succeeded, side1#0 137 Error, side2#0 137 Error, c#0 0 Completed, True PodCompleted")
 			w.DeletePod("job", defaultGrace)
 			w.Advance(time.Second)
@@ -389,6 +393,7 @@ func TestActiveDeadline(t *testing.T) {
 			w.T.Errorf("containers: %v, want none", w.Containers())
 		}
 	}
+	// SIGTERM is due at 60 s and SIGKILL at 80 s, despite the restarts at 30 s and 70 s.
 	t.Run("survives the agent", func(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			w.Runtime.AddImage("slow:1", fake.Behaviour{IgnoreTERM: true})

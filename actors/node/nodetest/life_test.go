@@ -18,9 +18,11 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// These tests run a single-node cluster on a fake runtime, in virtual time. w.Want checks a pod's phase and
-// containers: "Running, c#1 running ready (3 Error)" means that container c has restarted once, after exit code 3.
-// w.Nothing checks that no pod has left anything on the node.
+// These tests run a single-node cluster on a fake runtime, in virtual time. w.Want checks a pod's phase and containers:
+// "Running, c#1 running ready (3 Error)" means that container c has restarted once, after exit code 3. w.Nothing checks
+// that no pod has left anything on the node. The node's address is 192.0.2.1 (see nodetest.go). Unless its
+// fake.Behaviour differs, an image runs forever and exits with code 0 on SIGTERM. An image that was not added cannot be
+// pulled. The last argument of w.Runtime.Exit is the exit code.
 
 // defaultGrace makes DeletePod use the pod's own grace period.
 const defaultGrace = -1
@@ -120,6 +122,7 @@ func TestRestartsWithBackoff(t *testing.T) {
 	})
 }
 
+// A fault applies to one call. With Done, that call takes effect before it fails.
 func TestAStartWhoseAnswerIsLostCounts(t *testing.T) {
 	for _, method := range []string{"Create", "Start", "Container"} {
 		t.Run(method, func(t *testing.T) {
@@ -329,6 +332,7 @@ func TestImages(t *testing.T) {
 			}
 			w.Advance(8 * time.Second)
 			w.Want("web", "Pending, c#0 ErrImagePull")
+			// Each of the two pulls causes two Failed Events, and the back-off between them one more.
 			if got, want := w.Events("web"), "BackOff=1 Failed=5 Pulling=2"; got != want {
 				t.Errorf("events: %q, want %q", got, want)
 			}
@@ -351,6 +355,7 @@ func TestImages(t *testing.T) {
 	})
 }
 
+// The first restart is immediate. A failure then shows for the first 2 s of its 10 s back-off.
 func TestStartFailures(t *testing.T) {
 	broken := errors.New(`exec: "nosuch": executable file not found in $PATH`)
 	t.Run("its command does not exist", func(t *testing.T) {
@@ -398,6 +403,7 @@ func TestStartFailures(t *testing.T) {
 	})
 	t.Run("its volumes cannot be mounted", func(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
+			// Two setups fail. The retries follow after 1 s and another 2 s.
 			w.Volumes.Fail(2)
 			w.Make(nodetest.Pod("web"))
 			w.Want("web", "Pending, c#0 ContainerCreating")

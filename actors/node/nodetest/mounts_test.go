@@ -13,9 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container/fake"
 )
 
-// The helpers in configuration_test.go give a pod the ConfigMap "game" as $LIVES or as a volume. addEphemeral adds
-// the ephemeral container "look". w.Want checks a pod's phase and containers: "Running, c#1 running ready (3 Error)"
-// means that container c has restarted once, after exit code 3.
+// The helpers in configuration_test.go give a pod the ConfigMap "game" as $LIVES or as a volume. addEphemeral adds the
+// ephemeral container "look". w.Want checks a pod's phase and containers: "Running, c#1 running ready (3 Error)" means
+// that container c has restarted once, after exit code 3. lives("3") is that ConfigMap's data. volumeOfGame adds the
+// volume "v", and volumeOfLabels the downward API volume "d". containerID(p, n) is c after n restarts.
 
 func mountOfGame(e *corev1.EphemeralContainer) {
 	e.VolumeMounts = []corev1.VolumeMount{{Name: "v", MountPath: "/game"}}
@@ -66,6 +67,7 @@ func TestAVolumeOutlivesItsSourceUntilAReboot(t *testing.T) {
 	})
 }
 
+// The ConfigMap is missing until the end, and only the ephemeral container mounts it.
 func TestAnEphemeralContainersVolumeBlocksNoOther(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Runtime.AddImage("look:1", fake.Behaviour{})

@@ -40,7 +40,8 @@ func TestServiceVariablesAreSetAtCreation(t *testing.T) {
 	})
 }
 
-// resolv.conf allows three nameservers, and the cluster's comes first, so the pod's third is dropped with an Event.
+// resolv.conf allows three nameservers, and the cluster's comes first, so the pod's third is dropped with an Event. The
+// test cluster's nameserver is 10.96.0.10.
 func TestExceededResolverLimitsAreReported(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Make(nodetest.Pod("web", func(p *corev1.Pod) {

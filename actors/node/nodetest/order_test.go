@@ -16,7 +16,8 @@ import (
 
 // These tests cover the order in which a pod's containers start and stop. withHooks gives the first container, c, a
 // postStart ("/start") or preStop ("/stop") hook. w.Want checks a pod's phase and containers: "Running, c#1 running
-// ready (3 Error)" means that container c has restarted once, after exit code 3.
+// ready (3 Error)" means that container c has restarted once, after exit code 3. hookTaking(d, err) makes each hook
+// return err after d. containerID(p, 0) is c's first attempt. The default image exits with code 0 on SIGTERM.
 
 // followedBy adds a main container.
 func followedBy(name, image string) func(*corev1.Pod) {
@@ -65,6 +66,7 @@ func TestPostStartHoldsLaterContainers(t *testing.T) {
 				w.Advance(10 * time.Second)
 				w.Want("web", "Running, c#0 running ready, d#0 running ready")
 
+				// In a new sandbox, d must wait for the hook again.
 				w.Runtime.BreakSandbox(string(p.UID))
 				w.RestartAgent()
 				w.Advance(5 * time.Second)
@@ -85,6 +87,7 @@ func TestAContainerThatCannotStartHoldsNoOther(t *testing.T) {
 	})
 }
 
+// c ignores SIGTERM, so it is killed after the default grace period of 30 s. As a sidecar, it keeps d from starting.
 func TestAContainerWhosePostStartFailedIsNeverReady(t *testing.T) {
 	for name, interrupt := range interruptions {
 		t.Run(name, func(t *testing.T) {
@@ -103,6 +106,7 @@ func TestAContainerWhosePostStartFailedIsNeverReady(t *testing.T) {
 	}
 }
 
+// The main container d uses the whole grace period of 10 s. The sidecar c then gets SIGTERM, and SIGKILL 2 s later.
 func TestASidecarsPreStopRunsBeforeItsTurn(t *testing.T) {
 	for name, interrupt := range interruptions {
 		for _, hookTakes := range []time.Duration{time.Second, time.Hour} {
@@ -171,6 +175,8 @@ func TestAContainerHasTwoSecondsAfterItsStopSignal(t *testing.T) {
 	}
 }
 
+// restartingAll(1) makes exit code 9 of the second container, d, restart all containers. c gets 2 s to stop, so the
+// condition is True after 1.5 s and False after 3 s.
 func TestRestartAllContainersSignalsWithoutAHook(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		p := w.Make(nodetest.Pod("web", withHooks("/stop"), ignoringTERM(w), followedBy("d", nodetest.Image), restartingAll(1)))

@@ -18,6 +18,8 @@ import (
 )
 
 // w.Filter is the node's fake packet filter, which the actor node/policies fills from the NetworkPolicies.
+// w.Filter.Fail rejects all changes until it is called with nil, and w.Why returns the output of "troupe why". In
+// w.Want, "c#0" is the pod's only container, without restarts.
 
 func guarded(p *corev1.Pod) { p.Labels = map[string]string{"guarded": "yes"} }
 

@@ -21,9 +21,10 @@ import (
 
 // w.Want checks a pod's phase and containers: "Running, c#1 running ready (3 Error)" means that container c has
 // restarted once, after exit code 3. w.Probes.Asked returns the probes that ran since the last call, as
-// "CONTAINER/PATH@IP".
+// "CONTAINER/PATH@IP". The default image exits with code 0 on SIGTERM, and containerID(p, n) is c after n restarts.
 
-// probe returns an HTTP probe of path, with a period of 10 s.
+// probe returns an HTTP probe of path, with a period of 10 s. With the default threshold of three failures, a verdict
+// takes 30 s.
 func probe(path string, edit ...func(*corev1.Probe)) *corev1.Probe {
 	p := &corev1.Probe{ProbeHandler: corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Path: path, Port: intstr.FromInt32(80)}}}
 	for _, e := range edit {
@@ -60,6 +61,7 @@ func fakeProbes(w *nodetest.World, failing ...string) *health {
 	return h
 }
 
+// setFailing replaces the failing paths. Without arguments, all probes pass.
 func (h *health) setFailing(failing ...string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -189,6 +191,7 @@ func TestLiveness(t *testing.T) {
 			w.Want("web", "Running, c#1 running ready (0 Completed)")
 		})
 	})
+	// The back-offs are 0, 10, 20 and 40 s. After a failed probe, the 30 s that the container ran count towards them.
 	t.Run("again and again is a crash loop", func(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			fakeProbes(w, "/live")
@@ -278,7 +281,8 @@ func TestProbesOfATerminatingPod(t *testing.T) {
 	})
 }
 
-// Readiness changes only with a probe's result, whichever actor restarts.
+// Readiness changes only with a probe's result, whichever actor restarts. Apart from "agent", each case is an actor's
+// path below the pod's worker: that worker itself, the container's, or a probe's.
 func TestReadyPodsStayReadyWhenTheAgentRestarts(t *testing.T) {
 	often := func(p *corev1.Probe) { p.PeriodSeconds = 5 }
 	all := withProbes(probe("/start", often), probe("/live", often), probe("/ready", often))

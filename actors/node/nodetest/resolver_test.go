@@ -21,7 +21,8 @@ import (
 	"github.com/troupe-sh/troupe/dns/zone"
 )
 
-// The resolver actor builds the zone of the node's DNS server from Services and EndpointSlices.
+// The resolver actor builds the zone of the node's DNS server from Services and EndpointSlices. In the test cluster
+// (nodetest.go), that server is 10.96.0.10, and names itself ns.dns.cluster.local.
 
 func webService(ip string) *corev1.Service {
 	return &corev1.Service{

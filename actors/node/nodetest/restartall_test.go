@@ -12,7 +12,7 @@ import (
 )
 
 // w.Want checks a pod's phase and containers: "Running, c#1 running ready (3 Error)" means that container c has
-// restarted once, after exit code 3.
+// restarted once, after exit code 3. The default image runs until SIGTERM, and then exits with code 0.
 
 // restartingAll makes exit code 9 of the main container at index restart all containers.
 func restartingAll(index int) func(*corev1.Pod) {
@@ -61,6 +61,8 @@ func TestAnExitRestartsAllContainers(t *testing.T) {
 	}
 }
 
+// followedBy and firstAsSidecar (order_test.go) make d the only main container, and c a sidecar. The new agent could
+// therefore mistake d's exit for the pod's success.
 func TestAnInterruptedRestartOfAllContainersDoesNotCompleteThePod(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Runtime.AddImage("slow:1", fake.Behaviour{TermAfter: time.Second})

@@ -16,8 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
-// The node under test is 192.0.2.1. It routes directly to the pods of "near", which is in its subnet, and through
-// VXLAN to those of "far". The tunnel takes 50 bytes of the pods' MTU. w.Routes is the fake kernel.
+// The node under test is 192.0.2.1. It routes directly to the pods of "near", which is in its subnet, and through VXLAN
+// to those of "far". The tunnel takes 50 bytes of the pods' MTU. w.Routes is the fake kernel. The node's eth0 has an
+// MTU of 1500, and 10.244.0.1 is the first address of its pod CIDR. A pod MTU of 0 means that none was set.
 
 // addNode registers another node.
 func addNode(w *nodetest.World, name, addr, pods string) {
@@ -32,6 +33,8 @@ func addNode(w *nodetest.World, name, addr, pods string) {
 
 func node(name string) api.Key { return api.Key{Resource: "nodes", Name: name} }
 
+// The expected kernel state. Troupe's VXLAN has the ID 116 and the port 8472. A tunnel endpoint's MAC address is 0a:59
+// followed by its node's IPv4 address.
 const (
 	tunnel = `link troupe.116 vxlan id 116 local 192.0.2.1 dstport 8472 lladdr 0a:59:c0:00:02:01 mtu 1450 up true
 addr 10.244.0.1/32 dev troupe.116

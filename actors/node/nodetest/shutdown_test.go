@@ -20,7 +20,8 @@ import (
 
 // These tests cover graceful node shutdown. If their restart policy allows it, pods resume after the reboot. w.Want
 // checks a pod's phase and containers: "Running, c#1 running ready (3 Error)" means that container c has restarted
-// once, after exit code 3.
+// once, after exit code 3. The default image exits with code 0 on SIGTERM. routesTo (withdraw_test.go) reports whether
+// a Service rule leads to a pod.
 
 // createIgnoringTERM creates a pod that ignores SIGTERM.
 func createIgnoringTERM(w *nodetest.World, name string, priority int32, grace time.Duration) *corev1.Pod {
@@ -76,6 +77,8 @@ func reboot(w *nodetest.World) {
 	w.Advance(time.Second)
 }
 
+// csi has the priority of system-cluster-critical, so it stops in the last 10 s. The others share the first 30 s,
+// lowest priority first.
 func TestAShutdownStopsPodsByPriority(t *testing.T) {
 	for name, disturb := range map[string]func(*nodetest.World){
 		"undisturbed":            func(*nodetest.World) {},

@@ -107,7 +107,8 @@ func TestAReconnectedNodeReportsItsPodsReady(t *testing.T) {
 	})
 }
 
-// Each heartbeat response grants a 15 s lease, without which the node kills its at-most-once pods.
+// Each heartbeat response grants a 15 s lease, without which the node kills its at-most-once pods. Heartbeats are about
+// a second apart, so at least 13 s are always left.
 func TestHeartbeatsRenewTheLease(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Advance(30 * time.Second)

@@ -13,7 +13,8 @@ import (
 )
 
 // An actor that fails six times is suspended, and retried a second later. Traffic must avoid dead pods meanwhile.
-// routesTo reports whether a Service rule leads to a pod. It is in withdraw_test.go, with serve and slice.
+// routesTo reports whether a Service rule leads to a pod. It is in withdraw_test.go, with serve and slice. In a pod's
+// state, "c#1 running ready (1 Error)" means that container c has restarted once, after exit code 1.
 
 func crashTimes(w *nodetest.World, path string, n int) {
 	w.T.Helper()
@@ -62,7 +63,9 @@ func TestASuspendedWorkersPodLeavesItsServiceOnlyWhenItExits(t *testing.T) {
 	}
 }
 
-// Known endpoints still follow their readiness. New ones are added only after the retry.
+// Known endpoints still follow their readiness. New ones are added only after the retry. serve creates the Service
+// "web" with the pods a and b, and slice builds its EndpointSlice. The expected text joins the names of the pods that
+// get traffic.
 func TestRulesOfASuspendedServiceActorFollowReadiness(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		a, b := serve(w)

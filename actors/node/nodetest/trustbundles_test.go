@@ -16,6 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container/fake"
 )
 
+// w.Want checks a pod's phase and the state of its only container, c, whose restart count follows "#". w.Volumes is a
+// fake: File(uid, volume, path) returns a file's content, and Setups counts how often volumes were written.
+
 func TestAVolumeFollowsTrustBundles(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		p := w.Make(nodetest.Pod("web", func(p *corev1.Pod) {

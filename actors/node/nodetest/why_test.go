@@ -18,6 +18,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// These tests check the output of "troupe why", in which an indented line is a cause of the line above. The cluster
+// (nodetest.go) has one node, n1, with 16 GiB of memory. nodetest.Pod is bound to it, and has one container, c.
+
 func podKey(name string) api.Key { return api.Key{Resource: "pods", Namespace: "default", Name: name} }
 
 // expectWhy compares an object's explanation with want, line by line; … matches any text.
@@ -35,6 +38,7 @@ func expectWhy(w *nodetest.World, key api.Key, want ...string) {
 	}
 }
 
+// asks sets a memory request, and leaves the pod to the scheduler.
 func asks(memory string) func(*corev1.Pod) {
 	return func(p *corev1.Pod) {
 		p.Spec.NodeName = ""
@@ -98,6 +102,7 @@ func TestWhyAVolumeIsNotThere(t *testing.T) {
 	})
 }
 
+// Within 15 s, the container runs three times: the first restart is immediate, and the second follows after 10 s.
 func TestWhyAContainerRestarts(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Runtime.AddImage("crash:1", fake.Behaviour{Exits: true, ExitAfter: 10 * time.Millisecond, ExitCode: 3, Message: "starting\nno database at db:5432\n"})
@@ -152,6 +157,7 @@ func TestWhyARolloutWaits(t *testing.T) {
 			"    pod web-… is not ready",
 			"      container c is failing its readiness probe: HTTP probe failed with statuscode: 503")
 		w.Advance(30 * time.Second)
+		// By now, the two old pods have failed three probes too.
 		expectWhy(w, api.KeyOf(service), "service web has no ready endpoint: 3 of 3 pods are not ready",
 			"  pod web-… is not ready", "    container c is failing its readiness probe: …",
 			"  pod web-… is not ready", "    container c is failing its readiness probe: …",
@@ -197,6 +203,7 @@ func TestWhyANodeAcceptsNoPods(t *testing.T) {
 	})
 }
 
+// The sixth failure exceeds the restart limit of the pod's worker.
 func TestWhyAnActorDoesNotRespond(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		p := w.Make(nodetest.Pod("web"))

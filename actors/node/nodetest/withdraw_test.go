@@ -19,8 +19,8 @@ import (
 )
 
 // A deleted pod is withdrawn from the node's Service rules (w.Table) before it gets its stop signal, so that no new
-// connection reaches a stopping container. Most tests write the EndpointSlice themselves, to control when that
-// happens.
+// connection reaches a stopping container. Most tests write the EndpointSlice themselves, to control when that happens.
+// The default image exits immediately on SIGTERM, and defaultGrace selects the pod's own grace period.
 
 // slice returns a manually managed EndpointSlice for the pods.
 func slice(pods ...*corev1.Pod) *discoveryv1.EndpointSlice {
@@ -140,7 +140,8 @@ func TestAPodOfNoServiceDoesNotWait(t *testing.T) {
 	})
 }
 
-// The wait for the withdrawal does not shorten it.
+// The wait for the withdrawal does not shorten it. The pod stays in its slice, so the wait times out after 2 s, and
+// SIGKILL follows at 2 + 5 s.
 func TestTheGracePeriodBeginsWithTheStopSignal(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Runtime.AddImage("deaf:1", fake.Behaviour{IgnoreTERM: true})

@@ -17,8 +17,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Like kubelet, a node rejects pods that do not fit. Each pod's worker announces itself with hello, and gets its pod
-// in a Keep message, as Failed if it was rejected. relisted delivers a listing of the runtime.
+// Like kubelet, a node rejects pods that do not fit. Each pod's worker announces itself with hello, and gets its pod in
+// a Keep message, as Failed if it was rejected. relisted delivers a listing of the runtime. hello's second argument
+// numbers the worker's instance, and batch returns the pending API writes.
 
 // nodeWithCPUs returns a Node with the given CPUs and plenty of all other resources.
 func nodeWithCPUs(cpus string) *corev1.Node {
@@ -56,8 +57,8 @@ func admissions(effects []effect) (run, refused []string) {
 	return run, refused
 }
 
-// Pods that have already started are always admitted, and use 4 of the 6 CPUs here. The others wait until the Node
-// is known, and are admitted oldest first.
+// Pods that have already started are always admitted, and use 4 of the 6 CPUs here. The others wait until the Node is
+// known, and are admitted oldest first. c takes the fifth CPU, so b's two do not fit, but a's one does.
 func TestConcurrentAdmissionsDoNotOvercommit(t *testing.T) {
 	s := newState("n1")
 	ran := podRequesting("z-ran", "3", 9) // more than would be admitted now
@@ -99,6 +100,7 @@ func TestConcurrentAdmissionsDoNotOvercommit(t *testing.T) {
 	}
 }
 
+// The worker of a deleted pod gets Keep without admission, so that it can clean up.
 func TestAPodDeletedBeforeAdmission(t *testing.T) {
 	s := newState("n1")
 	s.relisted(listed{})

@@ -19,7 +19,8 @@ import (
 )
 
 // The pods actor collects its workers' Events (pod.Note) and status reports. batch returns the pending writes, and
-// committed takes their results. recordEvent's second argument is the suffix of the Event's name.
+// committed takes their results. recordEvent's second argument is the suffix of the Event's name. largeNodeState
+// (admit_test.go) is the state of the node n1, which admits every pod.
 
 var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 
@@ -33,6 +34,7 @@ func newNote(uid types.UID, reason string, at time.Time) pod.Note {
 // eventName returns the name of an Event about "web", without its suffix.
 func eventName(t time.Time) string { return fmt.Sprintf("web.%016x", t.UnixNano()) }
 
+// Timestamps have only seconds, so the names must give the order. The descending suffixes must not affect it.
 func TestEventsOfOneSecondAreListedInTheirOrder(t *testing.T) {
 	s := largeNodeState()
 	scheduled := command.Event(newNote("u1", "", noon).Pod, func(api.Key) api.Object { return nil }, "default-scheduler", "default-scheduler-n2", "Normal", "Scheduled", "m", noon)

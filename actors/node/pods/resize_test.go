@@ -27,7 +27,8 @@ func allocation(effects []effect, uid types.UID) string {
 }
 
 // The pods a and b start with 2 of the node's 6 CPUs each. Each step resizes one, and gives the allocations that are
-// then sent to its worker and to the other's. hello announces a worker.
+// then sent to its worker and to the other's. hello announces a worker. podRequesting (admit_test.go) takes a name,
+// CPUs and the second of the pod's creation.
 func TestResizeAllocation(t *testing.T) {
 	s := newState("n1")
 	s.node = nodeWithCPUs("6")
@@ -62,7 +63,8 @@ func TestResizeAllocation(t *testing.T) {
 
 func podChange(p *corev1.Pod) change { return change{Change: feed.Change{Pod: p}} }
 
-// The pod keeps its previous allocation.
+// The pod keeps its previous allocation. Its spec requests 7 of the node's 6 CPUs, and its status records 2. pod.Keep
+// initializes its worker once the runtime has been listed (relisted).
 func TestAPendingResizeSurvivesAnAgentRestart(t *testing.T) {
 	p, had := podRequesting("a", "7", 1), podRequesting("a", "2", 1).Spec.Containers[0].Resources
 	p.Status.StartTime = &p.CreationTimestamp

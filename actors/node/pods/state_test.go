@@ -20,8 +20,9 @@ import (
 
 // The pods actor supervises one worker per pod. These tests call its state machine, whose methods return effects. A
 // worker that starts sends hello(uid, instance), and gets pod.Keep with its pod and its existing containers. relist
-// begins a listing of the runtime, and relisted completes it. Workers send numbered status reports. batch returns
-// the pending writes, and committed takes their results and acknowledges them with pod.Written.
+// begins a listing of the runtime, and relisted completes it. Workers send numbered status reports. batch returns the
+// pending writes, and committed takes their results and acknowledges them with pod.Written. largeNodeState
+// (admit_test.go) is a node that admits every pod.
 
 // An earlier listing could lack a container that the previous instance of the worker created.
 func TestKeepUsesAListingThatBeganAfterHello(t *testing.T) {
@@ -224,6 +225,7 @@ func TestFailuresAreRetriedWithBackoff(t *testing.T) {
 	}
 }
 
+// A worker that fails too often is suspended until a retry. The only expected message is the Keep after that retry.
 func TestASuspendedWorkerGetsNoListsOrAcknowledgments(t *testing.T) {
 	expect := func(step string, effects []effect, want int) {
 		t.Helper()

@@ -11,7 +11,8 @@ import (
 // pod worker's state from its phase and each container's role, name and state. "enter c" lets container c run.
 // The role "side" is a sidecar, and "look" an ephemeral container. A "silent" worker has not reported yet.
 
-// A container in the sandbox proves that the init containers before it have completed or, for sidecars, started.
+// A container in the sandbox proves that the init containers before it have completed or, for sidecars, started. The
+// result is the number of init containers before the last one found, so a running main container gives all three.
 func TestCountInitialized(t *testing.T) {
 	p := stateWith(idle, "init a", "side s", "init b", "main c", "look e").pod
 	found := func(name string, st container.State, attempt uint32) container.Container {

@@ -10,12 +10,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// The pod worker saves a termination's progress, so that a restarted agent neither extends the grace period nor
-// repeats a signal. "save 10s [c] [d]" is the time left, the containers whose preStop hook has begun, and those that
-// were signaled. stateWith (state_test.go) builds the pod worker's state from its phase and each container's role,
-// name and state.
-// The role "side" is a sidecar.
+// The pod worker saves a termination's progress, so that a restarted agent neither extends the grace period nor repeats
+// a signal. "save 10s [c] [d]" is the time left, the containers whose preStop hook has begun, and those that were
+// signaled. stateWith (state_test.go) builds the pod worker's state from its phase and each container's role, name and
+// state. The role "side" is a sidecar. "stop d 4s signaled" has d's worker stop it within 4 s, without another SIGTERM.
 
+// Only one checkpoint is written at a time. After the restart, the unknown container x is ignored, and the sidecar
+// waits for the main containers.
 func TestTerminationProgressIsCheckpointed(t *testing.T) {
 	s := stateWith(stopping, "side s started", "main c started", "main d started")
 	s.pod.DeletionTimestamp = &metav1.Time{Time: noon}
@@ -47,7 +48,8 @@ func TestTerminationProgressIsCheckpointed(t *testing.T) {
 	}
 }
 
-// No container is stopped before the checkpoint is loaded, even if the grace period is shortened.
+// No container is stopped before the checkpoint is loaded, even if the grace period is shortened. A grace period of
+// zero becomes the minimum of 2 s.
 func TestTerminationWaitsForTheCheckpoint(t *testing.T) {
 	s := stateWith(stopping, "main c started")
 	p := s.pod.DeepCopy()

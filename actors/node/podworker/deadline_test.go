@@ -47,7 +47,8 @@ func TestTheDeadline(t *testing.T) {
 }
 
 // By a wall clock that is far ahead, the five hours are long over. The worker waits an hour before it believes that,
-// and later jumps do not count.
+// and later jumps do not count. Stepped(t, d) is the time t with a wall clock that is d ahead, and a correct monotonic
+// clock.
 func TestAClockAheadDoesNotShortenTheDeadline(t *testing.T) {
 	const ahead = 1000 * time.Hour
 	expect := func(when string, effects []effect, want string) {

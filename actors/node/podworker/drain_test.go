@@ -12,7 +12,8 @@ import (
 
 // After a deleted pod has left the Service rules (withdrawn), its worker waits for the ingress's requests in flight
 // (draining). That counts against the 30 s grace period, and ends when two seconds are left. killAt is the time of
-// SIGKILL.
+// SIGKILL. shorten sets a new grace period at second 1, so 10 s end at second 11, and zero, which is raised to 2 s, at
+// second 3. stateWith (state_test.go) builds a stopping pod with one running container.
 func TestTheStopSignalWaitsForTheIngressWithinTheGracePeriod(t *testing.T) {
 	second := func(seconds int) time.Time { return noon.Add(time.Duration(seconds) * time.Second) }
 	shorten := func(s *state, grace int64) []effect {

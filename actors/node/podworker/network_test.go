@@ -30,6 +30,7 @@ func effectsOf[T effect](effects []effect) (found []T) {
 	return found
 }
 
+// The sandbox predates dual-stack (LacksIPv6). In the end, pod.Enter passes the new address to the container's worker.
 func TestARunningPodGetsIPv6OnlyAfterItsPolicies(t *testing.T) {
 	s := stateWith(preparing, "main a runs")
 	s.sandbox.observed.Addr, s.volumes.mounted = podIP, true

@@ -8,10 +8,11 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// stateWith (state_test.go) builds the pod worker's state from its phase and each container's role, name and state.
-// In the effects, "spawn c" starts container c's worker, "enter c" lets the container run, and "stop c 10s" stops it
-// with that grace period.
-// The role "side" is a sidecar, and "look" an ephemeral container. A "silent" worker has not reported yet.
+// stateWith (state_test.go) builds the pod worker's state from its phase and each container's role, name and state. In
+// the effects, "spawn c" starts container c's worker, "enter c" lets the container run, and "stop c 10s" stops it with
+// that grace period. The role "side" is a sidecar, and "look" an ephemeral container. A "silent" worker has not
+// reported yet. A container without a state has no worker yet, and a "new" one's worker is starting. "waits" is not
+// running, "runs" has not passed its startup probe, and "started" has. "done", "failed" and "stopped" are final.
 
 func TestStartOrder(t *testing.T) {
 	for _, c := range []struct {
@@ -91,6 +92,8 @@ func TestPodCompletion(t *testing.T) {
 	}
 }
 
+// left is the rest of the grace period. A sidecar that had to wait still gets 2 s, unless its pod is at-most-once and
+// was removed, because a replacement may already be starting.
 func TestStopOrder(t *testing.T) {
 	for _, c := range []struct {
 		name  string

@@ -12,9 +12,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// In an in-place resize, the pod worker updates the pod's cgroup ("updateCgroup") and has the container workers
-// update theirs ("tell a pod.Revise"). Capitalized effects are Events, and "report" writes the status. A CPU quota
-// of 35,000 is 350m.
+// In an in-place resize, the pod worker updates the pod's cgroup ("updateCgroup") and has the container workers update
+// theirs ("tell a pod.Revise"). Capitalized effects are Events, and "report" writes the status. A CPU quota of 35,000
+// is 350m. The pod's quota is the sum of its containers' limits. "enter a" lets container a run, and a grant is a
+// container's actual resources.
 
 // podWithCPUs returns a pod whose containers a and b have the given CPU limits.
 func podWithCPUs(generation int64, a, b string) *corev1.Pod {

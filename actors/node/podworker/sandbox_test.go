@@ -14,7 +14,8 @@ import (
 // The effect "wait DELAY MESSAGE" sets a timer, and an epoch tells current timers from stale ones.
 // The role "look" is an ephemeral container.
 
-// A failure to build the sandbox's spec is retried like a failure to create the sandbox.
+// A failure to build the sandbox's spec is retried like a failure to create the sandbox. The invalid host alias causes
+// the error. 3 is the current epoch, and retryDelay(n) the back-off after n failures.
 func TestASandboxSpecErrorIsRetried(t *testing.T) {
 	p := twoContainers()
 	p.Spec.HostAliases = []corev1.HostAlias{{IP: "none"}}
@@ -60,7 +61,7 @@ func TestASandboxThatIsLostAgainAndAgain(t *testing.T) {
 	}
 }
 
-// An unavailable runtime is retried with backoff.
+// An unavailable runtime is retried with backoff. The delay doubles from 200 ms to 5 s, and a success resets it.
 func TestARuntimeThatDoesNotAnswer(t *testing.T) {
 	s := stateWith(preparing, "main a waits")
 	s.sandbox.observe(nil)

@@ -10,8 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// A stopping pod is not terminal before its containers have stopped: a restart may be in progress while the
-// status still shows the last exit.
+// A stopping pod is not terminal before its containers have stopped: a restart may be in progress while the status
+// still shows the last exit. twoContainers (state_test.go) is a Running pod with the containers a and b and the restart
+// policy OnFailure. A report's Stopped means that the exit is final. The pod fails because of b's exit code.
 func TestAStoppingPodIsNotTerminalBeforeItsContainers(t *testing.T) {
 	p := twoContainers()
 	p.DeletionTimestamp = &metav1.Time{Time: noon}

@@ -44,7 +44,9 @@ var (
 	}}
 )
 
-// node is the actor's surroundings: a feed with the objects above, the links of a plugin, and a registry.
+// node is the actor's surroundings: a feed with the objects above, the links of a plugin, and a registry. The feed
+// lists and watches API objects, and the registry stores writes. The policy guard allows ingress to the pods of
+// namespace "a" only from that namespace, which includes remote.
 type node struct {
 	feed.Feed
 	*actortest.Kit
@@ -136,7 +138,8 @@ func (n *node) covers(local, peer string) bool {
 	return false
 }
 
-// The mapping derives a pod's IPv6 address from its IPv4 address, so the rules can exist first.
+// The mapping derives a pod's IPv6 address from its IPv4 address, so the rules can exist first. 10.244.X.Y becomes
+// fd77:1:0:X::Y.
 func TestIPv6IsCoveredBeforeAPodHasItsAddress(t *testing.T) {
 	run(t, func(_ *node, c *policies.Config) { c.Mapping = mapping }, func(n *node) {
 		n.filters[clusternet.IPv6].Fail(errors.New("no memory"))
@@ -246,6 +249,8 @@ func TestLinksAreBoundWithoutAPolicyAndKeepTheirFirstMAC(t *testing.T) {
 	})
 }
 
+// disabled means that Troupe does not enforce NetworkPolicies, and otherProxy that it does not implement Services. Only
+// with both, and without a bridge, is the check left out.
 func TestSourcesAreCheckedUnlessAPluginMayRewriteThem(t *testing.T) {
 	for name, c := range map[string]struct{ disabled, otherProxy, bridged, checked bool }{
 		"Calico with iptables":      {disabled: true, checked: true},

@@ -74,6 +74,7 @@ func health(k *actortest.Kit) (all []bool) {
 	return all
 }
 
+// The probe passes at 0 s and fails at 10 s and 20 s. The third failure, at 30 s, gives the verdict.
 func TestProbesEachPeriod(t *testing.T) {
 	run(t, func(k *actortest.Kit, p *port) {
 		k.Tell(examineNow(pod.Readiness))

@@ -53,6 +53,8 @@ func expect(t *testing.T, what string, effects []effect, want string) {
 	}
 }
 
+// kubelet's first probe comes up to a period after the initial delay. A liveness probe waits that whole period, so that
+// an app that starts in time under kubelet is not killed here.
 func TestInitialDelay(t *testing.T) {
 	delayed := func(p *corev1.Probe) { p.InitialDelaySeconds = 25 }
 	for _, c := range []struct {
@@ -74,6 +76,7 @@ func TestInitialDelay(t *testing.T) {
 	}
 }
 
+// An adopted container was already running when its worker started, as after an agent restart.
 func TestProbesOfAdoptedContainersAreJittered(t *testing.T) {
 	seen := map[time.Duration]bool{}
 	for i := range 100 {
@@ -101,6 +104,7 @@ func begun(m pod.Examine) (*state, time.Time) {
 	return s, noon.Add(effects[len(effects)-1].(wait).delay)
 }
 
+// A startup probe's first attempt is immediate, so its failure does not count, and the verdict takes four failures.
 func TestThresholds(t *testing.T) {
 	thresholds := func(success, failure int32) func(*corev1.Probe) {
 		return func(p *corev1.Probe) { p.SuccessThreshold, p.FailureThreshold = success, failure }
@@ -197,7 +201,8 @@ func TestANewContainerResetsTheResults(t *testing.T) {
 }
 
 // Unlike kubelet, Troupe retries a TCP readiness probe within its first period, so that a pod is ready sooner. The
-// extra attempts cause no Events, and do not count towards the threshold.
+// extra attempts cause no Events, and do not count towards the threshold. Their delay starts at 20 ms and grows by
+// half, so 14 attempts fit in the first period.
 func TestInitialReadinessIsRetriedEarly(t *testing.T) {
 	port := examine(pod.Readiness, func(p *corev1.Probe) { p.ProbeHandler = corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{}} })
 	s, now := begun(port)

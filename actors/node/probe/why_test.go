@@ -10,6 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// "troupe why" treats a failing probe as a mere hint while the app starts: for 90 s with a readiness probe that has
+// never passed, and for a startup probe's own budget. examine (state_test.go) sets that to three periods of 10 s, for a
+// container that started at noon.
 func TestFailuresDuringANormalStartAreNoProblem(t *testing.T) {
 	for _, c := range []struct {
 		kind            pod.ProbeKind
@@ -34,6 +37,8 @@ func TestFailuresDuringANormalStartAreNoProblem(t *testing.T) {
 	}
 }
 
+// An app's output can contain secrets. Only users with permission to read logs see a part that is marked as a log, and
+// the others get its Fallback.
 func TestWhatTheAppWroteIsMarkedAsOutput(t *testing.T) {
 	for _, a := range []pod.Answer{{Output: "hunter2: connection refused"}, {Output: "HTTP probe failed with statuscode: 503", Body: "hunter2"}} {
 		var s state

@@ -34,6 +34,8 @@ func (w *world) expectStandardDNSPort(when string, want bool) {
 
 var dnsListener = netip.MustParseAddrPort("10.96.0.10:7453")
 
+// ClusterDNSPort makes the node follow the annotation, whether or not another proxy implements Services.
+// w.objects.put(o, true) stores an object before the start, and w.put afterwards.
 func TestTheDNSPortFollowsTheCluster(t *testing.T) {
 	for _, otherProxy := range []bool{false, true} {
 		run(t, nil, func(w *world) {
@@ -51,6 +53,7 @@ func TestTheDNSPortFollowsTheCluster(t *testing.T) {
 	}
 }
 
+// Without ClusterDNSPort, only the node's own setting, OtherPolicies, decides.
 func TestTheNodesOwnDNSPortSettingWins(t *testing.T) {
 	for cluster, own := range map[string]bool{"true": false, "": true} {
 		run(t, nil, func(w *world) {

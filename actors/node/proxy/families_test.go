@@ -18,9 +18,10 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// The proxy has one nftables table per IP family. service(1) has the cluster IP 10.96.0.21, and slice(1, 1, 2) gives
-// it the pods 1 and 2. w.withdraw asks for a confirmation once no rule leads to a pod. These helpers are in
-// proxy_test.go.
+// The proxy has one nftables table per IP family. service(1) has the cluster IP 10.96.0.21, and slice(1, 1, 2) gives it
+// the pods 1 and 2. w.withdraw asks for a confirmation once no rule leads to a pod. These helpers are in proxy_test.go.
+// Pod N has the address 10.64.0.N, and is on this node. w.table is the IPv4 table, which w.expectUpToDate compares with
+// the stored objects.
 
 // six maps IPv4 test addresses to IPv6, so IPv6 expectations are written in IPv4 too.
 const six = addrtest.IPv6
@@ -116,6 +117,7 @@ func TestConnectionsOfBothFamiliesAreCounted(t *testing.T) {
 		w.put(slice(1, 1))
 		w.put(inIPv6(slice(1, 1)))
 		ask := netproxy.AskConnections{Services: []string{"default/s1"}}
+		// The first query sets the baseline. One connection in each family follows.
 		w.Ask(ask)
 		for f, table := range map[addrtest.Family]*fake.Table{addrtest.IPv4: w.table, six: table} {
 			addr, _ := ruleset.AddrOf(f.Addr(netip.MustParseAddr("10.96.0.21")))
@@ -150,7 +152,8 @@ func TestAnIPv6ServiceHasAHealthCheck(t *testing.T) {
 	})
 }
 
-// An agent that restarts beside kube-proxy or a similar proxy removes its Service rules, and delays no pod.
+// An agent that restarts beside kube-proxy or a similar proxy removes its Service rules, and delays no pod. Others is
+// the time that a withdrawal normally waits for other nodes.
 func TestAnotherProxyTakesOver(t *testing.T) {
 	objects, table := newObjects(), fake.New()
 	runOn(t, objects, table, nil, func(w *world) {

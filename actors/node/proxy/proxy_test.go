@@ -303,6 +303,8 @@ func TestTheTableFollowsServices(t *testing.T) {
 	})
 }
 
+// A rate counts the connections since the previous query. A query within 3 s repeats the last result, and a sample that
+// is older than five minutes is discarded.
 func TestConnectionRates(t *testing.T) {
 	run(t, nil, func(w *world) {
 		w.put(service(1))
@@ -399,7 +401,7 @@ func TestAPodIsWithdrawnOnceNoRuleLeadsToIt(t *testing.T) {
 	})
 }
 
-// A pod that is in no Service does not wait.
+// A pod that is in no Service does not wait. Others is the time that other nodes get to update their rules.
 func TestWithdrawalWaitsForOtherNodes(t *testing.T) {
 	run(t, nil, func(w *world) {
 		w.config.Others = time.Second
@@ -438,7 +440,7 @@ func TestTheLastTerminatingEndpointCountsAsWithdrawn(t *testing.T) {
 	})
 }
 
-// No rule routes to such a pod.
+// No rule routes to such a pod. An existing chain's tag claims every slot, so none is left for the Service.
 func TestAPodBehindAPortWithoutSlotsIsWithdrawn(t *testing.T) {
 	table := fake.New()
 	table.Edit(func(r *ruleset.Rules) {
@@ -476,6 +478,7 @@ func TestExternalChangesAreRepaired(t *testing.T) {
 			if got := w.table.Flows()[before:]; !slices.Contains(got, ruleset.Flow{Astray: env.ServiceCIDR}) {
 				t.Errorf("deleted the conntrack entries %v, want the untranslated ones to the service range", got)
 			}
+			// The three rules look up Service addresses, handle node ports, and refuse the rest of the Service range.
 			if got := len(w.table.Rules().Chains["services"].Rules); got != 3 {
 				t.Errorf("%d rules lead to services, want 3", got)
 			}
@@ -511,7 +514,7 @@ func TestPanicsTouchNoRule(t *testing.T) {
 	})
 }
 
-// This also holds at startup.
+// This also holds at startup. The actor of s1 never returns its rules, and the proxy waits at most 5 s for them.
 func TestAFailingServiceBlocksNoOther(t *testing.T) {
 	mute := func() actor.Actor {
 		return actor.ReceiveFunc(func(ctx actor.Context) {

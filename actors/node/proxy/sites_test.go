@@ -23,8 +23,9 @@ func (s *sites) WatchSites(changed func(mesh.Sites)) func() {
 	return func() {}
 }
 
-// A private address at another site may belong to an unrelated host here, so the Service's external addresses get
-// rules only at their own site. The cluster IP always does. The helpers are in proxy_test.go.
+// A private address at another site may belong to an unrelated host here, so the Service's external addresses get rules
+// only at their own site. The cluster IP always does. The helpers are in proxy_test.go. service(1) has the cluster IP
+// 10.96.0.21, and slice(1, 1) gives it the backend 10.64.0.1. put(o, true) stores an object.
 func TestAnotherSitesAddressesAreNotForwarded(t *testing.T) {
 	run(t, nil, func(w *world) {
 		networks := []netip.Prefix{netip.MustParsePrefix("10.0.0.3/8")} // which includes the cluster IP

@@ -12,7 +12,8 @@ import (
 
 // Every sync begins by reading all kernel routes (the effect read), which is costly with many nodes. After a kernel
 // notification, the actor waits for a delay that grows with the cluster. Above manyNodes, changes of Nodes wait for
-// that timer too.
+// that timer too. The delay is 0.5 ms per node, at least 50 ms (settleFor) and at most a second (settleMax). manyNodes
+// is 100.
 func TestChangesOfNodesShareAReadInLargeClusters(t *testing.T) {
 	for _, c := range []struct {
 		nodes  int

@@ -9,9 +9,10 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
-// A node probes its neighbors to learn whether the network passes packets with pod addresses. A Question is one
-// probe. If they are Dropped, as in many clouds, the node switches to a tunnel, and back when they have Passed.
-// Silent means no response at all. The interval grows to ten minutes, or 24*6 probes a day.
+// A node probes its neighbors to learn whether the network passes packets with pod addresses. A Question is one probe.
+// If they are Dropped, as in many clouds, the node switches to a tunnel, and back when they have Passed. Silent means
+// no response at all. The interval grows to ten minutes, or 24*6 probes a day. The tests allow ten more for the shorter
+// intervals at the start.
 
 // The test runs a node's probes, with their delays, against a network that changes.
 func TestThePodNetworkModeIsDetected(t *testing.T) {
@@ -61,6 +62,7 @@ func TestThePodNetworkModeIsDetected(t *testing.T) {
 	if n := run(24*time.Hour, pathset.Silent, errors.New("no link")); n > 24*6+10 || own.Tunnelled {
 		t.Errorf("probed %d times in a day, tunnelled %v", n, own.Tunnelled)
 	}
+	// Make the next probe due now. The switch takes three drops, a second apart, so both neighbors are probed.
 	applyEffects([]effect{scheduleProbe{0, inquire{a.probeNumber}}})
 	due = due[len(due)-1:]
 	due[0].delay = now

@@ -14,8 +14,10 @@ import (
 )
 
 // A front is an address and port at which clients reach a Service. Service rules apply before a packet reaches the
-// built-in ingress, so fronts on its port, here 8080, must be dropped. Node n2 has the addresses 1 and 2, and holds
-// the virtual IPs of the ingress (3), a Gateway (4) and a Service (5).
+// built-in ingress, so fronts on its port, here 8080, must be dropped. Node n2 has the addresses 1 and 2, and holds the
+// virtual IPs of the ingress (3), a Gateway (4) and a Service (5). Address 2 is only on an interface, and not in the
+// Node's status. As a load balancer address, it counts as an add-on's, and stays. The ingress serves only TCP. The
+// namespace "edge" may take the port, except on the virtual IPs 3 and 4.
 func TestNoFrontDivertsTheIngress(t *testing.T) {
 	other := &corev1.Node{Status: corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Address: "192.0.2.1"}}}}
 	other.Annotations = map[string]string{

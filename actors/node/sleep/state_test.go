@@ -87,10 +87,12 @@ func (f *fixture) advance(d time.Duration) {
 	f.now = end
 }
 
+// connect queues a connection's first packet. The same fromPort again is a retransmission.
 func (f *fixture) connect(to netip.AddrPort, fromPort int) {
 	f.run(f.holdPacket(hold.Packet{From: netip.AddrPortFrom(netip.MustParseAddr("198.51.100.1"), uint16(fromPort)), To: to}, f.now))
 }
 
+// expect checks the Node's report: whether "web" is active, and the resourceVersion that is drained, or 0 for none.
 func (f *fixture) expect(when string, active bool, drained uint64) {
 	f.t.Helper()
 	if r := sleep.ReportOf(f.report.node); slices.Contains(r.Active, "web") != active || r.Drained != drained {
@@ -177,6 +179,7 @@ func TestOneNamespaceCannotFillTheQueue(t *testing.T) {
 	}
 }
 
+// The pause after a sample is pauseFactor (20) times its duration.
 func TestSlowSamplesAreRareButDoNotDelayADrain(t *testing.T) {
 	f := newFixture(t, sleep.Awake)
 	f.sampleTakes = 100 * time.Millisecond
@@ -190,6 +193,7 @@ func TestSlowSamplesAreRareButDoNotDelayADrain(t *testing.T) {
 	f.expect("during the pause", false, 9)
 }
 
+// A packet is queued although no known rule holds connections. It is released after strayDelay (20 ms).
 func TestAPacketThatOvertakesTheRulesIsReleased(t *testing.T) {
 	f := newFixture(t, sleep.Awake)
 	f.connect(clusterIP, 1)
@@ -197,6 +201,8 @@ func TestAPacketThatOvertakesTheRulesIsReleased(t *testing.T) {
 	f.expectVerdicts(1, 0, 0)
 }
 
+// The maps' values are the time since the last use. Samples are at most 10 s apart (maxSampleInterval). The two writes
+// report the Service as active and then as idle.
 func TestAServiceIsIdleOnePeriodAfterItsLastUse(t *testing.T) {
 	f := newFixture(t, sleep.Awake)
 	f.flows = map[netip.AddrPort]time.Duration{clusterIP: 0}

@@ -44,8 +44,9 @@ func (s *store) Take(_ context.Context, now time.Time) (string, error) {
 	return "file", nil
 }
 
-// The first snapshot is taken after ten minutes, and each later one 12 hours after the last success. A restart of
-// the actor does not move the schedule, and a failure is retried with backoff.
+// The first snapshot is taken after ten minutes, and each later one 12 hours after the last success. A restart of the
+// actor does not move the schedule, and a failure is retried with backoff. The third is due at 24h10m, and succeeds
+// 70 s late, after delays of 10, 20 and 40 s.
 func TestScheduleSurvivesRestartsAndFailures(t *testing.T) {
 	s := &store{}
 	config := snapshots.Config{Kernel: mailbox.Real(), Log: slog.New(slog.DiscardHandler), Store: s, Interval: 12 * time.Hour}

@@ -10,8 +10,11 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// "troupe why" reports containers that run into their cgroup limits. Each case samples a container that uses 990
-// bytes every 30 s, and expects a reason's code and severity, or none.
+// "troupe why" reports containers that run into their cgroup limits. Each case samples a container that uses 990 bytes
+// every 30 s, and expects a reason's code and severity, or none. A container is throttled from half of its periods, at
+// its memory limit from 95%, and thrashing if it rereads its limit's worth of bytes per minute. A slowdown becomes a
+// warning after two minutes of readiness. Kills and failed forks are reported for ten minutes, but the first sample of
+// an old container is only a baseline.
 func TestWhenALimitIsAProblem(t *testing.T) {
 	type limits = container.Limits
 	busy := func(s int64) limits { return limits{CPU: 50, ThrottledPeriods: 10 * s} } // throttled in every 100 ms period

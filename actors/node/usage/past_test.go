@@ -9,9 +9,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// The usage history gets a sample a minute for three days. The pod "stays" grows by a byte a minute, and another pod
-// is replaced every five minutes. Old points must be merged and old pods dropped, while recent points keep their
-// resolution.
+// The usage history gets a sample a minute for three days. The pod "stays" grows by a byte a minute, and another pod is
+// replaced every five minutes. Old points must be merged and old pods dropped, while recent points keep their
+// resolution. The node keeps 480 points, which are eight hours before merging, for at most a day (maxAge). A pod is
+// dropped ten minutes after its last sample, and growth is measured over 15 minutes.
 func TestTheHistoryIsBounded(t *testing.T) {
 	p := history{pods: map[types.UID]series{}}
 	for minute := range 3 * 24 * 60 {

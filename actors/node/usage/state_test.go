@@ -23,7 +23,8 @@ func containerSample(p, name string, started, now, cpu int, memory int64) contai
 	}
 }
 
-// A CPU rate, in nanocores, needs two samples of the cumulative CPU time.
+// A CPU rate, in nanocores, needs two samples of the cumulative CPU time. For example, 1000 ms of CPU time in 20 s are
+// 0.05 cores, or 50,000,000 nanocores.
 func TestRatesFromTwoSamples(t *testing.T) {
 	const long = -1000 // started that long ago
 	podUsage := func(name string, cpu, memory int64, now, window int) pod.PodUsage {
@@ -108,6 +109,7 @@ func TestContainersAreSortedAndThePodIsAsOldAsTheOldest(t *testing.T) {
 	}
 }
 
+// 15 s of CPU time in 10 s are 1.5 cores.
 func TestNodeRates(t *testing.T) {
 	nodeSample := func(now, cpu int) sample {
 		return sample{node: container.Use{At: atSecond(now), CPU: time.Duration(cpu) * time.Second, Memory: 9}}

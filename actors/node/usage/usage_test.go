@@ -86,6 +86,7 @@ func TestAQueryReturnsRates(t *testing.T) {
 	})
 }
 
+// Without queries, the actor samples once a minute, and the first sample gives no rate.
 func TestHistoryIsRecorded(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		startContainer(t, r, "c")
@@ -180,6 +181,7 @@ func TestARestartMeasuresAnew(t *testing.T) {
 	})
 }
 
+// A sample is reused for 30 s, so only every second request takes a new one: 15, plus one at the start.
 func TestRequestsForLimitsShareSamples(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		k.Start()
