@@ -21,8 +21,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// The handler alone, without a socket and with a journal in memory. The journal is Troupe's datastore, so the result
-// includes no Raft or disk time.
+// The handler alone, without a socket and with the journal (the datastore) in memory, so the result includes no Raft or
+// disk time.
 func BenchmarkCreatePod(b *testing.B) {
 	s := startAPIServer(b)
 	h := s.API.Handler(nil)

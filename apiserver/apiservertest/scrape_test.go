@@ -231,7 +231,7 @@ func TestObjectStateMetrics(t *testing.T) {
 }
 
 // The path /metrics/targets is for Prometheus' HTTP service discovery. Other nodes are scraped through this node's
-// proxy. "agent" is the host in the URL that read requests.
+// proxy. "agent" is the host in the URLs of the helper read.
 func TestTargets(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	for _, name := range []string{apiservertest.Node, "n2"} {

@@ -26,9 +26,9 @@ import (
 
 // newWorld (world_test.go) is an empty fake cluster. w.get requests a page as an administrator, w.why sets what "troupe
 // why" reports for an object, and w.deployment takes the desired and available replicas. busyWorld has the nodes n1 to
-// n3 and 22 pods: 12 of web, half of them on n2, and 8 of cart in default, and payments-0 (on n2) and report-27 in
-// shop. Its five problems are the unreachable n3, cart (6 pods cannot pull their image), the crashing payments-0, the
-// unschedulable report-27, and the Service payments, which has no endpoints.
+// n3 and 22 pods: the namespace default has 12 of web (half on n2) and 8 of cart, and shop has payments-0 (on n2) and
+// report-27. The five problems are the unreachable n3, cart (6 pods cannot pull their image), the crashing payments-0,
+// the unschedulable report-27, and the Service payments, which has no endpoints.
 
 // shows fails unless a page has all of these, in this order.
 func shows(t *testing.T, page string, wanted ...string) {

@@ -32,8 +32,8 @@ func named(namespace, name string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Namespace: namespace, Name: name}
 }
 
-// addOtherKinds adds a healthy object of each further kind that has a page of its own. The Deployment wiki sleeps. That
-// is, it is scaled to zero until a connection arrives.
+// addOtherKinds adds a healthy object of each further kind that has a page of its own. The Deployment wiki sleeps: it
+// is scaled to zero until a connection arrives.
 func (w *world) addOtherKinds() {
 	wiki, wikis := w.deployment("wiki", 2, 2)
 	wiki.Annotations = map[string]string{sleep.AfterAnnotation: "5m", sleep.SinceAnnotation: "2026-01-02T03:04:05Z"}

@@ -36,7 +36,7 @@ func (w *watched) dial(p *corev1.Pod, host, address string, result messages.Conn
 	a.Connections = append(a.Connections, &messages.PodConnection{Host: host, Address: address, Result: result, Count: 3, LastSeen: timestamppb.New(at)})
 }
 
-// failRequests reports that all requests to p have failed. The last one lasted from from to to.
+// failRequests reports that all requests to p have failed. The last one ran between the two given times.
 func (w *watched) failRequests(p *corev1.Pod, code why.Code, from, to time.Time) {
 	r := why.Stuck(code, "fails")
 	why.Details(r).Requests = &messages.FailedRequests{Failed: 9, Total: 9, LastStarted: timestamppb.New(from), LastEnded: timestamppb.New(to)}

@@ -48,9 +48,9 @@ func podRunningFor(minutes int) *corev1.Pod {
 }
 
 // restarted takes the restart count, the exit code, and the minutes of the last and the current run. Two restarts are a
-// warning and three an error, unless the last run lasted an hour or the current one is stable. It is stable after twice
-// the last run, or after a very short run ten times that and at least 30 seconds. A harmless restart is forgotten after
-// 10 minutes.
+// warning and three an error, unless the last run lasted an hour or the current one is stable. A ready container is
+// stable after twice its last run (at least 2 minutes) or ten times that run (at least 30 seconds), whichever comes
+// first. A harmless restart is forgotten after 10 minutes.
 func TestOnlyRepeatedRestartsAreAProblem(t *testing.T) {
 	restarted := func(count, code int32, ran, running int) *corev1.Pod {
 		p := podRunningFor(running)

@@ -27,8 +27,8 @@ func TestMove(t *testing.T) {
 		responses     []Response
 		want          Outcome
 	}{
-		// The boolean is forced. A server that is moving itself counts for another server, but not for a worker. A
-		// Legacy server does not know claims, so the generation stays 0.
+		// The boolean sets Move.Forced. The response of a server that is also moving counts for a server's move, but
+		// not for a worker's. A Legacy server does not know claims, so the generation stays 0.
 		{"a worker node", "w", false, []Response{b, c}, granted},
 		{"a server beside a quorum", "a", false, []Response{b, c}, Outcome{Granted: true, Claim: Claim{1, "new"}, AwaitLease: true, CatchUp: true}},
 		{"all servers", "a", false, moving, granted},

@@ -682,7 +682,7 @@ func TestExpiredTokensAreDeleted(t *testing.T) {
 	}
 	value := string(r.Value)
 	secret := base64.StdEncoding.EncodeToString(parsed.Secret[:])
-	// The last 84 characters of a token's text encode its secret.
+	// The last 84 characters of a token's text encode its secret, the CA's hash and a checksum.
 	if strings.Contains(value, string(parsed.Secret[:])) || strings.Contains(value, secret) || strings.Contains(value, old[len(old)-84:]) {
 		t.Error("the Secret contains the token")
 	}

@@ -24,8 +24,9 @@ import (
 // Each returns a signed CAState for the nodes to adopt. Running pods keep getting a serving certificate from their old
 // CA until Finish is called with releasePods, its boolean argument.
 //
-// From pki_test.go, founder creates a cluster with the server s1, and joined adds a node. All clocks stand at begin,
-// and 10.96.0.1 is the IP of the kubernetes Service. Joining configures a host whose join token has that CA's hash.
+// From pki_test.go, founder creates a cluster with the server s1, and joined adds a node. All clocks are set to the
+// time begin, and 10.96.0.1 is the IP of the kubernetes Service. Joining configures a host whose join token has that
+// CA's hash.
 
 func must[T any](v T, err error) T {
 	if err != nil {

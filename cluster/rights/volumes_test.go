@@ -68,7 +68,7 @@ func TestANodeCanAccessTheVolumesOfItsPods(t *testing.T) {
 }
 
 // Mounted checks the content of the writes that a node makes to mount volumes. Only the case without a name is allowed.
-// It takes the node's name, the old object and the new one. id1 is n1's machine ID, and id2 another host's.
+// Mounted takes the node's name, the old object and the new one. id1 is n1's machine ID, and id2 another host's.
 func TestMountedAllowsOnlyVolumeFields(t *testing.T) {
 	for name, change := range map[string]func(*corev1.Node){
 		"": func(n *corev1.Node) {

@@ -10,9 +10,8 @@ import (
 
 // A Countdown runs for limit from a stored time, which is really age old. A clock step must not shorten it. If it is
 // long overdue when first observed, the clock may be ahead, so it runs again for at most an hour. left is the expected
-// remainder. The columns are age, limit, the clock's error at the first and second observation, and left. Every result
-// includes the minute between the observations. A stored time that seems to be in the future counts from the first
-// observation.
+// remainder. Every result includes the minute between the two observations. A stored time that seems to be in the
+// future counts from the first observation.
 func TestCountdown(t *testing.T) {
 	const minute, hour, year = time.Minute, time.Hour, 365 * 24 * time.Hour
 	// The clock is wrong by first at the first observation, and by second a minute later.

@@ -135,7 +135,7 @@ func TestInvalidWatch(t *testing.T) {
 	}
 }
 
-// The watch has more events than its flow control window. The window is 256 events.
+// The watch has more events than its flow control window of 256.
 func TestAWatchExceedsItsWindow(t *testing.T) {
 	s, c := start(t)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)

@@ -32,7 +32,7 @@ func (m *machine) ask(to *actor.PID, message any, wait time.Duration) (any, erro
 
 // queryWhy runs "troupe why" on a random object. Under any fault, it must get an explanation that reports no bug. The
 // command explains an object's state as a tree of reasons, which it collects from actors. m is a node that serves the
-// API, and besides has the other running agents.
+// API, and the variable "besides" has the other running agents.
 func (u *user) queryWhy() {
 	m := u.c.api()
 	if m == nil {

@@ -57,8 +57,7 @@ func TestIdlePodsBeyondTheLimitHaveNoActor(t *testing.T) {
 	})
 }
 
-// After a grace period, a deleted node's pods are removed. A pod without a controller stays as Failed. The grace period
-// is 40 s.
+// After a grace period of 40 s, a deleted node's pods are removed. A pod without a controller stays as Failed.
 func TestPodsOfANodeThatIsGone(t *testing.T) {
 	runInBothActorModes(t, func(w *controltest.World) {
 		w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}})

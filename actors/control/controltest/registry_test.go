@@ -165,8 +165,8 @@ func TestUnknownOutcomeIsReported(t *testing.T) {
 	}
 }
 
-// Existing objects can still terminate and report status, and Events can report the full disk. Another update may grow
-// an object by at most 4 KiB.
+// Existing objects can still terminate and report status, and Events can report the full disk. Any other update may
+// grow an object by at most 4 KiB.
 func TestFullDiskAcceptsEssentialWrites(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		node := w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}}).(*corev1.Node)

@@ -113,7 +113,7 @@ func TestRCAdoptsAndReleasesByLabel(t *testing.T) {
 	})
 }
 
-// The ReplicationController wants no replicas, so the deletion of the pod half shows that it was adopted.
+// The ReplicationController wants no replicas, so the deletion of the pod "half" shows that it was adopted.
 func TestRCAdoptsPodWithNonControllerReference(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		rc := w.Create(replicationController(0))

@@ -149,9 +149,9 @@ func placement(w *controltest.World) string {
 	return strings.Join(explanation, "; ")
 }
 
-// "troupe why" suggests a next step for a Pending pod, and the reason's variant selects that advice. The pod first
-// takes port 81 and one of small's two CPUs. Two CPUs would fit that node if it were empty (Insufficient), but three
-// fit no node (TooLarge).
+// "troupe why" suggests a next step for a Pending pod, and the reason's variant selects that advice. The pod named
+// "first" takes port 81 and one of small's two CPUs. Two CPUs would fit that node if it were empty (Insufficient), but
+// three fit no node (TooLarge).
 func TestTheNextStepAddressesTheNodeClosestToFitting(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNode(w, "small", "2", nil)

@@ -298,8 +298,7 @@ func TestAHeadlessServiceNeedsNoTargetPort(t *testing.T) {
 	})
 }
 
-// The NoPods warning waits for pods to appear, skips a workload that is scaled to zero, and is recorded once. The wait
-// is 10 s.
+// The NoPods warning waits 10 s for pods to appear, skips a workload that is scaled to zero, and is recorded once.
 func TestASelectorThatMatchesNothing(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(&corev1.ReplicationController{

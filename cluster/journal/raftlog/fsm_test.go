@@ -13,8 +13,8 @@ import (
 
 // With a fixed threshold, a growing state would write a quadratic amount of snapshots. The threshold therefore grows to
 // the size of the last snapshot. The test logs 2,000 new objects of 1 KiB. Each snapshot is about twice as large as the
-// previous one, so together they are about one to two times the log. With the initial threshold of 10 KiB, they would
-// be a hundred times the log.
+// previous one, so together they are about one to two times the log. If the threshold stayed at 10 KiB, they would be a
+// hundred times the log.
 func TestSnapshotsGrowNoFasterThanTheLog(t *testing.T) {
 	requests := make(chan struct{}, 1)
 	m := &fsm{hub: journal.NewHub(journal.NewState(suite.Decode)), snapshotThreshold: 10 << 10, snapshotRequests: requests, watermark: &watermarkFile{}}

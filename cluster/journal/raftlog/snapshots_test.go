@@ -20,7 +20,7 @@ func TestASnapshotIsReadWhileNewerOnesAreWritten(t *testing.T) {
 		t.Helper()
 		index++
 		text := bytes.Repeat([]byte{byte(index)}, size)
-		// The ones are the snapshot's format version, its term and its configuration's index.
+		// The three arguments of 1 are the snapshot's format version, its term and its configuration's index.
 		k, err := s.Create(1, index, 1, raft.Configuration{}, 1, nil)
 		if err != nil {
 			t.Fatal(err)
