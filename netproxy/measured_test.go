@@ -12,7 +12,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// A dual-stack node has a table of Service rules for each IP family. The gauge is their sum.
+// A dual-stack node has a table of Service rules for each IP family. The gauge is their sum. Measure wraps the first
+// table, and Add the second. Repair fills each empty table with the base rules, which exist even without Services.
 func TestMetricsCoverBothTables(t *testing.T) {
 	first, rules := netproxy.Measure(fake.New()), 0
 	plan := ruleset.NewPlan(ruleset.Env{}, ruleset.NewRules())

@@ -7,7 +7,8 @@ import (
 )
 
 // One annotation is on the wrong kind, and one is misspelled. Both commands succeed: failed(t, 0, ...) expects exit
-// code 0 and the texts on standard error.
+// code 0 and the texts on standard error. The third argument of troupe is the CLI's standard input, and rc is the
+// manifest of the ReplicationController web (troupe_test.go).
 func TestAnIgnoredAnnotationCausesAWarning(t *testing.T) {
 	t.Parallel()
 	s := apiservertest.Start(t, containers(t))

@@ -25,7 +25,9 @@ acts: 5
 `
 
 // Unlike kubectl, one "troupe apply" creates a CRD and its objects, in any order. A dry run cannot, because it creates
-// no CRD. An unknown kind fails without affecting the others.
+// no CRD. An unknown kind fails without affecting the others. From troupe_test.go: troupe runs the CLI with its third
+// argument as standard input, and pod is the manifest of the pod "one". has expects success and texts on standard
+// output; failed expects an exit code and texts on standard error.
 func TestACRDAndItsObjectsAreAppliedTogether(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
 	all := play + "---\n" + pod + "---\n" + playCRD + "---\n" + strings.Replace(play, "hamlet", "othello", 1)

@@ -32,6 +32,7 @@ func TestEveryMistypedSubcommandGetsASuggestion(t *testing.T) {
 			t.Errorf("%s: %v", path, err)
 		}
 	}
+	// ignoresArguments lists the kubectl commands that ignore extra arguments. Each has warned once about "data".
 	if n := strings.Count(warnings.String(), "\n"); n != len(ignoresArguments) {
 		t.Errorf("want a warning for each of %q:\n%s", ignoresArguments, &warnings)
 	}
@@ -42,6 +43,8 @@ func TestEveryMistypedSubcommandGetsASuggestion(t *testing.T) {
 	}
 }
 
+// Without a subcommand, Troupe's group "volume" prints its help and succeeds, while "set" exits with 1 as in kubectl.
+// has and failed (troupe_test.go) check for success and for an exit code, and then for the texts.
 func TestExitCodesOfCommandGroups(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "absent")
 	troupe(t, socket, "", "volume", "bakcup", "data").failed(t, 1, `did you mean "backup"`)

@@ -12,7 +12,9 @@ import (
 )
 
 // "troupe dashboard" proxies with the user's permissions, so it serves only below the secret path that it prints, here
-// /key/. No path may lead from there to the API.
+// /key/. No path may lead from there to the API. A request outside that path, or a POST, gets a 404 that refers to the
+// "printed" URL. The API server starts with the namespace default, and --ground is a variable in the dashboard's style
+// sheet.
 func TestTheDashboardRequiresItsKey(t *testing.T) {
 	a := &connection.Agent{Socket: apiservertest.Start(t, nil, apiservertest.WithDashboard(webdashboard.Handler)).Socket}
 	h, err := inspect.DashboardHandler(a, "key")

@@ -20,6 +20,7 @@ const (
 	generatedMarker = "<!-- \"make docs\" generates the rest of this page from the commands' help. -->\n"
 )
 
+// The CLI reference must match the commands' help. With the test flag -update (verbs_test.go), the page is rewritten.
 func TestDocsListEveryCommand(t *testing.T) {
 	t.Setenv("TROUPE_SOCKET", "") // these two set the defaults of flags
 	t.Setenv("TROUPE_CREDENTIAL", "")

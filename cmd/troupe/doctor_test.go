@@ -11,6 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
+// "troupe doctor" checks whether the host is fit to run a node, and exits with 1 if any check fails. That no agent runs
+// is only a warning. The helper troupe (troupe_test.go) takes the agent's socket, standard input and the arguments.
 func TestDoctor(t *testing.T) {
 	dir := t.TempDir()
 	args := []string{"doctor", "--data-dir", filepath.Join(dir, "data"), "--run-dir", filepath.Join(dir, "run")}
@@ -47,7 +49,8 @@ func TestDoctor(t *testing.T) {
 	troupe(t, filepath.Join(dir, "s"), "", append(args, "--pod-cidr", "x")...).failed(t, 1, "--pod-cidr")
 }
 
-// Doctor uses the recorded settings of a stopped agent.
+// Doctor uses the recorded settings of a stopped agent. A private containerd is one that the agent starts itself, so
+// its missing socket is no problem here.
 func TestDoctorKnowsWhatTheAgentWasStartedWith(t *testing.T) {
 	d := agentdirs.Dirs{Data: t.TempDir(), Run: t.TempDir()}
 	own := filepath.Join(d.Run, "containerd", "containerd.sock")

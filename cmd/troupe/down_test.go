@@ -22,7 +22,8 @@ mkdir -p "$0"; mount --no-canonicalize --bind /proc/self/fd/3 "$0"; exec "$@" 3<
 	return troupeAs(t, c, socket, "")
 }
 
-// A command with a second agent's socket leaves the first agent untouched.
+// A command with a second agent's socket leaves the first agent untouched. The agents a and b exist only as saved
+// settings. failed (troupe_test.go) checks the exit code and standard error.
 func TestTheSocketSelectsTheAgent(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"a", "b"} {
@@ -41,6 +42,7 @@ func TestTheSocketSelectsTheAgent(t *testing.T) {
 	}
 	socket := filepath.Join(dir, "run", "b", "troupe.sock")
 	a := filepath.Join(dir, "a")
+	// The socket of b conflicts with the data directory of a, so the error names both data directories.
 	for _, command := range [][]string{{"down", "--purge"}, {"leave"}, {"recover", "--cluster", "c", "--consul", "127.0.0.1:1"}, {"doctor"}} {
 		troupeIsolated(t, socket, append(command, "--data-dir", a)...).failed(t, 1, filepath.Join(dir, "b"), a)
 	}
@@ -53,6 +55,7 @@ func TestTheSocketSelectsTheAgent(t *testing.T) {
 	if !exists(a) || !exists(filepath.Join(dir, "run", "a")) || exists(filepath.Join(dir, "b")) || exists(filepath.Join(dir, "run", "b")) {
 		t.Error("want the directories of a kept, and those of b removed")
 	}
+	// The purge has deleted the settings that linked the socket to a data directory.
 	troupeIsolated(t, socket, "down", "--purge").failed(t, 1, "cannot determine whether the socket "+socket+" belongs to")
 }
 
@@ -65,4 +68,5 @@ func currentNetns(t *testing.T) string {
 	return here
 }
 
+// This test replays the recorded shell sessions that need root. See TestVerbs in verbs_test.go for their format.
 func TestVerbsAsRoot(t *testing.T) { replayTranscripts(t, "testdata/verbs/root") }

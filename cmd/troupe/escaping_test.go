@@ -52,7 +52,8 @@ func createOddObjects(t *testing.T, s *apiservertest.Server, name, text string) 
 }
 
 // Users control names and messages that an administrator later prints. Terminal control characters and HTML in them
-// must be escaped, and Troupe's own commands and pages must shorten them.
+// must be escaped, and Troupe's own commands and pages must shorten them. safetexttest generates such text, starting
+// with Marker. An output of at most 60,000 bytes cannot contain the whole text of 100,000.
 func TestOddTextInEveryOutput(t *testing.T) {
 	t.Parallel()
 	for seed, size := range []int{200, 100_000} {
@@ -130,9 +131,12 @@ func (l fixedLog) ServeLog(w http.ResponseWriter, _ *http.Request, _ *corev1.Pod
 	_, _ = io.WriteString(w, l.text)
 }
 
-// Output that scripts read must stay exact, even if it has control characters.
+// Output that scripts read must stay exact, even if it has control characters. pod and rc (troupe_test.go) are the
+// manifests of the pod "one" and the ReplicationController web. exec runs cat on the host, which echoes the CLI's
+// standard input.
 func TestDataIsNotEscaped(t *testing.T) {
 	t.Parallel()
+	// The arguments are a random seed and a minimum size.
 	name, binary := safetexttest.Name(1, 0), safetexttest.Text(1, 0)
 	s := apiservertest.Start(t, fixedLog{containers(t), binary})
 	createOddObjects(t, s, name, binary)

@@ -13,7 +13,8 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
 
-// --spec finds a change that is followed by more status updates than --limit.
+// "troupe history" lists an object's latest changes. The pod's creation is followed by 20 status updates, so it is not
+// among the latest five. --spec skips status updates, and must look far enough back to find it.
 func TestHistoryFindsSpecChangesBeforeStatusUpdates(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	p := s.Must(&corev1.Pod{

@@ -8,7 +8,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container/fake"
 )
 
-// Five digits are too few to count as an ID, six are ambiguous here, and twelve are unique.
+// Five digits are too few to count as an ID, six are ambiguous here, and twelve are unique. The fake runtime derives an
+// image's ID from its name, and the two tags were chosen to collide. failed (troupe_test.go) checks the exit code and
+// standard error.
 func TestImageRemoveAcceptsAUniqueIDPrefix(t *testing.T) {
 	t.Parallel()
 	s := apiservertest.Start(t, nil)

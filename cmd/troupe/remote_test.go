@@ -22,6 +22,10 @@ import (
 	"github.com/troupe-sh/troupe/internal/build"
 )
 
+// troupe (troupe_test.go) runs the CLI with a socket, standard input and arguments. has expects success and texts on
+// standard output; failed expects an exit code and texts on standard error. "version" prints the node's name only if it
+// reaches the agent.
+
 // testCluster is an agent behind a TLS port. A client without a token is root, as on the socket.
 type testCluster struct {
 	t       *testing.T
@@ -97,7 +101,8 @@ func serveTCP(t *testing.T, handle func(net.Conn)) string {
 	return l.Addr().String()
 }
 
-// kubeconfig writes a file for the user, given as YAML, and for the servers.
+// kubeconfig writes a file for the user, given as YAML, and for the servers. The extension troupe.sh/servers lists all
+// of them, so that the CLI can fail over.
 func (c testCluster) kubeconfig(user string, servers ...string) string {
 	return writeFile(c.t, "kubeconfig", fmt.Sprintf(`
 current-context: x
@@ -118,6 +123,7 @@ func (c testCluster) run(kubeconfig string, args ...string) result {
 	return troupe(c.t, filepath.Join(c.t.TempDir(), "none.sock"), "", append([]string{"--kubeconfig", kubeconfig}, args...)...)
 }
 
+// The kubeconfig's first server is down. pod is the manifest of the pod "one".
 func TestRemoteFailover(t *testing.T) {
 	t.Parallel()
 	c := startTestCluster(t)
@@ -201,6 +207,8 @@ func TestRemoteErrors(t *testing.T) {
 	}
 }
 
+// The kubeconfig names a dead server, so a command succeeds only through the SOCKS5 or HTTP proxy, which connects it to
+// the agent instead. "YTpi" is "a:b" in base64.
 func TestProxyURL(t *testing.T) {
 	t.Parallel()
 	c := startTestCluster(t)
@@ -275,6 +283,7 @@ func TestReverseProxiesUseTheKubeconfig(t *testing.T) {
 	}
 }
 
+// A server that responds with 503 is used only if no other is reachable.
 func TestRemoteSkipsServersThatAreNotReady(t *testing.T) {
 	t.Parallel()
 	c := startTestCluster(t)

@@ -11,7 +11,7 @@ import (
 )
 
 // A command's scope decides whether it prefers the local agent to a kubeconfig. The steps of a disaster recovery must
-// all reach the same cluster.
+// all reach the same cluster. With NodeScope, a local agent wins over KUBECONFIG.
 func TestRecoveryCommandsShareAScope(t *testing.T) {
 	root := newRoot(genericiooptions.NewTestIOStreamsDiscard())
 	for _, path := range []string{"volume repository", "snapshot restore", "snapshot restore-from", "volume restore"} {
@@ -22,6 +22,7 @@ func TestRecoveryCommandsShareAScope(t *testing.T) {
 	}
 }
 
+// connection.Scopes assigns scopes by command path, so renaming a command could silently change its scope.
 func TestScopesNameCommands(t *testing.T) {
 	paths := map[string]bool{}
 	for _, cmd := range allCommands(newRoot(genericiooptions.NewTestIOStreamsDiscard())) {
@@ -35,6 +36,8 @@ func TestScopesNameCommands(t *testing.T) {
 	}
 }
 
+// These commands work on the local directories. Ignoring --context would affect another cluster than the user meant.
+// failed (troupe_test.go) checks the exit code and standard error.
 func TestHostCommandsRefuseKubeconfigFlags(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

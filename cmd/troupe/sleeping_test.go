@@ -8,7 +8,8 @@ import (
 )
 
 // A sleeping workload was scaled to zero while idle. Commands that need a pod must say so instead of waiting for one.
-// No controller runs here, so the test sets the annotations itself.
+// No controller runs here, so the test sets the annotations itself. has (troupe_test.go) expects success; failed
+// expects an exit code and texts on standard error.
 func TestContainerCommandsReportASleepingWorkload(t *testing.T) {
 	t.Parallel()
 	s := apiservertest.Start(t, containers(t))

@@ -15,7 +15,8 @@ import (
 )
 
 // The user ann has permissions only in the namespace default. No output or error may reveal whether the namespace other
-// and its objects exist.
+// and its objects exist. The test compares her outputs before and after they are created, with ages removed. pod
+// (troupe_test.go) is the manifest of the pod "one".
 func TestATenantsOutputDoesNotDependOnAnotherNamespace(t *testing.T) {
 	t.Parallel()
 	s := apiservertest.Start(t, nil)

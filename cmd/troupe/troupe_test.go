@@ -100,6 +100,8 @@ metadata: {name: one, labels: {app: one}}
 spec: {nodeName: n1, containers: [{name: c, image: busybox, args: [sleep, "9"]}]}
 `
 
+// The API server has no controllers, so the ReplicationController gets no pods. containers (streams_test.go) fakes the
+// runtime: every log is "log of POD/CONTAINER", and exec runs the command on the host.
 func TestKubectlsVerbs(t *testing.T) {
 	t.Parallel()
 	s := apiservertest.Start(t, containers(t))
@@ -199,7 +201,7 @@ func TestNoAgent(t *testing.T) {
 	troupe(t, socket, "", "create", "configmap", "c", "--from-literal=a=b", "--dry-run=client", "-o", "yaml").has(t, "kind: ConfigMap")
 }
 
-// Shell scripts replace trouped. "troupe up" must report the agent's exit status and output.
+// Shell scripts replace trouped, the agent's binary. "troupe up" must report their exit status and output.
 func TestAnAgentThatDoesNotComeUp(t *testing.T) {
 	dir := t.TempDir()
 	agent := filepath.Join(dir, "trouped")

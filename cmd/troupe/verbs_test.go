@@ -96,6 +96,7 @@ func buildCLI(t *testing.T) (dir string) {
 	return dir
 }
 
+// newSession starts an API server with one ready node, n1, and writes files to the shell's working directory.
 func newSession(t *testing.T, bin string, files []txtar.File, withControllers bool) *session {
 	t.Helper()
 	start, timeout := apiservertest.Start, time.Duration(0)

@@ -29,6 +29,7 @@ func TestAnAgentRefusesForeignResources(t *testing.T) {
 	if o, err = parse(nil); err != nil || o.CgroupParent != "troupe" || o.ContainerdNamespace != "troupe" {
 		t.Errorf("without flags: %+v, %v", o, err)
 	}
+	// The last two flags overlap the default ranges: 10.244.0.0/16 for pods, and 10.96.0.0/16 for Services.
 	for _, flag := range []string{
 		"--containerd-namespace=k8s.io", "--containerd-namespace=moby", "--cgroup-parent=/", "--cgroup-parent=..", "--cgroup-parent=system.slice",
 		"--cgroup-parent=kubepods/x", "--data-dir=", "--run-dir=/run", "--service-cidr=10.244.16.0/20", "--pod-cidr=10.0.0.0/8",
@@ -39,6 +40,7 @@ func TestAnAgentRefusesForeignResources(t *testing.T) {
 	}
 }
 
+// Neither sets the read limit or the pod range, so 400 and 10.244.0.0/16 are the defaults.
 func TestFlagsOverrideTheFile(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "c.yaml")
@@ -61,6 +63,7 @@ func TestFlagsOverrideTheFile(t *testing.T) {
 	if err == nil || strings.Count(err.Error(), "\n") != 1 || !strings.Contains(err.Error(), file+":1: ") || !strings.Contains(err.Error(), file+":2: podCIDR") {
 		t.Errorf("got %v, want errors for the lines 1 and 2", err)
 	}
+	// A node name must be in lower case, and a socket's path can have at most 107 bytes.
 	for _, args := range [][]string{{"--config", file + ".none"}, {"--name=N"}, {"what"}, {"--socket", "/" + strings.Repeat("x", 107)}, {"--log-level=loud"}} {
 		if _, err := parse(args); err == nil {
 			t.Errorf("%v: no error", args)
@@ -71,6 +74,7 @@ func TestFlagsOverrideTheFile(t *testing.T) {
 func TestTheServiceRangeCannotChange(t *testing.T) {
 	dir := t.TempDir()
 	args := []string{"--name=n1", "--data-dir", dir + "/data", "--run-dir", dir + "/run"}
+	// start checks the flags against the saved settings and then saves them, as a starting agent does.
 	start := func(more ...string) error {
 		o, err := parse(append(args, more...))
 		if err != nil {

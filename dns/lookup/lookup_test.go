@@ -2,9 +2,12 @@ package lookup
 
 import "testing"
 
+// A pod's resolver tries a name with each search domain in turn. Merge must reduce those queries to one lookup, with
+// the name that the app used. A single label is taken for a Service, so an upstream failure still means NotFound.
 func TestMerge(t *testing.T) {
 	searches := []string{"team.svc.cluster.local", "svc.cluster.local", "cluster.local", "lan"}
-	// search fails at each step before the last.
+	// search returns the first steps queries for name; the fifth is the name itself. The last one has the result last,
+	// and the others NotFound, the zero value.
 	search := func(name string, steps int, last Result) (all []Query) {
 		for _, suffix := range []string{".team.svc.cluster.local", ".svc.cluster.local", ".cluster.local", ".lan", ""}[:steps] {
 			all = append(all, Query{Name: name + suffix})

@@ -18,7 +18,8 @@ func (discardWriter) WriteMsg(m *dns.Msg) error {
 	return err
 }
 
-// BenchmarkAnswer compares the server ("ours") with the lower bound of a map lookup and encoding ("bare").
+// BenchmarkAnswer compares the server ("ours") with the lower bound of a map lookup and encoding ("bare"). The query is
+// for a ClusterIP Service in testZone (server_test.go), so nothing is forwarded.
 func BenchmarkAnswer(b *testing.B) {
 	s := newTestServer(b, Config{})
 	q := query("web.default.svc.cluster.local.", dns.TypeA)

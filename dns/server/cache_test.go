@@ -12,7 +12,8 @@ import (
 var began = time.Date(2026, 1, 2, 3, 0, 0, 0, time.UTC)
 
 // A response is cached for its lowest TTL, and at most for maxTTL (30 s). A negative response needs an SOA record,
-// whose minimum field also counts (RFC 2308). The two numbers after soa are its TTL and that field.
+// whose minimum field also counts (RFC 2308). The two numbers after soa are its TTL and that field. SERVFAIL is cached
+// for one second, and 0 means that the response is not cached.
 func TestCacheTTL(t *testing.T) {
 	const soa = "example.com. %d IN SOA ns.example.com. root.example.com. 1 2 3 4 %d"
 	message := func(rcode int, answer, authority string, ttls ...any) *dns.Msg {
@@ -51,6 +52,7 @@ func TestCacheTTL(t *testing.T) {
 	}
 }
 
+// The TTL drops by whole seconds, and the record's name is spelled as in the client's query, "A.".
 func TestTTLCountsDown(t *testing.T) {
 	c := newCache()
 	q := question{name: "a.", qtype: dns.TypeA}

@@ -14,7 +14,9 @@ import (
 )
 
 // startResolver (server_test.go) starts a mock upstream resolver, whose callback fills in the response m to the query
-// q. The first upstream is the primary, and the second is the fallback.
+// q. The first upstream is the primary, and the second is the fallback. dropQuery as the callback sends no response.
+// The server under test has one relevant Service, web, at 10.96.1.1, and find(".") returns its route for all external
+// names.
 
 // The addresses in the responses, which show which resolver has responded.
 const primaryIP, fallbackIP = "192.0.2.1", "192.0.2.2"
@@ -77,6 +79,7 @@ func TestOnlyTheFailedQueryGoesToTheFallback(t *testing.T) {
 	}
 }
 
+// The health check queries ".". The primary never responds to that, so it must recover through ordinary queries.
 func TestUnreachableResolverIsTriedLastUntilItRecovers(t *testing.T) {
 	t.Parallel()
 	var recovered atomic.Bool
@@ -132,7 +135,7 @@ func TestLostQueryIsRetransmitted(t *testing.T) {
 }
 
 // Despite each kind of malformed or stray UDP packet, the client gets all records, if necessary through a retry over
-// TCP.
+// TCP. 100 records exceed the 1,232 bytes that the server advertises, and a DNS header has 12 bytes.
 func TestSloppyUDPResponses(t *testing.T) {
 	pack := func(m *dns.Msg) []byte {
 		packet, err := m.Pack()

@@ -10,7 +10,8 @@ import (
 )
 
 // FuzzPacket sends arbitrary packets. Any response must be well-formed, and the server must still
-// answer the next query.
+// answer the next query. In its zone (server_test.go), the Service web has one address, and the headless Service many
+// has 100.
 func FuzzPacket(f *testing.F) {
 	packed := func(m *dns.Msg) []byte {
 		b, err := m.Pack()

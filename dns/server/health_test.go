@@ -7,6 +7,9 @@ import (
 	"github.com/miekg/dns"
 )
 
+// The upstream resolver counts as failing after minFailures (3) failures, if the latest query and most recent names
+// have failed. The mock from startResolver (server_test.go) responds with SERVFAIL to all names but one. Forget resets
+// the statistics.
 func TestFailingUpstreams(t *testing.T) {
 	upstream := startResolver(t, func(m, q *dns.Msg) {
 		if q.Question[0].Name != "works.example." {
@@ -33,6 +36,7 @@ func TestFailingUpstreams(t *testing.T) {
 	expect(0)
 }
 
+// A nil response means that no resolver has responded. Unlike an error response, that counts even for a single name.
 func TestFailingUpstreamsExpire(t *testing.T) {
 	var all outcomes
 	now := time.Now()

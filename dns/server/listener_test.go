@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// With a limit of four, 127.0.0.2 gets two of its four connections. The listener closes the others, and accepts
-// 127.0.0.3.
+// One client can have half of the limit of four, so 127.0.0.2 gets two of its four connections. The listener closes the
+// others, and accepts 127.0.0.3.
 func TestOneClientCannotTakeAllConnections(t *testing.T) {
 	packets, connections := listenOnLoopback(t)
 	defer packets.Close()

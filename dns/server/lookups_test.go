@@ -11,6 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/dns/lookup"
 )
 
+// The server logs each pod's latest queries for diagnosis, with names in lower case and without the final dot. After
+// ForgetClient, even a query that was still in progress must not show up for the next pod with that IP.
 func TestEachClientHasItsOwnBoundedQueryLog(t *testing.T) {
 	var s Server
 	quiet, busy, now := netip.MustParseAddr("10.244.0.2"), netip.MustParseAddr("10.244.0.3"), time.Now()

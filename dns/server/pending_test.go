@@ -13,7 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/api/dockercompat"
 )
 
-// A query for an alias without addresses gets an address that arrives while it waits, and fails if none does.
+// An alias is an extra name for a Service, like a Docker network alias. While a headless Service has no endpoints, a
+// query for its alias waits. It gets an address that arrives meanwhile, and fails if none does. The argument of Done is
+// the zone's version; testZone (server_test.go) is version 1.
 func TestQueryWaitsForTheFirstAddressOfAnAlias(t *testing.T) {
 	s := newTestServer(t, Config{})
 	e := testZone().Edit()

@@ -54,6 +54,7 @@ func TestCustomRecordsAndUpstreams(t *testing.T) {
 		"megacorp.":                       "NOERROR 192.0.2.1",
 	})
 	expect(dns.TypeAAAA, map[string]string{"nas.corp.": "NOERROR"})
+	// This removes the records. An upstream without a domain replaces the host's resolver.
 	customize("", lab)
 	expect(dns.TypeA, map[string]string{"nas.corp.": "NOERROR 192.0.2.3", "megacorp.": "NOERROR 192.0.2.3"})
 }

@@ -281,6 +281,7 @@ func TestClusterNames(t *testing.T) {
 	}
 }
 
+// The Service's 100 addresses exceed udpSize (1,232 bytes), so only TCP returns all of them.
 func TestResponseSizeLimits(t *testing.T) {
 	_, addr := start(t, Config{})
 	const name = "many.default.svc.cluster.local."
@@ -364,6 +365,7 @@ func TestForwardedResponsesAreCached(t *testing.T) {
 		}
 		send(t, "udp", addr, query("fleeting.example.com.", dns.TypeA))
 	}
+	// www is forwarded once for each query type. fleeting has TTL 0, so it is never cached.
 	for name, want := range map[string]int{"www.example.com.": 2, "none.example.com.": 1, "fleeting.example.com.": 3} {
 		if n := up.queried(name); n != want {
 			t.Errorf("%s was forwarded %d times, want %d", name, n, want)
@@ -421,6 +423,7 @@ func TestExternalNameTargetIsForwarded(t *testing.T) {
 	}
 }
 
+// The mock truncates UDP responses to 512 bytes, so the server needs a second query, over TCP.
 func TestALongAnswerIsFetchedOverTCP(t *testing.T) {
 	up := startResolver(t, exampleZone(t))
 	_, addr := start(t, Config{Upstreams: upstreams(up)})
@@ -433,7 +436,8 @@ func TestALongAnswerIsFetchedOverTCP(t *testing.T) {
 // dropQuery makes a mockResolver send no response.
 func dropQuery(m, q *dns.Msg) { m.Id = q.Id + 1 }
 
-// After one rejection, later queries omit EDNS from the start.
+// After one rejection, later queries omit EDNS from the start. www takes the expected total of queries for that name: a
+// lookup that starts with EDNS needs two. So does the long response, first over UDP and then over TCP.
 func TestAResolverWithoutEDNS(t *testing.T) {
 	for what, refuse := range map[string]func(m, q *dns.Msg){
 		"FORMERR without a question": func(m, _ *dns.Msg) { m.Rcode, m.Question = dns.RcodeFormatError, nil },
@@ -544,6 +548,7 @@ func TestRunCanBeRepeatedAfterThePortWasInUse(t *testing.T) {
 func TestPanicFailsOnlyOneQuery(t *testing.T) {
 	log := &logBuffer{}
 	s := newTestServer(t, Config{Log: slog.New(slog.NewTextHandler(log, nil))})
+	// Without routes, forwarding a query dereferences a nil pointer.
 	s.routes.Store(nil)
 	addr := s.config.Addr.String()
 	run(t, s)
@@ -595,6 +600,7 @@ func TestQueriesWaitForTheFirstZone(t *testing.T) {
 	}
 }
 
+// Only one in sampleEvery (16) queries is timed, but all 17 must be counted.
 func TestQueriesAreCounted(t *testing.T) {
 	s := newTestServer(t, Config{})
 	for range sampleEvery + 1 {

@@ -10,7 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/api/dockercompat"
 )
 
-// A Service's aliases exist only below its namespace, hide no name that Kubernetes defines, and follow its changes.
+// An alias is an extra name for a Service, like a Docker network alias. Aliases exist only below the Service's
+// namespace, hide no name that Kubernetes defines, and follow its changes. The helpers (zone_test.go) create Services
+// in default, and NoService deletes one. "pending" marks a Service with aliases that has no endpoints yet.
 func TestServiceAliases(t *testing.T) {
 	e := New(options()).Edit()
 	add := func(s *corev1.Service, aliases string) {

@@ -15,6 +15,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
+// A Zone is immutable, and Edit starts its next version. Service and Slice add or replace an object, and NoService and
+// NoSlice delete one. The argument of Done becomes the SOA serial number.
+
 var update = flag.Bool("update", false, "regenerate the golden file")
 
 func options() Options {
@@ -231,7 +234,8 @@ func dumpZone(z *Zone) string {
 	return b.String()
 }
 
-// FuzzEdit compares an incrementally edited zone with one that is built from the final objects.
+// FuzzEdit compares an incrementally edited zone with one that is built from the final objects. Each pair of bytes is
+// one edit: the first selects the operation, and the second the names and addresses.
 func FuzzEdit(f *testing.F) {
 	f.Add([]byte{0, 1, 9, 17, 40, 3, 80, 200, 5, 6, 7, 250, 31, 12})
 	f.Add([]byte("a service that comes after its slices, and goes before them"))

@@ -5,8 +5,12 @@ import (
 	"time"
 )
 
+// A Destination counts a pod's TCP connection attempts to one address, and their responses. The difference counts as
+// unanswered only if the last attempt is over a second later than the last response. One or two missing responses are
+// ignored while the last attempt is less than a second old.
 func TestUnanswered(t *testing.T) {
 	now := time.Now()
+	// ago returns count packets, of which the last was that many seconds ago.
 	ago := func(count int64, seconds time.Duration) Events { return Events{count, now.Add(-seconds * time.Second)} }
 	for name, c := range map[string]struct {
 		Destination

@@ -20,6 +20,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// Start adds the nftables table troupe-connections to a pod's network namespace. Its sets, such as attempted4, count
+// the pod's TCP connection attempts and their responses by destination, and Read returns them. A pod with NET_ADMIN can
+// change the sets, so Read must not trust them.
+
 func check(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
@@ -54,6 +58,8 @@ func connect(t testing.TB, l net.Listener) (client, server net.Conn) {
 	return client, server
 }
 
+// Port 80 accepts, 81 is closed, and a firewall rule drops packets for 82. The reset that ends the accepted connection
+// must not count as a refusal.
 func TestOutcomesAreRecorded(t *testing.T) {
 	netns, before := enterNewNetwork(t), time.Now().Add(-time.Minute)
 	if _, err := Read(netns); err == nil {
@@ -147,6 +153,7 @@ func TestMalformedUserDataIsIgnored(t *testing.T) {
 	}
 }
 
+// A genuine set has at most MaxDestinations (128) elements.
 func TestAnOversizedSetIsRejected(t *testing.T) {
 	netns := enterNewNetwork(t)
 	shell(t, `nft "table inet troupe-connections { set attempted4 { type inet_service; elements = { $(seq -s, 5000) }; }; }"`)

@@ -29,7 +29,8 @@ var passage = netproxy.Passage{
 	DNS: netip.MustParseAddr("10.98.0.10"), Ingress: []uint16{443}, Kubelet: 10250,
 }
 
-// testNode is a host with one pod and an external host on its link, each in a network namespace.
+// testNode is a host with one pod and an external host on its link, each in a network namespace. The host is 192.0.2.1
+// and listens on the ports 22, 53 and 443. The pod, 10.99.0.5, and the external host, 192.0.2.2, listen on port 80.
 type testNode struct {
 	t                   *testing.T
 	host, pod, external netns.NsHandle
@@ -131,6 +132,8 @@ func (m *testNode) tryRequiredPaths(wantOpen bool) map[string]error {
 	}
 }
 
+// admit adds the allow rules. In the result, Made lists the firewalls that got new rules, and Left those that could not
+// be changed.
 func (m *testNode) admit(f *firewall.Firewalls) netproxy.Admission {
 	m.t.Helper()
 	done, err := f.Admit(m.t.Context(), passage)
@@ -263,6 +266,7 @@ func TestAllowRulesInHostFirewalls(t *testing.T) {
 			if again := m.admit(f); len(again.Made) > 0 {
 				t.Errorf("the second Admit added rules again: %v", again.Made)
 			}
+			// Look is a dry run of Admit.
 			if seen, err := f.Look(t.Context(), netproxy.Passage{Pods: passage.Pods, Pods6: passage.Pods6, DNS: passage.DNS}); err != nil || len(seen.Made) > 0 {
 				t.Errorf("a check that does not know the ingress's ports misses rules in %v: %v", seen.Made, err)
 			}

@@ -21,11 +21,13 @@ func TestTableTracksHoldChains(t *testing.T) {
 			table, notified := hold.Track(kernel, func() error { return unsupported }), 0
 			table.Notify(func() { notified++ })
 			rules := ruleset.Compute(&corev1.Service{Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.20", Ports: []corev1.ServicePort{{Port: 80}}}}, nil, "n1", "")
+			// true holds connections even if an endpoint is ready.
 			rules.Hold(true)
 			chain, plan := rules.Ports[0].HoldChain(), ruleset.NewPlan(ruleset.Env{}, ruleset.NewRules())
 			if _, _, err := plan.Set("web", rules); err != nil {
 				t.Fatal(err)
 			}
+			// Repair returns the change from the given rules, here none, to the planned ones.
 			if err := table.Change(t.Context(), plan.Repair(ruleset.NewRules())); err != nil {
 				t.Fatal(err)
 			}
@@ -36,6 +38,7 @@ func TestTableTracksHoldChains(t *testing.T) {
 			if found, err := restarted.Read(t.Context()); err != nil || !restarted.Holds(chain) || !plan.Repair(found).Empty() {
 				t.Errorf("a restarted agent does not adopt the chain (error: %v)", err)
 			}
+			// An empty Service deletes the rules.
 			removal, _, _ := plan.Set("web", ruleset.Service{})
 			if err := table.Change(t.Context(), removal); err != nil || table.Holds(chain) || notified != 2 {
 				t.Errorf("after the removal: error %v, holds: %t, %d notifications; want nil, false, 2", err, table.Holds(chain), notified)

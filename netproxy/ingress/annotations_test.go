@@ -21,7 +21,9 @@ import (
 
 // serve (served_test.go) runs the real proxy for some objects, and site("NAMESPACE/NAME", "HOST/PATH") is an Ingress.
 // An annotation without a prefix is ingress-nginx's. An exchange is "REQUEST | HEADER => LINE | !TEXT": the response
-// has each LINE and no TEXT. Lines that start with "got" show what the backend received.
+// has each LINE and no TEXT. Lines that start with "got" show what the backend received. Every Ingress leads to the
+// Service web, with port 80, target port 8080 and the endpoint 10.0.0.1. The proxy trusts X-Forwarded-For, and a POST
+// has a body of 4 bytes. ann is an htpasswd line for ann:password, and secret takes a name, a key and a value.
 
 const (
 	router  = ingressapi.TraefikPrefix + "router."
@@ -56,6 +58,7 @@ func TestAnnotations(t *testing.T) {
 			"GET http://shop/" + inside + " => 200", "GET http://shop/ => 401", "GET http://ann:password@shop/ => 200",
 		},
 		{
+			// As in nginx, a burst of 1 is in addition to the first request, so the third request is refused.
 			"/", "limit-rpm=1 limit-burst-multiplier=1 limit-whitelist=10.0.0.0/8", "", open, open, closed + " | Retry-After: 60", "GET http://shop/" + outside + " => 200",
 			"GET http://shop/" + inside + " => 200", "GET http://shop/" + inside + " => 200", "GET http://shop/" + inside + " => 200",
 		},
@@ -118,6 +121,7 @@ func TestAnnotations(t *testing.T) {
 	}
 }
 
+// A Service port named https implies TLS only for an Ingress with Traefik's annotations.
 func TestBackendSettings(t *testing.T) {
 	secure := service("a/web")
 	secure.Spec.Ports[0].Name = "https"
@@ -221,7 +225,7 @@ func TestCookieAffinity(t *testing.T) {
 }
 
 // A Secret that the Ingress names always wins. The default certificate replaces the built-in one (ingress.invalid),
-// and the automatic Secret tls-HOST of a host that it covers.
+// and the automatic Secret tls-HOST of a host that it covers. "tls:HOSTS:SECRET" is a TLS entry of the Ingress.
 func TestTheDefaultCertificate(t *testing.T) {
 	certificate := func(name, host string) *corev1.Secret {
 		chain, key, err := cert.GenerateSelfSignedCertKey(host, nil, nil)
@@ -241,6 +245,8 @@ func TestTheDefaultCertificate(t *testing.T) {
 	s.expect("GET https://unknown/ => certificate ingress.invalid", "GET https://auto.a.org/ => certificate auto.a.org")
 }
 
+// slice is an EndpointSlice of the namespace's Service web, and "!" marks an unready endpoint. Flush(false) returns
+// only the changes to the routing table.
 func TestThePodsOfAServiceCanBeTrustedProxies(t *testing.T) {
 	w := newWorld(t, site("a/shop", "shop/"), slice("a/web-1", "10.0.0.1"), slice("tunnel/web-1", "10.0.0.2"))
 	ranges, services := ingress.ParseTrustedProxies("192.0.2.0/24, tunnel/web")

@@ -13,8 +13,8 @@ import (
 )
 
 // A Traefik forwardAuth Middleware copies headers from the login server's response to the app. These can be
-// credentials, so the Middleware's namespace, sso, must consent to its use by others. using("sso-login") refers to the
-// Middleware sso/login. For withLogin and signedIn, see forwardauth_test.go.
+// credentials, so the Middleware's namespace, sso, must consent to its use by others. site("a/shop", "shop/") is an
+// Ingress in the namespace a, and using("sso-login") makes it refer to the Middleware sso/login.
 
 func loginWith(fields string) *api.Custom {
 	return middleware("sso/login", "forwardAuth: {address: 'http://web/check', "+fields+"}")
@@ -28,7 +28,8 @@ func loginSharedWith(namespaces string) *api.Custom {
 }
 
 // An existing Ingress keeps working without consent, and only reports a problem. A list that omits its namespace
-// closes it with a 503.
+// closes it with a 503. withLogin (forwardauth_test.go) runs the proxy and a login server, which accepts the request
+// signedIn and returns "X-User: ann". "got" marks what the app has received.
 func TestAStoredReferenceToCredentialsWorksUntilTheOwnerListsNamespaces(t *testing.T) {
 	s := withLogin(t, annotated(site("a/shop", "shop/"), using("sso-login")), loginSharedWith(""))
 	s.expect(signedIn + " => got X-User: ann")
@@ -41,6 +42,7 @@ func TestAStoredReferenceToCredentialsWorksUntilTheOwnerListsNamespaces(t *testi
 }
 
 // The admission check must catch whichever write completes the reference: the Ingress, the Middleware or a chain.
+// Headers that only describe the user, as in profile, need no consent.
 func TestANewReferenceToCredentialsNeedsConsent(t *testing.T) {
 	type objects = []api.Object
 	const allowed, unlisted = "<nil>", "must list the namespace a"

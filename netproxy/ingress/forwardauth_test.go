@@ -15,7 +15,9 @@ import (
 
 // With forward authentication, the proxy checks each request with a login server before it passes it to the app.
 // site("NAMESPACE/NAME", "HOST/PATH") is an Ingress. expect takes "REQUEST | HEADER => LINE | !TEXT": the response has
-// each LINE and no TEXT. Lines that start with "got" show what a backend received.
+// each LINE and no TEXT. Lines that start with "got" show what a backend received. An Ingress leads to the Service web
+// of its namespace, with port 80 and target port 8080. The rule "/" has no host, and "default" is a default backend.
+// using("sso-login") refers to the Middleware sso/login, and inside makes the client 10.1.1.1.
 
 const (
 	signedIn = "GET http://shop/x | Verdict: 202" // a request that the login server accepts
@@ -40,6 +42,8 @@ func withLogin(t *testing.T, objects ...api.Object) *served {
 	return s
 }
 
+// As in ingress-nginx, the login server's 2xx admits a request, 401 redirects to auth-signin, 403 is passed on, and
+// anything else causes a 500. A client cannot supply the auth-response-headers itself. A POST has a body of 4 bytes.
 func TestForwardAuthenticationByAnnotation(t *testing.T) {
 	s := withLogin(t, annotated(site("a/shop", "shop/"), "auth-url=http://web.sso.svc.cluster.local/check?host=$host",
 		"auth-signin=https://login/start", "auth-response-headers=x-user, X-Groups,X-Asked"))
@@ -58,6 +62,7 @@ func TestForwardAuthenticationByAnnotation(t *testing.T) {
 	s.expectProblems("a/shop", "AuthServerUnreachable")
 }
 
+// As in Traefik, a refusal is relayed to the client. So the first exchange's "got" lines are those of the login server.
 func TestForwardAuthenticationByMiddleware(t *testing.T) {
 	s := withLogin(t, annotated(site("a/shop", "shop/"), using("sso-login")),
 		middleware("sso/login", "forwardAuth: {address: 'http://web/check', trustForwardHeader: true, authResponseHeadersRegex: '^X-', addAuthCookiesToResponse: [session]}"))
@@ -91,6 +96,7 @@ func TestAnotherNamespacesLoginHostAtTheIngress(t *testing.T) {
 		t.Fatalf("the ingress has the addresses %v", u.Addresses.Ingress)
 	}
 	s.expect(signedIn+" => 200", "GET http://shop/"+inside+" => 401 | got X-Forwarded-For: 10.1.1.1 | got X-Forwarded-Host: shop")
+	// An authentication request passes no allowlist, and is never served by a default backend or a rule without a host.
 	s.put(annotated(login.DeepCopy(), "allowlist-source-range=0.0.0.0/0"))
 	s.expect(signedIn + " => 403")
 	s.put(site("sso/login", host+"/other", "default"))
@@ -145,6 +151,7 @@ func TestClaimingAHostDoesNotReplaceAnExternalAuthServer(t *testing.T) {
 
 	s.put(annotated(site("a/shop", "shop/"), "auth-url=https://web.sso:80/check")) // a public name that is also a Service's
 	s.expectProblems("a/shop", "AuthServerUnreachable")
+	// The two backends are those of the two Ingresses.
 	if s.flush(); len(s.backends) != 2 {
 		t.Errorf("the Service has become the server: %v", s.backends)
 	}

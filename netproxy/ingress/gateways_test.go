@@ -13,7 +13,8 @@ import (
 )
 
 // Nodes get each Gateway as a ConfigMap with its translated listeners and hosts. Here "own" has its own address, and
-// "shared" uses the nodes' addresses. A scope is the set of hosts that one port of one Gateway serves.
+// "shared" uses the nodes' addresses. A scope is the set of hosts that one port of one Gateway serves. Flush returns
+// the changes to the proxy's routing table or, with reset, the whole table. A nil entry is a deletion.
 func TestThePlanFollowsGateways(t *testing.T) {
 	secret := api.Key{Resource: api.Secrets, Namespace: "certs", Name: "tls"}
 	objects := map[api.Key]api.Object{secret: &corev1.Secret{Data: map[string][]byte{corev1.TLSCertKey: []byte("chain")}}}

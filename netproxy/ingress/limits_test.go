@@ -19,7 +19,9 @@ import (
 )
 
 // All namespaces share a node's proxy, so what one can make it hold is limited. site (fixture_test.go) builds an
-// Ingress from rules such as "HOST/PATH" and "tls:HOST:SECRET". expect takes "REQUEST => STATUS".
+// Ingress from rules such as "HOST/PATH" and "tls:HOST:SECRET". expect takes "REQUEST => STATUS". A namespace can have
+// 20,000 rules, 4 MiB of text, and regular expressions with a total size of 50,000, of which a{900} takes about 900.
+// ann is an htpasswd line for ann:password, and open expects a 200 for http://shop/x.
 
 // numbered returns n copies of format, with "#" replaced by 0 to n-1.
 func numbered(format string, n int) (all []string) {
@@ -89,6 +91,7 @@ func allocated(t *testing.T, objects ...api.Object) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
+// Sixteen times the input may allocate up to 32 times as much. Quadratic growth would be 256 times.
 func TestCostGrowsNoFasterThanInput(t *testing.T) {
 	const small, factor = 25, 16
 	for seed := range uint64(30) {
@@ -111,7 +114,8 @@ func TestCostGrowsNoFasterThanInput(t *testing.T) {
 	}
 }
 
-// These inputs multiply by their meaning, so only the limits bound them.
+// These inputs multiply by their meaning, so only the limits bound them. The Ingress has an allowlist, so its hosts
+// respond with 503 instead of falling through to an unprotected rule.
 func TestAnIngressBeyondTheLimitIsCheapAndClosed(t *testing.T) {
 	hosts := numbered("h#/", 500)
 	for name, ing := range map[string]*networkingv1.Ingress{
@@ -144,6 +148,7 @@ func TestAnIngressBeyondTheLimitClosesNoOtherNamespacesRoutes(t *testing.T) {
 	s.expect(open, "GET http://shop/y => 503")
 }
 
+// Each file has about 100 KB. The first 32 fit into the 4 MiB, but all 50 do not.
 func TestANamespacesPasswordsAreBounded(t *testing.T) {
 	w, file := newWorld(t), strings.Join(numbered("u#"+ann, 2500), "\n")
 	for i, name := range numbered("s#", 50) {

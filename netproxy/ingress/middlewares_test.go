@@ -13,7 +13,9 @@ import (
 // The expected results are Traefik's, according to its source code.
 // " + " separates the specs of the Middlewares m0, m1 and so on. An exchange is "REQUEST | HEADER => LINE | !TEXT":
 // the response has each LINE and no TEXT, and "got" lines show what the backend received. open and closed expect 200
-// and 503 for /x, and inside makes the client 10.1.1.1.
+// and 503 for /x, and inside makes the client 10.1.1.1. Otherwise the client is 127.0.0.1. A POST has a body of 4
+// bytes, and ann is an htpasswd line for ann:password (served_test.go). An invalid or unsupported Middleware closes the
+// route.
 func TestMiddlewares(t *testing.T) {
 	for _, c := range [][]string{ // the specs in order, and exchanges
 		{"redirectScheme: {scheme: https}", "GET http://shop/x?q => 302 | Location: https://shop/x?q", "POST http://shop/ => 307", "GET https://shop:443/ => 200", "GET http://shop/ | X-Forwarded-Proto: https => 200"},

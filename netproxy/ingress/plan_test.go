@@ -18,8 +18,12 @@ import (
 
 // A Plan computes the proxy's routing table from API objects, which a world (fixture_test.go) feeds to it, oldest
 // first. site("NAMESPACE/NAME", RULE...) is an Ingress, where a rule is "HOST/PATH", "=HOST/PATH" for an exact path,
-// "default" or "tls:HOST:SECRET". expectRules lists a host's rules in the order of matching.
+// "default" or "tls:HOST:SECRET". expectRules lists a host's rules in the order of matching. Each is written as
+// "NAMESPACE/NAME PATH". The backend is the Service web, whose port http has the target port 8080, and the plan is for
+// node n1.
 
+// Exact paths come first, and then longer prefixes. /cart and /cart/ are the same prefix, so the older Ingress wins.
+// For unknown hosts (""), an Ingress with nothing but a default backend wins even if it is younger.
 func TestRulesAreOrderedBySpecificityAndAge(t *testing.T) {
 	younger := site("a/younger", "shop/cart/", "shop/cart/items", "=shop/cart")
 	w := newWorld(t, service("a/web"), site("a/older", "default", "shop/", "shop/cart"), younger, site("b/fallback", "default"))
@@ -30,6 +34,8 @@ func TestRulesAreOrderedBySpecificityAndAge(t *testing.T) {
 	}
 }
 
+// A wildcard also owns the hosts below it, unless they have an older owner. ShareAnnotation lists the other namespaces
+// that can use them.
 func TestTheOldestNamespaceOwnsAHost(t *testing.T) {
 	wildcard, intruder := site("a/wildcard", "*.example.org/"), site("b/intruder", "shop.example.org/cart")
 	w := newWorld(t, service("b/web"), site("c/early", "blog.example.org/"), wildcard, intruder)
@@ -101,7 +107,8 @@ func TestOnlyPodAddressesAreExemptFromLoopDetection(t *testing.T) {
 
 // In endpoints, "!" marks an unready one and "-" a terminating one, which is used only if none is ready. Loopback,
 // link-local and non-IP addresses are ignored. want prints {Address Terminating External Source MinConnect}, and
-// routed is whether the pod 10.0.0.1 is a ready endpoint.
+// routed is whether the pod 10.0.0.1 is a ready endpoint. Pods are named after their IPs. There is no Node with a pod
+// CIDR, so all addresses are External.
 func TestEndpoints(t *testing.T) {
 	pod := &corev1.Pod{ObjectMeta: meta("a/10.0.0.1")}
 	w := newWorld(t, service("a/web"), site("a/shop", "shop/"), pod)

@@ -16,6 +16,10 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
 
+// A world (fixture_test.go) computes the routing table of the proxy on node n1 from objects. site is an Ingress for the
+// Service web, and slice an EndpointSlice of that Service. A pod's UID is its IP, and plan.Routes reports whether that
+// pod is a ready endpoint.
+
 func slice6(name string, endpoints ...string) *discoveryv1.EndpointSlice {
 	s := slice(name, endpoints...)
 	s.AddressType = discoveryv1.AddressTypeIPv6
@@ -89,6 +93,8 @@ func TestWithCNITheProxyUsesTheAddressesThatHostsReport(t *testing.T) {
 	w.expectAddresses("10.244.0.7<10.244.0.1 10.244.0.9<10.244.0.1 172.20.0.5?")
 }
 
+// Trust names the Services whose pods can set X-Forwarded-For. A pod's IPv6 address has the same subnet and host
+// numbers, 3 and 7, as its IPv4 address.
 func TestATrustedPodIsTrustedInBothFamilies(t *testing.T) {
 	w := newWorld(t, service("a/web"), slice("a/web", "10.244.3.7"))
 	w.plan.SetNetwork(ingress.PodNetwork{Mapping: clusternet.Mapping{Pods4: netip.MustParsePrefix("10.244.0.0/16"), Pods6: netip.MustParsePrefix("fd77:1::/56")}})

@@ -7,6 +7,9 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 )
 
+// A world (fixture_test.go) holds objects, each newer than the last. site("NAMESPACE/NAME", "HOST/PATH") is an Ingress,
+// and reasons checks one and returns its problems.
+
 // worldWithSharedHost returns a world with n Ingresses that each have one path of the same host.
 func worldWithSharedHost(t testing.TB, n int) (*world, []*networkingv1.Ingress) {
 	w, all := newWorld(t, service("a/web")), make([]*networkingv1.Ingress, n)
@@ -27,6 +30,7 @@ func TestCheckingAnIngressDoesNotVisitTheOthersOfItsHost(t *testing.T) {
 	}
 }
 
+// Both paths of late are the same prefix as that of all[1]. They must not conflict with each other.
 func TestAPathIsFreedWithItsIngress(t *testing.T) {
 	w, all := worldWithSharedHost(t, 3)
 	late := site("a/late", "shop/1/", "shop/1")

@@ -29,8 +29,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// served is a world whose table the real proxy serves on loopback. The proxy trusts the test's
-// X-Forwarded-For. The Service a/web has a backend that describes each request.
+// served runs the real proxy on loopback, with the routing table that a world (fixture_test.go) computes from API
+// objects. The proxy trusts the test's X-Forwarded-For. The Service a/web has a backend that describes each request.
 type served struct {
 	*world
 	proxy     *server.Server

@@ -10,7 +10,9 @@ import (
 )
 
 // Enabling IPv6 node by node must not interrupt IPv4. Afterwards both families use the same WireGuard peer, also when
-// the relay fails. newSites (plan_test.go) simulates the public servers a and b and three workers behind NATs.
+// the relay fails. newSites (plan_test.go) simulates the public servers a and b and three workers behind NATs. Its
+// argument is a random seed. home and office are at different sites, so a relays for them until it is powered off.
+// failover (10 s) is the time allowed for switching to b.
 func TestIPv6TakesThePathsOfIPv4(t *testing.T) {
 	mapping := clusternet.Mapping{Pods4: netip.MustParsePrefix("10.244.0.0/16"), Pods6: netip.MustParsePrefix("fd77:1::/56")}
 	s := newSites(7)

@@ -13,7 +13,8 @@ import (
 
 // A Plan chooses a node's WireGuard path to each other node: direct, or through a relay. These tests run the plans in
 // a simulated network (sim_test.go). add takes a node's name, its NAT site ("" for a public host) and whether it is a
-// server. A nil plan is a stopped agent, and off is a powered-off node.
+// server. A nil plan is a stopped agent, and off is a powered-off node. cut holds the pairs of nodes that cannot
+// exchange packets, and device is a node's table of WireGuard peers.
 
 // failover is the longest interruption of a path that has an alternative, in virtual time.
 const failover = 10 * time.Second
@@ -23,7 +24,8 @@ type sites struct {
 	a, b, home, home2, office *node
 }
 
-// newSites returns two public servers and three workers behind two NATs, with all paths established.
+// newSites returns two public servers and three workers behind two NATs, with all paths established. home and home2
+// share a LAN. Nodes behind different NATs need a relay, and prefer a to b.
 func newSites(seed uint64) sites {
 	w := newWorld(seed)
 	s := sites{w, w.add("a", "", true), w.add("b", "", true), w.add("home", "home", false), w.add("home2", "home", false), w.add("office", "office", false)}
@@ -46,6 +48,7 @@ func TestPaths(t *testing.T) {
 	s.wantPath(t, s.home, s.home2, "direct")
 	s.wantPath(t, s.home, s.office, "via a") // both have 192.168.1.2
 	s.wantPath(t, s.home2, s.office, "via a")
+	// Nearby lists the servers that a node reaches over a private network.
 	if nearby := s.home.plan.Nearby(); len(nearby) > 0 {
 		t.Errorf("public servers count as nearby: %v", nearby)
 	}
@@ -81,6 +84,7 @@ func TestANATChangesItsAddress(t *testing.T) {
 	s.wantPath(t, s.home, s.office, "via a")
 }
 
+// A worker that is labelled as a relay is preferred even to a running server.
 func TestOnlyServersAndLabelledWorkersRelay(t *testing.T) {
 	s := newSites(4)
 	worker := s.add("worker", "", false)
@@ -113,6 +117,7 @@ func TestAnAgentRestartLosesNoPacket(t *testing.T) {
 	}
 }
 
+// The network drops 20% of all packets. changes counts the updates to a node's WireGuard peers.
 func TestLossChangesNoPath(t *testing.T) {
 	s := newSites(6)
 	s.loss, s.a.changes = 0.2, 0
@@ -122,6 +127,7 @@ func TestLossChangesNoPath(t *testing.T) {
 	}
 }
 
+// dropsLarge simulates an MTU black hole. The first path of home is the one to a.
 func TestTheLossOfLargePacketsIsNoticed(t *testing.T) {
 	s := newSites(9)
 	expect := func(what string, want bool) {

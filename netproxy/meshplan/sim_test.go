@@ -24,6 +24,8 @@ type world struct {
 	rand       *rand.Rand
 }
 
+// node is a simulated host. device holds its WireGuard peers, which outlive an agent restart, and changes counts their
+// updates. next is when its plan runs again.
 type node struct {
 	mesh.Peer
 	site      string     // "" for a public host
@@ -127,7 +129,8 @@ func (w *world) peerFor(n *node, addr netip.Addr) (found *node) {
 	return found
 }
 
-// send carries an inner packet, and returns the node that receives it; nil if it is dropped.
+// send carries an inner packet, and returns the node that receives it; nil if it is dropped. It takes at most two hops,
+// because a path has at most one relay.
 func (w *world) send(at *node, source, to netip.Addr) *node {
 	for range 2 {
 		next := w.peerFor(at, to)
@@ -168,6 +171,8 @@ func (w *world) apply(n *node, c meshplan.Change) {
 	}
 }
 
+// probe delivers a probe and its reply. A node's link address, which ends in .255, tests the direct link, while its
+// mesh address takes the same path as its pods. If the target's agent is down, only an Echo probe gets a reply.
 func (w *world) probe(n *node, p meshplan.Probe) {
 	source := mesh.Address(n.Pods)
 	if p.To.As4()[3] == 255 {

@@ -3,7 +3,8 @@ package meshplan_test
 import "testing"
 
 // home and office are behind different NATs, and both use 192.168.1.0/24 (see newSites). The private address of home2
-// is local only at home, although it also fits the office's subnet. a is a public server.
+// is local only at home, although it also fits the office's subnet. a is a public server. home2 is a second node at
+// home. newSites (plan_test.go) takes a random seed, and run advances the simulation's clock.
 func TestSitesWithTheSameSubnetAreDistinguished(t *testing.T) {
 	s := newSites(1)
 	addr := s.home2.Networks[0].Addr()

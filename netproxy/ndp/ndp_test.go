@@ -19,7 +19,8 @@ var (
 )
 
 // A claim announces that a node holds a floating address, a virtual IP that moves between nodes. It is a neighbor
-// advertisement to all nodes. Generation 0 is a query: a solicitation, which changes no neighbor's cache.
+// advertisement to all nodes. Generation 0 is a query: a solicitation, which changes no neighbor's cache. The expected
+// MAC addresses are those of the address's solicited-node multicast group and of the all-nodes group.
 func TestClaims(t *testing.T) {
 	filter, err := bpf.NewVM(ndp.Filter)
 	if err != nil {

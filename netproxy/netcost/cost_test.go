@@ -16,6 +16,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
+// Total sums the costs of one namespace's objects. TryReplace(old, new) enforces the limits, and Replace ignores them.
+// An empty Cost as old means a creation, and as new a deletion.
+
 type (
 	peers = []networkingv1.NetworkPolicyPeer
 	ports = []networkingv1.NetworkPolicyPort
@@ -60,7 +63,8 @@ func slice(addresses, portCount int) *discoveryv1.EndpointSlice {
 }
 
 // Endpoints that controllers generate have their own limit, so they leave room for custom ones. It is still a limit,
-// because a tenant can forge the controller's label.
+// because a tenant can forge the controller's label. Both limits are 50,000 addresses, and 1,500 objects with 100 each
+// exceed that.
 func TestGeneratedEndpointsCountSeparately(t *testing.T) {
 	subsets := []corev1.EndpointSubset{{Addresses: make([]corev1.EndpointAddress, 100)}}
 	for _, c := range []struct {
@@ -87,7 +91,9 @@ func TestGeneratedEndpointsCountSeparately(t *testing.T) {
 }
 
 // Exactly fit objects stay within a namespace's limit, and the next is rejected with that limit's name. A namespace
-// that is already above the limit can still update its objects.
+// that is already above the limit can still update its objects. fit is the limit divided by one object's cost. The
+// limits are 2,000 policies, 50,000 policyEntries, 2,000 localSelectors, 500 clusterSelectors, 20,000 servicePorts,
+// 100,000 serviceAddresses and 50,000 endpoints. Peers, source ranges and endpoints count once per port.
 func TestEachLimit(t *testing.T) {
 	same := func(o runtime.Object) func(int) runtime.Object { return func(int) runtime.Object { return o } }
 	long := &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{{Values: make([]string, 999)}}}

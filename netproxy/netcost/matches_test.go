@@ -16,7 +16,9 @@ import (
 )
 
 // A match is a pod that a Service port or a distinct NetworkPolicy peer selects. Every node holds an entry for each,
-// so a namespace can have maxMatches (250,000). In the helpers, i is the value of the label "app".
+// so a namespace can have maxMatches (250,000). In the helpers, i is the value of the label "app". Check(old, new,
+// namespaceLabels) is the admission check, and Replace(old, new) records a change; nil means no object. From
+// cost_test.go: appSelector(i) selects app i, and service(ports, sourceRanges) has no selector.
 
 func barePod(i int) *corev1.Pod {
 	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: appSelector(i).MatchLabels}}
@@ -52,7 +54,7 @@ func fill(m *Matches, p *corev1.Pod) (n int) {
 	return n
 }
 
-// The apps 1, 2 and 3 have 1, 10 and 100 pods, and the namespace has the labels of app 7.
+// The apps 1, 2 and 3 have 1, 10 and 100 pods, and the namespace has the labels of app 7. So 111 means all pods.
 func TestWhatCountsAsAMatch(t *testing.T) {
 	expression := func(op metav1.LabelSelectorOperator, values ...string) *networkingv1.NetworkPolicy {
 		return ingressPolicy(peers{{PodSelector: &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{{Key: "app", Operator: op, Values: values}}}}}, nil)
@@ -102,7 +104,7 @@ func TestWhatCountsAsAMatch(t *testing.T) {
 	}
 }
 
-// The namespace of TestTenTimesALargeNamespaceFits, with 10,000 pods.
+// A namespace with 1,000 apps, each with 10 pods, a policy and a Service, must use at most a quarter of the limit.
 func TestTenTimesALargeNamespacesPodsFit(t *testing.T) {
 	var m Matches
 	for i := range 1000 {
@@ -150,6 +152,7 @@ func TestAFullNamespaceOnlyReplacesPods(t *testing.T) {
 	if n := fill(&m, controlledPod(1)); n != 250 {
 		t.Errorf("%d further pods with a controller fit, want 250", n)
 	}
+	// A new leader calls Inherit, which raises the limit only for a namespace that is already above it.
 	m.Inherit(nil)
 	if n := fill(&m, controlledPod(1)); n != 0 {
 		t.Errorf("a new leader accepts %d further pods", n)

@@ -58,6 +58,8 @@ func benchService(n, turn int) ruleset.Service {
 
 var benchEnv = ruleset.Env{Node: "n1", ServiceCIDR: netip.MustParsePrefix("10.96.0.0/16"), ClusterCIDR: netip.MustParsePrefix("10.64.0.0/10")}
 
+// planOf returns the desired rules for that many Services. Repair(NewRules()) on the result is the change that writes
+// them all to an empty table.
 func planOf(b *testing.B, services int) *ruleset.Plan {
 	b.Helper()
 	p := ruleset.NewPlan(benchEnv, ruleset.NewRules())
@@ -157,7 +159,8 @@ func report(b *testing.B, ours, baseline time.Duration) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// BenchmarkConnect compares a connection through a Service with a direct one.
+// BenchmarkConnect compares a connection through a Service with a direct one. Service 0, at 10.96.0.0:80, gets the
+// local listener as its only endpoint.
 func BenchmarkConnect(b *testing.B) {
 	for _, services := range []int{10, 10_000} {
 		b.Run(fmt.Sprint(services), func(b *testing.B) {

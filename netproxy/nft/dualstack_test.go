@@ -19,7 +19,10 @@ import (
 )
 
 // A lab (forward_test.go) is a node with pods and an external host, in network namespaces. Its methods translate IPv4
-// addresses into the family under test. HostPorts.Lead sets a pod's host ports, and removes them if it has none.
+// addresses into the family under test. HostPorts.Lead sets a pod's host ports, and removes them if it has none. The
+// node, l.host, has nodeIP towards l.outside, 198.51.100.1 towards another node, l.others, and gatewayIP towards its
+// pods. servePods starts servers on port 8080 that respond with their pod's IP. published (hostports_test.go) is an
+// IPv4 pod with one host port.
 
 // dualStackPod returns a pod with an IPv4 address and its IPv6 counterpart.
 func dualStackPod(id, ip string, ports ...container.HostPort) container.Published {
@@ -49,6 +52,8 @@ func (l *lab) expectServer(from netns.NsHandle, to, wantServer, wantClient strin
 	}
 }
 
+// Port 81 is on all addresses, 82 only on nodeIP, 83 only in the other IP family, and 84 on 0.0.0.0, which excludes
+// IPv6. A pod that connects to its own host port is masqueraded.
 func TestHostPortsForward(t *testing.T) {
 	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
 		const pod, next = "10.64.0.2", "10.64.0.3"
@@ -79,6 +84,7 @@ func TestHostPortsForward(t *testing.T) {
 			t.Fatal(err)
 		}
 
+		// The client keeps one UDP socket while the port moves to another pod.
 		send := l.sender(l.outside, nodeIP+":8125")
 		expectResponse(t, "the first pod", send, pod)
 		l.publishPod(h, dualStackPod("b", next, udp))
@@ -108,6 +114,7 @@ func TestAddingIPv6LeavesIPv4HostPortsAlone(t *testing.T) {
 	}
 }
 
+// The pod sends from 10.64.0.77, which is not its address. A counter shows whether the node has forwarded that.
 func TestAPodSendsOnlyFromItsIPv6Address(t *testing.T) {
 	const pod, server = "10.64.0.2", "10.64.0.3"
 	l := newLabOf(t, addrtest.IPv6, pod, server)

@@ -19,7 +19,9 @@ import (
 
 // BenchmarkPolicies measures changing one of 1,000 policies on a node with 1,000 pods, from the object to
 // the kernel. It also reports the round-trip time of an established connection between two of those pods,
-// relative to that without policies.
+// relative to that without policies. Policy n lets pod n+1 connect to pod n. In a policyLab (filter_test.go), only the
+// first three pods, localPods, have network namespaces. put stores objects, Arrive marks a pod as local, and write
+// updates the kernel.
 func BenchmarkPolicies(b *testing.B) {
 	const pods = 1000
 	p := newPolicyLab(b, addrtest.IPv4)
@@ -58,6 +60,7 @@ func (p *policyLab) roundTrips() float64 {
 	}
 	var took [2][]time.Duration
 	for turn, r := 0, bufio.NewReader(c); turn < 20; turn++ {
+		// Delete the table. Odd turns then write it again.
 		if err := p.filter.Change(p.t.Context(), nil, nil); err != nil {
 			p.t.Fatal(err)
 		}

@@ -36,7 +36,9 @@ var (
 	bothDirections = []networkingv1.PolicyType{networkingv1.PolicyTypeIngress, networkingv1.PolicyTypeEgress}
 )
 
-// policyLab is a lab with network policies. Pods have their IPv4 addresses as names, in either family.
+// policyLab is a lab with network policies. Pods have their IPv4 addresses as names, in either family. A lab
+// (forward_test.go) is a node and its pods in network namespaces. otherPod is on another node, so this node does not
+// enforce its policies, and outsideIP is an external host. wanted computes the rules, and held is what the kernel has.
 type policyLab struct {
 	*lab
 	*rand.Rand
@@ -208,6 +210,7 @@ func filterMatchesPolicySemantics(t *testing.T, f addrtest.Family) {
 // The pod cannot evade it with another source address.
 func TestTrafficExemptFromPolicies(t *testing.T) { addrtest.Run(t, trafficExemptFromPolicies) }
 
+// The policy covers the namespace a, and the third pod is in b. The policy's name has the maximum length.
 func trafficExemptFromPolicies(t *testing.T, f addrtest.Family) {
 	p := newPolicyLab(t, f)
 	isolated, unrestricted := localPods[0], localPods[2]

@@ -43,6 +43,8 @@ type pluginLab struct {
 	sockets map[int]net.PacketConn
 }
 
+// newPluginLab uses a bridge if bridged is set, and otherwise routed veth pairs. Pod n has the addresses 10.64.0.n and
+// fd64::n, and listens on UDP port 80.
 func newPluginLab(t *testing.T, bridged bool) *pluginLab {
 	l := &pluginLab{&lab{t: t}, map[int]netns.NsHandle{}, map[int]net.PacketConn{}}
 	const noDAD = "echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad"
@@ -113,6 +115,7 @@ func (l *pluginLab) enforce(dualStack bool) {
 				l.t.Fatal(err)
 			}
 			if !dualStack {
+				// The plugin has given the pod an IPv6 address that the IPv4 cluster does not know.
 				link.Unlisted6 = netip.MustParseAddr(fmt.Sprint("fd64::", n))
 			}
 			found = append(found, link)
@@ -173,11 +176,13 @@ func (d datagram) send(link int, text string) error {
 	return errors.Join(err, unix.Sendto(fd, packet, 0, to))
 }
 
+// taggedFrame returns a broadcast Ethernet frame with an 802.1Q tag for VLAN 0, which holds a datagram to port 80.
 func taggedFrame(source, destination netip.Addr, text string) []byte {
 	ethernet := slices.Concat(slices.Repeat([]byte{0xff}, 6), []byte{2, 0, 0, 0, 0, 9, 0x81, 0, 0, 0, 8, 0})
 	return append(ethernet, udpPacket(source, destination, 99, 80, text)...)
 }
 
+// udpPacket returns an IPv4 packet with a UDP datagram. from and to are the ports.
 func udpPacket(source, destination netip.Addr, from, to byte, text string) []byte {
 	ip := slices.Concat([]byte{0x45, 0, 0, byte(28 + len(text)), 0, 0, 0, 0, 64, unix.IPPROTO_UDP, 0, 0}, source.AsSlice(), destination.AsSlice())
 	var sum uint32

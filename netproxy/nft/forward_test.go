@@ -30,7 +30,8 @@ import (
 )
 
 // lab is a node with pods connected as package sandbox connects them, an external host, and a link to
-// another node's pods.
+// another node's pods. table is the node's nftables table, and plan holds the desired rules. plan.Repair returns the
+// change from the given rules to those.
 type lab struct {
 	t                     testing.TB
 	family                addrtest.Family // into which the lab's methods translate IPv4 addresses
@@ -166,6 +167,7 @@ func (l *lab) join(ns netns.NsHandle, link string) {
 	l.sh(ns, "ip link set lo up; ip link set eth0 up")
 }
 
+// change writes c to the kernel, and deletes the conntrack entries that c makes stale.
 func (l *lab) change(c ruleset.Change) {
 	l.t.Helper()
 	if err := l.table.Change(context.Background(), c); err != nil {
@@ -389,6 +391,8 @@ func TestSourceAddressSeenByBackend(t *testing.T) {
 	})
 }
 
+// The endpoint is the node itself, as for a hostNetwork pod. respond (local_test.go) replies to each datagram with
+// "host".
 func TestTheNodeReachesAUDPServerOnItsOwnNetwork(t *testing.T) {
 	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
 		l := newLabOf(t, f)
@@ -402,6 +406,7 @@ func TestTheNodeReachesAUDPServerOnItsOwnNetwork(t *testing.T) {
 	})
 }
 
+// A sender on the node itself can get EPERM, which is how the kernel reports that netfilter has rejected a datagram.
 func TestNoEndpointsRejectsImmediately(t *testing.T) {
 	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
 		l := newLabOf(t, f, "10.64.0.9")

@@ -11,7 +11,8 @@ import (
 )
 
 // When a host port moves to another pod, conntrack would keep sending UDP and SCTP flows to the previous one. Only
-// those entries are stale. A conntrack mark shows that a flow belongs to a Service.
+// those entries are stale. A conntrack mark shows that a flow belongs to a Service. In each case, to is the flow's
+// original destination, and backend its destination after NAT.
 func TestStaleHostFlows(t *testing.T) {
 	const node, dns, previousPod, pod = "192.0.2.1", "10.96.0.10", "10.64.0.2", "10.64.0.3"
 	var ports []container.HostPort

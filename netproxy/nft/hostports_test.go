@@ -44,7 +44,8 @@ func TestHostPortsOfAnEarlierAgentStay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The tags of the rules for published and of the shared rules. Counters stand in for their content.
+	// The tags of the rules for published and of the shared rules. Counters stand in for their content. A pod's tag is
+	// its name and a hash, and the shared rules' tag is the cluster DNS address.
 	const rule, base = "a d8b917d392f55607", "10.96.0.10"
 	table := &nftables.Table{Family: nftables.TableFamilyIPv4, Name: "troupe-hostports"}
 	for _, r := range [][2]string{
@@ -83,6 +84,7 @@ func TestHostPortsOfAnEarlierAgentStay(t *testing.T) {
 	}
 }
 
+// ICMP has no ports, and an IPv6 host IP cannot lead to a pod that has only IPv4.
 func TestInvalidHostPortsAreRejected(t *testing.T) {
 	h := nft.NewHostPorts(int(suite.NewNS(t)))
 	for _, port := range []container.HostPort{{Protocol: "ICMP"}, {HostIP: netip.MustParseAddr("::1")}, {HostIP: netip.MustParseAddr("fd00::1")}} {

@@ -19,6 +19,9 @@ import (
 
 // These tests add other programs' firewall rules to a lab (forward_test.go), which is a node with pods in network
 // namespaces. expectServer takes the client, the target, the expected server and the source address that it must see.
+// In a newLocalLab (local_test.go), the rules forward dnsIP:53 to a server on the node's port 8080, which responds with
+// dnsIP. otherPod is on another node, and gatewayIP is this node's address in its pod CIDR. repair writes l.plan to the
+// kernel.
 
 func (l *lab) install(p hostsoftware.Program, services ...hostsoftware.Service) {
 	h := hostsoftware.Namespace{T: l.t, Handle: l.host}
@@ -70,7 +73,9 @@ func TestClusterDNSBesideAPublishedPort53(t *testing.T) {
 	}
 }
 
-// Like Calico, the rules apply a pod's egress policy in the chain INPUT.
+// Like Calico, the rules apply a pod's egress policy in the chain INPUT. The policy allows only port 53, so DNS works
+// only while OtherPolicies makes queries pass that chain with their original port. OtherProxy means that another
+// program forwards Services.
 func TestAPluginsEgressPolicySeesDNSAtPort53(t *testing.T) {
 	const allowed, denied = "10.64.0.2", "10.64.0.3"
 	l := newLocalLab(t, allowed, denied)

@@ -24,9 +24,14 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
+// A lab (forward_test.go) has network namespaces for a node (l.host, at nodeIP), its pods, an external host (l.outside)
+// and another node (l.others, with otherPod). serve and servePods start servers on port 8080 that respond with their
+// own IP, and over TCP then echo. setService takes a name, the frontends and the endpoints' IPs.
+
 const dnsIP = "10.96.0.10"
 
-// newLocalLab is a lab whose host has the cluster DNS address, with the server on port 8080.
+// newLocalLab is a lab whose host has the cluster DNS address, with the server on port 8080. The rules forward port 53
+// of that address to the server, and allow node ports at 127.0.0.1.
 func newLocalLab(t *testing.T, pods ...string) *lab {
 	l := newLab(t, pods...)
 	l.sh(l.host, "ip addr add %s/32 dev lo scope host", dnsIP)
@@ -246,6 +251,7 @@ func TestHostPort53LeavesOtherResolversAlone(t *testing.T) {
 	}
 }
 
+// The host's firewall drops all input except on loopback. Admit adds Troupe's allow rules to it.
 func TestDNSAndLocalhostPassAHostFirewall(t *testing.T) {
 	l := newLocalLab(t, "10.64.0.2")
 	l.sh(l.host, `nft 'table inet host { chain input { type filter hook input priority 0; policy drop; iif lo accept; }; }'`)

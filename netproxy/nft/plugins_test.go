@@ -18,7 +18,9 @@ import (
 )
 
 // A lab (forward_test.go) is a node with pods and an external host, in network namespaces. expectServer takes the
-// client, the target, the expected server and the source address that it must see.
+// client, the target, the expected server and the source address that it must see. otherPod is on another node, which
+// this node reaches from 198.51.100.1. serve starts a server on port 8080 that responds with its own IP. The rules
+// forward the cluster DNS address, dnsIP:53, to that port.
 
 const bridgeIP = "10.64.5.1"
 
@@ -57,6 +59,8 @@ func newBridgeLab(t *testing.T, f addrtest.Family, pods ...string) *lab {
 	return l
 }
 
+// Connections from the node, and from a pod to itself, are masqueraded to the address of the outgoing link.
+// OutsideLocal is the external traffic policy Local, which keeps the client's address. No Service has 10.96.0.22.
 func TestServicesOnABridge(t *testing.T) {
 	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
 		const server, client = "10.64.5.2", "10.64.5.3"
@@ -121,7 +125,8 @@ func (l *lab) responds(pod, to string, wait time.Duration) bool {
 }
 
 // The other table acts like kube-proxy in its nftables mode: it forwards its Services, and drops new
-// connections to the rest of the Service range.
+// connections to the rest of the Service range. With OtherProxy, Troupe must remove its own Service, "earlier", and
+// still serve DNS in that range.
 func TestClusterDNSBesideAnotherProxy(t *testing.T) {
 	const server, client = "10.64.0.2", "10.64.0.9"
 	l := newLocalLab(t, server, client)

@@ -17,7 +17,9 @@ import (
 )
 
 // Administrators save "nft list ruleset" and load it later, which brings back an outdated copy of Troupe's tables. The
-// agent must replace that copy. A lab (forward_test.go) is a node with pods, in network namespaces.
+// agent must replace that copy. A lab (forward_test.go) is a node with pods, in network namespaces. plan.Repair returns
+// the change from the kernel's rules to the desired ones, and publish sets a pod's host ports. expectServer takes the
+// client, the target, the expected server and the source address that it must see.
 
 func (l *lab) listRuleset() string {
 	l.t.Helper()

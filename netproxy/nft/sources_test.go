@@ -25,7 +25,8 @@ import (
 
 // The source check drops what a pod sends from an address that is not its own, unless the pod is exempt, as a VPN
 // router must be. stranger, guarded and friend are the pods .2, .3 and .4 of a pluginLab (filterlinks_test.go). Each
-// test sends a legitimate packet last: a forged packet that has not arrived before it was dropped.
+// test sends a legitimate packet last: a forged packet that has not arrived before it was dropped. await returns the
+// texts that arrive before the given one. newPluginLab(t, true) puts the pods on a bridge, and false routes them.
 
 // exempt exempts exactly the pods with these indexes from the source check.
 func (l *lab) exempt(pods ...string) {
@@ -37,6 +38,8 @@ func (l *lab) exempt(pods ...string) {
 	})
 }
 
+// The sender has index 0. If it is exempt, both forged datagrams arrive, whether rp_filter is off (0), strict (1) or
+// loose (2).
 func TestOnlyAnExemptPodSendsFromOtherAddresses(t *testing.T) {
 	const sender, receiver = "10.64.0.2", "10.64.0.3"
 	for _, f := range []addrtest.Family{addrtest.IPv4, addrtest.IPv6} {
@@ -114,6 +117,8 @@ func (l *pluginLab) rawSocket(n int) (socket *os.File) {
 	return socket
 }
 
+// The sender has 10.64.0.2 and fd64::2, and the gateway ends in 1. The UDP ports 68 and 67 are those of DHCP clients
+// and servers; the other ports are arbitrary.
 func TestAPodOnABridgeSendsOnlyFromItsOwnAddresses(t *testing.T) {
 	l := newPluginLab(t, true)
 	link, ip := l.bind(true), netip.MustParseAddr

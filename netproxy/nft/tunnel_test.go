@@ -16,7 +16,9 @@ import (
 )
 
 // UDP port 8472 is the nodes' VXLAN tunnel. A pod or a Service's client that reached it could inject packets with any
-// source address. The guard exists only in a multi-node cluster, which Env.Agents indicates.
+// source address. The guard exists only in a multi-node cluster, which Env.Agents indicates. The lab (forward_test.go)
+// is a node, l.host, with the address nodeIP and with gatewayIP in its pod CIDR. l.outside acts as another node or an
+// external client. l.others has 198.51.100.2 and the pod otherPod.
 func TestOnlyHostsReachTheTunnelPort(t *testing.T) {
 	const sender, receiver, forged = "10.64.0.2", "10.64.0.3", "203.0.113.9"
 	l := newLab(t, sender, receiver)
@@ -48,6 +50,7 @@ func TestOnlyHostsReachTheTunnelPort(t *testing.T) {
 		}
 		l.plan = ruleset.NewPlan(env, l.read())
 		l.repair()
+		// This Service's endpoint is the node's tunnel port.
 		l.setService("tunnel", func(p *ruleset.Port) {
 			p.Proto, p.Any[0].Port = ruleset.UDP, api.TunnelPort
 			withFrontend(serviceIP, 53)(p)

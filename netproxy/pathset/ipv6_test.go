@@ -8,6 +8,10 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
+// For(own, others, links) computes a node's routes to the other nodes' pods, and the pods' MTU. The helpers are
+// node(name, IP, podCIDR) and link(name, MTU, addresses) from pathset_test.go. A Tunnelled node's network drops pod
+// addresses, and a Meshed node uses WireGuard instead of these routes. Hop is a node's own address in its pod CIDR.
+
 var mapping = clusternet.Mapping{Pods4: netip.MustParsePrefix("10.64.0.0/16"), Pods6: netip.MustParsePrefix("fd77:1::/56")}
 
 // dualStack returns m with an IPv6 pod CIDR, and with an IPv6 address unless addr is empty.
@@ -48,6 +52,7 @@ func TestBothEndsSelectTheSameIPv6Path(t *testing.T) {
 			if r.Link != c.link || w.MTU != c.mtu || c.link != "" && r.Src != mapping.Addr(pathset.Hop(own.Pods)) {
 				t.Errorf("%s, from %s: want link %q and MTU %d, got MTU %d and:\n%s", name, own.Name, c.link, c.mtu, w.MTU, w.Paths)
 			}
+			// In the tunnel, Neighbours maps the next hop to a MAC address, and Ends maps that to the node's IP.
 			if c.link == pathset.TunnelName && w.Paths.Ends[w.Paths.Neighbours[r.Via]] != other.Addr || c.link == "eth0" && r.Via != other.Addr6 {
 				t.Errorf("%s, from %s: the next hop is not %s:\n%s", name, own.Name, other.Name, w.Paths)
 			}
@@ -70,7 +75,8 @@ func TestIPv6OnlyAddsToTheIPv4Paths(t *testing.T) {
 	}
 }
 
-// Linux turns IPv6 off on a link whose MTU is below 1280.
+// Linux turns IPv6 off on a link whose MTU is below 1280. The tunnel leaves 1300 - 50 bytes, which only an IPv4 node
+// can use.
 func TestTheMTUOfADualStackNodeIsEnoughForIPv6(t *testing.T) {
 	a, far := node("a", "192.0.2.1", "10.64.0.0/24"), node("b", "198.51.100.2", "10.64.1.0/24")
 	links := []pathset.Link{withDefaultRoute(link("eth0", 1300, "192.0.2.1/24"))}

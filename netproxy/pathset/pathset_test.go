@@ -31,7 +31,9 @@ func withDefaultRoute(l pathset.Link) pathset.Link {
 }
 
 // Node a routes directly to the pods of b, which is on its link, and through a VXLAN tunnel to those of c. The tunnel
-// costs 50 bytes of the pods' MTU. A node's tunnel MAC address is 0a:59 followed by its IP.
+// costs 50 bytes of the pods' MTU. A node's tunnel MAC address is 0a:59 followed by its IP. The tunnel has the fixed
+// VXLAN ID 116, and a node has the address .1 of its pod CIDR. unreached gives the reason for each node without a
+// route.
 func TestPaths(t *testing.T) {
 	a := node("a", "192.0.2.1", "10.64.0.0/24")
 	b := node("b", "192.0.2.2", "10.64.1.0/24")
@@ -116,6 +118,8 @@ fdb 0a:59:c6:33:64:03 dst 198.51.100.3 dev troupe.116
 	}
 }
 
+// Remade means that the VXLAN link is deleted, and with it the route, the neighbour entry and the FDB entry (Ends) of
+// c, the only node behind the tunnel.
 func TestRecreatingATunnelRewritesItsEntries(t *testing.T) {
 	a := node("a", "192.0.2.1", "10.64.0.0/24")
 	others := []pathset.Machine{node("b", "192.0.2.2", "10.64.1.0/24"), node("c", "198.51.100.3", "10.64.2.0/24")}
@@ -139,6 +143,7 @@ func TestRecreatingATunnelRewritesItsEntries(t *testing.T) {
 	}
 }
 
+// All three nodes share a link, but Tunnelled marks the network of b as one that drops pod addresses.
 func TestATunnelWhereTheNetworkDropsAddressesOfPods(t *testing.T) {
 	a, b, c := node("a", "192.0.2.1", "10.64.0.0/24"), node("b", "192.0.2.2", "10.64.1.0/24"), node("c", "192.0.2.3", "10.64.2.0/24")
 	b.Tunnelled = true

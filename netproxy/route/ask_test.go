@@ -11,7 +11,9 @@ import (
 
 // Cloud networks often let a node send only from its own address.
 // Routes.Ask probes for that, so that the nodes can switch to the VXLAN tunnel (Tunnelled). It must distinguish such a
-// network from a node that is down (Silent), and leave the routes unchanged.
+// network from a node that is down (Silent), and leave the routes unchanged. newHost (hosts_test.go) creates node N at
+// 192.0.2.N, with one pod in 10.64.N.0/24. expectSource takes the client, the target and the source address that the
+// target must see. VXLAN takes 50 of the link's 1,500 bytes.
 func TestProbeDetectsDroppedPodAddresses(t *testing.T) {
 	router := newRouter(t)
 	a, b := newHost(t, router, "192.0.2", 1), newHost(t, router, "192.0.2", 2)

@@ -177,6 +177,8 @@ func expectSource(t testing.TB, what string, from netns.NsHandle, to, want netip
 	}
 }
 
+// Between pods, the source address is kept. A node connects to pods from pathset.Hop, its own address in its pod CIDR.
+// Traffic that leaves the pod range is masqueraded.
 func TestDirectRoutesOnOneLink(t *testing.T) {
 	router := newRouter(t)
 	a, b := newHost(t, router, "192.0.2", 1), newHost(t, router, "192.0.2", 2)
@@ -221,6 +223,7 @@ func TestTunnelAcrossARouter(t *testing.T) {
 	a.setMTU(t, 1500) // as for a pod that was created before the tunnel
 	expectSource(t, "a pod with too large an MTU", a.pod, c.podAddr, a.podAddr)
 
+	// A frontend without an address is a node port. Outside is the external traffic policy Cluster, which masquerades.
 	backend, _ := ruleset.AddrOf(c.podAddr)
 	service := ruleset.Service{Ports: []ruleset.Port{{
 		Name: "s", Proto: ruleset.TCP, Fronts: []ruleset.Front{{Port: 80, Way: ruleset.Outside}},

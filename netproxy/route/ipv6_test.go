@@ -19,7 +19,10 @@ import (
 )
 
 // A host (hosts_test.go) is a node with one pod, in network namespaces. Routes with "proto 117" lead to other nodes
-// and belong to this package. Those with "proto 116" belong to package sandbox.
+// and belong to this package. Those with "proto 116" belong to package sandbox. newHost(t, router, NETWORK, N) has the
+// address NETWORK.N, and hosts on different networks need the VXLAN tunnel. syncRoutes writes the routes between hosts.
+// expectSource takes the client, the target and the source address that the target must see. Hop is a node's own
+// address in its pod CIDR.
 
 var mapping = clusternet.Mapping{Pods4: ranges.ClusterCIDR, Pods6: netip.MustParsePrefix("fd77:1::/48")}
 
@@ -152,6 +155,7 @@ func TestAddingIPv6KeepsTheTunnelsIPv4State(t *testing.T) {
 	}
 }
 
+// 1280 is the minimum MTU of IPv6, and leaves no space for the VXLAN headers. IPv6 must work anyway.
 func TestIPv6InATunnelOverASmallMTU(t *testing.T) {
 	router := newRouter(t)
 	a, b := newHost(t, router, "192.0.2", 1), newHost(t, router, "198.51.100", 2)

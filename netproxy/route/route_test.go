@@ -92,6 +92,7 @@ func TestSuite(t *testing.T) {
 	})
 }
 
+// suite.Link describes eth0 with 192.0.2.1/24. So b gets a direct route, and c one through the VXLAN tunnel.
 func TestRemoveKeepsForeignRoutes(t *testing.T) {
 	ns := suite.NewNS(t)
 	sh(t, ns, `ip link set lo up

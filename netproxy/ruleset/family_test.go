@@ -13,6 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/addrtest"
 )
 
+// From ruleset_test.go: env is node n1, with the pod range 10.64.0.0/10. service has the cluster IP 10.96.0.20, port 80
+// and target port 8080, and nodePort adds port 30080. tcp(from, to, port) is a packet, which comes from a local pod,
+// from the node (nodeIP), or from outsider (198.51.100.7).
+
 // family is the one into which [compute] and [kernel] translate the tests' IPv4 addresses.
 var family addrtest.Family
 
@@ -112,7 +116,8 @@ func TestEachTableHasOnlyItsFamily(t *testing.T) {
 	}
 }
 
-// A CNI plugin masquerades the traffic that leaves the cluster, so these rules do not.
+// A CNI plugin masquerades the traffic that leaves the cluster, so these rules do not. A Service's clients from outside
+// the pod range are still masqueraded.
 func TestPluginNetwork(t *testing.T) {
 	e := env
 	e.CNI = true

@@ -9,7 +9,9 @@ import (
 
 // A Service that scales to zero holds new connections in a queue until a pod is ready. always is set while its
 // workload drains or sleeps. The agent gives up on a held packet by setting RefuseMark. newKernel (trace_test.go)
-// interprets the rules, and 203.0.113.5 is the load balancer's IP.
+// interprets the rules, and 203.0.113.5 is the load balancer's IP. The Service (ruleset_test.go) is at 10.96.0.20:80
+// and node port 30080, with target port 8080. tcp takes a source, a destination and a port, and outsider is
+// 198.51.100.7.
 func TestHeldConnections(t *testing.T) {
 	limited := func(s *corev1.Service) { s.Spec.LoadBalancerSourceRanges = []string{"198.51.100.0/24"} }
 	ready, terminating := endpoint("10.64.0.2", env.Node), endpoint("10.64.0.2", env.Node, terminating)

@@ -23,7 +23,8 @@ import (
 
 // These tests compile Services into the rules of node n1, and send packets through an interpreter (trace_test.go). In
 // a result, "masked" means masqueraded, and "passed" that no Service has translated the packet. A slot is a number for
-// one backend of one Service port, and each port has a block of slots.
+// one backend of one Service port, and each port has a block of slots. A Plan's Wanted returns the desired table, and
+// Repair the change that leads there from a given table. newKernel takes the rules and the node's own addresses.
 
 var update = flag.Bool("update", false, "write golden files")
 
@@ -246,6 +247,7 @@ func TestForwardingFollowsTrafficPolicies(t *testing.T) {
 		}), []discoveryv1.Endpoint{endpoint(remotePod, "n2")}, map[packet]string{
 			tcp(outsider, "203.0.113.5", 80): "dropped",
 		}},
+		// Nodes reach each other on port 7420 (env.Agents), so no external address of a Service can capture it.
 		"agent ports": {service("web", loadBalancer, func(s *corev1.Service) {
 			s.Spec.Ports[0].Port = 7420
 		}), []discoveryv1.Endpoint{endpoint(remotePod, "n2")}, map[packet]string{
@@ -382,6 +384,7 @@ func TestAClientKeepsItsBackend(t *testing.T) {
 	}
 }
 
+// A backend is one map element. The port's chain contains the number of backends, so it changes only with that number.
 func TestChangesAreMinimal(t *testing.T) {
 	a, b := service("a"), service("b", func(s *corev1.Service) { s.Spec.ClusterIP = "10.96.0.21" })
 	p := planOf(t, a, endpoint("10.64.0.2", "n1"), endpoint("10.64.1.2", "n2"), endpoint("10.64.1.3", "n2"))
@@ -462,7 +465,8 @@ func TestAnOlderServiceKeepsItsFrontend(t *testing.T) {
 }
 
 // UDP flows become stale when their port changes. After a repair, so do all untranslated flows to the
-// Service range.
+// Service range. A Flow selects conntrack entries to delete. Without Addr it is for the node port, without Backend it
+// matches any backend, and Astray matches the untranslated connections to a range.
 func TestStaleFlows(t *testing.T) {
 	s := service("dns", udp, nodePort)
 	ip := Addr{10, 96, 0, 20}
@@ -637,7 +641,8 @@ func TestNoMoreSlots(t *testing.T) {
 	}
 }
 
-// After a restart, the gaps between adopted blocks are freed as blocks larger than most ports need.
+// After a restart, the gaps between adopted blocks are freed as blocks larger than most ports need. A block is {base,
+// size}, and SlotMask is the last slot. Sizes are powers of two, so a request for 3 slots gets 4.
 func TestLargeBlocksAreSplitWhenSlotsRunOut(t *testing.T) {
 	var b slotAllocator
 	b.adopt(map[string]block{"first": {0, 4}, "last": {SlotMask, 1}})
@@ -654,7 +659,8 @@ func TestLargeBlocksAreSplitWhenSlotsRunOut(t *testing.T) {
 	}
 }
 
-// Another program may have written arbitrary tags.
+// Blocks are read from the kernel's table, to which another program may have written anything. A valid block's size is
+// a power of two, and its base is a multiple of that size.
 func TestInvalidBlocksAreNotAdopted(t *testing.T) {
 	var b slotAllocator
 	got := b.adopt(map[string]block{
@@ -725,6 +731,8 @@ func TestChainNamesFit(t *testing.T) {
 	}
 }
 
+// Any lists the endpoints for the traffic policy Cluster. No IPv4 endpoint is ready, so the terminating one is used and
+// marked as Leaving. Self means that the endpoint can be its own client on this node.
 func TestEndpointsRecordPodAndTermination(t *testing.T) {
 	s := service("web")
 	got := Compute(s, []*discoveryv1.EndpointSlice{

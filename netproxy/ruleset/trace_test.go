@@ -50,6 +50,8 @@ func (e outcome) String() string {
 	return s
 }
 
+// newKernel returns an interpreter for a node with the addresses local. Tests use IPv4 addresses, which the variable
+// family (family_test.go) translates into the IP family under test.
 func newKernel(t *testing.T, rules Rules, local ...string) *kernel {
 	k := &kernel{t: t, rules: rules, now: time.Unix(1000, 0), turn: map[string]uint32{}, affinity: map[string]map[Addr]learned{}}
 	for _, l := range local {
@@ -98,7 +100,9 @@ func (k *kernel) chain(f *traversal, name string) {
 	}
 }
 
-// rule evaluates a rule, and reports whether it ends the chain.
+// rule evaluates a rule, and reports whether it ends the chain. Pick stores the next backend's number, its slot, in the
+// conntrack mark, and Forward translates the destination to that backend. Recall, Keep and Learn read, refresh and set
+// a client's session affinity. Meant matches the destination before NAT, and Returns matches hairpin traffic.
 func (k *kernel) rule(f *traversal, name string, do []Statement) (done bool) {
 	src, _ := AddrOf(f.from)
 	dst, _ := AddrOf(f.to)

@@ -18,7 +18,8 @@ import (
 
 // In an Exclusive mesh, traffic for pod and cluster IPs must not arrive or leave unencrypted, except from
 // ExternalClients. A node (network_test.go) is a network namespace with a WireGuard interface, and its mesh address is
-// its own address in its pod CIDR.
+// its own address in its pod CIDR. Nodes start as Exclusive. dial connects to a closed port, so ECONNREFUSED proves
+// that packets pass both ways; wantPath checks that for a peer's mesh address.
 
 var families = []clusternet.Family{clusternet.IPv4, clusternet.IPv6}
 
@@ -198,6 +199,7 @@ func TestAClientThatBindsTheHostsAddressUsesTheMesh(t *testing.T) {
 	}
 }
 
+// A damaged table must be restored, but a reloaded copy kept. A rewrite would change the handles that "nft -a" lists.
 func TestTheTableIsWrittenOnlyIfItDiffers(t *testing.T) {
 	a, _, _ := newLAN(t)
 	a.network.ExternalClients = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}

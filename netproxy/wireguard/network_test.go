@@ -44,6 +44,8 @@ type node struct {
 	network wireguard.Network
 }
 
+// newNodes creates node i with the address 192.0.2.i and the pod CIDR 10.64.i.0/24. Exclusive drops pod traffic outside
+// WireGuard. "proto 118" marks this package's routes.
 func newNodes(t *testing.T, count int) (nodes []*node) {
 	link := &node{t: t, ns: suite.NewNS(t)}
 	link.sh("ip link add switch up type bridge")
@@ -158,6 +160,7 @@ func TestARelayCarriesBothFamilies(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dataDir, wireguard.SavedFile), []byte(saved), 0o600); err != nil {
 			return err
 		}
+		// Endpoints reports where peers were last reached. It ignores the interface's endpoints, which can be guesses.
 		own, peers, err := wireguard.Endpoints(dataDir, a.config.RunDir)
 		if own != port || !slices.Equal(peers, []netip.AddrPort{netip.MustParseAddrPort("192.0.2.77:4000")}) {
 			t.Errorf("got port %d and endpoints %v, want %d and only the saved one", own, peers, port)
@@ -232,6 +235,7 @@ func TestASmallMTUStopsOnlyIPv6(t *testing.T) {
 }
 
 // Removing the routes from before the mesh can need quorum, which the agents have only if they reach each other.
+// CarriesAgents adds a host route to each peer's mesh address, which overrides the old route.
 func TestAgentsReachEachOtherDespiteOutdatedDirectRoutes(t *testing.T) {
 	nodes := newNodes(t, 2)
 	for i, n := range nodes {

@@ -40,6 +40,7 @@ rules:
 	}
 }
 
+// Each error starts with the file's name, "p", and the line, if there is one. head takes up the lines 1 and 2.
 func TestPolicyErrorsHaveLineNumbers(t *testing.T) {
 	const head = "apiVersion: audit.k8s.io/v1\nkind: Policy\n"
 	for text, want := range map[string][]string{
@@ -81,6 +82,7 @@ func TestPolicyErrorsHaveLineNumbers(t *testing.T) {
 	}
 }
 
+// The file has 11 KB, but its 200 YAML aliases expand it to 2 MB. The limit is 1 MiB.
 func TestAliasesCannotExceedTheSizeLimit(t *testing.T) {
 	text := "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules:\n- level: None\n  users: [&u " + strings.Repeat("x", 10_000) + strings.Repeat(", *u", 200) + "]"
 	if _, err := parse("f", []byte(text)); err == nil || !strings.Contains(err.Error(), "aliases") {

@@ -66,6 +66,7 @@ func (f files) index(d ocispec.Descriptor, annotation, name string) files {
 	return f
 }
 
+// dockerSave returns an archive in the format of "docker save": one amd64 image with the names web:1 and web:2.
 func dockerSave() files {
 	name := digest.FromString(config("amd64")).Encoded() + ".json"
 	return files{
@@ -117,6 +118,8 @@ func gzipped(content []byte) []byte {
 	return compress(content, func(w io.Writer) (io.WriteCloser, error) { return gzip.NewWriter(w), nil })
 }
 
+// A bare tag, such as "latest", is not an image name. In a multi-platform index, attestations and platforms whose
+// manifests were not saved are skipped.
 func TestFormats(t *testing.T) {
 	oci, bare, multi, dotted := files{}, files{}, files{}, files{}
 	attestation := multi.blob("{}")
@@ -171,6 +174,7 @@ func TestBadArchives(t *testing.T) {
 	if _, err := Open(t.TempDir()); err == nil || !strings.Contains(err.Error(), "not an archive") {
 		t.Errorf("a directory: %v", err)
 	}
+	// An archive that is cut off anywhere before its zero padding must be rejected.
 	whole := dockerSave().tar()
 	for size := 0; size < len(bytes.TrimRight(whole, "\x00")); size += 64 {
 		if got, err := summarize(t, whole[:size]); err == nil {

@@ -10,7 +10,7 @@ import (
 )
 
 // Several agents can share a host. "troupe down" must refuse a data directory whose saved settings name
-// another run directory.
+// another run directory. CameUp means that the agent has saved its settings.
 func TestOneAgentIsNotStoppedWithTheSettingsOfAnother(t *testing.T) {
 	d := agentdirs.Dirs{Data: filepath.Join(t.TempDir(), "data"), Run: filepath.Join(t.TempDir(), "run")}
 	if err := (&Agent{Dirs: d}).checkDirsMatch(); err != nil {
@@ -26,7 +26,8 @@ func TestOneAgentIsNotStoppedWithTheSettingsOfAnother(t *testing.T) {
 	}
 }
 
-// The volume's directory has data but no disk.json. KeepVolumes must still protect it.
+// A purge ("troupe down --purge") deletes the data directory. This volume has data, but lacks its metadata file,
+// disk.json. KeepVolumes must still protect it.
 func TestAPurgeKeepsAVolumeWithoutARecord(t *testing.T) {
 	a := &Agent{Dirs: agentdirs.Dirs{Data: t.TempDir()}, KeepVolumes: true}
 	data := filepath.Join(a.Dirs.Data, "volumes", "pvc-1", "root", "data")

@@ -6,6 +6,8 @@ import (
 	"testing"
 )
 
+// runc's state is in ROOT/NAMESPACE/CONTAINER, by containerd namespace. A name that is not a single directory below the
+// root is rejected, because removing it would delete other programs' state.
 func TestRuncStateOfOtherNamespacesIsKept(t *testing.T) {
 	root := t.TempDir()
 	for _, name := range []string{"ours/c1", "theirs/c2"} {

@@ -14,6 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk"
 )
 
+// A purge ("troupe down --purge") deletes the agent's data. Bind mounts simulate a data directory on its own disk,
+// which must stay mounted, and a pod's hostPath volume, whose files must survive.
 func TestAPurgeEmptiesAMountedDataDirectory(t *testing.T) {
 	device, data, hostPath := t.TempDir(), t.TempDir(), t.TempDir()
 	t.Cleanup(func() { _ = unmountUnder(data) }) // TempDir reports a remaining mount
@@ -40,6 +42,7 @@ func TestAPurgeEmptiesAMountedDataDirectory(t *testing.T) {
 	}
 }
 
+// The volumes directory, disk.Dir, is a mount that also holds a user's files. disk.json is a volume's metadata.
 func TestAPurgeDeletesVolumesOnASeparateDisk(t *testing.T) {
 	device, data := t.TempDir(), t.TempDir()
 	t.Cleanup(func() { _ = unmountUnder(data) })

@@ -9,7 +9,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/cni"
 )
 
-// A failed CNI DEL can leak a pod's address. After a stop, the next start retries it; after a purge, nothing does.
+// A failed CNI DEL can leak a pod's address. After a stop, the next start retries it; after a purge, nothing does. The
+// warning gives the errors of the first 10 pods, names up to maxNamedPods (250), and counts the rest.
 func TestTheWarningNamesThePodsWhoseDELFailed(t *testing.T) {
 	failed := cni.Unreleased{}
 	for i := range maxNamedPods + 3 {

@@ -10,6 +10,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk"
 )
 
+// Besides the volumes, their directory holds _staging, for the agent's temporary files, and on a separate disk also
+// lost+found.
 func TestStagingDirectoryIsNotAVolume(t *testing.T) {
 	a := &Agent{Dirs: agentdirs.Dirs{Data: t.TempDir()}}
 	dir := disk.Dir(a.Dirs.Data)

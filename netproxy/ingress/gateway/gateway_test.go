@@ -14,7 +14,9 @@ import (
 // newCluster (fixture_test.go) has one node, the Services a and b and the Secrets tls and broken. Objects are given as
 // "NAMESPACE/NAME" and YAML, oldest first. wantProblems lists failing conditions as [LISTENER.]TYPE:REASON. wantRules
 // lists the proxy's rules in order as "[HOST] PATH TARGET", where the target is a backend or an HTTP status, and "**."
-// matches any number of labels.
+// matches any number of labels. The node is 10.0.0.1 and has opened the ports 80 and 443. Each Service has port 80,
+// named web, and each namespace the label team=NAME. c.ingresses maps the host of an Ingress to its namespace.
+// usePool(address, problem) simulates a pool that gives Gateways their own addresses.
 
 const (
 	openListener = "listeners: [{name: l, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}]"
@@ -147,6 +149,7 @@ func TestAnIngressKeepsItsHost(t *testing.T) {
 	c.wantProblems("HTTPRoute", "thief/all", "Accepted:HostnameConflict")
 	c.wantProblems("HTTPRoute", "thief/some", "PartiallyInvalid:HostnameConflict")
 	c.wantRules("infra/web", "own.org / thief/a:web", "shop.org / shop/b:web")
+	// Owns reports whether a new Ingress for that host would take requests from the Gateway.
 	if s := c.config("infra/web").Summary; !s.Owns("own.org") || !s.Owns("*.org") || s.Owns("free.org") || s.Owns("") {
 		t.Errorf("the Gateway owns %v", s.Hostnames)
 	}
@@ -223,6 +226,7 @@ func TestRouteConditions(t *testing.T) {
 		t.Run(test.spec, func(t *testing.T) {
 			c := newCluster(t)
 			c.gateway("infra/web", "listeners: [{name: l, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: {team: shop}}}}}]")
+			// This ReferenceGrant lets the routes of shop use the Service db/b.
 			c.grant("db", "HTTPRoute", "shop", "kind: Service, name: b")
 			c.route("HTTPRoute", test.namespace+"/r", test.spec)
 			c.wantProblems("HTTPRoute", test.namespace+"/r", test.want)
@@ -231,6 +235,8 @@ func TestRouteConditions(t *testing.T) {
 	}
 }
 
+// gRPC rules come first, and respond with 503 because they have no backend. The HTTP rules follow Gateway API's order:
+// an exact path, the longer prefix, a method, and then the older route.
 func TestPrecedence(t *testing.T) {
 	c := newCluster(t)
 	c.gateway("infra/web", openListener)
@@ -271,6 +277,7 @@ func TestTheMostSpecificListenerGetsAllRequestsForItsHostname(t *testing.T) {
 	c.wantRules("infra/web", "a.com / infra/a:web", "**.org 404", "b.org / infra/b:web")
 }
 
+// Nodes get a Gateway's rules in one ConfigMap, so the rules are limited to 900 KiB.
 func TestTheNewestRoutesAreRefusedAtTheSizeLimit(t *testing.T) {
 	c := newCluster(t)
 	c.gateway("infra/web", openListener)

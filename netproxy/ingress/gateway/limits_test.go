@@ -13,8 +13,10 @@ import (
 
 // The namespace greedy exceeds a limit, which must not affect the newer objects of shop. openListener accepts all
 // routes, parent attaches a route to infra/web, and toA and toB name backends (gateway_test.go). wantProblems lists
-// the failing conditions as TYPE:REASON.
+// the failing conditions as TYPE:REASON. usePool gives Gateways their own addresses, so that their listeners do not
+// conflict.
 
+// A Gateway's rules are limited to 900 KiB, which is a little over 200 routes of 4 KB.
 func TestAFullGatewayRefusesOnlyTheLargestUsersRoutes(t *testing.T) {
 	c := newCluster(t)
 	c.gateway("infra/web", openListener)
@@ -46,7 +48,8 @@ func TestExpressionsCountForEachHostnameAcrossGateways(t *testing.T) {
 	c.wantProblems("HTTPRoute", "shop/newest", "")
 }
 
-// Each Gateway refers to 50 Secrets, and the 21st exceeds the limit. Secrets that are already counted cost nothing.
+// Each Gateway refers to 50 Secrets, and the 21st exceeds the namespace's limit of 1,000. Secrets that are already
+// counted cost nothing.
 func TestANamespacesCertificatesAreBounded(t *testing.T) {
 	c := newCluster(t)
 	c.usePool("10.0.0.200", "")
@@ -82,6 +85,7 @@ func TestAnUnusableExpressionFailsClosed(t *testing.T) {
 	}
 }
 
+// Sixteen times the routes may need up to 32 times the allocations. Quadratic growth would be 256 times.
 func TestCostGrowsNoFasterThanRoutes(t *testing.T) {
 	const small, factor = 20, 16
 	for seed := range uint64(10) {

@@ -6,7 +6,9 @@ import (
 )
 
 // A certificate is valid at any address. So even a Gateway with its own address gets none for a hostname that belongs
-// to another namespace's Ingress, Gateway or wildcard.
+// to another namespace's Ingress, Gateway or wildcard. In newCluster (fixture_test.go), each "NAMESPACE/NAME" is newer
+// than the last, and usePool gives Gateways their own addresses. TLSHostnames are those for which a Gateway can get
+// automatic certificates.
 func TestOneNamespaceOwnsATLSHostnameOnAllAddresses(t *testing.T) {
 	c := newCluster(t)
 	c.usePool("10.0.0.9", "")

@@ -9,8 +9,16 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// Judge decides from a routing rule's requests of the last ten minutes whether the rule is broken, and must not be
+// misled by scanners, logins or impatient visitors. A problem needs three failures. Server errors are a warning from
+// 20% of the requests and an error from 50%, and a reported problem lasts down to 10%. Hangs, failed uploads and
+// missing assets must also last for 20 seconds. Rejections count only while nothing succeeds, and the root of a site
+// that has never worked needs five. Failures that may be intended are only Info.
 func TestJudge(t *testing.T) {
-	// In a script, "?" judges, "m" lets a minute pass, "w" begins to wait, and "s" is a scanner's 404 for a new path.
+	// Each character of a script is one of these requests, or an action: "?" judges, "m" lets a minute pass, "w" starts
+	// a request that keeps waiting, and "s" is a scanner's 404 for a new path. A sample without Kind is a success. Path
+	// identifies a URL, Entry marks a GET of the rule's own path, and Noise a path that scanners try everywhere.
+	// FromPage means that a web page has made the request, and an Asset is a script or a style sheet.
 	samples := map[rune]outcome.Sample{
 		'.': {}, ',': {Path: 1},
 		'5': {Kind: outcome.ServerError, Status: 500},
@@ -40,6 +48,7 @@ func TestJudge(t *testing.T) {
 		'P': {Kind: outcome.Rejected, Status: 403, Path: 6, FromPage: true, Request: "POST /login (403)"},
 	}
 	times := strings.Repeat
+	// path is the rule's path. want has one character for each "?": Info, Warning, Error, or "-" for no finding.
 	for _, c := range []struct{ name, path, script, want string }{
 		{"one error", "/", "...5?.?", "I-"},
 		{"a few errors last for a while", "/", "555mm?mmmmmmmmm?", "E-"},
@@ -108,6 +117,7 @@ func TestJudge(t *testing.T) {
 			case 's':
 				h.Add(outcome.Sample{At: now, Kind: outcome.Rejected, Status: 404, Path: uint64(i)})
 			case '?':
+				// The rule has a host name (true), and no sample is from a replaced endpoint.
 				if f, _ := h.Judge(table.Route{Path: c.path}, true, now, func(outcome.Sample) bool { return true }); f != nil {
 					got += string("IWE"[f.Severity])
 				} else {

@@ -5,6 +5,9 @@ import (
 	"time"
 )
 
+// The proxy has a History for each routing rule, so it must stay small. It drops its samples once no failure is among
+// them; a Sample without Kind is a success. Its baseline counts at most 64 distinct successful requests, and Begin
+// tracks at most 16 that still wait.
 func TestAWorkingRuleKeepsLittle(t *testing.T) {
 	var h History
 	h.Add(Sample{Kind: Reset})

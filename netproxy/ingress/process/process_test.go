@@ -29,7 +29,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-// TestMain also serves as troupe-ingress. It records its process ID in the run directory.
+// TestMain also serves as troupe-ingress. It records its process ID in the run directory. The agent passes the control
+// socket as file descriptor 3.
 func TestMain(m *testing.M) {
 	if !slices.Contains(os.Args, "--run-dir") {
 		os.Exit(m.Run())
@@ -143,6 +144,7 @@ func eventually(t *testing.T, what string, holds func() bool) {
 	}
 }
 
+// A restarted agent adopts the running proxy, but must send it a whole table. After an upgrade, it starts a new proxy.
 func TestNoRequestFailsThroughARestartAndAnUpgrade(t *testing.T) {
 	n := newNode(t)
 	n.apply(n.newAgent(0), http.StatusOK)
@@ -235,6 +237,7 @@ func TestAHostProcessKeepsItsPortWhileItRestarts(t *testing.T) {
 	}
 }
 
+// If the program exits, the error refers to its log file. listen fails the test if the port is still in use.
 func TestABrokenProgramIsReportedAndHoldsNoPort(t *testing.T) {
 	n := newNode(t)
 	p := n.newAgent(0)

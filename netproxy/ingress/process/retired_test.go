@@ -19,7 +19,9 @@ import (
 
 // After an upgrade, the old proxy process is retired: it serves only the connections that it has. Their new requests
 // must go to the current endpoint, green. Its request in flight to blue must still delay that pod's drain, and keep
-// the backend from counting as idle, also after another agent restart.
+// the backend from counting as idle, also after another agent restart. newAgent (process_test.go) simulates an agent
+// restart, and table returns one catch-all rule. Their zeros mean no delay in taking the port and no fixed status. The
+// proxy reports idle times only for Tracked backends.
 func TestARetiredProxyIsDrainedAndFollowsEndpoints(t *testing.T) {
 	n := newNode(t)
 	arrived, gate := make(chan bool, 1), make(chan struct{})

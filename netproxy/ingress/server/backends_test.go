@@ -9,6 +9,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// p.route (fixture_test.go) sends all requests to one backend, and p.get returns the response as text. The handler
+// describe responds with "got METHOD HOST/PATH".
+
 // The backend sends a second response on an idle connection. If the proxy reused that connection, the next client
 // would get it. In expectText, "!" marks text that must be absent.
 func TestAStrayResponseReachesNoClient(t *testing.T) {

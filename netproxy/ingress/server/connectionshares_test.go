@@ -7,7 +7,8 @@ import (
 )
 
 // One namespace can use all of MaxConnections. A further tenth is reserved for the others, and each can take half of
-// what is left of it: 5,000, then 2,500.
+// what is left of it: 5,000, then 2,500. admit counts a new connection; false means that it is not from a load
+// balancer. assign charges the connection to the namespace that serves its request.
 func TestConnectionSharesAtTenTimesTheDefaultLimit(t *testing.T) {
 	limits := table.Settings{MaxConnections: 100_000}
 	var c clientCounter

@@ -17,7 +17,9 @@ import (
 
 // An external authentication server must have a public address, so that a tenant cannot reach internal ones.
 // The first result is whether the address is allowed. The second is whether it counts as the ingress itself if it is
-// one of the cluster's own. The check is a pure function, so this test connects to nothing.
+// one of the cluster's own. The check is a pure function, so this test connects to nothing. The ingress has only the
+// ports 80 and 443, and no loopback or link-local address. The second argument of checkExternal marks the address as
+// the cluster's own.
 func TestWhichExternalAddressesAreAllowed(t *testing.T) {
 	for address, want := range map[string][2]bool{
 		"203.0.113.7:8443":      {true, false},
@@ -51,6 +53,7 @@ func refuseAndAdmit(conn net.Conn) {
 // If the second request read the surplus 204 from the reused connection, its client would count as authenticated.
 func TestAnExternalServersSurplusResponseAdmitsNoOtherClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		// A tenant holds one namespace's connection pool, which both requests use.
 		s, owner := New(Config{}), new(tenant)
 		s.dialExternal = func(context.Context, string, string) (net.Conn, error) {
 			near, far := net.Pipe()

@@ -12,7 +12,8 @@ import (
 
 // A finding is the proxy's report of a rule that does not work. It lists requests that fail repeatedly or that the
 // app's own page (appURL) has caused, but not typos, scanners or logins. Only /app is routed, and the backend responds
-// with the status in the query.
+// with the status in the query. want is the finding's list, or empty for no finding. Its severity is always Info (0).
+// The last two cases fail despite their 200: the backend neither upgrades the connection nor sends CORS headers.
 func TestFindingsListFailingRequests(t *testing.T) {
 	_, app := backend(t, func(w http.ResponseWriter, r *http.Request) {
 		if status, err := strconv.Atoi(r.URL.RawQuery); err == nil {
@@ -65,7 +66,8 @@ func TestAHostWithOnlyExactRules(t *testing.T) {
 }
 
 // Browsers reject scripts and style sheets with the wrong Content-Type, despite a 200. The backend responds with the
-// type in the query.
+// type in the query. A classic script can be text/plain, but a module (.mjs, or fetched with CORS) cannot. A request
+// that accepts text/html is a page load.
 func TestFindingsListFilesThatBrowsersRefuse(t *testing.T) {
 	_, app := backend(t, func(w http.ResponseWriter, r *http.Request) { w.Header().Set("Content-Type", r.URL.RawQuery) })
 	for _, c := range []struct {

@@ -16,6 +16,8 @@ import (
 // In expectText, "!" marks text that must be absent. See fixture_test.go.
 
 // Forwarding headers count only from a trusted proxy. The client is then the last untrusted entry of X-Forwarded-For.
+// The test connects from 127.0.0.1. Until that is trusted, its request counts as plain HTTP and is redirected. An entry
+// that is not an IP address makes the client 0.0.0.0.
 func TestTrustedProxies(t *testing.T) {
 	p, web := startProxy(t), echoBackend(t)
 	p.route(table.Rule{RequireHTTPS: true}, web)
@@ -46,7 +48,8 @@ func TestAnExternalAuthServerCannotBeOnLoopback(t *testing.T) {
 }
 
 // X-Troupe-Auth-Request marks a forward-authentication request from one of the cluster's proxies. Its source address
-// must not satisfy an allowlist, and only the namespaces in X-Troupe-Auth-Namespaces can serve it.
+// must not satisfy an allowlist, and only the namespaces in X-Troupe-Auth-Namespaces can serve it. The header's value
+// is LoopID, which identifies the cluster.
 func TestAnotherProxysAuthRequestHasNoPrivileges(t *testing.T) {
 	p := startProxy(t)
 	p.filter(echoBackend(t), table.Filter{Sources: &table.SourceRanges{Allow: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}})
@@ -64,6 +67,8 @@ func TestAFilterCannotKeepAnUnsafeConnectionOpen(t *testing.T) {
 	expectText(t, p.raw("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"), "Connection: close")
 }
 
+// The backend copies the query into its response headers. A compressed response gets a weak ETag, and page is readable
+// only in an uncompressed one.
 func TestCompression(t *testing.T) {
 	p, page, rest := startProxy(t), strings.Repeat("text ", 1000), make(chan struct{})
 	_, web := backend(t, func(w http.ResponseWriter, r *http.Request) {

@@ -15,6 +15,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// p.route (fixture_test.go) sends requests to an endpoint by one rule, and p.filter does so through filters.
+// echoBackend always responds with 200. The tests repeat their requests, because most problems need three failures.
+
 const appURL = "http://shop.test/app"
 
 // responder starts a backend that always responds with a status and a Location.
@@ -92,6 +95,8 @@ func TestFindingsNameTheFailure(t *testing.T) {
 	}
 }
 
+// The rate limit admits the first of the four requests. The client is 127.0.0.1, and the authentication server's 404 is
+// neither an approval nor a refusal.
 func TestFindingsOfFiltersEndWhenTheFiltersChange(t *testing.T) {
 	for want, filter := range map[outcome.Kind]table.Filter{
 		outcome.TooLarge:    {MaxBodyBytes: 1},
@@ -111,6 +116,8 @@ func TestFindingsOfFiltersEndWhenTheFiltersChange(t *testing.T) {
 	}
 }
 
+// The proxy probes endpoints by connecting to them. External marks an address that is not a pod's, and MinConnect the
+// cluster IP of a Service that is scaled to zero.
 func TestAnEndpointIsReportedWhileItRefusesConnections(t *testing.T) {
 	p := startProxy(t)
 	app, e := backend(t, describe)

@@ -29,6 +29,8 @@ import (
 
 // p.route sends every request to the given endpoints, and p.get returns the whole response as text. In expectText, "!"
 // marks text that must be absent. Drain waits for the requests to a removed endpoint, so that its pod can stop.
+// echoBackend and describe (fixture_test.go) respond with "got METHOD HOST/URI by PROTOCOL with N bytes",
+// "from ADDRESS" and the request's headers. p.raw sends bytes, and reads until the proxy closes the connection.
 
 // The test's client uses HTTP/1.1 for the first URL, and HTTP/2 for the second.
 var bothProtocols = []string{"http://a/", "https://a/"}
@@ -257,6 +259,7 @@ func TestFailingBackends(t *testing.T) {
 	for range 2 {
 		expectText(t, p.get("http://a/"), "200 OK")
 	}
+	// Endpoints take turns, so one of the two POSTs reaches the failing one.
 	calls.Store(0)
 	expectText(t, p.do(http.MethodPost, "http://a/", nil)+p.do(http.MethodPost, "http://a/", nil), "502", "200 OK")
 	if n := calls.Load(); n != 1 {
@@ -302,6 +305,7 @@ func TestNoRequestFailsWhileEndpointsAreReplaced(t *testing.T) {
 	var done atomic.Bool
 	var served atomic.Int64
 	var clients sync.WaitGroup
+	// The four clients send a GET or a POST, over HTTP/1.1 or HTTP/2.
 	for i := range 4 {
 		clients.Go(func() {
 			for !done.Load() {
@@ -324,6 +328,7 @@ func TestNoRequestFailsWhileEndpointsAreReplaced(t *testing.T) {
 	clients.Wait()
 }
 
+// Header limits the time for a request's header, Idle the time between requests, and Stall a pause in a body.
 func TestSlowClientsAreDisconnected(t *testing.T) {
 	t.Parallel()
 	const short = time.Second

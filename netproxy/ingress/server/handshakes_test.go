@@ -12,7 +12,8 @@ import (
 )
 
 // Clients that trust no CA abort the handshake. The proxy reports that in its findings, the list of rules that do not
-// work, until the certificate changes or a client accepts it.
+// work, until the certificate changes or a client accepts it. Each round has three rejections, to make the failure a
+// repeated one. p.get (fixture_test.go) accepts any certificate.
 func TestClientsThatRejectACertificate(t *testing.T) {
 	p := startProxy(t)
 	renew := func() {

@@ -8,7 +8,9 @@ import (
 )
 
 // Backends authorize by these headers, so the proxy strips them from other clients. It always strips the spelling with
-// underscores, which some backends treat alike. "!stated" means that the backend must not get that text.
+// underscores, which some backends treat alike. "!stated" means that the backend must not get that text. echoBackend
+// (fixture_test.go) responds with the headers that it has received. The test connects from 127.0.0.1, and p.apply sends
+// the changed settings to the proxy.
 func TestOnlyATrustedProxyStatesTheOriginalRequest(t *testing.T) {
 	headers := []string{"X-Forwarded-Uri: /stated", "X-Forwarded-Method: stated", "X-Forwarded-Tls-Client-Cert: stated", "X-Forwarded-Tls-Client-Cert-Info: stated"}
 	p := startProxy(t)

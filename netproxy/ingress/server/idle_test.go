@@ -8,7 +8,8 @@ import (
 )
 
 // The proxy reports how long a Tracked backend has had no request, so that its workload can be scaled to zero. The
-// time is 0 while any request is in flight.
+// time is 0 while any request is in flight. p.route (fixture_test.go) sends all requests to the backend "web", which is
+// not Tracked at first.
 func TestIdleTimeOfATrackedBackend(t *testing.T) {
 	p := startProxy(t)
 	entered, leave := make(chan struct{}), make(chan struct{})

@@ -10,8 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-// A client on the Internet has a whole /64, and could evade a limit per address. A private /64 is a LAN or a node's
-// pods, whose addresses are different clients.
+// clientKey returns the address under which the ingress proxy counts a client's connections. A client on the Internet
+// (2001:db8::/32 here) has a whole /64 and could evade a limit per address, so its key is the start of that /64.
+// Private (fd77::), link-local (fe80::), IPv4 and pod addresses are separate clients, even if the pod range is public.
 func TestAPublicIPv6SubnetIsOneClient(t *testing.T) {
 	pods := []netip.Prefix{netip.MustParsePrefix("2001:db8:1::/56")}
 	for source, want := range map[string]string{
@@ -24,6 +25,8 @@ func TestAPublicIPv6SubnetIsOneClient(t *testing.T) {
 	}
 }
 
+// rateLimitSubnet returns the addresses that share one request rate limit. Unlike for connections, that is the /64 even
+// for a private address. Only a pod is limited alone (/128), because its /64 holds all pods of its node.
 func TestPodsDoNotShareARateLimit(t *testing.T) {
 	pods := []netip.Prefix{netip.MustParsePrefix("fd77:1::/56")}
 	for source, want := range map[string]string{"2001:db8::1:2": "2001:db8::/64", "fd00::7": "fd00::/64", "fd77:1::7": "fd77:1::7/128"} {
@@ -33,7 +36,9 @@ func TestPodsDoNotShareARateLimit(t *testing.T) {
 	}
 }
 
-// The test calls only the dialer's check, so it connects to nothing.
+// An Ingress can name an external authentication server by URL. The proxy connects only to public addresses outside the
+// cluster's ranges, so that the URL cannot bypass NetworkPolicies. Both addresses here are public, but the first is a
+// pod's. The test calls only the dialer's check, so it connects to nothing.
 func TestAPublicPodRangeIsNotExternal(t *testing.T) {
 	s := New(Config{Log: slog.New(slog.DiscardHandler)})
 	if err := s.Apply(&table.Update{Settings: table.Settings{ClusterRanges: []netip.Prefix{netip.MustParsePrefix("2001:db8:1::/56")}}}, nil); err != nil {
@@ -45,6 +50,8 @@ func TestAPublicPodRangeIsNotExternal(t *testing.T) {
 	}
 }
 
+// Endpoint.Source sets the local address of the proxy's connections to a backend. All of 127.0.0.0/8 is local on Linux,
+// and the kernel would choose 127.0.0.1 by default.
 func TestAnEndpointIsDialedFromItsSource(t *testing.T) {
 	backend, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

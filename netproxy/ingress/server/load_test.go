@@ -14,7 +14,8 @@ import (
 )
 
 // All namespaces share the proxy. In each test, namespace a exhausts its share of a resource, and b must still be
-// served. CountedLoad and the other hooks are in export_test.go.
+// served. CountedLoad (export_test.go) is the sum of the bytes and HTTP/2 requests that count against all namespaces.
+// siteOf takes a namespace, a host and the name of a filter chain.
 
 // serveTwoTenants serves the hosts a and b from the namespaces a and b, with the same backend and filters.
 func (p *proxy) serveTwoTenants(web table.Endpoint, filters ...table.Filter) {
@@ -25,6 +26,7 @@ func (p *proxy) serveTwoTenants(web table.Endpoint, filters ...table.Filter) {
 	})
 }
 
+// served is a part of the normal response, and refused a part of the response once the namespace's memory is used up.
 func TestStalledResponsesCountAgainstTheirNamespace(t *testing.T) {
 	const requests, fitting = 100, 80 // each holds about 250 KB, of 16 MiB
 	const ok, bodyFollows = "HTTP/1.1 200 OK\r\nConnection: close\r\n", "Content-Length: 1\r\n\r\n"
@@ -87,6 +89,7 @@ func TestStalledResponsesCountAgainstTheirNamespace(t *testing.T) {
 func TestHTTP2RequestsCountAgainstTheirNamespace(t *testing.T) {
 	p, resumed := startProxy(t), make(chan struct{})
 	p.settings.MaxConnections = 4
+	// Requests count against a namespace only after a shared allowance is used up.
 	p.UseUpFreeStreams()
 	_, web := backend(t, func(_ http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/stall" {
@@ -107,6 +110,8 @@ func TestHTTP2RequestsCountAgainstTheirNamespace(t *testing.T) {
 	expectText(t, p.get("https://b/"), "200 OK")
 }
 
+// A match costs about the expression's size, over 400 here, times the path's length. Above FreeMatchBudget, it waits
+// for its namespace's turn, which OccupyMatcher holds. The backend echoes the stripped path.
 func TestANamespaceRunsOneCostlyExpressionAtATime(t *testing.T) {
 	p := startProxy(t)
 	p.serveTwoTenants(echoBackend(t), table.Filter{StripPrefix: &table.StripPrefix{Patterns: []string{"/x*y{0,400}"}}})
@@ -125,6 +130,7 @@ func TestANamespaceRunsOneCostlyExpressionAtATime(t *testing.T) {
 	expectText(t, <-waiting, "got GET a/rest")
 }
 
+// Beyond MaxConnections, a further tenth is reserved for other namespaces. Refused requests must not use that up.
 func TestOneNamespaceLeavesConnectionsForOthers(t *testing.T) {
 	const limit, upgrade = 100, "Connection: Upgrade\r\nUpgrade: websocket\r\n"
 	for name, c := range map[string]struct{ headers, response string }{

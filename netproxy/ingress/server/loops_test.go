@@ -10,7 +10,8 @@ import (
 
 // An External endpoint is not a pod, and may lead back to the proxy. Requests to it carry the cluster's LoopID in
 // CDN-Loop, and the proxy responds to its own ID with 508. Neither a rule nor a client can remove that header. In
-// expectText, "!" marks text that must be absent.
+// expectText, "!" marks text that must be absent. echoBackend (fixture_test.go) responds with "got METHOD" and the
+// headers that it has received. troupe-b is another cluster's ID.
 func TestARequestCannotReenterTheProxy(t *testing.T) {
 	p := startProxy(t)
 	pod, outside := echoBackend(t), echoBackend(t)

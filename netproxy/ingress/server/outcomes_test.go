@@ -10,7 +10,8 @@ import (
 )
 
 // A client gives up after a minute without a response. That counts as an error of the route, except for long polling,
-// event streams and WebSockets, where waiting is normal.
+// event streams and WebSockets, where waiting is normal. A long poll has a word such as "poll" or "watch" in its URL,
+// unless a browser loads it as a page. A gRPC call without a deadline counts as a stream.
 func TestRequestsWithoutAResponseAreErrorsUnlessTheyMayWait(t *testing.T) {
 	withDeadline := http.Header{"Content-Type": {"application/grpc"}, "Grpc-Timeout": {"5S"}}
 	for _, c := range []struct {
@@ -32,6 +33,7 @@ func TestRequestsWithoutAResponseAreErrorsUnlessTheyMayWait(t *testing.T) {
 		r.ProtoMajor = 2
 		x := exchange{w: httptest.NewRecorder(), r: r, requested: targetOf(r.URL), upgrade: c.upgrade, start: time.Now().Add(-time.Minute), endpoint: new(endpoint)}
 		x.selectRule(new(snapshot), &rule{stats: new(routeStats), history: new(outcome.History)})
+		// The status is 499, as in nginx. Statuses counts the classes 1xx to 5xx, so index 3 is 4xx.
 		x.record(statusClientClosed)
 		if got := x.rule.stats.counters.total; got.Errors() != c.errors || got.Statuses != [5]uint64{3: 1} {
 			t.Errorf("%s: got %+v, want one 4xx and %d errors", c.uri, got, c.errors)

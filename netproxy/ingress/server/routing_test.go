@@ -22,7 +22,8 @@ func namedRule(namespace, name string, match table.Match) table.Rule {
 }
 
 // The first matching rule of the most specific host wins, after the host and path are normalized. A host with an Owner
-// falls back only to that namespace's rules. want is the rule's name, or empty for a 404.
+// falls back only to that namespace's rules. want is the rule's name, or empty for a 404. "*." matches one label, and
+// "**." any number.
 func TestMatching(t *testing.T) {
 	p := startProxy(t)
 	p.apply(table.Update{Hosts: []table.Host{
@@ -74,6 +75,8 @@ func TestMatching(t *testing.T) {
 	}
 }
 
+// A rewrite that would create a ".." segment gets 400, and a path that is too costly to match gets 414. An invalid
+// expression, a missing filter chain and an unknown backend cause 503. A rule whose backends have no weight causes 500.
 func TestRedirectsAndRewrites(t *testing.T) {
 	p, web := startProxy(t), echoBackend(t)
 	prefix := table.Match{Path: "/api/"}
@@ -110,6 +113,7 @@ func TestRedirectsAndRewrites(t *testing.T) {
 	}
 }
 
+// A backend with a Status responds with that status, which shows which one was chosen.
 func TestWeights(t *testing.T) {
 	p := startProxy(t)
 	p.route(table.Rule{Backends: []table.BackendRef{{Weight: 70, Status: 201}, {Weight: 0, Status: 500}, {Weight: 30, Status: 202}}})
@@ -144,6 +148,8 @@ func TestProxyProtocolOnlyFromListedSources(t *testing.T) {
 	expectText(t, p.raw(request), "403 Forbidden")
 }
 
+// Deny wins over Allow. admin's hash is that of "password". old has an unsupported DES hash, which must not work as a
+// plain-text password. Only a pending ACME challenge bypasses the login.
 func TestAccessControl(t *testing.T) {
 	p, web := startProxy(t), echoBackend(t)
 	loopback := []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}
@@ -164,6 +170,7 @@ func TestAccessControl(t *testing.T) {
 	expectText(t, p.get("http://a/.well-known/acme-challenge/other"), "401")
 }
 
+// An unusable certificate is skipped. Without a match, the proxy uses its built-in certificate for ingress.invalid.
 func TestCertificateByServerName(t *testing.T) {
 	p := startProxy(t)
 	certificates := map[string]*table.Certificate{"broken": {}}
@@ -195,6 +202,8 @@ func TestCertificateByServerName(t *testing.T) {
 	check("shop.example.org", "*.example.org")
 }
 
+// The first request succeeds, the second matches no rule, and the third gets 503 because the rule has lost its
+// endpoint.
 func TestStatsAndAccessLog(t *testing.T) {
 	p := startProxy(t)
 	rule := table.Rule{Route: table.Route{Namespace: "default", Name: "shop"}, Match: table.Match{Path: "/shop"}}

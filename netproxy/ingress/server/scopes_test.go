@@ -8,7 +8,8 @@ import (
 )
 
 // A scope is a set of hosts, such as those of all Ingresses or of one Gateway. A request for a host that a scope names
-// can fall back to that scope's rules without a host, but never to another scope's catch-all (418 here).
+// can fall back to that scope's rules without a host, but never to another scope's catch-all (418 here). Each rule
+// responds with its own status. listeners[1] (fixture_test.go) only keeps port 443 open.
 func TestANamedHostKeepsItsRequestsInItsScope(t *testing.T) {
 	p := startProxy(t)
 	rule := func(path string, status int) []table.Rule {

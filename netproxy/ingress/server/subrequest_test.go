@@ -10,6 +10,10 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// With ForwardAuth, the proxy checks each request with a login server first, and a 2xx admits it. A Chain is a named
+// list of filters, and can include another. echoBackend (fixture_test.go) always responds with 200, so it would approve
+// any such check that reached it. p.addresses["80"] is the proxy's own HTTP listener.
+
 // siteOf returns a host that a namespace serves from the backend "web".
 func siteOf(namespace, host, chain string) table.Host {
 	return table.Host{Name: host, Rules: []table.Rule{{
@@ -53,6 +57,7 @@ func TestAnAuthRequestThatReturnsToTheIngressReachesNoOtherTenant(t *testing.T) 
 	}
 }
 
+// Each namespace has its own MaxExternalConns (256) connections. One more request of a must wait, while b is served.
 func TestANamespaceCannotUseUpTheConnectionsToAnExternalServer(t *testing.T) {
 	p, release := startProxy(t), make(chan struct{})
 	var held, finished atomic.Int32

@@ -5,6 +5,8 @@ import (
 	"testing"
 )
 
+// The notes are printed with a join token for a role. A witness is a control plane member that only adds a vote to the
+// quorum. servers is the cluster's number of server nodes.
 func TestNotesOfAToken(t *testing.T) {
 	const secrets = "A witness runs no pods, but it holds the cluster's Secrets and the CA's key: protect it like any server.\n\n"
 	for _, c := range []struct {

@@ -33,7 +33,9 @@ func writeFile(t *testing.T, name, content string) string {
 
 // A command uses either the local agent's socket or a kubeconfig, depending on flags, the environment and the command's
 // scope. Each kubeconfig's server is named after its source; "foreign" was not written by Troupe. The test only reads
-// files, and connects to nothing.
+// files, and connects to nothing. A "laptop" has no agent. On a host with one, the default scope still follows
+// KUBECONFIG, NodeScope ignores it with a warning, and KubeconfigScope ignores it silently. HostScope never uses a
+// kubeconfig. want is a prefix of the server's URL, of "socket; HINT" or of the error.
 func TestTargetPrecedence(t *testing.T) {
 	kubeconfig := func(name, extensions string) string {
 		return writeFile(t, name, `{current-context: x, contexts: [{name: x, context: {cluster: c}}],
@@ -109,6 +111,7 @@ clusters: [{name: c, cluster: {server: "https://`+name+`.invalid", extensions: [
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 			if strings.HasPrefix(got, "https://") {
+				// A restore replaces a cluster's state, so it refuses a remote cluster that was selected implicitly.
 				explicit := len(c.args) > 0 || c.credentials != ""
 				if err := a.RequireExplicitTarget(); (err == nil) != explicit {
 					t.Errorf("a restore: %v, want allowed: %t", err, explicit)

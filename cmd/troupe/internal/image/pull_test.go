@@ -13,7 +13,7 @@ import (
 func TestMain(m *testing.M) { os.Exit(envtest.Run(m)) }
 
 // On a terminal, progress redraws one line. Otherwise each finished layer prints a line. A repeated
-// step prints nothing.
+// step prints nothing. LayersHere and BytesHere count what the node has so far, and "\r\x1b[K" erases the line.
 func TestAPullOnATerminalAndElsewhere(t *testing.T) {
 	steps := []*messages.PullStep{
 		{},
@@ -43,6 +43,7 @@ func TestAPullOnATerminalAndElsewhere(t *testing.T) {
 	}
 }
 
+// "YWxpY2U6YTpi" is "alice:a:b" in base64: only the first colon separates the user from the password.
 func TestAPullUsesTheLoginOfDocker(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("DOCKER_CONFIG", dir)

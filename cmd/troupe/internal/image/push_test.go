@@ -17,6 +17,8 @@ import (
 	"github.com/troupe-sh/troupe/cmd/internal/imagearchive"
 )
 
+// The source is an archive file or the name of a local image. Without --from, docker is tried first, and then podman.
+// Shell scripts replace both: docker always fails, and podman has only web:latest.
 func TestImagePushExportsFromDockerOrPodman(t *testing.T) {
 	dir := t.TempDir()
 	image, err := random.Image(100, 1)
@@ -91,6 +93,7 @@ func TestImagePushProgress(t *testing.T) {
 	} {
 		var out bytes.Buffer
 		p := &pushProgress{out: &out, terminal: terminal, name: "web:1"}
+		// One of three layers must be sent, with 2 MB. On a terminal, end erases the bar with spaces.
 		p.begin(1, 3, 2_000_000)
 		_, _ = p.Write(make([]byte, 1_000_000))
 		p.end()

@@ -13,6 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// An actor is a supervised component of the agent that handles one message at a time from its mailbox. Its path is its
+// place in the supervision tree, and Why describes its purpose. These tests cover the output of "troupe actors".
+
 func someActors() (all []*messages.Actor) {
 	for _, path := range []string{"control", "control/pods", "control/scheduler", "node", "node/pods", "node/pods/default.web", "node/pods/default.web/web"} {
 		all = append(all, &messages.Actor{Path: path, State: "Active", Why: "to be there"})
@@ -70,6 +73,8 @@ func TestPathsOfActorsAreShown(t *testing.T) {
 	}
 }
 
+// Each ranking omits the actors whose value is zero. A message that is still being handled counts as the slowest once
+// it has taken longest, so images.Sweep replaces images.Pull.
 func TestHotActorsAreRanked(t *testing.T) {
 	all := []*messages.Actor{
 		{Node: "n1", Path: "control/registry", State: "Running", Mailbox: 40, Oldest: durationpb.New(3 * time.Second), Slowest: durationpb.New(time.Millisecond), SlowestMessage: "command.Commit"},
@@ -98,6 +103,7 @@ n2:node/pods/a.b   Failed   0         0         0s     5          index out of r
 	}
 }
 
+// A pending item with a Due time is shown with the time left, and one without it with the time waited.
 func TestAnActorIsDescribed(t *testing.T) {
 	now := time.Unix(1700000000, 0)
 	a := &messages.Actor{

@@ -12,6 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// An actor is a component of the agent. Its supervisor restarts it after a failure, up to a limit per period. At the
+// limit, SUSPEND retries with a backoff, and EXIT terminates the agent.
+
 // supervised returns an actor with that many restarts left. action is what its supervisor does at the limit.
 func supervised(left int64, action messages.ActorLimitAction) *messages.Actor {
 	return &messages.Actor{Supervision: &messages.ActorSupervision{
@@ -46,6 +49,7 @@ func TestDescribeShowsSupervision(t *testing.T) {
 	}
 }
 
+// A manual restart counts against the limit. An empty result means no warning.
 func TestRestartWarnsBeforeTheAgentExits(t *testing.T) {
 	const exit, suspend = messages.ActorLimitAction_ACTOR_LIMIT_ACTION_EXIT, messages.ActorLimitAction_ACTOR_LIMIT_ACTION_SUSPEND
 	for a, want := range map[*messages.Actor]string{

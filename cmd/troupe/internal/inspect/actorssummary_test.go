@@ -10,7 +10,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// actorsWithPods returns a node's actors. The last one is a container's.
+// actorsWithPods returns a node's actors, the supervised components of its agent: six fixed ones, and for each pod its
+// own and its container's. The last one is a container's.
 func actorsWithPods(node string, pods int) (all []*messages.Actor) {
 	add := func(path, kind string) {
 		all = append(all, &messages.Actor{Node: node, Path: path, Kind: kind, State: actorRunning})
@@ -58,6 +59,8 @@ node/pods/default.web-2/nginx   Failed   5          boom
 	}
 }
 
+// Each node has 1,006 actors, and all 2,012 have restarted. The summary lists summaryFailureRows (8) of them, starting
+// with the failed one, and counts the other 2,004.
 func TestSummaryOfManyFailuresFitsOneScreen(t *testing.T) {
 	actors := append(actorsWithPods("n1", 500), actorsWithPods("n2", 500)...)
 	for _, a := range actors {

@@ -33,7 +33,9 @@ func pages(changes uint64, requests *int) func(context.Context, *messages.ListCh
 }
 
 // "troupe history --spec" reads from newest to oldest. last is the version of the oldest result, and before the cursor
-// for more. stopped is where it gave up after maxSpecPages; a change's time equals its version here.
+// for more. stopped is where it gave up after maxSpecPages; a change's time equals its version here. The first request
+// is for limit changes, and later ones for specPageSize (2,000). In the last case, the 25 pages cover 50,000 changes,
+// of which 1,000 affect the spec.
 func TestSpecChangesReadsPagesUntilTheLimit(t *testing.T) {
 	for _, c := range []struct {
 		changes               uint64

@@ -21,6 +21,8 @@ func amounts(cpu, memory string) corev1.ResourceList {
 	return corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory)}
 }
 
+// twoNodeSample returns the data for one refresh of "troupe top". n2 is unreachable and has no metrics. The forecast is
+// for n1's memory, and actors are the agent's components, each with a mailbox of waiting messages.
 func twoNodeSample() topSample {
 	pod := func(name, cpu, memory string) v1beta1.PodMetrics {
 		return v1beta1.PodMetrics{
@@ -48,6 +50,8 @@ func twoNodeSample() topSample {
 	}
 }
 
+// A width and height of 0 mean that there is no terminal, so nothing is cropped. The Event's control characters must be
+// escaped, and its lines joined.
 func TestTopRendering(t *testing.T) {
 	l := twoNodeSample()
 	want := `2 nodes, 3 pods measured, ` + l.at.Format(time.TimeOnly) + `

@@ -13,7 +13,8 @@ import (
 )
 
 // someSpans returns the trace of a new controller that creates two pods. Times are in milliseconds, and the
-// spans are out of order.
+// spans are out of order. who is the API server or the path of an actor, a component of the agent, and objects are the
+// keys that the span wrote.
 func someSpans() []*messages.Span {
 	begin := time.Unix(1700000000, 0)
 	span := func(id, parent string, at, took, waited int, who, what string, objects ...string) *messages.Span {
@@ -38,6 +39,8 @@ func someSpans() []*messages.Span {
 	}
 }
 
+// Without --all (the argument false), the spans 4, 6 and 8 are hidden: they write nothing and take less than 1% of the
+// trace. The Event is omitted too. The trace's ID is "trace" in hexadecimal.
 func TestATraceIsDrawn(t *testing.T) {
 	var out bytes.Buffer
 	if err := printTrace(&out, someSpans(), false, time.Unix(1700000060, 0)); err != nil {

@@ -6,6 +6,8 @@ import (
 	"time"
 )
 
+// A duration counts back from now. A time of day or a weekday alone means its last occurrence, so "22:00" is yesterday
+// and "wednesday" a week ago. want is the time, or a part of the error.
 func TestTimeFormatsAreParsed(t *testing.T) {
 	zone := time.FixedZone("there", 2*60*60)
 	now := time.Date(2026, 3, 4, 10, 30, 0, 0, zone) // a Wednesday

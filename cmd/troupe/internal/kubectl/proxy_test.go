@@ -15,7 +15,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(envtest.Run(m)) }
 
-// The test's server echoes the request path.
+// The test's server echoes the request path. api and www are the flags --api-prefix and --www-prefix. As in
+// "kubectl proxy", the API prefix is stripped unless it starts with /api. If both prefixes are equal, the API wins.
 func TestProxyPutsTheAPIAndFilesUnderTheirPrefixes(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "f"), []byte("a file"), 0o600); err != nil {

@@ -8,6 +8,8 @@ import (
 	"k8s.io/kubectl/pkg/polymorphichelpers"
 )
 
+// With this annotation, Troupe rolls a failed Deployment back. "rollout status" must then report the cause from the
+// condition, instead of kubectl's generic deadline error. The 0 for Status means any revision.
 func TestRolloutStatusNamesTheCauseOfAPendingRollback(t *testing.T) {
 	var d unstructured.Unstructured
 	if err := d.UnmarshalJSON([]byte(`{"apiVersion": "apps/v1", "kind": "Deployment",

@@ -35,6 +35,7 @@ func TestFailedExtractionLeavesNothing(t *testing.T) {
 	base := t.TempDir()
 	link := volumetar.Entry{Path: "link", Type: volumetar.Symlink, Target: base}
 	truncated := archiveOf(t, link)
+	// Remove the two zero blocks that end a tar archive.
 	truncated.Truncate(truncated.Len() - 1024)
 	for want, archive := range map[string]*bytes.Buffer{
 		"not in a directory of the archive": archiveOf(t, link, volumetar.Entry{Path: "link/a", Type: volumetar.FIFO}),

@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/api/checkreport"
 )
 
+// list has three objects: the two items of a List and, after an empty document, a Namespace.
 const list = `# exported
 apiVersion: v1
 kind: List
@@ -29,6 +30,8 @@ kind: Namespace
 metadata: {name: c}
 `
 
+// readText writes text to file, and reads all manifests in its directory. It returns the objects, and the reports about
+// unreadable or suspicious documents.
 func readText(t *testing.T, file, text string) ([]checkreport.Document, []checkreport.Item, error) {
 	t.Helper()
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {

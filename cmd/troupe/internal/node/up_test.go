@@ -19,7 +19,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(envtest.Run(m)) }
 
-// An agent that is identified only by its socket restarts with its previous settings.
+// An agent that is identified only by its socket restarts with its previous settings. The flag --name overrides the
+// saved name, b.
 func TestARestartKeepsTheAgentsSettings(t *testing.T) {
 	dir := t.TempDir()
 	d := agentdirs.Dirs{Data: filepath.Join(dir, "data"), Run: filepath.Join(dir, "run")}

@@ -19,6 +19,8 @@ type emulatingCluster struct {
 	required []string
 }
 
+// newEmulatingCluster returns two servers and a worker. Their binaries support Kubernetes 1.37 (Latest), but the
+// servers still serve 1.36 (Oldest).
 func newEmulatingCluster() *emulatingCluster {
 	old := kubeversion.Oldest.String()
 	return &emulatingCluster{all: []node{
@@ -36,6 +38,7 @@ func (c *emulatingCluster) nodes(context.Context) ([]node, error) {
 	return slices.Clone(c.all), nil
 }
 
+// requireFeature is the call that confirms the upgrade.
 func (c *emulatingCluster) requireFeature(_ context.Context, name string) error {
 	c.required = append(c.required, name)
 	return nil

@@ -15,7 +15,9 @@ import (
 )
 
 // Only w, which is upgraded last, has a release key. The CLI must verify the signature for it in advance. Each map key
-// is a part of the error; signed is the text that was signed, and problem is the node's error in reading its key.
+// is a part of the error; signed is the text that was signed, and problem is the node's error in reading its key. From
+// upgrade_test.go: newFakeCluster has the followers a and c, the leader b and the worker w, which are upgraded in that
+// order. It records each change in calls. cleanSums is the release's valid SHA256SUMS file.
 func TestOneNodeWithAKeyStopsTheUpgradeBeforeAnyChange(t *testing.T) {
 	public, secret, _ := minisign.GenerateKey(nil)
 	for want, c := range map[string]struct{ signed, problem string }{

@@ -79,6 +79,7 @@ func TestReleases(t *testing.T) {
 	}
 }
 
+// enoughSpace is a disk space guard that never fails. A real guard's writer fails when the directory's disk fills up.
 func enoughSpace(string) io.Writer { return io.Discard }
 
 var errDiskFull = errors.New("the disk is nearly full")
@@ -87,6 +88,7 @@ type fullDisk struct{}
 
 func (fullDisk) Write([]byte) (int, error) { return 0, errDiskFull }
 
+// A release at a URL fails during its download, before any call. A local one fails while the snapshot is saved.
 func TestAFullLocalDiskStopsTheUpgrade(t *testing.T) {
 	dir := writeRelease(t, cleanSums)
 	server := httptest.NewServer(http.FileServer(http.Dir(dir)))
@@ -196,7 +198,9 @@ func (c *fakeCluster) requireFeature(context.Context, string) error {
 }
 
 // An upgrade saves a snapshot, uploads (stages) the release to the nodes, and then has one node at a time restart with
-// it on trial. In calls, a node's name stands for its trial. want is a part of the error, or "<nil>".
+// it on trial. In calls, a node's name stands for its trial. want is a part of the error, or "<nil>". A node that does
+// not become healthy during its trial rolls itself back. A node that was installed from a .deb package must be upgraded
+// by hand.
 func TestUpgrades(t *testing.T) {
 	const all = "snapshot stage stage stage stage "
 	for name, c := range map[string]struct {

@@ -27,7 +27,8 @@ func TestPodsThatShareAVolumeNeedABudgetForAll(t *testing.T) {
 	}
 }
 
-// For a PVC that no pod uses now, podsUsing derives the pods from the workloads' templates.
+// For a PVC that no pod uses now, podsUsing derives the pods from the workloads' templates. A StatefulSet's PVCs are
+// named TEMPLATE-SET-ORDINAL, which data-db-copy-0 does not match.
 func TestAClaimWithoutPodsHasThoseOfItsWorkload(t *testing.T) {
 	db := appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Name: "db"}}
 	db.Spec.VolumeClaimTemplates = []corev1.PersistentVolumeClaim{{ObjectMeta: metav1.ObjectMeta{Name: "data"}}}

@@ -10,6 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 )
 
+// A backup repository is stored as a Secret. The note must not change the table, which scripts may parse.
 func TestReadOnlyRepositoryIsNotedOnStderr(t *testing.T) {
 	for _, readOnly := range []bool{false, true} {
 		s := &corev1.Secret{Data: map[string][]byte{persistent.Location: []byte("a:/backups")}}
