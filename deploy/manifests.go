@@ -3,8 +3,10 @@ package deploy
 import _ "embed" // for the manifests
 
 var (
-	//go:embed k3s-classes.yaml
-	k3sClasses string
+	//go:embed local-path-class.yaml
+	localPathClass string
+	//go:embed traefik-class.yaml
+	traefikClass string
 	//go:embed traefik-middleware-crd.yaml
 	middlewareCRD string
 )
@@ -12,7 +14,8 @@ var (
 // Manifests returns the manifests that "troupe manifest" prints, by name.
 func Manifests() map[string]string {
 	return map[string]string{
-		"k3s":                    k3sClasses + "---\n" + middlewareCRD,
+		"k3s":                    localPathClass + "---\n" + traefikClass + "---\n" + middlewareCRD,
+		"local-path":             localPathClass,
 		"traefik-middleware-crd": middlewareCRD,
 	}
 }

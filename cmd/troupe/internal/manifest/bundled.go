@@ -25,7 +25,8 @@ func NewManifest(streams genericiooptions.IOStreams) *cobra.Command {
 			Print a manifest that ships with Troupe, to apply it or to keep it with your own.
 
 			"k3s" has the StorageClass local-path, the IngressClass traefik and the CRD of Traefik's
-			Middlewares. "traefik-middleware-crd" has only that CRD.`),
+			Middlewares. "traefik-middleware-crd" has only that CRD. "local-path" has only the
+			StorageClass: use it if you install Traefik, whose chart creates the other two.`),
 		Example: templates.Examples(`
 			# Make manifests for k3s work unchanged
 			troupe manifest k3s | troupe apply -f -`),

@@ -1,4 +1,4 @@
-# The class names of k3s, for Troupe's built-in volumes and ingress. See docs/start/k3s.md.
+# The StorageClass name of k3s, for Troupe's built-in volumes. See docs/start/k3s.md.
 # Unlike in k3s, a volume cannot hold more than its PVC requests.
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
@@ -7,10 +7,3 @@ metadata:
 provisioner: troupe.sh/local
 allowVolumeExpansion: true
 volumeBindingMode: WaitForFirstConsumer
----
-apiVersion: networking.k8s.io/v1
-kind: IngressClass
-metadata:
-  name: traefik
-spec:
-  controller: troupe.sh/ingress-controller
