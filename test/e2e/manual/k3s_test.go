@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -17,6 +18,7 @@ import (
 
 // TestComingFromK3s follows the guide with the files that its k3s commands would have left. The
 // export also has a static volume, a released one for the same PVC name, and one of another namespace.
+// Its two local-path volumes are on different nodes. Its provisioned NFS volume is bound, but never mounted.
 func TestComingFromK3s(t *testing.T) {
 	t.Parallel()
 	root, err := lab.Root()
@@ -28,13 +30,14 @@ func TestComingFromK3s(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	h := e2e.StartWith(t, lab.Options{Name: "node-1"})
+	h := e2e.StartCluster(t, 1, 1).Hosts[0]
 	sh := shell{host: h, dir: dir, variables: filepath.Join(t.TempDir(), "variables")}
 	if out, err := sh.run(t.Context(), `ROOT='`+root+`'
 PATH=$ROOT/bin:$PATH
-sed "s|/var/lib/rancher/k3s|$PWD|" "$ROOT/test/e2e/manual/testdata/k3s-export.json" >export.json
+sed "s|/var/lib/rancher/k3s|$PWD|; s|pi-|m|g" "$ROOT/test/e2e/manual/testdata/k3s-export.json" >export.json
 cp "$ROOT/bin/images/busybox.tar" web.tar
-mkdir -p storage/pvc-5f0c1e52_shop_data/public
+mkdir -p storage/pvc-5f0c1e52_shop_data/public storage/pvc-9c4e7a10_shop_uploads
+echo logo >storage/pvc-9c4e7a10_shop_uploads/logo.txt
 echo 'Welcome to the shop' >storage/pvc-5f0c1e52_shop_data/public/index.html`); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
@@ -66,8 +69,16 @@ echo 'Welcome to the shop' >storage/pvc-5f0c1e52_shop_data/public/index.html`); 
 	for _, s := range steps {
 		s.Run(t, func() (string, error) { return sh.run(t.Context(), s.Commands) })
 	}
-	if volumes := strings.Fields(h.Troupe("get", "pv", "-o", "name")); len(volumes) != 2 {
-		t.Errorf("want only the imported and the static volume: %v", volumes)
+	const columns = "custom-columns=:.spec.claimRef.name,:.status.phase,:.spec.persistentVolumeReclaimPolicy,:.spec.nodeAffinity..values[0],:.spec.nfs.path"
+	const want = `data    Bound Delete m1     <none>
+		media   Bound Retain <none> /export/shop-media
+		photos  Bound Retain <none> <none>
+		uploads Bound Delete m2     <none>`
+	if got := h.Troupe("get", "pv", "--sort-by", ".spec.claimRef.name", "-o", columns); !slices.Equal(strings.Fields(got), strings.Fields(want)) {
+		t.Errorf("the PersistentVolumes are:\n%s\nwant:\n%s", got, want)
+	}
+	if got := h.Troupe("get", "endpointslices", "-l", "kubernetes.io/service-name=nas", "-n", "shop", "-o", "jsonpath={..addresses[0]}"); got != "192.0.2.20" {
+		t.Errorf("the Service without a selector has the endpoints %q, want the exported address", got)
 	}
 }
 
