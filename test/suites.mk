@@ -78,6 +78,7 @@ programs: test-packages build images consul clients flannel ## install well-know
 	@test/cached test/programs/cloudnativepg bin/programs '$(BUILD_ADDONS)'
 	@test/cached test/programs/metricsserver bin/programs '$(BUILD_ADDONS)'
 	@! command -v micromamba >/dev/null || test/cached test/programs/argocd bin/programs ./build
+	@! command -v micromamba >/dev/null || test/cached test/programs/traefik bin/programs ./build
 	@go run ./test/images -programs bin/programs >/dev/null
 	@go run $(ISOLATED) ./test/programs -focus '$(FOCUS)'
 

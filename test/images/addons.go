@@ -8,7 +8,7 @@ import (
 )
 
 // packagedAddOns are the images of test/programs whose programs come from Debian and conda-forge.
-// Argo CD is left out if dir lacks it.
+// Traefik and Argo CD are left out if dir lacks them.
 func packagedAddOns(dir string) []image {
 	libraries := map[string]string{"lib": "usr/lib", "lib64": "usr/lib64"}
 	all := []image{{
@@ -16,6 +16,15 @@ func packagedAddOns(dir string) []image {
 		dirs: []string{"tmp"}, links: libraries, files: accounts,
 		config: v1.Config{Env: []string{searchPath}, Entrypoint: []string{"rsyslogd", "-n", "-iNONE"}},
 	}}
+	traefik := filepath.Join(dir, "traefik")
+	if _, err := os.Stat(traefik); err == nil {
+		all = append(all, image{
+			name: "traefik", tags: []string{"traefik:v3.7.1"},
+			packages: []string{"dash"}, links: libraries, // for the dynamic loader
+			built: map[string]string{"usr/local/bin/traefik": traefik}, dirs: []string{"tmp"}, files: accounts,
+			config: v1.Config{Env: []string{searchPath}, Entrypoint: []string{"traefik"}},
+		})
+	}
 	argocd := filepath.Join(dir, "argocd")
 	if _, err := os.Stat(argocd); err != nil {
 		return all

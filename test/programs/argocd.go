@@ -58,13 +58,6 @@ spec:
 	shopConfig = "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: from-git}}\n"
 )
 
-// argoCDMissing reports whether "make programs" found no micromamba to install Argo CD with.
-func argoCDMissing() bool {
-	root, _ := lab.Root() // a lab reports this error
-	_, err := os.Stat(filepath.Join(root, "bin", "programs", "argocd"))
-	return err != nil
-}
-
 // argoCD checks that Argo CD deploys commits, prunes, reverts a manual change and deletes.
 func argoCD(s site) {
 	s.apply(gitServer)

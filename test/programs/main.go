@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"regexp"
 	"syscall"
 
@@ -20,6 +21,20 @@ type program struct {
 	name   string
 	images []string // of test/images
 	try    func(site)
+}
+
+// fromCondaForge has the file in bin/programs of each add-on that micromamba installs.
+var fromCondaForge = map[string]string{"argo-cd": "argocd", "traefik": "traefik"}
+
+// needsMicromamba reports whether "make programs" left p out because it found no micromamba.
+func (p program) needsMicromamba() bool {
+	file, ok := fromCondaForge[p.name]
+	if !ok {
+		return false
+	}
+	root, _ := lab.Root() // a lab reports this error
+	_, err := os.Stat(filepath.Join(root, "bin", "programs", file))
+	return err != nil
 }
 
 // programs are installed in order and stay installed, as in a real cluster.
@@ -66,6 +81,8 @@ var layouts = []struct {
 		c.Start(3, 0)
 		return c.Hosts
 	}},
+	{"pool", []program{{"traefik", []string{"traefik"}, traefikOnNewCluster}}, startWithPool},
+	{"pool-k3s", []program{{"traefik", []string{"traefik"}, traefikAfterK3sManifest}}, startWithPool},
 	{"cni", networks, startWithoutNetwork(false)},
 	{"cni-dual-stack", networks, startWithoutNetwork(true)},
 }
@@ -85,7 +102,7 @@ func main() {
 		for _, p := range l.programs {
 			switch {
 			case !focus.MatchString(l.name + "/" + p.name):
-			case p.name == "argo-cd" && argoCDMissing():
+			case p.needsMicromamba():
 				fmt.Printf("not run: %s/%s needs micromamba\n", l.name, p.name)
 			default:
 				chosen = append(chosen, p)
