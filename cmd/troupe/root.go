@@ -39,6 +39,7 @@ import (
 
 	_ "github.com/troupe-sh/troupe/cmd/internal/english"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/cluster"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/https"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/image"
@@ -154,6 +155,7 @@ func newRoot(raw genericiooptions.IOStreams) *cobra.Command {
 			kubectl.Upstream(wait.NewCmdWait(f, streams)),
 			kubectl.Upstream(delete.NewCmdDelete(f, streams)),
 			kubectl.Upstream(kustomize.NewCmdKustomize(raw)),
+			compose.NewCommand(agent, streams),
 			manifest.NewCheck(streams),
 			manifest.NewManifest(streams),
 		}},

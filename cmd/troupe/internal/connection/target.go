@@ -100,6 +100,9 @@ func (a *Agent) RequireExplicitTarget() error {
 // Implicit reports whether the command has tried a kubeconfig that no flag selected.
 func (a *Agent) Implicit() bool { return a.selected.implicit }
 
+// Remote reports whether the target is a kubeconfig's cluster, and not a socket. Call it after [Agent.Check].
+func (a *Agent) Remote() bool { return a.selected.remote != nil }
+
 // Address returns the URL of the target. Call it after [Agent.Check].
 func (a *Agent) Address() string {
 	if r := a.selected.remote; r != nil {

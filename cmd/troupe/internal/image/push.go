@@ -89,6 +89,15 @@ func newImagePush(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 	return cmd
 }
 
+// Push sends an image of the local engine, "docker" or "podman", to the cluster.
+func Push(ctx context.Context, c *sdk.Client, streams genericiooptions.IOStreams, engine, name string) error {
+	cluster, err := c.ClusterImages(ctx)
+	if err != nil {
+		return err
+	}
+	return (&imagePush{IOStreams: streams, from: engine}).push(ctx, c, name, cluster.Architectures)
+}
+
 func (o *imagePush) validate(node string, args []string) error {
 	switch {
 	case node != "":

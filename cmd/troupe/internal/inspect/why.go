@@ -161,6 +161,13 @@ func whyAll(ctx context.Context, c *sdk.Client, f cmdutil.Factory, namespace str
 
 const columns = 80 // maximum line width
 
+// FormatReason returns a reason as "troupe why" prints it.
+func FormatReason(r *messages.Reason) string {
+	var b strings.Builder
+	_ = printReasons(&b, "", []*messages.Reason{r}) // a Builder does not fail
+	return b.String()
+}
+
 // printReasons writes each reason with its causes, and the next step. A problem starts with its root cause.
 func printReasons(w io.Writer, format string, reasons []*messages.Reason) error {
 	if format != "" {

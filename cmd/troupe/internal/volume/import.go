@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/kubectl/pkg/util/templates"
 	"k8s.io/kubectl/pkg/util/term"
 
@@ -49,38 +50,48 @@ func (v *volumes) newImport() *cobra.Command {
 			# Replace the data of a PVC
 			troupe volume import data data.tar.gz --replace`),
 	}, func(ctx context.Context, claim, name string) error {
-		bar := newProgress(v.ErrOut, "importing")
-		defer bar.end()
-		var warnings volumetar.Warnings
-		archive, err := v.openSource(ctx, name, bar, &warnings)
-		if err != nil {
-			return err
-		}
-		defer archive.Close()
-		if err := v.ensureClaim(ctx, claim, size, o); err != nil {
-			return err
-		}
-		began := time.Now()
-		result, err := v.client.ImportVolume(ctx, v.namespace, claim, archive, o)
-		bar.end()
-		if errors.Is(err, sdk.ErrNoAgent) {
-			return fmt.Errorf("%w; the volume is unchanged, unless the PVC has a new Imported event", err)
-		} else if err != nil {
-			return err
-		}
-		for _, warning := range append(warnings.Lines(), result.Warnings...) {
-			v.warnAboutPVC(v.namespace, claim, warning)
-		}
-		fmt.Fprintf(v.Out, "%s was imported on %s: %s\n", claim, result.Node, formatTransfer(result.Bytes, time.Since(began)))
-		if result.Replaced && o.Replace {
-			fmt.Fprintln(v.Out, `Its previous data is kept like that of a deleted PVC: "troupe volume ls" lists it.`)
-		}
-		return nil
+		return v.runImport(ctx, claim, name, size, o)
 	})
 	cmd.Flags().BoolVar(&o.Replace, "replace", false, "Import even if the volume has files. They are kept like the data of a deleted PVC")
 	cmd.Flags().StringVar(&o.Node, "to", "", "Node to store the data on (default the volume's node, otherwise one on which the PVC's workload can run)")
 	cmd.Flags().StringVar(&size, "size", "", "Create the PVC with this size and the default StorageClass, or expand it to this size")
 	return cmd
+}
+
+// Import fills an existing PVC from a directory or an archive, as "troupe volume import" does.
+func Import(ctx context.Context, c *sdk.Client, streams genericiooptions.IOStreams, claim types.NamespacedName, source string, o sdk.ImportOptions) error {
+	v := &volumes{IOStreams: streams, client: c, namespace: claim.Namespace}
+	return v.runImport(ctx, claim.Name, source, "", o)
+}
+
+func (v *volumes) runImport(ctx context.Context, claim, name, size string, o sdk.ImportOptions) error {
+	bar := newProgress(v.ErrOut, "importing")
+	defer bar.end()
+	var warnings volumetar.Warnings
+	archive, err := v.openSource(ctx, name, bar, &warnings)
+	if err != nil {
+		return err
+	}
+	defer archive.Close()
+	if err := v.ensureClaim(ctx, claim, size, o); err != nil {
+		return err
+	}
+	began := time.Now()
+	result, err := v.client.ImportVolume(ctx, v.namespace, claim, archive, o)
+	bar.end()
+	if errors.Is(err, sdk.ErrNoAgent) {
+		return fmt.Errorf("%w; the volume is unchanged, unless the PVC has a new Imported event", err)
+	} else if err != nil {
+		return err
+	}
+	for _, warning := range append(warnings.Lines(), result.Warnings...) {
+		v.warnAboutPVC(v.namespace, claim, warning)
+	}
+	fmt.Fprintf(v.Out, "%s was imported on %s: %s\n", claim, result.Node, formatTransfer(result.Bytes, time.Since(began)))
+	if result.Replaced && o.Replace {
+		fmt.Fprintln(v.Out, `Its previous data is kept like that of a deleted PVC: "troupe volume ls" lists it.`)
+	}
+	return nil
 }
 
 // transferCommand makes cmd take a PVC and a path. An interrupt ends f's context, so that f can clean up.

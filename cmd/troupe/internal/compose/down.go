@@ -1,0 +1,160 @@
+package compose
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/project"
+)
+
+// down holds the flags of "troupe compose down".
+type down struct {
+	*options
+	volumes      bool
+	graceSeconds *int64
+	waitTimeout  time.Duration
+}
+
+func newDown(o *options) *cobra.Command {
+	d := &down{options: o, waitTimeout: defaultWaitTimeout}
+	cmd := &cobra.Command{
+		Use:   "down [SERVICE...]",
+		Short: "Stop and remove a Compose project",
+		Long: templates.LongDesc(`
+			Stop the named services, or those of all profiles, each before its dependencies, and delete
+			their objects. The namespace stays, and so do the PVCs unless you add --volumes.
+
+			With --project-name, the command needs no Compose file.`),
+		RunE: interruptible(d.run),
+	}
+	flags := cmd.Flags()
+	flags.BoolVar(&d.volumes, "volumes", false, "Also delete the project's PVCs, including copied bind mounts, but not external volumes")
+	// Only a flag with the same name can replace the global -v. A verbosity such as -v=1 must not delete data.
+	flags.BoolFuncP("v", "v", "Same as --volumes", func(value string) error {
+		if value != "true" {
+			return errors.New("in this command, -v means --volumes and takes no value")
+		}
+		d.volumes = true
+		return nil
+	})
+	flags.FuncP("timeout", "t", "Kill containers that have not stopped after this many `seconds` (default their stop_grace_period)", func(value string) error {
+		var grace durationFlag
+		err := grace.Set(value)
+		d.graceSeconds = new(max(1, int64(time.Duration(grace).Seconds()))) // 0 would not wait for the containers to exit
+		return err
+	})
+	flags.Var((*durationFlag)(&d.waitTimeout), "wait-timeout", "Maximum time to wait for each service to stop; 0 means no limit")
+	flags.Bool("remove-orphans", false, "Has no effect: services that are no longer in the file are removed too")
+	return cmd
+}
+
+func (d *down) run(ctx context.Context, services []string) error {
+	if d.volumes && len(services) > 0 {
+		return errors.New(`--volumes applies only to the whole project: omit the services, or use "troupe delete pvc"`)
+	}
+	name, external, err := d.readProject(ctx)
+	if err != nil {
+		return err
+	}
+	t, err := d.connect(ctx, name, d.waitTimeout)
+	if err != nil {
+		return err
+	}
+	defer t.client.Close()
+	if len(t.owned) == 0 {
+		d.warn("project %s has no objects in namespace %s", name, t.namespace)
+		return nil
+	}
+	claims, objects := partition(t.owned, kindPVC)
+	claims = filter(claims, func(o *object) bool { return !external.Has(o.GetName()) })
+	if len(services) > 0 {
+		objects, claims = d.objectsOf(services, objects), nil
+	}
+	if err := t.checkRemovable(ctx, objects...); err != nil {
+		return fmt.Errorf("nothing was changed:\n%w", err)
+	}
+	if err := t.removeAll(ctx, objects, d.graceSeconds); err != nil {
+		return err
+	}
+	if d.volumes {
+		return t.removeClaims(ctx, claims)
+	}
+	for _, claim := range claims {
+		d.report("%s kept (--volumes deletes it)", keyOf(claim))
+	}
+	return nil
+}
+
+// readProject returns the project's name, and the PVCs that its file declares as external.
+func (d *down) readProject(ctx context.Context) (name string, external sets.Set[string], err error) {
+	p, err := project.Load(ctx, d.project)
+	if err != nil {
+		// A file that cannot be read may declare external volumes.
+		needsFile := d.volumes && !errors.Is(err, project.ErrNoFile)
+		switch name = cmp.Or(d.project.Name, os.Getenv("COMPOSE_PROJECT_NAME")); {
+		case needsFile:
+			return "", nil, err
+		case name == "":
+			return "", nil, fmt.Errorf("%w\nwith --project-name, the command needs no file", err)
+		}
+		return name, nil, nil
+	}
+	external = sets.New[string]()
+	for _, v := range p.Volumes {
+		if v.External {
+			external.Insert(v.Name, convert.Name(v.Name))
+		}
+	}
+	return p.Name, external, nil
+}
+
+func (d *down) objectsOf(services []string, all []*object) (selected []*object) {
+	for _, name := range services {
+		objects := filter(all, func(o *object) bool { return serviceOf(o) == convert.Name(name) })
+		if len(objects) == 0 {
+			d.warn("service %q has no objects", name)
+		}
+		selected = append(selected, objects...)
+	}
+	return selected
+}
+
+// removeClaims deletes PVCs. Like Docker, it keeps one that something outside the project uses.
+func (t *target) removeClaims(ctx context.Context, claims []*object) error {
+	pods, err := t.kube.CoreV1().Pods(t.namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	users := map[string]key{} // by PVC
+	for _, p := range pods.Items {
+		for _, name := range claimsOf(p.Spec) {
+			if p.DeletionTimestamp == nil {
+				users[name] = key{"Pod", p.Name}
+			}
+		}
+	}
+	for k, o := range t.existing { // a sleeping workload has no pods
+		for _, name := range claimsOf(templateOf(o).Spec) {
+			if !t.owns(o) {
+				users[name] = k
+			}
+		}
+	}
+	return concurrently(claims, func(claim *object) error {
+		if user, inUse := users[claim.GetName()]; inUse {
+			t.warn("%s is kept, because %s uses it", keyOf(claim), user)
+			return nil
+		}
+		return t.remove(ctx, claim, nil)
+	})
+}

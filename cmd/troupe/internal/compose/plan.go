@@ -1,0 +1,129 @@
+package compose
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/project"
+)
+
+// newPlan translates a project on this computer's disk, and records its stop order.
+func newPlan(p *project.Project, o convert.Options) (*convert.Plan, error) {
+	o.Files = project.Disk{}
+	plan, err := convert.Convert(p, o)
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range plan.Services {
+		var names []string
+		for _, d := range s.DependsOn {
+			names = append(names, convert.Name(d.Service))
+		}
+		if len(names) > 0 {
+			setAnnotation(s.Workload, dependsOnAnnotation, strings.Join(names, ","))
+		}
+	}
+	return plan, nil
+}
+
+// selectServices returns the part of a plan that the named services and their dependencies need. No names select all.
+func selectServices(whole *convert.Plan, names []string) *convert.Plan {
+	if len(names) == 0 {
+		return whole
+	}
+	selected := sets.New(names...)
+	workloads, images, mounted := sets.New[string](), sets.New[string](), sets.New[string]()
+	for _, s := range slices.Backward(whole.Services) {
+		if !selected.Has(s.Name) {
+			continue
+		}
+		for _, d := range s.DependsOn {
+			selected.Insert(d.Service)
+		}
+		workloads.Insert(s.Workload.GetName())
+		pod := templateOf(s.Workload).Spec
+		mounted.Insert(claimsOf(pod)...)
+		for _, c := range pod.Containers {
+			images.Insert(c.Image)
+		}
+	}
+	part := *whole
+	part.Services = filter(whole.Services, func(s convert.Service) bool { return selected.Has(s.Name) })
+	part.Builds = filter(whole.Builds, func(b convert.Build) bool { return images.Has(b.Image) })
+	part.Imports = filter(whole.Imports, func(i convert.Import) bool { return mounted.Has(i.PVC) })
+	part.External = filter(whole.External, func(r convert.Reference) bool { return r.Kind != kindPVC || mounted.Has(r.Name) })
+	part.Shared = filter(whole.Shared, func(o *object) bool {
+		if o.GetKind() == kindPVC {
+			return mounted.Has(o.GetName())
+		}
+		return serviceOf(o) == "" || workloads.Has(serviceOf(o))
+	})
+	return &part
+}
+
+func filter[T any](all []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return !keep(v) })
+}
+
+// obsoleteObjects returns those of the project's objects that plan replaces. They never include a PVC, or an object
+// that a service outside the plan may need. With removeOrphans, only the plan's inactive services count as such.
+func obsoleteObjects(plan *convert.Plan, owned []*object, removeOrphans bool) []*object {
+	planned := indexByKey(plan.Objects())
+	isLeftAlone := func(o *object) bool {
+		name := serviceOf(o)
+		if name == "" || planned[key{kindDeployment, name}] != nil || planned[key{kindJob, name}] != nil {
+			return false
+		}
+		return !removeOrphans || slices.Contains(plan.Inactive, name)
+	}
+	keepShared := slices.ContainsFunc(owned, isLeftAlone)
+	return filter(owned, func(o *object) bool {
+		switch {
+		case o.GetKind() == kindPVC, planned[keyOf(o)] != nil:
+			return false
+		case slices.Contains(plan.External, convert.Reference{Kind: o.GetKind(), Name: o.GetName()}):
+			return false
+		case serviceOf(o) == "":
+			return !keepShared
+		}
+		return !isLeftAlone(o)
+	})
+}
+
+// stampInputs makes each pod template depend on the IDs of its built images, and on the templates of its
+// dependencies with "restart: true". The stamp is a function of the plan, so an interruption loses no restart.
+func stampInputs(plan *convert.Plan, imageIDs map[string][]string) error {
+	specs := map[string]any{}
+	for _, s := range plan.Services {
+		var inputs []any
+		for _, c := range templateOf(s.Workload).Spec.Containers {
+			if ids := imageIDs[c.Image]; len(ids) > 0 {
+				inputs = append(inputs, ids)
+			}
+		}
+		for _, d := range s.DependsOn {
+			if d.Restart {
+				inputs = append(inputs, specs[d.Service])
+			}
+		}
+		if len(inputs) > 0 {
+			encoded, err := json.Marshal(inputs)
+			if err != nil {
+				return err
+			}
+			stamp := fmt.Sprintf("%.8x", sha256.Sum256(encoded))
+			if err := unstructured.SetNestedField(s.Workload.Object, stamp, "spec", "template", "metadata", "annotations", inputsAnnotation); err != nil {
+				return err
+			}
+		}
+		specs[s.Name] = templateOf(s.Workload)
+	}
+	return nil
+}

@@ -1,0 +1,168 @@
+package compose
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/spf13/cobra"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/kubectl/pkg/util/templates"
+	"k8s.io/utils/ptr"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/project"
+)
+
+// up is one run of "troupe compose up".
+type up struct {
+	*target
+	build, noBuild bool
+	removeOrphans  bool
+	waitHealthy    bool
+	copyBinds      *bool // nil: decided by [up.planBinds]
+
+	file     *project.Project
+	nodes    []*corev1.Node // empty if the user cannot list them
+	node     string         // on which the command runs, if any
+	plan     *convert.Plan  // of the selected services
+	obsolete []*object
+	outdated []*object // PVCs with copies that host paths replace
+	states   sync.Map  // the last reported state of each service
+}
+
+func newUp(o *options) *cobra.Command {
+	u := &up{}
+	waitTimeout := defaultWaitTimeout
+	cmd := &cobra.Command{
+		Use:   "up [SERVICE...]",
+		Short: "Create or update the services of a Compose project",
+		Long: templates.LongDesc(`
+			Create or update all services, or the named ones and their dependencies, in the order of
+			depends_on. The command checks the project against the cluster before it changes anything,
+			and returns when the containers have started.
+
+			On a node, bind mounts are host paths, and their services stay on that node. Elsewhere, each
+			directory is copied once into a new PVC.`),
+		Example: templates.Examples(`
+			# Start the project in this directory, and wait until it is healthy
+			troupe compose up --wait
+
+			# Rebuild and update one service
+			troupe compose -f compose.yaml -f production.yaml up --build web`),
+		RunE: interruptible(func(ctx context.Context, services []string) (err error) {
+			if u.file, err = o.load(ctx, services); err != nil {
+				return err
+			}
+			if u.target, err = o.connect(ctx, u.file.Name, waitTimeout); err != nil {
+				return err
+			}
+			defer u.client.Close()
+			return u.run(ctx, services)
+		}),
+	}
+	flags := cmd.Flags()
+	flags.BoolP("detach", "d", false, "Has no effect: services always run in the background")
+	flags.BoolVar(&u.build, "build", false, "Build images even if the cluster has them")
+	flags.BoolVar(&u.noBuild, "no-build", false, "Build no images; nodes pull those that the cluster lacks")
+	flags.BoolVar(&u.removeOrphans, "remove-orphans", true, "Remove the services that are no longer in the file, unless services are named")
+	flags.BoolVar(&u.waitHealthy, "wait", false, "Wait until the services are healthy")
+	flags.Var((*durationFlag)(&waitTimeout), "wait-timeout", "Maximum time to wait for each service; 0 means no limit")
+	copyBinds := flags.Bool("copy-binds", false, "Copy bind mounts into the cluster even on a node, so that their services can move. Later runs keep the copies, unless this is set to false")
+	cmd.PreRun = func(*cobra.Command, []string) {
+		if flags.Changed("copy-binds") {
+			u.copyBinds = copyBinds
+		}
+	}
+	cmd.MarkFlagsMutuallyExclusive("build", "no-build")
+	return cmd
+}
+
+func (u *up) run(ctx context.Context, services []string) (err error) {
+	if len(services) > 0 && !ptr.Deref(u.copyBinds, true) {
+		return errors.New("--copy-binds=false applies only to the whole project: omit the services")
+	}
+	if err := u.readNodes(ctx); err != nil {
+		return err
+	}
+	if u.node, err = u.localNode(ctx); err != nil {
+		return err
+	}
+	whole, err := u.planBinds()
+	if err != nil {
+		return err
+	}
+	u.plan = selectServices(whole, services)
+	u.obsolete = obsoleteObjects(u.plan, u.owned, u.removeOrphans && len(services) == 0)
+	for _, finding := range u.plan.Warnings {
+		u.warn("%s", finding)
+	}
+	if err := u.prepareClaims(); err != nil {
+		return err
+	}
+	namespace, isNew, err := u.checkNamespace(ctx)
+	if err != nil {
+		return err
+	}
+	builds, buildErr := u.planBuilds(ctx)
+	if err := errors.Join(buildErr, u.preflight(ctx, namespace, isNew)); err != nil {
+		return fmt.Errorf("project %s cannot start, and nothing was changed:\n%w", u.projectName, err)
+	}
+	if err := u.buildImages(ctx, builds); err != nil {
+		return err
+	}
+	if isNew {
+		if _, err := u.kube.CoreV1().Namespaces().Create(ctx, namespace, metav1.CreateOptions{}); err != nil {
+			return err
+		}
+		u.report("namespace/%s created", u.namespace)
+	}
+	if err := u.deploy(ctx); err != nil {
+		return err
+	}
+	return u.summarize(ctx)
+}
+
+// deploy changes the namespace's objects. After an interruption at any point, a new run completes the work.
+func (u *up) deploy(ctx context.Context) error {
+	claims, shared := partition(u.plan.Shared, kindPVC)
+	if err := u.provideVolumes(ctx, claims); err != nil {
+		return err
+	}
+	// A renamed service must release its volumes, ports and hosts before its successor starts. Old pods
+	// need their configuration and policies until they are replaced.
+	removeFirst, removeLast := partition(u.obsolete, kindDeployment, kindJob, kindService, kindIngress)
+	if err := u.removeAll(ctx, removeFirst, nil); err != nil {
+		return err
+	}
+	if err := u.applyAll(ctx, shared); err != nil {
+		return err
+	}
+	if err := u.startServices(ctx); err != nil {
+		return err
+	}
+	return u.removeAll(ctx, removeLast, nil)
+}
+
+func (u *up) readNodes(ctx context.Context) error {
+	list, err := u.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return ignoreForbidden(err)
+	}
+	u.nodes = nil
+	for i := range list.Items {
+		u.nodes = append(u.nodes, &list.Items[i])
+	}
+	return nil
+}
+
+// ignoreForbidden is for the facts that a tenant cannot read, and can do without.
+func ignoreForbidden(err error) error {
+	if apierrors.IsForbidden(err) {
+		return nil
+	}
+	return err
+}

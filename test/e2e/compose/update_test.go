@@ -1,0 +1,140 @@
+//go:build integration && long
+
+package compose
+
+import (
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/troupe-sh/troupe/runtime/container/suite"
+	"github.com/troupe-sh/troupe/test/e2e"
+)
+
+// podOf returns the names of a service's pods that are not being deleted.
+func (p *project) podOf(service string) string {
+	return p.Troupe("get", "pods", "-l", "app.kubernetes.io/name="+service,
+		"-o", `go-template={{range .items}}{{if not .metadata.deletionTimestamp}}{{.metadata.name}} {{end}}{{end}}`)
+}
+
+// replacedBy runs "troupe compose", and lists the existing Deployments and Jobs that get other pods.
+func (p *project) replacedBy(args ...string) (services string) {
+	p.t.Helper()
+	before := map[string]string{}
+	for service := range strings.FieldsSeq(p.names("deployments,jobs")) {
+		before[service] = p.podOf(service)
+	}
+	p.compose(args...)
+	for _, service := range slices.Sorted(maps.Keys(before)) {
+		if p.podOf(service) != before[service] {
+			services += service + " "
+		}
+	}
+	return services
+}
+
+func TestUpChangesOnlyWhatChanged(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, e2e.Shared(t), `
+services:
+  db: {<<: *idle, environment: ["VERSION=${VERSION:-1}"]}
+  follower: {<<: *idle, depends_on: {db: {condition: service_started, restart: true}}}
+  migrate: {image: busybox, command: "true ${SCHEMA:-1}"}
+  app: {<<: *idle, depends_on: {db: {condition: service_started}, migrate: {condition: service_completed_successfully}}}`)
+	p.compose("up")
+	p.expect("replaced without a change", p.replacedBy("up"), "")
+	p.write("next.env", "VERSION=2")
+	p.expect("replaced for db's variable", p.replacedBy("--env-file", "next.env", "up"), "db follower")
+	p.write("next.env", "VERSION=2\nSCHEMA=2")
+	p.expect("replaced for the Job's command", p.replacedBy("up", "--env-file", "next.env"), "migrate")
+}
+
+// Adding x-troupe.sleep gives the headless Service a cluster IP, for which it must be re-created.
+func TestUpLetsAServiceSleep(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, e2e.Shared(t), `
+services:
+  web: {image: busybox, command: httpd -f -p 8080 -h /etc, stop_grace_period: 1s, expose: [8080]}
+  client: {<<: *idle, depends_on: [web]}`)
+	p.compose("up")
+	p.write("compose.override.yaml", "services: {web: {x-troupe: {sleep: 1s}}}")
+	p.compose("up", "--wait")
+	e2e.WaitOutput(t, p.Host, "Sleeping", "get", "deployment", "web")
+	state := func() string {
+		return p.Troupe("get", "deployment", "web", "-o", "jsonpath={.metadata.generation} {.metadata.annotations}")
+	}
+	before := state()
+	p.mentions(p.compose("up", "--wait"), "web: sleeping")
+	p.expect("the sleeping Deployment", state(), before)
+	p.mentions(p.inside("client", "wget -qO- http://web:8080/hosts"), "localhost")
+}
+
+func TestUpPrunesOnlyServicesThatLeftTheFile(t *testing.T) {
+	t.Parallel()
+	const remaining = `
+volumes: {data: {}}
+services:
+  db: *idle
+  app: {<<: *idle, depends_on: [db]}
+  debug: {<<: *idle, profiles: [tools]}
+`
+	p := newProject(t, e2e.Shared(t), remaining+`  old: {<<: *idle, environment: {A: b}, volumes: ["data:/data"]}`)
+	p.Troupe("create", "secret", "generic", "foreign")
+	p.compose("up", "app")
+	p.expect("a service and its dependency", p.names("deployments,pvc"), "app db")
+	p.compose("up", "debug", "old")
+	p.define(remaining)
+	p.compose("up", "db")
+	p.compose("--profile", "tools", "up", "--remove-orphans=false")
+	p.expect("before pruning", p.names("deployments"), "app db debug old")
+	p.compose("up")
+	p.expect("after pruning", p.names("deployments,secrets,pvc"), "app db debug  foreign  data")
+	p.compose("down", "app")
+	p.expect("after removing one service", p.names("deployments"), "db debug")
+	p.dir = t.TempDir() // without a file
+	p.compose("-p", p.Namespace, "down")
+	p.expect("after down", p.names("all,secrets,pvc"), "foreign data")
+}
+
+func TestUpContinuesFromConvertedManifests(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, e2e.Shared(t), `services: {app: {<<: *idle, environment: {A: b}, volumes: [/data]}}`)
+	for _, format := range []string{"yaml", "json"} {
+		p.TroupeIn(p.TroupeIn(p.read("compose.yaml"), "compose", "-p", p.Namespace, "-f", "-", "convert", "-o", format), "apply", "-f", "-")
+	}
+	e2e.WaitOutput(t, p.Host, "1/1", "get", "deployment", "app")
+	p.expect("replaced", p.replacedBy("up"), "")
+}
+
+// The lab has no Docker engine. A script takes its place: it records "build", and answers "save" with a prepared archive.
+func TestUpBuildsAndPushes(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, e2e.Shared(t).For(t), `services: {web: {build: {context: src, target: final, args: {A: b}}}, other: *idle}`)
+	p.write("src/Dockerfile", "FROM busybox AS final")
+	p.Options.Env = []string{"PATH=" + filepath.Join(p.dir, "bin")}
+	p.mentions(p.fails("up"), "neither docker nor podman")
+	p.write("bin/podman", "#!/bin/sh\nexit 1")
+	p.mentions(p.fails("up"), `service "web": podman build`)
+	p.expect("objects after a failed build", p.names("all"), "")
+
+	p.write("bin/docker", "#!/bin/sh\n"+`case $1 in build) echo "$@" >>builds ;; save) /bin/cat image.tar ;; esac`)
+	prepare := func(version string) {
+		archive, err := suite.Busybox("web", v1.Config{Cmd: []string{"/bin/sh", "-c", "sleep 3600"}, Env: []string{"PATH=/bin", "VERSION=" + version}, StopSignal: "SIGKILL"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.write("image.tar", string(archive))
+	}
+	prepare("1")
+	p.compose("up")
+	p.mentions(p.read("builds"), "--target=final", "--build-arg=A=b", "--file="+p.dir+"/src/Dockerfile", "--platform=linux/")
+	p.expect("replaced for the same image", p.replacedBy("up", "--build"), "")
+	prepare("2")
+	p.expect("replaced without --build", p.replacedBy("up"), "")
+	p.expect("replaced for a new image", p.replacedBy("up", "--build"), "web")
+	p.expect("version", p.Troupe("exec", strings.TrimSpace(p.podOf("web")), "--", "sh", "-c", "echo $VERSION"), "2")
+}

@@ -1,0 +1,117 @@
+//go:build integration && long
+
+package compose
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+func TestADirectoryIsCopiedOnce(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, e2e.Shared(t), `services: {app: {<<: *idle, volumes: ["./data:/data"], x-troupe: {size: "${SIZE:-16Mi}"}}}`)
+	p.write("data/file", "original")
+	p.write("data/large", strings.Repeat("x", 20<<20))
+
+	t.Log("an import that stops halfway starts no pod, and is repeated")
+	p.mentions(p.fails("up", "--copy-binds"), "x-troupe.size")
+	p.expect("Deployments", p.names("deployments"), "")
+	p.write(".env", "SIZE=64Mi")
+	p.compose("up")
+	p.expect("copied file", p.inside("app", "cat /data/file; echo newer >/data/file"), "original")
+	p.expect("local file", p.read("data/file"), "original")
+
+	t.Log("later runs keep the copy and its size")
+	p.write(".env", "")
+	p.compose("down")
+	p.compose("up")
+	p.expect("file after down and up", p.inside("app", "cat /data/file"), "newer")
+
+	t.Log("so does a run after one that died before it could record the import")
+	p.compose("down")
+	p.Troupe("annotate", "pvc", "--all", "--overwrite", "compose.troupe.sh/import=pending")
+	p.compose("up")
+	p.expect("file after the resumed run", p.inside("app", "cat /data/file"), "newer")
+}
+
+// The command is killed as soon as the import has a PersistentVolume.
+func TestUpResumesAfterItIsKilled(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, e2e.Shared(t), `services: {app: {<<: *idle, volumes: ["./data:/data"], x-troupe: {size: 128Mi}}}`)
+	p.write("data/large", strings.Repeat("x", 50_000_000))
+	volumes, err := p.Client().CoreV1().PersistentVolumes().Watch(e2e.RequestContext(t), metav1.ListOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer volumes.Stop()
+	c := p.command("up", "--copy-binds")
+	if err := c.Start(); err != nil {
+		t.Fatal(err)
+	}
+	for event := range volumes.ResultChan() {
+		if pv, ok := event.Object.(*corev1.PersistentVolume); ok && pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.Namespace == p.Namespace {
+			break
+		}
+	}
+	t.Log(errors.Join(c.Process.Kill(), c.Wait()))
+	p.compose("up", "--copy-binds")
+	p.expect("size", p.inside("app", "stat -c %s /data/large"), "50000000")
+}
+
+// A worker node and a laptop use the same kubeconfig and directory. Only the worker may use host paths.
+func TestBindMountsAreLiveOnlyOnANode(t *testing.T) {
+	t.Parallel()
+	cluster := e2e.StartCluster(t, 1, 1)
+	server, worker := cluster.Hosts[0], cluster.Hosts[1]
+	server.LoadImages("busybox")
+	p := newProject(t, server, `services: {app: {<<: *idle, volumes: ["./data:/data"]}}`)
+	p.flags = []string{"--kubeconfig", e2e.Kubeconfig(t, server)}
+	onWorker, onLaptop := *p, *p
+	onWorker.Host, onLaptop.Host = worker, lab.NewHost(t, lab.Options{Switch: cluster.Net})
+
+	onWorker.compose("up")
+	p.write("data/file", "first")
+	p.expect("live file", p.inside("app", "cat /data/file"), "first")
+	p.expect("node", p.Troupe("get", "pods", "-o", "jsonpath={..spec.nodeName}"), worker.Name)
+	p.mentions(p.fails("up"), "uses files on node "+worker.Name)
+	p.mentions(onLaptop.fails("up"), "uses files on node "+worker.Name)
+	p.mentions(onWorker.fails("up", "--copy-binds"), "a copy could miss its writes")
+
+	onLaptop.compose("down")
+	onLaptop.compose("up")
+	p.write("data/file", "second")
+	p.expect("copied file", p.inside("app", "cat /data/file"), "first")
+	onWorker.compose("up", "--copy-binds=false")
+	p.expect("live file", p.inside("app", "cat /data/file"), "second")
+	onWorker.compose("up")
+	p.expect("live file, although the copy still exists", p.inside("app", "cat /data/file"), "second")
+	p.mentions(onWorker.fails("up", "--copy-binds"), "has a copy from before")
+}
+
+// The project creates four PVCs. Two are declared external later, and another project's service mounts the third.
+func TestDownDeletesOnlyTheProjectsOwnVolumes(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, e2e.Shared(t), `
+services: {app: {<<: *idle, volumes: ["early:/early", "late:/late", "lent:/lent", "own:/own"], x-troupe: {size: 16Mi}}}
+volumes: {early: {}, late: {}, lent: {}, own: {}}`)
+	p.compose("up")
+	p.write("compose.override.yaml", "volumes: {early: {external: true}}")
+	p.compose("up")
+	borrower := newProject(t, p.Host, `services: {borrower: {<<: *idle, volumes: ["lent:/lent"]}}`+"\nvolumes: {lent: {external: true}}")
+	borrower.flags = []string{"-p", "borrower", "-n", p.Namespace}
+	borrower.compose("up")
+
+	p.write("compose.override.yaml", "volumes: {late: {external: true}}")
+	p.mentions(p.fails("down", "-v=1"), "takes no value")
+	p.compose("down", "--volumes")
+	p.expect("Deployments", p.names("deployments"), "borrower")
+	borrower.compose("down", "--volumes")
+	p.expect("PVCs", p.names("pvc"), "early late lent")
+}
