@@ -171,8 +171,8 @@ func TestAHealthyHostPasses(t *testing.T) {
 }
 
 // Each case changes one thing on a healthy host. The named check must report it, and no other check may fail. Every
-// check needs a case in which it warns or fails. The disk check fails below 1 GiB or 10% free, and warns below 2 GiB or
-// 15%, whichever is less. Memory fails below 100 MiB and warns below 256 MiB, and open files below 1024 and 65536. The
+// check needs a case in which it warns or fails. The disk check fails below 10% free (at most 10 GiB), and warns below
+// 15% (at most 2 GiB). Memory fails below 100 MiB and warns below 256 MiB, and open files below 1024 and 65536. The
 // oldest supported kernel is 5.10. The capability masks lack bit 21 (CAP_SYS_ADMIN) or 24 (CAP_SYS_RESOURCE).
 func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 	v1 := "cgroup /sys/fs/cgroup/memory cgroup rw,memory 0 0\ncgroup /sys/fs/cgroup/cpu cgroup rw,cpu,cpuacct 0 0\ncgroup /sys/fs/cgroup/pids cgroup rw,pids 0 0\n"

@@ -6,8 +6,8 @@ import "testing"
 // the name that the app used. A single label is taken for a Service, so an upstream failure still means NotFound.
 func TestMerge(t *testing.T) {
 	searches := []string{"team.svc.cluster.local", "svc.cluster.local", "cluster.local", "lan"}
-	// search returns the first steps queries for name; the fifth is the name itself. The last one has the result last,
-	// and the others NotFound, the zero value.
+	// search returns one query for each step of the search; the fifth is the name itself. The final query has the given
+	// result, and the others NotFound, the zero value.
 	search := func(name string, steps int, last Result) (all []Query) {
 		for _, suffix := range []string{".team.svc.cluster.local", ".svc.cluster.local", ".cluster.local", ".lan", ""}[:steps] {
 			all = append(all, Query{Name: name + suffix})

@@ -7,8 +7,8 @@ import (
 
 // Troupe's allow rules go after the administrator's specific deny rules, which must keep working, and before a
 // catch-all deny. The comment "troupe-1" tags the current allow rule. "before N, without [I]" means: delete the rules
-// at the indexes I, then insert at index N. They also go before trailing LOG rules, which are meant for denied packets.
-// Indexes count the FORWARD rules from 0.
+// at the indexes I, then insert at index N. The allow rules also go before trailing LOG rules, which are meant for
+// denied packets. Indexes count the FORWARD rules from 0.
 func TestAllowRulePlacement(t *testing.T) {
 	for name, test := range map[string]struct {
 		rules string // of iptables

@@ -421,7 +421,7 @@ func TestFollowLog(t *testing.T) {
 			t.Fatalf("got %q, %v; want the line just written", line, err)
 		}
 	}
-	// Neither another container's exit nor a Gap, which means that events may have been missed, must end the stream.
+	// The stream must outlast another container's exit, and a Gap, which means that events may have been missed.
 	l.set("u1.other.0", container.Exited, container.Event{Kind: container.ContainerExited, ContainerID: "u1.other.0"})
 	l.stubRuntime.emit(container.Event{Kind: container.Gap})
 	l.appendLog(t, 1, timestamp+"stdout P the end")

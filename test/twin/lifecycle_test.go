@@ -21,8 +21,8 @@ func TestExitCode(t *testing.T) {
 	})
 }
 
-// restartAgent kills and restarts Troupe's agent or kubelet, so no other case can run in parallel. The container starts
-// with 0 restarts, and another start would lose the file in its /tmp.
+// restartAgent kills and restarts Troupe's agent or kubelet, so no other case can run in parallel. A restart of the
+// container would lose the file in its /tmp.
 func TestPodSurvivesAgentRestart(t *testing.T) {
 	compareAlone(t, func(s *side) {
 		s.onNode("echo from the node >$DIR/file")

@@ -45,8 +45,8 @@ var (
 )
 
 // node is the actor's surroundings: a feed with the objects above, the links of a plugin, and a registry. The feed
-// lists and watches API objects, and the registry stores writes. The policy guard allows ingress to the pods of
-// namespace "a" only from that namespace, which includes remote.
+// lists and watches API objects, and the registry stores writes. The NetworkPolicy named guard allows ingress to the
+// pods of namespace "a" only from that namespace, which includes remote.
 type node struct {
 	feed.Feed
 	*actortest.Kit

@@ -73,7 +73,8 @@ func TestATablesMemoryIsBounded(t *testing.T) {
 	}
 }
 
-// Texts are stored in chunks of chunkBytes (256), so a path of 4,000 bytes in a known directory adds only its last one.
+// Texts are stored in chunks of chunkBytes (256), so a path of 4,000 bytes in a known directory adds only its last
+// chunk.
 func TestTextsShareTheirPrefixes(t *testing.T) {
 	table := newSpace(t).NewTable()
 	for _, length := range []int{0, 1, chunkBytes, chunkBytes + 1, 4000, 1 << 20} {

@@ -94,7 +94,7 @@ func TestContainerdIsKilledWhilePodsStart(t *testing.T) {
 	c := lab.StartContainerd(t)
 	h := e2e.StartWith(t, lab.Options{Containerd: c}, "troupe-test")
 	h.TroupeIn(e2e.RCManifest("web", 16, "troupe-test"), "apply", "-f", "-")
-	// Four of 16 shims mean that the pods' start is under way.
+	// Once four of the 16 pods have a shim, the start is under way.
 	lab.Eventually(t, e2e.Timeout, "some have their shim", func() error {
 		if n := len(h.Processes("containerd-shim-troupe-v2")); n < 4 {
 			return fmt.Errorf("%d shims", n)

@@ -13,9 +13,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// Raft's leader alone could tell a server about new nodes, but it needs the server to know its key. That is the
-// leader's WireGuard key, so the returning server must get it from another node. Of five servers, one leaves and four
-// remain.
+// Raft's leader alone could tell a server about new nodes, but only if the server knows the leader's WireGuard key. The
+// returning server must therefore get that key from another node. Of five servers, one leaves and four remain.
 func TestAServerLearnsOfALeaderThatJoinedWhileItWasDown(t *testing.T) {
 	t.Parallel()
 	c := e2e.NewCluster(t)
