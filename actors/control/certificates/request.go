@@ -5,7 +5,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -97,7 +96,7 @@ func (x *index) collect(state *journal.State, owners *ingressapi.Index, key api.
 			}
 		}
 	}
-	sorted := slices.Sorted(maps.Keys(hosts))
+	sorted := withoutCovered(slices.Sorted(maps.Keys(hosts)))
 	r.hostCount = len(sorted)
 	r.hosts = sorted[:min(len(sorted), maxHosts+1)] // one extra host shows that the limit is exceeded
 	if names := x.certManager[key]; len(names) > 0 {
@@ -169,5 +168,3 @@ func (v view) foreignHost(namespace string, hosts []string) (foreign string) {
 	}
 	return foreign
 }
-
-func isWildcard(host string) bool { return strings.HasPrefix(host, "*.") }

@@ -292,7 +292,7 @@ func (p *reconciliation) deliverToSecret() bool {
 func (p *reconciliation) needsCertificate() bool {
 	r, issued := p.record, p.record.Issued
 	switch {
-	case issued == nil || !slices.Equal(issued.Hosts, r.Hosts):
+	case issued == nil || !slices.Equal(withoutCovered(issued.Hosts), r.Hosts): // earlier releases included covered hosts
 		return true
 	case issued.Issuer == certificate.LocalIssuer && issued.CA != certificate.KeyPairOf(p.secret(localCAKey)).Chain:
 		return true // the local CA was replaced
