@@ -59,7 +59,7 @@ func (a admission) Admit(ctx context.Context, req kadmission.Attributes, o kadmi
 		return err
 	}
 	keepRequiredFeatures(req)
-	keepDNSPort(req)
+	keepClusterDefaults(req)
 	keepAgentAddresses(req)
 	for _, f := range a.features {
 		if f.Mutate != nil {

@@ -9,6 +9,7 @@ import (
 	"k8s.io/kubernetes/pkg/apis/core"
 
 	"github.com/troupe-sh/troupe/api/dnsport"
+	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/cluster/features"
 )
 
@@ -35,10 +36,16 @@ func keepRequiredFeatures(req kadmission.Attributes) {
 	}
 }
 
-// keepDNSPort restores [dnsport.Annotation] if an update omits it. An update can change its value.
-func keepDNSPort(req kadmission.Attributes) {
+// keepClusterDefaults restores the annotations that only a new cluster gets, if an update omits them. An update
+// can change their values.
+func keepClusterDefaults(req kadmission.Attributes) {
 	stored, updated, ok := UpdatesSystemNamespace(req)
-	if ok && metav1.HasAnnotation(stored.ObjectMeta, dnsport.Annotation) && !metav1.HasAnnotation(updated.ObjectMeta, dnsport.Annotation) {
-		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, dnsport.Annotation, stored.Annotations[dnsport.Annotation])
+	if !ok {
+		return
+	}
+	for _, key := range []string{dnsport.Annotation, ingressnet.StandardAnnotation} {
+		if metav1.HasAnnotation(stored.ObjectMeta, key) && !metav1.HasAnnotation(updated.ObjectMeta, key) {
+			metav1.SetMetaDataAnnotation(&updated.ObjectMeta, key, stored.Annotations[key])
+		}
 	}
 }

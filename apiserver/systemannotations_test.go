@@ -11,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/dnsport"
 	"github.com/troupe-sh/troupe/api/imagecatalog"
+	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	"github.com/troupe-sh/troupe/cluster/features"
 )
@@ -40,6 +41,7 @@ func TestClientsCannotLoseTheAnnotationsOfKubeSystem(t *testing.T) {
 
 	stored := map[string]string{imagecatalog.Annotation: `{"id":"new"}`, features.Annotation: string(features.CARotation + "," + features.UserNamespaces)}
 	stored[dnsport.Annotation] = "true"
+	stored[ingressnet.StandardAnnotation] = "true"
 	store(stored)
 	export := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
 		Name: metav1.NamespaceSystem, Annotations: map[string]string{imagecatalog.Annotation: `{"id":"old"}`, features.Annotation: string(features.UserNamespaces)},

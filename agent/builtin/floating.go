@@ -70,16 +70,31 @@ func floatingAdmission(hub *journal.Hub) apiserver.Admission {
 		Check: func(req kadmission.Attributes) error {
 			return rejectPoolAddresses(req, func() floating.Pool { return floating.Read(hub).Pool })
 		},
-		Validate: func(_ kadmission.Attributes, o api.Object, found *apiserver.Findings) error {
+		Validate: func(req kadmission.Attributes, o api.Object, found *apiserver.Findings) error {
 			if svc, ok := o.(*corev1.Service); ok && svc.Spec.Type == corev1.ServiceTypeLoadBalancer {
 				primaryFamily := clusternet.ServiceFamilies(svc)[0]
 				hasPool := floating.Read(hub).Pool.Has(primaryFamily)
 				found.Warnings = slices.DeleteFunc(found.Warnings, func(w string) bool { return hasPool && strings.HasPrefix(w, "spec.loadBalancerIP:") })
 				found.Warnings = append(found.Warnings, floating.AnnotationWarnings(svc, hasPool)...)
 			}
-			return nil
+			return validateIngressSettings(req, hub, found)
 		},
 	}
+}
+
+// validateIngressSettings checks an update that changes the [floating.IngressSettings]. It ignores other requests.
+func validateIngressSettings(req kadmission.Attributes, hub *journal.Hub, found *apiserver.Findings) error {
+	stored, updated, ok := apiserver.UpdatesSystemNamespace(req)
+	unchanged := func(key string) bool { return stored.Annotations[key] == updated.Annotations[key] }
+	if !ok || unchanged(floating.IngressAddressAnnotation) && unchanged(floating.IngressSharingAnnotation) {
+		return nil
+	}
+	settings, err := floating.ParseIngressSettings(updated.Annotations)
+	if err != nil {
+		return kadmission.NewForbidden(req, err)
+	}
+	found.Warnings = append(found.Warnings, floating.Read(hub).IngressWarnings(settings)...)
+	return nil
 }
 
 func rejectPoolAddresses(req kadmission.Attributes, pool func() floating.Pool) error {

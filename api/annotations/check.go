@@ -69,6 +69,9 @@ var singleHolders = map[string]string{
 	"yield-ports":           "kube-system/troupe-ingress",
 	"source-check-exempt":   "kube-system",
 	"network-limits-exempt": "kube-system",
+
+	"ingress-address":            "kube-system",
+	"share-ingress-address-with": "kube-system",
 }
 
 // accepts reports whether an annotation can have an effect here. An operator can pass any on.

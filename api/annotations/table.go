@@ -38,6 +38,9 @@ var kindsOf = map[string][]string{
 	"share-headers-with": {"Middleware"},
 	"yield-ports":        {"Service"},
 
+	"ingress-address":            {"Namespace"},
+	"share-ingress-address-with": {"Namespace"},
+
 	"source-check-exempt":   {"Namespace"},
 	"network-limits-exempt": {"Namespace"},
 	"attach-networks":       {"CustomResourceDefinition"},
@@ -64,7 +67,7 @@ var setByTroupe = []string{
 	"config-change", "floating-addresses", "floating-refusal", "ingress-status", "join-token", "journal-server", "kubernetes-version",
 	"lease-ended", "longest-lease", "machine-id", "network", "network-policy-problem", "other-site", "pod-network", "public-address", "refused-by", "replaces",
 	"repository", "request", "required-features", "reserved-endpoints", "rolled-back", "rolling-update-becomes",
-	"service-activity", "sleep-state", "sleeping-since", "standard-dns-port", "strict-mesh", "upgrade-timeout", "volume", "wireguard", "witness",
+	"service-activity", "sleep-state", "sleeping-since", "standard-dns-port", "standard-ingress", "strict-mesh", "upgrade-timeout", "volume", "wireguard", "witness",
 }
 
 // customGroups are the API groups of the custom resources that Troupe itself implements.

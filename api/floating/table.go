@@ -69,7 +69,7 @@ type Request struct {
 	optional   bool // the owner does without, if the pool lacks the family
 }
 
-// Requests returns the requests of the API or the ingress.
+// Requests returns the requests of the API, or of the ingress without [IngressSettings].
 func (o Owner) Requests() []Request {
 	return []Request{{Owner: o}, {Owner: o, Family: clusternet.IPv6, optional: true}}
 }
@@ -140,6 +140,8 @@ type Table struct {
 	Allocations []Allocation `json:"allocations,omitempty"` // sorted by address, which Services can share
 	// InUse lists the addresses that a pending request cannot get because a host or an external IP has them.
 	InUse []netip.Addr `json:"inUse,omitempty"`
+	// Ingress is a copy of the settings with which the allocations were made.
+	Ingress IngressSettings `json:"ingress,omitzero"`
 }
 
 // Allocation is an address with its owner and its holder.

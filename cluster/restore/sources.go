@@ -95,7 +95,7 @@ var (
 	// snapshotMetadata comes from the snapshot.
 	snapshotMetadata = []string{
 		"certificate-checksum", "cluster-images", "config-change", "refused-by", "replaces", "rolled-back",
-		"rolling-update-becomes", "sleep-state", "sleeping-since", "standard-dns-port",
+		"rolling-update-becomes", "sleep-state", "sleeping-since", "standard-dns-port", "standard-ingress",
 	}
 )
 

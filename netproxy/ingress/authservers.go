@@ -70,6 +70,8 @@ func parseSSONamespaces(v string) ([]string, error) {
 // addForwardAuth resolves the server's host, and adds the filter. If the host names a Service that cannot be
 // resolved, the routes respond with status 503.
 func (t *translation) addForwardAuth(auth table.ForwardAuth) {
+	auth.ProxyAuthorization = t.standard
+	auth.OmitOriginalURI = auth.OmitOriginalURI && t.standard
 	server := &auth.Server
 	name, portText, _ := strings.Cut(server.Host, ":")
 	port, _ := strconv.Atoi(portText) // 0 without a port

@@ -95,9 +95,10 @@ func (t *translation) addAllowList(s *ingressapi.IPAllowList) error {
 		return errors.New("rejectStatusCode is not a status code")
 	}
 	// An ipStrategy expects a proxy in front. Its depth and excluded IPs are not applied. Instead, Forwarded refuses
-	// a request unless a trusted proxy has stated the client's address.
+	// a request unless a trusted proxy has stated the client's address. Without a strategy, Traefik ignores
+	// X-Forwarded-For, so a list can admit all visitors of a CDN by its ranges.
 	forwarded := s.IPStrategy.Depth > 0 || len(s.IPStrategy.ExcludedIPs) > 0
-	t.addFilter(table.Filter{Sources: &table.SourceRanges{Allow: ranges, Forwarded: forwarded, Status: s.RejectStatusCode}})
+	t.addFilter(table.Filter{Sources: &table.SourceRanges{Allow: ranges, Forwarded: forwarded, Peer: t.standard && !forwarded, Status: s.RejectStatusCode}})
 	return nil
 }
 
@@ -109,7 +110,7 @@ func (t *translation) addTraefikAuth(s *ingressapi.ForwardAuth) error {
 	server.SkipVerify = s.TLS.InsecureSkipVerify
 	auth := table.ForwardAuth{
 		Server: *server, RequestHeaders: s.AuthRequestHeaders, ResponseHeaders: s.AuthResponseHeaders, HeaderPattern: s.AuthResponseHeadersRegex,
-		Cookies: s.AddAuthCookiesToResponse, SignIn: s.AuthSigninURL, Relay: true, ResolveLocation: !s.PreserveLocationHeader,
+		Cookies: s.AddAuthCookiesToResponse, SignIn: s.AuthSigninURL, Relay: true, ResolveLocation: !s.PreserveLocationHeader, OmitOriginalURI: true,
 	}
 	if !s.PreserveRequestMethod {
 		auth.Method = http.MethodGet

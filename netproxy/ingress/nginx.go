@@ -47,7 +47,7 @@ type nginxOptions struct {
 }
 
 var nginxDefaults = nginxOptions{
-	forwardAuth: table.ForwardAuth{Method: http.MethodGet, ReturnTo: "$request_uri", Cookies: []string{"*"}},
+	forwardAuth: table.ForwardAuth{Method: http.MethodGet, ReturnTo: "$request_uri", Cookies: []string{"*"}, OmitOriginalURI: true},
 	cookie:      table.Cookie{Name: "INGRESSCOOKIE", HTTPOnly: true},
 	cors: table.CORS{
 		Origins: []string{"*"}, Credentials: true, MaxAge: "1728000", AllOptions: true, Methods: "GET, PUT, POST, DELETE, PATCH, OPTIONS",
@@ -106,6 +106,7 @@ var nginxAnnotations = map[string]annotationParser{
 	"auth-request-redirect":      func(o *options, v string) (err error) { o.forwardAuth.ReturnTo, err = parseTemplate(v); return },
 	"auth-method": func(o *options, v string) error {
 		o.forwardAuth.Method = v
+		o.forwardAuth.OmitOriginalURI = false // as in ingress-nginx
 		return oneOf(v, "GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS")
 	},
 	"auth-response-headers": func(o *options, v string) error {

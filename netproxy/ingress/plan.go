@@ -14,6 +14,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
@@ -85,7 +86,7 @@ func NewPlan(node string, lookup Lookup) *Plan {
 		dirtyBackends: map[servicePort]bool{},
 		dirtySecrets:  map[api.Key]bool{},
 	}
-	p.cluster = cluster{ingressapi.NewIndex(), lookup, func(namespace string) []*networkingv1.NetworkPolicy { return p.networkPolicies[namespace] }}
+	p.cluster = cluster{index: ingressapi.NewIndex(), lookup: lookup, policies: func(namespace string) []*networkingv1.NetworkPolicy { return p.networkPolicies[namespace] }}
 	return p
 }
 
@@ -111,6 +112,9 @@ func (p *Plan) See(key api.Key, o api.Object) {
 		p.observeNode(key.Name, o)
 	case namespaces:
 		p.markPolicyBackends(key.Name)
+		if key == ingressnet.StandardHolder {
+			p.setStandard(ingressnet.IsStandard(p.lookup(key)))
+		}
 	case services:
 		p.ports.observeService(key, o)
 		p.markBackends(key)
@@ -131,6 +135,20 @@ func (p *Plan) See(key api.Key, o api.Object) {
 		if o == nil {
 			delete(p.wasEndpoint, key)
 		}
+	}
+}
+
+// setStandard applies [ingressnet.StandardAnnotation], on which filters and endpoints depend.
+func (p *Plan) setStandard(standard bool) {
+	if p.standard == standard {
+		return
+	}
+	p.standard = standard
+	for key := range p.translations {
+		p.dirtySources[key] = true
+	}
+	for service := range p.backends {
+		p.markBackends(service)
 	}
 }
 
@@ -341,7 +359,9 @@ func (p *Plan) endpoints(port servicePort) (ready []table.Endpoint, uids []types
 			p.recordLocalEndpoint(e)
 			endpoint := table.Endpoint{Address: netip.AddrPortFrom(addr, uint16(*slice.Ports[i].Port)), Terminating: ptr.Deref(e.Conditions.Terminating, false)}
 			endpoint.External = !p.isPodAddress(addr, ptr.Deref(e.NodeName, ""))
-			if !endpoint.External {
+			if endpoint.External {
+				endpoint.Source = p.sourceForHost(addr)
+			} else {
 				endpoint.Source = source
 			}
 			switch {

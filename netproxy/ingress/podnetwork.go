@@ -67,6 +67,20 @@ func (p *Plan) sourceFor(f clusternet.Family) netip.Addr {
 	return netip.Addr{}
 }
 
+// sourceForHost returns the proxy's address in the pod network if addr is this node's own, as that of a hostNetwork
+// pod is. Such a backend then sees the pod range, as it does from an ingress controller in a pod. Otherwise the result
+// is invalid. That includes CNI plugins, whose rules would masquerade the connection.
+func (p *Plan) sourceForHost(addr netip.Addr) netip.Addr {
+	if !p.standard || p.network.CNI {
+		return netip.Addr{}
+	}
+	n, ok := p.lookup(api.Key{Resource: nodes, Name: p.node}).(*corev1.Node)
+	if !ok || !slices.Contains(n.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: addr.String()}) {
+		return netip.Addr{}
+	}
+	return ingressnet.ProxyAddressOf(clusternet.FamilyOf(addr), n)
+}
+
 // familyOf returns the one family in which the proxy reaches a Service's endpoints, so that no pod is
 // listed twice. That is the primary family, which never changes, unless only the other family has
 // manually managed endpoints.

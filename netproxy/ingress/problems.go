@@ -45,7 +45,7 @@ func CheckKeyPair(secret *corev1.Secret) error {
 // ProblemsWith is [Problems] for a caller that caches the results of [CheckKeyPair].
 func ProblemsWith(ing *networkingv1.Ingress, index *ingressapi.Index, lookup Lookup, list List, checkKeyPair func(*corev1.Secret) error) []Problem {
 	policies := map[string][]*networkingv1.NetworkPolicy{}
-	c := cluster{index, lookup, func(namespace string) []*networkingv1.NetworkPolicy {
+	c := cluster{index: index, lookup: lookup, policies: func(namespace string) []*networkingv1.NetworkPolicy {
 		if policies[namespace] == nil {
 			for _, o := range list(api.NetworkPolicies, namespace) {
 				policies[namespace] = append(policies[namespace], o.(*networkingv1.NetworkPolicy))

@@ -17,6 +17,7 @@ type cluster struct {
 	index    *ingressapi.Index // the served Ingresses and the Middlewares
 	lookup   Lookup
 	policies func(namespace string) []*networkingv1.NetworkPolicy
+	standard bool // see ingressnet.StandardAnnotation; no Problem depends on it
 }
 
 // translation is one Ingress or Traefik Middleware as entries of the proxy's route table. The nodes serve it and the

@@ -109,6 +109,8 @@ func (e Env) base() Rules {
 		e.addMasquerading(r)
 	}
 	if e.ClusterCIDR.IsValid() && !e.CNI {
+		// The ingress connects to its own host from the pod range. Masquerading would select any address of lo instead.
+		r.append("postrouting", From{Prefix: e.ClusterCIDR}, Translated{Not: true}, ToMachine{}, Return{})
 		// Other hosts have no route to a pod.
 		r.append("postrouting", From{Prefix: e.ClusterCIDR}, To{Prefix: e.ClusterCIDR, Not: true}, To{Prefix: multicast[e.Family], Not: true}, Masquerade{})
 	}

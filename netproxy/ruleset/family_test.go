@@ -160,3 +160,11 @@ func TestAddrKeepsItsFamily(t *testing.T) {
 		seen[a] = true
 	}
 }
+
+// The ingress connects to a hostNetwork backend on its node from gateway, the node's address in the pod range.
+func TestTheNodeReachesItselfFromThePodRangeWithoutMasquerading(t *testing.T) {
+	expectOutcomes(t, NewPlan(env, NewRules()).Wanted(), map[packet]string{
+		tcp(gateway, nodeIP, 8123):   "passed",
+		tcp(gateway, outsider, 8123): "passed masked",
+	})
+}

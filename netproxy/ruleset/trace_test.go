@@ -119,6 +119,8 @@ func (k *kernel) rule(f *traversal, name string, do []Statement) (done bool) {
 			matches = slices.Contains(k.local, f.from) != s.Not
 		case ToMachine:
 			matches = (slices.Contains(k.local, f.to) || f.to.IsLoopback()) != s.Not
+		case Translated:
+			matches = (f.to != f.original) != s.Not
 		case Over:
 			matches = f.proto == s.Proto
 		case Tagged:

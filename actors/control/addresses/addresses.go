@@ -172,6 +172,7 @@ func (c *controller) reconcile(now time.Time) []command.Change {
 		return nil
 	}
 	input := planInput{table: stored, sequence: replica.Seq(), noIngresses: !replica.Any(ingressapi.Ingresses)}
+	input.ingress = floating.IngressSettingsOf(reconcile.Lookup(replica)(floating.IngressSettingsKey))
 	var warnings []warning
 	if input.pool, warnings = c.pool(stored, settings); !input.pool.Empty() {
 		if !c.config.NoLoadBalancer {
@@ -204,7 +205,11 @@ func (c *controller) reconcile(now time.Time) []command.Change {
 	for _, r := range requestsOf(input) {
 		if _, isService := r.Owner.Service(); want.Active() && !isService {
 			if p := want.Problem(r.Request); p.Reason != "" {
-				p.Message = phrase.Format("%s has %s", r.Owner.Describe(), p.Message)
+				if r.Address == "" {
+					p.Message = phrase.Format("%s has %s", r.Owner.Describe(), p.Message)
+				} else {
+					p.Message = phrase.Format("%s lacks its requested address: %s", r.Owner.Describe(), p.Message)
+				}
 				warnings = append(warnings, warning{floating.Key, p})
 			}
 		}

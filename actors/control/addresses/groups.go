@@ -2,6 +2,7 @@ package addresses
 
 import (
 	"net/netip"
+	"slices"
 
 	"github.com/troupe-sh/troupe/api/floating"
 )
@@ -44,6 +45,16 @@ func groupsOf(allocations []floating.Allocation) (groups []group) {
 		groups[at] = append(groups[at], &allocations[i])
 	}
 	return groups
+}
+
+// deciding returns the allocations that select the group's holder. Services that share an address have the same
+// possible holders. Those at the ingress's address follow the ingress, so that they cannot move it.
+func (g group) deciding() group {
+	ofIngress := slices.DeleteFunc(slices.Clone(g), func(a *floating.Allocation) bool { return a.Owner != floating.Ingress })
+	if len(ofIngress) > 0 {
+		return ofIngress
+	}
+	return g
 }
 
 // moveTo gives the group's addresses to the node holder, except those in whose subnet it has no address. If two

@@ -29,7 +29,7 @@ import (
 const endpointSlices = "endpointslices.discovery.k8s.io"
 
 // Resources are those that the controller follows.
-var Resources = []string{"nodes", "services", endpointSlices, api.ConfigMaps, ingressapi.Ingresses}
+var Resources = []string{"nodes", "namespaces", "services", endpointSlices, api.ConfigMaps, ingressapi.Ingresses}
 
 func oldestFirst[T api.Object](all []T) []T {
 	return slices.SortedStableFunc(slices.Values(all), func(a, b T) int {
@@ -134,6 +134,9 @@ func (config Config) affectsPlan(c journal.Changed, configured bool) bool {
 	hub, key := config.Hub, cmp.Or(c.New, c.Old).Key
 	if key.Resource == api.ConfigMaps || !configured && key.Resource != "nodes" {
 		return key == floating.Key || configured && gatewayapi.IsConfig(key)
+	}
+	if key.Resource == floating.IngressSettingsKey.Resource {
+		return key == floating.IngressSettingsKey
 	}
 	if key.Resource == ingressapi.Ingresses {
 		// A new Ingress matters only while the ingress has no address.

@@ -1,6 +1,7 @@
 package addresses
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
@@ -18,7 +19,7 @@ func tryShare(t *floating.Table, r floating.Request, owners map[netip.Addr][]flo
 		return false
 	}
 	for _, address := range slices.SortedFunc(maps.Keys(owners), netip.Addr.Compare) {
-		if !r.CanJoin(owners[address]) || !r.Accepts(address) {
+		if !r.CanJoin(owners[address]) || !r.Accepts(address) || t.Ingress.Excludes(r, address) {
 			continue
 		}
 		// Copy the allocation of any current owner. There is none while the address is being probed.
@@ -33,25 +34,24 @@ func tryShare(t *floating.Table, r floating.Request, owners map[netip.Addr][]flo
 	return false
 }
 
-// keepsAddress reports whether r keeps its current address, given the stored owners of each address. If r
-// specifies another address, it normally loses the current one. An address in an annotation, however, may have
-// been written for an add-on's pool, so r then tolerates the current one and moves only once the other is
-// available.
-func keepsAddress(r floating.Request, current netip.Addr, pool floating.Pool, owners map[netip.Addr][]floating.Request) bool {
-	requested, _ := netip.ParseAddr(r.Address) // no pool contains the zero Addr
-	switch {
-	case !pool.Contains(current):
-		return false
-	case r.Accepts(current):
-		return true
-	case !r.Tolerates(current):
-		return false
-	}
-	requestedIsAvailable := pool.Contains(requested) && r.CanJoin(owners[requested])
-	return !requestedIsAvailable
-}
-
 // onePerAddress returns the first of the sorted allocations of each address.
 func onePerAddress(allocations []floating.Allocation) []floating.Allocation {
 	return slices.CompactFunc(slices.Clone(allocations), func(a, b floating.Allocation) bool { return a.Address == b.Address })
+}
+
+// compareAllocations sorts by address. The ingress comes first at its address, so that the grant names it: nodes
+// keep Services off the ingress's ports by the grant's owner.
+func compareAllocations(a, b floating.Allocation) int {
+	return cmp.Or(a.Address.Compare(b.Address), ingressFirst(a.Owner, b.Owner))
+}
+
+func ingressFirst(a, b floating.Owner) int {
+	switch {
+	case a == b:
+	case a == floating.Ingress:
+		return -1
+	case b == floating.Ingress:
+		return 1
+	}
+	return 0
 }

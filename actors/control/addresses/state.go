@@ -80,12 +80,15 @@ type request struct {
 	// endpoints is set for externalTrafficPolicy: Local. It has the nodes with a serving
 	// endpoint, and is true for those with a ready one.
 	endpoints map[string]bool
+	// hasGuests means that Services share the ingress's address, which then needs a holder even if no proxy runs.
+	hasGuests bool
 }
 
 // planInput is the input of a decision.
 type planInput struct {
 	table    floating.Table // as stored
 	pool     floating.Pool
+	ingress  floating.IngressSettings
 	nodes    []node    // sorted by name
 	services []request // oldest first
 	sequence uint64    // of the replica
@@ -182,8 +185,11 @@ func (s *state) plan(c planInput, now time.Time) (floating.Table, probeRound) {
 	for _, r := range requests {
 		byOwner[r.Owner] = r
 	}
-	for _, g := range groupsOf(t.Allocations) { // the owners in a group have the same possible holders
-		g.moveTo(s.selectHolder(*g[0], byOwner[g[0].Owner], c.nodes, load, g[1:]...), c, load)
+	for _, g := range groupsOf(t.Allocations) {
+		deciding := g.deciding()
+		r := byOwner[deciding[0].Owner]
+		r.hasGuests = len(deciding) < len(g)
+		g.moveTo(s.selectHolder(*deciding[0], r, c.nodes, load, deciding[1:]...), c, load)
 	}
 	r := s.planProbes(t, c.nodes)
 	r.vacant = vacant
@@ -191,16 +197,19 @@ func (s *state) plan(c planInput, now time.Time) (floating.Table, probeRound) {
 }
 
 // requestsOf returns the requests in the order in which they are served: those for a specific
-// address first. The ingress requests an address once a node serves it, and then keeps it.
+// address first. The ingress requests an address once it is pinned or a node serves it, and then keeps it.
 func requestsOf(c planInput) []request {
 	var specific []request
 	rest := withEndpoints(c.pool.Serves(floating.API.Requests()), nil)
 	servesIngresses := func(n node) bool { return n.ingressPorts > 0 }
 	ingressHasAddress := c.table.AddressOf(floating.Ingress).IsValid()
-	if ingressHasAddress || !c.noIngresses && slices.ContainsFunc(c.nodes, servesIngresses) {
+	if len(c.ingress.Addresses) > 0 {
+		specific = withEndpoints(c.pool.Serves(c.ingress.Requests()), nil)
+	} else if ingressHasAddress || !c.noIngresses && slices.ContainsFunc(c.nodes, servesIngresses) {
 		rest = append(rest, withEndpoints(c.pool.Serves(floating.Ingress.Requests()), nil)...)
 	}
 	for _, r := range c.services {
+		r.Request = c.ingress.Admit(r.Request)
 		if r.Address != "" {
 			specific = append(specific, r)
 		} else {
@@ -212,7 +221,7 @@ func requestsOf(c planInput) []request {
 
 func withEndpoints(requests []floating.Request, endpoints map[string]bool) (all []request) {
 	for _, r := range requests {
-		all = append(all, request{r, endpoints})
+		all = append(all, request{Request: r, endpoints: endpoints})
 	}
 	return all
 }
@@ -236,7 +245,7 @@ func candidates(pool floating.Pool, pending []request) []netip.Addr {
 // allocate keeps the valid allocations and adds new ones. An address is allocated only after
 // a probe has found it vacant; unchecked lists the addresses to probe.
 func (s *state) allocate(c planInput, requests []request, now time.Time) (table floating.Table, unchecked []netip.Addr) {
-	table = floating.Table{Pool: c.pool, APIPort: c.table.APIPort}
+	table = floating.Table{Pool: c.pool, APIPort: c.table.APIPort, Ingress: c.ingress}
 	for _, a := range c.table.InUse { // by a previous leader's probe
 		if _, known := s.vacancies[a]; !known {
 			s.vacancies[a] = vacancy{inUse: true}
@@ -261,15 +270,38 @@ func (s *state) allocate(c planInput, requests []request, now time.Time) (table 
 			storedOwners[a.Address] = append(storedOwners[a.Address], r.Request)
 		}
 	}
-	// Keep the stored allocations that are still valid.
-	var pending []request
-	for _, r := range requests {
-		if a, ok := stored[slot{r.Owner, r.Family}]; ok && keepsAddress(r.Request, a.Address, c.pool, storedOwners) && r.CanJoin(owners[a.Address]) {
-			table.Allocations, owners[a.Address] = append(table.Allocations, a), append(owners[a.Address], r.Request)
-		} else {
-			pending = append(pending, r)
+	// canMove reports whether r can get its requested address now. If that depends on a probe, it arranges one.
+	canMove := func(r request) bool {
+		a, _ := netip.ParseAddr(r.Address) // no pool contains the zero Addr
+		switch v := s.vacancies[a]; {
+		case !c.pool.Contains(a), c.ingress.Excludes(r.Request, a):
+		case storedOwners[a] != nil: // at a pinned address, those that cannot share it leave
+			return r.Owner == floating.Ingress || r.CanJoin(storedOwners[a])
+		case reserved[a] || v.inUse:
+			table.InUse = append(table.InUse, a)
+		case now.Before(v.expires):
+			return true
+		default:
+			unchecked = append(unchecked, a)
+		}
+		return false
+	}
+	// Keep the stored allocations that are still valid. The ingress is first, so a Service that may no longer share
+	// its address is the one that leaves.
+	kept := map[slot]bool{}
+	for _, r := range slices.SortedStableFunc(slices.Values(requests), func(a, b request) int { return ingressFirst(a.Owner, b.Owner) }) {
+		a := stored[slot{r.Owner, r.Family}]
+		permitted := c.pool.Contains(a.Address) && !c.ingress.Excludes(r.Request, a.Address) && r.CanJoin(owners[a.Address])
+		if !permitted || !r.Tolerates(a.Address) {
+			continue
+		}
+		if r.Accepts(a.Address) || !canMove(r) {
+			kept[slot{r.Owner, r.Family}] = true
+			table.Allocations = append(table.Allocations, a)
+			owners[a.Address] = append(owners[a.Address], r.Request)
 		}
 	}
+	pending := slices.DeleteFunc(slices.Clone(requests), func(r request) bool { return kept[slot{r.Owner, r.Family}] })
 	for _, a := range c.table.Allocations {
 		// An address that was just released counts as vacant without a probe.
 		if owners[a.Address] == nil { // its last holder may still answer a probe
@@ -284,7 +316,7 @@ func (s *state) allocate(c planInput, requests []request, now time.Time) (table 
 		}
 		var inUse []netip.Addr
 		i := slices.IndexFunc(free, func(a netip.Addr) bool {
-			if !r.Accepts(a) {
+			if !r.Accepts(a) || c.ingress.Excludes(r.Request, a) {
 				return false
 			}
 			if reserved[a] || s.vacancies[a].inUse {
@@ -306,7 +338,7 @@ func (s *state) allocate(c planInput, requests []request, now time.Time) (table 
 		owners[free[i]] = []floating.Request{r.Request}
 		free = slices.Delete(free, i, i+1)
 	}
-	slices.SortStableFunc(table.Allocations, func(a, b floating.Allocation) int { return a.Address.Compare(b.Address) })
+	slices.SortStableFunc(table.Allocations, compareAllocations)
 	slices.SortFunc(table.InUse, netip.Addr.Compare)
 	table.InUse = slices.Compact(table.InUse)
 	for _, a := range table.InUse {
@@ -342,6 +374,7 @@ const (
 	degraded        // it has only terminating endpoints, or serves only one of the ingress's ports or of the owner's addresses
 	failing         // it reports that it cannot announce
 	absent          // it may have no agent to take over an address
+	noProxy         // it can serve only the Services that share the ingress's address
 	unfit           // it cannot serve now: it gets no address, but keeps one that no other node can take
 	ineligible      // it must not hold the address
 )
@@ -350,6 +383,7 @@ const (
 func (s *state) rank(n node, a floating.Allocation, r request, others []*floating.Allocation) (penalty rank) {
 	nodeIP, isAPI := n.addressFor(a), a.Owner == floating.API
 	ready, serves := r.endpoints[n.name]
+	lacksProxy := a.Owner == floating.Ingress && n.ingressPorts == 0
 	switch {
 	case !nodeIP.IsValid() || n.witness || n.refusal == floating.Stopping,
 		isAPI && (n.journalID == "" || n.refusal == floating.Restarting),
@@ -359,9 +393,12 @@ func (s *state) rank(n node, a floating.Allocation, r request, others []*floatin
 		s.unreachable[nodeIP],
 		nodeIP.Is6() && s.unreachable[n.addresses[0]],
 		isAPI && s.lagging[n.journalID],
-		a.Owner == floating.Ingress && n.ingressPorts == 0,
+		lacksProxy && !r.hasGuests,
 		r.endpoints != nil && !serves:
 		return unfit
+	}
+	if lacksProxy {
+		penalty |= noProxy
 	}
 	if n.cordoned {
 		penalty |= cordoned

@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/dnsport"
+	"github.com/troupe-sh/troupe/api/ingressnet"
 )
 
 // The controller of package initial creates the objects that every cluster has. controltest.Run has already run it
@@ -103,6 +104,19 @@ func TestOnlyANewClusterGetsTheStandardDNSPort(t *testing.T) {
 		}
 		controltest.Update(w, dnsport.Holder, func(ns *corev1.Namespace) { ns.Annotations = nil })
 		if w.Advance(time.Second); dnsport.IsStandard(w.Get(dnsport.Holder)) {
+			t.Error("an older cluster got the annotation")
+		}
+	})
+}
+
+// The annotation changes whom an allowlist admits, so a cluster from an earlier release never gets it.
+func TestOnlyANewClusterGetsTheStandardIngress(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		if w.Advance(time.Second); !ingressnet.IsStandard(w.Get(ingressnet.StandardHolder)) {
+			t.Error("a new cluster lacks the annotation")
+		}
+		controltest.Update(w, ingressnet.StandardHolder, func(ns *corev1.Namespace) { ns.Annotations = nil })
+		if w.Advance(time.Second); ingressnet.IsStandard(w.Get(ingressnet.StandardHolder)) {
 			t.Error("an older cluster got the annotation")
 		}
 	})

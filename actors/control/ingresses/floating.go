@@ -1,6 +1,7 @@
 package ingresses
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
@@ -22,12 +23,10 @@ func (summary *nodeSummary) useFloatingAddress(t floating.Table) {
 	}
 	addresses, problem := floatingAddresses(t)
 	if problem.Reason != "" {
-		text := phrase.Format("it has no IPv6 address, because there is %s", problem.Message)
 		if len(addresses) == 0 {
-			text = phrase.Format("it uses the nodes' addresses, because there is %s", problem.Message)
 			addresses = summary.addresses
 		}
-		summary.problems = append(summary.problems, ingress.Problem{Reason: problem.Reason, Message: text})
+		summary.problems = append(summary.problems, ingress.Problem{Reason: problem.Reason, Message: problem.Message})
 	}
 	summary.addresses = addresses // none while the first is about to be allocated
 	for _, address := range addresses {
@@ -35,16 +34,32 @@ func (summary *nodeSummary) useFloatingAddress(t floating.Table) {
 	}
 }
 
-// floatingAddresses returns the ingress's addresses up to the first family in which it has none.
+// floatingAddresses returns the ingress's addresses up to the first family in which it has none, and the first problem.
 func floatingAddresses(t floating.Table) (addresses []string, problem floating.Problem) {
-	for _, r := range t.Pool.Serves(floating.Ingress.Requests()) {
+	for _, r := range t.Pool.Serves(t.Ingress.Requests()) {
+		problem = cmp.Or(problem, addressProblem(t, r))
 		a := t.For(r).Address
 		if !a.IsValid() {
-			return addresses, t.Problem(r)
+			break
 		}
 		addresses = append(addresses, a.String())
 	}
 	return addresses, problem
+}
+
+// addressProblem words the problem of the ingress's request, if it has one, for an Ingress.
+func addressProblem(t floating.Table, r floating.Request) floating.Problem {
+	p := t.Problem(r)
+	switch {
+	case p.Reason == "":
+	case r.Address != "":
+		p.Message = phrase.Format("it lacks the address chosen on the namespace kube-system: %s", p.Message)
+	case r.Family == clusternet.IPv6:
+		p.Message = phrase.Format("it has no IPv6 address, because there is %s", p.Message)
+	default:
+		p.Message = phrase.Format("it uses the nodes' addresses, because there is %s", p.Message)
+	}
+	return p
 }
 
 // floatingAddressChanged reports whether a change of the address table concerns the Ingresses.

@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/dnsport"
+	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -50,7 +51,7 @@ func (f *bootstrapper) Decide(time.Time) (d reconcile.Decision) {
 		}
 		meta := metav1.ObjectMeta{Name: name}
 		if key == features.Holder { // it cannot be deleted, so the cluster is new
-			meta.Annotations = map[string]string{features.Annotation: strings.Join(features.OfNewCluster(), ","), dnsport.Annotation: "true"}
+			meta.Annotations = map[string]string{features.Annotation: strings.Join(features.OfNewCluster(), ","), dnsport.Annotation: "true", ingressnet.StandardAnnotation: "true"}
 		}
 		ns, err := strategy.Prepare(&corev1.Namespace{ObjectMeta: meta})
 		if err != nil {

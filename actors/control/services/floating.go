@@ -53,15 +53,16 @@ func balancersAffectedBy(hub *journal.Hub, c journal.Changed) (keys []api.Key) {
 	before := addressesOf(oldTable)
 	after := addressesOf(newTable)
 	samePool := oldTable.Pool.String() == newTable.Pool.String()
-	if samePool && slices.Equal(oldTable.InUse, newTable.InUse) && maps.EqualFunc(before, after, slices.Equal) {
+	sameObstacles := slices.Equal(oldTable.InUse, newTable.InUse) && oldTable.Ingress.Equal(newTable.Ingress)
+	if samePool && sameObstacles && maps.EqualFunc(before, after, slices.Equal) {
 		return nil // only a holder has changed
 	}
 	for _, record := range hub.List("services", "") {
 		requests := floating.RequestsOf(reconcile.Object(record).(*corev1.Service))
 		owner := floating.ServiceOwner(record.Key.Namespace, record.Key.Name)
-		// A Service that still lacks an address is always included, because the reason may have changed. InUse, for
+		// A Service that lacks its address is always included, because the reason may have changed. InUse, for
 		// example, lists the addresses that it cannot get because a host or an external IP has them.
-		unallocated := len(after[owner]) < len(requests)
+		unallocated := slices.ContainsFunc(requests, func(r floating.Request) bool { return !slices.ContainsFunc(after[owner], r.Accepts) })
 		changed := !samePool || !slices.Equal(after[owner], before[owner])
 		if len(requests) > 0 && (unallocated || changed) {
 			keys = append(keys, record.Key)

@@ -154,7 +154,7 @@ func findingCause(f outcome.Finding) (why.Code, phrase.Text) {
 	case outcome.RateLimited:
 		return catalog.RateLimited, phrase.Format("clients exceed the rate limit (status %d); if they are legitimate, raise the limit", f.Status)
 	case outcome.Denied:
-		return catalog.SourceDenied, phrase.Format("the client's address is outside the allowed source ranges (status %d); if that is not intended, check the ranges and --ingress-trusted-proxies", f.Status)
+		return catalog.SourceDenied, phrase.Format("the client's address is outside the allowed source ranges (status %d); if that is not intended, check the ranges and --ingress-trusted-proxies, and a Middleware's ipStrategy", f.Status)
 	case outcome.Rejected:
 		return catalog.RequestsRejected, phrase.Format("%s responds with status %d; %s", app, f.Status, rejectionAdvice(f, setting("rewrite-target", "a URLRewrite filter")))
 	}

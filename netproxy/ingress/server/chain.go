@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strconv"
 
 	"github.com/troupe-sh/troupe/internal/pattern"
@@ -104,7 +105,11 @@ func compilePatterns(expressions []string, anchor pattern.Anchor) (all []*patter
 
 func restrictSources(spec *table.SourceRanges) filter {
 	return func(x *exchange) bool {
-		addressDenied := contains(spec.Deny, x.client.addr) || len(spec.Allow) > 0 && !x.comesFrom(spec.Allow)
+		addr := x.client.addr
+		if spec.Peer {
+			addr = x.peer.addr
+		}
+		addressDenied := contains(spec.Deny, addr) || len(spec.Allow) > 0 && !x.isAllowed(addr, spec.Allow)
 		bypassedProxy := spec.Forwarded && !x.client.forwarded
 		if addressDenied || bypassedProxy {
 			x.refusal = outcome.Denied
@@ -114,19 +119,26 @@ func restrictSources(spec *table.SourceRanges) filter {
 	}
 }
 
-// comesFrom reports whether the client has the privileges of an address in ranges. Another proxy's
-// request to an authentication server has none, because a tenant could otherwise borrow a node's address.
-func (x *exchange) comesFrom(ranges []netip.Prefix) bool {
-	return contains(ranges, x.client.addr) && !x.table.isAuthRequest(x.r.Header)
+// comesFrom reports whether the client has the privileges of an address in ranges.
+func (x *exchange) comesFrom(ranges []netip.Prefix) bool { return x.isAllowed(x.client.addr, ranges) }
+
+// isAllowed reports whether ranges have addr, an address of the request. It is false for another proxy's
+// request to an authentication server, because a tenant could otherwise borrow a node's address.
+func (x *exchange) isAllowed(addr netip.Addr, ranges []netip.Prefix) bool {
+	return contains(ranges, addr) && !x.table.isAuthRequest(x.r.Header)
 }
 
 func changeHeaders(spec *table.Headers) filter {
 	cost := fieldBytes * (fieldCount(spec.Request) + fieldCount(spec.Response)) // requests share the text
+	removesProxyCredentials := spec.Request != nil && slices.ContainsFunc(spec.Request.Remove, func(name string) bool { return dashedName(name) == proxyAuthorization })
 	return func(x *exchange) bool {
 		if !x.hold(cost) {
 			return false
 		}
 		modifyHeaders(x.header, spec.Request)
+		if removesProxyCredentials {
+			x.proxyCredentials = nil
+		}
 		if x.header["Host"] != nil {
 			x.backendHost = x.header.Get("Host")
 			delete(x.header, "Host")

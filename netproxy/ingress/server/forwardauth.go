@@ -136,8 +136,14 @@ func (a *forwardAuth) request(ctx context.Context, x *exchange) (*http.Request, 
 		"X-Original-Url": clientScheme + "://" + x.r.Host + x.requested.String(), "X-Auth-Request-Redirect": x.expandVariables(a.ReturnTo),
 		"Content-Length": "", "Expect": "", // the body is not sent
 	}
+	if a.OmitOriginalURI {
+		proxyHeaders["X-Original-Uri"] = ""
+	}
 	r.Header = x.header.Clone()
 	removeHopHeaders(r.Header)
+	if a.ProxyAuthorization && x.proxyCredentials != nil {
+		r.Header[proxyAuthorization] = x.proxyCredentials
+	}
 	removeHeaders(r.Header, func(name string) bool {
 		_, replaced := proxyHeaders[name]
 		return replaced || len(a.requestHeaders) > 0 && !a.requestHeaders[name]

@@ -39,6 +39,8 @@ type exchange struct {
 	prepared     bool           // the request's headers have become those for a backend
 	upgrade      string         // the protocol that the client wants to switch to
 
+	proxyCredentials []string // the client's Proxy-Authorization, which only an authentication server gets
+
 	routing
 
 	memory    *holding // ownMemory, or for a subrequest that of the client's exchange

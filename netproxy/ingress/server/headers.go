@@ -11,6 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+const proxyAuthorization, proxyAuthenticate = "Proxy-Authorization", "Proxy-Authenticate"
+
 // Header values that all requests share, to save allocations.
 var (
 	emptyValue    = []string{""}
@@ -30,6 +32,7 @@ func (x *exchange) prepareHeaders() (upgrade string) {
 		}
 	}
 	trailers := httpguts.HeaderValuesContainsToken(h["Te"], "trailers")
+	x.proxyCredentials = h[proxyAuthorization]
 	removeHopHeaders(h)
 	for name := range h {
 		if isForwardingHeader(name) && (!x.client.proxied || !keptFromTrustedProxy(name)) {
@@ -128,7 +131,7 @@ func removeHopHeaders(h http.Header) {
 	}
 	for name := range h {
 		switch name {
-		case "Connection", "Keep-Alive", "Proxy-Connection", "Proxy-Authenticate", "Proxy-Authorization", "Te", "Trailer", "Transfer-Encoding", "Upgrade":
+		case "Connection", "Keep-Alive", "Proxy-Connection", proxyAuthenticate, proxyAuthorization, "Te", "Trailer", "Transfer-Encoding", "Upgrade":
 			delete(h, name)
 		}
 	}

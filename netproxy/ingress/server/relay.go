@@ -22,8 +22,11 @@ func (x *exchange) relay(response *http.Response) {
 		x.respond(http.StatusBadGateway)
 		return
 	}
-	removeHopHeaders(response.Header)
 	h := x.w.Header()
+	if x.subrequest && response.StatusCode == http.StatusProxyAuthRequired { // the challenge is meant for the client
+		h[proxyAuthenticate] = response.Header[proxyAuthenticate]
+	}
+	removeHopHeaders(response.Header)
 	h["Content-Type"] = nil // keeps net/http from guessing one
 	for name, values := range response.Header {
 		h[name] = values

@@ -44,6 +44,8 @@ type Filter struct {
 type SourceRanges struct {
 	Deny  []netip.Prefix `json:"deny,omitempty"`
 	Allow []netip.Prefix `json:"allow,omitempty"`
+	// Peer checks the address of the connection, even if it is a trusted proxy's.
+	Peer bool `json:"peer,omitempty"`
 	// Forwarded also refuses the requests whose address no trusted proxy has stated.
 	Forwarded bool `json:"forwarded,omitempty"`
 	Status    int  `json:"status,omitempty"` // 403 by default
@@ -80,6 +82,10 @@ type ForwardAuth struct {
 	Method         string   `json:"method,omitempty"`         // empty: that of the request
 	RequestHeaders []string `json:"requestHeaders,omitempty"` // if set, the only client headers that the server gets
 	ReturnTo       string   `json:"returnTo,omitempty"`       // the value of X-Auth-Request-Redirect, with [Variables]
+	// OmitOriginalURI leaves out X-Original-URI. Each copy of a long URL fills the server's header buffer.
+	OmitOriginalURI bool `json:"omitOriginalURI,omitempty"`
+	// ProxyAuthorization passes that hop-by-hop header to the server.
+	ProxyAuthorization bool `json:"proxyAuthorization,omitempty"`
 
 	// The headers that ResponseHeaders lists or HeaderPattern matches go from the server's response
 	// to the backend. The client's values for them are removed.
