@@ -97,6 +97,7 @@ func TestMerge(t *testing.T) {
 			listed: []membership.Member{moved, self}, nodes: []*corev1.Node{server("a", "10.0.0.1:7420", unreachable), server("b", "10.0.0.2:7420")},
 			members: "[a@10.0.0.7:7421 b@10.0.0.2:7421 self@10.0.0.9:7421]", servers: "[10.0.0.7:7420 10.0.0.2:7420]",
 		},
+		// Among Nodes with the same address, a reachable Node wins, then a server, then the newest.
 		"a lost node's address is reused": {
 			nodes:   []*corev1.Node{server("a", "10.0.0.1:7420", unreachable), worker("b", "10.0.0.1:7420"), worker("c", "10.0.0.2:7420"), worker("d", "10.0.0.2:7420", newer)},
 			members: "[b@10.0.0.1:7421 d@10.0.0.2:7421 self@10.0.0.9:7421]", servers: "[]",
@@ -105,6 +106,7 @@ func TestMerge(t *testing.T) {
 			nodes:   []*corev1.Node{worker("a", "10.0.0.1:7420", newer), server("b", "10.0.0.1:7420")},
 			members: "[b@10.0.0.1:7421 self@10.0.0.9:7421]", servers: "[10.0.0.1:7420]",
 		},
+		// The address must be an IP, and port 65535 leaves no next port for actor messages.
 		"Nodes without a usable address": {
 			nodes:   []*corev1.Node{worker("a", ""), worker("b", "example.org:7420"), worker("c", "10.0.0.1:65535"), {ObjectMeta: metav1.ObjectMeta{Name: "d"}}},
 			members: "[self@10.0.0.9:7421]", servers: "[]",

@@ -110,6 +110,7 @@ func TestAgentsThatAreTooOld(t *testing.T) {
 	if err := errors.Join(CheckVersion(node("joining", current)), CheckVersion(node("current", current, Declared()...)), CheckAgent(used, "the cluster")); err != nil {
 		t.Error(err)
 	}
+	// Both lack ScaleToZero, the newest feature of the oldest supported release.
 	for _, n := range []*corev1.Node{node("legacy", legacy), node("older", current, string(CARotation))} {
 		if err := CheckVersion(n); err == nil || !strings.Contains(err.Error(), "too old for this cluster") {
 			t.Errorf("node %s: got %v, want an error that it is too old", n.Name, err)
@@ -140,6 +141,7 @@ func TestFeaturesAreValidAndDocumented(t *testing.T) {
 
 func TestEveryKubernetesVersionHasAFeature(t *testing.T) {
 	for m := kubeversion.Oldest + 1; m <= kubeversion.Latest; m++ {
+		// Without arguments, With returns the features that every agent declares.
 		if !slices.Contains(With(), m.Feature()) {
 			t.Errorf("agents do not declare %s", m.Feature())
 		}

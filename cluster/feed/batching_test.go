@@ -18,7 +18,7 @@ import (
 // publish (remote_test.go).
 func TestChangesOfNodesAreBatchedInLargeClusters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const nodes = 40 // more than manySessions
+		const nodes = 40 // more than manySessions (32), which makes the cluster large
 		h := newHistory(t)
 		for i := range nodes {
 			h.set(node(fmt.Sprint("n", i), "10.0.0.0/24"))

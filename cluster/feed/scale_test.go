@@ -127,6 +127,8 @@ func TestANodeBehindCompactionGetsTheDifference(t *testing.T) {
 	w := watch(t, r.Hub())
 	close(ready)
 	(&worker{r, t, log}).awaitSync(h, "n1")
+	// Changed objects appear in the order of their resource versions, and a new UID as a deletion and a creation. A
+	// base does not show when "old" was deleted, so that event comes last.
 	w.expectEvents("+services/web", "-pods/a", "+pods/a", "-services/old")
 }
 

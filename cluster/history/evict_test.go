@@ -135,6 +135,7 @@ func TestARestartDuringAFloodKeepsOtherNamespaces(t *testing.T) {
 	if err := w.store.Close(); err != nil {
 		t.Fatal(err)
 	}
+	// A prune reads at most 32 files (maxEvictionSteps) to measure the namespaces' sizes.
 	if count := len(files(t, w.o.Dir)); count < 40 {
 		t.Fatalf("only %d files, want at least 40 so that one prune cannot measure them all", count)
 	}

@@ -19,6 +19,7 @@ func TestMove(t *testing.T) {
 	b, c := Response{Machine: "b", Voting: true}, Response{Machine: "c", Voting: true}
 	moving := []Response{{Machine: "b", Moving: true}, {Machine: "c", Moving: true}}
 	sees := func(p Presence) Response { return Response{Machine: "c", Original: Sighting{"old", p}} }
+	// A new claim has the previous generation, here 0, plus one.
 	granted := Outcome{Granted: true, Claim: Claim{1, "new"}, AwaitLease: true}
 	five := ServerList{Sequence: 2, Nodes: map[string]string{"a": "a", "b": "b", "c": "c", "d": "d", "e": "e"}}
 	for _, test := range []struct {
@@ -34,6 +35,7 @@ func TestMove(t *testing.T) {
 		{"all servers", "a", false, moving, granted},
 		{"a worker node before the servers", "w", false, moving, Outcome{Blocked: "a, b, c", LacksServers: true}},
 		{"one server at two addresses", "a", false, []Response{b, b}, Outcome{Blocked: "respond: c", LacksServers: true}},
+		// c reports a newer list of five servers, and b and c are no majority of the four others.
 		{"an outdated list", "a", false, []Response{b, {Machine: "c", Servers: five}}, Outcome{Blocked: "d, e", LacksServers: true}},
 		{"a slow original", "a", false, []Response{b, sees(Unresponsive)}, Outcome{Blocked: "old accepts"}},
 		{"forced", "a", true, nil, granted},

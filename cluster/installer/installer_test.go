@@ -31,6 +31,8 @@ type fixture struct {
 	http *httptest.Server
 }
 
+// newFixture starts an HTTPS server that offers programs for arch, or for this host if arch is empty. A request for
+// OfferPath needs no token, because ServeOffer leaves authorization to its caller.
 func newFixture(t *testing.T, arch string) *fixture {
 	t.Helper()
 	dir := t.TempDir()

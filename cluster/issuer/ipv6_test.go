@@ -39,6 +39,7 @@ func TestSelfCheckWithAAAARecords(t *testing.T) {
 		_ = http.Serve(web, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "value") }))
 	}()
 	dns := acmetest.StartDNS(t, acmetest.Loopback())
+	// The zero Prefix stands for a range that is not configured, and contains no address.
 	i := New(Options{AllowLoopback: true, ClusterRanges: []netip.Prefix{netip.MustParsePrefix("2001:db8:1::/56"), {}}})
 	// The host's DNS records, the node's address, and a part of the expected problem.
 	for n, c := range []struct{ records, node, problem string }{

@@ -133,6 +133,7 @@ func TestRefusalsOfTheCA(t *testing.T) {
 			account := certificate.Account{Key: newKey(t), ACME: certificate.ACME{
 				Directory: server.URL, CABundle: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})),
 			}}
+			// No host uses DNS-01 (nil), and no certificate is being renewed ("").
 			_, err := issuer.New(issuer.Options{}).Place(t.Context(), account, []string{"a.test"}, nil, "")
 			if e := wantError(t, err, test.reason, ""); e.RetryAfter != test.wait || e.Final != test.final || posts.Load() != 1 {
 				t.Errorf("got %#v after %d requests, want RetryAfter %s and Final %t after one", e, posts.Load(), test.wait, test.final)

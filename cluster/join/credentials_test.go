@@ -40,6 +40,7 @@ func (w *world) credential(t *testing.T, user string) *x509.Certificate {
 
 // unrecorded is a certificate from an earlier release, or from a CertificateSigningRequest.
 func (w *world) unrecorded(user string) *x509.Certificate {
+	// The user has no groups, and 0 selects the default lifetime.
 	return must(w.store.Authority().User(user, nil, must(pki.NewKey()).Public(), 0, w.clock.now()))
 }
 
@@ -79,6 +80,7 @@ func negateSignature(c *x509.Certificate) *x509.Certificate {
 func TestRevokeOneCredential(t *testing.T) {
 	w := newWorld(t)
 	first, second, old := w.credential(t, "ann"), w.credential(t, "ann"), w.unrecorded("ann")
+	// The list omits the unrecorded certificate. It is sorted by user and time of issue, so list[0] describes first.
 	list := must(w.srv.ListCredentials(t.Context(), nil)).Credentials
 	if len(list) != 2 || list[0].IssuedBy != "root" || list[0].Ca != w.store.State().Signer.ID() || list[0].CaRetired {
 		t.Fatalf("got %v, want two credentials that root issued with the current CA", list)

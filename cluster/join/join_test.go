@@ -418,6 +418,7 @@ func TestAnUnknownOutcomeIsRetriedWithItsID(t *testing.T) {
 	}
 }
 
+// A joining host's clock may differ from the server's by pki.Leeway (5 minutes). No failed join may use up the token.
 func TestInvalidJoinsAreRefused(t *testing.T) {
 	w, other := newWorld(t), newWorld(t)
 	member := w.joinWorker(t, "n1")

@@ -56,6 +56,7 @@ func TestAWitnessTokenWaitsForEveryNode(t *testing.T) {
 	n := w.node(t, "old").DeepCopy()
 	n.Status.NodeInfo.KubeletVersion, n.Status.DeclaredFeatures = "v1.36.8+troupe.v0.1.0", []string{string(features.ScaleToZero)}
 	w.reg.Change(command.Change{Op: command.Status, Key: api.KeyOf(n), Object: n, UID: n.UID})
+	// A lifetime of 0 selects the default.
 	_, _, err := w.srv.NewToken(t.Context(), pki.RoleWitness, 0, command.Author{User: "admin"})
 	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "node old does not support witnesses") || len(w.tokens()) > 0 {
 		t.Errorf("got %v and the tokens %v, want FailedPrecondition naming the old node, and no token", err, w.tokens())

@@ -24,6 +24,8 @@ func TestClockOffsetIsMeasuredDespiteInvalidDates(t *testing.T) {
 		"s2": open(t, newNode(t, ca, "s2", true), nil),
 		"w1": open(t, newNode(t, ca, "w1", false), func() []string { return nil }),
 	} {
+		// ClockOffset reads the HTTP Date header, which has whole seconds. It returns exactly 0 for an offset within
+		// one second plus the round-trip time, so that case needs no rounding. The others are rounded to the hour.
 		for _, want := range []time.Duration{0, 1000 * time.Hour, -1000 * time.Hour} {
 			clock.Step(-want)
 			if got := must(ClockOffset(t.Context(), own, node, l.address(), clock.Now))(t); got.Round(want.Abs()/1000) != want {

@@ -55,6 +55,7 @@ func TestCertificatesHealAfterAClockThatWasAhead(t *testing.T) {
 	if err := s.IssueOwn(s.ca, address); err != nil {
 		t.Fatal(err)
 	}
+	// The CA is valid at begin too, because wallclock.Backdate has moved the start of its validity far back.
 	if _, err := s.Certificate().Verify(x509.VerifyOptions{Roots: s.enrollment.Load().pool, CurrentTime: begin}); err != nil {
 		t.Errorf("a client rejects the server: %v", err)
 	}

@@ -261,6 +261,7 @@ func TestAWorkerCannotImpersonateAServer(t *testing.T) {
 			t.Errorf("a worker's certificate is valid for %s", name)
 		}
 	}
+	// A server's certificate also covers the kubernetes Service, which has the first IP of the Service CIDR.
 	for _, name := range []string{"10.0.0.1", "10.96.0.1", "kubernetes", "kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local"} {
 		client.ServerName = name
 		if _, serverErr, clientErr := handshake(s.Listener(), client); serverErr != nil || clientErr != nil {
@@ -439,6 +440,7 @@ func TestBadDirectoriesAreRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		s, err := Open(filepath.Join(m.dir, "pki"), m.clock.now)
+		// Open does not read the CA's key, so only OpenCA detects that it belongs to another CA.
 		if c.wantError == "" {
 			if err != nil {
 				t.Fatalf("%s: open the store: %v", name, err)

@@ -15,6 +15,7 @@ func TestATokenIsOneWord(t *testing.T) {
 	for _, role := range []Role{RoleServer, RoleNode} {
 		token := NewToken(role, [32]byte{1, 2, 3})
 		text := token.Text()
+		// In base32, the 5-byte ID has 8 characters. The secret, hash and checksum (16+32+4 bytes) have 84.
 		if !regexp.MustCompile(`^troupe_` + string(role) + `_[a-z2-7]{8}_[a-z2-7]{84}$`).MatchString(text) {
 			t.Errorf("got the token %s, want troupe_ROLE_ID_DATA in lower-case base32", text)
 		}

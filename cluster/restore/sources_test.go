@@ -145,7 +145,9 @@ func repositories(list string) (all []api.Object) {
 }
 
 // A present repository keeps its location and mode, and takes the name that its key has in the snapshot. Those that
-// only the snapshot has are added, so that no encryption key is lost.
+// only the snapshot has are added, so that no encryption key is lost. A present repository keeps its name if several
+// saved ones have its key, and gets the suffix -restored if its name belongs to another key. In a rehearsal, the added
+// repositories become read-only. The present cluster has no node n.
 func TestARestoreKeepsThePresentRepositories(t *testing.T) {
 	for name, c := range map[string]struct{ saved, present, want, warning string }{
 		"rehearsal":           {"a k x rw", "a k y ro", "a k y ro", ""},
@@ -310,7 +312,8 @@ func TestAnUndeletedVolumeDoesNotExpire(t *testing.T) {
 }
 
 // An at-most-once pod must never run twice. A present one therefore keeps its object until it has stopped. Meanwhile,
-// a saved one in its namespace waits as Pending, or is left for its controller to re-create.
+// a saved one in its namespace waits as Pending, or is left for its controller to re-create. The present pod keeps
+// running only if the snapshot has a pod with the same name and controller.
 func TestNoAtMostOncePodStartsBesideAPresentOne(t *testing.T) {
 	atMostOncePod := func(name, node string, controller types.UID) *corev1.Pod {
 		p := pod(name, node, corev1.PodRunning)

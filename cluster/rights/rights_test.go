@@ -204,6 +204,7 @@ func TestANodeDeletedDuringAuthorizationIsForbidden(t *testing.T) {
 	}
 }
 
+// A provider ID may have at most 2,048 bytes (maxProviderID).
 func TestForbiddenNodeWrites(t *testing.T) {
 	s := cluster(t)
 	with := func(c command.Change, edit func(*command.Change)) command.Change { edit(&c); return c }

@@ -72,6 +72,7 @@ func TestUsersTextCannotMentionOrFormat(t *testing.T) {
 	if strings.ContainsAny(slack.Text, "<>") || !strings.Contains(body, `"mrkdwn":false`) || !strings.Contains(body, `"unfurl_links":false`) || len(slack.Blocks) != 2 {
 		t.Fatalf("Slack: %s, want two blocks, with markup and link previews disabled", body)
 	}
+	// The second block has only the link to the dashboard, which needs markup.
 	for _, b := range slack.Blocks[:1] {
 		if b.Text.Type != "plain_text" || strings.ContainsAny(b.Text.Text, "<>") || len(b.Text.Text) > 3000 {
 			t.Errorf("Slack: %+v, want escaped plain text of at most 3000 bytes", b)
@@ -80,6 +81,7 @@ func TestUsersTextCannotMentionOrFormat(t *testing.T) {
 
 	req, body := receive(t, notify.Discord, m)
 	content := decode[struct{ Content string }](t, body).Content
+	// The six backticks are the code block's fences. Those in the text must have been replaced.
 	if len(content) > 2000 || strings.Count(content, "`") != 6 || !strings.HasPrefix(content, "```\n") || !strings.HasSuffix(content, "```\n<"+m.Link+">") ||
 		!strings.Contains(body, `"allowed_mentions":{"parse":[]}`) || req.URL.Query().Get("wait") != "true" {
 		t.Errorf("Discord: %s %s, want wait=true, no mentions, and one code block and the link within 2000 bytes", req.URL, body)

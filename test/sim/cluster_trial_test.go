@@ -79,7 +79,7 @@ func TestHangingTrial(t *testing.T) {
 
 		f.updateNode(m.name, func(n *corev1.Node) { delete(n.Annotations, liveness.UpgradeAnnotation) })
 		// A grant assigns a floating address to a node for LeaseSeconds. The trial's long leases must become short
-		// again.
+		// again. A normal lease lasts at most 8 seconds: the node failure timeout and a margin, of 4 seconds each.
 		extended := func(g floating.Grant) bool { return g.LeaseSeconds > 10 }
 		if !w.Until(time.Minute, func() bool { return !slices.ContainsFunc(floating.GrantsOf(node()), extended) }) {
 			w.Failf("after its trial, %s still has the grants %v", m.name, floating.GrantsOf(node()))

@@ -405,6 +405,7 @@ func TestTraceKeepsRecentLines(t *testing.T) {
 	if len(recent) != recentMax || !strings.HasSuffix(recent[recentMax-1], " 9999\n") {
 		t.Errorf("%d lines, the last %q; want %d that end with 9999", len(recent), recent[len(recent)-1], recentMax)
 	}
+	// delay takes three upper bounds, here one nanosecond each. Its lower bound is always one microsecond.
 	if w.delay(1, 1, 1) != time.Microsecond || w.between(5, math.MinInt64) != 5 {
 		t.Error("a delay with an empty range is not its lower bound")
 	}

@@ -41,6 +41,7 @@ func TestASupersededClaimIsRejectedInBothDirections(t *testing.T) {
 		t.Cleanup(func() { l.Close() })
 		return l
 	}
+	// The first argument of ping is the expected server ID. These two servers have none.
 	server, old := start("other"), start("old")
 	open, _, err := server.connect(old.address, handshake{Purpose: purposeStatus}, dialTimeout)
 	if err := errors.Join(err, old.ping("", server.address)); err != nil {

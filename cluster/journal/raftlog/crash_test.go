@@ -198,6 +198,7 @@ func writeJournal(t *testing.T, dir string, n int) (file string, ends []int64) {
 // The last of the ten objects is in the torn record, so nine must remain.
 func TestATornLastRecordIsDropped(t *testing.T) {
 	for name, tear := range map[string]func(f *os.File, start, end int64) error{
+		// A record begins with a header of 8 bytes: its length and checksum.
 		"cut in the middle": func(f *os.File, start, end int64) error { return f.Truncate((start + end) / 2) },
 		"cut in its header": func(f *os.File, start, _ int64) error { return f.Truncate(start + 3) },
 		"only half of it arrived": func(f *os.File, start, end int64) error {
@@ -302,6 +303,7 @@ func TestATornVoteFallsBackToThePreviousSlot(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		// Offset 20 is in the slot's values, after its 16-byte header.
 		_, err = f.WriteAt([]byte("torn"), int64(b.generation%2)*slotSize+20)
 		if err := errors.Join(err, f.Close()); err != nil {
 			t.Fatal(err)

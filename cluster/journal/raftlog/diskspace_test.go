@@ -64,7 +64,8 @@ func TestWritesAreAdmittedByFreeSpace(t *testing.T) {
 	}
 }
 
-// A vital write waits for a compaction, and is rejected if that frees no space.
+// A vital write waits for a compaction, and is rejected if that frees no space. A compaction is repeated only after
+// another 16 MiB have been logged, or after minCompactInterval (10 seconds).
 func TestCompactionRefillsTheReserve(t *testing.T) {
 	var reserveBytes, logged int64
 	compact := make(chan struct{}, 1)

@@ -46,6 +46,7 @@ func TestSecretsDecryptAfterARestart(t *testing.T) {
 	if opened, err := s.Open(secret("a"), sealed); err != nil || !bytes.Equal(opened, plain) {
 		t.Errorf("decrypted to %q, %v; want the original value", opened, err)
 	}
+	// suite.Decode puts the plaintext into the annotation "value". The resource version, 7, is arbitrary.
 	object, err := s.Decoder(suite.Decode)(secret("a"), sealed, 7)
 	if err != nil || object.GetAnnotations()["value"] != string(plain) {
 		t.Errorf("decoded to %v, %v; want the original value", object, err)
