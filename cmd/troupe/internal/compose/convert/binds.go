@@ -15,7 +15,7 @@ import (
 
 var (
 	// systemTrees and systemFiles describe a running host, so a copy would be useless.
-	systemTrees = []string{"/dev", "/proc", "/sys", "/run", "/var/run", "/var/log", "/lib/modules", "/usr/lib/modules", "/boot"}
+	systemTrees = []string{"/dev", "/proc", "/sys", "/run", "/var/run", "/var/log", "/var/lib/docker", "/lib/modules", "/usr/lib/modules", "/boot"}
 	systemFiles = []string{"/", "/etc", "/var", "/usr", "/tmp", "/etc/passwd", "/etc/group", "/etc/os-release", "/etc/machine-id", "/etc/hostname", "/etc/hosts", "/etc/resolv.conf"}
 	// timeZoneFiles are always copied. Many apps mount them, and would otherwise be unable to leave their node.
 	timeZoneFiles = []string{"/etc/localtime", "/etc/timezone"}

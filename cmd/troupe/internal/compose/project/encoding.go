@@ -52,5 +52,15 @@ func checkYAML(path string) error {
 	if err != nil {
 		return err
 	}
-	return yaml.Unmarshal([]byte(text), &yaml.Node{})
+	err = yaml.Unmarshal([]byte(text), &yaml.Node{})
+	switch {
+	case err == nil:
+	case strings.HasPrefix(text, "```"):
+		return fmt.Errorf("%w: remove Markdown's ``` lines", err)
+	case strings.Contains(text, "\u00a0"):
+		return fmt.Errorf("%w: the file has non-breaking spaces, which YAML does not treat as spaces", err)
+	case strings.Contains(text, "\n\t"):
+		return fmt.Errorf("%w: indent with spaces instead of tabs", err)
+	}
+	return err
 }

@@ -144,7 +144,10 @@ func TestErrorsNameTheFileAndCause(t *testing.T) {
 		"specify a file with -f":            {"README": ""},
 		"compose.yaml: line 2 is not UTF-8": {"compose.yaml": app + "\n# caf\xe9\n"},
 		".env: line 1 is not UTF-8":         {"compose.yaml": app, ".env": "VALUE=caf\xe9"},
-		"compose.yaml: yaml: line 2":        {"compose.yaml": "services:\n\tweb: {}"},
+		"compose.yaml: yaml: line 2":        {"compose.yaml": "services:\n  web: a: b"},
+		"spaces instead of tabs":            {"compose.yaml": "services:\n\tweb: {}"},
+		"non-breaking spaces":               {"compose.yaml": "name:\u00a0shop\n" + app},
+		"remove Markdown's":                 {"compose.yaml": "```yaml\n" + app + "\n```"},
 		`"DATA" variable is not set`:        {"compose.yaml": `services: {web: {image: web, volumes: ["$DATA:/data"]}}`},
 	} {
 		t.Run(want, func(t *testing.T) {
