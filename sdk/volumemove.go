@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -107,25 +108,39 @@ func (c *Client) volumeGroup(ctx context.Context, namespace, claim string) ([]ma
 	return group, nil
 }
 
-// claimsMountedTogether maps each PVC to all PVCs of the active pods that use it. The PVCs of
-// ephemeral volumes appear only as keys, because they are deleted with their pod.
+// claimsMountedTogether maps each PVC to all PVCs of the active pods and the Deployments that use
+// it. The PVCs of ephemeral volumes appear only as keys, because they are deleted with their pod.
 func (c *Client) claimsMountedTogether(ctx context.Context, namespace string) (map[string][]string, error) {
 	together := map[string][]string{}
+	add := func(pod string, volumes []corev1.Volume) {
+		var claims, ephemeral []string
+		for _, volume := range volumes {
+			if volume.PersistentVolumeClaim != nil {
+				claims = append(claims, volume.PersistentVolumeClaim.ClaimName)
+			} else if volume.Ephemeral != nil && pod != "" {
+				ephemeral = append(ephemeral, pod+"-"+volume.Name)
+			}
+		}
+		for _, claim := range slices.Concat(claims, ephemeral) {
+			together[claim] = append(together[claim], claims...)
+		}
+	}
 	active := metav1.ListOptions{FieldSelector: "status.phase!=Succeeded,status.phase!=Failed"}
 	for pod, err := range For[*corev1.Pod](c).Namespace(namespace).All(ctx, active) {
 		if err != nil {
 			return nil, err
 		}
-		var claims, ephemeral []string
-		for _, volume := range pod.Spec.Volumes {
-			if volume.PersistentVolumeClaim != nil {
-				claims = append(claims, volume.PersistentVolumeClaim.ClaimName)
-			} else if volume.Ephemeral != nil {
-				ephemeral = append(ephemeral, pod.Name+"-"+volume.Name)
-			}
-		}
-		for _, claim := range slices.Concat(claims, ephemeral) {
-			together[claim] = append(together[claim], claims...)
+		add(pod.Name, pod.Spec.Volumes)
+	}
+	// A sleeping Deployment has no pods, and could not wake with its volumes on different nodes.
+	for deployment, err := range For[*appsv1.Deployment](c).Namespace(namespace).All(ctx, metav1.ListOptions{}) {
+		switch {
+		case errors.Is(err, ErrForbidden): // a move does not require this permission
+			return together, nil
+		case err != nil:
+			return nil, err
+		case *deployment.Spec.Replicas > 0:
+			add("", deployment.Spec.Template.Spec.Volumes)
 		}
 	}
 	return together, nil

@@ -3,6 +3,7 @@ package volume
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -47,6 +48,10 @@ func (d *volumeDrain) findVolumes(ctx context.Context) (groups []*volumeGroup, e
 	if err != nil {
 		return nil, err
 	}
+	linked, err := d.claimsOfSameDeployment(ctx)
+	if err != nil {
+		return nil, err
+	}
 	pending := map[string]managedVolume{}
 	for _, pv := range all {
 		d.volumesPerNode[pv.status.Node]++
@@ -57,7 +62,7 @@ func (d *volumeDrain) findVolumes(ctx context.Context) (groups []*volumeGroup, e
 	}
 	for _, pv := range all {
 		g := &volumeGroup{}
-		g.collect(persistent.ClaimOf(pv.PersistentVolume), pending, users)
+		g.collect(persistent.ClaimOf(pv.PersistentVolume), pending, users, linked)
 		undrainedPod := slices.IndexFunc(g.pods, func(pod *corev1.Pod) bool { return pod.Spec.NodeName != "" && !d.evicted[pod.Namespace+"/"+pod.Name] })
 		switch {
 		case len(g.volumes) == 0, len(g.pods) == 0 && d.helper.PodSelector != "": // nothing to move, or not selected
@@ -74,6 +79,31 @@ func (d *volumeDrain) findVolumes(ctx context.Context) (groups []*volumeGroup, e
 		}
 	}
 	return groups, nil
+}
+
+// claimsOfSameDeployment maps each PVC to all PVCs of the Deployments that use it. They move together even while
+// the Deployment sleeps.
+func (d *volumeDrain) claimsOfSameDeployment(ctx context.Context) (map[string][]string, error) {
+	linked := map[string][]string{}
+	for deployment, err := range sdk.For[*appsv1.Deployment](d.client).Namespace(metav1.NamespaceAll).All(ctx, metav1.ListOptions{}) {
+		if errors.Is(err, sdk.ErrForbidden) { // as in MoveVolume
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		if *deployment.Spec.Replicas == 0 {
+			continue
+		}
+		var claims []string
+		for _, key := range api.LastingClaimsOf(&corev1.Pod{Spec: deployment.Spec.Template.Spec}) {
+			claims = append(claims, deployment.Namespace+"/"+key.Name)
+		}
+		for _, claim := range claims {
+			linked[claim] = append(linked[claim], claims...)
+		}
+	}
+	return linked, nil
 }
 
 // futurePods returns a pod of each StatefulSet and Deployment that uses a PVC, such as a sleeping one.
@@ -114,8 +144,8 @@ func podsUsing(claim string, sets []appsv1.StatefulSet, deployments []appsv1.Dep
 	return pods
 }
 
-// collect moves a PVC's volume from pending into g, together with the other volumes of its pods.
-func (g *volumeGroup) collect(claim string, pending map[string]managedVolume, users map[string][]*corev1.Pod) {
+// collect moves a PVC's volume from pending into g, together with the other volumes of its pods and Deployments.
+func (g *volumeGroup) collect(claim string, pending map[string]managedVolume, users map[string][]*corev1.Pod, linked map[string][]string) {
 	pv, ok := pending[claim]
 	delete(pending, claim)
 	isEphemeralVolumeOf := func(pod *corev1.Pod) bool {
@@ -125,12 +155,15 @@ func (g *volumeGroup) collect(claim string, pending map[string]managedVolume, us
 		return
 	}
 	g.volumes = append(g.volumes, pv)
+	for _, other := range linked[claim] {
+		g.collect(other, pending, users, linked)
+	}
 	for _, pod := range users[claim] {
 		if !slices.Contains(g.pods, pod) {
 			g.pods = append(g.pods, pod)
 		}
 		for _, key := range api.LastingClaimsOf(pod) {
-			g.collect(key.Namespace+"/"+key.Name, pending, users)
+			g.collect(key.Namespace+"/"+key.Name, pending, users, linked)
 		}
 	}
 }
