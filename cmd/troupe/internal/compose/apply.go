@@ -36,7 +36,7 @@ func (t *target) apply(ctx context.Context, desired *object) error {
 		}
 		outcome = "created"
 	}
-	after, err := objects.Apply(ctx, desired.GetName(), desired, metav1.ApplyOptions{FieldManager: convert.ManagedBy, Force: true})
+	after, err := t.write(ctx, desired, nil)
 	if err != nil {
 		return fmt.Errorf("apply %s: %w", keyOf(desired), err)
 	}
@@ -70,6 +70,8 @@ func mustRecreate(live, desired *object) bool {
 		return false
 	case live.GetDeletionTimestamp() != nil:
 		return true
+	case repeatsContainerPort(live), repeatsContainerPort(desired):
+		return !createdFrom(live, desired) || jobHas(live, batchv1.JobFailed)
 	case kind == kindService:
 		isHeadless := func(o *object) bool { return decode[corev1.Service](o).Spec.ClusterIP == corev1.ClusterIPNone }
 		return isHeadless(live) != isHeadless(desired)

@@ -17,7 +17,6 @@ import (
 	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/podsecurity"
-	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 )
 
 // checkNamespace returns the project's namespace. If it is new, the user can create it.
@@ -103,7 +102,7 @@ func (u *up) checkObject(ctx context.Context, desired *object, namespaceIsNew bo
 	case live != nil && mustRecreate(live, desired):
 		err = cmp.Or(u.checkRemovable(ctx, live), u.checkCreatable(ctx, desired, u.namespace))
 	default:
-		_, err = u.objects(desired.GetKind()).Apply(ctx, desired.GetName(), desired, metav1.ApplyOptions{FieldManager: convert.ManagedBy, Force: true, DryRun: dryRun})
+		_, err = u.write(ctx, desired, dryRun)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", keyOf(desired), err)
