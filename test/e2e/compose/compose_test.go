@@ -6,10 +6,10 @@ package compose
 import (
 	"context"
 	"errors"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -94,36 +94,46 @@ func (p *project) inside(service, script string) string {
 	return p.Troupe("exec", "deployment/"+service, "--", "sh", "-ec", script)
 }
 
-// Both services log to a directory of the node. db is slow to start and app is slow to stop, so the log has
-// the right order only if the commands wait.
-func TestUpAndDown(t *testing.T) {
-	t.Parallel()
-	h := e2e.Shared(t).For(t)
-	h.Namespace = "new-project" // which "up" must create
-	p := newProject(t, h, `
-services:
-  db:
-    image: busybox
-    command: sh -c 'trap "echo db stops >>/log/order; exit" TERM; sleep 2; echo db starts >>/log/order; touch /data/ready; sleep 3600 & wait'
-    healthcheck: {test: test -e /data/ready, interval: 1s, retries: 100}
-    volumes: ["./log:/log", "data:/data"]
-  app:
-    image: busybox
-    command: sh -c 'trap "sleep 2; echo app stops >>/log/order; exit" TERM; echo app starts >>/log/order; sleep 3600 & wait'
-    healthcheck: {test: grep app /log/order, interval: 1s, retries: 100}
-    stop_grace_period: 2m
-    environment: {PASSWORD: secret}
-    volumes: ["./log:/log"]
-    depends_on: {db: {condition: service_healthy}}
-volumes: {data: {}}`)
-	p.compose("up", "-d", "--wait")
-	if out := p.compose("up"); regexp.MustCompile(`created|configured|deleted`).MatchString(out) {
-		t.Error("the second run changed an object")
+// fails runs "troupe compose", which must fail, and returns both of its outputs.
+func (p *project) fails(args ...string) string {
+	p.t.Helper()
+	c := p.command(args...)
+	out, err := c.CombinedOutput()
+	p.t.Logf("troupe compose %s\n%s", strings.Join(args, " "), out)
+	if c.ProcessState.ExitCode() != 1 {
+		p.t.Fatalf("got %v, want exit code 1", err)
 	}
-	p.compose("down")
-	p.expect("order", p.read("log/order"), "db starts  app starts  app stops  db stops")
-	p.expect("objects after down", p.names("all,secrets,networkpolicies,pvc"), "data")
-	p.compose("down", "-v")
-	p.expect("PVCs after down -v", p.names("pvc"), "")
-	p.expect("namespace", p.Troupe("get", "namespace", p.Namespace, "-o", "jsonpath={.status.phase}"), "Active")
+	return string(out)
+}
+
+// mentions checks that out has all texts, even if its lines are wrapped.
+func (p *project) mentions(out string, texts ...string) {
+	p.t.Helper()
+	for _, text := range texts {
+		if !strings.Contains(strings.Join(strings.Fields(out), " "), text) {
+			p.t.Errorf("the output lacks %q:\n%s", text, out)
+		}
+	}
+}
+
+// podOf returns the names of a service's pods that are not being deleted.
+func (p *project) podOf(service string) string {
+	return p.Troupe("get", "pods", "-l", "app.kubernetes.io/name="+service,
+		"-o", `go-template={{range .items}}{{if not .metadata.deletionTimestamp}}{{.metadata.name}} {{end}}{{end}}`)
+}
+
+// replacedBy runs "troupe compose", and lists the existing Deployments and Jobs that get other pods.
+func (p *project) replacedBy(args ...string) (services string) {
+	p.t.Helper()
+	before := map[string]string{}
+	for service := range strings.FieldsSeq(p.names("deployments,jobs")) {
+		before[service] = p.podOf(service)
+	}
+	p.compose(args...)
+	for _, service := range slices.Sorted(maps.Keys(before)) {
+		if p.podOf(service) != before[service] {
+			services += service + " "
+		}
+	}
+	return services
 }

@@ -12,27 +12,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// fails runs "troupe compose", which must fail, and returns both of its outputs.
-func (p *project) fails(args ...string) string {
-	p.t.Helper()
-	c := p.command(args...)
-	out, err := c.CombinedOutput()
-	p.t.Logf("troupe compose %s\n%s", strings.Join(args, " "), out)
-	if c.ProcessState.ExitCode() != 1 {
-		p.t.Fatalf("got %v, want exit code 1", err)
-	}
-	return string(out)
-}
-
-// mentions checks that out has all texts, even if its lines are wrapped.
-func (p *project) mentions(out string, texts ...string) {
-	p.t.Helper()
-	for _, text := range texts {
-		if !strings.Contains(strings.Join(strings.Fields(out), " "), text) {
-			p.t.Errorf("the output lacks %q:\n%s", text, out)
-		}
-	}
-}
+// newProject writes a Compose file, in which *idle is a BusyBox service that runs until it is stopped.
+// p.compose and p.fails run "troupe compose" in its directory, and require success and failure respectively.
 
 // startConnected starts a node with the empty namespace "team". Unlike the shared node, it has an address for published ports.
 func startConnected(t *testing.T, images ...string) *lab.Host {

@@ -97,7 +97,7 @@ func TestAnAppGetsHTTPSAndABackupAndMoves(t *testing.T) {
 
 	p.expect("the database's node", databaseNode(), otherNode)
 	order("pear", "apple\npear\n")
-	p.mentions(p.Troupe("volume", "backups", "db"), "request")
+	p.mentions(p.Troupe("volume", "backups", "db"), "request") // the trigger of a manual backup
 	p.mentions(p.Troupe("get", "pvc", "db", "-o", "yaml"), "@daily")
 	p.expect("replaced by another up", p.replacedBy("up"), "")
 }

@@ -3,9 +3,7 @@
 package compose
 
 import (
-	"maps"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -15,28 +13,11 @@ import (
 	"github.com/troupe-sh/troupe/test/e2e"
 )
 
-// podOf returns the names of a service's pods that are not being deleted.
-func (p *project) podOf(service string) string {
-	return p.Troupe("get", "pods", "-l", "app.kubernetes.io/name="+service,
-		"-o", `go-template={{range .items}}{{if not .metadata.deletionTimestamp}}{{.metadata.name}} {{end}}{{end}}`)
-}
+// newProject writes a Compose file, in which *idle is a BusyBox service that runs until it is stopped.
+// p.compose and p.fails run "troupe compose" in its directory, and require success and failure respectively.
 
-// replacedBy runs "troupe compose", and lists the existing Deployments and Jobs that get other pods.
-func (p *project) replacedBy(args ...string) (services string) {
-	p.t.Helper()
-	before := map[string]string{}
-	for service := range strings.FieldsSeq(p.names("deployments,jobs")) {
-		before[service] = p.podOf(service)
-	}
-	p.compose(args...)
-	for _, service := range slices.Sorted(maps.Keys(before)) {
-		if p.podOf(service) != before[service] {
-			services += service + " "
-		}
-	}
-	return services
-}
-
+// replacedBy runs a command, and returns the services whose pods it replaced. Both app and follower depend on db,
+// but only follower asks to restart with it.
 func TestUpChangesOnlyWhatChanged(t *testing.T) {
 	t.Parallel()
 	p := newProject(t, e2e.Shared(t), `
@@ -73,6 +54,7 @@ services:
 	p.mentions(p.inside("client", "wget -qO- http://web:8080/hosts"), "localhost")
 }
 
+// "old" leaves the file. Its PVC, the service of an inactive profile, and a Secret of someone else must stay.
 func TestUpPrunesOnlyServicesThatLeftTheFile(t *testing.T) {
 	t.Parallel()
 	const remaining = `
@@ -98,6 +80,29 @@ services:
 	p.dir = t.TempDir() // without a file
 	p.compose("-p", p.Namespace, "down")
 	p.expect("after down", p.names("all,secrets,pvc"), "foreign data")
+}
+
+// Two apps are in different directories with the same base name, which is the default project name.
+func TestAnotherDirectoryMustNameTheProject(t *testing.T) {
+	t.Parallel()
+	const shopFile = `services: {shop: {<<: *idle, volumes: ["data:/data"], x-troupe: {size: 16Mi}}}` + "\nvolumes: {data: {}}"
+	p := newProject(t, e2e.Shared(t), shopFile)
+	p.compose("up")
+	blog := newProject(t, p.Host, "services: {blog: *idle}")
+	p.mentions(blog.fails("up"), "another file", p.dir)
+	p.mentions(blog.fails("down"), "another file")
+	p.expect("Deployments", p.names("deployments"), "shop")
+
+	t.Log("a second checkout needs -p only once, and restarts nothing")
+	checkout := newProject(t, p.Host, shopFile)
+	p.expect("replaced", checkout.replacedBy("-p", p.Namespace, "up"), "")
+	checkout.compose("down")
+
+	t.Log("the stopped project's PVC is protected too, except from a file that names the project")
+	p.mentions(blog.fails("down", "--volumes"), "another file")
+	p.expect("PVCs", p.names("pvc"), "data")
+	newProject(t, p.Host, shopFile+"\nname: "+p.Namespace).compose("down", "--volumes")
+	p.expect("PVCs after down --volumes", p.names("pvc"), "")
 }
 
 func TestUpContinuesFromConvertedManifests(t *testing.T) {

@@ -14,11 +14,14 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
+// newProject writes a Compose file, in which *idle is a BusyBox service that runs until it is stopped.
+// p.compose and p.fails run "troupe compose" in its directory, and require success and failure respectively.
+
 func TestADirectoryIsCopiedOnce(t *testing.T) {
 	t.Parallel()
 	p := newProject(t, e2e.Shared(t), `services: {app: {<<: *idle, volumes: ["./data:/data"], x-troupe: {size: "${SIZE:-16Mi}"}}}`)
 	p.write("data/file", "original")
-	p.write("data/large", strings.Repeat("x", 20<<20))
+	p.write("data/large", strings.Repeat("x", 20<<20)) // exceeds the PVC's 16Mi
 
 	t.Log("an import that stops halfway starts no pod, and is repeated")
 	p.mentions(p.fails("up", "--copy-binds"), "x-troupe.size")

@@ -42,8 +42,8 @@ func (u *up) planBuilds(ctx context.Context) (builds []build, err error) {
 			continue
 		}
 		seen.Insert(b.Image)
-		if len(b.Config.Platforms) > 0 {
-			u.warn("service %q: build.platforms: ignored; the image is built for the cluster's nodes", b.Service)
+		for _, name := range (build{b, engine}).ignoredKeys() {
+			u.warn("service %q: build.%s: ignored; the cluster's image does not depend on it", b.Service, name)
 		}
 		// Published files often have both keys, and are saved without the source code.
 		canPull := !forced && u.file.Services[b.Service].Image != ""
@@ -62,6 +62,23 @@ func (u *up) planBuilds(ctx context.Context) (builds []build, err error) {
 		}
 	}
 	return builds, err
+}
+
+// usesCaches is false for Podman, which takes only a repository as a cache, without a tag or a type.
+func (b build) usesCaches() bool { return b.engine != "podman" }
+
+// ignoredKeys lists the keys of the "build" section that [build.command] does not pass on.
+func (b build) ignoredKeys() []string {
+	c := b.Config
+	ignored := map[string]bool{
+		"platforms":  len(c.Platforms) > 0, // the nodes decide
+		"isolation":  c.Isolation != "",    // for Windows containers
+		"provenance": c.Provenance != "",   // a push drops attestations
+		"sbom":       c.SBOM != "",
+		"cache_from": len(c.CacheFrom) > 0 && !b.usesCaches(),
+		"cache_to":   len(c.CacheTo) > 0 && !b.usesCaches(),
+	}
+	return filter(sets.List(sets.KeySet(ignored)), func(name string) bool { return ignored[name] })
 }
 
 func findEngine() (string, error) {
@@ -145,7 +162,10 @@ func (b build) command(ctx context.Context, p *types.Project) *exec.Cmd {
 	c := b.Config
 	cmd := exec.CommandContext(ctx, b.engine, "build")
 	cmd.Stdin = strings.NewReader(c.DockerfileInline)
-	cmd.Env = append(os.Environ(), "BUILDX_NO_DEFAULT_ATTESTATIONS=1") // a push would drop them
+	cmd.Env = append(os.Environ(),
+		"BUILDX_NO_DEFAULT_ATTESTATIONS=1", // a push would drop them
+		"BUILDAH_FORMAT=docker",            // Podman's default format has no HEALTHCHECK or SHELL
+	)
 	add := func(flag string, values ...string) {
 		for _, value := range values {
 			if value != "" {
@@ -159,12 +179,11 @@ func (b build) command(ctx context.Context, p *types.Project) *exec.Cmd {
 	add("file", dockerfile(c))
 	add("target", c.Target)
 	add("network", c.Network)
-	add("isolation", c.Isolation)
-	add("provenance", c.Provenance)
-	add("sbom", c.SBOM)
 	add("allow", c.Entitlements...)
-	add("cache-from", c.CacheFrom...)
-	add("cache-to", c.CacheTo...)
+	if b.usesCaches() {
+		add("cache-from", c.CacheFrom...)
+		add("cache-to", c.CacheTo...)
+	}
 	add("no-cache-filter", c.NoCacheFilter...)
 	add("build-arg", c.Args.ToMapping().Values()...)
 	add("label", types.Mapping(c.Labels).Values()...)

@@ -1,16 +1,13 @@
 package compose
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
@@ -62,7 +59,7 @@ func (d *down) run(ctx context.Context, services []string) error {
 	if d.volumes && len(services) > 0 {
 		return errors.New(`--volumes applies only to the whole project: omit the services, or use "troupe delete pvc"`)
 	}
-	name, external, err := d.readProject(ctx)
+	name, file, err := d.readProject(ctx)
 	if err != nil {
 		return err
 	}
@@ -76,7 +73,12 @@ func (d *down) run(ctx context.Context, services []string) error {
 		return nil
 	}
 	claims, objects := partition(t.owned, kindPVC)
-	claims = filter(claims, func(o *object) bool { return !external.Has(o.GetName()) })
+	if file != nil {
+		if err := t.checkOrigin(file); err != nil {
+			return err
+		}
+		claims = filter(claims, func(o *object) bool { return !isExternal(file, o.GetName()) })
+	}
 	if len(services) > 0 {
 		objects, claims = d.objectsOf(services, objects), nil
 	}
@@ -95,27 +97,26 @@ func (d *down) run(ctx context.Context, services []string) error {
 	return nil
 }
 
-// readProject returns the project's name, and the PVCs that its file declares as external.
-func (d *down) readProject(ctx context.Context) (name string, external sets.Set[string], err error) {
-	p, err := project.Load(ctx, d.project)
-	if err != nil {
-		// A file that cannot be read may declare external volumes.
-		needsFile := d.volumes && !errors.Is(err, project.ErrNoFile)
-		switch name = cmp.Or(d.project.Name, os.Getenv("COMPOSE_PROJECT_NAME")); {
-		case needsFile:
-			return "", nil, err
-		case name == "":
-			return "", nil, fmt.Errorf("%w\nwith --project-name, the command needs no file", err)
-		}
-		return name, nil, nil
+// readProject returns the project's name, and its file unless the command can do without it.
+func (d *down) readProject(ctx context.Context) (name string, file *project.Project, err error) {
+	switch file, err = project.Load(ctx, d.project); {
+	case err == nil:
+		return file.Name, file, nil
+	case d.volumes && !errors.Is(err, project.ErrNoFile): // the unreadable file may declare external volumes
+		return "", nil, err
+	case d.requestedName() == "":
+		return "", nil, fmt.Errorf("%w\nwith --project-name, the command needs no file", err)
 	}
-	external = sets.New[string]()
-	for _, v := range p.Volumes {
-		if v.External {
-			external.Insert(v.Name, convert.Name(v.Name))
+	return d.requestedName(), nil, nil
+}
+
+func isExternal(file *project.Project, claim string) bool {
+	for _, v := range file.Volumes {
+		if v.External && (v.Name == claim || convert.Name(v.Name) == claim) {
+			return true
 		}
 	}
-	return p.Name, external, nil
+	return false
 }
 
 func (d *down) objectsOf(services []string, all []*object) (selected []*object) {

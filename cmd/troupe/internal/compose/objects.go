@@ -24,6 +24,8 @@ type object = unstructured.Unstructured
 const (
 	// dependsOnAnnotation of a workload lists the workloads that stop after it, so that "down" needs no file.
 	dependsOnAnnotation = "compose.troupe.sh/depends-on"
+	// originAnnotation of PVCs and other shared objects is the result of [originOf] in the last "up".
+	originAnnotation = "compose.troupe.sh/origin"
 	// inputsAnnotation of a pod template changes when the pods must restart although their spec is the same.
 	inputsAnnotation = "compose.troupe.sh/inputs"
 	// importAnnotation of a PVC is importPending from its creation until its directory has been imported.

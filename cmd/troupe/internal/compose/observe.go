@@ -1,7 +1,6 @@
 package compose
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -93,8 +93,8 @@ func observeDeployment(d *appsv1.Deployment, replicaSets []appsv1.ReplicaSet, po
 			meeting++
 		}
 		for _, s := range p.Status.ContainerStatuses { // a service has one container
-			switch exit := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated); {
-			case s.State.Running == nil && exit != nil && exit.ExitCode == 0:
+			switch {
+			case hasFinished(s):
 				succeeded++
 			case s.State.Running != nil && s.State.Running.StartedAt.After(o.lastStart):
 				o.lastStart = s.State.Running.StartedAt.Time
@@ -109,6 +109,15 @@ func observeDeployment(d *appsv1.Deployment, replicaSets []appsv1.ReplicaSet, po
 		o.reached = string(c)
 	}
 	return o
+}
+
+// hasFinished reports whether a container has exited with code 0, and its restart has not begun.
+func hasFinished(s corev1.ContainerStatus) bool {
+	exit := s.State.Terminated
+	if s.State.Waiting != nil && s.State.Waiting.Reason == catalog.CrashLoopBackOff {
+		exit = s.LastTerminationState.Terminated
+	}
+	return exit != nil && exit.ExitCode == 0
 }
 
 func podMeets(p *corev1.Pod, c condition) bool {

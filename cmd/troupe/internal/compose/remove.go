@@ -14,8 +14,10 @@ import (
 // checkRemovable tries the deletions in a dry run.
 func (t *target) checkRemovable(ctx context.Context, objects ...*object) error {
 	var errs []error
+	// Without a policy, the server warns that a Job's pods would stay.
+	deletion := metav1.DeleteOptions{DryRun: dryRun, PropagationPolicy: new(metav1.DeletePropagationBackground)}
 	for _, o := range objects {
-		if err := t.objects(o.GetKind()).Delete(ctx, o.GetName(), metav1.DeleteOptions{DryRun: dryRun}); !apierrors.IsNotFound(err) {
+		if err := t.objects(o.GetKind()).Delete(ctx, o.GetName(), deletion); !apierrors.IsNotFound(err) {
 			errs = append(errs, err)
 		}
 	}

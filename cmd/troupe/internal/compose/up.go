@@ -71,7 +71,7 @@ func newUp(o *options) *cobra.Command {
 	flags.BoolVar(&u.removeOrphans, "remove-orphans", true, "Remove the services that are no longer in the file, unless services are named")
 	flags.BoolVar(&u.waitHealthy, "wait", false, "Wait until the services are healthy")
 	flags.Var((*durationFlag)(&waitTimeout), "wait-timeout", "Maximum time to wait for each service; 0 means no limit")
-	copyBinds := flags.Bool("copy-binds", false, "Copy bind mounts into the cluster even on a node, so that their services can move. Later runs keep the copies, unless this is set to false")
+	copyBinds := flags.Bool("copy-binds", false, "Copy bind mounts into the cluster even on a node, so that their services can move. Later runs keep copied directories, unless this is set to false")
 	cmd.PreRun = func(*cobra.Command, []string) {
 		if flags.Changed("copy-binds") {
 			u.copyBinds = copyBinds
@@ -85,6 +85,9 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 	if len(services) > 0 && !ptr.Deref(u.copyBinds, true) {
 		return errors.New("--copy-binds=false applies only to the whole project: omit the services")
 	}
+	if err := u.checkOrigin(u.file); err != nil {
+		return err
+	}
 	if err := u.readNodes(ctx); err != nil {
 		return err
 	}
@@ -96,6 +99,9 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 		return err
 	}
 	u.plan = selectServices(whole, services)
+	for _, o := range u.plan.Shared {
+		setAnnotation(o, originAnnotation, originOf(u.file))
+	}
 	u.obsolete = obsoleteObjects(u.plan, u.owned, u.removeOrphans && len(services) == 0)
 	for _, finding := range u.plan.Warnings {
 		u.warn("%s", finding)
