@@ -156,6 +156,7 @@ func TestUnsetKeysHaveDefaults(t *testing.T) {
 		}
 	}
 	c := Default()
+	// 200 writes and 1000 watches are the defaults.
 	if err := Parse(c, "f", []byte("limits: {reads: 7}")); err != nil || c.Limits != (Limits{Reads: 7, Writes: 200, Watches: 1000}) {
 		t.Errorf("limits = %+v, error = %v; want 7 reads and the other defaults", c.Limits, err)
 	}
@@ -165,6 +166,8 @@ func TestUnsetKeysHaveDefaults(t *testing.T) {
 }
 
 // An invalid file, named "f" here, gives an error with the line and the key, and leaves the configuration unchanged.
+// The numeric ranges are the min and max tags of Config's fields. port ends at 65534, because the agent also uses the
+// next port.
 func TestProblems(t *testing.T) {
 	for text, want := range map[string]string{
 		"nam: n1":                                `f:1: unknown key "nam": did you mean name?`,

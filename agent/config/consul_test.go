@@ -111,6 +111,7 @@ func complete(t *testing.T, variables map[string]string, configured Config) comp
 	return c
 }
 
+// An empty host means that Consul is not reached by TCP. Without an address, the port is merely HTTP's default.
 func TestConsulEndpoint(t *testing.T) {
 	for address, want := range map[string]struct {
 		host string

@@ -64,7 +64,7 @@ func actAsAgent(dirs agentdirs.Dirs, steps []string) {
 // An exit is counted by the next agent, so each case ends with one more start of v1. message is a part of the last
 // crash's message, and report a part of the crash report file. A kill does not count if it was evidently deliberate:
 // the agent was stopping, its PID file was removed, or another release replaced it. A reboot or a damaged record resets
-// the history.
+// the history. The panic's invalid byte \xff is recorded as "?".
 func TestOnlyUnplannedExitsCount(t *testing.T) {
 	type counts = map[Cause]int
 	for name, c := range map[string]struct {
@@ -113,7 +113,7 @@ func TestOnlyUnplannedExitsCount(t *testing.T) {
 }
 
 // A crash loop is three crashes within an hour, and ends after ten minutes without one. Negative ages occur when the
-// clock is set back.
+// clock is set back. The hour counts back from the last crash, so 65 and 9 minutes ago are within it.
 func TestACrashLoopBeginsAndEnds(t *testing.T) {
 	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 	for _, c := range []struct {

@@ -174,6 +174,11 @@ func TestAHealthyHostPasses(t *testing.T) {
 // check needs a case in which it warns or fails. The disk check fails below 10% free (at most 10 GiB), and warns below
 // 15% (at most 2 GiB). Memory fails below 100 MiB and warns below 256 MiB, and open files below 1024 and 65536. The
 // oldest supported kernel is 5.10. The capability masks lack bit 21 (CAP_SYS_ADMIN) or 24 (CAP_SYS_RESOURCE).
+//
+// The datastore rejects new data below 5% free (at most 1 GiB). The run directory needs 16 MiB, and containerd must be
+// 1.6 or newer. Warnings begin below runc 1.1, 5% free inodes, 32768 processes and 128 inotify instances; a sysctl
+// remedy suggests four times the threshold. A route that is wider than a cluster range is only a warning. The suggested
+// range is the first free candidate of package defaults.
 func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 	v1 := "cgroup /sys/fs/cgroup/memory cgroup rw,memory 0 0\ncgroup /sys/fs/cgroup/cpu cgroup rw,cpu,cpuacct 0 0\ncgroup /sys/fs/cgroup/pids cgroup rw,pids 0 0\n"
 	failed := map[string]bool{}

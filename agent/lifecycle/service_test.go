@@ -33,7 +33,7 @@ func withTree(t *testing.T, body func(t *testing.T, tree Tree, treeFailed chan e
 }
 
 // The service fails after each of runTimes. The first retry is immediate, and the delay then doubles up to 10 seconds.
-// The run of one minute resets it.
+// The run of one minute resets it. The first 0 in want is the initial start, and the doubling begins at 1 s.
 func TestErrorsAreShownAndRetriedWithBackoff(t *testing.T) {
 	withTree(t, func(t *testing.T, tree Tree, _ chan error) {
 		runTimes := []time.Duration{0, 0, 0, 0, 0, 0, 0, time.Minute, 0}

@@ -13,7 +13,8 @@ import (
 )
 
 // The limit is 20 bytes. A rotation must also redirect standard error and standard output, so that a panic is written
-// to the current file.
+// to the current file. Only the initial size and writes through log count: 18 + 2 + 2 bytes cause the first rotation,
+// and 2 + 17 + 2 the second.
 func TestALargeLogIsRotated(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "trouped.log")
 	open := func() *os.File {

@@ -65,7 +65,8 @@ func TestThresholds(t *testing.T) {
 	// A disk is reported below 12.5% free (at most 12.5 GiB), or 5% of its inodes. The journal, the Raft datastore,
 	// needs 5% free; Journal's boolean means stalled. A Ready node's voter may lag for 30 s. A one-day certificate is
 	// due with 8 hours left, and overdue with 6. A CA is reported 90 days before its expiry, and a credential 7 days.
-	// An unfinished rotation becomes a warning after 30 days.
+	// An unfinished rotation becomes a warning after 30 days. An expired credential is not reported. Failures are
+	// reported once they span minStreak, until streakExpiry after the last.
 	for name, c := range map[string]struct{ got, want string }{
 		"a disk at 85%":           {codes(Disk{Size: 1000, Free: 150}.Reason()), ""},
 		"a disk at 88%":           {codes(Disk{Size: 1000, Free: 120}.Reason()), "DataDiskFull!"},

@@ -13,7 +13,8 @@ import (
 )
 
 // A hostPort would redirect the traffic of a port that the node depends on. single is a single-node cluster. member
-// also uses 7421 between agents, 8472 for VXLAN, Consul and WireGuard. A hostNetwork pod redirects nothing.
+// also uses 7421 between agents, 8472 for VXLAN, Consul and WireGuard. A hostNetwork pod redirects nothing. On
+// 127.0.0.1, the API's port is protected, but not the ports between nodes. Other loopback addresses are free.
 func TestHostPortsCannotDivertTheClustersTraffic(t *testing.T) {
 	const udp = corev1.ProtocolUDP
 	single := clusterPorts{api: 7420, kubelet: 10250, consul: func() uint16 { return 0 }, mesh: func() []netip.AddrPort { return nil }}

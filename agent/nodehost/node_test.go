@@ -56,6 +56,7 @@ func TestANodeMovesOnlyWithinItsInterface(t *testing.T) {
 }
 
 // Correcting the server's clock would invalidate the ServiceAccount token, so the node relies on it for only a minute.
+// A skew of up to a minute is tolerated.
 func TestATokenFromASkewedServerIsRenewedSoon(t *testing.T) {
 	now := time.Now()
 	for skew, want := range map[time.Duration]time.Duration{0: time.Hour, -20 * time.Second: time.Hour, 3 * time.Hour: time.Minute, -3 * time.Hour: time.Minute} {

@@ -14,7 +14,8 @@ import (
 
 // summarize merges a pod's recorded TCP handshakes, open sockets and DNS lookups into its outgoing connections, most
 // recent first. It omits the incoming connection to port 80, the attempt that has not been retransmitted yet, and the
-// lookup that is older than ten minutes. Listeners on the same address count as one, with a queue of 3 + 4.
+// lookup that is older than ten minutes. Listeners on the same address count as one, with a queue of 3 + 4. The
+// retransmitted attempt counts as current. The established socket has no recorded time, so it comes last.
 func TestSourcesAreCombined(t *testing.T) {
 	at, now := netip.MustParseAddrPort, time.Now()
 	db, earlier := at("[fd00::9]:5432"), connlog.Events{Count: 2, Last: now.Add(-5 * time.Minute)}

@@ -130,7 +130,8 @@ func TestCompactedChangesAreInTheHistoryAfterACrash(t *testing.T) {
 }
 
 // "old" expires while the cluster is idle. The commands just before the last write stay, because a client may retry
-// them after an outage. A snapshot that was taken earlier must not change.
+// them after an outage. A snapshot that was taken earlier must not change. "Just before" is within a minute, by the
+// leader's timestamps.
 func TestCommandsExpireWithoutAWrite(t *testing.T) {
 	for name, gap := range map[string]time.Duration{"a steady clock": 2 * time.Minute, "a clock that jumps ahead": 8 * time.Minute} {
 		t.Run(name, func(t *testing.T) {

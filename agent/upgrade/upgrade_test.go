@@ -16,7 +16,9 @@ import (
 // During a trial, a watchdog polls the upgraded agent. It keeps the release once the agent has been healthy for
 // MinReady, or rolls back after Timeout. The verdict, "keep" or the error, must come exactly at the last observation.
 // Here, MinReady takes three '+' in a row, and Timeout is reached at the sixth character. After that, an agent that has
-// been healthy before may have lapses of less than 5 s in total, which do not restart the count for MinReady.
+// been healthy before may have lapses of less than 5 s in total, which do not restart the count for MinReady. That
+// total includes the unhealthy seconds that lead up to Timeout: "++-----" has five, and "-----++n" has four after
+// second 0, plus the 'n'.
 func TestVerdicts(t *testing.T) {
 	// One character per second. '+' is healthy, because host/consul had failed before; '-' is no response.
 	observations := map[rune]*messages.Installation{

@@ -59,7 +59,8 @@ func deployment(own, template metav1.ObjectMeta) api.Object {
 }
 
 // Check finds misspelled or misplaced annotations of Troupe. want is a part of the only finding, or empty for none.
-// problem means that the user evidently wants a feature, and would get it by correcting this object.
+// problem means that the user evidently wants a feature, and would get it by correcting this object. A PVC template can
+// be immutable, so a mistake there is a problem of the PVCs instead.
 func TestCheck(t *testing.T) {
 	claim := func(keys ...string) api.Object { return &corev1.PersistentVolumeClaim{ObjectMeta: annotated(keys...)} }
 	set := func(own, template metav1.ObjectMeta) api.Object {

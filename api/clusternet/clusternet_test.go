@@ -16,7 +16,8 @@ import (
 var prefix = netip.MustParsePrefix
 
 // A pod's IPv6 address is derived from its IPv4 address: the number of its /24 follows the IPv6 prefix, and the last
-// byte is kept. The last case is outside the pod range.
+// byte is kept. The last case is outside the pod range. A node's IPv6 CIDR extends its range by as many bits as its
+// IPv4 CIDR does: a /24 of a /16 gives a /64 of a /56.
 func TestMapping(t *testing.T) {
 	for _, c := range []struct{ pods4, pods6, address, want, cidr, wantCIDR string }{
 		{"10.244.0.0/16", "fd77:1::/56", "10.244.3.7", "fd77:1:0:3::7", "10.244.3.0/24", "fd77:1:0:3::/64"},

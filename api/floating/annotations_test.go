@@ -10,7 +10,8 @@ import (
 )
 
 // A Service that was written for MetalLB or kube-vip keeps its address, and gets a warning for what Troupe ignores.
-// field is spec.loadBalancerIP; address and warning are the expected results.
+// field is spec.loadBalancerIP; address and warning are the expected results. kube-vip's annotation overrides the
+// field, which overrides MetalLB's. For kube-vip, 0.0.0.0 requests DHCP.
 func TestAnnotationsOfAddOns(t *testing.T) {
 	const metal, old, vip = "metallb.io/loadBalancerIPs=", "metallb.universe.tf/loadBalancerIPs=", "kube-vip.io/loadbalancerIPs="
 	for _, c := range []struct {
@@ -44,7 +45,9 @@ func TestAnnotationsOfAddOns(t *testing.T) {
 }
 
 // The result lists FAMILY=ADDRESS for each address that the Service requests from the pool; an empty address means any.
-// A pool without the Service's primary family serves none of its requests.
+// A pool without the Service's primary family serves none of its requests. A loadBalancerIP in none of the Service's
+// families stays with the primary family's request, which reports the error. RequireDualStack keeps the second request
+// even if the pool lacks its family.
 func TestRequestsOfEachFamily(t *testing.T) {
 	const dual = "10.0.0.1,fd00::/64"
 	for _, c := range []struct{ pool, families, policy, field, annotation, want, warning string }{

@@ -9,8 +9,9 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 )
 
-// A pool of load balancer addresses prints as sorted, merged ranges. A large CIDR omits addresses such as .0 and .255,
-// but an explicit range keeps them.
+// A pool of load balancer addresses prints as sorted, merged ranges. An IPv4 CIDR of more than two addresses omits
+// .0 and .255, and an IPv6 CIDR the first address of a /64. An explicit range keeps them. Ranges in different /64s
+// are not merged.
 func TestParsePool(t *testing.T) {
 	for text, want := range map[string]string{
 		"10.0.0.200-10.0.0.209": "10.0.0.200-10.0.0.209",
@@ -37,6 +38,7 @@ func TestParsePool(t *testing.T) {
 	}
 }
 
+// A pool holds at most 1024 IPv4 addresses, and 10.0.0.0-10.0.4.0 has 1025.
 func TestParsePoolRejects(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                    "is not an address",

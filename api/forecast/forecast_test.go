@@ -25,7 +25,8 @@ func samples(d time.Duration, n int, used func(i int) float64) (all []forecast.P
 
 // Full predicts when 8 GiB will be used up. Only steady, significant growth may give a forecast. It uses the last 15
 // minutes, and needs at least 90 s of samples and a growth of 1% of the capacity. In "it grows", 4.5 GiB at 0.05 GiB a
-// minute last 90 minutes.
+// minute last 90 minutes. Durations are rounded to minutes, and from 20 minutes to multiples of five: 90 s print as 2
+// min, and 34 min as 35.
 func TestFull(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for name, c := range map[string]struct {

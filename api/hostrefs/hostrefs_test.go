@@ -8,7 +8,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// InSpec guesses from a pod's environment which hosts it connects to. Port 0 means that the port is unknown.
+// InSpec guesses from a pod's environment which hosts it connects to. Port 0 means that the port is unknown. A bare
+// name counts only if the variable's name ends in HOST. Outside a URL, a number below 50 is taken for an image tag.
+// Only http and https imply a port. Buckets, IP addresses and localhost are skipped.
 func TestAddressesInVariables(t *testing.T) {
 	for variable, want := range map[string]string{
 		"DB_HOST=DB.shop":                        "db.shop:0",

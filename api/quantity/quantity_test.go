@@ -21,7 +21,8 @@ import (
 const unsafeNumber = "1e-2000000000"
 
 // The check must interpret a body as the decoder does, whatever kind the client claims. errorPath is the field that the
-// error must name, or empty if the body is accepted.
+// error must name, or empty if the body is accepted. A quantity is refused if its exponent has four or more digits, or
+// its mantissa 300 or more characters. The numbers in "another kind" and "deep" are not in quantity fields.
 func TestDecoder(t *testing.T) {
 	encoding, _ := runtime.SerializerInfoForMediaType(serializer.NewCodecFactory(kubescheme.Scheme).SupportedMediaTypes(), runtime.ContentTypeYAML) // or JSON
 	d := quantity.Decoder(encoding.Serializer, kubescheme.Scheme)

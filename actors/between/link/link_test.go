@@ -289,6 +289,7 @@ func TestNoLeader(t *testing.T) {
 				if m := w.reply().(command.IndexRead); !apierrors.IsServiceUnavailable(m.Err) {
 					t.Error("want ServiceUnavailable, got", m.Err)
 				}
+				// A Sync has no error reply, because its sender retries.
 				w.kit.TellFrom(requester, &command.Sync{})
 				w.kit.Advance(time.Minute)
 				if heard := w.kit.Messages(requester); heard != nil {

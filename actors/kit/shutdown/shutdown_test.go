@@ -7,7 +7,8 @@ import (
 
 // A node shutdown stops pods in steps, lowest priority first, and reserves 10 s for critical pods. Priorities share a
 // step if their own would be shorter than minStep (5 s), so 12 s allow two steps of 6 s. With the reserve, two ordinary
-// priorities get (60 - 10) / 2 = 25 s each.
+// priorities get (60 - 10) / 2 = 25 s each. The reserve applies only while both ordinary and critical pods run. Five
+// priorities in two steps split as 3 + 2.
 func TestNextStep(t *testing.T) {
 	const critical = 2_000_000_000
 	for name, c := range map[string]struct {

@@ -278,6 +278,8 @@ func TestFamilySupervisesWhatItSpawns(t *testing.T) {
 	})
 }
 
+// The retry delay doubles from 1 s, so the second suspension lasts 2 s. A child has recovered once it has run for the
+// restart limit's period, here a minute.
 func TestAFamilySuspendsAChildPastItsRestartLimit(t *testing.T) {
 	run(t, func(j *eventLog) supervise.Node {
 		return supervise.Group("node", supervise.OneForOne, twoPerMinute, supervise.Family("pods", "a worker each", twoPerMinute, j.scripted("pods")))

@@ -16,7 +16,8 @@ import (
 
 // Where the catalog fixes a code's severity, the constructor cannot change it. Other codes keep the requested one. The
 // catalog (api/catalog) fixes NodeCordoned as INFO, BackupFailed as WARNING and VolumeFull as ERROR. Otherwise Stuck
-// requests ERROR, Warn WARNING and Hint INFO.
+// requests ERROR, Warn WARNING and Hint INFO. Silent requests WARNING. NoLeader allows WARNING or ERROR, and
+// ProbeFailed any severity.
 func TestTheCatalogDecidesTheSeverity(t *testing.T) {
 	for want, reasons := range map[messages.Severity][]*messages.Reason{
 		messages.Severity_SEVERITY_INFO:    {Warn(Stuck(catalog.NodeCordoned, "x")), Hint(Stuck(catalog.ProbeFailed, "x"))},

@@ -249,7 +249,7 @@ func TestOnlyLastingErrorsAreReported(t *testing.T) {
 }
 
 // An agent that stops hands over every address. A restart interrupts only the API, whose address moves if its lease
-// is short.
+// is short. A short lease is at most 60 s. A lease of zero never expires.
 func TestWhatMovesBeforeTheAgentExits(t *testing.T) {
 	for _, c := range []struct {
 		grant   floating.Grant

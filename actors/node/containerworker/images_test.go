@@ -53,6 +53,8 @@ func TestAPull(t *testing.T) {
 	}
 }
 
+// As in kubelet, a failed pull records two Failed Events: one with the cause, and "Error: ErrImagePull". The back-off
+// records BackOff, and Failed with "Error: ImagePullBackOff".
 func TestAPullThatFails(t *testing.T) {
 	s := awaitingImage(t, corev1.PullIfNotPresent)
 	s.pullStarted(pod.ImagePulling{Name: "app:1"}, noon)
@@ -102,6 +104,7 @@ func TestImagesThatCannotBePulled(t *testing.T) {
 	p.Spec.Containers[0].Image = "not a name"
 	s = idleState()
 	effects := s.run(pod.Run{Pod: p, Name: "c"}, noon)
+	// The first report has the initial status, and the second the error.
 	expectEffects(t, "an invalid name", effects, "report, report")
 	if got, want := s.status.State.Waiting.Message, `Failed to apply default image tag "not a name": couldn't parse image name "not a name": invalid reference format`; got != want || statusLine(s) != "#0 InvalidImageName" || eventReasons(effects) != "InspectFailed Failed" {
 		t.Errorf("got the status %s: %s, Events %s", statusLine(s), got, eventReasons(effects))
@@ -169,6 +172,7 @@ func TestImageVolumes(t *testing.T) {
 	expectEffects(t, "asks again", s.retry(s.epoch), "find tools:1, wait 10s unanswered")
 	expectEffects(t, "the first volume's image arrives", s.imageFound(presentImage("tools:1"), noon), "find app:1, wait 10s unanswered")
 	expectEffects(t, "the next", s.imageFound(presentImage("app:1"), noon), "find app:1, wait 10s unanswered")
+	// All images share one back-off, which a volume's image does not reset. This second failure therefore waits 20 s.
 	expectEffects(t, "the container's image fails", s.imageFound(pod.ImageFound{Name: "app:1", Asked: true, Err: container.ErrDenied}, noon), "report, wait 2s settled, wait 20s retry")
 	expectEffects(t, "the PullAlways volume is requested again", s.retry(s.epoch), "find app:1, wait 10s unanswered")
 	s.imageFound(presentImage("app:1"), noon)

@@ -74,6 +74,7 @@ func TestInPlaceResize(t *testing.T) {
 		t.Fatalf("got %s and %+v, want 96Mi and an update to 32Mi", reportedMemory(s), last)
 	}
 
+	// The first retry is due after 5 s (resizeRetryMin).
 	expectEffects(t, "memory is in use", s.resized(resized{id: "u1.c.0", grant: last[0].grant, err: container.ErrInUse}, noon), "report, wait 5s resizeDue")
 	if reportedMemory(s) != "96Mi" || s.buildReport().Hitch == "" {
 		t.Errorf("unexpected memory %s or resize error %q", reportedMemory(s), s.buildReport().Hitch)

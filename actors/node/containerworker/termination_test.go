@@ -29,6 +29,7 @@ func TestStop(t *testing.T) {
 		if v := s.buildReport(); !v.Signaled || v.Stopped {
 			t.Errorf("got %+v, want Signaled and not Stopped", v)
 		}
+		// Once the signal has been delivered, every Stop gets a report.
 		expectEffects(t, "again", s.stop(pod.Stop{Grace: 30 * time.Second}, noon), "report")
 		expectEffects(t, "shorter", s.stop(pod.Stop{Grace: 5 * time.Second}, noon), "wait 5s killDue, report")
 		expectEffects(t, "the first timer", s.killDue(s.termination.epoch-1), "")

@@ -96,6 +96,7 @@ func TestAFailureIsReportedOnceAndRetried(t *testing.T) {
 		if len(*reports) != 1 || len((*reports)[0].By) != 1 {
 			t.Errorf("got the reports %v, want one with one barrier", *reports)
 		}
+		// An error is only logged, so the second report is that of the recovery.
 		f.Load(nil, false, errors.New("no netlink"))
 		k.Advance(2 * time.Minute)
 		f.Load(nil, false, nil)

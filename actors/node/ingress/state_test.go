@@ -156,6 +156,7 @@ func TestFailuresAreReportedAndRetried(t *testing.T) {
 	s.expect(s.timerFires(), "apply reset=false ports=2")
 	s.expect(s.applied(applied{err: ingress.ErrNeedsTable}, noon), "apply reset=true ports=2")
 	s.expect(s.applied(bothPorts, noon), `status {"ports":[80,443]}`)
+	// This is the second failure. Only a minute without one resets the delay.
 	s.expect(s.proxyLost(noon), "wait 100ms")
 	s.expect(s.timerFires(), "apply reset=true ports=2")
 }

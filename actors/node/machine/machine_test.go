@@ -438,6 +438,7 @@ func TestARuntimeOutageMakesTheNodeNotReady(t *testing.T) {
 		if got, want := w.written(), []string{"status False"}; !slices.Equal(got, want) {
 			t.Errorf("writes %v, want %v", got, want)
 		}
+		// Conditions[3] is Ready, after the three pressure conditions.
 		if c := w.node.Status.Conditions[3]; c.Reason != "KubeletNotReady" || !strings.HasPrefix(c.Message, "container runtime is down: ") {
 			t.Errorf("got %+v, want NotReady because the runtime is down", c)
 		}

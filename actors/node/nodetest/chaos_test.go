@@ -160,6 +160,7 @@ func chaos(t *testing.T, w *nodetest.World, r *rand.Rand) {
 	for _, name := range names {
 		w.Want(name, "gone")
 	}
+	// w.Nothing checks that no pod has left a container, sandbox, volume, file or actor on the node.
 	w.Nothing()
 }
 

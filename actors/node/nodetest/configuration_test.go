@@ -122,8 +122,10 @@ func TestAnEnvironmentErrorIsRetried(t *testing.T) {
 		if got := w.Events("web"); got != "Failed=3" { // after 10 s and after 20 more
 			t.Errorf("events: %s", got)
 		}
+		// A grace period of 0 is a force deletion.
 		w.DeletePod("web", 0)
 		w.Want("web", "gone")
+		// w.Nothing checks that no pod has left a container, sandbox, volume, file or actor on the node.
 		w.Nothing()
 	})
 }

@@ -75,8 +75,8 @@ func TestARestartedAgentAdopts(t *testing.T) {
 		if got, want := w.Runtime.Signals(containerID(terminating, 0)), []syscall.Signal{syscall.SIGTERM}; !slices.Equal(got, want) {
 			t.Errorf("signals %v, want %v", got, want)
 		}
-		// About 21 s of its 60 have passed.
-		w.Advance(38*time.Second - 200*time.Millisecond) // less the time of the force deletion's second write
+		// About 22 s of its 60 have passed: 21 s of waits, and 200 ms for each of the test's five writes.
+		w.Advance(38*time.Second - 200*time.Millisecond) // until just before the deadline
 		w.Want("going", "Running, c#0 running ready")
 		w.Advance(time.Second)
 		w.Want("going", "gone")
@@ -351,6 +351,8 @@ func TestAnyCallMayFail(t *testing.T) {
 						w.DeletePod("web", defaultGrace)
 						w.Advance(2 * time.Minute)
 						w.Want("web", "gone")
+						// w.Nothing checks that no pod has left a container, sandbox, volume, file or actor on the
+						// node.
 						w.Nothing()
 					})
 				})

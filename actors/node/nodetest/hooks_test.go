@@ -50,6 +50,8 @@ func hookTaking(d time.Duration, err error) func(context.Context, pod.Target, *c
 	}
 }
 
+// w.Probes.OnHook sets what every hook does, and nil makes hooks succeed immediately. eventMessages joins the messages
+// of a pod's Events with a reason, and w.Events lists "REASON=COUNT".
 func TestPostStart(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Probes.OnHook(hookTaking(5*time.Second, nil))
@@ -126,6 +128,7 @@ func TestPostStart(t *testing.T) {
 			w.DeletePod("web", defaultGrace)
 			w.Advance(5 * time.Second)
 			w.Want("web", "gone")
+			// w.Nothing checks that no pod has left a container, sandbox, volume, file or actor on the node.
 			w.Nothing()
 		})
 	})
@@ -144,6 +147,7 @@ func TestPostStart(t *testing.T) {
 	})
 }
 
+// Pod IPs are in 10.244.0.0/16, hence "@10.". DeletePod's second argument is the grace period.
 func TestPreStop(t *testing.T) {
 	term := []syscall.Signal{syscall.SIGTERM}
 	t.Run("before the signal", func(t *testing.T) {
@@ -218,6 +222,7 @@ func TestPreStop(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			// The probe fails every 10 s, and the third failure stops the container. setFailing() then lets it pass.
 			h := fakeProbes(w, "/live")
+			// withProbes takes the startup, liveness and readiness probes.
 			p := w.Make(nodetest.Pod("web", withHooks("/stop"), withProbes(nil, probe("/live"), nil)))
 			w.Advance(30 * time.Second)
 			h.setFailing()
@@ -259,6 +264,7 @@ func TestPreStop(t *testing.T) {
 				if got := w.Probes.Hooks(); len(got) != 3 {
 					t.Errorf("hooks %q, want one more for each restart", got)
 				}
+				// Each of the two containers has one Killing Event, which the restarts do not repeat.
 				if got := w.Events("web"); !strings.Contains(got, "Killing=2") {
 					t.Errorf("events %s", got)
 				}

@@ -241,6 +241,7 @@ func TestInANewSandboxInitContainersRunAgain(t *testing.T) {
 			})
 		})
 	}
+	// a keeps running and completes, but b cannot be created in the broken sandbox. Only a therefore runs twice.
 	t.Run("a broken sandbox", func(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			addInitImages(w, "a", "b")
@@ -444,6 +445,7 @@ func TestActiveDeadline(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			w.Make(nodetest.Pod("web", within(15*time.Second), func(p *corev1.Pod) { p.Spec.Containers[0].Image = "late:1" }))
 			w.Advance(16 * time.Second)
+			// As in kubelet, this is the final status of a container that never started.
 			exceeded(w, "Failed, c#0 137 ContainerStatusUnknown")
 		})
 	})

@@ -277,6 +277,7 @@ func TestProbesOfATerminatingPod(t *testing.T) {
 		if got := w.Probes.Asked(); len(got) > 0 {
 			t.Errorf("probed %q after its end", got)
 		}
+		// w.Nothing checks that no pod has left a container, sandbox, volume, file or actor on the node.
 		w.Nothing()
 	})
 }

@@ -67,6 +67,7 @@ func TestAStartingAgentStopsEvictedPods(t *testing.T) {
 	})
 }
 
+// A node is unreachable after 4 s without a heartbeat. The toleration keeps the pod from being evicted.
 func TestAReconnectedNodeReportsItsPodsReady(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		seconds := int64(600)

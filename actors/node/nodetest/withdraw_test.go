@@ -67,7 +67,7 @@ func routesTo(w *nodetest.World, p *corev1.Pod) bool {
 	return false
 }
 
-// running reports whether the pod's container has not been told to stop.
+// running reports whether the pod's container is running.
 func running(w *nodetest.World, p *corev1.Pod) bool {
 	w.T.Helper()
 	all, err := w.Runtime.Containers(w.T.Context())

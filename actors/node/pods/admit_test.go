@@ -21,7 +21,7 @@ import (
 // a Keep message, as Failed if it was rejected. relisted delivers a listing of the runtime. hello's second argument
 // numbers the worker's instance, and batch returns the pending API writes.
 
-// nodeWithCPUs returns a Node with the given CPUs and plenty of all other resources.
+// nodeWithCPUs returns a Node with the given CPUs and capacity for 110 pods, but no memory.
 func nodeWithCPUs(cpus string) *corev1.Node {
 	return &corev1.Node{Status: corev1.NodeStatus{Allocatable: corev1.ResourceList{
 		corev1.ResourceCPU: resource.MustParse(cpus), corev1.ResourcePods: resource.MustParse("110"),
@@ -113,6 +113,7 @@ func TestAPodDeletedBeforeAdmission(t *testing.T) {
 	}
 }
 
+// Of the taints, only "away" needs a toleration: admission ignores NoSchedule taints and the not-ready taint.
 func TestRejectionReasons(t *testing.T) {
 	node := nodeWithCPUs("2")
 	node.Labels = map[string]string{"disk": "ssd"}

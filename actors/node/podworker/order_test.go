@@ -57,6 +57,8 @@ func TestAnExitedSidecarDoesNotBlockLaterContainers(t *testing.T) {
 	}
 }
 
+// A pod is completed once all main containers are final or an init container has failed. mayRun means that some
+// container's worker has not reported a final state.
 func TestPodCompletion(t *testing.T) {
 	for _, c := range []struct {
 		name              string
@@ -93,7 +95,8 @@ func TestPodCompletion(t *testing.T) {
 }
 
 // left is the rest of the grace period. A sidecar that had to wait still gets 2 s, unless its pod is at-most-once and
-// was removed, because a replacement may already be starting.
+// was removed, because a replacement may already be starting. Stops are sent in reverse order, to every container that
+// has a worker, even if it has already stopped.
 func TestStopOrder(t *testing.T) {
 	for _, c := range []struct {
 		name  string

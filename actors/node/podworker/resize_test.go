@@ -94,6 +94,7 @@ func TestLimitsGrowFromOutsideAndShrinkFromInside(t *testing.T) {
 	if effects = s.containerReported("a", runningReport(is, "a"), noon); quota(effects) != 15_000 || resizeConditions(s) != "PodResizeInProgress" {
 		t.Errorf("the pod's limit comes last: %s, %s", formatEffects(effects), resizeConditions(s))
 	}
+	// The first retry is due after 1 s (retryMin).
 	if effects = s.podCgroupUpdated(cgroupUpdated{err: errors.New("no")}, noon); formatEffects(effects) != "wait 1s cgroupRetry, ResizeError, report" || resizeConditions(s) != "PodResizeInProgress Error" {
 		t.Errorf("after a failed cgroup update: %s, %s", formatEffects(effects), resizeConditions(s))
 	}
@@ -202,6 +203,7 @@ func TestAFailedCgroupUpdate(t *testing.T) {
 	})
 	t.Run("releases a container that waited for it", func(t *testing.T) {
 		s := shrinking()
+		// This makes b a container that has not entered the sandbox yet.
 		s.children["b"].enteredGeneration = 0
 		if got := formatEffects(s.podCgroupUpdated(failure, noon)); !strings.Contains(got, "enter b") {
 			t.Errorf("got %q, want b to enter", got)

@@ -32,7 +32,8 @@ func TestASandboxSpecErrorIsRetried(t *testing.T) {
 	}
 }
 
-// A sandbox that keeps breaking is re-created with backoff, until a container has run in it.
+// A sandbox that keeps breaking is re-created with backoff, until a container has run in it. The first re-creation is
+// immediate, and the delay then doubles from 1 s.
 func TestASandboxThatIsLostAgainAndAgain(t *testing.T) {
 	s := stateWith(active, "main a waits")
 	// lose has the container report its sandbox as missing, and then confirm that it has left it.

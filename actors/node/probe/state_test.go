@@ -168,6 +168,7 @@ func TestThePeriodCountsFromTheStartOfAnAttempt(t *testing.T) {
 	s, now := begun(examine(pod.Readiness))
 	s.attemptDue(s.epoch)
 	expect(t, "after 3s", s.handleResult(answered{s.epoch, answerOf('p')}, now.Add(3*time.Second)), "tell true, wait 7s")
+	// The attempt that was due at 10 s ends at 24 s. The next begins immediately, so the one after it is due at 34 s.
 	expect(t, "after more than a period", s.handleResult(answered{s.epoch, answerOf('p')}, now.Add(24*time.Second)), "tell true, wait 0s")
 	expect(t, "the next", s.handleResult(answered{s.epoch, answerOf('p')}, now.Add(25*time.Second)), "tell true, wait 9s")
 }
