@@ -185,7 +185,9 @@ func (a admission) checkBuiltIn(ctx context.Context, req kadmission.Attributes) 
 		return nil, err
 	}
 	if p, ok := o.(*corev1.Pod); ok && req.GetSubresource() == ephemeralContainers {
-		p.Spec = corev1.PodSpec{EphemeralContainers: p.Spec.EphemeralContainers} // the rest was checked at creation
+		// The rest was checked at creation. Annotations may name the omitted containers and volumes.
+		p.Spec = corev1.PodSpec{EphemeralContainers: p.Spec.EphemeralContainers}
+		p.Annotations = nil
 	}
 	warnings, err := a.validateObject(ctx, req, kind, o)
 	if err != nil {
