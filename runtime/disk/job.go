@@ -74,6 +74,12 @@ func (s *Store) Work(ctx context.Context, id string, a Access, f func(context.Co
 	if err != nil {
 		return err
 	}
+	if a == Fill && d.record.Load().Thin {
+		if err := s.checkThinSpace(d); err != nil {
+			return err
+		}
+		go s.watchThinSpace(ctx, d, cancel)
+	}
 	err = f(ctx, &Work{
 		Record: d.currentRecord(), Path: d.path(dataDir), Scratch: tree.Scratch{Dir: d.path(transitDir), Spare: spare},
 		Sent: &d.senderCache, Received: &d.receivedVersion, Moment: time.Now(), store: s, disk: d,

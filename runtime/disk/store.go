@@ -149,7 +149,7 @@ func (s *Store) Make(r Record) (Record, error) {
 	if _, err := os.Lstat(d.path(recordFile)); !errors.Is(err, fs.ErrNotExist) {
 		return r, fmt.Errorf("%s exists but is unreadable: repair it, or remove its directory", d.path(recordFile))
 	}
-	if err := errors.Join(erase(d.dir), s.checkFits(d, r.Size)); err != nil {
+	if err := errors.Join(erase(d.dir), s.checkFits(d, r.Size), s.checkThinSpace(d)); err != nil {
 		return r, err
 	}
 	if err := d.create(); err != nil {
@@ -192,11 +192,21 @@ func (d *disk) reserve(size int64) error {
 
 // checkFits returns an error if the host lacks the space to reserve size bytes for d.
 func (s *Store) checkFits(d *disk, size int64) error {
-	free, spare, err := s.freeSpace()
+	free, err := s.spaceFor(d)
 	need := size - d.backend().allocated()
 	if err != nil || need <= 0 || d.record.Load().Thin {
 		return err
 	}
+	if need > free {
+		return fmt.Errorf("%w for %dMi in %s, where %dMi are left for volumes: free disk space or, if the PVC has no data yet, delete it and re-create it with a smaller request or the annotation %s: \"true\"",
+			tree.ErrNoRoom, need>>20, s.dir, max(free, 0)>>20, persistent.ThinAnnotation)
+	}
+	return nil
+}
+
+// spaceFor returns how many more bytes d can take on the host. The result can be negative.
+func (s *Store) spaceFor(d *disk) (int64, error) {
+	free, spare, err := s.freeSpace()
 	free -= spare + spare/5 // the free space at which DiskPressure clears
 	// Space that is promised to other disks but not yet allocated is not available either.
 	for _, other := range s.allDisks() {
@@ -204,11 +214,7 @@ func (s *Store) checkFits(d *disk, size int64) error {
 			free -= max(r.Size-other.backend().allocated(), 0)
 		}
 	}
-	if need > free {
-		return fmt.Errorf("%w for %dMi in %s, where %dMi are left for volumes: free disk space or, if the PVC has no data yet, delete it and re-create it with a smaller request or the annotation %s: \"true\"",
-			tree.ErrNoRoom, need>>20, s.dir, max(free, 0)>>20, persistent.ThinAnnotation)
-	}
-	return nil
+	return free, err
 }
 
 // freeSpace returns the file system's available bytes, and how many of them must stay free.
