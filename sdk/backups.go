@@ -130,7 +130,11 @@ func (c *Client) RestoreVolume(ctx context.Context, namespace, claim string, o R
 		return nil, badRequestf("%d backup IDs of PVC %s start with %s: specify a longer prefix", len(matches), source, o.Backup)
 	}
 	backup := matches[len(matches)-1] // the newest
-	volume, err := c.ensureVolume(ctx, newClaim(namespace, claim, o.StorageClass, backup.Size), o.Node)
+	thin, err := c.hasThinVolume(ctx, source)
+	if err != nil {
+		return nil, err
+	}
+	volume, err := c.ensureVolume(ctx, newClaim(namespace, claim, o.StorageClass, backup.Size), o.Node, thin)
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -31,7 +33,7 @@ func (c *Client) AdoptVolume(ctx context.Context, namespace, claim string, o Ado
 	if o.Node == "" || o.Disk.GetId() == "" {
 		return nil, badRequestf("adopt data for PVC %s: specify a node and a disk", claim)
 	}
-	volume, err := c.ensureVolume(ctx, newClaim(namespace, claim, o.StorageClass, o.Disk.Size), o.Node)
+	volume, err := c.ensureVolume(ctx, newClaim(namespace, claim, o.StorageClass, o.Disk.Size), o.Node, o.Disk.Thin)
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +83,8 @@ func newClaim(namespace, name, class string, bytes int64) *corev1.PersistentVolu
 
 // ensureVolume returns the volume of the PVC that template names, and creates the PVC and the volume
 // if necessary. A new volume has no disk, so that no pod starts before the data is there.
-func (c *Client) ensureVolume(ctx context.Context, template *corev1.PersistentVolumeClaim, node string) (*corev1.PersistentVolume, error) {
+// If the data comes from a thin volume, a new PVC's volume is thin too, unless its class decides that.
+func (c *Client) ensureVolume(ctx context.Context, template *corev1.PersistentVolumeClaim, node string, fromThin bool) (*corev1.PersistentVolume, error) {
 	if err := checkName("PVC", template.Namespace, template.Name); err != nil {
 		return nil, err
 	}
@@ -107,11 +110,28 @@ func (c *Client) ensureVolume(ctx context.Context, template *corev1.PersistentVo
 		return nil, err
 	}
 	status := persistent.Status{Place: persistent.Place{Node: agent.Node}, Parameters: persistent.ParametersFor(claim, class)}
+	if isNew := claim == template; isNew && fromThin {
+		// The PVC gets no annotation, which a cluster with older nodes would reject.
+		status.Parameters[persistent.ThinParameter] = cmp.Or(class.Parameters[persistent.ThinParameter], "true")
+	}
 	volume := persistent.New("restored-"+string(uuid.NewUUID()), claim, class, status)
 	return volume, c.bindClaim(ctx, claim, volume.Name, func(ctx context.Context) error {
 		_, err := c.pvs().Create(ctx, volume, metav1.CreateOptions{})
 		return err
 	})
+}
+
+// hasThinVolume reports whether the PVC NAMESPACE/NAME has a thin volume, bound or retained.
+func (c *Client) hasThinVolume(ctx context.Context, claim string) (bool, error) {
+	volumes, err := c.pvs().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return false, err
+	}
+	return slices.ContainsFunc(volumes.Items, func(pv *corev1.PersistentVolume) bool {
+		status, _ := persistent.StatusOf(pv) // empty for other provisioners' volumes
+		thin, _ := strconv.ParseBool(status.Parameters[persistent.ThinParameter])
+		return thin && persistent.ClaimOf(pv) == claim
+	}), nil
 }
 
 // bindClaim calls reserve, which must set the volume's claimRef, and then creates the PVC if it is

@@ -25,6 +25,7 @@ import (
 )
 
 // loadSeededImage loads seeded:1, whose /seed has a file and a device node. It is healthy while /tmp/state is "ok".
+// Its base image has the user app (1000), the group extra (2002) and /home, but no /absent.
 func (s volumeHost) loadSeededImage() {
 	image, err := suite.BusyboxImage(v1.Config{Healthcheck: &v1.HealthConfig{
 		Test: []string{"CMD-SHELL", `[ "$(cat /tmp/state)" = ok ] && [ $$ -gt 0 ]`}, Interval: time.Second, Retries: 1,
@@ -93,6 +94,14 @@ func thinClaim(name, size string, more ...string) string {
 	return strings.Replace(claim(name, size, more...), "metadata: {", `metadata: {annotations: {troupe.sh/thin: "true"}, `, 1)
 }
 
+// expectThin checks the node's record of the PVC's disk.
+func (s volumeHost) expectThin(claim string, want bool) {
+	disk := s.waitVolume(claim, "has a disk", func(v listedVolume) bool { return v.Path != "" })
+	if record := s.Exec("cat", filepath.Join(disk.Path, "../../disk.json")); strings.Contains(record, `"thin":true`) != want {
+		s.t.Errorf("want thin=%t for PVC %s, got %s", want, claim, record)
+	}
+}
+
 // The annotations that "troupe compose" sets work with a plain apply, and weaken no restriction. The subtests share
 // one pod.
 func TestDockerCompatibilityAnnotations(t *testing.T) {
@@ -111,12 +120,24 @@ func TestDockerCompatibilityAnnotations(t *testing.T) {
 		s.waitPodOutput("/home/*", "app", "echo /home/*")
 	})
 	s.subtest("the StorageClass can forbid thin volumes", func(s volumeHost) {
-		for claim, want := range map[string]bool{"seed": true, "absent": false} {
-			disk := s.waitVolume(claim, "has a disk", func(v listedVolume) bool { return v.Path != "" })
-			if record := s.Exec("cat", filepath.Join(disk.Path, "../../disk.json")); strings.Contains(record, `"thin":true`) != want {
-				s.t.Errorf("want thin=%t for PVC %s, got %s", want, claim, record)
-			}
+		s.expectThin("seed", true)
+		s.expectThin("absent", false)
+	})
+	s.subtest("a restore creates a thin PVC for a thin volume's backup", func(s volumeHost) {
+		s.Troupe("volume", "repository", "default", t.TempDir())
+		for source, thin := range map[string]bool{"seed": true, "absent": false} {
+			s.Troupe("volume", "backup", source)
+			s.Troupe("volume", "restore", source+"-copy", "--of", source)
+			s.expectThin(source+"-copy", thin)
 		}
+	})
+	s.subtest("an undeleted PVC stays thin when its disk is replaced", func(s volumeHost) {
+		s.Troupe("delete", "pvc", "seed-copy")
+		s.waitOutput("Released", "get", "pv")
+		s.Troupe("volume", "undelete", "seed-copy")
+		s.waitOutput("Bound", "get", "pvc", "seed-copy")
+		s.Troupe("volume", "restore", "seed-copy", "--of", "seed")
+		s.expectThin("seed-copy", true)
 	})
 	s.subtest("the HEALTHCHECK decides readiness, also after an agent restart", func(s volumeHost) {
 		if e2e.IsReady(started) {
@@ -136,6 +157,9 @@ func TestDockerCompatibilityAnnotations(t *testing.T) {
 	s.subtest("runAsNonRoot applies to the named user", func(s volumeHost) {
 		s.apply(strings.NewReplacer("name: app", "name: root", "app:extra", "root").Replace(dockerLikePod))
 		s.waitOutput("would run as user 0", "why", "pod", "root")
+	})
+	s.subtest("the pod accepts a debug container", func(s volumeHost) {
+		s.Troupe("debug", "app", "--image", "seeded:1", "--", "true")
 	})
 	s.subtest("invalid values are rejected", func(s volumeHost) {
 		for _, c := range []struct{ object, annotation, want string }{
