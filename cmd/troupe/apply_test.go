@@ -1,6 +1,8 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -46,4 +48,29 @@ func TestACRDAndItsObjectsAreAppliedTogether(t *testing.T) {
 	if !strings.Contains(r.out, "opera.example.com/hamlet created") || strings.Contains(r.err, "Opera") {
 		t.Errorf("want the Opera created despite the unknown kind, got: %s%s", r.out, r.err)
 	}
+}
+
+// "kubectl get -o yaml" writes a List.
+func TestACRDAndItsObjectsAreAppliedFromAList(t *testing.T) {
+	s := apiservertest.StartControl(t, nil)
+	list := "apiVersion: v1\nkind: List\nitems:"
+	for _, item := range []string{play, playCRD} {
+		list += "\n- " + strings.ReplaceAll(item, "\n", "\n  ")
+	}
+	troupe(t, s.Socket, list, "apply", "-f", "-").has(t, "plays.example.com created\n", "play.example.com/hamlet created\n")
+}
+
+// A file that would be misread is an error, so --prune must not delete the objects that it defines.
+func TestApplyRefusesLatin1AndCROnlyFiles(t *testing.T) {
+	s := apiservertest.StartControl(t, nil)
+	const text = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: greeting, labels: {app: a}}\ndata: {de: grüß}\n"
+	other := filepath.Join(t.TempDir(), "other.yaml")
+	if err := os.WriteFile(other, []byte(strings.Replace(text, "greeting", "other", 1)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	apply := []string{"apply", "-f", "-", "-f", other, "--prune", "-l", "app=a"}
+	troupe(t, s.Socket, text, apply...).has(t, "greeting created")
+	troupe(t, s.Socket, strings.Replace(text, "üß", "\xfc\xdf", 1), apply...).failed(t, 1, "STDIN: line 4 is not valid UTF-8")
+	troupe(t, s.Socket, strings.ReplaceAll(pod+"---\n"+text, "\n", "\r"), apply...).failed(t, 1, "carriage return")
+	troupe(t, s.Socket, "", "get", "configmap", "greeting", "-o", "yaml").has(t, "grüß")
 }

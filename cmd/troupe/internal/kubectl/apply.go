@@ -1,16 +1,12 @@
 package kubectl
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"errors"
 	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/api/meta"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	utilerrors "k8s.io/apimachinery/pkg/util/errors"
@@ -19,7 +15,8 @@ import (
 	"k8s.io/cli-runtime/pkg/resource"
 	"k8s.io/kubectl/pkg/cmd/apply"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
-	"k8s.io/kubectl/pkg/validation"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/manifestfiles"
 )
 
 // prunable is kubectl's default for --prune-allowlist. Passing it explicitly avoids a
@@ -31,7 +28,8 @@ var prunable = []string{
 	"apps/v1/StatefulSet", "core/v1/Namespace", "core/v1/PersistentVolume",
 }
 
-// NewApply is kubectl's apply, extended to apply a CRD and its objects in one call.
+// NewApply is kubectl's apply, extended to apply a CRD and its objects in one call, and to refuse files
+// that it would misread.
 func NewApply(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := apply.NewCmdApply("troupe", f, streams)
 	flags := apply.NewApplyFlags(streams) // NewCmdApply does not expose its own
@@ -44,7 +42,7 @@ func NewApply(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Comm
 		o, err := flags.ToOptions(f, cmd, "troupe", args)
 		cmdutil.CheckErr(err)
 		cmdutil.CheckErr(o.Validate())
-		cmdutil.CheckErr(applyWithCRDs(f, o))
+		cmdutil.CheckErr(applyWithCRDs(cmd.Context(), f, o))
 	}
 	return cmd
 }
@@ -56,111 +54,82 @@ const (
 
 // applyWithCRDs runs kubectl's apply, which resolves all kinds before it writes any object. A second
 // pass applies the custom resources that failed because their CRDs are in the same manifests.
-func applyWithCRDs(f cmdutil.Factory, o *apply.ApplyOptions) error {
-	if o.DryRunStrategy != cmdutil.DryRunNone || o.ApplySet != nil { // a dry run creates no CRD, and an ApplySet needs a single pass
-		return o.Run()
+func applyWithCRDs(ctx context.Context, f cmdutil.Factory, o *apply.ApplyOptions) error {
+	files, rest := manifestfiles.Read(ctx, o.DeleteOptions.FilenameOptions, o.In)
+	parse := func() ([]*resource.Info, error) {
+		b := f.NewBuilder().Unstructured().Schema(o.Validator).ContinueOnError().NamespaceParam(o.Namespace).DefaultNamespace()
+		for _, file := range files {
+			file.AddTo(b)
+		}
+		return b.FilenameParam(o.EnforceNamespace, &rest).LabelSelectorParam(o.Selector).Flatten().Do().Infos()
 	}
-	recorder := &recordingValidator{Schema: o.Validator}
-	o.Validator = recorder
-	// The post-processor prints and prunes, so it must wait until both passes are done.
-	postProcess := o.PostProcessorFn
-	o.PostProcessorFn = nil
-	firstPassErr := o.Run()
-	if firstPassErr == nil {
-		return postProcess()
+	objects, parseErr := parse()
+	if len(objects) == 0 && parseErr != nil {
+		return parseErr
 	}
-	firstPass, err := o.GetObjects() // cached from the first pass
-	if err != nil {
-		return firstPassErr
-	}
-	retryDocs, otherErrs := recorder.documentsToRetry(firstPass, firstPassErr)
-	if len(retryDocs) == 0 || !waitForKinds(o.Mapper, retryDocs) {
-		return firstPassErr
-	}
-	b := f.NewBuilder().Unstructured().Schema(recorder.Schema).ContinueOnError().NamespaceParam(o.Namespace).DefaultNamespace()
-	if o.EnforceNamespace {
-		b.RequireNamespace()
-	}
-	var text bytes.Buffer
-	for _, d := range retryDocs {
-		text.Write(d.text)
-	}
-	secondPass, err := b.Stream(&text, "objects of new kinds").LabelSelectorParam(o.Selector).Flatten().Do().Infos()
-	if err != nil {
-		otherErrs = append(otherErrs, err)
-	}
-	if len(secondPass) > 0 {
-		o.SetObjects(secondPass)
-		if err := o.Run(); err != nil {
-			otherErrs = append(otherErrs, err)
+	if o.ApplySet != nil {
+		if err := o.ApplySet.AddLabels(objects...); err != nil {
+			return err
 		}
 	}
-	if len(otherErrs) == 1 {
-		return otherErrs[0]
+	// The post-processor prints and prunes, so it must wait until every object has been applied.
+	postProcess := o.PostProcessorFn
+	o.PostProcessorFn = nil
+	o.SetObjects(objects)
+	applyErrs := []error{o.Run()}
+
+	canRetry := o.DryRunStrategy == cmdutil.DryRunNone && o.ApplySet == nil // a dry run creates no CRD, and an ApplySet needs a single pass
+	if kinds := newKinds(objects); parseErr != nil && canRetry && len(kinds) > 0 {
+		waitForKinds(ctx, o.Mapper, kinds)
+		var remaining []*resource.Info
+		remaining, parseErr = parse()
+		remaining = slices.DeleteFunc(remaining, func(info *resource.Info) bool { return hasKind(objects, info.Mapping.GroupVersionKind) })
+		if len(remaining) > 0 {
+			o.SetObjects(remaining)
+			applyErrs = append(applyErrs, o.Run())
+			o.SetObjects(append(objects, remaining...))
+		}
 	}
-	if len(otherErrs) > 1 {
-		return utilerrors.NewAggregate(otherErrs)
+	if err := utilerrors.NewAggregate(append([]error{parseErr}, applyErrs...)); err != nil {
+		return utilerrors.Reduce(err)
 	}
-	o.SetObjects(append(firstPass, secondPass...))
 	return postProcess()
 }
 
-// recordingValidator records the documents that it validates. kubectl offers no other access to objects
-// of unknown kinds.
-type recordingValidator struct {
-	validation.Schema
-	documents []document
+func hasKind(objects []*resource.Info, kind schema.GroupVersionKind) bool {
+	return slices.ContainsFunc(objects, func(info *resource.Info) bool { return info.Mapping.GroupVersionKind == kind })
 }
 
-type document struct {
-	kind schema.GroupVersionKind
-	text []byte // JSON
-}
-
-// ValidateBytes implements [validation.Schema].
-func (d *recordingValidator) ValidateBytes(data []byte) error {
-	var typeMeta metav1.TypeMeta
-	if json.Unmarshal(data, &typeMeta) == nil {
-		d.documents = append(d.documents, document{schema.FromAPIVersionAndKind(typeMeta.APIVersion, typeMeta.Kind), bytes.Clone(data)})
-	}
-	return d.Schema.ValidateBytes(data)
-}
-
-// documentsToRetry returns the documents whose CRDs the first pass applied, and the errors of that pass that
-// have another cause.
-func (d *recordingValidator) documentsToRetry(firstPass []*resource.Info, firstPassErr error) (retryDocs []document, otherErrs []error) {
-	definedByCRD := map[schema.GroupKind]bool{}
-	alreadyServed := map[schema.GroupVersionKind]bool{}
-	for _, info := range firstPass {
-		alreadyServed[info.Mapping.GroupVersionKind] = true
+// newKinds returns the kinds that the applied CRDs define, unless objects of that kind were applied too.
+func newKinds(applied []*resource.Info) (kinds []schema.GroupVersionKind) {
+	for _, info := range applied {
 		u, ok := info.Object.(*unstructured.Unstructured)
 		if !ok || info.Mapping.Resource.GroupResource() != crdResource || u.GetUID() == "" { // a CRD without a UID was rejected
 			continue
 		}
-		group, _, _ := unstructured.NestedString(u.Object, "spec", "group")
-		kind, _, _ := unstructured.NestedString(u.Object, "spec", "names", "kind")
-		definedByCRD[schema.GroupKind{Group: group, Kind: kind}] = true
+		var kind schema.GroupVersionKind
+		kind.Group, _, _ = unstructured.NestedString(u.Object, "spec", "group")
+		kind.Kind, _, _ = unstructured.NestedString(u.Object, "spec", "names", "kind")
+		versions, _, _ := unstructured.NestedSlice(u.Object, "spec", "versions")
+		for _, v := range versions {
+			version, _ := v.(map[string]any)
+			kind.Version, _ = version["name"].(string)
+			if served, _ := version["served"].(bool); served && !hasKind(applied, kind) {
+				kinds = append(kinds, kind)
+			}
+		}
 	}
-	errs := []error{firstPassErr}
-	if all, ok := errors.AsType[utilerrors.Aggregate](firstPassErr); ok {
-		errs = utilerrors.Flatten(all).Errors()
-	}
-	otherErrs = slices.DeleteFunc(errs, func(err error) bool {
-		var unknown *meta.NoKindMatchError
-		return errors.As(err, &unknown) && definedByCRD[unknown.GroupKind]
-	})
-	retryDocs = slices.DeleteFunc(d.documents, func(d document) bool { return alreadyServed[d.kind] || !definedByCRD[d.kind.GroupKind()] })
-	return retryDocs, otherErrs
+	return kinds
 }
 
 var crdResource = schema.GroupResource{Group: "apiextensions.k8s.io", Resource: "customresourcedefinitions"}
 
-// waitForKinds reports whether discovery lists the kinds of all docs within discoveryTimeout.
-func waitForKinds(kinds meta.RESTMapper, docs []document) bool {
+// waitForKinds waits until discovery lists all kinds, for at most discoveryTimeout.
+func waitForKinds(ctx context.Context, mapper meta.RESTMapper, kinds []schema.GroupVersionKind) {
 	allServed := func(context.Context) (bool, error) {
-		meta.MaybeResetRESTMapper(kinds)
-		for _, d := range docs {
-			if _, err := kinds.RESTMapping(d.kind.GroupKind(), d.kind.Version); meta.IsNoMatchError(err) {
+		meta.MaybeResetRESTMapper(mapper)
+		for _, kind := range kinds {
+			if _, err := mapper.RESTMapping(kind.GroupKind(), kind.Version); meta.IsNoMatchError(err) {
 				return false, nil
 			} else if err != nil {
 				return false, err
@@ -169,6 +138,5 @@ func waitForKinds(kinds meta.RESTMapper, docs []document) bool {
 		return true, nil
 	}
 	const immediate = true
-	err := wait.PollUntilContextTimeout(context.Background(), discoveryInterval, discoveryTimeout, immediate, allServed)
-	return err == nil
+	_ = wait.PollUntilContextTimeout(ctx, discoveryInterval, discoveryTimeout, immediate, allServed) // the next pass reports the missing kinds
 }
