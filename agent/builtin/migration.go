@@ -25,7 +25,7 @@ func Migration(services api.ServiceRange) agent.Feature {
 		// Mutate changes nothing here. Unlike Validate, it sees custom resources and the objects that
 		// validation rejects next, for which the warning has the remedy.
 		return apiserver.Admission{Mutate: func(ctx context.Context, req kadmission.Attributes) {
-			for _, w := range migrationWarnings(migrationView{hub.Snapshot()}, services, req) {
+			for _, w := range migrationWarnings(MigrationView(hub.Snapshot()), services, req) {
 				warning.AddWarning(ctx, "", w)
 			}
 		}}
@@ -75,6 +75,9 @@ func storedForm(req kadmission.Attributes) api.Object {
 	}
 	return o
 }
+
+// MigrationView presents the stored objects to package migration.
+func MigrationView(state *journal.State) migration.Cluster { return migrationView{state} }
 
 // migrationView implements [migration.Cluster].
 type migrationView struct{ *journal.State }

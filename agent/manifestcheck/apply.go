@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/checkreport"
 )
 
 // applier sends objects to a cluster, one at a time, and records the responses in their items.
@@ -28,13 +29,15 @@ type applier struct {
 	mapper    meta.RESTMapper
 	namespace string // the default
 
+	skipUnknown, serverSide bool // see [checkreport.Request]
+
 	warnings          []string           // of the current request
 	sources           map[api.Key]string // where in the input each applied object was defined
 	assumedNamespaces []string           // the namespaces that were created although the input lacks them
 }
 
-func newApplier(c *cluster, namespace string) (a *applier, err error) {
-	a = &applier{cluster: c, namespace: cmp.Or(namespace, metav1.NamespaceDefault), sources: map[api.Key]string{}}
+func newApplier(c *cluster, r checkreport.Request) (a *applier, err error) {
+	a = &applier{cluster: c, namespace: cmp.Or(r.Namespace, metav1.NamespaceDefault), skipUnknown: r.SkipUnknown, serverSide: r.ServerSide, sources: map[api.Key]string{}}
 	config := rest.CopyConfig(c.client)
 	config.WarningHandlerWithContext = a
 	if a.client, err = dynamic.NewForConfig(config); err != nil {
@@ -53,7 +56,7 @@ func (a *applier) HandleWarningHeaderWithContext(_ context.Context, _ int, _, te
 
 // applyAll applies objects, which are sorted by compareOrder.
 func (a *applier) applyAll(ctx context.Context, objects []*object) error {
-	if err := errors.Join(a.cluster.createDefaults(ctx), a.discover()); err != nil {
+	if err := errors.Join(a.cluster.createDefaults(ctx), a.cluster.allocateAddresses(ctx), a.discover()); err != nil {
 		return err
 	}
 	// Namespaces and CRDs come first, because the other objects need them.
@@ -75,8 +78,11 @@ func (a *applier) applyAll(ctx context.Context, objects []*object) error {
 		a.apply(ctx, o)
 	}
 	for _, o := range objects {
-		if len(o.item.Warnings) > 0 && (o.kind() == storageClassKind || o.kind() == ingressClassKind) {
+		if len(o.item.Warnings) > 0 && slices.Contains([]schema.GroupKind{storageClassKind, ingressClassKind, policyKind}, o.kind()) {
 			a.recheck(ctx, o)
+		}
+		if o.item.Addon != "" && a.skipUnknown {
+			a.passUnknownKind(o)
 		}
 	}
 	return nil
@@ -131,9 +137,10 @@ func onlyValidated(kind schema.GroupKind) bool {
 func (a *applier) apply(ctx context.Context, o *object) {
 	client, key, err := a.locate(o)
 	if err != nil {
-		o.item.Errors = []string{err.Error()}
+		o.item.Errors, o.item.Addon = []string{err.Error()}, a.addonOf(o.kind())
 		return
 	}
+	o.key = key
 	a.warnings = nil
 	if other, repeated := a.sources[key]; repeated && key.Name != "" {
 		o.alsoIn = other
@@ -149,28 +156,8 @@ func (a *applier) apply(ctx context.Context, o *object) {
 	o.item.Errors, o.item.Warnings = errorMessages(err), a.warnings
 }
 
-func (a *applier) send(ctx context.Context, client dynamic.ResourceInterface, key api.Key, o *unstructured.Unstructured, dryRun bool) error {
-	var mode []string
-	if dryRun {
-		mode = []string{metav1.DryRunAll}
-	}
-	if _, exists := a.cluster.agent.Replica().Get(key); !exists {
-		o = o.DeepCopy()
-		o.SetResourceVersion("") // as kubectl does
-		_, err := client.Create(ctx, o, metav1.CreateOptions{DryRun: mode, FieldValidation: metav1.FieldValidationStrict})
-		return err
-	}
-	if o.GetUID() != "" || o.GetResourceVersion() != "" {
-		return errors.New("the cluster already has an object of this name, with another UID and resourceVersion: leave this object out, or remove these fields")
-	}
-	patch, err := o.MarshalJSON()
-	if err == nil {
-		_, err = client.Patch(ctx, key.Name, types.MergePatchType, patch, metav1.PatchOptions{DryRun: mode, FieldValidation: metav1.FieldValidationStrict})
-	}
-	return err
-}
-
-// recheck replaces the warnings about a class, now that the workloads exist. One of them can be its controller.
+// recheck replaces the warnings about a class or a policy, now that the workloads exist. One of them can be the
+// controller that it names.
 func (a *applier) recheck(ctx context.Context, o *object) {
 	client, key, err := a.locate(o)
 	if err != nil || len(o.item.Errors) > 0 {

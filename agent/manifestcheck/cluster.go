@@ -32,11 +32,12 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// cluster is an agent's API server on an in-memory journal. It has no listener, no node and no running
-// controller, so only requests change its objects.
+// cluster is an agent's API server on an in-memory journal. It has no listener and runs no pod. Controllers
+// act only during [cluster.settle].
 type cluster struct {
-	agent  *agent.Agent
-	client *rest.Config
+	agent    *agent.Agent
+	client   *rest.Config
+	settings *settings.Settings
 }
 
 // startCluster starts an empty cluster. fail is called if the cluster stops working.
@@ -53,9 +54,11 @@ func startCluster(s *settings.Settings, log *slog.Logger, fail func(error)) (*cl
 	a.Features = builtin.AdmissionOnly(a, s)
 	noEncryption := func(_ api.Key, value []byte) []byte { return value }
 	a.Lead(actors.ControlDeps{Seal: noEncryption})
-	c := &cluster{agent: a}
+	c := &cluster{agent: a, settings: s}
 	// Only logs, exec, metrics and gRPC calls use the streams and the runtime, and a check makes no such request.
-	served, err := a.API(apiserver.Config{Streams: struct{ apiserver.Streams }{}}, agentapi.Deps{Runtime: struct{ container.Runtime }{}})
+	config := apiserver.Config{Streams: struct{ apiserver.Streams }{}}
+	config.ExternalIPs.Deny = s.DenyExternalIPs
+	served, err := a.API(config, agentapi.Deps{Runtime: struct{ container.Runtime }{}})
 	if err != nil {
 		c.stop()
 		return nil, err
@@ -80,34 +83,48 @@ func (c *cluster) createDefaults(ctx context.Context) error {
 		persistentvolumes.NewClass(hub),
 		accounts.New(hub, func() []byte { return nil }), // there is no CA bundle
 	} {
-		if err := c.settle(ctx, controller(c.agent.Kernel.New())); err != nil {
+		if err := c.settle(ctx, controller); err != nil {
 			return fmt.Errorf("create the default objects: %w", err)
 		}
 	}
 	return nil
 }
 
-// settle commits a controller's changes until it has none left.
-func (c *cluster) settle(ctx context.Context, d reconcile.Decider) error {
+// settle commits a controller's changes and runs its tasks, until it has none left.
+func (c *cluster) settle(ctx context.Context, controller func(mailbox.Work) reconcile.Decider) error {
+	d := controller(c.agent.Kernel.New())
 	if follower, ok := d.(reconcile.Follower); ok {
 		follower.Reset() // makes the controller read the current state
 	}
 	for {
-		changes := d.Decide(time.Now()).Changes
-		if len(changes) == 0 {
-			return nil
-		}
-		done, err := c.agent.Asker().Commit(ctx, &command.Commit{ID: string(uuid.NewUUID()), Author: command.Author{Actor: "check"}, Changes: changes})
-		if err != nil {
-			return err
-		}
-		if done.Err != nil {
-			return done.Err
-		}
-		for _, result := range done.Results {
-			if result.Err != nil {
-				return result.Err
+		switch decision := d.Decide(time.Now()); {
+		case len(decision.Changes) > 0:
+			if err := c.commit(ctx, decision.Changes...); err != nil {
+				return err
 			}
+		case decision.Task != nil:
+			decision.Task.Done(decision.Task.Do(ctx))
+		default:
+			return nil
 		}
 	}
 }
+
+func (c *cluster) commit(ctx context.Context, changes ...command.Change) error {
+	done, err := c.agent.Asker().Commit(ctx, &command.Commit{ID: string(uuid.NewUUID()), Author: command.Author{Actor: "check"}, Changes: changes})
+	if err != nil {
+		return err
+	}
+	if done.Err != nil {
+		return done.Err
+	}
+	for _, result := range done.Results {
+		if result.Err != nil {
+			return result.Err
+		}
+	}
+	return nil
+}
+
+// get returns a stored object, or nil.
+func (c *cluster) get(key api.Key) api.Object { return reconcile.Lookup(c.agent.Replica())(key) }

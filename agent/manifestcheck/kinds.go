@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"k8s.io/apiextensions-apiserver/pkg/apihelpers"
@@ -14,8 +15,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/restmapper"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/checkreport"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/api/migration"
 )
 
@@ -56,8 +58,7 @@ func (a *applier) awaitDefinitions(ctx context.Context, objects []*object) error
 
 // settled reports whether the CRD o is served, or never will be. It records a conflict of names in o's errors.
 func (a *applier) settled(o *object) bool {
-	getObject := reconcile.Lookup(a.cluster.agent.Replica())
-	crd, ok := getObject(api.Key{Resource: api.Definitions, Name: o.item.Name}).(*apiextensionsv1.CustomResourceDefinition)
+	crd, ok := a.cluster.get(api.Key{Resource: api.Definitions, Name: o.item.Name}).(*apiextensionsv1.CustomResourceDefinition)
 	if !ok {
 		return true
 	}
@@ -92,4 +93,26 @@ func (a *applier) unknownKind(gvk schema.GroupVersionKind) error {
 		}
 	}
 	return fmt.Errorf("no matches for kind %q in version %q: %s", gvk.Kind, gvk.GroupVersion(), remedy)
+}
+
+// addonOf names the add-on that could define a kind that the cluster does not serve. It returns "" if no further CRD
+// would help, as for a misspelled built-in kind or a removed version.
+func (a *applier) addonOf(kind schema.GroupKind) string {
+	_, err := a.mapper.RESTMapping(kind)
+	hasOtherVersion := err == nil
+	isBuiltInGroup := !strings.Contains(kind.Group, ".") || kubescheme.Scheme.IsGroupRegistered(kind.Group)
+	if hasOtherVersion || isBuiltInGroup {
+		return ""
+	}
+	return migration.AddonName(kind.Group)
+}
+
+// passUnknownKind withdraws the rejection of an add-on's object. It remains a warning if the add-on came with k3s.
+func (a *applier) passUnknownKind(o *object) {
+	if migration.IsLeftBehind(a.cluster.migrationView(), o.kind()) {
+		o.warn(o.item.Errors...)
+	} else {
+		o.item.Result = checkreport.Skipped
+	}
+	o.item.Errors = nil
 }

@@ -1,5 +1,6 @@
 // Package manifestcheck implements "troupe check". It applies objects to a new cluster that exists only
-// in this process, and reports the API server's errors and warnings. It has no rules of its own.
+// in this process, and reports the API server's errors and warnings. It then asks the controllers
+// and the rules of "troupe why" what would fail.
 package manifestcheck
 
 import (
@@ -11,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/checkreport"
 )
 
@@ -18,9 +20,19 @@ import (
 type object struct {
 	unstructured.Unstructured
 	item *checkreport.Item
-	text []byte // JSON
+	text []byte  // JSON
+	key  api.Key // zero if the kind is unknown
 
 	alsoIn string // the source of an earlier object with the same key
+}
+
+// warn adds the warnings that the item does not have yet.
+func (o *object) warn(warnings ...string) {
+	for _, w := range warnings {
+		if !slices.Contains(o.item.Warnings, w) {
+			o.item.Warnings = append(o.item.Warnings, w)
+		}
+	}
 }
 
 // conclude completes the item of an applied object.
@@ -29,6 +41,7 @@ func (o *object) conclude() {
 		o.item.Warnings = append(o.item.Warnings, fmt.Sprintf("the object is also defined in %s, and the one that is applied last wins: remove one of them", o.alsoIn))
 	}
 	switch {
+	case o.item.Result == checkreport.Skipped:
 	case len(o.item.Errors) > 0:
 		o.item.Result = checkreport.Rejected
 	case len(o.item.Warnings) > 0:
@@ -38,7 +51,7 @@ func (o *object) conclude() {
 	}
 }
 
-// Run checks a request against a cluster with the address and port ranges of s. It uses no file
+// Run checks a request against a cluster with the settings s. It uses no file
 // and no network. An error means that the check is incomplete.
 func Run(ctx context.Context, s *settings.Settings, log *slog.Logger, request checkreport.Request) (*checkreport.Report, error) {
 	report := &checkreport.Report{Items: make([]checkreport.Item, len(request.Documents))}
@@ -58,6 +71,9 @@ func Run(ctx context.Context, s *settings.Settings, log *slog.Logger, request ch
 		o.item.Result = checkreport.Skipped
 	}
 	objects = slices.DeleteFunc(objects, func(o *object) bool { return o.item.Result == checkreport.Skipped })
+	if request.SkipUnknown {
+		objects, report.Notes = withCharts(objects)
+	}
 	slices.SortFunc(objects, compareOrder)
 
 	ctx, fail := context.WithCancelCause(ctx)
@@ -67,9 +83,13 @@ func Run(ctx context.Context, s *settings.Settings, log *slog.Logger, request ch
 		return nil, err
 	}
 	defer c.stop()
-	a, err := newApplier(c, request.Namespace)
+	a, err := newApplier(c, request)
 	if err == nil {
 		err = a.applyAll(ctx, objects)
+	}
+	if err == nil {
+		report.Notes = append(notes(objects, len(generated), a.assumedNamespaces), report.Notes...)
+		err = c.review(ctx, objects, report)
 	}
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
@@ -77,10 +97,8 @@ func Run(ctx context.Context, s *settings.Settings, log *slog.Logger, request ch
 	if err != nil {
 		return nil, err
 	}
-	c.addIngressProblems(objects)
 	for _, o := range objects {
 		o.conclude()
 	}
-	report.Notes = notes(objects, len(generated), a.assumedNamespaces)
 	return report, nil
 }

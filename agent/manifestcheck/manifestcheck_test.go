@@ -34,7 +34,12 @@ const defaultServices = "10.96.0.0/16"
 // check checks YAML documents against a cluster with a Service range.
 func check(t *testing.T, services string, documents []string) *checkreport.Report {
 	t.Helper()
-	var request checkreport.Request
+	return checkWith(t, services, checkreport.Request{}, documents)
+}
+
+// checkWith is check with the options in request. A comment "# pool: RANGE" sets the address pool.
+func checkWith(t *testing.T, services string, request checkreport.Request, documents []string) *checkreport.Report {
+	t.Helper()
 	for _, d := range documents {
 		object, err := yaml.YAMLToJSON([]byte(d))
 		if err != nil {
@@ -43,6 +48,7 @@ func check(t *testing.T, services string, documents []string) *checkreport.Repor
 		request.Documents = append(request.Documents, checkreport.Document{Source: "test.yaml", Object: object})
 	}
 	s := &settings.Settings{Config: *config.Default(), Pods: netip.MustParsePrefix("10.244.0.0/16"), Services: api.ServiceRange{Prefix: netip.MustParsePrefix(services)}}
+	s.Name, s.AddressPool = "check", strings.Join(expected(strings.Join(documents, "\n"), "pool"), ",")
 	report, err := manifestcheck.Run(t.Context(), s, slog.New(slog.DiscardHandler), request)
 	if err != nil {
 		t.Fatal(err)
@@ -53,7 +59,7 @@ func check(t *testing.T, services string, documents []string) *checkreport.Repor
 func split(text string) []string { return strings.Split(text, "\n---\n") }
 
 // expectation is a comment in testdata. It holds a part of the one error, warning or note that it stands for.
-var expectation = regexp.MustCompile(`(?m)^# (rejected|warning|note|skipped)(?:: (.*))?$`)
+var expectation = regexp.MustCompile(`(?m)^# (rejected|warning|note|skipped|pool)(?:: (.*))?$`)
 
 func expected(text, kind string) (parts []string) {
 	for _, m := range expectation.FindAllStringSubmatch(text, -1) {
@@ -74,6 +80,7 @@ var (
 )
 
 // TestFindings checks each file in testdata against its comments, and again in reverse order.
+// TestCheckAgreesWithACluster in test/e2e/manual applies the same files to a real cluster.
 func TestFindings(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.yaml")
 	if err != nil || len(files) == 0 {
@@ -184,5 +191,77 @@ func TestNetworkLimitsApply(t *testing.T) {
 	})
 	if got := report.Items[1].Errors; !matches(got, []string{"pod matches"}) {
 		t.Errorf("the Deployment's errors are %q, want the limit on pod matches", got)
+	}
+}
+
+// Only an add-on's kind passes: no CRD could make the other objects valid. k3s itself served HelmCharts, so they keep a warning.
+func TestSkipUnknownPassesOnlyTheKindsOfAddons(t *testing.T) {
+	cases := []struct {
+		apiVersion, kind, addon string
+		want                    checkreport.Result
+	}{
+		{"source.toolkit.fluxcd.io/v1", "GitRepository", "fluxcd.io", checkreport.Skipped},
+		{"gateway.networking.k8s.io/v1", "HTTPRoute", "gateway.networking.k8s.io", checkreport.Skipped},
+		{"helm.cattle.io/v1", "HelmChart", "helm.cattle.io", checkreport.Warned},
+		{"app/v1", "Deployment", "", checkreport.Rejected},
+		{"networking.k8s.io/v1", "Ingres", "", checkreport.Rejected},
+		{"networking.k8s.io/v1beta1", "Ingress", "", checkreport.Rejected},
+	}
+	var documents []string
+	for _, c := range cases {
+		documents = append(documents, fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {name: a}}", c.apiVersion, c.kind))
+	}
+	strict, lenient := check(t, defaultServices, documents), checkWith(t, defaultServices, checkreport.Request{SkipUnknown: true}, documents)
+	for i, c := range cases {
+		if got := strict.Items[i]; got.Result != checkreport.Rejected || got.Addon != c.addon {
+			t.Errorf("without the flag: got %+v, want it rejected with the add-on %q", got, c.addon)
+		}
+		if got := lenient.Items[i]; got.Result != c.want {
+			t.Errorf("with the flag: got %+v, want it %s", got, c.want)
+		}
+	}
+}
+
+// A client-side apply copies the object into an annotation, and annotations are limited to 256 KiB.
+func TestALargeObjectNeedsServerSideApply(t *testing.T) {
+	large := []string{"{apiVersion: v1, kind: ConfigMap, metadata: {name: large}, data: {a: " + strings.Repeat("x", 300<<10) + "}}"}
+	if got := check(t, defaultServices, large).Items[0].Errors; !matches(got, []string{"--server-side"}) {
+		t.Errorf("the errors are %q, want the advice to use --server-side", got)
+	}
+	if got := checkWith(t, defaultServices, checkreport.Request{ServerSide: true}, large).Items[0]; got.Result != checkreport.Accepted {
+		t.Errorf("with --server-side: got %+v, want it accepted", got)
+	}
+}
+
+// Without a pool, a LoadBalancer Service and the ingress compete for the nodes' ports. With one, each needs an address.
+func TestALoadBalancerCompetesWithTheIngress(t *testing.T) {
+	const input = `{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, ports: [{port: 80}]}}
+---
+{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: web}, spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}}
+# pool: `
+	for pool, want := range map[string]struct{ warnings, notes []string }{
+		"":                    {warnings: []string{"also needs port 80/TCP"}},
+		"192.0.2.1-192.0.2.1": {[]string{"no floating address"}, []string{"the ingress has no floating address"}},
+		"192.0.2.1-192.0.2.3": {},
+	} {
+		if report := check(t, defaultServices, split(input+pool)); !matches(report.Items[0].Warnings, want.warnings) || !matches(report.Notes, want.notes) {
+			t.Errorf("pool %q: got %+v, want %q", pool, report, want)
+		}
+	}
+}
+
+// Without the first three objects, each of the others would get a warning about a missing class or controller.
+func TestSkipUnknownAssumesTheChartsOfFluxAndArgoCD(t *testing.T) {
+	report := checkWith(t, defaultServices, checkreport.Request{SkipUnknown: true}, []string{
+		`{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: a}, spec: {source: {chart: traefik}}}`,
+		`{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: b}, spec: {sources: [{chart: longhorn}, {ref: values}]}}`,
+		`{apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: c}, spec: {chart: {spec: {chart: ingress-nginx}}, values: {controller: {ingressClassResource: {name: lan}}}}}`,
+		`{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: web}}`,
+		`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: web}, spec: {ingress: [{from: [{namespaceSelector: {matchLabels: {name: traefik}}}]}]}}`,
+		`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: web}, spec: {ingressClassName: lan, defaultBackend: {service: {name: web, port: {number: 80}}}}}`,
+		`{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {storageClassName: longhorn, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`,
+	})
+	if report.Count(checkreport.Skipped) != 4 || report.Count(checkreport.Accepted) != 3 || !matches(report.Notes, []string{"installs ingress-nginx, longhorn, traefik", "1Gi of the class longhorn"}) {
+		t.Errorf("want the custom resources skipped, the others accepted, and a note about the charts: %+v", report)
 	}
 }

@@ -16,6 +16,7 @@ var (
 	claimKind        = schema.GroupKind{Kind: "PersistentVolumeClaim"}
 	crdKind          = schema.GroupKind{Group: "apiextensions.k8s.io", Kind: "CustomResourceDefinition"}
 	storageClassKind = schema.GroupKind{Group: "storage.k8s.io", Kind: "StorageClass"}
+	policyKind       = schema.GroupKind{Group: "networking.k8s.io", Kind: "NetworkPolicy"}
 	ingressClassKind = schema.GroupKind{Group: "networking.k8s.io", Kind: "IngressClass"}
 )
 
@@ -49,7 +50,7 @@ var phases = map[schema.GroupKind]phase{
 	{Kind: "Secret"}:           configuration,
 	{Kind: "ServiceAccount"}:   configuration,
 
-	{Group: "networking.k8s.io", Kind: "NetworkPolicy"}: selectors,
+	policyKind: selectors,
 
 	{Group: "apps", Kind: "DaemonSet"}:  controllers,
 	{Group: "apps", Kind: "Deployment"}: controllers,

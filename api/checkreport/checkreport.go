@@ -2,7 +2,11 @@
 // and writes a [Request] to the standard input of trouped, which prints a [Report].
 package checkreport
 
-import "encoding/json"
+import (
+	"encoding/json"
+
+	"k8s.io/apimachinery/pkg/api/resource"
+)
 
 // Command is the first argument of trouped for a check. The agent's flags can follow.
 const Command = "check"
@@ -11,6 +15,9 @@ const Command = "check"
 type Request struct {
 	Namespace string     `json:"namespace"` // for objects that name none
 	Documents []Document `json:"documents"`
+
+	SkipUnknown bool `json:"skipUnknown,omitempty"` // kinds without a CRD are not rejected
+	ServerSide  bool `json:"serverSide,omitempty"`  // as in "troupe apply --server-side"
 }
 
 // Document is one object of a manifest.
@@ -23,6 +30,15 @@ type Document struct {
 type Report struct {
 	Items []Item   `json:"items"`
 	Notes []string `json:"notes"` // what the check assumed or left out
+
+	Storage []Storage `json:"storage,omitempty"`
+}
+
+// Storage is the sum of the PVCs that need a new volume of one StorageClass.
+type Storage struct {
+	Class    string            `json:"class"`
+	Claims   int               `json:"claims"`
+	Requests resource.Quantity `json:"requests"`
 }
 
 // Result is the outcome for one object.
@@ -33,10 +49,10 @@ const (
 	Accepted Result = "accepted"
 	Warned   Result = "warned" // accepted with warnings
 	Rejected Result = "rejected"
-	Skipped  Result = "skipped" // another object of the input creates it
+	Skipped  Result = "skipped" // another object of the input creates it, or --skip-unknown applies
 )
 
-// Item is the API server's response to one object.
+// Item has the findings about one object or file.
 type Item struct {
 	Source     string   `json:"source,omitempty"`
 	APIVersion string   `json:"apiVersion,omitempty"`
@@ -46,6 +62,7 @@ type Item struct {
 	Result     Result   `json:"result"`
 	Errors     []string `json:"errors,omitempty"`
 	Warnings   []string `json:"warnings,omitempty"`
+	Addon      string   `json:"addon,omitempty"` // set if the input lacks the kind's CRD
 }
 
 // Count returns the number of items with a result.

@@ -41,9 +41,17 @@ func claimWarnings(c Cluster, path string, spec *corev1.PersistentVolumeClaimSpe
 	}
 	remedy := "create it or a PersistentVolume of that class, or omit the field to use the default class"
 	if name == localPathClass {
-		remedy = "run " + ApplyK3s + sizesAreEnforced
+		remedy = "run " + applyLocalPath(c) + sizesAreEnforced
 	}
 	return []string{fmt.Sprintf("%s: the StorageClass %q does not exist, so the PVC stays Pending: %s", path, name, remedy)}
+}
+
+// applyLocalPath returns the command that defines the class local-path, and leaves an installed Traefik alone.
+func applyLocalPath(c Cluster) string {
+	if isInstalled(c, traefik) {
+		return `"troupe manifest local-path | troupe apply -f -"`
+	}
+	return ApplyK3s
 }
 
 func provisionerWarnings(c Cluster, path string, class *storagev1.StorageClass) []string {
@@ -52,7 +60,7 @@ func provisionerWarnings(c Cluster, path string, class *storagev1.StorageClass) 
 	}
 	remedy := "re-create the class with the provisioner " + persistent.Provisioner
 	if class.Name == localPathClass {
-		remedy = "delete the class, and run " + ApplyK3s
+		remedy = "delete the class, and run " + applyLocalPath(c)
 	}
 	return []string{fmt.Sprintf("%s: the StorageClass %q needs local-path-provisioner, which is not installed, so its PVCs stay Pending: %s%s", path, class.Name, remedy, sizesAreEnforced)}
 }

@@ -31,7 +31,7 @@ func ExportWarnings(c Cluster, services api.ServiceRange, o api.Object) []string
 				`unless you also create its PersistentVolume, remove spec.volumeName and copy the data with "troupe volume import"`)
 		}
 	case *corev1.PersistentVolume:
-		if o.Annotations[storagehelpers.AnnDynamicallyProvisioned] == localPathProvisioner && !isInstalled(c, localPathProgram) {
+		if IsLocalPath(o) && !isInstalled(c, localPathProgram) {
 			found = append(found, `metadata.annotations: the directory belongs to another cluster's local-path-provisioner: leave this object out, and copy the data with "troupe volume import"`)
 		}
 		if ref := o.Spec.ClaimRef; ref != nil && ref.UID != "" {

@@ -2,6 +2,7 @@ package migration
 
 import (
 	"fmt"
+	"strings"
 
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
@@ -16,6 +17,8 @@ const (
 	traefikGroup       = "traefik.io"
 	legacyTraefikGroup = "traefik.containo.us"
 	traefik            = "traefik"
+
+	orKeepTraefik = ", or keep Traefik (docs/start/k3s.md)"
 )
 
 // addon is a kind that another cluster's add-on defines.
@@ -33,7 +36,7 @@ var addons = map[schema.GroupKind]addon{
 	},
 	{Group: "helm.cattle.io", Kind: "HelmChartConfig"}: {
 		"helm-controller",
-		`Troupe has no Helm controller: pass these values to "helm upgrade --install", or for Traefik configure the built-in ingress (docs/apps/ingress.md)`,
+		`Troupe has no Helm controller: pass these values to "helm upgrade --install", or for Traefik configure the built-in ingress (docs/apps/ingress.md) and its address (docs/operate/floating-addresses.md)`,
 	},
 	{Group: "upgrade.cattle.io"}: {
 		"system-upgrade-controller",
@@ -54,7 +57,7 @@ var addons = map[schema.GroupKind]addon{
 	},
 	{Group: traefikGroup, Kind: "IngressRoute"}: {
 		traefik,
-		"the built-in ingress does not serve IngressRoutes: write an Ingress, which can keep the Middlewares in the annotation " + ingressapi.MiddlewaresAnnotation,
+		"the built-in ingress does not serve IngressRoutes: write an Ingress, which can keep the Middlewares in the annotation " + ingressapi.MiddlewaresAnnotation + orKeepTraefik,
 	},
 	{Group: traefikGroup, Kind: "IngressRouteTCP"}: {
 		traefik,
@@ -70,7 +73,7 @@ var addons = map[schema.GroupKind]addon{
 	},
 	{Group: traefikGroup}: {
 		traefik,
-		"the built-in ingress supports only Middlewares of Traefik's kinds: leave this object out, or install Traefik",
+		"the built-in ingress supports only Middlewares of Traefik's kinds: leave this object out" + orKeepTraefik,
 	},
 
 	{Group: "cert-manager.io"}: {
@@ -103,6 +106,30 @@ func addonOf(kind schema.GroupKind) addon {
 
 // Remedy returns what to do about a well-known kind that the cluster does not serve, or "".
 func Remedy(kind schema.GroupKind) string { return addonOf(kind).remedy }
+
+// AddonName names the add-on that defines an API group by its domain, such as fluxcd.io for source.toolkit.fluxcd.io.
+func AddonName(group string) string {
+	if group == legacyTraefikGroup {
+		return traefikGroup
+	}
+	labels := strings.Split(group, ".")
+	switch domain := strings.Join(labels[max(0, len(labels)-2):], "."); domain {
+	case "k8s.io", "x-k8s.io", "cattle.io", "coreos.com", "github.io": // several projects share these
+		return group
+	default:
+		return domain
+	}
+}
+
+// IsLeftBehind reports whether a kind belongs to a component of k3s that c lacks. Users install other add-ons
+// themselves, and can do so again.
+func IsLeftBehind(c Cluster, kind schema.GroupKind) bool {
+	program := addonOf(kind).program
+	if AddonName(kind.Group) == traefikGroup {
+		program = traefik
+	}
+	return program != "" && !isInstalled(c, program)
+}
 
 // customWarnings reports a custom resource whose CRD exists, but on which nothing acts.
 func customWarnings(c Cluster, o *api.Custom) []string {

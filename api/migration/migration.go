@@ -1,5 +1,5 @@
 // Package migration finds what works on another cluster, especially k3s, but has no effect or does
-// harm on Troupe, although the API accepts it. The API server returns the findings as warnings. Each
+// harm on Troupe, although the API accepts it. The API server returns most findings as warnings. Each
 // names the field, the consequence and the remedy.
 package migration
 
@@ -78,12 +78,17 @@ func serviceLBWarnings(meta *metav1.ObjectMeta) (found []string) {
 // isInstalled reports whether a Deployment or DaemonSet has a container of program, judging by the image's name.
 // k3s' own packaged images do not count.
 func isInstalled(c Cluster, program string) bool {
-	return slices.ContainsFunc(slices.Concat(c.Mentioning("deployments.apps", program), c.Mentioning("daemonsets.apps", program)), func(o api.Object) bool {
+	return hasContainer(c, program, func(container corev1.Container) bool {
+		name := imageName(container.Image)
+		return strings.HasSuffix(name, program) && k3sImages[name] == ""
+	})
+}
+
+// hasContainer reports whether a Deployment or DaemonSet that mentions text has a matching container.
+func hasContainer(c Cluster, text string, matches func(corev1.Container) bool) bool {
+	return slices.ContainsFunc(slices.Concat(c.Mentioning("deployments.apps", text), c.Mentioning("daemonsets.apps", text)), func(o api.Object) bool {
 		spec, _ := api.PodSpecOf(o)
-		return slices.ContainsFunc(spec.Containers, func(container corev1.Container) bool {
-			name := imageName(container.Image)
-			return strings.HasSuffix(name, program) && k3sImages[name] == ""
-		})
+		return slices.ContainsFunc(spec.Containers, matches)
 	})
 }
 

@@ -261,12 +261,12 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		changes = slices.DeleteFunc(changes, func(c command.Change) bool { return c.Op == command.Create })
 	}
 	changes = changes[:min(len(changes), commitMax)]
-	balancerStatus, portProblems, retrySoon := s.balancerStatus(svc)
+	balancerStatus, portProblems, retrySoon := s.exposure(svc)
 	if retrySoon {
 		// An older load balancer is about to take a free port that this Service also wants.
 		again = time.Second
 	}
-	problems = slices.Concat(problems, portProblems, s.externalIPConflicts(svc), s.conflicts(svc, balancerStatus))
+	problems = append(problems, portProblems...)
 	if !equality.Semantic.DeepEqual(svc.Status.LoadBalancer, balancerStatus) {
 		changes = append(changes, statusChange(svc, balancerStatus))
 	}

@@ -1,6 +1,7 @@
 # Objects as "kubectl get -o yaml" prints them.
 # note: skipped objects
 # note: metadata.uid
+# note: the PVCs request 1Gi
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: web, uid: 00000000-0000-4000-8000-000000000001, resourceVersion: "711", creationTimestamp: "2025-03-01T10:00:00Z", generation: 4, managedFields: [{manager: k3s, operation: Update, apiVersion: apps/v1, subresource: status, fieldsType: FieldsV1, fieldsV1: {"f:status": {}}}]}

@@ -1,4 +1,5 @@
 # Manifests that were written for k3s.
+# note: the PVCs request 4Gi
 # warning: troupe manifest k3s
 apiVersion: v1
 kind: PersistentVolumeClaim

@@ -1,4 +1,5 @@
 # Add-ons that the user installs get no warnings.
+# note: needs rancher.io/local-path
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata: {name: local-path}
@@ -83,3 +84,25 @@ spec:
     spec:
       containers: [{name: main, image: "web:1"}]
       runtimeClassName: nvidia
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: web}
+spec:
+  podSelector: {matchLabels: {app: web}}
+  ingress: [{from: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: traefik}}}]}]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: metallb}
+spec:
+  selector: {matchLabels: {app: metallb}}
+  template:
+    metadata: {labels: {app: metallb}}
+    spec:
+      containers: [{name: main, image: "metallb/controller:v0.15.2"}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: mqtt}
+spec: {type: LoadBalancer, ports: [{port: 1883}], loadBalancerClass: metallb.io/metallb}

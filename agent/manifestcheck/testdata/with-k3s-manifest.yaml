@@ -1,4 +1,5 @@
 # The test adds the objects of "troupe manifest k3s".
+# note: the PVCs request 2Gi
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: data}
@@ -66,3 +67,16 @@ metadata: {name: private, annotations: {traefik.ingress.kubernetes.io/router.mid
 spec:
   ingressClassName: traefik
   rules: [{host: private.example.org, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]
+---
+# warning: "plugin" is not supported
+apiVersion: traefik.io/v1alpha1
+kind: Middleware
+metadata: {name: countries, namespace: kube-public}
+spec: {plugin: {geoblock: {}}}
+---
+# warning: Middleware kube-public/countries
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: abroad, annotations: {traefik.ingress.kubernetes.io/router.middlewares: kube-public-countries@kubernetescrd}}
+spec:
+  rules: [{host: abroad.example.org, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: abroad, port: {number: 80}}}}]}}]

@@ -1,4 +1,5 @@
 # The classes and CRDs of k3s' add-ons, without the add-ons.
+# note: needs rancher.io/local-path
 # warning: delete the class
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
@@ -73,3 +74,10 @@ spec:
     metadata: {labels: {app: whoami}}
     spec:
       containers: [{name: main, image: "traefik/whoami"}]
+---
+# warning: has no class
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: classless}
+spec:
+  rules: [{host: classless.example.org, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: classless, port: {number: 80}}}}]}}]

@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
 	"github.com/troupe-sh/troupe/apiserver/reasons/view"
+	"github.com/troupe-sh/troupe/apiserver/rights"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
@@ -146,4 +147,16 @@ func policyNames(v view.View, i isolation) string {
 		return "NetworkPolicy " + names[0]
 	}
 	return "NetworkPolicies " + strings.Join(names, ", ")
+}
+
+// PoliciesBlockingProxy names the NetworkPolicies that keep another node's ingress proxy, which has the address proxy,
+// from an endpoint. It returns "" if the connection is allowed. It is for "troupe check", and authorizes nothing.
+func PoliciesBlockingProxy(state *journal.State, e graph.Endpoint, proxy netip.Addr) string {
+	var none view.Sources
+	v := view.New(view.Request{}, state, none, rights.Unrestricted())
+	i := isolationOf(v, e.Pod, networkingv1.PolicyTypeIngress)
+	if i.allows(e, peerMatcher(v, ingressnet.ProxyPod(ingressapi.HTTPPort), proxy.String())) {
+		return ""
+	}
+	return policyNames(v, i)
 }

@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/api/checkreport"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/manifestfiles"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/node"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 )
@@ -28,8 +30,8 @@ import (
 // exitFindings differs from 1, so that a script can tell a finding from a check that could not run.
 const exitFindings = 2
 
-// clusterFlags are the agent's flags that decide which addresses and ports the API accepts.
-var clusterFlags = []string{"pod-cidr", "service-cidr", "service-node-port-range"}
+// clusterFlags are the agent's flags that change the result.
+var clusterFlags = []string{"pod-cidr", "service-cidr", "service-node-port-range", "address-pool", "port", "cluster-domain", "load-balancer", "ingress", "network-policies", "config"}
 
 // NewCheck returns "troupe check".
 func NewCheck(streams genericiooptions.IOStreams) *cobra.Command {
@@ -40,7 +42,8 @@ func NewCheck(streams genericiooptions.IOStreams) *cobra.Command {
 		Short: "Report what Troupe would reject or ignore in manifests, without a cluster",
 		Long: templates.LongDesc(`
 			Apply manifests, or objects exported from another cluster, to a new cluster that exists only in
-			memory, and print the API server's errors and warnings. The order of the files does not matter.
+			memory, and print the API server's errors and warnings, what would fail afterwards, and the sum of
+			the storage requests. The order of the files does not matter.
 
 			The command needs no cluster, no root and no network. It runs trouped, which must be installed
 			in the same directory or on the PATH, so it works only on Linux.
@@ -53,6 +56,9 @@ func NewCheck(streams genericiooptions.IOStreams) *cobra.Command {
 
 			# Check manifests for k3s, together with the classes that they expect
 			troupe manifest k3s | troupe check -f - -f manifests/
+
+			# Check a repository with add-ons, for a cluster with an address pool
+			troupe check -R -f . --skip-unknown --address-pool 192.168.1.240-192.168.1.250
 
 			# Check a Helm chart
 			helm template shop ./chart --include-crds | troupe check -f -`),
@@ -86,6 +92,15 @@ func NewCheck(streams genericiooptions.IOStreams) *cobra.Command {
 	flags.String("pod-cidr", defaults.PodCIDR, "Pod range of the future cluster; with an IPv6 range after a comma for dual-stack")
 	flags.String("service-cidr", defaults.ServiceCIDR, "Service range of the future cluster; with an IPv6 range after a comma for dual-stack")
 	flags.String("service-node-port-range", defaults.NodePortRange, "Node port range of the future cluster")
+	flags.String("address-pool", "", "Floating addresses of the future cluster")
+	flags.Int("port", defaults.Port, "API port of the future cluster")
+	flags.String("cluster-domain", defaults.ClusterDomain, "DNS domain of the future cluster")
+	flags.Bool("load-balancer", defaults.LoadBalancer, "The future cluster uses the built-in load balancer")
+	flags.Bool("ingress", defaults.Ingress.Enabled, "The future cluster uses the built-in ingress")
+	flags.Bool("network-policies", defaults.NetworkPolicies, "The future cluster uses the built-in enforcement of NetworkPolicies")
+	flags.String("config", "", "Agent configuration file of a server of the future cluster; flags override it")
+	flags.Bool("skip-unknown", false, "Do not reject kinds whose CRD is not in the input, or files that are not manifests")
+	flags.Bool("server-side", false, `Check for "troupe apply --server-side"`)
 	return cmd
 }
 
@@ -96,19 +111,27 @@ func check(cmd *cobra.Command, files resource.FilenameOptions, stdin io.Reader) 
 	}
 	args := []string{checkreport.Command}
 	for _, name := range clusterFlags {
-		args = append(args, "--"+name+"="+cmdutil.GetFlagString(cmd, name))
+		if flag := cmd.Flag(name); flag.Changed { // a default would override the configuration file
+			args = append(args, "--"+name+"="+flag.Value.String())
+		}
 	}
 	trouped, err := node.AgentCommand(cmd.Context(), args...)
 	if err != nil {
 		return nil, fmt.Errorf("%w\n\"troupe check\" needs the API server in trouped. Run it on a host with Troupe's full package, "+
 			`or check against a cluster with "troupe apply --dry-run=server"`, err)
 	}
-	documents, findings, err := read(files, stdin)
+	texts, rest := manifestfiles.Read(cmd.Context(), files, stdin)
+	var skipped checkreport.Report
+	skipUnknown := cmdutil.GetFlagBool(cmd, "skip-unknown")
+	if skipUnknown {
+		texts = skipOtherFiles(texts, &skipped)
+	}
+	documents, findings, err := read(texts, rest)
 	if err != nil {
 		return nil, err
 	}
 	namespace := cmp.Or(cmdutil.GetFlagString(cmd, "namespace"), os.Getenv("TROUPE_NAMESPACE"))
-	request, err := json.Marshal(checkreport.Request{Namespace: namespace, Documents: documents})
+	request, err := json.Marshal(checkreport.Request{Namespace: namespace, Documents: documents, SkipUnknown: skipUnknown, ServerSide: cmdutil.GetFlagBool(cmd, "server-side")})
 	if err != nil {
 		return nil, err
 	}
@@ -127,6 +150,7 @@ func check(cmd *cobra.Command, files resource.FilenameOptions, stdin io.Reader) 
 	if err != nil {
 		return nil, fmt.Errorf("run %s: %w", trouped.Path, err)
 	}
-	report.Items = append(findings, report.Items...)
+	report.Items = slices.Concat(findings, report.Items, skipped.Items)
+	report.Notes = slices.Insert(report.Notes, 0, skipped.Notes...)
 	return report, nil
 }

@@ -4,17 +4,24 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/troupe-sh/troupe/api/checkreport"
 	"github.com/troupe-sh/troupe/internal/safetext"
 )
 
-// printReport prints the objects with findings, the notes and a summary.
+// printReport prints the objects with findings, the add-ons, the notes and a summary.
 func printReport(w io.Writer, report *checkreport.Report) error {
 	var b strings.Builder
+	addons := map[string][]checkreport.Item{}
 	for _, item := range report.Items {
+		if item.Addon != "" {
+			addons[item.Addon] = append(addons[item.Addon], item)
+			continue
+		}
 		if len(item.Errors)+len(item.Warnings) == 0 {
 			continue
 		}
@@ -31,6 +38,12 @@ func printReport(w io.Writer, report *checkreport.Report) error {
 		}
 		b.WriteString("\n")
 	}
+	for _, name := range slices.Sorted(maps.Keys(addons)) {
+		printAddon(&b, name, addons[name])
+	}
+	if slices.ContainsFunc(report.Items, func(i checkreport.Item) bool { return i.Addon != "" && i.Result == checkreport.Rejected }) {
+		b.WriteString("Note: if you install the add-ons separately, pass --skip-unknown\n")
+	}
 	for _, note := range report.Notes {
 		fmt.Fprintln(&b, "Note:", safetext.Line(note, safetext.MaxMessage))
 	}
@@ -40,4 +53,27 @@ func printReport(w io.Writer, report *checkreport.Report) error {
 	}
 	_, err := fmt.Fprintln(w, b.String())
 	return err
+}
+
+// printAddon prints one entry for an add-on's objects, with one line for each kind and version.
+func printAddon(b *strings.Builder, name string, items []checkreport.Item) {
+	sources := map[string][]string{} // by line
+	for _, item := range items {
+		line := "skipped: " + item.Kind
+		if len(item.Errors) > 0 {
+			line = "rejected: " + item.Errors[0]
+		} else if len(item.Warnings) > 0 {
+			line = "warning: " + item.Warnings[0]
+		}
+		sources[line] = append(sources[line], item.Source)
+	}
+	fmt.Fprintln(b, "Add-on", safetext.Line(name, safetext.MaxMessage))
+	for _, line := range slices.Sorted(maps.Keys(sources)) {
+		where := sources[line][0]
+		if n := len(sources[line]); n > 1 {
+			where = fmt.Sprintf("%d objects, the first in %s", n, where)
+		}
+		fmt.Fprintf(b, "  %s\n", safetext.Line(line+" ("+where+")", safetext.MaxMessage))
+	}
+	b.WriteString("\n")
 }

@@ -1,49 +1,35 @@
 package manifest
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
-	"io"
-	"io/fs"
-	"os"
+	"fmt"
+	"slices"
 	"strings"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	utilerrors "k8s.io/apimachinery/pkg/util/errors"
 	"k8s.io/cli-runtime/pkg/resource"
 
 	"github.com/troupe-sh/troupe/api/checkreport"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/manifestfiles"
 )
 
-// stdinSource is kubectl's name for standard input.
-const stdinSource = "STDIN"
-
-// read returns the objects in files, as "troupe apply" reads them. The findings are a rejected item for
-// each document that is not an object, and a warned one for each file that repeats a key.
-func read(files resource.FilenameOptions, stdin io.Reader) (documents []checkreport.Document, findings []checkreport.Item, err error) {
+// read returns the objects in the results of [manifestfiles.Read], as "troupe apply" parses them. The findings are a
+// rejected item for each document that is not an object, and a warned one for each file that repeats a key.
+func read(files []manifestfiles.File, rest resource.FilenameOptions) (documents []checkreport.Document, findings []checkreport.Item, err error) {
 	builder := resource.NewLocalBuilder().Unstructured().Schema(typeValidator{}).ContinueOnError()
-	piped := map[string][]byte{} // a pipe can be read only once, and repeatedKeyFindings needs its text too
-	names := files.Filenames
-	files.Filenames = nil
-	for _, name := range names {
-		source, text, err := readPipe(name, stdin)
-		switch {
-		case err != nil:
-			return nil, nil, err
-		case source == "":
-			files.Filenames = append(files.Filenames, name)
-		default:
-			piped[source] = text
-			decoder := unicode.BOMOverride(unicode.UTF8.NewDecoder()) // also accepts UTF-16 with a byte order mark
-			builder.Stream(transform.NewReader(bytes.NewReader(text), decoder), source)
+	builder.Stream(strings.NewReader(""), "") // without any input, the builder would ask for arguments
+	for _, f := range files {
+		if f.Err != nil {
+			findings = append(findings, checkreport.Item{Result: checkreport.Rejected, Errors: []string{fmt.Sprintf("error reading %s: %v", f.Name, f.Err)}})
+		} else {
+			f.AddTo(builder)
 		}
 	}
 	const enforceNamespace = false
-	result := builder.FilenameParam(enforceNamespace, &files).Flatten().Do()
+	result := builder.FilenameParam(enforceNamespace, &rest).Flatten().Do()
 	if err := result.Err(); err != nil {
 		return nil, nil, err
 	}
@@ -69,20 +55,15 @@ func read(files resource.FilenameOptions, stdin io.Reader) (documents []checkrep
 	if len(documents)+len(findings) == 0 {
 		return nil, nil, errors.New("the input has no objects: check the path, and add -R for subdirectories")
 	}
-	return documents, append(findings, repeatedKeyFindings(documents, piped)...), nil
-}
-
-// readPipe returns the text of standard input or of a pipe. For any other name, source is empty.
-func readPipe(name string, stdin io.Reader) (source string, text []byte, err error) {
-	if name == "-" {
-		text, err = io.ReadAll(stdin)
-		return stdinSource, text, err
+	for _, f := range files {
+		if !slices.ContainsFunc(documents, func(d checkreport.Document) bool { return d.Source == f.Name }) {
+			continue
+		}
+		if warnings := repeatedKeys(f.Text); len(warnings) > 0 {
+			findings = append(findings, checkreport.Item{Source: f.Name, Result: checkreport.Warned, Warnings: warnings})
+		}
 	}
-	if info, err := os.Stat(name); err != nil || info.Mode().Type() != fs.ModeNamedPipe {
-		return "", nil, nil // the builder reports a missing file
-	}
-	text, err = os.ReadFile(name)
-	return name, text, err
+	return documents, findings, nil
 }
 
 // typeValidator rejects a document without a type. The decoder's own error would quote the document, which can be a secret.
@@ -92,7 +73,7 @@ type typeValidator struct{}
 func (v typeValidator) ValidateBytes(data []byte) error {
 	var t metav1.TypeMeta
 	if json.Unmarshal(data, &t) != nil || t.APIVersion == "" || t.Kind == "" {
-		return errors.New("a document has no apiVersion or no kind: add them, or keep files that are not manifests elsewhere")
+		return errors.New("a document has no apiVersion or no kind: add them, or pass --skip-unknown if the file is not a manifest")
 	}
 	if t.Kind != "List" {
 		return nil

@@ -3,6 +3,8 @@ package manifest
 import (
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,6 +16,7 @@ import (
 	"k8s.io/cli-runtime/pkg/resource"
 
 	"github.com/troupe-sh/troupe/api/checkreport"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/manifestfiles"
 )
 
 // list has three objects: the two items of a List and, after an empty document, a Namespace.
@@ -37,7 +40,7 @@ func readText(t *testing.T, file, text string) ([]checkreport.Document, []checkr
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return read(resource.FilenameOptions{Filenames: []string{filepath.Dir(file)}}, nil)
+	return read(manifestfiles.Read(t.Context(), resource.FilenameOptions{Filenames: []string{filepath.Dir(file)}}, nil))
 }
 
 // variants returns text as different editors save it.
@@ -129,10 +132,10 @@ data: {a: x, "a": z}
 		}
 		documents, findings, err := readText(t, file, text)
 		check(file, documents, findings, err)
-		documents, findings, err = read(resource.FilenameOptions{Filenames: []string{"-"}}, strings.NewReader(text))
-		check(stdinSource, documents, findings, err)
+		documents, findings, err = read(manifestfiles.Read(t.Context(), resource.FilenameOptions{Filenames: []string{"-"}}, strings.NewReader(text)))
+		check(manifestfiles.Stdin, documents, findings, err)
 		pipe := pipeWith(t, text)
-		documents, findings, err = read(resource.FilenameOptions{Filenames: []string{pipe}}, nil)
+		documents, findings, err = read(manifestfiles.Read(t.Context(), resource.FilenameOptions{Filenames: []string{pipe}}, nil))
 		check(pipe, documents, findings, err)
 	}
 }
@@ -147,7 +150,82 @@ func TestNoInputIsAnError(t *testing.T) {
 	if _, _, err := readText(t, filepath.Join(t.TempDir(), "empty.yaml"), "# nothing\n"); err == nil {
 		t.Error("an empty file passes")
 	}
-	if _, _, err := read(resource.FilenameOptions{Filenames: []string{filepath.Join(t.TempDir(), "missing")}}, nil); err == nil {
+	if _, _, err := read(manifestfiles.Read(t.Context(), resource.FilenameOptions{Filenames: []string{filepath.Join(t.TempDir(), "missing")}}, nil)); err == nil {
 		t.Error("a missing file passes")
+	}
+}
+
+// Latin-1 and CR-only line ends are errors where they would change a value or hide a document, and otherwise harmless.
+func TestTextThatWouldBeMisreadIsRejected(t *testing.T) {
+	const one = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n"
+	crOnly := strings.NewReplacer("\n", "\r").Replace
+	for text, want := range map[string]string{
+		one + "data: {a: gr\xfc\xdf}\n":                                          "line 4 is not valid UTF-8",
+		`{"apiVersion": "v1", "kind": "ConfigMap", "data": {"a": "` + "\xfc\"}}": "line 1 is not valid UTF-8",
+		crOnly(one + "---\n" + one):                                              "carriage return",
+		crOnly("--- # first\n" + one):                                            "carriage return",
+		one + "# gr\xfc\xdf\n":                                                   "",
+		one + "data: {a: \ufffd}\n":                                              "",
+		crOnly(one):                                                              "",
+	} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, text) }))
+		t.Cleanup(server.Close)
+		for _, name := range []string{"-", pipeWith(t, text), server.URL} {
+			documents, findings, err := read(manifestfiles.Read(t.Context(), resource.FilenameOptions{Filenames: []string{name}}, strings.NewReader(text)))
+			accepted := len(documents) == 1 && len(findings) == 0
+			if err != nil || accepted != (want == "") || !strings.Contains(fmt.Sprint(findings), want) {
+				t.Errorf("%q from %s: %d documents, %v, %v; want the error %q", text, name, len(documents), findings, err, want)
+			}
+		}
+	}
+}
+
+// --skip-unknown skips other tools' files, but must not hide a manifest with a mistake.
+func TestOnlyFilesThatAreNotManifestsAreSkipped(t *testing.T) {
+	const object = "apiVersion: v1\nkind: Secret\nmetadata: {name: a}\n"
+	var files []manifestfiles.File
+	for name, text := range map[string]string{
+		"playbook.yml":                "- hosts: all\n",
+		"tsconfig.json":               "{ // a comment\n",
+		"chart/Chart.yaml":            "apiVersion: v2\nname: shop\n",
+		"chart/values.yaml":           "kind: DaemonSet\n",
+		"chart/templates/secret.yaml": object + "{{ end }}\n",
+		"app/kustomization.yaml":      "patches: [{path: patch.yaml}]\n",
+		"app/patch.yaml":              object,
+		"encrypted.yaml":              object + "sops: {mac: x}\n",
+		"keep-good.yaml":              object,
+		"keep-misspelled.yaml":        strings.ToLower(object),
+		"keep-syntax-error.yaml":      object + "\tdata: {}\n",
+		"keep-stray-document.yaml":    "replicas: 2\n---\n" + object,
+	} {
+		files = append(files, manifestfiles.File{Name: filepath.FromSlash(name), Text: []byte(text)})
+	}
+	var report checkreport.Report
+	kept := skipOtherFiles(files, &report)
+	for _, f := range kept {
+		if !strings.HasPrefix(f.Name, "keep-") {
+			t.Errorf("%s was not skipped", f.Name)
+		}
+	}
+	if len(kept) != 4 || report.Count(checkreport.Skipped) != 8 || len(report.Notes) != 4 {
+		t.Errorf("want 8 skipped files, and a note for each of 4 reasons: %+v", report)
+	}
+}
+
+func TestAnAddonIsPrintedOnce(t *testing.T) {
+	item := func(kind, source string) checkreport.Item {
+		return checkreport.Item{Kind: kind, Source: source, Addon: "fluxcd.io", Result: checkreport.Rejected, Errors: []string{"no " + kind}}
+	}
+	const want = `Add-on fluxcd.io
+  rejected: no Alert (b.yaml)
+  rejected: no HelmRelease (2 objects, the first in a.yaml)
+
+Note: if you install the add-ons separately, pass --skip-unknown
+0 accepted, 0 with warnings, 3 rejected
+`
+	var got strings.Builder
+	err := printReport(&got, &checkreport.Report{Items: []checkreport.Item{item("HelmRelease", "a.yaml"), item("Alert", "b.yaml"), item("HelmRelease", "c.yaml")}})
+	if d := cmp.Diff(want, got.String()); d != "" || err != nil {
+		t.Errorf("%v\n%s", err, d)
 	}
 }
