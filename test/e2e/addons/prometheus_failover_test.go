@@ -77,6 +77,7 @@ func TestPrometheusSurvivesTheLossOfServers(t *testing.T) {
 			await(`count(troupe_build_info) == %d and count(machine_memory_bytes) == %[1]d and count(%s) == %d`, len(c.Hosts)-down, agentDown, down)
 			// While there is quorum, the metrics about API objects must still list all four Nodes, without duplicates.
 			if down == 1 {
+				// Only "up" keeps the label via. Metrics about objects also lack their target's label node.
 				await(`count(kube_node_info{via=""}) == 4 and count(kube_namespace_created{namespace="default", node=""}) == 1`)
 			}
 		}

@@ -64,6 +64,7 @@ func TestTheIngressKeepsAndSharesAPinnedAddress(t *testing.T) {
 			t.Errorf("%+v: got exit code %d and %q", step, code, stderr)
 		}
 	}
+	// The API moves to the pool's next address. holder waits until exactly one node answers ARP requests for it.
 	s.holder(pinned.Next())
 	s.waitForAPI(s.kubeconfig(server, pinned.Next()))
 
@@ -85,6 +86,8 @@ func TestTheIngressKeepsAndSharesAPinnedAddress(t *testing.T) {
 			return nil
 		})
 	}
+	// The worker's proxy reaches the hostNetwork pod on m1 from the worker's host address. m1's own proxy connects from
+	// the first address of m1's pod CIDR.
 	s.moveAddressesTo(worker, pinned)
 	wantBothServed(worker.Addr)
 

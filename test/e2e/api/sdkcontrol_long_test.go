@@ -165,6 +165,7 @@ func TestSDKControlsTheCluster(t *testing.T) {
 // conflicts because no operation is running.
 func checkSDKVolumes(t *testing.T, h *lab.Host) {
 	c := e2e.DialSDK(t, h)
+	// Volume operations must ignore this idempotency key, which can identify only a single write.
 	ctx := sdk.WithID(sdkContext(t), "not-for-volumes")
 	const claim = "data-db-0"
 	requireError(t, errorFrom(c.RestoreVolume(ctx, "team", claim, sdk.RestoreOptions{})), sdk.ErrNotFound)

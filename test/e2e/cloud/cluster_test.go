@@ -124,6 +124,7 @@ func TestNodeSettingsInEveryRole(t *testing.T) {
 	addNode(c, "server", "server", settings(2)...)
 	worker := c.Host("worker")
 	c.Invite(worker, "node")
+	// As with kubelet, a node cannot set its own role label. The taint lacks an effect, and the file does not exist.
 	for _, invalid := range [][]string{
 		{"--node-label=node-role.kubernetes.io/worker="},
 		{"--node-taint=gpu"},
@@ -153,7 +154,7 @@ func TestNodeSettingsInEveryRole(t *testing.T) {
 	restart(worker, 3, settings(4)...)
 	waitGet(t, founder, "node/worker", identityPath, "fake://4 z4 [t3]")
 	waitGet(t, founder, "node/worker", addresses, fmt.Sprintf("InternalIP=%s ExternalIP=203.0.113.4 Hostname=worker", worker.Addr))
-	// A provider ID cannot change once it is set.
+	// A provider ID cannot change once it is set. Without their flags, the external IP is removed, but the label stays.
 	restart(worker, 4, "--provider-id=fake://5")
 	waitGet(t, founder, "node/worker", addresses, fmt.Sprintf("InternalIP=%s Hostname=worker", worker.Addr))
 	waitGet(t, founder, "node/worker", identityPath, "fake://4 z4 [t3]")

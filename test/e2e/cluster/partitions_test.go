@@ -389,6 +389,7 @@ func (c *fixture) serverWithoutQuorum() {
 func (c *fixture) manyNodesUnreachable() {
 	t, servers := c.t, c.Hosts[:3]
 	leader := c.Leader(servers[0])
+	// "Many" is at least three nodes, and more than a third of all. Evictions are then suspended for five minutes.
 	cut := []*lab.Host{without(servers, leader)[0], c.Hosts[3], c.Hosts[4]}
 	leader.Troupe("patch", "deployment", "web", "-p",
 		`{"spec":{"template":{"spec":{"tolerations":[{"key":"node.kubernetes.io/unreachable","operator":"Exists","effect":"NoExecute","tolerationSeconds":0}]}}}}`)

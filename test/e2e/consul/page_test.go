@@ -47,6 +47,7 @@ func TestJoiningWithConsul(t *testing.T) {
 	f := newFixture(t, e2e.NewCluster(t))
 	server, worker, other := f.hostWithConsul("m1"), f.Host("w1"), f.hostWithConsul("w2")
 	up(t, server)
+	// WaitForMembers waits until exactly the given hosts have a passing registration in Consul.
 	f.consul.WaitForMembers(t, server)
 
 	t.Log("each rule of the policy is needed")

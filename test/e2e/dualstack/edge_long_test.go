@@ -136,6 +136,7 @@ func TestDNSAndTheIngressInBothFamilies(t *testing.T) {
 
 	t.Log("the ingress's own Service")
 	inCluster := netip.AddrPortFrom(clusterIP(clusternet.IPv6, "kube-system", "troupe-ingress"), 80)
+	// The zero address accepts any source, so this checks only that the pod gets a response.
 	e2e.WaitSource(t, "a pod", h.InPod(pod.UID), inCluster, netip.Addr{})
 
 	t.Log("LoadBalancers without a pool")
@@ -211,6 +212,7 @@ func TestFloatingAddressesInBothFamilies(t *testing.T) {
 		return err
 	})
 
+	// The label keeps all addresses except the API's off the server, so a worker holds them.
 	server.Troupe("label", "node", server.Name, "node.kubernetes.io/exclude-from-external-load-balancers=")
 	server.TroupeIn(strings.Replace(e2e.WebManifest(1, "troupe-test"), "      containers:", "      nodeName: "+server.Name+"\n      containers:", 1)+
 		webServiceManifest("public", "type: LoadBalancer, ipFamilyPolicy: RequireDualStack, loadBalancerIP: 'fd77:77::1:f00d'"), "apply", "-f", "-")

@@ -123,6 +123,8 @@ func TestPartialFailures(t *testing.T) {
 		s.checkWhy(leader, follower, "receives no changes")
 	})
 
+	// A leader that gets no heartbeats from the other servers, although Raft reaches them, suspects its own network. It
+	// marks no node for five minutes, so all stay Ready, even though their pods are killed.
 	run("all nodes drop heartbeats", func(t *testing.T, leader, _ *node) {
 		before := s.containers()
 		for _, n := range s.nodes {

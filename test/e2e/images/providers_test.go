@@ -62,6 +62,7 @@ func TestCredentialProviders(t *testing.T) {
 			return nil
 		})
 	}
+	// One namespace can run four pulls on a node at a time. Waiting for a plugin must not occupy those slots.
 	for i := range 5 { // more than a namespace's pull slots
 		e2e.PushImage(t, registry, fmt.Sprint("app:", i), "troupe-test")
 		run(fmt.Sprint("slow", i), fmt.Sprint("slow.test/app:", i))

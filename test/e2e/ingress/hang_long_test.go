@@ -38,6 +38,7 @@ func TestWhyReportsRequestsThatStillHang(t *testing.T) {
 	defer visits.Wait()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+	// A rule counts as hanging once at least three requests, and 60% of all, have had no response for 20 s.
 	for range 3 {
 		request, err := http.NewRequestWithContext(ctx, http.MethodGet, page, nil)
 		if err != nil {

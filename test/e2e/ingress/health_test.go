@@ -37,6 +37,7 @@ func TestWhyJudgesAnIngressByItsOutcome(t *testing.T) {
 	}
 	causeErrors := func() {
 		v.wait(t, site+"/set?path=/cart&code=503", "200 OK")
+		// A problem needs at least three failed requests, and a failure rate of 20%.
 		for range 5 {
 			v.wait(t, site+"/cart", "503")
 		}

@@ -57,7 +57,7 @@ func checkMiddlewareAndLimit(t *testing.T, server *lab.Host, viaWorker visitor) 
 		t.Errorf("a Middleware that would give a token to another namespace: exit code %d, %s", code, stderr)
 	}
 
-	// Each of these short patterns compiles to a large regular expression.
+	// a{900} counts as 2 × 900 instructions. Thirty of them make 54,000, and a namespace's limit is 50,000.
 	large := []string{"create", "ingress", "large", "--annotation=nginx.ingress.kubernetes.io/use-regex=true"}
 	for range 30 {
 		large = append(large, "--rule=large.example.org/a{900}*=shop:80")

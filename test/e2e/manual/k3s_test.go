@@ -69,6 +69,8 @@ echo 'Welcome to the shop' >storage/pvc-5f0c1e52_shop_data/public/index.html`); 
 	for _, s := range steps {
 		s.Run(t, func() (string, error) { return sh.run(t.Context(), s.Commands) })
 	}
+	// data and uploads are the local-path volumes. The guide imports them into new volumes on their old nodes. It keeps
+	// the PersistentVolumes of media (NFS) and photos (static), and sets their reclaim policy to Retain.
 	const columns = "custom-columns=:.spec.claimRef.name,:.status.phase,:.spec.persistentVolumeReclaimPolicy,:.spec.nodeAffinity..values[0],:.spec.nfs.path"
 	const want = `data    Bound Delete m1     <none>
 		media   Bound Retain <none> /export/shop-media
@@ -100,6 +102,7 @@ func TestCheckExitCodes(t *testing.T) {
 		code              int
 	}{
 		{good, "--warnings-as-errors", "1 accepted", 0},
+		// Troupe has no CoreDNS, so the check warns that k3s's ConfigMap coredns-custom has no effect.
 		{warned, "-R", "1 with warnings", 0},
 		{warned, "--warnings-as-errors", "1 with warnings", 2},
 		{good + "---\nreplicas: 2\n", "-R", "1 accepted, 0 with warnings, 1 rejected", 2},

@@ -26,6 +26,7 @@ func TestDoctorAndWhyNameOnlyTheRulesThatWin(t *testing.T) {
 		p.Install(h, setup)
 		defer p.Remove(h, setup)
 	}
+	// The node must still reach the Service. The zero address accepts any source.
 	e2e.WaitSource(t, "the node", h.In, netip.MustParseAddrPort(svc.Spec.ClusterIP+":80"), netip.Addr{})
 	expectDoctor := func(want string) {
 		t.Helper()

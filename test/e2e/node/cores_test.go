@@ -23,7 +23,7 @@ func TestAGuaranteedPodHasItsCoresForItself(t *testing.T) {
 		t.Helper()
 		e2e.WaitOutput(t, h, fmt.Sprintf("<%d>", cores), "exec", pod, "--", "sh", "-c", `echo "<$(nproc)>"`)
 	}
-	// The first core is always shared, so the allocatable CPU is 100m below the capacity.
+	// The agent withholds 100m from the allocatable CPU, so that pods with whole cores cannot take the last shared one.
 	e2e.WaitOutput(t, h, fmt.Sprintf("%dm", all*1000-100), "get", "node", h.Name, "-o", "jsonpath={.status.allocatable.cpu}")
 	h.TroupeIn(e2e.ShellPodManifest("other", "true", ""), "apply", "-f", "-")
 	waitCores("other", all)

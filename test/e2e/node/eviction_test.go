@@ -30,6 +30,7 @@ func TestPodsThatUseTooMuchAreEvicted(t *testing.T) {
 	before := e2e.Identities(e2e.WaitReady(t, h, "modest", 1))
 	// The node has 1000 PIDs and 500 MiB. 950 processes and 420 MiB cross the eviction thresholds, but not those
 	// limits. "troupe-test memory" allocates that much, prints "took N bytes", and holds it.
+	// The thresholds are 5% free PIDs and 100 MiB of free memory.
 	for _, c := range []struct{ name, script, fields, message string }{
 		{"writes", "head -c 9000000 /dev/zero >/file", "resources: {limits: {ephemeral-storage: 5Mi}}", "exceeds the total limit of containers 5Mi"},
 		{"forks", "for i in $(seq 950); do sleep 600 & done; wait", "", "The node was low on resource: pids."},

@@ -80,6 +80,7 @@ func (c *cluster) lanNodes() []*node { return []*node{c.server, c.worker} }
 
 // newCluster creates the nodes' hosts, without starting their agents.
 func newCluster(t *testing.T, mode reachability.Mode) *cluster {
+	// Wait until the test host has CPU capacity, and reserve it for two agents.
 	lab.Admit(t, 2)
 	c := &cluster{t: t, mode: mode, lan: lab.NewInternet(t).EnableIPv6()}
 	c.site = c.lan.NewSite().EnableIPv6()

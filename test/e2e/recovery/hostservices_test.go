@@ -26,6 +26,7 @@ func TestAHostServiceWaitsForItsPort(t *testing.T) {
 	}
 	defer squatter.Close()
 	h.Up()
+	// LastFailure keeps the port conflict even after the listener has recovered.
 	waitListenerState := func(state string) {
 		t.Helper()
 		lab.Eventually(t, e2e.Timeout, "the kubelet API is "+state, func() error {

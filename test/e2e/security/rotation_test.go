@@ -103,6 +103,7 @@ func stolenAdmin(t *testing.T, h *lab.Host) []tls.Certificate {
 	if err := errors.Join(err, keyErr); err != nil {
 		t.Fatal(err)
 	}
+	// A lifetime of 0 selects the default.
 	c, err := ca.User("thief", []string{pki.MastersGroup}, key.Public(), 0, time.Now())
 	if err != nil {
 		t.Fatal(err)

@@ -123,6 +123,7 @@ func TestThreeSites(t *testing.T) {
 	if path := waitPath(t, vps, "home2", "home", "direct"); path.Endpoint != "192.168.1.2:51820" || path.RoundTrip == nil || path.HandshakeAge == nil {
 		t.Errorf("the path between neighbours is %v", path)
 	}
+	// Both public nodes could relay between the sites, but a worker is preferred to a server.
 	waitPath(t, vps, "home", "office", "via relay")
 	// Each node gets a pod with the label app=peer. plainTextPackets counts the packets on the switches in which those
 	// pods' traffic is readable (sites_test.go).

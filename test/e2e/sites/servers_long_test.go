@@ -46,6 +46,7 @@ func TestAServerLearnsOfALeaderThatJoinedWhileItWasDown(t *testing.T) {
 // the usual few seconds must neither move its pods nor kill its at-most-once pod.
 func TestAnOutageOfASiteEvictsNothing(t *testing.T) {
 	t.Parallel()
+	// For such a node, both the eviction timeout and the lease default to 90 s.
 	const outage = 30 * time.Second
 	n := newNetwork(t, "failure: {election: 2s}")
 	n.containerd = lab.StartContainerd(t)

@@ -47,6 +47,7 @@ type network struct {
 }
 
 func newNetwork(t *testing.T, settings string) *network {
+	// Wait until the test host has CPU capacity, and reserve it for three agents.
 	lab.Admit(t, 3)
 	return &network{t: t, internet: lab.NewInternet(t), settings: settings, hosts: map[string]*lab.Host{}}
 }
@@ -88,6 +89,7 @@ func waitPath(t *testing.T, server *lab.Host, a, b, want string) (path *messages
 	t.Helper()
 	client := e2e.DialSDK(t, server)
 	lab.Eventually(t, e2e.Timeout, fmt.Sprintf("the path between %s and %s is %s", a, b, want), func() error {
+		// With true, the status includes each node's paths.
 		status, err := client.Mesh(t.Context(), true)
 		agreeing := 0
 		for _, n := range status.GetNodes() {

@@ -179,6 +179,7 @@ func restrictionsApply(t *testing.T, s site) {
 	if out, stderr, code := s.server.TryTroupe("", "exec", "visitor", "--", "timeout", "4", "wget", "-qO-", "http://vault:8082/"); code == 0 {
 		t.Errorf("a held connection bypassed the NetworkPolicy: %s%s", out, stderr)
 	}
+	// Unlike a client outside the source ranges, a client that a NetworkPolicy blocks still wakes the workload.
 	e2e.WaitOutput(t, s.server, "vault", wakes...)
 	s.server.Troupe("label", "pod", "visitor", "trusted=true")
 	vault.waitAsleep(t, s.server)

@@ -116,6 +116,8 @@ func TestDockerCompatibilityAnnotations(t *testing.T) {
 		s.waitPodOutput(started.Status.PodIP, "app", "cat /tmp/lookup")
 	})
 	s.subtest("only built-in volumes are filled", func(s volumeHost) {
+		// The device node /seed/null is not copied. The hostPath volume at /home stays empty, so the shell prints the
+		// pattern unexpanded.
 		s.waitPodOutput("/seed 1000:1001 750 /seed/file 1000:7 640 /absent 0:0 755", "app", "stat -c '%n %u:%g %a' /seed /seed/* /absent")
 		s.waitPodOutput("/home/*", "app", "echo /home/*")
 	})

@@ -114,6 +114,7 @@ func TestStaticAndCSIVolumes(t *testing.T) {
 	}
 	s.Troupe("delete", "pod", "csi")
 	s.waitOutput("No resources", "get", "volumeattachments")
+	// The remaining directory belongs to the pod block, which still uses its volume.
 	if left, err := os.ReadDir(filepath.Join(m2.KubeletDir(), "pods")); len(left) != 1 || err != nil {
 		t.Errorf("pod directories = %v (%v), want one", left, err)
 	}

@@ -91,6 +91,7 @@ func (s volumeHost) reportsBackups(dir string) {
 	if err := os.Rename(dir, dir+".away"); err != nil {
 		s.t.Fatal(err)
 	}
+	// The empty text accepts any error message.
 	s.expectFailure("", "volume", "backup", keeperClaim)
 	metric("troupe_volume_backup_failing" + labels + "1")
 	s.t.Log(s.Troupe("why", "pvc", keeperClaim))
@@ -103,6 +104,7 @@ func (s volumeHost) reportsBackups(dir string) {
 	s.waitOutputLacks("keeper", "why")
 
 	s.Troupe("annotate", "pvc", keeperClaim, "troupe.sh/copy-schedule=@every 1m") // there is no other node
+	// A standby copy without a usable node is overdue immediately, whatever its schedule.
 	metric("troupe_volume_standby_overdue" + labels + "1")
 	s.Troupe("annotate", "pvc", keeperClaim, "troupe.sh/copy-schedule-")
 }

@@ -110,6 +110,7 @@ func TestImportAndExport(t *testing.T) {
 	s.apply(claim("data", "16Mi"))
 	s.subtest("a pending PVC gets no pod until an import succeeds", func(s volumeHost) {
 		s.expectFailure(`"nowhere" is not a Ready node`, "volume", "import", "data", source, "--size", "32Mi", "--to", "nowhere")
+		// --size expands an existing PVC, which Kubernetes allows only once the PVC is bound.
 		s.expectFailure("cannot expand PVC default/data", "volume", "import", "data", source, "--size", "32Mi")
 		if volumes := s.Troupe("get", "pv", "-o", "name"); strings.TrimSpace(volumes) != "" {
 			s.t.Errorf("a refused import has created %s", volumes)
@@ -130,6 +131,8 @@ func TestImportAndExport(t *testing.T) {
 	s.subtest("too many files", func(s volumeHost) {
 		many := s.t.TempDir()
 		s.Exec("sh", "-c", `cd "$0" && seq 1100 | xargs touch`, many)
+		// The root directory counts too. 1101 files need over 17 MiB, and the advice adds a tenth and rounds up. The
+		// file system's own inodes push that past 19 MiB.
 		const advice = "the source has 1101: import again with --size 20Mi"
 		s.expectFailure(advice, "volume", "import", "many", many, "--size", "16Mi")
 		archive := filepath.Join(s.t.TempDir(), "many.tar")
@@ -164,6 +167,7 @@ func TestImportAndExport(t *testing.T) {
 	})
 	s.subtest("tenants", func(s volumeHost) {
 		edit, view, file := s.credential("editor", "edit"), s.credential("viewer", "view"), filepath.Join(s.t.TempDir(), "data.tgz")
+		// Access to a volume's data needs the permission to create pods, because such a user could mount it anyway.
 		s.expectFailure("cannot create pods", append(view, "volume", "export", "data", file)...)
 		s.expectFailure("cannot update persistentvolumeclaims", append(view, "volume", "import", "data", source, "--replace")...)
 		s.expectFailure("forbidden", append(edit, "-n", "kube-system", "volume", "export", "data", file)...)

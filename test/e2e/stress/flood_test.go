@@ -108,6 +108,7 @@ func TestAFloodOfLogs(t *testing.T) {
 	e2e.WaitPod(t, h, "slow", "runs", e2e.IsReady)
 	const lines, width = 1_050_000, 1023 // and a line break: over 1 GB
 	flood := e2e.PodManifest("flood", "troupe-test", []string{"count", "--rate", "0", "--to", strconv.Itoa(lines), "--width", strconv.Itoa(width)}, "restartPolicy: Never")
+	// A container's output is read at 2 MiB a second, plus 50 MiB a second for each core that it requests.
 	flood = strings.Replace(flood, "name: c,", "name: c, resources: {requests: {cpu: 200m}},", 1) // for 12 MiB a second
 	h.TroupeIn(flood, "apply", "-f", "-")
 	const bound = 6 * 10 << 20 // five files of 10 MiB, and one that is being rotated

@@ -89,7 +89,7 @@ func TestTheImageCatalogMigrates(t *testing.T) {
 	install(worker, current)
 	waitCatalog(2, 2)
 
-	// The copy is emptied when the catalog outgrows the annotation.
+	// The annotation holds at most 500 images. The copy is emptied when the catalog outgrows that.
 	push("many", 500)
 	waitCatalog(502, 0)
 	push("beyond", 1)

@@ -100,8 +100,8 @@ func TestADeploymentIsRolledOut(t *testing.T) {
 	if out, output, code := h.TryTroupe("", "rollout", "status", web, "--timeout=3m"); code == 0 || !strings.Contains(output, "exceeded its progress deadline") {
 		t.Errorf("a broken image: code %d: %s%s", code, out, output)
 	}
-	// The stalled rollout keeps 75% of the replicas available. Scaling to 8 adds a surge of 2, and divides those
-	// 10 pods proportionally.
+	// With the default 25% for maxUnavailable and maxSurge, the rollout of 4 replicas stalls at 3 working and 2 broken
+	// pods. Scaling to 8 allows 10 pods, which are divided in the same ratio: 6 and 4.
 	waitImages(t, h, selector, map[string]int{newer: 3, "nosuch:1": 0})
 	h.Troupe("scale", web, "--replicas=8")
 	waitImages(t, h, selector, map[string]int{newer: 6, "nosuch:1": 0})

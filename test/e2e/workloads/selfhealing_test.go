@@ -162,6 +162,7 @@ func checkDeletedLogPermissions(t *testing.T, h *lab.Host, pod string) {
 	h.Troupe("create", "rolebinding", "pods", "--role=pods", "--user=no-logs")
 	h.Troupe("create", "rolebinding", "view", "--clusterrole=view", "--user=viewer")
 	expectContains(t, "the log for a user with view", h.Troupe("logs", pod, "--as=viewer"), "greeting one")
+	// If a deleted pod's log is forbidden, the CLI prints the error of its first lookup: the pod is not found.
 	for _, args := range [][]string{{"logs", pod, "--as=no-logs"}, {"logs", "never-existed"}, {"get", "--raw", "/api/v1/namespaces/default/pods/" + pod + "/log"}} {
 		if out, stderr, code := h.TryTroupe("", args...); code != 1 || !strings.Contains(stderr, "not found") {
 			t.Errorf("%v exited with %d: %s%s", args, code, out, stderr)
