@@ -25,6 +25,7 @@ import (
 // feature, which keeps older agents out. A node whose version lacks a Troupe release counts as old. An annotation of
 // kube-system lists the enabled features. hostUsers needs userNamespaces, and a read-only backup repository needs
 // repositoryOptions. CARotation is requested only in dry runs, so it is never enabled.
+// The annotation troupe.sh/dns-aliases needs dockerCompat.
 func TestFeaturesWaitForEveryNode(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem}})

@@ -118,7 +118,7 @@ func TestAPatchThatDoublesItselfIsRefused(t *testing.T) {
 }
 
 // The cost of a patch grows with its depth times its size, so only the combination is rejected. Braces inside a string
-// do not count as nesting. The limit of the product is 64 MiB (maxCopied), and 1000 levels of 100 kB come to 100 MB.
+// do not count as nesting. Depth times size can be 64 MiB (maxCopied), and 1000 levels of 100 kB come to 100 MB.
 func TestADeepAndLargePatchIsRejected(t *testing.T) {
 	s := startAPIServer(t)
 	s.Must(configMap("a"))

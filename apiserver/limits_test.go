@@ -18,7 +18,7 @@ import (
 )
 
 // As in Kubernetes' API Priority and Fairness, a request in progress holds a seat. A tenant is a user, or all
-// ServiceAccounts of a namespace. It can take half of the seats that the others leave free.
+// ServiceAccounts of a namespace. It can take half of the seats that the others leave free, rounded up.
 
 // Requests of each kind that every authenticated user is authorized for.
 const (

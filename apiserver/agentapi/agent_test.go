@@ -236,6 +236,7 @@ func TestActorsAreSelected(t *testing.T) {
 			t.Errorf("%q: %q, %v; want %q", match, got, err, want)
 		}
 	}
+	// Hottest selects the top actor for each of several measures, and ignores values of zero.
 	found, err := c.FindActors(t.Context(), &messages.ListActors{Hottest: 1})
 	if err != nil || len(found) != 2 { // the longest mailbox and the one restarted
 		t.Errorf("hottest: %v, %v", found, err)

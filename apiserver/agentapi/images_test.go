@@ -31,6 +31,7 @@ func (c *recordingCatalog) CopiesDeleted() { c.calls = append(c.calls, "deleted"
 
 // Pulling or removing an image normally also withdraws that name from the cluster's catalog of pushed images. A call
 // that names a node in its metadata changes only that node's copy.
+// The pull and the removal each end with "deleted", which tells the catalog that local copies may have changed.
 func TestACallForOneNodeWithdrawsNoClusterImage(t *testing.T) {
 	for node, want := range map[string][]string{"": {"withdraw name", "deleted", "withdraw", "deleted"}, "n1": {"deleted", "deleted"}} {
 		catalog, runtime := &recordingCatalog{}, fake.New(fake.Options{})

@@ -291,6 +291,8 @@ func TestAMissingRecordOfConnectionsIsNoted(t *testing.T) {
 	s.expectAdvice(t, s.app, "unknown connections", false)
 }
 
+// web calls api, whose connection to the crashing db is refused. expectEverywhere (outcome_test.go) checks that the
+// explanation, the list and the only problem agree on the severity and on the root cause's code.
 func TestThreeTiersLeadToTheDatabase(t *testing.T) {
 	const twoErrors = "nc: can't connect to remote host (10.96.0.5): Connection refused|ERROR backend failed"
 	for name, c := range map[string]struct {

@@ -84,6 +84,7 @@ func problemSummary(t *testing.T, s *reasons.Server) string {
 
 // The node has two pods that request 1 CPU each. A taint or a full node is explained, but is no problem. A cloud
 // controller manager gets 5 minutes, and a /30 has an address for only one pod.
+// An add-on's condition that is True is a failure, unless its name is positive, as StorageReady is.
 func TestWhyANodeGetsNoPods(t *testing.T) {
 	pod := func(name string) api.Object {
 		requests := corev1.ResourceRequirements{Requests: corev1.ResourceList{"cpu": resource.MustParse("1")}}

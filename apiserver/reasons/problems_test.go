@@ -176,6 +176,7 @@ func TestProblemsAreGroupedByCause(t *testing.T) {
 	if u := report.Undecided; len(u) != 2 || !u[displaced] || !u[starting] {
 		t.Errorf("undecided: %v; want only the workloads without a ready pod", u)
 	}
+	// Besides the two problems, warnings and errors each have a series that always exists.
 	if n := testutil.CollectAndCount(s.Metrics(), "troupe_problems"); n != 4 {
 		t.Errorf("%d series, want one for each problem and each severity", n)
 	}

@@ -7,6 +7,7 @@ import (
 
 // A role can name an image repository in its full or short form. The short form is omitted if it would mean another
 // repository, as example.com/web does for docker.io/example.com/web.
+// Outside docker.io, both forms are the same, so the name appears twice. An invalid image name has none.
 func TestRepositoryNames(t *testing.T) {
 	for image, want := range map[string][]string{
 		"web:1":                            {"docker.io/library/web", "web"},

@@ -13,6 +13,8 @@ import (
 // Servers should give Prometheus the same targets, so that it scrapes each node once. "+proxy" marks a node that is
 // scraped through a server, preferably the leader. "+state" marks the target for the metrics of objects, which needs a
 // leader. "host" is the address that the client used.
+// b has no public address. In the last two cases, a is therefore the proxy in its own list, and b lists itself as
+// "host".
 func TestTargetsFollowTheLeader(t *testing.T) {
 	at := netip.MustParseAddrPort
 	servers := []discovery.ServerEndpoint{

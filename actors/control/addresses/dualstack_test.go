@@ -101,6 +101,7 @@ func TestAnIPv6AddressFailsOverWithoutAThirdNode(t *testing.T) {
 	w.nodes, w.nodes[0].excluded, w.nodes[0].cordoned = w.nodes[:2], false, true
 	w.expose("web", 80, map[string]string{"metallb.io/loadBalancerIPs": "fd00::a:b:c:d"}, corev1.IPv6Protocol)
 	w.expect(web, "fd00::a:b:c:d@n2")
+	// The API's primary family is IPv4, so it gets no address from a pool that has only IPv6.
 	w.expect(floating.API, "")
 	clear(w.answers)
 	w.expect(web, "fd00::a:b:c:d@n1")

@@ -57,6 +57,8 @@ func wantAddressOwners(w *controltest.World, address string, want ...floating.Ow
 	}
 }
 
+// runOnLAN starts the nodes leader, n2 and n3. The API takes the pool's first free address. wantAddressProblem checks
+// that a Service has no address, an Event with the reason, and the text in the output of "troupe why".
 func TestThePinnedIngressDisplacesOtherOwners(t *testing.T) {
 	runOnLAN(t, func(w *controltest.World, _ *lan) {
 		setPool(w, "leader", "10.0.0.200-10.0.0.209")
@@ -136,6 +138,7 @@ func TestASharedIngressAddressPrefersANodeWithAProxy(t *testing.T) {
 				t.Errorf("%s, the holders are %v, want %s", when, holders(w, pinnedAddress), want)
 			}
 		}
+		// The first node with the fewest addresses is chosen, and leader already holds the API's.
 		wantHolder("without any proxy", "n2")
 		reportProxy(w, "n3")
 		wantHolder("with one proxy", "n3")

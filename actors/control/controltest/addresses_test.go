@@ -137,6 +137,8 @@ func wantAddressProblem(w *controltest.World, name, reason, text string) {
 }
 
 // holders returns the nodes that are granted ip.
+// An address goes to the first eligible node with the fewest addresses. The API's is therefore on leader, the first
+// Service's on n2, and the second's on n3.
 func holders(w *controltest.World, ip string) (names []string) {
 	for _, n := range controltest.List[*corev1.Node](w, "nodes", "") {
 		if slices.ContainsFunc(floating.GrantsOf(n), func(g floating.Grant) bool { return g.Address.String() == ip }) {

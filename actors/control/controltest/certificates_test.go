@@ -257,6 +257,7 @@ func TestRenewal(t *testing.T) {
 		if w.wantCertificate(tlsKey(shop), fromACME, shop) == second {
 			t.Error("the renewal information was ignored")
 		}
+		// This certificate is never renewed in its first hour, so the CA's requests cause only one more order.
 		w.wantOrders(3)
 		if n := w.ca.state().infos; n > 15 {
 			t.Errorf("%d requests for renewal information", n)
@@ -350,6 +351,7 @@ func TestDeletion(t *testing.T) {
 	})
 }
 
+// Troupe waits 5 s (secretGrace) for the user to create a Secret that an Ingress names.
 func TestUsersSecretsAreLeftAlone(t *testing.T) {
 	runWithIssuer(t, func(w certificateWorld) {
 		own := certificate.KeyPair{Chain: "own certificate", Key: "own key"}

@@ -170,6 +170,7 @@ func TestStateBackupSchedule(t *testing.T) {
 		expect(8*time.Minute, "")
 		expect(2*time.Minute, "/first")
 
+		// Attached marks a repository that already had state backups. Its first backup waits a full interval.
 		attached := repository("default", "leader:/default")
 		persistent.SetRepositoryStatus(attached, persistent.RepositoryStatus{Attached: time.Now()})
 		key := api.KeyOf(w.Create(attached))

@@ -292,6 +292,7 @@ func TestRolledBackStandbyDoesNotTakeOver(t *testing.T) {
 			w.submit(persistent.FailOver, "")
 			w.Advance(time.Minute)
 			w.expectPrimaryAndStandby("c", "a")
+			// The Unix epoch stands for the unknown age of a rolled-back copy.
 			if at := w.status().Outcome.Moment; at.Unix() != 0 {
 				t.Errorf("%s: the failover reports data as of %s", when, at)
 			}

@@ -264,6 +264,8 @@ func TestRestoreRetainsTheDiskOfALostNode(t *testing.T) {
 			w.T.Fatalf("it is not restored: %+v %s", w.status().Outcome, w.Why(claimKey))
 		}
 		w.expectDisks(4) // the old one and the new one, each with its copy
+		// The old disk and its copy are now volumes named former-…, which sort before pvc-UID. The test releases them
+		// as the binder would.
 		for _, name := range w.Names(api.Volumes, "")[:2] {
 			controltest.Update(w.World, api.Key{Resource: api.Volumes, Name: name}, func(v *corev1.PersistentVolume) { v.Status.Phase = corev1.VolumeReleased })
 		}
@@ -278,6 +280,7 @@ func TestRestoreRetainsTheDiskOfALostNode(t *testing.T) {
 	})
 }
 
+// The standby copy is removed with the PVC, so only one disk is retained.
 func TestDeletedPVCsDataIsRetained(t *testing.T) {
 	for policy, left := range map[corev1.PersistentVolumeReclaimPolicy]int{corev1.PersistentVolumeReclaimDelete: 0, corev1.PersistentVolumeReclaimRetain: 1} {
 		runWithDisks(t, map[string]string{"keepDeleted": "10m", "copySchedule": "@hourly"}, func(w *volumeWorld) {

@@ -475,6 +475,7 @@ func TestUnstorableObjectDoesNotBlockWrites(t *testing.T) {
 		if answer := w.Commit(command.Change{Op: command.Create, Key: api.KeyOf(event), Object: event}); answer.Err != nil || !apierrors.IsBadRequest(answer.Results[0].Err) {
 			t.Errorf("a name with a zero byte: %+v", answer)
 		}
+		// A stored object can have 3 MiB (maxObjectBytes).
 		huge := configMap("huge")
 		huge.Data["a"] = strings.Repeat("x", 4<<20)
 		if answer := w.Commit(command.Change{Op: command.Create, Key: configMapKey("huge"), Object: huge}); answer.Err != nil || !apierrors.IsRequestEntityTooLargeError(answer.Results[0].Err) {

@@ -554,6 +554,8 @@ func TestServicesCannotUseAgentPorts(t *testing.T) {
 	})
 }
 
+// While no endpoint serves, a Service keeps its last addresses and thereby its port. It loses both when those nodes are
+// excluded from load balancing.
 func TestALocalLoadBalancerIsWhereItsEndpointsAre(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNodeAt(w, "n1", "192.0.2.1")

@@ -108,7 +108,7 @@ func TestNetworkLimitsHoldWithinAndAcrossBatches(t *testing.T) {
 
 // A pod counts once for each Service port that selects it. The limit is 250,000 matches, here 25 pods. Controllers
 // get as much again as a reserve for replacements. In a namespace that is already above that, a recount raises their
-// limit to the next multiple.
+// limit to the next multiple of those 50 pods.
 func TestPodMatchesAreLimited(t *testing.T) {
 	web := map[string]string{"app": "web"}
 	service := func(author command.Author, op command.Op, name string, ports int) request {

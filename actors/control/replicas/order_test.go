@@ -14,6 +14,7 @@ import (
 // Only recent rejections by a node delay the next pod. Pods lost with their node are replaced immediately,
 // however many there are.
 // The delay doubles with each rejection from 1 s to 5 minutes. want is the part that is left.
+// Rejections older than an hour (rejectionWindow) do not count.
 func TestRejectionBackoff(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	failed := func(n int, reason string, ago time.Duration) (pods []*corev1.Pod) {

@@ -8,7 +8,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// A crash loop triggers an automatic rollback. A high restart count alone must not, if the last run was long.
+// A crash loop triggers an automatic rollback. A high restart count alone must not, if the last run was longer than 10
+// minutes (stableRun).
 func TestAnExitAfterALongRunIsNoCrashLoop(t *testing.T) {
 	start := metav1.Unix(1_700_000_000, 0)
 	for ranFor, fails := range map[time.Duration]bool{time.Second: true, 24 * time.Hour: false} {

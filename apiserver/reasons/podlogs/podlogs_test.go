@@ -62,6 +62,8 @@ func (f *logFile) Log(q view.LogQuery) string {
 
 // summary returns the line that "troupe why" appends to a failure's text. The purpose is an explanation of one object
 // (Single), a List, or a notification (Background), which leaves the cluster and so quotes no log.
+// The prefix is "last output" if the quoted entry is the failed container's last and has one line, and otherwise
+// "logged".
 func (f *logFile) summary(purpose view.Purpose, failure Failure) string {
 	return f.quote(purpose, failure).Summary.String()
 }

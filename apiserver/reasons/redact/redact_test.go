@@ -81,6 +81,7 @@ func TestAPasswordCanLookLikeAPortAndPath(t *testing.T) {
 	}
 }
 
+// Field keeps the last 100 bytes of the parent's name.
 func TestAFieldKeepsOnlyTheEndOfALongParent(t *testing.T) {
 	if got := redact.Field(strings.Repeat("a.", 1000)+"basicAuth", "secret"); len(got) > 200 || !strings.HasSuffix(got, ".basicAuth.secret") {
 		t.Errorf("got %q", got)

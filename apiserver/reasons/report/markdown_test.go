@@ -36,6 +36,7 @@ func TestSpaceIsSharedByRelevance(t *testing.T) {
 
 // The subject loses its backtick and newline, the fence is longer than the one in the text, and control characters are
 // escaped.
+// The fence doubles until the text does not contain it, so it has six backticks.
 func TestUsersTextStaysInItsBlock(t *testing.T) {
 	got := render("", []section{{title: "Log", subject: "a`\n# b", text: "```\n# c\r\x1b[2J", weight: 1}})
 	if want := "\n## Log `a' # b`\n``````\n```\n# c\\r\\x1b[2J\n``````\n"; got != want {
