@@ -329,6 +329,7 @@ func ExampleClient_BackUpVolume() {
 	if err != nil {
 		log.Panic(err)
 	}
+	// An empty repository name selects the same default as for the backup.
 	backups, err := client.VolumeBackups(ctx, "default", "data-db-0", "")
 	if err != nil {
 		log.Panic(err)

@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
+// A condition's type is compared without regard to case. An empty want means that the condition is met.
 func TestUnmetCondition(t *testing.T) {
 	status := appsv1.DeploymentStatus{ObservedGeneration: 1, Conditions: []appsv1.DeploymentCondition{
 		{Type: "Available", Status: "True", LastTransitionTime: metav1.Unix(1, 0)},

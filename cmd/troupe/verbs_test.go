@@ -216,7 +216,8 @@ func (s *session) run(line string) string {
 	return text
 }
 
-// masks replace output that varies between runs.
+// masks replace output that varies between runs. They keep the cluster IP 10.96.7.7 and the node ports up to 30085,
+// which transcripts can request.
 var masks = []struct {
 	found *regexp.Regexp
 	by    string

@@ -41,6 +41,8 @@ func TestAnnotations(t *testing.T) {
 		{"/", "permanent-redirect=https://b$request_uri permanent-redirect-code=308", "", "GET http://shop/x?q => 308 | Location: https://b/x?q"},
 		{"/", "temporal-redirect=$scheme://www.$host/", "", "GET https://shop/x => 302 | Location: https://www.shop/"},
 		{"/x", "app-root=/app", "", "GET http://shop/ => 302 | Location: /app", open},
+		// A target that equals the path has no effect. Any other makes the path a case-insensitive regular expression,
+		// and replaces the whole request path. A final "?" drops the original query.
 		{"/", "rewrite-target=/", "", "GET http://shop/static/app.js => got GET shop/static/app.js"},
 		{"/x", "rewrite-target=/x", "", "GET http://shop/x/y => got GET shop/x/y", "GET http://shop/xy => 404"},
 		{"/x", "rewrite-target=/", "", "GET http://shop/Xy/z?q => got GET shop/?q"},
@@ -52,6 +54,7 @@ func TestAnnotations(t *testing.T) {
 		{"/", "whitelist-source-range=10.0.0.0/8,192.0.2.1", "", "GET http://shop/" + inside + " => 200", "GET http://shop/" + outside + " => 403"},
 		{"/", "denylist-source-range=10.0.0.0/8", "", "GET http://shop/" + inside + " => 403", open},
 		{"/", "auth-type=basic auth-secret=a/users", "", "GET http://shop/ => 401", "GET http://ann:password@shop/ => 200 | !Authorization"},
+		// The Secret map has ann's hash and bob's plain-text password, which is invalid.
 		{"/", "auth-type=basic auth-secret=map auth-secret-type=auth-map", "InvalidSecret", "GET http://ann:password@shop/ => 200", "GET http://bob:plain@shop/ => 401"},
 		{
 			"/", "auth-type=basic auth-secret=users satisfy=any allowlist-source-range=10.0.0.0/8", "",
@@ -75,6 +78,7 @@ func TestAnnotations(t *testing.T) {
 		{"/", "troupe.sh/hsts=max-age=60", "", "GET https://shop/ => Strict-Transport-Security: max-age=60", open + " | !Strict"},
 		{"/", "troupe.sh/compress=true", "", "GET http://shop/" + strings.Repeat("x", 1024) + " | Accept-Encoding: gzip => Content-Encoding: gzip"},
 
+		// The entry point web is HTTP, and websecure is HTTPS. With only other names, the route may be private.
 		{"/", router + "entrypoints=web,websecure,other", "", open, "GET https://shop/ => 200"},
 		{"/", router + "entrypoints=websecure ssl-redirect=false", "", "GET http://shop/ => 308", "GET https://shop/ => 200"},
 		{"/", router + "tls=true", "", "GET http://shop/ => 308"},
@@ -88,6 +92,8 @@ func TestAnnotations(t *testing.T) {
 		{"/", "enable-modsecurity=false", "UnsupportedAnnotation", open},
 		{"/", "proxy-body-size=999999999999999999g", "InvalidAnnotation", open},
 		{"/", "rewrite-target=/$host", "InvalidAnnotation", open},
+		// Without use-regex, a path is literal. With access control, a path that looks like an expression fails closed,
+		// and /x is a string prefix. Without X-Forwarded-For, the client is 127.0.0.1.
 		{"/.*", "", "InvalidPath", "GET http://shop/x => 404"},
 		{"/.*", "allowlist-source-range=10.0.0.0/8", "InvalidPath", "GET http://shop/x" + inside + " => 503"},
 		{"/x", "allowlist-source-range=10.0.0.0/8", "", "GET http://shop/x.php => 403", "GET http://shop/y => 404"},
@@ -96,7 +102,9 @@ func TestAnnotations(t *testing.T) {
 		{`/\Qx`, "use-regex=true allowlist-source-range=10.0.0.0/8", "", "GET http://shop/x => 403"},
 		{"/x(?!y)[a-z]*(/|$)", "use-regex=true", "InvalidPath", closed, "GET http://shop/y => 404"},
 		{"/", ingressapi.TraefikPrefix + "frontend-entry-points=http,https", "UnsupportedAnnotation", open},
+		// ingress-nginx's access control must also hold for HTTPS, so it overrides the entry point.
 		{"/", router + "entrypoints=web allowlist-source-range=10.0.0.0/8", "", "GET https://shop/ => 403"},
+		// The expression has a size of about 4,000, and the limit is 2,000.
 		{"/a{1000}a{1000}", "use-regex=true", "InvalidPath", closed},
 		{"/", router + "entrypoints=internal", "InvalidAnnotation", closed},
 		{"/", router + "tls.options=a-mtls@kubernetescrd", "UnsupportedAnnotation", closed},
@@ -159,6 +167,7 @@ func TestAnIngressClassSetsDefaultsAndSourceRanges(t *testing.T) {
 	s.put(private("allowlist-source-range=10.0.0.0/8", "ssl-redirect=false", "troupe.sh/hsts=max-age=60"))
 	s.expect("GET http://shop/ => 403", "GET http://shop/"+inside+" => 200", "GET https://shop/"+inside+" => Strict-Transport-Security: max-age=60",
 		"GET http://wiki/ => 308", "GET https://wiki/ => 403", "GET https://public/ => 200 | !Strict")
+	// Both fail closed: "lan" is not a CIDR, and an IngressClass does not support auth-url.
 	for _, annotation := range []string{"allowlist-source-range=lan", "auth-url=http://login"} {
 		s.put(private(annotation))
 		s.expect("GET https://shop/ => 503")

@@ -135,6 +135,7 @@ func TestOnlyNamedNamespacesServeALoginHost(t *testing.T) {
 		s.expect(failed, "GET http://open/ => 200")
 		s.expectProblems("a/open", "InvalidAnnotation")
 
+		// The Ingress's list overrides that of its class. The backend of b/claim responds to every check with 200.
 		s.put(classTrusting("sso"), annotated(shop.DeepCopy(), "troupe.sh/sso-namespaces=b"))
 		s.expect(signedIn + " => 200")
 		s.expectProblems("a/shop", "")

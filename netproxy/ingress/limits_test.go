@@ -20,7 +20,7 @@ import (
 
 // All namespaces share a node's proxy, so what one can make it hold is limited. site (fixture_test.go) builds an
 // Ingress from rules such as "HOST/PATH" and "tls:HOST:SECRET". expect takes "REQUEST => STATUS". A namespace can have
-// 20,000 rules, 4 MiB of text, and regular expressions with a total size of 50,000, of which a{900} takes about 900.
+// 20,000 rules, 4 MiB of text, and regular expressions with a total size of 50,000, of which a{900} takes 1,800.
 // ann is an htpasswd line for ann:password, and open expects a 200 for http://shop/x.
 
 // numbered returns n copies of format, with "#" replaced by 0 to n-1.
@@ -115,7 +115,9 @@ func TestCostGrowsNoFasterThanInput(t *testing.T) {
 }
 
 // These inputs multiply by their meaning, so only the limits bound them. The Ingress has an allowlist, so its hosts
-// respond with 503 instead of falling through to an unprotected rule.
+// respond with 503 instead of falling through to an unprotected rule. A TLS entry without hosts counts as a rule for
+// each host (500 × 500), and the redirect is copied into each rule (over 10 MB). An expression with \pL has a size of
+// over 100.
 func TestAnIngressBeyondTheLimitIsCheapAndClosed(t *testing.T) {
 	hosts := numbered("h#/", 500)
 	for name, ing := range map[string]*networkingv1.Ingress{
@@ -142,13 +144,16 @@ func TestAnIngressBeyondTheLimitIsCheapAndClosed(t *testing.T) {
 	}
 }
 
+// The expressions of b/big have a size of over 50 × 1,800 = 90,000. Neither Ingress names a host, so the 503 rule of
+// b/big gets only the requests that a/shop does not match.
 func TestAnIngressBeyondTheLimitClosesNoOtherNamespacesRoutes(t *testing.T) {
 	big := annotated(site("b/big", numbered("/#a{900}", 50)...), "use-regex=true", "allowlist-source-range=10.0.0.0/8")
 	s := serve(t, big, site("a/shop", "/x"))
 	s.expect(open, "GET http://shop/y => 503")
 }
 
-// Each file has about 100 KB. The first 32 fit into the 4 MiB, but all 50 do not.
+// A password file can have 128 KiB. That limit halves until all files would fit into 4 MiB, so it drops to 64 KiB with
+// the 33rd. Each file here has about 100 KB, so even the first is then rejected.
 func TestANamespacesPasswordsAreBounded(t *testing.T) {
 	w, file := newWorld(t), strings.Join(numbered("u#"+ann, 2500), "\n")
 	for i, name := range numbered("s#", 50) {
@@ -162,8 +167,9 @@ func TestANamespacesPasswordsAreBounded(t *testing.T) {
 	}
 }
 
-// The more certificates a namespace refers to, the smaller each must be. The 1,025th reference of namespace a excludes
-// its large one, and does not affect namespace b.
+// A TLS Secret can have 64 KiB. That limit halves until all Secrets that the namespace refers to would fit into 64 MiB.
+// Namespace a starts with 1 + 1,023 references, which just fit. The 1,025th lowers its limit to 32 KiB, which excludes
+// its Secret of 40 KiB. Namespace b is not affected.
 func TestANamespacesCertificatesAreBounded(t *testing.T) {
 	large, shop := strings.Repeat("x", 40<<10), site("a/shop", "tls:shop:large")
 	w := newWorld(t, shop, secret("a/large", "tls.crt", large), secret("a/s0", "tls.crt", "small"),
@@ -194,6 +200,7 @@ func TestExpensivePasswordHashesAreNotChecked(t *testing.T) {
 	}
 }
 
+// A site counts as three rules: its host, its path and its certificate. Plus(one, 5000) adds 5,000 such sites.
 func TestANamespaceCanHave5000SitesWithCertificates(t *testing.T) {
 	one := ingressapi.CostOf(site("a/shop", "shop.example.org/", "tls:shop.example.org:shop"))
 	if excess := one.Plus(one, 5000).Excess(); excess != "" {

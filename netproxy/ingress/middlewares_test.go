@@ -21,8 +21,10 @@ func TestMiddlewares(t *testing.T) {
 		{"redirectScheme: {scheme: https}", "GET http://shop/x?q => 302 | Location: https://shop/x?q", "POST http://shop/ => 307", "GET https://shop:443/ => 200", "GET http://shop/ | X-Forwarded-Proto: https => 200"},
 		{"redirectScheme: {scheme: https, port: '8443', permanent: true}", "POST https://shop/ => 308 | Location: https://shop:8443/"},
 		{"redirectRegex: {regex: '^https://(.*)/.well-known/(card|cal)dav', replacement: 'https://${1}/dav/', permanent: true}", "GET https://shop/.well-known/caldav => 301 | Location: https://shop/dav/", open},
+		// Replacing 8,000 matches exceeds Troupe's budget for the regular expressions of one request.
 		{"redirectRegex: {regex: '(x*y|x)', replacement: '$1$1'}", "GET http://shop/" + strings.Repeat("x", 8000) + " => 414"},
 		{
+			// Stripping /app from /app../x would create a ".." segment, so that request gets 400.
 			"stripPrefix: {prefixes: [/app, /b/]}", "GET http://shop/app/a%2Fb?q => got GET shop/a%2Fb?q | got X-Forwarded-Prefix: /app",
 			"GET http://shop/app => got GET shop/", "GET http://shop/b/c => got GET shop/c", "GET http://shop/app../x => 400", open + " | !Prefix",
 		},

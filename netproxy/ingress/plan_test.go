@@ -187,7 +187,8 @@ func TestPortHolders(t *testing.T) {
 	}
 }
 
-// TestUpdatesAddUpToTheWholeTable compares the sum of incremental updates with a new plan's table.
+// TestUpdatesAddUpToTheWholeTable compares the sum of incremental updates with a new plan's table. A namespace's
+// regular expressions can have a total size of 50,000, and the Ingresses big and large each take about 20 × 1,800.
 func TestUpdatesAddUpToTheWholeTable(t *testing.T) {
 	for seed := range uint64(40) {
 		r := rand.New(rand.NewPCG(seed, 0))

@@ -161,7 +161,7 @@ func TestADeletedNodeLosesItsKeyAndAddresses(t *testing.T) {
 	s.wantPath(t, s.home, s.a, "direct")
 }
 
-// A guest is a joining node. It can complete a handshake, but cannot send traffic.
+// A guest is a joining node. It can complete a handshake, but cannot send traffic. It expires after 30 s.
 func TestAGuestHasNoAddressAndExpires(t *testing.T) {
 	s, guest := newSites(8), mesh.Key{99}
 	s.a.plan.AddGuest(s.now, guest)

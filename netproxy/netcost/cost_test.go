@@ -93,7 +93,9 @@ func TestGeneratedEndpointsCountSeparately(t *testing.T) {
 // Exactly fit objects stay within a namespace's limit, and the next is rejected with that limit's name. A namespace
 // that is already above the limit can still update its objects. fit is the limit divided by one object's cost. The
 // limits are 2,000 policies, 50,000 policyEntries, 2,000 localSelectors, 500 clusterSelectors, 20,000 servicePorts,
-// 100,000 serviceAddresses and 50,000 endpoints. Peers, source ranges and endpoints count once per port.
+// 100,000 serviceAddresses and 50,000 endpoints. Peers, source ranges and endpoints count once per port. An empty rule
+// is one policy entry, and each ipBlock exception or selector value adds one to its peer's. Equal selectors count once.
+// A named port is a cluster selector, because it is resolved in all namespaces.
 func TestEachLimit(t *testing.T) {
 	same := func(o runtime.Object) func(int) runtime.Object { return func(int) runtime.Object { return o } }
 	long := &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{{Values: make([]string, 999)}}}

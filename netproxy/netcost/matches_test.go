@@ -54,7 +54,8 @@ func fill(m *Matches, p *corev1.Pod) (n int) {
 	return n
 }
 
-// The apps 1, 2 and 3 have 1, 10 and 100 pods, and the namespace has the labels of app 7. So 111 means all pods.
+// The apps 1, 2 and 3 have 1, 10 and 100 pods, and the namespace has the labels of app 7. So 111 means all pods. A
+// Service without ports counts as having one. A named port matches every pod.
 func TestWhatCountsAsAMatch(t *testing.T) {
 	expression := func(op metav1.LabelSelectorOperator, values ...string) *networkingv1.NetworkPolicy {
 		return ingressPolicy(peers{{PodSelector: &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{{Key: "app", Operator: op, Values: values}}}}}, nil)

@@ -22,6 +22,7 @@ func TestParseSYN(t *testing.T) {
 		"a SYN-ACK":                {packet: slices.Concat(ipv6Header(6), tcpHeader(0x12))},
 		"UDP":                      {packet: slices.Concat(ipv6Header(17), tcpHeader(0x02))},
 	} {
+		// The 1 is an arbitrary packet ID.
 		p, ok := parseSYN(1, c.packet)
 		if ok != (c.from != "") || ok && (p.From != netip.MustParseAddrPort(c.from) || p.To != netip.MustParseAddrPort(c.to)) {
 			t.Errorf("%s: parseSYN returned %+v, %t; want from %q to %q", name, p, ok, c.from, c.to)

@@ -120,7 +120,9 @@ func TestAClientWithTheTunnelsSourcePortGetsReplies(t *testing.T) {
 		})
 	}
 
-	// Another program's masquerading can choose the tunnel's port.
+	// Another program's masquerading can choose the tunnel's port. The guard drops that datagram (to port 80), because
+	// replies could later reach the tunnel. Port 81 is the control. The receiver redirects both to port 8472, where
+	// reachesTunnelPort listens.
 	l.sh(l.host, `nft 'table ip other { chain nat { type nat hook postrouting priority 50; udp dport 80 masquerade to :8472; udp dport 81 masquerade to :8473; }; }'`)
 	l.sh(l.outside, `nft 'table ip other { chain nat { type nat hook prerouting priority -100; udp dport 80-81 redirect to :8472; }; }'`)
 	for port, want := range map[string]bool{":80": false, ":81": true} {

@@ -33,7 +33,8 @@ func withDefaultRoute(l pathset.Link) pathset.Link {
 // Node a routes directly to the pods of b, which is on its link, and through a VXLAN tunnel to those of c. The tunnel
 // costs 50 bytes of the pods' MTU. A node's tunnel MAC address is 0a:59 followed by its IP. The tunnel has the fixed
 // VXLAN ID 116, and a node has the address .1 of its pod CIDR. unreached gives the reason for each node without a
-// route.
+// route. Without any route, the MTU is 0. Nodes are taken in the order of their names. Behind NAT, no link has the
+// address of a, so the tunnel has no local address ("invalid IP").
 func TestPaths(t *testing.T) {
 	a := node("a", "192.0.2.1", "10.64.0.0/24")
 	b := node("b", "192.0.2.2", "10.64.1.0/24")

@@ -139,6 +139,9 @@ func (p packet) over(proto uint8) packet {
 	return p
 }
 
+// An unused port or address of the Service range is refused. Traffic that leaves the pod range is masqueraded, except
+// multicast. So are a cluster IP's clients from outside the pod range, hairpin traffic, and all clients under the
+// external policy Cluster. Protocol 1 is ICMP.
 func TestForwardingFollowsTrafficPolicies(t *testing.T) {
 	const localPod, remotePod = "10.64.0.2", "10.64.1.2"
 	for name, c := range map[string]struct {

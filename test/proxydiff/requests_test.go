@@ -96,6 +96,7 @@ func TestRequestTargets(t *testing.T) {
 	})
 }
 
+// Troupe limits a request's header to about 32 KiB, and sends the placeholder "_" for a missing Host.
 func TestRequestHeaders(t *testing.T) {
 	compare(t, []exchange{
 		{name: "repeated", request: get("/", "X-A: 2", "X-B: 3", "X-A: 1")},

@@ -162,7 +162,8 @@ func TestACacheOutlivesItsAgentWithoutAGap(t *testing.T) {
 }
 
 // While the cache is disconnected, the server gets more changes than the 10,000 that it retains. The cache must list
-// again and report only the differences. A re-created object is a deletion and an addition.
+// again and report only the differences. A re-created object is a deletion and an addition. The list is sorted by name,
+// and objects that it lacks are deleted last.
 func TestACacheRelistsAfterItsVersionExpires(t *testing.T) {
 	s, c := start(t)
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")

@@ -213,6 +213,7 @@ func TestBind(t *testing.T) {
 }
 
 // Each error must match only its own error value of the SDK (kind), and also Kubernetes' apierrors function (apiCheck).
+// A nil kind must match none of those values. A request can have at most 3 MiB.
 func TestRefusals(t *testing.T) {
 	_, c := start(t)
 	ctx := t.Context()
@@ -258,6 +259,7 @@ func TestRefusals(t *testing.T) {
 			return sdk.For[*corev1.Namespace](c).Delete(ctx, "default", metav1.DeleteOptions{})
 		}, sdk.ErrForbidden, "may not be deleted", apierrors.IsForbidden},
 		"an invalid selector": {func() error { _, err := pods.List(ctx, metav1.ListOptions{LabelSelector: "!!"}); return err }, sdk.ErrBadRequest, "", apierrors.IsBadRequest},
+		// The server keeps an old state only for a paginated list, so version 1 has already expired.
 		"a version that is gone": {func() error {
 			_, err := pods.List(ctx, metav1.ListOptions{ResourceVersion: "1", ResourceVersionMatch: metav1.ResourceVersionMatchExact})
 			return err
@@ -315,6 +317,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
+// Troupe ignores supplementalGroupsPolicy, and warns about any value but Merge.
 func TestWarningsReachTheCaller(t *testing.T) {
 	_, c := start(t)
 	var received []string

@@ -35,6 +35,8 @@ func httpsListener(ref string) string {
 	return "listeners: [{name: l, port: 443, protocol: HTTPS, tls: {certificateRefs: [{" + ref + "}]}}]"
 }
 
+// HTTP listeners can use the ports 80 and 8000-8099, and HTTPS listeners 443 and 8440-8449. Port 8080 is Pending
+// because the node has not opened it.
 func TestGatewayConditions(t *testing.T) {
 	const badCertificate = "Programmed:Invalid l.ResolvedRefs:InvalidCertificateRef l.Programmed:Invalid"
 	for spec, want := range map[string]string{
@@ -204,6 +206,8 @@ func TestAddresses(t *testing.T) {
 	c.wantProblems("Gateway", "infra/web", "Programmed:NoResources l.Programmed:NoResources")
 }
 
+// RequestMirror is not supported. A rule that is invalid or has no usable backend responds with 500. An invalid
+// expression is reduced to its literal prefix, which is empty for "(".
 func TestRouteConditions(t *testing.T) {
 	const mirror = "filters: [{type: RequestMirror}], " + toA
 	for _, test := range []struct {
@@ -297,6 +301,7 @@ func TestFeaturesAreSorted(t *testing.T) {
 	}
 }
 
+// A Gateway's ConfigMap is in kube-system, and is named troupe-gateway-HASH, with 32 hexadecimal digits.
 func TestConfigKeys(t *testing.T) {
 	key := gatewayapi.ConfigKey(keyOf("Gateway", "infra/web"))
 	elsewhere, named := key, key

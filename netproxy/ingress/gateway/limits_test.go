@@ -30,7 +30,8 @@ func TestAFullGatewayRefusesOnlyTheLargestUsersRoutes(t *testing.T) {
 	c.wantProblems("HTTPRoute", "shop/newest", "")
 }
 
-// The proxy holds a regular expression once per hostname. Two of these routes fit into a namespace's limit.
+// The proxy holds a regular expression once per hostname. a{900} has a size of 1,800, so each route takes about 18,000.
+// Two routes fit into a namespace's limit of 50,000.
 func TestExpressionsCountForEachHostnameAcrossGateways(t *testing.T) {
 	c := newCluster(t)
 	c.usePool("10.0.0.200", "")
@@ -74,7 +75,8 @@ func TestANamespacesCertificatesAreBounded(t *testing.T) {
 	}
 }
 
-// The expression's literal prefix responds with 500, so that /admin does not fall through to the rule for "/".
+// The expression's literal prefix responds with 500, so that /admin does not fall through to the rule for "/". RE2 has
+// no lookahead, and the last expression exceeds the size limit of 2,000.
 func TestAnUnusableExpressionFailsClosed(t *testing.T) {
 	for _, expression := range []string{`/admin\Qx`, "/admin(?!x)", "/admin.{1000}.{1000}"} {
 		c := newCluster(t)

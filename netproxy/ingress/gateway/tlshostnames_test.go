@@ -38,7 +38,7 @@ func TestOneNamespaceOwnsATLSHostnameOnAllAddresses(t *testing.T) {
 	older.Spec.Listeners[0].Hostname, owner.Spec.Listeners[0].Port = "shop.test", 1
 	wantTLSHostnames("a/older", "")
 	wantTLSHostnames("b/owner", "shop.test")
-	// The owner releases the hostname.
+	// The owner releases the hostname. It does not get new.test, because its listener still has the unusable port.
 	owner.Spec.Listeners[0].Hostname = "new.test"
 	wantTLSHostnames("a/older", "shop.test")
 	wantTLSHostnames("b/owner", "")

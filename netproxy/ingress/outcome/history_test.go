@@ -50,6 +50,9 @@ func TestJudge(t *testing.T) {
 	times := strings.Repeat
 	// path is the rule's path. want has one character for each "?": Info, Warning, Error, or "-" for no finding.
 	for _, c := range []struct{ name, path, script, want string }{
+		// One or two errors are Info until the next success. A problem is over once a failed path works again, and the
+		// successes since would have a chance below 0.1% at the earlier failure rate. One success is enough for that
+		// after nothing but failures.
 		{"one error", "/", "...5?.?", "I-"},
 		{"a few errors last for a while", "/", "555mm?mmmmmmmmm?", "E-"},
 		{"the path works again", "/", "55555?.?", "E-"},
@@ -62,6 +65,10 @@ func TestJudge(t *testing.T) {
 		{"one of three pods", "/", times("5..", 90) + "?" + times(".", 20) + "?", "W-"},
 		{"rare errors", "/", times(times(".", 30)+"5", 20) + "?", "-"},
 		{"no flapping at the threshold", "/", times("5......", 20) + "?" + times("5...", 30) + "?" + times("5......", 20) + "?", "-WW"},
+		// Before any success, rejections are a Warning if repeated ones are at least half of all requests. After a
+		// success, they are an Error if the rule's own path, or most requests that used to work, now fail. These may be
+		// intended: a non-HTML 404 at the root, a default backend's 403, a denied source, and credentials that are
+		// rejected after a success.
 		{"a missing rewrite", "/app", "444?.?", "W-"},
 		{"nothing at the root", "/", "444?", "I"},
 		{"a scanner on an unused site", "/app", "4ssssss?", "-"},
@@ -83,9 +90,12 @@ func TestJudge(t *testing.T) {
 		{"an expired token", "/", "k" + times("um", 9) + "?", "I"},
 		{"only outsiders", "/", times("dm", 9) + "?", "I"},
 		{"a scanner provokes errors", "/", ".nmnmnmn?", "-"},
+		// An exceeded limit is a Warning only for uploads to a path that has never worked.
 		{"one upload with retries", "/", ".ttt?", "I"},
 		{"no upload fits", "/", ".tm.tm.t?", "W"},
 		{"smaller uploads fit", "/", ",tmtmt?", "I"},
+		// A hang needs 60% of the requests to be unanswered. After any success, a wait counts only beyond twice the
+		// request's slowest response, and only if that request has worked three times or no other has worked.
 		{"a hang", "/", "...aama?.?", "E-"},
 		{"a hang from the start", "/", "aama?", "E"},
 		{"a hang after many samples", "/", "5" + times(".", 90) + "aama?", "E"},
@@ -95,6 +105,9 @@ func TestJudge(t *testing.T) {
 		{"a few visitors leave", "/", times("..am", 9) + "?", "-"},
 		{"long polls", "/", "..._amamamwwwm?", "-"},
 		{"long polls without news", "/", ",.amamamwwwm?", "-"},
+		// A Warning needs two assets that the site's pages each request three times, after the last asset that worked.
+		// If any asset has ever worked, only those that used to work count. Other repeated failures with a Request are
+		// Info.
 		{"assets are no longer served", "/", ".cj" + times(".CJm", 3) + "?.cj?", "W-"},
 		{"assets were never served", "/", times(".CJm", 3) + "?", "W"},
 		{"assets fail briefly", "/", times(".CJ", 9) + "?", "I"},

@@ -25,6 +25,7 @@ func TestAResponseThatOvertakesTheRequestBody(t *testing.T) {
 			w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", source)
 			r.ContentLength = 1
 			// An exchange is the proxy's state for one request, and relay sends the backend's response to the client.
+			// The 0 turns off the stall timeout for reading the body.
 			x := &exchange{listener: &listener{}, w: w, r: r, routing: routing{rule: adHocRule()}, body: newRequestBody(w, r, 0)}
 			go func() { _, _ = io.Copy(io.Discard, x.body) }() // as the transport does
 			relayed := make(chan struct{})

@@ -64,6 +64,7 @@ func TestAnExternalServersSurplusResponseAdmitsNoOtherClient(t *testing.T) {
 		// The first request pauses the transport after it has offered the connection for reuse.
 		r, resume := httptest.NewRequest(http.MethodGet, "http://login.invalid/", nil), make(chan struct{})
 		first := r.WithContext(httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{PutIdleConn: func(error) { <-resume }}))
+		// false selects the pool that verifies TLS certificates.
 		go func() { _, _ = owner.externalTransport(s, false).RoundTrip(first) }()
 		synctest.Wait()
 

@@ -84,7 +84,7 @@ func TestCompression(t *testing.T) {
 	})
 	p.filter(web, table.Filter{Compress: &table.Compress{}})
 	const accept = "Accept-Encoding: br, gzip;q=0.5"
-	for range 40 { // more than a namespace's compressors
+	for range 40 { // more than a namespace's 32 compressors
 		expectText(t, p.get("https://a/", accept), "Content-Encoding: gzip", `Etag: W/"1"`, "Vary: Accept-Encoding", "!"+page)
 	}
 	expectText(t, p.get("http://a/"), page, "Vary: Accept-Encoding")

@@ -319,6 +319,7 @@ func TestNoRequestFailsWhileEndpointsAreReplaced(t *testing.T) {
 		old := current
 		current, endpoint = backend(t, describe)
 		p.route(table.Rule{}, endpoint)
+		// All backends share one loopback IP, so this drains the old endpoint.
 		if err := p.Drain(t.Context(), endpoint.Address.Addr()); err != nil {
 			t.Error(err)
 		}
@@ -339,10 +340,12 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 
 	p = startProxyWith(t, server.Limits{Header: waitTimeout, Idle: short, Stall: short})
 	const stalled = "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 10\r\n\r\nabc"
+	// This proxy has no route yet.
 	expectText(t, p.raw(stalled), "404")
 	p.route(table.Rule{}, web)
 	expectText(t, p.raw(stalled), "408")
 	expectText(t, p.raw("GET / HTTP/1.1\r\nHost: a\r\n\r\n"), "200 OK") // and then the idle connection is closed
+	// A request's header is limited to 32 KiB, plus 4 KiB that net/http allows.
 	expectText(t, p.raw("GET / HTTP/1.1\r\nHost: a\r\nCookie: "+strings.Repeat("x", 40<<10)+"\r\n\r\n"), "431")
 
 	released := make(chan bool, 1)

@@ -27,6 +27,8 @@ func (p *proxy) serveTwoTenants(web table.Endpoint, filters ...table.Filter) {
 }
 
 // served is a part of the normal response, and refused a part of the response once the namespace's memory is used up.
+// Each request's first 32 KiB are free, so fewer than 80 fit, and /small always does. A header field counts 128 bytes
+// besides its text, so 2,000 short fields cost about as much as large.
 func TestStalledResponsesCountAgainstTheirNamespace(t *testing.T) {
 	const requests, fitting = 100, 80 // each holds about 250 KB, of 16 MiB
 	const ok, bodyFollows = "HTTP/1.1 200 OK\r\nConnection: close\r\n", "Content-Length: 1\r\n\r\n"

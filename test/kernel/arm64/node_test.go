@@ -91,7 +91,8 @@ func (c cluster) runDemo(t *testing.T) {
 	c.server.Troupe("uncordon", "amd")
 }
 
-// limitFiles mounts so many tiny files that their pages just exceed a pod's limit of 256 MiB.
+// limitFiles mounts so many tiny files that they just exceed a pod's limit of 256 MiB. Each counts as a page plus its
+// content, and the pages alone equal the limit.
 func (c cluster) limitFiles(t *testing.T) {
 	const keys = 4096
 	var data, volumes, mounts strings.Builder

@@ -65,6 +65,7 @@ clusters: [{name: c, cluster: {server: "https://`+name+`.invalid", extensions: [
 		{name: "node", host: "running", want: "socket; to use a kubeconfig"},
 		{name: "stopped node", host: "stopped", want: "socket; to use a kubeconfig"},
 		{name: "node with KUBECONFIG", host: "running", env: env, want: "https://env.invalid"},
+		// A host with an agent follows KUBECONFIG only if the file is readable and has the extension troupe.sh/servers.
 		{name: "node with a foreign KUBECONFIG", host: "running", env: foreign, want: "socket with a warning"},
 		{name: "node with a missing KUBECONFIG", host: "running", env: missing, want: "socket with a warning"},
 		{name: "node command", host: "running", env: env, scope: NodeScope, want: "socket with a warning"},

@@ -37,7 +37,8 @@ func summaryOf(t *testing.T, opts actorsOptions, actors []*messages.Actor) strin
 }
 
 // A family is a supervisor with one child per object, such as node/pods. "troupe actors" shows its children in one row,
-// and lists only the failed or restarted ones separately.
+// and lists only the failed or restarted ones separately. The rows control and node count all fixed actors of their
+// tree, including the root. NAMES omits the root, and lists as many names as fit into 36 characters.
 func TestSummaryFoldsFamilies(t *testing.T) {
 	actors := actorsWithPods("n1", 3)
 	last := actors[len(actors)-1]

@@ -51,7 +51,7 @@ func twoNodeSample() topSample {
 }
 
 // A width and height of 0 mean that there is no terminal, so nothing is cropped. The Event's control characters must be
-// escaped, and its lines joined.
+// escaped, and its lines joined. Pods are sorted by CPU, and actors by their current delay.
 func TestTopRendering(t *testing.T) {
 	l := twoNodeSample()
 	want := `2 nodes, 3 pods measured, ` + l.at.Format(time.TimeOnly) + `

@@ -13,7 +13,9 @@ import (
 )
 
 // "troupe up" changes the ranges of a running agent. Adding IPv6 needs only a "restart" of the agent, but another IPv4
-// range is "fixed": the pods must stop first. want has one word per change, or a part of the error.
+// range is "fixed": the pods must stop first. want has one word per change, or a part of the error. last has the
+// running settings, and "" is an omitted flag. IPv6 must be added to both ranges together. An existing IPv6 range
+// cannot change, and omitting it is not a change.
 func TestRangeChanges(t *testing.T) {
 	ipv4 := agentdirs.Settings{PodCIDR: "10.244.0.0/16", ServiceCIDR: "10.96.0.0/16"}
 	dual := ipv4
