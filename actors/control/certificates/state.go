@@ -68,6 +68,9 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	if p.record == nil {
 		p.record = &certificate.Record{Namespace: s.key.Namespace, Secret: s.key.Name}
 	}
+	if issued := p.record.Issued; issued != nil {
+		issued.Hosts = withoutCovered(issued.Hosts) // earlier releases included them, and their certificates still serve
+	}
 	var invalid error
 	p.settings, invalid = s.view.settings()
 	p.configDigest = certificate.Digest(fmt.Sprint(p.settings), certificate.KeyPairOf(s.secret(localCAKey)).Chain)
@@ -292,7 +295,7 @@ func (p *reconciliation) deliverToSecret() bool {
 func (p *reconciliation) needsCertificate() bool {
 	r, issued := p.record, p.record.Issued
 	switch {
-	case issued == nil || !slices.Equal(withoutCovered(issued.Hosts), r.Hosts): // earlier releases included covered hosts
+	case issued == nil || !slices.Equal(issued.Hosts, r.Hosts):
 		return true
 	case issued.Issuer == certificate.LocalIssuer && issued.CA != certificate.KeyPairOf(p.secret(localCAKey)).Chain:
 		return true // the local CA was replaced
