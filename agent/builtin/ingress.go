@@ -21,9 +21,11 @@ import (
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/apiserver"
 	"github.com/troupe-sh/troupe/apiserver/reasons/rules"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/ingressindex"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 	"github.com/troupe-sh/troupe/netproxy/ingress/peers"
 	proxyprocess "github.com/troupe-sh/troupe/netproxy/ingress/process"
@@ -39,7 +41,7 @@ const portReclaim = 10 * time.Second
 func Ingress(node nodeingress.Deps) agent.Feature {
 	return agent.Feature{
 		Gates:           []features.Feature{features.Ingress, features.GatewayAPI},
-		Admission:       ingressAdmission,
+		Admission:       func(hub *journal.Hub) apiserver.Admission { return ingressAdmission(hub, node) },
 		Feed:            ingressindex.FeedSelector(),
 		Rules:           rules.Ingress(),
 		NodeAnnotations: []string{ingressapi.NodeAnnotation},

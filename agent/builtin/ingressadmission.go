@@ -14,6 +14,7 @@ import (
 	kadmission "k8s.io/apiserver/pkg/admission"
 	"k8s.io/kubernetes/pkg/apis/core"
 
+	nodeingress "github.com/troupe-sh/troupe/actors/node/ingress"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
@@ -26,9 +27,13 @@ import (
 // ingressAdmission keeps one namespace from taking over another's hostnames. A host belongs to the namespace of the
 // oldest Ingress that names it. A younger Ingress of another namespace is harmless, and only gets a warning. An
 // older one that is edited to name the host would become its owner, so that edit is rejected.
-func ingressAdmission(hub *journal.Hub) apiserver.Admission {
+func ingressAdmission(hub *journal.Hub, node nodeingress.Deps) apiserver.Admission {
 	v := ingressValidator{ingressindex.New(hub)}
-	return apiserver.Admission{Check: protectGatewayConfig, Authorize: v.authorizeMiddleware, Validate: v.validate}
+	hooks := apiserver.Admission{Check: protectGatewayConfig, Authorize: v.authorizeMiddleware, Validate: v.validate}
+	if len(node.Settings.TrustedProxies) > 0 || len(node.TrustedServices) > 0 {
+		hooks.Mutate = warnAboutAllowLists(hub) // Validate gets no custom resources
+	}
+	return hooks
 }
 
 type ingressValidator struct{ *ingressindex.Tracker }
@@ -80,8 +85,8 @@ func (v ingressValidator) validate(req kadmission.Attributes, o api.Object, foun
 	return nil
 }
 
-// authorizeMiddleware applies [ingress.ReferenceCheck] to a created or updated Middleware. It ignores other objects.
-func (v ingressValidator) authorizeMiddleware(req kadmission.Attributes, can apiserver.Permissions) error {
+// middlewareOf returns the Middleware that req creates or updates, or nil.
+func middlewareOf(req kadmission.Attributes) *ingressapi.Middleware {
 	o, isCustom := req.GetObject().(*unstructured.Unstructured)
 	if !isCustom {
 		return nil
@@ -90,7 +95,15 @@ func (v ingressValidator) authorizeMiddleware(req kadmission.Attributes, can api
 	if !ingressapi.IsMiddleware(resource) {
 		return nil
 	}
-	m := ingressapi.DecodeMiddleware(&api.Custom{Unstructured: *o, Resource: resource})
+	return ingressapi.DecodeMiddleware(&api.Custom{Unstructured: *o, Resource: resource})
+}
+
+// authorizeMiddleware applies [ingress.ReferenceCheck] to a created or updated Middleware. It ignores other objects.
+func (v ingressValidator) authorizeMiddleware(req kadmission.Attributes, can apiserver.Permissions) error {
+	m := middlewareOf(req)
+	if m == nil {
+		return nil
+	}
 	var refusal error
 	v.Read(func(state *journal.State, index *ingressapi.Index) {
 		references := ingress.ReferenceCheck{Index: index, List: ingressindex.List(state), Can: can}
