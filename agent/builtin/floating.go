@@ -48,7 +48,7 @@ func FloatingAddresses(leader addresses.Host, network func(own netip.Addr) nodea
 
 func floatingAddresses(leader addresses.Host, network func(own, own6 netip.Addr) nodeaddresses.Network, pool string) agent.Feature {
 	return agent.Feature{
-		Gates:     []features.Feature{features.FloatingAddresses},
+		Gates:     []features.Feature{features.FloatingAddresses, features.IngressAddress},
 		Admission: floatingAdmission,
 		Control: func(d actors.ControlDeps) []supervise.Node {
 			return []supervise.Node{supervise.Leaf("addresses", "allocates floating addresses and selects their holders", reconcile.New(d.Reconciler(), addresses.New(addresses.Config{
@@ -90,10 +90,15 @@ func validateIngressSettings(req kadmission.Attributes, hub *journal.Hub, found 
 		return nil
 	}
 	settings, err := floating.ParseIngressSettings(updated.Annotations)
+	table := floating.Read(hub)
+	if err == nil && len(settings.Addresses) > 0 {
+		// An older leader would give the address to a Service that shares it, and move the ingress.
+		err = cmp.Or(features.Check(hub, features.IngressAddress), table.CheckIngress(settings))
+	}
 	if err != nil {
 		return kadmission.NewForbidden(req, err)
 	}
-	found.Warnings = append(found.Warnings, floating.Read(hub).IngressWarnings(settings)...)
+	found.Warnings = append(found.Warnings, table.IngressWarnings(settings)...)
 	return nil
 }
 

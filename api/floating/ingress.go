@@ -45,7 +45,8 @@ func ParseIngressSettings(annotations map[string]string) (s IngressSettings, err
 	items := func(key string) []string { return strings.Fields(strings.ReplaceAll(annotations[key], ",", " ")) }
 	for _, item := range items(IngressAddressAnnotation) {
 		a, parseErr := netip.ParseAddr(item)
-		if parseErr != nil || s.addressIn(clusternet.FamilyOf(a)).IsValid() {
+		isPlainAddress := parseErr == nil && a.Zone() == "" && !a.Is4In6()
+		if !isPlainAddress || s.addressIn(clusternet.FamilyOf(a)).IsValid() {
 			err = cmp.Or(err, fmt.Errorf("annotation %s has the invalid item %q: specify at most one IP address of each family", IngressAddressAnnotation, item))
 			continue
 		}
@@ -113,6 +114,19 @@ func (s IngressSettings) obstacle(r Request) string {
 	return ""
 }
 
+// CheckIngress returns an error if s pins an address of the API, which kubeconfigs name.
+func (t Table) CheckIngress(s IngressSettings) error {
+	if i := slices.IndexFunc(s.Addresses, t.IsAPIAddress); i >= 0 {
+		return fmt.Errorf("annotation %s: %s is the API's address, which kubeconfigs use: choose another, or remove it from --address-pool so that the API moves, pin it, and add it again", IngressAddressAnnotation, s.Addresses[i])
+	}
+	return nil
+}
+
+// IsAPIAddress reports whether a is allocated to the API, which keeps it even if it is pinned.
+func (t Table) IsAPIAddress(a netip.Addr) bool {
+	return a.IsValid() && t.APIEndpointOf(clusternet.FamilyOf(a)).Addr() == a
+}
+
 // IngressWarnings describes the settings that would have no effect, and the owners that would lose an address.
 func (t Table) IngressWarnings(s IngressSettings) (warnings []string) {
 	if len(s.SharedWith) > 0 && len(s.Addresses) == 0 {
@@ -127,7 +141,7 @@ func (t Table) IngressWarnings(s IngressSettings) (warnings []string) {
 		service, isService := a.Owner.Service()
 		mayStay := a.Owner == Ingress || isService && slices.Contains(s.SharedWith, service.Namespace)
 		if slices.Contains(s.Addresses, a.Address) && !mayStay {
-			warnings = append(warnings, fmt.Sprintf("%s loses %s to the ingress: update the DNS records or kubeconfigs of its clients", a.Owner.Describe(), a.Address))
+			warnings = append(warnings, fmt.Sprintf("%s loses %s to the ingress: update the DNS records that point to it", a.Owner.Describe(), a.Address))
 		}
 	}
 	return warnings

@@ -100,8 +100,8 @@ func (t Table) ServiceProblem(r Request, lookup func(api.Key) api.Object) Proble
 		if !r.Accepts(a.Address) || t.Ingress.Excludes(r, a.Address) || ruledOut {
 			continue
 		}
-		if !isService { // at a pinned address, this is the ingress or an owner that is about to leave
-			joinable[a.Address.String()] = r.sharing.withIngress
+		if !isService { // at a pinned address, this is the ingress, the API, or a Gateway that is about to leave
+			joinable[a.Address.String()] = r.sharing.withIngress && a.Owner != API
 			continue
 		}
 		svc, _ := lookup(key).(*corev1.Service)

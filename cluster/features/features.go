@@ -33,6 +33,7 @@ const (
 	GatewayAPI           Feature = "Troupe/gatewayAPI"
 	GatewayHTTPS         Feature = "Troupe/gatewayHTTPS"
 	Ingress              Feature = "Troupe/ingress"
+	IngressAddress       Feature = "Troupe/ingressAddress"
 	Kubernetes137        Feature = "Troupe/kubernetes137" // see package kubeversion
 	NetworkAttachments   Feature = "Troupe/networkAttachments"
 	NodeDiscovery        Feature = "Troupe/nodeDiscovery"
@@ -61,6 +62,7 @@ var descriptions = map[Feature]string{
 	GatewayAPI:           "Gateway API",
 	GatewayHTTPS:         "automatic HTTPS for Gateways",
 	Ingress:              "the built-in ingress",
+	IngressAddress:       "a pinned ingress address",
 	Kubernetes137:        "Kubernetes 1.37",
 	NetworkAttachments:   "additional pod networks",
 	NodeDiscovery:        "clusters without Consul",

@@ -127,3 +127,14 @@ func TestServicesThatShareOneAddressHaveOneHolderForAll(t *testing.T) {
 	w.expect(floating.ServiceOwner("a", "x"), "10.0.0.204@n2 fd00::205@n2")
 	w.expect(floating.ServiceOwner("a", "y"), "10.0.0.205@n2 fd00::205@n2")
 }
+
+// The ingress accepts any IPv4 address here, so it must not take the one that a Service requests.
+func TestTheIngressIsPinnedOnlyInIPv6(t *testing.T) {
+	w := newDualStackWorld(t, "10.0.0.200-10.0.0.209,fd00::200-fd00::209")
+	w.nodes[1].ingressPorts = 2 // only n2 runs a proxy
+	w.ingress = floating.IngressSettings{Addresses: []netip.Addr{netip.MustParseAddr("fd00::200")}, SharedWith: []string{"a"}}
+	w.expose("git", 22, map[string]string{"metallb.io/loadBalancerIPs": "10.0.0.200,fd00:0::200"}, corev1.IPv4Protocol, corev1.IPv6Protocol)
+	w.expect("service/a/git", "10.0.0.200@n2 fd00::200@n2")
+	w.expect(floating.API, "10.0.0.201@n1 fd00::201@n1")
+	w.expect(floating.Ingress, "10.0.0.202@n2 fd00::200@n2")
+}

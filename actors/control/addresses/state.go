@@ -199,17 +199,19 @@ func (s *state) plan(c planInput, now time.Time) (floating.Table, probeRound) {
 // requestsOf returns the requests in the order in which they are served: those for a specific
 // address first. The ingress requests an address once it is pinned or a node serves it, and then keeps it.
 func requestsOf(c planInput) []request {
-	var specific []request
-	rest := withEndpoints(c.pool.Serves(floating.API.Requests()), nil)
+	all := withEndpoints(c.pool.Serves(floating.API.Requests()), nil)
 	servesIngresses := func(n node) bool { return n.ingressPorts > 0 }
 	ingressHasAddress := c.table.AddressOf(floating.Ingress).IsValid()
-	if len(c.ingress.Addresses) > 0 {
-		specific = withEndpoints(c.pool.Serves(c.ingress.Requests()), nil)
-	} else if ingressHasAddress || !c.noIngresses && slices.ContainsFunc(c.nodes, servesIngresses) {
-		rest = append(rest, withEndpoints(c.pool.Serves(floating.Ingress.Requests()), nil)...)
+	ingressServes := !c.noIngresses && slices.ContainsFunc(c.nodes, servesIngresses)
+	if len(c.ingress.Addresses) > 0 || ingressHasAddress || ingressServes {
+		all = append(all, withEndpoints(c.pool.Serves(c.ingress.Requests()), nil)...)
 	}
 	for _, r := range c.services {
 		r.Request = c.ingress.Admit(r.Request)
+		all = append(all, r)
+	}
+	var specific, rest []request
+	for _, r := range all {
 		if r.Address != "" {
 			specific = append(specific, r)
 		} else {
@@ -274,7 +276,7 @@ func (s *state) allocate(c planInput, requests []request, now time.Time) (table 
 	canMove := func(r request) bool {
 		a, _ := netip.ParseAddr(r.Address) // no pool contains the zero Addr
 		switch v := s.vacancies[a]; {
-		case !c.pool.Contains(a), c.ingress.Excludes(r.Request, a):
+		case !c.pool.Contains(a), c.ingress.Excludes(r.Request, a), c.table.IsAPIAddress(a):
 		case storedOwners[a] != nil: // at a pinned address, those that cannot share it leave
 			return r.Owner == floating.Ingress || r.CanJoin(storedOwners[a])
 		case reserved[a] || v.inUse:
@@ -291,7 +293,8 @@ func (s *state) allocate(c planInput, requests []request, now time.Time) (table 
 	kept := map[slot]bool{}
 	for _, r := range slices.SortedStableFunc(slices.Values(requests), func(a, b request) int { return ingressFirst(a.Owner, b.Owner) }) {
 		a := stored[slot{r.Owner, r.Family}]
-		permitted := c.pool.Contains(a.Address) && !c.ingress.Excludes(r.Request, a.Address) && r.CanJoin(owners[a.Address])
+		displaced := r.Owner != floating.API && c.ingress.Excludes(r.Request, a.Address)
+		permitted := c.pool.Contains(a.Address) && !displaced && r.CanJoin(owners[a.Address])
 		if !permitted || !r.Tolerates(a.Address) {
 			continue
 		}

@@ -59,7 +59,7 @@ func wantAddressOwners(w *controltest.World, address string, want ...floating.Ow
 
 // runOnLAN starts the nodes leader, n2 and n3. The API takes the pool's first free address. wantAddressProblem checks
 // that a Service has no address, an Event with the reason, and the text in the output of "troupe why".
-func TestThePinnedIngressDisplacesOtherOwners(t *testing.T) {
+func TestThePinnedIngressDisplacesAServiceButNotTheAPI(t *testing.T) {
 	runOnLAN(t, func(w *controltest.World, _ *lan) {
 		setPool(w, "leader", "10.0.0.200-10.0.0.209")
 		requestPinnedAddress(w, "default", "early", 22)
@@ -67,9 +67,12 @@ func TestThePinnedIngressDisplacesOtherOwners(t *testing.T) {
 		wantAddressOwners(w, pinnedAddress, floating.Ingress)
 		wantAddressProblem(w, "early", catalog.AddressTaken, "does not list default")
 
-		pinIngress(w, "10.0.0.200", "")
-		wantAddressOwners(w, "10.0.0.200", floating.Ingress)
-		wantAddressOwners(w, "10.0.0.201", floating.API)
+		pinIngress(w, "10.0.0.200", "") // admission refuses this, but an older server's does not
+		wantAddressOwners(w, "10.0.0.200", floating.API)
+		wantAddressOwners(w, pinnedAddress, floating.Ingress)
+
+		pinIngress(w, "10.0.0.206", "")
+		wantAddressOwners(w, "10.0.0.206", floating.Ingress)
 		wantFloatingAddresses(w, "early", pinnedAddress)
 	})
 }
@@ -145,7 +148,7 @@ func TestASharedIngressAddressPrefersANodeWithAProxy(t *testing.T) {
 		reportProxy(w, "leader")
 		l.set("10.0.0.2")
 		wantHolder("after n3 has failed", "leader")
-		if events := w.Reasons("default", "git"); slices.Contains(events, "AddressTaken×1") {
+		if events := w.Reasons("default", "git"); strings.Contains(strings.Join(events, " "), catalog.AddressTaken) {
 			t.Errorf("the Service has the events %v", events)
 		}
 	})

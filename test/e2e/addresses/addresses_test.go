@@ -102,10 +102,10 @@ func (s site) wantNoAddresses(h *lab.Host) {
 
 // kubeconfig returns the client's configuration from a new kubeconfig. It omits the TLS server
 // name, so that the certificate must have the floating address.
-func (s site) kubeconfig(h *lab.Host, address netip.Addr) *rest.Config {
+func (s site) kubeconfig(h *lab.Host) *rest.Config {
 	s.t.Helper()
 	config, err := clientcmd.BuildConfigFromFlags("", e2e.Kubeconfig(s.t, h))
-	if err != nil || config.Host != "https://"+address.String()+":7420" {
+	if err != nil || config.Host != "https://192.168.77.200:7420" {
 		s.t.Fatalf("the kubeconfig has %v, error %v", config, err)
 	}
 	config.Dial, config.ServerName, config.Timeout = s.client.Dial, "", 2*time.Second
@@ -144,7 +144,7 @@ func TestFloatingAddresses(t *testing.T) {
 
 	run("a single node holds its addresses until troupe down", func(t *testing.T, s site) {
 		h := s.holder(apiAddress)
-		s.waitForAPI(s.kubeconfig(h, apiAddress))
+		s.waitForAPI(s.kubeconfig(h))
 		h.Kill()
 		s.holder(apiAddress)
 		h.Down()
@@ -205,7 +205,7 @@ func TestFloatingAddresses(t *testing.T) {
 
 	run("a leader that is cut off loses its addresses", func(t *testing.T, s site) {
 		lab.Eventually(t, e2e.Timeout, "all servers vote", func() error { return s.Voters(s.Hosts[0], 3) })
-		config := s.kubeconfig(s.Hosts[1], apiAddress)
+		config := s.kubeconfig(s.Hosts[1])
 		leader := s.Leader(s.Hosts[0])
 		s.moveAddressesTo(leader, apiAddress, ingressAddress, webAddress)
 		s.Net.Cut(leader)

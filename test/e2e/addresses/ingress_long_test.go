@@ -21,16 +21,16 @@ spec: {nodeName: m1, hostNetwork: true, containers: [{name: c, image: troupe-tes
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: git, annotations: {metallb.io/loadBalancerIPs: 192.168.77.200, metallb.io/allow-shared-ip: edge}}
+metadata: {name: git, annotations: {metallb.io/loadBalancerIPs: 192.168.77.205, metallb.io/allow-shared-ip: edge}}
 spec: {type: LoadBalancer, selector: {app: app}, ports: [{port: 22, targetPort: 8080}]}
 ---
 apiVersion: v1
 kind: Service
 metadata: {name: second-web}
-spec: {type: LoadBalancer, loadBalancerIP: 192.168.77.200, selector: {app: app}, ports: [{port: 80, targetPort: 8080}]}
+spec: {type: LoadBalancer, loadBalancerIP: 192.168.77.205, selector: {app: app}, ports: [{port: 80, targetPort: 8080}]}
 `
 
-// The ingress is pinned to the pool's first address, which the API had, and shares it with a Service. Both keep it
+// The ingress is pinned to an address of the pool, and shares it with a Service. Both keep it
 // when its node fails, and when the only server restarts. site and its methods are in addresses_test.go.
 func TestTheIngressKeepsAndSharesAPinnedAddress(t *testing.T) {
 	t.Parallel()
@@ -46,8 +46,8 @@ func TestTheIngressKeepsAndSharesAPinnedAddress(t *testing.T) {
 	worker.Up()
 	c.Hosts = append(c.Hosts, worker)
 	server.LoadImages("troupe-test")
-	pinned := apiAddress
-	s.holder(pinned)
+	pinned := netip.MustParseAddr("192.168.77.205")
+	s.holder(apiAddress) // waits until exactly one node answers ARP requests for it
 
 	for _, step := range []struct {
 		annotation, message string
@@ -57,18 +57,16 @@ func TestTheIngressKeepsAndSharesAPinnedAddress(t *testing.T) {
 		{"share-ingress-address-with=default/git", "invalid item", 1},
 		{"share-ingress-address-with=default", "has no effect until", 0},
 		{"ingress-address=192.168.77.199", "not in the address pool", 0},
-		{"ingress-address=192.168.77.200", "the API loses 192.168.77.200", 0},
+		{"ingress-address=192.168.77.200", "is the API's address", 1},
+		{"ingress-address=192.168.77.205", "", 0},
 	} {
 		_, stderr, code := server.TryTroupe("", "annotate", "namespace", "kube-system", "--overwrite", "troupe.sh/"+step.annotation)
 		if code != step.exitCode || !strings.Contains(stderr, step.message) {
 			t.Errorf("%+v: got exit code %d and %q", step, code, stderr)
 		}
 	}
-	// The API moves to the pool's next address. holder waits until exactly one node answers ARP requests for it.
-	s.holder(pinned.Next())
-	s.waitForAPI(s.kubeconfig(server, pinned.Next()))
 
-	const gitURL, siteURL = "http://192.168.77.200:22/", "http://192.168.77.200/"
+	const gitURL, siteURL = "http://192.168.77.205:22/", "http://192.168.77.205/"
 	server.TroupeIn(sharedManifest, "apply", "-f", "-")
 	e2e.WaitHTTP(t, s.client, gitURL) // before any Ingress exists
 	e2e.WaitOutput(t, server, "port 80/TCP is reserved", "get", "events", "--field-selector", "reason=AddressTaken")
