@@ -37,6 +37,7 @@ func TestUpstreams(t *testing.T) {
 	}
 }
 
+// "ok=alias" is invalid only because "ok" already has an address. A DNS label has at most 63 characters.
 func TestInvalidItemsAreNamed(t *testing.T) {
 	for _, item := range []string{"nas", "=10.0.0.5", "a=", "a=10.0.0.256", "10.0.0.5=a", "a..b=c", "*=10.0.0.5", "a=*.b", "a=fe80::1%eth0", "ok=alias", strings.Repeat("a", 64) + "=b"} {
 		if _, err := custom.ParseRecords("ok=10.0.0.1," + item); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q", item)) {

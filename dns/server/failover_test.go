@@ -135,7 +135,8 @@ func TestLostQueryIsRetransmitted(t *testing.T) {
 }
 
 // Despite each kind of malformed or stray UDP packet, the client gets all records, if necessary through a retry over
-// TCP. 100 records exceed the 1,232 bytes that the server advertises, and a DNS header has 12 bytes.
+// TCP. 100 records exceed the 1,232 bytes that the server advertises, and a DNS header has 12 bytes. 400 records also
+// exceed its read buffer of 4,096 bytes.
 func TestSloppyUDPResponses(t *testing.T) {
 	pack := func(m *dns.Msg) []byte {
 		packet, err := m.Pack()

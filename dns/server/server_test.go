@@ -600,7 +600,8 @@ func TestQueriesWaitForTheFirstZone(t *testing.T) {
 	}
 }
 
-// Only one in sampleEvery (16) queries is timed, but all 17 must be counted.
+// Only one in sampleEvery (16) queries is timed, but all 17 must be counted. The series for NOERROR, SERVFAIL and type
+// A always exist, and the others only once they are above zero.
 func TestQueriesAreCounted(t *testing.T) {
 	s := newTestServer(t, Config{})
 	for range sampleEvery + 1 {

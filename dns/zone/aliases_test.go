@@ -26,6 +26,8 @@ func TestServiceAliases(t *testing.T) {
 	e.NoService("default", "c")
 	add(headless("plain"), "")
 	add(headless("starting"), "no_address")
+	// The aliases b and plain lose to the Services of those names. The two that start with "b.default" are ignored,
+	// because a pod's search path would find them before the Service b.
 	z := e.Done(1)
 	for name, want := range map[string]string{
 		"my_Db.default": "10.96.1.1", "1.example.test.default": "10.96.1.1", "x.b.default": "10.96.1.1",

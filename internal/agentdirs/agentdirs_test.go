@@ -232,6 +232,7 @@ func TestOwnRejectsUnrelatedFiles(t *testing.T) {
 			t.Errorf("Own of %+v: unexpected result %v", d, err)
 		}
 	}
+	// "volumes" counts as the agent's if it contains only pvc-*, disk-*, lost+found and _staging.
 	for file, own := range map[string]bool{"kept/volumes/pvc-1/image": true, "mounted/volumes/lost+found/1": true, "staged/volumes/_staging/1": true, "library/volumes/first.txt": false} {
 		put(file)
 		if err := (agentdirs.Dirs{Data: data(strings.Split(file, "/")[0]), Run: data("run")}).Own(); (err == nil) != own {

@@ -10,7 +10,8 @@ import (
 )
 
 // Each probe blocks until the test sends its result. Only errors of a broken disk count as failures; a full disk or a
-// lack of file descriptors does not.
+// lack of file descriptors does not. Responds starts the first probe. Status returns how long the current probe has
+// run, and the last failure. If none is running, it returns 0 and starts the next one, which is due after interval.
 func TestStallsAndFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		results := make(chan error)

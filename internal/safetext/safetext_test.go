@@ -12,7 +12,7 @@ import (
 // suggested shell command, or returns Placeholder if the word is unusable there. Escape keeps tabs and newlines. Line
 // replaces line breaks with spaces and shortens in the middle, Compact collapses runs of spaces, and Sentence also
 // trims them. "…" takes three bytes. An argument is unusable if it looks like a flag, contains NUL, is too long or was
-// shortened.
+// shortened. The limit is MaxName (700 bytes) after quoting, which turns each ";" into four bytes.
 func TestExamples(t *testing.T) {
 	for _, c := range []struct{ got, want string }{
 		{Escape("größe\t👩\u200d💻\\n\n"), "größe\t👩\u200d💻\\n\n"},

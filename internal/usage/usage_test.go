@@ -39,7 +39,7 @@ func TestAnOwnerWaitsInOrderAndDelaysNoOther(t *testing.T) {
 }
 
 // Three owners in turn try to acquire 1,000, in steps of 10. With a Pool, an owner gets more only while it holds less
-// than is free, so each takes about half of the rest.
+// than is free, so each takes about half of the rest. A step must also fit, so the last 5 of a limit of 25 stay unused.
 func TestLimitsLeaveCapacityForTheNextOwner(t *testing.T) {
 	for limit, want := range map[Limit[int]][]int{
 		{}:                         {1000, 1000, 1000},

@@ -14,7 +14,7 @@ import (
 func TestNoCoreHasTwoOwners(t *testing.T) {
 	all := []cpuset.CPUSet{cpuset.New(0, 4), cpuset.New(1, 5), cpuset.New(2, 6), cpuset.New(3, 7)}
 	// a gets the sibling of the shared CPU 0, whose core is split anyway, and b gets a whole core. nil means that there
-	// are no previous assignments.
+	// are no previous assignments. Whole cores are taken from the end of the list.
 	if exclusive, _ := assignCPUs(all, map[string]int{"a": 1, "b": 2}, nil); exclusive["a"].String() != "4" || exclusive["b"].String() != "3,7" {
 		t.Errorf("cores are split without need: %v", exclusive)
 	}

@@ -59,8 +59,9 @@ func (hungTasks) DeleteProcess(ctx context.Context, _ *tasks.DeleteProcessReques
 	return nil, errgrpc.ToGRPC(ctx.Err())
 }
 
-// Each hung cleanup call may add cleanupTimeout to the caller's own timeout. Without a deadline, Exec also allows the
-// shim maxShimDrain to finish the output. Both are 10 s.
+// maxDuration is the time until the first hung call fails, plus one cleanupTimeout for killing and deleting the
+// process. DeleteProcess fails at the caller's deadline, or else after maxShimDrain + cleanupTimeout (10 s each). Start
+// fails cleanupTimeout after the deadline, because interrupting runc would leak a process.
 func TestExecTimesOutIfTheShimHangs(t *testing.T) {
 	for name, c := range map[string]struct {
 		early                bool

@@ -15,6 +15,9 @@ import (
 // A volume is filled only while it is empty, whatever a crash has left and whatever another container does meanwhile.
 // The scripts run in a directory with the volume "data", the image's files in "image", and the directory "host".
 func TestFillVolumeFromImage(t *testing.T) {
+	// want is the volume's mode, and then each file as PATH:CONTENT. The copy is built in fill.partial, renamed to
+	// fill.complete, and moved in without replacing files. If the image lacks the path, a new volume gets Docker's mode
+	// 755. fill.done records an earlier fill, so that volume is not new.
 	const filled = "750 data/a:image data/sub/b:image"
 	for name, c := range map[string]struct{ before, duringCopy, want string }{
 		"a new volume":                {want: filled},

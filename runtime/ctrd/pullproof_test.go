@@ -216,6 +216,8 @@ func TestSharedLayersAreDownloadedOnlyAsProof(t *testing.T) {
 			}
 		})
 	}
+	// The pull succeeds without that blob, because the node already has the public layer with that diff ID. Layer,
+	// which serves other nodes, must still withhold the blob.
 	t.Run("a private blob in place of the public layer", func(t *testing.T) {
 		r := newRawRegistry(t)
 		r.setManifest(r.addConfig(p.diffIDs[0]), p.layers[1])

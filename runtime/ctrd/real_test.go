@@ -170,6 +170,7 @@ func TestSpecFieldsTakeEffectInTheContainer(t *testing.T) {
 		{"a mount", "cat /mnt/file; echo x >/mnt/new; touch /ro/x 2>/dev/null || echo no", func(s *container.Spec) {
 			s.Mounts = []container.Mount{{HostPath: host, ContainerPath: "/mnt"}, {HostPath: host, ContainerPath: "/ro", ReadOnly: true}}
 		}, "from the machine\nno\n"},
+		// The case above has created the file "new".
 		{"mounts inside each other in any order", "ls /a /a/b", func(s *container.Spec) {
 			s.Mounts = []container.Mount{{HostPath: host, ContainerPath: "/a/b"}, {HostPath: host, ContainerPath: "/a", ReadOnly: false}}
 			if err := os.MkdirAll(host+"/b", 0o755); err != nil {

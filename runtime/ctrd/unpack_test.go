@@ -77,7 +77,7 @@ func TestCompressedArchivesAreRead(t *testing.T) {
 // Decompression errors are ErrInvalid and name the format.
 func TestDecompressionErrorsNameTheFormat(t *testing.T) {
 	valid := compress(t, dockerArchive(t), intoXZ)
-	// Make the first block's header ask for a 256 MB dictionary.
+	// Make the first block's header ask for a 256 MB dictionary. The limit is windowMax (128 MiB).
 	largeDictionary := bytes.Clone(valid)
 	header := largeDictionary[12:]
 	header[4] = 32

@@ -7,7 +7,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// A user that the pod names gets its groups as in Docker, and runAsNonRoot rejects every name that means root.
+// A user that the pod names gets its groups as in Docker, and runAsNonRoot rejects every name that means root. want is
+// "UID GID [GROUPS]". The name overrides the image's USER, "5". An empty user is root, 4294967296 wraps around to 0,
+// and -1 would leave the user unchanged.
 func TestNamedUserWithRunAsNonRoot(t *testing.T) {
 	passwd := []byte("app:x:1000:1001:::\ntoor:x:0:0:::\nwraps:x:4294967296:1:::\nminus:x:-1:1:::\n")
 	group := []byte("extra:x:2002:app\nother:x:3003:\n")

@@ -122,7 +122,7 @@ func TestDiskEnforcesItsSizeAndGrows(t *testing.T) {
 }
 
 // A disk reserves its size, unless it is Thin or has been trimmed. Creating the same disk twice reserves it once. Each
-// added disk has half of the free space.
+// added disk has half of the free space. Two halves do not fit, because the host keeps a reserve against disk pressure.
 func TestSpaceIsNotOvercommitted(t *testing.T) {
 	s := newStore(t)
 	free, _, err := s.freeSpace()

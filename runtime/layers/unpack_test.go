@@ -53,7 +53,8 @@ func TestUnpackSupportsEveryCompression(t *testing.T) {
 	}
 }
 
-// The layer has 70 MB of tar headers, which must be rejected instead of being held in memory.
+// The layer has 70 MB of tar headers, which must be rejected instead of being held in memory. The limit is
+// maxHeaderBytes (64 MiB).
 func TestALayerDoesNotFillTheMemory(t *testing.T) {
 	long := tarOf(t, tar.Header{Name: "folder/", PAXRecords: map[string]string{"comment": strings.Repeat("x", 1e6)}}, 70)
 	if _, err := unpack(t.Context(), t.TempDir(), bytes.NewReader(long)); err == nil || !strings.Contains(err.Error(), "too many entries") {

@@ -29,7 +29,7 @@ func TestExpansionMatchesKubelets(t *testing.T) {
 }
 
 // Repeated references to one value of 100 KiB could exhaust the agent's memory. 60 copies are about 6 MiB, and 160
-// about 16 MiB. "doubling" doubles the value 3 or 8 times.
+// about 16 MiB. "doubling" doubles the value 3 or 8 times. The limit is maxExpanded (8 MiB).
 func TestASmallPodCannotExpandWithoutBound(t *testing.T) {
 	value := strings.Repeat("x", 100<<10)
 	in := Setting{Sources: api.Sources{ConfigMaps: map[string]*corev1.ConfigMap{"m": {Data: map[string]string{"A": value}}}}}

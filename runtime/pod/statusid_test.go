@@ -28,6 +28,7 @@ func TestStatusIDsLeadBackToTheRuntimeID(t *testing.T) {
 					t.Errorf("RuntimeID(%s) = %s, want %s", statusID, got, id)
 				}
 			}
+			// FullID adds "containerd://". For another container's ID, RuntimeID only removes that prefix.
 			if got := pod.RuntimeID(uid, "other", pod.FullID(digits)); got != digits {
 				t.Errorf("the ID of %s resolves to %s for another container", id, got)
 			}

@@ -38,6 +38,7 @@ func TestBothStartProtocols(t *testing.T) {
 			if err := got.announce(&out, "unix:///s"); err != nil {
 				t.Fatal(err)
 			}
+			// Version 2 is that of containerd's task API.
 			var result bootstrap.BootstrapResult
 			switch {
 			case !test.bootstrap && out.String() == "unix:///s":

@@ -91,6 +91,7 @@ func TestATokenIsRenewedBeforeItExpires(t *testing.T) {
 	}
 }
 
+// A token of an old key is due immediately, which Again reports as its minimum of one second.
 func TestATokenOfAnOldKeyIsReplaced(t *testing.T) {
 	v, _ := newVolumes(t)
 	m := &fakeIssuer{}
@@ -130,7 +131,8 @@ func TestATokenIsRenewedAfterAClockStep(t *testing.T) {
 	}
 }
 
-// A boot empties the tmpfs. The encrypted copy on disk is used only while no new token can be issued.
+// A boot empties the tmpfs. The encrypted copy on disk is used only while no new token can be issued. The copy may have
+// expired, so the request is retried within renewJitter (10 s).
 func TestASavedTokenIsUsedAfterABootWithoutTheAPI(t *testing.T) {
 	v, _ := newVolumes(t)
 	cipher, err := seal.Load(filepath.Join(t.TempDir(), "key"))

@@ -113,7 +113,8 @@ func TestBackupIsPointInTime(t *testing.T) {
 }
 
 // A scheduled backup expires only the scheduled backups of its volume: neither manual ones, nor those from before the
-// volume was re-created ("anew"). A manual backup's keep applies to all. want is the total afterwards.
+// volume was re-created ("anew"). A manual backup's keep applies to all. want is the total afterwards. A keep of 0
+// expires nothing.
 func TestScheduleExpiresOnlyItsOwnBackups(t *testing.T) {
 	s := newFixture(t, order.Order{Path: treetest.Dir(t), URL: serveDir(t, treetest.Dir(t))})
 	for i, step := range []struct {

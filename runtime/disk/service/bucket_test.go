@@ -146,7 +146,8 @@ func TestCredentialChain(t *testing.T) {
 	}
 }
 
-// The mock S3 expires each key after 12 requests, so the backup succeeds only if it fetches new ones.
+// The mock S3 expires each key after 12 requests, so the backup succeeds only if it fetches new ones. A lifetime of one
+// minute is within the renewal window of two, so each key is due for renewal immediately.
 func TestCredentialsAreRenewedDuringBackup(t *testing.T) {
 	var mu sync.Mutex
 	uses := map[string]int{}

@@ -17,7 +17,8 @@ func codeOf(f *Fault) string {
 
 // Each case changes the statfs and stat results of a healthy, half-full volume. The pod runs as user 1000, and the
 // volume was writable before. A volume is nearly full below both 10% and 10 GiB of free space, or below 5% of free
-// inodes. want is the fault's code.
+// inodes. want is the fault's code. Denied permission is reported only if it is certain: on a local file system, only
+// another user can write to the root directory, which is also empty or cannot be entered.
 func TestFaults(t *testing.T) {
 	for _, c := range []struct {
 		name, want string
