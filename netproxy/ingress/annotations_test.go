@@ -54,7 +54,7 @@ func TestAnnotations(t *testing.T) {
 		{"/", "whitelist-source-range=10.0.0.0/8,192.0.2.1", "", "GET http://shop/" + inside + " => 200", "GET http://shop/" + outside + " => 403"},
 		{"/", "denylist-source-range=10.0.0.0/8", "", "GET http://shop/" + inside + " => 403", open},
 		{"/", "auth-type=basic auth-secret=a/users", "", "GET http://shop/ => 401", "GET http://ann:password@shop/ => 200 | !Authorization"},
-		// The Secret map has ann's hash and bob's plain-text password, which is invalid.
+		// The Secret "map" has ann's hash and bob's plain-text password, which is invalid.
 		{"/", "auth-type=basic auth-secret=map auth-secret-type=auth-map", "InvalidSecret", "GET http://ann:password@shop/ => 200", "GET http://bob:plain@shop/ => 401"},
 		{
 			"/", "auth-type=basic auth-secret=users satisfy=any allowlist-source-range=10.0.0.0/8", "",
@@ -78,7 +78,7 @@ func TestAnnotations(t *testing.T) {
 		{"/", "troupe.sh/hsts=max-age=60", "", "GET https://shop/ => Strict-Transport-Security: max-age=60", open + " | !Strict"},
 		{"/", "troupe.sh/compress=true", "", "GET http://shop/" + strings.Repeat("x", 1024) + " | Accept-Encoding: gzip => Content-Encoding: gzip"},
 
-		// The entry point web is HTTP, and websecure is HTTPS. With only other names, the route may be private.
+		// The entry point web is HTTP, and websecure is HTTPS. A route with neither may be private, and fails closed.
 		{"/", router + "entrypoints=web,websecure,other", "", open, "GET https://shop/ => 200"},
 		{"/", router + "entrypoints=websecure ssl-redirect=false", "", "GET http://shop/ => 308", "GET https://shop/ => 200"},
 		{"/", router + "tls=true", "", "GET http://shop/ => 308"},

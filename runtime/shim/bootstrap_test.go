@@ -38,7 +38,7 @@ func TestBothStartProtocols(t *testing.T) {
 			if err := got.announce(&out, "unix:///s"); err != nil {
 				t.Fatal(err)
 			}
-			// Version 2 is that of containerd's task API.
+			// Version is the version of containerd's task API that the shim serves.
 			var result bootstrap.BootstrapResult
 			switch {
 			case !test.bootstrap && out.String() == "unix:///s":

@@ -179,8 +179,8 @@ func TestTheLeaseOfTheLastTermIsWaitedFor(t *testing.T) {
 
 // If at least three nodes, and more than a third of all, fail together, the network is the likelier cause. Their
 // taints then wait five minutes. A node that returns stays Unknown here, because only its agent sets Ready.
-// The "period" is the timeout of 4 s. Failures within it count as together. When so many nodes are back that the rest
-// are no mass failure, those get the period again before they are tainted.
+// The "period" is the timeout of 4 s. Failures within it count as together. Once too few nodes are down for a mass
+// failure, they get another period before they are tainted.
 func TestMassFailureDelaysTaints(t *testing.T) {
 	few := "n1 Unknown away, n2 Unknown away"
 	held := "n1 Unknown, n2 Unknown, n3 Unknown, n4 Unknown"

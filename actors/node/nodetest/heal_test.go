@@ -75,7 +75,7 @@ func TestARestartedAgentAdopts(t *testing.T) {
 		if got, want := w.Runtime.Signals(containerID(terminating, 0)), []syscall.Signal{syscall.SIGTERM}; !slices.Equal(got, want) {
 			t.Errorf("signals %v, want %v", got, want)
 		}
-		// About 22 s of its 60 have passed: 21 s of waits, and 200 ms for each of the test's five writes.
+		// About 22 s of its 60 have passed: 21 s of waits, and 200 ms for each of the five writes from its deletion on.
 		w.Advance(38*time.Second - 200*time.Millisecond) // until just before the deadline
 		w.Want("going", "Running, c#0 running ready")
 		w.Advance(time.Second)

@@ -241,7 +241,7 @@ func TestInANewSandboxInitContainersRunAgain(t *testing.T) {
 			})
 		})
 	}
-	// a keeps running and completes, but b cannot be created in the broken sandbox. Only a therefore runs twice.
+	// "a" keeps running and completes, but "b" cannot be created in the broken sandbox. So only "a" runs twice.
 	t.Run("a broken sandbox", func(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			addInitImages(w, "a", "b")

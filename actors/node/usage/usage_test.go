@@ -60,7 +60,7 @@ func startContainer(t *testing.T, r *fake.Runtime, name string) {
 	}
 }
 
-// A response is less than 5 s old. The first query therefore reuses the sample from the start, and the second
+// A sample is reused for up to 5 s. The first query therefore reuses the sample from the start, and the second
 // takes a new one, 20 s later.
 func TestAQueryReturnsRates(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {

@@ -202,7 +202,7 @@ func (s *crashTest) compact() {
 	s.crash("truncation recorded", diskState{b, m.log})
 	s.crash("truncated", diskState{b[:dataOffset+len(rest)], m.log})
 
-	// The argument is the number of consumed bytes from which the journal is compacted.
+	// The argument is a threshold: one consumed byte is enough for a compaction.
 	if err := s.j.compact(1); err != nil {
 		s.t.Fatal(err)
 	}
