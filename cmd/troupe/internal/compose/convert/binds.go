@@ -1,7 +1,6 @@
 package convert
 
 import (
-	"cmp"
 	"errors"
 	"io/fs"
 	"path"
@@ -76,9 +75,7 @@ func within(directory, path string) bool {
 func (s *service) mountHostPath(m mount, kind corev1.HostPathType) {
 	source := &corev1.HostPathVolumeSource{Path: filepath.ToSlash(m.Source), Type: &kind}
 	s.pinToNode("volumes", source.Path)
-	wantsCopies := func(key string) bool { return isScheduled(cmp.Or(s.extension.storage[key], s.storage.storage[key])) }
-	holdsData := kind == corev1.HostPathDirectoryOrCreate && !m.ReadOnly
-	if holdsData && (wantsCopies("backup") || wantsCopies("standby")) {
+	if kind == corev1.HostPathDirectoryOrCreate && s.expectsCopies(m) {
 		s.warnf("volumes", "%s is a host path, which gets no backup or standby copy; pass --copy-binds to make it a PVC", s.displayPath(m.Source))
 	}
 	attached := s.attachData(m, corev1.VolumeSource{HostPath: source}, "")

@@ -92,6 +92,10 @@ func (s *service) mountLocalFile(key, source, target string, mode *int32) {
 	if mode == nil && info.Mode()&0o111 != 0 {
 		mode = new(int32(executable))
 	}
+	// Docker ignores the mode of a file from the host, so one that all users can read must stay that way.
+	if mode != nil && info.Mode()&readable == readable {
+		mode = new(*mode | readable)
+	}
 	s.mountContent(target, content, ptr.Deref(mode, readable))
 }
 

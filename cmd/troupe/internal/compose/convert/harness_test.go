@@ -26,29 +26,20 @@ func TestMain(m *testing.M) { os.Exit(envtest.Run(m)) }
 
 // example is a Compose project and the expected result. YAML is in flow style, without the outer braces.
 type example struct {
-	web      string // the keys of the service "web", besides its image
-	services string // further services
-	top      string // further top-level keys
-	override string // a second file
-	node     string // Options.Node
+	webKeys       string // the keys of the service "web", besides its image
+	otherServices string // further services
+	topLevelKeys  string // further top-level keys
+	overrideFile  string // a second file
+	cliOnNode     string // Options.Node: the CLI runs on this node, where bind mounts are host paths
 
-	// want is a part of the result, in which null means absent. Its keys are KIND/NAME for an object; "pod",
-	// "annotations" and "container" for the pod template of "web"; and "plan".
+	// want is a part of the result, in which "absent" matches a missing key. Its keys are KIND/NAME for an
+	// object; "pod", "podAnnotations" and "container" for the pod template of "web"; and "plan".
 	want string
 	// The start of every finding, in order. Those about "web" omit the subject.
-	warnings, errors []string
+	wantWarnings, wantErrors []string
 }
 
 type examples map[string]example
-
-// hostFiles is the disk of all examples. The project is in /srv/shop.
-var hostFiles = memoryDisk{fstest.MapFS{
-	"srv/shop/app.conf":       {Data: []byte("conf")},
-	"srv/shop/run.sh":         {Data: []byte("run"), Mode: 0o700},
-	"srv/shop/large.db":       {Data: make([]byte, 2<<20)},
-	"srv/shop/data/uploads/a": {},
-	"etc/localtime":           {Data: []byte("TZif")},
-}}
 
 type memoryDisk struct{ files fstest.MapFS }
 
@@ -58,8 +49,8 @@ func (d memoryDisk) ReadFile(name string) ([]byte, error)  { return d.files.Read
 func (e example) convert(t *testing.T) (*Plan, error) {
 	t.Helper()
 	options := project.Options{Directory: "/srv/shop", EnvFiles: []string{os.DevNull}}
-	main := fmt.Sprintf("services: {web: {image: web, %s}, %s}, %s", e.web, e.services, e.top)
-	for _, content := range []string{main, e.override} {
+	main := fmt.Sprintf("services: {web: {image: web, %s}, %s}, %s", e.webKeys, e.otherServices, e.topLevelKeys)
+	for _, content := range []string{main, e.overrideFile} {
 		file := filepath.Join(t.TempDir(), "compose.yaml")
 		if err := os.WriteFile(file, flowYAML(content), 0o600); err != nil {
 			t.Fatal(err)
@@ -70,8 +61,8 @@ func (e example) convert(t *testing.T) (*Plan, error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := Options{Node: e.node, Files: hostFiles}
-	if e.node != "" {
+	o := Options{Node: e.cliOnNode, Files: hostFiles}
+	if e.cliOnNode != "" {
 		o.NodeAddress = "192.0.2.1"
 	}
 	return Convert(loaded, o)
@@ -88,11 +79,11 @@ func (all examples) run(t *testing.T) {
 				t.Error("a second conversion gave another result")
 			}
 			failures, _ := errors.AsType[Findings](err)
-			expectFindings(t, "errors", failures, e.errors)
+			expectFindings(t, "errors", failures, e.wantErrors)
 			if err != nil {
 				return
 			}
-			expectFindings(t, "warnings", plan.Warnings, e.warnings)
+			expectFindings(t, "warnings", plan.Warnings, e.wantWarnings)
 			result, _ := json.Marshal(viewOf(plan))
 			var got, want any
 			if err := errors.Join(json.Unmarshal(result, &got), yaml.UnmarshalStrict(flowYAML(e.want), &want)); err != nil {
@@ -112,7 +103,7 @@ func viewOf(plan *Plan) map[string]any {
 			containers, _, _ := unstructured.NestedSlice(template, "spec", "containers")
 			view["pod"] = template["spec"]
 			view["container"] = containers[0]
-			view["annotations"], _, _ = unstructured.NestedMap(template, "metadata", "annotations")
+			view["podAnnotations"], _, _ = unstructured.NestedMap(template, "metadata", "annotations")
 		}
 	}
 	return view
@@ -131,6 +122,9 @@ func expectFindings(t *testing.T, kind string, got Findings, want []string) {
 // expectPart compares decoded JSON, and allows further keys in got's mappings.
 func expectPart(t *testing.T, at string, got, want any) {
 	t.Helper()
+	if want == "absent" && got == nil {
+		return
+	}
 	switch want := want.(type) {
 	case map[string]any:
 		if got, ok := got.(map[string]any); ok {

@@ -30,6 +30,9 @@ func (s *service) mountCopiedDirectory(m mount) {
 		s.warnf("volumes.bind.propagation", "ignored; %s is copied", shown)
 	}
 	subPath := strings.TrimPrefix(filepath.ToSlash(m.Source[len(root):]), "/")
+	if subPath != "" {
+		s.warnf("volumes", "%s is part of the copy of %s; adding or removing the outer mount switches it to another PVC, without the app's changes", s.displayPath(m.Source), shown)
+	}
 	s.attachData(m, s.usePVC(s.about("directory", shown), name, settings{}), subPath)
 }
 
@@ -40,7 +43,7 @@ func (c *converter) outermostBind(source string) string {
 		for _, volume := range config.Volumes {
 			other := volume.Source
 			if volume.Type != types.VolumeTypeBind {
-				other = boundDirectory(c.project.Volumes[volume.Source])
+				other = c.boundDirectory(c.project.Volumes[volume.Source])
 			}
 			if other != "" && within(other, source) && !c.isSystemPath(filepath.Clean(other)) {
 				source = filepath.Clean(other)

@@ -10,7 +10,12 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/project"
 )
 
-// These tests check that no key of a Compose file is dropped silently.
+// These tests check that no key of a Compose file is dropped silently. keyRules marks each key as
+// translated, ignored (a warning) or rejected (an error).
+//
+// Each row converts the project "shop", whose service "web" has an image and the row's webKeys. Strings are YAML
+// without the outer braces. want is a subset of the result: objects by KIND/NAME, web's pod and container, or the
+// whole plan. In it, {} matches any mapping. wantWarnings and wantErrors are the beginnings of all messages.
 
 // specifiedKeys returns the keys of compose-go's schema that have no keys below them.
 func specifiedKeys() (keys []project.Key) {
@@ -44,19 +49,20 @@ func TestEveryKeyOfTheSpecificationHasARule(t *testing.T) {
 
 func TestUntranslatedKeysAreReported(t *testing.T) {
 	examples{
+		// Kubernetes has no equivalent of these keys. "ulimits" gets one warning for all keys below it.
 		"nested keys and zero values": {
-			web:      `mem_swappiness: 0, ports: [{target: 80, name: http}], ulimits: {nofile: {soft: 1, hard: 2}}`,
-			top:      `networks: {default: {enable_ipv6: true}}`,
-			warnings: []string{`network "default": enable_ipv6: ignored`, "mem_swappiness: ignored", "ports.name: ignored", "ulimits: ignored"},
+			webKeys:      `mem_swappiness: 0, ports: [{target: 80, name: http}], ulimits: {nofile: {soft: 1, hard: 2}}`,
+			topLevelKeys: `networks: {default: {enable_ipv6: true}}`,
+			wantWarnings: []string{`network "default": enable_ipv6: ignored`, "mem_swappiness: ignored", "ports.name: ignored", "ulimits: ignored"},
 		},
 		"all errors together": {
-			web:      `volumes: ["/var/run/docker.sock:/var/run/docker.sock"], use_api_socket: true`,
-			services: `my.db: {image: x, external_links: [other]}`,
-			errors:   []string{`service "my.db": external_links`, "use_api_socket", "volumes: /var/run/docker.sock: Troupe has no Docker API"},
+			webKeys:       `volumes: ["/var/run/docker.sock:/var/run/docker.sock"], use_api_socket: true`,
+			otherServices: `my.db: {image: x, external_links: [other]}`,
+			wantErrors:    []string{`service "my.db": external_links`, "use_api_socket", "volumes: /var/run/docker.sock: Troupe has no Docker API"},
 		},
 		"not in a disabled service": {
-			services: `debug: {image: x, profiles: [debug], external_links: [other]}`,
-			want:     `Deployment/debug: null, plan: {Inactive: [debug]}`,
+			otherServices: `debug: {image: x, profiles: [debug], external_links: [other]}`,
+			want:          `Deployment/debug: absent, plan: {Inactive: [debug]}`,
 		},
 	}.run(t)
 }

@@ -25,11 +25,10 @@ func (s *service) joinNetworks() {
 		return
 	}
 	var peers []networkingv1.NetworkPolicyPeer
-	internal := true
+	internal := s.isInternal()
 	networks := s.networks()
 	for _, key := range sortedKeys(networks) {
 		peers = append(peers, s.joinNetwork(key, networks[key]))
-		internal = internal && networks[key].Internal
 	}
 	spec := networkingv1.NetworkPolicySpec{
 		PodSelector: metav1.LabelSelector{MatchLabels: s.serviceLabels()},
@@ -52,6 +51,16 @@ func (s *service) joinNetworks() {
 		spec.Ingress = append(spec.Ingress, public)
 	}
 	s.addSharedObject("networking.k8s.io/v1", "NetworkPolicy", &networkingv1.NetworkPolicy{ObjectMeta: s.metadata(""), Spec: spec})
+}
+
+// isInternal reports whether none of the service's networks connects it to the outside.
+func (s *service) isInternal() bool {
+	for _, network := range s.networks() {
+		if !network.Internal {
+			return false
+		}
+	}
+	return true
 }
 
 // networks returns the networks of a service that is not on the host's.

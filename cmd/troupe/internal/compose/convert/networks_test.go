@@ -4,67 +4,91 @@ import (
 	"testing"
 )
 
-// These tables check names, ports and isolation. harness_test.go explains their fields.
+// These tests check the translation of Compose's names, ports and networks.
+//
+// Each row converts the project "shop", whose service "web" has an image and the row's webKeys. Strings are YAML
+// without the outer braces. want is a subset of the result: objects by KIND/NAME, web's pod and container, or the
+// whole plan. In it, {} matches any mapping. wantWarnings and wantErrors are the beginnings of all messages.
+// With cliOnNode, the CLI runs on that node, and bind mounts are host paths. Without it, they are copied.
 
 func TestNamesResolveAsInDocker(t *testing.T) {
 	examples{
+		// A headless Service resolves to the pod's own address, so all ports are reachable.
 		"without ports or readiness": {want: `Service/web: {spec: {clusterIP: None, publishNotReadyAddresses: true}}`},
 		"aliases": {
-			web:      `container_name: my_web, hostname: www.local, networks: {default: {aliases: [site]}}`,
-			services: `api: {image: x, links: ["web:linked"]}`,
-			want:     `Service/web: {metadata: {annotations: {troupe.sh/dns-aliases: "linked,my_web,site,web,www.local"}}}, pod: {hostnameOverride: www.local}`,
+			webKeys:       `container_name: my_web, hostname: www.local, networks: {default: {aliases: [site]}}`,
+			otherServices: `api: {image: x, links: ["web:linked"]}`,
+			want:          `Service/web: {metadata: {annotations: {troupe.sh/dns-aliases: "linked,my_web,site,web,www.local"}}}, pod: {hostnameOverride: www.local}`,
 		},
+		// host-gateway is the address of n1, 192.0.2.1, so both names share an entry.
 		"hosts and resolver": {
-			web:  `extra_hosts: [a=192.0.2.1, b=host-gateway], dns_search: lan, dns_opt: ["timeout:1"]`,
-			node: "n1",
-			want: `pod: {hostAliases: [{ip: 192.0.2.1, hostnames: [a, b]}], dnsConfig: {searches: [lan], options: [{name: timeout, value: "1"}]}}`,
+			webKeys:   `extra_hosts: [a=192.0.2.1, b=host-gateway], dns_search: lan, dns_opt: ["timeout:1"]`,
+			cliOnNode: "n1",
+			want:      `pod: {hostAliases: [{ip: 192.0.2.1, hostnames: [a, b]}], dnsConfig: {searches: [lan], options: [{name: timeout, value: "1"}]}}`,
 		},
-		"an unknown gateway":        {web: `extra_hosts: [gw=host-gateway]`, warnings: []string{"extra_hosts: gw does not resolve"}},
-		"an unknown gateway in use": {web: `extra_hosts: [gw=host-gateway], command: ping gw`, errors: []string{"extra_hosts: gw does not resolve"}},
+		// Away from a node, its address is unknown. That is an error only if the service mentions the name.
+		"an unknown gateway":        {webKeys: `extra_hosts: [gw=host-gateway]`, wantWarnings: []string{"extra_hosts: gw does not resolve"}},
+		"an unknown gateway in use": {webKeys: `extra_hosts: [gw=host-gateway], command: ping gw`, wantErrors: []string{"extra_hosts: gw does not resolve"}},
 	}.run(t)
 }
 
 func TestPublishedPorts(t *testing.T) {
 	examples{
+		// Docker picks a random host port for "3000", as a NodePort Service does.
 		"ranges, UDP and random ports": {
-			web: `ports: ["8080-8081:80-81", "53:53/udp", 3000]`,
-			want: `container: {ports: null}, Service/web-random: {spec: {type: NodePort, ports: [{targetPort: 3000}]}},
+			webKeys: `ports: ["8080-8081:80-81", "53:53/udp", 3000]`,
+			want: `container: {ports: absent}, Service/web-random: {spec: {type: NodePort, ports: [{targetPort: 3000}]}},
 				Service/web-published: {spec: {type: LoadBalancer, ports: [{port: 8080, targetPort: 80}, {port: 8081}, {protocol: UDP}]}}`,
 		},
+		// Docker serves localhost:8080, where a LoadBalancer does not answer.
 		"on a node, also at loopback and while unhealthy": {
-			web:  `ports: ["8080:80"]`,
-			node: "n1",
-			want: `container: {ports: [{hostIP: 127.0.0.1, hostPort: 8080}]}, Service/web-published: {spec: {publishNotReadyAddresses: true}}`,
+			webKeys:   `ports: ["8080:80"]`,
+			cliOnNode: "n1",
+			want:      `container: {ports: [{hostIP: 127.0.0.1, hostPort: 8080}]}, Service/web-published: {spec: {publishNotReadyAddresses: true}}`,
 		},
+		// A host port cannot be random, and a NodePort would make 81 public.
 		"loopback ports stay private": {
-			web:      `ports: ["127.0.0.1:8080:80", "127.0.0.1::81"]`,
-			want:     `container: {ports: [{hostPort: 8080}]}, Service/web-published: null, Service/web-random: null, NetworkPolicy/web: {spec: {ingress: [{ports: null}]}}`,
-			warnings: []string{"ports: 81 is not published"},
+			webKeys:      `ports: ["127.0.0.1:8080:80", "127.0.0.1::81"]`,
+			want:         `container: {ports: [{hostPort: 8080}]}, Service/web-published: absent, Service/web-random: absent, NetworkPolicy/web: {spec: {ingress: [{ports: absent}]}}`,
+			wantWarnings: []string{"ports: 81 is not published"},
 		},
-		"a conflict": {web: `ports: ["81:80"]`, services: `api: {image: x, ports: ["81:80"]}`, errors: []string{`ports: service "api" also needs the port tcp-81`}},
+		"Docker publishes nothing from an internal network": {
+			webKeys:      `ports: ["5432:5432"]`,
+			topLevelKeys: `networks: {default: {internal: true}}`,
+			want:         `Service/web-published: absent, NetworkPolicy/web: {spec: {ingress: [{ports: absent}]}}`,
+			wantWarnings: []string{"ports: ignored"},
+		},
+		"a second network that is not internal allows publishing": {
+			webKeys:      `ports: ["5432:5432"], networks: [back, front]`,
+			topLevelKeys: `networks: {back: {internal: true}, front: {}}`,
+			want:         `Service/web-published: {}`,
+		},
+		"a conflict": {webKeys: `ports: ["81:80"]`, otherServices: `api: {image: x, ports: ["81:80"]}`, wantErrors: []string{`ports: service "api" also needs the port tcp-81`}},
 	}.run(t)
 }
 
 func TestNetworksAreIsolated(t *testing.T) {
 	examples{
+		// The first rule admits the network's pods and the ingress proxy. The second admits anyone to port 80.
 		"only the network, the ingress and published ports": {
-			web: `ports: ["8080:80"]`,
+			webKeys: `ports: ["8080:80"]`,
 			want: `NetworkPolicy/web: {spec: {policyTypes: [Ingress], ingress: [
-				{from: [{podSelector: {}, namespaceSelector: null}, {podSelector: {matchLabels: {app.kubernetes.io/name: troupe-ingress}}}]},
-				{from: null, ports: [{port: 80}]}]}}`,
+				{from: [{podSelector: {}, namespaceSelector: absent}, {podSelector: {matchLabels: {app.kubernetes.io/name: troupe-ingress}}}]},
+				{from: absent, ports: [{port: 80}]}]}}`,
 		},
 		"internal": {
-			top:  `networks: {default: {internal: true}}`,
-			want: `NetworkPolicy/web: {spec: {policyTypes: [Ingress, Egress], egress: [{to: [{podSelector: {}}]}]}}`,
+			topLevelKeys: `networks: {default: {internal: true}}`,
+			want:         `NetworkPolicy/web: {spec: {policyTypes: [Ingress, Egress], egress: [{to: [{podSelector: {}}]}]}}`,
 		},
+		// Pods of any namespace can join an external network.
 		"external": {
-			top:      `networks: {default: {external: true, name: proxy}}`,
-			want:     `NetworkPolicy/web: {spec: {ingress: [{from: [{namespaceSelector: {}}, {}]}]}}`,
-			warnings: []string{`network "default": external`},
+			topLevelKeys: `networks: {default: {external: true, name: proxy}}`,
+			want:         `NetworkPolicy/web: {spec: {ingress: [{from: [{namespaceSelector: {}}, {}]}]}}`,
+			wantWarnings: []string{`network "default": external`},
 		},
-		"none":              {web: `network_mode: none`, want: `NetworkPolicy/web: {spec: {policyTypes: [Ingress, Egress], ingress: null, egress: null}}`},
-		"host":              {web: `network_mode: host`, want: `pod: {hostNetwork: true}, Deployment/web: {spec: {strategy: {type: Recreate}}}`},
-		"another service's": {web: `network_mode: "service:vpn"`, services: `vpn: {image: x}`, errors: []string{"network_mode: each service is a pod"}},
-		"macvlan":           {top: `networks: {default: {driver: macvlan}}`, errors: []string{`network "default": driver`}},
+		"none":              {webKeys: `network_mode: none`, want: `NetworkPolicy/web: {spec: {policyTypes: [Ingress, Egress], ingress: absent, egress: absent}}`},
+		"host":              {webKeys: `network_mode: host`, want: `pod: {hostNetwork: true}, Deployment/web: {spec: {strategy: {type: Recreate}}}`},
+		"another service's": {webKeys: `network_mode: "service:vpn"`, otherServices: `vpn: {image: x}`, wantErrors: []string{"network_mode: each service is a pod"}},
+		"macvlan":           {topLevelKeys: `networks: {default: {driver: macvlan}}`, wantErrors: []string{`network "default": driver`}},
 	}.run(t)
 }

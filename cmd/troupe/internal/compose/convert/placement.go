@@ -6,6 +6,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/troupe-sh/troupe/api"
 )
 
 // volumeGroupLabel marks the pods that share PVCs, directly or through other services.
@@ -129,7 +131,7 @@ func (s *service) checkFailover(group []*service) {
 		}
 		if key == "failover" {
 			// The API adds this to new pods. In the template, it also replaces the running pods, which are not fenced.
-			s.pod.Annotations["troupe.sh/at-most-once"] = "true"
+			s.pod.Annotations[api.AtMostOnceAnnotation] = "true"
 		}
 	}
 }

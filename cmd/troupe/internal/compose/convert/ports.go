@@ -19,10 +19,10 @@ const maxPorts = 2000
 
 // publishPorts translates "ports". It follows the other steps that set s.exclusive.
 func (s *service) publishPorts() {
-	if s.pod.Spec.HostNetwork || s.config.NetworkMode == "none" {
+	if s.pod.Spec.HostNetwork || s.isInternal() {
 		s.exclusive = s.exclusive || s.pod.Spec.HostNetwork
 		if len(s.config.Ports) > 0 {
-			s.warnf("ports", "ignored with network_mode %s, as in Docker", s.config.NetworkMode)
+			s.warnf("ports", "ignored, as in Docker; publishing needs a network that is not internal, host or none")
 		}
 		return
 	}

@@ -46,10 +46,20 @@ func pvcSource(name string) corev1.VolumeSource {
 
 // pvcSetting returns the value of a storage key for a PVC, or else the project's.
 func (c *converter) pvcSetting(name, key string) string {
-	return cmp.Or(c.pvcs[name].storage[key], c.storage.storage[key])
+	own := c.pvcs[name].storage
+	if key == "failover" && own["standby"] == "never" { // this also exempts the PVC from the project's failover
+		return own[key]
+	}
+	return cmp.Or(own[key], c.storage.storage[key])
 }
 
 func isScheduled(schedule string) bool { return schedule != "" && schedule != "never" }
+
+// expectsCopies reports whether the user has asked for backups or standby copies that would include a mount's data.
+func (s *service) expectsCopies(m mount) bool {
+	scheduled := func(key string) bool { return isScheduled(cmp.Or(s.extension.storage[key], s.storage.storage[key])) }
+	return !m.ReadOnly && (scheduled("backup") || scheduled("standby"))
+}
 
 func (c *converter) addPVCs() {
 	for _, name := range sortedKeys(c.pvcs) {

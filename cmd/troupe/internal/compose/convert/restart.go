@@ -1,6 +1,7 @@
 package convert
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"strconv"
@@ -20,7 +21,7 @@ func restartPolicyOf(config types.ServiceConfig) restartPolicy {
 	mode, count, _ := strings.Cut(config.Restart, ":")
 	retries, _ := strconv.ParseUint(count, 10, 31) // Docker Compose ignores an invalid count too
 	if config.Deploy != nil && config.Deploy.RestartPolicy != nil {
-		mode = config.Deploy.RestartPolicy.Condition
+		mode = cmp.Or(config.Deploy.RestartPolicy.Condition, mode)
 		retries = ptr.Deref(config.Deploy.RestartPolicy.MaxAttempts, 0)
 	}
 	switch mode {

@@ -24,6 +24,9 @@ func (s *service) mountVolume(m mount) {
 	options := volume.DriverOpts
 	switch {
 	case bool(volume.External):
+		if s.expectsCopies(m) {
+			report.warnf("external", "gets no backup or standby copy from x-troupe; annotate its PVC")
+		}
 		s.mountFilled(m, pvcSource(s.useExternal("PersistentVolumeClaim", volume.Name)))
 	case volume.Driver != "" && volume.Driver != "local":
 		report.failf("driver", "Docker's volume plugins are not supported; %s", useExternalPVC)
@@ -32,14 +35,17 @@ func (s *service) mountVolume(m mount) {
 		name := Name(strings.TrimPrefix(volume.Name, s.project.Name+"_"))
 		s.mountFilled(m, s.usePVC(report, name, own))
 		return
-	case boundDirectory(volume) != "":
+	case s.boundDirectory(volume) != "":
 		report.warnf("driver_opts", "is treated as a bind mount, which does not get the image's files")
-		m.Source = s.absolute(boundDirectory(volume))
+		m.Source = s.boundDirectory(volume)
 		s.mountBind(m)
 	case options["type"] == "tmpfs":
 		report.warnf("driver_opts", "each container gets a tmpfs of its own; to share files, remove the key")
 		s.mountTmpfs(m.Target, options["o"])
 	case options["type"] == "nfs", options["type"] == "nfs4":
+		if s.expectsCopies(m) {
+			report.warnf("driver_opts", "gets no backup or standby copy from x-troupe; back it up on the NFS server")
+		}
 		s.attachData(m, nfsSource(report, options), "")
 	default:
 		report.failf("driver_opts", "only bind, nfs and tmpfs mounts are supported; %s", useExternalPVC)
@@ -75,10 +81,11 @@ func hasDriverOptions(volume types.VolumeConfig) bool {
 }
 
 // boundDirectory returns the host directory of a volume with the mount option "bind", or "".
-func boundDirectory(volume types.VolumeConfig) string {
+func (c *converter) boundDirectory(volume types.VolumeConfig) string {
 	options := strings.Split(volume.DriverOpts["o"], ",")
-	if slices.Contains(options, "bind") || slices.Contains(options, "rbind") {
-		return volume.DriverOpts["device"]
+	isBind := slices.Contains(options, "bind") || slices.Contains(options, "rbind")
+	if device := volume.DriverOpts["device"]; isBind && device != "" {
+		return c.absolute(device)
 	}
 	return ""
 }

@@ -8,39 +8,52 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// These tests check the kind, order and names of workloads. harness_test.go explains the tables' fields.
+// These tests check the kind, order and names of the workloads for Compose services.
+//
+// Each row converts the project "shop", whose service "web" has an image and the row's webKeys. Strings are YAML
+// without the outer braces. want is a subset of the result: objects by KIND/NAME, web's pod and container, or the
+// whole plan. In it, {} matches any mapping. wantWarnings and wantErrors are the beginnings of all messages.
 
 func TestOneShotServicesAreJobs(t *testing.T) {
 	examples{
+		// Many servers have none. MayComplete lets "up" scale the Deployment to zero if its container exits with 0.
 		"no restart policy": {
-			web:  `deploy: {replicas: 3}`,
-			want: `Deployment/web: {spec: {replicas: 3, strategy: {type: RollingUpdate}}}, plan: {Services: [{MayComplete: true}]}`,
+			webKeys: `deploy: {replicas: 3}`,
+			want:    `Deployment/web: {spec: {replicas: 3, strategy: {type: RollingUpdate}}}, plan: {Services: [{MayComplete: true}]}`,
 		},
 		"a dependency that must complete comes first": {
-			web:      `restart: "on-failure:2"`,
-			services: `api: {image: api, depends_on: {web: {condition: service_completed_successfully, restart: true}}}`,
+			webKeys:       `restart: "on-failure:2"`,
+			otherServices: `api: {image: api, depends_on: {web: {condition: service_completed_successfully, restart: true}}}`,
 			want: `Job/web: {spec: {backoffLimit: 2}},
 				plan: {Services: [{Name: web}, {Name: api, DependsOn: [{Service: web, Required: true, Restart: true}]}]}`,
 		},
 		"never restarted": {
-			web:      `deploy: {restart_policy: {condition: none}}`,
-			want:     `Job/web: {spec: {backoffLimit: 0}}, pod: {restartPolicy: Never}`,
-			warnings: []string{"restart: runs once"},
+			webKeys:      `deploy: {restart_policy: {condition: none}}`,
+			want:         `Job/web: {spec: {backoffLimit: 0}}, pod: {restartPolicy: Never}`,
+			wantWarnings: []string{"restart: runs once"},
 		},
+		// A guess: it has its own command, acts on another service, and lacks that service's restart policy.
 		"a setup script": {
-			web:      `command: create-bucket, depends_on: [s3]`,
-			services: `s3: {image: s3, restart: unless-stopped}`,
-			want:     `Job/web: {}, Deployment/s3: {}`,
-			warnings: []string{"restart: runs once"},
+			webKeys:       `command: create-bucket, depends_on: [s3]`,
+			otherServices: `s3: {image: s3, restart: unless-stopped}`,
+			want:          `Job/web: {}, Deployment/s3: {}`,
+			wantWarnings:  []string{"restart: runs once"},
 		},
-		"a server":          {web: `restart: "no", expose: [80]`, want: `Deployment/web: {}`, warnings: []string{"restart: runs as a Deployment"}},
-		"an unknown policy": {web: `restart: allways`, errors: []string{`restart: "allways"`}},
+		"a Swarm policy without a condition does not make a worker a Job": {
+			webKeys:       `command: work, depends_on: [db], restart: always, deploy: {restart_policy: {max_attempts: 3}}`,
+			otherServices: `db: {image: db, restart: always}`,
+			want:          `Deployment/web: {}`,
+		},
+		// A port marks a server, which must return after a reboot or a move.
+		"a server":          {webKeys: `restart: "no", expose: [80]`, want: `Deployment/web: {}`, wantWarnings: []string{"restart: runs as a Deployment"}},
+		"an unknown policy": {webKeys: `restart: allways`, wantErrors: []string{`restart: "allways"`}},
 	}.run(t)
 }
 
+// Variables are in a Secret, so only its checksum in the pod template makes the Deployment change.
 func TestChangedVariableReplacesOnlyItsService(t *testing.T) {
 	workloads := func(value string) (db, web any) {
-		plan, err := example{web: "environment: [A=" + value + "]", services: "db: {image: db, environment: [A=1]}"}.convert(t)
+		plan, err := example{webKeys: "environment: [A=" + value + "]", otherServices: "db: {image: db, environment: [A=1]}"}.convert(t)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -61,6 +74,7 @@ func TestNamesAreValidAndDistinct(t *testing.T) {
 	seen := map[string]bool{}
 	for _, composeName := range []string{"My_DB", "api.internal", "_", "__", long + "1", long + "2"} {
 		name := Name(composeName)
+		// "-published" is the longest suffix of a service's objects.
 		if problems := validation.IsDNS1123Label(name + "-published"); len(problems) > 0 || seen[name] {
 			t.Errorf("%q became the invalid or repeated name %q", composeName, name)
 		}
@@ -70,11 +84,12 @@ func TestNamesAreValidAndDistinct(t *testing.T) {
 		t.Error("the projects my_app and my-app select each other's objects")
 	}
 	examples{
-		"colliding services": {services: `WEB: {image: web}`, errors: []string{`name: service "WEB" also needs`}},
+		// Objects' names are in lower case, with "-" for "_".
+		"colliding services": {otherServices: `WEB: {image: web}`, wantErrors: []string{`name: service "WEB" also needs`}},
 		"colliding volumes": {
-			web:    `volumes: ["a_b:/1", "a-b:/2"]`,
-			top:    `volumes: {a_b: {}, a-b: {}}`,
-			errors: []string{`volume "a-b": name: volume "a_b" also needs`},
+			webKeys:      `volumes: ["a_b:/1", "a-b:/2"]`,
+			topLevelKeys: `volumes: {a_b: {}, a-b: {}}`,
+			wantErrors:   []string{`volume "a-b": name: volume "a_b" also needs`},
 		},
 	}.run(t)
 }

@@ -1,6 +1,7 @@
 package project
 
 // These tests write a project to a directory named "My.Shop", and load it from there as the CLI does.
+// Docker Compose derives the project name "myshop" from that directory.
 
 import (
 	"cmp"
@@ -50,6 +51,7 @@ func summary(t *testing.T, o Options) string {
 	return strings.Join(parts, " ")
 }
 
+// In app, the variable A shows where $VALUE came from, and "debug" is loaded only with its profile.
 const app = `services: {web: {image: web, environment: ["A=${VALUE:-default}"]}, debug: {image: debug, profiles: [debug]}}`
 
 func TestFilesVariablesAndNameHaveDockersPrecedence(t *testing.T) {
