@@ -68,5 +68,6 @@ func currentNetns(t *testing.T) string {
 	return here
 }
 
-// This test replays the recorded shell sessions that need root. See TestVerbs in verbs_test.go for their format.
+// The transcripts are commands with their expected output (see TestVerbs). They check that "troupe down" takes the data
+// directory from --config unless --data-dir overrides it, and rejects an unknown configuration key.
 func TestVerbsAsRoot(t *testing.T) { replayTranscripts(t, "testdata/verbs/root") }

@@ -141,7 +141,8 @@ func TestAnInvalidExpressionDoesNotExposeAProtectedPath(t *testing.T) {
 }
 
 // Holder names the pod or LoadBalancer Service to which the proxy on n1 must leave port 80. older means that it was
-// created before the Ingress, and previous is the last result of Holder.
+// created before the Ingress, and previous is the last result of Holder. Either lets a LoadBalancer hold the port
+// although its status lacks n1's address, as happens while the Service is new or the node restarts.
 func TestPortHolders(t *testing.T) {
 	nodes := func() (all []*corev1.Node) {
 		for _, n := range []string{"1", "2"} {

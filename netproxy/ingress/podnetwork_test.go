@@ -80,7 +80,7 @@ func TestABackendUsesOneFamily(t *testing.T) {
 }
 
 // A CNI plugin can give a host any address in the pod range. Once a node reports one, that address no longer counts as
-// a pod's. The proxy, on n1, connects to pods from its own host's address there.
+// a pod's. The proxy, on n1, connects to pods from the first host address of its pod CIDR, .1, once n1 reports it.
 func TestWithCNITheProxyUsesTheAddressesThatHostsReport(t *testing.T) {
 	cni := clusternet.Node{CNI: true}
 	w := newWorld(t)

@@ -182,7 +182,8 @@ func TestTheAgentIsKilledUnderWrites(t *testing.T) {
 }
 
 // The agent is killed repeatedly. Writers retry only the writes that are known to have failed. Each
-// write is applied once, and a cache sees it once.
+// write is applied once, and a cache sees it once. No outcome stays unknown, because the SDK repeats a write
+// whose response was lost, with the same idempotency key.
 func TestTheAgentIsKilledUnderTheSDK(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t)
