@@ -77,6 +77,7 @@ programs: test-packages build images consul clients flannel ## install well-know
 	@test/cached test/programs/certmanager bin/programs '$(BUILD_ADDONS)'
 	@test/cached test/programs/cloudnativepg bin/programs '$(BUILD_ADDONS)'
 	@test/cached test/programs/metricsserver bin/programs '$(BUILD_ADDONS)'
+	@test/cached test/programs/flux bin/programs '$(BUILD_ADDONS)'
 	@! command -v micromamba >/dev/null || test/cached test/programs/argocd bin/programs ./build
 	@! command -v micromamba >/dev/null || test/cached test/programs/traefik bin/programs ./build
 	@go run ./test/images -programs bin/programs >/dev/null
@@ -125,11 +126,11 @@ APPS_IMAGE := test/diagnosis/testdata/image
 diagnosis: test-packages build ## "troupe why" on 40 real apps, broken or untidy (FOCUS=pattern selects some)
 	$(call install,openssl:openssl python3:python3)
 	@test/cached $(APPS_IMAGE) bin/diagnosis "./build # $$(find $(APPS_IMAGE) -type f | LC_ALL=C sort | xargs cat | sha256sum)"
-	@$(call roottest,diagnosis,long) -parallel 14 -run '/$(FOCUS)' ./test/diagnosis || failed=1; \
+	@$(call roottest,diagnosis,long) -parallel 14 -run '/($(FOCUS))' ./test/diagnosis || failed=1; \
 	grep -o 'known miss: [^\\]*' $(RESULTS)/diagnosis.json || true; exit $${failed:-0}
 
 compose: test-packages build ## "troupe compose" against recordings of Docker Compose (FOCUS=pattern selects projects)
-	@$(call roottest,compose,long) -parallel 6 -run '/$(FOCUS)' ./test/composediff
+	@$(call roottest,compose,long) -parallel 6 -run '/($(FOCUS))' ./test/composediff
 
 bench: build images node-image consul kubernetes ## run the benchmarks and compare with baselines: plain containerd, rsync, Kubernetes (needs micromamba), …
 	$(call install,$(TEST_NEEDS) rsync:rsync openssl:openssl wrk:wrk)

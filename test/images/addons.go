@@ -15,6 +15,11 @@ func packagedAddOns(dir string) []image {
 		name: "rsyslog", tags: []string{"rsyslog:8"}, busybox: true, packages: []string{"rsyslog", "rsyslog-kubernetes"},
 		dirs: []string{"tmp"}, links: libraries, files: accounts,
 		config: v1.Config{Env: []string{searchPath}, Entrypoint: []string{"rsyslogd", "-n", "-iNONE"}},
+	}, {
+		name: "git-http", tags: []string{"git-http:1"}, busybox: true, packages: []string{"git"},
+		dirs: []string{"tmp"}, links: libraries,
+		files:  with(accounts, "www/cgi-bin/git", "#!/bin/sh\nGIT_PROJECT_ROOT=/tmp GIT_HTTP_EXPORT_ALL=1 exec git http-backend\n"),
+		config: v1.Config{Env: []string{searchPath}},
 	}}
 	traefik := filepath.Join(dir, "traefik")
 	if _, err := os.Stat(traefik); err == nil {

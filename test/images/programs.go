@@ -23,6 +23,8 @@ func wellKnown(dir string) []image {
 	skipper.config.Entrypoint = nil // its manifest's arguments begin with the program
 	return []image{
 		of("kube-state-metrics", "kube-state-metrics", "kube-state-metrics", "nobody", "registry.k8s.io/kube-state-metrics/kube-state-metrics:v2.20.0"),
+		of("flux-source", "source-controller", "usr/local/bin/source-controller", "65534:65534", "fluxcd/source-controller:v1.9.0"),
+		of("flux-kustomize", "kustomize-controller", "usr/local/bin/kustomize-controller", "65534:65534", "fluxcd/kustomize-controller:v1.9.0"),
 		of("reloader", "Reloader", "manager", "65532:65532", "ghcr.io/stakater/reloader:v1.4.22"),
 		of("external-dns", "external-dns", "ko-app/external-dns", "65532", "registry.k8s.io/external-dns/external-dns:v0.21.0"),
 		{

@@ -2,11 +2,7 @@ package main
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
-
-	"github.com/troupe-sh/troupe/test/lab"
 )
 
 // argoCDModule has the manifests. Keep its version equal to those in argocd/build and test/images.
@@ -34,29 +30,10 @@ spec:
 
 // shopApplication returns the last manifest of the manual's page, for the repository of gitServer.
 func shopApplication(s site) string {
-	root, err := lab.Root()
-	s.must(err)
-	page, err := os.ReadFile(filepath.Join(root, "docs", "apps", "ci.md"))
-	s.must(err)
-	blocks := strings.Split(string(page), "```yaml\n")
+	blocks := strings.Split(s.manualPage("apps/ci.md"), "```yaml\n")
 	manifest, _, _ := strings.Cut(blocks[len(blocks)-1], "```")
 	return strings.ReplaceAll(manifest, "https://git.example.com/shop.git", "git://git.default/shop")
 }
-
-const (
-	shopDeployment = `
-apiVersion: apps/v1
-kind: Deployment
-metadata: {name: from-git}
-spec:
-  replicas: %d
-  selector: {matchLabels: {app: from-git}}
-  template:
-    metadata: {labels: {app: from-git}}
-    spec: {containers: [{name: web, image: "troupe-test:1"}]}
-`
-	shopConfig = "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: from-git}}\n"
-)
 
 // argoCD checks that Argo CD deploys commits, prunes, reverts a manual change and deletes.
 func argoCD(s site) {
@@ -67,10 +44,6 @@ func argoCD(s site) {
 		s.rolledOut("argocd", workload)
 	}
 	s.await("pod/git", `{.status.conditions[?(@.type=="Ready")].status}`, "True")
-	commit := func(manifest string) (revision string) {
-		return s.TroupeIn(manifest, "exec", "-i", "git", "--", "sh", "-ec",
-			`cd /tmp/shop; cat >shop.yaml; git add .; git -c user.name=test -c user.email=test@shop.test commit -qm change; printf %s "$(git rev-parse HEAD)"`)
-	}
 	expect := func(what, path, want string, objects ...string) {
 		s.eventually(what, func() error {
 			if got := s.field(path, append(objects, "--ignore-not-found")...); got != want {
@@ -83,13 +56,13 @@ func argoCD(s site) {
 		expect("the commit is deployed", "{.status.sync.revision} {.status.sync.status} {.status.health.status}", revision+" Synced Healthy", "application/shop", "-n", "argocd")
 	}
 
-	revision := commit(fmt.Sprintf(shopDeployment, 1) + shopConfig)
+	revision := s.commit("git", fmt.Sprintf(shopDeployment, 1)+shopConfig)
 	s.Troupe("create", "namespace", "shop")
 	s.apply(shopApplication(s))
 	synced(revision)
 	expect("the ConfigMap exists", "{.metadata.name}", "from-git", "configmap/from-git", "-n", "shop")
 
-	revision = commit(fmt.Sprintf(shopDeployment, 2))
+	revision = s.commit("git", fmt.Sprintf(shopDeployment, 2))
 	s.Troupe("annotate", "application/shop", "-n", "argocd", "argocd.argoproj.io/refresh=hard") // instead of its polling, which takes minutes
 	synced(revision)
 	expect("the Deployment is scaled", "{.status.readyReplicas}", "2", "deployment/from-git", "-n", "shop")

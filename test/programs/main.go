@@ -42,6 +42,7 @@ var programs = []program{
 	{"kube-state-metrics", []string{"kube-state-metrics"}, stateMetrics},
 	{"rsyslog", []string{"rsyslog"}, rsyslog},
 	{"argo-cd", []string{"argocd", "argocd-redis"}, argoCD},
+	{"flux", []string{"flux-source", "flux-kustomize", "git-http"}, flux},
 	{"reloader", []string{"reloader"}, reloader},
 	{"external-dns", []string{"external-dns", "bind"}, externalDNS},
 	{"cert-manager", []string{"cert-manager-controller", "cert-manager-webhook", "cert-manager-cainjector"}, certManager},

@@ -68,6 +68,15 @@ func (s site) keepLogs(dir string) {
 	}
 }
 
+// manualPage returns the text of a file in docs.
+func (s site) manualPage(name string) string {
+	root, err := lab.Root()
+	s.must(err)
+	page, err := os.ReadFile(filepath.Join(root, "docs", name))
+	s.must(err)
+	return string(page)
+}
+
 func (s site) must(err error) {
 	if err != nil {
 		s.t.Fatalf("%v", err)
