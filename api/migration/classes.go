@@ -23,6 +23,7 @@ const (
 	localPathProgram     = "local-path-provisioner"
 	traefikController    = "traefik.io/ingress-controller"
 
+	applyLocalPath   = `"troupe manifest local-path | troupe apply -f -"` // unlike ApplyK3s, it does not obstruct Traefik
 	sizesAreEnforced = "; unlike k3s, Troupe enforces the requested size"
 )
 
@@ -41,17 +42,9 @@ func claimWarnings(c Cluster, path string, spec *corev1.PersistentVolumeClaimSpe
 	}
 	remedy := "create it or a PersistentVolume of that class, or omit the field to use the default class"
 	if name == localPathClass {
-		remedy = "run " + applyLocalPath(c) + sizesAreEnforced
+		remedy = "run " + applyLocalPath + sizesAreEnforced
 	}
 	return []string{fmt.Sprintf("%s: the StorageClass %q does not exist, so the PVC stays Pending: %s", path, name, remedy)}
-}
-
-// applyLocalPath returns the command that defines the class local-path, and leaves an installed Traefik alone.
-func applyLocalPath(c Cluster) string {
-	if isInstalled(c, traefik) {
-		return `"troupe manifest local-path | troupe apply -f -"`
-	}
-	return ApplyK3s
 }
 
 func provisionerWarnings(c Cluster, path string, class *storagev1.StorageClass) []string {
@@ -60,7 +53,7 @@ func provisionerWarnings(c Cluster, path string, class *storagev1.StorageClass) 
 	}
 	remedy := "re-create the class with the provisioner " + persistent.Provisioner
 	if class.Name == localPathClass {
-		remedy = "delete the class, and run " + applyLocalPath(c)
+		remedy = "delete the class, and run " + applyLocalPath
 	}
 	return []string{fmt.Sprintf("%s: the StorageClass %q needs local-path-provisioner, which is not installed, so its PVCs stay Pending: %s%s", path, class.Name, remedy, sizesAreEnforced)}
 }
@@ -79,7 +72,7 @@ func ingressWarnings(c Cluster, ing *networkingv1.Ingress) []string {
 	}
 	remedy := "create it with the controller " + ingressapi.Controller + ", or install the controller of that class"
 	if name == traefik {
-		remedy = "run " + ApplyK3s
+		remedy = "run " + ApplyK3s + orKeepTraefik
 	}
 	return []string{fmt.Sprintf("%s: the IngressClass %q does not exist, so the built-in ingress does not serve this Ingress: %s", path, name, remedy)}
 }
@@ -90,7 +83,7 @@ func controllerWarnings(c Cluster, path string, class *networkingv1.IngressClass
 	}
 	remedy := "re-create the class with the controller " + ingressapi.Controller
 	if class.Name == traefik {
-		remedy = "delete the class, and run " + ApplyK3s
+		remedy = "delete the class, and run " + ApplyK3s + orKeepTraefik
 	}
 	return []string{fmt.Sprintf("%s: the IngressClass %q needs Traefik, which is not installed, so neither its Ingresses nor those without a class are served: %s", path, class.Name, remedy)}
 }

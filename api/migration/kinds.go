@@ -18,7 +18,7 @@ const (
 	legacyTraefikGroup = "traefik.containo.us"
 	traefik            = "traefik"
 
-	orKeepTraefik = ", or keep Traefik (docs/start/k3s.md)"
+	orKeepTraefik = ", or keep Traefik (docs/start/k3s.md#keep-traefik)"
 )
 
 // addon is a kind that another cluster's add-on defines.
@@ -49,7 +49,7 @@ var addons = map[schema.GroupKind]addon{
 
 	{Group: traefikGroup, Kind: "Middleware"}: {
 		"",
-		"the built-in ingress needs this kind's CRD: run " + ApplyK3s,
+		"the built-in ingress needs this kind's CRD: run " + ApplyK3s + orKeepTraefik,
 	},
 	{Group: legacyTraefikGroup, Kind: "Middleware"}: {
 		"",
@@ -61,11 +61,11 @@ var addons = map[schema.GroupKind]addon{
 	},
 	{Group: traefikGroup, Kind: "IngressRouteTCP"}: {
 		traefik,
-		"the built-in ingress serves only HTTP: expose the port with a LoadBalancer Service",
+		"the built-in ingress serves only HTTP: expose the port with a LoadBalancer Service" + orKeepTraefik,
 	},
 	{Group: traefikGroup, Kind: "IngressRouteUDP"}: {
 		traefik,
-		"the built-in ingress serves only HTTP: expose the port with a LoadBalancer Service",
+		"the built-in ingress serves only HTTP: expose the port with a LoadBalancer Service" + orKeepTraefik,
 	},
 	{Group: traefikGroup, Kind: "TLSStore"}: {
 		traefik,

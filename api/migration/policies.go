@@ -38,11 +38,12 @@ func traefikOnlyPeer(policy *networkingv1.NetworkPolicy) (path string) {
 		return peer.PodSelector.Size() == 0 && asksFor(peer.NamespaceSelector, []string{corev1.LabelMetadataName}, metav1.NamespaceSystem)
 	}
 	for i, rule := range policy.Spec.Ingress {
+		admitsKubeSystem := slices.ContainsFunc(rule.From, allOfKubeSystem)
 		for j, peer := range rule.From {
 			switch {
 			case asksFor(peer.PodSelector, appLabels, builtInIngress):
 				return ""
-			case slices.ContainsFunc(rule.From, allOfKubeSystem): // only in this rule: another may have other ports
+			case admitsKubeSystem: // only in this rule: another may have other ports
 			case asksFor(peer.PodSelector, appLabels, traefik):
 				path = cmp.Or(path, fmt.Sprintf(pathFormat, i, j)+".podSelector")
 			case asksFor(peer.NamespaceSelector, namespaceLabels, traefik), asksFor(peer.NamespaceSelector, namespaceLabels, "traefik-system"):

@@ -1,6 +1,6 @@
 # Manifests that were written for k3s.
 # note: the PVCs request 4Gi
-# warning: troupe manifest k3s
+# warning: troupe manifest local-path
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: data}
@@ -40,7 +40,7 @@ spec:
   serviceName: db
   volumeClaimTemplates: [{metadata: {name: data}, spec: {storageClassName: local-path, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}]
 ---
-# warning: troupe manifest k3s
+# warning: "troupe manifest k3s | troupe apply -f -", or keep Traefik
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: web}
