@@ -74,3 +74,37 @@ func TestApplyRefusesLatin1AndCROnlyFiles(t *testing.T) {
 	troupe(t, s.Socket, strings.ReplaceAll(pod+"---\n"+text, "\n", "\r"), apply...).failed(t, 1, "carriage return")
 	troupe(t, s.Socket, "", "get", "configmap", "greeting", "-o", "yaml").has(t, "grüß")
 }
+
+// The exit code of diff is 2 for an error, because 1 means a difference.
+func TestCreateReplaceAndDiffRefuseLatin1(t *testing.T) {
+	s := apiservertest.StartControl(t, nil)
+	const text = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: greeting}\ndata: {de: grüß}\n"
+	latin1, dir := strings.Replace(text, "üß", "\xfc\xdf", 1), t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "latin1.yaml"), []byte(latin1), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	troupe(t, s.Socket, text, "create", "-f", "-").has(t, "greeting created")
+	troupe(t, s.Socket, text, "replace", "--force", "-f", "-").has(t, "greeting replaced")
+	for command, code := range map[string]int{"create": 1, "replace": 1, "diff": 2} {
+		troupe(t, s.Socket, latin1, command, "-f", "-").failed(t, code, "STDIN: line 4 is not valid UTF-8")
+		troupe(t, s.Socket, "", command, "-f", dir).failed(t, code, "latin1.yaml: line 4 is not valid UTF-8")
+	}
+	troupe(t, s.Socket, "", "get", "configmap", "greeting", "-o", "yaml").has(t, "grüß")
+}
+
+// After a forgotten -R, --prune would delete the objects of the subdirectories.
+func TestApplyRefusesAFirstDirectoryWithoutManifests(t *testing.T) {
+	s := apiservertest.StartControl(t, nil)
+	troupe(t, s.Socket, pod, "apply", "-f", t.TempDir(), "-f", "-").failed(t, 1, "recognized file extensions")
+}
+
+// The client rejects the Play, whose CRD is missing. The server rejects the names of the two ConfigMaps.
+func TestApplyPrintsEachErrorOnItsOwnLine(t *testing.T) {
+	s := apiservertest.StartControl(t, nil)
+	const configMap = "---\napiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: "
+	r := troupe(t, s.Socket, play+configMap+"A\n"+configMap+"B\n", "apply", "-f", "-")
+	r.failed(t, 1, `no matches for kind "Play"`)
+	if strings.Count(r.err, "\nError from server (Invalid)") != 2 {
+		t.Errorf("want a line for each ConfigMap, got: %s", r.err)
+	}
+}

@@ -91,7 +91,7 @@ func applyWithCRDs(ctx context.Context, f cmdutil.Factory, o *apply.ApplyOptions
 		}
 	}
 	if err := utilerrors.NewAggregate(append([]error{parseErr}, applyErrs...)); err != nil {
-		return utilerrors.Reduce(err)
+		return utilerrors.Reduce(utilerrors.Flatten(err)) // kubectl would print a nested list on one line
 	}
 	return postProcess()
 }

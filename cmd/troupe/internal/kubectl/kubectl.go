@@ -12,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 	utilcomp "k8s.io/kubectl/pkg/util/completion"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/manifestfiles"
 )
 
 // kubectlAnnotation marks a command whose help text is kubectl's.
@@ -50,6 +52,17 @@ func RewriteHelp(cmd *cobra.Command) {
 // in its root command, to avoid an import cycle.
 func WithResourceCompletion(f cmdutil.Factory, cmd *cobra.Command) *cobra.Command {
 	cmd.ValidArgsFunction = utilcomp.ResourceTypeAndNameCompletionFunc(f)
+	return cmd
+}
+
+// WithEncodingCheck makes cmd refuse files that it would misread, before it changes any object. checkErr ends the
+// command with its exit code for errors.
+func WithEncodingCheck(cmd *cobra.Command, checkErr func(error)) *cobra.Command {
+	cmd.PreRun = func(cmd *cobra.Command, _ []string) {
+		if !cmd.Flags().Changed("raw") { // a raw body need not be text
+			checkErr(manifestfiles.Verify(cmdutil.GetFlagStringSlice(cmd, "filename"), cmdutil.GetFlagBool(cmd, "recursive")))
+		}
+	}
 	return cmd
 }
 

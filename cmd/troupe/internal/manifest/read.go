@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -20,7 +19,6 @@ import (
 // rejected item for each document that is not an object, and a warned one for each file that repeats a key.
 func read(files []manifestfiles.File, rest resource.FilenameOptions) (documents []checkreport.Document, findings []checkreport.Item, err error) {
 	builder := resource.NewLocalBuilder().Unstructured().Schema(typeValidator{}).ContinueOnError()
-	builder.Stream(strings.NewReader(""), "") // without any input, the builder would ask for arguments
 	for _, f := range files {
 		if f.Err != nil {
 			findings = append(findings, checkreport.Item{Result: checkreport.Rejected, Errors: []string{fmt.Sprintf("error reading %s: %v", f.Name, f.Err)}})
@@ -29,10 +27,13 @@ func read(files []manifestfiles.File, rest resource.FilenameOptions) (documents 
 		}
 	}
 	const enforceNamespace = false
-	result := builder.FilenameParam(enforceNamespace, &rest).Flatten().Do()
+	builder.FilenameParam(enforceNamespace, &rest)
+	builder.Stream(strings.NewReader(""), "") // without any input, the builder would ask for arguments
+	result := builder.Flatten().Do()
 	if err := result.Err(); err != nil {
 		return nil, nil, err
 	}
+	hasObjects := map[string]bool{} // by source
 	err = result.Visit(func(info *resource.Info, err error) error {
 		if err != nil {
 			return err
@@ -40,6 +41,7 @@ func read(files []manifestfiles.File, rest resource.FilenameOptions) (documents 
 		text, err := json.Marshal(info.Object)
 		if err == nil {
 			documents = append(documents, checkreport.Document{Source: info.Source, Object: text})
+			hasObjects[info.Source] = true
 		}
 		return err
 	})
@@ -56,7 +58,7 @@ func read(files []manifestfiles.File, rest resource.FilenameOptions) (documents 
 		return nil, nil, errors.New("the input has no objects: check the path, and add -R for subdirectories")
 	}
 	for _, f := range files {
-		if !slices.ContainsFunc(documents, func(d checkreport.Document) bool { return d.Source == f.Name }) {
+		if !hasObjects[f.Name] {
 			continue
 		}
 		if warnings := repeatedKeys(f.Text); len(warnings) > 0 {

@@ -1,4 +1,4 @@
-// Package manifestfiles reads the files that -f names, for "troupe apply" and "troupe check". Unlike kubectl's
+// Package manifestfiles reads the files that -f names. Unlike kubectl's
 // builder, it refuses text that would be misread, and keeps the text so that it can be parsed again.
 package manifestfiles
 
@@ -65,6 +65,9 @@ func Read(ctx context.Context, options resource.FilenameOptions, stdin io.Reader
 			add(name, text, err)
 		default:
 			paths := expand(name, options.Recursive)
+			if len(paths) == 0 && len(files) == 0 { // the builder refuses a directory without manifests only as its first input
+				return nil, options
+			}
 			if len(paths) == 0 {
 				rest.Filenames = append(rest.Filenames, name)
 			}
@@ -116,7 +119,7 @@ func get(request *http.Request) (text []byte, transient bool, err error) {
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return nil, response.StatusCode >= http.StatusInternalServerError, fmt.Errorf("unable to read URL: server reported %s", response.Status)
+		return nil, response.StatusCode >= http.StatusInternalServerError, fmt.Errorf("unable to read URL %q, server reported %s, status code=%d", request.URL, response.Status, response.StatusCode)
 	}
 	text, err = io.ReadAll(response.Body)
 	return text, err != nil, err
