@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
-	storagev1 "k8s.io/api/storage/v1"
 	storagehelpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
@@ -65,7 +64,7 @@ func findVolume(pvc *corev1.PersistentVolumeClaim, volumes []*corev1.PersistentV
 func (c *cluster) whyPending(pvc *corev1.PersistentVolumeClaim, volumes []*corev1.PersistentVolume) string {
 	const criteria = "compare their class, size, access modes and volume mode"
 	name := storagehelpers.GetPersistentVolumeClaimClass(pvc)
-	class, hasClass := c.get(api.Key{Resource: api.StorageClasses, Name: name}).(*storagev1.StorageClass)
+	class, hasClass := c.storageClass(name)
 	isStatic := name == "" || slices.ContainsFunc(volumes, func(pv *corev1.PersistentVolume) bool { return pv.Spec.StorageClassName == name })
 	if hasClass {
 		isStatic = class.Provisioner == storagehelpers.NotSupportedProvisioner

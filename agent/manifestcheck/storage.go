@@ -31,6 +31,9 @@ func (c *cluster) sumStorage(claims []*claim, report *checkreport.Report) {
 		sum.Class = class
 		sum.Claims++
 		sum.Requests.Add(request)
+		if c.reservesSpace(pvc, class) {
+			sum.Reserved.Add(request)
+		}
 		byClass[class] = sum
 		total.Add(request)
 		if request.Cmp(largest) > 0 {
@@ -40,26 +43,41 @@ func (c *cluster) sumStorage(claims []*claim, report *checkreport.Report) {
 	var parts []string
 	for _, class := range slices.Sorted(maps.Keys(byClass)) {
 		report.Storage = append(report.Storage, byClass[class])
-		parts = append(parts, fmt.Sprintf("%s of the class %s (%s)", roundedSize(byClass[class].Requests), class, c.describeClass(class)))
+		parts = append(parts, fmt.Sprintf("%s of the class %s (%s)", roundedSize(byClass[class].Requests), class, c.describeSpace(byClass[class])))
 	}
 	if len(parts) > 0 {
 		report.Notes = append(report.Notes, fmt.Sprintf("the PVCs request %s: %s; the largest is %s with %s", roundedSize(total), strings.Join(parts, ", "), largestName, &largest))
 	}
 }
 
-// describeClass says where the space of a StorageClass comes from.
-func (c *cluster) describeClass(name string) string {
+func (c *cluster) storageClass(name string) (*storagev1.StorageClass, bool) {
 	class, ok := c.get(api.Key{Resource: api.StorageClasses, Name: name}).(*storagev1.StorageClass)
-	if !ok {
+	return class, ok
+}
+
+// reservesSpace reports whether pvc gets a built-in volume that is not thin.
+func (c *cluster) reservesSpace(pvc *claim, className string) bool {
+	class, ok := c.storageClass(className)
+	if !ok || class.Provisioner != persistent.Provisioner {
+		return false
+	}
+	options, _ := volumepolicy.OptionsOf(persistent.ParametersFor(pvc.PersistentVolumeClaim, class), nil) // the API has validated the parameters
+	return !options.Thin
+}
+
+// describeSpace says where the space for the PVCs of one class comes from.
+func (c *cluster) describeSpace(sum checkreport.Storage) string {
+	switch class, ok := c.storageClass(sum.Class); {
+	case !ok:
 		return "not in the input"
-	}
-	if class.Provisioner != persistent.Provisioner {
+	case class.Provisioner != persistent.Provisioner:
 		return "needs " + class.Provisioner
-	}
-	if options, _ := volumepolicy.OptionsOf(class.Parameters, nil); options.Thin { // the API has validated the parameters
+	case sum.Reserved.IsZero():
 		return "thin"
+	case sum.Reserved.Equal(sum.Requests):
+		return "reserved on the nodes' disks"
 	}
-	return "reserved on the nodes' disks"
+	return roundedSize(sum.Reserved) + " reserved on the nodes' disks, the rest thin"
 }
 
 // roundedSize formats a sum, whose exact form is a long number if its terms have different units.

@@ -39,6 +39,7 @@ type Storage struct {
 	Class    string            `json:"class"`
 	Claims   int               `json:"claims"`
 	Requests resource.Quantity `json:"requests"`
+	Reserved resource.Quantity `json:"reserved"` // the part for built-in volumes that are not thin
 }
 
 // Result is the outcome for one object.

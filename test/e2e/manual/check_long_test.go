@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -254,4 +255,48 @@ func requestSite(t *testing.T, h *lab.Host, site string) error {
 		return fmt.Errorf("%s responds with %s", h.Name, response.Status)
 	}
 	return nil
+}
+
+// TestCheckFlagsChangeTheFindings checks one input without and with each flag. The finding must be in exactly one report.
+func TestCheckFlagsChangeTheFindings(t *testing.T) {
+	t.Parallel()
+	root, err := lab.Root()
+	if err != nil {
+		t.Fatal(err)
+	}
+	config := filepath.Join(t.TempDir(), "config.yaml")
+	if err := os.WriteFile(config, []byte("port: 6443\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	// The policy allows no ingress, and egress only to k3s' API port. The ConfigMap is too large for a client-side apply.
+	input := `---
+{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 80}]}}
+---
+{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: web}, spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}}
+---
+{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: web}, spec: {egress: [{ports: [{port: 6443}]}]}}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: large}, data: {a: ` + strings.Repeat("x", 300<<10) + "}}"
+	check := func(flags ...string) string {
+		cmd := exec.CommandContext(t.Context(), filepath.Join(root, "bin/troupe"), append([]string{"check", "-f", "-"}, flags...)...)
+		cmd.Stdin = strings.NewReader(input)
+		out, err := cmd.CombinedOutput()
+		if !strings.Contains(string(out), " accepted, ") {
+			t.Fatalf("%q: no summary: %v: %s", flags, err, out)
+		}
+		return string(out)
+	}
+	without := check()
+	for flag, finding := range map[string]string{
+		"--port=6443":              "k3s' API port",
+		"--config=" + config:       "k3s' API port",
+		"--load-balancer=false":    "also needs port 80/TCP",
+		"--ingress=false":          "the built-in ingress is turned off",
+		"--network-policies=false": "blocked by NetworkPolicy web",
+		"--server-side":            "Too long",
+	} {
+		if with := check(flag); strings.Contains(with, finding) == strings.Contains(without, finding) {
+			t.Errorf("%s does not change the finding %q:\n%s", flag, finding, with)
+		}
+	}
 }

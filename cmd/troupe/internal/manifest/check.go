@@ -31,7 +31,7 @@ import (
 const exitFindings = 2
 
 // clusterFlags are the agent's flags that change the result.
-var clusterFlags = []string{"pod-cidr", "service-cidr", "service-node-port-range", "address-pool", "port", "cluster-domain", "load-balancer", "ingress", "network-policies", "config"}
+var clusterFlags = []string{"pod-cidr", "service-cidr", "service-node-port-range", "address-pool", "port", "load-balancer", "ingress", "network-policies", "config"}
 
 // NewCheck returns "troupe check".
 func NewCheck(streams genericiooptions.IOStreams) *cobra.Command {
@@ -94,7 +94,6 @@ func NewCheck(streams genericiooptions.IOStreams) *cobra.Command {
 	flags.String("service-node-port-range", defaults.NodePortRange, "Node port range of the future cluster")
 	flags.String("address-pool", "", "Floating addresses of the future cluster")
 	flags.Int("port", defaults.Port, "API port of the future cluster")
-	flags.String("cluster-domain", defaults.ClusterDomain, "DNS domain of the future cluster")
 	flags.Bool("load-balancer", defaults.LoadBalancer, "The future cluster uses the built-in load balancer")
 	flags.Bool("ingress", defaults.Ingress.Enabled, "The future cluster uses the built-in ingress")
 	flags.Bool("network-policies", defaults.NetworkPolicies, "The future cluster uses the built-in enforcement of NetworkPolicies")
