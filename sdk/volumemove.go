@@ -132,16 +132,15 @@ func (c *Client) claimsMountedTogether(ctx context.Context, namespace string) (m
 		}
 		add(pod.Name, pod.Spec.Volumes)
 	}
-	// A sleeping Deployment has no pods, and could not wake with its volumes on different nodes.
+	// A Deployment that has no pods now could not start with its volumes on different nodes.
 	for deployment, err := range For[*appsv1.Deployment](c).Namespace(namespace).All(ctx, metav1.ListOptions{}) {
 		switch {
 		case errors.Is(err, ErrForbidden): // a move does not require this permission
 			return together, nil
 		case err != nil:
 			return nil, err
-		case *deployment.Spec.Replicas > 0:
-			add("", deployment.Spec.Template.Spec.Volumes)
 		}
+		add("", deployment.Spec.Template.Spec.Volumes)
 	}
 	return together, nil
 }

@@ -12,8 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// In both groups of PVCs, no running pod mounts both members: only a finished Job connects "left" and "right", and
-// only a sleeping service "pages" and "cache". A group that was split over two nodes could never be mounted again.
+// In each group of PVCs, no running pod mounts both members: only a finished Job connects "left" and "right",
+// only a sleeping service "pages" and "cache", and only a Deployment with zero replicas "one" and "two".
+// A group that was split over two nodes could never be mounted again.
 const connectedVolumes = `
 services:
   seed:
@@ -34,7 +35,8 @@ services:
     init: true
     volumes: ["pages:/pages", "cache:/cache"]
     x-troupe: {sleep: 2s, port: 80}
-volumes: {left: {}, right: {}, pages: {}, cache: {}}`
+  stopped: {<<: *idle, volumes: ["one:/one", "two:/two"]}
+volumes: {left: {}, right: {}, pages: {}, cache: {}, one: {}, two: {}}`
 
 func TestConnectedVolumesMoveAndFailOverTogether(t *testing.T) {
 	t.Parallel()
@@ -46,16 +48,21 @@ func TestConnectedVolumesMoveAndFailOverTogether(t *testing.T) {
 	server.Troupe("cordon", "m2", "m3")
 	p.compose("up")
 	server.Troupe("uncordon", "m2", "m3")
+	p.Troupe("scale", "deployment/stopped", "--replicas=0")
 	e2e.WaitOutput(t, server, "Sleeping", "get", "deployment", "sleeper")
-	p.Troupe("wait", "--for=delete", "pod", "-l", "app.kubernetes.io/name=sleeper", "--timeout=2m")
+	p.Troupe("wait", "--for=delete", "pod", "-l", "app.kubernetes.io/name in (sleeper, stopped)", "--timeout=2m")
 
 	t.Log("a move takes the whole group")
 	p.Troupe("volume", "move", "left", "--to", "m2")
 	p.Troupe("volume", "move", "pages", "--to", "m2")
-	p.waitForVolumes("m2", "left", "right", "pages", "cache")
+	p.Troupe("volume", "move", "one", "--to", "m2")
+	p.waitForVolumes("m2", "left", "right", "pages", "cache", "one", "two")
 
 	t.Log("a drain has two destinations, and must not split a group")
 	p.Troupe("drain", "m2", "--move-volumes")
+	if one, two := p.volumeRow("one"), p.volumeRow("two"); slices.Contains(one, "m3") != slices.Contains(two, "m3") {
+		t.Fatalf("the drain split a group: %v and %v", one, two)
+	}
 	e2e.WaitOutput(t, server, "awake", "exec", "deployment/left", "--", "wget", "-qO-", "http://sleeper/")
 	if !slices.Contains(p.volumeRow("left"), "m3") {
 		p.Troupe("volume", "move", "left", "--to", "m3")

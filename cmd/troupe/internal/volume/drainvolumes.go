@@ -82,7 +82,7 @@ func (d *volumeDrain) findVolumes(ctx context.Context) (groups []*volumeGroup, e
 }
 
 // claimsOfSameDeployment maps each PVC to all PVCs of the Deployments that use it. They move together even while
-// the Deployment sleeps.
+// the Deployment has no pods.
 func (d *volumeDrain) claimsOfSameDeployment(ctx context.Context) (map[string][]string, error) {
 	linked := map[string][]string{}
 	for deployment, err := range sdk.For[*appsv1.Deployment](d.client).Namespace(metav1.NamespaceAll).All(ctx, metav1.ListOptions{}) {
@@ -91,9 +91,6 @@ func (d *volumeDrain) claimsOfSameDeployment(ctx context.Context) (map[string][]
 		}
 		if err != nil {
 			return nil, err
-		}
-		if *deployment.Spec.Replicas == 0 {
-			continue
 		}
 		var claims []string
 		for _, key := range api.LastingClaimsOf(&corev1.Pod{Spec: deployment.Spec.Template.Spec}) {
