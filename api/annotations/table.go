@@ -21,6 +21,7 @@ var kindsOf = map[string][]string{
 
 	"fill-from-image":   {pod},
 	"image-healthcheck": {pod},
+	"keep-volumes":      {pod},
 	"run-as":            {pod},
 	"dns-aliases":       {"Service"},
 	"thin":              {pvc},

@@ -16,6 +16,8 @@ const (
 	FillAnnotation = "troupe.sh/fill-from-image"
 	// HealthcheckAnnotation of a pod lists the containers whose default readiness probe is their image's HEALTHCHECK.
 	HealthcheckAnnotation = "troupe.sh/image-healthcheck"
+	// KeepVolumesAnnotation of a pod lists the containers whose image's VOLUMEs outlast their restarts.
+	KeepVolumesAnnotation = "troupe.sh/keep-volumes"
 	// UserAnnotation of a pod lists CONTAINER=USER[:GROUP], which replaces the USER of that container's image.
 	UserAnnotation = "troupe.sh/run-as"
 	// AliasesAnnotation of a Service lists its further DNS names in its namespace.
@@ -29,6 +31,14 @@ const (
 	MaxAliases = 32
 	// MaxAliasLength leaves space for the namespace and the cluster domain in a DNS name.
 	MaxAliasLength = 128
+)
+
+// The node reports an Event for each VOLUME that only [KeepVolumesAnnotation] keeps.
+const (
+	// UnmountedVolumeReason is the Event's reason.
+	UnmountedVolumeReason = "VolumeNotPersistent"
+	// UnmountedVolumePrefix precedes the path in its message.
+	UnmountedVolumePrefix = "A VOLUME of the image is deleted with the pod: to keep its data, mount a PVC at "
 )
 
 var aliasPattern = regexp.MustCompile(`^[\w-]+(\.[\w-]+)*$`)
@@ -54,6 +64,11 @@ func Fills(annotations map[string]string, volume string) bool {
 // UsesHealthcheck reports whether a pod's [HealthcheckAnnotation] lists a container.
 func UsesHealthcheck(annotations map[string]string, container string) bool {
 	return slices.Contains(Split(annotations[HealthcheckAnnotation]), container)
+}
+
+// KeepsVolumes reports whether a pod's [KeepVolumesAnnotation] lists a container.
+func KeepsVolumes(annotations map[string]string, container string) bool {
+	return slices.Contains(Split(annotations[KeepVolumesAnnotation]), container)
 }
 
 // User returns a container's USER[:GROUP] from a pod's [UserAnnotation], or "".

@@ -25,7 +25,8 @@ func Used(o api.Object) bool {
 		return o.Annotations[dockercompat.ThinAnnotation] == "true"
 	}
 	all := podAnnotations(o)
-	return all[dockercompat.FillAnnotation] != "" || all[dockercompat.HealthcheckAnnotation] != "" || all[dockercompat.UserAnnotation] != ""
+	return all[dockercompat.FillAnnotation] != "" || all[dockercompat.HealthcheckAnnotation] != "" ||
+		all[dockercompat.UserAnnotation] != "" || all[dockercompat.KeepVolumesAnnotation] != ""
 }
 
 func podAnnotations(o api.Object) map[string]string {
@@ -112,9 +113,11 @@ func (c *checker) checkContainers(spec *corev1.PodSpec) {
 	for i, container := range slices.Concat(spec.Containers, spec.InitContainers) {
 		isRegular[container.Name] = i < len(spec.Containers)
 	}
-	for _, name := range dockercompat.Split(c.annotations[dockercompat.HealthcheckAnnotation]) {
-		if !isRegular[name] {
-			c.reject(dockercompat.HealthcheckAnnotation, name, "must be the name of one of the pod's containers, other than an init container")
+	for _, key := range []string{dockercompat.HealthcheckAnnotation, dockercompat.KeepVolumesAnnotation} {
+		for _, name := range dockercompat.Split(c.annotations[key]) {
+			if !isRegular[name] {
+				c.reject(key, name, "must be the name of one of the pod's containers, other than an init container")
+			}
 		}
 	}
 	for _, entry := range dockercompat.Split(c.annotations[dockercompat.UserAnnotation]) {

@@ -208,6 +208,8 @@ type Spec struct {
 
 	// Healthcheck is only stored, so that it outlasts the agent and the image.
 	Healthcheck *Healthcheck
+	// KeepVolumes shares the image's VOLUMEs between the container's attempts, until the sandbox is removed.
+	KeepVolumes bool
 
 	// Target names the container whose PID namespace this one joins, and with which it therefore exits. It is
 	// ignored with SharePID or HostPID.
@@ -322,6 +324,7 @@ type Image struct {
 	At      time.Time // when one of its names was last updated
 
 	Healthcheck *Healthcheck // nil if it has none
+	Volumes     []string     // the absolute paths of its VOLUMEs, sorted
 
 	// Pulled maps each pulled name and digest to the fingerprints of the credentials that pulled it. Other names
 	// were imported, and any pod may use them.

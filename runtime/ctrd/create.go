@@ -123,6 +123,9 @@ func (r *Runtime) plan(ctx context.Context, s container.Spec) (*plan, error) {
 		shimGroup: r.shimGroups.join(s.Sandbox, s.ID), blankMountNS: r.blankMountNSPath(), seccompDir: filepath.Join(r.config.DataDir, "seccomp"), volumesDir: dir.volumes(),
 		appArmor: r.appArmor, seLinux: hostLabels, rootHostUID: rootHostUID, rlimits: r.rlimits(),
 	}}
+	if s.KeepVolumes {
+		p.volumesDir = filepath.Join(r.keptVolumesDir(s.Sandbox), s.Name+"@"+img.ID)
+	}
 	if p.mounted, err = r.mountImages(ctx, &p.specInput, dir.images()); err != nil {
 		return nil, err
 	}

@@ -219,6 +219,7 @@ func (i *images) read(ctx context.Context, record coreimages.Image) (*image, err
 		diffIDs:    config.RootFS.DiffIDs,
 		stopSignal: config.Config.StopSignal,
 	}
+	img.Volumes = volumePaths(config.Config.Volumes)
 	for _, layer := range manifest.Layers {
 		img.Size += layer.Size
 		img.layers = append(img.layers, layer.Digest)

@@ -99,7 +99,7 @@ func (r *Runtime) RemoveSandbox(ctx context.Context, id string) error {
 			return fmt.Errorf("remove sandbox %s: %w", id, err)
 		}
 	}
-	if err := os.RemoveAll(dir); err != nil {
+	if err := errors.Join(os.RemoveAll(dir), os.RemoveAll(r.keptVolumesDir(id))); err != nil {
 		return fmt.Errorf("remove sandbox %s: %w", id, err)
 	}
 	if r.config.Devices != nil {

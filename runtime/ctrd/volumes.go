@@ -22,18 +22,27 @@ import (
 // Each VOLUME of an image becomes a directory in the container's stateDir, and is removed with it. It starts
 // with the image's files at that path, and is writable even if the rootfs is not.
 
+// keptVolumesDir replaces the stateDir for [container.Spec.KeepVolumes]. It has a directory for each container name
+// and image, because another image can have other VOLUMEs.
+func (r *Runtime) keptVolumesDir(sandbox string) string {
+	return filepath.Join(r.config.DataDir, "pods", sandbox, "kept-volumes")
+}
+
+// volumePaths normalizes and sorts an image's VOLUMEs.
+func volumePaths(declared map[string]struct{}) []string {
+	paths := map[string]bool{}
+	for name := range declared {
+		paths[path.Join("/", name)] = true // image builders also accept relative paths
+	}
+	delete(paths, "/") // needs no mount
+	return slices.Sorted(maps.Keys(paths))
+}
+
 // declaredVolumes returns the mounts for the image's VOLUMEs, except at the paths in taken, where another
 // mount takes precedence.
 func (in *specInput) declaredVolumes(taken map[string]bool) []container.Mount {
-	places := map[string]bool{}
-	for name := range in.image.Volumes {
-		// Image builders also accept relative paths. "/" needs no mount.
-		if at := path.Join("/", name); at != "/" && !taken[at] {
-			places[at] = true
-		}
-	}
 	var all []container.Mount
-	for i, at := range slices.Sorted(maps.Keys(places)) {
+	for i, at := range slices.DeleteFunc(volumePaths(in.image.Volumes), func(at string) bool { return taken[at] }) {
 		all = append(all, container.Mount{HostPath: filepath.Join(in.volumesDir, strconv.Itoa(i)), ContainerPath: at})
 	}
 	return all
@@ -56,6 +65,9 @@ func (r *Runtime) fillVolumes(ctx context.Context, in *specInput, mounts []specs
 		return err // keep existing volumes, which may have been written to
 	}
 	if err := os.RemoveAll(tempDir); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(tempDir), 0o755); err != nil {
 		return err
 	}
 	// The mode keeps the host's users from reaching the image's binaries.

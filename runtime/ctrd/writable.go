@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// EphemeralMounts returns the directories whose files are lost with a container: its image's VOLUMEs, and with
+// EphemeralMounts returns the directories whose files are lost with a container or its pod: its image's VOLUMEs, and with
 // overlayfs its writable layer.
 func (r *Runtime) EphemeralMounts(ctx context.Context, id string) (all []container.Mount, err error) {
 	ctx = r.withNamespace(ctx)
@@ -24,8 +24,9 @@ func (r *Runtime) EphemeralMounts(ctx context.Context, id string) (all []contain
 	if err := json.Unmarshal(c.Spec.GetValue(), &spec); err != nil {
 		return nil, fmt.Errorf("read the OCI spec of container %s: %w", id, err)
 	}
+	sandbox := c.Labels[labelSandbox]
 	for _, m := range spec.Mounts {
-		if filepath.Dir(m.Source) == r.stateDir(c.Labels[labelSandbox], id).volumes() {
+		if dir := filepath.Dir(m.Source); dir == r.stateDir(sandbox, id).volumes() || filepath.Dir(dir) == r.keptVolumesDir(sandbox) {
 			all = append(all, container.Mount{HostPath: m.Source, ContainerPath: m.Destination})
 		}
 	}

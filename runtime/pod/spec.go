@@ -186,6 +186,7 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 		StopSignal:             stopSignal(c),
 		Grace:                  max(Grace(p), MinGrace),
 		Healthcheck:            healthcheck(p, c, in.Image),
+		KeepVolumes:            dockercompat.KeepsVolumes(p.Annotations, c.Name),
 		Lease:                  api.AtMostOnce(p),
 		Target:                 PartOf(p, c.Name).Target,
 		Wants:                  extendedResources(c.Resources.Limits),

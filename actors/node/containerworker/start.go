@@ -3,10 +3,13 @@ package containerworker
 import (
 	"errors"
 	"fmt"
+	"path"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -113,11 +116,27 @@ func (s *state) created() []effect {
 	if s.images.phase != pulled {
 		todo = append(todo, containerEvent{corev1.EventTypeNormal, "Pulled", fmt.Sprintf("Container image %q already present on machine and can be accessed by the pod", s.spec.Image)})
 	}
+	todo = append(todo, s.unmountedVolumes()...) // "troupe compose up" expects them before Created
 	todo = append(todo, containerEvent{corev1.EventTypeNormal, "Created", "Container created"})
 	if s.attempt > 1 {
 		todo = append(todo, s.removeAttempt(s.attempt-2))
 	}
 	return todo
+}
+
+// unmountedVolumes returns an Event for each VOLUME that a user of Docker would expect to outlast the pod.
+func (s *state) unmountedVolumes() (events []effect) {
+	if !dockercompat.KeepsVolumes(s.pod.Annotations, s.spec.Name) {
+		return nil
+	}
+	const maxEvents = 16
+	for _, at := range s.images.own.Volumes {
+		mounted := slices.ContainsFunc(s.spec.VolumeMounts, func(m corev1.VolumeMount) bool { return path.Join("/", m.MountPath) == at })
+		if !mounted && len(events) < maxEvents {
+			events = append(events, containerEvent{corev1.EventTypeWarning, dockercompat.UnmountedVolumeReason, dockercompat.UnmountedVolumePrefix + at})
+		}
+	}
+	return events
 }
 
 func (s *state) removeAttempt(attempt uint32) effect {

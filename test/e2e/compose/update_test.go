@@ -28,6 +28,7 @@ services:
   app: {<<: *idle, depends_on: {db: {condition: service_started}, migrate: {condition: service_completed_successfully}}}`)
 	p.compose("up")
 	p.expect("replaced without a change", p.replacedBy("up"), "")
+	p.mentions(p.compose("up"), "job/migrate is unchanged and does not run again")
 	p.write("next.env", "VERSION=2")
 	p.expect("replaced for db's variable", p.replacedBy("--env-file", "next.env", "up"), "db follower")
 	p.write("next.env", "VERSION=2\nSCHEMA=2")
@@ -113,6 +114,11 @@ func TestUpContinuesFromConvertedManifests(t *testing.T) {
 	}
 	e2e.WaitOutput(t, p.Host, "1/1", "get", "deployment", "app")
 	p.expect("replaced", p.replacedBy("up"), "")
+
+	t.Log("a field that apply has set is removed when it leaves the file")
+	p.define(`services: {app: {<<: *idle, environment: {A: b}}}`)
+	p.compose("up")
+	p.expect("volumes", p.Troupe("get", "deployment", "app", "-o", "jsonpath={.spec.template.spec.volumes}"), "")
 }
 
 // The lab has no Docker engine. A script takes its place: it records "build", and answers "save" with a prepared archive.
@@ -142,4 +148,27 @@ func TestUpBuildsAndPushes(t *testing.T) {
 	p.expect("replaced without --build", p.replacedBy("up"), "")
 	p.expect("replaced for a new image", p.replacedBy("up", "--build"), "web")
 	p.expect("version", p.Troupe("exec", strings.TrimSpace(p.podOf("web")), "--", "sh", "-c", "echo $VERSION"), "2")
+}
+
+// Like the real one, "nginx" looks up its backend only when it starts. The old backend takes 3 seconds to stop.
+func TestClientsFollowAReplacedBackend(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, e2e.Shared(t), `
+services:
+  backend: &backend {image: busybox, command: httpd -f -h /etc, stop_grace_period: 3s, environment: ["VERSION=${VERSION:-1}"]}
+  stable: {<<: *backend, expose: [80], x-troupe: {stable_ip: true}}
+  client: {<<: *idle, depends_on: [backend, stable]}
+  nginx:
+    image: busybox
+    init: true
+    command: sh -c 'nslookup -type=a backend.${COMPOSE_PROJECT_NAME}.svc.cluster.local >/tmp/lookup; touch /tmp/done; exec sleep 3600'
+    healthcheck: {test: cat /tmp/done, interval: 1s}
+    depends_on: [backend]`)
+	p.compose("up")
+	stableIP := p.Troupe("get", "service", "stable", "-o", "jsonpath={.spec.clusterIP}")
+	p.write(".env", "VERSION=2")
+	p.mentions(p.compose("up", "--wait"), `service "backend" has a new IP address`, `rollout restart deployment/client"`)
+	resolved := p.Troupe("exec", strings.TrimSpace(p.podOf("nginx")), "--", "sed", "-n", "/^Name:/,$s/^Address://p", "/tmp/lookup")
+	p.expect("nginx's backends", resolved, p.Troupe("get", "pod", strings.TrimSpace(p.podOf("backend")), "-o", "jsonpath={.status.podIP}"))
+	e2e.WaitOutput(t, p.Host, "localhost", "exec", "deployment/client", "--", "wget", "-qO-", "http://"+stableIP+"/hosts")
 }

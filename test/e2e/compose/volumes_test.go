@@ -4,12 +4,15 @@ package compose
 
 import (
 	"errors"
+	"path/filepath"
 	"strings"
 	"testing"
 
+	v1 "github.com/google/go-containerregistry/pkg/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/runtime/container/suite"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -117,4 +120,63 @@ volumes: {early: {}, late: {}, lent: {}, own: {}}`)
 	p.expect("Deployments", p.names("deployments"), "borrower")
 	borrower.compose("down", "--volumes")
 	p.expect("PVCs", p.names("pvc"), "early late lent")
+}
+
+// The image has the VOLUME /db/data. As in Docker, a mount of its parent does not replace it.
+func TestAnUnlistedImageVolumeIsReportedAndOutlastsARestart(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, e2e.Shared(t), `
+x-troupe: {size: 16Mi}
+services:
+  bare: {<<: *idle, image: "with-volume:1"}
+  parent: {<<: *idle, image: "with-volume:1", volumes: [/db]}`)
+	archive, err := suite.Busybox("with-volume:1", v1.Config{Env: []string{"PATH=/bin"}, Volumes: map[string]struct{}{"/db/data/": {}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.write("image.tar", string(archive))
+	p.Troupe("image", "load", filepath.Join(p.dir, "image.tar"))
+	p.mentions(p.compose("up"), `service "bare" loses`, `service "parent" loses`, `add "- /db/data" to its volumes`)
+
+	p.inside("bare", "echo kept >/db/data/file; (sleep 3; kill 1) >/dev/null 2>&1 &")
+	e2e.WaitOutput(t, p.Host, "1 true", "get", "pod", strings.TrimSpace(p.podOf("bare")), "-o", "jsonpath={..restartCount} {..ready}")
+	p.expect("file after a restart", p.inside("bare", "cat /db/data/file"), "kept")
+
+	p.write("compose.override.yaml", "services: {bare: {volumes: [/db/data]}, parent: {volumes: [/db/data]}}")
+	if strings.Contains(p.compose("up"), "VOLUME") {
+		t.Error("the warning remains after its advice was followed")
+	}
+}
+
+// Nested mounts share the outermost directory's PVC, so adding or removing "." would hide the app's writes.
+func TestAnOuterMountDoesNotSwitchThePVC(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, e2e.Shared(t), `services: {app: {<<: *idle, volumes: ["./data:/data"], x-troupe: {size: 16Mi}}}`)
+	p.write("data/file", "original")
+	p.compose("up", "--copy-binds")
+	p.compose("down")
+	p.write("compose.override.yaml", `services: {app: {volumes: [".:/src"]}}`)
+	p.mentions(p.fails("up"), "annotate persistentvolumeclaim/bind-data compose.troupe.sh/directory-")
+	p.expect("PVCs", p.names("pvc"), "bind-data")
+	p.Troupe("annotate", "persistentvolumeclaim/bind-data", "compose.troupe.sh/directory-")
+	p.compose("up")
+	p.mentions(p.fails("-f", "compose.yaml", "-p", p.Namespace, "up"), "would use persistentvolumeclaim/bind-data")
+}
+
+// A restored PVC has neither the project's labels nor its backup schedule.
+func TestUpAdoptsARestoredPVC(t *testing.T) {
+	t.Parallel()
+	h := e2e.Start(t)
+	h.LoadImages("busybox")
+	h.Namespace = "restored"
+	p := newProject(t, h, `services: {app: {<<: *idle, volumes: ["data:/data"], x-troupe: {size: 16Mi, backup: "@daily"}}}`+"\nvolumes: {data: {}}")
+	p.Troupe("volume", "repository", "default", t.TempDir())
+	p.compose("up")
+	p.inside("app", "echo saved >/data/file")
+	p.Troupe("volume", "backup", "data")
+	p.compose("down", "--volumes")
+	p.Troupe("volume", "restore", "data")
+	p.compose("up")
+	p.expect("file", p.inside("app", "cat /data/file"), "saved")
+	p.mentions(p.Troupe("get", "pvc", "data", "-o", "yaml"), "@daily")
 }

@@ -6,11 +6,15 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"strings"
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	apitypes "k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/client-go/util/csaupgrade"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 )
@@ -28,13 +32,17 @@ func (t *target) apply(ctx context.Context, desired *object) error {
 		outcome = "created"
 	case err != nil:
 		return fmt.Errorf("read %s: %w", keyOf(desired), err)
-	case !t.owns(before):
+	case !t.mayApply(before):
 		return t.foreignError(before)
 	case mustRecreate(before, desired):
 		if err := t.remove(ctx, before, nil); err != nil {
 			return err
 		}
 		outcome = "created"
+	default:
+		if err := t.takeOverFields(ctx, before); err != nil {
+			return fmt.Errorf("apply %s: %w", keyOf(desired), err)
+		}
 	}
 	after, err := t.write(ctx, desired, nil)
 	if err != nil {
@@ -42,8 +50,38 @@ func (t *target) apply(ctx context.Context, desired *object) error {
 	}
 	if outcome != "" || !sameContent(before, after) {
 		t.report("%s %s", keyOf(desired), cmp.Or(outcome, "configured"))
+	} else if jobHas(after, batchv1.JobComplete) {
+		t.report(`%s is unchanged and does not run again: to repeat it, first run "troupe -n %s delete %[1]s"`, keyOf(after), t.namespace)
 	}
 	return nil
+}
+
+// takeOverFields makes the project the owner of the fields that "troupe compose convert | troupe apply" has set.
+// They would otherwise stay when they leave the plan.
+func (t *target) takeOverFields(ctx context.Context, live *object) error {
+	if kind := live.GetKind(); kind == kindPVC || kind == kindJob { // their specs are immutable
+		return nil
+	}
+	patch, err := csaupgrade.UpgradeManagedFieldsPatch(live, sets.New("kubectl-client-side-apply"), convert.ManagedBy)
+	if err != nil || patch == nil {
+		return err
+	}
+	objects := t.objects(live.GetKind())
+	if _, err := objects.Patch(ctx, live.GetName(), apitypes.JSONPatchType, patch, metav1.PatchOptions{}); !apierrors.IsConflict(err) {
+		return err
+	}
+	if live, err = objects.Get(ctx, live.GetName(), metav1.GetOptions{}); err != nil {
+		return err
+	}
+	return t.takeOverFields(ctx, live)
+}
+
+// mayApply reports whether the project may update an object that has a planned name. In its own namespace, that
+// includes a PVC that "troupe volume restore" has created, because a backup has no labels.
+func (t *target) mayApply(live *object) bool {
+	isRestored := live.GetKind() == kindPVC && len(live.GetLabels()) == 0 &&
+		strings.HasPrefix(decode[corev1.PersistentVolumeClaim](live).Spec.VolumeName, "restored-")
+	return t.owns(live) || isRestored && t.namespace == convert.Name(t.projectName)
 }
 
 func (t *target) applyAll(ctx context.Context, objects []*object) error {
@@ -58,7 +96,7 @@ func (t *target) applyAll(ctx context.Context, objects []*object) error {
 func (t *target) foreignError(o *object) error {
 	remedy := "delete it, or choose another namespace with --namespace"
 	if o.GetKind() == kindPVC {
-		remedy = `declare the volume with "external: true", or choose another namespace with --namespace`
+		remedy = fmt.Sprintf(`declare the volume with "external: true", give it the project's labels (%s), or choose another namespace with --namespace`, t.selector)
 	}
 	return fmt.Errorf("%s exists in namespace %s, but does not belong to project %s: %s", keyOf(o), t.namespace, t.projectName, remedy)
 }

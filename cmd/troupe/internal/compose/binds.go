@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -28,7 +30,8 @@ func (u *up) planBinds() (*convert.Plan, error) {
 	}
 	live, liveErr := u.planFor(u.node)
 	copied, copiedErr := u.planFor("")
-	copies := filter(ofKind(u.owned, kindPVC), func(claim *object) bool {
+	claims := filter(ofKind(slices.Collect(maps.Values(u.existing)), kindPVC), u.mayApply)
+	copies := filter(claims, func(claim *object) bool {
 		if state := claim.GetAnnotations()[importAnnotation]; state != "" {
 			return state != importOutdated
 		}
@@ -104,4 +107,32 @@ func (u *up) checkBindsStay() error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// checkCopiesStay fails if a copied directory would change its PVC, because an outer mount was added or removed. It
+// compares PVCs, which also exist after "down".
+func (u *up) checkCopiesStay() error {
+	var errs []error
+	for _, planned := range ofKind(u.plan.Shared, kindPVC) {
+		for _, old := range ofKind(u.owned, kindPVC) {
+			from, to := u.copiedDirectory(old), u.copiedDirectory(planned)
+			hasData := from != "" && !awaitsImport(old) && old.GetAnnotations()[importAnnotation] != importOutdated
+			nested := to != "" && (strings.HasPrefix(from, to+"/") || strings.HasPrefix(to, from+"/"))
+			if hasData && nested {
+				errs = append(errs, fmt.Errorf(`%s has the app's data for %s, but the changed bind mounts would use %s for %s: undo the change, `+
+					`or save the data with "troupe volume export" and run "troupe -n %s annotate %[1]s %[6]s-"`,
+					keyOf(old), from, keyOf(planned), to, u.namespace, convert.DirectoryAnnotation))
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// copiedDirectory returns the absolute path, with slashes, of the directory that a PVC replaces, or "".
+func (u *up) copiedDirectory(claim *object) string {
+	directory := claim.GetAnnotations()[convert.DirectoryAnnotation]
+	if directory == "" || filepath.IsAbs(directory) || strings.HasPrefix(directory, "/") {
+		return directory
+	}
+	return filepath.ToSlash(filepath.Join(u.file.WorkingDir, directory))
 }

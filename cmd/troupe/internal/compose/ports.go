@@ -95,7 +95,11 @@ func (u *up) checkPorts(ctx context.Context) error {
 			if holder := usage.holder(p, u.nodes); holder != "" && !slices.ContainsFunc(occupied, p.overlaps) {
 				occupied = append(occupied, p)
 				announce()
-				err = errors.Join(err, fmt.Errorf("service %q: port %d/%s is used by %s: free it, publish another port, or replace it with x-troupe.host", p.holder, p.number, p.protocol, holder))
+				remedy := "free it, publish another port, or replace it with x-troupe.host"
+				if p.address.IsLoopback() && u.node != "" && floating.HasPool(u.nodes) {
+					remedy += "; with --copy-binds, a port without an address is published only at an address of the pool"
+				}
+				err = errors.Join(err, fmt.Errorf("service %q: port %d/%s is used by %s: %s", p.holder, p.number, p.protocol, holder, remedy))
 			}
 		}
 		return err == nil || time.Now().After(deadline), err
@@ -150,6 +154,9 @@ func (usage portUsage) holder(wanted hostPort, nodes []*corev1.Node) (holder str
 			holder = "the built-in ingress"
 		case api.ReservedOf(n).Conflict(p.address, p.protocol, p.number, nil) != api.NoConflict:
 			holder = "a program on node " + n.Name
+			if p.protocol == corev1.ProtocolTCP && slices.Contains(ingressnet.NodeOf(n).Serving, uint16(p.number)) {
+				holder = "the built-in ingress"
+			}
 		default:
 			return ""
 		}

@@ -62,6 +62,7 @@ func (u *up) preflight(ctx context.Context, namespace *corev1.Namespace, isNew b
 		u.checkServerVersion(ctx, isNew),
 		u.checkRemovable(ctx, u.obsolete...),
 		u.checkBindsStay(),
+		u.checkCopiesStay(),
 		u.checkImports(ctx),
 		u.checkStorageQuotas(ctx),
 		u.checkStorageClass(ctx),
@@ -95,7 +96,7 @@ func (u *up) checkObject(ctx context.Context, desired *object, namespaceIsNew bo
 	switch live := u.existing[keyOf(desired)]; {
 	case namespaceIsNew:
 		err = u.checkCreatable(ctx, desired, standInNamespace)
-	case live != nil && !u.owns(live):
+	case live != nil && !u.mayApply(live):
 		return u.foreignError(live)
 	case live != nil && live.GetKind() == kindPVC && live.GetDeletionTimestamp() != nil:
 		err = errors.New(`it is being deleted: stop its pods with "troupe compose down", and try again`)

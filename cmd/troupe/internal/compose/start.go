@@ -87,6 +87,8 @@ func (u *up) startService(ctx context.Context, s convert.Service, services map[s
 			return err
 		case err != nil:
 			u.warn("service %q starts without its optional dependency %q, which has failed", s.Name, d.Service)
+		case d.Restart:
+			u.awaitOldPods(ctx, d.Service)
 		}
 	}
 	if err := u.applyAll(ctx, append(slices.Clone(s.Objects), s.Workload)); err != nil {

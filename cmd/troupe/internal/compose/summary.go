@@ -70,7 +70,7 @@ func (u *up) reportAddress(ctx context.Context, o *object) error {
 	}
 	switch conflict := findConflict(u.why(ctx, o)); {
 	case conflict != nil && (err != nil || conflict.Severity >= messages.Severity_SEVERITY_ERROR):
-		return fmt.Errorf("service %q has started, but cannot be published: %s %s", serviceOf(o), conflict.Subject, conflict.Text)
+		return withCause(fmt.Errorf("service %q has started, but cannot be published", serviceOf(o)), conflict)
 	case conflict != nil: // as on only some of the nodes
 		u.warn("%s %s", conflict.Subject, conflict.Text)
 	case err != nil:

@@ -126,7 +126,11 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 		}
 		u.report("namespace/%s created", u.namespace)
 	}
-	if err := u.deploy(ctx); err != nil {
+	err = u.deploy(ctx)
+	// These also concern the services that have started before a failure.
+	u.warnOfNewAddresses(ctx)
+	u.warnOfImageVolumes(ctx)
+	if err != nil {
 		return err
 	}
 	return u.summarize(ctx)

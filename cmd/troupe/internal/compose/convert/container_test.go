@@ -58,7 +58,7 @@ func TestHealthcheckIsOnlyAReadinessProbe(t *testing.T) {
 	examples{
 		// The annotation makes the node use the HEALTHCHECK of that container's image.
 		"the image's": {want: `podAnnotations: {troupe.sh/image-healthcheck: web}`},
-		"disabled":    {webKeys: `healthcheck: {disable: true}`, want: `podAnnotations: absent, container: {readinessProbe: absent}`},
+		"disabled":    {webKeys: `healthcheck: {disable: true}`, want: `podAnnotations: {troupe.sh/image-healthcheck: absent}, container: {readinessProbe: absent}`},
 		"Docker's default timings": {
 			webKeys: `healthcheck: {test: ping}`,
 			want: `container: {livenessProbe: absent, startupProbe: absent,

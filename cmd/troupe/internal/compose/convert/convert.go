@@ -43,6 +43,8 @@ type converter struct {
 	storage settings          // the top-level x-troupe
 	pvcs    map[string]*pvc   // by name
 	owners  map[string]string // the subject that uses each object name and published port
+
+	clusterIPs sets.Set[string] // the services so far whose names resolve to a cluster IP
 }
 
 // service is the state of one service's translation.
@@ -64,7 +66,7 @@ type service struct {
 
 // Convert translates the project's enabled services. Its error is of type [Findings], and lists all problems.
 func Convert(p *project.Project, o Options) (*Plan, error) {
-	c := &converter{project: p, options: o, pvcs: map[string]*pvc{}, owners: map[string]string{}}
+	c := &converter{project: p, options: o, pvcs: map[string]*pvc{}, owners: map[string]string{}, clusterIPs: sets.New[string]()}
 	c.plan = Plan{Project: ProjectID(p.Name), Namespace: cmp.Or(o.Namespace, Name(p.Name))}
 	for _, warning := range p.Warnings {
 		c.about("", "").warnf("", "%s", warning)

@@ -20,10 +20,14 @@ func (s *service) addNameService() {
 	if len(aliases) > 0 {
 		object.Annotations = map[string]string{dockercompat.AliasesAnnotation: strings.Join(aliases, ",")}
 	}
-	if s.sleeps() {
-		// Only a cluster IP can hold connections. A health check that called it would wait for its own success.
+	if s.extension.stableIP && len(object.Spec.Ports) == 0 {
+		s.failf("x-troupe.stable_ip", "forwards only known ports; list them in expose")
+	}
+	if s.sleeps() || s.extension.stableIP {
+		// Only a cluster IP can hold connections and outlast a pod. A health check that called it would wait for its own success.
 		own := slices.DeleteFunc(appendNew(aliases, s.name), func(name string) bool { return !isHostName(name) })
 		s.pod.Spec.HostAliases = withHostNames(s.pod.Spec.HostAliases, "127.0.0.1", own...)
+		s.clusterIPs.Insert(s.config.Name)
 	} else {
 		object.Spec.ClusterIP = corev1.ClusterIPNone
 		object.Spec.PublishNotReadyAddresses = true

@@ -22,7 +22,7 @@ const extensionKey = "x-troupe"
 var (
 	// storageKeys are valid on a volume, on a service for its PVCs, and at the top level for all PVCs.
 	storageKeys = []string{"size", "backup", "standby", "failover"}
-	serviceKeys = append([]string{"host", "port", "sleep"}, storageKeys...)
+	serviceKeys = append([]string{"host", "port", "sleep", "stable_ip"}, storageKeys...)
 
 	storageAnnotations = map[string]string{
 		"backup":   "troupe.sh/backup-schedule",
@@ -33,10 +33,11 @@ var (
 
 // settings is the content of one x-troupe key.
 type settings struct {
-	hosts   []string
-	port    int32
-	sleep   string
-	storage map[string]string // by key
+	hosts    []string
+	port     int32
+	sleep    string
+	stableIP bool
+	storage  map[string]string // by key
 }
 
 // readSettings validates the x-troupe key in extensions, and returns its valid entries.
@@ -73,6 +74,11 @@ func (s *settings) set(key string, value any) error {
 			return errors.New("must be a duration of at least 1s, such as 5m or 12h")
 		}
 		s.sleep = text
+	case "stable_ip":
+		if text != "true" && text != "false" {
+			return errors.New("must be true or false")
+		}
+		s.stableIP = text == "true"
 	case "size":
 		// The lower bound catches a missing unit, and "500m", which Kubernetes reads as half a byte.
 		if size, err := resource.ParseQuantity(text); err != nil || size.CmpInt64(16<<20) < 0 || size.CmpInt64(volumepolicy.Largest) > 0 {

@@ -87,3 +87,17 @@ func TestExtensionThatCannotWorkIsReported(t *testing.T) {
 		},
 	}.run(t)
 }
+
+// nginx looks up its backends once, so it must restart with a backend whose address changes.
+func TestProxiesKeepReachingTheirBackends(t *testing.T) {
+	const proxy = `proxy: {image: "nginx:1", depends_on: [web]}`
+	examples{
+		"by a restart": {otherServices: proxy, want: `plan: {Services: [{}, {DependsOn: [{Restart: true}]}]}`},
+		"by a cluster IP": {
+			webKeys:       `expose: [80], x-troupe: {stable_ip: true}`,
+			otherServices: proxy,
+			want:          `plan: {Services: [{}, {DependsOn: [{Restart: false}]}]}, Service/web: {spec: {clusterIP: absent}}`,
+		},
+		"which needs a port": {webKeys: `x-troupe: {stable_ip: true}`, wantErrors: []string{"x-troupe.stable_ip: forwards only known ports"}},
+	}.run(t)
+}

@@ -34,6 +34,7 @@ func (s *service) mountCopiedDirectory(m mount) {
 		s.warnf("volumes", "%s is part of the copy of %s; adding or removing the outer mount switches it to another PVC, without the app's changes", s.displayPath(m.Source), shown)
 	}
 	s.attachData(m, s.usePVC(s.about("directory", shown), name, settings{}), subPath)
+	s.pvcs[name].directory = shown
 }
 
 // outermostBind returns the highest mounted directory that contains source. Mounts of ./data and ./data/uploads

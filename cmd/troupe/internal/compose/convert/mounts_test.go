@@ -31,6 +31,7 @@ func TestVolumesBecomePVCs(t *testing.T) {
 			want: `PersistentVolumeClaim/db-data: {metadata: {annotations: {troupe.sh/thin: "true"}}}, PersistentVolumeClaim/unused: absent,
 				podAnnotations: {troupe.sh/fill-from-image: db-data}, Deployment/web: {spec: {strategy: {type: Recreate}}},
 				container: {volumeMounts: [{name: db-data, readOnly: true}, {name: other}, {name: db-data, subPath: sub}]}`,
+			wantWarnings: []string{`volume "cache": name: other projects do not share the PVC "other"`}, // in Docker, they would
 		},
 		// The suffix is a hash of service and path. If it changed, users would get a new, empty PVC.
 		"an anonymous volume has a stable name, also through volumes_from": {

@@ -22,6 +22,9 @@ const (
 // Secrets, so that a change of those replaces the pods.
 const ChecksumAnnotation = "compose.troupe.sh/checksum"
 
+// DirectoryAnnotation of a PVC is the copied directory that it replaces, with slashes. It can be relative to the project.
+const DirectoryAnnotation = "compose.troupe.sh/directory"
+
 // maxName leaves space in a label of 63 characters for this package's prefixes and suffixes.
 const maxName = 47
 

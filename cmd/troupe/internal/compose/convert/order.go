@@ -2,6 +2,7 @@ package convert
 
 import (
 	"maps"
+	"regexp"
 	"slices"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -32,9 +33,19 @@ func (s *service) setDependencies() {
 	for _, name := range sortedKeys(s.config.DependsOn) {
 		if _, enabled := s.project.Services[name]; enabled {
 			d := s.config.DependsOn[name]
+			changesIP := d.Condition != types.ServiceConditionCompletedSuccessfully && !s.clusterIPs.Has(name)
+			d.Restart = d.Restart || changesIP && s.resolvesOnce()
 			s.result.DependsOn = append(s.result.DependsOn, Dependency{Service: name, Condition: d.Condition, Required: d.Required, Restart: d.Restart})
 		}
 	}
+}
+
+var staticProxies = regexp.MustCompile(`nginx|openresty|haproxy`)
+
+// resolvesOnce reports whether the service seems to be a proxy that looks up its backends only when it starts. That
+// works in Docker, where a re-created container usually gets its old address.
+func (s *service) resolvesOnce() bool {
+	return staticProxies.MatchString(s.name) || staticProxies.MatchString(s.config.Image)
 }
 
 // anyService reports whether a service matches. It includes disabled services, so that the choice of profiles does

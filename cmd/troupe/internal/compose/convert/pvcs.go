@@ -19,14 +19,15 @@ const defaultSize = "100Gi"
 // pvc is a PersistentVolumeClaim of the project.
 type pvc struct {
 	reporter
-	storage map[string]string // by key of x-troupe
+	storage   map[string]string // by key of x-troupe
+	directory string            // see [DirectoryAnnotation]
 }
 
 // usePVC adds a PVC to the project. A volume's own settings take precedence over the service's.
 func (s *service) usePVC(report reporter, name string, own settings) corev1.VolumeSource {
 	report.reserve("name", fmt.Sprintf("the PVC %q", name), "rename one of them")
 	if s.pvcs[name] == nil {
-		s.pvcs[name] = &pvc{report, map[string]string{}}
+		s.pvcs[name] = &pvc{reporter: report, storage: map[string]string{}}
 	}
 	storage := s.pvcs[name].storage
 	for _, key := range storageKeys {
@@ -64,6 +65,9 @@ func (s *service) expectsCopies(m mount) bool {
 func (c *converter) addPVCs() {
 	for _, name := range sortedKeys(c.pvcs) {
 		annotations := map[string]string{dockercompat.ThinAnnotation: "true"}
+		if directory := c.pvcs[name].directory; directory != "" {
+			annotations[DirectoryAnnotation] = directory
+		}
 		for key, annotation := range storageAnnotations {
 			if value := c.pvcSetting(name, key); value != "" {
 				annotations[annotation] = value

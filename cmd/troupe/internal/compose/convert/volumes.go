@@ -32,8 +32,11 @@ func (s *service) mountVolume(m mount) {
 		report.failf("driver", "Docker's volume plugins are not supported; %s", useExternalPVC)
 	case !hasDriverOptions(volume):
 		// The namespace replaces the prefix that Docker gives a volume without a "name".
-		name := Name(strings.TrimPrefix(volume.Name, s.project.Name+"_"))
-		s.mountFilled(m, s.usePVC(report, name, own))
+		name, isScoped := strings.CutPrefix(volume.Name, s.project.Name+"_")
+		if !isScoped {
+			report.warnf("name", `other projects do not share the PVC %q; to share it, run them with "-n %s" and declare it external there`, Name(name), s.plan.Namespace)
+		}
+		s.mountFilled(m, s.usePVC(report, Name(name), own))
 		return
 	case s.boundDirectory(volume) != "":
 		report.warnf("driver_opts", "is treated as a bind mount, which does not get the image's files")

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/sleep"
 )
 
@@ -41,6 +42,7 @@ func (s *service) addWorkload() {
 		s.result.Workload = s.manifest("batch/v1", "Job", s.job())
 		return
 	}
+	s.pod.Annotations[dockercompat.KeepVolumesAnnotation] = s.name
 	s.result.Workload = s.manifest("apps/v1", "Deployment", s.deployment())
 	s.result.MayComplete = !alwaysRestarts(s.config)
 }
