@@ -337,11 +337,9 @@ func startDetached(ctx context.Context, a *connection.Agent, dirs agentdirs.Dirs
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	go func() {
-		err := agent.Wait()
-		if starting, _ := isRestarting(dirs); starting {
-			return // the keeper started an agent first, so wait for that one
+		if err := agent.Wait(); !anotherAgentFollows(dirs, err) {
+			fail(fmt.Errorf("it exited: %v", exitStatus(err)))
 		}
-		fail(fmt.Errorf("it exited: %v", exitStatus(err)))
 	}()
 	node, err := waitReady(ctx, a, dirs)
 	if _, removed := errors.AsType[removedError](err); removed || isBlockedError(err) {
@@ -357,6 +355,14 @@ func startDetached(ctx context.Context, a *connection.Agent, dirs agentdirs.Dirs
 	}
 	fmt.Fprintf(out, "%s\n", node.stringWithElapsed(started))
 	return nil
+}
+
+// anotherAgentFollows reports whether the keeper replaces an agent that has exited with exitErr. An agent asks for
+// that, for example to apply a new Kubernetes version, by exiting cleanly without removing its PID file.
+func anotherAgentFollows(dirs agentdirs.Dirs, exitErr error) bool {
+	requestedRestart := exitErr == nil && exists(dirs.PIDFile())
+	alreadyStarting, _ := isRestarting(dirs)
+	return requestedRestart || alreadyStarting
 }
 
 func exitStatus(err error) string {
