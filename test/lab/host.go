@@ -483,8 +483,11 @@ func (h *Host) KillContainerd() {
 func (h *Host) Reboot() {
 	h.t.Helper()
 	for all := h.processes(); len(all) > 0; all = h.processes() {
-		for _, p := range all {
-			_ = unix.Kill(p.pid, unix.SIGKILL)
+		// All stop first, because the agent and the keeper restart each other.
+		for _, signal := range []unix.Signal{unix.SIGSTOP, unix.SIGKILL} {
+			for _, p := range all {
+				_ = unix.Kill(p.pid, signal)
+			}
 		}
 		// In cgroup v1, frozen processes do not exit. The agent freezes pods, and runc freezes containers.
 		for _, c := range cgroups(h.Cgroup) {
