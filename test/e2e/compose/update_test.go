@@ -119,6 +119,11 @@ func TestUpContinuesFromConvertedManifests(t *testing.T) {
 	p.define(`services: {app: {<<: *idle, environment: {A: b}}}`)
 	p.compose("up")
 	p.expect("volumes", p.Troupe("get", "deployment", "app", "-o", "jsonpath={.spec.template.spec.volumes}"), "")
+
+	t.Log("a field that the user applies later stays")
+	p.TroupeIn("apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: app, labels: {team: sales}}", "apply", "-f", "-")
+	p.compose("up")
+	p.expect("label", p.Troupe("get", "deployment", "app", "-o", "jsonpath={.metadata.labels.team}"), "sales")
 }
 
 // The lab has no Docker engine. A script takes its place: it records "build", and answers "save" with a prepared archive.

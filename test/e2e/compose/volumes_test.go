@@ -5,6 +5,7 @@ package compose
 import (
 	"errors"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -163,20 +164,31 @@ func TestAnOuterMountDoesNotSwitchThePVC(t *testing.T) {
 	p.mentions(p.fails("-f", "compose.yaml", "-p", p.Namespace, "up"), "would use persistentvolumeclaim/bind-data")
 }
 
-// A restored PVC has neither the project's labels nor its backup schedule.
-func TestUpAdoptsARestoredPVC(t *testing.T) {
+// A restored PVC has no labels, and can have any app's data. Only the user can assign it to the project.
+// "bind-data" is the copy of ./data.
+func TestARestoredPVCJoinsTheProjectOnRequest(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t)
 	h.LoadImages("busybox")
 	h.Namespace = "restored"
-	p := newProject(t, h, `services: {app: {<<: *idle, volumes: ["data:/data"], x-troupe: {size: 16Mi, backup: "@daily"}}}`+"\nvolumes: {data: {}}")
+	p := newProject(t, h, `services: {app: {<<: *idle, volumes: ["./data:/data"], x-troupe: {size: 16Mi, backup: "@daily"}}}`)
 	p.Troupe("volume", "repository", "default", t.TempDir())
-	p.compose("up")
+	p.write("data/file", "original")
+	p.compose("up", "--copy-binds")
 	p.inside("app", "echo saved >/data/file")
-	p.Troupe("volume", "backup", "data")
+	p.Troupe("volume", "backup", "bind-data")
 	p.compose("down", "--volumes")
-	p.Troupe("volume", "restore", "data")
+	p.Troupe("volume", "restore", "bind-data")
+
+	advice := regexp.MustCompile(`"troupe (-n restored label [^"]+)"`).FindStringSubmatch(p.fails("up"))
+	if advice == nil {
+		t.Fatal("the error has no command that labels the PVC")
+	}
+	p.compose("down", "--volumes")
+	p.expect("PVCs after down --volumes", p.names("pvc"), "bind-data")
+
+	p.Troupe(strings.Fields(advice[1])...)
 	p.compose("up")
 	p.expect("file", p.inside("app", "cat /data/file"), "saved")
-	p.mentions(p.Troupe("get", "pvc", "data", "-o", "yaml"), "@daily")
+	p.mentions(p.Troupe("get", "pvc", "bind-data", "-o", "yaml"), "@daily")
 }

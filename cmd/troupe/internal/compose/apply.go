@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"slices"
 	"strings"
 
 	batchv1 "k8s.io/api/batch/v1"
@@ -32,7 +33,7 @@ func (t *target) apply(ctx context.Context, desired *object) error {
 		outcome = "created"
 	case err != nil:
 		return fmt.Errorf("read %s: %w", keyOf(desired), err)
-	case !t.mayApply(before):
+	case !t.owns(before):
 		return t.foreignError(before)
 	case mustRecreate(before, desired):
 		if err := t.remove(ctx, before, nil); err != nil {
@@ -57,9 +58,12 @@ func (t *target) apply(ctx context.Context, desired *object) error {
 }
 
 // takeOverFields makes the project the owner of the fields that "troupe compose convert | troupe apply" has set.
-// They would otherwise stay when they leave the plan.
+// They would otherwise stay when they leave the plan. Fields that are applied after the first "up" remain the user's.
 func (t *target) takeOverFields(ctx context.Context, live *object) error {
 	if kind := live.GetKind(); kind == kindPVC || kind == kindJob { // their specs are immutable
+		return nil
+	}
+	if slices.ContainsFunc(live.GetManagedFields(), func(e metav1.ManagedFieldsEntry) bool { return e.Manager == convert.ManagedBy }) {
 		return nil
 	}
 	patch, err := csaupgrade.UpgradeManagedFieldsPatch(live, sets.New("kubectl-client-side-apply"), convert.ManagedBy)
@@ -76,14 +80,6 @@ func (t *target) takeOverFields(ctx context.Context, live *object) error {
 	return t.takeOverFields(ctx, live)
 }
 
-// mayApply reports whether the project may update an object that has a planned name. In its own namespace, that
-// includes a PVC that "troupe volume restore" has created, because a backup has no labels.
-func (t *target) mayApply(live *object) bool {
-	isRestored := live.GetKind() == kindPVC && len(live.GetLabels()) == 0 &&
-		strings.HasPrefix(decode[corev1.PersistentVolumeClaim](live).Spec.VolumeName, "restored-")
-	return t.owns(live) || isRestored && t.namespace == convert.Name(t.projectName)
-}
-
 func (t *target) applyAll(ctx context.Context, objects []*object) error {
 	for _, o := range objects {
 		if err := t.apply(ctx, o); err != nil {
@@ -96,7 +92,9 @@ func (t *target) applyAll(ctx context.Context, objects []*object) error {
 func (t *target) foreignError(o *object) error {
 	remedy := "delete it, or choose another namespace with --namespace"
 	if o.GetKind() == kindPVC {
-		remedy = fmt.Sprintf(`declare the volume with "external: true", give it the project's labels (%s), or choose another namespace with --namespace`, t.selector)
+		remedy = fmt.Sprintf(`declare the volume with "external: true", or choose another namespace with --namespace; `+
+			`if it has the project's data, as after a restore, run "troupe -n %s label %s %s"`,
+			t.namespace, keyOf(o), strings.ReplaceAll(t.selector.String(), ",", " "))
 	}
 	return fmt.Errorf("%s exists in namespace %s, but does not belong to project %s: %s", keyOf(o), t.namespace, t.projectName, remedy)
 }

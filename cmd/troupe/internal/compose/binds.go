@@ -30,7 +30,10 @@ func (u *up) planBinds() (*convert.Plan, error) {
 	}
 	live, liveErr := u.planFor(u.node)
 	copied, copiedErr := u.planFor("")
-	claims := filter(ofKind(slices.Collect(maps.Values(u.existing)), kindPVC), u.mayApply)
+	// A restored copy has no labels. It must cause an error, not a silent return to the host's older files.
+	claims := filter(ofKind(slices.Collect(maps.Values(u.existing)), kindPVC), func(claim *object) bool {
+		return u.owns(claim) || len(claim.GetLabels()) == 0
+	})
 	copies := filter(claims, func(claim *object) bool {
 		if state := claim.GetAnnotations()[importAnnotation]; state != "" {
 			return state != importOutdated
@@ -42,7 +45,7 @@ func (u *up) planBinds() (*convert.Plan, error) {
 	if len(copies) > 0 && !explicit {
 		return copied, copiedErr
 	}
-	u.outdated = copies
+	u.outdated = filter(copies, u.owns)
 	return live, liveErr
 }
 

@@ -96,7 +96,7 @@ func (u *up) checkObject(ctx context.Context, desired *object, namespaceIsNew bo
 	switch live := u.existing[keyOf(desired)]; {
 	case namespaceIsNew:
 		err = u.checkCreatable(ctx, desired, standInNamespace)
-	case live != nil && !u.mayApply(live):
+	case live != nil && !u.owns(live):
 		return u.foreignError(live)
 	case live != nil && live.GetKind() == kindPVC && live.GetDeletionTimestamp() != nil:
 		err = errors.New(`it is being deleted: stop its pods with "troupe compose down", and try again`)

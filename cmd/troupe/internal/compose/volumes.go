@@ -105,7 +105,7 @@ func (u *up) provideVolumes(ctx context.Context, claims []*object) error {
 				return fmt.Errorf("import %s: %w\nrun the command again to repeat the import; x-troupe.size sets the PVC's size", directory, err)
 			}
 		case directory != "" && claim.GetAnnotations()[importAnnotation] == "":
-			u.report(`%s keeps its data; this command has never copied %s into it: "troupe volume import" does`, keyOf(claim), directory)
+			u.report(`%s keeps its data; %s is not copied into an existing PVC: if it is empty, use "troupe volume import"`, keyOf(claim), directory)
 		case directory != "":
 			u.report("%s keeps its data; %s is not copied again", keyOf(claim), directory)
 		}
