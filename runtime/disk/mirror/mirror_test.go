@@ -82,6 +82,29 @@ func (p *pair) expectReplica(want string) {
 	}
 }
 
+// The receiver is canceled before the last pass. A lack of space must not look like a transient failure.
+func TestCanceledReceiverReportsOnlyLackOfSpace(t *testing.T) {
+	for cause, want := range map[error]error{tree.ErrNoRoom: tree.ErrNoRoom, context.Canceled: ErrBroken} {
+		p := newPair(t)
+		must(t, p.copy(unbroken))
+		before := treetest.Describe(t, p.to)
+		ctx, cancel := context.WithCancelCause(t.Context())
+		p.sender.Idle, p.sender.Pause = false, func(ctx context.Context, f func(context.Context) error) error {
+			defer cancel(cause)
+			must(t, os.WriteFile(filepath.Join(p.from, "new"), []byte("data"), 0o600))
+			return f(ctx)
+		}
+		near, far := net.Pipe()
+		received := make(chan error)
+		go func() { received <- p.receiver.Receive(ctx, far) }()
+		if err := p.sender.Send(t.Context(), near); err == nil || !strings.Contains(err.Error(), want.Error()) {
+			t.Errorf("%v: got %v, want %v", cause, err, want)
+		}
+		<-received
+		p.expectReplica(before)
+	}
+}
+
 // Files change during all passes but the paused one, and connections break.
 // The receiver must always have the source's state at the pause of the last successful copy.
 func TestCopyIsAlwaysConsistent(t *testing.T) {

@@ -36,22 +36,51 @@ type Receiver struct {
 
 func (r Receiver) path(name string) string { return filepath.Join(r.Scratch.Dir, name) }
 
-// Receive receives one copy, and closes conn.
+// reportTimeout is how long a failed copy's connection stays open, so that the sender gets the error.
+const reportTimeout = 5 * time.Second
+
+// contextReader fails with the cause of ctx once that is canceled.
+type contextReader struct {
+	ctx  context.Context
+	from io.Reader
+}
+
+// Read implements [io.Reader].
+func (r contextReader) Read(b []byte) (int, error) {
+	if err := context.Cause(r.ctx); err != nil {
+		return 0, err
+	}
+	return r.from.Read(b)
+}
+
+// Receive receives one copy, and closes conn. If ctx is canceled with [tree.ErrNoRoom], the sender gets that cause.
+// After any other cancellation it gets [ErrBroken], which is transient.
 func (r Receiver) Receive(ctx context.Context, conn io.ReadWriteCloser) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	context.AfterFunc(ctx, func() { _ = conn.Close() })
-	in, out := bufio.NewReaderSize(conn, bufferSize), gob.NewEncoder(conn)
+	connected, disconnect := context.WithCancel(context.WithoutCancel(ctx))
+	defer disconnect()
+	context.AfterFunc(connected, func() { _ = conn.Close() })
+	interrupted := func() bool { return ctx.Err() != nil && !errors.Is(context.Cause(ctx), tree.ErrNoRoom) }
+	stop := context.AfterFunc(ctx, func() {
+		if interrupted() {
+			disconnect()
+		} else {
+			time.AfterFunc(reportTimeout, disconnect)
+		}
+	})
+	defer stop()
+	in, out := bufio.NewReaderSize(contextReader{ctx, conn}, bufferSize), gob.NewEncoder(conn)
 	err := r.handshake(ctx, in, out)
 	if err == nil {
 		err = r.receivePasses(in)
 	}
-	if err != nil {
+	if err != nil && !interrupted() {
 		// Drain the input: closing with unread data would reset the connection and lose the error message.
-		drainTimeout := time.AfterFunc(5*time.Second, cancel)
+		drainTimeout := time.AfterFunc(reportTimeout, disconnect)
 		defer drainTimeout.Stop()
 		_ = out.Encode(answer{Error: err.Error()})
-		_, _ = io.Copy(io.Discard, in)
+		_, _ = io.Copy(io.Discard, conn)
+	}
+	if err != nil {
 		return errors.Join(err, os.RemoveAll(r.path(incomingDir)))
 	}
 	*r.Version = rand.Text()
