@@ -91,7 +91,10 @@ func validateIngressSettings(req kadmission.Attributes, hub *journal.Hub, found 
 	}
 	settings, err := floating.ParseIngressSettings(updated.Annotations)
 	table := floating.Read(hub)
-	if err == nil && len(settings.Addresses) > 0 {
+	before := floating.IngressSettingsOf(stored)
+	addressChanged := !slices.Equal(before.Addresses, settings.Addresses)
+	namespaceAdded := slices.ContainsFunc(settings.SharedWith, func(name string) bool { return !slices.Contains(before.SharedWith, name) })
+	if err == nil && len(settings.Addresses) > 0 && (addressChanged || namespaceAdded) {
 		// An older leader would give the address to a Service that shares it, and move the ingress.
 		err = cmp.Or(features.Check(hub, features.IngressAddress), table.CheckIngress(settings))
 	}

@@ -24,11 +24,13 @@ func TestAdmissionRefusesAnUnsafeIngressAddress(t *testing.T) {
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem}})
 	s.Must(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: floating.Key.Namespace, Name: floating.Key.Name}, Data: table.Data()})
 	client := s.Client("application/json").CoreV1()
-	pin := func(address string) error {
-		patch := `{"metadata": {"annotations": {"troupe.sh/ingress-address": "` + address + `"}}}`
+	annotate := func(key, value string) error {
+		patch := `{"metadata": {"annotations": {"` + key + `": "` + value + `"}}}`
 		_, err := client.Namespaces().Patch(t.Context(), metav1.NamespaceSystem, types.MergePatchType, []byte(patch), metav1.PatchOptions{})
 		return err
 	}
+	pin := func(address string) error { return annotate(floating.IngressAddressAnnotation, address) }
+	share := func(namespaces string) error { return annotate(floating.IngressSharingAnnotation, namespaces) }
 	wantRefusal := func(address, cause string) {
 		t.Helper()
 		if err := pin(address); err == nil || !strings.Contains(err.Error(), cause) {
@@ -42,12 +44,23 @@ func TestAdmissionRefusesAnUnsafeIngressAddress(t *testing.T) {
 	if err := pin("192.0.2.205,fd00::205"); err != nil {
 		t.Error(err)
 	}
+	if err := share("git,mail"); err != nil {
+		t.Error(err)
+	}
 
 	older := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "older"}}
 	older.Status.NodeInfo.KubeletVersion = "v1.37.2+troupe.v1.0.0"
 	older.Status.DeclaredFeatures = features.With(features.FloatingAddresses, features.ScaleToZero)
 	s.Must(older)
 	wantRefusal("192.0.2.206", "a pinned ingress address")
+	if share("git,dns") == nil {
+		t.Error("a namespace was added beside an older node")
+	}
+	for _, fewer := range []string{"git", ""} {
+		if err := share(fewer); err != nil {
+			t.Errorf("sharing with only %q beside an older node: %v", fewer, err)
+		}
+	}
 	if err := pin(""); err != nil {
 		t.Errorf("removing the pin beside an older node: %v", err)
 	}
