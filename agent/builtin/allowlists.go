@@ -33,7 +33,7 @@ func allowListWarning(m *ingressapi.Middleware, standard bool) string {
 	if hasStrategy := list.IPStrategy.Depth > 0 || len(list.IPStrategy.ExcludedIPs) > 0; hasStrategy {
 		return ""
 	}
-	const risk = "an allowlist without ipStrategy admits all clients of a trusted proxy or tunnel whose own address is in sourceRange: to check those clients, set ipStrategy.depth to 1"
+	const risk = "an allowlist without ipStrategy admits all clients of a trusted proxy or tunnel whose own address is in sourceRange: remove that address from sourceRange or, if all clients come through the proxy, set ipStrategy.depth to 1"
 	if standard {
 		return risk
 	}
