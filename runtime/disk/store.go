@@ -198,8 +198,11 @@ func (s *Store) checkFits(d *disk, size int64) error {
 		return err
 	}
 	if need > free {
-		return fmt.Errorf("%w for %dMi in %s, where %dMi are left for volumes: free disk space or, if the PVC has no data yet, delete it and re-create it with a smaller request or the annotation %s: \"true\"",
-			tree.ErrNoRoom, need>>20, s.dir, max(free, 0)>>20, persistent.ThinAnnotation)
+		advice := "free disk space"
+		if free > 0 { // otherwise, a smaller or thin volume fails too
+			advice += " or, if the PVC has no data yet, delete it and re-create it with a smaller request or the annotation " + persistent.ThinAnnotation + `: "true"`
+		}
+		return fmt.Errorf("%w for %dMi in %s, where %dMi are left for volumes: %s", tree.ErrNoRoom, need>>20, s.dir, max(free, 0)>>20, advice)
 	}
 	return nil
 }

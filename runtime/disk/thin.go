@@ -18,7 +18,7 @@ func (s *Store) checkThinSpace(d *disk) error {
 	}
 	free, err := s.spaceFor(d)
 	if err == nil && free <= 0 {
-		return fmt.Errorf("%w for a thin volume in %s: free disk space, or use another node", tree.ErrNoRoom, s.dir)
+		return fmt.Errorf("%w for a thin volume in %s, counting other volumes' unused reservations: free disk space, or use another node", tree.ErrNoRoom, s.dir)
 	}
 	return err
 }

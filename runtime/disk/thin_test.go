@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -39,6 +40,9 @@ func TestThinDisksLeaveTheHostsReserve(t *testing.T) {
 		if !errors.Is(err, tree.ErrNoRoom) {
 			t.Errorf("%s: got %v, want ErrNoRoom", name, err)
 		}
+	}
+	if _, err := s.Make(Record{ID: "reserved", Size: 1 << 30}); !errors.Is(err, tree.ErrNoRoom) || strings.Contains(err.Error(), "troupe.sh/thin") {
+		t.Errorf("got %v, want ErrNoRoom without the advice to use a thin volume", err)
 	}
 	must(t, s.Work(ctx, thin.ID, Read, nothing))
 }
