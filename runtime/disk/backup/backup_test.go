@@ -113,7 +113,7 @@ func TestBackupIsPointInTime(t *testing.T) {
 }
 
 // A scheduled backup expires only the scheduled backups of its volume: neither manual ones, nor those from before the
-// volume was re-created ("anew"). A manual backup's keep applies to all. want is the total afterwards. A keep of 0
+// volume was re-created ("two"). A manual backup's keep applies to all. want is the total afterwards. A keep of 0
 // expires nothing.
 func TestScheduleExpiresOnlyItsOwnBackups(t *testing.T) {
 	s := newFixture(t, order.Order{Path: treetest.Dir(t), URL: serveDir(t, treetest.Dir(t))})
@@ -121,7 +121,7 @@ func TestScheduleExpiresOnlyItsOwnBackups(t *testing.T) {
 		volume     string
 		scheduled  bool
 		keep, want int
-	}{{"one", false, 0, 1}, {"one", true, 1, 2}, {"one", true, 1, 2}, {"anew", true, 1, 3}, {"anew", true, 1, 3}, {"anew", false, 2, 2}} {
+	}{{"one", false, 0, 1}, {"one", true, 1, 2}, {"one", true, 1, 2}, {"two", true, 1, 3}, {"two", true, 1, 3}, {"two", false, 2, 2}} {
 		s.Volume, s.Scheduled, s.Keep = step.volume, step.scheduled, step.keep
 		_, err := s.backUp()
 		all, listErr := snapshots(t.Context(), s.repo)
