@@ -91,7 +91,8 @@ func describeFiles(t *testing.T, dir string) string {
 			if strings.HasPrefix(e.Name(), "..") {
 				continue
 			}
-			st, err := os.Stat(filepath.Join(dir, path))
+			file := filepath.Join(dir, withoutLinks(dir, path)) // the host may forbid following another user's link
+			st, err := os.Stat(file)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -99,7 +100,7 @@ func describeFiles(t *testing.T, dir string) string {
 				walk(path)
 				continue
 			}
-			b, err := os.ReadFile(filepath.Join(dir, path))
+			b, err := os.ReadFile(file)
 			if err != nil {
 				t.Fatal(err)
 			}

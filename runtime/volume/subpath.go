@@ -109,7 +109,9 @@ func (b binding) open() (int, error) {
 	for part := range strings.SplitSeq(b.sub, "/") {
 		path = filepath.Join(path, part)
 		fd, err := openConfined(base, path)
-		if b.hostLinks && errors.Is(err, unix.EXDEV) {
+		isHostLink := b.hostLinks && errors.Is(err, unix.EXDEV)
+		isProtectedLink := errors.Is(err, unix.EACCES) // fs.protected_symlinks: another user's link in a sticky directory
+		if isHostLink || isProtectedLink {
 			path = withoutLinks(b.root, path)
 			fd, err = openConfined(base, path)
 		}

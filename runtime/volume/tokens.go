@@ -163,7 +163,9 @@ func (v *Volumes) projectTokens(ctx context.Context, p *corev1.Pod, vol corev1.V
 		if s.ServiceAccountToken == nil {
 			continue
 		}
-		text, err := v.tokens.get(ctx, p, filepath.Join(at, s.ServiceAccountToken.Path), v.savedTokenPath(p, vol, i), s.ServiceAccountToken)
+		// The visible link can belong to the pod's user, and fs.protected_symlinks then keeps even root from following it.
+		path := filepath.Join(at, dataLink, s.ServiceAccountToken.Path)
+		text, err := v.tokens.get(ctx, p, path, v.savedTokenPath(p, vol, i), s.ServiceAccountToken)
 		if err != nil {
 			return err
 		}

@@ -110,12 +110,25 @@ func TestATokenOfAnOldKeyIsReplaced(t *testing.T) {
 	}
 }
 
+// The token's link also belongs to that user. Most distributions set fs.protected_symlinks, so that root cannot follow
+// it. A restarted agent must still take the token over, and a subPath must still mount it.
 func TestTokenIsPrivateToRunAsUser(t *testing.T) {
 	v, _ := newVolumes(t)
 	v.tokens.issuer = &fakeIssuer{}
 	p := newPod([]corev1.Volume{projected(corev1.VolumeProjection{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token"}})})
 	p.Spec.SecurityContext = &corev1.PodSecurityContext{RunAsUser: ptr.To(int64(1000))}
 	expectFiles(t, setUpVolume(t, v, p, api.Sources{}), "token 0600 p  1")
+
+	v.tokens.forget(p.UID) // as after a restart
+	dir := setUpVolume(t, v, p, api.Sources{})
+	subPath := binding{root: dir, sub: "token", at: filepath.Join(t.TempDir(), "token"), keepRoot: true}
+	defer detach(subPath.at)
+	if err := subPath.bind(); err != nil {
+		t.Fatal(err)
+	}
+	if token, err := os.ReadFile(subPath.at); err != nil || len(token) == 0 {
+		t.Errorf("the subPath has %q, %v; want the token", token, err)
+	}
 }
 
 // A step of the wall clock in either direction causes exactly one renewal, although Setup runs twice.
