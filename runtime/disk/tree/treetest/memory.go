@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/metrics"
 	"strconv"
 	"strings"
 	"testing"
@@ -45,8 +46,9 @@ func BulkyFiles(t testing.TB, dir string, n int) {
 
 // LiveHeap returns the size of all reachable objects, in bytes.
 func LiveHeap() int {
-	var stats runtime.MemStats
+	// MemStats.HeapAlloc would add the garbage that other goroutines have made since the mark phase.
+	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	runtime.GC()
-	runtime.ReadMemStats(&stats)
-	return int(stats.HeapAlloc)
+	metrics.Read(live)
+	return int(live[0].Value.Uint64())
 }
