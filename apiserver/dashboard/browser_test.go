@@ -5,6 +5,8 @@ package dashboard_test
 import (
 	"bufio"
 	"bytes"
+	"cmp"
+	"context"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -16,6 +18,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/troupe-sh/troupe/apiserver/dashboard"
 	"github.com/troupe-sh/troupe/messages"
@@ -72,8 +76,16 @@ func browse(t *testing.T) *browser {
 	return b
 }
 
-// call invokes a DevTools method.
+// call invokes a DevTools method, which must succeed.
 func (b *browser) call(method string, params, result any) {
+	b.t.Helper()
+	if err := b.tryCall(method, params, result); err != nil {
+		b.t.Fatalf("%s: %v", method, err)
+	}
+}
+
+// tryCall returns the error of a DevTools method. It ends the test only if the browser is unreachable.
+func (b *browser) tryCall(method string, params, result any) error {
 	b.t.Helper()
 	b.last++
 	m, err := json.Marshal(map[string]any{"id": b.last, "method": method, "params": params, "sessionId": b.session})
@@ -92,9 +104,7 @@ func (b *browser) call(method string, params, result any) {
 	} else if result != nil {
 		err = json.Unmarshal(a.Result, result)
 	}
-	if err != nil {
-		b.t.Fatalf("%s: %v", method, err)
-	}
+	return err
 }
 
 func (b *browser) hear(wanted func(answer) bool) answer {
@@ -126,25 +136,38 @@ func quoted(s string) string { q, _ := json.Marshal(s); return string(q) }
 // eval returns the result of a script as text.
 func (b *browser) eval(script string) string {
 	b.t.Helper()
+	result, err := b.tryEval(script)
+	if err != nil {
+		b.t.Fatalf("%s: %v", script, err)
+	}
+	return result
+}
+
+func (b *browser) tryEval(script string) (string, error) {
+	b.t.Helper()
 	var r struct {
 		Result           struct{ Value any }
 		ExceptionDetails *struct{ Exception struct{ Description string } }
 	}
-	b.call("Runtime.evaluate", map[string]any{"expression": script, "awaitPromise": true, "returnByValue": true}, &r)
+	err := b.tryCall("Runtime.evaluate", map[string]any{"expression": script, "awaitPromise": true, "returnByValue": true}, &r)
 	if r.ExceptionDetails != nil {
-		b.t.Fatalf("%s: %s", script, r.ExceptionDetails.Exception.Description)
+		err = errors.New(r.ExceptionDetails.Exception.Description)
 	}
-	return fmt.Sprint(r.Result.Value)
+	return fmt.Sprint(r.Result.Value), err
 }
 
-// until waits for a script to evaluate to true.
+// until waits for a script to evaluate to true. It retries errors, because a navigation aborts a running script, and
+// the next page may not have its elements yet.
 func (b *browser) until(script string) {
 	b.t.Helper()
-	for end := time.Now().Add(time.Minute); b.eval("!!("+script+")") != "true"; {
-		if time.Now().After(end) {
-			b.t.Fatalf("timed out waiting for %s\n%s", script, b.eval("document.body.innerText"))
-		}
-		b.eval("new Promise(done => setTimeout(done, 50))")
+	var scriptErr error
+	err := wait.PollUntilContextTimeout(b.t.Context(), 50*time.Millisecond, time.Minute, true, func(context.Context) (bool, error) {
+		var result string
+		result, scriptErr = b.tryEval("!!(" + script + ")")
+		return result == "true", nil
+	})
+	if err != nil {
+		b.t.Fatalf("waiting for %s: %v\n%s", script, cmp.Or(scriptErr, err), b.eval("document.body.innerText"))
 	}
 }
 
