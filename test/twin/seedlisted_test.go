@@ -5,6 +5,7 @@ package twin
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -62,6 +63,14 @@ var listedDifferences = []listedDifference{
 		fact: "[ab] state", troupe: `terminated\(ContainerStatusUnknown 137\).*`, kubernetes: `waiting\(PodInitializing\)`, when: whenDeletedDuringInit,
 		reason: "kubelet does not count a deleted pod as initialized while its init container has a last state",
 	},
+	{
+		fact: `\S+ restarts`, model: modelRestarts, kubernetes: `\d+`, when: whenKubeletLostLastRun,
+		reason: "kubelet removes a deleted pod's containers newest first, and can read the final status before it has removed all",
+	},
+	{
+		fact: `\S+ state`, troupe: "terminated.*", kubernetes: "terminated.*", when: whenKubeletLostLastRun,
+		reason: "kubelet then shows the exit of an earlier run",
+	},
 }
 
 func modelLastState(sc *scenario, c *containerModel) string {
@@ -76,6 +85,8 @@ func modelLastState(sc *scenario, c *containerModel) string {
 
 func modelPreviousLog(_ *scenario, c *containerModel) string { return fmt.Sprint("run ", c.starts-1) }
 
+func modelRestarts(_ *scenario, c *containerModel) string { return fmt.Sprint(c.starts - 1) }
+
 func whenNothingStarted(sc *scenario, _ string) bool { return sc.containers[0].starts == 0 }
 
 func whenFinished(sc *scenario, _ string) bool { return sc.finished }
@@ -86,6 +97,14 @@ func whenSidecarLacksImage(sc *scenario, fact string) bool {
 
 func whenDeletedDuringInit(sc *scenario, _ string) bool {
 	return sc.deleted && slices.ContainsFunc(sc.containers, func(c *containerModel) bool { return c.role == roleApp && c.starts == 0 })
+}
+
+// whenKubeletLostLastRun holds if the restart count on Kubernetes has fallen for a container of a deleted pod.
+func whenKubeletLostLastRun(sc *scenario, fact string) bool {
+	name, _, _ := strings.Cut(fact, " ")
+	reported, err := strconv.Atoi(sc.last[name+" restarts"])
+	restartedMoreOften := func(c *containerModel) bool { return c.name == name && c.starts-1 > reported }
+	return sc.deleted && err == nil && slices.ContainsFunc(sc.containers, restartedMoreOften)
 }
 
 func (sc *scenario) isListed(fact, ours, theirs string) bool {
