@@ -94,7 +94,8 @@ func validateIngressSettings(req kadmission.Attributes, hub *journal.Hub, found 
 	before := floating.IngressSettingsOf(stored)
 	addressChanged := !slices.Equal(before.Addresses, settings.Addresses)
 	namespaceAdded := slices.ContainsFunc(settings.SharedWith, func(name string) bool { return !slices.Contains(before.SharedWith, name) })
-	if err == nil && len(settings.Addresses) > 0 && (addressChanged || namespaceAdded) {
+	pinsOrSharesMore := len(settings.Addresses) > 0 && (addressChanged || namespaceAdded)
+	if err == nil && pinsOrSharesMore {
 		// An older leader would give the address to a Service that shares it, and move the ingress.
 		err = cmp.Or(features.Check(hub, features.IngressAddress), table.CheckIngress(settings))
 	}

@@ -28,7 +28,7 @@ func limitsOf(h *lab.Host, pod, container string) string {
 	return strings.Join(out, " ")
 }
 
-// An in-place resize changes the cgroup of the running process. Only the container "anew" restarts, and only for a
+// An in-place resize changes the cgroup of the running process. Only the container "batch" restarts, and only for a
 // memory change, as its resizePolicy specifies.
 func TestCPUAndMemoryChangeWithoutARestart(t *testing.T) {
 	t.Parallel()
@@ -40,7 +40,7 @@ spec:
   terminationGracePeriodSeconds: 0
   containers:
   - {name: calm, image: busybox, imagePullPolicy: IfNotPresent, command: [sleep, 1d], resources: {limits: {cpu: 100m, memory: 64Mi}}}
-  - name: anew
+  - name: batch
     image: busybox
     imagePullPolicy: IfNotPresent
     command: [sleep, 1d]
@@ -67,7 +67,7 @@ spec:
 	for _, step := range []struct{ container, cpu, memory, limits string }{
 		{"calm", "200m", "96Mi", "20000 100663296"},
 		{"calm", "50m", "32Mi", "5000 33554432"},
-		{"anew", "150m", "64Mi", "15000 67108864"},
+		{"batch", "150m", "64Mi", "15000 67108864"},
 	} {
 		if err := resize(step.container, step.cpu, step.memory); err != nil {
 			t.Fatal(err)
@@ -90,13 +90,13 @@ spec:
 		}
 	}
 
-	if err := resize("anew", "150m", "96Mi"); err != nil {
+	if err := resize("batch", "150m", "96Mi"); err != nil {
 		t.Fatal(err)
 	}
 	p := e2e.WaitPod(t, h, "sized", "has started a container again", func(p *corev1.Pod) bool {
-		return settled(p) && p.Status.ContainerStatuses[0].RestartCount == 1 // statuses are sorted by name, so this is the container "anew"
+		return settled(p) && p.Status.ContainerStatuses[0].RestartCount == 1 // statuses are sorted by name, so this is the container "batch"
 	})
-	if got := limitsOf(h, "sized", "anew"); got != "15000 100663296" || p.Status.ContainerStatuses[1].RestartCount != 0 {
+	if got := limitsOf(h, "sized", "batch"); got != "15000 100663296" || p.Status.ContainerStatuses[1].RestartCount != 0 {
 		t.Errorf("limits = %s, want 15000 100663296 and no restart of the other container; %s", got, e2e.ContainerStates(p))
 	}
 

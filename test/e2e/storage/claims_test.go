@@ -229,7 +229,7 @@ func (s volumeHost) checkBackups(dir string) {
 	s.waitVolumeStatus(name, "Deleted")
 	s.expectFailure("--as", "volume", "undelete", name)
 	s.Troupe("volume", "undelete", name, "--as", "before")
-	s.apply(podWithVolume("before", pvcSource("before")), podWithVolume("anew", pvcSource("anew")))
+	s.apply(podWithVolume("before", pvcSource("before")), podWithVolume("restored", pvcSource("restored")))
 	s.waitPodOutput("spoilt", "before", "cat /data/name")
 	s.expectFailure("has no controller", "volume", "restore", "before", "--of", name)
 
@@ -240,8 +240,8 @@ func (s volumeHost) checkBackups(dir string) {
 	}
 	s.expectFailure("another key", "volume", "repository", "guessed", dir)
 	s.Troupe("volume", "repository", "old", dir, "--key-file", key)
-	s.Troupe("volume", "restore", "anew", "--of", name, "--from", "old")
-	s.waitPodOutput("keeper-1", "anew", "cat /data/name")
+	s.Troupe("volume", "restore", "restored", "--of", name, "--from", "old")
+	s.waitPodOutput("keeper-1", "restored", "cat /data/name")
 
 	s.expectFailure("troupe.sh/backup-schedule", "annotate", "pvc", name, "troupe.sh/backup-schedule=nightly")
 	s.Troupe("annotate", "pvc", name, "troupe.sh/backup-schedule=@every 2s", "troupe.sh/backup-to=nowhere")

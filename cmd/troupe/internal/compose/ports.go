@@ -32,7 +32,8 @@ type hostPort struct {
 func (p hostPort) overlaps(other hostPort) bool {
 	sameAddress := !p.address.IsValid() || !other.address.IsValid() || p.address == other.address
 	sameNode := p.node == "" || other.node == "" || p.node == other.node
-	return p.protocol == other.protocol && p.number == other.number && sameAddress && sameNode
+	samePort := p.protocol == other.protocol && p.number == other.number
+	return samePort && sameAddress && sameNode
 }
 
 func podPorts(pod corev1.PodSpec, node, holder string) (ports []hostPort) {

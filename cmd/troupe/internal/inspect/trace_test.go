@@ -13,8 +13,8 @@ import (
 )
 
 // someSpans returns the trace of a new controller that creates two pods. Times are in milliseconds, and the
-// spans are out of order. who is the API server or the path of an actor, a component of the agent, and objects are the
-// keys that the span wrote.
+// spans are out of order. Each span names the API server or the actor (a component of the agent) that did the work,
+// and the keys of the objects that it wrote.
 func someSpans() []*messages.Span {
 	begin := time.Unix(1700000000, 0)
 	span := func(id, parent string, at, took, waited int, who, what string, objects ...string) *messages.Span {

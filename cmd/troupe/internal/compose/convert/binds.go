@@ -38,6 +38,7 @@ func (s *service) mountBind(m mount) {
 	isFile := err == nil && !info.IsDir()
 	isTimeZone := slices.Contains(timeZoneFiles, source)
 	live := s.options.Node != ""
+	isDirectory := missing || err == nil && info.IsDir() // Docker creates a missing source as a directory
 	switch {
 	case isTimeZone && isFile:
 		s.mountLocalFile("volumes", m.Source, m.Target, nil)
@@ -45,7 +46,7 @@ func (s *service) mountBind(m mount) {
 		s.warnf("volumes", "this host has no file %s, so it is not mounted; set the variable TZ instead", source)
 	case missing && m.Bind != nil && !bool(m.Bind.CreateHostPath):
 		s.failf("volumes", "%s does not exist; create it, or set bind.create_host_path", m.Source)
-	case live && (missing || err == nil && info.IsDir()):
+	case live && isDirectory:
 		s.mountHostPath(m, corev1.HostPathDirectoryOrCreate)
 	case live: // a file, or a path that only the agent may read
 		s.mountHostPath(m, corev1.HostPathUnset)

@@ -2,6 +2,7 @@ package convert
 
 import (
 	"cmp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -95,6 +96,7 @@ func (s *service) setSecurityOption(option string) {
 	security := s.container.SecurityContext
 	name, value, _ := strings.Cut(strings.Replace(option, "=", ":", 1), ":")
 	enabled, notBoolean := strconv.ParseBool(cmp.Or(value, "true"))
+	isPodDefault := slices.Contains([]string{"seccomp:builtin", "apparmor:docker-default", "label:disable"}, name+":"+value)
 	switch {
 	case name == "no-new-privileges" && s.config.Privileged:
 		s.warnf(key, "%s is ignored in a privileged container", name)
@@ -104,8 +106,7 @@ func (s *service) setSecurityOption(option string) {
 		s.pod.Spec.SecurityContext.SeccompProfile.Type = corev1.SeccompProfileTypeUnconfined
 	case name == "apparmor" && value == "unconfined":
 		security.AppArmorProfile = &corev1.AppArmorProfile{Type: corev1.AppArmorProfileTypeUnconfined}
-	case name == "seccomp" && value == "builtin", name == "apparmor" && value == "docker-default", name == "label" && value == "disable":
-		// These are a pod's defaults.
+	case isPodDefault:
 	case name == "apparmor":
 		security.AppArmorProfile = &corev1.AppArmorProfile{Type: corev1.AppArmorProfileTypeLocalhost, LocalhostProfile: &value}
 	default:
