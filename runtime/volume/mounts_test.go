@@ -78,6 +78,32 @@ func TestLinksInAnEmptyDirAreNotResolvedOnTheHost(t *testing.T) {
 	}
 }
 
+// With fs.protected_symlinks, as in "make kernel", root cannot follow another user's link in a sticky directory, such as
+// an emptyDir in memory. The setting must not affect subPaths. Every valid one here leads to a/file.
+func TestSubPathWithAUsersLinksInAStickyDirectory(t *testing.T) {
+	v, _ := newVolumes(t)
+	p := newPod([]corev1.Volume{emptyDirVolume("d", corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory})})
+	root := setup(t, v, p)[0].HostPath
+	must(t, os.MkdirAll(root+"/a/b", 0o755), os.WriteFile(root+"/a/file", []byte("data"), 0o600))
+	for link, target := range map[string]string{
+		"direct": "a/file", "chain": "direct", "dir": "a/b", "slash": "dir/", "a/b/up": "../file",
+		"absolute": root + "/a/file", "around": "../d/a/file", "loop": "loop",
+	} {
+		must(t, os.Symlink(target, root+"/"+link), os.Lchown(root+"/"+link, 1000, 1000))
+	}
+	for sub, want := range map[string]error{
+		"direct": nil, "chain": nil, "dir/up": nil, "slash/up": nil,
+		"absolute": unix.EXDEV, "around": unix.EXDEV, "loop": unix.ELOOP,
+	} {
+		p.Spec.Containers[0].VolumeMounts[0].SubPath = sub
+		if mounts, err := containerMounts(t, v, p, api.Sources{}); !errors.Is(err, want) {
+			t.Errorf("%s: got %v, want %v", sub, err, want)
+		} else if err == nil {
+			wantContent(t, mounts["c"][0].HostPath, "data")
+		}
+	}
+}
+
 func TestUnusedVolumesAreNotSetUp(t *testing.T) {
 	v, dir := newVolumes(t)
 	p := newPod(nil)

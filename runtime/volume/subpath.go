@@ -109,9 +109,7 @@ func (b binding) open() (int, error) {
 	for part := range strings.SplitSeq(b.sub, "/") {
 		path = filepath.Join(path, part)
 		fd, err := openConfined(base, path)
-		isHostLink := b.hostLinks && errors.Is(err, unix.EXDEV)
-		isProtectedLink := errors.Is(err, unix.EACCES) // fs.protected_symlinks: another user's link in a sticky directory
-		if isHostLink || isProtectedLink {
+		if b.hostLinks && errors.Is(err, unix.EXDEV) {
 			path = withoutLinks(b.root, path)
 			fd, err = openConfined(base, path)
 		}
@@ -154,10 +152,44 @@ func withoutLinks(root, path string) string {
 	return direct
 }
 
+// maxLinks is Linux's limit for a chain of symbolic links.
+const maxLinks = 40
+
+// openConfined opens path below the directory base, and fails with EXDEV if it escapes. It follows a final symbolic
+// link itself: with fs.protected_symlinks, the kernel refuses that for another user's link in a sticky directory.
 func openConfined(base int, path string) (int, error) {
+	buffer := make([]byte, unix.PathMax)
+	for range maxLinks + 1 {
+		fd, err := openNoFollow(base, path)
+		if err != nil {
+			return -1, err
+		}
+		n, err := unix.Readlinkat(fd, "", buffer)
+		if errors.Is(err, unix.ENOENT) { // fd is not a link
+			return fd, nil
+		}
+		unix.Close(fd)
+		if err != nil {
+			return -1, err
+		}
+		target := string(buffer[:n])
+		if filepath.IsAbs(target) {
+			return -1, unix.EXDEV
+		}
+		if strings.HasSuffix(target, "/") { // a final slash would override O_NOFOLLOW
+			target += "."
+		}
+		dir, _ := filepath.Split(path)
+		path = dir + target // not cleaned, because ".." can follow a link
+	}
+	return -1, unix.ELOOP
+}
+
+// openNoFollow is like openConfined, but opens a final symbolic link instead of its target.
+func openNoFollow(base int, path string) (int, error) {
 	for {
 		fd, err := unix.Openat2(base, path, &unix.OpenHow{
-			Flags:   unix.O_PATH | unix.O_CLOEXEC,
+			Flags:   unix.O_PATH | unix.O_NOFOLLOW | unix.O_CLOEXEC,
 			Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS,
 		})
 		// EAGAIN: a concurrent rename kept the kernel from ruling out an escape.

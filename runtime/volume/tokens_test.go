@@ -110,7 +110,7 @@ func TestATokenOfAnOldKeyIsReplaced(t *testing.T) {
 	}
 }
 
-// The token's link also belongs to that user. Most distributions set fs.protected_symlinks, so that root cannot follow
+// The token's link also belongs to runAsUser. Most distributions set fs.protected_symlinks, so that root cannot follow
 // it. A restarted agent must still take the token over, and a subPath must still mount it.
 func TestTokenIsPrivateToRunAsUser(t *testing.T) {
 	v, _ := newVolumes(t)
@@ -120,13 +120,14 @@ func TestTokenIsPrivateToRunAsUser(t *testing.T) {
 	expectFiles(t, setUpVolume(t, v, p, api.Sources{}), "token 0600 p  1")
 
 	v.tokens.forget(p.UID) // as after a restart
+	v.tokens.issuer = &fakeIssuer{err: errors.New("the API is unavailable")}
 	dir := setUpVolume(t, v, p, api.Sources{})
 	subPath := binding{root: dir, sub: "token", at: filepath.Join(t.TempDir(), "token"), keepRoot: true}
 	defer detach(subPath.at)
 	if err := subPath.bind(); err != nil {
 		t.Fatal(err)
 	}
-	if token, err := os.ReadFile(subPath.at); err != nil || len(token) == 0 {
+	if token, err := os.ReadFile(subPath.at); err != nil || string(token) != "p  1" {
 		t.Errorf("the subPath has %q, %v; want the token", token, err)
 	}
 }
