@@ -81,7 +81,9 @@ func (t *Tree) Close() error { return t.root.Close() }
 func (t *Tree) Sync() error { return pathError("sync", ".", unix.Syncfs(int(t.root.Fd()))) }
 
 func (t *Tree) open(path string, flags int) (*os.File, error) {
-	how := &unix.OpenHow{Flags: uint64(flags | unix.O_CLOEXEC), Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS | unix.RESOLVE_NO_XDEV}
+	// Without O_NOFOLLOW, fs.protected_symlinks can make a final link fail with EACCES, which is not [Vanished].
+	flags |= unix.O_NOFOLLOW | unix.O_CLOEXEC
+	how := &unix.OpenHow{Flags: uint64(flags), Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS | unix.RESOLVE_NO_XDEV}
 	for {
 		fd, err := unix.Openat2(int(t.root.Fd()), path, how)
 		if err == nil {
