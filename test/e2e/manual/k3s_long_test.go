@@ -105,6 +105,37 @@ troupe wait crd/middlewares.traefik.io --for condition=Established`)
 	expectExported(standard + " Middleware/public")
 }
 
+// TestK3sStopKeepsTheVolumesOfStatefulSets runs the guide's commands that stop the application, with a Troupe node as
+// the old cluster. Plain scaling would delete the PVCs of both StatefulSets. The pods match no node, so need no image.
+func TestK3sStopKeepsTheVolumesOfStatefulSets(t *testing.T) {
+	t.Parallel()
+	g := newK3sGuide(t)
+	g.must("troupe create namespace shop")
+	for _, name := range []string{"db", "queue"} {
+		g.host.TroupeIn(fmt.Sprintf(`apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: %[1]s}
+spec:
+  persistentVolumeClaimRetentionPolicy: {whenScaled: Delete}
+  selector: {matchLabels: {app: %[1]s}}
+  template:
+    metadata: {labels: {app: %[1]s}}
+    spec: {nodeSelector: {absent: label}, containers: [{name: main, image: busybox}]}
+  volumeClaimTemplates:
+  - metadata: {name: data}
+    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 32Mi}}}`, name), "apply", "-n", "shop", "-f", "-")
+		e2e.WaitOutput(t, g.host, name+"-0", "get", "pods", "-n", "shop")
+	}
+
+	g.must(g.block("--replicas=0"))
+	g.must("troupe wait -n shop --for=delete pod/db-0 pod/queue-0 --timeout=2m")
+	// A PVC that is about to be deleted has its pod as owner.
+	got := g.must("troupe get -n shop pvc -o 'jsonpath={.items[*].metadata.name}{..ownerReferences}'")
+	if want := "data-db-0 data-queue-0"; got != want {
+		t.Errorf("the PVCs and their owners are %q, want %q", got, want)
+	}
+}
+
 // TestK3sImportRecoversFromAnOversizedRequest follows the guide's advice for a PVC that is larger than the node's disk.
 func TestK3sImportRecoversFromAnOversizedRequest(t *testing.T) {
 	t.Parallel()
