@@ -98,7 +98,7 @@ func (t *translation) middlewareByName(name string) (*ingressapi.Middleware, err
 	}
 	switch all := t.index.Middlewares(id); {
 	case len(all) == 0:
-		return nil, fmt.Errorf("the Middleware %.100s does not exist: the name must be NAMESPACE-NAME%s", name, crdProvider)
+		return nil, fmt.Errorf("the Middleware %.100s does not exist: create it, or correct the name, whose form is NAMESPACE-NAME%s", name, crdProvider)
 	case slices.ContainsFunc(all, func(m *ingressapi.Middleware) bool { return m.Key.Namespace != all[0].Key.Namespace }):
 		return nil, fmt.Errorf("the name %s fits Middlewares in several namespaces: rename one", name)
 	default:
