@@ -37,13 +37,20 @@ func (u *up) summarize(ctx context.Context) error {
 			u.report("%s: %s", s.Name, url)
 		}
 	}
+	if slices.ContainsFunc(ofKind(objects, kindService), publishesPorts) {
+		u.report("published ports hide clients' addresses, so apps must not trust private ones; NODE_ADDRESS:PORT:PORT keeps them")
+	}
 	u.report("project %s is up in namespace %s", u.projectName, u.namespace)
 	return nil
 }
 
+func publishesPorts(service *object) bool {
+	return ingressnet.IsExposed(decode[corev1.Service](service))
+}
+
 // reportAddress waits until a Service or an Ingress is published, and prints a Service's ports.
 func (u *up) reportAddress(ctx context.Context, o *object) error {
-	if o.GetKind() == kindService && !ingressnet.IsExposed(decode[corev1.Service](o)) {
+	if o.GetKind() == kindService && !publishesPorts(o) {
 		return nil
 	}
 	err := poll(ctx, addressTimeout, func(ctx context.Context) (bool, error) {
