@@ -93,8 +93,8 @@ func (sc *scenario) exited(c *containerModel, code int) {
 
 func (sc *scenario) finish() {
 	sc.finished = true
-	for _, c := range sc.containers {
-		c.running = false
+	for _, c := range sc.running() {
+		c.stop(c.stopCode)
 	}
 }
 
@@ -138,6 +138,9 @@ func (sc *scenario) expireGracePeriod(grace int64) {
 	const rounding = 2 * time.Second // of the deadline and of finishedAt
 	held, requested := sc.running(), time.Now()
 	sc.requestDeletion(grace)
+	for _, c := range held {
+		c.stop(137)
+	}
 	sc.finish()
 	sc.converge(sc.expectedStatus(), sc.readStatus) // on a busy machine, SIGKILL can overtake any event
 	sc.onTroupe(func(s *side) {

@@ -68,7 +68,7 @@ var listedDifferences = []listedDifference{
 		reason: "kubelet removes a deleted pod's containers newest first, and can read the final status before it has removed all",
 	},
 	{
-		fact: `\S+ state`, troupe: "terminated.*", kubernetes: "terminated.*", when: whenKubeletLostLastRun,
+		fact: `\S+ state`, model: modelFinalState, kubernetes: "terminated.*", when: whenKubeletLostLastRun,
 		reason: "kubelet then shows the exit of an earlier run",
 	},
 }
@@ -81,6 +81,13 @@ func modelLastState(sc *scenario, c *containerModel) string {
 		return c.stateAfter(c.starts)
 	}
 	return c.stateAfter(c.starts - 1)
+}
+
+func modelFinalState(_ *scenario, c *containerModel) string {
+	if c.imageMissing { // the container may have been waiting when its pod ended
+		return c.stateAfter(c.starts) + `|terminated\(ContainerStatusUnknown 137\).*`
+	}
+	return c.stateAfter(c.starts)
 }
 
 func modelPreviousLog(_ *scenario, c *containerModel) string { return fmt.Sprint("run ", c.starts-1) }
@@ -104,16 +111,19 @@ func whenKubeletLostLastRun(sc *scenario, fact string) bool {
 	name, _, _ := strings.Cut(fact, " ")
 	reported, err := strconv.Atoi(sc.last[name+" restarts"])
 	restartedMoreOften := func(c *containerModel) bool { return c.name == name && c.starts-1 > reported }
-	return sc.deleted && err == nil && slices.ContainsFunc(sc.containers, restartedMoreOften)
+	return sc.deleted && sc.finished && err == nil && slices.ContainsFunc(sc.containers, restartedMoreOften)
 }
 
 func (sc *scenario) isListed(fact, ours, theirs string) bool {
 	return slices.ContainsFunc(listedDifferences, func(d listedDifference) bool {
+		if d.when != nil && !d.when(sc, fact) {
+			return false
+		}
 		for _, c := range sc.containers {
 			if d.model != nil && strings.HasPrefix(fact, c.name+" ") {
 				d.troupe = d.model(sc, c)
 			}
 		}
-		return (d.when == nil || d.when(sc, fact)) && matchesWhole(d.fact, fact) && matchesWhole(d.troupe, ours) && matchesWhole(d.kubernetes, theirs)
+		return matchesWhole(d.fact, fact) && matchesWhole(d.troupe, ours) && matchesWhole(d.kubernetes, theirs)
 	})
 }

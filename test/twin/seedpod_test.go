@@ -36,7 +36,7 @@ type containerModel struct {
 	image                      int  // an index of scenario.images
 
 	starts           int
-	exitCodes        []int // of the runs that ended before the pod did
+	exitCodes        []int // of the runs that have ended
 	running, unready bool
 	imageMissing     bool
 }
