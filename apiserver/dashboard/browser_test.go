@@ -156,6 +156,15 @@ func (b *browser) tryEval(script string) (string, error) {
 	return fmt.Sprint(r.Result.Value), err
 }
 
+// leave runs a script that starts a navigation. That can abort the script's response, so leave only logs an error. The
+// caller must wait for the next page.
+func (b *browser) leave(script string) {
+	b.t.Helper()
+	if _, err := b.tryEval(script); err != nil {
+		b.t.Logf("%s: %v", script, err)
+	}
+}
+
 // until waits for a script to evaluate to true. It retries errors, because a navigation aborts a running script, and
 // the next page may not have its elements yet.
 func (b *browser) until(script string) {

@@ -59,9 +59,9 @@ func TestSignInWithABrowser(t *testing.T) {
 
 	// The cookie, which scripts cannot read, must also be sent when a link on another site leads to the dashboard.
 	b.open("data:text/html,chat")
-	b.eval("location.href = " + quoted(at+"backups"))
+	b.leave("location.href = " + quoted(at+"backups"))
 	b.until("document.querySelector('footer')?.innerText.includes('Signed in as ann')")
 	b.picture("signed-in")
-	b.eval("document.querySelector('footer form button').click()")
+	b.leave("document.querySelector('footer form button').click()")
 	b.until("document.title.startsWith('Sign in')")
 }
