@@ -17,9 +17,10 @@ import (
 // k3sGuide runs single blocks of docs/start/k3s.md on a new node.
 type k3sGuide struct {
 	shell
-	t     *testing.T
-	root  string
-	steps []e2e.Step
+	t       *testing.T
+	root    string
+	steps   []e2e.Step
+	kubectl string // the command, with the node's kubeconfig
 }
 
 func newK3sGuide(t *testing.T) k3sGuide {
@@ -35,7 +36,8 @@ func newK3sGuide(t *testing.T) k3sGuide {
 	return k3sGuide{
 		shell: shell{host: h, dir: t.TempDir(), variables: filepath.Join(t.TempDir(), "variables")},
 		t:     t, root: root,
-		steps: e2e.Steps(strings.ReplaceAll(string(page), "<!-- not tested:", "<!--")),
+		steps:   e2e.Steps(strings.ReplaceAll(string(page), "<!-- not tested:", "<!--")),
+		kubectl: fmt.Sprintf("%q --kubeconfig %q --cache-dir %q", lab.Kubectl(t), e2e.Kubeconfig(t, h), t.TempDir()),
 	}
 }
 
@@ -49,9 +51,9 @@ func (g k3sGuide) block(text string) string {
 	return g.steps[i].Commands
 }
 
-// try runs commands. "k3s kubectl" becomes "troupe", which has kubectl's commands.
+// try runs commands. "k3s kubectl" becomes plain kubectl.
 func (g k3sGuide) try(commands string) (string, error) {
-	return g.run(g.t.Context(), "PATH='"+g.root+"/bin':$PATH\n"+strings.ReplaceAll(commands, "k3s kubectl", "troupe"))
+	return g.run(g.t.Context(), "PATH='"+g.root+"/bin':$PATH\n"+strings.ReplaceAll(commands, "k3s kubectl", g.kubectl))
 }
 
 func (g k3sGuide) must(commands string) string {
@@ -153,4 +155,40 @@ jq -n '{apiVersion: "v1", kind: "List", items: [{apiVersion: "v1", kind: "Persis
 
 	g.must("troupe delete pvc data\nsed -i s/15Ti/32Mi/ shop.json\n" + importVolumes)
 	g.must("troupe volume export data copy\ncmp old/table copy/table")
+}
+
+// TestK3sMoveKeepsLimitsAndQuotas exports a namespace from one node and applies it on another. The first pod there needs
+// the LimitRange's default. The quota is newer than the Secret and already exceeded, which must not keep the Secret out.
+// The pod matches no node, so needs no image.
+func TestK3sMoveKeepsLimitsAndQuotas(t *testing.T) {
+	t.Parallel()
+	source, target := newK3sGuide(t), newK3sGuide(t)
+	target.dir = source.dir
+	source.must("troupe create namespace shop")
+	source.host.TroupeIn(`apiVersion: v1
+kind: LimitRange
+metadata: {name: defaults}
+spec: {limits: [{type: Container, default: {cpu: 100m, memory: 64Mi}}]}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec: {nodeSelector: {absent: label}, containers: [{name: main, image: busybox}]}`, "apply", "-n", "shop", "-f", "-")
+	source.must(`troupe autoscale -n shop deployment web --max 3
+troupe create -n shop pdb web --selector app=web --max-unavailable 1
+troupe create -n shop secret generic password
+troupe create -n shop quota team --hard secrets=0`)
+	source.must(source.block(">export.json") + source.block(">shop.json"))
+
+	target.must(`troupe create namespace shop
+troupe apply -f shop.json
+troupe get -n shop hpa/web pdb/web secret/password quota/team`)
+	e2e.WaitOutput(t, target.host, "web-", "get", "pods", "-n", "shop")
+	if got := target.must("troupe get -n shop pods -o 'jsonpath={.items[0].spec..limits.memory}'"); got != "64Mi" {
+		t.Errorf("the pod's memory limit is %q, want the default of 64Mi", got)
+	}
 }
