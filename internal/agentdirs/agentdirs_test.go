@@ -50,12 +50,26 @@ func TestPIDIgnoresOtherPrograms(t *testing.T) {
 	}
 }
 
-// The PID file of a killed agent may contain a process ID that another agent has reused.
-func TestPIDIgnoresAReusedProcessID(t *testing.T) {
-	// An agent is recognized by its process name.
-	if err := os.WriteFile("/proc/self/comm", []byte("trouped"), 0o644); err != nil {
+// poseAsAgent gives this process the name by which an agent is recognized, until the test ends.
+func poseAsAgent(t *testing.T) {
+	t.Helper()
+	const nameFile = "/proc/self/comm"
+	original, err := os.ReadFile(nameFile)
+	if err != nil {
 		t.Fatal(err)
 	}
+	rename := func(name string) {
+		if err := os.WriteFile(nameFile, []byte(name), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	rename("trouped")
+	t.Cleanup(func() { rename(strings.TrimSpace(string(original))) })
+}
+
+// The PID file of a killed agent may contain a process ID that another agent has reused.
+func TestPIDIgnoresAReusedProcessID(t *testing.T) {
+	poseAsAgent(t)
 	if !agentdirs.IsAgent(os.Getpid()) {
 		t.Fatal("this process is not taken for an agent")
 	}
@@ -120,9 +134,7 @@ func TestTakenDoesNotInterfereWithLock(t *testing.T) {
 // TakePID never removes the file of a concurrently starting agent without returning
 // that agent's process ID.
 func TestTakePIDSeesAConcurrentlyStartingAgent(t *testing.T) {
-	if err := os.WriteFile("/proc/self/comm", []byte("trouped"), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	poseAsAgent(t)
 	d := agentdirs.Dirs{Run: filepath.Join(t.TempDir(), "run")}
 	if pid, err := d.TakePID(); pid != 0 || err != nil {
 		t.Fatalf("no agent: %d, %v", pid, err)

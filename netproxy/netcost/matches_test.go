@@ -129,6 +129,7 @@ func TestAFullNamespaceOnlyReplacesPods(t *testing.T) {
 	if n := fill(&m, barePod(1)); n != 250 {
 		t.Fatalf("%d pods fit, want 250", n)
 	}
+	addPods(&m, controlledPod(2), 5) // the pods that some cases relabel
 	for name, c := range map[string]struct {
 		old, updated runtime.Object
 		accepted     bool
@@ -142,10 +143,6 @@ func TestAFullNamespaceOnlyReplacesPods(t *testing.T) {
 		"a surge pod":          {nil, controlledPod(1), true},
 		"a failover":           {controlledPod(2), controlledPod(1), true},
 	} {
-		m.Replace(nil, c.old)
-		if s, ok := c.old.(*corev1.Service); ok { // already counted
-			m.Replace(s, nil)
-		}
 		if err := m.Check(c.old, c.updated, nil); (err == nil) != c.accepted {
 			t.Errorf("%s: got the error %v, want accepted=%t", name, err, c.accepted)
 		}
