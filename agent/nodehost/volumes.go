@@ -6,7 +6,6 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"path/filepath"
-	"slices"
 	"time"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
@@ -73,16 +72,27 @@ func (n *Node) storage(ctx context.Context) (*volume.Storage, error) {
 		Settings: external.Settings{Node: o.Name, Dir: filepath.Clean(o.KubeletDir), RunDir: filepath.Join(o.RunDir, "mounts")},
 		DataDir:  o.DataDir, Log: n.Agent.Log, API: apiProxy,
 	})
-	return &volume.Storage{API: client, Log: n.Agent.Log, Disks: n.Disks, RunDir: filepath.Join(o.RunDir, "claims"), Counts: n.isActivePod, External: mounter}, nil
+	return &volume.Storage{
+		API: client, Log: n.Agent.Log, Disks: n.Disks, RunDir: filepath.Join(o.RunDir, "claims"), External: mounter,
+		Counts: n.isActivePod, Pod: n.boundPod,
+	}, nil
 }
 
 // isActivePod reports whether a pod is bound to this node and has not terminated.
 func (n *Node) isActivePod(uid types.UID) bool {
-	return slices.ContainsFunc(n.Replica.Hub().Index(api.OnNode(n.Settings.Name), "pods"), func(r *journal.Record) bool {
+	p := n.boundPod(uid)
+	return p != nil && !api.Ended(p.Status.Phase)
+}
+
+// boundPod returns a pod that is bound to this node, or nil.
+func (n *Node) boundPod(uid types.UID) *corev1.Pod {
+	for _, r := range n.Replica.Hub().Index(api.OnNode(n.Settings.Name), "pods") {
 		o, _ := r.Object()
-		pod, ok := o.(*corev1.Pod)
-		return ok && pod.UID == uid && !api.Ended(pod.Status.Phase)
-	})
+		if p, ok := o.(*corev1.Pod); ok && p.UID == uid {
+			return p
+		}
+	}
+	return nil
 }
 
 // podTokens requests the service account tokens of this node's pods.

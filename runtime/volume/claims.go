@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,6 +39,8 @@ type Storage struct {
 	RunDir string
 	// Counts reports whether the cluster still considers a pod to be on this node.
 	Counts func(types.UID) bool
+	// Pod returns a pod of this node from the node's replica, or nil. If it is unset, no pod waits for a terminating one.
+	Pod func(types.UID) *corev1.Pod
 
 	writers sync.Map // by pod UID: []Writer
 	checker health.Checker
@@ -133,7 +136,7 @@ func (s *Storage) mountBuiltIn(ctx context.Context, p *corev1.Pod, v corev1.Volu
 		return "", nil
 	}
 	grantFile := filepath.Join(s.RunDir, string(p.UID), user.Claim)
-	g := grant{disk: id, busy: func() bool { return false }}
+	g := grant{disk: id}
 	if _, err := os.Stat(grantFile); err != nil || !hasDisk {
 		if g, err = s.findGrant(ctx, p, v); g.disk == "" || err != nil {
 			return "", err
@@ -149,8 +152,9 @@ func (s *Storage) mountBuiltIn(ctx context.Context, p *corev1.Pod, v corev1.Volu
 	// Use mounts the disk, and calls the function only if the pod does not use the disk yet. fsGroup is therefore
 	// applied once per pod.
 	err = s.Disks.Use(g.disk, user, func() error {
-		if g.busy() { // another pod may have taken the disk since findGrant
-			return errBusy
+		// Another pod may have taken the disk since findGrant.
+		if err := s.checkUsers(p, g, s.Disks.Users(g.disk)); err != nil {
+			return err
 		}
 		c := p.Spec.SecurityContext
 		if c == nil || claimedReadOnly(v) {
@@ -185,14 +189,12 @@ type writable struct{ kvolume.Mounter }
 // GetAttributes implements [kvolume.Mounter].
 func (writable) GetAttributes() kvolume.Attributes { return kvolume.Attributes{Managed: true} }
 
-// grant is a disk that a pod can use once busy reports no conflicting pod.
+// grant is a disk that a pod can use once no conflicting pod does.
 type grant struct {
-	disk   string
-	volume string // the name of its PersistentVolume
-	busy   func() bool
+	disk      string
+	volume    string // the name of its PersistentVolume
+	exclusive bool   // its access mode is ReadWriteOncePod
 }
-
-var errBusy = errors.New("another pod is still using the volume and must terminate first")
 
 // release unmounts a pod's volumes and deletes its grants.
 func (s *Storage) release(ctx context.Context, uid types.UID) error {
@@ -223,21 +225,13 @@ func (s *Storage) findGrant(ctx context.Context, p *corev1.Pod, v corev1.Volume)
 	case status.FailsOver() && !api.AtMostOnce(p):
 		return g, fmt.Errorf("it uses automatic failover: add the annotation %s: \"true\" to the pod, or let Troupe schedule the pod", api.AtMostOnceAnnotation)
 	}
-	// A node that was unreachable may still run the pod that p replaces.
-	exclusive := slices.Contains(bound.Spec.AccessModes, corev1.ReadWriteOncePod)
-	conflicts := func(other types.UID) bool {
-		return other != p.UID && (exclusive || !s.Counts(other))
-	}
-	g = grant{
-		disk:   status.Disk,
-		volume: bound.Name,
-		busy:   func() bool { return slices.ContainsFunc(s.Disks.Users(status.Disk), conflicts) },
-	}
-	isFree := func(context.Context) (bool, error) { return !g.busy(), nil }
-	if err := wait.PollUntilContextCancel(ctx, 50*time.Millisecond, true, isFree); err != nil {
-		return g, errBusy
-	}
-	return g, nil
+	g = grant{disk: status.Disk, volume: bound.Name, exclusive: slices.Contains(bound.Spec.AccessModes, corev1.ReadWriteOncePod)}
+	var conflict error
+	timeout := wait.PollUntilContextCancel(ctx, 50*time.Millisecond, true, func(context.Context) (bool, error) {
+		conflict = s.checkUsers(p, g, s.Disks.Users(g.disk))
+		return conflict == nil, nil
+	})
+	return g, cmp.Or(conflict, timeout)
 }
 
 func (s *Storage) boundVolume(ctx context.Context, p *corev1.Pod, v corev1.Volume) (*corev1.PersistentVolume, error) {

@@ -1,0 +1,72 @@
+package volume
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// Pods can share a built-in volume, but a new pod waits while the volume is used by:
+//
+//   - any other pod, if its access mode is ReadWriteOncePod;
+//   - a pod that the cluster has given up, which a node that was unreachable may still run;
+//   - a terminating sibling, that is, a pod of the same workload. A controller replaces a pod as soon as its
+//     deletion begins, while a database still writes until it exits.
+//
+// A running sibling is no obstacle, because a rolling update stops it only when the new pod is ready.
+//
+// The node's replica applies changes in the journal's order. However late it learns of a replacement, it has the
+// deletion that caused it. The wait does not end at the deletion's deadline, but when the disk store releases the
+// old pod, after its containers are gone. The store keeps its users in files, so the wait outlasts an agent restart.
+
+var errBusy = errors.New("another pod is still using the volume and must terminate first")
+
+// checkUsers returns an error if p must wait for one of the users of g's disk.
+func (s *Storage) checkUsers(p *corev1.Pod, g grant, users []types.UID) error {
+	for _, uid := range users {
+		if uid == p.UID {
+			continue
+		}
+		if sibling := s.sibling(p, uid); sibling != nil && sibling.DeletionTimestamp != nil {
+			return fmt.Errorf("pod %s is terminating and still uses the volume: this pod starts after it has stopped", sibling.Name)
+		}
+		if g.exclusive || !s.Counts(uid) {
+			return errBusy
+		}
+	}
+	return nil
+}
+
+// sibling returns the pod with the given UID if it belongs to p's workload, and otherwise nil.
+func (s *Storage) sibling(p *corev1.Pod, uid types.UID) *corev1.Pod {
+	if s.Pod == nil || metav1.GetControllerOf(p) == nil {
+		return nil
+	}
+	other := s.Pod(uid)
+	if other == nil || workloadOf(other) != workloadOf(p) {
+		return nil
+	}
+	return other
+}
+
+// workload identifies a controller. It has no UID, because a re-created controller replaces the old one's pods.
+type workload struct{ namespace, kind, name string }
+
+// workloadOf returns p's controller, or the Deployment above it. It is zero if p has no controller.
+func workloadOf(p *corev1.Pod) workload {
+	owner := metav1.GetControllerOf(p)
+	if owner == nil {
+		return workload{}
+	}
+	// A worker node cannot read ReplicaSets, but a Deployment names them after itself and the template's hash.
+	deployment, hasHash := strings.CutSuffix(owner.Name, "-"+p.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
+	if owner.Kind == "ReplicaSet" && hasHash {
+		return workload{p.Namespace, "Deployment", deployment}
+	}
+	return workload{p.Namespace, owner.Kind, owner.Name}
+}
