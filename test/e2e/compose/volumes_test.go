@@ -144,7 +144,7 @@ services:
 	p.expect("file after a restart", p.inside("bare", "cat /db/data/file"), "kept")
 
 	p.write("compose.override.yaml", "services: {bare: {volumes: [/db/data]}, parent: {volumes: [/db/data]}}")
-	if strings.Contains(p.compose("up"), "VOLUME") {
+	if strings.Contains(p.compose("up", "--renew-anon-volumes"), "VOLUME") {
 		t.Error("the warning remains after its advice was followed")
 	}
 }

@@ -3,10 +3,12 @@ package compose
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -16,6 +18,7 @@ import (
 	"github.com/distribution/reference"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/troupe-sh/troupe/cmd/internal/imagearchive"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/image"
 	"github.com/troupe-sh/troupe/internal/safetext"
@@ -140,21 +143,55 @@ func (u *up) buildImages(ctx context.Context, builds []build) error {
 		if err := cmd.Run(); err != nil {
 			return fmt.Errorf("service %q: %s build: %w", b.Service, b.engine, err)
 		}
+		if err := u.checkDataSurvivesPush(ctx, b); err != nil {
+			return fmt.Errorf("%s was not pushed, and no service was changed:\n%w", b.Image, err)
+		}
 		if err := image.Push(ctx, u.client, u.IOStreams, b.engine, b.Image); err != nil {
 			return fmt.Errorf("service %q: push %s: %w", b.Service, b.Image, err)
 		}
 	}
-	ids := map[string][]string{}
-	if len(u.plan.Builds) > 0 {
-		cluster, err := u.client.ClusterImages(ctx)
-		if ignoreForbidden(err) != nil {
-			return err
-		}
-		for _, b := range u.plan.Builds {
-			ids[b.Image] = imageIDs(cluster, b.Image)
-		}
+	ids, err := u.builtImageIDs(ctx)
+	if err != nil {
+		return err
 	}
 	return stampInputs(u.plan, ids)
+}
+
+// builtImageIDs returns the cluster's IDs of each image that has a "build" section.
+func (u *up) builtImageIDs(ctx context.Context) (map[string][]string, error) {
+	ids := map[string][]string{}
+	if len(u.plan.Builds) == 0 {
+		return ids, nil
+	}
+	cluster, err := u.client.ClusterImages(ctx)
+	for _, b := range u.plan.Builds {
+		ids[b.Image] = imageIDs(cluster, b.Image)
+	}
+	return ids, ignoreForbidden(err)
+}
+
+// producedOneOf reports whether the built image is known to have one of the IDs. It exports the image, because
+// the ID that Docker shows depends on its image store.
+func (b build) producedOneOf(ctx context.Context, ids []string) bool {
+	name := b.Image
+	if !strings.Contains(path.Base(name), ":") {
+		name += ":latest" // Docker would save every tag
+	}
+	save := exec.CommandContext(ctx, b.engine, "save", name)
+	stdout, err := save.StdoutPipe()
+	if err != nil || save.Start() != nil {
+		return false
+	}
+	archive, err := imagearchive.Read(stdout)
+	stdout.Close()
+	_ = save.Wait() // a failure leaves no valid archive
+	if err != nil {
+		return false
+	}
+	defer archive.Close()
+	return slices.ContainsFunc(archive.Images, func(i imagearchive.Image) bool {
+		return slices.Contains(ids, fmt.Sprintf("sha256:%x", sha256.Sum256(i.Config)))
+	})
 }
 
 // command returns the engine's command line for the service's "build" section.

@@ -20,10 +20,11 @@ import (
 // up is one run of "troupe compose up".
 type up struct {
 	*target
-	build, noBuild bool
-	removeOrphans  bool
-	waitHealthy    bool
-	copyBinds      *bool // nil: decided by [up.planBinds]
+	build, noBuild   bool
+	removeOrphans    bool
+	renewAnonVolumes bool
+	waitHealthy      bool
+	copyBinds        *bool // nil: decided by [up.planBinds]
 
 	file     *project.Project
 	nodes    []*corev1.Node // empty if the user cannot list them
@@ -69,6 +70,7 @@ func newUp(o *options) *cobra.Command {
 	flags.BoolVar(&u.build, "build", false, "Build images even if the cluster has them")
 	flags.BoolVar(&u.noBuild, "no-build", false, "Build no images; nodes pull those that the cluster lacks")
 	flags.BoolVar(&u.removeOrphans, "remove-orphans", true, "Remove the services that are no longer in the file, unless services are named")
+	flags.BoolVarP(&u.renewAnonVolumes, "renew-anon-volumes", "V", false, "Replace or remove pods even if that deletes the data in an image's VOLUME that the file does not list")
 	flags.BoolVar(&u.waitHealthy, "wait", false, "Wait until the services are healthy")
 	flags.Var((*durationFlag)(&waitTimeout), "wait-timeout", "Maximum time to wait for each service; 0 means no limit")
 	copyBinds := flags.Bool("copy-binds", false, "Copy bind mounts into the cluster even on a node, so that their services can move. Later runs keep copied directories, unless this is set to false")
@@ -116,6 +118,13 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 	builds, buildErr := u.planBuilds(ctx)
 	if err := errors.Join(buildErr, u.preflight(ctx, namespace, isNew)); err != nil {
 		return fmt.Errorf("project %s cannot start, and nothing was changed:\n%w", u.projectName, err)
+	}
+	imageIDs, err := u.builtImageIDs(ctx)
+	if err != nil {
+		return err
+	}
+	if err := u.checkDataStays(ctx, imageIDs); err != nil {
+		return fmt.Errorf("project %s cannot be updated, and nothing was changed:\n%w", u.projectName, err)
 	}
 	if err := u.buildImages(ctx, builds); err != nil {
 		return err
