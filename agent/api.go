@@ -3,15 +3,10 @@ package agent
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"net/http"
-	"slices"
-	"strings"
 
-	"google.golang.org/grpc/peer"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apiserver/pkg/authentication/user"
 
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/apiserver"
@@ -162,47 +157,6 @@ func (a *Agent) Ready() error {
 	}
 	if !a.Leads() && (!a.isMultiNode() || a.Leader() == "") {
 		return errors.New("no leader")
-	}
-	return nil
-}
-
-// selfAuthorizing are the gRPC services that authorize their own calls. Except for Objects, they use
-// only the connection's certificate, and no tokens.
-var selfAuthorizing = []string{messages.Cluster_ServiceDesc.ServiceName, messages.Feeds_ServiceDesc.ServiceName, messages.Objects_ServiceDesc.ServiceName}
-
-// clusterWide are the services and methods that describe the whole cluster. A worker node's replica
-// would give incomplete results.
-var clusterWide = []string{
-	messages.History_ServiceDesc.ServiceName, messages.Inspection_ServiceDesc.ServiceName,
-	strings.TrimPrefix(messages.Why_ListReasons_FullMethodName, "/"), strings.TrimPrefix(messages.Why_CheckConnection_FullMethodName, "/"),
-	strings.TrimPrefix(messages.Why_GetEvidence_FullMethodName, "/"),
-}
-
-// allow authorizes a gRPC call. By default it needs an administrator. Root on the unix socket can
-// also make the calls that concern only this node.
-func (a *API) allow(ctx context.Context, method string) error {
-	service, _, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
-	if service == messages.Cluster_ServiceDesc.ServiceName {
-		// The Cluster service authorizes the connection's user, so an impersonated user must pass the same test here.
-		impersonated := apiserver.Impersonated(ctx)
-		if impersonated != nil && !slices.Contains(impersonated.GetGroups(), user.SystemPrivilegedGroup) {
-			return fmt.Errorf("user %q is not in the group %s", impersonated.GetName(), user.SystemPrivilegedGroup)
-		}
-	}
-	if slices.Contains(selfAuthorizing, service) && (service == messages.Objects_ServiceDesc.ServiceName || !apiserver.ByToken(ctx)) {
-		return nil
-	}
-	if authorizedPerObject(ctx, method) {
-		return nil
-	}
-	isClusterWide := slices.Contains(clusterWide, service) || slices.Contains(clusterWide, strings.TrimPrefix(method, "/"))
-	caller, hasPeer := peer.FromContext(ctx)
-	rootOnSocket := hasPeer && caller.AuthInfo == nil && !apiserver.ByToken(ctx)
-	if rootOnSocket && !isClusterWide {
-		return nil
-	}
-	if err := a.REST.Everything(ctx); err != nil { // requires a cluster administrator
-		return err
 	}
 	return nil
 }
