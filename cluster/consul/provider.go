@@ -27,8 +27,23 @@ const (
 	readEvery  = 50 * time.Millisecond // the pause between queries, which batches concurrent changes
 )
 
-// Provider implements [membership.Provider] with two loops: one keeps this node registered in Consul, and
-// the other watches the registrations of all nodes.
+// Provider implements [membership.Provider]. Consul's word suffices to add a member but not to remove one, because
+// Consul also drops live nodes: while their Consul agent restarts, or when it has lost its data.
+//
+// The provider starts with the members that it last saved, and runs two loops that retry independently:
+//
+//   - register registers this node, and refreshes its check five times per TTL. It registers again if Consul no
+//     longer knows the check, or if watch signals selfUnlisted. It ignores that signal for one TTL after a
+//     registration, because the listing may be older.
+//   - watch waits for changes of the listing, and applies them to the view. A query from before an outage may never
+//     return, so register signals recovered at its first success after a failure, and watch starts over.
+//
+// A member that is no longer listed as healthy is missing. The provider probes it with a TLS handshake, and removes
+// it only if that fails. Otherwise it repeats the probe with backoff until the member is listed again. Probes wait
+// for one TTL, in which nodes can register again, after a failed request, after a listing that is filtered or lacks
+// this node, and when half of the cluster disappears together. While no listing arrives, no probe starts.
+//
+// publish passes each result to protoactor, to [Provider.Members] and to the saved list.
 type Provider struct {
 	consul *agentClient
 	log    *slog.Logger
@@ -139,7 +154,7 @@ func (p *Provider) Shutdown(graceful bool) (err error) {
 	return err
 }
 
-// The provider's loops, which fail independently.
+// The provider's loops.
 const (
 	registering = "register"
 	watching    = "watch"
@@ -208,7 +223,6 @@ func (p *Provider) register(ctx context.Context, self membership.Member) {
 		case <-ctx.Done():
 		case <-time.After(wait):
 		case <-p.selfUnlisted:
-			// The listing may be older than the registration.
 			if !registered.IsZero() && time.Since(registered) >= p.consul.config.TTL {
 				registered = time.Time{}
 			}
@@ -253,7 +267,7 @@ func (p *Provider) watch(ctx context.Context) {
 	}
 }
 
-// errRecovered cancels a query that was sent before an outage, and may never get a response.
+// errRecovered cancels a query that was sent before an outage.
 var errRecovered = errors.New("query canceled because Consul was unavailable")
 
 // checkComplete returns an error if a listing is incomplete. The members that such a listing lacks are
@@ -336,8 +350,7 @@ func (p *Provider) apply(ctx context.Context, records []record) {
 	}
 }
 
-// probe checks directly whether a missing member is alive. Consul drops a node while that node's local
-// Consul agent restarts.
+// probe checks directly whether a missing member is alive.
 func (p *Provider) probe(ctx context.Context, r record) {
 	alive := p.isAlive(ctx, r.Member)
 	if ctx.Err() != nil {
@@ -366,7 +379,7 @@ func (p *Provider) isAlive(ctx context.Context, m membership.Member) bool {
 	return true
 }
 
-// publish passes the view's members to protoactor, to Members and to the cache file.
+// publish makes the view's members the current ones.
 func (p *Provider) publish() {
 	p.publishing.Lock()
 	defer p.publishing.Unlock()

@@ -2,6 +2,25 @@
 // protoactor's remote transport over mutual TLS and accepts only Troupe's envelope
 // messages. It supplies its own identity lookup and takes a cluster provider.
 // Protoactor's gossip, pub/sub and placement are never started.
+//
+// A connection carries messages in one direction, so two nodes that talk have two. Addresses are only hints, and
+// certificates decide who a peer is. A message travels as follows:
+//
+//  1. [Membership.Find] resolves a node, or the leader, to its gate, the actor that receives all envelopes. The
+//     [Locator] chooses the address. A node with an open connection to this one is a caller, and the address that
+//     it has reported comes first, so responses reach a node that is not listed yet or has moved.
+//  2. Protoactor connects when it has a message. The peer's certificate must be that of the node which is expected
+//     at the address, and a server's if the node is listed as a server.
+//  3. The sender reports its own address and [Config.Claim], which makes it a caller until the stream ends.
+//  4. For every message, the receiver authenticates the peer ([Config.Who]) and checks its claim ([Config.Admit]).
+//     A failure ends the stream. It delivers only envelopes for the gate, with the certificate's node as the sender.
+//
+// This package repeats no message. When a member's outgoing connection breaks, or the member leaves the provider's
+// list, it calls [Config.Lost], and the next message connects again. Only the provider changes the list. One
+// goroutine reports losses and then changes of the list, outside protoactor's locks, and can combine several changes.
+//
+// [Membership.Leave] refuses new connections before it deregisters the node, because the others confirm a
+// departure with a TLS handshake.
 package membership
 
 import (
@@ -79,8 +98,7 @@ type Membership struct {
 	outbound   map[string]*outboundConn // by address
 }
 
-// caller is a node's incoming connection, with the address that the node has reported. The provider may not
-// know the node, or may have another address for it.
+// caller is a node's incoming connection, with the address that the node has reported.
 type caller struct {
 	who     pki.Identity
 	address string
@@ -124,8 +142,7 @@ func Start(system *actor.ActorSystem, c Config) (m *Membership, err error) {
 	return m, nil
 }
 
-// serverTLS returns the TLS configuration for incoming connections. It refuses them once this node is leaving,
-// because other nodes probe it to confirm that it has left.
+// serverTLS returns the TLS configuration for incoming connections. It refuses them once this node is leaving.
 func (m *Membership) serverTLS() *tls.Config {
 	c := m.config.Server.Clone()
 	c.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {

@@ -6,9 +6,25 @@ import (
 	"strings"
 )
 
-// The statements of session affinity. A [Store] maps each client to the ID of its backend, because
-// a backend's slot changes when other endpoints come and go. (A slot is the number under which the
-// table stores a backend. A connection's conntrack mark carries the selected slot.)
+// Session affinity runs entirely in the kernel. A slot is the number under which the table stores a backend, and
+// forwardChain translates a connection to the backend whose slot is in its conntrack mark. Slots change when
+// endpoints come and go, so a port's [Store] maps each client's address to a stable ID of its backend instead.
+//
+// A new connection passes these rules, in which the mark holds first an ID and then a slot:
+//
+//  1. [Recall] sets the mark to the client's stored ID, if it has one.
+//  2. One rule per backend matches its ID, restarts the client's timeout ([Keep]), sets its slot, and forwards.
+//  3. If none matched, the client is new, has timed out, or has lost its backend. [Pick] selects a slot.
+//  4. One rule per backend matches its slot, stores its ID for the client ([Learn]), and forwards.
+//  5. If the store is full, the last rule forwards anyway, and the choice lasts for one connection.
+//
+// A removed backend's entries therefore need no cleanup. A store's name includes the timeout, so changing the
+// timeout forgets all clients.
+//
+// As in kube-proxy, each backend has its own rules. The nft command could not load a saved copy of a
+// rule that builds one map's key from another map's value.
+
+// The statements of session affinity.
 type (
 	// Recall sets the connection's mark to the ID of its client's backend, if the store has the client.
 	Recall struct{ Store string }
@@ -56,11 +72,8 @@ func (port Port) storeName(prefix string) string {
 	return fmt.Sprintf("clients-%s%s-%d", prefix, hash, int(port.Affinity.Seconds()))
 }
 
-// affinityRules send a known client to its backend. For any other client, the rule pick selects a slot.
-// The backends' slots have consecutive marks, starting at firstMark.
-//
-// As in kube-proxy, each backend has its own rules. The nft command could not load a saved copy of a
-// rule that builds one map's key from another map's value.
+// affinityRules returns the rules above, with pick as the third step. The backends' slots have consecutive marks,
+// starting at firstMark.
 func affinityRules(store string, backends []Backend, firstMark uint32, pick Rule) []Rule {
 	rules := []Rule{rule(Count{}, Recall{store})}
 	for i, b := range backends {
@@ -72,5 +85,5 @@ func affinityRules(store string, backends []Backend, firstMark uint32, pick Rule
 	for i, b := range backends {
 		rules = append(rules, rule(MarkIs{firstMark + uint32(i)}, Learn{store, b.affinityID()}, Goto{forwardChain}))
 	}
-	return append(rules, rule(Goto{forwardChain})) // the store is full, so the choice lasts for one connection
+	return append(rules, rule(Goto{forwardChain}))
 }

@@ -18,6 +18,25 @@ import (
 	"github.com/troupe-sh/troupe/api/phrase"
 )
 
+// Only one party can receive the traffic to an address and port. The nodes enforce that (netproxy/ruleset). This
+// controller applies the same rules to choose a load balancer's ports, and to warn of what is not forwarded:
+//
+//  1. An external address in one of the cluster's own ranges is never forwarded.
+//  2. The ports on which agents communicate are not available to load balancers or external IPs.
+//  3. A Service loses a port where a node reserves it: for the ingress proxy, for the cluster's API, mesh or Consul,
+//     or for a host process that is not the Service's own endpoint.
+//  4. Among built-in load balancers on the nodes' addresses, the one whose status has a port keeps it. The older one
+//     gets a free port, and keeps one that both have taken concurrently.
+//  5. Between an external IP and the same address of another Service, the older Service wins.
+//  6. A node port loses to a built-in load balancer whose status has that port, whatever their ages.
+//
+// [state.exposure] combines three checks: balancerStatus omits the lost ports from the status, externalIPConflicts
+// applies rule 2 to external IPs and rule 5 among them, and conflicts reports the rest.
+//
+// The Services' actors exchange no messages. Each finds its rivals in the hub's index, under a term for a port or
+// for an address with a port. When a Service's [contestedTerms] or the ports in its status change, the Services
+// under those terms are reconciled, so that a loser gets a port that has become free.
+
 // conflicts reports the external addresses and node ports that the nodes do not forward to
 // svc. status is the Service's load balancer status as it is about to be written.
 func (s *state) conflicts(svc *corev1.Service, status corev1.LoadBalancerStatus) (all []problem) {
@@ -84,8 +103,7 @@ func statusHasPort(status corev1.LoadBalancerStatus, ip string, p corev1.Service
 	})
 }
 
-// reservations describes what else uses one port of a Service on the nodes: a host process, the cluster's
-// own endpoints or the built-in ingress proxy. Nodes do not forward such a port to the Service.
+// reservations describes what else uses one port of a Service on the nodes (rule 3).
 type reservations struct {
 	protocol corev1.Protocol
 	port     int32
@@ -153,7 +171,7 @@ func (r reservations) free(addresses []string) (free []string, first []problem) 
 	return free, first
 }
 
-// contestedTerms returns the index keys (ports, and addresses with ports) of the Services that svc can conflict with.
+// contestedTerms returns the index terms of the Services that svc can conflict with.
 func contestedTerms(svc *corev1.Service) []string {
 	terms := api.OutsideTerms(svc)
 	if len(terms) == 0 {

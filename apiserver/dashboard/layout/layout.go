@@ -1,5 +1,18 @@
 // Package layout arranges a directed graph from top to bottom, on a grid with a limited number of
 // columns, so that the picture fits a screen of any width. Edges run between the boxes and never through one.
+//
+// [Arrange] works in four steps, each of which uses only the results of the earlier ones:
+//
+//  1. Cells. In topological order, each node takes the nearest free cell below its lowest predecessor. A node
+//     without one starts from the middle of the top row. A full row overflows into the next, so only an edge
+//     that closes a cycle leads upward.
+//  2. Lanes. An edge runs down its target's column, unless a box is in the way or the edge leads upward. Then it
+//     takes a lane, a vertical track in a gutter of that column: on the left to go down, on the right to go up.
+//     The edges from one node through one gutter are a bundle, and share a lane.
+//  3. Pixels. A column is as wide as a box and its gutters. A row is as high as its tallest box, with space above
+//     for labels and arrows, and space below in which edges change columns.
+//  4. Paths. An edge leaves the bottom of its source, slopes to its target's column or its lane, and enters the top
+//     of its target. From a lane, it turns in at the height of the label.
 package layout
 
 import (
@@ -107,7 +120,7 @@ func (g *grid) isSource(node int) bool {
 	return !slices.ContainsFunc(g.edges, func(e Edge) bool { return e.To == node })
 }
 
-// assignCells puts each node in the nearest free cell below its lowest predecessor.
+// assignCells sets g.cells and g.taken.
 func (g *grid) assignCells(columns int) {
 	placed := make([]bool, len(g.nodes))
 	for _, node := range g.topologicalOrder() {
