@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // startAPIServer (common_test.go) runs no controllers and has only the namespace default; StartControl runs all
@@ -31,25 +32,25 @@ func TestAdmissionPluginsDefaultAndValidatePods(t *testing.T) {
 	s := startAPIServer(t)
 	c := s.Client("")
 	pods := c.CoreV1().Pods("default")
-	before := must[*corev1.Pod](t)(pods.Create(t.Context(), pod("before"), createOptions))
+	before := must.Get(pods.Create(t.Context(), pod("before"), createOptions))(t)
 	if !before.Spec.Containers[0].Resources.Requests.Cpu().IsZero() || before.Spec.Priority == nil || *before.Spec.Priority != 0 {
 		t.Errorf("without any rule: %+v", before.Spec)
 	}
-	must[*corev1.LimitRange](t)(c.CoreV1().LimitRanges("default").Create(t.Context(), &corev1.LimitRange{
+	must.Get(c.CoreV1().LimitRanges("default").Create(t.Context(), &corev1.LimitRange{
 		ObjectMeta: metav1.ObjectMeta{Name: "a"},
 		Spec:       corev1.LimitRangeSpec{Limits: []corev1.LimitRangeItem{{Type: corev1.LimitTypeContainer, Max: cpuResources("2"), DefaultRequest: cpuResources("100m"), Default: cpuResources("1")}}},
-	}, createOptions))
-	must[*schedulingv1.PriorityClass](t)(c.SchedulingV1().PriorityClasses().Create(t.Context(), &schedulingv1.PriorityClass{ObjectMeta: metav1.ObjectMeta{Name: "high"}, Value: 1000}, createOptions))
+	}, createOptions))(t)
+	must.Get(c.SchedulingV1().PriorityClasses().Create(t.Context(), &schedulingv1.PriorityClass{ObjectMeta: metav1.ObjectMeta{Name: "high"}, Value: 1000}, createOptions))(t)
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "kube-system"}})
 	for _, namespace := range []string{"default", "kube-system"} {
-		must[*corev1.ServiceAccount](t)(c.CoreV1().ServiceAccounts(namespace).Create(t.Context(), &corev1.ServiceAccount{
+		must.Get(c.CoreV1().ServiceAccounts(namespace).Create(t.Context(), &corev1.ServiceAccount{
 			ObjectMeta: metav1.ObjectMeta{Name: "default"}, ImagePullSecrets: []corev1.LocalObjectReference{{Name: "registry"}},
-		}, createOptions))
+		}, createOptions))(t)
 	}
 	s.Must(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "kube-root-ca.crt"}})
 	p := pod("filled")
 	p.Spec.PriorityClassName = "high"
-	p = must[*corev1.Pod](t)(pods.Create(t.Context(), p, createOptions))
+	p = must.Get(pods.Create(t.Context(), p, createOptions))(t)
 	if got := fmt.Sprintln(p.Spec.Containers[0].Resources.Requests.Cpu(), p.Spec.Containers[0].Resources.Limits.Cpu(), *p.Spec.Priority, p.Spec.ServiceAccountName, p.Spec.ImagePullSecrets); got != "100m 1 1000 default [{registry}]\n" {
 		t.Errorf("wrong CPU request, limit, priority, ServiceAccount or pull secrets: %s", got)
 	}
@@ -115,7 +116,7 @@ func TestAScheduledPodWithPVCsStaysAtMostOnce(t *testing.T) {
 	}{"refused": {"n1", data}, "waiting": {"", data}, "plain": {"n1", nil}} {
 		p := pod(name)
 		p.Annotations, p.Spec.NodeName, p.Spec.Volumes = map[string]string{api.AtMostOnceAnnotation: "true"}, c.node, c.volumes
-		p = must[*corev1.Pod](t)(pods.Create(t.Context(), p, createOptions))
+		p = must.Get(pods.Create(t.Context(), p, createOptions))(t)
 		p.Annotations = nil
 		if _, err := pods.Update(t.Context(), p, metav1.UpdateOptions{}); apierrors.IsForbidden(err) != (name == "refused") {
 			t.Errorf("%s: removing the annotation returned %v", name, err)
@@ -127,9 +128,9 @@ func TestAResourceQuotaIsEnforced(t *testing.T) {
 	s := startAPIServer(t)
 	c := s.Client("")
 	limit := corev1.ResourceList{corev1.ResourcePods: resource.MustParse("2")}
-	q := must[*corev1.ResourceQuota](t)(c.CoreV1().ResourceQuotas("default").Create(t.Context(), &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "q"}, Spec: corev1.ResourceQuotaSpec{Hard: limit}}, createOptions))
+	q := must.Get(c.CoreV1().ResourceQuotas("default").Create(t.Context(), &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "q"}, Spec: corev1.ResourceQuotaSpec{Hard: limit}}, createOptions))(t)
 	q.Status = corev1.ResourceQuotaStatus{Hard: limit, Used: corev1.ResourceList{corev1.ResourcePods: resource.MustParse("0")}} // as its controller does
-	must[*corev1.ResourceQuota](t)(c.CoreV1().ResourceQuotas("default").UpdateStatus(t.Context(), q, metav1.UpdateOptions{}))
+	must.Get(c.CoreV1().ResourceQuotas("default").UpdateStatus(t.Context(), q, metav1.UpdateOptions{}))(t)
 	for i := range 3 {
 		_, err := c.CoreV1().Pods("default").Create(t.Context(), pod(fmt.Sprint("p", i)), createOptions)
 		if i < 2 && err != nil || i == 2 && (!apierrors.IsForbidden(err) || !strings.Contains(err.Error(), "exceeded quota: q, requested: pods=1, used: pods=2, limited: pods=2")) {
@@ -141,27 +142,27 @@ func TestAResourceQuotaIsEnforced(t *testing.T) {
 func TestDefaultClasses(t *testing.T) {
 	s := startAPIServer(t)
 	c := s.Client("")
-	must[*storagev1.StorageClass](t)(c.StorageV1().StorageClasses().Create(t.Context(), &storagev1.StorageClass{
+	must.Get(c.StorageV1().StorageClasses().Create(t.Context(), &storagev1.StorageClass{
 		ObjectMeta: metav1.ObjectMeta{Name: "fast", Annotations: map[string]string{"storageclass.kubernetes.io/is-default-class": "true"}}, Provisioner: "example.com/x",
-	}, createOptions))
-	claim := must[*corev1.PersistentVolumeClaim](t)(c.CoreV1().PersistentVolumeClaims("default").Create(t.Context(), &corev1.PersistentVolumeClaim{
+	}, createOptions))(t)
+	claim := must.Get(c.CoreV1().PersistentVolumeClaims("default").Create(t.Context(), &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{Name: "a"},
 		Spec: corev1.PersistentVolumeClaimSpec{AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, Resources: corev1.VolumeResourceRequirements{
 			Requests: corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")},
 		}},
-	}, createOptions))
+	}, createOptions))(t)
 	if n := claim.Spec.StorageClassName; n == nil || *n != "fast" {
 		t.Errorf("the PVC's class is %v, want fast", n)
 	}
-	must[*networkingv1.IngressClass](t)(c.NetworkingV1().IngressClasses().Create(t.Context(), &networkingv1.IngressClass{
+	must.Get(c.NetworkingV1().IngressClasses().Create(t.Context(), &networkingv1.IngressClass{
 		ObjectMeta: metav1.ObjectMeta{Name: "web", Annotations: map[string]string{networkingv1.AnnotationIsDefaultIngressClass: "true"}}, Spec: networkingv1.IngressClassSpec{Controller: "example.com/x"},
-	}, createOptions))
-	ingress := must[*networkingv1.Ingress](t)(c.NetworkingV1().Ingresses("default").Create(t.Context(), &networkingv1.Ingress{
+	}, createOptions))(t)
+	ingress := must.Get(c.NetworkingV1().Ingresses("default").Create(t.Context(), &networkingv1.Ingress{
 		ObjectMeta: metav1.ObjectMeta{Name: "a"},
 		Spec: networkingv1.IngressSpec{DefaultBackend: &networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{
 			Name: "x", Port: networkingv1.ServiceBackendPort{Number: 80},
 		}}},
-	}, createOptions))
+	}, createOptions))(t)
 	if n := ingress.Spec.IngressClassName; n == nil || *n != "web" {
 		t.Errorf("the Ingress's class is %v, want web", n)
 	}
@@ -171,26 +172,26 @@ func TestDefaultClasses(t *testing.T) {
 func TestAdmissionAppliesToPodsOfControllers(t *testing.T) {
 	s := apiservertest.StartControl(t, echo{})
 	c := s.Client("")
-	must[*corev1.LimitRange](t)(c.CoreV1().LimitRanges("default").Create(t.Context(), &corev1.LimitRange{
+	must.Get(c.CoreV1().LimitRanges("default").Create(t.Context(), &corev1.LimitRange{
 		ObjectMeta: metav1.ObjectMeta{Name: "a"},
 		Spec:       corev1.LimitRangeSpec{Limits: []corev1.LimitRangeItem{{Type: corev1.LimitTypeContainer, DefaultRequest: cpuResources("100m")}}},
-	}, createOptions))
+	}, createOptions))(t)
 	limit := corev1.ResourceList{corev1.ResourcePods: resource.MustParse("2")}
-	q := must[*corev1.ResourceQuota](t)(c.CoreV1().ResourceQuotas("default").Create(t.Context(), &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "q"}, Spec: corev1.ResourceQuotaSpec{Hard: limit}}, createOptions))
+	q := must.Get(c.CoreV1().ResourceQuotas("default").Create(t.Context(), &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "q"}, Spec: corev1.ResourceQuotaSpec{Hard: limit}}, createOptions))(t)
 	// Wait for the quota controller: a recount between admission and commit would miss the admitted pod.
 	for deadline := time.Now().Add(time.Minute); len(q.Status.Used) == 0; time.Sleep(50 * time.Millisecond) {
-		if q = must[*corev1.ResourceQuota](t)(c.CoreV1().ResourceQuotas("default").Get(t.Context(), "q", metav1.GetOptions{})); time.Now().After(deadline) {
+		if q = must.Get(c.CoreV1().ResourceQuotas("default").Get(t.Context(), "q", metav1.GetOptions{}))(t); time.Now().After(deadline) {
 			t.Fatalf("the quota is not counted: %+v", q.Status)
 		}
 	}
 	p := pod("")
 	p.Labels = map[string]string{"app": "a"}
-	must[*corev1.ReplicationController](t)(c.CoreV1().ReplicationControllers("default").Create(t.Context(), &corev1.ReplicationController{
+	must.Get(c.CoreV1().ReplicationControllers("default").Create(t.Context(), &corev1.ReplicationController{
 		ObjectMeta: metav1.ObjectMeta{Name: "a"},
 		Spec:       corev1.ReplicationControllerSpec{Replicas: new(int32(3)), Selector: p.Labels, Template: &corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: p.Labels}, Spec: p.Spec}},
-	}, createOptions))
+	}, createOptions))(t)
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		rc := must[*corev1.ReplicationController](t)(c.CoreV1().ReplicationControllers("default").Get(t.Context(), "a", metav1.GetOptions{}))
+		rc := must.Get(c.CoreV1().ReplicationControllers("default").Get(t.Context(), "a", metav1.GetOptions{}))(t)
 		if len(rc.Status.Conditions) > 0 && rc.Status.Replicas == 2 {
 			if message := rc.Status.Conditions[0].Message; !strings.Contains(message, "exceeded quota: q") {
 				t.Errorf("the third pod's failure is %q, want an exceeded quota", message)
@@ -201,7 +202,7 @@ func TestAdmissionAppliesToPodsOfControllers(t *testing.T) {
 			t.Fatalf("status %+v; want 2 replicas and a failure condition", rc.Status)
 		}
 	}
-	for _, p := range must[*corev1.PodList](t)(c.CoreV1().Pods("default").List(t.Context(), metav1.ListOptions{})).Items {
+	for _, p := range must.Get(c.CoreV1().Pods("default").List(t.Context(), metav1.ListOptions{}))(t).Items {
 		if got := p.Spec.Containers[0].Resources.Requests.Cpu().String(); got != "100m" || p.Status.QOSClass != corev1.PodQOSBurstable || p.Spec.Priority == nil {
 			t.Errorf("%s requests %s, is %s and has the priority %v; want 100m, Burstable and a priority", p.Name, got, p.Status.QOSClass, p.Spec.Priority)
 		}
@@ -224,11 +225,11 @@ func TestUnderAQuotaOnePodIsAdmittedAtATime(t *testing.T) {
 		t.Fatalf("without a quota %d pass: %v", len(admitted), reasons)
 	}
 	quotas, limit := s.Client("").CoreV1().ResourceQuotas("default"), corev1.ResourceList{corev1.ResourcePods: resource.MustParse("9")}
-	q := must[*corev1.ResourceQuota](t)(quotas.Create(t.Context(), &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "q"}, Spec: corev1.ResourceQuotaSpec{Hard: limit}}, createOptions))
+	q := must.Get(quotas.Create(t.Context(), &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "q"}, Spec: corev1.ResourceQuotaSpec{Hard: limit}}, createOptions))(t)
 	q.Status = corev1.ResourceQuotaStatus{Hard: limit, Used: corev1.ResourceList{corev1.ResourcePods: resource.MustParse("0")}}
-	must[*corev1.ResourceQuota](t)(quotas.UpdateStatus(t.Context(), q, metav1.UpdateOptions{}))
+	must.Get(quotas.UpdateStatus(t.Context(), q, metav1.UpdateOptions{}))(t)
 	admitted, refused, reasons := s.Admit(t.Context(), batch)
-	used := must[*corev1.ResourceQuota](t)(quotas.Get(t.Context(), "q", metav1.GetOptions{})).Status.Used
+	used := must.Get(quotas.Get(t.Context(), "q", metav1.GetOptions{}))(t).Status.Used
 	if len(admitted) != 1 || len(refused) != 0 || used.Pods().Value() != 1 {
 		t.Errorf("%d admitted, %s counted, refused: %v; want 1, 1 and none", len(admitted), used.Pods(), reasons)
 	}

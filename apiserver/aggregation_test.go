@@ -1,7 +1,6 @@
 package apiserver_test
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
@@ -39,6 +38,7 @@ import (
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 var flunders = schema.GroupVersionResource{Group: "wardle.example.com", Version: "v1alpha1", Resource: "flunders"}
@@ -59,15 +59,15 @@ type extension struct {
 func startExtension(t *testing.T, s *apiservertest.Server) *extension {
 	t.Helper()
 	root := s.Client("")
-	must[*corev1.ServiceAccount](t)(root.CoreV1().ServiceAccounts("default").Create(t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "wardle"}}, createOptions))
+	must.Get(root.CoreV1().ServiceAccounts("default").Create(t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "wardle"}}, createOptions))(t)
 	account := []rbacv1.Subject{{Kind: "ServiceAccount", Namespace: "default", Name: "wardle"}}
-	must[*rbacv1.ClusterRoleBinding](t)(root.RbacV1().ClusterRoleBindings().Create(t.Context(), &rbacv1.ClusterRoleBinding{
+	must.Get(root.RbacV1().ClusterRoleBindings().Create(t.Context(), &rbacv1.ClusterRoleBinding{
 		ObjectMeta: metav1.ObjectMeta{Name: "wardle"}, Subjects: account, RoleRef: rbacv1.RoleRef{Kind: "ClusterRole", Name: "system:auth-delegator"},
-	}, createOptions))
-	must[*rbacv1.RoleBinding](t)(root.RbacV1().RoleBindings("kube-system").Create(t.Context(), &rbacv1.RoleBinding{
+	}, createOptions))(t)
+	must.Get(root.RbacV1().RoleBindings("kube-system").Create(t.Context(), &rbacv1.RoleBinding{
 		ObjectMeta: metav1.ObjectMeta{Name: "wardle"}, Subjects: account, RoleRef: rbacv1.RoleRef{Kind: "Role", Name: "extension-apiserver-authentication-reader"},
-	}, createOptions))
-	token := must[*authenticationv1.TokenRequest](t)(root.CoreV1().ServiceAccounts("default").CreateToken(t.Context(), "wardle", &authenticationv1.TokenRequest{}, createOptions))
+	}, createOptions))(t)
+	token := must.Get(root.CoreV1().ServiceAccounts("default").CreateToken(t.Context(), "wardle", &authenticationv1.TokenRequest{}, createOptions))(t)
 	c := tokenClient(t, s, token.Status.Token)
 	e := &extension{}
 	e.trust(t, c)
@@ -78,14 +78,14 @@ func startExtension(t *testing.T, s *apiservertest.Server) *extension {
 	}
 	e.ca = text
 	e.http = httptest.NewUnstartedServer(e)
-	e.http.TLS = &tls.Config{Certificates: []tls.Certificate{must[tls.Certificate](t)(tls.X509KeyPair(text, key))}, ClientAuth: tls.RequestClientCert}
+	e.http.TLS = &tls.Config{Certificates: []tls.Certificate{must.Get(tls.X509KeyPair(text, key))(t)}, ClientAuth: tls.RequestClientCert}
 	e.http.StartTLS()
 	t.Cleanup(e.http.Close)
-	at := must[*url.URL](t)(url.Parse(e.http.URL))
-	e.port = int32(must[int](t)(strconv.Atoi(at.Port())))
-	must[*corev1.Service](t)(root.CoreV1().Services("default").Create(t.Context(), &corev1.Service{
+	at := must.Get(url.Parse(e.http.URL))(t)
+	e.port = int32(must.Get(strconv.Atoi(at.Port()))(t))
+	must.Get(root.CoreV1().Services("default").Create(t.Context(), &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: "flunders"}, Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeExternalName, ExternalName: "localhost"},
-	}, createOptions))
+	}, createOptions))(t)
 	return e
 }
 
@@ -95,7 +95,7 @@ func (e *extension) trust(t *testing.T, c kubernetes.Interface) {
 	const namespace, name = "kube-system", "extension-apiserver-authentication"
 	headers := headerrequest.NewRequestHeaderAuthRequestController(name, namespace, c,
 		"requestheader-username-headers", "requestheader-uid-headers", "requestheader-group-headers", "requestheader-extra-headers-prefix", "requestheader-allowed-names")
-	front := must[*dynamiccertificates.ConfigMapCAController](t)(dynamiccertificates.NewDynamicCAFromConfigMapController("front", namespace, name, "requestheader-client-ca-file", c))
+	front := must.Get(dynamiccertificates.NewDynamicCAFromConfigMapController("front", namespace, name, "requestheader-client-ca-file", c))(t)
 	go headers.Run(t.Context(), 1)
 	go front.Run(t.Context(), 1)
 	retry := &wait.Backoff{Steps: 1}
@@ -180,43 +180,31 @@ func (e *extension) apiService(gv schema.GroupVersion) *apiregistrationv1.APISer
 	}
 }
 
-// eventually polls check until it returns nil, for up to a minute.
-func eventually(t *testing.T, what string, check func() error) {
-	t.Helper()
-	var last error
-	if wait.PollUntilContextTimeout(t.Context(), 20*time.Millisecond, time.Minute, true, func(context.Context) (bool, error) {
-		last = check()
-		return last == nil, nil
-	}) != nil {
-		t.Fatalf("timed out waiting for %s: %v", what, last)
-	}
-}
-
 func TestRequestsAreProxiedToAnExtensionServer(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
 	e := startExtension(t, s)
-	apiServices := must[*clientset.Clientset](t)(clientset.NewForConfig(s.Config())).ApiregistrationV1().APIServices()
-	must[*apiregistrationv1.APIService](t)(apiServices.Create(t.Context(), e.apiService(flunders.GroupVersion()), createOptions))
+	apiServices := must.Get(clientset.NewForConfig(s.Config()))(t).ApiregistrationV1().APIServices()
+	must.Get(apiServices.Create(t.Context(), e.apiService(flunders.GroupVersion()), createOptions))(t)
 	if out, failed := kubectl(t, s, "", "wait", "--for=condition=Available", "--timeout=60s", "apiservice/v1alpha1.wardle.example.com"); failed {
 		t.Fatal(out)
 	}
 
 	root := s.Client("")
-	must[*rbacv1.ClusterRole](t)(root.RbacV1().ClusterRoles().Create(t.Context(), &rbacv1.ClusterRole{
+	must.Get(root.RbacV1().ClusterRoles().Create(t.Context(), &rbacv1.ClusterRole{
 		ObjectMeta: metav1.ObjectMeta{Name: "flunders"}, Rules: []rbacv1.PolicyRule{{Verbs: []string{"list"}, APIGroups: []string{flunders.Group}, Resources: []string{"flunders"}}},
-	}, createOptions))
-	must[*rbacv1.ClusterRoleBinding](t)(root.RbacV1().ClusterRoleBindings().Create(t.Context(), &rbacv1.ClusterRoleBinding{
+	}, createOptions))(t)
+	must.Get(root.RbacV1().ClusterRoleBindings().Create(t.Context(), &rbacv1.ClusterRoleBinding{
 		ObjectMeta: metav1.ObjectMeta{Name: "flunders"}, Subjects: []rbacv1.Subject{{Kind: "Group", Name: "flunderers"}}, RoleRef: rbacv1.RoleRef{Kind: "ClusterRole", Name: "flunders"},
-	}, createOptions))
+	}, createOptions))(t)
 	list := func(who rest.ImpersonationConfig, of schema.GroupVersionResource) (*unstructured.UnstructuredList, error) {
 		c := s.Config()
 		c.Impersonate = who
 		c.Username, c.Password = "somebody", "secret"
-		return must[*dynamic.DynamicClient](t)(dynamic.NewForConfig(c)).Resource(of).Namespace("default").List(t.Context(), metav1.ListOptions{})
+		return must.Get(dynamic.NewForConfig(c))(t).Resource(of).Namespace("default").List(t.Context(), metav1.ListOptions{})
 	}
 	jane := rest.ImpersonationConfig{UserName: "jane", Groups: []string{"flunderers"}, Extra: map[string][]string{"shoe": {"42"}}}
-	eventually(t, "a list", func() error { _, err := list(jane, flunders); return err })
-	all := must[*unstructured.UnstructuredList](t)(list(jane, flunders))
+	must.EventuallySucceed(t, time.Minute, "a list", func() error { _, err := list(jane, flunders); return err })
+	all := must.Get(list(jane, flunders))(t)
 	if len(all.Items) != 1 || all.Items[0].GetName() != "for-jane" || all.Items[0].GetAnnotations()["groups"] != "flunderers,system:authenticated" || all.Items[0].GetAnnotations()["extra"] != "map[shoe:[42]]" {
 		t.Errorf("the extension did not see jane's identity: %v", all.Items)
 	}
@@ -224,7 +212,7 @@ func TestRequestsAreProxiedToAnExtensionServer(t *testing.T) {
 		t.Errorf("a user without the role: got %v, want Forbidden", err)
 	}
 
-	eventually(t, "the extension in OpenAPI and discovery", func() error {
+	must.EventuallySucceed(t, time.Minute, "the extension in OpenAPI and discovery", func() error {
 		for path, want := range map[string]string{
 			"/openapi/v2": "A Flunder flunders", "/openapi/v3": `"apis/wardle.example.com/v1alpha1"`, "/openapi/v3/apis/wardle.example.com/v1alpha1": "A Flunder flunders",
 			"/apis": `"name":"wardle.example.com"`, "/apis/wardle.example.com": `"preferredVersion":{"groupVersion":"wardle.example.com/v1alpha1"`,
@@ -249,8 +237,8 @@ func TestRequestsAreProxiedToAnExtensionServer(t *testing.T) {
 	own := schema.GroupVersionResource{Group: "metrics.k8s.io", Version: "v1beta1", Resource: "flunders"}
 	insecure := e.apiService(own.GroupVersion())
 	insecure.Spec.CABundle, insecure.Spec.InsecureSkipTLSVerify = nil, true
-	must[*apiregistrationv1.APIService](t)(apiServices.Create(t.Context(), insecure, createOptions))
-	eventually(t, "the extension to serve metrics.k8s.io", func() error { _, err := list(rest.ImpersonationConfig{}, own); return err })
+	must.Get(apiServices.Create(t.Context(), insecure, createOptions))(t)
+	must.EventuallySucceed(t, time.Minute, "the extension to serve metrics.k8s.io", func() error { _, err := list(rest.ImpersonationConfig{}, own); return err })
 	if err := apiServices.Delete(t.Context(), insecure.Name, metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -259,7 +247,7 @@ func TestRequestsAreProxiedToAnExtensionServer(t *testing.T) {
 	}
 
 	e.http.Close()
-	eventually(t, "an error that names the service", func() error {
+	must.EventuallySucceed(t, time.Minute, "an error that names the service", func() error {
 		if _, err := list(jane, flunders); !apierrors.IsServiceUnavailable(err) || !strings.Contains(err.Error(), "the service flunders in namespace default, which is not available: ") {
 			return fmt.Errorf("with the server gone: %w", err)
 		}
@@ -268,7 +256,7 @@ func TestRequestsAreProxiedToAnExtensionServer(t *testing.T) {
 	if err := apiServices.Delete(t.Context(), "v1alpha1.wardle.example.com", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the removal of the extension's API", func() error {
+	must.EventuallySucceed(t, time.Minute, "the removal of the extension's API", func() error {
 		if _, err := list(jane, flunders); !apierrors.IsNotFound(err) {
 			return fmt.Errorf("a list: %w", err)
 		}
@@ -283,8 +271,8 @@ func TestRequestsAreProxiedToAnExtensionServer(t *testing.T) {
 func TestEachVersionHasItsAPIService(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
 	applyCRD(t, s, crontabs)
-	apiServices := must[*clientset.Clientset](t)(clientset.NewForConfig(s.Config())).ApiregistrationV1().APIServices()
-	eventually(t, "an APIService for each version", func() error {
+	apiServices := must.Get(clientset.NewForConfig(s.Config()))(t).ApiregistrationV1().APIServices()
+	must.EventuallySucceed(t, time.Minute, "an APIService for each version", func() error {
 		groups, err := s.Client("").Discovery().ServerGroups()
 		if err != nil {
 			return err
@@ -314,7 +302,7 @@ func TestEachVersionHasItsAPIService(t *testing.T) {
 	if out, failed := kubectl(t, s, "", "delete", "crd", "crontabs.stable.example.com"); failed {
 		t.Fatal(out)
 	}
-	eventually(t, "the deletion of the CRD's APIService", func() error {
+	must.EventuallySucceed(t, time.Minute, "the deletion of the CRD's APIService", func() error {
 		if _, err := apiServices.Get(t.Context(), "v1.stable.example.com", metav1.GetOptions{}); !apierrors.IsNotFound(err) {
 			return fmt.Errorf("the APIService of crontabs: %w", err)
 		}
@@ -327,13 +315,13 @@ func TestEachVersionHasItsAPIService(t *testing.T) {
 func TestTheFrontProxyFollowsACARotation(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
 	e := startExtension(t, s)
-	apiServices := must[*clientset.Clientset](t)(clientset.NewForConfig(s.Config())).ApiregistrationV1().APIServices()
-	must[*apiregistrationv1.APIService](t)(apiServices.Create(t.Context(), e.apiService(flunders.GroupVersion()), createOptions))
-	client := must[*dynamic.DynamicClient](t)(dynamic.NewForConfig(s.Config())).Resource(flunders).Namespace("default")
+	apiServices := must.Get(clientset.NewForConfig(s.Config()))(t).ApiregistrationV1().APIServices()
+	must.Get(apiServices.Create(t.Context(), e.apiService(flunders.GroupVersion()), createOptions))(t)
+	client := must.Get(dynamic.NewForConfig(s.Config()))(t).Resource(flunders).Namespace("default")
 	listsWith := func(ca *pki.CA) {
 		t.Helper()
-		want := must[[]*x509.Certificate](t)(cert.ParseCertsPEM(must[[]byte](t)(ca.FrontProxy())))[0]
-		eventually(t, "a list through the front proxy", func() error {
+		want := must.Get(cert.ParseCertsPEM(must.Get(ca.FrontProxy())(t)))(t)[0]
+		must.EventuallySucceed(t, time.Minute, "a list through the front proxy", func() error {
 			if _, err := client.List(t.Context(), metav1.ListOptions{}); err != nil {
 				return err
 			}
@@ -341,7 +329,7 @@ func TestTheFrontProxyFollowsACARotation(t *testing.T) {
 		})
 	}
 	listsWith(s.CA)
-	next := must[*pki.CA](t)(pki.NewCA("next", time.Now()))
+	next := must.Get(pki.NewCA("next", time.Now()))(t)
 	s.ReplaceCA(next)
 	listsWith(next)
 }

@@ -12,6 +12,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // managers returns an object's field managers as "manager operation subresource".
@@ -38,16 +40,16 @@ func TestServerSideApply(t *testing.T) {
 	if got, err := apply("one", first, metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}}); err != nil || got.UID == "" || s.Journal.Hub().Seq() != before {
 		t.Errorf("a dry run: %v, %d changes", err, s.Journal.Hub().Seq()-before)
 	}
-	created := must[*corev1.Pod](t)(apply("one", first, metav1.PatchOptions{}))
+	created := must.Get(apply("one", first, metav1.PatchOptions{}))(t)
 	if got := managers(created); !slices.Equal(got, []string{"one Apply"}) {
 		t.Errorf("the managers are %v, want [one Apply]", got)
 	}
-	if again := must[*corev1.Pod](t)(apply("one", first, metav1.PatchOptions{})); again.ResourceVersion != created.ResourceVersion {
+	if again := must.Get(apply("one", first, metav1.PatchOptions{}))(t); again.ResourceVersion != created.ResourceVersion {
 		t.Error("repeating an apply changed the resourceVersion")
 	}
 
 	// A second manager applies a different field, and then conflicting ones.
-	must[*corev1.Pod](t)(apply("two", `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web","annotations":{"note":"two"}}}`, metav1.PatchOptions{}))
+	must.Get(apply("two", `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web","annotations":{"note":"two"}}}`, metav1.PatchOptions{}))(t)
 	_, err := apply("two", `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web","labels":{"tier":"back"}},"spec":{"containers":[{"name":"a","image":"redis"}]}}`, metav1.PatchOptions{})
 	var fields []string
 	if status, ok := err.(apierrors.APIStatus); ok && apierrors.IsConflict(err) {
@@ -62,7 +64,7 @@ func TestServerSideApply(t *testing.T) {
 	if !slices.Equal(fields, []string{".metadata.labels.tier", `.spec.containers[name="a"].image`}) {
 		t.Errorf("conflicts in %v, want the label tier and the image: %v", fields, err)
 	}
-	forced := must[*corev1.Pod](t)(apply("two", `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web","labels":{"tier":"back"}},"spec":{"containers":[{"name":"a","image":"redis"}]}}`, metav1.PatchOptions{Force: &yes}))
+	forced := must.Get(apply("two", `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web","labels":{"tier":"back"}},"spec":{"containers":[{"name":"a","image":"redis"}]}}`, metav1.PatchOptions{Force: &yes}))(t)
 	// The annotation note is gone, because its only manager, two, has now omitted it.
 	if forced.Spec.Containers[0].Image != "redis" || forced.Labels["tier"] != "back" || forced.Labels["app"] != "web" || forced.Annotations["note"] != "" {
 		t.Errorf("forced to %v %v %v", forced.Labels, forced.Annotations, forced.Spec.Containers[0].Image)
@@ -71,13 +73,13 @@ func TestServerSideApply(t *testing.T) {
 		t.Error("a list that is merged by name was replaced")
 	}
 	// A field is removed when its only manager omits it.
-	reduced := must[*corev1.Pod](t)(apply("one", "apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec: {containers: [{name: a, env: [{name: X, value: '1'}]}]}\n", metav1.PatchOptions{}))
+	reduced := must.Get(apply("one", "apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec: {containers: [{name: a, env: [{name: X, value: '1'}]}]}\n", metav1.PatchOptions{}))(t)
 	if _, ok := reduced.Labels["app"]; ok || reduced.Labels["tier"] != "back" {
 		t.Errorf("labels %v, want app removed and tier kept", reduced.Labels)
 	}
 	// An update also takes ownership.
 	reduced.Labels["tier"] = "middle"
-	must[*corev1.Pod](t)(pods.Update(ctx, reduced, metav1.UpdateOptions{FieldManager: "editor"}))
+	must.Get(pods.Update(ctx, reduced, metav1.UpdateOptions{FieldManager: "editor"}))(t)
 	if _, err := apply("two", `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web","labels":{"tier":"back"}},"spec":{"containers":[{"name":"a","image":"redis"}]}}`, metav1.PatchOptions{}); !apierrors.IsConflict(err) || !strings.Contains(err.Error(), `conflict with "editor"`) {
 		t.Errorf("against an update: %v", err)
 	}
@@ -106,19 +108,19 @@ func TestServerSideApply(t *testing.T) {
 
 	// The status and scale subresources are applied separately.
 	status := `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web"},"status":{"message":"hello"}}`
-	withStatus := must[*corev1.Pod](t)(pods.Patch(ctx, "web", types.ApplyPatchType, []byte(status), metav1.PatchOptions{FieldManager: "agent", Force: &yes}, "status"))
+	withStatus := must.Get(pods.Patch(ctx, "web", types.ApplyPatchType, []byte(status), metav1.PatchOptions{FieldManager: "agent", Force: &yes}, "status"))(t)
 	if withStatus.Status.Message != "hello" || !slices.Contains(managers(withStatus), "agent Apply status") {
 		t.Errorf("status %q, managed by %v", withStatus.Status.Message, managers(withStatus))
 	}
 	controllers := s.Client("").CoreV1().ReplicationControllers("default")
-	must[*corev1.ReplicationController](t)(controllers.Create(ctx, controller("rc"), createOptions))
+	must.Get(controllers.Create(ctx, controller("rc"), createOptions))(t)
 	for kind, body := range map[types.PatchType]string{
 		types.ApplyPatchType:          `{"apiVersion":"autoscaling/v1","kind":"Scale","metadata":{"name":"rc"},"spec":{"replicas":7}}`,
 		types.MergePatchType:          `{"spec":{"replicas":7}}`,
 		types.JSONPatchType:           `[{"op":"replace","path":"/spec/replicas","value":7}]`,
 		types.StrategicMergePatchType: `{"spec":{"replicas":7}}`,
 	} {
-		must[*corev1.ReplicationController](t)(controllers.Patch(ctx, "rc", types.MergePatchType, []byte(`{"spec":{"replicas":2}}`), metav1.PatchOptions{}))
+		must.Get(controllers.Patch(ctx, "rc", types.MergePatchType, []byte(`{"spec":{"replicas":2}}`), metav1.PatchOptions{}))(t)
 		query := "?fieldManager=scaler"
 		if kind == types.ApplyPatchType {
 			query += "&force=true"
@@ -132,7 +134,7 @@ func TestServerSideApply(t *testing.T) {
 		if err := json.Unmarshal([]byte(text), &scale); err != nil || resp.StatusCode != http.StatusOK || scale.Kind != "Scale" || scale.Spec.Replicas != 7 {
 			t.Errorf("scale by %s: %d %s", kind, resp.StatusCode, text)
 		}
-		rc := must[*corev1.ReplicationController](t)(controllers.Get(ctx, "rc", metav1.GetOptions{}))
+		rc := must.Get(controllers.Get(ctx, "rc", metav1.GetOptions{}))(t)
 		if *rc.Spec.Replicas != 7 || kind == types.ApplyPatchType && !slices.Contains(managers(rc), "scaler Apply scale") {
 			t.Errorf("scaled by %s to %d, managed by %v", kind, *rc.Spec.Replicas, managers(rc))
 		}
@@ -175,7 +177,7 @@ func TestInvalidPatchesAreRejected(t *testing.T) {
 			t.Errorf("%s: unexpected response %d %.300s", name, resp.StatusCode, text)
 		}
 	}
-	if got := must[*corev1.ConfigMap](t)(s.Client("").CoreV1().ConfigMaps("default").Get(t.Context(), "a", metav1.GetOptions{})); got.Data["a"] != "1" || len(got.Data) != 1 {
+	if got := must.Get(s.Client("").CoreV1().ConfigMaps("default").Get(t.Context(), "a", metav1.GetOptions{}))(t); got.Data["a"] != "1" || len(got.Data) != 1 {
 		t.Errorf("a rejected patch changed the data to %v", got.Data)
 	}
 }

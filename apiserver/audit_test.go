@@ -17,6 +17,7 @@ import (
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	"github.com/troupe-sh/troupe/apiserver/auditlog"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -37,8 +38,8 @@ func TestTheAuditLogRecordsRequestsWithoutSecrets(t *testing.T) {
 	ctx, client := t.Context(), s.Client("application/json")
 	const value = "the-planted-value"
 	secret := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "s", Namespace: "default"}, StringData: map[string]string{"k": value}}
-	must[*corev1.ConfigMap](t)(client.CoreV1().ConfigMaps("default").Create(ctx, configMap("by-rest"), createOptions))
-	must[*corev1.Secret](t)(client.CoreV1().Secrets("default").Create(ctx, secret, createOptions))
+	must.Get(client.CoreV1().ConfigMaps("default").Create(ctx, configMap("by-rest"), createOptions))(t)
+	must.Get(client.CoreV1().Secrets("default").Create(ctx, secret, createOptions))(t)
 	patch := fmt.Appendf(nil, `{"stringData":{"k":%q},"type":"other"}`, value)
 	if _, err := client.CoreV1().Secrets("default").Patch(ctx, "s", types.MergePatchType, patch, metav1.PatchOptions{}); err == nil {
 		t.Error("the type of a secret was changed")
@@ -47,11 +48,11 @@ func TestTheAuditLogRecordsRequestsWithoutSecrets(t *testing.T) {
 	if _, err := client.CoreV1().Secrets("default").Patch(ctx, "s", types.MergePatchType, patch, metav1.PatchOptions{}); err == nil || !strings.Contains(err.Error(), value) {
 		t.Errorf("got %v, want an error that quotes the value", err)
 	}
-	must[*corev1.SecretList](t)(client.CoreV1().Secrets("").List(ctx, metav1.ListOptions{}))
+	must.Get(client.CoreV1().Secrets("").List(ctx, metav1.ListOptions{}))(t)
 
-	grpcClient := must[*sdk.Client](t)(sdk.Dial(s.Socket))
+	grpcClient := must.Get(sdk.Dial(s.Socket))(t)
 	defer grpcClient.Close()
-	must[*corev1.ConfigMap](t)(sdk.For[*corev1.ConfigMap](grpcClient).Create(ctx, configMap("by-grpc"), createOptions))
+	must.Get(sdk.For[*corev1.ConfigMap](grpcClient).Create(ctx, configMap("by-grpc"), createOptions))(t)
 	// Two calls of Troupe's own API fail: no actor (a component of the agent) has that path, and the fake container
 	// runtime knows no such registry.
 	if err := grpcClient.RestartActor(ctx, "control/nobody"); err == nil {
@@ -62,7 +63,7 @@ func TestTheAuditLogRecordsRequestsWithoutSecrets(t *testing.T) {
 	}
 	s.Audit.Close()
 
-	text := must[[]byte](t)(os.ReadFile(path))
+	text := must.Get(os.ReadFile(path))(t)
 	if strings.Contains(string(text), value) || strings.Contains(string(text), "dGhlLXBsYW50ZWQtdmFsdWU") {
 		t.Errorf("the log holds what is secret:\n%s", text)
 	}

@@ -14,8 +14,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
-	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -26,6 +26,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	"github.com/troupe-sh/troupe/apiserver/dashboard"
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // authorizationTable has a row for each resource or path, and a column for each kind of client. A cell has a letter for
@@ -67,7 +68,7 @@ func routesOf(t *testing.T, s *apiservertest.Server) (all []route) {
 	namespaced := sets.New("namespaces") // a role in a namespace covers the Namespace itself
 	for _, r := range routes {
 		path := routeParameter.ReplaceAllString(strings.TrimSuffix(r[1], "{$}"), "default")
-		info := must[*request.RequestInfo](t)(parser.NewRequestInfo(must[*http.Request](t)(http.NewRequest(r[0], path, nil))))
+		info := must.Get(parser.NewRequestInfo(must.Get(http.NewRequest(r[0], path, nil))(t)))(t)
 		row := openAPIPath.ReplaceAllString(versionPath.ReplaceAllString(path, "/apis/*"), "/openapi/v3/*")
 		if info.IsResourceRequest {
 			row = strings.TrimSuffix(schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}.String()+"/"+info.Subresource, "/")
@@ -102,9 +103,9 @@ func (b bearer) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // authorized reports whether c gets past authentication and authorization. Writes are dry runs.
 func authorized(t *testing.T, c *http.Client, method, path string) bool {
-	r := must[*http.Request](t)(http.NewRequestWithContext(t.Context(), method, "http://localhost"+path+"?dryRun=All&seconds=1", nil))
+	r := must.Get(http.NewRequestWithContext(t.Context(), method, "http://localhost"+path+"?dryRun=All&seconds=1", nil))(t)
 	r.Header.Set("Content-Type", "application/json")
-	response := must[*http.Response](t)(c.Transport.RoundTrip(r))
+	response := must.Get(c.Transport.RoundTrip(r))(t)
 	defer response.Body.Close()
 	if !strings.Contains(path, "/watch/") {
 		_, _ = io.Copy(io.Discard, response.Body) // or the handler logs a broken connection
@@ -116,7 +117,7 @@ func authorized(t *testing.T, c *http.Client, method, path string) bool {
 // role. "view" and "edit" have those ClusterRoles in the namespace default. "node" is a worker node without pods, and
 // "admin" is in system:masters.
 func columnClients(t *testing.T, s *apiservertest.Server) (names []string, clients map[string]*http.Client) {
-	token := must[*authenticationv1.TokenRequest](t)(s.Client("").CoreV1().ServiceAccounts("default").CreateToken(t.Context(), "robot", tokenRequestFor(createRobotPod(t, s)), createOptions))
+	token := must.Get(s.Client("").CoreV1().ServiceAccounts("default").CreateToken(t.Context(), "robot", tokenRequestFor(createRobotPod(t, s)), createOptions))(t)
 	s.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", Annotations: map[string]string{pki.MachineAnnotation: "id"}}})
 	h := s.API.Handler(nil)
 	clients = map[string]*http.Client{
@@ -128,12 +129,12 @@ func columnClients(t *testing.T, s *apiservertest.Server) (names []string, clien
 	for _, role := range []string{"view", "edit"} {
 		s.Must(roleBinding("ClusterRole", role, role))
 		clients[role] = clientAs(h, &user.DefaultInfo{Name: role, Groups: []string{user.AllAuthenticated}})
-		eventually(t, "the role is aggregated", func() error {
+		must.EventuallySucceed(t, time.Minute, "the role is aggregated", func() error {
 			_, err := impersonate(t, s, role).CoreV1().Pods("default").List(t.Context(), metav1.ListOptions{})
 			return err
 		})
 	}
-	eventually(t, "edit has its own rules too", func() error {
+	must.EventuallySucceed(t, time.Minute, "edit has its own rules too", func() error {
 		_, err := impersonate(t, s, "edit").CoreV1().Secrets("default").List(t.Context(), metav1.ListOptions{})
 		return err
 	})
@@ -182,7 +183,7 @@ func TestAuthorizationOfEveryRoute(t *testing.T) {
 		got.Insert(row)
 	}
 	want := sets.New[string]()
-	for line := range strings.Lines(string(must[[]byte](t)(os.ReadFile(authorizationTable)))) {
+	for line := range strings.Lines(string(must.Get(os.ReadFile(authorizationTable))(t))) {
 		if line, _, _ = strings.Cut(line, "#"); strings.TrimSpace(line) != "" {
 			want.Insert(strings.Join(strings.Fields(line), " "))
 		}

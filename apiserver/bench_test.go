@@ -13,12 +13,12 @@ import (
 	"testing"
 	"time"
 
-	authenticationv1 "k8s.io/api/authentication/v1"
-	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // The handler alone, without a socket and with the journal (the datastore) in memory, so the result includes no Raft or
@@ -29,7 +29,7 @@ func BenchmarkCreatePod(b *testing.B) {
 	p := pod("")
 	p.Kind, p.APIVersion = "Pod", "v1"
 	p.GenerateName = "bench-"
-	body := must[[]byte](b)(json.Marshal(p))
+	body := must.Get(json.Marshal(p))(b)
 	b.ReportAllocs()
 	for b.Loop() {
 		r := httptest.NewRequest(http.MethodPost, "/api/v1/namespaces/default/pods", bytes.NewReader(body))
@@ -49,12 +49,12 @@ func BenchmarkCreateConfigMap(b *testing.B) {
 		b.Run(client, func(b *testing.B) {
 			s := startAPIServer(b)
 			root := s.Client("")
-			token := must[*authenticationv1.TokenRequest](b)(root.CoreV1().ServiceAccounts("default").CreateToken(b.Context(), "robot", tokenRequestFor(createRobotPod(b, s)), createOptions)).Status.Token
+			token := must.Get(root.CoreV1().ServiceAccounts("default").CreateToken(b.Context(), "robot", tokenRequestFor(createRobotPod(b, s)), createOptions))(b).Status.Token
 			s.Must(&rbacv1.Role{
 				ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "writer"},
 				Rules:      []rbacv1.PolicyRule{{Verbs: []string{"create"}, APIGroups: []string{""}, Resources: []string{"configmaps"}}},
 			})
-			must[*rbacv1.RoleBinding](b)(root.RbacV1().RoleBindings("default").Create(b.Context(), roleBinding("Role", "writer", account), createOptions))
+			must.Get(root.RbacV1().RoleBindings("default").Create(b.Context(), roleBinding("Role", "writer", account), createOptions))(b)
 			h := s.API.Handler(nil)
 			body := []byte(`{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "bench-"}, "data": {"key": "value"}}`)
 			b.ReportAllocs()
@@ -133,8 +133,8 @@ func BenchmarkWatchers1000(b *testing.B) {
 	received := make(chan struct{}, watchers)
 	var all sync.WaitGroup
 	for range watchers {
-		req := must[*http.Request](b)(http.NewRequestWithContext(ctx, http.MethodGet, "http://localhost/api/v1/namespaces/default/pods?watch=1", nil))
-		resp := must[*http.Response](b)(c.Do(req))
+		req := must.Get(http.NewRequestWithContext(ctx, http.MethodGet, "http://localhost/api/v1/namespaces/default/pods?watch=1", nil))(b)
+		resp := must.Get(c.Do(req))(b)
 		all.Go(func() {
 			defer resp.Body.Close()
 			for r := bufio.NewReader(resp.Body); ; received <- struct{}{} {
@@ -150,7 +150,7 @@ func BenchmarkWatchers1000(b *testing.B) {
 	for b.Loop() {
 		turn++
 		patch := fmt.Appendf(nil, `{"metadata":{"labels":{"turn":"%d"}}}`, turn)
-		must[*corev1.Pod](b)(pods.Patch(ctx, "a", types.MergePatchType, patch, metav1.PatchOptions{}))
+		must.Get(pods.Patch(ctx, "a", types.MergePatchType, patch, metav1.PatchOptions{}))(b)
 		at := time.Now()
 		for range watchers {
 			<-received

@@ -15,6 +15,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/kubescheme"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // send (http_test.go) takes headers and a body, defaults to JSON, and returns the response, its text and the decoded
@@ -32,8 +33,8 @@ func TestBodiesOfEveryType(t *testing.T) {
 	if err := json.Unmarshal([]byte(asJSON), &m); err != nil {
 		t.Fatal(err)
 	}
-	asProto := must[[]byte](t)(api.Encode(&m))
-	asCBOR := must[[]byte](t)(runtime.Encode(cbor.NewSerializer(kubescheme.Scheme, kubescheme.Scheme), &m))
+	asProto := must.Get(api.Encode(&m))(t)
+	asCBOR := must.Get(runtime.Encode(cbor.NewSerializer(kubescheme.Scheme, kubescheme.Scheme), &m))(t)
 	for name, q := range map[string]struct {
 		contentType, body string
 		code              int

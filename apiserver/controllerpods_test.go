@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	hooksv1 "k8s.io/api/admissionregistration/v1"
@@ -21,6 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // admissionCase is a namespace's admission setup and a pod that is created there.
@@ -82,7 +84,7 @@ func TestADeploymentsPodIsAdmittedLikeABarePod(t *testing.T) {
 				t.Fatal(err)
 			}
 			var bare string
-			eventually(t, "the rules apply to a bare pod", func() error { // policies and webhooks load asynchronously
+			must.EventuallySucceed(t, time.Minute, "the rules apply to a bare pod", func() error { // policies and webhooks load asynchronously
 				p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{GenerateName: "web-", Labels: template.Labels}, Spec: template.Spec}
 				p, err := controller.CoreV1().Pods(c.name).Create(t.Context(), p, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 				if err != nil {
@@ -95,10 +97,10 @@ func TestADeploymentsPodIsAdmittedLikeABarePod(t *testing.T) {
 				}
 				return nil
 			})
-			must[*appsv1.Deployment](t)(root.AppsV1().Deployments(c.name).Create(t.Context(), &appsv1.Deployment{
+			must.Get(root.AppsV1().Deployments(c.name).Create(t.Context(), &appsv1.Deployment{
 				ObjectMeta: metav1.ObjectMeta{Name: "web"},
 				Spec:       appsv1.DeploymentSpec{Replicas: new(int32(2)), Selector: &metav1.LabelSelector{MatchLabels: template.Labels}, Template: template},
-			}, createOptions))
+			}, createOptions))(t)
 			for _, got := range resultsOfReplicaSet(t, root, c.name, 2) {
 				if diff := cmp.Diff(bare, got); diff != "" {
 					t.Errorf("-bare +Deployment's:\n%s", diff)
@@ -112,16 +114,16 @@ var randomSuffix = regexp.MustCompile(`(web-|kube-api-access-)[a-z0-9-]*`)
 
 // admissionResult returns the parts of p that admission determines.
 func admissionResult(t *testing.T, p *corev1.Pod) string {
-	return randomSuffix.ReplaceAllString(string(must[[]byte](t)(yaml.Marshal(corev1.Pod{
+	return randomSuffix.ReplaceAllString(string(must.Get(yaml.Marshal(corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Annotations: p.Annotations, Generation: p.Generation},
 		Spec:       p.Spec, Status: corev1.PodStatus{Phase: p.Status.Phase, QOSClass: p.Status.QOSClass},
-	}))), "$1")
+	}))(t)), "$1")
 }
 
 // resultsOfReplicaSet waits until the namespace's ReplicaSet has n pods or reports why it has not.
 func resultsOfReplicaSet(t *testing.T, c *kubernetes.Clientset, namespace string, n int) (results []string) {
-	eventually(t, "the ReplicaSet creates pods or fails", func() error {
-		for _, rs := range must[*appsv1.ReplicaSetList](t)(c.AppsV1().ReplicaSets(namespace).List(t.Context(), metav1.ListOptions{})).Items {
+	must.EventuallySucceed(t, time.Minute, "the ReplicaSet creates pods or fails", func() error {
+		for _, rs := range must.Get(c.AppsV1().ReplicaSets(namespace).List(t.Context(), metav1.ListOptions{}))(t).Items {
 			if len(rs.Status.Conditions) > 0 {
 				failure := rs.Status.Conditions[0]
 				results = []string{randomSuffix.ReplaceAllString(strings.TrimPrefix(failure.Message, "Error creating: "), "$1")}
@@ -131,7 +133,7 @@ func resultsOfReplicaSet(t *testing.T, c *kubernetes.Clientset, namespace string
 				return nil
 			}
 		}
-		pods := must[*corev1.PodList](t)(c.CoreV1().Pods(namespace).List(t.Context(), metav1.ListOptions{})).Items
+		pods := must.Get(c.CoreV1().Pods(namespace).List(t.Context(), metav1.ListOptions{}))(t).Items
 		if len(pods) != n {
 			return fmt.Errorf("%d pods", len(pods))
 		}
@@ -160,8 +162,8 @@ func (c admissionCase) install(t *testing.T, s *apiservertest.Server) {
 	}
 	if c.quota != "" {
 		store(&corev1.ResourceQuota{ObjectMeta: meta, Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceRequestsCPU: resource.MustParse(c.quota)}}})
-		eventually(t, "the quota has a status", func() error {
-			if q := must[*corev1.ResourceQuota](t)(s.Client("").CoreV1().ResourceQuotas(c.name).Get(t.Context(), c.name, metav1.GetOptions{})); len(q.Status.Used) == 0 {
+		must.EventuallySucceed(t, time.Minute, "the quota has a status", func() error {
+			if q := must.Get(s.Client("").CoreV1().ResourceQuotas(c.name).Get(t.Context(), c.name, metav1.GetOptions{}))(t); len(q.Status.Used) == 0 {
 				return errors.New("not counted yet")
 			}
 			return nil
@@ -170,7 +172,7 @@ func (c admissionCase) install(t *testing.T, s *apiservertest.Server) {
 	type object = map[string]any
 	create := func(resource string, o object) {
 		o["metadata"] = object{"name": c.name}
-		if code, text := newRequester(t, s.HTTP())(http.MethodPost, "/apis/admissionregistration.k8s.io/v1/"+resource, string(must[[]byte](t)(json.Marshal(o)))); code != http.StatusCreated {
+		if code, text := newRequester(t, s.HTTP())(http.MethodPost, "/apis/admissionregistration.k8s.io/v1/"+resource, string(must.Get(json.Marshal(o))(t))); code != http.StatusCreated {
 			t.Fatalf("create %s: %s", resource, text)
 		}
 	}

@@ -13,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -23,6 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	"github.com/troupe-sh/troupe/apiserver/dashboard"
 	"github.com/troupe-sh/troupe/apiserver/dashboard/sessions"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // signInServer treats a request for an https URL as one on the TLS port, and any other as one on the socket. Without
@@ -100,7 +100,7 @@ func (s signInServer) expectSignedOut(session string) {
 
 // stored returns the Secrets that hold the links and sessions.
 func (s signInServer) stored() []corev1.Secret {
-	return must[*corev1.SecretList](s.t)(s.Client("").CoreV1().Secrets("kube-system").List(s.t.Context(), metav1.ListOptions{FieldSelector: "type=troupe.sh/dashboard-session"})).Items
+	return must.Get(s.Client("").CoreV1().Secrets("kube-system").List(s.t.Context(), metav1.ListOptions{FieldSelector: "type=troupe.sh/dashboard-session"}))(s.t).Items
 }
 
 // Even root's session gives no access to the API. A link is not a session, and only a POST from the same site uses it
@@ -180,7 +180,7 @@ func TestDashboardSessionFollowsItsCredential(t *testing.T) {
 		}
 	}
 	const account = "system:serviceaccount:default:robot"
-	token := "Bearer " + must[*authenticationv1.TokenRequest](t)(admin.CoreV1().ServiceAccounts("default").CreateToken(ctx, "robot", tokenRequestFor(createRobotPod(t, s.Server)), createOptions)).Status.Token
+	token := "Bearer " + must.Get(admin.CoreV1().ServiceAccounts("default").CreateToken(ctx, "robot", tokenRequestFor(createRobotPod(t, s.Server)), createOptions))(t).Status.Token
 	s.expect(s.send("POST", dashboardlink.Path, "", "Authorization", token), 403, "cannot list pods")
 	binding := s.Must(roleBinding("Role", "reader", account))
 	s.Must(roleBinding("Role", "reader", "ann"))
@@ -215,11 +215,11 @@ func TestDashboardSessionFollowsItsCredential(t *testing.T) {
 func TestDashboardShowsTheHistoryOfInvalidText(t *testing.T) {
 	s := startSignInServer(t)
 	maps := s.Client("application/vnd.kubernetes.protobuf").CoreV1().ConfigMaps("default")
-	o := must[*corev1.ConfigMap](t)(maps.Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "text"}, Data: map[string]string{"k": "a"}}, createOptions))
+	o := must.Get(maps.Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "text"}, Data: map[string]string{"k": "a"}}, createOptions))(t)
 	o.Data["k"] = "\xff\u0080"
-	must[*corev1.ConfigMap](t)(maps.Update(t.Context(), o, metav1.UpdateOptions{}))
+	must.Get(maps.Update(t.Context(), o, metav1.UpdateOptions{}))(t)
 	for _, path := range []string{"changes", "object?of=configmaps/default/text"} {
-		eventually(t, "the change is shown", func() error {
+		must.EventuallySucceed(t, time.Minute, "the change is shown", func() error {
 			if page := s.send("GET", "/dashboard/"+path, "").Body.String(); !strings.Contains(page, "data.k") {
 				return fmt.Errorf("%s: %s", path, page)
 			}

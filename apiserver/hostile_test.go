@@ -16,18 +16,18 @@ import (
 	"testing"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // configMap (objects_test.go) has the data {"a": "1"}, and configMapsPath is its collection in the namespace default.
 
 func dial(t testing.TB, s *apiservertest.Server) net.Conn {
 	t.Helper()
-	c := must[net.Conn](t)(net.Dial("unix", s.Socket))
+	c := must.Get(net.Dial("unix", s.Socket))(t)
 	t.Cleanup(func() { _ = c.Close() })
 	return c
 }
@@ -201,7 +201,7 @@ func TestManyConcurrentCreates(t *testing.T) {
 	client := s.Client("").CoreV1().ConfigMaps("default")
 	count := func() (n int) {
 		for o := (metav1.ListOptions{Limit: 500}); ; {
-			list := must[*corev1.ConfigMapList](t)(client.List(t.Context(), o))
+			list := must.Get(client.List(t.Context(), o))(t)
 			n += len(list.Items)
 			if o.Continue = list.Continue; o.Continue == "" {
 				return n

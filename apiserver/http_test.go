@@ -20,6 +20,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // startAPIServer (common_test.go) runs no controllers and no node, and reports Kubernetes 1.36.3. s.Must and s.Change
@@ -28,14 +29,14 @@ import (
 // send sends a request, as JSON by default. It returns the response, its body, and the body as a Status if it is one.
 func send(t testing.TB, c *http.Client, method, path string, header map[string]string, body io.Reader) (*http.Response, string, metav1.Status) {
 	t.Helper()
-	req := must[*http.Request](t)(http.NewRequestWithContext(t.Context(), method, "http://localhost"+path, body))
+	req := must.Get(http.NewRequestWithContext(t.Context(), method, "http://localhost"+path, body))(t)
 	req.Header.Set("Content-Type", "application/json")
 	for k, v := range header {
 		req.Header.Set(k, v)
 	}
-	resp := must[*http.Response](t)(c.Do(req))
+	resp := must.Get(c.Do(req))(t)
 	defer resp.Body.Close()
-	data := must[[]byte](t)(io.ReadAll(resp.Body))
+	data := must.Get(io.ReadAll(resp.Body))(t)
 	var status metav1.Status
 	if strings.Contains(resp.Header.Get("Content-Type"), "json") {
 		_ = json.Unmarshal(data, &status)
@@ -98,7 +99,7 @@ func TestABodyTooLargeIsRefused(t *testing.T) {
 	}
 	big := configMap("a")
 	big.Data["a"] = strings.Repeat("x", 2<<20)
-	data := must[[]byte](t)(json.Marshal(big))
+	data := must.Get(json.Marshal(big))(t)
 	resp, text, _ = send(t, s.HTTP(), http.MethodPost, "/api/v1/namespaces/default/configmaps", nil, bytes.NewReader(data))
 	if resp.StatusCode != http.StatusUnprocessableEntity {
 		t.Errorf("a map over Kubernetes' limit: %d %.200s", resp.StatusCode, text)
@@ -126,7 +127,7 @@ func TestAnIdempotencyKeyDeduplicatesCreates(t *testing.T) {
 			}
 		}
 	}
-	list := must[*corev1.ConfigMapList](t)(s.Client("").CoreV1().ConfigMaps("default").List(t.Context(), metav1.ListOptions{}))
+	list := must.Get(s.Client("").CoreV1().ConfigMaps("default").List(t.Context(), metav1.ListOptions{}))(t)
 	if len(list.Items) != 2 {
 		t.Errorf("there are %d objects, want 2", len(list.Items))
 	}
@@ -173,7 +174,7 @@ func TestAnIdempotencyKeyDeduplicatesDeletes(t *testing.T) {
 		if uid := remove(key); uid != first.GetUID() {
 			t.Errorf("%s: a retry after re-creation returned the UID %q, want the original's", path, uid)
 		}
-		if r, exists := s.Journal.Hub().Get(api.KeyOf(second)); !exists || must[api.Object](t)(r.Object()).GetDeletionTimestamp() != nil {
+		if r, exists := s.Journal.Hub().Get(api.KeyOf(second)); !exists || must.Get(r.Object())(t).GetDeletionTimestamp() != nil {
 			t.Errorf("%s: the repeated request deleted a newer object", path)
 		}
 		s.Change(command.Change{Op: command.Purge, Key: api.KeyOf(second)})
@@ -186,7 +187,7 @@ func TestAnIdempotencyKeyDeduplicatesDeletes(t *testing.T) {
 		if resp, text, _ := send(t, s.HTTP(), http.MethodPost, "/api/v1/namespaces/default/pods/p/eviction", map[string]string{"Idempotency-Key": "e"}, strings.NewReader(body)); resp.StatusCode != http.StatusCreated {
 			t.Errorf("evict: %d %s", resp.StatusCode, text)
 		}
-		if p := must[*corev1.Pod](t)(client.Pods("default").Get(ctx, "p", metav1.GetOptions{})); p.DeletionTimestamp == nil {
+		if p := must.Get(client.Pods("default").Get(ctx, "p", metav1.GetOptions{}))(t); p.DeletionTimestamp == nil {
 			t.Error("the evicted pod is not terminating")
 		}
 	}
@@ -196,7 +197,7 @@ func TestAnIdempotencyKeyDeduplicatesDeletes(t *testing.T) {
 func TestARepeatedCreateSucceedsInATerminatingNamespace(t *testing.T) {
 	s, ctx := startAPIServer(t), t.Context()
 	client := s.Client("").CoreV1()
-	must[*corev1.Namespace](t)(client.Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "ends"}}, createOptions))
+	must.Get(client.Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "ends"}}, createOptions))(t)
 	create := func(key string) (*http.Response, string, string) {
 		t.Helper()
 		resp, text, _ := send(t, s.HTTP(), http.MethodPost, "/api/v1/namespaces/ends/configmaps", map[string]string{"Idempotency-Key": key}, strings.NewReader(`{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"a"}}`))
@@ -274,7 +275,7 @@ func TestStreams(t *testing.T) {
 	c := s.Client("")
 	p := pod("a")
 	p.Spec.Containers = append(p.Spec.Containers, corev1.Container{Name: "side", Image: "busybox"})
-	must[*corev1.Pod](t)(c.CoreV1().Pods("default").Create(t.Context(), p, createOptions))
+	must.Get(c.CoreV1().Pods("default").Create(t.Context(), p, createOptions))(t)
 	base := "/api/v1/namespaces/default/pods/a/"
 	get(t, s.HTTP(), base+"log?container=main", "*/*", http.StatusNoContent)
 	if _, text, status := send(t, s.HTTP(), http.MethodGet, base+"attach?container=main", nil, nil); status.Reason != metav1.StatusReasonBadRequest || status.Message != "pod a does not have a host assigned" {
@@ -314,7 +315,7 @@ func TestPodAndServiceProxy(t *testing.T) {
 	c := s.Client("")
 	p := pod("a")
 	p.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: 8080}, {Name: "http", ContainerPort: 8088}}
-	must[*corev1.Pod](t)(c.CoreV1().Pods("default").Create(t.Context(), p, createOptions))
+	must.Get(c.CoreV1().Pods("default").Create(t.Context(), p, createOptions))(t)
 	base := "/api/v1/namespaces/default/"
 	if _, text, _ := send(t, s.HTTP(), http.MethodGet, base+"pods/a/proxy/", nil, nil); !strings.Contains(text, "pod a has no IP address to proxy to") {
 		t.Errorf("a pod without an address: %s", text)
@@ -323,9 +324,9 @@ func TestPodAndServiceProxy(t *testing.T) {
 		if _, text, _ := send(t, s.HTTP(), http.MethodGet, base+"pods/a/proxy/", nil, nil); !strings.Contains(text, "pod a has no IP address to proxy to") {
 			t.Errorf("before %s: %s", ip, text)
 		}
-		stored := must[*corev1.Pod](t)(c.CoreV1().Pods("default").Get(t.Context(), "a", metav1.GetOptions{}))
+		stored := must.Get(c.CoreV1().Pods("default").Get(t.Context(), "a", metav1.GetOptions{}))(t)
 		stored.Status.PodIP, stored.Status.PodIPs = ip, []corev1.PodIP{{IP: ip}}
-		must[*corev1.Pod](t)(c.CoreV1().Pods("default").UpdateStatus(t.Context(), stored, metav1.UpdateOptions{}))
+		must.Get(c.CoreV1().Pods("default").UpdateStatus(t.Context(), stored, metav1.UpdateOptions{}))(t)
 	}
 	for name, spec := range map[string]corev1.ServiceSpec{
 		"one":  {ClusterIP: "10.96.0.21", Ports: []corev1.ServicePort{{Name: "web", Port: 80}}},
@@ -333,7 +334,7 @@ func TestPodAndServiceProxy(t *testing.T) {
 		"none": {ClusterIP: corev1.ClusterIPNone, Ports: []corev1.ServicePort{{Name: "web", Port: 80}}},
 		"pods": {ClusterIP: corev1.ClusterIPNone, Ports: []corev1.ServicePort{{Name: "web", Port: 80}}},
 	} {
-		must[*corev1.Service](t)(c.CoreV1().Services("default").Create(t.Context(), &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: spec}, createOptions))
+		must.Get(c.CoreV1().Services("default").Create(t.Context(), &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: spec}, createOptions))(t)
 	}
 	a := &corev1.ObjectReference{Kind: "Pod", Name: "a"}
 	for service, endpoints := range map[string][]discoveryv1.Endpoint{
@@ -344,11 +345,11 @@ func TestPodAndServiceProxy(t *testing.T) {
 			{Addresses: []string{"10.244.0.9"}, TargetRef: &corev1.ObjectReference{Kind: "Pod", Name: "b"}},
 		},
 	} {
-		must[*discoveryv1.EndpointSlice](t)(c.DiscoveryV1().EndpointSlices("default").Create(t.Context(), &discoveryv1.EndpointSlice{
+		must.Get(c.DiscoveryV1().EndpointSlices("default").Create(t.Context(), &discoveryv1.EndpointSlice{
 			ObjectMeta:  metav1.ObjectMeta{Name: service, Labels: map[string]string{discoveryv1.LabelServiceName: service}},
 			AddressType: discoveryv1.AddressTypeIPv4, Endpoints: endpoints,
 			Ports: []discoveryv1.EndpointPort{{Name: new("more"), Port: new(int32(8081))}, {Name: new("web"), Port: new(int32(8082))}},
-		}, createOptions))
+		}, createOptions))(t)
 	}
 	for _, q := range []struct{ method, path, want string }{
 		{http.MethodGet, "pods/a/proxy/", "GET http://10.244.0.7:8080/\n"},
@@ -378,7 +379,7 @@ func TestOneSocketSpeaksHTTP2AndLeavesGRPCToItsHandler(t *testing.T) {
 	s := startAPIServer(t)
 	grpc := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "grpc") })
 	server := s.API.Server(grpc)
-	l := must[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0"))
+	l := must.Get(net.Listen("tcp", "127.0.0.1:0"))(t)
 	go func() { _ = server.Serve(l) }()
 	t.Cleanup(func() { _ = server.Close() })
 	transport := &http.Transport{Protocols: new(http.Protocols), DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {

@@ -19,6 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	"github.com/troupe-sh/troupe/cluster/storage"
 	"github.com/troupe-sh/troupe/internal/loopback"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // A request that repeats an Idempotency-Key skips admission, because it should only return the first result. These
@@ -47,7 +48,7 @@ func expiringKeys(t *testing.T, s *apiservertest.Server) (do requester, expire f
 			return s.Commit(ctx, c)
 		},
 	})
-	server := must[*apiserver.Server](t)(apiserver.New(apiserver.Config{Store: store, Streams: echo{}, Log: slog.New(slog.DiscardHandler)}))
+	server := must.Get(apiserver.New(apiserver.Config{Store: store, Streams: echo{}, Log: slog.New(slog.DiscardHandler)}))(t)
 	return newRequester(t, clientAs(server.Handler(nil), administrator)), func(before func()) { expired.Store(&before) }
 }
 

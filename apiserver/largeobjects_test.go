@@ -18,6 +18,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // A body and a stored object can each have 3 MiB (3145728 bytes), and annotations 256 KiB. big(n) has n times 100 kB.
@@ -26,7 +28,7 @@ func TestTooLarge(t *testing.T) {
 	c := s.HTTP()
 	client := s.Client("").CoreV1()
 	post := func(path string, o any) (int, metav1.Status) {
-		resp, _, status := send(t, c, http.MethodPost, path, nil, bytes.NewReader(must[[]byte](t)(json.Marshal(o))))
+		resp, _, status := send(t, c, http.MethodPost, path, nil, bytes.NewReader(must.Get(json.Marshal(o))(t)))
 		return resp.StatusCode, status
 	}
 	big := func(n int) *corev1.Pod {
@@ -45,12 +47,12 @@ func TestTooLarge(t *testing.T) {
 		t.Errorf("a pod of 2 MB: %d %+v", code, status)
 	}
 	// The patch is below the limit, and the patched pod is above it.
-	more := must[[]byte](t)(json.Marshal(map[string]any{"status": map[string]any{"message": strings.Repeat("y", 2_000_000)}}))
+	more := must.Get(json.Marshal(map[string]any{"status": map[string]any{"message": strings.Repeat("y", 2_000_000)}}))(t)
 	resp, text, status := send(t, c, http.MethodPatch, pods+"/big/status", map[string]string{"Content-Type": "application/merge-patch+json"}, bytes.NewReader(more))
 	if resp.StatusCode != http.StatusRequestEntityTooLarge || !strings.Contains(status.Message, "the limit is 3145728") {
 		t.Errorf("grown over the limit: %d %.300s", resp.StatusCode, text)
 	}
-	if got := must[*corev1.Pod](t)(client.Pods("default").Get(ctx, "big", metav1.GetOptions{})); got.Status.Message != "" {
+	if got := must.Get(client.Pods("default").Get(ctx, "big", metav1.GetOptions{}))(t); got.Status.Message != "" {
 		t.Error("the rejected patch was stored")
 	}
 	annotated := configMap("annotated")
@@ -84,7 +86,7 @@ func TestStalledClientsDoNotBlockWrites(t *testing.T) {
 	}
 	c := s.Client("").CoreV1().ConfigMaps("default")
 	for i := range 20 {
-		small := must[*corev1.ConfigMap](t)(c.Create(t.Context(), configMap(fmt.Sprint("m-", i)), createOptions))
+		small := must.Get(c.Create(t.Context(), configMap(fmt.Sprint("m-", i)), createOptions))(t)
 		if err := c.Delete(t.Context(), small.Name, metav1.DeleteOptions{}); err != nil {
 			t.Fatal(err)
 		}

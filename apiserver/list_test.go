@@ -11,6 +11,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 func TestPaginatedListsAreConsistent(t *testing.T) {
@@ -22,7 +24,7 @@ func TestPaginatedListsAreConsistent(t *testing.T) {
 		for _, ns := range []string{"default", "default-2"} {
 			m := configMap(fmt.Sprintf("m-%d", i))
 			m.Namespace = ns
-			must[*corev1.ConfigMap](t)(c.CoreV1().ConfigMaps(ns).Create(ctx, m, createOptions))
+			must.Get(c.CoreV1().ConfigMaps(ns).Create(ctx, m, createOptions))(t)
 		}
 	}
 	for _, namespace := range []string{"default", ""} {
@@ -34,7 +36,7 @@ func TestPaginatedListsAreConsistent(t *testing.T) {
 			want = 20
 		}
 		for page := 0; ; page++ {
-			list := must[*corev1.ConfigMapList](t)(c.CoreV1().ConfigMaps(namespace).List(ctx, o))
+			list := must.Get(c.CoreV1().ConfigMaps(namespace).List(ctx, o))(t)
 			if version == "" {
 				version = list.ResourceVersion
 			}
@@ -52,7 +54,7 @@ func TestPaginatedListsAreConsistent(t *testing.T) {
 			}
 			o.Continue = list.Continue
 			// Later pages do not show concurrent changes.
-			must[*corev1.ConfigMap](t)(maps.Create(ctx, configMap(fmt.Sprintf("m-%d-late", page)), createOptions))
+			must.Get(maps.Create(ctx, configMap(fmt.Sprintf("m-%d-late", page)), createOptions))(t)
 			if err := maps.Delete(ctx, fmt.Sprintf("m-%d-late", page), metav1.DeleteOptions{}); err != nil {
 				t.Fatal(err)
 			}
@@ -70,28 +72,28 @@ func TestPaginatedListsAreConsistent(t *testing.T) {
 	t.Run("the limit counts only selected objects", func(t *testing.T) {
 		setTierLabel(t, c, "m-7", "x")
 		setTierLabel(t, c, "m-9", "x")
-		list := must[*corev1.ConfigMapList](t)(maps.List(ctx, metav1.ListOptions{LabelSelector: "tier=x", Limit: 1}))
+		list := must.Get(maps.List(ctx, metav1.ListOptions{LabelSelector: "tier=x", Limit: 1}))(t)
 		if len(list.Items) != 1 || list.Items[0].Name != "m-7" || list.Continue == "" || list.RemainingItemCount != nil {
 			t.Errorf("first page %+v, want m-7 with a token and no remaining count", list.ListMeta)
 		}
-		list = must[*corev1.ConfigMapList](t)(maps.List(ctx, metav1.ListOptions{LabelSelector: "tier=x", Limit: 1, Continue: list.Continue}))
+		list = must.Get(maps.List(ctx, metav1.ListOptions{LabelSelector: "tier=x", Limit: 1, Continue: list.Continue}))(t)
 		if len(list.Items) != 1 || list.Items[0].Name != "m-9" || list.Continue != "" {
 			t.Errorf("second page %+v, want m-9 without a token", list)
 		}
 	})
 
 	t.Run("an expired token returns a new one for the remaining objects", func(t *testing.T) {
-		first := must[*corev1.ConfigMapList](t)(maps.List(ctx, metav1.ListOptions{Limit: 4}))
+		first := must.Get(maps.List(ctx, metav1.ListOptions{Limit: 4}))(t)
 		for i := range 64 { // the number of retained snapshots
 			setTierLabel(t, c, "m-0", fmt.Sprint(i))
-			must[*corev1.ConfigMapList](t)(maps.List(ctx, metav1.ListOptions{Limit: 1}))
+			must.Get(maps.List(ctx, metav1.ListOptions{Limit: 1}))(t)
 		}
 		_, err := maps.List(ctx, metav1.ListOptions{Limit: 4, Continue: first.Continue})
 		if !apierrors.IsResourceExpired(err) {
 			t.Fatalf("got %v, want Expired", err)
 		}
 		token := err.(apierrors.APIStatus).Status().Continue
-		rest := must[*corev1.ConfigMapList](t)(maps.List(ctx, metav1.ListOptions{Continue: token}))
+		rest := must.Get(maps.List(ctx, metav1.ListOptions{Continue: token}))(t)
 		if len(rest.Items) != 6 || rest.Items[0].Name != "m-4" {
 			t.Errorf("got %d remaining objects, want 6 from m-4", len(rest.Items))
 		}
@@ -104,8 +106,8 @@ func TestListsOfAVersion(t *testing.T) {
 	s, ctx := startAPIServer(t), t.Context()
 	c := s.Client("")
 	maps := c.CoreV1().ConfigMaps("default")
-	first := must[*corev1.ConfigMap](t)(maps.Create(ctx, configMap("a"), createOptions))
-	must[*corev1.ConfigMap](t)(maps.Create(ctx, configMap("b"), createOptions))
+	first := must.Get(maps.Create(ctx, configMap("a"), createOptions))(t)
+	must.Get(maps.Create(ctx, configMap("b"), createOptions))(t)
 	list := func(o metav1.ListOptions) (int, error) {
 		l, err := maps.List(ctx, o)
 		if err != nil {
@@ -113,7 +115,7 @@ func TestListsOfAVersion(t *testing.T) {
 		}
 		return len(l.Items), nil
 	}
-	now := must[*corev1.ConfigMapList](t)(maps.List(ctx, metav1.ListOptions{})).ResourceVersion
+	now := must.Get(maps.List(ctx, metav1.ListOptions{}))(t).ResourceVersion
 	for _, o := range []metav1.ListOptions{
 		{},
 		{ResourceVersion: "0"},
@@ -138,7 +140,7 @@ func TestListsOfAVersion(t *testing.T) {
 	if _, err := list(metav1.ListOptions{Continue: "x"}); !apierrors.IsBadRequest(err) {
 		t.Errorf("invalid continue token: %v", err)
 	}
-	if got := must[*corev1.ConfigMap](t)(maps.Get(ctx, "a", metav1.GetOptions{ResourceVersion: now})); got.Name != "a" {
+	if got := must.Get(maps.Get(ctx, "a", metav1.GetOptions{ResourceVersion: now}))(t); got.Name != "a" {
 		t.Error("a get with a resourceVersion returned the wrong object")
 	}
 }
@@ -146,11 +148,11 @@ func TestListsOfAVersion(t *testing.T) {
 // get requests a path, checks the status code and returns the body.
 func get(t *testing.T, c *http.Client, path, accept string, code int) string {
 	t.Helper()
-	req := must[*http.Request](t)(http.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost"+path, nil))
+	req := must.Get(http.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost"+path, nil))(t)
 	req.Header.Set("Accept", accept)
-	resp := must[*http.Response](t)(c.Do(req))
+	resp := must.Get(c.Do(req))(t)
 	defer resp.Body.Close()
-	body := string(must[[]byte](t)(io.ReadAll(resp.Body)))
+	body := string(must.Get(io.ReadAll(resp.Body))(t))
 	if resp.StatusCode != code {
 		t.Errorf("%s: unexpected response %s %s", path, resp.Status, body)
 	}
@@ -161,7 +163,7 @@ func get(t *testing.T, c *http.Client, path, accept string, code int) string {
 func TestTables(t *testing.T) {
 	s := startAPIServer(t)
 	c := s.Client("")
-	must[*corev1.Pod](t)(c.CoreV1().Pods("default").Create(t.Context(), pod("a"), createOptions))
+	must.Get(c.CoreV1().Pods("default").Create(t.Context(), pod("a"), createOptions))(t)
 	body := get(t, s.HTTP(), "/api/v1/namespaces/default/pods", "application/json;as=Table;v=v1;g=meta.k8s.io", http.StatusOK)
 	var table metav1.Table
 	if err := json.Unmarshal([]byte(body), &table); err != nil {
@@ -200,7 +202,7 @@ func TestPodsAreSelectedByLabels(t *testing.T) {
 		for _, namespace := range []string{"default", ""} {
 			got := ""
 			for o := (metav1.ListOptions{LabelSelector: selector, Limit: 1}); ; {
-				page := must[*corev1.PodList](t)(s.Client("").CoreV1().Pods(namespace).List(t.Context(), o))
+				page := must.Get(s.Client("").CoreV1().Pods(namespace).List(t.Context(), o))(t)
 				for _, p := range page.Items {
 					got += p.Name
 				}

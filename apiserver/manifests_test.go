@@ -19,6 +19,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/manifests"
 )
 
@@ -103,7 +104,7 @@ func checkResultsTable(t *testing.T, heading, name string, all []verdict) {
 func deleteApplied(t *testing.T, s *apiservertest.Server) {
 	t.Helper()
 	c, apps := s.Client("").CoreV1(), s.Client("").AppsV1()
-	for _, n := range must[*corev1.NamespaceList](t)(c.Namespaces().List(t.Context(), metav1.ListOptions{})).Items {
+	for _, n := range must.Get(c.Namespaces().List(t.Context(), metav1.ListOptions{}))(t).Items {
 		namespace := n.Name
 		for _, all := range []interface {
 			DeleteCollection(context.Context, metav1.DeleteOptions, metav1.ListOptions) error
@@ -112,7 +113,7 @@ func deleteApplied(t *testing.T, s *apiservertest.Server) {
 				t.Fatal(err)
 			}
 		}
-		for _, one := range must[*corev1.ServiceList](t)(c.Services(namespace).List(t.Context(), metav1.ListOptions{})).Items {
+		for _, one := range must.Get(c.Services(namespace).List(t.Context(), metav1.ListOptions{}))(t).Items {
 			if err := c.Services(namespace).Delete(t.Context(), one.Name, metav1.DeleteOptions{}); err != nil {
 				t.Fatal(err)
 			}

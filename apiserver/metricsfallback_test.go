@@ -13,6 +13,7 @@ import (
 	"k8s.io/kube-aggregator/pkg/client/clientset_generated/clientset"
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/internal/must"
 	words "github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -50,13 +51,13 @@ func testMetricsFallback(t *testing.T, gv schema.GroupVersion) {
 
 	// The extension (aggregation_test.go) serves any group version, with the one resource flunders.
 	e := startExtension(t, s)
-	apiServices := must[*clientset.Clientset](t)(clientset.NewForConfig(s.Config())).ApiregistrationV1().APIServices()
+	apiServices := must.Get(clientset.NewForConfig(s.Config()))(t).ApiregistrationV1().APIServices()
 	if _, err := apiServices.Create(t.Context(), e.apiService(gv), createOptions); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the extension serves the metrics", func() error { return nodes("FlunderList") })
-	eventually(t, "discovery has the extension's resources", func() error { return discovers("flunders") })
-	eventually(t, "clients prefer the extension's version", func() error {
+	must.EventuallySucceed(t, time.Minute, "the extension serves the metrics", func() error { return nodes("FlunderList") })
+	must.EventuallySucceed(t, time.Minute, "discovery has the extension's resources", func() error { return discovers("flunders") })
+	must.EventuallySucceed(t, time.Minute, "clients prefer the extension's version", func() error {
 		var group metav1.APIGroup
 		err := discovery.RESTClient().Get().AbsPath("/apis", gv.Group).Do(t.Context()).Into(&group)
 		if err != nil || group.PreferredVersion.Version != gv.Version {
@@ -80,7 +81,7 @@ func testMetricsFallback(t *testing.T, gv schema.GroupVersion) {
 	if out, failed := kubectl(t, s, "", "wait", "--for=condition=Available=False", "--timeout=60s", "apiservice/"+broken.Name); failed {
 		t.Fatal(out)
 	}
-	eventually(t, "discovery has the built-in resources", func() error { return discovers("nodes") })
+	must.EventuallySucceed(t, time.Minute, "discovery has the built-in resources", func() error { return discovers("nodes") })
 	if err := nodes(`"memory":"1Gi"`); err != nil {
 		t.Errorf("while the APIService is unavailable: %v", err)
 	}

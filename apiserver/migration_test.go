@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 const (
@@ -52,7 +54,7 @@ func TestStorageVersionMigration(t *testing.T) {
 	}
 	await := func(args, want string) {
 		t.Helper()
-		eventually(t, "kubectl "+args, func() error {
+		must.EventuallySucceed(t, time.Minute, "kubectl "+args, func() error {
 			if out, _ := kubectl(t, s, "", strings.Fields(args)...); !strings.Contains(out, want) {
 				return fmt.Errorf("got %s, want %s", out, want)
 			}
@@ -69,7 +71,7 @@ func TestStorageVersionMigration(t *testing.T) {
 		t.Helper()
 		await("get crd widgets.example.com -o jsonpath={.status.storedVersions}", listed)
 		record, _ := s.Journal.Hub().Get(api.Key{Resource: "widgets.example.com", Namespace: "default", Name: "a"})
-		if got := must[api.Object](t)(record.Object()).GetObjectKind().GroupVersionKind().Version; got != version {
+		if got := must.Get(record.Object())(t).GetObjectKind().GroupVersionKind().Version; got != version {
 			t.Errorf("the widget is stored as %s, want %s", got, version)
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // The maps tell whether a name is valid. A ConfigMap's must be a DNS subdomain, and a Namespace's a DNS label.
@@ -32,7 +34,7 @@ func TestNames(t *testing.T) {
 	}
 	long := configMap("")
 	long.GenerateName = strings.Repeat("g", 100)
-	if created := must[*corev1.ConfigMap](t)(client.ConfigMaps("default").Create(ctx, long, createOptions)); len(created.Name) != 63 || !strings.HasPrefix(created.Name, strings.Repeat("g", 58)) {
+	if created := must.Get(client.ConfigMaps("default").Create(ctx, long, createOptions))(t); len(created.Name) != 63 || !strings.HasPrefix(created.Name, strings.Repeat("g", 58)) {
 		t.Errorf("generated %s, want 58 characters of the prefix and 5 random ones", created.Name)
 	}
 	bad := configMap("")
@@ -50,7 +52,7 @@ func TestNames(t *testing.T) {
 func TestPreconditions(t *testing.T) {
 	s, ctx := startAPIServer(t), t.Context()
 	maps := s.Client("").CoreV1().ConfigMaps("default")
-	created := must[*corev1.ConfigMap](t)(maps.Create(ctx, configMap("a"), createOptions))
+	created := must.Get(maps.Create(ctx, configMap("a"), createOptions))(t)
 	changed := setTierLabel(t, s.Client(""), "a", "x")
 	for name, p := range map[string]*metav1.Preconditions{
 		"an old version":           {ResourceVersion: &created.ResourceVersion},
@@ -73,10 +75,10 @@ func TestPreconditions(t *testing.T) {
 	}
 	stale.UID = ""
 	stale.Data = map[string]string{"without": "a version"}
-	if got := must[*corev1.ConfigMap](t)(maps.Update(ctx, stale, metav1.UpdateOptions{})); got.UID != created.UID || got.Data["without"] == "" || got.CreationTimestamp != created.CreationTimestamp {
+	if got := must.Get(maps.Update(ctx, stale, metav1.UpdateOptions{}))(t); got.UID != created.UID || got.Data["without"] == "" || got.CreationTimestamp != created.CreationTimestamp {
 		t.Errorf("an update without a version: %+v", got)
 	}
-	now := must[*corev1.ConfigMap](t)(maps.Get(ctx, "a", metav1.GetOptions{}))
+	now := must.Get(maps.Get(ctx, "a", metav1.GetOptions{}))(t)
 	if err := maps.Delete(ctx, "a", metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &now.UID, ResourceVersion: &now.ResourceVersion}}); err != nil {
 		t.Errorf("delete with matching preconditions: %v", err)
 	}
@@ -88,8 +90,8 @@ func TestGenerations(t *testing.T) {
 	s, ctx := startAPIServer(t), t.Context()
 	client := s.Client("").CoreV1()
 	patch := types.MergePatchType
-	rc := must[*corev1.ReplicationController](t)(client.ReplicationControllers("default").Create(ctx, controller("web"), createOptions))
-	p := must[*corev1.Pod](t)(client.Pods("default").Create(ctx, pod("p"), createOptions))
+	rc := must.Get(client.ReplicationControllers("default").Create(ctx, controller("web"), createOptions))(t)
+	p := must.Get(client.Pods("default").Create(ctx, pod("p"), createOptions))(t)
 	if rc.Generation != 1 || p.Generation != 1 {
 		t.Errorf("the first generations are %d and %d, want 1", rc.Generation, p.Generation)
 	}
@@ -109,8 +111,8 @@ func TestGenerations(t *testing.T) {
 		if step.sub != "" {
 			sub = []string{step.sub}
 		}
-		p = must[*corev1.Pod](t)(client.Pods("default").Patch(ctx, "p", patch, []byte(step.pod), metav1.PatchOptions{}, sub...))
-		rc = must[*corev1.ReplicationController](t)(client.ReplicationControllers("default").Patch(ctx, "web", patch, []byte(step.rc), metav1.PatchOptions{}, sub...))
+		p = must.Get(client.Pods("default").Patch(ctx, "p", patch, []byte(step.pod), metav1.PatchOptions{}, sub...))(t)
+		rc = must.Get(client.ReplicationControllers("default").Patch(ctx, "web", patch, []byte(step.rc), metav1.PatchOptions{}, sub...))(t)
 		if p.Generation != step.want || rc.Generation != step.want {
 			t.Errorf("after a change of %s: pod %d, controller %d, want %d", step.what, p.Generation, rc.Generation, step.want)
 		}
@@ -118,13 +120,13 @@ func TestGenerations(t *testing.T) {
 	if p.Status.Message != "x" || *p.Spec.ActiveDeadlineSeconds != 5 || rc.Status.Replicas != 1 || *rc.Spec.Replicas != 3 {
 		t.Errorf("spec and status are not apart: %q %d, %d %d", p.Status.Message, *p.Spec.ActiveDeadlineSeconds, rc.Status.Replicas, *rc.Spec.Replicas)
 	}
-	rc = must[*corev1.ReplicationController](t)(client.ReplicationControllers("default").Get(ctx, "web", metav1.GetOptions{}))
+	rc = must.Get(client.ReplicationControllers("default").Get(ctx, "web", metav1.GetOptions{}))(t)
 	rc.Finalizers = []string{"example.com/hold"}
-	must[*corev1.ReplicationController](t)(client.ReplicationControllers("default").Update(ctx, rc, metav1.UpdateOptions{}))
+	must.Get(client.ReplicationControllers("default").Update(ctx, rc, metav1.UpdateOptions{}))(t)
 	if err := client.ReplicationControllers("default").Delete(ctx, "web", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if rc = must[*corev1.ReplicationController](t)(client.ReplicationControllers("default").Get(ctx, "web", metav1.GetOptions{})); rc.Generation != 3 {
+	if rc = must.Get(client.ReplicationControllers("default").Get(ctx, "web", metav1.GetOptions{}))(t); rc.Generation != 3 {
 		t.Errorf("the generation while terminating is %d, want 3", rc.Generation)
 	}
 }
@@ -145,7 +147,7 @@ func TestFieldSelectors(t *testing.T) {
 		"metadata.name=a": 1, "metadata.name!=a": 2, "spec.nodeName=n1": 2, "spec.nodeName=": 1, "spec.nodeName!=n1": 1, "status.phase=Pending": 3,
 		"status.phase!=Running,spec.nodeName=n1": 2, "spec.restartPolicy==Always": 3, "metadata.namespace=default,metadata.name=b": 1, "spec.schedulerName=default-scheduler": 3, "metadata.name=none": 0,
 	} {
-		if got := must[*corev1.PodList](t)(client.Pods("").List(ctx, metav1.ListOptions{FieldSelector: selector})); len(got.Items) != want {
+		if got := must.Get(client.Pods("").List(ctx, metav1.ListOptions{FieldSelector: selector}))(t); len(got.Items) != want {
 			t.Errorf("%s: %d pods, want %d", selector, len(got.Items), want)
 		}
 	}
@@ -185,7 +187,7 @@ func TestCollectionsAreDeletedAsAsked(t *testing.T) {
 	client := s.Client("").CoreV1()
 	maps := client.ConfigMaps("default")
 	left := func() (names []string) {
-		for _, m := range must[*corev1.ConfigMapList](t)(maps.List(ctx, metav1.ListOptions{})).Items {
+		for _, m := range must.Get(maps.List(ctx, metav1.ListOptions{}))(t).Items {
 			names = append(names, m.Name)
 		}
 		return names
@@ -213,7 +215,7 @@ func TestCollectionsAreDeletedAsAsked(t *testing.T) {
 	if err := maps.DeleteCollection(ctx, metav1.DeleteOptions{PropagationPolicy: ptr.To(metav1.DeletePropagationOrphan)}, metav1.ListOptions{}); err != nil {
 		t.Error(err)
 	}
-	for _, m := range must[*corev1.ConfigMapList](t)(maps.List(ctx, metav1.ListOptions{})).Items {
+	for _, m := range must.Get(maps.List(ctx, metav1.ListOptions{}))(t).Items {
 		if m.DeletionTimestamp == nil || m.Finalizers[len(m.Finalizers)-1] != metav1.FinalizerOrphanDependents {
 			t.Errorf("%s: deletionTimestamp %v, finalizers %v; want it terminating with the orphan finalizer", m.Name, m.DeletionTimestamp, m.Finalizers)
 		}

@@ -7,8 +7,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	"github.com/troupe-sh/troupe/cluster/features"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/netproxy/policyset"
 	"github.com/troupe-sh/troupe/runtime/netattach"
 )
@@ -35,7 +36,7 @@ const (
 // attachmentCRD returns the CRD of NetworkAttachmentDefinitions, with the annotation that makes Troupe implement them.
 // Until it is installed, a pod's request for networks causes only a warning.
 func attachmentCRD(t *testing.T) string {
-	return string(must[[]byte](t)(yaml.YAMLToJSON(must[[]byte](t)(os.ReadFile("../deploy/network-attachments.yaml")))))
+	return string(must.Get(yaml.YAMLToJSON(must.Get(os.ReadFile("../deploy/network-attachments.yaml"))(t)))(t))
 }
 
 func networkDefinition(name, config string) string {
@@ -55,10 +56,10 @@ func attachedPod(name, networks string) string {
 func startWithTenant(t *testing.T) (s *apiservertest.Server, expect func(user, method, path, body string, code int, text string) string) {
 	s = apiservertest.StartControl(t, echo{})
 	rbac, do := s.Client("").RbacV1(), newRequester(t, s.HTTP())
-	must[*rbacv1.Role](t)(rbac.Roles("default").Create(t.Context(), &rbacv1.Role{
+	must.Get(rbac.Roles("default").Create(t.Context(), &rbacv1.Role{
 		ObjectMeta: metav1.ObjectMeta{Name: "all"}, Rules: []rbacv1.PolicyRule{{Verbs: []string{"*"}, APIGroups: []string{"*"}, Resources: []string{"*"}}},
-	}, createOptions))
-	must[*rbacv1.RoleBinding](t)(rbac.RoleBindings("default").Create(t.Context(), roleBinding("Role", "all", "tenant"), createOptions))
+	}, createOptions))(t)
+	must.Get(rbac.RoleBindings("default").Create(t.Context(), roleBinding("Role", "all", "tenant"), createOptions))(t)
 	return s, func(user, method, path, body string, code int, text string) (got string) {
 		t.Helper()
 		var header []string
@@ -69,7 +70,7 @@ func startWithTenant(t *testing.T) (s *apiservertest.Server, expect func(user, m
 			header = append(header, "Content-Type", mergePatch)
 		}
 		var gotCode int
-		eventually(t, path+" is served", func() error { // a new CRD is established asynchronously
+		must.EventuallySucceed(t, time.Minute, path+" is served", func() error { // a new CRD is established asynchronously
 			if gotCode, got = do(method, path, body, header...); gotCode == http.StatusNotFound {
 				return errors.New(got)
 			}
@@ -111,8 +112,8 @@ func TestOnlyAdministratorsDefineAndShareNetworks(t *testing.T) {
 	deployment := fmt.Sprintf(`{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": {"selector": {"matchLabels": {"a": "b"}},
 		"template": {"metadata": {"labels": {"a": "b"}, "annotations": {%q: "kube-system/lan"}}, "spec": {"containers": [{"name": "c", "image": "x"}]}}}}`, netattach.Annotation)
 	expect("tenant", post, "/apis/apps/v1/namespaces/default/deployments", deployment, created, "the pods of this template will be rejected")
-	eventually(t, "the ReplicaSet's pod is rejected", func() error {
-		sets := must[*appsv1.ReplicaSetList](t)(s.Client("").AppsV1().ReplicaSets("default").List(t.Context(), metav1.ListOptions{})).Items
+	must.EventuallySucceed(t, time.Minute, "the ReplicaSet's pod is rejected", func() error {
+		sets := must.Get(s.Client("").AppsV1().ReplicaSets("default").List(t.Context(), metav1.ListOptions{}))(t).Items
 		if len(sets) == 0 || !strings.Contains(fmt.Sprint(sets[0].Status.Conditions), networkRejected) {
 			return fmt.Errorf("%d ReplicaSets without that condition", len(sets))
 		}
@@ -156,13 +157,13 @@ func TestANetworkPolicyWarnsOfNodesThatDoNotEnforceIt(t *testing.T) {
 // The file's second document is a ClusterRole that is aggregated to view. ann has view only in the namespace default.
 func TestViewersReadTheDefinitionsOfTheirNamespace(t *testing.T) {
 	s, expect := startWithTenant(t)
-	_, role, _ := strings.Cut(string(must[[]byte](t)(os.ReadFile("../deploy/network-attachments.yaml"))), "\n---\n")
+	_, role, _ := strings.Cut(string(must.Get(os.ReadFile("../deploy/network-attachments.yaml"))(t)), "\n---\n")
 	expect("", http.MethodPost, attachmentCRDs, attachmentCRD(t), http.StatusCreated, "")
-	expect("", http.MethodPost, "/apis/rbac.authorization.k8s.io/v1/clusterroles", string(must[[]byte](t)(yaml.YAMLToJSON([]byte(role)))), http.StatusCreated, "")
+	expect("", http.MethodPost, "/apis/rbac.authorization.k8s.io/v1/clusterroles", string(must.Get(yaml.YAMLToJSON([]byte(role)))(t)), http.StatusCreated, "")
 	expect("", http.MethodPost, tenantNetworks, networkDefinition("own", macvlanConfig), http.StatusCreated, "")
-	must[*rbacv1.RoleBinding](t)(s.Client("").RbacV1().RoleBindings("default").Create(t.Context(), roleBinding("ClusterRole", "view", "ann"), createOptions))
+	must.Get(s.Client("").RbacV1().RoleBindings("default").Create(t.Context(), roleBinding("ClusterRole", "view", "ann"), createOptions))(t)
 	do := newRequester(t, s.HTTP())
-	eventually(t, "the role is aggregated", func() error {
+	must.EventuallySucceed(t, time.Minute, "the role is aggregated", func() error {
 		if code, got := do(http.MethodGet, tenantNetworks, "", "Impersonate-User", "ann"); code != http.StatusOK || !strings.Contains(got, "macvlan") {
 			return errors.New(got)
 		}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // startAPIServer (common_test.go) has only the namespace default. It runs no controllers and no node, so nothing
@@ -50,17 +51,6 @@ func controller(name string) *corev1.ReplicationController {
 
 var createOptions = metav1.CreateOptions{}
 
-// must returns v, or fails the test.
-func must[T any](t testing.TB) func(v T, err error) T {
-	return func(v T, err error) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
-	}
-}
-
 func TestObjectsAreCreatedReadChangedAndDeleted(t *testing.T) {
 	s := startAPIServer(t)
 	for _, contentType := range []string{runtime.ContentTypeJSON, runtime.ContentTypeProtobuf} {
@@ -68,7 +58,7 @@ func TestObjectsAreCreatedReadChangedAndDeleted(t *testing.T) {
 			ctx := t.Context()
 			maps := s.Client(contentType).CoreV1().ConfigMaps("default")
 			name := strings.ReplaceAll(contentType[strings.LastIndex(contentType, "/")+1:], ".", "-")
-			created := must[*corev1.ConfigMap](t)(maps.Create(ctx, configMap(name), createOptions))
+			created := must.Get(maps.Create(ctx, configMap(name), createOptions))(t)
 			if created.UID == "" || created.ResourceVersion == "" || created.CreationTimestamp.IsZero() {
 				t.Errorf("the UID, version or creation time is missing: %+v", created.ObjectMeta)
 			}
@@ -81,18 +71,18 @@ func TestObjectsAreCreatedReadChangedAndDeleted(t *testing.T) {
 				t.Errorf("a create with a version: %v", err)
 			}
 			created.Data["b"] = "2"
-			changed := must[*corev1.ConfigMap](t)(maps.Update(ctx, created, metav1.UpdateOptions{}))
+			changed := must.Get(maps.Update(ctx, created, metav1.UpdateOptions{}))(t)
 			if changed.Data["b"] != "2" || changed.ResourceVersion == created.ResourceVersion || changed.UID != created.UID {
 				t.Errorf("updated to %+v", changed)
 			}
 			if _, err := maps.Update(ctx, created, metav1.UpdateOptions{}); !apierrors.IsConflict(err) || !strings.Contains(err.Error(), "the object has been modified; please apply your changes to the latest version") {
 				t.Errorf("an update of an old version: %v", err)
 			}
-			same := must[*corev1.ConfigMap](t)(maps.Update(ctx, changed, metav1.UpdateOptions{}))
+			same := must.Get(maps.Update(ctx, changed, metav1.UpdateOptions{}))(t)
 			if same.ResourceVersion != changed.ResourceVersion {
 				t.Error("an update that changes nothing made a new version")
 			}
-			got := must[*corev1.ConfigMap](t)(maps.Get(ctx, name, metav1.GetOptions{}))
+			got := must.Get(maps.Get(ctx, name, metav1.GetOptions{}))(t)
 			if got.ResourceVersion != changed.ResourceVersion || got.Data["b"] != "2" {
 				t.Errorf("read %+v, want the updated object", got)
 			}
@@ -105,7 +95,7 @@ func TestObjectsAreCreatedReadChangedAndDeleted(t *testing.T) {
 					t.Errorf("%s: %v", kind, err)
 				}
 			}
-			got = must[*corev1.ConfigMap](t)(maps.Get(ctx, name, metav1.GetOptions{}))
+			got = must.Get(maps.Get(ctx, name, metav1.GetOptions{}))(t)
 			if got.Data["j"] != "1" || got.Data["m"] != "1" || got.Data["s"] != "1" || got.Data["a"] != "" {
 				t.Errorf("patched to %v", got.Data)
 			}
@@ -133,8 +123,8 @@ func TestPodsAreDefaultedAndValidated(t *testing.T) {
 	pods := s.Client("").CoreV1().Pods("default")
 	p := pod("")
 	p.GenerateName = "web-"
-	a := must[*corev1.Pod](t)(pods.Create(ctx, p, createOptions))
-	b := must[*corev1.Pod](t)(pods.Create(ctx, p, createOptions))
+	a := must.Get(pods.Create(ctx, p, createOptions))(t)
+	b := must.Get(pods.Create(ctx, p, createOptions))(t)
 	if !strings.HasPrefix(a.Name, "web-") || a.Name == b.Name || len(a.Name) != len("web-")+5 {
 		t.Errorf("generated names %s, %s", a.Name, b.Name)
 	}
@@ -177,27 +167,27 @@ func TestPodsAreDefaultedAndValidated(t *testing.T) {
 func TestStatusAndSpecAreUpdatedSeparately(t *testing.T) {
 	s, ctx := startAPIServer(t), t.Context()
 	pods := s.Client("").CoreV1().Pods("default")
-	p := must[*corev1.Pod](t)(pods.Create(ctx, pod("a"), createOptions))
+	p := must.Get(pods.Create(ctx, pod("a"), createOptions))(t)
 	p.Status.Phase = corev1.PodRunning
 	p.Labels["x"] = "y"
-	p = must[*corev1.Pod](t)(pods.Update(ctx, p, metav1.UpdateOptions{}))
+	p = must.Get(pods.Update(ctx, p, metav1.UpdateOptions{}))(t)
 	if p.Status.Phase != corev1.PodPending || p.Labels["x"] != "y" {
 		t.Errorf("update: phase %s, labels %v", p.Status.Phase, p.Labels)
 	}
 	p.Status.Phase = corev1.PodRunning
 	p.Spec.Containers[0].Image = "other"
-	p = must[*corev1.Pod](t)(pods.UpdateStatus(ctx, p, metav1.UpdateOptions{}))
+	p = must.Get(pods.UpdateStatus(ctx, p, metav1.UpdateOptions{}))(t)
 	if p.Status.Phase != corev1.PodRunning || p.Spec.Containers[0].Image != "busybox" {
 		t.Errorf("status update: phase %s, image %s", p.Status.Phase, p.Spec.Containers[0].Image)
 	}
 	if err := pods.Bind(ctx, &corev1.Binding{ObjectMeta: metav1.ObjectMeta{Name: "a"}, Target: corev1.ObjectReference{Kind: "Node", Name: "n1"}}, createOptions); err != nil {
 		t.Fatal(err)
 	}
-	p = must[*corev1.Pod](t)(pods.Get(ctx, "a", metav1.GetOptions{}))
+	p = must.Get(pods.Get(ctx, "a", metav1.GetOptions{}))(t)
 	if p.Spec.NodeName != "n1" {
 		t.Errorf("bound to %q, want n1", p.Spec.NodeName)
 	}
-	onNode := must[*corev1.PodList](t)(pods.List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=n1"}))
+	onNode := must.Get(pods.List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=n1"}))(t)
 	if len(onNode.Items) != 1 {
 		t.Errorf("%d pods on the node", len(onNode.Items))
 	}
@@ -209,7 +199,7 @@ func TestStatusAndSpecAreUpdatedSeparately(t *testing.T) {
 func TestScale(t *testing.T) {
 	s, ctx := startAPIServer(t), t.Context()
 	controllers := s.Client("").CoreV1().ReplicationControllers("default")
-	rc := must[*corev1.ReplicationController](t)(controllers.Create(ctx, controller("web"), createOptions))
+	rc := must.Get(controllers.Create(ctx, controller("web"), createOptions))(t)
 	if rc.Generation != 1 || rc.Spec.Selector["app"] != "web" {
 		t.Errorf("wrong defaults in %+v", rc)
 	}
@@ -221,7 +211,7 @@ func TestScale(t *testing.T) {
 	if _, err := controllers.UpdateScale(ctx, "web", scale, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	rc = must[*corev1.ReplicationController](t)(controllers.Get(ctx, "web", metav1.GetOptions{}))
+	rc = must.Get(controllers.Get(ctx, "web", metav1.GetOptions{}))(t)
 	if *rc.Spec.Replicas != 5 || rc.Generation != 2 {
 		t.Errorf("%d replicas, generation %d; want 5 and 2", *rc.Spec.Replicas, rc.Generation)
 	}
@@ -250,7 +240,7 @@ func TestServerSideApplyKnowsWhoOwnsAField(t *testing.T) {
 	if err := apply("two", "2", true); err != nil {
 		t.Error(err)
 	}
-	if got := must[*corev1.ConfigMap](t)(maps.Get(ctx, "a", metav1.GetOptions{})); got.Data["x"] != "2" || len(got.ManagedFields) == 0 {
+	if got := must.Get(maps.Get(ctx, "a", metav1.GetOptions{}))(t); got.Data["x"] != "2" || len(got.ManagedFields) == 0 {
 		t.Errorf("applied %v, managed by %v", got.Data, got.ManagedFields)
 	}
 }
@@ -261,7 +251,7 @@ func TestADryRunWritesNothing(t *testing.T) {
 	maps := client.CoreV1().ConfigMaps("default")
 	dry := []string{metav1.DryRunAll}
 	before := s.Journal.Hub().Seq()
-	if got := must[*corev1.ConfigMap](t)(maps.Create(ctx, configMap("a"), metav1.CreateOptions{DryRun: dry})); got.UID == "" {
+	if got := must.Get(maps.Create(ctx, configMap("a"), metav1.CreateOptions{DryRun: dry}))(t); got.UID == "" {
 		t.Error("a dry run gives no object")
 	}
 	elsewhere := configMap("a")
@@ -273,7 +263,7 @@ func TestADryRunWritesNothing(t *testing.T) {
 		t.Error("a dry run wrote to the journal")
 	}
 	p := pod("waits")
-	created := must[*corev1.Pod](t)(client.CoreV1().Pods("default").Create(ctx, p, createOptions))
+	created := must.Get(client.CoreV1().Pods("default").Create(ctx, p, createOptions))(t)
 	created.Annotations = map[string]string{"a": "1"}
 	created.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse}}
 	s.Change(command.Change{Op: command.Update, Key: api.KeyOf(created), Object: created})
@@ -282,10 +272,10 @@ func TestADryRunWritesNothing(t *testing.T) {
 	}, metav1.CreateOptions{DryRun: dry}); err != nil {
 		t.Error(err)
 	}
-	if got := must[*corev1.Pod](t)(client.CoreV1().Pods("default").Get(ctx, "waits", metav1.GetOptions{})); got.Annotations["a"] != "1" || got.Status.Conditions[0].Status != corev1.ConditionFalse {
+	if got := must.Get(client.CoreV1().Pods("default").Get(ctx, "waits", metav1.GetOptions{}))(t); got.Annotations["a"] != "1" || got.Status.Conditions[0].Status != corev1.ConditionFalse {
 		t.Errorf("a dry run changed what others read: %v %v", got.Annotations, got.Status.Conditions)
 	}
-	kept := must[*corev1.ConfigMap](t)(maps.Create(ctx, configMap("b"), createOptions))
+	kept := must.Get(maps.Create(ctx, configMap("b"), createOptions))(t)
 	if err := maps.Delete(ctx, "b", metav1.DeleteOptions{DryRun: dry}); err != nil {
 		t.Error(err)
 	}
@@ -293,7 +283,7 @@ func TestADryRunWritesNothing(t *testing.T) {
 	if _, err := maps.Update(ctx, kept, metav1.UpdateOptions{DryRun: dry}); err != nil {
 		t.Error(err)
 	}
-	if got := must[*corev1.ConfigMap](t)(maps.Get(ctx, "b", metav1.GetOptions{})); got.Data["a"] != "1" {
+	if got := must.Get(maps.Get(ctx, "b", metav1.GetOptions{}))(t); got.Data["a"] != "1" {
 		t.Error("a dry run changed an object")
 	}
 }
@@ -304,7 +294,7 @@ func TestDeletion(t *testing.T) {
 	pods, maps := client.CoreV1().Pods("default"), client.CoreV1().ConfigMaps("default")
 
 	t.Run("an unscheduled pod is deleted immediately", func(t *testing.T) {
-		must[*corev1.Pod](t)(pods.Create(ctx, pod("unbound"), createOptions))
+		must.Get(pods.Create(ctx, pod("unbound"), createOptions))(t)
 		if err := pods.Delete(ctx, "unbound", metav1.DeleteOptions{}); err != nil {
 			t.Fatal(err)
 		}
@@ -315,7 +305,7 @@ func TestDeletion(t *testing.T) {
 	t.Run("a bound pod gets its grace, which can be shortened", func(t *testing.T) {
 		p := pod("bound")
 		p.Spec.NodeName = "n1"
-		must[*corev1.Pod](t)(pods.Create(ctx, p, createOptions))
+		must.Get(pods.Create(ctx, p, createOptions))(t)
 		for _, grace := range []*int64{nil, ptr.To(int64(60)), ptr.To(int64(5))} {
 			if err := pods.Delete(ctx, "bound", metav1.DeleteOptions{GracePeriodSeconds: grace}); err != nil {
 				t.Fatal(err)
@@ -325,7 +315,7 @@ func TestDeletion(t *testing.T) {
 			if grace != nil && *grace < want {
 				want = *grace
 			}
-			got := must[*corev1.Pod](t)(pods.Get(ctx, "bound", metav1.GetOptions{}))
+			got := must.Get(pods.Get(ctx, "bound", metav1.GetOptions{}))(t)
 			if got.DeletionTimestamp == nil || *got.DeletionGracePeriodSeconds != want {
 				t.Errorf("deletion at %v, grace %v, want %d", got.DeletionTimestamp, got.DeletionGracePeriodSeconds, want)
 			}
@@ -340,11 +330,11 @@ func TestDeletion(t *testing.T) {
 	t.Run("a finalizer keeps an object until it is removed", func(t *testing.T) {
 		m := configMap("kept")
 		m.Finalizers = []string{"example.com/hold"}
-		must[*corev1.ConfigMap](t)(maps.Create(ctx, m, createOptions))
+		must.Get(maps.Create(ctx, m, createOptions))(t)
 		if err := maps.Delete(ctx, "kept", metav1.DeleteOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		got := must[*corev1.ConfigMap](t)(maps.Get(ctx, "kept", metav1.GetOptions{}))
+		got := must.Get(maps.Get(ctx, "kept", metav1.GetOptions{}))(t)
 		if got.DeletionTimestamp == nil {
 			t.Error("no deletionTimestamp")
 		}
@@ -362,11 +352,11 @@ func TestDeletion(t *testing.T) {
 			metav1.DeletePropagationOrphan:     metav1.FinalizerOrphanDependents,
 		} {
 			name := strings.ToLower(string(policy))
-			must[*corev1.ConfigMap](t)(maps.Create(ctx, configMap(name), createOptions))
+			must.Get(maps.Create(ctx, configMap(name), createOptions))(t)
 			if err := maps.Delete(ctx, name, metav1.DeleteOptions{PropagationPolicy: &policy}); err != nil {
 				t.Fatal(err)
 			}
-			got := must[*corev1.ConfigMap](t)(maps.Get(ctx, name, metav1.GetOptions{}))
+			got := must.Get(maps.Get(ctx, name, metav1.GetOptions{}))(t)
 			if got.DeletionTimestamp == nil || len(got.Finalizers) != 1 || got.Finalizers[0] != finalizer {
 				t.Errorf("%s: deletionTimestamp %v, finalizers %v", policy, got.DeletionTimestamp, got.Finalizers)
 			}
@@ -376,12 +366,12 @@ func TestDeletion(t *testing.T) {
 		for i := range 5 {
 			m := configMap(fmt.Sprintf("some-%d", i))
 			m.Labels = map[string]string{"odd": fmt.Sprint(i % 2)}
-			must[*corev1.ConfigMap](t)(maps.Create(ctx, m, createOptions))
+			must.Get(maps.Create(ctx, m, createOptions))(t)
 		}
 		if err := maps.DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{LabelSelector: "odd=1"}); err != nil {
 			t.Fatal(err)
 		}
-		left := must[*corev1.ConfigMapList](t)(maps.List(ctx, metav1.ListOptions{LabelSelector: "odd"}))
+		left := must.Get(maps.List(ctx, metav1.ListOptions{LabelSelector: "odd"}))(t)
 		if len(left.Items) != 3 {
 			t.Errorf("%d ConfigMaps are left, want 3", len(left.Items))
 		}
@@ -400,7 +390,7 @@ func TestNamespaces(t *testing.T) {
 	if err := create("dev"); !apierrors.IsNotFound(err) || err.Error() != `namespaces "dev" not found` {
 		t.Errorf("in a namespace that does not exist: %v", err)
 	}
-	ns := must[*corev1.Namespace](t)(client.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "dev"}}, createOptions))
+	ns := must.Get(client.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "dev"}}, createOptions))(t)
 	if ns.Status.Phase != corev1.NamespaceActive || len(ns.Spec.Finalizers) != 1 || ns.Labels[corev1.LabelMetadataName] != "dev" {
 		t.Errorf("wrong defaults in %+v", ns)
 	}
@@ -410,7 +400,7 @@ func TestNamespaces(t *testing.T) {
 	if err := client.CoreV1().Namespaces().Delete(ctx, "dev", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	ns = must[*corev1.Namespace](t)(client.CoreV1().Namespaces().Get(ctx, "dev", metav1.GetOptions{}))
+	ns = must.Get(client.CoreV1().Namespaces().Get(ctx, "dev", metav1.GetOptions{}))(t)
 	if ns.Status.Phase != corev1.NamespaceTerminating || ns.DeletionTimestamp == nil {
 		t.Errorf("the deleted namespace has %+v, want Terminating", ns.Status)
 	}
@@ -438,7 +428,7 @@ func TestNamespaces(t *testing.T) {
 func TestManyWritersOfOneObjectLoseNothing(t *testing.T) {
 	s, ctx := startAPIServer(t), t.Context()
 	maps := s.Client("").CoreV1().ConfigMaps("default")
-	must[*corev1.ConfigMap](t)(maps.Create(ctx, configMap("shared"), createOptions))
+	must.Get(maps.Create(ctx, configMap("shared"), createOptions))(t)
 	const writers = 20
 	errs := make(chan error, writers)
 	for i := range writers {
@@ -452,7 +442,7 @@ func TestManyWritersOfOneObjectLoseNothing(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	got := must[*corev1.ConfigMap](t)(maps.Get(ctx, "shared", metav1.GetOptions{}))
+	got := must.Get(maps.Get(ctx, "shared", metav1.GetOptions{}))(t)
 	if len(got.Data) != writers+1 {
 		t.Errorf("%d of %d writes are there", len(got.Data)-1, writers)
 	}
@@ -464,7 +454,7 @@ func bind(t testing.TB, s interface {
 }, client kubernetes.Interface, name, node string,
 ) {
 	t.Helper()
-	p := must[*corev1.Pod](t)(client.CoreV1().Pods("default").Get(context.Background(), name, metav1.GetOptions{}))
+	p := must.Get(client.CoreV1().Pods("default").Get(context.Background(), name, metav1.GetOptions{}))(t)
 	p.Spec.NodeName = node
 	s.Change(command.Change{Op: command.Update, Key: api.KeyOf(p), Object: p})
 }
@@ -483,14 +473,14 @@ func TestEviction(t *testing.T) {
 		if err := pods.EvictV1(t.Context(), eviction); err != nil {
 			t.Fatal(err)
 		}
-		if got := must[*corev1.Pod](t)(pods.Get(t.Context(), p.Name, metav1.GetOptions{})); got.DeletionTimestamp != nil {
+		if got := must.Get(pods.Get(t.Context(), p.Name, metav1.GetOptions{}))(t); got.DeletionTimestamp != nil {
 			t.Errorf("%s: a dry run deleted it", p.Name)
 		}
 		eviction.DeleteOptions = nil
 		if err := pods.EvictV1(t.Context(), eviction); err != nil {
 			t.Fatal(err)
 		}
-		got := must[*corev1.Pod](t)(pods.Get(t.Context(), p.Name, metav1.GetOptions{}))
+		got := must.Get(pods.Get(t.Context(), p.Name, metav1.GetOptions{}))(t)
 		if got.DeletionTimestamp == nil || ptr.Deref(got.DeletionGracePeriodSeconds, 0) != 7 {
 			t.Errorf("%s is not being deleted: %+v", p.Name, got.ObjectMeta)
 		}

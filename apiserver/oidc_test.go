@@ -25,6 +25,7 @@ import (
 
 	"github.com/troupe-sh/troupe/apiserver/oidc"
 	"github.com/troupe-sh/troupe/apiserver/tokens"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // identityProvider serves OpenID Connect discovery on loopback and signs ID tokens.
@@ -34,7 +35,7 @@ type identityProvider struct {
 }
 
 func newIdentityProvider(t *testing.T) *identityProvider {
-	p := &identityProvider{key: must[*ecdsa.PrivateKey](t)(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))}
+	p := &identityProvider{key: must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)}
 	p.Server = httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		issuer := "https://" + r.Host
 		_ = json.NewEncoder(w).Encode(map[string]any{
@@ -48,10 +49,10 @@ func newIdentityProvider(t *testing.T) *identityProvider {
 
 // token returns a valid ID token for ann, with overrides applied to its claims.
 func (p *identityProvider) token(t *testing.T, overrides map[string]any) string {
-	signer := must[jose.Signer](t)(jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: p.key}, nil))
-	return must[string](t)(jwt.Signed(signer).Claims(map[string]any{
+	signer := must.Get(jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: p.key}, nil))(t)
+	return must.Get(jwt.Signed(signer).Claims(map[string]any{
 		"iss": p.URL, "aud": "troupe", "sub": "ann", "groups": []string{"dev"}, "mfa": true, "exp": time.Now().Add(time.Hour).Unix(),
-	}).Claims(overrides).CompactSerialize())
+	}).Claims(overrides).CompactSerialize())(t)
 }
 
 func (p *identityProvider) configuration() string {
@@ -91,13 +92,13 @@ func TestUsersLogInByOIDC(t *testing.T) {
 		t.Errorf("without a configuration: %v", err)
 	}
 
-	configure(must[oidc.Config](t)(loadOIDC(t, p.configuration())))
-	eventually(t, "the provider's keys are fetched", func() error { _, err := whoAmI(valid); return err })
-	configure(must[oidc.Config](t)(loadOIDC(t, p.configuration()))) // an unchanged provider is not interrupted
+	configure(must.Get(loadOIDC(t, p.configuration()))(t))
+	must.EventuallySucceed(t, time.Minute, "the provider's keys are fetched", func() error { _, err := whoAmI(valid); return err })
+	configure(must.Get(loadOIDC(t, p.configuration()))(t)) // an unchanged provider is not interrupted
 	if who, err := whoAmI(valid); err != nil || who.Username != "oidc:ann" || !slices.Equal(who.Groups, []string{"oidc:dev", "system:authenticated"}) {
 		t.Errorf("user %+v, %v", who, err)
 	}
-	review := must[*authenticationv1.TokenReview](t)(s.Client("").AuthenticationV1().TokenReviews().Create(t.Context(), &authenticationv1.TokenReview{Spec: authenticationv1.TokenReviewSpec{Token: valid}}, createOptions))
+	review := must.Get(s.Client("").AuthenticationV1().TokenReviews().Create(t.Context(), &authenticationv1.TokenReview{Spec: authenticationv1.TokenReviewSpec{Token: valid}}, createOptions))(t)
 	if review.Status.User.Username != "oidc:ann" {
 		t.Errorf("TokenReview: %+v", review.Status)
 	}

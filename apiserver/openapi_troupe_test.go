@@ -13,19 +13,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api/troupev1"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // withTroupeKinds adds the group troupe.sh to an OpenAPI document. It describes each kind as
 // Kubernetes describes a CRD, without the operations that write.
 func withTroupeKinds(t *testing.T, document []byte, v2 bool) []byte {
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	var all map[string]any
-	must(json.Unmarshal(document, &all))
+	must.Succeed(t, json.Unmarshal(document, &all))
 	for _, k := range troupev1.Kinds {
 		var built any
 		var err error
@@ -34,11 +29,11 @@ func withTroupeKinds(t *testing.T, document []byte, v2 bool) []byte {
 		} else {
 			built, err = builder.BuildOpenAPIV3(crdFor(t, k), "v1", builder.Options{})
 		}
-		must(err)
+		must.Succeed(t, err)
 		data, err := json.Marshal(built)
-		must(err)
+		must.Succeed(t, err)
 		var part map[string]any
-		must(json.Unmarshal(data, &part))
+		must.Succeed(t, json.Unmarshal(data, &part))
 		for _, operations := range part["paths"].(map[string]any) {
 			for _, method := range []string{"post", "put", "patch", "delete"} {
 				delete(operations.(map[string]any), method)
@@ -47,7 +42,7 @@ func withTroupeKinds(t *testing.T, document []byte, v2 bool) []byte {
 		addMissing(all, part)
 	}
 	document, err := json.Marshal(all)
-	must(err)
+	must.Succeed(t, err)
 	return document
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/internal/loopback"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 const podSigner = "example.com/pods"
@@ -31,19 +32,19 @@ var podKey = ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 func requestOfNode(t *testing.T, s *apiservertest.Server, name string) *certificatesv1.PodCertificateRequest {
 	t.Helper()
 	node := s.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{pki.MachineAnnotation: "id"}}})
-	account := must[*corev1.ServiceAccount](t)(s.Client("").CoreV1().ServiceAccounts("default").Create(t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: name}}, createOptions))
-	pod := must[*corev1.Pod](t)(s.Client("").CoreV1().Pods("default").Create(t.Context(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.PodSpec{
+	account := must.Get(s.Client("").CoreV1().ServiceAccounts("default").Create(t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: name}}, createOptions))(t)
+	pod := must.Get(s.Client("").CoreV1().Pods("default").Create(t.Context(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.PodSpec{
 		ServiceAccountName: name, NodeName: name, Containers: []corev1.Container{{Name: "c", Image: "i"}},
 		Volumes: []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{Sources: []corev1.VolumeProjection{
 			{PodCertificate: &corev1.PodCertificateProjection{SignerName: podSigner, KeyType: "ED25519", CredentialBundlePath: "bundle"}},
 		}}}}},
-	}}, createOptions))
+	}}, createOptions))(t)
 	r := &certificatesv1.PodCertificateRequest{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: "req-", OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: name, UID: pod.UID}}},
 		Spec: certificatesv1.PodCertificateRequestSpec{
 			SignerName: podSigner, PodName: name, PodUID: pod.UID, ServiceAccountName: name, ServiceAccountUID: account.UID,
 			NodeName: types.NodeName(name), NodeUID: node.GetUID(),
-			StubPKCS10Request: must[[]byte](t)(x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, podKey)),
+			StubPKCS10Request: must.Get(x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, podKey))(t),
 		},
 	}
 	return r
@@ -53,11 +54,11 @@ func requestOfNode(t *testing.T, s *apiservertest.Server, name string) *certific
 func grantCertificates(t *testing.T, s *apiservertest.Server, verb, resource string, names ...string) {
 	t.Helper()
 	meta, roles := metav1.ObjectMeta{Name: verb + strings.ReplaceAll(resource, "/", "")}, s.Client("").RbacV1()
-	must[*rbacv1.ClusterRole](t)(roles.ClusterRoles().Create(t.Context(), &rbacv1.ClusterRole{ObjectMeta: meta, Rules: []rbacv1.PolicyRule{
+	must.Get(roles.ClusterRoles().Create(t.Context(), &rbacv1.ClusterRole{ObjectMeta: meta, Rules: []rbacv1.PolicyRule{
 		{Verbs: []string{verb}, APIGroups: []string{certificatesv1.GroupName}, Resources: []string{resource}, ResourceNames: names},
-	}}, createOptions))
+	}}, createOptions))(t)
 	binding := roleBinding("ClusterRole", meta.Name, "signer")
-	must[*rbacv1.ClusterRoleBinding](t)(roles.ClusterRoleBindings().Create(t.Context(), &rbacv1.ClusterRoleBinding{ObjectMeta: meta, RoleRef: binding.RoleRef, Subjects: binding.Subjects}, createOptions))
+	must.Get(roles.ClusterRoleBindings().Create(t.Context(), &rbacv1.ClusterRoleBinding{ObjectMeta: meta, RoleRef: binding.RoleRef, Subjects: binding.Subjects}, createOptions))(t)
 }
 
 func TestANodeRequestsCertificatesOnlyForItsOwnPods(t *testing.T) {
@@ -65,10 +66,10 @@ func TestANodeRequestsCertificatesOnlyForItsOwnPods(t *testing.T) {
 	own, other := requestOfNode(t, s, "n2"), requestOfNode(t, s, "n3")
 	// A node's UID as a user is the machine ID in its Node's annotation. The client calls the handlers in-process.
 	who := &user.DefaultInfo{Name: "system:node:n2", UID: "id", Groups: []string{user.NodesGroup, user.AllAuthenticated}}
-	node := must[*kubernetes.Clientset](t)(kubernetes.NewForConfig(loopback.Config(s.API.Handles, who, "test")))
+	node := must.Get(kubernetes.NewForConfig(loopback.Config(s.API.Handles, who, "test")))(t)
 	requests := node.CertificatesV1().PodCertificateRequests("default")
-	created := must[*certificatesv1.PodCertificateRequest](t)(requests.Create(t.Context(), own, createOptions))
-	must[*corev1.ServiceAccount](t)(node.CoreV1().ServiceAccounts("default").Get(t.Context(), "n2", metav1.GetOptions{}))
+	created := must.Get(requests.Create(t.Context(), own, createOptions))(t)
+	must.Get(node.CoreV1().ServiceAccounts("default").Get(t.Context(), "n2", metav1.GetOptions{}))(t)
 
 	forbidden := func(what string, err error) {
 		t.Helper()
@@ -108,9 +109,9 @@ func TestANodeRequestsCertificatesOnlyForItsOwnPods(t *testing.T) {
 func TestOnlyItsSignerDecidesOnAPodCertificateRequest(t *testing.T) {
 	s := startAPIServer(t)
 	root := s.Client("").CertificatesV1().PodCertificateRequests("default")
-	r := must[*certificatesv1.PodCertificateRequest](t)(root.Create(t.Context(), requestOfNode(t, s, "n2"), createOptions))
+	r := must.Get(root.Create(t.Context(), requestOfNode(t, s, "n2"), createOptions))(t)
 	for signer, want := range map[string]int{podSigner: 1, "example.com/other": 0} {
-		found := must[*certificatesv1.PodCertificateRequestList](t)(root.List(t.Context(), metav1.ListOptions{FieldSelector: "spec.signerName=" + signer}))
+		found := must.Get(root.List(t.Context(), metav1.ListOptions{FieldSelector: "spec.signerName=" + signer}))(t)
 		if len(found.Items) != want {
 			t.Errorf("%s has %d requests, want %d", signer, len(found.Items), want)
 		}
@@ -122,12 +123,12 @@ func TestOnlyItsSignerDecidesOnAPodCertificateRequest(t *testing.T) {
 		t.Errorf("without the verb sign: %v", err)
 	}
 	grantCertificates(t, s, "sign", "signers", podSigner)
-	must[*certificatesv1.PodCertificateRequest](t)(requests.UpdateStatus(t.Context(), r, metav1.UpdateOptions{}))
+	must.Get(requests.UpdateStatus(t.Context(), r, metav1.UpdateOptions{}))(t)
 }
 
 func TestOnlyItsSignerAttestsATrustBundle(t *testing.T) {
 	s := startAPIServer(t)
-	ca := must[*x509.Certificate](t)(cert.NewSelfSignedCACert(cert.Config{CommonName: "ca"}, podKey))
+	ca := must.Get(cert.NewSelfSignedCACert(cert.Config{CommonName: "ca"}, podKey))(t)
 	bundle := &certificatesv1.ClusterTrustBundle{
 		ObjectMeta: metav1.ObjectMeta{Name: "example.com:pods:a"},
 		Spec:       certificatesv1.ClusterTrustBundleSpec{SignerName: podSigner, TrustBundle: string(pem.EncodeToMemory(&pem.Block{Type: cert.CertificateBlockType, Bytes: ca.Raw}))},
@@ -138,5 +139,5 @@ func TestOnlyItsSignerAttestsATrustBundle(t *testing.T) {
 		t.Errorf("without the verb attest: %v", err)
 	}
 	grantCertificates(t, s, "attest", "signers", podSigner)
-	must[*certificatesv1.ClusterTrustBundle](t)(bundles.Create(t.Context(), bundle, createOptions))
+	must.Get(bundles.Create(t.Context(), bundle, createOptions))(t)
 }

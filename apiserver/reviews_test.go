@@ -7,6 +7,8 @@ import (
 	authenticationv1 "k8s.io/api/authentication/v1"
 	authorizationv1 "k8s.io/api/authorization/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // A client on the unix socket is root, and has every permission.
@@ -14,19 +16,19 @@ func TestSelfSubjectReviews(t *testing.T) {
 	s := startAPIServer(t)
 	for _, contentType := range []string{runtime.ContentTypeJSON, runtime.ContentTypeProtobuf} {
 		c := s.Client(contentType)
-		me := must[*authenticationv1.SelfSubjectReview](t)(c.AuthenticationV1().SelfSubjectReviews().Create(t.Context(), &authenticationv1.SelfSubjectReview{}, createOptions))
+		me := must.Get(c.AuthenticationV1().SelfSubjectReviews().Create(t.Context(), &authenticationv1.SelfSubjectReview{}, createOptions))(t)
 		if u := me.Status.UserInfo; u.Username != "root" || !slices.Contains(u.Groups, "system:masters") {
 			t.Errorf("got the user %+v, want root in system:masters", u)
 		}
-		access := must[*authorizationv1.SelfSubjectAccessReview](t)(c.AuthorizationV1().SelfSubjectAccessReviews().Create(t.Context(), &authorizationv1.SelfSubjectAccessReview{
+		access := must.Get(c.AuthorizationV1().SelfSubjectAccessReviews().Create(t.Context(), &authorizationv1.SelfSubjectAccessReview{
 			Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &authorizationv1.ResourceAttributes{Verb: "delete", Resource: "nodes"}},
-		}, createOptions))
+		}, createOptions))(t)
 		if !access.Status.Allowed {
 			t.Errorf("got %+v, want permission to delete nodes", access.Status)
 		}
-		rules := must[*authorizationv1.SelfSubjectRulesReview](t)(c.AuthorizationV1().SelfSubjectRulesReviews().Create(t.Context(), &authorizationv1.SelfSubjectRulesReview{
+		rules := must.Get(c.AuthorizationV1().SelfSubjectRulesReviews().Create(t.Context(), &authorizationv1.SelfSubjectRulesReview{
 			Spec: authorizationv1.SelfSubjectRulesReviewSpec{Namespace: "default"},
-		}, createOptions))
+		}, createOptions))(t)
 		if r := rules.Status.ResourceRules; len(r) != 1 || !slices.Contains(r[0].Verbs, "*") {
 			t.Errorf("got %+v, want one rule with all verbs", rules.Status)
 		}

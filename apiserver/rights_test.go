@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // impersonate returns a client that impersonates a user.
@@ -21,7 +22,7 @@ func impersonate(t *testing.T, s *apiservertest.Server, name string, groups ...s
 	t.Helper()
 	c := s.Config()
 	c.Impersonate = rest.ImpersonationConfig{UserName: name, Groups: append(groups, "system:authenticated")}
-	return must[*kubernetes.Clientset](t)(kubernetes.NewForConfig(c))
+	return must.Get(kubernetes.NewForConfig(c))(t)
 }
 
 // roleBinding grants a Role or ClusterRole to a user in the namespace default.
@@ -36,16 +37,16 @@ func roleBinding(kind, role, user string) *rbacv1.RoleBinding {
 func TestRolesGrantPermissions(t *testing.T) {
 	s := apiservertest.StartControl(t, echo{})
 	root := s.Client("")
-	must[*rbacv1.Role](t)(root.RbacV1().Roles("default").Create(t.Context(), &rbacv1.Role{
+	must.Get(root.RbacV1().Roles("default").Create(t.Context(), &rbacv1.Role{
 		ObjectMeta: metav1.ObjectMeta{Name: "reader"},
 		Rules:      []rbacv1.PolicyRule{{Verbs: []string{"get", "list"}, APIGroups: []string{""}, Resources: []string{"configmaps", "pods", "pods/exec"}}},
-	}, createOptions))
-	must[*rbacv1.RoleBinding](t)(root.RbacV1().RoleBindings("default").Create(t.Context(), roleBinding("Role", "reader", "ann"), createOptions))
-	must[*rbacv1.ClusterRoleBinding](t)(root.RbacV1().ClusterRoleBindings().Create(t.Context(), &rbacv1.ClusterRoleBinding{
+	}, createOptions))(t)
+	must.Get(root.RbacV1().RoleBindings("default").Create(t.Context(), roleBinding("Role", "reader", "ann"), createOptions))(t)
+	must.Get(root.RbacV1().ClusterRoleBindings().Create(t.Context(), &rbacv1.ClusterRoleBinding{
 		ObjectMeta: metav1.ObjectMeta{Name: "operators"},
 		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: "cluster-admin"},
 		Subjects:   []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: "operators"}},
-	}, createOptions))
+	}, createOptions))(t)
 	ann, operator, node := impersonate(t, s, "ann"), impersonate(t, s, "bob", "operators"), impersonate(t, s, "system:node:n9", "system:nodes")
 	configMap := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "a"}}
 	for name, q := range map[string]struct {
@@ -107,11 +108,11 @@ func TestRolesGrantPermissions(t *testing.T) {
 		},
 	} {
 		if strings.HasPrefix(name, "a role that has more") {
-			must[*rbacv1.Role](t)(root.RbacV1().Roles("default").Create(t.Context(), &rbacv1.Role{
+			must.Get(root.RbacV1().Roles("default").Create(t.Context(), &rbacv1.Role{
 				ObjectMeta: metav1.ObjectMeta{Name: "makes-roles"},
 				Rules:      []rbacv1.PolicyRule{{Verbs: []string{"create"}, APIGroups: []string{rbacv1.GroupName}, Resources: []string{"roles"}}},
-			}, createOptions))
-			must[*rbacv1.RoleBinding](t)(root.RbacV1().RoleBindings("default").Create(t.Context(), roleBinding("Role", "makes-roles", "maker"), createOptions))
+			}, createOptions))(t)
+			must.Get(root.RbacV1().RoleBindings("default").Create(t.Context(), roleBinding("Role", "makes-roles", "maker"), createOptions))(t)
 		}
 		err := q.do()
 		if q.wantErr == "" && err != nil || q.wantErr != "" && (!apierrors.IsForbidden(err) || !strings.Contains(err.Error(), q.wantErr)) {
@@ -124,25 +125,25 @@ func TestRolesGrantPermissions(t *testing.T) {
 func TestAccessAndRulesReviews(t *testing.T) {
 	s := apiservertest.StartControl(t, echo{})
 	root := s.Client("")
-	must[*rbacv1.RoleBinding](t)(root.RbacV1().RoleBindings("default").Create(t.Context(), roleBinding("ClusterRole", "system:aggregate-to-view", "ann"), createOptions))
+	must.Get(root.RbacV1().RoleBindings("default").Create(t.Context(), roleBinding("ClusterRole", "system:aggregate-to-view", "ann"), createOptions))(t)
 	for verb, allowed := range map[string]bool{"list": true, "delete": false} {
 		attributes := authorizationv1.ResourceAttributes{Verb: verb, Resource: "pods", Namespace: "default"}
-		other := must[*authorizationv1.SubjectAccessReview](t)(root.AuthorizationV1().SubjectAccessReviews().Create(t.Context(), &authorizationv1.SubjectAccessReview{
+		other := must.Get(root.AuthorizationV1().SubjectAccessReviews().Create(t.Context(), &authorizationv1.SubjectAccessReview{
 			Spec: authorizationv1.SubjectAccessReviewSpec{User: "ann", ResourceAttributes: &attributes},
-		}, createOptions))
-		local := must[*authorizationv1.LocalSubjectAccessReview](t)(root.AuthorizationV1().LocalSubjectAccessReviews("default").Create(t.Context(), &authorizationv1.LocalSubjectAccessReview{
+		}, createOptions))(t)
+		local := must.Get(root.AuthorizationV1().LocalSubjectAccessReviews("default").Create(t.Context(), &authorizationv1.LocalSubjectAccessReview{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "default"}, Spec: authorizationv1.SubjectAccessReviewSpec{User: "ann", ResourceAttributes: &attributes},
-		}, createOptions))
-		self := must[*authorizationv1.SelfSubjectAccessReview](t)(impersonate(t, s, "ann").AuthorizationV1().SelfSubjectAccessReviews().Create(t.Context(), &authorizationv1.SelfSubjectAccessReview{
+		}, createOptions))(t)
+		self := must.Get(impersonate(t, s, "ann").AuthorizationV1().SelfSubjectAccessReviews().Create(t.Context(), &authorizationv1.SelfSubjectAccessReview{
 			Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &attributes},
-		}, createOptions))
+		}, createOptions))(t)
 		if other.Status.Allowed != allowed || local.Status.Allowed != allowed || self.Status.Allowed != allowed {
 			t.Errorf("%s: %+v, %+v, %+v; want %v", verb, other.Status, local.Status, self.Status, allowed)
 		}
 	}
-	rules := must[*authorizationv1.SelfSubjectRulesReview](t)(impersonate(t, s, "ann").AuthorizationV1().SelfSubjectRulesReviews().Create(t.Context(), &authorizationv1.SelfSubjectRulesReview{
+	rules := must.Get(impersonate(t, s, "ann").AuthorizationV1().SelfSubjectRulesReviews().Create(t.Context(), &authorizationv1.SelfSubjectRulesReview{
 		Spec: authorizationv1.SelfSubjectRulesReviewSpec{Namespace: "default"},
-	}, createOptions))
+	}, createOptions))(t)
 	if !slices.ContainsFunc(rules.Status.ResourceRules, func(r authorizationv1.ResourceRule) bool { return slices.Contains(r.Resources, "services") }) {
 		t.Errorf("ann's rules lack services: %+v", rules.Status)
 	}

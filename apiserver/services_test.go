@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -17,6 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/utils/ptr"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // The cluster of startAPIServer (common_test.go) has only IPv4: the Service range is 10.96.0.0/16, with 10.96.0.10
@@ -51,7 +52,7 @@ func TestServicesGetAddressesAndPorts(t *testing.T) {
 	services := c.CoreV1().Services("default")
 	create := func(o *corev1.Service) *corev1.Service {
 		t.Helper()
-		return must[*corev1.Service](t)(services.Create(ctx, o, createOptions))
+		return must.Get(services.Create(ctx, o, createOptions))(t)
 	}
 
 	plain := create(service("plain"))
@@ -103,7 +104,7 @@ func TestServicesGetAddressesAndPorts(t *testing.T) {
 func TestInvalidServicesAreRejected(t *testing.T) {
 	s, ctx := startAPIServer(t), t.Context()
 	services := s.Client("").CoreV1().Services("default")
-	before := must[*corev1.Service](t)(services.Create(ctx, service("before", withClusterIP("10.96.7.7"), withNodePort(30001)), createOptions))
+	before := must.Get(services.Create(ctx, service("before", withClusterIP("10.96.7.7"), withNodePort(30001)), createOptions))(t)
 	for want, o := range map[string]*corev1.Service{
 		`spec.clusterIPs: Invalid value: ["10.96.7.7"]: failed to allocate IP 10.96.7.7: provided IP is already allocated`:                                                              service("a", withClusterIP("10.96.7.7")),
 		`spec.clusterIPs: Invalid value: ["10.97.0.1"]: failed to allocate IP 10.97.0.1: the provided IP (10.97.0.1) is not in the valid range. The range of valid IPs is 10.96.0.0/16`: service("a", withClusterIP("10.97.0.1")),
@@ -127,7 +128,7 @@ func TestInvalidServicesAreRejected(t *testing.T) {
 			t.Errorf("got  %v\nwant %s", err, want)
 		}
 	}
-	list := must[*corev1.ServiceList](t)(services.List(ctx, metav1.ListOptions{}))
+	list := must.Get(services.List(ctx, metav1.ListOptions{}))(t)
 	if len(list.Items) != 1 || list.Items[0].ResourceVersion != before.ResourceVersion {
 		t.Errorf("got %d Services, want only the first, unchanged", len(list.Items))
 	}
@@ -136,12 +137,12 @@ func TestInvalidServicesAreRejected(t *testing.T) {
 func TestAServiceKeepsItsAllocationsAndReleasesUnusedOnes(t *testing.T) {
 	s, ctx := startAPIServer(t), t.Context()
 	services := s.Client("").CoreV1().Services("default")
-	created := must[*corev1.Service](t)(services.Create(ctx, service("a", ofType(corev1.ServiceTypeNodePort)), createOptions))
+	created := must.Get(services.Create(ctx, service("a", ofType(corev1.ServiceTypeNodePort)), createOptions))(t)
 	address, port := created.Spec.ClusterIP, created.Spec.Ports[0].NodePort
 
 	// The same manifest again, as replace sends it.
 	again := service("a", ofType(corev1.ServiceTypeNodePort), func(s *corev1.ServiceSpec) { s.Selector["tier"] = "x" })
-	kept := must[*corev1.Service](t)(services.Update(ctx, again, metav1.UpdateOptions{}))
+	kept := must.Get(services.Update(ctx, again, metav1.UpdateOptions{}))(t)
 	if kept.Spec.ClusterIP != address || kept.Spec.Ports[0].NodePort != port || kept.Spec.Selector["tier"] != "x" {
 		t.Errorf("a replace must keep the IP and node port and change the selector: %+v", kept.Spec)
 	}
@@ -152,18 +153,18 @@ func TestAServiceKeepsItsAllocationsAndReleasesUnusedOnes(t *testing.T) {
 
 	patch := func(name, body string) *corev1.Service {
 		t.Helper()
-		return must[*corev1.Service](t)(services.Patch(ctx, name, types.MergePatchType, []byte(body), metav1.PatchOptions{}))
+		return must.Get(services.Patch(ctx, name, types.MergePatchType, []byte(body), metav1.PatchOptions{}))(t)
 	}
 	inner := patch("a", `{"spec":{"type":"ClusterIP"}}`)
 	if inner.Spec.ClusterIP != address || inner.Spec.Ports[0].NodePort != 0 {
 		t.Errorf("as ClusterIP: got %+v, want the same IP and no node port", inner.Spec)
 	}
-	other := must[*corev1.Service](t)(services.Create(ctx, service("b", withNodePort(port)), createOptions)) // free again
+	other := must.Get(services.Create(ctx, service("b", withNodePort(port)), createOptions))(t) // free again
 	name := patch("a", `{"spec":{"type":"ExternalName","externalName":"example.org"}}`)
 	if name.Spec.ClusterIP != "" || name.Spec.ClusterIPs != nil {
 		t.Errorf("as ExternalName: got %+v, want no IP", name.Spec)
 	}
-	must[*corev1.Service](t)(services.Create(ctx, service("c", withClusterIP(address)), createOptions)) // free again
+	must.Get(services.Create(ctx, service("c", withClusterIP(address)), createOptions))(t) // free again
 	back := patch("a", `{"spec":{"type":"NodePort","externalName":null}}`)
 	if back.Spec.ClusterIP == "" || back.Spec.ClusterIP == address || back.Spec.Ports[0].NodePort == 0 || back.Spec.Ports[0].NodePort == port {
 		t.Errorf("as NodePort again: got %+v, want a new IP and node port", back.Spec)
@@ -171,7 +172,7 @@ func TestAServiceKeepsItsAllocationsAndReleasesUnusedOnes(t *testing.T) {
 	if err := services.Delete(ctx, "b", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	taken := must[*corev1.Service](t)(services.Create(ctx, service("d", withClusterIP(other.Spec.ClusterIP), withNodePort(port)), createOptions))
+	taken := must.Get(services.Create(ctx, service("d", withClusterIP(other.Spec.ClusterIP), withNodePort(port)), createOptions))(t)
 	if taken.Spec.ClusterIP != other.Spec.ClusterIP || taken.Spec.Ports[0].NodePort != port {
 		t.Errorf("got %+v, want the deleted Service's IP and node port", taken.Spec)
 	}
@@ -181,11 +182,11 @@ func TestADryRunOfAServiceAllocatesNothing(t *testing.T) {
 	s, ctx := startAPIServer(t), t.Context()
 	services := s.Client("").CoreV1().Services("default")
 	dry := metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
-	shown := must[*corev1.Service](t)(services.Create(ctx, service("a", ofType(corev1.ServiceTypeNodePort)), dry))
+	shown := must.Get(services.Create(ctx, service("a", ofType(corev1.ServiceTypeNodePort)), dry))(t)
 	if !strings.HasPrefix(shown.Spec.ClusterIP, "10.96.") || shown.Spec.Ports[0].NodePort == 0 {
 		t.Errorf("the dry run returned %+v, want an IP and a node port", shown.Spec)
 	}
-	must[*corev1.Service](t)(services.Create(ctx, service("b", withClusterIP(shown.Spec.ClusterIP), withNodePort(30500)), createOptions))
+	must.Get(services.Create(ctx, service("b", withClusterIP(shown.Spec.ClusterIP), withNodePort(30500)), createOptions))(t)
 	for want, o := range map[string]*corev1.Service{
 		"provided IP is already allocated":   service("a", withClusterIP(shown.Spec.ClusterIP)),
 		"provided port is already allocated": service("a", withNodePort(30500)),
@@ -194,7 +195,7 @@ func TestADryRunOfAServiceAllocatesNothing(t *testing.T) {
 			t.Errorf("got %v, want %s", err, want)
 		}
 	}
-	if again := must[*corev1.Service](t)(services.Create(ctx, service("a"), dry)); again.Spec.ClusterIP == shown.Spec.ClusterIP {
+	if again := must.Get(services.Create(ctx, service("a"), dry))(t); again.Spec.ClusterIP == shown.Spec.ClusterIP {
 		t.Errorf("%s is taken and was shown", again.Spec.ClusterIP)
 	}
 }
@@ -255,11 +256,11 @@ func TestConcurrentServicesGetDistinctAllocations(t *testing.T) {
 func TestEndpointsAreDeletedWithTheirService(t *testing.T) {
 	s, ctx := startAPIServer(t), t.Context()
 	c := s.Client("").CoreV1()
-	must[*corev1.Service](t)(c.Services("default").Create(ctx, service("a", func(s *corev1.ServiceSpec) { s.Selector = nil }), createOptions))
-	must[*corev1.Endpoints](t)(c.Endpoints("default").Create(ctx, &corev1.Endpoints{
+	must.Get(c.Services("default").Create(ctx, service("a", func(s *corev1.ServiceSpec) { s.Selector = nil }), createOptions))(t)
+	must.Get(c.Endpoints("default").Create(ctx, &corev1.Endpoints{
 		ObjectMeta: metav1.ObjectMeta{Name: "a"},
 		Subsets:    []corev1.EndpointSubset{{Addresses: []corev1.EndpointAddress{{IP: "10.1.2.3"}}, Ports: []corev1.EndpointPort{{Port: 80}}}},
-	}, createOptions))
+	}, createOptions))(t)
 	if err := c.Services("default").Delete(ctx, "a", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -302,9 +303,9 @@ func TestKindsOfNamedGroups(t *testing.T) {
 	c := s.Client("")
 	checkDeploymentSubresources(t, ctx, c)
 	slices := c.DiscoveryV1().EndpointSlices("default")
-	applied := must[*discoveryv1.EndpointSlice](t)(slices.Patch(ctx, "x", types.ApplyYAMLPatchType, []byte(
+	applied := must.Get(slices.Patch(ctx, "x", types.ApplyYAMLPatchType, []byte(
 		`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: x}, addressType: IPv4, endpoints: [{addresses: [10.1.2.3]}], ports: []}`),
-		metav1.PatchOptions{FieldManager: "me"}))
+		metav1.PatchOptions{FieldManager: "me"}))(t)
 	if len(applied.ManagedFields) != 1 || applied.Generation != 1 {
 		t.Errorf("applied as %+v", applied.ObjectMeta)
 	}
@@ -313,9 +314,9 @@ func TestKindsOfNamedGroups(t *testing.T) {
 func checkDeploymentSubresources(t *testing.T, ctx context.Context, c kubernetes.Interface) {
 	t.Helper()
 	deployments := c.AppsV1().Deployments("default")
-	must[*appsv1.Deployment](t)(deployments.Patch(ctx, "web", types.ApplyYAMLPatchType, []byte(
+	must.Get(deployments.Patch(ctx, "web", types.ApplyYAMLPatchType, []byte(
 		`{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {replicas: 2, selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i}]}}}}`),
-		metav1.PatchOptions{FieldManager: "me"}))
+		metav1.PatchOptions{FieldManager: "me"}))(t)
 	scale, err := deployments.GetScale(ctx, "web", metav1.GetOptions{})
 	if err != nil || scale.Spec.Replicas != 2 || scale.Status.Selector != "a=b" {
 		t.Fatalf("scale %+v: %v", scale, err)
@@ -324,7 +325,7 @@ func checkDeploymentSubresources(t *testing.T, ctx context.Context, c kubernetes
 	if _, err := deployments.UpdateScale(ctx, "web", scale, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	d := must[*appsv1.Deployment](t)(deployments.Patch(ctx, "web", types.MergePatchType, []byte(`{"status":{"replicas":4}}`), metav1.PatchOptions{}, "status"))
+	d := must.Get(deployments.Patch(ctx, "web", types.MergePatchType, []byte(`{"status":{"replicas":4}}`), metav1.PatchOptions{}, "status"))(t)
 	if d.Status.Replicas != 4 || *d.Spec.Replicas != 5 {
 		t.Errorf("%d replicas of %d, want 4 of 5", d.Status.Replicas, *d.Spec.Replicas)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	"github.com/troupe-sh/troupe/internal/loopback"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 const account = "system:serviceaccount:default:robot"
@@ -24,8 +25,8 @@ const account = "system:serviceaccount:default:robot"
 // createRobotPod creates a ServiceAccount and returns its pod on node n1.
 func createRobotPod(t testing.TB, s *apiservertest.Server) *corev1.Pod {
 	t.Helper()
-	must[*corev1.ServiceAccount](t)(s.Client("application/json").CoreV1().ServiceAccounts("default").Create(t.Context(),
-		&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "robot"}}, createOptions))
+	must.Get(s.Client("application/json").CoreV1().ServiceAccounts("default").Create(t.Context(),
+		&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "robot"}}, createOptions))(t)
 	return s.Must(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "p"}, Spec: corev1.PodSpec{
 		ServiceAccountName: "robot", NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "i"}},
 		Volumes: []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{Sources: []corev1.VolumeProjection{
@@ -45,7 +46,7 @@ func tokenClient(t *testing.T, s *apiservertest.Server, token string) *kubernete
 	t.Helper()
 	c := s.Config()
 	c.BearerToken = token
-	return must[*kubernetes.Clientset](t)(kubernetes.NewForConfig(c))
+	return must.Get(kubernetes.NewForConfig(c))(t)
 }
 
 // A client on the unix socket is root only if it sends no token.
@@ -53,10 +54,10 @@ func TestATokenAuthenticatesItsAccountEvenOnTheSocket(t *testing.T) {
 	s := startAPIServer(t)
 	pod := createRobotPod(t, s)
 	root := s.Client("application/json")
-	issued := must[*authenticationv1.TokenRequest](t)(root.CoreV1().ServiceAccounts("default").CreateToken(t.Context(), "robot", tokenRequestFor(pod), createOptions))
+	issued := must.Get(root.CoreV1().ServiceAccounts("default").CreateToken(t.Context(), "robot", tokenRequestFor(pod), createOptions))(t)
 
 	c := tokenClient(t, s, issued.Status.Token)
-	me := must[*authenticationv1.SelfSubjectReview](t)(c.AuthenticationV1().SelfSubjectReviews().Create(t.Context(), &authenticationv1.SelfSubjectReview{}, createOptions))
+	me := must.Get(c.AuthenticationV1().SelfSubjectReviews().Create(t.Context(), &authenticationv1.SelfSubjectReview{}, createOptions))(t)
 	if u := me.Status.UserInfo; u.Username != account || !slices.Contains(u.Groups, "system:serviceaccounts:default") || !slices.Contains(u.Groups, user.AllAuthenticated) || u.Extra["authentication.kubernetes.io/pod-name"][0] != "p" {
 		t.Errorf("unexpected user: %+v", u)
 	}
@@ -65,12 +66,12 @@ func TestATokenAuthenticatesItsAccountEvenOnTheSocket(t *testing.T) {
 	}
 
 	review := &authenticationv1.TokenReview{Spec: authenticationv1.TokenReviewSpec{Token: issued.Status.Token}}
-	reviewed := must[*authenticationv1.TokenReview](t)(root.AuthenticationV1().TokenReviews().Create(t.Context(), review, createOptions))
+	reviewed := must.Get(root.AuthenticationV1().TokenReviews().Create(t.Context(), review, createOptions))(t)
 	if !reviewed.Status.Authenticated || reviewed.Status.User.Username != account {
 		t.Errorf("unexpected TokenReview: %+v", reviewed.Status)
 	}
 	review.Spec.Audiences = []string{"somebody else"}
-	if reviewed = must[*authenticationv1.TokenReview](t)(root.AuthenticationV1().TokenReviews().Create(t.Context(), review, createOptions)); reviewed.Status.Authenticated {
+	if reviewed = must.Get(root.AuthenticationV1().TokenReviews().Create(t.Context(), review, createOptions))(t); reviewed.Status.Authenticated {
 		t.Errorf("the token is valid for another audience: %+v", reviewed.Status)
 	}
 
@@ -103,7 +104,7 @@ func TestANodeGetsTokensOnlyForItsOwnPods(t *testing.T) {
 		{"an audience that the pod does not project", "n1", tokenRequestFor(pod, "vault"), true},
 	} {
 		who := &user.DefaultInfo{Name: "system:node:" + q.node, Groups: []string{user.NodesGroup, user.AllAuthenticated}}
-		c := must[*kubernetes.Clientset](t)(kubernetes.NewForConfig(loopback.Config(s.API.Handles, who, "test")))
+		c := must.Get(kubernetes.NewForConfig(loopback.Config(s.API.Handles, who, "test")))(t)
 		_, err := c.CoreV1().ServiceAccounts("default").CreateToken(t.Context(), "robot", q.request, createOptions)
 		if apierrors.IsForbidden(err) != q.refused || err != nil && !q.refused {
 			t.Errorf("%s: got %v, want refused=%v", q.what, err, q.refused)
@@ -120,7 +121,7 @@ func TestIssuerDiscoveryServesTheTokenKeys(t *testing.T) {
 	}
 	get := func(path string, into any) {
 		t.Helper()
-		resp := must[*http.Response](t)(s.HTTP().Get("http://localhost" + path))
+		resp := must.Get(s.HTTP().Get("http://localhost" + path))(t)
 		defer resp.Body.Close()
 		if err := json.NewDecoder(resp.Body).Decode(into); err != nil || resp.StatusCode != http.StatusOK {
 			t.Fatalf("GET %s: %s, %v", path, resp.Status, err)

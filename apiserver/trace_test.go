@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -35,7 +36,7 @@ func TestAClientsTraceIsContinued(t *testing.T) {
 		"4bf92f3577b34da6a3ce929d0e0e4736": func(id string) error {
 			config := s.Config()
 			config.Wrap(func(next http.RoundTripper) http.RoundTripper { return tracer{next, fmt.Sprintf(header, id)} })
-			_, err := must[*kubernetes.Clientset](t)(kubernetes.NewForConfig(config)).CoreV1().ReplicationControllers("default").Create(t.Context(), controller("rest"), createOptions)
+			_, err := must.Get(kubernetes.NewForConfig(config))(t).CoreV1().ReplicationControllers("default").Create(t.Context(), controller("rest"), createOptions)
 			return err
 		},
 		"4bf92f3577b34da6a3ce929d0e0e4737": func(id string) error {

@@ -11,6 +11,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // Protobuf lists are assembled from the stored bytes, without decoding. The response must be identical to that of
@@ -20,18 +22,18 @@ func TestVerbatimListsMatchKubernetesEncoding(t *testing.T) {
 	for i := range 30 {
 		p := pod(fmt.Sprint("p", i))
 		p.Labels, p.Annotations = map[string]string{"third": fmt.Sprint(i % 3)}, map[string]string{"long": strings.Repeat("x", 1000*i)}
-		must[*corev1.Pod](t)(s.Client("").CoreV1().Pods("default").Create(t.Context(), p, createOptions))
+		must.Get(s.Client("").CoreV1().Pods("default").Create(t.Context(), p, createOptions))(t)
 	}
 	s.Must(service("a"))
 	s.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}})
 	get := func(path, accept string) (head string, body []byte) {
-		r := must[*http.Request](t)(http.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/api/v1/"+path, nil))
+		r := must.Get(http.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/api/v1/"+path, nil))(t)
 		r.Header.Set("Accept", accept)
-		response := must[*http.Response](t)(s.HTTP().Do(r))
+		response := must.Get(s.HTTP().Do(r))(t)
 		defer response.Body.Close()
-		return fmt.Sprint(response.Status, response.Header["Content-Type"], response.Uncompressed), must[[]byte](t)(io.ReadAll(response.Body))
+		return fmt.Sprint(response.Status, response.Header["Content-Type"], response.Uncompressed), must.Get(io.ReadAll(response.Body))(t)
 	}
-	page := must[*corev1.PodList](t)(s.Client("").CoreV1().Pods("").List(t.Context(), metav1.ListOptions{Limit: 7}))
+	page := must.Get(s.Client("").CoreV1().Pods("").List(t.Context(), metav1.ListOptions{Limit: 7}))(t)
 	for _, path := range []string{
 		"pods", "pods?limit=7", "pods?limit=7&continue=" + page.Continue, "pods?labelSelector=third%3D1&limit=4", "pods?labelSelector=none", "pods?labelSelector=%21%21",
 		"namespaces/default/pods?fieldSelector=metadata.name%3Dp3", "namespaces", "nodes", "services", "configmaps",

@@ -21,6 +21,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 const testTimeout = 3 * time.Minute
@@ -78,8 +79,8 @@ func watchConfigMaps(t *testing.T, c kubernetes.Interface, o metav1.ListOptions)
 
 func setTierLabel(t *testing.T, c kubernetes.Interface, name, value string) *corev1.ConfigMap {
 	t.Helper()
-	return must[*corev1.ConfigMap](t)(c.CoreV1().ConfigMaps("default").Patch(t.Context(), name, types.MergePatchType,
-		fmt.Appendf(nil, `{"metadata":{"labels":{"tier":%q}}}`, value), metav1.PatchOptions{}))
+	return must.Get(c.CoreV1().ConfigMaps("default").Patch(t.Context(), name, types.MergePatchType,
+		fmt.Appendf(nil, `{"metadata":{"labels":{"tier":%q}}}`, value), metav1.PatchOptions{}))(t)
 }
 
 func TestAWatchShowsEveryChangeOnceAndInOrder(t *testing.T) {
@@ -88,14 +89,14 @@ func TestAWatchShowsEveryChangeOnceAndInOrder(t *testing.T) {
 		t.Run(contentType, func(t *testing.T) {
 			c := s.Client(contentType)
 			maps := c.CoreV1().ConfigMaps("default")
-			list := must[*corev1.ConfigMapList](t)(maps.List(t.Context(), metav1.ListOptions{}))
+			list := must.Get(maps.List(t.Context(), metav1.ListOptions{}))(t)
 			w := watchConfigMaps(t, c, metav1.ListOptions{ResourceVersion: list.ResourceVersion})
-			all := must[watch.Interface](t)(c.CoreV1().ConfigMaps("").Watch(t.Context(), metav1.ListOptions{ResourceVersion: list.ResourceVersion}))
+			all := must.Get(c.CoreV1().ConfigMaps("").Watch(t.Context(), metav1.ListOptions{ResourceVersion: list.ResourceVersion}))(t)
 			defer all.Stop()
-			must[*corev1.ConfigMap](t)(maps.Create(t.Context(), configMap("a"), createOptions))
-			must[*corev1.Pod](t)(c.CoreV1().Pods("default").Create(t.Context(), pod(contentType[len(contentType)-4:]), createOptions))
+			must.Get(maps.Create(t.Context(), configMap("a"), createOptions))(t)
+			must.Get(c.CoreV1().Pods("default").Create(t.Context(), pod(contentType[len(contentType)-4:]), createOptions))(t)
 			changed := setTierLabel(t, c, "a", "x")
-			must[*corev1.ConfigMap](t)(maps.Create(t.Context(), configMap("b"), createOptions))
+			must.Get(maps.Create(t.Context(), configMap("b"), createOptions))(t)
 			if err := maps.Delete(t.Context(), "a", metav1.DeleteOptions{}); err != nil {
 				t.Fatal(err)
 			}
@@ -127,11 +128,11 @@ func TestAWatchShowsEveryChangeOnceAndInOrder(t *testing.T) {
 func TestLeavingASelectorSendsADeletedEvent(t *testing.T) {
 	s := startAPIServer(t)
 	c := s.Client("")
-	created := must[*corev1.ConfigMap](t)(c.CoreV1().ConfigMaps("default").Create(t.Context(), configMap("a"), createOptions))
+	created := must.Get(c.CoreV1().ConfigMaps("default").Create(t.Context(), configMap("a"), createOptions))(t)
 	w := watchConfigMaps(t, c, metav1.ListOptions{ResourceVersion: created.ResourceVersion, LabelSelector: "tier=web"})
 	setTierLabel(t, c, "a", "db")
 	in := setTierLabel(t, c, "a", "web")
-	must[*corev1.ConfigMap](t)(c.CoreV1().ConfigMaps("default").Patch(t.Context(), "a", types.MergePatchType, []byte(`{"data":{"x":"1"}}`), metav1.PatchOptions{}))
+	must.Get(c.CoreV1().ConfigMaps("default").Patch(t.Context(), "a", types.MergePatchType, []byte(`{"data":{"x":"1"}}`), metav1.PatchOptions{}))(t)
 	out := setTierLabel(t, c, "a", "db")
 	events := expectEvents(t, w, "ADDED a", "MODIFIED a", "DELETED a")
 	if got := events[0].Object.(metav1.Object).GetResourceVersion(); got != in.ResourceVersion {
@@ -143,8 +144,8 @@ func TestLeavingASelectorSendsADeletedEvent(t *testing.T) {
 	}
 
 	pods := c.CoreV1().Pods("default")
-	must[*corev1.Pod](t)(pods.Create(t.Context(), pod("p"), createOptions))
-	onNode := must[watch.Interface](t)(pods.Watch(t.Context(), metav1.ListOptions{FieldSelector: "spec.nodeName=n1"}))
+	must.Get(pods.Create(t.Context(), pod("p"), createOptions))(t)
+	onNode := must.Get(pods.Watch(t.Context(), metav1.ListOptions{FieldSelector: "spec.nodeName=n1"}))(t)
 	defer onNode.Stop()
 	bind(t, s, c, "p", "n1")
 	expectEvents(t, onNode, "ADDED p")
@@ -154,8 +155,8 @@ func TestWhereAWatchBegins(t *testing.T) {
 	s := startAPIServer(t)
 	c := s.Client("")
 	maps := c.CoreV1().ConfigMaps("default")
-	must[*corev1.ConfigMap](t)(maps.Create(t.Context(), configMap("a"), createOptions))
-	must[*corev1.ConfigMap](t)(maps.Create(t.Context(), configMap("b"), createOptions))
+	must.Get(maps.Create(t.Context(), configMap("a"), createOptions))(t)
+	must.Get(maps.Create(t.Context(), configMap("b"), createOptions))(t)
 	last := setTierLabel(t, c, "a", "x")
 	for name, o := range map[string]metav1.ListOptions{
 		"no version sends the existing objects": {},
@@ -205,7 +206,7 @@ func churn(t *testing.T, s *apiservertest.Server) {
 func TestAWatchFromTooFarBackIsGone(t *testing.T) {
 	s := startAPIServer(t)
 	c := s.Client("")
-	created := must[*corev1.ConfigMap](t)(c.CoreV1().ConfigMaps("default").Create(t.Context(), configMap("a"), createOptions))
+	created := must.Get(c.CoreV1().ConfigMaps("default").Create(t.Context(), configMap("a"), createOptions))(t)
 	setTierLabel(t, c, "a", "x") // this change is dropped too
 	churn(t, s)
 	w := watchConfigMaps(t, c, metav1.ListOptions{ResourceVersion: created.ResourceVersion})
@@ -219,18 +220,18 @@ func TestAWatchFromTooFarBackIsGone(t *testing.T) {
 // watch cannot catch up and ends with 410.
 func TestASlowWatchExpiresWithoutBlockingWrites(t *testing.T) {
 	s := startAPIServer(t)
-	created := must[*corev1.ConfigMap](t)(s.Client("").CoreV1().ConfigMaps("default").Create(t.Context(), configMap("a"), createOptions))
+	created := must.Get(s.Client("").CoreV1().ConfigMaps("default").Create(t.Context(), configMap("a"), createOptions))(t)
 	big := configMap("big")
 	big.Data["a"] = strings.Repeat("x", 4096) // more than the socket's buffers hold
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	req := must[*http.Request](t)(http.NewRequestWithContext(ctx, http.MethodGet,
-		"http://localhost/api/v1/namespaces/default/configmaps?watch=1&resourceVersion="+created.ResourceVersion, nil))
-	resp := must[*http.Response](t)(s.HTTP().Do(req))
+	req := must.Get(http.NewRequestWithContext(ctx, http.MethodGet,
+		"http://localhost/api/v1/namespaces/default/configmaps?watch=1&resourceVersion="+created.ResourceVersion, nil))(t)
+	resp := must.Get(s.HTTP().Do(req))(t)
 	defer resp.Body.Close()
 	s.Churn(big, 500) // while nobody reads
 	s.Churn(configMap("small"), 10000+500)
-	body := must[[]byte](t)(io.ReadAll(resp.Body))
+	body := must.Get(io.ReadAll(resp.Body))(t)
 	if !strings.HasSuffix(strings.TrimSpace(string(body)), `"code":410}}`) {
 		t.Errorf("the watch ended with %.300s", body[max(0, len(body)-300):])
 	}
@@ -259,22 +260,22 @@ func TestManyWatchersReceiveAllEvents(t *testing.T) {
 func TestAWatchThatIsBehindGetsEachEventByItself(t *testing.T) {
 	s := startAPIServer(t)
 	maps := s.Client("").CoreV1().ConfigMaps("default")
-	from := must[*corev1.ConfigMap](t)(maps.Create(t.Context(), configMap("first"), createOptions)).ResourceVersion
+	from := must.Get(maps.Create(t.Context(), configMap("first"), createOptions))(t).ResourceVersion
 	for _, name := range []string{"a", "b", "c"} {
 		s.Must(configMap(name))
 	}
 	for _, name := range []string{"a", "b"} {
-		must[*corev1.ConfigMap](t)(maps.Patch(t.Context(), name, types.MergePatchType, []byte(`{"data": {"more": "1"}}`), metav1.PatchOptions{}))
+		must.Get(maps.Patch(t.Context(), name, types.MergePatchType, []byte(`{"data": {"more": "1"}}`), metav1.PatchOptions{}))(t)
 	}
 	for _, accept := range []string{"application/json;as=Table;v=v1;g=meta.k8s.io", "application/json", "application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io"} {
-		req := must[*http.Request](t)(http.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/api/v1/namespaces/default/configmaps?watch=1&resourceVersion="+from, nil))
+		req := must.Get(http.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/api/v1/namespaces/default/configmaps?watch=1&resourceVersion="+from, nil))(t)
 		req.Header.Set("Accept", accept)
-		resp := must[*http.Response](t)(s.HTTP().Do(req))
+		resp := must.Get(s.HTTP().Do(req))(t)
 		defer resp.Body.Close()
 		events := bufio.NewReader(resp.Body)
 		for i, want := range []string{"ADDED a", "ADDED b", "ADDED c", "MODIFIED a", "MODIFIED b"} {
 			kind, name, _ := strings.Cut(want, " ")
-			got := must[string](t)(events.ReadString('\n'))
+			got := must.Get(events.ReadString('\n'))(t)
 			if !strings.HasPrefix(got, `{"type":"`+kind) || !strings.Contains(got, `"name":"`+name+`"`) ||
 				strings.Contains(got, `"columnDefinitions":[`) != (i == 0 && strings.Contains(accept, "Table")) {
 				t.Errorf("as %s, for %s: %.300s", accept, want, got)

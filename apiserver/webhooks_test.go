@@ -15,6 +15,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // startWebhookServer starts a webhook server whose behaviour depends on the request path.
@@ -60,12 +62,12 @@ func TestAdmissionWebhooksAreCalled(t *testing.T) {
 		Operations: []hooksv1.OperationType{hooksv1.Create},
 		Rule:       hooksv1.Rule{APIGroups: []string{""}, APIVersions: []string{"v1"}, Resources: []string{"pods"}},
 	}}
-	must[*hooksv1.MutatingWebhookConfiguration](t)(c.AdmissionregistrationV1().MutatingWebhookConfigurations().Create(t.Context(), &hooksv1.MutatingWebhookConfiguration{
+	must.Get(c.AdmissionregistrationV1().MutatingWebhookConfigurations().Create(t.Context(), &hooksv1.MutatingWebhookConfiguration{
 		ObjectMeta: metav1.ObjectMeta{Name: "labels"},
 		Webhooks: []hooksv1.MutatingWebhook{{
 			Name: "label.example.com", ClientConfig: clientConfig("/label"), Rules: pods, SideEffects: new(hooksv1.SideEffectClassNone), AdmissionReviewVersions: []string{"v1"},
 		}},
-	}, createOptions))
+	}, createOptions))(t)
 	webhookForPod := func(name string, path string, policy hooksv1.FailurePolicyType) hooksv1.ValidatingWebhook {
 		return hooksv1.ValidatingWebhook{
 			Name: name + ".example.com", ClientConfig: clientConfig(path), Rules: pods, SideEffects: new(hooksv1.SideEffectClassNone), AdmissionReviewVersions: []string{"v1"},
@@ -73,10 +75,10 @@ func TestAdmissionWebhooksAreCalled(t *testing.T) {
 			MatchConditions: []hooksv1.MatchCondition{{Name: "name", Expression: fmt.Sprintf("object.metadata.name == %q", name)}},
 		}
 	}
-	must[*hooksv1.ValidatingWebhookConfiguration](t)(c.AdmissionregistrationV1().ValidatingWebhookConfigurations().Create(t.Context(), &hooksv1.ValidatingWebhookConfiguration{
+	must.Get(c.AdmissionregistrationV1().ValidatingWebhookConfigurations().Create(t.Context(), &hooksv1.ValidatingWebhookConfiguration{
 		ObjectMeta: metav1.ObjectMeta{Name: "names"},
 		Webhooks:   []hooksv1.ValidatingWebhook{webhookForPod("refused", "/refuse", hooksv1.Fail), webhookForPod("late", "/sleep", hooksv1.Fail), webhookForPod("ignored", "/sleep", hooksv1.Ignore)},
-	}, createOptions))
+	}, createOptions))(t)
 	for name, wantErr := range map[string]string{
 		"free": "", "ignored": "",
 		"refused": `admission webhook "refused.example.com" denied the request: root may not`,
@@ -99,26 +101,26 @@ func TestPoliciesInCEL(t *testing.T) {
 		Operations: []hooksv1.OperationType{hooksv1.Create},
 		Rule:       hooksv1.Rule{APIGroups: []string{""}, APIVersions: []string{"v1"}, Resources: []string{"configmaps"}},
 	}}}}
-	must[*hooksv1.ValidatingAdmissionPolicy](t)(hooks.ValidatingAdmissionPolicies().Create(t.Context(), &hooksv1.ValidatingAdmissionPolicy{
+	must.Get(hooks.ValidatingAdmissionPolicies().Create(t.Context(), &hooksv1.ValidatingAdmissionPolicy{
 		ObjectMeta: metav1.ObjectMeta{Name: "p"},
 		Spec: hooksv1.ValidatingAdmissionPolicySpec{MatchConstraints: match, Validations: []hooksv1.Validation{{
 			Expression: "!has(object.data) || !('password' in object.data)", Message: "put it into a Secret",
 		}}},
-	}, createOptions))
-	must[*hooksv1.ValidatingAdmissionPolicyBinding](t)(hooks.ValidatingAdmissionPolicyBindings().Create(t.Context(), &hooksv1.ValidatingAdmissionPolicyBinding{
+	}, createOptions))(t)
+	must.Get(hooks.ValidatingAdmissionPolicyBindings().Create(t.Context(), &hooksv1.ValidatingAdmissionPolicyBinding{
 		ObjectMeta: metav1.ObjectMeta{Name: "p"},
 		Spec:       hooksv1.ValidatingAdmissionPolicyBindingSpec{PolicyName: "p", ValidationActions: []hooksv1.ValidationAction{hooksv1.Deny}},
-	}, createOptions))
-	must[*hooksv1.MutatingAdmissionPolicy](t)(hooks.MutatingAdmissionPolicies().Create(t.Context(), &hooksv1.MutatingAdmissionPolicy{
+	}, createOptions))(t)
+	must.Get(hooks.MutatingAdmissionPolicies().Create(t.Context(), &hooksv1.MutatingAdmissionPolicy{
 		ObjectMeta: metav1.ObjectMeta{Name: "m"},
 		Spec: hooksv1.MutatingAdmissionPolicySpec{MatchConstraints: match, ReinvocationPolicy: hooksv1.NeverReinvocationPolicy, Mutations: []hooksv1.Mutation{{
 			PatchType:          hooksv1.PatchTypeApplyConfiguration,
 			ApplyConfiguration: &hooksv1.ApplyConfiguration{Expression: `Object{metadata: Object.metadata{labels: {"by": "policy"}}}`},
 		}}},
-	}, createOptions))
-	must[*hooksv1.MutatingAdmissionPolicyBinding](t)(hooks.MutatingAdmissionPolicyBindings().Create(t.Context(), &hooksv1.MutatingAdmissionPolicyBinding{
+	}, createOptions))(t)
+	must.Get(hooks.MutatingAdmissionPolicyBindings().Create(t.Context(), &hooksv1.MutatingAdmissionPolicyBinding{
 		ObjectMeta: metav1.ObjectMeta{Name: "m"}, Spec: hooksv1.MutatingAdmissionPolicyBindingSpec{PolicyName: "m"},
-	}, createOptions))
+	}, createOptions))(t)
 	maps := s.Client("").CoreV1().ConfigMaps("default")
 	dry := metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) { // a policy takes effect within about a second
@@ -153,7 +155,7 @@ spec: {policyName: deny, validationActions: [Deny]}
 func TestAdmissionDoesNotInterceptLogs(t *testing.T) {
 	s := startAPIServer(t)
 	c := s.Client("")
-	must[*corev1.Pod](t)(c.CoreV1().Pods("default").Create(t.Context(), pod("a"), createOptions))
+	must.Get(c.CoreV1().Pods("default").Create(t.Context(), pod("a"), createOptions))(t)
 	bind(t, s, c, "a", "n1")
 	for _, kind := range []string{"Validating", "Mutating"} {
 		expectKubectl(t, s, `apiVersion: admissionregistration.k8s.io/v1
@@ -202,7 +204,7 @@ webhooks:
 			post := func(path, body string) error {
 				return client.Post().AbsPath(path).SetHeader("Content-Type", "application/json").Body([]byte(body)).Do(t.Context()).Error()
 			}
-			eventually(t, "a ConfigMap is rejected", func() error {
+			must.EventuallySucceed(t, time.Minute, "a ConfigMap is rejected", func() error {
 				err := post("/api/v1/namespaces/default/configmaps", `{"metadata": {"name": "a"}}`)
 				if err == nil || !strings.Contains(err.Error(), "deny") {
 					return fmt.Errorf("got %v", err)

@@ -25,6 +25,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/snapshots"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // A server that has lost its journal (the Raft datastore) refuses to start, and suggests a restore. Of three snapshots
@@ -98,12 +99,6 @@ func TestAJournalWithoutItsKeyIsNotOpened(t *testing.T) {
 // hub is the node's replica of the cluster state, to which require publishes that annotation.
 func TestAnAgentRecordsKnownFeaturesAndStopsAtOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		must := func(err error) {
-			t.Helper()
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
 		hub, exited := journal.NewHub(journal.NewState(api.Decode)), make(chan error, 1)
 		dirs, index := agentdirs.Dirs{Data: t.TempDir()}, uint64(0)
 		require := func(names string) {
@@ -111,17 +106,17 @@ func TestAnAgentRecordsKnownFeaturesAndStopsAtOthers(t *testing.T) {
 				TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Namespace"},
 				ObjectMeta: metav1.ObjectMeta{Name: features.Holder.Name, Annotations: map[string]string{features.Annotation: names}},
 			})
-			must(err)
+			must.Succeed(t, err)
 			index++
 			state, err := hub.Snapshot().Apply(1, journal.Entry{
 				Epoch: journal.Epoch{Incarnation: 1, Term: 1}, Base: index - 1, Changes: []journal.Change{{Key: features.Holder, Value: value}},
 			})
-			must(err)
+			must.Succeed(t, err)
 			hub.Publish(state)
 			synctest.Wait()
 		}
-		must(dirs.Write(agentdirs.Settings{Node: "a"}))
-		must(datadir.CheckFeatures(hub.Snapshot()))
+		must.Succeed(t, dirs.Write(agentdirs.Settings{Node: "a"}))
+		must.Succeed(t, datadir.CheckFeatures(hub.Snapshot()))
 		go datadir.FormatService(dirs, hub, func(err error) { exited <- err }).Run(t.Context())
 
 		require(string(features.CARotation))

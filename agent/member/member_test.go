@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // A node with its own cluster state must be purged before it joins as a server. The refusal must come before any
@@ -43,23 +44,17 @@ func TestANodeWithAJournalDoesNotJoinAsAServer(t *testing.T) {
 }
 
 func TestSharedConnectionsAreReplacedAfterARenewal(t *testing.T) {
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	dir := t.TempDir()
 	sealer, err := seal.Load(filepath.Join(dir, datadir.SealKey))
-	must(err)
+	must.Succeed(t, err)
 	store, err := pki.Open(filepath.Join(dir, datadir.PKIDir), nil)
-	must(err)
+	must.Succeed(t, err)
 	ca, err := store.Found(sealer, pki.Cluster{Name: "test", Domain: "cluster.local"}, "s1")
-	must(err)
+	must.Succeed(t, err)
 	c := &Cluster{store: store, conns: map[string]*grpc.ClientConn{}}
 	connection := func() *grpc.ClientConn {
 		conn, err := c.connection("127.0.0.1:1") // gRPC dials only for a call
-		must(err)
+		must.Succeed(t, err)
 		t.Cleanup(func() { conn.Close() })
 		return conn
 	}
@@ -67,7 +62,7 @@ func TestSharedConnectionsAreReplacedAfterARenewal(t *testing.T) {
 	if connection() != first {
 		t.Error("the connection is not shared")
 	}
-	must(store.IssueOwn(ca))
+	must.Succeed(t, store.IssueOwn(ca))
 	if connection() == first {
 		t.Error("the connection with the old certificate is still used")
 	}

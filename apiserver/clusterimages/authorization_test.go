@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/api/imagecatalog"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // migratedCluster(t, n) (objects_test.go) is one server whose catalog of pushed images has n of at most 5000 entries.
@@ -50,9 +51,9 @@ func TestAPublisherLeavesNamesForOthers(t *testing.T) {
 			t.Errorf("%d names of %s: %v, want errShareUsed", len(tags), team.repository, err)
 		}
 		_, err = n.service.withEntries(catalog, tags, administrator)
-		c.must(err)
+		must.Succeed(c.t, err)
 		catalog, err = n.service.withEntries(catalog, tags[1:], ownerOf(team.repository))
-		c.must(err)
+		must.Succeed(c.t, err)
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/api/imagecatalog"
 	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/layers"
 )
@@ -109,13 +110,6 @@ func newCluster(t *testing.T, listed []imagecatalog.Entry, names ...string) *clu
 	return c
 }
 
-func (c *cluster) must(err error) {
-	c.t.Helper()
-	if err != nil {
-		c.t.Fatal(err)
-	}
-}
-
 // refresh brings the replicas of nodes up to date with c.
 func (c *cluster) refresh(nodes ...*node) {
 	annotated, inObjects := c.catalog, []imagecatalog.Entry(nil)
@@ -123,7 +117,7 @@ func (c *cluster) refresh(nodes ...*node) {
 		annotated.Images, inObjects = nil, annotated.Images
 	}
 	catalog, err := annotated.Encode()
-	c.must(err)
+	must.Succeed(c.t, err)
 	kind := func(name string) metav1.TypeMeta { return metav1.TypeMeta{APIVersion: "v1", Kind: name} }
 	pod := &corev1.Pod{TypeMeta: kind("Pod"), ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "pod"}}
 	for _, image := range c.used {
@@ -141,11 +135,11 @@ func (c *cluster) refresh(nodes ...*node) {
 	var placed []journal.Placed
 	for i, o := range objects {
 		value, err := api.Encode(o)
-		c.must(err)
+		must.Succeed(c.t, err)
 		placed = append(placed, journal.Placed{Seq: uint64(i + 1), Change: journal.Change{Key: api.KeyOf(o), Value: value}})
 	}
 	state, err := journal.NewState(api.Decode).Replace(journal.Epoch{Incarnation: 1, Term: 1}, uint64(len(placed)), placed)
-	c.must(err)
+	must.Succeed(c.t, err)
 	for _, n := range nodes {
 		n.hub = journal.NewHub(state)
 	}

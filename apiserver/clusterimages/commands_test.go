@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/api/imagecatalog"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // newCluster (cluster_test.go) takes the catalog's entries and the nodes; names that start with "s" are servers. entry
@@ -89,7 +90,7 @@ func TestALoadBlocksOnlyItsOwnNames(t *testing.T) {
 		}()
 		synctest.Wait()
 		named := func(string) error { return nil }
-		c.must(n.service.ifListed(t.Context(), other, named))
+		must.Succeed(c.t, n.service.ifListed(t.Context(), other, named))
 		go func() {
 			if err := n.service.ifListed(t.Context(), loaded, named); err == nil {
 				t.Error("a download undid the load")
@@ -98,7 +99,7 @@ func TestALoadBlocksOnlyItsOwnNames(t *testing.T) {
 		}()
 		synctest.Wait()
 		close(unpacked)
-		c.must(<-results)
-		c.must(<-results)
+		must.Succeed(c.t, <-results)
+		must.Succeed(c.t, <-results)
 	})
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/imagecatalog"
 	"github.com/troupe-sh/troupe/api/troupev1"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // The catalog lists the images that were pushed to the cluster, and a copy is such an image in a node's store. The
@@ -32,11 +33,11 @@ func TestANewImageCostsOneObjectAndOneReadOfACopy(t *testing.T) {
 	for size, writes := range map[int]int{1: 2, 2 * imagecatalog.MaxEntries: 1} { // a small catalog is also copied to the annotation
 		c, n := migratedCluster(t, size)
 		_, err := n.service.Sync(t.Context(), forUnlisted(false))
-		c.must(err)
+		must.Succeed(c.t, err)
 		n.copiesRead = 0
-		c.must(n.service.publishAndMark(t.Context(), []imagecatalog.Entry{web}))
+		must.Succeed(c.t, n.service.publishAndMark(t.Context(), []imagecatalog.Entry{web}))
 		v, err := n.service.Sync(t.Context(), forUnlisted(false), web)
-		c.must(err)
+		must.Succeed(c.t, err)
 		if len(c.written) != writes || c.written[0].Resource != troupev1.ClusterImages || n.copiesRead != 1 || len(v.Copies) != size+1 || len(v.Catalog.Images) != size+1 {
 			t.Errorf("with %d images: wrote %v, read %d of %d copies", size, c.written, n.copiesRead, len(v.Copies))
 		}
@@ -46,7 +47,7 @@ func TestANewImageCostsOneObjectAndOneReadOfACopy(t *testing.T) {
 // In a full catalog, the new image web displaces the oldest.
 func TestTheLimitOfObjects(t *testing.T) {
 	c, n := migratedCluster(t, imagecatalog.MaxObjects)
-	c.must(n.service.publishAndMark(t.Context(), []imagecatalog.Entry{web}))
+	must.Succeed(c.t, n.service.publishAndMark(t.Context(), []imagecatalog.Entry{web}))
 	if !c.lists(web) || c.lists(entry("app:0", "1")) || len(c.catalog.Images) != imagecatalog.MaxObjects {
 		t.Errorf("%d images after the writes %v", len(c.catalog.Images), c.written)
 	}
@@ -56,7 +57,7 @@ func TestTheLimitOfObjects(t *testing.T) {
 func TestAnOlderNodeReturnsTheCatalogToTheAnnotation(t *testing.T) {
 	c, n := migratedCluster(t, 2)
 	c.nodeStatus.NodeInfo.KubeletVersion, c.nodeStatus.DeclaredFeatures = "v1.36.8+troupe.old", []string{"Troupe/clusterImages"}
-	c.must(n.service.publishAndMark(t.Context(), []imagecatalog.Entry{web}))
+	must.Succeed(c.t, n.service.publishAndMark(t.Context(), []imagecatalog.Entry{web}))
 	if len(c.written) != 1 || c.catalog.InObjects() || c.catalog.ID != "id" || len(c.catalog.Images) != 3 {
 		t.Errorf("wrote %v: %+v; want one write that puts all 3 images in the annotation", c.written, c.catalog)
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/model"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // byToken treats a token as the name of the one subresource that its user can get.
@@ -103,33 +104,26 @@ func (s *server) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // newServer returns a server at 10.0.0.1 whose worker w1 is at 10.0.0.2. nodes are the InternalIPs by node.
 func newServer(t *testing.T, nodes map[string]string) *server {
 	t.Helper()
 	dir := t.TempDir()
 	sealer, err := seal.Load(filepath.Join(dir, "seal.key"))
-	check(t, err)
+	must.Succeed(t, err)
 	own, err := pki.Open(filepath.Join(dir, "server"), nil)
-	check(t, err)
+	must.Succeed(t, err)
 	cluster := pki.Cluster{Name: "c", Services: netip.MustParsePrefix("10.96.0.0/16"), Domain: "cluster.local"}
 	ca, err := own.Found(sealer, cluster, "s1", netip.MustParseAddr("10.0.0.1"))
-	check(t, err)
+	must.Succeed(t, err)
 	worker, err := pki.Open(filepath.Join(dir, "worker"), nil)
-	check(t, err)
+	must.Succeed(t, err)
 	request, err := worker.Request()
-	check(t, err)
+	must.Succeed(t, err)
 	key, err := pki.ParseRequest(request)
-	check(t, err)
+	must.Succeed(t, err)
 	c, err := ca.Machine(pki.Identity{Node: "w1"}, key, time.Now())
-	check(t, err)
-	check(t, worker.Join(ca.Certificate(), c, cluster))
+	must.Succeed(t, err)
+	must.Succeed(t, worker.Join(ca.Certificate(), c, cluster))
 
 	hub := model.New(model.Options{Decode: api.Decode}).Hub()
 	state := hub.Snapshot()
@@ -137,11 +131,11 @@ func newServer(t *testing.T, nodes map[string]string) *server {
 	for name, addr := range nodes {
 		n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}, Status: corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: addr}}}}
 		value, err := api.Encode(n)
-		check(t, err)
+		must.Succeed(t, err)
 		entry.Changes = append(entry.Changes, journal.Change{Key: api.KeyOf(n), Value: value})
 	}
 	state, err = state.Apply(state.Epoch().Term, entry)
-	check(t, err)
+	must.Succeed(t, err)
 	hub.Publish(state)
 	return &server{worker: worker, source: "10.0.0.2", Service: Service{Store: own, Hub: hub, Sender: func(*http.Request) string { return "w1" }}}
 }
@@ -215,7 +209,7 @@ func TestServingCertificate(t *testing.T) {
 		}).TLSConfig()
 		served := func() *x509.Certificate {
 			c, err := config.GetCertificate(&tls.ClientHelloInfo{})
-			check(t, err)
+			must.Succeed(t, err)
 			return c.Leaf
 		}
 		s.down = true
@@ -229,7 +223,7 @@ func TestServingCertificate(t *testing.T) {
 		first, roots := served(), x509.NewCertPool()
 		roots.AppendCertsFromPEM(s.Store.State().PodBundle())
 		_, err := first.Verify(x509.VerifyOptions{Roots: roots, DNSName: "10.0.0.2"})
-		check(t, err)
+		must.Succeed(t, err)
 		if _, err := s.Store.Who(tls.ConnectionState{PeerCertificates: []*x509.Certificate{first}}); err == nil || len(first.DNSNames) > 0 {
 			t.Errorf("the certificate authenticates a client, or has the names %v", first.DNSNames)
 		}

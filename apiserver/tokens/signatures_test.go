@@ -21,6 +21,7 @@ import (
 	"k8s.io/utils/lru"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // fixture is an issuer with the objects that its tokens are bound to.
@@ -33,22 +34,17 @@ type fixture struct {
 	auth      authenticator.Request
 }
 
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
+func newKey(t testing.TB) *ecdsa.PrivateKey {
+	return must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
 }
-
-func newKey() *ecdsa.PrivateKey { return must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) }
 
 var meta = metav1.ObjectMeta{Namespace: "default", Name: "robot", UID: "1"}
 
 func newFixture(t *testing.T) *fixture {
-	f := &fixture{t: t, key: newKey(), objects: map[string]api.Object{
+	f := &fixture{t: t, key: newKey(t), objects: map[string]api.Object{
 		"serviceaccounts": &corev1.ServiceAccount{ObjectMeta: meta}, "pods": &corev1.Pod{ObjectMeta: meta}, "secrets": &corev1.Secret{ObjectMeta: meta},
 	}}
-	f.issuer = must(New(f.key, "cluster.local"))
+	f.issuer = must.Get(New(f.key, "cluster.local"))(t)
 	f.audiences = f.issuer.Audiences()
 	get := func(_ context.Context, key api.Key) (api.Object, error) {
 		if o, ok := f.objects[key.Resource]; ok {
@@ -56,23 +52,23 @@ func newFixture(t *testing.T) *fixture {
 		}
 		return nil, errors.New("not found")
 	}
-	f.auth = must(f.issuer.Authenticator(get, get, &clientcorev1.CoreV1Client{}))
+	f.auth = must.Get(f.issuer.Authenticator(get, get, &clientcorev1.CoreV1Client{}))(t)
 	return f
 }
 
 // token returns a token that is valid for lifetime, and is bound to the pod and the Secret.
 func (f *fixture) token(lifetime time.Duration) string {
 	ref := map[string]any{"name": meta.Name, "uid": meta.UID}
-	return must(f.issuer.GenerateToken(f.t.Context(),
+	return must.Get(f.issuer.GenerateToken(f.t.Context(),
 		&jwt.Claims{Audience: jwt.Audience(f.audiences), Expiry: jwt.NewNumericDate(time.Now().Add(lifetime))},
-		map[string]any{"kubernetes.io": map[string]any{"namespace": meta.Namespace, "serviceaccount": ref, "pod": ref, "secret": ref}}))
+		map[string]any{"kubernetes.io": map[string]any{"namespace": meta.Namespace, "serviceaccount": ref, "pod": ref, "secret": ref}}))(f.t)
 }
 
 // legacyToken returns a token that is stored in the Secret.
 func (f *fixture) legacyToken() string {
 	secret := f.objects["secrets"].(*corev1.Secret)
 	public, private := serviceaccount.LegacyClaims(corev1.ServiceAccount{ObjectMeta: meta}, *secret)
-	token := must(f.issuer.Old.GenerateToken(f.t.Context(), public, private))
+	token := must.Get(f.issuer.Old.GenerateToken(f.t.Context(), public, private))(f.t)
 	secret.Data = map[string][]byte{corev1.ServiceAccountTokenKey: []byte(token)}
 	secret.Labels = map[string]string{serviceaccount.LastUsedLabelKey: time.Now().UTC().Format(time.DateOnly)} // so no write is needed
 	return token
@@ -96,7 +92,7 @@ func TestASignatureIsVerifiedOnce(t *testing.T) {
 	if !f.accepts(used) {
 		t.Fatal("the token was rejected")
 	}
-	f.key.PublicKey = newKey().PublicKey // from now on, every verification fails
+	f.key.PublicKey = newKey(t).PublicKey // from now on, every verification fails
 	if f.accepts(unused) {
 		t.Error("a new signature was not verified")
 	}
@@ -110,7 +106,7 @@ func TestARememberedTokenIsRevokedImmediately(t *testing.T) {
 	bound := func(f *fixture) string { return f.token(time.Hour) }
 	deletion := func(resource string) func(*fixture) { return func(f *fixture) { delete(f.objects, resource) } }
 	rotation := func(f *fixture) {
-		if err := f.issuer.SetKeys(newKey()); err != nil {
+		if err := f.issuer.SetKeys(newKey(t)); err != nil {
 			f.t.Fatal(err)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/metadata"
 	certificatesv1 "k8s.io/api/certificates/v1"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -39,7 +41,7 @@ func TestANodeSeesTrustBundlesAndOnlyItsOwnCertificateRequests(t *testing.T) {
 	expect := func(want ...string) {
 		t.Helper()
 		publish(h, s)
-		eventually(t, "the node has caught up", func() bool { return m.Status().At == feed.Position{Epoch: h.state.Epoch(), Seq: h.state.Seq()} })
+		must.Eventually(t, time.Minute, "the node has caught up", func() bool { return m.Status().At == feed.Position{Epoch: h.state.Epoch(), Seq: h.state.Seq()} })
 		var got []string
 		for _, r := range slices.Concat(m.Hub().List(api.ClusterTrustBundles, ""), m.Hub().List(api.PodCertificateRequests, "")) {
 			got = append(got, r.Key.Name)

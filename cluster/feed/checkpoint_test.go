@@ -17,6 +17,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/internal/tracing"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -104,12 +105,6 @@ func contents(s *journal.State) (all string) {
 // changes are only appended.
 func TestPodAndEpochChangesAreDurableBeforeTheyApply(t *testing.T) {
 	k := newCheckpointer(t)
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	// expectLoaded checks the objects and the sequence number that a restarted agent would have.
 	expectLoaded := func(want string, at uint64) {
 		t.Helper()
@@ -118,30 +113,30 @@ func TestPodAndEpochChangesAreDurableBeforeTheyApply(t *testing.T) {
 			t.Errorf("loaded %q at %s, want %q at %d (%v)", contents(r.state), r.at, want, at, err)
 		}
 	}
-	must(os.Mkdir(filepath.Dir(k.c.path), 0o700))
-	must(k.apply(baseOf(5, baseRecord(3, "pods", "a", "1"), baseRecord(4, "services", "s", "1"))))
+	must.Succeed(t, os.Mkdir(filepath.Dir(k.c.path), 0o700))
+	must.Succeed(t, k.apply(baseOf(5, baseRecord(3, "pods", "a", "1"), baseRecord(4, "services", "s", "1"))))
 	expectLoaded("a=1@3[i=1] s=1@4[i=1] ", 5)
 
 	whole := k.c.file
 	disk := &faultyFile{File: whole.(*os.File)}
 	k.c.file = disk
-	must(k.apply(updateBetween(5, 6, changed(6, "services", "s", "2"))))
+	must.Succeed(t, k.apply(updateBetween(5, 6, changed(6, "services", "s", "2"))))
 	if disk.syncs != 0 {
 		t.Error("a Service change caused an fsync, want none")
 	}
-	must(k.apply(updateBetween(6, 7, changed(7, "pods", "a", ""), changed(7, "pods", "b", "2"))))
+	must.Succeed(t, k.apply(updateBetween(6, 7, changed(7, "pods", "a", ""), changed(7, "pods", "b", "2"))))
 	if disk.syncs != 1 {
 		t.Errorf("%d fsyncs after a pod change, want 1", disk.syncs)
 	}
 	expectLoaded("b=2@7[i=2] s=2@6[i=2] ", 7)
-	must(k.apply(updateBetween(7, 8)))
+	must.Succeed(t, k.apply(updateBetween(7, 8)))
 	expectLoaded("b=2@7[i=2] s=2@6[i=2] ", 7) // bookmark writes are rate-limited
 	k.now = k.now.Add(bookmarkWriteInterval)
-	must(k.apply(updateBetween(8, 9)))
+	must.Succeed(t, k.apply(updateBetween(8, 9)))
 	expectLoaded("b=2@7[i=2] s=2@6[i=2] ", 9)
 	u := updateBetween(9, 9)
 	u.to.Term++
-	must(k.apply(u))
+	must.Succeed(t, k.apply(u))
 	if r, err := k.loaded(); err != nil || r.at.Term != testEpoch.Term+1 || disk.syncs != 2 {
 		t.Errorf("a new epoch: %s, %d syncs, %v; want the new term and a second fsync", r.at, disk.syncs, err)
 	}
@@ -157,23 +152,23 @@ func TestPodAndEpochChangesAreDurableBeforeTheyApply(t *testing.T) {
 	disk.full = true
 	withoutDirectory := func(do func()) { // also prevents creating a new file
 		t.Helper()
-		must(os.Rename(filepath.Dir(k.c.path), filepath.Dir(k.c.path)+".away"))
+		must.Succeed(t, os.Rename(filepath.Dir(k.c.path), filepath.Dir(k.c.path)+".away"))
 		do()
-		must(os.Rename(filepath.Dir(k.c.path)+".away", filepath.Dir(k.c.path)))
+		must.Succeed(t, os.Rename(filepath.Dir(k.c.path)+".away", filepath.Dir(k.c.path)))
 	}
-	withoutDirectory(func() { must(k.apply(inNewEpoch(9, 10, changed(10, "services", "s", "3")))) })
+	withoutDirectory(func() { must.Succeed(t, k.apply(inNewEpoch(9, 10, changed(10, "services", "s", "3")))) })
 	expectLoaded("b=2@7[i=2] s=2@6[i=2] ", 9)
 	// A restart must not undo a pod's deletion, so the file is invalidated.
-	withoutDirectory(func() { must(k.apply(inNewEpoch(10, 11, changed(11, "pods", "b", "")))) })
+	withoutDirectory(func() { must.Succeed(t, k.apply(inNewEpoch(10, 11, changed(11, "pods", "b", "")))) })
 	if r, err := k.loaded(); !errors.Is(err, errCorrupt) || !strings.Contains(err.Error(), "could not be written") || r.viewVersion != 0 {
 		t.Errorf("loaded %q, %v; want an invalidated checkpoint", contents(r.state), err)
 	}
-	must(k.apply(inNewEpoch(11, 12, changed(12, "pods", "c", "3")))) // updates apply without a checkpoint
+	must.Succeed(t, k.apply(inNewEpoch(11, 12, changed(12, "pods", "c", "3")))) // updates apply without a checkpoint
 	if _, err := k.loaded(); !errors.Is(err, errCorrupt) {
 		t.Errorf("want the file to stay invalid: %v", err)
 	}
 	k.now = k.now.Add(rewriteRetryInterval)
-	must(k.apply(inNewEpoch(12, 13)))
+	must.Succeed(t, k.apply(inNewEpoch(12, 13)))
 	expectLoaded("c=3@12[i=3] s=3@10[i=3] ", 13)
 
 	// If the file cannot even be invalidated, pod changes are not applied.

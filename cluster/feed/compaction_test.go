@@ -4,8 +4,10 @@ import (
 	"errors"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // Compacting the watch history, on the server or on the worker, must neither interrupt the worker's feed nor expire a
@@ -33,7 +35,7 @@ func TestAFeedContinuesFromCompactedReplicas(t *testing.T) {
 		return errors.Is(err, journal.ErrGone)
 	}
 	// An update that is being applied undoes a compaction, so it can take several attempts.
-	eventually(t, "the worker's compaction outlasts an update", func() bool {
+	must.Eventually(t, time.Minute, "the worker's compaction outlasts an update", func() bool {
 		m.Hub().Compact(h.state.Seq())
 		h.state = s.hub.Snapshot()
 		h.set(configMap("conf", "after "+strconv.FormatUint(h.state.Seq(), 10)))

@@ -3,6 +3,7 @@ package feed_test
 import (
 	"slices"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // A Gateway's configuration reaches the nodes in a ConfigMap that lists its Secrets. A ConfigMap of that name in a
@@ -31,7 +33,7 @@ func TestANodeSeesOnlyTheSecretsThatGatewaysMayUse(t *testing.T) {
 	expect := func(when string, want ...string) {
 		t.Helper()
 		publish(h, s)
-		eventually(t, "the node has caught up", func() bool { return m.Status().At == feed.Position{Epoch: h.state.Epoch(), Seq: h.state.Seq()} })
+		must.Eventually(t, time.Minute, "the node has caught up", func() bool { return m.Status().At == feed.Position{Epoch: h.state.Epoch(), Seq: h.state.Seq()} })
 		var got []string
 		for _, r := range append(m.Hub().List(api.ConfigMaps, ""), m.Hub().List(api.Secrets, "")...) {
 			got = append(got, r.Key.Name)

@@ -3,6 +3,7 @@ package feed_test
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/metadata"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -11,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -39,7 +41,7 @@ func TestANodeSeesOnlyServedIngressesAndTheirSecrets(t *testing.T) {
 	expect := func(when string, want ...string) {
 		t.Helper()
 		publish(h, s)
-		eventually(t, "the node has caught up", func() bool { return m.Status().At == feed.Position{Epoch: h.state.Epoch(), Seq: h.state.Seq()} })
+		must.Eventually(t, time.Minute, "the node has caught up", func() bool { return m.Status().At == feed.Position{Epoch: h.state.Epoch(), Seq: h.state.Seq()} })
 		var got []string
 		for _, resource := range []string{ingressapi.Ingresses, api.Secrets, api.ConfigMaps} {
 			for _, r := range m.Hub().List(resource, "") {
@@ -113,7 +115,7 @@ func TestANodeSeesMiddlewaresAndTheirSecrets(t *testing.T) {
 	expect := func(want ...string) {
 		t.Helper()
 		publish(h, s)
-		eventually(t, "the node has caught up", func() bool { return m.Status().At == feed.Position{Epoch: h.state.Epoch(), Seq: h.state.Seq()} })
+		must.Eventually(t, time.Minute, "the node has caught up", func() bool { return m.Status().At == feed.Position{Epoch: h.state.Epoch(), Seq: h.state.Seq()} })
 		var got []string
 		for _, r := range slices.Concat(m.Hub().List(ingressapi.Middlewares, ""), m.Hub().List(api.Secrets, "")) {
 			got = append(got, r.Key.Name)

@@ -36,6 +36,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/ingressindex"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -302,21 +303,11 @@ func follow(t testing.TB, node, dir string, servers ...*server) *worker {
 // expectsDamage reports whether the running test damages checkpoints on purpose.
 func expectsDamage(t testing.TB) bool { return strings.Contains(t.Name(), "Damaged") }
 
-// eventually polls a condition. The deadline only catches hangs.
-func eventually(t testing.TB, what string, f func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !f(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out waiting until", what)
-		}
-	}
-}
-
 // awaitSync waits until m has caught up with h, and checks its replica.
 func (m *worker) awaitSync(h *history, node string) {
 	m.t.Helper()
 	want := feed.Position{Epoch: h.state.Epoch(), Seq: h.state.Seq()}
-	eventually(m.t, fmt.Sprintf("%s is at %s (it is at %s)", node, want, m.Status().At), func() bool { return m.Status().At == want })
+	must.Eventually(m.t, time.Minute, fmt.Sprintf("%s is at %s (it is at %s)", node, want, m.Status().At), func() bool { return m.Status().At == want })
 	m.expectView(h, node)
 }
 
@@ -668,13 +659,13 @@ func TestARemovedNodeEmptiesItsReplica(t *testing.T) {
 	s.removed.Store(true)
 	h.remove(n1) // its pods are not gone yet
 	s.hub.Publish(h.state)
-	eventually(t, "the worker is cut off", func() bool { return strings.Contains(m.log.String(), "node n1 was removed") })
+	must.Eventually(t, time.Minute, "the worker is cut off", func() bool { return strings.Contains(m.log.String(), "node n1 was removed") })
 	h.set(secret("token", "2"))
 	s.hub.Publish(h.state)
 	empty := func(m *worker) {
 		t.Helper()
-		eventually(t, "the worker holds nothing", func() bool { return m.Hub().Snapshot().Len() == 0 })
-		eventually(t, "the worker logs the reason", func() bool { return strings.Contains(m.log.String(), "its node is gone") })
+		must.Eventually(t, time.Minute, "the worker holds nothing", func() bool { return m.Hub().Snapshot().Len() == 0 })
+		must.Eventually(t, time.Minute, "the worker logs the reason", func() bool { return strings.Contains(m.log.String(), "its node is gone") })
 	}
 	empty(m)
 	m.Close()
@@ -703,7 +694,7 @@ func TestASecondClusterCannotRemoveANode(t *testing.T) {
 	s := second.serve("s2", bookmarkInterval)
 	s.removed.Store(true)
 	m = follow(t, "n1", dir, s)
-	eventually(t, "the node ignores the report", func() bool { return strings.Contains(m.log.String(), "the report is ignored") })
+	must.Eventually(t, time.Minute, "the node ignores the report", func() bool { return strings.Contains(m.log.String(), "the report is ignored") })
 	if pods := m.Hub().List("pods", ""); len(pods) != 1 {
 		t.Errorf("the node has %d pods, want 1", len(pods))
 	}
@@ -736,7 +727,7 @@ func TestALaggingServerIsIgnored(t *testing.T) {
 	w.expectEvents("-pods/a")
 	known.Store(true)
 	ahead.grpc.Stop()
-	eventually(t, "the worker hears that the server is behind", func() bool { return strings.Contains(m.log.String(), "has nothing newer") })
+	must.Eventually(t, time.Minute, "the worker hears that the server is behind", func() bool { return strings.Contains(m.log.String(), "has nothing newer") })
 	w.expectEvents()
 	if m.Status().Current {
 		t.Error("the worker reports Current while its only server lags")
@@ -766,7 +757,7 @@ func TestANodeFollowsOnlyTheRestoredCluster(t *testing.T) {
 	h.restore(old, h.state.Seq()+1_000_000_000)
 	publish(h, restored)
 	old1.links.cut()
-	eventually(t, "the worker looks for a server", func() bool { return m.Status().At.Incarnation == 2 || !m.Status().Current })
+	must.Eventually(t, time.Minute, "the worker looks for a server", func() bool { return m.Status().At.Incarnation == 2 || !m.Status().Current })
 	old1.grpc.Stop() // until it finds the restored one
 	m.awaitSync(h, "n1")
 	w.expectEvents("+pods/a", "-pods/b")
@@ -787,7 +778,7 @@ func TestANodeFollowsOnlyTheRestoredCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer r.Close()
-	eventually(t, "the worker refuses it", func() bool { return strings.Contains(log.String(), "has nothing newer") })
+	must.Eventually(t, time.Minute, "the worker refuses it", func() bool { return strings.Contains(log.String(), "has nothing newer") })
 	if at := r.Status().At; at.Incarnation != 2 || r.Hub().Snapshot().Incarnation() != 2 {
 		t.Errorf("the worker went back to %s, want incarnation 2", at)
 	}
@@ -843,7 +834,7 @@ func TestANodeRejectsStaleUpdates(t *testing.T) {
 			requests := scripted.requests.Load()
 			useScripted.Store(true)
 			s.links.cut()
-			eventually(t, "the worker rejects the update and reconnects", func() bool { return scripted.requests.Load() >= requests+2 })
+			must.Eventually(t, time.Minute, "the worker rejects the update and reconnects", func() bool { return scripted.requests.Load() >= requests+2 })
 			if now := r.Status().At; now != at {
 				t.Errorf("the worker moved from %s to %s, want the update rejected", at, now)
 			}
@@ -878,12 +869,12 @@ func TestANodeFailsOverFromALeaderlessServer(t *testing.T) {
 	none := ""
 	alone.leader.Store(&none)
 	m := follow(t, "n1", t.TempDir(), alone, led)
-	eventually(t, "it follows the one that knows a leader", func() bool { s := m.Status(); return s.Current && s.Server == "s2" && s.Leader != "" })
+	must.Eventually(t, time.Minute, "it follows the one that knows a leader", func() bool { s := m.Status(); return s.Current && s.Server == "s2" && s.Leader != "" })
 	led.leader.Store(&none)
-	eventually(t, "it is no longer current", func() bool { return !m.Status().Current })
+	must.Eventually(t, time.Minute, "it is no longer current", func() bool { return !m.Status().Current })
 	other := "10.0.0.2:7420"
 	alone.leader.Store(&other)
-	eventually(t, "it knows the new leader", func() bool { s := m.Status(); return s.Current && s.Leader == other })
+	must.Eventually(t, time.Minute, "it knows the new leader", func() bool { s := m.Status(); return s.Current && s.Leader == other })
 }
 
 func TestANodeStartsFromItsCheckpoint(t *testing.T) {

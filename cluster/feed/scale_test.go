@@ -13,6 +13,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -150,7 +151,7 @@ func TestANodeThatStopsReadingIsDisconnected(t *testing.T) {
 		publish(h, s)
 	}
 	m.awaitSync(h, "n1") // n2 does not delay n1
-	eventually(t, "it is cut off", func() bool { return strings.Contains(s.log.String(), "not reading its feed\" node=n2") })
+	must.Eventually(t, time.Minute, "it is cut off", func() bool { return strings.Contains(s.log.String(), "not reading its feed\" node=n2") })
 	for {
 		_, err := stuck.Recv()
 		if err == nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/internal/wallclock/clocktest"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -23,9 +24,9 @@ func TestAClockStepRenewsAServersCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var clock clocktest.Clock
 		address := netip.MustParseAddr("10.0.0.1")
-		store := must(pki.Open(t.TempDir(), clock.Now))
+		store := must.Get(pki.Open(t.TempDir(), clock.Now))(t)
 		ranges := pki.Cluster{Name: "main", Pods: netip.MustParsePrefix("10.244.0.0/16"), Services: netip.MustParsePrefix("10.96.0.0/16"), Domain: "cluster.local"}
-		must(store.Found(must(seal.Load(filepath.Join(t.TempDir(), "seal.key"))), ranges, "s1", address))
+		must.Get(store.Found(must.Get(seal.Load(filepath.Join(t.TempDir(), "seal.key")))(t), ranges, "s1", address))(t)
 		go Renewer{Store: store, Address: address, Log: slog.New(slog.DiscardHandler), Now: clock.Now}.Run(t.Context())
 		for _, days := range []time.Duration{400, -400, -40, 40} {
 			synctest.Wait()
@@ -44,7 +45,7 @@ func TestAClockStepRenewsAServersCertificate(t *testing.T) {
 func TestAClockJumpUndoesNoRevocation(t *testing.T) {
 	w := newWorld(t)
 	c := w.credential(t, "ann")
-	must(w.srv.RevokeCredentials(t.Context(), &messages.RevokeCredentials{Select: &messages.RevokeCredentials_Id{Id: credentialID(c)}}))
+	must.Get(w.srv.RevokeCredentials(t.Context(), &messages.RevokeCredentials{Select: &messages.RevokeCredentials_Id{Id: credentialID(c)}}))(t)
 	w.clock.set(pki.UserLife + 2*pki.Leeway)
 	w.credential(t, "bob") // deletes expired records
 	w.clock.set(0)

@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -68,36 +69,36 @@ func TestARotationWaitsForEveryNode(t *testing.T) {
 	if _, err := w.srv.FinishCARotation(ctx, &messages.FinishCARotation{}); status.Code(err) != codes.FailedPrecondition {
 		t.Errorf("finish without a rotation: %v, want FailedPrecondition", err)
 	}
-	discarded := must(w.srv.RotateCA(ctx, &messages.RotateCA{Start: true})).Next
-	next := must(w.srv.RotateCA(ctx, &messages.RotateCA{Restart: true})).Next
+	discarded := must.Get(w.srv.RotateCA(ctx, &messages.RotateCA{Start: true}))(t).Next
+	next := must.Get(w.srv.RotateCA(ctx, &messages.RotateCA{Restart: true}))(t).Next
 	if next == discarded || next == "" {
 		t.Fatalf("restart gave CA %q after %q, want a new CA", next, discarded)
 	}
 	w.follow(t, 0, w.store, second)
-	if s := must(w.srv.RotateCA(ctx, &messages.RotateCA{Start: true})); s.Next != next || len(s.PendingNodes) != 1 || s.PendingNodes[0].Name != "n1" {
+	if s := must.Get(w.srv.RotateCA(ctx, &messages.RotateCA{Start: true}))(t); s.Next != next || len(s.PendingNodes) != 1 || s.PendingNodes[0].Name != "n1" {
 		t.Fatalf("with one node behind: %v, want the same Next CA and n1 pending", s)
 	}
 	if _, err := w.srv.FinishCARotation(ctx, &messages.FinishCARotation{Force: true}); status.Code(err) != codes.FailedPrecondition {
 		t.Errorf("finish before the switch: %v, want FailedPrecondition", err)
 	}
 	w.follow(t, 0, worker)
-	if s := must(w.srv.RotateCA(ctx, &messages.RotateCA{})); s.Signer != next || s.Previous == "" {
+	if s := must.Get(w.srv.RotateCA(ctx, &messages.RotateCA{}))(t); s.Signer != next || s.Previous == "" {
 		t.Fatalf("with all nodes ready: %v, want the new CA as the signer", s)
 	}
 
 	w.follow(t, 0, w.store, second)
 	late := w.joinServer(t, "s3")
 	w.follow(t, 0, late)
-	if s := must(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{Force: true})); s.Previous == "" {
+	if s := must.Get(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{Force: true}))(t); s.Previous == "" {
 		t.Fatal("finished while a node has a certificate of the old CA")
 	}
 	w.follow(t, 2, worker)
-	if s := must(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{})); s.Previous == "" || s.PendingNodes[0].OldTokens != 2 {
+	if s := must.Get(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{}))(t); s.Previous == "" || s.PendingNodes[0].OldTokens != 2 {
 		t.Fatalf("with old pod tokens: %v, want the rotation to wait for 2 tokens", s)
 	}
 	w.follow(t, 0, worker)
 	w.token(t, pki.RoleServer)
-	if s := must(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{})); s.Previous != "" || s.ForPods != "" || len(w.tokens()) > 0 {
+	if s := must.Get(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{}))(t); s.Previous != "" || s.ForPods != "" || len(w.tokens()) > 0 {
 		t.Fatalf("at the end: %v, join tokens %v; want neither an old CA nor a token", s, w.tokens())
 	}
 	all := []*pki.Store{w.store, second, late, worker}
@@ -112,7 +113,7 @@ func TestARotationWaitsForEveryNode(t *testing.T) {
 func TestAServerPublishesALostStateAgain(t *testing.T) {
 	w := newWorld(t)
 	hub := w.reg.Journal.Hub()
-	must(w.srv.RotateCA(t.Context(), &messages.RotateCA{Start: true}))
+	must.Get(w.srv.RotateCA(t.Context(), &messages.RotateCA{Start: true}))(t)
 	w.follow(t, 0, w.store)
 	if err := w.srv.setAnnotation(t.Context(), hub.Snapshot(), pki.StateHolder, pki.StateAnnotation, "edited", rotationAuthor); err != nil {
 		t.Fatal(err)
@@ -126,18 +127,18 @@ func TestAServerPublishesALostStateAgain(t *testing.T) {
 func TestOnlyAPresentServerGetsTheNewKey(t *testing.T) {
 	w := newWorld(t)
 	old := w.store.Authority().CA
-	oldKey := must(keyutil.ParsePrivateKeyPEM(must(old.PEM()))).(*ecdsa.PrivateKey)
+	oldKey := must.Get(keyutil.ParsePrivateKeyPEM(must.Get(old.PEM())(t)))(t).(*ecdsa.PrivateKey)
 	present, removed, worker := w.joinServer(t, "s2"), w.joinServer(t, "s3"), w.joinWorker(t, "n1").Store
 	w.deleteNode("s3")
-	must(w.srv.RotateCA(t.Context(), &messages.RotateCA{Start: true}))
+	must.Get(w.srv.RotateCA(t.Context(), &messages.RotateCA{Start: true}))(t)
 
-	key := must(pki.NewKey())
+	key := must.Get(pki.NewKey())(t)
 	template := *present.Certificate()
 	template.PublicKey = nil
 	forged := present.ToServer("h2")
 	forged.GetClientCertificate = nil
-	forged.Certificates = []tls.Certificate{{PrivateKey: key, Certificate: [][]byte{must(x509.CreateCertificate(rand.Reader, &template, old.Certificate(), key.Public(), oldKey))}}}
-	if err := worker.Renewed(must(old.Machine(pki.Identity{Node: "n1", Server: true}, worker.Certificate().PublicKey, w.clock.now()))); err != nil {
+	forged.Certificates = []tls.Certificate{{PrivateKey: key, Certificate: [][]byte{must.Get(x509.CreateCertificate(rand.Reader, &template, old.Certificate(), key.Public(), oldKey))(t)}}}
+	if err := worker.Renewed(must.Get(old.Machine(pki.Identity{Node: "n1", Server: true}, worker.Certificate().PublicKey, w.clock.now()))(t)); err != nil {
 		t.Fatal(err)
 	}
 	for name, c := range map[string]*tls.Config{"a removed server": removed.ToServer("h2"), "a copy of a server's identity": forged, "a worker that claims the server role": worker.ToServer("h2")} {
@@ -145,7 +146,7 @@ func TestOnlyAPresentServerGetsTheNewKey(t *testing.T) {
 			t.Errorf("%s: got %v, want a refusal", name, err)
 		}
 	}
-	if keys := must(w.dial(t, present.ToServer("h2")).GetCAKeys(t.Context(), &messages.GetCAKeys{})); len(must(pki.ParseCAs(keys.Pem))) != 2 {
+	if keys := must.Get(w.dial(t, present.ToServer("h2")).GetCAKeys(t.Context(), &messages.GetCAKeys{}))(t); len(must.Get(pki.ParseCAs(keys.Pem))(t)) != 2 {
 		t.Error("a present server does not get both keys")
 	}
 }
@@ -172,18 +173,18 @@ func TestForcingAFinishKeepsTheOldCAForPods(t *testing.T) {
 	byName.Name = "by-name"
 	byName.Spec.Volumes[0].Projected.Sources[0].ClusterTrustBundle = &corev1.ClusterTrustBundleProjection{Name: new("kubernetes.io:kube-apiserver-serving:1a")}
 	for _, pod := range []*corev1.Pod{pod, projecting, byName} {
-		must(w.srv.commitChange(ctx, rotationAuthor, command.Change{Op: command.Create, Key: api.KeyOf(pod), Object: pod}))
+		must.Get(w.srv.commitChange(ctx, rotationAuthor, command.Change{Op: command.Create, Key: api.KeyOf(pod), Object: pod}))(t)
 	}
-	old := must(w.srv.RotateCA(ctx, &messages.RotateCA{Start: true})).Signer
+	old := must.Get(w.srv.RotateCA(ctx, &messages.RotateCA{Start: true}))(t).Signer
 	w.follow(t, 0, w.store, worker)
-	must(w.srv.RotateCA(ctx, &messages.RotateCA{}))
+	must.Get(w.srv.RotateCA(ctx, &messages.RotateCA{}))(t)
 	w.follow(t, 1, w.store, worker)
 
-	if s := must(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{Force: true})); s.Previous != "" || s.ForPods != old || s.OldPods != 3 {
+	if s := must.Get(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{Force: true}))(t); s.Previous != "" || s.ForPods != old || s.OldPods != 3 {
 		t.Fatalf("with Force: %v, want the old CA retired except for the 3 pods", s)
 	}
 	w.follow(t, 0, w.store, worker)
-	if s := must(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{WithdrawFromPods: true})); s.ForPods != "" {
+	if s := must.Get(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{WithdrawFromPods: true}))(t); s.ForPods != "" {
 		t.Errorf("with WithdrawFromPods: %v, want no old CA for pods", s)
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // An Epoch is a leader's fencing token: the Raft term, and an incarnation that each restore raises. A restore sends a
@@ -68,17 +69,10 @@ func TestRestoreTakesItsPartsInOrderOrNotAtAll(t *testing.T) {
 		}
 		return s.Apply(epoch.Term, e)
 	}
-	must := func(s *journal.State, err error) *journal.State {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return s
-	}
 	set := func(name, value string) journal.Entry {
 		return journal.Entry{Changes: []journal.Change{suite.Set(name, value)}, Commands: []journal.Command{{ID: name}}}
 	}
-	old := must(apply(journal.NewState(suite.Decode), set("a", "saved")))
+	old := must.Get(apply(journal.NewState(suite.Decode), set("a", "saved")))(t)
 	var file bytes.Buffer
 	if err := old.Encode(&file); err != nil {
 		t.Fatal(err)
@@ -95,19 +89,19 @@ func TestRestoreTakesItsPartsInOrderOrNotAtAll(t *testing.T) {
 		}
 	}
 	third := len(data) / 3
-	s := must(apply(old, set("a", "later")))
-	s = must(apply(s, set("b", "later")))
+	s := must.Get(apply(old, set("a", "later")))(t)
+	s = must.Get(apply(s, set("b", "later")))(t)
 	refused(s, part("r", 1, third, 2*third)) // part 0 is missing
 	refused(s, part("r", 0, 3, len(data)))   // not a valid snapshot
-	s = must(apply(s, part("r", 0, 0, third)))
+	s = must.Get(apply(s, part("r", 0, 0, third)))(t)
 	refused(s, part("other", 1, third, 2*third))
 	refused(s, part("r", 2, 2*third, len(data))) // part 1 is missing
-	refused(must(apply(s, set("c", "between"))), part("r", 1, third, 2*third))
-	s = must(apply(s, part("r", 1, third, 2*third)))
+	refused(must.Get(apply(s, set("c", "between")))(t), part("r", 1, third, 2*third))
+	s = must.Get(apply(s, part("r", 1, third, 2*third)))(t)
 	s = reencoded(t, s)
 	hub := journal.NewHub(s)
 	watch := hub.Subscribe(s.Seq(), func() {}, "pods")
-	next := must(apply(s, part("r", 2, 2*third, len(data))))
+	next := must.Get(apply(s, part("r", 2, 2*third, len(data))))(t)
 	hub.Publish(next)
 	if r, ok := next.Get(suite.Pod("a")); !ok || string(r.Value) != "saved" || r.Seq != 1 {
 		t.Errorf("a is %v, want the saved version", r)
@@ -124,7 +118,7 @@ func TestRestoreTakesItsPartsInOrderOrNotAtAll(t *testing.T) {
 	}
 	refused(next, set("a", "the old incarnation"))
 	epoch.Incarnation = 2
-	next = reencoded(t, must(apply(next, set("a", "new"))))
+	next = reencoded(t, must.Get(apply(next, set("a", "new")))(t))
 	if changes, _, err := journal.NewHub(next).Subscribe(next.Seq()-1, func() {}, "pods").Next(9); err != nil || len(changes) != 1 ||
 		string(changes[0].Old.Value) != "saved" {
 		t.Errorf("after the restore: got %v, %v; want one change from the saved version", changes, err)

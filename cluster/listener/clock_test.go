@@ -8,6 +8,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/internal/wallclock/clocktest"
 )
 
@@ -17,8 +18,8 @@ import (
 // clock back puts them ahead. newFirstServer creates an unrelated cluster.
 func TestClockOffsetIsMeasuredDespiteInvalidDates(t *testing.T) {
 	var clock clocktest.Clock
-	own := must(pki.Open(t.TempDir(), clock.Now))(t)
-	ca := must(own.Found(must(seal.Load(filepath.Join(t.TempDir(), "seal.key")))(t), ranges, "s1", local))(t)
+	own := must.Get(pki.Open(t.TempDir(), clock.Now))(t)
+	ca := must.Get(own.Found(must.Get(seal.Load(filepath.Join(t.TempDir(), "seal.key")))(t), ranges, "s1", local))(t)
 	foreign, _ := newFirstServer(t)
 	for node, l := range map[string]*Listener{
 		"s2": open(t, newNode(t, ca, "s2", true), nil),
@@ -28,7 +29,7 @@ func TestClockOffsetIsMeasuredDespiteInvalidDates(t *testing.T) {
 		// one second plus the round-trip time, so that case needs no rounding. The others are rounded to the hour.
 		for _, want := range []time.Duration{0, 1000 * time.Hour, -1000 * time.Hour} {
 			clock.Step(-want)
-			if got := must(ClockOffset(t.Context(), own, node, l.address(), clock.Now))(t); got.Round(want.Abs()/1000) != want {
+			if got := must.Get(ClockOffset(t.Context(), own, node, l.address(), clock.Now))(t); got.Round(want.Abs()/1000) != want {
 				t.Errorf("the offset of %s is %s, want %s", node, got, want)
 			}
 			clock.Step(want)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // A node's TLS port carries both HTTP requests and the Raft connections of the journal, the cluster's datastore. In
@@ -30,32 +31,22 @@ var (
 	ranges = pki.Cluster{Name: "main", Pods: netip.MustParsePrefix("10.244.0.0/16"), Services: netip.MustParsePrefix("10.96.0.0/16"), Domain: "cluster.local"}
 )
 
-func must[T any](v T, err error) func(testing.TB) T {
-	return func(t testing.TB) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
-	}
-}
-
 // newFirstServer creates the first server of a cluster.
 func newFirstServer(t *testing.T) (*pki.Store, *pki.CA) {
 	t.Helper()
 	dir := t.TempDir()
-	store := must(pki.Open(filepath.Join(dir, "pki"), nil))(t)
-	sealer := must(seal.Load(filepath.Join(dir, "seal.key")))(t)
-	return store, must(store.Found(sealer, ranges, "s1", local))(t)
+	store := must.Get(pki.Open(filepath.Join(dir, "pki"), nil))(t)
+	sealer := must.Get(seal.Load(filepath.Join(dir, "seal.key")))(t)
+	return store, must.Get(store.Found(sealer, ranges, "s1", local))(t)
 }
 
 // newNode creates a node with a certificate from ca.
 func newNode(t *testing.T, ca *pki.CA, node string, server bool) *pki.Store {
 	t.Helper()
-	store := must(pki.Open(t.TempDir(), nil))(t)
-	request := must(store.Request())(t)
-	key := must(pki.ParseRequest(request))(t)
-	certificate := must(ca.Machine(pki.Identity{Node: node, Server: server}, key, time.Now(), local))(t)
+	store := must.Get(pki.Open(t.TempDir(), nil))(t)
+	request := must.Get(store.Request())(t)
+	key := must.Get(pki.ParseRequest(request))(t)
+	certificate := must.Get(ca.Machine(pki.Identity{Node: node, Server: server}, key, time.Now(), local))(t)
 	if err := store.Join(ca.Certificate(), certificate, ranges); err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +57,7 @@ func newNode(t *testing.T, ca *pki.CA, node string, server bool) *pki.Store {
 // server; on a worker it returns the addresses to which clients are forwarded.
 func open(t *testing.T, store *pki.Store, servers func() []string) *Listener {
 	t.Helper()
-	e := must(Listen(Config{Listen: "127.0.0.1:0", Store: store, Servers: servers, Limit: 100, Log: quiet}))(t)
+	e := must.Get(Listen(Config{Listen: "127.0.0.1:0", Store: store, Servers: servers, Limit: 100, Log: quiet}))(t)
 	served := make(chan error, 1)
 	go func() {
 		served <- e.Serve(&http.Server{ErrorLog: slog.NewLogLogger(slog.DiscardHandler, 0), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -119,7 +110,7 @@ func TestRequestsAndTheJournalOnOnePort(t *testing.T) {
 		accepted <- fmt.Sprint(string(b), err)
 		c.Close()
 	}()
-	c := must(other.Journal().Dial(e.address(), 10*time.Second))(t)
+	c := must.Get(other.Journal().Dial(e.address(), 10*time.Second))(t)
 	if _, err := c.Write([]byte("hello")); err != nil {
 		t.Fatal(err)
 	}
@@ -163,9 +154,9 @@ func TestAServerThatWasRemovedIsCutOffFromTheJournal(t *testing.T) {
 		return nil
 	}
 	other := open(t, second, nil)
-	c := must(other.Journal().Dial(e.address(), 10*time.Second))(t)
+	c := must.Get(other.Journal().Dial(e.address(), 10*time.Second))(t)
 	defer c.Close()
-	server := must(e.Journal().Accept())(t)
+	server := must.Get(e.Journal().Accept())(t)
 	defer server.Close()
 	sendAndReceive := func() error {
 		if _, err := c.Write([]byte("x")); err != nil {
@@ -212,19 +203,19 @@ func TestAWorkerForwardsClientsToAServer(t *testing.T) {
 		t.Errorf("a request that expects another node: %v, want an error that names w2", err)
 	}
 	for _, http2 := range []bool{false, true} {
-		r := must(http.NewRequestWithContext(Want(t.Context(), "w2"), http.MethodGet, "https://"+e.address()+"/", nil))(t)
+		r := must.Get(http.NewRequestWithContext(Want(t.Context(), "w2"), http.MethodGet, "https://"+e.address()+"/", nil))(t)
 		if _, err := Transport(first, func(string) string { return "w1" }, http2).RoundTrip(r); err == nil || !strings.Contains(err.Error(), "w2") {
 			t.Errorf("a request with Want for another node: %v, want an error that names w2", err)
 		}
 	}
 
 	known = nil
-	c := must(net.Dial("tcp", e.address()))(t)
+	c := must.Get(net.Dial("tcp", e.address()))(t)
 	defer c.Close()
 	if err := tls.Client(c, first.ToServer()).Handshake(); err == nil {
 		t.Error("a client is answered where no server is known")
 	}
-	plain := must(net.Dial("tcp", e.address()))(t)
+	plain := must.Get(net.Dial("tcp", e.address()))(t)
 	defer plain.Close()
 	if _, err := plain.Write([]byte("GET / HTTP/1.1\r\n\r\n")); err != nil {
 		t.Fatal(err)
@@ -243,7 +234,7 @@ func TestOneAddressDoesNotTakeAllConnections(t *testing.T) {
 	e := open(t, store, nil) // allows 100 connections, 12 per address
 	dialFrom := func(host string) net.Conn {
 		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(host)}}
-		c := must(d.Dial("tcp", e.address()))(t)
+		c := must.Get(d.Dial("tcp", e.address()))(t)
 		t.Cleanup(func() { c.Close() })
 		return c
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // A CA rotation has three steps: Start makes a new CA trusted, Switch makes it sign, and Finish retires the old one.
@@ -28,19 +29,12 @@ import (
 // time begin, and 10.96.0.1 is the IP of the kubernetes Service. Joining configures a host whose join token has that
 // CA's hash.
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 // replicaWith is a replica in which signed is published.
-func replicaWith(signed string) *journal.State {
+func replicaWith(t *testing.T, signed string) *journal.State {
 	n := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: StateHolder.Name, Annotations: map[string]string{StateAnnotation: signed}}}
-	return must(journal.NewState(api.Decode).Apply(1, journal.Entry{
-		Epoch: journal.Epoch{Incarnation: 1, Term: 1}, Changes: []journal.Change{{Key: StateHolder, Value: must(api.Encode(n))}},
-	}))
+	return must.Get(journal.NewState(api.Decode).Apply(1, journal.Entry{
+		Epoch: journal.Epoch{Incarnation: 1, Term: 1}, Changes: []journal.Change{{Key: StateHolder, Value: must.Get(api.Encode(n))(t)}},
+	}))(t)
 }
 
 // rotating is a server and a worker node. Both restart after every step.
@@ -61,14 +55,14 @@ func (r rotating) apply(next *CAState, err error) {
 		r.t.Fatal(err)
 	}
 	for _, m := range []*member{r.server, r.worker} {
-		if err := m.Adopt(m.Latest(replicaWith(next.Signed()))); err != nil {
+		if err := m.Adopt(m.Latest(replicaWith(r.t, next.Signed()))); err != nil {
 			r.t.Fatal(err)
 		}
 		if m.reopen(r.t); m.State().Signed() != next.Signed() {
 			r.t.Fatalf("%s has generation %d, want %d", m.Identity(), m.State().Generation, next.Generation)
 		}
 	}
-	r.server.ca = must(r.server.OpenCA(r.server.sealer))
+	r.server.ca = must.Get(r.server.OpenCA(r.server.sealer))(r.t)
 	r.connect()
 }
 
@@ -91,7 +85,7 @@ func (r rotating) switchSigner() {
 	r.t.Helper()
 	r.apply(r.server.Start(r.server.State()))
 	r.apply(r.server.Switch(r.server.State()))
-	if err := r.worker.Renewed(must(r.server.ca.Machine(r.worker.Identity(), r.worker.key.Public(), begin))); err != nil {
+	if err := r.worker.Renewed(must.Get(r.server.ca.Machine(r.worker.Identity(), r.worker.key.Public(), begin))(r.t)); err != nil {
 		r.t.Fatal(err)
 	}
 	r.connect()
@@ -102,18 +96,18 @@ func (r rotating) switchSigner() {
 }
 
 // client verifies the server as kubectl and pods do. With a CA it also presents a user's certificate.
-func client(roots []byte, name string, ca *CA) *tls.Config {
+func client(t *testing.T, roots []byte, name string, ca *CA) *tls.Config {
 	c := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: name, Time: func() time.Time { return begin }}
 	c.RootCAs.AppendCertsFromPEM(roots)
 	if ca != nil {
-		key := must(NewKey())
-		c.Certificates = []tls.Certificate{{PrivateKey: key, Certificate: [][]byte{must(ca.User("ann", nil, key.Public(), 0, begin)).Raw}}}
+		key := must.Get(NewKey())(t)
+		c.Certificates = []tls.Certificate{{PrivateKey: key, Certificate: [][]byte{must.Get(ca.User("ann", nil, key.Public(), 0, begin))(t).Raw}}}
 	}
 	return c
 }
 
-func kubeconfig(ca *CA) *tls.Config {
-	return client(InitialAuthority(ca).ClientCAs(), ServerNameOf(ca.certificate), ca)
+func kubeconfig(t *testing.T, ca *CA) *tls.Config {
+	return client(t, InitialAuthority(ca).ClientCAs(), ServerNameOf(ca.certificate), ca)
 }
 
 // expect checks which clients can complete a handshake with the server.
@@ -135,36 +129,36 @@ func TestRotation(t *testing.T) {
 	const serviceIP = "10.96.0.1"
 	r := newRotating(t)
 	a := r.server.ca
-	firstPod := client(r.server.State().PodBundle(), serviceIP, nil)
+	firstPod := client(t, r.server.State().PodBundle(), serviceIP, nil)
 	now := func() time.Time { return begin }
 
 	r.switchSigner()
 	b := r.server.ca
-	secondPod := client(r.server.State().PodBundle(), "kubernetes.default.svc", nil)
+	secondPod := client(t, r.server.State().PodBundle(), "kubernetes.default.svc", nil)
 	r.expect(clients{
-		"old kubeconfig": kubeconfig(a), "new kubeconfig": kubeconfig(b), "old pod": firstPod, "new pod": secondPod,
+		"old kubeconfig": kubeconfig(t, a), "new kubeconfig": kubeconfig(t, b), "old pod": firstPod, "new pod": secondPod,
 		"old join token": Joining(Hash(a.certificate), now), "new join token": Joining(Hash(b.certificate), now),
 	}, nil)
-	if err := r.worker.Renewed(must(a.Machine(r.worker.Identity(), r.worker.key.Public(), begin))); err == nil {
+	if err := r.worker.Renewed(must.Get(a.Machine(r.worker.Identity(), r.worker.key.Public(), begin))(t)); err == nil {
 		t.Error("a node went back to a certificate of the old CA")
 	}
 
 	r.apply(r.server.Finish(r.server.State(), false))
 	r.expect(
-		clients{"new kubeconfig": kubeconfig(b), "old pod": firstPod, "new pod": secondPod},
-		clients{"old kubeconfig": kubeconfig(a), "old certificate": client(InitialAuthority(b).ClientCAs(), ServerNameOf(b.certificate), a), "old join token": Joining(Hash(a.certificate), now)})
+		clients{"new kubeconfig": kubeconfig(t, b), "old pod": firstPod, "new pod": secondPod},
+		clients{"old kubeconfig": kubeconfig(t, a), "old certificate": client(t, InitialAuthority(b).ClientCAs(), ServerNameOf(b.certificate), a), "old join token": Joining(Hash(a.certificate), now)})
 	if err := r.worker.Belongs(Hash(a.certificate)); err != nil {
 		t.Errorf("a node that still has its first join token in its configuration: %v", err)
 	}
 
 	r.switchSigner()
 	c := r.server.ca
-	thirdPod := client(r.server.State().PodBundle(), serviceIP, nil)
+	thirdPod := client(t, r.server.State().PodBundle(), serviceIP, nil)
 	r.apply(r.server.Finish(r.server.State(), false))
-	r.expect(clients{"third kubeconfig": kubeconfig(c), "first pod": firstPod, "second pod": secondPod, "third pod": thirdPod}, clients{"second kubeconfig": kubeconfig(b)})
+	r.expect(clients{"third kubeconfig": kubeconfig(t, c), "first pod": firstPod, "second pod": secondPod, "third pod": thirdPod}, clients{"second kubeconfig": kubeconfig(t, b)})
 
 	r.apply(r.server.Finish(r.server.State(), true))
-	r.expect(clients{"third pod": thirdPod, "newest pod": client(r.server.State().PodBundle(), serviceIP, nil)}, clients{"first pod": firstPod})
+	r.expect(clients{"third pod": thirdPod, "newest pod": client(t, r.server.State().PodBundle(), serviceIP, nil)}, clients{"first pod": firstPod})
 	if cas, _, err := r.server.readKeys(r.server.sealer); err != nil || len(cas) != 1 || !cas[0].certificate.Equal(c.certificate) {
 		t.Errorf("the server keeps %d keys: %v; want only the newest CA's", len(cas), err)
 	}
@@ -183,15 +177,15 @@ func TestOnlyANewerStateOfATrustedCAIsAdopted(t *testing.T) {
 	r.apply(r.server.Finish(overlap, true))
 	own := r.worker.State()
 	forge := func(by *CA) string {
-		s := CAState{Generation: own.Generation + 1, Signer: must(by.public())}
+		s := CAState{Generation: own.Generation + 1, Signer: must.Get(by.public())(t)}
 		if err := s.sign([]*CA{by}); err != nil {
 			t.Fatal(err)
 		}
 		return s.signed
 	}
-	next := must(r.server.Start(r.server.State())).Signed()
+	next := must.Get(r.server.Start(r.server.State()))(t).Signed()
 	payloadOf := func(signed string) string {
-		return base64.RawURLEncoding.EncodeToString(must(jose.ParseSigned(signed)).UnsafePayloadWithoutVerification())
+		return base64.RawURLEncoding.EncodeToString(must.Get(jose.ParseSigned(signed))(t).UnsafePayloadWithoutVerification())
 	}
 	unsigned := base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`)) + "." + payloadOf(next) + "."
 	swapped := strings.Replace(own.Signed(), payloadOf(own.Signed()), payloadOf(next), 1)
@@ -199,11 +193,11 @@ func TestOnlyANewerStateOfATrustedCAIsAdopted(t *testing.T) {
 		"missing": "", "not a state": "x.y", "replayed": overlap.Signed(), "unsigned": unsigned, "another state's signature": swapped,
 		"signed by the retired CA": forge(old), "signed by another cluster": forge(founder(t).ca),
 	} {
-		if r.worker.Latest(replicaWith(signed)) != own || !r.server.Outdated(signed) {
+		if r.worker.Latest(replicaWith(t, signed)) != own || !r.server.Outdated(signed) {
 			t.Errorf("%s: the state is accepted", name)
 		}
 	}
-	if r.worker.Latest(replicaWith(next)).Signed() != next || r.server.Outdated(next) || r.server.Outdated(own.Signed()) {
+	if r.worker.Latest(replicaWith(t, next)).Signed() != next || r.server.Outdated(next) || r.server.Outdated(own.Signed()) {
 		t.Error("an authentic state is not accepted")
 	}
 }
@@ -216,19 +210,19 @@ func TestAServerRebuildsItsCAFileDuringARotation(t *testing.T) {
 		t.Fatal(err)
 	}
 	files := Inspect(filepath.Join(s.dir, "pki"))
-	if err := files.Reissue(must(files.CA(s.sealer)), network, "s1"); err != nil {
+	if err := files.Reissue(must.Get(files.CA(s.sealer))(t), network, "s1"); err != nil {
 		t.Fatal(err)
 	}
 	s.reopen(t)
-	if err := s.IssueOwn(must(s.OpenCA(s.sealer))); err != nil { // as the agent does at startup
+	if err := s.IssueOwn(must.Get(s.OpenCA(s.sealer))(t)); err != nil { // as the agent does at startup
 		t.Fatal(err)
 	}
 	r.apply(overlap, nil)
 }
 
 func FuzzParseState(f *testing.F) {
-	ca := must(NewCA("fuzz", begin))
-	state := CAState{Generation: 1, Signer: must(ca.public()), Next: must(must(ca.successor(begin)).public())}
+	ca := must.Get(NewCA("fuzz", begin))(f)
+	state := CAState{Generation: 1, Signer: must.Get(ca.public())(f), Next: must.Get(must.Get(ca.successor(begin))(f).public())(f)}
 	if err := state.sign([]*CA{ca}); err != nil {
 		f.Fatal(err)
 	}

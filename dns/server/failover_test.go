@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/miekg/dns"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // startResolver (server_test.go) starts a mock upstream resolver, whose callback fills in the response m to the query
@@ -71,7 +73,7 @@ func TestOnlyTheFailedQueryGoesToTheFallback(t *testing.T) {
 			if ttl := expectAddress(t, s, "broken.test.", fallbackIP).Answer[0].Header().Ttl; ttl != 5 {
 				t.Errorf("the fallback's record has TTL %d, want 5", ttl)
 			}
-			eventually(t, "no health check is running", func() bool { return !s.routes.Load().find(".").upstreams[0].checking.Load() })
+			must.Eventually(t, deadline, "no health check is running", func() bool { return !s.routes.Load().find(".").upstreams[0].checking.Load() })
 			if ttl := expectAddress(t, s, "office.test.", primaryIP).Answer[0].Header().Ttl; ttl != 30 {
 				t.Errorf("the first resolver's record has TTL %d, want 30", ttl)
 			}
@@ -92,7 +94,7 @@ func TestUnreachableResolverIsTriedLastUntilItRecovers(t *testing.T) {
 	s := newTestServer(t, Config{Upstreams: upstreams(primary, startResolver(t, answerWith(fallbackIP)))})
 	all := s.routes.Load().find(".").upstreams
 	expectAddress(t, s, "a.test.", fallbackIP)
-	eventually(t, "the health check fails", all[0].unreachable)
+	must.Eventually(t, deadline, "the health check fails", all[0].unreachable)
 	recovered.Store(true)
 	var tried []*upstream
 	queryInOrder(all, question{name: "b.test.", qtype: dns.TypeA}, func(u *upstream) { tried = append(tried, u) })
@@ -100,7 +102,7 @@ func TestUnreachableResolverIsTriedLastUntilItRecovers(t *testing.T) {
 		t.Error("the unreachable resolver was tried first")
 	}
 	n := 0
-	eventually(t, "the first resolver is in use again", func() bool {
+	must.Eventually(t, deadline, "the first resolver is in use again", func() bool {
 		n++
 		return slices.Contains(addresses(lookUp(s, fmt.Sprintf("n%d.test.", n))), primaryIP)
 	})
@@ -116,7 +118,7 @@ func TestLateResponseIsAccepted(t *testing.T) {
 			dropQuery(m, q)
 			return
 		}
-		eventually(t, "the failover", func() bool { return fallback.total() > 0 })
+		must.Eventually(t, deadline, "the failover", func() bool { return fallback.total() > 0 })
 		answerWith(primaryIP)(m, q)
 	})
 	expectAddress(t, newTestServer(t, Config{Upstreams: upstreams(slow, fallback)}), "slow.test.", primaryIP)

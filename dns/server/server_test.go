@@ -21,6 +21,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/dns/zone"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // deadline limits how long a test waits for an event.
@@ -42,15 +43,6 @@ func (l *logBuffer) has(text string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return strings.Contains(l.all.String(), text)
-}
-
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(deadline); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out waiting for: %s", what)
-		}
-	}
 }
 
 // freeAddress returns a loopback address whose UDP and TCP ports are unused.
@@ -145,7 +137,7 @@ func send(t testing.TB, network, addr string, m *dns.Msg) *dns.Msg {
 	t.Helper()
 	c := dns.Client{Net: network, Timeout: deadline}
 	var answer *dns.Msg
-	eventually(t, "a response from "+addr, func() bool {
+	must.Eventually(t, deadline, "a response from "+addr, func() bool {
 		var err error
 		answer, _, err = c.Exchange(m, addr)
 		return err == nil && answer.Response
@@ -317,7 +309,7 @@ func TestResponseSizeLimits(t *testing.T) {
 func TestAddressesAreShuffled(t *testing.T) {
 	_, addr := start(t, Config{})
 	firsts := map[string]bool{}
-	eventually(t, "fifty different first addresses", func() bool {
+	must.Eventually(t, deadline, "fifty different first addresses", func() bool {
 		m := send(t, "tcp", addr, query("many.default.svc.cluster.local.", dns.TypeA))
 		firsts[addresses(m)[0]] = true
 		return len(firsts) >= 50
@@ -486,7 +478,7 @@ func TestAllResolversFail(t *testing.T) {
 	if m := send(t, "udp", addr, query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
 		t.Errorf("want SERVFAIL, got\n%v", m)
 	}
-	eventually(t, "the failure is logged", func() bool { return log.has("cannot resolve names") })
+	must.Eventually(t, deadline, "the failure is logged", func() bool { return log.has("cannot resolve names") })
 }
 
 func TestIdenticalQueriesAreForwardedOnce(t *testing.T) {
@@ -508,7 +500,7 @@ func TestIdenticalQueriesAreForwardedOnce(t *testing.T) {
 		})
 	}
 	<-queried
-	eventually(t, "all twenty wait", func() bool { return s.routes.Load().find(".").waiting.Total() == 20 })
+	must.Eventually(t, deadline, "all twenty wait", func() bool { return s.routes.Load().find(".").waiting.Total() == 20 })
 	close(release)
 	all.Wait()
 	if n, limit := up.total(), 1+int(time.Since(begun)/retransmitInterval); n < 1 || n > limit { // allow for retransmissions
@@ -572,7 +564,7 @@ func TestQueriesWaitForTheFirstZone(t *testing.T) {
 		defer close(done)
 		s.Run(ctx)
 	}()
-	eventually(t, "the server listens", func() bool { // the TCP socket is opened last
+	must.Eventually(t, deadline, "the server listens", func() bool { // the TCP socket is opened last
 		c, err := net.Dial("tcp4", addr.String())
 		if err == nil {
 			c.Close()

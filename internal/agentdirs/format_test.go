@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // The format lists the features that a data directory requires, with the agent version that last added one. Legacy
@@ -14,31 +16,25 @@ import (
 func TestFormatOutlivesSettingsAndStopsLegacyAgents(t *testing.T) {
 	d := Dirs{Data: t.TempDir(), Run: t.TempDir()}
 	settings := Settings{Node: "a", ServiceCIDR: "10.96.0.0/16"}
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	legacyCIDR := func() string {
 		text, err := os.ReadFile(d.settingsPath())
-		must(err)
+		must.Succeed(t, err)
 		var s Settings
-		must(json.Unmarshal(text, &s))
+		must.Succeed(t, json.Unmarshal(text, &s))
 		return s.ServiceCIDR
 	}
 
-	must(d.Write(settings))
-	must(d.Require("v1"))
+	must.Succeed(t, d.Write(settings))
+	must.Succeed(t, d.Require("v1"))
 	if got := legacyCIDR(); got != settings.ServiceCIDR {
 		t.Errorf("without requirements a legacy agent reads %q, want the plain CIDR", got)
 	}
 
-	must(d.Require("v1", "B"))
-	must(d.Require("v2", "A"))
+	must.Succeed(t, d.Require("v1", "B"))
+	must.Succeed(t, d.Require("v2", "A"))
 	// Require takes the agent's version and its features. v3 adds no feature, so the format stays at v2.
-	must(d.Require("v3", "A", "B"))
-	must(d.Write(settings))
+	must.Succeed(t, d.Require("v3", "A", "B"))
+	must.Succeed(t, d.Write(settings))
 	if f, err := d.Format(); err != nil || f.Version != "v2" || !slices.Equal(f.Features, []string{"A", "B"}) {
 		t.Errorf("format %+v, %v; want v2 with the features A and B", f, err)
 	}

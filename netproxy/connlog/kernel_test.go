@@ -18,43 +18,38 @@ import (
 	links "github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // Start adds the nftables table troupe-connections to a pod's network namespace. Its sets, such as attempted4, count
 // the pod's TCP connection attempts and their responses by destination, and Read returns them. A pod with NET_ADMIN can
 // change the sets, so Read must not trust them.
 
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // enterNewNetwork moves the calling goroutine to a network namespace that has only loopback.
 func enterNewNetwork(t testing.TB) *os.File {
 	runtime.LockOSThread()
-	check(t, unix.Unshare(unix.CLONE_NEWNET))
-	check(t, links.LinkSetUp(&links.Device{LinkAttrs: links.LinkAttrs{Index: 1}}))
+	must.Succeed(t, unix.Unshare(unix.CLONE_NEWNET))
+	must.Succeed(t, links.LinkSetUp(&links.Device{LinkAttrs: links.LinkAttrs{Index: 1}}))
 	netns, err := os.Open("/proc/thread-self/ns/net")
-	check(t, err)
+	must.Succeed(t, err)
 	t.Cleanup(func() { netns.Close() })
 	return netns
 }
 
 func listen(t testing.TB, address string) net.Listener {
 	l, err := net.Listen("tcp", address)
-	check(t, err)
+	must.Succeed(t, err)
 	t.Cleanup(func() { l.Close() })
 	return l
 }
 
 func connect(t testing.TB, l net.Listener) (client, server net.Conn) {
 	client, err := net.Dial("tcp", l.Addr().String())
-	check(t, err)
+	must.Succeed(t, err)
 	server, err = l.Accept()
-	check(t, err)
-	check(t, server.(*net.TCPConn).SetLinger(0)) // closing it resets the connection
+	must.Succeed(t, err)
+	must.Succeed(t, server.(*net.TCPConn).SetLinger(0)) // closing it resets the connection
 	return client, server
 }
 
@@ -65,17 +60,17 @@ func TestOutcomesAreRecorded(t *testing.T) {
 	if _, err := Read(netns); err == nil {
 		t.Error("reading before the start succeeded")
 	}
-	check(t, Start(netns))
-	check(t, exec.Command("nft", "add table inet t; add chain inet t c { type filter hook input priority 0; }; add rule inet t c tcp dport 82 drop").Run())
+	must.Succeed(t, Start(netns))
+	must.Succeed(t, exec.Command("nft", "add table inet t; add chain inet t c { type filter hook input priority 0; }; add rule inet t c tcp dport 82 drop").Run())
 	for _, host := range []string{"127.0.0.1", "[::1]"} {
 		client, server := connect(t, listen(t, host+":80"))
 		server.Close()
 		client.Close()
-		check(t, Start(netns)) // neither clears the record nor doubles the rules
+		must.Succeed(t, Start(netns)) // neither clears the record nor doubles the rules
 		_, _ = net.Dial("tcp", host+":81")
 		_, _ = net.DialTimeout("tcp", host+":82", time.Second)
 		all, err := Read(netns)
-		check(t, err)
+		must.Succeed(t, err)
 		for port, want := range map[string]string{":80": "1 0 false", ":81": "0 1 false", ":82": "0 0 true"} {
 			d := all[netip.MustParseAddrPort(host+port)]
 			if last := d.Attempted.Last; last.Before(before) || last.After(time.Now()) {
@@ -94,7 +89,7 @@ func TestOutcomesAreRecorded(t *testing.T) {
 
 func TestAFullRecordBlocksNothing(t *testing.T) {
 	netns := enterNewNetwork(t)
-	check(t, Start(netns))
+	must.Succeed(t, Start(netns))
 	for port := range 2 * MaxDestinations {
 		client, server := connect(t, listen(t, fmt.Sprint("127.0.0.1:", 1000+port)))
 		server.Close()
@@ -121,10 +116,10 @@ func TestAPodCanManageItsOwnRules(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			netns := enterNewNetwork(t)
-			check(t, Start(netns))
+			must.Succeed(t, Start(netns))
 			_, _ = net.Dial("tcp", "127.0.0.1:80")
 			shell(t, script)
-			check(t, Start(netns))
+			must.Succeed(t, Start(netns))
 			_, _ = net.Dial("tcp", "127.0.0.1:81")
 			if all, err := Read(netns); all[netip.MustParseAddrPort("127.0.0.1:81")].Refused.Count != 1 {
 				t.Errorf("got %v (%v), want one refusal on port 81", all, err)
@@ -135,9 +130,9 @@ func TestAPodCanManageItsOwnRules(t *testing.T) {
 
 func TestMalformedUserDataIsIgnored(t *testing.T) {
 	netns := enterNewNetwork(t)
-	check(t, Start(netns))
+	must.Succeed(t, Start(netns))
 	conn, err := dial(netns)
-	check(t, err)
+	must.Succeed(t, err)
 	defer conn.Close()
 	list := nl.NewRtAttr(unix.NLA_F_NESTED|unix.NFTA_LIST_ELEM, nil)
 	list.AddRtAttr(unix.NLA_F_NESTED|unix.NFTA_SET_ELEM_KEY, nil).AddRtAttr(unix.NFTA_DATA_VALUE, make([]byte, 8))
@@ -147,7 +142,7 @@ func TestMalformedUserDataIsIgnored(t *testing.T) {
 		e.String(unix.NFTA_SET_ELEM_LIST_SET, "attempted4")
 		e.Bytes(netlink.Nested|unix.NFTA_SET_ELEM_LIST_ELEMENTS, list.Serialize())
 	})
-	check(t, b.commit(conn))
+	must.Succeed(t, b.commit(conn))
 	if all, err := Read(netns); err != nil || len(all) > 0 {
 		t.Errorf("got %v (%v), want no destination", all, err)
 	}
@@ -167,16 +162,16 @@ func BenchmarkStart(b *testing.B) {
 		b.StopTimer()
 		netns := enterNewNetwork(b)
 		b.StartTimer()
-		check(b, Start(netns))
+		must.Succeed(b, Start(netns))
 	}
 }
 
 func BenchmarkRead(b *testing.B) {
 	netns := enterNewNetwork(b)
-	check(b, Start(netns))
+	must.Succeed(b, Start(netns))
 	for b.Loop() {
 		_, err := Read(netns)
-		check(b, err)
+		must.Succeed(b, err)
 	}
 }
 
@@ -184,7 +179,7 @@ func BenchmarkTraffic(b *testing.B) {
 	for _, recorded := range []bool{false, true} {
 		setUp := func(b *testing.B) net.Listener {
 			if netns := enterNewNetwork(b); recorded {
-				check(b, Start(netns))
+				must.Succeed(b, Start(netns))
 			}
 			return listen(b, "127.0.0.1:80")
 		}

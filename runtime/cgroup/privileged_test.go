@@ -16,6 +16,7 @@ import (
 	"k8s.io/utils/cpuset"
 
 	"github.com/troupe-sh/troupe/internal/envtest"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
@@ -25,28 +26,22 @@ func TestContainersFollowTheCoresOfTheirPods(t *testing.T) {
 	if runtime.NumCPU() < 2 {
 		t.Fatal("this test needs at least two CPUs")
 	}
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	parent := "/" + envtest.UniqueName()
-	t.Cleanup(func() { must(Remove(parent)) })
+	t.Cleanup(func() { must.Succeed(t, Remove(parent)) })
 	log := slog.New(slog.NewTextHandler(t.Output(), nil))
 	cores, err := OpenCores(parent, map[string]int{}, log)
-	must(err)
+	must.Succeed(t, err)
 	all, err := effectiveCPUs(parent)
-	must(err)
+	must.Succeed(t, err)
 	// run creates the cgroups of a pod that requests n exclusive CPUs, and of its container "c".
 	run := func(class, uid string, n int) string {
 		pod := Path(parent, class, uid)
-		must(Make(pod, container.Resources{}))
-		must(cores.Give(pod, n))
-		must(cores.Expect(path.Join(pod, "c")))
+		must.Succeed(t, Make(pod, container.Resources{}))
+		must.Succeed(t, cores.Give(pod, n))
+		must.Succeed(t, cores.Expect(path.Join(pod, "c")))
 		if Unified() { // as runc does
-			must(Make(path.Join(pod, "c"), container.Resources{}))
-			must(write(cpusetDir(pod)+"/cgroup.subtree_control", "+cpuset"))
+			must.Succeed(t, Make(path.Join(pod, "c"), container.Resources{}))
+			must.Succeed(t, write(cpusetDir(pod)+"/cgroup.subtree_control", "+cpuset"))
 		}
 		return pod
 	}
@@ -63,26 +58,26 @@ func TestContainersFollowTheCoresOfTheirPods(t *testing.T) {
 	late := run("Guaranteed", "a", all.Size()-1)
 	after := run("BestEffort", "after", 0)
 	cores, err = OpenCores(parent, cores.requested, log) // as after an agent restart
-	must(err)
+	must.Succeed(t, err)
 	runsOn(greedy, all.Difference(first))
 	for _, pod := range []string{before, late, after} {
 		runsOn(pod, first)
 	}
-	must(Remove(greedy))
-	must(cores.Release(greedy))
+	must.Succeed(t, Remove(greedy))
+	must.Succeed(t, cores.Release(greedy))
 	runsOn(late, all.Difference(first))
 	// A request for 0 exclusive CPUs returns the pod to the shared ones.
-	must(cores.Give(late, 0))
+	must.Succeed(t, cores.Give(late, 0))
 	for _, pod := range []string{before, late, after} {
 		runsOn(pod, all)
 	}
 
 	if !Unified() { // as if the parent had gained CPUs since
-		must(confine(path.Dir(late), first))
+		must.Succeed(t, confine(path.Dir(late), first))
 	}
-	must(cores.Give(late, all.Size()-1))
+	must.Succeed(t, cores.Give(late, all.Size()-1))
 	runsOn(late, all.Difference(first))
-	must(ShareCores(parent)) // an agent without the setting
+	must.Succeed(t, ShareCores(parent)) // an agent without the setting
 	for _, pod := range []string{before, late, after} {
 		runsOn(pod, all)
 	}

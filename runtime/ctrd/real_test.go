@@ -21,6 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/container/suite"
@@ -73,7 +74,7 @@ func (m *testNode) start(t testing.TB, s container.Spec) {
 func (m *testNode) waitExit(t testing.TB, id string) container.Container {
 	t.Helper()
 	var c container.Container
-	eventually(t, "the exit of "+id, func() bool {
+	must.Eventually(t, waitTimeout, "the exit of "+id, func() bool {
 		var err error
 		if c, err = m.Container(t.Context(), id); err != nil {
 			t.Fatal(err)
@@ -81,19 +82,6 @@ func (m *testNode) waitExit(t testing.TB, id string) container.Container {
 		return c.State == container.Exited
 	})
 	return c
-}
-
-func eventually(t testing.TB, what string, condition func() bool) {
-	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for late := time.After(waitTimeout); !condition(); {
-		select {
-		case <-tick.C:
-		case <-late:
-			t.Fatalf("timed out waiting for: %s", what)
-		}
-	}
 }
 
 // output runs a container until it exits, and returns what it printed.
@@ -237,7 +225,7 @@ func TestContainersOfAPodShareEverything(t *testing.T) {
 		t.Errorf("shims of one pod: %q, %v; want exactly one", shims, err)
 	}
 	var out bytes.Buffer
-	eventually(t, "c1's file and port seen in c2", func() bool {
+	must.Eventually(t, waitTimeout, "c1's file and port seen in c2", func() bool {
 		out.Reset()
 		code, err := m.Exec(t.Context(), "c2", container.ExecSpec{
 			Command: []string{"sh", "-c", "cat /dev/shm/x && nc 127.0.0.1 80"}, Stdout: &out,
@@ -288,7 +276,7 @@ func TestProcessLimitOfThePod(t *testing.T) {
 	spec.Resources.PIDs = 20
 	m.sandbox(t, spec)
 	m.start(t, m.spec("p1", "c1", "for i in $(seq 50); do sleep 1000 & done; wait"))
-	eventually(t, "the limit is hit", func() bool { return strings.Contains(m.logs.outputOf("c1"), "can't fork") })
+	must.Eventually(t, waitTimeout, "the limit is hit", func() bool { return strings.Contains(m.logs.outputOf("c1"), "can't fork") })
 }
 
 // A killed container exits without a CPU limit. Its pod's limit is restored afterwards.
@@ -351,7 +339,7 @@ func TestStatusAndSignalsWorkWithAStalledShim(t *testing.T) {
 	if err := m.Signal(t.Context(), "c1", syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the container's process is stopped", func() bool {
+	must.Eventually(t, waitTimeout, "the container's process is stopped", func() bool {
 		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", c.PID))
 		return strings.Contains(string(status), "(stopped)")
 	})
@@ -389,13 +377,13 @@ func TestStdin(t *testing.T) {
 			t.Fatal(err)
 		}
 		in.Close()
-		eventually(t, text, func() bool { return strings.HasSuffix(m.logs.outputOf("c1"), text) })
+		must.Eventually(t, waitTimeout, text, func() bool { return strings.HasSuffix(m.logs.outputOf("c1"), text) })
 	}
 	if err := m.CloseStdin(t.Context(), "c1"); err != nil {
 		t.Fatal(err)
 	}
 	m.waitExit(t, "c1")
-	eventually(t, "its last line", func() bool { return m.logs.outputOf("c1") == "one\ntwo\nend\n" })
+	must.Eventually(t, waitTimeout, "its last line", func() bool { return m.logs.outputOf("c1") == "one\ntwo\nend\n" })
 }
 
 func TestDial(t *testing.T) {
@@ -403,7 +391,7 @@ func TestDial(t *testing.T) {
 	m.sandbox(t, sandboxSpec("p1"))
 	m.start(t, m.spec("p1", "c1", "exec httpd -f -p 127.0.0.1:80 -h /etc"))
 	var conn net.Conn
-	eventually(t, "httpd listens on the pod's loopback address", func() (ok bool) {
+	must.Eventually(t, waitTimeout, "httpd listens on the pod's loopback address", func() (ok bool) {
 		var err error
 		conn, err = m.Dial(t.Context(), "p1", 80)
 		return err == nil
@@ -426,7 +414,7 @@ func TestTerminalIsResized(t *testing.T) {
 	if err := m.Resize(t.Context(), "c1", container.Size{Width: 81, Height: 26}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the container sees its size", func() bool { return strings.Contains(m.logs.outputOf("c1"), "26 81\r\n") })
+	must.Eventually(t, waitTimeout, "the container sees its size", func() bool { return strings.Contains(m.logs.outputOf("c1"), "26 81\r\n") })
 
 	sizes := make(chan container.Size, 1)
 	sizes <- container.Size{Width: 100, Height: 33}
@@ -461,12 +449,12 @@ func TestExecIsKilledWithItsContext(t *testing.T) {
 		done <- err
 	}()
 	runs := func() bool { return strings.Contains(m.processes(t, "c1"), "trap ''") }
-	eventually(t, "the process runs", runs)
+	must.Eventually(t, waitTimeout, "the process runs", runs)
 	cancel()
 	if err := <-done; !errors.Is(err, context.Canceled) {
 		t.Errorf("exec: %v; want context.Canceled", err)
 	}
-	eventually(t, "the process is gone", func() bool { return !runs() })
+	must.Eventually(t, waitTimeout, "the process is gone", func() bool { return !runs() })
 	// Only the container's own stdout and stderr must remain.
 	if left, err := os.ReadDir(filepath.Join(m.config.RunDir, "io/c1")); err != nil || len(left) != 2 {
 		t.Errorf("FIFOs left: %v, %v", left, err)
@@ -505,7 +493,7 @@ func TestRebootShowsAsExitedUnknown(t *testing.T) {
 			_ = exec.Command("ctr", append([]string{"-a", m.config.Address, "-n", m.config.Namespace}, args...)...).Run()
 		}
 	}
-	eventually(t, "the task is gone", func() bool {
+	must.Eventually(t, waitTimeout, "the task is gone", func() bool {
 		out, err := exec.Command("ctr", "-a", m.config.Address, "-n", m.config.Namespace, "tasks", "ls", "-q").Output()
 		return err == nil && len(out) == 0
 	})
@@ -615,7 +603,7 @@ func TestContainerdKilledAndStarted(t *testing.T) {
 	if err := d.Wait(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "calls return ErrGone", func() bool {
+	must.Eventually(t, waitTimeout, "calls return ErrGone", func() bool {
 		_, err := m.Containers(t.Context())
 		return errors.Is(err, container.ErrGone)
 	})
@@ -623,7 +611,7 @@ func TestContainerdKilledAndStarted(t *testing.T) {
 		t.Fatal(err)
 	}
 	lines := len(m.logs.outputOf("c1"))
-	eventually(t, "c1 keeps printing", func() bool { return len(m.logs.outputOf("c1")) > lines })
+	must.Eventually(t, waitTimeout, "c1 keeps printing", func() bool { return len(m.logs.outputOf("c1")) > lines })
 	if d, err = ctrd.Private(t.Context(), private); err != nil {
 		t.Fatal(err)
 	}
@@ -663,7 +651,7 @@ func TestExternalRemovalIsDetected(t *testing.T) {
 		}
 	}
 	ctr("tasks", "rm", "-f", "c1")
-	eventually(t, "the exit code is recorded", func() bool {
+	must.Eventually(t, waitTimeout, "the exit code is recorded", func() bool {
 		c, err := m.Container(t.Context(), "c1")
 		return err == nil && c.State == container.Exited && c.ExitKnown && c.ExitCode == 137
 	})
@@ -789,7 +777,7 @@ func TestSharedProcessIDs(t *testing.T) {
 		t.Fatalf("kill the init process: %v: %s", err, out)
 	}
 	m.waitExit(t, "c1")
-	eventually(t, "the sandbox is not ready", func() bool {
+	must.Eventually(t, waitTimeout, "the sandbox is not ready", func() bool {
 		sandboxes, err := m.Sandboxes(t.Context())
 		return err == nil && len(sandboxes) == 1 && !sandboxes[0].Ready
 	})

@@ -20,6 +20,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/container/suite"
 	"github.com/troupe-sh/troupe/runtime/ctrd"
@@ -191,7 +192,7 @@ func TestLoadingOrPullingAgainRepairsAnImage(t *testing.T) {
 			s.Image = name
 			const want = ". 750 0\nfile 640 7\n'link' -> 'file' 777 0"
 			m.start(t, s)
-			eventually(t, "three lines of output", func() bool { return strings.Count(m.logs.outputOf(s.ID), "\n") >= 3 })
+			must.Eventually(t, waitTimeout, "three lines of output", func() bool { return strings.Count(m.logs.outputOf(s.ID), "\n") >= 3 })
 			if got := strings.TrimSpace(m.logs.outputOf(s.ID)); got != want {
 				t.Errorf("%s %d: the container sees\n%s\nwant\n%s", how, i, got, want)
 			}

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/ctrd"
 )
@@ -96,12 +97,12 @@ func TestAShimThatIsKilledLeavesNothing(t *testing.T) {
 	if err := errors.Join(err, syscall.Kill(shim, syscall.SIGKILL)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the container's process, runc's state and the shim's socket are gone", func() bool {
+	must.Eventually(t, waitTimeout, "the container's process, runc's state and the shim's socket are gone", func() bool {
 		arguments, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", c.PID)) // a zombie has none
 		_, statErr := os.Stat(filepath.Join("/run/containerd/runc", m.config.Namespace, "c1"))
 		return len(arguments) == 0 && statErr != nil && sockets() <= before
 	})
-	eventually(t, "the container has exited", func() bool {
+	must.Eventually(t, waitTimeout, "the container has exited", func() bool {
 		c, err := m.Container(t.Context(), "c1") // fails until containerd has noticed
 		return err == nil && c.State == container.Exited
 	})
@@ -130,7 +131,7 @@ func TestShortProcessesKeepTheirCodeAndOutput(t *testing.T) {
 			if c := m.waitExit(t, id); int(c.ExitCode) != n {
 				t.Errorf("%s exited with %d, want %d", id, c.ExitCode, n)
 			}
-			eventually(t, "the output of "+id, func() bool { return m.logs.outputOf(id) == want })
+			must.Eventually(t, waitTimeout, "the output of "+id, func() bool { return m.logs.outputOf(id) == want })
 		})
 	}
 	all.Wait()
@@ -174,7 +175,7 @@ func TestShimSetsUpStdioAndEnvironment(t *testing.T) {
 	if _, err := m.Exec(t.Context(), "c1", container.ExecSpec{Command: []string{"no-such"}, Stdin: strings.NewReader(""), TTY: true}); !errors.Is(err, container.ErrInvalid) {
 		t.Errorf("a missing command: got %v, want ErrInvalid", err)
 	}
-	eventually(t, "the shim has closed their files", func() bool { return files() <= before+1 }) // its connection for events may be new
+	must.Eventually(t, waitTimeout, "the shim has closed their files", func() bool { return files() <= before+1 }) // its connection for events may be new
 }
 
 func TestHostPIDChildrenAreKilledOnExit(t *testing.T) {
@@ -184,7 +185,7 @@ func TestHostPIDChildrenAreKilledOnExit(t *testing.T) {
 	m.sandbox(t, spec)
 	m.start(t, m.spec("p1", "c1", "sleep 1000 & echo $!"))
 	m.waitExit(t, "c1")
-	eventually(t, "the child has exited", func() bool {
+	must.Eventually(t, waitTimeout, "the child has exited", func() bool {
 		var pid int
 		_, err := fmt.Sscan(m.logs.outputOf("c1"), &pid)
 		return err == nil && errors.Is(syscall.Kill(pid, 0), syscall.ESRCH)
@@ -253,7 +254,7 @@ func TestAHungStartCanBeKilled(t *testing.T) {
 		failed := make(chan error, 1)
 		go func() { failed <- m.Start(t.Context(), id) }()
 		var writer *os.File
-		eventually(t, "runc opens the file", func() bool {
+		must.Eventually(t, waitTimeout, "runc opens the file", func() bool {
 			writer, _ = os.OpenFile(fifo, os.O_WRONLY|syscall.O_NONBLOCK, 0)
 			return writer != nil
 		})
@@ -280,7 +281,7 @@ func TestAHungStartCanBeKilled(t *testing.T) {
 		if err := <-failed; !errors.Is(err, container.ErrNotReady) {
 			t.Errorf("start of %s: %v; want ErrNotReady", id, err)
 		}
-		eventually(t, "runc has closed the FIFO", func() bool {
+		must.Eventually(t, waitTimeout, "runc has closed the FIFO", func() bool {
 			_, err := writer.WriteString("#")
 			return errors.Is(err, syscall.EPIPE)
 		})
@@ -310,7 +311,7 @@ int main(int n, char **args) { execv(%q, args); perror("runc"); return 127; }`, 
 	m.sandbox(t, sandboxSpec("p1"))
 	m.start(t, m.spec("p1", "c1", "echo runs; echo well >&2"))
 	m.waitExit(t, "c1")
-	eventually(t, "the log has both lines", func() bool {
+	must.Eventually(t, waitTimeout, "the log has both lines", func() bool {
 		return strings.Contains(m.logs.outputOf("c1"), "runs") && strings.Contains(m.logs.outputOf("c1"), "well")
 	})
 	if output := m.logs.outputOf("c1"); strings.Contains(output, "runc") {

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/internal/envtest"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
@@ -19,17 +20,11 @@ import (
 // signalDirectly saves a call of runc. A PID can be reused, so the process must be in the container's cgroup. Under
 // another runtime, the PID may not be the container's main process.
 func TestOnlyAContainersOwnProcessIsSignaledDirectly(t *testing.T) {
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	group := "/" + envtest.UniqueName() + "/c"
-	t.Cleanup(func() { must(cgroup.Remove(path.Dir(group))) })
-	must(cgroup.Make(group, container.Resources{}))
+	t.Cleanup(func() { must.Succeed(t, cgroup.Remove(path.Dir(group))) })
+	must.Succeed(t, cgroup.Make(group, container.Resources{}))
 	sleep := exec.CommandContext(t.Context(), "sleep", "60")
-	must(sleep.Start())
+	must.Succeed(t, sleep.Start())
 	cached := &cachedContainer{cgroup: group, usesRunc: true}
 	cached.pid.Store(uint32(sleep.Process.Pid))
 	if cached.signalDirectly(syscall.SIGUSR1) {
@@ -39,7 +34,7 @@ func TestOnlyAContainersOwnProcessIsSignaledDirectly(t *testing.T) {
 	if cgroup.Unified() {
 		controller = ""
 	}
-	must(os.WriteFile(filepath.Join("/sys/fs/cgroup", controller, group, "cgroup.procs"), []byte(strconv.Itoa(sleep.Process.Pid)), 0))
+	must.Succeed(t, os.WriteFile(filepath.Join("/sys/fs/cgroup", controller, group, "cgroup.procs"), []byte(strconv.Itoa(sleep.Process.Pid)), 0))
 	if cached.usesRunc = false; cached.signalDirectly(syscall.SIGUSR1) {
 		t.Error("the process of another runtime got a signal")
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/container/suite"
 	"github.com/troupe-sh/troupe/runtime/ctrd"
@@ -161,13 +162,13 @@ func TestInterruptedStartsAreRecovered(t *testing.T) {
 			t.Errorf("%s: got %+v, %v; want a running container", what, c, err)
 		}
 	}
-	eventually(t, "each pod has one shim", func() bool { return strings.Count(m.shims(t), "\n") == len(leftovers)-1 })
+	must.Eventually(t, waitTimeout, "each pod has one shim", func() bool { return strings.Count(m.shims(t), "\n") == len(leftovers)-1 })
 	for what := range leftovers {
 		if err := m.RemoveSandbox(t.Context(), what+"-runs"); err != nil {
 			t.Errorf("%s: removal: %v", what, err)
 		}
 	}
-	eventually(t, "no shim is left", func() bool { return m.shims(t) == "" })
+	must.Eventually(t, waitTimeout, "no shim is left", func() bool { return m.shims(t) == "" })
 }
 
 // A snapshot without a record is not reused. A task without a record is listed and can be removed. The record is

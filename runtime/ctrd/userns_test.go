@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/ctrd"
 )
@@ -50,7 +51,7 @@ func TestUserNamespaces(t *testing.T) {
 		s := m.spec(id, id+"-c", "touch /volume/$HOSTNAME /file /dev/shm/file && echo started >/dev/stdout; sleep 1000")
 		s.Mounts = []container.Mount{{HostPath: volume, ContainerPath: "/volume"}}
 		m.start(t, s)
-		eventually(t, "the container has written its files", func() bool { return m.logs.outputOf(s.ID) != "" })
+		must.Eventually(t, waitTimeout, "the container has written its files", func() bool { return m.logs.outputOf(s.ID) != "" })
 		if got := m.logs.outputOf(s.ID); got != "started\n" {
 			t.Fatalf("%s: unexpected output: %s", id, got)
 		}
@@ -83,7 +84,7 @@ func TestUserNamespaces(t *testing.T) {
 		second := m.spec(id, id+"-second", script)
 		second.Security.Privileged = id == "shared" // which must not try to remount /sys
 		m.start(t, second)
-		eventually(t, "the second container prints", func() bool { return m.logs.outputOf(id+"-second") != "" })
+		must.Eventually(t, waitTimeout, "the second container prints", func() bool { return m.logs.outputOf(id+"-second") != "" })
 		if got := strings.TrimSpace(m.logs.outputOf(id + "-second")); got != want {
 			t.Errorf("%s: a second container prints %q, want %q", id, got, want)
 		}

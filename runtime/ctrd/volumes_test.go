@@ -12,6 +12,7 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/container/suite"
 )
@@ -83,7 +84,7 @@ func TestVolumesThatAnImageDeclares(t *testing.T) {
 		}
 		return len(found) == 1
 	}
-	eventually(t, "the container writes", written)
+	must.Eventually(t, waitTimeout, "the container writes", written)
 	if err := m.Create(t.Context(), s); err != nil || !written() {
 		t.Errorf("repeat Create: error %v, data exists: %v; want it kept", err, written())
 	}

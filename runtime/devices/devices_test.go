@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 	pluginapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/devices"
 )
@@ -54,17 +55,10 @@ func (p *plugin) PreStartContainer(context.Context, *pluginapi.PreStartContainer
 	return &pluginapi.PreStartContainerResponse{}, nil
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func open(t *testing.T, dir string) *devices.Plugins {
 	p, err := devices.Open(filepath.Join(dir, "devices.json"), slog.New(slog.DiscardHandler))
-	must(t, err)
-	must(t, p.Listen(dir))
+	must.Succeed(t, err)
+	must.Succeed(t, p.Listen(dir))
 	t.Cleanup(p.Close)
 	return p
 }
@@ -72,7 +66,7 @@ func open(t *testing.T, dir string) *devices.Plugins {
 // awaitOffer waits until the node advertises these numbers of devices.
 func awaitOffer(t *testing.T, p *devices.Plugins, want container.Offer) {
 	t.Helper()
-	must(t, wait.PollUntilContextTimeout(t.Context(), time.Millisecond, time.Minute, true, func(context.Context) (bool, error) {
+	must.Succeed(t, wait.PollUntilContextTimeout(t.Context(), time.Millisecond, time.Minute, true, func(context.Context) (bool, error) {
 		got, ok := p.Offers()[cards]
 		return ok && got == want, nil
 	}))
@@ -80,13 +74,13 @@ func awaitOffer(t *testing.T, p *devices.Plugins, want container.Offer) {
 
 func (p *plugin) start(t *testing.T, plugins *devices.Plugins, dir string) (stop func()) {
 	l, err := net.Listen("unix", filepath.Join(dir, "cards"))
-	must(t, err)
+	must.Succeed(t, err)
 	s := grpc.NewServer()
 	pluginapi.RegisterDevicePluginServer(s, p)
 	go func() { _ = s.Serve(l) }()
 	t.Cleanup(s.Stop)
 	_, err = plugins.Register(t.Context(), &pluginapi.RegisterRequest{Version: pluginapi.Version, ResourceName: cards, Endpoint: "cards"})
-	must(t, err)
+	must.Succeed(t, err)
 	awaitOffer(t, plugins, container.Offer{All: 4, Healthy: 3})
 	return s.Stop
 }
@@ -123,7 +117,7 @@ func TestDeviceAssignment(t *testing.T) {
 	cardPlugin.start(t, p, dir)
 	expectDevices("q", "one", 1, "=a")
 	expectDevices("p", "two", 1, "=b")
-	must(t, p.Release("p"))
+	must.Succeed(t, p.Release("p"))
 	expectDevices("r", "one", 2, "=bc")
 	// There is one call for each successful request above.
 	if n := cardPlugin.prepared.Load(); n != 6 {

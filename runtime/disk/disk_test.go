@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/internal/envtest"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
@@ -59,13 +60,6 @@ func TestMain(m *testing.M) {
 	fmt.Fprint(os.Stderr, err)
 }
 
-func must(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
-
 var user = User{Pod: "one", Namespace: "default", Claim: "data"}
 
 func noPreparation() error { return nil }
@@ -79,16 +73,16 @@ func newStore(t *testing.T) *Store {
 	}
 	s := Open(dir, cgroupParent, slog.New(slog.NewTextHandler(t.Output(), nil)))
 	t.Cleanup(func() {
-		must(t, s.Release(user.Pod))
+		must.Succeed(t, s.Release(user.Pod))
 		for _, r := range s.List() {
-			must(t, s.Remove(r))
+			must.Succeed(t, s.Remove(r))
 		}
 		if left, _ := os.ReadDir(dir); len(left) > 0 {
 			t.Errorf("files remain after all disks were removed: %v", left)
 		}
 	})
 	r, err := s.Make(Record{ID: "a", Size: 32 << 20})
-	if must(t, err); (r.Project != 0) != *quotas {
+	if must.Succeed(t, err); (r.Project != 0) != *quotas {
 		t.Fatalf("the disk has the quota project %d, want one exactly with -quota", r.Project)
 	}
 	return s
@@ -107,7 +101,7 @@ func fill(s *Store, mebibytes int) error {
 
 func TestDiskEnforcesItsSizeAndGrows(t *testing.T) {
 	s := newStore(t)
-	must(t, s.Use("a", user, noPreparation), fill(s, 20))
+	must.Succeed(t, s.Use("a", user, noPreparation), fill(s, 20))
 	if used := s.List()[0].Used; used>>20 != 20 {
 		t.Errorf("%d bytes are used; want 20 MiB", used)
 	}
@@ -115,7 +109,7 @@ func TestDiskEnforcesItsSizeAndGrows(t *testing.T) {
 		t.Error("a write beyond the disk's size succeeded")
 	}
 	_, err := s.Grow("a", 80<<20)
-	must(t, err, s.Release(user.Pod), s.Use("a", user, noPreparation), fill(s, 60))
+	must.Succeed(t, err, s.Release(user.Pod), s.Use("a", user, noPreparation), fill(s, 60))
 	if r := s.List()[0]; r.Size != 80<<20 || fill(s, 81) == nil {
 		t.Errorf("record %+v, want an enforced size of 80 MiB", r)
 	}
@@ -126,14 +120,14 @@ func TestDiskEnforcesItsSizeAndGrows(t *testing.T) {
 func TestSpaceIsNotOvercommitted(t *testing.T) {
 	s := newStore(t)
 	free, _, err := s.freeSpace()
-	must(t, err)
+	must.Succeed(t, err)
 	add := func(r Record) error { r.Size = free / 2; _, err := s.Make(r); return err }
-	must(t, add(Record{ID: "b"}), add(Record{ID: "b"}), add(Record{ID: "thin", Thin: true}))
+	must.Succeed(t, add(Record{ID: "b"}), add(Record{ID: "b"}), add(Record{ID: "thin", Thin: true}))
 	_, err = s.Grow("a", free)
 	if makeErr := add(Record{ID: "c"}); !errors.Is(makeErr, tree.ErrNoRoom) || !errors.Is(err, tree.ErrNoRoom) {
 		t.Errorf("Make: %v; Grow: %v; want ErrNoRoom from both", makeErr, err)
 	}
-	must(t, s.Trim("b"), add(Record{ID: "c"}))
+	must.Succeed(t, s.Trim("b"), add(Record{ID: "c"}))
 }
 
 // A disk is Live once a pod has used it. That interrupts a running Fill, and forbids later ones. ReadIdle is a job that
@@ -145,7 +139,7 @@ func TestLiveDiskIsNotOverwritten(t *testing.T) {
 		filled <- s.Work(t.Context(), "a", Fill, func(ctx context.Context, _ *Work) error { close(filling); <-ctx.Done(); return ctx.Err() })
 	}()
 	<-filling
-	must(t, s.Use("a", user, noPreparation))
+	must.Succeed(t, s.Use("a", user, noPreparation))
 	work := func(a Access) error {
 		return s.Work(t.Context(), "a", a, func(context.Context, *Work) error { return nil })
 	}
@@ -161,7 +155,7 @@ func TestLiveDiskIsNotOverwritten(t *testing.T) {
 		}
 	}
 	// Remove silently keeps a live disk if the caller's record is not Live, so the job still finds it.
-	must(t, s.Release(user.Pod), s.Remove(Record{ID: "a"}), work(ReadIdle))
+	must.Succeed(t, s.Release(user.Pod), s.Remove(Record{ID: "a"}), work(ReadIdle))
 	if work(Fill) == nil || s.Remove(Record{ID: ".."}) == nil || s.Remove(Record{}) == nil {
 		t.Error("Fill of a live disk or Remove of an invalid ID succeeded")
 	}
@@ -170,14 +164,14 @@ func TestLiveDiskIsNotOverwritten(t *testing.T) {
 // A container keeps the file system in use while the host's mount of it is gone.
 func TestTheNextAgentFindsTheSameFileSystem(t *testing.T) {
 	s := newStore(t)
-	must(t, s.Use("a", user, noPreparation))
+	must.Succeed(t, s.Use("a", user, noPreparation))
 	f, err := os.Create(filepath.Join(s.Path("a"), "file"))
-	must(t, err)
+	must.Succeed(t, err)
 	defer f.Close()
 	_ = unix.Unmount(filepath.Dir(s.Path("a")), unix.MNT_DETACH)
 	next := Open(s.dir, s.cgroupParent, s.log)
 	id, _ := next.Of(user)
-	must(t, next.Use(id, user, func() error { return errors.New("the disk was prepared again") }))
+	must.Succeed(t, next.Use(id, user, func() error { return errors.New("the disk was prepared again") }))
 	_, err = f.WriteString("not synced")
 	if text, _ := os.ReadFile(f.Name()); err != nil || string(text) != "not synced" {
 		t.Errorf("read %q, %v; want the unsynced write", text, err)
@@ -194,11 +188,11 @@ func TestPausedPodAlwaysResumes(t *testing.T) {
 		procs = strings.Replace(procs, "freezer/", "", 1)
 	}
 	pod := exec.Command("sh", "-ec", `echo $$ >"$0"; for i in $(seq 100000); do echo >>"$1"; sleep 0.001; done`, procs, file)
-	must(t, s.Use("a", user, noPreparation), os.WriteFile(file, nil, 0o600), cgroup.Make(group, container.Resources{}), pod.Start())
+	must.Succeed(t, s.Use("a", user, noPreparation), os.WriteFile(file, nil, 0o600), cgroup.Make(group, container.Resources{}), pod.Start())
 	defer func() {
-		must(t, pod.Process.Kill(), cgroup.Thaw(group))
+		must.Succeed(t, pod.Process.Kill(), cgroup.Thaw(group))
 		_ = pod.Wait()
-		must(t, cgroup.Remove("/"+s.cgroupParent))
+		must.Succeed(t, cgroup.Remove("/"+s.cgroupParent))
 	}()
 	writes := func(within time.Duration) bool {
 		was, _ := os.ReadFile(file)
@@ -217,7 +211,7 @@ func TestPausedPodAlwaysResumes(t *testing.T) {
 			return w.Pause(ctx, longest, func(context.Context) error { f(); return nil })
 		})
 	}
-	must(t, pause(time.Minute, func() {
+	must.Succeed(t, pause(time.Minute, func() {
 		if writes(200 * time.Millisecond) {
 			t.Error("the pod wrote while it was paused")
 		}
@@ -225,19 +219,19 @@ func TestPausedPodAlwaysResumes(t *testing.T) {
 	if err := pause(100*time.Millisecond, func() { writes(time.Minute) }); err == nil || !strings.Contains(err.Error(), "longest-pause") {
 		t.Errorf("a pause that is too long: %v", err)
 	}
-	must(t, cgroup.Freeze(t.Context(), group)) // as if the agent had died during a pause
+	must.Succeed(t, cgroup.Freeze(t.Context(), group)) // as if the agent had died during a pause
 	Open(s.dir, s.cgroupParent, s.log)
 	s.Watchdog = os.Executable
-	must(t, pause(time.Minute, func() {}))
+	must.Succeed(t, pause(time.Minute, func() {}))
 
 	self, err := os.Executable()
-	must(t, err)
+	must.Succeed(t, err)
 	// A stopped agent's pause ends at its time limit. A killed agent's pause must end without waiting for the limit.
 	for signal, longest := range map[unix.Signal]string{unix.SIGSTOP: "1s", unix.SIGKILL: "1h"} {
 		var output strings.Builder
 		agent := exec.Command(self, "agent", s.dir, s.cgroupParent, longest, strconv.Itoa(int(signal)))
 		agent.Stderr = &output
-		must(t, agent.Start())
+		must.Succeed(t, agent.Start())
 		for errors.Is(unix.Waitid(unix.P_PID, agent.Process.Pid, &unix.Siginfo{}, unix.WSTOPPED|unix.WEXITED|unix.WNOWAIT, nil), unix.EINTR) {
 			continue
 		}
@@ -260,13 +254,13 @@ func TestSpaceIsReservedAgainAfterFstrim(t *testing.T) {
 	s := newStore(t)
 	i := s.disks["a"].backend()
 	s.checkEvery = 10 * time.Millisecond
-	must(t, s.Use("a", user, noPreparation), i.trim()) // the ioctl of fstrim
+	must.Succeed(t, s.Use("a", user, noPreparation), i.trim()) // the ioctl of fstrim
 	for began := time.Now(); i.allocated() < 32<<20; time.Sleep(s.checkEvery) {
 		if time.Since(began) > time.Minute {
 			t.Fatalf("%d bytes are reserved after fstrim", i.allocated())
 		}
 	}
-	must(t, s.Release(user.Pod), s.Trim("a"))
+	must.Succeed(t, s.Release(user.Pod), s.Trim("a"))
 	s.restoreReservation(s.disks["a"])
 	if allocated := i.allocated(); allocated > 16<<20 {
 		t.Errorf("%d bytes are reserved for a deleted volume", allocated)

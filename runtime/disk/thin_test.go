@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
 )
@@ -21,8 +22,8 @@ import (
 func TestThinDisksLeaveTheHostsReserve(t *testing.T) {
 	s := Open(treetest.Dir(t), "", slog.Default())
 	thin, err := s.Make(Record{ID: "thin", Size: 1 << 30, Thin: true})
-	must(t, err)
-	defer func() { must(t, s.Remove(thin)) }()
+	must.Succeed(t, err)
+	defer func() { must.Succeed(t, s.Remove(thin)) }()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	nothing := func(context.Context, *Work) error { return nil }
@@ -30,7 +31,7 @@ func TestThinDisksLeaveTheHostsReserve(t *testing.T) {
 	errs := map[string]error{}
 	errs["a running Fill"] = s.Work(ctx, thin.ID, Fill, func(ctx context.Context, _ *Work) error {
 		free, spare, err := s.freeSpace()
-		must(t, err, os.WriteFile(filepath.Join(s.dir, "filler"), make([]byte, free-spare), 0o600))
+		must.Succeed(t, err, os.WriteFile(filepath.Join(s.dir, "filler"), make([]byte, free-spare), 0o600))
 		<-ctx.Done()
 		return ctx.Err()
 	})
@@ -44,5 +45,5 @@ func TestThinDisksLeaveTheHostsReserve(t *testing.T) {
 	if _, err := s.Make(Record{ID: "reserved", Size: 1 << 30}); !errors.Is(err, tree.ErrNoRoom) || strings.Contains(err.Error(), "troupe.sh/thin") {
 		t.Errorf("got %v, want ErrNoRoom without the advice to use a thin volume", err)
 	}
-	must(t, s.Work(ctx, thin.ID, Read, nothing))
+	must.Succeed(t, s.Work(ctx, thin.ID, Read, nothing))
 }

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
 )
 
@@ -18,11 +19,11 @@ import (
 func TestViewOutlastsJobsButNotRemoval(t *testing.T) {
 	s := Open(treetest.Dir(t), cgroupParent, slog.Default())
 	_, err := s.Make(Record{ID: "a", Size: minSize, Thin: true})
-	must(t, err)
+	must.Succeed(t, err)
 	err = s.View(t.Context(), "a", func(ctx context.Context, dir string) error {
-		must(t, s.Work(ctx, "a", Read, func(_ context.Context, w *Work) error { return os.WriteFile(filepath.Join(w.Path, "file"), nil, 0o600) }))
+		must.Succeed(t, s.Work(ctx, "a", Read, func(_ context.Context, w *Work) error { return os.WriteFile(filepath.Join(w.Path, "file"), nil, 0o600) }))
 		_, err := os.Stat(filepath.Join(dir, "file"))
-		must(t, err, ctx.Err(), s.Remove(Record{ID: "a"}))
+		must.Succeed(t, err, ctx.Err(), s.Remove(Record{ID: "a"}))
 		return ctx.Err()
 	})
 	if !errors.Is(err, errRemoved) {
@@ -35,7 +36,7 @@ func TestWalksOfOneDiskTakeTurns(t *testing.T) {
 	s := Open(treetest.Dir(t), cgroupParent, slog.Default())
 	for _, id := range []string{"a", "b"} {
 		_, err := s.Make(Record{ID: id, Size: minSize, Thin: true})
-		must(t, err)
+		must.Succeed(t, err)
 	}
 	canceled, cancel := context.WithCancel(t.Context()) // a call that has to wait fails
 	cancel()
@@ -49,5 +50,5 @@ func TestWalksOfOneDiskTakeTurns(t *testing.T) {
 	if err := nest("a", "a", "a"); !errors.Is(err, context.Canceled) {
 		t.Errorf("the third walk did not wait: %v", err)
 	}
-	must(t, nest("a", "a", "b", "b"))
+	must.Succeed(t, nest("a", "a", "b", "b"))
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/pod"
 	"github.com/troupe-sh/troupe/runtime/poddir"
 )
@@ -19,15 +20,9 @@ import (
 func TestLinksFollowTheLogFiles(t *testing.T) {
 	data := t.TempDir()
 	d := poddir.New(data, slog.Default())
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	write := func(rel string) string {
 		path := filepath.Join(poddir.LogDir(data), rel)
-		must(errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(rel), 0o640)))
+		must.Succeed(t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(rel), 0o640)))
 		return path
 	}
 	expect := func(step string, want map[string]string) {
@@ -49,12 +44,12 @@ func TestLinksFollowTheLogFiles(t *testing.T) {
 	write("shop_web_a/c/0.log.20260101-000000")
 	gone := write("shop_web_b/c/0.log")
 	d.LinkLog(gone)
-	must(os.Remove(gone))
+	must.Succeed(t, os.Remove(gone))
 	d.RelinkLogs()
 	expect("at startup", map[string]string{name("a.c.0"): "shop_web_a/c/0.log"})
 
 	d.LinkLog(write("shop_web_a/c/1.log"))
-	must(d.RemoveLog(t.Context(), first))
+	must.Succeed(t, d.RemoveLog(t.Context(), first))
 	expect("after a restart", map[string]string{name("a.c.1"): "shop_web_a/c/1.log"})
 
 	// Truncation to 255 bytes gives both attempts the same link, which removing the old log must not delete.
@@ -62,6 +57,6 @@ func TestLinksFollowTheLogFiles(t *testing.T) {
 	old := write("shop_" + long + "_x/container/0.log")
 	d.LinkLog(old)
 	d.LinkLog(write("shop_" + long + "_x/container/1.log"))
-	must(errors.Join(d.RemoveLog(t.Context(), old), d.Remove(t.Context(), "a")))
+	must.Succeed(t, errors.Join(d.RemoveLog(t.Context(), old), d.Remove(t.Context(), "a")))
 	expect("with a name that is cut", map[string]string{long + "_shop_conta.log": "shop_" + long + "_x/container/1.log"})
 }

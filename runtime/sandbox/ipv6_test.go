@@ -15,6 +15,7 @@ import (
 	"github.com/mdlayher/ndp"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/sandbox"
 	"github.com/troupe-sh/troupe/test/lab"
@@ -52,10 +53,10 @@ func TestRunningPodsGetIPv6(t *testing.T) {
 	before := n.run(sp)
 	listen(t, n.Paths(sp), ":80", "a")
 	hosts, err := os.OpenFile(n.Paths(sp).Hosts, os.O_RDWR|os.O_APPEND, 0) // as a container has it
-	must(t, err)
+	must.Succeed(t, err)
 	defer hosts.Close()
 	_, err = hosts.WriteString("192.0.2.9 own")
-	must(t, err)
+	must.Succeed(t, err)
 
 	n.network = dualNetwork
 	n.restart()
@@ -112,7 +113,7 @@ func TestIPv6IsRestoredAndRemoved(t *testing.T) {
 			t.Errorf("%s: %v, want unreachable", unused, err)
 		}
 	}
-	must(t, errors.Join(n.Remove(t.Context(), "a"), sandbox.Teardown()))
+	must.Succeed(t, errors.Join(n.Remove(t.Context(), "a"), sandbox.Teardown()))
 	if left := command(t, "sh", "-c", "ip -6 route show table all; ip -6 rule; ip addr"); strings.Contains(left, "fd77") || strings.Contains(left, "troupe") {
 		t.Errorf("left over:\n%s", left)
 	}
@@ -122,7 +123,7 @@ func TestANewMTUAppliesToBothFamilies(t *testing.T) {
 	n := startNode(t, dualNetwork)
 	n.run(spec("a"))
 	n.network.MTU = 1400
-	must(t, n.Configure(t.Context(), n.network))
+	must.Succeed(t, n.Configure(t.Context(), n.network))
 	for _, family := range []string{"-4", "-6"} {
 		if route := n.exec("a", "ip", family, "route", "show", "default"); !strings.Contains(route, "mtu 1400") {
 			t.Errorf("%s: the default route lacks MTU 1400: %s", family, route)
@@ -137,7 +138,7 @@ func TestANewMTUAppliesToALinkWithoutCarrier(t *testing.T) {
 	command(t, "ip", "link", "set", links(t)[0], "down")
 	n.exec("a", "timeout", "30", "sh", "-c", "until ip route show default | grep -q linkdown; do sleep 0.05; done")
 	n.network.MTU = 1400
-	must(t, n.Configure(t.Context(), n.network))
+	must.Succeed(t, n.Configure(t.Context(), n.network))
 	if route := n.exec("a", "ip", "route", "show", "default"); !strings.Contains(route, "mtu 1400") {
 		t.Errorf("the default route lacks MTU 1400: %s", route)
 	}
@@ -205,9 +206,9 @@ func TestTheHostKeepsItsRouterAndIgnoresPods(t *testing.T) {
 
 	n.run(spec("new"))
 	_, err := n.AddIPv6(t.Context(), "router")
-	must(t, err)
+	must.Succeed(t, err)
 	host, err := net.Listen("tcp", ":90")
-	must(t, err)
+	must.Succeed(t, err)
 	serve(t, host, "host")
 	for _, id := range []string{"new", "router"} {
 		lab.Eventually(t, waitLimit, "a pod sends an advertisement", func() error {

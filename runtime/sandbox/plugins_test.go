@@ -22,6 +22,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/cni"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/sandbox"
@@ -60,7 +61,7 @@ func scriptedNode(t *testing.T, plugins ...string) *node {
 	return n
 }
 
-func (n *node) remove(name string) { must(n.t, os.Remove(filepath.Join(n.dir, name))) }
+func (n *node) remove(name string) { must.Succeed(n.t, os.Remove(filepath.Join(n.dir, name))) }
 
 func (n *node) expectRunError(spec container.SandboxSpec, message string) {
 	n.t.Helper()
@@ -112,8 +113,8 @@ func TestPluginsGetTheArgumentsOfContainerd(t *testing.T) {
 			t.Errorf("got\n%swant\n%s", got, want)
 		}
 		var got, wanted struct{ RuntimeConfig map[string]any }
-		must(t, json.Unmarshal([]byte(n.read("input-a")), &got))
-		must(t, json.Unmarshal(fmt.Appendf(nil, `{"runtimeConfig": {"cgroupPath": %q, "bandwidth": {"egressRate": 10000000, "egressBurst": 1048576},
+		must.Succeed(t, json.Unmarshal([]byte(n.read("input-a")), &got))
+		must.Succeed(t, json.Unmarshal(fmt.Appendf(nil, `{"runtimeConfig": {"cgroupPath": %q, "bandwidth": {"egressRate": 10000000, "egressBurst": 1048576},
 			"dns": {"servers": ["10.96.0.10"], "searches": ["svc"], "options": ["ndots:5"]},
 			"io.kubernetes.cri.pod-annotations": {"kubernetes.io/egress-bandwidth": "10M"},
 			"portMappings": [{"hostPort": 53, "containerPort": 5353, "protocol": "udp", "hostIP": "192.0.2.1"}]}}`, n.Paths(sp).Cgroup), &wanted))
@@ -127,7 +128,7 @@ func TestPluginsGetTheArgumentsOfContainerd(t *testing.T) {
 	n.run(sp)
 	n.remove("net.d/10-pods.conflist")
 	n.reopen()
-	must(t, n.Remove(t.Context(), "a"))
+	must.Succeed(t, n.Remove(t.Context(), "a"))
 	check("DEL")
 	if calls := n.read("calls"); calls != "ADD a\nDEL a\n" {
 		t.Errorf("calls %q; want one ADD and one DEL", calls)
@@ -159,7 +160,7 @@ func TestNoPodNetworkWithoutAValidConfiguration(t *testing.T) {
 		t.Errorf("the host must have the DNS address, and nothing in the pod range: %s", addrs)
 	}
 	n.write("net.d/10-a.conflist", "\ufeff"+strings.ReplaceAll(valid, ", ", ",\r\n"))
-	must(t, n.Configure(t.Context(), n.network))
+	must.Succeed(t, n.Configure(t.Context(), n.network))
 	n.addrs(n.run(spec("a")))
 }
 
@@ -215,7 +216,7 @@ func TestAHangingPluginAffectsOnlyItsPod(t *testing.T) {
 		go func() { done <- call(ctx) }()
 		n.waitForHang()
 		n.run(other)
-		must(t, errors.Join(n.Configure(t.Context(), n.network), n.Remove(t.Context(), "b")))
+		must.Succeed(t, errors.Join(n.Configure(t.Context(), n.network), n.Remove(t.Context(), "b")))
 		if n.onlySandbox().Ready || len(done) > 0 {
 			t.Errorf("%s: the other calls waited for the plugin, or its sandbox is ready", file)
 		}
@@ -282,7 +283,7 @@ func TestAWrongConfigurationBlocksNeitherItsCorrectionNorDeletion(t *testing.T) 
 	if sb := n.run(sp); len(sb.Attached) != 1 {
 		t.Errorf("got %+v, want one attachment", sb)
 	}
-	must(t, n.Remove(t.Context(), "a"))
+	must.Succeed(t, n.Remove(t.Context(), "a"))
 	n.eventually("the retries end", func() bool {
 		_ = cni.DetachAll(t.Context(), n.config.DataDir, n.config.Log) // one retry without the backoff
 		return len(n.leftovers()) == 0
@@ -298,7 +299,7 @@ func TestAFirstInterfaceThatBypassesTheHostHasAWarning(t *testing.T) {
 	if sb := n.run(spec("b")); sb.Addr != netip.MustParseAddr("192.0.2.2") || !strings.Contains(sb.Warning, "eth0 has the type macvlan") {
 		t.Errorf("got %+v, want 192.0.2.2 and a macvlan warning", sb)
 	}
-	must(t, n.Remove(t.Context(), "b"))
+	must.Succeed(t, n.Remove(t.Context(), "b"))
 }
 
 // DetachAll runs DEL for every pod. One pod's failure must not stop the others, and can be retried.
@@ -312,7 +313,7 @@ func TestDetachAll(t *testing.T) {
 		t.Errorf("%v, left over %v; want only pod b unreleased", err, n.leftovers())
 	}
 	n.remove("DEL-b")
-	must(t, cni.DetachAll(t.Context(), n.config.DataDir, n.config.Log))
+	must.Succeed(t, cni.DetachAll(t.Context(), n.config.DataDir, n.config.Log))
 	if left := append(n.reserved(), n.glob("data/cni/*")...); len(left) > 0 {
 		t.Errorf("left over %v", left)
 	}
@@ -322,9 +323,9 @@ func TestDetachAll(t *testing.T) {
 func TestALostSandboxRecordStillGetsItsDEL(t *testing.T) {
 	n := startNode(t, ipv4Network, ptp)
 	n.run(spec("a"))
-	must(t, errors.Join(os.RemoveAll(n.dir+"/data/pods"), purge(n.config)))
+	must.Succeed(t, errors.Join(os.RemoveAll(n.dir+"/data/pods"), purge(n.config)))
 	n.reboot()
-	must(t, n.Remove(t.Context(), n.onlySandbox().ID))
+	must.Succeed(t, n.Remove(t.Context(), n.onlySandbox().ID))
 }
 
 func TestChainedPluginsChangeTheBuiltInInterface(t *testing.T) {
@@ -351,7 +352,7 @@ func TestChainedPluginsChangeTheBuiltInInterface(t *testing.T) {
 	}
 	listen(t, n.Paths(sp), ":80", "a")
 	n.expectResponse("", sb.Addr, 80, "a to ")
-	must(t, n.Remove(t.Context(), "a"))
+	must.Succeed(t, n.Remove(t.Context(), "a"))
 	if qdiscs := command(t, "tc", "qdisc"); strings.Contains(qdiscs, "tbf") {
 		t.Errorf("left over:\n%s", qdiscs)
 	}
@@ -364,11 +365,11 @@ func TestADaemonSeesLaterNamespaces(t *testing.T) {
 	n := startNode(t, ipv4Network, ptp)
 	daemon := exec.Command("unshare", "--mount", "--propagation", "slave", "sh", "-c", `echo; read _; nsenter --net="$0" ip -4 addr show eth0`, n.dir+"/netns/cni-a")
 	resume, err := daemon.StdinPipe()
-	must(t, err)
+	must.Succeed(t, err)
 	output, err := daemon.StdoutPipe()
-	must(t, errors.Join(err, daemon.Start()))
+	must.Succeed(t, errors.Join(err, daemon.Start()))
 	_, err = output.Read(make([]byte, 1)) // it has its mount namespace
-	must(t, err)
+	must.Succeed(t, err)
 	sb := n.run(spec("a"))
 	resume.Close()
 	text, _ := io.ReadAll(output)
@@ -403,10 +404,10 @@ func runAgent(configJSON string) error {
 func (n *node) killAgent(wait func()) {
 	n.t.Helper()
 	text, err := json.Marshal(map[string]any{"RunDir": n.config.RunDir, "DataDir": n.config.DataDir, "CNI": n.config.CNI})
-	must(n.t, err)
+	must.Succeed(n.t, err)
 	agent := exec.Command("/proc/self/exe")
 	agent.Env, agent.Stderr = append(os.Environ(), agentVariable+"="+string(text)), os.Stderr
-	must(n.t, agent.Start())
+	must.Succeed(n.t, agent.Start())
 	defer func() {
 		_ = agent.Process.Kill()
 		if _ = agent.Wait(); !agent.ProcessState.Sys().(syscall.WaitStatus).Signaled() {
@@ -443,7 +444,7 @@ func TestTheBurstIsInProportionToTheRate(t *testing.T) {
 		sp.Annotations = map[string]string{"kubernetes.io/ingress-bandwidth": rate, "kubernetes.io/egress-bandwidth": rate}
 		n.run(sp)
 		qdiscs, err := netlink.QdiscList(nil)
-		must(t, err)
+		must.Succeed(t, err)
 		found := 0
 		for _, q := range qdiscs {
 			if tbf, ok := q.(*netlink.Tbf); ok {
@@ -457,7 +458,7 @@ func TestTheBurstIsInProportionToTheRate(t *testing.T) {
 		if found != 2 {
 			t.Errorf("%s: qdiscs %v", rate, qdiscs)
 		}
-		must(t, n.Remove(t.Context(), "a"))
+		must.Succeed(t, n.Remove(t.Context(), "a"))
 	}
 }
 
@@ -468,8 +469,8 @@ func TestAPluginThatCannotStartIsExplained(t *testing.T) {
 	n.write("bin/scripted", "#!/absent/sh\n")
 	n.expectRunError(spec("a"), "install the interpreter")
 	n.write("bin/scripted", "#!/bin/sh\n")
-	must(t, cni.DetachAll(t.Context(), n.config.DataDir, n.config.Log))
-	must(t, os.Chmod(n.dir+"/bin/scripted", 0o644))
+	must.Succeed(t, cni.DetachAll(t.Context(), n.config.DataDir, n.config.Log))
+	must.Succeed(t, os.Chmod(n.dir+"/bin/scripted", 0o644))
 	n.expectRunError(spec("a"), "is not executable")
 }
 

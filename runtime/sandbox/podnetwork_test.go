@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/sandbox"
 	"github.com/troupe-sh/troupe/test/lab"
@@ -67,13 +68,6 @@ type node struct {
 	network container.Network
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func command(t testing.TB, name string, args ...string) string {
 	t.Helper()
 	out, err := exec.Command(name, args...).CombinedOutput()
@@ -101,7 +95,7 @@ func newNode(t *testing.T, network container.Network) *node {
 		_ = unix.Unmount(n.config.CNI.NetnsDir, unix.MNT_DETACH)
 		_ = netlink.LinkDel(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "cni0"}})
 		command(t, "nft", "flush", "ruleset")
-		must(t, purge(n.config))
+		must.Succeed(t, purge(n.config))
 	})
 	return n
 }
@@ -128,7 +122,7 @@ func (n *node) confList(name string, plugins ...string) string {
 func (n *node) write(name, text string) {
 	n.t.Helper()
 	path := filepath.Join(n.dir, name)
-	must(n.t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o755)))
+	must.Succeed(n.t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o755)))
 }
 
 // read returns the text of a file, or nothing if it does not exist.
@@ -144,14 +138,14 @@ func (n *node) reopen() {
 	}
 	var err error
 	n.Store, err = sandbox.Open(n.config)
-	must(n.t, err)
+	must.Succeed(n.t, err)
 }
 
 // restart simulates an agent restart, with the current n.config and n.network.
 func (n *node) restart() {
 	n.t.Helper()
 	n.reopen()
-	must(n.t, n.Configure(n.t.Context(), n.network))
+	must.Succeed(n.t, n.Configure(n.t.Context(), n.network))
 }
 
 // reboot removes the namespaces of all sandboxes, and leaves the files on disk.
@@ -160,9 +154,9 @@ func (n *node) reboot() {
 	pins, _ := filepath.Glob(n.config.RunDir + "/netns/*/*")
 	published, _ := filepath.Glob(n.config.CNI.NetnsDir + "/*")
 	for _, path := range append(pins, published...) {
-		must(n.t, errors.Join(unix.Unmount(path, unix.MNT_DETACH), os.Remove(path)))
+		must.Succeed(n.t, errors.Join(unix.Unmount(path, unix.MNT_DETACH), os.Remove(path)))
 	}
-	must(n.t, errors.Join(os.RemoveAll(n.config.RunDir), sandbox.Teardown()))
+	must.Succeed(n.t, errors.Join(os.RemoveAll(n.config.RunDir), sandbox.Teardown()))
 	n.waitForLinks(0)
 	n.reopen()
 }
@@ -292,10 +286,10 @@ func testTraffic(t *testing.T, n *node) {
 	a, b := n.addrs(n.run(spec("a"))), n.addrs(n.run(spec("b")))
 	listen(t, n.Paths(spec("b")), ":80", "b")
 	host, err := net.Listen("tcp", ":90")
-	must(t, err)
+	must.Succeed(t, err)
 	serve(t, host, "host")
 	hosts, err := os.ReadFile(n.Paths(spec("b")).Hosts)
-	must(t, err)
+	must.Succeed(t, err)
 	for i := range a {
 		n.expectResponse("a", b[i], 80, "b to "+a[i].String())
 		n.expectResponse("", b[i], 80, "b to "+n.hostAddr(b[i]).String())
@@ -316,7 +310,7 @@ func testTraffic(t *testing.T, n *node) {
 
 	listen(t, n.Paths(spec("a")), "[::1]:81", "loopback")
 	forwarded, err := n.Dial(t.Context(), "a", 81)
-	must(t, err)
+	must.Succeed(t, err)
 	forwarded.Close()
 }
 
@@ -334,7 +328,7 @@ func testHostPorts(t *testing.T, n *node) {
 	if strings.Contains(rules, "troupe-hostports") == strings.Contains(rules, "CNI-HOSTPORT") {
 		t.Errorf("exactly one of Troupe and portmap must implement the port:\n%s", rules)
 	}
-	must(t, n.Remove(t.Context(), "a"))
+	must.Succeed(t, n.Remove(t.Context(), "a"))
 	if rules := command(t, "nft", "list", "ruleset"); strings.Contains(rules, "8080") {
 		t.Errorf("rules are left:\n%s", rules)
 	}
@@ -353,7 +347,7 @@ func testRepair(t *testing.T, n *node) {
 		t.Errorf("after a restart: %+v, want %+v with the same link", again, first)
 	}
 	for what, damage := range map[string]func(){
-		"reboot":       func() { n.reboot(); must(t, n.Configure(t.Context(), n.network)) },
+		"reboot":       func() { n.reboot(); must.Succeed(t, n.Configure(t.Context(), n.network)) },
 		"link removed": func() { command(t, "ip", "link", "del", n.podLinks()[0]) },
 	} {
 		if damage(); n.onlySandbox().Ready {
@@ -361,7 +355,7 @@ func testRepair(t *testing.T, n *node) {
 		}
 		addrs := n.addrs(n.run(spec("a")))
 		var l net.Listener
-		must(t, inSandbox(t, n.Paths(spec("a")), func() (err error) { l, err = net.Listen("tcp", ":80"); return err }))
+		must.Succeed(t, inSandbox(t, n.Paths(spec("a")), func() (err error) { l, err = net.Listen("tcp", ":80"); return err }))
 		serve(t, l, "a")
 		for _, addr := range addrs {
 			n.expectResponse("", addr, 80, "a to ")
@@ -411,7 +405,7 @@ func testAttachments(t *testing.T, n *node) {
 	if again := n.run(spec("a")); !reflect.DeepEqual(again, first) || !reflect.DeepEqual(n.onlySandbox(), first) {
 		t.Errorf("after the NetworkAttachmentDefinition was deleted: %+v, want %+v", again, first)
 	}
-	must(t, n.Remove(t.Context(), "a"))
+	must.Succeed(t, n.Remove(t.Context(), "a"))
 }
 
 // defaultRouteIPAM gives an additional interface the default routes of both families.
@@ -424,7 +418,7 @@ func testAttachedDefaultRoute(t *testing.T, n *node) {
 	n.run(sp)
 	sp.Resources.Memory = 1 << 30 // a resize repairs the sandbox
 	n.expectClusterRoutes(n.run(sp))
-	must(t, n.Remove(t.Context(), "a"))
+	must.Succeed(t, n.Remove(t.Context(), "a"))
 }
 
 // net1 has the default routes, so eth0 needs four routes: to the pod and Service ranges of both families.
@@ -436,14 +430,14 @@ func TestIPv6ArrivesNextToAnAttachedDefaultRoute(t *testing.T) {
 	n.network = dualNetwork
 	n.restart()
 	sb, err := n.AddIPv6(t.Context(), "a")
-	must(t, err)
+	must.Succeed(t, err)
 	n.network.MTU = 1300
-	must(t, n.Configure(t.Context(), n.network))
+	must.Succeed(t, n.Configure(t.Context(), n.network))
 	n.expectClusterRoutes(sb)
 	if routes := n.exec("a", "sh", "-c", "ip -4 route; ip -6 route"); strings.Count(routes, "mtu 1300") != 4 {
 		t.Errorf("the routes to the four ranges must have the new MTU:\n%s", routes)
 	}
-	must(t, n.Remove(t.Context(), "a"))
+	must.Succeed(t, n.Remove(t.Context(), "a"))
 }
 
 // expectClusterRoutes checks that only the cluster's ranges are routed through eth0.
@@ -458,7 +452,7 @@ func (n *node) expectClusterRoutes(sb container.Sandbox) {
 		}
 	}
 	host, err := net.Listen("tcp", ":90")
-	must(n.t, err)
+	must.Succeed(n.t, err)
 	serve(n.t, host, "host")
 	n.expectResponse(sb.ID, n.network.DNS, 90, "host to "+sb.Addr.String())
 }

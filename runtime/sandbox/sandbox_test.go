@@ -25,6 +25,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/netproxy/nft"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -774,7 +775,7 @@ func BenchmarkDualStackSandbox(b *testing.B) { benchmarkSandbox(b, dualNetwork) 
 
 func benchmarkSandbox(b *testing.B, n container.Network) {
 	s := open(b, config(b))
-	must(b, s.Configure(b.Context(), n))
+	must.Succeed(b, s.Configure(b.Context(), n))
 	var i int
 	var run, remove time.Duration
 	for b.Loop() {

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -19,13 +20,6 @@ import (
 // triples of name, key and value. The helpers are in volume_test.go and files_test.go. newPod's only container mounts
 // all volumes unless mounts are given, and setup returns its resolved mounts. secretVolume and configMapVolume take the
 // volume's name, the object's name and a file mode.
-
-func must(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
 
 func wantContent(t *testing.T, path, content string) {
 	t.Helper()
@@ -36,32 +30,32 @@ func wantContent(t *testing.T, path, content string) {
 
 func TestEachStartResolvesSubPaths(t *testing.T) {
 	v, dir := newVolumes(t)
-	must(t, os.Symlink(".", dir+"/link"))
+	must.Succeed(t, os.Symlink(".", dir+"/link"))
 	v.dir = dir + "/link/pods" // the mount table has another name for it
 	p := newPod([]corev1.Volume{emptyDirVolume("d", corev1.EmptyDirVolumeSource{})},
 		corev1.VolumeMount{Name: "d", MountPath: "/file", SubPath: "file"}, corev1.VolumeMount{Name: "d", MountPath: "/dir", SubPath: "dir"})
 	paths, err := v.Setup(t.Context(), p, api.Sources{})
-	must(t, err)
+	must.Succeed(t, err)
 	root := paths["d"].Path
 	for _, version := range []string{"1", "2"} {
-		must(t, os.WriteFile(root+"/file", []byte(version), 0o600), os.Mkdir(root+"/dir", 0o700), os.WriteFile(root+"/dir/x", []byte(version), 0o600))
+		must.Succeed(t, os.WriteFile(root+"/file", []byte(version), 0o600), os.Mkdir(root+"/dir", 0o700), os.WriteFile(root+"/dir/x", []byte(version), 0o600))
 		mounts, err := v.Mounts(t.Context(), p, &p.Spec.Containers[0], pod.Setting{Volumes: paths})
-		must(t, err)
+		must.Succeed(t, err)
 		wantContent(t, mounts[0].HostPath, version)
 		wantContent(t, mounts[1].HostPath+"/x", version)
-		must(t, os.Remove(root+"/file"), os.Rename(root+"/dir", root+"/old"+version))
+		must.Succeed(t, os.Remove(root+"/file"), os.Rename(root+"/dir", root+"/old"+version))
 	}
 	wantContent(t, root+"/old1/x", "1")
-	must(t, v.Teardown(t.Context(), p.UID))
+	must.Succeed(t, v.Teardown(t.Context(), p.UID))
 }
 
 func TestSubPathFollowsLinksThatEndInAHostPath(t *testing.T) {
 	v, dir := newVolumes(t)
 	root := dir + "/app"
-	must(t, os.MkdirAll(root+"/1", 0o755), os.Symlink(root, dir+"/alias"), os.Symlink(root+"/1", root+"/absolute"), os.Symlink("../app/1", root+"/around"))
+	must.Succeed(t, os.MkdirAll(root+"/1", 0o755), os.Symlink(root, dir+"/alias"), os.Symlink(root+"/1", root+"/absolute"), os.Symlink("../app/1", root+"/around"))
 	for sub, target := range map[string]string{"absolute": "/1", "around": "/1", "absolute/new/er": "/1/new/er"} {
 		mounts := setup(t, v, newPod([]corev1.Volume{hostPathVolume("h", dir+"/alias", "")}, corev1.VolumeMount{Name: "h", MountPath: "/x", SubPath: sub}))
-		must(t, os.WriteFile(root+target+"/file", []byte(sub), 0o600))
+		must.Succeed(t, os.WriteFile(root+target+"/file", []byte(sub), 0o600))
 		wantContent(t, mounts[0].HostPath+"/file", sub)
 	}
 }
@@ -71,7 +65,7 @@ func TestLinksInAnEmptyDirAreNotResolvedOnTheHost(t *testing.T) {
 	v, _ := newVolumes(t)
 	p := newPod([]corev1.Volume{emptyDirVolume("d", corev1.EmptyDirVolumeSource{})})
 	root := setup(t, v, p)[0].HostPath
-	must(t, os.Symlink(root, root+"/link"))
+	must.Succeed(t, os.Symlink(root, root+"/link"))
 	p.Spec.Containers[0].VolumeMounts[0].SubPath = "link"
 	if _, err := containerMounts(t, v, p, api.Sources{}); !errors.Is(err, unix.EXDEV) {
 		t.Errorf("got %v, want that the link escapes", err)
@@ -84,12 +78,12 @@ func TestSubPathWithAUsersLinksInAStickyDirectory(t *testing.T) {
 	v, _ := newVolumes(t)
 	p := newPod([]corev1.Volume{emptyDirVolume("d", corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory})})
 	root := setup(t, v, p)[0].HostPath
-	must(t, os.MkdirAll(root+"/a/b", 0o755), os.WriteFile(root+"/a/file", []byte("data"), 0o600))
+	must.Succeed(t, os.MkdirAll(root+"/a/b", 0o755), os.WriteFile(root+"/a/file", []byte("data"), 0o600))
 	for link, target := range map[string]string{
 		"direct": "a/file", "chain": "direct", "dir": "a/b", "slash": "dir/", "a/b/up": "../file",
 		"absolute": root + "/a/file", "around": "../d/a/file", "loop": "loop",
 	} {
-		must(t, os.Symlink(target, root+"/"+link), os.Lchown(root+"/"+link, 1000, 1000))
+		must.Succeed(t, os.Symlink(target, root+"/"+link), os.Lchown(root+"/"+link, 1000, 1000))
 	}
 	for sub, want := range map[string]error{
 		"direct": nil, "chain": nil, "dir/up": nil, "slash/up": nil,
@@ -136,7 +130,7 @@ func TestAnUntypedHostPathIsCreatedAtEachStart(t *testing.T) {
 	}
 	for range 2 {
 		_, err := v.Mounts(t.Context(), p, &p.Spec.Containers[0], pod.Setting{Volumes: paths})
-		must(t, err, unix.Rmdir(dir+"/late"))
+		must.Succeed(t, err, unix.Rmdir(dir+"/late"))
 	}
 }
 
@@ -149,7 +143,7 @@ func TestAnUpdateWaitsForAStartWithASubPath(t *testing.T) {
 	ctx, started := context.WithCancel(t.Context())
 	defer started()
 	_, err := v.Mounts(ctx, p, &p.Spec.Containers[0], pod.Setting{Volumes: pod.VolumePaths{"v": {Path: dir}}})
-	must(t, err)
+	must.Succeed(t, err)
 	if v.locksOf(p.UID).filesOf("v").TryLock() {
 		t.Fatal("the files can be replaced during the start")
 	}
@@ -161,14 +155,14 @@ func TestAnUpdateWaitsForAStartWithASubPath(t *testing.T) {
 func TestABidirectionalSubPathPropagatesMounts(t *testing.T) {
 	v, dir := newVolumes(t)
 	root := dir + "/host"
-	must(t, os.Mkdir(root, 0o755), mountInMemory("tmpfs", root, ""))
+	must.Succeed(t, os.Mkdir(root, 0o755), mountInMemory("tmpfs", root, ""))
 	defer detach(root)
-	must(t, unix.Mount("", root, "", unix.MS_SHARED, ""))
+	must.Succeed(t, unix.Mount("", root, "", unix.MS_SHARED, ""))
 	p := newPod([]corev1.Volume{hostPathVolume("h", root, "")},
 		corev1.VolumeMount{Name: "h", MountPath: "/x", SubPath: "sub", MountPropagation: new(corev1.MountPropagationBidirectional)})
 	inner := setup(t, v, p)[0].HostPath + "/inner"
-	must(t, os.Mkdir(inner, 0o755), mountInMemory("tmpfs", inner, ""), os.WriteFile(inner+"/file", []byte("x"), 0o600))
-	must(t, v.Teardown(t.Context(), p.UID))
+	must.Succeed(t, os.Mkdir(inner, 0o755), mountInMemory("tmpfs", inner, ""), os.WriteFile(inner+"/file", []byte("x"), 0o600))
+	must.Succeed(t, v.Teardown(t.Context(), p.UID))
 	wantContent(t, root+"/sub/inner/file", "x")
 }
 

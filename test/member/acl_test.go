@@ -14,6 +14,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/consul"
 	"github.com/troupe-sh/troupe/cluster/membership"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // The fixture b (node_test.go) runs the membership layer of nodes against a real Consul, in which the cluster "test" is
@@ -39,7 +40,7 @@ tokens { initial_management = "` + managementToken + `" agent = "` + managementT
 // waitForACLs waits until a Consul that was started with aclConfig accepts the management token.
 func waitForACLs(t *testing.T, s *consulServer) aclConsul {
 	g := aclConsul{s}
-	eventually(t, "the management token is valid", func() error { // some time after it has a leader
+	must.EventuallySucceed(t, waitTimeout, "the management token is valid", func() error { // some time after it has a leader
 		return g.call(http.MethodGet, "/v1/acl/token/self", managementToken, nil, &struct{}{})
 	})
 	return g
@@ -145,7 +146,7 @@ func TestConsulACLs(t *testing.T) {
 	waitForDenial := func(want bool) {
 		t.Helper()
 		for _, m := range all {
-			eventually(t, m.Node+" reports the current ACL state", func() error {
+			must.EventuallySucceed(t, waitTimeout, m.Node+" reports the current ACL state", func() error {
 				err := m.provider.Err()
 				return pendingUnless(errors.Is(err, consul.ErrRights) == want && (err != nil) == want)
 			})

@@ -4,7 +4,6 @@ package member
 
 import (
 	"bytes"
-	"context"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
@@ -257,23 +256,8 @@ func freePorts(t testing.TB, host string, n int) (ports []int) {
 	return ports
 }
 
-// eventually polls until check succeeds. The timeout only ends a test that would hang.
-func eventually(t testing.TB, what string, check func() error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
-	defer cancel()
-	for {
-		err := check()
-		if err == nil {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			t.Fatalf("%s: %v", what, err)
-		case <-time.After(5 * time.Millisecond):
-		}
-	}
-}
+// waitTimeout only ends a test that would hang.
+const waitTimeout = 3 * time.Minute
 
 var errNotYet = errors.New("not yet")
 

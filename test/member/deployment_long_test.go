@@ -11,6 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/consul"
 	"github.com/troupe-sh/troupe/cluster/membership"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // The Consul agents have ACLs and TLS, and open only the ports that the manual lists. There are three Consul servers,
@@ -43,7 +44,7 @@ func TestDiscoverySurvivesFailuresOfRedundantConsul(t *testing.T) {
 
 	history := watch(nodes[0])
 	b.consul.Stop()
-	eventually(t, "the local agent's services leave the catalog", func() error {
+	must.EventuallySucceed(t, waitTimeout, "the local agent's services leave the catalog", func() error {
 		return servers[0].call(http.MethodPut, "/v1/catalog/deregister", managementToken, map[string]string{"Node": b.consul.name}, nil)
 	})
 	b.consul.Start()
@@ -51,7 +52,7 @@ func TestDiscoverySurvivesFailuresOfRedundantConsul(t *testing.T) {
 	history.expectOnly(t, "a b")
 
 	var leader int
-	eventually(t, "a Consul server is the leader", func() error {
+	must.EventuallySucceed(t, waitTimeout, "a Consul server is the leader", func() error {
 		leader = slices.IndexFunc(servers, func(s *consulServer) bool {
 			var self struct{ Stats map[string]map[string]string }
 			return s.call(http.MethodGet, "/v1/agent/self", managementToken, nil, &self) == nil && self.Stats["consul"]["leader"] == "true"

@@ -22,6 +22,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/consul"
 	"github.com/troupe-sh/troupe/cluster/membership"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // These tests run the membership layer of several nodes against a real Consul. The fixture b is in node_test.go:
@@ -69,7 +70,7 @@ func (s *memberHistory) expectOnly(t *testing.T, want string) {
 // waitForRegistered waits until Consul lists exactly the nodes in want.
 func (b *fixture) waitForRegistered(want string) {
 	b.t.Helper()
-	eventually(b.t, "registered with Consul: "+want, func() error {
+	must.EventuallySucceed(b.t, waitTimeout, "registered with Consul: "+want, func() error {
 		nodes, _, err := b.consul.registered()
 		if got := strings.Join(nodes, " "); err == nil && got != want {
 			err = fmt.Errorf("Consul lists %q", got)
@@ -90,7 +91,7 @@ func testNodesDiscoverEachOther(t *testing.T, b *fixture) {
 		t.Errorf("servers are %q, want a b c", got)
 	}
 	if b.usesConsul("d") && b.nodes != nil { // the Node objects may be quicker than Consul
-		eventually(t, "Consul lists b", func() error { return pendingUnless(names(worker.provider.Members()) == "b d") })
+		must.EventuallySucceed(t, waitTimeout, "Consul lists b", func() error { return pendingUnless(names(worker.provider.Members()) == "b d") })
 	}
 	for _, m := range worker.membership.Members() {
 		want := membership.Member{
@@ -215,13 +216,13 @@ func TestMembersSurviveConsulOutage(t *testing.T) {
 			}
 			fail(b.consul, func() {
 				for _, m := range all { // the outage continues after every node has noticed it
-					eventually(t, "the outage is reported", func() error { return pendingUnless(m.provider.Err() != nil) })
+					must.EventuallySucceed(t, waitTimeout, "the outage is reported", func() error { return pendingUnless(m.provider.Err() != nil) })
 				}
 				time.Sleep(2 * b.ttl)
 				write(t, all[1], "during the outage")
 			})
 			for _, m := range all {
-				eventually(t, "Consul is back", m.provider.Err)
+				must.EventuallySucceed(t, waitTimeout, "Consul is back", m.provider.Err)
 			}
 			b.waitForRegistered("a b c d")
 			time.Sleep(2 * b.ttl) // longer than the grace period
@@ -262,7 +263,7 @@ func TestNodeStartsDuringConsulOutage(t *testing.T) {
 	}
 	write(t, again, "without Consul")
 	if again.provider.Err() == nil {
-		eventually(t, "the outage is reported", func() error { return pendingUnless(again.provider.Err() != nil) })
+		must.EventuallySucceed(t, waitTimeout, "the outage is reported", func() error { return pendingUnless(again.provider.Err() != nil) })
 	}
 	if err := all[1].close(); err == nil {
 		t.Error("deregistration succeeded although Consul is down")
@@ -342,7 +343,7 @@ func TestShutdownLeaksNoGoroutines(t *testing.T) {
 	if err := m.close(); err != nil { // a second call has no effect
 		t.Error(err)
 	}
-	eventually(t, "the goroutines of the provider end", func() error {
+	must.EventuallySucceed(t, waitTimeout, "the goroutines of the provider end", func() error {
 		stacks := make([]byte, 1<<20)
 		stacks = stacks[:runtime.Stack(stacks, true)]
 		if i := strings.Index(string(stacks), "cluster/consul.(*Provider)"); i >= 0 {

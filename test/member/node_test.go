@@ -32,6 +32,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/membership"
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/cluster/storage"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // nodeConfig configures a testNode.
@@ -213,7 +214,7 @@ func (b *fixture) start(nodes ...string) (all []*testNode) {
 func (b *fixture) waitForMembers(want string, all ...*testNode) {
 	b.t.Helper()
 	for _, m := range all {
-		eventually(b.t, "on "+m.Node+" the members are "+want, func() error {
+		must.EventuallySucceed(b.t, waitTimeout, "on "+m.Node+" the members are "+want, func() error {
 			if got := m.nodes(); got != want {
 				return fmt.Errorf("got %q (%w)", got, errNotYet)
 			}

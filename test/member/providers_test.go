@@ -14,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/membership"
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // nodeObjects is a replica with a Node object for each node of a test.
@@ -103,7 +104,7 @@ func TestANodeThatReturnsIsReached(t *testing.T) {
 			b.nodes.remove(worker)
 			b.waitForMembers("a b", all...)
 		}
-		eventually(t, "the watcher has received both changes", func() error {
+		must.EventuallySucceed(t, waitTimeout, "the watcher has received both changes", func() error {
 			history.mu.Lock()
 			defer history.mu.Unlock()
 			return pendingUnless(len(history.seen) >= 3 && history.seen[len(history.seen)-1] == "a b")

@@ -32,6 +32,7 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/membership"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -54,7 +55,7 @@ func createPod(id string, size int) *command.Commit {
 // write sends a commit to the leader through the link of m, and retries until it succeeds.
 func write(t testing.TB, m *testNode, id string) {
 	t.Helper()
-	eventually(t, "a write through "+m.Node, func() error {
+	must.EventuallySucceed(t, waitTimeout, "a write through "+m.Node, func() error {
 		done, err := m.storage.Commit(context.Background(), createPod(id, 10))
 		if err != nil {
 			return err
@@ -101,7 +102,7 @@ func TestBigMessages(t *testing.T) {
 		})
 	}
 	requests.Wait()
-	eventually(t, "a large commit succeeds", func() error { // it queues behind the earlier commits
+	must.EventuallySucceed(t, waitTimeout, "a large commit succeeds", func() error { // it queues behind the earlier commits
 		done, err := all[1].storage.Commit(context.Background(), createPod("big", 3<<20))
 		if err != nil {
 			return err

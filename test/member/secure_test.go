@@ -11,6 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/consul"
 	"github.com/troupe-sh/troupe/cluster/membership"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // The fixture b (node_test.go) runs the membership layer of nodes against a real Consul. waitForRegistered checks the
@@ -61,7 +62,7 @@ func TestConsulWithTLS(t *testing.T) {
 	s := b.nodeConfig("a")
 	s.Consul, s.ConsulTLS = c.url, own
 	m := b.run(s)
-	eventually(t, "the node is registered", func() error {
+	must.EventuallySucceed(t, waitTimeout, "the node is registered", func() error {
 		nodes, _, err := c.registered()
 		if err == nil && len(nodes) != 1 {
 			err = errNotYet
@@ -77,14 +78,14 @@ func TestConsulWithTLS(t *testing.T) {
 	}
 	c.Stop()
 	c.Start()
-	eventually(t, "the invalid certificate is reported", func() error {
+	must.EventuallySucceed(t, waitTimeout, "the invalid certificate is reported", func() error {
 		err := m.provider.Err()
 		return pendingUnless(err != nil && strings.Contains(err.Error(), "--consul-cert"))
 	})
 	if err := os.WriteFile(own.cert, good, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the renewed certificate is used", m.provider.Err)
+	must.EventuallySucceed(t, waitTimeout, "the renewed certificate is used", m.provider.Err)
 }
 
 // A restart of a node's local Consul agent removes the node from the catalog for a while, but not from

@@ -18,6 +18,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/consul"
 	"github.com/troupe-sh/troupe/cluster/membership"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // backendProxy forwards to Consul, and counts the responses to waiting queries by backend.
@@ -76,7 +77,7 @@ func TestOnlyLargeClustersUseStreaming(t *testing.T) {
 	}
 	// Start Consul's shared stream while nothing changes, so that it cannot miss a registration.
 	// Each token has its own stream.
-	eventually(t, "the stream starts", func() error {
+	must.EventuallySucceed(t, waitTimeout, "the stream starts", func() error {
 		return server.call(http.MethodGet, "/v1/health/service/troupe-test?index=1", strings.TrimSpace(string(token)), nil, nil)
 	})
 
@@ -90,7 +91,7 @@ func TestOnlyLargeClustersUseStreaming(t *testing.T) {
 				ID: node, Name: "troupe-test", Address: "127.0.0.1", Port: len(nodes),
 				Meta: map[string]string{"troupe-node": node, "troupe-machine": "machine-of-" + node, "troupe-cluster": s.Cluster},
 			}
-			eventually(t, "register "+node, func() error {
+			must.EventuallySucceed(t, waitTimeout, "register "+node, func() error {
 				return server.call(http.MethodPut, "/v1/agent/service/register", managementToken, service, nil)
 			})
 		}
@@ -119,7 +120,7 @@ func TestOnlyLargeClustersUseStreaming(t *testing.T) {
 
 	proxy.deny.Store(true)
 	registerUpTo(53)
-	eventually(t, "a reports the denial", func() error { return pendingUnless(errors.Is(a.provider.Err(), consul.ErrRights)) })
+	must.EventuallySucceed(t, waitTimeout, "a reports the denial", func() error { return pendingUnless(errors.Is(a.provider.Err(), consul.ErrRights)) })
 	proxy.deny.Store(false)
 	growTo(54)
 	if n := proxy.blocking.Load() - blocking; n != 0 {

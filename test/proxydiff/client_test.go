@@ -14,6 +14,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // This file has the client with which compare_test.go sends the same requests through nginx and Troupe's ingress proxy.
@@ -42,8 +44,8 @@ func (c *client) close() {
 func (c *client) open(text string) {
 	c.close()
 	conn, err := net.Dial("tcp", c.proxy)
-	must(c.t, err)
-	must(c.t, conn.SetDeadline(time.Now().Add(timeout)))
+	must.Succeed(c.t, err)
+	must.Succeed(c.t, conn.SetDeadline(time.Now().Add(timeout)))
 	c.conn, c.reader = conn.(*net.TCPConn), bufio.NewReader(conn)
 	c.send(text)
 }
@@ -94,7 +96,7 @@ func (c *client) record(m message, err error) {
 func (c *client) readBytes(n int) {
 	data := make([]byte, n)
 	_, err := io.ReadFull(c.reader, data)
-	must(c.t, err)
+	must.Succeed(c.t, err)
 	c.received = append(c.received, strconv.Quote(string(data)))
 }
 
@@ -106,7 +108,7 @@ func overHTTP2(method, target, body string, headers ...string) func(*client) {
 		transport.Protocols.SetUnencryptedHTTP2(true)
 		defer transport.CloseIdleConnections()
 		r, err := http.NewRequest(method, "http://"+c.proxy, strings.NewReader(body))
-		must(c.t, err)
+		must.Succeed(c.t, err)
 		r.Host, r.URL.Opaque, r.Header["User-Agent"] = "example.com", target, nil
 		for _, line := range headers {
 			name, value, _ := strings.Cut(line, ": ")

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // Each exchange runs through nginx and through Troupe's ingress proxy, and the results must be equal. For an accepted
@@ -113,7 +115,7 @@ func awaitBackendClosed(c *client) {
 func halfCloseWhileWaiting(c *client) {
 	c.open(get("/"))
 	awaitBackendRequest(c)
-	must(c.t, c.conn.CloseWrite())
+	must.Succeed(c.t, c.conn.CloseWrite())
 	c.read("GET")
 	awaitBackendClosed(c)
 }
@@ -128,7 +130,7 @@ func awaitBackendRequest(c *client) {
 
 func halfCloseWithinBody(c *client) {
 	c.open(post(chunked) + "5\r\nhello\r\n")
-	must(c.t, c.conn.CloseWrite())
+	must.Succeed(c.t, c.conn.CloseWrite())
 	c.read("POST")
 }
 

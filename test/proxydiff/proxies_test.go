@@ -14,6 +14,7 @@ import (
 	"testing"
 	"text/template"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/netproxy/ingress/server"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
@@ -33,7 +34,7 @@ func startTroupe(t *testing.T, _ exchange, backend netip.AddrPort) string {
 		s.Retire()
 		s.Wait()
 	})
-	must(t, s.Apply(&table.Update{
+	must.Succeed(t, s.Apply(&table.Update{
 		Listeners: []table.Listener{{Port: 80, Scopes: []string{""}}},
 		Hosts:     []table.Host{{Rules: []table.Rule{{Backends: []table.BackendRef{{Name: "web", Weight: 1}}}}}},
 		Backends:  map[string]*table.Backend{"web": {Endpoints: []table.Endpoint{{Address: backend}}}},
@@ -46,12 +47,12 @@ func startNginx(t *testing.T, x exchange, backend netip.AddrPort) string {
 	socket, dir := listen(t), t.TempDir()
 	defer socket.Close()
 	source, err := template.ParseFiles("testdata/nginx.conf")
-	must(t, err)
+	must.Succeed(t, err)
 	var config strings.Builder
-	must(t, source.Execute(&config, map[string]any{"Listen": socket.Addr(), "Backend": backend, "HTTP2": x.http2, "Unbuffered": x.unbuffered}))
-	must(t, os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(config.String()), 0o600))
+	must.Succeed(t, source.Execute(&config, map[string]any{"Listen": socket.Addr(), "Backend": backend, "HTTP2": x.http2, "Unbuffered": x.unbuffered}))
+	must.Succeed(t, os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(config.String()), 0o600))
 	file, err := socket.File()
-	must(t, err)
+	must.Succeed(t, err)
 	defer file.Close()
 
 	cmd := exec.CommandContext(t.Context(), "../../bin/nginx/usr/sbin/nginx", "-p", dir, "-c", "nginx.conf")
@@ -71,13 +72,6 @@ func startNginx(t *testing.T, x exchange, backend netip.AddrPort) string {
 
 func listen(t *testing.T) *net.TCPListener {
 	socket, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	must(t, err)
+	must.Succeed(t, err)
 	return socket
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

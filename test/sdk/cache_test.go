@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/sdk"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -128,7 +129,7 @@ func TestACacheMirrorsTheObjects(t *testing.T) {
 
 func selector(t *testing.T, s string) labels.Selector {
 	t.Helper()
-	return must[labels.Selector](t)(labels.Parse(s))
+	return must.Get(labels.Parse(s))(t)
 }
 
 func TestACacheOutlivesItsAgentWithoutAGap(t *testing.T) {

@@ -19,6 +19,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -26,7 +27,7 @@ import (
 // dialMock returns a client of a server that passes every call to handle.
 func dialMock(t *testing.T, handle func(*grpc.Server, grpc.ServerStream) error) *sdk.Client {
 	t.Helper()
-	l := must[net.Listener](t)(net.Listen("unix", filepath.Join(t.TempDir(), "s")))
+	l := must.Get(net.Listen("unix", filepath.Join(t.TempDir(), "s")))(t)
 	var s *grpc.Server
 	s = grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error { return handle(s, stream) }))
 	go func() { _ = s.Serve(l) }() // until Stop

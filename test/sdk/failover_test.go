@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/troupe-sh/troupe/internal/loopback"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/sdk"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -68,7 +69,7 @@ func TestFailover(t *testing.T) {
 			connected := map[string]client{}
 			for name := range calls {
 				connected[name] = configMapsAt(t, first, second)
-				must[*corev1.ConfigMap](t)(connected[name].Get(ctx, "a", metav1.GetOptions{}))
+				must.Get(connected[name].Get(ctx, "a", metav1.GetOptions{}))(t)
 			}
 
 			inject(first)
@@ -125,9 +126,9 @@ func TestAnIsolatedServerEndsOnlyExternalWatches(t *testing.T) {
 		return kubernetes.NewForConfigOrDie(c).CoreV1().ConfigMaps("default").Watch(t.Context(), from)
 	}
 	remote := &rest.Config{Host: r.URL, Transport: r.Client().Transport}
-	external := must[watch.Interface](t)(open(remote))
+	external := must.Get(open(remote))(t)
 	defer external.Stop()
-	internal := must[watch.Interface](t)(open(loopback.Config(r.api.Handles, clusterAdmin, "test")))
+	internal := must.Get(open(loopback.Config(r.api.Handles, clusterAdmin, "test")))(t)
 	defer internal.Stop()
 	cache := sdk.NewCache(configMapsAt(t, r), sdk.CacheOptions[*corev1.ConfigMap]{})
 	changes := recordChanges(cache)

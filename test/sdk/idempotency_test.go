@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -42,7 +43,7 @@ func TestAKeyAppliesEachDistinctWriteOnce(t *testing.T) {
 		for _, value := range []string{"x", "y", "x", "y"} {
 			m := configMap(name)
 			m.Data["a"] = value
-			if got := must[*corev1.ConfigMap](t)(write(m)).Data["a"]; got != value {
+			if got := must.Get(write(m))(t).Data["a"]; got != value {
 				t.Errorf("%s returned %q, want %q", name, got, value)
 			}
 		}
@@ -84,7 +85,7 @@ func TestModifyWithAKey(t *testing.T) {
 	} {
 		warned := false
 		_, err := maps.Modify(sdk.WithWarnings(sdk.WithID(t.Context(), step.key), func(string) { warned = true }), "a", step.change)
-		stored := must[*corev1.ConfigMap](t)(maps.Get(t.Context(), "a", metav1.GetOptions{})).Data["a"]
+		stored := must.Get(maps.Get(t.Context(), "a", metav1.GetOptions{}))(t).Data["a"]
 		if !errors.Is(err, step.err) || stored != step.stored || warned != step.warns {
 			t.Errorf("step %d: stored %q, error %v, warning %t; want %q, %v, %t", i, stored, err, warned, step.stored, step.err, step.warns)
 		}
@@ -103,7 +104,7 @@ func TestModifyRecognizesTheKeyOfAnEarlierRelease(t *testing.T) {
 		t.Fatal(err)
 	}
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
-	if got := must[*corev1.ConfigMap](t)(maps.Modify(sdk.WithID(t.Context(), "k"), "a", extend)).Data["a"]; got != "1+" {
+	if got := must.Get(maps.Modify(sdk.WithID(t.Context(), "k"), "a", extend))(t).Data["a"]; got != "1+" {
 		t.Errorf("got %q, want the first result", got)
 	}
 }
@@ -139,7 +140,7 @@ func TestARepeatedDeleteCollectionKeepsNewerObjects(t *testing.T) {
 	s.Up()
 	s.Must(configMap("a"))
 	s.Must(configMap("b"))
-	must[*corev1.ConfigMap](t)(maps.Update(t.Context(), configMap("c"), metav1.UpdateOptions{}))
+	must.Get(maps.Update(t.Context(), configMap("c"), metav1.UpdateOptions{}))(t)
 	setValue(t, maps, "d", "2")
 	deleteLeaving(cleanup, "a", "b", "c")
 	deleteLeaving(cleanup, "a", "b", "c")

@@ -12,11 +12,12 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // The scheme is private, and sdk.For cannot be instantiated at run time, so this reads the source.
 func TestEveryKindHasItsTypeInTheSDK(t *testing.T) {
-	file := must[*ast.File](t)(parser.ParseFile(token.NewFileSet(), "../../sdk/call.go", nil, parser.ImportsOnly))
+	file := must.Get(parser.ParseFile(token.NewFileSet(), "../../sdk/call.go", nil, parser.ImportsOnly))(t)
 	for _, k := range api.Kinds() {
 		if k.JSON { // the SDK uses only protobuf
 			continue

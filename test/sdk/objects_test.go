@@ -19,6 +19,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -37,16 +38,6 @@ func dial(t testing.TB, socket string) *sdk.Client {
 	}
 	t.Cleanup(func() { c.Close() })
 	return c
-}
-
-func must[T any](t testing.TB) func(T, error) T {
-	return func(v T, err error) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
-	}
 }
 
 func pod(name string) *corev1.Pod {
@@ -75,7 +66,7 @@ func TestObjectLifecycle(t *testing.T) {
 	ctx := t.Context()
 	pods := sdk.For[*corev1.Pod](c).Namespace("default")
 	wanted := pod("a")
-	created := must[*corev1.Pod](t)(pods.Create(ctx, wanted, metav1.CreateOptions{}))
+	created := must.Get(pods.Create(ctx, wanted, metav1.CreateOptions{}))(t)
 	switch {
 	case created.UID == "" || created.ResourceVersion == "":
 		t.Errorf("created without UID or version: %v", created.ObjectMeta)
@@ -90,18 +81,18 @@ func TestObjectLifecycle(t *testing.T) {
 		t.Error("Create modified its argument")
 	}
 
-	got := must[*corev1.Pod](t)(pods.Get(ctx, "a", metav1.GetOptions{}))
+	got := must.Get(pods.Get(ctx, "a", metav1.GetOptions{}))(t)
 	if got.UID != created.UID {
 		t.Error("Get returned another UID")
 	}
 	got.Labels["tier"] = "web"
 	got.Status.Message = "not-by-this-way"
-	updated := must[*corev1.Pod](t)(pods.Update(ctx, got, metav1.UpdateOptions{}))
+	updated := must.Get(pods.Update(ctx, got, metav1.UpdateOptions{}))(t)
 	if updated.Labels["tier"] != "web" || updated.Status.Message != "" {
 		t.Errorf("updated: %v, %q", updated.Labels, updated.Status.Message)
 	}
 	updated.Status.Message, updated.Spec.Containers[0].Image = "by this", "not-by-this-way"
-	updated = must[*corev1.Pod](t)(pods.UpdateStatus(ctx, updated, metav1.UpdateOptions{}))
+	updated = must.Get(pods.UpdateStatus(ctx, updated, metav1.UpdateOptions{}))(t)
 	if updated.Spec.Containers[0].Image != "busybox" || updated.Status.Message != "by this" {
 		t.Errorf("status updated: %v, %q", updated.Spec.Containers, updated.Status.Message)
 	}
@@ -110,13 +101,13 @@ func TestObjectLifecycle(t *testing.T) {
 		types.MergePatchType:          `{"metadata":{"labels":{"x":"y"}}}`,
 		types.StrategicMergePatchType: `{"metadata":{"labels":{"x":"y"}}}`,
 	} {
-		patched := must[*corev1.Pod](t)(pods.Patch(ctx, "a", kind, []byte(patch), metav1.PatchOptions{}))
+		patched := must.Get(pods.Patch(ctx, "a", kind, []byte(patch), metav1.PatchOptions{}))(t)
 		if patched.Labels["x"] != "y" {
 			t.Errorf("%s: %v", kind, patched.Labels)
 		}
-		must[*corev1.Pod](t)(pods.Modify(ctx, "a", func(p *corev1.Pod) error { delete(p.Labels, "x"); return nil }))
+		must.Get(pods.Modify(ctx, "a", func(p *corev1.Pod) error { delete(p.Labels, "x"); return nil }))(t)
 	}
-	patched := must[*corev1.Pod](t)(pods.Patch(ctx, "a", types.MergePatchType, []byte(`{"status":{"message":"patched"}}`), metav1.PatchOptions{}, "status"))
+	patched := must.Get(pods.Patch(ctx, "a", types.MergePatchType, []byte(`{"status":{"message":"patched"}}`), metav1.PatchOptions{}, "status"))(t)
 	if patched.Status.Message != "patched" {
 		t.Errorf("status patched: %q", patched.Status.Message)
 	}
@@ -132,13 +123,13 @@ func TestObjectLifecycle(t *testing.T) {
 func TestAnObjectWithoutNamespaceAndOneThatNamesItsOwn(t *testing.T) {
 	_, c := start(t)
 	ctx := t.Context()
-	must[*corev1.Namespace](t)(sdk.For[*corev1.Namespace](c).Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "other"}}, metav1.CreateOptions{}))
+	must.Get(sdk.For[*corev1.Namespace](c).Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "other"}}, metav1.CreateOptions{}))(t)
 	m := configMap("a")
 	m.Namespace = "other"
 	all := sdk.For[*corev1.ConfigMap](c)
-	created := must[*corev1.ConfigMap](t)(all.Create(ctx, m, metav1.CreateOptions{}))
-	must[*corev1.ConfigMap](t)(all.Update(ctx, created, metav1.UpdateOptions{}))
-	if l := must[*sdk.List[*corev1.ConfigMap]](t)(all.List(ctx, metav1.ListOptions{})); len(l.Items) != 1 || l.Items[0].Namespace != "other" || l.Items[0].Kind != "ConfigMap" {
+	created := must.Get(all.Create(ctx, m, metav1.CreateOptions{}))(t)
+	must.Get(all.Update(ctx, created, metav1.UpdateOptions{}))(t)
+	if l := must.Get(all.List(ctx, metav1.ListOptions{}))(t); len(l.Items) != 1 || l.Items[0].Namespace != "other" || l.Items[0].Kind != "ConfigMap" {
 		t.Errorf("listed: %v", l.Items)
 	}
 }
@@ -147,7 +138,7 @@ func TestScale(t *testing.T) {
 	_, c := start(t)
 	ctx := t.Context()
 	controllers := sdk.For[*corev1.ReplicationController](c).Namespace("default")
-	must[*corev1.ReplicationController](t)(controllers.Create(ctx, controller("a", 1), metav1.CreateOptions{}))
+	must.Get(controllers.Create(ctx, controller("a", 1), metav1.CreateOptions{}))(t)
 	scale, err := controllers.Scale(ctx, "a")
 	if err != nil || scale.Spec.Replicas != 1 || scale.Status.Selector != "app=a" {
 		t.Fatalf("scale = %v, %v; want 1 replica and the selector app=a", scale, err)
@@ -156,7 +147,7 @@ func TestScale(t *testing.T) {
 	if scale, err = controllers.UpdateScale(ctx, scale, metav1.UpdateOptions{}); err != nil || scale.Spec.Replicas != 3 {
 		t.Fatalf("scale = %v, %v; want 3 replicas", scale, err)
 	}
-	if got := must[*corev1.ReplicationController](t)(controllers.Get(ctx, "a", metav1.GetOptions{})); *got.Spec.Replicas != 3 {
+	if got := must.Get(controllers.Get(ctx, "a", metav1.GetOptions{}))(t); *got.Spec.Replicas != 3 {
 		t.Errorf("got %d replicas, want 3", *got.Spec.Replicas)
 	}
 }
@@ -189,7 +180,7 @@ func TestBind(t *testing.T) {
 	pods := sdk.For[*corev1.Pod](c).Namespace("default")
 	waiting := pod("a")
 	waiting.Spec.SchedulerName = "mine"
-	waiting = must[*corev1.Pod](t)(pods.Create(ctx, waiting, metav1.CreateOptions{}))
+	waiting = must.Get(pods.Create(ctx, waiting, metav1.CreateOptions{}))(t)
 	other := waiting.DeepCopy()
 	other.UID = "another"
 	if err := c.Bind(ctx, other, "n1"); !errors.Is(err, sdk.ErrConflict) {
@@ -204,7 +195,7 @@ func TestBind(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if p := must[*corev1.Pod](t)(pods.Get(ctx, "a", metav1.GetOptions{})); p.Spec.NodeName != "n1" {
+	if p := must.Get(pods.Get(ctx, "a", metav1.GetOptions{}))(t); p.Spec.NodeName != "n1" {
 		t.Errorf("the pod is on %q, want n1", p.Spec.NodeName)
 	}
 	if err := c.Bind(ctx, waiting, "n2"); !errors.Is(err, sdk.ErrConflict) || !strings.Contains(err.Error(), `already assigned to node "n1"`) {
@@ -219,9 +210,9 @@ func TestRefusals(t *testing.T) {
 	ctx := t.Context()
 	pods := sdk.For[*corev1.Pod](c).Namespace("default")
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
-	must[*corev1.ConfigMap](t)(maps.Create(ctx, configMap("a"), metav1.CreateOptions{}))
-	stale := must[*corev1.ConfigMap](t)(maps.Get(ctx, "a", metav1.GetOptions{}))
-	must[*corev1.ConfigMap](t)(maps.Modify(ctx, "a", func(m *corev1.ConfigMap) error { m.Data["a"] = "2"; return nil }))
+	must.Get(maps.Create(ctx, configMap("a"), metav1.CreateOptions{}))(t)
+	stale := must.Get(maps.Get(ctx, "a", metav1.GetOptions{}))(t)
+	must.Get(maps.Modify(ctx, "a", func(m *corev1.ConfigMap) error { m.Data["a"] = "2"; return nil }))(t)
 	for name, test := range map[string]struct {
 		do       func() error
 		kind     error
@@ -325,8 +316,8 @@ func TestWarningsReachTheCaller(t *testing.T) {
 	pods := sdk.For[*corev1.Pod](c).Namespace("default")
 	p := pod("a")
 	p.Spec.SecurityContext = &corev1.PodSecurityContext{SupplementalGroupsPolicy: new(corev1.SupplementalGroupsPolicyStrict)}
-	must[*corev1.Pod](t)(pods.Create(ctx, p, metav1.CreateOptions{}))
-	must[*corev1.Pod](t)(pods.Patch(ctx, "a", types.MergePatchType, []byte(`{"spoc":1}`), metav1.PatchOptions{}))
+	must.Get(pods.Create(ctx, p, metav1.CreateOptions{}))(t)
+	must.Get(pods.Patch(ctx, "a", types.MergePatchType, []byte(`{"spoc":1}`), metav1.PatchOptions{}))(t)
 	warnedAbout := func(part string) bool {
 		return slices.ContainsFunc(received, func(w string) bool { return strings.Contains(w, part) })
 	}
@@ -345,19 +336,19 @@ func TestADryRunWritesNothing(t *testing.T) {
 	if _, err := maps.Get(ctx, "a", metav1.GetOptions{}); !errors.Is(err, sdk.ErrNotFound) {
 		t.Errorf("Get after a dry run: got %v, want ErrNotFound", err)
 	}
-	must[*corev1.ConfigMap](t)(maps.Create(ctx, configMap("a"), metav1.CreateOptions{}))
+	must.Get(maps.Create(ctx, configMap("a"), metav1.CreateOptions{}))(t)
 	if err := maps.Delete(ctx, "a", metav1.DeleteOptions{DryRun: all}); err != nil {
 		t.Fatal(err)
 	}
 	if err := maps.DeleteCollection(ctx, metav1.DeleteOptions{DryRun: all}, metav1.ListOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	m := must[*corev1.ConfigMap](t)(maps.Get(ctx, "a", metav1.GetOptions{}))
+	m := must.Get(maps.Get(ctx, "a", metav1.GetOptions{}))(t)
 	m.Data["a"] = "2"
-	if m = must[*corev1.ConfigMap](t)(maps.Update(ctx, m, metav1.UpdateOptions{DryRun: all})); m.Data["a"] != "2" {
+	if m = must.Get(maps.Update(ctx, m, metav1.UpdateOptions{DryRun: all}))(t); m.Data["a"] != "2" {
 		t.Errorf("the dry run returned %v, want the new value", m.Data)
 	}
-	if m = must[*corev1.ConfigMap](t)(maps.Get(ctx, "a", metav1.GetOptions{})); m.Data["a"] != "1" {
+	if m = must.Get(maps.Get(ctx, "a", metav1.GetOptions{}))(t); m.Data["a"] != "1" {
 		t.Errorf("the dry run stored %v", m.Data)
 	}
 }
@@ -368,7 +359,7 @@ func TestServerSideApply(t *testing.T) {
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
 	one, two := metav1.ApplyOptions{FieldManager: "one"}, metav1.ApplyOptions{FieldManager: "two"}
 	wanted := applycorev1.ConfigMap("a", "default").WithData(map[string]string{"x": "1"})
-	if m := must[*corev1.ConfigMap](t)(maps.Apply(ctx, wanted, one)); m.Data["x"] != "1" || m.ManagedFields[0].Manager != "one" {
+	if m := must.Get(maps.Apply(ctx, wanted, one))(t); m.Data["x"] != "1" || m.ManagedFields[0].Manager != "one" {
 		t.Errorf("Apply returned %v, want x=1 managed by one", m)
 	}
 	// The same without types, and with the type itself.
@@ -382,11 +373,11 @@ func TestServerSideApply(t *testing.T) {
 		t.Errorf("causes: %v", refused)
 	}
 	two.Force = true
-	if m := must[*corev1.ConfigMap](t)(maps.Apply(ctx, plain, two)); m.Data["x"] != "2" {
+	if m := must.Get(maps.Apply(ctx, plain, two))(t); m.Data["x"] != "2" {
 		t.Errorf("forced: %v", m.Data)
 	}
 	typed := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "a"}, Data: map[string]string{"y": "1"}}
-	if m := must[*corev1.ConfigMap](t)(maps.Apply(ctx, typed, one)); m.Data["x"] != "2" || m.Data["y"] != "1" {
+	if m := must.Get(maps.Apply(ctx, typed, one))(t); m.Data["x"] != "2" || m.Data["y"] != "1" {
 		t.Errorf("got %v, want the other manager's x=2 and the new y=1", m.Data)
 	}
 	if _, err := maps.Apply(ctx, map[string]any{}, one); err == nil || !strings.Contains(err.Error(), "metadata.name is missing") {
@@ -404,7 +395,7 @@ func TestListsAndPages(t *testing.T) {
 		m.Labels = map[string]string{"even": fmt.Sprint(i%2 == 0)}
 		s.Must(m)
 	}
-	page := must[*sdk.List[*corev1.ConfigMap]](t)(maps.List(ctx, metav1.ListOptions{Limit: 10}))
+	page := must.Get(maps.List(ctx, metav1.ListOptions{Limit: 10}))(t)
 	if len(page.Items) != 10 || page.Continue == "" || page.Version == "" || *page.Remaining != many-10 {
 		t.Errorf("a page of %d, then %v", len(page.Items), page.Remaining)
 	}
@@ -450,7 +441,7 @@ func TestALargeListIsComplete(t *testing.T) {
 		m.Data["a"] = strings.Repeat(string(rune('a'+i)), 1000_000)
 		s.Must(m)
 	}
-	l := must[*sdk.List[*corev1.ConfigMap]](t)(sdk.For[*corev1.ConfigMap](c).List(t.Context(), metav1.ListOptions{}))
+	l := must.Get(sdk.For[*corev1.ConfigMap](c).List(t.Context(), metav1.ListOptions{}))(t)
 	for i, m := range l.Items {
 		if m.Data["a"] != strings.Repeat(string(rune('a'+i)), 1000_000) {
 			t.Errorf("%s has the wrong data", m.Name)
@@ -468,18 +459,18 @@ func TestTheSameWriteUnderOneIDIsDoneOnce(t *testing.T) {
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
 	m := configMap("")
 	m.GenerateName = "gen-"
-	first := must[*corev1.ConfigMap](t)(maps.Create(ctx, m, metav1.CreateOptions{}))
-	if again := must[*corev1.ConfigMap](t)(maps.Create(ctx, m, metav1.CreateOptions{})); again.UID != first.UID {
+	first := must.Get(maps.Create(ctx, m, metav1.CreateOptions{}))(t)
+	if again := must.Get(maps.Create(ctx, m, metav1.CreateOptions{}))(t); again.UID != first.UID {
 		t.Errorf("created both %s and %s", first.Name, again.Name)
 	}
 	// An update that carries the version that it read would be a conflict.
 	first.Data["a"] = "2"
-	written := must[*corev1.ConfigMap](t)(maps.Update(ctx, first, metav1.UpdateOptions{}))
-	must[*corev1.ConfigMap](t)(maps.Modify(t.Context(), first.Name, func(m *corev1.ConfigMap) error { m.Data["a"] = "3"; return nil }))
-	if again := must[*corev1.ConfigMap](t)(maps.Update(ctx, first, metav1.UpdateOptions{})); again.ResourceVersion != written.ResourceVersion {
+	written := must.Get(maps.Update(ctx, first, metav1.UpdateOptions{}))(t)
+	must.Get(maps.Modify(t.Context(), first.Name, func(m *corev1.ConfigMap) error { m.Data["a"] = "3"; return nil }))(t)
+	if again := must.Get(maps.Update(ctx, first, metav1.UpdateOptions{}))(t); again.ResourceVersion != written.ResourceVersion {
 		t.Errorf("written as %s, then as %s", written.ResourceVersion, again.ResourceVersion)
 	}
-	if now := must[*corev1.ConfigMap](t)(maps.Get(t.Context(), first.Name, metav1.GetOptions{})); now.Data["a"] != "3" {
+	if now := must.Get(maps.Get(t.Context(), first.Name, metav1.GetOptions{}))(t); now.Data["a"] != "3" {
 		t.Errorf("the repeated update overwrote a later write: %v", now.Data)
 	}
 }

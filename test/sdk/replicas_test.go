@@ -21,6 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	"github.com/troupe-sh/troupe/apiserver/objects"
 	"github.com/troupe-sh/troupe/cluster/storage"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 	"github.com/troupe-sh/troupe/test/lab"
@@ -56,11 +57,11 @@ func startReplica(t *testing.T, s *apiservertest.Server) *replica {
 		}
 		return s.Commit(ctx, c)
 	}
-	r.api = must[*apiserver.Server](t)(apiserver.New(apiserver.Config{
+	r.api = must.Get(apiserver.New(apiserver.Config{
 		Store:    storage.New(storage.Config{Hub: s.Journal.Hub(), Verify: verify, Commit: commit}),
 		Identify: func(*tls.ConnectionState) (user.Info, error) { return clusterAdmin, nil },
 		Streams:  &apiserver.Relay{}, Done: t.Context().Done(), Log: slog.New(slog.DiscardHandler),
-	}))
+	}))(t)
 	rpc := grpc.NewServer(grpc.StreamInterceptor(func(service any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
 		r.streams.Add(1)
 		defer r.streams.Add(-1)
@@ -99,7 +100,7 @@ func configMapsAt(t *testing.T, replicas ...*replica) sdk.Objects[*corev1.Config
 	for _, r := range replicas {
 		credential.Servers = append(credential.Servers, r.Listener.Addr().String())
 	}
-	c := must[*sdk.Client](t)(sdk.DialCluster(credential))
+	c := must.Get(sdk.DialCluster(credential))(t)
 	t.Cleanup(func() { c.Close() })
 	return sdk.For[*corev1.ConfigMap](c).Namespace("default")
 }

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -24,7 +25,7 @@ func TestAVolumeOperationOutlivesItsCaller(t *testing.T) {
 	claim := persistent.NewClaim("default", "data", nil, resource.MustParse("1Gi"))
 	claim.Spec.VolumeName = "pv"
 	s.Must(persistent.New("pv", claim, class, persistent.Status{Place: persistent.Place{Node: "n1"}}))
-	claim = must[*corev1.PersistentVolumeClaim](t)(sdk.For[*corev1.PersistentVolumeClaim](c).Create(t.Context(), claim, metav1.CreateOptions{}))
+	claim = must.Get(sdk.For[*corev1.PersistentVolumeClaim](c).Create(t.Context(), claim, metav1.CreateOptions{}))(t)
 	if _, err := c.BackUpVolume(t.Context(), "default", "data", sdk.BackupOptions{}); !errors.Is(err, sdk.ErrVolumeNotManaged) {
 		t.Fatalf("a pending PVC: got %v, want ErrVolumeNotManaged", err)
 	}
@@ -58,11 +59,11 @@ func createBoundClaim(t *testing.T, c *sdk.Client, name string) {
 	claim.Spec.VolumeName = name
 	class := &storagev1.StorageClass{ReclaimPolicy: new(corev1.PersistentVolumeReclaimDelete)}
 	status := persistent.Status{Place: persistent.Place{Node: "n1"}, Parameters: map[string]string{persistent.BackupToParameter: "offsite"}}
-	must[*corev1.PersistentVolume](t)(sdk.For[*corev1.PersistentVolume](c).Create(t.Context(), persistent.New(name, claim, class, status), metav1.CreateOptions{}))
+	must.Get(sdk.For[*corev1.PersistentVolume](c).Create(t.Context(), persistent.New(name, claim, class, status), metav1.CreateOptions{}))(t)
 	claims := sdk.For[*corev1.PersistentVolumeClaim](c)
-	claim = must[*corev1.PersistentVolumeClaim](t)(claims.Create(t.Context(), claim, metav1.CreateOptions{}))
+	claim = must.Get(claims.Create(t.Context(), claim, metav1.CreateOptions{}))(t)
 	claim.Status.Phase = corev1.ClaimBound
-	must[*corev1.PersistentVolumeClaim](t)(claims.UpdateStatus(t.Context(), claim, metav1.UpdateOptions{}))
+	must.Get(claims.UpdateStatus(t.Context(), claim, metav1.UpdateOptions{}))(t)
 }
 
 // A PVC's plain name selects that PVC's backup repository, and NAMESPACE/NAME the default one. Neither exists, so the
@@ -98,14 +99,14 @@ func TestMoveVolumeReportsAResultBeforeTheGroupEnds(t *testing.T) {
 	}()
 
 	volumes := sdk.For[*corev1.PersistentVolume](c)
-	pv := must[*corev1.PersistentVolume](t)(volumes.Wait(ctx, "fast", func(pv *corev1.PersistentVolume) (bool, error) {
+	pv := must.Get(volumes.Wait(ctx, "fast", func(pv *corev1.PersistentVolume) (bool, error) {
 		return persistent.RequestOf(pv) != nil, nil
-	}))
-	status := must[persistent.Status](t)(persistent.StatusOf(pv))
+	}))(t)
+	status := must.Get(persistent.StatusOf(pv))(t)
 	status.Outcome = &persistent.Outcome{}
 	status.Outcome.ID = persistent.RequestOf(pv).ID
 	delete(pv.Annotations, persistent.RequestAnnotation)
-	must[*corev1.PersistentVolume](t)(volumes.Update(ctx, persistent.With(pv, status), metav1.UpdateOptions{}))
+	must.Get(volumes.Update(ctx, persistent.With(pv, status), metav1.UpdateOptions{}))(t)
 	if claim := <-reported; claim != "fast" || ctx.Err() != nil {
 		t.Errorf("got a result for %q (context: %v), want one for fast while slow is pending", claim, ctx.Err())
 	}

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -46,7 +47,7 @@ func expectEvents(t *testing.T, pull func() (sdk.Event[*corev1.ConfigMap], error
 // setValue changes the key "a" of a ConfigMap, whose value the events show.
 func setValue(t testing.TB, maps sdk.Objects[*corev1.ConfigMap], name, value string) *corev1.ConfigMap {
 	t.Helper()
-	return must[*corev1.ConfigMap](t)(maps.Modify(t.Context(), name, func(m *corev1.ConfigMap) error { m.Data["a"] = value; return nil }))
+	return must.Get(maps.Modify(t.Context(), name, func(m *corev1.ConfigMap) error { m.Data["a"] = value; return nil }))(t)
 }
 
 func TestWatchSendsInitialObjectsThenChanges(t *testing.T) {
@@ -85,12 +86,12 @@ func TestWatchFromAVersionWithSelectors(t *testing.T) {
 	defer cancel()
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
 	s.Must(configMap("x"))
-	at := must[*sdk.List[*corev1.ConfigMap]](t)(maps.List(ctx, metav1.ListOptions{})).Version
+	at := must.Get(maps.List(ctx, metav1.ListOptions{}))(t).Version
 	label := func(name, value string) {
-		must[*corev1.ConfigMap](t)(maps.Modify(ctx, name, func(m *corev1.ConfigMap) error {
+		must.Get(maps.Modify(ctx, name, func(m *corev1.ConfigMap) error {
 			m.Labels = map[string]string{"l": value}
 			return nil
-		}))
+		}))(t)
 	}
 	s.Must(configMap("y"))
 	label("x", "in")

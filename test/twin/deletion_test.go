@@ -7,6 +7,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // Each case runs on a Troupe node and on a real Kubernetes node. Every wait must succeed on both, and the observed
@@ -31,7 +33,7 @@ func (s *side) requireProcess() {
 }
 
 func (s *side) deleteWithGracePeriod(seconds int64) {
-	s.must(s.pods().Delete(s.ctx, "app", metav1.DeleteOptions{GracePeriodSeconds: &seconds}))
+	must.Succeed(s, s.pods().Delete(s.ctx, "app", metav1.DeleteOptions{GracePeriodSeconds: &seconds}))
 }
 
 func TestForcedDeletionEndsTheProcesses(t *testing.T) {

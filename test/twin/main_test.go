@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/kubenode"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -64,7 +65,7 @@ func startTroupe(t lab.TB) *testNode {
 	})
 	h.LoadImages(preloadedImages...)
 	kubeconfig := filepath.Join(h.Dir, "admin.conf")
-	mustSucceed(t, os.WriteFile(kubeconfig, []byte(h.Troupe("kubeconfig")), 0o600))
+	must.Succeed(t, os.WriteFile(kubeconfig, []byte(h.Troupe("kubeconfig")), 0o600))
 	return connectNode(t, &testNode{
 		product: "Troupe", host: h, kubeconfig: kubeconfig, command: h.Command,
 		importCommand: func(ctx context.Context, archive string) *exec.Cmd {
@@ -92,28 +93,21 @@ func startKubernetes(t lab.TB) *testNode {
 func connectNode(t lab.TB, n *testNode) *testNode {
 	var err error
 	n.config, err = clientcmd.BuildConfigFromFlags("", n.kubeconfig)
-	mustSucceed(t, err)
+	must.Succeed(t, err)
 	n.config.Dial, n.config.QPS, n.config.WarningHandler = n.host.Dial, -1, rest.NoWarnings{}
 	n.client, err = kubernetes.NewForConfig(n.config)
-	mustSucceed(t, err)
+	must.Succeed(t, err)
 	return n
 }
 
 func saveLogs(t lab.TB) {
 	root, err := lab.Root()
-	mustSucceed(t, err)
+	must.Succeed(t, err)
 	dir := filepath.Join(root, ".cache", "results", "twin")
-	mustSucceed(t, os.MkdirAll(dir, 0o755))
+	must.Succeed(t, os.MkdirAll(dir, 0o755))
 	troupeNode.host.Exec("cp", filepath.Join(troupeNode.host.Data, "trouped.log"), dir)
 	for _, daemon := range kubenode.Daemons() {
 		kubernetesNode.host.Exec("cp", filepath.Join(kubernetesNode.host.Dir, daemon+".log"), dir)
 	}
 	t.Logf("the nodes' logs are in %s", dir)
-}
-
-func mustSucceed(t lab.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatalf("%v", err)
-	}
 }

@@ -10,6 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // Each case runs on a Troupe node and on a real Kubernetes node, and the observed values must be equal; see doc.go.
@@ -107,7 +109,7 @@ func TestTheNodeKeepsOtherWritersConditions(t *testing.T) {
 		for i := range 40 {
 			patch := fmt.Appendf(nil, `{"status": {"conditions": [{"type": "example.com/gate-%d", "status": "True"}]}}`, i)
 			_, err := s.pods().Patch(s.ctx, "app", types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
-			s.must(err)
+			must.Succeed(s, err)
 		}
 		s.observe("conditions", len(s.awaitReady("app").Status.Conditions))
 	})

@@ -16,6 +16,7 @@ import (
 	applycorev1 "k8s.io/client-go/applyconfigurations/core/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -30,8 +31,8 @@ var seedContainerScript string
 // prepareSeed creates the namespace, and the files that control the containers.
 func (s *side) prepareSeed() {
 	s.createNamespace()
-	s.must(syscall.Mkfifo(s.controlPath("idle"), 0o600))
-	s.must(os.Mkdir(s.controlPath("data"), 0o755))
+	must.Succeed(s, syscall.Mkfifo(s.controlPath("idle"), 0o600))
+	must.Succeed(s, os.Mkdir(s.controlPath("data"), 0o755))
 	s.writeControl("data/file", "0")
 	s.writeControl("container.sh", seedContainerScript)
 }
@@ -41,25 +42,25 @@ func (s *side) prepareSeed() {
 func (s *side) removeSeed() {
 	s.logIfFailed()
 	s.releaseEvent("*", "*")
-	s.must(s.pods().DeleteCollection(s.ctx, metav1.DeleteOptions{}, metav1.ListOptions{}))
+	must.Succeed(s, s.pods().DeleteCollection(s.ctx, metav1.DeleteOptions{}, metav1.ListOptions{}))
 	_, err := s.pods().Patch(s.ctx, seedPod, types.MergePatchType, []byte(`{"metadata": {"finalizers": null}}`), metav1.PatchOptions{})
 	if !apierrors.IsNotFound(err) {
-		s.must(err)
+		must.Succeed(s, err)
 	}
 }
 
 func (s *side) controlPath(name string) string { return filepath.Join(s.dir(), name) }
 
 func (s *side) writeControl(name, text string) {
-	s.must(os.WriteFile(s.controlPath("new"), []byte(text+"\n"), 0o644))
-	s.must(os.Rename(s.controlPath("new"), s.controlPath(name)))
+	must.Succeed(s, os.WriteFile(s.controlPath("new"), []byte(text+"\n"), 0o644))
+	must.Succeed(s, os.Rename(s.controlPath("new"), s.controlPath(name)))
 }
 
 // readControl returns a file's trimmed text, which is empty if the file does not exist.
 func (s *side) readControl(name string) string {
 	text, err := os.ReadFile(s.controlPath(name))
 	if !errors.Is(err, os.ErrNotExist) {
-		s.must(err)
+		must.Succeed(s, err)
 	}
 	return strings.TrimSpace(string(text))
 }
@@ -70,9 +71,9 @@ func (s *side) holdEvent(container, event string) { s.writeControl(container+".h
 // releaseEvent undoes holdEvent. Its arguments are glob patterns.
 func (s *side) releaseEvent(container, event string) {
 	files, err := filepath.Glob(s.controlPath(container + ".hold-" + event))
-	s.must(err)
+	must.Succeed(s, err)
 	for _, file := range files {
-		s.must(os.Remove(file))
+		must.Succeed(s, os.Remove(file))
 	}
 }
 
@@ -102,7 +103,7 @@ func (s *side) killContainer(container string) {
 // patchSeedPod applies a strategic merge patch in YAML.
 func (s *side) patchSeedPod(patch string, subresource ...string) {
 	data, err := yaml.YAMLToJSON([]byte(s.expand(patch)))
-	s.must(err)
+	must.Succeed(s, err)
 	_, err = s.pods().Patch(s.ctx, seedPod, types.StrategicMergePatchType, data, metav1.PatchOptions{}, subresource...)
 	if err != nil {
 		s.Fatalf("patch the pod on %s: %v", s.product, err)
@@ -120,5 +121,5 @@ func (s *side) writeSource(name, version string) {
 		data := map[string][]byte{"key": []byte(version), "key-" + version: []byte("x")}
 		_, err = core.Secrets(s.namespace).Apply(s.ctx, applycorev1.Secret(name, s.namespace).WithData(data), options)
 	}
-	s.must(err)
+	must.Succeed(s, err)
 }

@@ -9,6 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // These are the first and last steps of a random pod in TestSeeds. sc.step acts on both the Troupe and the Kubernetes
@@ -101,7 +103,7 @@ func (sc *scenario) finish() {
 func (sc *scenario) requestDeletion(grace int64) {
 	sc.deleted = true
 	sc.step(fmt.Sprintf("delete the pod with a grace period of %d s", grace), func(s *side) {
-		s.must(s.pods().Delete(s.ctx, seedPod, metav1.DeleteOptions{GracePeriodSeconds: &grace}))
+		must.Succeed(s, s.pods().Delete(s.ctx, seedPod, metav1.DeleteOptions{GracePeriodSeconds: &grace}))
 	})
 }
 

@@ -8,6 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // These are the random operations of TestSeeds. Each acts on both the Troupe and the Kubernetes node (sc.step), updates
@@ -95,7 +97,7 @@ func (sc *scenario) changeSource() bool {
 		sc.settle(snapshot{volumes + "secret/key": version, volumes + "projected/key": version})
 	case 3:
 		sc.step("delete the optional Secret", func(s *side) {
-			s.must(s.client.CoreV1().Secrets(s.namespace).DeleteCollection(s.ctx, metav1.DeleteOptions{}, metav1.ListOptions{}))
+			must.Succeed(s, s.client.CoreV1().Secrets(s.namespace).DeleteCollection(s.ctx, metav1.DeleteOptions{}, metav1.ListOptions{}))
 		})
 		sc.settle(snapshot{volumes + "secret/key": "", volumes + "projected/key": ""})
 	}
@@ -113,7 +115,7 @@ func (sc *scenario) deleteConfigMap() bool {
 	sc.needsSameKubelet = true
 	sc.writeConfigMap() // shows that kubelet has mounted the volume since its last restart
 	sc.step("delete the ConfigMap", func(s *side) {
-		s.must(s.client.CoreV1().ConfigMaps(s.namespace).Delete(s.ctx, "config", metav1.DeleteOptions{}))
+		must.Succeed(s, s.client.CoreV1().ConfigMaps(s.namespace).Delete(s.ctx, "config", metav1.DeleteOptions{}))
 	})
 	sc.settle(nil)
 	if !sc.finishInit() {

@@ -16,6 +16,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	coreinformers "k8s.io/client-go/informers/core/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 var (
@@ -93,7 +95,7 @@ func TestSeeds(t *testing.T) {
 			return nil
 		})
 	}
-	mustSucceed(t, group.Wait())
+	must.Succeed(t, group.Wait())
 	t.Logf("seeds from %d: %d of %d passed, %d failed; the agents restarted %d times",
 		*firstSeed, passed.Load(), *seedCount, failed.Load(), restarter.count.Load())
 }

@@ -20,6 +20,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -40,8 +41,6 @@ type side struct {
 
 func (s *side) isTroupe() bool { return s.testNode == troupeNode }
 
-func (s *side) must(err error) { mustSucceed(s, err) }
-
 // await waits until check returns nil.
 func (s *side) await(what string, check func() error) { lab.Eventually(s, stepTimeout, what, check) }
 
@@ -49,10 +48,10 @@ func (s *side) await(what string, check func() error) { lab.Eventually(s, stepTi
 func (s *side) dir() string { return filepath.Join(s.host.Dir, s.namespace) }
 
 func (s *side) createNamespace() {
-	s.must(os.Mkdir(s.dir(), 0o755))
+	must.Succeed(s, os.Mkdir(s.dir(), 0o755))
 	core := s.client.CoreV1()
 	_, err := core.Namespaces().Create(s.ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: s.namespace}}, metav1.CreateOptions{})
-	s.must(err)
+	must.Succeed(s, err)
 	s.await("the default ServiceAccount exists", func() error {
 		_, err := core.ServiceAccounts(s.namespace).Get(s.ctx, "default", metav1.GetOptions{})
 		return err
@@ -68,7 +67,7 @@ func (s *side) logIfFailed() {
 
 func (s *side) deleteNamespace() {
 	s.logIfFailed()
-	s.must(s.client.CoreV1().Namespaces().Delete(s.ctx, s.namespace, metav1.DeleteOptions{}))
+	must.Succeed(s, s.client.CoreV1().Namespaces().Delete(s.ctx, s.namespace, metav1.DeleteOptions{}))
 }
 
 // expand replaces $IMAGE (busybox), $NAMESPACE, $NODE and $DIR, and no other variable.
@@ -112,7 +111,7 @@ func (s *side) onNode(script string) string {
 // processes returns the IDs of the processes whose command line contains text.
 func (s *side) processes(text string) (pids []int) {
 	entries, err := os.ReadDir("/proc")
-	s.must(err)
+	must.Succeed(s, err)
 	for _, e := range entries {
 		argv, _ := os.ReadFile("/proc/" + e.Name() + "/cmdline") // empty if the process has exited
 		if pid, err := strconv.Atoi(e.Name()); err == nil && strings.Contains(string(argv), text) {
@@ -135,16 +134,16 @@ func (s *side) awaitNoProcesses() {
 // loadImage loads busybox with an edited configuration and further layers, and returns the image's name.
 func (s *side) loadImage(tag string, edit func(*v1.Config), layers ...v1.Layer) string {
 	image, err := mutate.AppendLayers(lab.ImageOf(s, "busybox"), layers...)
-	s.must(err)
+	must.Succeed(s, err)
 	file, err := image.ConfigFile()
-	s.must(err)
+	must.Succeed(s, err)
 	edit(&file.Config)
 	image, err = mutate.Config(image, file.Config)
-	s.must(err)
+	must.Succeed(s, err)
 	ref, err := name.NewTag("registry.invalid/" + s.namespace + ":" + tag)
-	s.must(err)
+	must.Succeed(s, err)
 	archive := s.dir() + "-image.tar"
-	s.must(tarball.WriteToFile(archive, ref, image))
+	must.Succeed(s, tarball.WriteToFile(archive, ref, image))
 	s.output(s.importCommand(s.stepContext(), archive))
 	return ref.String()
 }

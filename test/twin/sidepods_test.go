@@ -21,6 +21,8 @@ import (
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 	"k8s.io/streaming/pkg/httpstream/spdy"
 	"sigs.k8s.io/yaml"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // These are the pod helpers of a side (side_test.go), which is one case's run on either Troupe or Kubernetes, in its
@@ -31,14 +33,14 @@ func (s *side) pods() typedcorev1.PodInterface { return s.client.CoreV1().Pods(s
 // createPod creates a pod from the expanded YAML of its spec. The default grace period is one second.
 func (s *side) createPod(name, spec string) {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.PodSpec{TerminationGracePeriodSeconds: new(int64(1))}}
-	s.must(yaml.UnmarshalStrict([]byte(s.expand(spec)), &pod.Spec))
+	must.Succeed(s, yaml.UnmarshalStrict([]byte(s.expand(spec)), &pod.Spec))
 	_, err := s.pods().Create(s.ctx, pod, metav1.CreateOptions{})
-	s.must(err)
+	must.Succeed(s, err)
 }
 
 func (s *side) pod(name string) *corev1.Pod {
 	pod, err := s.pods().Get(s.ctx, name, metav1.GetOptions{})
-	s.must(err)
+	must.Succeed(s, err)
 	return pod
 }
 
@@ -105,19 +107,19 @@ func (s *side) exec(pod, container, script string) string {
 // and the exit code.
 func (s *side) tryExec(pod, container, script string) (string, int) {
 	tlsConfig, err := rest.TLSConfigFor(s.config)
-	s.must(err)
+	must.Succeed(s, err)
 	// client-go's own SPDY transport would not dial from the node's network namespace.
 	upgrader, err := spdy.NewRoundTripperWithConfig(spdy.RoundTripperConfig{
 		UpgradeTransport: &http.Transport{DialContext: s.host.Dial, TLSClientConfig: tlsConfig},
 	})
-	s.must(err)
+	must.Succeed(s, err)
 	transport, err := rest.HTTPWrappersForConfig(s.config, upgrader)
-	s.must(err)
+	must.Succeed(s, err)
 	options := &corev1.PodExecOptions{Container: container, Command: []string{"sh", "-c", script}, Stdout: true, Stderr: true}
 	request := s.client.CoreV1().RESTClient().Post().Namespace(s.namespace).Resource("pods").Name(pod).SubResource("exec")
 	executor, err := remotecommand.NewSPDYExecutorForTransports(transport, clientspdy.NewUpgraderForStreaming(upgrader),
 		http.MethodPost, request.VersionedParams(options, scheme.ParameterCodec).URL())
-	s.must(err)
+	must.Succeed(s, err)
 	var stdout, stderr strings.Builder
 	err = executor.StreamWithContext(s.stepContext(), remotecommand.StreamOptions{Stdout: &stdout, Stderr: &stderr})
 	exit, exited := errors.AsType[utilexec.CodeExitError](err)

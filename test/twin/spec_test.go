@@ -14,6 +14,8 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // Each case runs on a Troupe node and on a real Kubernetes node, and the observed values must be equal. For an accepted
@@ -38,13 +40,13 @@ func TestGroupsOfTheImagesUser(t *testing.T) {
 	compare(t, func(s *side) {
 		var archive bytes.Buffer
 		w := tar.NewWriter(&archive)
-		s.must(w.AddFS(fstest.MapFS{
+		must.Succeed(s, w.AddFS(fstest.MapFS{
 			"etc/passwd": {Mode: 0o644, Data: []byte("app:x:1000:1001::/home/app:/bin/sh\n")},
 			"etc/group":  {Mode: 0o644, Data: []byte("app:x:1001:\nstaff:x:50:\nextra:x:2002:app\n")},
 		}))
-		s.must(w.Close())
+		must.Succeed(s, w.Close())
 		accounts, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(archive.Bytes())), nil })
-		s.must(err)
+		must.Succeed(s, err)
 		identity := func(group string) string {
 			image := s.loadImage(group, func(c *v1.Config) { c.User = "app:" + group }, accounts)
 			s.createPod(group, fmt.Sprintf(`{restartPolicy: Never, securityContext: {fsGroup: 3000},

@@ -16,6 +16,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // Each case runs on a Troupe node and on a real Kubernetes node, and the observed values must be equal. For an accepted
@@ -37,12 +39,12 @@ func TestSlowReaderGetsAllOutput(t *testing.T) {
 				var stderr strings.Builder
 				client.Stderr = &stderr
 				out, err := client.StdoutPipe()
-				s.must(err)
-				s.must(client.Start())
+				must.Succeed(s, err)
+				must.Succeed(s, client.Start())
 				time.Sleep(10 * time.Second) // the reader's stall is the subject
 				sum := sha256.New()
 				n, err := io.Copy(sum, out)
-				s.must(err)
+				must.Succeed(s, err)
 				result := fmt.Sprintf("%d %x", n, sum.Sum(nil))
 				if err := client.Wait(); err != nil {
 					result += fmt.Sprintf(", %v: %s", err, &stderr)
@@ -62,11 +64,11 @@ func TestSlowReaderGetsAllOutput(t *testing.T) {
 func (s *side) deleteKeptPod(name string) {
 	setFinalizers := func(list string) {
 		_, err := s.pods().Patch(s.ctx, name, types.MergePatchType, []byte(`{"metadata":{"finalizers":`+list+`}}`), metav1.PatchOptions{})
-		s.must(err)
+		must.Succeed(s, err)
 	}
 	setFinalizers(`["example.org/keep"]`)
 	s.Cleanup(func() { setFinalizers("null") })
-	s.must(s.pods().Delete(s.ctx, name, metav1.DeleteOptions{}))
+	must.Succeed(s, s.pods().Delete(s.ctx, name, metav1.DeleteOptions{}))
 }
 
 func TestLogOfADeletedPodWithAFinalizer(t *testing.T) {
@@ -143,7 +145,9 @@ apiVersion: v1
 kind: Node
 metadata: {name: powered-off}
 spec: {taints: [{key: node.kubernetes.io/out-of-service, effect: NoSchedule}]}`)
-		s.Cleanup(func() { s.must(s.client.CoreV1().Nodes().Delete(s.ctx, "powered-off", metav1.DeleteOptions{})) })
+		s.Cleanup(func() {
+			must.Succeed(s, s.client.CoreV1().Nodes().Delete(s.ctx, "powered-off", metav1.DeleteOptions{}))
+		})
 		s.createPod("app", `{nodeName: powered-off, tolerations: [{operator: Exists}], containers: [{name: c, image: $IMAGE}]}`)
 		s.deleteKeptPod("app")
 		s.observe("pod", summarizePod(s.awaitPhase("app", corev1.PodFailed)))
@@ -155,7 +159,7 @@ func TestNetworkUnavailableTaintsTheNode(t *testing.T) {
 		nodes := s.client.CoreV1().Nodes()
 		for _, status := range []string{"True", "False"} {
 			_, err := nodes.PatchStatus(s.ctx, s.host.Name, []byte(`{"status":{"conditions":[{"type":"NetworkUnavailable","status":"`+status+`"}]}}`))
-			s.must(err)
+			must.Succeed(s, err)
 			var effects []corev1.TaintEffect
 			s.await("the taint follows the condition", func() error {
 				node, err := nodes.Get(s.ctx, s.host.Name, metav1.GetOptions{})
@@ -199,7 +203,7 @@ spec:
 func TestUDPFromTheNodeToAServerOnItsNetwork(t *testing.T) {
 	compare(t, func(s *side) {
 		var server net.PacketConn
-		s.must(s.host.In(func() (err error) {
+		must.Succeed(s, s.host.In(func() (err error) {
 			server, err = net.ListenPacket("udp4", ":0")
 			return err
 		}))

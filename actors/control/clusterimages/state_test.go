@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/imageindex"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -48,29 +49,22 @@ func newReplica(t *testing.T, c imagecatalog.Catalog) *replica {
 	return r
 }
 
-func (r *replica) must(err error) {
-	r.t.Helper()
-	if err != nil {
-		r.t.Fatal(err)
-	}
-}
-
 // store deletes the key if o is nil.
 func (r *replica) store(key api.Key, o api.Object) {
 	var err error
 	change, seq := journal.Change{Key: key}, r.state.Seq()+1
 	if o != nil {
 		change.Value, err = api.Encode(o)
-		r.must(err)
+		must.Succeed(r.t, err)
 	}
 	r.state, err = r.state.Follow(r.state.Epoch(), seq, []journal.Placed{{Change: change, At: seq, Seq: seq}})
-	r.must(err)
+	must.Succeed(r.t, err)
 }
 
 // annotate writes the catalog as an older server does.
 func (r *replica) annotate(c imagecatalog.Catalog) {
 	value, err := c.Encode()
-	r.must(err)
+	must.Succeed(r.t, err)
 	r.store(imagecatalog.Holder, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: imagecatalog.Holder.Name, Annotations: map[string]string{imagecatalog.Annotation: value}}})
 }
 
@@ -87,7 +81,7 @@ func (r *replica) run(leaders int, want imagecatalog.Catalog) imagecatalog.Catal
 		changes := r.pending()
 		if len(changes) == 0 || leaders == 0 {
 			_, annotated, err := imageindex.Annotation(r.state)
-			r.must(err)
+			must.Succeed(r.t, err)
 			return annotated
 		}
 		r.store(changes[0].Key, changes[0].Object)

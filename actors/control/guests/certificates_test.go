@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // Kubernetes' cleaner runs as a guest, a controller embedded in the agent. Its clock is an hour ahead here, so a new
@@ -27,7 +28,7 @@ func TestAnOldPodCertificateRequestIsDeleted(t *testing.T) {
 	s := apiservertest.StartGuests(t, nil, anHourLater)
 	r := &certificatesv1.PodCertificateRequest{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "old"}}
 	s.Change(command.Change{Op: command.Create, Key: api.KeyOf(r), Object: r})
-	waitFor(t, "the request is deleted", func() bool {
+	must.Eventually(t, timeout, "the request is deleted", func() bool {
 		all, err := s.Client("").CertificatesV1().PodCertificateRequests("default").List(t.Context(), metav1.ListOptions{})
 		return err == nil && len(all.Items) == 0
 	})

@@ -19,6 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/internal/wallclock/clocktest"
 )
 
@@ -48,7 +49,7 @@ func TestACronJobRunsAlthoughItsLastRunIsInTheFuture(t *testing.T) {
 	cron.Spec.Suspend = nil
 	_, err = crons.Update(t.Context(), cron, metav1.UpdateOptions{})
 	check(err)
-	waitFor(t, "a run", func() bool {
+	must.Eventually(t, timeout, "a run", func() bool {
 		got, err := crons.Get(t.Context(), "a", metav1.GetOptions{})
 		return err == nil && len(got.Status.Active) > 0 && got.Status.LastScheduleTime.Time.Before(time.Now())
 	})
@@ -63,7 +64,7 @@ func TestACronJobRunsAlthoughItsLastRunIsInTheFuture(t *testing.T) {
 		_, err = jobs.UpdateStatus(t.Context(), job, metav1.UpdateOptions{})
 		check(err)
 	}
-	waitFor(t, "the history limit deletes the Job from the future", func() bool {
+	must.Eventually(t, timeout, "the history limit deletes the Job from the future", func() bool {
 		_, err := jobs.Get(t.Context(), "future", metav1.GetOptions{})
 		return apierrors.IsNotFound(err)
 	})

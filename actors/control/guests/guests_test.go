@@ -33,6 +33,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // A guest is one of Kubernetes' own controllers, embedded in the agent as an actor. It starts with the first object
@@ -42,14 +43,6 @@ import (
 // fake Raft datastore, on which Depose and Elect begin a new term. s.Down and s.Up kill and restart the agent.
 
 const timeout = time.Minute
-
-// waitFor polls until is returns true.
-func waitFor(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	if err := wait.PollUntilContextTimeout(t.Context(), 5*time.Millisecond, timeout, true, func(context.Context) (bool, error) { return is(), nil }); err != nil {
-		t.Fatalf("%s: %v", what, err)
-	}
-}
 
 // guestStatus returns the status of a guest's actor. Its Path is empty unless the guest runs.
 func guestStatus(s *apiservertest.Server, name string) (found supervise.Status) {
@@ -78,11 +71,11 @@ func TestAGuestBeginsWithItsFirstObject(t *testing.T) {
 	}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "three pods", func() bool {
+	must.Eventually(t, timeout, "three pods", func() bool {
 		pods, err := client.CoreV1().Pods("default").List(t.Context(), metav1.ListOptions{LabelSelector: "job-name=a"})
 		return err == nil && len(pods.Items) == 3
 	})
-	waitFor(t, "the guest reports handled work", func() bool { return guestStatus(s, "job").Handled > 0 })
+	must.Eventually(t, timeout, "the guest reports handled work", func() bool { return guestStatus(s, "job").Handled > 0 })
 	if a := guestStatus(s, "statefulset"); a.Path != "" {
 		t.Errorf("without stateful sets there is %+v", a)
 	}
@@ -120,7 +113,7 @@ func TestPanicRestartsOnlyTheGuest(t *testing.T) {
 		<-ctx.Done()
 	}))
 	createLease(t, s.Client(""))
-	waitFor(t, "the guest restarts", func() bool { return starts.Load() == 2 })
+	must.Eventually(t, timeout, "the guest restarts", func() bool { return starts.Load() == 2 })
 	a := guestStatus(s, "clumsy")
 	if a.Restarts != 1 || !strings.Contains(a.LastFailure, "it fell") || !strings.Contains(a.LastStack, "TestPanicRestartsOnlyTheGuest") {
 		t.Errorf("want one restart with the panic and its stack, got %+v", a)
@@ -154,7 +147,7 @@ func TestAGuestEndsWithTheTerm(t *testing.T) {
 	if err := write("in-time"); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "the set's pod", func() bool {
+	must.Eventually(t, timeout, "the set's pod", func() bool {
 		_, err := client.CoreV1().Pods("default").Get(t.Context(), "a-0", metav1.GetOptions{})
 		return err == nil
 	})
@@ -167,7 +160,7 @@ func TestAGuestEndsWithTheTerm(t *testing.T) {
 		t.Errorf("a write of a term that is over: %v", err)
 	}
 	s.Down()
-	waitFor(t, "the guests' goroutines exit", func() bool {
+	must.Eventually(t, timeout, "the guests' goroutines exit", func() bool {
 		var b strings.Builder
 		_ = pprof.Lookup("goroutine").WriteTo(&b, 2)
 		return !strings.Contains(b.String(), "pkg/controller/statefulset")
@@ -200,7 +193,7 @@ func TestAnEvictionHeedsABudget(t *testing.T) {
 	// allowed waits for the budget's disruptionsAllowed and currentHealthy.
 	allowed := func(want, healthy int32) {
 		t.Helper()
-		waitFor(t, "the budget is counted", func() bool {
+		must.Eventually(t, timeout, "the budget is counted", func() bool {
 			b, err := client.PolicyV1().PodDisruptionBudgets("default").Get(t.Context(), "a", metav1.GetOptions{})
 			return err == nil && b.Status.DisruptionsAllowed == want && b.Status.CurrentHealthy == healthy
 		})
@@ -223,11 +216,11 @@ func TestAnEvictionHeedsABudget(t *testing.T) {
 func TestANamespaceHasItsServiceAccount(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
 	client := s.Client("")
-	waitFor(t, "default in default", func() bool {
+	must.Eventually(t, timeout, "default in default", func() bool {
 		_, err := client.CoreV1().ServiceAccounts("default").Get(t.Context(), "default", metav1.GetOptions{})
 		return err == nil
 	})
-	waitFor(t, "the role edit is aggregated", func() bool {
+	must.Eventually(t, timeout, "the role edit is aggregated", func() bool {
 		r, err := client.RbacV1().ClusterRoles().Get(t.Context(), "edit", metav1.GetOptions{})
 		return err == nil && len(r.Rules) > 0
 	})
@@ -244,7 +237,7 @@ func TestAQuotaIsCounted(t *testing.T) {
 	if _, err := client.CoreV1().Pods("default").Create(t.Context(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "a"}, Spec: template.Spec}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "the pod counts", func() bool {
+	must.Eventually(t, timeout, "the pod counts", func() bool {
 		q, err := client.CoreV1().ResourceQuotas("default").Get(t.Context(), "a", metav1.GetOptions{})
 		used := q.Status.Used["pods"]
 		return err == nil && used.Value() == 1
@@ -288,7 +281,7 @@ func TestAnApprovedRequestIsSigned(t *testing.T) {
 		if _, err := requests.UpdateApproval(t.Context(), name, r, metav1.UpdateOptions{}); err != nil && !apierrors.IsConflict(err) {
 			t.Fatal(err)
 		}
-		waitFor(t, "it is signed", func() bool {
+		must.Eventually(t, timeout, "it is signed", func() bool {
 			r, err = requests.Get(t.Context(), name, metav1.GetOptions{})
 			return err == nil && len(r.Status.Certificate) > 0
 		})
@@ -309,7 +302,7 @@ func TestAnApprovedRequestIsSigned(t *testing.T) {
 	}
 	s.ReplaceCA(next)
 	attempt := 0
-	waitFor(t, "the signer uses the new CA", func() bool {
+	must.Eventually(t, timeout, "the signer uses the new CA", func() bool {
 		attempt++
 		name := fmt.Sprint("after-", attempt)
 		r, err := createCSR(name, capi.KubeAPIServerClientSignerName, x509.CertificateRequest{Subject: pkix.Name{CommonName: "jane"}}, capi.UsageClientAuth)
@@ -320,7 +313,7 @@ func TestAnApprovedRequestIsSigned(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		waitFor(t, "it is signed", func() bool {
+		must.Eventually(t, timeout, "it is signed", func() bool {
 			r, err = requests.Get(t.Context(), name, metav1.GetOptions{})
 			return err == nil && len(r.Status.Certificate) > 0
 		})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/control/guests"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // startWithMisdatedJobs starts a guest (an embedded Kubernetes controller) that finds three Jobs.
@@ -47,7 +48,7 @@ func TestAWrongClockDoesNotMoveAJobsTTL(t *testing.T) {
 		}}
 	})
 	for _, name := range []string{"short", "future"} {
-		waitFor(t, name+" is deleted", func() bool {
+		must.Eventually(t, timeout, name+" is deleted", func() bool {
 			_, err := jobs.Get(t.Context(), name, metav1.GetOptions{})
 			return apierrors.IsNotFound(err)
 		})
@@ -71,9 +72,9 @@ func TestAWrongClockDoesNotMoveAJobsDeadline(t *testing.T) {
 	exceeded := func(name string) bool {
 		return slices.ContainsFunc(get(name).Status.Conditions, func(c batchv1.JobCondition) bool { return c.Reason == batchv1.JobReasonDeadlineExceeded })
 	}
-	waitFor(t, "the controller has written a status", func() bool { return get("long").Status.Active > 0 || exceeded("long") })
+	must.Eventually(t, timeout, "the controller has written a status", func() bool { return get("long").Status.Active > 0 || exceeded("long") })
 	if seconds := *get("long").Spec.ActiveDeadlineSeconds; exceeded("long") || seconds != 3600 {
 		t.Fatalf("the deadline of 3600 s is now %d s, exceeded: %t", seconds, exceeded("long"))
 	}
-	waitFor(t, "the short deadlines expire", func() bool { return exceeded("short") && exceeded("future") })
+	must.Eventually(t, timeout, "the short deadlines expire", func() bool { return exceeded("short") && exceeded("future") })
 }

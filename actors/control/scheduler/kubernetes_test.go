@@ -24,6 +24,7 @@ import (
 	"k8s.io/kubernetes/pkg/scheduler/metrics"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // This file is the reference with which answers_test.go compares Troupe's scheduler. The exported methods implement
@@ -56,7 +57,7 @@ func newKubernetes(t testing.TB, all map[api.Key]api.Object) *kubernetes {
 	metrics.Register()
 	k := &kubernetes{t: t, factory: informers.NewSharedInformerFactory(nil, 0), weights: map[string]int{}}
 	defaults, err := latest.Default()
-	k.must(err)
+	must.Succeed(k.t, err)
 	profile, args, registry := defaults.Profiles[0], map[string]runtime.Object{}, plugins.NewInTreeRegistry()
 	for _, c := range profile.PluginConfig {
 		args[c.Name] = c.Args
@@ -65,17 +66,11 @@ func newKubernetes(t testing.TB, all map[api.Key]api.Object) *kubernetes {
 	for _, p := range profile.Plugins.MultiPoint.Enabled {
 		if !slices.Contains(foreign, p.Name) {
 			plugin, err := registry[p.Name](t.Context(), args[p.Name], k)
-			k.must(err)
+			must.Succeed(k.t, err)
 			k.plugins, k.weights[p.Name] = append(k.plugins, plugin), int(p.Weight)
 		}
 	}
 	return k
-}
-
-func (k *kubernetes) must(err error) {
-	if k.t.Helper(); err != nil {
-		k.t.Fatal(err)
-	}
 }
 
 func (k *kubernetes) load(all map[api.Key]api.Object) {
@@ -94,14 +89,14 @@ func (k *kubernetes) load(all map[api.Key]api.Object) {
 		default:
 			kind := api.KindOf(o)
 			informer, err := k.factory.ForResource(kind.GroupResource().WithVersion(kind.Version))
-			k.must(err)
-			k.must(informer.Informer().GetStore().Add(o))
+			must.Succeed(k.t, err)
+			must.Succeed(k.t, informer.Informer().GetStore().Add(o))
 		}
 	}
 	k.snapshot = cache.NewSnapshot(pods, nodes)
 	var err error
 	k.nodes, err = k.snapshot.List()
-	k.must(err)
+	must.Succeed(k.t, err)
 }
 
 func (k *kubernetes) SnapshotSharedLister() fwk.SharedLister { return k.snapshot }
@@ -141,7 +136,7 @@ func (k *kubernetes) RunPreFilterExtensionRemovePod(ctx context.Context, cycle f
 func (k *kubernetes) extend(tell func(fwk.PreFilterExtensions) *fwk.Status) *fwk.Status {
 	for _, p := range k.active {
 		if pre, ok := p.(fwk.PreFilterPlugin); ok && pre.PreFilterExtensions() != nil {
-			k.must(tell(pre.PreFilterExtensions()).AsError())
+			must.Succeed(k.t, tell(pre.PreFilterExtensions()).AsError())
 		}
 	}
 	return nil
@@ -210,11 +205,11 @@ func (k *kubernetes) points(cycle fwk.CycleState, pod *corev1.Pod, fit []fwk.Nod
 		var all fwk.NodeScoreList
 		for _, n := range fit {
 			score, s := scorer.Score(ctx, cycle, pod, n)
-			k.must(s.AsError())
+			must.Succeed(k.t, s.AsError())
 			all = append(all, fwk.NodeScore{Name: n.Node().Name, Score: score})
 		}
 		if more := scorer.ScoreExtensions(); more != nil {
-			k.must(more.NormalizeScore(ctx, cycle, pod, all).AsError())
+			must.Succeed(k.t, more.NormalizeScore(ctx, cycle, pod, all).AsError())
 		}
 		for _, s := range all {
 			points[s.Name] += k.weights[p.Name()] * int(s.Score)
@@ -229,11 +224,11 @@ func (k *kubernetes) victims(cycle fwk.CycleState, pod *corev1.Pod, nodes []stri
 	var infos []fwk.NodeInfo
 	for _, name := range nodes {
 		n, err := k.snapshot.Get(name)
-		k.must(err)
+		must.Succeed(k.t, err)
 		infos = append(infos, n)
 	}
 	candidates, _, err := plugin.Evaluator.DryRunPreemption(k.t.Context(), cycle, pod, infos, k.budgets, 0, maxFeasibleNodes)
-	k.must(err)
+	must.Succeed(k.t, err)
 	for _, c := range candidates {
 		v.add(c.Name(), c.Victims().Pods, int(c.Victims().NumPDBViolations))
 	}

@@ -1,6 +1,10 @@
 package raftlog
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/troupe-sh/troupe/internal/must"
+)
 
 // Raft members are identified by ID, because their addresses can change or be reused, as with DHCP. Options.Known
 // reports where each was last seen. The fixture is in cluster_test.go; c.open(s, true) starts a server that waits to be
@@ -22,7 +26,7 @@ func TestServersThatExchangeAddressesKeepTheirVotes(t *testing.T) {
 		}
 		c.mu.Unlock()
 		for _, s := range servers {
-			must(t, c.open(s, false))
+			must.Succeed(t, c.open(s, false))
 		}
 		c.awaitAddresses()
 		if voters := c.leader().voters(); len(voters) != 3 {
@@ -43,13 +47,13 @@ func TestANewServerAtAMembersAddressDoesNotReplaceIt(t *testing.T) {
 	c.kill(moved)
 	added := c.server()
 	added.address, moved.address = moved.address, ""
-	must(t, c.open(added, true))
+	must.Succeed(t, c.open(added, true))
 	c.add(added)
-	eventually(t, "the new server votes", func() bool { return c.leader().isVoter(added.id) })
+	must.Eventually(t, waitTimeout, "the new server votes", func() bool { return c.leader().isVoter(added.id) })
 	if !c.leader().isVoter(moved.id) {
 		t.Fatal("the server that had the address has lost its vote")
 	}
-	must(t, c.open(moved, false))
+	must.Succeed(t, c.open(moved, false))
 	c.add(moved)
 	c.awaitAddresses()
 	c.write("a", "1")
@@ -62,7 +66,7 @@ func TestAServerIsAddedAtItsLastSeenAddress(t *testing.T) {
 	c := newCluster(t, nil)
 	c.start(1)
 	outdated, added := c.leader().address, c.server()
-	must(t, c.open(added, true))
-	must(t, c.join(added.ID(), outdated))
+	must.Succeed(t, c.open(added, true))
+	must.Succeed(t, c.join(added.ID(), outdated))
 	c.awaitAddresses()
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // A server whose journal is damaged moves it aside and rebuilds it from the leader. It may have forgotten votes and
@@ -44,7 +45,7 @@ func startRebuildable(t *testing.T, compare time.Duration) *cluster {
 func (c *cluster) awaitVote(s *server) {
 	c.t.Helper()
 	await(c.t, s.Settled(), "settled replica")
-	eventually(c.t, s.name+" votes again", func() bool { return slices.Contains(c.leader().voters(), s.id) })
+	must.Eventually(c.t, waitTimeout, s.name+" votes again", func() bool { return slices.Contains(c.leader().voters(), s.id) })
 }
 
 // segments returns the files of the server's log.
@@ -67,9 +68,9 @@ func TestAFounderThatLostItsJournalRejoins(t *testing.T) {
 	} {
 		c.write("before "+name, "1")
 		c.kill(founder)
-		must(t, fault())
+		must.Succeed(t, fault())
 		c.setLinksCut(founder, true, true) // in both directions
-		must(t, c.open(founder, false))
+		must.Succeed(t, c.open(founder, false))
 		if !founder.Rebuilding() || founder.Recalled() || len(founder.voters()) > 0 {
 			t.Fatalf("lost %s: the server starts with the voters %v, rebuilding %t; want a rebuild from an empty state", name, founder.voters(), founder.Rebuilding())
 		}
@@ -87,12 +88,12 @@ func TestAHalfRebuiltFounderStartsNoElection(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, func(o *Options) { o.Heartbeat = 20 * time.Millisecond })
 	founder := c.server()
-	must(t, c.open(founder, false))
+	must.Succeed(t, c.open(founder, false))
 	c.write("a", "1")
-	must(t, founder.stable.Set([]byte(catchUpKey), []byte("true")))
+	must.Succeed(t, founder.stable.Set([]byte(catchUpKey), []byte("true")))
 	term := founder.raft.CurrentTerm()
 	c.kill(founder)
-	must(t, c.open(founder, false))
+	must.Succeed(t, c.open(founder, false))
 	time.Sleep(20 * founder.options.Heartbeat) // Raft has no virtual clock, and no event marks an election that does not start
 	if founder.raft.State() != raft.Follower || founder.raft.CurrentTerm() != term || founder.Recalled() {
 		t.Errorf("the server is %s in term %d after term %d; recalled %t; want a follower in the same term that has replayed nothing", founder.raft.State(), founder.raft.CurrentTerm(), term, founder.Recalled())
@@ -113,13 +114,13 @@ func TestAServerWithAShortenedLogDoesNotElectOneThatIsBehind(t *testing.T) {
 	}
 	c.kill(complete)
 	c.kill(shortened)
-	must(t, os.Truncate(segments(t, shortened)[0], end))
+	must.Succeed(t, os.Truncate(segments(t, shortened)[0], end))
 
-	must(t, c.open(behind, false))
-	must(t, c.open(shortened, true))
-	eventually(t, "the server that is behind campaigns", func() bool { return behind.raft.State() != raft.Follower })
+	must.Succeed(t, c.open(behind, false))
+	must.Succeed(t, c.open(shortened, true))
+	must.Eventually(t, waitTimeout, "the server that is behind campaigns", func() bool { return behind.raft.State() != raft.Follower })
 	vote := &raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ID: []byte(behind.id)}}
-	eventually(t, "the server with the shortened log refuses to vote", func() bool {
+	must.Eventually(t, waitTimeout, "the server with the shortened log refuses to vote", func() bool {
 		err := behind.transport.(*raftTransport).RequestVote(shortened.id, raft.ServerAddress(shortened.address), vote, &raft.RequestVoteResponse{})
 		if err == nil {
 			t.Fatal("the server with the shortened log accepted a vote request")
@@ -132,7 +133,7 @@ func TestAServerWithAShortenedLogDoesNotElectOneThatIsBehind(t *testing.T) {
 		}
 	}
 
-	must(t, c.open(complete, true))
+	must.Succeed(t, c.open(complete, true))
 	c.awaitVote(shortened)
 	c.awaitConverged()
 	for _, s := range c.all() {
@@ -155,7 +156,7 @@ func TestADivergedReplicaIsRebuilt(t *testing.T) {
 		}
 		// Give the victim's in-memory replica (Hub) another value at the same sequence number.
 		wrong, err := before.Amended([]journal.Change{suite.Set(role, "wrong")})
-		must(t, err)
+		must.Succeed(t, err)
 		victim.Hub().Publish(wrong)
 		c.write("next", role)
 
@@ -164,7 +165,7 @@ func TestADivergedReplicaIsRebuilt(t *testing.T) {
 			t.Errorf("%s: the mismatch is in no metric", role)
 		}
 		c.kill(victim)
-		must(t, c.open(victim, true))
+		must.Succeed(t, c.open(victim, true))
 		c.awaitVote(victim)
 		victim.expectValue(t, role, "right")
 		for _, s := range c.all() {
@@ -185,13 +186,13 @@ func TestRecoveryUsesFilesThatWereSetAside(t *testing.T) {
 		c.kill(s)
 	}
 	for _, s := range c.all() {
-		must(t, os.Remove(filepath.Join(s.dir, ballotFile)))
-		must(t, c.open(s, true))
+		must.Succeed(t, os.Remove(filepath.Join(s.dir, ballotFile)))
+		must.Succeed(t, c.open(s, true))
 	}
 	first := c.all()[0]
 	c.kill(first)
-	must(t, Recover(Options{Dir: first.dir, Watermark: first.dir + ".watermark", Address: first.address, Decode: suite.Decode, Log: c.log}))
-	must(t, c.open(first, false))
+	must.Succeed(t, Recover(Options{Dir: first.dir, Watermark: first.dir + ".watermark", Address: first.address, Decode: suite.Decode, Log: c.log}))
+	must.Succeed(t, c.open(first, false))
 	for _, s := range c.all()[1:] {
 		c.add(s)
 		c.awaitVote(s)

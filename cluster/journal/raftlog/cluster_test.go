@@ -19,6 +19,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // A Journal is one server's part of the cluster's Raft datastore, and its Hub is the in-memory replica. Each change
@@ -286,14 +287,14 @@ func (c *cluster) start(n int) {
 	c.t.Helper()
 	for i := range n {
 		s := c.server()
-		must(c.t, c.open(s, i > 0))
+		must.Succeed(c.t, c.open(s, i > 0))
 		if i > 0 {
 			c.add(s)
 		}
 	}
-	eventually(c.t, "all have a vote", func() bool { return len(c.leader().voters()) == n })
+	must.Eventually(c.t, waitTimeout, "all have a vote", func() bool { return len(c.leader().voters()) == n })
 	// The leader counts a promotion before any other server has stored it.
-	eventually(c.t, "every server knows all voters", func() bool {
+	must.Eventually(c.t, waitTimeout, "every server knows all voters", func() bool {
 		return !slices.ContainsFunc(c.all(), func(s *server) bool { return len(s.voters()) != n })
 	})
 }
@@ -301,7 +302,7 @@ func (c *cluster) start(n int) {
 // add adds s to the Raft configuration, retrying until the leader accepts it.
 func (c *cluster) add(s *server) {
 	c.t.Helper()
-	eventually(c.t, "the server is added", func() bool { return c.join(s.ID(), s.address) == nil })
+	must.Eventually(c.t, waitTimeout, "the server is added", func() bool { return c.join(s.ID(), s.address) == nil })
 }
 
 // crash stops the server without a leadership transfer.
@@ -313,7 +314,7 @@ func (s *server) crash() error {
 
 func (c *cluster) kill(s *server) {
 	c.t.Helper()
-	must(c.t, s.crash())
+	must.Succeed(c.t, s.crash())
 	c.mu.Lock()
 	s.alive = false
 	c.mu.Unlock()
@@ -323,7 +324,7 @@ func (c *cluster) kill(s *server) {
 func (c *cluster) leader() *server {
 	c.t.Helper()
 	var leader *server
-	eventually(c.t, "a leader is elected", func() bool {
+	must.Eventually(c.t, waitTimeout, "a leader is elected", func() bool {
 		for _, s := range c.all() {
 			if s.Journal == nil || s.isClosed() {
 				continue
@@ -345,7 +346,7 @@ func (c *cluster) leader() *server {
 func (c *cluster) onLeader(f func(l *server) error) error {
 	c.t.Helper()
 	var err error
-	eventually(c.t, "the leader answers", func() bool {
+	must.Eventually(c.t, waitTimeout, "the leader answers", func() bool {
 		err = f(c.leader())
 		return !errors.Is(err, journal.ErrNotLeader) && !errors.Is(err, journal.ErrUnknownOutcome)
 	})
@@ -375,7 +376,7 @@ func (c *cluster) followers(leader *server) []*server {
 // write sets an object on the leader, retrying until it is acknowledged.
 func (c *cluster) write(name, value string) {
 	c.t.Helper()
-	eventually(c.t, "a write is acknowledged", func() bool {
+	must.Eventually(c.t, waitTimeout, "a write is acknowledged", func() bool {
 		l := c.leader()
 		return l.propose(c.t.Context(), suite.Set(name, value)) == nil
 	})
@@ -402,7 +403,7 @@ func (s *server) propose(ctx context.Context, changes ...journal.Change) error {
 // read returns the read index of the server that pickServer selects. It retries, because leadership may change.
 func (c *cluster) read(pickServer func() *server) (seq uint64) {
 	c.t.Helper()
-	eventually(c.t, "a read", func() bool {
+	must.Eventually(c.t, waitTimeout, "a read", func() bool {
 		var err error
 		seq, err = pickServer().ReadIndex(c.t.Context())
 		return err == nil
@@ -421,7 +422,7 @@ func (c *cluster) awaitConverged() {
 		ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
 		err := s.Hub().Reached(ctx, seq)
 		cancel()
-		must(c.t, err)
+		must.Succeed(c.t, err)
 	}
 }
 
@@ -436,23 +437,6 @@ func (s *server) expectValue(t *testing.T, name, value string) {
 
 const waitTimeout = 3 * time.Minute
 
-// eventually polls, because Raft uses the real clock.
-func eventually(t testing.TB, what string, condition func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(waitTimeout); !condition(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for: %s", what)
-		}
-	}
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func TestThreeServersSurviveTheLossOfAnyOne(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
@@ -463,7 +447,7 @@ func TestThreeServersSurviveTheLossOfAnyOne(t *testing.T) {
 		c.kill(lost)
 		c.leader().expectValue(t, name, "1")
 		c.write(fmt.Sprint("during-", i), "1")
-		must(t, c.open(lost, false))
+		must.Succeed(t, c.open(lost, false))
 		c.awaitConverged()
 		lost.expectValue(t, fmt.Sprint("during-", i), "1")
 	}
@@ -476,7 +460,7 @@ func TestReadsOnEveryServer(t *testing.T) {
 	for i := range 20 {
 		c.write("a", fmt.Sprint(i))
 		for _, s := range c.all() {
-			must(t, s.Hub().Reached(t.Context(), c.read(func() *server { return s })))
+			must.Succeed(t, s.Hub().Reached(t.Context(), c.read(func() *server { return s })))
 			s.expectValue(t, "a", fmt.Sprint(i))
 		}
 	}
@@ -518,7 +502,7 @@ func (w *watcher) read(t *testing.T) {
 		w.cursor = hub.Subscribe(w.upTo, func() {}, "pods")
 	}
 	changes, upTo, err := w.cursor.Next(100_000)
-	must(t, err)
+	must.Succeed(t, err)
 	for _, change := range changes {
 		if change.Seq <= w.upTo {
 			t.Fatalf("%s: change %d after %d", w.server.name, change.Seq, w.upTo)
@@ -560,8 +544,8 @@ func TestARollingRestartKeepsEachWriteOnce(t *testing.T) {
 	}
 	for _, s := range c.all() {
 		c.write("progress-"+s.name, "x")
-		must(t, s.Close())
-		must(t, c.open(s, false))
+		must.Succeed(t, s.Close())
+		must.Succeed(t, c.open(s, false))
 		await(t, s.Settled(), "settled replica")
 		for _, w := range watchers {
 			w.read(t)
@@ -570,7 +554,7 @@ func TestARollingRestartKeepsEachWriteOnce(t *testing.T) {
 	l := c.leader()
 	c.kill(l)
 	c.write("after", "x")
-	must(t, c.open(l, false))
+	must.Succeed(t, c.open(l, false))
 	await(t, l.Settled(), "settled replica")
 	stop()
 	writing.Wait()
@@ -653,7 +637,7 @@ func TestAReelectedLeaderRejectsItsEarlierEpoch(t *testing.T) {
 	l := c.leader()
 	before := l.announced().Epoch
 	refused := false
-	eventually(t, "the first leader is re-elected and writes", func() bool {
+	must.Eventually(t, waitTimeout, "the first leader is re-elected and writes", func() bool {
 		if other := c.leader(); other != l {
 			if err := other.TransferLeadership(t.Context()); err != nil {
 				t.Log(err)
@@ -691,22 +675,22 @@ func TestAServerBehindCompactionGetsASnapshot(t *testing.T) {
 	c.write("a", "1")
 	lagging := c.followers(c.leader())[0]
 	last, err := lagging.logOnDisk().LastIndex()
-	must(t, err)
+	must.Succeed(t, err)
 	c.kill(lagging)
 	for i := range 100 {
 		changes := make([]journal.Change, 1000)
 		for n := range changes {
 			changes[n] = suite.Set(fmt.Sprint(n%500), fmt.Sprint(i, "-", n))
 		}
-		eventually(t, "a batch is acknowledged", func() bool { return c.leader().propose(t.Context(), changes...) == nil })
+		must.Eventually(t, waitTimeout, "a batch is acknowledged", func() bool { return c.leader().propose(t.Context(), changes...) == nil })
 	}
 	l := c.leader()
-	eventually(t, "the log is compacted", func() bool {
+	must.Eventually(t, waitTimeout, "the log is compacted", func() bool {
 		first, err := l.logOnDisk().FirstIndex()
-		must(t, err)
+		must.Succeed(t, err)
 		return first > last+1
 	})
-	must(t, c.open(lagging, false))
+	must.Succeed(t, c.open(lagging, false))
 	await(t, lagging.Settled(), "settled replica")
 	c.awaitConverged()
 	// Object 499 was last written by change 999 of batch 99.
@@ -714,7 +698,7 @@ func TestAServerBehindCompactionGetsASnapshot(t *testing.T) {
 	// The snapshot includes the watch history.
 	from := lagging.Hub().Seq() - 5000
 	changes, _, err := lagging.Hub().Subscribe(from, func() {}, "pods").Next(10_000)
-	must(t, err)
+	must.Succeed(t, err)
 	if len(changes) != 5000 || changes[0].Old == nil {
 		t.Errorf("%d changes since %d, want 5000 with their old objects", len(changes), from)
 	}
@@ -748,7 +732,7 @@ func (c *cluster) addresses(on *server) map[string]string {
 // awaitAddresses waits until the leader's configuration has every server's current address.
 func (c *cluster) awaitAddresses() {
 	c.t.Helper()
-	eventually(c.t, "the leader has the current addresses", func() bool {
+	must.Eventually(c.t, waitTimeout, "the leader has the current addresses", func() bool {
 		found := c.addresses(c.leader())
 		for _, s := range c.all() {
 			if found[s.ID()] != s.address {
@@ -766,7 +750,7 @@ func TestALeaderWithAFullDiskLetsAnotherLead(t *testing.T) {
 	c.write("a", "1")
 	full := c.leader()
 	full.disk.full.Store(true)
-	eventually(t, "another server leads", func() bool { return c.leader() != full })
+	must.Eventually(t, waitTimeout, "another server leads", func() bool { return c.leader() != full })
 	c.write("b", "1")
 	c.awaitConverged()
 	full.expectValue(t, "b", "1")
@@ -783,7 +767,7 @@ func TestServersComeBackAtOtherAddresses(t *testing.T) {
 			s.address = ""
 		}
 		for _, s := range moving {
-			must(t, c.open(s, false))
+			must.Succeed(t, c.open(s, false))
 		}
 		c.awaitAddresses()
 		c.write("a", "2")
@@ -796,13 +780,13 @@ func TestServersComeBackAtOtherAddresses(t *testing.T) {
 	// Without Options.Known, AddServer updates the address.
 	c.change = func(o *Options) { o.Known = nil }
 	for _, s := range c.all() {
-		must(t, s.Close())
-		must(t, c.open(s, false))
+		must.Succeed(t, s.Close())
+		must.Succeed(t, c.open(s, false))
 	}
 	s := c.followers(c.leader())[0]
 	c.kill(s)
 	s.address = ""
-	must(t, c.open(s, false))
+	must.Succeed(t, c.open(s, false))
 	c.add(s)
 	c.awaitAddresses()
 	c.awaitConverged()
@@ -813,21 +797,21 @@ func TestASingleNodeJournalGrowsToThreeServers(t *testing.T) {
 	c := newCluster(t, nil)
 	first := c.server()
 	j, err := open(Options{Dir: first.dir, Decode: suite.Decode, Log: testLog(t), Room: Room{Percent: 1, Most: 64 << 20, Reserve: 1 << 20}}, nil)
-	must(t, err)
-	must(t, suite.Propose(t, j, suite.Led(t, j), suite.Set("a", "alone")))
+	must.Succeed(t, err)
+	must.Succeed(t, suite.Propose(t, j, suite.Led(t, j), suite.Set("a", "alone")))
 	id := j.ID()
-	must(t, j.Close())
-	must(t, c.open(first, false))
+	must.Succeed(t, j.Close())
+	must.Succeed(t, c.open(first, false))
 	if first.ID() != id {
 		t.Errorf("the server's ID changed to %s, want %s", first.ID(), id)
 	}
 	c.awaitAddresses()
 	for range 2 {
 		s := c.server()
-		must(t, c.open(s, true))
+		must.Succeed(t, c.open(s, true))
 		c.add(s)
 	}
-	eventually(t, "all have a vote", func() bool { return len(c.leader().voters()) == 3 })
+	must.Eventually(t, waitTimeout, "all have a vote", func() bool { return len(c.leader().voters()) == 3 })
 	c.kill(first)
 	c.leader().expectValue(t, "a", "alone")
 	c.write("b", "1")
@@ -849,12 +833,12 @@ func TestDeadServersAreRemoved(t *testing.T) {
 	c.start(4)
 	dead := c.followers(c.leader())[0]
 	c.kill(dead)
-	eventually(t, "the dead one is removed", func() bool { return len(c.leader().Servers()) == 3 })
+	must.Eventually(t, waitTimeout, "the dead one is removed", func() bool { return len(c.leader().Servers()) == 3 })
 	c.write("a", "1")
 	// None of three servers is removed, because two would tolerate no failure.
 	c.kill(c.followers(c.leader())[0])
 	c.write("a", "2")
-	eventually(t, "autopilot reports one server as unhealthy", func() bool {
+	must.Eventually(t, waitTimeout, "autopilot reports one server as unhealthy", func() bool {
 		unhealthy := 0
 		for _, s := range c.leader().Servers() {
 			if !s.Healthy && time.Since(s.StableSince) > time.Second {
@@ -867,7 +851,7 @@ func TestDeadServersAreRemoved(t *testing.T) {
 		t.Errorf("%d servers, want 3", n)
 	}
 	// The removed server can be added again.
-	must(t, c.open(dead, false))
+	must.Succeed(t, c.open(dead, false))
 	c.add(dead)
 	c.awaitConverged()
 	dead.expectValue(t, "a", "2")
@@ -883,8 +867,8 @@ func TestRemoveServerPreservesQuorum(t *testing.T) {
 	expectError(t, c.remove("nobody"), "the servers are")
 	c.kill(others[0])
 	expectError(t, c.remove(others[1].ID()), "quorum would be lost")
-	must(t, c.remove(others[0].ID()))
-	must(t, c.remove(others[1].ID()))
+	must.Succeed(t, c.remove(others[0].ID()))
+	must.Succeed(t, c.remove(others[1].ID()))
 	expectError(t, c.remove(l.ID()), "the only voter")
 	c.write("a", "1")
 }
@@ -900,12 +884,12 @@ func TestServerIdentityIsVerified(t *testing.T) {
 
 	// A directory that was copied. The ballot file holds the server's ID.
 	twin := c.server()
-	must(t, os.MkdirAll(twin.dir, 0o700))
+	must.Succeed(t, os.MkdirAll(twin.dir, 0o700))
 	ballot, err := os.ReadFile(filepath.Join(follower.dir, "ballot"))
-	must(t, err)
-	must(t, os.WriteFile(filepath.Join(twin.dir, "ballot"), ballot, 0o600))
+	must.Succeed(t, err)
+	must.Succeed(t, os.WriteFile(filepath.Join(twin.dir, "ballot"), ballot, 0o600))
 	c.change = func(o *Options) { o.HasPeers = true }
-	must(t, c.open(twin, true))
+	must.Succeed(t, c.open(twin, true))
 	expectError(t, c.join(twin.ID(), twin.address), "two servers have the same ID")
 	c.kill(twin)
 
@@ -918,7 +902,7 @@ func TestServerIdentityIsVerified(t *testing.T) {
 	other.change = func(o *Options) { o.Cluster = "other" }
 	expectError(t, other.open(foreign, false), `belongs to cluster "test", not "other"`)
 	named := other.server()
-	must(t, other.open(named, true))
+	must.Succeed(t, other.open(named, true))
 	expectError(t, c.join(named.ID(), named.address), `belongs to cluster "other"`)
 	// A server that was created to join does not bootstrap its own cluster.
 	other.kill(named)
@@ -971,7 +955,7 @@ func TestWatchLeaderReportsChangesInOrder(t *testing.T) {
 	l := c.leader()
 	for id := await(t, leaders, "leader"); id != l.ID(); id = await(t, leaders, "leader") {
 	}
-	eventually(t, "leadership is transferred", func() bool {
+	must.Eventually(t, waitTimeout, "leadership is transferred", func() bool {
 		err := l.TransferLeadership(t.Context())
 		return err == nil || errors.Is(err, journal.ErrNotLeader)
 	})
@@ -998,7 +982,7 @@ func TestNothingIsSettledWithoutAMajority(t *testing.T) {
 		c.kill(s)
 	}
 	s := c.all()[0]
-	must(t, c.open(s, false))
+	must.Succeed(t, c.open(s, false))
 	if !s.Recalled() {
 		t.Error("the state was not replayed from disk")
 	}
@@ -1013,7 +997,7 @@ func TestNothingIsSettledWithoutAMajority(t *testing.T) {
 	if _, err := s.ReadIndex(t.Context()); !errors.Is(err, journal.ErrNotLeader) {
 		t.Errorf("a read without a quorum: got %v, want ErrNotLeader", err)
 	}
-	must(t, c.open(c.all()[1], false))
+	must.Succeed(t, c.open(c.all()[1], false))
 	await(t, s.Settled(), "settled replica")
 	s.expectValue(t, "a", "1")
 	c.write("a", "2")
@@ -1036,7 +1020,7 @@ func TestARestartReplaysAppliedEntries(t *testing.T) {
 			c.kill(s)
 		}
 		for _, s := range c.all() {
-			must(t, c.open(s, false))
+			must.Succeed(t, c.open(s, false))
 			if now := s.Hub().Snapshot(); now.Seq() != before.Seq() || now.Len() != before.Len() {
 				t.Errorf("%s recalls change %d and %d objects, had %d and %d", s.ID(), now.Seq(), now.Len(), before.Seq(), before.Len())
 			}
@@ -1047,8 +1031,8 @@ func TestARestartReplaysAppliedEntries(t *testing.T) {
 	// A torn applied index is ignored.
 	s := c.all()[0]
 	c.kill(s)
-	must(t, os.WriteFile(filepath.Join(s.dir, "applied"), []byte("torn by a cr"), 0o600))
-	must(t, c.open(s, false))
+	must.Succeed(t, os.WriteFile(filepath.Join(s.dir, "applied"), []byte("torn by a cr"), 0o600))
+	must.Succeed(t, c.open(s, false))
 	await(t, s.Settled(), "settled replica")
 	c.awaitConverged()
 }

@@ -23,6 +23,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // The journal's Raft log is a series of segment files with one record per entry. suite.Led waits until a single server
@@ -259,12 +260,12 @@ func rewindProgress(t *testing.T, dir string, index uint64) {
 	t.Helper()
 	path := filepath.Join(dir, "watermark")
 	w, err := readWatermark(path)
-	must(t, err)
+	must.Succeed(t, err)
 	w.Index = index - 1
-	must(t, os.WriteFile(path, w.encode(), 0o600))
+	must.Succeed(t, os.WriteFile(path, w.encode(), 0o600))
 	applied, err := openAppliedIndex(filepath.Join(dir, appliedFile))
-	must(t, err)
-	must(t, errors.Join(applied.set(index-1), applied.f.Close()))
+	must.Succeed(t, err)
+	must.Succeed(t, errors.Join(applied.set(index-1), applied.f.Close()))
 }
 
 // The damage is inside the fifth record. Intact records follow it, so it cannot be an interrupted write.
@@ -331,13 +332,13 @@ func TestAVoteIsWrittenAtomically(t *testing.T) {
 			t.Fatalf("voted for %q in %d, %v; want %d", candidate, last, err, term)
 		}
 		turn := b.generation
-		must(t, b.SetUint64([]byte(voteTermKey), term+1))
-		must(t, b.Set([]byte("LastVoteCand"), fmt.Append(nil, term+1)))
+		must.Succeed(t, b.SetUint64([]byte(voteTermKey), term+1))
+		must.Succeed(t, b.Set([]byte("LastVoteCand"), fmt.Append(nil, term+1)))
 		if b.generation != turn+1 {
 			t.Errorf("the vote took %d writes, want 1", b.generation-turn)
 		}
-		must(t, b.SetUint64([]byte(voteTermKey), 99)) // and a crash before the candidate
-		must(t, b.Close())
+		must.Succeed(t, b.SetUint64([]byte(voteTermKey), 99)) // and a crash before the candidate
+		must.Succeed(t, b.Close())
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // The watermark is a file that records how far the journal has got, which reveals a shortened or outdated log. Recover
@@ -36,13 +37,13 @@ func inDataDir(dir string) Options {
 func writeRange(t *testing.T, o Options, from, to, snapshotAt int) {
 	t.Helper()
 	j, err := Open(o)
-	must(t, err)
-	defer func() { must(t, j.Close()) }()
+	must.Succeed(t, err)
+	defer func() { must.Succeed(t, j.Close()) }()
 	epoch := suite.Led(t, j)
 	for i := from; i < to; i++ {
-		must(t, suite.Propose(t, j, epoch, suite.Set(fmt.Sprint(i), strings.Repeat("x", 200))))
+		must.Succeed(t, suite.Propose(t, j, epoch, suite.Set(fmt.Sprint(i), strings.Repeat("x", 200))))
 		if i == snapshotAt {
-			must(t, j.raft.Snapshot().Error())
+			must.Succeed(t, j.raft.Snapshot().Error())
 		}
 	}
 }
@@ -54,8 +55,8 @@ func countObjects(t *testing.T, o Options) (n int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	defer func() { must(t, j.Close()) }()
-	must(t, suite.Propose(t, j, suite.Led(t, j), suite.Set("more", "x")))
+	defer func() { must.Succeed(t, j.Close()) }()
+	must.Succeed(t, suite.Propose(t, j, suite.Led(t, j), suite.Set("more", "x")))
 	for ; ; n++ {
 		if _, ok := j.Hub().Get(suite.Pod(fmt.Sprint(n))); !ok {
 			return n, nil
@@ -67,7 +68,7 @@ func countObjects(t *testing.T, o Options) (n int, err error) {
 func readTree(t *testing.T, dir string) map[string][]byte {
 	t.Helper()
 	tree := map[string][]byte{}
-	must(t, fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
+	must.Succeed(t, fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
 		if err != nil || name == "." {
 			return err
 		}
@@ -86,7 +87,7 @@ func TestDamageOfAnyFileLosesNothingSilently(t *testing.T) {
 	const objects = 60
 	intact, stale := t.TempDir(), t.TempDir()
 	writeRange(t, inDataDir(intact), 0, 25, 15)
-	must(t, os.CopyFS(stale, os.DirFS(intact)))
+	must.Succeed(t, os.CopyFS(stale, os.DirFS(intact)))
 	writeRange(t, inDataDir(intact), 25, objects, 35)
 	random := rand.New(rand.NewPCG(1, 2))
 	tree := readTree(t, intact)
@@ -113,8 +114,8 @@ func TestDamageOfAnyFileLosesNothingSilently(t *testing.T) {
 		}
 		for kind, fault := range faults {
 			dir := t.TempDir()
-			must(t, os.CopyFS(dir, os.DirFS(intact)))
-			must(t, fault(filepath.Join(dir, name)))
+			must.Succeed(t, os.CopyFS(dir, os.DirFS(intact)))
+			must.Succeed(t, fault(filepath.Join(dir, name)))
 			o, before := inDataDir(dir), readTree(t, dir)
 			report, err := Check(o)
 			if err != nil || !maps.EqualFunc(before, readTree(t, dir), bytes.Equal) {
@@ -135,7 +136,7 @@ func TestDamageOfAnyFileLosesNothingSilently(t *testing.T) {
 				t.Errorf("%s %s: refused although the log is complete: %v", name, kind, err)
 			}
 			readable, err := Readable(o)
-			must(t, err)
+			must.Succeed(t, err)
 			if err := Recover(o); readable.Len() == 0 && errors.Is(err, ErrNothingReadable) {
 				continue
 			} else if err != nil {
@@ -156,12 +157,12 @@ func TestDamageOfAnyFileLosesNothingSilently(t *testing.T) {
 func TestAShortenedLogIsRefusedWithoutAWatermark(t *testing.T) {
 	dir := t.TempDir()
 	file, ends := writeJournal(t, dir, 10)
-	must(t, os.Remove(filepath.Join(dir, "watermark")))
+	must.Succeed(t, os.Remove(filepath.Join(dir, "watermark")))
 	for _, fault := range []func() error{
 		func() error { return os.Truncate(file, ends[5]) },
 		func() error { return os.Remove(file) },
 	} {
-		must(t, fault())
+		must.Succeed(t, fault())
 		_, err := Open(smallOptions(dir, testLog(t)))
 		expectError(t, err, "is missing or unreadable")
 	}
@@ -178,10 +179,10 @@ func TestRecoverySkipsDamageThatASnapshotCovers(t *testing.T) {
 	o.SegmentSize = 64 << 10
 	writeRange(t, o, 0, 20, 10)
 	f, err := os.OpenFile(filepath.Join(o.Dir, logDir, fmt.Sprintf("%020d.log", 1)), os.O_RDWR, 0)
-	must(t, err)
+	must.Succeed(t, err)
 	_, err = f.WriteAt([]byte("damage"), 1000)
-	must(t, errors.Join(err, f.Close()))
-	must(t, Recover(o))
+	must.Succeed(t, errors.Join(err, f.Close()))
+	must.Succeed(t, Recover(o))
 	if n, err := countObjects(t, o); n != 20 || err != nil {
 		t.Errorf("recovered %d of 20 objects: %v", n, err)
 	}
@@ -193,16 +194,16 @@ func TestAResetStaysAboveALostState(t *testing.T) {
 	o := inDataDir(t.TempDir())
 	writeRange(t, o, 0, 5, -1)
 	saved, err := Readable(o)
-	must(t, err)
-	must(t, Recover(o))
+	must.Succeed(t, err)
+	must.Succeed(t, Recover(o))
 	writeRange(t, o, 5, 10, -1)
 	lost, err := Readable(o)
-	must(t, err)
-	must(t, os.RemoveAll(o.Dir))
+	must.Succeed(t, err)
+	must.Succeed(t, os.RemoveAll(o.Dir))
 
-	must(t, Reset(o, func(*journal.State) (*journal.State, error) { return saved, nil }))
+	must.Succeed(t, Reset(o, func(*journal.State) (*journal.State, error) { return saved, nil }))
 	now, err := Readable(o)
-	must(t, err)
+	must.Succeed(t, err)
 	if now.Incarnation() <= lost.Incarnation() || now.Seq() <= lost.Seq() {
 		t.Errorf("change %d of incarnation %d follows change %d of %d, want both to increase", now.Seq(), now.Incarnation(), lost.Seq(), lost.Incarnation())
 	}

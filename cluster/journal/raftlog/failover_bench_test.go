@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // BenchmarkFailover measures the time from a leader's crash to the next write, with three servers. They run in this
@@ -27,7 +28,7 @@ func BenchmarkFailover(b *testing.B) {
 			time.Sleep(time.Millisecond)
 		}
 		took = append(took, time.Since(begun))
-		must(b, c.open(l, false))
+		must.Succeed(b, c.open(l, false))
 		await(b, l.Settled(), "settled replica")
 	}
 	slices.Sort(took)

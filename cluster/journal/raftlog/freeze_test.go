@@ -19,6 +19,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 const freezeDir = "RAFTLOG_FREEZE_DIR"
@@ -76,14 +77,14 @@ func TestAPausedLeaderServesNothingStale(t *testing.T) {
 	child.Env = append(os.Environ(), freezeDir+"="+t.TempDir())
 	child.Stderr = os.Stderr
 	stdin, err := child.StdinPipe()
-	must(t, err)
+	must.Succeed(t, err)
 	stdout, err := child.StdoutPipe()
-	must(t, err)
-	must(t, child.Start())
+	must.Succeed(t, err)
+	must.Succeed(t, child.Start())
 	defer func() {
-		must(t, child.Process.Signal(syscall.SIGCONT))
-		must(t, stdin.Close())
-		must(t, child.Wait())
+		must.Succeed(t, child.Process.Signal(syscall.SIGCONT))
+		must.Succeed(t, stdin.Close())
+		must.Succeed(t, child.Wait())
 	}()
 	lines := bufio.NewScanner(stdout)
 	readLine := func() string {
@@ -96,16 +97,16 @@ func TestAPausedLeaderServesNothingStale(t *testing.T) {
 	sendLine := func(line string) {
 		t.Helper()
 		_, err := fmt.Fprintln(stdin, line)
-		must(t, err)
+		must.Succeed(t, err)
 	}
 	id, address, _ := strings.Cut(readLine(), " ")
-	eventually(t, "the child is added", func() bool { return c.leader().AddServer(t.Context(), id, address) == nil })
-	eventually(t, "the child votes", func() bool { return len(c.leader().voters()) == 3 })
+	must.Eventually(t, waitTimeout, "the child is added", func() bool { return c.leader().AddServer(t.Context(), id, address) == nil })
+	must.Eventually(t, waitTimeout, "the child votes", func() bool { return len(c.leader().voters()) == 3 })
 	var failedOver atomic.Bool
 	// Whether a read fails over depends on timing, so the test allows up to eight rounds for it.
 	for round := 0; round < 2 || !failedOver.Load() && round < 8; round++ {
 		old, fresh := fmt.Sprint("old-", round), fmt.Sprint("new-", round)
-		eventually(t, "the child leads", func() bool {
+		must.Eventually(t, waitTimeout, "the child leads", func() bool {
 			for _, s := range c.all() {
 				// Name the target, or the other two could pass leadership back and forth forever.
 				if s.raft.LeadershipTransferToServer(raft.ServerID(id), raft.ServerAddress(address)).Error() == nil {
@@ -115,7 +116,7 @@ func TestAPausedLeaderServesNothingStale(t *testing.T) {
 			sendLine("write " + old)
 			return readLine() == "written"
 		})
-		must(t, child.Process.Signal(syscall.SIGSTOP))
+		must.Succeed(t, child.Process.Signal(syscall.SIGSTOP))
 		var reads sync.WaitGroup
 		for _, s := range c.all() { // reads that go to the paused leader fail over to the next
 			reads.Go(func() {
@@ -130,7 +131,7 @@ func TestAPausedLeaderServesNothingStale(t *testing.T) {
 		reads.Wait()
 		sendLine("read")
 		sendLine("write stale")
-		must(t, child.Process.Signal(syscall.SIGCONT))
+		must.Succeed(t, child.Process.Signal(syscall.SIGCONT))
 		if got := readLine(); got != "value "+fresh && !strings.Contains(got, journal.ErrNotLeader.Error()) {
 			t.Errorf("the deposed leader's read returned %q, want %q or ErrNotLeader", got, fresh)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // With a fixed threshold, a growing state would write a quadratic amount of snapshots. The threshold therefore grows to
@@ -22,15 +23,15 @@ func TestSnapshotsGrowNoFasterThanTheLog(t *testing.T) {
 	for i := range 2000 {
 		now := m.hub.Snapshot()
 		data, err := journal.EncodeEntry(journal.Entry{Epoch: now.Epoch(), Base: now.Seq(), Changes: []journal.Change{suite.Set(fmt.Sprint(i), strings.Repeat("x", 1<<10))}})
-		must(t, err)
+		must.Succeed(t, err)
 		if refused := m.applyEntry(&raft.Log{Term: now.Epoch().Term, Data: data}); refused != nil {
 			t.Fatal(refused)
 		}
 		if len(requests) > 0 {
 			<-requests
 			s, err := m.Snapshot()
-			must(t, err)
-			must(t, s.Persist(&raft.DiscardSnapshotSink{}))
+			must.Succeed(t, err)
+			must.Succeed(t, s.Persist(&raft.DiscardSnapshotSink{}))
 			written += m.lastSnapshotSize.Load()
 		}
 	}

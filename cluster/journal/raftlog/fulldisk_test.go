@@ -7,6 +7,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // Raft responds to a rejected append with older entries, even if the follower has only failed to write. A follower that
@@ -23,7 +25,7 @@ func TestACompactedFollowerCatchesUpAfterFailedWrites(t *testing.T) {
 			writeAndCompact := func(s *server, value string) {
 				c.write("a", value)
 				c.awaitConverged()
-				must(t, s.reconfigure(func(c *raft.ReloadableConfig) { c.TrailingLogs = 1 }))
+				must.Succeed(t, s.reconfigure(func(c *raft.ReloadableConfig) { c.TrailingLogs = 1 }))
 				s.awaitSnapshot(t)
 			}
 			if leaderCompacts {
@@ -48,14 +50,14 @@ func TestASnapshotNeedsNoWriteAfterAMembershipChange(t *testing.T) {
 	leader := c.leader()
 	self := leader.raft.GetConfiguration().Configuration().Servers[0]
 	// Adding the only voter again logs a membership change. The zeros mean no precondition and no timeout.
-	must(t, leader.raft.AddVoter(self.ID, self.Address, 0, 0).Error())
+	must.Succeed(t, leader.raft.AddVoter(self.ID, self.Address, 0, 0).Error())
 	leader.awaitSnapshot(t)
 }
 
 // awaitSnapshot takes a snapshot. Raft refuses one that coincides with a membership change.
 func (s *server) awaitSnapshot(t *testing.T) {
 	t.Helper()
-	eventually(t, "a snapshot is taken", func() bool { return s.raft.Snapshot().Error() == nil })
+	must.Eventually(t, waitTimeout, "a snapshot is taken", func() bool { return s.raft.Snapshot().Error() == nil })
 }
 
 // The reserve is disk space that the log preallocates for use on a full disk. A sparse copy of the files loses it. The
@@ -64,25 +66,25 @@ func TestASparseCopyOfTheLogGetsItsReserveBack(t *testing.T) {
 	const segmentSize = 1 << 20
 	dir := t.TempDir()
 	l, err := openDiskLog(dir, segmentSize, 1, testLog(t))
-	must(t, err)
-	must(t, l.StoreLog(&raft.Log{Index: 1}))
-	must(t, l.Close())
+	must.Succeed(t, err)
+	must.Succeed(t, l.StoreLog(&raft.Log{Index: 1}))
+	must.Succeed(t, l.Close())
 	files, err := filepath.Glob(filepath.Join(dir, "*"))
 	if len(files) != 2 {
 		t.Fatalf("found %v (%v), want a segment and a spare", files, err)
 	}
 	for _, name := range files {
-		must(t, os.Truncate(name, 4096))
-		must(t, os.Truncate(name, segmentSize))
+		must.Succeed(t, os.Truncate(name, 4096))
+		must.Succeed(t, os.Truncate(name, segmentSize))
 	}
 
 	l, err = openDiskLog(dir, segmentSize, 1, testLog(t))
-	must(t, err)
+	must.Succeed(t, err)
 	defer l.Close()
-	must(t, l.GetLog(1, new(raft.Log)))
+	must.Succeed(t, l.GetLog(1, new(raft.Log)))
 	for _, name := range files {
 		var stat unix.Stat_t
-		must(t, unix.Stat(name, &stat))
+		must.Succeed(t, unix.Stat(name, &stat))
 		if allocated := stat.Blocks * 512; allocated < segmentSize {
 			t.Errorf("%s has %d bytes of disk space, want %d", name, allocated, segmentSize)
 		}

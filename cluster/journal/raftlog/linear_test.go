@@ -13,6 +13,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // The model treats each object as a register.
@@ -183,7 +184,7 @@ func TestHistoriesAreLinearizable(t *testing.T) {
 		case 3:
 			c.kill(victim)
 			<-pause.C
-			must(t, c.open(victim, false))
+			must.Succeed(t, c.open(victim, false))
 		case 4:
 			if err := victim.TransferLeadership(t.Context()); err != nil {
 				t.Log(err)

@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"sync/atomic"
 	"testing"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // In the fixture (cluster_test.go), c.start(3) runs three voters on loopback, c.kill crashes one, and c.open(s, false)
@@ -36,10 +38,10 @@ func (f *failureCounter) Handle(_ context.Context, r slog.Record) error {
 func TestAnOutageDoesNotGrowTheReplicationBackoff(t *testing.T) {
 	t.Parallel()
 	for name, endWait := range map[string]func(c *cluster, down *server){
-		"the follower restarts":   func(c *cluster, down *server) { must(c.t, c.open(down, false)) },
-		"the follower is removed": func(c *cluster, down *server) { must(c.t, c.remove(down.ID())) },
+		"the follower restarts":   func(c *cluster, down *server) { must.Succeed(c.t, c.open(down, false)) },
+		"the follower is removed": func(c *cluster, down *server) { must.Succeed(c.t, c.remove(down.ID())) },
 		"leadership is transferred": func(c *cluster, _ *server) {
-			eventually(c.t, "the transfer", func() bool { return c.leader().TransferLeadership(c.t.Context()) == nil })
+			must.Eventually(c.t, waitTimeout, "the transfer", func() bool { return c.leader().TransferLeadership(c.t.Context()) == nil })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -55,14 +57,14 @@ func TestAnOutageDoesNotGrowTheReplicationBackoff(t *testing.T) {
 			c.write("a", "1")
 			failed.heartbeats.Store(0)
 			// Six is arbitrary: without the wait, several appends would fail in that time too.
-			eventually(t, "several heartbeats fail", func() bool { return failed.heartbeats.Load() >= 6 })
+			must.Eventually(t, waitTimeout, "several heartbeats fail", func() bool { return failed.heartbeats.Load() >= 6 })
 			// Normally no failure has reached Raft yet. The limit allows one for a response that was in flight at the
 			// crash, which looks like the follower's return, and one for each election since.
 			if got, limit := failed.appends.Load(), int64(1+c.leader().raft.CurrentTerm()-term); got > limit {
 				t.Fatalf("replication failed %d times during the outage, want at most %d", got, limit)
 			}
 			endWait(c, down)
-			eventually(t, "Raft gets the error", func() bool { return failed.appends.Load() > 0 })
+			must.Eventually(t, waitTimeout, "Raft gets the error", func() bool { return failed.appends.Load() > 0 })
 			c.awaitConverged()
 		})
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // Another process repeatedly fills a real file system. Writes that need no more space keep succeeding, also after a
@@ -48,7 +49,7 @@ func TestADiskThatFillsUp(t *testing.T) {
 	}
 	awaitReserve := func() {
 		t.Helper()
-		eventually(t, "space is preallocated for the log and a snapshot", func() bool {
+		must.Eventually(t, waitTimeout, "space is preallocated for the log and a snapshot", func() bool {
 			j.snapshots.mu.Lock()
 			defer j.snapshots.mu.Unlock()
 			return j.wal.reserveLeft() >= 4<<20 && j.snapshots.reserved > int64(written*len(value))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // A restore or a recovery starts a new incarnation, which is part of the epoch and so fences earlier leaders. It also
@@ -39,7 +40,7 @@ func TestRestoreReplacesTheStateOnAllServers(t *testing.T) {
 	l := c.leader()
 	var file bytes.Buffer
 	saved, err := c.followers(l)[0].SaveSnapshot(&file)
-	must(t, err)
+	must.Succeed(t, err)
 	if saved.Objects != 11 || saved.Sequence != l.Hub().Seq() || saved.Cluster != "test" {
 		t.Errorf("saved %+v, want 11 objects of cluster test at the leader's sequence number", saved)
 	}
@@ -60,7 +61,7 @@ func TestRestoreReplacesTheStateOnAllServers(t *testing.T) {
 		t.Errorf("another cluster name: got %v, want the flag that sets the name", err)
 	}
 	joining := c.server()
-	must(t, c.open(joining, true))
+	must.Succeed(t, c.open(joining, true))
 	if _, err := joining.Restore(t.Context(), bytes.NewReader(file.Bytes()), amend); !errors.Is(err, journal.ErrNotLeader) {
 		t.Errorf("restore on a server that is not a member yet: got %v, want ErrNotLeader", err)
 	}
@@ -82,7 +83,7 @@ func TestRestoreReplacesTheStateOnAllServers(t *testing.T) {
 			announcements[s] = append(announcements[s], now)
 		})
 	}
-	must(t, c.onLeader(func(l *server) error {
+	must.Succeed(t, c.onLeader(func(l *server) error {
 		old = l.announced().Epoch
 		if old == (journal.Epoch{}) {
 			return journal.ErrNotLeader // it is not announced yet
@@ -90,7 +91,7 @@ func TestRestoreReplacesTheStateOnAllServers(t *testing.T) {
 		_, err := l.Restore(t.Context(), bytes.NewReader(file.Bytes()), amend)
 		return err
 	}))
-	eventually(t, "leadership is announced again", func() bool {
+	must.Eventually(t, waitTimeout, "leadership is announced again", func() bool {
 		l = c.leader()
 		now = l.announced().Epoch
 		return now.Incarnation > old.Incarnation
@@ -130,8 +131,8 @@ func TestRestoreReplacesTheStateOnAllServers(t *testing.T) {
 	// The restore survives a restart of all servers, with and without a Raft snapshot.
 	c.leader().awaitSnapshot(t)
 	for _, s := range c.all() {
-		must(t, s.Close())
-		must(t, c.open(s, false))
+		must.Succeed(t, s.Close())
+		must.Succeed(t, c.open(s, false))
 	}
 	c.awaitConverged()
 	for _, s := range c.all() {
@@ -154,8 +155,8 @@ func TestRecoveryFromALostQuorum(t *testing.T) {
 	others = append(others, c.all()[2])
 	empty := c.server()
 	expectError(t, Recover(Options{Dir: empty.dir, Decode: suite.Decode, Log: c.log}), "contains no journal")
-	must(t, Recover(Options{Dir: survivor.dir, Address: survivor.address, Decode: suite.Decode, Log: c.log}))
-	must(t, c.open(survivor, false))
+	must.Succeed(t, Recover(Options{Dir: survivor.dir, Address: survivor.address, Decode: suite.Decode, Log: c.log}))
+	must.Succeed(t, c.open(survivor, false))
 	expectError(t, Recover(Options{Dir: survivor.dir, Decode: suite.Decode, Log: c.log}), "in use by another agent")
 	c.write("b", "1")
 	survivor.expectValue(t, "a", "1")
@@ -166,10 +167,10 @@ func TestRecoveryFromALostQuorum(t *testing.T) {
 
 	// The other two return and elect a leader, but the survivor rejects them.
 	for _, s := range others {
-		must(t, c.open(s, false))
+		must.Succeed(t, c.open(s, false))
 	}
 	left := others[0]
-	eventually(t, "the others elect and write", func() bool {
+	must.Eventually(t, waitTimeout, "the others elect and write", func() bool {
 		for _, s := range others {
 			if s.propose(t.Context(), suite.Set("c", "left behind")) == nil {
 				left = s
@@ -179,7 +180,7 @@ func TestRecoveryFromALostQuorum(t *testing.T) {
 		return false
 	})
 	expectError(t, left.network.ping(survivor.ID(), survivor.address), "different histories")
-	must(t, survivor.propose(t.Context(), suite.Set("b", "2")))
+	must.Succeed(t, survivor.propose(t.Context(), suite.Set("b", "2")))
 	survivor.expectValue(t, "b", "2")
 	if _, ok := survivor.Hub().Get(suite.Pod("c")); ok {
 		t.Error("the survivor has a write from the old cluster")
@@ -187,8 +188,8 @@ func TestRecoveryFromALostQuorum(t *testing.T) {
 	for _, s := range others {
 		c.kill(s)
 	}
-	must(t, c.open(empty, true))
-	eventually(t, "a new server is added", func() bool {
+	must.Succeed(t, c.open(empty, true))
+	must.Eventually(t, waitTimeout, "a new server is added", func() bool {
 		return survivor.AddServer(t.Context(), empty.ID(), empty.address) == nil
 	})
 	await(t, empty.Settled(), "settled replica")

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // stall blocks the server's writes until resume is called or the test ends.
@@ -34,7 +35,7 @@ func TestALeaderWithAStalledDiskResigns(t *testing.T) {
 	old := c.leader()
 	resume := old.stall(t)
 	go old.Barrier(t.Context())
-	eventually(t, "another server leads, and the old leader knows that it does not", func() bool {
+	must.Eventually(t, waitTimeout, "another server leads, and the old leader knows that it does not", func() bool {
 		id, _ := old.Leader()
 		return id != old.ID() && old.announced() == journal.Leadership{} &&
 			slices.ContainsFunc(c.followers(old), func(s *server) bool { return s.announced().Leader })
@@ -66,12 +67,12 @@ func TestAStalledLeaderWithoutASuccessorKeepsServingReads(t *testing.T) {
 			go func() { written <- leader.Barrier(t.Context()) }()
 			// pendingWrite is how long the write has hung. dialTimeout allows for the leader's queries of its
 			// followers.
-			eventually(t, "the leader has considered resigning", func() bool {
-				must(t, leader.VerifyLeader(t.Context()))
+			must.Eventually(t, waitTimeout, "the leader has considered resigning", func() bool {
+				must.Succeed(t, leader.VerifyLeader(t.Context()))
 				return leader.pendingWrite() > leader.stallTimeout()+dialTimeout
 			})
 			resume()
-			must(t, await(t, written, "the write"))
+			must.Succeed(t, await(t, written, "the write"))
 		})
 	}
 }

@@ -3,6 +3,8 @@ package raftlog
 import (
 	"sync/atomic"
 	"testing"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // A witness is a server that votes but runs no workloads. A transfer without a target must choose another server.
@@ -38,7 +40,7 @@ func TestLeadershipGoesToAWitnessOnlyOnRequest(t *testing.T) {
 	if err := c.leader().TransferLeadershipTo(t.Context(), []string{"unknown"}); err == nil {
 		t.Error("leadership went to a server that was not requested")
 	}
-	eventually(t, "the requested server leads", func() bool {
+	must.Eventually(t, waitTimeout, "the requested server leads", func() bool {
 		l := c.leader()
 		return l == third || l.TransferLeadershipTo(t.Context(), []string{third.ID()}) == nil && c.leader() == third
 	})

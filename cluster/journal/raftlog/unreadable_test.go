@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // In the fixture (cluster_test.go), c.start(3) runs three voters, and c.awaitConverged waits until all have the
@@ -19,9 +21,9 @@ func (s *server) reopenLog(t *testing.T, mode int) {
 	defer log.mu.RUnlock()
 	for _, segment := range log.segments {
 		f, err := os.OpenFile(segment.f.Name(), mode, 0)
-		must(t, err)
-		must(t, unix.Dup3(int(f.Fd()), int(segment.f.Fd()), unix.O_CLOEXEC))
-		must(t, f.Close())
+		must.Succeed(t, err)
+		must.Succeed(t, unix.Dup3(int(f.Fd()), int(segment.f.Fd()), unix.O_CLOEXEC))
+		must.Succeed(t, f.Close())
 	}
 }
 
@@ -38,17 +40,17 @@ func TestAFollowerSurvivesAnUnreadableLog(t *testing.T) {
 			follower := c.followers(c.leader())[0]
 			follower.reopenLog(t, os.O_WRONLY)
 			c.write("a", "1")
-			eventually(t, "the follower reports its disk", follower.Stalled)
+			must.Eventually(t, waitTimeout, "the follower reports its disk", follower.Stalled)
 			c.write("b", "2")
 			if repair == "restart" {
-				must(t, follower.Close())
-				must(t, c.open(follower, true))
+				must.Succeed(t, follower.Close())
+				must.Succeed(t, c.open(follower, true))
 			} else {
 				follower.reopenLog(t, os.O_RDWR)
 			}
 			c.awaitConverged()
 			follower.expectValue(t, "a", "1")
-			eventually(t, "the follower is healthy", func() bool { return !follower.Stalled() })
+			must.Eventually(t, waitTimeout, "the follower is healthy", func() bool { return !follower.Stalled() })
 		})
 	}
 }
@@ -63,10 +65,10 @@ func TestALeaderWhoseDiskFailsDuringReplicationIsReplaced(t *testing.T) {
 	old.reopenLog(t, os.O_WRONLY)
 	last := old.raft.LastIndex()
 	old.raft.Barrier(0)
-	eventually(t, "the leader has an entry to replicate", func() bool { return old.raft.LastIndex() > last })
+	must.Eventually(t, waitTimeout, "the leader has an entry to replicate", func() bool { return old.raft.LastIndex() > last })
 	old.disk.lost.Store(true)
 	old.raft.Barrier(0)
-	eventually(t, "another server leads", func() bool {
+	must.Eventually(t, waitTimeout, "another server leads", func() bool {
 		return slices.ContainsFunc(c.followers(old), func(s *server) bool { return s.announced().Leader })
 	})
 }

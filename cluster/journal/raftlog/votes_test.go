@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // In the fixture (cluster_test.go), c.start(n) runs n voters. c.open(s, true) and c.add bring in another server as a
@@ -29,15 +31,15 @@ func testMissedPromotion(t *testing.T, missesOwn bool) {
 	}
 	add := func() *server {
 		s := c.server()
-		must(t, c.open(s, true))
+		must.Succeed(t, c.open(s, true))
 		s.autopilot.pilot.DisableReconciliation()
 		c.add(s)
-		eventually(t, "the new server has caught up", func() bool { return !s.CatchingUp() })
+		must.Eventually(t, waitTimeout, "the new server has caught up", func() bool { return !s.CatchingUp() })
 		return s
 	}
 	second, third := add(), add()
 	if !missesOwn {
-		must(t, c.onLeader(func(l *server) error { return promote(l, second) }))
+		must.Succeed(t, c.onLeader(func(l *server) error { return promote(l, second) }))
 	}
 	c.write("a", "1")
 	c.awaitConverged()
@@ -48,9 +50,9 @@ func testMissedPromotion(t *testing.T, missesOwn bool) {
 		t.Fatal("autopilot has promoted the third server already")
 	}
 	c.network.set(true, leader.name, follower.name) // cuts the link
-	must(t, promote(leader, third))
+	must.Succeed(t, promote(leader, third))
 	if missesOwn {
-		must(t, promote(leader, follower))
+		must.Succeed(t, promote(leader, follower))
 	}
 	c.kill(leader)
 
@@ -69,7 +71,7 @@ func TestVotesDependOnTermAndLog(t *testing.T) {
 	leader := c.leader()
 	voter, demoted := c.followers(leader)[0], c.followers(leader)[1]
 	c.kill(demoted)
-	must(t, c.onLeader(func(l *server) error { return l.waitConfigChange(t.Context(), l.raft.DemoteVoter(demoted.id, 0, 0)) }))
+	must.Succeed(t, c.onLeader(func(l *server) error { return l.waitConfigChange(t.Context(), l.raft.DemoteVoter(demoted.id, 0, 0)) }))
 	c.kill(leader)
 
 	lastTerm, lastIndex := voter.raft.CurrentTerm(), voter.raft.LastIndex()
@@ -90,7 +92,7 @@ func TestVotesDependOnTermAndLog(t *testing.T) {
 			Term:      lastTerm + 10, LastLogTerm: step.lastTerm, LastLogIndex: lastIndex + 10,
 		}
 		var response raft.RequestVoteResponse
-		must(t, voter.transport.(raft.Transport).RequestVote(voter.id, "", &request, &response))
+		must.Succeed(t, voter.transport.(raft.Transport).RequestVote(voter.id, "", &request, &response))
 		if response.Granted != step.want {
 			t.Errorf("vote for %s: got %t, want %t", step.candidate, response.Granted, step.want)
 		}

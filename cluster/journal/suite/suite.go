@@ -14,6 +14,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // Subject is a journal under test, with hooks for injecting faults.
@@ -77,13 +78,6 @@ func Propose(t testing.TB, j journal.Journal, epoch journal.Epoch, changes ...jo
 	})
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func mustBe(t *testing.T, err, want error) {
 	t.Helper()
 	if !errors.Is(err, want) {
@@ -138,12 +132,12 @@ func testReadAfterWrite(t *testing.T, s *Subject) {
 	epoch := Led(t, j)
 	var woken int
 	cursor := j.Hub().Subscribe(0, func() { woken++ }, "pods")
-	must(t, Propose(t, j, epoch, Set("a", "1"), Set("b", "1")))
+	must.Succeed(t, Propose(t, j, epoch, Set("a", "1"), Set("b", "1")))
 	mustHavePods(t, j, "a@1=1", "b@2=1")
-	must(t, Propose(t, j, epoch, Delete("a"), Set("b", "2"), Set("c", "1")))
+	must.Succeed(t, Propose(t, j, epoch, Delete("a"), Set("b", "2"), Set("c", "1")))
 	mustHavePods(t, j, "b@4=2", "c@5=1")
 	changes, upTo, err := cursor.Next(100)
-	must(t, err)
+	must.Succeed(t, err)
 	if len(changes) != 5 || upTo != 5 || woken != 1 {
 		t.Errorf("%d changes up to %d after %d wakes, want 5 up to 5 after 1", len(changes), upTo, woken)
 	}
@@ -152,18 +146,18 @@ func testReadAfterWrite(t *testing.T, s *Subject) {
 	}
 	r, _ := j.Hub().Get(Pod("b"))
 	object, err := r.Object()
-	must(t, err)
+	must.Succeed(t, err)
 	if object.GetAnnotations()["value"] != "2" || object.GetResourceVersion() != "4" {
 		t.Errorf("pod b decoded to %v, want value 2 at resourceVersion 4", object)
 	}
-	must(t, j.Barrier(t.Context()))
-	must(t, j.VerifyLeader(t.Context()))
+	must.Succeed(t, j.Barrier(t.Context()))
+	must.Succeed(t, j.VerifyLeader(t.Context()))
 	seq, err := j.ReadIndex(t.Context())
-	must(t, err)
+	must.Succeed(t, err)
 	if seq != 5 {
 		t.Errorf("the read index is %d, want 5", seq)
 	}
-	must(t, j.Hub().Reached(t.Context(), seq))
+	must.Succeed(t, j.Hub().Reached(t.Context(), seq))
 	if e := j.Hub().Snapshot().Epoch(); e != epoch {
 		t.Errorf("applied epoch %v, want %v", e, epoch)
 	}
@@ -172,7 +166,7 @@ func testReadAfterWrite(t *testing.T, s *Subject) {
 func testStaleProposals(t *testing.T, s *Subject) {
 	j := s.Journal
 	epoch := Led(t, j)
-	must(t, Propose(t, j, epoch, Set("a", "1")))
+	must.Succeed(t, Propose(t, j, epoch, Set("a", "1")))
 	for _, e := range []journal.Entry{
 		{Epoch: journal.Epoch{Incarnation: epoch.Incarnation, Term: epoch.Term - 1}, Base: 1},
 		{Epoch: journal.Epoch{Incarnation: epoch.Incarnation, Term: epoch.Term + 1}, Base: 1},
@@ -188,7 +182,7 @@ func testStaleProposals(t *testing.T, s *Subject) {
 	if _, ok := j.Hub().Command("refused"); ok {
 		t.Error("a command of a refused entry is remembered")
 	}
-	must(t, Propose(t, j, epoch, Set("b", "1")))
+	must.Succeed(t, Propose(t, j, epoch, Set("b", "1")))
 }
 
 func testConcurrentProposals(t *testing.T, s *Subject) {
@@ -229,7 +223,7 @@ func testLeadershipLoss(t *testing.T, s *Subject) {
 	})
 	epoch := Led(t, j)
 	cursor := j.Hub().Subscribe(0, func() {}, "pods")
-	must(t, Propose(t, j, epoch, Set("a", "1")))
+	must.Succeed(t, Propose(t, j, epoch, Set("a", "1")))
 	for range 3 {
 		s.LoseNext()
 		base := j.Hub().Seq()
@@ -251,10 +245,10 @@ func testLeadershipLoss(t *testing.T, s *Subject) {
 		}
 		mustBe(t, Propose(t, j, epoch, Set("z", "1")), journal.ErrRefused)
 		epoch = next
-		must(t, Propose(t, j, epoch, Set("b", "1")))
+		must.Succeed(t, Propose(t, j, epoch, Set("b", "1")))
 	}
 	changes, upTo, err := cursor.Next(100)
-	must(t, err)
+	must.Succeed(t, err)
 	if upTo != j.Hub().Seq() || len(changes) != int(upTo) {
 		t.Errorf("a watcher saw %d changes up to %d, want all %d", len(changes), upTo, j.Hub().Seq())
 	}
@@ -280,18 +274,18 @@ func testLeadershipLoss(t *testing.T, s *Subject) {
 func testFullDisk(t *testing.T, s *Subject) {
 	j := s.Journal
 	epoch := Led(t, j)
-	must(t, Propose(t, j, epoch, Set("a", "1"), Set("b", "1")))
+	must.Succeed(t, Propose(t, j, epoch, Set("a", "1"), Set("b", "1")))
 	s.SetFull(true)
 	mustBe(t, Propose(t, j, epoch, Set("c", "1")), journal.ErrNoRoom)
 	mustBe(t, Propose(t, j, epoch, Delete("a"), Set("c", "1")), journal.ErrNoRoom)
-	must(t, Propose(t, j, epoch, Delete("a")))
+	must.Succeed(t, Propose(t, j, epoch, Delete("a")))
 	ending := Set("b", "ending")
 	ending.Vital = true
-	must(t, Propose(t, j, epoch, ending))
-	must(t, j.VerifyLeader(t.Context()))
+	must.Succeed(t, Propose(t, j, epoch, ending))
+	must.Succeed(t, j.VerifyLeader(t.Context()))
 	mustHavePods(t, j, "b@4=ending")
 	s.SetFull(false)
-	must(t, Propose(t, j, epoch, Set("c", "1")))
+	must.Succeed(t, Propose(t, j, epoch, Set("c", "1")))
 	mustHavePods(t, j, "b@4=ending", "c@5=1")
 }
 
@@ -300,7 +294,7 @@ func testRestart(t *testing.T, s *Subject) {
 	var want []string
 	for round := range 4 {
 		j := s.Journal
-		must(t, j.Propose(t.Context(), journal.Entry{
+		must.Succeed(t, j.Propose(t.Context(), journal.Entry{
 			Epoch: epoch, Base: j.Hub().Seq(), Time: time.Now().UnixNano(),
 			Changes:  []journal.Change{Set("a", fmt.Sprint(round)), Set(fmt.Sprint(round), "x"), Delete("none")},
 			Commands: []journal.Command{{ID: fmt.Sprint("command ", round), Result: fmt.Append(nil, round)}},
@@ -326,7 +320,7 @@ func testRestart(t *testing.T, s *Subject) {
 		}
 		cursor := s.Journal.Hub().Subscribe(2, func() {}, "pods") // skips the first round's events
 		changes, upTo, err := cursor.Next(100)
-		must(t, err)
+		must.Succeed(t, err)
 		if len(changes) != 2*round || upTo != uint64(3*round+3) {
 			t.Errorf("%d changes up to %d since 2, want %d", len(changes), upTo, 2*round)
 		}
@@ -342,8 +336,8 @@ func testRestart(t *testing.T, s *Subject) {
 func testClose(t *testing.T, s *Subject) {
 	j := s.Journal
 	epoch := Led(t, j)
-	must(t, Propose(t, j, epoch, Set("a", "1")))
-	must(t, j.Close())
+	must.Succeed(t, Propose(t, j, epoch, Set("a", "1")))
+	must.Succeed(t, j.Close())
 	mustBe(t, Propose(t, j, epoch, Set("b", "1")), journal.ErrNotLeader)
 	mustBe(t, j.VerifyLeader(context.Background()), journal.ErrNotLeader)
 	_, err := j.ReadIndex(context.Background())

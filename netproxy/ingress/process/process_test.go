@@ -23,6 +23,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 	"github.com/troupe-sh/troupe/netproxy/ingress/process"
 	"github.com/troupe-sh/troupe/netproxy/ingress/server"
@@ -135,15 +136,6 @@ func (n *node) pid() int {
 	return pid
 }
 
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out waiting until " + what)
-		}
-	}
-}
-
 // A restarted agent adopts the running proxy, but must send it a whole table. After an upgrade, it starts a new proxy.
 func TestNoRequestFailsThroughARestartAndAnUpgrade(t *testing.T) {
 	n := newNode(t)
@@ -171,15 +163,15 @@ func TestNoRequestFailsThroughARestartAndAnUpgrade(t *testing.T) {
 		t.Errorf("a partial update by a new agent: %v; want ErrNeedsTable", err)
 	}
 	n.apply(restarted, http.StatusCreated)
-	eventually(t, "the adopted proxy has the new table", func() bool { return last.Load() == http.StatusCreated })
+	must.Eventually(t, time.Minute, "the adopted proxy has the new table", func() bool { return last.Load() == http.StatusCreated })
 	if n.pid() != first {
 		t.Error("a restart of the agent replaced the proxy")
 	}
 
 	n.install()
 	n.apply(n.newAgent(0), http.StatusAccepted)
-	eventually(t, "the new proxy serves", func() bool { return last.Load() == http.StatusAccepted })
-	eventually(t, "the old proxy has exited", func() bool { return syscall.Kill(first, 0) != nil })
+	must.Eventually(t, time.Minute, "the new proxy serves", func() bool { return last.Load() == http.StatusAccepted })
+	must.Eventually(t, time.Minute, "the old proxy has exited", func() bool { return syscall.Kill(first, 0) != nil })
 }
 
 // The agent also holds the listening socket, so a connection waits in its backlog instead of being refused.

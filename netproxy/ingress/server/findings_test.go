@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/netproxy/ingress/outcome"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
@@ -34,7 +35,7 @@ func (p *proxy) awaitFinding(want outcome.Kind) {
 	p.t.Helper()
 	var got []outcome.Finding
 	defer func() { p.t.Logf("findings: %+v", got) }()
-	eventually(p.t, "the proxy has the expected finding", func() bool {
+	must.Eventually(p.t, waitTimeout, "the proxy has the expected finding", func() bool {
 		got = p.Findings(p.t.Context())
 		return len(got) == 0 && want == outcome.Success || len(got) == 1 && got[0].Kind == want
 	})

@@ -178,15 +178,6 @@ func expectText(t testing.TB, got string, words ...string) {
 	}
 }
 
-func eventually(t testing.TB, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(waitTimeout); !holds(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out waiting until " + what)
-		}
-	}
-}
-
 // backend starts a server for HTTP/1.1 and h2c.
 func backend(t testing.TB, handler http.HandlerFunc) (*httptest.Server, table.Endpoint) {
 	s := httptest.NewUnstartedServer(handler)

@@ -23,6 +23,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/netproxy/ingress/server"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
@@ -315,7 +316,7 @@ func TestNoRequestFailsWhileEndpointsAreReplaced(t *testing.T) {
 		})
 	}
 	for round := range int64(20) {
-		eventually(t, "requests are served", func() bool { return served.Load() > 10*round })
+		must.Eventually(t, waitTimeout, "requests are served", func() bool { return served.Load() > 10*round })
 		old := current
 		current, endpoint = backend(t, describe)
 		p.route(table.Rule{}, endpoint)
@@ -383,7 +384,7 @@ func TestConnectionLimits(t *testing.T) {
 			t.Errorf("with settings %+v: unexpected stats %+v", settings, stats)
 		}
 		first.Close()
-		eventually(t, "a connection is accepted again", func() bool { return strings.Contains(p.raw("GET / HTTP/1.0\r\n\r\n"), "200 OK") })
+		must.Eventually(t, waitTimeout, "a connection is accepted again", func() bool { return strings.Contains(p.raw("GET / HTTP/1.0\r\n\r\n"), "200 OK") })
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"k8s.io/client-go/util/cert"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/netproxy/ingress/outcome"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
@@ -31,7 +32,7 @@ func TestClientsThatRejectACertificate(t *testing.T) {
 				t.Fatal("the client accepted the certificate")
 			}
 		}
-		eventually(t, "the rejections are reported", func() bool {
+		must.Eventually(t, waitTimeout, "the rejections are reported", func() bool {
 			got := p.Findings(t.Context())
 			return len(got) == 1 && got[0].Kind == outcome.CertificateRejected && got[0].Severity == outcome.Info
 		})

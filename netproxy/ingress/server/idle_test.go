@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"testing"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
@@ -34,7 +35,7 @@ func TestIdleTimeOfATrackedBackend(t *testing.T) {
 	}
 	close(leave)
 	expectText(t, <-response, "200")
-	eventually(t, "the backend is idle", func() bool { return p.Stats().Idle["web"] > 0 })
+	must.Eventually(t, waitTimeout, "the backend is idle", func() bool { return p.Stats().Idle["web"] > 0 })
 }
 
 func TestARequestThatIsOlderThanTheTrackingCounts(t *testing.T) {

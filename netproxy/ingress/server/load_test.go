@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/netproxy/ingress/server"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
@@ -77,12 +78,12 @@ func TestStalledResponsesCountAgainstTheirNamespace(t *testing.T) {
 					}
 				})
 			}
-			eventually(t, "the requests beyond the limit are refused", func() bool { return refused.Load() >= requests-fitting })
+			must.Eventually(t, waitTimeout, "the requests beyond the limit are refused", func() bool { return refused.Load() >= requests-fitting })
 			expectText(t, p.get("http://b/"), c.served)
 			p.serveTwoTenants(web)
 			expectText(t, p.get("http://a/small"), "200 OK")
 			finish()
-			eventually(t, "everything is released", func() bool { return p.CountedLoad() == 0 })
+			must.Eventually(t, waitTimeout, "everything is released", func() bool { return p.CountedLoad() == 0 })
 		})
 	}
 }
@@ -100,14 +101,14 @@ func TestHTTP2RequestsCountAgainstTheirNamespace(t *testing.T) {
 	})
 	p.serveTwoTenants(web)
 	expectText(t, p.get("https://a/"), "HTTP/2.0 200") // opens the connection that the others share
-	eventually(t, "the request is released", func() bool { return p.CountedLoad() == 0 })
+	must.Eventually(t, waitTimeout, "the request is released", func() bool { return p.CountedLoad() == 0 })
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	defer close(resumed)
 	for range 8 {
 		clients.Go(func() { expectText(t, p.get("https://a/stall"), "200 OK") })
 	}
-	eventually(t, "the namespace is at its limit", func() bool { return p.CountedLoad() == 8 })
+	must.Eventually(t, waitTimeout, "the namespace is at its limit", func() bool { return p.CountedLoad() == 8 })
 	expectText(t, p.get("https://a/"), "503 Service")
 	expectText(t, p.get("https://b/"), "200 OK")
 }
@@ -156,7 +157,7 @@ func TestOneNamespaceLeavesConnectionsForOthers(t *testing.T) {
 			for range limit {
 				p.connect("GET /hold HTTP/1.1\r\nHost: a\r\n" + c.headers + "\r\n")
 			}
-			eventually(t, "one namespace has used the whole limit", func() bool { return held.Load() == limit })
+			must.Eventually(t, waitTimeout, "one namespace has used the whole limit", func() bool { return held.Load() == limit })
 			for range 10 * limit {
 				expectText(t, p.raw("GET / HTTP/1.1\r\nHost: a\r\n\r\n"), "503 Service")
 			}

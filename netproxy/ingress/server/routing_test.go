@@ -10,6 +10,7 @@ import (
 
 	"k8s.io/client-go/util/cert"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
@@ -221,7 +222,7 @@ func TestStatsAndAccessLog(t *testing.T) {
 	if r := stats.Routes[0]; r.Total.Requests() != 2 || r.Total.Errors() != 1 || r.Recent != r.Total || r.Route != rule.Route {
 		t.Errorf("unexpected route stats %+v", r)
 	}
-	eventually(t, "the request is logged", func() bool { return p.log.String() != "" })
+	must.Eventually(t, waitTimeout, "the request is logged", func() bool { return p.log.String() != "" })
 	expectText(t, p.log.String(), "!quiet", `"uri":"/shop/logged"`, `"status":503`, `"client":"127.0.0.1"`, `"name":"shop"`, "no ready endpoint")
 }
 

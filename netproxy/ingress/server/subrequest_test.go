@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/netproxy/ingress/server"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
@@ -77,7 +78,7 @@ func TestANamespaceCannotUseUpTheConnectionsToAnExternalServer(t *testing.T) {
 			finished.Add(1)
 		})
 	}
-	eventually(t, "the namespace a uses all its connections", func() bool { return held.Load() >= server.MaxExternalConns })
+	must.Eventually(t, waitTimeout, "the namespace a uses all its connections", func() bool { return held.Load() >= server.MaxExternalConns })
 	expectText(t, p.get("http://b/"), "200 OK")
 	if held.Load() != server.MaxExternalConns || finished.Load() > 0 {
 		t.Errorf("b was served when %d requests of a had reached the server and %d had timed out", held.Load(), finished.Load())

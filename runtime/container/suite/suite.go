@@ -21,6 +21,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
@@ -108,18 +109,11 @@ func Run(t *testing.T, fresh func(t *testing.T) Subject) {
 			ctx, cancel := context.WithTimeout(t.Context(), 4*waitTimeout)
 			defer cancel()
 			s := &fixture{T: t, Subject: fresh(t), ctx: ctx, eventArrived: make(chan struct{}, 1)}
-			s.must(s.Runtime.Configure(ctx, Network))
+			must.Succeed(s, s.Runtime.Configure(ctx, Network))
 			unsubscribe := s.Runtime.Subscribe(s.recordEvent)
 			defer unsubscribe()
 			c.test(s)
 		})
-	}
-}
-
-func (s *fixture) must(err error) {
-	s.Helper()
-	if err != nil {
-		s.Fatal(err)
 	}
 }
 
@@ -183,7 +177,7 @@ func pod(id string) container.SandboxSpec {
 func (s *fixture) sandbox(id string) container.Sandbox {
 	s.Helper()
 	sb, err := s.Runtime.RunSandbox(s.ctx, pod(id))
-	s.must(err)
+	must.Succeed(s, err)
 	return sb
 }
 
@@ -195,14 +189,14 @@ func (s *fixture) spec(sandbox, id string, command []string) container.Spec {
 
 func (s *fixture) start(sandbox, id string, command []string) {
 	s.Helper()
-	s.must(s.Runtime.Create(s.ctx, s.spec(sandbox, id, command)))
-	s.must(s.Runtime.Start(s.ctx, id))
+	must.Succeed(s, s.Runtime.Create(s.ctx, s.spec(sandbox, id, command)))
+	must.Succeed(s, s.Runtime.Start(s.ctx, id))
 }
 
 func (s *fixture) container(id string) container.Container {
 	s.Helper()
 	c, err := s.Runtime.Container(s.ctx, id)
-	s.must(err)
+	must.Succeed(s, err)
 	return c
 }
 
@@ -215,37 +209,37 @@ func idempotence(s *fixture) {
 		s.Errorf("sandbox %+v", first)
 	}
 	for range 2 {
-		s.must(s.Runtime.Configure(s.ctx, Network))
-		s.must(s.Runtime.Create(s.ctx, s.spec("p1", "c1", OnTERM7)))
+		must.Succeed(s, s.Runtime.Configure(s.ctx, Network))
+		must.Succeed(s, s.Runtime.Create(s.ctx, s.spec("p1", "c1", OnTERM7)))
 	}
 	if c := s.container("c1"); c.State != container.Created || c.CreatedAt.IsZero() || !c.StartedAt.IsZero() {
 		s.Errorf("created: %+v", c)
 	}
-	s.must(s.Runtime.Start(s.ctx, "c1"))
+	must.Succeed(s, s.Runtime.Start(s.ctx, "c1"))
 	pid := s.container("c1").PID
-	s.must(s.Runtime.Start(s.ctx, "c1"))
+	must.Succeed(s, s.Runtime.Start(s.ctx, "c1"))
 	if c := s.container("c1"); c.State != container.Running || c.PID != pid || pid == 0 {
 		s.Errorf("started twice: %+v, PID was %d", c, pid)
 	}
 	for range 2 {
-		s.must(s.Runtime.Signal(s.ctx, "c1", syscall.SIGKILL))
+		must.Succeed(s, s.Runtime.Signal(s.ctx, "c1", syscall.SIGKILL))
 		s.awaitEvent(container.ContainerExited, "c1")
 	}
 	for range 2 {
-		s.must(s.Runtime.Remove(s.ctx, "c1"))
+		must.Succeed(s, s.Runtime.Remove(s.ctx, "c1"))
 	}
 	s.awaitEvent(container.Removed, "c1")
 	for range 2 {
-		s.must(s.Runtime.RemoveSandbox(s.ctx, "p1"))
+		must.Succeed(s, s.Runtime.RemoveSandbox(s.ctx, "p1"))
 	}
 	s.awaitEvent(container.Removed, "p1")
 	if n := s.countEvents(container.ContainerExited, "c1"); n != 1 {
 		s.Errorf("got %d exit events, want 1", n)
 	}
 	sandboxes, err := s.Runtime.Sandboxes(s.ctx)
-	s.must(err)
+	must.Succeed(s, err)
 	all, err := s.Runtime.Containers(s.ctx)
-	s.must(err)
+	must.Succeed(s, err)
 	if len(sandboxes)+len(all) > 0 {
 		s.Errorf("sandboxes or containers remain after removal: %+v, %+v", sandboxes, all)
 	}
@@ -266,9 +260,9 @@ func endsWithCode(s *fixture) {
 		s.Errorf("container does not match its spec: %+v", c)
 	}
 	s.wantError("start an exited container", s.Runtime.Start(s.ctx, "c1"), container.ErrNotReady)
-	s.must(s.Runtime.Signal(s.ctx, "c1", syscall.SIGTERM))
+	must.Succeed(s, s.Runtime.Signal(s.ctx, "c1", syscall.SIGTERM))
 	all, err := s.Runtime.Containers(s.ctx)
-	s.must(err)
+	must.Succeed(s, err)
 	if len(all) != 1 || !cmp.Equal(all[0], c) {
 		s.Errorf("Containers and Container differ: %s", cmp.Diff(all, []container.Container{c}))
 	}
@@ -279,11 +273,11 @@ func signals(s *fixture) {
 	s.start("p1", "c1", OnTERM7)
 	s.start("p1", "c2", Forever)
 	s.awaitTERMHandler("c1")
-	s.must(s.Runtime.Signal(s.ctx, "c1", syscall.SIGTERM))
+	must.Succeed(s, s.Runtime.Signal(s.ctx, "c1", syscall.SIGTERM))
 	if e := s.awaitEvent(container.ContainerExited, "c1"); e.ExitCode != 7 {
 		s.Errorf("on SIGTERM: %+v", e)
 	}
-	s.must(s.Runtime.Signal(s.ctx, "c2", syscall.SIGKILL))
+	must.Succeed(s, s.Runtime.Signal(s.ctx, "c2", syscall.SIGKILL))
 	if e := s.awaitEvent(container.ContainerExited, "c2"); e.ExitCode != 137 {
 		s.Errorf("on SIGKILL: %+v", e)
 	}
@@ -297,7 +291,7 @@ func stopSignals(s *fixture) {
 	for id, want := range map[string]syscall.Signal{"c1": syscall.SIGUSR1, "c2": syscall.Signal(37)} { // 37 is a real-time signal
 		spec := s.spec("p1", id, Forever)
 		spec.StopSignal, spec.Grace = want, time.Minute
-		s.must(s.Runtime.Create(s.ctx, spec))
+		must.Succeed(s, s.Runtime.Create(s.ctx, spec))
 		if got := s.container(id).StopSignal; got != want {
 			s.Errorf("stop signal %d, want %d", got, want)
 		}
@@ -312,20 +306,20 @@ func targets(s *fixture) {
 	debugger := s.spec("p1", "look", Forever)
 	debugger.Name, debugger.Target = "look", "main"
 	s.wantError("create without the target container", s.Runtime.Create(s.ctx, debugger), container.ErrNoTarget)
-	s.must(s.Runtime.Create(s.ctx, s.spec("p1", "c1", Forever)))
+	must.Succeed(s, s.Runtime.Create(s.ctx, s.spec("p1", "c1", Forever)))
 	s.wantError("create before the target starts", s.Runtime.Create(s.ctx, debugger), container.ErrNoTarget)
-	s.must(s.Runtime.Start(s.ctx, "c1"))
-	s.must(s.Runtime.Create(s.ctx, debugger))
+	must.Succeed(s, s.Runtime.Start(s.ctx, "c1"))
+	must.Succeed(s, s.Runtime.Create(s.ctx, debugger))
 	// The target is replaced before this container starts.
-	s.must(s.Runtime.Remove(s.ctx, "c1"))
+	must.Succeed(s, s.Runtime.Remove(s.ctx, "c1"))
 	s.wantError("create after the target was removed", s.Runtime.Create(s.ctx, debugger), container.ErrNoTarget)
 	s.start("p1", "c2", Forever)
-	s.must(s.Runtime.Create(s.ctx, debugger))
-	s.must(s.Runtime.Start(s.ctx, "look"))
+	must.Succeed(s, s.Runtime.Create(s.ctx, debugger))
+	must.Succeed(s, s.Runtime.Start(s.ctx, "look"))
 	if c := s.container("look"); c.State != container.Running {
 		s.Errorf("want state Running, got %+v", c)
 	}
-	s.must(s.Runtime.Signal(s.ctx, "c2", syscall.SIGKILL))
+	must.Succeed(s, s.Runtime.Signal(s.ctx, "c2", syscall.SIGKILL))
 	s.awaitEvent(container.ContainerExited, "c2")
 	if e := s.awaitEvent(container.ContainerExited, "look"); e.ExitCode != 137 {
 		s.Errorf("want exit code 137 after the target exited, got %+v", e)
@@ -337,7 +331,7 @@ func (s *fixture) awaitTERMHandler(id string) {
 	s.Helper()
 	for deadline := time.Now().Add(waitTimeout); ; {
 		code, err := s.Runtime.Exec(s.ctx, id, container.ExecSpec{Command: []string{"/bin/sh", "-c", "grep -q '^SigCgt:.*[4567cdef]...$' /proc/1/status"}})
-		s.must(err)
+		must.Succeed(s, err)
 		if code == 0 {
 			return
 		}
@@ -350,7 +344,7 @@ func (s *fixture) awaitTERMHandler(id string) {
 func removeRunning(s *fixture) {
 	s.sandbox("p1")
 	s.start("p1", "c1", Forever)
-	s.must(s.Runtime.Remove(s.ctx, "c1"))
+	must.Succeed(s, s.Runtime.Remove(s.ctx, "c1"))
 	if e := s.awaitEvent(container.ContainerExited, "c1"); e.ExitCode != 137 {
 		s.Errorf("event %+v", e)
 	}
@@ -363,7 +357,7 @@ func removeRunning(s *fixture) {
 
 func missingCommand(s *fixture) {
 	s.sandbox("p1")
-	s.must(s.Runtime.Create(s.ctx, s.spec("p1", "c1", Missing)))
+	must.Succeed(s, s.Runtime.Create(s.ctx, s.spec("p1", "c1", Missing)))
 	err := s.Runtime.Start(s.ctx, "c1")
 	s.wantError("start", err, container.ErrInvalid)
 	if err != nil && !strings.Contains(err.Error(), Missing[0]) {
@@ -372,12 +366,12 @@ func missingCommand(s *fixture) {
 	if c := s.container("c1"); c.State != container.Created {
 		s.Errorf("want state Created after a failed start, got %+v", c)
 	}
-	s.must(s.Runtime.Remove(s.ctx, "c1"))
+	must.Succeed(s, s.Runtime.Remove(s.ctx, "c1"))
 }
 
 func unknown(s *fixture) {
-	s.must(s.Runtime.Remove(s.ctx, "nothing"))
-	s.must(s.Runtime.RemoveSandbox(s.ctx, "nothing"))
+	must.Succeed(s, s.Runtime.Remove(s.ctx, "nothing"))
+	must.Succeed(s, s.Runtime.RemoveSandbox(s.ctx, "nothing"))
 	s.wantError("start", s.Runtime.Start(s.ctx, "nothing"), container.ErrNotFound)
 	s.wantError("signal", s.Runtime.Signal(s.ctx, "nothing", syscall.SIGTERM), container.ErrNotFound)
 	_, err := s.Runtime.Stdin(s.ctx, "nothing")
@@ -398,7 +392,7 @@ func unknown(s *fixture) {
 		s.Errorf("malformed image name: got %v, want ErrInvalid or ErrNotFound", err)
 	}
 	v, err := s.Runtime.Version(s.ctx)
-	s.must(err)
+	must.Succeed(s, err)
 	if !strings.Contains(v, "://") {
 		s.Errorf("version %q", v)
 	}
@@ -410,10 +404,10 @@ func order(s *fixture) {
 	spec := s.spec("p1", "c1", Forever)
 	spec.Image = "absent"
 	s.wantError("create without an image", s.Runtime.Create(s.ctx, spec), container.ErrNotFound)
-	s.must(s.Runtime.Create(s.ctx, s.spec("p1", "c1", Forever)))
+	must.Succeed(s, s.Runtime.Create(s.ctx, s.spec("p1", "c1", Forever)))
 	_, err := s.Runtime.Exec(s.ctx, "c1", container.ExecSpec{Command: Exit3})
 	s.wantError("exec before the start", err, container.ErrNotReady)
-	s.must(s.Runtime.Signal(s.ctx, "c1", syscall.SIGTERM))
+	must.Succeed(s, s.Runtime.Signal(s.ctx, "c1", syscall.SIGTERM))
 	if c := s.container("c1"); c.State != container.Created {
 		s.Errorf("signalled before its start: %+v", c)
 	}
@@ -423,44 +417,44 @@ func adoption(s *fixture) {
 	before := s.sandbox("p1")
 	s.start("p1", "c1", Forever)
 	s.start("p1", "c2", Exit3)
-	s.must(s.Runtime.Create(s.ctx, s.spec("p1", "c3", Exit3)))
+	must.Succeed(s, s.Runtime.Create(s.ctx, s.spec("p1", "c3", Exit3)))
 	s.awaitEvent(container.ContainerExited, "c2")
 	containersBefore, err := s.Runtime.Containers(s.ctx)
-	s.must(err)
+	must.Succeed(s, err)
 
 	restarted := s.Again(s.T)
-	s.must(restarted.Configure(s.ctx, Network))
+	must.Succeed(s, restarted.Configure(s.ctx, Network))
 	unsubscribe := restarted.Subscribe(s.recordEvent)
 	defer unsubscribe()
 	containersAfter, err := restarted.Containers(s.ctx)
-	s.must(err)
+	must.Succeed(s, err)
 	if !cmp.Equal(containersAfter, containersBefore) || len(containersAfter) != 3 {
 		s.Errorf("containers: %s", cmp.Diff(containersBefore, containersAfter))
 	}
 	sandboxes, err := restarted.Sandboxes(s.ctx)
-	s.must(err)
+	must.Succeed(s, err)
 	if len(sandboxes) != 1 || !reflect.DeepEqual(sandboxes[0], before) {
 		s.Errorf("sandboxes %+v, was %+v", sandboxes, before)
 	}
 	same, err := restarted.RunSandbox(s.ctx, pod("p1"))
-	s.must(err)
+	must.Succeed(s, err)
 	if !reflect.DeepEqual(same, before) {
 		s.Errorf("sandbox %+v, was %+v", same, before)
 	}
-	s.must(restarted.Start(s.ctx, "c1"))
-	s.must(restarted.Create(s.ctx, s.spec("p1", "c3", Exit3)))
-	s.must(restarted.Start(s.ctx, "c3"))
+	must.Succeed(s, restarted.Start(s.ctx, "c1"))
+	must.Succeed(s, restarted.Create(s.ctx, s.spec("p1", "c3", Exit3)))
+	must.Succeed(s, restarted.Start(s.ctx, "c3"))
 	s.awaitEvent(container.ContainerExited, "c3")
-	s.must(restarted.Signal(s.ctx, "c1", syscall.SIGKILL))
+	must.Succeed(s, restarted.Signal(s.ctx, "c1", syscall.SIGKILL))
 	s.awaitEvent(container.ContainerExited, "c1")
-	s.must(restarted.RemoveSandbox(s.ctx, "p1"))
+	must.Succeed(s, restarted.RemoveSandbox(s.ctx, "p1"))
 }
 
 func sandboxRepair(s *fixture) {
 	before := s.sandbox("p1")
 	s.Break(s.T, "p1")
 	sandboxes, err := s.Runtime.Sandboxes(s.ctx)
-	s.must(err)
+	must.Succeed(s, err)
 	if len(sandboxes) != 1 || sandboxes[0].Ready {
 		s.Errorf("want one sandbox that is not ready, got %+v", sandboxes)
 	}
@@ -479,10 +473,10 @@ func gainsIPv6(s *fixture) {
 	s.start("p1", "c1", Forever)
 	dual := Network
 	dual.PodCIDR6, dual.ClusterCIDR6 = netip.MustParsePrefix("fd88:0:0:3::/64"), netip.MustParsePrefix("fd88::/56")
-	s.must(s.Runtime.Configure(s.ctx, dual))
+	must.Succeed(s, s.Runtime.Configure(s.ctx, dual))
 	s.awaitEvent(container.Gap, "")
 	sandboxes, err := s.Runtime.Sandboxes(s.ctx)
-	s.must(err)
+	must.Succeed(s, err)
 	if len(sandboxes) != 1 || !sandboxes[0].Ready || !sandboxes[0].LacksIPv6 || sandboxes[0].Addr6.IsValid() {
 		s.Errorf("before AddIPv6: %+v", sandboxes)
 	}
@@ -502,20 +496,20 @@ func gainsIPv6(s *fixture) {
 func interruptedStart(s *fixture) {
 	s.sandbox("p1")
 	for _, id := range []string{"c1", "c2"} {
-		s.must(s.Runtime.Create(s.ctx, s.spec("p1", id, Forever)))
+		must.Succeed(s, s.Runtime.Create(s.ctx, s.spec("p1", id, Forever)))
 		s.Tear(s.T, id)
 		if c := s.container(id); c.State != container.Created {
 			s.Errorf("want state Created after an interrupted start, got %+v", c)
 		}
 	}
-	s.must(s.Runtime.Start(s.ctx, "c1"))
+	must.Succeed(s, s.Runtime.Start(s.ctx, "c1"))
 	if c := s.container("c1"); c.State != container.Running {
 		s.Errorf("want state Running, got %+v", c)
 	}
-	s.must(s.Runtime.Remove(s.ctx, "c2"))
+	must.Succeed(s, s.Runtime.Remove(s.ctx, "c2"))
 	s.start("p1", "c2", Exit3)
 	s.awaitEvent(container.ContainerExited, "c2")
-	s.must(s.Runtime.RemoveSandbox(s.ctx, "p1"))
+	must.Succeed(s, s.Runtime.RemoveSandbox(s.ctx, "p1"))
 }
 
 func removeSandbox(s *fixture) {
@@ -524,12 +518,12 @@ func removeSandbox(s *fixture) {
 	s.start("p1", "c1", Forever)
 	s.start("p1", "c2", Forever)
 	s.start("p2", "c3", Forever)
-	s.must(s.Runtime.RemoveSandbox(s.ctx, "p1"))
+	must.Succeed(s, s.Runtime.RemoveSandbox(s.ctx, "p1"))
 	for _, id := range []string{"c1", "c2", "p1"} {
 		s.awaitEvent(container.Removed, id)
 	}
 	all, err := s.Runtime.Containers(s.ctx)
-	s.must(err)
+	must.Succeed(s, err)
 	if len(all) != 1 || all[0].ID != "c3" || all[0].State != container.Running {
 		s.Errorf("want only c3 running, got %+v", all)
 	}
@@ -565,29 +559,29 @@ func refused(s *fixture) {
 	s.wantError("dial a closed port", err, syscall.ECONNREFUSED)
 	spec := s.spec("p1", "c2", Forever)
 	spec.Stdin = true
-	s.must(s.Runtime.Create(s.ctx, spec))
+	must.Succeed(s, s.Runtime.Create(s.ctx, spec))
 	_, err = s.Runtime.Stdin(s.ctx, "c2")
 	s.wantError("standard input before the start", err, container.ErrNotReady)
-	s.must(s.Runtime.Start(s.ctx, "c2"))
+	must.Succeed(s, s.Runtime.Start(s.ctx, "c2"))
 	in, err := s.Runtime.Stdin(s.ctx, "c2")
-	s.must(err)
+	must.Succeed(s, err)
 	_, err = io.WriteString(in, "hello")
-	s.must(err)
-	s.must(in.Close())
+	must.Succeed(s, err)
+	must.Succeed(s, in.Close())
 }
 
 func images(s *fixture) {
 	before, err := s.Runtime.Images(s.ctx)
-	s.must(err)
+	must.Succeed(s, err)
 	for range 2 {
 		imported, err := s.Runtime.Import(s.ctx, s.Archive(s.T))
-		s.must(err)
+		must.Succeed(s, err)
 		if len(imported) != 1 || !slices.Equal(imported[0].Names, []string{ArchivedFull}) || imported[0].Size == 0 {
 			s.Fatalf("imported %+v", imported)
 		}
 	}
 	img, err := s.Runtime.Image(s.ctx, Archived)
-	s.must(err)
+	must.Succeed(s, err)
 	if len(img.Digests) != 1 || !strings.HasPrefix(img.Digests[0], "docker.io/suite/other@sha256:") {
 		s.Fatalf("digests %v", img.Digests)
 	}
@@ -597,7 +591,7 @@ func images(s *fixture) {
 		}
 	}
 	all, err := s.Runtime.Images(s.ctx)
-	s.must(err)
+	must.Succeed(s, err)
 	if len(all) != len(before)+1 || !slices.IsSortedFunc(all, func(a, b container.Image) int { return strings.Compare(a.ID, b.ID) }) {
 		s.Errorf("images %+v", all)
 	}
@@ -607,21 +601,21 @@ func images(s *fixture) {
 	spec.Mounts = []container.Mount{{Image: "absent", ContainerPath: "/files"}}
 	s.wantError("create without an image that it mounts", s.Runtime.Create(s.ctx, spec), container.ErrNotFound)
 	spec.Mounts[0].Image = Archived
-	s.must(s.Runtime.Create(s.ctx, spec))
+	must.Succeed(s, s.Runtime.Create(s.ctx, spec))
 	if c := s.container("c1"); !slices.Equal(c.Mounted, []string{img.ID}) {
 		s.Errorf("it mounts %v", c.Mounted)
 	}
-	s.must(s.Runtime.RemoveImage(s.ctx, Archived))
+	must.Succeed(s, s.Runtime.RemoveImage(s.ctx, Archived))
 	s.wantError("removed twice", s.Runtime.RemoveImage(s.ctx, Archived), container.ErrNotFound)
-	s.must(s.Runtime.Start(s.ctx, "c1"))
+	must.Succeed(s, s.Runtime.Start(s.ctx, "c1"))
 	if e := s.awaitEvent(container.ContainerExited, "c1"); e.ExitCode != 3 {
 		s.Errorf("a container whose image was removed: %+v", e)
 	}
 	_, err = s.Runtime.Import(s.ctx, s.Archive(s.T))
-	s.must(err)
-	s.must(s.Runtime.RemoveImage(s.ctx, img.ID))
+	must.Succeed(s, err)
+	must.Succeed(s, s.Runtime.RemoveImage(s.ctx, img.ID))
 	after, err := s.Runtime.Images(s.ctx)
-	s.must(err)
+	must.Succeed(s, err)
 	if !cmp.Equal(after, before) {
 		s.Errorf("images: %s", cmp.Diff(before, after))
 	}
@@ -632,7 +626,7 @@ func images(s *fixture) {
 func (s *fixture) pull(name string, auth container.Auth) container.Image {
 	s.Helper()
 	img, err := s.Runtime.Pull(s.ctx, name, auth, nil)
-	s.must(err)
+	must.Succeed(s, err)
 	return img
 }
 
@@ -642,7 +636,7 @@ func pulls(s *fixture) {
 	s.wantError("before it is pulled", err, container.ErrNotFound)
 	var p container.Progress
 	first, err := s.Runtime.Pull(s.ctx, name, container.Auth{}, &p)
-	s.must(err)
+	must.Succeed(s, err)
 	if now := p.Step(); now.Layers == 0 || now.LayersHere != now.Layers || now.Bytes == 0 || now.BytesHere != now.Bytes {
 		s.Errorf("progress at the end: %+v", now)
 	}
@@ -656,8 +650,8 @@ func pulls(s *fixture) {
 	s.sandbox("p1")
 	spec := s.spec("p1", "c1", Exit3)
 	spec.Image = name
-	s.must(s.Runtime.Create(s.ctx, spec))
-	s.must(s.Runtime.Start(s.ctx, "c1"))
+	must.Succeed(s, s.Runtime.Create(s.ctx, spec))
+	must.Succeed(s, s.Runtime.Start(s.ctx, "c1"))
 	s.awaitEvent(container.ContainerExited, "c1")
 	if c := s.container("c1"); c.ImageID != first.ID || c.ImageRef != first.Digests[0] {
 		s.Errorf("a container of a pulled image: %+v", c)
@@ -674,7 +668,7 @@ func pulls(s *fixture) {
 	if _, err := s.Runtime.Image(s.ctx, first.ID); !errors.Is(err, container.ErrNotFound) {
 		s.Errorf("the image that lost its name: %v", err)
 	}
-	s.must(s.Runtime.RemoveImage(s.ctx, name))
+	must.Succeed(s, s.Runtime.RemoveImage(s.ctx, name))
 	byDigest := s.pull(second.Digests[0], container.Auth{})
 	if byDigest.ID != second.ID || len(byDigest.Names) > 0 || !slices.Equal(byDigest.Digests, second.Digests) {
 		s.Errorf("by digest: %+v", byDigest)
@@ -719,7 +713,7 @@ func refusals(s *fixture) {
 // stats checks the stats of the host, the pod and its only running container.
 func (s *fixture) stats(c container.Container) {
 	all, err := s.Runtime.Stats(s.ctx)
-	s.must(err)
+	must.Succeed(s, err)
 	if len(all) != 3 {
 		s.Fatalf("want stats of the host, a pod and a container, got %+v", all)
 	}
@@ -749,16 +743,16 @@ func usage(s *fixture) {
 	s.sandbox("p1")
 	s.start("p1", "c1", OnTERM7)
 	s.start("p1", "c2", Exit3)
-	s.must(s.Runtime.Create(s.ctx, s.spec("p1", "c3", Exit3)))
+	must.Succeed(s, s.Runtime.Create(s.ctx, s.spec("p1", "c3", Exit3)))
 	s.awaitEvent(container.ContainerExited, "c2")
 	for deadline := time.Now().Add(waitTimeout); ; {
 		all, err := s.Runtime.Usage(s.ctx)
-		s.must(err)
+		must.Succeed(s, err)
 		if len(all) != 1 || all[0].ContainerID != "c1" {
 			s.Fatalf("want usage of c1 only, got %s", fmt.Sprint(all))
 		}
 		c, err := s.Runtime.Container(s.ctx, "c1")
-		s.must(err)
+		must.Succeed(s, err)
 		if n, err := s.Runtime.Written(s.ctx, "c1"); err != nil || n < 0 {
 			s.Fatalf("Written returned %d, %v", n, err)
 		}
@@ -784,26 +778,26 @@ func resources(s *fixture) {
 	s.sandbox("p1")
 	spec.Resources = container.Resources{CPUShares: 100, CPUQuota: 50_000, Memory: 64 << 20}
 	spec.Grant = "first"
-	s.must(s.Runtime.Create(s.ctx, spec))
+	must.Succeed(s, s.Runtime.Create(s.ctx, spec))
 	s.wantError("not started", s.Runtime.Update(s.ctx, "c1", spec.Resources, ""), container.ErrNotReady)
-	s.must(s.Runtime.Start(s.ctx, "c1"))
+	must.Succeed(s, s.Runtime.Start(s.ctx, "c1"))
 	before := s.container("c1")
 	if before.Grant != "first" {
 		s.Errorf("grant %q", before.Grant)
 	}
 	more := container.Resources{CPUShares: 200, CPUQuota: 80_000, CPUPeriod: 100_000, Memory: 128 << 20}
 	for range 2 {
-		s.must(s.Runtime.LimitSandbox(s.ctx, "p1", more))
-		s.must(s.Runtime.Update(s.ctx, "c1", more, "second"))
+		must.Succeed(s, s.Runtime.LimitSandbox(s.ctx, "p1", more))
+		must.Succeed(s, s.Runtime.Update(s.ctx, "c1", more, "second"))
 	}
 	restarted := s.Again(s.T)
 	after, err := restarted.Container(s.ctx, "c1")
-	s.must(err)
+	must.Succeed(s, err)
 	if after.Grant != "second" || after.PID != before.PID || after.State != container.Running {
 		s.Errorf("want the same process with the new Grant: before %+v, after %+v", before, after)
 	}
 	sandboxes, err := restarted.Sandboxes(s.ctx)
-	s.must(err)
+	must.Succeed(s, err)
 	if len(sandboxes) != 1 || !reflect.DeepEqual(sandboxes[0].Resources, more) {
 		s.Errorf("sandboxes %+v", sandboxes)
 	}
@@ -813,8 +807,8 @@ func shrinksAfterExit(s *fixture) {
 	s.sandbox("p1")
 	spec := s.spec("p1", "c1", Exit3)
 	spec.Resources = container.Resources{CPUShares: 100, CPUQuota: 50_000, CPUPeriod: 100_000}
-	s.must(s.Runtime.Create(s.ctx, spec))
-	s.must(s.Runtime.Start(s.ctx, "c1"))
+	must.Succeed(s, s.Runtime.Create(s.ctx, spec))
+	must.Succeed(s, s.Runtime.Start(s.ctx, "c1"))
 	s.awaitEvent(container.ContainerExited, "c1")
-	s.must(s.Runtime.LimitSandbox(s.ctx, "p1", container.Resources{CPUShares: 100, CPUQuota: 30_000, CPUPeriod: 100_000}))
+	must.Succeed(s, s.Runtime.LimitSandbox(s.ctx, "p1", container.Resources{CPUShares: 100, CPUQuota: 30_000, CPUPeriod: 100_000}))
 }

@@ -5,7 +5,6 @@ package archive
 import (
 	"archive/tar"
 	"bytes"
-	"errors"
 	"io"
 	"math/rand/v2"
 	"os"
@@ -18,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/internal/volumetar"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
@@ -29,18 +29,11 @@ const (
 	acl = "\x02\x00\x00\x00\x01\x00\x07\x00\xff\xff\xff\xff\x02\x00\x05\x00\xe8\x03\x00\x00\x04\x00\x05\x00\xff\xff\xff\xff\x10\x00\x05\x00\xff\xff\xff\xff\x20\x00\x05\x00\xff\xff\xff\xff"
 )
 
-func must(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
-
 func openTree(t *testing.T, dir string) *tree.Tree {
 	t.Helper()
-	must(t, os.MkdirAll(dir, 0o777))
+	must.Succeed(t, os.MkdirAll(dir, 0o777))
 	opened, err := tree.Open(dir)
-	must(t, err)
+	must.Succeed(t, err)
 	t.Cleanup(func() { opened.Close() })
 	return opened
 }
@@ -55,7 +48,7 @@ func extract(t *testing.T, dir string, archive io.Reader, privileged bool) (*Ext
 
 // scan lists dir depth-first in name order, starting with dir itself. A hard link has its file's first name in SameAs.
 func scan(t *testing.T, dir string) (entries []tree.Entry) {
-	must(t, openTree(t, dir).Walk(t.Context(), scratch(t), func(e tree.Entry) error {
+	must.Succeed(t, openTree(t, dir).Walk(t.Context(), scratch(t), func(e tree.Entry) error {
 		entries = append(entries, e)
 		return nil
 	}))
@@ -67,7 +60,7 @@ func gnuTar(t *testing.T, in []byte, args ...string) []byte {
 	c := exec.Command("tar", append([]string{"--xattrs"}, args...)...)
 	c.Stdin, c.Stderr = bytes.NewReader(in), t.Output()
 	out, err := c.Output()
-	must(t, err)
+	must.Succeed(t, err)
 	return out
 }
 
@@ -80,13 +73,13 @@ func TestRoundTrips(t *testing.T) {
 		source := openTree(t, from)
 		treetest.Stir(rand.New(rand.NewPCG(seed, 0)), from, 150) // random file operations
 		special := filepath.Join(from, "special")
-		must(t, os.Mkdir(special, 0o755), os.WriteFile(special+"/program", []byte("x"), 0o755), os.Truncate(special+"/program", 16<<20),
+		must.Succeed(t, os.Mkdir(special, 0o755), os.WriteFile(special+"/program", []byte("x"), 0o755), os.Truncate(special+"/program", 16<<20),
 			unix.Chmod(special+"/program", 0o4755), unix.Setxattr(special+"/program", "security.capability", []byte(capability), 0),
 			unix.Setxattr(special+"/program", "trusted.a", []byte("b"), 0), os.WriteFile(special+"/plain", nil, 0o600),
 			unix.Setxattr(special, volumetar.AccessACL, []byte(acl), 0), unix.Setxattr(special, volumetar.DefaultACL, []byte(acl), 0))
 		want := treetest.Describe(t, from)
 		var ours bytes.Buffer
-		must(t, Write(t.Context(), &ours, source, scratch(t), &volumetar.Warnings{}))
+		must.Succeed(t, Write(t.Context(), &ours, source, scratch(t), &volumetar.Warnings{}))
 		if ours.Len() > 8<<20 {
 			t.Errorf("the archive has %d bytes, so it includes holes", ours.Len())
 		}
@@ -103,17 +96,17 @@ func TestRoundTrips(t *testing.T) {
 			},
 		} {
 			to := filepath.Join(base, "to")
-			must(t, fill(to))
+			must.Succeed(t, fill(to))
 			var st unix.Stat_t
-			if must(t, unix.Stat(to+"/special/program", &st)); st.Blocks > 100 {
+			if must.Succeed(t, unix.Stat(to+"/special/program", &st)); st.Blocks > 100 {
 				t.Errorf("%s: a sparse file has %d blocks", name, st.Blocks)
 			}
 			if got := treetest.Describe(t, to); got != want || !slices.EqualFunc(scan(t, to), scan(t, from), tree.Entry.Like) {
 				t.Fatalf("seed %d, %s:\n%s\nwant:\n%s", seed, name, got, want)
 			}
-			must(t, os.RemoveAll(to))
+			must.Succeed(t, os.RemoveAll(to))
 		}
-		must(t, os.RemoveAll(from))
+		must.Succeed(t, os.RemoveAll(from))
 	}
 }
 
@@ -121,11 +114,11 @@ func archiveOf(t *testing.T, headers ...tar.Header) io.Reader {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
 	for _, h := range headers {
-		must(t, w.WriteHeader(&h))
+		must.Succeed(t, w.WriteHeader(&h))
 		_, err := w.Write(bytes.Repeat([]byte("x"), int(h.Size)))
-		must(t, err)
+		must.Succeed(t, err)
 	}
-	must(t, w.Close())
+	must.Succeed(t, w.Close())
 	return &b
 }
 
@@ -134,7 +127,7 @@ func archiveOf(t *testing.T, headers ...tar.Header) io.Reader {
 func TestNoEntryLeavesTheVolume(t *testing.T) {
 	base := treetest.Dir(t)
 	outside, volume := filepath.Join(base, "outside"), filepath.Join(base, "volume")
-	must(t, os.Mkdir(outside, 0o700), os.WriteFile(outside+"/file", []byte("kept"), 0o600))
+	must.Succeed(t, os.Mkdir(outside, 0o700), os.WriteFile(outside+"/file", []byte("kept"), 0o600))
 	before := treetest.Describe(t, outside)
 	toDir, toFile := tar.Header{Name: "link", Typeflag: tar.TypeSymlink, Linkname: outside}, tar.Header{Name: "link", Typeflag: tar.TypeSymlink, Linkname: "../outside/file"}
 	for _, c := range []struct {
@@ -153,7 +146,7 @@ func TestNoEntryLeavesTheVolume(t *testing.T) {
 			t.Errorf("%+v: %v, want %q", c.headers, err, c.refusal)
 		}
 		var st unix.Stat_t
-		if must(t, unix.Stat(outside+"/file", &st), os.RemoveAll(volume)); st.Nlink != 1 || treetest.Describe(t, outside) != before {
+		if must.Succeed(t, unix.Stat(outside+"/file", &st), os.RemoveAll(volume)); st.Nlink != 1 || treetest.Describe(t, outside) != before {
 			t.Fatalf("%+v changed another directory", c.headers)
 		}
 	}
@@ -164,7 +157,7 @@ func TestHolesAreLimited(t *testing.T) {
 	const hole = 1 << 20
 	from := t.TempDir()
 	for name, size := range map[string]int64{"a": hole, "b": maxHoles} { // only the sum is too large
-		must(t, os.WriteFile(filepath.Join(from, name), nil, 0o644), os.Truncate(filepath.Join(from, name), size))
+		must.Succeed(t, os.WriteFile(filepath.Join(from, name), nil, 0o644), os.Truncate(filepath.Join(from, name), size))
 	}
 	x, err := extract(t, t.TempDir(), bytes.NewReader(gnuTar(t, nil, "-C", from, "-cS", "a", "b")), false)
 	if err == nil || !strings.Contains(err.Error(), `entry "b": the files, with their holes, exceed`) || x.Bytes != hole {
@@ -183,7 +176,7 @@ func TestTenantsGainNoPrivileges(t *testing.T) {
 			"SCHILY.xattr.security.capability": capability, "SCHILY.xattr.trusted.a": "b", "SCHILY.xattr.com.apple.quarantine": "c", "SCHILY.xattr.user.d": "e",
 		}},
 	), false)
-	must(t, err)
+	must.Succeed(t, err)
 	got := scan(t, dir)
 	if len(got) != 3 || got[1].Mode != unix.S_IFDIR|0o2775 || got[2].Mode != unix.S_IFREG|0o755 || got[2].UID != 7 || len(got[2].Attrs) != 1 || got[2].Attrs["user.d"] != "e" {
 		t.Errorf("extracted %+v; want no device, and a program with mode 0755 and only user.d", got)
@@ -198,9 +191,9 @@ func TestTenantsGainNoPrivileges(t *testing.T) {
 func exportWhile(t *testing.T, base string, change func()) (extracted []tree.Entry, warnings []string) {
 	archive := &triggerBuffer{change: change}
 	var w volumetar.Warnings
-	must(t, Write(t.Context(), archive, openTree(t, base+"/from"), scratch(t), &w))
+	must.Succeed(t, Write(t.Context(), archive, openTree(t, base+"/from"), scratch(t), &w))
 	_, err := extract(t, base+"/to", archive, true)
-	must(t, err)
+	must.Succeed(t, err)
 	return scan(t, base+"/to"), w.Lines()
 }
 
@@ -220,9 +213,9 @@ func (b *triggerBuffer) Write(p []byte) (int, error) {
 func TestFilesThatVanishDuringAnExport(t *testing.T) {
 	base := treetest.Dir(t)
 	from := base + "/from"
-	must(t, os.MkdirAll(from+"/a", 0o700), os.WriteFile(from+"/a/1", []byte("trigger"), 0o600),
+	must.Succeed(t, os.MkdirAll(from+"/a", 0o700), os.WriteFile(from+"/a/1", []byte("trigger"), 0o600),
 		os.WriteFile(from+"/a/2", []byte("data"), 0o600), os.Link(from+"/a/2", from+"/b"), os.Link(from+"/a/2", from+"/c"))
-	got, warnings := exportWhile(t, base, func() { must(t, os.Rename(from+"/a", base+"/moved")) })
+	got, warnings := exportWhile(t, base, func() { must.Succeed(t, os.Rename(from+"/a", base+"/moved")) })
 	if len(got) != 5 || got[3].Size != 4 || got[4].SameAs != "b" || len(warnings) != 1 {
 		t.Errorf("got entries %+v, warnings %q; want a/1, b, its link c and one warning", got, warnings)
 	}
@@ -232,10 +225,10 @@ func TestFilesThatVanishDuringAnExport(t *testing.T) {
 func TestAReusedInodeIsNotExportedAsAHardLink(t *testing.T) {
 	base := treetest.Dir(t)
 	from := base + "/from"
-	must(t, os.MkdirAll(from+"/d", 0o700), os.WriteFile(from+"/a", []byte("old"), 0o600), os.Link(from+"/a", from+"/b"),
+	must.Succeed(t, os.MkdirAll(from+"/d", 0o700), os.WriteFile(from+"/a", []byte("old"), 0o600), os.Link(from+"/a", from+"/b"),
 		os.WriteFile(from+"/c", []byte("trigger"), 0o600), openTree(t, from).Settle())
 	got, _ := exportWhile(t, base, func() {
-		must(t, os.Remove(from+"/a"), os.Remove(from+"/b"), os.WriteFile(from+"/d/new", []byte("newer"), 0o600))
+		must.Succeed(t, os.Remove(from+"/a"), os.Remove(from+"/b"), os.WriteFile(from+"/d/new", []byte("newer"), 0o600))
 	})
 	if last := got[len(got)-1]; last.Path != "d/new" || last.Size != 5 {
 		t.Errorf("got %+v; want d/new with its own 5 bytes", got)
@@ -247,10 +240,10 @@ func TestAnExportWarnsAboutFilesThatMoveOutOfItsWay(t *testing.T) {
 	for _, moved := range []string{"/c", "/d/file"} {
 		base := treetest.Dir(t)
 		from := base + "/from"
-		must(t, os.MkdirAll(from+"/d", 0o700), os.WriteFile(from+"/b", []byte("trigger"), 0o600), os.WriteFile(from+moved, nil, 0o600))
+		must.Succeed(t, os.MkdirAll(from+"/d", 0o700), os.WriteFile(from+"/b", []byte("trigger"), 0o600), os.WriteFile(from+moved, nil, 0o600))
 		_, warnings := exportWhile(t, base, func() {
 			now := time.Now() // the kernel's clock for timestamps lags
-			must(t, os.Rename(from+moved, from+"/a"), os.Chtimes(filepath.Dir(from+moved), now, now))
+			must.Succeed(t, os.Rename(from+moved, from+"/a"), os.Chtimes(filepath.Dir(from+moved), now, now))
 		})
 		if len(warnings) != 1 {
 			t.Errorf("%s is missing, with warnings %q", moved, warnings)
@@ -274,7 +267,7 @@ func TestAnExportsMemoryDoesNotGrowWithTheNumberOfFiles(t *testing.T) {
 	treetest.BulkyFiles(t, dir, 3000)
 	before := treetest.LiveHeap()
 	var heap heapSampler
-	must(t, Write(t.Context(), &heap, openTree(t, dir), scratch(t), &volumetar.Warnings{}))
+	must.Succeed(t, Write(t.Context(), &heap, openTree(t, dir), scratch(t), &volumetar.Warnings{}))
 	held := heap.peak - before
 	t.Logf("the export holds %d KiB", held>>10)
 	if heap.peak == 0 || held > 3<<20 {

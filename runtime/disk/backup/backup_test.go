@@ -4,7 +4,6 @@ package backup
 
 import (
 	"bytes"
-	"errors"
 	"io/fs"
 	"math/rand/v2"
 	"net/http/httptest"
@@ -22,6 +21,7 @@ import (
 	"github.com/kopia/kopia/snapshot/snapshotmaintenance"
 	"golang.org/x/net/webdav"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
@@ -30,13 +30,6 @@ import (
 
 // Backups go to a Kopia repository. An order.Order is the agent's request to the backup process: Path is the volume's
 // directory, URL (WebDAV) or Bucket is the repository, and Keep is the number of backups to retain.
-
-func must(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
 
 // fixture is a volume and its repository, which is opened only once because key derivation is slow.
 type fixture struct {
@@ -50,7 +43,7 @@ func newFixture(t *testing.T, o order.Order) *fixture {
 	t.Helper()
 	o.Verb, o.Key, o.Private, o.Scratch, o.Disk, o.Volume = order.BackUp, "key", t.TempDir(), tree.Scratch{Dir: t.TempDir()}, "disk", "one"
 	r, err := openRepository(t.Context(), o)
-	must(t, err)
+	must.Succeed(t, err)
 	return &fixture{t, o, r, func(order.Report) error { return nil }}
 }
 
@@ -62,19 +55,19 @@ func serveDir(t *testing.T, dir string) string {
 
 func (s *fixture) backUp() (order.Report, error) {
 	all, err := snapshots(s.t.Context(), s.repo)
-	must(s.t, err)
+	must.Succeed(s.t, err)
 	return backUp(s.t.Context(), s.repo, s.Order, all, s.onReport)
 }
 
 // restored restores every backup, and returns a description of each.
 func (s *fixture) restored() (trees []string) {
 	all, err := snapshots(s.t.Context(), s.repo)
-	must(s.t, err)
+	must.Succeed(s.t, err)
 	for _, m := range all {
 		o := order.Order{Path: treetest.Dir(s.t), Backup: backupOf(m).ID}
 		for range 2 { // as after a crash
 			_, err := restore(s.t.Context(), s.repo, o, all)
-			must(s.t, err)
+			must.Succeed(s.t, err)
 		}
 		trees = append(trees, treetest.Describe(s.t, o.Path))
 	}
@@ -85,7 +78,7 @@ func (s *fixture) restored() (trees []string) {
 // it was during the pause.
 func TestBackupIsPointInTime(t *testing.T) {
 	buckets := s3mem.New()
-	must(t, buckets.CreateBucket("backups"))
+	must.Succeed(t, buckets.CreateBucket("backups"))
 	server := httptest.NewServer(gofakes3.New(buckets).Server())
 	defer server.Close()
 	s := newFixture(t, order.Order{Path: t.TempDir(), Keep: 3, Bucket: &messages.Bucket{
@@ -101,12 +94,12 @@ func TestBackupIsPointInTime(t *testing.T) {
 	}
 	for range 6 {
 		_, err := s.backUp()
-		must(t, err)
+		must.Succeed(t, err)
 	}
 	// Force the garbage collection that Kopia normally spreads over days.
 	ctx, w, err := s.repo.(repo.DirectRepository).NewDirectWriter(t.Context(), repo.WriteSessionOptions{})
-	must(t, err)
-	must(t, snapshotmaintenance.Run(ctx, w, maintenance.ModeFull, true, maintenance.SafetyNone), w.Flush(ctx), s.repo.Refresh(ctx))
+	must.Succeed(t, err)
+	must.Succeed(t, snapshotmaintenance.Run(ctx, w, maintenance.ModeFull, true, maintenance.SafetyNone), w.Flush(ctx), s.repo.Refresh(ctx))
 	if got, want := strings.Join(s.restored(), "\n"), strings.Join(statesAtPause[3:], "\n"); got != want {
 		t.Errorf("the restored files are\n%s\nwant\n%s", got, want)
 	}
@@ -125,7 +118,7 @@ func TestScheduleExpiresOnlyItsOwnBackups(t *testing.T) {
 		s.Volume, s.Scheduled, s.Keep = step.volume, step.scheduled, step.keep
 		_, err := s.backUp()
 		all, listErr := snapshots(t.Context(), s.repo)
-		if must(t, err, listErr); len(all) != step.want {
+		if must.Succeed(t, err, listErr); len(all) != step.want {
 			t.Errorf("step %d: got %d backups, want %d", i, len(all), step.want)
 		}
 	}
@@ -139,18 +132,18 @@ func TestBackupIsDeduplicatedEncryptedAndVerified(t *testing.T) {
 	noise := make([]byte, 1<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(noise)
 	for name, content := range map[string][]byte{"noise": noise, "again": noise, "salaries": bytes.Repeat([]byte("salaries "), 100_000)} {
-		must(t, os.WriteFile(filepath.Join(s.Path, name), content, 0o600))
+		must.Succeed(t, os.WriteFile(filepath.Join(s.Path, name), content, 0o600))
 	}
 	first, err := s.backUp()
-	if must(t, err); first.Sent < 1<<20 || first.Sent > 2<<20+100_000 { // the two identical files may be uploaded concurrently
+	if must.Succeed(t, err); first.Sent < 1<<20 || first.Sent > 2<<20+100_000 { // the two identical files may be uploaded concurrently
 		t.Errorf("%d bytes are stored; want 1 to about 2 MiB", first.Sent)
 	}
-	must(t, os.WriteFile(filepath.Join(s.Path, "once more"), noise, 0o600))
+	must.Succeed(t, os.WriteFile(filepath.Join(s.Path, "once more"), noise, 0o600))
 	second, err := s.backUp()
-	if must(t, err); second.Sent > 100_000 {
+	if must.Succeed(t, err); second.Sent > 100_000 {
 		t.Errorf("uploaded %d bytes for duplicate content", second.Sent)
 	}
-	must(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+	must.Succeed(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		content, _ := os.ReadFile(path)
 		if bytes.Contains(content, []byte("salaries")) || bytes.Contains(content, noise[:32]) {
 			t.Errorf("%s is not encrypted", path)
@@ -175,18 +168,18 @@ func TestBackupIsDeduplicatedEncryptedAndVerified(t *testing.T) {
 func TestBackupsKeepTheirOrderAfterAClockJump(t *testing.T) {
 	s := newFixture(t, order.Order{Path: t.TempDir(), Keep: 2, URL: serveDir(t, t.TempDir())})
 	_, err := s.backUp()
-	must(t, err)
+	must.Succeed(t, err)
 	all, err := snapshots(t.Context(), s.repo)
-	must(t, err)
+	must.Succeed(t, err)
 	ctx, w, err := s.repo.NewWriter(t.Context(), repo.WriteSessionOptions{})
-	must(t, err)
+	must.Succeed(t, err)
 	all[0].StartTime = all[0].StartTime.Add(400 * 24 * time.Hour)
-	must(t, snapshot.UpdateSnapshot(ctx, w, all[0]), w.Flush(ctx), w.Close(ctx))
+	must.Succeed(t, snapshot.UpdateSnapshot(ctx, w, all[0]), w.Flush(ctx), w.Close(ctx))
 	var want []string
 	for _, name := range []string{"second", "third"} {
-		must(t, os.WriteFile(filepath.Join(s.Path, name), nil, 0o600))
+		must.Succeed(t, os.WriteFile(filepath.Join(s.Path, name), nil, 0o600))
 		_, err := s.backUp()
-		must(t, err)
+		must.Succeed(t, err)
 		want = append(want, treetest.Describe(t, s.Path))
 	}
 	if got := s.restored(); strings.Join(got, "|") != strings.Join(want, "|") {

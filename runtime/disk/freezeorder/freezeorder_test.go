@@ -16,6 +16,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 const (
@@ -24,24 +26,17 @@ const (
 	timeout     = time.Minute
 )
 
-func must(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // mountImage mounts a new file system at dir/root.
 func mountImage(t *testing.T, dir, size string) string {
 	t.Helper()
 	image, root := filepath.Join(dir, "image"), filepath.Join(dir, "root")
-	must(t, os.MkdirAll(root, 0o700))
+	must.Succeed(t, os.MkdirAll(root, 0o700))
 	for _, command := range [][]string{{"mkfs.ext4", "-q", image, size}, {"mount", "-o", "loop", image, root}} {
 		if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v: %s", command[0], err, out)
 		}
 	}
-	t.Cleanup(func() { must(t, unix.Unmount(root, unix.MNT_DETACH), os.Remove(root)) })
+	t.Cleanup(func() { must.Succeed(t, unix.Unmount(root, unix.MNT_DETACH), os.Remove(root)) })
 	return root
 }
 
@@ -50,11 +45,11 @@ func mountImage(t *testing.T, dir, size string) string {
 func replayFreeze(t *testing.T, outer string) {
 	t.Helper()
 	mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(outer))
-	must(t, err)
+	must.Succeed(t, err)
 	var files []*os.File
 	for _, m := range mounts {
 		f, err := os.Open(m.Mountpoint)
-		must(t, err)
+		must.Succeed(t, err)
 		defer f.Close()
 		files = append(files, f)
 	}
@@ -77,7 +72,7 @@ func replayFreeze(t *testing.T, outer string) {
 	for _, f := range files {
 		_ = unix.IoctlSetInt(int(f.Fd()), ioctlThaw, 0) // fails for the second mount of a file system
 	}
-	must(t, err)
+	must.Succeed(t, err)
 }
 
 // For a VM snapshot, qemu-guest-agent freezes file systems in reverse mount order. That deadlocks if a bind mount of
@@ -88,11 +83,11 @@ func TestVolumesAreFrozenBeforeTheFileSystemOfTheirImages(t *testing.T) {
 	volumes := []string{mountImage(t, filepath.Join(dir, "a"), "16M"), mountImage(t, filepath.Join(dir, "b"), "16M")}
 	bind := func(i int) {
 		subPath := filepath.Join(outer, fmt.Sprint("subpath", i))
-		must(t, os.Mkdir(subPath, 0o700), unix.Mount(subPath, subPath, "", unix.MS_BIND, ""))
+		must.Succeed(t, os.Mkdir(subPath, 0o700), unix.Mount(subPath, subPath, "", unix.MS_BIND, ""))
 	}
 	table := func() []*mountinfo.Info {
 		mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(outer))
-		must(t, err)
+		must.Succeed(t, err)
 		return mounts
 	}
 	bind(0)
@@ -103,7 +98,7 @@ func TestVolumesAreFrozenBeforeTheFileSystemOfTheirImages(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	stopped := make(chan error, 1)
 	go func() { stopped <- Keep(ctx, dir, slog.Default()) }()
-	defer func() { cancel(); must(t, <-stopped) }()
+	defer func() { cancel(); must.Succeed(t, <-stopped) }()
 	for binds := 2; binds <= 4; binds++ {
 		bind(binds)
 		for deadline := time.Now().Add(timeout); len(misplaced(table(), dir)) > 0; time.Sleep(minInterval) {
@@ -112,7 +107,7 @@ func TestVolumesAreFrozenBeforeTheFileSystemOfTheirImages(t *testing.T) {
 			}
 		}
 		for _, volume := range volumes {
-			must(t, os.WriteFile(filepath.Join(volume, "dirty"), make([]byte, 1<<20), 0o600))
+			must.Succeed(t, os.WriteFile(filepath.Join(volume, "dirty"), make([]byte, 1<<20), 0o600))
 		}
 		replayFreeze(t, outer)
 		// The mounts are the outer one, the bind mounts, and each volume with one marker.

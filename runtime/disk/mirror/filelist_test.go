@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
 )
@@ -46,7 +47,7 @@ func TestMemoryDoesNotGrowWithTheNumberOfFiles(t *testing.T) {
 		sender, receiver := &heapSampler{ReadWriteCloser: near}, &heapSampler{ReadWriteCloser: far}
 		received := make(chan error)
 		go func() { received <- p.receiver.Receive(t.Context(), receiver) }()
-		must(t, p.sender.Send(t.Context(), sender), <-received)
+		must.Succeed(t, p.sender.Send(t.Context(), sender), <-received)
 		during, after := max(sender.peak, receiver.peak)-before, treetest.LiveHeap()-before
 		t.Logf("%s holds %d KiB, and %d KiB afterwards", round, during>>10, after>>10)
 		if during > 6<<20 || after > 2<<20 {
@@ -61,14 +62,14 @@ func TestMemoryDoesNotGrowWithTheNumberOfFiles(t *testing.T) {
 func TestOutdatedHashesAreDropped(t *testing.T) {
 	const blocks = 10
 	p := newPair(t)
-	must(t, os.WriteFile(p.from+"/static", bytes.Repeat([]byte("x"), blocks*blockSize), 0o600))
+	must.Succeed(t, os.WriteFile(p.from+"/static", bytes.Repeat([]byte("x"), blocks*blockSize), 0o600))
 	for round := range 8 {
-		must(t, os.WriteFile(p.from+"/changing", bytes.Repeat([]byte{byte(round + 1)}, blocks*blockSize), 0o600), p.copy(unbroken))
+		must.Succeed(t, os.WriteFile(p.from+"/changing", bytes.Repeat([]byte{byte(round + 1)}, blocks*blockSize), 0o600), p.copy(unbroken))
 		if stored := p.sender.Memory.files.hashes.log.Len() / hashBytes; stored > 3*2*blocks {
 			t.Fatalf("round %d: %d hashes are stored for %d blocks", round, stored, 2*blocks)
 		}
 	}
-	must(t, os.Chmod(p.from+"/static", 0o644), p.copy(unbroken))
+	must.Succeed(t, os.Chmod(p.from+"/static", 0o644), p.copy(unbroken))
 	if p.sender.Sent != 0 {
 		t.Errorf("%d bytes of unchanged content were sent", p.sender.Sent)
 	}
@@ -79,16 +80,16 @@ func TestOutdatedHashesAreDropped(t *testing.T) {
 func TestAnUnreadableListFailsTheCopy(t *testing.T) {
 	p := newPair(t)
 	treetest.BulkyFiles(t, p.from, 150)
-	must(t, p.copy(unbroken))
+	must.Succeed(t, p.copy(unbroken))
 	whole := treetest.Describe(t, p.from)
-	must(t, os.WriteFile(p.from+"/new", nil, 0o600))
+	must.Succeed(t, os.WriteFile(p.from+"/new", nil, 0o600))
 	// This closes the temporary files that hold the sender's list.
 	p.sender.Memory.files.space.Close()
 	if err := p.copy(unbroken); err == nil || !strings.Contains(err.Error(), "temporary file list") {
 		t.Errorf("got %v; want an error about the temporary file list", err)
 	}
 	p.expectReplica(whole)
-	must(t, p.copy(unbroken))
+	must.Succeed(t, p.copy(unbroken))
 	p.expectReplica(treetest.Describe(t, p.from))
 }
 
@@ -98,14 +99,14 @@ func TestCopyFromTheReceiversListIsExact(t *testing.T) {
 	for range 40 {
 		for _, name := range []string{"-", "x", "x.y", "x/-", "x0"} {
 			dir := filepath.Join(p.from, name)
-			must(t, os.MkdirAll(dir, 0o755))
+			must.Succeed(t, os.MkdirAll(dir, 0o755))
 			treetest.Stir(r, dir, 15)
 			if r.IntN(8) == 0 {
-				must(t, os.RemoveAll(dir))
+				must.Succeed(t, os.RemoveAll(dir))
 			}
 		}
 		p.sender.Memory.Close()
-		must(t, p.copy(unbroken))
+		must.Succeed(t, p.copy(unbroken))
 		p.expectReplica(treetest.Describe(t, p.from))
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"errors"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -17,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
 )
@@ -32,21 +32,14 @@ type pair struct {
 	receiver Receiver
 }
 
-func must(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
-
 func newPair(t *testing.T) *pair {
 	t.Helper()
 	dir := treetest.Dir(t)
 	open := func(name string) *tree.Tree {
-		must(t, os.Mkdir(name, 0o755))
+		must.Succeed(t, os.Mkdir(name, 0o755))
 		root, err := tree.Open(name)
-		must(t, err)
-		t.Cleanup(func() { must(t, root.Close()) })
+		must.Succeed(t, err)
+		t.Cleanup(func() { must.Succeed(t, root.Close()) })
 		return root
 	}
 	p := &pair{t: t, from: dir + "/from", to: dir + "/to"}
@@ -86,12 +79,12 @@ func (p *pair) expectReplica(want string) {
 func TestCanceledReceiverReportsOnlyLackOfSpace(t *testing.T) {
 	for cause, want := range map[error]error{tree.ErrNoRoom: tree.ErrNoRoom, context.Canceled: ErrBroken} {
 		p := newPair(t)
-		must(t, p.copy(unbroken))
+		must.Succeed(t, p.copy(unbroken))
 		before := treetest.Describe(t, p.to)
 		ctx, cancel := context.WithCancelCause(t.Context())
 		p.sender.Idle, p.sender.Pause = false, func(ctx context.Context, f func(context.Context) error) error {
 			defer cancel(cause)
-			must(t, os.WriteFile(filepath.Join(p.from, "new"), []byte("data"), 0o600))
+			must.Succeed(t, os.WriteFile(filepath.Join(p.from, "new"), []byte("data"), 0o600))
 			return f(ctx)
 		}
 		near, far := net.Pipe()
@@ -109,7 +102,7 @@ func TestCanceledReceiverReportsOnlyLackOfSpace(t *testing.T) {
 // The receiver must always have the source's state at the pause of the last successful copy.
 func TestCopyIsAlwaysConsistent(t *testing.T) {
 	p, r := newPair(t), rand.New(rand.NewPCG(1, 2))
-	must(t, p.copy(unbroken))
+	must.Succeed(t, p.copy(unbroken))
 	consistent, broke := treetest.Describe(t, p.from), 0
 	for round := range 120 {
 		stirred, atPause := make(chan struct{}), ""
@@ -133,7 +126,7 @@ func TestCopyIsAlwaysConsistent(t *testing.T) {
 			t.Fatal(err)
 		}
 		<-stirred
-		must(t, p.receiver.Recover())
+		must.Succeed(t, p.receiver.Recover())
 		p.expectReplica(consistent)
 	}
 	if broke == 0 {
@@ -145,14 +138,14 @@ func TestCopyIsAlwaysConsistent(t *testing.T) {
 // source's state.
 func TestInterruptedPassCanBeReplayed(t *testing.T) {
 	p, r := newPair(t), rand.New(rand.NewPCG(3, 4))
-	must(t, p.copy(unbroken))
+	must.Succeed(t, p.copy(unbroken))
 	for range 300 {
 		var log bytes.Buffer
 		treetest.Stir(r, p.from, 25)
-		must(t, p.sender.runPass(t.Context(), &log))
+		must.Succeed(t, p.sender.runPass(t.Context(), &log))
 		_, _ = applyPass(bufio.NewReader(bytes.NewReader(log.Bytes()[:r.IntN(log.Len()+1)])), p.receiver.Tree)
 		for range 2 {
-			must(t, os.Mkdir(p.receiver.path(committedDir), 0o700), os.WriteFile(p.receiver.path(committedDir+"/0000"), log.Bytes(), 0o600), p.receiver.Recover())
+			must.Succeed(t, os.Mkdir(p.receiver.path(committedDir), 0o700), os.WriteFile(p.receiver.path(committedDir+"/0000"), log.Bytes(), 0o600), p.receiver.Recover())
 			p.expectReplica(treetest.Describe(t, p.from))
 		}
 	}
@@ -162,24 +155,24 @@ func TestInterruptedPassCanBeReplayed(t *testing.T) {
 func TestOnlyChangedBlocksAreSent(t *testing.T) {
 	p := newPair(t)
 	f, err := os.Create(filepath.Join(p.from, "table"))
-	must(t, err)
+	must.Succeed(t, err)
 	defer f.Close()
 	_, err = f.Write(bytes.Repeat([]byte("row "), 1<<20))
-	must(t, err)
+	must.Succeed(t, err)
 	mapped, err := unix.Mmap(int(f.Fd()), 0, 4<<20, unix.PROT_WRITE, unix.MAP_SHARED)
-	must(t, err, p.copy(unbroken))
-	defer func() { must(t, unix.Munmap(mapped)) }()
+	must.Succeed(t, err, p.copy(unbroken))
+	defer func() { must.Succeed(t, unix.Munmap(mapped)) }()
 	for round := range 4 {
 		if round == 3 { // simulate an agent restart
 			p.sender.Memory.Close()
 		}
 		mapped[1<<20]++ // the same page, again and again
-		if must(t, p.copy(unbroken)); p.sender.Sent != blockSize {
+		if must.Succeed(t, p.copy(unbroken)); p.sender.Sent != blockSize {
 			t.Errorf("round %d: sent %d bytes for one changed byte, want one block", round, p.sender.Sent)
 		}
 		p.expectReplica(treetest.Describe(t, p.from))
 	}
-	if must(t, f.Truncate(1<<40), p.copy(unbroken)); p.sender.Sent != 0 {
+	if must.Succeed(t, f.Truncate(1<<40), p.copy(unbroken)); p.sender.Sent != 0 {
 		t.Errorf("%d bytes are sent for a hole", p.sender.Sent)
 	}
 }
@@ -188,9 +181,9 @@ func TestOnlyChangedBlocksAreSent(t *testing.T) {
 // neither idle nor able to pause, so the result would be inconsistent.
 func TestReceiverErrorReachesTheSender(t *testing.T) {
 	p := newPair(t)
-	must(t, p.copy(unbroken))
+	must.Succeed(t, p.copy(unbroken))
 	consistent := treetest.Describe(t, p.from)
-	must(t, os.WriteFile(filepath.Join(p.from, "file"), bytes.Repeat([]byte("x"), 8<<20), 0o600))
+	must.Succeed(t, os.WriteFile(filepath.Join(p.from, "file"), bytes.Repeat([]byte("x"), 8<<20), 0o600))
 	p.sender.Idle = false
 	for want, spare := range map[string]int64{"not enough space": 1 << 40, "refusing to replace a consistent copy": 0} {
 		p.receiver.Scratch.Spare = spare
@@ -209,7 +202,7 @@ func TestTheSendersMemoryDoesNotGrowWithTheLengthOfPaths(t *testing.T) {
 	before := treetest.LiveHeap()
 	for range 2 { // the second copy starts from the receiver's list
 		p.sender.Memory.Close()
-		must(t, p.copy(unbroken))
+		must.Succeed(t, p.copy(unbroken))
 		if held := treetest.LiveHeap() - before; held > 1000*files || p.sender.Memory.files.entries.Len() < files {
 			t.Errorf("the sender holds %d bytes for %d files", held, p.sender.Memory.files.entries.Len())
 		}

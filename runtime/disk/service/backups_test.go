@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
@@ -22,7 +23,7 @@ func TestOneNamespaceCannotOccupyAllRestoreSlots(t *testing.T) {
 	pvcs := []string{"a/1", "a/2", "a/3", "b/1", "c/1"}
 	for i, pvc := range pvcs {
 		_, err := store.Make(disk.Record{ID: strconv.Itoa(i), Claim: pvc, Size: 16 << 20, Thin: true})
-		must(t, err)
+		must.Succeed(t, err)
 	}
 	canceled, cancel := context.WithCancel(t.Context()) // a restore that has to wait fails
 	cancel()

@@ -17,6 +17,7 @@ import (
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // A location (repository_test.go) is a backup repository's Secret and a node that uses it. with sets a key of the
@@ -56,7 +57,7 @@ var accessKey = regexp.MustCompile(`Credential=([^/]*)/`)
 func newS3(t *testing.T, allow func(key, token string) bool) string {
 	isolateAWS(t)
 	buckets := s3mem.New()
-	must(t, buckets.CreateBucket("backups"))
+	must.Succeed(t, buckets.CreateBucket("backups"))
 	s3 := gofakes3.New(buckets).Server()
 	return "s3:" + serve(t, func(w http.ResponseWriter, r *http.Request) {
 		key := accessKey.FindStringSubmatch(r.Header.Get("Authorization"))
@@ -100,7 +101,7 @@ func roleCredentials(key string, lifetime time.Duration) string {
 func TestCredentialChain(t *testing.T) {
 	file := func(t *testing.T, text string) string {
 		name := filepath.Join(t.TempDir(), "file")
-		must(t, os.WriteFile(name, []byte(text), 0o600))
+		must.Succeed(t, os.WriteFile(name, []byte(text), 0o600))
 		return name
 	}
 	for source, provide := range map[string]func(*testing.T){
@@ -140,7 +141,7 @@ func TestCredentialChain(t *testing.T) {
 			if _, err := l.ListBackups(t.Context(), l.repositoryAt("default/data")); source == "none" {
 				expectError(t, "list", err, "this node has no AWS credentials")
 			} else {
-				must(t, err)
+				must.Succeed(t, err)
 			}
 		})
 	}
@@ -161,5 +162,5 @@ func TestCredentialsAreRenewedDuringBackup(t *testing.T) {
 	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", serve(t, func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprint(w, roleCredentials(fmt.Sprint("key-", issued.Add(1)), time.Minute))
 	}))
-	must(t, l.backUp("default/data", ""))
+	must.Succeed(t, l.backUp("default/data", ""))
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
 )
@@ -33,7 +34,7 @@ func FuzzRepositoryRequests(f *testing.F) {
 		// Confined fails the test if anything beside dir changes. ../outside/secret contains treetest.Secret.
 		dir, s := treetest.Confined(t), New(Config{})
 		ticket, err := s.CreateTicket(t.Context(), &messages.CreateTicket{Holder: holder, To: &messages.CreateTicket_Folder{Folder: dir}})
-		must(t, err, os.WriteFile(filepath.Join(dir, "blob"), []byte(stored), 0o600))
+		must.Succeed(t, err, os.WriteFile(filepath.Join(dir, "blob"), []byte(stored), 0o600))
 		before := treetest.Describe(t, dir)
 
 		prefix := ticketPath + ticket.Secret
@@ -61,7 +62,7 @@ func FuzzRepositoryRequests(f *testing.F) {
 // contentSize returns the total size of the regular files in dir.
 func contentSize(t *testing.T, dir string) (size int) {
 	t.Helper()
-	must(t, filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+	must.Succeed(t, filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || !e.Type().IsRegular() {
 			return err
 		}

@@ -3,7 +3,6 @@ package service
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/internal/envtest"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/disk/backup"
 )
@@ -30,13 +30,6 @@ func TestMain(m *testing.M) {
 		os.Exit(0)
 	}
 	os.Exit(envtest.Run(m))
-}
-
-func must(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
 }
 
 func expectError(t *testing.T, what string, err error, want string) {
@@ -86,7 +79,7 @@ func (l location) initialized() location {
 
 func (l location) repositoryAt(path string) *messages.Repository {
 	r, _, err := persistent.RepositoryOf(l.secret, path)
-	must(l.t, err)
+	must.Succeed(l.t, err)
 	return r
 }
 
@@ -111,7 +104,7 @@ func TestUnmountedRepositoryIsNotRecreated(t *testing.T) {
 		t.Fatalf("verify an empty directory: %v, %v", verified, err)
 	}
 	l = l.initialized()
-	must(t, l.backUp("default/old", ""), os.Rename(mountPoint, mountPoint+".unmounted"), os.Mkdir(mountPoint, 0o700))
+	must.Succeed(t, l.backUp("default/old", ""), os.Rename(mountPoint, mountPoint+".unmounted"), os.Mkdir(mountPoint, 0o700))
 	for _, path := range []string{"default/old", "default/new"} {
 		r := l.repositoryAt(path)
 		expectError(t, "back up "+path, l.backUp(path, ""), "mount its disk")
@@ -130,7 +123,7 @@ func TestUnmountedRepositoryIsNotRecreated(t *testing.T) {
 func TestVerifyRejectsUnusableDirectory(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "file")
-	must(t, os.WriteFile(file, nil, 0o600))
+	must.Succeed(t, os.WriteFile(file, nil, 0o600))
 	_, err := newLocation(t, "node:"+file).verify(false)
 	expectError(t, "a file", err, "not writable")
 	_, err = newLocation(t, "node:"+t.TempDir()).verify(true)
@@ -139,7 +132,7 @@ func TestVerifyRejectsUnusableDirectory(t *testing.T) {
 
 // checkKeyIsVerified checks that a wrong key is detected if only a PVC's repository exists, as from earlier releases.
 func checkKeyIsVerified(l location) {
-	must(l.t, l.backUp("default/data", ""))
+	must.Succeed(l.t, l.backUp("default/data", ""))
 	_, err := l.with(persistent.Key, "wrong").verify(false)
 	expectError(l.t, "a wrong key", err, "another key")
 	if verified, err := l.verify(false); err != nil || verified.Created {
@@ -171,7 +164,7 @@ func TestStateBackupsRotatePerCluster(t *testing.T) {
 	l := newLocation(t, "node:"+t.TempDir())
 	for i, cluster := range []string{"lost", "fresh", "fresh"} {
 		l.state.snapshot = bytes.Repeat(fmt.Append(nil, i), 600<<10)
-		must(t, l.backUp(persistent.StatePath, cluster))
+		must.Succeed(t, l.backUp(persistent.StatePath, cluster))
 	}
 	verified, err := l.verify(true)
 	all := verified.GetStateBackups()
@@ -179,7 +172,7 @@ func TestStateBackupsRotatePerCluster(t *testing.T) {
 		t.Fatalf("state backups: %v, %v; want one of each cluster", all, err)
 	}
 	got := &receivedState{}
-	must(t, l.FetchState(&messages.FetchState{From: l.repositoryAt(persistent.StatePath), Backup: all[1].Id}, got))
+	must.Succeed(t, l.FetchState(&messages.FetchState{From: l.repositoryAt(persistent.StatePath), Backup: all[1].Id}, got))
 	if !bytes.Equal(got.snapshot, l.state.snapshot) || string(got.keys) != "the keys" {
 		t.Errorf("fetched %d bytes and the keys %q", len(got.snapshot), got.keys)
 	}

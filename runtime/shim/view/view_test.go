@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/container/suite"
 	"github.com/troupe-sh/troupe/runtime/shim/view"
 )
@@ -20,23 +21,16 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(suite.Isolate(m)) }
 
-func must(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // setUp returns a directory with shared mount propagation, and a blank namespace with its link.
 func setUp(t *testing.T) (dir, link string, blank *os.File) {
 	t.Helper()
 	dir = t.TempDir()
-	must(t, unix.Mount("machine", dir, "tmpfs", 0, ""))
-	t.Cleanup(func() { must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
-	must(t, unix.Mount("", dir, "", unix.MS_SHARED, ""))
+	must.Succeed(t, unix.Mount("machine", dir, "tmpfs", 0, ""))
+	t.Cleanup(func() { must.Succeed(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+	must.Succeed(t, unix.Mount("", dir, "", unix.MS_SHARED, ""))
 	link = filepath.Join(dir, "blank")
 	blank, err := view.Blank(link)
-	must(t, err)
+	must.Succeed(t, err)
 	t.Cleanup(func() { blank.Close() })
 	return dir, link, blank
 }
@@ -49,20 +43,20 @@ func mounts() string {
 func TestAViewIsIsolatedFromTheHost(t *testing.T) {
 	dir, link, _ := setUp(t)
 	for _, name := range []string{"own", "own/below", "own-not", "another"} {
-		must(t, os.Mkdir(dir+"/"+name, 0o755))
-		must(t, unix.Mount("of-"+name+".", dir+"/"+name, "tmpfs", 0, ""))
+		must.Succeed(t, os.Mkdir(dir+"/"+name, 0o755))
+		must.Succeed(t, unix.Mount("of-"+name+".", dir+"/"+name, "tmpfs", 0, ""))
 	}
-	must(t, os.WriteFile(dir+"/another/file", []byte("text"), 0o600), os.WriteFile(dir+"/another/secret", nil, 0o600))
+	must.Succeed(t, os.WriteFile(dir+"/another/file", []byte("text"), 0o600), os.WriteFile(dir+"/another/secret", nil, 0o600))
 	var seen string
 	var text []byte
 	var readErr, secretErr, mountErr error
-	must(t, view.In(t.Context(), link, []string{dir + "/own/below", dir + "/own", dir + "/another/file"}, func() {
+	must.Succeed(t, view.In(t.Context(), link, []string{dir + "/own/below", dir + "/own", dir + "/another/file"}, func() {
 		seen = mounts()
 		text, readErr = os.ReadFile(dir + "/another/file")
 		_, secretErr = os.Stat(dir + "/another/secret")
 		mountErr = errors.Join(unix.Unmount(dir+"/own/below", 0), unix.Mount("in-the-view", dir+"/own", "tmpfs", 0, ""))
 	}))
-	must(t, readErr, mountErr)
+	must.Succeed(t, readErr, mountErr)
 	if string(text) != "text" || secretErr == nil || strings.Count(seen, "of-own/below.") != 1 || strings.Contains(seen, "of-own-not.") {
 		t.Errorf("read %q, stat of the unlisted file: %v; want only the listed paths, got the mounts:\n%s", text, secretErr, seen)
 	}
@@ -73,7 +67,7 @@ func TestAViewIsIsolatedFromTheHost(t *testing.T) {
 
 func TestInRejectsInvalidPathsAndNamespaces(t *testing.T) {
 	dir, link, blank := setUp(t)
-	must(t, os.Mkdir(dir+"/real", 0o755), os.Symlink("real", dir+"/link"), unix.Mkfifo(dir+"/fifo", 0o600))
+	must.Succeed(t, os.Mkdir(dir+"/real", 0o755), os.Symlink("real", dir+"/link"), unix.Mkfifo(dir+"/fifo", 0o600))
 	refused := func(link, path string) {
 		t.Helper()
 		if err := view.In(t.Context(), link, []string{path}, func() { t.Errorf("a view of %s was created from %s", path, link) }); err == nil {
@@ -85,14 +79,14 @@ func TestInRejectsInvalidPathsAndNamespaces(t *testing.T) {
 	}
 	refused(dir+"/fifo", dir)
 	refused("/proc/self/ns/net", dir)
-	must(t, blank.Close())
+	must.Succeed(t, blank.Close())
 	refused(link, dir)
 }
 
 // Only an ELF binary in a system directory can run in a view. ldd is a script, which might call programs elsewhere.
 func TestRunsAcceptsOnlySystemBinaries(t *testing.T) {
 	self, err := os.Executable()
-	must(t, err)
+	must.Succeed(t, err)
 	for program, want := range map[string]bool{"/bin/sh": true, "/usr/bin/ldd": false, self: false, "/usr/bin/no-such": false} {
 		if view.Runs(program) != want {
 			t.Errorf("Runs(%s): want %t", program, want)

@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/util/cert"
 	"k8s.io/client-go/util/keyutil"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -99,10 +100,10 @@ func TestStandardClientsAuthenticate(t *testing.T) {
 
 	t.Run("a user whose certificate was approved", func(t *testing.T) {
 		dir := t.TempDir()
-		key := must[*ecdsa.PrivateKey](t)(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
-		request := must[[]byte](t)(cert.MakeCSR(key, &pkix.Name{CommonName: "jane", Organization: []string{"readers"}}, nil, nil))
+		key := must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
+		request := must.Get(cert.MakeCSR(key, &pkix.Name{CommonName: "jane", Organization: []string{"readers"}}, nil, nil))(t)
 		for name, text := range map[string][]byte{
-			"key": must[[]byte](t)(keyutil.MarshalPrivateKeyToPEM(key)),
+			"key": must.Get(keyutil.MarshalPrivateKeyToPEM(key))(t),
 			"request": fmt.Appendf(nil, `{"apiVersion": "certificates.k8s.io/v1", "kind": "CertificateSigningRequest", "metadata": {"name": "jane"},
 				"spec": {"signerName": "kubernetes.io/kube-apiserver-client", "usages": ["client auth"], "request": %q}}`, base64.StdEncoding.EncodeToString(request)),
 		} {
@@ -113,7 +114,7 @@ func TestStandardClientsAuthenticate(t *testing.T) {
 		kubectl("apply", "-f", filepath.Join(dir, "request"))
 		kubectl("certificate", "approve", "jane")
 		kubectl("wait", "csr/jane", "--for=jsonpath={.status.certificate}", "--timeout=60s")
-		signed := must[[]byte](t)(base64.StdEncoding.DecodeString(kubectl("get", "csr", "jane", "-o", "jsonpath={.status.certificate}")))
+		signed := must.Get(base64.StdEncoding.DecodeString(kubectl("get", "csr", "jane", "-o", "jsonpath={.status.certificate}")))(t)
 		if err := os.WriteFile(filepath.Join(dir, "certificate"), signed, 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -134,15 +135,4 @@ func TestStandardClientsAuthenticate(t *testing.T) {
 			t.Errorf("the pod's token no longer lists pods: %.300s", out)
 		}
 	})
-}
-
-// must returns v, or fails the test.
-func must[T any](t *testing.T) func(v T, err error) T {
-	return func(v T, err error) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
-	}
 }

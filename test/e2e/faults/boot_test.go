@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
@@ -66,13 +67,13 @@ func TestPodsStartAfterABootWithoutQuorum(t *testing.T) {
 	before := map[*node]string{}
 	for _, n := range minority {
 		before[n] = awaitToken(n, "")
-		check(t, exec.Command("sync", "--file-system", n.Data).Run())
+		must.Succeed(t, exec.Command("sync", "--file-system", n.Data).Run())
 	}
 	for _, n := range s.nodes {
 		n.disk.CutPower(n.Host)
 	}
 	for _, n := range minority {
-		check(t, os.Remove(filepath.Join(out, n.Name)))
+		must.Succeed(t, os.Remove(filepath.Join(out, n.Name)))
 		n.TryUp("--wait=20s") // the node cannot become Ready
 	}
 	for _, n := range minority {
@@ -93,7 +94,7 @@ func TestPodsStartAfterABootWithoutQuorum(t *testing.T) {
 // awaitClockComparison sends the query of "troupe doctor" until n has read the clock of one node and found no skew.
 func awaitClockComparison(t *testing.T, n *node) {
 	conn, err := grpc.NewClient("unix:"+n.Socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	check(t, err)
+	must.Succeed(t, err)
 	defer conn.Close()
 	lab.Eventually(t, e2e.Timeout, n.Name+" compares its clock", func() error {
 		r, err := messages.NewWhyClient(conn).AskActor(e2e.RequestContext(t), &messages.AskActor{Path: why.Clock})

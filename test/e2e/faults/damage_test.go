@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // damageKind is what happens to a file or directory.
@@ -46,7 +48,7 @@ const (
 func stateEntries(t *testing.T, dir string) (names []string) {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
-	check(t, err)
+	must.Succeed(t, err)
 	for _, e := range entries {
 		if name := e.Name(); name != "containerd" && name != "pods" && !strings.Contains(name, ".damaged") {
 			names = append(names, name)
@@ -63,9 +65,9 @@ var variable = regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f-]{27}|canary-[a-z0-9]{5}|
 func patterns(t *testing.T, dir string) map[string][]string {
 	t.Helper()
 	var root unix.Stat_t
-	check(t, unix.Stat(dir, &root))
+	must.Succeed(t, unix.Stat(dir, &root))
 	found := map[string][]string{}
-	check(t, fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
+	must.Succeed(t, fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
 		var info unix.Stat_t
 		if err != nil || name == "." || unix.Lstat(filepath.Join(dir, name), &info) != nil {
 			return nil // the agent has just removed it
@@ -111,21 +113,21 @@ func (s *system) inflict(n *node, name string, kind damageKind, random *rand.Ran
 	switch at := random.IntN(max(used, 1)); {
 	case name == wholeDirectory:
 		for _, name := range stateEntries(t, n.Data) {
-			check(t, os.RemoveAll(filepath.Join(n.Data, name)))
+			must.Succeed(t, os.RemoveAll(filepath.Join(n.Data, name)))
 		}
 		copyTree(t, n.stale+"/.", n.Data)
 	case kind == deleted:
-		check(t, os.RemoveAll(path))
+		must.Succeed(t, os.RemoveAll(path))
 	case kind == stale:
-		check(t, os.RemoveAll(path))
+		must.Succeed(t, os.RemoveAll(path))
 		copyTree(t, filepath.Join(n.stale, name), path)
 	case kind == emptied:
-		check(t, os.Truncate(path, 0))
+		must.Succeed(t, os.Truncate(path, 0))
 	case kind == truncated:
-		check(t, os.Truncate(path, int64(at)))
+		must.Succeed(t, os.Truncate(path, int64(at)))
 	case kind == flipped:
 		data[at] ^= 1 << random.IntN(8)
-		check(t, os.WriteFile(path, data, 0))
+		must.Succeed(t, os.WriteFile(path, data, 0))
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -365,7 +366,7 @@ func (c *identities) movesWithoutAMajorityOnlyIfForced() {
 	down.Kill()
 	moved.Kill()
 	c.Net.Move(moved)
-	check(c.t, os.Remove(filepath.Join(moved.Data, "trouped.log")))
+	must.Succeed(c.t, os.Remove(filepath.Join(moved.Data, "trouped.log")))
 	moved.TryUp("--wait=1s") // the agent keeps waiting
 	c.waitLog(moved, "these do not respond: "+down.Name)
 	moved.Down()

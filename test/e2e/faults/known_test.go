@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // expectAfterDamage kills n's agent, damages a path in its data directory, and starts the agent again. It must
@@ -31,7 +33,7 @@ func TestASingleNodeKeepsItsCAAndRefusesAShortenedLog(t *testing.T) {
 	n := s.nodes[0]
 	readCA := func() []byte {
 		ca, err := os.ReadFile(filepath.Join(n.Data, "api", "ca.crt"))
-		check(t, err)
+		must.Succeed(t, err)
 		return ca
 	}
 	ca := readCA()

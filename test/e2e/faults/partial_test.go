@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/cluster/liveness"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -168,7 +169,7 @@ func TestPartialFailures(t *testing.T) {
 		before, broken := s.containers(), []*node{follower, worker}
 		kubeconfig := filepath.Join(leader.Data, "test.kubeconfig")
 		server := regexp.MustCompile(`server: https://[0-9.]+`)
-		check(t, os.WriteFile(kubeconfig, []byte(server.ReplaceAllString(credential, "server: https://"+follower.Addr.String())), 0o600))
+		must.Succeed(t, os.WriteFile(kubeconfig, []byte(server.ReplaceAllString(credential, "server: https://"+follower.Addr.String())), 0o600))
 		for _, n := range broken {
 			n.disk.Sync()
 			n.disk.Fail()

@@ -19,6 +19,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -117,8 +118,8 @@ func (s *system) servers() []*node {
 // copyData renews a node's stale copy. The agent is frozen meanwhile, as for a file system snapshot.
 func (s *system) copyData(n *node) {
 	s.t.Helper()
-	check(s.t, os.RemoveAll(n.stale))
-	check(s.t, os.Mkdir(n.stale, 0o700))
+	must.Succeed(s.t, os.RemoveAll(n.stale))
+	must.Succeed(s.t, os.Mkdir(n.stale, 0o700))
 	n.Freeze()
 	defer n.Thaw()
 	for _, name := range stateEntries(s.t, n.Data) {
@@ -130,13 +131,6 @@ func copyTree(t *testing.T, from, to string) {
 	t.Helper()
 	if out, err := exec.Command("cp", "-a", "--sparse=always", from, to).CombinedOutput(); err != nil {
 		t.Fatalf("copy %s: %v: %s", from, err, out)
-	}
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }
 

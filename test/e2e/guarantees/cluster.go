@@ -10,6 +10,7 @@ import (
 
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -100,7 +101,7 @@ func (c *cluster) startNodes(with []featureName) {
 			flags = []string{"--join", c.troupe("token", "create", "--role", string(role))}
 		}
 		c.nodes = append(c.nodes, n)
-		must(c.t, c.up(n, flags...).wait())
+		must.Succeed(c.t, c.up(n, flags...).wait())
 	}
 	c.awaitMembers()
 	c.readPodCIDRs()
@@ -136,7 +137,7 @@ func (c *cluster) discard(hosts ...*node) {
 			n.Reboot()
 			n.Exec("ip", "address", "flush", "dev", "eth0")
 			n.discarded, n.Options.Programs = true, c.Programs
-			must(c.t, os.RemoveAll(n.Prefix()))
+			must.Succeed(c.t, os.RemoveAll(n.Prefix()))
 		}
 	}
 }

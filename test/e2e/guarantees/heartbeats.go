@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // heartbeatScript appends an ID of the running container to a file that all hosts share. The order
@@ -14,11 +16,11 @@ const heartbeatScript = `read id </proc/sys/kernel/random/uuid; while :; do echo
 // runs returns, for each at-most-once workload, the IDs of the containers that wrote in turn.
 func (c *cluster) runs() map[string][]string {
 	files, err := os.ReadDir(c.heartbeats)
-	must(c.t, err)
+	must.Succeed(c.t, err)
 	runs := map[string][]string{}
 	for _, f := range files {
 		content, err := os.ReadFile(filepath.Join(c.heartbeats, f.Name()))
-		must(c.t, err)
+		must.Succeed(c.t, err)
 		runs[f.Name()] = parseRuns(string(content))
 	}
 	return runs

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 var diagnostics = []string{
@@ -24,8 +26,8 @@ func (c *cluster) logf(format string, args ...any) {
 
 // saveLogs writes the steps so far, and each host's logs and view of the cluster, to dir.
 func (c *cluster) saveLogs(dir string) {
-	must(c.t, os.RemoveAll(dir))
-	must(c.t, os.MkdirAll(dir, 0o755))
+	must.Succeed(c.t, os.RemoveAll(dir))
+	must.Succeed(c.t, os.MkdirAll(dir, 0o755))
 	save := func(name string, content []byte) {
 		if err := os.WriteFile(filepath.Join(dir, name), content, 0o644); err != nil {
 			c.t.Error(err)

@@ -10,6 +10,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -54,12 +55,12 @@ func verifyIPv6(c *cluster) {
 // configureCNI sets up the reference plugins. addPodRoutes does the rest of a network add-on's job.
 func configureCNI(c *cluster, n *node) []string {
 	dir := filepath.Join(n.Dir, "cni")
-	must(c.t, os.MkdirAll(dir, 0o755))
+	must.Succeed(c.t, os.MkdirAll(dir, 0o755))
 	routes := `{"dst": "0.0.0.0/0"}`
 	if c.has(dualStack) {
 		routes += `, {"dst": "::/0"}`
 	}
-	must(c.t, os.WriteFile(filepath.Join(dir, "10-pods.conflist"), fmt.Appendf(nil, `{"cniVersion": "1.0.0", "name": "pods", "plugins": [
+	must.Succeed(c.t, os.WriteFile(filepath.Join(dir, "10-pods.conflist"), fmt.Appendf(nil, `{"cniVersion": "1.0.0", "name": "pods", "plugins": [
 		{"type": "ptp", "capabilities": {"ipRanges": true}, "ipam": {"type": "host-local", "dataDir": %q, "routes": [%s]}}]}`, dir, routes), 0o644))
 	return []string{"--cni-conf-dir", dir, "--cni-bin-dir", "/usr/lib/cni", "--cni-netns-dir", filepath.Join(dir, "netns")}
 }
@@ -127,7 +128,7 @@ func (c *cluster) awaitHolder(ip string, candidates ...*node) {
 	c.t.Helper()
 	c.eventually(fmt.Sprintf("guarantee 5: one of %s holds %s", candidates, ip), func() error {
 		holders, err := c.client.WhoAnswers(netip.MustParseAddr(ip))
-		must(c.t, err)
+		must.Succeed(c.t, err)
 		if len(holders) != 1 || !slices.ContainsFunc(candidates, func(n *node) bool { return n.Addr == holders[0] }) {
 			return fmt.Errorf("its holders are %v", holders)
 		}

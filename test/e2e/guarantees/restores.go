@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 )
 
@@ -28,7 +29,7 @@ func (c *cluster) addRepository() {
 		return
 	}
 	words := strings.Fields(c.troupe(args...))
-	must(c.t, os.WriteFile(c.backups.keyFile(), []byte(words[len(words)-1]+"\n"), 0o600))
+	must.Succeed(c.t, os.WriteFile(c.backups.keyFile(), []byte(words[len(words)-1]+"\n"), 0o600))
 }
 
 // backUp checks the first half of guarantee 4: the repository gets the current volume and state.

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -31,9 +32,9 @@ type suite struct {
 // Run runs the shapes in parallel, and the cases of each shape in turn.
 func Run(t *testing.T, o Options) {
 	focus, err := regexp.Compile(o.Focus)
-	must(t, err)
+	must.Succeed(t, err)
 	o.Programs, err = filepath.Abs(o.Programs)
-	must(t, err)
+	must.Succeed(t, err)
 	var plans [][]testCase
 	for _, shape := range shapes {
 		if cases := slices.DeleteFunc(shape.plan(o.Seed), func(c testCase) bool { return !focus.MatchString(c.String()) }); len(cases) > 0 {
@@ -111,11 +112,4 @@ func (c *cluster) runCase(tc testCase) {
 	tc.event.run(&scenario{c, newRandom(c.Seed, tc.String()), tc.interrupted})
 	phase = "check"
 	c.check(tc.event, before)
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

@@ -3,6 +3,8 @@ package guarantees
 import (
 	"math/rand/v2"
 	"time"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // scenario is a cluster during one case.
@@ -50,7 +52,7 @@ func (s *scenario) operate(usual time.Duration, start func() *command) {
 		s.eventually("guarantee 5: the repeated command succeeds", func() error { return s.report(start()) })
 		return
 	}
-	must(s.t, s.report(start()))
+	must.Succeed(s.t, s.report(start()))
 }
 
 // report waits for a command, and logs its output.
@@ -81,6 +83,6 @@ func (s *scenario) boot(nodes ...*node) {
 		commands[i] = s.upAll(nodes[i : i+1])[0]
 	}
 	for _, cmd := range commands {
-		must(s.t, cmd.wait())
+		must.Succeed(s.t, cmd.wait())
 	}
 }

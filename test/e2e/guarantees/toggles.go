@@ -3,6 +3,7 @@ package guarantees
 import (
 	"time"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 )
 
@@ -19,7 +20,7 @@ func toggleWireGuard(s *scenario) {
 func turnOnIPv6(s *scenario) {
 	at := pick(s, s.voters())
 	cmd := s.up(at, e2e.DualStackFlags()...)
-	must(s.t, s.report(cmd))
+	must.Succeed(s.t, s.report(cmd))
 	if s.interrupted { // the agents now restart in turn
 		s.awaitInterruptionPoint(5 * time.Second)
 		s.killAgent(pick(s, s.nodes))

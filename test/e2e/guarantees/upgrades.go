@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
@@ -21,7 +22,7 @@ func goodUpgrade(s *scenario) {
 		s.maybeKillWatchdog(victim)
 		s.awaitTrialEnd(victim)
 	}
-	must(s.t, s.report(s.upgrade(s.release)))
+	must.Succeed(s.t, s.report(s.upgrade(s.release)))
 	s.checkRelease()
 }
 
@@ -87,7 +88,7 @@ func (s *scenario) installation(n *node) (i *messages.Installation) {
 
 func (s *scenario) checkRelease() {
 	sums, err := os.ReadFile(filepath.Join(s.release, "SHA256SUMS"))
-	must(s.t, err)
+	must.Succeed(s.t, err)
 	for _, n := range s.nodes {
 		if i := s.installation(n); i.GetRunningArchive() != string(sums[:64]) {
 			s.t.Errorf("%s does not run %s: %v", n, sums, i)

@@ -24,6 +24,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -31,27 +32,21 @@ import (
 // versionArchive returns an archive of busybox with one more layer, and with VERSION in its environment.
 func versionArchive(t *testing.T, tag, version, arch string) string {
 	t.Helper()
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	layer, err := random.Layer(1<<20, types.DockerLayer)
-	must(err)
+	must.Succeed(t, err)
 	var image v1.Image
 	image, err = mutate.AppendLayers(lab.ImageOf(t, "busybox"), layer)
-	must(err)
+	must.Succeed(t, err)
 	config, err := image.ConfigFile()
-	must(err)
+	must.Succeed(t, err)
 	config = config.DeepCopy()
 	config.Architecture, config.Config.Env = arch, append(config.Config.Env, "VERSION="+version)
 	image, err = mutate.ConfigFile(image, config)
-	must(err)
+	must.Succeed(t, err)
 	ref, err := name.NewTag(tag)
-	must(err)
+	must.Succeed(t, err)
 	file := filepath.Join(t.TempDir(), "image.tar")
-	must(tarball.WriteToFile(file, ref, image))
+	must.Succeed(t, tarball.WriteToFile(file, ref, image))
 	return file
 }
 
@@ -59,26 +54,20 @@ func versionArchive(t *testing.T, tag, version, arch string) string {
 // also returns the digest of that index.
 func indexArchive(t *testing.T, name, archive string) (file, digest string) {
 	t.Helper()
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	image, err := tarball.ImageFromPath(archive, nil)
-	must(err)
+	must.Succeed(t, err)
 	platform := v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: runtime.GOARCH}}
 	index := mutate.AppendManifests(empty.Index, mutate.IndexAddendum{Add: image, Descriptor: platform})
 	dir, err := layout.Write(t.TempDir(), empty.Index)
-	must(err)
-	must(dir.AppendIndex(index, layout.WithAnnotations(map[string]string{"io.containerd.image.name": name})))
+	must.Succeed(t, err)
+	must.Succeed(t, dir.AppendIndex(index, layout.WithAnnotations(map[string]string{"io.containerd.image.name": name})))
 	var content bytes.Buffer
 	w := tar.NewWriter(&content)
-	must(errors.Join(w.AddFS(os.DirFS(string(dir))), w.Close()))
+	must.Succeed(t, errors.Join(w.AddFS(os.DirFS(string(dir))), w.Close()))
 	file = filepath.Join(t.TempDir(), "index.tar")
-	must(os.WriteFile(file, content.Bytes(), 0o644))
+	must.Succeed(t, os.WriteFile(file, content.Bytes(), 0o644))
 	hash, err := index.Digest()
-	must(err)
+	must.Succeed(t, err)
 	return file, hash.String()
 }
 

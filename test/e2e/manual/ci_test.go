@@ -11,6 +11,7 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/container/suite"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
@@ -20,16 +21,10 @@ import (
 // docs/apps/ci.md.
 func TestDeployFromCI(t *testing.T) {
 	t.Parallel()
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	root, err := lab.Root()
-	must(err)
+	must.Succeed(t, err)
 	page, err := os.ReadFile(filepath.Join(root, "docs", "apps", "ci.md"))
-	must(err)
+	must.Succeed(t, err)
 	network, dir := lab.NewSwitch(t), t.TempDir()
 	node := e2e.NewHost(t, lab.Options{Containerd: lab.StartContainerd(t), Switch: network})
 	node.Options.Flags = []string{"--advertise", node.Addr.String()}
@@ -54,21 +49,21 @@ func TestDeployFromCI(t *testing.T) {
 
 	_, manifest, _ := strings.Cut(string(page), "```yaml\n")
 	manifest, _, _ = strings.Cut(manifest, "```")
-	must(os.WriteFile(filepath.Join(dir, "web.yaml"), []byte(manifest), 0o644))
+	must.Succeed(t, os.WriteFile(filepath.Join(dir, "web.yaml"), []byte(manifest), 0o644))
 	release := func(commit, program, commands string) (string, error) {
 		archive, err := suite.Busybox("web", v1.Config{Cmd: []string{"/bin/sh", "-c", program}, StopSignal: "SIGKILL"})
-		must(err)
-		must(os.WriteFile(filepath.Join(dir, "web.tar"), archive, 0o644))
+		must.Succeed(t, err)
+		must.Succeed(t, os.WriteFile(filepath.Join(dir, "web.tar"), archive, 0o644))
 		out, err := run(runner, commands, "COMMIT="+commit)
 		t.Logf("commit %s:\n%s", commit, out)
 		return out, err
 	}
 	_, err = release("good", "echo ok >/index.html; exec httpd -f -p 8080 -h /", pipeline)
-	must(err)
+	must.Succeed(t, err)
 	// A canceled pipeline leaves a broken revision. The next failure must roll back past it, to the good one.
 	untilCanceled, _, _ := strings.Cut(pipeline, "if ! troupe rollout status")
 	_, err = release("canceled", "exit 2", untilCanceled)
-	must(err)
+	must.Succeed(t, err)
 	out, err := release("broken", "exit 3", strings.Replace(pipeline, "--timeout 5m", "--timeout 3s", 1))
 	// The releases differ only in their command, so the cluster already has their one layer.
 	if err == nil || !strings.Contains(out, "0 of 1 layers sent") || !strings.Contains(out, "rolled back") || !strings.HasSuffix(out, "successfully rolled out\n") {

@@ -10,6 +10,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 	"github.com/troupe-sh/troupe/test/reachability"
@@ -127,7 +128,7 @@ func (c *cluster) start() {
 		n.host.Up()
 		n.host.LoadImages("troupe-test")
 		object, err := server.Client().CoreV1().Nodes().Get(c.t.Context(), n.name, metav1.GetOptions{})
-		must(c.t, err)
+		must.Succeed(c.t, err)
 		n.podCIDRs = object.Spec.PodCIDRs
 	}
 	c.addOutsideHosts()
@@ -164,12 +165,5 @@ func (c *cluster) addOutsideHosts() {
 func addRoutes(h *lab.Host, ranges []string, via *node) {
 	for _, r := range ranges {
 		h.Exec("ip", "route", "add", r, "via", via.addrs[familyOf(netip.MustParsePrefix(r).Addr())].String())
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }

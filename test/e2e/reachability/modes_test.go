@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
@@ -71,8 +72,8 @@ func configureBridges(c *cluster) {
 	c.server.addFlags("--pod-network", "cni")
 	for _, n := range c.nodes {
 		dir := filepath.Join(n.host.Dir, "cni")
-		must(c.t, os.Mkdir(dir, 0o755))
-		must(c.t, os.WriteFile(filepath.Join(dir, "10-pods.conflist"), fmt.Appendf(nil, bridgeConfig, filepath.Join(dir, "ipam")), 0o644))
+		must.Succeed(c.t, os.Mkdir(dir, 0o755))
+		must.Succeed(c.t, os.WriteFile(filepath.Join(dir, "10-pods.conflist"), fmt.Appendf(nil, bridgeConfig, filepath.Join(dir, "ipam")), 0o644))
 		n.addFlags("--cni-conf-dir", dir, "--cni-bin-dir", cniPlugins)
 		n.host.Exec("nft", fmt.Sprintf(bridgeMasquerading, podRanges[0], podRanges[1]))
 		c.cleanUp(n, "nft delete table inet pods; ip link delete cni0")
@@ -103,7 +104,7 @@ func additionalAddrs(number int) addrPair {
 
 func defineAdditionalNetwork(c *cluster) {
 	root, err := lab.Root()
-	must(c.t, err)
+	must.Succeed(c.t, err)
 	c.server.host.Troupe("apply", "-f", filepath.Join(root, "deploy", "network-attachments.yaml"))
 	c.server.host.Troupe("wait", "--for=condition=Established", "crd/network-attachment-definitions.k8s.cni.cncf.io")
 	c.apply(additionalNetworkManifest)
@@ -119,7 +120,7 @@ func startKubeProxy(c *cluster) {
 			"--conntrack-max-per-core=0") // that limit is shared by all network namespaces
 		var log bytes.Buffer
 		proxy.Stderr = &log
-		must(c.t, proxy.Start())
+		must.Succeed(c.t, proxy.Start())
 		c.t.Cleanup(func() {
 			if err := proxy.Wait(); c.t.Failed() {
 				c.t.Logf("kube-proxy on %s: %v\n%s", n.name, err, &log)

@@ -17,6 +17,7 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
@@ -143,7 +144,7 @@ func serveEcho(t *testing.T, in enterFunc, addr netip.Addr) {
 		return in(func() (err error) { tcp, err = net.Listen("tcp", address); return err })
 	})
 	t.Cleanup(func() { tcp.Close() })
-	must(t, in(func() (err error) { udp, err = net.ListenPacket("udp", address); return err }))
+	must.Succeed(t, in(func() (err error) { udp, err = net.ListenPacket("udp", address); return err }))
 	t.Cleanup(func() { udp.Close() })
 	// The clients report lost responses.
 	go func() {

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/reachability"
 )
@@ -121,7 +122,7 @@ func (batch *podBatch) start() {
 
 func (c *cluster) serve(b *backend) {
 	service, err := c.server.host.Client().CoreV1().Services(metav1.NamespaceDefault).Get(c.t.Context(), b.name, metav1.GetOptions{})
-	must(c.t, err)
+	must.Succeed(c.t, err)
 	b.clusterIPs = parsePair(service.Spec.ClusterIPs[0], service.Spec.ClusterIPs[1])
 	for family, addr := range b.addrs {
 		serveEcho(c.t, b.in, addr)

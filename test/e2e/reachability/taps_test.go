@@ -14,6 +14,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // A token is the text in a packet that identifies its probe.
@@ -58,7 +60,7 @@ func tapLink(t *testing.T, in enterFunc, link string) *tap {
 func (p *tap) record(t *testing.T, in enterFunc, domain, protocol int, link string) {
 	var socket *os.File
 	var reading sync.WaitGroup
-	must(t, in(func() error {
+	must.Succeed(t, in(func() error {
 		fd, err := unix.Socket(domain, unix.SOCK_RAW|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, protocol)
 		if err != nil {
 			return err

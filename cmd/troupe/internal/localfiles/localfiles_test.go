@@ -4,29 +4,22 @@ package localfiles
 
 import (
 	"bytes"
-	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/internal/volumetar"
 )
-
-func must(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
 
 func archiveOf(t *testing.T, entries ...volumetar.Entry) *bytes.Buffer {
 	var b bytes.Buffer
 	w := volumetar.NewWriter(&b, &volumetar.Warnings{})
 	for _, e := range entries {
-		must(t, w.Add(e))
+		must.Succeed(t, w.Add(e))
 	}
-	must(t, w.Close())
+	must.Succeed(t, w.Close())
 	return &b
 }
 
@@ -54,12 +47,12 @@ func TestFailedExtractionLeavesNothing(t *testing.T) {
 // not prevent the extraction of its content.
 func TestOwnersAreKeptOrReported(t *testing.T) {
 	dest := t.TempDir()
-	t.Cleanup(func() { must(t, os.Chmod(filepath.Join(dest, "dir"), 0o700)) })
+	t.Cleanup(func() { must.Succeed(t, os.Chmod(filepath.Join(dest, "dir"), 0o700)) })
 	var warnings volumetar.Warnings
 	archive := archiveOf(t, volumetar.Entry{Path: "dir", Type: volumetar.Directory, Mode: 0o555}, volumetar.Entry{Path: "dir/pipe", Type: volumetar.FIFO, Mode: 0o4640, UID: 54321})
-	must(t, Extract(t.Context(), dest, archive, func(int) {}, &warnings))
+	must.Succeed(t, Extract(t.Context(), dest, archive, func(int) {}, &warnings))
 	info, err := os.Lstat(filepath.Join(dest, "dir/pipe"))
-	must(t, err)
+	must.Succeed(t, err)
 	kept, reported := statOf(info).uid == 54321, strings.Contains(strings.Join(warnings.Lines(), ""), "owners were not kept")
 	if kept == reported || kept != (info.Mode()&os.ModeSetuid != 0) || info.Mode().Perm() != 0o640 {
 		t.Errorf("owner %d, mode %v, warnings %q", statOf(info).uid, info.Mode(), warnings.Lines())
@@ -69,9 +62,9 @@ func TestOwnersAreKeptOrReported(t *testing.T) {
 func TestChangedSourceFails(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "file")
-	must(t, os.WriteFile(file, nil, 0o600))
+	must.Succeed(t, os.WriteFile(file, nil, 0o600))
 	d, err := Scan(t.Context(), dir, &volumetar.Warnings{})
-	must(t, err, os.WriteFile(file+".new", []byte("new"), 0o600), os.Rename(file+".new", file))
+	must.Succeed(t, err, os.WriteFile(file+".new", []byte("new"), 0o600), os.Rename(file+".new", file))
 	if err := d.Write(&bytes.Buffer{}); err == nil || !strings.Contains(err.Error(), "changed during the import") {
 		t.Errorf("got %v, want an error that the file has changed", err)
 	}
