@@ -30,7 +30,7 @@ soak: ## 2,000 simulation seeds that are new for each run, every failure point, 
 	@$(RACE) $(call gotest,sim-race) -race -count=1 ./test/sim -args -seeds=100 -points=10
 
 LONG = $(filter-out ./test/e2e/faults/% ./test/e2e/guarantees/% ./test/e2e/reachability/% ./test/twin/% ./test/diagnosis/% ./test/composediff/%,$(call tagged,integration && long))
-stress: test-packages build images node-image kubectl consul pebble oauth2-proxy previous earliest nfpm ## long fault-injection tests; floods of objects, requests, logs and processes
+stress: test-packages build images node-image kubectl consul pebble oauth2-proxy previous previous-kubernetes earliest nfpm ## long fault-injection tests; floods of objects, requests, logs and processes
 	@$(call roottest,long,long) -p 3 $(call only,$(LONG)) $(call dirs,$(LONG))
 	@$(call roottest,stress) -parallel 3 ./test/e2e/stress
 

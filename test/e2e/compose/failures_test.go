@@ -70,14 +70,14 @@ func TestPreflightNamesOldNodes(t *testing.T) {
 	p.expect("namespace", p.Troupe("get", "namespace", "shop", "--ignore-not-found"), "")
 }
 
-// The agent comes from "make previous", and the CLI is the current one.
+// The agent comes from "make previous-kubernetes" and predates Compose. The CLI is the current one.
 func TestPreflightRejectsAnOldServer(t *testing.T) {
 	t.Parallel()
 	root, err := lab.Root()
 	if err != nil {
 		t.Fatal(err)
 	}
-	old := e2e.StartWith(t, lab.Options{Containerd: lab.StartContainerd(t), Programs: filepath.Join(root, "bin", "previous")}, "busybox")
+	old := e2e.StartWith(t, lab.Options{Containerd: lab.StartContainerd(t), Programs: filepath.Join(root, "bin", "previous-kubernetes")}, "busybox")
 	p := newProject(t, old.For(t), "services: {app: *idle}")
 	p.Options.Programs = ""
 	p.mentions(p.fails("-p", "shop", "up"), "upgrade all nodes", "nothing was changed")

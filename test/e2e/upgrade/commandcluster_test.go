@@ -219,7 +219,7 @@ func TestAnUnconfirmedReleaseIsNotKept(t *testing.T) {
 	t.Parallel()
 	older, old := lab.NewReleaseOf(t, previous(t), "0.9.0", lab.NoDefect), lab.NewRelease(t, "1.0.0", lab.NoDefect)
 	h := e2e.NewHost(t, lab.Options{Name: "m1", Restart: true})
-	h.Install(older) // a cluster that this version creates cannot be downgraded
+	h.Install(older) // a cluster that this version creates may require features that the older one lacks
 	h.Up()
 	h.Troupe(upgradeCommand(t, old, "--min-ready=0")...)
 	disturbUpgrade := func(release string, disturb func()) (stderr string) {

@@ -64,14 +64,14 @@ func crashOn(t *testing.T, h *lab.Host) {
 	}
 }
 
-// TestCrossingAKubernetesVersion takes three servers and a worker under load from the previous release to one that
+// TestCrossingAKubernetesVersion takes three servers and a worker under load from an older release to one that
 // crashes halfway, back, to this release, and to its Kubernetes version. No container restarts, and no request fails.
 // Until "troupe upgrade --confirm", upgraded servers emulate the older Kubernetes version, so that a downgrade loses no
-// field. kubeversion.Oldest is the previous release's version, and Latest is this one's. Hosts[3] is the worker m4,
+// field. kubeversion.Oldest is the older release's version, and Latest is this one's. Hosts[3] is the worker m4,
 // which is upgraded last. check verifies the pods and requests of startLoad (commandcluster_test.go).
 func TestCrossingAKubernetesVersion(t *testing.T) {
 	t.Parallel()
-	old := lab.NewReleaseOf(t, previous(t), "1.0.0", lab.NoDefect)
+	old := lab.NewReleaseOf(t, previousKubernetes(t), "1.0.0", lab.NoDefect)
 	c := startInstalledCluster(t, lab.SlowFailureDetection, func(h *lab.Host) { h.Install(old) })
 	first, servers := c.Hosts[0], c.Hosts[:3]
 	laptop := newLaptop(t, c)
@@ -92,7 +92,7 @@ func TestCrossingAKubernetesVersion(t *testing.T) {
 	createVersionedObjects(t, first, "emulated")
 	emulated := storedObjects(first)
 
-	t.Log("the previous release reads every field")
+	t.Log("the older release reads every field")
 	laptop.Troupe(upgradeCommand(t, old, "--min-ready=1s")...)
 	if diff := cmp.Diff(emulated, storedObjects(first)); diff != "" {
 		t.Errorf("the downgrade has changed objects or resources:\n%s", diff)
@@ -122,10 +122,10 @@ func TestCrossingAKubernetesVersion(t *testing.T) {
 
 // TestJoiningServersTakeTheClustersKubernetesVersion joins a server to an upgraded cluster and to a new one. install
 // switches a node to this checkout's programs (previous_test.go). The upgrade is not confirmed, so that cluster stays
-// at the older version and still admits the previous release.
+// at the older version and still admits the older release.
 func TestJoiningServersTakeTheClustersKubernetesVersion(t *testing.T) {
 	t.Parallel()
-	for want, programs := range map[kubeversion.Minor]string{kubeversion.Oldest: previous(t), kubeversion.Latest: current} {
+	for want, programs := range map[kubeversion.Minor]string{kubeversion.Oldest: previousKubernetes(t), kubeversion.Latest: current} {
 		t.Run(want.String(), func(t *testing.T) {
 			c := lab.NewClusterWithoutConsul(t)
 			c.Settings = lab.SlowFailureDetection
@@ -143,11 +143,11 @@ func TestJoiningServersTakeTheClustersKubernetesVersion(t *testing.T) {
 			}
 
 			outdated := c.Host("m3")
-			outdated.Options.Programs = previous(t)
+			outdated.Options.Programs = previousKubernetes(t)
 			c.Invite(outdated, "node")
 			_, stderr, code := outdated.TryUp()
 			if refused := code != 0 && strings.Contains(stderr, "too old for this cluster's Kubernetes"); refused != (want == kubeversion.Latest) {
-				t.Errorf("the previous release joined with exit code %d: %s", code, stderr)
+				t.Errorf("the older release joined with exit code %d: %s", code, stderr)
 			}
 		})
 	}

@@ -30,6 +30,9 @@ var requireNewFeature = []string{"annotate", "--overwrite", "namespace", feature
 // previous returns the directory with the programs of the previous release.
 func previous(t *testing.T) string { return builtBy(t, "previous") }
 
+// previousKubernetes returns the directory with the programs of the last release that had the previous Kubernetes version.
+func previousKubernetes(t *testing.T) string { return builtBy(t, "previous-kubernetes") }
+
 // earliest returns the directory with the programs of the earliest version that can share a cluster with this one.
 func earliest(t *testing.T) string { return builtBy(t, "earliest") }
 
