@@ -50,7 +50,7 @@ fi
 endef
 
 .PHONY: all help build deb dist dist-check nfpm up demo down lab docs generate clean clean-cache
-.PHONY: unit test gate slowest format portable vet check vulncheck race integration sim sim-short e2e-core e2e-quick e2e-consul
+.PHONY: unit test gate slowest format portable vet check vulncheck flakes-recent race integration sim sim-short e2e-core e2e-quick e2e-consul
 .PHONY: test-packages test-programs firewalld nginx images consul pebble oauth2-proxy previous previous-kubernetes earliest operator kubectl alerts clients node-image conformance-suite flannel
 
 all: build
@@ -109,7 +109,7 @@ down: build ## stop the agent and its pods; PURGE=1 also deletes everything that
 test: test-packages ## unit tests, a short simulation, and the end-to-end tests in test/e2e/core.txt
 	@test/parts test build:420:30 unit:420:190 sim-short:30:30 e2e-core:210:110
 
-gate: ## what CI runs: test, check, sim, integration, e2e-quick, race and e2e-consul
+gate: ## what CI runs: test, check, flakes-recent, sim, integration, e2e-quick, race and e2e-consul
 	@.ci/run
 
 # $(call gotest,NAME) is "go test" with a summary of failures and skips. It records each
@@ -172,6 +172,9 @@ SLOWEST := ./cluster/journal/raftlog ./apiserver ./test/sdk
 
 unit: ## unit tests and architecture rules; needs no root
 	@$(call gotest,unit) -p 4 $(SLOWEST) $(filter-out ./test/sim $(SLOWEST),$(PACKAGES))
+
+flakes-recent: ## repeat the most recently changed unit tests, shuffled and uncached, for at most five minutes
+	@$(GO) run ./test/flakes -recent 5m ./...
 
 # "make unit" runs the other tests of these packages. The slowest package starts first.
 PRIVILEGED = $(filter-out ./test/e2e/% ./test/gatewayapi/% ./test/twin/% ./test/diagnosis/% ./test/composediff/% $(MEMBER)/%,$(call tagged,integration))

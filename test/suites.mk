@@ -1,13 +1,13 @@
 # The long suites and the benchmarks. The Makefile includes this file.
 
-.PHONY: test-all e2e race-all bench kubernetes kube-proxy
+.PHONY: test-all e2e race-all flakes apidiff bench kubernetes kube-proxy
 .PHONY: soak stress faults guarantees reachability twin diagnosis compose containerd2 e2e-clients addons programs published gateway-api conformance conformance-quick specs dual-stack storage kernel
 
 # A directory of published manifests, which are not part of this repository; see test/results/manifests.md.
 override PUBLISHED_MANIFESTS := $(abspath $(PUBLISHED_MANIFESTS))
 export PUBLISHED_MANIFESTS
 
-ALL := gate e2e race-all soak stress faults guarantees reachability twin diagnosis compose containerd2 dist-check e2e-clients $(if $(PUBLISHED_MANIFESTS),published) \
+ALL := gate apidiff e2e race-all flakes soak stress faults guarantees reachability twin diagnosis compose containerd2 dist-check e2e-clients $(if $(PUBLISHED_MANIFESTS),published) \
 	addons gateway-api conformance specs dual-stack $(if $(CSI),storage) kernel
 test-all: ## the gate and every long suite; continues after a failure (RESUME=1 skips what passed, ALL='stress kernel' selects parts)
 	@test/parts --keep-going test-all $(ALL) || failed=1; \
@@ -24,6 +24,13 @@ e2e: test-packages build test-programs consul nfpm ## all end-to-end tests witho
 race-all: test-packages build pebble firewalld nginx ## all unit and privileged tests with the race detector
 	@$(RACE) $(call gotest,race-unit) -race -p 3 $(filter-out $(NO_RACE),$(PACKAGES))
 	@$(RACE) $(call roottest,race-integration) -race -p 3 $(call only,$(PRIVILEGED)) $(filter-out $(NO_RACE),$(PRIVILEGED_PACKAGES))
+
+FLAKES_E2E := $(if $(PKG),$(filter test/e2e/%,$(PKG)),all)
+flakes: $(if $(FLAKES_E2E),test-packages build images kubectl) ## repeat the unit and core end-to-end tests, shuffled and uncached, beside a busy process (RESUME=1 skips the packages that passed; PKG='dns/... test/e2e/pods' selects some)
+	@$(GO) run ./test/flakes $(if $(RESUME),-resume) $(if $(FLAKES_E2E),-e2e test/e2e/core.txt) $(if $(PKG),$(addprefix ./,$(PKG)),$(SLOWEST) ./...)
+
+apidiff: ## check that the exported Go API is compatible with the previous release
+	@test/apidiff/run
 
 soak: ## 2,000 simulation seeds that are new for each run, every failure point, and 100 seeds with the race detector
 	@from=$$(date +%s)0000; echo "seeds start at $$from"; $(MAKE) --no-print-directory sim SEEDS=2000 POINTS=0 FROM=$$from
