@@ -149,16 +149,10 @@ func (e encoder) base(v *view, from snapshot) iter.Seq2[[]byte, error] {
 				}
 			}
 		}
-		stopped := false
-		from.nodes.Root().Walk(func(_ []byte, p encodedChange) (stop bool) {
-			if p.exceptNode == v.node {
-				return false
+		for p := range from.nodes.all {
+			if p.exceptNode != v.node && !yield(p.data, nil) {
+				return
 			}
-			stopped = !yield(p.data, nil)
-			return stopped
-		})
-		if stopped {
-			return
 		}
 		for _, o := range v.list(from.state) {
 			if p, err := e.event(o); !yield(p.data, err) {
@@ -169,7 +163,16 @@ func (e encoder) base(v *view, from snapshot) iter.Seq2[[]byte, error] {
 }
 
 // encodedNodes holds the trimmed, encoded Node objects by name.
-type encodedNodes struct{ *iradix.Tree[encodedChange] }
+type encodedNodes struct {
+	tree any // a *nodeTree, hidden so that importers do not compile it again
+}
+
+type nodeTree = iradix.Tree[encodedChange]
+
+// all yields the Nodes, sorted by name.
+func (n *encodedNodes) all(yield func(encodedChange) bool) {
+	n.tree.(*nodeTree).Root().Walk(func(_ []byte, p encodedChange) (stop bool) { return !yield(p) })
+}
 
 // apply updates the tree if c changes a Node. It skips a Node that cannot be encoded.
 func (n *encodedNodes) apply(c journal.Changed) {
@@ -177,10 +180,10 @@ func (n *encodedNodes) apply(c journal.Changed) {
 	switch {
 	case key.Resource != nodeResource:
 	case c.New == nil:
-		n.Tree, _, _ = n.Delete([]byte(key.Name))
+		n.tree, _, _ = n.tree.(*nodeTree).Delete([]byte(key.Name))
 	default:
 		if p, err := peerNodeEntry(c.New); err == nil {
-			n.Tree, _, _ = n.Insert([]byte(key.Name), p)
+			n.tree, _, _ = n.tree.(*nodeTree).Insert([]byte(key.Name), p)
 		}
 	}
 }

@@ -19,18 +19,17 @@ func (h *Hub) Compact(seq uint64) {
 
 // compacted implements [Hub.Compact]. It returns s itself if there is nothing to drop.
 func (s *State) compacted(seq uint64) *State {
-	histories := s.histories
-	s.histories.Root().Walk(func(resource []byte, history watchHistory) bool {
+	var shortened []watchHistory
+	for history := range s.histories.all {
 		if shorter := history.compacted(seq); shorter.changes.length < history.changes.length {
-			histories, _, _ = histories.Insert(resource, shorter)
+			shortened = append(shortened, shorter)
 		}
-		return false
-	})
-	if histories == s.histories {
+	}
+	if len(shortened) == 0 {
 		return s
 	}
 	next := *s
-	next.histories = histories
+	next.histories = s.histories.with(shortened...)
 	return &next
 }
 

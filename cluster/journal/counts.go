@@ -15,10 +15,9 @@ func (s *State) Any(resource string) bool { return s.counts[resource] > 0 }
 // scans no objects.
 func (s *State) Size() int64 {
 	size := 2 * frameOverhead // the header and the end frame
-	s.histories.Root().Walk(func(resource []byte, _ watchHistory) bool {
-		size += len(resource) + frameOverhead
-		return false // continue the walk
-	})
+	for history := range s.histories.all {
+		size += len(history.resource) + frameOverhead
+	}
 	for i := range s.commandsByAge.length {
 		size += len(s.commandsByAge.at(i).id) + len(s.commandsByAge.at(i).result) + frameOverhead
 	}

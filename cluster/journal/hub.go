@@ -295,27 +295,26 @@ func (c *Cursor) pending(s *State) bool {
 	if len(c.resources) > 0 {
 		return slices.ContainsFunc(c.resources, func(resource string) bool { return s.Last(resource) > c.upTo })
 	}
-	found := false
-	s.histories.Root().Walk(func(_ []byte, history watchHistory) bool {
-		found = history.lastSeq() > c.upTo
-		return found
-	})
-	return found
+	for history := range s.histories.all {
+		if history.lastSeq() > c.upTo {
+			return true
+		}
+	}
+	return false
 }
 
 // unreadHistories returns the watched histories with changes after c.upTo, sorted by resource.
 func (c *Cursor) unreadHistories(s *State) []watchHistory {
 	var found []watchHistory
 	if len(c.resources) == 0 {
-		s.histories.Root().Walk(func(_ []byte, history watchHistory) bool {
+		for history := range s.histories.all {
 			if history.lastSeq() > c.upTo {
 				found = append(found, history)
 			}
-			return false
-		})
+		}
 	}
 	for _, resource := range c.resources {
-		if history, ok := s.histories.Get([]byte(resource)); ok && history.lastSeq() > c.upTo {
+		if history, ok := s.histories.get(resource); ok && history.lastSeq() > c.upTo {
 			found = append(found, history)
 		}
 	}

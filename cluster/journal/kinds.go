@@ -61,18 +61,17 @@ func (c *customKinds) load(s *State) {
 			c.add(r.Key.Name, api.Defined(outline))
 		}
 	}
-	// Objects can outlive a CRD that was force-deleted. Every resource that was written has a watch history, so the
-	// keys of s.histories include the resources of such objects.
-	s.histories.Root().Walk(func(name []byte, _ watchHistory) bool {
-		if resource := string(name); api.IsCustom(resource) && c.byResource[resource] == nil {
+	// Objects can outlive a CRD that was force-deleted. Every resource that was written has a watch history, so
+	// s.histories includes the resources of such objects.
+	for history := range s.histories.all {
+		if resource := history.resource; api.IsCustom(resource) && c.byResource[resource] == nil {
 			if all := s.List(resource, ""); len(all) > 0 {
 				if o, err := all[0].Peek(); err == nil { // any of the objects shows the kind
 					c.add(resource, api.KindOf(o))
 				}
 			}
 		}
-		return false // continue the walk
-	})
+	}
 }
 
 func (c *customKinds) add(resource string, k *api.Kind) {

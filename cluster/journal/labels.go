@@ -23,7 +23,9 @@ type labelIndex struct {
 
 func newLabelIndex() labelIndex { return labelIndex{newTree[struct{}](), newTree[struct{}]()} }
 
-func (x labelIndex) copy() labelIndex { return labelIndex{x.labels.copy(), x.selectors.copy()} }
+func (x labelIndex) copy() labelIndex {
+	return labelIndex{open(x.labels).copy(), open(x.selectors).copy()}
+}
 
 // update reindexes an object. A nil value means that the object does not exist.
 func (x labelIndex) update(k api.Key, oldValue, newValue []byte) {
@@ -41,10 +43,10 @@ func reindex(index tree[struct{}], k api.Key, oldValue, newValue api.Pairs, keys
 		return
 	}
 	for _, key := range keys(k, oldValue) {
-		index.delete(key)
+		open(index).delete(key)
 	}
 	for _, key := range keys(k, newValue) {
-		index.set(key, struct{}{})
+		open(index).set(key, struct{}{})
 	}
 }
 
@@ -84,7 +86,7 @@ func (s *State) Labelled(namespace string, labels map[string]string) []*Record {
 	for limit := 128; ; limit *= 4 {
 		for _, name := range names {
 			pair := name + "=" + labels[name] + keySep
-			if s.labelIndex.labels.hasFewerThan(pair+keyPrefix, limit) {
+			if open(s.labelIndex.labels).hasFewerThan(pair+keyPrefix, limit) {
 				return s.lookup(s.labelIndex.labels, pair, keyPrefix)
 			}
 		}
@@ -96,7 +98,7 @@ func (s *State) Labelled(namespace string, labels map[string]string) []*Record {
 func (s *State) Selecting(namespace string, labels map[string]string) (found []*Record) {
 	prefix := namespace + keySep
 	for from := prefix; ; {
-		rest, more := strings.CutPrefix(s.labelIndex.selectors.seek(from), prefix)
+		rest, more := strings.CutPrefix(open(s.labelIndex.selectors).seek(from), prefix)
 		if !more {
 			slices.SortFunc(found, func(a, b *Record) int { return a.Key.Compare(b.Key) })
 			return found
@@ -125,8 +127,8 @@ func joinLabelValues(labels map[string]string, keys string) (joined string, all 
 
 // lookup returns the objects that are indexed under prefix and whose keys start with keyPrefix.
 func (s *State) lookup(index tree[struct{}], prefix, keyPrefix string) (records []*Record) {
-	for key := range index.keys(prefix + keyPrefix) {
-		if r, ok := s.objects.get(key[len(prefix):]); ok {
+	for key := range open(index).keys(prefix + keyPrefix) {
+		if r, ok := open(s.objects).get(key[len(prefix):]); ok {
 			records = append(records, r)
 		}
 	}

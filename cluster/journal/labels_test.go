@@ -101,7 +101,7 @@ func TestPodLookupUsesTheRarestLabel(t *testing.T) {
 	for i := range all {
 		all[i].Value = nil
 	}
-	if n := mustApply(t, s, all...).labelIndex.labels.items.Len(); n > 0 {
+	if n := open(mustApply(t, s, all...).labelIndex.labels).len(); n > 0 {
 		t.Errorf("%d labels outlive their pods", n)
 	}
 }

@@ -39,7 +39,7 @@ func (s *State) Follow(epoch Epoch, seq uint64, changes []Placed) (*State, error
 	next := s.withPosition(epoch, seq)
 	txn := next.beginWrite()
 	for _, c := range changes {
-		if old, ok := txn.objects.get(objectKey(c.Key)); ok && c.sameVersion(old) {
+		if old, ok := open(txn.objects).get(objectKey(c.Key)); ok && c.sameVersion(old) {
 			continue
 		}
 		txn.put(c.Change, c.At, c.Seq)
@@ -71,7 +71,7 @@ func (s *State) Replace(epoch Epoch, seq uint64, records []Placed) (*State, erro
 		}
 		key := objectKey(r.Key)
 		kept[key] = struct{}{}
-		old, ok := s.objects.get(key)
+		old, ok := open(s.objects).get(key)
 		if ok && r.sameVersion(old) {
 			continue
 		}

@@ -94,7 +94,7 @@ func (r *Record) evictDecoded() {
 
 // Tidy evicts a resource's decoded objects that were not accessed since the previous call.
 func (s *State) Tidy(resource string) {
-	for r := range s.objects.values(resource + keySep) {
+	for r := range open(s.objects).values(resource + keySep) {
 		r.mu.Lock()
 		idle := !r.accessed && r.object != nil
 		r.accessed = false

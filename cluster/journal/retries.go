@@ -51,7 +51,7 @@ func (h *Hub) ExpireCommands(before int64) {
 		return
 	}
 	next := *s
-	next.commands = s.commands.copy()
+	next.commands = open(s.commands).copy()
 	next.dropCommands(expired)
 	h.state.CompareAndSwap(s, &next)
 }

@@ -39,7 +39,7 @@ func (s *State) Encode(w io.Writer) error {
 		fillRecord(object, r)
 		e.writeFrame(frame)
 	}
-	s.histories.Root().Walk(func(_ []byte, history watchHistory) bool {
+	for history := range s.histories.all {
 		authors := authorTable{}
 		numbers := make([]uint32, history.changes.length)
 		for i := range numbers {
@@ -56,8 +56,10 @@ func (s *State) Encode(w io.Writer) error {
 			change.Author = numbers[i]
 			e.writeFrame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Change{Change: change}})
 		}
-		return e.err != nil // true stops the walk
-	})
+		if e.err != nil {
+			break
+		}
+	}
 	for i := 0; i < s.commandsByAge.length && e.err == nil; i++ {
 		c := s.commandsByAge.at(i)
 		e.writeFrame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Command{Command: &messages.SnapshotCommand{
@@ -192,7 +194,7 @@ func (d *decoder) run() error {
 	d.state.seq = header.GetSequence()
 	d.state.maxEntryTime = fromTimestamp(header.GetTime())
 	d.state.term = header.GetTerm()
-	objects, index := d.state.objects.copy(), d.state.index.copy()
+	objects, index := open(d.state.objects).copy(), open(d.state.index).copy()
 	for {
 		f, sum, err := d.readFrame()
 		if err != nil {
@@ -205,13 +207,13 @@ func (d *decoder) run() error {
 				return err
 			}
 			key := objectKey(r.Key)
-			objects.set(key, r)
+			open(objects).set(key, r)
 			d.state.counts[r.Key.Resource]++
 			d.state.objectBytes += r.size()
 			d.state.objectSum += r.checksum()
 			d.state.labelIndex.update(r.Key, nil, r.Value)
 			for _, term := range r.Index {
-				index.set(indexKey(term, key), r)
+				open(index).set(indexKey(term, key), r)
 			}
 		case *messages.SnapshotFrame_Past:
 			d.endHistory()
@@ -322,14 +324,14 @@ func (d *decoder) endHistory() {
 	for _, c := range d.changes {
 		history.bytes += c.retainedBytes()
 	}
-	d.state.histories, _, _ = d.state.histories.Insert([]byte(history.resource), history)
+	d.state.histories = d.state.histories.with(history)
 	d.history, d.changes = nil, nil
 }
 
 func (d *decoder) endCommands() {
-	commands := d.state.commands.copy()
+	commands := open(d.state.commands).copy()
 	for _, c := range d.commands {
-		commands.set(c.id, c)
+		open(commands).set(c.id, c)
 	}
 	d.state.commands = commands
 	d.state.commandsByAge = d.state.commandsByAge.push(d.commands)

@@ -10,8 +10,6 @@ import (
 	"time"
 	"unique"
 
-	iradix "github.com/hashicorp/go-immutable-radix/v2"
-
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 )
@@ -58,13 +56,13 @@ type State struct {
 	objects       tree[*Record] // by objectKey
 	index         tree[*Record] // by indexKey
 	labelIndex    labelIndex
-	counts        map[string]int             // of objects, by resource
-	objectBytes   int64                      // upper bound of the objects' size in a snapshot
-	objectSum     uint64                     // sum of their checksums
-	histories     *iradix.Tree[watchHistory] // by resource
-	commands      tree[*commandResult]       // the results of recent write requests, by ID
-	commandsByAge queue[*commandResult]      // oldest first
-	restoreParts  []*Restore                 // chunks of a restore in progress
+	counts        map[string]int // of objects, by resource
+	objectBytes   int64          // upper bound of the objects' size in a snapshot
+	objectSum     uint64         // sum of their checksums
+	histories     historySet
+	commands      tree[*commandResult]  // the results of recent write requests, by ID
+	commandsByAge queue[*commandResult] // oldest first
+	restoreParts  []*Restore            // chunks of a restore in progress
 	kindCache     *customKinds
 }
 
@@ -91,7 +89,7 @@ func NewState(decode Decoder) *State {
 		index:       newTree[*Record](),
 		labelIndex:  newLabelIndex(),
 		counts:      map[string]int{},
-		histories:   iradix.New[watchHistory](),
+		histories:   newHistorySet(),
 		commands:    newTree[*commandResult](),
 		kindCache:   &customKinds{},
 	}
@@ -120,28 +118,27 @@ func (s *State) advanceTime(t int64) {
 }
 
 // All yields every object, sorted by key.
-func (s *State) All() iter.Seq[*Record] { return s.objects.values("") }
+func (s *State) All() iter.Seq[*Record] { return open(s.objects).values("") }
 
 // Remembered returns the sequence number after which the history has every change, with its timestamp.
 func (s *State) Remembered() (from uint64) {
-	s.histories.Root().Walk(func(_ []byte, history watchHistory) bool {
+	for history := range s.histories.all {
 		from = max(from, history.compactedSeq)
 		for i := history.changes.length - 1; i >= 0 && history.changes.at(i).Seq > from; i-- {
 			if history.changes.at(i).Time == 0 { // written by an older agent
 				from = history.changes.at(i).Seq
 			}
 		}
-		return false
-	})
+	}
 	return from
 }
 
 // Len returns the number of objects.
-func (s *State) Len() int { return s.objects.items.Len() }
+func (s *State) Len() int { return open(s.objects).len() }
 
 // Get returns one object.
 func (s *State) Get(k api.Key) (*Record, bool) {
-	return s.objects.get(objectKey(k))
+	return open(s.objects).get(objectKey(k))
 }
 
 // List returns a resource's objects in namespace, or in all namespaces if it is empty, sorted by key.
@@ -150,17 +147,17 @@ func (s *State) List(resource, namespace string) []*Record {
 	if namespace != "" {
 		prefix += namespace + keySep
 	}
-	return slices.Collect(s.objects.values(prefix))
+	return slices.Collect(open(s.objects).values(prefix))
 }
 
 // Index returns a resource's objects whose Change.Index contains term, sorted by key.
 func (s *State) Index(term, resource string) []*Record {
-	return slices.Collect(s.index.values(term + keySep + resource + keySep))
+	return slices.Collect(open(s.index).values(term + keySep + resource + keySep))
 }
 
 // Command returns the result of a recently executed command.
 func (s *State) Command(id string) (result []byte, ok bool) {
-	c, ok := s.commands.get(id)
+	c, ok := open(s.commands).get(id)
 	if !ok {
 		return nil, false
 	}
@@ -230,12 +227,11 @@ func (s *State) restore(e Entry) (*State, error) {
 // Watchers that need older changes must relist.
 func (s *State) WithoutPast() *State {
 	next := *s
-	histories := iradix.New[watchHistory]().Txn()
-	s.histories.Root().Walk(func(resource []byte, history watchHistory) bool {
-		histories.Insert(resource, watchHistory{resource: history.resource, compactedSeq: history.lastSeq()})
-		return false
-	})
-	next.histories = histories.CommitOnly()
+	var compacted []watchHistory
+	for history := range s.histories.all {
+		compacted = append(compacted, watchHistory{resource: history.resource, compactedSeq: history.lastSeq()})
+	}
+	next.histories = newHistorySet().with(compacted...)
 	return &next
 }
 
@@ -264,17 +260,13 @@ func (s *State) supersede(before *State) *State {
 	next.seq = max(s.seq, before.seq) + incarnationSeqBump
 	next.maxEntryTime = max(s.maxEntryTime, before.maxEntryTime)
 	next.restoreParts = nil
-	histories := iradix.New[watchHistory]().Txn()
-	compact := func(resource string) {
-		histories.Insert([]byte(resource), watchHistory{resource: strings.Clone(resource), compactedSeq: next.seq})
-	}
+	var compacted []watchHistory
 	for _, state := range []*State{s, before} {
-		state.histories.Root().Walk(func(resource []byte, _ watchHistory) bool {
-			compact(string(resource))
-			return false
-		})
+		for history := range state.histories.all {
+			compacted = append(compacted, watchHistory{resource: history.resource, compactedSeq: next.seq})
+		}
 	}
-	next.histories = histories.CommitOnly()
+	next.histories = newHistorySet().with(compacted...)
 	return &next
 }
 
@@ -318,33 +310,33 @@ type writeTxn struct {
 }
 
 func (s *State) beginWrite() *writeTxn {
-	return &writeTxn{state: s, objects: s.objects.copy(), index: s.index.copy(), labelIndex: s.labelIndex.copy(), events: make(map[string][]Changed)}
+	return &writeTxn{state: s, objects: open(s.objects).copy(), index: open(s.index).copy(), labelIndex: s.labelIndex.copy(), events: make(map[string][]Changed)}
 }
 
 // put applies c. at is the watch event's sequence number and seq the object's resourceVersion; they
 // differ only in a partial replica.
 func (txn *writeTxn) put(c Change, at, seq uint64) {
 	key := objectKey(c.Key)
-	old, _ := txn.objects.get(key)
+	old, _ := open(txn.objects).get(key)
 	var oldValue []byte
 	if old != nil {
 		oldValue = old.Value
 		for _, term := range old.Index {
-			txn.index.delete(indexKey(term, key))
+			open(txn.index).delete(indexKey(term, key))
 		}
 	}
 	txn.labelIndex.update(c.Key, oldValue, c.Value)
 	if c.Value == nil {
 		if old != nil {
-			txn.objects.delete(key)
+			open(txn.objects).delete(key)
 			txn.events[c.Key.Resource] = append(txn.events[c.Key.Resource], txn.newEvent(c, at, old, nil))
 		}
 		return
 	}
 	record := &Record{Key: internKey(c.Key, old), Seq: seq, Value: c.Value, Index: c.Index, decode: txn.state.decode}
-	txn.objects.set(key, record)
+	open(txn.objects).set(key, record)
 	for _, term := range record.Index {
-		txn.index.set(indexKey(term, key), record)
+		open(txn.index).set(indexKey(term, key), record)
 	}
 	txn.events[c.Key.Resource] = append(txn.events[c.Key.Resource], txn.newEvent(c, at, old, record))
 }
@@ -366,9 +358,9 @@ func (txn *writeTxn) commit() {
 	s.index = txn.index
 	s.labelIndex = txn.labelIndex
 	s.updateTotals(txn.events)
-	histories := s.histories.Txn()
+	updated := make([]watchHistory, 0, 8) // stays on the stack for most entries
 	for resource, changed := range txn.events {
-		history, ok := histories.Get([]byte(resource))
+		history, ok := s.histories.get(resource)
 		crdMissing := api.IsCustom(resource) && !s.hasCRD(resource) // the kind is then derived from the objects
 		if resource == api.Definitions || crdMissing {
 			s.kindCache = &customKinds{}
@@ -376,9 +368,9 @@ func (txn *writeTxn) commit() {
 		if !ok {
 			history.resource = strings.Clone(resource)
 		}
-		histories.Insert([]byte(resource), history.append(changed))
+		updated = append(updated, history.append(changed))
 	}
-	s.histories = histories.CommitOnly()
+	s.histories = s.histories.with(updated...)
 }
 
 // append returns the history with changed added and its oldest changes compacted to fit the limits.
@@ -434,19 +426,19 @@ func (h watchHistory) indexAfter(seq uint64) int {
 
 // Last returns the sequence number of a resource's last change, or 0 if there was none.
 func (s *State) Last(resource string) uint64 {
-	history, _ := s.histories.Get([]byte(resource))
+	history, _ := s.histories.get(resource)
 	return history.lastSeq()
 }
 
 // applyCommands records the results of executed commands, and evicts those beyond CommandAge or
 // CommandLimit.
 func (s *State) applyCommands(done []Command) {
-	commands := s.commands.copy()
+	commands := open(s.commands).copy()
 	if len(done) > 0 {
 		added := make([]*commandResult, len(done))
 		for i, c := range done {
 			added[i] = &commandResult{c.ID, c.Result, s.maxEntryTime}
-			commands.set(c.ID, added[i])
+			open(commands).set(c.ID, added[i])
 		}
 		s.commandsByAge = s.commandsByAge.push(added)
 	}
@@ -470,8 +462,8 @@ func (s *State) dropCommands(n int) {
 	}
 	for i := range n {
 		oldest := s.commandsByAge.at(i)
-		if kept, _ := s.commands.get(oldest.id); kept == oldest { // otherwise the ID was recorded again later
-			s.commands.delete(oldest.id)
+		if kept, _ := open(s.commands).get(oldest.id); kept == oldest { // otherwise the ID was recorded again later
+			open(s.commands).delete(oldest.id)
 		}
 	}
 	s.commandsByAge = s.commandsByAge.drop(n)

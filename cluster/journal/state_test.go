@@ -213,8 +213,8 @@ func TestCommandsHaveALimit(t *testing.T) {
 	}
 	_, first := s.Command("0.999")
 	_, second := s.Command("1.0")
-	if first || !second || s.commands.items.Len() != CommandLimit {
-		t.Errorf("first thousand kept: %t, second: %t, in all %d; want false, true and %d", first, second, s.commands.items.Len(), CommandLimit)
+	if first || !second || open(s.commands).len() != CommandLimit {
+		t.Errorf("first thousand kept: %t, second: %t, in all %d; want false, true and %d", first, second, open(s.commands).len(), CommandLimit)
 	}
 }
 

@@ -32,8 +32,8 @@ func (z *Zone) lookupInNamespace(namespace, path, name string) nameRecords {
 		return n
 	}
 	var services []*service
-	z.aliases.Root().WalkPrefix(key(namespace, path+"/"), func(_, serviceKey []byte) bool {
-		s, _ := z.services.Get(serviceKey) // setService keeps both trees consistent
+	treesOf(z).aliases.Root().WalkPrefix(key(namespace, path+"/"), func(_, serviceKey []byte) bool {
+		s, _ := treesOf(z).services.Get(serviceKey) // setService keeps both trees consistent
 		services = append(services, s)
 		return len(services) == maxServicesPerAlias
 	})
@@ -46,7 +46,7 @@ func (z *Zone) lookupInNamespace(namespace, path, name string) nameRecords {
 // lookupService looks up the names that Kubernetes defines. A Service's own name is taken even without records.
 func (z *Zone) lookupService(namespace, path string) (n nameRecords, taken bool) {
 	rest, name := cutLastLabel(path)
-	s, ok := z.services.Get(key(namespace, name))
+	s, ok := treesOf(z).services.Get(key(namespace, name))
 	if !ok || s.object == nil {
 		return n, false
 	}

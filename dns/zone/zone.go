@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strings"
 
-	iradix "github.com/hashicorp/go-immutable-radix/v2"
 	"github.com/miekg/dns"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -39,27 +38,19 @@ type Options struct {
 
 // Zone is a snapshot of the cluster's DNS records. It is safe for concurrent use.
 type Zone struct {
-	options    Options
-	apex       string // cluster.local.
-	serial     uint32
-	namespaces *iradix.Tree[struct{}]
-	services   *iradix.Tree[*service]                   // <namespace>/<service>
-	slices     *iradix.Tree[*discoveryv1.EndpointSlice] // <namespace>/<slice>
-	reverse    *iradix.Tree[owner]                      // see reverseKey
-	aliases    *iradix.Tree[[]byte]                     // <namespace>/<alias>/<service>, with the key in services
-	custom     custom.Records
+	options Options
+	apex    string // cluster.local.
+	serial  uint32
+	trees   any // a *trees
+	custom  custom.Records
 }
 
 // New returns an empty zone.
 func New(o Options) *Zone {
 	return &Zone{
-		options:    o,
-		apex:       dns.CanonicalName(o.Domain),
-		namespaces: iradix.New[struct{}](),
-		services:   iradix.New[*service](),
-		slices:     iradix.New[*discoveryv1.EndpointSlice](),
-		reverse:    iradix.New[owner](),
-		aliases:    iradix.New[[]byte](),
+		options: o,
+		apex:    dns.CanonicalName(o.Domain),
+		trees:   newTrees(),
 	}
 }
 
@@ -204,7 +195,7 @@ func (z *Zone) lookupInDomain(path, name string) nameRecords {
 			return nameRecords{exists: true}
 		}
 		rest, namespace := cutLastLabel(rest)
-		_, exists := z.namespaces.Get([]byte(namespace))
+		_, exists := treesOf(z).namespaces.Get([]byte(namespace))
 		switch {
 		case rest == "":
 			return nameRecords{exists: exists}
@@ -269,7 +260,7 @@ func key(namespace, name string) []byte { return []byte(namespace + "/" + name) 
 
 // owner is the Service or endpoint that has an address.
 type owner struct {
-	service []byte                     // the key in Zone.services
+	service []byte                     // the key in trees.services
 	slice   *discoveryv1.EndpointSlice // nil for a cluster IP
 	index   int                        // the index in slice.Endpoints
 }
@@ -313,8 +304,8 @@ func (z *Zone) ptrRecords(a netip.Addr, name string) (found []dns.RR) {
 	var targets []string
 	isClusterIP := false
 	// Services come before endpoints (see reverseKey). Returning false continues the walk.
-	z.reverse.Root().WalkPrefix(append(b[:], 0), func(_ []byte, o owner) bool {
-		s, ok := z.services.Get(o.service)
+	treesOf(z).reverse.Root().WalkPrefix(append(b[:], 0), func(_ []byte, o owner) bool {
+		s, ok := treesOf(z).services.Get(o.service)
 		hiddenByService := isClusterIP && o.slice != nil
 		if !ok || !s.hasSubdomains() || hiddenByService {
 			return false
@@ -393,36 +384,28 @@ func reverseApex(a netip.Addr, bits int) string {
 // Edit collects the changes for the next version of a zone. It retains the objects that it receives,
 // and does not modify them.
 type Edit struct {
-	from       *Zone
-	namespaces *iradix.Txn[struct{}]
-	services   *iradix.Txn[*service]
-	slices     *iradix.Txn[*discoveryv1.EndpointSlice]
-	reverse    *iradix.Txn[owner]
-	aliases    *iradix.Txn[[]byte]
+	from *Zone
+	txns any // a *txns
 }
 
 // Edit starts a new version of z.
 func (z *Zone) Edit() *Edit {
-	return &Edit{from: z, namespaces: z.namespaces.Txn(), services: z.services.Txn(), slices: z.slices.Txn(), reverse: z.reverse.Txn(), aliases: z.aliases.Txn()}
+	return &Edit{from: z, txns: treesOf(z).begin()}
 }
 
 // Done returns the edited zone. version becomes its serial number and must increase.
 func (e *Edit) Done(version uint64) *Zone {
 	next := *e.from
 	next.serial = uint32(version)
-	next.namespaces = e.namespaces.Commit()
-	next.services = e.services.Commit()
-	next.slices = e.slices.Commit()
-	next.reverse = e.reverse.Commit()
-	next.aliases = e.aliases.Commit()
+	next.trees = txnsOf(e).commit()
 	return &next
 }
 
 // Namespace adds a namespace.
-func (e *Edit) Namespace(name string) { e.namespaces.Insert([]byte(name), struct{}{}) }
+func (e *Edit) Namespace(name string) { txnsOf(e).namespaces.Insert([]byte(name), struct{}{}) }
 
 // NoNamespace removes a namespace.
-func (e *Edit) NoNamespace(name string) { e.namespaces.Delete([]byte(name)) }
+func (e *Edit) NoNamespace(name string) { txnsOf(e).namespaces.Delete([]byte(name)) }
 
 // Service adds or updates a Service.
 func (e *Edit) Service(o *corev1.Service) { e.setService(key(o.Namespace, o.Name), o) }
@@ -431,7 +414,7 @@ func (e *Edit) Service(o *corev1.Service) { e.setService(key(o.Namespace, o.Name
 func (e *Edit) NoService(namespace, name string) { e.setService(key(namespace, name), nil) }
 
 func (e *Edit) setService(k []byte, o *corev1.Service) {
-	old, ok := e.services.Get(k)
+	old, ok := txnsOf(e).services.Get(k)
 	if !ok {
 		if o == nil {
 			return
@@ -440,16 +423,16 @@ func (e *Edit) setService(k []byte, o *corev1.Service) {
 	}
 	self := owner{service: k}
 	for _, a := range clusterIPs(old.object) {
-		e.reverse.Delete(reverseKey(a, self))
+		txnsOf(e).reverse.Delete(reverseKey(a, self))
 	}
 	for _, a := range clusterIPs(o) {
-		e.reverse.Insert(reverseKey(a, self), self)
+		txnsOf(e).reverse.Insert(reverseKey(a, self), self)
 	}
 	for _, alias := range aliasKeys(old.object) {
-		e.aliases.Delete(alias)
+		txnsOf(e).aliases.Delete(alias)
 	}
 	for _, alias := range aliasKeys(o) {
-		e.aliases.Insert(alias, k)
+		txnsOf(e).aliases.Insert(alias, k)
 	}
 	e.put(k, o, old.slices)
 }
@@ -457,11 +440,11 @@ func (e *Edit) setService(k []byte, o *corev1.Service) {
 // put stores a service, or deletes it if it has neither an object nor slices.
 func (e *Edit) put(k []byte, o *corev1.Service, all []*discoveryv1.EndpointSlice) {
 	if o == nil && len(all) == 0 {
-		e.services.Delete(k)
+		txnsOf(e).services.Delete(k)
 		return
 	}
 	namespace, name, _ := strings.Cut(string(k), "/")
-	e.services.Insert(k, newService(name+"."+namespace+".svc."+e.from.apex, o, all))
+	txnsOf(e).services.Insert(k, newService(name+"."+namespace+".svc."+e.from.apex, o, all))
 }
 
 // Slice adds or updates an EndpointSlice.
@@ -471,13 +454,13 @@ func (e *Edit) Slice(o *discoveryv1.EndpointSlice) { e.setSlice(key(o.Namespace,
 func (e *Edit) NoSlice(namespace, name string) { e.setSlice(key(namespace, name), nil) }
 
 func (e *Edit) setSlice(k []byte, o *discoveryv1.EndpointSlice) {
-	if old, ok := e.slices.Get(k); ok {
+	if old, ok := txnsOf(e).slices.Get(k); ok {
 		e.detach(old)
-		e.slices.Delete(k)
+		txnsOf(e).slices.Delete(k)
 	}
 	if o != nil && o.Labels[discoveryv1.LabelServiceName] != "" {
 		e.attach(o)
-		e.slices.Insert(k, o)
+		txnsOf(e).slices.Insert(k, o)
 	}
 }
 
@@ -490,21 +473,21 @@ func byName(a, b *discoveryv1.EndpointSlice) int { return strings.Compare(a.Name
 // attach adds a slice to its service, and its addresses to the reverse index. detach undoes that.
 func (e *Edit) attach(o *discoveryv1.EndpointSlice) {
 	k := serviceKey(o)
-	s, ok := e.services.Get(k)
+	s, ok := txnsOf(e).services.Get(k)
 	if !ok {
 		s = &service{}
 	}
 	index, _ := slices.BinarySearchFunc(s.slices, o, byName)
 	e.put(k, s.object, slices.Insert(slices.Clone(s.slices), index, o))
-	eachOwner(k, o, func(a netip.Addr, endpoint owner) { e.reverse.Insert(reverseKey(a, endpoint), endpoint) })
+	eachOwner(k, o, func(a netip.Addr, endpoint owner) { txnsOf(e).reverse.Insert(reverseKey(a, endpoint), endpoint) })
 }
 
 func (e *Edit) detach(o *discoveryv1.EndpointSlice) {
 	k := serviceKey(o)
-	s, _ := e.services.Get(k) // attach has stored it
+	s, _ := txnsOf(e).services.Get(k) // attach has stored it
 	index, _ := slices.BinarySearchFunc(s.slices, o, byName)
 	e.put(k, s.object, slices.Delete(slices.Clone(s.slices), index, index+1))
-	eachOwner(k, o, func(a netip.Addr, endpoint owner) { e.reverse.Delete(reverseKey(a, endpoint)) })
+	eachOwner(k, o, func(a netip.Addr, endpoint owner) { txnsOf(e).reverse.Delete(reverseKey(a, endpoint)) })
 }
 
 // eachOwner calls visit for each IP address in an EndpointSlice.

@@ -296,7 +296,7 @@ func FuzzEdit(f *testing.F) {
 			t.Errorf("-built from scratch +edited:\n%s", d)
 		}
 		if len(services)+len(endpointSlices) == 0 {
-			if left := e.Done(1); left.services.Len()+left.slices.Len()+left.reverse.Len() != 0 {
+			if left := treesOf(e.Done(1)); left.services.Len()+left.slices.Len()+left.reverse.Len() != 0 {
 				t.Errorf("an empty zone retains %d services, %d slices, %d addresses", left.services.Len(), left.slices.Len(), left.reverse.Len())
 			}
 		}
