@@ -21,6 +21,8 @@ const (
 	stableRun = 10 * time.Minute
 	// timedOutReason is the reason of a Deployment's Progressing condition after its deadline.
 	timedOutReason = "ProgressDeadlineExceeded"
+	// postStartErrorReason is the reason of a container's waiting state after its postStart hook has failed.
+	postStartErrorReason = "PostStartHookError"
 	// maxDetail limits a message of the scheduler or the container runtime within a cause.
 	maxDetail = 200
 )
@@ -72,26 +74,43 @@ func (s *state) detectFailure(pass *reconcilePass) *failure {
 	return f
 }
 
-// detectCrashLoop returns a failure if a container is not ready and has exited maxExits times.
+// detectCrashLoop returns a failure if a container is not ready and has exited maxExits times. A failed start
+// and a failed postStart hook also end in an exit.
 func detectCrashLoop(pod *corev1.Pod, c corev1.ContainerStatus) *failure {
 	exit := c.State.Terminated
 	if exit == nil {
 		exit = c.LastTerminationState.Terminated
 	}
-	exits := c.RestartCount
-	if c.State.Running == nil {
-		exits++ // RestartCount does not include the last exit yet
-	}
-	if exit == nil || c.Ready || exits < maxExits {
+	if exit == nil || c.Ready {
 		return nil
 	}
-	if !exit.StartedAt.IsZero() && exit.FinishedAt.Sub(exit.StartedAt.Time) > stableRun {
+	// A container is reported as waiting until its postStart hook has finished, but already has its new ID.
+	inPostStart := exit.ContainerID != "" && exit.ContainerID != c.ContainerID
+	restarted := c.State.Running != nil || inPostStart
+	exits := c.RestartCount
+	if !restarted {
+		exits++ // RestartCount does not include the last exit yet
+	}
+	if exits < maxExits {
+		return nil
+	}
+	if runTime(exit) > stableRun {
 		return nil // restartCount covers the pod's whole life, which a partitioned rollout makes long
 	}
-	return &failure{
-		cause: fmt.Sprintf("container %s of pod %s keeps crashing: it exited %d times, last with code %d (%s)", c.Name, pod.Name, exits, exit.ExitCode, exit.Reason),
-		pod:   api.KeyOf(pod), container: c.Name, previous: c.State.Running != nil,
+	cause := fmt.Sprintf("container %s of pod %s keeps crashing: it exited %d times, last with code %d (%s)", c.Name, pod.Name, exits, exit.ExitCode, exit.Reason)
+	if w := c.State.Waiting; w != nil && w.Reason == postStartErrorReason {
+		cause += " after its postStart hook failed" // the hook's output can contain secrets
 	}
+	return &failure{cause: cause, pod: api.KeyOf(pod), container: c.Name, previous: restarted}
+}
+
+// runTime returns how long a container ran, or 0 if that is unknown. As in Kubernetes, a container that failed to
+// start has the Unix epoch as its start time.
+func runTime(exit *corev1.ContainerStateTerminated) time.Duration {
+	if exit.StartedAt.Unix() <= 0 {
+		return 0
+	}
+	return exit.FinishedAt.Sub(exit.StartedAt.Time)
 }
 
 // overdue returns the workload's progress deadline, and whether it has passed.
@@ -149,7 +168,7 @@ func (f *failure) addPodCause(pod *corev1.Pod) {
 			f.container = c.Name
 		}
 		status := "is not ready"
-		if w := c.State.Waiting; w != nil && w.Reason == "PostStartHookError" { // its message has the hook's output
+		if w := c.State.Waiting; w != nil && w.Reason == postStartErrorReason { // its message has the hook's output
 			status = "is waiting: " + w.Reason
 		} else if w != nil {
 			status = "is waiting: " + shortDetail(w.Reason+" "+w.Message)
