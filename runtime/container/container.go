@@ -25,7 +25,7 @@ var (
 	ErrNotFound = errors.New("not found")
 	ErrBusy     = errors.New("busy")
 	ErrInvalid  = errors.New("invalid")                       // the spec can never work: a command that does not exist, a user unknown to the image
-	ErrGone     = errors.New("container runtime unavailable") // no connection; try again
+	ErrGone     = errors.New("container runtime unavailable") // no connection or no response; try again
 	ErrNotReady = errors.New("not ready")                     // RunSandbox or Start must be called first, or again
 	ErrNoTarget = errors.New("not running")                   // the target container, whose PID namespace is to be shared, is not running
 	ErrInUse    = errors.New("memory in use")
@@ -309,6 +309,10 @@ type ExecSpec struct {
 	Stdin          io.Reader // nil: none
 	Stdout, Stderr io.Writer
 	Resize         <-chan Size
+
+	// Timeout, if positive, limits how long the process runs, counted from its start. A process that exceeds it is
+	// killed, and the error is [context.DeadlineExceeded]. If the delay was the runtime's, the error is also [ErrGone].
+	Timeout time.Duration
 }
 
 // Size of a terminal, in characters.

@@ -48,6 +48,8 @@ type cachedContainer struct {
 	cpuLimitLifted atomic.Bool
 	// exitReported: subscribers know that its current task has exited.
 	exitReported atomic.Bool
+	// abandonedExecs has as keys the IDs of exec processes that could not be killed while the runtime was stalled.
+	abandonedExecs sync.Map
 }
 
 // containerCache holds the cached containers by ID.

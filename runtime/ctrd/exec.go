@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"syscall"
 	"time"
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
@@ -21,11 +20,31 @@ import (
 
 // Exec implements [container.Runtime].
 func (r *Runtime) Exec(ctx context.Context, id string, e container.ExecSpec) (int, error) {
-	code, err := r.exec(r.withNamespace(ctx), id, e)
+	run := r.exec
+	if e.Timeout > 0 {
+		run = r.timedExec
+	}
+	code, err := run(r.withNamespace(ctx), id, e)
 	if err != nil {
 		return 0, r.taskError(ctx, "exec in", id, err)
 	}
 	return code, nil
+}
+
+// errExecTimedOut means that a process was still running after its [container.ExecSpec.Timeout].
+var errExecTimedOut = fmt.Errorf("the process was killed after its timeout: %w", context.DeadlineExceeded)
+
+// timedExec is exec for a command with a timeout, such as a probe. Any other deadline that passes is a failure of the
+// runtime. Such commands repeat, so none starts until the processes that a stall left behind are gone.
+func (r *Runtime) timedExec(ctx context.Context, id string, e container.ExecSpec) (int, error) {
+	if err := r.discardAbandonedExecs(ctx, id); err != nil {
+		return 0, err
+	}
+	code, err := r.exec(ctx, id, e)
+	if errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, errExecTimedOut) {
+		return 0, errNoResponse
+	}
+	return code, err
 }
 
 // exec runs a command with the user, environment and capabilities of the container's main process. It waits for
@@ -75,26 +94,13 @@ func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (in
 	}
 	defer stdio.Close()
 	fifos := stdio.Config()
-	wait := func(ctx context.Context) (uint32, error) {
-		got, err := r.tasks.Wait(ctx, &tasks.WaitRequest{ContainerID: id, ExecID: execID})
-		return got.GetExitStatus(), err
-	}
-	remove := func(ctx context.Context) error {
-		_, err := r.tasks.DeleteProcess(ctx, &tasks.DeleteProcessRequest{ContainerID: id, ExecID: execID})
-		return err
-	}
-	// fail kills and deletes the process. If that fails, the process is removed with the container.
-	fail := func(err error) (int, error) {
+	discard := func() execFate {
 		stdio.Cancel()
-		cleanupCtx, cancel := context.WithTimeout(detachedCtx, cleanupTimeout)
-		defer cancel()
-		if ctx.Err() != nil {
-			err = ctx.Err()
-		}
-		if _, err := r.tasks.Kill(cleanupCtx, &tasks.KillRequest{ContainerID: id, ExecID: execID, Signal: uint32(syscall.SIGKILL)}); err == nil {
-			_, _ = wait(cleanupCtx)
-		}
-		_ = remove(cleanupCtx)
+		return r.discardExec(detachedCtx, id, execID)
+	}
+	fail := func(err error) (int, error) {
+		err = cmp.Or(ctx.Err(), err)
+		discard()
 		return 0, commandError(translateError(err))
 	}
 	startCtx, cancelStart := withGracePeriod(ctx)
@@ -112,7 +118,14 @@ func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (in
 	if e.Resize != nil {
 		go r.resizeExec(detachedCtx, id, execID, e.Resize, ended)
 	}
-	code, err := wait(ctx)
+	code, err := r.waitExec(ctx, id, execID, e.Timeout)
+	if errors.Is(err, errExecTimedOut) {
+		// A stalled runtime reports no exit either. Only the kill proves that the process was still running.
+		if discard() != execKilled {
+			return 0, errNoResponse
+		}
+		return 0, err
+	}
 	if err != nil {
 		return fail(err)
 	}
@@ -125,11 +138,27 @@ func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (in
 	// Deleting the process closes its end of the FIFOs. The timeout covers a shim that hangs.
 	bounded, cancel := context.WithTimeout(ctx, maxShimDrain+cleanupTimeout)
 	defer cancel()
-	if err := remove(bounded); err != nil && !errors.Is(translateError(err), container.ErrNotFound) {
+	if err := r.deleteExec(bounded, id, execID); err != nil && !errors.Is(translateError(err), container.ErrNotFound) {
 		return fail(fmt.Errorf("the process exited with code %d but could not be deleted: %w", code, fromGRPC(err)))
 	}
 	<-copied
 	return int(code), nil
+}
+
+// waitExec returns the exit code of an exec process, or errExecTimedOut. A timeout of 0 sets no limit.
+func (r *Runtime) waitExec(ctx context.Context, id, execID string, timeout time.Duration) (uint32, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	if timeout > 0 {
+		// A deadline would reach the shim, whose error could arrive before ctx has a cause.
+		timer := time.AfterFunc(timeout, func() { cancel(errExecTimedOut) })
+		defer timer.Stop()
+	}
+	exit, err := r.tasks.Wait(ctx, &tasks.WaitRequest{ContainerID: id, ExecID: execID})
+	if err != nil {
+		return 0, cmp.Or(context.Cause(ctx), err)
+	}
+	return exit.ExitStatus, nil
 }
 
 // processOf returns the process in a container's OCI spec.

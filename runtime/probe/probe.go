@@ -31,6 +31,10 @@ import (
 // tries is the number of attempts for a probe that returns an error instead of a result.
 const tries = 3
 
+// runtimeAllowance is the time that the runtime gets to start an exec probe and deliver its result, in addition to
+// the probe's timeout.
+const runtimeAllowance = 10 * time.Second
+
 // Prober runs probes and hooks. Create it with [New].
 type Prober struct {
 	runtime container.Runtime
@@ -46,7 +50,7 @@ func New(r container.Runtime) *Prober {
 }
 
 // Probe runs a probe. If the probe cannot be executed, it makes up to three attempts, each with the probe's
-// timeout.
+// timeout. It does not retry a stalled runtime, for which the error is [container.ErrGone].
 func (p *Prober) Probe(ctx context.Context, t pod.Target, spec *corev1.Probe) pod.Answer {
 	var a pod.Answer
 	for range tries {
@@ -54,7 +58,8 @@ func (p *Prober) Probe(ctx context.Context, t pod.Target, spec *corev1.Probe) po
 		result, output, err := p.attempt(ctx, t, spec, &body)
 		output = strings.Clone(shorten.Bytes(output, messageMax))
 		a = pod.Answer{Outcome: pod.Outcome(result), Output: output, Body: body.String(), Err: err}
-		if err == nil || ctx.Err() != nil {
+		stalled := errors.Is(err, context.DeadlineExceeded)
+		if err == nil || stalled || ctx.Err() != nil {
 			break
 		}
 	}
@@ -97,15 +102,18 @@ func expand(command []string, env []corev1.EnvVar) ([]string, error) {
 	return words, x.Err()
 }
 
-// runExec runs an exec probe's command in the container, and returns its output.
+// runExec runs an exec probe's command in the container, and returns its output. As in Kubernetes, the timeout
+// counts from the start of the process.
 func (p *Prober) runExec(ctx context.Context, t pod.Target, words []string, timeout time.Duration) ([]byte, error) {
-	limited, cancel := context.WithTimeout(ctx, timeout)
+	limited, cancel := context.WithTimeout(ctx, timeout+runtimeAllowance)
 	defer cancel()
 	var out output
-	code, err := p.runtime.Exec(limited, t.ID, container.ExecSpec{Command: words, Stdout: &out, Stderr: &out})
+	code, err := p.runtime.Exec(limited, t.ID, container.ExecSpec{Command: words, Stdout: &out, Stderr: &out, Timeout: timeout})
 	text := []byte(out.String())
 	switch {
-	case errors.Is(limited.Err(), context.DeadlineExceeded) && err != nil:
+	case errors.Is(err, container.ErrGone): // the command's outcome is unknown
+		return text, err
+	case errors.Is(err, context.DeadlineExceeded):
 		return text, fmt.Errorf("%w: %q timed out after %s", criclient.ErrCommandTimedOut, strings.Join(words, " "), timeout)
 	case err != nil:
 		return text, err

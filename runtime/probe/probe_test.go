@@ -154,6 +154,11 @@ func (c *execRuntime) Exec(ctx context.Context, id string, e container.ExecSpec)
 	if id != "u1.c.0" {
 		return 0, container.ErrNotFound
 	}
+	if e.Timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, e.Timeout)
+		defer cancel()
+	}
 	return c.exec(ctx, e)
 }
 
@@ -181,6 +186,10 @@ func TestExec(t *testing.T) {
 			<-ctx.Done()
 			return 0, ctx.Err()
 		}, pod.Failed, `command timed out: "cat /tmp/x  $(NONE)" timed out after 1s`, 1, ""},
+		{"has no result if the runtime stalls", func(ctx context.Context, _ container.ExecSpec) (int, error) {
+			<-ctx.Done()
+			return 0, fmt.Errorf("%w: %w", container.ErrGone, ctx.Err())
+		}, pod.Unknown, "", 1, "container runtime unavailable"},
 		{"cannot be run", func(context.Context, container.ExecSpec) (int, error) {
 			return 0, fmt.Errorf("exec: no such file: %w", container.ErrInvalid)
 		}, pod.Unknown, "", tries, "no such file"},

@@ -17,6 +17,6 @@ type Config struct {
 
 // Port executes probes. runtime/probe implements it.
 type Port interface {
-	// Probe runs one attempt, and returns within the probe's timeout.
+	// Probe runs one attempt, and enforces the probe's timeout.
 	Probe(ctx context.Context, t pod.Target, p *corev1.Probe) pod.Answer
 }

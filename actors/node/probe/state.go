@@ -1,6 +1,7 @@
 package probe
 
 import (
+	"errors"
 	"fmt"
 	"hash/fnv"
 	"time"
@@ -8,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api/probetext"
+	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -28,6 +30,7 @@ type state struct {
 	lastFailure  string    // the output of the last failure; empty after a success
 	failingSince time.Time // when the failures began
 	body         string    // of the last failed HTTP response
+	runtimeDown  bool      // the last attempt had no result, because the container runtime did not respond
 
 	startingUntil time.Time // failures before it are part of a normal start; zero after a success
 }
@@ -111,6 +114,7 @@ func (s *state) stop() []effect {
 	s.lastOutcome = ""
 	s.streak = 0
 	s.ignoreFailure = false
+	s.runtimeDown = false
 	s.earlyDelay, s.early = 0, false
 	s.lastFailure, s.failingSince = "", time.Time{}
 	return []effect{cancelAttempt{}}
@@ -175,6 +179,10 @@ func (s *state) handleResult(m answered, now time.Time) []effect {
 
 // recordResult keeps the last failure for `troupe why`.
 func (s *state) recordResult(a pod.Answer, now time.Time) {
+	s.runtimeDown = errors.Is(a.Err, container.ErrGone)
+	if s.runtimeDown {
+		return
+	}
 	s.body = a.Body
 	switch outcome, counts := classify(a); {
 	case outcome == pod.Passed:

@@ -43,6 +43,9 @@ func (s *state) reason(now time.Time) *messages.Reason {
 			r = why.Hint(r)
 		}
 		return why.Since(why.As(probetext.Classify(s.lastFailure), r), s.failingSince, s.nextAttempt)
+	case s.runtimeDown:
+		r := why.Waiting(catalog.ProbePending, "has no result from its %s probe, because the container runtime does not respond", kind)
+		return why.Since(r, time.Time{}, s.nextAttempt)
 	case s.lastOutcome == "":
 		return why.Since(why.Waiting(catalog.ProbePending, "has no result from its %s probe yet", kind), time.Time{}, s.nextAttempt)
 	case s.streak < s.threshold():

@@ -7,6 +7,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -49,5 +50,18 @@ func TestWhatTheAppWroteIsMarkedAsOutput(t *testing.T) {
 				t.Errorf("%+v: got %v, want the app's output only in parts that are marked as logs", a, r)
 			}
 		}
+	}
+}
+
+func TestAStalledRuntimeIsNotReportedAsAFailingProbe(t *testing.T) {
+	s, now := begun(examine(pod.Liveness))
+	const cause = "the container runtime does not respond"
+	s.recordResult(pod.Answer{Outcome: pod.Unknown, Err: container.ErrGone}, now)
+	if r := s.reason(now); !strings.Contains(r.Text, cause) {
+		t.Errorf("during the stall: got %q, want %q", r.Text, cause)
+	}
+	s.recordResult(pod.Answer{Outcome: pod.Passed}, now)
+	if r := s.reason(now); strings.Contains(r.Text, cause) {
+		t.Errorf("after the stall: got %q, want no mention of the runtime", r.Text)
 	}
 }

@@ -680,6 +680,11 @@ func (r *Runtime) Exec(ctx context.Context, id string, e container.ExecSpec) (in
 	case c.behaviour.Exec == nil:
 		return 0, errAfterEffect
 	}
+	if e.Timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, e.Timeout)
+		defer cancel()
+	}
 	code, err := c.behaviour.Exec(ctx, e)
 	return code, cmp.Or(err, errAfterEffect)
 }

@@ -545,6 +545,10 @@ func execute(s *fixture) {
 	defer cancel()
 	_, err = s.Runtime.Exec(ctx, "c1", container.ExecSpec{Command: Forever})
 	s.wantError("exec past its deadline", err, context.DeadlineExceeded)
+	_, err = s.Runtime.Exec(s.ctx, "c1", container.ExecSpec{Command: Forever, Timeout: 100 * time.Millisecond})
+	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, container.ErrGone) {
+		s.Errorf("exec past its timeout: got %v, want DeadlineExceeded without ErrGone", err)
+	}
 	if n := s.countEvents(container.ContainerExited, "c1"); n > 0 || s.container("c1").State != container.Running {
 		s.Errorf("exec stopped the container (%d exit events)", n)
 	}
