@@ -57,7 +57,7 @@ func (h watchHistory) trimmed(n, maxChanges, maxBytes int) watchHistory {
 		h.compactedSeq = oldest.Seq
 	}
 	if dropped > 0 {
-		h.changes = h.changes.drop(dropped)
+		h.changes = drop(h.changes, dropped)
 	}
 	return h
 }

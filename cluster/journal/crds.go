@@ -22,14 +22,14 @@ type decodedCRD struct {
 func (r *Record) wholeCRD() (api.Object, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.crd != nil {
-		if whole := r.crd.whole.Value(); whole != nil {
+	if crd, ok := r.remnant.(*decodedCRD); ok {
+		if whole := crd.whole.Value(); whole != nil {
 			return whole, nil
 		}
 	}
 	o, err := r.decode(r.Key, r.Value, r.Seq)
 	if whole, ok := o.(*apiextensionsv1.CustomResourceDefinition); ok && err == nil {
-		r.crd = &decodedCRD{outline: Outline(whole), whole: weak.Make(whole)}
+		r.remnant = &decodedCRD{outline: Outline(whole), whole: weak.Make(whole)}
 	}
 	return o, err
 }
@@ -52,10 +52,11 @@ func (r *Record) Outline() *apiextensionsv1.CustomResourceDefinition {
 func (r *Record) cachedOutline() *apiextensionsv1.CustomResourceDefinition {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.crd == nil {
+	crd, ok := r.remnant.(*decodedCRD)
+	if !ok {
 		return nil
 	}
-	return r.crd.outline
+	return crd.outline
 }
 
 // Outline returns crd without its large parts: the schemas, and the copy of the manifest that

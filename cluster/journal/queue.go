@@ -3,7 +3,8 @@ package journal
 import "slices"
 
 // queue is an immutable FIFO list, stored in chunks so that most operations copy only one end.
-// Successive versions of a State share its chunks.
+// Successive versions of a State share its chunks. [push] and [drop] are functions, because importers would
+// compile them again if they were methods (see [tree]).
 type queue[T any] struct {
 	head   []T   // remainder of a partly dropped chunk
 	chunks [][]T // all full
@@ -25,7 +26,7 @@ func (q queue[T]) at(i int) T {
 }
 
 // push returns q with items at its end.
-func (q queue[T]) push(items []T) queue[T] {
+func push[T any](q queue[T], items []T) queue[T] {
 	q.length += len(items)
 	q.chunks = slices.Clip(q.chunks) // other queues share the spare capacity
 	for len(q.tail)+len(items) >= chunkSize {
@@ -39,7 +40,7 @@ func (q queue[T]) push(items []T) queue[T] {
 }
 
 // drop returns q without its first n items, and holds no reference to them.
-func (q queue[T]) drop(n int) queue[T] {
+func drop[T any](q queue[T], n int) queue[T] {
 	if n >= q.length {
 		return queue[T]{}
 	}

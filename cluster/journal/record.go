@@ -29,10 +29,10 @@ type Record struct {
 	mu       sync.Mutex
 	object   api.Object // decoded on first use
 	accessed bool       // since the last [State.Tidy]
-	// weakPod refers to a Pod that was dropped from this cache.
-	// It avoids a second decode while a pod worker or an informer holds it.
-	weakPod weak.Pointer[corev1.Pod]
-	crd     *decodedCRD // takes the place of object in the record of a CustomResourceDefinition
+	// remnant avoids a second decode while someone else, such as a pod worker, holds the object. It is a
+	// weak.Pointer[corev1.Pod] once a Pod was dropped from this cache, or a *decodedCRD, which takes the
+	// place of object. Like [tree], it hides generic types from importers.
+	remnant any
 }
 
 // Object returns the decoded value, which is cached and shared. Deep-copy it before modifying it.
@@ -74,8 +74,8 @@ func (r *Record) Mentions(text string) bool { return bytes.Contains(r.Value, []b
 
 // cachedObject returns the decoded object if it is still in memory, or nil. The caller holds r.mu.
 func (r *Record) cachedObject() api.Object {
-	if r.object == nil {
-		if p := r.weakPod.Value(); p != nil {
+	if pod, ok := r.remnant.(weak.Pointer[corev1.Pod]); ok && r.object == nil {
+		if p := pod.Value(); p != nil {
 			return p
 		}
 	}
@@ -86,7 +86,7 @@ func (r *Record) cachedObject() api.Object {
 func (r *Record) evictDecoded() {
 	r.mu.Lock()
 	if p, ok := r.object.(*corev1.Pod); ok {
-		r.weakPod = weak.Make(p)
+		r.remnant = weak.Make(p)
 	}
 	r.object = nil
 	r.mu.Unlock()

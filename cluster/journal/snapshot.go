@@ -52,7 +52,7 @@ func (s *State) Encode(w io.Writer) error {
 			Resource: history.resource, Floor: history.compactedSeq, Authors: authors.all,
 		}}})
 		for i := 0; i < history.changes.length && e.err == nil; i++ {
-			change := s.toChange(history, history.changes.at(i))
+			change := toChange(s, history, history.changes.at(i))
 			change.Author = numbers[i]
 			e.writeFrame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Change{Change: change}})
 		}
@@ -82,7 +82,7 @@ func (s *State) Encode(w io.Writer) error {
 // toChange encodes a history event so that each object version is stored once: a current version in
 // its object frame, a superseded one in the event that created it, and one that predates the history
 // in the event that replaced it.
-func (s *State) toChange(history watchHistory, c Changed) *messages.SnapshotChange {
+func toChange(s *State, history watchHistory, c Changed) *messages.SnapshotChange {
 	m := &messages.SnapshotChange{Sequence: c.Seq}
 	if c.Time != 0 {
 		m.Time = toTimestamp(c.Time)
@@ -320,7 +320,7 @@ func (d *decoder) endHistory() {
 		return
 	}
 	history := watchHistory{resource: d.history.GetResource(), compactedSeq: d.history.GetFloor()}
-	history.changes = history.changes.push(d.changes)
+	history.changes = push(history.changes, d.changes)
 	for _, c := range d.changes {
 		history.bytes += c.retainedBytes()
 	}
@@ -334,7 +334,7 @@ func (d *decoder) endCommands() {
 		open(commands).set(c.id, c)
 	}
 	d.state.commands = commands
-	d.state.commandsByAge = d.state.commandsByAge.push(d.commands)
+	d.state.commandsByAge = push(d.state.commandsByAge, d.commands)
 }
 
 // checksumReader computes the CRC-32C of the bytes read from r.

@@ -376,7 +376,7 @@ func (txn *writeTxn) commit() {
 // append returns the history with changed added and its oldest changes compacted to fit the limits.
 func (h watchHistory) append(changed []Changed) watchHistory {
 	before, wasDecodedFrom := h.changes.length, h.firstDecodedOld()
-	h.changes = h.changes.push(changed)
+	h.changes = push(h.changes, changed)
 	// Free the decoded objects that have just moved past their limits.
 	for i, end := wasDecodedFrom, h.firstDecodedOld(); i < end; i++ {
 		if old := h.changes.at(i).Old; old != nil {
@@ -440,7 +440,7 @@ func (s *State) applyCommands(done []Command) {
 			added[i] = &commandResult{c.ID, c.Result, s.maxEntryTime}
 			open(commands).set(c.ID, added[i])
 		}
-		s.commandsByAge = s.commandsByAge.push(added)
+		s.commandsByAge = push(s.commandsByAge, added)
 	}
 	s.commands = commands
 	overLimit := s.commandsByAge.length - CommandLimit
@@ -466,7 +466,7 @@ func (s *State) dropCommands(n int) {
 			open(s.commands).delete(oldest.id)
 		}
 	}
-	s.commandsByAge = s.commandsByAge.drop(n)
+	s.commandsByAge = drop(s.commandsByAge, n)
 }
 
 // The trees are keyed by strings joined with a byte that sorts before all

@@ -292,10 +292,10 @@ func TestAQueueKeepsNothingAliveThatItHasDropped(t *testing.T) {
 		items[i] = new([4]int)
 		all = append(all, weak.Make(items[i]))
 	}
-	q := queue[*[4]int]{}.push(items)
+	q := push(queue[*[4]int]{}, items)
 	clear(items)
 	for _, n := range []int{1, chunkSize - 1, 2*chunkSize + 1, 2 * chunkSize} {
-		q = q.drop(n)
+		q = drop(q, n)
 		runtime.GC()
 		if first := slices.IndexFunc(all, func(p weak.Pointer[[4]int]) bool { return p.Value() != nil }); first != len(all)-q.length {
 			t.Errorf("with %d left, item %d is alive", q.length, first)
@@ -462,13 +462,13 @@ func TestQueue(t *testing.T) {
 	for i := range 400 {
 		if r.IntN(3) == 0 {
 			n := r.IntN(1 + r.IntN(2)*700 + r.IntN(chunkSize))
-			q, want = q.drop(n), want[min(n, len(want)):]
+			q, want = drop(q, n), want[min(n, len(want)):]
 		} else {
 			items := make([]int, r.IntN(1+r.IntN(2)*400+r.IntN(chunkSize)))
 			for j := range items {
 				items[j] = i*1000 + j
 			}
-			q, want = q.push(items), append(slices.Clone(want), items...)
+			q, want = push(q, items), append(slices.Clone(want), items...)
 		}
 		versions = append(versions, version{q, want})
 	}
