@@ -1,0 +1,50 @@
+package main
+
+import (
+	"go/types"
+	"os"
+	"testing"
+	"testing/fstest"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// load returns the stable packages of a module that has one file in each of the given directories.
+func load(t *testing.T, sources map[string]string) map[string]*types.Package {
+	t.Helper()
+	files := fstest.MapFS{"go.mod": {Data: []byte("module " + module + "\ngo 1.26\n")}}
+	for dir, source := range sources {
+		files[dir+"/source.go"] = &fstest.MapFile{Data: []byte(source)}
+	}
+	root := t.TempDir()
+	if err := os.CopyFS(root, files); err != nil {
+		t.Fatal(err)
+	}
+	packages, err := stablePackages(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return packages
+}
+
+func TestOnlyIncompatibleChangesOfStablePackagesAreReported(t *testing.T) {
+	before := load(t, map[string]string{
+		"a":          "package a; func Changed() {}; func Removed() {}; func private() {}; type Port interface{}",
+		"b":          "package b; func F() {}",
+		"a/internal": "package internal; func F() {}",
+		"cmd/c":      "package main; func F() {}",
+		"test/d":     "package d; func F() {}",
+	})
+	after := load(t, map[string]string{
+		"a": "package a; func Changed(int) {}; func Added() {}; type Port interface{ Close() }",
+	})
+	want := []string{
+		"a: Changed: changed from func() to func(int)",
+		"a: Port.Close: added",
+		"a: Removed: removed",
+		"b: package removed",
+	}
+	if diff := cmp.Diff(want, incompatibleChanges(before, after)); diff != "" {
+		t.Errorf("changes (-want +got):\n%s", diff)
+	}
+}
