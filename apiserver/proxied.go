@@ -107,7 +107,7 @@ func serviceHost(ctx context.Context, store *storage.Store, s *corev1.Service, p
 // endpointHost returns the address of a random ready pod of a headless Service. As in Kubernetes, endpoints other
 // than pods are ignored.
 func endpointHost(ctx context.Context, store *storage.Store, s *corev1.Service, portName string) (string, error) {
-	all, err := informers.Listers(store.Hub()).Discovery().V1().EndpointSlices().Lister().EndpointSlices(s.Namespace).
+	all, err := informers.EndpointSliceLister(store.Hub()).EndpointSlices(s.Namespace).
 		List(labels.SelectorFromSet(labels.Set{discoveryv1.LabelServiceName: s.Name}))
 	if err != nil {
 		return "", err

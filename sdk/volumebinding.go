@@ -46,7 +46,7 @@ func (c *Client) UndeleteVolume(ctx context.Context, namespace, claim, persisten
 	if err := checkName("PVC", namespace, claim); err != nil {
 		return err
 	}
-	volume, err := c.pvs().Get(ctx, persistentVolume, metav1.GetOptions{})
+	volume, err := pvClient(c).Get(ctx, persistentVolume, metav1.GetOptions{})
 	if err != nil {
 		return err
 	}
@@ -65,7 +65,7 @@ func (c *Client) UndeleteVolume(ctx context.Context, namespace, claim, persisten
 		pvc.Labels, pvc.Annotations = status.Labels, status.Annotations
 	}
 	return c.bindClaim(ctx, pvc, volume.Name, func(ctx context.Context) error {
-		_, err := c.pvs().Modify(ctx, volume.Name, func(pv *corev1.PersistentVolume) error {
+		_, err := pvClient(c).Modify(ctx, volume.Name, func(pv *corev1.PersistentVolume) error {
 			if !persistent.IsRetained(pv) {
 				return classifiedf(ErrConflict, "volume %s is bound or is being deleted", pv.Name)
 			}
@@ -88,7 +88,7 @@ func (c *Client) ensureVolume(ctx context.Context, template *corev1.PersistentVo
 	if err := checkName("PVC", template.Namespace, template.Name); err != nil {
 		return nil, err
 	}
-	claim, err := c.pvcs(template.Namespace).Get(ctx, template.Name, metav1.GetOptions{})
+	claim, err := pvcClient(c, template.Namespace).Get(ctx, template.Name, metav1.GetOptions{})
 	switch {
 	case errors.Is(err, ErrNotFound):
 		claim = template
@@ -116,14 +116,14 @@ func (c *Client) ensureVolume(ctx context.Context, template *corev1.PersistentVo
 	}
 	volume := persistent.New("restored-"+string(uuid.NewUUID()), claim, class, status)
 	return volume, c.bindClaim(ctx, claim, volume.Name, func(ctx context.Context) error {
-		_, err := c.pvs().Create(ctx, volume, metav1.CreateOptions{})
+		_, err := pvClient(c).Create(ctx, volume, metav1.CreateOptions{})
 		return err
 	})
 }
 
 // hasThinVolume reports whether the PVC NAMESPACE/NAME has a thin volume, bound or retained.
 func (c *Client) hasThinVolume(ctx context.Context, claim string) (bool, error) {
-	volumes, err := c.pvs().List(ctx, metav1.ListOptions{})
+	volumes, err := pvClient(c).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return false, err
 	}
@@ -143,7 +143,7 @@ func (c *Client) bindClaim(ctx context.Context, claim *corev1.PersistentVolumeCl
 		return reserve(ctx)
 	}
 	claim.Spec.VolumeName = volume
-	pvcs := c.pvcs(claim.Namespace)
+	pvcs := pvcClient(c, claim.Namespace)
 	if _, err := pvcs.Create(ctx, claim, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}); err != nil {
 		return err
 	}

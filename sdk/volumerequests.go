@@ -60,9 +60,10 @@ type managedVolume struct {
 	status persistent.Status
 }
 
-func (c *Client) pvs() Objects[*corev1.PersistentVolume] { return For[*corev1.PersistentVolume](c) }
+// pvClient and pvcClient are not methods, because every user of a Client would then compile their generic results.
+func pvClient(c *Client) Objects[*corev1.PersistentVolume] { return For[*corev1.PersistentVolume](c) }
 
-func (c *Client) pvcs(namespace string) Objects[*corev1.PersistentVolumeClaim] {
+func pvcClient(c *Client, namespace string) Objects[*corev1.PersistentVolumeClaim] {
 	return For[*corev1.PersistentVolumeClaim](c).Namespace(namespace)
 }
 
@@ -74,14 +75,14 @@ func (c *Client) volumeOf(ctx context.Context, namespace, name string) (v manage
 	if err := checkName("PVC", namespace, name); err != nil {
 		return v, err
 	}
-	claim, err := c.pvcs(namespace).Get(ctx, name, metav1.GetOptions{})
+	claim, err := pvcClient(c, namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return v, err
 	}
 	if claim.Status.Phase != corev1.ClaimBound {
 		return v, fmt.Errorf("PVC %s has %w yet: \"troupe why pvc %[1]s\" shows the reason", name, ErrVolumeNotManaged)
 	}
-	if v.PersistentVolume, err = c.pvs().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{}); err != nil {
+	if v.PersistentVolume, err = pvClient(c).Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{}); err != nil {
 		return v, err
 	}
 	if !persistent.Ours(v.PersistentVolume) || v.Spec.ClaimRef == nil {
@@ -95,7 +96,7 @@ func (c *Client) volumeOf(ctx context.Context, namespace, name string) (v manage
 func (c *Client) runVolumeRequest(ctx context.Context, volume *corev1.PersistentVolume, r persistent.Request) (*VolumeResult, error) {
 	r.ID = rand.Text()
 	claim, fullName := volume.Spec.ClaimRef, persistent.ClaimOf(volume)
-	if _, err := c.pvs().Modify(withoutID(ctx), volume.Name, func(pv *corev1.PersistentVolume) error {
+	if _, err := pvClient(c).Modify(withoutID(ctx), volume.Name, func(pv *corev1.PersistentVolume) error {
 		if busy := persistent.RequestOf(pv); busy != nil && busy.ID != r.ID {
 			return classifiedf(ErrConflict, "PVC %s has a %s in progress: wait for it, or stop it with \"troupe volume cancel\"", fullName, busy.Verb)
 		}
@@ -131,7 +132,7 @@ func (c *Client) awaitVolumeRequest(ctx context.Context, volume, id string) (s p
 	lastRead := time.Now()
 	const immediate = false
 	err = wait.PollUntilContextCancel(ctx, volumePollInterval, immediate, func(ctx context.Context) (bool, error) {
-		pv, err := c.pvs().Get(ctx, volume, metav1.GetOptions{})
+		pv, err := pvClient(c).Get(ctx, volume, metav1.GetOptions{})
 		if err != nil {
 			permanent := errors.Is(err, ErrNotFound) || errors.Is(err, ErrClosed)
 			if permanent || time.Since(lastRead) > volumeOutageLimit {
@@ -156,7 +157,7 @@ func (c *Client) CancelVolumeOperation(ctx context.Context, namespace, claim str
 	if err != nil {
 		return "", err
 	}
-	_, err = c.pvs().Modify(withoutID(ctx), volume.Name, func(pv *corev1.PersistentVolume) error {
+	_, err = pvClient(c).Modify(withoutID(ctx), volume.Name, func(pv *corev1.PersistentVolume) error {
 		request := persistent.RequestOf(pv)
 		if request == nil {
 			return classifiedf(ErrConflict, "PVC %s has no operation in progress", claim)

@@ -71,9 +71,9 @@ func New(c Config) *Chain {
 	for _, p := range pluginSpecs {
 		chain.plugins = append(chain.plugins, &lazyPlugin{p, sync.OnceValues(func() (kadmission.Interface, error) {
 			if !p.needsInformers {
-				return chain.initPlugin(p, informers.Listers(c.Hub))
+				return initPlugin(chain, p, informers.Listers(c.Hub))
 			}
-			plugin, err := chain.initPlugin(p, sharedInformers())
+			plugin, err := initPlugin(chain, p, sharedInformers())
 			sharedInformers().Start(c.Done)
 			return plugin, err
 		})})
@@ -81,8 +81,8 @@ func New(c Config) *Chain {
 	return chain
 }
 
-// initPlugin creates and initializes a plugin.
-func (c *Chain) initPlugin(p pluginSpec, objects kinformers.SharedInformerFactory) (kadmission.Interface, error) {
+// initPlugin creates and initializes a plugin. As a method, it would make importers compile client-go's generic informers.
+func initPlugin(c *Chain, p pluginSpec, objects kinformers.SharedInformerFactory) (kadmission.Interface, error) {
 	client, err := kubernetes.NewForConfig(c.config.API)
 	if err != nil {
 		return nil, err

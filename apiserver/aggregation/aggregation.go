@@ -111,7 +111,7 @@ const discoveryHook = "apiservice-discovery-controller"
 // start starts the aggregator and its discovery and availability controllers. As in Kubernetes, every API server
 // runs them.
 func (cfg *Config) start(ctx context.Context) (http.Handler, error) {
-	server, err := cfg.build(ctx)
+	server, err := newServer(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +143,8 @@ func (cfg *Config) identityFile(ctx context.Context) (string, error) {
 	return file.Name(), nil
 }
 
-func (cfg *Config) build(ctx context.Context) (*apiserver.APIAggregator, error) {
+// newServer is not a method, because importers would then compile the generic informers of its result.
+func newServer(ctx context.Context, cfg *Config) (*apiserver.APIAggregator, error) {
 	c := genericapiserver.NewRecommendedConfig(scheme.Codecs)
 	c.ExternalAddress = "localhost:443" // required, although this server does not listen
 	c.LoopbackClientConfig = cfg.Client

@@ -62,7 +62,7 @@ const (
 // delete the objects of a deleted CRD. Every API server runs them, which is safe because each write has a
 // resourceVersion precondition.
 func (c *Config) start(ctx context.Context) (http.Handler, error) {
-	server, err := c.build()
+	server, err := newServer(c)
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +97,8 @@ func (c *Config) webhookAuth() webhook.AuthenticationInfoResolverWrapper {
 	}
 }
 
-func (cfg *Config) build() (*apiextensions.CustomResourceDefinitions, error) {
+// newServer is not a method, because importers would then compile the generic informers of its result.
+func newServer(cfg *Config) (*apiextensions.CustomResourceDefinitions, error) {
 	c := genericapiserver.NewRecommendedConfig(apiextensions.Codecs)
 	c.ExternalAddress = "localhost:443" // required, although this server does not listen
 	c.LoopbackClientConfig = rest.CopyConfig(cfg.Client)

@@ -8,33 +8,36 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apiserver/pkg/util/proxy"
-	"k8s.io/client-go/informers"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	discoverylisters "k8s.io/client-go/listers/discovery/v1"
 
-	replica "github.com/troupe-sh/troupe/cluster/informers"
+	"github.com/troupe-sh/troupe/cluster/informers"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // Services resolves a Service from the local replica: to its cluster IP or, if it is headless, to an endpoint.
 type Services struct {
-	objects informers.SharedInformerFactory
+	services corelisters.ServiceLister
+	slices   discoverylisters.EndpointSliceLister
 }
 
 // New returns a resolver that reads from hub.
-func New(hub *journal.Hub) Services { return Services{replica.Listers(hub)} }
+func New(hub *journal.Hub) Services {
+	return Services{informers.ServiceLister(hub), informers.EndpointSliceLister(hub)}
+}
 
 // ResolveEndpoint implements Kubernetes' ServiceResolver interfaces.
 func (s Services) ResolveEndpoint(namespace, name string, port int32) (*url.URL, error) {
-	services := s.objects.Core().V1().Services().Lister()
-	service, err := services.Services(namespace).Get(name)
+	service, err := s.services.Services(namespace).Get(name)
 	if err != nil {
 		return nil, err
 	}
 	if service.Spec.ClusterIP != corev1.ClusterIPNone {
-		return proxy.ResolveCluster(services, namespace, name, port)
+		return proxy.ResolveCluster(s.services, namespace, name, port)
 	}
-	slices, err := proxy.NewEndpointSliceListerGetter(s.objects.Discovery().V1().EndpointSlices().Lister())
+	slices, err := proxy.NewEndpointSliceListerGetter(s.slices)
 	if err != nil {
 		return nil, fmt.Errorf("endpoints of %s/%s: %w", namespace, name, err)
 	}
-	return proxy.ResolveEndpoint(services, slices, namespace, name, port)
+	return proxy.ResolveEndpoint(s.services, slices, namespace, name, port)
 }

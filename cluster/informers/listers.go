@@ -7,6 +7,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/informers"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	discoverylisters "k8s.io/client-go/listers/discovery/v1"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/troupe-sh/troupe/api"
@@ -19,6 +21,17 @@ func Listers(hub *journal.Hub) informers.SharedInformerFactory {
 	return &factory{SharedInformerFactory: informers.NewSharedInformerFactory(nil, 0), hub: hub, newReader: func(k *api.Kind) cache.SharedIndexInformer {
 		return &reader{indexer: indexer{hub: hub, kind: k}}
 	}}
+}
+
+// ServiceLister returns the Service lister of [Listers]. A package that uses the factory itself compiles
+// client-go's generic informers for every kind.
+func ServiceLister(hub *journal.Hub) corelisters.ServiceLister {
+	return Listers(hub).Core().V1().Services().Lister()
+}
+
+// EndpointSliceLister is [ServiceLister] for EndpointSlices.
+func EndpointSliceLister(hub *journal.Hub) discoverylisters.EndpointSliceLister {
+	return Listers(hub).Discovery().V1().EndpointSlices().Lister()
 }
 
 // reader implements the informer methods that listers use.
