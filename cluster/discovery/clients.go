@@ -4,7 +4,8 @@ import (
 	"log/slog"
 	"net/netip"
 
-	"github.com/troupe-sh/troupe/api"
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -40,9 +41,8 @@ func ServerEndpoints(state *journal.State, log *slog.Logger) (all []ServerEndpoi
 		if outside := n.addressesOutsideMesh(); len(outside) > 0 {
 			n.address = outside[len(outside)-1] // the host's own address
 		}
-		r, _ := state.Get(api.Key{Resource: "nodes", Name: n.name})
-		o, _ := r.Object()                                                            // readNodes has decoded it
-		public, _ := netip.ParseAddrPort(o.GetAnnotations()[PublicAddressAnnotation]) // invalid without the annotation
+		stored := journal.MustGet[*corev1.Node](state, "", n.name)                    // readNodes has decoded it
+		public, _ := netip.ParseAddrPort(stored.Annotations[PublicAddressAnnotation]) // invalid without the annotation
 		all = append(all, ServerEndpoint{Node: n.name, Internal: n.address, Public: public})
 	}
 	return all

@@ -69,7 +69,7 @@ func (n node) member(cluster string) membership.Member {
 // server's address.
 func readNodes(state *journal.State, log *slog.Logger) (nodes []node) {
 	for _, r := range state.List("nodes", "") {
-		o, err := r.Object()
+		o, err := journal.Decode[*corev1.Node](r)
 		if err != nil {
 			log.Warn("cannot decode a Node", "node", r.Key.Name, "error", err)
 			continue

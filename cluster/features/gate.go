@@ -55,14 +55,14 @@ func (e *UnsupportedError) Error() string {
 // Check returns an [*UnsupportedError] if any node lacks f, including a node that is down. It
 // reads every Node.
 func Check(r Replica, f Feature) error {
+	nodes, err := journal.List[*corev1.Node](r, "")
+	if err != nil {
+		return err
+	}
 	var lacking []string
-	for _, record := range r.List("nodes", "") {
-		o, err := record.Object()
-		if err != nil {
-			return fmt.Errorf("read %s: %w", record.Key, err)
-		}
-		if Lacks(o.(*corev1.Node), f) {
-			lacking = append(lacking, o.GetName())
+	for _, node := range nodes {
+		if Lacks(node, f) {
+			lacking = append(lacking, node.Name)
 		}
 	}
 	if len(lacking) > 0 {
@@ -122,13 +122,7 @@ func Parse(annotation string) []string {
 
 // systemNamespace returns nil in a cluster that is still starting for the first time.
 func systemNamespace(r Replica) *corev1.Namespace {
-	record, ok := r.Get(Holder)
-	if !ok {
-		return nil
-	}
-	o, _ := record.Object() // the namespace's controller reports an error
-	ns, _ := o.(*corev1.Namespace)
-	return ns
+	return journal.LookupOrSkip[*corev1.Namespace](r, Holder) // its controller reports an unreadable namespace
 }
 
 func listedIn(ns *corev1.Namespace) []string {

@@ -1,8 +1,6 @@
 package feed
 
 import (
-	"fmt"
-
 	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
 
@@ -26,9 +24,8 @@ var certificateSelector = Selector{
 			if r.Key.Resource == api.ClusterTrustBundles {
 				return true
 			}
-			o, _ := r.Object() // nil if it is unreadable
-			request, ok := o.(*certificatesv1.PodCertificateRequest)
-			return ok && string(request.Spec.NodeName) == node
+			request := journal.DecodeOrSkip[*certificatesv1.PodCertificateRequest](r)
+			return request != nil && string(request.Spec.NodeName) == node
 		}
 	},
 	Sources:     func(*journal.Record) []api.Key { return nil },
@@ -66,15 +63,11 @@ func addCertificateSources(found *api.Sources, s *journal.State, p *corev1.Pod) 
 func decodeByName[T api.Object](records []*journal.Record) (map[string]T, error) {
 	all := make(map[string]T, len(records))
 	for _, r := range records {
-		o, err := r.Object()
+		object, err := journal.Decode[T](r)
 		if err != nil {
-			return nil, fmt.Errorf("read %s: %w", r.Key, err)
+			return nil, err
 		}
-		typed, ok := o.(T)
-		if !ok {
-			return nil, fmt.Errorf("read %s: unexpected type %T", r.Key, o)
-		}
-		all[r.Key.Name] = typed
+		all[r.Key.Name] = object
 	}
 	return all, nil
 }

@@ -112,31 +112,14 @@ func (l *hubFeed) Pods() ([]*corev1.Pod, uint64, error) {
 	if _, exists := s.Get(l.nodeKey()); l.member && !exists {
 		return nil, s.Seq(), nil
 	}
-	records := s.Index(api.OnNode(l.node), podResource)
-	pods := make([]*corev1.Pod, 0, len(records))
-	for _, r := range records {
-		p, err := decodePod(r)
-		if err != nil {
-			return nil, 0, err
-		}
-		pods = append(pods, p)
+	pods, err := journal.Index[*corev1.Pod](s, api.OnNode(l.node))
+	if err != nil {
+		return nil, 0, err
 	}
 	return pods, s.Seq(), nil
 }
 
 func (l *hubFeed) nodeKey() api.Key { return api.Key{Resource: nodeResource, Name: l.node} }
-
-func decodePod(r *journal.Record) (*corev1.Pod, error) {
-	o, err := r.Object()
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", r.Key, err)
-	}
-	p, ok := o.(*corev1.Pod)
-	if !ok {
-		return nil, fmt.Errorf("read %s: unexpected type %T", r.Key, o)
-	}
-	return p, nil
-}
 
 func (l *hubFeed) Watch(from uint64, wake func()) Cursor {
 	resources := []string{podResource, api.ConfigMaps, api.Secrets, api.ClusterTrustBundles, api.PodCertificateRequests}
@@ -150,15 +133,12 @@ func (l *hubFeed) Sources(p *corev1.Pod) (api.Sources, error) {
 	found := api.Sources{ConfigMaps: map[string]*corev1.ConfigMap{}, Secrets: map[string]*corev1.Secret{}}
 	s := l.hub.Snapshot()
 	for _, key := range podrefs.SourcesOf(p) {
-		r, ok := s.Get(key)
-		if !ok {
-			continue
-		}
-		o, err := r.Object()
+		o, err := journal.Lookup[api.Object](s, key)
 		if err != nil {
-			return api.Sources{}, fmt.Errorf("read %s: %w", key, err)
+			return api.Sources{}, err
 		}
 		switch o := o.(type) {
+		case nil: // does not exist
 		case *corev1.ConfigMap:
 			found.ConfigMaps[key.Name] = o
 		case *corev1.Secret:
@@ -174,32 +154,18 @@ func (l *hubFeed) Sources(p *corev1.Pod) (api.Sources, error) {
 }
 
 func (l *hubFeed) Services(namespace string) ([]*corev1.Service, error) {
-	var services []*corev1.Service
-	for _, r := range l.hub.List(serviceResource, namespace) {
-		o, err := r.Object()
-		if err != nil {
-			return nil, fmt.Errorf("read %s: %w", r.Key, err)
-		}
-		s, ok := o.(*corev1.Service)
-		if !ok {
-			return nil, fmt.Errorf("read %s: unexpected type %T", r.Key, o)
-		}
-		services = append(services, s)
-	}
-	return services, nil
+	return journal.List[*corev1.Service](l.hub, namespace)
 }
 
 func (l *hubFeed) All(resources ...string) ([]api.Object, uint64, error) {
 	s := l.hub.Snapshot()
 	var all []api.Object
 	for _, resource := range resources {
-		for _, r := range s.List(resource, "") {
-			o, err := r.Object()
-			if err != nil {
-				return nil, 0, fmt.Errorf("read %s: %w", r.Key, err)
-			}
-			all = append(all, o)
+		objects, err := journal.DecodeAll[api.Object](s.List(resource, ""))
+		if err != nil {
+			return nil, 0, err
 		}
+		all = append(all, objects...)
 	}
 	return all, s.Seq(), nil
 }
@@ -222,8 +188,8 @@ func (f follower) Next(max int) ([]ObjectChange, bool, error) {
 			c.Key = ch.Old.Key
 		} else {
 			c.Key = ch.New.Key
-			if c.Object, err = ch.New.Object(); err != nil {
-				return nil, false, fmt.Errorf("read %s: %w", c.Key, err)
+			if c.Object, err = journal.Decode[api.Object](ch.New); err != nil {
+				return nil, false, err
 			}
 		}
 		out = append(out, c)
@@ -260,19 +226,8 @@ func (w *nodeWatch) Node() (*corev1.Node, bool, error) {
 			w.woken.Store(true) // more events may be waiting
 		}
 	}
-	r, ok := w.hub.Get(w.nodeKey())
-	if !ok {
-		return nil, false, nil
-	}
-	o, err := r.Object()
-	if err != nil {
-		return nil, false, fmt.Errorf("read %s: %w", r.Key, err)
-	}
-	n, ok := o.(*corev1.Node)
-	if !ok {
-		return nil, false, fmt.Errorf("read %s: unexpected type %T", r.Key, o)
-	}
-	return n, true, nil
+	node, err := journal.Get[*corev1.Node](w.hub, "", w.node)
+	return node, node != nil, err
 }
 
 type podCursor struct {
@@ -305,7 +260,7 @@ func (c *podCursor) Next(max int) ([]Change, bool, error) {
 		if !slices.Contains(r.Index, c.indexTerm) {
 			continue
 		}
-		p, err := decodePod(r)
+		p, err := journal.Decode[*corev1.Pod](r)
 		if err != nil {
 			return nil, false, err
 		}

@@ -43,7 +43,7 @@ func encodePeerPod(r *journal.Record) (value []byte, node string, err error) {
 	if r == nil {
 		return nil, "", nil
 	}
-	p, err := decodePod(r)
+	p, err := journal.Decode[*corev1.Pod](r)
 	if err != nil || !api.PeerAddress(p).IsValid() {
 		return nil, "", err
 	}

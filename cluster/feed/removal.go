@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"google.golang.org/grpc/metadata"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -20,15 +20,11 @@ var errForeignRemoval = errors.New("the server reports that this node was remove
 // clusterUID is the UID of the kube-system namespace, which is created once in a cluster's
 // history; "" if the state has none.
 func clusterUID(s *journal.State) string {
-	r, ok := s.Get(api.Key{Resource: "namespaces", Name: metav1.NamespaceSystem})
-	if !ok {
+	system := journal.GetOrSkip[*corev1.Namespace](s, "", metav1.NamespaceSystem)
+	if system == nil {
 		return ""
 	}
-	o, err := r.Object()
-	if err != nil {
-		return ""
-	}
-	return string(o.GetUID())
+	return string(system.UID)
 }
 
 // ConfirmsRemoval reports whether an empty base, sent with header, comes from a successor of the

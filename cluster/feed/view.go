@@ -3,7 +3,6 @@ package feed
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strconv"
 
@@ -127,7 +126,7 @@ func (v *view) sources(r *journal.Record) ([]api.Key, error) {
 	if !v.isPodOnNode(r) {
 		return nil, nil
 	}
-	p, err := decodePod(r)
+	p, err := journal.Decode[*corev1.Pod](r)
 	if err != nil {
 		return nil, err
 	}
@@ -269,16 +268,9 @@ func keyOf(c journal.Changed) api.Key {
 // encodePeerNode encodes a Node for other nodes, which only need to reach it and its pods. The status
 // is reduced to the addresses, so that periodic status updates are not sent to every node.
 func encodePeerNode(r *journal.Record) ([]byte, error) {
-	if r == nil {
-		return nil, nil
-	}
-	o, err := r.Object()
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", r.Key, err)
-	}
-	n, ok := o.(*corev1.Node)
-	if !ok {
-		return nil, fmt.Errorf("read %s: unexpected type %T", r.Key, o)
+	n, err := journal.Decode[*corev1.Node](r)
+	if err != nil || n == nil {
+		return nil, err
 	}
 	reduced := &corev1.Node{TypeMeta: n.TypeMeta, ObjectMeta: n.ObjectMeta, Spec: n.Spec, Status: corev1.NodeStatus{Addresses: n.Status.Addresses}}
 	reduced.ManagedFields = nil

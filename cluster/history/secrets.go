@@ -36,13 +36,9 @@ func (h redactor) value(r *journal.Record) ([]byte, error) {
 	if r.Key.Resource != api.Secrets {
 		return r.Value, nil
 	}
-	o, err := r.Object()
+	s, err := journal.Decode[*corev1.Secret](r)
 	if err != nil {
 		return nil, err
-	}
-	s, ok := o.(*corev1.Secret)
-	if !ok {
-		return nil, fmt.Errorf("%s has unexpected type %T", r.Key, o)
 	}
 	kept := &corev1.Secret{TypeMeta: s.TypeMeta, ObjectMeta: *s.ObjectMeta.DeepCopy(), Immutable: s.Immutable, Type: s.Type, Data: make(map[string][]byte, len(s.Data))}
 	for k, v := range s.Data {

@@ -23,16 +23,15 @@ const MaxChanges = 1000
 
 // Annotation returns the namespace kube-system, and the content of its catalog annotation.
 func Annotation(state *journal.State) (*corev1.Namespace, imagecatalog.Catalog, error) {
-	r, ok := state.Get(imagecatalog.Holder)
-	if !ok {
-		return nil, imagecatalog.Catalog{}, apierrors.NewServiceUnavailable("the namespace kube-system does not exist yet")
-	}
-	o, err := r.Object()
+	holder, err := journal.Lookup[*corev1.Namespace](state, imagecatalog.Holder)
 	if err != nil {
 		return nil, imagecatalog.Catalog{}, err
 	}
-	c, err := imagecatalog.Parse(o.GetAnnotations()[imagecatalog.Annotation])
-	return o.(*corev1.Namespace), c, err
+	if holder == nil {
+		return nil, imagecatalog.Catalog{}, apierrors.NewServiceUnavailable("the namespace kube-system does not exist yet")
+	}
+	c, err := imagecatalog.Parse(holder.Annotations[imagecatalog.Annotation])
+	return holder, c, err
 }
 
 // Objects builds a catalog from the ClusterImage objects, and gives it the ID id.

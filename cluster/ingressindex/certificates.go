@@ -19,11 +19,7 @@ func AwaitsCertificate(state *journal.State, secret api.Key) bool {
 		return true
 	}
 	// Automatic HTTPS records its progress for each certificate in a Secret in kube-system.
-	stored, exists := state.Get(api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: certificate.RecordName(secret.Namespace, secret.Name)})
-	if !exists {
-		return false
-	}
-	recordSecret, _ := decode(stored).(*corev1.Secret)
+	recordSecret := journal.GetOrSkip[*corev1.Secret](state, metav1.NamespaceSystem, certificate.RecordName(secret.Namespace, secret.Name))
 	r := certificate.RecordOf(recordSecret)
 	return r != nil && (r.State() == certificate.StatePending || r.State() == certificate.StateFailing)
 }
@@ -31,12 +27,11 @@ func AwaitsCertificate(state *journal.State, secret api.Key) bool {
 // DefaultCovers reports whether c is for an entry of spec.tls without secretName, and the default
 // certificate is valid for its host. Such an entry gets one Secret per host, with a generated name.
 func DefaultCovers(state *journal.State, c ingressapi.Certificate) bool {
-	stored, exists := state.Get(ingressapi.DefaultCertificate)
-	if !exists || len(c.Hosts) != 1 || c.Secret != ingressapi.SecretName(c.Hosts[0]) {
+	if len(c.Hosts) != 1 || c.Secret != ingressapi.SecretName(c.Hosts[0]) {
 		return false
 	}
-	secret, ok := decode(stored).(*corev1.Secret)
-	if !ok {
+	secret := journal.LookupOrSkip[*corev1.Secret](state, ingressapi.DefaultCertificate)
+	if secret == nil {
 		return false
 	}
 	pair, err := tls.X509KeyPair(secret.Data[corev1.TLSCertKey], secret.Data[corev1.TLSPrivateKeyKey])

@@ -49,24 +49,21 @@ func selectForNode(s *journal.State, node string, version uint32) func(*journal.
 		return nil
 	}
 	classes := ingressapi.ClassSet{}
-	for _, r := range s.List(ingressapi.Classes, "") {
-		if o, err := r.Object(); err == nil {
-			classes[r.Key.Name] = o.(*networkingv1.IngressClass).Spec.Controller
-		}
+	for _, class := range journal.ListOrSkip[*networkingv1.IngressClass](s, "") {
+		classes[class.Name] = class.Spec.Controller
 	}
 	return func(r *journal.Record) bool {
 		if r.Key.Resource != ingressapi.Ingresses {
 			return version > viewWithoutMiddlewares || !ingressapi.IsMiddleware(r.Key.Resource)
 		}
-		o, err := r.Object()
-		return err == nil && classes.Serves(o.(*networkingv1.Ingress))
+		ing := journal.DecodeOrSkip[*networkingv1.Ingress](r)
+		return ing != nil && classes.Serves(ing)
 	}
 }
 
 // sources returns the Secrets and ConfigMaps that a selected object refers to.
 func sources(r *journal.Record) []api.Key {
-	object, _ := r.Object() // nil if it is unreadable
-	switch o := object.(type) {
+	switch o := journal.DecodeOrSkip[api.Object](r).(type) {
 	case *networkingv1.Ingress:
 		return ingressapi.Sources(o)
 	case *api.Custom:
@@ -91,10 +88,6 @@ func gatewaySources(translated *corev1.ConfigMap) (keys []api.Key) {
 }
 
 func isDisabled(node *journal.Record) bool {
-	if node == nil {
-		return false
-	}
-	o, _ := node.Object() // an unreadable Node is reported when it is encoded
-	n, ok := o.(*corev1.Node)
-	return ok && ingressapi.NodeStatusOf(n).Disabled
+	n := journal.DecodeOrSkip[*corev1.Node](node) // an unreadable Node is reported when it is encoded
+	return n != nil && ingressapi.NodeStatusOf(n).Disabled
 }

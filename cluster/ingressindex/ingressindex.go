@@ -41,18 +41,18 @@ func (t *Tracker) catchUp(state *journal.State) bool {
 		if c.New == nil {
 			t.index.See(c.Old.Key, nil)
 		} else {
-			t.index.See(c.New.Key, decode(c.New))
+			t.index.See(c.New.Key, journal.DecodeOrSkip[api.Object](c.New))
 		}
 	}
 	return err == nil
 }
 
-// Build returns the index of state.
+// Build returns the index of state. An object that cannot be decoded is not served.
 func Build(state *journal.State) *ingressapi.Index {
 	index := ingressapi.NewIndex()
 	for _, resource := range ingressapi.IndexResources {
 		for _, r := range state.List(resource, "") {
-			index.See(r.Key, decode(r))
+			index.See(r.Key, journal.DecodeOrSkip[api.Object](r))
 		}
 	}
 	return index
@@ -60,21 +60,7 @@ func Build(state *journal.State) *ingressapi.Index {
 
 // List returns a function that lists the readable objects of state.
 func List(state *journal.State) func(resource, namespace string) []api.Object {
-	return func(resource, namespace string) (all []api.Object) {
-		for _, r := range state.List(resource, namespace) {
-			if o := decode(r); o != nil {
-				all = append(all, o)
-			}
-		}
-		return all
+	return func(resource, namespace string) []api.Object {
+		return journal.DecodeAllOrSkip[api.Object](state.List(resource, namespace))
 	}
-}
-
-// decode returns nil for a record that cannot be decoded, which is then not served.
-func decode(r *journal.Record) api.Object {
-	o, err := r.Object()
-	if err != nil {
-		return nil
-	}
-	return o
 }

@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -37,16 +39,6 @@ func progressOf(node api.Object) (p rotationProgress) {
 		return rotationProgress{}
 	}
 	return p
-}
-
-// findNode returns nil if there is no readable Node of that name.
-func findNode(replica *journal.State, name string) api.Object {
-	if r, ok := replica.Get(api.Key{Resource: "nodes", Name: name}); ok {
-		if o, err := r.Object(); err == nil {
-			return o
-		}
-	}
-	return nil
 }
 
 // Follower applies each published CA state on one node and reports when it has.
@@ -105,7 +97,7 @@ func (f Follower) hasWork(replica *journal.State) bool {
 	if store.Latest(replica) != applied {
 		return true
 	}
-	node := findNode(replica, store.Identity().Node)
+	node := journal.GetOrSkip[*corev1.Node](replica, "", store.Identity().Node)
 	if applied.Generation == 0 || node == nil {
 		return false
 	}
@@ -175,7 +167,7 @@ func (f Follower) fetchKeys(ctx context.Context, state *pki.CAState) error {
 
 // reportProgress writes p, unless only the number of old tokens has changed and is not 0 yet.
 func (f Follower) reportProgress(ctx context.Context, replica *journal.State, p rotationProgress) error {
-	node := findNode(replica, f.Renewer.Store.Identity().Node)
+	node := journal.GetOrSkip[*corev1.Node](replica, "", f.Renewer.Store.Identity().Node)
 	if node == nil {
 		return nil
 	}

@@ -3,7 +3,6 @@ package join
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -21,6 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/witness"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/cluster/rights"
 	"github.com/troupe-sh/troupe/messages"
@@ -134,13 +134,13 @@ func (l *nodeRemoval) checkCanLeave(force bool) error {
 	if force {
 		return nil
 	}
+	pods, err := journal.Index[*corev1.Pod](l.server.config.Hub, api.OnNode(n.Name))
+	if err != nil {
+		return err
+	}
 	var unmanagedPods []string
-	for _, r := range l.server.config.Hub.Index(api.OnNode(n.Name), "pods") {
-		o, err := r.Object()
-		if err != nil {
-			return fmt.Errorf("read %s: %w", r.Key, err)
-		}
-		if p := o.(*corev1.Pod); metav1.GetControllerOf(p) == nil && !api.Ended(p.Status.Phase) {
+	for _, p := range pods {
+		if metav1.GetControllerOf(p) == nil && !api.Ended(p.Status.Phase) {
 			unmanagedPods = append(unmanagedPods, p.Namespace+"/"+p.Name)
 		}
 	}
@@ -154,9 +154,8 @@ func (l *nodeRemoval) checkCanLeave(force bool) error {
 // which vote but run no workloads.
 func (l *nodeRemoval) onlyWitnessesRemain(servers []string) bool {
 	witnesses := 0
-	for _, r := range l.server.config.Hub.List("nodes", "") {
-		o, _ := r.Object() // an unreadable Node does not count
-		if n, _ := o.(*corev1.Node); witness.Is(n) && slices.Contains(servers, n.Annotations[api.JournalAnnotation]) {
+	for _, n := range journal.ListOrSkip[*corev1.Node](l.server.config.Hub, "") {
+		if witness.Is(n) && slices.Contains(servers, n.Annotations[api.JournalAnnotation]) {
 			witnesses++
 		}
 	}
@@ -165,13 +164,12 @@ func (l *nodeRemoval) onlyWitnessesRemain(servers []string) bool {
 
 // checkNoVolumes returns an error that lists the PVCs whose data is on the node, if any.
 func (l *nodeRemoval) checkNoVolumes() error {
+	volumes, err := journal.List[*corev1.PersistentVolume](l.server.config.Hub, "")
+	if err != nil {
+		return err
+	}
 	var claims []string
-	for _, r := range l.server.config.Hub.List(api.Volumes, "") {
-		o, err := r.Object()
-		if err != nil {
-			return fmt.Errorf("read %s: %w", r.Key, err)
-		}
-		v := o.(*corev1.PersistentVolume)
+	for _, v := range volumes {
 		if s, err := persistent.StatusOf(v); err == nil && s.Node == l.node.Name && v.Status.Phase == corev1.VolumeBound {
 			claims = append(claims, persistent.ClaimOf(v))
 		}
@@ -184,15 +182,7 @@ func (l *nodeRemoval) checkNoVolumes() error {
 
 // getNode returns the Node from the replica, or nil if it is gone.
 func (l *nodeRemoval) getNode() (*corev1.Node, error) {
-	r, ok := l.server.config.Hub.Get(l.node)
-	if !ok {
-		return nil, nil
-	}
-	o, err := r.Object()
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", l.node, err)
-	}
-	return o.(*corev1.Node), nil
+	return journal.Lookup[*corev1.Node](l.server.config.Hub, l.node)
 }
 
 // changeNode commits the change that f returns, if any, and retries on conflicts.
@@ -249,9 +239,9 @@ func (l *nodeRemoval) drain(ctx context.Context) error {
 	for {
 		var remaining []string
 		for _, r := range l.server.config.Hub.Index(api.OnNode(l.node.Name), "pods") {
-			pod, err := r.Object()
+			pod, err := journal.Decode[*corev1.Pod](r)
 			if err != nil {
-				return fmt.Errorf("read %s: %w", r.Key, err)
+				return err
 			}
 			if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind == "DaemonSet" {
 				continue

@@ -94,9 +94,8 @@ func readRecord(replica *journal.State, key api.Key) (r credentialRecord, found 
 	if !ok {
 		return r, false, nil
 	}
-	o, err := stored.Object()
+	r.secret, err = journal.Decode[*corev1.Secret](stored)
 	if err == nil {
-		r.secret = o.(*corev1.Secret)
 		err = json.Unmarshal(r.secret.Data[recordData], &r)
 	}
 	if err != nil {

@@ -52,15 +52,15 @@ func Amend(saved, current *journal.State) (changes []journal.Change, err error) 
 // mergeLabelsAndTaints encodes the current Node, plus the labels and administrator's taints that only its
 // saved version has.
 func mergeLabelsAndTaints(current, saved *journal.Record) ([]byte, error) {
-	currentObject, err := current.Object()
+	currentNode, err := journal.Decode[*corev1.Node](current)
 	if err != nil {
 		return nil, err
 	}
-	savedObject, err := saved.Object()
+	savedNode, err := journal.Decode[*corev1.Node](saved)
 	if err != nil {
 		return nil, err
 	}
-	node, savedNode := currentObject.DeepCopyObject().(*corev1.Node), savedObject.(*corev1.Node)
+	node := currentNode.DeepCopy()
 	labels := map[string]string{}
 	maps.Copy(labels, savedNode.Labels)
 	for _, reported := range []string{serverLabel, api.PodNetworkLabel, floating.RefusalLabel} {

@@ -121,13 +121,12 @@ func (s *Server) publishCAState(ctx context.Context, replica *journal.State, sta
 }
 
 func (s *Server) setAnnotation(ctx context.Context, replica *journal.State, key api.Key, name, value string, author command.Author) error {
-	r, ok := replica.Get(key)
-	if !ok {
-		return unavailable(fmt.Errorf("%s does not exist yet", key))
-	}
-	current, err := r.Object()
+	current, err := journal.Lookup[api.Object](replica, key)
 	if err != nil {
 		return err
+	}
+	if current == nil {
+		return unavailable(fmt.Errorf("%s does not exist yet", key))
 	}
 	next := current.DeepCopyObject().(api.Object)
 	annotations := next.GetAnnotations()
@@ -146,11 +145,11 @@ func (s *Server) caStatus(replica *journal.State, state *pki.CAState) (*messages
 		Signer: state.Signer.ID(), Expires: timestamppb.New(state.Signer.Certificate.NotAfter),
 		Next: state.Next.ID(), Previous: state.Previous.ID(), ForPods: state.ForPods.ID(),
 	}
-	for _, r := range replica.List("nodes", "") {
-		node, err := r.Object()
-		if err != nil {
-			return nil, err
-		}
+	nodes, err := journal.List[*corev1.Node](replica, "")
+	if err != nil {
+		return nil, err
+	}
+	for _, node := range nodes {
 		if node.GetAnnotations()[pki.MachineAnnotation] == "" && node.GetName() != s.config.Store.Identity().Node {
 			continue // a Node object without an agent
 		}
@@ -250,7 +249,7 @@ func (s *Server) GetCAKeys(ctx context.Context, _ *messages.GetCAKeys) (*message
 		return nil, err
 	}
 	replica := s.config.Hub.Snapshot()
-	node := findNode(replica, caller.Node)
+	node := journal.GetOrSkip[*corev1.Node](replica, "", caller.Node)
 	hasRaftID := node != nil && node.GetAnnotations()[api.JournalAnnotation] != ""
 	if !caller.Server || !hasRaftID {
 		return nil, status.Errorf(codes.PermissionDenied, "%s is not a server of this cluster", caller)

@@ -279,15 +279,11 @@ func (s *Server) admit(ctx context.Context, r joinRequest) (pki.Role, error) {
 // findExistingNodes returns the Node with the requested name, and the name of the Node with the caller's machine ID.
 // Either can be missing.
 func (s *Server) findExistingNodes(r joinRequest) (node *corev1.Node, joinedAs string, err error) {
-	for _, record := range s.config.Hub.List("nodes", "") {
-		o, err := record.Object()
-		if err != nil {
-			return nil, "", fmt.Errorf("read %s: %w", record.Key, err)
-		}
-		n, ok := o.(*corev1.Node)
-		if !ok {
-			return nil, "", fmt.Errorf("read %s: it is a %T", record.Key, o)
-		}
+	nodes, err := journal.List[*corev1.Node](s.config.Hub, "")
+	if err != nil {
+		return nil, "", err
+	}
+	for _, n := range nodes {
 		if n.Name == r.node.Name {
 			node = n
 		}
@@ -382,19 +378,15 @@ func (s *Server) Enrol(ctx context.Context, newNode *corev1.Node) error {
 
 func (s *Server) tryToEnrol(ctx context.Context, newNode *corev1.Node) error {
 	self := s.config.Store.Identity()
-	key := api.Key{Resource: "nodes", Name: self.Node}
+	key := journal.Key[*corev1.Node]("", self.Node)
 	syncErr := s.config.Verify(ctx)
 	c := command.Change{Op: command.Create, Key: key}
 	want := newNode.DeepCopy()
-	if r, ok := s.config.Hub.Get(key); ok {
-		o, err := r.Object()
-		if err != nil {
-			return err
-		}
-		node, ok := o.(*corev1.Node)
-		if !ok {
-			return fmt.Errorf("read %s: it is a %T", key, o)
-		}
+	node, err := journal.Lookup[*corev1.Node](s.config.Hub, key)
+	if err != nil {
+		return err
+	}
+	if node != nil {
 		switch machine := node.Annotations[pki.MachineAnnotation]; {
 		case machine == self.Machine:
 			return nil // already enrolled, so no leader is needed
@@ -412,7 +404,7 @@ func (s *Server) tryToEnrol(ctx context.Context, newNode *corev1.Node) error {
 	want.Name = self.Node
 	setIdentityAndRole(want, self.Machine, pki.RoleServer)
 	c.Object = want
-	_, err := s.commitChange(ctx, joinAuthor(self.Machine), c)
+	_, err = s.commitChange(ctx, joinAuthor(self.Machine), c)
 	return err
 }
 

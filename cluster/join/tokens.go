@@ -59,9 +59,8 @@ func tokenKey(id string) api.Key {
 }
 
 // readToken parses a token's Secret. It returns false for any other object.
-func readToken(o api.Object) (token, bool) {
-	s, ok := o.(*corev1.Secret)
-	if !ok || s.Type != tokenType {
+func readToken(s *corev1.Secret) (token, bool) {
+	if s.Type != tokenType {
 		return token{}, false
 	}
 	id, hasPrefix := strings.CutPrefix(s.Name, tokenPrefix)
@@ -76,15 +75,11 @@ func readToken(o api.Object) (token, bool) {
 
 // findToken returns a token from the replica, or nil if there is none.
 func (s *Server) findToken(id string) (*token, error) {
-	r, ok := s.config.Hub.Get(tokenKey(id))
-	if !ok {
-		return nil, nil
-	}
-	o, err := r.Object()
-	if err != nil {
+	secret, err := journal.Lookup[*corev1.Secret](s.config.Hub, tokenKey(id))
+	if err != nil || secret == nil {
 		return nil, err
 	}
-	t, ok := readToken(o)
+	t, ok := readToken(secret)
 	if !ok {
 		return nil, nil
 	}
@@ -139,11 +134,11 @@ func (s *Server) pruneAndListTokens(ctx context.Context, author command.Author) 
 		if !strings.HasPrefix(r.Key.Name, tokenPrefix) {
 			continue
 		}
-		o, err := r.Object()
+		secret, err := journal.Decode[*corev1.Secret](r)
 		if err != nil {
-			return nil, fmt.Errorf("read %s: %w", r.Key, err)
+			return nil, err
 		}
-		t, ok := readToken(o)
+		t, ok := readToken(secret)
 		switch {
 		case !ok:
 		case s.config.Now().Before(t.expires):

@@ -36,22 +36,16 @@ func Phase(s *journal.State) troupev1.MeshPhase {
 }
 
 func meshObject(s *journal.State) *troupev1.Mesh {
-	r, ok := s.Get(mesh.ObjectKey)
-	if !ok {
-		return nil
-	}
-	o, _ := r.Object() // an object that cannot be decoded counts as missing, which changes nothing on a node
-	m, _ := o.(*troupev1.Mesh)
-	return m
+	// An object that cannot be decoded counts as missing, which changes nothing on a node.
+	return journal.LookupOrSkip[*troupev1.Mesh](s, mesh.ObjectKey)
 }
 
 // Peers returns the nodes that have an agent, sorted by name. Of two that announce the same key,
 // a server or else the older Node keeps it.
 func Peers(s *journal.State) (peers []mesh.Peer) {
 	var nodes []*corev1.Node
-	for _, r := range s.List("nodes", "") {
-		o, _ := r.Object() // discovery reports a Node that cannot be decoded
-		if n, ok := o.(*corev1.Node); ok && n.Annotations[pki.MachineAnnotation] != "" && mesh.PodCIDR(n).IsValid() {
+	for _, n := range journal.ListOrSkip[*corev1.Node](s, "") { // discovery reports a Node that cannot be decoded
+		if n.Annotations[pki.MachineAnnotation] != "" && mesh.PodCIDR(n).IsValid() {
 			nodes = append(nodes, n)
 		}
 	}

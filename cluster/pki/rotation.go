@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
@@ -26,10 +27,8 @@ var StateHolder = api.Key{Resource: "namespaces", Name: metav1.NamespaceSystem}
 
 // Published returns the [StateAnnotation] in a replica, unverified.
 func Published(replica *journal.State) string {
-	if r, ok := replica.Get(StateHolder); ok {
-		if o, err := r.Object(); err == nil {
-			return o.GetAnnotations()[StateAnnotation]
-		}
+	if holder := journal.LookupOrSkip[*corev1.Namespace](replica, StateHolder); holder != nil {
+		return holder.Annotations[StateAnnotation]
 	}
 	return ""
 }

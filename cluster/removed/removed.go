@@ -138,13 +138,13 @@ func idsOf(node api.Object) ids {
 func (s *Servers) update(state *journal.State) {
 	servers := map[string]Server{}
 	for _, r := range state.List("nodes", "") {
-		o, err := r.Object()
+		node, err := journal.Decode[*corev1.Node](r)
 		if err != nil {
 			s.log.Warn("cannot decode a Node", "node", r.Key.Name, "error", err)
 			return
 		}
-		if has := idsOf(o); has.machine != "" && has.journal != "" {
-			servers[has.machine] = Server{o.GetName(), has.journal, witness.Is(o.(*corev1.Node))}
+		if has := idsOf(node); has.machine != "" && has.journal != "" {
+			servers[has.machine] = Server{node.Name, has.journal, witness.Is(node)}
 		}
 	}
 	next, gone := s.list.next(state.Seq(), servers)

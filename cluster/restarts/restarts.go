@@ -49,12 +49,7 @@ type Status struct {
 func Read(state *journal.State) Status {
 	s := Status{pending: map[Operation][]string{}, down: map[string]bool{}}
 	required := kubeversion.Required(features.Enabled(state))
-	for _, r := range state.List("nodes", "") {
-		o, _ := r.Object() // discovery reports a Node that cannot be decoded
-		n, ok := o.(*corev1.Node)
-		if !ok {
-			continue
-		}
+	for _, n := range journal.ListOrSkip[*corev1.Node](state, "") { // discovery reports a Node that cannot be decoded
 		if n.Annotations[api.JournalAnnotation] != "" {
 			s.servers = append(s.servers, n.Name)
 		}
@@ -77,11 +72,9 @@ func Read(state *journal.State) Status {
 	case topology.Phase == troupev1.MeshPreparing && len(s.pending[WireGuard]) == 0: // the restarts are about to begin
 		s.pending[WireGuard] = s.servers
 	}
-	if r, ok := state.Get(api.Key{Resource: troupev1.ClusterNetworks, Name: troupev1.ClusterNetworkName}); ok {
-		o, _ := r.Object() // an object that cannot be decoded restarts no agent
-		if network, ok := o.(*troupev1.ClusterNetwork); ok {
-			s.pending[IPv6] = network.Spec.Restarting
-		}
+	// An object that cannot be decoded restarts no agent.
+	if network := journal.GetOrSkip[*troupev1.ClusterNetwork](state, "", troupev1.ClusterNetworkName); network != nil {
+		s.pending[IPv6] = network.Spec.Restarting
 	}
 	return s
 }

@@ -6,22 +6,17 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // checkIPv6Ranges refuses a dual-stack snapshot unless this cluster has the same IPv6 ranges.
 func (h Here) checkIPv6Ranges(saved *journal.State) error {
-	r, ok := saved.Get(api.Key{Resource: troupev1.ClusterNetworks, Name: troupev1.ClusterNetworkName})
-	if !ok {
-		return nil
-	}
-	o, err := r.Object()
-	if err != nil {
+	network, err := journal.Get[*troupev1.ClusterNetwork](saved, "", troupev1.ClusterNetworkName)
+	if err != nil || network == nil {
 		return err
 	}
-	was := o.(*troupev1.ClusterNetwork).Spec.Options()
+	was := network.Spec.Options()
 	sameRanges := was.Pods6 == h.Network.Pods6 && was.Services6 == h.Network.Services6
 	switch {
 	case !was.DualStack(), sameRanges:
@@ -39,19 +34,19 @@ func (h Here) checkAddresses(saved *journal.State) error {
 	if err := h.checkIPv6Ranges(saved); err != nil {
 		return err
 	}
-	for _, r := range saved.List("services", "") {
-		o, err := r.Object()
-		if err != nil {
-			return err
-		}
-		for _, ip := range o.(*corev1.Service).Spec.ClusterIPs {
+	services, err := journal.List[*corev1.Service](saved, "")
+	if err != nil {
+		return err
+	}
+	for _, service := range services {
+		for _, ip := range service.Spec.ClusterIPs {
 			addr, err := netip.ParseAddr(ip)
 			if err != nil {
 				continue // "None", in a headless Service
 			}
 			if !h.Services.Contains(addr) && !h.Network.Services6.Contains(addr) {
 				return fmt.Errorf("service %s/%s in the snapshot has the IP %s, which is outside this cluster's service CIDR %s: run \"troupe down --purge\" and start again with the --service-cidr that the snapshot was saved with",
-					r.Key.Namespace, r.Key.Name, ip, h.Services)
+					service.Namespace, service.Name, ip, h.Services)
 			}
 		}
 	}

@@ -11,27 +11,28 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/podrefs"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // CertificateRequest authorizes a node's new PodCertificateRequest. Signers trust the identities in its spec, so
 // these must be the current ones of a pod on that node, and a volume of the pod must name the signer.
 func CertificateRequest(o Objects, node string, r *certificatesv1.PodCertificateRequest) error {
 	spec := r.Spec
-	self, err := get[*corev1.Node](o, api.Key{Resource: nodes, Name: node})
+	self, err := journal.Get[*corev1.Node](o, "", node)
 	if err != nil {
 		return err
 	}
 	if self == nil || string(spec.NodeName) != node || spec.NodeUID != self.UID {
 		return errors.New("the request does not have this node's name and UID")
 	}
-	pod, err := get[*corev1.Pod](o, api.Key{Resource: pods, Namespace: r.Namespace, Name: spec.PodName})
+	pod, err := journal.Get[*corev1.Pod](o, r.Namespace, spec.PodName)
 	if err != nil {
 		return err
 	}
 	if pod == nil || pod.UID != spec.PodUID || pod.Spec.NodeName != node {
 		return errors.New("the pod is not bound to this node")
 	}
-	account, err := get[*corev1.ServiceAccount](o, accountOf(pod))
+	account, err := journal.Lookup[*corev1.ServiceAccount](o, accountOf(pod))
 	if err != nil {
 		return err
 	}

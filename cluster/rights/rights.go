@@ -80,32 +80,11 @@ func Known(o Objects, who pki.Identity) error {
 
 // nodeOf returns the caller's Node, which can be deleted at any time during authorization.
 func nodeOf(o Objects, who pki.Identity) (*corev1.Node, error) {
-	node, err := get[*corev1.Node](o, api.Key{Resource: nodes, Name: who.Node})
+	node, err := journal.Get[*corev1.Node](o, "", who.Node)
 	if err == nil && node == nil {
 		err = fmt.Errorf("%w: node %q was deleted: join the host again with a new token", ErrRemoved, who.Node)
 	}
 	return node, err
-}
-
-// get returns the object with that key, or nil if there is none.
-func get[T api.Object](o Objects, key api.Key) (none T, err error) {
-	r, ok := o.Get(key)
-	if !ok {
-		return none, nil
-	}
-	return decode[T](r)
-}
-
-func decode[T api.Object](r *journal.Record) (none T, err error) {
-	object, err := r.Object()
-	if err != nil {
-		return none, fmt.Errorf("read %s: %w", r.Key, err)
-	}
-	t, ok := object.(T)
-	if !ok {
-		return none, fmt.Errorf("read %s: it is a %T", r.Key, object)
-	}
-	return t, nil
 }
 
 // Write authorizes a change. It returns nil, Forbidden, the error that prevented a decision, or, like the
@@ -293,7 +272,7 @@ func inDomain(name, domain string) bool { return name == domain || strings.HasSu
 
 // ownPod returns the pod that c changes, or an error unless it is bound to the caller's node.
 func ownPod(o Objects, who pki.Identity, c command.Change) (*corev1.Pod, error) {
-	pod, err := get[*corev1.Pod](o, c.Key)
+	pod, err := journal.Lookup[*corev1.Pod](o, c.Key)
 	if err != nil {
 		return nil, err
 	}
@@ -352,7 +331,7 @@ func checkPodIPs(o Objects, who pki.Identity, pod *corev1.Pod, status corev1.Pod
 }
 
 func usesCNI(o Objects) bool {
-	network, err := get[*troupev1.ClusterNetwork](o, api.Key{Resource: troupev1.ClusterNetworks, Name: troupev1.ClusterNetworkName})
+	network, err := journal.Get[*troupev1.ClusterNetwork](o, "", troupev1.ClusterNetworkName)
 	return err == nil && network != nil && network.Spec.CNI
 }
 
@@ -381,7 +360,7 @@ func checkEvent(o Objects, who pki.Identity, c command.Change) error {
 	case about.Kind == "Node" && about.Name == who.Node && e.Namespace == corev1.NamespaceDefault:
 		// Allowed: the event is about the node itself.
 	case about.Kind == "Pod" && about.Namespace == e.Namespace:
-		pod, err := get[*corev1.Pod](o, api.Key{Resource: pods, Namespace: about.Namespace, Name: about.Name})
+		pod, err := journal.Get[*corev1.Pod](o, about.Namespace, about.Name)
 		if err != nil {
 			return err
 		}
@@ -391,7 +370,7 @@ func checkEvent(o Objects, who pki.Identity, c command.Change) error {
 	default:
 		return errors.New("the event is about neither the node nor a pod")
 	}
-	was, err := get[*corev1.Event](o, c.Key)
+	was, err := journal.Lookup[*corev1.Event](o, c.Key)
 	if err != nil {
 		return err
 	}
@@ -407,14 +386,14 @@ func authorizeNodeRead(o Objects, who pki.Identity, key api.Key) error {
 	case slices.Contains(Shared, key.Resource):
 		return nil
 	case key.Resource == pods:
-		pod, err := get[*corev1.Pod](o, key)
+		pod, err := journal.Lookup[*corev1.Pod](o, key)
 		if err == nil && (pod == nil || pod.Spec.NodeName != who.Node) {
 			err = errors.New("no pod of that name is bound to this node")
 		}
 		return err
 	case key.Resource == api.Secrets || key.Resource == api.ConfigMaps:
 		for _, r := range o.Index(api.OnNode(who.Node), pods) {
-			pod, err := decode[*corev1.Pod](r)
+			pod, err := journal.Decode[*corev1.Pod](r)
 			if err != nil {
 				return err
 			}

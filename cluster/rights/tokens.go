@@ -7,7 +7,7 @@ import (
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // Token authorizes a node's request for a service account token. The token must be bound to a pod on that node,
@@ -18,7 +18,7 @@ func Token(o Objects, node, namespace string, spec authenticationv1.TokenRequest
 	if !boundToPod || ref.Name == "" || ref.UID == "" {
 		return errors.New("a node can request only tokens that are bound to a pod by name and UID")
 	}
-	pod, err := get[*corev1.Pod](o, api.Key{Resource: pods, Namespace: namespace, Name: ref.Name})
+	pod, err := journal.Get[*corev1.Pod](o, namespace, ref.Name)
 	if err != nil {
 		return err
 	}

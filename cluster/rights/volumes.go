@@ -27,7 +27,7 @@ func Mounts(o Objects, node, verb string, key api.Key, subresource string) bool 
 		return true
 	case "get " + serviceAccounts + "/": // a PodCertificateRequest has the account's UID
 		return slices.ContainsFunc(o.Index(api.OnNode(node), pods), func(r *journal.Record) bool {
-			pod, err := decode[*corev1.Pod](r)
+			pod, err := journal.Decode[*corev1.Pod](r)
 			return err == nil && accountOf(pod) == key && projectsCertificate(pod)
 		})
 	case "get " + api.Claims + "/", "patch " + api.Claims + "/status":
@@ -36,11 +36,11 @@ func Mounts(o Objects, node, verb string, key api.Key, subresource string) bool 
 		onThisNode := func(pod *journal.Record) bool { return slices.Contains(pod.Index, api.OnNode(node)) }
 		return slices.ContainsFunc(podsUsingPVC, onThisNode)
 	case "get " + api.Attachments + "/":
-		a, _ := get[*storagev1.VolumeAttachment](o, key)
+		a := journal.LookupOrSkip[*storagev1.VolumeAttachment](o, key)
 		return a != nil && a.Spec.NodeName == node
 	case "get " + api.Volumes + "/", "get " + api.Secrets + "/":
 		return slices.ContainsFunc(o.Index(api.OnNode(node), pods), func(r *journal.Record) bool {
-			pod, err := decode[*corev1.Pod](r)
+			pod, err := journal.Decode[*corev1.Pod](r)
 			return err == nil && slices.Contains(mountDependencies(o, pod), key)
 		})
 	}
@@ -67,11 +67,11 @@ func mountDependencies(o Objects, pod *corev1.Pod) []api.Key {
 // can name any volume.
 func volumesOf(o Objects, pod *corev1.Pod) (all []*corev1.PersistentVolume) {
 	for _, key := range api.ClaimsOf(pod) {
-		claim, _ := get[*corev1.PersistentVolumeClaim](o, key)
+		claim := journal.LookupOrSkip[*corev1.PersistentVolumeClaim](o, key)
 		if claim == nil {
 			continue
 		}
-		v, _ := get[*corev1.PersistentVolume](o, api.Key{Resource: api.Volumes, Name: claim.Spec.VolumeName})
+		v := journal.GetOrSkip[*corev1.PersistentVolume](o, "", claim.Spec.VolumeName)
 		if v != nil && v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID == claim.UID {
 			all = append(all, v)
 		}
@@ -93,7 +93,7 @@ func csiAudiences(o Objects, pod *corev1.Pod) (audiences []string) {
 		}
 	}
 	for _, name := range names {
-		if d, _ := get[*storagev1.CSIDriver](o, api.Key{Resource: api.CSIDrivers, Name: name}); d != nil {
+		if d := journal.GetOrSkip[*storagev1.CSIDriver](o, "", name); d != nil {
 			for _, r := range d.Spec.TokenRequests {
 				audiences = append(audiences, r.Audience)
 			}

@@ -20,6 +20,13 @@ func (s *Store) Get(ctx context.Context, key api.Key) (api.Object, error) {
 	return getObject(state, key)
 }
 
+// Get is [Store.Get] for the built-in kind T, which selects the resource.
+func Get[T api.Object](ctx context.Context, s *Store, namespace, name string) (T, error) {
+	object, err := s.Get(ctx, journal.Key[T](namespace, name))
+	typed, _ := object.(T) // nil after an error
+	return typed, err
+}
+
 // Known is like Get, but reads the local replica, which may be stale.
 func (s *Store) Known(_ context.Context, key api.Key) (api.Object, error) {
 	state, err := s.localState()

@@ -49,14 +49,10 @@ func (s *Store) leaseHolder(r *journal.Record) *corev1.Node {
 	if r.Key.Namespace != corev1.NamespaceNodeLease {
 		return nil
 	}
-	current, _ := s.hub.Get(r.Key)
-	holder, ok := s.hub.Get(api.Key{Resource: "nodes", Name: r.Key.Name})
-	if !ok || current != r {
+	if current, _ := s.hub.Get(r.Key); current != r {
 		return nil
 	}
-	o, _ := holder.Object() // a damaged Node renews nothing
-	node, _ := o.(*corev1.Node)
-	return node
+	return journal.GetOrSkip[*corev1.Node](s.hub, "", r.Key.Name) // a damaged Node renews nothing
 }
 
 // lastRenewal returns when node last renewed its Lease, and whether it still does. The leader sets
