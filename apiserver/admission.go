@@ -20,6 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/kubescheme"
 	rules "github.com/troupe-sh/troupe/apiserver/admission"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
 
@@ -93,12 +94,8 @@ func createsInNamespace(req kadmission.Attributes) bool {
 
 // namespaceActive reports whether the namespace exists in the local replica and is not terminating.
 func (a admission) namespaceActive(namespace string) bool {
-	record, ok := a.store.Hub().Get(api.Key{Resource: "namespaces", Name: namespace})
-	if !ok {
-		return false
-	}
-	o, err := record.Object()
-	return err == nil && o.GetDeletionTimestamp() == nil
+	ns := journal.GetOrSkip[*corev1.Namespace](a.store.Hub(), "", namespace)
+	return ns != nil && ns.DeletionTimestamp == nil
 }
 
 // Validate implements [kadmission.ValidationInterface].
@@ -234,11 +231,10 @@ func protectAtMostOnce(req kadmission.Attributes) error {
 // requireActiveNamespace returns the request's namespace, and an error if it is missing or terminating. The registry (the actor
 // that orders all writes) checks this too, but a dry run does not reach it.
 func (a admission) requireActiveNamespace(ctx context.Context, req kadmission.Attributes) (*corev1.Namespace, error) {
-	o, err := a.store.Get(ctx, api.Key{Resource: "namespaces", Name: req.GetNamespace()})
+	namespace, err := storage.Get[*corev1.Namespace](ctx, a.store, "", req.GetNamespace())
 	if err != nil {
 		return nil, err
 	}
-	namespace := o.(*corev1.Namespace)
 	if req.GetSubresource() != "" || namespace.DeletionTimestamp == nil {
 		return namespace, nil
 	}

@@ -11,9 +11,9 @@ import (
 	kadmission "k8s.io/apiserver/pkg/admission"
 	"k8s.io/kubernetes/pkg/apis/core"
 
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cluster/features"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
@@ -84,12 +84,8 @@ func (a admission) keepOffWitnesses(req kadmission.Attributes) error {
 	if name == "" || req.GetOperation() != kadmission.Create {
 		return nil
 	}
-	record, ok := a.store.Hub().Get(api.Key{Resource: "nodes", Name: name})
-	if !ok {
-		return nil
-	}
-	o, _ := record.Object() // after an error the pod is admitted, and a witness rejects it itself
-	if n, _ := o.(*corev1.Node); witness.Is(n) {
+	node := journal.GetOrSkip[*corev1.Node](a.store.Hub(), "", name) // if its Node is unreadable, a witness rejects the pod itself
+	if witness.Is(node) {
 		return kadmission.NewForbidden(req, fmt.Errorf("node %s is a witness, which runs no pods: choose another node", name))
 	}
 	return nil

@@ -16,6 +16,7 @@ import (
 	"k8s.io/kubernetes/pkg/apis/core"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // checkControllerSelector rejects a controller's new pod if mutating admission has left it without the
@@ -59,12 +60,8 @@ func (a admission) ownerSelector(namespace string, owner *metav1.OwnerReference)
 	if kind == nil {
 		return nil
 	}
-	record, found := a.store.Hub().Get(kind.Key(namespace, owner.Name))
-	if !found {
-		return nil
-	}
-	object, err := record.Object()
-	if err != nil || object.GetUID() != owner.UID {
+	object := journal.LookupOrSkip[api.Object](a.store.Hub(), kind.Key(namespace, owner.Name))
+	if object == nil || object.GetUID() != owner.UID {
 		return nil
 	}
 	switch o := object.(type) {

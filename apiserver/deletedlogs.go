@@ -17,8 +17,8 @@ import (
 	"k8s.io/kubernetes/pkg/apis/core"
 	"k8s.io/kubernetes/pkg/apis/core/validation"
 
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/kubescheme"
+	"github.com/troupe-sh/troupe/cluster/storage"
 	"github.com/troupe-sh/troupe/runtime/deletedlogs"
 	"github.com/troupe-sh/troupe/runtime/logs"
 )
@@ -118,7 +118,7 @@ func logOptionsOf(r *http.Request, pod string) (*corev1.PodLogOptions, error) {
 // deletedPod finds a deleted pod that had a node. It hides the pods of an earlier namespace of
 // the same name, whose users may have been others.
 func (s *Server) deletedPod(ctx context.Context, namespace, name string) (*corev1.Pod, error) {
-	current, err := s.config.Store.Get(ctx, api.Key{Resource: "namespaces", Name: namespace}) // also brings the replica up to date
+	current, err := storage.Get[*corev1.Namespace](ctx, s.config.Store, "", namespace) // also brings the replica up to date
 	if err != nil {
 		return nil, err
 	}

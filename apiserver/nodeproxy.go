@@ -98,13 +98,13 @@ var podLists = map[string]func(*corev1.Pod) bool{
 
 // podsOn lists the pods that are bound to a node and pass the filter.
 func podsOn(state *journal.State, node string, include func(*corev1.Pod) bool) (*corev1.PodList, error) {
+	pods, err := journal.Index[*corev1.Pod](state, api.OnNode(node))
+	if err != nil {
+		return nil, err
+	}
 	list := &corev1.PodList{Items: []corev1.Pod{}}
-	for _, r := range state.Index(api.OnNode(node), "pods") {
-		o, err := r.Object()
-		if err != nil {
-			return nil, err
-		}
-		if pod := o.(*corev1.Pod); include(pod) {
+	for _, pod := range pods {
+		if include(pod) {
 			list.Items = append(list.Items, *pod)
 		}
 	}

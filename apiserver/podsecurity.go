@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/api/podsecurity"
+	"github.com/troupe-sh/troupe/cluster/storage"
 )
 
 // checkPodSecurity checks the request's object o against the Pod Security labels of its namespace. ns is that
@@ -67,11 +68,7 @@ func (t podSecurityCluster) GetNamespace(ctx context.Context, name string) (*cor
 	if t.namespace != nil {
 		return t.namespace, nil
 	}
-	o, err := t.store.Get(ctx, api.Key{Resource: "namespaces", Name: name})
-	if err != nil {
-		return nil, err
-	}
-	return o.(*corev1.Namespace), nil
+	return storage.Get[*corev1.Namespace](ctx, t.store, "", name)
 }
 
 // ListPods implements [podsecurity.Cluster].

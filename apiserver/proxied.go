@@ -25,7 +25,6 @@ import (
 	"k8s.io/kubernetes/pkg/apis/core"
 	"k8s.io/utils/ptr"
 
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/informers"
 	"github.com/troupe-sh/troupe/cluster/storage"
 	"github.com/troupe-sh/troupe/internal/linger"
@@ -45,21 +44,21 @@ func proxies(store *storage.Store, transport http.RoundTripper) map[string]rest.
 		"pods/proxy": &proxySubresource{
 			transport: transport, options: func() runtime.Object { return &core.PodProxyOptions{} },
 			resolveHost: func(ctx context.Context, name, port string) (string, error) {
-				o, err := store.Get(ctx, api.Key{Resource: "pods", Namespace: request.NamespaceValue(ctx), Name: name})
+				pod, err := storage.Get[*corev1.Pod](ctx, store, request.NamespaceValue(ctx), name)
 				if err != nil {
 					return "", err
 				}
-				return podHost(o.(*corev1.Pod), port)
+				return podHost(pod, port)
 			},
 		},
 		"services/proxy": &proxySubresource{
 			transport: transport, options: func() runtime.Object { return &core.ServiceProxyOptions{} },
 			resolveHost: func(ctx context.Context, name, port string) (string, error) {
-				o, err := store.Get(ctx, api.Key{Resource: "services", Namespace: request.NamespaceValue(ctx), Name: name})
+				service, err := storage.Get[*corev1.Service](ctx, store, request.NamespaceValue(ctx), name)
 				if err != nil {
 					return "", err
 				}
-				return serviceHost(ctx, store, o.(*corev1.Service), port)
+				return serviceHost(ctx, store, service, port)
 			},
 		},
 	}
@@ -124,9 +123,9 @@ func endpointHost(ctx context.Context, store *storage.Store, s *corev1.Service, 
 		}
 	}
 	for _, i := range rand.Perm(len(ready)) {
-		o, err := store.Get(ctx, api.Key{Resource: "pods", Namespace: s.Namespace, Name: ready[i].pod})
+		pod, err := storage.Get[*corev1.Pod](ctx, store, s.Namespace, ready[i].pod)
 		if err == nil {
-			return podHost(o.(*corev1.Pod), ready[i].port)
+			return podHost(pod, ready[i].port)
 		}
 		if !apierrors.IsNotFound(err) {
 			return "", err

@@ -15,7 +15,6 @@ import (
 	"k8s.io/kubernetes/pkg/apis/core"
 	"k8s.io/kubernetes/pkg/apis/core/validation"
 
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
@@ -94,11 +93,10 @@ func (s *stream[In, Out]) ConnectMethods() []string { return s.methods }
 
 // Connect implements [rest.Connecter].
 func (s *stream[In, Out]) Connect(ctx context.Context, name string, in runtime.Object, _ rest.Responder) (http.Handler, error) {
-	o, err := s.store.Get(ctx, api.Key{Resource: "pods", Namespace: request.NamespaceValue(ctx), Name: name})
+	pod, err := storage.Get[*corev1.Pod](ctx, s.store, request.NamespaceValue(ctx), name)
 	if err != nil {
 		return nil, err
 	}
-	pod := o.(*corev1.Pod)
 	out := new(Out)
 	if err := kubescheme.Scheme.Convert(in, out, nil); err != nil {
 		return nil, apierrors.NewBadRequest(err.Error())

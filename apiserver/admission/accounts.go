@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	kadmission "k8s.io/apiserver/pkg/admission"
 	"k8s.io/kubernetes/pkg/apis/core"
@@ -45,10 +46,6 @@ func waitForDefaultAccount(ctx context.Context, hub *journal.Hub, a kadmission.A
 
 // isTerminating reports whether a namespace is being deleted, and so gets no new account.
 func isTerminating(s *journal.State, namespace string) bool {
-	r, ok := s.Get(api.Key{Resource: "namespaces", Name: namespace})
-	if !ok {
-		return false // the replica may be stale
-	}
-	o, err := r.Object()
-	return err == nil && o.GetDeletionTimestamp() != nil
+	ns := journal.GetOrSkip[*corev1.Namespace](s, "", namespace) // a stale replica can lack a new namespace
+	return ns != nil && ns.DeletionTimestamp != nil
 }

@@ -28,12 +28,8 @@ func addWakeProbe(state *journal.State, a kadmission.Attributes) {
 		return
 	}
 	var targets []intstr.IntOrString
-	for _, record := range state.Selecting(a.GetNamespace(), pod.Labels) {
-		o, _ := record.Object() // the Service's controller reports an error
-		svc, ok := o.(*corev1.Service)
-		if !ok {
-			continue
-		}
+	selecting := state.Selecting(a.GetNamespace(), pod.Labels)
+	for _, svc := range journal.DecodeAllOrSkip[*corev1.Service](selecting) { // its controller reports an unreadable Service
 		markedForScaleToZero := sleep.MarkerOf(svc).Phase != ""
 		if markedForScaleToZero && sleep.CanWake(svc) && sleep.Selects(svc, pod.Labels) {
 			for _, port := range svc.Spec.Ports {
@@ -66,12 +62,8 @@ func findController(state *journal.State, namespace string, o metav1.Object, kin
 	if ref == nil || ref.Kind != kind {
 		return nil
 	}
-	record, ok := state.Get(api.Key{Resource: resource, Namespace: namespace, Name: ref.Name})
-	if !ok {
-		return nil
-	}
-	owner, err := record.Object()
-	if err != nil || owner.GetUID() != ref.UID {
+	owner := journal.LookupOrSkip[api.Object](state, api.Key{Resource: resource, Namespace: namespace, Name: ref.Name})
+	if owner == nil || owner.GetUID() != ref.UID {
 		return nil
 	}
 	return owner

@@ -62,20 +62,11 @@ func New(c Config) *Server {
 				return false
 			}
 			return slices.ContainsFunc(state.List(api.APIServices, ""), func(r *journal.Record) bool {
-				s := decodeAPIService(r)
+				s := journal.DecodeOrSkip[*apiregistrationv1.APIService](r)
 				return s != nil && s.Spec.Service != nil
 			})
 		},
 	})}
-}
-
-func decodeAPIService(r *journal.Record) *apiregistrationv1.APIService {
-	o, err := r.Object()
-	if err != nil {
-		return nil // not expected: the record was decoded when it was written
-	}
-	s, _ := o.(*apiregistrationv1.APIService)
-	return s
 }
 
 // For returns the APIService that delegates gv to an extension API server, or nil.
@@ -83,11 +74,8 @@ func (s *Server) For(gv schema.GroupVersion) *apiregistrationv1.APIService {
 	if gv.Group == "" || gv.Group == apiregistrationv1.GroupName {
 		return nil
 	}
-	r, ok := s.hub.Get(api.Key{Resource: api.APIServices, Name: gv.Version + "." + gv.Group})
-	if !ok {
-		return nil
-	}
-	if apiService := decodeAPIService(r); apiService != nil && apiService.Spec.Service != nil {
+	apiService := journal.GetOrSkip[*apiregistrationv1.APIService](s.hub, "", gv.Version+"."+gv.Group)
+	if apiService != nil && apiService.Spec.Service != nil {
 		return apiService
 	}
 	return nil

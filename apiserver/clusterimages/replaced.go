@@ -2,7 +2,6 @@ package clusterimages
 
 import (
 	"context"
-	"fmt"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -62,11 +61,11 @@ func rollbackImages(state *journal.State) (map[string]bool, error) {
 		if !strings.HasPrefix(r.Key.Name, rollouts.RecordPrefix) {
 			continue
 		}
-		o, err := r.Object()
+		secret, err := journal.Decode[*corev1.Secret](r)
 		if err != nil {
-			return nil, fmt.Errorf("read %s: %w", r.Key, err)
+			return nil, err
 		}
-		for id := range strings.FieldsSeq(string(o.(*corev1.Secret).Data[rollouts.ImagesField])) {
+		for id := range strings.FieldsSeq(string(secret.Data[rollouts.ImagesField])) {
 			ids[id] = true
 		}
 	}

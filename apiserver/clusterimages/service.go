@@ -345,9 +345,9 @@ func (s *Service) inUseFunc() (func(imagecatalog.Entry) bool, error) {
 	references, normalized := map[string]bool{}, map[string]bool{}
 	for _, resource := range imagecatalog.Workloads {
 		for _, r := range state.List(resource, "") {
-			o, err := r.Object()
+			o, err := journal.Decode[api.Object](r)
 			if err != nil {
-				return nil, fmt.Errorf("read %s: %w", r.Key, err)
+				return nil, err
 			}
 			for _, image := range imagecatalog.ImagesOf(o) {
 				references[image] = true
@@ -370,13 +370,7 @@ func (s *Service) inUseFunc() (func(imagecatalog.Entry) bool, error) {
 
 // isWitness reports whether a node is a witness, which downloads no copies.
 func (s *Service) isWitness(node string) bool {
-	r, ok := s.config.Hub().Get(api.Key{Resource: "nodes", Name: node})
-	if !ok {
-		return false
-	}
-	o, _ := r.Object() // an unreadable Node is no witness
-	n, _ := o.(*corev1.Node)
-	return witness.Is(n)
+	return witness.Is(journal.GetOrSkip[*corev1.Node](s.config.Hub(), "", node))
 }
 
 // architectures returns those of the nodes that run pods, sorted.
@@ -385,9 +379,9 @@ func (s *Service) architectures() []string {
 	if !s.isWitness(s.config.Node) {
 		all = append(all, runtime.GOARCH)
 	}
-	for _, r := range s.config.Hub().List("nodes", "") {
-		if o, err := r.Object(); err == nil && o.GetLabels()[corev1.LabelArchStable] != "" && !s.isWitness(r.Key.Name) {
-			all = append(all, o.GetLabels()[corev1.LabelArchStable])
+	for _, node := range journal.ListOrSkip[*corev1.Node](s.config.Hub(), "") {
+		if arch := node.Labels[corev1.LabelArchStable]; arch != "" && !witness.Is(node) {
+			all = append(all, arch)
 		}
 	}
 	slices.Sort(all)

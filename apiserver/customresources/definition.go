@@ -43,11 +43,7 @@ func definitionOf(state *journal.State, record *journal.Record) (definition, boo
 
 // withSchemas decodes the CRD with its schemas. The result is shared, and must not be modified.
 func (d definition) withSchemas() (*apiextensionsv1.CustomResourceDefinition, error) {
-	o, err := d.record.Object()
-	if err != nil {
-		return nil, err
-	}
-	return o.(*apiextensionsv1.CustomResourceDefinition), nil
+	return journal.Decode[*apiextensionsv1.CustomResourceDefinition](d.record)
 }
 
 func (d definition) established() bool {

@@ -12,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -172,7 +173,7 @@ func (b *branch) computeTotals() {
 func (p *Page) actors(r *http.Request) (view, error) {
 	params := r.URL.Query()
 	page := actors{Node: cmp.Or(params.Get("node"), p.Node), At: params.Get("at"), Search: params.Get("q"), Open: params["open"]}
-	for _, n := range decodeAll[*corev1.Node](p.Hub.List("nodes", "")) {
+	for _, n := range journal.ListOrSkip[*corev1.Node](p.Hub, "") {
 		page.Nodes = append(page.Nodes, n.Name)
 	}
 	if !slices.Contains(page.Nodes, p.Node) {

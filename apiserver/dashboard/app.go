@@ -14,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/api/rootcause"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
 	"github.com/troupe-sh/troupe/apiserver/reasons/judge"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -142,8 +143,8 @@ func failingContainer(o *corev1.Pod, r *messages.Reason) (name string, exited bo
 // podLog returns a link to the container and the run that the reason of a pod is about. It is "" if the
 // user cannot read that log, or the container has never started.
 func (p *Page) podLog(r *messages.Reason) string {
-	o, ok := p.getObject(why.KeyOf(r)).(*corev1.Pod)
-	if !ok || p.logsCell(o, "").empty() {
+	o := journal.LookupOrSkip[*corev1.Pod](p.Hub, why.KeyOf(r))
+	if o == nil || p.logsCell(o, "").empty() {
 		return ""
 	}
 	container, exited := failingContainer(o, r)

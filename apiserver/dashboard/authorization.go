@@ -84,17 +84,12 @@ func (p *Page) restricted() bool { return !p.Hub.viewer.Unrestricted() }
 // nodeToQuery returns a Node regardless of the user's permissions, or nil. Use it only to decide
 // which agents to query, and never render it.
 func (p *Page) nodeToQuery(name string) *corev1.Node {
-	if record, ok := p.Hub.state.Get(api.Key{Resource: "nodes", Name: name}); ok {
-		if nodes := decodeAll[*corev1.Node]([]*journal.Record{record}); len(nodes) > 0 {
-			return nodes[0]
-		}
-	}
-	return nil
+	return journal.GetOrSkip[*corev1.Node](p.Hub.state, "", name)
 }
 
 // nodesToQuery is [Page.nodeToQuery] for all nodes.
 func (p *Page) nodesToQuery() []*corev1.Node {
-	return decodeAll[*corev1.Node](p.Hub.state.List("nodes", ""))
+	return journal.ListOrSkip[*corev1.Node](p.Hub.state, "")
 }
 
 // replica is the part of a [journal.State] that one user can read.

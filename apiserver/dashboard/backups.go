@@ -52,8 +52,8 @@ func (p *Page) volumeOption(c *corev1.PersistentVolumeClaim, annotation, paramet
 	if text := c.Annotations[annotation]; text != "" {
 		return abbreviate(text, 100)
 	}
-	volume, ok := p.getObject(api.Key{Resource: api.Volumes, Name: c.Spec.VolumeName}).(*corev1.PersistentVolume)
-	if !ok {
+	volume := journal.GetOrSkip[*corev1.PersistentVolume](p.Hub, "", c.Spec.VolumeName)
+	if volume == nil {
 		return "not set on the PVC"
 	}
 	status, _ := persistent.StatusOf(volume) // another provisioner's volume has no parameters
@@ -69,7 +69,7 @@ func (p *Page) repositories() table {
 	records := slices.DeleteFunc(p.Hub.List(api.Secrets, metav1.NamespaceSystem), func(r *journal.Record) bool {
 		return !strings.HasPrefix(r.Key.Name, persistent.RepositoryPrefix)
 	})
-	for _, secret := range decodeAll[*corev1.Secret](records) {
+	for _, secret := range journal.DecodeAllOrSkip[*corev1.Secret](records) {
 		if secret.Type != persistent.RepositoryType {
 			continue
 		}

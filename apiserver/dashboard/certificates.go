@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // certificateUse is the reference of an Ingress or a Gateway to a TLS Secret.
@@ -25,12 +26,12 @@ type certificateUse struct {
 }
 
 func (p *Page) certificateUses(namespace string) (all []certificateUse) {
-	for _, ing := range decodeAll[*networkingv1.Ingress](p.Hub.List(ingressResource, namespace)) {
+	for _, ing := range journal.ListOrSkip[*networkingv1.Ingress](p.Hub, namespace) {
 		for _, c := range ingressapi.Certificates(ing) {
 			all = append(all, certificateUse{ing, ingressapi.SecretKey(ing, c.Secret), c.Hosts})
 		}
 	}
-	for _, gateway := range decodeAll[*api.Custom](p.Hub.List(gatewayapi.Gateways, namespace)) {
+	for _, gateway := range journal.DecodeAllOrSkip[*api.Custom](p.Hub.List(gatewayapi.Gateways, namespace)) {
 		for _, l := range gatewayapi.ListenersOf(gateway) {
 			for _, ref := range l.TLS.CertificateRefs {
 				if key, ok := ref.Secret(gateway.GetNamespace()); ok {
@@ -94,8 +95,8 @@ func (p *Page) leafCertificate(key api.Key) (leaf *x509.Certificate, cause strin
 	if !p.Hub.viewer.CanRead(key) {
 		return nil, "you cannot read the Secret"
 	}
-	secret, ok := p.getObject(key).(*corev1.Secret)
-	if !ok {
+	secret := journal.LookupOrSkip[*corev1.Secret](p.Hub, key)
+	if secret == nil {
 		return nil, "the Secret does not exist"
 	}
 	chain, err := cert.ParseCertsPEM(secret.Data[corev1.TLSCertKey])

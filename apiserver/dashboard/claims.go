@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -28,7 +29,7 @@ func (p *Page) claimDetails(ctx context.Context, claims []*corev1.PersistentVolu
 	for _, c := range claims {
 		namespaces[c.Namespace] = true
 		for _, key := range graph.Sources(p.Hub.view, c) {
-			if o, ok := p.getObject(key).(*corev1.Pod); ok && !api.Ended(o.Status.Phase) {
+			if o := journal.LookupOrSkip[*corev1.Pod](p.Hub, key); o != nil && !api.Ended(o.Status.Phase) {
 				d.pods[api.KeyOf(c)] = append(d.pods[api.KeyOf(c)], key)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // defaultCustomColumns is used if a CRD has no additionalPrinterColumns.
@@ -16,7 +17,7 @@ var defaultCustomColumns = []apiextensionsv1.CustomResourceColumnDefinition{{Nam
 // customRow returns a table of one object with the columns of its CRD.
 func (p *Page) customRow(c *api.Custom) (*metav1.Table, error) {
 	columns := defaultCustomColumns
-	if d, ok := p.getObject(api.Key{Resource: api.Definitions, Name: c.Resource}).(*apiextensionsv1.CustomResourceDefinition); ok {
+	if d := journal.GetOrSkip[*apiextensionsv1.CustomResourceDefinition](p.Hub, "", c.Resource); d != nil {
 		for _, v := range d.Spec.Versions {
 			if v.Name == c.GroupVersionKind().Version && len(v.AdditionalPrinterColumns) > 0 {
 				columns = v.AdditionalPrinterColumns

@@ -58,7 +58,7 @@ func (p *Page) eventRow(e *corev1.Event) []cell {
 func (p *Page) listEvents(r *http.Request) view {
 	params := r.URL.Query()
 	search := p.parseSearch(params.Get("q"))
-	events := slices.DeleteFunc(decodeAll[*corev1.Event](p.Hub.List(eventResource, search.namespace)), func(e *corev1.Event) bool {
+	events := slices.DeleteFunc(journal.ListOrSkip[*corev1.Event](p.Hub, search.namespace), func(e *corev1.Event) bool {
 		if !search.matchesLabels(e) {
 			return true
 		}
@@ -91,7 +91,7 @@ func (p *Page) events(o api.Object) table {
 		uid, namespace = types.UID(o.GetName()), metav1.NamespaceDefault
 	}
 	records := slices.DeleteFunc(p.Hub.List(eventResource, namespace), func(r *journal.Record) bool { return !bytes.Contains(r.Value, []byte(uid)) })
-	events := slices.DeleteFunc(decodeAll[*corev1.Event](records), func(e *corev1.Event) bool { return e.InvolvedObject.UID != uid })
+	events := slices.DeleteFunc(journal.DecodeAllOrSkip[*corev1.Event](records), func(e *corev1.Event) bool { return e.InvolvedObject.UID != uid })
 	newestFirst(events)
 	for _, e := range events[:min(len(events), maxObjectEvents)] {
 		t.Rows = append(t.Rows, p.eventRow(e))

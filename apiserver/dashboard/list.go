@@ -71,7 +71,7 @@ func (p *Page) list(r *http.Request, resource string) (view, error) {
 		}
 	}
 	shown, pages := paginate(resource, params, records)
-	t, err := p.genericTable(r.Context(), k, decodeAll[api.Object](shown))
+	t, err := p.genericTable(r.Context(), k, journal.DecodeAllOrSkip[api.Object](shown))
 	return view{"list", plural(k), list{Search: params.Get("q"), Hint: "name, ns:NAMESPACE or label=value", Table: t, Pages: pages}}, err
 }
 
@@ -89,7 +89,7 @@ type listing[T api.Object] struct {
 func (l listing[T]) page(p *Page, r *http.Request, k *api.Kind) view {
 	params, resource := r.URL.Query(), k.GroupResource().String()
 	search := p.parseSearch(params.Get("q"))
-	found := slices.DeleteFunc(decodeAll[T](p.Hub.List(resource, search.namespace)), func(o T) bool {
+	found := slices.DeleteFunc(journal.DecodeAllOrSkip[T](p.Hub.List(resource, search.namespace)), func(o T) bool {
 		if !search.matchesLabels(o) {
 			return true
 		}

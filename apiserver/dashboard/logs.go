@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/internal/shorten"
 )
 
@@ -88,7 +89,8 @@ func (p *Page) logs(r *http.Request) (view, error) {
 		page.Tail = n
 	}
 	var names []string
-	o, exists := p.getObject(key).(*corev1.Pod)
+	o := journal.LookupOrSkip[*corev1.Pod](p.Hub, key)
+	exists := o != nil
 	if exists {
 		for _, c := range allContainers(o) {
 			names = append(names, c.Name)

@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/forecast"
 	"github.com/troupe-sh/troupe/api/nodecondition"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -120,7 +121,7 @@ func (p *Page) growthCause(m nodeSummary) string {
 		if smallShare && !likelyLeak {
 			continue
 		}
-		for _, o := range decodeAll[*corev1.Pod](p.Hub.Index(api.OnNode(m.node.Name), "pods")) {
+		for _, o := range journal.IndexOrSkip[*corev1.Pod](p.Hub, api.OnNode(m.node.Name)) {
 			if string(o.UID) == g.PodUid {
 				return fmt.Sprintf("; pod %s in %s grew by %s", o.Name, o.Namespace, formatBytes(g.Bytes))
 			}
@@ -181,7 +182,7 @@ func (p *Page) listNodes(r *http.Request) view {
 	params := r.URL.Query()
 	search := searchWords(params.Get("q"))
 	var nodes []*corev1.Node
-	for _, n := range decodeAll[*corev1.Node](p.Hub.List("nodes", "")) {
+	for _, n := range journal.ListOrSkip[*corev1.Node](p.Hub, "") {
 		if matches(search, n.Name, phaseOf(n).Word) {
 			nodes = append(nodes, n)
 		}

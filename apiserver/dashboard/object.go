@@ -186,7 +186,7 @@ func conditions(o api.Object) table {
 // ownedTables returns a table for each kind of the objects that o owns, directly or through ReplicaSets.
 func (p *Page) ownedTables(ctx context.Context, o api.Object) (all []table) {
 	owners := []types.UID{o.GetUID()}
-	for _, set := range decodeAll[api.Object](p.Hub.Index(api.OwnedBy(o.GetUID()), replicaSetResource)) {
+	for _, set := range journal.DecodeAllOrSkip[api.Object](p.Hub.Index(api.OwnedBy(o.GetUID()), replicaSetResource)) {
 		owners = append(owners, set.GetUID())
 	}
 	for _, k := range p.Hub.Kinds() {
@@ -207,7 +207,7 @@ func (p *Page) relatedTable(ctx context.Context, caption string, records []*jour
 	if len(records) > maxRelated {
 		t.Caption = fmt.Sprintf("%s (the first %d of %s)", caption, maxRelated, formatInt(len(records)))
 	}
-	objects := decodeAll[api.Object](records)
+	objects := journal.DecodeAllOrSkip[api.Object](records)
 	slices.SortStableFunc(objects, compareBy(func(o api.Object) int { return -severityRank(phaseOf(o).Level) }))
 	objects = objects[:min(len(objects), maxRelated)]
 	if len(objects) > 0 && records[0].Key.Resource == podResource {

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -40,7 +41,7 @@ type total struct {
 
 func (p *Page) overview(r *http.Request) (view, error) {
 	ctx := r.Context()
-	nodes := decodeAll[*corev1.Node](p.Hub.List(nodeResource, ""))
+	nodes := journal.ListOrSkip[*corev1.Node](p.Hub, "")
 	o := overview{Nodes: len(nodes), Restricted: p.restricted(), Totals: p.totals()}
 	var actorWarnings []problem
 	var queries sync.WaitGroup
@@ -110,7 +111,7 @@ func (p *Page) busiestActors(ctx context.Context) (all []*messages.Actor) {
 
 // totals counts the objects of each kind except Node. Pods come first, broken down by status.
 func (p *Page) totals() []total {
-	pods := decodeAll[*corev1.Pod](p.Hub.List(podResource, p.namespace))
+	pods := journal.ListOrSkip[*corev1.Pod](p.Hub, p.namespace)
 	n := map[level]int{}
 	for _, o := range pods {
 		n[phaseOf(o).Level]++

@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/nodecondition"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -119,7 +120,7 @@ func (p *Page) listPods(r *http.Request) view {
 	if search.node != "" {
 		records = p.Hub.Index(api.OnNode(search.node), podResource)
 	}
-	pods := slices.DeleteFunc(decodeAll[*corev1.Pod](records), func(o *corev1.Pod) bool {
+	pods := slices.DeleteFunc(journal.DecodeAllOrSkip[*corev1.Pod](records), func(o *corev1.Pod) bool {
 		otherNamespace := search.namespace != "" && search.namespace != o.Namespace
 		return otherNamespace || !search.matchesLabels(o)
 	})

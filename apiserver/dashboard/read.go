@@ -22,30 +22,9 @@ const (
 	maxNodesQueried = 256                     // per page; data from further nodes is shown as unknown
 )
 
-// decodeAll returns the objects of records. It skips undecodable ones, which their controllers report.
-func decodeAll[T api.Object](records []*journal.Record) []T {
-	all := make([]T, 0, len(records))
-	for _, r := range records {
-		if o, err := r.Object(); err == nil {
-			if o, ok := o.(T); ok {
-				all = append(all, o)
-			}
-		}
-	}
-	return all
-}
-
-// getObject returns an object from the replica, or nil.
+// getObject returns an object of any kind, or nil. Pages skip undecodable objects, which their controllers report.
 func (p *Page) getObject(k api.Key) api.Object {
-	r, ok := p.Hub.Get(k)
-	if !ok {
-		return nil
-	}
-	o, err := r.Object()
-	if err != nil {
-		return nil
-	}
-	return o
+	return journal.LookupOrSkip[api.Object](p.Hub, k)
 }
 
 // controller returns the key of the controlling owner of o.

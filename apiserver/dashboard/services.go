@@ -16,10 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/sleep"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
-
-const sliceResource = "endpointslices.discovery.k8s.io"
 
 func (p *Page) services() listing[*corev1.Service] {
 	return listing[*corev1.Service]{
@@ -113,10 +112,10 @@ func (p *Page) endpoints(s *corev1.Service) table {
 
 // slicesOf returns the EndpointSlices that s owns. If s has neither those nor a selector, it finds them by label.
 func (p *Page) slicesOf(s *corev1.Service) []*discoveryv1.EndpointSlice {
-	if own := decodeAll[*discoveryv1.EndpointSlice](p.Hub.Index(api.OwnedBy(s.UID), sliceResource)); len(own) > 0 || len(s.Spec.Selector) > 0 {
+	if own := journal.IndexOrSkip[*discoveryv1.EndpointSlice](p.Hub, api.OwnedBy(s.UID)); len(own) > 0 || len(s.Spec.Selector) > 0 {
 		return own
 	}
-	return slices.DeleteFunc(decodeAll[*discoveryv1.EndpointSlice](p.Hub.List(sliceResource, s.Namespace)), func(e *discoveryv1.EndpointSlice) bool {
+	return slices.DeleteFunc(journal.ListOrSkip[*discoveryv1.EndpointSlice](p.Hub, s.Namespace), func(e *discoveryv1.EndpointSlice) bool {
 		return e.Labels[discoveryv1.LabelServiceName] != s.Name
 	})
 }

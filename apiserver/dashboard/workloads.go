@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // workload holds the pod counts of a kind that maintains a number of pods.
@@ -183,7 +184,7 @@ func (p *Page) describeWorkload(ctx context.Context, v *object, o api.Object) {
 
 // hostsOf returns the hosts that route to any of services, each with a link to its Ingress.
 func (p *Page) hostsOf(namespace string, services []api.Key) (cells []cell) {
-	for _, ing := range decodeAll[*networkingv1.Ingress](p.Hub.List(ingressResource, namespace)) {
+	for _, ing := range journal.ListOrSkip[*networkingv1.Ingress](p.Hub, namespace) {
 		for _, r := range routesOf(ing) {
 			host := cell{Text: r.host, Link: linkTo(ingressapi.KeyOf(ing))}
 			listed := slices.ContainsFunc(cells, func(c cell) bool { return c.Text == host.Text })

@@ -9,11 +9,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/volumepolicy"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -31,9 +31,8 @@ func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*mes
 	}
 	list := &messages.VolumeList{}
 	byDisk := map[string]map[string]*messages.VolumeSummary{} // by node, then by disk ID
-	for _, record := range s.config.Hub.List(api.Volumes, "") {
-		pv, ok := reconcile.Object(record).(*corev1.PersistentVolume)
-		if !ok || !persistent.Ours(pv) || pv.Spec.ClaimRef == nil {
+	for _, pv := range journal.MustList[*corev1.PersistentVolume](s.config.Hub, "") {
+		if !persistent.Ours(pv) || pv.Spec.ClaimRef == nil {
 			continue
 		}
 		if m.Namespace != "" && pv.Spec.ClaimRef.Namespace != m.Namespace {
@@ -78,8 +77,5 @@ func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*mes
 
 // repository returns the Secret that configures a backup repository, or nil.
 func (s *Server) repository(name string) *corev1.Secret {
-	key := api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: persistent.RepositoryPrefix + name}
-	lookup := reconcile.Lookup(s.config.Hub)
-	secret, _ := lookup(key).(*corev1.Secret)
-	return secret
+	return journal.MustGet[*corev1.Secret](s.config.Hub, metav1.NamespaceSystem, persistent.RepositoryPrefix+name)
 }

@@ -92,13 +92,12 @@ func (s Service) checkAddress(node string, addr netip.Addr) error {
 	if s.Store.Cluster().Services.Contains(addr) || s.Store.Certificate().VerifyHostname(addr.String()) == nil {
 		return errors.New("it is reserved for the API server or for Services")
 	}
+	nodes, err := journal.List[*corev1.Node](s.Hub, "")
+	if err != nil {
+		return err
+	}
 	reported := false
-	for _, r := range s.Hub.List("nodes", "") {
-		o, err := r.Object()
-		if err != nil {
-			return err
-		}
-		n := o.(*corev1.Node)
+	for _, n := range nodes {
 		for _, a := range n.Status.Addresses {
 			if a.Type != corev1.NodeInternalIP || a.Address != addr.String() {
 				continue

@@ -99,12 +99,11 @@ func (s *Server) list() (*messages.MemberList, error) {
 		responding = s.deps.Responding()
 	}
 	leads := s.deps.Leads()
-	for _, r := range s.deps.Hub.List("nodes", "") {
-		o, err := r.Object()
-		if err != nil {
-			return nil, status.Errorf(codes.Internal, "read %s: %v", r.Key, err)
-		}
-		n := o.(*corev1.Node)
+	nodes, err := journal.List[*corev1.Node](s.deps.Hub, "")
+	if err != nil {
+		return nil, status.Error(codes.Internal, err.Error())
+	}
+	for _, n := range nodes {
 		readinessKnown := hasLeader || slices.Contains(responding, n.Annotations[api.JournalAnnotation])
 		member := &messages.Member{
 			Node: n.Name, Roles: []string{"node"}, Address: api.AddressOf(n), State: nodeStatus(n, readinessKnown), Version: n.Status.NodeInfo.KubeletVersion,

@@ -10,11 +10,13 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 const namespaces = "namespaces"
@@ -133,12 +135,8 @@ func (v *Viewer) CanReadPast(key api.Key, at time.Time) bool {
 	if name == "" {
 		return true
 	}
-	record, ok := v.objects.Get(api.Key{Resource: namespaces, Name: name})
-	if !ok {
-		return false
-	}
-	namespace, err := record.Object()
-	return err == nil && !at.Before(namespace.GetCreationTimestamp().Time)
+	namespace := journal.GetOrSkip[*corev1.Namespace](v.objects, "", name)
+	return namespace != nil && !at.Before(namespace.CreationTimestamp.Time)
 }
 
 // Require returns a gRPC error unless the user can read the object that key names. Without a name,

@@ -20,6 +20,7 @@ import (
 	"k8s.io/kubernetes/pkg/serviceaccount"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // Issuer signs and verifies tokens with the cluster's keys.
@@ -86,8 +87,8 @@ var None authenticator.Request = authenticator.RequestFunc(func(r *http.Request)
 	return bearertoken.New(refuse).AuthenticateRequest(r)
 })
 
-func read[T api.Object](ctx context.Context, o Objects, resource, namespace, name string) (none T, err error) {
-	found, err := o(ctx, api.Key{Resource: resource, Namespace: namespace, Name: name})
+func read[T api.Object](ctx context.Context, o Objects, namespace, name string) (none T, err error) {
+	found, err := o(ctx, journal.Key[T](namespace, name))
 	if err != nil {
 		return none, err
 	}
@@ -96,30 +97,30 @@ func read[T api.Object](ctx context.Context, o Objects, resource, namespace, nam
 
 // GetServiceAccount implements [serviceaccount.ServiceAccountTokenGetter].
 func (o Objects) GetServiceAccount(ctx context.Context, namespace, name string) (*corev1.ServiceAccount, error) {
-	return read[*corev1.ServiceAccount](ctx, o, "serviceaccounts", namespace, name)
+	return read[*corev1.ServiceAccount](ctx, o, namespace, name)
 }
 
 // GetPod implements [serviceaccount.ServiceAccountTokenGetter].
 func (o Objects) GetPod(ctx context.Context, namespace, name string) (*corev1.Pod, error) {
-	return read[*corev1.Pod](ctx, o, "pods", namespace, name)
+	return read[*corev1.Pod](ctx, o, namespace, name)
 }
 
 // GetSecret implements [serviceaccount.ServiceAccountTokenGetter].
 func (o Objects) GetSecret(ctx context.Context, namespace, name string) (*corev1.Secret, error) {
-	return read[*corev1.Secret](ctx, o, "secrets", namespace, name)
+	return read[*corev1.Secret](ctx, o, namespace, name)
 }
 
 // GetNode implements [serviceaccount.ServiceAccountTokenGetter].
 func (o Objects) GetNode(ctx context.Context, name string) (*corev1.Node, error) {
-	return read[*corev1.Node](ctx, o, "nodes", "", name)
+	return read[*corev1.Node](ctx, o, "", name)
 }
 
 // GetValidatingWebhookConfiguration implements [serviceaccount.ServiceAccountTokenGetter].
 func (o Objects) GetValidatingWebhookConfiguration(ctx context.Context, name string) (*admissionv1.ValidatingWebhookConfiguration, error) {
-	return read[*admissionv1.ValidatingWebhookConfiguration](ctx, o, "validatingwebhookconfigurations.admissionregistration.k8s.io", "", name)
+	return read[*admissionv1.ValidatingWebhookConfiguration](ctx, o, "", name)
 }
 
 // GetMutatingWebhookConfiguration implements [serviceaccount.ServiceAccountTokenGetter].
 func (o Objects) GetMutatingWebhookConfiguration(ctx context.Context, name string) (*admissionv1.MutatingWebhookConfiguration, error) {
-	return read[*admissionv1.MutatingWebhookConfiguration](ctx, o, "mutatingwebhookconfigurations.admissionregistration.k8s.io", "", name)
+	return read[*admissionv1.MutatingWebhookConfiguration](ctx, o, "", name)
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cluster/features"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages/volumedata"
 )
 
@@ -135,7 +136,7 @@ func (s *Server) submit(ctx context.Context, v volume, target *volumedata.Volume
 // newVolume returns a volume without a disk for a pending PVC. No pod can start on it until an import has succeeded.
 func (s *Server) newVolume(claim *corev1.PersistentVolumeClaim, node string) (_ *corev1.PersistentVolume, err error) {
 	className := storagehelpers.GetPersistentVolumeClaimClass(claim)
-	class, _ := reconcile.Lookup(s.config.Hub)(api.Key{Resource: api.StorageClasses, Name: className}).(*storagev1.StorageClass)
+	class := journal.MustGet[*storagev1.StorageClass](s.config.Hub, "", className)
 	switch unfit := volumepolicy.Unfit(claim); {
 	case class == nil:
 		return nil, fmt.Errorf("its StorageClass %q does not exist: create the class first", className)

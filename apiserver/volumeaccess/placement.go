@@ -30,7 +30,7 @@ import (
 // volumes come first, then nodes with fewer volumes. Without a workload, all PVCs of the namespace
 // count as its other volumes, because one pod may need several of them.
 func selectNode(hub *journal.Hub, claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, requested string) (string, error) {
-	nodes := slices.DeleteFunc(reconcile.Objects[*corev1.Node](hub.List("nodes", "")), func(n *corev1.Node) bool {
+	nodes := slices.DeleteFunc(journal.MustList[*corev1.Node](hub, ""), func(n *corev1.Node) bool {
 		return !nodecondition.InService(n) || witness.Is(n) || !v1helper.MatchTopologySelectorTerms(class.AllowedTopologies, n.Labels)
 	})
 	if requested != "" {
@@ -45,7 +45,7 @@ func selectNode(hub *journal.Hub, claim *corev1.PersistentVolumeClaim, class *st
 		return "", errors.New("no Ready node accepts its pods: choose a node with --to")
 	}
 	relatedCount, volumeCount := map[string]int{}, map[string]int{}
-	for _, pv := range reconcile.Objects[*corev1.PersistentVolume](hub.List(api.Volumes, "")) {
+	for _, pv := range journal.MustList[*corev1.PersistentVolume](hub, "") {
 		s, err := persistent.StatusOf(pv)
 		ref := pv.Spec.ClaimRef
 		if err != nil || ref == nil || pv.Status.Phase == corev1.VolumeReleased {
@@ -80,11 +80,11 @@ func mounts(p *corev1.Pod, claim string) bool {
 // it. Without one, it returns a pod without constraints.
 func consumerOf(hub *journal.Hub, claim *corev1.PersistentVolumeClaim) (_ *corev1.Pod, known bool) {
 	pods := reconcile.NonTerminalPods(hub.Snapshot(), api.Claiming(api.KeyOf(claim)))
-	for _, d := range reconcile.Objects[*appsv1.Deployment](hub.List("deployments.apps", claim.Namespace)) {
+	for _, d := range journal.MustList[*appsv1.Deployment](hub, claim.Namespace) {
 		pods = append(pods, &corev1.Pod{Spec: d.Spec.Template.Spec})
 	}
 	ordinal := claim.Name[strings.LastIndex(claim.Name, "-")+1:] // a StatefulSet names its PVCs TEMPLATE-SET-ORDINAL
-	for _, set := range reconcile.Objects[*appsv1.StatefulSet](hub.List("statefulsets.apps", claim.Namespace)) {
+	for _, set := range journal.MustList[*appsv1.StatefulSet](hub, claim.Namespace) {
 		p := &corev1.Pod{Spec: *set.Spec.Template.Spec.DeepCopy()}
 		if _, err := strconv.Atoi(ordinal); err == nil {
 			for _, template := range set.Spec.VolumeClaimTemplates {

@@ -124,7 +124,7 @@ func targetOf(v view.View, client *corev1.Pod, c Connection) api.Key {
 	}
 	name, subdomain, _ := strings.Cut(c.Host, ".")
 	if svc, ok := hostrefs.Service(subdomain, client.Namespace, v.Domain); ok && canCheck(v, svc) {
-		if p := view.Get[*corev1.Pod](v, api.Key{Resource: "pods", Namespace: svc.Namespace, Name: name}); p != nil && p.Spec.Subdomain == svc.Name {
+		if p := view.Named[*corev1.Pod](v, svc.Namespace, name); p != nil && p.Spec.Subdomain == svc.Name {
 			return api.KeyOf(p)
 		}
 	}
@@ -139,7 +139,7 @@ func PodWithIP(v view.View, namespace string, address netip.Addr) api.Key {
 	type podsByAddress string
 	return view.Once(v, podsByAddress(namespace), func() map[string]api.Key {
 		keys := map[string]api.Key{}
-		for _, p := range view.All[*corev1.Pod](v, "pods", namespace) {
+		for _, p := range view.AllOf[*corev1.Pod](v, namespace) {
 			for _, ip := range p.Status.PodIPs {
 				if !p.Spec.HostNetwork && !api.Ended(p.Status.Phase) {
 					keys[ip.IP] = api.KeyOf(p)

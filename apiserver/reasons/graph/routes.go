@@ -7,7 +7,6 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
@@ -111,7 +110,7 @@ func Listeners(v view.View, key api.Key) []gatewayapi.Listener {
 
 // decodeGatewaySpec returns the zero Spec for an invalid object, which its actor reports.
 func decodeGatewaySpec[Spec any](record *journal.Record) (spec Spec) {
-	data, _ := json.Marshal(reconcile.Object(record).(*api.Custom).Object) // it was decoded from JSON
+	data, _ := json.Marshal(journal.MustDecode[*api.Custom](record).Object) // it was decoded from JSON
 	if o, err := gatewayapi.Decode[Spec](record.Key, data); err == nil {
 		return o.Spec
 	}

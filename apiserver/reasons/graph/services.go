@@ -10,10 +10,10 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/apiserver/reasons/view"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 const endpointSlices = "endpointslices.discovery.k8s.io"
@@ -54,9 +54,8 @@ func EndpointsOf(v view.View, f clusternet.Family, svc *corev1.Service, port *co
 	if len(svc.Spec.Selector) == 0 {
 		records = v.Public().List(endpointSlices, svc.Namespace)
 	}
-	for _, record := range records {
-		slice, ok := reconcile.Object(record).(*discoveryv1.EndpointSlice)
-		belongsToService := ok && slice.Namespace == svc.Namespace && slice.Labels[discoveryv1.LabelServiceName] == svc.Name
+	for _, slice := range journal.MustDecodeAll[*discoveryv1.EndpointSlice](records) {
+		belongsToService := slice.Namespace == svc.Namespace && slice.Labels[discoveryv1.LabelServiceName] == svc.Name
 		if !belongsToService || (slice.AddressType == discoveryv1.AddressTypeIPv6) != (f == clusternet.IPv6) {
 			continue
 		}
@@ -75,7 +74,7 @@ func EndpointsOf(v view.View, f clusternet.Family, svc *corev1.Service, port *co
 			one := Endpoint{Address: e.Addresses[0], Port: number, Protocol: port.Protocol, Node: ptr.Deref(e.NodeName, "")}
 			if ref := e.TargetRef; ref != nil && ref.Kind == "Pod" {
 				// Only in the Service's namespace: users write EndpointSlices, and can name any pod in them.
-				if p, ok := v.Optional().Object(api.Key{Resource: "pods", Namespace: svc.Namespace, Name: ref.Name}).(*corev1.Pod); ok && f.PodIP(&p.Status).String() == one.Address {
+				if p := view.Named[*corev1.Pod](v.Optional(), svc.Namespace, ref.Name); p != nil && f.PodIP(&p.Status).String() == one.Address {
 					one.Pod = p
 				}
 			}

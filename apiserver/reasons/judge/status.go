@@ -65,8 +65,8 @@ func IsOutdatedFailure(v view.View, o api.Object) bool {
 	if !ok || !JobHas(job, batchv1.JobFailed) {
 		return false
 	}
-	cron, ok := v.Object(graph.TopOwner(v, api.KeyOf(job))).(*batchv1.CronJob)
-	if !ok {
+	cron := view.Get[*batchv1.CronJob](v, graph.TopOwner(v, api.KeyOf(job)))
+	if cron == nil {
 		return false
 	}
 	failed := job.CreationTimestamp.Time
@@ -121,6 +121,6 @@ func IsRecovering(v view.View, key api.Key) bool {
 
 // IsDown reports whether key is a node that is not Ready.
 func IsDown(v view.View, key api.Key) bool {
-	node, ok := v.Public().Object(key).(*corev1.Node)
-	return ok && !nodecondition.IsReady(node)
+	node := view.Get[*corev1.Node](v.Public(), key)
+	return node != nil && !nodecondition.IsReady(node)
 }

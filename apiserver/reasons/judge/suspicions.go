@@ -60,7 +60,7 @@ func runsProgress(v view.View, cron *batchv1.CronJob) bool {
 		}
 	}
 	return !slices.ContainsFunc(cron.Status.Active, func(ref corev1.ObjectReference) bool {
-		job := view.Get[*batchv1.Job](v, api.Key{Resource: "jobs.batch", Namespace: cron.Namespace, Name: ref.Name})
+		job := view.Named[*batchv1.Job](v, cron.Namespace, ref.Name)
 		return job == nil || cron.Spec.ConcurrencyPolicy == batchv1.ReplaceConcurrent || outlasts(job, cmp.Or(usual, defaultRunTime), v.Now)
 	})
 }
@@ -107,7 +107,7 @@ func samplePods(v view.View, namespace string) []*corev1.Pod {
 	type samplesIn string
 	return view.Once(v, samplesIn(namespace), func() (pods []*corev1.Pod) {
 		seen := map[api.Key]bool{}
-		for _, p := range view.All[*corev1.Pod](v, "pods", namespace) {
+		for _, p := range view.AllOf[*corev1.Pod](v, namespace) {
 			if owner := graph.TopOwner(v, api.KeyOf(p)); !seen[owner] && !api.Ended(p.Status.Phase) {
 				seen[owner] = true
 				pods = append(pods, p)

@@ -79,7 +79,7 @@ func nodesNeeded(v view.View, code string, s persistent.Status) []string {
 	case catalog.BackupFailed, catalog.BackupOverdue:
 		o, _ := volumepolicy.OptionsOf(s.Parameters, s.Annotations) // the API has validated both
 		repository := api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: persistent.RepositoryPrefix + o.BackupTo}
-		if secret, ok := v.Object(repository).(*corev1.Secret); ok {
+		if secret := view.Get[*corev1.Secret](v, repository); secret != nil {
 			return []string{persistent.NodeOf(persistent.LocationOf(secret))}
 		}
 	}
@@ -89,14 +89,14 @@ func nodesNeeded(v view.View, code string, s persistent.Status) []string {
 // isNodeLost reports whether a node is deleted, unreachable or fenced. A fenced node still sends heartbeats, but its
 // data directory has failed or the leader cannot reach it.
 func isNodeLost(v view.View, name string) bool {
-	n, ok := v.Public().Object(view.NodeKey(name)).(*corev1.Node)
-	return !ok || nodecondition.IsUnreachable(n) || liveness.Fenced(n)
+	n := view.Get[*corev1.Node](v.Public(), view.NodeKey(name))
+	return n == nil || nodecondition.IsUnreachable(n) || liveness.Fenced(n)
 }
 
 // volumeStatus returns false unless the PVC has a built-in volume.
 func volumeStatus(v view.View, c *corev1.PersistentVolumeClaim) (persistent.Status, bool) {
-	pv, ok := v.Public().Object(api.Key{Resource: api.Volumes, Name: c.Spec.VolumeName}).(*corev1.PersistentVolume)
-	if !ok || !persistent.Ours(pv) {
+	pv := view.Named[*corev1.PersistentVolume](v.Public(), "", c.Spec.VolumeName)
+	if pv == nil || !persistent.Ours(pv) {
 		return persistent.Status{}, false
 	}
 	s, _ := persistent.StatusOf(pv) // an unreadable status has no disk
@@ -118,8 +118,8 @@ func unsettledClaim(v view.View, c *corev1.PersistentVolumeClaim) []rule.Finding
 
 // awaitsConsumer reports whether a valid PVC of a built-in StorageClass is unbound only because no pod uses it.
 func awaitsConsumer(v view.View, c *corev1.PersistentVolumeClaim) bool {
-	class, ok := v.Public().Object(api.Key{Resource: api.StorageClasses, Name: ptr.Deref(c.Spec.StorageClassName, "")}).(*storagev1.StorageClass)
-	builtIn := ok && class.Provisioner == persistent.Provisioner
+	class := view.Named[*storagev1.StorageClass](v.Public(), "", ptr.Deref(c.Spec.StorageClassName, ""))
+	builtIn := class != nil && class.Provisioner == persistent.Provisioner
 	if !builtIn || c.Spec.VolumeName != "" || volumepolicy.Unfit(c) != "" {
 		return false
 	}

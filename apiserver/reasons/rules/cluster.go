@@ -50,7 +50,7 @@ func stateBackup(v view.View) []rule.Finding {
 
 // lostServers notes each server that is not ready. Each is already a problem of its Node.
 func lostServers(v view.View) (found []rule.Finding) {
-	for _, n := range view.All[*corev1.Node](v, "nodes", "") {
+	for _, n := range view.AllOf[*corev1.Node](v, "") {
 		if n.Annotations[api.JournalAnnotation] != "" && !nodecondition.IsReady(n) {
 			found = append(found, rule.Notes(why.Of("server "+n.Name, why.Done(`is not ready: see "troupe why node %s"`, n.Name)))...)
 		}

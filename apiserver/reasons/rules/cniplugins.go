@@ -26,7 +26,7 @@ func NodesWithMode(s *journal.State, matches func(clusternet.Node) bool) (nodes 
 		if !r.Mentions(clusternet.Annotation) { // avoids decoding the Node
 			continue
 		}
-		if node, ok := reconcile.Object(r).(*corev1.Node); ok && matches(clusternet.OfNode(node)) {
+		if node := journal.MustDecode[*corev1.Node](r); matches(clusternet.OfNode(node)) {
 			nodes = append(nodes, node)
 		}
 	}
@@ -56,8 +56,8 @@ func duplicateIP(v view.View, p *corev1.Pod) []rule.Finding {
 	if v.Purpose != view.Single || p.Spec.HostNetwork || api.Ended(p.Status.Phase) {
 		return nil
 	}
-	node, ok := v.Public().Object(view.NodeKey(p.Spec.NodeName)).(*corev1.Node)
-	if !ok || !clusternet.OfNode(node).CNI {
+	node := view.Get[*corev1.Node](v.Public(), view.NodeKey(p.Spec.NodeName))
+	if node == nil || !clusternet.OfNode(node).CNI {
 		return nil
 	}
 	for _, f := range []clusternet.Family{clusternet.IPv4, clusternet.IPv6} {

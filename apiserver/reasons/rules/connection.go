@@ -115,7 +115,7 @@ func (c *connection) checkDNS() *messages.Reason {
 	if name != full && (absolute || !slices.ContainsFunc(config.Searches, completesName)) {
 		return why.Stuck(catalog.ServiceNotFound, "%s is not the name of a Service with the pod's search path: the full name has the form SERVICE.NAMESPACE.svc.%s", host, domain)
 	}
-	c.service, _ = c.view.Object(c.serviceKey).(*corev1.Service)
+	c.service = view.Get[*corev1.Service](c.view, c.serviceKey)
 	if c.service == nil {
 		return why.Stuck(catalog.ServiceNotFound, "%s does not resolve: there is no Service %s in the namespace %s%s", host, c.serviceKey.Name, c.serviceKey.Namespace, c.suggestNamespace())
 	}

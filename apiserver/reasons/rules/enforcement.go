@@ -102,8 +102,8 @@ func limitedEnforcement(v view.View, o api.Object) []rule.Finding {
 			note("%s", delegationText(nodes))
 		}
 	case *corev1.Pod:
-		node, ok := v.Public().Object(view.NodeKey(o.Spec.NodeName)).(*corev1.Node)
-		if !ok || !v.NeedList(networkPolicies, o.Namespace) {
+		node := view.Get[*corev1.Node](v.Public(), view.NodeKey(o.Spec.NodeName))
+		if node == nil || !v.NeedList(networkPolicies, o.Namespace) {
 			return nil
 		}
 		ingress := isolationOf(v, o, networkingv1.PolicyTypeIngress)

@@ -74,8 +74,8 @@ func unclaimedGateways(v view.View, o *api.Custom) []rule.Finding {
 	}
 	var causes []*messages.Reason
 	for _, p := range append(graph.Parents(v, o), graph.Parent{Key: api.KeyOf(o)}) {
-		g, ok := v.Object(p.Key).(*api.Custom)
-		if !ok || p.Key.Resource != gatewayapi.Gateways {
+		g := view.Get[*api.Custom](v, p.Key)
+		if g == nil || p.Key.Resource != gatewayapi.Gateways {
 			continue
 		}
 		builtIn := v.Public().Exists(gatewayapi.ConfigKey(p.Key))

@@ -69,7 +69,7 @@ func unsettledIngress(v view.View, ing *networkingv1.Ingress) []rule.Finding {
 	}
 	v = v.Public()
 	proxyTrouble := view.Once(v, "proxy trouble", func() bool {
-		return slices.ContainsFunc(view.All[*corev1.Node](v, "nodes", ""), func(n *corev1.Node) bool {
+		return slices.ContainsFunc(view.AllOf[*corev1.Node](v, ""), func(n *corev1.Node) bool {
 			status := ingressapi.NodeStatusOf(n)
 			return status.Error != "" || len(status.Conflicts) > 0
 		})

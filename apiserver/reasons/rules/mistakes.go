@@ -11,7 +11,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/phrase"
@@ -162,7 +161,7 @@ func serviceLinkMistake(v view.View, p *corev1.Pod, line string) string {
 	if !strings.Contains(line, "tcp://") || !ptr.Deref(p.Spec.EnableServiceLinks, true) {
 		return ""
 	}
-	for _, svc := range reconcile.Objects[*corev1.Service](v.List("services", p.Namespace)) {
+	for _, svc := range view.AllOf[*corev1.Service](v, p.Namespace) {
 		if svc.Spec.ClusterIP != "" && strings.Contains(line, "tcp://"+svc.Spec.ClusterIP+":") {
 			return fmt.Sprintf("the Service %s sets the variable %s_PORT to a URL: if the app reads it, set it yourself, or set enableServiceLinks: false", svc.Name, strings.ToUpper(strings.ReplaceAll(svc.Name, "-", "_")))
 		}
@@ -199,8 +198,8 @@ func mountedText(v view.View, p *corev1.Pod, c *corev1.Container, file string) s
 		return ""
 	}
 	key := api.Key{Resource: api.ConfigMaps, Namespace: p.Namespace, Name: volume.ConfigMap.Name}
-	source, ok := v.Object(key).(*corev1.ConfigMap)
-	if !ok {
+	source := view.Get[*corev1.ConfigMap](v, key)
+	if source == nil {
 		return ""
 	}
 	// The file's path inside the volume is its key, unless items maps another key to that path.

@@ -147,7 +147,7 @@ func isUnusedPodAddress(v view.View, ip netip.Addr) bool {
 		cidr, err := netip.ParsePrefix(text)
 		return err == nil && cidr.Contains(ip) && cidr.Addr().Next().Less(ip) // the first two addresses are the node's
 	}
-	inPodCIDR := slices.ContainsFunc(view.All[*corev1.Node](v, "nodes", ""), func(n *corev1.Node) bool { return slices.ContainsFunc(n.Spec.PodCIDRs, assigns) })
+	inPodCIDR := slices.ContainsFunc(view.AllOf[*corev1.Node](v, ""), func(n *corev1.Node) bool { return slices.ContainsFunc(n.Spec.PodCIDRs, assigns) })
 	return inPodCIDR && v.NeedList("pods", "") && graph.PodWithIP(v, "", ip) == (api.Key{})
 }
 
@@ -173,7 +173,7 @@ func loopbackObstacle(v view.View, p *corev1.Pod, to netip.AddrPort) *messages.R
 	if len(ports) > 0 {
 		why.Append(r, ", only on %s", strings.Join(first(maxPortsNamed, ports), ", "))
 	}
-	for _, svc := range view.All[*corev1.Service](v, "services", p.Namespace) {
+	for _, svc := range view.AllOf[*corev1.Service](v, p.Namespace) {
 		if !graph.SelectsPod(svc, p) && slices.ContainsFunc(svc.Spec.Ports, func(port corev1.ServicePort) bool { return port.Port == int32(to.Port()) }) {
 			why.Append(r, "; to reach the Service that has this port, configure the app with the host name %s", svc.Name)
 			break

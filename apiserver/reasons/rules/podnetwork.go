@@ -26,7 +26,7 @@ type brokenPaths map[string]map[string]*messages.Reason
 // findBrokenPaths collects what Ready nodes observe about each other.
 func findBrokenPaths(v view.View, nodes []string) brokenPaths {
 	isReady := func(name string) bool {
-		n, _ := v.Public().Object(view.NodeKey(name)).(*corev1.Node)
+		n := view.Get[*corev1.Node](v.Public(), view.NodeKey(name))
 		return nodecondition.IsReady(n)
 	}
 	paths := brokenPaths{}

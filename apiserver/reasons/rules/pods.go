@@ -253,7 +253,7 @@ func lostPodNode(v view.View, p *corev1.Pod) []rule.Finding {
 	if !rule.IsProblem(v.Reason) || namesNode {
 		return nil
 	}
-	for _, n := range view.All[*corev1.Node](v, "nodes", "") {
+	for _, n := range view.AllOf[*corev1.Node](v, "") {
 		ready := nodecondition.Ready(n)
 		after := p.CreationTimestamp.Sub(ready.LastTransitionTime.Time)
 		isReplacement := v.Reason.Code == catalog.Unschedulable && after >= 0 && after < replacementWindow

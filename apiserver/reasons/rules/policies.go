@@ -44,8 +44,8 @@ func isolationOf(v view.View, p *corev1.Pod, direction networkingv1.PolicyType) 
 		return i
 	}
 	for _, record := range v.Public().List(networkPolicies, p.Namespace) {
-		policy, ok := reconcile.Object(record).(*networkingv1.NetworkPolicy)
-		if !ok || !slices.Contains(policy.Spec.PolicyTypes, direction) || !selects(&policy.Spec.PodSelector, p.Labels) {
+		policy := journal.MustDecode[*networkingv1.NetworkPolicy](record)
+		if !slices.Contains(policy.Spec.PolicyTypes, direction) || !selects(&policy.Spec.PodSelector, p.Labels) {
 			continue
 		}
 		i.policies = append(i.policies, record.Key)
@@ -119,7 +119,7 @@ func peerExists(v view.View, namespace string, peer networkingv1.NetworkPolicyPe
 		return true
 	}
 	return slices.ContainsFunc(v.List("namespaces", ""), func(r *journal.Record) bool {
-		return selects(peer.NamespaceSelector, reconcile.Object(r).GetLabels()) && hasPod(r.Key.Name)
+		return selects(peer.NamespaceSelector, journal.MustDecode[*corev1.Namespace](r).Labels) && hasPod(r.Key.Name)
 	})
 }
 

@@ -9,13 +9,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/apiserver/reasons/rule"
 	"github.com/troupe-sh/troupe/apiserver/reasons/view"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // siblings returns the pods of the Deployment that created p, and of those, the pods of older revisions.
@@ -25,7 +25,7 @@ func siblings(v view.View, p *corev1.Pod) (all, older []*corev1.Pod) {
 		if deployment == "" || !strings.HasPrefix(record.Key.Name, deployment[:min(len(deployment), maxGeneratedPrefix)]) {
 			continue
 		}
-		other := reconcile.Object(record).(*corev1.Pod)
+		other := journal.MustDecode[*corev1.Pod](record)
 		if name, otherRevision := deploymentOfPod(other); name == deployment {
 			all = append(all, other)
 			if otherRevision != revision && !p.CreationTimestamp.Before(&other.CreationTimestamp) {
@@ -96,8 +96,8 @@ func schedulingConflict(v view.View, obstacle catalog.Variant, p, other *corev1.
 		return "excludes it by required pod anti-affinity"
 	}
 	for _, key := range api.ClaimsOf(p) {
-		claim, ok := v.Object(key).(*corev1.PersistentVolumeClaim)
-		if ok && slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod) && slices.Contains(api.ClaimsOf(other), key) {
+		claim := view.Get[*corev1.PersistentVolumeClaim](v, key)
+		if claim != nil && slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod) && slices.Contains(api.ClaimsOf(other), key) {
 			return "holds the ReadWriteOncePod PVC " + key.Name
 		}
 	}

@@ -91,7 +91,7 @@ func isBuiltIn(v view.View, o api.Object) bool {
 
 // proxyNodes returns the nodes in service on which the built-in ingress proxy listens.
 func proxyNodes(v view.View) []*corev1.Node {
-	return slices.DeleteFunc(view.All[*corev1.Node](v.Public(), "nodes", ""), func(n *corev1.Node) bool {
+	return slices.DeleteFunc(view.AllOf[*corev1.Node](v.Public(), ""), func(n *corev1.Node) bool {
 		return !nodecondition.InService(n) || len(ingressapi.NodeStatusOf(n).Ports) == 0
 	})
 }

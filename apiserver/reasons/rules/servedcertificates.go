@@ -43,7 +43,7 @@ type servedCertificate struct {
 
 func readTLSSecret(v view.View, key api.Key) tlsSecret {
 	return view.Parsed(v.Public(), key, func(record *journal.Record) tlsSecret {
-		secret := reconcile.Object(record).(*corev1.Secret)
+		secret := journal.MustDecode[*corev1.Secret](record)
 		summary, err := certcheck.Summarize(ingress.CertificateIn(secret))
 		return tlsSecret{summary, err, certificate.Managed(secret)}
 	})

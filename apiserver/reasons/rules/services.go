@@ -44,7 +44,7 @@ func lacksEndpoints(v view.View, svc *corev1.Service) bool {
 		return false
 	}
 	//lint:ignore SA1019 Troupe maintains Endpoints for every Service
-	e := view.Get[*corev1.Endpoints](v.Public(), api.Key{Resource: "endpoints", Namespace: svc.Namespace, Name: svc.Name})
+	e := view.Named[*corev1.Endpoints](v.Public(), svc.Namespace, svc.Name)
 	//lint:ignore SA1019 likewise
 	return e == nil || !slices.ContainsFunc(e.Subsets, func(s corev1.EndpointSubset) bool { return len(s.Addresses) > 0 })
 }

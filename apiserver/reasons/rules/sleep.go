@@ -63,7 +63,7 @@ func unableToSleep(v view.View, o api.Object) []rule.Finding {
 		return nil
 	}
 	brokenNode := view.Once(v, sleepActor, func() bool {
-		return slices.ContainsFunc(view.All[*corev1.Node](v.Public(), "nodes", ""), func(n *corev1.Node) bool { return sleep.ReportOf(n).Error != "" })
+		return slices.ContainsFunc(view.AllOf[*corev1.Node](v.Public(), ""), func(n *corev1.Node) bool { return sleep.ReportOf(n).Error != "" })
 	})
 	// Any other obstacle removes the markers of its Services.
 	isMarked := func(svc *corev1.Service) bool { return sleep.MarkerOf(svc).Phase != "" }

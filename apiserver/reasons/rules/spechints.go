@@ -69,8 +69,8 @@ func trailingNewline(v view.View, p *corev1.Pod, c *corev1.Container) *messages.
 		if ref.Use != graph.InEnvironment || ref.Source.Resource != api.Secrets {
 			continue
 		}
-		secret, ok := v.Object(ref.Source).(*corev1.Secret)
-		if !ok {
+		secret := view.Get[*corev1.Secret](v, ref.Source)
+		if secret == nil {
 			continue
 		}
 		keys := []string{ref.Key}

@@ -11,7 +11,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -32,10 +31,7 @@ func (v View) Events(o api.Object) (all []*corev1.Event) {
 	records, prefix := v.Optional().List("events", namespace), o.GetName()+"."
 	i, _ := slices.BinarySearchFunc(records, prefix, func(r *journal.Record, name string) int { return strings.Compare(r.Key.Name, name) })
 	for ; i < len(records) && strings.HasPrefix(records[i].Key.Name, prefix); i++ {
-		e, ok := reconcile.Object(records[i]).(*corev1.Event)
-		if !ok {
-			continue
-		}
+		e := journal.MustDecode[*corev1.Event](records[i])
 		_, isNode := o.(*corev1.Node)
 		about := e.InvolvedObject
 		sameNode := isNode && about.Kind == "Node" && about.Name == o.GetName()
@@ -62,8 +58,8 @@ func warnedObjects(v View, namespace string) map[api.Key]bool {
 		if !bytes.Contains(record.Value, []byte(corev1.EventTypeWarning)) { // spares decoding most events
 			continue
 		}
-		e, ok := reconcile.Object(record).(*corev1.Event)
-		if !ok || e.Type != corev1.EventTypeWarning || !v.IsRecent(EventTime(e)) {
+		e := journal.MustDecode[*corev1.Event](record)
+		if e.Type != corev1.EventTypeWarning || !v.IsRecent(EventTime(e)) {
 			continue
 		}
 		about := e.InvolvedObject

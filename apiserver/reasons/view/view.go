@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/problem"
 	"github.com/troupe-sh/troupe/apiserver/rights"
@@ -144,7 +143,7 @@ func (v View) Record(key api.Key) *journal.Record {
 }
 
 // Object returns an object, or nil. The caller must not modify it.
-func (v View) Object(key api.Key) api.Object { return reconcile.Object(v.Record(key)) }
+func (v View) Object(key api.Key) api.Object { return journal.MustDecode[api.Object](v.Record(key)) }
 
 // Exists reports whether an object is known to exist.
 func (v View) Exists(key api.Key) bool { return key == problem.Cluster || v.Record(key) != nil }
@@ -167,9 +166,19 @@ func Get[T api.Object](v View, key api.Key) T {
 	return o
 }
 
+// Named is [Get] for the built-in kind T, which selects the resource.
+func Named[T api.Object](v View, namespace, name string) T {
+	return Get[T](v, journal.Key[T](namespace, name))
+}
+
 // All decodes the result of [View.List].
 func All[T api.Object](v View, resource, namespace string) []T {
-	return reconcile.Objects[T](v.List(resource, namespace))
+	return journal.MustDecodeAll[T](v.List(resource, namespace))
+}
+
+// AllOf is [All] for the built-in kind T, which selects the resource.
+func AllOf[T api.Object](v View, namespace string) []T {
+	return All[T](v, journal.Resource[T](), namespace)
 }
 
 // Indexed is [All] for the objects that have a term of the index, such as [api.OnNode].
@@ -179,7 +188,7 @@ func Indexed[T api.Object](v View, term, resource, namespace string) (all []T) {
 	}
 	for _, record := range v.snapshot.Index(term, resource) {
 		if namespace == "" || record.Key.Namespace == namespace {
-			all = append(all, reconcile.Object(record).(T))
+			all = append(all, journal.MustDecode[T](record))
 		}
 	}
 	return all
