@@ -28,12 +28,7 @@ func (k kubeletMetrics) Describe(to chan<- *prometheus.Desc) {
 // Collect implements [prometheus.Collector].
 func (k kubeletMetrics) Collect(to chan<- prometheus.Metric) {
 	pods, running, exited := 0, 0, 0
-	for _, r := range k.replica().Snapshot().Index(api.OnNode(k.node), "pods") {
-		o, err := r.Object()
-		pod, ok := o.(*corev1.Pod)
-		if err != nil || !ok {
-			continue // its actors report an unreadable pod
-		}
+	for _, pod := range journal.IndexOrSkip[*corev1.Pod](k.replica(), api.OnNode(k.node)) { // its actors report an unreadable pod
 		if pod.Status.Phase == corev1.PodRunning {
 			pods++
 		}

@@ -9,10 +9,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/actors"
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/actors/node/usage"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -38,9 +38,8 @@ func (a *Agent) observeLimits(ctx context.Context) (all []*messages.Observation,
 	}
 	reached, err := requestActor[usage.LimitsReached](ctx, a, actors.UsagePath, usage.AskLimits{})
 	for _, c := range reached.Containers {
-		key := api.Key{Resource: "pods", Namespace: c.Pod.Namespace, Name: c.Pod.Name}
-		getObject := reconcile.Lookup(a.Replica().Snapshot())
-		if p, ok := getObject(key).(*corev1.Pod); ok && !api.Ended(p.Status.Phase) {
+		key := journal.Key[*corev1.Pod](c.Pod.Namespace, c.Pod.Name)
+		if p := journal.MustLookup[*corev1.Pod](a.Replica(), key); p != nil && !api.Ended(p.Status.Phase) {
 			for _, r := range c.Reasons(p) {
 				all = append(all, why.Observation(key, types.UID(c.Pod.UID), r))
 			}

@@ -160,11 +160,7 @@ func (n floatingNetwork) Hold(ctx context.Context, grants []floating.Grant) erro
 func (h Host) renewAddresses(ctx context.Context, deadline time.Time) error {
 	announcer := h.addressAnnouncer(netip.Addr{}, netip.Addr{}) // a renewal does not need the node's own addresses
 	for lifecycle.Sleep(ctx, 500*time.Millisecond) && time.Now().Before(deadline) {
-		var object api.Object
-		if record, ok := h.Agent.Replica().Get(api.Key{Resource: "nodes", Name: h.Agent.Node}); ok {
-			object, _ = record.Object() // an unreadable Node has no grants
-		}
-		node, _ := object.(*corev1.Node)
+		node := journal.GetOrSkip[*corev1.Node](h.Agent.Replica(), "", h.Agent.Node) // an unreadable Node has no grants
 		if err := announcer.Renew(ctx, floating.GrantsOf(node)); err != nil {
 			return fmt.Errorf("cannot renew the leases of floating addresses: %w", err)
 		}

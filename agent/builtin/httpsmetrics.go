@@ -37,8 +37,7 @@ func (hub certificateMetrics) Collect(to chan<- prometheus.Metric) {
 		if !certificate.IsRecordName(stored.Key.Name) {
 			continue
 		}
-		object, _ := stored.Object() // a Secret that cannot be decoded is not counted
-		secret, _ := object.(*corev1.Secret)
+		secret := journal.DecodeOrSkip[*corev1.Secret](stored)
 		r := certificate.RecordOf(secret)
 		if r == nil || r.State() == certificate.StateUnused {
 			continue

@@ -148,7 +148,7 @@ func checkGatewayHosts(state *journal.State, index *ingressapi.Index, ing *netwo
 		if !gatewayapi.IsConfig(r.Key) {
 			continue
 		}
-		o, _ := r.Object() // the nodes do not serve an unreadable ConfigMap either
+		o := journal.DecodeOrSkip[api.Object](r) // the nodes do not serve an unreadable ConfigMap either
 		gateway, _ := gatewayapi.SummaryOf(o)
 		if i := slices.IndexFunc(added, gateway.Owns); i >= 0 && gateway.Namespace != ing.Namespace {
 			return fmt.Errorf("the host %s overlaps with a hostname of a Gateway in another namespace: choose another host, or attach an HTTPRoute to that Gateway", added[i])

@@ -84,8 +84,7 @@ type migrationView struct{ *journal.State }
 
 // Get implements [migration.Cluster].
 func (v migrationView) Get(key api.Key) api.Object {
-	record, _ := v.State.Get(key)
-	return reconcile.Object(record)
+	return journal.MustLookup[api.Object](v.State, key)
 }
 
 // Mentioning implements [migration.Cluster].

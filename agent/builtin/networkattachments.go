@@ -128,7 +128,7 @@ func (a attachmentAdmission) resolve(pod *corev1.Pod) ([]container.Attachment, e
 	if len(attachments) == 0 {
 		return nil, err
 	}
-	reserved := netattach.Reserved{Nodes: reconcile.Objects[*corev1.Node](a.hub.List("nodes", ""))}
+	reserved := netattach.Reserved{Nodes: journal.MustList[*corev1.Node](a.hub, "")}
 	for _, attachment := range attachments {
 		if err := reserved.Check(netattach.Requested(attachment)); err != nil {
 			return nil, catalog.BadAnnotation.Wrap(fmt.Errorf("annotation %s: %w", netattach.Annotation, err))
@@ -188,15 +188,14 @@ func (a attachmentAdmission) selectsAttachedPod(namespace string, policy *networ
 		if !r.Mentions(netattach.Annotation) {
 			return false
 		}
-		pod, ok := reconcile.Object(r).(*corev1.Pod)
-		return ok && pod.Annotations[netattach.Annotation] != "" && policySelects(policy, pod)
+		pod := journal.MustDecode[*corev1.Pod](r)
+		return pod.Annotations[netattach.Annotation] != "" && policySelects(policy, pod)
 	})
 }
 
 func (a attachmentAdmission) isSelected(pod *corev1.Pod) bool {
 	return slices.ContainsFunc(a.hub.List(api.NetworkPolicies, pod.Namespace), func(r *journal.Record) bool {
-		policy, ok := reconcile.Object(r).(*networkingv1.NetworkPolicy)
-		return ok && policySelects(policy, pod)
+		return policySelects(journal.MustDecode[*networkingv1.NetworkPolicy](r), pod)
 	})
 }
 

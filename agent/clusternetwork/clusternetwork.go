@@ -15,7 +15,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	controller "github.com/troupe-sh/troupe/actors/control/clusternetwork"
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
@@ -79,7 +78,7 @@ func (n Node) sync(ctx context.Context) error {
 
 // stored returns the ClusterNetwork object, or a new one without a resource version.
 func (n Node) stored() *troupev1.ClusterNetwork {
-	if network, ok := reconcile.Lookup(n.Hub)(controller.Key).(*troupev1.ClusterNetwork); ok {
+	if network := journal.MustLookup[*troupev1.ClusterNetwork](n.Hub, controller.Key); network != nil {
 		return network
 	}
 	return &troupev1.ClusterNetwork{

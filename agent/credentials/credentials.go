@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/apiserver/tokens"
 	"github.com/troupe-sh/troupe/cluster/join"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/listener"
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
@@ -53,15 +54,11 @@ func Open(a *agent.Agent, renewer join.Renewer, clients *listener.Clients) (*Cre
 
 // apiAddress returns the cluster IP of the Service "kubernetes"; it is invalid if there is none.
 func (c *Credentials) apiAddress() netip.Addr {
-	r, ok := c.agent.Replica().Get(api.APIService)
-	if !ok {
+	service := journal.LookupOrSkip[*corev1.Service](c.agent.Replica(), api.APIService)
+	if service == nil {
 		return netip.Addr{}
 	}
-	o, err := r.Object()
-	if err != nil {
-		return netip.Addr{}
-	}
-	at, _ := netip.ParseAddr(o.(*corev1.Service).Spec.ClusterIP) // a headless Service has none
+	at, _ := netip.ParseAddr(service.Spec.ClusterIP) // a headless Service has none
 	return at
 }
 

@@ -78,11 +78,11 @@ func (d *Dir) keepRequiredFeatures(s *journal.State) (*journal.State, error) {
 	if !ok || slices.Equal(required, features.Enabled(s)) {
 		return s, nil
 	}
-	stored, err := record.Object()
+	stored, err := journal.Decode[*corev1.Namespace](record)
 	if err != nil {
 		return nil, err
 	}
-	ns := stored.DeepCopyObject().(*corev1.Namespace)
+	ns := stored.DeepCopy()
 	metav1.SetMetaDataAnnotation(&ns.ObjectMeta, features.Annotation, strings.Join(required, ","))
 	value, err := api.Encode(ns)
 	if err != nil {

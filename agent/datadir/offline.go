@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api"
@@ -92,8 +94,8 @@ func (d *Dir) hasOwnNode(s *journal.State) bool {
 	if !ok || !d.isServer() {
 		return ok
 	}
-	o, err := r.Object()
-	return err == nil && d.machineID() != "" && o.GetAnnotations()[pki.MachineAnnotation] == d.machineID()
+	node, err := journal.Decode[*corev1.Node](r)
+	return err == nil && d.machineID() != "" && node.Annotations[pki.MachineAnnotation] == d.machineID()
 }
 
 // prepareEnrolment lets a server that s does not know register itself at its next start, as
@@ -111,12 +113,12 @@ func (d *Dir) prepareEnrolment(s *journal.State) (*journal.State, error) {
 	if !ok {
 		return s, nil
 	}
-	o, err := r.Object()
+	stored, err := journal.Decode[*corev1.Node](r)
 	if err != nil {
 		return nil, err
 	}
-	node := o.DeepCopyObject().(api.Object)
-	delete(node.GetAnnotations(), pki.MachineAnnotation)
+	node := stored.DeepCopy()
+	delete(node.Annotations, pki.MachineAnnotation)
 	value, err := api.Encode(node)
 	if err != nil {
 		return nil, err

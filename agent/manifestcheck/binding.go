@@ -7,16 +7,15 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagehelpers "k8s.io/component-helpers/storage/volume"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/volumepolicy"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // bind gives the claims the PersistentVolumes that Kubernetes' binder would, and warns about those that stay Pending.
 func (c *cluster) bind(claims []*claim) {
 	var volumes []*corev1.PersistentVolume
-	for _, pv := range reconcile.Objects[*corev1.PersistentVolume](c.agent.Replica().List(api.Volumes, "")) {
+	for _, pv := range journal.MustList[*corev1.PersistentVolume](c.agent.Replica(), "") {
 		pv = pv.DeepCopy()
 		pv.Status.Phase = corev1.VolumeAvailable
 		if pv.Spec.ClaimRef != nil {
@@ -71,7 +70,7 @@ func (c *cluster) whyPending(pvc *corev1.PersistentVolumeClaim, volumes []*corev
 	}
 	switch volume := pvc.Spec.VolumeName; {
 	case pvc.Annotations[storagehelpers.AnnBindCompleted] != "":
-	case volume != "" && c.get(api.Key{Resource: api.Volumes, Name: volume}) == nil:
+	case volume != "" && journal.MustGet[*corev1.PersistentVolume](c.agent.Replica(), "", volume) == nil:
 		return fmt.Sprintf("spec.volumeName: the PersistentVolume %q does not exist, so the PVC stays Pending: create it, or remove the field", volume)
 	case volume != "":
 		return fmt.Sprintf("spec.volumeName: the PersistentVolume %q belongs to another PVC or does not match, so this PVC of the class %q stays Pending: %s", volume, name, criteria)

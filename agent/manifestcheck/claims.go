@@ -14,6 +14,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/migration"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // maxReplicas limits the PVCs that are derived from one template.
@@ -71,7 +72,7 @@ func (c *cluster) futureClaims(ctx context.Context, objects []*object) (all []*c
 		}
 		for _, t := range claimTemplates(storedObject) {
 			for _, name := range t.names {
-				if c.get(api.Key{Resource: api.Claims, Namespace: o.key.Namespace, Name: name}) != nil {
+				if journal.MustGet[*corev1.PersistentVolumeClaim](c.agent.Replica(), o.key.Namespace, name) != nil {
 					continue
 				}
 				// A dry run validates the PVC, and sets the default class.

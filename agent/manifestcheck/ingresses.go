@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
 	"github.com/troupe-sh/troupe/apiserver/reasons/rules"
 	"github.com/troupe-sh/troupe/cluster/ingressindex"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
 
@@ -73,8 +74,8 @@ func (c *cluster) futurePods(objects []*object) map[string][]*corev1.Pod {
 
 // blockedBackend reports the NetworkPolicies that keep the proxies from the pods of a backend.
 func (c *cluster) blockedBackend(namespace string, backend networkingv1.IngressServiceBackend, pods []*corev1.Pod) []string {
-	svc, ok := c.get(api.Key{Resource: "services", Namespace: namespace, Name: backend.Name}).(*corev1.Service)
-	if !ok || len(svc.Spec.Selector) == 0 {
+	svc := journal.MustGet[*corev1.Service](c.agent.Replica(), namespace, backend.Name)
+	if svc == nil || len(svc.Spec.Selector) == 0 {
 		return nil
 	}
 	servicePort, ok := ingress.BackendPort(svc, backend.Port)

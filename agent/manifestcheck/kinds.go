@@ -15,10 +15,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/restmapper"
 
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/checkreport"
 	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/api/migration"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 const (
@@ -58,8 +58,8 @@ func (a *applier) awaitDefinitions(ctx context.Context, objects []*object) error
 
 // settled reports whether the CRD o is served, or never will be. It records a conflict of names in o's errors.
 func (a *applier) settled(o *object) bool {
-	crd, ok := a.cluster.get(api.Key{Resource: api.Definitions, Name: o.item.Name}).(*apiextensionsv1.CustomResourceDefinition)
-	if !ok {
+	crd := journal.MustGet[*apiextensionsv1.CustomResourceDefinition](a.cluster.agent.Replica(), "", o.item.Name)
+	if crd == nil {
 		return true
 	}
 	if names := apihelpers.FindCRDCondition(crd, apiextensionsv1.NamesAccepted); names != nil && names.Status == apiextensionsv1.ConditionFalse {

@@ -10,13 +10,13 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/control/addresses"
 	"github.com/troupe-sh/troupe/actors/control/services"
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/cluster/ingressindex"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // This file runs the controllers that give Services their external addresses and ports.
@@ -42,8 +42,8 @@ func (c *cluster) registerNode(ctx context.Context) error {
 			Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}},
 		},
 	}
-	stored, exists := c.get(api.KeyOf(node)).(*corev1.Node)
-	if !exists {
+	stored := journal.MustGet[*corev1.Node](c.agent.Replica(), "", node.Name)
+	if stored == nil {
 		return c.commit(ctx, command.Change{Op: command.Create, Key: api.KeyOf(node), Object: node})
 	}
 	node = stored.DeepCopy()
@@ -88,7 +88,7 @@ func (c *cluster) addServiceProblems(ctx context.Context, objects []*object) err
 			}
 		}
 	}
-	nodes, ingressPorts := reconcile.Objects[*corev1.Node](hub.List("nodes", "")), c.ingressPorts()
+	nodes, ingressPorts := journal.MustList[*corev1.Node](hub, ""), c.ingressPorts()
 	for o, svc := range stored[*corev1.Service](c, objects) {
 		for _, problem := range services.ExposureProblems(hub, svc, config) {
 			o.warn(problem.String())
@@ -104,7 +104,7 @@ func (c *cluster) addServiceProblems(ctx context.Context, objects []*object) err
 
 // poolNotes returns the controller's warnings about the pool itself, and about the addresses of the API and the ingress.
 func (c *cluster) poolNotes() (all []string) {
-	for _, e := range reconcile.Objects[*corev1.Event](c.agent.Replica().List("events", "")) {
+	for _, e := range journal.MustList[*corev1.Event](c.agent.Replica(), "") {
 		about := e.InvolvedObject
 		aboutPool := about.Name == floating.Key.Name || about.Kind == "Node" && about.Name == c.agent.Node
 		if aboutPool && e.Type == corev1.EventTypeWarning {

@@ -10,11 +10,11 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	storagehelpers "k8s.io/component-helpers/storage/volume"
 
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/checkreport"
 	"github.com/troupe-sh/troupe/api/migration"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/volumepolicy"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // sumStorage adds the requests of the claims that need a new volume to the report, by class and as a note.
@@ -51,8 +51,8 @@ func (c *cluster) sumStorage(claims []*claim, report *checkreport.Report) {
 }
 
 func (c *cluster) storageClass(name string) (*storagev1.StorageClass, bool) {
-	class, ok := c.get(api.Key{Resource: api.StorageClasses, Name: name}).(*storagev1.StorageClass)
-	return class, ok
+	class := journal.MustGet[*storagev1.StorageClass](c.agent.Replica(), "", name)
+	return class, class != nil
 }
 
 // reservesSpace reports whether pvc gets a built-in volume that is not thin.

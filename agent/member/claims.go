@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/cluster/identity"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/cluster/pki"
@@ -46,10 +47,8 @@ func (c *Cluster) meshedAddress(name, machine string) string {
 
 // nodeObject returns the replica's Node of that name and machine ID; nil if there is none.
 func (c *Cluster) nodeObject(name, machine string) *corev1.Node {
-	if r, ok := c.Hub().Get(api.Key{Resource: "nodes", Name: name}); ok {
-		if o, err := r.Object(); err == nil && o.GetAnnotations()[pki.MachineAnnotation] == machine {
-			return o.(*corev1.Node)
-		}
+	if node := journal.GetOrSkip[*corev1.Node](c.Hub(), "", name); node != nil && node.Annotations[pki.MachineAnnotation] == machine {
+		return node
 	}
 	return nil
 }

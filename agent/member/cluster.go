@@ -20,6 +20,7 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 	"google.golang.org/grpc"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/agent"
@@ -299,10 +300,8 @@ func (c *Cluster) annotatePublicAddress(annotations map[string]string) {
 		annotations[discovery.PublicAddressAnnotation] = o.WithPort(c.public).String()
 		return
 	}
-	if r, ok := c.Hub().Get(api.Key{Resource: "nodes", Name: o.Name}); ok {
-		if node, err := r.Object(); err == nil && node.GetAnnotations()[discovery.PublicAddressAnnotation] != "" {
-			annotations[discovery.PublicAddressAnnotation] = ""
-		}
+	if node := journal.GetOrSkip[*corev1.Node](c.Hub(), "", o.Name); node != nil && node.Annotations[discovery.PublicAddressAnnotation] != "" {
+		annotations[discovery.PublicAddressAnnotation] = ""
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/between/link"
 	heartbeats "github.com/troupe-sh/troupe/actors/control/liveness"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
@@ -41,7 +42,7 @@ func (c *Cluster) nodeByRaftID(id string) string {
 		return c.settings.Name
 	}
 	for _, r := range c.raft.Hub().List("nodes", "") {
-		if o, err := r.Object(); err == nil && o.(*corev1.Node).Annotations[api.JournalAnnotation] == id {
+		if node := journal.DecodeOrSkip[*corev1.Node](r); node != nil && node.Annotations[api.JournalAnnotation] == id {
 			return r.Key.Name
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver/agentapi"
 	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/listener"
 	"github.com/troupe-sh/troupe/cluster/membership"
 	"github.com/troupe-sh/troupe/messages"
@@ -41,11 +42,9 @@ func (c *Cluster) addressOf(node string) (string, error) {
 	if c == nil {
 		return "", errSingleNode
 	}
-	if r, ok := c.Hub().Get(api.Key{Resource: "nodes", Name: node}); ok {
-		if o, err := r.Object(); err == nil {
-			if at := c.discovery.Locate(o.(*corev1.Node)); at != "" {
-				return at, nil
-			}
+	if n := journal.GetOrSkip[*corev1.Node](c.Hub(), "", node); n != nil {
+		if at := c.discovery.Locate(n); at != "" {
+			return at, nil
 		}
 	}
 	if m, _ := c.members.Roster().Named(node); m.TLS != "" { // the replica can be behind the directory

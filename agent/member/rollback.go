@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/troupe-sh/troupe/agent/datadir"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/cluster/consul"
@@ -62,10 +64,8 @@ func (c *Cluster) isLiveServer(ctx context.Context, m membership.Member) bool {
 
 // hasMachine reports whether a Node may have that machine ID. A Node that cannot be decoded counts as a match.
 func hasMachine(state *journal.State, machine string) bool {
-	return slices.ContainsFunc(state.List("nodes", ""), func(r *journal.Record) bool {
-		o, err := r.Object()
-		return err != nil || o.GetAnnotations()[pki.MachineAnnotation] == machine
-	})
+	nodes, err := journal.List[*corev1.Node](state, "")
+	return err != nil || slices.ContainsFunc(nodes, func(n *corev1.Node) bool { return n.Annotations[pki.MachineAnnotation] == machine })
 }
 
 // checkUnknownServer is called for a peer that has no Node in this replica. That is normal for a

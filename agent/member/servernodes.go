@@ -48,12 +48,9 @@ func (s *serverNodes) outdated(state *journal.State) bool {
 
 // asServerNode returns nil if r is nil, is a worker's Node, or cannot be decoded.
 func asServerNode(r *journal.Record) *corev1.Node {
-	if r == nil {
+	node := journal.DecodeOrSkip[*corev1.Node](r)
+	if node == nil || node.Annotations[api.JournalAnnotation] == "" {
 		return nil
 	}
-	o, err := r.Object()
-	if err != nil || o.GetAnnotations()[api.JournalAnnotation] == "" {
-		return nil
-	}
-	return o.(*corev1.Node)
+	return node
 }

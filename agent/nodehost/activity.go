@@ -3,9 +3,8 @@ package nodehost
 import (
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/agent/podactivity"
-	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
@@ -19,10 +18,5 @@ func (n *Node) recordActivity() container.Runtime {
 }
 
 func (n *Node) findPod(namespace, name string) *corev1.Pod {
-	record, found := n.Replica.Hub().Get(api.Key{Resource: "pods", Namespace: namespace, Name: name})
-	if !found {
-		return nil
-	}
-	p, _ := reconcile.Object(record).(*corev1.Pod)
-	return p
+	return journal.MustGet[*corev1.Pod](n.Replica.Hub(), namespace, name)
 }

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/netproxy/policyset"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/host"
@@ -16,7 +17,7 @@ import (
 // checkAttached returns an error if a pod's additional interface has an address that the cluster uses.
 func (n *Node) checkAttached(pod container.Pod, a container.Attached) (err error) {
 	hub := n.Replica.Hub()
-	reserved := netattach.Reserved{Nodes: reconcile.Objects[*corev1.Node](hub.List("nodes", "")), Ranges: n.Agent.Ranges()}
+	reserved := netattach.Reserved{Nodes: journal.MustList[*corev1.Node](hub, ""), Ranges: n.Agent.Ranges()}
 	if n.Settings.Network.CNI { // the plugins can allocate further interfaces from the pod range
 		reserved.Ranges.Pods, reserved.Ranges.Pods6 = netip.Prefix{}, netip.Prefix{}
 	}

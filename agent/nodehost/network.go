@@ -3,8 +3,10 @@ package nodehost
 import (
 	"maps"
 
-	"github.com/troupe-sh/troupe/api"
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // withNetworkAnnotation adds how this agent runs the network to the annotations of its Node. A Node
@@ -20,10 +22,6 @@ func (n *Node) withNetworkAnnotation(annotations map[string]string) map[string]s
 }
 
 func (n *Node) hasAnnotation(key string) bool {
-	record, ok := n.Replica.Hub().Get(api.Key{Resource: "nodes", Name: n.Settings.Name})
-	if !ok {
-		return false
-	}
-	node, err := record.Object()
-	return err == nil && node.GetAnnotations()[key] != ""
+	node := journal.GetOrSkip[*corev1.Node](n.Replica.Hub(), "", n.Settings.Name)
+	return node != nil && node.Annotations[key] != ""
 }

@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/agent/nodehealth"
@@ -18,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/api/problem"
 	"github.com/troupe-sh/troupe/apiserver/reasons"
 	"github.com/troupe-sh/troupe/cluster/join"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/netproxy/route"
 	"github.com/troupe-sh/troupe/runtime/sandbox"
@@ -127,13 +127,8 @@ func (n *Node) dataDisk() (nodehealth.Disk, error) {
 	return nodehealth.Disk{Size: int64(fs.Blocks) * fs.Bsize, Free: int64(fs.Bavail) * fs.Bsize, Inodes: fs.Files, FreeInodes: fs.Ffree}, nil
 }
 
-func (n *Node) nodes() (all []*corev1.Node) {
-	for _, record := range n.Replica.Hub().Snapshot().List("nodes", "") {
-		if node, ok := reconcile.Object(record).(*corev1.Node); ok {
-			all = append(all, node)
-		}
-	}
-	return all
+func (n *Node) nodes() []*corev1.Node {
+	return journal.MustList[*corev1.Node](n.Replica.Hub(), "")
 }
 
 // unrestrictedPodNamespaces implements [nodehealth.Peers.PodNamespaces].
@@ -143,7 +138,7 @@ func (n *Node) unrestrictedPodNamespaces() (paths []string) {
 		if len(state.List(api.NetworkPolicies, record.Key.Namespace)) > 0 {
 			continue
 		}
-		if p, ok := reconcile.Object(record).(*corev1.Pod); ok && hasPlainNetwork(p) {
+		if p := journal.MustDecode[*corev1.Pod](record); hasPlainNetwork(p) {
 			paths = append(paths, sandbox.NetworkNamespace(n.Settings.RunDir, string(p.UID)))
 			if len(paths) == probingPods {
 				break

@@ -86,9 +86,8 @@ func (n *Node) isActivePod(uid types.UID) bool {
 
 // boundPod returns a pod that is bound to this node, or nil.
 func (n *Node) boundPod(uid types.UID) *corev1.Pod {
-	for _, r := range n.Replica.Hub().Index(api.OnNode(n.Settings.Name), "pods") {
-		o, _ := r.Object()
-		if p, ok := o.(*corev1.Pod); ok && p.UID == uid {
+	for _, p := range journal.IndexOrSkip[*corev1.Pod](n.Replica.Hub(), api.OnNode(n.Settings.Name)) {
+		if p.UID == uid {
 			return p
 		}
 	}

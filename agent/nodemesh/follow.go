@@ -183,13 +183,8 @@ func (s *syncer) resetTopologyIfAhead() {
 
 // annotationChange returns the change that publishes or withdraws this node's announcement.
 func (s *syncer) annotationChange() (_ command.Change, needed bool) {
-	r, ok := s.Hub.Get(api.Key{Resource: "nodes", Name: s.node})
-	if !ok {
-		return command.Change{}, false
-	}
-	o, _ := r.Object() // the node tree reports a Node that cannot be decoded
-	node, ok := o.(*corev1.Node)
-	if !ok {
+	node := journal.GetOrSkip[*corev1.Node](s.Hub, "", s.node) // the node tree reports a Node that cannot be decoded
+	if node == nil {
 		return command.Change{}, false
 	}
 	text := node.Annotations[mesh.Annotation]

@@ -8,7 +8,6 @@ import (
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -41,10 +40,10 @@ func (m *Mesh) ReservedEndpoints() (all []netip.AddrPort) {
 // their ports only afterwards, so it assumes that all have the ports of this one.
 func (m *Mesh) checkPortsFree(state *journal.State) error {
 	var nodeAddrs []netip.Addr
-	for _, n := range reconcile.Objects[*corev1.Node](state.List("nodes", "")) {
+	for _, n := range journal.MustList[*corev1.Node](state, "") {
 		nodeAddrs = append(nodeAddrs, api.ReservedOf(n).Addresses...)
 	}
-	for _, o := range reconcile.Objects[api.Object](slices.Concat(state.List("pods", ""), state.List("services", ""))) {
+	for _, o := range journal.MustDecodeAll[api.Object](slices.Concat(state.List("pods", ""), state.List("services", ""))) {
 		var kind string
 		var used []int32
 		switch o := o.(type) {

@@ -39,8 +39,7 @@ func (s *Service) nodeKey() api.Key { return api.Key{Resource: "nodes", Name: s.
 
 // node returns this node's Node, or nil.
 func (s *Service) node() *corev1.Node {
-	n, _ := reconcile.Lookup(s.Hub())(s.nodeKey()).(*corev1.Node)
-	return n
+	return journal.MustLookup[*corev1.Node](s.Hub(), s.nodeKey())
 }
 
 // extendTimeouts returns once the node can be unreachable for d without losing pods. After an
@@ -84,8 +83,8 @@ func (s *Service) setUpgradeAnnotation(ctx context.Context, value string, result
 			return err
 		}
 		replaced := func(state *journal.State) bool {
-			n := reconcile.Lookup(state)(s.nodeKey())
-			return n == nil || n.GetResourceVersion() != node.ResourceVersion
+			n := journal.MustLookup[*corev1.Node](state, s.nodeKey())
+			return n == nil || n.ResourceVersion != node.ResourceVersion
 		}
 		if node.Annotations[liveness.UpgradeAnnotation] == value && err == nil { // nothing was written
 			return nil
@@ -120,7 +119,7 @@ func (s *Service) event(n *corev1.Node, t *messages.Trial) command.Change {
 // Finish returns the service that restores the node's timeouts after each trial, in the old or the new agent.
 func (s *Service) Finish() lifecycle.Service {
 	announced := func(state *journal.State) bool {
-		n, _ := reconcile.Lookup(state)(s.nodeKey()).(*corev1.Node)
+		n := journal.MustLookup[*corev1.Node](state, s.nodeKey())
 		return liveness.UpgradeTimeout(n) > 0
 	}
 	return lifecycle.Service{Name: "upgrade", Purpose: "restores the node's failure timeouts after an upgrade", Run: func(ctx context.Context) error {
