@@ -7,6 +7,7 @@ import (
 	"go/types"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -42,8 +43,11 @@ func isAccepted(library, dir string) bool {
 	return slices.Contains(dirs, everywhere) || slices.Contains(dirs, dir)
 }
 
+// programPackages loads once, so that repeated runs are quick.
+var programPackages = sync.OnceValues(func() ([]*types.Package, error) { return typecheck.Load("../..", "./cmd/...") })
+
 func TestImportersCompileNoLargeGenerics(t *testing.T) {
-	packages, err := typecheck.Load("../..", "./cmd/...")
+	packages, err := programPackages()
 	if err != nil {
 		t.Fatal(err)
 	}
