@@ -153,7 +153,7 @@ func belongsInAccepts(name string) bool {
 	qualifier, base, qualified := strings.Cut(bare, ".")
 	if !qualified {
 		base = qualifier
-	} else if qualifier == "actor" || qualifier == "follow" { // messages from protoactor and the kit
+	} else if qualifier == "actor" || qualifier == "follow" || qualifier == "step" { // messages from protoactor and the kit
 		return false
 	}
 	return ast.IsExported(base)

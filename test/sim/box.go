@@ -93,16 +93,16 @@ func (b *stepMailbox) step() {
 	b.invoke(message, b.invoker.InvokeUserMessage)
 }
 
-// payload unwraps a message for the trace. Package supervise embeds the envelope in a private type.
-func payload(message any) any {
+// messageName names a message in the trace. Package supervise embeds the envelope in a private type.
+func messageName(message any) string {
 	if _, envelope := message.(interface{ GetHeader(string) string }); envelope {
 		message = reflect.ValueOf(message).Elem().FieldByName("Message").Interface()
 	}
-	return mailbox.Peek(message)
+	return mailbox.Name(mailbox.Peek(message))
 }
 
 func (b *stepMailbox) invoke(message any, handle func(any)) {
-	b.host.world.Note("%s: %s ← %T", b.host.Name, b.actor.Self().GetId(), payload(message))
+	b.host.world.Note("%s: %s ← %s", b.host.Name, b.actor.Self().GetId(), messageName(message))
 	defer func() {
 		if r := recover(); r != nil {
 			b.invoker.EscalateFailure(r, message)

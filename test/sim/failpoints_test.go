@@ -119,7 +119,7 @@ func (l *stepLog) failurePoints() (points []failurePoint) {
 func (r *replay) recordSteps() {
 	r.host.beforeMessage = func(b *stepMailbox) {
 		if victim := b.actor.Self().Id; canFail(victim) {
-			r.steps.messages = append(r.steps.messages, failurePoint{step: r.w.steps + 1, victim: victim, what: fmt.Sprintf("%s handles %T", victim, payload(b.user[0]))})
+			r.steps.messages = append(r.steps.messages, failurePoint{step: r.w.steps + 1, victim: victim, what: fmt.Sprintf("%s handles %s", victim, messageName(b.user[0]))})
 		}
 	}
 	r.host.afterCall = func() {

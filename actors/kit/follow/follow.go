@@ -26,7 +26,7 @@ type Source[C any] interface {
 	Close()
 }
 
-// Woken notifies an actor of new changes. Pass it to [Changes.Read].
+// Woken notifies an actor of new changes. Pass it to the Read method of each of the actor's watches.
 type Woken struct{ token *watchToken }
 
 // watchToken identifies a watch by its address, so that a Woken from before a relist or restart is ignored.

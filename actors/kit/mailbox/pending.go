@@ -15,7 +15,7 @@ import (
 
 // Pending describes an outstanding timer or background call, for `troupe actors`.
 type Pending struct {
-	What  string    // a timer's message type, or a background function's source location
+	What  string    // its name; without one, a timer's message type or a call's source location
 	Since time.Time // when it started
 	Due   time.Time // when a timer fires; zero for a background call
 }
@@ -47,7 +47,7 @@ func (w *work) Pending() []Pending {
 		if f.run == nil {
 			p.What, p.Due = typeName(f.message), f.since.Add(f.wait)
 		} else {
-			p.What = describeFunc(f.run)
+			p.What = f.callName()
 		}
 		out = append(out, p)
 	}
@@ -60,10 +60,17 @@ func (w *work) Pending() []Pending {
 	return out
 }
 
+func (f *flight) callName() string {
+	if f.name != "" {
+		return f.name
+	}
+	return describeFunc(f.run)
+}
+
 // closureSuffix matches what the compiler appends to a function's name to name its closures.
 var closureSuffix = regexp.MustCompile(`(\.func\d+|\.gowrap\d+|\.\d+|-range\d+)+$`)
 
-func typeName(message any) string { return strings.TrimPrefix(fmt.Sprintf("%T", message), "*") }
+func typeName(message any) string { return strings.TrimPrefix(Name(message), "*") }
 
 // describeFunc returns "package.function (file:line)" for f. It uses the last part of the name, which is the
 // enclosing function even after inlining. The line distinguishes closures in the same function.

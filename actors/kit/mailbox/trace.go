@@ -30,8 +30,8 @@ func (f *flight) endSpan(now time.Time) {
 		f.span = nil
 		return
 	}
-	what := describeFunc(f.run)
-	if f.message != nil { // the result's type is usually the more descriptive name
+	what := f.callName()
+	if f.name == "" && f.message != nil { // the result's type is more descriptive than the source location
 		what = typeName(f.message)
 	}
 	s := tracing.Span{Context: f.span.Context, Parent: f.span.parent.Span, What: what, Who: f.span.parent.Who, Begin: f.since, End: now}

@@ -65,6 +65,7 @@ type flight struct {
 	panicked *Panic
 	since    time.Time
 	wait     time.Duration             // of a timer
+	name     string                    // of a call, if it has one
 	run      func(context.Context) any // nil for a timer
 	span     *workSpan                 // nil if the call is not traced
 	cancel   func()                    // stops the timer or cancels the context; set before other goroutines can see it
@@ -90,8 +91,20 @@ func (w *work) after(ctx actor.Context, d time.Duration, message any, timer func
 }
 
 func (w *work) Go(ctx actor.Context, run func(context.Context) any) context.CancelFunc {
+	return w.start(ctx, "", run)
+}
+
+// GoNamed is [Work.Go] for a call that has a name in the actor's status and in traces.
+func GoNamed(ctx actor.Context, w Work, name string, run func(context.Context) any) context.CancelFunc {
+	if own, ok := w.(*work); ok {
+		return own.start(ctx, name, run)
+	}
+	return w.Go(ctx, run) // another package's Work keeps its own records
+}
+
+func (w *work) start(ctx actor.Context, name string, run func(context.Context) any) context.CancelFunc {
 	c, cancel := context.WithCancel(context.Background())
-	f := &flight{work: w, cancel: cancel, since: w.driver.Now(), run: run}
+	f := &flight{work: w, cancel: cancel, since: w.driver.Now(), name: name, run: run}
 	w.register(ctx)
 	f.startSpan(ctx)
 	self, root := ctx.Self(), ctx.ActorSystem().Root

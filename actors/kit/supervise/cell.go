@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"reflect"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -42,7 +41,7 @@ type actorCell struct {
 	suspension   *suspension       // nil unless the actor is suspended
 	suspensions  int               // how often it has exceeded the restart limit since it last recovered
 	healthySince time.Time         // the start of the period that counts toward recovery
-	slowest      reflect.Type      // the type of the message that took longest
+	slowest      string            // the name of the message that took longest
 	flights      []mailbox.Flights // the current instance's timers and background calls
 	workQueue    *Queue            // nil unless the actor has called Beside
 	spawnTrace   tracing.Context   // the trace that spawned the actor; cleared once it has started
@@ -258,7 +257,7 @@ func (cell *actorCell) receive(next actor.ReceiverFunc) actor.ReceiverFunc {
 		background := context.Background()
 		if log := cell.tree.options.Log; log.Enabled(background, slog.LevelDebug) {
 			log.LogAttrs(background, slog.LevelDebug, "message",
-				slog.String("actor", cell.path), slog.String("type", fmt.Sprintf("%T", e.Message)))
+				slog.String("actor", cell.path), slog.String("type", mailbox.Name(e.Message)))
 		}
 		switch m := e.Message.(type) {
 		case failOnPurpose:
@@ -318,7 +317,7 @@ func (cell *actorCell) recordPanic(reason, message any) {
 		return
 	}
 	cell.tree.options.Log.Warn("actor failed", slog.String("actor", cell.path), slog.Any("error", reason),
-		slog.String("message", fmt.Sprintf("%T", message)), slog.String("stack", stack))
+		slog.String("message", mailbox.Name(message)), slog.String("stack", stack))
 	if cell.tree.options.Failed != nil {
 		cell.tree.options.Failed(cell.status())
 	}
@@ -413,7 +412,7 @@ func (cell *actorCell) status() Status {
 	s := Status{
 		Path: cell.path, Kind: cell.kind.path, Why: cell.node.Why, State: state, Mailbox: waiting, Oldest: oldest, Restarts: cell.restarts,
 		LastStack: cell.lastStack, RecentFailures: cell.recent, Supervision: supervision,
-		SlowestMessage: typeName(cell.slowest),
+		SlowestMessage: cell.slowest,
 	}
 	if len(cell.recent) > 0 {
 		last := cell.recent[0]
@@ -432,7 +431,7 @@ func (cell *actorCell) status() Status {
 	s.Busy = time.Duration(m.busy.Load())
 	s.Slowest = time.Duration(m.slowest.Load())
 	if h := m.handling.Load(); h != nil {
-		s.Handling = typeName(h.messageType)
+		s.Handling = h.name
 		s.HandlingFor = max(0, cell.tree.clock()-time.Duration(m.handlingSince.Load()))
 	}
 	cell.workQueue.addTo(&s)

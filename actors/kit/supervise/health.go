@@ -76,21 +76,25 @@ type kindStats struct {
 	path               string
 	failures, restarts atomic.Int64
 	waited, handled    histogram
-	messages           sync.Map // from reflect.Type to *messageStats
+	messages           sync.Map // from a reflect.Type, or a continuation's name, to *messageStats
 }
 
 // messageStats holds the live counters behind a MessageKind.
 type messageStats struct {
-	messageType reflect.Type
-	handled     atomic.Uint64
-	busy        atomic.Int64
+	name    string
+	handled atomic.Uint64
+	busy    atomic.Int64
 }
 
-func (k *kindStats) statsFor(t reflect.Type) *messageStats {
-	if m, ok := k.messages.Load(t); ok {
+func (k *kindStats) statsFor(message any) *messageStats {
+	var key any = reflect.TypeOf(message)
+	if c, ok := message.(*mailbox.Continuation); ok {
+		key = c.Name
+	}
+	if m, ok := k.messages.Load(key); ok {
 		return m.(*messageStats)
 	}
-	m, _ := k.messages.LoadOrStore(t, &messageStats{messageType: t})
+	m, _ := k.messages.LoadOrStore(key, &messageStats{name: messageName(message)})
 	return m.(*messageStats)
 }
 
@@ -134,7 +138,7 @@ func (r *Running) Kinds() []Kind {
 		sum.Waited, sum.Handled = k.waited.read(), k.handled.read()
 		k.messages.Range(func(_, v any) bool {
 			m := v.(*messageStats)
-			sum.Messages = append(sum.Messages, MessageKind{Type: typeName(m.messageType), Handled: m.handled.Load(), Busy: time.Duration(m.busy.Load())})
+			sum.Messages = append(sum.Messages, MessageKind{Type: m.name, Handled: m.handled.Load(), Busy: time.Duration(m.busy.Load())})
 			return true
 		})
 		slices.SortFunc(sum.Messages, func(a, b MessageKind) int { return strings.Compare(a.Type, b.Type) })
@@ -144,12 +148,7 @@ func (r *Running) Kinds() []Kind {
 	return out
 }
 
-func typeName(t reflect.Type) string {
-	if t == nil {
-		return ""
-	}
-	return strings.TrimPrefix(t.String(), "*")
-}
+func messageName(message any) string { return strings.TrimPrefix(mailbox.Name(message), "*") }
 
 // timedEnvelope is a queued message with its arrival time. It costs no extra allocation, because protoactor
 // would otherwise allocate an envelope itself.
@@ -181,7 +180,7 @@ type meter struct {
 	nonEmptySince  atomic.Int64                 // when a message last arrived in an empty mailbox
 	handled        atomic.Uint64
 	busy           atomic.Int64
-	slowest        atomic.Int64 // the longest handling time; actorCell.slowest has the message type
+	slowest        atomic.Int64 // the longest handling time; actorCell.slowest has the message's name
 }
 
 // Self forwards to the wrapped invoker, because mailboxes use it to identify their actor.
@@ -195,10 +194,10 @@ func (m *meter) InvokeUserMessage(message any) {
 	}
 	m.lastEnqueuedAt.Store(int64(e.enqueuedAt))
 	m.handlingSince.Store(int64(m.startedAt))
-	stats := m.cell.kind.statsFor(reflect.TypeOf(mailbox.Peek(e.Message)))
+	stats := m.cell.kind.statsFor(mailbox.Peek(e.Message))
 	m.handling.Store(stats)
 	m.cell.kind.waited.add(max(0, m.startedAt-e.enqueuedAt))
-	m.startSpan(traceOf(&e.MessageEnvelope), stats.messageType, e.enqueuedAt, m.startedAt)
+	m.startSpan(traceOf(&e.MessageEnvelope), stats.name, e.enqueuedAt, m.startedAt)
 	m.MessageInvoker.InvokeUserMessage(&e.MessageEnvelope)
 	m.recordHandled()
 }
@@ -207,7 +206,7 @@ func (m *meter) InvokeUserMessage(message any) {
 func (m *meter) InvokeSystemMessage(message any) {
 	if _, first := message.(*actor.Started); first && m.cell.spawnTrace.Traced() {
 		now := m.cell.tree.clock()
-		m.startSpan(m.cell.spawnTrace, reflect.TypeOf(message), now, now)
+		m.startSpan(m.cell.spawnTrace, messageName(message), now, now)
 		m.cell.spawnTrace = tracing.Context{}
 	}
 	m.MessageInvoker.InvokeSystemMessage(message)
@@ -245,7 +244,7 @@ func (m *meter) recordHandled() {
 	if int64(took) > m.slowest.Load() {
 		m.cell.mu.Lock()
 		m.slowest.Store(int64(took))
-		m.cell.slowest = stats.messageType
+		m.cell.slowest = stats.name
 		m.cell.mu.Unlock()
 	}
 }

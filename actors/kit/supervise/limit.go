@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 )
 
 // maxRecentFailures is the number of failures that an actor's status keeps.
@@ -38,7 +40,7 @@ type Supervision struct {
 // recordFailure adds a failure to the actor's status and metrics. cell.mu must be held.
 func (cell *actorCell) recordFailure(reason, message any, stack string) {
 	cell.kind.failures.Add(1)
-	latest := Failure{At: cell.tree.options.Now(), Reason: fmt.Sprint(reason), Message: fmt.Sprintf("%T", message)}
+	latest := Failure{At: cell.tree.options.Now(), Reason: fmt.Sprint(reason), Message: mailbox.Name(message)}
 	kept := cell.recent[:min(len(cell.recent), maxRecentFailures-1)]
 	cell.recent = append([]Failure{latest}, kept...)
 	cell.lastStack = stack

@@ -1,7 +1,6 @@
 package supervise
 
 import (
-	"reflect"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -19,7 +18,7 @@ type messageSpan struct {
 	own         tracing.Context // zero until the actor causes further work
 	passThrough bool            // set by Follow: propagate another trace, and record no span
 
-	messageType           reflect.Type // set only if traced, like the times below
+	name                  string // set only if traced, like the times below
 	enqueuedAt, startedAt time.Duration
 }
 
@@ -112,10 +111,10 @@ func traceOf(e *actor.MessageEnvelope) tracing.Context {
 }
 
 // startSpan starts the span for a message whose trace context is c.
-func (m *meter) startSpan(c tracing.Context, messageType reflect.Type, enqueuedAt, startedAt time.Duration) {
+func (m *meter) startSpan(c tracing.Context, name string, enqueuedAt, startedAt time.Duration) {
 	m.span = messageSpan{parent: c}
 	if c.Traced() {
-		m.span.messageType = messageType
+		m.span.name = name
 		m.span.enqueuedAt = enqueuedAt
 		m.span.startedAt = startedAt
 	}
@@ -129,7 +128,7 @@ func (m *meter) endSpan() {
 		return
 	}
 	r.options.Spans.Add(tracing.Span{
-		Context: s.own, Parent: s.parent.Span, What: typeName(s.messageType), Who: m.cell.path,
+		Context: s.own, Parent: s.parent.Span, What: s.name, Who: m.cell.path,
 		Begin: r.startTime.Add(s.enqueuedAt), Waited: max(0, s.startedAt-s.enqueuedAt), End: r.startTime.Add(r.clock()),
 	})
 }

@@ -1,11 +1,12 @@
 package supervise
 
 import (
-	"fmt"
 	"log/slog"
 	"strings"
 
 	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 )
 
 // Unknown logs an unexpected message. Call it in the default case of every Receive. It ignores protoactor's
@@ -20,5 +21,5 @@ func Unknown(ctx actor.Context) {
 	if r := treesOf(ctx.ActorSystem()).running(root); r != nil {
 		log = r.options.Log
 	}
-	log.Warn("unknown message", slog.String("actor", ctx.Self().Id), slog.String("message", fmt.Sprintf("%T", ctx.Message())))
+	log.Warn("unknown message", slog.String("actor", ctx.Self().Id), slog.String("message", mailbox.Name(ctx.Message())))
 }
