@@ -14,6 +14,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
@@ -37,38 +38,32 @@ const batchDelay = 200 * time.Millisecond
 
 // New returns the actor's producer.
 func New(c Config) actor.Producer {
-	return func() actor.Actor { return &history{config: c, work: c.Kernel.New()} }
+	return func() actor.Actor {
+		h := &history{config: c, work: c.Kernel.New()}
+		h.sync = step.Sync{Work: h.work, Name: "next batch", Debounce: batchDelay, Pass: h.record}
+		return h
+	}
 }
 
 type history struct {
 	config Config
 	work   mailbox.Work
 	cursor *journal.Cursor // the subscription to the hub; it only wakes the actor, and is never read
-	busy   bool            // from a change until it is recorded
+	sync   step.Sync
 }
 
-// The actor's internal messages.
-type (
-	changed struct{}              // the hub, this node's replica of the cluster state, has new changes
-	due     struct{}              // batchDelay has passed
-	taken   struct{ upTo uint64 } // the changes up to this sequence number are recorded
-)
+// changed reports new changes in the hub, this node's replica of the cluster state.
+type changed struct{}
 
 // Receive implements [actor.Actor].
 func (h *history) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
-	case *actor.Started, due:
-		h.busy = true
-		store := h.config.Store
-		h.work.Go(ctx, func(context.Context) any { return taken{store.Take()} })
-	case taken:
-		h.busy = false
-		h.await(ctx, m.upTo)
+	case *actor.Started:
+		h.sync.Start(ctx)
 	case changed:
-		if !h.busy { // otherwise the notification is from a closed cursor
-			h.busy = true
-			h.work.After(ctx, batchDelay, due{})
-		}
+		h.sync.Request(ctx)
+	case step.Continuation:
+		m.Run(ctx)
 	case *actor.Stopping, *actor.Restarting:
 		h.work.Cancel()
 		h.close()
@@ -77,8 +72,14 @@ func (h *history) Receive(ctx actor.Context) {
 	}
 }
 
-// await subscribes to the changes after seq.
-func (h *history) await(ctx actor.Context, seq uint64) {
+func (h *history) record(ctx actor.Context) {
+	store := h.config.Store
+	step.Do(ctx, h.work, "record changes", step.NoDeadline, func(context.Context) uint64 { return store.Take() }, h.recorded)
+}
+
+// recorded subscribes to the changes after seq.
+func (h *history) recorded(ctx actor.Context, seq uint64) {
+	h.sync.Done(ctx, step.NoPoll)
 	h.close()
 	self, root := ctx.Self(), ctx.ActorSystem().Root
 	h.cursor = h.config.Hub.Subscribe(seq, func() { root.Send(self, changed{}) })
