@@ -15,6 +15,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
@@ -55,23 +56,13 @@ type monitor struct {
 	began  time.Time // when the current round began
 }
 
-// The actor's internal messages.
-type (
-	round    struct{} // the timer for the next measurements
-	measured struct {
-		node   string
-		offset time.Duration
-		err    error
-	}
-)
-
 // Receive implements [actor.Actor].
 func (c *monitor) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
-	case *actor.Started, round:
+	case *actor.Started:
 		c.measure(ctx)
-	case measured:
-		c.record(m)
+	case step.Continuation:
+		m.Run(ctx)
 	case *actor.Stopping, *actor.Restarting:
 		c.work.Cancel()
 	default:
@@ -82,34 +73,34 @@ func (c *monitor) Receive(ctx actor.Context) {
 func (c *monitor) measure(ctx actor.Context) {
 	c.work.Cancel() // abandons the previous round's calls
 	now, peers := c.work.Now(), c.config.Peers
-	if step := wallclock.Step(c.began, now); step != 0 {
-		c.config.Log.Warn("this node's clock was stepped", "clock", wallclock.Describe(step)+" its previous time")
+	if jump := wallclock.Step(c.began, now); jump != 0 {
+		c.config.Log.Warn("this node's clock was stepped", "clock", wallclock.Describe(jump)+" its previous time")
 		clear(c.state.offsets)
 	}
 	c.began = now
 	for _, node := range c.state.nextRound(peers.Nodes()) {
-		c.work.Go(ctx, func(ctx context.Context) any {
-			offset, err := peers.Offset(ctx, node)
-			return measured{node, offset, err}
+		read := func(ctx context.Context) (time.Duration, error) { return peers.Offset(ctx, node) }
+		step.Call(ctx, c.work, "read peer's clock", step.NoDeadline, read, func(_ actor.Context, offset time.Duration, err error) {
+			c.record(node, offset, err)
 		})
 	}
-	c.work.AfterOrStep(ctx, interval, round{})
+	step.AfterOrClockStep(ctx, c.work, "compare clocks", interval, c.measure)
 }
 
-func (c *monitor) record(m measured) {
-	if m.err != nil {
-		c.config.Log.Debug("cannot read the clock of a node", "peer", m.node, "error", m.err)
-		delete(c.state.offsets, m.node)
+func (c *monitor) record(node string, offset time.Duration, err error) {
+	if err != nil {
+		c.config.Log.Debug("cannot read the clock of a node", "peer", node, "error", err)
+		delete(c.state.offsets, node)
 		return
 	}
-	wasSkewed := c.state.isSkewed(m.node)
-	c.state.offsets[m.node] = m.offset
-	isSkewed := c.state.isSkewed(m.node)
+	wasSkewed := c.state.isSkewed(node)
+	c.state.offsets[node] = offset
+	isSkewed := c.state.isSkewed(node)
 	switch {
 	case isSkewed && !wasSkewed:
-		c.config.Log.Warn("clock skew: synchronize the clocks (NTP)", "peer", m.node, "peer_clock", wallclock.Describe(m.offset)+" this node's")
+		c.config.Log.Warn("clock skew: synchronize the clocks (NTP)", "peer", node, "peer_clock", wallclock.Describe(offset)+" this node's")
 	case wasSkewed && !isSkewed:
-		c.config.Log.Info("the clocks agree again", "peer", m.node)
+		c.config.Log.Info("the clocks agree again", "peer", node)
 	}
 }
 
