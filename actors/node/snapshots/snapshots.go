@@ -14,6 +14,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/internal/wallclock"
@@ -53,55 +54,13 @@ type scheduler struct {
 	backoff time.Duration // 0 unless the last attempt failed
 }
 
-// The actor's internal messages.
-type (
-	woken struct{ since time.Time }  // the wait that began at since is over, or the wall clock has jumped
-	found struct{ latest time.Time } // the result of Store.Latest
-	due   struct{}                   // it is time for a snapshot
-	taken struct {                   // the result of Store.Take; file is empty after a failure
-		file string
-		err  error
-	}
-)
-
 // Receive implements [actor.Actor].
 func (s *scheduler) Receive(ctx actor.Context) {
-	store := s.config.Store
-	interval := s.config.Interval
-	now := s.work.Now()
-	find := func(context.Context) any { return found{store.Latest(now)} }
 	switch m := ctx.Message().(type) {
 	case *actor.Started:
-		s.work.Go(ctx, find)
-	case woken:
-		if wallclock.Step(m.since, now) != 0 { // the clock has jumped, so recompute the schedule
-			s.work.Go(ctx, find)
-		} else {
-			// Skip Store.Latest: it could now return an old snapshot that was dated in the future, which
-			// would postpone this one.
-			s.work.After(ctx, 0, due{})
-		}
-	case found:
-		switch wait := m.latest.Add(interval).Sub(now); {
-		case m.latest.IsZero():
-			s.work.After(ctx, min(firstAfter, interval), due{})
-		case wait <= 0:
-			s.work.After(ctx, 0, due{})
-		default:
-			s.work.AfterOrStep(ctx, wait, woken{now}) // also fires if the wall clock jumps
-		}
-	case due:
-		s.work.Go(ctx, func(c context.Context) any {
-			file, err := store.Take(c, now)
-			return taken{file, err}
-		})
-	case taken:
-		wait := s.next(m)
-		if m.file == "" { // the attempt failed
-			s.work.After(ctx, wait, due{})
-		} else {
-			s.work.AfterOrStep(ctx, wait, woken{now})
-		}
+		s.findLatest(ctx)
+	case step.Continuation:
+		m.Run(ctx)
 	case *actor.Stopping, *actor.Restarting:
 		s.work.Cancel()
 	default:
@@ -109,17 +68,54 @@ func (s *scheduler) Receive(ctx actor.Context) {
 	}
 }
 
-// next logs the result of an attempt and returns the time until the next.
-func (s *scheduler) next(m taken) time.Duration {
-	if m.file == "" {
+func (s *scheduler) findLatest(ctx actor.Context) {
+	store, now := s.config.Store, s.work.Now()
+	find := func(context.Context) time.Time { return store.Latest(now) }
+	step.Do(ctx, s.work, "find latest snapshot", step.NoDeadline, find, s.resumeSchedule)
+}
+
+func (s *scheduler) resumeSchedule(ctx actor.Context, latest time.Time) {
+	switch wait := latest.Add(s.config.Interval).Sub(s.work.Now()); {
+	case latest.IsZero():
+		step.After(ctx, s.work, "first snapshot", min(firstAfter, s.config.Interval), s.take)
+	case wait <= 0:
+		s.take(ctx)
+	default:
+		s.takeAfter(ctx, wait)
+	}
+}
+
+// takeAfter schedules the next snapshot. It recomputes the schedule only if the wall clock jumps. Otherwise
+// Store.Latest could return an old snapshot that was dated in the future, which would postpone this one.
+func (s *scheduler) takeAfter(ctx actor.Context, wait time.Duration) {
+	began := s.work.Now()
+	step.AfterOrClockStep(ctx, s.work, "next snapshot", wait, func(ctx actor.Context) {
+		if wallclock.Step(began, s.work.Now()) != 0 {
+			s.findLatest(ctx)
+		} else {
+			s.take(ctx)
+		}
+	})
+}
+
+func (s *scheduler) take(ctx actor.Context) {
+	store, now := s.config.Store, s.work.Now()
+	take := func(c context.Context) (string, error) { return store.Take(c, now) }
+	step.Call(ctx, s.work, "save snapshot", step.NoDeadline, take, s.taken)
+}
+
+// taken logs the result of an attempt and schedules the next. file is empty if the attempt failed.
+func (s *scheduler) taken(ctx actor.Context, file string, err error) {
+	if file == "" {
 		s.backoff = backoff.Next(s.backoff, retryMin, min(retryMax, s.config.Interval))
-		s.config.Log.Error("scheduled state snapshot failed", "error", m.err, "retry_in", s.backoff)
-		return s.backoff
+		s.config.Log.Error("scheduled state snapshot failed", "error", err, "retry_in", s.backoff)
+		step.After(ctx, s.work, "retry snapshot", s.backoff, s.take)
+		return
 	}
 	s.backoff = 0
-	s.config.Log.Info("saved state snapshot", "file", m.file)
-	if m.err != nil {
-		s.config.Log.Warn("cannot remove old state snapshots", "error", m.err)
+	s.config.Log.Info("saved state snapshot", "file", file)
+	if err != nil {
+		s.config.Log.Warn("cannot remove old state snapshots", "error", err)
 	}
-	return s.config.Interval
+	s.takeAfter(ctx, s.config.Interval)
 }
