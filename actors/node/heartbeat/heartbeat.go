@@ -17,6 +17,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/liveness"
@@ -56,13 +57,6 @@ type heartbeat struct {
 	failing bool // the last Extend failed
 }
 
-// The actor's internal messages.
-type (
-	beat     struct{}            // a heartbeat is due
-	caughtUp struct{ grant }     // the replica is current and leaseDelay has passed
-	extended struct{ err error } // the result of Lease.Extend
-)
-
 // leaseDelay lets the workers of evicted pods learn of the eviction before a new lease would allow them to start.
 const leaseDelay = time.Second
 
@@ -72,19 +66,17 @@ func (h *heartbeat) Receive(ctx actor.Context) {
 	case *actor.Started:
 		h.state.begin(string(h.work.NewUID()))
 		h.beat(ctx)
-	case beat:
-		h.beat(ctx)
 	case liveness.Heard:
 		h.handleResponse(ctx, m)
 	case *command.Synced:
 		if g, ok := h.state.synced(h.work.Now()); ok {
-			h.work.After(ctx, leaseDelay, caughtUp{g})
+			step.After(ctx, h.work, "begin lease", leaseDelay, func(ctx actor.Context) {
+				h.state.activate(g)
+				h.extend(ctx, g)
+			})
 		}
-	case caughtUp:
-		h.state.activate(m.grant)
-		h.extend(ctx, m.grant)
-	case extended:
-		h.extended(m.err)
+	case step.Continuation:
+		m.Run(ctx)
 	case *actor.Stopping, *actor.Restarting:
 		h.work.Cancel()
 	default:
@@ -100,7 +92,7 @@ func (h *heartbeat) beat(ctx actor.Context) {
 	}
 	h.publish(fault) // after the heartbeat, so that the leader learns of a recovery before the node writes its status
 	jitterSeed := string(h.work.NewUID())
-	h.work.After(ctx, h.state.nextInterval(jitterSeed), beat{})
+	step.After(ctx, h.work, "next heartbeat", h.state.nextInterval(jitterSeed), h.beat)
 }
 
 func (h *heartbeat) detectFault() liveness.Fault {
@@ -146,10 +138,11 @@ func (h *heartbeat) handleResponse(ctx actor.Context, m liveness.Heard) {
 
 func (h *heartbeat) extend(ctx actor.Context, g grant) {
 	lease := h.config.Lease
-	h.work.Go(ctx, func(c context.Context) any { return extended{lease.Extend(c, g.sent, g.lease)} })
+	extend := func(c context.Context) error { return lease.Extend(c, g.sent, g.lease) }
+	step.Do(ctx, h.work, "extend lease", step.NoDeadline, extend, h.extended)
 }
 
-func (h *heartbeat) extended(err error) {
+func (h *heartbeat) extended(_ actor.Context, err error) {
 	switch {
 	case err != nil && !h.failing:
 		h.config.Log.Error("failed to renew the lease for at-most-once pods", slog.Any("error", err))
