@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -47,7 +48,9 @@ type (
 // New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
-		return &usage{config: c, work: c.Kernel.New(), points: &points{}, history: history{pods: map[types.UID]series{}}, latest: pod.UsageOf{Err: errNotYet}}
+		u := &usage{config: c, work: c.Kernel.New(), points: &points{}, history: history{pods: map[types.UID]series{}}, latest: pod.UsageOf{Err: errNotYet}}
+		u.sync = step.Sync{Work: u.work, Name: "next measurement", Pass: u.measure}
+		return u
 	}
 }
 
@@ -57,33 +60,28 @@ type usage struct {
 	points     *points // the latest sample and its baseline
 	history    history
 	latest     pod.UsageOf // the response to pod.AskUsage
-	measuring  bool
+	sync       step.Sync
 	measuredAt time.Time
 	queriedAt  time.Time
-	waiting    []*actor.PID       // for the running measurement; bounded by the API server's concurrency limit
-	cancel     context.CancelFunc // cancels the timer of the next measurement
+	waiting    []*actor.PID // for the running measurement; bounded by the API server's concurrency limit
 
 	limits           limitStates
 	reached          LimitsReached // the response to AskLimits
 	waitingForLimits []*actor.PID
 }
 
-// The actor's internal messages.
-type (
-	due    struct{} // a measurement is due
-	looked struct { // its result, computed outside the actor
-		points *points
-		usage  *pod.Usage
-		limits limitStates
-		err    error
-	}
-)
+// measurement is a new sample with the values that derive from it.
+type measurement struct {
+	points *points
+	usage  *pod.Usage
+	limits limitStates
+}
 
 // Receive implements [actor.Actor].
 func (u *usage) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
-	case *actor.Started, due:
-		u.measure(ctx)
+	case *actor.Started:
+		u.sync.Start(ctx)
 	case pod.AskUsage:
 		u.query(ctx, ctx.Sender())
 	case pod.AskUsagePast:
@@ -93,8 +91,8 @@ func (u *usage) Receive(ctx actor.Context) {
 		}
 	case AskLimits:
 		u.askLimits(ctx, ctx.Sender())
-	case looked:
-		u.measured(ctx, m)
+	case step.Continuation:
+		m.Run(ctx)
 	case *actor.Stopping, *actor.Restarting:
 		u.work.Cancel()
 	default:
@@ -108,12 +106,12 @@ func (u *usage) query(ctx actor.Context, who *actor.PID) {
 		return
 	}
 	u.queriedAt = u.work.Now()
-	if !u.measuring && u.latest.Err == nil && u.queriedAt.Sub(u.measuredAt) < resolution {
+	if !u.sync.Running() && u.latest.Err == nil && u.queriedAt.Sub(u.measuredAt) < resolution {
 		ctx.Send(who, u.latest)
 		return
 	}
 	u.waiting = append(u.waiting, who)
-	u.measure(ctx)
+	u.ensureMeasuring(ctx)
 }
 
 func (u *usage) askLimits(ctx actor.Context, who *actor.PID) {
@@ -123,51 +121,48 @@ func (u *usage) askLimits(ctx actor.Context, who *actor.PID) {
 		ctx.Send(who, u.reached)
 	default:
 		u.waitingForLimits = append(u.waitingForLimits, who)
-		u.measure(ctx)
+		u.ensureMeasuring(ctx)
+	}
+}
+
+func (u *usage) ensureMeasuring(ctx actor.Context) {
+	if !u.sync.Running() {
+		u.sync.Start(ctx)
 	}
 }
 
 func (u *usage) measure(ctx actor.Context) {
-	if u.measuring {
-		return
-	}
-	u.measuring = true
-	if u.cancel != nil {
-		u.cancel()
-		u.cancel = nil
-	}
 	// Copied, because the function below runs outside the actor.
 	runtime, host := u.config.Runtime, u.config.Host
 	previous, limits := u.points, u.limits
-	u.work.Go(ctx, func(c context.Context) any {
+	step.Call(ctx, u.work, "measure usage", step.NoDeadline, func(c context.Context) (measurement, error) {
 		var s sample
 		var err error
 		if s.node, err = host.Usage(c); err != nil {
-			return looked{err: err}
+			return measurement{}, err
 		}
 		if s.containers, err = runtime.Usage(c); err != nil {
-			return looked{err: err}
+			return measurement{}, err
 		}
 		next := previous.add(s)
-		return looked{points: next, usage: next.usage(), limits: limits.add(s.containers)}
-	})
+		return measurement{points: next, usage: next.usage(), limits: limits.add(s.containers)}, nil
+	}, u.measured)
 }
 
-func (u *usage) measured(ctx actor.Context, l looked) {
-	if l.err != nil && u.latest.Err == nil {
-		u.config.Log.Warn("failed to measure resource usage", "error", l.err)
+func (u *usage) measured(ctx actor.Context, m measurement, err error) {
+	if err != nil && u.latest.Err == nil {
+		u.config.Log.Warn("failed to measure resource usage", "error", err)
 	}
-	u.measuring = false
 	u.measuredAt = u.work.Now()
-	u.latest = pod.UsageOf{Usage: l.usage, Err: l.err}
-	if l.err == nil {
-		u.points, u.limits = l.points, l.limits
-		u.history.add(l.usage)
+	u.latest = pod.UsageOf{Usage: m.usage, Err: err}
+	if err == nil {
+		u.points, u.limits = m.points, m.limits
+		u.history.add(m.usage)
 	}
 	for _, who := range u.waiting {
 		ctx.Send(who, u.latest)
 	}
-	u.reached = LimitsReached{l.limits.reached(), l.err}
+	u.reached = LimitsReached{m.limits.reached(), err}
 	for _, who := range u.waitingForLimits {
 		ctx.Send(who, u.reached)
 	}
@@ -176,5 +171,5 @@ func (u *usage) measured(ctx actor.Context, l looked) {
 	if !u.queriedAt.IsZero() && u.measuredAt.Sub(u.queriedAt) < activeFor {
 		next = resolution
 	}
-	u.cancel = u.work.After(ctx, next, due{})
+	u.sync.Done(ctx, next)
 }
