@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -44,76 +45,35 @@ type Config struct {
 // New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
-		return &volumes{config: c, work: c.Kernel.New(), queues: map[types.UID][]step{}, refreshes: map[types.UID]refresh{}}
+		return &volumes{config: c, work: c.Kernel.New(), queues: map[types.UID][]operation{}, refreshes: map[types.UID]context.CancelFunc{}}
 	}
 }
 
 type volumes struct {
 	config    Config
 	work      mailbox.Work
-	queues    map[types.UID][]step  // by pod; the first step is running
-	refreshes map[types.UID]refresh // pods whose files expire
-	rounds    uint64                // numbers the refresh timers, to detect outdated ones
+	queues    map[types.UID][]operation        // by pod; the first is running
+	refreshes map[types.UID]context.CancelFunc // the timers of idle pods whose files expire
 }
 
-// refresh is a scheduled repetition of a pod's last setup.
-type refresh struct {
-	step
-	round  uint64
-	cancel context.CancelFunc // of the timer
-}
-
-// step is one setup or teardown.
-type step struct {
+// operation is one setup or teardown.
+type operation struct {
 	requester *actor.PID
 	pod       *corev1.Pod // nil: tear down
 	sources   api.Sources
 }
 
-// Results of the Port's calls, and the refresh timer.
-type (
-	mounted struct {
-		uid   types.UID
-		paths pod.VolumePaths
-		err   error
-	}
-	unmounted struct {
-		uid types.UID
-		err error
-	}
-	listed struct {
-		requester *actor.PID
-		uids      []types.UID
-		err       error
-	}
-	aged struct { // a pod's expiring files, such as tokens, must be refreshed
-		uid   types.UID
-		round uint64
-	}
-)
-
 // Receive implements [actor.Actor].
 func (v *volumes) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case pod.Mount:
-		v.enqueue(ctx, m.Pod.UID, step{requester: ctx.Sender(), pod: m.Pod, sources: m.Sources})
+		v.enqueue(ctx, m.Pod.UID, operation{requester: ctx.Sender(), pod: m.Pod, sources: m.Sources})
 	case pod.Unmount:
-		v.enqueue(ctx, m.UID, step{requester: ctx.Sender()})
-	case aged:
-		// A refresh behind another step would restore older files or removed volumes. A setup sets a new timer.
-		if a, ok := v.refreshes[m.uid]; ok && a.round == m.round && len(v.queues[m.uid]) == 0 {
-			v.enqueue(ctx, m.uid, step{pod: a.pod, sources: a.sources})
-		}
-	case mounted:
-		v.scheduleRefresh(ctx, m.uid)
-		v.finishStep(ctx, m.uid, pod.Mounted{UID: m.uid, Volumes: m.paths, Err: m.err})
-	case unmounted:
-		v.cancelRefresh(m.uid)
-		v.finishStep(ctx, m.uid, pod.Unmounted{UID: m.uid, Err: m.err})
+		v.enqueue(ctx, m.UID, operation{requester: ctx.Sender()})
 	case pod.Volumes:
 		v.list(ctx, ctx.Sender())
-	case listed:
-		ctx.Send(m.requester, pod.VolumesOf{UIDs: m.uids, Err: m.err})
+	case step.Continuation:
+		m.Run(ctx)
 	case *actor.Stopping, *actor.Restarting:
 		v.work.Cancel()
 	default:
@@ -121,66 +81,64 @@ func (v *volumes) Receive(ctx actor.Context) {
 	}
 }
 
-// scheduleRefresh sets the timer for rewriting a pod's expiring files.
-func (v *volumes) scheduleRefresh(ctx actor.Context, uid types.UID) {
-	v.cancelRefresh(uid)
-	wait, expires := v.config.Port.Again(uid)
-	if !expires || len(v.queues[uid]) == 0 {
-		return
-	}
-	v.rounds++
-	setup := v.queues[uid][0]                                    // the step that has just finished
-	cancel := v.work.AfterOrStep(ctx, wait, aged{uid, v.rounds}) // also fires if the wall clock jumps
-	v.refreshes[uid] = refresh{step: setup, round: v.rounds, cancel: cancel}
-}
-
-func (v *volumes) cancelRefresh(uid types.UID) {
-	if a, ok := v.refreshes[uid]; ok {
-		a.cancel()
+// enqueue also cancels the pod's refresh, which would restore older files or removed volumes after op.
+func (v *volumes) enqueue(ctx actor.Context, uid types.UID, op operation) {
+	if cancel, scheduled := v.refreshes[uid]; scheduled {
+		cancel()
 		delete(v.refreshes, uid)
 	}
-}
-
-func (v *volumes) enqueue(ctx actor.Context, uid types.UID, s step) {
-	v.queues[uid] = append(v.queues[uid], s)
-	if len(v.queues[uid]) == 1 { // no other step of this pod is running
-		v.startStep(ctx, uid)
+	v.queues[uid] = append(v.queues[uid], op)
+	if len(v.queues[uid]) == 1 { // no other operation of this pod is running
+		v.start(ctx, uid)
 	}
 }
 
-func (v *volumes) startStep(ctx actor.Context, uid types.UID) {
-	port, s := v.config.Port, v.queues[uid][0]
-	v.work.Go(ctx, func(c context.Context) any {
-		if s.pod == nil {
-			return unmounted{uid, port.Teardown(c, uid)}
-		}
-		paths, err := port.Setup(c, s.pod, s.sources)
-		return mounted{uid, paths, err}
+func (v *volumes) start(ctx actor.Context, uid types.UID) {
+	port, op := v.config.Port, v.queues[uid][0]
+	if op.pod == nil {
+		teardown := func(c context.Context) error { return port.Teardown(c, uid) }
+		step.Do(ctx, v.work, "unmount volumes", step.NoDeadline, teardown, func(ctx actor.Context, err error) {
+			v.finish(ctx, uid, pod.Unmounted{UID: uid, Err: err})
+		})
+		return
+	}
+	setup := func(c context.Context) (pod.VolumePaths, error) { return port.Setup(c, op.pod, op.sources) }
+	step.Call(ctx, v.work, "mount volumes", step.NoDeadline, setup, func(ctx actor.Context, paths pod.VolumePaths, err error) {
+		v.finish(ctx, uid, pod.Mounted{UID: uid, Volumes: paths, Err: err})
 	})
 }
 
-// finishStep replies to the requester of a pod's running step, and starts the next.
-func (v *volumes) finishStep(ctx actor.Context, uid types.UID, reply any) {
-	q := v.queues[uid]
-	if len(q) == 0 {
+// finish replies to the requester of a pod's running operation, and starts the next.
+func (v *volumes) finish(ctx actor.Context, uid types.UID, reply any) {
+	finished, waiting := v.queues[uid][0], v.queues[uid][1:]
+	if finished.requester != nil {
+		ctx.Send(finished.requester, reply)
+	}
+	if len(waiting) > 0 {
+		v.queues[uid] = waiting
+		v.start(ctx, uid)
 		return
 	}
-	if q[0].requester != nil {
-		ctx.Send(q[0].requester, reply)
+	delete(v.queues, uid)
+	if finished.pod != nil {
+		v.scheduleRefresh(ctx, uid, finished)
 	}
-	q = q[1:]
-	if len(q) == 0 {
-		delete(v.queues, uid)
+}
+
+// scheduleRefresh repeats a pod's last setup before its files, such as tokens, expire.
+func (v *volumes) scheduleRefresh(ctx actor.Context, uid types.UID, setup operation) {
+	wait, expires := v.config.Port.Again(uid)
+	if !expires {
 		return
 	}
-	v.queues[uid] = q
-	v.startStep(ctx, uid)
+	setup.requester = nil
+	v.refreshes[uid] = step.AfterOrClockStep(ctx, v.work, "refresh volumes", wait, func(ctx actor.Context) {
+		v.enqueue(ctx, uid, setup)
+	})
 }
 
 func (v *volumes) list(ctx actor.Context, requester *actor.PID) {
-	port := v.config.Port
-	v.work.Go(ctx, func(c context.Context) any {
-		uids, err := port.Pods(c)
-		return listed{requester, uids, err}
+	step.Call(ctx, v.work, "list volumes", step.NoDeadline, v.config.Port.Pods, func(ctx actor.Context, uids []types.UID, err error) {
+		ctx.Send(requester, pod.VolumesOf{UIDs: uids, Err: err})
 	})
 }
