@@ -10,22 +10,21 @@ package firewall
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/cluster/feed"
-	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/netproxy"
 )
 
@@ -43,40 +42,42 @@ type Config struct {
 // Feed provides the Nodes. This node's annotation lists the ingress's ports also across a restart of the agent.
 type Feed interface {
 	follow.Feed
-	WatchNode(wake func()) feed.NodeWatch
+	follow.NodeFeed
 }
+
+const (
+	pollInterval  = 15 * time.Second // for a firewall without change notifications
+	quietFailures = 2                // consecutive failures that are not reported, because a firewall may be starting or reloading
+)
 
 // New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		f := &firewall{config: c, work: c.Kernel.New(), peers: peers{self: c.Node}}
+		f.sync = step.Sync{
+			Work: f.work, Name: "sync firewalls", Pass: f.admit,
+			Debounce: 500 * time.Millisecond, RetryMin: time.Second, RetryMax: time.Minute,
+		}
+		f.node = follow.Node{Feed: c.Feed, Changed: f.nodeChanged}
 		f.nodes = follow.Objects(c.Feed, "nodes", f.nodesListed, f.nodesChanged, "nodes")
 		return f
 	}
 }
 
 type firewall struct {
-	config  Config
-	work    mailbox.Work
-	state   state
-	unwatch func()
-	node    feed.NodeWatch
-	nodes   *follow.Changes[feed.ObjectChange]
-	peers   peers
-	begun   bool // the first sync has started
-	failing bool // the last sync failed
+	config   Config
+	work     mailbox.Work
+	sync     step.Sync
+	unwatch  func()
+	node     follow.Node
+	nodes    *follow.Changes[feed.ObjectChange]
+	peers    peers
+	blocking []netproxy.Barrier // the blocking firewalls, as last reported
+	failing  bool               // the last sync failed
 }
 
-// The actor's internal messages.
-type (
-	touched     struct{}            // a firewall may have changed
-	look        struct{ timer int } // the timer with this ID has fired, so a sync is due
-	nodeChanged struct{}
-	admitted    struct { // a sync has finished
-		result netproxy.Admission
-		err    error
-	}
-)
+// touched reports that a firewall may have changed.
+type touched struct{}
 
 // Receive implements [actor.Actor].
 func (f *firewall) Receive(ctx actor.Context) {
@@ -84,26 +85,18 @@ func (f *firewall) Receive(ctx actor.Context) {
 	case *actor.Started:
 		f.begin(ctx)
 	case touched:
-		f.apply(ctx, f.state.firewallChanged())
-	case nodeChanged:
-		if f.node != nil && f.readPorts(ctx) {
-			f.apply(ctx, f.state.portsChanged())
-		}
+		f.sync.Request(ctx)
 	case follow.Woken:
+		f.node.Read(ctx, m)
 		f.nodes.Read(ctx, m)
-	case look:
-		f.apply(ctx, f.state.syncDue(m))
-	case admitted:
-		f.logFailure(m.err)
-		f.apply(ctx, f.state.syncFinished(m))
+	case step.Continuation:
+		m.Run(ctx)
 	case *actor.Stopping, *actor.Restarting:
 		f.work.Cancel()
+		f.node.Close()
 		f.nodes.Close()
 		if f.unwatch != nil {
 			f.unwatch()
-		}
-		if f.node != nil {
-			f.node.Close()
 		}
 	default:
 		supervise.Unknown(ctx)
@@ -121,49 +114,38 @@ func (f *firewall) begin(ctx actor.Context) {
 		panic(err)
 	}
 	if f.config.Feed != nil {
-		f.watchNode(ctx)
 		f.readPorts(ctx)
 		f.nodes.Follow(ctx)
 	}
-	f.begun = true
-	f.apply(ctx, f.state.begin())
+	f.sync.Start(ctx)
 }
 
 func (f *firewall) nodesListed(ctx actor.Context, all []api.Object, _ uint64) {
 	f.peers.replaceAll(all)
-	if f.begun {
-		f.apply(ctx, f.state.firewallChanged())
-	}
+	f.sync.Request(ctx)
 }
 
 func (f *firewall) nodesChanged(ctx actor.Context, changes []feed.ObjectChange) {
 	if f.peers.follow(changes) {
-		f.apply(ctx, f.state.firewallChanged())
+		f.sync.Request(ctx)
 	}
 }
 
-func (f *firewall) watchNode(ctx actor.Context) {
-	self, root := ctx.Self(), ctx.ActorSystem().Root
-	f.node = f.config.Feed.WatchNode(func() { root.Send(self, nodeChanged{}) })
+// nodeChanged applies changed ports without delay, because clients may be waiting.
+func (f *firewall) nodeChanged(ctx actor.Context) {
+	if f.readPorts(ctx) {
+		f.sync.Start(ctx)
+	}
 }
 
 // readPorts takes the ports of the ingress, the kubelet API and the mesh from the Node object, and reports whether they have changed.
 func (f *firewall) readPorts(ctx actor.Context) bool {
-	node, ok, err := f.node.Node()
-	if errors.Is(err, journal.ErrGone) {
-		f.node.Close()
-		f.watchNode(ctx)
-		node, ok, err = f.node.Node()
-	}
-	if err != nil {
-		panic(fmt.Errorf("read the Node object: %w", err))
-	}
 	before := f.config.Passage
 	passage := &f.config.Passage
 	passage.Ingress = nil
 	passage.Kubelet = 0
 	passage.Mesh = 0
-	if ok {
+	if node := f.node.Get(ctx); node != nil {
 		if agent, err := netip.ParseAddrPort(api.AddressOf(node)); err == nil && node.Annotations[mesh.Annotation] != "" {
 			passage.Mesh = agent.Port() // the WireGuard mesh uses the agent's port number
 		}
@@ -173,36 +155,45 @@ func (f *firewall) readPorts(ctx actor.Context) bool {
 	return !slices.Equal(before.Ingress, passage.Ingress) || before.Kubelet != passage.Kubelet || before.Mesh != passage.Mesh
 }
 
-// logFailure logs the first of consecutive failures.
-func (f *firewall) logFailure(err error) {
+func (f *firewall) admit(ctx actor.Context) {
+	firewalls, passage := f.config.Firewalls, f.config.Passage
+	passage.Nodes = f.peers.addresses()
+	admit := func(c context.Context) (netproxy.Admission, error) { return firewalls.Admit(c, passage) }
+	step.Call(ctx, f.work, "add allow rules", step.NoDeadline, admit, f.admitted)
+}
+
+func (f *firewall) admitted(ctx actor.Context, result netproxy.Admission, err error) {
 	if err != nil && !f.failing {
 		f.config.Log.Error("failed to add allow rules for pods to the host firewalls", slog.Any("error", err))
 	}
 	f.failing = err != nil
+	if len(result.Made) > 0 {
+		f.config.Log.Info("a host firewall denies traffic by default, added allow rules for pods and Services", slog.Any("firewalls", result.Made))
+	}
+	blocking := result.Left // the firewalls that could not be changed
+	if err == nil {
+		f.report(ctx, blocking)
+	}
+	switch {
+	case err != nil || len(blocking) > 0:
+		f.sync.Failed(ctx)
+	case result.Mute: // a firewall sends no change notifications
+		f.sync.Done(ctx, pollInterval)
+	default:
+		f.sync.Done(ctx, step.NoPoll)
+	}
 }
 
-// apply executes the state machine's effects.
-func (f *firewall) apply(ctx actor.Context, todo []effect) {
-	c := f.config
-	for _, e := range todo {
-		switch e := e.(type) {
-		case startSync:
-			passage := c.Passage
-			passage.Nodes = f.peers.addresses()
-			f.work.Go(ctx, func(ctx context.Context) any {
-				done, err := c.Firewalls.Admit(ctx, passage)
-				return admitted{done, err}
-			})
-		case startTimer:
-			f.work.After(ctx, e.delay, e.message)
-		case logAdded:
-			c.Log.Info("a host firewall denies traffic by default, added allow rules for pods and Services", slog.Any("firewalls", e.firewalls))
-		case reportBlocked:
-			for _, b := range e.blocking {
-				c.Log.Warn("a host firewall blocks traffic that pods need",
-					slog.String("firewall", b.Firewall), slog.String("reason", b.Why), slog.String("remedy", b.Remedy))
-			}
-			ctx.Send(c.Machine(), netproxy.Barred{By: e.blocking})
-		}
+// report sends the blocking firewalls to the machine actor if they have changed.
+func (f *firewall) report(ctx actor.Context, blocking []netproxy.Barrier) {
+	mayBeReloading := len(blocking) > 0 && f.sync.Failures() < quietFailures
+	if mayBeReloading || slices.Equal(blocking, f.blocking) {
+		return
 	}
+	f.blocking = blocking
+	for _, b := range blocking {
+		f.config.Log.Warn("a host firewall blocks traffic that pods need",
+			slog.String("firewall", b.Firewall), slog.String("reason", b.Why), slog.String("remedy", b.Remedy))
+	}
+	ctx.Send(f.config.Machine(), netproxy.Barred{By: blocking})
 }
