@@ -12,6 +12,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -25,17 +26,15 @@ type probe struct {
 	config Config
 	work   mailbox.Work
 	state  state
+	next   step.Timer         // starts the next attempt
 	cancel context.CancelFunc // cancels the latest attempt
 }
 
-// The actor's internal messages. Those with an outdated epoch are ignored.
-type (
-	due      struct{ epoch uint64 }
-	answered struct {
-		epoch  uint64
-		answer pod.Answer
-	}
-)
+// answered is the result of an attempt.
+type answered struct {
+	epoch  uint64
+	answer pod.Answer
+}
 
 // Receive implements [actor.Actor].
 func (p *probe) Receive(ctx actor.Context) {
@@ -46,10 +45,8 @@ func (p *probe) Receive(ctx actor.Context) {
 		p.apply(ctx, p.state.start(m, p.work.Now()))
 	case pod.Rest:
 		p.apply(ctx, p.state.stop())
-	case due:
-		p.apply(ctx, p.state.attemptDue(m.epoch))
-	case answered:
-		p.apply(ctx, p.state.handleResult(m, p.work.Now()))
+	case step.Continuation:
+		m.Run(ctx)
 	case *actor.Stopping, *actor.Restarting:
 		p.work.Cancel()
 	default:
@@ -62,16 +59,14 @@ func (p *probe) apply(ctx actor.Context, todo []effect) {
 	for _, e := range todo {
 		switch e := e.(type) {
 		case cancelAttempt:
+			p.next.Stop()
 			if p.cancel != nil {
 				p.cancel()
 			}
 		case runAttempt:
-			port := p.config.Port
-			target := p.state.target
-			spec := p.state.spec
-			p.cancel = p.work.Go(ctx, func(c context.Context) any { return answered{e.epoch, port.Probe(c, target, spec)} })
+			p.runAttempt(ctx, e.epoch)
 		case wait:
-			p.work.After(ctx, e.delay, due{e.epoch})
+			p.next.Set(ctx, p.work, "next probe", e.delay, func(ctx actor.Context) { p.apply(ctx, p.state.attemptDue(e.epoch)) })
 		case reportHealth:
 			ctx.Request(ctx.Parent(), pod.Health{ID: p.state.target.ID, Kind: p.state.kind, Healthy: e.healthy})
 		case recordEvent:
@@ -81,4 +76,12 @@ func (p *probe) apply(ctx actor.Context, todo []effect) {
 			})
 		}
 	}
+}
+
+func (p *probe) runAttempt(ctx actor.Context, epoch uint64) {
+	port, target, spec := p.config.Port, p.state.target, p.state.spec
+	run := func(c context.Context) pod.Answer { return port.Probe(c, target, spec) }
+	p.cancel = step.Do(ctx, p.work, "run probe", step.NoDeadline, run, func(ctx actor.Context, answer pod.Answer) {
+		p.apply(ctx, p.state.handleResult(answered{epoch, answer}, p.work.Now()))
+	})
 }
