@@ -43,7 +43,7 @@ type (
 		id  string
 		log string // the path of its log; empty keeps the log
 	}
-	startTimer struct { // send message to this actor after delay
+	startTimer struct { // message is the kind of timer; see timers.go
 		delay   time.Duration
 		message any
 	}

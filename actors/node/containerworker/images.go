@@ -37,14 +37,13 @@ func (p imagePhase) String() string {
 // images tracks the images that a container needs. They are requested one at a time: image volumes first, then the
 // container's own.
 type images struct {
-	phase        imagePhase
-	requestEpoch uint64          // the epoch of the pending request
-	mounted      map[string]bool // the image volumes that are present, by reference
-	own          container.Image // set once all images are present
-	ownName      string          // the spec's image that own was requested for
-	pulling      time.Time       // when the current pull began; zero if there is none
-	failures     int             // failed pulls
-	lastError    error           // of the last failed pull
+	phase     imagePhase
+	mounted   map[string]bool // the image volumes that are present, by reference
+	own       container.Image // set once all images are present
+	ownName   string          // the spec's image that own was requested for
+	pulling   time.Time       // when the current pull began; zero if there is none
+	failures  int             // failed pulls
+	lastError error           // of the last failed pull
 }
 
 // allPresent reports whether all images are on the node.
@@ -104,13 +103,13 @@ func (s *state) ensureImages() []effect {
 		return s.invalidImageName(want, err)
 	}
 	s.epoch++
-	s.images.phase, s.images.requestEpoch = requested, s.epoch
-	return []effect{findImage{want.image, want.policy}, startTimer{imageRequestTimeout, unanswered{s.epoch}}}
+	s.images.phase = requested
+	return []effect{findImage{want.image, want.policy}, startTimer{imageRequestTimeout, unanswered{}}}
 }
 
 // imageRequestTimedOut repeats the request, even during a pull, because the images actor may have restarted.
-func (s *state) imageRequestTimedOut(epoch uint64) []effect {
-	if s.phase != waiting || s.images.phase != requested || epoch != s.images.requestEpoch {
+func (s *state) imageRequestTimedOut() []effect {
+	if s.phase != waiting || s.images.phase != requested {
 		return nil
 	}
 	return s.ensureImages()

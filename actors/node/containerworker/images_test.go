@@ -40,7 +40,7 @@ func TestAPull(t *testing.T) {
 	if got, want := statusLine(s), "#0 ContainerCreating"; got != want {
 		t.Errorf("got the status %q, want %q", got, want)
 	}
-	expectEffects(t, "and takes long", s.imageRequestTimedOut(s.images.requestEpoch), "find app:1, wait 10s unanswered")
+	expectEffects(t, "and takes long", s.imageRequestTimedOut(), "find app:1, wait 10s unanswered")
 	found := pod.ImageFound{Name: "app:1", Asked: true, Took: 1234567 * time.Microsecond, Image: container.Image{ID: "sha256:1", Size: 99}}
 	effects = s.imageFound(found, noon.Add(3*time.Second))
 	expectEffects(t, "pulled", effects, "launch u1.c.0")
@@ -110,9 +110,8 @@ func TestImagesThatCannotBePulled(t *testing.T) {
 		t.Errorf("got the status %s: %s, Events %s", statusLine(s), got, eventReasons(effects))
 	}
 	expectEffects(t, "a valid name", s.revise(pod.Revise{Pod: podWithPolicy("")}, noon), "find app:1, wait 10s unanswered")
-	request := s.images.requestEpoch
 	s.revise(pod.Revise{Pod: p}, noon)
-	expectEffects(t, "invalid again, with the previous request's timer", s.imageRequestTimedOut(request), "")
+	expectEffects(t, "invalid again, with the previous request's timer", s.imageRequestTimedOut(), "")
 }
 
 func TestPullAlwaysPullsForEachAttempt(t *testing.T) {

@@ -22,7 +22,6 @@ type resizing struct {
 	actual    pod.Grant // the requests and limits that the container has now
 	busy      bool      // an update is in flight
 	failures  int       // consecutive
-	epoch     uint64    // invalidates earlier retry timers
 	lastError string    // of the last update
 }
 
@@ -36,7 +35,7 @@ func (s *state) loadActualResources(old *corev1.ContainerStatus) {
 		}
 		g = pod.GrantOf(s.pod, &c)
 	}
-	s.resizing = resizing{actual: g, epoch: s.resizing.epoch}
+	s.resizing = resizing{actual: g}
 }
 
 // resize applies the pod's current resources to a running container, once the pod's cgroup allows for them.
@@ -69,22 +68,12 @@ func (s *state) resized(m resized, now time.Time) []effect {
 	if m.err != nil {
 		s.resizing.lastError = m.err.Error()
 		s.resizing.failures++
-		s.resizing.epoch++
-		return []effect{reportStatus{}, startTimer{backoff.Delay(s.resizing.failures, resizeRetryMin, resizeRetryMax), resizeDue{s.resizing.epoch}}}
+		return []effect{reportStatus{}, startTimer{backoff.Delay(s.resizing.failures, resizeRetryMin, resizeRetryMax), resizeDue{}}}
 	}
 	s.resizing.actual = m.grant
 	s.resizing.failures = 0
 	s.resizing.lastError = ""
-	s.resizing.epoch++
 	return append([]effect{reportStatus{}}, s.resize(now)...) // its pod may have changed again
-}
-
-// resizeDue retries a failed update.
-func (s *state) resizeDue(epoch uint64, now time.Time) []effect {
-	if epoch != s.resizing.epoch {
-		return nil
-	}
-	return s.resize(now)
 }
 
 // setResources fills in the status's resources: the actual ones of a running container, and otherwise the desired
@@ -109,7 +98,7 @@ type (
 		grant pod.Grant
 		err   error
 	}
-	resizeDue struct{ epoch uint64 }
+	resizeDue struct{}
 )
 
 func (updateResources) effect() {}

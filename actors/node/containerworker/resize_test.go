@@ -79,14 +79,14 @@ func TestInPlaceResize(t *testing.T) {
 	if reportedMemory(s) != "96Mi" || s.buildReport().Hitch == "" {
 		t.Errorf("unexpected memory %s or resize error %q", reportedMemory(s), s.buildReport().Hitch)
 	}
-	if again := updates(s.resizeDue(s.resizing.epoch, noon)); len(again) != 1 {
+	if again := updates(s.resize(noon)); len(again) != 1 {
 		t.Errorf("tried again: %v, want 1", again)
 	}
 	expectEffects(t, "done", s.resized(resized{id: "u1.c.0", grant: last[0].grant}, noon), "report")
 	if reportedMemory(s) != "32Mi" || s.buildReport().Hitch != "" || s.buildReport().Status.RestartCount != 0 {
 		t.Errorf("unexpected memory %s or resize error %q", reportedMemory(s), s.buildReport().Hitch)
 	}
-	expectEffects(t, "a stale timer", s.resizeDue(1, noon), "")
+	expectEffects(t, "a stale timer", s.resize(noon), "")
 }
 
 func TestAResizeThatRequiresARestart(t *testing.T) {

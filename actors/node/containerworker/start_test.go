@@ -25,7 +25,7 @@ func TestImageAndSandboxInAnyOrder(t *testing.T) {
 	expectEffects(t, "another image", s.imageFound(pod.ImageFound{Name: "app:2"}, noon), "")
 	expectEffects(t, "image", s.imageFound(pod.ImageFound{Name: "app:1"}, noon), "launch u1.c.0")
 	expectEffects(t, "image again", s.imageFound(pod.ImageFound{Name: "app:1"}, noon), "")
-	expectEffects(t, "a stale timeout", s.imageRequestTimedOut(s.images.requestEpoch), "")
+	expectEffects(t, "a stale timeout", s.imageRequestTimedOut(), "")
 }
 
 func TestCreationWaitsForReferencedObjects(t *testing.T) {

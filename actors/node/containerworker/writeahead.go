@@ -8,6 +8,7 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -23,15 +24,9 @@ type writeAhead struct {
 	writing bool
 	held    []func(actor.Context) // effects that wait for latest, in order
 
-	overdue       bool // the write in flight has exceeded checkpointTimeout, so nothing waits for it
-	cancelTimeout context.CancelFunc
+	overdue bool // the write in flight has exceeded checkpointTimeout, so nothing waits for it
+	timeout step.Timer
 }
-
-// checkpointWritten ends a write, whether or not it succeeded: a full disk must not keep containers down.
-type checkpointWritten struct{}
-
-// checkpointOverdue fires after checkpointTimeout.
-type checkpointOverdue struct{}
 
 // checkpointLoaded notes what is on disk when the worker starts.
 func (w *worker) checkpointLoaded(c pod.ContainerCheckpoint) {
@@ -52,21 +47,21 @@ func (w *worker) saveCheckpoint(ctx actor.Context) {
 	}
 	ahead.saved = ahead.latest
 	ahead.writing = true
-	ahead.cancelTimeout = w.work.After(ctx, checkpointTimeout, checkpointOverdue{})
+	ahead.timeout.Set(ctx, w.work, "checkpoint timeout", checkpointTimeout, w.checkpointTimedOut)
 	record := ahead.latest.ContainerCheckpoint
 	record.Stop.Left = max(ahead.latest.killAt.Sub(w.work.Now()), 0)
 	uid, name := w.state.pod.UID, w.state.spec.Name
-	w.work.Go(ctx, func(c context.Context) any {
-		if err := w.config.Disk.SaveCheckpoint(c, uid, name, record); err != nil && c.Err() == nil {
-			w.config.Log.Warn("failed to save a container's checkpoint", slog.String("pod", string(uid)), slog.String("container", name), slog.Any("error", err))
-		}
-		return checkpointWritten{}
-	})
+	save := func(c context.Context) error { return w.config.Disk.SaveCheckpoint(c, uid, name, record) }
+	step.Do(ctx, w.work, "save checkpoint", step.NoDeadline, save, w.checkpointSaved)
 }
 
-// checkpointSaved releases the held effects, unless the checkpoint has changed again.
-func (w *worker) checkpointSaved(ctx actor.Context) {
-	w.writeAhead.cancelTimeout()
+// checkpointSaved releases the held effects, unless the checkpoint has changed again. It does so even after an
+// error, because a full disk must not keep containers down.
+func (w *worker) checkpointSaved(ctx actor.Context, err error) {
+	if err != nil {
+		w.config.Log.Warn("failed to save a container's checkpoint", slog.String("pod", string(w.state.pod.UID)), slog.String("container", w.state.spec.Name), slog.Any("error", err))
+	}
+	w.writeAhead.timeout.Stop()
 	w.writeAhead.writing, w.writeAhead.overdue = false, false
 	w.saveCheckpoint(ctx)
 	w.releaseHeld(ctx)
@@ -98,9 +93,9 @@ func (w *worker) afterCheckpoint(ctx actor.Context, run func(actor.Context)) {
 
 // sendSignal signals the container. SIGKILL does not wait for the disk, which may be stalled.
 func (w *worker) sendSignal(ctx actor.Context, e signal) {
-	send := func(ctx actor.Context) {
-		w.work.Go(ctx, func(c context.Context) any { return signaled{e.id, w.config.Runtime.Signal(c, e.id, e.sig)} })
-	}
+	run := func(c context.Context) error { return w.config.Runtime.Signal(c, e.id, e.sig) }
+	handle := func(err error, _ time.Time) []effect { return w.state.signaled(signaled{e.id, err}) }
+	send := func(ctx actor.Context) { call(ctx, w, "signal container", run, handle) }
 	if e.sig == syscall.SIGKILL {
 		send(ctx)
 		return
