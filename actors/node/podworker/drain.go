@@ -22,7 +22,7 @@ type requestDrain struct{ request ingress.Drain }
 func (requestDrain) effect() {}
 
 // drainDue is the worker's timer for the next step of a drain.
-type drainDue struct{ epoch uint64 }
+type drainDue struct{}
 
 // drain delays the stop signal while the ingress proxies have requests in flight to the pod.
 // The grace period runs meanwhile, and ends at killAt.
@@ -35,11 +35,11 @@ func (s *state) drain(killAt, now time.Time) []effect {
 	}
 	s.termination.phase, s.termination.killAt = draining, killAt
 	request := ingress.Drain{Pod: api.KeyOf(s.pod), UID: s.pod.UID, Addr: addr, Addr6: clusternet.IPv6.PodIP(&s.pod.Status)}
-	return []effect{requestDrain{request}, wait{min(left, drainRetry), drainDue{s.epoch}}}
+	return []effect{requestDrain{request}, wait{min(left, drainRetry), drainDue{}}}
 }
 
-func (s *state) drainAgain(epoch uint64, now time.Time) []effect {
-	if epoch != s.epoch || s.phase != stopping || s.termination.phase != draining {
+func (s *state) drainAgain(now time.Time) []effect {
+	if s.phase != stopping || s.termination.phase != draining {
 		return nil
 	}
 	return s.drain(s.termination.killAt, now)

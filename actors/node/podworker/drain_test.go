@@ -27,10 +27,10 @@ func TestTheStopSignalWaitsForTheIngressWithinTheGracePeriod(t *testing.T) {
 	}{
 		"requests remain": {func(s *state) []effect {
 			s.drained(ingress.Drained{}, second(1))
-			return s.drainAgain(s.epoch, second(27))
+			return s.drainAgain(second(27))
 		}, draining, second(30)},
 		"requests have finished":  {func(s *state) []effect { return s.drained(ingress.Drained{Done: true}, second(5)) }, stoppingContainers, second(30)},
-		"two seconds are left":    {func(s *state) []effect { return s.drainAgain(s.epoch, second(28)) }, stoppingContainers, second(30)},
+		"two seconds are left":    {func(s *state) []effect { return s.drainAgain(second(28)) }, stoppingContainers, second(30)},
 		"a shorter grace period":  {func(s *state) []effect { return shorten(s, 10) }, draining, second(11)},
 		"a deletion without wait": {func(s *state) []effect { return shorten(s, 0) }, stoppingContainers, second(3)},
 	} {

@@ -47,7 +47,7 @@ type (
 	}
 	recordEvent     struct{ kind, reason, message string }
 	reportCleanedUp struct{} // notify the parent that a deleted pod is cleaned up
-	wait            struct { // send a message to this worker after a delay
+	wait            struct { // set a timer; message is its kind, see timers.go
 		delay   time.Duration
 		message any
 	}

@@ -17,13 +17,8 @@ type isolation struct {
 	lastErr  error
 }
 
-type (
-	isolate      struct{} // the effect that requests enforcement
-	isolateRetry struct {
-		epoch   uint64 // state.epoch when the timer was set; a phase change invalidates the timer
-		attempt int
-	}
-)
+// isolate is the effect that requests enforcement.
+type isolate struct{}
 
 func (isolate) effect() {}
 
@@ -35,11 +30,11 @@ func (s *state) needsIsolation() bool {
 // isolate requests enforcement from the policies actor, and sets a timer to repeat the request.
 func (s *state) isolate() []effect {
 	s.isolation.attempts++
-	return []effect{isolate{}, wait{retryDelay(s.isolation.attempts), isolateRetry{s.epoch, s.isolation.attempts}}}
+	return []effect{isolate{}, wait{retryDelay(s.isolation.attempts), isolateRetry{s.epoch}}}
 }
 
-func (s *state) isolateAgain(m isolateRetry) []effect {
-	if m.epoch != s.epoch || m.attempt != s.isolation.attempts || !s.needsIsolation() {
+func (s *state) isolateAgain(epoch uint64) []effect {
+	if epoch != s.epoch || !s.needsIsolation() {
 		return nil
 	}
 	return s.isolate()

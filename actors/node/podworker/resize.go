@@ -24,7 +24,6 @@ type resize struct {
 	updateDeferred bool         // the container workers have not been sent the current pod
 	backingOff     bool         // a cgroup update has failed, and the next waits for its timer
 	failures       int          // consecutive failed cgroup updates
-	epoch          uint64       // invalidates the retry timers of earlier failures
 	lastErr        string       // of the cgroup update
 	reportedErr    string       // the last error reported in an Event
 }
@@ -117,8 +116,7 @@ func (s *state) podCgroupUpdated(m cgroupUpdated, now time.Time) []effect {
 		s.resize.lastErr = m.err.Error()
 		s.resize.backingOff = true
 		s.resize.failures++
-		s.resize.epoch++
-		effects := []effect{wait{backoff.Delay(s.resize.failures, retryMin, retryMax), cgroupRetry{s.resize.epoch}}}
+		effects := []effect{wait{backoff.Delay(s.resize.failures, retryMin, retryMax), cgroupRetry{}}}
 		effects = append(effects, s.reportResizeError()...)
 		effects = append(effects, s.startEligible()...) // a container's turn may have come during the update
 		return append(effects, s.reportStatus(now)...)
@@ -151,8 +149,8 @@ func (s *state) sendDeferredUpdate() []effect {
 	return s.broadcast(pod.Revise{Pod: s.pod, Sources: s.containerSources()})
 }
 
-func (s *state) retryPodCgroup(epoch uint64, now time.Time) []effect {
-	if epoch != s.resize.epoch || !s.resize.backingOff {
+func (s *state) retryPodCgroup(now time.Time) []effect {
+	if !s.resize.backingOff {
 		return nil
 	}
 	s.resize.backingOff = false
@@ -227,7 +225,7 @@ type (
 		applied container.Resources
 		err     error
 	}
-	cgroupRetry struct{ epoch uint64 }
+	cgroupRetry struct{}
 )
 
 func (updateCgroup) effect() {}

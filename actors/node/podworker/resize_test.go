@@ -98,7 +98,7 @@ func TestLimitsGrowFromOutsideAndShrinkFromInside(t *testing.T) {
 	if effects = s.podCgroupUpdated(cgroupUpdated{err: errors.New("no")}, noon); formatEffects(effects) != "wait 1s cgroupRetry, ResizeError, report" || resizeConditions(s) != "PodResizeInProgress Error" {
 		t.Errorf("after a failed cgroup update: %s, %s", formatEffects(effects), resizeConditions(s))
 	}
-	effects = s.retryPodCgroup(s.resize.epoch, noon)
+	effects = s.retryPodCgroup(noon)
 	if effects = s.podCgroupUpdated(cgroupUpdated{applied: effects[0].(updateCgroup).resources}, noon); formatEffects(effects) != "ResizeCompleted, report" || resizeConditions(s) != "" {
 		t.Errorf("after the retry: %s, %s", formatEffects(effects), resizeConditions(s))
 	}
@@ -189,7 +189,7 @@ func TestAFailedCgroupUpdate(t *testing.T) {
 		s := shrinking()
 		s.updatePod(relabeled(s.pod), noon)
 		s.podCgroupUpdated(failure, noon)
-		if effects := s.retryPodCgroup(s.resize.epoch, noon); quota(effects) != 15_000 {
+		if effects := s.retryPodCgroup(noon); quota(effects) != 15_000 {
 			t.Errorf("got %q, want another update", formatEffects(effects))
 		}
 	})
@@ -213,7 +213,7 @@ func TestAFailedCgroupUpdate(t *testing.T) {
 		s := shrinking()
 		s.podCgroupUpdated(failure, noon)
 		s.sandbox.observed.Resources = pod.Limits(s.pod, s.machine)
-		if got := formatEffects(s.retryPodCgroup(s.resize.epoch, noon)); got != "ResizeCompleted, report" {
+		if got := formatEffects(s.retryPodCgroup(noon)); got != "ResizeCompleted, report" {
 			t.Errorf("got %q, want a completed resize", got)
 		}
 	})

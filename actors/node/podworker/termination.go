@@ -111,7 +111,7 @@ func (s *state) withdraw() []effect {
 		return nil // already requested
 	}
 	s.termination.phase = withdrawing
-	effects := []effect{withdraw{}, wait{withdrawTimeout, withdrawTimedOut{s.epoch}}}
+	effects := []effect{withdraw{}, wait{withdrawTimeout, withdrawTimedOut{}}}
 	return append(effects, s.syncProbes()...)
 }
 
@@ -121,13 +121,6 @@ func (s *state) withdrawn(now time.Time) []effect {
 		return nil
 	}
 	return s.drain(now.Add(s.grace()), now)
-}
-
-func (s *state) withdrawTimedOut(epoch uint64, now time.Time) []effect {
-	if epoch != s.epoch {
-		return nil
-	}
-	return s.withdrawn(now)
 }
 
 // requestedGrace is the grace period of the pod's deletion, or else of its spec. There is none for
