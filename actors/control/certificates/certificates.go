@@ -18,6 +18,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/actors/kit/children"
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
@@ -33,10 +34,7 @@ import (
 // New returns the supervisor's producer.
 func New(deps reconcile.Deps, issuer certificate.Issuer) actor.Producer {
 	return func() actor.Actor {
-		s := &supervisor{
-			deps: deps, issuer: issuer, view: newView(deps.Hub),
-			children: map[api.Key]*child{}, keys: map[string]api.Key{}, quota: newQuota(),
-		}
+		s := &supervisor{deps: deps, issuer: issuer, view: newView(deps.Hub), quota: newQuota()}
 		s.changes = follow.Changes[journal.Changed]{
 			What: "certificates", Apply: s.changed,
 			Begin: func(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
@@ -55,16 +53,9 @@ type supervisor struct {
 	view    // read access to the cluster state
 	changes follow.Changes[journal.Changed]
 
-	children map[api.Key]*child // by the key of the TLS Secret
-	keys     map[string]api.Key // by the child's PID
-	orders   *actor.PID         // nil before the first ACME order
+	children children.Table[api.Key] // by the key of the TLS Secret
+	orders   *actor.PID              // nil before the first ACME order
 	quota    quota
-	stopping bool
-}
-
-type child struct {
-	pid      *actor.PID
-	stopping bool
 }
 
 // Receive implements [actor.Actor].
@@ -75,13 +66,11 @@ func (s *supervisor) Receive(ctx actor.Context) {
 	case follow.Woken:
 		s.changes.Read(ctx, m)
 	case *actor.Terminated:
-		if key, ok := s.keys[m.Who.Id]; ok && !s.stopping {
-			delete(s.keys, m.Who.Id)
-			delete(s.children, key)
+		if key, ok := s.children.Remove(m.Who); ok {
 			s.releaseQuota(ctx, key)
 		}
 	case *actor.Stopping, *actor.Restarting:
-		s.stopping = true
+		s.children.Close()
 		s.changes.Close()
 	default:
 		supervise.Unknown(ctx)
@@ -93,12 +82,12 @@ func (s *supervisor) Receive(ctx actor.Context) {
 func (s *supervisor) syncAll(ctx actor.Context) {
 	for _, stored := range s.hub.List(api.Secrets, metav1.NamespaceSystem) {
 		if r := recordIn(stored); r != nil {
-			if key := secretKey(r.Namespace, r.Secret); s.children[key] == nil {
+			if key := secretKey(r.Namespace, r.Secret); !s.children.Has(key) {
 				s.sync(ctx, key)
 			}
 		}
 	}
-	keys := slices.AppendSeq(s.allRequested(), maps.Keys(s.children))
+	keys := append(s.allRequested(), s.children.Keys()...)
 	for _, refused := range s.quota.refused {
 		keys = slices.AppendSeq(keys, maps.Keys(refused))
 	}
@@ -125,7 +114,6 @@ func (s *supervisor) syncEach(ctx actor.Context, keys []api.Key) {
 
 // sync starts, notifies or stops the child of a TLS Secret. A user's own Secret has no child.
 func (s *supervisor) sync(ctx actor.Context, key api.Key) {
-	c := s.children[key]
 	record := certificate.RecordOf(s.secret(recordKey(key)))
 	if record != nil && record.Order != nil {
 		s.startOrders(ctx)
@@ -133,23 +121,21 @@ func (s *supervisor) sync(ctx actor.Context, key api.Key) {
 	// A foreign Secret is one that Troupe does not manage. That test comes first, because requestFor is slow
 	// if many Ingresses share the Secret.
 	needed := record != nil || (!s.isForeign(key) && s.requestFor(key).desired())
-	if c == nil && needed && record == nil && s.quota.full(key.Namespace) {
+	isNew := needed && !s.children.Has(key)
+	if isNew && record == nil && s.quota.full(key.Namespace) {
 		s.refuse(ctx, key)
 		return
 	}
 	s.forgetRefusal(ctx, key)
 	switch {
-	case c == nil && needed:
+	case isNew:
 		s.quota.used[key.Namespace]++
-		pid := spawn(ctx, childName(key), "obtains and renews a certificate", reconcile.New(s.deps, newState(s.view, s.issuer, key)))
-		s.children[key] = &child{pid: pid}
-		s.keys[pid.Id] = key
-	case c == nil || c.stopping: // a stopping child's key is synchronized again when it has terminated
-	case needed:
-		ctx.Send(c.pid, reconcile.Look{}) // makes the child reconcile
+		producer := reconcile.New(s.deps, newState(s.view, s.issuer, key))
+		s.children.Start(ctx, key, supervise.Leaf(childName(key), "obtains and renews a certificate", producer))
+	case needed: // a stopping child's key is synchronized again when it has terminated
+		s.children.Send(ctx, key, reconcile.Look{})
 	default:
-		c.stopping = true
-		ctx.Stop(c.pid)
+		s.children.Stop(ctx, key)
 	}
 }
 
@@ -172,8 +158,8 @@ func childName(key api.Key) string { return key.Namespace + "." + key.Name }
 
 // Why implements [why.Teller] for a TLS Secret.
 func (s *supervisor) Why(about api.Key) *messages.Reason {
-	if c := s.children[about]; c != nil && !c.stopping {
-		return why.Actor(c.pid.Id, about)
+	if s.children.Running(about) {
+		return why.Actor(s.children.PID(about).Id, about)
 	}
 	if about.Resource != api.Secrets {
 		return nil

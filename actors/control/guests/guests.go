@@ -12,8 +12,6 @@ package guests
 import (
 	"cmp"
 	"context"
-	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -22,6 +20,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
+	"github.com/troupe-sh/troupe/actors/kit/children"
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
@@ -79,7 +78,7 @@ const linger = time.Minute
 // New returns the producer of the guests' supervisor.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
-		f := &family{config: c, work: c.Kernel.New(), running: map[string]*actor.PID{}}
+		f := &family{config: c, work: c.Kernel.New()}
 		var kinds []string
 		for _, g := range c.Guests {
 			kinds = append(kinds, g.Kinds...)
@@ -97,10 +96,9 @@ type family struct {
 	config    Config
 	work      mailbox.Work
 	changes   follow.Changes[journal.Changed]
-	running   map[string]*actor.PID       // by the guest's name; includes guests that are stopping
+	children  children.Table[string]      // by the guest's name
 	selected  map[string]map[api.Key]bool // by the guest's name: the objects that its Only accepts
 	lingering bool                        // a lingered message is scheduled
-	stopping  bool
 }
 
 // lingered triggers a check for idle guests, linger after a deletion.
@@ -117,9 +115,11 @@ func (f *family) Receive(ctx actor.Context) {
 		f.lingering = false
 		f.syncGuests(ctx)
 	case *actor.Terminated:
-		f.guestStopped(ctx, m.Who)
+		if _, ok := f.children.Remove(m.Who); ok {
+			f.syncGuests(ctx) // the guest may be needed again
+		}
 	case *actor.Stopping, *actor.Restarting:
-		f.stopping = true
+		f.children.Close()
 		f.work.Cancel()
 		f.changes.Close()
 	default:
@@ -180,12 +180,11 @@ func (f *family) needed(g *Guest) bool {
 func (f *family) syncGuests(ctx actor.Context) {
 	for i := range f.config.Guests {
 		g := &f.config.Guests[i]
-		pid := f.running[g.Name]
-		switch needed := f.needed(g); {
-		case needed && pid == nil:
+		switch {
+		case !f.needed(g):
+			f.children.Stop(ctx, g.Name)
+		case !f.children.Has(g.Name):
 			f.startGuest(ctx, g)
-		case !needed && pid != nil:
-			ctx.Stop(pid)
 		}
 	}
 }
@@ -205,7 +204,7 @@ func (f *family) applyChanges(ctx actor.Context, changes []journal.Changed) {
 	wasCreated := func(kind string) bool { return created[kind] }
 	for i := range f.config.Guests {
 		g := &f.config.Guests[i]
-		if f.running[g.Name] != nil {
+		if f.children.Has(g.Name) {
 			continue
 		}
 		hasNewObject := slices.ContainsFunc(g.Kinds, wasCreated) || slices.ContainsFunc(g.Looks, wasCreated)
@@ -213,25 +212,12 @@ func (f *family) applyChanges(ctx actor.Context, changes []journal.Changed) {
 			f.startGuest(ctx, g)
 		}
 	}
-	if gone && len(f.running) > 0 && !f.lingering {
+	if gone && f.children.Len() > 0 && !f.lingering {
 		f.lingering = true
 		f.work.After(ctx, linger, lingered{})
 	}
 }
 
 func (f *family) startGuest(ctx actor.Context, g *Guest) {
-	pid, err := supervise.Spawn(ctx, supervise.Leaf(g.Name, g.Why, f.guest(g)))
-	if err != nil {
-		panic(fmt.Errorf("start embedded controller %s: %w", g.Name, err))
-	}
-	f.running[g.Name] = pid
-}
-
-// guestStopped forgets a stopped guest and restarts it if it is needed.
-func (f *family) guestStopped(ctx actor.Context, pid *actor.PID) {
-	if f.stopping {
-		return
-	}
-	maps.DeleteFunc(f.running, func(_ string, child *actor.PID) bool { return child.Equal(pid) })
-	f.syncGuests(ctx)
+	f.children.Start(ctx, g.Name, supervise.Leaf(g.Name, g.Why, f.guest(g)))
 }

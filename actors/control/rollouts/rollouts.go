@@ -12,7 +12,6 @@ package rollouts
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -20,6 +19,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/actors/kit/children"
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
@@ -36,7 +36,7 @@ type Logs func(ctx context.Context, pod api.Key, container string, previous bool
 // New returns the supervisor's producer. With nil logs, a rollback reports no container output.
 func New(deps reconcile.Deps, logs Logs) actor.Producer {
 	return func() actor.Actor {
-		s := &supervisor{deps: deps, logs: logs, children: map[api.Key]*child{}, keys: map[string]api.Key{}, users: map[api.Key]map[api.Key]bool{}}
+		s := &supervisor{deps: deps, logs: logs, sources: map[api.Key][]api.Key{}, users: map[api.Key]map[api.Key]bool{}}
 		s.workloads = follow.Changes[journal.Changed]{
 			What: "workloads", Apply: s.workloadsChanged,
 			Begin: func(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
@@ -59,16 +59,9 @@ type supervisor struct {
 	workloads follow.Changes[journal.Changed]
 	inputs    follow.Changes[journal.Changed] // open while there are children
 
-	children map[api.Key]*child           // by workload
-	keys     map[string]api.Key           // workloads, by the child's PID
+	children children.Table[api.Key]      // by workload
+	sources  map[api.Key][]api.Key        // the ConfigMaps and Secrets that each workload uses
 	users    map[api.Key]map[api.Key]bool // workloads, by the ConfigMaps and Secrets that they use
-	stopping bool
-}
-
-type child struct {
-	pid      *actor.PID
-	sources  []api.Key // the ConfigMaps and Secrets that the workload uses
-	stopping bool
 }
 
 // Receive implements [actor.Actor].
@@ -82,7 +75,7 @@ func (s *supervisor) Receive(ctx actor.Context) {
 	case *actor.Terminated:
 		s.terminated(ctx, m.Who)
 	case *actor.Stopping, *actor.Restarting:
-		s.stopping = true
+		s.children.Close()
 		s.workloads.Close()
 		s.inputs.Close()
 	default:
@@ -92,7 +85,7 @@ func (s *supervisor) Receive(ctx actor.Context) {
 
 // syncAll synchronizes every workload that has opted in or has left a record.
 func (s *supervisor) syncAll(ctx actor.Context) {
-	keys := slices.Collect(maps.Keys(s.children))
+	keys := s.children.Keys()
 	for _, resource := range workloadResources {
 		for _, stored := range s.deps.Hub.List(resource, "") {
 			if optedIn(stored) {
@@ -109,13 +102,13 @@ func (s *supervisor) syncAll(ctx actor.Context) {
 }
 
 func (s *supervisor) syncChildren(ctx actor.Context) {
-	s.syncEach(ctx, slices.Collect(maps.Keys(s.children)))
+	s.syncEach(ctx, s.children.Keys())
 }
 
 func (s *supervisor) workloadsChanged(ctx actor.Context, changes []journal.Changed) {
 	var keys []api.Key
 	for _, c := range changes {
-		if key := cmp.Or(c.New, c.Old).Key; s.children[key] != nil || optedIn(c.New) {
+		if key := cmp.Or(c.New, c.Old).Key; s.children.Has(key) || optedIn(c.New) {
 			keys = append(keys, key)
 		}
 	}
@@ -127,7 +120,7 @@ func (s *supervisor) inputsChanged(ctx actor.Context, changes []journal.Changed)
 	for _, c := range changes {
 		stored := cmp.Or(c.New, c.Old)
 		if stored.Key.Resource == "pods" {
-			if key := workloadOfPod(s.deps.Hub, stored); s.children[key] != nil {
+			if key := workloadOfPod(s.deps.Hub, stored); s.children.Has(key) {
 				keys = append(keys, key)
 			}
 			continue
@@ -151,73 +144,64 @@ func (s *supervisor) syncEach(ctx actor.Context, keys []api.Key) {
 func (s *supervisor) sync(ctx actor.Context, key api.Key) {
 	stored, _ := s.deps.Hub.Get(key)
 	secret, _ := s.deps.Hub.Get(recordKey(key))
-	c := s.children[key]
 	needed := optedIn(stored) || recordIn(secret) != nil
 	switch {
-	case c == nil && needed:
+	case !needed:
+		s.trackSources(key, nil)
+		s.children.Stop(ctx, key)
+	case !s.children.Has(key):
 		s.spawn(ctx, key)
-	case c == nil || c.stopping: // nothing to do; terminated calls sync again for a stopping child
-	case needed:
-		s.trackSources(key, c, watchedSources(reconcile.Object(stored)))
-		ctx.Send(c.pid, reconcile.Look{})
-	default:
-		c.stopping = true
-		s.trackSources(key, c, nil)
-		ctx.Stop(c.pid)
+	case s.children.Running(key): // for a stopping child, terminated calls sync again
+		s.trackSources(key, watchedSources(reconcile.Object(stored)))
+		s.children.Send(ctx, key, reconcile.Look{})
 	}
 }
 
 func (s *supervisor) spawn(ctx actor.Context, key api.Key) {
 	kind, _, _ := strings.Cut(key.Resource, ".")
 	name := kind + "." + key.Namespace + "." + key.Name
-	pid, err := supervise.Spawn(ctx, supervise.Leaf(name, "rolls back and restarts a workload", reconcile.New(s.deps, newState(s.deps.Hub, s.logs, key))))
-	if err != nil {
-		panic(fmt.Errorf("start the rollout actor %s: %w", name, err))
-	}
-	c := &child{pid: pid}
-	s.children[key] = c
-	s.keys[pid.Id] = key
-	s.trackSources(key, c, watchedSources(reconcile.Lookup(s.deps.Hub)(key)))
-	if len(s.children) == 1 {
+	producer := reconcile.New(s.deps, newState(s.deps.Hub, s.logs, key))
+	s.children.Start(ctx, key, supervise.Leaf(name, "rolls back and restarts a workload", producer))
+	s.trackSources(key, watchedSources(reconcile.Lookup(s.deps.Hub)(key)))
+	if s.children.Len() == 1 {
 		s.inputs.Follow(ctx)
 	}
 }
 
 func (s *supervisor) terminated(ctx actor.Context, pid *actor.PID) {
-	key, ok := s.keys[pid.Id]
-	if !ok || s.stopping {
+	key, ok := s.children.Remove(pid)
+	if !ok {
 		return
 	}
-	s.trackSources(key, s.children[key], nil)
-	delete(s.keys, pid.Id)
-	delete(s.children, key)
-	if len(s.children) == 0 {
+	s.trackSources(key, nil)
+	if s.children.Len() == 0 {
 		s.inputs.Close()
 	}
 	s.sync(ctx, key) // the workload may have opted in again
 }
 
-// trackSources replaces the workload's entries in s.users.
-func (s *supervisor) trackSources(key api.Key, c *child, sources []api.Key) {
-	for _, source := range c.sources {
+// trackSources replaces the workload's entries in s.sources and s.users.
+func (s *supervisor) trackSources(key api.Key, sources []api.Key) {
+	for _, source := range s.sources[key] {
 		delete(s.users[source], key)
 		if len(s.users[source]) == 0 {
 			delete(s.users, source)
 		}
 	}
-	c.sources = sources
+	delete(s.sources, key)
 	for _, source := range sources {
 		if s.users[source] == nil {
 			s.users[source] = map[api.Key]bool{}
 		}
 		s.users[source][key] = true
+		s.sources[key] = append(s.sources[key], source)
 	}
 }
 
 // Why implements [why.Teller] for a workload that was rolled back.
 func (s *supervisor) Why(about api.Key) *messages.Reason {
-	if c := s.children[about]; c != nil && !c.stopping {
-		return why.Actor(c.pid.Id, about)
+	if s.children.Running(about) {
+		return why.Actor(s.children.PID(about).Id, about)
 	}
 	return nil
 }

@@ -29,7 +29,7 @@ type Sleeper interface {
 // canStayDormant reports whether an object without a child still needs none, by a trial reconcile. It is
 // called for every change that affects the object.
 func (f *family) canStayDormant(key api.Key) (dormant bool) {
-	if f.config.Decider == nil || len(f.children) < f.config.Beyond {
+	if f.config.Decider == nil || f.children.Len() < f.config.Beyond {
 		return false
 	}
 	// After a panic the result is false. The child then starts, and hits the same panic without failing the family.

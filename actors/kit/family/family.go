@@ -10,12 +10,11 @@ package family
 
 import (
 	"cmp"
-	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/asynkron/protoactor-go/actor"
 
+	"github.com/troupe-sh/troupe/actors/kit/children"
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
@@ -43,7 +42,7 @@ type Config struct {
 // New returns the producer of a family.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
-		f := &family{config: c, children: map[api.Key]*child{}, fallbacks: map[api.Key]*child{}, keys: map[string]api.Key{}}
+		f := &family{config: c, suspended: map[api.Key]bool{}}
 		f.changes = follow.Changes[journal.Changed]{What: c.Resource, Begin: f.subscribe, Apply: f.changed}
 		return f
 	}
@@ -52,16 +51,9 @@ func New(c Config) actor.Producer {
 type family struct {
 	config    Config
 	changes   follow.Changes[journal.Changed]
-	stopping  bool
-	children  map[api.Key]*child
-	fallbacks map[api.Key]*child
-	keys      map[string]api.Key // by the child's PID
-}
-
-type child struct {
-	pid       *actor.PID
-	suspended bool // it has exceeded its restart limit
-	stopping  bool
+	children  children.Table[api.Key]
+	fallbacks children.Table[api.Key]
+	suspended map[api.Key]bool // the children that have exceeded their restart limit
 }
 
 // Receive implements [actor.Actor].
@@ -78,7 +70,8 @@ func (f *family) Receive(ctx actor.Context) {
 	case *actor.Terminated:
 		f.childTerminated(ctx, m.Who)
 	case *actor.Stopping, *actor.Restarting:
-		f.stopping = true
+		f.children.Close()
+		f.fallbacks.Close()
 		f.changes.Close()
 	default:
 		supervise.Unknown(ctx)
@@ -93,9 +86,9 @@ func (f *family) resync(ctx actor.Context) {
 		wanted[record.Key] = true
 		f.syncChild(ctx, record.Key)
 	}
-	for _, key := range slices.SortedFunc(maps.Keys(f.children), api.Key.Compare) {
+	for _, key := range slices.SortedFunc(slices.Values(f.children.Keys()), api.Key.Compare) {
 		if !wanted[key] {
-			f.stopChild(ctx, key)
+			f.children.Stop(ctx, key)
 		}
 	}
 }
@@ -134,18 +127,16 @@ func (f *family) affectedKeys(c journal.Changed) []api.Key {
 
 // syncChild starts or stops the child for key as needed, or else asks it to reconcile.
 func (f *family) syncChild(ctx actor.Context, key api.Key) {
-	c := f.children[key]
 	if _, ok := f.config.Deps.Hub.Get(key); !ok {
-		f.stopChild(ctx, key)
+		f.children.Stop(ctx, key)
 		return
 	}
 	switch {
-	case c == nil && f.canStayDormant(key):
-	case c == nil:
-		f.spawn(ctx, key)
-	case !c.stopping:
-		ctx.Send(c.pid, reconcile.Look{})
+	case f.children.Running(key):
+		f.children.Send(ctx, key, reconcile.Look{})
 		f.syncFallback(ctx, key)
+	case !f.children.Has(key) && !f.canStayDormant(key):
+		f.spawn(ctx, key)
 	}
 }
 
@@ -157,35 +148,19 @@ func childName(key api.Key) string {
 }
 
 func (f *family) spawn(ctx actor.Context, key api.Key) {
-	pid, err := supervise.Spawn(ctx, supervise.Leaf(childName(key), f.config.Why, f.config.Child(key)))
-	if err != nil {
-		panic(fmt.Errorf("start the actor of %s: %w", key, err))
-	}
-	f.children[key] = &child{pid: pid}
-	f.keys[pid.Id] = key
-}
-
-func (f *family) stopChild(ctx actor.Context, key api.Key) {
-	if c := f.children[key]; c != nil && !c.stopping {
-		c.stopping = true
-		ctx.Stop(c.pid)
-	}
+	f.children.Start(ctx, key, supervise.Leaf(childName(key), f.config.Why, f.config.Child(key)))
 }
 
 // childTerminated removes a stopped child, and starts a new one if its object was re-created meanwhile.
 func (f *family) childTerminated(ctx actor.Context, pid *actor.PID) {
-	key, ok := f.keys[pid.Id]
-	if !ok || f.stopping {
-		return
+	if key, ok := f.fallbacks.Remove(pid); ok {
+		f.syncFallback(ctx, key)
 	}
-	delete(f.keys, pid.Id)
-	defer f.syncFallback(ctx, key)
-	if fallback := f.fallbacks[key]; fallback != nil && fallback.pid.Id == pid.Id {
-		delete(f.fallbacks, key)
-		return
-	}
-	delete(f.children, key)
-	if _, ok := f.config.Deps.Hub.Get(key); ok {
-		f.spawn(ctx, key)
+	if key, ok := f.children.Remove(pid); ok {
+		delete(f.suspended, key)
+		if _, exists := f.config.Deps.Hub.Get(key); exists {
+			f.spawn(ctx, key)
+		}
+		f.syncFallback(ctx, key)
 	}
 }
