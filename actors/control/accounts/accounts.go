@@ -86,31 +86,20 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 
 // syncNamespace returns the changes that create a namespace's missing objects and update an outdated CA bundle.
 func (s *state) syncNamespace(namespace string) (changes []command.Change) {
-	record, ok := s.hub.Get(api.Key{Resource: "namespaces", Name: namespace})
-	if !ok || reconcile.Object(record).GetDeletionTimestamp() != nil {
+	if reconcile.Closing(s.hub, namespace) {
 		return nil
 	}
-	meta := func(name string) metav1.ObjectMeta { return metav1.ObjectMeta{Namespace: namespace, Name: name} }
-	lookup := reconcile.Lookup(s.hub)
-	account := &corev1.ServiceAccount{ObjectMeta: meta(defaultAccount)}
-	if lookup(api.KeyOf(account)) == nil {
+	if journal.MustGet[*corev1.ServiceAccount](s.hub, namespace, defaultAccount) == nil {
+		account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: defaultAccount}}
 		changes = append(changes, create(account))
 	}
 	if s.ca == nil {
 		return changes
 	}
-	data := map[string]string{caKey: string(s.ca())}
-	desired := &corev1.ConfigMap{ObjectMeta: meta(caConfigMap), Data: data}
-	stored, _ := lookup(api.KeyOf(desired)).(*corev1.ConfigMap)
-	switch {
-	case stored == nil:
-		changes = append(changes, create(desired))
-	case !maps.Equal(stored.Data, data):
-		changed := stored.DeepCopy()
-		changed.Data = data
-		changes = append(changes, command.Change{Op: command.Update, Key: api.KeyOf(stored), Object: changed, UID: stored.UID, Version: api.VersionOf(stored)})
-	}
-	return changes
+	bundleChanges := reconcile.Ensure(s.hub, journal.Key[*corev1.ConfigMap](namespace, caConfigMap), func(m *corev1.ConfigMap) {
+		m.Data = map[string]string{caKey: string(s.ca())}
+	})
+	return append(changes, bundleChanges...)
 }
 
 func create(o api.Object) command.Change {

@@ -197,7 +197,7 @@ func (c *controller) reconcile(now time.Time) []command.Change {
 	}
 	needsTable := configMap != nil || want.Active()
 	if needsTable && (!isStored || !maps.Equal(stored.Data(), want.Data())) {
-		return []command.Change{storeTable(configMap, want)}
+		return reconcile.Ensure(replica, floating.Key, func(m *corev1.ConfigMap) { m.Data = want.Data() })
 	}
 	if changes := c.annotate(nodes, grants(want, input.nodes)); len(changes) > 0 {
 		return changes
@@ -237,20 +237,6 @@ func (c *controller) pool(stored floating.Table, settings []poolSetting) (floati
 		}
 	}
 	return pool, warnings
-}
-
-// storeTable writes the table to its ConfigMap, which is nil if it does not exist.
-func storeTable(object api.Object, t floating.Table) command.Change {
-	was, exists := object.(*corev1.ConfigMap)
-	if !exists {
-		return command.Change{Op: command.Create, Key: floating.Key, Object: &corev1.ConfigMap{
-			TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "ConfigMap"},
-			ObjectMeta: metav1.ObjectMeta{Namespace: floating.Key.Namespace, Name: floating.Key.Name}, Data: t.Data(),
-		}}
-	}
-	is := was.DeepCopy()
-	is.Data = t.Data()
-	return command.Replace(was, is)
 }
 
 // annotate copies the grants to the Node objects.

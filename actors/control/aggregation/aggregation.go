@@ -130,20 +130,12 @@ func (s *state) syncAuthConfigMap() []command.Change {
 	if s.ca == nil || reconcile.Closing(s.hub, authConfigMap.Namespace) {
 		return nil
 	}
-	desired := authData(s.ca())
-	stored, _ := reconcile.Lookup(s.hub)(authConfigMap).(*corev1.ConfigMap)
-	if stored == nil {
-		return []command.Change{create(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: authConfigMap.Namespace, Name: authConfigMap.Name}, Data: desired})}
-	}
-	changed := stored.DeepCopy()
-	if changed.Data == nil {
-		changed.Data = map[string]string{}
-	}
-	maps.Copy(changed.Data, desired)
-	if maps.Equal(changed.Data, stored.Data) {
-		return nil
-	}
-	return []command.Change{{Op: command.Update, Key: authConfigMap, Object: changed, UID: stored.UID, Version: api.VersionOf(stored)}}
+	return reconcile.Ensure(s.hub, authConfigMap, func(m *corev1.ConfigMap) {
+		if m.Data == nil {
+			m.Data = map[string]string{}
+		}
+		maps.Copy(m.Data, authData(s.ca()))
+	})
 }
 
 // authData returns the data of authConfigMap, with Kubernetes' keys.

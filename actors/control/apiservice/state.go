@@ -32,7 +32,6 @@ import (
 var Resources = []string{"namespaces", "services", "endpoints", "nodes"}
 
 var (
-	namespaceKey = api.Key{Resource: "namespaces", Name: api.APIService.Namespace}
 	endpointsKey = api.Key{Resource: "endpoints", Namespace: api.APIService.Namespace, Name: api.APIService.Name}
 )
 
@@ -97,34 +96,24 @@ func (s *state) trackServer(name string, o api.Object) {
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(time.Time) (d reconcile.Decision) {
-	if ns := s.get(namespaceKey); ns == nil || ns.GetDeletionTimestamp() != nil {
+	if reconcile.Closing(s.hub, api.APIService.Namespace) {
 		return d
 	}
-	svc, _ := s.get(api.APIService).(*corev1.Service)
-	storedEndpoints, _ := s.get(endpointsKey).(*corev1.Endpoints)
+	replica := s.hub.Snapshot()
+	svc := journal.MustLookup[*corev1.Service](replica, api.APIService)
+	storedEndpoints := journal.MustLookup[*corev1.Endpoints](replica, endpointsKey)
 	if svc != nil && !isManaged(svc, storedEndpoints) {
 		return d
 	}
-	service := s.desiredService(svc)
-	if svc == nil {
-		d.Changes = append(d.Changes, command.Change{Op: command.Create, Key: api.APIService, Object: service})
-	} else if !equality.Semantic.DeepEqual(svc, service) {
-		d.Changes = append(d.Changes, command.Replace(svc, service))
-	}
+	d.Changes = reconcile.Ensure(replica, api.APIService, s.setServiceFields)
 	addresses := s.apiAddresses()
 	if len(addresses) == 0 {
 		return d // stale endpoints are better than none
 	}
-	endpoints := desiredEndpoints(addresses, storedEndpoints)
-	if storedEndpoints == nil {
-		d.Changes = append(d.Changes, command.Change{Op: command.Create, Key: endpointsKey, Object: endpoints})
-	} else if !equality.Semantic.DeepEqual(storedEndpoints, endpoints) {
-		d.Changes = append(d.Changes, command.Replace(storedEndpoints, endpoints))
-	}
+	endpointChanges := reconcile.Ensure(replica, endpointsKey, func(e *corev1.Endpoints) { setEndpointsFields(e, addresses) })
+	d.Changes = append(d.Changes, endpointChanges...)
 	return d
 }
-
-func (s *state) get(key api.Key) api.Object { return reconcile.Lookup(s.hub)(key) }
 
 // isManaged reports whether svc is the built-in Service. It is not if a user created it or wrote its
 // Endpoints.
@@ -145,12 +134,8 @@ func (s *state) apiAddresses() []netip.AddrPort {
 	return slices.Compact(slices.SortedFunc(maps.Values(s.servers), netip.AddrPort.Compare))
 }
 
-// desiredService returns the desired Service. was is the stored one, or nil.
-func (s *state) desiredService(was *corev1.Service) *corev1.Service {
-	desired := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: api.APIService.Namespace, Name: api.APIService.Name}}
-	if was != nil {
-		desired = was.DeepCopy()
-	}
+// setServiceFields sets the fields of the Service that the cluster owns.
+func (s *state) setServiceFields(desired *corev1.Service) {
 	address := desired.Spec.ClusterIP
 	if _, err := netip.ParseAddr(address); err != nil { // not allocated yet, or cleared by a user
 		address = s.preferredIP.String()
@@ -158,7 +143,6 @@ func (s *state) desiredService(was *corev1.Service) *corev1.Service {
 			address = api.AnyClusterIP // an older Service has the address and keeps it
 		}
 	}
-	desired.TypeMeta = metav1.TypeMeta{APIVersion: "v1", Kind: "Service"}
 	metav1.SetMetaDataLabel(&desired.ObjectMeta, labelComponent, component)
 	metav1.SetMetaDataLabel(&desired.ObjectMeta, labelProvider, provider)
 	desired.Spec = corev1.ServiceSpec{
@@ -167,17 +151,10 @@ func (s *state) desiredService(was *corev1.Service) *corev1.Service {
 		SessionAffinity: corev1.ServiceAffinityNone, InternalTrafficPolicy: new(corev1.ServiceInternalTrafficPolicyCluster),
 		Ports: []corev1.ServicePort{{Name: portName, Protocol: corev1.ProtocolTCP, Port: port, TargetPort: intstr.FromString(portName)}},
 	}
-	return desired
 }
 
-// desiredEndpoints returns the desired Endpoints. was is the stored object, or nil. The EndpointSlices are
-// mirrored from it.
-func desiredEndpoints(addresses []netip.AddrPort, was *corev1.Endpoints) *corev1.Endpoints {
-	desired := &corev1.Endpoints{ObjectMeta: metav1.ObjectMeta{Namespace: endpointsKey.Namespace, Name: endpointsKey.Name}}
-	if was != nil {
-		desired = was.DeepCopy()
-	}
-	desired.TypeMeta = metav1.TypeMeta{APIVersion: "v1", Kind: "Endpoints"}
+// setEndpointsFields makes the Endpoints list addresses. The EndpointSlices are mirrored from that object.
+func setEndpointsFields(desired *corev1.Endpoints, addresses []netip.AddrPort) {
 	metav1.SetMetaDataLabel(&desired.ObjectMeta, managedBy, component)
 	desired.Subsets = nil
 	// Each distinct port gets one subset, which lists only that port.
@@ -191,5 +168,4 @@ func desiredEndpoints(addresses []netip.AddrPort, was *corev1.Endpoints) *corev1
 		last := &desired.Subsets[len(desired.Subsets)-1]
 		last.Addresses = append(last.Addresses, corev1.EndpointAddress{IP: address.Addr().String()})
 	}
-	return desired
 }

@@ -96,24 +96,18 @@ func (o *orders) publish(records []*journal.Record) []command.Change {
 			}
 		}
 	}
-	key, current := ingressapi.Challenges, o.challenges()
-	switch {
-	case current == nil && len(tokens) == 0:
-		return nil
-	case current == nil:
-		return []command.Change{{Op: command.Create, Key: key, Object: &corev1.ConfigMap{
-			TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "ConfigMap"},
-			ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name, Labels: map[string]string{managedByLabel: component}},
-			Data:       tokens,
-		}}}
-	case len(tokens) == 0:
-		return []command.Change{{Op: command.Purge, Key: key, UID: current.UID}}
-	case maps.Equal(tokens, current.Data):
-		return nil
+	if len(tokens) > 0 {
+		return reconcile.Ensure(o.hub, ingressapi.Challenges, func(m *corev1.ConfigMap) {
+			if isNew := m.UID == ""; isNew {
+				m.Labels = map[string]string{managedByLabel: component}
+			}
+			m.Data = tokens
+		})
 	}
-	updated := current.DeepCopy()
-	updated.Data = tokens
-	return []command.Change{command.Replace(current, updated)}
+	if current := o.challenges(); current != nil {
+		return []command.Change{{Op: command.Purge, Key: ingressapi.Challenges, UID: current.UID}}
+	}
+	return nil
 }
 
 // admit lets queued orders proceed while their namespace is below its limits.

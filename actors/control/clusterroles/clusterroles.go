@@ -55,7 +55,7 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 		if rules := aggregateRules(r, roles); !equality.Semantic.DeepEqual(rules, r.Rules) {
 			changed := r.DeepCopy()
 			changed.Rules = rules
-			d.Changes = append(d.Changes, command.Change{Op: command.Update, Key: api.KeyOf(r), Object: changed, UID: r.UID, Version: api.VersionOf(r)})
+			d.Changes = append(d.Changes, command.Replace(r, changed))
 		}
 	}
 	s.stale = len(d.Changes) > 0 // an aggregated role may itself be aggregated into another

@@ -38,25 +38,19 @@ type state struct {
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(time.Time) (d reconcile.Decision) {
-	get := reconcile.Lookup(s.hub)
-	if ns := get(api.Key{Resource: "namespaces", Name: api.DNSService.Namespace}); ns == nil || ns.GetDeletionTimestamp() != nil {
+	if reconcile.Closing(s.hub, api.DNSService.Namespace) {
 		return d
 	}
-	switch stored, exists := get(api.DNSService).(*corev1.Service); {
-	case !exists:
-		desired := s.setClusterOwnedFields(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: api.DNSService.Namespace, Name: api.DNSService.Name}})
-		d.Changes = []command.Change{{Op: command.Create, Key: api.DNSService, Object: desired}}
-	case stored.Spec.ClusterIP == s.address:
-		if desired := s.setClusterOwnedFields(stored.DeepCopy()); !equality.Semantic.DeepEqual(stored, desired) {
-			d.Changes = []command.Change{command.Replace(stored, desired)}
-		}
+	replica := s.hub.Snapshot()
+	stored := journal.MustLookup[*corev1.Service](replica, api.DNSService)
+	if stored == nil || stored.Spec.ClusterIP == s.address {
+		d.Changes = reconcile.Ensure(replica, api.DNSService, s.setClusterOwnedFields)
 	}
 	return d
 }
 
 // setClusterOwnedFields sets the fields of svc that the cluster owns.
-func (s *state) setClusterOwnedFields(svc *corev1.Service) *corev1.Service {
-	svc.TypeMeta = metav1.TypeMeta{APIVersion: "v1", Kind: "Service"}
+func (s *state) setClusterOwnedFields(svc *corev1.Service) {
 	metav1.SetMetaDataLabel(&svc.ObjectMeta, "k8s-app", "kube-dns")
 	metav1.SetMetaDataLabel(&svc.ObjectMeta, proxyNameLabel, "troupe-dns")
 	svc.Spec = corev1.ServiceSpec{
@@ -68,5 +62,4 @@ func (s *state) setClusterOwnedFields(svc *corev1.Service) *corev1.Service {
 			{Name: "dns-tcp", Protocol: corev1.ProtocolTCP, Port: 53, TargetPort: intstr.FromInt32(53)},
 		},
 	}
-	return svc
 }

@@ -23,17 +23,9 @@ import (
 // maxEndpoints is Kubernetes' limit for one EndpointSlice. Pods on further nodes use another node's proxy.
 const maxEndpoints = 1000
 
-// desiredService returns the troupe-ingress Service: a copy of stored, which may be nil, with the managed
-// fields set. claim lists the ports that the ingress reserves on the nodes, and the namespaces exempt from
-// that.
-func desiredService(stored *corev1.Service, claim ingressnet.Claim, dualStack bool) *corev1.Service {
-	svc := stored.DeepCopy()
-	if svc == nil {
-		svc = &corev1.Service{
-			TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Service"},
-			ObjectMeta: metav1.ObjectMeta{Namespace: ingressnet.Service.Namespace, Name: ingressnet.Service.Name},
-		}
-	}
+// setManagedFields sets the managed fields of the troupe-ingress Service. claim lists the ports that the ingress
+// reserves on the nodes, and the namespaces exempt from that.
+func setManagedFields(svc *corev1.Service, claim ingressnet.Claim, dualStack bool) {
 	svc.Labels = labels.Merge(svc.Labels, ingressnet.Labels())
 	delete(svc.Annotations, ingressnet.YieldAnnotation)
 	if len(claim.Exceptions) > 0 {
@@ -60,7 +52,6 @@ func desiredService(stored *corev1.Service, claim ingressnet.Claim, dualStack bo
 			Name: ingressnet.PortName(port), Protocol: corev1.ProtocolTCP, Port: int32(port), TargetPort: intstr.FromInt32(int32(port)),
 		})
 	}
-	return svc
 }
 
 // servedPorts returns the ports for which a node is an endpoint.
@@ -98,24 +89,14 @@ func sliceChanges(replica *journal.State, svc *corev1.Service, nodes []*corev1.N
 		for _, port := range svc.Spec.Ports {
 			key := api.Key{Resource: endpointSlices, Namespace: svc.Namespace, Name: svc.Name + "-" + port.Name + clusternet.Select(family, "", "-ipv6")}
 			wanted[key] = true
-			stored, exists := reconcile.Lookup(replica)(key).(*discoveryv1.EndpointSlice)
-			desired := stored.DeepCopy()
-			if !exists {
-				desired = &discoveryv1.EndpointSlice{
-					TypeMeta:   metav1.TypeMeta{APIVersion: "discovery.k8s.io/v1", Kind: "EndpointSlice"},
-					ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}, AddressType: family.AddressType(),
-				}
-			}
-			desired.Labels = labels.Merge(desired.Labels, labels.Set{discoveryv1.LabelServiceName: svc.Name, discoveryv1.LabelManagedBy: svc.Name})
-			desired.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(svc, corev1.SchemeGroupVersion.WithKind("Service"))}
-			desired.Ports = []discoveryv1.EndpointPort{{Name: &port.Name, Protocol: &port.Protocol, Port: &port.Port}}
-			all := endpoints[uint16(port.Port)]
-			desired.Endpoints = all[:min(len(all), maxEndpoints)]
-			if !exists {
-				changes = append(changes, command.Change{Op: command.Create, Key: key, Object: desired})
-			} else if !equality.Semantic.DeepEqual(stored, desired) {
-				changes = append(changes, command.Replace(stored, desired))
-			}
+			changes = append(changes, reconcile.Ensure(replica, key, func(desired *discoveryv1.EndpointSlice) {
+				desired.AddressType = cmp.Or(desired.AddressType, family.AddressType()) // the field is immutable
+				desired.Labels = labels.Merge(desired.Labels, labels.Set{discoveryv1.LabelServiceName: svc.Name, discoveryv1.LabelManagedBy: svc.Name})
+				desired.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(svc, corev1.SchemeGroupVersion.WithKind("Service"))}
+				desired.Ports = []discoveryv1.EndpointPort{{Name: &port.Name, Protocol: &port.Protocol, Port: &port.Port}}
+				all := endpoints[uint16(port.Port)]
+				desired.Endpoints = all[:min(len(all), maxEndpoints)]
+			})...)
 		}
 	}
 	for _, record := range replica.Index(api.OwnedBy(svc.UID), endpointSlices) {

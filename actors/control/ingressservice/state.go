@@ -102,12 +102,9 @@ func (s *state) reconcile(replica *journal.State, ports []uint16, now time.Time)
 	}
 	nodes := reconcile.Objects[*corev1.Node](replica.List("nodes", ""))
 	claim := s.nextClaim(replica, nodes, ingressnet.ClaimOf(stored), ports, now) // the reserved ports and their exceptions
-	desired := desiredService(stored, claim, s.dualStack)
-	switch {
-	case !exists:
-		return []command.Change{{Op: command.Create, Key: ingressnet.Service, Object: desired}}
-	case !equality.Semantic.DeepEqual(stored, desired):
-		return []command.Change{command.Replace(stored, desired)}
+	changes := reconcile.Ensure(replica, ingressnet.Service, func(svc *corev1.Service) { setManagedFields(svc, claim, s.dualStack) })
+	if len(changes) > 0 {
+		return changes
 	}
 	return sliceChanges(replica, stored, nodes)
 }

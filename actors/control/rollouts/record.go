@@ -89,9 +89,8 @@ func recordIn(stored *journal.Record) *record {
 	return &r
 }
 
-// save returns the change that stores r in place of stored, or nothing if both are equal.
-func (r *record) save(stored *journal.Record) []command.Change {
-	key := recordKey(r.Workload)
+// save returns the change that stores r in its Secret, or nothing if the Secret is up to date.
+func (r *record) save(replica *journal.State) []command.Change {
 	data := map[string][]byte{recordField: encode(r)}
 	// The images that a rollback would return to are repeated in a field of their own, which other packages read
 	// without decoding the record.
@@ -101,20 +100,11 @@ func (r *record) save(stored *journal.Record) []command.Change {
 		slices.Sort(ids)
 		data[rollouts.ImagesField] = []byte(strings.Join(ids, "\n"))
 	}
-	was, exists := reconcile.Object(stored).(*corev1.Secret)
-	if !exists {
-		return []command.Change{{Op: command.Create, Key: key, Object: &corev1.Secret{
-			TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Secret"},
-			ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name},
-			Type:       recordType, Data: data,
-		}}}
-	}
-	if was.Type == recordType && bytes.Equal(was.Data[recordField], data[recordField]) {
-		return nil
-	}
-	updated := was.DeepCopy()
-	updated.Type, updated.Data = recordType, data
-	return []command.Change{command.Replace(was, updated)}
+	return reconcile.Ensure(replica, recordKey(r.Workload), func(secret *corev1.Secret) {
+		if secret.Type != recordType || !bytes.Equal(secret.Data[recordField], data[recordField]) {
+			secret.Type, secret.Data = recordType, data
+		}
+	})
 }
 
 // digest hashes the JSON form of v, which stays the same when a newer API adds optional fields.

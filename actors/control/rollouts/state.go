@@ -100,7 +100,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	if len(pass.writes) == 0 {
 		s.watchConfig(pass)
 	}
-	if save := rec.save(secret); len(save) > 0 {
+	if save := rec.save(hub); len(save) > 0 {
 		return reconcile.Decision{Changes: append(save, pass.events...)}
 	}
 	return reconcile.Decision{Changes: pass.writes, Task: pass.task, Again: pass.requeueAfter}

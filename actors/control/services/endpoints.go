@@ -26,6 +26,7 @@ import (
 const addressesMax = 1000
 
 // endpointsOf returns the desired Endpoints of a Service with a selector. was is the current object, or nil.
+// Unlike [reconcile.Ensure], it does not copy the old addresses, which would slow down large Services.
 func endpointsOf(svc *corev1.Service, was *corev1.Endpoints, pods []*corev1.Pod) *corev1.Endpoints {
 	e := &corev1.Endpoints{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Endpoints"}, ObjectMeta: metav1.ObjectMeta{Namespace: svc.Namespace, Name: svc.Name}}
 	if was != nil {

@@ -55,14 +55,9 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 // always find one.
 func (s *state) sync(desired *certificatesv1.ClusterTrustBundle) (changes []command.Change) {
 	key := api.KeyOf(desired)
-	stored, _ := reconcile.Lookup(s.hub)(key).(*certificatesv1.ClusterTrustBundle)
-	if stored == nil {
-		return []command.Change{{Op: command.Create, Key: key, Object: desired}}
-	}
-	if stored.Spec != desired.Spec {
-		changed := stored.DeepCopy()
-		changed.Spec = desired.Spec
-		return []command.Change{{Op: command.Update, Key: key, Object: changed, UID: stored.UID, Version: api.VersionOf(stored)}}
+	changes = reconcile.Ensure(s.hub, key, func(b *certificatesv1.ClusterTrustBundle) { b.Spec = desired.Spec })
+	if len(changes) > 0 {
+		return changes
 	}
 	for _, r := range s.hub.List(api.ClusterTrustBundles, "") {
 		if other := reconcile.Object(r).(*certificatesv1.ClusterTrustBundle); r.Key != key && other.Spec.SignerName == api.ServingSigner {
