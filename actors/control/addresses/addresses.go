@@ -160,7 +160,7 @@ func (c *controller) probe(r probeRound) *reconcile.Task {
 func (c *controller) reconcile(now time.Time) []command.Change {
 	replica := c.config.Hub.Snapshot()
 	configMap := reconcile.Lookup(replica)(floating.Key)
-	nodes := reconcile.Objects[*corev1.Node](replica.List("nodes", ""))
+	nodes := journal.MustList[*corev1.Node](replica, "")
 	settings := settingsOf(nodes)
 	stored, isStored := floating.Decode(configMap)
 	if !isStored {
@@ -179,7 +179,7 @@ func (c *controller) reconcile(now time.Time) []command.Change {
 			input.services = serviceRequests(replica, input.pool)
 		}
 		input.services = append(input.services, gatewayRequests(replica, nodes, input.pool)...)
-		for _, svc := range reconcile.Objects[*corev1.Service](replica.List("services", "")) {
+		for _, svc := range journal.MustList[*corev1.Service](replica, "") {
 			input.external = append(input.external, externalIPs(svc)...)
 		}
 	}
@@ -233,7 +233,7 @@ func (c *controller) pool(stored floating.Table, settings []poolSetting) (floati
 	for _, s := range settings {
 		if s.pool.String() != pool.String() {
 			message := fmt.Sprintf("the address pool %s of server %s is ignored, and the cluster's pool is %s: %s", s.pool, s.node, pool, cause)
-			warnings = append(warnings, warning{api.Key{Resource: "nodes", Name: s.node}, floating.Problem{Reason: catalog.AddressPoolIgnored, Message: phrase.Plain(message)}})
+			warnings = append(warnings, warning{journal.Key[*corev1.Node]("", s.node), floating.Problem{Reason: catalog.AddressPoolIgnored, Message: phrase.Plain(message)}})
 		}
 	}
 	return pool, warnings

@@ -6,8 +6,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
@@ -21,7 +19,7 @@ func gatewayRequests(replica *journal.State, nodes []*corev1.Node, pool floating
 	if !replica.Any(gatewayapi.Gateways) {
 		return nil
 	}
-	for _, config := range oldestFirst(reconcile.Objects[*corev1.ConfigMap](replica.List(api.ConfigMaps, metav1.NamespaceSystem))) {
+	for _, config := range oldestFirst(journal.MustList[*corev1.ConfigMap](replica, metav1.NamespaceSystem)) {
 		summary, ok := gatewayapi.SummaryOf(config)
 		if !ok {
 			continue

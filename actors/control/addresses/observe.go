@@ -96,7 +96,7 @@ func externalIPs(svc *corev1.Service) (all []netip.Addr) {
 
 // serviceRequests returns the requests of the LoadBalancer Services, oldest first.
 func serviceRequests(replica *journal.State, pool floating.Pool) (all []request) {
-	services := slices.DeleteFunc(reconcile.Objects[*corev1.Service](replica.List("services", "")), func(svc *corev1.Service) bool {
+	services := slices.DeleteFunc(journal.MustList[*corev1.Service](replica, ""), func(svc *corev1.Service) bool {
 		return !api.WantsBuiltInBalancer(svc)
 	})
 	for _, svc := range oldestFirst(services) {
@@ -113,7 +113,7 @@ func serviceRequests(replica *journal.State, pool floating.Pool) (all []request)
 // true if one of the node's endpoints is ready.
 func servingNodes(replica *journal.State, svc *corev1.Service) map[string]bool {
 	nodes := map[string]bool{}
-	for _, slice := range reconcile.Objects[*discoveryv1.EndpointSlice](replica.List(endpointSlices, svc.Namespace)) {
+	for _, slice := range journal.MustList[*discoveryv1.EndpointSlice](replica, svc.Namespace) {
 		if slice.Labels[discoveryv1.LabelServiceName] != svc.Name {
 			continue
 		}
@@ -172,7 +172,7 @@ func (config Config) affectsPlan(c journal.Changed, configured bool) bool {
 			return false
 		}
 		name := slice.GetLabels()[discoveryv1.LabelServiceName]
-		svc, _ := reconcile.Lookup(hub)(api.Key{Resource: "services", Namespace: key.Namespace, Name: name}).(*corev1.Service)
+		svc := journal.MustGet[*corev1.Service](hub, key.Namespace, name)
 		_, requests := floating.RequestOf(svc)
 		return requests && hasLocalPolicy(svc)
 	})

@@ -76,14 +76,13 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 	}
 	snapshot := s.hub.Snapshot()
 	wanted := desiredAPIServices(snapshot)
-	for _, r := range snapshot.List(api.APIServices, "") {
-		stored := reconcile.Object(r).(*apiregistrationv1.APIService)
+	for _, stored := range journal.MustList[*apiregistrationv1.APIService](snapshot, "") {
 		_, serves := wanted[stored.Name]
 		delete(wanted, stored.Name) // an existing APIService is not replaced, even if a user created it
 		managedBy := stored.Labels[autoregister.AutoRegisterManagedLabel]
 		autoRegistered := managedBy == builtIn || managedBy == custom
 		if !serves && autoRegistered && stored.Spec.Service == nil {
-			d.Changes = append(d.Changes, command.Change{Op: command.Delete, Key: r.Key, UID: stored.UID})
+			d.Changes = append(d.Changes, command.Change{Op: command.Delete, Key: api.KeyOf(stored), UID: stored.UID})
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {

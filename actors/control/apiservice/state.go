@@ -15,14 +15,12 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
@@ -31,9 +29,7 @@ import (
 // Resources lists the resources that the controller watches.
 var Resources = []string{"namespaces", "services", "endpoints", "nodes"}
 
-var (
-	endpointsKey = api.Key{Resource: "endpoints", Namespace: api.APIService.Namespace, Name: api.APIService.Name}
-)
+var endpointsKey = journal.Key[*corev1.Endpoints](api.APIService.Namespace, api.APIService.Name)
 
 const (
 	port     = 443
@@ -67,8 +63,8 @@ type state struct {
 // Reset implements [reconcile.Follower].
 func (s *state) Reset() {
 	s.servers = map[string]netip.AddrPort{}
-	for _, record := range s.hub.List("nodes", "") {
-		s.trackServer(record.Key.Name, reconcile.Object(record))
+	for _, node := range journal.MustList[*corev1.Node](s.hub, "") {
+		s.trackServer(node.Name, node)
 	}
 }
 
@@ -77,16 +73,15 @@ func (s *state) Changed(all []journal.Changed) {
 	for _, c := range all {
 		key := cmp.Or(c.New, c.Old).Key
 		if key.Resource == "nodes" {
-			s.trackServer(key.Name, reconcile.Object(c.New))
+			s.trackServer(key.Name, journal.MustDecode[*corev1.Node](c.New))
 		}
 	}
 }
 
 // trackServer records the API address of a server that is reachable and has no fault.
-func (s *state) trackServer(name string, o api.Object) {
+func (s *state) trackServer(name string, n *corev1.Node) {
 	delete(s.servers, name)
-	n, ok := o.(*corev1.Node)
-	if !ok || n.DeletionTimestamp != nil || n.Annotations[api.JournalAnnotation] == "" { // only servers have that annotation
+	if n == nil || n.DeletionTimestamp != nil || n.Annotations[api.JournalAnnotation] == "" { // only servers have that annotation
 		return
 	}
 	if at, err := netip.ParseAddrPort(api.AddressOf(n)); err == nil && !nodecondition.IsUnreachable(n) && liveness.FaultOf(n).Reason == "" {

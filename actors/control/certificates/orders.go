@@ -2,7 +2,6 @@ package certificates
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
@@ -165,7 +164,7 @@ func (o *orders) delay(stored *journal.Record, problem certificate.Problem, now 
 }
 
 func updateRecord(stored *journal.Record, edit func(*certificate.Record)) command.Change {
-	secret, r := reconcile.Object(stored).(*corev1.Secret), recordIn(stored)
+	secret, r := journal.MustDecode[*corev1.Secret](stored), recordIn(stored)
 	edit(r)
 	return command.Replace(secret, r.Store(secret))
 }

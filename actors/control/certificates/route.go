@@ -40,7 +40,7 @@ func (v view) affectsAll(c journal.Changed) bool {
 
 // nodeAspect is what decisions depend on in a Node.
 func nodeAspect(r *journal.Record) (a struct{ servesIngresses, servesGateways, outdated bool }) {
-	if n, ok := reconcile.Object(r).(*corev1.Node); ok {
+	if n := journal.MustDecode[*corev1.Node](r); n != nil {
 		status := ingressapi.NodeStatusOf(n)
 		a.servesIngresses = len(status.ForIngresses().Ports) > 0
 		a.servesGateways = len(status.Ports) > 0
@@ -90,7 +90,7 @@ func (v view) affected(changes []journal.Changed) (keys []api.Key) {
 }
 
 func ingressIn(r *journal.Record) *networkingv1.Ingress {
-	return reconcile.Object(r).(*networkingv1.Ingress)
+	return journal.MustDecode[*networkingv1.Ingress](r)
 }
 
 // secretsOf returns the TLS Secrets that an object is about.

@@ -53,7 +53,7 @@ func recordIn(stored *journal.Record) *certificate.Record {
 	if stored == nil || !isRecordKey(stored.Key) {
 		return nil
 	}
-	return certificate.RecordOf(reconcile.Object(stored).(*corev1.Secret))
+	return certificate.RecordOf(journal.MustDecode[*corev1.Secret](stored))
 }
 
 // view reads the cluster's state. The supervisor and its children share one.
@@ -66,13 +66,11 @@ type view struct {
 func newView(hub *journal.Hub) view { return view{hub, ingressindex.New(hub), new(index)} }
 
 func (v view) secret(key api.Key) *corev1.Secret {
-	s, _ := reconcile.Lookup(v.hub)(key).(*corev1.Secret)
-	return s
+	return journal.MustLookup[*corev1.Secret](v.hub, key)
 }
 
 func (v view) challenges() *corev1.ConfigMap {
-	m, _ := reconcile.Lookup(v.hub)(ingressapi.Challenges).(*corev1.ConfigMap)
-	return m
+	return journal.MustLookup[*corev1.ConfigMap](v.hub, ingressapi.Challenges)
 }
 
 func (v view) settings() (certificate.Settings, error) {
@@ -91,8 +89,7 @@ func (v view) canServe(c *consumer) bool {
 // challengeAddresses returns the addresses at which HTTP-01 challenges are answered.
 func (v view) challengeAddresses(published []netip.Addr) certificate.Cluster {
 	c := certificate.Cluster{Published: published}
-	for _, r := range v.hub.List(nodes, "") {
-		node := reconcile.Object(r).(*corev1.Node)
+	for _, node := range journal.MustList[*corev1.Node](v.hub, "") {
 		ready := nodecondition.Ready(node)
 		unready := ready.Type != "" && ready.Status != corev1.ConditionTrue
 		if unready || !slices.Contains(ingressapi.NodeStatusOf(node).Ports, ingressapi.HTTPPort) {

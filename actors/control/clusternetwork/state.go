@@ -48,11 +48,11 @@ type state struct {
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(time.Time) (d reconcile.Decision) {
-	network, ok := reconcile.Lookup(s.hub)(Key).(*troupev1.ClusterNetwork)
-	if !ok || network.Spec.PodCIDR6 == "" || network.ResourceVersion == s.settled {
+	network := journal.MustLookup[*troupev1.ClusterNetwork](s.hub, Key)
+	if network == nil || network.Spec.PodCIDR6 == "" || network.ResourceVersion == s.settled {
 		return d
 	}
-	nodes := reconcile.Objects[*corev1.Node](s.hub.List("nodes", ""))
+	nodes := journal.MustList[*corev1.Node](s.hub, "")
 	if next := nodesToRestart(nodes, network.Spec.Restarting); !slices.Equal(next, network.Spec.Restarting) {
 		updated := network.DeepCopyObject().(*troupev1.ClusterNetwork)
 		updated.Spec.Restarting = next

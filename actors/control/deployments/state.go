@@ -100,8 +100,8 @@ type event struct{ kind, reason, message string }
 func (s *state) Decide(now time.Time) reconcile.Decision {
 	hub := s.hub.Snapshot() // counts across objects must be consistent
 	record, _ := hub.Get(s.key)
-	stored, ok := reconcile.Object(record).(*appsv1.Deployment)
-	if !ok {
+	stored := journal.MustDecode[*appsv1.Deployment](record)
+	if stored == nil {
 		return reconcile.Decision{}
 	}
 	var decision reconcile.Decision
@@ -145,7 +145,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 // hasPods reports whether a ReplicaSet has non-terminal pods, terminating ones included.
 func hasPods(hub *journal.State, set *appsv1.ReplicaSet) bool {
 	for _, record := range hub.Index(api.OwnedBy(set.UID), "pods") {
-		pod := reconcile.Object(record).(*corev1.Pod)
+		pod := journal.MustDecode[*corev1.Pod](record)
 		if !api.Ended(pod.Status.Phase) {
 			return true
 		}

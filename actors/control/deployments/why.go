@@ -20,8 +20,8 @@ import (
 // Explain implements [reconcile.Explainer].
 func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	hub := s.hub.Snapshot()
-	d, ok := reconcile.Lookup(hub)(s.key).(*appsv1.Deployment)
-	if !ok {
+	d := journal.MustLookup[*appsv1.Deployment](hub, s.key)
+	if d == nil {
 		return nil
 	}
 	if r := reconcile.Leaving(hub, d); r != nil { // the Deployment is being deleted

@@ -243,7 +243,7 @@ func (s *state) expire(now time.Time, d *reconcile.Decision) {
 		if !ok {
 			continue
 		}
-		e := reconcile.Object(record).(*corev1.Event)
+		e := journal.MustDecode[*corev1.Event](record)
 		// A repeated Event is kept for eventTTL after its last occurrence. If the wall clock has jumped forward
 		// meanwhile, that timestamp may predate the jump and is shifted by it.
 		last := lastSeen(e).Round(0) // Round(0) strips any monotonic reading

@@ -117,7 +117,7 @@ func (s *state) reconcile(now time.Time) []command.Change {
 func storedConfigs(replica *journal.State) (all []*corev1.ConfigMap) {
 	for _, r := range replica.List(api.ConfigMaps, metav1.NamespaceSystem) {
 		if gatewayapi.IsConfig(r.Key) {
-			all = append(all, reconcile.Object(r).(*corev1.ConfigMap))
+			all = append(all, journal.MustDecode[*corev1.ConfigMap](r))
 		}
 	}
 	return all

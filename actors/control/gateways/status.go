@@ -10,7 +10,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	utiljson "k8s.io/apimachinery/pkg/util/json"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
@@ -41,7 +40,7 @@ func (s *state) statusChanges(now time.Time) (changes []command.Change) {
 			if len(changes) == maxStatusWrites {
 				continue
 			}
-			current := reconcile.Object(o.record).(*api.Custom)
+			current := journal.MustDecode[*api.Custom](o.record)
 			if status := mergeStatus(current, wanted, now); !reflect.DeepEqual(status, current.Object["status"]) {
 				updated := current.DeepCopyObject().(*api.Custom)
 				updated.Object["status"] = status

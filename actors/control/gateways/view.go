@@ -106,8 +106,8 @@ func buildView(replica *journal.State, configs []*corev1.ConfigMap, ingresses *i
 			v.input.Published[s.Gateway()] = s
 		}
 	}
-	for _, r := range replica.List("nodes", "") {
-		if n, ready := proxyNodeOf(reconcile.Object(r).(*corev1.Node)); ready {
+	for _, node := range journal.MustList[*corev1.Node](replica, "") {
+		if n, ready := proxyNodeOf(node); ready {
 			v.input.Nodes = append(v.input.Nodes, n)
 		}
 	}
@@ -143,7 +143,7 @@ func decodeAll[Spec any](v, previous *view, replica *journal.State, resources ..
 		for _, r := range replica.List(resource, "") {
 			o := previous.byKey[r.Key]
 			if o == nil || o.record != r {
-				stored := reconcile.Object(r).(*api.Custom)
+				stored := journal.MustDecode[*api.Custom](r)
 				data, _ := json.Marshal(stored.Object) // it was decoded from JSON
 				o = &object{record: r, created: stored.GetCreationTimestamp().Time}
 				o.decoded, o.err = gatewayapi.Decode[Spec](r.Key, data)

@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/sleep"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/netproxy/ingress/gateway"
 )
@@ -104,8 +105,8 @@ func (s *state) explainRoute(v *view, r *gatewayapi.Route) *messages.Reason {
 	}
 	status, ours := v.result.Routes[r.Key]
 	for _, service := range status.Services {
-		svc, exists := reconcile.Lookup(s.hub)(service).(*corev1.Service)
-		wakesOnDemand := exists && sleep.WakesOnConnection(svc) // scaled to zero, so it needs no endpoint
+		svc := journal.MustLookup[*corev1.Service](s.hub, service)
+		wakesOnDemand := svc != nil && sleep.WakesOnConnection(svc) // scaled to zero, so it needs no endpoint
 		if !wakesOnDemand && !s.hasReadyEndpoint(service) {
 			causes = append(causes, why.Object(service))
 		}
@@ -120,8 +121,8 @@ func (s *state) explainRoute(v *view, r *gatewayapi.Route) *messages.Reason {
 }
 
 func (s *state) hasReadyEndpoint(service api.Key) bool {
-	for _, record := range s.hub.List("endpointslices.discovery.k8s.io", service.Namespace) {
-		slice := reconcile.Object(record).(*discoveryv1.EndpointSlice)
+	for _, record := range s.hub.List(journal.Resource[*discoveryv1.EndpointSlice](), service.Namespace) {
+		slice := journal.MustDecode[*discoveryv1.EndpointSlice](record)
 		if slice.Labels[discoveryv1.LabelServiceName] == service.Name &&
 			slices.ContainsFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool { return ptr.Deref(e.Conditions.Ready, true) }) {
 			return true

@@ -37,12 +37,12 @@ func (l attachablePodLister) List(selector labels.Selector) (pods []*corev1.Pod,
 		if !mayAttach(r) {
 			continue
 		}
-		o, err := r.Object()
+		pod, err := journal.Decode[*corev1.Pod](r)
 		if err != nil {
 			return nil, err
 		}
-		if selector.Matches(labels.Set(o.GetLabels())) {
-			pods = append(pods, o.(*corev1.Pod))
+		if selector.Matches(labels.Set(pod.Labels)) {
+			pods = append(pods, pod)
 		}
 	}
 	return pods, nil

@@ -6,8 +6,6 @@ import (
 	appsinformers "k8s.io/client-go/informers/apps/v1"
 	appslisters "k8s.io/client-go/listers/apps/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
@@ -44,7 +42,7 @@ type awakeSetsIn struct {
 // Get implements [appslisters.StatefulSetNamespaceLister]. It checks the hub, because the informer
 // of pods can report their deletion before the informer of StatefulSets reports the annotation.
 func (l awakeSetsIn) Get(name string) (*appsv1.StatefulSet, error) {
-	if set := reconcile.Lookup(l.hub)(api.Key{Resource: "statefulsets.apps", Namespace: l.namespace, Name: name}); set != nil && sleep.Frozen(set) {
+	if set := journal.MustGet[*appsv1.StatefulSet](l.hub, l.namespace, name); set != nil && sleep.Frozen(set) {
 		return nil, apierrors.NewNotFound(appsv1.Resource("statefulset"), name)
 	}
 	return l.StatefulSetNamespaceLister.Get(name)

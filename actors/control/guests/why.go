@@ -108,7 +108,7 @@ func explainCronJob(o *batchv1.CronJob, now time.Time) *messages.Reason {
 		why.Append(r, "; its last run is ignored, because it is dated %s the leader's clock", wallclock.Describe(last.Sub(now)))
 	}
 	for _, j := range o.Status.Active {
-		r = why.For(r, why.Object(api.Key{Resource: "jobs.batch", Namespace: o.Namespace, Name: j.Name}))
+		r = why.For(r, why.Object(journal.Key[*batchv1.Job](o.Namespace, j.Name)))
 	}
 	return r
 }

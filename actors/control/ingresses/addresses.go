@@ -47,7 +47,7 @@ func summarizeNodes(hub *journal.Hub) nodeSummary {
 	nodesByConflict := map[string][]string{} // nodes, by what uses which port
 	conflicts := map[string]phrase.Text{}    // the message for each key of nodesByConflict
 	failures := map[string][]string{}        // nodes, by the error of their proxy
-	for _, n := range reconcile.Objects[*corev1.Node](hub.List("nodes", "")) {
+	for _, n := range journal.MustList[*corev1.Node](hub, "") {
 		status := ingressapi.NodeStatusOf(n).ForIngresses()
 		for _, a := range n.Status.Addresses {
 			summary.ownAddresses[a.Address] = true

@@ -7,7 +7,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressapi"
@@ -66,8 +65,8 @@ func nodeFingerprint(o api.Object) string {
 
 // competingIngresses returns the Ingresses that may gain or lose a host or a path through a change of another.
 func (c Controller) competingIngresses(change journal.Changed) (keys []api.Key) {
-	old, _ := reconcile.Object(change.Old).(*networkingv1.Ingress)
-	updated, _ := reconcile.Object(change.New).(*networkingv1.Ingress)
+	old := journal.MustDecode[*networkingv1.Ingress](change.Old)
+	updated := journal.MustDecode[*networkingv1.Ingress](change.New)
 	if old != nil && updated != nil && ingressapi.SameRoutes(old, updated) {
 		return nil
 	}

@@ -62,14 +62,14 @@ type assessment struct {
 
 // assess returns false if the Ingress does not exist.
 func (s *state) assess() (a assessment, ok bool) {
-	lookup := reconcile.Lookup(s.hub)
-	if a.ing, ok = lookup(s.key).(*networkingv1.Ingress); !ok {
+	a.ing = journal.MustLookup[*networkingv1.Ingress](s.hub, s.key)
+	if a.ing == nil {
 		return a, false
 	}
 	s.tracker.Read(func(state *journal.State, index *ingressapi.Index) {
 		a.served = index.Serves(a.ing)
 		if a.served {
-			a.problems = ingress.Problems(a.ing, index, lookup, ingressindex.List(state))
+			a.problems = ingress.Problems(a.ing, index, reconcile.Lookup(s.hub), ingressindex.List(state))
 		} else {
 			a.classes = maps.Clone(index.Classes())
 		}

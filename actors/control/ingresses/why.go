@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cluster/ingressindex"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
@@ -91,15 +92,14 @@ func (s *state) certificateReason(secret api.Key) *messages.Reason {
 // unreadyServices returns the first few existing Services of the Ingress that have no ready endpoint.
 func (s *state) unreadyServices(a assessment) (unready []*messages.Reason) {
 	ready := map[string]bool{}
-	for _, record := range s.hub.List("endpointslices.discovery.k8s.io", s.key.Namespace) {
-		slice := reconcile.Object(record).(*discoveryv1.EndpointSlice)
+	for _, slice := range journal.MustList[*discoveryv1.EndpointSlice](s.hub, s.key.Namespace) {
 		if slices.ContainsFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool { return ptr.Deref(e.Conditions.Ready, true) }) {
 			ready[slice.Labels[discoveryv1.LabelServiceName]] = true
 		}
 	}
 	for _, key := range ingressapi.ServiceKeys(a.ing) {
-		svc, exists := reconcile.Lookup(s.hub)(key).(*corev1.Service)
-		cannotServe := exists && !ready[key.Name] && !sleep.WakesOnConnection(svc)
+		svc := journal.MustLookup[*corev1.Service](s.hub, key)
+		cannotServe := svc != nil && !ready[key.Name] && !sleep.WakesOnConnection(svc)
 		if cannotServe && len(unready) < reconcile.Named {
 			unready = append(unready, why.Object(key))
 		}

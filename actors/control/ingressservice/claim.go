@@ -7,7 +7,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -52,7 +51,7 @@ func (s *state) nextClaim(replica *journal.State, nodes []*corev1.Node, stored i
 // and does not serve it.
 func currentUsers(replica *journal.State, nodes []*corev1.Node, ports []uint16) map[ingressnet.Exception]bool {
 	users, served := map[ingressnet.Exception]bool{}, map[uint16]bool{}
-	services := slices.DeleteFunc(reconcile.Objects[*corev1.Service](replica.List("services", "")), func(svc *corev1.Service) bool { return !ingressnet.IsExposed(svc) })
+	services := slices.DeleteFunc(journal.MustList[*corev1.Service](replica, ""), func(svc *corev1.Service) bool { return !ingressnet.IsExposed(svc) })
 	addServices := func(port uint16, uses func(*corev1.Service) bool) {
 		for _, svc := range services {
 			if uses(svc) {
@@ -71,10 +70,10 @@ func currentUsers(replica *journal.State, nodes []*corev1.Node, ports []uint16) 
 				addServices(port, func(svc *corev1.Service) bool { return n.UsedBy(svc, port) })
 			}
 		}
-		for _, record := range replica.Index(api.OnNode(n.Name), "pods") {
-			for _, port := range ingressnet.HostPorts(reconcile.Object(record).(*corev1.Pod)) {
+		for _, pod := range journal.MustIndex[*corev1.Pod](replica, api.OnNode(n.Name)) {
+			for _, port := range ingressnet.HostPorts(pod) {
 				if slices.Contains(unserved, port) {
-					users[ingressnet.Exception{Port: port, Namespace: record.Key.Namespace}] = true
+					users[ingressnet.Exception{Port: port, Namespace: pod.Namespace}] = true
 				}
 			}
 		}
@@ -87,10 +86,10 @@ func currentUsers(replica *journal.State, nodes []*corev1.Node, ports []uint16) 
 
 // isRequested reports whether an object in the exception's namespace asks for its port.
 func isRequested(replica *journal.State, e ingressnet.Exception) bool {
-	services := reconcile.Objects[*corev1.Service](replica.List("services", e.Namespace))
+	services := journal.MustList[*corev1.Service](replica, e.Namespace)
 	if slices.ContainsFunc(services, func(svc *corev1.Service) bool { return ingressnet.Exposes(svc, e.Port) }) {
 		return true
 	}
-	pods := reconcile.Objects[*corev1.Pod](replica.List("pods", e.Namespace))
+	pods := journal.MustList[*corev1.Pod](replica, e.Namespace)
 	return slices.ContainsFunc(pods, func(pod *corev1.Pod) bool { return slices.Contains(ingressnet.HostPorts(pod), e.Port) })
 }

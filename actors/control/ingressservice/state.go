@@ -11,7 +11,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/equality"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
@@ -90,7 +89,8 @@ func (s *state) Decide(now time.Time) (d reconcile.Decision) {
 }
 
 func (s *state) reconcile(replica *journal.State, ports []uint16, now time.Time) []command.Change {
-	stored, exists := reconcile.Lookup(replica)(ingressnet.Service).(*corev1.Service)
+	stored := journal.MustLookup[*corev1.Service](replica, ingressnet.Service)
+	exists := stored != nil
 	s.active = len(ports) > 0
 	s.checkAt = time.Time{}
 	leaveAlone := exists && (!ingressnet.IsManaged(stored) || stored.DeletionTimestamp != nil)
@@ -100,7 +100,7 @@ func (s *state) reconcile(replica *journal.State, ports []uint16, now time.Time)
 	case !s.active: // the garbage collector deletes its EndpointSlices
 		return []command.Change{{Op: command.Delete, Key: ingressnet.Service, UID: stored.UID}}
 	}
-	nodes := reconcile.Objects[*corev1.Node](replica.List("nodes", ""))
+	nodes := journal.MustList[*corev1.Node](replica, "")
 	claim := s.nextClaim(replica, nodes, ingressnet.ClaimOf(stored), ports, now) // the reserved ports and their exceptions
 	changes := reconcile.Ensure(replica, ingressnet.Service, func(svc *corev1.Service) { setManagedFields(svc, claim, s.dualStack) })
 	if len(changes) > 0 {

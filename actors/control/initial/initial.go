@@ -15,7 +15,6 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/dnsport"
 	"github.com/troupe-sh/troupe/api/ingressnet"
@@ -45,7 +44,7 @@ type bootstrapper struct {
 // Decide implements [reconcile.Decider].
 func (f *bootstrapper) Decide(time.Time) (d reconcile.Decision) {
 	for _, name := range namespaces {
-		key := api.Key{Resource: "namespaces", Name: name}
+		key := journal.Key[*corev1.Namespace]("", name)
 		if _, ok := f.hub.Get(key); ok {
 			continue
 		}

@@ -14,7 +14,6 @@ import (
 	"k8s.io/kubernetes/pkg/controlplane/controller/defaultservicecidr"
 	"k8s.io/kubernetes/plugin/pkg/auth/authorizer/rbac/bootstrappolicy"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/strategy"
@@ -61,7 +60,7 @@ func (w *writes) ensureServiceCIDR(services []netip.Prefix) {
 			o.Spec.CIDRs = append(o.Spec.CIDRs, p.String())
 		}
 	}
-	if was, ok := reconcile.Lookup(w.hub)(api.KeyOf(o)).(*networkingv1.ServiceCIDR); ok {
+	if was := journal.MustLookup[*networkingv1.ServiceCIDR](w.hub, api.KeyOf(o)); was != nil {
 		if len(was.Spec.CIDRs) < len(o.Spec.CIDRs) { // the cluster has become dual-stack
 			is := was.DeepCopy()
 			is.Spec = o.Spec

@@ -143,11 +143,7 @@ func (e *monitor) begin(ctx actor.Context) {
 }
 
 func (e *monitor) nodes() []*corev1.Node {
-	var all []*corev1.Node
-	for _, r := range e.config.Hub.List(nodes, "") {
-		all = append(all, reconcile.Object(r).(*corev1.Node))
-	}
-	return all
+	return journal.MustList[*corev1.Node](e.config.Hub, "")
 }
 
 // handleHeartbeat records a heartbeat. Only a node's latest heartbeat gets a response.

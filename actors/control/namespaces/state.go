@@ -42,8 +42,8 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 		if record.Key.Namespace == "" {
 			return nil
 		}
-		key := api.Key{Resource: "namespaces", Name: record.Key.Namespace}
-		if ns, ok := hub.Get(key); ok && reconcile.Object(ns).GetDeletionTimestamp() != nil {
+		key := journal.Key[*corev1.Namespace]("", record.Key.Namespace)
+		if ns := journal.MustLookup[*corev1.Namespace](hub, key); ns != nil && ns.DeletionTimestamp != nil {
 			return []api.Key{key}
 		}
 		return nil
@@ -70,7 +70,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	if !ok {
 		return s.reset()
 	}
-	ns := reconcile.Object(record).(*corev1.Namespace)
+	ns := journal.MustDecode[*corev1.Namespace](record)
 	if ns.DeletionTimestamp == nil {
 		return s.reset()
 	}

@@ -18,9 +18,9 @@ import (
 // Explain implements [reconcile.Explainer].
 func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	hub := s.hub.Snapshot()
-	ns, ok := reconcile.Lookup(hub)(s.key).(*corev1.Namespace)
+	ns := journal.MustLookup[*corev1.Namespace](hub, s.key)
 	switch {
-	case !ok:
+	case ns == nil:
 		return nil
 	case ns.DeletionTimestamp == nil:
 		return why.Since(why.Done("is active"), ns.CreationTimestamp.Time, time.Time{})

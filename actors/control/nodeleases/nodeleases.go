@@ -30,7 +30,7 @@ const (
 // Resources are those that the actor follows.
 var Resources = []string{"nodes", "namespaces", leases}
 
-var namespace = api.Key{Resource: "namespaces", Name: corev1.NamespaceNodeLease}
+var namespace = journal.Key[*corev1.Namespace]("", corev1.NamespaceNodeLease)
 
 // New returns the actor's Decider.
 func New(hub *journal.Hub) func(mailbox.Work) reconcile.Decider {
@@ -69,14 +69,13 @@ func (s *state) Decide(now time.Time) (d reconcile.Decision) {
 	if len(s.pending) == 0 {
 		return d
 	}
-	lookup := reconcile.Lookup(s.hub)
-	if ns := lookup(namespace); ns == nil || ns.GetDeletionTimestamp() != nil {
+	if reconcile.Closing(s.hub, namespace.Name) {
 		return d
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.pending)) {
-		key := api.Key{Resource: leases, Namespace: namespace.Name, Name: name}
-		node := lookup(api.Key{Resource: "nodes", Name: name})
-		if node == nil || node.GetDeletionTimestamp() != nil || lookup(key) != nil {
+		key := journal.Key[*coordinationv1.Lease](namespace.Name, name)
+		node := journal.MustGet[*corev1.Node](s.hub, "", name)
+		if node == nil || node.DeletionTimestamp != nil || journal.MustLookup[*coordinationv1.Lease](s.hub, key) != nil {
 			delete(s.pending, name)
 		} else if len(d.Changes) < batch {
 			d.Changes = append(d.Changes, command.Change{Op: command.Create, Key: key, Object: newLease(node, now)})

@@ -43,7 +43,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	if !ok {
 		return reconcile.Decision{}
 	}
-	node := reconcile.Object(record).(*corev1.Node)
+	node := journal.MustDecode[*corev1.Node](record)
 	status := map[corev1.NodeConditionType]corev1.ConditionStatus{corev1.NodeReady: corev1.ConditionUnknown}
 	for _, c := range node.Status.Conditions {
 		status[c.Type] = c.Status

@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/witness"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -24,8 +25,8 @@ var pressures = map[corev1.NodeConditionType]string{
 // Explain implements [reconcile.Explainer]. It refers to the liveness actor for an unreachable node.
 func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	hub := s.hub.Snapshot()
-	node, ok := reconcile.Lookup(hub)(s.key).(*corev1.Node)
-	if !ok {
+	node := journal.MustLookup[*corev1.Node](hub, s.key)
+	if node == nil {
 		return nil
 	}
 	if r := reconcile.Leaving(hub, node); r != nil { // finalizers or dependents block its deletion

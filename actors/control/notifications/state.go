@@ -77,9 +77,8 @@ func (s *state) loadDestinations(now time.Time) {
 		if !hasDestinationName(r) {
 			continue
 		}
-		o, _ := r.Object() // "troupe notify ls" shows the error
-		secret, ok := o.(*corev1.Secret)
-		if !ok || secret.Type != notify.SecretType {
+		secret := journal.DecodeOrSkip[*corev1.Secret](r) // "troupe notify ls" shows the error
+		if secret == nil || secret.Type != notify.SecretType {
 			continue
 		}
 		uid := string(secret.UID)
@@ -99,9 +98,8 @@ func (s *state) loadDestinations(now time.Time) {
 
 // storedNotifiers omits the objects of a user's CRD that had the same name.
 func storedNotifiers(replica *journal.Hub) (all []*troupev1.Notifier) {
-	for _, r := range replica.List(troupev1.Notifiers, "") {
-		o, _ := r.Object()
-		if n, ok := o.(*troupev1.Notifier); ok && n.Spec.Destination != "" {
+	for _, n := range journal.ListOrSkip[*troupev1.Notifier](replica, "") {
+		if n.Spec.Destination != "" {
 			all = append(all, n)
 		}
 	}

@@ -42,11 +42,11 @@ type claim struct {
 }
 
 func (c *claim) read() (*corev1.PersistentVolumeClaim, *storagev1.StorageClass) {
-	pvc := get[*corev1.PersistentVolumeClaim](c.hub, api.Claims, c.key.Namespace, c.key.Name)
+	pvc := journal.MustGet[*corev1.PersistentVolumeClaim](c.hub, c.key.Namespace, c.key.Name)
 	if pvc == nil {
 		return nil, nil
 	}
-	return pvc, get[*storagev1.StorageClass](c.hub, api.StorageClasses, "", storagehelpers.GetPersistentVolumeClaimClass(pvc))
+	return pvc, journal.MustGet[*storagev1.StorageClass](c.hub, "", storagehelpers.GetPersistentVolumeClaimClass(pvc))
 }
 
 // Decide implements [reconcile.Decider].
@@ -64,7 +64,7 @@ func (c *claim) Decide(now time.Time) reconcile.Decision {
 // PersistentVolume refers to the disk.
 func (c *claim) step(pvc *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) []command.Change {
 	place := persistent.Place{Node: pvc.Annotations[storagehelpers.AnnSelectedNode], Disk: "pvc-" + string(pvc.UID)}
-	provisioned := get[*corev1.PersistentVolume](c.hub, api.Volumes, "", place.Disk) != nil || pvc.Spec.VolumeName == place.Disk
+	provisioned := journal.MustGet[*corev1.PersistentVolume](c.hub, "", place.Disk) != nil || pvc.Spec.VolumeName == place.Disk
 	pending := pvc.Spec.VolumeName == "" && pvc.DeletionTimestamp == nil
 	builtInClass := class != nil && class.Provisioner == persistent.Provisioner
 	needed := !provisioned && pending && builtInClass
@@ -80,7 +80,7 @@ func (c *claim) step(pvc *corev1.PersistentVolumeClaim, class *storagev1.Storage
 		done, _ := ensureTask(&c.tasks, removing, place.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
 			return callNode(ctx, c.disks, place.Node, messages.DisksClient.RemoveDisk, &messages.Disk{Id: place.Disk})
 		})
-		if done != nil || get[*corev1.Node](c.hub, "nodes", "", place.Node) == nil {
+		if done != nil || journal.MustGet[*corev1.Node](c.hub, "", place.Node) == nil {
 			return []command.Change{removeFinalizer(pvc, updated)}
 		}
 	case !needed, unsupported != "" && unsupported == c.failure:

@@ -26,7 +26,7 @@ type class struct{ hub *journal.Hub }
 // Decide implements [reconcile.Decider].
 func (c class) Decide(time.Time) (d reconcile.Decision) {
 	exists := slices.ContainsFunc(c.hub.List(api.StorageClasses, ""), func(r *journal.Record) bool {
-		return r.Key.Name == persistent.DefaultClass || storageutil.IsDefaultAnnotation(reconcile.Object(r).(*storagev1.StorageClass).ObjectMeta)
+		return r.Key.Name == persistent.DefaultClass || storageutil.IsDefaultAnnotation(journal.MustDecode[*storagev1.StorageClass](r).ObjectMeta)
 	})
 	if !exists {
 		d.Changes = append(d.Changes, create(&storagev1.StorageClass{

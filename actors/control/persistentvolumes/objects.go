@@ -25,15 +25,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
-func get[T api.Object](hub *journal.Hub, resource, namespace, name string) T {
-	o, _ := reconcile.Lookup(hub)(api.Key{Resource: resource, Namespace: namespace, Name: name}).(T)
-	return o
-}
-
 // volumeOf returns the PersistentVolume that a PVC names, or nil.
 func volumeOf(hub *journal.Hub, claim api.Key) *corev1.PersistentVolume {
-	if c := get[*corev1.PersistentVolumeClaim](hub, api.Claims, claim.Namespace, claim.Name); c != nil {
-		return get[*corev1.PersistentVolume](hub, api.Volumes, "", c.Spec.VolumeName)
+	if c := journal.MustGet[*corev1.PersistentVolumeClaim](hub, claim.Namespace, claim.Name); c != nil {
+		return journal.MustGet[*corev1.PersistentVolume](hub, "", c.Spec.VolumeName)
 	}
 	return nil
 }
@@ -125,7 +120,7 @@ func placementObstacle(hub *journal.Hub, n *corev1.Node, p *corev1.Pod) string {
 func resourceShortage(hub *journal.Hub, n *corev1.Node, p *corev1.Pod) string {
 	used := fit.New[api.Key]()
 	for _, r := range hub.Index(api.OnNode(n.Name), "pods") {
-		if other := reconcile.Object(r).(*corev1.Pod); !api.Ended(other.Status.Phase) && other.UID != p.UID {
+		if other := journal.MustDecode[*corev1.Pod](r); !api.Ended(other.Status.Phase) && other.UID != p.UID {
 			used.Add(r.Key, fit.Of(other))
 		}
 	}
@@ -164,7 +159,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 				}
 			}
 		case *corev1.Node:
-			if was, _ := reconcile.Object(c.Old).(*corev1.Node); c.New == nil || availabilityOf(was) != availabilityOf(o) || diskFailed(was) != diskFailed(o) {
+			if was := journal.MustDecode[*corev1.Node](c.Old); c.New == nil || availabilityOf(was) != availabilityOf(o) || diskFailed(was) != diskFailed(o) {
 				return keysOf(hub, api.Volumes)
 			}
 		}

@@ -5,10 +5,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/volumepolicy"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // enforceQuota deletes the oldest volume kept for a deleted PVC of this volume's namespace, if
@@ -18,9 +17,9 @@ func (v *volume) enforceQuota() []command.Change {
 	if volumepolicy.KeptUntil(v.pv, v.status).IsZero() { // this volume is not being kept for a deleted PVC
 		return nil
 	}
-	for _, record := range v.hub.List("resourcequotas", v.pv.Spec.ClaimRef.Namespace) {
-		volumes := reconcile.Objects[*corev1.PersistentVolume](v.hub.List(api.Volumes, ""))
-		quota := reconcile.Object(record).(*corev1.ResourceQuota)
+	for _, record := range v.hub.List(journal.Resource[*corev1.ResourceQuota](), v.pv.Spec.ClaimRef.Namespace) {
+		volumes := journal.MustList[*corev1.PersistentVolume](v.hub, "")
+		quota := journal.MustDecode[*corev1.ResourceQuota](record)
 		if oldest := volumepolicy.OverQuota(quota, volumes); oldest != nil {
 			message := fmt.Sprintf("Removing volume %s of deleted PVC %s early: the volumes kept for deleted PVCs exceed this quota", oldest.Name, oldest.Spec.ClaimRef.Name)
 			return []command.Change{

@@ -10,10 +10,10 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/volumepolicy"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -93,7 +93,7 @@ func (v *volume) retainFormerDisk() []command.Change {
 	_, id, _ := strings.Cut(status.Former[0].Disk, "-") // without a prefix such as "pvc-"
 	// The name includes this volume's UID, because a recovered disk can become a former disk again.
 	name := fmt.Sprintf("former-%s-%.8s", id, v.pv.UID)
-	if get[*corev1.PersistentVolume](v.hub, api.Volumes, "", name) == nil {
+	if journal.MustGet[*corev1.PersistentVolume](v.hub, "", name) == nil {
 		former := &corev1.PersistentVolume{ObjectMeta: persistent.Meta(name), Spec: *v.pv.Spec.DeepCopy()}
 		if former.Spec.ClaimRef == nil {
 			former.Spec.ClaimRef = &corev1.ObjectReference{Namespace: corev1.NamespaceDefault, Name: v.pv.Name}

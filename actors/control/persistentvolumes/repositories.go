@@ -7,8 +7,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
@@ -19,7 +17,7 @@ import (
 
 func repositoriesIn(hub *journal.Hub) persistent.Repositories {
 	return func(name string) *corev1.Secret {
-		return get[*corev1.Secret](hub, api.Secrets, metav1.NamespaceSystem, persistent.RepositoryPrefix+name)
+		return journal.MustGet[*corev1.Secret](hub, metav1.NamespaceSystem, persistent.RepositoryPrefix+name)
 	}
 }
 
@@ -60,8 +58,8 @@ func holdsBackups(hub *journal.Hub, location string) bool {
 
 // builtInVolumeStatuses returns the statuses of all of Troupe's own volumes.
 func builtInVolumeStatuses(hub *journal.Hub) (all []persistent.Status) {
-	for _, r := range hub.List(api.Volumes, "") {
-		if v := reconcile.Object(r).(*corev1.PersistentVolume); persistent.Ours(v) {
+	for _, v := range journal.MustList[*corev1.PersistentVolume](hub, "") {
+		if persistent.Ours(v) {
 			s, _ := persistent.StatusOf(v) // the volume's actor reports the error
 			all = append(all, s)
 		}

@@ -72,7 +72,7 @@ type volume struct {
 
 // read returns nil for a volume that is deleted or not built-in.
 func (s *state) read() (*volume, error) {
-	o := get[*corev1.PersistentVolume](s.hub, api.Volumes, "", s.key.Name)
+	o := journal.MustGet[*corev1.PersistentVolume](s.hub, "", s.key.Name)
 	if o == nil || !persistent.Ours(o) {
 		return nil, nil
 	}
@@ -83,7 +83,7 @@ func (s *state) read() (*volume, error) {
 	v := &volume{state: s, pv: o, status: status}
 	var annotations map[string]string
 	if ref := o.Spec.ClaimRef; ref != nil {
-		if c := get[*corev1.PersistentVolumeClaim](s.hub, api.Claims, ref.Namespace, ref.Name); c != nil && c.UID == ref.UID {
+		if c := journal.MustGet[*corev1.PersistentVolumeClaim](s.hub, ref.Namespace, ref.Name); c != nil && c.UID == ref.UID {
 			v.claim, v.pods, annotations = c, reconcile.NonTerminalPods(s.hub.Snapshot(), api.Claiming(api.KeyOf(c))), c.Annotations
 		}
 	}
@@ -207,14 +207,16 @@ func (v *volume) recordClaimMetadata() []command.Change {
 	return v.saveStatus()
 }
 
-func (v *volume) node(name string) *corev1.Node { return get[*corev1.Node](v.hub, "nodes", "", name) }
+func (v *volume) node(name string) *corev1.Node {
+	return journal.MustGet[*corev1.Node](v.hub, "", name)
+}
 
 // checkNodes returns an error if one of the nodes cannot be used.
 func (v *volume) checkNodes(nodes ...string) error { return checkNodesAvailable(v.hub, nodes...) }
 
 func checkNodesAvailable(hub *journal.Hub, nodes ...string) error {
 	for _, name := range nodes {
-		switch n := get[*corev1.Node](hub, "nodes", "", name); {
+		switch n := journal.MustGet[*corev1.Node](hub, "", name); {
 		case n == nil:
 			return fmt.Errorf("node %q does not exist: run \"troupe get nodes\" to list the nodes", name)
 		case diskFailed(n):

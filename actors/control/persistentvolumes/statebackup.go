@@ -46,7 +46,7 @@ type stateBackup struct {
 func (b *stateBackup) Decide(now time.Time) reconcile.Decision {
 	b.beginReconcile(now)
 	secret := b.repository()
-	cluster := get[*corev1.Namespace](b.hub, "namespaces", "", metav1.NamespaceSystem) // its UID identifies the cluster
+	cluster := journal.MustGet[*corev1.Namespace](b.hub, "", metav1.NamespaceSystem) // its UID identifies the cluster
 	if secret != nil && cluster != nil {
 		if changes := b.backUpIfDue(secret, string(cluster.UID)); changes != nil {
 			return reconcile.Decision{Changes: changes}
@@ -66,7 +66,7 @@ func (b *stateBackup) repository() *corev1.Secret {
 	var all []*corev1.Secret
 	for _, r := range b.hub.List(api.Secrets, metav1.NamespaceSystem) {
 		if strings.HasPrefix(r.Key.Name, persistent.RepositoryPrefix) {
-			all = append(all, reconcile.Object(r).(*corev1.Secret))
+			all = append(all, journal.MustDecode[*corev1.Secret](r))
 		}
 	}
 	return persistent.StateRepository(all)

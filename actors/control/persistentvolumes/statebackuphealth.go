@@ -68,7 +68,7 @@ func (b *stateBackup) Explain(_ api.Key, now time.Time) *messages.Reason {
 	default:
 		return why.Done("uses repository %s, and %s", name, last)
 	}
-	if n := get[*corev1.Node](b.hub, "nodes", "", persistent.NodeOf(s.Location)); n != nil && availabilityOf(n) != nodeReachable {
+	if n := journal.MustGet[*corev1.Node](b.hub, "", persistent.NodeOf(s.Location)); n != nil && availabilityOf(n) != nodeReachable {
 		why.For(r, why.Object(api.KeyOf(n))) // adds the repository's node to r as a cause
 	}
 	return r

@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/api/witness"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -75,7 +76,7 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	if v != nil {
 		return v.explain(now)
 	}
-	o := get[*corev1.PersistentVolume](s.hub, api.Volumes, "", s.key.Name)
+	o := journal.MustGet[*corev1.PersistentVolume](s.hub, "", s.key.Name)
 	switch {
 	case o == nil:
 		return nil
@@ -102,7 +103,7 @@ func (v *volume) explain(now time.Time) *messages.Reason {
 	case status.Job != nil && (status.Job.Verb != persistent.BackUp || backup == nil):
 		return why.Since(v.explainJob(status.Job), status.Job.Began, time.Time{})
 	case v.pv.DeletionTimestamp != nil && len(status.Waste) > 0:
-		return why.For(why.Waiting(catalog.Deleting, "is waiting for node %s to delete its data", status.Waste[0].Node), why.Object(api.Key{Resource: "nodes", Name: status.Waste[0].Node}))
+		return why.For(why.Waiting(catalog.Deleting, "is waiting for node %s to delete its data", status.Waste[0].Node), why.Object(journal.Key[*corev1.Node]("", status.Waste[0].Node)))
 	case v.pv.DeletionTimestamp != nil && v.claim != nil:
 		return why.Stuck(catalog.VolumeMarkedForDeletion, "will lose its data as soon as the PVC is deleted, because volume %s is marked for deletion", v.pv.Name)
 	case !until.IsZero():

@@ -6,9 +6,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // A pod on an unreachable node may still be running. This file decides whether a replacement could then
@@ -69,10 +69,9 @@ func isLocal(v *corev1.PersistentVolume, node string) bool {
 	return err != nil || status.Node == node && status.Disk != "" // when in doubt, the pod stays
 }
 
-func (s *state) volumeOf(claim api.Key) (v *corev1.PersistentVolume) {
-	find := reconcile.Lookup(s.hub)
-	if c, ok := find(claim).(*corev1.PersistentVolumeClaim); ok {
-		v, _ = find(api.Key{Resource: api.Volumes, Name: c.Spec.VolumeName}).(*corev1.PersistentVolume)
+func (s *state) volumeOf(claim api.Key) *corev1.PersistentVolume {
+	if c := journal.MustLookup[*corev1.PersistentVolumeClaim](s.hub, claim); c != nil {
+		return journal.MustGet[*corev1.PersistentVolume](s.hub, "", c.Spec.VolumeName)
 	}
-	return v
+	return nil
 }

@@ -50,7 +50,7 @@ func (s *state) hasOperator(pod *corev1.Pod) bool {
 	if !builtIn {
 		return !isBare(pod)
 	}
-	set, ok := reconcile.Lookup(s.hub)(key).(*appsv1.StatefulSet)
+	set, ok := reconcile.Lookup(s.hub)(key).(*appsv1.StatefulSet) // the controller can be of another kind
 	return ok && len(set.OwnerReferences) > 0
 }
 

@@ -75,7 +75,7 @@ func Route(hub *journal.Hub, forecast Forecast) func(journal.Changed) []api.Key 
 		if isUpdate && evictionInputs(c.Old) == evictionInputs(c.New) {
 			return nil
 		}
-		if c.New == nil || nodecondition.IsReady(reconcile.Object(c.New).(*corev1.Node)) {
+		if c.New == nil || nodecondition.IsReady(journal.MustDecode[*corev1.Node](c.New)) {
 			forecast.Release()
 		}
 		for _, pod := range hub.Index(api.OnNode(record.Key.Name), "pods") {
@@ -87,7 +87,7 @@ func Route(hub *journal.Hub, forecast Forecast) func(journal.Changed) []api.Key 
 
 // evictionInputs returns the fields of a Node that affect its pods, in a comparable form.
 func evictionInputs(record *journal.Record) string {
-	n := reconcile.Object(record).(*corev1.Node)
+	n := journal.MustDecode[*corev1.Node](record)
 	var b strings.Builder
 	for _, t := range n.Spec.Taints {
 		if t.Effect == corev1.TaintEffectNoExecute {
@@ -123,14 +123,14 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	if !ok {
 		return reconcile.Decision{}
 	}
-	pod := reconcile.Object(record).(*corev1.Pod)
+	pod := journal.MustDecode[*corev1.Pod](record)
 	if pod.Spec.NodeName == "" {
 		s.nodeMissingSince = time.Time{}
 		return reconcile.Decision{Changes: s.finishUnscheduled(pod, record.Seq)}
 	}
-	if node, ok := s.hub.Get(api.Key{Resource: "nodes", Name: pod.Spec.NodeName}); ok {
+	if node := journal.MustGet[*corev1.Node](s.hub, "", pod.Spec.NodeName); node != nil {
 		s.nodeMissingSince = time.Time{}
-		return s.decideOnNode(pod, reconcile.Object(node).(*corev1.Node), record.Seq, now)
+		return s.decideOnNode(pod, node, record.Seq, now)
 	}
 	if s.nodeMissingSince.IsZero() {
 		s.nodeMissingSince = now

@@ -7,7 +7,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/klog/v2"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/shutdown"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/nodecondition"
@@ -124,7 +123,7 @@ func (s *state) isStopped(pod *corev1.Pod, node *corev1.Node) bool {
 }
 
 func canRunPods(node *journal.Record) bool {
-	n := reconcile.Object(node).(*corev1.Node)
+	n := journal.MustDecode[*corev1.Node](node)
 	return nodecondition.IsReady(n) && !witness.Is(n)
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/nodecondition"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -19,11 +20,11 @@ import (
 // to the node for a pod whose node is reachable.
 func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 	hub := s.hub.Snapshot()
-	pod, ok := reconcile.Lookup(hub)(s.key).(*corev1.Pod)
-	if !ok {
+	pod := journal.MustLookup[*corev1.Pod](hub, s.key)
+	if pod == nil {
 		return nil
 	}
-	node, _ := hub.Get(api.Key{Resource: "nodes", Name: pod.Spec.NodeName})
+	node, _ := hub.Get(journal.Key[*corev1.Node]("", pod.Spec.NodeName))
 	deletionReason := reconcile.Leaving(hub, pod)
 	switch {
 	case deletionReason != nil && (pod.Spec.NodeName == "" || api.Ended(pod.Status.Phase)):
@@ -37,7 +38,7 @@ func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 		r := why.Waiting(catalog.NodeDeleted, "was on node %s, which has been deleted: the pod will be removed shortly", pod.Spec.NodeName)
 		return why.Since(r, s.nodeMissingSince, s.nodeMissingSince.Add(s.orphanTimeout(pod)))
 	}
-	n := reconcile.Object(node).(*corev1.Node)
+	n := journal.MustDecode[*corev1.Node](node)
 	if nodecondition.IsUnreachable(n) {
 		return s.explainUnreachable(pod, n)
 	}

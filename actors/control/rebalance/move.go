@@ -45,7 +45,7 @@ func recoverMoves(hub *journal.Hub) (moves []*move) {
 		if !stored.Mentions(rebalance.ReplacesAnnotation) {
 			continue
 		}
-		pod := reconcile.Object(stored).(*corev1.Pod)
+		pod := journal.MustDecode[*corev1.Pod](stored)
 		original := activePod(hub, pod.Namespace, pod.Annotations[rebalance.ReplacesAnnotation])
 		ref := metav1.GetControllerOfNoCopy(pod)
 		if original == nil || original.UID == pod.UID || ref == nil || pod.DeletionTimestamp != nil {
@@ -61,14 +61,9 @@ func recoverMoves(hub *journal.Hub) (moves []*move) {
 	return moves
 }
 
-func findPod(hub *journal.Hub, namespace, name string) *corev1.Pod {
-	pod, _ := reconcile.Lookup(hub)(api.Key{Resource: "pods", Namespace: namespace, Name: name}).(*corev1.Pod)
-	return pod
-}
-
 // activePod returns nil for a pod that is missing, terminating or finished.
 func activePod(hub *journal.Hub, namespace, name string) *corev1.Pod {
-	if pod := findPod(hub, namespace, name); pod != nil && pod.DeletionTimestamp == nil && !api.Ended(pod.Status.Phase) {
+	if pod := journal.MustGet[*corev1.Pod](hub, namespace, name); pod != nil && pod.DeletionTimestamp == nil && !api.Ended(pod.Status.Phase) {
 		return pod
 	}
 	return nil
@@ -124,7 +119,7 @@ func (s *state) advanceMoves(now time.Time) (d reconcile.Decision) {
 // advanceMove returns the writes for the next step of m, and whether m has ended.
 func (s *state) advanceMove(m *move, now time.Time) (changes []command.Change, ended bool) {
 	original := activePod(s.hub, m.Namespace, m.Pod)
-	replacement := findPod(s.hub, m.Namespace, m.Replacement)
+	replacement := journal.MustGet[*corev1.Pod](s.hub, m.Namespace, m.Replacement)
 	switch {
 	case m.Replacement == "" && m.Error == "": // admission has postponed the creation, so the next plan repeats the move
 		return nil, true
@@ -196,7 +191,7 @@ func (s *state) nextEviction(now time.Time) *reconcile.Task {
 	}
 	m := s.moves[at]
 	evict := s.evict
-	original := findPod(s.hub, m.Namespace, m.Pod)
+	original := journal.MustGet[*corev1.Pod](s.hub, m.Namespace, m.Pod)
 	if original == nil {
 		return nil
 	}

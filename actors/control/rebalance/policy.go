@@ -88,8 +88,8 @@ func (s *state) unmovableReason(pod *corev1.Pod) string {
 // withinBudget reports whether the Eviction API will accept pod once its replacement is healthy.
 func (s *state) withinBudget(pod *corev1.Pod) bool {
 	matches := 0
-	for _, stored := range s.hub.List("poddisruptionbudgets.policy", pod.Namespace) {
-		budget := reconcile.Object(stored).(*policyv1.PodDisruptionBudget)
+	for _, stored := range s.hub.List(journal.Resource[*policyv1.PodDisruptionBudget](), pod.Namespace) {
+		budget := journal.MustDecode[*policyv1.PodDisruptionBudget](stored)
 		if !replicas.Selector(budget.Spec.Selector).Matches(labels.Set(pod.Labels)) {
 			continue
 		}

@@ -66,7 +66,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		s.moves = recoverMoves(s.hub)
 		s.recovered = true
 	}
-	config, _ := reconcile.Lookup(s.hub)(configKey).(*corev1.ConfigMap)
+	config := journal.MustLookup[*corev1.ConfigMap](s.hub, configKey)
 	if config == nil && len(s.moves) == 0 {
 		s.run = nil
 		return reconcile.Decision{}

@@ -102,12 +102,12 @@ func (b *batch) allocatePodCIDR() (string, error) {
 			taken[first+i] = true
 		}
 	}
-	for _, record := range b.hub.List("nodes", "") {
-		object, err := record.Object()
-		if err != nil {
-			return "", apierrors.NewInternalError(err)
-		}
-		markTaken(object.(*corev1.Node))
+	nodes, err := journal.List[*corev1.Node](b.hub, "")
+	if err != nil {
+		return "", apierrors.NewInternalError(err)
+	}
+	for _, node := range nodes {
+		markTaken(node)
 	}
 	for _, s := range b.staged {
 		if node, ok := s.object.(*corev1.Node); ok {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -105,7 +106,7 @@ func (b *batch) chargeMatches(key api.Key, old, updated api.Object) error {
 }
 
 func (b *batch) namespaceLabels(name string) map[string]string {
-	namespace, err := b.current(api.Key{Resource: "namespaces", Name: name})
+	namespace, err := b.current(journal.Key[*corev1.Namespace]("", name))
 	if err != nil || namespace.object == nil {
 		return nil
 	}
@@ -113,7 +114,7 @@ func (b *batch) namespaceLabels(name string) map[string]string {
 }
 
 func (b *batch) exemptFromNetworkLimits(namespace string) bool {
-	system, err := b.current(api.Key{Resource: "namespaces", Name: metav1.NamespaceSystem})
+	system, err := b.current(journal.Key[*corev1.Namespace]("", metav1.NamespaceSystem))
 	if err != nil || system.object == nil {
 		return false
 	}

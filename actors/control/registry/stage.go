@@ -238,7 +238,7 @@ func (b *batch) remove(key api.Key, prev staged) api.Object {
 
 // checkNamespace rejects a new object whose namespace is missing or terminating.
 func (b *batch) checkNamespace(key api.Key) error {
-	ns, err := b.current(api.Key{Resource: "namespaces", Name: key.Namespace})
+	ns, err := b.current(journal.Key[*corev1.Namespace]("", key.Namespace))
 	if err != nil {
 		return apierrors.NewInternalError(fmt.Errorf("read namespace %s: %w", key.Namespace, err))
 	}

@@ -20,7 +20,7 @@ func Claim[T api.Object](hub *journal.State, owner api.Object, selector labels.S
 	records := slices.Concat(hub.Index(api.OwnedBy(owner.GetUID()), resource), orphans(hub, owner.GetNamespace(), selector, resource))
 	slices.SortFunc(records, func(a, b *journal.Record) int { return a.Key.Compare(b.Key) })
 	for _, record := range slices.Compact(records) { // an object can be in both lists
-		object := reconcile.Object(record).(T)
+		object := journal.MustDecode[T](record)
 		if object.GetNamespace() != owner.GetNamespace() {
 			continue
 		}

@@ -207,9 +207,8 @@ func (s *state) related(rs *appsv1.ReplicaSet, own []*corev1.Pod) (pods []*corev
 	}
 	hub := s.hub.Snapshot()
 	for _, sibling := range hub.Index(api.OwnedBy(owner.UID), s.kind.Resource) {
-		for _, record := range hub.Index(api.OwnedBy(reconcile.Object(sibling).GetUID()), "pods") {
-			pods = append(pods, reconcile.Object(record).(*corev1.Pod))
-		}
+		uid := reconcile.Object(sibling).GetUID()
+		pods = append(pods, journal.MustIndex[*corev1.Pod](hub, api.OwnedBy(uid))...)
 	}
 	return active(pods)
 }

@@ -23,7 +23,6 @@ const (
 	statefulSets = "statefulsets.apps"
 	daemonSets   = "daemonsets.apps"
 	replicaSets  = "replicasets.apps"
-	revisions    = "controllerrevisions.apps"
 )
 
 var workloadResources = []string{deployments, statefulSets, daemonSets}
@@ -65,7 +64,7 @@ func newWorkload(hub *journal.State, o api.Object) *workload {
 		w.heldByStrategy = strategy.Type == appsv1.OnDeleteStatefulSetStrategyType || partitioned
 		w.desired, w.available = int(*o.Spec.Replicas), int(o.Status.AvailableReplicas)
 		w.revision = o.Status.UpdateRevision
-		for _, r := range owned[*appsv1.ControllerRevision](hub, o, revisions) {
+		for _, r := range owned[*appsv1.ControllerRevision](hub, o) {
 			w.addRevision(r.Name, r)
 		}
 		w.addPods(hub, o)
@@ -74,7 +73,7 @@ func newWorkload(hub *journal.State, o api.Object) *workload {
 		w.heldByStrategy = o.Spec.UpdateStrategy.Type == appsv1.OnDeleteDaemonSetStrategyType
 		w.desired, w.available = int(o.Status.DesiredNumberScheduled), int(o.Status.NumberAvailable)
 		var newest int64
-		for _, r := range owned[*appsv1.ControllerRevision](hub, o, revisions) {
+		for _, r := range owned[*appsv1.ControllerRevision](hub, o) {
 			w.addRevision(r.Labels[w.revisionLabel], r)
 			if r.Revision > newest {
 				newest, w.revision = r.Revision, r.Labels[w.revisionLabel]
@@ -92,7 +91,7 @@ func newWorkload(hub *journal.State, o api.Object) *workload {
 
 func (w *workload) addReplicaSets(hub *journal.State) {
 	w.revisionLabel = appsv1.DefaultDeploymentUniqueLabelKey
-	for _, set := range owned[*appsv1.ReplicaSet](hub, w.Object, replicaSets) {
+	for _, set := range owned[*appsv1.ReplicaSet](hub, w.Object) {
 		before := len(w.pods)
 		w.addPods(hub, set)
 		if len(w.pods) == before {
@@ -123,7 +122,7 @@ func (w *workload) addRevision(label string, r *appsv1.ControllerRevision) {
 }
 
 func (w *workload) addPods(hub *journal.State, owner api.Object) {
-	for _, pod := range owned[*corev1.Pod](hub, owner, "pods") {
+	for _, pod := range owned[*corev1.Pod](hub, owner) {
 		if pod.DeletionTimestamp == nil && !api.Ended(pod.Status.Phase) {
 			w.pods = append(w.pods, pod)
 		}
@@ -131,9 +130,9 @@ func (w *workload) addPods(hub *journal.State, owner api.Object) {
 }
 
 // owned returns the objects of a resource that owner controls, in its own namespace.
-func owned[T api.Object](hub *journal.State, owner api.Object, resource string) (objects []T) {
-	for _, stored := range hub.Index(api.OwnedBy(owner.GetUID()), resource) {
-		if o := reconcile.Object(stored).(T); o.GetNamespace() == owner.GetNamespace() && metav1.IsControlledBy(o, owner) {
+func owned[T api.Object](hub *journal.State, owner api.Object) (objects []T) {
+	for _, o := range journal.MustIndex[T](hub, api.OwnedBy(owner.GetUID())) {
+		if o.GetNamespace() == owner.GetNamespace() && metav1.IsControlledBy(o, owner) {
 			objects = append(objects, o)
 		}
 	}

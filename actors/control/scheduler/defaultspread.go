@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // defaultSpreadConstraints apply to a pod without constraints of its own. They prefer to spread the pods of
@@ -73,15 +74,15 @@ func (s *state) controllerSelector(pod *corev1.Pod) *metav1.LabelSelector {
 	}
 	switch [2]string{owner.APIVersion, owner.Kind} {
 	case [2]string{"v1", "ReplicationController"}:
-		if controller := lookup[*corev1.ReplicationController](s, "replicationcontrollers", pod.Namespace, owner.Name); controller != nil {
+		if controller := journal.MustGet[*corev1.ReplicationController](s.hub, pod.Namespace, owner.Name); controller != nil {
 			return &metav1.LabelSelector{MatchLabels: controller.Spec.Selector}
 		}
 	case [2]string{"apps/v1", "ReplicaSet"}:
-		if controller := lookup[*appsv1.ReplicaSet](s, "replicasets.apps", pod.Namespace, owner.Name); controller != nil {
+		if controller := journal.MustGet[*appsv1.ReplicaSet](s.hub, pod.Namespace, owner.Name); controller != nil {
 			return controller.Spec.Selector
 		}
 	case [2]string{"apps/v1", "StatefulSet"}:
-		if controller := lookup[*appsv1.StatefulSet](s, "statefulsets.apps", pod.Namespace, owner.Name); controller != nil {
+		if controller := journal.MustGet[*appsv1.StatefulSet](s.hub, pod.Namespace, owner.Name); controller != nil {
 			return controller.Spec.Selector
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // A pod that fits no node preempts pods of lower priority. The victims are deleted gracefully, and the pod's
@@ -175,7 +176,7 @@ func (s *state) hasLowerPriorityPods(pod *corev1.Pod) bool {
 
 func (s *state) lowerPriorityPods(node string, preemptor *corev1.Pod) (lower []*corev1.Pod) {
 	for _, r := range s.hub.Snapshot().Index(api.OnNode(node), "pods") {
-		if p := reconcile.Object(r).(*corev1.Pod); s.assigned[r.Key].node == node && schedulingv1.PodPriority(p) < schedulingv1.PodPriority(preemptor) {
+		if p := journal.MustDecode[*corev1.Pod](r); s.assigned[r.Key].node == node && schedulingv1.PodPriority(p) < schedulingv1.PodPriority(preemptor) {
 			lower = append(lower, p)
 		}
 	}
@@ -251,7 +252,7 @@ type pdb struct {
 
 func (s *state) listPDBs() pdbsByNamespace {
 	all := pdbsByNamespace{}
-	for _, b := range reconcile.Objects[*policyv1.PodDisruptionBudget](s.hub.List("poddisruptionbudgets.policy", "")) {
+	for _, b := range journal.MustList[*policyv1.PodDisruptionBudget](s.hub, "") {
 		if selector := compileSelector(b.Spec.Selector); !selector.Empty() {
 			all[b.Namespace] = append(all[b.Namespace], pdb{selector, &b.Status})
 		}

@@ -7,7 +7,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/rebalance"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -64,8 +63,8 @@ func (p *plan) findMovable(ni *nodeInfo, pinned map[string]int) {
 	var pods []*corev1.Pod
 	rank, siblings := map[*corev1.Pod]int{}, map[string]int{}
 	for _, key := range slices.SortedFunc(maps.Keys(ni.pods), api.Key.Compare) {
-		pod, ok := reconcile.Lookup(p.hub)(key).(*corev1.Pod)
-		if !ok || pod.DeletionTimestamp != nil {
+		pod := journal.MustLookup[*corev1.Pod](p.hub, key)
+		if pod == nil || pod.DeletionTimestamp != nil {
 			// The pod is leaving anyway, so the simulation does not count it towards the node's load.
 			p.unassign(key)
 			continue

@@ -290,7 +290,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		if !ok {
 			continue
 		}
-		pod := reconcile.Object(record).(*corev1.Pod)
+		pod := journal.MustDecode[*corev1.Pod](record)
 		if pod.Spec.NodeName != "" || pod.DeletionTimestamp != nil {
 			continue
 		}

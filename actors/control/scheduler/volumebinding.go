@@ -15,11 +15,11 @@ import (
 	storagehelpers "k8s.io/component-helpers/storage/volume"
 	v1helper "k8s.io/kubernetes/pkg/apis/core/v1/helper"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/volumepolicy"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // podVolumes holds the constraints that a pod's PVCs put on its node, following kube-scheduler's
@@ -41,11 +41,6 @@ type unboundClaim struct {
 	class          *storagev1.StorageClass
 	tracksCapacity bool              // the CSI driver publishes CSIStorageCapacity objects
 	withCapacity   []labels.Selector // the nodes with enough capacity for this PVC
-}
-
-func lookup[T api.Object](s *state, resource, namespace, name string) T {
-	object, _ := reconcile.Lookup(s.hub)(api.Key{Resource: resource, Namespace: namespace, Name: name}).(T)
-	return object
 }
 
 func (s *state) podVolumesOf(pod *corev1.Pod) *podVolumes {
@@ -76,7 +71,7 @@ func (c *podVolumes) add(pod *corev1.Pod, v *corev1.Volume) string {
 	if _, twice := c.csiVolumes[key]; twice || key.Name == "" {
 		return ""
 	}
-	claim := lookup[*corev1.PersistentVolumeClaim](c.state, api.Claims, key.Namespace, key.Name)
+	claim := journal.MustGet[*corev1.PersistentVolumeClaim](c.state.hub, key.Namespace, key.Name)
 	switch {
 	case claim == nil:
 		return fmt.Sprintf("persistentvolumeclaim %q not found", key.Name)
@@ -96,7 +91,7 @@ func (c *podVolumes) add(pod *corev1.Pod, v *corev1.Volume) string {
 	if claim.Spec.VolumeName != "" && metav1.HasAnnotation(claim.ObjectMeta, storagehelpers.AnnBindCompleted) {
 		return c.addBound(claim)
 	}
-	class := lookup[*storagev1.StorageClass](c.state, api.StorageClasses, "", storagehelpers.GetPersistentVolumeClaimClass(claim))
+	class := journal.MustGet[*storagev1.StorageClass](c.state.hub, "", storagehelpers.GetPersistentVolumeClaimClass(claim))
 	bindingDelayed := claim.Spec.VolumeName == "" && class != nil && waitsForConsumer(class)
 	if !bindingDelayed {
 		return "pod has unbound immediate PersistentVolumeClaims"
@@ -114,7 +109,7 @@ func waitsForConsumer(class *storagev1.StorageClass) bool {
 // addBound records the volume of a bound PVC. It returns why that volume blocks scheduling, or "".
 // Only the volumes of Troupe's built-in provisioner have a status to check.
 func (c *podVolumes) addBound(claim *corev1.PersistentVolumeClaim) string {
-	v := lookup[*corev1.PersistentVolume](c.state, api.Volumes, "", claim.Spec.VolumeName)
+	v := journal.MustGet[*corev1.PersistentVolume](c.state.hub, "", claim.Spec.VolumeName)
 	if v == nil {
 		return fmt.Sprintf("persistentvolumeclaim %q bound to non-existent persistentvolume %q", claim.Name, claim.Spec.VolumeName)
 	}
@@ -138,12 +133,12 @@ func (c *podVolumes) addBound(claim *corev1.PersistentVolumeClaim) string {
 
 func (s *state) newUnboundClaim(claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) unboundClaim {
 	u := unboundClaim{PersistentVolumeClaim: claim, class: class}
-	driver := lookup[*storagev1.CSIDriver](s, api.CSIDrivers, "", class.Provisioner)
+	driver := journal.MustGet[*storagev1.CSIDriver](s.hub, "", class.Provisioner)
 	u.tracksCapacity = driver != nil && driver.Spec.StorageCapacity != nil && *driver.Spec.StorageCapacity
 	if !u.tracksCapacity {
 		return u
 	}
-	for _, capacity := range reconcile.Objects[*storagev1.CSIStorageCapacity](s.hub.List(api.Capacities, "")) {
+	for _, capacity := range journal.MustList[*storagev1.CSIStorageCapacity](s.hub, "") {
 		maxSize := cmp.Or(capacity.MaximumVolumeSize, capacity.Capacity)
 		if capacity.StorageClassName != class.Name || maxSize == nil || maxSize.Cmp(*claim.Spec.Resources.Requests.Storage()) < 0 {
 			continue

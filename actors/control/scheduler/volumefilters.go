@@ -9,6 +9,7 @@ import (
 	storagehelpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // This file corresponds to kube-scheduler's VolumeZone, VolumeRestrictions and NodeVolumeLimits filters.
@@ -66,7 +67,7 @@ func (ni *nodeInfo) hasDiskConflict(targets []*corev1.ISCSIVolumeSource) bool {
 
 // exceedsVolumeLimits reports whether the pod's volumes would exceed a CSI driver's limit on the node.
 func (c *podVolumes) exceedsVolumeLimits(ni *nodeInfo) bool {
-	node := lookup[*storagev1.CSINode](c.state, api.CSINodes, "", ni.name)
+	node := journal.MustGet[*storagev1.CSINode](c.state.hub, "", ni.name)
 	return node != nil && slices.ContainsFunc(node.Spec.Drivers, func(d storagev1.CSINodeDriver) bool {
 		return d.Allocatable != nil && d.Allocatable.Count != nil && c.exceedsDriverLimit(ni, d.Name, int(*d.Allocatable.Count))
 	})
@@ -127,7 +128,7 @@ type csiVolume struct {
 }
 
 func (s *state) csiVolumeOfPV(name string) (csiVolume, bool) {
-	v := lookup[*corev1.PersistentVolume](s, api.Volumes, "", name)
+	v := journal.MustGet[*corev1.PersistentVolume](s.hub, "", name)
 	if v == nil || v.Spec.CSI == nil {
 		return csiVolume{}, false
 	}
@@ -136,7 +137,7 @@ func (s *state) csiVolumeOfPV(name string) (csiVolume, bool) {
 
 // csiVolumeOfPVC returns the CSI volume that a PVC has or will have, or the zero value.
 func (s *state) csiVolumeOfPVC(key api.Key) csiVolume {
-	claim := lookup[*corev1.PersistentVolumeClaim](s, api.Claims, key.Namespace, key.Name)
+	claim := journal.MustGet[*corev1.PersistentVolumeClaim](s.hub, key.Namespace, key.Name)
 	if claim == nil {
 		return csiVolume{}
 	}
@@ -144,7 +145,7 @@ func (s *state) csiVolumeOfPVC(key api.Key) csiVolume {
 		d, _ := s.csiVolumeOfPV(claim.Spec.VolumeName)
 		return d
 	}
-	if class := lookup[*storagev1.StorageClass](s, api.StorageClasses, "", storagehelpers.GetPersistentVolumeClaimClass(claim)); class != nil {
+	if class := journal.MustGet[*storagev1.StorageClass](s.hub, "", storagehelpers.GetPersistentVolumeClaimClass(claim)); class != nil {
 		return csiVolume{driver: class.Provisioner, claim: key}
 	}
 	return csiVolume{}

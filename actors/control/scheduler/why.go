@@ -22,7 +22,7 @@ import (
 // Explain implements [reconcile.Explainer] for `troupe why`. It explains why a pod has no node from the
 // current state, not from the last scheduling attempt.
 func (s *state) Explain(about api.Key, now time.Time) *messages.Reason {
-	pod, ok := reconcile.Lookup(s.hub)(about).(*corev1.Pod)
+	pod, ok := reconcile.Lookup(s.hub)(about).(*corev1.Pod) // about can be of any kind
 	if !ok || pod.Spec.NodeName != "" {
 		return nil
 	}

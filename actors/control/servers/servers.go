@@ -11,7 +11,6 @@ package servers
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -102,14 +101,7 @@ func (s *servers) reconcile(ctx actor.Context) {
 	if s.busy {
 		return // done reconciles again
 	}
-	var nodes []*corev1.Node
-	for _, r := range s.config.Hub.List("nodes", "") {
-		o, err := r.Object()
-		if err != nil {
-			panic(fmt.Errorf("read %s: %w", r.Key, err))
-		}
-		nodes = append(nodes, o.(*corev1.Node))
-	}
+	nodes := journal.MustList[*corev1.Node](s.config.Hub, "")
 	next, again := s.state.next(nodes, s.config.Port.Servers(), s.work.Now())
 	if next == nil {
 		s.requeueAfter(ctx, again)

@@ -9,7 +9,6 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/utils/ptr"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/clusternet"
@@ -43,8 +42,8 @@ func (s *state) balancerStatus(svc *corev1.Service) (status corev1.LoadBalancerS
 	}
 	addresses := s.addresses(svc)
 	if len(addresses) == 0 { // possibly transient, so the Service keeps its ports
-		for _, record := range s.hub.List("nodes", "") {
-			for _, a := range ingressapi.BalancerAddresses(reconcile.Object(record).(*corev1.Node)) {
+		for _, node := range journal.MustList[*corev1.Node](s.hub, "") {
+			for _, a := range ingressapi.BalancerAddresses(node) {
 				if slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, func(i corev1.LoadBalancerIngress) bool { return i.IP == a }) {
 					addresses = append(addresses, a)
 				}
@@ -80,7 +79,7 @@ func (s *state) balancerStatus(svc *corev1.Service) (status corev1.LoadBalancerS
 
 // hasOtherProxy reports whether another program forwards the traffic of Services on some node.
 func (s *state) hasOtherProxy() bool {
-	return slices.ContainsFunc(s.hub.List("nodes", ""), func(r *journal.Record) bool { return runsOtherProxy(reconcile.Object(r).(*corev1.Node)) })
+	return slices.ContainsFunc(s.hub.List("nodes", ""), func(r *journal.Record) bool { return runsOtherProxy(journal.MustDecode[*corev1.Node](r)) })
 }
 
 func runsOtherProxy(n *corev1.Node) bool { return n != nil && clusternet.OfNode(n).NoServiceRules }
@@ -92,7 +91,7 @@ func (s *state) addresses(svc *corev1.Service) (found []string) {
 	local := svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 	serves := map[string]bool{}
 	if local {
-		for _, slice := range reconcile.Objects[*discoveryv1.EndpointSlice](s.hub.List(endpointSlices, svc.Namespace)) {
+		for _, slice := range journal.MustList[*discoveryv1.EndpointSlice](s.hub, svc.Namespace) {
 			for _, e := range slice.Endpoints {
 				if slice.Labels[discoveryv1.LabelServiceName] == svc.Name && (ptr.Deref(e.Conditions.Ready, true) || ptr.Deref(e.Conditions.Serving, false)) {
 					serves[ptr.Deref(e.NodeName, "")] = true
@@ -102,7 +101,7 @@ func (s *state) addresses(svc *corev1.Service) (found []string) {
 	}
 	for _, record := range s.hub.List("nodes", "") {
 		if !local || serves[record.Key.Name] {
-			all = append(all, readyNodeAddresses(reconcile.Object(record).(*corev1.Node))...)
+			all = append(all, readyNodeAddresses(journal.MustDecode[*corev1.Node](record))...)
 		}
 	}
 	for _, f := range clusternet.ServiceFamilies(svc) {
@@ -172,8 +171,8 @@ func heldPortTerms(svc *corev1.Service) (terms []string) {
 // agentPorts returns the index terms of the ports on which nodes communicate.
 func (s *state) agentPorts() map[string]bool {
 	all := map[string]bool{}
-	for _, record := range s.hub.List("nodes", "") {
-		for _, p := range api.AgentPorts(api.AddressOf(reconcile.Object(record).(*corev1.Node))) {
+	for _, node := range journal.MustList[*corev1.Node](s.hub, "") {
+		for _, p := range api.AgentPorts(api.AddressOf(node)) {
 			all[api.BalancerTerm(p)] = true
 		}
 	}
@@ -205,7 +204,7 @@ func (s *state) externalIPConflicts(svc *corev1.Service) (problems []problem) {
 // findConflictingService returns another Service that has the index term and satisfies wins, or the zero key.
 func (s *state) findConflictingService(svc *corev1.Service, term string, wins func(*corev1.Service) bool) api.Key {
 	for _, record := range s.hub.Index(term, "services") {
-		if other := reconcile.Object(record).(*corev1.Service); other.UID != svc.UID && wins(other) {
+		if other := journal.MustDecode[*corev1.Service](record); other.UID != svc.UID && wins(other) {
 			return record.Key
 		}
 	}

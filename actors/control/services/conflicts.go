@@ -10,12 +10,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/api/nodeaddress"
 	"github.com/troupe-sh/troupe/api/phrase"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // Only one party can receive the traffic to an address and port. The nodes enforce that (netproxy/ruleset). This
@@ -117,17 +117,16 @@ type reservations struct {
 
 func (s *state) reservations(svc *corev1.Service, protocol corev1.Protocol, port int32) reservations {
 	r := reservations{protocol: protocol, port: port, service: svc, ingress: s.ingressNodes(svc, protocol, port)}
-	for _, record := range s.hub.Index(api.ReservedTerm(protocol, port), "nodes") {
-		r.nodes = append(r.nodes, record.Key.Name)
-		node := reconcile.Object(record).(*corev1.Node)
+	for _, node := range journal.MustIndex[*corev1.Node](s.hub, api.ReservedTerm(protocol, port)) {
+		r.nodes = append(r.nodes, node.Name)
 		r.reserved = append(r.reserved, api.ReservedOf(node))
 		r.nat = append(r.nat, nodeaddress.NATOf(node))
 	}
 	if len(r.nodes) == 0 {
 		return r
 	}
-	for _, record := range s.hub.List(endpointSlices, svc.Namespace) {
-		if slice := reconcile.Object(record).(*discoveryv1.EndpointSlice); slice.Labels[discoveryv1.LabelServiceName] == svc.Name {
+	for _, slice := range journal.MustList[*discoveryv1.EndpointSlice](s.hub, svc.Namespace) {
+		if slice.Labels[discoveryv1.LabelServiceName] == svc.Name {
 			r.backends = append(r.backends, slice)
 		}
 	}

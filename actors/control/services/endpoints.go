@@ -17,9 +17,8 @@ import (
 	kubeendpoints "k8s.io/kubernetes/pkg/api/v1/endpoints"
 	"k8s.io/utils/ptr"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // addressesMax limits the addresses in an Endpoints object, as in Kubernetes. EndpointSlices list all.
@@ -203,8 +202,8 @@ func (s *state) groupsOf(f clusternet.Family, svc *corev1.Service, pods []*corev
 		}
 		if p.Spec.NodeName != "" {
 			e.NodeName = ptr.To(p.Spec.NodeName)
-			if n := reconcile.Lookup(s.hub)(api.Key{Resource: "nodes", Name: p.Spec.NodeName}); n != nil && n.GetLabels()[corev1.LabelTopologyZone] != "" {
-				e.Zone = ptr.To(n.GetLabels()[corev1.LabelTopologyZone])
+			if n := journal.MustGet[*corev1.Node](s.hub, "", p.Spec.NodeName); n != nil && n.Labels[corev1.LabelTopologyZone] != "" {
+				e.Zone = ptr.To(n.Labels[corev1.LabelTopologyZone])
 			}
 		}
 		if endpointsutil.ShouldSetHostname(p, svc) {

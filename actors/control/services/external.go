@@ -6,13 +6,13 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -45,8 +45,8 @@ func (s *state) statusWithoutBuiltIn(svc *corev1.Service) (status corev1.LoadBal
 	}
 	pool := floating.Read(s.hub).Pool
 	var nodes []string
-	for _, record := range s.hub.List("nodes", "") {
-		nodes = append(nodes, ingressapi.BalancerAddresses(reconcile.Object(record).(*corev1.Node))...)
+	for _, node := range journal.MustList[*corev1.Node](s.hub, "") {
+		nodes = append(nodes, ingressapi.BalancerAddresses(node)...)
 	}
 	for _, i := range svc.Status.LoadBalancer.Ingress {
 		address, _ := netip.ParseAddr(i.IP) // no pool contains the zero Addr

@@ -32,8 +32,8 @@ type fallback struct {
 
 // Decide implements [reconcile.Decider].
 func (f fallback) Decide(time.Time) (d reconcile.Decision) {
-	svc, ok := reconcile.Lookup(f.hub)(f.key).(*corev1.Service)
-	if !ok {
+	svc := journal.MustLookup[*corev1.Service](f.hub, f.key)
+	if svc == nil {
 		return d
 	}
 	d.Changes = f.correctEndpoints(svc)
@@ -56,8 +56,8 @@ func (f fallback) Decide(time.Time) (d reconcile.Decision) {
 
 // correctEndpoints updates the Endpoints object, unless the user maintains it.
 func (f fallback) correctEndpoints(svc *corev1.Service) []command.Change {
-	old, ok := reconcile.Lookup(f.hub)(api.Key{Resource: "endpoints", Namespace: svc.Namespace, Name: svc.Name}).(*corev1.Endpoints)
-	if !ok || len(svc.Spec.Selector) == 0 || old.Labels[endpointsManagedBy] != endpointsController {
+	old := journal.MustGet[*corev1.Endpoints](f.hub, svc.Namespace, svc.Name)
+	if old == nil || len(svc.Spec.Selector) == 0 || old.Labels[endpointsManagedBy] != endpointsController {
 		return nil
 	}
 	updated := new(*old)
@@ -86,8 +86,8 @@ func (f fallback) livePod(ref *corev1.ObjectReference, addresses ...string) *cor
 		return nil
 	}
 	hub := f.hub.Snapshot()
-	p, ok := reconcile.Lookup(f.hub)(api.Key{Resource: "pods", Namespace: f.key.Namespace, Name: ref.Name}).(*corev1.Pod)
-	if !ok || p.UID != ref.UID || api.Ended(p.Status.Phase) || nodeRemoved(hub, p.Spec.NodeName) {
+	p := journal.MustGet[*corev1.Pod](f.hub, f.key.Namespace, ref.Name)
+	if p == nil || p.UID != ref.UID || api.Ended(p.Status.Phase) || nodeRemoved(hub, p.Spec.NodeName) {
 		return nil
 	}
 	if !slices.Contains(addresses, podIP(clusternet.IPv4, p)) && !slices.Contains(addresses, podIP(clusternet.IPv6, p)) {

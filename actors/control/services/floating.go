@@ -58,7 +58,7 @@ func balancersAffectedBy(hub *journal.Hub, c journal.Changed) (keys []api.Key) {
 		return nil // only a holder has changed
 	}
 	for _, record := range hub.List("services", "") {
-		requests := floating.RequestsOf(reconcile.Object(record).(*corev1.Service))
+		requests := floating.RequestsOf(journal.MustDecode[*corev1.Service](record))
 		owner := floating.ServiceOwner(record.Key.Namespace, record.Key.Name)
 		// A Service that lacks its address is always included, because the reason may have changed. InUse, for
 		// example, lists the addresses that it cannot get because a host or an external IP has them.

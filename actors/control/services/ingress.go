@@ -55,7 +55,7 @@ func ingressChanged(hub *journal.Hub, old, current *corev1.Node) bool {
 // exposedServices returns the Services that can conflict with the ingress.
 func exposedServices(hub *journal.Hub) (keys []api.Key) {
 	for _, record := range hub.List("services", "") {
-		if ingressnet.IsExposed(reconcile.Object(record).(*corev1.Service)) {
+		if ingressnet.IsExposed(journal.MustDecode[*corev1.Service](record)) {
 			keys = append(keys, record.Key)
 		}
 	}

@@ -114,11 +114,11 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 				}
 			}
 		case *corev1.Endpoints:
-			keys = append(keys, api.Key{Resource: "services", Namespace: one.Namespace, Name: one.Name})
+			keys = append(keys, journal.Key[*corev1.Service](one.Namespace, one.Name))
 		case *discoveryv1.EndpointSlice:
 			for _, o := range []api.Object{oldObject, newObject} {
 				if o != nil && o.GetLabels()[discoveryv1.LabelServiceName] != "" {
-					keys = append(keys, api.Key{Resource: "services", Namespace: one.Namespace, Name: o.GetLabels()[discoveryv1.LabelServiceName]})
+					keys = append(keys, journal.Key[*corev1.Service](one.Namespace, o.GetLabels()[discoveryv1.LabelServiceName]))
 				}
 			}
 		case *corev1.Node:
@@ -133,7 +133,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 				return keys
 			}
 			for _, record := range hub.List("services", "") {
-				spec := reconcile.Object(record).(*corev1.Service).Spec
+				spec := journal.MustDecode[*corev1.Service](record).Spec
 				exposed := spec.Type == corev1.ServiceTypeNodePort || len(spec.ExternalIPs) > 0
 				affected := spec.Type == corev1.ServiceTypeLoadBalancer || reservationsChanged && exposed
 				if affected && !slices.Contains(keys, record.Key) {
@@ -155,12 +155,12 @@ func reservedText(n *corev1.Node) string {
 // servicesSelecting returns the Services that select any of the pods. It skips nil records.
 func servicesSelecting(hub *journal.Hub, pods ...*journal.Record) (keys []api.Key) {
 	for _, record := range pods {
-		pod, ok := reconcile.Object(record).(*corev1.Pod)
-		if !ok {
+		pod := journal.MustDecode[*corev1.Pod](record)
+		if pod == nil {
 			continue
 		}
 		for _, service := range hub.Snapshot().Selecting(pod.Namespace, pod.Labels) {
-			if !slices.Contains(keys, service.Key) && selects(reconcile.Object(service).(*corev1.Service), pod) {
+			if !slices.Contains(keys, service.Key) && selects(journal.MustDecode[*corev1.Service](service), pod) {
 				keys = append(keys, service.Key)
 			}
 		}
@@ -212,14 +212,14 @@ type problem struct {
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
-	svc, ok := reconcile.Lookup(s.hub)(s.key).(*corev1.Service)
-	if !ok {
+	svc := journal.MustLookup[*corev1.Service](s.hub, s.key)
+	if svc == nil {
 		return reconcile.Decision{}
 	}
 	var changes []command.Change
 	var problems []problem
 	var again time.Duration
-	endpoints, _ := reconcile.Lookup(s.hub)(api.Key{Resource: "endpoints", Namespace: s.key.Namespace, Name: s.key.Name}).(*corev1.Endpoints)
+	endpoints := journal.MustGet[*corev1.Endpoints](s.hub, s.key.Namespace, s.key.Name)
 	own := ownedSlices(s.hub, s.key.Namespace, svc.UID, sliceController)
 	var mirrored []*discoveryv1.EndpointSlice
 	if endpoints != nil {
@@ -275,7 +275,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 
 // ownedSlices returns the EndpointSlices of owner that the controller managedBy maintains.
 func ownedSlices(hub *journal.Hub, namespace string, owner types.UID, managedBy string) (all []*discoveryv1.EndpointSlice) {
-	for _, slice := range reconcile.Objects[*discoveryv1.EndpointSlice](hub.Index(api.OwnedBy(owner), endpointSlices)) {
+	for _, slice := range journal.MustIndex[*discoveryv1.EndpointSlice](hub, api.OwnedBy(owner)) {
 		if slice.Namespace == namespace && slice.Labels[discoveryv1.LabelManagedBy] == managedBy {
 			all = append(all, slice)
 		}
@@ -287,7 +287,7 @@ func ownedSlices(hub *journal.Hub, namespace string, owner types.UID, managedBy 
 func (s *state) pods(svc *corev1.Service) (pods []*corev1.Pod) {
 	hub := s.hub.Snapshot()
 	for _, record := range hub.Labelled(svc.Namespace, svc.Spec.Selector) {
-		p := reconcile.Object(record).(*corev1.Pod)
+		p := journal.MustDecode[*corev1.Pod](record)
 		if selects(svc, p) && !api.Ended(p.Status.Phase) && !nodeRemoved(hub, p.Spec.NodeName) {
 			pods = append(pods, withNodeReachability(hub, p))
 		}
@@ -298,7 +298,7 @@ func (s *state) pods(svc *corev1.Service) (pods []*corev1.Pod) {
 // nodeRemoved reports whether a node was removed from the cluster. That is never so in a single-node cluster,
 // which re-creates its Node immediately and has no other node to serve the traffic.
 func nodeRemoved(hub *journal.State, node string) bool {
-	_, there := hub.Get(api.Key{Resource: "nodes", Name: node})
+	_, there := hub.Get(journal.Key[*corev1.Node]("", node))
 	return node != "" && !there && hub.Any("nodes")
 }
 
@@ -358,8 +358,8 @@ func (s *state) externalNameLoop(svc *corev1.Service) phrase.Text {
 		if len(labels) < 4 || labels[2] != "svc" || labels[3] != s.config.Domain {
 			return phrase.Text{}
 		}
-		next, ok := reconcile.Lookup(s.hub)(api.Key{Resource: "services", Namespace: labels[1], Name: labels[0]}).(*corev1.Service)
-		if !ok || next.Spec.Type != corev1.ServiceTypeExternalName {
+		next := journal.MustGet[*corev1.Service](s.hub, labels[1], labels[0])
+		if next == nil || next.Spec.Type != corev1.ServiceTypeExternalName {
 			return phrase.Text{}
 		}
 		key := api.KeyOf(next)

@@ -23,8 +23,8 @@ import (
 // Explain implements [reconcile.Explainer]. It tells `troupe why` whether the Service gets traffic to its pods.
 func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	hub := s.hub.Snapshot()
-	svc, ok := reconcile.Lookup(hub)(s.key).(*corev1.Service)
-	if !ok {
+	svc := journal.MustLookup[*corev1.Service](hub, s.key)
+	if svc == nil {
 		return nil
 	}
 	if r := reconcile.Leaving(hub, svc); r != nil { // the Service is being deleted
@@ -60,7 +60,7 @@ func (s *state) explainBackends(svc *corev1.Service) *messages.Reason {
 		return s.explainIngress(svc)
 	}
 	if len(svc.Spec.Selector) == 0 {
-		if _, written := s.hub.Get(api.Key{Resource: "endpoints", Namespace: s.key.Namespace, Name: s.key.Name}); !written && !s.hasEndpointSlice() {
+		if _, written := s.hub.Get(journal.Key[*corev1.Endpoints](s.key.Namespace, s.key.Name)); !written && !s.hasEndpointSlice() {
 			return why.Stuck(catalog.NoEndpoints, "has no endpoints: it has no selector, and no Endpoints or EndpointSlice was created for it")
 		}
 		return why.Done("routes to manually managed endpoints")

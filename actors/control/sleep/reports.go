@@ -6,7 +6,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/sleep"
@@ -40,8 +39,8 @@ type reportChange struct {
 
 func readReports(hub *journal.State) *reports {
 	r := &reports{nodes: map[string]nodeReport{}, active: map[sleep.ID]int{}, holdErrors: map[string]string{}, noServiceRules: map[string]bool{}}
-	for _, record := range hub.List(nodes, "") {
-		r.updateNode(record.Key.Name, reconcile.Object(record).(*corev1.Node))
+	for _, node := range journal.MustList[*corev1.Node](hub, "") {
+		r.updateNode(node.Name, node)
 	}
 	return r
 }

@@ -149,8 +149,8 @@ func (s *state) serviceChanged(c journal.Changed, key api.Key) {
 	if len(s.workloads) == 0 || c.New == nil {
 		return
 	}
-	svc := reconcile.Object(c.New).(*corev1.Service)
-	if was, ok := reconcile.Object(c.Old).(*corev1.Service); !ok || !maps.Equal(was.Spec.Selector, svc.Spec.Selector) || was.Spec.Type != svc.Spec.Type {
+	svc := journal.MustDecode[*corev1.Service](c.New)
+	if was := journal.MustDecode[*corev1.Service](c.Old); was == nil || !maps.Equal(was.Spec.Selector, svc.Spec.Selector) || was.Spec.Type != svc.Spec.Type {
 		for _, workload := range s.selectedBy(svc) {
 			s.dirty[workload] = true
 		}
@@ -171,7 +171,7 @@ func (s *state) selectedBy(svc *corev1.Service) (keys []api.Key) {
 // concerned if the node was added or deleted, or its support for sleeping has changed. The draining workloads are
 // concerned if the node has confirmed a drain or was lost.
 func (s *state) nodeChanged(key api.Key) {
-	node, _ := reconcile.Lookup(s.hub)(key).(*corev1.Node)
+	node := journal.MustLookup[*corev1.Node](s.hub, key)
 	change := s.reports.updateNode(key.Name, node)
 	for _, id := range change.services {
 		for _, service := range s.byID[id] {

@@ -48,7 +48,7 @@ func readWorkload(hub *journal.State, key api.Key) *workload {
 		n, s := *o.Spec.Replicas, o.Status
 		w.replicas = n
 		w.rolledOut = s.ObservedGeneration == o.Generation && s.Replicas == n && s.UpdatedReplicas == n && s.AvailableReplicas == n
-		for _, set := range reconcile.Objects[*appsv1.ReplicaSet](hub.Index(api.OwnedBy(o.UID), replicaSets)) {
+		for _, set := range journal.MustIndex[*appsv1.ReplicaSet](hub, api.OwnedBy(o.UID)) {
 			if !metav1.IsControlledBy(set, o) || set.Namespace != o.Namespace {
 				continue
 			}
@@ -66,8 +66,8 @@ func readWorkload(hub *journal.State, key api.Key) *workload {
 		return nil
 	}
 	for _, parent := range w.parents {
-		for _, r := range hub.Index(api.OwnedBy(parent), "pods") {
-			if pod := reconcile.Object(r).(*corev1.Pod); !api.Ended(pod.Status.Phase) && w.controls(pod) {
+		for _, pod := range journal.MustIndex[*corev1.Pod](hub, api.OwnedBy(parent)) {
+			if !api.Ended(pod.Status.Phase) && w.controls(pod) {
 				w.pods = append(w.pods, pod)
 			}
 		}
@@ -97,7 +97,7 @@ func (w *workload) controls(pod *corev1.Pod) bool {
 
 func (w *workload) servicesSelecting(labels map[string]string) (found []*corev1.Service) {
 	for _, r := range w.hub.Selecting(w.GetNamespace(), labels) {
-		if svc := reconcile.Object(r).(*corev1.Service); sleep.Selects(svc, labels) {
+		if svc := journal.MustDecode[*corev1.Service](r); sleep.Selects(svc, labels) {
 			found = append(found, svc)
 		}
 	}
@@ -126,7 +126,7 @@ func (w *workload) obstacle(multiNode bool) phrase.Text {
 
 func (w *workload) serviceObstacle(svc *corev1.Service, multiNode bool) phrase.Text {
 	for _, r := range w.hub.Labelled(svc.Namespace, svc.Spec.Selector) {
-		pod := reconcile.Object(r).(*corev1.Pod)
+		pod := journal.MustDecode[*corev1.Pod](r)
 		if sleep.Selects(svc, pod.Labels) && !w.controls(pod) && !api.Ended(pod.Status.Phase) && pod.DeletionTimestamp == nil {
 			return phrase.Format("also selects pod %s of another owner: give the workload a Service of its own", phrase.Name(api.KeyOf(pod)))
 		}
@@ -161,7 +161,7 @@ func (w *workload) awaitingEndpoints() (waiting []*corev1.Service) {
 
 func (w *workload) hasReadyEndpoint(svc *corev1.Service) bool {
 	return slices.ContainsFunc(w.hub.Index(api.OwnedBy(svc.UID), endpointSlices), func(r *journal.Record) bool {
-		return slices.ContainsFunc(reconcile.Object(r).(*discoveryv1.EndpointSlice).Endpoints, func(e discoveryv1.Endpoint) bool {
+		return slices.ContainsFunc(journal.MustDecode[*discoveryv1.EndpointSlice](r).Endpoints, func(e discoveryv1.Endpoint) bool {
 			return ptr.Deref(e.Conditions.Ready, true) && !ptr.Deref(e.Conditions.Terminating, false)
 		})
 	})
@@ -170,12 +170,12 @@ func (w *workload) hasReadyEndpoint(svc *corev1.Service) bool {
 // listsStoppedPod reports whether a Service's EndpointSlices still offer a pod that was deleted.
 func (w *workload) listsStoppedPod(svc *corev1.Service) bool {
 	for _, r := range w.hub.Index(api.OwnedBy(svc.UID), endpointSlices) {
-		for _, e := range reconcile.Object(r).(*discoveryv1.EndpointSlice).Endpoints {
+		for _, e := range journal.MustDecode[*discoveryv1.EndpointSlice](r).Endpoints {
 			if e.TargetRef == nil || ptr.Deref(e.Conditions.Terminating, false) {
 				continue
 			}
-			record, _ := w.hub.Get(api.Key{Resource: "pods", Namespace: svc.Namespace, Name: e.TargetRef.Name})
-			if pod := reconcile.Object(record); pod == nil || pod.GetUID() != e.TargetRef.UID || pod.GetDeletionTimestamp() != nil {
+			pod := journal.MustGet[*corev1.Pod](w.hub, svc.Namespace, e.TargetRef.Name)
+			if pod == nil || pod.UID != e.TargetRef.UID || pod.DeletionTimestamp != nil {
 				return true
 			}
 		}

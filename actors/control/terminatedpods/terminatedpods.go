@@ -73,7 +73,7 @@ func (s *state) track(record *journal.Record) {
 	if !record.Mentions(string(corev1.PodSucceeded)) && !record.Mentions(string(corev1.PodFailed)) {
 		return // without decoding the pod
 	}
-	pod := reconcile.Object(record).(*corev1.Pod)
+	pod := journal.MustDecode[*corev1.Pod](record)
 	if !isCollectable(pod) {
 		return
 	}
@@ -103,7 +103,7 @@ func (s *state) Decide(now time.Time) (d reconcile.Decision) {
 	}
 	for _, c := range slices.SortedFunc(maps.Values(s.terminated), deletionOrder)[:min(excess, batch)] {
 		// The hub can be ahead of s.terminated, and have a new pod of the same name.
-		if pod, ok := reconcile.Lookup(s.hub)(c.key).(*corev1.Pod); ok && isCollectable(pod) {
+		if pod := journal.MustLookup[*corev1.Pod](s.hub, c.key); pod != nil && isCollectable(pod) {
 			d.Changes = append(d.Changes, command.BeginDelete(pod, now))
 		}
 	}

@@ -59,9 +59,9 @@ func (s *state) sync(desired *certificatesv1.ClusterTrustBundle) (changes []comm
 	if len(changes) > 0 {
 		return changes
 	}
-	for _, r := range s.hub.List(api.ClusterTrustBundles, "") {
-		if other := reconcile.Object(r).(*certificatesv1.ClusterTrustBundle); r.Key != key && other.Spec.SignerName == api.ServingSigner {
-			changes = append(changes, command.Change{Op: command.Delete, Key: r.Key, UID: other.UID})
+	for _, other := range journal.MustList[*certificatesv1.ClusterTrustBundle](s.hub, "") {
+		if other.Name != key.Name && other.Spec.SignerName == api.ServingSigner {
+			changes = append(changes, command.Change{Op: command.Delete, Key: api.KeyOf(other), UID: other.UID})
 		}
 	}
 	return changes

@@ -5,6 +5,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // admitWithoutServer stands in for [Deps.Admit] when there is no API server. It passes new
@@ -19,7 +20,7 @@ func (d Deps) admitWithoutServer(changes []command.Change) (m admitted) {
 		}
 		if c.Object != submitted {
 			submitted = c.Object
-			namespace, _ := Lookup(d.Hub)(api.Key{Resource: "namespaces", Name: c.Key.Namespace}).(*corev1.Namespace) // nil if it does not exist
+			namespace := journal.MustGet[*corev1.Namespace](d.Hub, "", c.Key.Namespace) // nil if it does not exist
 			prepared, err = d.PreparePod(namespace, submitted.(*corev1.Pod))
 		}
 		if err != nil {

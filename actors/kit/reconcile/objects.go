@@ -1,7 +1,6 @@
 package reconcile
 
 import (
-	"fmt"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -10,30 +9,20 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Object decodes record, or returns nil if record is nil. It panics if a stored record cannot be decoded.
+// Object is [journal.MustDecode] for a record of any kind.
 func Object(record *journal.Record) api.Object {
-	if record == nil {
-		return nil
-	}
-	object, err := record.Object()
-	if err != nil {
-		panic(fmt.Errorf("read %s: %w", record.Key, err))
-	}
-	return object
+	return journal.MustDecode[api.Object](record)
 }
 
-// Objects decodes records, which must all hold a T.
-func Objects[T api.Object](records []*journal.Record) (all []T) {
-	for _, record := range records {
-		all = append(all, Object(record).(T))
-	}
-	return all
+// Objects is [journal.MustDecodeAll].
+func Objects[T api.Object](records []*journal.Record) []T {
+	return journal.MustDecodeAll[T](records)
 }
 
 // Closing reports whether a namespace is terminating or missing, and so accepts no new objects.
 func Closing(hub *journal.Hub, namespace string) bool {
-	ns := Lookup(hub)(api.Key{Resource: "namespaces", Name: namespace})
-	return ns == nil || ns.GetDeletionTimestamp() != nil
+	ns := journal.MustGet[*corev1.Namespace](hub, "", namespace)
+	return ns == nil || ns.DeletionTimestamp != nil
 }
 
 // Getter is a [journal.Hub] or one of its snapshots.
@@ -41,19 +30,17 @@ type Getter interface {
 	Get(api.Key) (*journal.Record, bool)
 }
 
-// Lookup returns a function that gets an object from hub, or nil if it does not exist.
+// Lookup returns a function that gets an object from hub, or nil if it does not exist. For a known kind,
+// use [journal.MustGet].
 func Lookup(hub Getter) func(api.Key) api.Object {
-	return func(key api.Key) api.Object {
-		record, _ := hub.Get(key)
-		return Object(record)
-	}
+	return func(key api.Key) api.Object { return journal.MustLookup[api.Object](hub, key) }
 }
 
 // NonTerminalPods returns the pods that have neither succeeded nor failed. term is the value to look up in the
 // hub's index, such as the result of [api.OwnedBy].
 func NonTerminalPods(hub *journal.State, term string) (pods []*corev1.Pod) {
-	for _, record := range hub.Index(term, "pods") {
-		if pod := Object(record).(*corev1.Pod); !api.Ended(pod.Status.Phase) {
+	for _, pod := range journal.MustIndex[*corev1.Pod](hub, term) {
+		if !api.Ended(pod.Status.Phase) {
 			pods = append(pods, pod)
 		}
 	}
