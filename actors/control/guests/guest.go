@@ -10,6 +10,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/cluster/informers"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -114,7 +115,7 @@ func (g *guest) begin(ctx actor.Context) {
 		g.watchCA(ctx)
 	}
 	queue := supervise.Beside(ctx) // reports the controller's work queues with this actor's metrics
-	g.work.Go(ctx, func(c context.Context) any { return ended{g.run(c, inst, queue)} })
+	step.Go(ctx, g.work, "run controller", step.NoDeadline, func(c context.Context) any { return ended{g.run(c, inst, queue)} })
 }
 
 // watchClock stops the guest when the wall clock is stepped, and its family then starts it again. The CronJob
@@ -131,7 +132,7 @@ func (g *guest) watchClock(ctx actor.Context) {
 func (g *guest) watchCA(ctx actor.Context) {
 	hub, ca := g.config.Hub, g.config.CA
 	before := ca().State
-	g.work.Go(ctx, func(c context.Context) any {
+	step.Go(ctx, g.work, "watch CA", step.NoDeadline, func(c context.Context) any {
 		_ = hub.Until(c, func(*journal.State) bool { // fails only when the guest stops, and the result is then dropped
 			now := ca().State
 			return now.Generation != before.Generation || now.Signer.ID() != before.Signer.ID()

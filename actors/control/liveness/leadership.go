@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/troupe-sh/troupe/actors/kit/step"
 )
 
 // Leadership lets the Raft leader step down if it is isolated (cannot exchange heartbeats with most servers)
@@ -34,9 +36,6 @@ func (l *Leadership) transferredRecently(now time.Time) bool {
 	return last != nil && now.Sub(*last) < returnWindow
 }
 
-// transferred is the result of a transfer.
-type transferred struct{ err error }
-
 // handOverIfWitness passes leadership from a witness to a healthy server that is not one. The previous leader
 // qualifies only once it has sent heartbeats for previousLeaderWait.
 func (e *monitor) handOverIfWitness(ctx actor.Context) {
@@ -47,7 +46,8 @@ func (e *monitor) handOverIfWitness(ctx actor.Context) {
 	previous, _ := l.previousLeader.Load().(string)
 	if successors := e.state.beginHandOver(l.Responding(), previous, e.work.Now()); len(successors) > 0 {
 		e.config.Log.Info("transferring leadership, because this node is a witness")
-		e.work.Go(ctx, func(c context.Context) any { return transferred{l.TransferTo(c, successors)} })
+		transfer := func(c context.Context) error { return l.TransferTo(c, successors) }
+		step.Do(ctx, e.work, "transfer leadership", step.NoDeadline, transfer, e.transferred)
 	}
 }
 
@@ -65,5 +65,11 @@ func (e *monitor) transferIfIsolated(ctx actor.Context) {
 	}
 	l.lastTransfer.Store(&now)
 	e.config.Log.Warn("transferring leadership, because this node " + isolationAdvice)
-	e.work.Go(ctx, func(c context.Context) any { return transferred{l.Transfer(c)} })
+	step.Do(ctx, e.work, "transfer leadership", step.NoDeadline, l.Transfer, e.transferred)
+}
+
+func (e *monitor) transferred(_ actor.Context, err error) {
+	if err != nil {
+		e.config.Log.Warn("this node remains the leader", "error", err)
+	}
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/writer"
 	"github.com/troupe-sh/troupe/api/command"
@@ -81,11 +82,6 @@ type beat struct {
 type (
 	tick     struct{} // check for unreachable nodes
 	gathered struct{} // the batch window has ended
-	verified struct {
-		beats []beat
-		began time.Time
-		err   error
-	}
 )
 
 // batchWindow is how long heartbeats are collected so that they share one leadership check.
@@ -104,8 +100,8 @@ func (e *monitor) Receive(ctx actor.Context) {
 		e.handleHeartbeat(ctx, m)
 	case gathered:
 		e.verify(ctx)
-	case verified:
-		e.respond(ctx, m)
+	case step.Continuation:
+		m.Run(ctx)
 	case tick:
 		e.retryLater = false
 		e.transferIfIsolated(ctx)
@@ -113,10 +109,6 @@ func (e *monitor) Receive(ctx actor.Context) {
 		e.state.tick(e.work.Now())
 		e.syncNodes(ctx)
 		e.work.After(ctx, e.state.tickInterval, tick{})
-	case transferred:
-		if m.err != nil {
-			e.config.Log.Warn("this node remains the leader", "error", m.err)
-		}
 	case follow.Woken:
 		e.changes.Read(ctx, m)
 	case *command.Committed:
@@ -178,23 +170,24 @@ func (e *monitor) handleHeartbeat(ctx actor.Context, m liveness.Heartbeat) {
 func (e *monitor) verify(ctx actor.Context) {
 	beats := e.waiting
 	began := e.work.Now()
-	verify := e.config.Verify
 	e.waiting = nil
 	clear(e.position)
-	e.work.Go(ctx, func(c context.Context) any { return verified{beats, began, verify(c)} })
+	step.Do(ctx, e.work, "verify leadership", step.NoDeadline, e.config.Verify, func(ctx actor.Context, err error) {
+		e.respond(ctx, beats, began, err)
+	})
 }
 
 // respond acknowledges a batch of heartbeats. It grants leases only if the leadership check succeeded.
-func (e *monitor) respond(ctx actor.Context, v verified) {
+func (e *monitor) respond(ctx actor.Context, beats []beat, began time.Time, err error) {
 	now := e.work.Now()
 	// After a check that failed or took over half a heartbeat interval, nodes may report connectivity faults that
 	// this leader has caused. respondedLate restarts the timers of such faults.
-	if v.err != nil || now.Sub(v.began) > liveness.Every/2 {
+	if err != nil || now.Sub(began) > liveness.Every/2 {
 		e.state.respondedLate(now)
 	}
-	for _, b := range v.beats {
+	for _, b := range beats {
 		h := liveness.Heard{Number: b.number, Epoch: e.config.Epoch}
-		if v.err == nil {
+		if err == nil {
 			h.Lease = e.state.grantLease(b.node, now)
 		}
 		ctx.Send(b.from, h)

@@ -21,6 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/writer"
 	"github.com/troupe-sh/troupe/api"
@@ -80,12 +81,6 @@ type notifier struct {
 // due is the timer message: a check, write or delivery may be due.
 type due struct{}
 
-// checked is the result of checking the cluster for problems.
-type checked struct {
-	report problem.Report
-	err    error
-}
-
 // Receive implements [actor.Actor].
 func (a *notifier) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
@@ -99,15 +94,8 @@ func (a *notifier) Receive(ctx actor.Context) {
 		a.secrets.Read(ctx, m)
 	case due:
 		a.runPlan(ctx)
-	case checked:
-		if m.err != nil && !a.state.checkFailed {
-			a.config.Log.Warn("cannot check the cluster for problems, so notifications and pings pause", "error", m.err)
-		}
-		a.state.recordCheck(a.work.Now(), m.report, m.err)
-		a.runPlan(ctx)
-	case attempt:
-		m.to.recordAttempt(a.work.Now(), m)
-		a.runPlan(ctx)
+	case step.Continuation:
+		m.Run(ctx)
 	case *command.Committed:
 		if _, results, err, ok := a.writer.Committed(ctx, m); ok {
 			for _, r := range results {
@@ -144,18 +132,30 @@ func (a *notifier) runPlan(ctx actor.Context) {
 		a.writer.Commit(ctx, p.changes...)
 	}
 	if p.check {
-		a.work.Go(ctx, func(c context.Context) any {
-			report, err := config.Problems(c, p.recheck)
-			return checked{report, err}
-		})
+		check := func(c context.Context) (problem.Report, error) { return config.Problems(c, p.recheck) }
+		step.Call(ctx, a.work, "check for problems", step.NoDeadline, check, a.checked)
 	}
 	for _, next := range p.attempts {
-		a.work.Go(ctx, func(c context.Context) any { return config.deliver(c, next) })
+		deliver := func(c context.Context) attempt { return config.deliver(c, next) }
+		step.Do(ctx, a.work, "deliver notification", step.NoDeadline, deliver, a.attempted)
 	}
 	a.cancelTimer()
 	if p.requeueAfter > 0 {
 		a.cancelTimer = a.work.After(ctx, p.requeueAfter, due{})
 	}
+}
+
+func (a *notifier) checked(ctx actor.Context, report problem.Report, err error) {
+	if err != nil && !a.state.checkFailed {
+		a.config.Log.Warn("cannot check the cluster for problems, so notifications and pings pause", "error", err)
+	}
+	a.state.recordCheck(a.work.Now(), report, err)
+	a.runPlan(ctx)
+}
+
+func (a *notifier) attempted(ctx actor.Context, result attempt) {
+	result.to.recordAttempt(a.work.Now(), result)
+	a.runPlan(ctx)
 }
 
 // deliver sends nothing from a former leader, which would repeat its successor's messages or hide a lost quorum.

@@ -21,7 +21,7 @@ import (
 // The registry, which orders all writes in batches, enforces the limits so that concurrent requests cannot exceed
 // them.
 //
-// A step's fields are its name, whether the batch is lost, the expected outcomes and the requests.
+// A batchStep's fields are its name, whether the batch is lost, the expected outcomes and the requests.
 
 var tenant, controller = command.Author{User: "tenant"}, command.Author{Actor: "controller"}
 
@@ -40,15 +40,15 @@ func exempt(op command.Op, list string) request {
 	return write(controller, op, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "kube-system", Annotations: map[string]string{exemptAnnotation: list}}})
 }
 
-// step is one batch. want has a + for each accepted request, and a - for each forbidden one.
-type step struct {
+// batchStep is one batch. want has a + for each accepted request, and a - for each forbidden one.
+type batchStep struct {
 	name     string
 	lost     bool // the batch is never written, so the registry recounts
 	want     string
 	requests []request
 }
 
-func runSteps(t *testing.T, steps []step) {
+func runSteps(t *testing.T, steps []batchStep) {
 	j := model.New(model.Options{Decode: api.Decode})
 	var term journal.Leadership
 	j.Leadership(func(l journal.Leadership) { term = l })
@@ -91,7 +91,7 @@ func TestNetworkLimitsHoldWithinAndAcrossBatches(t *testing.T) {
 	own := func(op command.Op, name string, percent int) request {
 		return write(tenant, op, policy("a", name, percent))
 	}
-	runSteps(t, []step{
+	runSteps(t, []batchStep{
 		{"namespaces", false, "++", []request{namespace("a"), namespace("b")}},
 		{"lost creation", true, "+", []request{own(create, "lost", 100)}},
 		{"concurrent writes", false, "+-+", []request{own(create, "p", 60), own(create, "q", 60), own(create, "q", 40)}},
@@ -129,8 +129,8 @@ func TestPodMatchesAreLimited(t *testing.T) {
 		return all
 	}
 	accepted := func(n int) string { return strings.Repeat("+", n) }
-	recount := step{"recount", true, "+", []request{namespace("lost")}}
-	runSteps(t, []step{
+	recount := batchStep{"recount", true, "+", []request{namespace("lost")}}
+	runSteps(t, []batchStep{
 		{"10,000 matches per pod", false, "++", []request{namespace("a"), service(tenant, create, "s", 10_000)}},
 		{"bare pods", false, accepted(25) + "-", pods(tenant, create, "", 1, 26)},
 		{"a further Service", false, "-", []request{service(tenant, create, "t", 10_000)}},

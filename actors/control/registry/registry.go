@@ -19,6 +19,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
@@ -67,10 +68,8 @@ func New(c Config) actor.Producer {
 
 // Messages that the Registry sends to itself.
 type (
-	settled  struct{ err error } // the result of the barrier
-	proposed struct{ err error } // the result of the batch in flight
-	unsettle struct{}            // retry a failed barrier
-	gathered struct{}            // lingerTime has passed
+	unsettle struct{} // retry a failed barrier
+	gathered struct{} // lingerTime has passed
 )
 
 const (
@@ -94,15 +93,13 @@ func (r *Registry) Receive(ctx actor.Context) {
 		r.enqueue(ctx, req)
 	case *command.Sync:
 		r.enqueue(ctx, request{sender: ctx.Sender(), trace: tracing.Of(ctx).Context})
-	case settled:
-		r.barrierDone(ctx, m.err)
+	case step.Continuation:
+		m.Run(ctx)
 	case unsettle:
 		r.settle(ctx)
 	case gathered:
 		r.lingering = false
 		r.proposeNextBatch(ctx)
-	case proposed:
-		r.proposed(ctx, m.err)
 	case *actor.Stopping, *actor.Restarting:
 		r.work.Cancel()
 		r.failAll(ctx)
@@ -176,7 +173,7 @@ func (r *Registry) proposeNextBatch(ctx actor.Context) {
 		// Record again the recent results that a jump of the clock would expire, or a retry would run twice.
 		b.entry.Commands = append(b.entry.Commands, b.hub.Snapshot().CommandsToCarry(b.entry.Time)...)
 		r.inFlight = b
-		r.work.Go(ctx, func(c context.Context) any { return proposed{write(c)} })
+		step.Do(ctx, r.work, "propose batch", step.NoDeadline, write, r.proposed)
 	}
 }
 
@@ -271,8 +268,7 @@ func (r *Registry) replyToDuplicates(ctx actor.Context, replyFor func(id string)
 func (r *Registry) settle(ctx actor.Context) {
 	r.awaitingBarrier = true
 	r.network = networkTotals{} // other changes may have taken the last batch's sequence numbers
-	j := r.config.Journal
-	r.work.Go(ctx, func(c context.Context) any { return settled{j.Barrier(c)} })
+	step.Do(ctx, r.work, "wait for Raft barrier", step.NoDeadline, r.config.Journal.Barrier, r.barrierDone)
 }
 
 func (r *Registry) barrierDone(ctx actor.Context, err error) {

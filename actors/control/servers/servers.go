@@ -19,6 +19,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -48,33 +49,24 @@ type Config struct {
 // New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
-		s := &servers{config: c, work: c.Kernel.New(), loggedErrors: map[step]string{}, state: state{self: c.Port.Self(), failed: map[step]bool{}}}
-		s.nodes = follow.Aspect(c.Hub, "nodes", func(o api.Object) step { return addition(o.(*corev1.Node)) }, s.reconcile)
+		s := &servers{config: c, work: c.Kernel.New(), loggedErrors: map[change]string{}, state: state{self: c.Port.Self(), failed: map[change]bool{}}}
+		s.nodes = follow.Aspect(c.Hub, "nodes", func(o api.Object) change { return addition(o.(*corev1.Node)) }, s.reconcile)
 		return s
 	}
 }
 
 type servers struct {
-	config        Config
-	work          mailbox.Work
-	state         state
-	loggedErrors  map[step]string // the last logged error of each failing step
-	nodes         *follow.Changes[journal.Changed]
-	busy          bool
-	cancelRequeue context.CancelFunc
+	config       Config
+	work         mailbox.Work
+	state        state
+	loggedErrors map[change]string // the last logged error of each failing change
+	nodes        *follow.Changes[journal.Changed]
+	busy         bool
+	requeue      step.Timer
 }
 
-// Messages that the actor sends to itself.
-type (
-	timed struct{}
-	done  struct {
-		step step
-		err  error
-	}
-)
-
 const (
-	retryDelay   = time.Second // after all remaining steps have failed
+	retryDelay   = time.Second // after all remaining changes have failed
 	resyncPeriod = 10 * time.Second
 )
 
@@ -85,10 +77,8 @@ func (s *servers) Receive(ctx actor.Context) {
 		s.nodes.Follow(ctx)
 	case follow.Woken:
 		s.nodes.Read(ctx, m)
-	case timed:
-		s.reconcile(ctx)
-	case done:
-		s.done(ctx, m)
+	case step.Continuation:
+		m.Run(ctx)
 	case *actor.Stopping, *actor.Restarting:
 		s.work.Cancel()
 		s.nodes.Close()
@@ -109,38 +99,36 @@ func (s *servers) reconcile(ctx actor.Context) {
 	}
 	s.busy = true
 	port, what := s.config.Port, *next
-	s.work.Go(ctx, func(c context.Context) any {
+	apply := func(c context.Context) error {
 		if what.remove {
-			return done{what, port.Remove(c, what.id)}
+			return port.Remove(c, what.id)
 		}
-		return done{what, port.Add(c, what.id, what.address)}
-	})
+		return port.Add(c, what.id, what.address)
+	}
+	step.Do(ctx, s.work, "change Raft membership", step.NoDeadline, apply, func(ctx actor.Context, err error) { s.done(ctx, what, err) })
 }
 
-func (s *servers) done(ctx actor.Context, m done) {
+func (s *servers) done(ctx actor.Context, what change, err error) {
 	s.busy = false
-	if m.err != nil {
-		if why := m.err.Error(); s.loggedErrors[m.step] != why {
-			s.loggedErrors[m.step] = why
-			s.config.Log.Warn("failed to update Raft membership", "server", m.step.id, "address", m.step.address, "remove", m.step.remove, "error", m.err)
+	if err != nil {
+		if why := err.Error(); s.loggedErrors[what] != why {
+			s.loggedErrors[what] = why
+			s.config.Log.Warn("failed to update Raft membership", "server", what.id, "address", what.address, "remove", what.remove, "error", err)
 		}
-		s.state.failed[m.step] = true
+		s.state.failed[what] = true
 		s.reconcile(ctx)
 		return
 	}
-	delete(s.loggedErrors, m.step)
-	if m.step.id == s.state.self {
+	delete(s.loggedErrors, what)
+	if what.id == s.state.self {
 		s.config.Log.Info("transferred leadership because this server's Node was deleted")
 		s.requeueAfter(ctx, resyncPeriod) // in case this term continues anyway
 		return
 	}
-	s.config.Log.Info("Raft membership changed", "server", m.step.id, "address", m.step.address, "removed", m.step.remove)
+	s.config.Log.Info("Raft membership changed", "server", what.id, "address", what.address, "removed", what.remove)
 	s.reconcile(ctx)
 }
 
 func (s *servers) requeueAfter(ctx actor.Context, d time.Duration) {
-	if s.cancelRequeue != nil {
-		s.cancelRequeue()
-	}
-	s.cancelRequeue = s.work.After(ctx, d, timed{})
+	s.requeue.Set(ctx, s.work, "check Raft membership", d, s.reconcile)
 }

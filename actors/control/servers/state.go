@@ -14,46 +14,46 @@ import (
 // immediately.
 const orphanGrace = 10 * time.Second
 
-// step is one membership change.
-type step struct {
+// change adds or removes one member.
+type change struct {
 	id, address string
 	remove      bool
 }
 
-// addition returns the step that adds n. Its id is empty if n is not a server.
-func addition(n *corev1.Node) step {
-	return step{id: n.Annotations[api.JournalAnnotation], address: api.AddressOf(n)}
+// addition returns the change that adds n. Its id is empty if n is not a server.
+func addition(n *corev1.Node) change {
+	return change{id: n.Annotations[api.JournalAnnotation], address: api.AddressOf(n)}
 }
 
-// state tracks failed steps and the members that have no Node.
+// state tracks failed changes and the members that have no Node.
 type state struct {
 	self          string
 	hadNode       bool // this server's Node has been seen
 	orphanedSince map[string]time.Time
-	failed        map[step]bool // cleared once all remaining steps have failed
+	failed        map[change]bool // cleared once all remaining changes have failed
 }
 
-// next returns the next step, or nil and the delay until the next check. It skips failed steps, so that a dead
+// next returns the next change, or nil and the delay until the next check. It skips failed changes, so that a dead
 // server, for example, does not block a join.
-func (s *state) next(nodes []*corev1.Node, servers map[string]string, now time.Time) (*step, time.Duration) {
-	steps, again := s.steps(nodes, servers, now)
-	for _, next := range steps {
+func (s *state) next(nodes []*corev1.Node, servers map[string]string, now time.Time) (*change, time.Duration) {
+	changes, again := s.changes(nodes, servers, now)
+	for _, next := range changes {
 		if !s.failed[next] {
 			return &next, 0
 		}
 	}
 	clear(s.failed)
-	if len(steps) > 0 {
+	if len(changes) > 0 {
 		again = retryDelay
 	}
 	return nil, again
 }
 
-// steps returns all needed steps in order, and the delay until the next check.
+// changes returns all needed changes in order, and the delay until the next check.
 //
 // Removals come first. A replacement that voted beside its deleted predecessor would raise the quorum from two of
 // three to three of four, so that three apparently healthy servers could not survive one failure.
-func (s *state) steps(nodes []*corev1.Node, servers map[string]string, now time.Time) (steps []step, again time.Duration) {
+func (s *state) changes(nodes []*corev1.Node, servers map[string]string, now time.Time) (changes []change, again time.Duration) {
 	wanted := map[string]string{}
 	for _, n := range nodes {
 		if add := addition(n); add.id != "" && add.address != "" {
@@ -63,7 +63,7 @@ func (s *state) steps(nodes []*corev1.Node, servers map[string]string, now time.
 	if _, ok := wanted[s.self]; ok {
 		s.hadNode = true
 	} else if s.hadNode && len(wanted) > 0 && servers[s.self] != "" { // its Node was deleted, so the other servers no longer accept it
-		steps = append(steps, step{id: s.self, remove: true})
+		changes = append(changes, change{id: s.self, remove: true})
 	}
 	again = resyncPeriod
 	removalPending := false
@@ -82,17 +82,17 @@ func (s *state) steps(nodes []*corev1.Node, servers map[string]string, now time.
 			again = min(again, rest)
 			removalPending = removalPending || id != s.self
 		} else {
-			steps = append(steps, step{id: id, remove: true})
+			changes = append(changes, change{id: id, remove: true})
 		}
 	}
 	s.orphanedSince = since
 	if removalPending {
-		return steps, again
+		return changes, again
 	}
 	for _, id := range slices.Sorted(maps.Keys(wanted)) {
 		if _, isMember := servers[id]; !isMember && id != s.self {
-			steps = append(steps, step{id: id, address: wanted[id]})
+			changes = append(changes, change{id: id, address: wanted[id]})
 		}
 	}
-	return steps, again
+	return changes, again
 }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/writer"
 	"github.com/troupe-sh/troupe/api"
@@ -140,14 +141,14 @@ type reconciler struct {
 	admission admitted // the admission result for the commit in flight
 }
 
-// Internal messages: the requeue timer, and the result of admission.
-type (
-	timed    struct{}
-	admitted struct {
-		allowed, rejected []command.Change
-		rejections        []command.Result
-	}
-)
+// timed is the message of the requeue timer.
+type timed struct{}
+
+// admitted is the result of admission.
+type admitted struct {
+	allowed, rejected []command.Change
+	rejections        []command.Result
+}
 
 // Receive implements [actor.Actor].
 func (r *reconciler) Receive(ctx actor.Context) {
@@ -166,10 +167,8 @@ func (r *reconciler) Receive(ctx actor.Context) {
 	case follow.Woken:
 		r.changes.Read(ctx, m)
 		r.reconcile(ctx)
-	case admitted:
-		r.admitted(ctx, m)
-	case taskDone:
-		r.taskFinished(ctx, m)
+	case step.Continuation:
+		m.Run(ctx)
 	case *command.Committed:
 		r.committed(ctx, m)
 	case writer.Retry:
@@ -211,10 +210,11 @@ func (r *reconciler) write(ctx actor.Context, changes []command.Change) {
 		return
 	}
 	r.admitting = true
-	r.work.Go(ctx, func(c context.Context) any {
+	admit := func(c context.Context) admitted {
 		allowed, rejected, rejections := r.deps.Admit(c, changes)
 		return admitted{allowed, rejected, rejections}
-	})
+	}
+	step.Do(ctx, r.work, "admit pods", step.NoDeadline, admit, r.admitted)
 }
 
 // admitted commits the changes that passed admission.

@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/troupe-sh/troupe/actors/kit/step"
 )
 
 // Task is slow work that runs in the background for a Decider.
@@ -20,12 +22,6 @@ type runningTask struct {
 	cancel context.CancelFunc
 }
 
-type taskDone struct {
-	task   *Task
-	result any
-	err    error
-}
-
 // run starts t unless it is already running, and cancels any other task. t may be nil.
 func (r *reconciler) run(ctx actor.Context, t *Task) {
 	if r.task.Task != nil {
@@ -36,17 +32,10 @@ func (r *reconciler) run(ctx actor.Context, t *Task) {
 	}
 	r.task = runningTask{Task: t}
 	if t != nil {
-		r.task.cancel = r.work.Go(ctx, func(c context.Context) any {
-			result, err := t.Do(c)
-			return taskDone{t, result, err}
+		r.task.cancel = step.Call(ctx, r.work, "run task", step.NoDeadline, t.Do, func(ctx actor.Context, result any, err error) {
+			r.task = runningTask{}
+			t.Done(result, err)
+			r.reconcile(ctx)
 		})
-	}
-}
-
-func (r *reconciler) taskFinished(ctx actor.Context, m taskDone) {
-	if m.task == r.task.Task {
-		r.task = runningTask{}
-		m.task.Done(m.result, m.err)
-		r.reconcile(ctx)
 	}
 }
