@@ -29,6 +29,7 @@ func cpuResources(cpu string) corev1.ResourceList {
 }
 
 func TestAdmissionPluginsDefaultAndValidatePods(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.Client("")
 	pods := c.CoreV1().Pods("default")
@@ -76,6 +77,7 @@ func TestAdmissionPluginsDefaultAndValidatePods(t *testing.T) {
 
 // A pod can be created after its namespace but before the default ServiceAccount.
 func TestAPodWaitsForTheDefaultServiceAccount(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "kube-system"}}) // enables the ServiceAccount plugin
 	type result struct {
@@ -108,6 +110,7 @@ func TestAPodWaitsForTheDefaultServiceAccount(t *testing.T) {
 // An at-most-once pod runs only while its node holds a lease, so that it never runs twice. Once such a pod with a PVC
 // is scheduled, the annotation cannot be removed.
 func TestAScheduledPodWithPVCsStaysAtMostOnce(t *testing.T) {
+	t.Parallel()
 	pods := startAPIServer(t).Client("").CoreV1().Pods("default")
 	data := []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
 	for name, c := range map[string]struct {
@@ -125,6 +128,7 @@ func TestAScheduledPodWithPVCsStaysAtMostOnce(t *testing.T) {
 }
 
 func TestAResourceQuotaIsEnforced(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.Client("")
 	limit := corev1.ResourceList{corev1.ResourcePods: resource.MustParse("2")}
@@ -140,6 +144,7 @@ func TestAResourceQuotaIsEnforced(t *testing.T) {
 }
 
 func TestDefaultClasses(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.Client("")
 	must.Get(c.StorageV1().StorageClasses().Create(t.Context(), &storagev1.StorageClass{
@@ -170,6 +175,7 @@ func TestDefaultClasses(t *testing.T) {
 
 // Troupe's own controllers do not write through the REST API, but LimitRanges and quotas must still apply.
 func TestAdmissionAppliesToPodsOfControllers(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, echo{})
 	c := s.Client("")
 	must.Get(c.CoreV1().LimitRanges("default").Create(t.Context(), &corev1.LimitRange{
@@ -213,6 +219,7 @@ func TestAdmissionAppliesToPodsOfControllers(t *testing.T) {
 // only one is admitted. The others are not refused: the controller retries them. s.Admit is their path through
 // admission. The quota of 9 would fit all three pods.
 func TestUnderAQuotaOnePodIsAdmittedAtATime(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	batch := make([]command.Change, 3)
 	for i := range batch {

@@ -22,6 +22,7 @@ import (
 // Annotations override a node's failure timeouts. An administrator can set valid ones, but the node cannot, and no
 // client can change those that Troupe maintains. The accepted last case makes the cluster require the feature.
 func TestAnnotationsOfNodesAreChecked(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.Start(t, nil)
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem}})
 	s.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}})
@@ -57,6 +58,7 @@ func TestAnnotationsOfNodesAreChecked(t *testing.T) {
 // During an upgrade, a node holds a longer lease for its at-most-once pods, which must never run twice. The Node object
 // records that, so it must stay until the lease has ended or the node is known to be off.
 func TestANodeWithTheLeaseOfAnUpgradeCannotBeDeleted(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.Start(t, nil)
 	long := map[string]string{liveness.LongestLeaseAnnotation: "1m5s"}
 	for _, n := range []*corev1.Node{
@@ -81,6 +83,7 @@ func TestANodeWithTheLeaseOfAnUpgradeCannotBeDeleted(t *testing.T) {
 
 // A witness is a server that runs no workloads. Neither spec.nodeName nor a Binding may get around the scheduler.
 func TestPodsCannotBeBoundToAWitness(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.Start(t, nil)
 	s.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w", Annotations: map[string]string{witness.Annotation: "true"}}})
 	pods := s.Client("application/json").CoreV1().Pods("default")

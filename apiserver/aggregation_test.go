@@ -181,6 +181,7 @@ func (e *extension) apiService(gv schema.GroupVersion) *apiregistrationv1.APISer
 }
 
 func TestRequestsAreProxiedToAnExtensionServer(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	e := startExtension(t, s)
 	apiServices := must.Get(clientset.NewForConfig(s.Config()))(t).ApiregistrationV1().APIServices()
@@ -269,6 +270,7 @@ func TestRequestsAreProxiedToAnExtensionServer(t *testing.T) {
 
 // Discovery and the APIService objects must agree. The CRD crontabs (custom_test.go) adds stable.example.com/v1.
 func TestEachVersionHasItsAPIService(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	applyCRD(t, s, crontabs)
 	apiServices := must.Get(clientset.NewForConfig(s.Config()))(t).ApiregistrationV1().APIServices()
@@ -313,6 +315,7 @@ func TestEachVersionHasItsAPIService(t *testing.T) {
 // The client certificate that the API server presents to an extension must come from the current cluster CA's front
 // proxy CA.
 func TestTheFrontProxyFollowsACARotation(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	e := startExtension(t, s)
 	apiServices := must.Get(clientset.NewForConfig(s.Config()))(t).ApiregistrationV1().APIServices()

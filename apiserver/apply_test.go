@@ -26,6 +26,7 @@ func managers(o metav1.Object) (out []string) {
 }
 
 func TestServerSideApply(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	pods := s.Client("").CoreV1().Pods("default")
 	apply := func(manager, body string, o metav1.PatchOptions) (*corev1.Pod, error) {
@@ -144,6 +145,7 @@ func TestServerSideApply(t *testing.T) {
 // The ConfigMap has the data {"a": "1"}, and the pod has one container (objects_test.go). The patch many has one
 // operation more than Kubernetes' limit of 10,000.
 func TestInvalidPatchesAreRejected(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	s.Must(configMap("a"))
 	s.Must(pod("p"))

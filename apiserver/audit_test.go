@@ -26,6 +26,7 @@ import (
 // plain text, in base64 or in an error. gRPC calls are audited like REST requests. Clients of the test server's unix
 // socket are root.
 func TestTheAuditLogRecordsRequestsWithoutSecrets(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.Start(t, nil)
 	path := filepath.Join(t.TempDir(), "audit.log")
 	stages := []audit.Stage{audit.StageRequestReceived}

@@ -16,6 +16,7 @@ var anonymousUser = &user.DefaultInfo{Name: user.Anonymous, Groups: []string{use
 
 // Config.Local is the user of a request without TLS. serveOK always responds with 200, so a 403 comes from the filters.
 func TestAnonymousClientsReachOnlyPublicPaths(t *testing.T) {
+	t.Parallel()
 	g := &Server{requestMetrics: newRequestMetrics(), config: Config{Local: anonymousUser, Log: slog.New(slog.DiscardHandler)}}
 	h := g.withFilterChain(http.HandlerFunc(serveOK))
 	for _, q := range []struct {
@@ -63,6 +64,7 @@ func TestAnIncompleteAnonymousCallTimesOut(t *testing.T) {
 
 // Each request is sent without and with the setting publicMetrics. Config.Local is the user of a request without TLS.
 func TestMetricsAuthorization(t *testing.T) {
+	t.Parallel()
 	monitor := &user.DefaultInfo{Name: "prometheus", Groups: []string{"system:monitoring", user.AllAuthenticated}}
 	node := &user.DefaultInfo{Name: "system:node:n1", Groups: []string{user.NodesGroup, user.AllAuthenticated}}
 	for _, q := range []struct {

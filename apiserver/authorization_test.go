@@ -144,6 +144,7 @@ func columnClients(t *testing.T, s *apiservertest.Server) (names []string, clien
 // Every route is requested as six kinds of client, and the allowed verbs are compared with authorizationTable. A new
 // route therefore fails the test until the table states who can use it.
 func TestAuthorizationOfEveryRoute(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, echo{}, apiservertest.WithDashboard(dashboard.Handler))
 	columns, clients := columnClients(t, s)
 	// allowed[row][column][verb]

@@ -13,6 +13,7 @@ import (
 // A backup hook is an annotation with a command that runs in the pod. Setting it on an existing pod equals exec, also
 // through the status or a Binding. Creating a pod with a hook, or removing one, needs no such permission.
 func TestAddingABackupHookNeedsExecPermission(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	for name, resources := range map[string][]string{
 		"writer":   {"pods", "pods/status", "pods/binding", "bindings"},

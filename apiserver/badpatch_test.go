@@ -42,6 +42,7 @@ var malformedPatches = []struct {
 }
 
 func TestAMalformedPatchIsABadRequest(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.Start(t, echo{})
 	s.Must(pod("p"))
 	h := s.API.Handler(nil)

@@ -26,6 +26,7 @@ const configMapsPath = "/api/v1/namespaces/default/configmaps"
 // CBOR is not enabled. JSON's null decodes to an empty object, which then fails validation, and the JSON decoder
 // replaces invalid UTF-8 instead of rejecting it.
 func TestBodiesOfEveryType(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.HTTP()
 	asJSON := `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"generateName":"m-"},"data":{"a":"1"}}`
@@ -79,6 +80,7 @@ func TestBodiesOfEveryType(t *testing.T) {
 
 // Kubernetes' parser takes hours for one such number.
 func TestAnUnsafeQuantityIsRejected(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	s.Must(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "p", Annotations: map[string]string{"n": "1e-2000000000"}}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c", Image: "i"}}}})
 	const overhead, pods = `{"spec":{"overhead":{"cpu":"1e-2000000000"}}}`, "/api/v1/namespaces/default/pods"
@@ -119,6 +121,7 @@ func bomb() string {
 }
 
 func TestResponseContentNegotiation(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.HTTP()
 	s.Must(configMap("a"))
@@ -153,6 +156,7 @@ func TestResponseContentNegotiation(t *testing.T) {
 }
 
 func TestValidationReportsEveryInvalidField(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	body := `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"Big","labels":{"-":"x y"},"annotations":{"":"x"}},"spec":{
 		"restartPolicy":"Sometimes","nodeName":"No Node","dnsPolicy":"x",
@@ -185,6 +189,7 @@ func TestValidationReportsEveryInvalidField(t *testing.T) {
 // Each body has unknown or duplicate fields, which strict describes. Strict rejects them, Ignore is silent, and Warn,
 // the default, reports them in Warning headers.
 func TestFieldValidationModes(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.HTTP()
 	s.Must(configMap("a"))

@@ -73,6 +73,7 @@ var admissionCases = []admissionCase{
 // Troupe's ReplicaSet controller does not write through the REST API. Its pods and errors must equal those that
 // Kubernetes' controller would get there, which a dry run under that controller's name provides.
 func TestADeploymentsPodIsAdmittedLikeABarePod(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, echo{})
 	root := s.Client("")
 	controller := impersonate(t, s, "system:serviceaccount:kube-system:replicaset-controller")

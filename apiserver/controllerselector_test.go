@@ -17,6 +17,7 @@ import (
 // If a webhook relabels a controller's pod so that the selector misses it, the controller would create pods forever.
 // s.Admit is the admission of controllers' writes; users are not restricted.
 func TestAControllersNewPodMustMatchItsSelector(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	name := metav1.ObjectMeta{Namespace: "default", Name: "web"}
 	selector := &metav1.LabelSelector{MatchLabels: map[string]string{"tier": "front"}}

@@ -33,6 +33,7 @@ func newCronTab(namespace, name string) *unstructured.Unstructured {
 // controllers on the same data. Afterwards, deleting an owner must delete its dependent, and a finalizer must hold up
 // the deletion of a namespace.
 func TestCustomResourcesSurviveARestartAndAreGarbageCollected(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	applyCRD(t, s, crontabs)
 	client := func() dynamic.NamespaceableResourceInterface {
@@ -122,6 +123,7 @@ func conversionWebhook(t *testing.T) http.Handler {
 }
 
 func TestVersionsAreConvertedByAWebhook(t *testing.T) {
+	t.Parallel()
 	hook := httptest.NewTLSServer(conversionWebhook(t))
 	t.Cleanup(hook.Close)
 	ca := base64.StdEncoding.EncodeToString(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: hook.Certificate().Raw}))

@@ -37,6 +37,7 @@ func expectKubectl(t *testing.T, s *apiservertest.Server, manifest, args, want s
 // The CRD controllers start only with the first CRD. A client that reads it right afterwards, as "kubectl wait" does,
 // must still find conditions.
 func TestTheFirstCRDHasConditionsOnceItIsCreated(t *testing.T) {
+	t.Parallel()
 	const crds = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 	const crd = crds + "/crontabs.stable.example.com"
 	for method, c := range map[string]struct{ path, contentType string }{
@@ -58,6 +59,7 @@ func TestTheFirstCRDHasConditionsOnceItIsCreated(t *testing.T) {
 
 // The controllers that write a CRD's status see it without its schemas and its last applied configuration.
 func TestCRDControllersLoseNoData(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	applyCRD(t, s, crontabs)
 	const crd = "crd/crontabs.stable.example.com"
@@ -79,6 +81,7 @@ func TestCRDControllersLoseNoData(t *testing.T) {
 }
 
 func TestAChangedCRDReplacesItsHandlerAndEndsWatches(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	applyCRD(t, s, crontabs)
 	client, err := dynamic.NewForConfig(s.Config())
@@ -114,6 +117,7 @@ func TestAChangedCRDReplacesItsHandlerAndEndsWatches(t *testing.T) {
 }
 
 func TestOpenAPIFollowsCRDs(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	applyCRD(t, s, crontabs)
 	get := func(path, accept string, want int) (body []byte, finalURL string) {

@@ -71,6 +71,7 @@ func applyCRD(t *testing.T, s *apiservertest.Server, definition string) {
 // The steps build on each other. kubectl (kubectl_test.go) runs in this process, so a write without a field manager is
 // attributed to the test binary, "apiserver.test".
 func TestKubectlOnCustomResources(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	applyCRD(t, s, crontabs)
 	for _, step := range []struct {
@@ -118,6 +119,7 @@ func TestKubectlOnCustomResources(t *testing.T) {
 // kubectl resolves all kinds before it applies the first object. As in Kubernetes, a custom resource in the same
 // file as its CRD is created only by the second run.
 func TestACRDAndItsObjectInOneFile(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	both := crontabs + "---\n" + crontab
 	out, failed := kubectl(t, s, both, "apply")
@@ -134,6 +136,7 @@ func TestACRDAndItsObjectInOneFile(t *testing.T) {
 
 // Clients read the document of v2 as protobuf to tell how lists are merged.
 func TestOpenAPIV2HasBuiltInAndCustomResources(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	applyCRD(t, s, crontabs)
 	client, err := discovery.NewDiscoveryClientForConfig(s.Config())

@@ -106,6 +106,7 @@ func (s signInServer) stored() []corev1.Secret {
 // Even root's session gives no access to the API. A link is not a session, and only a POST from the same site uses it
 // up. In the table, 403 is the response to an anonymous user, and 307 redirects to the canonical path.
 func TestDashboardSessionReadsOnlyTheDashboard(t *testing.T) {
+	t.Parallel()
 	s := startSignInServer(t)
 	link := s.link()
 	s.expectSignedOut(link)
@@ -134,6 +135,7 @@ func TestDashboardSessionReadsOnlyTheDashboard(t *testing.T) {
 }
 
 func TestDashboardLinkWorksOnce(t *testing.T) {
+	t.Parallel()
 	s := startSignInServer(t)
 	link := s.link()
 	var browsers sync.WaitGroup
@@ -149,6 +151,7 @@ func TestDashboardLinkWorksOnce(t *testing.T) {
 // A link lasts 10 minutes and a session 12 hours. A user has at most 32 of both together, and creating a link deletes
 // the expired ones.
 func TestDashboardSessionsExpireAndAreBounded(t *testing.T) {
+	t.Parallel()
 	s := startSignInServer(t)
 	now := time.Now()
 	s.API.Sessions().Now = func() time.Time { return now }
@@ -171,6 +174,7 @@ func TestDashboardSessionsExpireAndAreBounded(t *testing.T) {
 
 // Each request is authenticated and authorized again, so a session loses access with its role or ServiceAccount.
 func TestDashboardSessionFollowsItsCredential(t *testing.T) {
+	t.Parallel()
 	s := startSignInServer(t)
 	ctx, admin := t.Context(), s.Client("")
 	check := func(err error) {
@@ -213,6 +217,7 @@ func TestDashboardSessionFollowsItsCredential(t *testing.T) {
 }
 
 func TestDashboardShowsTheHistoryOfInvalidText(t *testing.T) {
+	t.Parallel()
 	s := startSignInServer(t)
 	maps := s.Client("application/vnd.kubernetes.protobuf").CoreV1().ConfigMaps("default")
 	o := must.Get(maps.Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "text"}, Data: map[string]string{"k": "a"}}, createOptions))(t)
@@ -229,6 +234,7 @@ func TestDashboardShowsTheHistoryOfInvalidText(t *testing.T) {
 }
 
 func TestAWriterOfSecretsCannotCreateASession(t *testing.T) {
+	t.Parallel()
 	s := startSignInServer(t)
 	name := metav1.ObjectMeta{Namespace: "kube-system", Name: "writer"}
 	s.Must(&rbacv1.Role{ObjectMeta: name, Rules: []rbacv1.PolicyRule{{Verbs: []string{"create"}, APIGroups: []string{""}, Resources: []string{"secrets"}}}})
@@ -241,6 +247,7 @@ func TestAWriterOfSecretsCannotCreateASession(t *testing.T) {
 }
 
 func TestSigningInReturnsToTheLinkedObject(t *testing.T) {
+	t.Parallel()
 	s := startSignInServer(t)
 	wanted := s.browse("", "GET", "/dashboard/object?of=namespaces/default").Result().Cookies()[0]
 	w := s.submit(s.link(), "Cookie", wanted.Name+"="+wanted.Value)
@@ -252,6 +259,7 @@ func TestSigningInReturnsToTheLinkedObject(t *testing.T) {
 
 // An authenticating reverse proxy may add its own bearer token. Only the dashboard's pages on the TLS port ignore it.
 func TestDashboardSignInIgnoresTheTokenOfAProxy(t *testing.T) {
+	t.Parallel()
 	s := startSignInServer(t)
 	junk := []string{"Authorization", "Bearer junk"}
 	s.expect(s.send("GET", dashboardHost+"/dashboard/", "", junk...), 401, "troupe dashboard link "+dashboardHost)
@@ -273,6 +281,7 @@ func TestDashboardSignInIgnoresTheTokenOfAProxy(t *testing.T) {
 // Another subdomain can set a second cookie of the same name. An invalid one is ignored. With two valid sessions, the
 // server cannot tell which is the user's, and accepts neither.
 func TestDashboardSessionIsNotShadowedByASiblingDomainsCookie(t *testing.T) {
+	t.Parallel()
 	s := startSignInServer(t)
 	own, planted := s.signIn(s.link()), s.signIn(s.link())
 	s.expect(s.browse(own, "GET", "/dashboard/pods", "Cookie", sessions.Cookie+"=junk"), 200, "Signed in")

@@ -16,6 +16,7 @@ import (
 
 // A Service cannot add an external IP in the pod or Service range, or any with Deny. It can keep those that it has.
 func TestExternalIPsPolicy(t *testing.T) {
+	t.Parallel()
 	const allowed, invalid, forbidden = metav1.StatusReasonUnknown, metav1.StatusReasonInvalid, metav1.StatusReasonForbidden
 	service := func(ips string) *core.Service {
 		//lint:ignore SA1019 the field is what is tested

@@ -27,6 +27,7 @@ import (
 // repositoryOptions. CARotation is requested only in dry runs, so it is never enabled.
 // The annotation troupe.sh/dns-aliases needs dockerCompat.
 func TestFeaturesWaitForEveryNode(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.Start(t, nil)
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem}})
 	node := s.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w1"}}).(*corev1.Node)
@@ -107,6 +108,7 @@ func TestFeaturesWaitForEveryNode(t *testing.T) {
 // This annotation of kube-system rules out a downgrade, so the permission to patch namespaces is not enough. A request
 // without Impersonate-User is an administrator's.
 func TestOnlyAnAdministratorConfirmsAKubernetesVersion(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.Start(t, nil)
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem}})
 	s.Must(&rbacv1.ClusterRole{

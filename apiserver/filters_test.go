@@ -64,6 +64,7 @@ func serveGET(h http.Handler, path string) (code int, body string, header http.H
 }
 
 func TestARequestHonoursItsTimeout(t *testing.T) {
+	t.Parallel()
 	h, release := blockedServer(t)
 	defer release()
 	code, body, _ := serveGET(h, "/api/v1/pods?timeout=10ms")
@@ -74,6 +75,7 @@ func TestARequestHonoursItsTimeout(t *testing.T) {
 
 // The response points to the log, and must not quote the panic's value.
 func TestAHandlerPanicReturns500(t *testing.T) {
+	t.Parallel()
 	g := &Server{requestMetrics: newRequestMetrics(), config: Config{Log: slog.New(slog.NewTextHandler(io.Discard, nil))}}
 	h := g.withFilterChain(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("a bug") }))
 	code, body, _ := serveGET(h, "/api/v1/pods")
@@ -84,6 +86,7 @@ func TestAHandlerPanicReturns500(t *testing.T) {
 
 // It is too late for status 500, so the client must get a broken connection instead of a response that looks complete.
 func TestAPanicAbortsAStartedResponse(t *testing.T) {
+	t.Parallel()
 	g := &Server{requestMetrics: newRequestMetrics(), config: Config{Log: slog.New(slog.DiscardHandler)}}
 	for name, begin := range map[string]func(http.ResponseWriter) error{
 		"a part":      func(w http.ResponseWriter) error { _, err := io.WriteString(w, "half"); return err },
@@ -108,6 +111,7 @@ func TestAPanicAbortsAStartedResponse(t *testing.T) {
 
 // Kubernetes' patch libraries panic on some malformed patches. The panic's text imitates their stack trace.
 func TestAPanicInPatchCodeReturns400AndIsLogged(t *testing.T) {
+	t.Parallel()
 	var log bytes.Buffer
 	g := &Server{requestMetrics: newRequestMetrics(), config: Config{Log: slog.New(slog.NewTextHandler(&log, nil))}}
 	h := g.withFilterChain(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {

@@ -32,7 +32,8 @@ func dial(t testing.TB, s *apiservertest.Server) net.Conn {
 	return c
 }
 
-// expectNoGoroutineLeak polls until there are about as many as before.
+// expectNoGoroutineLeak polls until there are about as many as before. It counts the whole process, so its caller
+// must not be a parallel test.
 func expectNoGoroutineLeak(t *testing.T, before int) {
 	t.Helper()
 	const tolerance = 10 // allows for background goroutines
@@ -103,6 +104,7 @@ func TestTheServerSurvivesMalformedInput(t *testing.T) {
 
 // Each copy doubles the value. A JSON patch can copy at most 3 MiB, the limit of a request's body.
 func TestAPatchThatDoublesItselfIsRefused(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	s.Must(configMap("a"))
 	var patch strings.Builder
@@ -120,6 +122,7 @@ func TestAPatchThatDoublesItselfIsRefused(t *testing.T) {
 // The cost of a patch grows with its depth times its size, so only the combination is rejected. Braces inside a string
 // do not count as nesting. Depth times size can be 64 MiB (maxCopied), and 1000 levels of 100 kB come to 100 MB.
 func TestADeepAndLargePatchIsRejected(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	s.Must(configMap("a"))
 	for name, c := range map[string]struct{ levels, size, code int }{
@@ -136,6 +139,7 @@ func TestADeepAndLargePatchIsRejected(t *testing.T) {
 }
 
 func TestOversizedHeadersAreRejected(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	conn := dial(t, s)
 	_ = conn.SetDeadline(time.Now().Add(testTimeout))
@@ -151,6 +155,7 @@ func TestOversizedHeadersAreRejected(t *testing.T) {
 
 // All concurrent creates must succeed eventually, and every rejection must have Retry-After.
 func TestManyConcurrentCreates(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	const objects = 2000 // test/e2e covers 10,000
 	at := time.Now()

@@ -45,6 +45,7 @@ func send(t testing.TB, c *http.Client, method, path string, header map[string]s
 }
 
 func TestNotFoundNamesTheUnknownResource(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.HTTP()
 	for path, want := range map[string]string{
@@ -68,6 +69,7 @@ func TestNotFoundNamesTheUnknownResource(t *testing.T) {
 }
 
 func TestUnknownAndDuplicateFieldsAreReported(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.HTTP()
 	body := `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"%s"},"dota":{"a":"b"},"data":{"a":"1","a":"2"}}`
@@ -82,6 +84,7 @@ func TestUnknownAndDuplicateFieldsAreReported(t *testing.T) {
 }
 
 func TestAnIgnoredFieldCausesAWarning(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	body := `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a"},"spec":{"containers":[{"name":"main","image":"x","securityContext":{"windowsOptions":{"runAsUserName":"u"}}}]}}`
 	resp, text, _ := send(t, s.HTTP(), http.MethodPost, "/api/v1/namespaces/default/pods", nil, strings.NewReader(body))
@@ -92,6 +95,7 @@ func TestAnIgnoredFieldCausesAWarning(t *testing.T) {
 
 // A body can have 3 MiB. A ConfigMap of 2 MiB passes that limit, and fails Kubernetes' validation, which allows 1 MiB.
 func TestABodyTooLargeIsRefused(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	resp, text, _ := send(t, s.HTTP(), http.MethodPost, "/api/v1/namespaces/default/configmaps", nil, bytes.NewReader(make([]byte, 4<<20)))
 	if resp.StatusCode != http.StatusRequestEntityTooLarge {
@@ -109,6 +113,7 @@ func TestABodyTooLargeIsRefused(t *testing.T) {
 // A request that repeats the header Idempotency-Key gets the first result and writes nothing, so
 // clients can retry safely.
 func TestAnIdempotencyKeyDeduplicatesCreates(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.HTTP()
 	for _, name := range []string{`"name":"a"`, `"generateName":"gen-"`} {
@@ -136,6 +141,7 @@ func TestAnIdempotencyKeyDeduplicatesCreates(t *testing.T) {
 // A repeated delete reports the original object, and spares a new one of the same name. Each case has these two
 // objects; "#2" only makes the map key unique.
 func TestAnIdempotencyKeyDeduplicatesDeletes(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	client := s.Client("").CoreV1()
 	scheduled := pod("p")
@@ -195,6 +201,7 @@ func TestAnIdempotencyKeyDeduplicatesDeletes(t *testing.T) {
 
 // A repeated create returns its first result, even if the namespace is now terminating.
 func TestARepeatedCreateSucceedsInATerminatingNamespace(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	client := s.Client("").CoreV1()
 	must.Get(client.Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "ends"}}, createOptions))(t)
@@ -220,6 +227,7 @@ func TestARepeatedCreateSucceedsInATerminatingNamespace(t *testing.T) {
 }
 
 func TestDiscovery(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	d := discovery.NewDiscoveryClientForConfigOrDie(s.Config())
 	for name, d := range map[string]discovery.DiscoveryInterface{"aggregated": d, "group by group": d.WithLegacy()} {
@@ -271,6 +279,7 @@ func TestDiscovery(t *testing.T) {
 // The fake node, echo (common_test.go), responds with a line that describes the request, such as "log of a/main
 // follow=true". The other texts are the API server's errors. An unscheduled pod has an empty log.
 func TestStreams(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.Client("")
 	p := pod("a")
@@ -311,6 +320,7 @@ func (echo) RoundTrip(r *http.Request) (*http.Response, error) {
 // Without a port, the proxy uses a pod's first port or a Service's only port. It reaches a Service at its cluster IP,
 // and a headless one at a ready pod, on the EndpointSlice's port.
 func TestPodAndServiceProxy(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.Client("")
 	p := pod("a")
@@ -376,6 +386,7 @@ func TestPodAndServiceProxy(t *testing.T) {
 }
 
 func TestOneSocketSpeaksHTTP2AndLeavesGRPCToItsHandler(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	grpc := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "grpc") })
 	server := s.API.Server(grpc)

@@ -55,6 +55,7 @@ func expiringKeys(t *testing.T, s *apiservertest.Server) (do requester, expire f
 // The second request reuses the key for a privileged pod, which Pod Security would reject. The first result is no
 // longer known, so the response is 410.
 func TestAnExpiredIdempotencyKeyDoesNotBypassAdmission(t *testing.T) {
+	t.Parallel()
 	const pods = "/api/v1/namespaces/team/pods"
 	for name, c := range map[string]struct{ method, path, contentType, metadata string }{
 		"name":         {http.MethodPost, pods, "application/json", `"name":"p"`},
@@ -86,6 +87,7 @@ func TestAnExpiredIdempotencyKeyDoesNotBypassAdmission(t *testing.T) {
 
 // The ConfigMap is re-created just before the repeated delete is committed.
 func TestAnExpiredIdempotencyKeyDoesNotDeleteANewObject(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	do, expire := expiringKeys(t, s)
 	key := api.KeyOf(s.Must(configMap("a")))
@@ -101,6 +103,7 @@ func TestAnExpiredIdempotencyKeyDoesNotDeleteANewObject(t *testing.T) {
 
 // A dry run always goes through admission, so Pod Security rejects the privileged pod.
 func TestADryRunWithAKnownIdempotencyKeyIsAdmitted(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "team", Labels: map[string]string{"pod-security.kubernetes.io/enforce": "baseline"}}})
 	do := newRequester(t, s.HTTP())

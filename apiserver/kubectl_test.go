@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -21,9 +22,14 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
 
+// kubectlGlobals lets one command run at a time, because kubectl keeps its error handler in a global variable.
+var kubectlGlobals sync.Mutex
+
 // kubectl runs Kubernetes' own client, of the pinned release, in this process.
 func kubectl(t *testing.T, s *apiservertest.Server, manifest string, args ...string) (out string, failed bool) {
 	t.Helper()
+	kubectlGlobals.Lock()
+	defer kubectlGlobals.Unlock()
 	var b bytes.Buffer
 	if manifest != "" {
 		file := filepath.Join(t.TempDir(), "manifest.yaml")
@@ -35,7 +41,11 @@ func kubectl(t *testing.T, s *apiservertest.Server, manifest string, args ...str
 	flags := genericclioptions.NewConfigFlags(true).WithDeprecatedPasswordFlag()
 	flags.KubeConfig = ptr.To("/dev/null")
 	flags.CacheDir = ptr.To(t.TempDir())
-	flags.WrapConfigFn = func(*rest.Config) *rest.Config { return s.Config() }
+	flags.WrapConfigFn = func(*rest.Config) *rest.Config {
+		config := s.Config()
+		config.WarningHandler = rest.NewWarningWriter(&b, rest.WarningWriterOptions{Deduplicate: true})
+		return config
+	}
 	type fatal struct{}
 	cmdutil.BehaviorOnFatal(func(message string, _ int) {
 		fmt.Fprintln(&b, message)
@@ -56,6 +66,7 @@ func kubectl(t *testing.T, s *apiservertest.Server, manifest string, args ...str
 		Arguments:   append([]string{"kubectl"}, args...),
 		IOStreams:   genericiooptions.IOStreams{In: strings.NewReader(""), Out: &b, ErrOut: &b},
 	})
+	c.PersistentPreRunE = nil // it would also print the warnings of other tests' clients
 	c.SetArgs(args)
 	c.SetOut(&b)
 	c.SetErr(&b)
@@ -81,6 +92,7 @@ spec:
 // pods, and there are no events. The pod p has the label app=p and the container main (objects_test.go). Its log comes
 // from the fake echo (common_test.go), which describes the request.
 func TestKubectl(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	s.Must(&corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: "n1"},

@@ -24,6 +24,7 @@ import (
 
 // A body and a stored object can each have 3 MiB (3145728 bytes), and annotations 256 KiB. big(n) has n times 100 kB.
 func TestTooLarge(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	c := s.HTTP()
 	client := s.Client("").CoreV1()

@@ -97,6 +97,7 @@ func serviceAccount(namespace, name string) user.Info {
 }
 
 func TestOneTenantCannotStarveOthers(t *testing.T) {
+	t.Parallel()
 	for line, seats := range map[string]int{slowRead: maxReads, slowWrite: maxWrites} {
 		withFlooded(t, func(f *flooded) {
 			f.expectServed(serviceAccount("team", "a"), line, seats, seats/2)
@@ -115,6 +116,7 @@ func TestOneTenantCannotStarveOthers(t *testing.T) {
 // Nodes and kube-system share separate seats, and anonymous clients have their own. Root and in-process clients
 // (Handles) are exempt.
 func TestTheClusterWorksWhileTenantsHoldEverySeat(t *testing.T) {
+	t.Parallel()
 	withFlooded(t, func(f *flooded) {
 		f.Limit(2, 2)
 		for _, line := range []string{slowRead, slowWrite} {
@@ -134,12 +136,14 @@ func TestTheClusterWorksWhileTenantsHoldEverySeat(t *testing.T) {
 // Each request takes storage.DeleteCollectionWorkers seats, so seven use up the tenant's half of maxWrites. That is 16
 // seats each: six requests hold 96 of 100, so one more is admitted.
 func TestDeleteCollectionTakesASeatForEachWorker(t *testing.T) {
+	t.Parallel()
 	withFlooded(t, func(f *flooded) { f.expectServed(person("ann"), slowDeletes, 20, 7) })
 }
 
 // ann gets half of 2 seats, and then 3 more to reach half of 8. Her 4 open requests exceed the lowered limit, so bob
 // gets none until they end.
 func TestLimitsCanBeChanged(t *testing.T) {
+	t.Parallel()
 	withFlooded(t, func(f *flooded) {
 		f.Limit(2, 2)
 		f.expectServed(person("ann"), slowRead, 5, 1)
@@ -154,6 +158,7 @@ func TestLimitsCanBeChanged(t *testing.T) {
 
 // The ServiceAccounts of a namespace together get twice a user's limit.
 func TestWatchesAreLimitedPerUserAndNamespace(t *testing.T) {
+	t.Parallel()
 	withFlooded(t, func(f *flooded) {
 		f.expectServed(person("ann"), slowWatch, maxWatches+1, maxWatches)
 		f.expectServed(person("ann"), slowWrite, 1, 1)
@@ -168,6 +173,7 @@ func TestWatchesAreLimitedPerUserAndNamespace(t *testing.T) {
 
 // A tenant can have reads + writes + 2*watches gRPC calls open: 4 here.
 func TestCallsThatSendNoMessageAreLimited(t *testing.T) {
+	t.Parallel()
 	withFlooded(t, func(f *flooded) {
 		f.Limit(1, 1)
 		f.LimitWatches(1)

@@ -16,6 +16,7 @@ import (
 )
 
 func TestPaginatedListsAreConsistent(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	c := s.Client("")
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default-2"}})
@@ -103,6 +104,7 @@ func TestPaginatedListsAreConsistent(t *testing.T) {
 // A list returns the current state, with both ConfigMaps, whenever its options allow that. Unlike etcd, the server
 // cannot list an arbitrary past version.
 func TestListsOfAVersion(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	c := s.Client("")
 	maps := c.CoreV1().ConfigMaps("default")
@@ -161,6 +163,7 @@ func get(t *testing.T, c *http.Client, path, accept string, code int) string {
 
 // pod (objects_test.go) has one busybox container. The server has no scheduler, so the pod stays Pending.
 func TestTables(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.Client("")
 	must.Get(c.CoreV1().Pods("default").Create(t.Context(), pod("a"), createOptions))(t)
@@ -189,6 +192,7 @@ func TestTables(t *testing.T) {
 }
 
 func TestPodsAreSelectedByLabels(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	for name, labels := range map[string]map[string]string{"a": {"app": "web", "tier": "x"}, "b": {"app": "web"}, "c": {"app": "db", "tier": ""}, "d": nil} {
 		p := pod(name)

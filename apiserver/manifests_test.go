@@ -28,10 +28,12 @@ const manifestsPage = "../test/results/manifests.md"
 // Every manifest is accepted, or refused with a reason; the page says which.
 // Those that are not refused run in test/e2e.
 func TestManifestsAreAcceptedOrRefusedForAReason(t *testing.T) {
+	t.Parallel()
 	checkResultsTable(t, "Ours", "[`%[1]s`](../manifests/%[1]s)", applyAll(t, "../test/manifests"))
 }
 
 func TestPublishedManifestsAreAcceptedOrRefusedForAReason(t *testing.T) {
+	t.Parallel()
 	checkResultsTable(t, "Published", "`%s`", applyAll(t, manifests.Published(t)))
 }
 

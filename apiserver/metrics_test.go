@@ -55,6 +55,7 @@ func createMeasuredPods(t *testing.T, s *apiservertest.Server) {
 
 // The API server serves metrics.k8s.io itself, without metrics-server.
 func TestMetrics(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	for _, content := range []string{"application/json", "application/vnd.kubernetes.protobuf"} {
 		config := s.Config()
@@ -120,6 +121,7 @@ func TestMetrics(t *testing.T) {
 
 // A pod's row adds up its containers: 250m + 1n of CPU, and 1Mi or 2Mi + 1Ki of memory.
 func TestMetricsAsATable(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	createMeasuredPods(t, s)
 	for path, want := range map[string][][]any{
@@ -156,6 +158,7 @@ func TestMetricsAsATable(t *testing.T) {
 }
 
 func TestMetricsAreDiscovered(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	groups, resources, err := s.Client("").Discovery().ServerGroupsAndResources()
 	if err != nil {

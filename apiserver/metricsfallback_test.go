@@ -20,6 +20,7 @@ import (
 // An installed metrics-server takes over metrics.k8s.io, but Troupe's own metrics return while it is down. The fake
 // extension responds with a FlunderList, and the built-in API with the node's 1Gi of memory.
 func TestBuiltInMetricsReplaceAnUnavailableExtension(t *testing.T) {
+	t.Parallel()
 	for _, version := range []string{"v1", "v1beta1"} {
 		t.Run(version, func(t *testing.T) {
 			testMetricsFallback(t, schema.GroupVersion{Group: "metrics.k8s.io", Version: version})

@@ -45,6 +45,7 @@ webhooks:
 // storedVersions. A migration of Secrets always fails, with advice about seal.key, the file of keys for encryption at
 // rest.
 func TestStorageVersionMigration(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	run := func(manifest, args string) {
 		t.Helper()

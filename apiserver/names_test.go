@@ -16,6 +16,7 @@ import (
 
 // The maps tell whether a name is valid. A ConfigMap's must be a DNS subdomain, and a Namespace's a DNS label.
 func TestNames(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	client := s.Client("").CoreV1()
 	for name, ok := range map[string]bool{
@@ -50,6 +51,7 @@ func TestNames(t *testing.T) {
 }
 
 func TestPreconditions(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	maps := s.Client("").CoreV1().ConfigMaps("default")
 	created := must.Get(maps.Create(ctx, configMap("a"), createOptions))(t)
@@ -87,6 +89,7 @@ func TestPreconditions(t *testing.T) {
 // As in Kubernetes, only a change of the spec or the start of a deletion increments metadata.generation. controller
 // (objects_test.go) starts with 2 replicas, and the steps build on each other.
 func TestGenerations(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	client := s.Client("").CoreV1()
 	patch := types.MergePatchType
@@ -133,6 +136,7 @@ func TestGenerations(t *testing.T) {
 
 // No scheduler or node runs, so all three pods are Pending, with the default restartPolicy and schedulerName.
 func TestFieldSelectors(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	client := s.Client("").CoreV1()
 	for _, name := range []string{"a", "b", "c"} {
@@ -183,6 +187,7 @@ func TestFieldSelectors(t *testing.T) {
 
 // No garbage collector runs, so the orphan finalizer keeps the last two ConfigMaps.
 func TestCollectionsAreDeletedAsAsked(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	client := s.Client("").CoreV1()
 	maps := client.ConfigMaps("default")

@@ -86,6 +86,7 @@ func startWithTenant(t *testing.T) (s *apiservertest.Server, expect func(user, m
 // A NetworkAttachmentDefinition makes nodes run CNI plugins, so even a wildcard Role cannot write one. A pod can use
 // another namespace's network only once it is shared, and the error does not reveal whether it exists.
 func TestOnlyAdministratorsDefineAndShareNetworks(t *testing.T) {
+	t.Parallel()
 	const post, patch, created, forbidden = http.MethodPost, http.MethodPatch, http.StatusCreated, http.StatusForbidden
 	s, expect := startWithTenant(t)
 	expect("tenant", post, tenantPods, attachedPod("old", "gone"), created, "has no effect")
@@ -129,6 +130,7 @@ func TestOnlyAdministratorsDefineAndShareNetworks(t *testing.T) {
 // Without Troupe's annotation, the CRD belongs to a program such as Multus. Troupe takes it over only when no unchecked
 // definitions remain. "299 - " starts a Warning header.
 func TestTheNetworksOfAnotherProgramAreLeftAlone(t *testing.T) {
+	t.Parallel()
 	_, expect := startWithTenant(t)
 	expect("", http.MethodPost, attachmentCRDs, strings.Replace(attachmentCRD(t), netattach.EnableAnnotation, "example.org/other", 1), http.StatusCreated, "")
 	expect("tenant", http.MethodPost, tenantNetworks, networkDefinition("own", "anything"), http.StatusCreated, "")
@@ -143,6 +145,7 @@ func TestTheNetworksOfAnotherProgramAreLeftAlone(t *testing.T) {
 
 // Nodes report their network mode, and any obstacle to enforcement, in annotations. The cluster starts without nodes.
 func TestANetworkPolicyWarnsOfNodesThatDoNotEnforceIt(t *testing.T) {
+	t.Parallel()
 	s, expect := startWithTenant(t)
 	if got := expect("tenant", http.MethodPost, tenantPolicies, denyAllPolicy, http.StatusCreated, ""); strings.Contains(got, "299 - ") {
 		t.Errorf("the response has a warning: %s", got)
@@ -156,6 +159,7 @@ func TestANetworkPolicyWarnsOfNodesThatDoNotEnforceIt(t *testing.T) {
 
 // The file's second document is a ClusterRole that is aggregated to view. ann has view only in the namespace default.
 func TestViewersReadTheDefinitionsOfTheirNamespace(t *testing.T) {
+	t.Parallel()
 	s, expect := startWithTenant(t)
 	_, role, _ := strings.Cut(string(must.Get(os.ReadFile("../deploy/network-attachments.yaml"))(t)), "\n---\n")
 	expect("", http.MethodPost, attachmentCRDs, attachmentCRD(t), http.StatusCreated, "")

@@ -19,6 +19,7 @@ import (
 // The policy "old" is stored without admission, and exceeds the namespace's limit on peers. Only writes that add peers
 // are then rejected. The limit is 500 distinct peers with a namespaceSelector. denyAllPolicy has no peers.
 func TestANamespaceAboveItsNetworkLimitCannotGrow(t *testing.T) {
+	t.Parallel()
 	policy := func(name string, selectors int) string {
 		var peers []string
 		for i := range selectors {
@@ -52,6 +53,7 @@ func manyPortsService(name string, ports int) string {
 // limit. A namespace can have 20,000 ports (500 + 19,501 is more), 100,000 external addresses (500 × 201) and 250,000
 // pod matches (500 × 501).
 func TestDryRunsAgreeWithWritesOnNetworkLimits(t *testing.T) {
+	t.Parallel()
 	const services, deployments = "/api/v1/namespaces/default/services", "/apis/apps/v1/namespaces/default/deployments"
 	deployment := func(replicas int) string {
 		return fmt.Sprintf(`{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": {"replicas": %d, "selector": {"matchLabels": {"app": "web"}},

@@ -17,6 +17,7 @@ import (
 // The agent's addresses are mesh, which is in the pod CIDR, the first other IPv4 InternalIP, and host6, which its
 // ReservedAnnotation lists.
 func TestACloudControllerCannotDisplaceTheMeshAddress(t *testing.T) {
+	t.Parallel()
 	mesh, host := core.NodeAddress{Type: core.NodeInternalIP, Address: "10.244.1.1"}, core.NodeAddress{Type: core.NodeInternalIP, Address: "192.0.2.1"}
 	public, second := core.NodeAddress{Type: core.NodeExternalIP, Address: "203.0.113.1"}, core.NodeAddress{Type: core.NodeInternalIP, Address: "192.0.2.2"}
 	host6, cloud6 := core.NodeAddress{Type: core.NodeInternalIP, Address: "2001:db8::1"}, core.NodeAddress{Type: core.NodeInternalIP, Address: "2001:db8::2"}

@@ -52,6 +52,7 @@ func controller(name string) *corev1.ReplicationController {
 var createOptions = metav1.CreateOptions{}
 
 func TestObjectsAreCreatedReadChangedAndDeleted(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	for _, contentType := range []string{runtime.ContentTypeJSON, runtime.ContentTypeProtobuf} {
 		t.Run(contentType, func(t *testing.T) {
@@ -119,6 +120,7 @@ func TestObjectsAreCreatedReadChangedAndDeleted(t *testing.T) {
 }
 
 func TestPodsAreDefaultedAndValidated(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	pods := s.Client("").CoreV1().Pods("default")
 	p := pod("")
@@ -165,6 +167,7 @@ func TestPodsAreDefaultedAndValidated(t *testing.T) {
 }
 
 func TestStatusAndSpecAreUpdatedSeparately(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	pods := s.Client("").CoreV1().Pods("default")
 	p := must.Get(pods.Create(ctx, pod("a"), createOptions))(t)
@@ -197,6 +200,7 @@ func TestStatusAndSpecAreUpdatedSeparately(t *testing.T) {
 }
 
 func TestScale(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	controllers := s.Client("").CoreV1().ReplicationControllers("default")
 	rc := must.Get(controllers.Create(ctx, controller("web"), createOptions))(t)
@@ -218,6 +222,7 @@ func TestScale(t *testing.T) {
 }
 
 func TestServerSideApplyKnowsWhoOwnsAField(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	maps := s.Client("").CoreV1().ConfigMaps("default")
 	apply := func(manager, value string, force bool) error {
@@ -246,6 +251,7 @@ func TestServerSideApplyKnowsWhoOwnsAField(t *testing.T) {
 }
 
 func TestADryRunWritesNothing(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	client := s.Client("")
 	maps := client.CoreV1().ConfigMaps("default")
@@ -289,6 +295,7 @@ func TestADryRunWritesNothing(t *testing.T) {
 }
 
 func TestDeletion(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	client := s.Client("")
 	pods, maps := client.CoreV1().Pods("default"), client.CoreV1().ConfigMaps("default")
@@ -379,6 +386,7 @@ func TestDeletion(t *testing.T) {
 }
 
 func TestNamespaces(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	client := s.Client("")
 	create := func(namespace string) error {
@@ -426,6 +434,7 @@ func TestNamespaces(t *testing.T) {
 }
 
 func TestManyWritersOfOneObjectLoseNothing(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	maps := s.Client("").CoreV1().ConfigMaps("default")
 	must.Get(maps.Create(ctx, configMap("shared"), createOptions))(t)
@@ -460,6 +469,7 @@ func bind(t testing.TB, s interface {
 }
 
 func TestEviction(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	pods := s.Client("").CoreV1().Pods("default")
 	for _, phase := range []corev1.PodPhase{corev1.PodPending, corev1.PodRunning} {

@@ -77,6 +77,7 @@ func loadOIDC(t *testing.T, text string) (oidc.Config, error) {
 }
 
 func TestUsersLogInByOIDC(t *testing.T) {
+	t.Parallel()
 	s, p := startAPIServer(t), newIdentityProvider(t)
 	configure := func(c oidc.Config) {
 		if err := s.API.SetOIDC(c); err != nil {
@@ -141,6 +142,7 @@ func TestUsersLogInByOIDC(t *testing.T) {
 }
 
 func TestAnInvalidAuthenticationConfigurationIsRefused(t *testing.T) {
+	t.Parallel()
 	p := newIdentityProvider(t)
 	replace := func(from, to string) string { return strings.Replace(p.configuration(), from, to, 1) }
 	for want, text := range map[string]string{

@@ -62,6 +62,7 @@ func grantCertificates(t *testing.T, s *apiservertest.Server, verb, resource str
 }
 
 func TestANodeRequestsCertificatesOnlyForItsOwnPods(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	own, other := requestOfNode(t, s, "n2"), requestOfNode(t, s, "n3")
 	// A node's UID as a user is the machine ID in its Node's annotation. The client calls the handlers in-process.
@@ -107,6 +108,7 @@ func TestANodeRequestsCertificatesOnlyForItsOwnPods(t *testing.T) {
 }
 
 func TestOnlyItsSignerDecidesOnAPodCertificateRequest(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	root := s.Client("").CertificatesV1().PodCertificateRequests("default")
 	r := must.Get(root.Create(t.Context(), requestOfNode(t, s, "n2"), createOptions))(t)
@@ -127,6 +129,7 @@ func TestOnlyItsSignerDecidesOnAPodCertificateRequest(t *testing.T) {
 }
 
 func TestOnlyItsSignerAttestsATrustBundle(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	ca := must.Get(cert.NewSelfSignedCACert(cert.Config{CommonName: "ca"}, podKey))(t)
 	bundle := &certificatesv1.ClusterTrustBundle{

@@ -31,6 +31,7 @@ func podJSON(name, container string) string {
 }
 
 func TestPodSecurityFollowsNamespaceLabels(t *testing.T) {
+	t.Parallel()
 	const (
 		pods       = "/api/v1/namespaces/default/pods"
 		namespace  = "/api/v1/namespaces/default"

@@ -13,6 +13,7 @@ import (
 
 // The default client is root, an administrator. The user "reader" has no role.
 func TestProfilesAreForAdministrators(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	if raw, err := s.Client("").RESTClient().Get().AbsPath("/debug/pprof/heap").DoRaw(t.Context()); err != nil || len(raw) == 0 {
 		t.Errorf("for root: %d bytes, %v", len(raw), err)

@@ -17,6 +17,7 @@ func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f
 
 // An address can pass to another node, so the relay tells the transport which node's certificate to require.
 func TestAStreamIsRelayedOnlyToThePodsNode(t *testing.T) {
+	t.Parallel()
 	requiredNode := ""
 	s := &Relay{
 		Node: "n1", Log: slog.New(slog.DiscardHandler), Address: func(string) (string, error) { return "10.0.0.2:7420", nil },

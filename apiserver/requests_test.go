@@ -27,6 +27,7 @@ func read(t *testing.T, c *http.Client, path string) string {
 // The series have Kubernetes' names and labels. The second create conflicts (409), and the watch has ended when
 // apiserver_longrunning_requests is 0.
 func TestRequestsAreCounted(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.HTTP()
 	do := func(method, path, body string) {

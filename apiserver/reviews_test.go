@@ -13,6 +13,7 @@ import (
 
 // A client on the unix socket is root, and has every permission.
 func TestSelfSubjectReviews(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	for _, contentType := range []string{runtime.ContentTypeJSON, runtime.ContentTypeProtobuf} {
 		c := s.Client(contentType)

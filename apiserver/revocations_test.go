@@ -14,6 +14,7 @@ import (
 // A Secret records that a client certificate is revoked. Changing or deleting it would make the certificate valid
 // again, and so would an owner reference, through garbage collection.
 func TestClientsCannotUndoARevocation(t *testing.T) {
+	t.Parallel()
 	const revoked, active, invalid = "troupe-credential-a", "troupe-credential-b", "troupe-credential-c"
 	s := apiservertest.Start(t, nil)
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem}})

@@ -35,6 +35,7 @@ func roleBinding(kind, role, user string) *rbacv1.RoleBinding {
 }
 
 func TestRolesGrantPermissions(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, echo{})
 	root := s.Client("")
 	must.Get(root.RbacV1().Roles("default").Create(t.Context(), &rbacv1.Role{
@@ -123,6 +124,7 @@ func TestRolesGrantPermissions(t *testing.T) {
 
 // Kubernetes' built-in role system:aggregate-to-view can read pods and Services, but cannot delete them.
 func TestAccessAndRulesReviews(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, echo{})
 	root := s.Client("")
 	must.Get(root.RbacV1().RoleBindings("default").Create(t.Context(), roleBinding("ClusterRole", "system:aggregate-to-view", "ann"), createOptions))(t)

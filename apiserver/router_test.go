@@ -12,6 +12,7 @@ import (
 
 // The router caches the choices of go-restful's CurlyRouter. Both must agree on random requests.
 func TestTheRouterChoosesAsTheLibraryDoes(t *testing.T) {
+	t.Parallel()
 	service := new(restful.WebService).Path("/api").Consumes("application/json").Produces("application/json")
 	for _, path := range []string{"pods", "watch/pods", "pods/{name}", "pods/{name}/status", "pods/{name}/proxy/{path:*}"} {
 		for _, method := range []string{http.MethodGet, http.MethodPut} {

@@ -47,6 +47,7 @@ func withNodePort(p int32) func(*corev1.ServiceSpec) {
 }
 
 func TestServicesGetAddressesAndPorts(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	c := s.Client("")
 	services := c.CoreV1().Services("default")
@@ -102,6 +103,7 @@ func TestServicesGetAddressesAndPorts(t *testing.T) {
 }
 
 func TestInvalidServicesAreRejected(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	services := s.Client("").CoreV1().Services("default")
 	before := must.Get(services.Create(ctx, service("before", withClusterIP("10.96.7.7"), withNodePort(30001)), createOptions))(t)
@@ -135,6 +137,7 @@ func TestInvalidServicesAreRejected(t *testing.T) {
 }
 
 func TestAServiceKeepsItsAllocationsAndReleasesUnusedOnes(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	services := s.Client("").CoreV1().Services("default")
 	created := must.Get(services.Create(ctx, service("a", ofType(corev1.ServiceTypeNodePort)), createOptions))(t)
@@ -179,6 +182,7 @@ func TestAServiceKeepsItsAllocationsAndReleasesUnusedOnes(t *testing.T) {
 }
 
 func TestADryRunOfAServiceAllocatesNothing(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	services := s.Client("").CoreV1().Services("default")
 	dry := metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
@@ -202,6 +206,7 @@ func TestADryRunOfAServiceAllocatesNothing(t *testing.T) {
 
 // Concurrent creates share commit batches.
 func TestConcurrentServicesGetDistinctAllocations(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	services := s.Client("").CoreV1().Services("default")
 	const n = 60
@@ -254,6 +259,7 @@ func TestConcurrentServicesGetDistinctAllocations(t *testing.T) {
 }
 
 func TestEndpointsAreDeletedWithTheirService(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	c := s.Client("").CoreV1()
 	must.Get(c.Services("default").Create(ctx, service("a", func(s *corev1.ServiceSpec) { s.Selector = nil }), createOptions))(t)
@@ -270,6 +276,7 @@ func TestEndpointsAreDeletedWithTheirService(t *testing.T) {
 }
 
 func TestEndpointsOfIPv6AreRefusedByName(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	c := s.Client("")
 	_, err := c.CoreV1().Endpoints("default").Create(ctx, &corev1.Endpoints{
@@ -299,6 +306,7 @@ func TestEndpointsOfIPv6AreRefusedByName(t *testing.T) {
 
 // Every way to change an object works for the kinds of each group.
 func TestKindsOfNamedGroups(t *testing.T) {
+	t.Parallel()
 	s, ctx := startAPIServer(t), t.Context()
 	c := s.Client("")
 	checkDeploymentSubresources(t, ctx, c)

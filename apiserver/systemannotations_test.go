@@ -20,6 +20,7 @@ import (
 // A write that omits them or has stale values succeeds, but they stay as stored. A client can still set the DNS port,
 // and remove a damaged catalog.
 func TestClientsCannotLoseTheAnnotationsOfKubeSystem(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.Start(t, nil)
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem}})
 	ctx, namespaces := t.Context(), s.Client("application/json").CoreV1().Namespaces()

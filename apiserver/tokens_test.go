@@ -51,6 +51,7 @@ func tokenClient(t *testing.T, s *apiservertest.Server, token string) *kubernete
 
 // A client on the unix socket is root only if it sends no token.
 func TestATokenAuthenticatesItsAccountEvenOnTheSocket(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	pod := createRobotPod(t, s)
 	root := s.Client("application/json")
@@ -86,6 +87,7 @@ func TestATokenAuthenticatesItsAccountEvenOnTheSocket(t *testing.T) {
 }
 
 func TestANodeGetsTokensOnlyForItsOwnPods(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	pod := createRobotPod(t, s)
 	stranger := pod.DeepCopy()
@@ -114,6 +116,7 @@ func TestANodeGetsTokensOnlyForItsOwnPods(t *testing.T) {
 
 // The test cluster has the domain cluster.local and a single ECDSA signing key.
 func TestIssuerDiscoveryServesTheTokenKeys(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	var about struct {
 		Issuer string `json:"issuer"`

@@ -24,6 +24,7 @@ import (
 // A request and its effects join the client's trace, over both REST and gRPC. The trace must have the request, and the
 // writes of the ReplicationController and its pods by control/registry, the actor that orders all writes.
 func TestAClientsTraceIsContinued(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	c, err := sdk.Dial(s.Socket)
 	if err != nil {

@@ -20,6 +20,7 @@ import (
 // The group troupe.sh/v1 is built in, read-only for clients and without protobuf. It must work with standard clients,
 // and no CRD may take its version or resources.
 func TestTheTroupeGroup(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	// This client prefers protobuf, as garbage collectors and other clients that walk discovery do.
 	images := metadata.NewForConfigOrDie(s.Config()).Resource(troupev1.GroupVersion.WithResource("clusterimages"))

@@ -18,6 +18,7 @@ import (
 // Protobuf lists are assembled from the stored bytes, without decoding. The response must be identical to that of
 // Kubernetes' encoder, including errors and compression.
 func TestVerbatimListsMatchKubernetesEncoding(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	for i := range 30 {
 		p := pod(fmt.Sprint("p", i))

@@ -84,6 +84,7 @@ func setTierLabel(t *testing.T, c kubernetes.Interface, name, value string) *cor
 }
 
 func TestAWatchShowsEveryChangeOnceAndInOrder(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	for _, contentType := range []string{runtime.ContentTypeJSON, runtime.ContentTypeProtobuf} {
 		t.Run(contentType, func(t *testing.T) {
@@ -126,6 +127,7 @@ func TestAWatchShowsEveryChangeOnceAndInOrder(t *testing.T) {
 }
 
 func TestLeavingASelectorSendsADeletedEvent(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.Client("")
 	created := must.Get(c.CoreV1().ConfigMaps("default").Create(t.Context(), configMap("a"), createOptions))(t)
@@ -152,6 +154,7 @@ func TestLeavingASelectorSendsADeletedEvent(t *testing.T) {
 }
 
 func TestWhereAWatchBegins(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.Client("")
 	maps := c.CoreV1().ConfigMaps("default")
@@ -204,6 +207,7 @@ func churn(t *testing.T, s *apiservertest.Server) {
 }
 
 func TestAWatchFromTooFarBackIsGone(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.Client("")
 	created := must.Get(c.CoreV1().ConfigMaps("default").Create(t.Context(), configMap("a"), createOptions))(t)
@@ -219,6 +223,7 @@ func TestAWatchFromTooFarBackIsGone(t *testing.T) {
 // The first 500 updates block the connection. The following ones exceed the 10,000 changes that are retained, so the
 // watch cannot catch up and ends with 410.
 func TestASlowWatchExpiresWithoutBlockingWrites(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	created := must.Get(s.Client("").CoreV1().ConfigMaps("default").Create(t.Context(), configMap("a"), createOptions))(t)
 	big := configMap("big")
@@ -238,6 +243,7 @@ func TestASlowWatchExpiresWithoutBlockingWrites(t *testing.T) {
 }
 
 func TestManyWatchersReceiveAllEvents(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.Client(runtime.ContentTypeProtobuf)
 	var all []watch.Interface
@@ -258,6 +264,7 @@ func TestManyWatchersReceiveAllEvents(t *testing.T) {
 
 // Queued events are sent in a batch, except for tables, where only the first event has the columns.
 func TestAWatchThatIsBehindGetsEachEventByItself(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	maps := s.Client("").CoreV1().ConfigMaps("default")
 	from := must.Get(maps.Create(t.Context(), configMap("first"), createOptions))(t).ResourceVersion

@@ -52,6 +52,7 @@ func startWebhookServer(t *testing.T) (url string, ca []byte) {
 // Each validating webhook matches only the pod of its name. /sleep outlasts the timeout of 1 second, so the
 // failurePolicy decides. The test's client is the user root.
 func TestAdmissionWebhooksAreCalled(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.Client("")
 	url, ca := startWebhookServer(t)
@@ -69,9 +70,13 @@ func TestAdmissionWebhooksAreCalled(t *testing.T) {
 		}},
 	}, createOptions))(t)
 	webhookForPod := func(name string, path string, policy hooksv1.FailurePolicyType) hooksv1.ValidatingWebhook {
+		timeoutSeconds := int32(30)
+		if path == "/sleep" {
+			timeoutSeconds = 1
+		}
 		return hooksv1.ValidatingWebhook{
 			Name: name + ".example.com", ClientConfig: clientConfig(path), Rules: pods, SideEffects: new(hooksv1.SideEffectClassNone), AdmissionReviewVersions: []string{"v1"},
-			FailurePolicy: &policy, TimeoutSeconds: new(int32(1)),
+			FailurePolicy: &policy, TimeoutSeconds: &timeoutSeconds,
 			MatchConditions: []hooksv1.MatchCondition{{Name: "name", Expression: fmt.Sprintf("object.metadata.name == %q", name)}},
 		}
 	}
@@ -95,6 +100,7 @@ func TestAdmissionWebhooksAreCalled(t *testing.T) {
 }
 
 func TestPoliciesInCEL(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	hooks := s.Client("").AdmissionregistrationV1()
 	match := &hooksv1.MatchResources{ResourceRules: []hooksv1.NamedRuleWithOperations{{RuleWithOperations: hooksv1.RuleWithOperations{
@@ -153,6 +159,7 @@ spec: {policyName: deny, validationActions: [Deny]}
 
 // As in Kubernetes, an unreachable webhook for pods/* blocks attach, but not logs.
 func TestAdmissionDoesNotInterceptLogs(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	c := s.Client("")
 	must.Get(c.CoreV1().Pods("default").Create(t.Context(), pod("a"), createOptions))(t)
@@ -175,6 +182,7 @@ webhooks:
 
 // A policy or webhook that blocks every create must not break authentication and authorization reviews.
 func TestAdmissionDoesNotInterceptReviews(t *testing.T) {
+	t.Parallel()
 	const unreachableHook = `apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata: {name: deny}

@@ -8,6 +8,7 @@ import (
 
 // The body has 11 kB but expands to 4 MB, above the limit of 3 MiB. Every path that parses YAML must reject it.
 func TestYAMLAliasesCannotExceedTheBodyLimit(t *testing.T) {
+	t.Parallel()
 	s := startAPIServer(t)
 	s.Must(configMap("a"))
 	applyCRD(t, s, crontabs)
@@ -43,6 +44,7 @@ func TestYAMLAliasesCannotExceedTheBodyLimit(t *testing.T) {
 // Every authenticated user can send these requests, even without a role. Their limit is therefore 64 KiB
 // (maxSelfReview).
 func TestSelfReviewsHaveASmallBodyLimit(t *testing.T) {
+	t.Parallel()
 	body := `{"spec":{"nonResourceAttributes":{"verb":"get","path":"/` + strings.Repeat("x", 100_000) + `"}}}`
 	code, text := newRequester(t, startAPIServer(t).HTTP())(http.MethodPost, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", body)
 	if code != http.StatusRequestEntityTooLarge {

@@ -43,6 +43,7 @@ func (a stubAgent) listen(t *testing.T, socket string) {
 }
 
 func TestAnInternalErrorLeavesTheOutcomeUnknown(t *testing.T) {
+	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "s")
 	stubAgent{create: func(context.Context) error { return status.Error(codes.Internal, "a bug") }}.listen(t, socket)
 	maps := sdk.For[*corev1.ConfigMap](dial(t, socket)).Namespace("default")
@@ -53,6 +54,7 @@ func TestAnInternalErrorLeavesTheOutcomeUnknown(t *testing.T) {
 
 // A stopping agent cancels its calls, although the client's context is still live.
 func TestAWatchResumesAfterTheAgentCancelsIt(t *testing.T) {
+	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "s")
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -71,6 +73,7 @@ func TestAWatchResumesAfterTheAgentCancelsIt(t *testing.T) {
 
 // The client waits only briefly for an agent that was down. That timeout must not become the deadline of the call.
 func TestACallAfterAReconnectHasNoDeadline(t *testing.T) {
+	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "s")
 	c := dial(t, socket)
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")

@@ -71,6 +71,7 @@ func (e *changeRecorder) expect(t *testing.T, want ...string) {
 }
 
 func TestACacheMirrorsTheObjects(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	maps := sdk.For[*corev1.ConfigMap](c)
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "other"}})
@@ -133,6 +134,7 @@ func selector(t *testing.T, s string) labels.Selector {
 }
 
 func TestACacheOutlivesItsAgentWithoutAGap(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
 	s.Must(configMap("x"))
@@ -166,6 +168,7 @@ func TestACacheOutlivesItsAgentWithoutAGap(t *testing.T) {
 // again and report only the differences. A re-created object is a deletion and an addition. The list is sorted by name,
 // and objects that it lacks are deleted last.
 func TestACacheRelistsAfterItsVersionExpires(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
 	for _, name := range []string{"changed", "gone", "other", "same"} {
@@ -199,6 +202,7 @@ func TestACacheRelistsAfterItsVersionExpires(t *testing.T) {
 }
 
 func TestACacheStopsOnAPermanentError(t *testing.T) {
+	t.Parallel()
 	_, c := start(t)
 	cache := sdk.NewCache(sdk.For[*corev1.Pod](c), sdk.CacheOptions[*corev1.Pod]{FieldSelector: "spec.nonsense=1"})
 	if err := cache.Run(t.Context()); !errors.Is(err, sdk.ErrBadRequest) {
@@ -210,6 +214,7 @@ func TestACacheStopsOnAPermanentError(t *testing.T) {
 }
 
 func TestACacheWaitsForAnAgent(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	s.Down()
 	cache := sdk.NewCache(sdk.For[*corev1.ConfigMap](c), sdk.CacheOptions[*corev1.ConfigMap]{})

@@ -80,6 +80,7 @@ func sampleArgument(of reflect.Type) reflect.Value {
 }
 
 func TestEveryMethodReturnsTypedErrors(t *testing.T) {
+	t.Parallel()
 	check := func(ctx context.Context, c *sdk.Client, want error, except ...string) {
 		t.Helper()
 		for method, err := range callEveryMethod(ctx, c, except...) {
@@ -112,6 +113,7 @@ func TestEveryMethodReturnsTypedErrors(t *testing.T) {
 // CreateToken has no idempotency key, so the SDK cannot retry it. The error must tell a rejected call from one that may
 // have taken effect.
 func TestErrorsOfWritesWithoutAKey(t *testing.T) {
+	t.Parallel()
 	leaderless := dialMock(t, func(*grpc.Server, grpc.ServerStream) error { return status.Error(codes.Unavailable, "no leader") })
 	if _, err := leaderless.CreateToken(t.Context(), "node", 0); !errors.Is(err, sdk.ErrUnavailable) || errors.Is(err, sdk.ErrOutcomeUnknown) {
 		t.Errorf("without a leader: got %v, want ErrUnavailable", err)
@@ -129,6 +131,7 @@ func TestErrorsOfWritesWithoutAKey(t *testing.T) {
 // The server accepts 3 MiB in a REST request, and gRPC 4 MiB in a message. With its metadata, each ConfigMap is just
 // above one of these limits.
 func TestErrorsOfBadArguments(t *testing.T) {
+	t.Parallel()
 	_, c := start(t)
 	ctx := t.Context()
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")

@@ -99,6 +99,7 @@ func TestFailover(t *testing.T) {
 }
 
 func TestErrorsWhenNoServerCanServe(t *testing.T) {
+	t.Parallel()
 	s, _ := start(t)
 	first, second := startReplica(t, s), startReplica(t, s)
 	create := func() error {

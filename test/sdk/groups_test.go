@@ -15,6 +15,7 @@ import (
 
 // The SDK handles kinds of named API groups like those of the core group.
 func TestObjectsOfNamedGroups(t *testing.T) {
+	t.Parallel()
 	_, c := start(t)
 	ctx := t.Context()
 	deployments := sdk.For[*appsv1.Deployment](c).Namespace("default")

@@ -20,6 +20,7 @@ import (
 // WithID sets an idempotency key. A call with the same key and arguments returns its first result, so of the writes x,
 // y, x, y only two change the store.
 func TestAKeyAppliesEachDistinctWriteOnce(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	ctx := sdk.WithID(t.Context(), "any text: ü\n")
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
@@ -57,6 +58,7 @@ func TestAKeyAppliesEachDistinctWriteOnce(t *testing.T) {
 // cumulative change, such as extend, always counts as a repeat and causes a warning. Each step lists the key, the
 // change, the value stored afterwards, the error, and whether there is a warning.
 func TestModifyWithAKey(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
 	s.Must(configMap("a"))
@@ -94,6 +96,7 @@ func TestModifyWithAKey(t *testing.T) {
 
 // Earlier releases of the SDK send the key unchanged, as a REST client does.
 func TestModifyRecognizesTheKeyOfAnEarlierRelease(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	s.Must(configMap("a"))
 	extend := func(m *corev1.ConfigMap) error { m.Data["a"] += "+"; return nil }
@@ -112,6 +115,7 @@ func TestModifyRecognizesTheKeyOfAnEarlierRelease(t *testing.T) {
 // A retry with the same key deletes only what the first call selected: d, but neither the new a and b, nor c, which
 // matches only since then.
 func TestARepeatedDeleteCollectionKeepsNewerObjects(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
 	deleteLeaving := func(ctx context.Context, want ...string) {

@@ -17,6 +17,7 @@ import (
 
 // The scheme is private, and sdk.For cannot be instantiated at run time, so this reads the source.
 func TestEveryKindHasItsTypeInTheSDK(t *testing.T) {
+	t.Parallel()
 	file := must.Get(parser.ParseFile(token.NewFileSet(), "../../sdk/call.go", nil, parser.ImportsOnly))(t)
 	for _, k := range api.Kinds() {
 		if k.JSON { // the SDK uses only protobuf

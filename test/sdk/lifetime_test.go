@@ -20,6 +20,7 @@ import (
 // name=value", where a new ConfigMap has the value 1. "end" means that the watch has ended without an error.
 
 func TestCloseEndsWatchesAndCaches(t *testing.T) {
+	t.Parallel()
 	for _, agentDown := range []bool{false, true} {
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
@@ -52,6 +53,7 @@ func TestCloseEndsWatchesAndCaches(t *testing.T) {
 
 // The stub server closes the client while it handles the request, so the client cannot know whether it was applied.
 func TestCloseEndsAWriteInProgress(t *testing.T) {
+	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "s")
 	c := dial(t, socket)
 	stubAgent{create: func(context.Context) error { return c.Close() }}.listen(t, socket)

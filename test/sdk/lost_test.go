@@ -126,6 +126,7 @@ func awaitStored(t *testing.T, s *apiservertest.Server, name string, done func(*
 // Each write is stored, but its connection breaks before the response arrives. The SDK's retry must return the first
 // result. Each of these writes would fail if it were applied again.
 func TestAWriteWhoseResponseIsLostIsAppliedOnce(t *testing.T) {
+	t.Parallel()
 	s, _ := start(t)
 	w := startLossyProxy(t, s)
 	maps := sdk.For[*corev1.ConfigMap](dial(t, w.listener.Addr().String())).Namespace("default")
@@ -176,6 +177,7 @@ func TestAWriteWhoseResponseIsLostIsAppliedOnce(t *testing.T) {
 
 // If the caller gives up before a retry succeeds, the error names the idempotency key with which to repeat the call.
 func TestAnOutcomeThatStaysUnknown(t *testing.T) {
+	t.Parallel()
 	s, _ := start(t)
 	w := startLossyProxy(t, s)
 	maps := sdk.For[*corev1.ConfigMap](dial(t, w.listener.Addr().String())).Namespace("default")

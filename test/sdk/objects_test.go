@@ -62,6 +62,7 @@ func controller(name string, replicas int32) *corev1.ReplicationController {
 }
 
 func TestObjectLifecycle(t *testing.T) {
+	t.Parallel()
 	_, c := start(t)
 	ctx := t.Context()
 	pods := sdk.For[*corev1.Pod](c).Namespace("default")
@@ -121,6 +122,7 @@ func TestObjectLifecycle(t *testing.T) {
 }
 
 func TestAnObjectWithoutNamespaceAndOneThatNamesItsOwn(t *testing.T) {
+	t.Parallel()
 	_, c := start(t)
 	ctx := t.Context()
 	must.Get(sdk.For[*corev1.Namespace](c).Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "other"}}, metav1.CreateOptions{}))(t)
@@ -135,6 +137,7 @@ func TestAnObjectWithoutNamespaceAndOneThatNamesItsOwn(t *testing.T) {
 }
 
 func TestScale(t *testing.T) {
+	t.Parallel()
 	_, c := start(t)
 	ctx := t.Context()
 	controllers := sdk.For[*corev1.ReplicationController](c).Namespace("default")
@@ -155,6 +158,7 @@ func TestScale(t *testing.T) {
 // Modify retries after a conflict, but a changed UID would conflict forever. It stops when the object has not changed
 // between two attempts.
 func TestModifyStopsOnAConflictThatItCauses(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
 	s.Must(configMap("a"))
@@ -175,6 +179,7 @@ func TestModifyStopsOnAConflictThatItCauses(t *testing.T) {
 }
 
 func TestBind(t *testing.T) {
+	t.Parallel()
 	_, c := start(t)
 	ctx := t.Context()
 	pods := sdk.For[*corev1.Pod](c).Namespace("default")
@@ -206,6 +211,7 @@ func TestBind(t *testing.T) {
 // Each error must match only its own error value of the SDK (kind), and also Kubernetes' apierrors function (apiCheck).
 // A nil kind must match none of those values. A request can have at most 3 MiB.
 func TestRefusals(t *testing.T) {
+	t.Parallel()
 	_, c := start(t)
 	ctx := t.Context()
 	pods := sdk.For[*corev1.Pod](c).Namespace("default")
@@ -310,6 +316,7 @@ func TestRefusals(t *testing.T) {
 
 // Troupe ignores supplementalGroupsPolicy, and warns about any value but Merge.
 func TestWarningsReachTheCaller(t *testing.T) {
+	t.Parallel()
 	_, c := start(t)
 	var received []string
 	ctx := sdk.WithWarnings(t.Context(), func(w string) { received = append(received, w) })
@@ -327,6 +334,7 @@ func TestWarningsReachTheCaller(t *testing.T) {
 }
 
 func TestADryRunWritesNothing(t *testing.T) {
+	t.Parallel()
 	_, c := start(t)
 	ctx, all := t.Context(), []string{metav1.DryRunAll}
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
@@ -354,6 +362,7 @@ func TestADryRunWritesNothing(t *testing.T) {
 }
 
 func TestServerSideApply(t *testing.T) {
+	t.Parallel()
 	_, c := start(t)
 	ctx := t.Context()
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
@@ -386,6 +395,7 @@ func TestServerSideApply(t *testing.T) {
 }
 
 func TestListsAndPages(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	ctx := t.Context()
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
@@ -435,6 +445,7 @@ func TestListsAndPages(t *testing.T) {
 
 // The list has 12 MB, well above gRPC's default limit of 4 MiB for one message.
 func TestALargeListIsComplete(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	for i := range 12 {
 		m := configMap(fmt.Sprintf("m-%02d", i))
@@ -454,6 +465,7 @@ func TestALargeListIsComplete(t *testing.T) {
 
 // WithID sets an idempotency key. A repeated call with that key returns its first result and writes nothing.
 func TestTheSameWriteUnderOneIDIsDoneOnce(t *testing.T) {
+	t.Parallel()
 	_, c := start(t)
 	ctx := sdk.WithID(t.Context(), "once")
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
@@ -476,6 +488,7 @@ func TestTheSameWriteUnderOneIDIsDoneOnce(t *testing.T) {
 }
 
 func TestUnreachableAgent(t *testing.T) {
+	t.Parallel()
 	c := dial(t, filepath.Join(t.TempDir(), "none"))
 	pods := sdk.For[*corev1.Pod](c).Namespace("default")
 	_, read := pods.Get(t.Context(), "a", metav1.GetOptions{})
@@ -492,6 +505,7 @@ func TestUnreachableAgent(t *testing.T) {
 }
 
 func TestCanceledCall(t *testing.T) {
+	t.Parallel()
 	_, c := start(t)
 	ctx, cancel := context.WithTimeout(t.Context(), -time.Second)
 	defer cancel()

@@ -71,6 +71,7 @@ func run(ctx context.Context) error {
 // Go ignores the replace directives of a dependency, so the SDK must build without this repository's. The test
 // publishes it to a module proxy in a directory, and installs it with "go get".
 func TestTheSDKWorksInAModuleOutside(t *testing.T) {
+	t.Parallel()
 	s, _ := start(t)
 	dir := t.TempDir()
 	write := func(path, content string) {

@@ -20,6 +20,7 @@ import (
 // No controller runs here, so a request stays pending. It is an annotation of the PersistentVolume, and blocks other
 // operations until it is cancelled.
 func TestAVolumeOperationOutlivesItsCaller(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	class := &storagev1.StorageClass{ReclaimPolicy: new(corev1.PersistentVolumeReclaimDelete)}
 	claim := persistent.NewClaim("default", "data", nil, resource.MustParse("1Gi"))
@@ -69,6 +70,7 @@ func createBoundClaim(t *testing.T, c *sdk.Client, name string) {
 // A PVC's plain name selects that PVC's backup repository, and NAMESPACE/NAME the default one. Neither exists, so the
 // error shows which was chosen.
 func TestRestoreVolumeDefaultRepository(t *testing.T) {
+	t.Parallel()
 	_, c := start(t)
 	createBoundClaim(t, c, "data")
 	for of, want := range map[string]string{"data": `repository "offsite"`, "default/data": `repository "default"`} {
@@ -81,6 +83,7 @@ func TestRestoreVolumeDefaultRepository(t *testing.T) {
 
 // The PVCs of one pod move as a group. The test acts as the controller, and completes only the move of "fast".
 func TestMoveVolumeReportsAResultBeforeTheGroupEnds(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "db"}}
 	pod.Spec.Containers = []corev1.Container{{Name: "db", Image: "db"}}

@@ -14,6 +14,7 @@ import (
 // On its first call, the condition deletes a, restarts the API server (s.Down and s.Up), and stores two ConfigMaps
 // (s.Must). Wait must reconnect, ignore "other", and return the new a.
 func TestWaitSurvivesARestartAndAReplacement(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	configMaps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
 	first := s.Must(configMap("a"))
@@ -34,6 +35,7 @@ func TestWaitSurvivesARestartAndAReplacement(t *testing.T) {
 }
 
 func TestWaitErrors(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	s.Must(configMap("a"))
 	everywhere := sdk.For[*corev1.ConfigMap](c)

@@ -51,6 +51,7 @@ func setValue(t testing.TB, maps sdk.Objects[*corev1.ConfigMap], name, value str
 }
 
 func TestWatchSendsInitialObjectsThenChanges(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -81,6 +82,7 @@ func TestWatchSendsInitialObjectsThenChanges(t *testing.T) {
 }
 
 func TestWatchFromAVersionWithSelectors(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -106,6 +108,7 @@ func TestWatchFromAVersionWithSelectors(t *testing.T) {
 
 // The server retains 10,000 changes. An older version, or one that it has never reached, gives ErrGone exactly once.
 func TestAWatchFromTooFarBackIsGone(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
 	m := s.Must(configMap("x"))
@@ -124,6 +127,7 @@ func TestAWatchFromTooFarBackIsGone(t *testing.T) {
 }
 
 func TestInvalidWatch(t *testing.T) {
+	t.Parallel()
 	_, c := start(t)
 	seen := 0
 	for e, err := range sdk.For[*corev1.Pod](c).Watch(t.Context(), metav1.ListOptions{FieldSelector: "spec.nonsense=1"}) {
@@ -138,6 +142,7 @@ func TestInvalidWatch(t *testing.T) {
 
 // The watch has more events than its flow control window of 256.
 func TestAWatchExceedsItsWindow(t *testing.T) {
+	t.Parallel()
 	s, c := start(t)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

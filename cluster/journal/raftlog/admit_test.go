@@ -18,6 +18,7 @@ func (loopbackStream) Dial(address string, timeout time.Duration) (net.Conn, err
 // A claim distinguishes copies of one server, such as a cloned disk and its original. Once a newer claim supersedes
 // it, the old copy must not vote. Votes travel in both directions, so both ends check the other's claim.
 func TestASupersededClaimIsRejectedInBothDirections(t *testing.T) {
+	t.Parallel()
 	errSuperseded := errors.New("superseded")
 	var superseded atomic.Bool
 	admit := func(p Peer) error {

@@ -913,6 +913,7 @@ func TestServerIdentityIsVerified(t *testing.T) {
 // needs one of b and c. recordResponse takes the latest read ID at the time of sending, and whether the follower
 // accepted the entries.
 func TestOnlyFreshVoterResponsesConfirmLeadership(t *testing.T) {
+	t.Parallel()
 	p := newProgressTracker()
 	voters := func() ([]raft.ServerID, error) { return []raft.ServerID{"self", "b", "c"}, nil }
 	confirmed := func(readID uint64) bool {

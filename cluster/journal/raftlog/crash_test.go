@@ -198,6 +198,7 @@ func writeJournal(t *testing.T, dir string, n int) (file string, ends []int64) {
 
 // The last of the ten objects is in the torn record, so nine must remain.
 func TestATornLastRecordIsDropped(t *testing.T) {
+	t.Parallel()
 	for name, tear := range map[string]func(f *os.File, start, end int64) error{
 		// A record begins with a header of 8 bytes: its length and checksum.
 		"cut in the middle": func(f *os.File, start, end int64) error { return f.Truncate((start + end) / 2) },
@@ -270,6 +271,7 @@ func rewindProgress(t *testing.T, dir string, index uint64) {
 
 // The damage is inside the fifth record. Intact records follow it, so it cannot be an interrupted write.
 func TestACorruptOlderRecordIsReported(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	file, ends := writeJournal(t, dir, 10)
 	f, err := os.OpenFile(file, os.O_RDWR, 0)
@@ -287,6 +289,7 @@ func TestACorruptOlderRecordIsReported(t *testing.T) {
 
 // The ballot file holds the Raft term and vote. Writes alternate between two slots, so that one is always intact.
 func TestATornVoteFallsBackToThePreviousSlot(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "ballot")
 	for turn := range uint64(6) {
 		b, err := openStableStore(path, testLog(t))
@@ -321,6 +324,7 @@ func TestATornVoteFallsBackToThePreviousSlot(t *testing.T) {
 // Raft stores a vote's term and its candidate in two calls. A crash between them must not pair the new term with the
 // old candidate.
 func TestAVoteIsWrittenAtomically(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "ballot")
 	for term := range uint64(3) {
 		b, err := openStableStore(path, testLog(t))
@@ -344,6 +348,7 @@ func TestAVoteIsWrittenAtomically(t *testing.T) {
 
 // An interrupted bootstrap is repeated. The crash has left Raft's first term on disk, but no log entry.
 func TestACrashDuringBootstrap(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	b, err := openStableStore(filepath.Join(dir, "ballot"), testLog(t))
 	if err != nil {
@@ -364,6 +369,7 @@ func TestACrashDuringBootstrap(t *testing.T) {
 
 // The log matches an in-memory list under random writes, failures, deletions at both ends, and restarts.
 func TestDiskLogMatchesAListModel(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(20) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		dir := t.TempDir()
@@ -471,6 +477,7 @@ func TestDiskLogMatchesAListModel(t *testing.T) {
 
 // Old entries can be read for followers while the log is being compacted.
 func TestReadsDuringCompaction(t *testing.T) {
+	t.Parallel()
 	l, err := openDiskLog(t.TempDir(), 4<<10, 2, testLog(t))
 	if err != nil {
 		t.Fatal(err)

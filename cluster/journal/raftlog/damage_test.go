@@ -155,6 +155,7 @@ func TestDamageOfAnyFileLosesNothingSilently(t *testing.T) {
 // A data directory of an earlier release has no watermark. The stored index of the last applied entry still reveals the
 // loss. writeJournal (crash_test.go) writes ten objects, and returns the log file and the end offsets of its records.
 func TestAShortenedLogIsRefusedWithoutAWatermark(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	file, ends := writeJournal(t, dir, 10)
 	must.Succeed(t, os.Remove(filepath.Join(dir, "watermark")))
@@ -175,6 +176,7 @@ func TestAShortenedLogIsRefusedWithoutAWatermark(t *testing.T) {
 
 // Offset 1000 lies within the first few objects of 200 bytes each, well before the snapshot after object 10.
 func TestRecoverySkipsDamageThatASnapshotCovers(t *testing.T) {
+	t.Parallel()
 	o := inDataDir(t.TempDir())
 	o.SegmentSize = 64 << 10
 	writeRange(t, o, 0, 20, 10)
@@ -191,6 +193,7 @@ func TestRecoverySkipsDamageThatASnapshotCovers(t *testing.T) {
 // The journal's directory is lost and an old state is restored. Thanks to the watermark, the sequence number and the
 // incarnation (raised by each restore) still increase, so no resource version is reused.
 func TestAResetStaysAboveALostState(t *testing.T) {
+	t.Parallel()
 	o := inDataDir(t.TempDir())
 	writeRange(t, o, 0, 5, -1)
 	saved, err := Readable(o)

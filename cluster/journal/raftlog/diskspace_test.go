@@ -24,6 +24,7 @@ import (
 // Ordinary writes need 5% of the disk to be free, or 1 GiB if that is less. Vital ones are admitted until the reserve
 // is down to its last quarter.
 func TestWritesAreAdmittedByFreeSpace(t *testing.T) {
+	t.Parallel()
 	const mb, gb, tb = uint64(1 << 20), uint64(1 << 30), uint64(1 << 40)
 	var free, total uint64
 	var reserveBytes, logged int64
@@ -67,6 +68,7 @@ func TestWritesAreAdmittedByFreeSpace(t *testing.T) {
 // A vital write waits for a compaction, and is rejected if that frees no space. A compaction is repeated only after
 // another 16 MiB have been logged, or after minCompactInterval (10 seconds).
 func TestCompactionRefillsTheReserve(t *testing.T) {
+	t.Parallel()
 	var reserveBytes, logged int64
 	compact := make(chan struct{}, 1)
 	room := DefaultRoom()

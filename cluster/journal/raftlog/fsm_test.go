@@ -17,6 +17,7 @@ import (
 // previous one, so together they are about one to two times the log. If the threshold stayed at 10 KiB, they would be a
 // hundred times the log.
 func TestSnapshotsGrowNoFasterThanTheLog(t *testing.T) {
+	t.Parallel()
 	requests := make(chan struct{}, 1)
 	m := &fsm{hub: journal.NewHub(journal.NewState(suite.Decode)), snapshotThreshold: 10 << 10, snapshotRequests: requests, watermark: &watermarkFile{}}
 	var written int64

@@ -63,6 +63,7 @@ func (s *server) awaitSnapshot(t *testing.T) {
 // The reserve is disk space that the log preallocates for use on a full disk. A sparse copy of the files loses it. The
 // log has one spare segment. Shrinking and extending each file makes it sparse.
 func TestASparseCopyOfTheLogGetsItsReserveBack(t *testing.T) {
+	t.Parallel()
 	const segmentSize = 1 << 20
 	dir := t.TempDir()
 	l, err := openDiskLog(dir, segmentSize, 1, testLog(t))

@@ -75,6 +75,7 @@ func openTest(t testing.TB, dir string, d *disk) *Journal {
 
 // The Raft journal must pass the conformance suite that it shares with the simulation's model.
 func TestSuite(t *testing.T) {
+	t.Parallel()
 	suite.Run(t, func(t *testing.T) *suite.Subject {
 		dir, d := t.TempDir(), &disk{}
 		j := openTest(t, dir, d)
@@ -97,6 +98,7 @@ func TestSuite(t *testing.T) {
 // While neither the log nor the term is writable, the server keeps serving its replica. It becomes
 // leader again when the disk recovers.
 func TestADiskThatFailsAltogether(t *testing.T) {
+	t.Parallel()
 	d := &disk{}
 	j := openTest(t, t.TempDir(), d)
 	defer j.Close()
@@ -141,6 +143,7 @@ func TestADiskThatFailsAltogether(t *testing.T) {
 }
 
 func TestClosingWhileTheTermCannotBeWritten(t *testing.T) {
+	t.Parallel()
 	d := &disk{}
 	dir := t.TempDir()
 	j := openTest(t, dir, d)
@@ -183,6 +186,7 @@ func await[T any](t testing.TB, c <-chan T, what string) T {
 }
 
 func TestTheDirectoryIsLocked(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	j := openTest(t, dir, &disk{})
 	defer j.Close()
@@ -193,6 +197,7 @@ func TestTheDirectoryIsLocked(t *testing.T) {
 
 // After VerifyLeader succeeds, a read sees every acknowledged write, even right after a start.
 func TestAReadAfterAStartSeesEverything(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	for round := range 5 {
 		j := openTest(t, dir, &disk{})
@@ -231,6 +236,7 @@ func TestAReadAfterAStartSeesEverything(t *testing.T) {
 }
 
 func TestClosedAsSoonAsOpened(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	for range 30 {
 		if err := openTest(t, dir, &disk{}).Close(); err != nil {

@@ -10,6 +10,7 @@ import (
 
 // A follower can be slow to receive a snapshot. Its content must stay intact although newer snapshots replace it.
 func TestASnapshotIsReadWhileNewerOnesAreWritten(t *testing.T) {
+	t.Parallel()
 	s, err := openSnapshots(t.TempDir(), testLog(t))
 	if err != nil {
 		t.Fatal(err)

@@ -10,6 +10,7 @@ import (
 
 // With a shorter lease, a stalled leader steps down although no follower would have started an election.
 func TestLeaderLeaseIsAsLongAsTheHeartbeatTimeout(t *testing.T) {
+	t.Parallel()
 	for _, heartbeat := range []time.Duration{100 * time.Millisecond, 500 * time.Millisecond, 5 * time.Second} {
 		j := &Journal{id: "a", options: Options{Heartbeat: heartbeat}, log: slog.New(slog.DiscardHandler)}
 		c := j.raftConfig()

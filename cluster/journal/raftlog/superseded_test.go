@@ -11,6 +11,7 @@ import (
 // Raft deletes the log after it has installed a newer snapshot, but not if it crashes in between. The store must then
 // drop the old entries itself, and only for the entry that directly follows the snapshot.
 func TestTheLogContinuesAfterASnapshotThatHasSupersededIt(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, nil)
 	c.start(1)
 	server := c.leader()
