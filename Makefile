@@ -169,9 +169,11 @@ only = $(if $(RUN),,-run "^($$(grep -ohP '^func \K(Test|Fuzz|Example)\w*' $(1) |
 
 # These packages wait for real timeouts. They start first, so that the others compile meanwhile.
 SLOWEST := ./cluster/journal/raftlog ./apiserver ./test/sdk
+# For the same reason, at least four tests of a package run at a time.
+PARALLEL = $(shell cores=$$(getconf _NPROCESSORS_ONLN); echo $$((cores > 4 ? cores : 4)))
 
 unit: ## unit tests and architecture rules; needs no root
-	@$(call gotest,unit) -p 4 $(SLOWEST) $(filter-out ./test/sim $(SLOWEST),$(PACKAGES))
+	@$(call gotest,unit) -p 4 -parallel $(PARALLEL) $(SLOWEST) $(filter-out ./test/sim $(SLOWEST),$(PACKAGES))
 
 flakes-recent: ## repeat the most recently changed unit tests, shuffled and uncached, for at most five minutes
 	@$(GO) run ./test/flakes -recent 5m ./...

@@ -32,8 +32,8 @@ func TestManifestsAreAcceptedOrRefusedForAReason(t *testing.T) {
 	checkResultsTable(t, "Ours", "[`%[1]s`](../manifests/%[1]s)", applyAll(t, "../test/manifests"))
 }
 
+// This test is serial, because -update makes it rewrite the same page as the test above.
 func TestPublishedManifestsAreAcceptedOrRefusedForAReason(t *testing.T) {
-	t.Parallel()
 	checkResultsTable(t, "Published", "`%s`", applyAll(t, manifests.Published(t)))
 }
 

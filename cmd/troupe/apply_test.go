@@ -31,6 +31,7 @@ acts: 5
 // argument as standard input, and pod is the manifest of the pod "one". has expects success and texts on standard
 // output; failed expects an exit code and texts on standard error.
 func TestACRDAndItsObjectsAreAppliedTogether(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	all := play + "---\n" + pod + "---\n" + playCRD + "---\n" + strings.Replace(play, "hamlet", "othello", 1)
 	troupe(t, s.Socket, all, "apply", "--dry-run=server", "-f", "-").failed(t, 1, `no matches for kind "Play"`)
@@ -52,6 +53,7 @@ func TestACRDAndItsObjectsAreAppliedTogether(t *testing.T) {
 
 // "kubectl get -o yaml" writes a List.
 func TestACRDAndItsObjectsAreAppliedFromAList(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	list := "apiVersion: v1\nkind: List\nitems:"
 	for _, item := range []string{play, playCRD} {
@@ -62,6 +64,7 @@ func TestACRDAndItsObjectsAreAppliedFromAList(t *testing.T) {
 
 // A file that would be misread is an error, so --prune must not delete the objects that it defines.
 func TestApplyRefusesLatin1AndCROnlyFiles(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	const text = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: greeting, labels: {app: a}}\ndata: {de: grüß}\n"
 	other := filepath.Join(t.TempDir(), "other.yaml")
@@ -77,6 +80,7 @@ func TestApplyRefusesLatin1AndCROnlyFiles(t *testing.T) {
 
 // The exit code of diff is 2 for an error, because 1 means a difference.
 func TestCreateReplaceAndDiffRefuseLatin1(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	const text = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: greeting}\ndata: {de: grüß}\n"
 	latin1, dir := strings.Replace(text, "üß", "\xfc\xdf", 1), t.TempDir()
@@ -94,12 +98,14 @@ func TestCreateReplaceAndDiffRefuseLatin1(t *testing.T) {
 
 // After a forgotten -R, --prune would delete the objects of the subdirectories.
 func TestApplyRefusesAFirstDirectoryWithoutManifests(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	troupe(t, s.Socket, pod, "apply", "-f", t.TempDir(), "-f", "-").failed(t, 1, "recognized file extensions")
 }
 
 // The client rejects the Play, whose CRD is missing. The server rejects the names of the two ConfigMaps.
 func TestApplyPrintsEachErrorOnItsOwnLine(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.StartControl(t, nil)
 	const configMap = "---\napiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: "
 	r := troupe(t, s.Socket, play+configMap+"A\n"+configMap+"B\n", "apply", "-f", "-")

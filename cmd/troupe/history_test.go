@@ -16,6 +16,7 @@ import (
 // "troupe history" lists an object's latest changes. The pod's creation is followed by 20 status updates, so it is not
 // among the latest five. --spec skips status updates, and must look far enough back to find it.
 func TestHistoryFindsSpecChangesBeforeStatusUpdates(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.Start(t, nil)
 	p := s.Must(&corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"},

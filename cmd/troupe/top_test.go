@@ -19,6 +19,7 @@ import (
 // s.Measure sets the usage that the only node, n1, reports. A pod's row is the sum of its container c and a sidecar
 // that uses 2m and 3Mi. failed (troupe_test.go) checks the CLI's exit code and standard error.
 func TestTop(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.Start(t, containers(t))
 	// cpu is in millicores, and memory in MiB.
 	used := func(cpu, memory int64) measured.Rates {

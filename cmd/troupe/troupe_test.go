@@ -147,6 +147,7 @@ func TestKubectlsVerbs(t *testing.T) {
 }
 
 func TestANodeIsDescribed(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.Start(t, containers(t))
 	s.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}})
 	r := troupe(t, s.Socket, "", "describe", "node", "n1")
@@ -159,6 +160,7 @@ func TestANodeIsDescribed(t *testing.T) {
 }
 
 func TestWrongManifests(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.Start(t, containers(t))
 	absent := "apiVersion: apps/v1\nkind: PetSet\nmetadata: {name: web}\n"
 	troupe(t, s.Socket, absent, "apply", "-f", "-").failed(t, 1, `name: "web"`, `no matches for kind "PetSet" in version "apps/v1"`, "ensure CRDs are installed first")
@@ -170,6 +172,7 @@ func TestWrongManifests(t *testing.T) {
 }
 
 func TestWatch(t *testing.T) {
+	t.Parallel()
 	s := apiservertest.Start(t, containers(t))
 	c := exec.CommandContext(t.Context(), os.Args[0], "get", "pods", "-w", "-o", "name")
 	c.Env = append(os.Environ(), asTroupe+"=1", "TROUPE_SOCKET="+s.Socket)

@@ -141,6 +141,7 @@ func (w *volumeWorld) expectDisks(n int) {
 
 // Random moves, cancellations, lost responses and controller restarts must lose no write and leak no disk.
 func TestMovesLoseNothingAndLeaveNothing(t *testing.T) {
+	t.Parallel()
 	moves := 0
 	for seed := range uint64(10) {
 		runWithDisks(t, map[string]string{"copySchedule": "@every 2s"}, func(w *volumeWorld) {

@@ -23,12 +23,14 @@ var (
 
 // After random faults and changes, the node must converge on the desired state and leave nothing else.
 func TestTheNodeConvergesAfterRandomFaults(t *testing.T) {
+	t.Parallel()
 	first, last := uint64(1), *seeds
 	if *seed != 0 {
 		first, last = *seed, *seed
 	}
 	for n := first; n <= last; n++ {
 		t.Run(fmt.Sprintf("seed %d", n), func(t *testing.T) {
+			t.Parallel()
 			nodetest.Run(t, func(w *nodetest.World) { chaos(t, w, rand.New(rand.NewPCG(n, 0))) })
 		})
 	}

@@ -325,10 +325,12 @@ func TestEveryActorIsRestarted(t *testing.T) {
 // Each runtime call fails once, before or after taking effect, and the pod's lifecycle still completes.
 // Done means that the call takes effect before it fails.
 func TestAnyCallMayFail(t *testing.T) {
+	t.Parallel()
 	for _, method := range []string{"RunSandbox", "Image", "Create", "Start", "Container", "Signal", "RemoveSandbox", "Containers", "Sandboxes", "Version", "Configure"} {
 		for _, done := range []bool{false, true} {
 			for _, err := range []error{errors.New("input/output error"), container.ErrGone, container.ErrBusy} {
 				t.Run(fmt.Sprintf("%s, done %v, %v", method, done, err), func(t *testing.T) {
+					t.Parallel()
 					nodetest.Run(t, func(w *nodetest.World) {
 						fault := func() { w.Runtime.Inject(fake.Fault{Method: method, Err: err, Done: done}) }
 						fault()
