@@ -69,8 +69,9 @@ func serveCommands(dir string) error {
 // On resuming, it gets a read and a write before it learns of the new term. Two servers run in this process
 // (cluster_test.go), and only they count for c.leader and c.write. The third is the child, in which TestMain
 // (crash_test.go) calls serveCommands.
+//
+// Tests with a child process are serial: until its exec, a child holds the directory locks of other tests.
 func TestAPausedLeaderServesNothingStale(t *testing.T) {
-	t.Parallel()
 	c := newCluster(t, func(o *Options) { o.Known = nil })
 	c.start(2)
 	child := exec.Command(os.Args[0])
