@@ -20,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/writer"
 	"github.com/troupe-sh/troupe/api"
@@ -67,42 +68,23 @@ func New(c Config) actor.Producer {
 }
 
 type eviction struct {
-	config      Config
-	work        mailbox.Work
-	writer      *writer.Writer
-	state       state
-	cancelTimer context.CancelFunc // cancels the timer of the next check
+	config    Config
+	work      mailbox.Work
+	writer    *writer.Writer
+	state     state
+	nextCheck step.Timer
 }
-
-// The actor's internal messages.
-type (
-	due    struct{} // the next check is due
-	looked struct { // the host's free resources
-		facts host.Facts
-		err   error
-	}
-	measured struct { // the pods' usage of one resource
-		resource corev1.ResourceName
-		allPods  bool // all pods were measured
-		used     map[types.UID]podUsage
-		err      error
-	}
-)
 
 // Receive implements [actor.Actor].
 func (e *eviction) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case *actor.Started:
 		e.scheduleCheck(ctx, checkInterval)
-	case due:
-		e.check(ctx)
-	case looked:
-		e.handleHostFacts(ctx, m)
 	case pod.ImagesCollected:
 		e.state.gcPending = false
 		e.check(ctx)
-	case measured:
-		e.measured(ctx, m)
+	case step.Continuation:
+		m.Run(ctx)
 	case *command.Committed:
 		e.committed(ctx, m)
 	case writer.Retry:
@@ -117,26 +99,19 @@ func (e *eviction) Receive(ctx actor.Context) {
 }
 
 func (e *eviction) check(ctx actor.Context) {
-	h := e.config.Host
-	e.work.Go(ctx, func(c context.Context) any {
-		f, err := h.Facts(c)
-		return looked{f, err}
-	})
+	step.Call(ctx, e.work, "read free resources", step.NoDeadline, e.config.Host.Facts, e.handleHostFacts)
 }
 
 func (e *eviction) scheduleCheck(ctx actor.Context, d time.Duration) {
-	if e.cancelTimer != nil {
-		e.cancelTimer()
-	}
-	e.cancelTimer = e.work.After(ctx, d, due{})
+	e.nextCheck.Set(ctx, e.work, "check node pressure", d, e.check)
 }
 
-func (e *eviction) handleHostFacts(ctx actor.Context, m looked) {
-	if m.err != nil { // the machine actor reports the error
+func (e *eviction) handleHostFacts(ctx actor.Context, facts host.Facts, err error) {
+	if err != nil { // the machine actor reports the error
 		e.scheduleCheck(ctx, checkInterval)
 		return
 	}
-	nextCheck := e.state.observe(m.facts)
+	nextCheck := e.state.observe(facts)
 	e.scheduleCheck(ctx, nextCheck)
 	if e.writer.Busy() {
 		return // an eviction is being written; the next check continues
@@ -146,15 +121,12 @@ func (e *eviction) handleHostFacts(ctx actor.Context, m looked) {
 	now := e.work.Now()
 	if e.state.startImageGC(now) {
 		c.Log.Warn("disk is nearly full, removing unused images",
-			slog.Int64("free_bytes", m.facts.StorageFree), slog.Int64("needed_bytes", host.StorageLeast(m.facts.Storage)))
+			slog.Int64("free_bytes", facts.StorageFree), slog.Int64("needed_bytes", host.StorageLeast(facts.Storage)))
 		ctx.Request(c.Images(), pod.CollectImages{})
 	}
 	for _, what := range []corev1.ResourceName{memory, processes, disk} {
 		if suspects := e.state.podsToMeasure(what, pods, now); len(suspects) > 0 {
-			e.work.Go(ctx, func(ctx context.Context) any {
-				used, err := c.measure(ctx, what, suspects)
-				return measured{resource: what, allPods: len(suspects) == len(pods), used: used, err: err}
-			})
+			e.measure(ctx, what, suspects, len(suspects) == len(pods))
 		}
 	}
 }
@@ -167,11 +139,20 @@ func (e *eviction) pods() []*corev1.Pod {
 	return all
 }
 
-func (e *eviction) measured(ctx actor.Context, m measured) {
-	e.state.supplies[m.resource].measuring = false
-	if m.err != nil {
-		e.config.Log.Warn("failed to measure the resource usage of pods", slog.Any("resource", m.resource), slog.Any("error", m.err))
-	}
+func (e *eviction) measure(ctx actor.Context, what corev1.ResourceName, pods []*corev1.Pod, allPods bool) {
+	config := e.config
+	measure := func(c context.Context) (map[types.UID]podUsage, error) { return config.measure(c, what, pods) }
+	step.Call(ctx, e.work, "measure pod usage", step.NoDeadline, measure, func(ctx actor.Context, used map[types.UID]podUsage, err error) {
+		e.state.supplies[what].measuring = false
+		if err != nil {
+			config.Log.Warn("failed to measure the resource usage of pods", slog.Any("resource", what), slog.Any("error", err))
+		}
+		e.evict(ctx, measured{resource: what, allPods: allPods, used: used})
+	})
+}
+
+// evict evicts the pods that a measurement calls for, if any.
+func (e *eviction) evict(ctx actor.Context, m measured) {
 	if e.writer.Busy() {
 		return // a later check measures again
 	}

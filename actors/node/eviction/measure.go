@@ -18,6 +18,13 @@ type podUsage struct {
 	files      pod.Files        // on the disk
 }
 
+// measured is the pods' usage of one resource.
+type measured struct {
+	resource corev1.ResourceName
+	allPods  bool // all pods were measured
+	used     map[types.UID]podUsage
+}
+
 // measure returns each pod's usage of a resource. Disk usage is the pod's logs and volumes plus its containers'
 // writable layers. measure runs outside the actor. A failure for one pod does not affect the others.
 func (c Config) measure(ctx context.Context, resourceName corev1.ResourceName, pods []*corev1.Pod) (map[types.UID]podUsage, error) {
