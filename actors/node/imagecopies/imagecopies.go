@@ -18,6 +18,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/imagecatalog"
@@ -55,6 +56,8 @@ type Config struct {
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		a := &copies{config: c, work: c.Kernel.New(), state: newState()}
+		a.sync = step.Sync{Work: a.work, Name: "check image copies", Pass: a.syncCopies}
+		a.expiry = step.Sync{Work: a.work, Name: "expire cluster images", Pass: a.expire}
 		a.changes = follow.Objects(c.Feed, "the catalog of cluster images", a.listed, a.changed, imagecatalog.Holder.Resource, troupev1.ClusterImages)
 		return a
 	}
@@ -66,24 +69,13 @@ type copies struct {
 	changes *follow.Changes[feed.ObjectChange]
 	state   state
 
-	syncing    bool
-	syncFailed bool   // the next pass reads every copy
-	toSync     scope  // of the pass after the current one
-	pass       uint64 // counts the passes; a timer of an earlier one is ignored
+	sync       step.Sync
+	syncFailed bool  // the next pass reads every copy
+	toSync     scope // of the next pass; empty for a poll, which reads every copy
 
-	expiring bool
+	expiry   step.Sync
 	toExpire scope
 }
-
-// The actor's internal messages.
-type (
-	syncDue    struct{ pass uint64 }
-	expired    struct{ err error }
-	downloaded struct {
-		entry imagecatalog.Entry
-		err   error
-	}
-)
 
 // Receive implements [actor.Actor].
 func (a *copies) Receive(ctx actor.Context) {
@@ -92,22 +84,10 @@ func (a *copies) Receive(ctx actor.Context) {
 		a.changes.Follow(ctx)
 	case follow.Woken:
 		a.changes.Read(ctx, m)
-	case syncDue:
-		if m.pass == a.pass {
-			a.sync(ctx, everything)
-		}
 	case pod.ImagesCollected: // no pass, which would download the deleted copies again immediately
-		a.expire(ctx, everything)
-	case expired:
-		if m.err != nil {
-			a.config.Log.Warn("failed to remove cluster images of which no node has a copy", "error", m.err)
-		}
-		a.expiring = false
-		a.expire(ctx, scope{}) // starts what was queued meanwhile, if anything
-	case synced:
-		a.synced(ctx, m)
-	case downloaded:
-		a.downloaded(ctx, m)
+		a.requestExpiry(ctx, everything)
+	case step.Continuation:
+		m.Run(ctx)
 	case *actor.Stopping, *actor.Restarting:
 		a.changes.Close()
 		a.work.Cancel()
@@ -136,24 +116,22 @@ func (a *copies) changed(ctx actor.Context, changes []feed.ObjectChange) {
 
 func (a *copies) catalogChanged(ctx actor.Context, s scope) {
 	ctx.Send(a.config.Images(), pod.ImagesLoaded{})
-	a.sync(ctx, s)
+	a.requestSync(ctx, s)
 }
 
-// sync starts a pass, which reconciles the copies in s with the catalog. While a pass is running, s is queued
-// for the next.
-func (a *copies) sync(ctx actor.Context, s scope) {
+func (a *copies) requestSync(ctx actor.Context, s scope) {
 	a.toSync.add(s)
-	if a.syncing {
-		return
-	}
+	a.sync.Request(ctx)
+}
+
+// syncCopies reconciles the copies in toSync with the catalog.
+func (a *copies) syncCopies(ctx actor.Context) {
 	if a.syncFailed {
 		a.toSync.add(everything)
 	}
 	only := a.toSync.take()
-	a.syncing = true
-	a.pass++
 	port, runtime := a.config.Port, a.config.Runtime
-	a.work.Go(ctx, func(c context.Context) any {
+	sync := func(c context.Context) synced {
 		v, err := port.Sync(c, plan, only...)
 		if err != nil {
 			return synced{err: err}
@@ -167,59 +145,68 @@ func (a *copies) sync(ctx actor.Context, s scope) {
 			r.err = errors.Join(r.err, err)
 		}
 		return r
-	})
+	}
+	step.Do(ctx, a.work, "sync image copies", step.NoDeadline, sync, a.synced)
 }
 
 // synced handles the result of a pass: it starts downloads and schedules the next pass.
 func (a *copies) synced(ctx actor.Context, m synced) {
-	a.syncing = false
 	if m.err != nil {
 		a.config.Log.Warn("failed to synchronize the node's copies of cluster images", "error", m.err)
 	}
 	a.syncFailed = m.err != nil
 	if !a.toSync.empty() { // the result is outdated
-		a.sync(ctx, scope{}) // starts the queued pass
+		a.sync.Done(ctx, step.NoPoll) // starts the queued pass
 		return
 	}
 	start, next := a.state.schedule(m, a.config.LowPercent(), a.work.Now())
-	port := a.config.Port
 	for _, e := range start {
-		a.work.Go(ctx, func(c context.Context) any { return downloaded{e, port.Replicate(c, e)} })
+		a.download(ctx, e)
 	}
-	if next > 0 {
-		a.work.After(ctx, next, syncDue{a.pass})
-	}
-	a.expire(ctx, scope{entries: m.absent})
+	a.sync.Done(ctx, next)
+	a.requestExpiry(ctx, scope{entries: m.absent})
 }
 
-// expire removes the entries of which no node has a copy. It runs beside the passes, so that an
-// unreachable node does not delay downloads.
-func (a *copies) expire(ctx actor.Context, s scope) {
-	a.toExpire.add(s)
-	if a.expiring || a.toExpire.empty() {
-		return
+func (a *copies) requestExpiry(ctx actor.Context, s scope) {
+	if !s.empty() {
+		a.toExpire.add(s)
+		a.expiry.Request(ctx)
 	}
-	a.expiring = true
+}
+
+// expire removes the entries in toExpire of which no node has a copy. It runs beside the passes, so that an
+// unreachable node does not delay downloads.
+func (a *copies) expire(ctx actor.Context) {
 	port := a.config.Port
 	only := a.toExpire.take()
-	a.work.Go(ctx, func(c context.Context) any {
+	expire := func(c context.Context) error {
 		readOnly := func(Inventory) Changes { return Changes{} }
 		inventory, err := port.Sync(c, readOnly, only...)
 		absent := compare(inventory).absent
 		if err == nil && len(absent) > 0 {
 			err = port.Expire(c, absent)
 		}
-		return expired{err}
+		return err
+	}
+	step.Do(ctx, a.work, "expire cluster images", step.NoDeadline, expire, func(ctx actor.Context, err error) {
+		if err != nil {
+			a.config.Log.Warn("failed to remove cluster images of which no node has a copy", "error", err)
+		}
+		a.expiry.Done(ctx, step.NoPoll)
 	})
 }
 
-func (a *copies) downloaded(ctx actor.Context, m downloaded) {
-	firstFailure := a.state.downloaded(m.entry, m.err, a.work.Now())
-	if firstFailure {
-		a.config.Log.Warn("failed to copy a cluster image to this server; retrying", "image", m.entry.Name, "error", m.err)
-	}
-	if m.err == nil {
-		ctx.Send(a.config.Images(), pod.ImagesLoaded{})
-	}
-	a.sync(ctx, scope{entries: []imagecatalog.Entry{m.entry}})
+func (a *copies) download(ctx actor.Context, e imagecatalog.Entry) {
+	port := a.config.Port
+	replicate := func(c context.Context) error { return port.Replicate(c, e) }
+	step.Do(ctx, a.work, "download cluster image", step.NoDeadline, replicate, func(ctx actor.Context, err error) {
+		firstFailure := a.state.downloaded(e, err, a.work.Now())
+		if firstFailure {
+			a.config.Log.Warn("failed to copy a cluster image to this server; retrying", "image", e.Name, "error", err)
+		}
+		if err == nil {
+			ctx.Send(a.config.Images(), pod.ImagesLoaded{})
+		}
+		a.requestSync(ctx, scope{entries: []imagecatalog.Entry{e}})
+	})
 }
