@@ -8,17 +8,23 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/envelope"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -54,27 +60,15 @@ func New(c Config) actor.Producer {
 	if c.Timeout == 0 {
 		c.Timeout = DefaultTimeout
 	}
-	return func() actor.Actor {
-		return &link{config: c, work: c.Kernel.New(), timers: map[uint64]context.CancelFunc{}}
-	}
+	return func() actor.Actor { return &link{config: c, work: c.Kernel.New()} }
 }
 
 type link struct {
-	config Config
-	work   mailbox.Work // this actor's timers and background calls
-	state  state
-	timers map[uint64]context.CancelFunc // timeouts of pending requests
+	state
+	config   Config
+	work     mailbox.Work        // this actor's timers and background calls
+	timeouts step.Timers[uint64] // of the pending requests
 }
-
-// Messages that the link sends to itself.
-type (
-	expired struct{ id uint64 } // a request has timed out
-	// caughtUp is the result of Config.Reached, for the sender of a Sync.
-	caughtUp struct {
-		to  *actor.PID
-		err error
-	}
-)
 
 // Receive implements [actor.Actor].
 func (l *link) Receive(ctx actor.Context) {
@@ -84,26 +78,22 @@ func (l *link) Receive(ctx actor.Context) {
 	case *command.Commit:
 		l.commit(ctx, m)
 	case *command.Sync:
-		l.apply(ctx, l.state.submit(request{kind: sync, sender: ctx.Sender()}, l.view()))
+		l.submit(ctx, request{kind: sync, sender: ctx.Sender()})
 	case command.ReadIndex:
-		l.apply(ctx, l.state.submit(request{kind: readIndex, sender: ctx.Sender()}, l.view()))
+		l.submit(ctx, request{kind: readIndex, sender: ctx.Sender()})
 	case *messages.Envelope:
 		if l.config.Heartbeats != nil && m.GetServer() && m.GetKind() == messages.EnvelopeKind_ENVELOPE_KIND_HEARTBEAT_HEARD {
 			l.config.Heartbeats.Responded()
 		}
-		l.apply(ctx, l.state.handleResponse(m, l.view()))
+		l.handleResponse(ctx, m)
 	case liveness.Heartbeat:
-		l.apply(ctx, l.state.sendHeartbeat(m, ctx.Sender(), l.view()))
+		l.sendHeartbeat(ctx, m, ctx.Sender())
 	case Lost:
-		l.apply(ctx, l.state.lost(m.Node, l.view()))
-	case expired:
-		l.apply(ctx, l.state.expired(m.id))
-	case caughtUp:
-		if m.err == nil { // after a failure, the sender retries
-			ctx.Send(m.to, &command.Synced{})
-		}
+		l.lost(ctx, m.Node)
+	case step.Continuation:
+		m.Run(ctx)
 	case *actor.Stopping, *actor.Restarting:
-		l.apply(ctx, l.state.failAll())
+		l.failAll(ctx)
 		l.work.Cancel()
 	default:
 		supervise.Unknown(ctx)
@@ -128,35 +118,189 @@ func (l *link) commit(ctx actor.Context, m *command.Commit) {
 		}
 		return
 	}
-	l.apply(ctx, l.state.submit(request{kind: commit, commitID: m.ID, body: body, sender: ctx.Sender()}, l.view()))
+	l.submit(ctx, request{kind: commit, commitID: m.ID, body: body, sender: ctx.Sender()})
 }
 
 func (l *link) view() view { return view{leader: l.config.Leader(), servers: l.config.Servers()} }
 
-// apply performs the effects that a state method returned.
-func (l *link) apply(ctx actor.Context, todo []effect) {
-	for _, e := range todo {
-		switch e := e.(type) {
-		case send:
-			gate := l.config.Gate(e.node)
-			if gate == nil {
-				l.apply(ctx, l.state.unreachable(e.envelope.GetId()))
-				continue
-			}
-			ctx.Send(gate, e.envelope)
-		case startTimer:
-			l.timers[e.id] = l.work.After(ctx, l.config.Timeout, expired(e))
-		case stopTimer:
-			if cancel := l.timers[e.id]; cancel != nil {
-				cancel()
-				delete(l.timers, e.id)
-			}
-		case reply:
-			if e.to != nil {
-				ctx.Send(e.to, e.message)
-			}
-		case catchUp:
-			l.work.Go(ctx, func(c context.Context) any { return caughtUp{e.to, l.config.Reached(c, e.sequence)} })
+// submit registers a request and sends it.
+func (l *link) submit(ctx actor.Context, r request) {
+	if r.kind == sync && l.hasPendingSync(r.sender) {
+		return // a retry: the response to the pending sync serves both
+	}
+	if len(l.pending) >= maxPending || l.pendingBytes+len(r.body) > bytesMax {
+		r.replyError(ctx, apierrors.NewTooManyRequests("too many writes are waiting for the leader", retryAfter))
+		return
+	}
+	l.lastID++
+	id := l.lastID
+	l.pending[id] = &r
+	l.pendingBytes += len(r.body)
+	l.timeouts.Set(ctx, l.work, id, "request timeout", l.config.Timeout, func(ctx actor.Context) { l.expired(ctx, id) })
+	l.forward(ctx, id, "", l.view())
+}
+
+// sendHeartbeat sends a heartbeat and drops the previous one if it is still pending, since the new one
+// supersedes it. The node that did not respond is no longer assumed to be the leader: this node is marked
+// unreachable after four seconds and must find a new leader before then.
+func (l *link) sendHeartbeat(ctx actor.Context, m liveness.Heartbeat, sender *actor.PID) {
+	last := "" // the node that did not respond, which nextServer will skip
+	for _, id := range slices.Sorted(maps.Keys(l.pending)) {
+		r := l.pending[id]
+		if r.kind != heartbeat {
+			continue
 		}
+		last = r.node
+		l.forgetLeader(last)
+		l.remove(id)
+	}
+	next := request{kind: heartbeat, number: m.Number, body: envelope.EncodeFault(m.Fault), sender: sender, node: last}
+	l.submit(ctx, next)
+}
+
+// forward sends a request to node. If node is empty, it prefers the leader that this node knows itself, then the
+// leader that a redirect has named, and then any server, which may know the leader.
+func (l *link) forward(ctx actor.Context, id uint64, node string, v view) {
+	r := l.pending[id]
+	node = cmp.Or(node, v.leader, l.leader)
+	if node == "" {
+		node = l.nextServer(r.node, v)
+	}
+	// If this node is now the leader, the sender's retry goes to the local registry.
+	if node == "" || node == l.self || r.hops >= hopsMax {
+		l.fail(ctx, id, noLeader())
+		return
+	}
+	r.node = node
+	r.hops++
+	gate := l.config.Gate(node)
+	if gate == nil {
+		l.forgetLeader(node)
+		l.fail(ctx, id, apierrors.NewServiceUnavailable(node+" is the leader, but its address is not known yet; try again"))
+		return
+	}
+	ctx.Send(gate, envelope.Request(envelopeKinds[r.kind], id, r.body))
+}
+
+// handleResponse handles a response from another node's gate.
+func (l *link) handleResponse(ctx actor.Context, e *messages.Envelope) {
+	id := e.GetId()
+	r := l.pending[id]
+	if r == nil || r.node != e.GetNode() || !e.GetServer() {
+		return // late, from the wrong node, or not from a server
+	}
+	response, err := r.decodeResponse(e)
+	if err != nil {
+		l.fail(ctx, id, r.unreadable(err))
+		return
+	}
+	if rejection, ok := response.(*messages.RequestUnanswered); ok {
+		l.handleRejection(ctx, id, rejection, envelope.Epoch(e))
+		return
+	}
+	l.remove(id)
+	if index, ok := response.(command.IndexRead); ok && r.kind == sync {
+		l.catchUp(ctx, r, index.Sequence)
+	} else {
+		r.reply(ctx, response)
+	}
+}
+
+// catchUp replies to a sync once the local replica has applied sequence.
+func (l *link) catchUp(ctx actor.Context, r *request, sequence uint64) {
+	reached := l.config.Reached
+	wait := func(c context.Context) error { return reached(c, sequence) }
+	step.Do(ctx, l.work, "wait for the local replica", step.NoDeadline, wait, func(ctx actor.Context, err error) {
+		if err == nil { // after a failure, the sender retries
+			r.reply(ctx, &command.Synced{})
+		}
+	})
+}
+
+// handleRejection redirects or fails a request that the peer did not process.
+func (l *link) handleRejection(ctx actor.Context, id uint64, m *messages.RequestUnanswered, epoch journal.Epoch) {
+	peer := l.pending[id].node
+	switch m.GetCause() {
+	case messages.RequestUnanswered_CAUSE_NOT_LEADER:
+		v := l.view()
+		next := l.redirect(peer, m.GetLeader(), epoch, v)
+		l.forward(ctx, id, next, v)
+	case messages.RequestUnanswered_CAUSE_BUSY:
+		l.fail(ctx, id, apierrors.NewTooManyRequests(peer+": "+m.GetReason(), retryAfter))
+	case messages.RequestUnanswered_CAUSE_UNAVAILABLE:
+		l.fail(ctx, id, apierrors.NewServiceUnavailable(peer+": "+m.GetReason()))
+	default: // the peer does not understand the request, so a retry would not help
+		l.fail(ctx, id, apierrors.NewInternalError(fmt.Errorf("%s: %s", peer, m.GetReason())))
+	}
+}
+
+// lost handles the requests pending at a lost node. Commits fail with an unknown outcome, because they may
+// have been written. Other requests are sent again.
+func (l *link) lost(ctx actor.Context, node string) {
+	l.forgetLeader(node)
+	v := l.view()
+	if v.leader == node {
+		v.leader = ""
+	}
+	for _, id := range slices.Sorted(maps.Keys(l.pending)) {
+		r := l.pending[id]
+		switch {
+		case r.node != node:
+		case r.kind == commit:
+			l.fail(ctx, id, journal.ErrUnknownOutcome)
+		default:
+			l.forward(ctx, id, "", v)
+		}
+	}
+}
+
+// expired fails a request that timed out.
+func (l *link) expired(ctx actor.Context, id uint64) {
+	r := l.pending[id]
+	l.forgetLeader(r.node) // the next request rediscovers the leader
+	if r.kind == commit {
+		l.fail(ctx, id, journal.ErrUnknownOutcome)
+		return
+	}
+	l.fail(ctx, id, apierrors.NewServiceUnavailable(r.node+" is the leader but is not responding; try again"))
+}
+
+// failAll fails all pending requests.
+func (l *link) failAll(ctx actor.Context) {
+	for _, id := range slices.Sorted(maps.Keys(l.pending)) {
+		if l.pending[id].kind == commit {
+			l.fail(ctx, id, journal.ErrUnknownOutcome)
+		} else {
+			l.fail(ctx, id, noLeader())
+		}
+	}
+}
+
+// fail removes a request and replies with err.
+func (l *link) fail(ctx actor.Context, id uint64, err error) {
+	r := l.pending[id]
+	l.remove(id)
+	r.replyError(ctx, err)
+}
+
+func (l *link) remove(id uint64) {
+	l.pendingBytes -= len(l.pending[id].body)
+	delete(l.pending, id)
+	l.timeouts.Stop(id)
+}
+
+// replyError replies with err. Syncs and heartbeats have no error reply; their senders soon retry.
+func (r *request) replyError(ctx actor.Context, err error) {
+	switch r.kind {
+	case commit:
+		r.reply(ctx, &command.Committed{ID: r.commitID, Err: err})
+	case readIndex:
+		r.reply(ctx, command.IndexRead{Err: err})
+	}
+}
+
+func (r *request) reply(ctx actor.Context, message any) {
+	if r.sender != nil {
+		ctx.Send(r.sender, message)
 	}
 }
