@@ -59,18 +59,14 @@ func (m *machine) reportWarnings(ctx actor.Context, now time.Time) {
 	}
 }
 
-// recheckFault ends the wait that deferReport began.
-type recheckFault struct{}
-
 // deferReport reports whether the node has a fault, and if so schedules another attempt. The
 // leader then owns the Ready condition, and the local copy of the Node may be out of date.
 func (m *machine) deferReport(ctx actor.Context) bool {
 	if m.config.Heartbeats.Fault().Reason == "" {
 		return false
 	}
-	if !m.deferred {
-		m.deferred = true
-		m.work.After(ctx, retryDelay/4, recheckFault{})
+	if !m.faultTimer.Pending() {
+		m.faultTimer.Set(ctx, m.work, "recheck node fault", retryDelay/4, m.reconcile)
 	}
 	return true
 }

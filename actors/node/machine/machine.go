@@ -11,7 +11,6 @@ package machine
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -23,14 +22,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/shutdown"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/writer"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
-	"github.com/troupe-sh/troupe/cluster/feed"
-	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/host"
@@ -40,7 +39,9 @@ import (
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		work := c.Kernel.New()
-		return &machine{config: c, work: work, writer: writer.New(c.Registry, work), state: state{config: c}}
+		m := &machine{config: c, work: work, writer: writer.New(c.Registry, work), state: state{config: c}}
+		m.node = follow.Node{Feed: c.Feed, Changed: m.reconcile}
+		return m
 	}
 }
 
@@ -49,69 +50,39 @@ type machine struct {
 	work             mailbox.Work
 	writer           *writer.Writer
 	state            state
-	watch            feed.NodeWatch
-	unsubscribe      func()    // from the runtime's events
-	checking         bool      // a check is running
-	deferred         bool      // a recheckFault is pending
-	polling          bool      // a pollPlugin is pending
-	listing          bool      // the runtime's images are being listed
-	reportedAt       time.Time // when the status was last written
-	removalLogged    bool      // the node's removal from its cluster has been logged
-	registering      bool      // the pending commit writes the Registration
-	settingsCompared bool      // the Node has been checked for settings that it cannot take
+	node             follow.Node
+	started          bool
+	unsubscribe      func()     // from the runtime's events
+	checking         bool       // a check is running
+	faultTimer       step.Timer // while a fault defers the reports
+	pluginTimer      step.Timer // while there is no CNI configuration
+	listing          bool       // the runtime's images are being listed
+	reportedAt       time.Time  // when the status was last written
+	removalLogged    bool       // the node's removal from its cluster has been logged
+	registering      bool       // the pending commit writes the Registration
+	settingsCompared bool       // the Node has been checked for settings that it cannot take
 
 	warningsSent       int       // how many of state.warnings are in the pending commit
 	warningsRepeatedAt time.Time // when lasting warnings were last repeated
 }
-
-// The actor's internal messages.
-type (
-	woken   struct{} // the Node object may have changed
-	alone   struct{} // the wait for a leader has timed out
-	check   struct{} // the periodic check is due
-	checked struct {
-		facts      host.Facts
-		err        error // of facts
-		devices    map[string]container.Offer
-		runtime    string
-		runtimeErr error // of the runtime
-
-		reserved []byte // the value of [api.ReservedAnnotation]
-		scanErr  error
-		health   host.Health
-	}
-	listed struct {
-		images []container.Image
-		err    error
-	}
-	pollPlugin struct{} // it is time to look for a CNI configuration
-	configured struct {
-		err error
-	}
-)
 
 // Receive implements [actor.Actor].
 func (m *machine) Receive(ctx actor.Context) {
 	switch msg := ctx.Message().(type) {
 	case *actor.Started:
 		m.writer.Sync(ctx)
-		m.work.After(ctx, writer.Alone, alone{})
+		step.After(ctx, m.work, "start without a leader", writer.Alone, m.begin)
 	case *command.Synced:
 		if m.writer.Synced() {
 			m.begin(ctx)
 			m.reconcile(ctx)
 		}
-	case alone:
-		m.begin(ctx)
 	case *command.Committed:
 		m.committed(ctx, msg)
 	case writer.Retry:
 		m.writer.Retry(ctx, msg)
-	case recheckFault:
-		m.deferred = false
-		m.reconcile(ctx)
-	case woken:
-		m.reconcile(ctx)
+	case follow.Woken:
+		m.node.Read(ctx, msg)
 	case container.Event:
 		m.check(ctx)
 	case netproxy.PodMTU:
@@ -130,27 +101,12 @@ func (m *machine) Receive(ctx actor.Context) {
 			m.state.shuttingDown = true
 			m.reconcile(ctx)
 		}
-	case check:
-		m.check(ctx)
-		m.work.After(ctx, checkEvery, check{})
-	case checked:
-		m.checked(ctx, msg)
-	case listed:
-		m.listing = false
-		if msg.err == nil { // otherwise keep the previous list
-			m.state.images, m.state.imagesKnown = largestImages(msg.images), true
-			m.reconcile(ctx)
-		}
-	case pollPlugin:
-		m.polling = false
-		m.state.configureFailed = false
-		m.reconcile(ctx)
-	case configured:
-		m.configured(ctx, msg)
+	case step.Continuation:
+		msg.Run(ctx)
 	case *actor.Stopping, *actor.Restarting:
 		m.work.Cancel()
-		if m.watch != nil {
-			m.watch.Close()
+		m.node.Close()
+		if m.unsubscribe != nil {
 			m.unsubscribe()
 		}
 	case *actor.DeadLetterResponse: // requests to other actors are retried anyway
@@ -162,9 +118,10 @@ func (m *machine) Receive(ctx actor.Context) {
 
 // begin starts the watches and the periodic check, once.
 func (m *machine) begin(ctx actor.Context) {
-	if m.watch != nil {
-		return // already started
+	if m.started {
+		return
 	}
+	m.started = true
 	self, root := ctx.Self(), ctx.ActorSystem().Root
 	m.unsubscribe = m.config.Runtime.Subscribe(func(e container.Event) {
 		if e.Kind == container.Gap { // the runtime has disconnected or reconnected
@@ -172,55 +129,62 @@ func (m *machine) begin(ctx actor.Context) {
 		}
 	})
 	ctx.Send(m.config.Routes(), netproxy.AskMTU{})
-	m.follow(ctx)
-	m.check(ctx)
-	m.work.After(ctx, checkEvery, check{})
+	m.node.Get(ctx) // opens the watch
+	m.checkPeriodically(ctx)
 }
 
-func (m *machine) follow(ctx actor.Context) {
-	self, root := ctx.Self(), ctx.ActorSystem().Root
-	m.watch = m.config.Feed.WatchNode(func() { root.Send(self, woken{}) })
+func (m *machine) checkPeriodically(ctx actor.Context) {
+	m.check(ctx)
+	step.After(ctx, m.work, "periodic check", checkEvery, m.checkPeriodically)
 }
 
 // checkTimeout limits a check of the host and the runtime.
 const checkTimeout = 4 * time.Second
 
-// check reads the state of the host and the runtime in the background. The result is a checked message.
+// check reads the state of the host and the runtime, unless a check is running.
 func (m *machine) check(ctx actor.Context) {
-	if m.checking {
-		return
+	if !m.checking {
+		m.checking = true
+		step.Do(ctx, m.work, "check host and runtime", checkTimeout, m.config.observe, m.checked)
 	}
-	m.checking = true
-	host := m.config.Host
-	runtime := m.config.Runtime
-	devices := m.config.Devices
-	scan := m.config.Reserved
-	inspect := m.config.Inspect
-	m.work.Go(ctx, func(c context.Context) any {
-		c, cancel := context.WithTimeout(c, checkTimeout)
-		defer cancel()
-		var r checked
-		r.facts, r.err = host.Facts(c)
-		r.runtime, r.runtimeErr = runtime.Version(c)
-		if devices != nil {
-			r.devices = devices()
+}
+
+// observation is the result of a check.
+type observation struct {
+	facts      host.Facts
+	err        error // of facts
+	devices    map[string]container.Offer
+	runtime    string
+	runtimeErr error
+
+	reserved []byte // the value of [api.ReservedAnnotation]
+	scanErr  error
+	health   host.Health
+}
+
+// observe runs outside the actor.
+func (c Config) observe(ctx context.Context) observation {
+	var o observation
+	o.facts, o.err = c.Host.Facts(ctx)
+	o.runtime, o.runtimeErr = c.Runtime.Version(ctx)
+	if c.Devices != nil {
+		o.devices = c.Devices()
+	}
+	if c.Inspect != nil {
+		o.health = c.Inspect(ctx)
+	}
+	if c.Reserved != nil {
+		var reserved api.Reserved
+		reserved, o.scanErr = c.Reserved(ctx)
+		if o.scanErr == nil {
+			o.reserved, o.scanErr = json.Marshal(reserved)
 		}
-		if inspect != nil {
-			r.health = inspect(c)
-		}
-		if scan != nil {
-			var reserved api.Reserved
-			reserved, r.scanErr = scan(c)
-			if r.scanErr == nil {
-				r.reserved, r.scanErr = json.Marshal(reserved)
-			}
-		}
-		return r
-	})
+	}
+	return o
 }
 
 // checked records the result of a check, and lets the steps that failed since the last check run again.
-func (m *machine) checked(ctx actor.Context, c checked) {
+func (m *machine) checked(ctx actor.Context, c observation) {
 	m.checking = false
 	m.recordHealth(c.health)
 	if c.err != nil && m.state.factsErr == nil {
@@ -252,21 +216,25 @@ func (m *machine) checked(ctx actor.Context, c checked) {
 	m.state.configureFailed, m.state.registerTried = false, false
 	m.state.ipv6Refused = false
 	m.state.recheck = m.config.Network.CNI || m.config.CNIChain // the CNI configuration may have changed
-	runtime := m.config.Runtime
-	if c.runtimeErr == nil && !m.listing { // a separate call, because a pull can block it
+	if c.runtimeErr == nil && !m.listing {                      // a separate call, because a pull can block it
 		m.listing = true
-		m.work.Go(ctx, func(c context.Context) any {
-			images, err := runtime.Images(c)
-			return listed{images, err}
-		})
+		step.Call(ctx, m.work, "list images", step.NoDeadline, m.config.Runtime.Images, m.imagesListed)
 	}
 	m.reconcile(ctx)
 }
 
+func (m *machine) imagesListed(ctx actor.Context, images []container.Image, err error) {
+	m.listing = false
+	if err == nil { // otherwise keep the previous list
+		m.state.images, m.state.imagesKnown = largestImages(images), true
+		m.reconcile(ctx)
+	}
+}
+
 // configured handles the result of configuring the runtime's pod network.
-func (m *machine) configured(ctx actor.Context, c configured) {
+func (m *machine) configured(ctx actor.Context, err error) {
 	before := m.state.networkErr
-	if w, warn := m.state.recordConfigureResult(c.err); warn {
+	if w, warn := m.state.recordConfigureResult(err); warn {
 		m.config.Log.Warn("failed to configure IPv6 for the pod network", slog.Any("error", m.state.ipv6Err))
 		m.state.warn(w)
 	}
@@ -275,45 +243,31 @@ func (m *machine) configured(ctx actor.Context, c configured) {
 		m.reconcile(ctx)
 		return
 	case !m.state.awaitsPlugin(): // the next check tries again
-		m.config.Log.Warn("failed to configure the pod network", slog.Any("error", c.err))
-	case before == nil || before.Error() != c.err.Error():
-		m.config.Log.Warn("the node is not Ready until it has a CNI configuration", slog.Any("cause", c.err))
+		m.config.Log.Warn("failed to configure the pod network", slog.Any("error", err))
+	case before == nil || before.Error() != err.Error():
+		m.config.Log.Warn("the node is not Ready until it has a CNI configuration", slog.Any("cause", err))
 	}
-	if m.state.awaitsPlugin() && !m.polling {
-		m.polling = true
-		m.work.After(ctx, pluginPoll, pollPlugin{})
+	if m.state.awaitsPlugin() && !m.pluginTimer.Pending() {
+		m.pluginTimer.Set(ctx, m.work, "look for a CNI configuration", pluginPoll, func(ctx actor.Context) {
+			m.state.configureFailed = false
+			m.reconcile(ctx)
+		})
 	}
 	m.report(ctx)
 }
 
 // reconcile configures the runtime's network from the Node, and updates the Node.
 func (m *machine) reconcile(ctx actor.Context) {
-	if m.watch == nil {
+	if !m.started {
 		return // not started yet; the message was for a previous instance
 	}
-	node := m.node(ctx)
+	node := m.node.Get(ctx)
 	if n, ok := m.state.configure(node); ok {
 		runtime := m.config.Runtime
-		m.work.Go(ctx, func(c context.Context) any { return configured{runtime.Configure(c, n)} })
+		configure := func(c context.Context) error { return runtime.Configure(c, n) }
+		step.Do(ctx, m.work, "configure pod network", step.NoDeadline, configure, m.configured)
 	}
 	m.report(ctx)
-}
-
-// node returns the current Node, or nil.
-func (m *machine) node(ctx actor.Context) *corev1.Node {
-	node, ok, err := m.watch.Node()
-	if errors.Is(err, journal.ErrGone) {
-		m.watch.Close()
-		m.follow(ctx)
-		node, ok, err = m.watch.Node()
-	}
-	if err != nil {
-		panic(fmt.Errorf("read the Node object %s: %w", m.config.Node, err))
-	}
-	if !ok {
-		return nil
-	}
-	return node
 }
 
 // report writes the next pending change of the Node, and is called again after each commit. A changed pod CIDR
@@ -321,11 +275,11 @@ func (m *machine) node(ctx actor.Context) *corev1.Node {
 // once the node is Ready. The labels and the status follow, and finally the warnings.
 func (m *machine) report(ctx actor.Context) {
 	if !m.state.factsKnown || m.writer.Busy() || m.deferReport(ctx) {
-		return // the next check, commit result or recheckFault reports again
+		return // the next check, commit result or faultTimer reports again
 	}
 	now := m.work.Now()
 	key := api.Key{Resource: "nodes", Name: m.config.Node}
-	node := m.node(ctx)
+	node := m.node.Get(ctx)
 	if node == nil && m.config.Joined {
 		if !m.removalLogged {
 			m.removalLogged = true
@@ -450,7 +404,7 @@ func (m *machine) committed(ctx actor.Context, c *command.Committed) {
 			level = slog.LevelDebug
 		}
 		m.config.Log.Log(context.Background(), level, "failed to report node status", slog.Int("changes", len(done.Changes)), slog.Any("error", err))
-		m.work.After(ctx, retryDelay, woken{})
+		step.After(ctx, m.work, "retry node status", retryDelay, m.reconcile)
 		return
 	}
 	m.reconcile(ctx)
