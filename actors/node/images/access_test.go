@@ -3,11 +3,11 @@ package images
 import (
 	"errors"
 	"testing"
-	"time"
 
-	"github.com/asynkron/protoactor-go/actor"
 	"github.com/opencontainers/go-digest"
+	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/actors/kit/actortest"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -37,11 +37,15 @@ func TestAnImageIDNeedsTheCredentialsOfOneOfItsNames(t *testing.T) {
 }
 
 func TestAnImageIDIsNeverPulled(t *testing.T) {
-	s, id := newState(GC{}), digest.FromString("config").String()
-	s.find(&request{requester: actor.NewPID("here", "web/c"), name: id, auths: []container.Auth{{}}})
-	private := container.Image{ID: id, Names: []string{"registry.test/app:1"}, Pulled: map[string][]string{"registry.test/app:1": {"owner"}}}
-	todo := s.lookupDone(looked{name: id, image: private}, time.Unix(0, 0))
-	if len(todo) != 1 || !errors.Is(todo[0].(send).message.(pod.ImageFound).Err, errPullByID) {
-		t.Errorf("got %+v, want one reply with errPullByID", todo)
-	}
+	runWithSlowSources(t, func(k *actortest.Kit, sources *slowSources, _ *state) {
+		id := digest.FromString("config").String()
+		sources.present = container.Image{ID: id, Names: []string{"registry.test/app:1"}, Pulled: map[string][]string{"registry.test/app:1": {"owner"}}}
+		k.TellFrom("pod", findImage(id, corev1.PullIfNotPresent))
+		if got := k.Messages("pod"); len(got) != 1 || !errors.Is(got[0].(pod.ImageFound).Err, errPullByID) {
+			t.Errorf("got %+v, want one reply with errPullByID", got)
+		}
+		if started, _ := sources.takePulls(); started != "" {
+			t.Errorf("started %q, want no pull", started)
+		}
+	})
 }

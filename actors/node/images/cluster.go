@@ -20,6 +20,14 @@ type Cluster interface {
 	Protected(ctx context.Context) (map[string]bool, error)
 }
 
+// looked is the result of lookUp.
+type looked struct {
+	name   string
+	source imagecatalog.Source
+	image  container.Image
+	err    error
+}
+
 // lookUp finds a name on the node and in the catalog.
 func lookUp(ctx context.Context, r container.Runtime, cluster Cluster, name string) looked {
 	m := looked{name: name}

@@ -9,7 +9,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 // GC configures the garbage collection of unused images. The zero value means kubelet's defaults.
@@ -42,6 +46,65 @@ func (g GC) orDefault() GC {
 
 // surveyEvery is the interval of garbage collection checks. A new image also triggers one.
 const surveyEvery = 5 * time.Minute
+
+func (i *images) scheduleGC(ctx actor.Context) {
+	step.After(ctx, i.work, "periodic garbage collection", surveyEvery, func(ctx actor.Context) {
+		i.scheduleGC(ctx)
+		i.gcCheck.Request(ctx)
+	})
+}
+
+// survey begins a garbage collection check.
+func (i *images) survey(ctx actor.Context) {
+	runtime, cluster, gc := i.config.Runtime, i.config.Cluster, i.config.gc()
+	pressure := len(i.gcWaiters) > 0
+	take := func(c context.Context) survey { return takeSurvey(c, runtime).protect(c, cluster, gc, pressure) }
+	step.Do(ctx, i.work, "check image disk usage", step.NoDeadline, take, i.collect)
+}
+
+// collect removes images if the survey calls for it.
+func (i *images) collect(ctx actor.Context, found survey) {
+	if found.err != nil {
+		i.config.Log.Warn("failed to check whether image garbage collection is needed", "error", found.err)
+		i.finishGC(ctx)
+		return
+	}
+	i.gc = i.config.gc()
+	garbage := i.selectGarbage(found, i.work.Now())
+	if len(garbage.ids) == 0 && garbage.shortfall <= 0 {
+		i.finishGC(ctx)
+		return
+	}
+	if len(garbage.ids) > 0 {
+		i.config.Log.Info("disk usage is high, removing unused images", "images", garbage.ids, "bytes", garbage.bytes)
+	}
+	if garbage.shortfall > 0 {
+		i.config.Log.Warn("disk usage is high, and no more images can be removed", "lacking", garbage.shortfall)
+	}
+	runtime := i.config.Runtime
+	remove := func(c context.Context) error { return removeImages(c, runtime, garbage.ids) }
+	step.Do(ctx, i.work, "remove unused images", step.NoDeadline, remove, func(ctx actor.Context, err error) {
+		if err != nil {
+			i.config.Log.Warn("failed to remove unused images", "error", err)
+		}
+		if i.config.Cluster != nil {
+			ctx.Send(i.config.Copies(), pod.ImagesCollected{})
+		}
+		i.finishGC(ctx)
+	})
+}
+
+// finishGC ends a check, and notifies gcWaiters unless another check follows.
+func (i *images) finishGC(ctx actor.Context) {
+	i.gcCheck.Done(ctx, step.NoPoll)
+	if i.gcCheck.Running() {
+		return
+	}
+	for _, who := range i.gcWaiters {
+		ctx.Send(who, pod.ImagesCollected{})
+	}
+	i.gcWaiters = nil
+}
 
 // survey is the input of a garbage collection check.
 type survey struct {

@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
@@ -33,31 +35,22 @@ func withProviders(auths []container.Auth, providers Providers, image string) []
 
 func isPlaceholder(a container.Auth) bool { return a.Provider != "" }
 
-// resolved has the credentials for a pull, without placeholders.
-type resolved struct {
-	name   string
-	number uint64
-	auths  []container.Auth
-	err    error // of the providers that have failed
-}
-
 // resolveCredentials replaces the placeholders in auths. As with kubelet, a provider's failure
 // does not prevent a pull with the other credentials, or an anonymous pull.
-func resolveCredentials(ctx context.Context, providers Providers, name string, number uint64, auths []container.Auth) resolved {
-	r := resolved{name: name, number: number}
+func resolveCredentials(ctx context.Context, providers Providers, name string, auths []container.Auth) (resolved []container.Auth, failures error) {
 	for _, a := range auths {
 		if !isPlaceholder(a) {
-			r.auths = append(r.auths, a)
+			resolved = append(resolved, a)
 			continue
 		}
 		found, err := providers.Credentials(ctx, a.Provider, name)
-		r.auths = append(r.auths, found...)
-		r.err = joinErrors(r.err, err)
+		resolved = append(resolved, found...)
+		failures = joinErrors(failures, err)
 	}
-	if len(r.auths) == 0 {
-		r.auths = []container.Auth{{}} // one anonymous attempt
+	if len(resolved) == 0 {
+		resolved = []container.Auth{{}} // one anonymous attempt
 	}
-	return r
+	return resolved, failures
 }
 
 // joinErrors is [errors.Join] on one line, for an Event.
@@ -71,20 +64,19 @@ func joinErrors(first, second error) error {
 	return fmt.Errorf("%w; %w", first, second)
 }
 
-// resolved queues a pull that has its credentials. It has held no slot so far, so that a plugin
+// resolveAndQueue queues a pull once it has its credentials. It holds no slot until then, so that a plugin
 // that hangs does not delay the pulls of other images.
-func (s *state) resolved(m resolved, now time.Time) []effect {
-	img := s.images[m.name]
-	if img == nil {
-		return nil
+func (i *images) resolveAndQueue(ctx actor.Context, p *pull) {
+	providers, name, auths := i.config.Providers, p.name, p.auths
+	resolve := func(c context.Context) ([]container.Auth, error) {
+		return resolveCredentials(c, providers, name, auths)
 	}
-	for _, p := range img.pulls {
-		if p.number == m.number {
-			p.resolving = false
-			p.auths = m.auths
-			p.providerErr = catalog.ProviderFailed.Wrap(m.err)
-			s.queue = append(s.queue, p)
-		}
-	}
-	return s.startPulls(now)
+	p.resolving = true
+	p.cancel = step.Call(ctx, i.work, "run credential providers", step.NoDeadline, resolve, func(ctx actor.Context, resolved []container.Auth, err error) {
+		p.resolving = false
+		p.auths = resolved
+		p.providerErr = catalog.ProviderFailed.Wrap(err)
+		i.queue = append(i.queue, p)
+		i.startPulls(ctx)
+	})
 }
