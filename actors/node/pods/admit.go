@@ -5,11 +5,13 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/fit"
+	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 // skipsAdmission reports whether a pod has already started, or never will.
@@ -25,21 +27,21 @@ func (e *entry) usesResources() bool {
 
 // admit runs node admission for new pods, oldest first, regardless of what bound them. A pod that has run here
 // stays admitted, even if the node has changed.
-func (s *state) admit() (todo []effect) {
-	if !s.listing.done || s.node == nil || len(s.node.Status.Allocatable) == 0 {
-		return nil // the running pods or the allocatable resources are not known yet
+func (w *workers) admit(ctx actor.Context) {
+	if !w.listedOnce || w.node == nil || len(w.node.Status.Allocatable) == 0 {
+		return // the running pods or the allocatable resources are not known yet
 	}
 	var undecided []*entry
-	for _, e := range s.entries {
+	for _, e := range w.entries {
 		if !e.admissionDone {
 			undecided = append(undecided, e)
 		}
 	}
 	if len(undecided) == 0 {
-		return nil
+		return
 	}
 	used := fit.New[types.UID]()
-	for uid, e := range s.entries {
+	for uid, e := range w.entries {
 		if e.usesResources() {
 			used.Add(uid, e.demand())
 		}
@@ -52,32 +54,33 @@ func (s *state) admit() (todo []effect) {
 		if e.gone || skipsAdmission(e.pod) {
 			continue
 		}
-		e.rejection = cmp.Or(s.confinement.Refuse(e.pod), fit.Refuse(e.pod, s.node, used))
+		e.rejection = cmp.Or(w.confinement.Refuse(e.pod), fit.Refuse(e.pod, w.node, used))
 		if e.rejection == nil {
 			used.Add(e.pod.UID, fit.Of(e.pod))
 			continue
 		}
-		todo = append(todo, recordWarning{e.pod, e.rejection.Reason, e.rejection.Message})
+		w.recordEvent(ctx, pod.Note{
+			Type: corev1.EventTypeWarning, Reason: e.rejection.Reason, Message: e.rejection.Message, Pod: e.pod, At: w.work.Now(),
+		})
 	}
-	return todo
 }
 
 // nodeChanged stores the Node, and admits the pods that were waiting for it.
-func (s *state) nodeChanged(node *corev1.Node) []effect {
-	readdressed := s.resendOnAddressChange(node)
-	s.node = node
+func (w *workers) nodeChanged(ctx actor.Context, node *corev1.Node) {
+	w.resendOnAddressChange(ctx, node)
+	w.node = node
 	// Collect the workers that wait for admission before admit marks them as decided.
 	var waiting []*entry
-	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
-		if e := s.entries[uid]; e.awaitsKeep() && !e.admissionDone {
+	for _, uid := range slices.Sorted(maps.Keys(w.entries)) {
+		if e := w.entries[uid]; e.awaitsKeep() && !e.admissionDone {
 			waiting = append(waiting, e)
 		}
 	}
-	todo := slices.Concat(readdressed, s.admit(), s.retryResizes())
+	w.admit(ctx)
+	w.retryResizes(ctx)
 	for _, e := range waiting {
-		todo = append(todo, s.initWorker(e)...)
+		w.initWorker(ctx, e)
 	}
-	return todo
 }
 
 // rejectedStatus returns the status of a pod that failed admission.

@@ -17,22 +17,14 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Like kubelet, a node rejects pods that do not fit. Each pod's worker announces itself with hello, and gets its pod in
-// a Keep message, as Failed if it was rejected. relisted delivers a listing of the runtime. hello's second argument
-// numbers the worker's instance, and batch returns the pending API writes.
+// Like kubelet, a node rejects pods that do not fit. Each pod's worker announces itself with Hello, and gets its pod in
+// a Keep message, as Failed if it was rejected.
 
 // nodeWithCPUs returns a Node with the given CPUs and capacity for 110 pods, but no memory.
 func nodeWithCPUs(cpus string) *corev1.Node {
 	return &corev1.Node{Status: corev1.NodeStatus{Allocatable: corev1.ResourceList{
 		corev1.ResourceCPU: resource.MustParse(cpus), corev1.ResourcePods: resource.MustParse("110"),
 	}}}
-}
-
-// largeNodeState returns the state of a node that admits every pod.
-func largeNodeState() state {
-	s := newState("n1")
-	s.node = nodeWithCPUs("900")
-	return s
 }
 
 // podRequesting returns a pod that requests cpus and was created at the given second.
@@ -43,74 +35,81 @@ func podRequesting(name, cpus string, second int64) *corev1.Pod {
 	}
 }
 
-// admissions returns the names of the admitted and the rejected pods.
-func admissions(effects []effect) (run, refused []string) {
-	for _, e := range effects {
-		if e, ok := e.(send); ok {
-			if k, ok := e.message.(pod.Keep); ok && api.Ended(k.Pod.Status.Phase) {
-				refused = append(refused, k.Pod.Name)
+// admissions sorts the named pods whose workers have a new Keep into admitted and rejected.
+func (n *testNode) admissions(names ...string) (admitted, rejected []string) {
+	for _, name := range names {
+		for _, m := range n.takeMessages(name) {
+			if k, ok := m.(pod.Keep); ok && api.Ended(k.Pod.Status.Phase) {
+				rejected = append(rejected, name)
 			} else if ok {
-				run = append(run, k.Pod.Name)
+				admitted = append(admitted, name)
 			}
 		}
 	}
-	return run, refused
+	return admitted, rejected
 }
 
 // Pods that have already started are always admitted, and use 4 of the 6 CPUs here. The others wait until the Node is
 // known, and are admitted oldest first. c takes the fifth CPU, so b's two do not fit, but a's one does.
 func TestConcurrentAdmissionsDoNotOvercommit(t *testing.T) {
-	s := newState("n1")
 	ran := podRequesting("z-ran", "3", 9) // more than would be admitted now
 	ran.Status.StartTime = &metav1.Time{Time: time.Unix(1, 0)}
-	all := []change{{Change: feed.Change{Pod: ran}}}
-	for _, p := range []*corev1.Pod{podRequesting("c", "1", 1), podRequesting("b", "2", 2), podRequesting("a", "1", 3), podRequesting("begun", "1", 4), podRequesting("d", "0", 5)} {
-		all = append(all, change{Change: feed.Change{Pod: p}})
-	}
-	s.replaceAll(all)
-	for _, c := range all {
-		s.hello(c.Pod.UID, 1)
-	}
-	found := listed{containers: []container.Container{{ID: "begun.c.0", Pod: container.Pod{UID: "begun"}}}}
-	run, refused := admissions(s.relisted(found))
-	if !slices.Equal(run, []string{"begun", "z-ran"}) || refused != nil {
-		t.Errorf("before the Node is known: admitted %v and rejected %v, want only the started pods admitted", run, refused)
-	}
-	s.nodeChanged(nodeWithCPUs("6"))
-	run, refused = admissions(s.relisted(found))
-	if !slices.Equal(run, []string{"a", "c", "d"}) || !slices.Equal(refused, []string{"b"}) {
-		t.Errorf("admitted %v and rejected %v, want only b rejected", run, refused)
-	}
-	var written []corev1.PodStatus
-	for _, c := range s.batch() {
-		written = append(written, c.Object.(*corev1.Pod).Status)
-	}
-	if len(written) != 1 || written[0].Phase != corev1.PodFailed || written[0].Reason != "OutOfcpu" ||
-		written[0].Message != "Pod was rejected: Node didn't have enough resource: cpu, requested: 2000, used: 5000, capacity: 6000" {
-		t.Errorf("got the statuses %+v, want one OutOfcpu", written)
-	}
+	all := []*corev1.Pod{ran, podRequesting("c", "1", 1), podRequesting("b", "2", 2), podRequesting("a", "1", 3), podRequesting("begun", "1", 4), podRequesting("d", "0", 5)}
+	names := []string{"a", "b", "begun", "c", "d", "z-ran"}
+	run(t, nil, all, func(n *testNode) {
+		for _, name := range names {
+			n.hello(name, 1)
+		}
+		found := container.Container{ID: "begun.c.0", Pod: container.Pod{UID: "begun"}}
+		n.finishListing(found)
+		admitted, rejected := n.admissions(names...)
+		if !slices.Equal(admitted, []string{"begun", "z-ran"}) || rejected != nil {
+			t.Errorf("before the Node is known: admitted %v and rejected %v, want only the started pods admitted", admitted, rejected)
+		}
+		n.setNode(nodeWithCPUs("6"))
+		n.finishListing(found)
+		admitted, rejected = n.admissions(names...)
+		if !slices.Equal(admitted, []string{"a", "c", "d"}) || !slices.Equal(rejected, []string{"b"}) {
+			t.Errorf("admitted %v and rejected %v, want only b rejected", admitted, rejected)
+		}
+		var written []corev1.PodStatus
+		for _, c := range n.takeCommit() {
+			if p, ok := c.Object.(*corev1.Pod); ok {
+				written = append(written, p.Status)
+			}
+		}
+		if len(written) != 1 || written[0].Phase != corev1.PodFailed || written[0].Reason != "OutOfcpu" ||
+			written[0].Message != "Pod was rejected: Node didn't have enough resource: cpu, requested: 2000, used: 5000, capacity: 6000" {
+			t.Errorf("got the statuses %+v, want one OutOfcpu", written)
+		}
 
-	// A removed pod's resources are available to the next.
-	s.changed(change{Change: feed.Change{Pod: ran, Gone: true}})
-	s.changed(change{Change: feed.Change{Pod: podRequesting("next", "3", 6)}})
-	s.changed(change{Change: feed.Change{Pod: podRequesting("late", "1", 7)}})
-	run, refused = admissions(append(s.hello("late", 1), s.hello("next", 1)...))
-	if !slices.Equal(run, []string{"next"}) || !slices.Equal(refused, []string{"late"}) {
-		t.Errorf("afterwards %v run, %v refused", run, refused)
-	}
+		// A removed pod's resources are available to the next.
+		n.change(feed.Change{Pod: ran, Gone: true})
+		n.change(feed.Change{Pod: podRequesting("next", "3", 6)})
+		n.change(feed.Change{Pod: podRequesting("late", "1", 7)})
+		n.hello("late", 1)
+		n.hello("next", 1)
+		admitted, rejected = n.admissions("late", "next")
+		if !slices.Equal(admitted, []string{"next"}) || !slices.Equal(rejected, []string{"late"}) {
+			t.Errorf("afterwards: admitted %v and rejected %v, want only late rejected", admitted, rejected)
+		}
+	})
 }
 
 // The worker of a deleted pod gets Keep without admission, so that it can clean up.
 func TestAPodDeletedBeforeAdmission(t *testing.T) {
-	s := newState("n1")
-	s.relisted(listed{})
-	s.changed(change{Change: feed.Change{Pod: podRequesting("a", "1", 1)}})
-	if run, _ := admissions(s.hello("a", 1)); run != nil {
-		t.Errorf("admitted %v before the Node is known", run)
-	}
-	if run, _ := admissions(s.changed(change{Change: feed.Change{Pod: podRequesting("a", "1", 1), Gone: true}})); !slices.Equal(run, []string{"a"}) {
-		t.Errorf("the workers that got Keep: %v", run)
-	}
+	run(t, nil, nil, func(n *testNode) {
+		n.finishListing()
+		n.change(feed.Change{Pod: podRequesting("a", "1", 1)})
+		n.hello("a", 1)
+		if admitted, _ := n.admissions("a"); admitted != nil {
+			t.Errorf("admitted %v before the Node is known", admitted)
+		}
+		n.change(feed.Change{Pod: podRequesting("a", "1", 1), Gone: true})
+		if admitted, _ := n.admissions("a"); !slices.Equal(admitted, []string{"a"}) {
+			t.Errorf("the workers that got Keep: %v", admitted)
+		}
+	})
 }
 
 // Of the taints, only "away" needs a toleration: admission ignores NoSchedule taints and the not-ready taint.

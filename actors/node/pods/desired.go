@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -24,79 +25,80 @@ type change struct {
 }
 
 // replaceAll applies a full list of the node's pods. Pods that it omits are gone.
-func (s *state) replaceAll(all []change) []effect {
-	var todo []effect
+func (w *workers) replaceAll(ctx actor.Context, all []change) {
 	present := map[types.UID]bool{}
 	for _, c := range all {
 		present[c.Pod.UID] = true
-		todo = append(todo, s.update(c, true)...)
+		w.update(ctx, c, true)
 	}
-	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
-		if e := s.entries[uid]; !present[uid] && !e.gone {
-			todo = append(todo, s.changed(change{Change: feed.Change{Pod: e.pod, Gone: true}})...)
+	for _, uid := range slices.Sorted(maps.Keys(w.entries)) {
+		if e := w.entries[uid]; !present[uid] && !e.gone {
+			w.podChanged(ctx, change{Change: feed.Change{Pod: e.pod, Gone: true}})
 		}
 	}
-	return todo
 }
 
-// changed applies a watch event for one pod.
-func (s *state) changed(c change) []effect {
-	return append(s.update(c, false), s.recheckSuspended(c.Pod.UID)...)
+// podChanged applies a watch event for one pod.
+func (w *workers) podChanged(ctx actor.Context, c change) {
+	w.update(ctx, c, false)
+	w.recheckSuspended(ctx, c.Pod.UID)
 }
 
 // update applies a change to one pod. If listed is true, the pod comes from a full list, and so replaces
 // even a newer version.
-func (s *state) update(c change, listed bool) []effect {
+func (w *workers) update(ctx actor.Context, c change, listed bool) {
 	uid := c.Pod.UID
-	e := s.entries[uid]
+	e := w.entries[uid]
 	switch {
 	case e == nil && c.Gone:
-		return nil
+		return
 	case e == nil:
-		e = &entry{pod: c.Pod, sources: c.sources, admissionDone: skipsAdmission(c.Pod), worker: workerName(c.Pod), nothingToAdopt: s.listing.done}
-		s.entries[uid] = e
-		s.allocate(e, &pod.Allocated(c.Pod).Spec) // start from the resources that the pod was already granted
-		s.indexSources(e)
-		return []effect{spawn{uid, e.worker}}
+		e = &entry{pod: c.Pod, sources: c.sources, admissionDone: skipsAdmission(c.Pod), worker: workerName(c.Pod), nothingToAdopt: w.listedOnce}
+		w.entries[uid] = e
+		w.allocate(e, &pod.Allocated(c.Pod).Spec) // start from the resources that the pod was already granted
+		w.indexSources(e)
+		w.spawn(ctx, e)
+		return
 	case e.gone:
-		return nil
+		return
 	case listed && api.VersionOf(c.Pod) < api.VersionOf(e.pod) && e.pod.DeletionTimestamp == nil:
 		// A snapshot was restored. A pod that is terminating continues to do so.
 	case !c.Gone && api.VersionOf(c.Pod) <= api.VersionOf(e.pod):
-		return s.sourcesChanged(uid, c.sources) // the pod itself is unchanged
+		w.sourcesChanged(ctx, uid, c.sources) // the pod itself is unchanged
+		return
 	}
 	previous := e.allocated
 	// The spec has changed, which may be a resize. The number records the order in which resizes were requested.
 	if c.Pod.Generation != e.pod.Generation {
-		s.resizeSeq++
-		e.resizeSeq = s.resizeSeq
+		w.resizeSeq++
+		e.resizeSeq = w.resizeSeq
 	}
 	// A pod that was evicted, or whose node was taken for lost, is marked Failed before its containers stop. Like a
 	// deleted pod, it is then a predecessor: a new pod may have to wait for its name, PVC or host port.
 	justFailed := e.phase == initialized && pod.FailedEarly(c.Pod) && !api.Ended(e.pod.Status.Phase)
 	e.failing = e.failing || justFailed
 	e.pod, e.gone = c.Pod, c.Gone
-	s.indexPredecessor(e)
-	s.allocate(e, &previous.Spec)
+	w.indexPredecessor(e)
+	w.allocate(e, &previous.Spec)
 	if !c.Gone {
 		e.sources = c.sources
-		s.indexSources(e) // an ephemeral container can add references
+		w.indexSources(e) // an ephemeral container can add references
 	}
-	if !e.admissionDone && (e.gone || skipsAdmission(e.pod)) { // no admission is needed
+	switch {
+	case !e.admissionDone && (e.gone || skipsAdmission(e.pod)): // no admission is needed
 		e.admissionDone = true
-		return s.initWorker(e)
+		w.initWorker(ctx, e)
+	case e.postponed: // a postponed pod need not wait any longer if it was deleted
+		w.initWorker(ctx, e)
+	case e.phase < initialized: // Keep will carry the change
+		w.retryResizes(ctx)
+	default:
+		w.children.Send(ctx, uid, e.desired())
+		w.retryResizes(ctx)
+		if e.cleanedUp {
+			w.finalize(ctx, uid)
+		}
 	}
-	if e.postponed { // a postponed pod need not wait any longer if it was deleted
-		return s.initWorker(e)
-	}
-	if e.phase < initialized {
-		return s.retryResizes() // Keep will carry the change
-	}
-	todo := append([]effect{send{uid, e.desired()}}, s.retryResizes()...)
-	if e.cleanedUp {
-		return append(todo, s.finalize(uid)...)
-	}
-	return todo
 }
 
 func (e *entry) desired() pod.Desired {
@@ -140,15 +142,15 @@ func (s *state) readersOf(key api.Key) []*corev1.Pod {
 }
 
 // sourcesChanged forwards a change of the objects that a pod references.
-func (s *state) sourcesChanged(uid types.UID, sources api.Sources) []effect {
-	e := s.entries[uid]
+func (w *workers) sourcesChanged(ctx actor.Context, uid types.UID, sources api.Sources) {
+	e := w.entries[uid]
 	if e == nil || e.gone || e.sources.Equal(sources) {
-		return nil
+		return
 	}
 	concernsWorker := e.pod.DeletionTimestamp == nil || !e.sources.SameCertificates(sources) // only a certificate change updates a terminating pod
 	e.sources = sources
 	if e.phase < initialized || !concernsWorker { // Keep carries the change to a worker that is not initialized
-		return nil
+		return
 	}
-	return []effect{send{uid, e.desired()}}
+	w.children.Send(ctx, uid, e.desired())
 }

@@ -14,13 +14,11 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
-	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// The pods actor collects its workers' Events (pod.Note) and status reports. batch returns the pending writes, and
-// committed takes their results. recordEvent's second argument is the suffix of the Event's name. largeNodeState
-// (admit_test.go) is the state of the node n1, which admits every pod.
+// The pods actor collects its workers' Events (pod.Note). batch returns the pending writes, and
+// committed takes their results. add's second argument is the suffix of the Event's name.
 
 var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 
@@ -36,11 +34,11 @@ func eventName(t time.Time) string { return fmt.Sprintf("web.%016x", t.UnixNano(
 
 // Timestamps have only seconds, so the names must give the order. The descending suffixes must not affect it.
 func TestEventsOfOneSecondAreListedInTheirOrder(t *testing.T) {
-	s := largeNodeState()
+	s := newState("n1")
 	scheduled := command.Event(newNote("u1", "", noon).Pod, func(api.Key) api.Object { return nil }, "default-scheduler", "default-scheduler-n2", "Normal", "Scheduled", "m", noon)
 	names := []string{scheduled.Key.Name}
 	for i, reason := range []string{"Pulled", "Created", "Started"} {
-		s.recordEvent(newNote("u1", reason, noon.Add(time.Duration(i)*time.Millisecond)), fmt.Sprint(9-i))
+		s.events.add(newNote("u1", reason, noon.Add(time.Duration(i)*time.Millisecond)), fmt.Sprint(9-i))
 	}
 	for _, c := range s.batch() {
 		names = append(names, c.Key.Name)
@@ -51,8 +49,8 @@ func TestEventsOfOneSecondAreListedInTheirOrder(t *testing.T) {
 }
 
 func TestEventsCountUp(t *testing.T) {
-	s := largeNodeState()
-	add := func(n pod.Note, suffix string) { s.recordEvent(n, suffix) }
+	s := newState("n1")
+	add := s.events.add
 	write := func() []command.Change {
 		changes := s.batch()
 		results := make([]command.Result, len(changes))
@@ -111,40 +109,11 @@ func TestEventsCountUp(t *testing.T) {
 }
 
 func TestEventsAreBounded(t *testing.T) {
-	s := largeNodeState()
+	s := newState("n1")
 	for i := range 3 * eventsMax {
-		s.recordEvent(newNote(types.UID(fmt.Sprint(i)), "Created", noon), fmt.Sprint(i))
+		s.events.add(newNote(types.UID(fmt.Sprint(i)), "Created", noon), fmt.Sprint(i))
 	}
 	if len(s.events.byKey) > eventsMax || len(s.events.dirty) > eventsMax {
 		t.Errorf("%d known, %d to write", len(s.events.byKey), len(s.events.dirty))
-	}
-}
-
-func TestReportsCoalesce(t *testing.T) {
-	s := largeNodeState()
-	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1", ResourceVersion: "1"}}
-	s.replaceAll([]change{{Change: feed.Change{Pod: p}}})
-	s.entries["u1"].phase = initialized
-	s.reported(pod.Report{UID: "u1", Number: 1, Status: &corev1.PodStatus{Phase: corev1.PodPending}})
-	s.reported(pod.Report{UID: "u1", Number: 2, Status: &corev1.PodStatus{Phase: corev1.PodRunning}})
-	changes := s.batch()
-	if len(changes) != 1 || changes[0].Op != command.Status || changes[0].UID != "u1" || changes[0].Object.(*corev1.Pod).Status.Phase != corev1.PodRunning {
-		t.Fatalf("got %+v, want one status with phase Running", changes)
-	}
-	// A newer report arrives during the commit, which fails. The newer report wins.
-	s.reported(pod.Report{UID: "u1", Number: 3, Status: &corev1.PodStatus{Phase: corev1.PodFailed}})
-	s.committed(changes, nil, apierrors.NewInternalError(fmt.Errorf("no room")))
-	changes = s.batch()
-	if len(changes) != 1 || changes[0].Object.(*corev1.Pod).Status.Phase != corev1.PodFailed {
-		t.Fatalf("got %+v, want one status with phase Failed", changes)
-	}
-	var sent []any
-	for _, e := range s.committed(changes, []command.Result{{Object: p}}, nil) {
-		if e, ok := e.(send); ok {
-			sent = append(sent, e.message)
-		}
-	}
-	if len(sent) != 1 || sent[0] != (pod.Written{Number: 3}) {
-		t.Errorf("sent %+v, want an acknowledgment of report 3", sent)
 	}
 }

@@ -1,10 +1,14 @@
 package pods
 
 import (
-	"syscall"
+	"context"
+	"errors"
+	"log/slog"
 
+	"github.com/asynkron/protoactor-go/actor"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -16,43 +20,114 @@ type orphan struct {
 	graceOver bool
 }
 
-// orphanGraceOver is the timer for the end of an orphan's grace period.
-type orphanGraceOver struct{ uid types.UID }
-
-// signal sends a container its stop signal.
-type signal struct {
-	id     string
-	signal syscall.Signal
+// cleanUpOrphan stops an orphan's containers gracefully, and on a later call removes its resources.
+func (w *workers) cleanUpOrphan(ctx actor.Context, uid types.UID, f *pod.Found, strays []string) {
+	if w.removing[uid] {
+		return
+	}
+	if stopping := w.stopOrphan(ctx, uid, f); stopping {
+		return
+	}
+	w.removing[uid] = true
+	left := leftovers{uid: uid, sandboxes: strays}
+	for _, found := range f.Containers {
+		left.containers = append(left.containers, found.ID)
+	}
+	if f.Sandbox != nil {
+		left.sandboxes = append(left.sandboxes, f.Sandbox.ID)
+	}
+	w.removeLeftovers(ctx, left)
 }
-
-func (signal) effect() {}
 
 // stopOrphan sends the running containers of an orphan their stop signals, once. It reports whether
 // they still have time to exit.
-func (s *state) stopOrphan(uid types.UID, f *pod.Found) (todo []effect, stopping bool) {
-	var last container.Container // any signaled container: it supplies the pod's name and grace period
+func (w *workers) stopOrphan(ctx actor.Context, uid types.UID, f *pod.Found) (stopping bool) {
+	var running []container.Container
 	for _, c := range f.Containers {
 		// The containers of an at-most-once pod have no grace period, so they are not given time to exit.
 		if c.State == container.Running && c.Grace > 0 {
-			todo = append(todo, signal{c.ID, c.StopSignal})
-			last = c
+			running = append(running, c)
 		}
 	}
-	if todo == nil {
-		return nil, false
+	if len(running) == 0 {
+		return false
 	}
-	if o := s.orphans[uid]; o != nil {
-		return nil, !o.graceOver // the signals were sent earlier
+	if o := w.orphans[uid]; o != nil {
+		return !o.graceOver // the signals were sent earlier
 	}
-	s.orphans[uid] = &orphan{Pod: last.Pod}
-	return append(todo, wait{last.Grace, orphanGraceOver{uid}}), true
+	for _, c := range running {
+		w.signal(ctx, c)
+	}
+	last := running[len(running)-1] // any container supplies the pod's name and grace period
+	w.orphans[uid] = &orphan{Pod: last.Pod}
+	step.After(ctx, w.work, "end orphan's grace period", last.Grace, func(ctx actor.Context) {
+		if o := w.orphans[uid]; o != nil {
+			o.graceOver = true
+			w.relist.Request(ctx)
+		}
+	})
+	return true
 }
 
-func (s *state) orphanGraceOver(uid types.UID) []effect {
-	o := s.orphans[uid]
-	if o == nil {
-		return nil
+// signal sends an orphan's container its stop signal. After a failure it is killed in due time.
+func (w *workers) signal(ctx actor.Context, target container.Container) {
+	runtime := w.config.Runtime
+	signal := func(c context.Context) error { return runtime.Signal(c, target.ID, target.StopSignal) }
+	step.Do(ctx, w.work, "signal orphaned container", step.NoDeadline, signal, func(ctx actor.Context, err error) {
+		if err != nil {
+			w.config.Log.Warn("failed to signal an orphaned container", slog.String("container", target.ID), slog.Any("error", err))
+		}
+		w.relist.Request(ctx)
+	})
+}
+
+// leftovers are resources that no worker owns.
+type leftovers struct {
+	uid        types.UID // of the orphan; empty for the stray sandboxes of a known pod
+	containers []string
+	sandboxes  []string
+}
+
+// removeLeftovers removes containers, then sandboxes, then an orphan's files, and finally its volumes.
+func (w *workers) removeLeftovers(ctx actor.Context, left leftovers) {
+	runtime, disk := w.config.Runtime, w.config.Disk
+	w.config.Log.Info("removing orphaned pod resources", slog.String("pod", string(left.uid)),
+		slog.Any("containers", left.containers), slog.Any("sandboxes", left.sandboxes))
+	remove := func(c context.Context) error {
+		var errs []error
+		for _, id := range left.containers {
+			errs = append(errs, runtime.Remove(c, id))
+		}
+		for _, id := range left.sandboxes {
+			errs = append(errs, runtime.RemoveSandbox(c, id))
+		}
+		if left.uid != "" {
+			errs = append(errs, disk.Remove(c, left.uid))
+		}
+		return errors.Join(errs...)
 	}
-	o.graceOver = true
-	return s.relist()
+	step.Do(ctx, w.work, "remove orphaned resources", step.NoDeadline, remove, func(ctx actor.Context, err error) {
+		delete(w.removing, left.uid)
+		if err != nil {
+			w.config.Log.Warn("failed to remove orphaned pod resources", slog.String("pod", string(left.uid)), slog.Any("error", err))
+			return // the next listing finds what remains
+		}
+		if left.uid != "" && w.entries[left.uid] == nil {
+			delete(w.orphans, left.uid)
+			w.startPostponed(ctx) // the orphan could hold a new pod's name, PVCs or host ports
+			ctx.Request(w.config.Volumes(), pod.Unmount{UID: left.uid})
+		}
+	})
+}
+
+// unmountOrphans unmounts the volumes of unknown pods.
+func (w *workers) unmountOrphans(ctx actor.Context, m pod.VolumesOf) {
+	if !w.listedOnce {
+		return // a reply to a previous instance; the node's pods are not known yet
+	}
+	for _, uid := range m.UIDs {
+		if w.entries[uid] == nil && w.orphans[uid] == nil && !w.removing[uid] {
+			ctx.Request(w.config.Volumes(), pod.Unmount{UID: uid})
+		}
+	}
 }

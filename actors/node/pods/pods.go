@@ -11,8 +11,6 @@ package pods
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 
@@ -20,15 +18,16 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/actors/kit/children"
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/shutdown"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/writer"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/feed"
-	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/internal/tracing"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -39,114 +38,78 @@ func New(c Config) actor.Producer {
 	c.Sweep = cmp.Or(c.Sweep, sweepEvery)
 	return func() actor.Actor {
 		work := c.Kernel.New()
-		w := &workers{
-			config: c, work: work, writer: writer.New(c.Registry, work), state: newState(c.Node),
-			children: map[types.UID]*actor.PID{}, uids: map[string]types.UID{},
-		}
-		w.state.confinement = c.Confinement
+		w := &workers{config: c, work: work, writer: writer.New(c.Registry, work), state: newState(c.Node)}
+		w.relist = step.Sync{Work: work, Name: "retry listing", Pass: w.list, RetryMin: listRetryMin, RetryMax: listRetryMax}
+		w.nodeWatch = follow.Node{Feed: c.Feed, Changed: w.readNode}
+		w.confinement = c.Confinement
 		w.podWatch = follow.Changes[feed.Change]{What: "the pods of node " + c.Node, Begin: w.follow, Apply: w.changed}
 		return w
 	}
 }
 
 type workers struct {
+	state
 	config      Config
 	work        mailbox.Work
 	writer      *writer.Writer
-	state       state
 	podWatch    follow.Changes[feed.Change]
 	started     bool
-	node        feed.NodeWatch
+	nodeWatch   follow.Node
 	unsubscribe func()
-	children    map[types.UID]*actor.PID
-	uids        map[string]types.UID // by the child's PID
-	runtimeDown bool                 // the last listing failed
+	children    children.Table[types.UID]
+	relist      step.Sync // lists the containers, sandboxes and pod directories
 }
-
-// The actor's internal messages.
-type (
-	renoded    struct{} // the Node may have changed
-	sweep      struct{} // the periodic relist is due
-	lookAgain  struct{} // a relist is due
-	flushAgain struct{} // a commit of the pending writes is due
-	alone      struct{} // the wait for a leader has timed out
-	listed     struct {
-		containers []container.Container
-		sandboxes  []container.Sandbox
-		files      []types.UID
-		err        error
-	}
-	cleared struct { // the result of removeOrphan
-		uid types.UID
-		err error
-	}
-)
 
 // Receive implements [actor.Actor].
 func (w *workers) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case *actor.Started:
 		w.writer.Sync(ctx)
-		w.work.After(ctx, writer.Alone, alone{})
+		step.After(ctx, w.work, "start without a leader", writer.Alone, w.begin)
 	case *command.Synced:
 		if w.writer.Synced() {
 			w.begin(ctx)
 			w.flush(ctx)
 		}
-	case alone:
-		w.begin(ctx)
 	case *command.Committed:
-		if done, results, err, ok := w.writer.Committed(ctx, m); ok {
-			w.apply(ctx, w.state.committed(done.Changes, results, err))
-		}
+		w.commitDone(ctx, m)
 	case writer.Retry:
 		w.writer.Retry(ctx, m)
 	case follow.Woken:
 		w.podWatch.Read(ctx, m)
-	case renoded:
-		w.readNode(ctx)
+		w.nodeWatch.Read(ctx, m)
 	case container.Event:
-		w.apply(ctx, w.state.runtimeEvent(m))
-	case listed:
-		w.logAvailability(m.err)
-		w.readNode(ctx)
-		w.apply(ctx, w.state.correctReadiness(m, w.work.Now()))
-		w.apply(ctx, w.state.relisted(m))
-	case cleared:
-		w.apply(ctx, w.state.cleared(m))
-	case orphanGraceOver:
-		w.apply(ctx, w.state.orphanGraceOver(m.uid))
-	case lookAgain:
-		w.apply(ctx, w.state.relist())
-	case sweep:
-		w.apply(ctx, append(w.state.relist(), wait{w.config.Sweep, sweep{}}))
-	case flushAgain:
-		w.apply(ctx, []effect{flush{}})
+		w.runtimeEvent(ctx, m)
+	case step.Continuation:
+		m.Run(ctx)
 	case pod.Hello: // a pod's worker has started or restarted
 		w.readNode(ctx)
-		w.apply(ctx, w.state.hello(w.sender(ctx), m.Instance))
+		w.hello(ctx, w.children.Sender(ctx), m.Instance)
 	case supervise.Suspended:
-		w.apply(ctx, w.state.suspended(w.uids[m.Child.Id]))
+		if uid, ok := w.children.Key(m.Child); ok {
+			w.suspended(ctx, uid)
+		}
 	case pod.Report:
-		w.apply(ctx, w.state.reported(m))
+		w.reported(ctx, m)
 	case pod.Note:
 		w.recordEvent(ctx, m)
 	case pod.Ended:
-		w.apply(ctx, w.state.cleanedUp(m.UID))
+		w.cleanedUp(ctx, m.UID)
 	case pod.VolumesOf:
-		w.apply(ctx, w.state.unmountOrphans(m))
+		w.unmountOrphans(ctx, m)
 	case pod.Unmounted:
 		if m.Err != nil {
 			w.config.Log.Warn("failed to unmount orphaned volumes", slog.String("pod", string(m.UID)), slog.Any("error", m.Err))
 		}
 	case shutdown.Request:
-		todo, done := w.state.shutDown(m, w.work.Now())
-		w.apply(ctx, todo)
+		done := w.shutDown(ctx, m)
 		ctx.Respond(shutdown.Progress{Done: done})
 	case shutdown.PodStopped:
-		w.state.podStopped(w.sender(ctx))
+		w.podStopped(w.children.Sender(ctx))
 	case *actor.Terminated:
-		w.childTerminated(ctx, m.Who)
+		if uid, ok := w.children.Remove(m.Who); ok {
+			w.workerStopped(ctx, uid)
+		}
 	case *actor.Stopping, *actor.Restarting:
 		w.close()
 	case *actor.DeadLetterResponse: // requests to other actors are retried anyway
@@ -157,12 +120,10 @@ func (w *workers) Receive(ctx actor.Context) {
 }
 
 func (w *workers) close() {
-	w.uids = nil // children that stop now stop with their parent
+	w.children.Close()
 	w.work.Cancel()
 	w.podWatch.Close()
-	if w.node != nil {
-		w.node.Close()
-	}
+	w.nodeWatch.Close()
 	if w.unsubscribe != nil {
 		w.unsubscribe()
 	}
@@ -176,30 +137,19 @@ func (w *workers) begin(ctx actor.Context) {
 	w.started = true
 	self, root := ctx.Self(), ctx.ActorSystem().Root
 	w.unsubscribe = w.config.Runtime.Subscribe(func(e container.Event) { root.Send(self, e) })
-	w.node = w.config.Feed.WatchNode(func() { root.Send(self, renoded{}) })
 	w.readNode(ctx)
 	w.podWatch.Follow(ctx)
-	w.apply(ctx, append(w.state.relist(), wait{w.config.Sweep, sweep{}}))
+	w.sweep(ctx)
 }
 
 // readNode reads the Node for its allocatable resources. It must precede admission, because a pod may have been
 // scheduled on the basis of a very recent update.
 func (w *workers) readNode(ctx actor.Context) {
-	if w.node == nil {
-		return // not started yet; the message was for a previous instance
+	if !w.started {
+		return // the message was for a previous instance
 	}
-	node, ok, err := w.node.Node()
-	if errors.Is(err, journal.ErrGone) {
-		w.node.Close()
-		self, root := ctx.Self(), ctx.ActorSystem().Root
-		w.node = w.config.Feed.WatchNode(func() { root.Send(self, renoded{}) })
-		node, ok, err = w.node.Node()
-	}
-	if err != nil {
-		panic(fmt.Errorf("read the Node object %s: %w", w.config.Node, err))
-	}
-	if ok && node != w.state.node {
-		w.apply(ctx, w.state.nodeChanged(node))
+	if node := w.nodeWatch.Get(ctx); node != nil && node != w.node {
+		w.nodeChanged(ctx, node)
 	}
 }
 
@@ -214,7 +164,7 @@ func (w *workers) follow(wake func()) (follow.Source[feed.Change], func(actor.Co
 		for _, p := range pods {
 			all = append(all, w.change(feed.Change{Pod: p}))
 		}
-		w.apply(ctx, w.state.replaceAll(all))
+		w.replaceAll(ctx, all)
 	}
 }
 
@@ -238,147 +188,12 @@ func (w *workers) changed(ctx actor.Context, changes []feed.Change) {
 	for _, c := range changes {
 		tracing.Follow(ctx, c.Because())
 		if c.Pod != nil {
-			w.apply(ctx, w.state.changed(w.change(c)))
+			w.podChanged(ctx, w.change(c))
 			continue
 		}
 		// The change is of an object that pods reference, such as a ConfigMap.
-		for _, p := range w.state.readersOf(c.Source) {
-			w.apply(ctx, w.state.sourcesChanged(p.UID, w.sources(p)))
+		for _, p := range w.readersOf(c.Source) {
+			w.sourcesChanged(ctx, p.UID, w.sources(p))
 		}
-	}
-}
-
-func (w *workers) sender(ctx actor.Context) types.UID {
-	if ctx.Sender() == nil {
-		return ""
-	}
-	return w.uids[ctx.Sender().Id]
-}
-
-// logAvailability logs when the runtime stops responding, and when it recovers.
-func (w *workers) logAvailability(err error) {
-	switch {
-	case err != nil && !w.runtimeDown:
-		w.config.Log.Warn("failed to list the containers and sandboxes on this node", slog.Any("error", err))
-	case err == nil && w.runtimeDown:
-		w.config.Log.Info("container runtime is responding again")
-	}
-	w.runtimeDown = err != nil
-}
-
-// apply executes the state machine's effects.
-func (w *workers) apply(ctx actor.Context, todo []effect) {
-	for _, e := range todo {
-		switch e := e.(type) {
-		case spawn:
-			w.spawn(ctx, e.uid, e.name)
-		case send:
-			ctx.Send(w.children[e.uid], e.message)
-		case stopWorker:
-			ctx.Stop(w.children[e.uid])
-		case listRuntime:
-			w.list(ctx)
-		case removeOrphan:
-			w.removeOrphan(ctx, e)
-		case signal:
-			w.signal(ctx, e)
-		case unmount:
-			ctx.Request(w.config.Volumes(), pod.Unmount{UID: e.uid})
-		case listVolumes:
-			ctx.Request(w.config.Volumes(), pod.Volumes{})
-		case flush:
-			w.flush(ctx)
-		case recordWarning:
-			n := pod.Note{Type: corev1.EventTypeWarning, Reason: e.reason, Message: e.message, Pod: e.pod, At: w.work.Now()}
-			w.recordEvent(ctx, n)
-		case wait:
-			w.work.After(ctx, e.delay, e.message)
-		}
-	}
-}
-
-// recordEvent queues a Kubernetes Event, with a random suffix for its name.
-func (w *workers) recordEvent(ctx actor.Context, n pod.Note) {
-	suffix := string(w.work.NewUID())[:4]
-	w.apply(ctx, w.state.recordEvent(n, suffix))
-}
-
-func (w *workers) spawn(ctx actor.Context, uid types.UID, name string) {
-	pid, err := supervise.Spawn(ctx, supervise.Family(name, "runs one pod on this node", supervise.LeafBudget, w.config.Worker))
-	if err != nil {
-		panic(fmt.Errorf("start the worker of pod %s: %w", name, err))
-	}
-	// A parent gets Terminated without watching. A watch would deliver a duplicate, possibly after a restart.
-	w.children[uid] = pid
-	w.uids[pid.Id] = uid
-}
-
-func (w *workers) childTerminated(ctx actor.Context, pid *actor.PID) {
-	uid, ok := w.uids[pid.Id]
-	if !ok {
-		return
-	}
-	delete(w.uids, pid.Id)
-	delete(w.children, uid)
-	w.apply(ctx, w.state.workerStopped(uid))
-}
-
-func (w *workers) list(ctx actor.Context) {
-	runtime, disk := w.config.Runtime, w.config.Disk
-	w.work.Go(ctx, func(c context.Context) any {
-		var m listed
-		if m.containers, m.err = runtime.Containers(c); m.err != nil {
-			return m
-		}
-		if m.sandboxes, m.err = runtime.Sandboxes(c); m.err != nil {
-			return m
-		}
-		m.files, m.err = disk.Pods(c)
-		return m
-	})
-}
-
-// signal sends an orphan's container its stop signal. After a failure it is killed in due time.
-func (w *workers) signal(ctx actor.Context, e signal) {
-	runtime, log := w.config.Runtime, w.config.Log
-	w.work.Go(ctx, func(c context.Context) any {
-		if err := runtime.Signal(c, e.id, e.signal); err != nil {
-			log.Warn("failed to signal an orphaned container", slog.String("container", e.id), slog.Any("error", err))
-		}
-		return lookAgain{}
-	})
-}
-
-// removeOrphan removes containers, then sandboxes, then files.
-func (w *workers) removeOrphan(ctx actor.Context, e removeOrphan) {
-	runtime, disk := w.config.Runtime, w.config.Disk
-	w.config.Log.Info("removing orphaned pod resources", slog.String("pod", string(e.uid)),
-		slog.Any("containers", e.containers), slog.Any("sandboxes", e.sandboxes))
-	w.work.Go(ctx, func(c context.Context) any {
-		var errs []error
-		for _, id := range e.containers {
-			errs = append(errs, runtime.Remove(c, id))
-		}
-		for _, id := range e.sandboxes {
-			errs = append(errs, runtime.RemoveSandbox(c, id))
-		}
-		if e.uid != "" { // empty if only stray sandboxes of a known pod are removed
-			errs = append(errs, disk.Remove(c, e.uid))
-		}
-		err := errors.Join(errs...)
-		if err != nil {
-			w.config.Log.Warn("failed to remove orphaned pod resources", slog.String("pod", string(e.uid)), slog.Any("error", err))
-		}
-		return cleared{e.uid, err}
-	})
-}
-
-// flush commits the pending writes, unless a commit is in flight.
-func (w *workers) flush(ctx actor.Context) {
-	if w.writer.Busy() || !w.state.hasPendingWrites() {
-		return
-	}
-	if changes := w.state.batch(); len(changes) > 0 {
-		w.writer.Commit(ctx, changes...)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
@@ -54,11 +55,10 @@ func sharesHostPort(a, b *corev1.Pod) bool {
 }
 
 // startPostponed starts the pods that no longer have a predecessor.
-func (s *state) startPostponed() (todo []effect) {
-	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
-		if e := s.entries[uid]; e.postponed && !s.shutdown.active && !s.hasPredecessor(e.pod) {
-			todo = append(todo, s.initWorker(e)...)
+func (w *workers) startPostponed(ctx actor.Context) {
+	for _, uid := range slices.Sorted(maps.Keys(w.entries)) {
+		if e := w.entries[uid]; e.postponed && !w.shutdown.active && !w.hasPredecessor(e.pod) {
+			w.initWorker(ctx, e)
 		}
 	}
-	return todo
 }

@@ -5,9 +5,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 // A predecessor is a deleted pod that is still stopping, and may hold a new pod's name, PVC or host port. The new
@@ -30,23 +32,40 @@ func TestAnOrphanDelaysOnlyPodsOfItsNamespace(t *testing.T) {
 }
 
 func TestOnlyStoppingPodsAreIndexedAsPredecessors(t *testing.T) {
-	for name, finish := range map[string]func(*state, types.UID) []effect{"the pod": (*state).cleanedUp, "its worker": (*state).workerStopped} {
-		s := newState("n1")
-		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "db", UID: "old-pod-uid"}}
-		expect := func(when string, want int) {
-			t.Helper()
-			if got := len(s.predecessors); got != want || s.hasPredecessor(p) != (want > 0) {
-				t.Errorf("%s: %d predecessors, want %d; a successor waits: %t", when, got, want, s.hasPredecessor(p))
+	for name, finish := range map[string]func(*testNode){
+		"the pod":    func(n *testNode) { n.Tell(pod.Ended{UID: "web"}) },
+		"its worker": func(n *testNode) { n.stopWorker("web") },
+	} {
+		runWithWeb(t, func(n *testNode, p *corev1.Pod) {
+			s := &n.actor.state
+			expect := func(when string, want int) {
+				t.Helper()
+				if got := len(s.predecessors); got != want || s.hasPredecessor(p) != (want > 0) {
+					t.Errorf("%s: %d predecessors, want %d; a successor waits: %t", when, got, want, s.hasPredecessor(p))
+				}
 			}
-		}
-		var c change
-		c.Pod = p
-		s.changed(c)
-		expect("the pod exists", 0)
-		c.Gone = true
-		s.changed(c)
-		expect("the pod was deleted", 1)
-		finish(&s, p.UID)
-		expect(name+" has stopped", 0)
+			expect("the pod exists", 0)
+			n.change(feed.Change{Pod: p, Gone: true})
+			expect("the pod was deleted", 1)
+			finish(n)
+			expect(name+" has stopped", 0)
+		})
 	}
+}
+
+// An evicted pod keeps its object and its worker, so only its cleanup ends the wait.
+func TestAnEvictedPodIsAPredecessorUntilItsCleanup(t *testing.T) {
+	runWithWeb(t, func(n *testNode, web *corev1.Pod) {
+		evicted := web.DeepCopy()
+		evicted.ResourceVersion = "2"
+		evicted.Status = corev1.PodStatus{Phase: corev1.PodFailed, Reason: api.ReasonEvicted}
+		n.change(feed.Change{Pod: evicted})
+		if !n.actor.hasPredecessor(web) {
+			t.Error("a successor does not wait for the evicted pod")
+		}
+		n.Tell(pod.Ended{UID: "web"})
+		if n.actor.hasPredecessor(web) {
+			t.Error("a successor still waits after the cleanup")
+		}
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	schedulingv1 "k8s.io/component-helpers/scheduling/corev1"
@@ -41,7 +42,7 @@ func (s *state) allocate(e *entry, previous *corev1.PodSpec) {
 
 // checkResize returns why a pod's resize does not fit the node, or nil if it does.
 func (s *state) checkResize(e *entry) *pod.Pending {
-	if s.node == nil || !s.listing.done {
+	if s.node == nil || !s.listedOnce {
 		return &pod.Pending{Reason: corev1.PodReasonDeferred, Message: "The node has not determined its available resources yet", Generation: e.pod.Generation}
 	}
 	used := fit.New[types.UID]()
@@ -71,31 +72,29 @@ func (e *entry) demand() fit.Demand { return fit.Of(&corev1.Pod{Spec: e.allocate
 
 // retryResizes retries pending resizes in kubelet's order: by priority, Guaranteed pods first, then the oldest
 // request.
-func (s *state) retryResizes() []effect {
-	if len(s.pendingResizes) == 0 {
-		return nil
+func (w *workers) retryResizes(ctx actor.Context) {
+	if len(w.pendingResizes) == 0 {
+		return
 	}
 	var waiting []*entry
-	for uid := range s.pendingResizes {
-		if e := s.entries[uid]; e != nil {
+	for uid := range w.pendingResizes {
+		if e := w.entries[uid]; e != nil {
 			waiting = append(waiting, e)
 		} else {
-			delete(s.pendingResizes, uid)
+			delete(w.pendingResizes, uid)
 		}
 	}
 	slices.SortFunc(waiting, func(a, b *entry) int {
 		return cmp.Or(cmp.Compare(schedulingv1.PodPriority(b.pod), schedulingv1.PodPriority(a.pod)),
 			cmp.Compare(qosRank(a), qosRank(b)), cmp.Compare(a.resizeSeq, b.resizeSeq), api.KeyOf(a.pod).Compare(api.KeyOf(b.pod)))
 	})
-	var todo []effect
 	for _, e := range waiting {
 		reason := e.pendingResize.Reason
-		s.allocate(e, &e.allocated.Spec)
+		w.allocate(e, &e.allocated.Spec)
 		if e.phase == initialized && (e.pendingResize == nil || e.pendingResize.Reason != reason) {
-			todo = append(todo, send{e.pod.UID, e.desired()})
+			w.children.Send(ctx, e.pod.UID, e.desired())
 		}
 	}
-	return todo
 }
 
 func qosRank(e *entry) int {

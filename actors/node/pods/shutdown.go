@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/asynkron/protoactor-go/actor"
 	"k8s.io/apimachinery/pkg/types"
 	schedulingv1 "k8s.io/component-helpers/scheduling/corev1"
 
@@ -37,15 +38,16 @@ func (h *hostShutdown) covers(e *entry) bool {
 }
 
 // shutDown advances the shutdown, and reports whether it is complete.
-func (s *state) shutDown(r shutdown.Request, now time.Time) (todo []effect, done bool) {
-	progress := &s.shutdown
+func (w *workers) shutDown(ctx actor.Context, r shutdown.Request) (done bool) {
+	now := w.work.Now()
+	progress := &w.shutdown
 	progress.active = true
-	if !s.listing.done {
-		return nil, false // the agent repeats the request
+	if !w.listedOnce {
+		return false // the agent repeats the request
 	}
 	var stepRunning bool
 	var laterPriorities []int32
-	for _, e := range s.entries {
+	for _, e := range w.entries {
 		switch {
 		case e.stopped || e.postponed || e.phase == leaving || api.Ended(e.pod.Status.Phase): // nothing to stop
 		case progress.covers(e):
@@ -62,15 +64,15 @@ func (s *state) shutDown(r shutdown.Request, now time.Time) (todo []effect, done
 		progress.stepEnd = now.Add(grace)
 		progress.finished = time.Time{}
 	default:
-		return nil, s.settled(now)
+		return w.settled(now)
 	}
 	progress.grace = max(progress.stepEnd.Sub(now), 0)
-	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
-		if e := s.entries[uid]; !e.stopping {
-			todo = append(todo, s.stopForShutdown(e)...)
+	for _, uid := range slices.Sorted(maps.Keys(w.entries)) {
+		if e := w.entries[uid]; !e.stopping {
+			w.stopForShutdown(ctx, e)
 		}
 	}
-	return todo, false
+	return false
 }
 
 // settled reports whether the agent can exit, now that all pods have had their turn.
@@ -88,12 +90,12 @@ func (s *state) settled(now time.Time) bool {
 }
 
 // stopForShutdown tells the worker of e to stop its pod, if its turn has come.
-func (s *state) stopForShutdown(e *entry) []effect {
-	if e.phase != initialized || !s.shutdown.covers(e) {
-		return nil
+func (w *workers) stopForShutdown(ctx actor.Context, e *entry) {
+	if e.phase != initialized || !w.shutdown.covers(e) {
+		return
 	}
 	e.stopping = true
-	return []effect{send{e.pod.UID, shutdown.StopPod{Grace: s.shutdown.grace}}}
+	w.children.Send(ctx, e.pod.UID, shutdown.StopPod{Grace: w.shutdown.grace})
 }
 
 // mustPostpone reports whether e is a pod that has not started, and must wait: during a shutdown, or

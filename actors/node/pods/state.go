@@ -20,7 +20,7 @@ const (
 	commitRetryMin, commitRetryMax = time.Second, 10 * time.Second
 )
 
-// state is the actor's state machine. Its methods read no clock and do no I/O; they return effects to execute.
+// state is what the actor knows about its pods. Its methods read no clock, do no I/O and send no messages.
 type state struct {
 	entries         map[types.UID]*entry
 	readers         map[api.Key]map[types.UID]bool // the pods that reference each object
@@ -29,7 +29,8 @@ type state struct {
 	resizeSeq       uint64                         // counts spec changes, to order resizes
 	dirty           []types.UID                    // pods with pending writes, oldest first
 	events          events
-	listing         listing
+	listedOnce      bool                  // a listing of the runtime has succeeded
+	removing        map[types.UID]bool    // orphans whose resources are being removed
 	orphans         map[types.UID]*orphan // pods without an API object, whose containers have had their stop signals
 	inFlight        []origin              // the origin of each change of the commit in flight
 	rejectedCommits int                   // consecutive commits with a rejected change
@@ -47,7 +48,7 @@ type state struct {
 //	from            to              when
 //	starting        awaitingKeep    the worker has sent Hello
 //	                awaitingRelist  it has sent Hello during a listing
-//	awaitingRelist  awaitingKeep    that listing has finished
+//	awaitingRelist  awaitingKeep    the next listing begins
 //	awaitingKeep    initialized     admission has decided, and the pod's containers are known
 //	initialized     leaving         the Pod is gone from the API, and cleaned up on the node
 type phase uint8
@@ -106,7 +107,7 @@ type entry struct {
 
 func newState(node string) state {
 	return state{
-		entries: map[types.UID]*entry{}, pendingResizes: map[types.UID]bool{}, readers: map[api.Key]map[types.UID]bool{}, listing: listing{removing: map[types.UID]bool{}},
+		entries: map[types.UID]*entry{}, pendingResizes: map[types.UID]bool{}, readers: map[api.Key]map[types.UID]bool{}, removing: map[types.UID]bool{},
 		predecessors: map[types.UID]*entry{}, orphans: map[types.UID]*orphan{}, events: events{node: node, byKey: map[eventKey]*event{}},
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -21,14 +22,14 @@ import (
 // file keeps the pod's readiness correct until the worker starts again and sends pod.Hello.
 
 // suspended takes over a pod's readiness from its worker, until the worker's next Hello.
-func (s *state) suspended(uid types.UID) []effect {
-	e := s.entries[uid]
+func (w *workers) suspended(ctx actor.Context, uid types.UID) {
+	e := w.entries[uid]
 	if e == nil {
-		return nil
+		return
 	}
 	e.suspended = true
-	e.staleList = s.listing.running
-	return s.relist()
+	e.staleList = w.relist.Running()
+	w.relist.Request(ctx)
 }
 
 // listening reports whether the worker that got the last Keep still handles messages. Those for a suspended
@@ -36,36 +37,30 @@ func (s *state) suspended(uid types.UID) []effect {
 func (e *entry) listening() bool { return e.phase == initialized && !e.suspended }
 
 // recheckSuspended lists the containers if the pod's worker is suspended.
-func (s *state) recheckSuspended(uid types.UID) []effect {
-	if e := s.entries[uid]; e == nil || !e.suspended {
-		return nil
+func (w *workers) recheckSuspended(ctx actor.Context, uid types.UID) {
+	if e := w.entries[uid]; e != nil && e.suspended {
+		w.relist.Request(ctx)
 	}
-	return s.relist()
 }
 
 // correctReadiness marks the pod of a suspended worker as not ready if one of its ready containers no longer
 // runs. Any other pod stays as it is: a failure of the agent must not take a healthy app out of its Service.
-func (s *state) correctReadiness(m listed, now time.Time) (todo []effect) {
-	if m.err != nil {
-		return nil
-	}
-	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
-		e := s.entries[uid]
-		stale := e.staleList
-		e.staleList = false
-		if !e.suspended || stale || e.gone || api.Ended(e.pod.Status.Phase) {
+func (w *workers) correctReadiness(ctx actor.Context, containers []container.Container) {
+	now := w.work.Now()
+	for _, uid := range slices.Sorted(maps.Keys(w.entries)) {
+		e := w.entries[uid]
+		if !e.suspended || e.staleList || e.gone || api.Ended(e.pod.Status.Phase) {
 			continue
 		}
-		if _, needsCorrection := withExitedUnready(uid, &e.pod.Status, m.containers, now); !needsCorrection {
+		if _, needsCorrection := withExitedUnready(uid, &e.pod.Status, containers, now); !needsCorrection {
 			continue
 		}
 		// The last report can be newer than the stored status.
-		e.status, _ = withExitedUnready(uid, cmp.Or(e.lastReport, &e.pod.Status), m.containers, now)
+		e.status, _ = withExitedUnready(uid, cmp.Or(e.lastReport, &e.pod.Status), containers, now)
 		e.reportNumber = max(e.reportNumber, 1) // 0 would mean that there is no status to write
 		e.networks = cmp.Or(e.networks, e.pod.Annotations[netattach.StatusAnnotation])
-		todo = append(todo, s.markDirty(uid)...)
+		w.write(ctx, uid)
 	}
-	return todo
 }
 
 // withExitedUnready returns a copy of old in which the containers that have exited are not ready, and neither

@@ -16,7 +16,7 @@ func (w *workers) Why(about api.Key) *messages.Reason {
 		return why.Since(why.Waiting(catalog.NodeStarting, "is waiting for its node to reach the leader"), overdueSince, time.Time{})
 	}
 	var e *entry
-	for _, other := range w.state.entries { // a deleted pod can share the name with its replacement
+	for _, other := range w.entries { // a deleted pod can share the name with its replacement
 		// Prefer the pod that still exists. Among deleted pods, the lowest UID makes the choice deterministic.
 		preferred := e == nil || e.gone && (!other.gone || other.pod.UID < e.pod.UID)
 		if api.KeyOf(other.pod) == about && preferred {
@@ -28,16 +28,16 @@ func (w *workers) Why(about api.Key) *messages.Reason {
 		return why.Waiting(catalog.Starting, "is scheduled, but its node has not received it yet")
 	case e.rejection != nil:
 		return why.Stuck(catalog.PodRejected, "was rejected by its node: %s", e.rejection.Message)
-	case e.postponed && !w.state.shutdown.active:
+	case e.postponed && !w.shutdown.active:
 		return why.Waiting(catalog.PreviousPodStopping, "is waiting for a deleted pod to stop, which can still use its name, PVC or host port")
 	case e.postponed:
 		return why.Waiting(catalog.NodeShutdown, "is not started because its node is shutting down")
-	case !w.state.listing.done || e.phase < initialized && w.runtimeDown:
+	case !w.listedOnce || e.phase < initialized && w.runtimeDown():
 		return why.Waiting(catalog.RuntimeUnavailable, "is waiting for its node's container runtime, which is not responding")
 	case e.phase < initialized && !e.admissionDone:
 		return why.Waiting(catalog.NodeStarting, "is waiting for its node to determine its allocatable resources")
 	}
-	r := why.Actor(w.children[e.pod.UID].Id, about)
+	r := why.Actor(w.children.PID(e.pod.UID).Id, about)
 	if since := w.writer.Waits(); !since.IsZero() {
 		return why.For(why.Since(why.Waiting(catalog.CommitPending, "has a status update on its node that the leader has not committed"), since, time.Time{}), r)
 	}

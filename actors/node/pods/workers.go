@@ -1,11 +1,11 @@
 package pods
 
 import (
-	"slices"
-
+	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -19,119 +19,127 @@ func workerName(p *corev1.Pod) string {
 	return p.Namespace + "." + p.Name + "." + string(p.UID)[:min(len(p.UID), 8)]
 }
 
+func (w *workers) spawn(ctx actor.Context, e *entry) {
+	w.children.Start(ctx, e.pod.UID, supervise.Family(e.worker, "runs one pod on this node", supervise.LeafBudget, w.config.Worker))
+}
+
 // hello handles the start or restart of a worker.
-func (s *state) hello(uid types.UID, instance uint64) []effect {
-	e := s.entries[uid]
+func (w *workers) hello(ctx actor.Context, uid types.UID, instance uint64) {
+	e := w.entries[uid]
 	if e == nil || e.phase == leaving {
-		return nil
+		return
 	}
 	e.cleanedUp = false
 	e.failing = false
 	e.suspended = false
-	s.indexPredecessor(e)
+	w.indexPredecessor(e)
 	e.helloID = instance
 	e.workerStarts++
 	e.status, e.reportNumber = nil, 0 // the worker reports again
 	e.phase = awaitingKeep
 	// A listing of the runtime's containers that is already running may miss what the worker created just before it
 	// restarted, so the worker waits for the next listing.
-	if s.listing.done && s.listing.running {
+	if w.listedOnce && w.relist.Running() {
 		e.phase = awaitingRelist
 	}
-	if !s.listing.done {
-		return nil // the first listing is running
+	if !w.listedOnce {
+		return // the first listing is running
 	}
-	return append(s.admit(), s.initWorker(e)...)
+	w.admit(ctx)
+	w.initWorker(ctx, e)
 }
 
 // initWorker sends Keep to a waiting worker once admission has decided. Unless the pod is new, a listing comes
 // first.
-func (s *state) initWorker(e *entry) []effect {
+func (w *workers) initWorker(ctx actor.Context, e *entry) {
 	switch {
-	case !e.awaitsKeep() || !e.admissionDone:
-		return nil
+	case !e.awaitsKeep() || !e.admissionDone: // no Keep is due
 	case e.nothingToAdopt:
 		e.nothingToAdopt = false
-		return s.sendKeep(e, pod.Found{})
+		w.sendKeep(ctx, e, pod.Found{})
+	default:
+		w.relist.Request(ctx)
 	}
-	return s.relist()
 }
 
 // sendKeep initializes a worker, unless its pod must wait. A rejected pod is sent as Failed, so that nothing
 // starts.
-func (s *state) sendKeep(e *entry, found pod.Found) []effect {
-	e.postponed = s.mustPostpone(e, found)
+func (w *workers) sendKeep(ctx actor.Context, e *entry, found pod.Found) {
+	e.postponed = w.mustPostpone(e, found)
 	if e.postponed {
-		return nil // startPostponed tries again
+		return // startPostponed tries again
 	}
 	e.phase = initialized
 	keep := pod.Keep{Instance: e.helloID, Pod: e.allocated, Gone: e.gone, Found: found, Sources: e.sources, Pending: e.pendingResize}
 	if e.rejection == nil || api.Ended(e.pod.Status.Phase) {
-		return append([]effect{send{e.pod.UID, keep}}, s.stopForShutdown(e)...)
+		w.children.Send(ctx, e.pod.UID, keep)
+		w.stopForShutdown(ctx, e)
+		return
 	}
 	keep.Pod = e.pod.DeepCopy()
 	keep.Pod.Status = *e.rejectedStatus()
 	e.status, e.reportNumber = e.rejectedStatus(), 1 // its worker has nothing to report; any number but 0 gets the status written
-	return append([]effect{send{e.pod.UID, keep}}, s.markDirty(e.pod.UID)...)
+	w.children.Send(ctx, e.pod.UID, keep)
+	w.write(ctx, e.pod.UID)
 }
 
 // runtimeEvent forwards an event to its pod's worker, or triggers a relist.
-func (s *state) runtimeEvent(e container.Event) []effect {
-	if e.Kind == container.Gap { // events may have been lost
-		if !s.listing.done && !s.listing.running {
-			return nil // the first listing is still to come
-		}
-		return s.relist()
-	}
+func (w *workers) runtimeEvent(ctx actor.Context, e container.Event) {
 	uid := pod.UIDOf(e.ContainerID)
-	if s.orphans[uid] != nil {
-		return s.relist()
+	switch entry := w.entries[uid]; {
+	case e.Kind == container.Gap: // events may have been lost
+		if w.listedOnce || w.relist.Running() { // otherwise the first listing is still to come
+			w.relist.Request(ctx)
+		}
+	case w.orphans[uid] != nil:
+		w.relist.Request(ctx)
+	case entry != nil && entry.listening():
+		w.children.Send(ctx, uid, e)
+	default:
+		w.recheckSuspended(ctx, uid)
 	}
-	if entry := s.entries[uid]; entry == nil || !entry.listening() {
-		return s.recheckSuspended(uid)
-	}
-	return []effect{send{uid, e}}
 }
 
 // cleanedUp handles a worker's report that its pod's resources are removed.
-func (s *state) cleanedUp(uid types.UID) []effect {
-	e := s.entries[uid]
+func (w *workers) cleanedUp(ctx actor.Context, uid types.UID) {
+	e := w.entries[uid]
 	if e == nil {
-		return nil
+		return
 	}
 	e.cleanedUp = true
-	s.indexPredecessor(e)
+	w.indexPredecessor(e)
 	e.needsDelete = true
-	return slices.Concat(s.retryResizes(), s.finalize(uid), s.startPostponed())
+	w.retryResizes(ctx)
+	w.finalize(ctx, uid)
+	w.startPostponed(ctx)
 }
 
 // finalize deletes a terminating Pod after its cleanup, and stops its worker once the Pod is gone. The registry
 // keeps a Pod until its finalizers are removed.
-func (s *state) finalize(uid types.UID) []effect {
-	e := s.entries[uid]
+func (w *workers) finalize(ctx actor.Context, uid types.UID) {
+	e := w.entries[uid]
 	switch {
-	case e.gone && e.phase == leaving:
-		return nil
+	case e.gone && e.phase == leaving: // its worker is already stopping
 	case e.gone:
 		e.phase = leaving
-		return []effect{stopWorker{uid}}
+		w.children.Stop(ctx, uid)
 	case e.pod.DeletionTimestamp != nil && (e.needsDelete || len(e.pod.Finalizers) == 0):
 		e.needsDelete = true
-		return s.markDirty(uid)
+		w.write(ctx, uid)
 	}
-	return nil
 }
 
 // workerStopped forgets a pod that is gone, and otherwise spawns a new worker.
-func (s *state) workerStopped(uid types.UID) []effect {
-	e := s.entries[uid]
+func (w *workers) workerStopped(ctx actor.Context, uid types.UID) {
+	e := w.entries[uid]
 	if e == nil {
-		return nil
+		return
 	}
 	if e.gone {
-		s.forget(e)
-		return s.retryResizes()
+		w.forget(e)
+		w.retryResizes(ctx)
+		return
 	}
 	e.phase, e.nothingToAdopt = starting, false
-	return []effect{spawn{uid, e.worker}}
+	w.spawn(ctx, e)
 }

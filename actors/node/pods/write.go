@@ -5,11 +5,13 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/internal/backoff"
@@ -28,33 +30,49 @@ type origin struct {
 }
 
 // reported queues a pod's status for writing.
-func (s *state) reported(r pod.Report) []effect {
-	e := s.entries[r.UID]
+func (w *workers) reported(ctx actor.Context, r pod.Report) {
+	e := w.entries[r.UID]
 	if e == nil || e.phase < initialized {
-		return nil // unknown pod, or the worker has restarted since
+		return // unknown pod, or the worker has restarted since
 	}
 	e.status = r.Status
 	e.reportNumber = r.Number
 	e.networks = r.Networks
 	e.lastReport = r.Status
-	return s.markDirty(r.UID)
+	w.write(ctx, r.UID)
 }
 
-func (s *state) markDirty(uid types.UID) []effect {
+// write queues a pod's pending changes, and commits them as soon as possible.
+func (w *workers) write(ctx actor.Context, uid types.UID) {
+	w.markDirty(uid)
+	w.flush(ctx)
+}
+
+func (s *state) markDirty(uid types.UID) {
 	if e := s.entries[uid]; !e.dirty {
 		e.dirty = true
 		s.dirty = append(s.dirty, uid)
 	}
-	return []effect{flush{}}
 }
 
 // linger is how long an Event waits to share a commit with a status, which would otherwise queue behind it.
 const linger = 5 * time.Millisecond
 
-// recordEvent queues an Event for writing.
-func (s *state) recordEvent(n pod.Note, suffix string) []effect {
-	s.events.add(n, suffix)
-	return []effect{wait{linger, flushAgain{}}}
+// recordEvent queues a Kubernetes Event, with a random suffix for its name.
+func (w *workers) recordEvent(ctx actor.Context, n pod.Note) {
+	suffix := string(w.work.NewUID())[:4]
+	w.events.add(n, suffix)
+	step.After(ctx, w.work, "write Events", linger, w.flush)
+}
+
+// flush commits the pending writes, unless a commit is in flight.
+func (w *workers) flush(ctx actor.Context) {
+	if w.writer.Busy() || !w.hasPendingWrites() {
+		return
+	}
+	if changes := w.batch(); len(changes) > 0 {
+		w.writer.Commit(ctx, changes...)
+	}
 }
 
 // batch dequeues the changes for the next commit.
@@ -103,18 +121,36 @@ func statusOf(e *entry) *corev1.Pod {
 	return p
 }
 
-// committed handles the result of a commit.
-func (s *state) committed(changes []command.Change, results []command.Result, err error) []effect {
+// commitDone continues with the next commit, and acknowledges the workers' reports.
+func (w *workers) commitDone(ctx actor.Context, m *command.Committed) {
+	done, results, err, ok := w.writer.Committed(ctx, m)
+	if !ok {
+		return
+	}
+	reports, retry := w.committed(done.Changes, results, err)
+	if retry {
+		w.rejectedCommits++
+		step.After(ctx, w.work, "retry writes", backoff.Delay(w.rejectedCommits, commitRetryMin, commitRetryMax), w.flush)
+	} else {
+		w.rejectedCommits = 0
+		w.flush(ctx)
+	}
+	for _, o := range reports {
+		w.children.Send(ctx, o.uid, pod.Written{Number: o.reportNumber})
+	}
+}
+
+// committed records the result of a commit. It returns the reports to acknowledge, and whether failed changes
+// were queued again.
+func (s *state) committed(changes []command.Change, results []command.Result, err error) (reports []origin, retry bool) {
 	flight := s.inFlight
 	s.inFlight = nil
 	if err != nil {
 		for i, o := range flight {
 			s.requeue(changes[i], o)
 		}
-		return []effect{s.scheduleCommitRetry()}
+		return nil, true
 	}
-	var todo []effect
-	retry := false
 	for i, o := range flight {
 		err := results[i].Err
 		switch {
@@ -126,24 +162,14 @@ func (s *state) committed(changes []command.Change, results []command.Result, er
 		case o.reportNumber > 0:
 			// A retry would not help if the pod is gone or the status was rejected.
 			if e := s.entries[o.uid]; e != nil && e.listening() && e.workerStarts == o.workerStarts {
-				todo = append(todo, send{o.uid, pod.Written{Number: o.reportNumber}})
+				reports = append(reports, o)
 			}
 		case err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err): // a failed deletion
 			s.requeue(changes[i], o)
 			retry = true
 		}
 	}
-	if retry {
-		return append(todo, s.scheduleCommitRetry())
-	}
-	s.rejectedCommits = 0
-	return append([]effect{flush{}}, todo...)
-}
-
-// scheduleCommitRetry schedules the next commit with backoff.
-func (s *state) scheduleCommitRetry() effect {
-	s.rejectedCommits++
-	return wait{backoff.Delay(s.rejectedCommits, commitRetryMin, commitRetryMax), flushAgain{}}
+	return reports, retry
 }
 
 // isDiskFull reports whether a change was rejected because a disk is nearly full.
@@ -169,7 +195,7 @@ func (s *state) requeue(c command.Change, o origin) {
 		e.status = &c.Object.(*corev1.Pod).Status
 		e.reportNumber = o.reportNumber
 	}
-	s.markDirty(o.uid) // its flush is dropped, because the caller schedules a retry
+	s.markDirty(o.uid)
 }
 
 // eventWritten handles the result for an Event. An expired Event is re-created, and a rejected one is dropped.
