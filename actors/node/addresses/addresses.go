@@ -12,7 +12,6 @@ package addresses
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net/netip"
 	"time"
@@ -20,7 +19,9 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/writer"
 	"github.com/troupe-sh/troupe/api"
@@ -58,7 +59,9 @@ type Config struct {
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		work := c.Kernel.New()
-		return &holder{config: c, work: work, writer: writer.New(c.Registry, work)}
+		h := &holder{config: c, work: work, writer: writer.New(c.Registry, work)}
+		h.watch = follow.Node{Feed: c.Feed, Changed: h.nodeChanged}
+		return h
 	}
 }
 
@@ -68,96 +71,73 @@ type holder struct {
 	writer *writer.Writer
 	state  state
 
-	watch          feed.NodeWatch // nil until the kernel's addresses are known
-	node           *corev1.Node   // nil while there is none
-	stopWatch      func()
-	stopTimer      context.CancelFunc
+	watch          follow.Node
+	node           *corev1.Node // nil while there is none
+	unwatchClaims  func()       // nil until the kernel's addresses are known
+	timer          step.Timer
 	updating       bool
 	writtenVersion uint64     // the version of the Node that the last write was based on
 	handOverClient *actor.PID // waits for HandedOver
 }
 
-// The actor's internal messages.
-type (
-	listed struct { // the floating addresses that the kernel has at startup
-		held []netip.Addr
-		err  error
-	}
-	nodeChanged struct{}
-	claimed     struct{}            // another node has announced an address
-	elapsed     struct{}            // the timer of advance has fired
-	updated     struct{ err error } // a hostUpdate has finished
-	retryWrite  struct{}
-)
+// claimed reports that another node has announced an address.
+type claimed struct{}
 
 // Receive implements [actor.Actor].
 func (h *holder) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case *actor.Started:
-		network := h.config.Network
-		h.work.Go(ctx, func(c context.Context) any {
-			held, err := network.Held(c)
-			return listed{held, err}
-		})
-	case listed:
-		h.begin(ctx, m)
-	case nodeChanged:
-		if h.followNode(ctx) {
-			h.advance(ctx)
-		}
+		step.Call(ctx, h.work, "list floating addresses", step.NoDeadline, h.config.Network.Held, h.begin)
+	case follow.Woken:
+		h.watch.Read(ctx, m)
 	case claimed:
 		for _, c := range h.config.Network.Claims() {
 			h.state.handleClaim(c, h.work.Now())
 		}
 		h.advance(ctx)
-	case elapsed:
-		h.advance(ctx)
-	case updated:
-		h.updated(ctx, m.err)
+	case step.Continuation:
+		m.Run(ctx)
 	case floating.HandOver:
 		h.handOver(ctx, m.Because)
 	case *command.Committed:
 		h.committed(ctx, m)
-	case retryWrite:
-		h.writtenVersion = 0
-		h.advance(ctx)
 	case writer.Retry:
 		h.writer.Retry(ctx, m)
 	case *actor.DeadLetterResponse:
 		h.writer.Unheard(ctx, m)
 	case *actor.Stopping, *actor.Restarting:
 		h.work.Cancel()
-		if h.watch != nil {
-			h.watch.Close()
-		}
-		if h.stopWatch != nil {
-			h.stopWatch()
+		h.watch.Close()
+		if h.unwatchClaims != nil {
+			h.unwatchClaims()
 		}
 	default:
 		supervise.Unknown(ctx)
 	}
 }
 
-func (h *holder) begin(ctx actor.Context, m listed) {
-	if m.err != nil {
-		h.config.Log.Warn("cannot list the floating addresses of this host", "error", m.err)
+func (h *holder) begin(ctx actor.Context, held []netip.Addr, err error) {
+	if err != nil {
+		h.config.Log.Warn("cannot list the floating addresses of this host", "error", err)
 	}
 	self, root := ctx.Self(), ctx.ActorSystem().Root
-	h.stopWatch = h.config.Network.Watch(func() { root.Send(self, claimed{}) })
-	h.watchNode(ctx)
-	h.readNode(ctx)
-	h.state.begin(m.held, floating.GrantsOf(h.node), h.work.Now())
+	h.unwatchClaims = h.config.Network.Watch(func() { root.Send(self, claimed{}) })
+	h.node = h.watch.Get(ctx)
+	h.state.begin(held, floating.GrantsOf(h.node), h.work.Now())
 	h.advance(ctx)
 }
 
-func (h *holder) watchNode(ctx actor.Context) {
-	self, root := ctx.Self(), ctx.ActorSystem().Root
-	h.watch = h.config.Feed.WatchNode(func() { root.Send(self, nodeChanged{}) })
+func (h *holder) nodeChanged(ctx actor.Context) {
+	if h.followNode(ctx) {
+		h.advance(ctx)
+	}
 }
 
 // handOver prepares the agent's exit. advance responds once the kernel has the latest grants.
 func (h *holder) handOver(ctx actor.Context, because floating.Refusal) {
-	h.followNode(ctx)
+	if begun := h.unwatchClaims != nil; begun {
+		h.followNode(ctx)
+	}
 	h.handOverClient, h.state.outage = ctx.Sender(), liveness.UpgradeTimeout(h.node)
 	if h.state.mustHandOver(because) {
 		h.state.exiting = because
@@ -167,28 +147,13 @@ func (h *holder) handOver(ctx actor.Context, because floating.Refusal) {
 
 // followNode applies the grants of a changed Node object, and reports whether it has changed.
 func (h *holder) followNode(ctx actor.Context) (changed bool) {
-	if changed = h.readNode(ctx); changed {
-		h.state.applyGrants(floating.GrantsOf(h.node), h.work.Now())
-	}
-	return changed
-}
-
-// readNode reports whether this node's Node object has changed.
-func (h *holder) readNode(ctx actor.Context) bool {
-	if h.watch == nil { // the message was for the instance before a restart
+	node := h.watch.Get(ctx)
+	if node == h.node {
 		return false
 	}
-	node, _, err := h.watch.Node()
-	if err != nil { // the watch has fallen too far behind
-		h.watch.Close()
-		h.watchNode(ctx)
-		if node, _, err = h.watch.Node(); err != nil {
-			panic(fmt.Errorf("read this node: %w", err))
-		}
-	}
-	changed := node != h.node
 	h.node = node
-	return changed
+	h.state.applyGrants(floating.GrantsOf(node), h.work.Now())
+	return true
 }
 
 // advance starts whatever is due, and sets the timer for what comes next.
@@ -198,20 +163,9 @@ func (h *holder) advance(ctx actor.Context) {
 	if h.updating {
 		return
 	}
-	if h.stopTimer != nil {
-		h.stopTimer()
-		h.stopTimer = nil
-	}
+	h.timer.Stop()
 	if u, due := h.state.step(now); due {
-		h.updating = true
-		network := h.config.Network
-		h.work.Go(ctx, func(c context.Context) any {
-			err := network.Hold(c, u.hold)
-			if len(u.claims) > 0 {
-				err = errors.Join(err, network.Announce(c, u.claims))
-			}
-			return updated{err}
-		})
+		h.update(ctx, u)
 		return
 	}
 	if h.handOverClient != nil && !h.state.mustHandOver(h.state.exiting) {
@@ -219,8 +173,20 @@ func (h *holder) advance(ctx actor.Context) {
 		h.handOverClient = nil
 	}
 	if at := h.state.nextDeadline(now); !at.IsZero() {
-		h.stopTimer = h.work.After(ctx, at.Sub(now), elapsed{})
+		h.timer.Set(ctx, h.work, "renew floating addresses", at.Sub(now), h.advance)
 	}
+}
+
+func (h *holder) update(ctx actor.Context, u hostUpdate) {
+	h.updating = true
+	network := h.config.Network
+	step.Do(ctx, h.work, "hold floating addresses", step.NoDeadline, func(c context.Context) error {
+		err := network.Hold(c, u.hold)
+		if len(u.claims) > 0 {
+			err = errors.Join(err, network.Announce(c, u.claims))
+		}
+		return err
+	}, h.updated)
 }
 
 func (h *holder) updated(ctx actor.Context, err error) {
@@ -274,6 +240,9 @@ func (h *holder) committed(ctx actor.Context, m *command.Committed) {
 		return
 	}
 	h.writtenVersion = done.Changes[0].Version
-	h.work.After(ctx, time.Second, retryWrite{})
+	step.After(ctx, h.work, "retry Node update", time.Second, func(ctx actor.Context) {
+		h.writtenVersion = 0
+		h.advance(ctx)
+	})
 	h.advance(ctx)
 }
