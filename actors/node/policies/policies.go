@@ -22,6 +22,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/writer"
 	"github.com/troupe-sh/troupe/api"
@@ -83,7 +84,12 @@ func New(c Config) actor.Producer {
 		work := c.Kernel.New()
 		s := newState(scopes, c.Links != nil)
 		s.bridgedOnly = c.mayRewriteSources()
-		return &policies{config: c, work: work, writer: writer.New(c.Registry, work), state: s}
+		p := &policies{config: c, work: work, writer: writer.New(c.Registry, work), state: s}
+		p.sync = step.Sync{
+			Work: work, Name: "sync network policies", Pass: p.nextStep,
+			RetryMin: 100 * time.Millisecond, RetryMax: 10 * time.Second,
+		}
+		return p
 	}
 }
 
@@ -92,6 +98,8 @@ type policies struct {
 	work    mailbox.Work
 	writer  *writer.Writer
 	state   *state
+	sync    step.Sync
+	waiting []isolateRequest // for the next write
 	report  report
 	changes *follow.Changes[feed.ObjectChange]
 	unwatch []func() // empty while there is no policy
@@ -99,21 +107,14 @@ type policies struct {
 	unwatchLinks func() // nil unless the actor binds links
 }
 
-// The actor's messages to itself.
-type (
-	listed struct {
-		sandboxes []container.Sandbox
-		err       error
-	}
-	inspected struct{ pods []inspection }
-	written   struct {
-		rules rules
-		err   error
-	}
-	touched struct{} // another program has changed a table
-	rested  struct{} // the failed step can be retried
-	recheck struct{}
-)
+// isolateRequest is a pod worker's request to enforce its pod's NetworkPolicies before any container starts.
+type isolateRequest struct {
+	who *actor.PID
+	pod.Isolate
+}
+
+// touched reports that another program has changed a table.
+type touched struct{}
 
 // Receive implements [actor.Actor].
 func (p *policies) Receive(ctx actor.Context) {
@@ -126,36 +127,25 @@ func (p *policies) Receive(ctx actor.Context) {
 		}
 		if p.state.links != nil {
 			p.unwatchLinks = watch(ctx, p.config.Links.Watch)
-			p.work.After(ctx, recheckEvery, recheck{})
+			p.scheduleRecheck(ctx)
 		}
 	case follow.Woken:
 		p.changes.Read(ctx, m)
 	case pod.Isolate:
-		p.state.isolate(m, ctx.Sender())
+		p.state.isolate(m)
+		p.waiting = append(p.waiting, isolateRequest{ctx.Sender(), m})
 	case pod.Release:
 		p.state.release(m.UID)
-	case listed:
-		p.listed(ctx, m)
-	case inspected:
-		p.state.inspected(m)
-	case written:
-		p.apply(ctx, p.state.written(m))
 	case touched:
 		p.state.kernelUnknown = true
-	case rested:
-		p.state.busy = false
-	case recheck:
-		p.state.recheck()
-		p.report.verified = false
-		p.work.After(ctx, recheckEvery, recheck{})
+	case step.Continuation:
+		m.Run(ctx)
 	case *command.Committed:
 		p.committed(ctx, m)
 	case writer.Retry:
 		p.writer.Retry(ctx, m)
 	case *actor.DeadLetterResponse:
 		p.writer.Unheard(ctx, m)
-	case reportAgain:
-		p.report.paused = false
 	case *actor.Stopping, *actor.Restarting:
 		p.work.Cancel()
 		p.close()
@@ -169,7 +159,7 @@ func (p *policies) Receive(ctx actor.Context) {
 		return
 	}
 	p.adjustWatches(ctx)
-	p.apply(ctx, p.state.next())
+	p.enforce(ctx)
 	p.publish(ctx)
 }
 
@@ -227,46 +217,111 @@ func (p *policies) close() {
 	p.unwatch = nil
 }
 
-func (p *policies) listed(ctx actor.Context, m listed) {
+func (p *policies) scheduleRecheck(ctx actor.Context) {
+	step.After(ctx, p.work, "recheck pod interfaces", recheckEvery, func(ctx actor.Context) {
+		p.state.recheck()
+		p.report.verified = false
+		p.scheduleRecheck(ctx)
+	})
+}
+
+// enforce starts a sync, and replies to the requests that need none.
+func (p *policies) enforce(ctx actor.Context) {
+	// Without a policy, a failure blocks no pod, so no pod waits for the retry.
+	harmlessFailure := !p.state.anyPolicy() && p.sync.Failures() > 0
+	if harmlessFailure || !p.state.dependsOnPods() {
+		p.reply(ctx, p.takeWaiting(), nil)
+	}
+	if !p.busy() {
+		p.sync.Start(ctx)
+	}
+}
+
+// busy reports whether a sync is running or backing off.
+func (p *policies) busy() bool { return p.sync.Running() || p.sync.Failures() > 0 }
+
+// nextStep starts the next call of a sync, or ends the sync if the kernel has the desired rules.
+func (p *policies) nextStep(ctx actor.Context) {
+	if p.state.dependsOnPods() && !p.state.podsListed {
+		step.Call(ctx, p.work, "list sandboxes", step.NoDeadline, p.config.Runtime.Sandboxes, p.listed)
+	} else if due := p.state.links.takeDue(); len(due) > 0 {
+		p.inspect(ctx, due)
+	} else if change, needed := p.state.takeChange(); needed {
+		p.write(ctx, change)
+	} else {
+		p.reply(ctx, p.takeWaiting(), nil)
+		p.sync.Done(ctx, step.NoPoll)
+	}
+}
+
+func (p *policies) listed(ctx actor.Context, sandboxes []container.Sandbox, err error) {
+	if err != nil {
+		p.failed(ctx, err)
+		return
+	}
 	pods, _, err := p.config.Feed.Pods()
 	if err != nil {
 		panic(fmt.Errorf("read the pods of this node: %w", err))
 	}
-	p.apply(ctx, p.state.listed(m, pods))
+	p.state.adopt(sandboxes, pods)
+	for _, request := range p.waiting { // they can be newer than the list
+		p.state.addPod(request.Pod, request.Addr, request.Addr6)
+	}
+	p.nextStep(ctx)
 }
 
-// apply executes the state machine's effects.
-func (p *policies) apply(ctx actor.Context, todo []effect) {
-	c := p.config
-	for _, e := range todo {
-		switch e := e.(type) {
-		case listSandboxes:
-			p.work.Go(ctx, func(ctx context.Context) any {
-				all, err := c.Runtime.Sandboxes(ctx)
-				return listed{all, err}
-			})
-		case inspect:
-			p.work.Go(ctx, func(ctx context.Context) any {
-				for i, pod := range e.pods {
-					e.pods[i].link, e.pods[i].err = c.Links.Inspect(ctx, string(pod.uid), pod.addrs)
-				}
-				return inspected(e)
-			})
-		case write:
-			p.work.Go(ctx, func(ctx context.Context) any { return written{e.desired, c.write(ctx, e)} })
-		case reply:
-			ctx.Send(e.who, e.result)
-		case retryLater:
-			if e.first {
-				c.Log.Error("failed to apply network policies", slog.Any("error", e.err))
-			}
-			p.work.After(ctx, e.delay, rested{})
+func (p *policies) inspect(ctx actor.Context, due []inspection) {
+	filter := p.config.Links
+	step.Do(ctx, p.work, "inspect pod interfaces", step.NoDeadline, func(c context.Context) []inspection {
+		for i, pod := range due {
+			due[i].link, due[i].err = filter.Inspect(c, string(pod.uid), pod.addrs)
 		}
+		return due
+	}, func(ctx actor.Context, results []inspection) {
+		p.state.links.record(results)
+		p.nextStep(ctx)
+	})
+}
+
+// write applies change, and then replies to the requests that it covers.
+func (p *policies) write(ctx actor.Context, change ruleChange) {
+	config, covered := p.config, p.takeWaiting()
+	write := func(c context.Context) error { return config.write(c, change) }
+	step.Do(ctx, p.work, "update policy rules", step.NoDeadline, write, func(ctx actor.Context, err error) {
+		p.reply(ctx, covered, err)
+		if err != nil {
+			p.state.kernelUnknown = true
+			p.failed(ctx, err)
+			return
+		}
+		p.state.applied = change.desired
+		p.sync.Done(ctx, step.NoPoll)
+	})
+}
+
+// failed replies to all requests, and starts the backoff.
+func (p *policies) failed(ctx actor.Context, err error) {
+	p.reply(ctx, p.takeWaiting(), err)
+	if p.sync.Failures() == 0 {
+		p.config.Log.Error("failed to apply network policies", slog.Any("error", err))
+	}
+	p.sync.Failed(ctx)
+}
+
+func (p *policies) takeWaiting() []isolateRequest {
+	requests := p.waiting
+	p.waiting = nil
+	return requests
+}
+
+func (p *policies) reply(ctx actor.Context, requests []isolateRequest, err error) {
+	for _, request := range requests {
+		ctx.Send(request.who, p.state.result(request.Isolate, err))
 	}
 }
 
 // write changes each table that differs, even if another fails. It runs outside the actor.
-func (c Config) write(ctx context.Context, w write) (err error) {
+func (c Config) write(ctx context.Context, w ruleChange) (err error) {
 	for f, filter := range c.filters() {
 		if w.replace || w.current.tables[f] != w.desired.tables[f] {
 			err = errors.Join(err, filter.Change(ctx, w.current.tables[f], w.desired.tables[f]))

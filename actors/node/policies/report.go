@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/sleep"
@@ -27,13 +28,11 @@ type report struct {
 	paused           bool   // waiting for reportRetry
 }
 
-type reportAgain struct{}
-
 // publish sends the next write that the report needs: the Node's annotation, then an Event if a selected pod is affected.
 func (p *policies) publish(ctx actor.Context) {
 	r := &p.report
 	enforcesOnLinks := p.state.links != nil && !p.config.Disabled
-	settled := p.state.podsListed && !p.state.busy
+	settled := p.state.podsListed && !p.busy()
 	canWrite := !r.paused && !p.writer.Busy()
 	if !enforcesOnLinks || !settled || !canWrite {
 		return
@@ -81,7 +80,7 @@ func (p *policies) committed(ctx actor.Context, m *command.Committed) {
 func (p *policies) pauseReport(ctx actor.Context) {
 	p.report.verified = false
 	p.report.paused = true
-	p.work.After(ctx, reportRetry, reportAgain{})
+	step.After(ctx, p.work, "retry Node update", reportRetry, func(actor.Context) { p.report.paused = false })
 }
 
 func (p *policies) event(message string) command.Change {

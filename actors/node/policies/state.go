@@ -4,26 +4,18 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
-	"time"
 
-	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
-	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/netproxy/policyset"
+	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// The pause after a failure doubles between these.
-const (
-	retryMin = 100 * time.Millisecond
-	retryMax = 10 * time.Second
-)
-
-// state is the actor's state machine. Its methods read no clock and do no I/O. A link is a pod's network interface.
+// state decides which rules the kernel needs. Its methods read no clock and do no I/O. A link is a pod's network interface.
 // Links that a CNI plugin has created are inspected, because their traffic can bypass the filter.
 type state struct {
 	plans         []*policyset.Plan // they compute the desired rules; by IP family
@@ -32,10 +24,6 @@ type state struct {
 	podsListed    bool              // the plans know the pods that were here before this actor
 	applied       rules             // what the kernel has
 	kernelUnknown bool              // another program, or an earlier actor, may have changed the kernel's rules
-	busy          bool              // a call to the runtime or the kernel, or a backoff, is in progress
-	failures      int               // consecutive
-	waiting       []isolateRequest  // for the next write
-	writing       []isolateRequest  // for the current write
 
 	pods             map[types.UID]localPod
 	exemptNamespaces []string // see [policyset.ExemptAnnotation]
@@ -52,38 +40,11 @@ func (r rules) equal(o rules) bool {
 	return r.tables == o.tables && slices.Equal(r.links, o.links) && slices.Equal(r.exempt, o.exempt)
 }
 
-// isolateRequest is a pod worker's request to enforce its pod's NetworkPolicies before any container starts.
-type isolateRequest struct {
-	who *actor.PID
-	pod.Isolate
+// ruleChange is one write to the kernel.
+type ruleChange struct {
+	current, desired rules
+	replace          bool // the kernel's current rules are unknown
 }
-
-// effect is an action that the state machine returns for the actor to execute.
-type effect interface{ effect() }
-
-type (
-	listSandboxes struct{}
-	inspect       struct{ pods []inspection }
-	write         struct {
-		current, desired rules
-		replace          bool // the kernel's current rules are unknown
-	}
-	reply struct {
-		who    *actor.PID
-		result pod.Isolated
-	}
-	retryLater struct {
-		delay time.Duration
-		err   error
-		first bool // the first of consecutive failures, which is logged
-	}
-)
-
-func (listSandboxes) effect() {}
-func (inspect) effect()       {}
-func (write) effect()         {}
-func (reply) effect()         {}
-func (retryLater) effect()    {}
 
 func newState(scopes []policyset.Scope, cni bool) *state {
 	s := &state{kernelUnknown: true, pods: map[types.UID]localPod{}}
@@ -140,12 +101,11 @@ func (s *state) release(uid types.UID) {
 	delete(s.links, uid)
 }
 
-func (s *state) isolate(m pod.Isolate, who *actor.PID) {
+func (s *state) isolate(m pod.Isolate) {
 	s.addPod(m.Pod, m.Addr, m.Addr6)
 	if slices.Contains(s.exemptNamespaces, m.Pod.Namespace) {
 		s.kernelUnknown = true // a re-created interface has lost its exemption
 	}
-	s.waiting = append(s.waiting, isolateRequest{who, m})
 }
 
 func (s *state) desiredRules() (r rules) {
@@ -165,56 +125,24 @@ func (s *state) dependsOnPods() bool {
 	return s.anyPolicy() || s.links != nil || len(s.exemptNamespaces) > 0
 }
 
-// next returns the step that brings the kernel closer to the plans.
-func (s *state) next() (todo []effect) {
-	// Without a policy, a failure blocks no pod, so no pod waits for the retry.
-	if !s.dependsOnPods() || !s.anyPolicy() && s.failures > 0 {
-		todo = s.replyAll(&s.waiting, nil)
+// takeChange returns the write that the kernel needs, if any.
+func (s *state) takeChange() (change ruleChange, needed bool) {
+	desired := s.desiredRules()
+	if s.kernelUnknown {
+		s.kernelUnknown = false
+		return ruleChange{desired: desired, replace: true}, true
 	}
-	if s.busy {
-		return todo
-	}
-	if s.dependsOnPods() && !s.podsListed {
-		s.busy = true
-		return append(todo, listSandboxes{})
-	}
-	if due := s.links.takeDue(); len(due) > 0 {
-		s.busy = true
-		return append(todo, inspect{due})
-	}
-	w := write{current: s.applied, desired: s.desiredRules(), replace: s.kernelUnknown}
-	if w.replace {
-		w.current = rules{}
-	} else if w.current.equal(w.desired) {
-		return append(todo, s.replyAll(&s.waiting, nil)...)
-	}
-	s.busy = true
-	s.kernelUnknown = false
-	s.writing, s.waiting = s.waiting, nil
-	return append(todo, w)
+	return ruleChange{current: s.applied, desired: desired}, !s.applied.equal(desired)
 }
 
-// listed registers the pods that had a sandbox before this actor started.
-func (s *state) listed(m listed, pods []*corev1.Pod) []effect {
-	if m.err != nil {
-		return s.failed(m.err)
-	}
-	s.busy = false
+// adopt registers the pods that had a sandbox before this actor started.
+func (s *state) adopt(sandboxes []container.Sandbox, pods []*corev1.Pod) {
 	s.podsListed = true
-	for _, box := range m.sandboxes {
+	for _, box := range sandboxes {
 		if i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return p.UID == types.UID(box.ID) }); i >= 0 {
 			s.addPod(pods[i], box.Addr, box.Addr6)
 		}
 	}
-	for _, q := range s.waiting { // they can be newer than the list
-		s.addPod(q.Pod, q.Addr, q.Addr6)
-	}
-	return nil
-}
-
-func (s *state) inspected(m inspected) {
-	s.busy = false
-	s.links.record(m.pods)
 }
 
 // recheck has the links inspected again if that matters, because the host's settings can change.
@@ -227,33 +155,11 @@ func (s *state) recheck() {
 // problem returns why policies cannot be enforced for a pod, and whether a policy selects that pod.
 func (s *state) problem() (text string, selected bool) { return s.links.problem(s.selected) }
 
-func (s *state) written(m written) []effect {
-	if m.err != nil {
-		s.kernelUnknown = true
-		return s.failed(m.err)
+// result returns the reply to a request after a sync that ended with err. A failure blocks only pods that a policy selects.
+func (s *state) result(request pod.Isolate, err error) pod.Isolated {
+	result := pod.Isolated{Addr: request.Addr, Addr6: request.Addr6}
+	if s.selected(request.Pod.UID) {
+		result.Err = cmp.Or(err, s.links[request.Pod.UID].err)
 	}
-	s.applied = m.rules
-	s.busy = false
-	s.failures = 0
-	return s.replyAll(&s.writing, nil)
-}
-
-// failed replies to all requests and starts the backoff. s.busy stays set until the actor's retry timer fires.
-func (s *state) failed(err error) []effect {
-	s.failures++
-	retry := retryLater{delay: backoff.Delay(s.failures, retryMin, retryMax), err: err, first: s.failures == 1}
-	return slices.Concat(s.replyAll(&s.writing, err), s.replyAll(&s.waiting, err), []effect{retry})
-}
-
-// replyAll replies to the requests and empties the list. A failure blocks only pods that a policy selects.
-func (s *state) replyAll(all *[]isolateRequest, err error) (todo []effect) {
-	for _, q := range *all {
-		result := pod.Isolated{Addr: q.Addr, Addr6: q.Addr6}
-		if s.selected(q.Pod.UID) {
-			result.Err = cmp.Or(err, s.links[q.Pod.UID].err)
-		}
-		todo = append(todo, reply{q.who, result})
-	}
-	*all = nil
-	return todo
+	return result
 }
