@@ -2,15 +2,15 @@ package routes
 
 import (
 	"fmt"
-	"net/netip"
-	"reflect"
 	"testing"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
-// Every sync begins by reading all kernel routes (the effect read), which is costly with many nodes. After a kernel
+// Every sync begins by reading all kernel routes, which is costly with many nodes. After a kernel
 // notification, the actor waits for a delay that grows with the cluster. Above manyNodes, changes of Nodes wait for
 // that timer too. The delay is 0.5 ms per node, at least 50 ms (settleFor) and at most a second (settleMax). manyNodes
 // is 100.
@@ -26,28 +26,44 @@ func TestChangesOfNodesShareAReadInLargeClusters(t *testing.T) {
 		{5000, settleMax, true},
 	} {
 		t.Run(fmt.Sprint(c.nodes), func(t *testing.T) {
-			s := newState("own") // has no Node yet, so it wants no routes
-			for i := range c.nodes {
-				s.nodes[fmt.Sprint(i)] = pathset.Machine{Addr: netip.MustParseAddr("192.0.2.1")}
-			}
-			expect := func(what string, got []effect, want ...effect) {
-				t.Helper()
-				if !reflect.DeepEqual(got, want) {
-					t.Fatalf("%s: effects %#v, want %#v", what, got, want)
+			run(t, func(f *fixture) { // node "a" has no Node yet, so it wants no routes
+				expectReads := func(when string, want int) {
+					t.Helper()
+					if f.reads != want {
+						t.Errorf("%d reads %s, want %d", f.reads, when, want)
+					}
+					f.reads = 0
 				}
-			}
-			expect("first change", s.desiredChanged(), read{})
-			s.readDone(seen{paths: pathset.None()})
-			expect("kernel notification", s.kernelChanged(), wait{c.delay})
-			if !c.shared {
-				expect("second change", s.desiredChanged(), read{})
-				return
-			}
-			expect("second change", s.desiredChanged())
-			expect("third change", s.desiredChanged())
-			expect("timer", s.readDue(), read{})
-			s.readDone(seen{paths: pathset.None()})
-			expect("change after a quiet period", s.desiredChanged(), read{})
+				notify := func() {
+					f.Edit(func(*pathset.Paths) {})
+					f.Advance(0)
+				}
+				expectReads("at the start", 1)
+				var all []*corev1.Node
+				for i := range c.nodes {
+					all = append(all, node(fmt.Sprint(i), 2, ""))
+				}
+				f.put(all...)
+				expectReads("after the first change", 1)
+				notify()
+				f.Advance(c.delay - time.Nanosecond)
+				expectReads("during the delay", 0)
+				f.Advance(time.Nanosecond)
+				expectReads("after the delay", 1)
+
+				notify()
+				f.put(node("0", 3, ""))
+				if !c.shared {
+					expectReads("after the second change", 1)
+					return
+				}
+				f.put(node("0", 4, ""))
+				expectReads("after two changes during the delay", 0)
+				f.Advance(c.delay)
+				expectReads("for both changes", 1)
+				f.put(node("0", 5, ""))
+				expectReads("for a change after a quiet period", 1)
+			})
 		})
 	}
 }

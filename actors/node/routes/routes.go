@@ -11,22 +11,32 @@ package routes
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"maps"
+	"slices"
+	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
+	"github.com/troupe-sh/troupe/runtime/container"
 )
 
 // nodes is the resource that routes come from.
 const nodes = "nodes"
+
+// quietRetries is how often the routes wait for their source address before that is logged.
+const quietRetries = 5
 
 // Config holds the actor's dependencies.
 type Config struct {
@@ -42,11 +52,8 @@ type Config struct {
 // New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
-		r := &routes{config: c, work: c.Kernel.New(), state: newState(c.Node)}
-		r.nodes = follow.Objects(c.Feed, "nodes",
-			func(ctx actor.Context, all []api.Object, _ uint64) { r.apply(ctx, r.state.replaceAll(all)) },
-			func(ctx actor.Context, changes []feed.ObjectChange) { r.apply(ctx, r.state.follow(changes)) },
-			nodes, troupev1.Meshes)
+		r := &routes{config: c, work: c.Kernel.New(), state: state{node: c.Node}}
+		r.nodes = follow.Objects(c.Feed, "nodes", r.nodesListed, r.nodesChanged, nodes, troupev1.Meshes)
 		return r
 	}
 }
@@ -54,30 +61,28 @@ func New(c Config) actor.Producer {
 type routes struct {
 	config  Config
 	work    mailbox.Work
-	state   *state
+	state   state
 	nodes   *follow.Changes[feed.ObjectChange]
 	unwatch func()
-	failing bool // the kernel could not be read or changed last time
+
+	// A sync reads the kernel and writes the difference, until a read finds none. Its own writes cause notifications,
+	// which must neither cost another read nor shorten the backoff, so it is not a [step.Sync].
+	syncing  bool
+	nextRead step.Timer
+	pacing   bool // nextRead is due within settleMax, and changes of Nodes wait for it
+	stale    bool // the actual or desired routes may have changed since the last read
+	inSync   bool // the kernel had the desired routes, which have not changed since
+	failures int  // consecutive, since the desired routes changed
+	failing  bool // a failure was logged, and no recovery yet
+
+	mtu         *netproxy.PodMTU  // as last sent to the machine actor
+	unreachable map[string]string // the last logged cause, by node
+	prober      prober
+	cancelProbe context.CancelFunc // of the probe that is scheduled or running
 }
 
-// The actor's internal messages.
-type (
-	touched struct{} // the kernel's routes or links have changed, possibly by another process
-	look    struct{} // a read of the routes is due
-	seen    struct { // the result of a read
-		links []pathset.Link
-		paths pathset.Paths
-		ipv6  bool // the host can have IPv6 routes
-		err   error
-	}
-	changed  struct{ err error }  // the result of a write
-	inquire  struct{ number int } // a probe is due
-	answered struct {             // the result of a probe
-		number int
-		answer pathset.Answer
-		err    error
-	}
-)
+// touched reports that the kernel's routes or links have changed, possibly by another process.
+type touched struct{}
 
 // Receive implements [actor.Actor].
 func (r *routes) Receive(ctx actor.Context) {
@@ -87,28 +92,12 @@ func (r *routes) Receive(ctx actor.Context) {
 	case follow.Woken:
 		r.nodes.Read(ctx, m)
 	case netproxy.AskMTU:
-		r.apply(ctx, r.state.reportMTU())
+		r.reportMTU(ctx)
 	case touched:
-		r.apply(ctx, r.state.kernelChanged())
-	case look:
-		r.apply(ctx, r.state.readDue())
-	case seen:
-		r.logResult("failed to read the routes to other nodes' pods", m.err)
-		r.apply(ctx, r.state.readDone(m))
-	case changed:
-		// A new node can see the other nodes before it has the source address of its routes. The first failures for that
-		// reason are expected, and are not logged.
-		if !r.state.awaitsAddress(m.err) {
-			r.logResult("failed to update the routes to other nodes' pods", m.err)
-		}
-		r.apply(ctx, r.state.writeDone(m.err))
-	case inquire:
-		r.apply(ctx, r.state.prober.probeDue(m))
-	case answered:
-		if m.err != nil {
-			r.config.Log.Debug("failed to probe whether the network passes pod traffic to a neighbor", slog.Any("error", m.err))
-		}
-		r.apply(ctx, r.state.prober.handleResult(m, r.state.nodes[r.state.node]))
+		r.stale = true
+		r.readIfStale(ctx)
+	case step.Continuation:
+		m.Run(ctx)
 	case *actor.Stopping, *actor.Restarting:
 		r.close()
 	default:
@@ -137,6 +126,131 @@ func (r *routes) begin(ctx actor.Context) {
 	r.nodes.Follow(ctx)
 }
 
+func (r *routes) nodesListed(ctx actor.Context, all []api.Object, _ uint64) {
+	r.state.replaceAll(all)
+	r.desiredChanged(ctx)
+}
+
+func (r *routes) nodesChanged(ctx actor.Context, changes []feed.ObjectChange) {
+	if r.state.follow(changes) {
+		r.desiredChanged(ctx)
+	}
+}
+
+// desiredChanged starts a sync, unless a read follows soon anyway.
+func (r *routes) desiredChanged(ctx actor.Context) {
+	r.stale = true
+	r.inSync = false
+	r.failures = 0
+	if !r.syncing && !r.pacing {
+		r.read(ctx)
+	}
+}
+
+// readIfStale schedules a read if something may have changed. A running sync calls it again when it ends.
+func (r *routes) readIfStale(ctx actor.Context) {
+	if r.stale && !r.syncing && !r.nextRead.Pending() {
+		r.pacing = len(r.state.nodes) > manyNodes
+		r.readAfter(ctx, r.state.settleDelay())
+	}
+}
+
+func (r *routes) readAfter(ctx actor.Context, d time.Duration) {
+	r.nextRead.Set(ctx, r.work, "sync routes", d, func(ctx actor.Context) {
+		r.pacing = false
+		if !r.syncing {
+			r.read(ctx)
+		}
+	})
+}
+
+func (r *routes) read(ctx actor.Context) {
+	r.syncing = true
+	r.stale = false
+	kernel := r.config.Routes
+	step.Call(ctx, r.work, "read routes", step.NoDeadline, func(c context.Context) (host hostNetwork, err error) {
+		host.ipv6 = kernel.HasIPv6()
+		if host.links, err = kernel.Links(c); err == nil {
+			host.paths, err = kernel.Read(c)
+		}
+		return host, err
+	}, r.readDone)
+}
+
+// readDone compares the actual routes with the desired ones, and writes the difference.
+func (r *routes) readDone(ctx actor.Context, host hostNetwork, err error) {
+	r.logResult("failed to read the routes to other nodes' pods", err)
+	if err != nil {
+		r.retry(ctx)
+		return
+	}
+	desired := r.state.desired(host)
+	if r.mtu == nil || r.mtu.Bytes != desired.MTU {
+		r.mtu = &netproxy.PodMTU{Bytes: desired.MTU}
+		r.reportMTU(ctx)
+	}
+	r.logUnreachable(desired.Unreached)
+	r.updateNeighbors(ctx, host.links)
+	if diff := pathset.Diff(host.paths, desired.Paths); !diff.Empty() {
+		r.write(ctx, diff)
+		return
+	}
+	r.syncing = false
+	r.inSync = true
+	r.failures = 0
+	r.readIfStale(ctx)
+}
+
+func (r *routes) write(ctx actor.Context, diff pathset.Change) {
+	if r.inSync {
+		r.inSync = false
+		r.config.Log.Warn("another process changed the routes to other nodes' pods, restoring them")
+	}
+	kernel := r.config.Routes
+	change := func(c context.Context) error { return kernel.Change(c, diff) }
+	step.Do(ctx, r.work, "update routes", step.NoDeadline, change, r.writeDone)
+}
+
+// writeDone reads the routes back.
+func (r *routes) writeDone(ctx actor.Context, err error) {
+	// A new node can see the other nodes before its runtime has added the source address of the routes.
+	awaitsAddress := errors.Is(err, container.ErrNotReady) && r.failures < quietRetries
+	if !awaitsAddress {
+		r.logResult("failed to update the routes to other nodes' pods", err)
+	}
+	if err != nil {
+		r.retry(ctx)
+		return
+	}
+	r.read(ctx)
+}
+
+// retry ends a failed sync, and backs off.
+func (r *routes) retry(ctx actor.Context) {
+	r.syncing = false
+	r.failures++
+	if !r.nextRead.Pending() {
+		r.readAfter(ctx, backoff.Delay(r.failures, retryMin, retryMax))
+	}
+}
+
+// reportMTU sends the MTU to the machine actor, if it is known.
+func (r *routes) reportMTU(ctx actor.Context) {
+	if r.mtu != nil {
+		ctx.Send(r.config.Machine(), *r.mtu)
+	}
+}
+
+// logUnreachable logs each node without a route, once per cause.
+func (r *routes) logUnreachable(causes map[string]string) {
+	for _, name := range slices.Sorted(maps.Keys(causes)) {
+		if r.unreachable[name] != causes[name] {
+			r.config.Log.Warn("no route to a node's pods", slog.String("machine", name), slog.String("reason", causes[name]))
+		}
+	}
+	r.unreachable = causes
+}
+
 // logResult logs the first of consecutive failures, and the recovery.
 func (r *routes) logResult(what string, err error) {
 	switch {
@@ -146,42 +260,5 @@ func (r *routes) logResult(what string, err error) {
 	case err == nil && r.failing:
 		r.config.Log.Info("updates of the routes to other nodes' pods recovered")
 		r.failing = false
-	}
-}
-
-// apply executes the state machine's effects.
-func (r *routes) apply(ctx actor.Context, todo []effect) {
-	kernel := r.config.Routes
-	for _, e := range todo {
-		switch e := e.(type) {
-		case read:
-			r.work.Go(ctx, func(c context.Context) any {
-				s := seen{ipv6: kernel.HasIPv6()}
-				if s.links, s.err = kernel.Links(c); s.err == nil {
-					s.paths, s.err = kernel.Read(c)
-				}
-				return s
-			})
-		case write:
-			r.work.Go(ctx, func(c context.Context) any { return changed{kernel.Change(c, e.change)} })
-		case sendMTU:
-			ctx.Send(r.config.Machine(), netproxy.PodMTU{Bytes: e.mtu})
-		case logNoRoute:
-			r.config.Log.Warn("no route to a node's pods", slog.String("machine", e.machine), slog.String("reason", e.why))
-		case logRepair:
-			r.config.Log.Warn("another process changed the routes to other nodes' pods, restoring them")
-		case wait:
-			r.work.After(ctx, e.delay, look{})
-		case scheduleProbe:
-			r.work.After(ctx, e.delay, e.message)
-		case probe:
-			r.work.Go(ctx, func(c context.Context) any {
-				answer, err := kernel.Ask(c, e.question)
-				return answered{e.number, answer, err}
-			})
-		case sendMode:
-			r.config.Log.Info("selected the pod network mode for nodes on the same link", slog.String("way", e.mode))
-			ctx.Send(r.config.Machine(), netproxy.PodNetwork{Way: e.mode})
-		}
 	}
 }

@@ -1,8 +1,6 @@
 package routes
 
 import (
-	"errors"
-	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -15,12 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/api/nodeaddress"
 	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/feed"
-	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
-	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// The delays of the state machine.
+// The delays before a read of the kernel.
 const (
 	settleFor = 50 * time.Millisecond // between a change in the kernel and the read, because more may follow
 	retryMin  = 200 * time.Millisecond
@@ -35,74 +31,22 @@ const (
 	settleMax     = time.Second
 )
 
-// quietRetries is how often the routes wait for their source address before that is logged.
-const quietRetries = 5
-
-// phase is the state of the synchronization with the kernel.
-type phase uint8
-
-const (
-	idle    phase = iota
-	reading       // a read is in flight
-	writing       // a change is in flight
-	waiting       // a read or change has failed, and is retried later
-)
-
-// state is the actor's state machine. Its methods read no clock and do no I/O; they return effects to execute.
+// state holds what the desired routes depend on. Its methods read no clock and do no I/O.
 type state struct {
 	node   string
 	nodes  map[string]pathset.Machine // with an address and a pod CIDR
 	meshed bool                       // the WireGuard mesh carries the traffic of all nodes
-
-	phase             phase
-	stale             bool              // the actual or desired routes may have changed since the last read
-	readScheduled     bool              // a read is scheduled
-	pacing            bool              // that read is due within settleMax, and changes of Nodes wait for it
-	inSync            bool              // the kernel had the desired routes, which have not changed since
-	fails             int               // consecutive
-	mtu               int               // as last sent to the machine actor
-	mtuKnown          bool              // mtu is valid
-	loggedUnreachable map[string]string // the last logged cause, by node
-	prober            prober
 }
 
-// effect is an action that the state machine returns for the actor to execute.
-type effect interface{ effect() }
-
-type (
-	read       struct{}
-	write      struct{ change pathset.Change }
-	sendMTU    struct{ mtu int }
-	logNoRoute struct{ machine, why string }
-	logRepair  struct{}
-	wait       struct{ delay time.Duration }
-	probe      struct {
-		number   int
-		question pathset.Question
-	}
-	sendMode      struct{ mode string }
-	scheduleProbe struct {
-		delay   time.Duration
-		message inquire
-	}
-)
-
-func (read) effect()          {}
-func (write) effect()         {}
-func (sendMTU) effect()       {}
-func (logNoRoute) effect()    {}
-func (logRepair) effect()     {}
-func (wait) effect()          {}
-func (probe) effect()         {}
-func (sendMode) effect()      {}
-func (scheduleProbe) effect() {}
-
-func newState(node string) *state {
-	return &state{node: node, nodes: map[string]pathset.Machine{}, loggedUnreachable: map[string]string{}}
+// hostNetwork is the result of reading the kernel.
+type hostNetwork struct {
+	links []pathset.Link
+	paths pathset.Paths
+	ipv6  bool // the host can have IPv6 routes
 }
 
 // replaceAll applies a full list of Nodes and the Mesh.
-func (s *state) replaceAll(objects []api.Object) []effect {
+func (s *state) replaceAll(objects []api.Object) {
 	s.nodes = map[string]pathset.Machine{}
 	s.meshed = slices.ContainsFunc(objects, carriesTraffic)
 	for _, o := range objects {
@@ -112,11 +56,10 @@ func (s *state) replaceAll(objects []api.Object) []effect {
 			}
 		}
 	}
-	return s.desiredChanged()
 }
 
-// follow applies watch events. Most changes of Nodes do not affect routes.
-func (s *state) follow(changes []feed.ObjectChange) []effect {
+// follow applies watch events, and reports whether they affect routes. Most changes of Nodes do not.
+func (s *state) follow(changes []feed.ObjectChange) (changed bool) {
 	same := true
 	for _, c := range changes {
 		if c.Key == mesh.ObjectKey {
@@ -134,10 +77,7 @@ func (s *state) follow(changes []feed.ObjectChange) []effect {
 		}
 		same = same && was == s.nodes[c.Key.Name]
 	}
-	if same {
-		return nil
-	}
-	return s.desiredChanged()
+	return !same
 }
 
 // carriesTraffic reports whether o is the Mesh object, in a phase in which pod traffic uses the mesh.
@@ -167,87 +107,14 @@ func machineOf(n *corev1.Node) (m pathset.Machine, ok bool) {
 	}, true
 }
 
-// desiredChanged starts a sync after a change of the desired routes.
-func (s *state) desiredChanged() []effect {
-	s.stale = true
-	s.inSync = false
-	s.fails = 0
-	if s.phase == idle && !s.pacing || s.phase == waiting {
-		return s.read()
-	}
-	return nil // stale is set, so a later read picks up the change
-}
-
-// kernelChanged handles a change in the kernel.
-func (s *state) kernelChanged() []effect {
-	s.stale = true
-	return s.scheduleRead()
-}
-
-// scheduleRead schedules a read if the state is stale.
-func (s *state) scheduleRead() []effect {
-	if !s.stale || s.readScheduled || s.phase != idle {
-		return nil
-	}
-	s.readScheduled = true
-	s.pacing = len(s.nodes) > manyNodes
+// settleDelay returns the time between a change in the kernel and the read.
+func (s *state) settleDelay() time.Duration {
 	delay := max(settleFor, time.Duration(len(s.nodes))*settlePerNode)
-	return []effect{wait{min(delay, settleMax)}}
-}
-
-// readDue starts the scheduled read. If a call is in flight, the read follows later.
-func (s *state) readDue() []effect {
-	s.readScheduled, s.pacing = false, false
-	if s.phase == idle || s.phase == waiting {
-		return s.read()
-	}
-	return nil
-}
-
-func (s *state) read() []effect {
-	s.phase, s.stale = reading, false
-	return []effect{read{}}
-}
-
-// failed schedules a retry with backoff.
-func (s *state) failed() []effect {
-	s.fails++
-	s.phase, s.stale = waiting, true
-	if s.readScheduled {
-		return nil
-	}
-	s.readScheduled = true
-	return []effect{wait{backoff.Delay(s.fails, retryMin, retryMax)}}
-}
-
-// readDone compares the actual routes with the desired ones, and writes the difference.
-func (s *state) readDone(m seen) []effect {
-	if s.phase != reading {
-		return nil
-	}
-	if m.err != nil {
-		return s.failed()
-	}
-	desired := s.desired(m)
-	todo := append(s.setMTU(desired.MTU), s.logUnreachable(desired.Unreached)...)
-	todo = append(todo, s.prober.setNeighbors(s.nodes[s.node], s.probeTargets(m.links))...)
-	diff := pathset.Diff(m.paths, desired.Paths)
-	if diff.Empty() {
-		s.phase = idle
-		s.inSync = true
-		s.fails = 0
-		return append(todo, s.scheduleRead()...)
-	}
-	if s.inSync { // the desired routes are unchanged, so another process changed the kernel's
-		s.inSync = false
-		todo = append(todo, logRepair{})
-	}
-	s.phase = writing
-	return append(todo, write{diff})
+	return min(delay, settleMax)
 }
 
 // desired returns the desired routes: none while this node lacks an address or a pod CIDR.
-func (s *state) desired(host seen) pathset.Desired {
+func (s *state) desired(host hostNetwork) pathset.Desired {
 	own, ok := s.localNode()
 	if !ok {
 		return pathset.Desired{Paths: pathset.None()}
@@ -280,49 +147,4 @@ func (s *state) otherNodes() (others []pathset.Machine) {
 		}
 	}
 	return others
-}
-
-// awaitsAddress reports whether err is expected: a new node can see the other nodes before its
-// runtime has added the address that is the source of the routes. If that lasts, it is a failure.
-func (s *state) awaitsAddress(err error) bool {
-	return errors.Is(err, container.ErrNotReady) && s.fails < quietRetries
-}
-
-// writeDone handles the result of a change, and reads the routes back.
-func (s *state) writeDone(err error) []effect {
-	if s.phase != writing {
-		return nil
-	}
-	if err != nil {
-		return s.failed()
-	}
-	return s.read()
-}
-
-// setMTU reports a changed MTU.
-func (s *state) setMTU(mtu int) []effect {
-	if s.mtuKnown && s.mtu == mtu {
-		return nil
-	}
-	s.mtuKnown, s.mtu = true, mtu
-	return s.reportMTU()
-}
-
-// reportMTU sends the MTU to the machine actor, if it is known.
-func (s *state) reportMTU() []effect {
-	if !s.mtuKnown {
-		return nil
-	}
-	return []effect{sendMTU{s.mtu}}
-}
-
-// logUnreachable logs each node without a route, once per cause.
-func (s *state) logUnreachable(unreached map[string]string) (todo []effect) {
-	for _, name := range slices.Sorted(maps.Keys(unreached)) {
-		if s.loggedUnreachable[name] != unreached[name] {
-			todo = append(todo, logNoRoute{name, unreached[name]})
-		}
-	}
-	s.loggedUnreachable = unreached
-	return todo
 }
