@@ -1,8 +1,13 @@
 package ingress
 
 import (
+	"context"
 	"net/netip"
 	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/troupe-sh/troupe/actors/kit/step"
 )
 
 // scanEvery is how often the host's addresses are read. A plugin may add one with the node's first pod.
@@ -10,35 +15,36 @@ const scanEvery = 2 * time.Second
 
 // hostState follows the addresses that a CNI plugin gives the host, while there is something to serve.
 type hostState struct {
-	watched     bool // a CNI plugin assigns the addresses
 	busy        bool // a scan is running, or the next is not due
 	scannedOnce bool // a scan has ended
 	failing     bool // the last scan failed
 	addresses   []netip.Addr
 }
 
-type scanHost struct{}
-
-func (scanHost) effect() {}
+func (a *ingressActor) needsHostAddresses() bool {
+	return a.config.HostAddresses != nil && !a.state.plan.Empty()
+}
 
 // scan starts reading the host's addresses, if that is needed and due.
-func (s *state) scan() []effect {
-	if !s.host.watched || s.host.busy || s.plan.Empty() {
-		return nil
+func (a *ingressActor) scan(ctx actor.Context) {
+	if a.host.busy || !a.needsHostAddresses() {
+		return
 	}
-	s.host.busy = true
-	return []effect{scanHost{}}
+	a.host.busy = true
+	hostAddresses := a.config.HostAddresses
+	list := func(context.Context) ([]netip.Addr, error) { return hostAddresses() }
+	step.Call(ctx, a.work, "list host addresses", step.NoDeadline, list, a.scanned)
 }
 
 // scanned keeps the previous addresses after a failure.
-func (s *state) scanned(m scanned) (todo []effect) {
-	h := &s.host
-	if m.err == nil {
-		h.addresses = m.addresses
+func (a *ingressActor) scanned(ctx actor.Context, addresses []netip.Addr, err error) {
+	h := &a.host
+	if err == nil {
+		h.addresses = addresses
 	} else if !h.failing {
-		todo = append(todo, warn{"cannot list the host's addresses in the pod network", m.err.Error()})
+		a.warn("cannot list the host's addresses in the pod network", err.Error())
 	}
 	h.scannedOnce = true
-	h.failing = m.err != nil
-	return append(todo, wait{scanEvery, scanDue{}})
+	h.failing = err != nil
+	step.After(ctx, a.work, "recheck host addresses", scanEvery, func(actor.Context) { h.busy = false })
 }

@@ -11,17 +11,16 @@ package ingress
 
 import (
 	"cmp"
-	"context"
 	"log/slog"
 	"net/netip"
 	"slices"
 
 	"github.com/asynkron/protoactor-go/actor"
-	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/actors/kit/annotation"
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/writer"
 	"github.com/troupe-sh/troupe/api"
@@ -60,7 +59,9 @@ type Deps struct {
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		work := c.Kernel.New()
-		return &ingressActor{config: c, work: work, writer: writer.New(c.Registry, work)}
+		a := &ingressActor{config: c, work: work, writer: writer.New(c.Registry, work)}
+		a.annotation = annotation.Publisher{Work: work, Writer: a.writer, Key: ingressapi.NodeAnnotation, RetryMin: retryMin, RetryMax: retryMax}
+		return a
 	}
 }
 
@@ -72,29 +73,16 @@ type ingressActor struct {
 	changes    *follow.Changes[journal.Changed]
 	watchesAll bool // changes covers every resource of the table, and not only Ingresses
 	unwatch    func()
+
+	retry      step.Timer             // for the next update after a failure, or while a port is in use
+	status     *ingressapi.NodeStatus // nil before the first update has ended
+	annotation annotation.Publisher
+	drains     []*drainRequest
+	host       hostState
 }
 
-// The actor's own messages.
-type (
-	applied struct {
-		result ingress.Applied
-		err    error
-	}
-	proxyLost    struct{}
-	retryApply   struct{ timer uint64 }
-	retryReport  struct{}
-	reserveEnded struct{} // startupReserve has passed
-	scanDue      struct{}
-	scanned      struct {
-		addresses []netip.Addr
-		err       error
-	}
-	drainExpired struct{ id uint64 }
-	drainEnded   struct {
-		who *actor.PID
-		err error
-	}
-)
+// proxyLost reports that the proxy has exited.
+type proxyLost struct{}
 
 // Receive implements [actor.Actor].
 func (a *ingressActor) Receive(ctx actor.Context) {
@@ -103,30 +91,17 @@ func (a *ingressActor) Receive(ctx actor.Context) {
 		a.begin(ctx)
 	case follow.Woken:
 		a.changes.Read(ctx, m)
-	case applied:
-		a.run(ctx, a.state.applied(m, a.work.Now()))
+	case step.Continuation:
+		m.Run(ctx)
 	case proxyLost:
-		a.run(ctx, a.state.proxyLost(a.work.Now()))
-	case retryApply:
-		a.state.retryApply(m)
+		a.warn("the ingress proxy exited, restarting it", "its control connection closed")
+		a.retryAfter(ctx, a.state.proxy.failed(a.work.Now()))
 	case ingress.Drain:
-		a.run(ctx, a.state.drain(m, ctx.Sender()))
-	case drainExpired:
-		a.run(ctx, a.state.drainExpired(m.id))
-	case drainEnded:
-		ctx.Send(m.who, ingress.Drained{Done: m.err == nil})
+		a.drain(ctx, m)
 	case *command.Committed:
-		if _, results, err, ok := a.writer.Committed(ctx, m); ok {
-			a.run(ctx, a.state.reported(results, err))
+		if err := a.annotation.Committed(ctx, m); err != nil {
+			a.warn("failed to report the ingress status", err.Error())
 		}
-	case reserveEnded:
-		a.state.proxy.reserved = nil
-	case scanned:
-		a.run(ctx, a.state.scanned(m))
-	case scanDue:
-		a.state.host.busy = false
-	case retryReport:
-		a.state.report.busy = false
 	case writer.Retry:
 		a.writer.Retry(ctx, m)
 	case *actor.DeadLetterResponse:
@@ -141,7 +116,17 @@ func (a *ingressActor) Receive(ctx actor.Context) {
 	if a.state == nil { // Started panicked, and the restart follows
 		return
 	}
-	// A witness, a server that only votes, serves no ingress. Setting running makes sync stop any proxy.
+	a.adjustWatches(ctx)
+	// Drains are checked before syncProxy, because a new update blocks them, and after it, because it flushes the plan.
+	a.releaseDrains(ctx)
+	a.syncProxy(ctx)
+	a.releaseDrains(ctx)
+	a.scan(ctx)
+	a.writeStatus(ctx)
+}
+
+func (a *ingressActor) adjustWatches(ctx actor.Context) {
+	// A witness, a server that only votes, serves no ingress. Setting running makes syncProxy stop any proxy.
 	if !a.config.Disabled && witness.Is(a.state.ownNode()) { // the Node can arrive after the start
 		a.config.Disabled = true
 		a.state.disabled = true
@@ -156,18 +141,16 @@ func (a *ingressActor) Receive(ctx actor.Context) {
 		}
 		a.follow(ctx, needsAll)
 	}
-	a.run(ctx, a.state.next())
 }
 
 func (a *ingressActor) begin(ctx actor.Context) {
 	self, root := ctx.Self(), ctx.ActorSystem().Root
 	a.unwatch = a.config.Proxy.Watch(func() { root.Send(self, proxyLost{}) })
-	a.state = newState(a.config.Node, a.config.Disabled, a.config.Settings, reconcile.Lookup(a.config.Hub), a.nodes)
-	a.state.host.watched = a.config.HostAddresses != nil
+	a.state = newState(a.config.Node, a.config.Disabled, a.config.Settings, a.config.Hub)
 	// The proxy leaves a port free for a while if a host process had it before the agent started, because after a
 	// reboot that process may start later than the agent.
 	if len(a.state.proxy.reserved) > 0 {
-		a.work.After(ctx, startupReserve, reserveEnded{})
+		step.After(ctx, a.work, "end port reservation", startupReserve, func(actor.Context) { a.state.proxy.reserved = nil })
 	}
 	a.follow(ctx, false)
 }
@@ -230,67 +213,22 @@ func (a *ingressActor) observe(c journal.Changed) {
 		// The plan reads only the hosts' own addresses in the pod ranges, which nodes report if a CNI plugin assigns
 		// them.
 		if a.config.Network.CNI {
-			a.state.plan.See(r.Key, reconcile.Object(c.New))
+			a.state.plan.See(r.Key, journal.MustDecode[api.Object](c.New))
 		}
 	case api.Secrets, api.ConfigMaps, "namespaces":
 		a.state.plan.See(r.Key, nil) // the plan needs only the key
 	case "pods":
 		if slices.Contains(r.Index, api.OnNode(a.config.Node)) {
-			a.state.plan.See(r.Key, reconcile.Object(c.New))
+			a.state.plan.See(r.Key, journal.MustDecode[api.Object](c.New))
 		} else {
 			// Of another node's pod only the labels matter, because NetworkPolicies select backends by them.
 			a.state.plan.SeeLabels(r.Key.Namespace)
 		}
 	default:
-		a.state.plan.See(r.Key, reconcile.Object(c.New))
+		a.state.plan.See(r.Key, journal.MustDecode[api.Object](c.New))
 	}
 }
 
-func (a *ingressActor) nodes() []*corev1.Node {
-	return reconcile.Objects[*corev1.Node](a.config.Hub.List(nodes, ""))
-}
-
-// run executes the state machine's effects.
-func (a *ingressActor) run(ctx actor.Context, todo []effect) {
-	proxy, peers := a.config.Proxy, a.config.Peers
-	for _, e := range todo {
-		switch e := e.(type) {
-		case applyUpdate:
-			a.work.Go(ctx, func(c context.Context) any {
-				result, err := proxy.Apply(c, e.update)
-				return applied{result, err}
-			})
-		case stopProxy:
-			a.work.Go(ctx, func(c context.Context) any { return applied{err: proxy.Stop(c)} })
-		case awaitRequests:
-			a.work.Go(ctx, func(c context.Context) any {
-				c, cancel := context.WithTimeout(c, ingress.DrainAttempt)
-				defer cancel()
-				for _, addr := range e.Addrs() {
-					err := proxy.Drain(c, addr)
-					if err == nil && len(e.nodes) > 0 {
-						err = peers.Drain(c, e.nodes, e.UID, addr)
-					}
-					if err != nil {
-						return drainEnded{e.who, err}
-					}
-				}
-				return drainEnded{who: e.who}
-			})
-		case scanHost:
-			scan := a.config.HostAddresses
-			a.work.Go(ctx, func(context.Context) any {
-				addresses, err := scan()
-				return scanned{addresses, err}
-			})
-		case send:
-			ctx.Send(e.to, e.message)
-		case commit:
-			a.writer.Commit(ctx, e.change)
-		case wait:
-			a.work.After(ctx, e.delay, e.message)
-		case warn:
-			a.config.Log.Warn(e.text, slog.String("reason", e.reason))
-		}
-	}
+func (a *ingressActor) warn(text, reason string) {
+	a.config.Log.Warn(text, slog.String("reason", reason))
 }

@@ -1,20 +1,15 @@
 package ingress
 
 import (
-	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
 
-	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
@@ -34,25 +29,19 @@ const (
 	stableAfter = time.Minute
 )
 
-// state is the actor's state machine. Its methods read no clock and do no I/O.
+// state decides what the proxy is sent. Its methods read no clock and do no I/O.
 type state struct {
 	node     string
 	disabled bool
 	settings table.Settings
-	lookup   ingress.Lookup
-	nodes    func() []*corev1.Node
+	hub      *journal.Hub
 	plan     *ingress.Plan // computes the proxy's route table from the watched objects
-
-	proxy  proxyState
-	report reportState
-	drains drainState
-	host   hostState
+	proxy    proxyState
 }
 
 type proxyState struct {
 	applying       bool     // an update is in flight
 	backingOff     bool     // waiting to retry after a failure
-	timer          uint64   // identifies the retryApply that is due
 	forceUpdate    bool     // the next update is sent even if nothing has changed
 	needsFullTable bool     // the next update must hold the whole table
 	running        bool     // a proxy may be running
@@ -67,41 +56,9 @@ type proxyState struct {
 	failedAt time.Time
 }
 
-// reportState tracks the writing of the proxy's status to an annotation of the Node.
-type reportState struct {
-	status   *ingressapi.NodeStatus // nil before the first update has ended
-	busy     bool                   // a write is in flight, or its retry is not due yet
-	failures int
-}
-
-// effect is an action that the state machine returns for the actor to execute.
-type effect interface{ effect() }
-
-type (
-	applyUpdate struct{ update *table.Update }
-	stopProxy   struct{}
-	commit      struct{ change command.Change }
-	warn        struct{ text, reason string }
-	send        struct {
-		to      *actor.PID
-		message any
-	}
-	wait struct {
-		delay   time.Duration
-		message any
-	}
-)
-
-func (applyUpdate) effect() {}
-func (stopProxy) effect()   {}
-func (commit) effect()      {}
-func (warn) effect()        {}
-func (send) effect()        {}
-func (wait) effect()        {}
-
 // newState assumes that the previous agent left a proxy running, and reads its port conflicts from the Node.
-func newState(node string, disabled bool, settings table.Settings, lookup ingress.Lookup, nodes func() []*corev1.Node) *state {
-	s := &state{node: node, disabled: disabled, settings: settings, lookup: lookup, nodes: nodes, proxy: proxyState{running: true}}
+func newState(node string, disabled bool, settings table.Settings, hub *journal.Hub) *state {
+	s := &state{node: node, disabled: disabled, settings: settings, hub: hub, proxy: proxyState{running: true}}
 	if n := s.ownNode(); n != nil {
 		s.proxy.yielded = ingressapi.NodeStatusOf(n).Conflicts
 	}
@@ -114,39 +71,31 @@ func newState(node string, disabled bool, settings table.Settings, lookup ingres
 	return s
 }
 
-func (s *state) ownNode() *corev1.Node {
-	n, _ := s.lookup(api.Key{Resource: nodes, Name: s.node}).(*corev1.Node)
-	return n
-}
+func (s *state) ownNode() *corev1.Node { return journal.MustGet[*corev1.Node](s.hub, "", s.node) }
+
+func (s *state) nodes() []*corev1.Node { return journal.MustList[*corev1.Node](s.hub, "") }
 
 // relist starts an empty plan, which the caller then fills.
 func (s *state) relist() {
-	s.plan = ingress.NewPlan(s.node, s.lookup)
+	s.plan = ingress.NewPlan(s.node, reconcile.Lookup(s.hub))
 	s.proxy.needsFullTable = true
 }
 
-// next returns what to do after any message.
-func (s *state) next() []effect {
-	// Drains are checked before sync, because a new update blocks them, and after it, because it flushes the plan.
-	return slices.Concat(s.releaseDrains(), s.sync(), s.releaseDrains(), s.scan(), s.writeStatus())
+// beginStop reports whether there may be a proxy to stop, and if so records the call as in flight.
+func (p *proxyState) beginStop() bool {
+	p.ports, p.yielded = nil, nil
+	if !p.running {
+		return false
+	}
+	p.applying = true
+	p.running = false
+	p.needsFullTable = true
+	return true
 }
 
-// sync sends the proxy what has changed.
-func (s *state) sync() []effect {
+// beginUpdate returns what has changed for the proxy, or nil. It records the update as in flight.
+func (s *state) beginUpdate() *table.Update {
 	proxy := &s.proxy
-	if proxy.applying || proxy.backingOff {
-		return nil
-	}
-	if s.plan.Empty() {
-		proxy.ports, proxy.yielded = nil, nil
-		if !proxy.running {
-			return nil
-		}
-		proxy.applying = true
-		proxy.running = false
-		proxy.needsFullTable = true
-		return []effect{stopProxy{}}
-	}
 	update, changed := s.plan.Flush(proxy.needsFullTable)
 	update.Settings = s.settings
 	var ports []uint16
@@ -171,41 +120,25 @@ func (s *state) sync() []effect {
 	proxy.forceUpdate = false
 	proxy.ports = ports
 	proxy.yielded = yielded
-	return []effect{applyUpdate{update}}
+	return update
 }
 
-// applied handles the result of an update, or of stopping the proxy.
-func (s *state) applied(m applied, now time.Time) (todo []effect) {
-	proxy := &s.proxy
-	proxy.applying = false
-	if errors.Is(m.err, ingress.ErrNeedsTable) {
-		proxy.needsFullTable = true
-		return nil
-	}
-	status := ingressapi.NodeStatus{Disabled: s.disabled, Ports: m.result.Listening, Conflicts: map[uint16]string{}}
-	maps.Copy(status.Conflicts, proxy.yielded)
-	for _, port := range m.result.InUse {
+// statusAfter returns the node's status after an update, or after stopping the proxy.
+func (s *state) statusAfter(result ingress.Applied, err error) ingressapi.NodeStatus {
+	status := ingressapi.NodeStatus{Disabled: s.disabled, Ports: result.Listening, Conflicts: map[uint16]string{}}
+	maps.Copy(status.Conflicts, s.proxy.yielded)
+	for _, port := range result.InUse {
 		status.Conflicts[port] = ingress.HostProcess
 	}
-	switch {
-	case m.err != nil:
+	if err != nil {
 		status.Ports = nil
-		status.Error = m.err.Error()
-		proxy.running = true // a failed stop may have left it running
-		todo = s.failed(now)
-	case len(m.result.InUse) > 0:
-		todo = s.retryAfter(portCheck)
+		status.Error = err.Error()
 	}
-	return append(todo, s.setStatus(status)...)
+	return status
 }
 
-func (s *state) proxyLost(now time.Time) []effect {
-	return append(s.failed(now), warn{"the ingress proxy exited, restarting it", "its control connection closed"})
-}
-
-// failed schedules a retry with backoff, which sends the whole table.
-func (s *state) failed(now time.Time) []effect {
-	p := &s.proxy
+// failed starts a backoff, and returns its duration. The retry sends the whole table.
+func (p *proxyState) failed(now time.Time) time.Duration {
 	if now.Sub(p.failedAt) > stableAfter {
 		p.failures = 0
 	}
@@ -213,79 +146,5 @@ func (s *state) failed(now time.Time) []effect {
 	p.failedAt = now
 	p.needsFullTable = true
 	p.backingOff = true
-	return s.retryAfter(backoff.Delay(p.failures, retryMin, retryMax))
-}
-
-func (s *state) retryAfter(d time.Duration) []effect {
-	s.proxy.timer++
-	return []effect{wait{d, retryApply{s.proxy.timer}}}
-}
-
-func (s *state) retryApply(m retryApply) {
-	if m.timer == s.proxy.timer {
-		s.proxy.backingOff, s.proxy.forceUpdate = false, true
-	}
-}
-
-// setStatus records a new status, and logs the problems that the previous status did not have.
-func (s *state) setStatus(status ingressapi.NodeStatus) (todo []effect) {
-	var previous ingressapi.NodeStatus
-	if s.report.status != nil {
-		previous = *s.report.status
-	}
-	if status.Error != "" && status.Error != previous.Error {
-		todo = append(todo, warn{"cannot run the ingress proxy", status.Error})
-	}
-	for _, port := range slices.Sorted(maps.Keys(status.Conflicts)) {
-		if holder := status.Conflicts[port]; holder != previous.Conflicts[port] {
-			todo = append(todo, warn{"the ingress does not serve one of its ports", fmt.Sprintf("%s uses port %d", holder, port)})
-		}
-	}
-	s.report.status = &status
-	return todo
-}
-
-// writeStatus updates the Node's annotation. Until the first update has ended, the annotation
-// of the previous agent stays, because its proxy is still serving.
-func (s *state) writeStatus() []effect {
-	r := &s.report
-	if r.status == nil || r.busy {
-		return nil
-	}
-	status := *r.status
-	if s.host.watched && !s.plan.Empty() {
-		if !s.host.scannedOnce {
-			return nil
-		}
-		status.Addresses = s.host.addresses
-	}
-	node := s.ownNode()
-	want := status.Annotation()
-	if node == nil || node.Annotations[ingressapi.NodeAnnotation] == want {
-		return nil
-	}
-	updated := node.DeepCopy()
-	metav1.SetMetaDataAnnotation(&updated.ObjectMeta, ingressapi.NodeAnnotation, want)
-	if want == "" {
-		delete(updated.Annotations, ingressapi.NodeAnnotation)
-	}
-	r.busy = true
-	return []effect{commit{command.Replace(node, updated)}}
-}
-
-// reported handles the result of writeStatus.
-func (s *state) reported(results []command.Result, err error) (todo []effect) {
-	r := &s.report
-	if err == nil {
-		err = results[0].Err // the commit has one change
-	}
-	if err == nil {
-		r.busy, r.failures = false, 0
-		return nil
-	}
-	r.failures++
-	if r.failures == 1 && !apierrors.IsConflict(err) {
-		todo = append(todo, warn{"failed to report the ingress status", err.Error()})
-	}
-	return append(todo, wait{backoff.Delay(r.failures, retryMin, retryMax), retryReport{}})
+	return backoff.Delay(p.failures, retryMin, retryMax)
 }
