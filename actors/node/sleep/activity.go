@@ -7,18 +7,34 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/sleep"
-	"github.com/troupe-sh/troupe/internal/backoff"
 )
 
-// This file detects idle Services for scale to zero. It samples conntrack and the ingress, and lists the
-// Services in use in an annotation of the Node. A Service is idle after marker.After without a connection.
-// Before it sleeps, it drains: every node holds (queues) its new connections, and confirms that none is open by
-// reporting the Service's resourceVersion as drained.
+// This file is the node's side of the protocol that stops an idle workload without cutting a connection. The leader
+// (actors/control/sleep) writes a [sleep.Marker], a phase and an idle period, on each of the workload's Services.
+// Each node writes a [sleep.Report] on its Node. They exchange nothing else.
+//
+//  1. Awake. The node periodically takes a sample: it reads idle times from conntrack and the ingress. Report.Active
+//     lists the Services that had a connection, open or held, within their idle period.
+//  2. Draining. Once no node lists the Services, the leader sets this phase, which gives a Service the
+//     resourceVersion V. The proxy actor then makes the kernel hold (queue) the Service's new connections.
+//  3. When the kernel holds them for every TCP port and IP family, the node starts another sample. No connection can
+//     reach a pod from then on, so this sample finds any that arrived since the previous one.
+//  4. The node reports that sample's Active together with Drained = V. Both are in one annotation, so the leader never
+//     sees the confirmation without the connections that were found.
+//  5. Sleeping. If every reachable node reports Drained >= V and none lists the Services, the leader stops the pods.
+//     The node takes no more samples for these Services.
+//  6. A held connection makes its Service active immediately. In any phase, the leader then returns to Awake. The
+//     node releases the connection when the rules stop holding it (held.go).
+//
+// Drained is one number for all Services. It therefore stays below the version of any draining Service whose
+// connections the kernel does not hold yet, and decreases only when no Service has a marker any more.
+//
+// Failures keep workloads awake. After a failed sample, nothing becomes idle or drained. A node that cannot open the
+// queue sets Report.Error, and then no workload sleeps. A restarted actor resumes from the Node's report, and treats
+// the Services in Active as just used. Only an unreachable node's report is ignored.
 
 const (
 	// maxSampleInterval is how long conntrack remembers a connection that was reset.
@@ -26,8 +42,6 @@ const (
 	// pauseFactor bounds the cost of short idle periods: periodic samples pause for this multiple of
 	// the last sample's duration. The sample that confirms a drain does not wait.
 	pauseFactor = 20
-	retryMin    = 5 * time.Millisecond
-	retryMax    = 5 * time.Second
 )
 
 // activity is what the node knows about the use of its Services.
@@ -40,30 +54,21 @@ type activity struct {
 	failing    bool      // the last sample failed
 }
 
-// reportState tracks the Node's annotation.
+// reportState is the content of the Node's annotation.
 type reportState struct {
-	node           *corev1.Node // nil: there is no Node object yet
-	drainedVersion uint64       // drains are confirmed up to this resourceVersion
-	problem        string       // why the node cannot hold connections
-	text           string       // of the annotation
-	stale          bool         // text must be rebuilt
-	busy           bool         // a write is in flight, or is being waited out
-	failures       int
+	drainedVersion uint64 // drains are confirmed up to this resourceVersion
+	problem        string // why the node cannot hold connections
+	text           string // of the annotation
+	stale          bool   // text must be rebuilt
 }
 
-type (
-	// sample is the effect that measures idle times.
-	sample struct {
-		started        time.Time
-		drainedVersion uint64 // what the report may confirm afterwards
-	}
-	sampled struct {
-		sample
-		flows    map[netip.AddrPort]time.Duration // idle times from conntrack, by destination
-		backends map[string]time.Duration         // of the ingress, by namespace/service:port
-		err      error
-	}
-)
+// sample is one measurement of idle times. startSample sets the first two fields.
+type sample struct {
+	started        time.Time
+	drainedVersion uint64                           // what the report may confirm afterwards
+	flows          map[netip.AddrPort]time.Duration // idle times from conntrack, by destination
+	backends       map[string]time.Duration         // of the ingress, by namespace/service:port
+}
 
 // sampleInterval gives at least four samples within the Service's idle timeout.
 func sampleInterval(v *service) time.Duration { return min(v.marker.After/4, maxSampleInterval) }
@@ -77,11 +82,11 @@ func (a *activity) sampleBy(t time.Time) {
 }
 
 // resume takes over the report of the previous agent, whose connections may have been recent.
-func (s *state) resume(now time.Time) {
-	if s.report.node == nil {
+func (s *state) resume(node *corev1.Node, now time.Time) {
+	if node == nil {
 		return
 	}
-	previous := sleep.ReportOf(s.report.node)
+	previous := sleep.ReportOf(node)
 	s.report.drainedVersion = previous.Drained
 	s.report.stale = true
 	for _, v := range s.services {
@@ -131,8 +136,8 @@ func (s *state) drainableVersion() (version uint64) {
 	return version
 }
 
-// startSample samples when that is due, or when a draining Service waits for this node.
-func (s *state) startSample(now time.Time) []effect {
+// startSample returns a sample to take if one is due, or if a draining Service waits for this node. Otherwise it returns nil.
+func (s *state) startSample(now time.Time) *sample {
 	a := &s.activity
 	if a.sampling {
 		return nil
@@ -144,18 +149,15 @@ func (s *state) startSample(now time.Time) []effect {
 	}
 	a.sampling = true
 	a.nextSample = time.Time{}
-	return []effect{sample{now, drained}}
+	return &sample{started: now, drainedVersion: drained}
 }
 
 // sampled updates the active Services. After an error, nothing becomes idle or drained.
-func (s *state) sampled(m sampled, now time.Time) (todo []effect) {
+func (s *state) sampled(m sample, err error, now time.Time) {
 	a := &s.activity
 	a.pauseEnd = now.Add(min(pauseFactor*now.Sub(m.started), maxSampleInterval))
-	if m.err != nil && !a.failing {
-		todo = append(todo, warn{"cannot tell which Services are idle, so no workload scales to zero", m.err})
-	}
 	a.sampling = false
-	a.failing = m.err != nil
+	a.failing = err != nil
 	if !a.failing {
 		s.applySample(m, now)
 	}
@@ -164,11 +166,10 @@ func (s *state) sampled(m sampled, now time.Time) (todo []effect) {
 			a.sampleBy(now.Add(sampleInterval(v)))
 		}
 	}
-	return todo
 }
 
 // applySample updates when each Service was last used. A held connection counts as use.
-func (s *state) applySample(m sampled, now time.Time) {
+func (s *state) applySample(m sample, now time.Time) {
 	for to, idle := range m.flows {
 		if p := s.portAt(to); p != nil && p.service.marker.Phase != sleep.Sleeping {
 			s.recordUse(p.service, now.Add(-idle), m.started)
@@ -193,12 +194,9 @@ func (s *state) applySample(m sampled, now time.Time) {
 	}
 }
 
-// writeReport updates the Node's annotation.
-func (s *state) writeReport() []effect {
+// reportText returns the value of the Node's annotation.
+func (s *state) reportText() string {
 	r := &s.report
-	if r.busy || r.node == nil {
-		return nil
-	}
 	if r.stale {
 		report := sleep.Report{Drained: r.drainedVersion, Error: r.problem}
 		for _, v := range s.activity.active {
@@ -208,27 +206,5 @@ func (s *state) writeReport() []effect {
 		r.text = report.String()
 		r.stale = false
 	}
-	changes := sleep.Annotate(r.node, sleep.NodeAnnotation, r.text)
-	if len(changes) == 0 {
-		return nil
-	}
-	r.busy = true
-	return []effect{commit{changes[0]}} // Annotate returns at most one change
-}
-
-// reported handles the result of writeReport.
-func (s *state) reported(results []command.Result, err error) (todo []effect) {
-	r := &s.report
-	if err == nil {
-		err = results[0].Err // of the commit's only change
-	}
-	if err == nil {
-		r.busy, r.failures = false, 0
-		return nil
-	}
-	r.failures++
-	if r.failures == 1 && !apierrors.IsConflict(err) {
-		todo = append(todo, warn{"failed to report which Services are in use", err})
-	}
-	return append(todo, retryLater{backoff.Delay(r.failures, retryMin, retryMax)})
+	return r.text
 }

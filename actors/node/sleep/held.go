@@ -40,8 +40,14 @@ type heldPacket struct {
 
 type connection struct{ from, to netip.AddrPort }
 
+// decision ends the wait of packets.
+type decision struct {
+	verdict hold.Verdict
+	ids     []uint32
+}
+
 // holdPacket holds a packet and marks its Service as active.
-func (s *state) holdPacket(packet hold.Packet, now time.Time) []effect {
+func (s *state) holdPacket(packet hold.Packet, now time.Time) []decision {
 	held, target := &s.held, s.portAt(packet.To)
 	if target != nil {
 		s.recordUse(target.service, now, now)
@@ -59,9 +65,9 @@ func (s *state) holdPacket(packet hold.Packet, now time.Time) []effect {
 	namespace := queue.service.key.Namespace
 	switch c := (connection{packet.From, packet.To}); {
 	case queue.connections[c]: // a retransmission
-		return []effect{sendVerdict{hold.Discard, []uint32{packet.ID}}}
+		return []decision{{hold.Discard, []uint32{packet.ID}}}
 	case len(queue.packets) >= hold.MaxPerPort || held.byNamespace[namespace] >= hold.MaxPerNamespace || held.count >= hold.MaxPerNode:
-		return []effect{sendVerdict{hold.Refuse, []uint32{packet.ID}}}
+		return []decision{{hold.Refuse, []uint32{packet.ID}}}
 	default:
 		deadline := now.Add(hold.Timeout)
 		queue.packets = append(queue.packets, heldPacket{packet, deadline})
@@ -75,24 +81,24 @@ func (s *state) holdPacket(packet hold.Packet, now time.Time) []effect {
 }
 
 // release returns the packets of the ports that no longer hold connections to the kernel.
-func (s *state) release(now time.Time) (todo []effect) {
+func (s *state) release(now time.Time) (decisions []decision) {
 	for _, chain := range slices.SortedFunc(maps.Keys(s.held.byChain), holdChain.compare) {
 		if b := s.held.byChain[chain]; !s.isHolding(chain) {
 			s.recordUse(b.service, now, now)
-			todo = append(todo, sendVerdict{hold.Release, s.held.take(chain, len(b.packets))})
+			decisions = append(decisions, decision{hold.Release, s.held.take(chain, len(b.packets))})
 		}
 	}
 	if s.held.count == 0 {
 		s.held.nextExpiry = time.Time{}
 	}
-	return todo
+	return decisions
 }
 
 // expire releases the strays, and refuses the packets that have waited for [hold.Timeout].
-func (s *state) expire(now time.Time) (todo []effect) {
+func (s *state) expire(now time.Time) (decisions []decision) {
 	held := &s.held
 	if len(held.strays) > 0 {
-		todo = append(todo, sendVerdict{hold.Release, held.strays})
+		decisions = append(decisions, decision{hold.Release, held.strays})
 		held.count -= len(held.strays)
 		held.strays = nil
 	}
@@ -107,10 +113,10 @@ func (s *state) expire(now time.Time) (todo []effect) {
 			held.nextExpiry = earliest(held.nextExpiry, packets[n].deadline)
 		}
 		if n > 0 {
-			todo = append(todo, sendVerdict{hold.Refuse, held.take(chain, n)})
+			decisions = append(decisions, decision{hold.Refuse, held.take(chain, n)})
 		}
 	}
-	return todo
+	return decisions
 }
 
 // take removes the oldest n packets of a port.

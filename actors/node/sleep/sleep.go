@@ -10,22 +10,24 @@ package sleep
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"net/netip"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
+	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/actors/kit/annotation"
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/writer"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cluster/feed"
-	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/netproxy/hold"
 )
 
@@ -61,6 +63,11 @@ func New(c Config) actor.Producer {
 		}
 		holds := func(chain holdChain) bool { return tables[chain.family].Holds(chain.name) }
 		a := &sleepActor{config: c, tables: tables, work: work, writer: writer.New(c.Registry, work), state: newState(families, holds, c.Public, c.Private)}
+		a.annotation = annotation.Publisher{
+			Work: work, Writer: a.writer, Key: sleep.NodeAnnotation,
+			RetryMin: 5 * time.Millisecond, RetryMax: 5 * time.Second,
+		}
+		a.watch = follow.Node{Feed: c.Feed, Changed: a.readNode}
 		a.services = follow.Objects(c.Feed, "services",
 			func(_ actor.Context, all []api.Object, _ uint64) { a.state.relist(all, work.Now()) },
 			func(_ actor.Context, changes []feed.ObjectChange) {
@@ -73,24 +80,22 @@ func New(c Config) actor.Producer {
 }
 
 type sleepActor struct {
-	config    Config
-	tables    []*hold.Table // by family
-	work      mailbox.Work
-	writer    *writer.Writer
-	state     *state
-	services  *follow.Changes[feed.ObjectChange]
-	node      feed.NodeWatch
-	queue     hold.Queue // nil: not listening
-	stopTimer context.CancelFunc
+	config     Config
+	tables     []*hold.Table // by family
+	work       mailbox.Work
+	writer     *writer.Writer
+	state      *state
+	services   *follow.Changes[feed.ObjectChange]
+	watch      follow.Node
+	node       *corev1.Node // nil while there is none
+	annotation annotation.Publisher
+	queue      hold.Queue // nil: not listening
+	timer      step.Timer
+	timerAt    time.Time // when timer fires, if it is pending
 }
 
-// The actor's own messages.
-type (
-	nodeChanged  struct{}
-	rulesChanged struct{}
-	timerFired   struct{}
-	retryReport  struct{}
-)
+// rulesChanged reports that the kernel has started or stopped holding a port's connections.
+type rulesChanged struct{}
 
 // Receive implements [actor.Actor].
 func (a *sleepActor) Receive(ctx actor.Context) {
@@ -99,23 +104,18 @@ func (a *sleepActor) Receive(ctx actor.Context) {
 		a.begin(ctx)
 	case follow.Woken:
 		a.services.Read(ctx, m)
-	case nodeChanged:
-		a.readNode(ctx)
+		a.watch.Read(ctx, m)
+	case step.Continuation:
+		m.Run(ctx)
 	case hold.Packet:
-		a.run(ctx, a.state.holdPacket(m, a.work.Now()))
+		a.sendVerdicts(a.state.holdPacket(m, a.work.Now()))
 	case rulesChanged:
-		a.run(ctx, a.state.release(a.work.Now()))
-	case timerFired:
-		a.run(ctx, a.state.tick(a.work.Now()))
-	case sampled:
-		a.run(ctx, a.state.sampled(m, a.work.Now()))
+		a.sendVerdicts(a.state.release(a.work.Now()))
 	case *command.Committed:
-		if _, results, err, ok := a.writer.Committed(ctx, m); ok {
-			a.readNode(ctx)
-			a.run(ctx, a.state.reported(results, err))
+		a.readNode(ctx)
+		if err := a.annotation.Committed(ctx, m); err != nil {
+			a.config.Log.Warn("failed to report which Services are in use", slog.Any("error", err))
 		}
-	case retryReport:
-		a.state.report.busy = false
 	case writer.Retry:
 		a.writer.Retry(ctx, m)
 	case *actor.DeadLetterResponse:
@@ -128,7 +128,12 @@ func (a *sleepActor) Receive(ctx actor.Context) {
 		return
 	}
 	a.syncQueue(ctx)
-	a.run(ctx, a.state.next(a.work.Now()))
+	a.state.clearUnusedReport()
+	a.sampleIfDue(ctx)
+	if !a.annotation.Busy() { // the text can list thousands of Services, so it is built only when it can be written
+		a.annotation.Set(ctx, a.node, a.state.reportText())
+	}
+	a.setTimer(ctx)
 }
 
 func (a *sleepActor) begin(ctx actor.Context) {
@@ -136,10 +141,9 @@ func (a *sleepActor) begin(ctx actor.Context) {
 	for _, t := range a.tables {
 		t.Notify(func() { root.Send(self, rulesChanged{}) })
 	}
-	a.watchNode(ctx)
 	a.services.Follow(ctx)
 	a.readNode(ctx)
-	a.state.resume(a.work.Now())
+	a.state.resume(a.node, a.work.Now())
 }
 
 func (a *sleepActor) close() {
@@ -148,31 +152,13 @@ func (a *sleepActor) close() {
 	for _, t := range a.tables {
 		t.Notify(nil)
 	}
-	if a.node != nil {
-		a.node.Close()
-	}
+	a.watch.Close()
 	if a.queue != nil {
 		a.queue.Close()
 	}
 }
 
-func (a *sleepActor) watchNode(ctx actor.Context) {
-	self, root := ctx.Self(), ctx.ActorSystem().Root
-	a.node = a.config.Feed.WatchNode(func() { root.Send(self, nodeChanged{}) })
-}
-
-func (a *sleepActor) readNode(ctx actor.Context) {
-	node, _, err := a.node.Node()
-	if errors.Is(err, journal.ErrGone) { // after a restore, for example
-		a.node.Close()
-		a.watchNode(ctx)
-		node, _, err = a.node.Node()
-	}
-	if err != nil {
-		panic(err)
-	}
-	a.state.report.node = node
-}
+func (a *sleepActor) readNode(ctx actor.Context) { a.node = a.watch.Get(ctx) }
 
 // syncQueue opens the queue with the first Service that can sleep, and closes it after the last.
 func (a *sleepActor) syncQueue(ctx actor.Context) {
@@ -186,49 +172,57 @@ func (a *sleepActor) syncQueue(ctx actor.Context) {
 		if err == nil {
 			a.queue, err = a.config.Packets.Listen(func(p hold.Packet) { root.Send(self, p) })
 		}
-		a.run(ctx, a.state.listened(err, a.work.Now()))
+		if err != nil && err.Error() != a.state.report.problem {
+			a.config.Log.Warn("cannot hold connections, so no workload scales to zero", slog.Any("error", err))
+		}
+		a.state.listened(err, a.work.Now())
 	}
 }
 
-// run executes the state machine's effects.
-func (a *sleepActor) run(ctx actor.Context, todo []effect) {
-	for _, e := range todo {
-		switch e := e.(type) {
-		case sendVerdict:
-			// A verdict is one non-blocking write. Sending it here keeps it ahead of closing the queue.
-			if a.queue == nil {
-				continue
-			}
-			if err := a.queue.Decide(e.verdict, e.ids); err != nil {
-				panic(err) // the restart opens a new queue
-			}
-		case sample:
-			deps := a.config.Deps
-			a.work.Go(ctx, func(c context.Context) any { return deps.sample(c, e) })
-		case commit:
-			a.writer.Commit(ctx, e.change)
-		case setTimer:
-			if a.stopTimer != nil {
-				a.stopTimer()
-			}
-			a.stopTimer = a.work.After(ctx, e.delay, timerFired{})
-		case retryLater:
-			a.work.After(ctx, e.delay, retryReport{})
-		case warn:
-			a.config.Log.Warn(e.text, slog.Any("error", e.err))
+// sendVerdicts makes one non-blocking write for each decision. It runs in the actor, so that it precedes the
+// closing of the queue.
+func (a *sleepActor) sendVerdicts(decisions []decision) {
+	if a.queue == nil {
+		return
+	}
+	for _, d := range decisions {
+		if err := a.queue.Decide(d.verdict, d.ids); err != nil {
+			panic(err) // the restart opens a new queue
 		}
 	}
 }
 
-// sample measures how long the Services have been idle. It runs outside the actor.
-func (d Deps) sample(ctx context.Context, request sample) (result sampled) {
-	ctx, cancel := context.WithTimeout(ctx, maxSampleInterval)
-	defer cancel()
-	result.sample = request
-	result.flows, result.err = d.Packets.Idle(ctx)
-	if result.err != nil || d.Ingress == nil {
-		return result
+// setTimer wakes the actor no later than its next deadline.
+func (a *sleepActor) setTimer(ctx actor.Context) {
+	at := a.state.nextDeadline()
+	firesInTime := a.timer.Pending() && !at.Before(a.timerAt)
+	if at.IsZero() || firesInTime {
+		return
 	}
-	result.backends, result.err = d.Ingress(ctx)
-	return result
+	a.timerAt = at
+	delay := max(at.Sub(a.work.Now()), time.Millisecond)
+	a.timer.Set(ctx, a.work, "check connections", delay, func(actor.Context) {
+		a.sendVerdicts(a.state.expire(a.work.Now()))
+	})
+}
+
+// sampleIfDue measures how long the Services have been idle.
+func (a *sleepActor) sampleIfDue(ctx actor.Context) {
+	s := a.state.startSample(a.work.Now())
+	if s == nil {
+		return
+	}
+	deps := a.config.Deps
+	step.Do(ctx, a.work, "measure idle times", maxSampleInterval, func(c context.Context) (err error) {
+		s.flows, err = deps.Packets.Idle(c)
+		if err == nil && deps.Ingress != nil {
+			s.backends, err = deps.Ingress(c)
+		}
+		return err
+	}, func(_ actor.Context, err error) {
+		if err != nil && !a.state.activity.failing {
+			a.config.Log.Warn("cannot tell which Services are idle, so no workload scales to zero", slog.Any("error", err))
+		}
+		a.state.sampled(*s, err, a.work.Now())
+	})
 }

@@ -11,9 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
-	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/sleep"
-	"github.com/troupe-sh/troupe/netproxy/hold"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
@@ -37,7 +35,6 @@ type state struct {
 	activity activity
 	report   reportState
 	listenAt time.Time // the earliest next attempt to open the queue
-	timerAt  time.Time // when the timer fires; zero: none is set
 }
 
 // service is a Service whose workload can sleep.
@@ -67,30 +64,6 @@ type port struct {
 	chain        holdChain
 	destinations []netip.AddrPort
 }
-
-// effect is an action that the state machine returns for the actor to execute.
-type effect interface{ effect() }
-
-type (
-	sendVerdict struct {
-		verdict hold.Verdict
-		ids     []uint32
-	}
-	commit     struct{ change command.Change }
-	setTimer   struct{ delay time.Duration } // replaces the previous timer
-	retryLater struct{ delay time.Duration } // the report
-	warn       struct {
-		text string
-		err  error
-	}
-)
-
-func (sendVerdict) effect() {}
-func (sample) effect()      {}
-func (commit) effect()      {}
-func (setTimer) effect()    {}
-func (retryLater) effect()  {}
-func (warn) effect()        {}
 
 func newState(families []clusternet.Family, holds func(holdChain) bool, public, private netip.Addr) *state {
 	return &state{
@@ -214,46 +187,33 @@ func (s *state) needsQueue() bool { return len(s.services) > 0 || s.held.count >
 func (s *state) mayListen(now time.Time) bool { return !now.Before(s.listenAt) }
 
 // listened handles the result of opening the queue. While a node reports an error, no workload sleeps.
-func (s *state) listened(err error, now time.Time) (todo []effect) {
-	problem := ""
+func (s *state) listened(err error, now time.Time) {
+	s.report.problem = ""
+	s.report.stale = true
 	s.listenAt = time.Time{}
 	if err != nil {
-		problem = err.Error()
+		s.report.problem = err.Error()
 		s.listenAt = now.Add(listenRetry)
 	}
-	if problem != s.report.problem && err != nil {
-		todo = append(todo, warn{"cannot hold connections, so no workload scales to zero", err})
-	}
-	s.report.problem = problem
-	s.report.stale = true
-	return todo
 }
 
-// tick handles the timer.
-func (s *state) tick(now time.Time) []effect {
-	s.timerAt = time.Time{}
-	return s.expire(now)
-}
-
-// next returns what to do after any message.
-func (s *state) next(now time.Time) []effect {
+// clearUnusedReport empties the report once no Service can sleep.
+func (s *state) clearUnusedReport() {
 	if len(s.services) == 0 && (s.report.problem != "" || s.report.drainedVersion != 0) {
-		// No Service can sleep any more, so clear the report.
 		s.report.problem = ""
 		s.report.drainedVersion = 0
 		s.report.stale = true
 		s.listenAt = time.Time{}
 	}
-	todo := slices.Concat(s.startSample(now), s.writeReport())
-	wakeAt := earliest(s.listenAt, s.held.nextExpiry)
-	if !s.activity.sampling {
-		wakeAt = earliest(wakeAt, s.activity.nextSample)
+}
+
+// nextDeadline returns when a packet expires, or a sample or an attempt to open the queue is due; zero means never.
+func (s *state) nextDeadline() time.Time {
+	at := earliest(s.listenAt, s.held.nextExpiry)
+	if s.activity.sampling {
+		return at
 	}
-	if !wakeAt.IsZero() && (s.timerAt.IsZero() || wakeAt.Before(s.timerAt)) {
-		s.timerAt = wakeAt
-		todo = append(todo, setTimer{max(wakeAt.Sub(now), time.Millisecond)})
-	}
-	return todo
+	return earliest(at, s.activity.nextSample)
 }
 
 // earliest ignores a zero time.
