@@ -8,19 +8,18 @@ import (
 
 // trackDNSPort applies [dnsport.Annotation], which can change while the agent runs: a new cluster has no
 // namespaces at first, and a restore replaces them.
-func (s *state) trackDNSPort(changes []feed.ObjectChange) (todo []effect) {
+func (p *proxy) trackDNSPort(changes []feed.ObjectChange) {
 	for _, c := range changes {
 		if c.Key != dnsport.Holder || c.Object == nil {
 			continue
 		}
 		standard := dnsport.IsStandard(c.Object)
-		s.tables[clusternet.IPv4].setOtherPolicies(standard)
-		if !standard && !s.warnedOfDNSPort {
-			todo = append(todo, logDNSPort{})
+		p.tables[clusternet.IPv4].setOtherPolicies(standard)
+		if !standard && !p.warnedOfDNSPort {
+			p.config.Log.Warn("the CNI plugin's egress policies see cluster DNS at port 7453: allow port 53 in them, then set --cni-standard-dns-port")
 		}
-		s.warnedOfDNSPort = !standard
+		p.warnedOfDNSPort = !standard
 	}
-	return todo
 }
 
 // setOtherPolicies changes the table's Env.OtherPolicies, and its rules if it has a plan.

@@ -10,18 +10,18 @@
 package proxy
 
 import (
-	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
+	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/actors/kit/children"
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
@@ -32,6 +32,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
+
+// loadWait is how long the first tables wait for Services that do not respond.
+const loadWait = 5 * time.Second
 
 // Config holds the actor's dependencies.
 type Config struct {
@@ -67,19 +70,12 @@ func (c Config) resources() (all []string) {
 // New returns the actor's producer. Spawn it as a supervise.Family.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
-		tables, envs := []netproxy.Table{c.Table}, []ruleset.Env{c.Env}
+		p := &proxy{config: c, work: c.Kernel.New(), state: newState(c.Env.Node), rates: rates{}, withdrawals: map[types.UID][]*actor.PID{}}
+		p.addTable(c.Table, c.Env)
 		if c.Table6 != nil {
-			tables = append(tables, c.Table6)
-			envs = append(envs, c.Env6)
+			p.addTable(c.Table6, c.Env6)
 		}
-		p := &proxy{
-			config: c, work: c.Kernel.New(), state: newState(envs, c.Others), tables: tables, failing: make([]bool, len(tables)),
-			children: map[string]*actor.PID{}, names: map[string]string{}, rates: rates{},
-		}
-		p.services = follow.Objects(c.Feed, "services",
-			func(ctx actor.Context, all []api.Object, _ uint64) { p.apply(ctx, p.state.replaceAll(all)) },
-			func(ctx actor.Context, changes []feed.ObjectChange) { p.apply(ctx, p.state.applyChanges(changes)) },
-			c.resources()...)
+		p.services = follow.Objects(c.Feed, "services", p.objectsListed, p.objectsChanged, c.resources()...)
 		return p
 	}
 }
@@ -89,34 +85,19 @@ type proxy struct {
 	work     mailbox.Work
 	state    *state
 	services *follow.Changes[feed.ObjectChange]
-	tables   []netproxy.Table // by family
+	tables   []*table // by family
 	unwatch  []func()
-	children map[string]*actor.PID // by the service's name
-	names    map[string]string     // of services, by the child's PID
-	rates    rates                 // of the Services that clients have queried
-	failing  []bool                // by family: the last read or change has failed
+	children children.Table[string] // by the Service's namespace/name
+	rates    rates                  // of the Services that clients have queried
+
+	withdrawals     map[types.UID][]*actor.PID // the actors that wait until no rule leads to a pod
+	loadTimedOut    bool                       // the first write no longer waits for pending Services
+	warnedOfDNSPort bool                       // the log already says that a plugin's policies see port 7453
 }
 
-// The actor's internal messages.
+// The notifications from the actor's watches.
 type (
-	touched struct{ family clusternet.Family } // another program has changed the table
-	look    struct{ family clusternet.Family } // a read of the table is due
-	settled struct{ answers []effect }         // Config.Others has elapsed
-	late    struct{}                           // stop waiting for Services that have not responded
-	seen    struct {                           // the result of reading a table
-		family clusternet.Family
-		rules  ruleset.Rules
-		err    error
-	}
-	changed struct { // the result of writing a table
-		family clusternet.Family
-		err    error
-	}
-	counted struct { // the result of reading the connection counters
-		who    *actor.PID
-		counts map[string]map[string]uint64 // by Service, then by family and chain
-		err    error
-	}
+	touched      struct{ family clusternet.Family } // another program has changed the table
 	sitesChanged struct{ sites mesh.Sites }
 )
 
@@ -127,80 +108,37 @@ func (p *proxy) Receive(ctx actor.Context) {
 		p.begin(ctx)
 	case follow.Woken:
 		p.services.Read(ctx, m)
+	case step.Continuation:
+		m.Run(ctx)
 	case netproxy.Hello:
-		p.apply(ctx, p.state.hello(p.senderName(ctx)))
+		p.hello(ctx, p.children.Sender(ctx))
 	case netproxy.Computed:
-		p.apply(ctx, p.state.computed(p.senderName(ctx), m))
-	case supervise.Suspended:
-		p.apply(ctx, p.state.suspended(p.names[m.Child.Id]))
+		p.computed(ctx, p.children.Sender(ctx), m)
 	case pod.Withdraw:
-		p.apply(ctx, p.state.withdraw(m.UID, ctx.Sender()))
+		p.withdraw(ctx, m.UID)
 	case netproxy.AskConnections:
 		p.count(ctx, m.Services)
-	case counted:
-		ctx.Send(m.who, netproxy.Connections{Of: p.rates.update(m.counts, p.work.Now()), Err: m.err})
 	case sitesChanged:
-		p.apply(ctx, p.state.setSites(m.sites))
+		p.setSites(ctx, m.sites)
 	case touched:
-		p.apply(ctx, p.state.tables[m.family].markStale())
-	case look:
-		p.apply(ctx, p.state.tables[m.family].startScheduledRead())
-	case settled:
-		p.apply(ctx, m.answers)
-	case late:
-		p.apply(ctx, p.state.loadTimedOut())
-	case seen:
-		p.logResult(m.family, "failed to read the nftables rules for Services", m.err)
-		p.apply(ctx, p.state.readDone(m))
-	case changed:
-		p.logResult(m.family, "failed to update the nftables rules for Services", m.err)
-		p.apply(ctx, p.state.writeDone(m))
+		p.tables[m.family].markStale(ctx)
+	case supervise.Suspended:
+		p.childSuspended(ctx, m.Child)
 	case *actor.Terminated:
 		p.childTerminated(ctx, m.Who)
 	case *actor.Stopping, *actor.Restarting:
-		p.close(ctx)
+		p.close()
 	default:
 		supervise.Unknown(ctx)
 	}
 }
 
-// count reads the Services' connection counters from the kernel.
-func (p *proxy) count(ctx actor.Context, services []string) {
-	who := ctx.Sender()
-	if who == nil {
-		return
-	}
-	owners := make([]map[string]string, len(p.tables)) // for each family, the Service that owns each chain
-	for f := range owners {
-		owners[f] = p.state.counterChains(clusternet.Family(f), services)
-	}
-	p.work.Go(ctx, func(c context.Context) any {
-		result := counted{who: who, counts: map[string]map[string]uint64{}}
-		for f, owner := range owners {
-			if len(owner) == 0 {
-				continue
-			}
-			counts, err := p.tables[f].Count(c, slices.Sorted(maps.Keys(owner)))
-			result.err = errors.Join(result.err, err)
-			for chain, n := range counts {
-				service := owner[chain]
-				if result.counts[service] == nil {
-					result.counts[service] = map[string]uint64{}
-				}
-				familyAndChain := fmt.Sprint(f, chain) // both tables can have a chain of this name
-				result.counts[service][familyAndChain] = n
-			}
-		}
-		return result
-	})
-}
-
-func (p *proxy) close(ctx actor.Context) {
+func (p *proxy) close() {
 	// Stop serving all health checks, because the next instance would miss Services that are deleted meanwhile.
 	for name := range p.state.services {
-		p.apply(ctx, p.state.setHealthCheck(name, ruleset.HealthCheck{}))
+		p.setHealthCheck(name, ruleset.HealthCheck{})
 	}
-	p.names = nil // children that stop now stop with their parent
+	p.children.Close()
 	p.work.Cancel()
 	p.services.Close()
 	for _, stop := range p.unwatch {
@@ -211,8 +149,8 @@ func (p *proxy) close(ctx actor.Context) {
 // begin watches the tables before reading them, so that no change is missed.
 func (p *proxy) begin(ctx actor.Context) {
 	self, root := ctx.Self(), ctx.ActorSystem().Root
-	for f, table := range p.tables {
-		stop, err := table.Watch(func() { root.Send(self, touched{clusternet.Family(f)}) })
+	for f, t := range p.tables {
+		stop, err := t.kernel.Watch(func() { root.Send(self, touched{clusternet.Family(f)}) })
 		if err != nil {
 			panic(err)
 		}
@@ -221,98 +159,81 @@ func (p *proxy) begin(ctx actor.Context) {
 	if p.config.Sites != nil {
 		p.unwatch = append(p.unwatch, p.config.Sites.WatchSites(func(s mesh.Sites) { root.Send(self, sitesChanged{s}) }))
 	}
-	p.apply(ctx, p.state.begin())
+	for _, t := range p.tables {
+		t.read(ctx)
+	}
+	step.After(ctx, p.work, "stop waiting for Services", loadWait, func(ctx actor.Context) {
+		p.loadTimedOut = true
+		p.flush(ctx)
+	})
 	if len(p.config.resources()) > 0 {
 		p.services.Follow(ctx)
 	}
 }
 
-// senderName returns the Service whose actor sent the current message.
-func (p *proxy) senderName(ctx actor.Context) string {
-	if ctx.Sender() == nil {
-		return ""
-	}
-	return p.names[ctx.Sender().Id]
+func (p *proxy) objectsListed(ctx actor.Context, all []api.Object, _ uint64) {
+	p.objectsChanged(ctx, p.state.changesTo(all))
 }
 
-// logResult logs a table's first failure, its recovery, and every conflict.
-func (p *proxy) logResult(f clusternet.Family, what string, err error) {
-	family := slog.String("family", f.String())
-	switch {
-	case errors.Is(err, netproxy.ErrDiffers):
-		p.config.Log.Warn(what, family, slog.Any("error", err))
-	case err != nil && !p.failing[f]:
-		p.config.Log.Error(what, family, slog.Any("error", err))
-		p.failing[f] = true
-	case err == nil && p.failing[f]:
-		p.config.Log.Info("updates of the nftables rules for Services recovered", family)
-		p.failing[f] = false
+func (p *proxy) objectsChanged(ctx actor.Context, changes []feed.ObjectChange) {
+	p.trackDNSPort(changes)
+	for _, name := range p.state.applyChanges(changes) {
+		p.recompute(ctx, name)
 	}
+	p.flush(ctx)
 }
 
-// apply executes the state machine's effects.
-func (p *proxy) apply(ctx actor.Context, todo []effect) {
-	for _, e := range todo {
-		switch e := e.(type) {
-		case spawn:
-			p.spawn(ctx, e.name)
-		case stopChild:
-			ctx.Stop(p.children[e.name])
-		case requestRules:
-			ctx.Request(p.children[e.name], e.work)
-		case serveHealthCheck:
-			if p.config.Checks != nil {
-				p.config.Checks.Set(e.name, e.config)
-			}
-		case read:
-			p.work.Go(ctx, func(c context.Context) any {
-				r, err := p.tables[e.family].Read(c)
-				return seen{e.family, r, err}
-			})
-		case write:
-			p.work.Go(ctx, func(c context.Context) any { return changed{e.family, p.write(c, p.tables[e.family], e.change)} })
-		case confirmWithdrawal:
-			ctx.Send(e.who, pod.Withdrawn{UID: e.uid})
-		case logWarning:
-			p.config.Log.Warn(e.text, slog.String("service", e.service), slog.Any("error", e.err))
-		case logDNSPort:
-			p.config.Log.Warn("the CNI plugin's egress policies see cluster DNS at port 7453: allow port 53 in them, then set --cni-standard-dns-port")
-		case logRepair:
-			p.config.Log.Warn("another process changed the nftables rules for Services, restoring them",
-				slog.String("family", e.family.String()), slog.Int("chains", e.chains), slog.Int("elements", e.elements))
-		case wait:
-			p.work.After(ctx, e.delay, e.message)
-		}
+// flush writes the pending changes. If a table turns out to be in sync, it confirms the completed withdrawals.
+func (p *proxy) flush(ctx actor.Context) {
+	servicesLoaded := p.loadTimedOut || len(p.state.pending) == 0
+	anySynced := false
+	for _, t := range p.tables {
+		synced := t.flush(ctx, servicesLoaded)
+		anySynced = anySynced || synced
+	}
+	if anySynced {
+		p.confirmWithdrawals(ctx, p.config.Others)
 	}
 }
 
-// write changes the table, and then deletes stale conntrack entries. It runs outside the actor.
-func (p *proxy) write(ctx context.Context, table netproxy.Table, c ruleset.Change) error {
-	if err := table.Change(ctx, c); err != nil {
-		return err
-	}
-	if err := table.Cut(ctx, c.Flows); err != nil {
-		// The entries expire once they are idle.
-		p.config.Log.Warn("failed to delete stale conntrack entries", slog.Any("error", err))
-	}
-	return nil
+// afterTableCall follows each read or write of a table.
+func (p *proxy) afterTableCall(ctx actor.Context) {
+	p.confirmWithdrawals(ctx, p.config.Others)
+	p.flush(ctx)
 }
 
-func (p *proxy) spawn(ctx actor.Context, name string) {
-	pid, err := supervise.Spawn(ctx, supervise.Leaf(actorName(name), "computes one Service's rules", p.config.Service))
-	if err != nil {
-		panic(fmt.Errorf("start the actor of service %s: %w", name, err))
-	}
-	p.children[name] = pid
-	p.names[pid.Id] = name
-}
-
-func (p *proxy) childTerminated(ctx actor.Context, pid *actor.PID) {
-	name, ok := p.names[pid.Id]
-	if !ok {
+// withdraw replies once no rule routes to the pod, except as a terminating endpoint.
+func (p *proxy) withdraw(ctx actor.Context, uid types.UID) {
+	who := ctx.Sender()
+	if who == nil {
 		return
 	}
-	delete(p.names, pid.Id)
-	delete(p.children, name)
-	p.apply(ctx, p.state.actorStopped(name))
+	if p.config.Env.OtherProxy { // another program forwards Service traffic
+		ctx.Send(who, pod.Withdrawn{UID: uid})
+		return
+	}
+	p.withdrawals[uid] = append(p.withdrawals[uid], who)
+	p.confirmWithdrawals(ctx, 0)
+}
+
+// confirmWithdrawals replies, after a delay, to the withdrawals of pods to which no rule routes.
+func (p *proxy) confirmWithdrawals(ctx actor.Context, delay time.Duration) {
+	for _, uid := range slices.Sorted(maps.Keys(p.withdrawals)) {
+		inTable := slices.ContainsFunc(p.tables, func(t *table) bool { return t.delaysTermination(uid) })
+		if inTable || p.state.inPendingRules(uid) {
+			continue
+		}
+		requesters := p.withdrawals[uid]
+		delete(p.withdrawals, uid)
+		confirm := func(ctx actor.Context) {
+			for _, who := range requesters {
+				ctx.Send(who, pod.Withdrawn{UID: uid})
+			}
+		}
+		if delay > 0 {
+			step.After(ctx, p.work, "confirm pod withdrawal", delay, confirm)
+		} else {
+			confirm(ctx)
+		}
+	}
 }

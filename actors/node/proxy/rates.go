@@ -1,8 +1,16 @@
 package proxy
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
 	"time"
 
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/netproxy"
 )
 
@@ -10,6 +18,61 @@ const (
 	minRateWindow = 3 * time.Second // in a shorter window, one connection would give a high rate
 	maxRateWindow = 5 * time.Minute // older samples are discarded
 )
+
+// counters are numbers of connections by Service, and then by family and chain.
+type counters map[string]map[string]uint64
+
+// count reads the Services' connection counters from the kernel, and replies with their rates.
+func (p *proxy) count(ctx actor.Context, services []string) {
+	who := ctx.Sender()
+	if who == nil {
+		return
+	}
+	var kernels []netproxy.Table
+	var owners []map[string]string // for each family, the Service that owns each chain
+	for _, t := range p.tables {
+		kernels = append(kernels, t.kernel)
+		owners = append(owners, t.counterChains(services))
+	}
+	read := func(c context.Context) (counters, error) { return readCounters(c, kernels, owners) }
+	step.Call(ctx, p.work, "read connection counters", step.NoDeadline, read, func(ctx actor.Context, counts counters, err error) {
+		ctx.Send(who, netproxy.Connections{Of: p.rates.update(counts, p.work.Now()), Err: err})
+	})
+}
+
+// counterChains maps the chains that count the connections of Services to their Services.
+func (t *table) counterChains(services []string) map[string]string {
+	serviceByChain := map[string]string{}
+	if t.plan != nil {
+		for _, name := range services {
+			for _, chain := range t.plan.Counting(name) {
+				serviceByChain[chain] = name
+			}
+		}
+	}
+	return serviceByChain
+}
+
+// readCounters reads each family's table, even if another fails.
+func readCounters(ctx context.Context, kernels []netproxy.Table, owners []map[string]string) (all counters, errs error) {
+	all = counters{}
+	for f, owner := range owners {
+		if len(owner) == 0 {
+			continue
+		}
+		counts, err := kernels[f].Count(ctx, slices.Sorted(maps.Keys(owner)))
+		errs = errors.Join(errs, err)
+		for chain, n := range counts {
+			service := owner[chain]
+			if all[service] == nil {
+				all[service] = map[string]uint64{}
+			}
+			familyAndChain := fmt.Sprint(f, chain) // both tables can have a chain of this name
+			all[service][familyAndChain] = n
+		}
+	}
+	return all, errs
+}
 
 // rates holds the previous sample of the connection counters of each recently queried Service.
 type rates map[string]*rate
@@ -22,7 +85,7 @@ type rate struct {
 
 // update records the counters, and returns how many connections were opened since the previous sample. The counter
 // of a rewritten chain restarts at 0.
-func (r rates) update(counts map[string]map[string]uint64, now time.Time) map[string]netproxy.Rate {
+func (r rates) update(counts counters, now time.Time) map[string]netproxy.Rate {
 	for name, old := range r {
 		if now.Sub(old.at) > maxRateWindow {
 			delete(r, name)
