@@ -27,7 +27,9 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
-	os.Exit(envtest.Run(m))
+	code := envtest.Run(m)
+	_ = os.RemoveAll(cliDir)
+	os.Exit(code)
 }
 
 // result holds a command's output and exit code.
@@ -39,7 +41,7 @@ type result struct {
 // troupe runs the command against a socket.
 func troupe(t *testing.T, socket, stdin string, args ...string) result {
 	t.Helper()
-	return troupeAs(t, exec.CommandContext(t.Context(), os.Args[0], args...), socket, stdin)
+	return troupeAs(t, exec.CommandContext(t.Context(), quickestCLI(t), args...), socket, stdin)
 }
 
 // troupeAs is like troupe, for a prepared command that executes the CLI.

@@ -77,25 +77,6 @@ type session struct {
 	timeout time.Duration // how long a read-only command is retried
 }
 
-// buildCLI installs the real troupe binary in a directory. The other tests run the test binary, but it
-// contains the API server and perhaps the race detector, so hundreds of runs would take several times as
-// long.
-func buildCLI(t *testing.T) (dir string) {
-	t.Helper()
-	if _, err := exec.LookPath("go"); err != nil { // the virtual machine of test/kernel has only bin
-		if dir, err = filepath.Abs("../../bin"); err != nil {
-			t.Fatal(err)
-		}
-		return dir
-	}
-	dir = t.TempDir()
-	c := exec.CommandContext(t.Context(), "go", "build", "-ldflags", "-s -w", "-o", dir, ".")
-	if out, err := c.CombinedOutput(); err != nil {
-		t.Fatalf("build troupe: %v: %s", err, out)
-	}
-	return dir
-}
-
 // newSession starts an API server with one ready node, n1, and writes files to the shell's working directory.
 func newSession(t *testing.T, bin string, files []txtar.File, withControllers bool) *session {
 	t.Helper()
