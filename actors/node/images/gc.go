@@ -57,7 +57,7 @@ func (i *images) scheduleGC(ctx actor.Context) {
 // survey begins a garbage collection check.
 func (i *images) survey(ctx actor.Context) {
 	runtime, cluster, gc := i.config.Runtime, i.config.Cluster, i.config.gc()
-	pressure := len(i.gcWaiters) > 0
+	pressure := len(i.gcWaiters) > 0 // the eviction actor wants all unused images removed
 	take := func(c context.Context) survey { return takeSurvey(c, runtime).protect(c, cluster, gc, pressure) }
 	step.Do(ctx, i.work, "check image disk usage", step.NoDeadline, take, i.collect)
 }

@@ -216,7 +216,8 @@ func (m *machine) checked(ctx actor.Context, c observation) {
 	m.state.configureFailed, m.state.registerTried = false, false
 	m.state.ipv6Refused = false
 	m.state.recheck = m.config.Network.CNI || m.config.CNIChain // the CNI configuration may have changed
-	if c.runtimeErr == nil && !m.listing {                      // a separate call, because a pull can block it
+	// The images are listed in a separate call, because a pull can block it.
+	if c.runtimeErr == nil && !m.listing {
 		m.listing = true
 		step.Call(ctx, m.work, "list images", step.NoDeadline, m.config.Runtime.Images, m.imagesListed)
 	}
