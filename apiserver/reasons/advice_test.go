@@ -120,6 +120,22 @@ func TestALivenessKillDuringStartup(t *testing.T) {
 	}
 }
 
+func TestAnEarlierStopDoesNotHideAFailedStart(t *testing.T) {
+	w := newWatched()
+	p := w.pod("app")
+	c := &p.Status.ContainerStatuses[0]
+	c.RestartCount = 3
+	c.State.Running.StartedAt = minutesAgo(0)
+	c.LastTerminationState.Terminated = &corev1.ContainerStateTerminated{
+		ExitCode: 128, Reason: "StartError", StartedAt: metav1.Unix(0, 0), FinishedAt: minutesAgo(0),
+	}
+	w.objects = append(w.objects, &corev1.Event{
+		ObjectMeta: meta("team", "app.1"), InvolvedObject: corev1.ObjectReference{UID: p.UID, FieldPath: "spec.containers{c}"},
+		Reason: "Killing", Message: "Container c definition changed, will be restarted", LastTimestamp: minutesAgo(1),
+	})
+	w.expectAdvice(t, p, "code 128 (StartError)", true)
+}
+
 func TestAFailingPodThatSharesAPVCWithAnOldPod(t *testing.T) {
 	for _, revision := range []string{"old", "new"} {
 		w := newWatched()

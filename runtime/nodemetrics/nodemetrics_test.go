@@ -116,3 +116,12 @@ func TestPodsAreCountedOnce(t *testing.T) {
 	}
 	expect(t, r, `volume_manager_total_volumes{state="actual_state_of_world"} 0`, `storage_operation_duration_seconds_count{operation_name="volume_mount",status="success"} 2`)
 }
+
+func TestAFailedStartHasNoStartDuration(t *testing.T) {
+	startError := &corev1.ContainerStateTerminated{Reason: "StartError", StartedAt: metav1.Unix(0, 0)}
+	_, r := setUp(&corev1.Pod{Status: corev1.PodStatus{
+		StartTime:         &metav1.Time{Time: time.Now().Add(time.Hour)},
+		ContainerStatuses: []corev1.ContainerStatus{{State: corev1.ContainerState{Terminated: startError}}},
+	}})
+	expect(t, r, "kubelet_pod_start_duration_seconds_count 0")
+}

@@ -79,7 +79,8 @@ func startDuration(p *corev1.Pod) (took time.Duration, ok bool) {
 		running := cmp.Or(c.State.Running, &corev1.ContainerStateRunning{})
 		terminated := cmp.Or(c.State.Terminated, &corev1.ContainerStateTerminated{})
 		started := cmp.Or(running.StartedAt, terminated.StartedAt)
-		if started.IsZero() || c.RestartCount > 0 {
+		hasStarted := started.Unix() > 0 // a failed start has the Unix epoch as its time
+		if !hasStarted || c.RestartCount > 0 {
 			return 0, false
 		}
 		took = max(took, started.Sub(p.Status.StartTime.Time))

@@ -100,7 +100,7 @@ func appFailureOf(v view.View, p *corev1.Pod) (f appFailure, found bool) {
 		if exit := judge.LastExit(&c); exit != nil && judge.IsExit(f.reason) {
 			f.moment.From, f.moment.To = exit.FinishedAt.Time, exit.FinishedAt.Add(time.Second) // the status has whole seconds
 			f.moment.Margin = min(retryWindow, f.moment.To.Sub(exit.StartedAt.Time))
-			_, stopped := stopSince(v, p, c.Name, exit.StartedAt)
+			_, stopped := stopOfRun(v, p, c.Name, exit)
 			f.exited, variant = !stopped, why.ExitVariant(exit)
 			if stopped {
 				variant = probetext.Classify(cmp.Or(lastProbeResult(v, p, c.Name, pod.Liveness), lastProbeResult(v, p, c.Name, pod.Startup)))

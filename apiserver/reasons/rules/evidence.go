@@ -69,7 +69,7 @@ var fatalProbes = map[catalog.Variant]pod.ProbeKind{catalog.LivenessFailed: pod.
 // explainExit explains a container's last exit beyond its code.
 func explainExit(v view.View, cause *messages.Reason, p *corev1.Pod, c *corev1.ContainerStatus) (found []rule.Finding) {
 	exit, spec := judge.LastExit(c), containerSpec(p, c.Name)
-	stop, stopped := stopSince(v, p, c.Name, exit.StartedAt)
+	stop, stopped := stopOfRun(v, p, c.Name, exit)
 	variant := why.ExitVariant(exit)
 	if variant != catalog.OutOfMemory && variant != catalog.StartError {
 		variant = cmp.Or(stop, why.VariantOf(cause), variant)
@@ -172,7 +172,8 @@ func containerLog(v view.View, cause *messages.Reason, p *corev1.Pod, c *corev1.
 	failure := podlogs.Exit(c.Name, exit)
 	for _, e := range first(1, containerEvents(v, p, c.Name, "Killing")) {
 		at, kind := view.EventTime(e), fatalProbes[probetext.StopCause(e.Message)]
-		stoppedThisRun := !at.Before(exit.StartedAt.Time) && !at.After(exit.FinishedAt.Time)
+		hasRun := exit.Reason != pod.ReasonStartError
+		stoppedThisRun := hasRun && !at.Before(exit.StartedAt.Time) && !at.After(exit.FinishedAt.Time)
 		if kind != "" && stoppedThisRun && pod.ProbeOf(spec, kind) != nil {
 			failure = podlogs.Killed(c.Name, exit, pod.ProbeOf(spec, kind), at)
 		}

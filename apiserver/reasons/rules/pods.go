@@ -113,7 +113,7 @@ func hasFailed(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) bool {
 		return false
 	}
 	// A stop for another reason than a probe or hook, such as a changed spec, is not a failure.
-	if cause, stopped := stopSince(v, p, c.Name, exit.StartedAt); stopped {
+	if cause, stopped := stopOfRun(v, p, c.Name, exit); stopped {
 		return cause != ""
 	}
 	return exit.ExitCode != 0 || mustKeepRunning(p, c.Name)
@@ -162,7 +162,7 @@ func isRecycled(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) bool {
 	if exit == nil || exit.ExitCode != 0 || exit.FinishedAt.Sub(exit.StartedAt.Time) < minRecycledRun {
 		return false
 	}
-	_, stopped := stopSince(v, p, c.Name, exit.StartedAt)
+	_, stopped := stopOfRun(v, p, c.Name, exit)
 	return !stopped
 }
 
@@ -178,6 +178,14 @@ func recycledWorkers(v view.View, p *corev1.Pod) (found []rule.Finding) {
 		}
 	}
 	return found
+}
+
+// stopOfRun is stopSince for the run that ended with exit.
+func stopOfRun(v view.View, p *corev1.Pod, container string, exit *corev1.ContainerStateTerminated) (cause catalog.Variant, stopped bool) {
+	if exit.Reason == pod.ReasonStartError { // its start time is the Unix epoch, before the stops of all earlier runs
+		return "", false
+	}
+	return stopSince(v, p, container, exit.StartedAt)
 }
 
 // stopSince reports whether the node has stopped a container since a start, and for which failure.
