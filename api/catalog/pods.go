@@ -12,7 +12,7 @@ var (
 	PodRejected     = pods.code("PodRejected", failure, "The node refused to run the pod")
 
 	NodeStarting          = pods.code("NodeStarting", info, "The pod's node is still starting")
-	PreviousPodStopping   = pods.code("PreviousPodStopping", info, "A deleted pod can still use the name, PVC or host port")
+	PreviousPodStopping   = pods.code("PreviousPodStopping", info, "A deleted pod can still use the name, PVC, host port or host path")
 	RuntimeUnavailable    = pods.code("RuntimeUnavailable", warning, "The container runtime does not respond", `An administrator must check containerd on the pod's node with "troupe doctor".`)
 	NetworkNotReady       = pods.code("NetworkNotReady", failure, "The node has no pod network", repairCNI)
 	SandboxFailed         = pods.code("SandboxFailed", warningToError, "The pod's namespaces or network cannot be created, or were lost")

@@ -57,6 +57,7 @@ func (w *workers) update(ctx actor.Context, c change, listed bool) {
 		w.entries[uid] = e
 		w.allocate(e, &pod.Allocated(c.Pod).Spec) // start from the resources that the pod was already granted
 		w.indexSources(e)
+		w.indexPredecessor(e)
 		w.spawn(ctx, e)
 		return
 	case e.gone:

@@ -6,15 +6,17 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/fit"
 )
 
 // indexPredecessor records whether e is a predecessor: a deleted or evicted pod that is still stopping, and for
-// which a new pod may have to wait. Call it after each change of e.gone, e.failing or e.cleanedUp.
+// which a new pod may have to wait. Call it after each change of e.pod, e.gone, e.failing or e.cleanedUp.
 func (s *state) indexPredecessor(e *entry) {
-	if (e.gone || e.failing) && !e.cleanedUp {
+	mustStop := e.gone || e.failing || e.pod.DeletionTimestamp != nil
+	if mustStop && !e.cleanedUp {
 		s.predecessors[e.pod.UID] = e
 	} else {
 		delete(s.predecessors, e.pod.UID)
@@ -22,10 +24,12 @@ func (s *state) indexPredecessor(e *entry) {
 }
 
 // hasPredecessor reports whether a deleted or evicted pod that is still stopping can hold p's name,
-// one of its PVCs or one of its host ports. The scheduler no longer counts such a pod.
+// one of its PVCs, one of its host ports or one of its host paths.
 func (s *state) hasPredecessor(p *corev1.Pod) bool {
 	for _, e := range s.predecessors {
-		if conflicts(p, e.pod) {
+		// The scheduler still counts a terminating pod, and package volume guards its local volumes.
+		uncounted := e.gone || e.failing
+		if uncounted && conflicts(p, e.pod) || takesOverHostPath(p, e.pod) {
 			return true
 		}
 	}
@@ -43,6 +47,33 @@ func conflicts(a, b *corev1.Pod) bool {
 	claims := api.ClaimsOf(b)
 	return api.KeyOf(a) == api.KeyOf(b) || sharesHostPort(a, b) ||
 		slices.ContainsFunc(api.ClaimsOf(a), func(claim api.Key) bool { return slices.Contains(claims, claim) })
+}
+
+// takesOverHostPath reports whether p has the same controller as old, and both can write to the same host path.
+// A database in a bind mount of a Compose service would otherwise run twice on its files.
+func takesOverHostPath(p, old *corev1.Pod) bool {
+	owner, oldOwner := metav1.GetControllerOfNoCopy(p), metav1.GetControllerOfNoCopy(old)
+	sameController := owner != nil && oldOwner != nil && owner.UID == oldOwner.UID
+	if !sameController || p.Namespace != old.Namespace {
+		return false
+	}
+	inUse := writableHostPaths(old)
+	return slices.ContainsFunc(writableHostPaths(p), func(path string) bool { return slices.Contains(inUse, path) })
+}
+
+func writableHostPaths(p *corev1.Pod) (paths []string) {
+	writable := map[string]bool{} // by volume name
+	for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
+		for _, m := range c.VolumeMounts {
+			writable[m.Name] = writable[m.Name] || !m.ReadOnly
+		}
+	}
+	for _, v := range p.Spec.Volumes {
+		if v.HostPath != nil && writable[v.Name] {
+			paths = append(paths, v.HostPath.Path)
+		}
+	}
+	return paths
 }
 
 // hasHostPort relies on the fact that any host port conflicts with itself.

@@ -69,3 +69,43 @@ func TestAnEvictedPodIsAPredecessorUntilItsCleanup(t *testing.T) {
 		}
 	})
 }
+
+func TestAReplacementWaitsForItsPredecessorsHostPath(t *testing.T) {
+	database := func(name string) *corev1.Pod {
+		p := podRequesting(name, "0", 1)
+		p.OwnerReferences = []metav1.OwnerReference{{UID: "db", Controller: new(true)}}
+		p.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv/db"}}}}
+		p.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "data"}}
+		return p
+	}
+	for _, c := range []struct {
+		name    string
+		editOld func(*corev1.Pod)
+		waits   bool
+	}{
+		{"terminating", func(*corev1.Pod) {}, true},
+		{"running", func(p *corev1.Pod) { p.DeletionTimestamp = nil }, false},
+		{"another controller", func(p *corev1.Pod) { p.OwnerReferences[0].UID = "other" }, false},
+		{"another namespace", func(p *corev1.Pod) { p.Namespace = "other" }, false},
+		{"another path", func(p *corev1.Pod) { p.Spec.Volumes[0].HostPath.Path = "/srv/other" }, false},
+		{"read-only", func(p *corev1.Pod) { p.Spec.Containers[0].VolumeMounts[0].ReadOnly = true }, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			old := database("old")
+			old.DeletionTimestamp = new(metav1.Unix(60, 0))
+			c.editOld(old)
+			// The actor finds the old pod at its start, as after a restart of the agent.
+			run(t, nodeWithCPUs("1"), []*corev1.Pod{old}, func(n *testNode) {
+				n.finishListing()
+				n.change(feed.Change{Pod: database("new")})
+				n.hello("new", 1)
+				if c.waits {
+					n.expectNothing("new", "while the old pod stops")
+					n.Tell(pod.Ended{UID: "old"})
+					n.finishListing()
+				}
+				expectOne[pod.Keep](n, "new")
+			})
+		})
+	}
+}

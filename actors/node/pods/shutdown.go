@@ -99,8 +99,8 @@ func (w *workers) stopForShutdown(ctx actor.Context, e *entry) {
 }
 
 // mustPostpone reports whether e is a pod that has not started, and must wait: during a shutdown, or
-// for a predecessor, which is a deleted or evicted pod that is still stopping and has the same name, PVC or host
-// port.
+// for a predecessor, which is a deleted or evicted pod that is still stopping and has the same name, PVC, host
+// port or host path.
 func (s *state) mustPostpone(e *entry, found pod.Found) bool {
 	blocked := s.shutdown.active || s.hasPredecessor(e.pod)
 	notStarted := found.Sandbox == nil && len(found.Containers) == 0

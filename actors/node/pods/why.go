@@ -29,7 +29,7 @@ func (w *workers) Why(about api.Key) *messages.Reason {
 	case e.rejection != nil:
 		return why.Stuck(catalog.PodRejected, "was rejected by its node: %s", e.rejection.Message)
 	case e.postponed && !w.shutdown.active:
-		return why.Waiting(catalog.PreviousPodStopping, "is waiting for a deleted pod to stop, which can still use its name, PVC or host port")
+		return why.Waiting(catalog.PreviousPodStopping, "is waiting for a deleted pod to stop, which can still use its name, PVC, host port or host path")
 	case e.postponed:
 		return why.Waiting(catalog.NodeShutdown, "is not started because its node is shutting down")
 	case !w.listedOnce || e.phase < initialized && w.runtimeDown():
