@@ -250,7 +250,7 @@ var forbiddenMethods = map[string]string{
 	"ReenterAfter":  "it runs closures of a dead instance on the new one: use mailbox.Work",
 	"Stash":         "it turns the order round and loses senders: keep a list of your own",
 
-	"SetReceiveTimeout": "it looks at the clock: use mailbox.Work's After",
+	"SetReceiveTimeout": "it looks at the clock: use step.After",
 	"SpawnNamed":        "nobody supervises it: use supervise.Spawn",
 	"SpawnPrefix":       "nobody supervises it: use supervise.Spawn",
 }
@@ -268,7 +268,7 @@ func checkDeterminism(s Source) (violations []string) {
 				}
 				switch n := n.(type) {
 				case *ast.GoStmt:
-					violations = append(violations, s.at(n)+": an actor starts no goroutine: use mailbox.Work's Go")
+					violations = append(violations, s.at(n)+": an actor starts no goroutine: use step.Call")
 				case *ast.CallExpr:
 					sel, ok := n.Fun.(*ast.SelectorExpr)
 					if !ok {

@@ -15,7 +15,7 @@ const maxRecentFailures = 5
 type Failure struct {
 	At      time.Time
 	Reason  string
-	Message string // the type of the message that caused it
+	Message string // the name or type of the message that caused it
 }
 
 // LimitAction is the consequence of a failure beyond the restart limit.

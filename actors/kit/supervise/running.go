@@ -72,13 +72,13 @@ type Status struct {
 	Handled        uint64        // the number of handled messages
 	Busy           time.Duration // the total handling time
 	Slowest        time.Duration // the longest handling time
-	SlowestMessage string        // the type of the slowest message
-	Handling       string        // the type of the current message; empty while idle
+	SlowestMessage string        // the name or type of the slowest message
+	Handling       string        // the name or type of the current message; empty while idle
 	HandlingFor    time.Duration
 	Pending        []mailbox.Pending // timers and background calls, oldest first
 	Restarts       int
 	LastFailure    string // empty if the actor has never failed
-	LastMessage    string // the type of the message that caused the failure
+	LastMessage    string // the name or type of the message that caused the failure
 	LastStack      string
 	LastFailureAt  time.Time
 	RetryAt        time.Time // when a suspended actor restarts; otherwise zero

@@ -9,8 +9,8 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/step"
 )
 
-// The kinds of timer. An epoch is the value of a counter that the state increments to invalidate a timer without
-// setting another.
+// The timers of the lifecycle. An epoch is the value of a counter that the state increments to invalidate a timer
+// without setting another.
 type (
 	sandboxRetry       struct{ epoch uint64 }
 	mountRetry         struct{ epoch uint64 }

@@ -39,7 +39,7 @@ type state struct {
 type effect interface{ effect() }
 
 type (
-	cancelAttempt struct{} // cancels the running attempt
+	cancelAttempt struct{} // cancels the running attempt, or the timer for the next
 	runAttempt    struct{ epoch uint64 }
 	wait          struct {
 		delay time.Duration
