@@ -105,7 +105,7 @@ func (s *state) reconcile(now time.Time) []command.Change {
 		return nil
 	}
 	s.view = buildView(replica, configs, s.ingresses, s.view)
-	changes := slices.Concat(configChanges(replica, configs, s.view.result.Configs), s.statusChanges(now), s.events(now))
+	changes := slices.Concat(configChanges(configs, s.view.result.Configs), s.statusChanges(now), s.events(now))
 	if len(changes) == 0 && len(s.view.result.Classes) == 0 {
 		// Troupe has no GatewayClass and nothing to clean up, so become idle.
 		s.view, s.upToDate, s.reported = nil, nil, nil
@@ -124,7 +124,8 @@ func storedConfigs(replica *journal.State) (all []*corev1.ConfigMap) {
 }
 
 // configChanges returns the writes that make the stored ConfigMaps match configs, which is keyed by Gateway.
-func configChanges(replica *journal.State, stored []*corev1.ConfigMap, configs map[api.Key]gateway.Config) (changes []command.Change) {
+// They can be large, so it avoids [reconcile.Ensure], which would encode each one on every pass.
+func configChanges(stored []*corev1.ConfigMap, configs map[api.Key]gateway.Config) (changes []command.Change) {
 	wanted := map[api.Key]map[string]string{}
 	for key, c := range configs {
 		summary, _ := json.Marshal(c.Summary) // no field can fail to encode
@@ -132,12 +133,22 @@ func configChanges(replica *journal.State, stored []*corev1.ConfigMap, configs m
 		wanted[gatewayapi.ConfigKey(key)] = map[string]string{gatewayapi.SummaryData: string(summary), gatewayapi.HostsData: string(hosts)}
 	}
 	for _, current := range stored {
-		if key := api.KeyOf(current); wanted[key] == nil {
+		key := api.KeyOf(current)
+		switch data := wanted[key]; {
+		case data == nil:
 			changes = append(changes, command.Change{Op: command.Purge, Key: key, UID: current.UID})
+		case !maps.Equal(data, current.Data):
+			updated := current.DeepCopy()
+			updated.Data = data
+			changes = append(changes, command.Replace(current, updated))
 		}
+		delete(wanted, key)
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(wanted), api.Key.Compare) {
-		changes = append(changes, reconcile.Ensure(replica, key, func(m *corev1.ConfigMap) { m.Data = wanted[key] })...)
+		changes = append(changes, command.Change{Op: command.Create, Key: key, Object: &corev1.ConfigMap{
+			TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "ConfigMap"},
+			ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}, Data: wanted[key],
+		}})
 	}
 	return changes
 }

@@ -100,11 +100,12 @@ func (r *record) save(replica *journal.State) []command.Change {
 		slices.Sort(ids)
 		data[rollouts.ImagesField] = []byte(strings.Join(ids, "\n"))
 	}
-	return reconcile.Ensure(replica, recordKey(r.Workload), func(secret *corev1.Secret) {
-		if secret.Type != recordType || !bytes.Equal(secret.Data[recordField], data[recordField]) {
-			secret.Type, secret.Data = recordType, data
-		}
-	})
+	key := recordKey(r.Workload)
+	stored := journal.MustLookup[*corev1.Secret](replica, key)
+	if stored != nil && stored.Type == recordType && bytes.Equal(stored.Data[recordField], data[recordField]) {
+		return nil
+	}
+	return reconcile.Ensure(replica, key, func(secret *corev1.Secret) { secret.Type, secret.Data = recordType, data })
 }
 
 // digest hashes the JSON form of v, which stays the same when a newer API adds optional fields.
