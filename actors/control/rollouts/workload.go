@@ -129,7 +129,7 @@ func (w *workload) addPods(hub *journal.State, owner api.Object) {
 	}
 }
 
-// owned returns the objects of a resource that owner controls, in its own namespace.
+// owned returns the objects of the kind T that owner controls, in its own namespace.
 func owned[T api.Object](hub *journal.State, owner api.Object) (objects []T) {
 	for _, o := range journal.MustIndex[T](hub, api.OwnedBy(owner.GetUID())) {
 		if o.GetNamespace() == owner.GetNamespace() && metav1.IsControlledBy(o, owner) {

@@ -20,7 +20,7 @@ func node(name, id, address string) *corev1.Node {
 }
 
 // orphanGrace is 10 s, so 6 s remain after 4 s. With nothing to do, the next check is after resyncPeriod.
-func TestNextMembershipStep(t *testing.T) {
+func TestNextMembershipChange(t *testing.T) {
 	plain := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w"}}
 	three := []*corev1.Node{node("a", "1", "a:1"), node("b", "2", "b:1"), node("c", "3", "c:1"), plain}
 	for name, c := range map[string]struct {
@@ -98,7 +98,7 @@ func TestRecreatedNodeResetsTheGracePeriod(t *testing.T) {
 	}
 }
 
-func TestFailedStepDoesNotBlockOthers(t *testing.T) {
+func TestFailedChangeDoesNotBlockOthers(t *testing.T) {
 	s := state{self: "1", failed: map[change]bool{}}
 	all := []*corev1.Node{node("a", "1", "a:1"), node("b", "2", "b:1"), node("c", "3", "c:1")}
 	servers := map[string]string{"1": "a:1", "4": "d:1", "5": "e:1"}
