@@ -12,7 +12,7 @@ const (
 	maxPause = 20 * time.Millisecond
 )
 
-// TB is the part of [testing.TB] that this package needs. Benchmark programs implement it too.
+// TB is the part of [testing.TB] that this package needs.
 type TB interface {
 	Helper()
 	Fatalf(format string, args ...any)

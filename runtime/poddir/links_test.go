@@ -1,7 +1,6 @@
 package poddir_test
 
 import (
-	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -22,7 +21,7 @@ func TestLinksFollowTheLogFiles(t *testing.T) {
 	d := poddir.New(data, slog.Default())
 	write := func(rel string) string {
 		path := filepath.Join(poddir.LogDir(data), rel)
-		must.Succeed(t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(rel), 0o640)))
+		must.Succeed(t, os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(rel), 0o640))
 		return path
 	}
 	expect := func(step string, want map[string]string) {
@@ -57,6 +56,6 @@ func TestLinksFollowTheLogFiles(t *testing.T) {
 	old := write("shop_" + long + "_x/container/0.log")
 	d.LinkLog(old)
 	d.LinkLog(write("shop_" + long + "_x/container/1.log"))
-	must.Succeed(t, errors.Join(d.RemoveLog(t.Context(), old), d.Remove(t.Context(), "a")))
+	must.Succeed(t, d.RemoveLog(t.Context(), old), d.Remove(t.Context(), "a"))
 	expect("with a name that is cut", map[string]string{long + "_shop_conta.log": "shop_" + long + "_x/container/1.log"})
 }

@@ -216,7 +216,7 @@ func TestAHangingPluginAffectsOnlyItsPod(t *testing.T) {
 		go func() { done <- call(ctx) }()
 		n.waitForHang()
 		n.run(other)
-		must.Succeed(t, errors.Join(n.Configure(t.Context(), n.network), n.Remove(t.Context(), "b")))
+		must.Succeed(t, n.Configure(t.Context(), n.network), n.Remove(t.Context(), "b"))
 		if n.onlySandbox().Ready || len(done) > 0 {
 			t.Errorf("%s: the other calls waited for the plugin, or its sandbox is ready", file)
 		}
@@ -323,7 +323,7 @@ func TestDetachAll(t *testing.T) {
 func TestALostSandboxRecordStillGetsItsDEL(t *testing.T) {
 	n := startNode(t, ipv4Network, ptp)
 	n.run(spec("a"))
-	must.Succeed(t, errors.Join(os.RemoveAll(n.dir+"/data/pods"), purge(n.config)))
+	must.Succeed(t, os.RemoveAll(n.dir+"/data/pods"), purge(n.config))
 	n.reboot()
 	must.Succeed(t, n.Remove(t.Context(), n.onlySandbox().ID))
 }
@@ -367,7 +367,7 @@ func TestADaemonSeesLaterNamespaces(t *testing.T) {
 	resume, err := daemon.StdinPipe()
 	must.Succeed(t, err)
 	output, err := daemon.StdoutPipe()
-	must.Succeed(t, errors.Join(err, daemon.Start()))
+	must.Succeed(t, err, daemon.Start())
 	_, err = output.Read(make([]byte, 1)) // it has its mount namespace
 	must.Succeed(t, err)
 	sb := n.run(spec("a"))

@@ -122,7 +122,7 @@ func (n *node) confList(name string, plugins ...string) string {
 func (n *node) write(name, text string) {
 	n.t.Helper()
 	path := filepath.Join(n.dir, name)
-	must.Succeed(n.t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o755)))
+	must.Succeed(n.t, os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o755))
 }
 
 // read returns the text of a file, or nothing if it does not exist.
@@ -154,9 +154,9 @@ func (n *node) reboot() {
 	pins, _ := filepath.Glob(n.config.RunDir + "/netns/*/*")
 	published, _ := filepath.Glob(n.config.CNI.NetnsDir + "/*")
 	for _, path := range append(pins, published...) {
-		must.Succeed(n.t, errors.Join(unix.Unmount(path, unix.MNT_DETACH), os.Remove(path)))
+		must.Succeed(n.t, unix.Unmount(path, unix.MNT_DETACH), os.Remove(path))
 	}
-	must.Succeed(n.t, errors.Join(os.RemoveAll(n.config.RunDir), sandbox.Teardown()))
+	must.Succeed(n.t, os.RemoveAll(n.config.RunDir), sandbox.Teardown())
 	n.waitForLinks(0)
 	n.reopen()
 }

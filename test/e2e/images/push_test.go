@@ -63,7 +63,7 @@ func indexArchive(t *testing.T, name, archive string) (file, digest string) {
 	must.Succeed(t, dir.AppendIndex(index, layout.WithAnnotations(map[string]string{"io.containerd.image.name": name})))
 	var content bytes.Buffer
 	w := tar.NewWriter(&content)
-	must.Succeed(t, errors.Join(w.AddFS(os.DirFS(string(dir))), w.Close()))
+	must.Succeed(t, w.AddFS(os.DirFS(string(dir))), w.Close())
 	file = filepath.Join(t.TempDir(), "index.tar")
 	must.Succeed(t, os.WriteFile(file, content.Bytes(), 0o644))
 	hash, err := index.Digest()
