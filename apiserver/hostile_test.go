@@ -154,8 +154,8 @@ func TestOversizedHeadersAreRejected(t *testing.T) {
 }
 
 // All concurrent creates must succeed eventually, and every rejection must have Retry-After.
+// The test is serial, because it uses every core and logs the heap of the whole process.
 func TestManyConcurrentCreates(t *testing.T) {
-	t.Parallel()
 	s := startAPIServer(t)
 	const objects = 2000 // test/e2e covers 10,000
 	at := time.Now()
