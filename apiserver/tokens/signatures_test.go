@@ -106,7 +106,7 @@ func TestARememberedTokenIsRevokedImmediately(t *testing.T) {
 	bound := func(f *fixture) string { return f.token(time.Hour) }
 	deletion := func(resource string) func(*fixture) { return func(f *fixture) { delete(f.objects, resource) } }
 	rotation := func(f *fixture) {
-		if err := f.issuer.SetKeys(newKey(t)); err != nil {
+		if err := f.issuer.SetKeys(newKey(f.t)); err != nil {
 			f.t.Fatal(err)
 		}
 	}
