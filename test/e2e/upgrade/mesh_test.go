@@ -9,11 +9,16 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// TestAMeshUpgradesAndReturns takes a WireGuard cluster from the previous release to this one and
+// TestAMeshUpgradesAndReturns takes a WireGuard cluster from an earlier release to this one and
 // back. Each step uses the CLI of the release that is running. No container restarts, and no request fails.
 func TestAMeshUpgradesAndReturns(t *testing.T) {
 	t.Parallel()
-	old := lab.NewReleaseOf(t, previous(t), "1.0.0", lab.NoDefect)
+	t.Run("previous", func(t *testing.T) { upgradeMeshAndReturn(t, previous(t)) })
+	t.Run("without strict-mesh", func(t *testing.T) { upgradeMeshAndReturn(t, previousKubernetes(t)) })
+}
+
+func upgradeMeshAndReturn(t *testing.T, oldPrograms string) {
+	old := lab.NewReleaseOf(t, oldPrograms, "1.0.0", lab.NoDefect)
 	// The cluster has three servers and a worker. startLoad runs pods and sends requests, which check verifies at the
 	// end (commandcluster_test.go). The releases' version numbers are only labels.
 	c := startInstalledCluster(t, lab.SlowFailureDetection, func(h *lab.Host) { h.Install(old) })
