@@ -98,7 +98,6 @@ func TestACNAMECannotLeadToAnotherNamespacesHost(t *testing.T) {
 
 // Let's Encrypt limits the certificates per domain, so a namespace gets at most 40 a week for a shared one.
 func TestANamespaceLeavesOthersAShareOfADomain(t *testing.T) {
-	t.Parallel()
 	runWithIssuer(t, func(w certificateWorld) {
 		w.configureACME("directory", certificate.LetsEncrypt) // only a name: the fixture's CA serves every directory
 		w.Put(newIngress("kube-public", "first", "", "first.example.org"))

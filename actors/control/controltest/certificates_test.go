@@ -294,7 +294,6 @@ func TestWildcardsNeedDNS01(t *testing.T) {
 // namespace-limit is the number of orders that a namespace may place in LimitPeriod, a day. In the end, only shop and
 // other.test need a record.
 func TestNamespaceLimit(t *testing.T) {
-	t.Parallel()
 	runWithIssuer(t, func(w certificateWorld) {
 		w.configureACME("namespace-limit", "20")
 		var hosts []string
@@ -518,7 +517,6 @@ func TestANamedSecretNeedsSettingsOrAnOptIn(t *testing.T) {
 }
 
 func TestCertificatesOfANamespaceAreLimited(t *testing.T) {
-	t.Parallel()
 	runWithIssuer(t, func(w certificateWorld) {
 		wantCount := func(n int) {
 			w.T.Helper()
