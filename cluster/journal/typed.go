@@ -132,7 +132,7 @@ func Decode[T api.Object](record *Record) (T, error) {
 func MustDecode[T api.Object](record *Record) T {
 	object, err := Decode[T](record)
 	if err != nil {
-		panic(err)
+		panic(err) // the calling actor chose to leave the error to its supervisor
 	}
 	return object
 }
@@ -163,7 +163,7 @@ func DecodeAll[T api.Object](records []*Record) ([]T, error) {
 func MustDecodeAll[T api.Object](records []*Record) []T {
 	objects, err := DecodeAll[T](records)
 	if err != nil {
-		panic(err)
+		panic(err) // as in MustDecode
 	}
 	return objects
 }
@@ -195,7 +195,7 @@ var resourceByType = func() map[reflect.Type]string {
 func resourceOf(object any) string {
 	resource, ok := resourceByType[reflect.TypeOf(object)]
 	if !ok {
-		panic(fmt.Errorf("resource of %T: not a built-in kind", object))
+		panic(fmt.Errorf("resource of %T: not a built-in kind", object)) // a wrong type argument, never bad input
 	}
 	return resource
 }
