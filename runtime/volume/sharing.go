@@ -3,12 +3,11 @@ package volume
 import (
 	"errors"
 	"fmt"
-	"strings"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/internal/workload"
 )
 
 // Pods can share a built-in volume, but a new pod waits while the volume is used by:
@@ -44,29 +43,12 @@ func (s *Storage) checkUsers(p *corev1.Pod, g grant, users []types.UID) error {
 
 // sibling returns the pod with the given UID if it belongs to p's workload, and otherwise nil.
 func (s *Storage) sibling(p *corev1.Pod, uid types.UID) *corev1.Pod {
-	if s.Pod == nil || metav1.GetControllerOf(p) == nil {
+	if s.Pod == nil {
 		return nil
 	}
 	other := s.Pod(uid)
-	if other == nil || workloadOf(other) != workloadOf(p) {
+	if other == nil || !workload.Same(other, p) {
 		return nil
 	}
 	return other
-}
-
-// workload identifies a controller. It has no UID, because a re-created controller replaces the old one's pods.
-type workload struct{ namespace, kind, name string }
-
-// workloadOf returns p's controller, or the Deployment above it. It is zero if p has no controller.
-func workloadOf(p *corev1.Pod) workload {
-	owner := metav1.GetControllerOf(p)
-	if owner == nil {
-		return workload{}
-	}
-	// A worker node cannot read ReplicaSets, but a Deployment names them after itself and the template's hash.
-	deployment, hasHash := strings.CutSuffix(owner.Name, "-"+p.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
-	if owner.Kind == "ReplicaSet" && hasHash {
-		return workload{p.Namespace, "Deployment", deployment}
-	}
-	return workload{p.Namespace, owner.Kind, owner.Name}
 }

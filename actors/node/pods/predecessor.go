@@ -6,10 +6,10 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/fit"
+	"github.com/troupe-sh/troupe/internal/workload"
 )
 
 // indexPredecessor records whether e is a predecessor: a deleted or evicted pod that is still stopping, and for
@@ -49,12 +49,10 @@ func conflicts(a, b *corev1.Pod) bool {
 		slices.ContainsFunc(api.ClaimsOf(a), func(claim api.Key) bool { return slices.Contains(claims, claim) })
 }
 
-// takesOverHostPath reports whether p has the same controller as old, and both can write to the same host path.
+// takesOverHostPath reports whether p belongs to the same workload as old, and both can write to the same host path.
 // A database in a bind mount of a Compose service would otherwise run twice on its files.
 func takesOverHostPath(p, old *corev1.Pod) bool {
-	owner, oldOwner := metav1.GetControllerOfNoCopy(p), metav1.GetControllerOfNoCopy(old)
-	sameController := owner != nil && oldOwner != nil && owner.UID == oldOwner.UID
-	if !sameController || p.Namespace != old.Namespace {
+	if !workload.Same(p, old) {
 		return false
 	}
 	inUse := writableHostPaths(old)

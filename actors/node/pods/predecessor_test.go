@@ -73,7 +73,8 @@ func TestAnEvictedPodIsAPredecessorUntilItsCleanup(t *testing.T) {
 func TestAReplacementWaitsForItsPredecessorsHostPath(t *testing.T) {
 	database := func(name string) *corev1.Pod {
 		p := podRequesting(name, "0", 1)
-		p.OwnerReferences = []metav1.OwnerReference{{UID: "db", Controller: new(true)}}
+		p.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Name: "db-2", Controller: new(true)}}
+		p.Labels = map[string]string{"pod-template-hash": "2"}
 		p.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv/db"}}}}
 		p.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "data"}}
 		return p
@@ -85,7 +86,8 @@ func TestAReplacementWaitsForItsPredecessorsHostPath(t *testing.T) {
 	}{
 		{"terminating", func(*corev1.Pod) {}, true},
 		{"running", func(p *corev1.Pod) { p.DeletionTimestamp = nil }, false},
-		{"another controller", func(p *corev1.Pod) { p.OwnerReferences[0].UID = "other" }, false},
+		{"another controller", func(p *corev1.Pod) { p.OwnerReferences[0].Name = "other-2" }, false},
+		{"an earlier revision", func(p *corev1.Pod) { p.OwnerReferences[0].Name, p.Labels["pod-template-hash"] = "db-1", "1" }, true},
 		{"another namespace", func(p *corev1.Pod) { p.Namespace = "other" }, false},
 		{"another path", func(p *corev1.Pod) { p.Spec.Volumes[0].HostPath.Path = "/srv/other" }, false},
 		{"read-only", func(p *corev1.Pod) { p.Spec.Containers[0].VolumeMounts[0].ReadOnly = true }, false},
