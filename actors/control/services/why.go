@@ -60,6 +60,7 @@ func (s *state) explainBackends(svc *corev1.Service) *messages.Reason {
 		return s.explainIngress(svc)
 	}
 	if len(svc.Spec.Selector) == 0 {
+		//lint:ignore SA1019 Endpoints are deprecated, but Kubernetes clients still use them
 		if _, written := s.hub.Get(journal.Key[*corev1.Endpoints](s.key.Namespace, s.key.Name)); !written && !s.hasEndpointSlice() {
 			return why.Stuck(catalog.NoEndpoints, "has no endpoints: it has no selector, and no Endpoints or EndpointSlice was created for it")
 		}
