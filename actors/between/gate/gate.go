@@ -16,6 +16,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -118,7 +119,7 @@ func (g *gate) receive(ctx actor.Context, e *messages.Envelope) {
 		g.submit(ctx, from, id, &command.Commit{ID: id, Author: command.Author{Actor: "gate"}}, true)
 	case messages.EnvelopeKind_ENVELOPE_KIND_GET_READ_INDEX:
 		g.pending[from.node]++
-		step.Call(ctx, g.work, "confirm leadership", step.NoDeadline, g.config.ReadIndex, func(ctx actor.Context, sequence uint64, err error) {
+		step.Call(ctx, g.work, "confirm leadership", step.CancelAfter(time.Minute), g.config.ReadIndex, func(ctx actor.Context, sequence uint64, err error) {
 			g.releasePending(from)
 			g.respond(ctx, from, sequenceResponse(from, sequence, err))
 		})

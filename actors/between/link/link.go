@@ -210,7 +210,7 @@ func (l *link) handleResponse(ctx actor.Context, e *messages.Envelope) {
 func (l *link) catchUp(ctx actor.Context, r *request, sequence uint64) {
 	reached := l.config.Reached
 	wait := func(c context.Context) error { return reached(c, sequence) }
-	step.Do(ctx, l.work, "wait for the local replica", step.NoDeadline, wait, func(ctx actor.Context, err error) {
+	step.Do(ctx, l.work, "wait for the local replica", step.CancelAfter(5*time.Minute), wait, func(ctx actor.Context, err error) {
 		if err == nil { // after a failure, the sender retries
 			r.reply(ctx, &command.Synced{})
 		}

@@ -115,7 +115,7 @@ func (g *guest) begin(ctx actor.Context) {
 		g.watchCA(ctx)
 	}
 	queue := supervise.Beside(ctx) // reports the controller's work queues with this actor's metrics
-	step.Go(ctx, g.work, "run controller", step.NoDeadline, func(c context.Context) any { return ended{g.run(c, inst, queue)} })
+	step.Go(ctx, g.work, "run controller", step.Stream, func(c context.Context) any { return ended{g.run(c, inst, queue)} })
 }
 
 // watchClock stops the guest when the wall clock is stepped, and its family then starts it again. The CronJob
@@ -132,7 +132,7 @@ func (g *guest) watchClock(ctx actor.Context) {
 func (g *guest) watchCA(ctx actor.Context) {
 	hub, ca := g.config.Hub, g.config.CA
 	before := ca().State
-	step.Go(ctx, g.work, "watch CA", step.NoDeadline, func(c context.Context) any {
+	step.Go(ctx, g.work, "watch CA", step.Stream, func(c context.Context) any {
 		_ = hub.Until(c, func(*journal.State) bool { // fails only when the guest stops, and the result is then dropped
 			now := ca().State
 			return now.Generation != before.Generation || now.Signer.ID() != before.Signer.ID()

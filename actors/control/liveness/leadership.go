@@ -47,7 +47,7 @@ func (e *monitor) handOverIfWitness(ctx actor.Context) {
 	if successors := e.state.beginHandOver(l.Responding(), previous, e.work.Now()); len(successors) > 0 {
 		e.config.Log.Info("transferring leadership, because this node is a witness")
 		transfer := func(c context.Context) error { return l.TransferTo(c, successors) }
-		step.Do(ctx, e.work, "transfer leadership", step.NoDeadline, transfer, e.transferred)
+		step.Do(ctx, e.work, "transfer leadership", step.ReportAfter(time.Minute), transfer, e.transferred)
 	}
 }
 
@@ -65,7 +65,7 @@ func (e *monitor) transferIfIsolated(ctx actor.Context) {
 	}
 	l.lastTransfer.Store(&now)
 	e.config.Log.Warn("transferring leadership, because this node " + isolationAdvice)
-	step.Do(ctx, e.work, "transfer leadership", step.NoDeadline, l.Transfer, e.transferred)
+	step.Do(ctx, e.work, "transfer leadership", step.ReportAfter(time.Minute), l.Transfer, e.transferred)
 }
 
 func (e *monitor) transferred(_ actor.Context, err error) {

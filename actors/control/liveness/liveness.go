@@ -172,7 +172,7 @@ func (e *monitor) verify(ctx actor.Context) {
 	began := e.work.Now()
 	e.waiting = nil
 	clear(e.position)
-	step.Do(ctx, e.work, "verify leadership", step.NoDeadline, e.config.Verify, func(ctx actor.Context, err error) {
+	step.Do(ctx, e.work, "verify leadership", step.CancelAfter(time.Minute), e.config.Verify, func(ctx actor.Context, err error) {
 		e.respond(ctx, beats, began, err)
 	})
 }

@@ -133,11 +133,11 @@ func (a *notifier) runPlan(ctx actor.Context) {
 	}
 	if p.check {
 		check := func(c context.Context) (problem.Report, error) { return config.Problems(c, p.recheck) }
-		step.Call(ctx, a.work, "check for problems", step.NoDeadline, check, a.checked)
+		step.Call(ctx, a.work, "check for problems", step.CancelAfter(2*time.Minute), check, a.checked)
 	}
 	for _, next := range p.attempts {
 		deliver := func(c context.Context) attempt { return config.deliver(c, next) }
-		step.Do(ctx, a.work, "deliver notification", step.NoDeadline, deliver, a.attempted)
+		step.Do(ctx, a.work, "deliver notification", step.ReportAfter(2*time.Minute), deliver, a.attempted)
 	}
 	a.cancelTimer()
 	if p.requeueAfter > 0 {

@@ -173,7 +173,7 @@ func (r *Registry) proposeNextBatch(ctx actor.Context) {
 		// Record again the recent results that a jump of the clock would expire, or a retry would run twice.
 		b.entry.Commands = append(b.entry.Commands, b.hub.Snapshot().CommandsToCarry(b.entry.Time)...)
 		r.inFlight = b
-		step.Do(ctx, r.work, "propose batch", step.NoDeadline, write, r.proposed)
+		step.Do(ctx, r.work, "propose batch", step.ReportAfter(time.Minute), write, r.proposed)
 	}
 }
 
@@ -268,7 +268,7 @@ func (r *Registry) replyToDuplicates(ctx actor.Context, replyFor func(id string)
 func (r *Registry) settle(ctx actor.Context) {
 	r.awaitingBarrier = true
 	r.network = networkTotals{} // other changes may have taken the last batch's sequence numbers
-	step.Do(ctx, r.work, "wait for Raft barrier", step.NoDeadline, r.config.Journal.Barrier, r.barrierDone)
+	step.Do(ctx, r.work, "wait for Raft barrier", step.ReportAfter(time.Minute), r.config.Journal.Barrier, r.barrierDone)
 }
 
 func (r *Registry) barrierDone(ctx actor.Context, err error) {

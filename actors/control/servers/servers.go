@@ -105,7 +105,7 @@ func (s *servers) reconcile(ctx actor.Context) {
 		}
 		return port.Add(c, what.id, what.address)
 	}
-	step.Do(ctx, s.work, "change Raft membership", step.NoDeadline, apply, func(ctx actor.Context, err error) { s.done(ctx, what, err) })
+	step.Do(ctx, s.work, "change Raft membership", step.ReportAfter(time.Minute), apply, func(ctx actor.Context, err error) { s.done(ctx, what, err) })
 }
 
 func (s *servers) done(ctx actor.Context, what change, err error) {

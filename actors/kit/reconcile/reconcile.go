@@ -214,7 +214,7 @@ func (r *reconciler) write(ctx actor.Context, changes []command.Change) {
 		allowed, rejected, rejections := r.deps.Admit(c, changes)
 		return admitted{allowed, rejected, rejections}
 	}
-	step.Do(ctx, r.work, "admit pods", step.NoDeadline, admit, r.admitted)
+	step.Do(ctx, r.work, "admit pods", step.ReportAfter(5*time.Minute), admit, r.admitted)
 }
 
 // admitted commits the changes that passed admission.

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"context"
+	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 
@@ -32,7 +33,7 @@ func (r *reconciler) run(ctx actor.Context, t *Task) {
 	}
 	r.task = runningTask{Task: t}
 	if t != nil {
-		r.task.cancel = step.Call(ctx, r.work, "run task", step.NoDeadline, t.Do, func(ctx actor.Context, result any, err error) {
+		r.task.cancel = step.Call(ctx, r.work, "run task", step.ReportAfter(10*time.Minute), t.Do, func(ctx actor.Context, result any, err error) {
 			r.task = runningTask{}
 			t.Done(result, err)
 			r.reconcile(ctx)

@@ -13,7 +13,6 @@ package step
 
 import (
 	"context"
-	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 
@@ -23,14 +22,11 @@ import (
 // Continuation is the message that resumes an actor after a call or a timer.
 type Continuation = *mailbox.Continuation
 
-// NoDeadline lets a call run until it returns or is cancelled.
-const NoDeadline time.Duration = 0
-
 // Call runs call in the background, and passes its results to then. call must not access the actor's fields.
 //
-// The call's context expires after deadline. then still waits for call to return, so that a retry never
+// then waits for call to return even after the deadline, so that a retry never
 // overlaps the earlier attempt.
-func Call[T any](ctx actor.Context, work mailbox.Work, name string, deadline time.Duration,
+func Call[T any](ctx actor.Context, work mailbox.Work, name string, deadline Deadline,
 	call func(context.Context) (T, error), then func(actor.Context, T, error),
 ) context.CancelFunc {
 	return Go(ctx, work, name, deadline, func(c context.Context) any {
@@ -40,7 +36,7 @@ func Call[T any](ctx actor.Context, work mailbox.Work, name string, deadline tim
 }
 
 // Do is [Call] for a function with one result, usually an error.
-func Do[T any](ctx actor.Context, work mailbox.Work, name string, deadline time.Duration,
+func Do[T any](ctx actor.Context, work mailbox.Work, name string, deadline Deadline,
 	call func(context.Context) T, then func(actor.Context, T),
 ) context.CancelFunc {
 	return Go(ctx, work, name, deadline, func(c context.Context) any {
@@ -50,12 +46,12 @@ func Do[T any](ctx actor.Context, work mailbox.Work, name string, deadline time.
 }
 
 // Go is [Call] without a continuation: the actor receives the result as a message, unless it is nil.
-func Go(ctx actor.Context, work mailbox.Work, name string, deadline time.Duration, call func(context.Context) any) context.CancelFunc {
+func Go(ctx actor.Context, work mailbox.Work, name string, deadline Deadline, call func(context.Context) any) context.CancelFunc {
 	return mailbox.GoNamed(ctx, work, name, func(c context.Context) any {
-		if deadline == NoDeadline {
+		if !deadline.cancel {
 			return call(c)
 		}
-		c, cancel := context.WithTimeout(c, deadline)
+		c, cancel := context.WithTimeout(c, deadline.limit)
 		defer cancel()
 		return call(c)
 	})

@@ -84,7 +84,7 @@ func TestAContinuationGetsTheCallsResults(t *testing.T) {
 			return 7, c.Err()
 		}
 		f.Tell(func(ctx actor.Context) {
-			step.Call(ctx, f.work, "count", step.NoDeadline, count, func(_ actor.Context, n int, err error) { f.record(fmt.Sprint(n, err)) })
+			step.Call(ctx, f.work, "count", step.Stream, count, func(_ actor.Context, n int, err error) { f.record(fmt.Sprint(n, err)) })
 		})
 		f.expect("1m0s 7 <nil>")
 	})
@@ -93,7 +93,7 @@ func TestAContinuationGetsTheCallsResults(t *testing.T) {
 func TestAnOverdueCallContinuesOnlyOnceItHasReturned(t *testing.T) {
 	run(t, func(f *fixture) {
 		f.Tell(func(ctx actor.Context) {
-			step.Do(ctx, f.work, "hang", 5*time.Second, slowToCancel, func(_ actor.Context, err error) { f.record(err) })
+			step.Do(ctx, f.work, "hang", step.CancelAfter(5*time.Second), slowToCancel, func(_ actor.Context, err error) { f.record(err) })
 		})
 		f.expect("6s context deadline exceeded")
 	})
@@ -102,7 +102,7 @@ func TestAnOverdueCallContinuesOnlyOnceItHasReturned(t *testing.T) {
 func TestStepsAreListedByNameAndDroppedByARestart(t *testing.T) {
 	run(t, func(f *fixture) {
 		f.Tell(func(ctx actor.Context) {
-			step.Do(ctx, f.work, "pull image", step.NoDeadline, slowToCancel, func(_ actor.Context, err error) { f.record(err) })
+			step.Do(ctx, f.work, "pull image", step.ReportSilence(10*time.Minute), slowToCancel, func(_ actor.Context, err error) { f.record(err) })
 			step.After(ctx, f.work, "retry", time.Minute, f.recorder("retry"))
 		})
 		if p := f.status().Pending; len(p) != 2 || p[0].What != "pull image" || p[1].What != "retry" {

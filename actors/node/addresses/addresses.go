@@ -87,7 +87,7 @@ type claimed struct{}
 func (h *holder) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case *actor.Started:
-		step.Call(ctx, h.work, "list floating addresses", step.NoDeadline, h.config.Network.Held, h.begin)
+		step.Call(ctx, h.work, "list floating addresses", step.ReportAfter(time.Minute), h.config.Network.Held, h.begin)
 	case follow.Woken:
 		h.watch.Read(ctx, m)
 	case claimed:
@@ -180,7 +180,7 @@ func (h *holder) advance(ctx actor.Context) {
 func (h *holder) update(ctx actor.Context, u hostUpdate) {
 	h.updating = true
 	network := h.config.Network
-	step.Do(ctx, h.work, "hold floating addresses", step.NoDeadline, func(c context.Context) error {
+	step.Do(ctx, h.work, "hold floating addresses", step.ReportAfter(time.Minute), func(c context.Context) error {
 		err := network.Hold(c, u.hold)
 		if len(u.claims) > 0 {
 			err = errors.Join(err, network.Announce(c, u.claims))

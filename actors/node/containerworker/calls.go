@@ -40,8 +40,10 @@ type (
 )
 
 // call runs run in the background, and applies the effects that handle returns for its result.
-func call[T any](ctx actor.Context, w *worker, name string, run func(context.Context) T, handle func(T, time.Time) []effect) context.CancelFunc {
-	return step.Do(ctx, w.work, name, step.NoDeadline, run, func(ctx actor.Context, result T) {
+func call[T any](ctx actor.Context, w *worker, name string, deadline step.Deadline,
+	run func(context.Context) T, handle func(T, time.Time) []effect,
+) context.CancelFunc {
+	return step.Do(ctx, w.work, name, deadline, run, func(ctx actor.Context, result T) {
 		w.apply(ctx, handle(result, w.work.Now()))
 	})
 }
@@ -50,14 +52,14 @@ func (w *worker) launch(ctx actor.Context, e launch) {
 	run := func(c context.Context) launched { return createAndStart(c, w.config.Runtime, w.config.Volumes, e) }
 	w.afterCheckpoint(ctx, func(ctx actor.Context) {
 		w.cancelHook() // of the previous container, which has exited
-		call(ctx, w, "start container", run, w.state.launched)
+		call(ctx, w, "start container", step.ReportAfter(2*time.Minute), run, w.state.launched)
 	})
 }
 
 func (w *worker) readLastMessage(ctx actor.Context, previous container.Container) {
 	policy := w.state.spec.TerminationMessagePolicy
 	read := func(c context.Context) string { return w.config.Disk.TerminationMessage(c, previous, policy) }
-	call(ctx, w, "read termination message", read, func(message string, _ time.Time) []effect {
+	call(ctx, w, "read termination message", step.ReportAfter(2*time.Minute), read, func(message string, _ time.Time) []effect {
 		return w.state.addLastMessage(lastMessageRead{previous.ID, message})
 	})
 }
@@ -73,7 +75,7 @@ func (w *worker) inspect(ctx actor.Context, id string) {
 		}
 		return m
 	}
-	call(ctx, w, "inspect container", read, w.state.inspected)
+	call(ctx, w, "inspect container", step.CancelAfter(time.Minute), read, w.state.inspected)
 }
 
 func (w *worker) updateResources(ctx actor.Context, e updateResources) {
@@ -81,11 +83,11 @@ func (w *worker) updateResources(ctx actor.Context, e updateResources) {
 		err := w.config.Runtime.Update(c, e.id, e.resources, e.grant.String())
 		return resized{e.id, e.grant, err}
 	}
-	call(ctx, w, "resize container", update, w.state.resized)
+	call(ctx, w, "resize container", step.ReportAfter(2*time.Minute), update, w.state.resized)
 }
 
 func (w *worker) removeContainer(ctx actor.Context, e removeContainer) {
-	step.Go(ctx, w.work, "remove container", step.NoDeadline, func(c context.Context) any {
+	step.Go(ctx, w.work, "remove container", step.ReportAfter(2*time.Minute), func(c context.Context) any {
 		if err := errors.Join(w.config.Runtime.Remove(c, e.id), removeLog(c, w.config.Disk, e.log)); err != nil {
 			w.config.Log.Warn("failed to remove an old container", slog.String("container", e.id), slog.Any("error", err))
 		}
@@ -98,7 +100,7 @@ func (w *worker) runHook(ctx actor.Context, e hook) {
 	run := func(c context.Context) hooked { return hooked{e.epoch, w.config.Hooks.Hook(c, target, e.handler)} }
 	w.afterCheckpoint(ctx, func(ctx actor.Context) {
 		w.cancelHook()
-		w.hook = call(ctx, w, "run lifecycle hook", run, w.state.hookFinished)
+		w.hook = call(ctx, w, "run lifecycle hook", step.ReportAfter(2*time.Minute), run, w.state.hookFinished)
 	})
 }
 

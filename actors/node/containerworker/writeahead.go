@@ -52,7 +52,7 @@ func (w *worker) saveCheckpoint(ctx actor.Context) {
 	record.Stop.Left = max(ahead.latest.killAt.Sub(w.work.Now()), 0)
 	uid, name := w.state.pod.UID, w.state.spec.Name
 	save := func(c context.Context) error { return w.config.Disk.SaveCheckpoint(c, uid, name, record) }
-	step.Do(ctx, w.work, "save checkpoint", step.NoDeadline, save, w.checkpointSaved)
+	step.Do(ctx, w.work, "save checkpoint", step.ReportAfter(2*time.Minute), save, w.checkpointSaved)
 }
 
 // checkpointSaved releases the held effects, unless the checkpoint has changed again. It does so even after an
@@ -95,7 +95,7 @@ func (w *worker) afterCheckpoint(ctx actor.Context, run func(actor.Context)) {
 func (w *worker) sendSignal(ctx actor.Context, e signal) {
 	run := func(c context.Context) error { return w.config.Runtime.Signal(c, e.id, e.sig) }
 	handle := func(err error, _ time.Time) []effect { return w.state.signaled(signaled{e.id, err}) }
-	send := func(ctx actor.Context) { call(ctx, w, "signal container", run, handle) }
+	send := func(ctx actor.Context) { call(ctx, w, "signal container", step.ReportAfter(time.Minute), run, handle) }
 	if e.sig == syscall.SIGKILL {
 		send(ctx)
 		return

@@ -99,7 +99,7 @@ func (e *eviction) Receive(ctx actor.Context) {
 }
 
 func (e *eviction) check(ctx actor.Context) {
-	step.Call(ctx, e.work, "read free resources", step.NoDeadline, e.config.Host.Facts, e.handleHostFacts)
+	step.Call(ctx, e.work, "read free resources", step.ReportAfter(time.Minute), e.config.Host.Facts, e.handleHostFacts)
 }
 
 func (e *eviction) scheduleCheck(ctx actor.Context, d time.Duration) {
@@ -142,7 +142,7 @@ func (e *eviction) pods() []*corev1.Pod {
 func (e *eviction) measure(ctx actor.Context, what corev1.ResourceName, pods []*corev1.Pod, allPods bool) {
 	config := e.config
 	measure := func(c context.Context) (map[types.UID]podUsage, error) { return config.measure(c, what, pods) }
-	step.Call(ctx, e.work, "measure pod usage", step.NoDeadline, measure, func(ctx actor.Context, used map[types.UID]podUsage, err error) {
+	step.Call(ctx, e.work, "measure pod usage", step.ReportAfter(10*time.Minute), measure, func(ctx actor.Context, used map[types.UID]podUsage, err error) {
 		e.state.supplies[what].measuring = false
 		if err != nil {
 			config.Log.Warn("failed to measure the resource usage of pods", slog.Any("resource", what), slog.Any("error", err))

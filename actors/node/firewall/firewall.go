@@ -159,7 +159,7 @@ func (f *firewall) admit(ctx actor.Context) {
 	firewalls, passage := f.config.Firewalls, f.config.Passage
 	passage.Nodes = f.peers.addresses()
 	admit := func(c context.Context) (netproxy.Admission, error) { return firewalls.Admit(c, passage) }
-	step.Call(ctx, f.work, "add allow rules", step.NoDeadline, admit, f.admitted)
+	step.Call(ctx, f.work, "add allow rules", step.ReportAfter(2*time.Minute), admit, f.admitted)
 }
 
 func (f *firewall) admitted(ctx actor.Context, result netproxy.Admission, err error) {

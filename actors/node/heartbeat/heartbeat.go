@@ -139,7 +139,7 @@ func (h *heartbeat) handleResponse(ctx actor.Context, m liveness.Heard) {
 func (h *heartbeat) extend(ctx actor.Context, g grant) {
 	lease := h.config.Lease
 	extend := func(c context.Context) error { return lease.Extend(c, g.sent, g.lease) }
-	step.Do(ctx, h.work, "extend lease", step.NoDeadline, extend, h.extended)
+	step.Do(ctx, h.work, "extend lease", step.ReportAfter(time.Minute), extend, h.extended)
 }
 
 func (h *heartbeat) extended(_ actor.Context, err error) {

@@ -74,7 +74,7 @@ func (h *history) Receive(ctx actor.Context) {
 
 func (h *history) record(ctx actor.Context) {
 	store := h.config.Store
-	step.Do(ctx, h.work, "record changes", step.NoDeadline, func(context.Context) uint64 { return store.Take() }, h.recorded)
+	step.Do(ctx, h.work, "record changes", step.ReportAfter(time.Minute), func(context.Context) uint64 { return store.Take() }, h.recorded)
 }
 
 // recorded subscribes to the changes after seq.

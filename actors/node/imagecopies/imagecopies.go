@@ -13,6 +13,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 
@@ -146,7 +147,7 @@ func (a *copies) syncCopies(ctx actor.Context) {
 		}
 		return r
 	}
-	step.Do(ctx, a.work, "sync image copies", step.NoDeadline, sync, a.synced)
+	step.Do(ctx, a.work, "sync image copies", step.ReportAfter(5*time.Minute), sync, a.synced)
 }
 
 // synced handles the result of a pass: it starts downloads and schedules the next pass.
@@ -188,7 +189,7 @@ func (a *copies) expire(ctx actor.Context) {
 		}
 		return err
 	}
-	step.Do(ctx, a.work, "expire cluster images", step.NoDeadline, expire, func(ctx actor.Context, err error) {
+	step.Do(ctx, a.work, "expire cluster images", step.CancelAfter(time.Minute), expire, func(ctx actor.Context, err error) {
 		if err != nil {
 			a.config.Log.Warn("failed to remove cluster images of which no node has a copy", "error", err)
 		}
@@ -199,7 +200,7 @@ func (a *copies) expire(ctx actor.Context) {
 func (a *copies) download(ctx actor.Context, e imagecatalog.Entry) {
 	port := a.config.Port
 	replicate := func(c context.Context) error { return port.Replicate(c, e) }
-	step.Do(ctx, a.work, "download cluster image", step.NoDeadline, replicate, func(ctx actor.Context, err error) {
+	step.Do(ctx, a.work, "download cluster image", step.ReportSilence(10*time.Minute), replicate, func(ctx actor.Context, err error) {
 		firstFailure := a.state.downloaded(e, err, a.work.Now())
 		if firstFailure {
 			a.config.Log.Warn("failed to copy a cluster image to this server; retrying", "image", e.Name, "error", err)

@@ -59,7 +59,7 @@ func (i *images) survey(ctx actor.Context) {
 	runtime, cluster, gc := i.config.Runtime, i.config.Cluster, i.config.gc()
 	pressure := len(i.gcWaiters) > 0 // the eviction actor wants all unused images removed
 	take := func(c context.Context) survey { return takeSurvey(c, runtime).protect(c, cluster, gc, pressure) }
-	step.Do(ctx, i.work, "check image disk usage", step.NoDeadline, take, i.collect)
+	step.Do(ctx, i.work, "check image disk usage", step.CancelAfter(5*time.Minute), take, i.collect)
 }
 
 // collect removes images if the survey calls for it.
@@ -83,7 +83,7 @@ func (i *images) collect(ctx actor.Context, found survey) {
 	}
 	runtime := i.config.Runtime
 	remove := func(c context.Context) error { return removeImages(c, runtime, garbage.ids) }
-	step.Do(ctx, i.work, "remove unused images", step.NoDeadline, remove, func(ctx actor.Context, err error) {
+	step.Do(ctx, i.work, "remove unused images", step.ReportAfter(10*time.Minute), remove, func(ctx actor.Context, err error) {
 		if err != nil {
 			i.config.Log.Warn("failed to remove unused images", "error", err)
 		}

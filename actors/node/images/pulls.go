@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 	utilerrors "k8s.io/apimachinery/pkg/util/errors"
@@ -56,7 +57,7 @@ func (i *images) startPulls(ctx actor.Context) {
 func (i *images) startPull(ctx actor.Context, p *pull) {
 	runtime, cluster := i.config.Runtime, i.config.Cluster
 	run := func(c context.Context) (container.Image, error) { return runPull(c, runtime, cluster, p) }
-	p.cancel = step.Call(ctx, i.work, "pull image", step.NoDeadline, run, func(ctx actor.Context, found container.Image, err error) {
+	p.cancel = step.Call(ctx, i.work, "pull image", step.ReportSilence(10*time.Minute), run, func(ctx actor.Context, found container.Image, err error) {
 		i.pulled(ctx, p, found, err)
 	})
 }

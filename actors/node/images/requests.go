@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
@@ -97,7 +98,7 @@ func (i *images) startLookup(ctx actor.Context, name string) {
 	}
 	runtime, cluster := i.config.Runtime, i.config.Cluster
 	look := func(c context.Context) looked { return lookUp(c, runtime, cluster, name) }
-	step.Do(ctx, i.work, "look up image", step.NoDeadline, look, i.lookupDone)
+	step.Do(ctx, i.work, "look up image", step.CancelAfter(2*time.Minute), look, i.lookupDone)
 }
 
 // lookupDone handles the result of a lookup.

@@ -33,7 +33,7 @@ func (a *ingressActor) scan(ctx actor.Context) {
 	a.host.busy = true
 	hostAddresses := a.config.HostAddresses
 	list := func(context.Context) ([]netip.Addr, error) { return hostAddresses() }
-	step.Call(ctx, a.work, "list host addresses", step.NoDeadline, list, a.scanned)
+	step.Call(ctx, a.work, "list host addresses", step.ReportAfter(time.Minute), list, a.scanned)
 }
 
 // scanned keeps the previous addresses after a failure.

@@ -26,11 +26,11 @@ func (a *ingressActor) syncProxy(ctx actor.Context) {
 	if a.state.plan.Empty() {
 		if a.state.proxy.beginStop() {
 			stopped := func(ctx actor.Context, err error) { a.applied(ctx, ingress.Applied{}, err) }
-			step.Do(ctx, a.work, "stop ingress proxy", step.NoDeadline, proxy.Stop, stopped)
+			step.Do(ctx, a.work, "stop ingress proxy", step.ReportAfter(time.Minute), proxy.Stop, stopped)
 		}
 	} else if update := a.state.beginUpdate(); update != nil {
 		apply := func(c context.Context) (ingress.Applied, error) { return proxy.Apply(c, update) }
-		step.Call(ctx, a.work, "update ingress proxy", step.NoDeadline, apply, a.applied)
+		step.Call(ctx, a.work, "update ingress proxy", step.ReportAfter(time.Minute), apply, a.applied)
 	}
 }
 

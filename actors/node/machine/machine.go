@@ -145,7 +145,7 @@ const checkTimeout = 4 * time.Second
 func (m *machine) check(ctx actor.Context) {
 	if !m.checking {
 		m.checking = true
-		step.Do(ctx, m.work, "check host and runtime", checkTimeout, m.config.observe, m.checked)
+		step.Do(ctx, m.work, "check host and runtime", step.CancelAfter(checkTimeout), m.config.observe, m.checked)
 	}
 }
 
@@ -219,7 +219,7 @@ func (m *machine) checked(ctx actor.Context, c observation) {
 	// The images are listed in a separate call, because a pull can block it.
 	if c.runtimeErr == nil && !m.listing {
 		m.listing = true
-		step.Call(ctx, m.work, "list images", step.NoDeadline, m.config.Runtime.Images, m.imagesListed)
+		step.Call(ctx, m.work, "list images", step.CancelAfter(time.Minute), m.config.Runtime.Images, m.imagesListed)
 	}
 	m.reconcile(ctx)
 }
@@ -266,7 +266,7 @@ func (m *machine) reconcile(ctx actor.Context) {
 	if n, ok := m.state.configure(node); ok {
 		runtime := m.config.Runtime
 		configure := func(c context.Context) error { return runtime.Configure(c, n) }
-		step.Do(ctx, m.work, "configure pod network", step.NoDeadline, configure, m.configured)
+		step.Do(ctx, m.work, "configure pod network", step.ReportAfter(time.Minute), configure, m.configured)
 	}
 	m.report(ctx)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 	"k8s.io/apimachinery/pkg/types"
@@ -73,7 +74,7 @@ func (w *workers) stopOrphan(ctx actor.Context, uid types.UID, f *pod.Found) (st
 func (w *workers) signal(ctx actor.Context, target container.Container) {
 	runtime := w.config.Runtime
 	signal := func(c context.Context) error { return runtime.Signal(c, target.ID, target.StopSignal) }
-	step.Do(ctx, w.work, "signal orphaned container", step.NoDeadline, signal, func(ctx actor.Context, err error) {
+	step.Do(ctx, w.work, "signal orphaned container", step.CancelAfter(time.Minute), signal, func(ctx actor.Context, err error) {
 		if err != nil {
 			w.config.Log.Warn("failed to signal an orphaned container", slog.String("container", target.ID), slog.Any("error", err))
 		}
@@ -106,7 +107,7 @@ func (w *workers) removeLeftovers(ctx actor.Context, left leftovers) {
 		}
 		return errors.Join(errs...)
 	}
-	step.Do(ctx, w.work, "remove orphaned resources", step.NoDeadline, remove, func(ctx actor.Context, err error) {
+	step.Do(ctx, w.work, "remove orphaned resources", step.ReportAfter(5*time.Minute), remove, func(ctx actor.Context, err error) {
 		delete(w.removing, left.uid)
 		if err != nil {
 			w.config.Log.Warn("failed to remove orphaned pod resources", slog.String("pod", string(left.uid)), slog.Any("error", err))

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 	"k8s.io/apimachinery/pkg/types"
@@ -68,7 +69,7 @@ func (w *workers) list(ctx actor.Context) {
 			e.phase = awaitingKeep
 		}
 	}
-	step.Call(ctx, w.work, "list containers", step.NoDeadline, w.config.list, w.listed)
+	step.Call(ctx, w.work, "list containers", step.CancelAfter(2*time.Minute), w.config.list, w.listed)
 }
 
 // list runs outside the actor.

@@ -44,8 +44,10 @@ type (
 )
 
 // call runs run in the background, and applies the effects that handle returns for its result.
-func call[T any](ctx actor.Context, w *worker, name string, run func(context.Context) T, handle func(T, time.Time) []effect) {
-	step.Do(ctx, w.work, name, step.NoDeadline, run, func(ctx actor.Context, result T) {
+func call[T any](ctx actor.Context, w *worker, name string, deadline step.Deadline,
+	run func(context.Context) T, handle func(T, time.Time) []effect,
+) {
+	step.Do(ctx, w.work, name, deadline, run, func(ctx actor.Context, result T) {
 		w.apply(ctx, handle(result, w.work.Now()))
 	})
 }
@@ -60,29 +62,29 @@ func (w *worker) startCall(ctx actor.Context, e effect) {
 		find := func(c context.Context) lookupResult {
 			return withCheckpoint(c, config, p.UID, findContainers(c, config.Runtime, e))
 		}
-		call(ctx, w, "find containers", find, s.containersFound)
+		call(ctx, w, "find containers", step.CancelAfter(time.Minute), find, s.containersFound)
 	case loadContainerCheckpoint:
 		read := func(c context.Context) lookupResult {
 			return withCheckpoint(c, config, p.UID, lookupResult{name: e.name, found: e.found})
 		}
-		call(ctx, w, "read container checkpoint", read, s.containersFound)
+		call(ctx, w, "read container checkpoint", step.ReportAfter(2*time.Minute), read, s.containersFound)
 	case runSandbox:
 		create := func(c context.Context) sandboxCreated { return createSandbox(c, config, p, e) }
-		call(ctx, w, "create sandbox", create, s.sandboxCreated)
+		call(ctx, w, "create sandbox", step.ReportAfter(2*time.Minute), create, s.sandboxCreated)
 	case inspectSandbox:
 		find := func(c context.Context) sandboxInspected { return findSandbox(c, config.Runtime, generation, sandboxID) }
-		call(ctx, w, "inspect sandbox", find, s.sandboxInspected)
+		call(ctx, w, "inspect sandbox", step.CancelAfter(time.Minute), find, s.sandboxInspected)
 	case addIPv6:
 		add := func(c context.Context) ipv6Added {
 			sandbox, err := config.Runtime.AddIPv6(c, sandboxID)
 			return ipv6Added{generation, sandbox, err}
 		}
-		call(ctx, w, "add IPv6 address", add, s.ipv6Added)
+		call(ctx, w, "add IPv6 address", step.ReportAfter(2*time.Minute), add, s.ipv6Added)
 	case updateCgroup:
 		update := func(c context.Context) cgroupUpdated {
 			return cgroupUpdated{e.resources, config.Runtime.LimitSandbox(c, sandboxID, e.resources)}
 		}
-		call(ctx, w, "resize pod cgroup", update, s.podCgroupUpdated)
+		call(ctx, w, "resize pod cgroup", step.ReportAfter(2*time.Minute), update, s.podCgroupUpdated)
 	case removeSandbox:
 		w.cleanUp(ctx, "remove sandbox", cleanupSandbox, func(c context.Context) error { return config.Runtime.RemoveSandbox(c, sandboxID) })
 	case removeFiles:
@@ -102,7 +104,7 @@ func (w *worker) startCall(ctx actor.Context, e effect) {
 
 // cleanUp runs one step of the pod's removal.
 func (w *worker) cleanUp(ctx actor.Context, name string, which cleanupStep, remove func(context.Context) error) {
-	call(ctx, w, name, remove, func(err error, now time.Time) []effect { return w.state.removalStepDone(which, err, now) })
+	call(ctx, w, name, step.ReportAfter(2*time.Minute), remove, func(err error, now time.Time) []effect { return w.state.removalStepDone(which, err, now) })
 }
 
 func (w *worker) purge(ctx actor.Context, e purge) {
@@ -113,13 +115,13 @@ func (w *worker) purge(ctx actor.Context, e purge) {
 		}
 		return errors.Join(errs...)
 	}
-	call(ctx, w, "remove init containers", remove, func(err error, _ time.Time) []effect {
+	call(ctx, w, "remove init containers", step.ReportAfter(2*time.Minute), remove, func(err error, _ time.Time) []effect {
 		return w.state.initContainersPurged(purged{e.ids, e.epoch, err})
 	})
 }
 
 func (w *worker) removeContainer(ctx actor.Context, id string) {
-	step.Go(ctx, w.work, "remove container", step.NoDeadline, func(c context.Context) any {
+	step.Go(ctx, w.work, "remove container", step.ReportAfter(2*time.Minute), func(c context.Context) any {
 		if err := w.config.Runtime.Remove(c, id); err != nil {
 			w.config.Log.Warn("failed to remove a container that is not in the pod's spec", slog.String("container", id), slog.Any("error", err))
 		}
@@ -136,13 +138,13 @@ func (w *worker) readCheckpoint(ctx actor.Context) {
 		}
 		return checkpointRead{end, ok && err == nil}
 	}
-	call(ctx, w, "read termination checkpoint", read, w.state.checkpointLoaded)
+	call(ctx, w, "read termination checkpoint", step.ReportAfter(2*time.Minute), read, w.state.checkpointLoaded)
 }
 
 func (w *worker) writeCheckpoint(ctx actor.Context, end pod.Ending) {
 	uid := w.state.pod.UID
 	save := func(c context.Context) error { return w.config.Disk.SaveEnding(c, uid, end) }
-	call(ctx, w, "save termination checkpoint", save, func(err error, now time.Time) []effect {
+	call(ctx, w, "save termination checkpoint", step.ReportAfter(2*time.Minute), save, func(err error, now time.Time) []effect {
 		if err != nil {
 			// Not fatal: a restarted agent would repeat the hooks and signals, with a new grace period.
 			w.config.Log.Warn("failed to record the termination grace period", slog.String("pod", string(uid)), slog.Any("error", err))

@@ -243,7 +243,7 @@ func (p *policies) busy() bool { return p.sync.Running() || p.sync.Failures() > 
 // nextStep starts the next call of a sync, or ends the sync if the kernel has the desired rules.
 func (p *policies) nextStep(ctx actor.Context) {
 	if p.state.dependsOnPods() && !p.state.podsListed {
-		step.Call(ctx, p.work, "list sandboxes", step.NoDeadline, p.config.Runtime.Sandboxes, p.listed)
+		step.Call(ctx, p.work, "list sandboxes", step.CancelAfter(time.Minute), p.config.Runtime.Sandboxes, p.listed)
 	} else if due := p.state.links.takeDue(); len(due) > 0 {
 		p.inspect(ctx, due)
 	} else if change, needed := p.state.takeChange(); needed {
@@ -272,7 +272,7 @@ func (p *policies) listed(ctx actor.Context, sandboxes []container.Sandbox, err 
 
 func (p *policies) inspect(ctx actor.Context, due []inspection) {
 	filter := p.config.Links
-	step.Do(ctx, p.work, "inspect pod interfaces", step.NoDeadline, func(c context.Context) []inspection {
+	step.Do(ctx, p.work, "inspect pod interfaces", step.ReportAfter(time.Minute), func(c context.Context) []inspection {
 		for i, pod := range due {
 			due[i].link, due[i].err = filter.Inspect(c, string(pod.uid), pod.addrs)
 		}
@@ -287,7 +287,7 @@ func (p *policies) inspect(ctx actor.Context, due []inspection) {
 func (p *policies) write(ctx actor.Context, change ruleChange) {
 	config, covered := p.config, p.takeWaiting()
 	write := func(c context.Context) error { return config.write(c, change) }
-	step.Do(ctx, p.work, "update policy rules", step.NoDeadline, write, func(ctx actor.Context, err error) {
+	step.Do(ctx, p.work, "update policy rules", step.ReportAfter(2*time.Minute), write, func(ctx actor.Context, err error) {
 		p.reply(ctx, covered, err)
 		if err != nil {
 			p.state.kernelUnknown = true

@@ -8,6 +8,7 @@ package probe
 
 import (
 	"context"
+	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 
@@ -81,7 +82,8 @@ func (p *probe) apply(ctx actor.Context, todo []effect) {
 func (p *probe) runAttempt(ctx actor.Context, epoch uint64) {
 	port, target, spec := p.config.Port, p.state.target, p.state.spec
 	run := func(c context.Context) pod.Answer { return port.Probe(c, target, spec) }
-	p.cancel = step.Do(ctx, p.work, "run probe", step.NoDeadline, run, func(ctx actor.Context, answer pod.Answer) {
+	deadline := step.ReportAfter(time.Duration(spec.TimeoutSeconds)*time.Second + time.Minute) // the port enforces the timeout
+	p.cancel = step.Do(ctx, p.work, "run probe", deadline, run, func(ctx actor.Context, answer pod.Answer) {
 		p.apply(ctx, p.state.handleResult(answered{epoch, answer}, p.work.Now()))
 	})
 }

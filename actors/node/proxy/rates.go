@@ -35,7 +35,7 @@ func (p *proxy) count(ctx actor.Context, services []string) {
 		owners = append(owners, t.counterChains(services))
 	}
 	read := func(c context.Context) (counters, error) { return readCounters(c, kernels, owners) }
-	step.Call(ctx, p.work, "read connection counters", step.NoDeadline, read, func(ctx actor.Context, counts counters, err error) {
+	step.Call(ctx, p.work, "read connection counters", step.CancelAfter(time.Minute), read, func(ctx actor.Context, counts counters, err error) {
 		ctx.Send(who, netproxy.Connections{Of: p.rates.update(counts, p.work.Now()), Err: err})
 	})
 }

@@ -164,7 +164,7 @@ func (t *table) read(ctx actor.Context) {
 	if t.phase != loading {
 		t.phase, t.stale = reading, false
 	}
-	step.Call(ctx, t.work, "read Service rules", step.NoDeadline, t.kernel.Read, t.readDone)
+	step.Call(ctx, t.work, "read Service rules", step.CancelAfter(2*time.Minute), t.kernel.Read, t.readDone)
 }
 
 func (t *table) readDone(ctx actor.Context, rules ruleset.Rules, err error) {
@@ -201,7 +201,7 @@ func (t *table) write(ctx actor.Context) {
 	t.phase = writing
 	t.change = ruleset.Change{}
 	t.removalInFlight, t.removalPending = t.removalPending, map[types.UID]bool{}
-	step.Do(ctx, t.work, "update Service rules", step.NoDeadline, func(c context.Context) error {
+	step.Do(ctx, t.work, "update Service rules", step.ReportAfter(2*time.Minute), func(c context.Context) error {
 		if err := kernel.Change(c, change); err != nil {
 			return err
 		}

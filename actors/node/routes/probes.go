@@ -47,7 +47,7 @@ func (r *routes) probe(ctx actor.Context) {
 	}
 	question := targets[r.prober.nextTarget%len(targets)]
 	ask := func(c context.Context) (pathset.Answer, error) { return kernel.Ask(c, question) }
-	r.cancelProbe = step.Call(ctx, r.work, "probe neighbor", step.NoDeadline, ask, r.probed)
+	r.cancelProbe = step.Call(ctx, r.work, "probe neighbor", step.CancelAfter(time.Minute), ask, r.probed)
 }
 
 func (r *routes) probed(ctx actor.Context, answer pathset.Answer, err error) {

@@ -168,7 +168,7 @@ func (r *routes) read(ctx actor.Context) {
 	r.syncing = true
 	r.stale = false
 	kernel := r.config.Routes
-	step.Call(ctx, r.work, "read routes", step.NoDeadline, func(c context.Context) (host hostNetwork, err error) {
+	step.Call(ctx, r.work, "read routes", step.CancelAfter(time.Minute), func(c context.Context) (host hostNetwork, err error) {
 		host.ipv6 = kernel.HasIPv6()
 		if host.links, err = kernel.Links(c); err == nil {
 			host.paths, err = kernel.Read(c)
@@ -208,7 +208,7 @@ func (r *routes) write(ctx actor.Context, diff pathset.Change) {
 	}
 	kernel := r.config.Routes
 	change := func(c context.Context) error { return kernel.Change(c, diff) }
-	step.Do(ctx, r.work, "update routes", step.NoDeadline, change, r.writeDone)
+	step.Do(ctx, r.work, "update routes", step.ReportAfter(time.Minute), change, r.writeDone)
 }
 
 // writeDone reads the routes back.

@@ -71,7 +71,7 @@ func (s *scheduler) Receive(ctx actor.Context) {
 func (s *scheduler) findLatest(ctx actor.Context) {
 	store, now := s.config.Store, s.work.Now()
 	find := func(context.Context) time.Time { return store.Latest(now) }
-	step.Do(ctx, s.work, "find latest snapshot", step.NoDeadline, find, s.resumeSchedule)
+	step.Do(ctx, s.work, "find latest snapshot", step.ReportAfter(2*time.Minute), find, s.resumeSchedule)
 }
 
 func (s *scheduler) resumeSchedule(ctx actor.Context, latest time.Time) {
@@ -101,7 +101,7 @@ func (s *scheduler) takeAfter(ctx actor.Context, wait time.Duration) {
 func (s *scheduler) take(ctx actor.Context) {
 	store, now := s.config.Store, s.work.Now()
 	take := func(c context.Context) (string, error) { return store.Take(c, now) }
-	step.Call(ctx, s.work, "save snapshot", step.NoDeadline, take, s.taken)
+	step.Call(ctx, s.work, "save snapshot", step.ReportAfter(10*time.Minute), take, s.taken)
 }
 
 // taken logs the result of an attempt and schedules the next. file is empty if the attempt failed.

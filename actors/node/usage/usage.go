@@ -135,7 +135,7 @@ func (u *usage) measure(ctx actor.Context) {
 	// Copied, because the function below runs outside the actor.
 	runtime, host := u.config.Runtime, u.config.Host
 	previous, limits := u.points, u.limits
-	step.Call(ctx, u.work, "measure usage", step.NoDeadline, func(c context.Context) (measurement, error) {
+	step.Call(ctx, u.work, "measure usage", step.CancelAfter(time.Minute), func(c context.Context) (measurement, error) {
 		var s sample
 		var err error
 		if s.node, err = host.Usage(c); err != nil {

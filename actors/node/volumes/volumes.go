@@ -97,13 +97,13 @@ func (v *volumes) start(ctx actor.Context, uid types.UID) {
 	port, op := v.config.Port, v.queues[uid][0]
 	if op.pod == nil {
 		teardown := func(c context.Context) error { return port.Teardown(c, uid) }
-		step.Do(ctx, v.work, "unmount volumes", step.NoDeadline, teardown, func(ctx actor.Context, err error) {
+		step.Do(ctx, v.work, "unmount volumes", step.ReportAfter(2*time.Minute), teardown, func(ctx actor.Context, err error) {
 			v.finish(ctx, uid, pod.Unmounted{UID: uid, Err: err})
 		})
 		return
 	}
 	setup := func(c context.Context) (pod.VolumePaths, error) { return port.Setup(c, op.pod, op.sources) }
-	step.Call(ctx, v.work, "mount volumes", step.NoDeadline, setup, func(ctx actor.Context, paths pod.VolumePaths, err error) {
+	step.Call(ctx, v.work, "mount volumes", step.ReportSilence(2*time.Minute), setup, func(ctx actor.Context, paths pod.VolumePaths, err error) {
 		v.finish(ctx, uid, pod.Mounted{UID: uid, Volumes: paths, Err: err})
 	})
 }
@@ -138,7 +138,7 @@ func (v *volumes) scheduleRefresh(ctx actor.Context, uid types.UID, setup operat
 }
 
 func (v *volumes) list(ctx actor.Context, requester *actor.PID) {
-	step.Call(ctx, v.work, "list volumes", step.NoDeadline, v.config.Port.Pods, func(ctx actor.Context, uids []types.UID, err error) {
+	step.Call(ctx, v.work, "list volumes", step.ReportAfter(2*time.Minute), v.config.Port.Pods, func(ctx actor.Context, uids []types.UID, err error) {
 		ctx.Send(requester, pod.VolumesOf{UIDs: uids, Err: err})
 	})
 }
