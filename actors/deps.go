@@ -121,6 +121,7 @@ type ControlDeps struct {
 	StateBackups   persistentvolumes.StateBackups // scheduled backups of the cluster state; they need Disks
 	NodeLeases     bool                           // each node gets a Lease in kube-node-lease
 	NoLoadBalancer bool                           // LoadBalancer Services are left to other controllers
+	NoEscalation   bool                           // failing pods get no replacement trials, and no measures are taken against faulty nodes
 
 	MaxTerminatedPods int // 0: the default
 

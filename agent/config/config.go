@@ -89,6 +89,8 @@ type Config struct {
 	LoadBalancer       bool   `json:"loadBalancer,omitempty" flag:"load-balancer" default:"true" doc:"Give LoadBalancer Services their addresses; false leaves that to an add-on such as MetalLB. Set the same value on every server"`
 	DNS                DNS    `json:"dns,omitempty" doc:"Additions to the cluster DNS; set the same on every node"`
 
+	Escalation bool `json:"escalation,omitempty" flag:"escalation" default:"true" doc:"Try a replacement of a failing pod on another node, and keep new pods and Service traffic away from nodes that cannot start containers or whose pods are unreachable. Set the same value on every server"`
+
 	PodNetwork      string `json:"podNetwork,omitempty" flag:"pod-network" enum:"builtin cni" doc:"Source of the pods' interfaces and addresses: builtin, or cni for CNI plugins (default that of the node's cluster; for a new cluster, builtin)"`
 	ServiceRules    bool   `json:"serviceRules,omitempty" flag:"service-rules" default:"true" doc:"Forward the traffic of Services on this node; false leaves that to a CNI plugin or to kube-proxy"`
 	NetworkPolicies bool   `json:"networkPolicies,omitempty" flag:"network-policies" default:"true" doc:"Enforce NetworkPolicies on this node; false leaves that to a CNI plugin"`

@@ -92,6 +92,7 @@ func controlDeps(s *settings.Settings, a *agent.Agent, cluster *member.Cluster, 
 	d := actors.ControlDeps{
 		Seal: state.Sealer.Seal, Patience: s.Timeouts(), Guests: guests.All, CA: keys.CABundle, Signer: keys.Signer(), Admit: a.Admit,
 		Disks: serving.DiskClients(s, cluster), StateBackups: state.StateBackups(), NoLoadBalancer: !s.LoadBalancer, NodeLeases: true,
+		NoEscalation: !s.Escalation,
 	}
 	if cluster != nil {
 		d.Servers, d.Leadership = cluster.RaftServers(), cluster.Leadership()
