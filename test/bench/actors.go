@@ -7,6 +7,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 const flood = 1_000_000 // messages
@@ -39,7 +40,7 @@ func supervisionOverhead(b *bench, writes, messages float64) {
 	}
 	budget := supervise.Budget{Restarts: 1, Within: time.Minute}
 	watched, err := supervise.Start(system, supervise.Group("node", supervise.OneForOne, budget, supervise.Leaf("x", "", counter)), supervise.Options{})
-	b.must(err)
+	must.Succeed(b, err)
 	<-watched.Ready()
 	took := func(to *actor.PID) time.Duration {
 		from := time.Now()

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -65,7 +66,7 @@ func (c addressBench) moves(what string, leads bool, limit time.Duration, distur
 	for range addressMoves {
 		holder := c.settle(leads)
 		listener, err := c.client.ListenARP()
-		c.b.must(err)
+		must.Succeed(c.b, err)
 		from, moved := time.Now(), make(chan error, 1)
 		go func() {
 			defer listener.Close()
@@ -78,7 +79,7 @@ func (c addressBench) moves(what string, leads bool, limit time.Duration, distur
 			}
 		}()
 		disturb(holder)
-		c.b.must(<-moved)
+		must.Succeed(c.b, <-moved)
 		c.until("the new holder serves", c.connects)
 		restore(holder)
 	}

@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -52,7 +53,7 @@ type apiServer struct {
 func apiCost(b *bench) {
 	h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b), Switch: lab.NewSwitch(b)})
 	config, err := clientcmd.RESTConfigFromKubeConfig([]byte(h.Troupe("kubeconfig")))
-	b.must(err)
+	must.Succeed(b, err)
 	config.Dial, config.QPS = h.Dial, -1
 	ours := measureCosts(b, config, []int{h.PID()}, func(name string) func() { return b.profile(h, name, "profile?seconds=5") })
 	h.Kill()
@@ -72,7 +73,7 @@ func apiCost(b *bench) {
 func measureCosts(b *bench, config *rest.Config, pids []int, profile func(name string) (wait func())) [][]time.Duration {
 	config.ContentType = runtime.ContentTypeProtobuf
 	client, err := kubernetes.NewForConfig(config)
-	b.must(err)
+	must.Succeed(b, err)
 	s := &apiServer{b: b, client: client, pids: pids}
 	time.Sleep(5 * time.Second) // for the work that follows a start
 	costs := make([][]time.Duration, len(operations))
@@ -92,7 +93,7 @@ func (s *apiServer) write(round int, do func(ctx context.Context, name string) e
 	ctx, cancel := context.WithTimeout(context.Background(), 5*waitTimeout)
 	defer cancel()
 	used := cpuMeter(s.b, s.pids)
-	s.b.must(each(costWrites, func(n int) error { return do(ctx, fmt.Sprintf("o%d-%d", round, n)) }))
+	must.Succeed(s.b, each(costWrites, func(n int) error { return do(ctx, fmt.Sprintf("o%d-%d", round, n)) }))
 	time.Sleep(afterwork)
 	return used() / costWrites
 }

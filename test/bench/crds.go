@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -47,10 +48,10 @@ func crds(b *bench) {
 	all, size := readCRDs(b)
 	h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b), Switch: lab.NewSwitch(b)})
 	config, err := clientcmd.RESTConfigFromKubeConfig([]byte(h.Troupe("kubeconfig")))
-	b.must(err)
+	must.Succeed(b, err)
 	config.Dial, config.QPS = h.Dial, -1
 	client, err := kubernetes.NewForConfig(config)
-	b.must(err)
+	must.Succeed(b, err)
 	ours := crdServer{client, []int{h.PID()}}
 	k, pids := startAPIServer(b)
 	theirs := crdServer{k.client, pids}
@@ -81,7 +82,7 @@ func crds(b *bench) {
 // readCRDs returns the CRDs to install, and their size as JSON.
 func readCRDs(b *bench) (all []*apiextensionsv1.CustomResourceDefinition, size int) {
 	root, err := lab.Root()
-	b.must(err)
+	must.Succeed(b, err)
 	helmLabel := regexp.MustCompile(`(?m)^ {0,4}\S.*\{\{.*\n`) // cert-manager's manifests are templates
 	var originals []*apiextensionsv1.CustomResourceDefinition
 	for _, source := range crdSources {
@@ -92,14 +93,14 @@ func readCRDs(b *bench) (all []*apiextensionsv1.CustomResourceDefinition, size i
 			b.Fatalf("download %s: %v: %s", source.module, err, out)
 		}
 		var module struct{ Dir string }
-		b.must(json.Unmarshal(out, &module))
+		must.Succeed(b, json.Unmarshal(out, &module))
 		files, err := filepath.Glob(filepath.Join(module.Dir, source.files))
 		if len(files) == 0 {
 			b.Fatalf("%s has no %s: %v", source.module, source.files, err)
 		}
 		for _, file := range files {
 			text, err := os.ReadFile(file)
-			b.must(err)
+			must.Succeed(b, err)
 			for documents := yaml.NewYAMLToJSONDecoder(bytes.NewReader(helmLabel.ReplaceAll(text, nil))); ; {
 				crd := &apiextensionsv1.CustomResourceDefinition{}
 				if err := documents.Decode(crd); errors.Is(err, io.EOF) {
@@ -121,7 +122,7 @@ func readCRDs(b *bench) (all []*apiextensionsv1.CustomResourceDefinition, size i
 				crd.Name = crd.Spec.Names.Plural + "." + crd.Spec.Group
 			}
 			body, err := json.Marshal(&crd)
-			b.must(err)
+			must.Succeed(b, err)
 			all, size = append(all, &crd), size+len(body)
 		}
 	}
@@ -148,8 +149,8 @@ func (s crdServer) install(b *bench, all []*apiextensionsv1.CustomResourceDefini
 	before := cpu(b, s.pids)
 	for _, crd := range all {
 		body, err := json.Marshal(crd)
-		b.must(err)
-		b.must(s.client.RESTClient().Post().AbsPath("/apis/apiextensions.k8s.io/v1/customresourcedefinitions").
+		must.Succeed(b, err)
+		must.Succeed(b, s.client.RESTClient().Post().AbsPath("/apis/apiextensions.k8s.io/v1/customresourcedefinitions").
 			SetHeader("Content-Type", "application/json").Body(body).Do(context.Background()).Error())
 	}
 	for _, crd := range all {
@@ -184,7 +185,7 @@ func (s crdServer) watchAll(b *bench, all []*apiextensionsv1.CustomResourceDefin
 	for _, crd := range all {
 		events, err := s.client.RESTClient().Get().AbsPath("/apis", crd.Spec.Group, servedVersion(crd), crd.Spec.Names.Plural).
 			Param("watch", "true").Stream(context.Background())
-		b.must(err)
+		must.Succeed(b, err)
 		b.Cleanup(func() { events.Close() })
 	}
 }

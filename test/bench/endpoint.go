@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -47,7 +48,7 @@ func (p *podBench) service() string {
 			Ports:    []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}},
 		},
 	}, metav1.CreateOptions{})
-	p.b.must(err)
+	must.Succeed(p.b, err)
 	return net.JoinHostPort(s.Spec.ClusterIP, "80")
 }
 
@@ -68,7 +69,7 @@ func (p *podBench) endpoint(address string) time.Duration {
 	_, err := p.api.Create(context.Background(), &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"app": "endpoint"}}, Spec: serving(),
 	}, metav1.CreateOptions{})
-	p.b.must(err)
+	must.Succeed(p.b, err)
 	at := until(name+" is Ready", func(o *corev1.Pod, _ bool) bool {
 		return o.Name == name && ready(o)
 	})

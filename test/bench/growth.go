@@ -7,6 +7,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -63,7 +64,7 @@ func nodeGrowth(b *bench) {
 	for i := 1; i <= steps; i++ {
 		name, size := fmt.Sprint("d", i), fmt.Sprint(i*step, " pods")
 		_, err := p.client.AppsV1().Deployments("default").Create(context.Background(), deployment(name, step-single, spec()), metav1.CreateOptions{})
-		b.must(err)
+		must.Succeed(b, err)
 		h.Troupe("rollout", "status", "deployment", name, "--timeout=2m")
 		time.Sleep(2 * time.Second) // let the kernel finish its deferred work
 		profiled := b.profile(h, "crowded", "profile?seconds=3")

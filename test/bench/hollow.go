@@ -21,6 +21,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/hollow"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -111,24 +112,24 @@ func startHollowCluster(b *bench) *hollowCluster {
 	c.findLeader(c.Hosts[0])
 
 	self, err := os.Executable()
-	b.must(err)
+	must.Succeed(b, err)
 	// Real nodes have their own disks, so their flushes do not wait for each other or for Raft's.
 	c.dir, err = os.MkdirTemp("/dev/shm", "hollow")
-	b.must(err)
+	must.Succeed(b, err)
 	b.Cleanup(func() { _ = os.RemoveAll(c.dir) })
 	ctx, cancel := context.WithCancel(context.Background())
 	b.Cleanup(cancel)
 	process := c.host.Command(ctx, "nice", "-n", "-10", self, hollowCommand) // the priority of an agent in a cluster
 	process.Env = append(process.Environ(), "GOGC=400")                      // the hollow nodes should take little CPU time from the servers
 	in, err := process.StdinPipe()
-	b.must(err)
+	must.Succeed(b, err)
 	out, err := process.StdoutPipe()
-	b.must(err)
+	must.Succeed(b, err)
 	log, err := os.Create(filepath.Join(c.host.Dir, "hollow.log"))
-	b.must(err)
+	must.Succeed(b, err)
 	defer log.Close()
 	process.Stderr = log
-	b.must(process.Start())
+	must.Succeed(b, process.Start())
 	b.Cleanup(func() {
 		cancel()
 		_ = process.Wait() // it was killed
@@ -146,7 +147,7 @@ func (c *hollowCluster) findLeader(at *lab.Host) {
 	config.ContentType = runtime.ContentTypeProtobuf
 	var err error
 	c.client, err = kubernetes.NewForConfig(config)
-	c.b.must(err)
+	must.Succeed(c.b, err)
 }
 
 func (c *hollowCluster) followers() []*lab.Host {
@@ -200,11 +201,11 @@ func (c *hollowCluster) until(what string, f func() error) {
 // grow adds nodes and waits until each has a lease. It returns the leader's CPU time and the wall time.
 func (c *hollowCluster) grow(size int) (cpu, wall time.Duration) {
 	server, err := c.client.CoreV1().Nodes().Get(context.Background(), c.leader.Name, metav1.GetOptions{})
-	c.b.must(err)
+	must.Succeed(c.b, err)
 	c.nodes = size
 	defer c.profile(c.leader, "join")()
 	used, from := c.meter(c.leader), time.Now()
-	c.b.must(c.fleet.Call("Fleet.Grow", hollow.Growth{Nodes: size, Socket: c.leader.Socket, Dir: c.dir, Version: server.Status.NodeInfo.KubeletVersion}, nil))
+	must.Succeed(c.b, c.fleet.Call("Fleet.Grow", hollow.Growth{Nodes: size, Socket: c.leader.Socket, Dir: c.dir, Version: server.Status.NodeInfo.KubeletVersion}, nil))
 	c.await("every node has a lease", from, leaseTime)
 	return used(), time.Since(from)
 }
@@ -219,12 +220,12 @@ func (c *hollowCluster) runPods() {
 	if len(c.first) == 0 {
 		c.b.post(c.client, "/api/v1/namespaces/default/services", "metadata: {name: endpoint}\nspec: {selector: {serving: \"true\"}, ports: [{port: 80}]}")
 		_, err = c.client.CoreV1().Pods("default").Create(ctx, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "endpoint"}, Spec: spec}, metav1.CreateOptions{})
-		c.b.must(err)
+		must.Succeed(c.b, err)
 		_, err = deployments.Create(ctx, d, metav1.CreateOptions{})
 	} else {
 		_, err = deployments.Update(ctx, d, metav1.UpdateOptions{})
 	}
-	c.b.must(err)
+	must.Succeed(c.b, err)
 	c.until("all pods are Ready", func() error {
 		d, err := deployments.Get(ctx, d.Name, metav1.GetOptions{})
 		if err != nil {
@@ -256,13 +257,13 @@ func leaseTime(o hollow.Observation) time.Time { return o.Lease }
 
 func rulesTime(o hollow.Observation) time.Time { return o.Rules }
 
-func (c *hollowCluster) reset() { c.b.must(c.fleet.Call("Fleet.Reset", struct{}{}, nil)) }
+func (c *hollowCluster) reset() { must.Succeed(c.b, c.fleet.Call("Fleet.Reset", struct{}{}, nil)) }
 
 // await waits until every node has seen an event, and returns how long after from each saw it.
 func (c *hollowCluster) await(what string, from time.Time, event func(hollow.Observation) time.Time) (took []time.Duration) {
 	c.until(what, func() error {
 		var all []hollow.Observation
-		c.b.must(c.fleet.Call("Fleet.Observe", struct{}{}, &all))
+		must.Succeed(c.b, c.fleet.Call("Fleet.Observe", struct{}{}, &all))
 		took = nil
 		for _, o := range all {
 			if at := event(o); !at.IsZero() {
@@ -282,7 +283,7 @@ func (c *hollowCluster) toggleEndpoint() {
 	c.serving = !c.serving
 	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"serving":"%t"}}}`, c.serving)
 	_, err := c.client.CoreV1().Pods("default").Patch(context.Background(), "endpoint", types.MergePatchType, patch, metav1.PatchOptions{})
-	c.b.must(err)
+	must.Succeed(c.b, err)
 }
 
 // propagate measures the time from a request that changes a Service's endpoints until the
@@ -322,7 +323,7 @@ func (c *hollowCluster) failOver() {
 // notReadyEvents counts the hollow nodes that were ever marked NotReady for lack of heartbeats.
 func (c *hollowCluster) notReadyEvents() int {
 	events, err := c.client.CoreV1().Events("").List(context.Background(), metav1.ListOptions{FieldSelector: "reason=NodeNotReady,source=node-controller"})
-	c.b.must(err)
+	must.Succeed(c.b, err)
 	nodes := map[string]bool{}
 	for _, e := range events.Items {
 		nodes[e.InvolvedObject.Name] = true

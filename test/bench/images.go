@@ -18,6 +18,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -28,12 +29,12 @@ func images(b *bench) {
 	far := lab.NewHost(b, lab.Options{Switch: link})
 	certs := filepath.Join(far.Dir, "certs")
 	image, archives := toolchain(b)
-	b.must(far.ShareRegistry(certs, "far.test").Push("go:1", image))
+	must.Succeed(b, far.ShareRegistry(certs, "far.test").Push("go:1", image))
 	hosts, err := os.ReadFile(filepath.Join(certs, "far.test", "hosts.toml"))
-	b.must(err)
+	must.Succeed(b, err)
 	registry := strings.Split(string(hosts), `"`)[1]
 	address := strings.TrimPrefix(registry, "http://")
-	b.must(os.Rename(filepath.Join(certs, "far.test"), filepath.Join(certs, address))) // older versions of ctr ignore hosts.toml
+	must.Succeed(b, os.Rename(filepath.Join(certs, "far.test"), filepath.Join(certs, address))) // older versions of ctr ignore hosts.toml
 	name := address + "/go:1"
 	h := lab.Start(b, lab.Options{Containerd: c, Switch: link, Flags: []string{"--certs-dir", certs}})
 	timed := func(all *[]time.Duration, f func()) {
@@ -54,7 +55,7 @@ func images(b *bench) {
 			timed(&plain, func() { download(b, h, registry, image) })
 			files := filepath.Join(h.Dir, "files")
 			timed(&disk, func() { untar(b, files, archives) })
-			b.must(os.RemoveAll(files))
+			must.Succeed(b, os.RemoveAll(files))
 		}
 		what := fmt.Sprintf("a pull at %d Mbit/s", megabits)
 		slower := "download"
@@ -68,48 +69,48 @@ func images(b *bench) {
 
 func download(b *bench, h *lab.Host, registry string, image v1.Image) {
 	manifest, err := image.Manifest()
-	b.must(err)
+	must.Succeed(b, err)
 	f, err := os.Create(filepath.Join(h.Dir, "layers"))
-	b.must(err)
+	must.Succeed(b, err)
 	defer os.Remove(f.Name())
 	defer f.Close()
 	client := h.HTTP()
 	client.Timeout = waitTimeout
 	for _, layer := range manifest.Layers {
 		answer, err := client.Get(registry + "/v2/go/blobs/" + layer.Digest.String())
-		b.must(err)
+		must.Succeed(b, err)
 		_, err = io.CopyN(f, answer.Body, layer.Size)
-		b.must(err)
+		must.Succeed(b, err)
 		answer.Body.Close()
 	}
-	b.must(f.Sync())
+	must.Succeed(b, f.Sync())
 }
 
 func untar(b *bench, dir string, archives [][]byte) {
 	for i, archive := range archives {
 		dir := filepath.Join(dir, fmt.Sprint(i))
-		b.must(os.MkdirAll(dir, 0o700))
+		must.Succeed(b, os.MkdirAll(dir, 0o700))
 		c := exec.CommandContext(context.Background(), "tar", "-x", "-C", dir)
 		c.Stdin = bytes.NewReader(archive)
-		b.must(c.Run())
+		must.Succeed(b, c.Run())
 	}
 }
 
 // toolchain builds an image of GOROOT, which has a few large binaries and many small text files.
 func toolchain(b *bench) (image v1.Image, archives [][]byte) {
 	root, err := exec.CommandContext(context.Background(), "go", "env", "GOROOT").Output()
-	b.must(err)
+	must.Succeed(b, err)
 	image = empty.Image
 	for _, folder := range []string{"src", "pkg", "bin", "lib"} {
 		var plain bytes.Buffer
 		w := tar.NewWriter(&plain)
-		b.must(w.AddFS(os.DirFS(filepath.Join(strings.TrimSpace(string(root)), folder))))
-		b.must(w.Close())
+		must.Succeed(b, w.AddFS(os.DirFS(filepath.Join(strings.TrimSpace(string(root)), folder))))
+		must.Succeed(b, w.Close())
 		archives = append(archives, plain.Bytes())
 		layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(plain.Bytes())), nil }, tarball.WithCompressedCaching)
-		b.must(err)
+		must.Succeed(b, err)
 		image, err = mutate.AppendLayers(image, layer)
-		b.must(err)
+		must.Succeed(b, err)
 	}
 	return image, archives
 }

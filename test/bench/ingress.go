@@ -18,6 +18,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -74,7 +75,7 @@ func (b *ingressBench) addRoute(name, host string, secure bool) error {
 }
 
 func (b *ingressBench) addRoutes(from, to int, secure bool) {
-	b.must(each(to-from, func(i int) error { return b.addRoute(fmt.Sprint("site", from+i), siteHost(from+i), secure) }))
+	must.Succeed(b, each(to-from, func(i int) error { return b.addRoute(fmt.Sprint("site", from+i), siteHost(from+i), secure) }))
 	b.awaitRoute(b.host.HTTP(), siteHost(to-1))
 	b.settle(b.host)
 }
@@ -83,7 +84,7 @@ func siteHost(i int) string { return fmt.Sprintf("site%d.example.org", i) }
 
 func (b *ingressBench) awaitRoute(client *http.Client, host string) {
 	request, err := http.NewRequest(http.MethodGet, fmt.Sprintf("http://%s/", b.host.Addr), nil)
-	b.must(err)
+	must.Succeed(b, err)
 	request.Host = host
 	for deadline := time.Now().Add(waitTimeout); time.Now().Before(deadline); time.Sleep(pollInterval) {
 		if response, err := client.Do(request); err == nil {
@@ -136,7 +137,7 @@ func ingressRoutes(base *bench) {
 	for i := manyRoutes; i < manyRoutes+21; i++ {
 		pause()
 		from := time.Now()
-		b.must(b.addRoute(fmt.Sprint("site", i), siteHost(i), false))
+		must.Succeed(b, b.addRoute(fmt.Sprint("site", i), siteHost(i), false))
 		b.awaitRoute(client, siteHost(i))
 		took = append(took, time.Since(from))
 	}

@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -36,10 +37,10 @@ type contender struct {
 func ingressLoad(base *bench) {
 	b := newIngressBench(base, "nginx")
 	backend := b.startBackend()
-	b.must(b.addRoute("default", "", true))
+	must.Succeed(b, b.addRoute("default", "", true))
 	b.addRoutes(0, someRoutes, true)
 	files, err := certificateFiles("")
-	b.must(err)
+	must.Succeed(b, err)
 	proxies := []contender{{"Troupe", b.host.Processes("troupe-ingress")[0], map[string]int{"http": 80, "https": 443}}, b.startNginxProxy(backend, files)}
 	if program, err := exec.LookPath("traefik"); err == nil {
 		proxies = append(proxies, b.startTraefik(program, backend, files))
@@ -47,7 +48,7 @@ func ingressLoad(base *bench) {
 		b.add(figure{what: "ingress beside Traefik", ours: "not measured: traefik is not on the PATH"})
 	}
 	post := filepath.Join(b.host.Dir, "post.lua")
-	b.must(os.WriteFile(post, []byte(`wrk.method = "POST"; wrk.body = string.rep("x", 1024)`), 0o600))
+	must.Succeed(b, os.WriteFile(post, []byte(`wrk.method = "POST"; wrk.body = string.rep("x", 1024)`), 0o600))
 	for _, scheme := range []string{"http", "https"} {
 		for _, load := range []struct {
 			connections int
@@ -91,9 +92,9 @@ func (b *ingressBench) wrk(url string, connections int, script string) (requests
 		b.Fatalf("wrk: %s", out)
 	}
 	p99, err := time.ParseDuration(m[1])
-	b.must(err)
+	must.Succeed(b, err)
 	requests, err = strconv.Atoi(m[2])
-	b.must(err)
+	must.Succeed(b, err)
 	return requests, p99
 }
 
@@ -105,7 +106,7 @@ func (b *ingressBench) startNginx(name string, hostNetwork bool, servers string,
 	maps.Copy(data, files)
 	meta := metav1.ObjectMeta{Name: name, Labels: map[string]string{"app": name}}
 	_, err := b.client.CoreV1().ConfigMaps("default").Create(ctx, &corev1.ConfigMap{ObjectMeta: meta, Data: data}, metav1.CreateOptions{})
-	b.must(err)
+	must.Succeed(b, err)
 	_, err = b.pods.api.Create(ctx, &corev1.Pod{ObjectMeta: meta, Spec: corev1.PodSpec{
 		HostNetwork: hostNetwork,
 		Containers: []corev1.Container{{
@@ -114,10 +115,10 @@ func (b *ingressBench) startNginx(name string, hostNetwork bool, servers string,
 		}},
 		Volumes: []corev1.Volume{{Name: "conf", VolumeSource: corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{LocalObjectReference: corev1.LocalObjectReference{Name: name}}}}},
 	}}, metav1.CreateOptions{})
-	b.must(err)
+	must.Succeed(b, err)
 	b.host.Troupe("wait", "pod", name, "--for=condition=Ready", "--timeout=3m")
 	pod, err := b.pods.api.Get(ctx, name, metav1.GetOptions{})
-	b.must(err)
+	must.Succeed(b, err)
 	return pod
 }
 
@@ -144,7 +145,7 @@ func (b *ingressBench) startTraefik(program, backend string, files map[string]st
 tls: {stores: {default: {defaultCertificate: {certFile: %[2]s/tls.crt, keyFile: %[2]s/tls.key}}}}
 `, backend, dir)
 	for name, text := range files {
-		b.must(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+		must.Succeed(b, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	traefik := b.host.Command(ctx, program, "--global.checkNewVersion=false", "--global.sendAnonymousUsage=false", "--serversTransport.maxIdleConnsPerHost=1024",
@@ -153,7 +154,7 @@ tls: {stores: {default: {defaultCertificate: {certFile: %[2]s/tls.crt, keyFile: 
 		cancel()
 		_ = traefik.Wait() // it was killed
 	})
-	b.must(traefik.Start())
+	must.Succeed(b, traefik.Start())
 	return b.awaitContender(contender{"Traefik", traefik.Process.Pid, map[string]int{"http": 9080, "https": 9443}})
 }
 

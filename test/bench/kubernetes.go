@@ -10,6 +10,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	runtime "github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/test/lab"
@@ -30,7 +31,7 @@ type upstream struct {
 // repositoryPath returns the absolute path of a file of this repository.
 func (b *bench) repositoryPath(path string) string {
 	root, err := lab.Root()
-	b.must(err)
+	must.Succeed(b, err)
 	return filepath.Join(root, path)
 }
 
@@ -52,7 +53,7 @@ func builtKubernetes(b *bench) string {
 	if output, err := build.CombinedOutput(); err != nil {
 		b.Fatalf("build Kubernetes: %v: %s", err, output)
 	}
-	b.must(os.Rename(filepath.Join(programs, "server"), filepath.Join(programs, "etcd")))
+	must.Succeed(b, os.Rename(filepath.Join(programs, "server"), filepath.Join(programs, "etcd")))
 	return programs
 }
 
@@ -60,12 +61,12 @@ func builtKubernetes(b *bench) string {
 func startKubernetes(b *bench, programs string, args ...string) upstream {
 	h := lab.NewHost(b, lab.Options{})
 	h.Exec("sh", "-ec", "ip link add eth0 type veth peer name eth0p; ip addr add 192.0.2.1/24 dev eth0; ip link set eth0p up; ip link set eth0 up; ip route add default dev eth0")
-	b.must(cgroup.Make("/"+h.Cgroup, runtime.Resources{}))
+	must.Succeed(b, cgroup.Make("/"+h.Cgroup, runtime.Resources{}))
 	ctx, cancel := context.WithCancel(context.Background())
 	c := h.Command(ctx, "unshare", "--pid", "--kill-child", "--mount-proc", b.repositoryPath("test/bench/kubernetes/run"), programs, h.Dir, h.Cgroup)
 	c.Args = append(c.Args, args...)
 	c.Stderr = os.Stderr
-	b.must(c.Start())
+	must.Succeed(b, c.Start())
 	r := upstream{Host: h, config: &rest.Config{Host: "https://127.0.0.1:6443", BearerToken: "bench", Dial: h.Dial, QPS: -1, TLSClientConfig: rest.TLSClientConfig{Insecure: true}}}
 	r.stop = func() {
 		cancel()
@@ -75,7 +76,7 @@ func startKubernetes(b *bench, programs string, args ...string) upstream {
 	b.Cleanup(r.stop)
 	var err error
 	r.client, err = kubernetes.NewForConfig(r.config)
-	b.must(err)
+	must.Succeed(b, err)
 	lab.Eventually(b, waitTimeout, "Kubernetes is ready", func() error { return r.client.RESTClient().Get().AbsPath("/readyz").Do(ctx).Error() })
 	return r
 }
@@ -87,7 +88,7 @@ func (b *bench) besideKubernetes(what, format string, ours, theirs, limit float6
 
 // post creates an object that is written in YAML.
 func (b *bench) post(c kubernetes.Interface, path, manifest string) {
-	b.must(c.Discovery().RESTClient().Post().AbsPath(path).SetHeader("Content-Type", "application/yaml").Body([]byte(manifest)).Do(context.Background()).Error())
+	must.Succeed(b, c.Discovery().RESTClient().Post().AbsPath(path).SetHeader("Content-Type", "application/yaml").Body([]byte(manifest)).Do(context.Background()).Error())
 }
 
 // serveMetrics registers metrics-server as an APIService. It allows anonymous access, because kube-apiserver has

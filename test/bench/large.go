@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -39,7 +40,7 @@ type leader struct {
 func clusterGrowth(b *bench) {
 	h := lab.NewHost(b, lab.Options{Containerd: lab.StartContainerd(b)})
 	file := filepath.Join(h.Dir, "large.yaml")
-	b.must(os.WriteFile(file, []byte("podCIDR: 10.128.0.0/10\nfailure: {silence: 10m}\n"), 0o600))
+	must.Succeed(b, os.WriteFile(file, []byte("podCIDR: 10.128.0.0/10\nfailure: {silence: 10m}\n"), 0o600))
 	up := func() {
 		if _, stderr, code := h.TryUp("--config", file); code != 0 {
 			b.Fatalf("%s", stderr)
@@ -51,13 +52,13 @@ func clusterGrowth(b *bench) {
 	config := h.Config()
 	config.ContentType = runtime.ContentTypeProtobuf
 	c, err := kubernetes.NewForConfig(config)
-	b.must(err)
+	must.Succeed(b, err)
 	l := &leader{b: b, h: h, c: c}
 	l.startGuests()
 	costs := newCurve(b, h)
 	for l.step = 1; l.step <= steps; l.step++ {
 		size := fmt.Sprintf("%d machines, %d pods", l.step*stepMachines, l.step*stepApplications*podsEach)
-		b.must(each(stepMachines, func(n int) error {
+		must.Succeed(b, each(stepMachines, func(n int) error {
 			_, err := c.CoreV1().Nodes().Create(context.Background(), fakeNode(l.machine(n)), metav1.CreateOptions{})
 			return err
 		}))
@@ -94,11 +95,11 @@ func (l *leader) startGuests() {
 	_, err := l.c.AppsV1().StatefulSets(namespace).Create(ctx, &appsv1.StatefulSet{
 		ObjectMeta: meta, Spec: appsv1.StatefulSetSpec{Selector: app.Selector, Template: app.Template},
 	}, metav1.CreateOptions{})
-	l.b.must(err)
+	must.Succeed(l.b, err)
 	job := &batchv1.Job{ObjectMeta: meta, Spec: batchv1.JobSpec{Template: corev1.PodTemplateSpec{Spec: spec()}}}
 	job.Spec.Template.Spec.RestartPolicy = corev1.RestartPolicyNever
 	_, err = l.c.BatchV1().Jobs(namespace).Create(ctx, job, metav1.CreateOptions{})
-	l.b.must(err)
+	must.Succeed(l.b, err)
 	lab.Eventually(l.b, waitTimeout, "the Job and the StatefulSet have a pod each", func() error {
 		pods, err := l.c.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{})
 		if err == nil && len(pods.Items) != 2 {
@@ -128,7 +129,7 @@ func (l *leader) application(part, n int) string { return fmt.Sprintf("d%d-%d-%d
 
 func (l *leader) pods(o metav1.ListOptions) *corev1.PodList {
 	list, err := l.c.CoreV1().Pods("default").List(context.Background(), o)
-	l.b.must(err)
+	must.Succeed(l.b, err)
 	return list
 }
 
@@ -139,7 +140,7 @@ func (l *leader) complete(size string) {
 }
 
 func (l *leader) grow(part int) {
-	l.b.must(each(stepApplications/3, func(n int) error {
+	must.Succeed(l.b, each(stepApplications/3, func(n int) error {
 		d := deployment(l.application(part, n), podsEach, spec())
 		if _, err := l.c.AppsV1().Deployments("default").Create(context.Background(), d, metav1.CreateOptions{}); err != nil {
 			return err
@@ -162,7 +163,7 @@ func (l *leader) forEachPod(part int, do func(n int, p *corev1.Pod) error) {
 		l.b.Fatalf("%s has %d pods", l.application(part, 0), len(pods))
 	}
 	for n := range pods {
-		l.b.must(do(n, &pods[n]))
+		must.Succeed(l.b, do(n, &pods[n]))
 		time.Sleep(changeInterval)
 	}
 }
@@ -185,7 +186,7 @@ func (l *leader) replace(part int) {
 func (l *leader) report(part int) {
 	for n := range podsEach {
 		_, err := l.c.CoreV1().Nodes().PatchStatus(context.Background(), l.machine(n), fmt.Appendf(nil, `{"status":{"nodeInfo":{"bootID":"%d"}}}`, part))
-		l.b.must(err)
+		must.Succeed(l.b, err)
 		time.Sleep(changeInterval)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -37,7 +38,7 @@ type listResults struct {
 func lists(b *bench) {
 	h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b), Switch: lab.NewSwitch(b)})
 	config, err := clientcmd.RESTConfigFromKubeConfig([]byte(h.Troupe("kubeconfig")))
-	b.must(err)
+	must.Succeed(b, err)
 	config.Dial, config.QPS = h.Dial, -1
 	ours := measureLists(b, config, []int{h.PID()}, func(name string) func() { return b.profile(h, name, "profile?seconds=3") })
 	b.profile(h, "lists-heap", "heap?gc=1")()
@@ -66,13 +67,13 @@ func measureLists(b *bench, config *rest.Config, processes []int, profile func(n
 	config.ContentType = runtime.ContentTypeProtobuf
 	config.DisableCompression = true
 	c, err := kubernetes.NewForConfig(config)
-	b.must(err)
+	must.Succeed(b, err)
 	ctx, cancel := context.WithTimeout(context.Background(), 10*waitTimeout)
 	defer cancel()
 	created := profile("creates")
 	for range 5 {
 		from := time.Now()
-		b.must(createPods(ctx, c, listedPods/5))
+		must.Succeed(b, createPods(ctx, c, listedPods/5))
 		s.create = append(s.create, time.Since(from))
 	}
 	created()
@@ -80,9 +81,9 @@ func measureLists(b *bench, config *rest.Config, processes []int, profile func(n
 	for range 5 {
 		from := time.Now()
 		body, err := c.CoreV1().RESTClient().Get().Resource("pods").Stream(ctx)
-		b.must(err)
+		must.Succeed(b, err)
 		_, err = io.CopyBuffer(struct{ io.Writer }{io.Discard}, body, make([]byte, 1<<20)) // a large buffer keeps the client from being the bottleneck
-		b.must(err)
+		must.Succeed(b, err)
 		s.list = append(s.list, time.Since(from))
 	}
 	profiled()
@@ -121,10 +122,10 @@ type podWatches []*bufio.Reader
 // watchPods opens watches that last until ctx ends.
 func watchPods(ctx context.Context, b *bench, c *kubernetes.Clientset) (all podWatches) {
 	now, err := c.CoreV1().Pods("").List(ctx, metav1.ListOptions{Limit: 1})
-	b.must(err)
+	must.Succeed(b, err)
 	for range watchers {
 		body, err := c.CoreV1().RESTClient().Get().Resource("pods").Param("watch", "true").Param("resourceVersion", now.ResourceVersion).Stream(ctx)
-		b.must(err)
+		must.Succeed(b, err)
 		context.AfterFunc(ctx, func() { body.Close() })
 		all = append(all, bufio.NewReaderSize(body, 64<<10))
 	}
@@ -148,6 +149,6 @@ func (w podWatches) deliver(ctx context.Context, b *bench, c *kubernetes.Clients
 			return nil
 		})
 	}
-	b.must(createPods(ctx, c, n))
-	b.must(all.Wait())
+	must.Succeed(b, createPods(ctx, c, n))
+	must.Succeed(b, all.Wait())
 }

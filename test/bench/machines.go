@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -135,7 +136,7 @@ func (c *machineBench) replacement() time.Duration {
 			ObjectMeta: metav1.ObjectMeta{Labels: labels}, Spec: serving(),
 		}},
 	}, metav1.CreateOptions{})
-	c.b.must(err)
+	must.Succeed(c.b, err)
 	on := func(want bool) func() error {
 		return func() error {
 			l, err := client.CoreV1().Pods("default").List(ctx, metav1.ListOptions{LabelSelector: "app=" + name})
@@ -166,7 +167,7 @@ func (c *machineBench) replacement() time.Duration {
 	c.Net.Heal()
 	c.until(h.Name+" is Ready", c.readyIs(h.Name, corev1.ConditionTrue))
 	now := metav1.DeletePropagationForeground
-	c.b.must(client.CoreV1().ReplicationControllers("default").Delete(ctx, name, metav1.DeleteOptions{PropagationPolicy: &now}))
+	must.Succeed(c.b, client.CoreV1().ReplicationControllers("default").Delete(ctx, name, metav1.DeleteOptions{PropagationPolicy: &now}))
 	c.until(name+" is gone", func() error {
 		_, err := client.CoreV1().ReplicationControllers("default").Get(ctx, name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {

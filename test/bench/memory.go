@@ -10,6 +10,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -29,12 +30,12 @@ func (f footprint) String() string {
 func footprintOf(b *bench, pids []int) (f footprint) {
 	for _, pid := range pids {
 		rollup, err := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
-		b.must(err)
+		must.Succeed(b, err)
 		for line := range strings.Lines(string(rollup)) {
 			fields := strings.Fields(line)
 			if sum := map[string]*int64{"Pss:": &f.total, "Pss_Anon:": &f.anonymous}[fields[0]]; sum != nil {
 				kib, err := strconv.ParseInt(fields[1], 10, 64)
-				b.must(err)
+				must.Succeed(b, err)
 				*sum += kib << 10
 			}
 		}
@@ -60,7 +61,7 @@ func podMemory(b *bench) {
 	agent := []int{h.PID()}
 	before := cpu(b, agent)
 	_, err := h.Client().AppsV1().Deployments("default").Create(context.Background(), deployment("idle", idlePods, spec()), metav1.CreateOptions{})
-	b.must(err)
+	must.Succeed(b, err)
 	h.Troupe("rollout", "status", "deployment", "idle", "--timeout=5m")
 	starting := cpu(b, agent) - before
 	findPrograms(b, h, idlePods, shimProgram)

@@ -21,6 +21,7 @@ import (
 
 	"github.com/troupe-sh/troupe/dns/server"
 	"github.com/troupe-sh/troupe/dns/zone"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -48,7 +49,7 @@ func dnsThroughput(b *bench) {
 		name := s.Name + ".default.svc.cluster.local."
 		answers[name] = &dns.A{Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: zone.TTL}, A: ip.AsSlice()}
 		packed, err := new(dns.Msg).SetQuestion(name, dns.TypeA).Pack()
-		b.must(err)
+		must.Succeed(b, err)
 		asked = append(asked, packed)
 	}
 	servers := []string{b.ownServer(e.Done(1)), b.bareServer(answers), b.coreDNS(answers)}
@@ -99,12 +100,12 @@ func dnsPropagation(b *bench) {
 		ObjectMeta: metav1.ObjectMeta{Name: headless},
 		Spec:       corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Ports: []corev1.ServicePort{{Port: 80}}},
 	}, metav1.CreateOptions{})
-	b.must(err)
+	must.Succeed(b, err)
 	c, err := h.Dial(ctx, "udp4", "10.96.0.10:53")
-	b.must(err)
+	must.Succeed(b, err)
 	defer c.Close()
 	conn := &dns.Conn{Conn: c, UDPSize: 1232}
-	b.must(conn.SetDeadline(time.Now().Add(time.Minute)))
+	must.Succeed(b, conn.SetDeadline(time.Now().Add(time.Minute)))
 	var took []time.Duration
 	for i := range many {
 		began := time.Now()
@@ -113,12 +114,12 @@ func dnsPropagation(b *bench) {
 			AddressType: discoveryv1.AddressTypeIPv4,
 			Endpoints:   []discoveryv1.Endpoint{{Addresses: []string{fmt.Sprintf("198.51.100.%d", i+1)}}},
 		}, metav1.CreateOptions{})
-		b.must(err)
+		must.Succeed(b, err)
 		for answered := 0; answered <= i; {
 			q := new(dns.Msg).SetQuestion(headless+".default.svc.cluster.local.", dns.TypeA)
-			b.must(conn.WriteMsg(q.SetEdns0(1232, false))) // large enough for all records
+			must.Succeed(b, conn.WriteMsg(q.SetEdns0(1232, false))) // large enough for all records
 			m, err := conn.ReadMsg()
-			b.must(err)
+			must.Succeed(b, err)
 			answered = len(m.Answer)
 			if ctx.Err() != nil {
 				b.Fatalf("%d endpoints were written and %d are answered", i+1, answered)
@@ -140,9 +141,9 @@ func medianOf[T float64 | time.Duration](all []T) T {
 // ownServer starts Troupe's DNS server on loopback, and returns its address.
 func (b *bench) ownServer(z *zone.Zone) string {
 	p, err := net.ListenPacket("udp4", "127.0.0.1:0")
-	b.must(err)
+	must.Succeed(b, err)
 	addr := p.LocalAddr().(*net.UDPAddr).AddrPort()
-	b.must(p.Close())
+	must.Succeed(b, p.Close())
 	s := server.New(server.Config{Addr: addr, Upstreams: func() []string { return nil }, Log: slog.New(slog.DiscardHandler)})
 	s.Publish(z)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -158,7 +159,7 @@ func (b *bench) ownServer(z *zone.Zone) string {
 // bareServer starts a minimal DNS server that responds from a map.
 func (b *bench) bareServer(answers map[string]dns.RR) string {
 	p, err := net.ListenPacket("udp4", "127.0.0.1:0")
-	b.must(err)
+	must.Succeed(b, err)
 	s := &dns.Server{PacketConn: p, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
 		m := new(dns.Msg).SetReply(q)
 		if r := answers[q.Question[0].Name]; r != nil {
@@ -167,38 +168,38 @@ func (b *bench) bareServer(answers map[string]dns.RR) string {
 		_ = w.WriteMsg(m)
 	})}
 	go func() { _ = s.ActivateAndServe() }()
-	b.Cleanup(func() { b.must(s.Shutdown()) })
+	b.Cleanup(func() { must.Succeed(b, s.Shutdown()) })
 	return p.LocalAddr().String()
 }
 
 // coreDNS builds CoreDNS and runs it with the answers in a file.
 func (b *bench) coreDNS(answers map[string]dns.RR) string {
 	root, err := lab.Root()
-	b.must(err)
+	must.Succeed(b, err)
 	program := filepath.Join(root, ".cache", "coredns")
 	build := exec.Command("go", "build", "-C", filepath.Join(root, "test", "bench", "coredns"), "-ldflags=-s -w", "-o", program, ".")
 	if output, err := build.CombinedOutput(); err != nil {
 		b.Fatalf("build CoreDNS: %v: %s", err, output)
 	}
 	dir, err := os.MkdirTemp("", "coredns")
-	b.must(err)
-	b.Cleanup(func() { b.must(os.RemoveAll(dir)) })
+	must.Succeed(b, err)
+	b.Cleanup(func() { must.Succeed(b, os.RemoveAll(dir)) })
 	var records strings.Builder
 	records.WriteString("cluster.local. 5 IN SOA ns.dns.cluster.local. hostmaster.cluster.local. 1 7200 1800 86400 5\n")
 	for _, r := range answers {
 		records.WriteString(r.String() + "\n")
 	}
 	file, config := filepath.Join(dir, "cluster.local"), filepath.Join(dir, "Corefile")
-	b.must(os.WriteFile(file, []byte(records.String()), 0o600))
+	must.Succeed(b, os.WriteFile(file, []byte(records.String()), 0o600))
 	p, err := net.ListenPacket("udp4", "127.0.0.1:0")
-	b.must(err)
+	must.Succeed(b, err)
 	addr := p.LocalAddr().(*net.UDPAddr).AddrPort()
-	b.must(p.Close())
-	b.must(os.WriteFile(config, fmt.Appendf(nil, "cluster.local:%d {\n\tbind %s\n\tfile %s\n}\n", addr.Port(), addr.Addr(), file), 0o600))
+	must.Succeed(b, p.Close())
+	must.Succeed(b, os.WriteFile(config, fmt.Appendf(nil, "cluster.local:%d {\n\tbind %s\n\tfile %s\n}\n", addr.Port(), addr.Addr(), file), 0o600))
 	run := exec.Command(program, "-conf", config, "-quiet")
-	b.must(run.Start())
+	must.Succeed(b, run.Start())
 	b.Cleanup(func() {
-		b.must(run.Process.Kill())
+		must.Succeed(b, run.Process.Kill())
 		_ = run.Wait() // it was killed
 	})
 	return addr.String()
@@ -213,7 +214,7 @@ func (b *bench) queryConcurrently(addr string, asked [][]byte) (rate float64, to
 			break
 		}
 		if time.Now().After(end) {
-			b.must(err)
+			must.Succeed(b, err)
 		}
 	}
 	each := make([][]time.Duration, dnsClients)
@@ -226,7 +227,7 @@ func (b *bench) queryConcurrently(addr string, asked [][]byte) (rate float64, to
 	all.Wait()
 	spent := time.Since(began)
 	for n, err := range failed {
-		b.must(err)
+		must.Succeed(b, err)
 		took = append(took, each[n]...)
 	}
 	return float64(len(took)) / spent.Seconds(), took

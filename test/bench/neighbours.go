@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -78,7 +79,7 @@ func neighbours(exclusive bool) func(*bench) {
 func measureAlternating(b *bench, h *lab.Host, group string) (alone, beside []time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
-	defer func() { b.must(cgroup.Thaw(group)) }()
+	defer func() { must.Succeed(b, cgroup.Thaw(group)) }()
 	printed := make(chan string, 1)
 	go func() {
 		out, _, _ := h.TryTroupe("", "exec", "server", "--", "troupe-test", "latency", "http://127.0.0.1:8080/", clientDuration.String())
@@ -87,17 +88,17 @@ func measureAlternating(b *bench, h *lab.Host, group string) (alone, beside []ti
 	time.Sleep(turn)
 	var frozen, thawed spans
 	for end := time.Now().Add(clientDuration - 4*turn); time.Now().Before(end); {
-		b.must(cgroup.Freeze(ctx, group))
+		must.Succeed(b, cgroup.Freeze(ctx, group))
 		unix.Sync() // flush the neighbour's dirty pages
 		frozen.record(b)
-		b.must(cgroup.Thaw(group))
+		must.Succeed(b, cgroup.Thaw(group))
 		thawed.record(b)
 	}
 	for request := range slices.Chunk(strings.Fields(<-printed), 2) {
 		var began int64
 		var took time.Duration
 		_, err := fmt.Sscan(strings.Join(request, " "), &began, &took)
-		b.must(err)
+		must.Succeed(b, err)
 		if at := time.Unix(0, began); frozen.contain(at) {
 			alone = append(alone, took)
 		} else if thawed.contain(at) {
@@ -128,9 +129,9 @@ func (s spans) contain(at time.Time) bool {
 // stealTime returns the total CPU steal time, in hundredths of a second.
 func stealTime(b *bench) int {
 	stat, err := os.ReadFile("/proc/stat")
-	b.must(err)
+	must.Succeed(b, err)
 	n, err := strconv.Atoi(strings.Fields(string(stat))[8])
-	b.must(err)
+	must.Succeed(b, err)
 	return n
 }
 

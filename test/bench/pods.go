@@ -19,6 +19,7 @@ import (
 	typed "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/pod"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -113,7 +114,7 @@ type podBench struct {
 
 func newPodBench(b *bench, h *lab.Host) *podBench {
 	client, err := kubernetes.NewForConfig(h.Config())
-	b.must(err)
+	must.Succeed(b, err)
 	return &podBench{b: b, h: h, client: client, api: client.CoreV1().Pods("default")}
 }
 
@@ -136,9 +137,9 @@ func ready(p *corev1.Pod) bool {
 // second argument reports a deletion.
 func (p *podBench) startWatch() (until func(what string, f func(*corev1.Pod, bool) bool) time.Time, stop func()) {
 	l, err := p.api.List(context.Background(), metav1.ListOptions{})
-	p.b.must(err)
+	must.Succeed(p.b, err)
 	w, err := p.api.Watch(context.Background(), metav1.ListOptions{ResourceVersion: l.ResourceVersion})
-	p.b.must(err)
+	must.Succeed(p.b, err)
 	return func(what string, f func(*corev1.Pod, bool) bool) time.Time {
 		late := time.After(waitTimeout)
 		for {
@@ -168,7 +169,7 @@ func (p *podBench) createWith(s corev1.PodSpec) (*corev1.Pod, time.Duration) {
 	pause()
 	from := time.Now()
 	_, err := p.api.Create(context.Background(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: s}, metav1.CreateOptions{})
-	p.b.must(err)
+	must.Succeed(p.b, err)
 	var made *corev1.Pod
 	at := until(name+" is Ready", func(o *corev1.Pod, _ bool) bool {
 		made = o
@@ -179,7 +180,7 @@ func (p *podBench) createWith(s corev1.PodSpec) (*corev1.Pod, time.Duration) {
 
 // clear removes all pods.
 func (p *podBench) clear() {
-	p.b.must(p.api.DeleteCollection(context.Background(), metav1.DeleteOptions{GracePeriodSeconds: ptr.To[int64](0)}, metav1.ListOptions{}))
+	must.Succeed(p.b, p.api.DeleteCollection(context.Background(), metav1.DeleteOptions{GracePeriodSeconds: ptr.To[int64](0)}, metav1.ListOptions{}))
 	lab.Eventually(p.b, waitTimeout, "no container is left", func() error {
 		if out := p.h.Ctr("containers", "ls", "-q"); strings.TrimSpace(out) != "" {
 			return fmt.Errorf("%d are", len(strings.Fields(out)))
@@ -210,7 +211,7 @@ func (p *podBench) controller(n int) time.Duration {
 			Template: &corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"app": "many"}}, Spec: spec()},
 		},
 	}, metav1.CreateOptions{})
-	p.b.must(err)
+	must.Succeed(p.b, err)
 	there := map[string]bool{}
 	return until(fmt.Sprintf("%d pods are Ready", n), func(o *corev1.Pod, gone bool) bool {
 		if ready(o) && !gone {
@@ -222,7 +223,7 @@ func (p *podBench) controller(n int) time.Duration {
 
 func (p *podBench) removeController() {
 	orphan := metav1.DeletePropagationOrphan
-	p.b.must(p.client.CoreV1().ReplicationControllers("default").Delete(context.Background(), "many", metav1.DeleteOptions{PropagationPolicy: &orphan}))
+	must.Succeed(p.b, p.client.CoreV1().ReplicationControllers("default").Delete(context.Background(), "many", metav1.DeleteOptions{PropagationPolicy: &orphan}))
 	lab.Eventually(p.b, waitTimeout, "the controller is gone", func() error {
 		l, err := p.client.CoreV1().ReplicationControllers("default").List(context.Background(), metav1.ListOptions{})
 		if err == nil && len(l.Items) > 0 {
@@ -248,7 +249,7 @@ func (p *podBench) timeRestarts(n int) []time.Duration {
 		until, stop := p.startWatch()
 		pause()
 		from := time.Now()
-		p.b.must(syscall.Kill(pid, syscall.SIGKILL))
+		must.Succeed(p.b, syscall.Kill(pid, syscall.SIGKILL))
 		at := until("the container runs again", func(o *corev1.Pod, _ bool) bool {
 			return o.Name == made.Name && ready(o) && o.Status.ContainerStatuses[0].RestartCount == 1
 		})
@@ -265,7 +266,7 @@ func (p *podBench) pid(o *corev1.Pod) int {
 	for line := range strings.Lines(p.h.Ctr("tasks", "ls")) {
 		if f := strings.Fields(line); len(f) > 1 && f[0] == id {
 			pid, err := strconv.Atoi(f[1])
-			p.b.must(err)
+			must.Succeed(p.b, err)
 			return pid
 		}
 	}
@@ -279,12 +280,12 @@ func (p *podBench) timeReplacements(n int) []time.Duration {
 	var took []time.Duration
 	for range n {
 		l, err := p.api.List(context.Background(), metav1.ListOptions{LabelSelector: "app=many"})
-		p.b.must(err)
+		must.Succeed(p.b, err)
 		old := l.Items[slices.IndexFunc(l.Items, func(o corev1.Pod) bool { return ready(&o) })]
 		until, stop := p.startWatch()
 		pause()
 		from := time.Now()
-		p.b.must(p.api.Delete(context.Background(), old.Name, metav1.DeleteOptions{}))
+		must.Succeed(p.b, p.api.Delete(context.Background(), old.Name, metav1.DeleteOptions{}))
 		gone, fresh := false, time.Time{}
 		until("the replacement is Ready and the old pod gone", func(o *corev1.Pod, deleted bool) bool {
 			if o.Name == old.Name {
@@ -319,7 +320,7 @@ func startToReady(b *bench) {
 			lab.Outside(os.Stderr, func(t lab.TB) { h.For(t).Up() })
 		}()
 		client, err := kubernetes.NewForConfig(h.Config())
-		b.must(err)
+		must.Succeed(b, err)
 		api := client.CoreV1().Pods("default")
 		for late := time.Now().Add(waitTimeout); ; time.Sleep(2 * time.Millisecond) {
 			_, err := api.Create(context.Background(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "first"}, Spec: spec()}, metav1.CreateOptions{})

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -26,7 +27,7 @@ func policies(b *bench) {
 	server, _ := p.create()
 	h.Troupe("label", "pod", server.Name, "app=server")
 	ctx, api := context.Background(), p.client.NetworkingV1().NetworkPolicies("default")
-	b.must(each(manyPolicies, func(i int) error {
+	must.Succeed(b, each(manyPolicies, func(i int) error {
 		_, err := api.Create(ctx, allowPortPolicy(i, 1+i), metav1.CreateOptions{})
 		return err
 	}))
@@ -38,7 +39,7 @@ func policies(b *bench) {
 		pause()
 		from := time.Now()
 		_, err := api.Update(ctx, allowPortPolicy(0, port), metav1.UpdateOptions{})
-		b.must(err)
+		must.Succeed(b, err)
 		at := <-arrives
 		if at.Before(from) {
 			b.Fatalf("port %d was open before its policy, or never", port)
@@ -62,8 +63,8 @@ func allowPortPolicy(number, port int) *networkingv1.NetworkPolicy {
 // timeout.
 func firstArrival(b *bench, from, to func(func() error) error, address *net.UDPAddr) <-chan time.Time {
 	var sender, receiver *net.UDPConn
-	b.must(to(func() (err error) { receiver, err = net.ListenUDP("udp4", address); return err }))
-	b.must(from(func() (err error) { sender, err = net.DialUDP("udp4", nil, address); return err }))
+	must.Succeed(b, to(func() (err error) { receiver, err = net.ListenUDP("udp4", address); return err }))
+	must.Succeed(b, from(func() (err error) { sender, err = net.DialUDP("udp4", nil, address); return err }))
 	go func() {
 		for err := error(nil); err == nil; time.Sleep(pollInterval) { // until sender is closed
 			_, err = sender.Write([]byte{0})

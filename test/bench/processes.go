@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -72,11 +73,11 @@ func statTimes(b *bench, pids []int, position int) time.Duration {
 	var all time.Duration
 	for _, pid := range pids {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		b.must(err)
+		must.Succeed(b, err)
 		f := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+2:]))
 		for _, ticks := range f[position : position+2] {
 			n, err := strconv.ParseInt(ticks, 10, 64)
-			b.must(err)
+			must.Succeed(b, err)
 			all += time.Duration(n) * 10 * time.Millisecond
 		}
 	}
@@ -89,11 +90,11 @@ func residentOf(b *bench, pid int, kind string) int64 { return statusField(b, pi
 // statusField returns the number in a field of /proc/PID/status.
 func statusField(b *bench, pid int, kind string) int64 {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	b.must(err)
+	must.Succeed(b, err)
 	for line := range strings.Lines(string(status)) {
 		if f := strings.Fields(line); f[0] == kind+":" {
 			n, err := strconv.ParseInt(f[1], 10, 64)
-			b.must(err)
+			must.Succeed(b, err)
 			return n
 		}
 	}
@@ -107,7 +108,7 @@ func cpuMeter(b *bench, pids []int) func() time.Duration {
 	read := func() (sum time.Duration) {
 		for _, pid := range pids {
 			var t unix.Timespec
-			b.must(unix.ClockGettime(int32(^pid<<3|2), &t)) // the ID that clock_getcpuclockid(3) returns
+			must.Succeed(b, unix.ClockGettime(int32(^pid<<3|2), &t)) // the ID that clock_getcpuclockid(3) returns
 			sum += time.Duration(t.Nano())
 		}
 		return sum + statTimes(b, pids, childTimes)

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strconv"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -27,16 +28,16 @@ func (b *bench) profile(h *lab.Host, name, query string) (wait func()) {
 		}
 		done <- err
 	}()
-	return func() { b.must(<-done) }
+	return func() { must.Succeed(b, <-done) }
 }
 
 // heap returns the agent's live heap in bytes.
 func (b *bench) heap(h *lab.Host) int64 {
 	_, err := fetchProfile(h, "heap?gc=1") // it takes two collections to empty a sync.Pool
-	b.must(err)
+	must.Succeed(b, err)
 	raw, err := fetchProfile(h, "heap?gc=1&debug=1")
-	b.must(err)
+	must.Succeed(b, err)
 	n, err := strconv.ParseInt(string(regexp.MustCompile(`HeapAlloc = (\d+)`).FindSubmatch(raw)[1]), 10, 64)
-	b.must(err)
+	must.Succeed(b, err)
 	return n
 }

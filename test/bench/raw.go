@@ -13,6 +13,7 @@ import (
 	"github.com/containerd/containerd/v2/pkg/oci"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -29,22 +30,16 @@ const rawNamespace = "raw"
 
 func newRaw(b *bench, c *lab.Containerd) *raw {
 	client, err := containerd.New(c.Address)
-	b.must(err)
+	must.Succeed(b, err)
 	r := &raw{b: b, ctx: namespaces.WithNamespace(context.Background(), rawNamespace), client: client}
 	f, err := os.Open(lab.Image(b, "troupe-test"))
-	b.must(err)
+	must.Succeed(b, err)
 	defer f.Close()
 	images, err := client.Import(r.ctx, f)
-	b.must(err)
+	must.Succeed(b, err)
 	r.image = containerd.NewImage(client, images[0])
-	b.must(r.image.Unpack(r.ctx, ""))
+	must.Succeed(b, r.image.Unpack(r.ctx, ""))
 	return r
-}
-
-func (b *bench) must(err error) {
-	if err != nil {
-		b.Fatalf("%v", err)
-	}
 }
 
 // container is a running container.
@@ -92,9 +87,9 @@ func (r *raw) timeStarts(n int, more ...oci.SpecOpts) []time.Duration {
 		pause()
 		from := time.Now()
 		c, err := r.start(r.name(), more...)
-		r.b.must(err)
+		must.Succeed(r.b, err)
 		took = append(took, time.Since(from))
-		r.b.must(r.remove(c))
+		must.Succeed(r.b, r.remove(c))
 	}
 	return took
 }
@@ -112,43 +107,43 @@ func (r *raw) timeBatch(n, atOnce int) time.Duration {
 			return err
 		})
 	}
-	r.b.must(g.Wait())
+	must.Succeed(r.b, g.Wait())
 	took := time.Since(from)
 	for _, c := range all {
 		g.Go(func() error { return r.remove(c) })
 	}
-	r.b.must(g.Wait())
+	must.Succeed(r.b, g.Wait())
 	return took
 }
 
 // timeRestarts kills a container n times, and returns the time for each restart.
 func (r *raw) timeRestarts(n int) []time.Duration {
 	c, err := r.start(r.name())
-	r.b.must(err)
+	must.Succeed(r.b, err)
 	var took []time.Duration
 	for range n {
 		exit, err := c.Task.Wait(r.ctx)
-		r.b.must(err)
+		must.Succeed(r.b, err)
 		pause()
 		from := time.Now()
-		r.b.must(syscall.Kill(int(c.Task.Pid()), syscall.SIGKILL))
+		must.Succeed(r.b, syscall.Kill(int(c.Task.Pid()), syscall.SIGKILL))
 		<-exit
 		_, err = c.Task.Delete(r.ctx)
-		r.b.must(err)
+		must.Succeed(r.b, err)
 		c.Task, err = r.run(c.Container)
-		r.b.must(err)
+		must.Succeed(r.b, err)
 		took = append(took, time.Since(from))
 	}
-	r.b.must(r.remove(c))
+	must.Succeed(r.b, r.remove(c))
 	return took
 }
 
 // close removes the images and the namespace from containerd.
 func (r *raw) close() {
 	images, err := r.client.ListImages(r.ctx)
-	r.b.must(err)
+	must.Succeed(r.b, err)
 	for _, i := range images {
-		r.b.must(r.client.ImageService().Delete(r.ctx, i.Name()))
+		must.Succeed(r.b, r.client.ImageService().Delete(r.ctx, i.Name()))
 	}
 	lab.Eventually(r.b, 30*time.Second, "containerd lets go of the namespace", func() error {
 		return r.client.NamespaceService().Delete(r.ctx, rawNamespace)

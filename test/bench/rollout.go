@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -31,7 +32,7 @@ func rollout(b *bench) {
 	d.Spec.Template.Spec.Containers[0].ReadinessProbe.InitialDelaySeconds = 1
 	d.Spec.Strategy.RollingUpdate = &appsv1.RollingUpdateDeployment{MaxSurge: new(intstr.FromInt32(surge)), MaxUnavailable: new(intstr.FromInt32(0))}
 	_, err := p.client.AppsV1().Deployments("default").Create(context.Background(), d, metav1.CreateOptions{})
-	b.must(err)
+	must.Succeed(b, err)
 	var took []time.Duration
 	for round := range 3 {
 		h.Troupe("rollout", "status", "deployment", "web", "--timeout=2m")
@@ -39,7 +40,7 @@ func rollout(b *bench) {
 		d.Spec.Template.Labels["round"] = strconv.Itoa(round)
 		from, fresh := time.Now(), map[string]bool{}
 		_, err := p.client.AppsV1().Deployments("default").Update(context.Background(), d, metav1.UpdateOptions{})
-		b.must(err)
+		must.Succeed(b, err)
 		took = append(took, until("all new pods are Ready", func(o *corev1.Pod, _ bool) bool {
 			if ready(o) && o.Labels["round"] == strconv.Itoa(round) {
 				fresh[o.Name] = true

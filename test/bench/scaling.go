@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -72,15 +73,15 @@ func timeScaleUps(b *bench, c *kubernetes.Clientset) (took []time.Duration) {
 	for round, name := range names {
 		wants(name, 1)
 		pods, err := c.CoreV1().Pods("default").List(ctx, metav1.ListOptions{LabelSelector: "app=" + name})
-		b.must(err)
+		must.Succeed(b, err)
 		time.Sleep(time.Duration(round) * 7 * time.Second) // vary the phase within the autoscalers' periods of 5 s and 15 s
 		from := time.Now()
 		_, err = c.CoreV1().Pods("default").Patch(ctx, pods.Items[0].Name, types.StrategicMergePatchType,
 			[]byte(`{"spec": {"containers": [{"name": "c", "resources": {"limits": {"cpu": "200m"}}}]}}`), metav1.PatchOptions{}, "resize")
-		b.must(err)
+		must.Succeed(b, err)
 		wants(name, 2)
 		took = append(took, time.Since(from))
-		b.must(c.AppsV1().Deployments("default").Delete(ctx, name, metav1.DeleteOptions{}))
+		must.Succeed(b, c.AppsV1().Deployments("default").Delete(ctx, name, metav1.DeleteOptions{}))
 	}
 	return took
 }

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -33,7 +34,7 @@ func servicesIn(b *bench, family clusternet.Family, flags []string, what string,
 	server, _ := p.create()
 	h.Troupe("label", "pod", server.Name, "app=echo")
 	var listener net.Listener
-	b.must(h.InPod(server.UID)(func() (err error) {
+	must.Succeed(b, h.InPod(server.UID)(func() (err error) {
 		listener, err = net.Listen("tcp", ":8080")
 		return err
 	}))
@@ -42,7 +43,7 @@ func servicesIn(b *bench, family clusternet.Family, flags []string, what string,
 	made, direct := 0, netip.AddrPortFrom(family.PodIP(&server.Status), 8080).String()
 	for _, n := range []int{1, 10_000} {
 		addresses := make([]string, n-made)
-		b.must(each(n-made, func(i int) error {
+		must.Succeed(b, each(n-made, func(i int) error {
 			s, err := p.client.CoreV1().Services("default").Create(context.Background(), &corev1.Service{
 				ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint("s", made+i)},
 				Spec: corev1.ServiceSpec{
@@ -58,7 +59,7 @@ func servicesIn(b *bench, family clusternet.Family, flags []string, what string,
 		made = n
 		b.settle(h)
 		var connect, trip [2][]time.Duration
-		b.must(h.InPod(client.UID)(func() error {
+		must.Succeed(b, h.InPod(client.UID)(func() error {
 			for i := range 10_000 {
 				c, t, err := exchange([]string{addresses[len(addresses)-1], direct}[i%2])
 				if err != nil {

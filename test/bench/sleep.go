@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -84,7 +85,7 @@ func wake(b *bench) {
 		p.clear()
 		pause()
 		from := time.Now()
-		b.must(get())
+		must.Succeed(b, get())
 		woken = append(woken, time.Since(from))
 		b.waitAsleep(client, "app")
 	}
@@ -106,7 +107,7 @@ func wake(b *bench) {
 	clients.Wait()
 	b.waitAsleep(client, "app")
 	events, err := client.CoreV1().Events("default").List(context.Background(), metav1.ListOptions{FieldSelector: "reason=Waking"})
-	b.must(err)
+	must.Succeed(b, err)
 	starts := int32(-wakeRounds)
 	for _, e := range events.Items {
 		starts += e.Count
@@ -124,7 +125,7 @@ func (p *podBench) startServing() time.Duration {
 	pause()
 	from := time.Now()
 	_, err := p.api.Create(context.Background(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "plain"}, Spec: serving()}, metav1.CreateOptions{})
-	p.b.must(err)
+	must.Succeed(p.b, err)
 	return until("plain is Ready", func(o *corev1.Pod, _ bool) bool { return o.Name == "plain" && ready(o) }).Sub(from)
 }
 

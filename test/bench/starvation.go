@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -52,8 +53,8 @@ type starved struct {
 func starvation(b *bench) {
 	ours := starve(b)
 	// An agent keeps any priority but the default. Agents and busy processes inherit this one.
-	b.must(renice(1))
-	defer func() { b.must(renice(0)) }()
+	must.Succeed(b, renice(1))
+	defer func() { must.Succeed(b, renice(0)) }()
 	plain := starve(b)
 	what := fmt.Sprintf("%d busy processes and 4 busy pods for %s: ", busyProcesses, starveFor)
 	count := func(name string, ours, plain int) {
@@ -123,7 +124,7 @@ func keepBusy(b *bench) (stop func()) {
 	b.Cleanup(stop)
 	for range busyProcesses {
 		c := exec.Command("sh", "-c", "while kill -0 $PPID; do :; done")
-		b.must(c.Start())
+		must.Succeed(b, c.Start())
 		running = append(running, c)
 	}
 	return stop
@@ -149,20 +150,20 @@ var termMetric = regexp.MustCompile(`(?m)^troupe_journal_term\S* (\d+)$`)
 // raftTerm grows by one with each election.
 func raftTerm(b *bench, client *kubernetes.Clientset) int {
 	metrics, err := client.RESTClient().Get().AbsPath("/metrics").DoRaw(context.Background())
-	b.must(err)
+	must.Succeed(b, err)
 	found := termMetric.FindSubmatch(metrics)
 	if found == nil {
 		b.Fatalf("/metrics has no troupe_journal_term")
 	}
 	term, err := strconv.Atoi(string(found[1]))
-	b.must(err)
+	must.Succeed(b, err)
 	return term
 }
 
 // readySince returns when each node's Ready condition last changed.
 func readySince(b *bench, client *kubernetes.Clientset) map[string]time.Time {
 	nodes, err := client.CoreV1().Nodes().List(context.Background(), metav1.ListOptions{})
-	b.must(err)
+	must.Succeed(b, err)
 	since := map[string]time.Time{}
 	for _, n := range nodes.Items {
 		for _, c := range n.Status.Conditions {

@@ -11,6 +11,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -34,7 +35,7 @@ func upgrade(b *bench) {
 	}
 	first := c.Hosts[0]
 	_, err := first.Client().AppsV1().Deployments("default").Create(context.Background(), deployment("web", 12, serving()), metav1.CreateOptions{})
-	b.must(err)
+	must.Succeed(b, err)
 	first.Troupe("rollout", "status", "deployment", "web", "--timeout=2m")
 	var ours, byHand []time.Duration
 	for round := range rounds {
@@ -63,9 +64,9 @@ func upgrade(b *bench) {
 // buildRelease packs the programs in bin as a release.
 func buildRelease(b *bench, version string) string {
 	root, err := lab.Root()
-	b.must(err)
+	must.Succeed(b, err)
 	dir, err := os.MkdirTemp("", "release")
-	b.must(err)
+	must.Succeed(b, err)
 	b.Cleanup(func() { os.RemoveAll(dir) })
 	c := exec.Command(filepath.Join(root, "deploy", "release"), dir)
 	c.Env = append(os.Environ(), "FROM="+filepath.Join(root, "bin"), "FORMATS=archive installer", "VERSION="+version)

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -57,10 +58,10 @@ func (d dataset) write(b *bench, root string) {
 			dir = filepath.Join(root, fmt.Sprint("dir", i/filesPerDirectory))
 		}
 		if i%filesPerDirectory == 0 {
-			b.must(os.MkdirAll(dir, 0o700))
+			must.Succeed(b, os.MkdirAll(dir, 0o700))
 		}
 		_, _ = source.Read(noise)
-		b.must(os.WriteFile(filepath.Join(dir, fmt.Sprint(i)), hex.AppendEncode(nil, noise), 0o600))
+		must.Succeed(b, os.WriteFile(filepath.Join(dir, fmt.Sprint(i)), hex.AppendEncode(nil, noise), 0o600))
 	}
 }
 
@@ -112,10 +113,10 @@ func volumes(d dataset) func(*bench) {
 // rsync returns the fastest of three transfers.
 func rsync(b *bench, from, to *lab.Host, dir string) (best transfer) {
 	config, into, url := filepath.Join(to.Dir, "rsyncd.conf"), filepath.Join(to.Dir, "rsync"), "rsync://"+to.Addr.String()+"/to/"
-	b.must(os.WriteFile(config, []byte("[to]\nuid = 0\ngid = 0\nread only = no\npath = "+to.Dir+"\n"), 0o600))
+	must.Succeed(b, os.WriteFile(config, []byte("[to]\nuid = 0\ngid = 0\nread only = no\npath = "+to.Dir+"\n"), 0o600))
 	ctx, cancel := context.WithTimeout(context.Background(), 4*waitTimeout)
 	daemon := to.Command(ctx, "rsync", "--daemon", "--no-detach", "--dparam=reverselookup=no", "--config", config)
-	b.must(daemon.Start())
+	must.Succeed(b, daemon.Start())
 	defer func() { cancel(); _ = daemon.Wait() }()
 	lab.Eventually(b, waitTimeout, "rsync listens", func() error { return from.Command(ctx, "rsync", url).Run() })
 	parents := []int{os.Getpid(), daemon.Process.Pid} // of the client and of the receiver
@@ -127,7 +128,7 @@ func rsync(b *bench, from, to *lab.Host, dir string) (best transfer) {
 		if t := (transfer{time.Since(began), cpuWithChildren(b, parents...) - before}); i == 0 || t.wall < best.wall {
 			best = t
 		}
-		b.must(os.RemoveAll(into))
+		must.Succeed(b, os.RemoveAll(into))
 	}
 	return best
 }
@@ -136,11 +137,11 @@ func rsync(b *bench, from, to *lab.Host, dir string) (best transfer) {
 func cpuWithChildren(b *bench, pids ...int) (sum time.Duration) {
 	for _, pid := range pids {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		b.must(err)
+		must.Succeed(b, err)
 		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 		for _, field := range fields[11:15] { // utime, stime, cutime and cstime
 			ticks, err := strconv.ParseInt(field, 10, 64)
-			b.must(err)
+			must.Succeed(b, err)
 			sum += time.Duration(ticks) * 10 * time.Millisecond
 		}
 	}

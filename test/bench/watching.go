@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -34,9 +35,9 @@ func problemChecks(b *bench) {
 			ObjectMeta: metav1.ObjectMeta{Name: name},
 			Spec:       corev1.ServiceSpec{Selector: map[string]string{"app": name}, Ports: []corev1.ServicePort{{Port: 8080}}},
 		}, metav1.CreateOptions{})
-		b.must(err)
+		must.Succeed(b, err)
 		_, err = client.AppsV1().Deployments("default").Create(context.Background(), deployment(name, 1, pod), metav1.CreateOptions{})
-		b.must(err)
+		must.Succeed(b, err)
 		if i%50 == 49 {
 			h.Troupe("rollout", "status", "deployment", name, "--timeout=5m")
 		}
@@ -44,7 +45,7 @@ func problemChecks(b *bench) {
 	time.Sleep(cacheExpiry)
 
 	var listener net.Listener
-	b.must(h.In(func() (err error) { listener, err = net.Listen("tcp", "127.0.0.1:0"); return err }))
+	must.Succeed(b, h.In(func() (err error) { listener, err = net.Listen("tcp", "127.0.0.1:0"); return err }))
 	var received atomic.Int32
 	receiver := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { received.Add(1) })}
 	go func() { _ = receiver.Serve(listener) }() // until Close

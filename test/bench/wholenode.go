@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	deploymentutil "k8s.io/kubernetes/pkg/controller/deployment/util"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/kubenode"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -62,7 +63,7 @@ func startTroupeNode(b *bench) *node {
 	h := lab.Start(b, lab.Options{Switch: lab.NewSwitch(b), Settings: fmt.Sprintf("maxPods: %d", kubenode.MaxPods)})
 	h.LoadImages("troupe-test")
 	config, err := clientcmd.RESTConfigFromKubeConfig([]byte(h.Troupe("kubeconfig")))
-	b.must(err)
+	must.Succeed(b, err)
 	config.Dial, config.QPS = h.Dial, -1
 	n := newNode(b, "Troupe", config)
 	n.programs = func(pods int) []program {
@@ -91,7 +92,7 @@ func startKubernetesNode(b *bench) *node {
 
 func newNode(b *bench, name string, config *rest.Config) *node {
 	client, err := kubernetes.NewForConfig(config)
-	b.must(err)
+	must.Succeed(b, err)
 	return &node{podBench: &podBench{b: b, client: client, api: client.CoreV1().Pods("default")}, name: name, config: config}
 }
 
@@ -180,7 +181,7 @@ func (n *node) timePodStart() time.Duration {
 	// kubelet polls its containers each second, so the previous removal must not determine the phase.
 	time.Sleep(rand.N(time.Second))
 	pod, took := n.createWith(confinedSpec())
-	n.b.must(n.api.Delete(context.Background(), pod.Name, metav1.DeleteOptions{}))
+	must.Succeed(n.b, n.api.Delete(context.Background(), pod.Name, metav1.DeleteOptions{}))
 	n.awaitPodCount(fewPods)
 	return took
 }
@@ -189,12 +190,12 @@ func (n *node) timePodStart() time.Duration {
 func (n *node) createApp() {
 	ctx := context.Background()
 	app, err := n.client.AppsV1().Deployments("default").Create(ctx, deployment("app", 0, confinedSpec()), metav1.CreateOptions{})
-	n.b.must(err)
+	must.Succeed(n.b, err)
 	_, err = n.client.CoreV1().Services("default").Create(ctx, &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: app.Name},
 		Spec:       corev1.ServiceSpec{Selector: app.Spec.Selector.MatchLabels, Ports: []corev1.ServicePort{{Port: 80}}},
 	}, metav1.CreateOptions{})
-	n.b.must(err)
+	must.Succeed(n.b, err)
 	n.scaleApp(fewPods)
 }
 
@@ -210,9 +211,9 @@ func (n *node) patchApp(patch string) time.Duration {
 	deployments := n.client.AppsV1().Deployments("default")
 	from := time.Now()
 	app, err := deployments.Patch(ctx, "app", types.MergePatchType, []byte(patch), metav1.PatchOptions{})
-	n.b.must(err)
+	must.Succeed(n.b, err)
 	w, err := deployments.Watch(ctx, metav1.SingleObject(app.ObjectMeta))
-	n.b.must(err)
+	must.Succeed(n.b, err)
 	defer w.Stop()
 	for e := range w.ResultChan() {
 		if d, ok := e.Object.(*appsv1.Deployment); ok && deploymentutil.DeploymentComplete(d, &d.Status) {

@@ -12,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 const (
@@ -44,17 +46,17 @@ roleRef: {kind: ClusterRole, name: edit}
 subjects: [{kind: ServiceAccount, name: default}]`)
 	pids := n.settle(1)
 	pods, err := n.api.List(ctx, metav1.ListOptions{})
-	n.b.must(err)
+	must.Succeed(n.b, err)
 	token, err := n.client.CoreV1().ServiceAccounts("default").CreateToken(ctx, "default", &authenticationv1.TokenRequest{
 		Spec: authenticationv1.TokenRequestSpec{BoundObjectRef: &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Pod", Name: pods.Items[0].Name}},
 	}, metav1.CreateOptions{})
-	n.b.must(err)
+	must.Succeed(n.b, err)
 	config := rest.AnonymousClientConfig(n.config)
 	config.BearerToken = token.Status.Token
 	config.ContentType = runtime.ContentTypeProtobuf
 	config.DisableCompression = true
 	client, err := kubernetes.NewForConfig(config)
-	n.b.must(err)
+	must.Succeed(n.b, err)
 	return podClient{n, client, pids}
 }
 
@@ -63,7 +65,7 @@ func (c podClient) cost(work func(context.Context) error) time.Duration {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*waitTimeout)
 	defer cancel()
 	used := cpuMeter(c.node.b, c.pids)
-	c.node.b.must(work(ctx))
+	must.Succeed(c.node.b, work(ctx))
 	time.Sleep(afterwork)
 	return used()
 }

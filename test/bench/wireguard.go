@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -90,17 +91,17 @@ func (b *bench) podOn(server, node *lab.Host) socketEnd {
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: node.Name}, Spec: serving()}
 	p.Spec.NodeName, p.Spec.Containers[0].ReadinessProbe = node.Name, nil
 	_, err := pods.Create(context.Background(), p, metav1.CreateOptions{})
-	b.must(err)
+	must.Succeed(b, err)
 	server.Troupe("wait", "--for=condition=Ready", "--timeout=2m", "pod", p.Name)
 	p, err = pods.Get(context.Background(), p.Name, metav1.GetOptions{})
-	b.must(err)
+	must.Succeed(b, err)
 	return socketEnd{node.InPod(p.UID), p.Status.PodIP}
 }
 
 // handMadeTunnel connects two hosts without an agent. Like the agent, it prefers the kernel's WireGuard.
 func (b *bench) handMadeTunnel(on *lab.Switch) (from, to socketEnd) {
 	root, err := lab.Root()
-	b.must(err)
+	must.Succeed(b, err)
 	hosts := [2]*lab.Host{lab.NewHost(b, lab.Options{Switch: on}), lab.NewHost(b, lab.Options{Switch: on})}
 	keys, port := [2]wgtypes.Key{{1: 1}, {1: 2}}, 51820
 	var ends [2]socketEnd
@@ -111,7 +112,7 @@ func (b *bench) handMadeTunnel(on *lab.Switch) (from, to socketEnd) {
 		ends[i] = socketEnd{h.In, fmt.Sprint("10.9.0.", i+1)}
 		h.Exec("ip", "address", "add", ends[i].addr+"/24", "dev", name)
 		h.Exec("ip", "link", "set", name, "mtu", "1420", "up")
-		b.must(h.In(func() error {
+		must.Succeed(b, h.In(func() error {
 			client, err := wgctrl.New()
 			if err != nil {
 				return err
@@ -130,14 +131,14 @@ func (b *bench) handMadeTunnel(on *lab.Switch) (from, to socketEnd) {
 func (b *bench) transfer(from, to socketEnd) time.Duration {
 	var l net.Listener
 	var sender net.Conn
-	b.must(to.in(func() (err error) { l, err = net.Listen("tcp", to.addr+":0"); return err }))
+	must.Succeed(b, to.in(func() (err error) { l, err = net.Listen("tcp", to.addr+":0"); return err }))
 	defer l.Close()
-	b.must(from.in(func() (err error) { sender, err = net.DialTimeout("tcp", l.Addr().String(), waitTimeout); return err }))
+	must.Succeed(b, from.in(func() (err error) { sender, err = net.DialTimeout("tcp", l.Addr().String(), waitTimeout); return err }))
 	defer sender.Close()
 	receiver, err := l.Accept()
-	b.must(err)
+	must.Succeed(b, err)
 	defer receiver.Close()
-	b.must(receiver.SetDeadline(time.Now().Add(waitTimeout)))
+	must.Succeed(b, receiver.SetDeadline(time.Now().Add(waitTimeout)))
 	began, block := time.Now(), make([]byte, 1<<20)
 	go func() {
 		for range tunnelBytes / len(block) {
@@ -148,7 +149,7 @@ func (b *bench) transfer(from, to socketEnd) time.Duration {
 	}()
 	for buffer, left := make([]byte, len(block)), tunnelBytes; left > 0; left -= len(buffer) {
 		_, err := io.ReadFull(receiver, buffer)
-		b.must(err)
+		must.Succeed(b, err)
 	}
 	return time.Since(began)
 }
@@ -157,16 +158,16 @@ func (b *bench) transfer(from, to socketEnd) time.Duration {
 func (b *bench) awaitDatagram(from, to socketEnd) {
 	var sockets [2]net.PacketConn
 	for i, end := range []socketEnd{from, to} {
-		b.must(end.in(func() (err error) { sockets[i], err = net.ListenPacket("udp", end.addr+":0"); return err }))
+		must.Succeed(b, end.in(func() (err error) { sockets[i], err = net.ListenPacket("udp", end.addr+":0"); return err }))
 		defer sockets[i].Close()
 	}
 	for i, deadline := 0, time.Now().Add(waitTimeout); i < len(sockets); {
 		_, _ = sockets[i].WriteTo([]byte{0}, sockets[1-i].LocalAddr()) // fails while there is no route
-		b.must(sockets[1-i].SetReadDeadline(time.Now().Add(20 * time.Millisecond)))
+		must.Succeed(b, sockets[1-i].SetReadDeadline(time.Now().Add(20*time.Millisecond)))
 		if _, _, err := sockets[1-i].ReadFrom(make([]byte, 1)); err == nil {
 			i++
 		} else if time.Now().After(deadline) {
-			b.must(err)
+			must.Succeed(b, err)
 		}
 	}
 }

@@ -29,6 +29,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/history"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -78,17 +79,17 @@ func rates(all []float64) string {
 // fsyncRate returns the disk's synced 4 KiB writes per second.
 func fsyncRate(b *bench) float64 {
 	dir, err := os.MkdirTemp("", "fsync")
-	b.must(err)
+	must.Succeed(b, err)
 	defer os.RemoveAll(dir)
 	f, err := os.Create(filepath.Join(dir, "f"))
-	b.must(err)
+	must.Succeed(b, err)
 	defer f.Close()
 	block := make([]byte, 4096)
 	n, from := 0, time.Now()
 	for time.Since(from) < writeTime {
 		_, err := f.WriteAt(block, int64(n%1024)*4096)
-		b.must(err)
-		b.must(f.Sync())
+		must.Succeed(b, err)
+		must.Succeed(b, f.Sync())
 		n++
 	}
 	return float64(n) / time.Since(from).Seconds()
@@ -122,11 +123,11 @@ func rate(b *bench, f func(caller, n int) error) float64 {
 // write rate, and the CPU time and actor messages per write.
 func registryRate(b *bench, withHistory bool) (perSecond float64, cpu time.Duration, messages float64) {
 	dir, err := os.MkdirTemp("", "journal")
-	b.must(err)
+	must.Succeed(b, err)
 	defer os.RemoveAll(dir)
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	j, err := raftlog.Open(raftlog.Options{Dir: dir, Log: log, Decode: api.Decode})
-	b.must(err)
+	must.Succeed(b, err)
 	defer j.Close()
 	terms := make(chan journal.Leadership, 8)
 	j.Leadership(func(l journal.Leadership) { terms <- l })
@@ -142,12 +143,12 @@ func registryRate(b *bench, withHistory bool) (perSecond float64, cpu time.Durat
 	}))}
 	if withHistory {
 		past, err := history.Open(history.Options{Dir: filepath.Join(dir, "history"), Hub: j.Hub, Limits: history.Limits{Age: time.Hour, Bytes: 1 << 30}, Log: log})
-		b.must(err)
+		must.Succeed(b, err)
 		defer past.Close()
 		actors = append(actors, supervise.Leaf("history", "what changed", taker.New(taker.Config{Kernel: mailbox.Real(), Hub: j.Hub(), Store: past})))
 	}
 	tree, err := supervise.Start(system, supervise.Group("control", supervise.RestForOne, supervise.Budget{Restarts: 1, Within: time.Minute}, actors...), supervise.Options{Log: log})
-	b.must(err)
+	must.Succeed(b, err)
 	defer tree.Stop()
 	target := system.NewLocalPID("control/registry")
 	create := func(o api.Object) error {
@@ -184,7 +185,7 @@ func registryRate(b *bench, withHistory bool) (perSecond float64, cpu time.Durat
 // ownCPU returns the CPU time of this process.
 func ownCPU(b *bench) time.Duration {
 	var u unix.Rusage
-	b.must(unix.Getrusage(unix.RUSAGE_SELF, &u))
+	must.Succeed(b, unix.Getrusage(unix.RUSAGE_SELF, &u))
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
@@ -198,7 +199,7 @@ func clientRates(b *bench) (root, user []float64) {
 		config := rest.CopyConfig(config)
 		config.Impersonate = as
 		client, err := kubernetes.NewForConfig(config)
-		b.must(err)
+		must.Succeed(b, err)
 		return rate(b, func(caller, n int) error {
 			_, err := client.CoreV1().ConfigMaps("default").Create(context.Background(), &corev1.ConfigMap{
 				ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("%s-%d-%d", name, caller, n)},

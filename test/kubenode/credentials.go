@@ -10,6 +10,8 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	"k8s.io/client-go/util/cert"
 	"k8s.io/client-go/util/keyutil"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // writeCredentials writes the serving certificate with its CA, the key for ServiceAccount tokens, and a kubeconfig
@@ -17,11 +19,11 @@ import (
 func (n *Node) writeCredentials() {
 	address := n.Host.Addr.String()
 	chain, key, err := cert.GenerateSelfSignedCertKey(address, []net.IP{net.ParseIP(apiServiceIP)}, []string{"kubernetes.default.svc"})
-	n.must(err)
+	must.Succeed(n.t, err)
 	n.writeFile("serving.crt", string(chain))
 	n.writeFile("serving.key", string(key))
 	key, err = keyutil.MakeEllipticPrivateKeyPEM()
-	n.must(err)
+	must.Succeed(n.t, err)
 	n.writeFile("accounts.key", string(key))
 
 	var tokens strings.Builder
@@ -34,7 +36,7 @@ func (n *Node) writeCredentials() {
 	} {
 		token := rand.Text()
 		fmt.Fprintf(&tokens, "%s,%s,%s,%s\n", token, c.user, c.name, c.group)
-		n.must(clientcmd.WriteToFile(clientcmdapi.Config{
+		must.Succeed(n.t, clientcmd.WriteToFile(clientcmdapi.Config{
 			Clusters:       map[string]*clientcmdapi.Cluster{"lab": {Server: "https://" + address + ":6443", CertificateAuthorityData: chain}},
 			AuthInfos:      map[string]*clientcmdapi.AuthInfo{c.name: {Token: token}},
 			Contexts:       map[string]*clientcmdapi.Context{"lab": {Cluster: "lab", AuthInfo: c.name}},

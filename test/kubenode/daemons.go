@@ -13,6 +13,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -101,13 +102,13 @@ func (n *Node) writeConfiguration(kubeletSettings []string) {
 func (n *Node) start(daemons ...string) {
 	for _, name := range daemons {
 		log, err := os.OpenFile(n.path(name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
-		n.must(err)
+		must.Succeed(n.t, err)
 		c := n.Command(context.Background(), name, strings.Fields(n.expand(daemonFlags[name]))...)
 		c.Stdout, c.Stderr = log, log
 		c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // shields it from Ctrl-C
 		err = c.Start()
 		log.Close()
-		n.must(err)
+		must.Succeed(n.t, err)
 		go func() { _ = c.Wait() }() // the log has the reason for an early exit
 		n.t.Cleanup(func() {
 			if text, err := os.ReadFile(log.Name()); err == nil && n.t.Failed() {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
@@ -56,7 +57,7 @@ func (n *Node) createNamespaces() {
 	for name, value := range kubeletSysctls {
 		n.writeFile("proc/sys/"+name, value+"\n")
 	}
-	n.must(cgroup.Make("/"+h.Cgroup, container.Resources{}))
+	must.Succeed(n.t, cgroup.Make("/"+h.Cgroup, container.Resources{}))
 	n.t.Cleanup(n.removeLeftovers)
 
 	c := h.Command(context.Background(), "unshare", "--pid", "--kill-child", "--mount", "--propagation=private", "--uts", "bash", "-ec", initScript, "init", h.Name)
@@ -64,13 +65,13 @@ func (n *Node) createNamespaces() {
 	c.Stderr = os.Stderr
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // shields it from Ctrl-C
 	stdin, err := c.StdinPipe()
-	n.must(err)
+	must.Succeed(n.t, err)
 	stdout, err := c.StdoutPipe()
-	n.must(err)
-	n.must(c.Start())
+	must.Succeed(n.t, err)
+	must.Succeed(n.t, c.Start())
 	n.t.Cleanup(func() {
 		stdin.Close()
-		n.must(c.Wait())
+		must.Succeed(n.t, c.Wait())
 	})
 	if _, err := fmt.Fscan(stdout, &n.initPID); err != nil {
 		n.t.Fatalf("create the namespaces of the Kubernetes node: %v; see the output above", err)
@@ -105,9 +106,9 @@ func (n *Node) Command(ctx context.Context, name string, args ...string) *exec.C
 func (n *Node) Processes(name string) (pids []int) {
 	n.t.Helper()
 	nodeNamespace, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", n.initPID))
-	n.must(err)
+	must.Succeed(n.t, err)
 	entries, err := os.ReadDir("/proc")
-	n.must(err)
+	must.Succeed(n.t, err)
 	for _, e := range entries {
 		pid, err := strconv.Atoi(e.Name())
 		if err != nil {

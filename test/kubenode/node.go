@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -47,7 +48,7 @@ func Start(t lab.TB, kubeletSettings ...string) *Node {
 	t.Helper()
 	n := &Node{t: t}
 	root, err := lab.Root()
-	n.must(err)
+	must.Succeed(n.t, err)
 	n.programs = filepath.Join(root, "bin", "kubernetes")
 	if _, err := os.Stat(filepath.Join(n.programs, "kubelet")); err != nil {
 		t.Fatalf(`%v: run "make kubernetes"`, err)
@@ -94,7 +95,7 @@ func (n *Node) Kubeconfig() string { return n.path("admin.conf") }
 func (n *Node) Config() *rest.Config {
 	n.t.Helper()
 	config, err := clientcmd.BuildConfigFromFlags("", n.Kubeconfig())
-	n.must(err)
+	must.Succeed(n.t, err)
 	config.Dial, config.QPS = n.Host.Dial, -1
 	return config
 }
@@ -103,7 +104,7 @@ func (n *Node) Config() *rest.Config {
 func (n *Node) Client() *kubernetes.Clientset {
 	n.t.Helper()
 	client, err := kubernetes.NewForConfig(n.Config())
-	n.must(err)
+	must.Succeed(n.t, err)
 	return client
 }
 
@@ -133,13 +134,6 @@ func (n *Node) path(name string) string { return filepath.Join(n.Host.Dir, name)
 
 func (n *Node) writeFile(name, text string) {
 	n.t.Helper()
-	n.must(os.MkdirAll(filepath.Dir(n.path(name)), 0o755))
-	n.must(os.WriteFile(n.path(name), []byte(text), 0o600))
-}
-
-func (n *Node) must(err error) {
-	n.t.Helper()
-	if err != nil {
-		n.t.Fatalf("Kubernetes node: %v", err)
-	}
+	must.Succeed(n.t, os.MkdirAll(filepath.Dir(n.path(name)), 0o755))
+	must.Succeed(n.t, os.WriteFile(n.path(name), []byte(text), 0o600))
 }

@@ -6,6 +6,8 @@ import (
 	"os"
 	"strconv"
 	"strings"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // autoscaler is a HorizontalPodAutoscaler for the Deployment of the same name, without a scale-down delay.
@@ -32,7 +34,7 @@ const (
 // custom.metrics.k8s.io and external.metrics.k8s.io.
 func adapter(s site) {
 	manifest, err := os.ReadFile(s.module("current", "sigs.k8s.io/custom-metrics-apiserver").file("test-adapter-deploy/testing-adapter.yaml"))
-	s.must(err)
+	must.Succeed(s.t, err)
 	s.apply(strings.ReplaceAll(string(manifest), "REGISTRY", "kubernetes-sigs")) // as its Makefile does
 	s.rolledOut("custom-metrics", "deployment/custom-metrics-apiserver")
 

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // certificates declares a self-signed CA and a certificate that it issues.
@@ -69,7 +71,7 @@ func certManager(s site) {
 func awaitCertificate(s site) (leaf *x509.Certificate) {
 	secrets := s.Client().CoreV1().Secrets("default")
 	ca, err := secrets.Get(context.Background(), "ca", metav1.GetOptions{})
-	s.must(err)
+	must.Succeed(s.t, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca.Data["tls.crt"])
 	s.eventually("a certificate is issued", func() error {
@@ -93,10 +95,10 @@ func awaitCertificate(s site) (leaf *x509.Certificate) {
 func certManagerChart(s site) string {
 	m := s.module("certmanager", "github.com/cert-manager/cert-manager")
 	dir := filepath.Join(s.Dir, "cert-manager")
-	s.must(os.CopyFS(dir, os.DirFS(m.file("deploy/charts/cert-manager"))))
-	s.must(os.CopyFS(filepath.Join(dir, "templates"), os.DirFS(m.file("deploy/crds"))))
-	s.must(os.Remove(filepath.Join(dir, "templates", "README.md")))
-	s.must(os.Rename(filepath.Join(dir, "Chart.template.yaml"), filepath.Join(dir, "Chart.yaml")))
+	must.Succeed(s.t, os.CopyFS(dir, os.DirFS(m.file("deploy/charts/cert-manager"))))
+	must.Succeed(s.t, os.CopyFS(filepath.Join(dir, "templates"), os.DirFS(m.file("deploy/crds"))))
+	must.Succeed(s.t, os.Remove(filepath.Join(dir, "templates", "README.md")))
+	must.Succeed(s.t, os.Rename(filepath.Join(dir, "Chart.template.yaml"), filepath.Join(dir, "Chart.yaml")))
 	s.helm("package", dir, "--version", m.Version, "--app-version", m.Version, "--destination", s.Dir)
 	return dir + "-" + m.Version + ".tgz"
 }

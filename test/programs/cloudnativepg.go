@@ -13,6 +13,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -99,7 +100,7 @@ func cloudNativePG(s site) {
 func installDatabase(s site) database {
 	m := s.module("cloudnativepg", "github.com/cloudnative-pg/cloudnative-pg")
 	release, err := os.ReadFile(m.file("releases/cnpg-" + strings.TrimPrefix(m.Version, "v") + ".yaml"))
-	s.must(err)
+	must.Succeed(s.t, err)
 	s.TroupeIn(strings.ReplaceAll(string(release), "imagePullPolicy: Always", "imagePullPolicy: IfNotPresent"), "apply", "--server-side", "-f", "-")
 	s.rolledOut("cnpg-system", "deployment/cnpg-controller-manager")
 	s.eventually("the webhook accepts the Cluster", func() error {
@@ -109,7 +110,7 @@ func installDatabase(s site) database {
 		return nil
 	})
 	d := database{s, filepath.Join(s.Dir, "db-clients")}
-	s.must(os.Mkdir(d.out, 0o755))
+	must.Succeed(s.t, os.Mkdir(d.out, 0o755))
 	s.await("cluster/db", "{.status.instances}", "3")
 	s.apply(fmt.Sprintf(postgresClients, d.out))
 	d.awaitHealthy()

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // fluxControllers combines the manifests of both modules. Their own "default" kustomizations download files.
@@ -106,8 +108,8 @@ func flux(s site) {
 	s.TroupeIn(exported, k3sGuideArguments(s, "`troupe (apply --server-side .*?)`")...)
 	const oldData = "orders from k3s"
 	oldVolume := filepath.Join(s.Dir, "old-volume")
-	s.must(os.Mkdir(oldVolume, 0o755))
-	s.must(os.WriteFile(filepath.Join(oldVolume, "table"), []byte(oldData), 0o644))
+	must.Succeed(s.t, os.Mkdir(oldVolume, 0o755))
+	must.Succeed(s.t, os.WriteFile(filepath.Join(oldVolume, "table"), []byte(oldData), 0o644))
 	s.Troupe("volume", "import", "data", oldVolume, "-n", "flux-shop")
 
 	revision := s.commit("git-http", fmt.Sprintf(shopDeployment, 1)+shopClaims+shopConfig)
@@ -127,7 +129,7 @@ func flux(s site) {
 	s.Troupe("wait", "pods", "--all", "--for=delete", "-n", "flux-system", "--timeout", waitTimeout.String())
 	s.Troupe("scale", "deployments,statefulsets", "--all", "--replicas=0", "-n", "flux-shop")
 	expect("the application stops", "pods", "{.items[*].metadata.name}", "")
-	s.must(has(oldData)([]byte(s.Troupe("volume", "export", "data", "-", "-n", "flux-shop"))))
+	must.Succeed(s.t, has(oldData)([]byte(s.Troupe("volume", "export", "data", "-", "-n", "flux-shop"))))
 	expect("the application stays stopped", "deployment/from-git", "{.spec.replicas}", "0")
 	s.Troupe(append(pause, "--replicas=1")...)
 	expect("Flux restarts the application", "deployment/from-git", "{.status.readyReplicas}", "2")
@@ -140,9 +142,9 @@ func installFlux(s site) {
 	dir := filepath.Join(s.Dir, "flux")
 	for _, name := range []string{"source", "kustomize"} {
 		config := s.module("flux", "github.com/fluxcd/"+name+"-controller").file("config")
-		s.must(os.CopyFS(filepath.Join(dir, name), os.DirFS(config)))
+		must.Succeed(s.t, os.CopyFS(filepath.Join(dir, name), os.DirFS(config)))
 	}
-	s.must(os.WriteFile(filepath.Join(dir, "kustomization.yaml"), []byte(fluxControllers), 0o644))
+	must.Succeed(s.t, os.WriteFile(filepath.Join(dir, "kustomization.yaml"), []byte(fluxControllers), 0o644))
 	s.Troupe("create", "namespace", "flux-system")
 	s.Troupe("apply", "--server-side", "-k", dir)
 	s.rolledOut("flux-system", "deployment/source-controller")

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -17,14 +18,14 @@ type module struct{ Dir, Version string }
 // match the built programs.
 func (s site) module(dir, path string) (m module) {
 	root, err := lab.Root()
-	s.must(err)
+	must.Succeed(s.t, err)
 	c := exec.Command("go", "mod", "download", "-json", path)
 	c.Dir, c.Stderr = filepath.Join(root, "test", "programs", dir), os.Stderr
 	out, err := c.Output()
 	if err != nil {
 		s.t.Fatalf("download %s: %v: %s", path, err, out)
 	}
-	s.must(json.Unmarshal(out, &m))
+	must.Succeed(s.t, json.Unmarshal(out, &m))
 	return m
 }
 

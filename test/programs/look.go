@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -14,7 +15,7 @@ const waitTimeout = 3 * time.Minute
 
 func (s site) eventually(what string, f func() error) {
 	lab.Eventually(s.t, waitTimeout, what, func() error {
-		s.must(s.interrupted())
+		must.Succeed(s.t, s.interrupted())
 		return f()
 	})
 }

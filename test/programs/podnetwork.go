@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -189,7 +190,7 @@ func (n podNetwork) clusterIPs(service string) []netip.Addr {
 func (n podNetwork) addresses(path, object string) (all []netip.Addr) {
 	for text := range strings.FieldsSeq(n.field(path, object)) {
 		addr, err := netip.ParseAddr(text)
-		n.must(err)
+		must.Succeed(n.t, err)
 		all = append(all, addr)
 	}
 	if !slices.EqualFunc(all, hostIPs(n.Host), func(a, b netip.Addr) bool { return a.Is6() == b.Is6() }) {

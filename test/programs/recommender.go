@@ -6,6 +6,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // memoryHog is a Deployment that uses memory without requesting any, and its VerticalPodAutoscaler.
@@ -47,7 +49,7 @@ func recommender(s site) {
 				}
 			}
 		}
-		s.must(json.Unmarshal(body, &vpa))
+		must.Succeed(s.t, json.Unmarshal(body, &vpa))
 		for _, c := range vpa.Status.Recommendation.ContainerRecommendations {
 			if got := c.Target.Memory().Value(); got >= held.Value() && got < 2*held.Value() {
 				return nil

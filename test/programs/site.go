@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -22,7 +23,7 @@ type site struct {
 func newSite(t lab.TB, layout string, hosts []*lab.Host, interrupted func() error) site {
 	s := site{Host: hosts[0], t: t, layout: layout, hosts: hosts, interrupted: interrupted}
 	s.kubeconfig = filepath.Join(s.Dir, "kubeconfig")
-	s.must(os.WriteFile(s.kubeconfig, []byte(s.Troupe("kubeconfig")), 0o600))
+	must.Succeed(s.t, os.WriteFile(s.kubeconfig, []byte(s.Troupe("kubeconfig")), 0o600))
 	s.load("troupe-test")
 	return s
 }
@@ -60,25 +61,19 @@ func (s site) load(images ...string) {
 // keepLogs saves each pod's logs to a file.
 func (s site) keepLogs(dir string) {
 	dir = filepath.Join(dir, s.layout)
-	s.must(os.MkdirAll(dir, 0o755))
+	must.Succeed(s.t, os.MkdirAll(dir, 0o755))
 	for pod := range strings.FieldsSeq(s.field("{range .items[*]}{.metadata.namespace}.{.metadata.name} {end}", "pods", "-A")) {
 		namespace, name, _ := strings.Cut(pod, ".")
 		out, stderr, _ := s.TryTroupe("", "logs", name, "-n", namespace, "--all-containers")
-		s.must(os.WriteFile(filepath.Join(dir, pod), []byte(out+stderr), 0o644))
+		must.Succeed(s.t, os.WriteFile(filepath.Join(dir, pod), []byte(out+stderr), 0o644))
 	}
 }
 
 // manualPage returns the text of a file in docs.
 func (s site) manualPage(name string) string {
 	root, err := lab.Root()
-	s.must(err)
+	must.Succeed(s.t, err)
 	page, err := os.ReadFile(filepath.Join(root, "docs", name))
-	s.must(err)
+	must.Succeed(s.t, err)
 	return string(page)
-}
-
-func (s site) must(err error) {
-	if err != nil {
-		s.t.Fatalf("%v", err)
-	}
 }

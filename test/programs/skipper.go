@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -59,7 +60,7 @@ func skipper(s site) {
 // getThroughSkipper requests the Ingress's host from one node's Skipper, and expects status.
 func getThroughSkipper(s site, at *lab.Host, status int) (string, error) {
 	request, err := http.NewRequest(http.MethodGet, fmt.Sprintf("http://%s:9999/", at.Addr), nil)
-	s.must(err)
+	must.Succeed(s.t, err)
 	request.Host = "routed.test"
 	answer, err := s.HTTP().Do(request)
 	if err != nil {

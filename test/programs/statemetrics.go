@@ -3,6 +3,8 @@ package main
 import (
 	"fmt"
 	"regexp"
+
+	"github.com/troupe-sh/troupe/internal/must"
 )
 
 // failedRead matches kube-state-metrics' counters of failed lists and watches.
@@ -23,7 +25,7 @@ func stateMetrics(s site) {
 			has(fmt.Sprintf(`kube_deployment_status_replicas_available{namespace="default",deployment="counted"} %d`, replicas)))
 	}
 	own := s.Troupe("get", "--raw", proxy("kube-system", "kube-state-metrics", "telemetry", "/metrics"))
-	s.must(has("kube_state_metrics_watch_total{")([]byte(own)))
+	must.Succeed(s.t, has("kube_state_metrics_watch_total{")([]byte(own)))
 	for _, line := range failedRead.FindAllString(own, -1) {
 		s.t.Errorf("it could not read a kind: %s", line)
 	}

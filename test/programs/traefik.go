@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -116,7 +117,7 @@ func newVisitor(s site) visitor {
 func (v visitor) expect(object, host string, status int, stamp string) {
 	v.eventually(host+" responds at the address of "+object, func() error {
 		request, err := http.NewRequest(http.MethodGet, "http://"+v.field(statusAddress, object)+"/", nil)
-		v.must(err)
+		must.Succeed(v.t, err)
 		request.Host = host
 		request.Close = true // an open connection would hide a change of the port's owner
 		response, err := v.client.Do(request)
