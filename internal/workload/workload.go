@@ -2,12 +2,17 @@
 package workload
 
 import (
+	"errors"
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
+
+// ErrPredecessorStopping marks a mount that only waits for a terminating pod of the same workload. The error that
+// wraps it names that pod.
+var ErrPredecessorStopping = errors.New("this pod starts after it has stopped")
 
 // Same reports whether two pods belong to the same Deployment or other controller.
 func Same(a, b *corev1.Pod) bool {

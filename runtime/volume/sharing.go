@@ -32,7 +32,7 @@ func (s *Storage) checkUsers(p *corev1.Pod, g grant, users []types.UID) error {
 			continue
 		}
 		if sibling := s.sibling(p, uid); sibling != nil && sibling.DeletionTimestamp != nil {
-			return fmt.Errorf("pod %s is terminating and still uses the volume: this pod starts after it has stopped", sibling.Name)
+			return fmt.Errorf("pod %s is terminating and still uses the volume: %w", sibling.Name, workload.ErrPredecessorStopping)
 		}
 		if g.exclusive || !s.Counts(uid) {
 			return errBusy

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
@@ -8,6 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/internal/workload"
 )
 
 func deploymentPod(name, deployment, hash string) *corev1.Pod {
@@ -52,6 +55,8 @@ func TestANewPodWaitsForItsPredecessor(t *testing.T) {
 				t.Errorf("got %v, want the pods to share the volume", err)
 			case c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)):
 				t.Errorf("got %v, want an error with %q", err, c.want)
+			case errors.Is(err, workload.ErrPredecessorStopping) != (c.want == waits):
+				t.Errorf("got %v, want ErrPredecessorStopping exactly for a terminating sibling", err)
 			}
 		})
 	}

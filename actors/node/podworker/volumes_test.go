@@ -2,6 +2,7 @@ package podworker
 
 import (
 	"errors"
+	"fmt"
 	"net/netip"
 	"testing"
 
@@ -9,6 +10,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/catalog"
+	"github.com/troupe-sh/troupe/internal/workload"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -115,5 +118,17 @@ func TestContainersGetSourcesAfterTheirFilesAreWritten(t *testing.T) {
 		if got := sentVersion(s.volumesMounted(pod.Mounted{UID: "u1"}, noon)); got != want {
 			t.Errorf("got version %q after a setup, want %s", got, want)
 		}
+	}
+}
+
+func TestWaitingForAPredecessorsVolumeIsNoFailure(t *testing.T) {
+	inUse := fmt.Errorf("pod old is terminating: %w", workload.ErrPredecessorStopping)
+	s := state{pod: twoContainers(), phase: preparing, volumes: volumes{failures: 1, lastErr: errors.Join(inUse, inUse)}}
+	if r := s.reason(); r.Code != catalog.PreviousPodStopping {
+		t.Errorf("got %v, want PreviousPodStopping", r)
+	}
+	s.volumes.lastErr = errors.Join(inUse, errors.New("no such device"))
+	if r := s.reason(); r.Code != catalog.FailedMount {
+		t.Errorf("with another volume's failure: got %v, want FailedMount", r)
 	}
 }

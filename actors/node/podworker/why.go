@@ -1,7 +1,9 @@
 package podworker
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -11,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/phrase"
+	"github.com/troupe-sh/troupe/internal/workload"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -61,6 +64,8 @@ func (s *state) reason() *messages.Reason {
 			return why.FromError(s.sandbox.lastErr, s.pod.Namespace, r)
 		case s.isolation.lastErr != nil:
 			return why.Stuck(catalog.NetworkPolicyFailed, "is Pending: its network policies cannot be applied: %v", phrase.Plain(s.isolation.lastErr))
+		case !s.volumes.mounted && onlyAwaitsPredecessor(s.volumes.lastErr):
+			return why.Waiting(catalog.PreviousPodStopping, "is Pending: %s", describeMountError(s.volumes.lastErr))
 		case !s.volumes.mounted && s.volumes.failures > 0:
 			r := why.Stuck(catalog.FailedMount, "is Pending: %s", describeMountError(s.volumes.lastErr))
 			return why.FromError(s.volumes.lastErr, s.pod.Namespace, r)
@@ -161,4 +166,10 @@ func describeMountError(err error) string {
 		parts = append(parts, text)
 	}
 	return strings.Join(parts, "; ")
+}
+
+// onlyAwaitsPredecessor reports whether every volume in mountErr waits for a terminating pod, which is normal.
+func onlyAwaitsPredecessor(mountErr error) bool {
+	isFailure := func(err error) bool { return !errors.Is(err, workload.ErrPredecessorStopping) }
+	return mountErr != nil && !slices.ContainsFunc(unjoin(mountErr), isFailure)
 }
