@@ -224,3 +224,18 @@ func TestChangesWhileSomethingIsDownAreSeen(t *testing.T) {
 		}
 	})
 }
+
+func TestAMountedPodWaitsForNoMountRetry(t *testing.T) {
+	nodetest.Run(t, func(w *nodetest.World) {
+		worker := nodetest.Path(w.Make(nodetest.Pod("web", volumeOfGame)))
+		w.Want("web", "Pending, c#0 ContainerCreating")
+		if got := w.Pending(worker); !slices.Contains(got, "retry mount") {
+			t.Errorf("without the ConfigMap: waits for %q, want a retry", got)
+		}
+		setGameConfig(w, lives("3"))
+		w.Want("web", "Running, c#0 running ready")
+		if got := w.Pending(worker); slices.Contains(got, "retry mount") {
+			t.Errorf("after the mount: waits for %q, want no retry", got)
+		}
+	})
+}

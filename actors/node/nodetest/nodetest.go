@@ -245,6 +245,15 @@ func (w *World) Actors() []string {
 	return paths
 }
 
+// Pending lists the names of an actor's timers and background calls.
+func (w *World) Pending(path string) (names []string) {
+	status, _ := w.agent.Machine().Actor(path)
+	for _, p := range status.Pending {
+		names = append(names, p.What)
+	}
+	return names
+}
+
 // Path returns the actor path of a pod's worker.
 func Path(p *corev1.Pod) string {
 	return "node/pods/" + p.Namespace + "." + p.Name + "." + string(p.UID)[:8]

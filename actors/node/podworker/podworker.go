@@ -71,6 +71,7 @@ func (w *worker) Receive(ctx actor.Context) {
 		ctx.Send(ctx.Parent(), m)
 	case pod.Mounted:
 		w.apply(ctx, w.state.volumesMounted(m, w.work.Now()))
+		w.stopObsoleteMountTimer()
 	case pod.Unmounted:
 		w.apply(ctx, w.state.removalStepDone(cleanupVolumes, m.Err, w.work.Now()))
 	case pod.Withdrawn: // always for this worker's pod

@@ -25,6 +25,8 @@ type (
 	withdrawTimedOut   struct{}
 )
 
+const mountTimer = "retry mount"
+
 // startTimer sets a timer, in place of the pending timer of the same kind.
 func (w *worker) startTimer(ctx actor.Context, e wait) {
 	s := &w.state
@@ -39,7 +41,7 @@ func (w *worker) startTimer(ctx actor.Context, e wait) {
 	case sandboxRetry:
 		set("retry sandbox", func() []effect { return s.sandboxRetry(m.epoch) })
 	case mountRetry:
-		set("retry mount", func() []effect { return s.mountRetry(m.epoch) })
+		set(mountTimer, func() []effect { return s.mountRetry(m.epoch) })
 	case removeRetry:
 		set("retry removal", func() []effect { return s.removeRetry(m.epoch, w.work.Now()) })
 	case inspectRetry:
@@ -64,5 +66,12 @@ func (w *worker) startTimer(ctx actor.Context, e wait) {
 		step.After(ctx, w.work, "retry finding containers", e.delay, func(ctx actor.Context) { w.apply(ctx, []effect{m.request}) })
 	default:
 		panic(fmt.Errorf("unknown timer %T", m))
+	}
+}
+
+// stopObsoleteMountTimer stops the timeout of a successful mount, which `troupe actors describe` would list as pending.
+func (w *worker) stopObsoleteMountTimer() {
+	if v := &w.state.volumes; v.phase == mountIdle && v.lastErr == nil {
+		w.timers.Stop(mountTimer)
 	}
 }
