@@ -47,12 +47,12 @@ func (l namespacePodLister) List(selector labels.Selector) (pods []*corev1.Pod, 
 	}
 	candidates := l.hub.Snapshot().Labelled(l.namespace, api.Exact(selector)) // matched by the equality requirements only
 	for _, r := range candidates {
-		o, err := r.Object()
+		p, err := journal.Decode[*corev1.Pod](r)
 		if err != nil {
 			return nil, err
 		}
-		if selector.Matches(labels.Set(o.GetLabels())) {
-			pods = append(pods, o.(*corev1.Pod))
+		if selector.Matches(labels.Set(p.Labels)) {
+			pods = append(pods, p)
 		}
 	}
 	return pods, nil

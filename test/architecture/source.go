@@ -159,7 +159,9 @@ func within(dir string, dirs ...string) bool {
 // forTests reports whether the package exists only for tests.
 func (p *pkg) forTests() bool {
 	base := path.Base(p.dir)
-	return p.under("test", "internal/must") || strings.HasSuffix(base, "test") || base == "suite" || base == "fake" || base == "model"
+	isHarness := strings.HasSuffix(base, "test") || base == "suite"
+	isTestDouble := base == "fake" || base == "model"
+	return p.under("test", "internal/must") || isHarness || isTestDouble
 }
 
 // moduleDir converts an import path to a directory, if it belongs to this module.

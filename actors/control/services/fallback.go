@@ -87,7 +87,8 @@ func (f fallback) livePod(ref *corev1.ObjectReference, addresses ...string) *cor
 	}
 	hub := f.hub.Snapshot()
 	p := journal.MustGet[*corev1.Pod](f.hub, f.key.Namespace, ref.Name)
-	if p == nil || p.UID != ref.UID || api.Ended(p.Status.Phase) || nodeRemoved(hub, p.Spec.NodeName) {
+	deleted := p == nil || p.UID != ref.UID
+	if deleted || api.Ended(p.Status.Phase) || nodeRemoved(hub, p.Spec.NodeName) {
 		return nil
 	}
 	if !slices.Contains(addresses, podIP(clusternet.IPv4, p)) && !slices.Contains(addresses, podIP(clusternet.IPv6, p)) {

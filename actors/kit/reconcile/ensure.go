@@ -22,7 +22,8 @@ func Ensure[T api.Object](from journal.Getter, key api.Key, mutate func(T)) []co
 func ensure(from journal.Getter, key api.Key, mutate func(api.Object)) []command.Change {
 	stored := journal.MustLookup[api.Object](from, key)
 	if stored == nil {
-		created := newObject(key)
+		created := api.Named(key)
+		created.GetObjectKind().SetGroupVersionKind(api.KindFor(key.Resource).GroupVersionKind)
 		mutate(created)
 		return []command.Change{{Op: command.Create, Key: key, Object: created}}
 	}
@@ -32,13 +33,4 @@ func ensure(from journal.Getter, key api.Key, mutate func(api.Object)) []command
 		return nil
 	}
 	return []command.Change{command.Replace(stored, updated)}
-}
-
-func newObject(key api.Key) api.Object {
-	kind := api.KindFor(key.Resource)
-	o := kind.New()
-	o.GetObjectKind().SetGroupVersionKind(kind.GroupVersionKind)
-	o.SetNamespace(key.Namespace)
-	o.SetName(key.Name)
-	return o
 }

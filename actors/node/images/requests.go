@@ -62,7 +62,7 @@ func (i *images) keys() *pod.Keyring {
 // find handles a request. It replaces an earlier request from the same actor.
 func (i *images) find(ctx actor.Context, req *request) {
 	if old := i.requests[req.requester.String()]; old != nil {
-		if old.stage == pulling && old.name == req.name && old.manual == req.manual && old.credentials() == req.credentials() {
+		if old.stage == pulling && req.repeats(old) {
 			return // a retry during a long pull
 		}
 		i.removeRequest(ctx, old)
@@ -80,6 +80,11 @@ func (i *images) find(ctx actor.Context, req *request) {
 	i.requests[requester] = req
 	ctx.Watch(req.requester)
 	img.lookup.Request(ctx)
+}
+
+// repeats reports whether the request is for the same pull as old.
+func (a *request) repeats(old *request) bool {
+	return a.name == old.name && a.manual == old.manual && a.credentials() == old.credentials()
 }
 
 // loaded handles an import or a change of the cluster images.

@@ -49,7 +49,9 @@ func (w *workers) correctReadiness(ctx actor.Context, containers []container.Con
 	now := w.work.Now()
 	for _, uid := range slices.Sorted(maps.Keys(w.entries)) {
 		e := w.entries[uid]
-		if !e.suspended || e.staleList || e.gone || api.Ended(e.pod.Status.Phase) {
+		listedWhileSuspended := e.suspended && !e.staleList
+		finished := e.gone || api.Ended(e.pod.Status.Phase)
+		if !listedWhileSuspended || finished {
 			continue
 		}
 		if _, needsCorrection := withExitedUnready(uid, &e.pod.Status, containers, now); !needsCorrection {
