@@ -197,6 +197,7 @@ type NodeDeps struct {
 	ImageKeys func() *pod.Keyring
 	Evicted   func(*corev1.Pod) // counts node-pressure evictions
 
+	BackoffFloor   time.Duration    // the lowest cap that a pod can set for its back-off; 0: 1 s
 	ImageProviders images.Providers // nil: there are no credential provider plugins
 
 	// The network.

@@ -37,7 +37,7 @@ func (d NodeDeps) podWorkerConfig(container, probe actor.Producer) podworker.Con
 func (d NodeDeps) containerWorkerConfig() containerworker.Config {
 	return containerworker.Config{
 		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Disk: d.Disk, Hooks: d.Probes, Images: d.PID(ImagesPath),
-		Machine: d.Machine, Backoff: d.Backoff, Volumes: d.Volumes,
+		Machine: d.Machine, Backoff: d.Backoff, BackoffFloor: d.BackoffFloor, Volumes: d.Volumes,
 	}
 }
 

@@ -66,6 +66,7 @@ type Config struct {
 	LogLevel            string   `json:"logLevel,omitempty" flag:"log-level" enum:"debug info warn error" default:"info" reload:"true" doc:"Log level of the agent: debug, info, warn or error"`
 	OTLPEndpoint        string   `json:"otlpEndpoint,omitempty" flag:"otlp-endpoint" format:"http" doc:"OpenTelemetry (OTLP over gRPC) endpoint to export traces to, such as http://collector:4317; \"troupe trace\" works without one"`
 	RestartBackoff      Duration `json:"restartBackoff,omitempty" flag:"restart-backoff" min:"1ms" max:"5m" default:"10s" doc:"Initial CrashLoopBackOff delay, applied before a container's second restart; it doubles up to 5m"`
+	RestartBackoffFloor Duration `json:"restartBackoffFloor,omitempty" flag:"restart-backoff-floor" min:"1ms" max:"5m" default:"1s" doc:"Lowest cap that a pod can set for its CrashLoopBackOff delay with the annotation troupe.sh/max-restart-backoff"`
 	PodPidsLimit        int      `json:"podPidsLimit,omitempty" flag:"pod-pids-limit" min:"16" max:"4194304" default:"4096" doc:"Maximum number of processes and threads in one pod"`
 	ExclusiveCores      bool     `json:"exclusiveCores,omitempty" flag:"exclusive-cores" default:"false" doc:"Give exclusive CPU cores to each Guaranteed pod that requests whole cores; all other pods share the remaining cores"`
 	SeccompDefault      bool     `json:"seccompDefault,omitempty" flag:"seccomp-default" default:"true" doc:"Apply the RuntimeDefault seccomp profile to containers that specify none; false runs them unconfined, as Kubernetes does"`

@@ -55,6 +55,7 @@ publicMetrics: true
 logLevel: debug
 otlpEndpoint: http://collector:4317
 restartBackoff: 1s
+restartBackoffFloor: 3s
 certsDir: /etc/certs
 resolvConf: /etc/pods.conf
 registryAuth: /etc/auth.json
@@ -112,7 +113,7 @@ func TestEveryKeyIsRead(t *testing.T) {
 		OTLPEndpoint: "http://collector:4317", RestartBackoff: Duration{time.Second}, PodPidsLimit: 100, NodeCIDRMaskSize: 23, MaxPods: 500, CertsDir: "/etc/certs", ResolvConf: "/etc/pods.conf", RegistryAuth: "/etc/auth.json",
 		ExclusiveCores: true, Runtimes: "crun=/usr/bin/crun", KubeletDir: "/opt/kubelet", CDIDirs: "/opt/cdi",
 		NodePortRange: "8000-8999", DNS: DNS{Records: "nas.lan=10.0.0.5", Upstreams: "corp.example=10.0.0.53"},
-		UnsafeSysctls: "net.core.*", DenyExternalIPs: true,
+		UnsafeSysctls: "net.core.*", DenyExternalIPs: true, RestartBackoffFloor: Duration{3 * time.Second},
 		DeletedLogs: DeletedLogs{MaxSize: 64},
 		HistoryAge:  Duration{24 * time.Hour}, HistorySize: 100, Snapshots: Snapshots{Keep: 3, Repository: "offsite"},
 		Shutdown: Shutdown{GracePeriod: Duration{3 * time.Minute}, CriticalPods: Duration{20 * time.Second}},
@@ -213,7 +214,7 @@ func TestProblems(t *testing.T) {
 		"name: a\n---\nname: b":                  `f:2: found a second YAML document: the file must contain only one`,
 		"name: a\n  b: c":                        `f:2: invalid YAML: mapping values are not allowed in this context`,
 		"name: \"a":                              `f:1: invalid YAML: found unexpected end of stream`,
-		"<<: {name: a}":                          `f:1: unknown key "<<": valid keys are name, dataDir, runDir, socket, containerd, containerdNamespace, cgroupParent, podCIDR, nodeCIDRMaskSize, maxPods, serviceCIDR, clusterDomain, cluster, consul, consulToken, consulCA, consulCert, consulKey, consulServerName, advertise, tlsSAN, port, kubeletPort, addressPool, authenticationConfig, publicMetrics, logLevel, otlpEndpoint, restartBackoff, podPidsLimit, exclusiveCores, seccompDefault, allowedUnsafeSysctls, denyServiceExternalIPs, runtimes, kubeletDir, cdiDirs, certsDir, resolvConf, registryAuth, historyAge, historySize, imageGC, failure, limits, audit`,
+		"<<: {name: a}":                          `f:1: unknown key "<<": valid keys are name, dataDir, runDir, socket, containerd, containerdNamespace, cgroupParent, podCIDR, nodeCIDRMaskSize, maxPods, serviceCIDR, clusterDomain, cluster, consul, consulToken, consulCA, consulCert, consulKey, consulServerName, advertise, tlsSAN, port, kubeletPort, addressPool, authenticationConfig, publicMetrics, logLevel, otlpEndpoint, restartBackoff, restartBackoffFloor, podPidsLimit, exclusiveCores, seccompDefault, allowedUnsafeSysctls, denyServiceExternalIPs, runtimes, kubeletDir, cdiDirs, certsDir, resolvConf, registryAuth, historyAge, historySize, imageGC, failure, limits, audit`,
 		"limits: {writes: 0}\nname: _\nfoo: 1\n": "f:1: limits.writes: 0 is not between 1 and 100000\nf:2: name: \"_\": a lowercase",
 	} {
 		c := Default()

@@ -84,7 +84,7 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 		ImageGC: func() images.GC { return *n.imageGC.Load() }, ImageKeys: n.registryAuth.Load,
 		DNSListener: netip.AddrPortFrom(s.Services.DNS(), server.Port), NoServiceRules: !s.ServiceRules, NoNetworkPolicies: !s.NetworkPolicies,
 		Snapshots: c.Replica.ScheduledSnapshots(c.Agent), SnapshotInterval: s.Snapshots.Interval.Duration,
-		Version: build.KubeletVersion(), MaxPods: int64(s.MaxPods), Backoff: s.RestartBackoff.Duration,
+		Version: build.KubeletVersion(), MaxPods: int64(s.MaxPods), Backoff: s.RestartBackoff.Duration, BackoffFloor: s.RestartBackoffFloor.Duration,
 		MeshAddress: c.Cluster.MeshAddress(), CNIChain: s.CNI.Chain != "",
 	}
 	address := s.Address

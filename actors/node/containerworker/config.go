@@ -25,6 +25,8 @@ type Config struct {
 	Images  func() *actor.PID // the images actor
 	Machine pod.Machine       // the node's settings that shape its pods
 	Backoff time.Duration     // before the second restart; doubles up to 5 minutes. 0: 10 s
+
+	BackoffFloor time.Duration // the lowest cap that a pod can set for its back-off. 0: 1 s
 }
 
 // Hooks runs postStart and preStop hooks. runtime/probe implements it.

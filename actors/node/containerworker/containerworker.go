@@ -25,8 +25,9 @@ import (
 // New returns the producer of container workers.
 func New(c Config) actor.Producer {
 	c.Backoff = cmp.Or(c.Backoff, backoffBase)
+	c.BackoffFloor = cmp.Or(c.BackoffFloor, backoffFloor)
 	return func() actor.Actor {
-		return &worker{config: c, work: c.Kernel.New(), state: state{machine: c.Machine, backoff: c.Backoff}}
+		return &worker{config: c, work: c.Kernel.New(), state: state{machine: c.Machine, backoff: c.Backoff, backoffFloor: c.BackoffFloor}}
 	}
 }
 

@@ -6,12 +6,14 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/api/podrestart"
 	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 const (
 	backoffBase  = 10 * time.Second
+	backoffFloor = time.Second // the default of Config.BackoffFloor
 	backoffMax   = 5 * time.Minute
 	backoffReset = 10 * time.Minute // a container that runs this long resets its back-off
 	minRunTime   = time.Second      // a container that is removed after running this long restarts without a back-off
@@ -26,10 +28,12 @@ type restarts struct {
 	decided bool // the checkpoint shows that the adopted container's successor was about to start
 
 	lastStop termination // why this worker stopped the last container, for `troupe why`
+
+	requestSeen time.Time // when this worker last began a stop for a requested restart
 }
 
-// exited handles a container's exit. It ends in finish (no restart), restart or replace (immediately), or backOff.
-// Three things decide, in this order:
+// exited handles a container's exit. It ends in finish (no restart), restart, replace or startOnRequest
+// (immediately), or backOff. Three things decide, in this order:
 //
 //  1. stopping.goal, the reason why this worker stopped the container. It is keepRunning if the worker did not.
 //  2. The checkpoint, if a previous worker had already handled this exit and was about to restart the container.
@@ -63,7 +67,12 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, failur
 		s.termination.goal = stopPermanently
 		return s.finish()
 	case restartWithNewSpec:
-		return s.replace()
+		if !s.restartRequested() {
+			return s.replace()
+		}
+		if !s.exitedBeforeRequest() {
+			return s.startOnRequest()
+		}
 	case stopUnhealthy:
 		// A probe or the postStart hook has failed. After a probe, the container restarts whatever its exit code,
 		// unless its policy is Never. After the hook, the exit code decides as usual.
@@ -91,6 +100,9 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, failur
 	s.restarts.awaitsRestartAll = stopping.goal != leaveSandbox && pod.RestartsAll(s.spec, t.ExitCode)
 	if !shouldRestart && !s.restarts.awaitsRestartAll {
 		return s.finish()
+	}
+	if s.restartRequested() {
+		return s.startOnRequest()
 	}
 	return s.backOff(t, ran, sinceExit, failure)
 }
@@ -132,6 +144,9 @@ func (s *state) backOff(t *corev1.ContainerStateTerminated, ran, sinceExit time.
 		s.restarts.streak = 0
 	}
 	fullDelay := s.backoffDelay(s.restarts.streak)
+	if limit, ok := podrestart.MaxBackoff(s.pod.Annotations); ok {
+		fullDelay = min(fullDelay, max(limit, s.backoffFloor))
+	}
 	if t.Reason == pod.ReasonStatusUnknown && ran >= minRunTime {
 		fullDelay = 0 // an external removal is not a crash
 	}

@@ -27,6 +27,7 @@ func (s *state) revise(m pod.Revise, now time.Time) []effect {
 		return nil
 	}
 	s.sources = m.Sources
+	oldRequest := s.request()
 	oldImage := s.spec.Image
 	oldResources := pod.GrantOf(s.pod, s.spec)
 	if !s.setSpec(m.Pod, s.spec.Name) {
@@ -39,6 +40,9 @@ func (s *state) revise(m pod.Revise, now time.Time) []effect {
 			return s.restart()
 		}
 		return append([]effect{reportStatus{}}, s.applySpec(imageChanged, now)...)
+	}
+	if s.request() != oldRequest && !imageChanged && !s.phase.mayBeRunning() {
+		return s.endBackOff()
 	}
 	return s.applySpec(imageChanged, now)
 }
@@ -69,13 +73,16 @@ func (s *state) replaceImage() []effect {
 	return s.ensureImages()
 }
 
-// restartIfChanged stops a running container that no longer matches its spec.
+// restartIfChanged stops a running container that no longer matches its spec, or whose restart was requested.
 func (s *state) restartIfChanged(now time.Time) []effect {
-	if !s.phase.isRunning() || s.termination.goal != keepRunning || s.role == pod.Init {
+	if !s.phase.isRunning() || s.termination.goal != keepRunning {
 		return nil
 	}
+	if s.restartRequested() {
+		return s.stopOnRequest(now)
+	}
 	specChanged := s.observed.Hash != "" && s.observed.Hash != pod.Hash(s.spec)
-	if !specChanged {
+	if !specChanged || s.role == pod.Init {
 		return nil
 	}
 	why := fmt.Sprintf("Container %s definition changed, will be restarted", s.spec.Name)

@@ -62,15 +62,18 @@ func (p phase) mayBeRunning() bool { return p == checking || p == creating || p.
 //	              waiting     it has exited, and restarts immediately           restart.go
 //	              ended       it has exited, and does not restart               restart.go
 //	backingOff    waiting     the back-off is over, or the image has changed    restart.go, revise.go
+//	                          or a restart was requested                        request.go
 //	ended         waiting     it must run again in the next sandbox             termination.go
 //	not running   ended       pod.Stop arrives                                  termination.go
 //
 // termination.go stops a running container. The causes are in probe.go (a failed probe), hooks.go (a failed postStart
-// hook), revise.go (a changed spec), resize.go (a resize that requires a restart) and termination.go (pod termination or a
-// new sandbox). checkpoint.go defines what survives a restart of the worker.
+// hook), revise.go (a changed spec), resize.go (a resize that requires a restart), request.go (a requested restart) and
+// termination.go (pod termination or a new sandbox). checkpoint.go defines what survives a restart of the worker.
 type state struct {
 	machine pod.Machine   // the node's settings that shape its pods
 	backoff time.Duration // before the second restart
+
+	backoffFloor time.Duration // the lowest cap that a pod can set for its back-off
 
 	pod     *corev1.Pod
 	sources api.Sources // the objects that the pod references
@@ -164,6 +167,9 @@ func (s *state) buildReport() pod.ContainerReport {
 		Adopted:  s.watch.startedAt.IsZero(),
 		Ending:   s.termination.goal != keepRunning,
 		Heals:    s.restarts.replacesUnhealthy,
+	}
+	if s.stopsOnRequest() {
+		r.Status.Ready = false
 	}
 	if r.Adopted {
 		r.Since = s.observed.StartedAt
