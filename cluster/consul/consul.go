@@ -75,6 +75,8 @@ type agentClient struct {
 	client *api.Client
 	config Config
 	close  func() // closes idle connections
+
+	registeredToken string // of the last registration; only put and refresh use it, and never concurrently
 }
 
 func newAgentClient(c Config) (a *agentClient, err error) {
@@ -170,10 +172,11 @@ func (a *agentClient) put(ctx context.Context, r *api.AgentServiceRegistration) 
 	if err != nil {
 		return a.explainDenial(fmt.Errorf("register with Consul: %w", err))
 	}
+	a.registeredToken = token
 	return nil
 }
 
-// errUnregistered means that Consul has no registration for this node.
+// errUnregistered means that Consul has no registration for this node, or one that was made with another token.
 var errUnregistered = errors.New("this node is not registered in Consul")
 
 // refresh renews the TTL of this node's check.
@@ -183,6 +186,11 @@ func (a *agentClient) refresh(ctx context.Context) error {
 	options, err := a.options(ctx)
 	if err != nil {
 		return err
+	}
+	// The Consul agent updates the catalog with the token of the registration. Once that token is deleted, a refresh
+	// still succeeds, but the catalog would show this node as healthy whatever happens to it.
+	if options.Token != a.registeredToken {
+		return errUnregistered
 	}
 	err = a.client.Agent().UpdateTTLOpts(ttlCheckID(a.id()), "", api.HealthPassing, options)
 	if hasStatus(err, http.StatusNotFound) {

@@ -33,8 +33,8 @@ const (
 // The provider starts with the members that it last saved, and runs two loops that retry independently:
 //
 //   - register registers this node, and refreshes its check five times per TTL. It registers again if Consul no
-//     longer knows the check, or if watch signals selfUnlisted. It ignores that signal for one TTL after a
-//     registration, because the listing may be older.
+//     longer knows the check, if the token has changed, or if watch signals selfUnlisted. It ignores that signal
+//     for one TTL after a registration, because the listing may be older.
 //   - watch waits for changes of the listing, and applies them to the view. A query from before an outage may never
 //     return, so register signals recovered at its first success after a failure, and watch starts over.
 //
@@ -203,7 +203,7 @@ func (p *Provider) register(ctx context.Context, self membership.Member) {
 			}
 		} else if err = p.consul.refresh(ctx); errors.Is(err, errUnregistered) {
 			registered = time.Time{}
-			continue // not a failure, because Consul has responded
+			continue // not a failure, unless the registration fails too
 		}
 		if ctx.Err() != nil {
 			return
