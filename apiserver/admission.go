@@ -62,6 +62,7 @@ func (a admission) Admit(ctx context.Context, req kadmission.Attributes, o kadmi
 	keepRequiredFeatures(req)
 	keepClusterDefaults(req)
 	keepAgentAddresses(req)
+	keepRestartRequests(req)
 	for _, f := range a.features {
 		if f.Mutate != nil {
 			f.Mutate(ctx, req)

@@ -20,6 +20,7 @@ import (
 	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/apiserver/pkg/endpoints/filters"
 	"k8s.io/apiserver/pkg/endpoints/request"
+	"k8s.io/apiserver/pkg/registry/rest"
 	genericfilters "k8s.io/apiserver/pkg/server/filters"
 	"k8s.io/kubernetes/pkg/serviceaccount"
 
@@ -125,6 +126,7 @@ type Server struct {
 	oidc            oidc.Authenticator
 	admission       admission
 	sessions        *sessions.Store
+	pods            rest.Updater // the storage of pods, for restart requests
 }
 
 // New builds the handlers. Nothing runs until a request comes, or Start is called.
@@ -151,6 +153,7 @@ func New(c Config) (*Server, error) {
 	mux := &s.mux
 	mux.Handle("/api", s.container)
 	mux.Handle("/api/", s.container)
+	mux.HandleFunc(restartRoute, s.serveRestart)
 	mux.Handle("/apis", s.afterExtensionsReady(s.readOnly(s.discovery.serve())))
 	mux.Handle("/apis/{$}", s.afterExtensionsReady(s.readOnly(s.discovery.serve())))
 	mux.Handle("/apis/{group}", s.afterExtensionsReady(s.readOnly(s.discovery.group(unknown))))

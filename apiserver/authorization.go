@@ -27,6 +27,9 @@ func (s *Server) withAuthorization(h http.Handler) http.Handler {
 			writeStatus(w, apierrors.NewInternalError(err).Status())
 			return
 		}
+		if restartsPod(attributes) {
+			attributes = asDeletion{attributes}
+		}
 		decision, reason, err := s.authorizer.Authorize(r.Context(), attributes)
 		if decision == authorizer.DecisionAllow && opensStream(attributes) { // otherwise read access would allow exec over WebSocket
 			attributes = asCreateVerb{attributes}

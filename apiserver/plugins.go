@@ -68,7 +68,7 @@ func (a admission) validateObject(ctx context.Context, req kadmission.Attributes
 	ignored, unsupported := api.UnsupportedWith(a.network, o)
 	found := Findings{
 		Warnings: ignored,
-		Errors:   slices.Concat(unsupported, volumepolicy.Check(o), rollouts.Check(o), dockerannotations.Check(o)),
+		Errors:   slices.Concat(unsupported, volumepolicy.Check(o), rollouts.Check(o), dockerannotations.Check(o), checkMaxBackoff(o)),
 		Can:      a.permissions(ctx, req),
 	}
 	for _, f := range a.features {

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -106,7 +107,7 @@ func (o Objects[T]) encodeOptions(options marshaler) ([]byte, error) {
 }
 
 // Create creates an object. It returns the stored object, with its defaults, UID and
-// resource version.
+// resource version. An Eviction is not stored: it evicts its pod, as [Client.EvictPod] does.
 func (o Objects[T]) Create(ctx context.Context, object T, options metav1.CreateOptions) (created T, err error) {
 	encoded, err := o.encodeOptions(&options)
 	if err != nil {
@@ -117,6 +118,12 @@ func (o Objects[T]) Create(ctx context.Context, object T, options metav1.CreateO
 		return created, err
 	}
 	scoped := o.scopedTo(object)
+	if _, isEviction := any(object).(*policyv1.Eviction); isEviction {
+		if err := o.client.createEviction(ctx, scoped.namespace, object.GetName(), data, encoded); err != nil {
+			return created, err
+		}
+		return object, nil
+	}
 	m, err := writeIdempotently(ctx, o.client, scoped.describeCall("create", object.GetName()+object.GetGenerateName()), [][]byte{data, encoded},
 		func(ctx context.Context, id string, _ bool, callOptions ...grpc.CallOption) (*messages.Object, error) {
 			return o.client.objects.CreateObject(ctx, &messages.CreateObject{Place: scoped.objectRef("", ""), Object: data, Options: encoded, Id: id}, callOptions...)

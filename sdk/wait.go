@@ -36,6 +36,9 @@ func (o Objects[T]) Wait(ctx context.Context, name string, until func(T) (bool, 
 // a pod, "Available" for a Deployment or "Complete" for a Job. Like "kubectl wait", it ignores
 // case, and a status that describes an older generation. After a timeout, the error has the
 // condition's reason and message.
+//
+// A Deployment stays Available during a rollout, and a failed Job never becomes Complete. To wait for
+// their outcomes, use [Objects.WaitRollout] and [Client.WaitJob].
 func (o Objects[T]) WaitCondition(ctx context.Context, name, conditionType string) (T, error) {
 	return o.waitFor(ctx, name, func(object T, exists bool) (string, error) {
 		if !exists {

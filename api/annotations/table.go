@@ -19,6 +19,8 @@ var kindsOf = map[string][]string{
 	"after-backup":     {pod},
 	"backup-container": {pod},
 
+	"max-restart-backoff": {pod},
+
 	"fill-from-image":   {pod},
 	"image-healthcheck": {pod},
 	"keep-volumes":      {pod},
@@ -67,7 +69,7 @@ var setByTroupe = []string{
 	"address", "address-claim", "address-pool", "ca-progress", "ca-state", "certificate-checksum", "cluster-images",
 	"config-change", "floating-addresses", "floating-refusal", "ingress-status", "join-token", "journal-server", "kubernetes-version",
 	"lease-ended", "longest-lease", "machine-id", "network", "network-policy-problem", "other-site", "pod-network", "public-address", "refused-by", "replaces",
-	"repository", "request", "required-features", "reserved-endpoints", "rolled-back", "rolling-update-becomes",
+	"repository", "request", "requested-restarts", "required-features", "reserved-endpoints", "rolled-back", "rolling-update-becomes",
 	"service-activity", "sleep-state", "sleeping-since", "standard-dns-port", "standard-ingress", "strict-mesh", "upgrade-timeout", "volume", "wireguard", "witness",
 }
 

@@ -40,6 +40,7 @@ const (
 	NodeTimeouts         Feature = "Troupe/nodeTimeouts"
 	Notifications        Feature = "Troupe/notifications"
 	PodNetworkCNI        Feature = "Troupe/podNetworkCNI"
+	PodRestart           Feature = "Troupe/podRestart"
 	RepositoryOptions    Feature = "Troupe/repositoryOptions"
 	ScaleToZero          Feature = "Troupe/scaleToZero"
 	SecurityProfiles     Feature = "Troupe/securityProfiles"
@@ -69,6 +70,7 @@ var descriptions = map[Feature]string{
 	NodeTimeouts:         "failure timeouts for single nodes",
 	Notifications:        "notifications",
 	PodNetworkCNI:        "--pod-network cni",
+	PodRestart:           "restarting pods in place",
 	RepositoryOptions:    "backup repositories that are read-only or have no static access key",
 	ScaleToZero:          "scale to zero",
 	SecurityProfiles:     "appArmorProfile and seLinuxOptions",
@@ -80,7 +82,7 @@ var descriptions = map[Feature]string{
 }
 
 // core are the features that every agent runs. An agent.Feature declares each of the others.
-var core = []Feature{CARotation, CredentialRevocation, DockerCompat, DualStack, Kubernetes137, NodeDiscovery, NodeTimeouts, PodNetworkCNI, RepositoryOptions, SecurityProfiles, UserNamespaces, VolumeAdoption, VolumeImport, WireGuard, Witness}
+var core = []Feature{CARotation, CredentialRevocation, DockerCompat, DualStack, Kubernetes137, NodeDiscovery, NodeTimeouts, PodNetworkCNI, PodRestart, RepositoryOptions, SecurityProfiles, UserNamespaces, VolumeAdoption, VolumeImport, WireGuard, Witness}
 
 // All returns the features that this version knows.
 func All() []Feature { return slices.Sorted(maps.Keys(descriptions)) }

@@ -48,6 +48,7 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/manifest"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/node"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/notify"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/restart"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/upgrade"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/volume"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/wireguard"
@@ -166,6 +167,7 @@ func newRoot(raw genericiooptions.IOStreams) *cobra.Command {
 			kubectl.Upstream(portforward.NewCmdPortForward(f, streams)),
 			kubectl.Upstream(kubectl.NewCp(f, streams)),
 			kubectl.Upstream(kubectl.WithResourceCompletion(f, debug.NewCmdDebug(f, raw))),
+			restart.NewCommand(agent, f, streams),
 			inspect.NewTop(agent, f, streams),
 		}},
 		{Message: "Node Maintenance Commands:", Commands: []*cobra.Command{

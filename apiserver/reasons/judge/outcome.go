@@ -11,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
+	"github.com/troupe-sh/troupe/api/podrestart"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
 	"github.com/troupe-sh/troupe/apiserver/reasons/rule"
 	"github.com/troupe-sh/troupe/apiserver/reasons/view"
@@ -102,6 +103,8 @@ func IsExit(r *messages.Reason) bool {
 
 // staysReady is false for a pod that is only ready between two crashes.
 func staysReady(p *corev1.Pod, now time.Time) bool {
-	crashes := func(c corev1.ContainerStatus) bool { return KeepsRestarting(&c, now) }
+	crashes := func(c corev1.ContainerStatus) bool {
+		return KeepsRestarting(&c, now) && !podrestart.ExplainsLastExit(p, &c)
+	}
 	return podutil.IsPodReady(p) && p.DeletionTimestamp == nil && !slices.ContainsFunc(p.Status.ContainerStatuses, crashes)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/nodecondition"
+	"github.com/troupe-sh/troupe/api/podrestart"
 	"github.com/troupe-sh/troupe/api/probetext"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
 	"github.com/troupe-sh/troupe/apiserver/reasons/judge"
@@ -111,6 +112,8 @@ func hasFailed(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) bool {
 		return false
 	case exit.Reason == pod.ReasonUnknown || exit.Reason == pod.ReasonStatusUnknown: // as after a reboot
 		return false
+	case podrestart.ExplainsLastExit(p, c):
+		return false
 	}
 	// A stop for another reason than a probe or hook, such as a changed spec, is not a failure.
 	if cause, stopped := stopOfRun(v, p, c.Name, exit); stopped {
@@ -148,7 +151,7 @@ func exitReason(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) *messages
 	r := why.Waiting(catalog.ContainerRestarted, "has been restarted %s, and last exited %s", why.Count(max(int(c.RestartCount), 1), "time"), code)
 	switch repeats := judge.KeepsRestarting(c, v.Now); {
 	case isRecycled(v, p, c):
-	case repeats && c.RestartCount >= judge.CrashRestarts:
+	case repeats && podrestart.Unrequested(p, c) >= judge.CrashRestarts:
 		why.SetState(r, rule.Stuck, catalog.ContainerRestarted)
 	case repeats || !c.Ready:
 		why.Warn(r)

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 	appsv1 "k8s.io/api/apps/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/kubectl/pkg/cmd/rollout"
@@ -42,34 +43,22 @@ type rollbackViewer struct {
 
 // Status implements [polymorphichelpers.StatusViewer].
 func (v rollbackViewer) Status(object runtime.Unstructured, revision int64) (string, bool, error) {
-	o, err := meta.Accessor(object)
+	workload, err := v.decode(object)
 	if err != nil {
 		return "", false, err
 	}
-	details := fmt.Sprintf(`"troupe why %s/%s" shows the details`, v.kind, o.GetName())
-	if r := rollouts.RollbackOf(o); r != nil && r.Generation == o.GetGeneration() {
-		return "", false, fmt.Errorf("%s %q was rolled back because %s; %s", v.kind, o.GetName(), r.Cause, details)
+	usesRollbacks := rollouts.Enabled(workload, rollouts.RollbackAnnotation) || rollouts.RollbackOf(workload) != nil
+	if err := rollouts.Failure(v.kind, workload); err != nil && usesRollbacks {
+		return "", false, fmt.Errorf(`%w; "troupe why %s/%s" shows the details`, err, v.kind, workload.GetName())
 	}
-	status, done, err := v.StatusViewer.Status(object, revision)
-	if err != nil && rollouts.Enabled(o, rollouts.RollbackAnnotation) {
-		if cause := pendingRollback(object); cause != "" {
-			err = fmt.Errorf("%s %q is being rolled back because %s", v.kind, o.GetName(), cause)
-		}
-		err = fmt.Errorf("%w; %s", err, details)
-	}
-	return status, done, err
+	return v.StatusViewer.Status(object, revision)
 }
 
-// pendingRollback returns why a Deployment is about to be rolled back, or "".
-func pendingRollback(object runtime.Unstructured) string {
-	var d appsv1.Deployment
-	if runtime.DefaultUnstructuredConverter.FromUnstructured(object.UnstructuredContent(), &d) != nil {
-		return ""
+// decode returns object in the form that [rollouts.Failure] needs.
+func (v rollbackViewer) decode(object runtime.Unstructured) (metav1.Object, error) {
+	if v.kind != "deployment" {
+		return meta.Accessor(object)
 	}
-	for _, c := range d.Status.Conditions {
-		if cause, ok := rollouts.RollbackCause(c.Message); ok {
-			return cause
-		}
-	}
-	return ""
+	d := &appsv1.Deployment{}
+	return d, runtime.DefaultUnstructuredConverter.FromUnstructured(object.UnstructuredContent(), d)
 }
