@@ -134,14 +134,24 @@ func (v *Volumes) fillDir(p *corev1.Pod, vol corev1.Volume, from pod.VolumePath)
 	return filepath.Dir(from.Path)
 }
 
+// bindSubPath resolves b without the pod's lock, so that a hung file server blocks neither the pod's other subPaths
+// nor its teardown.
 func (v *Volumes) bindSubPath(ctx context.Context, uid types.UID, b binding) error {
+	if err := ctx.Err(); err != nil { // resolve can create directories
+		return err
+	}
 	locks := v.locksOf(uid)
+	from, err := b.resolve()
+	if err != nil {
+		return err
+	}
+	defer from.close()
 	locks.subPaths.Lock()
 	defer locks.subPaths.Unlock()
 	if err := ctx.Err(); err != nil { // the pod may have been torn down
 		return err
 	}
-	return b.bind()
+	return b.attach(from)
 }
 
 // isHostDirectory reports whether vol is a hostPath, directly or through a PersistentVolume. All other volumes are

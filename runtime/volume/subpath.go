@@ -25,18 +25,56 @@ type binding struct {
 
 // bind creates the mount, or replaces it if sub has become another file.
 func (b binding) bind() error {
+	from, err := b.resolve()
+	if err != nil {
+		return err
+	}
+	defer from.close()
+	return b.attach(from)
+}
+
+// source is the resolved subpath of a binding.
+type source struct {
+	missing bool // only with keepRoot; no other field is then set
+	fd      int
+	isDir   bool
+	bound   bool // it is mounted already
+}
+
+func (s source) close() {
+	if !s.missing {
+		unix.Close(s.fd)
+	}
+}
+
+// resolve is the part of bind that accesses the volume. It blocks for as long as a file server does not respond.
+func (b binding) resolve() (source, error) {
 	fd, err := b.open()
 	if b.keepRoot && errors.Is(err, unix.ENOENT) {
+		return source{missing: true}, nil
+	}
+	if err != nil {
+		return source{}, err
+	}
+	var want, have unix.Stat_t
+	if err := unix.Fstat(fd, &want); err != nil {
+		unix.Close(fd)
+		return source{}, err
+	}
+	// Lstat also fails for a mount that must be replaced, such as a stale NFS handle.
+	bound := unix.Lstat(b.at, &have) == nil && have.Dev == want.Dev && have.Ino == want.Ino
+	return source{fd: fd, isDir: want.Mode&unix.S_IFMT == unix.S_IFDIR, bound: bound}, nil
+}
+
+// attach is the part of bind that changes the mount point.
+func (b binding) attach(from source) error {
+	if from.missing {
 		if err := unbind(b.at); err != nil {
 			return err
 		}
 		return os.MkdirAll(b.at, 0o755)
 	}
-	if err != nil {
-		return err
-	}
-	defer unix.Close(fd)
-	if err := bindTo(fd, b.at); err != nil || b.shared {
+	if err := bindTo(from, b.at); err != nil || b.shared {
 		return err
 	}
 	// Later unmounts below at must not propagate to the source.
@@ -62,15 +100,10 @@ func unbind(at string) error {
 	return nil
 }
 
-// bindTo bind-mounts the open file fd onto at.
-func bindTo(fd int, at string) error {
-	var want, have unix.Stat_t
-	if err := unix.Fstat(fd, &want); err != nil {
-		return err
-	}
-	// Lstat also fails for a mount that must be replaced, such as a stale NFS handle.
-	if err := unix.Lstat(at, &have); err == nil && have.Dev == want.Dev && have.Ino == want.Ino {
-		return nil // bound already
+// bindTo bind-mounts from onto at.
+func bindTo(from source, at string) error {
+	if from.bound {
+		return nil
 	}
 	if err := unbind(at); err != nil {
 		return err
@@ -79,7 +112,7 @@ func bindTo(fd int, at string) error {
 		return err
 	}
 	var err error
-	if want.Mode&unix.S_IFMT == unix.S_IFDIR {
+	if from.isDir {
 		err = os.Mkdir(at, 0o750)
 	} else {
 		err = os.WriteFile(at, nil, 0o640)
@@ -87,7 +120,7 @@ func bindTo(fd int, at string) error {
 	if err != nil {
 		return err
 	}
-	if err := unix.Mount(fmt.Sprintf("/proc/self/fd/%d", fd), at, "", unix.MS_BIND, ""); err != nil {
+	if err := unix.Mount(fmt.Sprintf("/proc/self/fd/%d", from.fd), at, "", unix.MS_BIND, ""); err != nil {
 		return fmt.Errorf("bind to %s: %w", at, err)
 	}
 	return nil
