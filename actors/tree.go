@@ -53,6 +53,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/history"
 	"github.com/troupe-sh/troupe/actors/node/images"
 	"github.com/troupe-sh/troupe/actors/node/machine"
+	"github.com/troupe-sh/troupe/actors/node/overdue"
 	nodepods "github.com/troupe-sh/troupe/actors/node/pods"
 	"github.com/troupe-sh/troupe/actors/node/podworker"
 	"github.com/troupe-sh/troupe/actors/node/policies"
@@ -173,6 +174,9 @@ func Node(d NodeDeps, features ...supervise.Node) supervise.Node {
 		supervise.Leaf("machine", "registers the Node object and reports its status", machine.New(d.machineConfig())),
 		supervise.Leaf("eviction", "evicts pods under memory, disk or PID pressure", eviction.New(d.evictionConfig())),
 		supervise.Leaf("usage", "measures the resource usage of the node and its pods", usage.New(usage.Config{Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Host: d.Host})),
+		supervise.Leaf("overdue", "reports background calls that pass their deadlines", overdue.New(overdue.Config{
+			Kernel: d.Kernel, Log: d.Log, Node: d.Node, Hub: d.Hub, Registry: d.Registry,
+		})),
 		supervise.Leaf("resolver", "maintains the cluster DNS records", resolver.New(d.resolverConfig())),
 		supervise.Leaf("policies", "enforces NetworkPolicies", policies.New(d.policiesConfig())),
 		supervise.Family("proxy", "maintains the nftables rules for Services", FamilyBudget, proxy.New(d.proxyConfig())),

@@ -17,6 +17,8 @@ var (
 	actorsDesc   = actorDesc("s", "Number of actors, by state.", "state")
 	mailboxDesc  = actorDesc("_mailbox_messages", "Messages waiting in the mailboxes of actors of this kind.")
 	oldestDesc   = actorDesc("_oldest_message_seconds", "Age of the oldest message waiting for an actor of this kind.")
+	callAgeDesc  = actorDesc("_oldest_call_seconds", "Age of the oldest background call of an actor of this kind, except streams.")
+	overdueDesc  = actorDesc("_overdue_calls", "Background calls that have passed their deadline and have not returned.")
 	failuresDesc = actorDesc("_failures_total", "Failures of actors of the kind, including escalations.")
 	restartsDesc = actorDesc("_restarts_total", "Restarts of actors of the kind.")
 	waitingDesc  = actorDesc("_waiting_seconds", "How long messages waited in the mailbox.")
@@ -41,6 +43,8 @@ func (h actorMetrics) Collect(to chan<- prometheus.Metric) {
 			}
 			put(mailboxDesc, prometheus.GaugeValue, float64(k.Mailbox), k.Path)
 			put(oldestDesc, prometheus.GaugeValue, k.Oldest.Seconds(), k.Path)
+			put(callAgeDesc, prometheus.GaugeValue, k.OldestCall.Seconds(), k.Path)
+			put(overdueDesc, prometheus.GaugeValue, float64(k.OverdueCalls), k.Path)
 			put(failuresDesc, prometheus.CounterValue, float64(k.Failures), k.Path)
 			put(restartsDesc, prometheus.CounterValue, float64(k.Restarts), k.Path)
 			to <- histogram(waitingDesc, k.Waited, k.Path)

@@ -54,6 +54,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A message has been queued for {{ $value | humanizeDuration }} for an actor of kind {{ $labels.kind }} on {{ $labels.instance }}.
+      - alert: TroupeCallOverdue
+        expr: troupe_actor_oldest_call_seconds and troupe_actor_overdue_calls > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Actors of kind {{ $labels.kind }} on {{ $labels.instance }} wait for an overdue call. Their oldest call began {{ $value | humanizeDuration }} ago.
 
   - name: troupe-journal
     rules:

@@ -471,8 +471,9 @@ type ListActors struct {
 	// match selects the actors whose path contains it. With wildcards it must match the whole
 	// path: * matches any text without a slash, and ** matches any text.
 	Match string `protobuf:"bytes,1,opt,name=match,proto3" json:"match,omitempty"`
-	// hottest, if positive, selects up to that many top actors by each of four measures: the age
-	// of the oldest queued message, mailbox length, longest handling time, and restarts.
+	// hottest, if positive, selects up to that many top actors by each of five measures: the age
+	// of the oldest queued message, mailbox length, longest handling time, restarts, and the age
+	// of the oldest call.
 	Hottest       int64 `protobuf:"varint,2,opt,name=hottest,proto3" json:"hottest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -592,6 +593,7 @@ type Actor struct {
 	Supervision     *ActorSupervision      `protobuf:"bytes,20,opt,name=supervision,proto3" json:"supervision,omitempty"`                             // unset for a root
 	RecentFailures  []*ActorFailure        `protobuf:"bytes,21,rep,name=recent_failures,json=recentFailures,proto3" json:"recent_failures,omitempty"` // the latest first
 	RetryTime       *timestamppb.Timestamp `protobuf:"bytes,22,opt,name=retry_time,json=retryTime,proto3" json:"retry_time,omitempty"`                // set while the actor is suspended
+	OldestCall      *ActorCall             `protobuf:"bytes,23,opt,name=oldest_call,json=oldestCall,proto3" json:"oldest_call,omitempty"`             // unset if it has no call
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -780,6 +782,74 @@ func (x *Actor) GetRetryTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Actor) GetOldestCall() *ActorCall {
+	if x != nil {
+		return x.OldestCall
+	}
+	return nil
+}
+
+// ActorCall is a background call that has not returned, and is not a stream.
+type ActorCall struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Age           *durationpb.Duration   `protobuf:"bytes,2,opt,name=age,proto3" json:"age,omitempty"`
+	Overdue       bool                   `protobuf:"varint,3,opt,name=overdue,proto3" json:"overdue,omitempty"` // it has passed its deadline
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ActorCall) Reset() {
+	*x = ActorCall{}
+	mi := &file_agent_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ActorCall) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ActorCall) ProtoMessage() {}
+
+func (x *ActorCall) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ActorCall.ProtoReflect.Descriptor instead.
+func (*ActorCall) Descriptor() ([]byte, []int) {
+	return file_agent_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ActorCall) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ActorCall) GetAge() *durationpb.Duration {
+	if x != nil {
+		return x.Age
+	}
+	return nil
+}
+
+func (x *ActorCall) GetOverdue() bool {
+	if x != nil {
+		return x.Overdue
+	}
+	return false
+}
+
 // ActorSupervision describes how an actor's supervisor handles its failures.
 type ActorSupervision struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -795,7 +865,7 @@ type ActorSupervision struct {
 
 func (x *ActorSupervision) Reset() {
 	*x = ActorSupervision{}
-	mi := &file_agent_proto_msgTypes[10]
+	mi := &file_agent_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -807,7 +877,7 @@ func (x *ActorSupervision) String() string {
 func (*ActorSupervision) ProtoMessage() {}
 
 func (x *ActorSupervision) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[10]
+	mi := &file_agent_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -820,7 +890,7 @@ func (x *ActorSupervision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActorSupervision.ProtoReflect.Descriptor instead.
 func (*ActorSupervision) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{10}
+	return file_agent_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ActorSupervision) GetSupervisor() string {
@@ -877,7 +947,7 @@ type ActorFailure struct {
 
 func (x *ActorFailure) Reset() {
 	*x = ActorFailure{}
-	mi := &file_agent_proto_msgTypes[11]
+	mi := &file_agent_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -889,7 +959,7 @@ func (x *ActorFailure) String() string {
 func (*ActorFailure) ProtoMessage() {}
 
 func (x *ActorFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[11]
+	mi := &file_agent_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -902,7 +972,7 @@ func (x *ActorFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActorFailure.ProtoReflect.Descriptor instead.
 func (*ActorFailure) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{11}
+	return file_agent_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ActorFailure) GetTime() *timestamppb.Timestamp {
@@ -938,7 +1008,7 @@ type ActorPending struct {
 
 func (x *ActorPending) Reset() {
 	*x = ActorPending{}
-	mi := &file_agent_proto_msgTypes[12]
+	mi := &file_agent_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -950,7 +1020,7 @@ func (x *ActorPending) String() string {
 func (*ActorPending) ProtoMessage() {}
 
 func (x *ActorPending) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[12]
+	mi := &file_agent_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -963,7 +1033,7 @@ func (x *ActorPending) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActorPending.ProtoReflect.Descriptor instead.
 func (*ActorPending) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{12}
+	return file_agent_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ActorPending) GetWhat() string {
@@ -997,7 +1067,7 @@ type RestartActor struct {
 
 func (x *RestartActor) Reset() {
 	*x = RestartActor{}
-	mi := &file_agent_proto_msgTypes[13]
+	mi := &file_agent_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1009,7 +1079,7 @@ func (x *RestartActor) String() string {
 func (*RestartActor) ProtoMessage() {}
 
 func (x *RestartActor) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[13]
+	mi := &file_agent_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1022,7 +1092,7 @@ func (x *RestartActor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartActor.ProtoReflect.Descriptor instead.
 func (*RestartActor) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{13}
+	return file_agent_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RestartActor) GetPath() string {
@@ -1041,7 +1111,7 @@ type ActorRestarted struct {
 
 func (x *ActorRestarted) Reset() {
 	*x = ActorRestarted{}
-	mi := &file_agent_proto_msgTypes[14]
+	mi := &file_agent_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1053,7 +1123,7 @@ func (x *ActorRestarted) String() string {
 func (*ActorRestarted) ProtoMessage() {}
 
 func (x *ActorRestarted) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[14]
+	mi := &file_agent_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1066,7 +1136,7 @@ func (x *ActorRestarted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActorRestarted.ProtoReflect.Descriptor instead.
 func (*ActorRestarted) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{14}
+	return file_agent_proto_rawDescGZIP(), []int{15}
 }
 
 // ImagePart is a chunk of an image archive.
@@ -1079,7 +1149,7 @@ type ImagePart struct {
 
 func (x *ImagePart) Reset() {
 	*x = ImagePart{}
-	mi := &file_agent_proto_msgTypes[15]
+	mi := &file_agent_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1091,7 +1161,7 @@ func (x *ImagePart) String() string {
 func (*ImagePart) ProtoMessage() {}
 
 func (x *ImagePart) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[15]
+	mi := &file_agent_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1104,7 +1174,7 @@ func (x *ImagePart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImagePart.ProtoReflect.Descriptor instead.
 func (*ImagePart) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{15}
+	return file_agent_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ImagePart) GetData() []byte {
@@ -1123,7 +1193,7 @@ type ListImages struct {
 
 func (x *ListImages) Reset() {
 	*x = ListImages{}
-	mi := &file_agent_proto_msgTypes[16]
+	mi := &file_agent_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1135,7 +1205,7 @@ func (x *ListImages) String() string {
 func (*ListImages) ProtoMessage() {}
 
 func (x *ListImages) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[16]
+	mi := &file_agent_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1148,7 +1218,7 @@ func (x *ListImages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImages.ProtoReflect.Descriptor instead.
 func (*ListImages) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{16}
+	return file_agent_proto_rawDescGZIP(), []int{17}
 }
 
 // ImageList holds images, sorted by their first name.
@@ -1161,7 +1231,7 @@ type ImageList struct {
 
 func (x *ImageList) Reset() {
 	*x = ImageList{}
-	mi := &file_agent_proto_msgTypes[17]
+	mi := &file_agent_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1173,7 +1243,7 @@ func (x *ImageList) String() string {
 func (*ImageList) ProtoMessage() {}
 
 func (x *ImageList) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[17]
+	mi := &file_agent_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1186,7 +1256,7 @@ func (x *ImageList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageList.ProtoReflect.Descriptor instead.
 func (*ImageList) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{17}
+	return file_agent_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ImageList) GetImages() []*Image {
@@ -1210,7 +1280,7 @@ type Image struct {
 
 func (x *Image) Reset() {
 	*x = Image{}
-	mi := &file_agent_proto_msgTypes[18]
+	mi := &file_agent_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1222,7 +1292,7 @@ func (x *Image) String() string {
 func (*Image) ProtoMessage() {}
 
 func (x *Image) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[18]
+	mi := &file_agent_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1235,7 +1305,7 @@ func (x *Image) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Image.ProtoReflect.Descriptor instead.
 func (*Image) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{18}
+	return file_agent_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Image) GetId() string {
@@ -1285,7 +1355,7 @@ type PullImage struct {
 
 func (x *PullImage) Reset() {
 	*x = PullImage{}
-	mi := &file_agent_proto_msgTypes[19]
+	mi := &file_agent_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1297,7 +1367,7 @@ func (x *PullImage) String() string {
 func (*PullImage) ProtoMessage() {}
 
 func (x *PullImage) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[19]
+	mi := &file_agent_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1310,7 +1380,7 @@ func (x *PullImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullImage.ProtoReflect.Descriptor instead.
 func (*PullImage) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{19}
+	return file_agent_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PullImage) GetName() string {
@@ -1349,7 +1419,7 @@ type PullStep struct {
 
 func (x *PullStep) Reset() {
 	*x = PullStep{}
-	mi := &file_agent_proto_msgTypes[20]
+	mi := &file_agent_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1361,7 +1431,7 @@ func (x *PullStep) String() string {
 func (*PullStep) ProtoMessage() {}
 
 func (x *PullStep) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[20]
+	mi := &file_agent_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1374,7 +1444,7 @@ func (x *PullStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullStep.ProtoReflect.Descriptor instead.
 func (*PullStep) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{20}
+	return file_agent_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PullStep) GetLayers() int64 {
@@ -1423,7 +1493,7 @@ type RemoveImage struct {
 
 func (x *RemoveImage) Reset() {
 	*x = RemoveImage{}
-	mi := &file_agent_proto_msgTypes[21]
+	mi := &file_agent_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1435,7 +1505,7 @@ func (x *RemoveImage) String() string {
 func (*RemoveImage) ProtoMessage() {}
 
 func (x *RemoveImage) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[21]
+	mi := &file_agent_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1448,7 +1518,7 @@ func (x *RemoveImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImage.ProtoReflect.Descriptor instead.
 func (*RemoveImage) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{21}
+	return file_agent_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RemoveImage) GetName() string {
@@ -1475,7 +1545,7 @@ type ImageRemoved struct {
 
 func (x *ImageRemoved) Reset() {
 	*x = ImageRemoved{}
-	mi := &file_agent_proto_msgTypes[22]
+	mi := &file_agent_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1487,7 +1557,7 @@ func (x *ImageRemoved) String() string {
 func (*ImageRemoved) ProtoMessage() {}
 
 func (x *ImageRemoved) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[22]
+	mi := &file_agent_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1500,7 +1570,7 @@ func (x *ImageRemoved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageRemoved.ProtoReflect.Descriptor instead.
 func (*ImageRemoved) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{22}
+	return file_agent_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ImageRemoved) GetWarning() string {
@@ -1520,7 +1590,7 @@ type SetLogLevel struct {
 
 func (x *SetLogLevel) Reset() {
 	*x = SetLogLevel{}
-	mi := &file_agent_proto_msgTypes[23]
+	mi := &file_agent_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1532,7 +1602,7 @@ func (x *SetLogLevel) String() string {
 func (*SetLogLevel) ProtoMessage() {}
 
 func (x *SetLogLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[23]
+	mi := &file_agent_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1545,7 +1615,7 @@ func (x *SetLogLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevel.ProtoReflect.Descriptor instead.
 func (*SetLogLevel) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{23}
+	return file_agent_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SetLogLevel) GetLevel() string {
@@ -1566,7 +1636,7 @@ type LogLevelSet struct {
 
 func (x *LogLevelSet) Reset() {
 	*x = LogLevelSet{}
-	mi := &file_agent_proto_msgTypes[24]
+	mi := &file_agent_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1578,7 +1648,7 @@ func (x *LogLevelSet) String() string {
 func (*LogLevelSet) ProtoMessage() {}
 
 func (x *LogLevelSet) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[24]
+	mi := &file_agent_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1591,7 +1661,7 @@ func (x *LogLevelSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogLevelSet.ProtoReflect.Descriptor instead.
 func (*LogLevelSet) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{24}
+	return file_agent_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *LogLevelSet) GetLevel() string {
@@ -1619,7 +1689,7 @@ type ListSpans struct {
 
 func (x *ListSpans) Reset() {
 	*x = ListSpans{}
-	mi := &file_agent_proto_msgTypes[25]
+	mi := &file_agent_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1631,7 +1701,7 @@ func (x *ListSpans) String() string {
 func (*ListSpans) ProtoMessage() {}
 
 func (x *ListSpans) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[25]
+	mi := &file_agent_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1644,7 +1714,7 @@ func (x *ListSpans) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSpans.ProtoReflect.Descriptor instead.
 func (*ListSpans) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{25}
+	return file_agent_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListSpans) GetTrace() []byte {
@@ -1671,7 +1741,7 @@ type SpanList struct {
 
 func (x *SpanList) Reset() {
 	*x = SpanList{}
-	mi := &file_agent_proto_msgTypes[26]
+	mi := &file_agent_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1683,7 +1753,7 @@ func (x *SpanList) String() string {
 func (*SpanList) ProtoMessage() {}
 
 func (x *SpanList) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[26]
+	mi := &file_agent_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1696,7 +1766,7 @@ func (x *SpanList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpanList.ProtoReflect.Descriptor instead.
 func (*SpanList) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{26}
+	return file_agent_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SpanList) GetSpans() []*Span {
@@ -1727,7 +1797,7 @@ type Span struct {
 
 func (x *Span) Reset() {
 	*x = Span{}
-	mi := &file_agent_proto_msgTypes[27]
+	mi := &file_agent_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1739,7 +1809,7 @@ func (x *Span) String() string {
 func (*Span) ProtoMessage() {}
 
 func (x *Span) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[27]
+	mi := &file_agent_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1752,7 +1822,7 @@ func (x *Span) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Span.ProtoReflect.Descriptor instead.
 func (*Span) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{27}
+	return file_agent_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Span) GetTrace() []byte {
@@ -1878,7 +1948,7 @@ const file_agent_proto_rawDesc = "" +
 	"\x05match\x18\x01 \x01(\tR\x05match\x12\x18\n" +
 	"\ahottest\x18\x02 \x01(\x03R\ahottest\"5\n" +
 	"\tActorList\x12(\n" +
-	"\x06actors\x18\x01 \x03(\v2\x10.troupe.v1.ActorR\x06actors\"\xf1\x06\n" +
+	"\x06actors\x18\x01 \x03(\v2\x10.troupe.v1.ActorR\x06actors\"\xa8\a\n" +
 	"\x05Actor\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x10\n" +
 	"\x03why\x18\x02 \x01(\tR\x03why\x12\x14\n" +
@@ -1904,7 +1974,13 @@ const file_agent_proto_rawDesc = "" +
 	"\vsupervision\x18\x14 \x01(\v2\x1b.troupe.v1.ActorSupervisionR\vsupervision\x12@\n" +
 	"\x0frecent_failures\x18\x15 \x03(\v2\x17.troupe.v1.ActorFailureR\x0erecentFailures\x129\n" +
 	"\n" +
-	"retry_time\x18\x16 \x01(\v2\x1a.google.protobuf.TimestampR\tretryTime\"\x83\x02\n" +
+	"retry_time\x18\x16 \x01(\v2\x1a.google.protobuf.TimestampR\tretryTime\x125\n" +
+	"\voldest_call\x18\x17 \x01(\v2\x14.troupe.v1.ActorCallR\n" +
+	"oldestCall\"f\n" +
+	"\tActorCall\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12+\n" +
+	"\x03age\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x18\n" +
+	"\aoverdue\x18\x03 \x01(\bR\aoverdue\"\x83\x02\n" +
 	"\x10ActorSupervision\x12\x1e\n" +
 	"\n" +
 	"supervisor\x18\x01 \x01(\tR\n" +
@@ -2013,7 +2089,7 @@ func file_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_agent_proto_goTypes = []any{
 	(ActorLimitAction)(0),         // 0: troupe.v1.ActorLimitAction
 	(*GetUsage)(nil),              // 1: troupe.v1.GetUsage
@@ -2026,82 +2102,85 @@ var file_agent_proto_goTypes = []any{
 	(*ListActors)(nil),            // 8: troupe.v1.ListActors
 	(*ActorList)(nil),             // 9: troupe.v1.ActorList
 	(*Actor)(nil),                 // 10: troupe.v1.Actor
-	(*ActorSupervision)(nil),      // 11: troupe.v1.ActorSupervision
-	(*ActorFailure)(nil),          // 12: troupe.v1.ActorFailure
-	(*ActorPending)(nil),          // 13: troupe.v1.ActorPending
-	(*RestartActor)(nil),          // 14: troupe.v1.RestartActor
-	(*ActorRestarted)(nil),        // 15: troupe.v1.ActorRestarted
-	(*ImagePart)(nil),             // 16: troupe.v1.ImagePart
-	(*ListImages)(nil),            // 17: troupe.v1.ListImages
-	(*ImageList)(nil),             // 18: troupe.v1.ImageList
-	(*Image)(nil),                 // 19: troupe.v1.Image
-	(*PullImage)(nil),             // 20: troupe.v1.PullImage
-	(*PullStep)(nil),              // 21: troupe.v1.PullStep
-	(*RemoveImage)(nil),           // 22: troupe.v1.RemoveImage
-	(*ImageRemoved)(nil),          // 23: troupe.v1.ImageRemoved
-	(*SetLogLevel)(nil),           // 24: troupe.v1.SetLogLevel
-	(*LogLevelSet)(nil),           // 25: troupe.v1.LogLevelSet
-	(*ListSpans)(nil),             // 26: troupe.v1.ListSpans
-	(*SpanList)(nil),              // 27: troupe.v1.SpanList
-	(*Span)(nil),                  // 28: troupe.v1.Span
-	(*timestamppb.Timestamp)(nil), // 29: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 30: google.protobuf.Duration
+	(*ActorCall)(nil),             // 11: troupe.v1.ActorCall
+	(*ActorSupervision)(nil),      // 12: troupe.v1.ActorSupervision
+	(*ActorFailure)(nil),          // 13: troupe.v1.ActorFailure
+	(*ActorPending)(nil),          // 14: troupe.v1.ActorPending
+	(*RestartActor)(nil),          // 15: troupe.v1.RestartActor
+	(*ActorRestarted)(nil),        // 16: troupe.v1.ActorRestarted
+	(*ImagePart)(nil),             // 17: troupe.v1.ImagePart
+	(*ListImages)(nil),            // 18: troupe.v1.ListImages
+	(*ImageList)(nil),             // 19: troupe.v1.ImageList
+	(*Image)(nil),                 // 20: troupe.v1.Image
+	(*PullImage)(nil),             // 21: troupe.v1.PullImage
+	(*PullStep)(nil),              // 22: troupe.v1.PullStep
+	(*RemoveImage)(nil),           // 23: troupe.v1.RemoveImage
+	(*ImageRemoved)(nil),          // 24: troupe.v1.ImageRemoved
+	(*SetLogLevel)(nil),           // 25: troupe.v1.SetLogLevel
+	(*LogLevelSet)(nil),           // 26: troupe.v1.LogLevelSet
+	(*ListSpans)(nil),             // 27: troupe.v1.ListSpans
+	(*SpanList)(nil),              // 28: troupe.v1.SpanList
+	(*Span)(nil),                  // 29: troupe.v1.Span
+	(*timestamppb.Timestamp)(nil), // 30: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 31: google.protobuf.Duration
 }
 var file_agent_proto_depIdxs = []int32{
 	5,  // 0: troupe.v1.MachineUsage.machine:type_name -> troupe.v1.Rates
 	3,  // 1: troupe.v1.MachineUsage.pods:type_name -> troupe.v1.PodUsage
-	29, // 2: troupe.v1.PodUsage.time:type_name -> google.protobuf.Timestamp
-	30, // 3: troupe.v1.PodUsage.window:type_name -> google.protobuf.Duration
+	30, // 2: troupe.v1.PodUsage.time:type_name -> google.protobuf.Timestamp
+	31, // 3: troupe.v1.PodUsage.window:type_name -> google.protobuf.Duration
 	4,  // 4: troupe.v1.PodUsage.containers:type_name -> troupe.v1.ContainerUsage
 	5,  // 5: troupe.v1.ContainerUsage.rates:type_name -> troupe.v1.Rates
-	29, // 6: troupe.v1.Rates.time:type_name -> google.protobuf.Timestamp
-	30, // 7: troupe.v1.Rates.window:type_name -> google.protobuf.Duration
+	30, // 6: troupe.v1.Rates.time:type_name -> google.protobuf.Timestamp
+	31, // 7: troupe.v1.Rates.window:type_name -> google.protobuf.Duration
 	10, // 8: troupe.v1.ActorList.actors:type_name -> troupe.v1.Actor
-	29, // 9: troupe.v1.Actor.last_failure_time:type_name -> google.protobuf.Timestamp
-	30, // 10: troupe.v1.Actor.oldest:type_name -> google.protobuf.Duration
-	30, // 11: troupe.v1.Actor.busy:type_name -> google.protobuf.Duration
-	30, // 12: troupe.v1.Actor.slowest:type_name -> google.protobuf.Duration
-	30, // 13: troupe.v1.Actor.handling_for:type_name -> google.protobuf.Duration
-	13, // 14: troupe.v1.Actor.pending:type_name -> troupe.v1.ActorPending
-	11, // 15: troupe.v1.Actor.supervision:type_name -> troupe.v1.ActorSupervision
-	12, // 16: troupe.v1.Actor.recent_failures:type_name -> troupe.v1.ActorFailure
-	29, // 17: troupe.v1.Actor.retry_time:type_name -> google.protobuf.Timestamp
-	30, // 18: troupe.v1.ActorSupervision.period:type_name -> google.protobuf.Duration
-	0,  // 19: troupe.v1.ActorSupervision.at_limit:type_name -> troupe.v1.ActorLimitAction
-	29, // 20: troupe.v1.ActorFailure.time:type_name -> google.protobuf.Timestamp
-	29, // 21: troupe.v1.ActorPending.since:type_name -> google.protobuf.Timestamp
-	29, // 22: troupe.v1.ActorPending.due:type_name -> google.protobuf.Timestamp
-	19, // 23: troupe.v1.ImageList.images:type_name -> troupe.v1.Image
-	19, // 24: troupe.v1.PullStep.image:type_name -> troupe.v1.Image
-	28, // 25: troupe.v1.SpanList.spans:type_name -> troupe.v1.Span
-	29, // 26: troupe.v1.Span.begin:type_name -> google.protobuf.Timestamp
-	30, // 27: troupe.v1.Span.waited:type_name -> google.protobuf.Duration
-	29, // 28: troupe.v1.Span.end:type_name -> google.protobuf.Timestamp
-	1,  // 29: troupe.v1.Agent.GetUsage:input_type -> troupe.v1.GetUsage
-	6,  // 30: troupe.v1.Agent.GetVersion:input_type -> troupe.v1.GetVersion
-	8,  // 31: troupe.v1.Agent.ListActors:input_type -> troupe.v1.ListActors
-	14, // 32: troupe.v1.Agent.RestartActor:input_type -> troupe.v1.RestartActor
-	26, // 33: troupe.v1.Agent.ListSpans:input_type -> troupe.v1.ListSpans
-	16, // 34: troupe.v1.Agent.LoadImage:input_type -> troupe.v1.ImagePart
-	17, // 35: troupe.v1.Agent.ListImages:input_type -> troupe.v1.ListImages
-	20, // 36: troupe.v1.Agent.PullImage:input_type -> troupe.v1.PullImage
-	22, // 37: troupe.v1.Agent.RemoveImage:input_type -> troupe.v1.RemoveImage
-	24, // 38: troupe.v1.Agent.SetLogLevel:input_type -> troupe.v1.SetLogLevel
-	2,  // 39: troupe.v1.Agent.GetUsage:output_type -> troupe.v1.MachineUsage
-	7,  // 40: troupe.v1.Agent.GetVersion:output_type -> troupe.v1.Version
-	9,  // 41: troupe.v1.Agent.ListActors:output_type -> troupe.v1.ActorList
-	15, // 42: troupe.v1.Agent.RestartActor:output_type -> troupe.v1.ActorRestarted
-	27, // 43: troupe.v1.Agent.ListSpans:output_type -> troupe.v1.SpanList
-	18, // 44: troupe.v1.Agent.LoadImage:output_type -> troupe.v1.ImageList
-	18, // 45: troupe.v1.Agent.ListImages:output_type -> troupe.v1.ImageList
-	21, // 46: troupe.v1.Agent.PullImage:output_type -> troupe.v1.PullStep
-	23, // 47: troupe.v1.Agent.RemoveImage:output_type -> troupe.v1.ImageRemoved
-	25, // 48: troupe.v1.Agent.SetLogLevel:output_type -> troupe.v1.LogLevelSet
-	39, // [39:49] is the sub-list for method output_type
-	29, // [29:39] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	30, // 9: troupe.v1.Actor.last_failure_time:type_name -> google.protobuf.Timestamp
+	31, // 10: troupe.v1.Actor.oldest:type_name -> google.protobuf.Duration
+	31, // 11: troupe.v1.Actor.busy:type_name -> google.protobuf.Duration
+	31, // 12: troupe.v1.Actor.slowest:type_name -> google.protobuf.Duration
+	31, // 13: troupe.v1.Actor.handling_for:type_name -> google.protobuf.Duration
+	14, // 14: troupe.v1.Actor.pending:type_name -> troupe.v1.ActorPending
+	12, // 15: troupe.v1.Actor.supervision:type_name -> troupe.v1.ActorSupervision
+	13, // 16: troupe.v1.Actor.recent_failures:type_name -> troupe.v1.ActorFailure
+	30, // 17: troupe.v1.Actor.retry_time:type_name -> google.protobuf.Timestamp
+	11, // 18: troupe.v1.Actor.oldest_call:type_name -> troupe.v1.ActorCall
+	31, // 19: troupe.v1.ActorCall.age:type_name -> google.protobuf.Duration
+	31, // 20: troupe.v1.ActorSupervision.period:type_name -> google.protobuf.Duration
+	0,  // 21: troupe.v1.ActorSupervision.at_limit:type_name -> troupe.v1.ActorLimitAction
+	30, // 22: troupe.v1.ActorFailure.time:type_name -> google.protobuf.Timestamp
+	30, // 23: troupe.v1.ActorPending.since:type_name -> google.protobuf.Timestamp
+	30, // 24: troupe.v1.ActorPending.due:type_name -> google.protobuf.Timestamp
+	20, // 25: troupe.v1.ImageList.images:type_name -> troupe.v1.Image
+	20, // 26: troupe.v1.PullStep.image:type_name -> troupe.v1.Image
+	29, // 27: troupe.v1.SpanList.spans:type_name -> troupe.v1.Span
+	30, // 28: troupe.v1.Span.begin:type_name -> google.protobuf.Timestamp
+	31, // 29: troupe.v1.Span.waited:type_name -> google.protobuf.Duration
+	30, // 30: troupe.v1.Span.end:type_name -> google.protobuf.Timestamp
+	1,  // 31: troupe.v1.Agent.GetUsage:input_type -> troupe.v1.GetUsage
+	6,  // 32: troupe.v1.Agent.GetVersion:input_type -> troupe.v1.GetVersion
+	8,  // 33: troupe.v1.Agent.ListActors:input_type -> troupe.v1.ListActors
+	15, // 34: troupe.v1.Agent.RestartActor:input_type -> troupe.v1.RestartActor
+	27, // 35: troupe.v1.Agent.ListSpans:input_type -> troupe.v1.ListSpans
+	17, // 36: troupe.v1.Agent.LoadImage:input_type -> troupe.v1.ImagePart
+	18, // 37: troupe.v1.Agent.ListImages:input_type -> troupe.v1.ListImages
+	21, // 38: troupe.v1.Agent.PullImage:input_type -> troupe.v1.PullImage
+	23, // 39: troupe.v1.Agent.RemoveImage:input_type -> troupe.v1.RemoveImage
+	25, // 40: troupe.v1.Agent.SetLogLevel:input_type -> troupe.v1.SetLogLevel
+	2,  // 41: troupe.v1.Agent.GetUsage:output_type -> troupe.v1.MachineUsage
+	7,  // 42: troupe.v1.Agent.GetVersion:output_type -> troupe.v1.Version
+	9,  // 43: troupe.v1.Agent.ListActors:output_type -> troupe.v1.ActorList
+	16, // 44: troupe.v1.Agent.RestartActor:output_type -> troupe.v1.ActorRestarted
+	28, // 45: troupe.v1.Agent.ListSpans:output_type -> troupe.v1.SpanList
+	19, // 46: troupe.v1.Agent.LoadImage:output_type -> troupe.v1.ImageList
+	19, // 47: troupe.v1.Agent.ListImages:output_type -> troupe.v1.ImageList
+	22, // 48: troupe.v1.Agent.PullImage:output_type -> troupe.v1.PullStep
+	24, // 49: troupe.v1.Agent.RemoveImage:output_type -> troupe.v1.ImageRemoved
+	26, // 50: troupe.v1.Agent.SetLogLevel:output_type -> troupe.v1.LogLevelSet
+	41, // [41:51] is the sub-list for method output_type
+	31, // [31:41] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_agent_proto_init() }
@@ -2109,14 +2188,14 @@ func file_agent_proto_init() {
 	if File_agent_proto != nil {
 		return
 	}
-	file_agent_proto_msgTypes[18].OneofWrappers = []any{}
+	file_agent_proto_msgTypes[19].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_proto_rawDesc), len(file_agent_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   28,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

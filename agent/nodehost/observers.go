@@ -11,6 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/actors/node/overdue"
 	"github.com/troupe-sh/troupe/agent/nodehealth"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
@@ -32,6 +33,7 @@ func (n *Node) setObservers(routes *route.Routes) {
 	n.Agent.SetObserver("node", observer(api.Key{Resource: "nodes", Name: n.Settings.Name}, n.nodeFailures))
 	n.Agent.SetObserver("host rules", observer(api.Key{Resource: "nodes", Name: n.Settings.Name}, n.ruleConflicts))
 	n.Agent.SetObserver("control plane", observer(problem.Cluster, n.controlPlaneFailures))
+	n.Agent.SetObserver("calls", n.overdueCalls)
 	n.Agent.SetObserver("expiries", observer(problem.Cluster, n.expiries))
 	if n.Cluster == nil || n.Settings.Network.CNI { // with plugins, the probed addresses need not exist
 		return
@@ -83,6 +85,10 @@ func (n *Node) nodeFailures(ctx context.Context) ([]*messages.Reason, error) {
 		all = append(all, why.Of("its host", r))
 	}
 	return all, err
+}
+
+func (n *Node) overdueCalls(context.Context) ([]*messages.Observation, error) {
+	return overdue.Observations(supervise.Calls(n.Agent.System), n.Replica.Hub().Snapshot(), n.Settings.Name, time.Now()), nil
 }
 
 func (n *Node) controlPlaneFailures(context.Context) ([]*messages.Reason, error) {

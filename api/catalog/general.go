@@ -20,6 +20,7 @@ var (
 	ActorInactive     = general.code("ActorInactive", info, "The object's actor is starting or stopping")
 	ActorFailed       = general.code("ActorFailed", warningToError, "A controller or another part of the agent keeps failing", inspectActors)
 	ActorUnresponsive = general.code("ActorUnresponsive", warning, "The object's actor does not respond", inspectActors)
+	CallOverdue       = general.code("CallOverdue", infoToError, "A background call of the agent, such as a mount or a hook, has passed its deadline and has not returned", inspectCall)
 	AgentUnreachable  = general.code("AgentUnreachable", warning, "The node that manages the object does not respond", checkHost)
 	StatusUnknown     = general.code("StatusUnknown", warning, "The status could not be determined in time")
 	CheckIncomplete   = general.code("CheckIncomplete", warning, "A namespace takes too long to check")

@@ -60,8 +60,8 @@ func pathMatcher(match string) (func(path string) bool, error) {
 	return compiled.MatchString, nil
 }
 
-// hottest returns the union of the top n actors by oldest queued message, mailbox length, slowest message and
-// restarts. Zero values do not count.
+// hottest returns the union of the top n actors by oldest queued message, mailbox length, slowest message,
+// restarts and oldest call. Zero values do not count.
 func hottest(all []supervise.Status, n int) []supervise.Status {
 	hot := map[string]supervise.Status{}
 	for _, metric := range []func(supervise.Status) int64{
@@ -69,6 +69,7 @@ func hottest(all []supervise.Status, n int) []supervise.Status {
 		func(a supervise.Status) int64 { return int64(a.Mailbox) },
 		func(a supervise.Status) int64 { return int64(max(a.Slowest, a.HandlingFor)) },
 		func(a supervise.Status) int64 { return int64(a.Restarts) },
+		oldestCallAge,
 	} {
 		slices.SortFunc(all, func(a, b supervise.Status) int {
 			return cmp.Or(cmp.Compare(metric(b), metric(a)), strings.Compare(a.Path, b.Path))
@@ -80,6 +81,13 @@ func hottest(all []supervise.Status, n int) []supervise.Status {
 		}
 	}
 	return slices.Collect(maps.Values(hot))
+}
+
+func oldestCallAge(a supervise.Status) int64 {
+	if a.OldestCall == nil {
+		return 0
+	}
+	return int64(a.OldestCall.Age)
 }
 
 var limitActions = map[supervise.LimitAction]messages.ActorLimitAction{
@@ -102,6 +110,9 @@ func toActor(a supervise.Status) *messages.Actor {
 			Supervisor: s.Supervisor, Strategy: s.Strategy.String(), RestartLimit: int64(s.Budget.Restarts), Period: toDuration(s.Budget.Within),
 			RestartsLeft: int64(s.RestartsLeft), AtLimit: limitActions[s.AtLimit],
 		}
+	}
+	if c := a.OldestCall; c != nil {
+		m.OldestCall = &messages.ActorCall{Name: c.Name, Age: toDuration(c.Age), Overdue: c.Overdue}
 	}
 	for _, f := range a.RecentFailures {
 		m.RecentFailures = append(m.RecentFailures, &messages.ActorFailure{Time: why.Time(f.At), Reason: f.Reason, Message: f.Message})

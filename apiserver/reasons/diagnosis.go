@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/problem"
 	"github.com/troupe-sh/troupe/apiserver/reasons/judge"
@@ -142,8 +143,8 @@ func (d *diagnosis) examine(r *messages.Reason, stages ...rule.Stage) (c concern
 	}
 	for _, stage := range stages {
 		var added []rule.Finding
-		if stage == rule.Find && rule.IsActive(o, r) {
-			added = d.addCauses(r, rule.Causes(rule.Measured, v.Observed(key)...))
+		if stage == rule.Find {
+			added = d.addCauses(r, rule.Causes(rule.Measured, observedCauses(v, o, r)...))
 		}
 		found := rule.Run(d.inquiry.rules, stage, v, o)
 		if r.State == rule.Done && len(found)+len(r.Causes) == 0 { // most objects of a list
@@ -169,6 +170,19 @@ func (d *diagnosis) examine(r *messages.Reason, stages ...rule.Stage) (c concern
 		judge.RollUp(r)
 	}
 	return c
+}
+
+// observedCauses returns the failures that nodes measure of o, whose explanation is r. For a terminating pod, only
+// an overdue call matters, because it can block the deletion.
+func observedCauses(v view.View, o api.Object, r *messages.Reason) []*messages.Reason {
+	key := why.KeyOf(r)
+	switch {
+	case rule.IsActive(o, r):
+		return v.Observed(key)
+	case key.Resource == "pods" && r.State != rule.Unknown:
+		return slices.DeleteFunc(v.Observed(key), func(c *messages.Reason) bool { return c.Code != catalog.CallOverdue })
+	}
+	return nil
 }
 
 // addCauses adds the causes and the referenced objects of found to r, and returns a finding for each.

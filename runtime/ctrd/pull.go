@@ -29,6 +29,7 @@ import (
 	"github.com/sirupsen/logrus"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/progress"
 	"github.com/troupe-sh/troupe/internal/redirect"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/layers"
@@ -254,7 +255,7 @@ func (m *measuredTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	limitTokenResponse(r, response)
-	body := &measuredBody{ReadCloser: response.Body, meter: m.meter, blob: blobOf(r)}
+	body := &measuredBody{ReadCloser: response.Body, meter: m.meter, blob: blobOf(r), request: r}
 	if from, ok := strings.CutPrefix(response.Header.Get("Content-Range"), "bytes "); ok {
 		from, _, _ = strings.Cut(from, "-")
 		body.offset, _ = strconv.ParseInt(from, 10, 64)
@@ -284,10 +285,11 @@ func blobOf(r *http.Request) string {
 
 type measuredBody struct {
 	io.ReadCloser
-	meter  *meter
-	blob   string
-	offset int64
-	once   sync.Once
+	meter   *meter
+	request *http.Request
+	blob    string
+	offset  int64
+	once    sync.Once
 }
 
 // Read implements [io.Reader].
@@ -295,6 +297,7 @@ func (b *measuredBody) Read(to []byte) (int, error) {
 	n, err := b.ReadCloser.Read(to)
 	if n > 0 {
 		b.meter.recordActivity(0)
+		progress.Report(b.request.Context())
 		b.offset += int64(n)
 		if b.blob != "" {
 			b.meter.progress.Here(b.blob, b.offset)

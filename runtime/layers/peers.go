@@ -18,6 +18,8 @@ import (
 	"github.com/containerd/containerd/v2/core/content"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/troupe-sh/troupe/internal/progress"
 )
 
 const (
@@ -147,7 +149,7 @@ func (p *Peers) probeNode(ctx context.Context, node string, d ocispec.Descriptor
 	return node
 }
 
-func (p *Peers) download(ctx context.Context, node string, d ocispec.Descriptor, progress func(int64)) error {
+func (p *Peers) download(ctx context.Context, node string, d ocispec.Descriptor, received func(int64)) error {
 	_, timeout := p.timeouts(d.Size)
 	transferCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -162,7 +164,11 @@ func (p *Peers) download(ctx context.Context, node string, d ocispec.Descriptor,
 		return fmt.Errorf("unexpected response %s", response.Status)
 	}
 	ref := "troupe-peer-" + rand.Text() // unique, so that no download resumes from this one's partial data
-	body := io.TeeReader(io.LimitReader(response.Body, d.Size), &progressCounter{idle: idle, progress: progress})
+	report := func(bytes int64) {
+		received(bytes)
+		progress.Report(ctx)
+	}
+	body := io.TeeReader(io.LimitReader(response.Body, d.Size), &progressCounter{idle: idle, progress: report})
 	if err = content.WriteBlob(ctx, p.store, ref, body, d); err != nil {
 		_ = p.store.Abort(ctx, ref) // otherwise it is collected with the lease
 	}

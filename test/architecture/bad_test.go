@@ -134,6 +134,11 @@ func TestEachRuleDetectsViolations(t *testing.T) {
 		"random numbers":              {Laws[3].Name, packageWith("actors/control/pods", "pods", "import \"math/rand/v2\"\n\nvar x = rand.Int()\n"), "math/rand"},
 		"files":                       {Laws[3].Name, packageWith("actors/control/pods", "pods", "import \"os\"\n\nvar x = os.Args\n"), "os.Args"},
 
+		// Law 17: background calls have deadlines.
+		"a call without a deadline": {Laws[17].Name, actorWithStatement(t, "p.work.Go(ctx, f)"), "needs a deadline"},
+		"such a call in the agent":  {Laws[17].Name, packageWith("agent/x", "x", "func f() { work.Go(ctx, g) }\n"), "needs a deadline"},
+		"an empty deadline":         {Laws[17].Name, packageWith("agent/x", "x", "import \""+modulePrefix+"actors/kit/step\"\n\nvar d = step.Deadline{}\n"), "needs a deadline"},
+
 		// Law 4: imports point to lower layers. A port is an interface package, an adapter implements it, and the kit
 		// is the actors' shared library.
 		"upwards":                     {Laws[4].Name, importing(t, "cluster/journal", modulePrefix+"actors/control/pods"), "point down"},

@@ -42,6 +42,7 @@ var Laws = []Law{
 	{"the agent's goroutines are supervised", unsupervised},
 	{"every reason has a code", reasonCodes},
 	{"tests of public packages import no server code", publicTests},
+	{"every background call has a deadline or is a stream", checkDeadlines},
 }
 
 // Source is the module's parsed source code.

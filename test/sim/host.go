@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"context"
 	"log/slog"
 	"sync"
 	"time"
@@ -175,6 +176,21 @@ func (d driver) Now() time.Time { return d.host.Now() }
 func (d driver) AfterFunc(after time.Duration, f func()) func() {
 	return d.world.after(d.host.worldDuration(after), d.life, f)
 }
+
+// WithTimeout implements [mailbox.TimeoutDriver], so that no deadline depends on real time.
+func (d driver) WithTimeout(ctx context.Context, after time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := d.AfterFunc(after, func() { cancel(context.DeadlineExceeded) })
+	return timeoutContext{ctx}, func() {
+		stop()
+		cancel(nil)
+	}
+}
+
+// timeoutContext tells a timeout from a cancellation, like the result of [context.WithTimeout].
+type timeoutContext struct{ context.Context }
+
+func (c timeoutContext) Err() error { return context.Cause(c.Context) }
 
 // Go runs f in one step and delivers its result in a later one. If the agent crashes in between, the effects of f
 // remain.

@@ -20,6 +20,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/children"
 	"github.com/troupe-sh/troupe/actors/kit/follow"
+	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/why"
@@ -131,7 +132,8 @@ func (s *supervisor) sync(ctx actor.Context, key api.Key) {
 	case isNew:
 		s.quota.used[key.Namespace]++
 		producer := reconcile.New(s.deps, newState(s.view, s.issuer, key))
-		s.children.Start(ctx, key, supervise.Leaf(childName(key), "obtains and renews a certificate", producer))
+		leaf := supervise.Leaf(childName(key), "obtains and renews a certificate", producer)
+		s.children.Start(ctx, key, leaf.For(mailbox.Subject{Object: key}))
 	case needed: // a stopping child's key is synchronized again when it has terminated
 		s.children.Send(ctx, key, reconcile.Look{})
 	default:

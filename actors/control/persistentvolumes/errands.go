@@ -69,6 +69,13 @@ var failureReasons = map[taskKind]string{
 // bySeverity orders the kinds in failureReasons, starting with the failure that puts the data at most risk.
 var bySeverity = []taskKind{provisioning, backingUp, copying, growing, removing, trimming}
 
+// transfers are the kinds whose duration grows with the volume. Their node reports no progress, but keepalives end
+// the call if the node stops responding.
+var transfers = []taskKind{copying, backingUp, requesting}
+
+// longestTransfer is when a transfer is reported as overdue. It keeps running.
+const longestTransfer = 12 * time.Hour
+
 // task is a background operation on nodes, with its outcome.
 type task struct {
 	key         string // identifies the inputs; a different key starts a new task
@@ -162,12 +169,17 @@ func (ts *tasks) scheduleTasks() reconcile.Decision {
 	if op == nil {
 		return reconcile.Decision{Again: ts.requeueAfter}
 	}
-	return reconcile.Decision{Again: ts.requeueAfter, Task: &reconcile.Task{Name: fmt.Sprint(ts.lastKind, op.key, op.began), Do: op.do, Done: func(result any, err error) {
+	done := func(result any, err error) {
 		ts.current, op.err, op.nextAttempt, op.reported = nil, err, time.Time{}, false
 		if err == nil {
 			op.result = result
 		} else {
 			op.failures++
 		}
-	}}}
+	}
+	next := &reconcile.Task{Name: fmt.Sprint(ts.lastKind, op.key, op.began), Do: op.do, Done: done}
+	if slices.Contains(transfers, ts.lastKind) {
+		next.ReportAfter = longestTransfer
+	}
+	return reconcile.Decision{Again: ts.requeueAfter, Task: next}
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/children"
 	"github.com/troupe-sh/troupe/actors/kit/follow"
+	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/why"
@@ -161,7 +162,7 @@ func (s *supervisor) spawn(ctx actor.Context, key api.Key) {
 	kind, _, _ := strings.Cut(key.Resource, ".")
 	name := kind + "." + key.Namespace + "." + key.Name
 	producer := reconcile.New(s.deps, newState(s.deps.Hub, s.logs, key))
-	s.children.Start(ctx, key, supervise.Leaf(name, "rolls back and restarts a workload", producer))
+	s.children.Start(ctx, key, supervise.Leaf(name, "rolls back and restarts a workload", producer).For(mailbox.Subject{Object: key}))
 	s.trackSources(key, watchedSources(reconcile.Lookup(s.deps.Hub)(key)))
 	if s.children.Len() == 1 {
 		s.inputs.Follow(ctx)

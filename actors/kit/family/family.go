@@ -16,6 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/children"
 	"github.com/troupe-sh/troupe/actors/kit/follow"
+	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
@@ -148,7 +149,8 @@ func childName(key api.Key) string {
 }
 
 func (f *family) spawn(ctx actor.Context, key api.Key) {
-	f.children.Start(ctx, key, supervise.Leaf(childName(key), f.config.Why, f.config.Child(key)))
+	leaf := supervise.Leaf(childName(key), f.config.Why, f.config.Child(key))
+	f.children.Start(ctx, key, leaf.For(mailbox.Subject{Object: key}))
 }
 
 // childTerminated removes a stopped child, and starts a new one if its object was re-created meanwhile.

@@ -25,7 +25,7 @@ type Work interface {
 	// early, within [StepCheck], if that clock is stepped, so that the actor can compute it again.
 	AfterOrStep(ctx actor.Context, d time.Duration, message any) context.CancelFunc
 	// Go runs f in the background and sends its result to the actor, unless the result is nil or the call was
-	// cancelled. f must not access the actor's fields.
+	// cancelled. f must not access the actor's fields. Actors use package step instead, which adds a deadline.
 	Go(ctx actor.Context, f func(context.Context) any) context.CancelFunc
 	// NewUID returns a random UUID (RFC 9562, version 4).
 	NewUID() types.UID

@@ -91,27 +91,27 @@ func (w *work) after(ctx actor.Context, d time.Duration, message any, timer func
 }
 
 func (w *work) Go(ctx actor.Context, run func(context.Context) any) context.CancelFunc {
-	return w.start(ctx, "", run)
+	return w.start(ctx, CallOptions{}, run)
 }
 
-// GoNamed is [Work.Go] for a call that has a name in the actor's status and in traces.
-func GoNamed(ctx actor.Context, w Work, name string, run func(context.Context) any) context.CancelFunc {
+// GoWith is [Work.Go] for a call with a name and a deadline.
+func GoWith(ctx actor.Context, w Work, o CallOptions, run func(context.Context) any) context.CancelFunc {
 	if own, ok := w.(*work); ok {
-		return own.start(ctx, name, run)
+		return own.start(ctx, o, withTimeout(own.driver, o.CancelAfter, run))
 	}
-	return w.Go(ctx, run) // another package's Work keeps its own records
+	return w.Go(ctx, withTimeout(nil, o.CancelAfter, run)) // another package's Work keeps its own records
 }
 
-func (w *work) start(ctx actor.Context, name string, run func(context.Context) any) context.CancelFunc {
+func (w *work) start(ctx actor.Context, o CallOptions, run func(context.Context) any) context.CancelFunc {
 	c, cancel := context.WithCancel(context.Background())
-	f := &flight{work: w, cancel: cancel, since: w.driver.Now(), name: name, run: run}
+	f := &flight{work: w, cancel: cancel, since: w.driver.Now(), name: o.Name, run: run}
 	w.register(ctx)
 	f.startSpan(ctx)
 	self, root := ctx.Self(), ctx.ActorSystem().Root
 	w.mu.Lock()
 	w.add(f)
 	w.mu.Unlock()
-	w.driver.Go(func() {
+	w.goTracked(c, ctx, o, func(c context.Context) {
 		defer cancel()
 		defer func() {
 			if r := recover(); r != nil {

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -16,6 +17,8 @@ type Task struct {
 	Do   func(context.Context) (any, error)
 	// Done is called in the actor, before the next decision.
 	Done func(result any, err error)
+	// ReportAfter is when the task is overdue; 0 means ten minutes. An overdue task keeps running.
+	ReportAfter time.Duration
 }
 
 type runningTask struct {
@@ -33,7 +36,8 @@ func (r *reconciler) run(ctx actor.Context, t *Task) {
 	}
 	r.task = runningTask{Task: t}
 	if t != nil {
-		r.task.cancel = step.Call(ctx, r.work, "run task", step.ReportAfter(10*time.Minute), t.Do, func(ctx actor.Context, result any, err error) {
+		deadline := step.ReportAfter(cmp.Or(t.ReportAfter, 10*time.Minute))
+		r.task.cancel = step.Call(ctx, r.work, "run task", deadline, t.Do, func(ctx actor.Context, result any, err error) {
 			r.task = runningTask{}
 			t.Done(result, err)
 			r.reconcile(ctx)

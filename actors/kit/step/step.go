@@ -24,8 +24,8 @@ type Continuation = *mailbox.Continuation
 
 // Call runs call in the background, and passes its results to then. call must not access the actor's fields.
 //
-// then waits for call to return even after the deadline, so that a retry never
-// overlaps the earlier attempt.
+// then waits for call to return even after the deadline, so that a retry never overlaps the earlier attempt. For the
+// same reason, a restarted actor's call begins only once its predecessor's call of that name has returned.
 func Call[T any](ctx actor.Context, work mailbox.Work, name string, deadline Deadline,
 	call func(context.Context) (T, error), then func(actor.Context, T, error),
 ) context.CancelFunc {
@@ -47,12 +47,7 @@ func Do[T any](ctx actor.Context, work mailbox.Work, name string, deadline Deadl
 
 // Go is [Call] without a continuation: the actor receives the result as a message, unless it is nil.
 func Go(ctx actor.Context, work mailbox.Work, name string, deadline Deadline, call func(context.Context) any) context.CancelFunc {
-	return mailbox.GoNamed(ctx, work, name, func(c context.Context) any {
-		if !deadline.cancel {
-			return call(c)
-		}
-		c, cancel := context.WithTimeout(c, deadline.limit)
-		defer cancel()
-		return call(c)
-	})
+	options := deadline.options
+	options.Name = name
+	return mailbox.GoWith(ctx, work, options, call)
 }

@@ -62,6 +62,9 @@ type Kind struct {
 	Waited   Histogram // time spent in the mailbox
 	Handled  Histogram
 	Messages []MessageKind // by type
+
+	OldestCall   time.Duration // the age of the oldest background call that is not a stream
+	OverdueCalls int
 }
 
 // MessageKind holds the count and total handling time of one message type.
@@ -133,7 +136,9 @@ func (r *Running) Kinds() []Kind {
 		k.Oldest = max(k.Oldest, oldest)
 	}
 	out := make([]Kind, 0, len(all))
+	calls := r.ledger.Calls()
 	for k, sum := range all {
+		sum.addCalls(calls)
 		sum.Failures, sum.Restarts = int(k.failures.Load()), int(k.restarts.Load())
 		sum.Waited, sum.Handled = k.waited.read(), k.handled.read()
 		k.messages.Range(func(_, v any) bool {

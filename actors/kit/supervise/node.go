@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 )
 
 // Strategy selects the children that a group restarts when one fails.
@@ -62,7 +64,8 @@ type Node struct {
 	Budget   Budget // for each of its children
 	Children []Node // of a group
 
-	family bool
+	family  bool
+	subject *mailbox.Subject // nil: that of its parent
 }
 
 // Group declares a pure supervisor. It starts its children in order, and fails if one stops by itself.

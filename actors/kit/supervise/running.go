@@ -35,6 +35,7 @@ type Running struct {
 	system   *actor.ActorSystem
 	options  Options
 	name     string
+	ledger   *mailbox.Ledger // shared by all trees of the system
 	ready    chan struct{}
 	done     chan struct{}
 	failOnce sync.Once
@@ -76,6 +77,7 @@ type Status struct {
 	Handling       string        // the name or type of the current message; empty while idle
 	HandlingFor    time.Duration
 	Pending        []mailbox.Pending // timers and background calls, oldest first
+	OldestCall     *mailbox.Call     // nil without a call; only [Running.Actors] sets it
 	Restarts       int
 	LastFailure    string // empty if the actor has never failed
 	LastMessage    string // the name or type of the message that caused the failure
@@ -118,6 +120,7 @@ func Start(system *actor.ActorSystem, root Node, o Options) (*Running, error) {
 		startTime: o.Now(), clock: clock, kinds: map[string]*kindStats{},
 	}
 	all := treesOf(system)
+	r.ledger = &all.ledger
 	if err := all.add(r); err != nil {
 		return nil, err
 	}
@@ -162,8 +165,10 @@ func (r *Running) Actors() []Status {
 	cells := slices.Collect(maps.Values(r.cells))
 	r.mu.Unlock()
 	out := make([]Status, len(cells))
+	oldestCalls := r.oldestCalls()
 	for i, cell := range cells {
 		out[i] = cell.status()
+		out[i].OldestCall = oldestCalls[cell.path]
 	}
 	slices.SortFunc(out, func(a, b Status) int { return strings.Compare(a.Path, b.Path) })
 	return out
@@ -256,6 +261,8 @@ func asError(reason any) error {
 
 // trees holds the running trees of one ActorSystem, and supervises their roots.
 type trees struct {
+	ledger mailbox.Ledger
+
 	mu     sync.RWMutex
 	byName map[string]*Running
 }

@@ -80,7 +80,7 @@ func (c *monitor) measure(ctx actor.Context) {
 	c.began = now
 	for _, node := range c.state.nextRound(peers.Nodes()) {
 		read := func(ctx context.Context) (time.Duration, error) { return peers.Offset(ctx, node) }
-		step.Call(ctx, c.work, "read peer's clock", step.CancelAfter(time.Minute), read, func(_ actor.Context, offset time.Duration, err error) {
+		step.Call(ctx, c.work, "read peer's clock", step.TryFor(time.Minute), read, func(_ actor.Context, offset time.Duration, err error) {
 			c.record(node, offset, err)
 		})
 	}

@@ -59,7 +59,7 @@ func (a *ingressActor) awaitRequests(ctx actor.Context, m ingress.Drain, who *ac
 	if !m.LocalOnly {
 		others = a.state.servingPeers()
 	}
-	step.Do(ctx, a.work, "drain ingress requests", step.CancelAfter(ingress.DrainAttempt), func(c context.Context) error {
+	step.Do(ctx, a.work, "drain ingress requests", step.TryFor(ingress.DrainAttempt), func(c context.Context) error {
 		for _, addr := range m.Addrs() {
 			err := proxy.Drain(c, addr)
 			if err == nil && len(others) > 0 {

@@ -145,7 +145,7 @@ const checkTimeout = 4 * time.Second
 func (m *machine) check(ctx actor.Context) {
 	if !m.checking {
 		m.checking = true
-		step.Do(ctx, m.work, "check host and runtime", step.CancelAfter(checkTimeout), m.config.observe, m.checked)
+		step.Do(ctx, m.work, "check host and runtime", step.TryFor(checkTimeout), m.config.observe, m.checked)
 	}
 }
 
@@ -219,7 +219,7 @@ func (m *machine) checked(ctx actor.Context, c observation) {
 	// The images are listed in a separate call, because a pull can block it.
 	if c.runtimeErr == nil && !m.listing {
 		m.listing = true
-		step.Call(ctx, m.work, "list images", step.CancelAfter(time.Minute), m.config.Runtime.Images, m.imagesListed)
+		step.Call(ctx, m.work, "list images", step.TryFor(time.Minute), m.config.Runtime.Images, m.imagesListed)
 	}
 	m.reconcile(ctx)
 }

@@ -107,7 +107,7 @@ func (w *workers) removeLeftovers(ctx actor.Context, left leftovers) {
 		}
 		return errors.Join(errs...)
 	}
-	step.Do(ctx, w.work, "remove orphaned resources", step.ReportAfter(5*time.Minute), remove, func(ctx actor.Context, err error) {
+	step.Do(ctx, w.work, "remove orphaned resources", step.ReportAfter(5*time.Minute).OnPod(left.uid), remove, func(ctx actor.Context, err error) {
 		delete(w.removing, left.uid)
 		if err != nil {
 			w.config.Log.Warn("failed to remove orphaned pod resources", slog.String("pod", string(left.uid)), slog.Any("error", err))

@@ -5,6 +5,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -20,7 +21,8 @@ func workerName(p *corev1.Pod) string {
 }
 
 func (w *workers) spawn(ctx actor.Context, e *entry) {
-	w.children.Start(ctx, e.pod.UID, supervise.Family(e.worker, "runs one pod on this node", supervise.LeafBudget, w.config.Worker))
+	worker := supervise.Family(e.worker, "runs one pod on this node", supervise.LeafBudget, w.config.Worker)
+	w.children.Start(ctx, e.pod.UID, worker.For(mailbox.Subject{Pod: e.pod.UID}))
 }
 
 // hello handles the start or restart of a worker.

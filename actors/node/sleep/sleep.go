@@ -213,7 +213,7 @@ func (a *sleepActor) sampleIfDue(ctx actor.Context) {
 		return
 	}
 	deps := a.config.Deps
-	step.Do(ctx, a.work, "measure idle times", step.CancelAfter(maxSampleInterval), func(c context.Context) (err error) {
+	step.Do(ctx, a.work, "measure idle times", step.TryFor(maxSampleInterval), func(c context.Context) (err error) {
 		s.flows, err = deps.Packets.Idle(c)
 		if err == nil && deps.Ingress != nil {
 			s.backends, err = deps.Ingress(c)

@@ -95,15 +95,17 @@ func (v *volumes) enqueue(ctx actor.Context, uid types.UID, op operation) {
 
 func (v *volumes) start(ctx actor.Context, uid types.UID) {
 	port, op := v.config.Port, v.queues[uid][0]
+	// Never cancelled: an operation can include a file system check, or a change of all files' ownership.
+	deadline := step.ReportAfter(2 * time.Minute).OnPod(uid)
 	if op.pod == nil {
 		teardown := func(c context.Context) error { return port.Teardown(c, uid) }
-		step.Do(ctx, v.work, "unmount volumes", step.ReportAfter(2*time.Minute), teardown, func(ctx actor.Context, err error) {
+		step.Do(ctx, v.work, "unmount volumes", deadline, teardown, func(ctx actor.Context, err error) {
 			v.finish(ctx, uid, pod.Unmounted{UID: uid, Err: err})
 		})
 		return
 	}
 	setup := func(c context.Context) (pod.VolumePaths, error) { return port.Setup(c, op.pod, op.sources) }
-	step.Call(ctx, v.work, "mount volumes", step.ReportSilence(2*time.Minute), setup, func(ctx actor.Context, paths pod.VolumePaths, err error) {
+	step.Call(ctx, v.work, "mount volumes", deadline, setup, func(ctx actor.Context, paths pod.VolumePaths, err error) {
 		v.finish(ctx, uid, pod.Mounted{UID: uid, Volumes: paths, Err: err})
 	})
 }

@@ -21,7 +21,7 @@ var (
 		"AddressRangeConflict", "FirewallKeepsPodsOut", "HostServiceFailed", "NetworkPolicyNotEnforced", "NodeNotReady",
 	}
 	// notedNodeReasons are the warnings that are history or advice once the node works.
-	notedNodeReasons = []string{"CNIPluginIgnored", "DeletingNodeFailed", "DuplicateNode", "FloatingAddressFailed", "LeaderIsolated", "NodeSettingIgnored", "Rebooted", "UpgradeRolledBack", "VolumeSizesNotEnforced"}
+	notedNodeReasons = []string{"CallOverdue", "CNIPluginIgnored", "DeletingNodeFailed", "DuplicateNode", "FloatingAddressFailed", "LeaderIsolated", "NodeSettingIgnored", "Rebooted", "UpgradeRolledBack", "VolumeSizesNotEnforced"}
 )
 
 // isSettledNodeWarning reports whether o is a Node for which the Warning event e is not a cause, because e is

@@ -86,7 +86,7 @@ func NewActors(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 	a.AddNodeFlag(cmd.PersistentFlags())
 	cmd.Flags().BoolVarP(&opts.watch, "watch", "w", false, "After listing the actors, watch for changes")
 	cmd.Flags().BoolVarP(&opts.allNodes, "all-nodes", "A", false, "Show the actors of all nodes")
-	cmd.Flags().BoolVar(&opts.hot, "hot", false, "Show only the actors with the longest mailboxes, the slowest messages and the most restarts, on all nodes unless --node is set")
+	cmd.Flags().BoolVar(&opts.hot, "hot", false, "Show only the actors with the longest mailboxes, the slowest messages, the most restarts and the oldest calls, on all nodes unless --node is set")
 	cmd.Flags().BoolVar(&opts.summary, "summary", false, "Count the actors of each supervisor by state, and list only those that have failed or restarted")
 	cmd.AddCommand(&cobra.Command{
 		Use:   "restart ACTOR",

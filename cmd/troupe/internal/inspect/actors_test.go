@@ -80,6 +80,7 @@ func TestHotActorsAreRanked(t *testing.T) {
 		{Node: "n1", Path: "control/registry", State: "Running", Mailbox: 40, Oldest: durationpb.New(3 * time.Second), Slowest: durationpb.New(time.Millisecond), SlowestMessage: "command.Commit"},
 		{Node: "n2", Path: "node/images", State: "Running", Slowest: durationpb.New(time.Second), SlowestMessage: "images.Pull", Handling: "images.Sweep", HandlingFor: durationpb.New(12345 * time.Millisecond)},
 		{Node: "n2", Path: "node/pods/a.b", State: "Failed", Restarts: 5, LastFailure: "index out of range"},
+		{Node: "n2", Path: "node/volumes", State: "Running", OldestCall: &messages.ActorCall{Name: "mount volumes", Age: durationpb.New(3 * time.Minute), Overdue: true}},
 	}
 	var out bytes.Buffer
 	if err := printHot(&out, "", all); err != nil {
@@ -97,6 +98,10 @@ n1:control/registry   Running   40        0         0s     0          1ms comman
 Most restarted:
 ACTOR              STATE    MAILBOX   HANDLED   BUSY   RESTARTS   LAST FAILURE
 n2:node/pods/a.b   Failed   0         0         0s     5          index out of range
+
+Oldest calls:
+ACTOR             STATE     MAILBOX   HANDLED   BUSY   RESTARTS   CALL
+n2:node/volumes   Running   0         0         0s     0          3m0s mount volumes (overdue)
 `
 	if d := cmp.Diff(want, out.String()); d != "" {
 		t.Error(d)

@@ -99,6 +99,15 @@ func slowestMessage(a *messages.Actor) string {
 	return formatProtoDuration(took) + " " + what
 }
 
+// oldestCall describes the oldest background call of an actor that has one.
+func oldestCall(a *messages.Actor) string {
+	text := formatProtoDuration(a.OldestCall.Age) + " " + a.OldestCall.Name
+	if a.OldestCall.Overdue {
+		text += " (overdue)"
+	}
+	return text
+}
+
 // lastFailure describes an actor's last failure and its age. Only wide output has the full text.
 func lastFailure(format string, a *messages.Actor) string {
 	if a.LastFailure == "" {
@@ -131,6 +140,10 @@ var hotLists = []struct {
 	{
 		"Most restarted", "LAST FAILURE", func(a *messages.Actor) int64 { return a.Restarts },
 		func(a *messages.Actor) string { return lastFailure("", a) },
+	},
+	{
+		"Oldest calls", "CALL", func(a *messages.Actor) int64 { return int64(a.OldestCall.GetAge().AsDuration()) },
+		oldestCall,
 	},
 }
 
