@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/runtime/shim/runcstate"
 )
 
 // exit is the exit status of a process.
@@ -61,10 +63,7 @@ func (c *children) reapExited() {
 		if pid <= 0 {
 			return
 		}
-		e := exit{uint32(status.ExitStatus()), time.Now()}
-		if status.Signaled() {
-			e.code = signalExitCode(status.Signal())
-		}
+		e := exit{runcstate.ExitCode(status), time.Now()}
 		if to, ok := c.awaited[pid]; ok {
 			to <- e
 			delete(c.awaited, pid)
@@ -145,6 +144,17 @@ func (c *children) adopt(spawn func() (pid int, err error)) (*child, error) {
 		adopted.ended <- exit{codeUnknown, time.Now()}
 	}
 	return adopted, nil
+}
+
+// killGroup kills the process group that a child leads, unless the child has ended.
+func (c *children) killGroup(leader *child) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.awaited[leader.pid] != leader.ended {
+		return unix.ESRCH
+	}
+	_ = unix.Kill(-leader.pid, unix.SIGKILL) // fails if the child leads no group
+	return unix.Kill(leader.pid, unix.SIGKILL)
 }
 
 // signal fails with ESRCH when the child has ended.

@@ -80,7 +80,7 @@ func (p *process) status() states.Status {
 }
 
 // start starts the process. It is idempotent, for callers that missed the response. A failure leaves the
-// process unchanged, unless the start was canceled.
+// process unchanged, unless the start was canceled or timed out.
 func (p *process) start() error {
 	p.lifecycle.Lock()
 	defer p.lifecycle.Unlock()
@@ -94,9 +94,12 @@ func (p *process) start() error {
 	if err != nil {
 		return err
 	}
-	started, err := p.runc.start(p.startCtx, p.spec, files)
+	started, err := p.startWithTimeout(files)
 	if err != nil {
 		files.close()
+		if errors.Is(err, errRuncTimedOut) {
+			return err
+		}
 		if p.startCtx.Err() != nil { // it may have begun to run
 			p.reportExit(exit{signalExitCode(unix.SIGKILL), time.Now()})
 			return status.Error(codes.FailedPrecondition, "the process was killed while starting")
@@ -172,7 +175,13 @@ func (p *process) kill(s unix.Signal, all bool) error {
 		}
 		return err
 	}
-	err := p.runc.children.signal(p.running.Load().child, s)
+	var err error
+	if p.execID != "" && s == unix.SIGKILL {
+		// runc starts it in a session of its own. Otherwise each probe that times out would leave its children behind.
+		err = p.runc.children.killGroup(p.running.Load().child)
+	} else {
+		err = p.runc.children.signal(p.running.Load().child, s)
+	}
 	if errors.Is(err, unix.ESRCH) {
 		return errFinished
 	}

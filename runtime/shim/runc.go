@@ -15,11 +15,9 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/troupe-sh/troupe/runtime/shim/runcstate"
 	"github.com/troupe-sh/troupe/runtime/shim/view"
 )
-
-// runcRoot is where runc keeps containers, as with containerd's own shim.
-const runcRoot = "/run/containerd/runc"
 
 // runc invokes the runc binary for one container.
 type runc struct {
@@ -64,7 +62,7 @@ func (r runc) call(ctx context.Context, dir string, files *stdio, args ...string
 	for _, f := range files.processEnds {
 		attr.Files = append(attr.Files, cmp.Or(f, null).Fd())
 	}
-	root, log := filepath.Join(runcRoot, r.namespace), filepath.Join(dir, "log")
+	root, log := filepath.Join(runcstate.Root, r.namespace), filepath.Join(dir, "log")
 	if err := os.MkdirAll(root, 0o700); err != nil {
 		return err
 	}
@@ -110,7 +108,7 @@ func lastError(log string, fallback error) error {
 
 // start runs the container or, given a process spec, an exec process in it.
 func (r runc) start(ctx context.Context, process []byte, files *stdio) (started *child, err error) {
-	if _, err := os.Stat(filepath.Join(runcRoot, r.namespace, r.id)); err == nil && process == nil {
+	if _, err := os.Stat(filepath.Join(runcstate.Root, r.namespace, r.id)); err == nil && process == nil {
 		if err := r.delete(false); err != nil { // left by a shim that was killed
 			return nil, err
 		}
@@ -159,7 +157,9 @@ func (r runc) start(ctx context.Context, process []byte, files *stdio) (started 
 }
 
 func (r runc) callWithoutIO(args ...string) error {
-	return r.withTempDir(func(dir string) error { return r.call(context.Background(), dir, &stdio{}, args...) })
+	ctx, cancel := context.WithTimeout(context.Background(), runcTimeout)
+	defer cancel()
+	return r.withTempDir(func(dir string) error { return r.call(ctx, dir, &stdio{}, args...) })
 }
 
 // delete deletes the container, if runc knows it. It avoids --force for an exited container, because that
