@@ -38,7 +38,7 @@ func (s *Server) withHooks(ctx context.Context, hooks []*messages.BackupHook, f 
 	if err = s.runHook(ctx, h, "before", h.Before); err == nil {
 		err = s.withHooks(ctx, hooks[1:], f)
 	}
-	afterErr := s.runHook(context.WithoutCancel(ctx), h, "after", h.After)
+	afterErr := s.runAfterHook(context.WithoutCancel(ctx), h)
 	if afterErr != nil && s.config.Store.Closed() { // the agent is stopping, so the next one must run it
 		return errors.Join(err, afterErr)
 	}
@@ -59,12 +59,25 @@ func (s *Server) Recover(ctx context.Context) {
 			var err error
 			text, _ := os.ReadFile(file) // an unreadable file yields a hook without a command
 			if filepath.Ext(file) == pendingHookExt && proto.Unmarshal(text, h) == nil {
-				err = s.runHook(ctx, h, "after", h.After)
+				err = s.runAfterHook(ctx, h)
 			}
 			if err := errors.Join(err, os.RemoveAll(file)); err != nil {
 				s.config.Log.Warn("cannot run the after-backup hook of an interrupted backup", "error", err)
 			}
 		}()
+	}
+}
+
+// runAfterHook runs the after command, and waits up to hookTimeout for a container runtime that is being restarted.
+func (s *Server) runAfterHook(ctx context.Context, h *messages.BackupHook) error {
+	const retryDelay = 2 * time.Second
+	deadline := time.Now().Add(hookTimeout)
+	for {
+		err := s.runHook(ctx, h, "after", h.After)
+		if !errors.Is(err, container.ErrGone) || s.config.Store.Closed() || time.Now().After(deadline) {
+			return err
+		}
+		time.Sleep(retryDelay)
 	}
 }
 
