@@ -14,6 +14,7 @@ var (
 	NodeStarting          = pods.code("NodeStarting", info, "The pod's node is still starting")
 	PreviousPodStopping   = pods.code("PreviousPodStopping", info, "A deleted pod can still use the name, PVC, host port or host path")
 	RuntimeUnavailable    = pods.code("RuntimeUnavailable", warning, "The container runtime does not respond", `An administrator must check containerd on the pod's node with "troupe doctor".`)
+	ShimUnresponsive      = pods.code("ShimUnresponsive", warning, "The pod's shim does not respond", "Delete or restart the pod when convenient. The node kills the shim once a container has to stop or restart.")
 	NetworkNotReady       = pods.code("NetworkNotReady", failure, "The node has no pod network", repairCNI)
 	SandboxFailed         = pods.code("SandboxFailed", warningToError, "The pod's namespaces or network cannot be created, or were lost")
 	Mounting              = pods.code("Mounting", info, "Volumes are being set up")

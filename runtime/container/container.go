@@ -20,6 +20,9 @@ import (
 // Shim is the name of Troupe's shim binary, which is installed next to the agent.
 const Shim = "containerd-shim-troupe-v2"
 
+// ReasonStartTimedOut is the reason of a container's waiting state after the runtime has failed to start it in time.
+const ReasonStartTimedOut = "StartTimedOut"
+
 // Errors that callers can act on. Any other error is an internal failure of the runtime.
 var (
 	ErrNotFound = errors.New("not found")
@@ -281,6 +284,9 @@ type Container struct {
 
 	// Grace is the termination grace period to use if the Pod object no longer exists. It is 0 with [Spec.Lease].
 	Grace time.Duration
+
+	// ShimUnresponsive means that its pod's shim has stopped responding. Subscribers get a Gap when that changes.
+	ShimUnresponsive bool
 }
 
 // Event is a change that the runtime saw.
@@ -300,6 +306,7 @@ const (
 	ContainerExited           // its main process exited
 	Gap                       // events may have been missed, as after a reconnect: list again
 	Removed                   // a container or sandbox was removed, possibly by another client
+	ShimKilled                // the sandbox's shim did not respond, and was killed with its containers
 )
 
 // ExecSpec is a further process in a running container.
@@ -385,7 +392,8 @@ type Runtime interface {
 	Create(ctx context.Context, s Spec) error
 	// Start runs it. Starting a running container is no error; one that has
 	// exited never runs again (ErrNotReady): the next attempt is a new container.
-	// ErrInvalid: its command cannot be run.
+	// ErrInvalid: its command cannot be run. [context.DeadlineExceeded]: the runtime
+	// did not finish in time, and Container tells whether it has started.
 	Start(ctx context.Context, id string) error
 	// Update resizes a running container and stores grant as its Grant. ErrNotReady: it is not running. ErrInUse:
 	// as for LimitSandbox.

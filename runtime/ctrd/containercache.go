@@ -32,11 +32,13 @@ type cachedContainer struct {
 	rootHostUID uint32
 	// isSandboxInit marks the sandbox's PID 1 (like a pause container), which is not a container of the pod.
 	isSandboxInit bool
+	// isRestart means that it replaces a container that has exited.
+	isRestart bool
 	// usesRunc means that its PID is that of a host process.
 	usesRunc bool
 	// usesTroupeShim means that its record names Troupe's shim instead of containerd's.
 	usesTroupeShim bool
-	// pid is its main process, if this agent started it and has not seen it exit.
+	// pid is its main process, if this agent knows it and has not seen it exit.
 	pid atomic.Uint32
 	// rootfs holds the rootfs mounts from Create, for the first start attempt.
 	rootfs atomic.Pointer[[]mount.Mount]
@@ -48,6 +50,10 @@ type cachedContainer struct {
 	cpuLimitLifted atomic.Bool
 	// exitReported: subscribers know that its current task has exited.
 	exitReported atomic.Bool
+	// exitMissed means that it exited while its shim did not respond.
+	exitMissed atomic.Bool
+	// mustStop means that SIGKILL was requested for it.
+	mustStop atomic.Bool
 	// abandonedExecs has as keys the IDs of exec processes that could not be killed while the runtime was stalled.
 	abandonedExecs sync.Map
 }
@@ -111,6 +117,7 @@ func (r *Runtime) ensureCached(c containers.Container) *cachedContainer {
 		name: c.Labels[labelName], sandbox: c.Labels[labelSandbox], shimGroup: c.Labels[labelGroup], cgroup: c.Labels[labelCgroup], image: c.Labels[labelImage],
 		stdin: c.Labels[labelStdin] != "", tty: c.Labels[labelTTY] != "", isSandboxInit: c.Labels[labelSandboxInit] != "",
 		usesRunc: isRunc(c.Runtime), usesTroupeShim: filepath.Base(c.Runtime.Name) == container.Shim, mountLabel: c.Labels[labelMountLabel],
+		isRestart: c.Labels[labelAttempt] != "0",
 	}
 	if id, err := strconv.ParseUint(c.Labels[labelHostRoot], 10, 32); err == nil {
 		cached.rootHostUID = uint32(id)

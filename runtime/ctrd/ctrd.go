@@ -40,6 +40,7 @@ import (
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"google.golang.org/grpc"
 
+	"github.com/troupe-sh/troupe/internal/hang"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/keeper"
 	"github.com/troupe-sh/troupe/runtime/layers"
@@ -79,6 +80,8 @@ type Config struct {
 	Peers func() map[string]http.RoundTripper
 	Node  string // this node's name
 	Log   *slog.Logger
+	// Monitor tells a shim that hangs from one that waits for a CPU or the disk; optional.
+	Monitor *hang.Monitor
 }
 
 // Runtime is a [container.Runtime]. Connect makes one.
@@ -94,6 +97,7 @@ type Runtime struct {
 	images       *images
 	events       *events
 	shimGroups   shimGroups
+	shimWatches  shimWatches
 	startLimiter startLimiter
 	cache        containerCache
 	strays       sync.Map // IDs of tasks without a container record, which containerd lists but does not manage
@@ -111,6 +115,9 @@ var _ container.Runtime = (*Runtime)(nil)
 // namespace.
 func Connect(ctx context.Context, c Config) (*Runtime, error) {
 	c.Namespace = cmp.Or(c.Namespace, "troupe")
+	if c.Monitor == nil {
+		c.Monitor = hang.NewMonitor("", c.Log)
+	}
 	r, err := connect(ctx, c)
 	if err != nil {
 		return nil, fmt.Errorf("containerd at %s: %w", c.Address, err)
@@ -129,6 +136,7 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 	differ := &layers.Differ{}
 	records := &provenImages{}
 	cl, err := client.New(c.Address, client.WithDefaultNamespace(c.Namespace), client.WithTimeout(time.Second),
+		client.WithExtraDialOpts([]grpc.DialOption{grpc.WithChainUnaryInterceptor(limitCall)}),
 		client.WithServices(client.WithContentStore(store), client.WithDiffService(differ), client.WithImageStore(records)))
 	if err != nil {
 		return nil, err
@@ -180,6 +188,7 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 	if r.events, err = r.listen(ctx); err != nil {
 		return nil, err
 	}
+	r.shimWatches.open(ctx, r.watchShim)
 	if err := r.adopt(ctx); err != nil {
 		return nil, err
 	}
@@ -188,6 +197,7 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 
 // Close closes the connection. Containers keep running.
 func (r *Runtime) Close() error {
+	r.shimWatches.close()
 	if r.events != nil {
 		r.events.close()
 	}

@@ -164,25 +164,9 @@ func (e *events) handle(got *coreevents.Envelope) {
 	}
 	switch v := event.(type) {
 	case *apievents.TaskExit:
-		if v.ID != v.ContainerID {
-			return // an exec process
+		if v.ID == v.ContainerID { // otherwise it is an exec process
+			e.taskExited(v.ContainerID, v.ExitStatus, v.ExitedAt.AsTime())
 		}
-		at := v.ExitedAt.AsTime()
-		if cached := e.runtime.cache.get(v.ContainerID); cached != nil {
-			isPodContainer := cached.sandbox != "" && !cached.isSandboxInit
-			if isPodContainer && e.runtime.readState(v.ContainerID, cached).startedAt.IsZero() {
-				return // it exited before it was started; the next Start re-creates the task
-			}
-			e.runtime.recordExit(v.ContainerID, cached, v.ExitStatus, at)
-			if cached.isSandboxInit {
-				e.emit(container.Event{Kind: container.Removed, ContainerID: cached.sandbox, At: at}) // the sandbox has lost its init process
-				return
-			}
-			if cached.exitReported.Swap(true) {
-				return // removeTask has already reported the exit of the task that it killed
-			}
-		}
-		e.emit(container.Event{Kind: container.ContainerExited, ContainerID: v.ContainerID, ExitCode: v.ExitStatus, At: at})
 	case *apievents.ContainerDelete:
 		cached := e.runtime.cache.get(v.ID)
 		e.runtime.cache.forget(v.ID)
@@ -193,6 +177,31 @@ func (e *events) handle(got *coreevents.Envelope) {
 	case *apievents.ImageCreate, *apievents.ImageUpdate, *apievents.ImageDelete:
 		e.runtime.images.invalidate()
 	}
+}
+
+// taskExited records and reports the exit of a container's main process.
+func (e *events) taskExited(id string, code uint32, at time.Time) {
+	if cached := e.runtime.cache.get(id); cached != nil {
+		state := e.runtime.readState(id, cached)
+		isPodContainer := cached.sandbox != "" && !cached.isSandboxInit
+		if isPodContainer && state.startedAt.IsZero() {
+			return // it exited before it was started; the next Start re-creates the task
+		}
+		// When a shim dies, containerd reports all its tasks as killed, even those that had exited before.
+		if state.exit == nil {
+			e.runtime.recordExit(id, cached, code, at)
+		} else {
+			e.runtime.cpuLimits.restore(cached)
+		}
+		if cached.isSandboxInit {
+			e.emit(container.Event{Kind: container.Removed, ContainerID: cached.sandbox, At: at}) // the sandbox has lost its init process
+			return
+		}
+		if cached.exitReported.Swap(true) {
+			return // as by removeTask, for the task that it killed
+		}
+	}
+	e.emit(container.Event{Kind: container.ContainerExited, ContainerID: id, ExitCode: code, At: at})
 }
 
 // emit queues an event; deliver passes it on.

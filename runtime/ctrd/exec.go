@@ -20,11 +20,14 @@ import (
 
 // Exec implements [container.Runtime].
 func (r *Runtime) Exec(ctx context.Context, id string, e container.ExecSpec) (int, error) {
-	run := r.exec
-	if e.Timeout > 0 {
-		run = r.timedExec
+	code, err := r.exec(r.withNamespace(ctx), id, e)
+	switch {
+	case !errors.Is(err, context.DeadlineExceeded), errors.Is(err, errExecTimedOut), errors.Is(err, container.ErrGone):
+	case e.Timeout > 0: // the command has its own timeout, so any other is the runtime's
+		err = errNoResponse
+	case !deadlineReached(ctx): // the timeout is not the caller's
+		err = fmt.Errorf("%w: %w", err, container.ErrGone)
 	}
-	code, err := run(r.withNamespace(ctx), id, e)
 	if err != nil {
 		return 0, r.taskError(ctx, "exec in", id, err)
 	}
@@ -34,22 +37,13 @@ func (r *Runtime) Exec(ctx context.Context, id string, e container.ExecSpec) (in
 // errExecTimedOut means that a process was still running after its [container.ExecSpec.Timeout].
 var errExecTimedOut = fmt.Errorf("the process was killed after its timeout: %w", context.DeadlineExceeded)
 
-// timedExec is exec for a command with a timeout, such as a probe. Any other deadline that passes is a failure of the
-// runtime. Such commands repeat, so none starts until the processes that a stall left behind are gone.
-func (r *Runtime) timedExec(ctx context.Context, id string, e container.ExecSpec) (int, error) {
-	if err := r.discardAbandonedExecs(ctx, id); err != nil {
-		return 0, err
-	}
-	code, err := r.exec(ctx, id, e)
-	if errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, errExecTimedOut) {
-		return 0, errNoResponse
-	}
-	return code, err
-}
-
 // exec runs a command with the user, environment and capabilities of the container's main process. It waits for
 // the exit and the remaining output, and returns the exit code.
 func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (int, error) {
+	// Probes and hooks are repeated, so nothing starts until the processes that a stall left behind are gone.
+	if err := r.discardAbandonedExecs(ctx, id); err != nil {
+		return 0, err
+	}
 	process, err := r.processOf(ctx, id)
 	if err != nil {
 		return 0, err
@@ -154,11 +148,16 @@ func (r *Runtime) waitExec(ctx context.Context, id, execID string, timeout time.
 		timer := time.AfterFunc(timeout, func() { cancel(errExecTimedOut) })
 		defer timer.Stop()
 	}
-	exit, err := r.tasks.Wait(ctx, &tasks.WaitRequest{ContainerID: id, ExecID: execID})
-	if err != nil {
-		return 0, cmp.Or(context.Cause(ctx), err)
+	for {
+		exit, err := r.tasks.Wait(ctx, &tasks.WaitRequest{ContainerID: id, ExecID: execID})
+		if err == nil {
+			return exit.ExitStatus, nil
+		}
+		// The process belongs to the shim, so it outlasts a restart of containerd.
+		if !errors.Is(translateError(err), container.ErrGone) || !sleep(ctx, reconnectMax) {
+			return 0, cmp.Or(context.Cause(ctx), err)
+		}
 	}
-	return exit.ExitStatus, nil
 }
 
 // processOf returns the process in a container's OCI spec.

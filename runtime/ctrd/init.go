@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
+	"github.com/containerd/containerd/api/types/task"
 	"github.com/containerd/containerd/v2/core/containers"
 	"github.com/containerd/errdefs"
 	"github.com/containerd/typeurl/v2"
@@ -41,7 +42,11 @@ func (r *Runtime) initRuns(sandbox string) bool {
 // initNS returns the path of the PID namespace of a sandbox's init process.
 func (r *Runtime) initNS(ctx context.Context, sandbox string) (string, error) {
 	p, err := r.task(ctx, initID(sandbox))
-	if err != nil || !running(p) {
+	if err != nil && !errors.Is(err, container.ErrNotFound) {
+		return "", err
+	}
+	mayBeRunning := err == nil && (running(p) || p.Status == task.Status_UNKNOWN)
+	if !mayBeRunning {
 		return "", fmt.Errorf("init process of sandbox %s: %w", sandbox, container.ErrNotReady)
 	}
 	return r.initPin(sandbox), nil
@@ -59,6 +64,9 @@ func (r *Runtime) runInit(ctx context.Context, s container.SandboxSpec) error {
 	}
 	if err == nil && running(p) {
 		return pinPID(p.Pid, r.initPin(s.ID))
+	}
+	if r.shimWatches.isWatched(s.ID) { // the init process may still be running
+		return errShimSilent
 	}
 	// The exit of an earlier init killed its whole PID namespace, so start from scratch.
 	if err := r.remove(ctx, id); err != nil {

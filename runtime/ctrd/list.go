@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/shim/runcstate"
 )
 
 // Container implements [container.Runtime].
@@ -61,11 +62,15 @@ func (r *Runtime) Containers(ctx context.Context) ([]container.Container, error)
 		seen[c.ID] = true
 		p := byID[c.ID]
 		cached := r.ensureCached(c)
+		if p != nil {
+			r.noticeSilence(c.ID, p)
+		}
 		if cached.isSandboxInit {
 			continue
 		}
-		if p == nil && !r.readState(c.ID, cached).startedAt.IsZero() {
-			// Its task was started between the two lists, or no longer exists: query it individually.
+		if p == nil && (cached.starting.Load() || !r.readState(c.ID, cached).startedAt.IsZero()) {
+			// Its task was started between the two lists, no longer exists, or has a shim that does not respond,
+			// which containerd 2 omits. Query it individually.
 			if p, err = r.task(ctx, c.ID); err != nil && !errors.Is(err, container.ErrNotFound) {
 				return nil, fmt.Errorf("list containers: %w", err)
 			}
@@ -100,6 +105,7 @@ func (r *Runtime) containerStatus(record containers.Container, process *task.Pro
 		}
 		state = r.readState(record.ID, cached)
 	}
+	status.ShimUnresponsive = r.shimWatches.isReported(cached.sandbox)
 	status.StartedAt = state.startedAt
 	isStopped := process != nil && process.Status == task.Status_STOPPED
 	foreignOrStarted := cached.sandbox == "" || !state.startedAt.IsZero()
@@ -107,7 +113,9 @@ func (r *Runtime) containerStatus(record containers.Container, process *task.Pro
 		state.exit = r.recordExit(record.ID, cached, process.ExitStatus, process.ExitedAt.AsTime())
 	}
 	begun := !state.startedAt.IsZero() && !cached.starting.Load()
+	// containerd reports UNKNOWN if the shim does not respond. watchShim then records an exit.
 	unresponsive := process != nil && process.Status == task.Status_UNKNOWN
+	presumedRunning := unresponsive && begun && r.mainProcess(record.ID, cached).Phase != runcstate.Unstarted
 	switch {
 	case state.exit != nil:
 		status.State = container.Exited
@@ -115,8 +123,7 @@ func (r *Runtime) containerStatus(record containers.Container, process *task.Pro
 		status.ExitCode = state.exit.Code
 		status.OOMKilled = state.exit.OOM
 		status.FinishedAt = state.exit.At
-	// containerd reports UNKNOWN if the shim does not respond within two seconds. Assume that the container runs.
-	case isRunning, unresponsive && begun:
+	case isRunning, presumedRunning:
 		status.State, status.PID = container.Running, process.Pid
 	case process == nil && begun:
 		status.State = container.Exited // the host rebooted, or the task was deleted externally

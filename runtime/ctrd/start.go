@@ -23,16 +23,25 @@ import (
 
 // Start implements [container.Runtime].
 func (r *Runtime) Start(ctx context.Context, id string) error {
-	if err := r.start(r.withNamespace(ctx), id); err != nil {
-		return fmt.Errorf("start container %s: %w", id, err)
+	ctx, cancel := context.WithTimeout(r.withNamespace(ctx), callTimeout)
+	defer cancel()
+	err := r.start(ctx, id)
+	if err == nil {
+		return nil
 	}
-	return nil
+	if deadlineReached(ctx) {
+		err = errNoResponse
+	}
+	return fmt.Errorf("start container %s: %w", id, err)
 }
 
 func (r *Runtime) start(ctx context.Context, id string) error {
 	cached, err := r.lookup(ctx, id)
 	if err != nil {
 		return err
+	}
+	if r.shimWatches.isWatched(cached.sandbox) {
+		return errShimSilent
 	}
 	if !cached.starting.CompareAndSwap(false, true) {
 		return fmt.Errorf("it is already starting: %w", container.ErrBusy)
@@ -80,7 +89,7 @@ func (r *Runtime) run(ctx context.Context, id string, cached *cachedContainer) e
 		case running(p):
 			return dir.markStarted()
 		case p.Status == task.Status_UNKNOWN:
-			return fmt.Errorf("its shim is not responding: %w", container.ErrBusy)
+			return errShimSilent
 		case p.Status != task.Status_CREATED:
 			return fmt.Errorf("it has exited: %w", container.ErrNotReady)
 		}
@@ -122,7 +131,11 @@ func (r *Runtime) startTask(ctx context.Context, id string, cached *cachedContai
 	if errdefs.IsFailedPrecondition(err) {
 		return fmt.Errorf("%w: %w", container.ErrNotReady, err) // it was killed, and perhaps it ran
 	}
-	if errors.Is(err, container.ErrGone) || ctx.Err() != nil {
+	if r.shimWatches.isWatched(cached.sandbox) { // the shim may just have been killed
+		return errShimSilent
+	}
+	timedOut := errors.Is(err, context.DeadlineExceeded) || deadlineReached(ctx)
+	if timedOut || errors.Is(err, container.ErrGone) || ctx.Err() != nil {
 		return err // it may be running; the next Start or Remove finds out
 	}
 	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)

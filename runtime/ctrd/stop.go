@@ -45,7 +45,12 @@ func (r *Runtime) kill(ctx context.Context, id string, sig syscall.Signal) error
 	cached, err := r.lookup(ctx, id)
 	limited := err == nil && cached.cgroup != ""
 	if limited {
+		cached.mustStop.Store(true)
 		r.cpuLimits.lift(id, cached)
+		// In cgroup v1, a frozen process does not exit. A pod that is paused for a backup stays frozen until that ends.
+		if err := cgroup.Thaw(cached.cgroup); err != nil {
+			r.config.Log.Warn("cannot thaw a terminating container", "container", id, "error", err)
+		}
 	}
 	_, err = r.tasks.Kill(ctx, &tasks.KillRequest{ContainerID: id, Signal: uint32(sig), All: true})
 	if limited && !cgroup.Busy(cached.cgroup) { // it has already exited, so there may be no exit event to restore the limit

@@ -22,11 +22,11 @@ func (r *Runtime) task(ctx context.Context, id string) (*task.Process, error) {
 	got, err := r.tasks.Get(ctx, &tasks.GetRequest{ContainerID: id})
 	if errors.Is(fromGRPC(err), context.DeadlineExceeded) && ctx.Err() == nil {
 		// The shim is not responding. containerd 1.x reports this status itself.
-		return &task.Process{ID: id, Status: task.Status_UNKNOWN}, nil
-	}
-	if err != nil {
+		got = &tasks.GetResponse{Process: &task.Process{ID: id, Status: task.Status_UNKNOWN}}
+	} else if err != nil {
 		return nil, translateError(err)
 	}
+	r.noticeSilence(id, got.Process)
 	return got.Process, nil
 }
 
@@ -72,7 +72,7 @@ func (r *Runtime) createTask(ctx context.Context, id string, cached *cachedConta
 	if err == nil || !cached.usesTroupeShim {
 		return err
 	}
-	if retryIsPointless(ctx, err) || errors.Is(translateError(err), container.ErrGone) {
+	if retryIsPointless(ctx, err) || errors.Is(err, errShimSilent) || errors.Is(translateError(err), container.ErrGone) {
 		return err
 	}
 	return r.fallBack(ctx, cached, request, err)
@@ -97,7 +97,7 @@ const runcFailed = "OCI runtime create failed"
 
 // retryIsPointless reports whether another attempt to create a task is pointless.
 func retryIsPointless(ctx context.Context, err error) bool {
-	return errdefs.IsAlreadyExists(err) || strings.Contains(err.Error(), runcFailed) || ctx.Err() != nil
+	return errdefs.IsAlreadyExists(err) || strings.Contains(err.Error(), runcFailed) || ctx.Err() != nil || deadlineReached(ctx)
 }
 
 // requestTask sends request to containerd, and retries while the group's shim is exiting.
@@ -114,6 +114,10 @@ func (r *Runtime) requestTask(ctx context.Context, cached *cachedContainer, requ
 			cached.exitReported.Store(false)
 			r.shimGroups.markHasTask(cached.sandbox, id)
 			return nil
+		}
+		if r.shimWatches.isWatched(cached.sandbox) { // the shim may just have been killed
+			cached.mayHaveLeftovers.Store(true)
+			return errShimSilent
 		}
 		// An interrupted earlier start can leave a shim, a dead task or a bundle directory that makes Create fail.
 		cleared, clearErr := r.clearLeftovers(ctx, id, cached, err)
@@ -151,7 +155,9 @@ func (r *Runtime) removeTask(ctx context.Context, id string, cached *cachedConta
 		if err := r.kill(ctx, id, syscall.SIGKILL); err != nil && !errdefs.IsNotFound(err) && !strings.Contains(err.Error(), "process already finished") {
 			return fmt.Errorf("kill: %w", translateError(err))
 		}
-		exit, err := r.tasks.Wait(ctx, &tasks.WaitRequest{ContainerID: id})
+		waitCtx, cancel := context.WithTimeout(ctx, callTimeout)
+		defer cancel()
+		exit, err := r.tasks.Wait(waitCtx, &tasks.WaitRequest{ContainerID: id})
 		if err != nil && !errdefs.IsNotFound(fromGRPC(err)) {
 			return fmt.Errorf("wait for exit: %w", translateError(err))
 		}

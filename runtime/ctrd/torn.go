@@ -1,23 +1,18 @@
 package ctrd
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/containerd/api/types/task"
 	"github.com/containerd/containerd/v2/core/mount"
 	"github.com/containerd/errdefs"
-	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/runtime/container"
 )
@@ -79,40 +74,7 @@ func (r *Runtime) killOrphanedShim(ctx context.Context, cached *cachedContainer)
 			return
 		}
 	}
-	entries, err := os.ReadDir("/proc")
-	if err != nil {
-		return
+	if r.killShims(func(id string) bool { return id == cached.shimGroup }) {
+		r.config.Log.Info("stopped an orphaned shim", "group", cached.shimGroup)
 	}
-	for _, e := range entries {
-		pid, err := strconv.Atoi(e.Name())
-		if err != nil || !r.isShim(pid, cached.shimGroup) {
-			continue
-		}
-		fd, err := unix.PidfdOpen(pid, 0)
-		if err != nil {
-			continue
-		}
-		if r.isShim(pid, cached.shimGroup) { // check again after opening the pidfd, to rule out PID reuse
-			r.config.Log.Info("stopping an orphaned shim", "pid", pid, "group", cached.shimGroup)
-			if unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0) == nil {
-				// Wait for the exit, or the next shim would find the socket in use.
-				_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, int(time.Second/time.Millisecond))
-			}
-		}
-		unix.Close(fd)
-	}
-}
-
-// isShim reports whether pid is the shim that our containerd started for group.
-func (r *Runtime) isShim(pid int, group string) bool {
-	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-	if err != nil || !bytes.Contains(raw, []byte("containerd-shim")) {
-		return false
-	}
-	args := strings.Split(string(raw), "\x00")
-	has := func(flag, value string) bool {
-		i := slices.Index(args, flag)
-		return i >= 0 && i+1 < len(args) && args[i+1] == value
-	}
-	return has("-namespace", r.config.Namespace) && has("-id", group) && has("-address", r.config.Address)
 }

@@ -97,10 +97,14 @@ func (w *worker) removeContainer(ctx actor.Context, e removeContainer) {
 
 func (w *worker) runHook(ctx actor.Context, e hook) {
 	target := w.state.target() // read now, because the state can change before the hook runs
+	limit := 2 * time.Minute
+	if stop := w.state.termination; stop.phase == preStopping { // the hook may use the whole grace period
+		limit += max(stop.killAt.Sub(w.work.Now()), 0)
+	}
 	run := func(c context.Context) hooked { return hooked{e.epoch, w.config.Hooks.Hook(c, target, e.handler)} }
 	w.afterCheckpoint(ctx, func(ctx actor.Context) {
 		w.cancelHook()
-		w.hook = call(ctx, w, "run lifecycle hook", step.ReportAfter(2*time.Minute), run, w.state.hookFinished)
+		w.hook = call(ctx, w, "run lifecycle hook", step.ReportAfter(limit), run, w.state.hookFinished)
 	})
 }
 

@@ -1,25 +1,49 @@
 package containerworker
 
 import (
+	"errors"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api/probetext"
+	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 // hookFinished handles the result of the running hook.
 func (s *state) hookFinished(m hooked, now time.Time) []effect {
 	switch {
-	case m.epoch != s.hookEpoch || !s.phase.isRunning():
+	case !s.awaitsHook(m.epoch):
 		return nil
+	case errors.Is(m.err, container.ErrGone): // not the hook's failure; the grace period limits the retries of preStop
+		s.start.hookDelayed = true
+		return []effect{
+			containerEvent{corev1.EventTypeWarning, "HookDelayed", "The container runtime does not respond, so the lifecycle hook will be retried"},
+			s.retryRuntime(hookDue{s.hookEpoch}),
+		}
 	case s.phase == starting:
 		return s.postStartFinished(m.err, now)
-	case s.termination.phase == preStopping:
-		return s.preStopFinished(m.err, now)
 	}
-	return nil
+	return s.preStopFinished(m.err, now)
+}
+
+// awaitsHook reports whether the container still waits for the hook of an epoch.
+func (s *state) awaitsHook(epoch uint64) bool {
+	inPreStop := s.phase == running && s.termination.phase == preStopping
+	return epoch == s.hookEpoch && (s.phase == starting || inPreStop)
+}
+
+// retryHook repeats a hook that the runtime could not run.
+func (s *state) retryHook(epoch uint64) []effect {
+	s.start.hookDelayed = false
+	switch {
+	case !s.awaitsHook(epoch):
+		return nil
+	case s.phase == starting:
+		return []effect{hook{s.spec.Lifecycle.PostStart, epoch}}
+	}
+	return []effect{hook{s.spec.Lifecycle.PreStop, epoch}}
 }
 
 // postStart starts the postStart hook. The container is not reported as running until it finishes.

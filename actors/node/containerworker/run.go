@@ -1,7 +1,9 @@
 package containerworker
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/troupe-sh/troupe/internal/backoff"
@@ -110,6 +112,9 @@ func (s *state) neverRan(now time.Time) []effect {
 		return s.terminateNotRunning()
 	case err == nil || errors.Is(err, container.ErrNotReady):
 		return s.sandboxLost()
+	case errors.Is(err, context.DeadlineExceeded):
+		// The failure is the runtime's, so the same container is started again, whatever its restart policy.
+		return s.createFailed(container.ReasonStartTimedOut, fmt.Errorf("the container runtime timed out: %w", err))
 	case isTransient(err):
 		return []effect{s.retryRuntime(retry{s.epoch})}
 	}

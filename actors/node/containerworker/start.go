@@ -24,6 +24,7 @@ type start struct {
 	exitedEarly  bool   // the exit event arrived before the result of the start
 
 	hookInterrupted bool // the adopted container's postStart hook has to run again
+	hookDelayed     bool // a hook waits for its retry, because the runtime did not respond
 }
 
 // tryStart creates and starts the container if all preconditions hold.

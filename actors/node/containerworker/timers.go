@@ -16,6 +16,7 @@ type (
 	unanswered struct{}               // the images actor has not replied in time
 	killDue    struct{ epoch uint64 } // the grace period has expired
 	insist     struct{ epoch uint64 } // resend a signal that failed
+	hookDue    struct{ epoch uint64 } // repeat a hook that the runtime could not run
 )
 
 // scheduledRetry is the time of the retry timer that was set in an epoch.
@@ -44,6 +45,8 @@ func (w *worker) startTimer(ctx actor.Context, e startTimer) {
 		set("end of grace period", func() []effect { return s.killDue(m.epoch) })
 	case insist:
 		set("retry signal", func() []effect { return s.retrySignal(m.epoch, w.work.Now()) })
+	case hookDue:
+		set("retry lifecycle hook", func() []effect { return s.retryHook(m.epoch) })
 	case replaceOverdue:
 		set("report slow replacement", func() []effect { return s.replaceOverdue(m.attempt) })
 	case resizeDue:

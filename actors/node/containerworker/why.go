@@ -61,6 +61,10 @@ func (s *state) reason() *messages.Reason {
 		return s.backOffReason()
 	case s.phase == ended:
 		return s.finalReason()
+	case s.phase == starting && s.start.hookDelayed:
+		return why.Waiting(catalog.RuntimeUnavailable, "is waiting for its postStart hook, because the container runtime does not respond")
+	case s.phase == creating && waitingReason == container.ReasonStartTimedOut:
+		return why.Waiting(catalog.RuntimeUnavailable, "is being started again, because %s", waitingMessage)
 	case s.phase == starting:
 		return why.Waiting(catalog.PostStartHook, "is running its postStart hook, and is not reported as running until the hook finishes")
 	case s.phase == running && s.role == pod.Init:
@@ -75,6 +79,8 @@ func (s *state) reason() *messages.Reason {
 		return s.pullReason()
 	case !s.images.allPresent() && waitingMessage != "":
 		return why.As(imageVariants[waitingReason], why.Stuck(catalog.ImageUnavailable, "cannot get its image: %s", waitingMessage))
+	case waitingReason == container.ReasonStartTimedOut:
+		return why.Waiting(catalog.RuntimeUnavailable, "is waiting for another attempt to start, because %s", waitingMessage)
 	case s.start.failures > 0:
 		return why.FromError(s.start.lastErr, s.pod.Namespace, why.Stuck(catalog.CreateContainerFailed, "cannot be created: %s", waitingMessage))
 	case s.sandbox.enteredSeq == 0: // the pod worker has not let it start yet

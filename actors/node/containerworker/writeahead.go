@@ -95,7 +95,9 @@ func (w *worker) afterCheckpoint(ctx actor.Context, run func(actor.Context)) {
 func (w *worker) sendSignal(ctx actor.Context, e signal) {
 	run := func(c context.Context) error { return w.config.Runtime.Signal(c, e.id, e.sig) }
 	handle := func(err error, _ time.Time) []effect { return w.state.signaled(signaled{e.id, err}) }
-	send := func(ctx actor.Context) { call(ctx, w, "signal container", step.ReportAfter(time.Minute), run, handle) }
+	send := func(ctx actor.Context) {
+		call(ctx, w, "signal container", step.CancelAfter(20*time.Second), run, handle)
+	}
 	if e.sig == syscall.SIGKILL {
 		send(ctx)
 		return

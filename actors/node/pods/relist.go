@@ -131,6 +131,7 @@ func (w *workers) distribute(ctx actor.Context, m listing) {
 		if found[uid] != nil {
 			f = *found[uid]
 		}
+		w.noticeShim(ctx, e, f.Containers)
 		switch {
 		case !e.admissionDone: // waiting for admission
 		case e.suspended: // its next instance would start from this list, which is outdated by then

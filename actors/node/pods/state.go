@@ -98,6 +98,8 @@ type entry struct {
 	staleList  bool              // the running list began before the suspension, and may miss a new container
 	lastReport *corev1.PodStatus // nil until a worker has reported
 
+	shimUnresponsive bool // in the last listing
+
 	postponed bool // the pod must not start yet, so its worker gets no Keep
 
 	// During a host shutdown:

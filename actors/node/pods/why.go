@@ -34,6 +34,8 @@ func (w *workers) Why(about api.Key) *messages.Reason {
 		return why.Waiting(catalog.NodeShutdown, "is not started because its node is shutting down")
 	case !w.listedOnce || e.phase < initialized && w.runtimeDown():
 		return why.Waiting(catalog.RuntimeUnavailable, "is waiting for its node's container runtime, which is not responding")
+	case e.shimUnresponsive:
+		return why.Waiting(catalog.ShimUnresponsive, "has a shim that does not respond, so no command or container can start in it")
 	case e.phase < initialized && !e.admissionDone:
 		return why.Waiting(catalog.NodeStarting, "is waiting for its node to determine its allocatable resources")
 	}

@@ -93,6 +93,8 @@ func (w *workers) runtimeEvent(ctx actor.Context, e container.Event) {
 		if w.listedOnce || w.relist.Running() { // otherwise the first listing is still to come
 			w.relist.Request(ctx)
 		}
+	case e.Kind == container.ShimKilled && entry != nil:
+		w.shimKilled(ctx, entry)
 	case w.orphans[uid] != nil:
 		w.relist.Request(ctx)
 	case entry != nil && entry.listening():

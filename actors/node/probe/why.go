@@ -37,15 +37,15 @@ func startBudget(kind pod.ProbeKind, spec *corev1.Probe) time.Duration {
 func (s *state) reason(now time.Time) *messages.Reason {
 	kind := strings.ToLower(string(s.kind))
 	switch {
+	case s.runtimeDown: // an earlier failure may be over
+		r := why.Waiting(catalog.RuntimeUnavailable, "has no result from its %s probe, because the container runtime does not respond", kind)
+		return why.Since(r, time.Time{}, s.nextAttempt)
 	case !s.failingSince.IsZero():
 		r := why.Stuck(catalog.ProbeFailed, "is failing its %s probe%s", kind, probetext.Failure(s.lastFailure, s.body))
 		if now.Before(s.startingUntil) {
 			r = why.Hint(r)
 		}
 		return why.Since(why.As(probetext.Classify(s.lastFailure), r), s.failingSince, s.nextAttempt)
-	case s.runtimeDown:
-		r := why.Waiting(catalog.ProbePending, "has no result from its %s probe, because the container runtime does not respond", kind)
-		return why.Since(r, time.Time{}, s.nextAttempt)
 	case s.lastOutcome == "":
 		return why.Since(why.Waiting(catalog.ProbePending, "has no result from its %s probe yet", kind), time.Time{}, s.nextAttempt)
 	case s.streak < s.threshold():

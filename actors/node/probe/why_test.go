@@ -65,3 +65,12 @@ func TestAStalledRuntimeIsNotReportedAsAFailingProbe(t *testing.T) {
 		t.Errorf("after the stall: got %q, want no mention of the runtime", r.Text)
 	}
 }
+
+func TestAStallHidesAnEarlierFailure(t *testing.T) {
+	s, now := begun(examine(pod.Readiness))
+	s.recordResult(pod.Answer{Outcome: pod.Failed}, now)
+	s.recordResult(pod.Answer{Outcome: pod.Unknown, Err: container.ErrGone}, now)
+	if r := s.reason(now); r.Code != "RuntimeUnavailable" {
+		t.Errorf("got %v, want RuntimeUnavailable", r)
+	}
+}

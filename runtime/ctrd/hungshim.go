@@ -1,0 +1,112 @@
+package ctrd
+
+import (
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/troupe-sh/troupe/runtime/cgroup"
+	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/shim/runcstate"
+)
+
+// shimMember is a container of a pod whose shim does not respond.
+type shimMember struct {
+	id           string
+	cached       *cachedContainer
+	process      runcstate.Process
+	exitRecorded bool
+}
+
+// inspectWithoutShim returns the containers of a sandbox, except for its init process.
+func (r *Runtime) inspectWithoutShim(sandbox string) (members []shimMember) {
+	for id, cached := range r.cache.inSandbox(sandbox) {
+		if cached.isSandboxInit {
+			continue
+		}
+		state := r.readState(id, cached)
+		m := shimMember{id: id, cached: cached, exitRecorded: state.exit != nil}
+		switch {
+		case m.exitRecorded:
+			m.process.Phase = runcstate.Exited
+		case state.startedAt.IsZero() && !cached.starting.Load():
+			m.process.Phase = runcstate.Unstarted
+		default:
+			m.process = r.mainProcess(id, cached)
+		}
+		if m.process.Phase == runcstate.Running {
+			cached.pid.Store(uint32(m.process.PID)) // so that an adopted container gets its stop signal too
+		}
+		members = append(members, m)
+	}
+	return members
+}
+
+// mainProcess returns the state of a container's main process, as far as it is certain.
+func (r *Runtime) mainProcess(id string, cached *cachedContainer) runcstate.Process {
+	p := runcstate.Read(r.config.Namespace, id)
+	unknownToRunc := p.Phase == runcstate.Unstarted && p.PID == 0
+	switch {
+	case unknownToRunc && (!cached.usesRunc || cgroup.Busy(cached.cgroup)):
+		p.Phase = runcstate.Unknown
+	case p.Phase == runcstate.Exited && p.Threads > 1 && cgroup.Busy(cached.cgroup):
+		p.Phase = runcstate.Running // a program can outlive its main thread
+	}
+	return p
+}
+
+// reportExits reports the exits that the shim has missed. Their codes would be lost with the shim.
+func (r *Runtime) reportExits(members []shimMember) {
+	for _, m := range members {
+		if m.process.Phase == runcstate.Exited && !m.exitRecorded {
+			m.cached.exitMissed.Store(true)
+			r.events.taskExited(m.id, m.process.ExitCode, time.Now())
+		}
+	}
+}
+
+// holdsUpPod reports whether a hung shim has to be killed, which kills all its containers. A working container is
+// given up only for one that has died or must stop, and not for a new one, such as a debug container.
+func holdsUpPod(members []shimMember) bool {
+	oneHasDied := slices.ContainsFunc(members, func(m shimMember) bool { return m.cached.exitMissed.Load() })
+	mayBeWorking := false
+	for _, m := range members {
+		switch m.process.Phase {
+		case runcstate.Reaped:
+			return true
+		case runcstate.Unstarted:
+			if m.cached.isRestart || oneHasDied {
+				return true
+			}
+		case runcstate.Running, runcstate.Unknown:
+			if m.cached.mustStop.Load() {
+				return true
+			}
+			mayBeWorking = true
+		}
+	}
+	return !mayBeWorking
+}
+
+// killHungShim kills a sandbox's shim and its containers. containerd then reports that all its tasks have exited.
+func (r *Runtime) killHungShim(sandbox string) {
+	members := r.inspectWithoutShim(sandbox)
+	r.reportExits(members)
+	for _, m := range members {
+		if m.process.Phase != runcstate.Unstarted {
+			continue
+		}
+		// Without its start marker, the exit of the container's task is ignored, and it can still start.
+		if err := removeIfExists(r.stateDir(sandbox, m.id).started()); err != nil {
+			r.config.Log.Warn("cannot record that a container has not started", "container", m.id, "error", err)
+		}
+	}
+	if !r.killShims(ofSandbox(sandbox)) {
+		return
+	}
+	r.config.Log.Warn("killed a shim that did not respond", "pod", sandbox)
+	r.events.emit(container.Event{Kind: container.ShimKilled, ContainerID: sandbox, At: time.Now()})
+	for _, m := range members {
+		m.cached.signalDirectly(syscall.SIGKILL) // containerd gives up its own cleanup after five seconds
+	}
+}
