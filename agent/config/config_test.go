@@ -45,6 +45,7 @@ addressPool: 10.0.0.200-10.0.0.209
 serviceNodePortRange: 8000-8999
 localhostNodePorts: false
 loadBalancer: false
+escalation: false
 podNetwork: cni
 serviceRules: false
 networkPolicies: false

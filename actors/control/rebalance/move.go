@@ -14,8 +14,10 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/podrestart"
 	"github.com/troupe-sh/troupe/api/rebalance"
 	"github.com/troupe-sh/troupe/api/strategy"
+	"github.com/troupe-sh/troupe/api/trial"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -33,19 +35,34 @@ type move struct {
 	rebalance.Move
 	owner   types.UID
 	started time.Time
+	trial   *trialState // nil for a move that evens out the load
 
 	evicting  bool      // an eviction request is in flight
 	evictErr  error     // why the last one was refused
 	nextEvict time.Time // when to send the next one
 }
 
-// recoverMoves finds the moves that an earlier leader began.
+// postponed reports whether admission has left the creation of the replacement for a later decision.
+func (m *move) postponed() bool { return m.Replacement == "" && m.Error == "" }
+
+// allMoves returns the moves of both triggers.
+func (s *state) allMoves() []*move { return slices.Concat(s.moves, s.trials) }
+
+// isMoving reports whether a move of one of owner's pods is in progress.
+func (s *state) isMoving(owner *owner) bool {
+	return slices.ContainsFunc(s.allMoves(), func(m *move) bool { return m.owner == owner.GetUID() })
+}
+
+// recoverMoves finds the moves that an earlier leader began, except for trials.
 func recoverMoves(hub *journal.Hub) (moves []*move) {
 	for _, stored := range hub.List("pods", "") {
 		if !stored.Mentions(rebalance.ReplacesAnnotation) {
 			continue
 		}
 		pod := journal.MustDecode[*corev1.Pod](stored)
+		if trial.Of(pod) != nil {
+			continue
+		}
 		original := activePod(hub, pod.Namespace, pod.Annotations[rebalance.ReplacesAnnotation])
 		ref := metav1.GetControllerOfNoCopy(pod)
 		if original == nil || original.UID == pod.UID || ref == nil || pod.DeletionTimestamp != nil {
@@ -91,7 +108,7 @@ func (s *state) Answered(done []command.Change, results []command.Result, err er
 		if c.Op != command.Create || c.Key.Resource != "pods" {
 			continue
 		}
-		for _, m := range s.moves {
+		for _, m := range s.allMoves() {
 			switch {
 			case m.Namespace != c.Key.Namespace || m.Pod != c.Object.GetAnnotations()[rebalance.ReplacesAnnotation]: // another move
 			case err != nil:
@@ -112,7 +129,6 @@ func (s *state) advanceMoves(now time.Time) (d reconcile.Decision) {
 		d.Changes = append(d.Changes, changes...)
 		return ended
 	})
-	d.Task = s.nextEviction(now)
 	return d
 }
 
@@ -121,7 +137,7 @@ func (s *state) advanceMove(m *move, now time.Time) (changes []command.Change, e
 	original := activePod(s.hub, m.Namespace, m.Pod)
 	replacement := journal.MustGet[*corev1.Pod](s.hub, m.Namespace, m.Replacement)
 	switch {
-	case m.Replacement == "" && m.Error == "": // admission has postponed the creation, so the next plan repeats the move
+	case m.postponed(): // the next plan repeats the move
 		return nil, true
 	case original == nil:
 		return s.finish(m, replacement, now), true
@@ -148,8 +164,8 @@ func (s *state) abortReason(m *move, replacement *corev1.Pod, now time.Time) str
 		return "its replacement failed: " + cmp.Or(replacement.Status.Message, replacement.Status.Reason, string(replacement.Status.Phase))
 	}
 	detail := ""
-	for _, c := range slices.Concat(replacement.Status.InitContainerStatuses, replacement.Status.ContainerStatuses) {
-		if c.RestartCount >= maxRestarts && !c.Ready {
+	for _, c := range trial.Statuses(replacement) {
+		if podrestart.Unrequested(replacement, &c) >= maxRestarts && !c.Ready && !podrestart.ExplainsLastExit(replacement, &c) {
 			return fmt.Sprintf("container %s of its replacement keeps crashing", c.Name)
 		}
 		if c.State.Waiting != nil && detail == "" {
@@ -172,24 +188,33 @@ func (s *state) minReady(pod *corev1.Pod) time.Duration {
 	return 0
 }
 
+// mayEvict reports whether the replacement of m can take over now.
+func (s *state) mayEvict(m *move, now time.Time) bool {
+	replacement := activePod(s.hub, m.Namespace, m.Replacement)
+	if m.Error != "" || replacement == nil || now.Before(m.nextEvict) {
+		return false
+	}
+	since, ready := reconcile.ReadySince(replacement)
+	if m.trial != nil {
+		return ready && m.trial.evictable
+	}
+	minReady := s.minReady(replacement)
+	return ready && (minReady == 0 || now.Sub(since) >= minReady)
+}
+
 // nextEviction returns the eviction in flight, or that of a pod whose replacement is available.
 func (s *state) nextEviction(now time.Time) *reconcile.Task {
-	at := slices.IndexFunc(s.moves, func(m *move) bool { return m.evicting })
+	moves := s.allMoves()
+	// The longest wait comes first, so that an eviction that is slow to fail does not block the others.
+	slices.SortStableFunc(moves, func(a, b *move) int { return a.nextEvict.Compare(b.nextEvict) })
+	at := slices.IndexFunc(moves, func(m *move) bool { return m.evicting })
 	if at < 0 {
-		at = slices.IndexFunc(s.moves, func(m *move) bool {
-			replacement := activePod(s.hub, m.Namespace, m.Replacement)
-			if m.Error != "" || replacement == nil || now.Before(m.nextEvict) {
-				return false
-			}
-			since, ready := reconcile.ReadySince(replacement)
-			minReady := s.minReady(replacement)
-			return ready && (minReady == 0 || now.Sub(since) >= minReady)
-		})
+		at = slices.IndexFunc(moves, func(m *move) bool { return s.mayEvict(m, now) })
 	}
 	if at < 0 {
 		return nil
 	}
-	m := s.moves[at]
+	m := moves[at]
 	evict := s.evict
 	original := journal.MustGet[*corev1.Pod](s.hub, m.Namespace, m.Pod)
 	if original == nil {

@@ -52,11 +52,27 @@ func (s *state) policy(now time.Time, maxMoves int) rebalance.Policy {
 	return p
 }
 
-// unmovableReason returns why a second copy of pod cannot or must not be started, or "".
+// unmovableReason returns why rebalancing must leave pod on its node, or "".
 func (s *state) unmovableReason(pod *corev1.Pod) string {
-	ref := metav1.GetControllerOfNoCopy(pod)
 	owner := ownerOf(s.hub, pod)
-	_, ready := reconcile.ReadySince(pod)
+	if reason := exclusionReason(pod, owner); reason != "" {
+		return reason
+	}
+	onTrial := slices.ContainsFunc(s.trials, func(m *move) bool { return m.owner == owner.GetUID() })
+	switch {
+	case !isReady(pod) || !owner.steady || onTrial:
+		return "its workload is not ready or is rolling out"
+	case !s.lastFailure[owner.GetUID()].IsZero():
+		return "a move of its workload failed"
+	case !s.withinBudget(pod):
+		return "its PodDisruptionBudget is not met"
+	}
+	return ""
+}
+
+// exclusionReason returns why a second copy of pod cannot or must not be started, or "". owner is from [ownerOf].
+func exclusionReason(pod *corev1.Pod, owner *owner) string {
+	ref := metav1.GetControllerOfNoCopy(pod)
 	optedIn := pod.Annotations[rebalance.Annotation] == "true"
 	switch {
 	case ref == nil:
@@ -75,12 +91,6 @@ func (s *state) unmovableReason(pod *corev1.Pod) string {
 		return "uses an emptyDir volume"
 	case !owner.allowsSurge:
 		return "its Deployment allows no extra pod"
-	case !ready || !owner.steady:
-		return "its workload is not ready or is rolling out"
-	case !s.lastFailure[ref.UID].IsZero():
-		return "a move of its workload failed"
-	case !s.withinBudget(pod):
-		return "its PodDisruptionBudget is not met"
 	}
 	return ""
 }
@@ -108,6 +118,15 @@ type owner struct {
 	minReady    time.Duration
 	steady      bool // it has its desired pods, and no rollout is in progress
 	allowsSurge bool
+	deployment  *appsv1.Deployment // nil unless one controls the ReplicaSet
+}
+
+// workload identifies the Deployment, or else the owner itself.
+func (o *owner) workload() types.UID {
+	if o.deployment != nil {
+		return o.deployment.UID
+	}
+	return o.GetUID()
 }
 
 // ownerOf returns nil for a pod with any other controller.
@@ -124,12 +143,18 @@ func ownerOf(hub *journal.Hub, pod *corev1.Pod) *owner {
 			steady: o.Status.ReadyReplicas == *o.Spec.Replicas, allowsSurge: true,
 		}
 		if d, ok := controllerOf(hub, o, "deployments.apps").(*appsv1.Deployment); ok {
-			set.steady = set.steady && d.Status.ObservedGeneration >= d.Generation && d.Status.UpdatedReplicas == d.Status.Replicas
+			set.steady = set.steady && !isRollingOut(d)
+			set.deployment = d
 			set.allowsSurge = allowsSurge(d)
 		}
 		return set
 	}
 	return nil
+}
+
+// isRollingOut reports whether d may have pods of an earlier template.
+func isRollingOut(d *appsv1.Deployment) bool {
+	return d.Status.ObservedGeneration < d.Generation || d.Status.UpdatedReplicas != d.Status.Replicas
 }
 
 func allowsSurge(d *appsv1.Deployment) bool {

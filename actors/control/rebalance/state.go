@@ -1,7 +1,7 @@
-// Package rebalance evens out the load of nodes, on request or automatically. It moves a pod by
-// starting a replacement on another node and evicting the original once the replacement is
-// available. It is one actor, in the control loop of package reconcile, and does nothing while the
-// ConfigMap of package api/rebalance is absent.
+// Package rebalance moves pods. It starts a replacement on another node, and evicts the original once the
+// replacement is available. A move has one of two triggers: rebalancing evens out the load of nodes, as the
+// ConfigMap of package api/rebalance requests, and a trial tests whether a failing pod works on another node.
+// It is one actor, in the control loop of package reconcile.
 package rebalance
 
 import (
@@ -39,33 +39,79 @@ var configKey = api.Key{Resource: api.ConfigMaps, Namespace: rebalance.Namespace
 // Evict deletes a pod if its PodDisruptionBudget allows that.
 type Evict func(ctx context.Context, pod *corev1.Pod) error
 
-// New returns the constructor of the rebalancer's decider, which must be woken by ConfigMap changes.
-func New(hub *journal.Hub, plan rebalance.Planner, evict Evict) func(mailbox.Work) reconcile.Decider {
-	return func(mailbox.Work) reconcile.Decider {
-		return &state{hub: hub, plan: plan, evict: evict, lastFailure: map[types.UID]time.Time{}}
+// Config holds the rebalancer's dependencies.
+type Config struct {
+	Hub   *journal.Hub
+	Plan  rebalance.Planner
+	Evict Evict
+	// OtherNode returns the node for the trial of a failing pod, or "" if there is none. Nil turns trials off.
+	OtherNode func(*corev1.Pod) string
+}
+
+// Resources returns the resources whose changes must wake the decider.
+func (c Config) Resources() []string {
+	if c.OtherNode == nil {
+		return []string{api.ConfigMaps}
+	}
+	return []string{api.ConfigMaps, "pods", "events"}
+}
+
+// NewDecider creates the rebalancer's decider.
+func (c Config) NewDecider(mailbox.Work) reconcile.Decider {
+	return &state{
+		hub: c.Hub, plan: c.Plan, evict: c.Evict, otherNode: c.OtherNode,
+		lastFailure: map[types.UID]time.Time{}, nextTrial: map[types.UID]time.Time{},
 	}
 }
 
-type state struct {
-	hub   *journal.Hub // this node's replica of the cluster state
-	plan  rebalance.Planner
-	evict Evict
+// New returns the constructor of a decider without trials, which must be woken by ConfigMap changes.
+func New(hub *journal.Hub, plan rebalance.Planner, evict Evict) func(mailbox.Work) reconcile.Decider {
+	return Config{Hub: hub, Plan: plan, Evict: evict}.NewDecider
+}
 
-	recovered bool // moves includes those of the previous leader
+type state struct {
+	hub       *journal.Hub // this node's replica of the cluster state
+	plan      rebalance.Planner
+	evict     Evict
+	otherNode func(*corev1.Pod) string // nil: trials are turned off
+
+	recovered bool // moves and trials include those of the previous leader
 
 	run         *rebalance.Report       // nil if no run is active; its ID is empty for an automatic run
 	moves       []*move                 // in progress
 	lastFailure map[types.UID]time.Time // when a move last failed, by the pod's owner
 	// nextCheck is when the automatic policy next compares the loads.
 	nextCheck time.Time
+
+	history   failureHistory
+	queue     trialQueue
+	trials    []*move                 // in progress
+	nextTrial map[types.UID]time.Time // the earliest start of the next trial, by workload
 }
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
 	if !s.recovered {
 		s.moves = recoverMoves(s.hub)
+		s.recoverTrials(now)
 		s.recovered = true
 	}
+	if changes := s.advanceTrials(now); len(changes) > 0 {
+		return reconcile.Decision{Changes: changes}
+	}
+	decision := s.decideRun(now)
+	if len(decision.Changes) > 0 {
+		return decision
+	}
+	decision.Task = s.nextEviction(now)
+	if len(s.trials) > 0 && (decision.Again == 0 || decision.Again > trialPollInterval) {
+		decision.Again = trialPollInterval
+	}
+	return decision
+}
+
+// decideRun takes the next step of a requested or automatic rebalancing.
+func (s *state) decideRun(now time.Time) reconcile.Decision {
 	config := journal.MustLookup[*corev1.ConfigMap](s.hub, configKey)
 	if config == nil && len(s.moves) == 0 {
 		s.run = nil

@@ -11,14 +11,11 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/rollouts"
 	"github.com/troupe-sh/troupe/api/sleep"
+	"github.com/troupe-sh/troupe/api/trial"
 	"github.com/troupe-sh/troupe/internal/shorten"
 )
 
 const (
-	// maxExits is the number of exits of one container that fails a rollout.
-	maxExits = 3
-	// stableRun is the length of a run after which an exit is not part of a crash loop, as in kubelet.
-	stableRun = 10 * time.Minute
 	// timedOutReason is the reason of a Deployment's Progressing condition after its deadline.
 	timedOutReason = "ProgressDeadlineExceeded"
 	// postStartErrorReason is the reason of a container's waiting state after its postStart hook has failed.
@@ -41,20 +38,21 @@ type progress struct {
 	since time.Time // when ready last grew
 }
 
-// detectFailure returns nil unless the current template's pods keep crashing or are overdue.
+// detectFailure returns nil unless the current template's pods keep crashing or are overdue, and their
+// node is not the cause.
 func (s *state) detectFailure(pass *reconcilePass) *failure {
 	if pass.paused {
 		return nil
 	}
 	for _, pod := range pass.updatedPods {
-		for _, c := range containerStatuses(pod) {
-			if f := detectCrashLoop(pod, c); f != nil {
+		for _, c := range trial.Statuses(pod) {
+			if f := detectCrashLoop(pod, c); f != nil && s.blamesTemplate(pass, pod.Spec.NodeName) {
 				return f
 			}
 		}
 	}
 	deadline, overdue := s.overdue(pass)
-	if !overdue {
+	if !overdue || pass.trialExcusesStall() {
 		return nil
 	}
 	f := &failure{cause: fmt.Sprintf("the rollout made no progress for %s", deadline)}
@@ -74,43 +72,17 @@ func (s *state) detectFailure(pass *reconcilePass) *failure {
 	return f
 }
 
-// detectCrashLoop returns a failure if a container is not ready and has exited maxExits times. A failed start
-// and a failed postStart hook also end in an exit.
+// detectCrashLoop returns a failure if a container is crashing, and has exited [trial.MaxFailures] times.
 func detectCrashLoop(pod *corev1.Pod, c corev1.ContainerStatus) *failure {
-	exit := c.State.Terminated
-	if exit == nil {
-		exit = c.LastTerminationState.Terminated
-	}
-	if exit == nil || c.Ready {
+	exits := trial.ExitsOf(pod, c)
+	if !exits.Crashing || exits.Count < trial.MaxFailures {
 		return nil
 	}
-	// A container is reported as waiting until its postStart hook has finished, but already has its new ID.
-	inPostStart := exit.ContainerID != "" && exit.ContainerID != c.ContainerID
-	restarted := c.State.Running != nil || inPostStart
-	exits := c.RestartCount
-	if !restarted {
-		exits++ // RestartCount does not include the last exit yet
-	}
-	if exits < maxExits {
-		return nil
-	}
-	if runTime(exit) > stableRun {
-		return nil // restartCount covers the pod's whole life, which a partitioned rollout makes long
-	}
-	cause := fmt.Sprintf("container %s of pod %s keeps crashing: it exited %d times, last with code %d (%s)", c.Name, pod.Name, exits, exit.ExitCode, exit.Reason)
+	cause := fmt.Sprintf("container %s of pod %s keeps crashing: it exited %d times, last with code %d (%s)", c.Name, pod.Name, exits.Count, exits.Last.ExitCode, exits.Last.Reason)
 	if w := c.State.Waiting; w != nil && w.Reason == postStartErrorReason {
 		cause += " after its postStart hook failed" // the hook's output can contain secrets
 	}
-	return &failure{cause: cause, pod: api.KeyOf(pod), container: c.Name, previous: restarted}
-}
-
-// runTime returns how long a container ran, or 0 if that is unknown. As in Kubernetes, a container that failed to
-// start has the Unix epoch as its start time.
-func runTime(exit *corev1.ContainerStateTerminated) time.Duration {
-	if exit.StartedAt.Unix() <= 0 {
-		return 0
-	}
-	return exit.FinishedAt.Sub(exit.StartedAt.Time)
+	return &failure{cause: cause, pod: api.KeyOf(pod), container: c.Name, previous: exits.Restarted}
 }
 
 // overdue returns the workload's progress deadline, and whether it has passed.
@@ -160,7 +132,7 @@ func (f *failure) addPodCause(pod *corev1.Pod) {
 			return
 		}
 	}
-	for _, c := range containerStatuses(pod) {
+	for _, c := range trial.Statuses(pod) {
 		if c.Ready {
 			continue
 		}

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api/imagecatalog"
+	"github.com/troupe-sh/troupe/api/trial"
 	"github.com/troupe-sh/troupe/cluster/imageindex"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
@@ -26,7 +27,7 @@ func imagesRunBy(pods ...*corev1.Pod) imageIDs {
 	ids := imageIDs{}
 	newestFirst := func(a, b *corev1.Pod) int { return b.CreationTimestamp.Compare(a.CreationTimestamp.Time) }
 	for _, pod := range slices.SortedStableFunc(slices.Values(pods), newestFirst) {
-		statuses := containerStatuses(pod)
+		statuses := trial.Statuses(pod)
 		for _, c := range containersOf(&pod.Spec) {
 			if i := slices.IndexFunc(statuses, func(s corev1.ContainerStatus) bool { return s.Name == c.Name && s.ImageID != "" }); i >= 0 {
 				ids[c.Image] = statuses[i].ImageID

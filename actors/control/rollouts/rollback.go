@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/rollouts"
+	"github.com/troupe-sh/troupe/api/trial"
 )
 
 // A workload with the annotation troupe.sh/rollback-on-failure gets its last good pod template back when a rollout
@@ -62,6 +63,7 @@ func (s *state) guardRollout(pass *reconcilePass) {
 		rec.Skipped = false
 		s.progress = progress{}
 		s.failedOutput = nil
+		s.awaitsTrialSince = time.Time{}
 	}
 	// Until the workload's controller has seen this spec, the status describes the previous rollout.
 	if !pass.generationObserved {
@@ -115,9 +117,7 @@ func (r *record) dropCandidate() {
 // template with a restarted container is no Candidate, but still becomes good if its pods stay ready that long.
 func (s *reconcilePass) promoteAfterProbation() bool {
 	rec := s.record
-	restarted := slices.ContainsFunc(s.updatedPods, func(pod *corev1.Pod) bool {
-		return slices.ContainsFunc(containerStatuses(pod), func(c corev1.ContainerStatus) bool { return c.RestartCount > 0 })
-	})
+	restarted := slices.ContainsFunc(s.updatedPods, func(pod *corev1.Pod) bool { return trial.Restarts(pod) > 0 })
 	switch {
 	case restarted:
 		rec.dropCandidate()

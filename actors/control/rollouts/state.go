@@ -29,6 +29,8 @@ type state struct {
 	failedOutput  *output                  // nil until the failed container's logs have been fetched
 	pendingChange *configChange            // nil unless a ConfigMap or Secret has changed
 	digests       map[api.Key]sourceDigest // by ConfigMap or Secret
+
+	awaitsTrialSince time.Time // when a crash loop of the current template began to wait for a trial
 }
 
 func newState(hub *journal.Hub, logs Logs, key api.Key) func(mailbox.Work) reconcile.Decider {

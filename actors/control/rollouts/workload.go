@@ -3,7 +3,6 @@ package rollouts
 import (
 	"encoding/json"
 	"maps"
-	"slices"
 	"strconv"
 	"time"
 
@@ -213,8 +212,4 @@ func countReady(pods []*corev1.Pod) (n int) {
 		}
 	}
 	return n
-}
-
-func containerStatuses(pod *corev1.Pod) []corev1.ContainerStatus {
-	return slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses)
 }
