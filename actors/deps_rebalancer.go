@@ -8,11 +8,11 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 )
 
-// rebalancer returns the producer of the actor that moves pods. Trials need the Eviction API.
+// rebalancer returns the producer of the actor that moves pods.
 func (d ControlDeps) rebalancer() actor.Producer {
 	hub := d.Journal.Hub()
 	c := rebalance.Config{Hub: hub, Plan: scheduler.Planner(hub), Evict: d.Evict}
-	if !d.NoEscalation && d.Evict != nil {
+	if !d.NoEscalation {
 		c.OtherNode = scheduler.OtherNode(hub)
 	}
 	return reconcile.New(d.Reconciler(), c.NewDecider, c.Resources()...)

@@ -21,7 +21,7 @@ const (
 
 // eventsPerAttempt has the reasons of a waiting container that another node can cure, and the number of Failed
 // Events that each attempt writes. As in Kubernetes, a pull writes two.
-var eventsPerAttempt = map[string]int32{"CreateContainerError": 1, "ErrImagePull": 2, "ImagePullBackOff": 2}
+var eventsPerAttempt = map[string]int32{"CreateContainerError": 1, "StartTimedOut": 1, "ErrImagePull": 2, "ImagePullBackOff": 2}
 
 // failure is why a pod does not work at the moment. The zero value means that it is not failing.
 type failure struct {
