@@ -32,7 +32,6 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/nodes"
 	"github.com/troupe-sh/troupe/actors/control/persistentvolumes"
 	"github.com/troupe-sh/troupe/actors/control/pods"
-	"github.com/troupe-sh/troupe/actors/control/rebalance"
 	"github.com/troupe-sh/troupe/actors/control/registry"
 	"github.com/troupe-sh/troupe/actors/control/replicasets"
 	"github.com/troupe-sh/troupe/actors/control/replicationcontrollers"
@@ -84,7 +83,7 @@ func Control(d ControlDeps, features ...supervise.Node) supervise.Node {
 		supervise.Leaf("initial", "creates the default namespaces, RBAC roles and PriorityClasses", reconcile.New(shell, initial.New(hub, d.Services.Prefix, d.Services.Prefix6), "namespaces")),
 		supervise.Leaf("apiservice", "maintains the kubernetes Service, through which pods reach the API", reconcile.New(shell, apiservice.New(hub, d.Services, d.API), apiservice.Resources...)),
 		supervise.Leaf("scheduler", "assigns pending pods to nodes", reconcile.New(shell, scheduler.New(hub, d.Node), scheduler.Resources...)),
-		supervise.Leaf("rebalancer", "moves pods to less loaded nodes, on request or automatically", reconcile.New(shell, rebalance.New(hub, scheduler.Planner(hub), d.Evict), api.ConfigMaps)),
+		supervise.Leaf("rebalancer", "moves pods to less loaded nodes, and tries failing pods on other nodes", d.rebalancer()),
 		supervise.Leaf("liveness", "tracks heartbeats and marks unreachable nodes", liveness.New(d.livenessConfig())),
 		d.Family("nodes", "sets taints from node conditions", nil, nil, func(key api.Key) actor.Producer {
 			return reconcile.New(shell, nodes.New(hub, key, d.Patience))

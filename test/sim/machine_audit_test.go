@@ -413,7 +413,7 @@ func (a *auditor) recentPodLimit(uid types.UID) (most int32) {
 }
 
 // checkPodLimit checks that p's controller has not created too many pods. It ignores the pods that the simulated user
-// has created or relabelled (the label "was"), which the controller may have adopted.
+// has created or relabelled (the label "was"), which the controller may have adopted, and the replacements of trials.
 func (a *auditor) checkPodLimit(p *corev1.Pod) error {
 	owner := metav1.GetControllerOf(p)
 	if owner == nil {
@@ -425,7 +425,7 @@ func (a *auditor) checkPodLimit(p *corev1.Pod) error {
 	for _, key := range a.pods {
 		other := a.object(a.objects[key]).(*corev1.Pod)
 		o := metav1.GetControllerOf(other)
-		if o != nil && o.UID == owner.UID && !terminal(other) && other.DeletionTimestamp == nil &&
+		if o != nil && o.UID == owner.UID && !terminal(other) && other.DeletionTimestamp == nil && !isReplacement(other) &&
 			selector.Matches(labels.Set(other.Labels)) && other.Labels["was"] == "" && other.Annotations[createdBy] == "" {
 			active++
 		}

@@ -259,7 +259,7 @@ func (j agentJournal) Leadership(f func(journal.Leadership)) {
 // lead runs the control tree whenever the node is the leader.
 func (m *machine) lead(l *heartbeats.Leadership) {
 	awake := int(m.w.Seed() % 3) // idle pods that keep an actor; 0: the default, which here means all
-	m.agent.Lead(actors.ControlDeps{Seal: func(_ api.Key, value []byte) []byte { return value }, Patience: m.timeouts, Awake: awake, Leadership: l})
+	m.agent.Lead(actors.ControlDeps{Seal: func(_ api.Key, value []byte) []byte { return value }, Patience: m.timeouts, Awake: awake, Evict: m.evict, Leadership: l})
 }
 
 // startNode starts the node tree on the node's fakes.

@@ -79,6 +79,7 @@ func warnings(v view.View, o api.Object) (shown []*corev1.Event) {
 		case e.Type != corev1.EventTypeWarning:
 		case healthy && !v.IsRecent(at):
 		case resource == "pods" && slices.Contains(livePodReasons, e.Reason):
+		case e.Reason == "TrialFailed": // replacementTrials notes it
 		// Skip the warnings about volumes and nodes that are outdated, or that are reported in another way, such
 		// as from the current state.
 		case isStaleVolumeWarning(v, e, o, r):

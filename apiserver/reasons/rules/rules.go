@@ -14,6 +14,7 @@ func Core() []rule.Rule {
 		rule.Cheap(rule.Find, failedConditions),
 		rule.Always(rule.Cheap(rule.Explain, warningEvents)),
 		rule.Cheap(rule.Root, ignoredAnnotations),
+		rule.For(rule.Context, replacementTrials),
 		rule.For(rule.Context, lastChanges),
 		rule.For(rule.Context, missingObservations),
 
