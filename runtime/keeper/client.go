@@ -40,15 +40,16 @@ type Client struct {
 	cfg    Config
 	cancel context.CancelFunc
 	done   chan struct{} // closed when watch has returned
+	fence  *time.Timer   // calls fenceIfExpired
 
 	mu        sync.Mutex
 	heldFIFOs map[string][]int // container ID → descriptors of its FIFOs, never read
 	agent     *Agent           // registered with each new keeper; may be nil
 	// sockets holds duplicates of the listening sockets by name, to be sent to each new keeper.
 	sockets        map[string]int
-	lastKeeperExit time.Time           // when a keeper last exited unexpectedly
-	leased         map[string]struct{} // containers that the keeper kills when the node's lease from the leader expires
-	leaseExpiry    int64               // the lease's expiry, in BootClock time
+	lastKeeperExit time.Time         // when a keeper last exited unexpectedly
+	leased         map[string]string // by ID, the cgroups of the containers that are killed when the node's lease from the leader expires
+	leaseExpiry    int64             // the lease's expiry, in BootClock time
 }
 
 const (
@@ -77,7 +78,9 @@ func Start(ctx context.Context, cfg Config) (*Client, error) {
 		}
 	}
 	watching, cancel := context.WithCancel(context.Background())
-	c := &Client{cfg: cfg, cancel: cancel, done: make(chan struct{}), heldFIFOs: map[string][]int{}, sockets: map[string]int{}, leased: map[string]struct{}{}}
+	c := &Client{cfg: cfg, cancel: cancel, done: make(chan struct{}), heldFIFOs: map[string][]int{}, sockets: map[string]int{}, leased: map[string]string{}}
+	c.fence = time.AfterFunc(time.Hour, c.fenceIfExpired)
+	c.fence.Stop() // until a container needs the lease
 	conn, err := c.ensureRunning(ctx)
 	if err != nil {
 		cancel()
@@ -92,6 +95,7 @@ func Start(ctx context.Context, cfg Config) (*Client, error) {
 func (c *Client) Close() error {
 	c.cancel()
 	<-c.done
+	c.fence.Stop()
 	c.closeDescriptors()
 	return nil
 }
@@ -101,6 +105,7 @@ func (c *Client) Close() error {
 func (c *Client) Stop(ctx context.Context) error {
 	c.cancel()
 	<-c.done
+	c.fence.Stop()
 	defer c.closeDescriptors()
 	conn, err := dial(ctx, c.cfg.RunDir)
 	if err != nil {
@@ -116,7 +121,7 @@ func (c *Client) Follow(ctx context.Context, l Log) error {
 	if err := l.Check(); err != nil {
 		return err
 	}
-	if l.Lease != "" && c.addLeased(l.ContainerID) {
+	if l.Lease != "" && c.addLeased(l) {
 		if err := c.sendLease(ctx); err != nil {
 			return err
 		}
@@ -213,11 +218,11 @@ func (c *Client) LeaseLeft() time.Duration {
 }
 
 // addLeased records that a container needs the lease, and reports whether that is new.
-func (c *Client) addLeased(id string) (fresh bool) {
+func (c *Client) addLeased(l Log) (fresh bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	_, known := c.leased[id]
-	c.leased[id] = struct{}{}
+	_, known := c.leased[l.ContainerID]
+	c.leased[l.ContainerID] = l.Lease
 	return !known
 }
 
@@ -229,6 +234,7 @@ func (c *Client) sendLease(ctx context.Context) error {
 	if until == 0 {
 		return nil // the node has had no lease yet
 	}
+	c.fence.Reset(c.LeaseLeft())
 	if _, err := c.request(ctx, Request{Op: OpLease, Until: until}); err != nil {
 		return fmt.Errorf("renew the node's lease: %w", err)
 	}
@@ -349,6 +355,9 @@ func (c *Client) ensureRunning(ctx context.Context) (net.Conn, error) {
 			return nil, fmt.Errorf("contact the running keeper: %w", err)
 		}
 	}
+	if err := c.saveLease(); err != nil {
+		c.cfg.Log.Warn("cannot save the node's lease, so the next keeper may restart at-most-once containers", "error", err)
+	}
 	if err := c.spawn(ctx); err != nil {
 		return nil, err
 	}
@@ -390,7 +399,7 @@ func (c *Client) isCurrent(ctx context.Context, conn net.Conn) (bool, error) {
 	}
 	for _, l := range response.Logs {
 		if l.Lease != "" {
-			c.addLeased(l.ContainerID)
+			c.addLeased(l)
 		}
 		if err := c.holdFIFOs(l); err != nil {
 			c.cfg.Log.Warn("cannot hold a container's FIFOs open; output may be lost if the keeper exits", "container", l.ContainerID, "error", err)

@@ -18,8 +18,8 @@ func StateDir(runDir string) string { return filepath.Join(runDir, "keeper") }
 // LeaseFileName is the name of the [LeaseFile] in the [StateDir].
 const LeaseFileName = "lease"
 
-// LeaseFile stores the expiry of the node's lease as "<boot ID> <expiry>", in [BootClock] time. Only the
-// keeper writes it, and only while a container needs the lease.
+// LeaseFile stores the expiry of the node's lease as "<boot ID> <expiry>", in [BootClock] time. It is
+// written only while a container needs the lease: by the keeper, or by the agent before it starts a keeper.
 type LeaseFile struct{ path, bootID string }
 
 // OpenLeaseFile returns the file and the saved expiry, which is 0 if the host has rebooted since.

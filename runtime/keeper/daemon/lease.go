@@ -4,16 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
-	"os"
-	"path/filepath"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
@@ -151,42 +144,9 @@ func (l *lease) killIfExpired() time.Duration {
 		l.log.Warn("the node's lease expired; killing the containers that require it", "containers", len(l.cgroupByID))
 	}
 	for id, group := range l.cgroupByID {
-		if err := kill(group); err != nil {
+		if err := keeper.KillCgroup(group); err != nil {
 			l.log.Error("cannot kill a container", "container", id, "error", err)
 		}
 	}
 	return killEvery
-}
-
-const cgroupRoot = "/sys/fs/cgroup"
-
-// kill kills all processes in and below a cgroup, in every hierarchy. A missing cgroup is not an error.
-func kill(group string) error {
-	roots := []string{cgroupRoot} // cgroup v2
-	if _, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.controllers")); err != nil {
-		if roots, err = filepath.Glob(filepath.Join(cgroupRoot, "*")); err != nil {
-			return err
-		}
-	}
-	var failed error
-	for _, root := range roots {
-		// A cgroup that is removed during the walk has no process.
-		_ = filepath.WalkDir(filepath.Join(root, group), func(path string, e fs.DirEntry, err error) error {
-			if err != nil || e.Name() != "cgroup.procs" {
-				return nil
-			}
-			b, _ := os.ReadFile(path)
-			for _, f := range strings.Fields(string(b)) {
-				pid, err := strconv.Atoi(f)
-				if err != nil || pid <= 1 {
-					continue
-				}
-				if err := unix.Kill(pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
-					failed = errors.Join(failed, fmt.Errorf("kill process %d: %w", pid, err))
-				}
-			}
-			return nil
-		})
-	}
-	return failed
 }

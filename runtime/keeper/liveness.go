@@ -1,0 +1,42 @@
+package keeper
+
+import (
+	"context"
+	"encoding/json"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/hang"
+)
+
+// Process describes the keeper of a run directory for liveness checks. A [Client] replaces it when it is killed.
+func Process(runDir string) hang.Process {
+	ping := func(ctx context.Context) error {
+		// Unlike OpPing, draining no container needs the lock of the keeper's containers, and so detects a deadlock.
+		_, err := requestOnce(ctx, runDir, Request{Op: OpDrain})
+		return err
+	}
+	return hang.Process{Name: "troupe-keeper", Ping: ping, PID: hang.ListenerOf(Socket(runDir))}
+}
+
+// HoldOutput opens the FIFOs in the keeper's saved state, so that the keeper can be killed before there is a
+// [Client]. The unread output of a container that has exited would otherwise be lost.
+func HoldOutput(runDir string) (release func()) {
+	var fds []int
+	records, _ := filepath.Glob(filepath.Join(StateDir(runDir), "*.json"))
+	for _, record := range records {
+		var l Log
+		text, err := os.ReadFile(record)
+		if err != nil || json.Unmarshal(text, &l) != nil {
+			continue // the next keeper reports it
+		}
+		for _, path := range l.FIFOs() {
+			if fd, err := unix.Open(path, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0); err == nil {
+				fds = append(fds, fd)
+			}
+		}
+	}
+	return func() { CloseAll(fds) }
+}
