@@ -14,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/apiserver/clusterimages"
+	"github.com/troupe-sh/troupe/internal/hang"
 	"github.com/troupe-sh/troupe/netproxy/nft"
 	"github.com/troupe-sh/troupe/runtime/layers"
 )
@@ -49,6 +50,7 @@ type Host struct {
 	Images    *clusterimages.Service // distributes pushed and loaded images
 	OpenLayer layers.Open            // reads a local image layer, for other nodes
 	Exit      lifecycle.Exit         // stops the agent
+	Monitor   *hang.Monitor          // checks the liveness of helper processes; optional
 
 	// Systemd is true if the agent is a systemd service.
 	Systemd bool

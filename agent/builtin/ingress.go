@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	nodeingress "github.com/troupe-sh/troupe/actors/node/ingress"
 	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressapi"
@@ -95,6 +96,9 @@ func (h Host) ingress(proxy *proxyprocess.Proxy) agent.Feature {
 			MaxConnections: config.MaxConnections, MaxClientConnections: config.MaxClientConnections, ProxyProtocolFrom: balancers, TrustedProxies: proxies, AccessLog: config.AccessLog,
 		},
 	})
+	if h.Monitor != nil {
+		f.Services = append(f.Services, lifecycle.Liveness("ingress", h.Monitor, proxy.Processes))
+	}
 	f.Observer = rules.RouteObserver(proxy.Findings)
 	local := peers.Local{Stats: proxy.Stats, Drain: func(m ingress.Drain) ingress.Drained {
 		reply, _ := a.Ask(a.System.NewLocalPID(actors.IngressPath), m, 3*ingress.DrainAttempt) // without a reply, the pod is not drained

@@ -49,6 +49,8 @@ func actAsAgent(dirs agentdirs.Dirs, steps []string) {
 			r.Stopping()
 		case "fail":
 			r.Failed(errors.New("root failed\ndetails"))
+		case "hang":
+			r.Hung("node/pods is stuck")
 		case "close":
 			r.Close()
 		case "panic":
@@ -75,6 +77,7 @@ func TestOnlyUnplannedExitsCount(t *testing.T) {
 		"a panic":                     {"v1 up panic", counts{Panic: 1}, "panic: boom?", "actAsAgent"},
 		"a fatal error":               {"v1 up fatal", counts{Panic: 1}, "fatal error", "Unlock"},
 		"a failed component":          {"v1 up fail stop close", counts{Failure: 1}, "root failed", "details"},
+		"a hang while stopping":       {"v1 up stop hang", counts{Hung: 1}, "node/pods is stuck", "actAsAgent"},
 		"a panic after a failure":     {"v1 up fail panic", counts{Panic: 1}, "boom", "boom"},
 		"a panic while stopping":      {"v1 up stop panic", counts{Panic: 1}, "boom", "boom"},
 		"a panic of another version":  {"v2 panic", counts{Panic: 1}, "boom", "trouped v2"},

@@ -12,6 +12,7 @@ const (
 	Panic   Cause = "panic"   // the Go runtime printed a stack trace: a panic, a fatal error, SIGQUIT or SIGABRT
 	Failure Cause = "failure" // the agent exited because a component, such as a root supervisor, failed
 	Killed  Cause = "killed"  // the process left no trace, as after SIGKILL
+	Hung    Cause = "hung"    // the agent exited because an actor did not finish a message
 )
 
 // A crash loop is loopCrashes crashes within loopWindow. It is over after loopOverAfter without a crash.

@@ -17,7 +17,7 @@ func (h History) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeByCol
 
 // Collect implements [prometheus.Collector].
 func (h History) Collect(to chan<- prometheus.Metric) {
-	for _, cause := range []Cause{Panic, Failure, Killed} {
+	for _, cause := range []Cause{Panic, Failure, Killed, Hung} {
 		to <- prometheus.MustNewConstMetric(totalDesc, prometheus.CounterValue, float64(h.Counts[cause]), string(cause))
 	}
 	var last, looping float64

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -104,6 +105,18 @@ func (r *Recorder) Stopping() { r.beginExit(nil) }
 // Failed records that the agent is about to exit because of err.
 func (r *Recorder) Failed(err error) {
 	r.beginExit(&Crash{Time: time.Now(), Cause: Failure, Message: err.Error()})
+}
+
+// Hung records the stacks of all goroutines before the agent exits because of a hang. It overrides an
+// earlier reason, since an orderly exit can hang too.
+func (r *Recorder) Hung(message string) {
+	stacks := make([]byte, maxStacksBytes)
+	stacks = stacks[:runtime.Stack(stacks, true)]
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.record.Exiting = true
+	r.record.Failure = &Crash{Time: time.Now(), Cause: Hung, Message: message + "\n\n" + string(stacks)}
+	r.logError(r.save())
 }
 
 // beginExit records only the first reason for the exit.

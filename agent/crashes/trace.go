@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	maxTraceBytes   = 1 << 20 // the goroutine that failed comes first
+	maxTraceBytes   = 1 << 20  // the goroutine that failed comes first
+	maxStacksBytes  = 32 << 20 // after a hang, any goroutine can be the cause
 	maxMessageRunes = 200
 )
 

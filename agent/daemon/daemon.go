@@ -28,6 +28,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/listener"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/build"
+	"github.com/troupe-sh/troupe/internal/hang"
+	"github.com/troupe-sh/troupe/netproxy/wireguard"
 	"github.com/troupe-sh/troupe/runtime/disk"
 )
 
@@ -101,6 +103,20 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	}
 	defer tree.Stop()
 
+	// The watchdogs. They start first and stop last, because any later step can hang, and so can the shutdown.
+	if manager.Systemd != nil {
+		defer tree.Start(manager.Systemd.WatchdogService())()
+	}
+	monitor := hang.NewMonitor(s.Dirs().Lockfile(), log)
+	restartHungAgent := func(cause string) {
+		recorder.Hung(cause) // the next agent logs it, since logging may be what hangs
+		manager.Abort(signaled)
+	}
+	defer tree.Start(
+		actorLivenessService(system, monitor.Hangs, restartHungAgent),
+		lifecycle.Liveness("wireguard", monitor, hang.Only(wireguard.Process(s.RunDir))), // member.Open waits for that process
+	)()
+
 	// The volumes. Opening them resumes pods that an interrupted backup left paused.
 	disks := disk.Open(disk.Dir(s.DataDir), s.CgroupParent, log)
 	disks.Watchdog = func() (string, error) { return settings.Program("troupe-backup") }
@@ -129,7 +145,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	}
 
 	// The cluster state and the container runtime.
-	state, containers, err := openStateAndRuntime(ctx, s, cluster, log)
+	state, containers, err := openStateAndRuntime(ctx, s, cluster, monitor, log)
 	defer closeAndReport(state)
 	defer containers.Close()
 	if err != nil {
@@ -156,6 +172,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	a.Listeners = containers.Listeners
 	defer a.Stop()
 	reportCrashes(a, recorder.History(), s.Dirs().CrashReport())
+	reportHangs(a, monitor, recorder.History().Last, s.Dirs().CrashReport())
 	single, renewer := openIdentity(ctx, s, cluster, state, exit, log)
 	keys, err := credentials.Open(a, renewer, clients)
 	if err != nil {
@@ -166,7 +183,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	a.Features = builtin.All(builtin.Host{
 		Agent: a, Settings: s, Cluster: cluster.Name(), Peers: cluster, Mesh: cluster.Mesh(), LastContact: state.LastContact, ServeAPI: listeners.CertifyAndServe,
 		HostPorts: containers.HostPorts, Images: clusterImages, OpenLayer: containers.Containers.Layer, Exit: exit, SaveNetwork: keys.SaveNetwork,
-		Systemd: manager.Systemd != nil, LeaseLeft: containers.Keeper.LeaseLeft,
+		Systemd: manager.Systemd != nil, LeaseLeft: containers.Keeper.LeaseLeft, Monitor: monitor,
 	})
 	startup, permanent := a.Features.Services()
 	endStartup := tree.Start(startup...)
@@ -207,7 +224,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	endStartup()
 	node, err := nodehost.Open(running, nodehost.Config{
 		Settings: s, Agent: a, Cluster: cluster, Credentials: keys, Replica: state, Runtime: containers, API: apiServer,
-		Disks: disks, ListenDNS: manager.ListenDNS, Exit: exit,
+		Disks: disks, ListenDNS: manager.ListenDNS, Exit: exit, Monitor: monitor,
 	})
 	if err != nil {
 		return err

@@ -26,6 +26,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/dashboard"
 	"github.com/troupe-sh/troupe/cluster/join"
 	"github.com/troupe-sh/troupe/internal/build"
+	"github.com/troupe-sh/troupe/internal/hang"
 	"github.com/troupe-sh/troupe/internal/tracing"
 	"github.com/troupe-sh/troupe/internal/tracing/otlp"
 )
@@ -34,11 +35,11 @@ import (
 // their cluster argument is nil.
 
 // openStateAndRuntime opens both concurrently. After an error, one of them can still be open.
-func openStateAndRuntime(ctx context.Context, s *settings.Settings, cluster *member.Cluster, log *slog.Logger) (state *replica.Replica, containers *noderuntime.Runtime, err error) {
+func openStateAndRuntime(ctx context.Context, s *settings.Settings, cluster *member.Cluster, monitor *hang.Monitor, log *slog.Logger) (state *replica.Replica, containers *noderuntime.Runtime, err error) {
 	var opening sync.WaitGroup
 	var stateErr error
 	opening.Go(func() { state, stateErr = replica.Open(s, cluster, log) })
-	containers, err = noderuntime.Open(ctx, s, cluster.ImagePeers, log)
+	containers, err = noderuntime.OpenMonitored(ctx, s, cluster.ImagePeers, monitor, log)
 	opening.Wait()
 	return state, containers, cmp.Or(stateErr, err)
 }

@@ -12,8 +12,10 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/internal/backoff"
+	"github.com/troupe-sh/troupe/internal/hang"
 )
 
 const (
@@ -41,6 +43,12 @@ func Loop(run func(context.Context)) func(context.Context) error {
 		run(ctx)
 		return nil
 	}
+}
+
+// Liveness returns the service NAME-liveness, which kills the listed processes when they hang.
+func Liveness(name string, monitor *hang.Monitor, list func() []hang.Process) Service {
+	watch := func(ctx context.Context) { monitor.Watch(ctx, list) }
+	return Service{Name: name + "-liveness", Purpose: "checks that the " + name + " process responds", Run: Loop(watch)}
 }
 
 // Sleep waits for d. It returns false if ctx ends first.
@@ -151,7 +159,7 @@ type serviceActor struct {
 func (a serviceActor) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case *actor.Started:
-		a.work.Go(ctx, func(c context.Context) any { return a.runner.run(c) })
+		step.Go(ctx, a.work, "run service", step.Stream, a.runner.run)
 	case failed:
 		supervise.RetryAfter(m.retry, m.err)
 	case *actor.Stopping, *actor.Restarting:

@@ -25,6 +25,7 @@ func (n *Node) hostHealth() func(context.Context) host.Health {
 	return func(ctx context.Context) host.Health {
 		h := monitor.Inspect(ctx)
 		h.Warnings = append(n.failedServices(), h.Warnings...)
+		h.Warnings = append(h.Warnings, n.hangWarnings()...)
 		n.lastHealth.Store(&h)
 		return h
 	}
@@ -36,6 +37,17 @@ func (n *Node) failedServices() (warnings []host.Warning) {
 		if nodehealth.HasFailed(s) {
 			warnings = append(warnings, host.Warning{Reason: "HostServiceFailed", Message: s.Path + " has failed: " + s.LastFailure, Repeat: true})
 		}
+	}
+	return warnings
+}
+
+// hangWarnings returns the recent events about hung processes. The node writes each of them once.
+func (n *Node) hangWarnings() (warnings []host.Warning) {
+	if n.Monitor == nil {
+		return nil
+	}
+	for _, e := range n.Monitor.Events() {
+		warnings = append(warnings, host.Warning{Reason: e.Reason, Message: e.Message})
 	}
 	return warnings
 }

@@ -31,6 +31,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/dns/server"
 	"github.com/troupe-sh/troupe/internal/build"
+	"github.com/troupe-sh/troupe/internal/hang"
 	"github.com/troupe-sh/troupe/netproxy/route"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/credentialprovider"
@@ -56,6 +57,7 @@ type Config struct {
 	Disks       *disk.Store
 	ListenDNS   func(context.Context, netip.AddrPort) (*net.UDPConn, *net.TCPListener, error)
 	Exit        lifecycle.Exit
+	Monitor     *hang.Monitor // checks the liveness of helper processes; optional
 }
 
 // Node is the host's side of the node tree.

@@ -70,7 +70,7 @@ func (n *Node) storage(ctx context.Context) (*volume.Storage, error) {
 	o := n.Settings
 	mounter := external.New(ctx, external.Config{
 		Settings: external.Settings{Node: o.Name, Dir: filepath.Clean(o.KubeletDir), RunDir: filepath.Join(o.RunDir, "mounts")},
-		DataDir:  o.DataDir, Log: n.Agent.Log, API: apiProxy,
+		DataDir:  o.DataDir, Log: n.Agent.Log, API: apiProxy, Monitor: n.Monitor,
 	})
 	return &volume.Storage{
 		API: client, Log: n.Agent.Log, Disks: n.Disks, RunDir: filepath.Join(o.RunDir, "claims"), External: mounter,

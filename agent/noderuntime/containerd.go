@@ -9,6 +9,7 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
+	"github.com/troupe-sh/troupe/internal/hang"
 	"github.com/troupe-sh/troupe/runtime/ctrd"
 )
 
@@ -68,13 +69,23 @@ func (r *Runtime) privateConfig() ctrd.PrivateConfig {
 	return ctrd.PrivateConfig{RunDir: r.settings.RunDir, DataDir: r.settings.DataDir, Log: r.log}
 }
 
-// Services returns the supervisor of the private containerd, if there is one. The daemon outlives it.
-func (r *Runtime) Services() []lifecycle.Service {
-	daemon := r.daemon
-	if daemon == nil {
-		return nil
+// containerdProcess describes containerd for liveness checks. The host's also serves other programs, so it
+// is never killed.
+func (r *Runtime) containerdProcess() hang.Process {
+	p := hang.Process{Name: "containerd", Ping: func(ctx context.Context) error {
+		_, err := r.Containers.Version(ctx)
+		return err
+	}}
+	if r.daemon != nil {
+		p.PID = hang.ListenerOf(r.daemon.Address)
 	}
-	return []lifecycle.Service{{Name: "containerd", Purpose: "restarts the private containerd", Run: func(ctx context.Context) (err error) {
+	return p
+}
+
+// containerdService returns the supervisor of the private containerd.
+func (r *Runtime) containerdService() lifecycle.Service {
+	daemon := r.daemon
+	return lifecycle.Service{Name: "containerd", Purpose: "restarts the private containerd", Run: func(ctx context.Context) (err error) {
 		if daemon == nil {
 			starting, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTimeout) // cancellation would kill the daemon
 			defer cancel()
@@ -87,7 +98,7 @@ func (r *Runtime) Services() []lifecycle.Service {
 		}
 		daemon = nil // the error makes the supervisor call Run again, which starts a new daemon
 		return errors.New("containerd exited")
-	}}}
+	}}
 }
 
 // awaitContainerd waits for a containerd that may still be starting.

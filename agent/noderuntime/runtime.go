@@ -13,7 +13,9 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/agent/installation"
+	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/internal/hang"
 	"github.com/troupe-sh/troupe/netproxy/nft"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -36,13 +38,19 @@ type Runtime struct {
 	CheckAttached sandbox.AttachedCheck
 
 	daemon   *ctrd.Daemon // the private containerd; nil if the host's is used
+	monitor  *hang.Monitor
 	settings *settings.Settings
 	log      *slog.Logger
 }
 
-// Open connects to containerd and the keeper. peers returns nodes that may have an image's layers.
+// Open is [OpenMonitored] with a monitor of its own.
 func Open(ctx context.Context, s *settings.Settings, peers func() map[string]http.RoundTripper, log *slog.Logger) (*Runtime, error) {
-	r := &Runtime{settings: s, log: log, HostPorts: nft.NewHostPorts(0)} // 0: the agent's own network namespace
+	return OpenMonitored(ctx, s, peers, hang.NewMonitor(s.Dirs().Lockfile(), log), log)
+}
+
+// OpenMonitored connects to containerd and the keeper. peers returns nodes that may have an image's layers.
+func OpenMonitored(ctx context.Context, s *settings.Settings, peers func() map[string]http.RoundTripper, monitor *hang.Monitor, log *slog.Logger) (*Runtime, error) {
+	r := &Runtime{settings: s, monitor: monitor, log: log, HostPorts: nft.NewHostPorts(0)} // 0: the agent's own network namespace
 	r.HostPorts.Log = log
 	if err := r.open(ctx, peers); err != nil {
 		r.Close()
@@ -53,6 +61,11 @@ func Open(ctx context.Context, s *settings.Settings, peers func() map[string]htt
 }
 
 func (r *Runtime) open(ctx context.Context, peers func() map[string]http.RoundTripper) error {
+	// The previous agent's keeper may hang, and would then make every start fail.
+	releaseOutput := keeper.HoldOutput(r.settings.RunDir)
+	defer releaseOutput()
+	r.monitor.Check(ctx, keeper.Process(r.settings.RunDir))
+
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	keeperPath, err := settings.Program("troupe-keeper")
@@ -91,9 +104,21 @@ func (r *Runtime) open(ctx context.Context, peers func() map[string]http.RoundTr
 		Address: address, Namespace: opts.ContainerdNamespace, RunDir: opts.RunDir, DataDir: opts.DataDir, ExclusiveCores: opts.ExclusiveCores,
 		CgroupParent: opts.CgroupParent, Logs: r.publishLogs(), KeeperPath: keeperPath, CertsDir: opts.CertsDir, HostPorts: r.HostPorts, Log: r.log,
 		ShimPath: shimPath, Runtimes: handlers, Peers: peers, Node: opts.Name, Devices: r.Devices, CDIDirs: filepath.SplitList(opts.CDIDirs),
-		CNI: plugins,
+		CNI: plugins, Monitor: r.monitor,
 	})
 	return err
+}
+
+// Services returns the supervisors of containerd and the keeper. Both processes outlive them.
+func (r *Runtime) Services() []lifecycle.Service {
+	services := []lifecycle.Service{
+		lifecycle.Liveness("keeper", r.monitor, hang.Only(keeper.Process(r.settings.RunDir))),
+		lifecycle.Liveness("runtime", r.monitor, hang.Only(r.containerdProcess())),
+	}
+	if r.daemon != nil {
+		services = append(services, r.containerdService())
+	}
+	return services
 }
 
 // findShim returns a path that outlasts upgrades. containerd records it for each container, and

@@ -16,6 +16,8 @@ var (
 	CloudNodeUninitialized = nodes.code("CloudNodeUninitialized", infoToWarning, "The node awaits its [cloud controller](../operate/clouds.md): a warning after 5 minutes", installCloudController)
 
 	AgentCrashLoop      = nodes.code("AgentCrashLoop", warning, "The agent [keeps crashing](../operate/actor-health.md#agent-crashes)")
+	AgentHung           = nodes.code("AgentHung", warning, "The agent restarted within the last hour, because [an actor hung](../operate/hung-processes.md#the-agent)")
+	ProcessUnresponsive = nodes.code("ProcessUnresponsive", warning, "containerd, a helper process or an actor [does not respond](../operate/hung-processes.md)")
 	AgentRestartPending = nodes.code("AgentRestartPending", info, "An upgrade, or switching WireGuard or IPv6, waits for the node")
 	AgentRestartBlocked = nodes.code("AgentRestartBlocked", warning, "That node is down, or its restart would cost the quorum")
 	HostServiceFailed   = nodes.code("HostServiceFailed", warningToError, "A listener or background loop of the agent keeps failing")

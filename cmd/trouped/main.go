@@ -18,7 +18,6 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/daemon"
 	"github.com/troupe-sh/troupe/agent/datadir"
-	"github.com/troupe-sh/troupe/agent/installation"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/agent/servicemanager"
 	"github.com/troupe-sh/troupe/agent/upgrade"
@@ -124,7 +123,7 @@ func run(args []string) (code int) {
 	refused := lifecycle.RefusedError{}
 	switch {
 	case errors.Is(err, lifecycle.ErrRestart) && service == nil:
-		execErr := replaceProcess()
+		execErr := servicemanager.ReplaceProcess()
 		fmt.Fprintln(journald.Stderr(), "trouped: cannot restart; start the agent again:", execErr)
 	case errors.Is(err, lifecycle.ErrRestart):
 		return exitRestart
@@ -139,15 +138,6 @@ func run(args []string) (code int) {
 		return 1
 	}
 	return 0
-}
-
-// replaceProcess restarts an agent that has no supervisor. It returns only if it fails.
-func replaceProcess() error {
-	program, err := installation.NextAgent()
-	if err != nil {
-		return err
-	}
-	return syscall.Exec(program, os.Args, os.Environ())
 }
 
 // mount is the process that an agent starts for the volumes of other storage systems.

@@ -1,17 +1,20 @@
 package wireguard
 
 import (
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"net"
 	"os"
 	"os/exec"
 	"strings"
 	"syscall"
 	"time"
 
+	"github.com/troupe-sh/troupe/internal/hang"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
@@ -24,9 +27,32 @@ func socketName(runDir string) string {
 	return fmt.Sprintf("troupe-%x", sum[:4])
 }
 
+func socketPath(runDir string) string { return "/var/run/wireguard/" + socketName(runDir) + ".sock" }
+
+// Process describes troupe-wireguard for liveness checks. Its interface disappears when it is killed, and
+// the next [Open] starts another process.
+func Process(runDir string) hang.Process {
+	socket := socketPath(runDir)
+	ping := func(ctx context.Context) error {
+		conn, err := new(net.Dialer).DialContext(ctx, "unix", socket)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		cancelClose := context.AfterFunc(ctx, func() { conn.Close() })
+		defer cancelClose()
+		if _, err := io.WriteString(conn, "get=1\n\n"); err != nil { // reads the configuration
+			return err
+		}
+		_, err = conn.Read(make([]byte, 1))
+		return err
+	}
+	return hang.Process{Name: "troupe-wireguard", Ping: ping, PID: hang.ListenerOf(socket)}
+}
+
 // RemoveSocket removes the control socket of troupe-wireguard, which then exits.
 func RemoveSocket(runDir string) error {
-	if err := os.Remove("/var/run/wireguard/" + socketName(runDir) + ".sock"); !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(socketPath(runDir)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil

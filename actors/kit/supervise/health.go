@@ -181,6 +181,7 @@ type meter struct {
 
 	handling       atomic.Pointer[messageStats] // nil while idle
 	handlingSince  atomic.Int64                 // a copy of startedAt
+	systemMessages atomic.Uint64                // incremented before and after each, so it is odd during one
 	lastEnqueuedAt atomic.Int64                 // the arrival time of the last dequeued message
 	nonEmptySince  atomic.Int64                 // when a message last arrived in an empty mailbox
 	handled        atomic.Uint64
@@ -209,6 +210,8 @@ func (m *meter) InvokeUserMessage(message any) {
 
 // InvokeSystemMessage implements [actor.MessageInvoker]. An actor's first start joins the trace that spawned it.
 func (m *meter) InvokeSystemMessage(message any) {
+	m.systemMessages.Add(1)
+	defer m.systemMessages.Add(1)
 	if _, first := message.(*actor.Started); first && m.cell.spawnTrace.Traced() {
 		now := m.cell.tree.clock()
 		m.startSpan(m.cell.spawnTrace, messageName(message), now, now)

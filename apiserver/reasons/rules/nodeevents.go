@@ -18,10 +18,11 @@ var (
 	// liveNodeReasons are the warnings whose cause a Node condition or an observer reports while it lasts.
 	liveNodeReasons = []string{
 		liveness.DataDirectoryFailed, liveness.DataDirectoryStalled, liveness.ReplicaStale, liveness.UnreachableFromLeader,
+		"AgentHung", "ProcessUnresponsive",
 		"AddressRangeConflict", "FirewallKeepsPodsOut", "HostServiceFailed", "NetworkPolicyNotEnforced", "NodeNotReady",
 	}
 	// notedNodeReasons are the warnings that are history or advice once the node works.
-	notedNodeReasons = []string{"CallOverdue", "CNIPluginIgnored", "DeletingNodeFailed", "DuplicateNode", "FloatingAddressFailed", "LeaderIsolated", "NodeSettingIgnored", "Rebooted", "UpgradeRolledBack", "VolumeSizesNotEnforced"}
+	notedNodeReasons = []string{"CallOverdue", "CNIPluginIgnored", "DeletingNodeFailed", "DuplicateNode", "FloatingAddressFailed", "LeaderIsolated", "NodeSettingIgnored", "ProcessRestarted", "Rebooted", "UpgradeRolledBack", "VolumeSizesNotEnforced"}
 )
 
 // isSettledNodeWarning reports whether o is a Node for which the Warning event e is not a cause, because e is

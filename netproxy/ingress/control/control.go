@@ -32,6 +32,7 @@ const (
 	OpHello    Op = "hello"  // responds with the proxy's build and its listening sockets, unless it is retired
 	OpUpdate   Op = "update" // applies an update; it carries a socket for each port that is new to the proxy
 	OpDrain    Op = "drain"  // responds when no request is in flight to a removed endpoint at Address
+	OpPing     Op = "ping"   // any response will do, also the error of a release that lacks the operation
 	OpStats    Op = "stats"
 	OpFindings Op = "findings" // responds with the rules that do not work
 	OpRetire   Op = "retire"   // stops accepting connections; the proxy exits when its clients have left

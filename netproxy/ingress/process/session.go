@@ -26,14 +26,22 @@ type session struct {
 	pending map[uint64]chan control.Message // the calls that wait for a response, by request ID
 }
 
-// dial connects to a proxy and returns copies of its listening sockets.
-func dial(ctx context.Context, path string) (*session, map[uint16]*net.TCPListener, error) {
+func openSession(ctx context.Context, path string) (*session, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	s := &session{path: path, conn: control.NewConn(conn.(*net.UnixConn)), done: make(chan struct{}), pending: map[uint64]chan control.Message{}}
 	go s.receive()
+	return s, nil
+}
+
+// dial connects to a proxy and returns copies of its listening sockets.
+func dial(ctx context.Context, path string) (*session, map[uint16]*net.TCPListener, error) {
+	s, err := openSession(ctx, path)
+	if err != nil {
+		return nil, nil, err
+	}
 	hello, err := s.call(ctx, control.Message{Op: control.OpHello}, nil)
 	if err != nil {
 		s.close()

@@ -69,6 +69,7 @@ func (s *Server) serveAgent(conn *control.Conn, build string, retired func()) {
 				_ = conn.Send(response, nil)
 			}()
 			continue
+		case control.OpPing:
 		case control.OpStats:
 			response.Stats = s.Stats()
 		case control.OpRetire:

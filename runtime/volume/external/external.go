@@ -18,6 +18,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/internal/hang"
 )
 
 const (
@@ -52,6 +54,7 @@ type Config struct {
 	DataDir string       // the agent's
 	API     http.Handler // serves requests with this node's identity
 	Log     *slog.Logger
+	Monitor *hang.Monitor // kills a mounter that hangs; optional
 }
 
 // Volumes manages the external volumes of a node's pods.

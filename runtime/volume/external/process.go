@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/internal/backoff"
+	"github.com/troupe-sh/troupe/internal/hang"
 )
 
 const maxRestartDelay = time.Minute // for a mounter that keeps exiting
@@ -95,10 +96,30 @@ func (v *Volumes) start() (wait func() error, err error) {
 		return nil, fmt.Errorf("start the mounter: %w", errors.Join(err, ours.Close()))
 	}
 	v.mounter = jsonrpc.NewClient(ours)
+	running, stopWatching := context.WithCancel(v.lifetime)
+	if monitor := v.config.Monitor; monitor != nil {
+		go monitor.Watch(running, hang.Only(mounterProcess(v.mounter, c.Process)))
+	}
 	return func() error {
+		defer stopWatching()
 		v.forwardLog(stderr)
 		return errors.Join(c.Wait(), ours.Close())
 	}, nil
+}
+
+// mounterProcess describes a mounter for liveness checks. It serves calls concurrently, so a slow mount or
+// file system check does not delay a ping.
+func mounterProcess(client *rpc.Client, process *os.Process) hang.Process {
+	return hang.Process{
+		Name: "troupe-mounter",
+		Ping: func(context.Context) error { return client.Call(Service+".Ping", true, new(bool)) }, // ends with the process
+		PID: func() int {
+			if process.Signal(unix.Signal(0)) != nil {
+				return 0
+			}
+			return process.Pid
+		},
+	}
 }
 
 func (v *Volumes) forwardLog(stderr io.Reader) {

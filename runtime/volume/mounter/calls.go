@@ -41,6 +41,9 @@ type mounter struct {
 	manager volumemanager.VolumeManager
 }
 
+// Ping shows that the mounter responds. net/rpc requires the arguments.
+func (*mounter) Ping(bool, *bool) error { return nil }
+
 // Mount returns when all volumes of a pod are mounted. If some fail, it still records the others.
 func (m *mounter) Mount(p *corev1.Pod, mounts *map[string]external.Mount) (err error) {
 	*mounts, err = m.pods.add(p)
