@@ -3,7 +3,6 @@
 package install_test
 
 import (
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -20,20 +19,13 @@ func TestUpgradeCommandUnderSystemd(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
 	m.boot()
-	copyToMachine := func(source, name string) string {
-		t.Helper()
-		if out, err := exec.Command("cp", "-rL", source, filepath.Join(m.dir, "media", name)).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
-		return "/media/" + name
-	}
 	root, err := lab.Root()
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.run("sh", copyToMachine(filepath.Join(root, "deploy", "install.sh"), "install.sh"), copyToMachine(lab.NewRelease(t, "1.0.0", lab.NoDefect), "old"))
+	m.run("sh", m.copyIn(filepath.Join(root, "deploy", "install.sh"), "install.sh"), m.copyIn(lab.NewRelease(t, "1.0.0", lab.NoDefect), "old"))
 	m.run("troupe", "up", "--detach")
-	m.run("troupe", "image", "load", copyToMachine(lab.Image(t, "busybox"), "busybox.tar"))
+	m.run("troupe", "image", "load", m.copyIn(lab.Image(t, "busybox"), "busybox.tar"))
 	m.run("troupe", "run", "p", "--image", "busybox", "--image-pull-policy", "Never", "--overrides", `{"spec": {"terminationGracePeriodSeconds": 1}}`, "--", "sleep", "54321")
 	containerPID := func() (pid string) {
 		t.Helper()
@@ -54,7 +46,7 @@ func TestUpgradeCommandUnderSystemd(t *testing.T) {
 		"1.1.1": {lab.CrashesWhenReady, "the new agent exited"},
 		"1.1.2": {lab.HangsAtStart, "it does not respond"},
 	} {
-		release := copyToMachine(lab.NewRelease(t, version, c.defect), version)
+		release := m.copyIn(lab.NewRelease(t, version, c.defect), version)
 		out, err := m.try("troupe", "upgrade", release, "--snapshot-dir", "/media", "--timeout=30s", "--min-ready=1m")
 		if t.Log(out); err == nil || !strings.Contains(out, c.want) {
 			t.Fatalf("%s: %v, want a rollback with %q", version, err, c.want)
@@ -65,7 +57,7 @@ func TestUpgradeCommandUnderSystemd(t *testing.T) {
 		}
 	}
 
-	if out := m.run("troupe", "upgrade", copyToMachine(lab.NewRelease(t, "1.2.0", lab.NoDefect), "good"), "--snapshot-dir", "/media", "--timeout=2m"); strings.Contains(out, "Warning: node ") {
+	if out := m.run("troupe", "upgrade", m.copyIn(lab.NewRelease(t, "1.2.0", lab.NoDefect), "good"), "--snapshot-dir", "/media", "--timeout=2m"); strings.Contains(out, "Warning: node ") {
 		t.Errorf("the good release caused a warning: %s", out)
 	}
 	m.run("systemctl", "restart", "containerd") // it needs the shim's path from before the upgrade
