@@ -181,6 +181,9 @@ func (c *Containerd) Start() {
 	})
 }
 
+// PID returns containerd's process ID.
+func (c *Containerd) PID() int { return c.process.Process.Pid }
+
 // Kill stops containerd with SIGKILL. Containers keep running.
 func (c *Containerd) Kill() {
 	c.t.Helper()

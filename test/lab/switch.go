@@ -232,15 +232,29 @@ func (s *Switch) Cut(hosts ...*Host) {
 // Separate partitions the network into the given hosts and all others. Both sides still reach Consul.
 func (s *Switch) Separate(side ...*Host) {
 	s.t.Helper()
+	s.dropAcross(side, "")
+}
+
+// SeparatePods is [Switch.Separate] for IPv4 pod traffic only, both direct and in VXLAN.
+func (s *Switch) SeparatePods(side ...*Host) {
+	s.t.Helper()
+	s.dropAcross(side, "ip saddr != "+s.Prefix.String())
+	s.dropAcross(side, "ip daddr != "+s.Prefix.String())
+	s.dropAcross(side, "udp dport 8472")
+}
+
+// dropAcross drops the packets between side and all other hosts that match an nftables expression.
+func (s *Switch) dropAcross(side []*Host, match string) {
+	s.t.Helper()
 	var ports []string
 	for _, h := range side {
 		ports = append(ports, s.ports[h.ID])
 	}
-	s.nft(fmt.Sprintf("add rule bridge lab forward iifname { %s } oifname != { %[1]s } drop; "+
-		"add rule bridge lab forward iifname != { %[1]s } oifname { %[1]s } drop", strings.Join(ports, ", ")))
+	s.nft(fmt.Sprintf("add rule bridge lab forward iifname { %s } oifname != { %[1]s } %[2]s drop; "+
+		"add rule bridge lab forward iifname != { %[1]s } oifname { %[1]s } %[2]s drop", strings.Join(ports, ", "), match))
 }
 
-// Heal undoes Cut, Separate, Drop, Confine and Slow.
+// Heal undoes Cut, Separate, SeparatePods, Drop, Confine and Slow.
 func (s *Switch) Heal() {
 	s.t.Helper()
 	for _, port := range s.ports {

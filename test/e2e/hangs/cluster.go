@@ -1,0 +1,69 @@
+package hangs
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// settings keep a node Ready on a busy machine. All other timeouts have their defaults.
+const settings = "failure: {silence: 30s, election: 2s}"
+
+// cluster is one server and any number of workers. Faults affect its last node, the victim.
+type cluster struct {
+	options Options
+	setup   setup
+
+	network  *lab.Switch
+	hosts    []*lab.Host
+	api      *kubernetes.Clientset
+	certsDir string    // configures the nodes' image registries
+	runcDir  string    // has the victim's runc wrapper and its faults
+	disk     *lab.Disk // the victim's, with setup.ownDisk
+
+	bystanders
+}
+
+func (c *cluster) start(t *testing.T, size int) {
+	c.network = lab.NewSwitch(t)
+	c.certsDir = t.TempDir()
+	for i := range size {
+		options := lab.Options{
+			Name: fmt.Sprint("m", i+1), Switch: c.network, Programs: c.options.Programs, Settings: settings, Restart: true,
+			Flags: append([]string{"--certs-dir", c.certsDir}, c.setup.flags...),
+		}
+		if i == size-1 {
+			c.prepareVictim(t, &options)
+		}
+		if i > 0 {
+			token := c.hosts[0].Troupe("token", "create", "--role", "node")
+			options.Flags = append(options.Flags, "--join", strings.TrimSpace(token))
+		} else if c.setup.wireGuard {
+			options.Flags = append(options.Flags, "--wireguard")
+		}
+		h := lab.NewHost(t, options)
+		h.Options.Flags = append(h.Options.Flags, "--advertise", h.Addr.String())
+		c.hosts = append(c.hosts, h)
+		h.Up()
+	}
+	c.api = c.hosts[0].Client()
+	c.hosts[0].LoadImages("busybox")
+}
+
+func (c *cluster) prepareVictim(t *testing.T, options *lab.Options) {
+	c.runcDir = wrapRunc(t)
+	options.Env = []string{"PATH=" + c.runcDir + ":" + os.Getenv("PATH")}
+	if c.setup.ownDisk {
+		c.disk = lab.NewDisk(t)
+		options.DataDir = filepath.Join(c.disk.Dir, "data")
+	}
+	if c.setup.hostContainerd {
+		options.Containerd = lab.StartContainerd(t)
+	}
+}

@@ -1,0 +1,194 @@
+package hangs
+
+import (
+	"syscall"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/internal/must"
+	"github.com/troupe-sh/troupe/test/e2e"
+)
+
+var processRows = []row{
+	{
+		name:    "containerd",
+		fault:   "The agent's own containerd hangs",
+		outcome: "It is replaced within three minutes (`ProcessRestarted`). Apps keep serving, also those with exec probes.",
+		nodes:   oneAndThree, run: hungContainerd,
+	},
+	{
+		name:    "host-containerd",
+		fault:   "The host's containerd hangs",
+		outcome: "`troupe why` reports `ProcessUnresponsive`, and you must restart it. Apps keep serving.",
+		nodes:   oneAndThree, setup: setup{hostContainerd: true, pinned: true}, run: hungHostContainerd,
+	},
+	{
+		name:    "shim",
+		fault:   "A pod's shim hangs, and its container exits",
+		outcome: "The shim is killed (`ShimKilled`), and the container runs again within three minutes.",
+		nodes:   oneAndThree, shared: true, run: hungShim,
+	},
+	{
+		name:    "shim-healthy-app",
+		fault:   "A pod's shim hangs, and its container keeps working",
+		outcome: "`troupe why` reports `ShimUnresponsive`. The app keeps serving, and its exec probes do not fail.",
+		nodes:   oneAndThree, shared: true, run: hungShimOfHealthyApp,
+	},
+	{
+		name:    "shim-deleted-pod",
+		fault:   "A pod with a hung shim and a `preStop` hook is deleted",
+		outcome: "The pod and its processes are gone within three minutes.",
+		nodes:   oneAndThree, shared: true, run: hungShimOfDeletedPod,
+	},
+	{
+		name:    "runc",
+		fault:   "runc hangs before it starts a container",
+		outcome: "It is killed, and the container starts within three minutes. This does not count as a restart.",
+		nodes:   oneAndThree, shared: true, run: hungRunc,
+	},
+	{
+		name:    "keeper",
+		fault:   "The keeper, which collects container logs, hangs",
+		outcome: "It is replaced within three minutes. No log line is lost.",
+		nodes:   oneAndThree, run: hungKeeper,
+	},
+	{
+		name:    "ingress",
+		fault:   "The ingress proxy hangs",
+		outcome: "It is replaced within three minutes. Until then, requests to that node's ingress fail.",
+		nodes:   oneAndThree, setup: setup{ingress: true}, run: hungIngress,
+	},
+	{
+		name:    "mounter",
+		fault:   "The mounter of CSI, NFS and iSCSI volumes hangs",
+		outcome: "It is replaced within three minutes. Mounted volumes stay usable.",
+		nodes:   oneAndThree, setup: setup{mounter: true}, run: hungMounter,
+	},
+	{
+		name:    "wireguard",
+		fault:   "wireguard-go hangs",
+		outcome: "It is replaced within three minutes. Until then, the node is unreachable, so its pods can [fail over](failures.md).",
+		nodes:   threeNodes, setup: setup{wireGuard: true, pinned: true}, run: hungWireGuard,
+	},
+}
+
+// logEverySecond is a script whose output [e2e.LogNumbers] parses.
+const logEverySecond = `trap exit TERM; n=0; while sleep 1; do let n++; echo line $n; done`
+
+func (s *scenario) awaitReplaced(pid int) {
+	s.t.Helper()
+	s.awaitExit(pid)
+	s.awaitEvent(s.victim.Name, "ProcessRestarted")
+}
+
+func hungContainerd(s *scenario) {
+	s.startProbedApp()
+	s.heals(func() {
+		pid := s.hang(containerd)
+		s.runPod(app{name: "new"})
+		s.awaitReplaced(pid)
+	})
+	s.hold(aftermath)
+}
+
+func hungHostContainerd(s *scenario) {
+	s.startProbedApp()
+	resume := s.pause(s.pidOf(containerd))
+	s.awaitEvent(s.victim.Name, "ProcessUnresponsive")
+	s.awaitWhy("node "+s.victim.Name, "ProcessUnresponsive", "containerd")
+	s.hold(time.Minute) // the agent's own containerd would have been replaced
+	resume()
+	s.runPod(app{name: "new"})
+}
+
+func hungShim(s *scenario) {
+	container, shim := s.processesOf(s.runPod(app{name: "app"}))
+	url := s.expose("app")
+	s.heals(func() {
+		s.pause(shim)
+		must.Succeed(s.t, syscall.Kill(container, syscall.SIGKILL))
+		s.awaitPod("app", "has restarted", func(p *corev1.Pod) bool { return restarts(p) == 1 && e2e.IsReady(p) })
+		s.awaitBackends(url, 1)
+	})
+	s.awaitExit(shim)
+	s.awaitEvent("app", "ShimKilled")
+}
+
+func hungShimOfHealthyApp(s *scenario) {
+	s.startProbedApp()
+	_, shim := s.processesOf(&s.awaitReady("probed", 1)[0])
+	resume := s.pause(shim)
+	s.hold(beyondWatchdogs)
+	s.awaitEvent("probed", "ShimUnresponsive")
+	s.awaitWhy("pod probed", "ShimUnresponsive")
+	resume()
+	s.hold(aftermath)
+	s.checkNoEvent("ShimKilled", "Killing")
+}
+
+func hungShimOfDeletedPod(s *scenario) {
+	const preStop = `lifecycle: {preStop: {exec: {command: ["true"]}}}`
+	container, shim := s.processesOf(s.runPod(app{name: "app", container: []string{preStop}}))
+	s.heals(func() {
+		s.pause(shim)
+		s.troupe("delete", "pod", "app", "--wait=false")
+		s.awaitGone("app")
+		s.awaitExit(container)
+		s.awaitExit(shim)
+	})
+}
+
+func hungRunc(s *scenario) {
+	awaitHang := s.hangRunc("app", "run", beforeItsWork)
+	s.heals(func() {
+		s.createPod(app{name: "app"})
+		s.awaitExit(awaitHang())
+		s.awaitFirstRun("app")
+	})
+	s.awaitEvent("app", "Failed")
+}
+
+// awaitFirstRun waits until an app's pod is ready, and checks that it has not restarted.
+func (s *scenario) awaitFirstRun(name string) {
+	s.t.Helper()
+	if p := s.awaitPod(name, "is ready", e2e.IsReady); restarts(p) != 0 {
+		s.t.Errorf("pod %s has %d restarts, want none", p.Name, restarts(p))
+	}
+}
+
+func hungKeeper(s *scenario) {
+	s.createPod(app{name: "logger", script: logEverySecond})
+	s.protect("logger", 1)
+	s.heals(func() {
+		pid := s.hang(keeper)
+		s.runPod(app{name: "new", script: logEverySecond})
+		s.awaitReplaced(pid)
+		s.awaitOutput("logs new", "line 1\n", "line 5\n")
+	})
+	s.awaitOutput("logs logger", "line 1\n", "line 90\n")
+	e2e.CheckConsecutive(s.t, "the log", e2e.LogNumbers(s.t, s.server.Troupe("logs", "logger")))
+}
+
+func hungIngress(s *scenario) {
+	s.heals(func() {
+		s.duringOutage(func() { s.awaitReplaced(s.hang(ingressProxy)) }, s.ingressClient)
+	})
+}
+
+func hungMounter(s *scenario) {
+	s.troupe("exec", "-n", "default", "mounted", "--", "touch", "/data/kept")
+	s.heals(func() {
+		pid := s.hang(mounter)
+		s.runPod(app{name: "new", spec: []string{csiVolume}, container: []string{mountData}})
+		s.awaitReplaced(pid)
+	})
+	s.troupe("exec", "-n", "default", "mounted", "--", "rm", "/data/kept")
+}
+
+func hungWireGuard(s *scenario) {
+	s.heals(func() {
+		s.duringOutage(func() { s.awaitReplaced(s.hang(wireGuardGo)) }, s.serviceClient)
+		s.runPod(app{name: "new"})
+	})
+}

@@ -1,0 +1,87 @@
+// Package hangs checks on real nodes that Troupe heals what hangs, escalates what keeps failing, and
+// leaves alone what is only slow. Each fault is a row, which is both a test and a line of the
+// tables in docs/operate/self-healing.md.
+//
+// Every row runs beside a healthy app and its clients. Unless the row declares otherwise, it fails
+// if that app is restarted or moved, a request fails, a node is tainted, or one of Troupe's
+// processes is replaced. bystanders.go has those checks.
+package hangs
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	// healingLimit is the time within which the manual promises that a hung process is replaced.
+	healingLimit = 3 * time.Minute
+	// beyondWatchdogs is longer than Troupe waits for a process, a container's start or an actor.
+	beyondWatchdogs = 4 * time.Minute
+	// beyondEscalation is longer than Troupe takes to taint a node or to move a failing pod.
+	beyondEscalation = 150 * time.Second
+	// beyondPullTimeout is longer than a pull may receive no data.
+	beyondPullTimeout = 330 * time.Second
+	// waitTimeout ends a wait for which the manual promises no time.
+	waitTimeout = 7 * time.Minute
+)
+
+// row is a fault and Troupe's response.
+type row struct {
+	name    string // also the namespace of the row's objects
+	fault   string // for the manual
+	outcome string // for the manual
+	nodes   []int  // the sizes of the clusters that it runs on
+	// shared is set if the fault affects only the row's own pods. Such rows run concurrently on one
+	// cluster of each size, and cannot have a setup.
+	shared bool
+	setup  setup
+	run    func(*scenario)
+}
+
+// setup is what a row needs of its cluster.
+type setup struct {
+	flags          []string // for every agent
+	wireGuard      bool
+	pinned         bool // the fault makes the victim NotReady or unreachable, which the healthy app tolerates
+	ingress        bool // a client also requests the healthy app through the victim's ingress proxy
+	mounter        bool // the victim runs a CSI driver, and therefore a mounter
+	ownDisk        bool // the victim's data directory is on a loop device
+	hostContainerd bool // the victim uses a containerd that its agent did not start
+}
+
+var (
+	oneNode     = []int{1}
+	threeNodes  = []int{3}
+	oneAndThree = []int{1, 3}
+)
+
+// section is a table in the manual.
+type section struct {
+	title string
+	rows  []row
+}
+
+var sections = []section{
+	{"What Troupe leaves alone", controlRows},
+	{"Hung processes", processRows},
+	{"Hung calls", callRows},
+	{"Failing pods, nodes and templates", escalationRows},
+}
+
+// markdown returns the manual's tables.
+func markdown() string {
+	var text strings.Builder
+	for _, section := range sections {
+		fmt.Fprintf(&text, "\n## %s\n\n| Situation | Outcome | Nodes tested |\n|---|---|---|\n", section.title)
+		for _, r := range section.rows {
+			var sizes []string
+			for _, size := range r.nodes {
+				sizes = append(sizes, strconv.Itoa(size))
+			}
+			fmt.Fprintf(&text, "| %s | %s | %s |\n", r.fault, r.outcome, strings.Join(sizes, ", "))
+		}
+	}
+	return text.String() + "\n"
+}
