@@ -1,6 +1,6 @@
 # The long suites and the benchmarks. The Makefile includes this file.
 
-.PHONY: test-all e2e race-all flakes apidiff bench kubernetes kube-proxy
+.PHONY: test-all e2e race-all flakes apidiff bench kubernetes kube-proxy stuck-actor
 .PHONY: soak stress faults guarantees hangs reachability twin diagnosis compose containerd2 e2e-clients addons programs published gateway-api conformance conformance-quick specs dual-stack storage kernel
 
 # A directory of published manifests, which are not part of this repository; see test/results/manifests.md.
@@ -51,7 +51,10 @@ guarantees: test-packages build images consul ## docs/operate/guarantees.md for 
 		-programs='$(abspath $(or $(PROGRAMS_DIR),bin))' -logs='$(abspath $(RESULTS))/guarantees' || failed=1; \
 	grep -o 'seed [0-9]*: [^\\]*' $(RESULTS)/guarantees.json || true; exit $${failed:-0}
 
-hangs: test-packages build images consul ## docs/operate/self-healing.md: hung processes and calls, escalation, and what must be left alone (FOCUS=pattern selects ROW/NODES; AGENTS=n run at a time; PROGRAMS_DIR=directory tests other programs)
+stuck-actor: build
+	@test/e2e/hangs/testdata/stuckactor/build
+
+hangs: test-packages build images consul stuck-actor ## docs/operate/self-healing.md: hung processes and calls, escalation, and what must be left alone (FOCUS=pattern selects ROW/NODES; AGENTS=n run at a time; PROGRAMS_DIR=directory tests other programs)
 	@$(call roottest,hangs,long) -timeout 2h ./test/e2e/hangs -args -focus='$(FOCUS)' $(if $(AGENTS),-agents=$(AGENTS)) \
 		-programs='$(abspath $(or $(PROGRAMS_DIR),bin))' -logs='$(abspath $(RESULTS))/hangs' || failed=1; \
 	grep -oE '(healed|FAILED): [^\\]*' $(RESULTS)/hangs.json | sort || true; exit $${failed:-0}

@@ -88,6 +88,13 @@ func KubeProxy(t TB) string {
 	return built(t, "kube-proxy", "kube-proxy")
 }
 
+// StuckActorPrograms is [Options.Programs] for an agent with an actor that blocks once the file
+// $STUCK_ACTOR_TRIGGER exists.
+func StuckActorPrograms(t TB) string {
+	t.Helper()
+	return built(t, "stuck-actor", "stuck-actor")
+}
+
 // Image is the path of an image archive.
 func Image(t TB, name string) string {
 	t.Helper()

@@ -39,6 +39,12 @@ var callRows = []row{
 		nodes:   oneAndThree, shared: true, run: hungHook,
 	},
 	{
+		name:    "backup-hook",
+		fault:   "The runtime hangs before it starts a `before-backup` hook",
+		outcome: "That backup fails, and the app keeps running.",
+		nodes:   oneAndThree, shared: true, run: backupHookNotStarted,
+	},
+	{
 		name:    "file-system",
 		fault:   "A volume's file system hangs while a pod starts",
 		outcome: "The call is reported as `CallOverdue`, and is not cancelled. Other pods still start.",
@@ -133,6 +139,24 @@ func hungHook(s *scenario) {
 	must.Succeed(s.t, os.WriteFile(filepath.Join(dir, "finish"), nil, 0o644))
 	s.awaitFirstRun("app")
 	s.checkRanOnce(dir)
+}
+
+func backupHookNotStarted(s *scenario) {
+	s.troupe("volume", "repository", "default", s.server.Name+":"+filepath.Join(s.server.Dir, "backups"))
+	s.apply(`apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: data}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 16Mi}}}`)
+	const volume = "volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]"
+	s.deployOnVictim(app{name: "app", spec: []string{volume}, container: []string{mountData}})
+	s.protect("app", 1)
+	s.troupe("annotate", "pods", "--all", "troupe.sh/before-backup=true")
+	awaitHang := s.hangRunc("app", "exec", beforeItsWork)
+	if out, stderr, code := s.server.TryTroupe("", "volume", "backup", "data"); code != 1 {
+		s.t.Errorf("the backup exited with code %d, want 1: %s%s", code, out, stderr)
+	}
+	s.awaitExit(awaitHang())
+	s.troupe("volume", "backup", "data")
 }
 
 func hungFileSystem(s *scenario) {

@@ -1,7 +1,10 @@
 package hangs
 
 import (
+	"context"
+	"crypto/sha256"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -9,6 +12,8 @@ import (
 
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/troupe-sh/troupe/internal/must"
+	"github.com/troupe-sh/troupe/netproxy/pathset"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -26,6 +31,7 @@ type cluster struct {
 	certsDir string    // configures the nodes' image registries
 	runcDir  string    // has the victim's runc wrapper and its faults
 	disk     *lab.Disk // the victim's, with setup.ownDisk
+	trigger  string    // the file that blocks the actor of setup.stuckActor
 
 	bystanders
 }
@@ -38,7 +44,8 @@ func (c *cluster) start(t *testing.T, size int) {
 			Name: fmt.Sprint("m", i+1), Switch: c.network, Programs: c.options.Programs, Settings: settings, Restart: true,
 			Flags: append([]string{"--certs-dir", c.certsDir}, c.setup.flags...),
 		}
-		if i == size-1 {
+		isVictim := i == size-1
+		if isVictim {
 			c.prepareVictim(t, &options)
 		}
 		if i > 0 {
@@ -50,6 +57,9 @@ func (c *cluster) start(t *testing.T, size int) {
 		h := lab.NewHost(t, options)
 		h.Options.Flags = append(h.Options.Flags, "--advertise", h.Addr.String())
 		c.hosts = append(c.hosts, h)
+		if isVictim && c.setup.wireGuard {
+			startWireGuardGo(t, h)
+		}
 		h.Up()
 	}
 	c.api = c.hosts[0].Client()
@@ -63,7 +73,27 @@ func (c *cluster) prepareVictim(t *testing.T, options *lab.Options) {
 		c.disk = lab.NewDisk(t)
 		options.DataDir = filepath.Join(c.disk.Dir, "data")
 	}
+	if c.setup.stuckActor {
+		c.trigger = filepath.Join(t.TempDir(), "trigger")
+		options.Programs = lab.StuckActorPrograms(t)
+		options.Env = append(options.Env, "STUCK_ACTOR_TRIGGER="+c.trigger)
+	}
 	if c.setup.hostContainerd {
 		options.Containerd = lab.StartContainerd(t)
+	}
+}
+
+// startWireGuardGo starts troupe-wireguard as an earlier agent would have. The agent adopts it, even if the
+// kernel has WireGuard, and "troupe down" stops it.
+func startWireGuardGo(t *testing.T, h *lab.Host) {
+	sum := sha256.Sum256([]byte(h.Run))
+	process := h.Command(context.Background(), filepath.Join(h.Options.Programs, string(wireGuardGo)),
+		"--run-dir", h.Run, "--interface", pathset.MeshName, "--socket", fmt.Sprintf("troupe-%x", sum[:4]), "--port=51820")
+	stderr := must.Get(process.StderrPipe())(t)
+	must.Succeed(t, process.Start())
+	failure := must.Get(io.ReadAll(stderr))(t) // it closes the pipe when it is ready
+	go func() { _ = process.Wait() }()
+	if len(failure) > 0 {
+		t.Fatalf("%s: %s", wireGuardGo, failure)
 	}
 }

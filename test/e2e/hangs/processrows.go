@@ -1,6 +1,9 @@
 package hangs
 
 import (
+	"os"
+	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
 
@@ -11,6 +14,12 @@ import (
 )
 
 var processRows = []row{
+	{
+		name:    "actor",
+		fault:   "An actor is stuck in a message",
+		outcome: "The agent saves all stacks and restarts (`AgentHung`). Containers keep running.",
+		nodes:   oneAndThree, setup: setup{stuckActor: true}, run: stuckActor,
+	},
 	{
 		name:    "containerd",
 		fault:   "The agent's own containerd hangs",
@@ -80,6 +89,20 @@ func (s *scenario) awaitReplaced(pid int) {
 	s.t.Helper()
 	s.awaitExit(pid)
 	s.awaitEvent(s.victim.Name, "ProcessRestarted")
+}
+
+func stuckActor(s *scenario) {
+	pid := s.pidOf(agent)
+	delete(s.protectedProcesses, pid)
+	must.Succeed(s.t, os.WriteFile(s.trigger, nil, 0o644))
+	s.awaitExit(pid)
+	s.awaitEvent(s.victim.Name, "AgentHung")
+	s.awaitWhy("node "+s.victim.Name, "AgentHung", "node/defective")
+	report := must.Get(os.ReadFile(filepath.Join(s.victim.Data, "last-crash.log")))(s.t)
+	if !strings.Contains(string(report), "defectiveActor.Receive") {
+		s.t.Error("last-crash.log lacks the stack of the stuck actor")
+	}
+	s.runPod(app{name: "new"})
 }
 
 func hungContainerd(s *scenario) {

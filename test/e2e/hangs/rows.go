@@ -48,6 +48,7 @@ type setup struct {
 	ingress        bool // a client also requests the healthy app through the victim's ingress proxy
 	mounter        bool // the victim runs a CSI driver, and therefore a mounter
 	ownDisk        bool // the victim's data directory is on a loop device
+	stuckActor     bool // the victim's agent has an actor that can get stuck
 	hostContainerd bool // the victim uses a containerd that its agent did not start
 }
 
