@@ -44,6 +44,8 @@ type cachedContainer struct {
 	rootfs atomic.Pointer[[]mount.Mount]
 	// starting is set during Start, when a start marker without a task does not mean that the task was lost.
 	starting atomic.Bool
+	// startPending means that its last Start has failed in a way that callers retry.
+	startPending atomic.Bool
 	// mayHaveLeftovers means that task creation may have been interrupted and left state behind.
 	mayHaveLeftovers atomic.Bool
 	// cpuLimitLifted means that its pod's CPU limit is lifted until it exits.

@@ -18,6 +18,12 @@ type shimMember struct {
 	exitRecorded bool
 }
 
+// waitsToStart excludes earlier attempts that runc does not know either, as after a start error or a reboot.
+func (m shimMember) waitsToStart() bool {
+	wanted := m.cached.starting.Load() || m.cached.startPending.Load()
+	return wanted && m.process.Phase == runcstate.Unstarted
+}
+
 // inspectWithoutShim returns the containers of a sandbox, except for its init process.
 func (r *Runtime) inspectWithoutShim(sandbox string) (members []shimMember) {
 	for id, cached := range r.cache.inSandbox(sandbox) {
@@ -75,7 +81,8 @@ func holdsUpPod(members []shimMember) bool {
 		case runcstate.Reaped:
 			return true
 		case runcstate.Unstarted:
-			if m.cached.isRestart || oneHasDied {
+			followsAnExit := m.cached.isRestart || oneHasDied
+			if m.waitsToStart() && followsAnExit {
 				return true
 			}
 		case runcstate.Running, runcstate.Unknown:
@@ -93,7 +100,7 @@ func (r *Runtime) killHungShim(sandbox string) {
 	members := r.inspectWithoutShim(sandbox)
 	r.reportExits(members)
 	for _, m := range members {
-		if m.process.Phase != runcstate.Unstarted {
+		if !m.waitsToStart() {
 			continue
 		}
 		// Without its start marker, the exit of the container's task is ignored, and it can still start.

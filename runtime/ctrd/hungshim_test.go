@@ -19,6 +19,10 @@ func TestAWorkingContainerIsGivenUpOnlyForOneThatDiedOrMustStop(t *testing.T) {
 	died.cached.exitMissed.Store(true)
 	restart := member(runcstate.Unstarted)
 	restart.cached.isRestart = true
+	restart.cached.startPending.Store(true)
+	fresh.cached.startPending.Store(true)
+	lostInReboot := member(runcstate.Unstarted)
+	lostInReboot.cached.isRestart = true
 
 	for name, c := range map[string]struct {
 		members []shimMember
@@ -28,6 +32,7 @@ func TestAWorkingContainerIsGivenUpOnlyForOneThatDiedOrMustStop(t *testing.T) {
 		"another runtime runs them":      {[]shimMember{member(runcstate.Unknown)}, false},
 		"a debug container waits":        {[]shimMember{working, fresh}, false},
 		"an old attempt is removed":      {[]shimMember{working, beingRemoved}, false},
+		"an old attempt was lost":        {[]shimMember{working, lostInReboot}, false},
 		"one has finished for good":      {[]shimMember{working, died}, false},
 		"an init container has finished": {[]shimMember{working, died, fresh}, true},
 		"one has to restart":             {[]shimMember{working, restart}, true},

@@ -26,13 +26,17 @@ func (r *Runtime) Start(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(r.withNamespace(ctx), callTimeout)
 	defer cancel()
 	err := r.start(ctx, id)
-	if err == nil {
-		return nil
-	}
-	if deadlineReached(ctx) {
+	if err != nil && deadlineReached(ctx) {
 		err = errNoResponse
 	}
-	return fmt.Errorf("start container %s: %w", id, err)
+	if cached := r.cache.get(id); cached != nil {
+		unavailable := errors.Is(err, container.ErrBusy) || errors.Is(err, container.ErrGone)
+		cached.startPending.Store(unavailable || errors.Is(err, context.DeadlineExceeded))
+	}
+	if err != nil {
+		return fmt.Errorf("start container %s: %w", id, err)
+	}
+	return nil
 }
 
 func (r *Runtime) start(ctx context.Context, id string) error {
