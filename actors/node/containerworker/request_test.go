@@ -1,0 +1,34 @@
+package containerworker
+
+import (
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api/podrestart"
+	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/pod"
+)
+
+// The container exits with code 0 at noon. A request can arrive after that, but before the runtime's event.
+func TestARequestDoesNotRerunAContainerThatHadFinished(t *testing.T) {
+	record := podrestart.Record{UID: "u1", Containers: map[string]podrestart.Request{"c": {RestartCount: 1}}}
+	for _, c := range []struct {
+		policy    corev1.RestartPolicy
+		afterExit time.Duration
+		want      string
+	}{
+		{corev1.RestartPolicyNever, -time.Millisecond, "report, launch u1.c.1"},
+		{corev1.RestartPolicyNever, time.Millisecond, "report"},
+		{corev1.RestartPolicyOnFailure, time.Millisecond, "report"},
+		{corev1.RestartPolicyAlways, time.Millisecond, "report, launch u1.c.1"},
+	} {
+		s := runningState(t, c.policy)
+		p := podWithPolicy(c.policy)
+		p.Annotations = map[string]string{podrestart.Annotation: record.Annotation()}
+		s.revise(pod.Revise{Pod: p}, noon.Add(c.afterExit))
+		effects := s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited)}, noon.Add(time.Second))
+		expectEffects(t, string(c.policy)+" "+c.afterExit.String(), effects, c.want)
+	}
+}
