@@ -69,6 +69,7 @@ var sections = []section{
 	{"Hung processes", processRows},
 	{"Hung calls", callRows},
 	{"Failing pods, nodes and templates", escalationRows},
+	{"Interventions", interventionRows},
 }
 
 // markdown returns the manual's tables.
