@@ -93,6 +93,9 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, failur
 			return s.restart()
 		}
 	}
+	if decided && s.restartRequested() {
+		return s.startOnRequest()
+	}
 	if decided {
 		return s.restart()
 	}
