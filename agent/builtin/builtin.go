@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/nodemesh"
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/api/nodecheck"
 	"github.com/troupe-sh/troupe/apiserver/clusterimages"
 	"github.com/troupe-sh/troupe/internal/hang"
 	"github.com/troupe-sh/troupe/netproxy/nft"
@@ -32,6 +33,7 @@ func All(h Host) agent.Features {
 		h.wireGuard(),
 		h.clusterNetwork(),
 		h.upgrades(),
+		h.nodeChecks(),
 		NetworkPolicies(),
 		NetworkAttachments(),
 		CNIPlugins(),
@@ -62,6 +64,8 @@ type Host struct {
 	LastContact func() map[string]time.Duration
 	// ServeAPI serves the API at a further address until ctx ends.
 	ServeAPI func(ctx context.Context, at netip.AddrPort) error
+	// TestContainer starts and removes Troupe's test container.
+	TestContainer func(context.Context) nodecheck.Result
 }
 
 // Peers connects to other nodes and authenticates them.

@@ -183,7 +183,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	a.Features = builtin.All(builtin.Host{
 		Agent: a, Settings: s, Cluster: cluster.Name(), Peers: cluster, Mesh: cluster.Mesh(), LastContact: state.LastContact, ServeAPI: listeners.CertifyAndServe,
 		HostPorts: containers.HostPorts, Images: clusterImages, OpenLayer: containers.Containers.Layer, Exit: exit, SaveNetwork: keys.SaveNetwork,
-		Systemd: manager.Systemd != nil, LeaseLeft: containers.Keeper.LeaseLeft, Monitor: monitor,
+		Systemd: manager.Systemd != nil, LeaseLeft: containers.Keeper.LeaseLeft, TestContainer: containers.Containers.TestContainer, Monitor: monitor,
 	})
 	startup, permanent := a.Features.Services()
 	endStartup := tree.Start(startup...)

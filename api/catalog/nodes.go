@@ -7,6 +7,8 @@ var (
 	NodeFault              = nodes.code("NodeFault", warning, "The node sends heartbeats, but reports a fault", checkNode)
 	NodeRecovering         = nodes.code("NodeRecovering", info, "The node has resumed its heartbeats")
 	NodePressure           = nodes.code("NodePressure", failure, "The node is low on memory, disk space or process IDs", "Free that resource on the node, or move pods to other nodes.")
+	TestContainerFailed    = nodes.code("TestContainerFailed", failure, "The node cannot start Troupe's test container", `Run "troupe doctor" on the node, and repair or reinstall runc and containerd.`)
+	PodNetworkUnreachable  = nodes.code("PodNetworkUnreachable", failure, "No other node reaches the node over the pod network", `Run "troupe doctor" on the node, and allow pod traffic in the firewalls of its host and network.`)
 	NodeRestricted         = nodes.code("NodeRestricted", info, "The node does not accept every pod")
 	NodeCordoned           = nodes.code("NodeCordoned", info, "The node is cordoned")
 	NodeTainted            = nodes.code("NodeTainted", info, "A taint restricts scheduling")

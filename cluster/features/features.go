@@ -36,6 +36,7 @@ const (
 	IngressAddress       Feature = "Troupe/ingressAddress"
 	Kubernetes137        Feature = "Troupe/kubernetes137" // see package kubeversion
 	NetworkAttachments   Feature = "Troupe/networkAttachments"
+	NodeChecks           Feature = "Troupe/nodeChecks"
 	NodeDiscovery        Feature = "Troupe/nodeDiscovery"
 	NodeTimeouts         Feature = "Troupe/nodeTimeouts"
 	Notifications        Feature = "Troupe/notifications"
@@ -66,6 +67,7 @@ var descriptions = map[Feature]string{
 	IngressAddress:       "a pinned ingress address",
 	Kubernetes137:        "Kubernetes 1.37",
 	NetworkAttachments:   "additional pod networks",
+	NodeChecks:           "checks for faulty nodes",
 	NodeDiscovery:        "clusters without Consul",
 	NodeTimeouts:         "failure timeouts for single nodes",
 	Notifications:        "notifications",

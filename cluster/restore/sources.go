@@ -88,7 +88,7 @@ var (
 	nodeMetadata = []string{
 		"address", "address-claim", "address-pool", "ca-progress", "floating-addresses", "floating-refusal", "ingress-status",
 		"join-token", "journal-server", "kubernetes-version", "lease-ended", "longest-lease", "machine-id", "network", "network-policy-problem",
-		"other-site", "pod-network", "public-address", "reserved-endpoints", "service-activity", "upgrade-timeout", "wireguard", "witness",
+		"other-site", "pod-network", "pod-network-unreachable", "public-address", "reserved-endpoints", "service-activity", "test-container-failed", "upgrade-timeout", "wireguard", "witness",
 	}
 	// mergedMetadata is handled by the source of the object that has it.
 	mergedMetadata = []string{"ca-state", "required-features", "repository", "request", "strict-mesh", "volume"}

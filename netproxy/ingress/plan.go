@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/ingressnet"
+	"github.com/troupe-sh/troupe/api/nodecheck"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
@@ -39,6 +40,7 @@ type Plan struct {
 
 	network       PodNetwork
 	hostAddresses hostSet
+	unreachable   nodecheck.Unreachable
 
 	gateways  gatewaySet
 	addresses addressSet
@@ -73,6 +75,7 @@ func NewPlan(node string, lookup Lookup) *Plan {
 		node:          node,
 		ports:         portUsers{pods: map[api.Key]*corev1.Pod{}, services: map[api.Key]*corev1.Service{}},
 		hostAddresses: hostSet{byNode: map[string][]netip.Addr{}, counts: map[netip.Addr]int{}},
+		unreachable:   nodecheck.Unreachable{},
 		gateways:      newGatewaySet(),
 		addresses:     addressSet{published: map[api.Key][]netip.Addr{}, counts: map[netip.Addr]int{}},
 		sliceOwner:    map[api.Key]api.Key{},
@@ -375,6 +378,7 @@ func (p *Plan) endpoints(port servicePort) (ready []table.Endpoint, uids []types
 			}
 		}
 	}
+	ready = p.withoutUnreachable(ready)
 	if len(ready) == 0 {
 		ready = terminating
 	}

@@ -49,7 +49,7 @@ func (r *Routes) Probe(ctx context.Context, to netip.Addr) (p Probe, err error) 
 		return p, fmt.Errorf("read the link of the route to %v: %w", to, err)
 	}
 	p.Link = link.Attrs().Name
-	p.Reached, err = r.responds(ctx, to)
+	p.Reached, err = r.responds(ctx, probeTarget(to))
 	if p.Reached && to.Is4() { // both families share the links, so IPv4 suffices to test the MTU
 		p.LostSize = r.lostSize(ctx, to)
 	}
@@ -63,7 +63,7 @@ func ProbeFrom(ctx context.Context, path string, to netip.Addr) (bool, error) {
 		return false, fmt.Errorf("open the network namespace %s: %w", path, err)
 	}
 	defer ns.Close()
-	return (&Routes{ns: int(ns)}).responds(ctx, to)
+	return (&Routes{ns: int(ns)}).responds(ctx, probeTarget(to))
 }
 
 // isBlocked reports whether a route or a firewall caused err. A blackhole route gives EINVAL.
@@ -72,9 +72,16 @@ func isBlocked(err error) bool {
 	return errors.As(err, &errno) && slices.Contains([]unix.Errno{unix.EHOSTUNREACH, unix.ENETUNREACH, unix.EACCES, unix.EPERM, unix.EINVAL}, errno)
 }
 
-// responds connects to the closed port that [Routes.Ask] uses, for which every agent adds a rule to
-// its host's firewall. The attempts overlap, because TCP repeats a lost SYN only after a second.
-func (r *Routes) responds(ctx context.Context, to netip.Addr) (bool, error) {
+// probeTarget returns the closed port that [Routes.Ask] uses, for which every agent adds a rule to its host's firewall.
+func probeTarget(node netip.Addr) netip.AddrPort { return netip.AddrPortFrom(node, pathset.Port) }
+
+// Responds reports whether a TCP connection from the host is accepted or refused. An error means that this is unknown.
+func Responds(ctx context.Context, to netip.AddrPort) (bool, error) {
+	return new(Routes).responds(ctx, to)
+}
+
+// responds overlaps its attempts, because TCP repeats a lost SYN only after a second.
+func (r *Routes) responds(ctx context.Context, to netip.AddrPort) (bool, error) {
 	dialing, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	var reached [probeAttempts]bool
@@ -102,8 +109,8 @@ func (r *Routes) responds(ctx context.Context, to netip.Addr) (bool, error) {
 	return false, errors.Join(append(errs[:], ctx.Err())...)
 }
 
-func connect(ctx context.Context, to netip.Addr) (reached bool, err error) {
-	c, err := new(net.Dialer).DialContext(ctx, "tcp", netip.AddrPortFrom(to, pathset.Port).String())
+func connect(ctx context.Context, to netip.AddrPort) (reached bool, err error) {
+	c, err := new(net.Dialer).DialContext(ctx, "tcp", to.String())
 	var failure net.Error
 	switch {
 	case err == nil:

@@ -27,6 +27,9 @@ func (r *Runtime) adopt(ctx context.Context) error {
 			r.config.Log.Warn("cannot collect the output of a container", "container", c.ID, "error", err)
 		}
 	}
+	if r.cache.get(testContainerID) != nil { // the previous agent exited during a test
+		r.removeTestContainer(ctx)
+	}
 	return r.removeOrphanedSnapshots(ctx)
 }
 

@@ -16,6 +16,7 @@ import (
 	"slices"
 
 	"github.com/asynkron/protoactor-go/actor"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/annotation"
 	"github.com/troupe-sh/troupe/actors/kit/follow"
@@ -210,10 +211,11 @@ func (a *ingressActor) observe(c journal.Changed) {
 	r := cmp.Or(c.New, c.Old)
 	switch r.Key.Resource {
 	case nodes:
-		// The plan reads only the hosts' own addresses in the pod ranges, which nodes report if a CNI plugin assigns
-		// them.
+		// With a CNI plugin, the plan reads the hosts' own addresses in the pod ranges.
 		if a.config.Network.CNI {
 			a.state.plan.See(r.Key, journal.MustDecode[api.Object](c.New))
+		} else {
+			a.state.plan.SeeTaints(r.Key.Name, journal.DecodeOrSkip[*corev1.Node](c.New))
 		}
 	case api.Secrets, api.ConfigMaps, "namespaces":
 		a.state.plan.See(r.Key, nil) // the plan needs only the key

@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/api/mesh"
+	"github.com/troupe-sh/troupe/api/nodecheck"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
@@ -22,7 +23,7 @@ import (
 // The resources that rules come from.
 const (
 	services       = "services"
-	nodes          = "nodes" // for this node's zone, and every node's reserved endpoints
+	nodes          = "nodes" // for this node's zone, and every node's reserved endpoints and taints
 	endpointSlices = "endpointslices.discovery.k8s.io"
 )
 
@@ -40,6 +41,8 @@ type state struct {
 
 	ingressClaim ingressnet.Claim           // the ports that the ingress reserves
 	ingressNodes map[string]ingressnet.Node // all nodes; replaced, never modified
+
+	unreachable nodecheck.Unreachable
 }
 
 // service tracks a Service and its actor.
@@ -57,7 +60,7 @@ type service struct {
 func newState(node string) *state {
 	return &state{
 		node: node, services: map[string]*service{}, owners: map[api.Key]string{}, pending: map[string]bool{},
-		reservedAnnotations: map[string]string{}, ingressNodes: map[string]ingressnet.Node{},
+		reservedAnnotations: map[string]string{}, ingressNodes: map[string]ingressnet.Node{}, unreachable: nodecheck.Unreachable{},
 	}
 }
 
@@ -135,6 +138,7 @@ func (s *state) applyChanges(changes []feed.ObjectChange) []string {
 	touched := map[string]bool{}
 	s.trackReserved(changes, touched)
 	s.trackIngressPorts(changes, touched)
+	s.trackUnreachable(changes, touched)
 	for _, c := range changes {
 		if c.Key.Resource == nodes {
 			if c.Key.Name == s.node && c.Object != nil && c.Object.GetLabels()[corev1.LabelTopologyZone] != s.zone {
@@ -197,6 +201,7 @@ func (s *state) newWork(svc *service) netproxy.Work {
 	for _, name := range slices.Sorted(maps.Keys(svc.slices)) {
 		work.Slices = append(work.Slices, svc.slices[name])
 	}
+	work.Slices = s.withoutUnreachable(work.Slices)
 	return work
 }
 

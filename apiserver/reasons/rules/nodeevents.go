@@ -18,6 +18,7 @@ var (
 	// liveNodeReasons are the warnings whose cause a Node condition or an observer reports while it lasts.
 	liveNodeReasons = []string{
 		liveness.DataDirectoryFailed, liveness.DataDirectoryStalled, liveness.ReplicaStale, liveness.UnreachableFromLeader,
+		"PodNetworkUnreachable", "TestContainerFailed",
 		"AgentHung", "ProcessUnresponsive",
 		"AddressRangeConflict", "FirewallKeepsPodsOut", "HostServiceFailed", "NetworkPolicyNotEnforced", "NodeNotReady",
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/fit"
+	"github.com/troupe-sh/troupe/api/nodecheck"
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/apiserver/reasons/rule"
@@ -37,6 +38,7 @@ var (
 	ownTaints     = []string{
 		corev1.TaintNodeNotReady, corev1.TaintNodeUnreachable, corev1.TaintNodeUnschedulable,
 		corev1.TaintNodeMemoryPressure, corev1.TaintNodeDiskPressure, corev1.TaintNodePIDPressure, witness.Taint,
+		string(nodecheck.TestContainer), string(nodecheck.PodNetwork),
 	}
 )
 

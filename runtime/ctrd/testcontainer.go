@@ -1,0 +1,134 @@
+package ctrd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"github.com/containerd/containerd/api/services/tasks/v1"
+	"github.com/containerd/containerd/v2/core/containers"
+	"github.com/containerd/typeurl/v2"
+	"github.com/opencontainers/runtime-spec/specs-go"
+
+	"github.com/troupe-sh/troupe/api/nodecheck"
+	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/sandbox"
+)
+
+// The test container shows whether containerd, the shim and runc can start a container at all. It runs
+// "troupe-keeper -help" in an empty root directory. It needs nothing that pods can use up or configure: it has no
+// image, no sandbox and no address, and its cgroup is outside theirs.
+
+const testContainerID = "troupe-test"
+
+// TestContainer starts and removes the test container. Calls must not overlap.
+func (r *Runtime) TestContainer(ctx context.Context) nodecheck.Result {
+	ctx = r.withNamespace(ctx)
+	defer r.removeTestContainer(ctx)
+	cached, err := r.createTestContainer(ctx)
+	if err != nil { // no start was attempted
+		r.config.Log.Warn("cannot create the test container", "error", err)
+		return nodecheck.Result{Cause: err.Error()}
+	}
+	err = r.createTask(ctx, testContainerID, cached)
+	if err == nil {
+		_, err = r.tasks.Start(ctx, &tasks.StartRequest{ContainerID: testContainerID})
+	}
+	return testResult(cmp.Or(ctx.Err(), translateError(err)))
+}
+
+// overloaded matches the errors of runc and containerd on a host that is slow or has run out of a resource, and
+// those about the remains of a test that was interrupted there.
+var overloaded = regexp.MustCompile(`(?i)resource temporarily unavailable|cannot allocate memory|out of memory|oom-kill|signal: killed|` +
+	`new OS thread|no space left|quota exceeded|too many open files|deadline exceeded|timeout|timed out|ttrpc: closed|exists|not empty`)
+
+// testResult interprets the error of a start. A failure that a tenant's load can cause is inconclusive.
+func testResult(err error) nodecheck.Result {
+	switch {
+	case err == nil:
+		return nodecheck.Result{Outcome: nodecheck.Passed}
+	case errors.Is(err, container.ErrGone), errors.Is(err, context.Canceled), overloaded.MatchString(err.Error()):
+		return nodecheck.Result{Cause: err.Error()}
+	case keeperCannotRun.MatchString(err.Error()):
+		return nodecheck.Result{Outcome: nodecheck.Passed}
+	}
+	return nodecheck.Result{Outcome: nodecheck.Failed, Cause: err.Error()}
+}
+
+// keeperCannotRun matches the error of a runc that has set up the container, but cannot execute the keeper there,
+// as when that is dynamically linked. Pods are not affected.
+var keeperCannotRun = regexp.MustCompile(`exec:? \W*` + initBinary)
+
+func (r *Runtime) testContainerRoot() string { return filepath.Join(r.config.RunDir, testContainerID) }
+
+func (r *Runtime) createTestContainer(ctx context.Context) (*cachedContainer, error) {
+	if _, err := os.Stat(r.config.KeeperPath); err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(r.testContainerRoot(), 0o755); err != nil {
+		return nil, err
+	}
+	runtime, err := r.runtimeForHandler("", false)
+	if err != nil {
+		return nil, err
+	}
+	oci, err := r.testContainerSpec()
+	if err != nil {
+		return nil, err
+	}
+	spec, err := typeurl.MarshalAny(oci)
+	if err != nil {
+		return nil, err
+	}
+	record := containers.Container{
+		ID: testContainerID, Spec: spec, Runtime: runtime,
+		// Like a sandbox's init process, it has no snapshot, and is hidden from the list of containers.
+		Labels: map[string]string{labelSandboxInit: "true", labelGroup: testContainerID},
+	}
+	if _, err := r.containers.Create(ctx, record); err != nil {
+		return nil, translateError(err)
+	}
+	return r.ensureCached(record), nil
+}
+
+func (r *Runtime) testContainerSpec() (*specs.Spec, error) {
+	const absent = os.DevNull // in place of a sandbox's files
+	podsCgroup := path.Join("/", cmp.Or(r.config.CgroupParent, "troupe"))
+	in := specInput{
+		Spec: container.Spec{
+			ID: testContainerID, Command: []string{initBinary, "-help"},
+			Mounts:    []container.Mount{{HostPath: r.config.KeeperPath, ContainerPath: initBinary, ReadOnly: true}},
+			Resources: container.Resources{OOMScoreAdj: initOOMScoreAdj},
+			Security:  container.Security{ReadOnlyRoot: true, NoNewPrivs: true, DropCaps: []string{"ALL"}, Seccomp: "Unconfined"},
+		},
+		sandboxSpec: container.SandboxSpec{HostNetwork: true, HostIPC: true},
+		paths:       sandbox.Paths{Shm: absent, Hosts: absent, ResolvConf: absent, Hostname: absent, Cgroup: podsCgroup},
+		oomFloor:    r.oomFloor, shimGroup: testContainerID, blankMountNS: r.blankMountNSPath(), rlimits: r.rlimits(),
+	}
+	oci, err := in.oci()
+	if err != nil {
+		return nil, err
+	}
+	oci.Root.Path = r.testContainerRoot()
+	oci.Mounts = slices.DeleteFunc(oci.Mounts, func(m specs.Mount) bool { return m.Source == absent })
+	oci.Linux.CgroupsPath = podsCgroup + "-test"
+	return oci, nil
+}
+
+// removeTestContainer only logs a failure, because the next test or the next agent tries again.
+func (r *Runtime) removeTestContainer(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	defer cancel()
+	err := r.remove(ctx, testContainerID)
+	if err == nil {
+		err = os.RemoveAll(r.testContainerRoot())
+	}
+	if err != nil {
+		r.config.Log.Warn("cannot remove the test container", "error", err)
+	}
+}
