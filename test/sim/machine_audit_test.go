@@ -425,7 +425,7 @@ func (a *auditor) checkPodLimit(p *corev1.Pod) error {
 	for _, key := range a.pods {
 		other := a.object(a.objects[key]).(*corev1.Pod)
 		o := metav1.GetControllerOf(other)
-		if o != nil && o.UID == owner.UID && !terminal(other) && other.DeletionTimestamp == nil && !isReplacement(other) &&
+		if o != nil && o.UID == owner.UID && !terminal(other) && other.DeletionTimestamp == nil && !a.isSurge(other) &&
 			selector.Matches(labels.Set(other.Labels)) && other.Labels["was"] == "" && other.Annotations[createdBy] == "" {
 			active++
 		}

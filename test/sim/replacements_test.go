@@ -155,5 +155,8 @@ func (c *cluster) evict(_ context.Context, pod *corev1.Pod) error {
 	return nil
 }
 
-// isReplacement reports whether a trial has created p, in addition to its controller's replicas.
-func isReplacement(p *corev1.Pod) bool { return p.Annotations[rebalance.ReplacesAnnotation] != "" }
+// isSurge reports whether p is the replacement of a pod that still exists.
+func (a *auditor) isSurge(p *corev1.Pod) bool {
+	original := p.Annotations[rebalance.ReplacesAnnotation]
+	return original != "" && a.objects[journal.Key[*corev1.Pod](p.Namespace, original)] != nil
+}

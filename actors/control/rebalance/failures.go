@@ -9,6 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/trial"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/runtime/container"
 )
 
 // A start that fails before a container exists leaves no count in the pod's status, so it is counted from the
@@ -21,7 +22,7 @@ const (
 
 // eventsPerAttempt has the reasons of a waiting container that another node can cure, and the number of Failed
 // Events that each attempt writes. As in Kubernetes, a pull writes two.
-var eventsPerAttempt = map[string]int32{"CreateContainerError": 1, "StartTimedOut": 1, "ErrImagePull": 2, "ImagePullBackOff": 2}
+var eventsPerAttempt = map[string]int32{"CreateContainerError": 1, container.ReasonStartTimedOut: 1, "ErrImagePull": 2, "ImagePullBackOff": 2}
 
 // failure is why a pod does not work at the moment. The zero value means that it is not failing.
 type failure struct {
