@@ -73,9 +73,6 @@ var bySeverity = []taskKind{provisioning, backingUp, copying, growing, removing,
 // the call if the node stops responding.
 var transfers = []taskKind{copying, backingUp, requesting}
 
-// longestTransfer is when a transfer is reported as overdue. It keeps running.
-const longestTransfer = 12 * time.Hour
-
 // task is a background operation on nodes, with its outcome.
 type task struct {
 	key         string // identifies the inputs; a different key starts a new task
