@@ -22,7 +22,7 @@ const beyondWatchdog = 3*time.Minute + 20*time.Second
 func TestWatchdogRestartsAStoppedAgent(t *testing.T) {
 	t.Parallel()
 	m := startWatchedAgent(t)
-	m.runPod("true")
+	m.runPodWithHandler("true")
 	agent, container := m.agentPID(), m.run("pgrep", "-xf", "sleep 54321")
 	m.run("kill", "-STOP", agent)
 	time.Sleep(beyondWatchdog)
@@ -56,7 +56,7 @@ func TestWatchdogSparesADowngrade(t *testing.T) {
 func TestWatchdogSparesASlowShutdown(t *testing.T) {
 	t.Parallel()
 	m := startWatchedAgent(t)
-	m.runPod(fmt.Sprintf("sleep %.0f; touch /out/finished", beyondWatchdog.Seconds()))
+	m.runPodWithHandler(fmt.Sprintf("sleep %.0f; touch /out/finished", beyondWatchdog.Seconds()))
 	m.run("sh", "-ec", `mkdir /etc/systemd/system/troupe.service.d; cd /etc/systemd/system/troupe.service.d
 printf '[Service]\nExecStopPost=/bin/sh -c "printenv SERVICE_RESULT >/media/result"\n' >result.conf
 systemctl daemon-reload`)
@@ -89,8 +89,8 @@ func startWatchedAgent(t *testing.T) *machine {
 	return m
 }
 
-// runPod starts the pod p, which runs onTerm at SIGTERM and has the machine's /media at /out.
-func (m *machine) runPod(onTerm string) {
+// runPodWithHandler starts the pod p, which runs onTerm at SIGTERM and has the machine's /media at /out.
+func (m *machine) runPodWithHandler(onTerm string) {
 	m.t.Helper()
 	m.run("troupe", "image", "load", m.copyIn(lab.Image(m.t, "busybox"), "busybox.tar"))
 	m.run("sh", "-c", `echo "$0" | troupe apply -f -`, `
