@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	"sigs.k8s.io/yaml"
 
@@ -50,8 +51,8 @@ func manyPortsService(name string, ports int) string {
 }
 
 // The Service's 500 ports count once per external address and per selected pod. Each rejected case just exceeds a
-// limit. A namespace can have 20,000 ports (500 + 19,501 is more), 100,000 external addresses (500 × 201) and 250,000
-// pod matches (500 × 501).
+// limit. A namespace can have 20,000 ports (19,000 + 500 + 501 is more), 100,000 external addresses (500 × 201) and
+// 250,000 pod matches (500 × 501).
 func TestDryRunsAgreeWithWritesOnNetworkLimits(t *testing.T) {
 	t.Parallel()
 	const services, deployments = "/api/v1/namespaces/default/services", "/apis/apps/v1/namespaces/default/deployments"
@@ -62,14 +63,20 @@ func TestDryRunsAgreeWithWritesOnNetworkLimits(t *testing.T) {
 	ingress := func(addresses int) string {
 		return fmt.Sprintf(`{"status": {"loadBalancer": {"ingress": [%s{"ip": "192.0.2.1"}]}}}`, strings.Repeat(`{"hostname": "a.example"},`, addresses-1))
 	}
-	_, expect := startWithTenant(t)
+	s, expect := startWithTenant(t)
+	// A request with this many ports could exceed the server's timeout on a busy machine.
+	existing := api.Named[*corev1.Service]("default", "old")
+	for port := range int32(19_000) {
+		existing.Spec.Ports = append(existing.Spec.Ports, corev1.ServicePort{Name: fmt.Sprint("p", port), Port: port + 1, Protocol: corev1.ProtocolTCP})
+	}
+	s.Change(command.Change{Op: command.Create, Key: api.KeyOf(existing), Object: existing})
 	for _, c := range []struct {
 		method, path, body string
 		code               int
 		text               string
 	}{
 		{http.MethodPost, services, manyPortsService("web", 500), http.StatusCreated, ""},
-		{http.MethodPost, services, manyPortsService("large", 19_501), http.StatusForbidden, "Service ports, and the limit is 20000"},
+		{http.MethodPost, services, manyPortsService("large", 501), http.StatusForbidden, "Service ports, and the limit is 20000"},
 		{http.MethodPatch, services + "/web", `{"spec": {"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false}}`, http.StatusOK, ""},
 		{http.MethodPatch, services + "/web/status", ingress(201), http.StatusForbidden, "external addresses"},
 		{http.MethodPost, deployments, deployment(501), http.StatusForbidden, "250000 pod matches"},
