@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
 	"github.com/troupe-sh/troupe/api"
@@ -65,7 +66,7 @@ func TestDryRunsAgreeWithWritesOnNetworkLimits(t *testing.T) {
 	}
 	s, expect := startWithTenant(t)
 	// A request with this many ports could exceed the server's timeout on a busy machine.
-	existing := api.Named[*corev1.Service]("default", "old")
+	existing := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "old"}}
 	for port := range int32(19_000) {
 		existing.Spec.Ports = append(existing.Spec.Ports, corev1.ServicePort{Name: fmt.Sprint("p", port), Port: port + 1, Protocol: corev1.ProtocolTCP})
 	}
