@@ -23,13 +23,13 @@ var processRows = []row{
 	{
 		name:    "containerd",
 		fault:   "The agent's own containerd hangs",
-		outcome: "It is replaced within three minutes (`ProcessRestarted`). Apps keep serving, also those with exec probes.",
-		nodes:   oneAndThree, run: hungContainerd,
+		outcome: "It is replaced within three minutes (`ProcessRestarted`). Apps keep serving, also those with exec probes. Meanwhile the node is `NotReady`, so its pods can [fail over](failures.md).",
+		nodes:   oneAndThree, setup: setup{pinned: true}, run: hungContainerd,
 	},
 	{
 		name:    "host-containerd",
 		fault:   "The host's containerd hangs",
-		outcome: "`troupe why` reports `ProcessUnresponsive`, and you must restart it. Apps keep serving.",
+		outcome: "`troupe why` reports `ProcessUnresponsive`, and you must restart it. Apps keep serving, or fail over.",
 		nodes:   oneAndThree, setup: setup{hostContainerd: true, pinned: true}, run: hungHostContainerd,
 	},
 	{
