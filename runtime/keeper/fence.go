@@ -1,17 +1,10 @@
 package keeper
 
 import (
-	"errors"
-	"fmt"
-	"io/fs"
 	"maps"
-	"os"
-	"path/filepath"
-	"strconv"
-	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/troupe-sh/troupe/internal/cgroupkill"
 )
 
 // This file keeps the node's lease in force while the keeper hangs, and when it is replaced.
@@ -31,7 +24,7 @@ func (c *Client) fenceIfExpired() {
 	cgroups := maps.Clone(c.leased)
 	c.mu.Unlock()
 	for id, group := range cgroups {
-		if err := KillCgroup(group); err != nil {
+		if err := cgroupkill.All(group); err != nil {
 			c.cfg.Log.Error("cannot kill a container after the node's lease expired", "container", id, "error", err)
 		}
 	}
@@ -51,37 +44,4 @@ func (c *Client) saveLease() error {
 		return err
 	}
 	return file.Save(expiry)
-}
-
-const cgroupRoot = "/sys/fs/cgroup"
-
-// KillCgroup kills all processes in and below a cgroup, in every hierarchy. A missing cgroup is not an error.
-func KillCgroup(group string) error {
-	roots := []string{cgroupRoot} // cgroup v2
-	if _, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.controllers")); err != nil {
-		if roots, err = filepath.Glob(filepath.Join(cgroupRoot, "*")); err != nil {
-			return err
-		}
-	}
-	var failed error
-	for _, root := range roots {
-		// A cgroup that is removed during the walk has no process.
-		_ = filepath.WalkDir(filepath.Join(root, group), func(path string, e fs.DirEntry, err error) error {
-			if err != nil || e.Name() != "cgroup.procs" {
-				return nil
-			}
-			b, _ := os.ReadFile(path)
-			for _, f := range strings.Fields(string(b)) {
-				pid, err := strconv.Atoi(f)
-				if err != nil || pid <= 1 {
-					continue
-				}
-				if err := unix.Kill(pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
-					failed = errors.Join(failed, fmt.Errorf("kill process %d: %w", pid, err))
-				}
-			}
-			return nil
-		})
-	}
-	return failed
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/troupe-sh/troupe/internal/cgroupkill"
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
@@ -144,7 +145,7 @@ func (l *lease) killIfExpired() time.Duration {
 		l.log.Warn("the node's lease expired; killing the containers that require it", "containers", len(l.cgroupByID))
 	}
 	for id, group := range l.cgroupByID {
-		if err := keeper.KillCgroup(group); err != nil {
+		if err := cgroupkill.All(group); err != nil {
 			l.log.Error("cannot kill a container", "container", id, "error", err)
 		}
 	}
