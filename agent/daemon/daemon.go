@@ -59,7 +59,9 @@ func Run(signaled context.Context, s *settings.Settings, systemd *servicemanager
 	if err := datadir.ResumeNetwork(s); err != nil {
 		return err
 	}
-	manager, err := servicemanager.Open(signaled, servicemanager.Config{Dirs: s.Dirs(), Socket: s.Socket, Systemd: systemd, Restart: s.Restart, Log: log})
+	manager, err := servicemanager.Open(signaled, servicemanager.Config{
+		Dirs: s.Dirs(), Socket: s.Socket, Systemd: systemd, Restart: s.Restart, Log: log, Monitor: hang.NewMonitor(s.Dirs().Lockfile(), log),
+	})
 	if err != nil {
 		return err
 	}
@@ -107,7 +109,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	if manager.Systemd != nil {
 		defer tree.Start(manager.Systemd.WatchdogService())()
 	}
-	monitor := hang.NewMonitor(s.Dirs().Lockfile(), log)
+	monitor := manager.Monitor
 	restartHungAgent := func(cause string) {
 		recorder.Hung(cause) // the next agent logs it, since logging may be what hangs
 		manager.Abort(signaled)

@@ -66,7 +66,7 @@ func (r *Runtime) findContainerd(ctx context.Context) (address string, err error
 }
 
 func (r *Runtime) privateConfig() ctrd.PrivateConfig {
-	return ctrd.PrivateConfig{RunDir: r.settings.RunDir, DataDir: r.settings.DataDir, Log: r.log}
+	return ctrd.PrivateConfig{RunDir: r.settings.RunDir, DataDir: r.settings.DataDir, Log: r.log, Monitor: r.monitor}
 }
 
 // containerdProcess describes containerd for liveness checks. The host's also serves other programs, so it
@@ -87,8 +87,7 @@ func (r *Runtime) containerdService() lifecycle.Service {
 	daemon := r.daemon
 	return lifecycle.Service{Name: "containerd", Purpose: "restarts the private containerd", Run: func(ctx context.Context) (err error) {
 		if daemon == nil {
-			starting, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTimeout) // cancellation would kill the daemon
-			defer cancel()
+			starting := context.WithoutCancel(ctx) // cancellation would kill the daemon
 			if daemon, err = ctrd.Private(starting, r.privateConfig()); err != nil {
 				return err
 			}
@@ -103,6 +102,8 @@ func (r *Runtime) containerdService() lifecycle.Service {
 
 // awaitContainerd waits for a containerd that may still be starting.
 func awaitContainerd(ctx context.Context, address string) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
 	for {
 		c, err := net.DialTimeout("unix", address, dialTimeout)
 		if err == nil {

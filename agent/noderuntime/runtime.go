@@ -61,13 +61,6 @@ func OpenMonitored(ctx context.Context, s *settings.Settings, peers func() map[s
 }
 
 func (r *Runtime) open(ctx context.Context, peers func() map[string]http.RoundTripper) error {
-	// The previous agent's keeper may hang, and would then make every start fail.
-	releaseOutput := keeper.HoldOutput(r.settings.RunDir)
-	defer releaseOutput()
-	r.monitor.Check(ctx, keeper.Process(r.settings.RunDir))
-
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
-	defer cancel()
 	keeperPath, err := settings.Program("troupe-keeper")
 	if err != nil {
 		return err
@@ -79,6 +72,8 @@ func (r *Runtime) open(ctx context.Context, peers func() map[string]http.RoundTr
 	if err != nil {
 		return err
 	}
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
 	opts := r.settings
 	r.Keeper, err = keeper.Start(ctx, keeper.Config{Path: keeperPath, RunDir: opts.RunDir, DataDir: opts.DataDir, Log: r.log})
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/installation"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
+	"github.com/troupe-sh/troupe/internal/hang"
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
@@ -29,6 +30,7 @@ type Config struct {
 	Systemd *Systemd // nil unless the agent is a systemd service
 	Restart bool     // the keeper is to restart the agent
 	Log     *slog.Logger
+	Monitor *hang.Monitor // kills the previous agent's keeper if it hangs; optional
 }
 
 // Manager is the connection to the service manager.
@@ -39,6 +41,7 @@ type Manager struct {
 
 	inherited  sockets        // the previous agent's
 	keeper     *keeper.Client // set by UseKeeper
+	heldOutput []int          // the containers' FIFOs, until UseKeeper
 	slowStart  *time.Timer    // reports READY after startTimeout
 	removePID  func()         // set by Started
 	restarting bool           // another agent will follow and take over the socket
@@ -46,22 +49,32 @@ type Manager struct {
 
 // Open takes over the previous agent's sockets and opens the API's. It changes the umask for a
 // moment, so nothing else may create files concurrently.
-func Open(ctx context.Context, c Config) (m *Manager, err error) {
-	m = &Manager{Config: c, restarting: c.Systemd != nil}
-	if c.Systemd != nil {
-		m.inherited = c.Systemd.storedSockets
-	} else if m.inherited, err = keeperSockets(ctx, c.Dirs); err != nil {
-		return nil, err
-	}
-	if m.API, err = m.inherited.listenAPI(c.Socket); err != nil {
-		return nil, err
-	}
+func Open(ctx context.Context, c Config) (*Manager, error) {
+	m := &Manager{Config: c, restarting: c.Systemd != nil}
 	m.slowStart = time.AfterFunc(startTimeout, func() {
 		if err := c.Systemd.notify(nil, "READY=1", "STATUS=Waiting for containerd or other nodes"); err != nil {
 			c.Log.Warn("cannot notify systemd that the agent is waiting", "error", err)
 		}
 	})
+	if c.Monitor != nil { // a hung keeper would neither hand over its sockets nor let the runtime open
+		m.heldOutput = keeper.HoldOutput(c.Dirs.Run)
+		c.Monitor.Check(ctx, keeper.Process(c.Dirs.Run))
+	}
+	if err := m.openSockets(ctx); err != nil {
+		m.slowStart.Stop()
+		return nil, err
+	}
 	return m, nil
+}
+
+func (m *Manager) openSockets(ctx context.Context) (err error) {
+	if m.Systemd != nil {
+		m.inherited = m.Systemd.storedSockets
+	} else if m.inherited, err = keeperSockets(ctx, m.Dirs); err != nil {
+		return err
+	}
+	m.API, err = m.inherited.listenAPI(m.Socket)
+	return err
 }
 
 // Close closes the API's socket, and removes its file unless another agent will follow.
@@ -74,7 +87,11 @@ func (m *Manager) Close() {
 }
 
 // UseKeeper must be called before the methods that hold sockets or arrange restarts.
-func (m *Manager) UseKeeper(k *keeper.Client) { m.keeper = k }
+func (m *Manager) UseKeeper(k *keeper.Client) {
+	m.keeper = k
+	keeper.CloseAll(m.heldOutput) // k holds them now
+	m.heldOutput = nil
+}
 
 // holdSocket keeps a socket open for the next agent. A nil socket releases the one with that name.
 func (m *Manager) holdSocket(ctx context.Context, name string, socket syscall.Conn) error {

@@ -14,11 +14,14 @@ import (
 // diskTimeout is how long a write can take before the disk counts as stalled.
 const diskTimeout = 2 * time.Second
 
+// exitPoll is how often a killed process is checked for its exit.
+const exitPoll = 10 * time.Millisecond
+
 // host is what a Monitor needs of the operating system.
 type host interface {
 	sample(pid int) sample
 	diskResponds() bool
-	// kill kills the process pid, provided that find still returns it.
+	// kill kills the process pid, provided that find still returns it, and waits briefly until its sockets are free.
 	kill(pid int, find func() int) error
 }
 
@@ -60,7 +63,7 @@ func (*linux) sample(pid int) (s sample) {
 	return s
 }
 
-func (*linux) kill(pid int, find func() int) error {
+func (l *linux) kill(pid int, find func() int) error {
 	process, err := os.FindProcess(pid)
 	if err != nil {
 		return err
@@ -70,5 +73,11 @@ func (*linux) kill(pid int, find func() int) error {
 	if find() != pid {
 		return os.ErrProcessDone
 	}
-	return process.Kill()
+	if err := process.Kill(); err != nil {
+		return err
+	}
+	for deadline := time.Now().Add(step); l.sample(pid).exists && time.Now().Before(deadline); {
+		time.Sleep(exitPoll)
+	}
+	return nil
 }

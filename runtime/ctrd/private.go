@@ -16,6 +16,8 @@ import (
 
 	"github.com/containerd/containerd/v2/client"
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/hang"
 )
 
 // PrivateConfig holds the directories of the private containerd, which the agent runs for its own use.
@@ -23,6 +25,7 @@ type PrivateConfig struct {
 	RunDir  string // holds the socket, state and PID file, under containerd/
 	DataDir string // holds images and snapshots, under containerd/
 	Log     *slog.Logger
+	Monitor *hang.Monitor // kills a daemon that hangs before it serves; optional
 }
 
 // Daemon is a private containerd. It outlives the agent, and the next agent adopts it.
@@ -71,6 +74,9 @@ disabled_plugins = [
 
 // Private adopts or starts the private containerd and waits until it serves.
 func Private(ctx context.Context, c PrivateConfig) (*Daemon, error) {
+	if c.Monitor == nil {
+		c.Monitor = hang.NewMonitor("", c.Log)
+	}
 	d, err := private(ctx, c)
 	if err != nil {
 		return nil, fmt.Errorf("private containerd under %s: %w", c.RunDir, err)
@@ -91,9 +97,12 @@ func private(ctx context.Context, c PrivateConfig) (*Daemon, error) {
 	}
 	config := filepath.Join(run, "config.toml")
 	if d := adopt(run, config, address); d != nil {
-		if err := d.waitServing(ctx); err == nil {
+		if err := d.waitServing(ctx, c.Monitor); err == nil {
 			c.Log.Info("adopted the running private containerd", "pid", d.PID)
 			return d, nil
+		}
+		if ctx.Err() != nil { // the daemon may only be slow
+			return nil, errors.Join(ctx.Err(), unix.Close(d.pidfd))
 		}
 		c.Log.Warn("private containerd is not responding; restarting it", "pid", d.PID)
 		if err := d.signalAndWait(syscall.SIGKILL); err != nil {
@@ -134,7 +143,7 @@ func private(ctx context.Context, c PrivateConfig) (*Daemon, error) {
 	if err := unix.SetNonblock(d.pidfd, true); err != nil {
 		return nil, errors.Join(err, cmd.Process.Kill())
 	}
-	if err := d.waitServing(ctx); err != nil {
+	if err := d.waitServing(ctx, c.Monitor); err != nil {
 		return nil, errors.Join(fmt.Errorf("%w: see %s", err, output.Name()), d.signalAndWait(syscall.SIGKILL))
 	}
 	c.Log.Info("private containerd started", "pid", d.PID)
@@ -171,10 +180,15 @@ func adopt(run, config, address string) *Daemon {
 	return &Daemon{Address: address, PID: pid, pidfd: fd}
 }
 
-// waitServing waits until the daemon serves. It fails if the daemon exits or the wait times out.
-func (d *Daemon) waitServing(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+// waitServing waits until the daemon serves. It fails if the daemon exits, as when monitor kills it.
+func (d *Daemon) waitServing(ctx context.Context, monitor *hang.Monitor) error {
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	untilReturn := func(ctx context.Context) error {
+		<-ctx.Done()
+		return nil
+	}
+	go monitor.Check(ctx, hang.Process{Name: "containerd", Ping: untilReturn, PID: func() int { return d.PID }})
 	go func() {
 		if d.Wait(ctx) == nil {
 			cancel()

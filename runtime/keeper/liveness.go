@@ -23,8 +23,7 @@ func Process(runDir string) hang.Process {
 
 // HoldOutput opens the FIFOs in the keeper's saved state, so that the keeper can be killed before there is a
 // [Client]. The unread output of a container that has exited would otherwise be lost.
-func HoldOutput(runDir string) (release func()) {
-	var fds []int
+func HoldOutput(runDir string) (fds []int) {
 	records, _ := filepath.Glob(filepath.Join(StateDir(runDir), "*.json"))
 	for _, record := range records {
 		var l Log
@@ -38,5 +37,5 @@ func HoldOutput(runDir string) (release func()) {
 			}
 		}
 	}
-	return func() { CloseAll(fds) }
+	return fds
 }

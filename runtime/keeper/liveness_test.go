@@ -74,10 +74,10 @@ func TestReplacingAnEarlierAgentsHungKeeperLosesNoOutput(t *testing.T) {
 	fmt.Fprintln(out.w, "last words")
 	out.close()
 
-	release := keeper.HoldOutput(dir)
+	fifos := keeper.HoldOutput(dir)
 	kill()
 	next := startKeeper(t, config(dir, discardLog()))
-	release()
+	keeper.CloseAll(fifos)
 	must.Succeed(t, next.Forget(t.Context(), "a"))
 	if got := string(logged(t, l.Path, "stdout")); got != "last words\n" {
 		t.Errorf("the log has %q, want the container's last words", got)
