@@ -11,7 +11,7 @@ import (
 )
 
 // callTimeout limits a call to containerd, like kubelet's runtimeRequestTimeout. containerd passes the deadline on to
-// the shim, and its own shim then kills runc. Troupe's shim has a shorter timeout.
+// the shim, and its own shim then kills runc. Troupe's shim decides by itself whether runc hangs.
 const callTimeout = 2 * time.Minute
 
 // limitCall gives callTimeout to the calls that have no deadline, and reports a timeout as an unavailable containerd.

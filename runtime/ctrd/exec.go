@@ -21,12 +21,10 @@ import (
 // Exec implements [container.Runtime].
 func (r *Runtime) Exec(ctx context.Context, id string, e container.ExecSpec) (int, error) {
 	code, err := r.exec(r.withNamespace(ctx), id, e)
-	switch {
-	case !errors.Is(err, context.DeadlineExceeded), errors.Is(err, errExecTimedOut), errors.Is(err, container.ErrGone):
-	case e.Timeout > 0: // the command has its own timeout, so any other is the runtime's
+	// The caller's deadline limits the command only if that has no timeout of its own.
+	commandTimedOut := errors.Is(err, errExecTimedOut) || e.Timeout == 0 && deadlineReached(ctx)
+	if errors.Is(err, context.DeadlineExceeded) && !commandTimedOut {
 		err = errNoResponse
-	case !deadlineReached(ctx): // the timeout is not the caller's
-		err = fmt.Errorf("%w: %w", err, container.ErrGone)
 	}
 	if err != nil {
 		return 0, r.taskError(ctx, "exec in", id, err)
@@ -90,7 +88,9 @@ func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (in
 	fifos := stdio.Config()
 	discard := func() execFate {
 		stdio.Cancel()
-		return r.discardExec(detachedCtx, id, execID)
+		// The children of probes would pile up. Those of other commands may be meant to stay, as with nohup.
+		withChildren := e.Timeout > 0
+		return r.discardExec(detachedCtx, id, execID, withChildren)
 	}
 	fail := func(err error) (int, error) {
 		err = cmp.Or(ctx.Err(), err)

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -113,7 +114,7 @@ func TestAFrozenContainerCanBeKilled(t *testing.T) {
 	m.waitExit(t, "c1")
 }
 
-func TestAKilledExecLeavesNoChildren(t *testing.T) {
+func TestOnlyAProbeIsKilledWithItsChildren(t *testing.T) {
 	m := newTestNode(t)
 	m.sandbox(t, sandboxSpec("p1"))
 	m.start(t, m.spec("p1", "c1", "sleep 1000"))
@@ -122,4 +123,18 @@ func TestAKilledExecLeavesNoChildren(t *testing.T) {
 		t.Fatalf("got %v, want DeadlineExceeded", err)
 	}
 	must.Eventually(t, waitTimeout, "the child has exited", func() bool { return !strings.Contains(m.processes(t, "c1"), "sleep 777") })
+
+	ctx, disconnect := context.WithCancel(t.Context())
+	defer disconnect()
+	var session sync.WaitGroup
+	session.Go(func() {
+		_, _ = m.Exec(ctx, "c1", container.ExecSpec{Command: []string{"sh", "-c", "sleep $((887+1)) & wait"}})
+	})
+	jobRuns := func() bool { return strings.Contains(m.processes(t, "c1"), "sleep 888") }
+	must.Eventually(t, waitTimeout, "the background job runs", jobRuns)
+	disconnect()
+	session.Wait()
+	if !jobRuns() {
+		t.Error("the end of a session killed its background job")
+	}
 }

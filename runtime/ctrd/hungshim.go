@@ -7,41 +7,44 @@ import (
 
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/container"
-	"github.com/troupe-sh/troupe/runtime/shim/runcstate"
+	"github.com/troupe-sh/troupe/runtime/internal/runcstate"
 )
 
 // shimMember is a container of a pod whose shim does not respond.
 type shimMember struct {
-	id           string
-	cached       *cachedContainer
-	process      runcstate.Process
-	exitRecorded bool
+	id      string
+	cached  *cachedContainer
+	process runcstate.Process
 }
 
 // waitsToStart excludes earlier attempts that runc does not know either, as after a start error or a reboot.
 func (m shimMember) waitsToStart() bool {
-	wanted := m.cached.starting.Load() || m.cached.startPending.Load()
-	return wanted && m.process.Phase == runcstate.Unstarted
+	return m.cached.startPending.Load() && m.process.Phase == runcstate.Unstarted
 }
 
-// inspectWithoutShim returns the containers of a sandbox, except for its init process.
-func (r *Runtime) inspectWithoutShim(sandbox string) (members []shimMember) {
+// superviseWithoutShim returns the containers of a sandbox, except for its init process. It reports the exits that
+// the shim has missed, whose codes would be lost with the shim.
+func (r *Runtime) superviseWithoutShim(sandbox string) (members []shimMember) {
 	for id, cached := range r.cache.inSandbox(sandbox) {
 		if cached.isSandboxInit {
 			continue
 		}
 		state := r.readState(id, cached)
-		m := shimMember{id: id, cached: cached, exitRecorded: state.exit != nil}
+		m := shimMember{id: id, cached: cached}
 		switch {
-		case m.exitRecorded:
+		case state.exit != nil:
 			m.process.Phase = runcstate.Exited
-		case state.startedAt.IsZero() && !cached.starting.Load():
+		case state.startedAt.IsZero():
 			m.process.Phase = runcstate.Unstarted
 		default:
 			m.process = r.mainProcess(id, cached)
 		}
 		if m.process.Phase == runcstate.Running {
 			cached.pid.Store(uint32(m.process.PID)) // so that an adopted container gets its stop signal too
+		}
+		if m.process.Phase == runcstate.Exited && state.exit == nil {
+			cached.exitMissed.Store(true)
+			r.events.taskExited(id, m.process.ExitCode, time.Now())
 		}
 		members = append(members, m)
 	}
@@ -61,19 +64,13 @@ func (r *Runtime) mainProcess(id string, cached *cachedContainer) runcstate.Proc
 	return p
 }
 
-// reportExits reports the exits that the shim has missed. Their codes would be lost with the shim.
-func (r *Runtime) reportExits(members []shimMember) {
-	for _, m := range members {
-		if m.process.Phase == runcstate.Exited && !m.exitRecorded {
-			m.cached.exitMissed.Store(true)
-			r.events.taskExited(m.id, m.process.ExitCode, time.Now())
-		}
-	}
-}
-
 // holdsUpPod reports whether a hung shim has to be killed, which kills all its containers. A working container is
 // given up only for one that has died or must stop, and not for a new one, such as a debug container.
 func holdsUpPod(members []shimMember) bool {
+	// containerd's shim does not respond while a slow runc starts a container. That start has its own deadline.
+	if slices.ContainsFunc(members, func(m shimMember) bool { return m.cached.starting.Load() }) {
+		return false
+	}
 	oneHasDied := slices.ContainsFunc(members, func(m shimMember) bool { return m.cached.exitMissed.Load() })
 	mayBeWorking := false
 	for _, m := range members {
@@ -97,8 +94,7 @@ func holdsUpPod(members []shimMember) bool {
 
 // killHungShim kills a sandbox's shim and its containers. containerd then reports that all its tasks have exited.
 func (r *Runtime) killHungShim(sandbox string) {
-	members := r.inspectWithoutShim(sandbox)
-	r.reportExits(members)
+	members := r.superviseWithoutShim(sandbox)
 	for _, m := range members {
 		if !m.waitsToStart() {
 			continue

@@ -3,7 +3,7 @@ package ctrd
 import (
 	"testing"
 
-	"github.com/troupe-sh/troupe/runtime/shim/runcstate"
+	"github.com/troupe-sh/troupe/runtime/internal/runcstate"
 )
 
 func TestAWorkingContainerIsGivenUpOnlyForOneThatDiedOrMustStop(t *testing.T) {
@@ -21,6 +21,8 @@ func TestAWorkingContainerIsGivenUpOnlyForOneThatDiedOrMustStop(t *testing.T) {
 	restart.cached.isRestart = true
 	restart.cached.startPending.Store(true)
 	fresh.cached.startPending.Store(true)
+	slowRestart := member(runcstate.Unstarted)
+	slowRestart.cached.starting.Store(true)
 	lostInReboot := member(runcstate.Unstarted)
 	lostInReboot.cached.isRestart = true
 
@@ -36,6 +38,7 @@ func TestAWorkingContainerIsGivenUpOnlyForOneThatDiedOrMustStop(t *testing.T) {
 		"one has finished for good":      {[]shimMember{working, died}, false},
 		"an init container has finished": {[]shimMember{working, died, fresh}, true},
 		"one has to restart":             {[]shimMember{working, restart}, true},
+		"a start is in progress":         {[]shimMember{working, restart, slowRestart}, false},
 		"one must stop":                  {[]shimMember{working, stopping}, true},
 		"one has vanished":               {[]shimMember{working, member(runcstate.Reaped)}, true},
 		"nothing runs":                   {[]shimMember{fresh}, true},

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/troupe-sh/troupe/runtime/container"
-	"github.com/troupe-sh/troupe/runtime/shim/runcstate"
+	"github.com/troupe-sh/troupe/runtime/internal/runcstate"
 )
 
 // Container implements [container.Runtime].

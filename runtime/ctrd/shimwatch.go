@@ -120,15 +120,14 @@ func (r *Runtime) watchShim(ctx context.Context, sandbox, id string) {
 			r.shimWatches.report(sandbox)
 			relist()
 		}
-		members := r.inspectWithoutShim(sandbox)
-		r.reportExits(members)
+		members := r.superviseWithoutShim(sandbox)
 		if silentChecks >= checksUntilReport && holdsUpPod(members) && r.shimHangs(ctx, sandbox, id) {
 			r.killHungShim(sandbox)
 		}
 	}
 }
 
-// shimHangs reports whether a shim stays silent for shimKillAfter, although containerd and the host work.
+// shimHangs reports whether a shim silently holds up its pod for shimKillAfter, although containerd and the host work.
 func (r *Runtime) shimHangs(ctx context.Context, sandbox, id string) bool {
 	shims := r.findShims(ofSandbox(sandbox))
 	if len(shims) == 0 {
@@ -137,10 +136,13 @@ func (r *Runtime) shimHangs(ctx context.Context, sandbox, id string) bool {
 	ping := func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
 		defer cancel()
-		if p, err := r.task(ctx, id); err == nil && p.Status == task.Status_UNKNOWN {
-			return errShimSilent
+		if p, err := r.task(ctx, id); err != nil || p.Status != task.Status_UNKNOWN {
+			return nil // also if containerd fails, so that the silence is counted anew
 		}
-		return nil // also if containerd fails, so that the silence is counted anew
+		if !holdsUpPod(r.superviseWithoutShim(sandbox)) {
+			return nil
+		}
+		return errShimSilent
 	}
 	shim := hang.Process{Name: "a pod's shim", Ping: ping, PID: func() int { return shims[0] }, Timeout: shimKillAfter}
 	return r.config.Monitor.Hangs(ctx, shim) && ping(ctx) != nil

@@ -135,9 +135,6 @@ func (r *Runtime) startTask(ctx context.Context, id string, cached *cachedContai
 	if errdefs.IsFailedPrecondition(err) {
 		return fmt.Errorf("%w: %w", container.ErrNotReady, err) // it was killed, and perhaps it ran
 	}
-	if r.shimWatches.isWatched(cached.sandbox) { // the shim may just have been killed
-		return errShimSilent
-	}
 	timedOut := errors.Is(err, context.DeadlineExceeded) || deadlineReached(ctx)
 	if timedOut || errors.Is(err, container.ErrGone) || ctx.Err() != nil {
 		return err // it may be running; the next Start or Remove finds out

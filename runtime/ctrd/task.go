@@ -72,7 +72,7 @@ func (r *Runtime) createTask(ctx context.Context, id string, cached *cachedConta
 	if err == nil || !cached.usesTroupeShim {
 		return err
 	}
-	if retryIsPointless(ctx, err) || errors.Is(err, errShimSilent) || errors.Is(translateError(err), container.ErrGone) {
+	if retryIsPointless(ctx, err) || errors.Is(translateError(err), container.ErrGone) {
 		return err
 	}
 	return r.fallBack(ctx, cached, request, err)
@@ -114,10 +114,6 @@ func (r *Runtime) requestTask(ctx context.Context, cached *cachedContainer, requ
 			cached.exitReported.Store(false)
 			r.shimGroups.markHasTask(cached.sandbox, id)
 			return nil
-		}
-		if r.shimWatches.isWatched(cached.sandbox) { // the shim may just have been killed
-			cached.mayHaveLeftovers.Store(true)
-			return errShimSilent
 		}
 		// An interrupted earlier start can leave a shim, a dead task or a bundle directory that makes Create fail.
 		cleared, clearErr := r.clearLeftovers(ctx, id, cached, err)

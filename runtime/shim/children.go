@@ -2,12 +2,12 @@ package shim
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"syscall"
@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/troupe-sh/troupe/runtime/shim/runcstate"
+	"github.com/troupe-sh/troupe/runtime/internal/runcstate"
 )
 
 // exit is the exit status of a process.
@@ -79,11 +79,8 @@ type child struct {
 	ended chan exit
 }
 
-// run runs a program until it exits. If ctx is done first, it kills the program and its children.
-func (c *children) run(ctx context.Context, path string, args []string, attr *syscall.ProcAttr) (_ exit, err error) {
-	if ctx.Err() != nil {
-		return exit{}, context.Cause(ctx)
-	}
+// start starts a program.
+func (c *children) start(path string, args []string, attr *syscall.ProcAttr) (_ *child, err error) {
 	program := &child{ended: make(chan exit, 1)}
 	c.mu.Lock()
 	if program.pid, err = syscall.ForkExec(path, append([]string{path}, args...), attr); err == nil {
@@ -91,30 +88,38 @@ func (c *children) run(ctx context.Context, path string, args []string, attr *sy
 	}
 	c.mu.Unlock()
 	if err != nil {
-		return exit{}, fmt.Errorf("run %s: %w", path, err)
+		return nil, fmt.Errorf("run %s: %w", path, err)
 	}
-	unregister := context.AfterFunc(ctx, func() { c.killWithChildren(program) })
-	defer unregister()
-	return <-program.ended, nil
+	return program, nil
 }
 
-func (c *children) killWithChildren(parent *child) {
+// killWithChildren kills parent and its children, except for the PIDs in spared.
+func (c *children) killWithChildren(parent *child, spared ...int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.awaited[parent.pid] != parent.ended {
 		return // already reaped, so the PID may have been reused
 	}
 	_ = unix.Kill(parent.pid, unix.SIGSTOP) // so that it neither forks nor orphans children during the scan
-	parentLine := fmt.Appendf(nil, "\nPPid:\t%d\n", parent.pid)
+	for _, pid := range childrenOf(parent.pid) {
+		if !slices.Contains(spared, pid) {
+			_ = unix.Kill(pid, unix.SIGKILL)
+		}
+	}
+	_ = unix.Kill(parent.pid, unix.SIGKILL)
+}
+
+func childrenOf(parent int) (pids []int) {
+	parentLine := fmt.Appendf(nil, "\nPPid:\t%d\n", parent)
 	all, _ := filepath.Glob("/proc/[0-9]*/status")
 	for _, file := range all {
 		status, _ := os.ReadFile(file) // the process may have exited
 		if bytes.Contains(status, parentLine) {
 			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file))) // /proc/PID/status
-			_ = unix.Kill(pid, unix.SIGKILL)
+			pids = append(pids, pid)
 		}
 	}
-	_ = unix.Kill(parent.pid, unix.SIGKILL)
+	return pids
 }
 
 // adopt calls spawn and tracks the process whose PID it returns, even if that has already exited.

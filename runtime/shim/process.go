@@ -80,7 +80,7 @@ func (p *process) status() states.Status {
 }
 
 // start starts the process. It is idempotent, for callers that missed the response. A failure leaves the
-// process unchanged, unless the start was canceled or timed out.
+// process unchanged, unless the start was interrupted with an unknown outcome.
 func (p *process) start() error {
 	p.lifecycle.Lock()
 	defer p.lifecycle.Unlock()
@@ -94,13 +94,13 @@ func (p *process) start() error {
 	if err != nil {
 		return err
 	}
-	started, err := p.startWithTimeout(files)
+	started, err := p.runc.start(p.startCtx, p.spec, files)
 	if err != nil {
 		files.close()
-		if errors.Is(err, errRuncTimedOut) {
+		if errors.Is(err, errRuncHung) {
 			return err
 		}
-		if p.startCtx.Err() != nil { // it may have begun to run
+		if p.startCtx.Err() != nil || errors.Is(err, errMayHaveRun) { // it may have begun to run
 			p.reportExit(exit{signalExitCode(unix.SIGKILL), time.Now()})
 			return status.Error(codes.FailedPrecondition, "the process was killed while starting")
 		}
@@ -147,8 +147,8 @@ func (p *process) reportExit(e exit) {
 	p.setExit(e)
 }
 
-// kill signals the process, or all processes of its container. Any signal terminates a process that was not
-// started.
+// kill signals the process. With all, that includes the rest of a main process's container, and SIGKILL includes the
+// process group of an exec process. Any signal terminates a process that was not started.
 func (p *process) kill(s unix.Signal, all bool) error {
 	if s == unix.SIGKILL {
 		p.lockOrCancelStart(0)
@@ -176,8 +176,7 @@ func (p *process) kill(s unix.Signal, all bool) error {
 		return err
 	}
 	var err error
-	if p.execID != "" && s == unix.SIGKILL {
-		// runc starts it in a session of its own. Otherwise each probe that times out would leave its children behind.
+	if all && p.execID != "" && s == unix.SIGKILL { // runc starts an exec process in a session of its own
 		err = p.runc.children.killGroup(p.running.Load().child)
 	} else {
 		err = p.runc.children.signal(p.running.Load().child, s)

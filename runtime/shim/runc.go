@@ -15,7 +15,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/troupe-sh/troupe/runtime/shim/runcstate"
+	"github.com/troupe-sh/troupe/runtime/internal/runcstate"
 	"github.com/troupe-sh/troupe/runtime/shim/view"
 )
 
@@ -68,7 +68,7 @@ func (r runc) call(ctx context.Context, dir string, files *stdio, args ...string
 	}
 	var end exit
 	run := func() {
-		end, err = r.children.run(ctx, path, append([]string{"--root", root, "--log", log, "--log-format", "json"}, args...), attr)
+		end, err = r.execute(ctx, path, append([]string{"--root", root, "--log", log, "--log-format", "json"}, args...), attr)
 	}
 	needs := append([]string{root}, r.view.bundlePaths...)
 	if args[0] == "run" {
@@ -81,6 +81,9 @@ func (r runc) call(ctx context.Context, dir string, files *stdio, args ...string
 		viewErr := view.In(ctx, r.view.blankNamespace, needs, run)
 		ranInView = viewErr == nil
 	}
+	if errors.Is(err, errRuncHung) {
+		return err
+	}
 	_, statErr := os.Stat(log)
 	failedWithoutLog := statErr != nil && (err != nil || end.code != 0)
 	if !ranInView || failedWithoutLog {
@@ -92,6 +95,20 @@ func (r runc) call(ctx context.Context, dir string, files *stdio, args ...string
 		return err
 	}
 	return lastError(log, fmt.Errorf("runc %s exited with code %d", args[0], end.code))
+}
+
+// execute runs the runc binary until it exits or hangs. If ctx is done first, it kills runc and its children.
+func (r runc) execute(ctx context.Context, path string, args []string, attr *syscall.ProcAttr) (exit, error) {
+	if ctx.Err() != nil {
+		return exit{}, context.Cause(ctx)
+	}
+	program, err := r.children.start(path, args, attr)
+	if err != nil {
+		return exit{}, err
+	}
+	unregister := context.AfterFunc(ctx, func() { r.children.killWithChildren(program) })
+	defer unregister()
+	return r.await(program)
 }
 
 // lastError returns the last error in a runc log, or fallback if there is none.
@@ -133,7 +150,11 @@ func (r runc) start(ctx context.Context, process []byte, files *stdio) (started 
 		}
 		// runc detaches, so the process can exit before its PID has been read. adopt still gets its exit status.
 		started, err = r.children.adopt(func() (int, error) {
-			if err := r.call(ctx, dir, files, append(args, r.id)...); err != nil {
+			err := r.call(ctx, dir, files, append(args, r.id)...)
+			if errors.Is(err, errRuncHung) && process == nil {
+				return r.settleHungStart()
+			}
+			if err != nil {
 				return 0, err
 			}
 			pid, err := os.ReadFile(filepath.Join(dir, "pid"))
@@ -157,9 +178,7 @@ func (r runc) start(ctx context.Context, process []byte, files *stdio) (started 
 }
 
 func (r runc) callWithoutIO(args ...string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), runcTimeout)
-	defer cancel()
-	return r.withTempDir(func(dir string) error { return r.call(ctx, dir, &stdio{}, args...) })
+	return r.withTempDir(func(dir string) error { return r.call(context.Background(), dir, &stdio{}, args...) })
 }
 
 // delete deletes the container, if runc knows it. It avoids --force for an exited container, because that

@@ -34,7 +34,7 @@ const (
 // Process is a container's main process.
 type Process struct {
 	Phase    Phase
-	PID      int // 0 if there is no process
+	PID      int // 0 if runc has recorded none
 	Threads  int
 	ExitCode uint32 // valid in the phase Exited
 }
@@ -44,7 +44,8 @@ type Process struct {
 func Read(namespace, id string) Process { return read(filepath.Join(Root, namespace, id)) }
 
 // read relies on the order in which runc works: it creates dir, then exec.fifo and the process, then state.json, and
-// only then lets the process execute the command.
+// only then lets the process execute the command. crun has no state.json, and removes its exec.fifo before the
+// command runs, so its started containers are Unknown.
 func read(dir string) Process {
 	text, err := os.ReadFile(filepath.Join(dir, "state.json"))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -63,7 +64,7 @@ func read(dir string) Process {
 	}
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", state.PID))
 	if errors.Is(err, fs.ErrNotExist) {
-		return Process{Phase: Reaped}
+		return Process{Phase: Reaped, PID: state.PID}
 	}
 	return parseStat(stat, state.PID, state.StartTime)
 }
@@ -93,7 +94,7 @@ func parseStat(stat []byte, pid int, startTime uint64) Process {
 		return n
 	}
 	if number(fieldStartTime) != startTime { // the PID was reused
-		return Process{Phase: Reaped}
+		return Process{Phase: Reaped, PID: pid}
 	}
 	p := Process{Phase: Running, PID: pid, Threads: int(number(fieldThreads))}
 	// Process 1 of a PID namespace sleeps in its exit until the shim has reaped all exec processes. In the other
