@@ -24,12 +24,15 @@ type ContainerStop struct {
 	HookError string        `json:"hookError,omitempty"` // for PostStartFailed
 	Signaled  bool          `json:"signaled,omitempty"`  // the stop signal was sent
 	Left      time.Duration `json:"-"`                   // of the grace period; stored as a deadline
+
+	// RequestedAt is when the stop began, if it is for a requested restart.
+	RequestedAt time.Time `json:"requestedAt,omitzero"`
 }
 
 // StopCause is why a worker stops its container.
 type StopCause string
 
-// The causes. SpecChanged includes a resize that requires a restart.
+// The causes. SpecChanged includes a requested restart, and a resize that requires a restart.
 const (
 	ProbeFailed     StopCause = "ProbeFailed"
 	PostStartFailed StopCause = "PostStartFailed"

@@ -30,6 +30,7 @@ func (s *state) checkpoint() (c checkpoint, ok bool) {
 	switch {
 	case s.termination.goal == restartWithNewSpec:
 		c.Stop.Cause = pod.SpecChanged
+		c.Stop.RequestedAt = s.termination.requestedAt
 	case s.termination.goal == leaveSandbox && s.phase.isRunning():
 		c.Stop.Cause = pod.SandboxLost
 		if s.termination.forceRestart {
@@ -83,6 +84,7 @@ func (s *state) restoreStop(c pod.ContainerStop, now time.Time) {
 	switch c.Cause {
 	case pod.SpecChanged:
 		s.termination.goal = restartWithNewSpec
+		s.termination.requestedAt = c.RequestedAt
 	case pod.SandboxLost:
 		s.termination.goal = leaveSandbox
 	case pod.RestartingAll: // the container's exit must not complete the pod

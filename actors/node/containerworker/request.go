@@ -10,8 +10,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// This file carries out a restart that a user has requested. The request names the attempt to start, so it needs no
-// checkpoint of its own. The container stops as for a changed spec, which an agent of an earlier release can resume.
+// This file carries out a restart that a user has requested. The request names the attempt to start, so it takes
+// effect once. The container stops as for a changed spec, which an agent of an earlier release can resume.
 
 // request returns the latest request for this container, which may be long complete.
 func (s *state) request() podrestart.Request {
@@ -31,16 +31,15 @@ func (s *state) stopsOnRequest() bool {
 // stopOnRequest stops the running container. The report makes it unready, so that its preStop hook can wait for
 // Services to stop using the pod.
 func (s *state) stopOnRequest(now time.Time) []effect {
-	s.restarts.requestSeen = now
+	s.termination.requestedAt = now
 	message := fmt.Sprintf("Stopping container %s for a requested restart", s.spec.Name)
 	return append([]effect{reportStatus{}}, s.stopForRestart(restartWithNewSpec, pod.Grace(s.pod), now, message)...)
 }
 
-// exitedBeforeRequest reports whether the container had already exited when stopOnRequest began to stop it.
-// Its restart policy then decides, because it may have finished its work.
-func (s *state) exitedBeforeRequest() bool {
+// exitedBefore reports whether the container is known to have exited before t.
+func (s *state) exitedBefore(t time.Time) bool {
 	finished := s.observed.FinishedAt
-	return !finished.IsZero() && finished.Before(s.restarts.requestSeen)
+	return !finished.IsZero() && finished.Before(t)
 }
 
 // startOnRequest starts the next attempt without a back-off. The exit appears only as the last state, so that no

@@ -28,7 +28,17 @@ func TestARequestDoesNotRerunAContainerThatHadFinished(t *testing.T) {
 		p := podWithPolicy(c.policy)
 		p.Annotations = map[string]string{podrestart.Annotation: record.Annotation()}
 		s.revise(pod.Revise{Pod: p}, noon.Add(c.afterExit))
-		effects := s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited)}, noon.Add(time.Second))
-		expectEffects(t, string(c.policy)+" "+c.afterExit.String(), effects, c.want)
+		saved, _ := s.checkpoint()
+		name := string(c.policy) + " " + c.afterExit.String()
+		exit := inspected{id: "u1.c.0", observed: fact(0, container.Exited)}
+		later := noon.Add(time.Second)
+		expectEffects(t, name, s.inspected(exit, later), c.want)
+
+		restarted := idleState()
+		restarted.run(pod.Run{Pod: p, Name: "c", Found: []container.Container{exit.observed}, Checkpoint: saved.ContainerCheckpoint}, later)
+		restarted.inspected(exit, later)
+		if restarted.attempt != s.attempt {
+			t.Errorf("%s: a restarted worker is at attempt %d, want %d", name, restarted.attempt, s.attempt)
+		}
 	}
 }

@@ -28,8 +28,6 @@ type restarts struct {
 	decided bool // the checkpoint shows that the adopted container's successor was about to start
 
 	lastStop termination // why this worker stopped the last container, for `troupe why`
-
-	requestSeen time.Time // when this worker last began a stop for a requested restart
 }
 
 // exited handles a container's exit. It ends in finish (no restart), restart, replace or startOnRequest
@@ -70,9 +68,10 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, failur
 		if !s.restartRequested() {
 			return s.replace()
 		}
-		if !s.exitedBeforeRequest() {
+		if !s.exitedBefore(stopping.requestedAt) {
 			return s.startOnRequest()
 		}
+		// The container exited by itself, and may have finished its work. Its restart policy decides.
 	case stopUnhealthy:
 		// A probe or the postStart hook has failed. After a probe, the container restarts whatever its exit code,
 		// unless its policy is Never. After the hook, the exit code decides as usual.

@@ -60,6 +60,7 @@ type termination struct {
 	epoch          uint64                        // incremented when killAt changes, to invalidate timers
 	armedEpoch     uint64                        // the epoch whose timer is set
 	hookFailure    *corev1.ContainerStateWaiting // set if a failed postStart hook is the cause
+	requestedAt    time.Time                     // when the stop began, if a requested restart is the cause
 }
 
 // setDeadline changes when the container is killed.
