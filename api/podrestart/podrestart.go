@@ -49,17 +49,14 @@ func RecordOf(p *corev1.Pod) Record {
 	return r
 }
 
-// Pending reports whether a restart of a container was requested, and its next run has not begun.
-// The container can be stopping or waiting, and neither is a failure.
-func Pending(p *corev1.Pod, c *corev1.ContainerStatus) bool {
-	return RecordOf(p).Containers[c.Name].RestartCount > c.RestartCount
-}
+// isPending reports whether the requested run of c has not begun.
+func (r Request) isPending(c *corev1.ContainerStatus) bool { return r.RestartCount > c.RestartCount }
 
 // Unrequested returns a container's restartCount without the requested restarts.
 func Unrequested(p *corev1.Pod, c *corev1.ContainerStatus) int32 {
 	request := RecordOf(p).Containers[c.Name]
 	completed := request.Total
-	if request.RestartCount > c.RestartCount {
+	if request.isPending(c) {
 		completed--
 	}
 	return max(c.RestartCount-completed, 0)
@@ -70,7 +67,7 @@ func Unrequested(p *corev1.Pod, c *corev1.ContainerStatus) int32 {
 func ExplainsLastExit(p *corev1.Pod, c *corev1.ContainerStatus) bool {
 	request := RecordOf(p).Containers[c.Name]
 	if request.RestartCount != c.RestartCount {
-		return request.RestartCount > c.RestartCount
+		return request.isPending(c)
 	}
 	last := c.LastTerminationState.Terminated
 	exitedSince := c.State.Terminated != nil || last != nil && last.ContainerID == c.ContainerID

@@ -138,7 +138,7 @@ func TestACopyOfAPodHasNoRequests(t *testing.T) {
 	p := podWith("Always", running("app", 0))
 	request(t, p)
 	p.UID = "u2"
-	if Pending(p, &p.Status.ContainerStatuses[0]) {
+	if len(RecordOf(p).Containers) > 0 {
 		t.Error("the copy has a pending restart")
 	}
 }

@@ -41,7 +41,7 @@ func Add(p *corev1.Pod, options Options) (Record, error) {
 	for _, c := range selected {
 		request := record.Containers[c.Name]
 		request.Serial = record.Serial
-		if c.ContainerID != "" && !Pending(p, &c) {
+		if c.ContainerID != "" && !request.isPending(&c) {
 			request.RestartCount = c.RestartCount + 1
 			request.Total++
 		}

@@ -59,6 +59,9 @@ func NewCommand(agent *connection.Agent, f cmdutil.Factory, streams genericioopt
 }
 
 func (o *options) run(ctx context.Context, argument string) error {
+	if o.timeout < 0 {
+		return errors.New("--timeout must not be negative")
+	}
 	name, err := podName(argument)
 	if err != nil {
 		return err
