@@ -59,8 +59,11 @@ func (w *work) goTracked(c context.Context, ctx actor.Context, o CallOptions, ru
 		c = progress.WithListener(c, call.recordProgress)
 	}
 	call.postponed = func() {
+		abandoned := c.Err() != nil // while it was postponed: it could now undo the work of later calls
 		w.driver.Go(func() {
-			run(c)
+			if !abandoned {
+				run(c)
+			}
 			call.publishIfOverdue() // a call that its deadline has cancelled can return before the timer fires
 			ledger.remove(call)
 			ledger.startCalls(caller.Path)

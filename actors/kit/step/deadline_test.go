@@ -98,3 +98,22 @@ func TestARestartedActorWaitsForItsPredecessorsCall(t *testing.T) {
 		f.expect("1s another pod", "2s another call", "10m1s the retry")
 	})
 }
+
+func TestACallThatIsCancelledWhileItWaitsNeverRuns(t *testing.T) {
+	run(t, func(f *fixture) {
+		start := func(call func(context.Context) error) {
+			f.Tell(func(ctx actor.Context) {
+				step.Do(ctx, f.work, "mount", step.ReportAfter(time.Minute), call, func(_ actor.Context, err error) { f.record(err) })
+			})
+		}
+		start(blocksFor(10 * time.Minute))
+		f.Crash()
+		start(func(context.Context) error {
+			t.Error("the cancelled call ran")
+			return nil
+		})
+		f.Crash()
+		start(blocksFor(time.Second))
+		f.expect("10m1s <nil>")
+	})
+}
