@@ -16,6 +16,8 @@ import (
 	"github.com/containerd/containerd/v2/plugins/content/local"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/troupe-sh/troupe/internal/progress"
 )
 
 type blob struct{ *strings.Reader }
@@ -66,8 +68,13 @@ func TestStalledPeerTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		peers := NewPeers("m1", map[string]http.RoundTripper{"m2": frozen{}}, "large", store, slog.New(slog.DiscardHandler))
 		from, received := time.Now(), int64(0)
-		if peers.Bring(t.Context(), ocispec.Descriptor{Digest: digest.FromString("large"), Size: 2 << 30}, func(n int64) { received = n }) || time.Since(from) != idleTimeout || received != 5 {
+		reports := 0
+		ctx := progress.WithListener(t.Context(), func() { reports++ })
+		if peers.Bring(ctx, ocispec.Descriptor{Digest: digest.FromString("large"), Size: 2 << 30}, func(n int64) { received = n }) || time.Since(from) != idleTimeout || received != 5 {
 			t.Errorf("Bring returned after %s and %d bytes, want a failure after idleTimeout and 5 bytes", time.Since(from), received)
+		}
+		if reports != 1 {
+			t.Errorf("the download reported progress %d times, want once", reports)
 		}
 	})
 }

@@ -189,7 +189,7 @@ func (a *copies) expire(ctx actor.Context) {
 		}
 		return err
 	}
-	step.Do(ctx, a.work, "expire cluster images", step.CancelAfter(time.Minute), expire, func(ctx actor.Context, err error) {
+	step.Do(ctx, a.work, "expire cluster images", step.CancelAfter(5*time.Minute), expire, func(ctx actor.Context, err error) {
 		if err != nil {
 			a.config.Log.Warn("failed to remove cluster images of which no node has a copy", "error", err)
 		}

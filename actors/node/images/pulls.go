@@ -10,6 +10,7 @@ import (
 	utilerrors "k8s.io/apimachinery/pkg/util/errors"
 
 	"github.com/troupe-sh/troupe/actors/kit/step"
+	"github.com/troupe-sh/troupe/internal/progress"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -78,6 +79,7 @@ func runPull(ctx context.Context, r container.Runtime, cluster Cluster, p *pull)
 			return found, nil
 		}
 		failed = append(failed, err)
+		progress.Report(ctx) // the timeouts of many pull secrets must not add up to a warning about the node
 	}
 	if len(failed) == 1 {
 		return container.Image{}, joinErrors(p.providerErr, failed[0])
