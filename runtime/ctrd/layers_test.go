@@ -14,6 +14,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -21,6 +22,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/opencontainers/go-digest"
 
+	"github.com/troupe-sh/troupe/internal/progress"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/container/suite"
 )
@@ -84,8 +86,12 @@ func TestLayersAreUnpackedInParallel(t *testing.T) {
 		[]tar.Header{{Name: "x/own/file", Mode: 0o600}}, // its parent directories must keep their modes and owners
 		twice,
 	)
-	if _, err := m.Pull(t.Context(), name, container.Auth{}, nil); err != nil {
+	var advanced atomic.Bool
+	if _, err := m.Pull(progress.WithListener(t.Context(), func() { advanced.Store(true) }), name, container.Auth{}, nil); err != nil {
 		t.Fatal(err)
+	}
+	if !advanced.Load() {
+		t.Error("the pull from the registry reported no progress")
 	}
 	if err := m.Configure(t.Context(), suite.Network); err != nil {
 		t.Fatal(err)
