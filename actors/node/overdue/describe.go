@@ -73,25 +73,20 @@ func Observations(calls []mailbox.Call, state *journal.State, node string, now t
 			continue
 		}
 		about := subjectOf(call, state, node)
-		ofNode := why.Warn(reason(call, now))
+		ofNode := warning(call, now)
 		if about != nil { // a tenant's slow hook or file server is no problem of the node
 			why.Hint(ofNode)
 		}
 		found = append(found, why.Observation(api.Key{Resource: "nodes", Name: node}, "", ofNode))
 		if p, ok := about.(*corev1.Pod); ok {
-			ofPod := reason(call, now)
-			blocksDeletion := p.DeletionTimestamp != nil && now.After(p.DeletionTimestamp.Time)
-			if !blocksDeletion {
-				why.Warn(ofPod)
-			}
-			found = append(found, why.Observation(api.KeyOf(p), p.UID, ofPod))
+			found = append(found, why.Observation(api.KeyOf(p), p.UID, warning(call, now)))
 		}
 	}
 	return found
 }
 
-func reason(call mailbox.Call, now time.Time) *messages.Reason {
+func warning(call mailbox.Call, now time.Time) *messages.Reason {
 	caller := phrase.Admin("the actor "+call.Caller.Path, "the agent")
-	r := why.Stuck(catalog.CallOverdue, "%s: %s is still waiting for it", lateness(call), caller)
+	r := why.Warn(why.Stuck(catalog.CallOverdue, "%s: %s is still waiting for it", lateness(call), caller))
 	return why.Of(fmt.Sprintf("the call %q", call.Name), why.Since(r, now.Add(-call.Age), time.Time{}))
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
@@ -44,7 +45,7 @@ func lastWrite(o api.Object) time.Time {
 
 // overdueStart makes it a problem that a pod has stayed unready, although nothing reports a failure.
 func overdueStart(v view.View, p *corev1.Pod) []rule.Finding {
-	r := v.Reason
+	r := withoutOverdueCalls(v.Reason)
 	isBatch := p.Spec.RestartPolicy != corev1.RestartPolicyAlways
 	batchStarted := isBatch && p.Status.Phase != corev1.PodPending
 	if r.State == rule.Done || !judge.LacksReplicas(p) || batchStarted || judge.Fails(r) {
@@ -73,10 +74,22 @@ func overdueStart(v view.View, p *corev1.Pod) []rule.Finding {
 		progress = latest(progress, root.Since.AsTime())
 	}
 	if waited := v.Now.Sub(progress); waited > timeout {
-		return escalate(r, why.Stuck(catalog.NotReadyTooLong, ", and has been waiting for %s", duration.HumanDuration(waited)))
+		return escalate(v.Reason, why.Stuck(catalog.NotReadyTooLong, ", and has been waiting for %s", duration.HumanDuration(waited)))
 	}
 	return nil
 }
+
+// withoutOverdueCalls returns r without those causes. They are only warnings, and must not keep a long wait from
+// becoming an error.
+func withoutOverdueCalls(r *messages.Reason) *messages.Reason {
+	if slices.ContainsFunc(r.Causes, isOverdueCall) {
+		r = proto.CloneOf(r)
+		r.Causes = slices.DeleteFunc(r.Causes, isOverdueCall)
+	}
+	return r
+}
+
+func isOverdueCall(r *messages.Reason) bool { return r.Code == catalog.CallOverdue }
 
 // probeBudget returns the time that a container's probes grant it to become ready.
 func probeBudget(c *corev1.Container) (budget time.Duration) {
@@ -99,7 +112,10 @@ func isSlowStep(r *messages.Reason, p *corev1.Pod) bool {
 
 // overdueDeletion makes it a problem that a pod outlasts its grace period.
 func overdueDeletion(v view.View, p *corev1.Pod) []rule.Finding {
-	if p.DeletionTimestamp == nil || v.Now.Sub(p.DeletionTimestamp.Time) <= stepTimeout || rule.IsProblem(v.Reason) {
+	if p.DeletionTimestamp == nil || v.Now.Sub(p.DeletionTimestamp.Time) <= stepTimeout {
+		return nil
+	}
+	if rule.IsProblem(v.Reason) && !isOverdueCall(rootcause.Of(v.Reason)) {
 		return nil
 	}
 	late := duration.HumanDuration(v.Now.Sub(p.DeletionTimestamp.Time))
