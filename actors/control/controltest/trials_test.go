@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/dockercompat"
+	"github.com/troupe-sh/troupe/api/nodecheck"
 	"github.com/troupe-sh/troupe/api/podrestart"
 	"github.com/troupe-sh/troupe/api/rebalance"
 	"github.com/troupe-sh/troupe/api/rollouts"
@@ -298,11 +299,31 @@ func TestPodsThatGetNoTrial(t *testing.T) {
 		c.crash(c.deployOne(), 3)
 		c.expectNoTrial("with escalation turned off")
 	})
+}
+
+func TestNoTrialWhileARolloutHasNoWorkingPod(t *testing.T) {
 	runTrials(t, func(c trialWorld) {
 		c.deployOne()
 		rollOutImage(c.World, "bad")
 		c.crash(c.newPod(), 3)
-		c.expectNoTrial("during a rollout without a working pod")
+		c.expectNoTrial("during an update")
+	})
+	runTrials(t, func(c trialWorld) {
+		c.crash(c.rollOutWithRollback(), 3)
+		c.expectNoTrial("during an update with rollback-on-failure")
+	})
+	runTrials(t, func(c trialWorld) {
+		d := annotatedDeployment()
+		d.Spec.Replicas = new(int32(2))
+		c.Create(d)
+		pods := c.newPods()
+		c.crash(pods[0], 3)
+		c.crash(pods[1], 3)
+		c.expectNoTrial("during the first rollout")
+		c.run(pods[1], 3)
+		c.Advance(trial.MinReady)
+		c.crash(pods[0], 4)
+		c.newPod()
 	})
 }
 
@@ -330,20 +351,21 @@ func TestNamespacesTakeTurnsAtTrials(t *testing.T) {
 }
 
 // rollOutWithRollback rolls out the image "new" with rollback-on-failure, and returns its first pod.
-func (c trialWorld) rollOutWithRollback(edits ...func(*appsv1.Deployment)) api.Key {
+func (c trialWorld) rollOutWithRollback() api.Key {
 	c.T.Helper()
-	c.deployOne(append(edits, func(d *appsv1.Deployment) {
+	c.deployOne(func(d *appsv1.Deployment) {
 		d.Annotations = map[string]string{rollouts.RollbackAnnotation: "true"}
-		d.Spec.ProgressDeadlineSeconds = new(int32(30))
-	})...)
+		d.Spec.ProgressDeadlineSeconds = new(int32(300))
+	})
 	rollOutImage(c.World, "new")
 	return c.newPod()
 }
 
-// The progress deadline passes during the trial.
+// The pod has no probes, so its rollout completes before it crashes.
 func TestTrialPreventsARollbackForOneBadNode(t *testing.T) {
 	runTrials(t, func(c trialWorld) {
 		original := c.rollOutWithRollback()
+		c.run(original, 0)
 		replacement := c.startTrial(original)
 		c.Advance(time.Minute)
 		c.run(replacement, 0)
@@ -356,19 +378,69 @@ func TestTrialPreventsARollbackForOneBadNode(t *testing.T) {
 
 func TestRollbackWhenTheTrialCrashesToo(t *testing.T) {
 	runTrials(t, func(c trialWorld) {
-		c.crash(c.startTrial(c.rollOutWithRollback()), 2)
+		original := c.rollOutWithRollback()
+		c.run(original, 0)
+		c.crash(c.startTrial(original), 2)
 		expectImage(c.World, "good", "after crashes on two nodes")
-		if pods := c.Names("pods", "default"); len(pods) != 1 {
-			t.Errorf("got the pods %v, want only the old one", pods)
-		}
+		restored := c.newPod()
+		c.run(restored, 0)
+		c.expectPods("after the rollback", restored)
+	})
+}
+
+// failToStart reports three start errors of a pod.
+func (c trialWorld) failToStart(pod api.Key) {
+	exit := &corev1.ContainerStateTerminated{ExitCode: 128, Reason: "StartError"}
+	setContainerStatus(c.World, c.pod(pod), corev1.ConditionFalse, corev1.ContainerStatus{
+		Name: "c", RestartCount: 2, State: corev1.ContainerState{Terminated: exit},
+	})
+}
+
+func (c trialWorld) setTestContainerFailure(node, cause string) {
+	controltest.Update(c.World, api.Key{Resource: "nodes", Name: node}, func(n *corev1.Node) {
+		metav1.SetMetaDataAnnotation(&n.ObjectMeta, string(nodecheck.TestContainer), cause)
+	})
+}
+
+func TestRollbackOfAStartErrorWaitsForTheNodeCheck(t *testing.T) {
+	for cause, image := range map[string]string{"": "good", "runc fails": "new"} {
+		runTrials(t, func(c trialWorld) {
+			pod := c.rollOutWithRollback()
+			node := c.pod(pod).Spec.NodeName
+			c.failToStart(pod)
+			c.Advance(time.Minute)
+			c.setTestContainerFailure(node, cause)
+			c.Advance(time.Minute)
+			expectImage(c.World, image, "after the node's check")
+			c.setTestContainerFailure(node, "")
+			c.Advance(5 * time.Minute)
+			expectImage(c.World, image, "during the back-off after the node's repair")
+			c.Advance(5 * time.Minute)
+			expectImage(c.World, "good", "when the pod still fails on a healthy node")
+		})
+	}
+}
+
+func TestRollbackDeadlineCountsOnlyHealthyNodes(t *testing.T) {
+	runTrials(t, func(c trialWorld) {
+		pod := c.rollOutWithRollback()
+		setContainerStatus(c.World, c.pod(pod), corev1.ConditionFalse, corev1.ContainerStatus{
+			Name: "c", State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "StartTimedOut"}},
+		})
+		c.Advance(20 * time.Minute)
+		expectImage(c.World, "new", "while starts time out")
+		controltest.Update(c.World, api.Key{Resource: "nodes", Name: c.pod(pod).Spec.NodeName}, func(n *corev1.Node) { n.Spec.Unschedulable = true })
+		c.Delete(pod)
+		c.Advance(4 * time.Minute)
+		expectImage(c.World, "new", "while the next pod starts on another node")
+		c.Advance(90 * time.Second)
+		expectImage(c.World, "good", "after that pod has missed the deadline too")
 	})
 }
 
 func TestRollbackWhereNoTrialIsPossible(t *testing.T) {
 	runTrials(t, func(c trialWorld) {
-		pod := c.rollOutWithRollback(func(d *appsv1.Deployment) {
-			d.Spec.Template.Annotations = map[string]string{rebalance.Annotation: "false"}
-		})
+		pod := c.rollOutWithRollback()
 		c.requestRestarts(pod, 3)
 		c.crash(pod, 5)
 		c.Advance(6 * time.Second)

@@ -15,9 +15,8 @@ import (
 // A start that fails before a container exists leaves no count in the pod's status, so it is counted from the
 // node's Events with these reasons.
 const (
-	failedEvent        = "Failed" // also the prefix of the others
+	failedEvent        = "Failed" // also the prefix of the other
 	sandboxFailedEvent = "FailedCreatePodSandBox"
-	mountFailedEvent   = "FailedMount"
 )
 
 // eventsPerAttempt has the reasons of a waiting container that another node can cure, and the number of Failed
@@ -27,7 +26,7 @@ var eventsPerAttempt = map[string]int32{"CreateContainerError": 1, container.Rea
 // failure is why a pod does not work at the moment. The zero value means that it is not failing.
 type failure struct {
 	count     int32  // of failed starts or runs in a row
-	container string // empty for the pod's sandbox or volumes
+	container string // empty for the pod's sandbox
 	reason    string // of the last one; never a message, which can quote the app's output
 	retrying  bool   // the next run has begun
 }
@@ -59,7 +58,7 @@ func failedStartIn(stored *journal.Record) (*corev1.Event, api.Key) {
 		return nil, api.Key{}
 	}
 	e := journal.DecodeOrSkip[*corev1.Event](stored)
-	if e == nil || !slices.Contains([]string{failedEvent, sandboxFailedEvent, mountFailedEvent}, e.Reason) {
+	if e == nil || !slices.Contains([]string{failedEvent, sandboxFailedEvent}, e.Reason) {
 		return nil, api.Key{}
 	}
 	return e, journal.Key[*corev1.Pod](e.Namespace, e.InvolvedObject.Name)
@@ -103,11 +102,6 @@ func (h failureHistory) failureOf(pod *corev1.Pod) (worst failure) {
 	}
 	if !hasSandbox(pod) {
 		consider(failure{count: h.countEvents(pod, sandboxFailedEvent, ""), reason: sandboxFailedEvent})
-	}
-	// Other volumes fail on every node alike, as when a ConfigMap is missing.
-	dependsOnNode := func(v corev1.Volume) bool { return v.NFS != nil || v.CSI != nil }
-	if pod.Status.Phase == corev1.PodPending && slices.ContainsFunc(pod.Spec.Volumes, dependsOnNode) {
-		consider(failure{count: h.countEvents(pod, mountFailedEvent, ""), reason: mountFailedEvent})
 	}
 	for _, c := range trial.Statuses(pod) {
 		consider(h.containerFailure(pod, c))

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -14,7 +15,6 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/rebalance"
-	"github.com/troupe-sh/troupe/api/rollouts"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/api/trial"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -30,6 +30,8 @@ const (
 	placementRetry = time.Minute
 
 	revisionAnnotation = "deployment.kubernetes.io/revision"
+	// rolledOutReason is the reason of a Deployment's Progressing condition after a rollout. It stays if pods fail later.
+	rolledOutReason = "NewReplicaSetAvailable"
 )
 
 // trialQueue holds the failing pods, with their namespaces in the order of their turns.
@@ -180,19 +182,24 @@ func (s *state) allowsTrial(pod *corev1.Pod, owner *owner, now time.Time) bool {
 }
 
 // rolloutAllowsTrial is false during a rollout whose template has no working pod, because the template is then the
-// likely cause. A rollback needs to know for certain, so there it suffices that the earlier template still serves.
+// likely cause.
 func (s *state) rolloutAllowsTrial(owner *owner, now time.Time) bool {
 	d := owner.deployment
-	if d == nil || !isRollingOut(d) {
+	if d == nil || hasRolledOut(d) {
 		return true
 	}
 	if owner.GetAnnotations()[revisionAnnotation] != d.Annotations[revisionAnnotation] {
 		return false // the rollout replaces this pod anyway
 	}
-	if rollouts.Enabled(d, rollouts.RollbackAnnotation) && d.Status.AvailableReplicas > 0 {
-		return true
-	}
 	return slices.ContainsFunc(reconcile.NonTerminalPods(s.hub.Snapshot(), api.OwnedBy(owner.GetUID())), func(pod *corev1.Pod) bool {
 		return pod.Namespace == owner.GetNamespace() && trial.Works(pod, now)
 	})
+}
+
+// hasRolledOut reports whether the latest rollout of d, which can be its first, has completed.
+func hasRolledOut(d *appsv1.Deployment) bool {
+	incomplete := slices.ContainsFunc(d.Status.Conditions, func(c appsv1.DeploymentCondition) bool {
+		return c.Type == appsv1.DeploymentProgressing && c.Reason != rolledOutReason
+	})
+	return !incomplete && !isRollingOut(d)
 }

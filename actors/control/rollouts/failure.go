@@ -44,15 +44,16 @@ func (s *state) detectFailure(pass *reconcilePass) *failure {
 	if pass.paused {
 		return nil
 	}
+	s.blame.updateFaultyNodes(pass)
 	for _, pod := range pass.updatedPods {
 		for _, c := range trial.Statuses(pod) {
-			if f := detectCrashLoop(pod, c); f != nil && s.blamesTemplate(pass, pod.Spec.NodeName) {
+			if f := detectCrashLoop(pod, c); f != nil && !s.blame.excusesCrashLoop(pass, pod, c) {
 				return f
 			}
 		}
 	}
 	deadline, overdue := s.overdue(pass)
-	if !overdue || pass.trialExcusesStall() {
+	if !overdue || s.blame.excusesStall(pass, deadline) {
 		return nil
 	}
 	f := &failure{cause: fmt.Sprintf("the rollout made no progress for %s", deadline)}

@@ -63,7 +63,7 @@ func (s *state) guardRollout(pass *reconcilePass) {
 		rec.Skipped = false
 		s.progress = progress{}
 		s.failedOutput = nil
-		s.awaitsTrialSince = time.Time{}
+		s.blame = blame{}
 	}
 	// Until the workload's controller has seen this spec, the status describes the previous rollout.
 	if !pass.generationObserved {

@@ -29,8 +29,7 @@ type state struct {
 	failedOutput  *output                  // nil until the failed container's logs have been fetched
 	pendingChange *configChange            // nil unless a ConfigMap or Secret has changed
 	digests       map[api.Key]sourceDigest // by ConfigMap or Secret
-
-	awaitsTrialSince time.Time // when a crash loop of the current template began to wait for a trial
+	blame         blame                    // for the failures of the current template
 }
 
 func newState(hub *journal.Hub, logs Logs, key api.Key) func(mailbox.Work) reconcile.Decider {
