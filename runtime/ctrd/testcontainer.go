@@ -6,12 +6,13 @@ import (
 	"errors"
 	"os"
 	"path"
-	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/containerd/v2/core/containers"
+	"github.com/containerd/containerd/v2/core/mount"
 	"github.com/containerd/typeurl/v2"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
@@ -21,7 +22,7 @@ import (
 )
 
 // The test container shows whether containerd, the shim and runc can start a container at all. It runs
-// "troupe-keeper -help" in an empty root directory. It needs nothing that pods can use up or configure: it has no
+// "troupe-keeper -help" in an empty tmpfs. It needs nothing that pods can use up or configure: it has no
 // image, no sandbox and no address, and its cgroup is outside theirs.
 
 const testContainerID = "troupe-test"
@@ -44,7 +45,7 @@ func (r *Runtime) TestContainer(ctx context.Context) nodecheck.Result {
 
 // overloaded matches the errors of runc and containerd on a host that is slow or has run out of a resource, and
 // those about the remains of a test that was interrupted there.
-var overloaded = regexp.MustCompile(`(?i)resource temporarily unavailable|cannot allocate memory|out of memory|oom-kill|signal: killed|` +
+var overloaded = regexp.MustCompile(`(?i)resource temporarily unavailable|cannot allocate memory|out of memory|oom-kill|signal: killed|code 137|` +
 	`new OS thread|no space left|quota exceeded|too many open files|deadline exceeded|timeout|timed out|ttrpc: closed|exists|not empty`)
 
 // testResult interprets the error of a start. A failure that a tenant's load can cause is inconclusive.
@@ -54,25 +55,14 @@ func testResult(err error) nodecheck.Result {
 		return nodecheck.Result{Outcome: nodecheck.Passed}
 	case errors.Is(err, container.ErrGone), errors.Is(err, context.Canceled), overloaded.MatchString(err.Error()):
 		return nodecheck.Result{Cause: err.Error()}
-	case keeperCannotRun.MatchString(err.Error()):
+	case strings.Contains(err.Error(), initBinary):
+		// runc works, but cannot mount or execute the keeper, as when that is dynamically linked. Pods are not affected.
 		return nodecheck.Result{Outcome: nodecheck.Passed}
 	}
 	return nodecheck.Result{Outcome: nodecheck.Failed, Cause: err.Error()}
 }
 
-// keeperCannotRun matches the error of a runc that has set up the container, but cannot execute the keeper there,
-// as when that is dynamically linked. Pods are not affected.
-var keeperCannotRun = regexp.MustCompile(`exec:? \W*` + initBinary)
-
-func (r *Runtime) testContainerRoot() string { return filepath.Join(r.config.RunDir, testContainerID) }
-
 func (r *Runtime) createTestContainer(ctx context.Context) (*cachedContainer, error) {
-	if _, err := os.Stat(r.config.KeeperPath); err != nil {
-		return nil, err
-	}
-	if err := os.MkdirAll(r.testContainerRoot(), 0o755); err != nil {
-		return nil, err
-	}
 	runtime, err := r.runtimeForHandler("", false)
 	if err != nil {
 		return nil, err
@@ -93,9 +83,12 @@ func (r *Runtime) createTestContainer(ctx context.Context) (*cachedContainer, er
 	if _, err := r.containers.Create(ctx, record); err != nil {
 		return nil, translateError(err)
 	}
-	return r.ensureCached(record), nil
+	cached := r.ensureCached(record)
+	cached.rootfs.Store(&[]mount.Mount{{Type: "tmpfs", Source: "tmpfs"}})
+	return cached, nil
 }
 
+// testContainerSpec requires nothing of the host that an ordinary pod does not require.
 func (r *Runtime) testContainerSpec() (*specs.Spec, error) {
 	const absent = os.DevNull // in place of a sandbox's files
 	podsCgroup := path.Join("/", cmp.Or(r.config.CgroupParent, "troupe"))
@@ -104,19 +97,20 @@ func (r *Runtime) testContainerSpec() (*specs.Spec, error) {
 			ID: testContainerID, Command: []string{initBinary, "-help"},
 			Mounts:    []container.Mount{{HostPath: r.config.KeeperPath, ContainerPath: initBinary, ReadOnly: true}},
 			Resources: container.Resources{OOMScoreAdj: initOOMScoreAdj},
-			Security:  container.Security{ReadOnlyRoot: true, NoNewPrivs: true, DropCaps: []string{"ALL"}, Seccomp: "Unconfined"},
+			Security:  container.Security{Seccomp: "Unconfined"}, // pods can use up the kernel's memory for filters
 		},
-		sandboxSpec: container.SandboxSpec{HostNetwork: true, HostIPC: true},
-		paths:       sandbox.Paths{Shm: absent, Hosts: absent, ResolvConf: absent, Hostname: absent, Cgroup: podsCgroup},
-		oomFloor:    r.oomFloor, shimGroup: testContainerID, blankMountNS: r.blankMountNSPath(), rlimits: r.rlimits(),
+		paths:    sandbox.Paths{Shm: absent, Hosts: absent, ResolvConf: absent, Hostname: absent, Cgroup: podsCgroup},
+		oomFloor: r.oomFloor, shimGroup: testContainerID, blankMountNS: r.blankMountNSPath(), rlimits: r.rlimits(),
 	}
 	oci, err := in.oci()
 	if err != nil {
 		return nil, err
 	}
-	oci.Root.Path = r.testContainerRoot()
+	for _, kind := range []specs.LinuxNamespaceType{specs.NetworkNamespace, specs.IPCNamespace, specs.UTSNamespace} {
+		oci.Linux.Namespaces = append(oci.Linux.Namespaces, specs.LinuxNamespace{Type: kind})
+	}
 	oci.Mounts = slices.DeleteFunc(oci.Mounts, func(m specs.Mount) bool { return m.Source == absent })
-	oci.Linux.CgroupsPath = podsCgroup + "-test"
+	oci.Linux.CgroupsPath = podsCgroup + "-test-container"
 	return oci, nil
 }
 
@@ -125,8 +119,9 @@ func (r *Runtime) removeTestContainer(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	err := r.remove(ctx, testContainerID)
-	if err == nil {
-		err = os.RemoveAll(r.testContainerRoot())
+	// A shim cannot delete its task with a broken runc, and the task would make all further tests inconclusive.
+	if err != nil && r.killShims(func(id string) bool { return id == testContainerID }) {
+		err = r.remove(ctx, testContainerID)
 	}
 	if err != nil {
 		r.config.Log.Warn("cannot remove the test container", "error", err)
