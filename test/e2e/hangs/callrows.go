@@ -17,7 +17,7 @@ var callRows = []row{
 	{
 		name:    "start-once",
 		fault:   "A start hangs after the program of a container with `restartPolicy: Never` has begun",
-		outcome: "The call ends, and the program does not run a second time.",
+		outcome: "The program runs only once, and its exit code counts.",
 		nodes:   oneAndThree, shared: true, run: startsOnce,
 	},
 	{
@@ -98,9 +98,7 @@ func startsOnce(s *scenario) {
 	awaitHang := s.hangRunc("job", "run", afterItsWork)
 	s.createPod(withHostDirectory(dir, app{name: "job", script: recordRun, spec: []string{"restartPolicy: Never"}}))
 	s.awaitExit(awaitHang())
-	s.awaitPod("job", "has finished", func(p *corev1.Pod) bool {
-		return p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed
-	})
+	s.awaitPod("job", "has succeeded", e2e.InPhase(corev1.PodSucceeded))
 	s.hold(aftermath)
 	s.checkRanOnce(dir)
 }

@@ -198,9 +198,7 @@ spec: {podSelector: {}, policyTypes: [Ingress, Egress]}`)
 }
 
 func escalationOff(s *scenario) {
-	s.breakRunc()
-	s.deployOnVictim(app{name: "app"})
-	original := s.awaitPod("app", "has failed", func(p *corev1.Pod) bool { return restarts(p) > 0 })
+	original, _ := s.breakNodeUnder("app")
 	s.duringOutage(func() {
 		s.network.SeparatePods(s.victim)
 		s.hold(beyondEscalation)

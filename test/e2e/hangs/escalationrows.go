@@ -2,18 +2,20 @@ package hangs
 
 import (
 	"fmt"
+	"syscall"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 )
 
 var escalationRows = []row{
 	{
 		name:    "rollback-bad-node",
-		fault:   "With `rollback-on-failure`, a new template's pod lands on a node that can start no container",
-		outcome: "The template is not rolled back, and the rollout finishes on other nodes.",
+		fault:   "With `rollback-on-failure`, a new template's only pod lands on a node that can start no container",
+		outcome: "The template is not rolled back. Once you delete that pod, the rollout finishes on another node.",
 		nodes:   threeNodes, run: rollbackBadNode,
 	},
 	{
@@ -78,7 +80,10 @@ func rollbackBadNode(s *scenario) {
 	s.deployGoodTemplate()
 	s.breakRunc()
 	s.deployOnVictim(app{name: "app", rollback: true})
-	s.awaitEvent(s.victim.Name, "TestContainerFailed")
+	s.hold(beyondEscalation)
+	s.awaitTaints("troupe.sh/test-container-failed")
+	s.checkNoEvent("TrialStarted") // the rollout has no working pod
+	s.troupe("delete", "pods", "--field-selector", "spec.nodeName="+s.victim.Name)
 	p := s.awaitMoved("app")
 	if hasOldTemplate := p.Spec.Affinity == nil; hasOldTemplate {
 		s.t.Errorf("pod %s has the old template", p.Name)
@@ -95,7 +100,7 @@ func (s *scenario) awaitMoved(name string) corev1.Pod {
 }
 
 func trial(s *scenario) {
-	s.deployOnVictim(app{name: "app", script: fmt.Sprintf("[ $NODE != %s ] || exit 1; %s", s.victim.Name, serve)})
+	s.deployOnVictim(app{name: "app", script: fmt.Sprintf("[ $NODE != %s ] || { sleep 5; exit 1; }; %s", s.victim.Name, serve)})
 	s.awaitEvent("app", "TrialStarted")
 	s.awaitOutput("why -o yaml deployment app", "name: trial", s.victim.Name)
 	replacement := s.awaitMoved("app")
@@ -103,10 +108,20 @@ func trial(s *scenario) {
 	s.awaitTaints()
 }
 
+// breakNodeUnder rolls an app out on the victim, breaks runc there, and kills the app's container.
+func (s *scenario) breakNodeUnder(name string) (original *corev1.Pod, repair func()) {
+	s.deployOnVictim(app{name: name})
+	s.troupe("rollout", "status", "deployment", name)
+	original = s.awaitPod(name, "is ready", e2e.IsReady)
+	container, _ := s.processesOf(original)
+	repair = s.breakRunc()
+	must.Succeed(s.t, syscall.Kill(container, syscall.SIGKILL))
+	return original, repair
+}
+
 func brokenNode(s *scenario) {
 	s.taintExpected = true
-	repair := s.breakRunc()
-	s.deployOnVictim(app{name: "app"})
+	_, repair := s.breakNodeUnder("app")
 	s.awaitTaints("troupe.sh/test-container-failed")
 	s.awaitEvent(s.victim.Name, "NodeTainted")
 	s.awaitWhy("node "+s.victim.Name, "TestContainerFailed")
