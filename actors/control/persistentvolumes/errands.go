@@ -176,7 +176,7 @@ func (ts *tasks) scheduleTasks() reconcile.Decision {
 	}
 	next := &reconcile.Task{Name: fmt.Sprint(ts.lastKind, op.key, op.began), Do: op.do, Done: done}
 	if slices.Contains(transfers, ts.lastKind) {
-		next.ReportAfter = transferOverdueAfter
+		next.ReportAfter = longestTransfer
 	}
 	return reconcile.Decision{Again: ts.requeueAfter, Task: next}
 }
