@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"runtime"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -100,6 +101,9 @@ func TestChangesExpireByRunningTime(t *testing.T) {
 
 // The change history writes in blocks, and relies on the journal for the changes that a crash interrupts.
 func TestCompactedChangesAreInTheHistoryAfterACrash(t *testing.T) {
+	// The history pools its compressors, whose channels cannot enter or leave a synctest bubble.
+	emptySyncPools()
+	t.Cleanup(emptySyncPools)
 	synctest.Test(t, func(t *testing.T) {
 		r := emptyReplica()
 		options := history.Options{Dir: t.TempDir(), Hub: r.Hub, Log: slog.New(slog.DiscardHandler), Limits: history.Limits{Age: time.Hour, Bytes: 1 << 30}}
@@ -127,6 +131,12 @@ func TestCompactedChangesAreInTheHistoryAfterACrash(t *testing.T) {
 			t.Errorf("got %d changes and the gaps %v, want all %d changes", len(list.Changes), list.Gaps, burstSize)
 		}
 	})
+}
+
+// emptySyncPools collects garbage twice, because a sync.Pool keeps its items through one collection.
+func emptySyncPools() {
+	runtime.GC()
+	runtime.GC()
 }
 
 // "old" expires while the cluster is idle. The commands just before the last write stay, because a client may retry
