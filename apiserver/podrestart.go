@@ -76,8 +76,14 @@ func (s *Server) restartPod(r *http.Request) (string, error) {
 	change := rest.DefaultUpdatedObjectInfo(nil, func(ctx context.Context, _, stored runtime.Object) (runtime.Object, error) {
 		return s.withRestartRequest(ctx, stored.(*core.Pod), options)
 	})
+	// Kubernetes' validation rejects a subresource that it does not know. The verb keeps the request's
+	// Idempotency-Key distinct from that of other writes.
+	write := *info
+	write.Verb = podrestart.Subresource
+	write.Subresource = ""
+	ctx := request.WithRequestInfo(request.WithNamespace(r.Context(), info.Namespace), &write)
 	const forceCreate = false
-	updated, _, err := s.pods.Update(request.WithNamespace(r.Context(), info.Namespace), info.Name, change,
+	updated, _, err := s.pods.Update(ctx, info.Name, change,
 		rest.ValidateAllObjectFunc, rest.ValidateAllObjectUpdateFunc, forceCreate, &metav1.UpdateOptions{DryRun: r.URL.Query()["dryRun"]})
 	if err != nil {
 		return "", err
