@@ -121,7 +121,9 @@ func (r *Runtime) removeTestContainer(ctx context.Context) {
 	err := r.remove(ctx, testContainerID)
 	// A shim cannot delete its task with a broken runc, and the task would make all further tests inconclusive.
 	if err != nil && r.killShims(func(id string) bool { return id == testContainerID }) {
-		err = r.remove(ctx, testContainerID)
+		for err != nil && sleep(ctx, shimWait) { // until containerd has cleaned up after the shim
+			err = r.remove(ctx, testContainerID)
+		}
 	}
 	if err != nil {
 		r.config.Log.Warn("cannot remove the test container", "error", err)
