@@ -295,7 +295,7 @@ lab: build images consul ## start a local three-node cluster with a shell for ea
 include test/suites.mk
 
 docs: ## regenerate the generated pages in docs/ and the OpenAPI description
-	@go test -count=1 ./actors ./api ./api/catalog ./apiserver ./agent/config ./cmd/troupe ./test/reachability ./test/e2e/hangs -run 'Docs|PodSpec|Manifests|OpenAPI|Schema' -args -update
+	@$(GO) test -vet=off -count=1 ./actors ./api ./api/catalog ./apiserver ./agent/config ./cmd/troupe ./test/reachability ./test/e2e/hangs -run 'Docs|PodSpec|Manifests|OpenAPI|Schema' -args -update
 
 generate: ## regenerate the Go code from messages/*.proto
 	$(call install,protoc:protobuf-compiler protoc:libprotobuf-dev)
