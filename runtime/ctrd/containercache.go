@@ -57,7 +57,6 @@ type cachedContainer struct {
 	// mustStop means that SIGKILL was requested for it.
 	mustStop atomic.Bool
 	// abandonedExecs has as keys the IDs of exec processes that could not be killed while the runtime was stalled.
-	// The values are the withChildren arguments of discardExec.
 	abandonedExecs sync.Map
 }
 

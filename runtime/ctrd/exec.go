@@ -23,8 +23,8 @@ func (r *Runtime) Exec(ctx context.Context, id string, e container.ExecSpec) (in
 	code, err := r.exec(r.withNamespace(ctx), id, e)
 	// The caller's deadline limits the command only if that has no timeout of its own.
 	commandTimedOut := errors.Is(err, errExecTimedOut) || e.Timeout == 0 && deadlineReached(ctx)
-	if errors.Is(err, context.DeadlineExceeded) && !commandTimedOut {
-		err = errNoResponse
+	if errors.Is(err, context.DeadlineExceeded) && !commandTimedOut && !errors.Is(err, container.ErrGone) {
+		err = fmt.Errorf("%w: %w", err, container.ErrGone)
 	}
 	if err != nil {
 		return 0, r.taskError(ctx, "exec in", id, err)
@@ -59,6 +59,9 @@ func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (in
 	}
 
 	execID := "exec-" + rand.Text()
+	if e.Timeout > 0 {
+		execID += "-probe" // see probeSuffix in package shim
+	}
 	// For calls that must happen even after ctx is canceled.
 	detachedCtx := context.WithoutCancel(ctx)
 	processStarted, ended := make(chan struct{}), make(chan struct{})
@@ -88,9 +91,7 @@ func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (in
 	fifos := stdio.Config()
 	discard := func() execFate {
 		stdio.Cancel()
-		// The children of probes would pile up. Those of other commands may be meant to stay, as with nohup.
-		withChildren := e.Timeout > 0
-		return r.discardExec(detachedCtx, id, execID, withChildren)
+		return r.discardExec(detachedCtx, id, execID)
 	}
 	fail := func(err error) (int, error) {
 		err = cmp.Or(ctx.Err(), err)

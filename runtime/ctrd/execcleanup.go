@@ -28,14 +28,14 @@ const (
 
 // discardExec kills and deletes an exec process. If the runtime does not respond, it records the process for
 // discardAbandonedExecs. After any other failure, the process is removed with its container.
-func (r *Runtime) discardExec(ctx context.Context, id, execID string, withChildren bool) execFate {
+func (r *Runtime) discardExec(ctx context.Context, id, execID string) execFate {
 	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
 	defer cancel()
-	fate := r.killExec(ctx, id, execID, withChildren)
+	fate := r.killExec(ctx, id, execID)
 	if fate != execAbandoned {
 		_ = r.deleteExec(ctx, id, execID)
 	} else if cached := r.cache.get(id); cached != nil {
-		cached.abandonedExecs.Store(execID, withChildren)
+		cached.abandonedExecs.Store(execID, nil)
 	}
 	return fate
 }
@@ -46,8 +46,8 @@ func (r *Runtime) discardAbandonedExecs(ctx context.Context, id string) error {
 	if cached == nil {
 		return nil
 	}
-	for execID, withChildren := range cached.abandonedExecs.Range {
-		if r.discardExec(ctx, id, execID.(string), withChildren.(bool)) == execAbandoned {
+	for execID := range cached.abandonedExecs.Range {
+		if r.discardExec(ctx, id, execID.(string)) == execAbandoned {
 			return errNoResponse
 		}
 		cached.abandonedExecs.Delete(execID)
@@ -56,10 +56,8 @@ func (r *Runtime) discardAbandonedExecs(ctx context.Context, id string) error {
 }
 
 // killExec sends SIGKILL to an exec process, and waits for its exit.
-func (r *Runtime) killExec(ctx context.Context, id, execID string, withChildren bool) execFate {
-	cached := r.cache.get(id)
-	all := withChildren && cached != nil && cached.usesTroupeShim // another shim might kill the whole container
-	_, err := r.tasks.Kill(ctx, &tasks.KillRequest{ContainerID: id, ExecID: execID, Signal: uint32(syscall.SIGKILL), All: all})
+func (r *Runtime) killExec(ctx context.Context, id, execID string) execFate {
+	_, err := r.tasks.Kill(ctx, &tasks.KillRequest{ContainerID: id, ExecID: execID, Signal: uint32(syscall.SIGKILL)})
 	if err != nil {
 		err = translateError(err)
 		interrupted := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)

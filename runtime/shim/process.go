@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -147,8 +148,12 @@ func (p *process) reportExit(e exit) {
 	p.setExit(e)
 }
 
-// kill signals the process. With all, that includes the rest of a main process's container, and SIGKILL includes the
-// process group of an exec process. Any signal terminates a process that was not started.
+// probeSuffix ends the exec ID of a probe, whose children are killed with it, or they would pile up. Those of other
+// commands may be meant to stay, as with nohup. containerd does not pass on a kill's "all" for an exec process.
+const probeSuffix = "-probe"
+
+// kill signals the process, or all processes of its container. Any signal terminates a process that was not
+// started.
 func (p *process) kill(s unix.Signal, all bool) error {
 	if s == unix.SIGKILL {
 		p.lockOrCancelStart(0)
@@ -176,7 +181,7 @@ func (p *process) kill(s unix.Signal, all bool) error {
 		return err
 	}
 	var err error
-	if all && p.execID != "" && s == unix.SIGKILL { // runc starts an exec process in a session of its own
+	if strings.HasSuffix(p.execID, probeSuffix) && s == unix.SIGKILL { // runc starts an exec process in a session of its own
 		err = p.runc.children.killGroup(p.running.Load().child)
 	} else {
 		err = p.runc.children.signal(p.running.Load().child, s)

@@ -31,8 +31,7 @@ func TestAStartThatTimedOutIsRepeatedOnlyIfItNeverRan(t *testing.T) {
 			if got := statusLine(s); got != want.status {
 				t.Errorf("got the status %q, want %q", got, want.status)
 			}
-			s.retry(s.epoch)
-			expectEffects(t, "retry", s.imageFound(pod.ImageFound{Name: "app:1"}, noon), want.retry)
+			expectEffects(t, "retry", s.retry(s.epoch), want.retry)
 		})
 	}
 }
