@@ -8,6 +8,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/troupe-sh/troupe/actors/control/controltest"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
@@ -41,7 +42,7 @@ func TestAnOverdueHookIsReportedOnItsPodAndContinues(t *testing.T) {
 			return ctx.Err()
 		})
 		p := w.Make(nodetest.Pod("web", func(p *corev1.Pod) {
-			p.Spec.Containers[0].Lifecycle = &corev1.Lifecycle{PostStart: &corev1.LifecycleHandler{Exec: &corev1.ExecAction{Command: []string{"migrate"}}}}
+			p.Spec.Containers[0].Lifecycle = &corev1.Lifecycle{PostStart: &corev1.LifecycleHandler{HTTPGet: &corev1.HTTPGetAction{Path: "/migrate", Port: intstr.FromInt32(80)}}}
 		}))
 		w.Advance(time.Second)
 		expectOverdueObservations(w, supervise.Calls(w.System))
