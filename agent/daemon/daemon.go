@@ -36,6 +36,12 @@ import (
 // Run runs the agent until signaled ends or a part fails. It reloads the settings at each hangup.
 // systemd is nil unless the agent is a systemd service.
 func Run(signaled context.Context, s *settings.Settings, systemd *servicemanager.Systemd, hangups <-chan os.Signal) error {
+	return RunWithAbort(signaled, s, systemd, hangups, func() {})
+}
+
+// RunWithAbort is like [Run], and calls abort when an actor hangs. abort should end the process, because that
+// actor can block the orderly exit that follows.
+func RunWithAbort(signaled context.Context, s *settings.Settings, systemd *servicemanager.Systemd, hangups <-chan os.Signal, abort func()) error {
 	level := &slog.LevelVar{}
 	level.Set(s.Level)
 	log := logging.New(s.Name, s.Dirs().Log(), level)
@@ -69,7 +75,7 @@ func Run(signaled context.Context, s *settings.Settings, systemd *servicemanager
 	recorder := crashes.Open(s.Dirs(), build.Version(), log)
 	unregister := context.AfterFunc(signaled, recorder.Stopping)
 	defer unregister()
-	err = run(signaled, s, manager, recorder, level, hangups)
+	err = run(signaled, s, manager, recorder, level, hangups, abort)
 	// Not deferred, so that a panic is not recorded as an orderly exit.
 	recorder.Close()
 	if signaled.Err() != nil && errors.Is(err, context.Canceled) { // stopped while waiting for other nodes
@@ -90,7 +96,7 @@ func lockDirs(dirs agentdirs.Dirs) (unlock func(), err error) {
 
 // run starts all parts of the agent, and blocks until the agent must stop. Package agent describes the four
 // trees of actors. "defer tree.Start(services...)()" starts services now and stops them on return.
-func run(signaled context.Context, s *settings.Settings, manager *servicemanager.Manager, recorder *crashes.Recorder, level *slog.LevelVar, hangups <-chan os.Signal) (err error) {
+func run(signaled context.Context, s *settings.Settings, manager *servicemanager.Manager, recorder *crashes.Recorder, level *slog.LevelVar, hangups <-chan os.Signal, abort func()) (err error) {
 	closeAndReport := func(c io.Closer) { err = errors.Join(err, c.Close()) }
 	ctx, cancel := context.WithCancelCause(signaled) // ends when the agent must stop
 	defer cancel(nil)
@@ -112,7 +118,8 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	monitor := manager.Monitor
 	restartHungAgent := func(cause string) {
 		recorder.Hung(cause) // the next agent logs it, since logging may be what hangs
-		manager.Abort(signaled)
+		abort()
+		cancel(errors.New(cause))
 	}
 	defer tree.Start(
 		actorLivenessService(system, monitor.Hangs, restartHungAgent),

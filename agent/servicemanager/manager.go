@@ -173,25 +173,6 @@ func (m *Manager) Failed(err error) error {
 	return err
 }
 
-// Abort ends an agent that cannot shut down in order. If nothing else would restart it, the process becomes
-// the next agent, unless signaled has ended. Abort does not return.
-func (m *Manager) Abort(signaled context.Context) {
-	supervised := m.Restart || m.Systemd != nil
-	if !supervised && signaled.Err() == nil {
-		m.Log.Error("cannot restart; start the agent again", "error", ReplaceProcess())
-	}
-	os.Exit(1)
-}
-
-// ReplaceProcess restarts an agent that has no supervisor. It returns only if it fails.
-func ReplaceProcess() error {
-	program, err := installation.NextAgent()
-	if err != nil {
-		return err
-	}
-	return syscall.Exec(program, os.Args, os.Environ())
-}
-
 // requestRestart asks the keeper for another agent after an orderly exit, as in a package upgrade.
 // "troupe down" and a host shutdown prevent that by removing the PID file.
 func (m *Manager) requestRestart() bool {

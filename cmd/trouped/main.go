@@ -18,6 +18,7 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/daemon"
 	"github.com/troupe-sh/troupe/agent/datadir"
+	"github.com/troupe-sh/troupe/agent/installation"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/agent/servicemanager"
 	"github.com/troupe-sh/troupe/agent/upgrade"
@@ -116,14 +117,15 @@ func run(args []string) (code int) {
 	defer stop()
 	service := servicemanager.UnderSystemd() // nil without systemd
 	began := time.Now()
-	err = daemon.Run(ctx, opts, service, hangups())
+	supervised := opts.Restart || service != nil
+	err = daemon.RunWithAbort(ctx, opts, service, hangups(), func() { abort(ctx, supervised) })
 	if err != nil {
 		fmt.Fprintln(journald.Stderr(), "trouped:", err)
 	}
 	refused := lifecycle.RefusedError{}
 	switch {
 	case errors.Is(err, lifecycle.ErrRestart) && service == nil:
-		execErr := servicemanager.ReplaceProcess()
+		execErr := replaceProcess()
 		fmt.Fprintln(journald.Stderr(), "trouped: cannot restart; start the agent again:", execErr)
 	case errors.Is(err, lifecycle.ErrRestart):
 		return exitRestart
@@ -138,6 +140,25 @@ func run(args []string) (code int) {
 		return 1
 	}
 	return 0
+}
+
+// abort ends an agent that cannot shut down in order. If nothing else would restart it, the process becomes
+// the next agent, unless signaled has ended.
+func abort(signaled context.Context, supervised bool) {
+	if !supervised && signaled.Err() == nil {
+		execErr := replaceProcess()
+		fmt.Fprintln(journald.Stderr(), "trouped: cannot restart; start the agent again:", execErr)
+	}
+	os.Exit(1)
+}
+
+// replaceProcess restarts an agent that has no supervisor. It returns only if it fails.
+func replaceProcess() error {
+	program, err := installation.NextAgent()
+	if err != nil {
+		return err
+	}
+	return syscall.Exec(program, os.Args, os.Environ())
 }
 
 // mount is the process that an agent starts for the volumes of other storage systems.
