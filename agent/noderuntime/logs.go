@@ -44,11 +44,9 @@ type linkedLogs struct {
 
 // Follow implements [ctrd.Logs].
 func (l linkedLogs) Follow(ctx context.Context, log keeper.Log) error {
-	if err := l.Logs.Follow(ctx, log); err != nil {
-		return err
-	}
-	l.files.LinkLog(log.Path)
-	return nil
+	err := l.Logs.Follow(ctx, log)
+	l.files.LinkLog(log.Path) // even after an error, because the successor of a hung keeper writes the file
+	return err
 }
 
 // deletedLogsMinFree returns 11% of a disk's size, and at most 11 GiB. That lies above the threshold of

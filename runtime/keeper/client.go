@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"os"
 	"os/exec"
@@ -50,6 +51,8 @@ type Client struct {
 	lastKeeperExit time.Time         // when a keeper last exited unexpectedly
 	leased         map[string]string // by ID, the cgroups of the containers that are killed when the node's lease from the leader expires
 	leaseExpiry    int64             // the lease's expiry, in BootClock time
+	// unconfirmed holds, by container ID, the logs of Follow requests to which no keeper has responded.
+	unconfirmed map[string]Log
 }
 
 const (
@@ -78,7 +81,10 @@ func Start(ctx context.Context, cfg Config) (*Client, error) {
 		}
 	}
 	watching, cancel := context.WithCancel(context.Background())
-	c := &Client{cfg: cfg, cancel: cancel, done: make(chan struct{}), heldFIFOs: map[string][]int{}, sockets: map[string]int{}, leased: map[string]string{}}
+	c := &Client{
+		cfg: cfg, cancel: cancel, done: make(chan struct{}),
+		heldFIFOs: map[string][]int{}, sockets: map[string]int{}, leased: map[string]string{}, unconfirmed: map[string]Log{},
+	}
 	c.fence = time.AfterFunc(time.Hour, c.fenceIfExpired)
 	c.fence.Stop() // until a container needs the lease
 	conn, err := c.ensureRunning(ctx)
@@ -117,6 +123,9 @@ func (c *Client) Stop(ctx context.Context) error {
 
 // Follow starts copying a container's output to l.Path. It is idempotent. Call it before starting the
 // container, because the shim waits until its FIFOs have a reader.
+//
+// If the keeper does not respond, Follow fails, but the container may be running already. Its output then waits
+// until that keeper resumes, or the next one starts.
 func (c *Client) Follow(ctx context.Context, l Log) error {
 	if err := l.Check(); err != nil {
 		return err
@@ -126,10 +135,39 @@ func (c *Client) Follow(ctx context.Context, l Log) error {
 			return err
 		}
 	}
-	if _, err := c.request(ctx, Request{Op: OpFollow, Log: &l}); err != nil {
+	c.mu.Lock()
+	c.unconfirmed[l.ContainerID] = l
+	c.mu.Unlock()
+	_, err := c.request(ctx, Request{Op: OpFollow, Log: &l})
+	if errors.Is(err, errUnreachable) {
+		_ = c.holdFIFOs(l) // if they do not exist yet, there is no output to lose
+	} else {
+		c.dropUnconfirmed(l.ContainerID)
+	}
+	if err != nil {
 		return fmt.Errorf("collect the output of container %s: %w", l.ContainerID, err)
 	}
 	return c.holdFIFOs(l)
+}
+
+func (c *Client) dropUnconfirmed(id string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.unconfirmed, id)
+}
+
+// followUnconfirmed repeats for a new keeper the Follow requests that its predecessor missed.
+func (c *Client) followUnconfirmed(ctx context.Context) {
+	c.mu.Lock()
+	logs := maps.Clone(c.unconfirmed)
+	c.mu.Unlock()
+	for id, l := range logs {
+		if _, err := requestOnce(ctx, c.cfg.RunDir, Request{Op: OpFollow, Log: &l}); err != nil {
+			c.cfg.Log.Warn("cannot collect the output of a container", "container", id, "error", err)
+			continue
+		}
+		c.dropUnconfirmed(id)
+	}
 }
 
 // Drain waits until all output of an exited container is in its log. For a running container it gives up after
@@ -144,6 +182,7 @@ func (c *Client) Drain(ctx context.Context, id string) error {
 // Forget drains a container's output and stops collecting it. The log remains, and the caller may remove the
 // FIFOs. An unknown ID is not an error.
 func (c *Client) Forget(ctx context.Context, id string) error {
+	c.dropUnconfirmed(id)
 	if _, err := c.request(ctx, Request{Op: OpForget, ContainerID: id}); err != nil {
 		return fmt.Errorf("stop collecting the output of container %s: %w", id, err)
 	}
@@ -516,6 +555,7 @@ func (c *Client) watch(ctx context.Context, conn net.Conn) {
 			conn, err = c.ensureRunning(ctx)
 			wait = backoff.Next(wait, retryFirst, c.cfg.RestartMax)
 		}
+		c.followUnconfirmed(ctx)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -81,5 +82,28 @@ func TestReplacingAnEarlierAgentsHungKeeperLosesNoOutput(t *testing.T) {
 	must.Succeed(t, next.Forget(t.Context(), "a"))
 	if got := string(logged(t, l.Path, "stdout")); got != "last words\n" {
 		t.Errorf("the log has %q, want the container's last words", got)
+	}
+}
+
+func TestTheNextKeeperCollectsTheContainersThatAHungOneMissed(t *testing.T) {
+	dir := runDir(t)
+	c, l := startKeeper(t, config(dir, discardLog())), logOf(dir, "a")
+	l.Stderr = ""
+	must.Succeed(t, os.MkdirAll(filepath.Dir(l.Stdout), 0o700), unix.Mkfifo(l.Stdout, 0o600))
+	out := must.Get(os.OpenFile(l.Stdout, os.O_RDWR, 0))(t)
+	kill := hangKeeper(t, dir)
+	if err := c.Follow(briefly(t), l); err == nil {
+		t.Error("Follow succeeded while the keeper hung")
+	}
+	fmt.Fprintln(out, "only words")
+	must.Succeed(t, out.Close())
+
+	kill()
+	must.Eventually(t, time.Minute, "the next keeper collects the container's output", func() bool {
+		return len(must.Get(c.List(t.Context()))(t)) == 1
+	})
+	must.Succeed(t, c.Forget(t.Context(), "a"))
+	if got := string(logged(t, l.Path, "stdout")); got != "only words\n" {
+		t.Errorf("the log has %q, want the container's output", got)
 	}
 }

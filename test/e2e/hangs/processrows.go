@@ -185,9 +185,12 @@ func hungKeeper(s *scenario) {
 	s.protect("logger", 1)
 	s.heals(func() {
 		pid := s.hang(keeper)
+		s.createPod(app{name: "job", script: "echo done", spec: []string{"restartPolicy: Never"}})
 		s.runPod(app{name: "new", script: logEverySecond})
 		s.awaitReplaced(pid)
 		s.awaitOutput("logs new", "line 1\n", "line 5\n")
+		s.awaitPod("job", "has succeeded", e2e.InPhase(corev1.PodSucceeded))
+		s.awaitOutput("logs job", "done\n")
 	})
 	s.awaitOutput("logs logger", "line 1\n", "line 90\n")
 	e2e.CheckConsecutive(s.t, "the log", e2e.LogNumbers(s.t, s.server.Troupe("logs", "logger")))
