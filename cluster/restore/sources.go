@@ -94,8 +94,8 @@ var (
 	mergedMetadata = []string{"ca-state", "required-features", "repository", "request", "strict-mesh", "volume"}
 	// snapshotMetadata comes from the snapshot.
 	snapshotMetadata = []string{
-		"certificate-checksum", "cluster-images", "config-change", "refused-by", "replaces", "rolled-back",
-		"rolling-update-becomes", "sleep-state", "sleeping-since", "standard-dns-port", "standard-ingress",
+		"certificate-checksum", "cluster-images", "config-change", "refused-by", "replaces", "requested-restarts", "rolled-back",
+		"rolling-update-becomes", "sleep-state", "sleeping-since", "standard-dns-port", "standard-ingress", "trial",
 	}
 )
 
