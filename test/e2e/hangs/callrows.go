@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -85,13 +86,20 @@ func (s *scenario) checkRanOnce(dir string) {
 	}
 }
 
-// awaitOverdue waits until a pod's call is reported in an Event, by "why" and by "actors".
+// awaitOverdue waits until a pod's call is reported in an Event, by "why", by "actors" and in a metric.
 func (s *scenario) awaitOverdue(pod, call string) {
 	s.t.Helper()
 	s.awaitEvent(pod, "CallOverdue")
 	s.awaitWhy("pod "+pod, "CallOverdue")
 	s.awaitOutput("actors --hot -A", call)
+	metrics := s.victim.Exec("curl", "-sSf", "--unix-socket", s.victim.Socket, "http://troupe/metrics")
+	if !oldCallMetric.MatchString(metrics) {
+		s.t.Errorf("no metric of %s matches %s", s.victim.Name, oldCallMetric)
+	}
 }
+
+// oldCallMetric matches an age of at least 100 seconds.
+var oldCallMetric = regexp.MustCompile(`troupe_actor_oldest_call_seconds\{.*\} \d{3}`)
 
 func startsOnce(s *scenario) {
 	dir := s.t.TempDir()
