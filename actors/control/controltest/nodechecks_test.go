@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/nodecheck"
+	"github.com/troupe-sh/troupe/apiserver/reasons/view"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
@@ -128,9 +129,16 @@ func (c *checkedCluster) expectTainted(check nodecheck.Check, want string) {
 	}
 }
 
+// expectWhy runs the feature's rules, because [controltest.World.Why] queries only the actors.
 func (c *checkedCluster) expectWhy(node, want string) {
 	c.T.Helper()
-	if got := c.Why(c.key(node)); !strings.Contains(got, want) {
+	var causes []string
+	for _, rule := range builtin.NodeChecks(c).Rules {
+		for _, finding := range rule.Check(view.View{}, c.Get(c.key(node))) {
+			causes = append(causes, finding.Reason.Text)
+		}
+	}
+	if got := strings.Join(causes, "\n"); !strings.Contains(got, want) {
 		c.T.Errorf("the explanation lacks %q:\n%s", want, got)
 	}
 }
