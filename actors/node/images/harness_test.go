@@ -27,6 +27,7 @@ type slowSources struct {
 	lookupTime time.Duration
 	entry      imagecatalog.Entry // of every name; zero: not a cluster image
 	finish     chan struct{}      // ends a pull
+	stuck      bool               // pulls ignore cancellation
 
 	mu        sync.Mutex
 	started   []string
@@ -93,6 +94,9 @@ func (s *slowSources) pull(ctx context.Context, kind string) (container.Image, e
 	s.mu.Lock()
 	s.started = append(s.started, kind)
 	s.mu.Unlock()
+	if s.stuck {
+		ctx = context.WithoutCancel(ctx)
+	}
 	select {
 	case <-s.finish:
 		return s.present, nil

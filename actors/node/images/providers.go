@@ -73,7 +73,7 @@ func (i *images) resolveAndQueue(ctx actor.Context, p *pull) {
 		return resolveCredentials(c, providers, name, auths)
 	}
 	p.resolving = true
-	p.cancel = step.Call(ctx, i.work, "run credential providers", step.ReportAfter(5*time.Minute), resolve, func(ctx actor.Context, resolved []container.Auth, err error) {
+	p.cancel = step.Call(ctx, i.work, "run credential providers", step.ReportAfter(5*time.Minute).OnPod(p.podUID), resolve, func(ctx actor.Context, resolved []container.Auth, err error) {
 		p.resolving = false
 		p.auths = resolved
 		p.providerErr = catalog.ProviderFailed.Wrap(err)

@@ -28,7 +28,10 @@ func (i *images) awaitPull(ctx actor.Context, req *request) {
 	if slices.ContainsFunc(img.pulls, func(p *pull) bool { return p.key == req.key() }) {
 		return
 	}
-	p := &pull{name: req.name, namespace: req.namespace, key: req.key(), auths: req.auths, entry: req.source.Entry, repair: req.manual, progress: &container.Progress{}}
+	p := &pull{
+		name: req.name, namespace: req.namespace, podUID: req.podUID, key: req.key(),
+		auths: req.auths, entry: req.source.Entry, repair: req.manual, progress: &container.Progress{},
+	}
 	img.pulls = append(img.pulls, p)
 	fromRegistry := p.entry.Name == ""
 	// A placeholder stands for a credential provider plugin that matches the image. Plugins run only now that a
@@ -58,7 +61,7 @@ func (i *images) startPulls(ctx actor.Context) {
 func (i *images) startPull(ctx actor.Context, p *pull) {
 	runtime, cluster := i.config.Runtime, i.config.Cluster
 	run := func(c context.Context) (container.Image, error) { return runPull(c, runtime, cluster, p) }
-	p.cancel = step.Call(ctx, i.work, "pull image", step.ReportSilence(10*time.Minute), run, func(ctx actor.Context, found container.Image, err error) {
+	p.cancel = step.Call(ctx, i.work, "pull image", step.ReportSilence(10*time.Minute).OnPod(p.podUID), run, func(ctx actor.Context, found container.Image, err error) {
 		i.pulled(ctx, p, found, err)
 	})
 }
@@ -79,7 +82,7 @@ func runPull(ctx context.Context, r container.Runtime, cluster Cluster, p *pull)
 			return found, nil
 		}
 		failed = append(failed, err)
-		progress.Report(ctx) // the timeouts of many pull secrets must not add up to a warning about the node
+		progress.Report(ctx) // the timeouts of many pull secrets must not add up to an overdue call
 	}
 	if len(failed) == 1 {
 		return container.Image{}, joinErrors(p.providerErr, failed[0])

@@ -22,7 +22,7 @@ import (
 
 // podRequest builds a container's request, with its pod's registry credentials.
 func (i *images) podRequest(who *actor.PID, m pod.FindImage) *request {
-	req := &request{requester: who, name: m.Name, namespace: m.Pod.Namespace, policy: m.Policy}
+	req := &request{requester: who, name: m.Name, namespace: m.Pod.Namespace, podUID: m.Pod.UID, policy: m.Policy}
 	var secrets []*corev1.Secret
 	if len(m.Pod.Spec.ImagePullSecrets) > 0 {
 		sources, err := i.config.Feed.Sources(m.Pod)

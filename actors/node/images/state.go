@@ -10,6 +10,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 	"github.com/opencontainers/go-digest"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/api/imagecatalog"
@@ -34,7 +35,8 @@ const (
 type request struct {
 	requester      *actor.PID
 	name           string
-	namespace      string // of the pod; empty for a manual pull
+	namespace      string    // of the pod; empty for a manual pull
+	podUID         types.UID // empty for a manual pull
 	policy         corev1.PullPolicy
 	manual         bool             // always pulls, and gets progress reports
 	repairs        bool             // a manual pull of an image that is present; a pod's pull would not repair it
@@ -74,8 +76,9 @@ type image struct {
 // pull is a running or queued image pull.
 type pull struct {
 	name      string
-	namespace string // of the first request
-	key       string // see request.key
+	namespace string    // of the first request
+	podUID    types.UID // of the first request; after a restart, a stuck pull delays only this pod
+	key       string    // see request.key
 	auths     []container.Auth
 	entry     imagecatalog.Entry // set for a cluster image
 	repair    bool
