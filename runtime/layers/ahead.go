@@ -23,6 +23,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/progress"
 )
 
 const removeTimeout = time.Minute
@@ -167,6 +169,7 @@ func (s *Differ) Apply(ctx context.Context, d ocispec.Descriptor, mounts []mount
 	if err != nil {
 		return applied, err
 	}
+	progress.Report(ctx) // containerd reports none within a layer
 	dir, err := writableDir(mounts)
 	if err != nil {
 		return applied, err

@@ -17,6 +17,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/troupe-sh/troupe/internal/progress"
 )
 
 // These limits protect the agent's memory from untrusted images.
@@ -44,7 +46,7 @@ func unpack(ctx context.Context, dir string, compressed io.Reader) (u unpacked, 
 		into.CloseWithError(decompress(bufio.NewWriterSize(into, chunk), bufio.NewReaderSize(compressed, chunk)))
 	}()
 	sum := digest.Canonical.Digester()
-	summed := io.TeeReader(bufio.NewReaderSize(plain, chunk), sum.Hash())
+	summed := io.TeeReader(bufio.NewReaderSize(reportingReader{ctx, plain}, chunk), sum.Hash())
 	dirs := map[string]bool{"/": true} // the directories that the layer has listed so far
 	headerBytes := 0
 	_, err = archive.Apply(ctx, dir, summed, archive.WithConvertWhiteout(archive.OverlayConvertWhiteout), archive.WithFilter(func(h *tar.Header) (bool, error) {
@@ -69,6 +71,18 @@ func unpack(ctx context.Context, dir string, compressed io.Reader) (u unpacked, 
 	}
 	u.archive = ocispec.Descriptor{MediaType: ocispec.MediaTypeImageLayer, Digest: sum.Digest()}
 	return u, err
+}
+
+// reportingReader reports each read as progress, because unpacking can last much longer than the download.
+type reportingReader struct {
+	ctx  context.Context
+	from io.Reader
+}
+
+// Read implements [io.Reader].
+func (r reportingReader) Read(to []byte) (int, error) {
+	progress.Report(r.ctx)
+	return r.from.Read(to)
 }
 
 // trimHeader drops the fields that extraction does not need, and estimates the memory of the rest. It clones the

@@ -13,6 +13,8 @@ import (
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
 	"github.com/opencontainers/go-digest"
+
+	"github.com/troupe-sh/troupe/internal/progress"
 )
 
 // tarOf returns an archive that repeats one entry. The 10240 zero bytes at its end are tar's end marker and padding.
@@ -50,6 +52,18 @@ func TestUnpackSupportsEveryCompression(t *testing.T) {
 		if _, err := unpack(t.Context(), t.TempDir(), bytes.NewReader(packed[:30])); err == nil {
 			t.Errorf("%s: a truncated layer is accepted", name)
 		}
+	}
+}
+
+func TestUnpackReportsProgress(t *testing.T) {
+	reports := 0
+	ctx := progress.WithListener(t.Context(), func() { reports++ })
+	layer := tarOf(t, tar.Header{Name: "directory/", PAXRecords: map[string]string{"comment": strings.Repeat("x", chunk/2)}}, 8)
+	if _, err := unpack(ctx, t.TempDir(), bytes.NewReader(layer)); err != nil {
+		t.Fatal(err)
+	}
+	if want := len(layer) / chunk; reports < want {
+		t.Errorf("got %d reports, want at least %d", reports, want)
 	}
 }
 
