@@ -55,7 +55,8 @@ groups:
         annotations:
           summary: A message has been queued for {{ $value | humanizeDuration }} for an actor of kind {{ $labels.kind }} on {{ $labels.instance }}.
       - alert: TroupeCallOverdue
-        expr: troupe_actor_oldest_call_seconds and troupe_actor_overdue_calls > 0
+        # A container's actor also waits for the app's lifecycle hooks, so its calls get an hour.
+        expr: troupe_actor_oldest_call_seconds and troupe_actor_overdue_calls > 0 unless troupe_actor_oldest_call_seconds{kind="node/pods/*/*"} < 3600
         for: 5m
         labels: {severity: warning}
         annotations:
