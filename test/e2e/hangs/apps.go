@@ -135,6 +135,8 @@ func restarts(p *corev1.Pod) (n int32) {
 	return n
 }
 
+func hasRestarted(p *corev1.Pod) bool { return restarts(p) > 0 }
+
 // checkNotEvicted fails the row if one of the pods was deleted.
 func (s *scenario) checkNotEvicted(pods ...corev1.Pod) {
 	s.t.Helper()

@@ -51,11 +51,21 @@ func (s *scenario) startBystanders() {
 	s.apiWriter = ledger.Start(s.t, "the API", writeInterval, func(context.Context) (ledger.Store, error) {
 		return ledger.ConfigMaps(s.api.CoreV1().ConfigMaps(s.namespace), "writes"), nil
 	})
+	s.protectProcesses()
+}
+
+func (s *scenario) protectProcesses() {
+	onVictim := map[daemon]bool{
+		agent: true, containerd: true, keeper: true,
+		ingressProxy: s.setup.ingress, wireGuardGo: s.setup.wireGuard, mounter: s.setup.mounter,
+	}
 	s.protectedProcesses = map[int]string{}
 	for _, node := range s.nodes {
-		for _, program := range daemons {
+		for program, required := range onVictim {
 			if pid, found := findDaemon(node, program); found {
 				s.protectedProcesses[pid] = fmt.Sprintf("%s on %s", program, node.Name)
+			} else if required && node == s.victim {
+				s.t.Fatalf("%s does not run on %s", program, node.Name)
 			}
 		}
 	}

@@ -16,6 +16,12 @@ import (
 
 var callRows = []row{
 	{
+		name:    "read",
+		fault:   "A call that only reads, such as listing containers, gets no response",
+		outcome: "It is reported as `CallOverdue`, cancelled and retried.",
+		nodes:   oneAndThree, setup: setup{hostContainerd: true, pinned: true}, run: hungRead,
+	},
+	{
 		name:    "start-once",
 		fault:   "A start hangs after the program of a container with `restartPolicy: Never` has begun",
 		outcome: "The program runs only once, and its exit code counts.",
@@ -86,27 +92,44 @@ func (s *scenario) checkRanOnce(dir string) {
 	}
 }
 
-// awaitOverdue waits until a pod's call is reported in an Event, by "why", by "actors" and in a metric.
+// awaitOverdue waits until a pod's call is reported in an Event, by "why", by "actors" and in metrics.
 func (s *scenario) awaitOverdue(pod, call string) {
 	s.t.Helper()
 	s.awaitEvent(pod, "CallOverdue")
 	s.awaitWhy("pod "+pod, "CallOverdue")
 	s.awaitOutput("actors --hot -A", call)
 	metrics := s.victim.Exec("curl", "-sSf", "--unix-socket", s.victim.Socket, "http://troupe/metrics")
-	if !oldCallMetric.MatchString(metrics) {
-		s.t.Errorf("no metric of %s matches %s", s.victim.Name, oldCallMetric)
+	for _, want := range []*regexp.Regexp{oldCallMetric, overdueCallMetric} {
+		if !want.MatchString(metrics) {
+			s.t.Errorf("no metric of %s matches %s", s.victim.Name, want)
+		}
 	}
 }
 
-// oldCallMetric matches an age of at least 100 seconds.
-var oldCallMetric = regexp.MustCompile(`troupe_actor_oldest_call_seconds\{.*\} \d{3}`)
+var (
+	oldCallMetric     = regexp.MustCompile(`troupe_actor_oldest_call_seconds\{.*\} \d{3}`) // at least 100
+	overdueCallMetric = regexp.MustCompile(`troupe_actor_overdue_calls\{.*\} [1-9]`)
+)
+
+// hungRead stops a containerd that Troupe does not replace, so only a deadline can end the calls to it.
+func hungRead(s *scenario) {
+	resume := s.pause(s.pidOf(containerd))
+	s.createPod(app{name: "app"})
+	s.awaitEvent("", "CallOverdue")
+	s.awaitOutput("events -A", "was canceled")
+	resume()
+	s.awaitFirstRun("app")
+}
 
 func startsOnce(s *scenario) {
 	dir := s.t.TempDir()
 	awaitHang := s.hangRunc("job", "run", afterItsWork)
-	s.createPod(withHostDirectory(dir, app{name: "job", script: recordRun, spec: []string{"restartPolicy: Never"}}))
+	s.createPod(withHostDirectory(dir, app{name: "job", script: recordRun + "; exit 7", spec: []string{"restartPolicy: Never"}}))
 	s.awaitExit(awaitHang())
-	s.awaitPod("job", "has succeeded", e2e.InPhase(corev1.PodSucceeded))
+	p := s.awaitPod("job", "has failed", e2e.InPhase(corev1.PodFailed))
+	if exit := p.Status.ContainerStatuses[0].State.Terminated; exit == nil || exit.ExitCode != 7 {
+		s.t.Errorf("got %s, want exit code 7", e2e.ContainerStates(p))
+	}
 	s.hold(aftermath)
 	s.checkRanOnce(dir)
 }
@@ -137,7 +160,7 @@ func hungHook(s *scenario) {
 	dir := s.t.TempDir()
 	hook := postStart(recordRun + "; until [ -e /data/finish ]; do sleep 2; done")
 	s.createPod(withHostDirectory(dir, app{name: "app", container: []string{hook}}))
-	s.awaitOverdue("app", "hook")
+	s.awaitOverdue("app", "run lifecycle hook")
 	s.hold(aftermath)
 	if e2e.IsReady(e2e.Pod(s.t, s.server, "app")) {
 		s.t.Error("the pod is ready before its hook has finished")
@@ -188,5 +211,9 @@ func silentStream(s *scenario) {
 	if out, err := session.CombinedOutput(); err != nil {
 		s.t.Errorf("the session failed: %v: %s", err, out)
 	}
-	s.checkNoEvent("CallOverdue")
+	for _, e := range must.Get(s.events("CallOverdue"))(s.t) {
+		if e.Namespace == s.namespace { // other rows can delay the node's own calls
+			s.t.Errorf("a call of the pod is reported: %s", e.Message)
+		}
+	}
 }

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/test/e2e"
 )
 
 // controlRows look like hangs or faulty nodes, but any remedy would do harm. Each lasts longer than
@@ -37,7 +39,7 @@ var controlRows = []row{
 	{
 		name:    "slow-pull",
 		fault:   "An image pull takes over five minutes, but makes progress",
-		outcome: "The pull is not interrupted or reported as overdue.",
+		outcome: "The pull is not interrupted.",
 		nodes:   oneAndThree, shared: true, run: slowPull,
 	},
 	{
@@ -55,7 +57,7 @@ var controlRows = []row{
 	{
 		name:    "split-network",
 		fault:   "The pod network splits in half",
-		outcome: "No node is tainted, and no pod is moved.",
+		outcome: "`troupe why` reports it. No node is tainted, and no pod is moved.",
 		nodes:   []int{4}, run: splitNetwork,
 	},
 	{
@@ -81,6 +83,7 @@ func crashesEverywhere(s *scenario) {
 	s.deployOnVictim(app{name: "early", script: "sleep 5; exit 1"})
 	early := s.awaitPod("early", "is scheduled", s.isOnVictim)
 	for _, original := range []*corev1.Pod{early, late} {
+		s.awaitEvent(original.Name, "TrialStarted")
 		s.awaitEvent(original.Name, "TrialFailed")
 		s.awaitPods(original.Labels["app"], "has one pod", func(pods []corev1.Pod) bool { return len(pods) == 1 })
 		s.awaitOutput("why -o yaml pod "+original.Name, "name: trial")
@@ -88,11 +91,17 @@ func crashesEverywhere(s *scenario) {
 	s.checkNotEvicted(*early, *late)
 }
 
+// provokeTestContainer creates a pod whose failed starts make the victim run its test container.
+func (s *scenario) provokeTestContainer() {
+	s.createPod(app{name: "broken", command: "/missing"})
+	s.awaitPod("broken", "has failed", hasRestarted)
+}
+
 func cpuStarvation(s *scenario) {
 	s.startProbedApp()
+	s.provokeTestContainer()
 	release := s.victim.Starve(5)
 	s.createPod(app{name: "new"})
-	s.createPod(app{name: "broken", command: "/missing"}) // makes the node run its test container
 	s.hold(beyondWatchdogs)
 	release()
 	s.awaitReady("new", 1)
@@ -101,7 +110,7 @@ func cpuStarvation(s *scenario) {
 
 func slowDisk(s *scenario) {
 	s.startProbedApp()
-	s.createPod(app{name: "broken", command: "/missing"}) // makes the node run its test container
+	s.provokeTestContainer()
 	for began := time.Now(); time.Since(began) < beyondWatchdogs; time.Sleep(200 * time.Millisecond) {
 		resume := s.disk.Stall(s.t)
 		time.Sleep(10 * time.Second)
@@ -116,7 +125,7 @@ func stalledDisk(s *scenario) {
 	s.createPod(app{name: "logger", script: logEverySecond})
 	s.protect("logger", 1)
 	s.createPod(app{name: "crashing", script: "sleep 5; exit 1"}) // its restart makes containerd write
-	s.awaitPod("crashing", "has restarted", func(p *corev1.Pod) bool { return restarts(p) > 0 })
+	s.awaitPod("crashing", "has restarted", hasRestarted)
 	resume := s.disk.Stall(s.t)
 	s.hold(beyondWatchdogs)
 	resume()
@@ -130,7 +139,7 @@ func slowPull(s *scenario) {
 	if n := registry.downloads.Load(); n != 1 {
 		s.t.Errorf("the layer was requested %d times, want once", n)
 	}
-	s.checkNoEvent("CallOverdue", "Failed")
+	s.checkNoEvent("Failed")
 }
 
 func suspended(s *scenario) {
@@ -146,7 +155,11 @@ func suspended(s *scenario) {
 	s.hold(aftermath)
 }
 
+// databaseOutage ends at the worst time: just before a trial starts. Its replacement works, while the original
+// backs off for longer than the replacement has to stay ready.
 func databaseOutage(s *scenario) {
+	otherNodes := s.nodes[:len(s.nodes)-1]
+	uncordon := s.cordon(otherNodes...) // delays the trials
 	s.runPod(app{name: "database"})
 	url := s.expose("database")
 	s.awaitBackends(url, 1)
@@ -158,11 +171,13 @@ func databaseOutage(s *scenario) {
 	}
 	s.troupe("exec", "database", "--", "rm", "/tmp/index.html")
 	for _, name := range names {
-		s.awaitPod(name, "keeps crashing", func(p *corev1.Pod) bool { return restarts(p) >= 4 })
+		s.awaitPod(name, "keeps crashing", func(p *corev1.Pod) bool { return restarts(p) >= 5 && !e2e.IsReady(p) })
 	}
-	// The originals now back off for longer than a replacement would have to stay ready.
 	s.troupe("exec", "database", "--", "touch", "/tmp/index.html")
-	s.hold(beyondEscalation)
+	uncordon()
+	if len(otherNodes) > 0 {
+		s.awaitEvent("", "TrialAbandoned")
+	}
 	for _, name := range names {
 		s.awaitReady(name, 1)
 	}
@@ -175,6 +190,7 @@ func splitNetwork(s *scenario) {
 		s.awaitFailedRequest()
 		s.hold(beyondEscalation)
 		s.awaitFailedRequest()
+		s.awaitWhy("-A", "PodNetwork")
 		s.network.Heal()
 	}, s.serviceClient)
 }
@@ -191,7 +207,7 @@ spec: {podSelector: {}, policyTypes: [Ingress, Egress]}`)
 	}
 	for _, a := range broken {
 		s.createPod(a)
-		s.awaitPod(a.name, "has failed", func(p *corev1.Pod) bool { return restarts(p) > 0 })
+		s.awaitPod(a.name, "has failed", hasRestarted)
 	}
 	s.hold(beyondEscalation)
 	s.checkNoEvent("TestContainerFailed", "PodNetworkUnreachable")

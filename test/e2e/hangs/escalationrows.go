@@ -77,7 +77,9 @@ func rollsBack(s *scenario, broken app) {
 
 func rollbackBadNode(s *scenario) {
 	s.taintExpected = true
+	uncordon := s.cordon(s.victim)
 	s.deployGoodTemplate()
+	uncordon()
 	s.breakRunc()
 	s.deployOnVictim(app{name: "app", rollback: true})
 	s.hold(beyondEscalation)
@@ -102,8 +104,12 @@ func (s *scenario) awaitMoved(name string) corev1.Pod {
 func trial(s *scenario) {
 	s.deployOnVictim(app{name: "app", script: fmt.Sprintf("[ $NODE != %s ] || { sleep 5; exit 1; }; %s", s.victim.Name, serve)})
 	s.awaitEvent("app", "TrialStarted")
-	s.awaitOutput("why -o yaml deployment app", "name: trial", s.victim.Name)
-	replacement := s.awaitMoved("app")
+	replacement := s.awaitPod("app", "has a ready replacement", func(p *corev1.Pod) bool { return e2e.IsReady(p) && !s.isOnVictim(p) })
+	s.awaitOutput("why -o yaml deployment app", "name: trial", s.victim.Name, replacement.Spec.NodeName)
+	s.awaitMoved("app")
+	if age := time.Since(replacement.CreationTimestamp.Time); age < time.Minute {
+		s.t.Errorf("the original was evicted when its replacement was %s old, want at least a minute", age)
+	}
 	s.awaitEvent(replacement.Name, "TrialSucceeded")
 	s.awaitTaints()
 }
@@ -153,11 +159,15 @@ func cutOffNode(s *scenario) {
 	s.taintExpected = true
 	s.runPod(app{name: "local"})
 	localURL := s.expose("local")
+	s.troupe("create", "ingress", "web", "-n", "default", "--rule=/*=web:8080")
+	ingressURL := e2e.URL(s.server.Addr, 80)
+	s.awaitBackends(ingressURL, 3)
 	s.serviceClient.expectOutage()
 	s.network.SeparatePods(s.victim)
 	s.awaitTaints("troupe.sh/pod-network-unreachable")
 	s.awaitBackends(s.serviceClient.url, 2)
 	s.serviceClient.endOutage()
+	s.startClient(ingressURL, 2)
 	s.awaitEvent(s.victim.Name, "PodNetworkUnreachable")
 	s.awaitWhy("node "+s.victim.Name, "PodNetworkUnreachable")
 	s.hold(aftermath)

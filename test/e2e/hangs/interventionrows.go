@@ -46,6 +46,12 @@ var interventionRows = []row{
 		nodes:   oneAndThree, shared: true, run: restartJob,
 	},
 	{
+		name:    "restart-denied",
+		fault:   "You restart a pod whose deletion an admission policy denies",
+		outcome: "The restart is denied too.",
+		nodes:   oneAndThree, shared: true, run: restartDenied,
+	},
+	{
 		name:    "consul-token",
 		fault:   "You renew a node's Consul token, and delete the old one",
 		outcome: "The agent registers again, so Consul still notices when the node fails.",
@@ -164,6 +170,35 @@ func restartJob(s *scenario) {
 	}
 }
 
+const denyDeletion = `apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: keep-pods}
+spec:
+  matchConstraints:
+    namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: %s}}
+    resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [pods]}]
+  validations: [{expression: "false"}]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: keep-pods}
+spec: {policyName: keep-pods, validationActions: [Deny]}`
+
+func restartDenied(s *scenario) {
+	checkDenied := func(args ...string) error {
+		if out, stderr, code := s.server.TryTroupe("", args...); code == 0 || !strings.Contains(stderr, "keep-pods") {
+			return fmt.Errorf("the policy did not deny %q: %s%s", args, out, stderr)
+		}
+		return nil
+	}
+	s.createPod(app{name: "app"})
+	s.protect("app", 1)
+	s.apply(fmt.Sprintf(denyDeletion, s.namespace))
+	s.eventually("the policy applies", func() error { return checkDenied("delete", "pod", "app", "--dry-run=server") })
+	must.Succeed(s.t, checkDenied("restart", "app"))
+	s.hold(aftermath)
+}
+
 // renewConsulToken runs a Consul server and a single-node cluster of its own.
 func renewConsulToken(s *scenario) {
 	const service = "troupe-" + lab.ClusterName
@@ -181,6 +216,7 @@ func renewConsulToken(s *scenario) {
 		"--advertise", node.Addr.String(), "--cluster", lab.ClusterName, "--consul", consul.URL, "--consul-token", tokenFile,
 		"--consul-ca", consul.CA, "--consul-cert", consul.Cert, "--consul-key", consul.Key, "--consul-server-name", lab.ConsulServerName,
 	}
+	s.hosts = append(s.hosts, node) // so that a failure saves its logs
 	node.Up()
 	consul.WaitForMembers(s.t, node)
 

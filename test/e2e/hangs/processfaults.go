@@ -28,8 +28,6 @@ const (
 	mounter      daemon = "troupe-mounter"
 )
 
-var daemons = []daemon{agent, containerd, keeper, ingressProxy, wireGuardGo, mounter}
-
 func findDaemon(node *lab.Host, program daemon) (pid int, found bool) {
 	if program == agent {
 		return node.PID(), true

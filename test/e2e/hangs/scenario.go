@@ -50,6 +50,16 @@ func (s *scenario) apply(manifests ...string) {
 	s.server.TroupeIn(strings.Join(manifests, "\n---\n"), "apply", "-f", "-")
 }
 
+func (s *scenario) cordon(nodes ...*lab.Host) (uncordon func()) {
+	runOnNodes := func(verb string) {
+		for _, node := range nodes {
+			s.troupe(verb, node.Name)
+		}
+	}
+	runOnNodes("cordon")
+	return func() { runOnNodes("uncordon") }
+}
+
 // eventually waits until check succeeds. It polls rarely, because many rows wait at the same time.
 func (s *scenario) eventually(what string, check func() error) {
 	s.t.Helper()
