@@ -69,6 +69,8 @@ echo 'Welcome to the shop' >storage/pvc-5f0c1e52_shop_data/public/index.html`); 
 	for _, s := range steps {
 		s.Run(t, func() (string, error) { return sh.run(t.Context(), s.Commands) })
 	}
+	// Kubernetes' binder checks a PVC that was created before its PersistentVolume only every 15 seconds.
+	h.Troupe("wait", "pvc", "--all", "-n", "shop", "--for", "jsonpath={.status.phase}=Bound", "--timeout", e2e.Timeout.String())
 	// data and uploads are the local-path volumes. The guide imports them into new volumes on their old nodes. It keeps
 	// the PersistentVolumes of media (NFS) and photos (static), and sets their reclaim policy to Retain.
 	const columns = "custom-columns=:.spec.claimRef.name,:.status.phase,:.spec.persistentVolumeReclaimPolicy,:.spec.nodeAffinity..values[0],:.spec.nfs.path"
