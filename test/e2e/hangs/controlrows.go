@@ -190,7 +190,7 @@ func splitNetwork(s *scenario) {
 		s.awaitFailedRequest()
 		s.hold(beyondEscalation)
 		s.awaitFailedRequest()
-		s.awaitWhy("-A", "PodNetwork")
+		s.awaitWhy("-A", "PeerUnreachable")
 		s.network.Heal()
 	}, s.serviceClient)
 }
