@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -42,6 +43,8 @@ type Client struct {
 	cancel context.CancelFunc
 	done   chan struct{} // closed when watch has returned
 	fence  *time.Timer   // calls fenceIfExpired
+
+	repeating sync.Mutex // keeps a repeated Follow request from arriving after Forget
 
 	mu        sync.Mutex
 	heldFIFOs map[string][]int // container ID → descriptors of its FIFOs, never read
@@ -159,15 +162,32 @@ func (c *Client) dropUnconfirmed(id string) {
 // followUnconfirmed repeats for a new keeper the Follow requests that its predecessor missed.
 func (c *Client) followUnconfirmed(ctx context.Context) {
 	c.mu.Lock()
-	logs := maps.Clone(c.unconfirmed)
+	ids := slices.Collect(maps.Keys(c.unconfirmed))
 	c.mu.Unlock()
-	for id, l := range logs {
-		if _, err := requestOnce(ctx, c.cfg.RunDir, Request{Op: OpFollow, Log: &l}); err != nil {
+	for _, id := range ids {
+		if err := c.repeatFollow(ctx, id); err != nil {
 			c.cfg.Log.Warn("cannot collect the output of a container", "container", id, "error", err)
-			continue
 		}
+	}
+}
+
+// repeatFollow sends a container's Follow request again if it is unconfirmed.
+func (c *Client) repeatFollow(ctx context.Context, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
+	defer cancel()
+	c.repeating.Lock()
+	defer c.repeating.Unlock()
+	c.mu.Lock()
+	l, found := c.unconfirmed[id]
+	c.mu.Unlock()
+	if !found {
+		return nil
+	}
+	_, err := requestOnce(ctx, c.cfg.RunDir, Request{Op: OpFollow, Log: &l})
+	if !errors.Is(err, errUnreachable) {
 		c.dropUnconfirmed(id)
 	}
+	return err
 }
 
 // Drain waits until all output of an exited container is in its log. For a running container it gives up after
@@ -182,7 +202,9 @@ func (c *Client) Drain(ctx context.Context, id string) error {
 // Forget drains a container's output and stops collecting it. The log remains, and the caller may remove the
 // FIFOs. An unknown ID is not an error.
 func (c *Client) Forget(ctx context.Context, id string) error {
-	c.dropUnconfirmed(id)
+	if err := c.repeatFollow(ctx, id); errors.Is(err, errUnreachable) {
+		return fmt.Errorf("collect the output of container %s: %w", id, err)
+	}
 	if _, err := c.request(ctx, Request{Op: OpForget, ContainerID: id}); err != nil {
 		return fmt.Errorf("stop collecting the output of container %s: %w", id, err)
 	}

@@ -97,6 +97,9 @@ func TestTheNextKeeperCollectsTheContainersThatAHungOneMissed(t *testing.T) {
 	}
 	fmt.Fprintln(out, "only words")
 	must.Succeed(t, out.Close())
+	if err := c.Forget(briefly(t), "a"); err == nil {
+		t.Error("Forget succeeded while the keeper hung")
+	}
 
 	kill()
 	must.Eventually(t, time.Minute, "the next keeper collects the container's output", func() bool {
