@@ -98,7 +98,7 @@ func (s *scenario) awaitOverdue(pod, call string) {
 	s.awaitEvent(pod, "CallOverdue")
 	s.awaitWhy("pod "+pod, "CallOverdue")
 	s.awaitOutput("actors --hot -A", call)
-	metrics := s.victim.Exec("curl", "-sSf", "--unix-socket", s.victim.Socket, "http://troupe/metrics")
+	metrics := s.troupe("get", "--raw", "/api/v1/nodes/"+s.victim.Name+"/proxy/metrics")
 	for _, want := range []*regexp.Regexp{oldCallMetric, overdueCallMetric} {
 		if !want.MatchString(metrics) {
 			s.t.Errorf("no metric of %s matches %s", s.victim.Name, want)

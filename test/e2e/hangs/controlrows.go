@@ -155,7 +155,7 @@ func suspended(s *scenario) {
 	s.hold(aftermath)
 }
 
-// databaseOutage ends at the worst time: just before a trial starts. Its replacement works, while the original
+// databaseOutage ends at the worst time: just after a trial has started. Its replacement works, while the original
 // backs off for longer than the replacement has to stay ready.
 func databaseOutage(s *scenario) {
 	otherNodes := s.nodes[:len(s.nodes)-1]
@@ -166,16 +166,20 @@ func databaseOutage(s *scenario) {
 	names := []string{"shop", "billing", "search"}
 	var originals []corev1.Pod
 	for _, name := range names {
-		s.deploy(app{name: name, script: fmt.Sprintf("while wget -qO- %s; do sleep 3; done; exit 1", url)})
+		s.deploy(app{name: name, script: fmt.Sprintf("while wget -qO- %s; do sleep 3; done; sleep 10; exit 1", url)})
 		originals = append(originals, s.awaitReady(name, 1)...)
 	}
 	s.troupe("exec", "database", "--", "rm", "/tmp/index.html")
 	for _, name := range names {
-		s.awaitPod(name, "keeps crashing", func(p *corev1.Pod) bool { return restarts(p) >= 5 && !e2e.IsReady(p) })
+		s.awaitPod(name, "keeps crashing", func(p *corev1.Pod) bool { return restarts(p) >= 4 && !e2e.IsReady(p) })
+	}
+	uncordon()
+	expectsTrial := len(otherNodes) > 0
+	if expectsTrial {
+		s.awaitEvent("", "TrialStarted")
 	}
 	s.troupe("exec", "database", "--", "touch", "/tmp/index.html")
-	uncordon()
-	if len(otherNodes) > 0 {
+	if expectsTrial {
 		s.awaitEvent("", "TrialAbandoned")
 	}
 	for _, name := range names {
