@@ -39,6 +39,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/disk/freezeorder"
 	"github.com/troupe-sh/troupe/runtime/host"
+	"github.com/troupe-sh/troupe/runtime/keeper"
 	"github.com/troupe-sh/troupe/runtime/pod"
 	"github.com/troupe-sh/troupe/runtime/poddir"
 	"github.com/troupe-sh/troupe/runtime/podresources"
@@ -81,7 +82,7 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	deps := actors.NodeDeps{
 		Feed: feed.FromHub(c.Replica.Hub(), s.Name), Lease: c.Cluster.Lease(c.Runtime.Keeper), Clocks: member.Clocks{Cluster: c.Cluster},
 		Inspect: n.hostHealth(), Health: n.memberHealth(),
-		Probes: probe.New(c.Runtime.Containers), Devices: c.Runtime.Devices.Offers,
+		Probes: probe.NewWithKeeper(c.Runtime.Containers, keeper.Process(s.RunDir).Ping), Devices: c.Runtime.Devices.Offers,
 		Disk:    archivingDisk{poddir.New(s.DataDir, log), c.Runtime.DeletedLogs, log},
 		ImageGC: func() images.GC { return *n.imageGC.Load() }, ImageKeys: n.registryAuth.Load,
 		DNSListener: netip.AddrPortFrom(s.Services.DNS(), server.Port), NoServiceRules: !s.ServiceRules, NoNetworkPolicies: !s.NetworkPolicies,

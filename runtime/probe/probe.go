@@ -42,6 +42,8 @@ type Prober struct {
 	tcp     tcpprobe.Prober
 	grpc    grpcprobe.Prober
 	exec    execprobe.Prober
+
+	pingKeeper func(context.Context) error // optional
 }
 
 // New returns a Prober that runs commands through r.
@@ -51,6 +53,7 @@ func New(r container.Runtime) *Prober {
 
 // Probe runs a probe. If the probe cannot be executed, it makes up to three attempts, each with the probe's
 // timeout. It does not retry a stalled runtime, for which the error is [container.ErrGone].
+// The kind of probe is recognized by comparing spec with the pointers in t.Container.
 func (p *Prober) Probe(ctx context.Context, t pod.Target, spec *corev1.Probe) pod.Answer {
 	var a pod.Answer
 	for range tries {
@@ -62,6 +65,9 @@ func (p *Prober) Probe(ctx context.Context, t pod.Target, spec *corev1.Probe) po
 		if err == nil || stalled || ctx.Err() != nil {
 			break
 		}
+	}
+	if p.blockedByKeeper(ctx, t, spec, a) {
+		return pod.Answer{Outcome: pod.Outcome(kubeprobe.Unknown), Err: errKeeperUnresponsive}
 	}
 	return a
 }

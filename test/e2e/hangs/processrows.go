@@ -59,7 +59,7 @@ var processRows = []row{
 	{
 		name:    "keeper",
 		fault:   "The keeper, which collects container logs, hangs",
-		outcome: "It is replaced within three minutes. No log line is lost.",
+		outcome: "It is replaced within three minutes. No log line is lost, and an app that blocks on its output is not restarted.",
 		nodes:   oneAndThree, run: hungKeeper,
 	},
 	{
@@ -180,7 +180,16 @@ func (s *scenario) awaitFirstRun(name string) {
 	}
 }
 
+// serveVerbosely is like serve, but /cgi-bin/log writes more than a pipe holds to the log before it responds.
+const serveVerbosely = `mkdir /tmp/cgi-bin
+printf '%s\n' '#!/bin/sh' 'seq -s, 30000 >&2' 'echo Content-Type: text/plain' echo >/tmp/cgi-bin/log
+chmod +x /tmp/cgi-bin/log
+` + serve
+
 func hungKeeper(s *scenario) {
+	const liveness = "livenessProbe: {httpGet: {port: 8080, path: /cgi-bin/log}, periodSeconds: 3, timeoutSeconds: 5}"
+	s.createPod(app{name: "verbose", script: serveVerbosely, container: []string{liveness}})
+	s.protect("verbose", 1)
 	s.createPod(app{name: "logger", script: logEverySecond})
 	s.protect("logger", 1)
 	s.heals(func() {
@@ -192,6 +201,7 @@ func hungKeeper(s *scenario) {
 		s.awaitPod("job", "has succeeded", e2e.InPhase(corev1.PodSucceeded))
 		s.awaitOutput("logs job", "done\n")
 	})
+	s.awaitOutput("events", "the probe timed out while troupe-keeper")
 	s.awaitOutput("logs logger", "line 1\n", "line 90\n")
 	e2e.CheckConsecutive(s.t, "the log", e2e.LogNumbers(s.t, s.server.Troupe("logs", "logger")))
 }

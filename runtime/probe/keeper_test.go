@@ -1,0 +1,87 @@
+package probe
+
+import (
+	"context"
+	"errors"
+	"net"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	kubeprobe "k8s.io/kubernetes/pkg/probe"
+
+	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/pod"
+)
+
+func TestTimeoutHasNoResultWhileTheKeeperHangs(t *testing.T) {
+	for _, c := range []struct {
+		name                   string
+		kind                   pod.ProbeKind
+		keeperHangs, refused   bool
+		wantPing, wantNoResult bool
+	}{
+		{name: "liveness", kind: pod.Liveness, keeperHangs: true, wantPing: true, wantNoResult: true},
+		{name: "startup", kind: pod.Startup, keeperHangs: true, wantPing: true, wantNoResult: true},
+		{name: "readiness", kind: pod.Readiness, keeperHangs: true},
+		{name: "refused connection", kind: pod.Liveness, keeperHangs: true, refused: true},
+		{name: "working keeper", kind: pod.Liveness, wantPing: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			pinged := false
+			p := NewWithKeeper(nil, func(ctx context.Context) error {
+				pinged = true
+				if c.keeperHangs {
+					<-ctx.Done()
+				}
+				return ctx.Err()
+			})
+			p.http.DialContext = func(context.Context, string, string) (net.Conn, error) {
+				if c.refused {
+					return nil, syscall.ECONNREFUSED
+				}
+				unread, _ := net.Pipe()
+				return unread, nil
+			}
+			to := target(&net.TCPAddr{IP: net.IPv6loopback, Port: 80})
+			spec := corev1.Probe{TimeoutSeconds: 1}
+			spec.HTTPGet = &corev1.HTTPGetAction{Port: intstr.FromString("web"), Scheme: corev1.URISchemeHTTP}
+			to.Container.LivenessProbe = spec.DeepCopy()
+			to.Container.StartupProbe = spec.DeepCopy()
+			to.Container.ReadinessProbe = spec.DeepCopy()
+
+			a := p.Probe(t.Context(), to, pod.ProbeOf(to.Container, c.kind))
+			if !c.wantNoResult {
+				expect(t, c.name, a, pod.Failed, "")
+			} else if !errors.Is(a.Err, container.ErrGone) {
+				t.Errorf("%s: %+v, want no result", c.name, a)
+			}
+			if pinged != c.wantPing {
+				t.Errorf("%s: pinged the keeper: %t, want %t", c.name, pinged, c.wantPing)
+			}
+		})
+	}
+}
+
+// failingTCP is a TCP prober that fails with a fixed output.
+type failingTCP string
+
+func (f failingTCP) Probe(string, int, time.Duration) (kubeprobe.Result, string, error) {
+	return kubeprobe.Failure, string(f), nil
+}
+
+func TestClosedGRPCPortCountsWhileTheKeeperHangs(t *testing.T) {
+	p := NewWithKeeper(nil, func(context.Context) error { return context.DeadlineExceeded })
+	to := target(nil)
+	to.Container.LivenessProbe = &corev1.Probe{ProbeHandler: corev1.ProbeHandler{GRPC: &corev1.GRPCAction{Port: 80}}}
+	timeout := pod.Answer{Outcome: pod.Failed, Output: "timeout: failed to connect service"}
+	for output, want := range map[failingTCP]bool{"connection refused": false, "i/o timeout": true} {
+		p.tcp = output
+		if got := p.blockedByKeeper(t.Context(), to, to.Container.LivenessProbe, timeout); got != want {
+			t.Errorf("%s: blocked by the keeper: %t, want %t", output, got, want)
+		}
+	}
+}
