@@ -70,7 +70,7 @@ var setByTroupe = []string{
 	"config-change", "floating-addresses", "floating-refusal", "ingress-status", "join-token", "journal-server", "kubernetes-version",
 	"lease-ended", "longest-lease", "machine-id", "network", "network-policy-problem", "other-site", "pod-network", "pod-network-unreachable", "public-address", "refused-by", "replaces",
 	"repository", "request", "requested-restarts", "required-features", "reserved-endpoints", "rolled-back", "rolling-update-becomes",
-	"service-activity", "sleep-state", "sleeping-since", "standard-dns-port", "standard-ingress", "strict-mesh", "trial", "test-container-failed", "upgrade-timeout", "volume", "wireguard", "witness",
+	"service-activity", "sleep-state", "sleeping-since", "standard-dns-port", "standard-ingress", "strict-mesh", "test-container-failed", "trial", "upgrade-timeout", "volume", "wireguard", "witness",
 }
 
 // customGroups are the API groups of the custom resources that Troupe itself implements.
