@@ -101,6 +101,36 @@ func TestAHungShimIsKilledOnlyIfItHoldsUpItsPod(t *testing.T) {
 	must.Eventually(t, waitTimeout, "the shim responds again", func() bool { return !m.status(t, "works.c").ShimUnresponsive })
 }
 
+func TestAShimThatContainerdDroppedIsKilled(t *testing.T) {
+	m, d, private := nodeWithOwnContainerd(t, "dropped")
+	defer func() {
+		m.wipe(t)
+		must.Succeed(t, d.Stop(context.Background()))
+	}()
+	for _, pod := range []string{"restarts", "removed"} {
+		m.sandbox(t, sandboxSpec(pod))
+		m.start(t, m.spec(pod, pod+".c.0", "sleep 1000"))
+		pid, _ := m.shimOf(t, pod+".c.0")
+		shim := must.Get(os.FindProcess(pid))(t)
+		must.Succeed(t, shim.Signal(syscall.SIGSTOP))
+		defer func() { _ = shim.Kill() }()
+	}
+	next := m.spec("restarts", "restarts.c.1", "sleep 1000")
+	next.Attempt = 1
+	must.Succeed(t, m.Create(t.Context(), next))
+	if err := m.Start(t.Context(), next.ID); !errors.Is(err, container.ErrBusy) {
+		t.Fatalf("got %v, want ErrBusy while the hung shim has a task", err)
+	}
+
+	must.Succeed(t, syscall.Kill(d.PID, syscall.SIGKILL), d.Wait(t.Context()))
+	d = must.Get(ctrd.Private(t.Context(), private))(t)
+	m.restart(t, func(*ctrd.Config) {})
+	must.Succeed(t, m.Start(t.Context(), next.ID), m.Remove(t.Context(), "removed.c.0"), m.Remove(t.Context(), "restarts.c.0"))
+	if shims := m.shims(t); strings.Contains(shims, ".c.0") || !strings.Contains(shims, next.ID) {
+		t.Errorf("got these shims, want only that of %s:\n%s", next.ID, shims)
+	}
+}
+
 func TestAFrozenContainerCanBeKilled(t *testing.T) {
 	m := newTestNode(t)
 	m.sandbox(t, sandboxSpec("p1"))

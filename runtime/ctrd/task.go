@@ -36,6 +36,11 @@ func running(p *task.Process) bool {
 
 // createTask creates a container's task. The first task of a group starts the shim.
 func (r *Runtime) createTask(ctx context.Context, id string, cached *cachedContainer) error {
+	if cached.isRestart || cached.startPending.Load() { // a first attempt does not pay for the check
+		if err := r.checkShim(ctx, cached.sandbox, id); err != nil {
+			return err
+		}
+	}
 	var mounts []mount.Mount
 	if prepared := cached.rootfs.Swap(nil); prepared != nil { // cached by Create for the first attempt only
 		mounts = *prepared
@@ -167,5 +172,8 @@ func (r *Runtime) removeTask(ctx context.Context, id string, cached *cachedConta
 	r.startLimiter.yield(ctx)
 	unlock := r.shimGroups.lockForDelete(cached.sandbox, id)
 	defer unlock()
+	if errors.Is(err, container.ErrNotFound) {
+		r.killDroppedShim(ctx, cached.sandbox)
+	}
 	return r.deleteTask(ctx, id)
 }

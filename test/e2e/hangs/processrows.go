@@ -51,6 +51,12 @@ var processRows = []row{
 		nodes:   oneAndThree, shared: true, run: hungShimOfDeletedPod,
 	},
 	{
+		name:    "shim-and-containerd",
+		fault:   "A pod's shim hangs, and then the agent's own containerd",
+		outcome: "Both are replaced, and the pod's container restarts within three minutes.",
+		nodes:   oneNode, setup: setup{pinned: true}, run: hungShimAndContainerd,
+	},
+	{
 		name:    "runc",
 		fault:   "runc hangs before it starts a container",
 		outcome: "It is killed, and the container starts within three minutes. This does not count as a restart.",
@@ -160,6 +166,17 @@ func hungShimOfDeletedPod(s *scenario) {
 		s.awaitExit(container)
 		s.awaitExit(shim)
 	})
+}
+
+func hungShimAndContainerd(s *scenario) {
+	_, shim := s.processesOf(s.runPod(app{name: "app"}))
+	s.heals(func() {
+		s.pause(shim)
+		s.awaitReplaced(s.hang(containerd))
+		s.awaitPod("app", "has restarted", func(p *corev1.Pod) bool { return restarts(p) == 1 && e2e.IsReady(p) })
+	})
+	s.awaitExit(shim)
+	s.awaitEvent("app", "ShimKilled")
 }
 
 func hungRunc(s *scenario) {
