@@ -28,9 +28,10 @@ type RestartOptions struct {
 
 // PodRestart is a restart that the cluster has accepted.
 type PodRestart struct {
-	pods   Objects[*corev1.Pod]
-	name   string
-	record podrestart.Record
+	client    *Client
+	namespace string
+	name      string
+	record    podrestart.Record
 }
 
 // RestartPod restarts a pod's containers in place, with their hooks and grace period, and ends a
@@ -55,7 +56,7 @@ func (c *Client) RestartPod(ctx context.Context, namespace, name string, options
 		return nil, err
 	}
 	warn(ctx, m.Warnings)
-	restart := &PodRestart{pods: pods, name: name}
+	restart := &PodRestart{client: c, namespace: namespace, name: name}
 	if err := json.Unmarshal(m.Object, &restart.record); err != nil {
 		return nil, fmt.Errorf("decode a restart from the agent: %w", err)
 	}
@@ -76,7 +77,8 @@ func (r *PodRestart) Containers() []string { return r.record.Selected() }
 // It returns [ErrConflict] if the pod is deleted or a container finishes first. Timeouts and permissions
 // are as for [Objects.Wait]. A timeout does not cancel the restart.
 func (r *PodRestart) Wait(ctx context.Context) (*corev1.Pod, error) {
-	return r.pods.waitFor(ctx, r.name, func(pod *corev1.Pod, exists bool) (string, error) {
+	pods := For[*corev1.Pod](r.client).Namespace(r.namespace)
+	return pods.waitFor(ctx, r.name, func(pod *corev1.Pod, exists bool) (string, error) {
 		if !exists {
 			return "", classifiedf(ErrConflict, "pod %s was deleted during its restart", r.name)
 		}
