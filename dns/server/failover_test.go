@@ -197,7 +197,8 @@ func TestSloppyUDPResponses(t *testing.T) {
 
 // The upstream resolver forwards names under "loop." back to the server, and resolves the others itself.
 func TestLoopAffectsOnlyItsOwnZone(t *testing.T) {
-	addr, log := freeAddress(t), &logBuffer{}
+	addr, listen := reserveAddress(t)
+	log := &logBuffer{}
 	looping := startResolver(t, func(m, q *dns.Msg) {
 		if !strings.HasSuffix(q.Question[0].Name, ".loop.") {
 			answerWith(primaryIP)(m, q)
@@ -208,8 +209,7 @@ func TestLoopAffectsOnlyItsOwnZone(t *testing.T) {
 			m.Rcode = response.Rcode
 		}
 	})
-	s, _ := start(t, Config{Addr: addr, Upstreams: upstreams(looping), Log: slog.New(slog.NewTextHandler(log, nil))})
-	send(t, "udp", addr.String(), query("web.default.svc.cluster.local.", dns.TypeA)) // waits until s listens
+	s, _ := start(t, Config{Addr: addr, Listen: listen, Upstreams: upstreams(looping), Log: slog.New(slog.NewTextHandler(log, nil))})
 	for _, name := range []string{"a", "b"} {
 		expectServerFailure(t, s, name+".loop.")
 		expectAddress(t, s, name+".test.", primaryIP)

@@ -99,11 +99,25 @@ func start(t testing.TB, c Config) (*Server, string) {
 	return s, s.config.Addr.String()
 }
 
+// reserveAddress returns Config.Addr and Config.Listen. The sockets stay open, so that no other socket gets their port.
+func reserveAddress(t testing.TB) (netip.AddrPort, func(context.Context, netip.AddrPort) (*net.UDPConn, *net.TCPListener, error)) {
+	t.Helper()
+	packets, connections := listenOnLoopback(t)
+	t.Cleanup(func() {
+		packets.Close()
+		connections.Close()
+	})
+	listen := func(context.Context, netip.AddrPort) (*net.UDPConn, *net.TCPListener, error) {
+		return packets.(*net.UDPConn), connections.(*net.TCPListener), nil
+	}
+	return connections.Addr().(*net.TCPAddr).AddrPort(), listen
+}
+
 // newTestServer returns a server that has a zone but is not listening yet.
 func newTestServer(t testing.TB, c Config) *Server {
 	t.Helper()
 	if !c.Addr.IsValid() {
-		c.Addr = freeAddress(t)
+		c.Addr, c.Listen = reserveAddress(t)
 	}
 	if c.Upstreams == nil {
 		c.Upstreams = func() []string { return nil }
