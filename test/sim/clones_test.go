@@ -74,12 +74,7 @@ func cloneScenario(world *World) {
 	w := newCloneWorld(world)
 	original := w.addCopy(identity.State{}, firstAddress)
 	w.Check(w.actsInOnePlace)
-	w.Run(3 * time.Second)
-
-	clone := w.clone(original)
-	if !w.Until(time.Minute, func() bool { return clone.refusedFor == original.address }) || !original.running {
-		w.Failf("the clone of a reachable node was not refused")
-	}
+	w.checkCloneIsRefused(original)
 	w.checkRebootNeedsNoServer(original)
 	for range 25 {
 		w.injectFault()
@@ -99,6 +94,19 @@ func cloneScenario(world *World) {
 		w.Failf("%s is the only copy, but gets no lease", survivor.Name)
 	}
 	w.checkNewAddressKeepsLease(survivor)
+}
+
+// checkCloneIsRefused loses no messages, because a mesh refuses a clone only if a server reaches both copies when the
+// clone boots. The clones of injectFault do lose messages.
+func (w *cloneWorld) checkCloneIsRefused(original *nodeCopy) {
+	defer func(loss float64) { w.Wire.Loss = loss }(w.Wire.Loss)
+	w.Wire.Loss = 0
+	w.Run(3 * time.Second)
+
+	clone := w.clone(original)
+	if !w.Until(time.Minute, func() bool { return clone.refusedFor == original.address }) || !original.running {
+		w.Failf("the clone of a reachable node was not refused")
+	}
 }
 
 func (w *cloneWorld) checkRebootNeedsNoServer(c *nodeCopy) {
