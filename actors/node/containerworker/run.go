@@ -83,8 +83,12 @@ func (s *state) inspected(m inspected, now time.Time) []effect {
 	if m.err == nil && m.observed.State == container.Running {
 		s.runtimeFailures = 0
 	}
+	removed := errors.Is(m.err, container.ErrNotFound)
+	exitIsKnown := s.observed.ID == m.id && s.observed.State == container.Exited
 	switch {
-	case errors.Is(m.err, container.ErrNotFound):
+	case removed && exitIsKnown: // only its termination message is lost
+		return s.exited(pod.Terminated(s.observed, ""), now, nil)
+	case removed:
 		return s.exited(pod.Lost(m.id, s.observed.StartedAt), now, nil)
 	case m.err != nil:
 		s.runtimeFailures++

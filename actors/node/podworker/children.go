@@ -116,6 +116,10 @@ func (s *state) sendRun(m lookupResult, now time.Time) []effect {
 		return nil
 	}
 	c.phase = running
+	betweenSandboxes := s.phase == preparing && s.sandbox.recreations > 0
+	if c.role == pod.Init && betweenSandboxes {
+		m.found = nil // they are being purged, and their success does not count in the next sandbox
+	}
 	effects := []effect{send{name, pod.Run{
 		Pod: s.pod, Name: name, Found: m.found, Checkpoint: m.checkpoint, Old: s.lastContainerStatus(name), Sources: s.containerSources(),
 		Done: c.role == pod.Init && c.initialized,

@@ -24,13 +24,15 @@ func (s *state) startEligible() []effect {
 	var effects []effect
 	blocked := false
 	mayBeCompleted := s.awaitsAdoptedExit()
+	restartAllIsDue := slices.ContainsFunc(s.containerNames, func(name string) bool { return s.children[name].asksToRestartAll() })
 	for _, name := range s.containerNames {
 		switch c := s.children[name]; {
 		case blocked && c.role != pod.Ephemeral: // waits for an earlier init container or sidecar
 		case mayBeCompleted && (c.role == pod.Init || c.role == pod.Sidecar): // must not run again if the pod turns out to be complete
 		case c.phase == notSpawned:
 			effects = append(effects, s.spawn(name))
-		case s.needsEnter(c) && s.hasVolumes(name) && !s.heldByPostStart(name):
+		case restartAllIsDue && c.role == pod.Main && !c.asksToRestartAll(): // would be stopped immediately
+		case s.needsEnter(c) && s.hasVolumes(name) && (c.asksToRestartAll() || !s.heldByPostStart(name)):
 			c.enteredGeneration = s.sandbox.generation
 			effects = append(effects, send{name, pod.Enter{Number: c.enteredGeneration, Addr: s.sandbox.observed.Addr, Addr6: s.sandbox.observed.Addr6, Volumes: s.volumes.paths}})
 		}
@@ -47,6 +49,10 @@ func (s *state) needsEnter(c *child) bool {
 	completedInit := c.role == pod.Init && c.initialized
 	return c.enteredGeneration != s.sandbox.generation && !completedInit
 }
+
+// asksToRestartAll reports whether c's exit has matched a RestartAllContainers rule. pod.Enter then starts
+// nothing, but makes the worker repeat its request.
+func (c *child) asksToRestartAll() bool { return c.report != nil && c.report.All }
 
 // blocks reports whether later containers must still wait for c.
 func (c *child) blocks() bool { return (c.role == pod.Init || c.role == pod.Sidecar) && !c.initialized }
