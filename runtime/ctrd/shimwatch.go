@@ -137,7 +137,7 @@ func (r *Runtime) shimHangs(ctx context.Context, sandbox, id string) bool {
 		ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
 		defer cancel()
 		if p, err := r.task(ctx, id); err != nil || p.Status != task.Status_UNKNOWN {
-			return nil // also if containerd fails, so that the silence is counted anew
+			return nil // also if containerd fails, so that the silence is counted from zero
 		}
 		if !holdsUpPod(r.superviseWithoutShim(sandbox)) {
 			return nil

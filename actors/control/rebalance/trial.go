@@ -22,7 +22,7 @@ import (
 // replacement stays ready, and meanwhile the original starts again and fails again. Without the second condition,
 // a pod would move whenever its database came back during its back-off.
 //
-// Nodes' clocks can differ, so the leader times what it observes itself. A new leader observes the pods anew.
+// Nodes' clocks can differ, so the leader times what it observes itself. A new leader observes the pods again.
 
 const (
 	// trialTimeout covers a slow start and twice the longest run that counts as a crash.
