@@ -13,7 +13,7 @@ import (
 )
 
 // pastCronJobs protects schedules from timestamps in the future, which a clock that ran ahead leaves behind. The
-// CronJob controller would start no Job until that date, so it is shown its own start time instead. The stored times
+// CronJob controller would start no Job until that date, so it is shown earlier times. The stored times
 // remain until the next run: if it is the present clock that is wrong, they keep the last run from being repeated.
 type pastCronJobs struct {
 	batchinformers.CronJobInformer
@@ -46,13 +46,28 @@ func (l pastCronJobsIn) Get(name string) (*batchv1.CronJob, error) {
 	if err != nil {
 		return nil, err
 	}
+	return l.withoutFutureTimes(cron), nil
+}
+
+// maxBootLag is how far behind a host's clock can be if it resumes from a saved time, or has the wrong time zone.
+const maxBootLag = 24 * time.Hour
+
+// withoutFutureTimes returns a copy of cron in which the controller's start replaces times in the future.
+//
+// A last run that is far in the future is dropped instead, because it says nothing about the runs that were missed
+// before that start. The controller then starts the latest due run, unless its Job exists. A clock that was reset
+// starts no run, because it also precedes the CronJob's creation.
+func (c cronClock) withoutFutureTimes(cron *batchv1.CronJob) *batchv1.CronJob {
 	cron = cron.DeepCopy()
+	if last := cron.Status.LastScheduleTime; last != nil && last.Sub(c.now()) > maxBootLag {
+		cron.Status.LastScheduleTime = nil
+	}
 	for _, t := range []*metav1.Time{&cron.CreationTimestamp, cron.Status.LastScheduleTime, cron.Status.LastSuccessfulTime} {
-		if l.isFuture(t) {
-			t.Time = l.started.Round(0) // Round(0) strips the monotonic reading, which API timestamps lack
+		if c.isFuture(t) {
+			t.Time = c.started.Round(0) // Round(0) strips the monotonic reading, which API timestamps lack
 		}
 	}
-	return cron, nil
+	return cron
 }
 
 // pastJobs shows the CronJob controller Jobs from the future as the oldest. They would otherwise
