@@ -182,6 +182,7 @@ func (n *Node) services(address netip.Addr) []lifecycle.Service {
 		{Name: "mount-order", Purpose: "orders the volumes' mounts, so that a VM snapshot can freeze them", Run: func(ctx context.Context) error {
 			return freezeorder.Keep(ctx, disk.Dir(n.Settings.DataDir), n.Agent.Log)
 		}},
+		{Name: "helper-logs", Purpose: "limits the logs of the keeper, the ingress proxy and containerd", Run: lifecycle.Loop(n.trimHelperLogs)},
 		{Name: "address-change", Purpose: "restarts the agent when the host gets another address", Run: lifecycle.Loop(func(ctx context.Context) { n.followAddress(ctx, watch) })},
 	}
 }

@@ -122,7 +122,7 @@ func private(ctx context.Context, c PrivateConfig) (*Daemon, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: install containerd and runc", err)
 	}
-	output, err := os.OpenFile(filepath.Join(run, "containerd.log"), os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
+	output, err := os.OpenFile(filepath.Join(run, "containerd.log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND|os.O_TRUNC, 0o600)
 	if err != nil {
 		return nil, err
 	}
