@@ -17,7 +17,7 @@ const (
 
 	caNotice         = 90 * day // how long before its expiry a CA is reported
 	rotationLimit    = 30 * day // how long after the switch to a new CA an unfinished rotation becomes a warning
-	credentialNotice = 7 * day  // how long before its expiry a user's credential, or the pods' CA, is reported
+	credentialNotice = 7 * day  // how long before its expiry the pods' CA is reported, or a credential by [Credentials]
 
 	// LongLived is the lifetime beyond which the expiry of a user's credential is announced.
 	LongLived = 4 * credentialNotice
@@ -57,6 +57,8 @@ func CA(s *pki.CAState, now time.Time) (all []*messages.Reason) {
 }
 
 // Credentials announces that users are about to lose access. expiries are by user.
+//
+// Deprecated: Use [CredentialExpiry].
 func Credentials(expiries map[string]time.Time, now time.Time) (all []*messages.Reason) {
 	for _, user := range slices.Sorted(maps.Keys(expiries)) {
 		if at := expiries[user]; at.After(now) && at.Sub(now) < credentialNotice {

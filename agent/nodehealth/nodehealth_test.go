@@ -84,7 +84,7 @@ func TestThresholds(t *testing.T) {
 		"an expiring CA":          {codes(CA(&pki.CAState{Signer: ca(89 * day)}, now)...), "CAExpiring!"},
 		"a recent rotation":       {rotation(day), "CARotationUnfinished"},
 		"a forgotten rotation":    {rotation(31 * day), "CARotationUnfinished!"},
-		"credentials":             {codes(Credentials(map[string]time.Time{"a": now.Add(day), "b": now.Add(-day), "c": now.Add(8 * day)}, now)...), "CredentialExpiring"},
+		"credentials":             {codes(Credentials(map[string]time.Time{"a": now.Add(day), "b": now.Add(-day), "c": now.Add(8 * day)}, now)...), "CredentialExpiring!"},
 		"single failed writes":    {streak(0, err, nil, err), ""},
 		"lasting failures":        {streak(0, err, err), "Failed!"},
 		"a recovery":              {streak(0, err, err, nil), ""},

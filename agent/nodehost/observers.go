@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/why"
@@ -15,8 +16,12 @@ import (
 	"github.com/troupe-sh/troupe/agent/nodehealth"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
+	"github.com/troupe-sh/troupe/api/certificate"
+	"github.com/troupe-sh/troupe/api/kubescheme"
+	"github.com/troupe-sh/troupe/api/kubeversion"
 	"github.com/troupe-sh/troupe/api/problem"
 	"github.com/troupe-sh/troupe/apiserver/reasons"
+	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/join"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
@@ -35,6 +40,7 @@ func (n *Node) setObservers(routes *route.Routes) {
 	n.Agent.SetObserver("control plane", observer(problem.Cluster, n.controlPlaneFailures))
 	n.Agent.SetObserver("calls", n.overdueCalls)
 	n.Agent.SetObserver("expiries", observer(problem.Cluster, n.expiries))
+	n.Agent.SetObserver("maintenance", observer(problem.Cluster, n.dueMaintenance))
 	if n.Cluster == nil || n.Settings.Network.CNI { // with plugins, the probed addresses need not exist
 		return
 	}
@@ -113,8 +119,23 @@ func (n *Node) expiries(context.Context) ([]*messages.Reason, error) {
 	if !n.Agent.Leads() {
 		return all, nil
 	}
-	users, _ := join.LastExpiries(n.Replica.Hub().Snapshot(), nodehealth.LongLived) // "troupe credential ls" reports an invalid record
-	return slices.Concat(all, nodehealth.CA(store.State(), now), nodehealth.Credentials(users, now)), nil
+	expiries, _ := join.Expiries(n.Replica.Hub().Snapshot(), store.State(), now) // "troupe credential ls" reports an invalid record
+	for _, e := range expiries {
+		all = append(all, nodehealth.CredentialExpiry(e, now))
+	}
+	return append(all, nodehealth.CA(store.State(), now)...), nil
+}
+
+// dueMaintenance reports the steps that Troupe leaves to an administrator, apart from those for the cluster's CA.
+func (n *Node) dueMaintenance(context.Context) ([]*messages.Reason, error) {
+	if !n.Agent.Leads() {
+		return nil, nil
+	}
+	state := n.Replica.Hub().Snapshot()
+	localCA := journal.LookupOrSkip[*corev1.Secret](state, journal.Key[*corev1.Secret](metav1.NamespaceSystem, certificate.LocalCASecret))
+	// A new cluster runs at its version before it has recorded it.
+	confirmed := max(kubescheme.Emulated(), kubeversion.Required(features.Enabled(state)))
+	return []*messages.Reason{nodehealth.LocalCA(localCA, time.Now()), nodehealth.KubernetesVersion(confirmed)}, nil
 }
 
 // failedActors counts first, which is cheaper than listing thousands of healthy actors.

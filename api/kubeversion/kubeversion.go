@@ -15,7 +15,8 @@ import (
 type Minor uint
 
 const (
-	// Oldest is the version of a cluster that requires no version's feature.
+	// Oldest is the version of a cluster that requires no version's feature. Never raise it: that would change
+	// the version of such clusters without a confirmation.
 	Oldest Minor = 36
 	// Latest is the version of the linked Kubernetes libraries.
 	Latest Minor = 37

@@ -22,3 +22,14 @@ func TestPrecedes(t *testing.T) {
 		}
 	}
 }
+
+func TestNoClusterChangesItsVersionUnconfirmed(t *testing.T) {
+	unconfirmed := Required(nil)
+	if unconfirmed != 36 {
+		t.Errorf("a cluster that has never confirmed a version would move from 1.36 to %s: do not raise Oldest", unconfirmed)
+	}
+	const emulatedVersions = 3
+	if Latest-unconfirmed > emulatedVersions {
+		t.Errorf("Kubernetes %s cannot emulate %s: the agent and the upgrade's check must refuse such a cluster", Latest, unconfirmed)
+	}
+}

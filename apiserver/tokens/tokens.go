@@ -75,7 +75,7 @@ func (i *Issuer) Authenticator(cached, consistent Objects, secrets clientcorev1.
 	for _, e := range external {
 		all = append(all, authenticator.WrapAudienceAgnosticToken(i.Audiences(), e))
 	}
-	token := tokenunion.New(all...)
+	token := withExpiryAdvice(tokenunion.New(all...))
 	return group.NewAuthenticatedGroupAdder(union.New(bearertoken.New(token), websocket.NewProtocolAuthenticator(token))), nil
 }
 

@@ -68,7 +68,7 @@ func (s *Server) CreateCredential(ctx context.Context, m *messages.CreateCredent
 	return created, nil
 }
 
-// tryToRecord stores a new record and deletes the expired ones. After a failure the
+// tryToRecord stores a record and deletes the expired ones. After a failure the
 // credential is recorded when it is used.
 func (s *Server) tryToRecord(ctx context.Context, r credentialRecord, author command.Author) {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
@@ -77,14 +77,14 @@ func (s *Server) tryToRecord(ctx context.Context, r credentialRecord, author com
 	if err == nil {
 		err = s.deleteExpiredRecords(ctx, author)
 	}
-	if err != nil && !apierrors.IsAlreadyExists(err) {
+	if err != nil && !apierrors.IsAlreadyExists(err) && !apierrors.IsConflict(err) {
 		s.config.Log.Warn("cannot record a credential", slog.String("id", r.ID), slog.String("for", r.User), slog.Any("error", err))
 	}
 }
 
 // CheckCredential returns an error if a user's verified certificate is revoked according to this
 // server's replica. It records a certificate that it sees for the first time: one from an earlier
-// release or from a CertificateSigningRequest.
+// release or from a CertificateSigningRequest. It also records the use of one that expires soon.
 func (s *Server) CheckCredential(c *x509.Certificate) error {
 	replica := s.config.Hub.Snapshot()
 	r, err := findRecord(replica, c, s.config.Store.State())
@@ -98,9 +98,15 @@ func (s *Server) CheckCredential(c *x509.Certificate) error {
 	if !revoked.IsZero() {
 		return fmt.Errorf("%w: credential %s of user %q, at %s; ask an administrator for a new kubeconfig", ErrRevoked, r.ID, r.User, revoked.UTC().Format(time.RFC3339))
 	}
-	if r.secret == nil { // not stored yet
-		if last, ok := s.recordAttempts.Get(r.ID); !ok || s.config.Now().Sub(last.(time.Time)) > recordRetry {
-			s.recordAttempts.Add(r.ID, s.config.Now())
+	now := s.config.Now()
+	unsaved := r.secret == nil
+	if r.shouldRecordUse(now) {
+		r.Used = now
+		unsaved = true
+	}
+	if unsaved {
+		if last, ok := s.recordAttempts.Get(r.ID); !ok || now.Sub(last.(time.Time)) > recordRetry {
+			s.recordAttempts.Add(r.ID, now)
 			go s.tryToRecord(context.Background(), r, command.Author{Actor: "credentials"})
 		}
 	}
@@ -135,11 +141,11 @@ func (s *Server) ListCredentials(ctx context.Context, _ *messages.ListCredential
 	if err := s.config.Verify(ctx); err != nil {
 		return nil, s.toStatus("list credentials", "", unavailable(err))
 	}
-	list, err := s.describeCredentials(s.config.Hub.Snapshot(), func(credentialRecord) bool { return true })
+	list, err := s.describeCredentials(s.config.Hub.Snapshot(), func(r credentialRecord) bool { return !r.Expires.Before(s.config.Now()) })
 	return list, s.toStatus("list credentials", "", err)
 }
 
-// describeCredentials describes the selected credentials that have not expired.
+// describeCredentials describes the selected credentials.
 func (s *Server) describeCredentials(replica *journal.State, selected func(credentialRecord) bool) (*messages.CredentialList, error) {
 	all, err := listCredentialRecords(replica)
 	if err != nil {
@@ -151,7 +157,7 @@ func (s *Server) describeCredentials(replica *journal.State, selected func(crede
 	list := &messages.CredentialList{}
 	trusted := s.config.Store.Latest(replica).Trusted()
 	for _, r := range all {
-		if r.ID == "" || r.Expires.Before(s.config.Now()) || !selected(r) {
+		if r.ID == "" || !selected(r) {
 			continue
 		}
 		m := &messages.CredentialState{
@@ -206,7 +212,11 @@ func (s *Server) RevokeCredentials(ctx context.Context, m *messages.RevokeCreden
 	if err != nil {
 		return nil, s.toStatus("revoke", "", err)
 	}
-	list, err := s.describeCredentials(s.config.Hub.Snapshot(), func(r credentialRecord) bool { return slices.Contains(ids, r.ID) })
+	now := s.config.Now()
+	list, err := s.describeCredentials(s.config.Hub.Snapshot(), func(r credentialRecord) bool {
+		obsolete := r.Expires.Before(now) && !r.isNearExpiry(now)
+		return !obsolete && slices.Contains(ids, r.ID)
+	})
 	return list, s.toStatus("revoke", "", err)
 }
 

@@ -43,6 +43,7 @@ type credentialRecord struct {
 	Issued   time.Time `json:"issued,omitzero"`
 	Expires  time.Time `json:"expires"` // the record is deleted after this time, unless it is revoked
 	Revoked  time.Time `json:"revoked,omitzero"`
+	Used     time.Time `json:"used,omitzero"` // a recent use; recorded only near the expiry
 
 	secret *corev1.Secret // nil unless the record is stored
 }
@@ -159,15 +160,16 @@ func (s *Server) saveRecord(ctx context.Context, r credentialRecord, author comm
 	return err
 }
 
-// deleteExpiredRecords keeps a record until every server's clock has passed its expiry. It keeps
-// all revocations, because a clock that is ahead makes a credential only appear expired.
+// deleteExpiredRecords keeps a record until every server's clock has passed its expiry, and while that is announced.
+// It keeps all revocations, because a clock that is ahead makes a credential only appear expired.
 func (s *Server) deleteExpiredRecords(ctx context.Context, author command.Author) error {
 	all, err := listCredentialRecords(s.config.Hub.Snapshot())
 	if err != nil {
 		return err
 	}
+	now := s.config.Now()
 	for _, r := range all {
-		if s.config.Now().Sub(r.Expires) <= pki.Leeway || !r.Revoked.IsZero() {
+		if now.Sub(r.Expires) <= pki.Leeway || r.isNearExpiry(now) || !r.Revoked.IsZero() {
 			continue
 		}
 		change := command.Change{Op: command.Delete, Key: api.KeyOf(r.secret), UID: r.secret.UID, Version: api.VersionOf(r.secret)}
