@@ -97,10 +97,11 @@ func TestAPodWaitsForItsPredecessorToStop(t *testing.T) {
 		remove func(*nodetest.World, string)
 		next   *corev1.Pod
 	}{
-		"name":                   {removeObject, nodetest.Pod("db")},
-		"name of an orphan":      {whileAgentIsDown(removeObject), nodetest.Pod("db")},
-		"host port":              {markNodeLost, nodetest.Pod("next", hostPort)},
-		"host port of an orphan": {whileAgentIsDown(removeObject), nodetest.Pod("next", hostPort)},
+		"name":                      {removeObject, nodetest.Pod("db")},
+		"name of an orphan":         {whileAgentIsDown(removeObject), nodetest.Pod("db")},
+		"host port":                 {markNodeLost, nodetest.Pod("next", hostPort)},
+		"host port after a restart": {whileAgentIsDown(markNodeLost), nodetest.Pod("next", hostPort)},
+		"host port of an orphan":    {whileAgentIsDown(removeObject), nodetest.Pod("next", hostPort)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodetest.Run(t, func(w *nodetest.World) {
@@ -118,4 +119,20 @@ func TestAPodWaitsForItsPredecessorToStop(t *testing.T) {
 			})
 		})
 	}
+}
+
+// An evicted pod keeps its object, so each new agent must learn that it has stopped.
+func TestAStoppedPredecessorDelaysNoPodAfterARestart(t *testing.T) {
+	hostPort := func(p *corev1.Pod) {
+		p.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: 5432, HostPort: 5432}}
+	}
+	nodetest.Run(t, func(w *nodetest.World) {
+		w.Make(nodetest.Pod("old", hostPort))
+		markNodeLost(w, "old")
+		w.Advance(time.Minute)
+		w.RestartAgent()
+		w.Make(nodetest.Pod("next", hostPort))
+		w.Advance(time.Second)
+		w.Want("next", "Running, c#0 running ready")
+	})
 }

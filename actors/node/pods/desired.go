@@ -74,10 +74,6 @@ func (w *workers) update(ctx actor.Context, c change, listed bool) {
 		w.resizeSeq++
 		e.resizeSeq = w.resizeSeq
 	}
-	// A pod that was evicted, or whose node was taken for lost, is marked Failed before its containers stop. Like a
-	// deleted pod, it is then a predecessor: a new pod may have to wait for its name, PVC or host port.
-	justFailed := e.phase == initialized && pod.FailedEarly(c.Pod) && !api.Ended(e.pod.Status.Phase)
-	e.failing = e.failing || justFailed
 	e.pod, e.gone = c.Pod, c.Gone
 	w.indexPredecessor(e)
 	w.allocate(e, &previous.Spec)

@@ -10,12 +10,13 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/fit"
 	"github.com/troupe-sh/troupe/internal/workload"
+	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 // indexPredecessor records whether e is a predecessor: a deleted or evicted pod that is still stopping, and for
-// which a new pod may have to wait. Call it after each change of e.pod, e.gone, e.failing or e.cleanedUp.
+// which a new pod may have to wait. Call it after each change of e.pod, e.gone or e.cleanedUp.
 func (s *state) indexPredecessor(e *entry) {
-	mustStop := e.gone || e.failing || e.pod.DeletionTimestamp != nil
+	mustStop := e.gone || pod.FailedEarly(e.pod) || e.pod.DeletionTimestamp != nil
 	if mustStop && !e.cleanedUp {
 		s.predecessors[e.pod.UID] = e
 	} else {
@@ -28,7 +29,7 @@ func (s *state) indexPredecessor(e *entry) {
 func (s *state) hasPredecessor(p *corev1.Pod) bool {
 	for _, e := range s.predecessors {
 		// The scheduler still counts a terminating pod, and package volume guards its local volumes.
-		uncounted := e.gone || e.failing
+		uncounted := e.gone || pod.FailedEarly(e.pod)
 		if uncounted && conflicts(p, e.pod) || takesOverHostPath(p, e.pod) {
 			return true
 		}

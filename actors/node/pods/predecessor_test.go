@@ -63,6 +63,10 @@ func TestAnEvictedPodIsAPredecessorUntilItsCleanup(t *testing.T) {
 		if !n.actor.hasPredecessor(web) {
 			t.Error("a successor does not wait for the evicted pod")
 		}
+		n.hello("web", 2)
+		if !n.actor.hasPredecessor(web) {
+			t.Error("a successor no longer waits after the evicted pod's worker has restarted")
+		}
 		n.Tell(pod.Ended{UID: "web"})
 		if n.actor.hasPredecessor(web) {
 			t.Error("a successor still waits after the cleanup")

@@ -76,7 +76,6 @@ type entry struct {
 	resizeSeq      uint64       // state.resizeSeq at its last spec change
 	sources        api.Sources  // the objects that it references
 	gone           bool         // removed from the API
-	failing        bool         // it is Failed, and its worker is stopping its containers
 	admissionDone  bool         // admitted or rejected
 	rejection      *fit.Refusal // nil unless rejected
 	nothingToAdopt bool         // arrived after the first listing, so it has nothing to adopt

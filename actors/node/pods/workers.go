@@ -32,7 +32,6 @@ func (w *workers) hello(ctx actor.Context, uid types.UID, instance uint64) {
 		return
 	}
 	e.cleanedUp = false
-	e.failing = false
 	e.suspended = false
 	w.indexPredecessor(e)
 	e.helloID = instance

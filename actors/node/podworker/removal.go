@@ -77,7 +77,7 @@ func (s *state) continueRemoval(now time.Time) []effect {
 	s.setPhase(cleanedUp)
 	s.sandbox.observe(nil)
 	effects := s.reportStatus(now)
-	if s.deleted() {
+	if s.deleted() || pod.FailedEarly(s.pod) { // a new pod may be waiting for this one
 		effects = append(effects, reportCleanedUp{})
 	}
 	return effects
