@@ -1,7 +1,18 @@
 // Package nodecondition interprets a Node's Ready condition.
 package nodecondition
 
-import corev1 "k8s.io/api/core/v1"
+import (
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// These begin the parts of a Ready condition's message that concern the container runtime. The agent lists faults of
+// the host before them.
+const (
+	RuntimeDown            = "container runtime is down: "
+	RuntimeNetworkNotReady = "container runtime network not ready: "
+)
 
 // Ready returns the node's Ready condition, or the zero value if n is nil or has none.
 func Ready(n *corev1.Node) corev1.NodeCondition {
@@ -29,4 +40,12 @@ func InService(n *corev1.Node) bool { return n.DeletionTimestamp == nil && IsRea
 func IsReachable(n *corev1.Node) bool {
 	c := Ready(n)
 	return c.Type == corev1.NodeReady && c.Status != corev1.ConditionUnknown
+}
+
+// AwaitsRuntime reports whether the node's host is healthy, but its container runtime is down or not configured.
+// The agent configures the runtime again after each outage.
+func AwaitsRuntime(n *corev1.Node) bool {
+	c := Ready(n)
+	namesRuntime := strings.HasPrefix(c.Message, RuntimeDown) || strings.HasPrefix(c.Message, RuntimeNetworkNotReady)
+	return c.Status == corev1.ConditionFalse && namesRuntime
 }

@@ -12,6 +12,9 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/control/controltest"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/nodecondition"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
 // Troupe evicts a ReplicaSet's pods from a failed node within seconds. These tests cover the exceptions: pods whose
@@ -236,6 +239,47 @@ func TestRecreatePodsHaveKubernetesProtection(t *testing.T) {
 			if late := podNodes(w, "db"); early != c.early || late != c.late {
 				t.Errorf("%s: pods on %q and then %q, want %q and %q", c.failure, early, late, c.early, c.late)
 			}
+		})
+	}
+}
+
+func TestPodsWaitForTheReplacementOfAHungRuntime(t *testing.T) {
+	const hung = nodecondition.RuntimeDown + "context deadline exceeded"
+	for _, c := range []struct {
+		name     string
+		message  string
+		notReady string // the node's timeout
+		outage   time.Duration
+		want     string // the pods' nodes after the outage
+	}{
+		{"replaced in time", hung, "30s", 170 * time.Second, "n1"},
+		{"being configured", nodecondition.RuntimeNetworkNotReady + "it is being configured", "30s", 170 * time.Second, "n1"},
+		{"not replaced in time", hung, "30s", 190 * time.Second, "n1 n2"},
+		{"a shorter timeout", hung, "10s", 15 * time.Second, "n1 n2"},
+		{"a longer timeout", hung, "5m", 290 * time.Second, "n1"},
+		{"another cause too", "node is shutting down, " + hung, "30s", 35 * time.Second, "n1 n2"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			runInBothActorModes(t, func(w *controltest.World) {
+				addReadyNodes(w, "n1")
+				w.Create(replicaSet("web", 1, nil))
+				addReadyNodes(w, "n2")
+				key := api.Key{Resource: "nodes", Name: "n1"}
+				node := w.Get(key).(*corev1.Node)
+				annotated := node.DeepCopy()
+				metav1.SetMetaDataAnnotation(&annotated.ObjectMeta, liveness.NotReadyAnnotation, c.notReady)
+				w.Must(command.Replace(node, annotated))
+
+				down := w.Get(key).(*corev1.Node).DeepCopy()
+				down.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionFalse, Message: c.message}}
+				w.Must(command.Change{Op: command.Status, Key: key, Object: down})
+				w.Advance(c.outage)
+				reportReady(w, "n1", corev1.ConditionTrue)
+				w.Advance(time.Second)
+				if got := podNodes(w, "web"); got != c.want {
+					t.Errorf("the pods are on %q, want %q", got, c.want)
+				}
+			})
 		})
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/cluster/restore/displaced"
 )
 
@@ -20,6 +21,8 @@ const (
 	forever = time.Duration(1<<63 - 1)
 	// kubernetesToleration is what Kubernetes gives every pod on a node that has failed.
 	kubernetesToleration = 300 * time.Second
+	// runtimeRecovery is how long an agent can take to replace a hung container runtime.
+	runtimeRecovery = 3 * time.Minute
 	// obstacleRetry is how often a pod that cannot be replaced is checked again.
 	obstacleRetry = 5 * time.Second
 )
@@ -66,7 +69,7 @@ func (s *state) toleration(pod *corev1.Pod, node *corev1.Node, t corev1.Taint) t
 	unreachable := t.Key == corev1.TaintNodeUnreachable
 	tolerated, explicit := explicitToleration(pod, t)
 	timeouts := s.timeouts.For(node)
-	timeout := timeouts.NotReady
+	timeout := notReadyTimeout(node, timeouts.NotReady)
 	if unreachable {
 		timeout = timeouts.Unreachable
 	}
@@ -92,6 +95,17 @@ func (s *state) toleration(pod *corev1.Pod, node *corev1.Node, t corev1.Taint) t
 		return timeout
 	}
 	return max(timeout, kubernetesToleration)
+}
+
+// notReadyTimeout extends the configured timeout while the node's runtime may still be replaced, because its
+// containers keep running. A timeout below the default asks for early failover, and is not extended.
+func notReadyTimeout(node *corev1.Node, configured time.Duration) time.Duration {
+	shortened := configured < liveness.Patience{}.Filled().NotReady
+	recovering := nodecondition.AwaitsRuntime(node) || nodecondition.IsReady(node) // the taint briefly outlasts its cause
+	if recovering && !shortened {
+		return max(configured, runtimeRecovery)
+	}
+	return configured
 }
 
 // explicitToleration returns the shortest of the pod's tolerations that match t, as in Kubernetes.

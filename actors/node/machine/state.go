@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/fit"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -272,17 +273,17 @@ func (s *state) notReadyReasons(n *corev1.Node) []string {
 		why = append(why, "failed to read host information: "+s.factsErr.Error())
 	}
 	if s.runtimeErr != nil {
-		why = append(why, "container runtime is down: "+s.runtimeErr.Error())
+		why = append(why, nodecondition.RuntimeDown+s.runtimeErr.Error())
 	}
 	switch _, ok := s.desiredNetwork(n); {
 	case !ok:
-		why = append(why, "container runtime network not ready: the node has no pod CIDR yet")
+		why = append(why, nodecondition.RuntimeNetworkNotReady+"the node has no pod CIDR yet")
 	case s.awaitsPlugin():
 		why = append(why, clusternet.PluginNotReady+s.networkErr.Error())
 	case s.networkErr != nil:
-		why = append(why, "container runtime network not ready: "+s.networkErr.Error())
+		why = append(why, nodecondition.RuntimeNetworkNotReady+s.networkErr.Error())
 	case !s.configured:
-		why = append(why, "container runtime network not ready: it is being configured")
+		why = append(why, nodecondition.RuntimeNetworkNotReady+"it is being configured")
 	}
 	return why
 }

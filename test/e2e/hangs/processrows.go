@@ -23,8 +23,8 @@ var processRows = []row{
 	{
 		name:    "containerd",
 		fault:   "The agent's own containerd hangs",
-		outcome: "It is replaced within three minutes (`ProcessRestarted`). Apps keep serving, also those with exec probes. Meanwhile the node is `NotReady`, so its pods can [fail over](failures.md).",
-		nodes:   oneAndThree, setup: setup{pinned: true}, run: hungContainerd,
+		outcome: "It is replaced within three minutes (`ProcessRestarted`). Apps keep serving, also those with exec probes. Meanwhile the node is `NotReady`, but keeps its pods.",
+		nodes:   oneAndThree, run: hungContainerd,
 	},
 	{
 		name:    "host-containerd",
