@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/internal/loopback"
 	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/disk/service"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -61,7 +62,7 @@ func DiskClients(s *settings.Settings, cluster *member.Cluster) func(string, fun
 			return err
 		}
 		defer conn.Close()
-		return f(messages.NewDisksClient(conn))
+		return f(service.ProgressClient{DisksClient: messages.NewDisksClient(conn)})
 	}
 }
 

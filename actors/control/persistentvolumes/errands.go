@@ -69,8 +69,8 @@ var failureReasons = map[taskKind]string{
 // bySeverity orders the kinds in failureReasons, starting with the failure that puts the data at most risk.
 var bySeverity = []taskKind{provisioning, backingUp, copying, growing, removing, trimming}
 
-// transfers are the kinds whose duration grows with the volume. Their node reports no progress, but keepalives end
-// the call if the node stops responding.
+// transfers are the kinds whose duration grows with the volume. They can be silent for long, while they wait for
+// a slot or for the receiver. Keepalives end the call if the node stops responding.
 var transfers = []taskKind{copying, backingUp, requesting}
 
 // task is a background operation on nodes, with its outcome.

@@ -17,7 +17,8 @@ type Task struct {
 	Do   func(context.Context) (any, error)
 	// Done is called in the actor, before the next decision.
 	Done func(result any, err error)
-	// ReportAfter is when the task is overdue; 0 means ten minutes. An overdue task keeps running.
+	// ReportAfter is how long the task can run without calling progress.Report before it is overdue; 0 means ten
+	// minutes. An overdue task keeps running.
 	ReportAfter time.Duration
 }
 
@@ -36,7 +37,7 @@ func (r *reconciler) run(ctx actor.Context, t *Task) {
 	}
 	r.task = runningTask{Task: t}
 	if t != nil {
-		deadline := step.ReportAfter(cmp.Or(t.ReportAfter, 10*time.Minute))
+		deadline := step.ReportSilence(cmp.Or(t.ReportAfter, 10*time.Minute))
 		r.task.cancel = step.Call(ctx, r.work, "run task", deadline, t.Do, func(ctx actor.Context, result any, err error) {
 			r.task = runningTask{}
 			t.Done(result, err)

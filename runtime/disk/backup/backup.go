@@ -17,6 +17,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"sync"
+	"time"
 
 	"github.com/kopia/kopia/repo"
 	"github.com/kopia/kopia/repo/blob"
@@ -24,7 +26,9 @@ import (
 	"github.com/kopia/kopia/repo/blob/webdav"
 	"github.com/kopia/kopia/repo/format"
 	"github.com/kopia/kopia/snapshot"
+	"golang.org/x/time/rate"
 
+	"github.com/troupe-sh/troupe/internal/progress"
 	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
 )
 
@@ -37,6 +41,18 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	var sending sync.Mutex
+	send := func(report order.Report) error {
+		sending.Lock()
+		defer sending.Unlock()
+		return encoder.Encode(report)
+	}
+	if o.ReportProgress {
+		throttle := rate.Sometimes{Interval: time.Minute}
+		ctx = progress.WithListener(ctx, func() {
+			throttle.Do(func() { _ = send(order.Report{Progress: true}) }) // sending the result fails too
+		})
+	}
 	// After the order, the agent sends true to confirm each pause or resume request. Anything else, including EOF,
 	// cancels the operation.
 	confirmations := make(chan struct{}, 1)
@@ -47,7 +63,7 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 		}
 	}()
 	report, err := execute(ctx, o, func(request order.Report) error {
-		if err := encoder.Encode(request); err != nil {
+		if err := send(request); err != nil {
 			return err
 		}
 		select {
@@ -60,7 +76,7 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err != nil {
 		report = order.Report{Error: err.Error()}
 	}
-	return encoder.Encode(report)
+	return send(report)
 }
 
 // execute performs o. askAgent sends a request to pause or resume the pods, and waits for its confirmation.

@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/progress"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
@@ -90,12 +91,24 @@ func writeObject(ctx context.Context, w repo.RepositoryWriter, content io.Reader
 	defer out.Close()
 	data := buffers.Get().(*[bufferSize]byte)
 	defer buffers.Put(data)
-	n, err := io.CopyBuffer(out, content, data[:])
+	n, err := io.CopyBuffer(progressWriter{ctx, out}, content, data[:])
 	if err != nil {
 		return object.EmptyID, 0, err
 	}
 	id, err := out.Result()
 	return id, n, err
+}
+
+// progressWriter reports each write as progress.
+type progressWriter struct {
+	ctx context.Context
+	to  io.Writer
+}
+
+// Write implements [io.Writer].
+func (w progressWriter) Write(data []byte) (int, error) {
+	progress.Report(w.ctx)
+	return w.to.Write(data)
 }
 
 // read passes the item's content to consume in chunks. Damaged content fails Kopia's integrity check.
@@ -116,6 +129,7 @@ func (it *item) read(ctx context.Context, r repo.Repository, consume func(data [
 		if _, err := io.ReadFull(in, part); err != nil {
 			return err
 		}
+		progress.Report(ctx)
 		if err := errors.Join(consume(part, at), ctx.Err()); err != nil {
 			return err
 		}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/zeebo/xxh3"
 
+	"github.com/troupe-sh/troupe/internal/progress"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
@@ -91,6 +92,7 @@ func readBlocks(ctx context.Context, t *tree.Tree, e tree.Entry, data []byte, ea
 				return err
 			}
 			clear(part[n:]) // the file has shrunk
+			progress.Report(ctx)
 			if err := errors.Join(context.Cause(ctx), each(at, part)); err != nil {
 				return err
 			}

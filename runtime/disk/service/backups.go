@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/troupe-sh/troupe/internal/progress"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
@@ -84,6 +85,8 @@ func (s *Server) transfer(ctx context.Context, id string, a disk.Access, f func(
 	defer s.slots.Release(namespace, 1)
 	began := time.Now()
 	err = s.config.Store.Work(ctx, id, a, func(ctx context.Context, w *disk.Work) error {
+		ctx = s.progress.track(ctx, id)
+		defer s.progress.forget(id)
 		report, err := f(ctx, w)
 		if report.Warning != "" {
 			s.config.Log.Warn("the backup is complete, but "+report.Warning, "claim", w.Claim)
@@ -129,7 +132,7 @@ func (s *Server) runBackupProcess(ctx context.Context, r *messages.Repository, o
 	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
 		return report, err
 	}
-	report, err = runProtocol(json.NewEncoder(in), json.NewDecoder(out), o, whilePaused, cancel)
+	report, err = runProtocol(ctx, json.NewEncoder(in), json.NewDecoder(out), o, whilePaused, cancel)
 	cancel(err) // kills the process; an earlier cause takes precedence over err
 	exitErr := cmd.Wait()
 	switch cause := context.Cause(ctx); {
@@ -146,10 +149,10 @@ var errNoResult = errors.New("troupe-backup exited without reporting a result")
 
 // runProtocol sends o to troupe-backup and returns the final report. If troupe-backup requests a pause,
 // runProtocol pauses the pods until it requests the resume. fail kills the process if the pause times out.
-func runProtocol(encoder *json.Encoder, decoder *json.Decoder, o order.Order, whilePaused pauseFunc, fail func(error)) (report order.Report, err error) {
+func runProtocol(ctx context.Context, encoder *json.Encoder, decoder *json.Decoder, o order.Order, whilePaused pauseFunc, fail func(error)) (report order.Report, err error) {
+	o.ReportProgress = true
 	exchange := func(message any) error {
-		report = order.Report{}
-		if encoder.Encode(message) != nil || decoder.Decode(&report) != nil {
+		if encoder.Encode(message) != nil || readReport(ctx, decoder, &report) != nil {
 			return errNoResult
 		}
 		if report.Error != "" {
@@ -169,4 +172,15 @@ func runProtocol(encoder *json.Encoder, decoder *json.Decoder, o order.Order, wh
 		err = exchange(true) // confirm the resume, and wait for the result
 	}
 	return report, err
+}
+
+// readReport reads the next request or result of troupe-backup, and reports its progress until then.
+func readReport(ctx context.Context, decoder *json.Decoder, report *order.Report) error {
+	for {
+		*report = order.Report{}
+		if err := decoder.Decode(report); err != nil || !report.Progress {
+			return err
+		}
+		progress.Report(ctx)
+	}
 }

@@ -34,6 +34,8 @@ func (s *Server) CopyDisk(ctx context.Context, m *messages.CopyDisk) (done *mess
 		s.awaitIdle(ctx, m.Disk)
 	}
 	err = s.config.Store.Work(ctx, m.Disk, access, func(ctx context.Context, w *disk.Work) error {
+		ctx = s.progress.track(ctx, w.ID)
+		defer s.progress.forget(w.ID)
 		// The sender records each generation before the receiver does. It can therefore be behind only if its disk was
 		// rolled back, and copying would then overwrite newer data.
 		if w.Generation < m.MinGeneration {

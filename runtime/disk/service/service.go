@@ -46,6 +46,8 @@ type Server struct {
 	tickets tickets
 	backups usage.Ledger[string, int] // in progress, by namespace
 	slots   usage.Ledger[string, int] // backups and restores in progress, by namespace
+
+	progress progressCounters
 }
 
 var (
@@ -85,7 +87,7 @@ func toStatus(err error) error {
 func (s *Server) diskMessage(r disk.Record) *messages.Disk {
 	return &messages.Disk{
 		Id: r.ID, Claim: r.Claim, Size: r.Size, Thin: r.Thin, Used: r.Used, Live: r.Live, Path: s.config.Store.Path(r.ID),
-		Generation: &r.Generation, Fenced: s.config.Store.Fenced(r.ID), Available: r.Available(),
+		Generation: &r.Generation, Fenced: s.config.Store.Fenced(r.ID), Available: r.Available(), Progress: s.progress.of(r.ID),
 	}
 }
 

@@ -40,6 +40,8 @@ type Order struct {
 	Bucket  *messages.Bucket // the alternative to URL
 	Private string           // an empty in-memory directory for Kopia's configuration
 
+	ReportProgress bool // an older agent would take a report of progress for the result
+
 	Root        string   // the prefix of the location in Bucket
 	Initialized bool     // the location must hold backups
 	Found       []string // the repositories below URL, for Verify
@@ -61,6 +63,8 @@ type Order struct {
 type Report struct {
 	Pause  bool // pause the pods
 	Resume bool // resume the pods, and confirm that they stayed paused until now
+
+	Progress bool // the operation is advancing; another report follows without a confirmation
 
 	Warning string
 	Error   string
