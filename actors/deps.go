@@ -188,6 +188,7 @@ type NodeDeps struct {
 
 	// Pods and images. The functions can be nil.
 	Runtime   container.Runtime
+	Layers    eviction.Layers // can be nil
 	Volumes   Volumes
 	Probes    Probes
 	Disk      Disk
@@ -274,7 +275,7 @@ type ClusterImages interface {
 func (d NodeDeps) evictionConfig() eviction.Config {
 	return eviction.Config{
 		Kernel: d.Kernel, Log: d.Log, Registry: d.Registry, Images: d.PID(ImagesPath), Pods: d.PID(PodsPath),
-		Feed: d.Feed, Runtime: d.Runtime, Host: d.Host, Disk: d.Disk, Evicted: d.Evicted,
+		Feed: d.Feed, Runtime: d.Runtime, Host: d.Host, Disk: d.Disk, Layers: d.Layers, Evicted: d.Evicted,
 	}
 }
 

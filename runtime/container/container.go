@@ -343,7 +343,10 @@ type Image struct {
 }
 
 // Disk is the file system that holds the images.
-type Disk struct{ Size, Free int64 } // bytes
+type Disk struct {
+	Size, Free         int64 // bytes
+	Inodes, InodesFree int64 // both 0 if the file system has no limit
+}
 
 // Use is a sample of the resource usage of a container or of the host.
 type Use struct {

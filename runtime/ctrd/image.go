@@ -526,8 +526,12 @@ func (r *Runtime) RemoveImage(ctx context.Context, name string) error {
 		})
 	}
 	defer r.images.invalidate()
-	for _, n := range toDelete {
-		if err := r.client.ImageService().Delete(ctx, n); err != nil && !errdefs.IsNotFound(err) {
+	for i, n := range toDelete {
+		var options []coreimages.DeleteOpt
+		if i == len(toDelete)-1 { // the space must be free before the node decides whether to evict pods
+			options = append(options, coreimages.SynchronousDelete())
+		}
+		if err := r.client.ImageService().Delete(ctx, n, options...); err != nil && !errdefs.IsNotFound(err) {
 			return fmt.Errorf("remove image %s: %w", n, translateError(err))
 		}
 	}

@@ -327,5 +327,5 @@ func diskOf(root string) (container.Disk, error) {
 	if err := unix.Statfs(root, &fs); err != nil {
 		return container.Disk{}, fmt.Errorf("check the free space for images in %s: %w", root, err)
 	}
-	return container.Disk{Size: int64(fs.Blocks) * fs.Bsize, Free: int64(fs.Bavail) * fs.Bsize}, nil
+	return container.Disk{Size: int64(fs.Blocks) * fs.Bsize, Free: int64(fs.Bavail) * fs.Bsize, Inodes: int64(fs.Files), InodesFree: int64(fs.Ffree)}, nil
 }

@@ -51,9 +51,6 @@ func (r *Runtime) limitsOf(cached *cachedContainer) container.Limits {
 
 // Written implements [container.Runtime].
 func (r *Runtime) Written(ctx context.Context, id string) (int64, error) {
-	use, err := r.snapshots.Usage(r.withNamespace(ctx), id)
-	if err != nil {
-		return 0, fmt.Errorf("measure the writable layer of container %s: %w", id, translateError(err))
-	}
-	return use.Size, nil
+	bytes, _, err := r.LayerUsage(ctx, id)
+	return bytes, err
 }

@@ -40,6 +40,8 @@ type Facts struct {
 	MemoryFree    int64 // available bytes
 	Storage       int64 // bytes of the file system that holds pods
 	StorageFree   int64
+	Inodes        int64 // of that file system; 0 if it has no limit
+	InodesFree    int64
 	PIDs, PIDsMax int64
 
 	HugePages map[int64]int64 // bytes in each pool, by page size
@@ -57,6 +59,15 @@ func StorageLeast(all int64) int64 { return min(all/100*StorageReserved, 10<<30)
 
 // StorageLow returns the free bytes below which a file system of size all is close to [StorageLeast].
 func StorageLow(all int64) int64 { return StorageLeast(all) + StorageLeast(all)/4 }
+
+// InodesLeast returns the eviction threshold in free inodes for a file system with all inodes: Kubernetes' 5%.
+func InodesLeast(all int64) int64 { return all / 20 }
+
+// InodesLow returns the free inodes below which a file system with all inodes is close to [InodesLeast].
+func InodesLow(all int64) int64 { return all / 16 }
+
+// RecoveryLevel returns how much of a resource must be free to end the pressure that began below threshold.
+func RecoveryLevel(threshold int64) int64 { return threshold + threshold/5 }
 
 // MemoryLeast returns the eviction threshold in free bytes for a host with all bytes of memory.
 func MemoryLeast(all int64) int64 { return min(all, MemoryReserved) }
@@ -122,6 +133,7 @@ func (h *Host) Facts(context.Context) (Facts, error) {
 	}
 	f.Kernel = unix.ByteSliceToString(u.Release[:])
 	f.Storage, f.StorageFree = int64(fs.Blocks)*fs.Bsize, int64(fs.Bavail)*fs.Bsize
+	f.Inodes, f.InodesFree = int64(fs.Files), int64(fs.Ffree)
 	var err error
 	if f.Memory, f.MemoryFree, err = memory(); err != nil {
 		return Facts{}, err

@@ -14,4 +14,5 @@ type Files struct {
 	All     int64
 	Volumes map[string]int64 // by name
 	Logs    map[string]int64 // by container
+	Inodes  int64            // the number of files and directories in All
 }

@@ -23,12 +23,14 @@ func (d *Dir) Used(ctx context.Context, uid types.UID) (pod.Files, error) {
 	errs := []error{err}
 	countPodFile := func(path []string, size int64) {
 		usage.All += size
+		usage.Inodes++
 		if len(path) > 2 && path[0] == "volumes" { // volumes/PLUGIN/NAME
 			usage.Volumes[path[2]] += size
 		}
 	}
 	countLogFile := func(path []string, size int64) {
 		usage.All += size
+		usage.Inodes++
 		usage.Logs[path[0]] += size // CONTAINER/ATTEMPT.log
 	}
 	errs = append(errs, walk(ctx, filepath.Join(d.podsDir, string(uid)), countPodFile))
@@ -36,6 +38,15 @@ func (d *Dir) Used(ctx context.Context, uid types.UID) (pod.Files, error) {
 		errs = append(errs, walk(ctx, dir, countLogFile))
 	}
 	return usage, errors.Join(errs...)
+}
+
+// Measure returns the disk usage of a directory, without the mounts below it.
+func Measure(ctx context.Context, dir string) (bytes, inodes int64, err error) {
+	err = walk(ctx, dir, func(_ []string, size int64) {
+		bytes += size
+		inodes++
+	})
+	return bytes, inodes, err
 }
 
 // walk calls found for each file below dir on the same mount, with its path split into at most four parts. A file

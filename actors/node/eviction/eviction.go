@@ -1,5 +1,5 @@
-// Package eviction reclaims resources before the node runs out of memory, disk or PIDs. Under
-// disk pressure it first removes unused images. It then evicts pods, one at a time. It also
+// Package eviction reclaims resources before the node runs out of memory, disk space, inodes or PIDs. Under
+// disk pressure it first removes unused images. It then evicts pods, one at a time, if that helps. It also
 // evicts a pod that exceeds its ephemeral storage limits
 // (https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/).
 //
@@ -41,6 +41,7 @@ type Config struct {
 	Runtime  container.Runtime
 	Host     Host
 	Disk     Disk
+	Layers   Layers            // may be nil
 	Evicted  func(*corev1.Pod) // counts evictions; may be nil
 }
 
@@ -57,6 +58,11 @@ type Host interface {
 // Disk measures a pod's files. runtime/poddir implements it.
 type Disk interface {
 	Used(ctx context.Context, uid types.UID) (pod.Files, error)
+}
+
+// Layers measures a container's writable layer. runtime/ctrd implements it.
+type Layers interface {
+	LayerUsage(ctx context.Context, id string) (bytes, inodes int64, err error)
 }
 
 // New returns the actor's producer.
@@ -121,10 +127,11 @@ func (e *eviction) handleHostFacts(ctx actor.Context, facts host.Facts, err erro
 	now := e.work.Now()
 	if e.state.startImageGC(now) {
 		c.Log.Warn("disk is nearly full, removing unused images",
-			slog.Int64("free_bytes", facts.StorageFree), slog.Int64("needed_bytes", host.StorageLeast(facts.Storage)))
+			slog.Int64("free_bytes", facts.StorageFree), slog.Int64("needed_bytes", host.StorageLeast(facts.Storage)),
+			slog.Int64("free_inodes", facts.InodesFree))
 		ctx.Request(c.Images(), pod.CollectImages{})
 	}
-	for _, what := range []corev1.ResourceName{memory, processes, disk} {
+	for _, what := range []corev1.ResourceName{memory, processes, disk, inodes} {
 		if suspects := e.state.podsToMeasure(what, pods, now); len(suspects) > 0 {
 			e.measure(ctx, what, suspects, len(suspects) == len(pods))
 		}

@@ -126,7 +126,7 @@ func run(t *testing.T, body func(w *world)) {
 // waits up to 30 s for an evicted pod's files to disappear. It spares a pod that uses less than 1% of the shortfall.
 func TestImagesAreRemovedBeforeTheLargestPodIsEvicted(t *testing.T) {
 	run(t, func(w *world) {
-		w.add("small", 2*gib)
+		w.add("small", 5*gib)
 		w.add("large", 6*gib)
 		w.add("tiny", 1<<20)
 		w.Start()
@@ -156,6 +156,7 @@ func TestImagesAreRemovedBeforeTheLargestPodIsEvicted(t *testing.T) {
 		if got, want := w.takeMessages(), "Failed small, Evicted small"; got != want {
 			t.Errorf("it was not enough, and the tiny one would free nothing: %q, want %q", got, want)
 		}
+		w.free = 9 * gib
 		w.Advance(5 * time.Minute)
 		if got := w.takeMessages(); got != "images" {
 			t.Errorf("when no eviction would help: %s, want images", got)

@@ -28,7 +28,7 @@ type measured struct {
 // measure returns each pod's usage of a resource. Disk usage is the pod's logs and volumes plus its containers'
 // writable layers. measure runs outside the actor. A failure for one pod does not affect the others.
 func (c Config) measure(ctx context.Context, resourceName corev1.ResourceName, pods []*corev1.Pod) (map[types.UID]podUsage, error) {
-	if resourceName != disk {
+	if !isOnDisk(resourceName) {
 		return c.readStats(ctx, resourceName)
 	}
 	all, err := c.Runtime.Containers(ctx)
@@ -40,14 +40,14 @@ func (c Config) measure(ctx context.Context, resourceName corev1.ResourceName, p
 	for _, p := range pods {
 		files, err := c.Disk.Used(ctx, p.UID)
 		errs = append(errs, err)
-		used[p.UID] = podUsage{total: files.All, containers: map[string]int64{}, files: files}
+		used[p.UID] = podUsage{total: filesUsage(resourceName, files), containers: map[string]int64{}, files: files}
 	}
 	for _, ctr := range all {
 		u, wanted := used[types.UID(ctr.Pod.UID)]
 		if !wanted {
 			continue
 		}
-		n, err := c.Runtime.Written(ctx, ctr.ID)
+		n, err := c.layerUsage(ctx, resourceName, ctr.ID)
 		if !errors.Is(err, container.ErrNotFound) {
 			errs = append(errs, err)
 		}
@@ -58,6 +58,25 @@ func (c Config) measure(ctx context.Context, resourceName corev1.ResourceName, p
 		used[types.UID(ctr.Pod.UID)] = u
 	}
 	return used, errors.Join(errs...)
+}
+
+func filesUsage(resourceName corev1.ResourceName, files pod.Files) int64 {
+	if resourceName == inodes {
+		return files.Inodes
+	}
+	return files.All
+}
+
+// layerUsage returns the bytes or inodes of a container's writable layer.
+func (c Config) layerUsage(ctx context.Context, resourceName corev1.ResourceName, id string) (int64, error) {
+	if resourceName == disk {
+		return c.Runtime.Written(ctx, id)
+	}
+	if c.Layers == nil {
+		return 0, nil
+	}
+	_, inodeCount, err := c.Layers.LayerUsage(ctx, id)
+	return inodeCount, err
 }
 
 // readStats returns the pods' memory or PID usage.

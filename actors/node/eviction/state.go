@@ -40,11 +40,15 @@ const (
 	memory    = corev1.ResourceMemory
 	processes = corev1.ResourceName("pids")
 	disk      = corev1.ResourceEphemeralStorage
+	inodes    = corev1.ResourceName("inodes")
 )
+
+func isOnDisk(what corev1.ResourceName) bool { return what == disk || what == inodes }
 
 // supply is the state of one resource.
 type supply struct {
 	free, threshold int64
+	reclaiming      bool // a pod was evicted for the disk, and the pressure has not ended yet
 	measuring       bool
 	measuredAt      time.Time // when the last measurement began
 	lastVictim      types.UID // the last victim
@@ -53,6 +57,16 @@ type supply struct {
 }
 
 func (s *supply) belowThreshold() bool { return s.free < s.threshold }
+
+// toRecover returns how much must be freed before the node accepts pods again.
+func (s *supply) toRecover() int64 { return host.RecoveryLevel(s.threshold) - s.free }
+
+func (s *supply) record(free, threshold int64) {
+	s.free, s.threshold = free, threshold
+	if s.toRecover() <= 0 {
+		s.reclaiming = false
+	}
+}
 
 // timeToThreshold returns how long the resource lasts at rate per second, clamped to the check intervals.
 func (s *supply) timeToThreshold(rate int64) time.Duration {
@@ -69,21 +83,23 @@ type state struct {
 }
 
 func newState() state {
-	return state{supplies: map[corev1.ResourceName]*supply{memory: {}, processes: {}, disk: {}}}
+	return state{supplies: map[corev1.ResourceName]*supply{memory: {}, processes: {}, disk: {}, inodes: {}}}
 }
 
 // observe records the free resources, and returns a delay for the next check in which they cannot run out.
 func (s *state) observe(f host.Facts) time.Duration {
-	m, p, d := s.supplies[memory], s.supplies[processes], s.supplies[disk]
-	m.free, m.threshold = f.MemoryFree, host.MemoryLeast(f.Memory)
-	p.free, p.threshold = f.PIDsMax-f.PIDs, host.PIDsLeast(f.PIDsMax)
-	d.free, d.threshold = f.StorageFree, host.StorageLeast(f.Storage)
+	m, p := s.supplies[memory], s.supplies[processes]
+	m.record(f.MemoryFree, host.MemoryLeast(f.Memory))
+	p.record(f.PIDsMax-f.PIDs, host.PIDsLeast(f.PIDsMax))
+	s.supplies[disk].record(f.StorageFree, host.StorageLeast(f.Storage))
+	s.supplies[inodes].record(f.InodesFree, host.InodesLeast(f.Inodes))
 	return min(m.timeToThreshold(memoryRate), p.timeToThreshold(processRate))
 }
 
 // startImageGC reports whether to request image garbage collection now, and records the request.
 func (s *state) startImageGC(now time.Time) bool {
-	if !s.supplies[disk].belowThreshold() || now.Sub(s.lastImageGC) < collectEvery {
+	diskPressure := s.supplies[disk].belowThreshold() || s.supplies[inodes].belowThreshold()
+	if !diskPressure || now.Sub(s.lastImageGC) < collectEvery {
 		return false
 	}
 	s.lastImageGC, s.gcPending = now, true
@@ -93,15 +109,16 @@ func (s *state) startImageGC(now time.Time) bool {
 // needsEviction reports whether pods must be evicted for a resource. Disk pressure first waits for image garbage
 // collection.
 func (s *state) needsEviction(what corev1.ResourceName, now time.Time) bool {
-	noGCToAwait := what != disk || !s.gcPending || now.Sub(s.lastImageGC) >= imageGCTimeout
-	return s.supplies[what].belowThreshold() && noGCToAwait
+	noGCToAwait := !isOnDisk(what) || !s.gcPending || now.Sub(s.lastImageGC) >= imageGCTimeout
+	underPressure := s.supplies[what].belowThreshold() || s.supplies[what].reclaiming
+	return underPressure && noGCToAwait
 }
 
 // podsToMeasure returns the pods whose usage of a resource must be measured now.
 func (s *state) podsToMeasure(what corev1.ResourceName, pods []*corev1.Pod, now time.Time) []*corev1.Pod {
 	supply := s.supplies[what]
 	switch {
-	case supply.measuring || what == disk && now.Sub(supply.measuredAt) < checkInterval: // measuring the disk walks all files
+	case supply.measuring || isOnDisk(what) && now.Sub(supply.measuredAt) < checkInterval: // measuring the disk walks all files
 		return nil
 	case s.needsEviction(what, now): // measure all pods
 	case what == disk: // no pressure, so only the pods' own limits matter
@@ -133,10 +150,14 @@ func (s *state) selectVictims(m measured, pods []*corev1.Pod, now time.Time) (vi
 		return victims
 	}
 	supply := s.supplies[what]
+	if isOnDisk(what) {
+		pods = supply.worthEvicting(what, pods, used)
+	}
 	p := supply.choose(what, pods, used, now)
 	if p == nil {
 		return nil
 	}
+	supply.reclaiming = isOnDisk(what)
 	supply.lastVictim = p.UID
 	supply.evictedAt = now
 	supply.victimSeenAt = now
@@ -148,11 +169,40 @@ func (s *state) selectVictims(m measured, pods []*corev1.Pod, now time.Time) (vi
 	return []*corev1.Pod{p}
 }
 
+// minUsage returns the usage up to which a pod is spared.
+func (s *supply) minUsage(what corev1.ResourceName) int64 {
+	if isOnDisk(what) {
+		return s.toRecover() / minShareDivisor
+	}
+	return (s.threshold - s.free) / minShareDivisor
+}
+
+// worthEvicting returns the pods whose eviction helps a full disk. An eviction frees no persistent volume, and the pod
+// cannot return while the pressure lasts. So unless the pods together can end the pressure, only one that uses half
+// of the threshold qualifies: that much keeps the journal and the other pods writing.
+func (s *supply) worthEvicting(what corev1.ResourceName, pods []*corev1.Pod, used map[types.UID]podUsage) []*corev1.Pod {
+	var reclaimable int64
+	var large []*corev1.Pod
+	for _, p := range pods {
+		usage := used[p.UID].total
+		if usage > s.minUsage(what) {
+			reclaimable += usage
+		}
+		if usage >= s.threshold/2 {
+			large = append(large, p)
+		}
+	}
+	if reclaimable >= s.toRecover() {
+		return pods
+	}
+	return large
+}
+
 // choose picks a victim in kubelet's order: pods above their requests first, then by priority, then by the excess.
 // System-critical pods come last. It returns nil if no pod uses enough, or the last victim is still releasing
 // resources.
 func (s *supply) choose(what corev1.ResourceName, pods []*corev1.Pod, used map[types.UID]podUsage, now time.Time) *corev1.Pod {
-	minUsage := (s.threshold - s.free) / minShareDivisor
+	minUsage := s.minUsage(what)
 	if used[s.lastVictim].total > minUsage && now.Sub(s.evictedAt) < releaseTimeout {
 		s.victimSeenAt = now
 	}
@@ -184,7 +234,7 @@ func boolRank(b bool) int64 {
 // evictionMessage returns kubelet's message for a node-pressure eviction.
 func (s *supply) evictionMessage(what corev1.ResourceName, p *corev1.Pod, u podUsage) string {
 	size := func(n int64) string {
-		if what == processes {
+		if what == processes || what == inodes {
 			return fmt.Sprint(n)
 		}
 		return resource.NewQuantity(n>>10<<10, resource.BinarySI).String() // rounded down to KiB
@@ -197,8 +247,8 @@ func (s *supply) evictionMessage(what corev1.ResourceName, p *corev1.Pod, u podU
 			text += fmt.Sprintf("Container %s was using %s, request is %s, has larger consumption of %s. ", c.Name, size(used), &request, what)
 		}
 	}
-	if u.files.All > 0 {
-		text += fmt.Sprintf("Logs and volumes were using %s. ", size(u.files.All))
+	if files := filesUsage(what, u.files); files > 0 {
+		text += fmt.Sprintf("Logs and volumes were using %s. ", size(files))
 	}
 	return text
 }

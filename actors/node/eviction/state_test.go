@@ -76,3 +76,47 @@ func TestAPodsOwnLimits(t *testing.T) {
 		}
 	}
 }
+
+// Both thresholds are 1000, so the pressure ends at 1200 free.
+func TestOnlyEvictionsThatHelpTheDisk(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		free  int64
+		usage []int64 // of the pods a, b and c
+		want  string
+	}{
+		{"a volume has filled the disk", 0, []int64{300, 50}, ""},
+		{"a volume has just crossed the threshold", 999, []int64{50}, ""},
+		{"one pod ends the pressure", 900, []int64{50, 400}, "b"},
+		{"evictions continue until the pressure ends", 900, []int64{200, 150, 100}, "ab"},
+		{"a large pod gives relief", 0, []int64{50, 600}, "b"},
+	} {
+		for _, what := range []corev1.ResourceName{disk, inodes} {
+			var pods []*corev1.Pod
+			used := map[types.UID]podUsage{}
+			for i, usage := range c.usage {
+				uid := types.UID("abc"[i : i+1])
+				pods = append(pods, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{UID: uid}})
+				used[uid] = podUsage{total: usage}
+			}
+			s, now := newState(), time.Unix(1000, 0)
+			free, got := c.free, ""
+			for range c.usage {
+				facts := host.Facts{Storage: 10_000, StorageFree: free}
+				if what == inodes {
+					facts = host.Facts{Inodes: 20_000, InodesFree: free}
+				}
+				s.observe(facts)
+				for _, victim := range s.selectVictims(measured{resource: what, allPods: true, used: used}, pods, now) {
+					got += string(victim.UID)
+					free += used[victim.UID].total
+					delete(used, victim.UID)
+				}
+				now = now.Add(time.Minute)
+			}
+			if got != c.want {
+				t.Errorf("%s, for %s: evicted %q, want %q", c.name, what, got, c.want)
+			}
+		}
+	}
+}

@@ -137,7 +137,11 @@ func (g GC) shouldCollect(disk container.Disk, pressure bool) bool {
 		return false
 	}
 	usedPercent := 100 - disk.Free*100/disk.Size
-	return pressure || usedPercent >= int64(g.High)
+	return pressure || usedPercent >= int64(g.High) || g.lacksInodes(disk)
+}
+
+func (g GC) lacksInodes(disk container.Disk) bool {
+	return disk.Inodes > 0 && 100-disk.InodesFree*100/disk.Inodes >= int64(g.High)
 }
 
 // takeSurvey reads the disk usage, containers and images from the runtime.
@@ -159,7 +163,7 @@ type collection struct {
 }
 
 // selectGarbage picks unused, unrequested images, least recently used first, until disk usage falls to the low
-// threshold.
+// threshold. An image's inodes are unknown, so each check that finds too few free removes half of those images.
 func (s *state) selectGarbage(found survey, now time.Time) collection {
 	used := map[string]bool{}
 	for _, c := range found.containers {
@@ -195,10 +199,17 @@ func (s *state) selectGarbage(found survey, now time.Time) collection {
 	slices.SortFunc(found.images, func(a, b container.Image) int {
 		return cmp.Or(lastUse(a).Compare(lastUse(b)), cmp.Compare(a.ID, b.ID))
 	})
-	for _, i := range found.images {
+	eligible := slices.DeleteFunc(found.images, func(i container.Image) bool {
 		recentlyUsed := now.Sub(lastUse(i)).Abs() < s.gc.MinAge // Abs: a time far in the future does not protect an image
-		if c.shortfall <= 0 || used[i.ID] || found.protected[i.ID] || recentlyUsed {
-			continue
+		return used[i.ID] || found.protected[i.ID] || recentlyUsed
+	})
+	minCount := 0
+	if s.gc.lacksInodes(found.disk) {
+		minCount = (len(eligible) + 1) / 2
+	}
+	for _, i := range eligible {
+		if c.shortfall <= 0 && len(c.ids) >= minCount {
+			break
 		}
 		c.ids = append(c.ids, i.ID)
 		c.bytes += i.Size

@@ -499,3 +499,18 @@ func TestCollectionStopsAtTheLowThreshold(t *testing.T) {
 		}
 	})
 }
+
+func TestFewFreeInodesRemoveTheOlderImages(t *testing.T) {
+	run(t, func(k *actortest.Kit, r *fake.Runtime) {
+		for _, image := range []string{"a:1", "b:1", "c:1"} {
+			r.AddImage(image, fake.Behaviour{})
+			k.Advance(time.Minute)
+		}
+		k.Advance(3 * time.Minute)
+		r.SetDisk(container.Disk{Size: 1 << 30, Free: 1 << 29, Inodes: 1000, InodesFree: 100})
+		k.Tell(pod.ImagesLoaded{})
+		if got, want := presentImages(t, r), "c:1"; got != want {
+			t.Errorf("remaining images: %q, want %q", got, want)
+		}
+	})
+}

@@ -229,13 +229,20 @@ func (s *state) capacity(n *corev1.Node) (all, allocatable corev1.ResourceList) 
 func (s *state) conditions(n *corev1.Node) []corev1.NodeCondition {
 	f := s.facts
 	type wording struct{ reason, message string }
-	// bad applies under pressure, and good otherwise.
-	pressure := func(t corev1.NodeConditionType, free, threshold int64, bad, good wording) corev1.NodeCondition {
+	isLow := func(t corev1.NodeConditionType, free, threshold int64) bool {
 		hadPressure := slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Type == t && c.Status == corev1.ConditionTrue })
 		if hadPressure {
-			threshold += threshold / 5 // hysteresis
+			threshold = host.RecoveryLevel(threshold)
 		}
-		if free < threshold {
+		return free < threshold
+	}
+	lowMemory := isLow(corev1.NodeMemoryPressure, f.MemoryFree, host.MemoryLeast(f.Memory))
+	lowSpace := isLow(corev1.NodeDiskPressure, f.StorageFree, host.StorageLeast(f.Storage))
+	lowInodes := isLow(corev1.NodeDiskPressure, f.InodesFree, host.InodesLeast(f.Inodes))
+	lowPIDs := isLow(corev1.NodePIDPressure, f.PIDsMax-f.PIDs, host.PIDsLeast(f.PIDsMax))
+	// bad applies under pressure, and good otherwise.
+	pressure := func(t corev1.NodeConditionType, low bool, bad, good wording) corev1.NodeCondition {
+		if low {
 			return corev1.NodeCondition{Type: t, Status: corev1.ConditionTrue, Reason: bad.reason, Message: bad.message}
 		}
 		return corev1.NodeCondition{Type: t, Status: corev1.ConditionFalse, Reason: good.reason, Message: good.message}
@@ -250,13 +257,13 @@ func (s *state) conditions(n *corev1.Node) []corev1.NodeCondition {
 		ready.Message = strings.Join(why, ", ")
 	}
 	return []corev1.NodeCondition{
-		pressure(corev1.NodeMemoryPressure, f.MemoryFree, host.MemoryLeast(f.Memory),
+		pressure(corev1.NodeMemoryPressure, lowMemory,
 			wording{"KubeletHasInsufficientMemory", "kubelet has insufficient memory available"},
 			wording{"KubeletHasSufficientMemory", "kubelet has sufficient memory available"}),
-		pressure(corev1.NodeDiskPressure, f.StorageFree, host.StorageLeast(f.Storage),
+		pressure(corev1.NodeDiskPressure, lowSpace || lowInodes,
 			wording{"KubeletHasDiskPressure", "kubelet has disk pressure"},
 			wording{"KubeletHasNoDiskPressure", "kubelet has no disk pressure"}),
-		pressure(corev1.NodePIDPressure, f.PIDsMax-f.PIDs, host.PIDsLeast(f.PIDsMax),
+		pressure(corev1.NodePIDPressure, lowPIDs,
 			wording{"KubeletHasInsufficientPID", "kubelet has insufficient PID available"},
 			wording{"KubeletHasSufficientPID", "kubelet has sufficient PID available"}),
 		ready,
