@@ -79,6 +79,9 @@ var methodAccess = map[string]access{
 	volumedata.DiskData_ImportDisk_FullMethodName:  localRoot,
 	volumedata.DiskData_InspectDisk_FullMethodName: localRoot,
 
+	volumedata.DiskFiles_MeasureDiskFiles_FullMethodName: localRoot,
+	volumedata.DiskFiles_RemoveDiskFiles_FullMethodName:  localRoot,
+
 	messages.Disks_BackUpDisk_FullMethodName:       localRoot,
 	messages.Disks_BackUpState_FullMethodName:      localRoot,
 	messages.Disks_CopyDisk_FullMethodName:         localRoot,
@@ -130,6 +133,9 @@ var methodAccess = map[string]access{
 
 	volumedata.VolumeData_ExportVolume_FullMethodName: users | localRoot,
 	volumedata.VolumeData_ImportVolume_FullMethodName: users | localRoot,
+
+	volumedata.VolumeFiles_MeasureVolumeFiles_FullMethodName: users | localRoot,
+	volumedata.VolumeFiles_RemoveVolumeFiles_FullMethodName:  users | localRoot,
 
 	messages.Why_AskActor_FullMethodName:         localRoot,
 	messages.Why_CheckConnection_FullMethodName:  users,

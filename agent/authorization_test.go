@@ -53,6 +53,8 @@ func TestEachRolesGRPCPermissions(t *testing.T) {
 		"Why/ListReasons",
 		"VolumeData/ExportVolume",
 		"VolumeData/ImportVolume",
+		"VolumeFiles/MeasureVolumeFiles",
+		"VolumeFiles/RemoveVolumeFiles",
 	}
 	withConnection := []string{"Cluster", "Feeds", "Objects"}
 	withToken := append([]string{"Objects"}, perObject...)

@@ -30,7 +30,7 @@ const (
 )
 
 // queryVerbs begin the names of the gRPC methods that change nothing.
-var queryVerbs = []string{"Get", "List", "Find", "Check", "Watch", "Save", "Fetch", "Export"}
+var queryVerbs = []string{"Get", "List", "Find", "Check", "Watch", "Save", "Fetch", "Export", "Measure"}
 
 // nodeServices concern a single node, so another server cannot give a better response.
 var nodeServices = []string{

@@ -16,7 +16,7 @@ import (
 // registerVolumeData adds the two gRPC services behind "troupe volume import" and "export". The CLI calls VolumeData
 // on a server node. That authorizes the user in the PVC's namespace, with the permissions that Viewer returns, and
 // calls DiskData on the node that has the volume. DiskData transfers the files as a tar stream, and accepts only
-// administrators.
+// administrators. VolumeFiles and DiskFiles serve "troupe volume du" and "rm-files" in the same way.
 func (s *Server) registerVolumeData() error {
 	// An import writes the PersistentVolume, which a namespace's user is not allowed to do. VolumeData therefore
 	// gets a privileged client, which calls this agent's API handler within the process.
@@ -26,9 +26,12 @@ func (s *Server) registerVolumeData() error {
 		return err
 	}
 	volumedata.RegisterDiskDataServer(s.API.GRPC, service.Archives{Store: s.Disks})
-	volumedata.RegisterVolumeDataServer(s.API.GRPC, volumeaccess.New(volumeaccess.Config{
+	volumedata.RegisterDiskFilesServer(s.API.GRPC, service.Files{Store: s.Disks})
+	access := volumeaccess.New(volumeaccess.Config{
 		Worker: s.Cluster.IsWorker(), Hub: s.Agent.Replica(), API: client, Viewer: s.API.REST.Viewer, Log: s.Agent.Log,
 		Connect: func(node string) (*grpc.ClientConn, error) { return connectNode(s.Settings, s.Cluster, node) },
-	}))
+	})
+	volumedata.RegisterVolumeDataServer(s.API.GRPC, access)
+	volumedata.RegisterVolumeFilesServer(s.API.GRPC, volumeaccess.Files{Server: access})
 	return nil
 }

@@ -1,4 +1,4 @@
-// Package volumeaccess serves "troupe volume import" and "export". It authorizes the client, and
+// Package volumeaccess serves "troupe volume import", "export", "du" and "rm-files". It authorizes the client, and
 // relays the data to or from the node that has the volume.
 package volumeaccess
 

@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: volumedata/volumedata.proto
 
-// Import and export of a volume's files as a tar stream.
+// Access to a volume's files without a pod: import, export, measurement and removal.
 
 package volumedata
 
@@ -595,6 +595,263 @@ func (x *ExportPart) GetWarnings() []string {
 	return nil
 }
 
+// VolumePath identifies a file or directory in a PVC.
+type VolumePath struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Claim         *ClaimName             `protobuf:"bytes,1,opt,name=claim,proto3" json:"claim,omitempty"`
+	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"` // relative to the volume's root; file names need not be UTF-8
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumePath) Reset() {
+	*x = VolumePath{}
+	mi := &file_volumedata_volumedata_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumePath) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumePath) ProtoMessage() {}
+
+func (x *VolumePath) ProtoReflect() protoreflect.Message {
+	mi := &file_volumedata_volumedata_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumePath.ProtoReflect.Descriptor instead.
+func (*VolumePath) Descriptor() ([]byte, []int) {
+	return file_volumedata_volumedata_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *VolumePath) GetClaim() *ClaimName {
+	if x != nil {
+		return x.Claim
+	}
+	return nil
+}
+
+func (x *VolumePath) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+// DiskPath identifies a file or directory in a disk of the called node.
+type DiskPath struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiskPath) Reset() {
+	*x = DiskPath{}
+	mi := &file_volumedata_volumedata_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiskPath) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiskPath) ProtoMessage() {}
+
+func (x *DiskPath) ProtoReflect() protoreflect.Message {
+	mi := &file_volumedata_volumedata_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiskPath.ProtoReflect.Descriptor instead.
+func (*DiskPath) Descriptor() ([]byte, []int) {
+	return file_volumedata_volumedata_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *DiskPath) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *DiskPath) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+// FileUsageList describes the largest entries of a directory, largest first.
+type FileUsageList struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Entries       []*FileUsage           `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	Omitted       int64                  `protobuf:"varint,2,opt,name=omitted,proto3" json:"omitted,omitempty"` // the number of smaller entries
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FileUsageList) Reset() {
+	*x = FileUsageList{}
+	mi := &file_volumedata_volumedata_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FileUsageList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FileUsageList) ProtoMessage() {}
+
+func (x *FileUsageList) ProtoReflect() protoreflect.Message {
+	mi := &file_volumedata_volumedata_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FileUsageList.ProtoReflect.Descriptor instead.
+func (*FileUsageList) Descriptor() ([]byte, []int) {
+	return file_volumedata_volumedata_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *FileUsageList) GetEntries() []*FileUsage {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *FileUsageList) GetOmitted() int64 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
+}
+
+// FileUsage is the disk usage of a file, or of a directory with its content.
+type FileUsage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Inodes        int64                  `protobuf:"varint,3,opt,name=inodes,proto3" json:"inodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FileUsage) Reset() {
+	*x = FileUsage{}
+	mi := &file_volumedata_volumedata_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FileUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FileUsage) ProtoMessage() {}
+
+func (x *FileUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_volumedata_volumedata_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FileUsage.ProtoReflect.Descriptor instead.
+func (*FileUsage) Descriptor() ([]byte, []int) {
+	return file_volumedata_volumedata_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *FileUsage) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *FileUsage) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *FileUsage) GetInodes() int64 {
+	if x != nil {
+		return x.Inodes
+	}
+	return 0
+}
+
+// FilesRemoved is the response to a removal.
+type FilesRemoved struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FilesRemoved) Reset() {
+	*x = FilesRemoved{}
+	mi := &file_volumedata_volumedata_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FilesRemoved) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FilesRemoved) ProtoMessage() {}
+
+func (x *FilesRemoved) ProtoReflect() protoreflect.Message {
+	mi := &file_volumedata_volumedata_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FilesRemoved.ProtoReflect.Descriptor instead.
+func (*FilesRemoved) Descriptor() ([]byte, []int) {
+	return file_volumedata_volumedata_proto_rawDescGZIP(), []int{13}
+}
+
 var File_volumedata_volumedata_proto protoreflect.FileDescriptor
 
 const file_volumedata_volumedata_proto_rawDesc = "" +
@@ -639,17 +896,38 @@ const file_volumedata_volumedata_proto_rawDesc = "" +
 	"ExportPart\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings2\x8d\x01\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"L\n" +
+	"\n" +
+	"VolumePath\x12*\n" +
+	"\x05claim\x18\x01 \x01(\v2\x14.troupe.v1.ClaimNameR\x05claim\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\".\n" +
+	"\bDiskPath\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\"Y\n" +
+	"\rFileUsageList\x12.\n" +
+	"\aentries\x18\x01 \x03(\v2\x14.troupe.v1.FileUsageR\aentries\x12\x18\n" +
+	"\aomitted\x18\x02 \x01(\x03R\aomitted\"M\n" +
+	"\tFileUsage\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x16\n" +
+	"\x06inodes\x18\x03 \x01(\x03R\x06inodes\"\x0e\n" +
+	"\fFilesRemoved2\x8d\x01\n" +
 	"\n" +
 	"VolumeData\x12@\n" +
 	"\fImportVolume\x12\x15.troupe.v1.ImportPart\x1a\x15.troupe.v1.ImportStep(\x010\x01\x12=\n" +
-	"\fExportVolume\x12\x14.troupe.v1.ClaimName\x1a\x15.troupe.v1.ExportPart0\x012\xc2\x01\n" +
+	"\fExportVolume\x12\x14.troupe.v1.ClaimName\x1a\x15.troupe.v1.ExportPart0\x012\x99\x01\n" +
+	"\vVolumeFiles\x12E\n" +
+	"\x12MeasureVolumeFiles\x12\x15.troupe.v1.VolumePath\x1a\x18.troupe.v1.FileUsageList\x12C\n" +
+	"\x11RemoveVolumeFiles\x12\x15.troupe.v1.VolumePath\x1a\x17.troupe.v1.FilesRemoved2\xc2\x01\n" +
 	"\bDiskData\x12>\n" +
 	"\n" +
 	"ImportDisk\x12\x15.troupe.v1.ImportPart\x1a\x15.troupe.v1.ImportStep(\x010\x01\x12:\n" +
 	"\n" +
 	"ExportDisk\x12\x13.troupe.v1.DiskName\x1a\x15.troupe.v1.ExportPart0\x01\x12:\n" +
-	"\vInspectDisk\x12\x13.troupe.v1.DiskName\x1a\x16.troupe.v1.DiskContentB<Z:github.com/troupe-sh/troupe/messages/volumedata;volumedatab\x06proto3"
+	"\vInspectDisk\x12\x13.troupe.v1.DiskName\x1a\x16.troupe.v1.DiskContent2\x8f\x01\n" +
+	"\tDiskFiles\x12A\n" +
+	"\x10MeasureDiskFiles\x12\x13.troupe.v1.DiskPath\x1a\x18.troupe.v1.FileUsageList\x12?\n" +
+	"\x0fRemoveDiskFiles\x12\x13.troupe.v1.DiskPath\x1a\x17.troupe.v1.FilesRemovedB<Z:github.com/troupe-sh/troupe/messages/volumedata;volumedatab\x06proto3"
 
 var (
 	file_volumedata_volumedata_proto_rawDescOnce sync.Once
@@ -663,38 +941,53 @@ func file_volumedata_volumedata_proto_rawDescGZIP() []byte {
 	return file_volumedata_volumedata_proto_rawDescData
 }
 
-var file_volumedata_volumedata_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_volumedata_volumedata_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_volumedata_volumedata_proto_goTypes = []any{
-	(*ClaimName)(nil),    // 0: troupe.v1.ClaimName
-	(*DiskName)(nil),     // 1: troupe.v1.DiskName
-	(*DiskContent)(nil),  // 2: troupe.v1.DiskContent
-	(*ImportPart)(nil),   // 3: troupe.v1.ImportPart
-	(*VolumeTarget)(nil), // 4: troupe.v1.VolumeTarget
-	(*DiskTarget)(nil),   // 5: troupe.v1.DiskTarget
-	(*ImportStep)(nil),   // 6: troupe.v1.ImportStep
-	(*ImportResult)(nil), // 7: troupe.v1.ImportResult
-	(*ExportPart)(nil),   // 8: troupe.v1.ExportPart
+	(*ClaimName)(nil),     // 0: troupe.v1.ClaimName
+	(*DiskName)(nil),      // 1: troupe.v1.DiskName
+	(*DiskContent)(nil),   // 2: troupe.v1.DiskContent
+	(*ImportPart)(nil),    // 3: troupe.v1.ImportPart
+	(*VolumeTarget)(nil),  // 4: troupe.v1.VolumeTarget
+	(*DiskTarget)(nil),    // 5: troupe.v1.DiskTarget
+	(*ImportStep)(nil),    // 6: troupe.v1.ImportStep
+	(*ImportResult)(nil),  // 7: troupe.v1.ImportResult
+	(*ExportPart)(nil),    // 8: troupe.v1.ExportPart
+	(*VolumePath)(nil),    // 9: troupe.v1.VolumePath
+	(*DiskPath)(nil),      // 10: troupe.v1.DiskPath
+	(*FileUsageList)(nil), // 11: troupe.v1.FileUsageList
+	(*FileUsage)(nil),     // 12: troupe.v1.FileUsage
+	(*FilesRemoved)(nil),  // 13: troupe.v1.FilesRemoved
 }
 var file_volumedata_volumedata_proto_depIdxs = []int32{
-	4, // 0: troupe.v1.ImportPart.volume:type_name -> troupe.v1.VolumeTarget
-	5, // 1: troupe.v1.ImportPart.disk:type_name -> troupe.v1.DiskTarget
-	0, // 2: troupe.v1.VolumeTarget.claim:type_name -> troupe.v1.ClaimName
-	7, // 3: troupe.v1.ImportStep.result:type_name -> troupe.v1.ImportResult
-	3, // 4: troupe.v1.VolumeData.ImportVolume:input_type -> troupe.v1.ImportPart
-	0, // 5: troupe.v1.VolumeData.ExportVolume:input_type -> troupe.v1.ClaimName
-	3, // 6: troupe.v1.DiskData.ImportDisk:input_type -> troupe.v1.ImportPart
-	1, // 7: troupe.v1.DiskData.ExportDisk:input_type -> troupe.v1.DiskName
-	1, // 8: troupe.v1.DiskData.InspectDisk:input_type -> troupe.v1.DiskName
-	6, // 9: troupe.v1.VolumeData.ImportVolume:output_type -> troupe.v1.ImportStep
-	8, // 10: troupe.v1.VolumeData.ExportVolume:output_type -> troupe.v1.ExportPart
-	6, // 11: troupe.v1.DiskData.ImportDisk:output_type -> troupe.v1.ImportStep
-	8, // 12: troupe.v1.DiskData.ExportDisk:output_type -> troupe.v1.ExportPart
-	2, // 13: troupe.v1.DiskData.InspectDisk:output_type -> troupe.v1.DiskContent
-	9, // [9:14] is the sub-list for method output_type
-	4, // [4:9] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	4,  // 0: troupe.v1.ImportPart.volume:type_name -> troupe.v1.VolumeTarget
+	5,  // 1: troupe.v1.ImportPart.disk:type_name -> troupe.v1.DiskTarget
+	0,  // 2: troupe.v1.VolumeTarget.claim:type_name -> troupe.v1.ClaimName
+	7,  // 3: troupe.v1.ImportStep.result:type_name -> troupe.v1.ImportResult
+	0,  // 4: troupe.v1.VolumePath.claim:type_name -> troupe.v1.ClaimName
+	12, // 5: troupe.v1.FileUsageList.entries:type_name -> troupe.v1.FileUsage
+	3,  // 6: troupe.v1.VolumeData.ImportVolume:input_type -> troupe.v1.ImportPart
+	0,  // 7: troupe.v1.VolumeData.ExportVolume:input_type -> troupe.v1.ClaimName
+	9,  // 8: troupe.v1.VolumeFiles.MeasureVolumeFiles:input_type -> troupe.v1.VolumePath
+	9,  // 9: troupe.v1.VolumeFiles.RemoveVolumeFiles:input_type -> troupe.v1.VolumePath
+	3,  // 10: troupe.v1.DiskData.ImportDisk:input_type -> troupe.v1.ImportPart
+	1,  // 11: troupe.v1.DiskData.ExportDisk:input_type -> troupe.v1.DiskName
+	1,  // 12: troupe.v1.DiskData.InspectDisk:input_type -> troupe.v1.DiskName
+	10, // 13: troupe.v1.DiskFiles.MeasureDiskFiles:input_type -> troupe.v1.DiskPath
+	10, // 14: troupe.v1.DiskFiles.RemoveDiskFiles:input_type -> troupe.v1.DiskPath
+	6,  // 15: troupe.v1.VolumeData.ImportVolume:output_type -> troupe.v1.ImportStep
+	8,  // 16: troupe.v1.VolumeData.ExportVolume:output_type -> troupe.v1.ExportPart
+	11, // 17: troupe.v1.VolumeFiles.MeasureVolumeFiles:output_type -> troupe.v1.FileUsageList
+	13, // 18: troupe.v1.VolumeFiles.RemoveVolumeFiles:output_type -> troupe.v1.FilesRemoved
+	6,  // 19: troupe.v1.DiskData.ImportDisk:output_type -> troupe.v1.ImportStep
+	8,  // 20: troupe.v1.DiskData.ExportDisk:output_type -> troupe.v1.ExportPart
+	2,  // 21: troupe.v1.DiskData.InspectDisk:output_type -> troupe.v1.DiskContent
+	11, // 22: troupe.v1.DiskFiles.MeasureDiskFiles:output_type -> troupe.v1.FileUsageList
+	13, // 23: troupe.v1.DiskFiles.RemoveDiskFiles:output_type -> troupe.v1.FilesRemoved
+	15, // [15:24] is the sub-list for method output_type
+	6,  // [6:15] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_volumedata_volumedata_proto_init() }
@@ -714,9 +1007,9 @@ func file_volumedata_volumedata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_volumedata_volumedata_proto_rawDesc), len(file_volumedata_volumedata_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   14,
 			NumExtensions: 0,
-			NumServices:   2,
+			NumServices:   4,
 		},
 		GoTypes:           file_volumedata_volumedata_proto_goTypes,
 		DependencyIndexes: file_volumedata_volumedata_proto_depIdxs,

@@ -4,7 +4,7 @@
 // - protoc             v3.21.12
 // source: volumedata/volumedata.proto
 
-// Import and export of a volume's files as a tar stream.
+// Access to a volume's files without a pod: import, export, measurement and removal.
 
 package volumedata
 
@@ -162,6 +162,154 @@ var VolumeData_ServiceDesc = grpc.ServiceDesc{
 			ServerStreams: true,
 		},
 	},
+	Metadata: "volumedata/volumedata.proto",
+}
+
+const (
+	VolumeFiles_MeasureVolumeFiles_FullMethodName = "/troupe.v1.VolumeFiles/MeasureVolumeFiles"
+	VolumeFiles_RemoveVolumeFiles_FullMethodName  = "/troupe.v1.VolumeFiles/RemoveVolumeFiles"
+)
+
+// VolumeFilesClient is the client API for VolumeFiles service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// VolumeFiles lets a PVC's owner free space, even if no pod can start. It is authorized like VolumeData.
+type VolumeFilesClient interface {
+	// MeasureVolumeFiles returns the largest entries of a directory in a PVC.
+	MeasureVolumeFiles(ctx context.Context, in *VolumePath, opts ...grpc.CallOption) (*FileUsageList, error)
+	// RemoveVolumeFiles deletes a file, or a directory with its content, from a PVC.
+	RemoveVolumeFiles(ctx context.Context, in *VolumePath, opts ...grpc.CallOption) (*FilesRemoved, error)
+}
+
+type volumeFilesClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewVolumeFilesClient(cc grpc.ClientConnInterface) VolumeFilesClient {
+	return &volumeFilesClient{cc}
+}
+
+func (c *volumeFilesClient) MeasureVolumeFiles(ctx context.Context, in *VolumePath, opts ...grpc.CallOption) (*FileUsageList, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FileUsageList)
+	err := c.cc.Invoke(ctx, VolumeFiles_MeasureVolumeFiles_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *volumeFilesClient) RemoveVolumeFiles(ctx context.Context, in *VolumePath, opts ...grpc.CallOption) (*FilesRemoved, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FilesRemoved)
+	err := c.cc.Invoke(ctx, VolumeFiles_RemoveVolumeFiles_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// VolumeFilesServer is the server API for VolumeFiles service.
+// All implementations must embed UnimplementedVolumeFilesServer
+// for forward compatibility.
+//
+// VolumeFiles lets a PVC's owner free space, even if no pod can start. It is authorized like VolumeData.
+type VolumeFilesServer interface {
+	// MeasureVolumeFiles returns the largest entries of a directory in a PVC.
+	MeasureVolumeFiles(context.Context, *VolumePath) (*FileUsageList, error)
+	// RemoveVolumeFiles deletes a file, or a directory with its content, from a PVC.
+	RemoveVolumeFiles(context.Context, *VolumePath) (*FilesRemoved, error)
+	mustEmbedUnimplementedVolumeFilesServer()
+}
+
+// UnimplementedVolumeFilesServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedVolumeFilesServer struct{}
+
+func (UnimplementedVolumeFilesServer) MeasureVolumeFiles(context.Context, *VolumePath) (*FileUsageList, error) {
+	return nil, status.Error(codes.Unimplemented, "method MeasureVolumeFiles not implemented")
+}
+func (UnimplementedVolumeFilesServer) RemoveVolumeFiles(context.Context, *VolumePath) (*FilesRemoved, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemoveVolumeFiles not implemented")
+}
+func (UnimplementedVolumeFilesServer) mustEmbedUnimplementedVolumeFilesServer() {}
+func (UnimplementedVolumeFilesServer) testEmbeddedByValue()                     {}
+
+// UnsafeVolumeFilesServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to VolumeFilesServer will
+// result in compilation errors.
+type UnsafeVolumeFilesServer interface {
+	mustEmbedUnimplementedVolumeFilesServer()
+}
+
+func RegisterVolumeFilesServer(s grpc.ServiceRegistrar, srv VolumeFilesServer) {
+	// If the following call panics, it indicates UnimplementedVolumeFilesServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&VolumeFiles_ServiceDesc, srv)
+}
+
+func _VolumeFiles_MeasureVolumeFiles_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(VolumePath)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VolumeFilesServer).MeasureVolumeFiles(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: VolumeFiles_MeasureVolumeFiles_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VolumeFilesServer).MeasureVolumeFiles(ctx, req.(*VolumePath))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _VolumeFiles_RemoveVolumeFiles_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(VolumePath)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VolumeFilesServer).RemoveVolumeFiles(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: VolumeFiles_RemoveVolumeFiles_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VolumeFilesServer).RemoveVolumeFiles(ctx, req.(*VolumePath))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// VolumeFiles_ServiceDesc is the grpc.ServiceDesc for VolumeFiles service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var VolumeFiles_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "troupe.v1.VolumeFiles",
+	HandlerType: (*VolumeFilesServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "MeasureVolumeFiles",
+			Handler:    _VolumeFiles_MeasureVolumeFiles_Handler,
+		},
+		{
+			MethodName: "RemoveVolumeFiles",
+			Handler:    _VolumeFiles_RemoveVolumeFiles_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
 	Metadata: "volumedata/volumedata.proto",
 }
 
@@ -348,5 +496,153 @@ var DiskData_ServiceDesc = grpc.ServiceDesc{
 			ServerStreams: true,
 		},
 	},
+	Metadata: "volumedata/volumedata.proto",
+}
+
+const (
+	DiskFiles_MeasureDiskFiles_FullMethodName = "/troupe.v1.DiskFiles/MeasureDiskFiles"
+	DiskFiles_RemoveDiskFiles_FullMethodName  = "/troupe.v1.DiskFiles/RemoveDiskFiles"
+)
+
+// DiskFilesClient is the client API for DiskFiles service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// DiskFiles is what VolumeFiles calls on the node that has the disk. It needs an administrator.
+type DiskFilesClient interface {
+	// MeasureDiskFiles returns the largest entries of a directory in a disk.
+	MeasureDiskFiles(ctx context.Context, in *DiskPath, opts ...grpc.CallOption) (*FileUsageList, error)
+	// RemoveDiskFiles deletes a file, or a directory with its content, from a disk.
+	RemoveDiskFiles(ctx context.Context, in *DiskPath, opts ...grpc.CallOption) (*FilesRemoved, error)
+}
+
+type diskFilesClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewDiskFilesClient(cc grpc.ClientConnInterface) DiskFilesClient {
+	return &diskFilesClient{cc}
+}
+
+func (c *diskFilesClient) MeasureDiskFiles(ctx context.Context, in *DiskPath, opts ...grpc.CallOption) (*FileUsageList, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FileUsageList)
+	err := c.cc.Invoke(ctx, DiskFiles_MeasureDiskFiles_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *diskFilesClient) RemoveDiskFiles(ctx context.Context, in *DiskPath, opts ...grpc.CallOption) (*FilesRemoved, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FilesRemoved)
+	err := c.cc.Invoke(ctx, DiskFiles_RemoveDiskFiles_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// DiskFilesServer is the server API for DiskFiles service.
+// All implementations must embed UnimplementedDiskFilesServer
+// for forward compatibility.
+//
+// DiskFiles is what VolumeFiles calls on the node that has the disk. It needs an administrator.
+type DiskFilesServer interface {
+	// MeasureDiskFiles returns the largest entries of a directory in a disk.
+	MeasureDiskFiles(context.Context, *DiskPath) (*FileUsageList, error)
+	// RemoveDiskFiles deletes a file, or a directory with its content, from a disk.
+	RemoveDiskFiles(context.Context, *DiskPath) (*FilesRemoved, error)
+	mustEmbedUnimplementedDiskFilesServer()
+}
+
+// UnimplementedDiskFilesServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedDiskFilesServer struct{}
+
+func (UnimplementedDiskFilesServer) MeasureDiskFiles(context.Context, *DiskPath) (*FileUsageList, error) {
+	return nil, status.Error(codes.Unimplemented, "method MeasureDiskFiles not implemented")
+}
+func (UnimplementedDiskFilesServer) RemoveDiskFiles(context.Context, *DiskPath) (*FilesRemoved, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemoveDiskFiles not implemented")
+}
+func (UnimplementedDiskFilesServer) mustEmbedUnimplementedDiskFilesServer() {}
+func (UnimplementedDiskFilesServer) testEmbeddedByValue()                   {}
+
+// UnsafeDiskFilesServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to DiskFilesServer will
+// result in compilation errors.
+type UnsafeDiskFilesServer interface {
+	mustEmbedUnimplementedDiskFilesServer()
+}
+
+func RegisterDiskFilesServer(s grpc.ServiceRegistrar, srv DiskFilesServer) {
+	// If the following call panics, it indicates UnimplementedDiskFilesServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&DiskFiles_ServiceDesc, srv)
+}
+
+func _DiskFiles_MeasureDiskFiles_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DiskPath)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DiskFilesServer).MeasureDiskFiles(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: DiskFiles_MeasureDiskFiles_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DiskFilesServer).MeasureDiskFiles(ctx, req.(*DiskPath))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _DiskFiles_RemoveDiskFiles_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DiskPath)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DiskFilesServer).RemoveDiskFiles(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: DiskFiles_RemoveDiskFiles_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DiskFilesServer).RemoveDiskFiles(ctx, req.(*DiskPath))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// DiskFiles_ServiceDesc is the grpc.ServiceDesc for DiskFiles service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var DiskFiles_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "troupe.v1.DiskFiles",
+	HandlerType: (*DiskFilesServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "MeasureDiskFiles",
+			Handler:    _DiskFiles_MeasureDiskFiles_Handler,
+		},
+		{
+			MethodName: "RemoveDiskFiles",
+			Handler:    _DiskFiles_RemoveDiskFiles_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
 	Metadata: "volumedata/volumedata.proto",
 }

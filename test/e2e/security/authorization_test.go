@@ -68,6 +68,9 @@ var grpcCallers = map[string]string{
 	"DiskData/ImportDisk":  "admin",
 	"DiskData/InspectDisk": "admin",
 
+	"DiskFiles/MeasureDiskFiles": "admin",
+	"DiskFiles/RemoveDiskFiles":  "admin",
+
 	"Disks/BackUpDisk":       "admin",
 	"Disks/BackUpState":      "admin",
 	"Disks/CopyDisk":         "admin",
@@ -120,6 +123,9 @@ var grpcCallers = map[string]string{
 	"VolumeData/ExportVolume": writers,
 	"VolumeData/ImportVolume": writers,
 
+	"VolumeFiles/MeasureVolumeFiles": writers,
+	"VolumeFiles/RemoveVolumeFiles":  writers,
+
 	"Why/AskActor":         "admin",
 	"Why/CheckConnection":  readers,
 	"Why/GetReason":        readers,
@@ -162,6 +168,8 @@ func harmlessRequest(name string, method protoreflect.MethodDescriptor, node str
 		return &volumedata.ClaimName{Namespace: tenantNamespace, Name: "none"}
 	case name == "VolumeData/ImportVolume":
 		return &volumedata.ImportPart{Part: &volumedata.ImportPart_Volume{Volume: &volumedata.VolumeTarget{Claim: &volumedata.ClaimName{Namespace: tenantNamespace, Name: "none"}}}}
+	case strings.HasPrefix(name, "VolumeFiles/"):
+		return &volumedata.VolumePath{Claim: &volumedata.ClaimName{Namespace: tenantNamespace, Name: "none"}}
 	case name == "Why/CheckConnection":
 		return &messages.CheckConnection{Namespace: tenantNamespace, Pod: "none", Host: "none"}
 	case name == "Why/GetEvidence":

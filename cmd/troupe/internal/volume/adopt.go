@@ -33,6 +33,7 @@ func (v *volumes) newAdopt() *cobra.Command {
 		r, err := v.client.AdoptVolume(ctx, v.namespace, claim, sdk.AdoptOptions{Node: orphan.Node, Disk: orphan.disk, StorageClass: class})
 		if err == nil {
 			fmt.Fprintf(v.Out, "%s is on %s, with the data of %s\n", claim, r.Node, orphan.disk.Id)
+			v.noteKeptData()
 		}
 		return err
 	})

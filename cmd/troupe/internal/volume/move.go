@@ -89,6 +89,9 @@ func (v *volumes) newFailover() *cobra.Command {
 			}
 			fmt.Fprintf(v.Out, "%s is on %s, as of %s\n", r.Claim, r.Node, asOf)
 		}})
+		if err == nil {
+			v.noteKeptData()
+		}
 		return err
 	})
 	cmd.Flags().BoolVar(&force, "force", false, "Fail over even if the PVC's node is reachable (for example, after a disk failure) or the pod cannot run on the standby node")

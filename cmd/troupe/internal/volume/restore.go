@@ -36,6 +36,7 @@ func (v *volumes) newRestore() *cobra.Command {
 		result, err := v.client.RestoreVolume(ctx, v.namespace, claim, o)
 		if err == nil {
 			v.printRestored(claim, result)
+			v.noteKeptData()
 		}
 		return err
 	})

@@ -30,11 +30,12 @@ func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 		Long: templates.LongDesc(`
 			List, back up, restore, move, import and export the data of PersistentVolumeClaims (PVCs).
 
-			Except for import and export, these operations run in the cluster. They continue if you
+			Backups, restores, moves and failovers run in the cluster. They continue if you
 			interrupt the command or an agent restarts. To stop one, use "troupe volume cancel".`),
 	}
 	v := &volumes{agent: a, IOStreams: streams}
 	cmd.AddCommand(v.newList(), v.newRepository(), v.newBackup(), v.newBackups(), v.newRestore(), v.newMove(), v.newFailover(), v.newUndelete(), v.newAdopt(), v.newImport(), v.newExport(), v.newCancel())
+	cmd.AddCommand(v.newDiskUsage(), v.newRemoveFiles(), v.newRemoveOrphan())
 	return cmd
 }
 
