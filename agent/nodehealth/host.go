@@ -57,12 +57,13 @@ func (d Disk) Reason() *messages.Reason {
 	var r *messages.Reason
 	switch least := host.StorageLeast(d.Size); {
 	case d.Free < host.StorageLow(d.Size):
-		r = why.Stuck(catalog.DataDiskFull, "has only %s of %s free, and pods are evicted below %s: free space on it or enlarge it", why.Bytes(d.Free), why.Bytes(d.Size), why.Bytes(least))
-	case d.FreeInodes < d.Inodes/20:
+		r = why.Stuck(catalog.DataDiskFull, "has only %s of %s free, and disk pressure begins below %s: free space on it or enlarge it", why.Bytes(d.Free), why.Bytes(d.Size), why.Bytes(least))
+	case int64(d.FreeInodes) < host.InodesLow(int64(d.Inodes)):
 		r = why.Stuck(catalog.DataDiskFull, "has only %d of %d inodes free: delete files on it or enlarge it", d.FreeInodes, d.Inodes)
 	default:
 		return nil
 	}
+	why.Append(r, "; %s for this node lists what fills it", phrase.AdminCommand("troupe why node"))
 	return why.Of("its data disk", r)
 }
 

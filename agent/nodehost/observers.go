@@ -38,6 +38,7 @@ func (n *Node) setObservers(routes *route.Routes) {
 	n.Agent.SetObserver("node", observer(api.Key{Resource: "nodes", Name: n.Settings.Name}, n.nodeFailures))
 	n.Agent.SetObserver("host rules", observer(api.Key{Resource: "nodes", Name: n.Settings.Name}, n.ruleConflicts))
 	n.Agent.SetObserver("control plane", observer(problem.Cluster, n.controlPlaneFailures))
+	n.Agent.SetObserver("disk usage", n.diskUsageObserver())
 	n.Agent.SetObserver("calls", n.overdueCalls)
 	n.Agent.SetObserver("expiries", observer(problem.Cluster, n.expiries))
 	n.Agent.SetObserver("maintenance", observer(problem.Cluster, n.dueMaintenance))

@@ -23,7 +23,7 @@ var (
 	AgentRestartPending = nodes.code("AgentRestartPending", info, "An upgrade, or switching WireGuard or IPv6, waits for the node")
 	AgentRestartBlocked = nodes.code("AgentRestartBlocked", warning, "That node is down, or its restart would cost the quorum")
 	HostServiceFailed   = nodes.code("HostServiceFailed", warningToError, "A listener or background loop of the agent keeps failing")
-	DataDiskFull        = nodes.code("DataDiskFull", warning, "Free space is below both 12.5% and 12.5 GiB, or free inodes below 5%")
+	DataDiskFull        = nodes.code("DataDiskFull", warning, "Free space is below both 12.5% and 12.5 GiB, or free inodes below 6.25%. See [Free a full disk](../operate/full-disk.md)")
 	ClockSkew           = nodes.code("ClockSkew", warning, "The node's clock differs from the others")
 	ConsulFailing       = nodes.code("ConsulFailing", warning, "Registering or listing members in [Consul](../operate/consul.md#check-the-connection) fails")
 

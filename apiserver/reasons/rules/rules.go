@@ -52,6 +52,7 @@ func Core() []rule.Rule {
 		rule.Cheap(rule.Find, expectedEmptyVolume),
 		rule.For(rule.Find, unwritableClaims),
 		rule.For(rule.Find, lostVolumeNode),
+		rule.For(rule.Context, claimsOnFullDisks),
 
 		// Nodes and the cluster.
 		rule.Always(rule.Cheap(rule.Find, clockSkew)),
@@ -62,6 +63,7 @@ func Core() []rule.Rule {
 		rule.Cheap(rule.Find, ifReady(podLimits)),
 		rule.For(rule.Find, ifReady(allocatedResources)),
 		rule.For(rule.Find, nodeHistory),
+		rule.For(rule.Context, diskConsumers),
 		rule.Cheap(rule.Find, unservedWebhooks),
 		rule.ForCluster(rule.Find, controlPlane),
 		rule.ForCluster(rule.Find, stateBackup),
