@@ -30,6 +30,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The agent on {{ $labels.instance }} is not responding.
+      - alert: TroupeMetricsMissing
+        # If discovery fails from Prometheus' start, there are no targets, and no other alert can fire.
+        expr: absent(up{job="apiserver"} == 1)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus cannot scrape any node. If its credential has expired, replace it with "troupe credential create".
       - alert: TroupeAgentCrashLooping
         # The range bridges the scrapes that fail while the agent restarts.
         expr: max_over_time(troupe_agent_crash_looping[5m]) > 0
