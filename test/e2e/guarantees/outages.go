@@ -84,9 +84,20 @@ func powerCut(s *scenario) {
 	s.boot(s.nodes...)
 }
 
-// fullDisk fills a node's disk. If interrupted, its agent must also restart on the full disk.
+// fullDisk fills a node's disk, under a thin volume if the node runs pods.
 func fullDisk(s *scenario) {
 	n := s.victim(s.nodes)
+	if n.role == witnessRole {
+		s.fillAndFreeDisk(n)
+		return
+	}
+	writer := s.startThinWriter(n)
+	s.fillAndFreeDisk(n)
+	writer.checkAndRemove()
+}
+
+// fillAndFreeDisk keeps a node's disk full for a while. If interrupted, its agent must also restart on the full disk.
+func (s *scenario) fillAndFreeDisk(n *node) {
 	s.logf("fill the disk of %s", n)
 	free := n.disk.Fill()
 	s.awaitCondition(s.nodes[0], n, corev1.NodeDiskPressure, corev1.ConditionTrue)
