@@ -214,6 +214,7 @@ type testFeed struct {
 func (f *testFeed) Pods() ([]*corev1.Pod, uint64, error)     { return f.pods, 0, nil }
 func (f *testFeed) Sources(*corev1.Pod) (api.Sources, error) { return f.sources, nil }
 func (f *testFeed) Node() (*corev1.Node, bool, error)        { return f.node, f.node != nil, nil }
+func (emptyDisk) Remove(context.Context, types.UID) error    { return nil }
 func (f *testFeed) Close()                                   {}
 
 func (f *testFeed) Watch(_ uint64, wake func()) feed.Cursor {
@@ -235,7 +236,8 @@ func (f *testFeed) Next(int) ([]feed.Change, bool, error) {
 // testRuntime blocks each listing until the test supplies its result.
 type testRuntime struct {
 	container.Runtime
-	results chan listResult
+	results   chan listResult
+	removeErr error // the result of removing a container
 }
 
 type listResult struct {
@@ -251,6 +253,8 @@ func (r *testRuntime) Containers(ctx context.Context) ([]container.Container, er
 		return nil, ctx.Err()
 	}
 }
+
+func (r *testRuntime) Remove(context.Context, string) error { return r.removeErr }
 
 type emptyDisk struct{ Disk }
 

@@ -45,8 +45,7 @@ func (w *workers) cleanUpOrphan(ctx actor.Context, uid types.UID, f *pod.Found, 
 func (w *workers) stopOrphan(ctx actor.Context, uid types.UID, f *pod.Found) (stopping bool) {
 	var running []container.Container
 	for _, c := range f.Containers {
-		// The containers of an at-most-once pod have no grace period, so they are not given time to exit.
-		if c.State == container.Running && c.Grace > 0 {
+		if c.State == container.Running {
 			running = append(running, c)
 		}
 	}
@@ -56,11 +55,16 @@ func (w *workers) stopOrphan(ctx actor.Context, uid types.UID, f *pod.Found) (st
 	if o := w.orphans[uid]; o != nil {
 		return !o.graceOver // the signals were sent earlier
 	}
+	last := running[len(running)-1] // any container supplies the pod's name and grace period
+	// An at-most-once pod has no grace period, but it is a predecessor too until its removal has succeeded.
+	killNow := last.Grace == 0
+	w.orphans[uid] = &orphan{Pod: last.Pod, graceOver: killNow}
+	if killNow {
+		return false
+	}
 	for _, c := range running {
 		w.signal(ctx, c)
 	}
-	last := running[len(running)-1] // any container supplies the pod's name and grace period
-	w.orphans[uid] = &orphan{Pod: last.Pod}
 	step.After(ctx, w.work, "end orphan's grace period", last.Grace, func(ctx actor.Context) {
 		if o := w.orphans[uid]; o != nil {
 			o.graceOver = true
@@ -115,7 +119,7 @@ func (w *workers) removeLeftovers(ctx actor.Context, left leftovers) {
 		}
 		if left.uid != "" && w.entries[left.uid] == nil {
 			delete(w.orphans, left.uid)
-			w.startPostponed(ctx) // the orphan could hold a new pod's name, PVCs or host ports
+			w.startPostponed(ctx) // the orphan could hold a new pod's name, PVCs, host ports or host paths
 			ctx.Request(w.config.Volumes(), pod.Unmount{UID: left.uid})
 		}
 	})

@@ -34,14 +34,19 @@ func (s *state) hasPredecessor(p *corev1.Pod) bool {
 			return true
 		}
 	}
-	// An orphan's PVCs and host ports are unknown. Its owner chose its grace period, so it must
+	// An orphan's PVCs, host ports and host paths are unknown. Its owner chose its grace period, so it must
 	// not delay other namespaces.
 	for _, o := range s.orphans {
-		if o.Namespace == p.Namespace && (o.Name == p.Name || len(api.ClaimsOf(p)) > 0 || hasHostPort(p)) {
+		if o.Namespace == p.Namespace && (o.Name == p.Name || canConflict(p)) {
 			return true
 		}
 	}
 	return false
+}
+
+// canConflict reports whether p uses anything that a predecessor with another name can hold.
+func canConflict(p *corev1.Pod) bool {
+	return len(api.ClaimsOf(p)) > 0 || hasHostPort(p) || len(writableHostPaths(p)) > 0
 }
 
 func conflicts(a, b *corev1.Pod) bool {

@@ -1,10 +1,13 @@
 package pods
 
 import (
+	"errors"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/feed"
@@ -74,15 +77,17 @@ func TestAnEvictedPodIsAPredecessorUntilItsCleanup(t *testing.T) {
 	})
 }
 
+// database returns a Deployment's pod that writes to a host path.
+func database(name string) *corev1.Pod {
+	p := podRequesting(name, "0", 1)
+	p.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Name: "db-2", Controller: new(true)}}
+	p.Labels = map[string]string{"pod-template-hash": "2"}
+	p.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv/db"}}}}
+	p.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "data"}}
+	return p
+}
+
 func TestAReplacementWaitsForItsPredecessorsHostPath(t *testing.T) {
-	database := func(name string) *corev1.Pod {
-		p := podRequesting(name, "0", 1)
-		p.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Name: "db-2", Controller: new(true)}}
-		p.Labels = map[string]string{"pod-template-hash": "2"}
-		p.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv/db"}}}}
-		p.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "data"}}
-		return p
-	}
 	for _, c := range []struct {
 		name    string
 		editOld func(*corev1.Pod)
@@ -110,6 +115,40 @@ func TestAReplacementWaitsForItsPredecessorsHostPath(t *testing.T) {
 					n.Tell(pod.Ended{UID: "old"})
 					n.finishListing()
 				}
+				expectOne[pod.Keep](n, "new")
+			})
+		})
+	}
+}
+
+func runningContainer(p *corev1.Pod, grace time.Duration) container.Container {
+	owner := container.Pod{Namespace: p.Namespace, Name: p.Name, UID: string(p.UID)}
+	return container.Container{ID: p.Name + ".c.0", Pod: owner, State: container.Running, Grace: grace}
+}
+
+// After a forced deletion and an agent restart, only the runtime knows the old pod.
+func TestAReplacementWaitsUntilAnOrphanIsRemoved(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		grace time.Duration
+	}{
+		{"in its grace period", time.Minute},
+		{"at most once", 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			run(t, nodeWithCPUs("1"), []*corev1.Pod{database("new")}, func(n *testNode) {
+				n.runtime.removeErr = errors.New("the container does not exit")
+				n.hello("new", 1)
+				n.finishListing(runningContainer(database("old"), c.grace))
+				n.expectNothing("new", "while the orphan runs")
+				n.Tell(pod.VolumesOf{UIDs: []types.UID{"old"}})
+				for _, m := range n.Messages("volumes") {
+					if _, unmounts := m.(pod.Unmount); unmounts {
+						t.Error("the volumes of a running orphan were released")
+					}
+				}
+				n.startListing()
+				n.finishListing()
 				expectOne[pod.Keep](n, "new")
 			})
 		})

@@ -31,7 +31,7 @@ type state struct {
 	events          events
 	listedOnce      bool                  // a listing of the runtime has succeeded
 	removing        map[types.UID]bool    // orphans whose resources are being removed
-	orphans         map[types.UID]*orphan // pods without an API object, whose containers have had their stop signals
+	orphans         map[types.UID]*orphan // pods without an API object, that were found running and are not removed yet
 	inFlight        []origin              // the origin of each change of the commit in flight
 	rejectedCommits int                   // consecutive commits with a rejected change
 
