@@ -1,13 +1,13 @@
 # The long suites and the benchmarks. The Makefile includes this file.
 
 .PHONY: test-all e2e race-all flakes apidiff bench kubernetes kube-proxy stuck-actor
-.PHONY: soak stress faults guarantees hangs reachability twin diagnosis compose containerd2 e2e-clients addons programs published gateway-api conformance conformance-quick specs dual-stack storage kernel
+.PHONY: soak churn stress faults guarantees hangs reachability twin diagnosis compose containerd2 e2e-clients addons programs published gateway-api conformance conformance-quick specs dual-stack storage kernel
 
 # A directory of published manifests, which are not part of this repository; see test/results/manifests.md.
 override PUBLISHED_MANIFESTS := $(abspath $(PUBLISHED_MANIFESTS))
 export PUBLISHED_MANIFESTS
 
-ALL := gate apidiff e2e race-all flakes soak stress faults guarantees hangs reachability twin diagnosis compose containerd2 dist-check e2e-clients $(if $(PUBLISHED_MANIFESTS),published) \
+ALL := gate apidiff e2e race-all flakes soak churn stress faults guarantees hangs reachability twin diagnosis compose containerd2 dist-check e2e-clients $(if $(PUBLISHED_MANIFESTS),published) \
 	addons gateway-api conformance specs dual-stack $(if $(CSI),storage) kernel
 test-all: ## the gate and every long suite; continues after a failure (RESUME=1 skips what passed, ALL='stress kernel' selects parts)
 	@test/parts --keep-going test-all $(ALL) || failed=1; \
@@ -15,7 +15,7 @@ test-all: ## the gate and every long suite; continues after a failure (RESUME=1 
 	$(if $(CSI),,echo 'NOT RUN: storage needs CSI=DIRECTORY; see test/results/storage.md';) exit $${failed:-0}
 
 # The packages that take longest start first.
-E2E_APART := $(addprefix ./test/e2e/,addons clients guarantees hangs reachability stress)
+E2E_APART := $(addprefix ./test/e2e/,addons churn clients guarantees hangs reachability stress)
 E2E_FIRST := $(addprefix ./test/e2e/,cluster storage install security workloads manifests images network)
 E2E        = $(E2E_FIRST) $(filter-out $(E2E_FIRST) $(E2E_APART),$(filter ./test/e2e/%,$(call dirs,$(call tagged,integration))))
 e2e: test-packages build test-programs consul nfpm ## all end-to-end tests without the tag "long" (RUN=pattern selects tests, PKG=network one package)
@@ -36,7 +36,11 @@ soak: ## 2,000 simulation seeds that are new for each run, every failure point, 
 	@from=$$(date +%s)0000; echo "seeds start at $$from"; $(MAKE) --no-print-directory sim SEEDS=2000 POINTS=0 FROM=$$from
 	@$(RACE) $(call gotest,sim-race) -race -count=1 ./test/sim -args -seeds=100 -points=10
 
-LONG = $(filter-out ./test/e2e/faults/% ./test/e2e/guarantees/% ./test/e2e/hangs/% ./test/e2e/reachability/% ./test/twin/% ./test/diagnosis/% ./test/composediff/%,$(call tagged,integration && long))
+churn: test-packages build images ## 20,000 short pods must leave a node's memory, descriptors and directories level (PODS=n; IDLE=duration; PROGRAMS_DIR=directory tests other programs)
+	@$(GO) test -v -vet=off -count=1 -timeout 0 -tags integration,long $(ISOLATED) ./test/e2e/churn -args $(if $(PODS),-pods=$(PODS)) $(if $(IDLE),-idle=$(IDLE)) \
+		-programs='$(abspath $(or $(PROGRAMS_DIR),bin))' -profiles='$(abspath $(RESULTS))/churn'
+
+LONG = $(filter-out ./test/e2e/churn/% ./test/e2e/faults/% ./test/e2e/guarantees/% ./test/e2e/hangs/% ./test/e2e/reachability/% ./test/twin/% ./test/diagnosis/% ./test/composediff/%,$(call tagged,integration && long))
 stress: test-packages build images node-image kubectl consul pebble oauth2-proxy previous previous-kubernetes earliest nfpm ## long fault-injection tests; floods of objects, requests, logs and processes
 	@$(call roottest,long,long) -p 3 $(call only,$(LONG)) $(call dirs,$(LONG))
 	@$(call roottest,stress) -parallel 3 ./test/e2e/stress
