@@ -88,7 +88,8 @@ func (r *Runtime) createTask(ctx context.Context, id string, cached *cachedConta
 func (r *Runtime) fallBack(ctx context.Context, cached *cachedContainer, request *tasks.CreateTaskRequest, cause error) error {
 	request.RuntimePath = defaultRuntime
 	err := r.requestTask(ctx, cached, request)
-	if err != nil && !strings.Contains(err.Error(), runcFailed) {
+	shimStarted := err == nil || runcFailed(err)
+	if !shimStarted {
 		return cause
 	}
 	if !r.shimFailed.Swap(true) {
@@ -97,12 +98,14 @@ func (r *Runtime) fallBack(ctx context.Context, cached *cachedContainer, request
 	return err
 }
 
-// runcFailed is in the error of a shim that works, but whose runc could not create the container.
-const runcFailed = "OCI runtime create failed"
+// runcFailed reports whether err is from a shim that works, but whose runc could not create the container.
+func runcFailed(err error) bool { return strings.Contains(err.Error(), "OCI runtime create failed") }
 
 // retryIsPointless reports whether another attempt to create a task is pointless.
 func retryIsPointless(ctx context.Context, err error) bool {
-	return errdefs.IsAlreadyExists(err) || strings.Contains(err.Error(), runcFailed) || ctx.Err() != nil || deadlineReached(ctx)
+	wouldFailAgain := errdefs.IsAlreadyExists(err) || runcFailed(err)
+	callerGaveUp := ctx.Err() != nil || deadlineReached(ctx)
+	return wouldFailAgain || callerGaveUp
 }
 
 // requestTask sends request to containerd, and retries while the group's shim is exiting.

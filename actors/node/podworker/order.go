@@ -26,17 +26,19 @@ func (s *state) startEligible() []effect {
 	mayBeCompleted := s.awaitsAdoptedExit()
 	restartAllIsDue := slices.ContainsFunc(s.containerNames, func(name string) bool { return s.children[name].asksToRestartAll() })
 	for _, name := range s.containerNames {
-		switch c := s.children[name]; {
+		c := s.children[name]
+		awaitsRestartAll := restartAllIsDue && c.role == pod.Main && !c.asksToRestartAll()
+		switch {
 		case blocked && c.role != pod.Ephemeral: // waits for an earlier init container or sidecar
-		case mayBeCompleted && (c.role == pod.Init || c.role == pod.Sidecar): // must not run again if the pod turns out to be complete
+		case mayBeCompleted && c.isInitOrSidecar(): // must not run again if the pod turns out to be complete
 		case c.phase == notSpawned:
 			effects = append(effects, s.spawn(name))
-		case restartAllIsDue && c.role == pod.Main && !c.asksToRestartAll(): // would be stopped immediately
-		case s.needsEnter(c) && s.hasVolumes(name) && (c.asksToRestartAll() || !s.heldByPostStart(name)):
+		case awaitsRestartAll: // would be stopped immediately
+		case s.needsEnter(c) && s.mayEnter(name):
 			c.enteredGeneration = s.sandbox.generation
 			effects = append(effects, send{name, pod.Enter{Number: c.enteredGeneration, Addr: s.sandbox.observed.Addr, Addr6: s.sandbox.observed.Addr6, Volumes: s.volumes.paths}})
 		}
-		blocked = blocked || s.children[name].blocks()
+		blocked = blocked || c.blocks()
 	}
 	return effects
 }
@@ -50,12 +52,21 @@ func (s *state) needsEnter(c *child) bool {
 	return c.enteredGeneration != s.sandbox.generation && !completedInit
 }
 
+// mayEnter reports whether a container waits neither for its volumes nor for an earlier main container.
+func (s *state) mayEnter(name string) bool {
+	startsNothing := s.children[name].asksToRestartAll()
+	isItsTurn := startsNothing || !s.heldByPostStart(name)
+	return isItsTurn && s.hasVolumes(name)
+}
+
 // asksToRestartAll reports whether c's exit has matched a RestartAllContainers rule. pod.Enter then starts
 // nothing, but makes the worker repeat its request.
 func (c *child) asksToRestartAll() bool { return c.report != nil && c.report.All }
 
 // blocks reports whether later containers must still wait for c.
-func (c *child) blocks() bool { return (c.role == pod.Init || c.role == pod.Sidecar) && !c.initialized }
+func (c *child) blocks() bool { return c.isInitOrSidecar() && !c.initialized }
+
+func (c *child) isInitOrSidecar() bool { return c.role == pod.Init || c.role == pod.Sidecar }
 
 // markInitialized unblocks later containers once an init container has succeeded or a sidecar has started.
 // That holds for the sandbox's lifetime, even if the sidecar exits.

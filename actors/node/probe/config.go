@@ -17,6 +17,7 @@ type Config struct {
 
 // Port executes probes. runtime/probe implements it.
 type Port interface {
-	// Probe runs one attempt, and enforces the probe's timeout.
+	// Probe runs one attempt, and enforces the probe's timeout. p must be one of the pointers in t.Container,
+	// and not a copy, because that identifies the kind of probe.
 	Probe(ctx context.Context, t pod.Target, p *corev1.Probe) pod.Answer
 }
