@@ -96,11 +96,13 @@ func cloneScenario(world *World) {
 	w.checkNewAddressKeepsLease(survivor)
 }
 
-// checkCloneIsRefused loses no messages, because a mesh refuses a clone only if a server reaches both copies when the
-// clone boots. The clones of injectFault do lose messages.
+// checkCloneIsRefused loses no messages in a mesh. There, a clone that misses two rounds of responses enters the
+// mesh, diverts the original's sessions, and can take over. The clones of injectFault do lose messages.
 func (w *cloneWorld) checkCloneIsRefused(original *nodeCopy) {
 	defer func(loss float64) { w.Wire.Loss = loss }(w.Wire.Loss)
-	w.Wire.Loss = 0
+	if w.meshed {
+		w.Wire.Loss = 0
+	}
 	w.Run(3 * time.Second)
 
 	clone := w.clone(original)
