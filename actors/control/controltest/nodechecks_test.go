@@ -245,7 +245,7 @@ func TestNodeChecksBlameOnlyASingleCutOffNode(t *testing.T) {
 func TestNodeChecksHaveALinearCostAndWriteOnlyChanges(t *testing.T) {
 	const nodes = 12
 	runChecked(t, actors.ControlDeps{}, "a b c d e f g h i j k", func(c *checkedCluster) {
-		for limit, faults := range map[int]hostFaults{nodes: {}, 2 * nodes: {drops: splitOff("a")}} {
+		expectCost := func(limit int, faults hostFaults) {
 			c.run(4, faults)
 			before := c.Journal.Hub().Seq()
 			_, probes := c.run(1, faults)
@@ -253,6 +253,8 @@ func TestNodeChecksHaveALinearCostAndWriteOnlyChanges(t *testing.T) {
 				t.Errorf("a round took %d probes and %d writes, want at most %d and none", probes, writes, limit)
 			}
 		}
+		expectCost(nodes, hostFaults{})
+		expectCost(2*nodes, hostFaults{drops: splitOff("a")})
 	})
 }
 
