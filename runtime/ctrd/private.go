@@ -40,6 +40,9 @@ const socketLimit = 107
 
 // privateConfig disables unused plugins, so that containerd starts faster and leaves the host's NRI socket
 // alone. Every containerd since 1.6 reads config version 2 and ignores unknown plugin names.
+//
+// Without a pause threshold, the garbage collector looks for work once per second. By default, its interval is
+// proportional to the duration of a collection, so an idle containerd on a fast disk wakes many times per second.
 const privateConfig = `# Written by Troupe at every start.
 version = 2
 root = %q
@@ -70,6 +73,9 @@ disabled_plugins = [
 
 [grpc]
   address = %q
+
+[plugins."io.containerd.gc.v1.scheduler"]
+  pause_threshold = 0.0
 `
 
 // Private adopts or starts the private containerd and waits until it serves.
