@@ -10,6 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/runtime/ctrd"
 	"github.com/troupe-sh/troupe/runtime/deletedlogs"
+	"github.com/troupe-sh/troupe/runtime/host"
 	"github.com/troupe-sh/troupe/runtime/hostlogs"
 	"github.com/troupe-sh/troupe/runtime/keeper"
 	"github.com/troupe-sh/troupe/runtime/poddir"
@@ -49,9 +50,9 @@ func (l linkedLogs) Follow(ctx context.Context, log keeper.Log) error {
 	return err
 }
 
-// deletedLogsMinFree returns 11% of a disk's size, and at most 11 GiB. That lies above the threshold of
-// node-pressure eviction, so that the logs of deleted pods go before running pods do.
-func deletedLogsMinFree(size uint64) uint64 { return min(size/100*11, 11<<30) }
+// deletedLogsMinFree lies above the free space at which disk pressure ends, so that the logs of deleted pods
+// neither cause an eviction nor keep pods off the node.
+func deletedLogsMinFree(size uint64) uint64 { return uint64(host.StorageLow(int64(size))) }
 
 // OpenDeletedLogs opens the archive with the logs of deleted pods.
 func OpenDeletedLogs(s *settings.Settings, log *slog.Logger) *deletedlogs.Archive {

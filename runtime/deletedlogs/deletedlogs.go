@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/internal/wallclock"
+	"github.com/troupe-sh/troupe/runtime/host"
 	"github.com/troupe-sh/troupe/runtime/logs"
 )
 
@@ -171,7 +172,9 @@ func (a *Archive) diskIsLow() bool {
 	if a.config.MinFree == nil || unix.Statfs(a.config.Dir, &disk) != nil {
 		return false
 	}
-	return disk.Bavail*uint64(disk.Bsize) < a.config.MinFree(disk.Blocks*uint64(disk.Bsize))
+	lowSpace := disk.Bavail*uint64(disk.Bsize) < a.config.MinFree(disk.Blocks*uint64(disk.Bsize))
+	lowInodes := int64(disk.Ffree) < host.InodesLow(int64(disk.Files))
+	return lowSpace || lowInodes
 }
 
 // diskUsage counts every file and directory as at least one block.
