@@ -61,6 +61,9 @@ func (t *Tree) measure(ctx context.Context, parent *os.File, file string) (Usage
 		total.Inodes += usage.Inodes
 		return err
 	})
+	if errors.Is(err, unix.EXDEV) { // a mounted file system takes none of the volume's space
+		return total, nil
+	}
 	return total, err
 }
 
@@ -72,7 +75,7 @@ func (t *Tree) RemoveMatching(ctx context.Context, pattern string) error {
 	}
 	_, notFound := t.Stat(pattern)
 	if notFound == nil {
-		return t.Remove(pattern)
+		return t.removeWithinMount(ctx, pattern)
 	}
 	if !errors.Is(notFound, unix.ENOENT) || !strings.Contains(path.Base(pattern), "*") {
 		return notFound
@@ -82,9 +85,22 @@ func (t *Tree) RemoveMatching(ctx context.Context, pattern string) error {
 			return err
 		}
 		notFound = nil
-		return t.Remove(file)
+		return t.removeWithinMount(ctx, file)
 	})
 	return cmp.Or(err, notFound)
+}
+
+// removeWithinMount removes file recursively. Unlike [Tree.Remove], it fails at a file system that is mounted inside
+// the tree, and stops when ctx ends.
+func (t *Tree) removeWithinMount(ctx context.Context, file string) error {
+	if err := t.withPath("remove", file, unix.Unlink); !errors.Is(err, unix.EISDIR) {
+		return err
+	}
+	err := t.eachEntry(ctx, file, func(_ *os.File, child string) error { return t.removeWithinMount(ctx, child) })
+	if err != nil {
+		return err
+	}
+	return t.withPath("remove", file, unix.Rmdir)
 }
 
 // eachEntry calls visit with the path of each entry of dir. An entry that vanishes meanwhile is no error.

@@ -49,6 +49,12 @@ func TestFindingAndDeletingLargeFiles(t *testing.T) {
 	if left, _, err := volume.Largest(t.Context(), "logs", 5); len(left) != 1 || left[0].Path != "logs/index" {
 		t.Errorf("got %v, %v; want only logs/index", left, err)
 	}
+	if err := errors.Join(os.Symlink(base, filepath.Join(base, "volume/logs/link")), volume.RemoveMatching(t.Context(), "*")); err != nil {
+		t.Error(err)
+	}
+	if left, _, err := volume.Largest(t.Context(), ".", 5); len(left) > 0 || err != nil {
+		t.Errorf("got %v, %v; want an empty volume", left, err)
+	}
 	if _, err := os.Stat(filepath.Join(base, "outside")); err != nil {
 		t.Error(err)
 	}
