@@ -54,6 +54,9 @@ func (m *Meter) startIfDue() <-chan struct{} {
 	if m.running || !due {
 		return nil
 	}
+	if changed {
+		m.result = nil // it could advise deleting data that no longer fills the disk
+	}
 	m.running = true
 	done := make(chan struct{})
 	go func() {
