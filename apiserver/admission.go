@@ -111,9 +111,6 @@ func (a admission) Validate(ctx context.Context, req kadmission.Attributes, o ka
 	if err == nil {
 		err = a.plugins.Validate(ctx, req, o)
 	}
-	if err == nil && req.GetOperation() == kadmission.Delete {
-		a.warnAboutKeptData(ctx, req)
-	}
 	if err == nil && req.IsDryRun() {
 		err = a.checkNetworkLimits(ctx, req)
 	}

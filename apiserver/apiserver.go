@@ -226,6 +226,7 @@ func (s *Server) withFilterChain(h http.Handler) http.Handler {
 	h = withClient(h)
 	h = s.withHistoricalReads(h)
 	h = s.withDeletedLogs(h)
+	h = s.withKeptDataNotes(h)
 	h = s.withAuthorization(h)
 	h = s.withLimit(h)
 	h = s.withImpersonation(h)

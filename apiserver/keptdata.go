@@ -1,53 +1,78 @@
 package apiserver
 
 import (
-	"context"
 	"fmt"
-	"strings"
+	"net/http"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
-	kadmission "k8s.io/apiserver/pkg/admission"
-	"k8s.io/apiserver/pkg/warning"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
+	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/apinote"
 )
 
-// warnAboutKeptData warns a user whose deletion of a PVC, namespace or PersistentVolume frees no disk space.
-func (a admission) warnAboutKeptData(ctx context.Context, req kadmission.Attributes) {
-	deleted, ok := req.GetOldObject().(api.Object)
-	if !ok || strings.HasPrefix(userName(req.GetUserInfo()), "system:serviceaccount:kube-system:") {
-		return
-	}
-	hub := a.store.Hub()
-	warnAboutClaim := func(namespace, name string) {
-		claim := journal.GetOrSkip[*corev1.PersistentVolumeClaim](hub, namespace, name)
-		if claim != nil && claim.Spec.VolumeName != "" {
-			pv := journal.GetOrSkip[*corev1.PersistentVolume](hub, "", claim.Spec.VolumeName)
-			warning.AddWarning(ctx, "", keptDataWarning(claim, pv)) // an empty one is dropped
+// withKeptDataNotes adds a note to the response if deleting a PVC, namespace or PersistentVolume keeps data.
+func (s *Server) withKeptDataNotes(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		info, ok := request.RequestInfoFrom(r.Context())
+		if ok && info.Verb == "delete" && info.APIGroup == corev1.GroupName {
+			if note := keptDataNote(s.config.Store.Hub(), info); note != "" {
+				w = noteWriter{w, note}
+			}
 		}
-	}
-	switch req.GetResource().GroupResource().String() {
-	case api.Claims:
-		warnAboutClaim(deleted.GetNamespace(), deleted.GetName())
-	case "namespaces":
-		for _, record := range hub.Snapshot().List(api.Claims, deleted.GetName()) {
-			warnAboutClaim(record.Key.Namespace, record.Key.Name)
-		}
-	case api.Volumes:
-		pv := journal.GetOrSkip[*corev1.PersistentVolume](hub, "", deleted.GetName())
-		if status, ok := statusWithData(pv); ok && retainsData(pv) {
-			const text = `the data of volume %s is kept, because its reclaim policy is Retain: "troupe volume rm-orphan %s/%s" frees its space`
-			warning.AddWarning(ctx, "", fmt.Sprintf(text, pv.Name, status.Node, status.Disk))
-		}
-	}
+		h.ServeHTTP(w, r)
+	})
 }
 
-// keptDataWarning returns the warning for the deletion of claim, or "". pv is the volume that claim names, or nil.
-func keptDataWarning(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) string {
+// noteWriter adds a note to a successful response.
+type noteWriter struct {
+	http.ResponseWriter
+	note string
+}
+
+// WriteHeader implements [http.ResponseWriter].
+func (w noteWriter) WriteHeader(code int) {
+	header, err := utilnet.NewWarningHeader(apinote.Code, "", w.note)
+	if err == nil && code < http.StatusMultipleChoices {
+		w.Header().Add("Warning", header)
+	}
+	w.ResponseWriter.WriteHeader(code)
+}
+
+// Unwrap supports [http.ResponseController].
+func (w noteWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+// keptDataNote returns the note for a deletion, or "" if it keeps no data.
+func keptDataNote(hub *journal.Hub, deletion *request.RequestInfo) string {
+	switch deletion.Resource {
+	case api.Claims:
+		return keptClaimNote(hub, deletion.Namespace, deletion.Name)
+	case "namespaces":
+		for _, claim := range hub.Snapshot().List(api.Claims, deletion.Name) {
+			if keptClaimNote(hub, deletion.Name, claim.Key.Name) != "" {
+				return fmt.Sprintf(`the data of the PVCs in namespace %s is kept: an administrator can list it with "troupe volume ls -n %[1]s -o wide", and free its space with "troupe delete pv NAME"`, deletion.Name)
+			}
+		}
+	case api.Volumes:
+		pv := journal.GetOrSkip[*corev1.PersistentVolume](hub, "", deletion.Name)
+		if status, ok := statusWithData(pv); ok && retainsData(pv) {
+			return fmt.Sprintf(`the data of volume %s is kept, because its reclaim policy is Retain: "troupe volume rm-orphan %s/%s" frees its space`, pv.Name, status.Node, status.Disk)
+		}
+	}
+	return ""
+}
+
+func keptClaimNote(hub *journal.Hub, namespace, name string) string {
+	claim := journal.GetOrSkip[*corev1.PersistentVolumeClaim](hub, namespace, name)
+	if claim == nil {
+		return ""
+	}
+	pv := journal.GetOrSkip[*corev1.PersistentVolume](hub, "", claim.Spec.VolumeName)
 	status, ok := statusWithData(pv)
 	if !ok || pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != claim.UID { // a PVC can name any volume
 		return ""

@@ -36,6 +36,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/apinote"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -318,7 +319,9 @@ func (a *responseRecorder) Write(p []byte) (int, error) {
 func (a *responseRecorder) warnings() (texts []string) {
 	found, _ := utilnet.ParseWarningHeaders(a.header.Values("Warning")) // this server wrote them, so they are well formed
 	for _, w := range found {
-		texts = append(texts, strings.ToValidUTF8(w.Text, "?"))
+		if w.Code != apinote.Code {
+			texts = append(texts, strings.ToValidUTF8(w.Text, "?"))
+		}
 	}
 	return texts
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"io"
 	"strings"
 
@@ -9,6 +10,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/internal/apinote"
 	"github.com/troupe-sh/troupe/internal/safetext"
 )
 
@@ -38,9 +40,18 @@ func printsData(cmd *cobra.Command, stdout io.Writer) bool {
 }
 
 // escapedWarnings escapes the server's warnings for a handler that prints them in color, and so needs the raw stream.
-type escapedWarnings struct{ next rest.WarningHandler }
+// It prints the server's notes itself, because they do not count as warnings.
+type escapedWarnings struct {
+	next  rest.WarningHandler
+	notes io.Writer
+}
 
 // HandleWarningHeader implements [rest.WarningHandler].
 func (w escapedWarnings) HandleWarningHeader(code int, agent, text string) {
-	w.next.HandleWarningHeader(code, agent, safetext.Line(text, safetext.MaxMessage))
+	text = safetext.Line(text, safetext.MaxMessage)
+	if code == apinote.Code {
+		fmt.Fprintln(w.notes, "Note:", text)
+		return
+	}
+	w.next.HandleWarningHeader(code, agent, text)
 }

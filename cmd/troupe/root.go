@@ -94,7 +94,7 @@ func newRoot(raw genericiooptions.IOStreams) *cobra.Command {
 		if printsData(cmd, raw.Out) {
 			stdout.Disable()
 		}
-		handler := escapedWarnings{warnings}
+		handler := escapedWarnings{next: warnings, notes: raw.ErrOut}
 		rest.SetDefaultWarningHandler(handler)
 		cmd.SetContext(sdk.WithWarnings(cmd.Context(), func(text string) { handler.HandleWarningHeader(warningCode, "", text) }))
 		if err := agent.SetScope(cmd); err != nil {

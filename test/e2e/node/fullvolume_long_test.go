@@ -72,8 +72,8 @@ func TestATenantFreesAFullDiskWithoutAPod(t *testing.T) {
 	if _, _, code := h.TryTroupe("", "volume", "rm-orphan", h.Name+"/"+volume); code == 0 {
 		t.Fatal("rm-orphan deleted the data of a PVC")
 	}
-	if _, stderr, code := h.TryTroupe("", "delete", "pvc", "data"); code != 0 || !strings.Contains(stderr, "troupe delete pv "+volume) {
-		t.Errorf("deleting the PVC: exit code %d, %q; want a warning about kept data", code, stderr)
+	if _, stderr, code := h.TryTroupe("", "delete", "pvc", "data", "--warnings-as-errors"); code != 0 || !strings.Contains(stderr, "troupe delete pv "+volume) {
+		t.Errorf("deleting the PVC: exit code %d, %q; want 0 and a note about kept data", code, stderr)
 	}
 	h.Troupe("patch", "pv", volume, "-p", `{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`)
 	h.Troupe("delete", "pv", volume)

@@ -30,7 +30,7 @@ func newDown(o *options) *cobra.Command {
 		Long: templates.LongDesc(`
 			Stop the named services, or those of all profiles, each before its dependencies, and delete
 			their objects. The namespace stays, and so do the PVCs unless you add --volumes.
-			A deleted PVC's data is kept, by default for a week. A warning shows how to free its space.
+			A deleted PVC's data is kept, by default for a week. A note shows how to free its space.
 
 			With --project-name, the command needs no Compose file.`),
 		RunE: interruptible(d.run),

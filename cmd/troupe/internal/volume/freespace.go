@@ -51,7 +51,8 @@ func (v *volumes) newRemoveFiles() *cobra.Command {
 		Short: "Permanently delete files and directories from a PVC",
 		Long: templates.LongDesc(`
 			Permanently delete files, and directories with their content, from a PVC. Each PATH is relative
-			to the volume's root, and its last element can contain a quoted asterisk as a wildcard.
+			to the volume's root, and its last element can contain a quoted asterisk as a wildcard,
+			which also matches hidden files.
 			The command needs no pod, and works on a full disk.`),
 		Example: templates.Examples(`
 			# Delete old dumps
@@ -110,5 +111,5 @@ func explainUnsupported(subcommand string, err error) error {
 
 // noteKeptData follows a command that replaces a PVC's data.
 func (v *volumes) noteKeptData() {
-	fmt.Fprintln(v.ErrOut, `Any replaced data is kept like that of a deleted PVC: "troupe volume ls -o wide" lists it, and "troupe delete pv NAME" frees its space.`)
+	fmt.Fprintln(v.ErrOut, `Note: any replaced data is kept like that of a deleted PVC: "troupe volume ls -o wide" lists it, and "troupe delete pv NAME" frees its space.`)
 }
