@@ -20,8 +20,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// maxHoles is by how much an archive's files can exceed the volume. Holes cost the node processor
-// time, but the client neither bandwidth nor storage quota.
+// maxHoles is by how much an archive's files can exceed the volume. An import skips holes, but whatever
+// reads the files later may not, and they cost the client neither bandwidth nor storage quota.
 const maxHoles = 1 << 40
 
 // Extractor fills a tree that no pod uses. Its memory does not grow with the archive.
