@@ -91,10 +91,13 @@ type Disk struct {
 	Live  bool                   `protobuf:"varint,7,opt,name=live,proto3" json:"live,omitempty"` // a pod has used the disk
 	// The number of the last copy that the disk sent or received. Earlier releases leave it unset.
 	// If it is positive in a RemoveDisk request, a disk that has reached it is not removed.
-	Generation    *uint64 `protobuf:"varint,8,opt,name=generation,proto3,oneof" json:"generation,omitempty"`
-	Fenced        bool    `protobuf:"varint,9,opt,name=fenced,proto3" json:"fenced,omitempty"`              // every pod that uses the disk was an at-most-once pod when it started
-	Available     *int64  `protobuf:"varint,10,opt,name=available,proto3,oneof" json:"available,omitempty"` // the bytes that pods can still write; unset if unknown
-	Progress      uint64  `protobuf:"varint,11,opt,name=progress,proto3" json:"progress,omitempty"`         // changes while a copy, backup or restore advances; 0 if none runs
+	Generation *uint64 `protobuf:"varint,8,opt,name=generation,proto3,oneof" json:"generation,omitempty"`
+	Fenced     bool    `protobuf:"varint,9,opt,name=fenced,proto3" json:"fenced,omitempty"`              // every pod that uses the disk was an at-most-once pod when it started
+	Available  *int64  `protobuf:"varint,10,opt,name=available,proto3,oneof" json:"available,omitempty"` // the bytes that pods can still write; unset if unknown
+	Progress   uint64  `protobuf:"varint,11,opt,name=progress,proto3" json:"progress,omitempty"`         // changes while a copy, backup or restore advances; 0 if none runs
+	// A thin disk that is a directory without a size limit, on a node that could enforce one. Earlier releases ignore
+	// it in a request.
+	Unlimited     bool `protobuf:"varint,12,opt,name=unlimited,proto3" json:"unlimited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -204,6 +207,13 @@ func (x *Disk) GetProgress() uint64 {
 		return x.Progress
 	}
 	return 0
+}
+
+func (x *Disk) GetUnlimited() bool {
+	if x != nil {
+		return x.Unlimited
+	}
+	return false
 }
 
 // DiskList is the response to ListDisks.
@@ -1554,7 +1564,7 @@ var File_disks_proto protoreflect.FileDescriptor
 
 const file_disks_proto_rawDesc = "" +
 	"\n" +
-	"\vdisks.proto\x12\ttroupe.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1bgoogle/protobuf/empty.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\rmembers.proto\"\xa9\x02\n" +
+	"\vdisks.proto\x12\ttroupe.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1bgoogle/protobuf/empty.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\rmembers.proto\"\xc7\x02\n" +
 	"\x04Disk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
@@ -1569,7 +1579,8 @@ const file_disks_proto_rawDesc = "" +
 	"\x06fenced\x18\t \x01(\bR\x06fenced\x12!\n" +
 	"\tavailable\x18\n" +
 	" \x01(\x03H\x01R\tavailable\x88\x01\x01\x12\x1a\n" +
-	"\bprogress\x18\v \x01(\x04R\bprogressB\r\n" +
+	"\bprogress\x18\v \x01(\x04R\bprogress\x12\x1c\n" +
+	"\tunlimited\x18\f \x01(\bR\tunlimitedB\r\n" +
 	"\v_generationB\f\n" +
 	"\n" +
 	"_available\"1\n" +

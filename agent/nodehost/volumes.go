@@ -44,6 +44,7 @@ func (n *Node) openVolumes(ctx context.Context, m pod.Machine) (*volume.Volumes,
 		return nil, err
 	}
 	v.RequestCertificates(podCertificates{v.Storage.API, requests})
+	n.Disks.Maintain(v.Detacher(n.Runtime.Containers))
 	n.Agent.SetObserver("volumes", volumeFaultObserver(v.Storage))
 	return v, nil
 }

@@ -1,10 +1,11 @@
 // Package disk stores the data of Troupe's built-in volumes on a node. A disk is a
 // directory with a size limit. The limit is a project quota if the file system enforces
-// quotas, and otherwise a file system image. In a user namespace the limit is not enforced.
-// Each disk is stored in DATA/volumes/ID:
+// quotas, and otherwise a file system image. A thin disk can be created without a limit,
+// and in a user namespace no disk has one. Each disk is stored in DATA/volumes/ID:
 //
 //	disk.json   the [Record]; written last and removed first
 //	image       the file system image, if there is one
+//	spare       space that is set aside for deleting files from a thin image on a full host
 //	root/data   the directory that pods mount; the image is mounted at root
 //	root/fill.* used by the runtime to fill root/data from a container image
 //	pods/UID    one file per pod that uses the disk, containing the name of the PVC;
@@ -29,6 +30,7 @@ import (
 const (
 	recordFile = "disk.json"
 	imageFile  = "image"
+	spareFile  = "spare"
 	rootDir    = "root"
 	dataDir    = "root/data" // a subdirectory, so that databases see no lost+found
 	podsDir    = "pods"
@@ -103,7 +105,9 @@ type disk struct {
 	readers map[*reader]bool // see Store.View
 	removed bool
 
-	reservation reservation   // under mu
+	reservation reservation // under mu
+	discards    bool        // a thin image was trimmed, and is mounted with the option discard; under mu
+	remount     remountState
 	usage       measuredUsage // of a plain disk
 
 	// The state of package mirror between copies. Only the running job accesses it.
@@ -156,7 +160,7 @@ func (d *disk) backend() backend {
 	if id := d.record.Load().Project; id != 0 {
 		return project{d.path(rootDir), id}
 	}
-	return image{d.path(imageFile), d.path(rootDir)}
+	return image{file: d.path(imageFile), root: d.path(rootDir), thin: d.record.Load().Thin}
 }
 
 // currentRecord returns the record with up-to-date usage.

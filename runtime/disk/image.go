@@ -21,23 +21,38 @@ import (
 )
 
 // image is the backend that stores a disk as an ext4 file system in file, loop-mounted at root.
-type image struct{ file, root string }
+type image struct {
+	file, root string
+	thin       bool
+}
 
 const (
 	blockSize = persistent.BlockSize
+
+	// A thin image of at least smallJournalFrom bytes gets a journal of smallJournalMiB. The default grows with the
+	// image's size, up to 1 GiB, and never returns its space.
+	smallJournalFrom = 1 << 30
+	smallJournalMiB  = 16
 
 	ioctlResize = 0x40086610 // EXT4_IOC_RESIZE_FS
 	ioctlTrim   = 0xc0185879 // FITRIM
 )
 
 func (i image) create(size int64) error {
-	if err := errors.Join(os.WriteFile(i.file, nil, 0o600), os.Truncate(i.file, size)); err != nil {
+	if err := errors.Join(os.WriteFile(i.file, nil, 0o600), disableCopyOnWrite(i.file), os.Truncate(i.file, size)); err != nil {
 		return err
 	}
 	// A new file reads as zeros, so nothing has to be cleared. "-T default" avoids the layout for tiny file systems,
 	// which would not suit the volume after an expansion.
-	return runE2fsprogs(nil, "mkfs.ext4", "-q", "-F", "-T", "default", "-b", strconv.Itoa(blockSize), "-I", "256", "-m", "0",
-		"-E", "nodiscard,lazy_itable_init=1,lazy_journal_init=1", i.file)
+	args := []string{"-q", "-F", "-T", "default", "-b", strconv.Itoa(blockSize), "-I", "256", "-m", "0"}
+	journalInit := "lazy_journal_init=1"
+	if i.thin {
+		journalInit = "lazy_journal_init=0" // allocates the journal, so that commits need no space on the host
+		if size >= smallJournalFrom {
+			args = append(args, "-J", fmt.Sprint("size=", smallJournalMiB))
+		}
+	}
+	return runE2fsprogs(nil, "mkfs.ext4", append(args, "-E", "nodiscard,lazy_itable_init=1,"+journalInit, i.file)...)
 }
 
 // runE2fsprogs runs a program of e2fsprogs. The program inherits lock, so the lock is held even if the agent dies.
@@ -72,11 +87,39 @@ func (i image) mount() error {
 		return fmt.Errorf("attach a loop device for %s: %w", i.file, err)
 	}
 	defer device.Close() // the device detaches itself after the last unmount
-	// noinit_itable: zeroing the inode tables would punch holes into the reserved space.
-	if err := unix.Mount(device.Name(), i.root, "ext4", unix.MS_NODEV, "noinit_itable,errors=remount-ro"); err != nil {
+	if err := unix.Mount(device.Name(), i.root, "ext4", unix.MS_NODEV, i.mountOptions()); err != nil {
 		return fmt.Errorf("mount %s: %w: check \"dmesg\" for the cause; \"e2fsck %s\" may repair the file system", i.file, err, i.file)
 	}
 	return nil
+}
+
+func (i image) mountOptions() string {
+	// Zeroing the inode tables would punch holes into reserved space, and so would discarding.
+	const options = "noinit_itable,errors=remount-ro"
+	if i.thin {
+		return options + ",discard"
+	}
+	return options
+}
+
+// updateMountOptions applies the options to a file system that an earlier release may have mounted.
+func (i image) updateMountOptions() error {
+	return os.NewSyscallError("remount", unix.Mount("", i.root, "", unix.MS_REMOUNT|unix.MS_NODEV, i.mountOptions()))
+}
+
+// lockDetached locks the file once its loop device has detached, which happens shortly after the last unmount. It
+// returns errMounted after the timeout.
+func (i image) lockDetached(timeout time.Duration) (*os.File, error) {
+	lock, err := os.Open(i.file)
+	if err != nil {
+		return nil, err
+	}
+	for began := time.Now(); unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil; time.Sleep(10 * time.Millisecond) {
+		if time.Since(began) > timeout {
+			return nil, errors.Join(errMounted, lock.Close())
+		}
+	}
+	return lock, nil
 }
 
 func (i image) unmount() error {
@@ -102,16 +145,11 @@ func (i image) grow(size int64) error {
 	if i.mounted() {
 		return i.growMounted(size)
 	}
-	lock, err := os.Open(i.file)
+	lock, err := i.lockDetached(5 * time.Second)
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	for began := time.Now(); unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil; time.Sleep(10 * time.Millisecond) { // the loop device detaches shortly after the unmount
-		if time.Since(began) > 5*time.Second {
-			return errMounted
-		}
-	}
 	check := func() error {
 		var exit *exec.ExitError
 		if err := runE2fsprogs(lock, "e2fsck", "-f", "-p", i.file); err != nil && (!errors.As(err, &exit) || exit.ExitCode() != 1) { // 1: errors were corrected
@@ -187,15 +225,15 @@ func (i image) trim() error {
 
 func (i image) remove() error { return i.unmount() }
 
-// ioctl performs an ioctl on a directory.
-func ioctl(dir string, request uintptr, argument unsafe.Pointer) error {
-	f, err := os.Open(dir)
+// ioctl performs an ioctl on a file or a directory.
+func ioctl(path string, request uintptr, argument unsafe.Pointer) error {
+	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
 	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), request, uintptr(argument)); errno != 0 {
-		return &fs.PathError{Op: fmt.Sprintf("ioctl %#x on", request), Path: dir, Err: errno}
+		return &fs.PathError{Op: fmt.Sprintf("ioctl %#x on", request), Path: path, Err: errno}
 	}
 	return nil
 }

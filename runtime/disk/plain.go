@@ -11,8 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/internal/dirwalk"
 )
 
-// plain is a directory whose size is not enforced. An agent in a user namespace can neither
-// mount an image nor set a quota.
+// plain is a directory whose size is not enforced. It serves volumes without a chosen size, and all volumes of
+// an agent in a user namespace, which can neither mount an image nor set a quota.
 type plain struct {
 	root  string
 	usage *measuredUsage

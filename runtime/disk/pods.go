@@ -49,7 +49,7 @@ func (s *Store) Of(u User) (id string, ok bool) {
 // Use mounts a disk for a pod, at [Store.Path]. If the pod does not use the disk yet, Use calls prepare after
 // mounting, and records the pod as a user only if that succeeds.
 func (s *Store) Use(id string, u User, prepare func() error) error {
-	defer s.watchReservations()
+	defer s.watchImages()
 	return s.withDisk(id, func(d *disk) error {
 		if _, has := s.Of(u); has {
 			return s.mount(d)
@@ -83,6 +83,7 @@ func (s *Store) addUser(d *disk, u User, prepare func() error) error {
 	if err := s.reserve(d, d.record.Load().Size); err != nil { // access to the data matters more than the reservation
 		s.log.Warn("cannot reserve the space of a volume; using it without a reservation", "claim", d.record.Load().Claim, "error", err)
 	}
+	s.allocateSpare(d)
 	if err := prepare(); err != nil {
 		return err
 	}

@@ -1,39 +1,15 @@
 package disk
 
-import "time"
-
-// reservationInterval is how often the file system images in use are checked for released space.
-const reservationInterval = 10 * time.Second
-
 // reservation is the state of a disk's last check.
 type reservation struct {
 	allocated int64 // the image's bytes on the host after the last reservation; less than its size if the host compresses
 	failed    bool  // the last attempt failed, which has been logged
 }
 
-// watchReservations keeps the space of images reserved for as long as pods use disks. fstrim,
-// which most distributions run weekly on every mounted file system, punches holes into an image
+// restoreReservation allocates the holes in d's image file again, if a pod uses d and it is not thin-provisioned.
+// fstrim, which most distributions run weekly on every mounted file system, punches holes into an image
 // through its loop device. Disabling discards on the device is no alternative: on some kernels
 // that cannot be undone, and it outlives the device's attachment to the image.
-func (s *Store) watchReservations() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.checkScheduled || len(s.pods) == 0 {
-		return
-	}
-	s.checkScheduled = true
-	time.AfterFunc(s.checkEvery, func() {
-		for _, d := range s.allDisks() {
-			s.restoreReservation(d)
-		}
-		s.mu.Lock()
-		s.checkScheduled = false
-		s.mu.Unlock()
-		s.watchReservations()
-	})
-}
-
-// restoreReservation allocates the holes in d's image file again, if a pod uses d and it is not thin-provisioned.
 func (s *Store) restoreReservation(d *disk) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -61,8 +37,13 @@ func (s *Store) GrowsIn(id string) string {
 	if d == nil {
 		return ""
 	}
-	if i, ok := d.backend().(image); ok && i.allocated() >= d.record.Load().Size {
+	if i, ok := d.backend().(image); ok && i.isReserved(d.record.Load().Size) {
 		return ""
 	}
 	return s.dir
+}
+
+// isReserved reports whether an image of the given size can be written to while the host is full.
+func (i image) isReserved(size int64) bool {
+	return !i.thin && i.allocated() >= size && !copiesOnWrite(i.file)
 }

@@ -54,13 +54,14 @@ type Store struct {
 
 	walks usage.Ledger[string, int] // running calls of ViewInTurn, by disk
 
-	checkScheduled bool // a check of the reservations is scheduled; under mu
+	checkScheduled bool // a check of the images is scheduled; under mu
 	checkEvery     time.Duration
+	detach         Detach // nil until Maintain is called; under mu
 }
 
 // Open finds the disks in dir. It mounts none.
 func Open(dir, cgroups string, log *slog.Logger) *Store {
-	s := &Store{dir: dir, cgroupParent: cgroups, log: log, disks: map[string]*disk{}, pods: map[types.UID]map[string]*disk{}, checkEvery: reservationInterval}
+	s := &Store{dir: dir, cgroupParent: cgroups, log: log, disks: map[string]*disk{}, pods: map[types.UID]map[string]*disk{}, checkEvery: checkInterval}
 	s.plain = userns.RunningInUserNS()
 	records, err := Records(dir)
 	// Records returns an unreadable record without a size. Such a disk is skipped.
@@ -129,7 +130,10 @@ func checkID(id string) error {
 	return nil
 }
 
-// Make creates an empty disk, unless the disk exists.
+// CanEnforceSizes reports whether the node can create disks with a size limit.
+func (s *Store) CanEnforceSizes() bool { return !s.plain }
+
+// Make creates an empty disk, unless the disk exists. r.Plain is honored only for a thin disk.
 func (s *Store) Make(r Record) (Record, error) {
 	if err := errors.Join(checkID(r.ID), os.MkdirAll(s.dir, 0o700)); err != nil {
 		return r, err
@@ -140,7 +144,8 @@ func (s *Store) Make(r Record) (Record, error) {
 	if d != nil {
 		return d.currentRecord(), nil
 	}
-	r.Size, r.Project, r.Plain = persistent.DiskSize(r.Size), 0, s.plain
+	unlimited := r.Plain && r.Thin
+	r.Size, r.Project, r.Plain = persistent.DiskSize(r.Size), 0, s.plain || unlimited
 	if !r.Plain {
 		r.Project = freeProject(s.dir)
 	}
@@ -155,7 +160,7 @@ func (s *Store) Make(r Record) (Record, error) {
 	if err := d.create(); err != nil {
 		return r, errors.Join(err, d.backend().remove(), erase(d.dir))
 	}
-	if r.Plain {
+	if r.Plain && !unlimited {
 		s.log.Warn("the size of a volume is not enforced, because the agent runs in a user namespace", "claim", r.Claim)
 	}
 	s.mu.Lock()
@@ -192,9 +197,12 @@ func (d *disk) reserve(size int64) error {
 
 // checkFits returns an error if the host lacks the space to reserve size bytes for d.
 func (s *Store) checkFits(d *disk, size int64) error {
+	if d.record.Load().Thin {
+		return nil
+	}
 	free, err := s.spaceFor(d)
 	need := size - d.backend().allocated()
-	if err != nil || need <= 0 || d.record.Load().Thin {
+	if err != nil || need <= 0 {
 		return err
 	}
 	if need > free {
@@ -290,7 +298,7 @@ func (s *Store) Trim(id string) error {
 		if len(s.podsOf(d)) > 0 {
 			return ErrInUse
 		}
-		if err := d.backend().mount(); err != nil {
+		if err := errors.Join(d.releaseSpare(), d.backend().mount()); err != nil {
 			return err
 		}
 		return errors.Join(d.backend().trim(), d.updateRecord(func(r *Record) { r.Trimmed = true }), s.unmountIfIdle(d))

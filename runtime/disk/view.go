@@ -60,6 +60,9 @@ func (s *Store) Scratch(id string) tree.Scratch {
 // is finished before anything reads the files.
 func (s *Store) addReader(d *disk, r *reader) error {
 	err := s.mount(d)
+	if err != nil && s.hostIsFull() { // replaying a thin image's journal takes space
+		err = errors.Join(s.useSpare(d), s.mount(d))
+	}
 	if err == nil && d.job == nil { // a running job has already called finishReceivedCopy
 		err = d.finishReceivedCopy()
 	}

@@ -76,6 +76,11 @@ func (v *Volumes) mount(ctx context.Context, p *corev1.Pod, c *corev1.Container,
 		return out, fmt.Errorf("volume %q: %w", m.Name, errNotFileSystem)
 	}
 	vol := p.Spec.Volumes[index]
+	if v.Storage != nil && needsStorage(vol) {
+		if err := v.Storage.Disks.AwaitRemount(disk.User{Pod: p.UID, Claim: api.ClaimOf(p, &vol)}); err != nil {
+			return out, err
+		}
+	}
 	if vol.HostPath != nil {
 		if err := ensureHostPath(from.Path, vol.HostPath.Type); err != nil {
 			return out, err

@@ -87,6 +87,7 @@ func toStatus(err error) error {
 func (s *Server) diskMessage(r disk.Record) *messages.Disk {
 	return &messages.Disk{
 		Id: r.ID, Claim: r.Claim, Size: r.Size, Thin: r.Thin, Used: r.Used, Live: r.Live, Path: s.config.Store.Path(r.ID),
+		Unlimited:  r.Plain && s.config.Store.CanEnforceSizes(),
 		Generation: &r.Generation, Fenced: s.config.Store.Fenced(r.ID), Available: r.Available(), Progress: s.progress.of(r.ID),
 	}
 }
@@ -102,7 +103,7 @@ func (s *Server) ListDisks(context.Context, *emptypb.Empty) (*messages.DiskList,
 
 // MakeDisk implements [messages.DisksServer].
 func (s *Server) MakeDisk(_ context.Context, m *messages.Disk) (*messages.Disk, error) {
-	r, err := s.config.Store.Make(disk.Record{ID: m.Id, Claim: m.Claim, Size: m.Size, Thin: m.Thin})
+	r, err := s.config.Store.Make(disk.Record{ID: m.Id, Claim: m.Claim, Size: m.Size, Thin: m.Thin, Plain: m.Unlimited})
 	return s.diskMessage(r), toStatus(err)
 }
 

@@ -33,6 +33,9 @@ type sample struct {
 	root     unix.Stat_t   // of its root directory
 	empty    bool          // measured only if the root directory denies writes, or data is expected
 	hostFull bool          // the host file system that backs the volume is full
+
+	unreserved bool // the volume takes space from the host as it fills
+	unlimited  bool // the volume is a directory without a quota, so fs describes the host
 }
 
 func (s sample) readOnly() bool { return s.fs.Flags&unix.ST_RDONLY != 0 }
@@ -40,7 +43,10 @@ func (s sample) readOnly() bool { return s.fs.Flags&unix.ST_RDONLY != 0 }
 // fault returns the most severe fault in s, or nil. users are the user IDs that need to write.
 // A read-only volume that was never known to be writable is taken to be read-only on purpose.
 func (s sample) fault(users []int64, wasWritable bool) *Fault {
-	const expand = "delete files, or increase the PVC's storage request"
+	expand := "delete files, or increase the PVC's storage request"
+	if s.unlimited {
+		expand = "it shares the node's disk, so delete files, or free disk space on the node"
+	}
 	blockSize := uint64(s.fs.Bsize)
 	free := s.fs.Bavail * blockSize
 	used := (s.fs.Blocks - s.fs.Bfree) * blockSize
@@ -50,6 +56,8 @@ func (s sample) fault(users []int64, wasWritable bool) *Fault {
 		return &Fault{Code: catalog.VolumeHostFull, Text: "has no reserved space, and the node's disk that holds it is full: free disk space on the node, or move the volume"}
 	case s.err != nil:
 		return &Fault{Code: catalog.VolumeIOError, Text: fmt.Sprintf(`cannot be accessed (%v): check its disk or storage server and "dmesg" on the node, then re-create its pods`, s.err)}
+	case s.readOnly() && s.unreserved && !s.unlimited:
+		return &Fault{Code: catalog.VolumeReadOnly, Text: `was remounted read-only, usually because the node's disk was full: free disk space on the node, and its containers restart with a writable volume; otherwise check "dmesg" there`}
 	case s.readOnly() && wasWritable:
 		return &Fault{Code: catalog.VolumeReadOnly, Text: `was remounted read-only, usually because of an I/O error: check "dmesg" on the node, then stop all its pods and start them again`}
 	case s.readOnly():

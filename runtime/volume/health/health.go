@@ -112,15 +112,23 @@ func (p *probe) run(v Volume) {
 	}
 }
 
+// RejectsWrites reports whether the local file system at path is read-only, or was shut down after an error.
+func RejectsWrites(path string) bool {
+	s := measure(Volume{Path: path})
+	return s.readOnly() || errors.Is(s.err, unix.EIO)
+}
+
 func measure(v Volume) (s sample) {
+	var host unix.Statfs_t
 	if v.HostDir != nil {
-		var host unix.Statfs_t
 		dir := v.HostDir()
 		s.hostFull = dir != "" && unix.Statfs(dir, &host) == nil && host.Bavail*uint64(host.Bsize) < fullBytes
 	}
 	if s.err = cmp.Or(unix.Statfs(v.Path, &s.fs), unix.Stat(v.Path, &s.root)); s.err != nil {
 		return s
 	}
+	s.unreserved = host.Blocks > 0
+	s.unlimited = s.unreserved && s.fs.Fsid == host.Fsid && s.fs.Blocks == host.Blocks
 	if s.fs.Type == unix.EXT4_SUPER_MAGIC {
 		// An ext4 file system that was shut down still serves statfs and stat from memory. Reading any extended
 		// attribute, even a missing one, reveals the failure.

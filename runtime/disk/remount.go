@@ -1,0 +1,180 @@
+package disk
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/runtime/volume/health"
+)
+
+// When a full host fails a write of metadata, ext4 aborts the image's journal and rejects all further writes. Only
+// a new mount replays the journal, and that requires every container to release the old one.
+
+const (
+	// fullBelow is the free space below which an image would soon fail again.
+	fullBelow     = 64 << 20
+	detachTimeout = 30 * time.Second
+
+	// Each remount restarts containers, so automatic ones are spaced out.
+	waitAfterRemount       = time.Minute
+	waitAfterFailedRemount = 10 * time.Minute
+)
+
+var errRemounted = fmt.Errorf("%w: the volume became read-only, and is being mounted again", ErrInterrupted)
+
+// Detach kills the containers that mount a pod's PVC, and removes the pod's other mounts of it. It is called with the
+// disk locked.
+type Detach func(context.Context, User) error
+
+// remountState tracks the remounts of an image.
+type remountState struct {
+	unfinished atomic.Bool // a remount is running, or has failed
+	notBefore  time.Time   // of the next automatic remount; under disk.mu
+}
+
+func (s *Store) hostIsFull() bool {
+	free, _, err := s.freeSpace()
+	return err == nil && free < fullBelow
+}
+
+// failedImage returns d's image, and whether it rejects writes and a full host can be the cause.
+func (d *disk) failedImage() (i image, failed bool) {
+	i, isImage := d.backend().(image)
+	if !isImage || d.removed || i.isReserved(d.record.Load().Size) {
+		return i, false
+	}
+	if !i.mounted() {
+		return i, d.remount.unfinished.Load()
+	}
+	return i, health.RejectsWrites(i.root)
+}
+
+// recoverFromFullHost remounts a failed image that pods use, once the host has space again.
+func (s *Store) recoverFromFullHost(d *disk) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(s.podsOf(d)) == 0 || time.Now().Before(d.remount.notBefore) {
+		return
+	}
+	i, failed := d.failedImage()
+	if !failed || s.hostIsFull() {
+		return
+	}
+	wait := waitAfterRemount
+	if err := s.remountImage(d, i); err != nil {
+		s.log.Error("cannot make a volume writable again", "claim", d.record.Load().Claim, "error", err)
+		wait = waitAfterFailedRemount
+	}
+	d.remount.notBefore = time.Now().Add(wait)
+}
+
+// remountImage takes an image away from all its users, and mounts it again. The caller holds d.mu.
+func (s *Store) remountImage(d *disk, i image) error {
+	if d.interrupt(); d.removed { // interrupt releases the lock
+		return ErrNotFound
+	}
+	s.log.Warn("restarting the containers of a volume that became read-only, to mount it again", "claim", d.record.Load().Claim)
+	d.remount.unfinished.Store(true)
+	for r := range d.readers {
+		r.cancel(errRemounted)
+	}
+	if err := s.detachPods(d); err != nil {
+		return err
+	}
+	if err := i.unmount(); err != nil {
+		return err
+	}
+	lock, err := i.lockDetached(detachTimeout)
+	if err != nil {
+		return fmt.Errorf("wait for all processes to release %s: %w", i.file, err)
+	}
+	if err := errors.Join(lock.Close(), i.mount()); err != nil {
+		return err
+	}
+	d.remount.unfinished.Store(false)
+	d.discards = false // failed writes can leave allocated blocks behind
+	return nil
+}
+
+func (s *Store) detachPods(d *disk) (err error) {
+	var users []User
+	s.mu.Lock()
+	detach := s.detach
+	for pod, claims := range s.pods {
+		for claim, used := range claims {
+			if used == d {
+				users = append(users, User{Pod: pod, Claim: claim})
+			}
+		}
+	}
+	s.mu.Unlock()
+	if detach == nil && len(users) > 0 {
+		return ErrInUse
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), detachTimeout)
+	defer cancel()
+	for _, u := range users {
+		err = errors.Join(err, detach(ctx, u))
+	}
+	return err
+}
+
+// AwaitRemount returns when a container can mount the disk of a pod's PVC. It does nothing for other volumes.
+func (s *Store) AwaitRemount(u User) error {
+	id, _ := s.Of(u)
+	if d := s.lookup(id); d == nil || !d.remount.unfinished.Load() {
+		return nil
+	}
+	return s.withDisk(id, s.mount)
+}
+
+// Modify is like [Store.ViewInTurn] for an f that deletes files. It also works while the host is full, for which it may
+// restart the containers that use the disk. When it returns, the host has the space that f has freed.
+func (s *Store) Modify(ctx context.Context, id string, f func(ctx context.Context, dir string) error) error {
+	var storage backend
+	if err := s.withDisk(id, func(d *disk) error {
+		storage = d.backend()
+		return s.makeWritable(d)
+	}); err != nil {
+		return err
+	}
+	return s.ViewInTurn(ctx, id, func(ctx context.Context, dir string) error {
+		err := errors.Join(f(ctx, dir), syncFileSystem(dir))
+		if i, isImage := storage.(image); isImage && i.thin {
+			err = errors.Join(err, i.trim()) // the option discard works in the background
+		}
+		return err
+	})
+}
+
+// makeWritable prepares d for deletions. The caller holds d.mu.
+func (s *Store) makeWritable(d *disk) error {
+	if i, isImage := d.backend().(image); isImage && i.mounted() {
+		// Pending writes must fail now, or they would take the spare space. ext4 becomes read-only at the next change
+		// after such a failure.
+		_ = syncFileSystem(i.root)
+		_ = os.Chtimes(i.root, time.Time{}, time.Now())
+	}
+	if err := s.useSpare(d); err != nil {
+		return err
+	}
+	if i, failed := d.failedImage(); failed {
+		return s.remountImage(d, i)
+	}
+	return nil
+}
+
+func syncFileSystem(dir string) error {
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return os.NewSyscallError("syncfs", unix.Syncfs(int(f.Fd())))
+}

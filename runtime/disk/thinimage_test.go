@@ -1,0 +1,115 @@
+//go:build integration
+
+package disk
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moby/sys/mountinfo"
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/atomicfile"
+	"github.com/troupe-sh/troupe/internal/must"
+	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
+)
+
+// usedThinImage returns a store on 256 MiB, in which a pod uses the thin 100 GiB image "a". The test runs the checks.
+func usedThinImage(t *testing.T) (*Store, image) {
+	s := Open(treetest.Dir(t), "", slog.Default())
+	s.checkEvery = time.Hour
+	_, err := s.Make(Record{ID: "a", Size: 100 << 30, Thin: true})
+	must.Succeed(t, err, s.Use("a", user, noPreparation))
+	t.Cleanup(func() { must.Succeed(t, s.Release(user.Pod), s.Remove(Record{ID: "a", Live: true})) })
+	return s, s.lookup("a").backend().(image)
+}
+
+// holdLikeAContainer keeps the file system of "a" in use until the store detaches the pod.
+func holdLikeAContainer(t *testing.T, s *Store) {
+	f, err := os.Open(s.Path("a"))
+	must.Succeed(t, err)
+	t.Cleanup(func() { f.Close() })
+	s.Maintain(func(context.Context, User) error { return f.Close() })
+}
+
+var syncedContent = bytes.Repeat([]byte("x"), 1_000_000)
+
+// writeUntilReadOnly fills the host through "a", and returns the files whose sync succeeded.
+func writeUntilReadOnly(t *testing.T, s *Store) (synced []string) {
+	for n := range 1000 {
+		file := filepath.Join(s.Path("a"), "files", fmt.Sprint(n), "file")
+		if errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), atomicfile.WriteSync(file, syncedContent, 0o600)) == nil {
+			synced = append(synced, file)
+			continue
+		}
+		_ = syncFileSystem(s.Path("a")) // fails to write the metadata
+		if _, failed := s.lookup("a").failedImage(); failed {
+			return synced
+		}
+	}
+	t.Fatal("the image did not become read-only")
+	return nil
+}
+
+func TestOnlyAThinDiskCanBeUnlimited(t *testing.T) {
+	s := newStore(t)
+	for _, thin := range []bool{false, true} {
+		r, err := s.Make(Record{ID: fmt.Sprint(thin), Size: 16 << 20, Thin: thin, Plain: true})
+		if must.Succeed(t, err); r.Plain != thin {
+			t.Errorf("got %+v, want a plain directory exactly if it is thin", r)
+		}
+	}
+}
+
+func TestThinImageMountedWithoutDiscardReturnsSpace(t *testing.T) {
+	s, i := usedThinImage(t)
+	must.Succeed(t, unix.Mount("", i.root, "", unix.MS_REMOUNT, "nodiscard"), fill(s, 100))
+	must.Succeed(t, os.Remove(filepath.Join(s.Path("a"), "file")), syncFileSystem(i.root))
+	s.checkImages()
+	if taken := i.allocated() >> 20; taken > 32 {
+		t.Errorf("the empty image takes %d MiB with its journal, want at most 32", taken)
+	}
+	mounts, err := mountinfo.GetMounts(mountinfo.SingleEntryFilter(i.root))
+	if must.Succeed(t, err); !strings.Contains(mounts[0].VFSOptions, ",discard") {
+		t.Errorf("the mount options are %s, want discard", mounts[0].VFSOptions)
+	}
+}
+
+func TestThinImageRecoversWithItsSyncedWrites(t *testing.T) {
+	s, _ := usedThinImage(t)
+	holdLikeAContainer(t, s)
+	filler := filepath.Join(s.dir, "filler")
+	must.Succeed(t, atomicfile.WriteSync(filler, make([]byte, 128<<20), 0o600))
+	synced := writeUntilReadOnly(t, s)
+	s.checkImages()
+	if !s.lookup("a").remount.notBefore.IsZero() {
+		t.Error("the containers were restarted while the host was still full")
+	}
+	must.Succeed(t, os.Remove(filler))
+	_ = syncFileSystem(s.dir) // can report the failed writes
+	s.checkImages()
+	must.Succeed(t, s.AwaitRemount(user), fill(s, 1))
+	for _, file := range synced {
+		if got, err := os.ReadFile(file); !bytes.Equal(got, syncedContent) {
+			t.Errorf("%s lost its synced content: %v", file, err)
+		}
+	}
+}
+
+func TestFilesCanBeDeletedFromAnImageThatFilledItsHost(t *testing.T) {
+	s, _ := usedThinImage(t)
+	holdLikeAContainer(t, s)
+	writeUntilReadOnly(t, s)
+	must.Succeed(t, s.Modify(t.Context(), "a", func(_ context.Context, dir string) error {
+		return os.RemoveAll(filepath.Join(dir, "files"))
+	}))
+	must.Succeed(t, fill(s, 64))
+}
