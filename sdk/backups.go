@@ -130,11 +130,13 @@ func (c *Client) RestoreVolume(ctx context.Context, namespace, claim string, o R
 		return nil, badRequestf("%d backup IDs of PVC %s start with %s: specify a longer prefix", len(matches), source, o.Backup)
 	}
 	backup := matches[len(matches)-1] // the newest
-	thin, err := c.hasThinVolume(ctx, source)
+	original, thin, err := c.thinVolumeOf(ctx, source)
 	if err != nil {
 		return nil, err
 	}
-	volume, err := c.ensureVolume(ctx, newClaim(namespace, claim, o.StorageClass, backup.Size), o.Node, thin)
+	template := newClaim(namespace, claim, o.StorageClass, backup.Size)
+	template.Annotations = defaultSizeIn(original.Annotations)
+	volume, err := c.ensureVolume(ctx, template, o.Node, thin)
 	if err != nil {
 		return nil, err
 	}

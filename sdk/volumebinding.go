@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
@@ -110,6 +109,7 @@ func (c *Client) ensureVolume(ctx context.Context, template *corev1.PersistentVo
 		return nil, err
 	}
 	status := persistent.Status{Place: persistent.Place{Node: agent.Node}, Parameters: persistent.ParametersFor(claim, class)}
+	status.Annotations = defaultSizeIn(claim.Annotations)
 	if isNew := claim == template; isNew && fromThin {
 		// The PVC gets no annotation, which a cluster with older nodes would reject.
 		status.Parameters[persistent.ThinParameter] = cmp.Or(class.Parameters[persistent.ThinParameter], "true")
@@ -121,17 +121,28 @@ func (c *Client) ensureVolume(ctx context.Context, template *corev1.PersistentVo
 	})
 }
 
-// hasThinVolume reports whether the PVC NAMESPACE/NAME has a thin volume, bound or retained.
-func (c *Client) hasThinVolume(ctx context.Context, claim string) (bool, error) {
+// thinVolumeOf returns the status of a thin volume of the PVC NAMESPACE/NAME, bound or retained, if there is one.
+func (c *Client) thinVolumeOf(ctx context.Context, claim string) (_ persistent.Status, found bool, _ error) {
 	volumes, err := pvClient(c).List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return false, err
+		return persistent.Status{}, false, err
 	}
-	return slices.ContainsFunc(volumes.Items, func(pv *corev1.PersistentVolume) bool {
+	for _, pv := range volumes.Items {
 		status, _ := persistent.StatusOf(pv) // empty for other provisioners' volumes
 		thin, _ := strconv.ParseBool(status.Parameters[persistent.ThinParameter])
-		return thin && persistent.ClaimOf(pv) == claim
-	}), nil
+		if thin && persistent.ClaimOf(pv) == claim {
+			return status, true, nil
+		}
+	}
+	return persistent.Status{}, false, nil
+}
+
+// defaultSizeIn returns only the annotation that marks a PVC's size as not chosen, or nil.
+func defaultSizeIn(annotations map[string]string) map[string]string {
+	if size, ok := annotations[persistent.DefaultSizeAnnotation]; ok {
+		return map[string]string{persistent.DefaultSizeAnnotation: size}
+	}
+	return nil
 }
 
 // bindClaim calls reserve, which must set the volume's claimRef, and then creates the PVC if it is

@@ -12,6 +12,8 @@ const (
 	ThinParameter = "thin"
 	// ThinAnnotation of a PVC applies if its StorageClass does not set [ThinParameter].
 	ThinAnnotation = "troupe.sh/thin"
+	// DefaultSizeAnnotation of a PVC is the storage request that "troupe compose" set because the user chose none.
+	DefaultSizeAnnotation = "compose.troupe.sh/default-size"
 )
 
 // ParametersFor returns [Status.Parameters] for a new volume.

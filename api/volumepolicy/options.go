@@ -121,6 +121,9 @@ func OptionsIn(annotations map[string]string) map[string]string {
 			selected[opt.annotation] = text
 		}
 	}
+	if size, ok := annotations[persistent.DefaultSizeAnnotation]; ok {
+		selected[persistent.DefaultSizeAnnotation] = size
+	}
 	return selected
 }
 

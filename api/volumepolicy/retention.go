@@ -87,7 +87,7 @@ func keptVolumes(namespace string, volumes []*corev1.PersistentVolume) (kept []*
 // usageOf returns what v's PVC was charged by a ResourceQuota.
 func usageOf(v *corev1.PersistentVolume) corev1.ResourceList {
 	size, one := *v.Spec.Capacity.Storage(), *resource.NewQuantity(1, resource.DecimalSI)
-	class := corev1.ResourceName(v.Spec.StorageClassName + ".storageclass.storage.k8s.io/")
+	class := quotaPrefix(v.Spec.StorageClassName)
 	return corev1.ResourceList{
 		corev1.ResourceRequestsStorage:                   size,
 		class + corev1.ResourceRequestsStorage:           size,

@@ -109,6 +109,9 @@ func (c *claim) provision(pvc *corev1.PersistentVolumeClaim, class *storagev1.St
 	parameters := persistent.ParametersFor(pvc, class)
 	options, _ := volumepolicy.OptionsOf(parameters, nil) // validated by the API
 	request := &messages.Disk{Id: place.Disk, Claim: pvc.Namespace + "/" + pvc.Name, Size: pvc.Spec.Resources.Requests.Storage().Value(), Thin: options.Thin}
+	request.Unlimited = unlimitedIn(c.hub, pvc.Namespace, volumepolicy.Sizing{
+		Size: *pvc.Spec.Resources.Requests.Storage(), Thin: options.Thin, Class: class.Name, Annotations: pvc.Annotations,
+	})
 	created, creation := ensureTask(&c.tasks, provisioning, place.Node+place.Disk, func(ctx context.Context) (*messages.Disk, error) {
 		return callNode(ctx, c.disks, place.Node, messages.DisksClient.MakeDisk, request)
 	})

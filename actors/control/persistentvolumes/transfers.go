@@ -35,8 +35,10 @@ func (v *volume) diskSpec(at persistent.Place) *messages.Disk {
 }
 
 func (v *volume) makeDisk(at persistent.Place) func(context.Context) (*messages.Disk, error) {
+	request := v.diskSpec(at)
+	request.Unlimited = v.unlimited()
 	return func(ctx context.Context) (*messages.Disk, error) {
-		return callNode(ctx, v.disks, at.Node, messages.DisksClient.MakeDisk, v.diskSpec(at))
+		return callNode(ctx, v.disks, at.Node, messages.DisksClient.MakeDisk, request)
 	}
 }
 

@@ -130,6 +130,9 @@ func (v *volume) explain(now time.Time) *messages.Reason {
 		return why.Stuck(catalog.ResizePending, "will be expanded when its pod is re-created: its node cannot expand a mounted file system")
 	}
 	r := v.explainStandby()
+	if r.Code == catalog.OK && v.lacksSizeLimit() {
+		return why.Stuck(catalog.SizeNotEnforced, "can exceed its size of %s, because it was created without a limit: to enforce the size, move the volume, or export and import its files", v.pv.Spec.Capacity.Storage().String())
+	}
 	if warning := status.BackupWarning(repositoriesIn(v.hub)); warning != "" {
 		why.Append(r, "; %s", warning)
 	}

@@ -28,7 +28,7 @@ func TestVolumesBecomePVCs(t *testing.T) {
 		"named volumes are thin, and filled unless nocopy": {
 			webKeys:      `volumes: ["db_data:/a:ro", "cache:/b:nocopy", {type: volume, source: db_data, target: /c, volume: {subpath: sub}}]`,
 			topLevelKeys: `volumes: {db_data: {}, cache: {name: other}, unused: {}}`,
-			want: `PersistentVolumeClaim/db-data: {metadata: {annotations: {troupe.sh/thin: "true"}}}, PersistentVolumeClaim/unused: absent,
+			want: `PersistentVolumeClaim/db-data: {metadata: {annotations: {troupe.sh/thin: "true", compose.troupe.sh/default-size: 100Gi}}}, PersistentVolumeClaim/unused: absent,
 				podAnnotations: {troupe.sh/fill-from-image: db-data}, Deployment/web: {spec: {strategy: {type: Recreate}}},
 				container: {volumeMounts: [{name: db-data, readOnly: true}, {name: other}, {name: db-data, subPath: sub}]}`,
 			wantWarnings: []string{`volume "cache": name: other projects do not share the PVC "other"`}, // in Docker, they would

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api/dockercompat"
+	"github.com/troupe-sh/troupe/api/persistent"
 )
 
 // defaultSize is generous, because Docker's volumes have no limit and a thin volume reserves no space.
@@ -65,6 +66,9 @@ func (s *service) expectsCopies(m mount) bool {
 func (c *converter) addPVCs() {
 	for _, name := range sortedKeys(c.pvcs) {
 		annotations := map[string]string{dockercompat.ThinAnnotation: "true"}
+		if c.pvcSetting(name, "size") == "" {
+			annotations[persistent.DefaultSizeAnnotation] = defaultSize
+		}
 		if directory := c.pvcs[name].directory; directory != "" {
 			annotations[DirectoryAnnotation] = directory
 		}
