@@ -51,6 +51,8 @@ func RunWithAbort(signaled context.Context, s *settings.Settings, systemd *servi
 	}
 	defer unlock()
 	switch {
+	case s.RenewCA:
+		return datadir.RenewCA(s, log, os.Stdout)
 	case s.Recover:
 		return datadir.Recover(s, log)
 	case s.Restore.File != "":

@@ -1,16 +1,19 @@
 package datadir
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/cluster/discovery"
+	"github.com/troupe-sh/troupe/cluster/join"
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/internal/advice"
@@ -43,6 +46,9 @@ func verify(dirs agentdirs.Dirs) (check agentdirs.DataCheck, err error) {
 	repairs, err := d.checkKeys(joining)
 	if err != nil {
 		return check, err
+	}
+	if err := pki.Inspect(d.caDir()).CheckCAExpiry(time.Now()); err != nil {
+		return agentdirs.DataCheck{Refused: d.isServer(), Found: err.Error(), Remedy: d.expiredCARemedy()}, nil
 	}
 	var problems []string
 	for _, r := range repairs {
@@ -88,6 +94,9 @@ func CheckJoin(s *settings.Settings) (newServers bool, err error) {
 	store, err := pki.Open(filepath.Join(s.DataDir, PKIDir), nil)
 	if err != nil {
 		return false, err
+	}
+	if join.LockedOut(context.Background(), store, token) { // its pods must stop, because it gets another pod CIDR
+		return false, fmt.Errorf(`this host is no longer a member of cluster %s: run "troupe down", which keeps its volumes, and then "troupe up" with --join TOKEN and an unused token; "troupe down --purge" deletes its data instead`, store.Cluster().Name)
 	}
 	if err := store.Belongs(token.CA); err != nil {
 		return false, fmt.Errorf("--join: %w", err)

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
+	"time"
 
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/agent/settings"
@@ -174,6 +175,10 @@ func Prepare(s *settings.Settings, log *slog.Logger) error {
 	repairs, err := d.checkKeys(s.Join != "")
 	if err != nil {
 		return err
+	}
+	// A single node has no files in PKIDir. It still starts, because most pods do not need its CA.
+	if err := d.pkiFiles.CheckCAExpiry(time.Now()); err != nil {
+		return fmt.Errorf("%w: %s", err, d.expiredCARemedy())
 	}
 	for _, r := range repairs {
 		if err := r.run(); err != nil {

@@ -27,13 +27,28 @@ func (c *Cluster) authenticate(s tls.ConnectionState) (pki.Identity, error) {
 	if err != nil {
 		return who, err
 	}
+	return who, c.checkMember(who)
+}
+
+// authenticateLink is authenticate for a connection that carries actor messages. Its handshake has checked the
+// certificate's dates, so the link lasts until the peer is removed or its CA is retired.
+func (c *Cluster) authenticateLink(s tls.ConnectionState) (pki.Identity, error) {
+	who, err := c.store.WhoRenews(s)
+	if err != nil {
+		return who, err
+	}
+	return who, c.checkMember(who)
+}
+
+// checkMember fails for a removed node.
+func (c *Cluster) checkMember(who pki.Identity) error {
 	switch {
 	case who.Server: // a server without a Node in this replica may be new
-		err = c.removedServers.Refuse(who)
+		return c.removedServers.Refuse(who)
 	case who.IsMachine():
-		err = rights.Known(c.Hub(), who) // fails unless the node's Node object has this machine ID
+		return rights.Known(c.Hub(), who) // fails unless the node's Node object has this machine ID
 	}
-	return who, err
+	return nil
 }
 
 // authorizeRaftPeer refuses a removed server, but only after it has left Raft's configuration:

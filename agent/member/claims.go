@@ -143,8 +143,24 @@ func (c *Cluster) admitServer(peer raftlog.Peer) error {
 	return c.checkUnknownServer(peer)
 }
 
+// serveIdentity responds to a member whatever its certificate's age. A removed node gets responses only for
+// [pki.Renewable], so that it can find the servers and learn of its removal.
 func (c *Cluster) serveIdentity(next http.Handler) http.Handler {
-	return identity.Handler(c.store, next, c.handleIdentityRequest)
+	anyNode := identity.Handler(c.store, next, c.handleIdentityRequest)
+	membersOnly := identity.Handler(c.store, next, func(ctx context.Context, who pki.Identity, request identity.Request) (identity.Response, error) {
+		if err := c.checkMember(who); err != nil {
+			return identity.Response{}, err
+		}
+		return c.handleIdentityRequest(ctx, who, request)
+	})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		hasCertificate := r.TLS != nil && len(r.TLS.PeerCertificates) > 0
+		if hasCertificate && time.Since(r.TLS.PeerCertificates[0].NotAfter) > pki.Renewable {
+			membersOnly.ServeHTTP(w, r)
+			return
+		}
+		anyNode.ServeHTTP(w, r)
+	})
 }
 
 // handleIdentityRequest records the sender's claim, and responds with what this server knows: the holder of

@@ -140,12 +140,21 @@ func (c *Cluster) open(ctx context.Context, config Config) error {
 	if err := c.openStore(ctx); err != nil {
 		return err
 	}
+	rejoined, err := c.rejoinIfLockedOut(ctx)
+	if err != nil {
+		return err
+	}
+	if rejoined {
+		saved = nodemesh.Load(filepath.Join(nodeSettings.DataDir, datadir.MeshFile), c.log)
+	}
 	if err := c.newMesh(saved); err != nil {
 		return err
 	}
-	joinedBefore := c.store.Joined()
-	if err := c.ensureCertificate(ctx); err != nil {
-		return err
+	joinedBefore := c.store.Joined() && !rejoined
+	if !rejoined {
+		if err := c.ensureCertificate(ctx); err != nil {
+			return err
+		}
 	}
 	if nodeSettings.Name != c.store.Identity().Node {
 		return fmt.Errorf("--name %s: this host is node %s of cluster %s; start it with that name, or remove it from the cluster first", nodeSettings.Name, c.store.Identity().Node, c.store.Cluster().Name)
@@ -191,7 +200,7 @@ func (c *Cluster) open(ctx context.Context, config Config) error {
 		Name: c.store.Cluster().Name, Listen: c.listenAddress(nodeSettings.Port + 1), Provider: c.discovery, Gate: actors.GatePath, Leader: c.Leader, Log: c.log,
 		Server: c.store.MachineListener(nil, "h2"),
 		Client: c.memberTLSConfig,
-		Who:    c.authenticate,
+		Who:    c.authenticateLink,
 		Admit:  c.admitMember,
 		Claim:  c.identity.State().Own.String(),
 		Lost:   c.failRequestsTo,

@@ -109,6 +109,9 @@ func (c *Cluster) hasNode() bool {
 func (c *Cluster) reportRemoval() {
 	o := c.settings
 	text := fmt.Sprintf(`this host is no longer a member of cluster %s: node %s has left or was deleted. Run "troupe down --purge" here. Then join again with "troupe up" and --join TOKEN ("troupe token create" on a server prints one), or start a single-node cluster with "troupe up", without --cluster and --consul`, c.store.Cluster().Name, o.Name)
+	if !c.IsServer() {
+		text += `. To return with this node's volumes and images, omit --purge and use a token from "troupe token create --role node"`
+	}
 	c.log.Error(text)
 	if err := o.Dirs().SetRemoved(text); err != nil {
 		c.log.Warn("cannot record the removal for the next start", "error", err)

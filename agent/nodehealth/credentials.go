@@ -9,7 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/cluster/join"
-	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/advice"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -21,7 +21,7 @@ func CredentialExpiry(e join.Expiry, now time.Time) *messages.Reason {
 		code, verb = catalog.CredentialExpired, "expired"
 	}
 	r := why.Stuck(code, `%s at %s: run "%s" and give its client the new file, or run "troupe credential revoke %s" if it is no longer needed`,
-		verb, timestamp(e.At), pki.CredentialCommand(e.User, e.Groups, e.Lifetime), e.ID)
+		verb, timestamp(e.At), advice.CredentialCommand(e.User, e.Groups, e.Lifetime), e.ID)
 	return why.Of("the credential "+e.ID+" of user "+e.User, r)
 }
 

@@ -41,7 +41,10 @@ func NodeCertificate(node string, c *x509.Certificate, now time.Time) *messages.
 // server's certificate for pods.
 func CA(s *pki.CAState, now time.Time) (all []*messages.Reason) {
 	expires := s.Signer.Certificate.NotAfter
-	if expires.Sub(now) < caNotice {
+	switch {
+	case now.After(expires):
+		all = append(all, why.Of("the CA", why.Stuck(catalog.CAExpiring, `expired at %s: if the clock is correct, stop the agent and run "troupe ca renew" on every server`, timestamp(expires))))
+	case expires.Sub(now) < caNotice:
 		all = append(all, why.Of("the CA", why.Stuck(catalog.CAExpiring, `is valid only until %s: run "troupe ca rotate"`, timestamp(expires))))
 	}
 	if s.Next == nil && s.Previous == nil && s.ForPods == nil { // no rotation is in progress

@@ -32,6 +32,7 @@ type Settings struct {
 
 	// Each of these runs an offline command instead of the agent.
 	Recover      bool
+	RenewCA      bool
 	Restore      OfflineRestore
 	CheckData    bool
 	CheckJoin    bool

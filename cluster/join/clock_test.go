@@ -52,12 +52,12 @@ func TestAClockJumpUndoesNoRevocation(t *testing.T) {
 	w.expectRevoked(t, true, c)
 }
 
-// The clocks go back by more than pki.Renewable, the time for which an expired certificate can be renewed. Neither that
-// step nor its correction may lock the worker out. IssueOwn renews the server's own certificate first.
+// The clocks go back by half a year. Neither that step nor its correction may lock the worker out.
+// IssueOwn renews the server's own certificate first.
 func TestAWorkerRenewsWhileTheClocksAreBehindAndAfterwards(t *testing.T) {
 	w := newWorld(t)
 	r := Renewer{Store: w.joinWorker(t, "n1").Store, Servers: func() []string { return []string{w.address} }}
-	for _, offset := range []time.Duration{-2 * pki.Renewable, 0} {
+	for _, offset := range []time.Duration{-180 * day, 0} {
 		w.clock.set(offset)
 		if err := errors.Join(w.store.IssueOwn(w.store.Authority().CA, address), r.Renew(t.Context())); err != nil {
 			t.Fatalf("with the clocks off by %s: %v", offset, err)

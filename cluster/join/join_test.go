@@ -513,7 +513,7 @@ func TestARemovedNodeCanRejoin(t *testing.T) {
 	}
 }
 
-// A worker can renew its certificate for 90 days after its expiry. Nobody but a worker can call Renew.
+// A worker can renew its certificate at any time after its expiry. Nobody but a worker can call Renew.
 func TestRenewal(t *testing.T) {
 	w := newWorld(t)
 	o := w.joinWorker(t, "n1")
@@ -530,12 +530,12 @@ func TestRenewal(t *testing.T) {
 	if renewed.Equal(original) || renewed.NotAfter.Sub(w.clock.now()) < pki.MachineLife-time.Minute || o.Store.Identity().Node != "n1" {
 		t.Errorf("renewed until %s, want a new certificate for n1 with a full lifetime", renewed.NotAfter)
 	}
-	w.clock.set(72*time.Hour + pki.MachineLife + pki.Renewable + time.Minute)
+	w.clock.set(1000 * day)
 	if err := w.store.IssueOwn(w.store.Authority().CA, address); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.Renew(t.Context()); !refused(err, "90 days") {
-		t.Errorf("after 90 days: %v, want a refusal", err)
+	if err := r.Renew(t.Context()); err != nil {
+		t.Errorf("after 1,000 days: %v", err)
 	}
 	w.clock.set(0)
 

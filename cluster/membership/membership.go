@@ -56,8 +56,8 @@ type Config struct {
 	// not for Member.Node. The other fields are unverified, and a node that is known only from its incoming
 	// connection has just Node and Address.
 	Client func(Member) *tls.Config
-	// Who authenticates the peer of a connection. It is called for every message, because connections outlive
-	// certificates, so it must be fast.
+	// Who authenticates the peer of a connection. It is called for every message, because a node can be removed
+	// at any time, so it must be fast.
 	Who func(tls.ConnectionState) (pki.Identity, error)
 	// Admit, if set, rejects a node by the address and the Claim that it has reported on its
 	// connection. It is called for every message.

@@ -273,7 +273,7 @@ func (s *screenedStream) RecvMsg(m any) error {
 		if err := s.ServerStream.RecvMsg(in); err != nil {
 			return err
 		}
-		// The peer is authenticated for every message, because a connection can outlive its certificate.
+		// The peer is authenticated for every message, because it can be removed at any time.
 		who, err := s.membership.config.Who(s.state)
 		if err != nil {
 			return status.Error(codes.Unauthenticated, err.Error())

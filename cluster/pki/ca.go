@@ -61,13 +61,18 @@ func (c *CA) successor(now time.Time) (*CA, error) {
 }
 
 // selfSigned creates a CA. Its validity starts far in the past, so that a CA created while the clock was ahead is
-// still valid after the clock is corrected.
+// still valid after the clock is corrected. For a clock that is behind, its lifetime counts from
+// [wallclock.Earliest] at the earliest.
 func selfSigned(subject pkix.Name, cluster string, key crypto.Signer, now time.Time) (*CA, error) {
+	created := now
+	if now.Before(wallclock.Earliest) {
+		created = wallclock.Earliest
+	}
 	template := &x509.Certificate{
 		Subject:               subject,
 		URIs:                  []*url.URL{{Scheme: scheme, Host: cluster}},
 		NotBefore:             wallclock.Backdate(now.Add(-MachineLife)),
-		NotAfter:              now.Add(caLife),
+		NotAfter:              created.Add(caLife),
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
 		BasicConstraintsValid: true,
 		IsCA:                  true,
@@ -142,18 +147,16 @@ func ServiceNames(domain string) []string {
 // machine ID from key. Only a server's certificate includes DNS names and addresses, so a worker node cannot
 // impersonate a server.
 func (c *CA) Machine(i Identity, key crypto.PublicKey, now time.Time, addresses ...netip.Addr) (*x509.Certificate, error) {
-	return c.signNode(i, key, now, now.Add(MachineLife), nil, addresses)
+	return c.signNode(i, key, now, nil, addresses)
 }
 
-// Renew replaces a worker node's certificate. The new one expires no earlier than the old one:
-// if this server's clock is behind, its correction must not lock the node out.
+// Renew replaces a worker node's certificate. It ignores the old one's dates, which can come from a wrong clock.
 func (c *CA) Renew(i Identity, old *x509.Certificate, now time.Time) (*x509.Certificate, error) {
-	lifetime := max(MachineLife, old.NotAfter.Sub(now))
-	return c.signNode(i, old.PublicKey, now, now.Add(lifetime), nil, nil)
+	return c.Machine(i, old.PublicKey, now)
 }
 
-// signNode is [CA.Machine] with an explicit expiry, and with extra DNS names for a server.
-func (c *CA) signNode(i Identity, key crypto.PublicKey, now, expires time.Time, names []string, addresses []netip.Addr) (*x509.Certificate, error) {
+// signNode is [CA.Machine] with extra DNS names for a server.
+func (c *CA) signNode(i Identity, key crypto.PublicKey, now time.Time, names []string, addresses []netip.Addr) (*x509.Certificate, error) {
 	public, err := x509.MarshalPKIXPublicKey(key)
 	if err != nil {
 		return nil, err
@@ -165,7 +168,7 @@ func (c *CA) signNode(i Identity, key crypto.PublicKey, now, expires time.Time, 
 	template := &x509.Certificate{
 		Subject:     pkix.Name{Organization: []string{NodesGroup}, CommonName: NodeUserPrefix + i.Node},
 		URIs:        []*url.URL{i.uri()},
-		NotAfter:    expires,
+		NotAfter:    now.Add(MachineLife),
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
 	}
 	if i.Server {

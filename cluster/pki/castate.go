@@ -27,7 +27,7 @@ import (
 // Every state after the first is signed by the CAs that it trusts, so it can be
 // published where users have write access.
 type CAState struct {
-	Generation uint64    `json:"generation"` // 0 until the first rotation starts
+	Generation uint64    `json:"generation"` // 0 until the first rotation or renewal
 	Signer     *PublicCA `json:"signer"`
 	Next       *PublicCA `json:"next,omitempty"`     // trusted, and does not sign yet
 	Previous   *PublicCA `json:"previous,omitempty"` // trusted, and no longer signs

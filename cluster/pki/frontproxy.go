@@ -47,8 +47,9 @@ func (c *CA) frontProxy() (*CA, error) {
 }
 
 // FrontProxyClient returns the client certificate and key, in PEM, that the API server presents to extension
-// API servers. The first call creates them.
-func (c *CA) FrontProxyClient(now time.Time) ([]byte, error) {
+// API servers. The first call creates them. The certificate is valid for as long as the CA, whatever the
+// current time, so that it survives the correction of a clock.
+func (c *CA) FrontProxyClient(_ time.Time) ([]byte, error) {
 	if made := c.proxyClient.Load(); made != nil {
 		return *made, nil
 	}
@@ -64,7 +65,7 @@ func (c *CA) FrontProxyClient(now time.Time) ([]byte, error) {
 		Subject:     pkix.Name{CommonName: FrontProxyName},
 		NotAfter:    ca.certificate.NotAfter,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
-	}, clientKey.Public(), now)
+	}, clientKey.Public(), ca.certificate.NotBefore)
 	if err != nil {
 		return nil, err
 	}

@@ -17,10 +17,16 @@ type keyring struct {
 	sealer *seal.Sealer // encrypts caKeyFile
 }
 
-// findCA returns the CA with its key; nil if cas does not have it.
+// findCA returns the CA with its key; nil if cas does not have the key. A renewed CA has the same key as before,
+// and the result has the certificate of public.
 func findCA(cas []*CA, public *PublicCA) *CA {
-	if i := slices.IndexFunc(cas, func(ca *CA) bool { return ca.certificate.Equal(public.Certificate) }); i >= 0 {
-		return cas[i]
+	for _, ca := range cas {
+		switch {
+		case ca.certificate.Equal(public.Certificate):
+			return ca
+		case Hash(ca.certificate) == Hash(public.Certificate):
+			return &CA{certificate: public.Certificate, key: ca.key, cluster: ca.cluster}
+		}
 	}
 	return nil
 }

@@ -16,15 +16,17 @@ import (
 
 	"github.com/google/uuid"
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/troupe-sh/troupe/internal/advice"
 )
 
 // Certificate lifetimes.
 const (
-	MachineLife = 24 * time.Hour       // of a node's certificate
-	Renewable   = 90 * 24 * time.Hour  // how long after expiry a node can still renew
-	UserLife    = 24 * time.Hour       // the default for a user's credential
-	UserLifeMax = 365 * 24 * time.Hour // the limit for a user's credential
-	Leeway      = 5 * time.Minute      // the tolerated clock skew; certificates are backdated by it
+	MachineLife = 24 * time.Hour          // of a node's certificate
+	Renewable   = 90 * 24 * time.Hour     // how long after expiry a removed node's certificate can still locate the servers
+	UserLife    = 24 * time.Hour          // the default for a user's credential
+	UserLifeMax = advice.MaxCredentialTTL // the limit for a user's credential
+	Leeway      = 5 * time.Minute         // the tolerated clock skew; certificates are backdated by it
 
 	caLife = 10 * 365 * 24 * time.Hour
 )

@@ -271,7 +271,7 @@ func TestAWorkerCannotImpersonateAServer(t *testing.T) {
 }
 
 // Both nodes were off for three days, so their 24-hour certificates have expired. The worker's is then good only for a
-// renewal, for 90 days (Renewable).
+// renewal, at any age.
 func TestExpiredNodeCertificatesCanBeRenewed(t *testing.T) {
 	s := founder(t)
 	n := joined(t, s, Identity{Node: "n1"})
@@ -315,13 +315,12 @@ func TestExpiredNodeCertificatesCanBeRenewed(t *testing.T) {
 	if who, err := s.Who(state); err != nil || who.Machine != n.Machine() {
 		t.Errorf("after the renewal: got %v, %v; want n1", who, err)
 	}
-	s.Time = c.NotAfter.Add(Renewable)
+	s.Time = c.NotAfter.AddDate(9, 0, 0)
 	if _, err := s.WhoRenews(state); err != nil {
-		t.Errorf("at the end of the renewal period: got %v, want no error", err)
+		t.Errorf("a renewal after nine years: got %v, want no error", err)
 	}
-	s.Time = s.Add(time.Second)
-	if _, err := s.WhoRenews(state); !errors.Is(err, ErrExpired) || !strings.Contains(err.Error(), "90 days") {
-		t.Errorf("after the renewal period: got %v, want ErrExpired", err)
+	if _, err := s.Who(state); !errors.Is(err, ErrExpired) {
+		t.Errorf("another request after nine years: got %v, want ErrExpired", err)
 	}
 }
 

@@ -458,7 +458,10 @@ func (s *Store) signServer(ca *CA, i Identity, c Cluster, addresses []netip.Addr
 		}
 	}
 	now := s.now()
-	return ca.signNode(i, s.key.Public(), now, now.Add(MachineLife), names, addresses)
+	if err := checkCAExpiry(ca.certificate, now); err != nil {
+		return nil, fmt.Errorf(`%w: if the clock is correct, stop the agent and run "troupe ca renew" on every server`, err)
+	}
+	return ca.signNode(i, s.key.Public(), now, names, addresses)
 }
 
 // write atomically creates or replaces a file with mode 0600.

@@ -20,22 +20,13 @@ func (s *Store) Who(c tls.ConnectionState) (Identity, error) {
 	return h.verify(c.PeerCertificates, x509.ExtKeyUsageClientAuth, s.now())
 }
 
-// WhoRenews is Who for a renewal: the certificate may have expired up to
-// [Renewable] ago, or have been issued while a server's clock was ahead.
+// WhoRenews is Who without the validity period of a node's certificate: the node may have been off for any
+// time, or a clock may have been wrong. The caller must check that the node is still a member.
 func (s *Store) WhoRenews(c tls.ConnectionState) (Identity, error) {
 	i, err := s.Who(c)
-	if err == nil || len(c.PeerCertificates) == 0 {
-		return i, err
-	}
-	if i.IsMachine() && errors.Is(err, ErrClock) {
+	outsideValidity := errors.Is(err, ErrExpired) || errors.Is(err, ErrClock)
+	if i.IsMachine() && outsideValidity {
 		return i, nil
-	}
-	end := c.PeerCertificates[0].NotAfter
-	if now := s.now(); i.IsMachine() && now.After(end) {
-		if now.Sub(end) <= Renewable {
-			return i, nil
-		}
-		return i, fmt.Errorf("%w; a certificate can be renewed for only %d days after it expires: join the node again with a new token", err, int(Renewable.Hours()/24))
 	}
 	return i, err
 }

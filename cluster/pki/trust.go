@@ -10,6 +10,7 @@ import (
 
 	"k8s.io/utils/lru"
 
+	"github.com/troupe-sh/troupe/internal/advice"
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
@@ -55,15 +56,13 @@ func (t trust) verifySignature(chain []*x509.Certificate, usage x509.ExtKeyUsage
 	if _, ok := t.verified.Get(key); ok {
 		return identify(leaf, t.cluster)
 	}
-	// A wrong clock can date a certificate outside its CA's validity. That is not a foreign signature.
+	// A certificate is dated outside its CA's validity if a clock was wrong, or if this node has yet to learn
+	// that the CA was renewed. That is not a foreign signature.
 	// Verify always checks dates, so it gets a copy of leaf that is dated to the start of the issuer's validity.
 	at := t.ca.NotBefore
 	for _, ca := range t.state.Trusted() {
 		if ca.Issued(leaf) {
 			at = ca.Certificate.NotBefore
-			if end := ca.Certificate.NotAfter; leaf.NotBefore.After(end) && leaf.CheckSignatureFrom(ca.Certificate) == nil {
-				return Identity{}, fmt.Errorf("%w: the cluster's CA expired at %s, but the certificate is dated %s later: check whether the clock of the server that issued it is ahead", ErrExpired, formatTime(end), wallclock.Format(leaf.NotBefore.Sub(end)))
-			}
 		}
 	}
 	undated := *leaf
@@ -93,7 +92,7 @@ func checkValidity(c *x509.Certificate, i Identity, now time.Time) error {
 			ErrClock, formatTime(now), i, formatTime(c.NotBefore), wallclock.Format(c.NotBefore.Add(Leeway).Sub(now)))
 	case now.After(c.NotAfter) && !i.IsMachine():
 		return fmt.Errorf(`%w: the server's time is %s, and the certificate of %s expired at %s: for a new kubeconfig, run "%s" as root on a server; if that time is wrong, the server's clock is at least %s ahead`,
-			ErrExpired, formatTime(now), i, formatTime(c.NotAfter), CredentialCommand(i.User, i.Groups, c.NotAfter.Sub(c.NotBefore)), wallclock.Format(now.Sub(c.NotAfter)))
+			ErrExpired, formatTime(now), i, formatTime(c.NotAfter), advice.CredentialCommand(i.User, i.Groups, c.NotAfter.Sub(c.NotBefore)), wallclock.Format(now.Sub(c.NotAfter)))
 	case now.After(c.NotAfter):
 		return fmt.Errorf("%w: the local time is %s, and the certificate of %s expired at %s: if both clocks are correct, renew it; otherwise the local clock is at least %s ahead",
 			ErrExpired, formatTime(now), i, formatTime(c.NotAfter), wallclock.Format(now.Sub(c.NotAfter)))

@@ -91,7 +91,7 @@ func run(args []string) (code int) {
 		fmt.Println(newServers)
 		return 0
 	}
-	startsAgent := !opts.Recover && opts.Restore.File == ""
+	startsAgent := !opts.Recover && !opts.RenewCA && opts.Restore.File == ""
 	if p := opts.ImageCredentialProvider; p.Config != "" && startsAgent { // before a join spends its token
 		if err := helper.Validate(p.Config, p.BinDir); err != nil {
 			fmt.Fprintln(journald.Stderr(), "trouped: --image-credential-provider-config:", err)

@@ -54,6 +54,7 @@ func parseWith(args []string, recorded func(dirs agentdirs.Dirs, join string) ag
 	config.AddFlags(flags, &opts.Config)
 	flags.BoolVar(&opts.Restart, "restart", false, "Have the keeper restart the agent if it exits for any reason other than \"troupe down\" or \"troupe leave\"")
 	flags.BoolVar(&opts.Recover, "recover", false, "After a permanent loss of quorum: make this server the only one of its cluster, and exit; \"troupe recover\" uses it")
+	flags.BoolVar(&opts.RenewCA, "renew-ca", false, "Renew the cluster's expired CA with the same key, and exit; \"troupe ca renew\" uses it")
 	flags.StringVar(&opts.Restore.File, "restore", "", "Replace the journal with this snapshot file, and exit; \"troupe snapshot restore\" uses it")
 	flags.StringVar(&opts.Restore.SealKey, "seal-key", "", "With --restore: the seal.key of the node that saved the snapshot, if that is another node")
 	flags.BoolVar(&opts.Restore.ForceNewCluster, "force-new-cluster", false, "With --restore or --recover: make this server the only one of its cluster, even if other servers are running")

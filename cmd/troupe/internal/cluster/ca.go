@@ -12,6 +12,7 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/node"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/messages"
@@ -29,7 +30,7 @@ const (
 // NewCA returns "troupe ca".
 func NewCA(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := &cobra.Command{Use: "ca", Short: "Rotate the cluster's CA and service account key"}
-	cmd.AddCommand(newCAStatus(a, streams), newCARotate(a, streams), newCAFinish(a, streams))
+	cmd.AddCommand(newCAStatus(a, streams), newCARotate(a, streams), newCAFinish(a, streams), node.NewCARenew(a, streams))
 	return cmd
 }
 

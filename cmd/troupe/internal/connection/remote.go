@@ -24,7 +24,9 @@ import (
 	"k8s.io/apimachinery/pkg/version"
 	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/util/cert"
 
+	"github.com/troupe-sh/troupe/internal/advice"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -215,7 +217,20 @@ func (r *remote) checkCluster() error {
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		return fmt.Errorf("%w: the kubeconfig is for another cluster or from before a CA rotation; create a new one with \"troupe kubeconfig\" on a server", err)
 	}
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Cert.IsCA && time.Now().After(invalid.Cert.NotAfter) {
+		return fmt.Errorf(`%w: the kubeconfig's CA has expired: for a new kubeconfig, run "%s" as root on a server`, err, r.replacementCommand())
+	}
 	return err
+}
+
+// replacementCommand returns the command that creates a kubeconfig for the same user.
+func (r *remote) replacementCommand() string {
+	chain, err := cert.ParseCertsPEM(r.context.config.CertData)
+	if err != nil { // the kubeconfig embeds no client certificate
+		return "troupe kubeconfig"
+	}
+	own := chain[0]
+	return advice.CredentialCommand(own.Subject.CommonName, own.Subject.Organization, own.NotAfter.Sub(own.NotBefore))
 }
 
 // selectServer selects a server that is ready, or else one that responds: some commands work without

@@ -158,6 +158,12 @@ func agentStatus(ctx context.Context, a *connection.Agent, s doctor.Subject) (ou
 	if err != nil {
 		return out, err
 	}
+	// The local copy of the Node stays Ready while the node is cut off from its cluster.
+	removal, _ := s.Dirs.Removed() // without the record, the checks that follow still fail
+	disconnected, _ := agentReadiness(ctx, client)
+	if out.NotReady = cmp.Or(removal, certificateProblem(s.Dirs, time.Now()), disconnected); out.NotReady != "" {
+		return out, nil
+	}
 	node, err := client.CoreV1().Nodes().Get(ctx, v.Node, metav1.GetOptions{})
 	if err != nil {
 		return out, err

@@ -41,6 +41,11 @@ func NewRecover(*connection.Agent, genericiooptions.IOStreams) *cobra.Command {
 	return linuxOnly("recover", "Continue from this server's data after losing quorum")
 }
 
+// NewCARenew returns a placeholder for "troupe ca renew".
+func NewCARenew(*connection.Agent, genericiooptions.IOStreams) *cobra.Command {
+	return linuxOnly("renew", "Renew an expired CA on a stopped server")
+}
+
 // linuxOnly returns a command that fails with the same explanation for any flags and arguments.
 func linuxOnly(name, short string) *cobra.Command {
 	return &cobra.Command{

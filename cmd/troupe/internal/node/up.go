@@ -107,7 +107,7 @@ func NewUp(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Comma
 		Args: cobra.NoArgs,
 	}
 	u.flags = AddAgentFlags(cmd.Flags())
-	cmd.Flags().StringVar(&u.join, "join", "", "Join token from \"troupe token create\"; a node that has already joined only takes the servers' addresses from it")
+	cmd.Flags().StringVar(&u.join, "join", "", "Join token from \"troupe token create\"; a node that is still a member only takes the servers' addresses from it")
 	cmd.Flags().BoolVar(&u.detach, "detach", false, "Run the agent in the background")
 	cmd.Flags().BoolVar(&u.restart, "restart", true, "With --detach: restart the agent if it exits for any reason other than \"troupe down\" or \"troupe leave\"")
 	cmd.Flags().DurationVar(&u.wait, "wait", time.Minute, "With --detach: maximum time to wait for the node to become Ready")
@@ -437,7 +437,9 @@ func waitReady(ctx context.Context, a *connection.Agent, dirs agentdirs.Dirs) (s
 		}
 		if name != "" {
 			problem, ok := agentReadiness(ctx, kubeClient)
-			message = cmp.Or(problem, message)
+			if problem != "" {
+				message = cmp.Or(certificateProblem(dirs, time.Now()), problem)
+			}
 			connected = ok
 		}
 		if connected { // otherwise the local copy of the Node may be out of date

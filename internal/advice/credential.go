@@ -1,20 +1,21 @@
-package pki
+package advice
 
 import (
 	"fmt"
 	"strings"
 	"time"
-
-	"github.com/troupe-sh/troupe/internal/advice"
 )
+
+// MaxCredentialTTL is the longest --ttl of "troupe credential create".
+const MaxCredentialTTL = 365 * 24 * time.Hour
 
 // CredentialCommand returns the command that replaces a user's client certificate with an equivalent one.
 func CredentialCommand(user string, groups []string, lifetime time.Duration) string {
-	words := []string{"troupe credential create", "--user", advice.QuoteUntrusted(user)}
+	words := []string{"troupe credential create", "--user", QuoteUntrusted(user)}
 	for _, group := range groups {
-		words = append(words, "--group", advice.QuoteUntrusted(csvField(group)))
+		words = append(words, "--group", QuoteUntrusted(csvField(group)))
 	}
-	ttl := min(max(lifetime.Round(time.Hour), time.Hour), UserLifeMax)
+	ttl := min(max(lifetime.Round(time.Hour), time.Hour), MaxCredentialTTL)
 	return fmt.Sprintf("%s --ttl %.0fh FILE", strings.Join(words, " "), ttl.Hours())
 }
 
