@@ -1,10 +1,12 @@
 package guests
 
 import (
+	"slices"
 	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	batchinformers "k8s.io/client-go/informers/batch/v1"
 	batchlisters "k8s.io/client-go/listers/batch/v1"
 	"k8s.io/client-go/tools/cache"
@@ -13,31 +15,34 @@ import (
 )
 
 // pastCronJobs protects schedules from timestamps in the future, which a clock that ran ahead leaves behind. The
-// CronJob controller would start no Job until that date, so it is shown earlier times. The stored times
+// CronJob controller would start no Job until that date, so it is shown earlier times instead. The stored times
 // remain until the next run: if it is the present clock that is wrong, they keep the last run from being repeated.
 type pastCronJobs struct {
 	batchinformers.CronJobInformer
 	cronClock
+	jobs batchlisters.JobLister
 }
 
 // Lister implements [batchinformers.CronJobInformer].
 func (i pastCronJobs) Lister() batchlisters.CronJobLister {
-	return pastCronJobLister{i.CronJobInformer.Lister(), i.cronClock}
+	return pastCronJobLister{i.CronJobInformer.Lister(), i.cronClock, i.jobs}
 }
 
 type pastCronJobLister struct {
 	batchlisters.CronJobLister
 	cronClock
+	jobs batchlisters.JobLister
 }
 
 // CronJobs implements [batchlisters.CronJobLister].
 func (l pastCronJobLister) CronJobs(namespace string) batchlisters.CronJobNamespaceLister {
-	return pastCronJobsIn{l.CronJobLister.CronJobs(namespace), l.cronClock}
+	return pastCronJobsIn{l.CronJobLister.CronJobs(namespace), l.cronClock, l.jobs.Jobs(namespace)}
 }
 
 type pastCronJobsIn struct {
 	batchlisters.CronJobNamespaceLister
 	cronClock
+	jobs batchlisters.JobNamespaceLister
 }
 
 // Get implements [batchlisters.CronJobNamespaceLister].
@@ -46,28 +51,37 @@ func (l pastCronJobsIn) Get(name string) (*batchv1.CronJob, error) {
 	if err != nil {
 		return nil, err
 	}
-	return l.withoutFutureTimes(cron), nil
-}
-
-// maxBootLag is how far behind a host's clock can be if it resumes from a saved time, or has the wrong time zone.
-const maxBootLag = 24 * time.Hour
-
-// withoutFutureTimes returns a copy of cron in which the controller's start replaces times in the future.
-//
-// A last run that is far in the future is dropped instead, because it says nothing about the runs that were missed
-// before that start. The controller then starts the latest due run, unless its Job exists. A clock that was reset
-// starts no run, because it also precedes the CronJob's creation.
-func (c cronClock) withoutFutureTimes(cron *batchv1.CronJob) *batchv1.CronJob {
 	cron = cron.DeepCopy()
-	if last := cron.Status.LastScheduleTime; last != nil && last.Sub(c.now()) > maxBootLag {
-		cron.Status.LastScheduleTime = nil
+	if last := cron.Status.LastScheduleTime; l.isFuture(last) {
+		jobs, err := l.jobs.List(labels.Everything())
+		if err != nil {
+			return nil, err
+		}
+		last.Time = l.lastKnownRun(cron, jobs)
 	}
-	for _, t := range []*metav1.Time{&cron.CreationTimestamp, cron.Status.LastScheduleTime, cron.Status.LastSuccessfulTime} {
-		if c.isFuture(t) {
-			t.Time = c.started.Round(0) // Round(0) strips the monotonic reading, which API timestamps lack
+	for _, t := range []*metav1.Time{&cron.CreationTimestamp, cron.Status.LastSuccessfulTime} {
+		if l.isFuture(t) {
+			t.Time = l.started.Round(0) // Round(0) strips the monotonic reading, which API timestamps lack
 		}
 	}
-	return cron
+	return cron, nil
+}
+
+// lastKnownRun returns the time after which cron's due runs count as missed, if its recorded last run is in the future.
+// That is the creation of its newest successful Job from the past: the oldest Jobs are deleted first, so a later success
+// would still have its Job. Without one, any run may have happened, and none from before the controller's start is repeated.
+func (c cronClock) lastKnownRun(cron *batchv1.CronJob, jobs []*batchv1.Job) time.Time {
+	var runs []time.Time
+	for _, job := range jobs {
+		succeeded := job.Status.CompletionTime != nil
+		if succeeded && metav1.IsControlledBy(job, cron) && !c.isFuture(&job.CreationTimestamp) {
+			runs = append(runs, job.CreationTimestamp.Time)
+		}
+	}
+	if len(runs) == 0 {
+		return c.started.Round(0)
+	}
+	return slices.MaxFunc(runs, time.Time.Compare)
 }
 
 // pastJobs shows the CronJob controller Jobs from the future as the oldest. They would otherwise

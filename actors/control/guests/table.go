@@ -53,7 +53,7 @@ var workloads = []Guest{
 			clock := cronClock{now: h.Now, started: h.Now()}
 			// The two wrappers hide timestamps in the future, which a clock that ran ahead leaves behind. The
 			// controller would otherwise start no Job until that date.
-			c, err := cronjob.NewControllerV2(ctx, pastJobs{batch.Jobs(), clock}, pastCronJobs{batch.CronJobs(), clock}, h.Client)
+			c, err := cronjob.NewControllerV2(ctx, pastJobs{batch.Jobs(), clock}, pastCronJobs{batch.CronJobs(), clock, batch.Jobs().Lister()}, h.Client)
 			return func(ctx context.Context) { c.Run(ctx, 5) }, err
 		},
 	},
