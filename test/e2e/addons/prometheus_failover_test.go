@@ -12,6 +12,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -58,11 +59,7 @@ func TestPrometheusSurvivesTheLossOfServers(t *testing.T) {
 	servers, worker := slices.Clone(c.Hosts[:3]), c.Hosts[3]
 	// dir has deploy/prometheus.yml, pointed at the servers' API port 7420, and the alert rules (prometheus_test.go).
 	dir := configurePrometheus(t, root, servers...)
-	rules, err := os.ReadFile(filepath.Join(dir, "troupe-alerts.yml"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	agentDown := regexp.MustCompile(`alert: TroupeAgentDown\s+expr: (.+)`).FindSubmatch(rules)[1]
+	agentDown := alertQuery(t, dir, "TroupeAgentDown")
 
 	running := startPrometheus(t, worker, root, dir)
 	running(`count(up) == 9 and sum(up) == 9`) // two targets for each node, and one for the state
@@ -82,4 +79,10 @@ func TestPrometheusSurvivesTheLossOfServers(t *testing.T) {
 			}
 		}
 	}
+}
+
+// alertQuery returns the expression of an alert in the rules in dir.
+func alertQuery(t *testing.T, dir, name string) string {
+	rules := must.Get(os.ReadFile(filepath.Join(dir, "troupe-alerts.yml")))(t)
+	return string(regexp.MustCompile(`alert: ` + name + `\s+(?:#.*\s+)*expr: (.+)`).FindSubmatch(rules)[1])
 }
