@@ -4,11 +4,14 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	certutil "k8s.io/client-go/util/cert"
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api/catalog"
+	"github.com/troupe-sh/troupe/apiserver/tokens"
 	"github.com/troupe-sh/troupe/cluster/join"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/internal/advice"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -23,6 +26,14 @@ func CredentialExpiry(e join.Expiry, now time.Time) *messages.Reason {
 	r := why.Stuck(code, `%s at %s: run "%s" and give its client the new file, or run "troupe credential revoke %s" if it is no longer needed`,
 		verb, timestamp(e.At), advice.CredentialCommand(e.User, e.Groups, e.Lifetime), e.ID)
 	return why.Of("the credential "+e.ID+" of user "+e.User, r)
+}
+
+// TokenExpiry reports that a ServiceAccount's client is about to lose access.
+func TokenExpiry(use tokens.Use) *messages.Observation {
+	r := why.Stuck(catalog.TokenExpiring,
+		`is valid only until %s: run "troupe create token %s -n %s --duration %.0fh" and give its client the new token; this warning ends 2 days after the old one's last use`,
+		timestamp(use.Expires), use.Name, use.Namespace, use.Expires.Sub(use.Issued).Hours())
+	return why.Observation(journal.Key[*corev1.ServiceAccount](use.Namespace, use.Name), types.UID(use.UID), why.Of("a token in use", r))
 }
 
 // LocalCA reports the expiry of the CA for HTTPS certificates. Troupe does not replace that CA by itself, because

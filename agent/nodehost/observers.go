@@ -41,6 +41,7 @@ func (n *Node) setObservers(routes *route.Routes) {
 	n.Agent.SetObserver("disk usage", n.diskUsageObserver())
 	n.Agent.SetObserver("calls", n.overdueCalls)
 	n.Agent.SetObserver("expiries", observer(problem.Cluster, n.expiries))
+	n.Agent.SetObserver("tokens", n.expiringTokens)
 	n.Agent.SetObserver("maintenance", observer(problem.Cluster, n.dueMaintenance))
 	if n.Cluster == nil || n.Settings.Network.CNI { // with plugins, the probed addresses need not exist
 		return
@@ -125,6 +126,15 @@ func (n *Node) expiries(context.Context) ([]*messages.Reason, error) {
 		all = append(all, nodehealth.CredentialExpiry(e, now))
 	}
 	return append(all, nodehealth.CA(store.State(), now)...), nil
+}
+
+func (n *Node) expiringTokens(context.Context) (found []*messages.Observation, _ error) {
+	if issuer := n.Credentials.Tokens; issuer != nil {
+		for _, use := range issuer.Expiring(time.Now()) {
+			found = append(found, nodehealth.TokenExpiry(use))
+		}
+	}
+	return found, nil
 }
 
 // dueMaintenance reports the steps that Troupe leaves to an administrator, apart from those for the cluster's CA.

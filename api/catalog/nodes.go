@@ -59,6 +59,7 @@ var (
 	CARotationUnfinished  = cluster.code("CARotationUnfinished", infoToWarning, "A rotation is unfinished: a warning after 30 days")
 	CredentialExpiring    = cluster.code("CredentialExpiring", warning, "A credential with a lifetime over 28 days has under 30 days and a third of it left. It is its user's last, or is still in use")
 	CredentialExpired     = cluster.code("CredentialExpired", warning, "Such a credential expired within the last 30 days")
+	TokenExpiring         = cluster.code("TokenExpiring", warning, "A ServiceAccount's token that was used within 2 days is near its expiry, as for `CredentialExpiring`")
 	LocalCAExpiring       = cluster.code("LocalCAExpiring", warning, "The local CA for HTTPS has under 90 days and a quarter of its lifetime left")
 	KubernetesUnconfirmed = cluster.code("KubernetesUnconfirmed", infoToWarning, "The cluster behaves as an older Kubernetes version: a warning from two versions behind")
 	StateBackupFailed     = cluster.code("StateBackupFailed", warning, "The last backup of the cluster state failed, or the repository is missing or read-only")

@@ -46,7 +46,7 @@ type datedReport struct {
 	at time.Time
 }
 
-// passiveResources can get a problem only by a write to the object or by an Event. A check does not
+// passiveResources can get a problem only by a write to the object, an Event or an observation. A check does not
 // decode their unchanged objects again, which can be large.
 var passiveResources = []string{
 	api.Secrets, api.Definitions, api.ConfigMaps, "controllerrevisions.apps", "endpoints", "endpointslices.discovery.k8s.io", "leases.coordination.k8s.io", "serviceaccounts",
@@ -135,7 +135,7 @@ func (c *checks) plan(q *inquiry, budget *scanBudget, known []api.Key) (toExamin
 			return false
 		}
 		_, suspected := c.examined[r.Key]
-		return !suspected && !q.view.HasRecentWarning(r.Key)
+		return !suspected && !q.view.HasRecentWarning(r.Key) && len(q.view.Observed(r.Key)) == 0
 	}
 	suspects, otherServices := q.suspects(slices.DeleteFunc(q.listable(""), knownHealthy), budget)
 	suspects = append(suspects, problem.Cluster)

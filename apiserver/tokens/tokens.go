@@ -30,6 +30,7 @@ type Issuer struct {
 	Old  serviceaccount.TokenGenerator
 	name string
 	keys *keyring
+	uses *uses
 }
 
 func issuerName(domain string) string { return "https://kubernetes.default.svc." + domain }
@@ -41,7 +42,7 @@ func Issuers(domain string) []string {
 
 // New returns the issuer for a cluster with the given DNS domain.
 func New(key *ecdsa.PrivateKey, domain string) (*Issuer, error) {
-	i := &Issuer{name: issuerName(domain), keys: &keyring{}}
+	i := &Issuer{name: issuerName(domain), keys: &keyring{}, uses: &uses{byUID: map[string]Use{}}}
 	i.TokenGenerator, i.Old = generator{i.keys, i.name}, generator{i.keys, serviceaccount.LegacyIssuer}
 	return i, i.SetKeys(key)
 }
@@ -69,7 +70,7 @@ func (i *Issuer) Authenticator(cached, consistent Objects, secrets clientcorev1.
 			return nil, err
 		}
 		all = append(all,
-			serviceaccount.JWTTokenAuthenticator([]string{i.name}, verifiers{i.keys}, i.Audiences(), serviceaccount.NewValidator(objects)),
+			serviceaccount.JWTTokenAuthenticator([]string{i.name}, verifiers{i.keys}, i.Audiences(), withRecording(serviceaccount.NewValidator(objects), i.uses)),
 			serviceaccount.JWTTokenAuthenticator([]string{serviceaccount.LegacyIssuer}, verifiers{i.keys}, i.Audiences(), old))
 	}
 	for _, e := range external {

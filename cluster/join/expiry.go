@@ -6,6 +6,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/expiry"
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
@@ -13,9 +14,6 @@ import (
 
 const (
 	day = 24 * time.Hour
-
-	longLived    = 28 * day // a credential with a lifetime up to this is meant to expire
-	expiryNotice = 30 * day // how long before and after an expiry it is announced
 
 	useInterval     = 6 * time.Hour // between the recorded uses of a credential
 	useMemory       = 7 * day       // how long after a recorded use a credential counts as in use
@@ -67,7 +65,7 @@ func (r credentialRecord) replaces(old credentialRecord, now time.Time) bool {
 	if r.User != old.User || !r.Expires.After(old.Expires) {
 		return false
 	}
-	if r.lifetime() <= longLived || wallclock.IsFuture(r.Issued, now) {
+	if r.lifetime() <= expiry.ShortLived || wallclock.IsFuture(r.Issued, now) {
 		return false
 	}
 	stillInUse := old.Used.Sub(r.Issued) > replacementTime && now.Sub(old.Used) < useMemory
@@ -76,14 +74,8 @@ func (r credentialRecord) replaces(old credentialRecord, now time.Time) bool {
 
 func (r credentialRecord) lifetime() time.Duration { return r.Expires.Sub(r.Issued) }
 
-// isNearExpiry reports whether r is a long-lived credential whose expiry is close enough, before or after now, to
-// be announced.
 func (r credentialRecord) isNearExpiry(now time.Time) bool {
-	if r.ID == "" || r.lifetime() <= longLived {
-		return false
-	}
-	left := r.Expires.Sub(now)
-	return -expiryNotice < left && left < min(expiryNotice, r.lifetime()/3)
+	return r.ID != "" && expiry.IsNear(r.Issued, r.Expires, now)
 }
 
 // shouldRecordUse reports whether a use at now is worth a write.

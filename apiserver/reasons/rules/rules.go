@@ -42,6 +42,7 @@ func Core() []rule.Rule {
 		rule.For(rule.Find, failingReplicas),
 		rule.For(rule.Find, failingJobPods),
 		rule.Cheap(rule.Find, cronJobRuns),
+		rule.Cheap(rule.Find, accumulatingJobs),
 
 		// Services and volumes.
 		rule.For(rule.Find, externalName),

@@ -11,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/problem"
 	"github.com/troupe-sh/troupe/messages"
@@ -111,8 +112,11 @@ func (v View) ObservingNodes(key api.Key) []string {
 }
 
 func anyNodeObserves(key api.Key) bool {
-	return key == problem.Cluster || key.Resource == api.Claims || key.Resource == "ingresses.networking.k8s.io" ||
-		gatewayapi.HasStatus(key.Resource) || slices.Contains(WebhookResources, key.Resource)
+	switch key.Resource {
+	case api.Claims, "ingresses.networking.k8s.io", "serviceaccounts":
+		return true
+	}
+	return key == problem.Cluster || gatewayapi.HasStatus(key.Resource) || slices.Contains(WebhookResources, key.Resource)
 }
 
 // reportsOf returns the observations of at least those observing nodes that report a failure of an object.
@@ -149,14 +153,20 @@ func (v View) Observed(key api.Key) (causes []*messages.Reason) {
 	for _, r := range all {
 		same := slices.IndexFunc(causes, func(c *messages.Reason) bool { return c.Name == r.Name && c.Text == r.Text })
 		isDuplicate := same >= 0 && r.Severity == causes[same].Severity
+		fits := perCode[r.Code] < reconcile.Named || isCredentialExpiry(r)
 		if isDuplicate && LatestRequestFirst(r, causes[same]) < 0 {
 			causes[same] = r
-		} else if same < 0 && perCode[r.Code] < reconcile.Named {
+		} else if same < 0 && fits {
 			perCode[r.Code]++
 			causes = append(causes, r)
 		}
 	}
 	return causes
+}
+
+// isCredentialExpiry reports whether r is about a credential. Each needs its own notification and repair.
+func isCredentialExpiry(r *messages.Reason) bool {
+	return r.Code == catalog.CredentialExpiring || r.Code == catalog.CredentialExpired
 }
 
 // LatestRequestFirst orders observations by the end of their last failed request.
