@@ -47,9 +47,6 @@ func verify(dirs agentdirs.Dirs) (check agentdirs.DataCheck, err error) {
 	if err != nil {
 		return check, err
 	}
-	if err := pki.Inspect(d.caDir()).CheckCAExpiry(time.Now()); err != nil {
-		return agentdirs.DataCheck{Refused: d.isServer(), Found: err.Error(), Remedy: d.expiredCARemedy()}, nil
-	}
 	var problems []string
 	for _, r := range repairs {
 		problems = append(problems, r.problem.Error())
@@ -74,6 +71,9 @@ func verify(dirs agentdirs.Dirs) (check agentdirs.DataCheck, err error) {
 		if len(report.SetAside) > 0 {
 			check.Found += "; earlier repairs left old files in " + strings.Join(report.SetAside, ", ")
 		}
+	}
+	if err := pki.Inspect(d.caDir()).CheckCAExpiry(time.Now()); err != nil {
+		return agentdirs.DataCheck{Refused: d.isServer(), Found: err.Error(), Remedy: d.expiredCARemedy()}, nil
 	}
 	if len(problems) > 0 {
 		return agentdirs.DataCheck{Found: strings.Join(problems, "; "), Remedy: "start the agent: it repairs this and loses nothing"}, nil

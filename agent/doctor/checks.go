@@ -538,6 +538,8 @@ func agentReady(_ context.Context, e *examination) Finding {
 		return warn("no agent is running with the run directory "+e.Dirs.Run, `start one: troupe up --detach`)
 	case !a.Ready:
 		return fail(fmt.Sprintf("process %d is running, but node %s is not Ready: %s", a.PID, a.Node, a.NotReady), fmt.Sprintf("troupe describe node %s; the agent's log is %s", a.Node, log))
+	case a.Disconnected != "": // the cause can be on another host
+		return warn(fmt.Sprintf("process %d is running, but the status of node %s is unknown: %s", a.PID, a.Node, a.Disconnected), `run "troupe why --cluster" on a server; the agent's log is `+log)
 	case a.Version != e.Version:
 		return warn(fmt.Sprintf("node %s is Ready, but the agent is %s and this command is %s", a.Node, a.Version, e.Version), fmt.Sprintf("restart the agent, which leaves pods running: kill %d; troupe up --detach", a.PID))
 	}

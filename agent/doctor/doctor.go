@@ -95,6 +95,9 @@ type Agent struct {
 	NotReady  string // the reason, unless Ready
 	Skew      string // describes the nodes whose clocks are skewed; empty if there are none
 	Discovery Discovery
+
+	// Disconnected is why the agent cannot confirm Ready with its cluster; empty if it can.
+	Disconnected string
 }
 
 // Errors of a [Probe]. Each method's comment lists those that it returns.

@@ -328,6 +328,7 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 		"unknown discovery status":    {"discovery", Warn, "deadline", "manually", func(f *fakeHost, _ *Subject) { f.agent.Discovery.Err = errors.New("deadline") }},
 		"no agent":                    {"agent", Warn, "no agent is running", "troupe up", func(f *fakeHost, _ *Subject) { f.agent, f.socketErr, f.dnsPortErr = Agent{}, ErrNotFound, nil }},
 		"an agent that is not Ready":  {"agent", Fail, "containerd is away", "describe node n1", func(f *fakeHost, _ *Subject) { f.agent.Ready, f.agent.NotReady = false, "containerd is away" }},
+		"a disconnected agent":        {"agent", Warn, "n1 is unknown: no leader", "troupe why", func(f *fakeHost, _ *Subject) { f.agent.Disconnected = "no leader" }},
 		"an unresponsive agent":       {"agent", Fail, "process 7 does not respond: deadline", "/data/trouped.log", func(f *fakeHost, _ *Subject) { f.agentErr = errors.New("deadline") }},
 		"an agent of another version": {"agent", Warn, "the agent is v0 and this command is v1", "leaves pods running: kill 7", func(f *fakeHost, _ *Subject) { f.agent.Version = "v0" }},
 		"the agent check needs root":  {"agent", Warn, "requires root", "as root", func(f *fakeHost, _ *Subject) { f.agentErr = ErrNotRoot }},

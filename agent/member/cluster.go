@@ -96,11 +96,12 @@ type Cluster struct {
 	http       *http.Server
 	serving    chan struct{} // closed once http is set
 
-	hub          atomic.Pointer[journal.Hub] // the local replica of the cluster state
-	lastLeader   atomic.Pointer[cachedLeader]
-	addressHints sync.Map // by machine ID: the TLS address that a server has reported last
-	serverNodes  serverNodes
-	removal      removal
+	hub           atomic.Pointer[journal.Hub] // the local replica of the cluster state
+	lastLeader    atomic.Pointer[cachedLeader]
+	addressHints  sync.Map // by machine ID: the TLS address that a server has reported last
+	serverNodes   serverNodes
+	removal       removal
+	rejoinRefusal error // why the join token has not brought this node back
 
 	mu               sync.Mutex
 	conns            map[string]*grpc.ClientConn // to servers, by address
@@ -156,8 +157,8 @@ func (c *Cluster) open(ctx context.Context, config Config) error {
 			return err
 		}
 	}
-	if nodeSettings.Name != c.store.Identity().Node {
-		return fmt.Errorf("--name %s: this host is node %s of cluster %s; start it with that name, or remove it from the cluster first", nodeSettings.Name, c.store.Identity().Node, c.store.Cluster().Name)
+	if err := c.checkNodeName(); err != nil {
+		return err
 	}
 	if nodeSettings.Cluster != "" && nodeSettings.Cluster != c.store.Cluster().Name {
 		return fmt.Errorf("--cluster %s: %s belongs to cluster %s; use that name, or another --data-dir", nodeSettings.Cluster, nodeSettings.DataDir, c.store.Cluster().Name)
@@ -206,6 +207,14 @@ func (c *Cluster) open(ctx context.Context, config Config) error {
 		Lost:   c.failRequestsTo,
 	})
 	return err
+}
+
+// checkNodeName fails unless --name is the name in the node's certificate.
+func (c *Cluster) checkNodeName() error {
+	if name := c.store.Identity().Node; c.settings.Name != name {
+		return fmt.Errorf("--name %s: this host is node %s of cluster %s; start it with that name, or remove it from the cluster first", c.settings.Name, name, c.store.Cluster().Name)
+	}
+	return nil
 }
 
 // listenAddress returns a port at the address at which other nodes reach this one.

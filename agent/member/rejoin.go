@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/troupe-sh/troupe/agent/datadir"
 	"github.com/troupe-sh/troupe/agent/nodemesh"
 	"github.com/troupe-sh/troupe/cluster/join"
@@ -21,8 +23,13 @@ func (c *Cluster) rejoinIfLockedOut(ctx context.Context) (rejoined bool, err err
 	if err != nil || !join.LockedOut(ctx, c.store, token) {
 		return false, nil // ensureCertificate reports an invalid token
 	}
+	if err := c.checkNodeName(); err != nil { // its volumes are bound to that name
+		return false, err
+	}
 	old := c.store
-	staged := filepath.Join(c.settings.DataDir, datadir.PKIDir+".new") // an interrupted join resumes with this key
+	// An interrupted join resumes with the key in this directory. Because its name depends on the key that is
+	// being replaced, a later join never finds a revoked key there.
+	staged := filepath.Join(c.settings.DataDir, datadir.PKIDir+".after-"+old.Machine())
 	if c.store, err = pki.Open(staged, nil); err != nil {
 		return false, err
 	}
@@ -34,6 +41,7 @@ func (c *Cluster) rejoinIfLockedOut(ctx context.Context) (rejoined bool, err err
 		// The token can be the spent one of the first join. The agent must still start, to stop the node's pods.
 		c.log.Warn("cannot join the cluster again with this token", "error", err)
 		c.store = old
+		c.rejoinRefusal = err
 		return false, nil
 	}
 	if err != nil {
@@ -46,19 +54,23 @@ func (c *Cluster) rejoinIfLockedOut(ctx context.Context) (rejoined bool, err err
 }
 
 // replaceIdentity installs the key and certificates in staged, and deletes the state of the previous membership.
+// After a crash, the node has either its old identity or the new one.
 func (c *Cluster) replaceIdentity(staged string) error {
 	data := c.settings.DataDir
 	outdated := []string{datadir.FeedDir}
 	if !c.mesh.Topology().Active() { // otherwise the join has rewritten the file
 		outdated = append(outdated, datadir.MeshFile)
 	}
-	for _, name := range append(outdated, datadir.PKIDir) {
+	for _, name := range outdated {
 		if err := os.RemoveAll(filepath.Join(data, name)); err != nil {
 			return err
 		}
 	}
-	if err := os.Rename(staged, filepath.Join(data, datadir.PKIDir)); err != nil {
+	if err := unix.Renameat2(unix.AT_FDCWD, staged, unix.AT_FDCWD, filepath.Join(data, datadir.PKIDir), unix.RENAME_EXCHANGE); err != nil {
 		return err
 	}
-	return errors.Join(atomicfile.SyncDir(data), c.settings.Dirs().SetRemoved(""))
+	if err := atomicfile.SyncDir(data); err != nil {
+		return err
+	}
+	return errors.Join(os.RemoveAll(staged), c.settings.Dirs().SetRemoved(""))
 }

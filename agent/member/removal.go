@@ -112,6 +112,9 @@ func (c *Cluster) reportRemoval() {
 	if !c.IsServer() {
 		text += `. To return with this node's volumes and images, omit --purge and use a token from "troupe token create --role node"`
 	}
+	if c.rejoinRefusal != nil {
+		text += ". Joining with the given token failed: " + c.rejoinRefusal.Error()
+	}
 	c.log.Error(text)
 	if err := o.Dirs().SetRemoved(text); err != nil {
 		c.log.Warn("cannot record the removal for the next start", "error", err)

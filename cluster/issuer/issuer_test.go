@@ -18,6 +18,8 @@ import (
 
 	"github.com/troupe-sh/troupe/api/certificate"
 	"github.com/troupe-sh/troupe/cluster/issuer"
+	"github.com/troupe-sh/troupe/internal/must"
+	"github.com/troupe-sh/troupe/internal/wallclock"
 	"github.com/troupe-sh/troupe/test/acmetest"
 )
 
@@ -93,6 +95,17 @@ func TestLocalCA(t *testing.T) {
 	wantError(t, err, certificate.Misconfigured, "expired")
 	_, err = i.Sign(certificate.KeyPair{Chain: ca.Chain, Key: leaf.Key}, []string{"a.test"}, now)
 	wantError(t, err, certificate.Misconfigured, "kube-system/troupe-local-ca")
+}
+
+func TestALocalCAFromAWrongClockSignsAfterTheCorrection(t *testing.T) {
+	i := issuer.New(issuer.Options{})
+	correct := wallclock.Earliest.AddDate(1, 0, 0)
+	for _, wrong := range []time.Time{time.Unix(0, 0), correct.AddDate(20, 0, 0)} {
+		ca := must.Get(i.NewCA(wrong))(t)
+		if _, err := i.Sign(ca, []string{"a.test"}, correct); err != nil {
+			t.Errorf("a CA from %s: %v", wrong, err)
+		}
+	}
 }
 
 // Each ACME error maps to a reason, a delay before the next attempt, and whether it is final. The issuer itself must

@@ -33,13 +33,12 @@ func (*Issuer) NewKey() (string, error) {
 	return text, err
 }
 
-// NewCA implements [certificate.Issuer]. The CA's validity starts no later than [wallclock.Earliest], so that a CA
-// created while the clock was ahead is still valid after the correction.
+// NewCA implements [certificate.Issuer]. The CA stays valid if now is wrong and the clock is corrected later.
 func (*Issuer) NewCA(now time.Time) (certificate.KeyPair, error) {
 	return createKeyPair(&x509.Certificate{
 		// The suffix tells the CAs of several clusters apart in a trust store.
 		Subject:   pkix.Name{CommonName: "Troupe local CA " + rand.Text()[:8]},
-		NotBefore: wallclock.Backdate(now.Add(-backdate)), NotAfter: now.Add(caLifetime),
+		NotBefore: wallclock.Backdate(now.Add(-backdate)), NotAfter: wallclock.Expiry(now, caLifetime),
 		KeyUsage: x509.KeyUsageCertSign, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 		BasicConstraintsValid: true, IsCA: true, MaxPathLenZero: true,
 	}, nil)

@@ -60,19 +60,13 @@ func (c *CA) successor(now time.Time) (*CA, error) {
 	return selfSigned(subject, c.cluster, key, now)
 }
 
-// selfSigned creates a CA. Its validity starts far in the past, so that a CA created while the clock was ahead is
-// still valid after the clock is corrected. For a clock that is behind, its lifetime counts from
-// [wallclock.Earliest] at the earliest.
+// selfSigned creates a CA that stays valid if now is wrong and the clock is corrected later.
 func selfSigned(subject pkix.Name, cluster string, key crypto.Signer, now time.Time) (*CA, error) {
-	created := now
-	if now.Before(wallclock.Earliest) {
-		created = wallclock.Earliest
-	}
 	template := &x509.Certificate{
 		Subject:               subject,
 		URIs:                  []*url.URL{{Scheme: scheme, Host: cluster}},
 		NotBefore:             wallclock.Backdate(now.Add(-MachineLife)),
-		NotAfter:              created.Add(caLife),
+		NotAfter:              wallclock.Expiry(now, caLife),
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
 		BasicConstraintsValid: true,
 		IsCA:                  true,

@@ -57,6 +57,15 @@ func Backdate(t time.Time) time.Time {
 	return t
 }
 
+// Expiry returns the end of validity for a CA that is created now. Its lifetime counts from no earlier than
+// [Earliest], so a CA that was created while the clock was behind is valid after the correction.
+func Expiry(now time.Time, lifetime time.Duration) time.Time {
+	if now.Before(Earliest) {
+		return Earliest.Add(lifetime)
+	}
+	return now.Add(lifetime)
+}
+
 // Anchors remembers the [Anchor] of each stored time that a controller is waiting on.
 // The zero value is ready for use.
 type Anchors struct{ current, previous map[int64]time.Time }

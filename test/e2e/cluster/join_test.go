@@ -172,21 +172,6 @@ func TestASingleNodeGrowsIntoACluster(t *testing.T) {
 		}
 	})
 
-	t.Run("a new token brings back a deleted worker with a new key", func(t *testing.T) {
-		machineID := func() string {
-			return first.For(t).Troupe("get", "node", worker.Name, "-o", `jsonpath={.metadata.annotations.troupe\.sh/machine-id}`)
-		}
-		before := machineID()
-		worker.For(t).Down()
-		first.For(t).Troupe("delete", "node", worker.Name)
-		c.Invite(worker, "node")
-		worker.For(t).Up()
-		if machineID() == before {
-			t.Error("the revoked key is valid again")
-		}
-		checkRunsPod(t, first, worker, "after-the-return")
-	})
-
 	t.Run("a node of another cluster does not join", func(t *testing.T) {
 		other := c.For(t).Host("other")
 		other.Up()

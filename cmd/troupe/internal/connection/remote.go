@@ -214,13 +214,21 @@ func (r *remote) checkCluster() error {
 	if err == nil {
 		err = r.checkVersion()
 	}
+	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && r.caHasExpired() {
+		return fmt.Errorf(`%w: by this host's clock, the kubeconfig's CA has expired: once the cluster has a valid CA, run "%s" as root on a server`, err, r.replacementCommand())
+	}
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		return fmt.Errorf("%w: the kubeconfig is for another cluster or from before a CA rotation; create a new one with \"troupe kubeconfig\" on a server", err)
 	}
-	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Cert.IsCA && time.Now().After(invalid.Cert.NotAfter) {
-		return fmt.Errorf(`%w: the kubeconfig's CA has expired: for a new kubeconfig, run "%s" as root on a server`, err, r.replacementCommand())
-	}
 	return err
+}
+
+// caHasExpired reports whether the kubeconfig embeds only expired CAs. The TLS error does not show that if the
+// server presents the renewed CA.
+func (r *remote) caHasExpired() bool {
+	cas, err := cert.ParseCertsPEM(r.context.config.CAData)
+	unexpired := func(ca *x509.Certificate) bool { return time.Now().Before(ca.NotAfter) }
+	return err == nil && !slices.ContainsFunc(cas, unexpired)
 }
 
 // replacementCommand returns the command that creates a kubeconfig for the same user.

@@ -159,12 +159,15 @@ func agentStatus(ctx context.Context, a *connection.Agent, s doctor.Subject) (ou
 		return out, err
 	}
 	// The local copy of the Node stays Ready while the node is cut off from its cluster.
-	removal, _ := s.Dirs.Removed() // without the record, the checks that follow still fail
-	disconnected, _ := agentReadiness(ctx, client)
-	if out.NotReady = cmp.Or(removal, certificateProblem(s.Dirs, time.Now()), disconnected); out.NotReady != "" {
+	if out.NotReady = certificateProblem(s.Dirs, time.Now()); out.NotReady != "" {
 		return out, nil
 	}
+	out.Disconnected, _ = agentReadiness(ctx, client)
 	node, err := client.CoreV1().Nodes().Get(ctx, v.Node, metav1.GetOptions{})
+	if removal, _ := s.Dirs.Removed(); err != nil && removal != "" {
+		out.NotReady = removal
+		return out, nil
+	}
 	if err != nil {
 		return out, err
 	}
