@@ -100,10 +100,15 @@ func startLedgers(t *testing.T) ledgers {
 	disk := lab.NewDisk(t)
 	h := e2e.StartWith(t, lab.Options{DataDir: filepath.Join(disk.Dir, "data")}, "example-postgres")
 	l := ledgers{volumeHost: volumeHost{h, t}, disk: disk}
-	l.apply(fmt.Sprintf(ledgerClaim, "reserved", ""), fmt.Sprintf(ledgerClaim, "thin", `troupe.sh/thin: "true"`))
+	l.apply(
+		fmt.Sprintf(ledgerClaim, "reserved", ""),
+		fmt.Sprintf(ledgerClaim, "thin", `troupe.sh/thin: "true"`),
+		fmt.Sprintf(ledgerClaim, "compose", `troupe.sh/thin: "true", compose.troupe.sh/default-size: 1Gi`),
+	)
 	for _, volume := range []struct{ name, source string }{
 		{"reserved", pvcSource("reserved")},
 		{"thin", pvcSource("thin")},
+		{"compose", pvcSource("compose")},
 		{"host-path", fmt.Sprintf("hostPath: {path: %q}", filepath.Join(disk.Dir, "database"))},
 	} {
 		l.apply(fmt.Sprintf(ledgerDeployment, volume.name, volume.source))
