@@ -25,13 +25,17 @@ var unitTolerances = map[unit]int64{
 
 // tolerances override unitTolerances.
 var tolerances = map[quantity]int64{
-	liveHeap:                    3 * mib,
-	goroutines:                  20,
-	{objects, "processes"}:      2,        // the agent's periodic commands
-	{diskBytes, journalDir}:     48 * mib, // a log segment, and snapshots of a busier time
-	{diskBytes, "data/history"}: 2 * mib,
-	{inodes, "data/history"}:    16,
-	{inodes, "data/logs"}:       100,
+	liveHeap:                       3 * mib,
+	goroutines:                     20,
+	{memoryBytes, "troupe-keeper"}: 4 * mib,
+	{objects, "processes"}:         2,        // the agent's periodic commands
+	{diskBytes, journalDir}:        48 * mib, // a log segment, and snapshots of a busier time
+	{diskBytes, "run/containerd"}:  4 * mib,  // its log is trimmed at this size
+	{diskBytes, "data/containerd"}: 2 * mib,
+	{inodes, "data/containerd"}:    400, // removed snapshots stay until its next garbage collection
+	{inodes, "data/addresses"}:     253, // one file for each address of the subnet that was ever used
+	{inodes, "data/history"}:       16,
+	{inodes, "data/logs"}:          100,
 }
 
 // checkLevel compares the end with the last sample of the first half.
