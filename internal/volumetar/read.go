@@ -26,15 +26,20 @@ type Reader struct {
 	Announced int64
 
 	source   io.Reader
-	tar      *tar.Reader
+	input    *recorder   // of source
+	tar      *tar.Reader // of input
 	warnings *Warnings
 	started  bool   // Next has found an entry
 	buffer   []byte // of Extract
+
+	sparse     *sparseMap // nil unless the current entry has holes
+	dataOffset int64      // where the current entry's data begins in input
 }
 
 // NewReader reads an uncompressed archive, and adds what it skips to warnings.
 func NewReader(r io.Reader, warnings *Warnings) *Reader {
-	return &Reader{source: r, tar: tar.NewReader(noEOF{r}), warnings: warnings}
+	input := &recorder{source: noEOF{r}}
+	return &Reader{source: r, input: input, tar: tar.NewReader(input), warnings: warnings}
 }
 
 // noEOF leaves the end marker as the only cause of io.EOF in a [tar.Reader].
@@ -59,13 +64,13 @@ func (r *Reader) Read(b []byte) (int, error) { return r.tar.Read(b) }
 // the source to its end.
 func (r *Reader) Next() (Entry, error) {
 	for {
-		h, err := r.tar.Next()
+		h, err := r.nextHeader()
 		switch {
 		case err == io.EOF:
 			return Entry{}, r.finish()
 		case errors.Is(err, tar.ErrHeader):
 			return Entry{}, fmt.Errorf("the archive is damaged, or is not a tar archive: %w", err)
-		case err != nil && !errors.Is(err, tar.ErrInsecurePath): // entryOf has the better message
+		case err != nil:
 			return Entry{}, err
 		case h.Typeflag == tar.TypeXGlobalHeader, h.Typeflag == 'V': // a comment or a label
 			r.Announced, _ = strconv.ParseInt(h.PAXRecords[filesRecord], 10, 64) // other programs do not write it
@@ -80,6 +85,43 @@ func (r *Reader) Next() (Entry, error) {
 			return e, err
 		}
 	}
+}
+
+// nextHeader advances to the next header, and sets r.sparse.
+func (r *Reader) nextHeader() (*tar.Header, error) {
+	if err := r.skipData(); err != nil {
+		return nil, err
+	}
+	var headers bytes.Buffer
+	earlierPadding := len(padding(r.input.offset))
+	r.input.headers = &headers
+	h, err := r.tar.Next()
+	r.input.headers = nil
+	if err != nil && !errors.Is(err, tar.ErrInsecurePath) { // entryOf has the better message
+		return nil, err
+	}
+	if h.Typeflag == tar.TypeXGlobalHeader {
+		return h, nil
+	}
+	r.dataOffset = r.input.offset
+	r.sparse, err = sparseMapOf(h, headers.Bytes()[earlierPadding:])
+	return h, err
+}
+
+// skipData discards the unread data of the current entry.
+func (r *Reader) skipData() error {
+	if r.sparse == nil {
+		_, err := io.Copy(io.Discard, r.tar)
+		return err
+	}
+	// Extract bypasses r.tar for a sparse file, so a new reader continues at the next header.
+	stored := r.sparse.stored
+	r.sparse, r.tar = nil, tar.NewReader(r.input)
+	if _, err := io.CopyN(io.Discard, r.input, stored-(r.input.offset-r.dataOffset)); err != nil {
+		return err
+	}
+	_, err := io.ReadFull(r.input, padding(stored))
+	return err
 }
 
 // finish reads what follows the end marker. It returns io.EOF if the archive had entries and only zeros follow.

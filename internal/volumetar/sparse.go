@@ -1,10 +1,9 @@
 package volumetar
 
 import (
-	"archive/tar"
 	"bytes"
+	"cmp"
 	"context"
-	"errors"
 	"io"
 	"os"
 )
@@ -41,31 +40,20 @@ func (r *Reader) Extract(ctx context.Context, f *os.File, size int64, written fu
 	if err := f.Truncate(size); err != nil {
 		return err
 	}
-	layout, isSparse := sparseLayoutOf(r.tar)
-	if !isSparse {
+	if r.sparse == nil {
 		return r.extractExtent(ctx, f, r.tar, extent{0, size}, written)
 	}
-	if layout.stored+layout.holeBytes() != size {
-		return errors.New("the archive is damaged: the file's sparse map does not match its data")
-	}
-	// archive/tar would produce every zero of the holes, so read the data from beneath it. It keeps no state between
-	// entries, and a new reader continues at the next header.
-	source := noEOF{r.source}
 	at := int64(0)
-	for _, hole := range layout.holes {
-		if err := r.extractExtent(ctx, f, source, extent{at, hole.start}, written); err != nil {
+	for _, x := range r.sparse.extents {
+		if err := written(int(x.start - at)); err != nil {
 			return err
 		}
-		if err := written(int(hole.end - hole.start)); err != nil {
+		if err := r.extractExtent(ctx, f, r.input, x, written); err != nil {
 			return err
 		}
-		at = hole.end
+		at = x.end
 	}
-	if _, err := io.ReadFull(source, padding(layout.stored)); err != nil {
-		return err
-	}
-	r.tar = tar.NewReader(source)
-	return context.Cause(ctx)
+	return cmp.Or(written(int(size-at)), context.Cause(ctx))
 }
 
 // extractExtent fills the range x of f from source.
