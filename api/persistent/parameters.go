@@ -12,8 +12,10 @@ const (
 	ThinParameter = "thin"
 	// ThinAnnotation of a PVC applies if its StorageClass does not set [ThinParameter].
 	ThinAnnotation = "troupe.sh/thin"
-	// DefaultSizeAnnotation of a PVC is the storage request that "troupe compose" set because the user chose none.
+	// DefaultSizeAnnotation of a PVC is [DefaultSize] if "troupe compose" set the request because the user chose none.
 	DefaultSizeAnnotation = "compose.troupe.sh/default-size"
+	// DefaultSize is generous, because Docker's volumes have no limit and a thin volume reserves no space.
+	DefaultSize = "100Gi"
 )
 
 // ParametersFor returns [Status.Parameters] for a new volume.

@@ -20,11 +20,11 @@ type Sizing struct {
 }
 
 // Unlimited reports whether the volume can be a directory without a size limit, like a volume of Docker. Any tenant can
-// set the annotation, so it counts only where that tenant could also request a thin volume of any size.
+// set the annotation, so it does not count under a quota, or for a smaller size, which an admission policy may demand.
 func (s Sizing) Unlimited() bool {
-	defaultSize, err := resource.ParseQuantity(s.Annotations[persistent.DefaultSizeAnnotation])
-	chosen := err != nil || !defaultSize.Equal(s.Size)
-	return s.Thin && !chosen && !s.limitedByNamespace()
+	annotated := s.Annotations[persistent.DefaultSizeAnnotation] == persistent.DefaultSize
+	hasDefaultSize := annotated && s.Size.Equal(resource.MustParse(persistent.DefaultSize))
+	return s.Thin && hasDefaultSize && !s.limitedByNamespace()
 }
 
 func (s Sizing) limitedByNamespace() bool {

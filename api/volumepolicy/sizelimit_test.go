@@ -24,6 +24,9 @@ func TestOnlyASizeThatNobodyReliesOnIsUnlimited(t *testing.T) {
 		{"an undeleted PVC", func(s *Sizing) { s.Annotations = OptionsIn(s.Annotations) }, true},
 		{"a chosen size", func(s *Sizing) { s.Annotations = nil }, false},
 		{"an expanded PVC", func(s *Sizing) { s.Size = resource.MustParse("200Gi") }, false},
+		{"a small size that claims to be the default", func(s *Sizing) {
+			s.Size, s.Annotations[persistent.DefaultSizeAnnotation] = resource.MustParse("1Gi"), "1Gi"
+		}, false},
 		{"a reserved volume", func(s *Sizing) { s.Thin = false }, false},
 		{"a storage quota", quotaOn("requests.storage"), false},
 		{"a quota for its class", quotaOn("local.storageclass.storage.k8s.io/requests.storage"), false},

@@ -14,9 +14,6 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 )
 
-// defaultSize is generous, because Docker's volumes have no limit and a thin volume reserves no space.
-const defaultSize = "100Gi"
-
 // pvc is a PersistentVolumeClaim of the project.
 type pvc struct {
 	reporter
@@ -67,7 +64,7 @@ func (c *converter) addPVCs() {
 	for _, name := range sortedKeys(c.pvcs) {
 		annotations := map[string]string{dockercompat.ThinAnnotation: "true"}
 		if c.pvcSetting(name, "size") == "" {
-			annotations[persistent.DefaultSizeAnnotation] = defaultSize
+			annotations[persistent.DefaultSizeAnnotation] = persistent.DefaultSize
 		}
 		if directory := c.pvcs[name].directory; directory != "" {
 			annotations[DirectoryAnnotation] = directory
@@ -80,7 +77,7 @@ func (c *converter) addPVCs() {
 		if c.pvcSetting(name, "failover") != "" && !isScheduled(c.pvcSetting(name, "standby")) {
 			c.pvcs[name].failf("x-troupe.failover", `needs a standby copy; add standby: "@every 1m"`)
 		}
-		size, _ := resource.ParseQuantity(cmp.Or(c.pvcSetting(name, "size"), defaultSize)) // readSettings has checked it
+		size, _ := resource.ParseQuantity(cmp.Or(c.pvcSetting(name, "size"), persistent.DefaultSize)) // readSettings has checked it
 		c.pvcs[name].addSharedObject("v1", "PersistentVolumeClaim", &corev1.PersistentVolumeClaim{
 			ObjectMeta: metav1.ObjectMeta{Name: name, Labels: c.projectLabels(), Annotations: annotations},
 			Spec: corev1.PersistentVolumeClaimSpec{
