@@ -17,6 +17,7 @@ import (
 	clientcertificatesv1 "k8s.io/client-go/kubernetes/typed/certificates/v1"
 	clientcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/pki"
@@ -44,9 +45,15 @@ func (n *Node) openVolumes(ctx context.Context, m pod.Machine) (*volume.Volumes,
 		return nil, err
 	}
 	v.RequestCertificates(podCertificates{v.Storage.API, requests})
-	n.Disks.Maintain(v.Detacher(n.Runtime.Containers))
+	n.Disks.Maintain(v.Detacher(n.Runtime.Containers, n.recordPodEvent))
 	n.Agent.SetObserver("volumes", volumeFaultObserver(v.Storage))
 	return v, nil
+}
+
+// recordPodEvent hands an Event to the pods actor, which keeps it while a full disk rejects it.
+func (n *Node) recordPodEvent(note pod.Note) {
+	system := n.Agent.System
+	system.Root.Send(system.NewLocalPID(actors.PodsPath), note)
 }
 
 // storage returns the source of the pods' persistent volumes.

@@ -163,6 +163,11 @@ func (d *disk) backend() backend {
 	return image{file: d.path(imageFile), root: d.path(rootDir), thin: d.record.Load().Thin}
 }
 
+func (d *disk) isImage() bool {
+	_, ok := d.backend().(image)
+	return ok
+}
+
 // currentRecord returns the record with up-to-date usage.
 func (d *disk) currentRecord() Record {
 	r := *d.record.Load()

@@ -32,6 +32,9 @@ func (s *Store) scheduleCheck() {
 
 func (s *Store) checkImages() {
 	for _, d := range s.allDisks() {
+		if !d.isImage() { // a directory stays locked while its files are removed
+			continue
+		}
 		s.recoverFromFullHost(d)
 		s.restoreReservation(d)
 		s.maintainThinImage(d)

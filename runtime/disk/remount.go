@@ -21,9 +21,10 @@ const (
 	fullBelow     = 64 << 20
 	detachTimeout = 30 * time.Second
 
-	// Each remount restarts containers, so automatic ones are spaced out.
-	waitAfterRemount       = time.Minute
-	waitAfterFailedRemount = 10 * time.Minute
+	// detachInterval is how long an image can stay in use before its containers are killed again.
+	detachInterval = 3 * time.Second
+	// remountInterval spaces out the remounts of an image that fails again without a full host, as a damaged one does.
+	remountInterval = 10 * time.Minute
 )
 
 var errRemounted = fmt.Errorf("%w: the volume became read-only, and is being mounted again", ErrInterrupted)
@@ -34,8 +35,9 @@ type Detach func(context.Context, User) error
 
 // remountState tracks the remounts of an image.
 type remountState struct {
-	unfinished atomic.Bool // a remount is running, or has failed
-	notBefore  time.Time   // of the next automatic remount; under disk.mu
+	unfinished atomic.Bool  // a remount is running, or has failed
+	deletions  atomic.Int32 // running calls of Modify on a full host
+	notBefore  time.Time    // of the next automatic remount; under disk.mu
 }
 
 func (s *Store) hostIsFull() bool {
@@ -59,19 +61,20 @@ func (d *disk) failedImage() (i image, failed bool) {
 func (s *Store) recoverFromFullHost(d *disk) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if len(s.podsOf(d)) == 0 || time.Now().Before(d.remount.notBefore) {
+	if len(s.podsOf(d)) == 0 {
 		return
 	}
 	i, failed := d.failedImage()
-	if !failed || s.hostIsFull() {
-		return
+	switch {
+	case !failed:
+	case s.hostIsFull():
+		d.remount.notBefore = time.Time{}
+	case time.Now().After(d.remount.notBefore):
+		if err := s.remountImage(d, i); err != nil {
+			s.log.Error("cannot make a volume writable again", "claim", d.record.Load().Claim, "error", err)
+		}
+		d.remount.notBefore = time.Now().Add(remountInterval)
 	}
-	wait := waitAfterRemount
-	if err := s.remountImage(d, i); err != nil {
-		s.log.Error("cannot make a volume writable again", "claim", d.record.Load().Claim, "error", err)
-		wait = waitAfterFailedRemount
-	}
-	d.remount.notBefore = time.Now().Add(wait)
 }
 
 // remountImage takes an image away from all its users, and mounts it again. The caller holds d.mu.
@@ -79,22 +82,18 @@ func (s *Store) remountImage(d *disk, i image) error {
 	if d.interrupt(); d.removed { // interrupt releases the lock
 		return ErrNotFound
 	}
+	if _, failed := d.failedImage(); !failed { // another call has remounted it meanwhile
+		return nil
+	}
 	s.log.Warn("restarting the containers of a volume that became read-only, to mount it again", "claim", d.record.Load().Claim)
 	d.remount.unfinished.Store(true)
 	for r := range d.readers {
 		r.cancel(errRemounted)
 	}
-	if err := s.detachPods(d); err != nil {
-		return err
+	if err := s.releaseImage(d, i); err != nil {
+		return fmt.Errorf("release %s: %w", i.file, err)
 	}
-	if err := i.unmount(); err != nil {
-		return err
-	}
-	lock, err := i.lockDetached(detachTimeout)
-	if err != nil {
-		return fmt.Errorf("wait for all processes to release %s: %w", i.file, err)
-	}
-	if err := errors.Join(lock.Close(), i.mount()); err != nil {
+	if err := i.mount(); err != nil {
 		return err
 	}
 	d.remount.unfinished.Store(false)
@@ -102,7 +101,28 @@ func (s *Store) remountImage(d *disk, i image) error {
 	return nil
 }
 
-func (s *Store) detachPods(d *disk) (err error) {
+// releaseImage returns when nothing has i mounted. A container that was just starting escapes the first attempt.
+func (s *Store) releaseImage(d *disk, i image) error {
+	ctx, cancel := context.WithTimeout(context.Background(), detachTimeout)
+	defer cancel()
+	for {
+		if err := s.detachPods(ctx, d); err != nil {
+			return err
+		}
+		if err := i.unmount(); err != nil {
+			return err
+		}
+		lock, err := i.lockDetached(detachInterval)
+		if err == nil {
+			return lock.Close()
+		}
+		if !errors.Is(err, errMounted) || ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
+func (s *Store) detachPods(ctx context.Context, d *disk) (err error) {
 	var users []User
 	s.mu.Lock()
 	detach := s.detach
@@ -117,8 +137,6 @@ func (s *Store) detachPods(d *disk) (err error) {
 	if detach == nil && len(users) > 0 {
 		return ErrInUse
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), detachTimeout)
-	defer cancel()
 	for _, u := range users {
 		err = errors.Join(err, detach(ctx, u))
 	}
@@ -128,34 +146,44 @@ func (s *Store) detachPods(d *disk) (err error) {
 // AwaitRemount returns when a container can mount the disk of a pod's PVC. It does nothing for other volumes.
 func (s *Store) AwaitRemount(u User) error {
 	id, _ := s.Of(u)
-	if d := s.lookup(id); d == nil || !d.remount.unfinished.Load() {
-		return nil
+	d := s.lookup(id)
+	switch {
+	case d == nil:
+	case d.remount.deletions.Load() > 0: // a writer would take the spare space
+		return fmt.Errorf("PVC %s: files are being deleted to free disk space", u.Claim)
+	case d.remount.unfinished.Load():
+		return s.withDisk(id, s.mount)
 	}
-	return s.withDisk(id, s.mount)
+	return nil
 }
 
 // Modify is like [Store.ViewInTurn] for an f that deletes files. It also works while the host is full, for which it may
 // restart the containers that use the disk. When it returns, the host has the space that f has freed.
 func (s *Store) Modify(ctx context.Context, id string, f func(ctx context.Context, dir string) error) error {
-	var storage backend
-	if err := s.withDisk(id, func(d *disk) error {
-		storage = d.backend()
-		return s.makeWritable(d)
-	}); err != nil {
+	d := s.lookup(id)
+	if d == nil || !d.isImage() {
+		return s.ViewInTurn(ctx, id, f)
+	}
+	if s.hostIsFull() {
+		d.remount.deletions.Add(1)
+		defer d.remount.deletions.Add(-1)
+	}
+	i := d.backend().(image)
+	if err := s.withDisk(id, func(d *disk) error { return s.makeWritable(d, i) }); err != nil {
 		return err
 	}
 	return s.ViewInTurn(ctx, id, func(ctx context.Context, dir string) error {
 		err := errors.Join(f(ctx, dir), syncFileSystem(dir))
-		if i, isImage := storage.(image); isImage && i.thin {
+		if i.thin {
 			err = errors.Join(err, i.trim()) // the option discard works in the background
 		}
 		return err
 	})
 }
 
-// makeWritable prepares d for deletions. The caller holds d.mu.
-func (s *Store) makeWritable(d *disk) error {
-	if i, isImage := d.backend().(image); isImage && i.mounted() {
+// makeWritable prepares d's image for deletions. The caller holds d.mu.
+func (s *Store) makeWritable(d *disk, i image) error {
+	if i.mounted() {
 		// Pending writes must fail now, or they would take the spare space. ext4 becomes read-only at the next change
 		// after such a failure.
 		_ = syncFileSystem(i.root)
@@ -164,7 +192,7 @@ func (s *Store) makeWritable(d *disk) error {
 	if err := s.useSpare(d); err != nil {
 		return err
 	}
-	if i, failed := d.failedImage(); failed {
+	if _, failed := d.failedImage(); failed {
 		return s.remountImage(d, i)
 	}
 	return nil

@@ -14,8 +14,7 @@ func (s *Store) restoreReservation(d *disk) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	r := d.record.Load()
-	isImage := !r.Plain && r.Project == 0 // neither a plain directory nor a project quota
-	if r.Thin || !isImage || len(s.podsOf(d)) == 0 {
+	if r.Thin || !d.isImage() || len(s.podsOf(d)) == 0 {
 		return
 	}
 	if allocated := d.backend().allocated(); allocated >= r.Size || allocated == d.reservation.allocated {

@@ -142,6 +142,9 @@ func (s *Store) Make(r Record) (Record, error) {
 	defer s.spaceMu.Unlock()
 	d := s.lookup(r.ID)
 	if d != nil {
+		if _, err := os.Lstat(d.path(recordFile)); errors.Is(err, fs.ErrNotExist) {
+			return r, fmt.Errorf("disk %s is still being removed", r.ID)
+		}
 		return d.currentRecord(), nil
 	}
 	unlimited := r.Plain && r.Thin
@@ -331,6 +334,8 @@ func (s *Store) Remove(known Record) error {
 		}
 		d.removed = true
 		d.senderCache.Close()
+		// Deleting a directory's files can take minutes, during which s.spaceMu would keep other pods from starting.
+		_ = erase(d.dir) // repeated below
 		return nil
 	})
 	if keep || err != nil && !errors.Is(err, ErrNotFound) {

@@ -46,9 +46,8 @@ func (s *Store) maintainThinImage(d *disk) {
 // allocateSpare creates the spare file of a thin image with live data, if the host has space. The caller holds d.mu.
 func (s *Store) allocateSpare(d *disk) {
 	r := d.record.Load()
-	_, isImage := d.backend().(image)
 	hasWriters := r.Live && !r.Trimmed
-	if !isImage || !r.Thin || !hasWriters {
+	if !d.isImage() || !r.Thin || !hasWriters {
 		return
 	}
 	if _, err := os.Stat(d.path(spareFile)); err == nil || s.hostIsFull() {

@@ -37,7 +37,10 @@ func holdLikeAContainer(t *testing.T, s *Store) {
 	f, err := os.Open(s.Path("a"))
 	must.Succeed(t, err)
 	t.Cleanup(func() { f.Close() })
-	s.Maintain(func(context.Context, User) error { return f.Close() })
+	s.Maintain(func(context.Context, User) error {
+		f.Close()
+		return nil
+	})
 }
 
 var syncedContent = bytes.Repeat([]byte("x"), 1_000_000)
@@ -109,7 +112,30 @@ func TestFilesCanBeDeletedFromAnImageThatFilledItsHost(t *testing.T) {
 	holdLikeAContainer(t, s)
 	writeUntilReadOnly(t, s)
 	must.Succeed(t, s.Modify(t.Context(), "a", func(_ context.Context, dir string) error {
+		if s.AwaitRemount(user) == nil {
+			t.Error("a container can start and take the spare space")
+		}
 		return os.RemoveAll(filepath.Join(dir, "files"))
 	}))
-	must.Succeed(t, fill(s, 64))
+	must.Succeed(t, s.AwaitRemount(user), fill(s, 64))
+}
+
+func TestContainersAreNotKilledNeedlesslyOrRepeatedly(t *testing.T) {
+	s, i := usedThinImage(t)
+	kills := 0
+	s.Maintain(func(context.Context, User) error {
+		kills++
+		return nil
+	})
+	s.checkImages()
+	if must.Succeed(t, s.Modify(t.Context(), "a", func(context.Context, string) error { return nil })); kills > 0 {
+		t.Fatal("the containers of a healthy image were killed")
+	}
+	must.Succeed(t, unix.Mount("", i.root, "", unix.MS_REMOUNT|unix.MS_RDONLY, ""))
+	s.checkImages()
+	must.Succeed(t, fill(s, 1), unix.Mount("", i.root, "", unix.MS_REMOUNT|unix.MS_RDONLY, ""))
+	kills = 0
+	if s.checkImages(); kills > 0 {
+		t.Error("the containers were killed again, although the host was not full")
+	}
 }

@@ -7,17 +7,19 @@ import (
 	"path/filepath"
 	"strconv"
 	"syscall"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/disk"
+	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 // Detacher returns the function with which [disk.Store] takes a failed volume away from a pod. The containers restart
 // by their policy. They get no grace period: they cannot save anything, and a clean exit could complete a Job.
-func (v *Volumes) Detacher(runtime container.Runtime) disk.Detach {
+func (v *Volumes) Detacher(runtime container.Runtime, recordEvent func(pod.Note)) disk.Detach {
 	return func(ctx context.Context, u disk.User) error {
 		p := v.Storage.Pod(u.Pod)
 		if p == nil {
@@ -27,6 +29,10 @@ func (v *Volumes) Detacher(runtime container.Runtime) disk.Detach {
 		if err != nil {
 			return fmt.Errorf("list containers: %w", err)
 		}
+		recordEvent(pod.Note{
+			Pod: p, Type: corev1.EventTypeWarning, Reason: "VolumeRemounting", At: time.Now(),
+			Message: fmt.Sprintf("PVC %s became read-only, usually because the node's disk was full. Killing its containers to mount it again. Writes that were not synced may be lost", u.Claim),
+		})
 		mountsClaim, err := v.unbindClaim(p, u.Claim)
 		for _, c := range all {
 			if c.Pod.UID != string(p.UID) || !mountsClaim[c.Name] {

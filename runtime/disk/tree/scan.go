@@ -96,6 +96,14 @@ func fileID(st *unix.Statx_t) string {
 
 func unixNano(t unix.StatxTimestamp) int64 { return time.Unix(t.Sec, int64(t.Nsec)).UnixNano() }
 
+// latestChange returns when a file with this ctime may have changed last. Some file systems record only seconds.
+func latestChange(ctime unix.StatxTimestamp) int64 {
+	if ctime.Nsec == 0 {
+		ctime.Sec++
+	}
+	return unixNano(ctime)
+}
+
 // visit reports the file name in parent, and everything below it. relPath is its path from the tree's root.
 func (s *scan) visit(ctx context.Context, parent *os.File, name, relPath string) error {
 	if s.visited == MostFiles {
@@ -157,7 +165,7 @@ func (s *scan) readEntry(parent *os.File, name, relPath string) (e Entry, err er
 		e.Target = string(s.buffer[:n])
 	case unix.S_IFREG:
 		e.Size = int64(st.Size)
-		if unixNano(st.Ctime) < s.settledBefore {
+		if latestChange(st.Ctime) < s.settledBefore {
 			e.Stamp = Stamp{st.Ino, unixNano(st.Ctime)}
 		}
 		id := fileID(&st)
