@@ -105,6 +105,7 @@ func (s volumeHost) expectFailure(want string, args ...string) {
 type listedVolume struct {
 	Claim, Status, Volume, Node, Path, CopyOn string
 	Used                                      int64
+	Available                                 *int64 // nil if the size is not enforced
 	Pods                                      []string
 	BackedUp, Copied, KeptUntil               time.Time
 }

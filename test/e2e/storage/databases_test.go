@@ -69,6 +69,11 @@ parameters: {failoverAfter: 1s}
 // lose only later writes.
 func TestDatabasesKeepWhatTheyAcknowledge(t *testing.T) {
 	t.Parallel()
+	checkDatabases(t, databaseManifest, func(volumeHost) {})
+}
+
+// checkDatabases calls checkVolumes before each part.
+func checkDatabases(t *testing.T, manifest func(t *testing.T, name string) string, checkVolumes func(volumeHost)) {
 	backups := t.TempDir()
 	// A node is unreachable after 8 s without a heartbeat. After 10 s, it kills the pods that must not run twice.
 	c := e2e.NewDetectingCluster(t, "silence: 8s, unreachable: 2s, lease: 10s")
@@ -81,8 +86,8 @@ func TestDatabasesKeepWhatTheyAcknowledge(t *testing.T) {
 	}
 	d.Troupe("cordon", "m1", "m3")
 	d.Troupe("volume", "repository", "default", backups)
-	d.apply(failingOver, databaseManifest(t, "postgres"),
-		strings.Replace(databaseManifest(t, "redis"), "accessModes:", "storageClassName: failing-over\n      accessModes:", 1))
+	d.apply(failingOver, manifest(t, "postgres"),
+		strings.Replace(manifest(t, "redis"), "accessModes:", "storageClassName: failing-over\n      accessModes:", 1))
 	d.writers = []*dbWriter{startWriter(t, d.Host, "postgres", "5432", ledger.DialPostgres), startWriter(t, d.Host, "redis", "6379", ledger.DialRedis)}
 	d.assertIntact()
 	d.expectFailure("cordoned", "volume", "move", "data-redis-0", "--to", "m3")
@@ -97,6 +102,7 @@ func TestDatabasesKeepWhatTheyAcknowledge(t *testing.T) {
 		{"their node loses power", databases.unplugged},
 		{"their node is lost", databases.lost},
 	} {
+		checkVolumes(d.volumeHost)
 		if d.subtest(part.name, func(s volumeHost) { part.f(databases{s, c.For(s.t), d.writers}) }); t.Failed() {
 			t.Fatal(d.Troupe("why"), d.Troupe("volume", "ls"), d.Troupe("events"))
 		}
