@@ -3,6 +3,7 @@
 package acmetest
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -55,6 +56,7 @@ type PebbleOptions struct {
 	DNS      *DNS              // resolves every host that the CA validates
 	HTTPPort uint16            // of HTTP-01 validation
 	EABKeys  map[string]string // by key ID; if set, external account binding is required
+	Program  string            // replaces bin/pebble
 }
 
 // Pebble is a running ACME CA.
@@ -75,7 +77,8 @@ func StartPebble(t *testing.T, n Network, o PebbleOptions) *Pebble {
 	if err != nil {
 		t.Fatal(err)
 	}
-	chain, key, err := cert.GenerateSelfSignedCertKey(n.Addr.String(), nil, nil)
+	const rootLifetime = 30 * 365 * 24 * time.Hour // Pebble's; tests with shifted clocks need the directory for as long
+	chain, key, err := cert.GenerateSelfSignedCertKeyWithOptions(cert.SelfSignedCertKeyOptions{Host: n.Addr.String(), MaxAge: rootLifetime})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +115,8 @@ func StartPebble(t *testing.T, n Network, o PebbleOptions) *Pebble {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	cmd := n.command(context.Background(), filepath.Join(root, "bin", "pebble"), "-strict", "-config", filepath.Join(dir, "config.json"), "-dnsserver", o.DNS.Addr)
+	program := cmp.Or(o.Program, filepath.Join(root, "bin", "pebble"))
+	cmd := n.command(context.Background(), program, "-strict", "-config", filepath.Join(dir, "config.json"), "-dnsserver", o.DNS.Addr)
 	cmd.Env = append(cmd.Environ(), "PEBBLE_VA_NOSLEEP=1", "PEBBLE_AUTHZREUSE=0")
 	cmd.Stdout, cmd.Stderr = log, log
 	api.Close()

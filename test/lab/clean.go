@@ -26,7 +26,7 @@ func (h *Host) remove() {
 	ctx, cancel := withTimeout(commandTimeout)
 	defer cancel()
 	if _, err := os.Stat(h.ns); err == nil {
-		c := h.TroupeCommand(ctx, append([]string{"down", "--purge", "--delete-volumes", "--grace", "1s"}, h.dirFlags()...)...)
+		c := h.TroupeCommand(ctx, append([]string{"down", "--purge", "--delete-volumes", "--grace", "1s"}, h.DirFlags()...)...)
 		if _, err := output(c); err != nil {
 			h.t.Errorf("on %s: %v", h.Name, err)
 		}

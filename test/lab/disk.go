@@ -20,6 +20,12 @@ type Disk struct {
 // NewDisk mounts a new file system until the test ends. Create it before the hosts that use it.
 func NewDisk(t TB) *Disk {
 	t.Helper()
+	return NewDiskOfSize(t, "8G")
+}
+
+// NewDiskOfSize is [NewDisk] with a size in the notation of mkfs.ext4, such as "500M".
+func NewDiskOfSize(t TB, size string) *Disk {
+	t.Helper()
 	dir := shortDir(t)
 	d := &Disk{t: t, Dir: filepath.Join(dir, "mnt"), image: filepath.Join(dir, "image")}
 	t.Cleanup(func() {
@@ -28,7 +34,7 @@ func NewDisk(t TB) *Disk {
 			t.Errorf("%v", err)
 		}
 	})
-	d.run("mkfs.ext4", "-q", "-E", "lazy_itable_init=1,lazy_journal_init=1,nodiscard", d.image, "8G")
+	d.run("mkfs.ext4", "-q", "-E", "lazy_itable_init=1,lazy_journal_init=1,nodiscard", d.image, size)
 	d.mount()
 	return d
 }

@@ -256,8 +256,8 @@ func (h *Host) Exec(name string, args ...string) string {
 // KubeletDir is where CSI drivers register on the host.
 func (h *Host) KubeletDir() string { return filepath.Join(h.Dir, "kubelet") }
 
-// dirFlags returns the flags that select the host's data and run directories.
-func (h *Host) dirFlags() []string {
+// DirFlags returns the flags that select the host's data and run directories.
+func (h *Host) DirFlags() []string {
 	return []string{"--data-dir", h.Data, "--run-dir", h.Run}
 }
 
@@ -342,7 +342,7 @@ func (h *Host) UpFlags() []string {
 	args := append([]string{
 		"--wait=3m", "--name", h.Name, "--config", settings,
 		"--kubelet-dir", h.KubeletDir(), "--containerd-namespace", h.ID, "--cgroup-parent", h.Cgroup, fmt.Sprintf("--restart=%t", h.Options.Restart),
-	}, h.dirFlags()...)
+	}, h.DirFlags()...)
 	if at := slices.Index(args, "--name"); h.Options.Unnamed {
 		args = slices.Delete(args, at, at+2)
 	}
@@ -355,7 +355,7 @@ func (h *Host) UpFlags() []string {
 // Down stops the agent and its pods.
 func (h *Host) Down(flags ...string) {
 	h.t.Helper()
-	h.Troupe(append(append([]string{"down"}, h.dirFlags()...), flags...)...)
+	h.Troupe(append(append([]string{"down"}, h.DirFlags()...), flags...)...)
 }
 
 // PID returns the agent's process ID.

@@ -1,0 +1,57 @@
+package lab
+
+import (
+	"encoding/binary"
+	"errors"
+	"os"
+	"path/filepath"
+	"time"
+)
+
+// clockFile holds a host's clock offset in seconds, as a little-endian int64. Each host mounts its own file there.
+const clockFile = "/run/lab-clock"
+
+// SetClockOffset sets how far the host's wall clock is ahead of the real one. It affects only the copies that
+// [ShiftablePrograms] writes, including running ones, and neither their monotonic clock nor the times of files.
+//
+// Call it once before the host runs a program. The host must run its own containerd.
+func (h *Host) SetClockOffset(offset time.Duration) {
+	h.t.Helper()
+	if h.overrides[clockFile] == "" {
+		if err := os.WriteFile(clockFile, make([]byte, 8), 0o444); err != nil { // the mount point, in the test's own /run
+			h.t.Fatalf("%v", err)
+		}
+		h.overrideFile(clockFile, "")
+	}
+	f, err := os.OpenFile(h.overrides[clockFile], os.O_WRONLY, 0) // truncating it would crash the programs that map it
+	if err == nil {
+		err = errors.Join(binary.Write(f, binary.LittleEndian, int64(offset/time.Second)), f.Close())
+	}
+	if err != nil {
+		h.t.Fatalf("set the clock of %s: %v", h.Name, err)
+	}
+}
+
+// ShiftablePrograms copies the named Go programs from a directory to a new one, which it returns. The copies
+// follow [Host.SetClockOffset].
+func ShiftablePrograms(t TB, from string, names ...string) string {
+	t.Helper()
+	dir := shortDir(t)
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	if err := os.Chmod(dir, 0o755); err != nil { // some helper programs run without root
+		t.Fatalf("%v", err)
+	}
+	for _, name := range names {
+		program, err := os.ReadFile(filepath.Join(from, name))
+		if err != nil {
+			t.Fatalf("%v", err)
+		}
+		if err := patchClock(program, clockFile); err != nil {
+			t.Fatalf("patch the clock of %s: %v", name, err)
+		}
+		if err := os.WriteFile(filepath.Join(dir, name), program, 0o755); err != nil {
+			t.Fatalf("%v", err)
+		}
+	}
+	return dir
+}
