@@ -100,6 +100,7 @@ func TestCrossingAKubernetesVersion(t *testing.T) {
 
 	t.Log("the confirmation switches all servers, and ends the downgrade")
 	laptop.Troupe(upgradeCommand(t, lab.NewRelease(t, "1.2.0", lab.NoDefect), "--min-ready=1s")...)
+	e2e.WaitOutput(t, first, "KubernetesUnconfirmed", "why", "--cluster", "-o", "json")
 	laptop.Troupe("upgrade", "--confirm")
 	for _, h := range servers {
 		if got := emulatedVersion(t, h); got != kubeversion.Latest.String() {
