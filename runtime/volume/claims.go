@@ -1,7 +1,6 @@
 package volume
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,7 +14,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/wait"
 	clientcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/component-helpers/storage/ephemeral"
 	kvolume "k8s.io/kubernetes/pkg/volume"
@@ -208,8 +206,11 @@ func (s *Storage) findGrant(ctx context.Context, p *corev1.Pod, v corev1.Volume)
 	ctx, cancel := context.WithTimeout(ctx, claimWait)
 	defer cancel()
 	bound, err := s.boundVolume(ctx, p, v)
-	if err != nil || !persistent.Ours(bound) {
+	if err != nil {
 		return g, err
+	}
+	if !persistent.Ours(bound) {
+		return g, s.awaitExternalUsers(ctx, p, v, bound)
 	}
 	status, err := persistent.StatusOf(bound)
 	_, devices := mountsAndDevices(p, v)
@@ -226,12 +227,7 @@ func (s *Storage) findGrant(ctx context.Context, p *corev1.Pod, v corev1.Volume)
 		return g, fmt.Errorf("it uses automatic failover: add the annotation %s: \"true\" to the pod, or let Troupe schedule the pod", api.AtMostOnceAnnotation)
 	}
 	g = grant{disk: status.Disk, volume: bound.Name, exclusive: slices.Contains(bound.Spec.AccessModes, corev1.ReadWriteOncePod)}
-	var conflict error
-	timeout := wait.PollUntilContextCancel(ctx, 50*time.Millisecond, true, func(context.Context) (bool, error) {
-		conflict = s.checkUsers(p, g, s.Disks.Users(g.disk))
-		return conflict == nil, nil
-	})
-	return g, cmp.Or(conflict, timeout)
+	return g, s.awaitUsers(ctx, p, g, func() []types.UID { return s.Disks.Users(g.disk) })
 }
 
 func (s *Storage) boundVolume(ctx context.Context, p *corev1.Pod, v corev1.Volume) (*corev1.PersistentVolume, error) {

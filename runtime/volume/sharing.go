@@ -1,18 +1,23 @@
 package volume
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/wait"
 
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/internal/workload"
 )
 
-// Pods can share a built-in volume, but a new pod waits while the volume is used by:
+// Pods can share a built-in, local or hostPath PersistentVolume, but a new pod waits while the volume is used by:
 //
-//   - any other pod, if its access mode is ReadWriteOncePod;
+//   - any other pod, if it is built in and its access mode is ReadWriteOncePod;
 //   - a pod that the cluster has given up, which a node that was unreachable may still run;
 //   - a terminating sibling, that is, a pod of the same workload. A controller replaces a pod as soon as its
 //     deletion begins, while a database still writes until it exits.
@@ -20,12 +25,34 @@ import (
 // A running sibling is no obstacle, because a rolling update stops it only when the new pod is ready.
 //
 // The node's replica applies changes in the journal's order. However late it learns of a replacement, it has the
-// deletion that caused it. The wait does not end at the deletion's deadline, but when the disk store releases the
-// old pod, after its containers are gone. The store keeps its users in files, so the wait outlasts an agent restart.
+// deletion that caused it. The wait does not end at the deletion's deadline, but when the old pod's volumes are
+// released, after its containers are gone. The disk store and the mounter keep their users in files, so the wait
+// outlasts an agent restart.
 
 var errBusy = errors.New("another pod is still using the volume and must terminate first")
 
-// checkUsers returns an error if p must wait for one of the users of g's disk.
+// awaitExternalUsers waits until p can use bound, the PersistentVolume of v, which is not built in. Network storage
+// is not guarded, because its other users can be on any node.
+func (s *Storage) awaitExternalUsers(ctx context.Context, p *corev1.Pod, v corev1.Volume, bound *corev1.PersistentVolume) error {
+	onThisNode := bound.Spec.Local != nil || bound.Spec.HostPath != nil
+	if !onThisNode {
+		return nil
+	}
+	claim := api.Key{Resource: api.Claims, Namespace: p.Namespace, Name: api.ClaimOf(p, &v)}
+	return s.awaitUsers(ctx, p, grant{}, func() []types.UID { return s.External.Users(claim) })
+}
+
+// awaitUsers waits until p conflicts with none of a volume's users. If ctx ends first, it returns the conflict.
+func (s *Storage) awaitUsers(ctx context.Context, p *corev1.Pod, g grant, users func() []types.UID) error {
+	var conflict error
+	timeout := wait.PollUntilContextCancel(ctx, 50*time.Millisecond, true, func(context.Context) (bool, error) {
+		conflict = s.checkUsers(p, g, users())
+		return conflict == nil, nil
+	})
+	return cmp.Or(conflict, timeout)
+}
+
+// checkUsers returns an error if p must wait for one of the users of a volume.
 func (s *Storage) checkUsers(p *corev1.Pod, g grant, users []types.UID) error {
 	for _, uid := range users {
 		if uid == p.UID {

@@ -1,16 +1,23 @@
 package volume
 
 import (
+	"context"
+	"encoding/json"
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/internal/workload"
+	"github.com/troupe-sh/troupe/runtime/volume/external"
 )
 
 func deploymentPod(name, deployment, hash string) *corev1.Pod {
@@ -58,6 +65,59 @@ func TestANewPodWaitsForItsPredecessor(t *testing.T) {
 			case errors.Is(err, workload.ErrPredecessorStopping) != (c.want == waits):
 				t.Errorf("got %v, want ErrPredecessorStopping exactly for a terminating sibling", err)
 			}
+		})
+	}
+}
+
+// mountedBy returns external volumes whose mounter has a record of p.
+func mountedBy(t *testing.T, p *corev1.Pod) *external.Volumes {
+	dir := t.TempDir()
+	config := external.Config{Settings: external.Settings{RunDir: dir}, DataDir: dir}
+	record, err := json.Marshal(struct{ Pod *corev1.Pod }{p})
+	must.Succeed(t, err)
+	must.Succeed(t, os.WriteFile(config.Record(p.UID), record, 0o600))
+	must.Succeed(t, os.MkdirAll(filepath.Join(dir, "kubelet", external.PodsDir, string(p.UID)), 0o700))
+	return external.New(t.Context(), config)
+}
+
+func TestAReplacementWaitsForAStaticVolumeOfItsNode(t *testing.T) {
+	local := corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{}}
+	hostPath := corev1.PersistentVolumeSource{HostPath: &corev1.HostPathVolumeSource{}}
+	nfs := corev1.PersistentVolumeSource{NFS: &corev1.NFSVolumeSource{}}
+	volumeOf := func(claim string) corev1.Volume {
+		return corev1.Volume{VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}}
+	}
+	for _, c := range []struct {
+		name             string
+		source           corev1.PersistentVolumeSource
+		namespace, claim string // of the old pod
+		forced           bool
+		want             error
+	}{
+		{name: "local", source: local, claim: "data", want: workload.ErrPredecessorStopping},
+		{name: "hostPath", source: hostPath, claim: "data", want: workload.ErrPredecessorStopping},
+		{name: "a forced deletion", source: local, claim: "data", forced: true, want: errBusy},
+		{name: "NFS", source: nfs, claim: "data"},
+		{name: "another PVC", source: local, claim: "other"},
+		{name: "another namespace", source: local, namespace: "other", claim: "data", forced: true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				old := deploymentPod("old", "db", "v2")
+				old.Namespace = c.namespace
+				old.DeletionTimestamp = new(metav1.Unix(1, 0))
+				old.Spec.Volumes = []corev1.Volume{volumeOf(c.claim)}
+				s := &Storage{External: mountedBy(t, old), Counts: func(types.UID) bool { return !c.forced }}
+				if !c.forced {
+					s.Pod = func(types.UID) *corev1.Pod { return old }
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), claimWait)
+				defer cancel()
+				bound := &corev1.PersistentVolume{Spec: corev1.PersistentVolumeSpec{PersistentVolumeSource: c.source}}
+				if err := s.awaitExternalUsers(ctx, deploymentPod("new", "db", "v2"), volumeOf("data"), bound); !errors.Is(err, c.want) {
+					t.Errorf("got %v, want %v", err, c.want)
+				}
+			})
 		})
 	}
 }

@@ -214,7 +214,6 @@ type testFeed struct {
 func (f *testFeed) Pods() ([]*corev1.Pod, uint64, error)     { return f.pods, 0, nil }
 func (f *testFeed) Sources(*corev1.Pod) (api.Sources, error) { return f.sources, nil }
 func (f *testFeed) Node() (*corev1.Node, bool, error)        { return f.node, f.node != nil, nil }
-func (emptyDisk) Remove(context.Context, types.UID) error    { return nil }
 func (f *testFeed) Close()                                   {}
 
 func (f *testFeed) Watch(_ uint64, wake func()) feed.Cursor {
@@ -259,3 +258,4 @@ func (r *testRuntime) Remove(context.Context, string) error { return r.removeErr
 type emptyDisk struct{ Disk }
 
 func (emptyDisk) Pods(context.Context) ([]types.UID, error) { return nil, nil }
+func (emptyDisk) Remove(context.Context, types.UID) error   { return nil }

@@ -19,6 +19,7 @@ import (
 type orphan struct {
 	container.Pod
 	graceOver bool
+	exited    bool // none of its containers runs any more
 }
 
 // cleanUpOrphan stops an orphan's containers gracefully, and on a later call removes its resources.
@@ -49,11 +50,12 @@ func (w *workers) stopOrphan(ctx actor.Context, uid types.UID, f *pod.Found) (st
 			running = append(running, c)
 		}
 	}
+	if o := w.orphans[uid]; o != nil { // the signals were sent earlier
+		o.exited = len(running) == 0
+		return !o.exited && !o.graceOver
+	}
 	if len(running) == 0 {
 		return false
-	}
-	if o := w.orphans[uid]; o != nil {
-		return !o.graceOver // the signals were sent earlier
 	}
 	last := running[len(running)-1] // any container supplies the pod's name and grace period
 	// An at-most-once pod has no grace period, but it is a predecessor too until its removal has succeeded.

@@ -34,19 +34,24 @@ func (s *state) hasPredecessor(p *corev1.Pod) bool {
 			return true
 		}
 	}
-	// An orphan's PVCs, host ports and host paths are unknown. Its owner chose its grace period, so it must
-	// not delay other namespaces.
 	for _, o := range s.orphans {
-		if o.Namespace == p.Namespace && (o.Name == p.Name || canConflict(p)) {
+		if o.canConflict(p) {
 			return true
 		}
 	}
 	return false
 }
 
-// canConflict reports whether p uses anything that a predecessor with another name can hold.
-func canConflict(p *corev1.Pod) bool {
-	return len(api.ClaimsOf(p)) > 0 || hasHostPort(p) || len(writableHostPaths(p)) > 0
+// canConflict reports whether p uses anything that the orphan, whose spec is unknown, can hold.
+func (o *orphan) canConflict(p *corev1.Pod) bool {
+	if o.Namespace != p.Namespace {
+		return false // its owner chose its grace period, so it must not delay other tenants
+	}
+	if o.Name == p.Name || len(api.ClaimsOf(p)) > 0 || hasHostPort(p) {
+		return true
+	}
+	// Only a running container holds a host path. Removing the orphan's sandbox can require p, if p runs a CNI plugin.
+	return !o.exited && len(writableHostPaths(p)) > 0
 }
 
 func conflicts(a, b *corev1.Pod) bool {

@@ -127,7 +127,7 @@ func runningContainer(p *corev1.Pod, grace time.Duration) container.Container {
 }
 
 // After a forced deletion and an agent restart, only the runtime knows the old pod.
-func TestAReplacementWaitsUntilAnOrphanIsRemoved(t *testing.T) {
+func TestAReplacementWaitsUntilAnOrphanHasExited(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		grace time.Duration
@@ -137,7 +137,7 @@ func TestAReplacementWaitsUntilAnOrphanIsRemoved(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			run(t, nodeWithCPUs("1"), []*corev1.Pod{database("new")}, func(n *testNode) {
-				n.runtime.removeErr = errors.New("the container does not exit")
+				n.runtime.removeErr = errors.New("the container cannot be removed")
 				n.hello("new", 1)
 				n.finishListing(runningContainer(database("old"), c.grace))
 				n.expectNothing("new", "while the orphan runs")
@@ -147,8 +147,10 @@ func TestAReplacementWaitsUntilAnOrphanIsRemoved(t *testing.T) {
 						t.Error("the volumes of a running orphan were released")
 					}
 				}
+				exited := runningContainer(database("old"), c.grace)
+				exited.State = container.Exited
 				n.startListing()
-				n.finishListing()
+				n.finishListing(exited) // its removal still fails
 				expectOne[pod.Keep](n, "new")
 			})
 		})

@@ -19,6 +19,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/internal/hang"
 )
 
@@ -107,20 +108,30 @@ func (v *Volumes) Mount(ctx context.Context, p *corev1.Pod) (map[string]Mount, e
 // Has reports whether the mount of a pod's volume has been requested since boot.
 func (v *Volumes) Has(uid types.UID, name string) bool {
 	requested, _ := v.readRecord(uid)
-	return slices.ContainsFunc(requested, func(v corev1.Volume) bool { return v.Name == name })
+	return slices.ContainsFunc(requested.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == name })
 }
 
-// readRecord returns a pod's volumes according to [Settings.Record], or none if that cannot be read.
-func (v *Volumes) readRecord(uid types.UID) (requested []corev1.Volume, mounted map[string]Mount) {
+// Users returns the pods that have requested the mount of a PVC since boot, and not yet its unmount.
+func (v *Volumes) Users(claim api.Key) (uids []types.UID) {
+	for _, uid := range v.Pods() {
+		if requested, _ := v.readRecord(uid); slices.Contains(api.ClaimsOf(&requested), claim) {
+			uids = append(uids, uid)
+		}
+	}
+	return uids
+}
+
+// readRecord returns a pod and its mounts according to [Settings.Record], or zero values if that cannot be read.
+func (v *Volumes) readRecord(uid types.UID) (requested corev1.Pod, mounted map[string]Mount) {
 	var r struct {
 		Pod    corev1.Pod
 		Mounts map[string]Mount
 	}
 	text, err := os.ReadFile(v.config.Record(uid))
 	if err != nil || json.Unmarshal(text, &r) != nil {
-		return nil, nil
+		return corev1.Pod{}, nil
 	}
-	return r.Pod.Spec.Volumes, r.Mounts
+	return r.Pod, r.Mounts
 }
 
 // Unmount unmounts a pod's external volumes, if it has any.

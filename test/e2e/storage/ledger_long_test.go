@@ -5,6 +5,7 @@ package storage_test
 import (
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -62,6 +63,18 @@ metadata: {name: %s, annotations: {%s}}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
 `
 
+// ledgerLocalVolume takes a directory.
+const ledgerLocalVolume = `---
+apiVersion: v1
+kind: PersistentVolume
+metadata: {name: static}
+spec:
+  capacity: {storage: 1Gi}
+  accessModes: [ReadWriteOnce]
+  nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: Exists}]}]}}
+  local: {path: %q}
+`
+
 // ledgers is a node with one PostgreSQL server for each kind of volume, and a client that keeps committing to each.
 type ledgers struct {
 	volumeHost
@@ -100,7 +113,11 @@ func startLedgers(t *testing.T) ledgers {
 	disk := lab.NewDisk(t)
 	h := e2e.StartWith(t, lab.Options{DataDir: filepath.Join(disk.Dir, "data")}, "example-postgres")
 	l := ledgers{volumeHost: volumeHost{h, t}, disk: disk}
+	localDir := filepath.Join(disk.Dir, "static")
+	must.Succeed(t, os.Mkdir(localDir, 0o755))
 	l.apply(
+		fmt.Sprintf(ledgerLocalVolume, localDir),
+		claim("static", "1Gi", `storageClassName: ""`, "volumeName: static"),
 		fmt.Sprintf(ledgerClaim, "reserved", ""),
 		fmt.Sprintf(ledgerClaim, "thin", `troupe.sh/thin: "true"`),
 		fmt.Sprintf(ledgerClaim, "compose", `troupe.sh/thin: "true", compose.troupe.sh/default-size: 1Gi`),
@@ -109,6 +126,7 @@ func startLedgers(t *testing.T) ledgers {
 		{"reserved", pvcSource("reserved")},
 		{"thin", pvcSource("thin")},
 		{"compose", pvcSource("compose")},
+		{"static", pvcSource("static")},
 		{"host-path", fmt.Sprintf("hostPath: {path: %q}", filepath.Join(disk.Dir, "database"))},
 	} {
 		l.apply(fmt.Sprintf(ledgerDeployment, volume.name, volume.source))
