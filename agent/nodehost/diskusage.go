@@ -15,6 +15,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
+// A consumer is named only if it takes at least the disk's capacity divided by minShareDivisor. Deleting a smaller
+// one would not help, and a deleted pod cannot return while the disk is full.
+const minShareDivisor = 1000
+
 // diskUsageObserver reports what takes the space of a nearly full data disk, as described at [view.DiskUsageKey].
 func (n *Node) diskUsageObserver() reasons.Observer {
 	meter := &diskusage.Meter{DataDir: n.Settings.DataDir, Runtime: n.Runtime.Containers}
@@ -31,10 +35,14 @@ func (n *Node) diskUsageObserver() reasons.Observer {
 		usage := why.Of("its data disk", why.Done("is nearly full"))
 		for _, c := range consumers {
 			amount := why.Bytes(c.Bytes)
+			significant := c.Bytes >= disk.Size/minShareDivisor
 			if onlyLacksInodes {
+				significant = c.Inodes >= int64(disk.Inodes)/minShareDivisor
 				amount = fmt.Sprintf("%s and %s", why.Count(int(c.Inodes), "inode"), amount)
 			}
-			usage.Notes = append(usage.Notes, explainDiskConsumer(c, amount))
+			if significant {
+				usage.Notes = append(usage.Notes, explainDiskConsumer(c, amount))
+			}
 		}
 		return []*messages.Reason{usage}, nil
 	})

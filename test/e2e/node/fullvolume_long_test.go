@@ -59,7 +59,9 @@ func TestATenantFreesAFullDiskWithoutAPod(t *testing.T) {
 
 	fill(t, filepath.Join(disk, "big"), 0)
 	await("True", diskPressure...)
-	await("troupe volume rm-files -n default data", "why", "node", h.Name)
+	if out := await("troupe volume rm-files -n default data", "why", "node", h.Name); strings.Contains(out, "logs take") {
+		t.Errorf("a few kilobytes of logs are named as a consumer: %s", out)
+	}
 	await("troupe volume rm-files -n default data", "--credential", ann, "why", "pvc", "data")
 	if out := await("its data disk", "--credential", ann, "why", "node", h.Name); strings.Contains(out, "PVC") {
 		t.Errorf("a tenant sees the node's volumes: %s", out)
