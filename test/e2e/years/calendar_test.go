@@ -2,9 +2,7 @@
 
 package years
 
-import (
-	"time"
-)
+import "time"
 
 // days is a period, or a date that counts from the cluster's creation.
 type days int
@@ -63,10 +61,10 @@ func (c *cluster) runUntil(end days) {
 		c.eventually("the user's credential works", c.useCredential)
 		c.rollOutNewImage()
 		if c.today == credentialDue {
-			c.replaceCredential(c.awaitAnnouncement("CredentialExpiring"))
+			c.replaceCredential(c.awaitAnnouncement("CredentialExpiring", c.credentialExpiry))
 		}
 		if c.today == caDue {
-			c.rotateCA(c.awaitAnnouncement("CAExpiring"))
+			c.rotateCA(c.awaitAnnouncement("CAExpiring", c.caExpiry))
 		}
 	}
 }

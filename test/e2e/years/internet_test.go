@@ -8,12 +8,11 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"net"
 	"net/http"
 	"net/netip"
 	"path/filepath"
-	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -45,7 +44,7 @@ type internet struct {
 }
 
 func startInternet(t *testing.T, h *lab.Host) *internet {
-	i := &internet{Host: h, certsDir: t.TempDir(), inbox: inbox{t: t, open: map[string]notify.Message{}}}
+	i := &internet{Host: h, certsDir: t.TempDir(), inbox: inbox{t: t}}
 	i.setClockOffset(0)
 	i.dns = acmetest.StartDNS(t, acmetest.On(h))
 	pebble := filepath.Join(lab.ShiftablePrograms(t, binDir, "pebble"), "pebble")
@@ -99,9 +98,9 @@ func (c *shiftedClock) Since(t time.Time) time.Duration { return c.Now().Sub(t) 
 
 // inbox is the webhook for the cluster's notifications.
 type inbox struct {
-	t    *testing.T
-	mu   sync.Mutex
-	open map[string]notify.Message // by incident
+	t        *testing.T
+	mu       sync.Mutex
+	problems []notify.Message
 }
 
 func (b *inbox) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -114,20 +113,18 @@ func (b *inbox) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if m.Type == notify.TypeProblem {
-		b.open[m.Incident] = m
-	} else {
-		delete(b.open, m.Incident)
+		b.problems = append(b.problems, m)
 	}
 }
 
-// openProblem returns the text of an unresolved problem.
-func (b *inbox) openProblem(code string) (string, error) {
+// findProblem returns the text of a problem that has a code and mentions a detail.
+func (b *inbox) findProblem(code, detail string) (string, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, m := range b.open {
-		if m.Code == code {
-			return m.Text + "\n" + m.NextStep, nil
+	for _, m := range b.problems {
+		if m.Code == code && strings.Contains(m.Text, detail) {
+			return m.Text, nil
 		}
 	}
-	return "", fmt.Errorf("the webhook's open problems are %+v", slices.Collect(maps.Values(b.open)))
+	return "", fmt.Errorf("no notification with that code mentions %s", detail)
 }

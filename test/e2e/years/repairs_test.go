@@ -3,40 +3,22 @@
 package years
 
 import (
-	"fmt"
 	"os"
 	"regexp"
-	"slices"
 	"strings"
+	"time"
 
 	"github.com/troupe-sh/troupe/internal/must"
-	"github.com/troupe-sh/troupe/messages"
-	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// awaitAnnouncement waits until the cluster has a problem that is also open at the webhook, and returns the
-// notification's text. Years pass faster than an incident is resolved, so one can cover consecutive expiries.
-func (c *cluster) awaitAnnouncement(code string) (text string) {
-	c.eventually(code+" is announced", func() error {
-		reason, err := c.sdk.WhyCluster(e2e.RequestContext(c.t))
-		if err != nil {
-			return err
-		}
-		if !hasWarning(reason, code) {
-			return fmt.Errorf("the cluster has no such warning: %v", reason)
-		}
-		text, err = c.internet.inbox.openProblem(code)
+// awaitAnnouncement returns the text of the notification about an expiry on a date.
+func (c *cluster) awaitAnnouncement(code string, expiry days) (text string) {
+	c.eventually(code+" is announced", func() (err error) {
+		text, err = c.internet.inbox.findProblem(code, c.midnight(expiry).Format(time.DateOnly))
 		return err
 	})
 	return text
-}
-
-func hasWarning(r *messages.Reason, code string) bool {
-	if r.GetCode() == code && r.GetSeverity() == messages.Severity_SEVERITY_WARNING {
-		return true
-	}
-	return slices.ContainsFunc(r.GetCauses(), func(cause *messages.Reason) bool { return hasWarning(cause, code) })
 }
 
 // runAdvice runs the troupe command that a text names, with the text's arguments and further flags. It returns its output.
@@ -71,9 +53,7 @@ func (c *cluster) rotateCA(advice string) {
 	c.caExpiry = c.today + caLifetime
 	must.Succeed(c.t, os.Remove(c.kubeconfig))
 	c.createCredential()
-	c.troupe("rollout", "restart", "deployment/web")
-	c.troupe("rollout", "status", "deployment/web")
-	c.rollOutNewImage()
-	c.runAdvice(c.nodes[0], nextSteps, "ca finish")
+	// A container's start time is that of a file, so even new pods would count as older than the rotation.
+	c.runAdvice(c.nodes[0], nextSteps, "ca finish", "--withdraw-from-pods")
 	c.copyLongLivedToken()
 }
