@@ -55,14 +55,6 @@ spec:
       volumes: [{name: data, %[2]s}, {name: scratch, emptyDir: {sizeLimit: 1Mi}}]
 `
 
-// ledgerClaim takes a name and annotations.
-const ledgerClaim = `---
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata: {name: %s, annotations: {%s}}
-spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
-`
-
 // ledgerLocalVolume takes a directory.
 const ledgerLocalVolume = `---
 apiVersion: v1
@@ -118,9 +110,9 @@ func startLedgers(t *testing.T) ledgers {
 	l.apply(
 		fmt.Sprintf(ledgerLocalVolume, localDir),
 		claim("static", "1Gi", `storageClassName: ""`, "volumeName: static"),
-		fmt.Sprintf(ledgerClaim, "reserved", ""),
-		fmt.Sprintf(ledgerClaim, "thin", `troupe.sh/thin: "true"`),
-		fmt.Sprintf(ledgerClaim, "compose", `troupe.sh/thin: "true", compose.troupe.sh/default-size: 1Gi`),
+		claim("reserved", "1Gi"),
+		thinClaim("thin", "1Gi"),
+		unsizedClaim("compose", "100Gi"),
 	)
 	for _, volume := range []struct{ name, source string }{
 		{"reserved", pvcSource("reserved")},
@@ -133,6 +125,7 @@ func startLedgers(t *testing.T) ledgers {
 		l.writers = append(l.writers, startWriter(t, h, volume.name, "5432", ledger.DialPostgres))
 	}
 	l.assertIntact()
+	l.expectDirectory("compose", true)
 	return l
 }
 
