@@ -33,6 +33,7 @@ func (u *up) prepareClaims() error {
 		if state := live.GetAnnotations()[importAnnotation]; state != "" {
 			setAnnotation(claim, importAnnotation, state)
 		}
+		u.warnOfUnenforcedSize(claim, live)
 		if size := storageRequest(live); size.Cmp(*storageRequest(claim)) > 0 {
 			if err := unstructured.SetNestedField(claim.Object, size.String(), "spec", "resources", "requests", "storage"); err != nil {
 				return err
@@ -40,6 +41,30 @@ func (u *up) prepareClaims() error {
 		}
 	}
 	return nil
+}
+
+// warnOfUnenforcedSize warns if applying claim does not limit the existing volume to the size that the file chooses.
+func (u *up) warnOfUnenforcedSize(claim, live *object) {
+	size := storageRequest(claim)
+	var problem string
+	switch {
+	case hasDefaultSize(claim):
+		return
+	case storageRequest(live).Cmp(*size) > 0:
+		problem = fmt.Sprintf("is not enforced, because the PVC requests %s and cannot shrink", storageRequest(live))
+	case hasDefaultSize(live):
+		problem = "may not be enforced, because the volume had no size before"
+	default:
+		return
+	}
+	steps := fmt.Sprintf(`troupe -n %[1]s volume export %[2]s %[2]s.tar && troupe -n %[1]s delete pvc %[2]s && troupe -n %[1]s volume import %[2]s %[2]s.tar --size %[3]s`,
+		u.namespace, claim.GetName(), size)
+	u.warn(`%s: x-troupe.size %s %s: to enforce it, run "troupe compose down", then %q, then "troupe compose up", and add the labels that it prints`,
+		keyOf(claim), size, problem, steps)
+}
+
+func hasDefaultSize(claim *object) bool {
+	return claim.GetAnnotations()[persistent.DefaultSizeAnnotation] != ""
 }
 
 // directoryOf returns the directory that provides a PVC's first content, or "".
