@@ -1,16 +1,17 @@
 package nodehost
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/agent/nodehealth"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver/reasons"
 	"github.com/troupe-sh/troupe/apiserver/reasons/view"
 	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/diskusage"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
@@ -19,33 +20,47 @@ import (
 // one would not help, and a deleted pod cannot return while the disk is full.
 const minShareDivisor = 1000
 
-// diskUsageObserver reports what takes the space of a nearly full data disk, as described at [view.DiskUsageKey].
+// diskUsageObserver reports what takes the space of a nearly full disk, as described at [view.DiskUsageKey].
+// The data disk takes precedence over a dedicated disk for volumes.
 func (n *Node) diskUsageObserver() reasons.Observer {
-	meter := &diskusage.Meter{DataDir: n.Settings.DataDir, Runtime: n.Runtime.Containers}
+	dataDir := n.Settings.DataDir
+	data := &diskusage.Meter{Dir: dataDir, DataDir: dataDir, Runtime: n.Runtime.Containers}
+	volumes := &diskusage.Meter{Dir: disk.Dir(dataDir), DataDir: dataDir, Runtime: n.Runtime.Containers}
 	return observer(view.DiskUsageKey(n.Settings.Name), func(context.Context) ([]*messages.Reason, error) {
-		disk, err := n.dataDisk()
-		if disk.Reason() == nil {
+		space, err := diskOf(data.Dir)
+		if space.Reason() != nil {
+			return []*messages.Reason{explainDiskUsage(space, data.Consumers())}, nil
+		}
+		space, _ = diskOf(volumes.Dir) // the directory need not exist
+		if space.Reason() == nil {
 			return nil, err
 		}
-		consumers := slices.Clone(meter.Consumers())
-		onlyLacksInodes := disk.Free >= host.StorageLow(disk.Size)
-		if onlyLacksInodes {
-			slices.SortStableFunc(consumers, func(a, b diskusage.Consumer) int { return cmp.Compare(b.Inodes, a.Inodes) })
+		usage := explainDiskUsage(space, volumes.Consumers())
+		if len(usage.Notes) > 0 { // no notes means that the survey is still running
+			usage.Notes = slices.Insert(usage.Notes, 0, why.Of("its disk for volumes", why.Done("is nearly full")))
 		}
-		usage := why.Of("its data disk", why.Done("is nearly full"))
-		for _, c := range consumers {
-			amount := why.Bytes(c.Bytes)
-			significant := c.Bytes >= disk.Size/minShareDivisor
-			if onlyLacksInodes {
-				significant = c.Inodes >= int64(disk.Inodes)/minShareDivisor
-				amount = fmt.Sprintf("%s and %s", why.Count(int(c.Inodes), "inode"), amount)
-			}
-			if significant {
-				usage.Notes = append(usage.Notes, explainDiskConsumer(c, amount))
-			}
-		}
-		return []*messages.Reason{usage}, nil
+		return []*messages.Reason{usage}, err
 	})
+}
+
+func explainDiskUsage(space nodehealth.Disk, consumers []diskusage.Consumer) *messages.Reason {
+	onlyLacksInodes := space.Free >= host.StorageLow(space.Size)
+	if onlyLacksInodes {
+		consumers = diskusage.ByInodes(consumers)
+	}
+	usage := why.Of("its disk", why.Done("is nearly full"))
+	for _, c := range consumers {
+		amount := why.Bytes(c.Bytes)
+		significant := c.Bytes >= space.Size/minShareDivisor
+		if onlyLacksInodes {
+			significant = c.Inodes >= int64(space.Inodes)/minShareDivisor
+			amount = fmt.Sprintf("%s and %s", why.Count(int(c.Inodes), "inode"), amount)
+		}
+		if significant {
+			usage.Notes = append(usage.Notes, explainDiskConsumer(c, amount))
+		}
+	}
+	return usage
 }
 
 func explainDiskConsumer(c diskusage.Consumer, amount string) *messages.Reason {
@@ -64,7 +79,13 @@ func explainDiskConsumer(c diskusage.Consumer, amount string) *messages.Reason {
 	case diskusage.Logs:
 		return why.Of("logs", why.Done(`take %s: "troupe delete pod" releases a pod's logs, and the setting audit.maxBackups limits audit logs`, amount))
 	case diskusage.Journal:
-		return why.Of("the journal", why.Done(`takes %s with its history and reserve: remove unneeded objects with "troupe delete", and never delete its files`, amount))
+		return why.Of("the journal", why.Done(`takes %s with its reserve: remove unneeded objects with "troupe delete", and never delete its files`, amount))
+	case diskusage.SetAsideJournals:
+		return why.Of("set-aside journals", why.Done(`take %s: once the cluster's state is intact, run "rm -r journal/set-aside-*" in the data directory`, amount))
+	case diskusage.History:
+		return why.Of("the change history", why.Done(`takes %s: lower the setting historySize`, amount))
+	case diskusage.Snapshots:
+		return why.Of("state snapshots", why.Done(`take %s: delete the oldest files in the data directory's "snapshots", and lower the setting snapshots.keep`, amount))
 	default:
 		return why.Of("other files", why.Done(`take %s: find them with "du -xh" on the host`, amount))
 	}

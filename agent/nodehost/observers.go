@@ -69,7 +69,7 @@ func observer(about api.Key, measure func(context.Context) ([]*messages.Reason, 
 }
 
 func (n *Node) nodeFailures(ctx context.Context) ([]*messages.Reason, error) {
-	disk, err := n.dataDisk()
+	disk, err := diskOf(n.Settings.DataDir)
 	all := append(n.writes.reasons(time.Now()), disk.Reason())
 	for _, tree := range n.Agent.Running() {
 		if tree != n.Agent.Control() { // controlPlaneFailures covers the control tree
@@ -104,7 +104,7 @@ func (n *Node) controlPlaneFailures(context.Context) ([]*messages.Reason, error)
 	if journal == nil {
 		return nil, nil
 	}
-	disk, err := n.dataDisk()
+	disk, err := diskOf(n.Settings.DataDir)
 	all := []*messages.Reason{nodehealth.Journal(n.Settings.Name, journal.Stalled(), disk)}
 	if control := n.Agent.Control(); control != nil {
 		all = slices.Concat(all, failedActors(control), nodehealth.LaggingVoters(journal.Servers(), n.nodes(), time.Now()))
@@ -157,10 +157,10 @@ func failedActors(tree *supervise.Running) []*messages.Reason {
 	return nodehealth.FailedActors(tree.Actors())
 }
 
-func (n *Node) dataDisk() (nodehealth.Disk, error) {
+func diskOf(dir string) (nodehealth.Disk, error) {
 	var fs unix.Statfs_t
-	if err := unix.Statfs(n.Settings.DataDir, &fs); err != nil {
-		return nodehealth.Disk{}, fmt.Errorf("statfs %s: %w", n.Settings.DataDir, err)
+	if err := unix.Statfs(dir, &fs); err != nil {
+		return nodehealth.Disk{}, fmt.Errorf("statfs %s: %w", dir, err)
 	}
 	return nodehealth.Disk{Size: int64(fs.Blocks) * fs.Bsize, Free: int64(fs.Bavail) * fs.Bsize, Inodes: fs.Files, FreeInodes: fs.Ffree}, nil
 }

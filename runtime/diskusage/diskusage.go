@@ -1,4 +1,4 @@
-// Package diskusage finds what takes the space and the inodes of a node's data disk.
+// Package diskusage finds what takes the space and the inodes of a node's disks.
 package diskusage
 
 import (
@@ -26,7 +26,10 @@ const (
 	Pod                // one pod's writable layers and emptyDir volumes
 	Images
 	Logs
-	Journal // with the history of changes
+	Journal
+	SetAsideJournals // damaged or replaced files of the journal
+	History
+	Snapshots // of the cluster state
 )
 
 // Consumer is data that takes space on the host.
@@ -37,6 +40,11 @@ type Consumer struct {
 	Pod           api.Key     // of a Pod
 }
 
+// ByInodes returns a sorted copy of consumers, most inodes first.
+func ByInodes(consumers []Consumer) []Consumer {
+	return slices.SortedStableFunc(slices.Values(consumers), func(a, b Consumer) int { return cmp.Compare(b.Inodes, a.Inodes) })
+}
+
 // Runtime measures containers and locates images. runtime/ctrd implements it.
 type Runtime interface {
 	Containers(ctx context.Context) ([]container.Container, error)
@@ -44,8 +52,9 @@ type Runtime interface {
 	RootDir(ctx context.Context) (string, error)
 }
 
-// survey is one measurement of the file system that holds dataDir.
+// survey is one measurement of the file system that holds dir.
 type survey struct {
+	dir     string
 	dataDir string
 	runtime Runtime
 	fs      unix.Statfs_t
@@ -53,9 +62,14 @@ type survey struct {
 
 // consumers returns all consumers, largest first. What cannot be measured counts as Other.
 func (s survey) consumers(ctx context.Context) []Consumer {
-	all := append(s.imagesAndPods(ctx),
+	setAsideDirs, _ := filepath.Glob(s.path("journal/set-aside-*")) // without a match, they count as the journal
+	setAside := s.measure(ctx, SetAsideJournals, setAsideDirs...)
+	journal := s.measure(ctx, Journal, s.path("journal"))
+	journal.add(-setAside.Bytes, -setAside.Inodes)
+	all := append(s.imagesAndPods(ctx), journal, setAside,
 		s.measure(ctx, Logs, s.path("logs"), s.path("audit")),
-		s.measure(ctx, Journal, s.path("journal"), s.path("history")),
+		s.measure(ctx, History, s.path("history")),
+		s.measure(ctx, Snapshots, s.path("snapshots")),
 	)
 	records, _ := disk.Records(disk.Dir(s.dataDir)) // an unreadable record still has its ID
 	for _, record := range records {
@@ -85,7 +99,7 @@ func (s survey) imagesAndPods(ctx context.Context) []Consumer {
 		return nil
 	}
 	images := s.measure(ctx, Images, root)
-	layersOnDataDisk := s.isOnDataDisk(root)
+	layersOnDisk := s.isOnDisk(root)
 	pods := map[string]Consumer{} // by UID
 	for _, c := range containers {
 		if c.Pod.UID == "" {
@@ -96,7 +110,7 @@ func (s survey) imagesAndPods(ctx context.Context) []Consumer {
 			pod = s.measure(ctx, Pod, filepath.Join(s.path("pods"), c.Pod.UID))
 			pod.Pod = api.Key{Resource: "pods", Namespace: c.Pod.Namespace, Name: c.Pod.Name}
 		}
-		if layersOnDataDisk {
+		if layersOnDisk {
 			bytes, inodes, _ := s.runtime.LayerUsage(ctx, c.ID) // the container may be gone
 			pod.add(bytes, inodes)
 			images.add(-bytes, -inodes)
@@ -111,7 +125,7 @@ func (s survey) path(name string) string { return filepath.Join(s.dataDir, name)
 func (s survey) measure(ctx context.Context, kind Kind, dirs ...string) Consumer {
 	c := Consumer{Kind: kind}
 	for _, dir := range dirs {
-		if dir, err := filepath.EvalSymlinks(dir); err == nil && s.isOnDataDisk(dir) {
+		if dir, err := filepath.EvalSymlinks(dir); err == nil && s.isOnDisk(dir) {
 			bytes, inodes, _ := poddir.Measure(ctx, dir) // the readable files still count
 			c.add(bytes, inodes)
 		}
@@ -119,11 +133,14 @@ func (s survey) measure(ctx context.Context, kind Kind, dirs ...string) Consumer
 	return c
 }
 
-// isOnDataDisk compares sizes, because Btrfs subvolumes and ZFS datasets share their space but not their IDs.
-func (s survey) isOnDataDisk(dir string) bool {
+// isOnDisk compares sizes except on ext4 and XFS, because Btrfs subvolumes and ZFS datasets share their space but not their IDs.
+func (s survey) isOnDisk(dir string) bool {
 	var data, other unix.Statfs_t
-	if unix.Statfs(s.dataDir, &data) != nil || unix.Statfs(dir, &other) != nil {
+	if unix.Statfs(s.dir, &data) != nil || unix.Statfs(dir, &other) != nil {
 		return false
+	}
+	if data.Type == unix.EXT4_SUPER_MAGIC || data.Type == unix.XFS_SUPER_MAGIC {
+		return other.Fsid == data.Fsid
 	}
 	return other.Type == data.Type && (other.Blocks == data.Blocks || other.Bavail == data.Bavail)
 }

@@ -17,6 +17,7 @@ const (
 
 // Meter measures on request, and reuses the result, because a survey visits every file. It is safe for concurrent use.
 type Meter struct {
+	Dir     string // selects the file system
 	DataDir string
 	Runtime Runtime
 
@@ -43,8 +44,8 @@ func (m *Meter) Consumers() []Consumer {
 
 // startIfDue returns nil unless it has started a survey.
 func (m *Meter) startIfDue() <-chan struct{} {
-	s := survey{dataDir: m.DataDir, runtime: m.Runtime}
-	if unix.Statfs(m.DataDir, &s.fs) != nil {
+	s := survey{dir: m.Dir, dataDir: m.DataDir, runtime: m.Runtime}
+	if unix.Statfs(m.Dir, &s.fs) != nil {
 		return nil
 	}
 	m.mu.Lock()

@@ -4,10 +4,14 @@ package node_test
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -84,4 +88,24 @@ func TestATenantFreesAFullDiskWithoutAPod(t *testing.T) {
 	if out := h.Troupe("volume", "ls"); strings.Contains(out, "Orphaned") {
 		t.Errorf("the orphaned data is still there: %s", out)
 	}
+}
+
+func TestWhyNamesKeptDataOnADedicatedDisk(t *testing.T) {
+	t.Parallel()
+	disk, data := smallDisk(t, 768), lab.NewDisk(t).Dir
+	volumes := filepath.Join(data, "data", "volumes")
+	must.Succeed(t, os.MkdirAll(volumes, 0o700))
+	must.Succeed(t, unix.Mount(disk, volumes, "", unix.MS_BIND, ""))
+	t.Cleanup(func() { _ = unix.Unmount(volumes, unix.MNT_DETACH) })
+	h := e2e.StartWith(t, lab.Options{DataDir: filepath.Dir(volumes)}, "busybox")
+	h.TroupeIn(thinClaim+"---\n"+dumpWriter, "apply", "-f", "-")
+	e2e.WaitOutput(t, h, "200+0 records out", "logs", "writer")
+	h.Troupe("delete", "pod/writer", "pvc/data")
+	fill(t, filepath.Join(disk, "big"), 0)
+	lab.Eventually(t, e2e.Timeout, "why names the kept data", func() error {
+		if out, stderr, _ := h.TryTroupe("", "why", "node", h.Name); !strings.Contains(out, "as kept data") {
+			return fmt.Errorf("got %s%s", out, stderr)
+		}
+		return nil
+	})
 }
