@@ -29,7 +29,7 @@ func accumulatingJobs(v view.View, namespace *corev1.Namespace) []rule.Finding {
 		return nil
 	}
 	cause := why.Stuck(catalog.JobsAccumulating,
-		`are never deleted, and %d of them take memory on every server: set ttlSecondsAfterFinished in new Jobs, and run "troupe delete jobs -n %s --field-selector status.successful!=0" while none is running`,
+		`are never deleted, and %d of them take memory on every server: set ttlSecondsAfterFinished in new Jobs, and run "troupe delete jobs -n %s --field-selector status.successful!=0" while none is running; that also deletes successful Jobs with a TTL or an owner, such as a CronJob's`,
 		kept, namespace.Name)
 	return rule.Causes(rule.But(catalog.JobsAccumulating, "its Jobs accumulate"), why.Of("its completed Jobs", cause))
 }
