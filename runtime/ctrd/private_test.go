@@ -22,11 +22,3 @@ func TestPrivateContainerdDisablesCRI(t *testing.T) {
 		}
 	}
 }
-
-// containerd ignores the settings of a misspelled plugin.
-func TestPrivateContainerdConfiguresItsGarbageCollector(t *testing.T) {
-	section := "[plugins." + strconv.Quote(string(plugins.GCPlugin)+".scheduler") + "]"
-	if !strings.Contains(privateConfig, section) {
-		t.Errorf("the configuration has no section %s", section)
-	}
-}

@@ -429,6 +429,22 @@ func TestAnUnchangedStatusIsNotWritten(t *testing.T) {
 	})
 }
 
+func TestFewFreeInodesCauseDiskPressure(t *testing.T) {
+	run(t, func(w *world) {
+		w.Start()
+		for _, c := range []struct {
+			free int64
+			want string
+		}{{50, "False"}, {49, "True"}, {59, "True"}, {60, "False"}} {
+			w.set(func() { w.facts.Inodes, w.facts.InodesFree = 1000, c.free })
+			w.Advance(time.Minute)
+			if got := string(w.node.Status.Conditions[1].Status); got != c.want {
+				t.Errorf("with %d of 1000 inodes free: pressure %s, want %s", c.free, got, c.want)
+			}
+		}
+	})
+}
+
 func TestARuntimeOutageMakesTheNodeNotReady(t *testing.T) {
 	run(t, func(w *world) {
 		w.Start()

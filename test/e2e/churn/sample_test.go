@@ -165,6 +165,9 @@ func (n *node) measureKernel(s sample) {
 			}
 		})
 	}
+	if s[quantity{objects, "cgroups"}] == 0 {
+		n.report(fmt.Errorf("found no cgroup %s in /sys/fs/cgroup", n.Cgroup))
+	}
 }
 
 // measureDirectory measures each subdirectory of dir, and under dir's own name the other entries.

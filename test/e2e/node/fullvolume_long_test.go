@@ -48,6 +48,10 @@ func TestATenantFreesAFullDiskWithoutAPod(t *testing.T) {
 	h.TroupeIn(thinClaim+"---\n"+dumpWriter, "apply", "-f", "-")
 	e2e.WaitOutput(t, h, "200+0 records out", "logs", "writer")
 	h.Troupe("delete", "pod", "writer")
+	small := strings.NewReplacer("name: data", "name: kept", "claimName: data", "claimName: kept", "count=200", "count=1")
+	h.TroupeIn(small.Replace(thinClaim+"---\n"+dumpWriter), "apply", "-f", "-")
+	e2e.WaitOutput(t, h, "1+0 records out", "logs", "writer")
+	h.Troupe("delete", "pod/writer", "pvc/kept")
 	await := func(want string, args ...string) (out string) {
 		t.Helper()
 		lab.Eventually(t, e2e.Timeout, fmt.Sprintf("%v prints %q", args, want), func() error {
@@ -73,12 +77,14 @@ func TestATenantFreesAFullDiskWithoutAPod(t *testing.T) {
 	await("dump", "--credential", ann, "volume", "du", "data")
 	h.Troupe("--credential", ann, "volume", "rm-files", "data", "dump")
 	await("False", diskPressure...)
+	h.Troupe("volume", "undelete", "kept")
+	await("dump", "volume", "du", "kept")
 
 	volume := strings.TrimSpace(h.Troupe("get", "pvc", "data", "-o", "jsonpath={.spec.volumeName}"))
 	if _, _, code := h.TryTroupe("", "volume", "rm-orphan", h.Name+"/"+volume); code == 0 {
 		t.Fatal("rm-orphan deleted the data of a PVC")
 	}
-	if _, stderr, code := h.TryTroupe("", "delete", "pvc", "data", "--warnings-as-errors"); code != 0 || !strings.Contains(stderr, "troupe delete pv "+volume) {
+	if _, stderr, code := h.TryTroupe("", "delete", "pvc", "--all", "--warnings-as-errors"); code != 0 || !strings.Contains(stderr, "troupe delete pv "+volume) {
 		t.Errorf("deleting the PVC: exit code %d, %q; want 0 and a note about kept data", code, stderr)
 	}
 	h.Troupe("patch", "pv", volume, "-p", `{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`)

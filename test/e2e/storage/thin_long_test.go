@@ -3,6 +3,7 @@
 package storage_test
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -33,7 +34,8 @@ func (s volumeHost) expectDirectory(claim string, want bool) {
 func TestOnlyUnchosenAndUncountedSizesAreUnlimited(t *testing.T) {
 	t.Parallel()
 	const write20Mi = "dd if=/dev/zero of=/data/large bs=1M count=20 conv=fsync 2>&1 && echo written || true"
-	s := volumeHost{e2e.StartWith(t, lab.Options{}, "busybox"), t}
+	disk := lab.NewDisk(t)
+	s := volumeHost{e2e.StartWith(t, lab.Options{DataDir: filepath.Join(disk.Dir, "data")}, "busybox"), t}
 	tenant := s.credential("tenant", "edit")
 	startAsTenant := func(name, pvc string) {
 		file := filepath.Join(t.TempDir(), "app.yaml")
@@ -47,6 +49,20 @@ func TestOnlyUnchosenAndUncountedSizesAreUnlimited(t *testing.T) {
 	s.waitPodOutput("No space left", "chosen", write20Mi)
 	s.waitPodOutput("No space left", "forged", write20Mi)
 	s.expectDirectory("unsized", true)
+
+	t.Log("df shows the host's disk, and deleting a file frees its space")
+	s.waitPodOutput("written", "unsized", "dd if=/dev/zero of=/data/dump bs=1M count=128 conv=fsync && echo written")
+	var before, after unix.Statfs_t
+	must.Succeed(t, unix.Statfs(disk.Dir, &before))
+	s.waitPodOutput(fmt.Sprint(int64(before.Blocks)*before.Bsize/1024), "unsized", "df -Pk /data")
+	s.Troupe("exec", "unsized", "--", "rm", "/data/dump")
+	lab.Eventually(t, e2e.Timeout, "the host has the space back", func() error {
+		must.Succeed(t, unix.Statfs(disk.Dir, &after))
+		if freed := (int64(after.Bfree) - int64(before.Bfree)) * after.Bsize; freed < 100<<20 {
+			return fmt.Errorf("%d bytes were freed", freed)
+		}
+		return nil
+	})
 
 	t.Log("a restore to a new PVC gives a directory too")
 	s.Troupe("volume", "repository", "default", t.TempDir())
