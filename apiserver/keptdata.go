@@ -78,7 +78,8 @@ func keptClaimNote(hub *journal.Hub, namespace, name string) string {
 		return ""
 	}
 	if retainsData(pv) {
-		return fmt.Sprintf("the data of PVC %s is kept until an administrator removes it, because volume %s has the reclaim policy Retain", claim.Name, pv.Name)
+		return fmt.Sprintf(`the data of PVC %s is kept, because its reclaim policy is Retain: an administrator can free its space with "troupe delete pv %s", then "troupe volume rm-orphan %s/%s"`,
+			claim.Name, pv.Name, status.Node, status.Disk)
 	}
 	options, err := volumepolicy.OptionsOf(status.Parameters, nil)
 	if err != nil || options.KeepDeleted == 0 || pv.DeletionTimestamp != nil {

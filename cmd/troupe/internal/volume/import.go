@@ -89,7 +89,7 @@ func (v *volumes) runImport(ctx context.Context, claim, name, size string, o sdk
 	}
 	fmt.Fprintf(v.Out, "%s was imported on %s: %s\n", claim, result.Node, formatTransfer(result.Bytes, time.Since(began)))
 	if result.Replaced && o.Replace {
-		fmt.Fprintln(v.Out, `Its previous data is kept like that of a deleted PVC: "troupe volume ls" lists it.`)
+		fmt.Fprintln(v.Out, `Its previous data is kept like that of a deleted PVC: "troupe volume ls -o wide" lists it, and "troupe delete pv NAME" frees its space.`)
 	}
 	return nil
 }
