@@ -45,22 +45,22 @@ func (u *up) prepareClaims() error {
 
 // warnOfUnenforcedSize warns if applying claim does not limit the existing volume to the size that the file chooses.
 func (u *up) warnOfUnenforcedSize(claim, live *object) {
-	size := storageRequest(claim)
-	var problem string
-	switch {
-	case hasDefaultSize(claim):
-		return
-	case storageRequest(live).Cmp(*size) > 0:
-		problem = fmt.Sprintf("is not enforced, because the PVC requests %s and cannot shrink", storageRequest(live))
-	case hasDefaultSize(live):
-		problem = "may not be enforced, because the volume had no size before"
-	default:
+	if hasDefaultSize(claim) {
 		return
 	}
-	steps := fmt.Sprintf(`troupe -n %[1]s volume export %[2]s %[2]s.tar && troupe -n %[1]s delete pvc %[2]s && troupe -n %[1]s volume import %[2]s %[2]s.tar --size %[3]s`,
-		u.namespace, claim.GetName(), size)
-	u.warn(`%s: x-troupe.size %s %s: to enforce it, run "troupe compose down", then %q, then "troupe compose up", and add the labels that it prints`,
-		keyOf(claim), size, problem, steps)
+	size := storageRequest(claim)
+	transfer := func(verb string) string {
+		return fmt.Sprintf("troupe -n %s volume %s %s %[3]s.tar", u.namespace, verb, claim.GetName())
+	}
+	switch {
+	case storageRequest(live).Cmp(*size) > 0:
+		u.warn(`%s cannot shrink, so x-troupe.size is not enforced: to re-create it with %s of reserved space, run "troupe compose down", `+
+			`then "%s && troupe -n %s delete pvc %s && %s --size %s", then "troupe compose up", which first asks you to label the PVC`,
+			keyOf(claim), size, transfer("export"), u.namespace, claim.GetName(), transfer("import"), size)
+	case hasDefaultSize(live):
+		u.warn(`%s had no size, so x-troupe.size may not be enforced: to enforce it, run "troupe compose down", then "%s && %s --replace", then "troupe compose up"`,
+			keyOf(claim), transfer("export"), transfer("import"))
+	}
 }
 
 func hasDefaultSize(claim *object) bool {

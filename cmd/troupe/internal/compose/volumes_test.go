@@ -24,7 +24,7 @@ func TestASizeThatCannotTakeEffectCausesAWarning(t *testing.T) {
 		{"", "5Gi", "troupe -n shop volume import db db.tar --size 5Gi"},
 		{"100Gi", "5Gi", "cannot shrink"}, // the next "up"
 		{"", "100Gi", "had no size"},
-		{"", "200Gi", "had no size"},
+		{"", "200Gi", "import db db.tar --replace"},
 		{"", "", ""},
 		{"200Gi", "", ""},
 		{"5Gi", "5Gi", ""},
