@@ -89,7 +89,8 @@ func (v *volumes) runImport(ctx context.Context, claim, name, size string, o sdk
 	}
 	fmt.Fprintf(v.Out, "%s was imported on %s: %s\n", claim, result.Node, formatTransfer(result.Bytes, time.Since(began)))
 	if result.Replaced && o.Replace {
-		fmt.Fprintln(v.Out, `Its previous data is kept like that of a deleted PVC: "troupe volume ls -o wide" lists it, and "troupe delete pv NAME" frees its space.`)
+		fmt.Fprintln(v.Out, `Its previous data is kept like that of a deleted PVC: "troupe volume ls" lists it.`)
+		fmt.Fprintln(v.ErrOut, `To free its space now, find its name with "troupe volume ls -o wide", and run "troupe delete pv NAME".`)
 	}
 	return nil
 }
