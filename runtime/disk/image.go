@@ -97,7 +97,10 @@ func (i image) mountOptions() string {
 	// Zeroing the inode tables would punch holes into reserved space, and so would discarding.
 	const options = "noinit_itable,errors=remount-ro"
 	if i.thin {
-		return options + ",discard"
+		// By default, ext4 keeps running after a full host has failed a write, and leaves the blocks marked as unwritten.
+		// A repeated write to them is then lost, although its fsync succeeds. nodioread_nolock avoids that mark, and
+		// data_err=abort stops the file system, so that a remount discards what only the page cache has.
+		return options + ",discard,nodioread_nolock,data_err=abort"
 	}
 	return options
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/volume/health"
 )
 
-// When a full host fails a write of metadata, ext4 aborts the image's journal and rejects all further writes. Only
+// When a full host fails a write, ext4 aborts the image's journal and rejects all further writes. Only
 // a new mount replays the journal, and that requires every container to release the old one.
 
 const (

@@ -74,15 +74,18 @@ func TestOnlyAThinDiskCanBeUnlimited(t *testing.T) {
 
 func TestThinImageMountedWithoutDiscardReturnsSpace(t *testing.T) {
 	s, i := usedThinImage(t)
-	must.Succeed(t, unix.Mount("", i.root, "", unix.MS_REMOUNT, "nodiscard"), fill(s, 100))
+	must.Succeed(t, unix.Mount("", i.root, "", unix.MS_REMOUNT, "nodiscard,dioread_nolock,data_err=ignore"), fill(s, 100))
 	must.Succeed(t, os.Remove(filepath.Join(s.Path("a"), "file")), syncFileSystem(i.root))
 	s.checkImages()
 	if taken := i.allocated() >> 20; taken > 32 {
 		t.Errorf("the empty image takes %d MiB with its journal, want at most 32", taken)
 	}
 	mounts, err := mountinfo.GetMounts(mountinfo.SingleEntryFilter(i.root))
-	if must.Succeed(t, err); !strings.Contains(mounts[0].VFSOptions, ",discard") {
-		t.Errorf("the mount options are %s, want discard", mounts[0].VFSOptions)
+	must.Succeed(t, err)
+	for _, option := range []string{"discard", "nodioread_nolock", "data_err=abort"} {
+		if !strings.Contains(mounts[0].VFSOptions, ","+option) {
+			t.Errorf("the mount options are %s, want %s", mounts[0].VFSOptions, option)
+		}
 	}
 }
 
@@ -105,6 +108,45 @@ func TestThinImageRecoversWithItsSyncedWrites(t *testing.T) {
 			t.Errorf("%s lost its synced content: %v", file, err)
 		}
 	}
+}
+
+// A database that recovers from a failed sync writes the same blocks again.
+func TestThinImageKeepsARepeatedWriteThatFirstFailed(t *testing.T) {
+	s, _ := usedThinImage(t)
+	holdLikeAContainer(t, s)
+	table, filler := filepath.Join(s.Path("a"), "table"), filepath.Join(s.dir, "filler")
+	content := bytes.Repeat(syncedContent, 8)
+	must.Succeed(t, overwriteUncached(table, content[:1<<20]), syncFileSystem(s.Path("a")))
+	if err := overwriteUncached(filler, make([]byte, 256<<20)); !errors.Is(err, unix.ENOSPC) {
+		t.Fatalf("filling the host: got %v, want ENOSPC", err)
+	}
+	if overwriteUncached(table, content) == nil {
+		t.Fatal("a synced write succeeded on a full host")
+	}
+	must.Succeed(t, os.Remove(filler))
+	_ = syncFileSystem(s.dir) // can report the failed writes
+
+	if overwriteUncached(table, content) != nil { // it depends on the kernel whether the image is read-only
+		s.checkImages()
+		must.Succeed(t, overwriteUncached(table, content))
+	}
+	if got, err := os.ReadFile(table); !bytes.Equal(got, content) {
+		t.Errorf("%d synced bytes read as zeros: %v", bytes.Count(got, []byte{0}), err)
+	}
+}
+
+// overwriteUncached writes a file in place. If its sync succeeds, it removes the file from the page cache.
+func overwriteUncached(file string, content []byte) error {
+	f, err := os.OpenFile(file, os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	_, err = f.Write(content)
+	if err = errors.Join(err, f.Sync()); err != nil {
+		return err
+	}
+	return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
 }
 
 func TestFilesCanBeDeletedFromAnImageThatFilledItsHost(t *testing.T) {
