@@ -64,12 +64,11 @@ func (s *Store) recoverFromFullHost(d *disk) {
 	if len(s.podsOf(d)) == 0 {
 		return
 	}
-	i, failed := d.failedImage()
-	switch {
-	case !failed:
-	case s.hostIsFull():
+	if s.hostIsFull() { // the image may become read-only only at its next write, when the host has space again
 		d.remount.notBefore = time.Time{}
-	case time.Now().After(d.remount.notBefore):
+		return
+	}
+	if i, failed := d.failedImage(); failed && time.Now().After(d.remount.notBefore) {
 		if err := s.remountImage(d, i); err != nil {
 			s.log.Error("cannot make a volume writable again", "claim", d.record.Load().Claim, "error", err)
 		}

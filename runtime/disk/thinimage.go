@@ -39,7 +39,7 @@ func (s *Store) maintainThinImage(d *disk) {
 		}
 	}
 	if err != nil {
-		s.log.Warn("cannot release the unused space of a thin volume", "claim", r.Claim, "error", err)
+		s.log.Warn("cannot update a thin volume's mount options or release its unused space", "claim", r.Claim, "error", err)
 	}
 }
 

@@ -162,6 +162,22 @@ func TestFilesCanBeDeletedFromAnImageThatFilledItsHost(t *testing.T) {
 	must.Succeed(t, s.AwaitRemount(user), fill(s, 64))
 }
 
+func TestAnImageThatFailsJustAfterASecondFullDiskIsRemounted(t *testing.T) {
+	s, i := usedThinImage(t)
+	holdLikeAContainer(t, s)
+	filler := filepath.Join(s.dir, "filler")
+	for range 2 {
+		must.Succeed(t, overwriteUncached(filler, make([]byte, 150<<20)))
+		if s.checkImages(); !s.hostIsFull() {
+			t.Fatal("the host is not full")
+		}
+		must.Succeed(t, os.Remove(filler), syncFileSystem(s.dir))
+		must.Succeed(t, unix.Mount("", i.root, "", unix.MS_REMOUNT|unix.MS_RDONLY, ""))
+		s.checkImages()
+		must.Succeed(t, fill(s, 1))
+	}
+}
+
 func TestContainersAreNotKilledNeedlesslyOrRepeatedly(t *testing.T) {
 	s, i := usedThinImage(t)
 	kills := 0
