@@ -131,7 +131,7 @@ func (v *volume) explain(now time.Time) *messages.Reason {
 	}
 	r := v.explainStandby()
 	if r.Code == catalog.OK && v.lacksSizeLimit() {
-		return why.Stuck(catalog.SizeNotEnforced, "can exceed its size of %s, because it was created without a limit: to enforce the size, move the volume, or export and import its files", v.pv.Spec.Capacity.Storage().String())
+		return why.Stuck(catalog.SizeNotEnforced, "can exceed its size of %s, because it was created without a limit: to enforce that size, move the volume, or export and import its files; a smaller size needs a new PVC", v.pv.Spec.Capacity.Storage().String())
 	}
 	if warning := status.BackupWarning(repositoriesIn(v.hub)); warning != "" {
 		why.Append(r, "; %s", warning)

@@ -160,3 +160,8 @@ func (t *target) removeClaims(ctx context.Context, claims []*object) error {
 		return t.remove(ctx, claim, nil)
 	})
 }
+
+// downCommand returns the command that stops this project, whichever project the working directory has.
+func (t *target) downCommand() string {
+	return fmt.Sprintf("troupe -n %s compose -p %s down", t.namespace, t.projectName)
+}

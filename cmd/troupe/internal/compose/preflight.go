@@ -99,7 +99,7 @@ func (u *up) checkObject(ctx context.Context, desired *object, namespaceIsNew bo
 	case live != nil && !u.owns(live):
 		return u.foreignError(live)
 	case live != nil && live.GetKind() == kindPVC && live.GetDeletionTimestamp() != nil:
-		err = errors.New(`it is being deleted: stop its pods with "troupe compose down", and try again`)
+		err = fmt.Errorf(`it is being deleted: stop its pods with "%s", and try again`, u.downCommand())
 	case live != nil && mustRecreate(live, desired):
 		err = cmp.Or(u.checkRemovable(ctx, live), u.checkCreatable(ctx, desired, u.namespace))
 	default:

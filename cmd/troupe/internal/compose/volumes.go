@@ -54,12 +54,12 @@ func (u *up) warnOfUnenforcedSize(claim, live *object) {
 	}
 	switch {
 	case storageRequest(live).Cmp(*size) > 0:
-		u.warn(`%s cannot shrink, so x-troupe.size is not enforced: to re-create it with %s of reserved space, run "troupe compose down", `+
-			`then "%s && troupe -n %s delete pvc %s && %s --size %s", then "troupe compose up", which first asks you to label the PVC`,
-			keyOf(claim), size, transfer("export"), u.namespace, claim.GetName(), transfer("import"), size)
+		u.warn(`%s cannot shrink, so x-troupe.size is not enforced: to re-create it with %s of reserved space, run "%s", `+
+			`then "%s && troupe -n %s delete pvc %s && %s --size %s", then repeat this "up", which first asks you to label the PVC`,
+			keyOf(claim), size, u.downCommand(), transfer("export"), u.namespace, claim.GetName(), transfer("import"), size)
 	case hasDefaultSize(live):
-		u.warn(`%s had no size, so x-troupe.size may not be enforced: to enforce it, run "troupe compose down", then "%s && %s --replace", then "troupe compose up"`,
-			keyOf(claim), transfer("export"), transfer("import"))
+		u.warn(`%s had no size, so x-troupe.size may not be enforced: to enforce it, run "%s", then "%s && %s --replace", then repeat this "up"`,
+			keyOf(claim), u.downCommand(), transfer("export"), transfer("import"))
 	}
 }
 
@@ -95,7 +95,7 @@ func (u *up) checkImports(ctx context.Context) error {
 		}
 		for _, o := range u.owned {
 			if u.node != "" && pinnedNode(o) == u.node && mountsDirectory(o, directory) {
-				return fmt.Errorf(`%s uses %s, so a copy could miss its writes: run "troupe compose down" first`, keyOf(o), directory)
+				return fmt.Errorf(`%s uses %s, so a copy could miss its writes: run "%s" first`, keyOf(o), directory, u.downCommand())
 			}
 		}
 		_, err := localfiles.Scan(ctx, directory, &volumetar.Warnings{})

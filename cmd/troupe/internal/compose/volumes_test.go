@@ -22,6 +22,7 @@ func TestASizeThatCannotTakeEffectCausesAWarning(t *testing.T) {
 	}
 	for _, c := range []struct{ live, chosen, want string }{
 		{"", "5Gi", "troupe -n shop volume import db db.tar --size 5Gi"},
+		{"", "5Gi", "troupe -n shop compose -p staging down"},
 		{"100Gi", "5Gi", "cannot shrink"}, // the next "up"
 		{"", "100Gi", "had no size"},
 		{"", "200Gi", "import db db.tar --replace"},
@@ -31,7 +32,7 @@ func TestASizeThatCannotTakeEffectCausesAWarning(t *testing.T) {
 		{"5Gi", "6Gi", ""},
 	} {
 		streams, _, _, stderr := genericiooptions.NewTestIOStreams()
-		u := &up{target: &target{options: &options{IOStreams: streams}, namespace: "shop"}}
+		u := &up{target: &target{options: &options{IOStreams: streams}, projectName: "staging", namespace: "shop"}}
 		u.warnOfUnenforcedSize(claim(c.chosen), claim(c.live))
 		if got := stderr.String(); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%+v: got %q", c, got)

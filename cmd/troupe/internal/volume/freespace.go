@@ -111,5 +111,8 @@ func explainUnsupported(subcommand string, err error) error {
 
 // noteKeptData follows a command that replaces a PVC's data.
 func (v *volumes) noteKeptData() {
-	fmt.Fprintln(v.ErrOut, `Note: any replaced data is kept like that of a deleted PVC: "troupe volume ls -o wide" lists it, and "troupe delete pv NAME" frees its space.`)
+	fmt.Fprintf(v.ErrOut, "Note: any replaced data is kept like that of a deleted PVC: %q lists it, and \"troupe delete pv NAME\" frees its space.\n", v.listCommand())
 }
+
+// listCommand returns the command that lists the namespace's kept data.
+func (v *volumes) listCommand() string { return "troupe volume ls -n " + v.namespace + " -o wide" }
