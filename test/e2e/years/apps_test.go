@@ -20,7 +20,8 @@ import (
 
 const (
 	site      = "shop." + acmetest.Zone
-	layerSize = 80 << 20 // what each new image adds to the worker's disk
+	intranet  = "wiki." + acmetest.Zone // has a certificate from the local CA
+	layerSize = 80 << 20                // what each new image adds to the worker's disk
 )
 
 // deploy sets up notifications, HTTPS, backups, the apps and their users.
@@ -39,10 +40,12 @@ func (c *cluster) deploy() {
 	e2e.DeployWeb(c.t, first, 2)
 	outside.dns.SetAddress(site, first.Addr)
 	c.troupe("create", "ingress", "shop", "--rule="+site+"/*=web:80,tls")
+	c.troupe("create", "ingress", "wiki", "--rule="+intranet+"/*=web:80,tls", "--annotation=troupe.sh/certificate-issuer=local")
+	c.copyLocalCA()
 	c.createCredential()
 	c.copyLongLivedToken()
 	c.troupe("rollout", "status", "deployment/diary")
-	c.eventually("the site is published", c.checkSite)
+	checkSites(c)
 }
 
 // createCredential creates the credential of docs/operate/monitoring.md.
@@ -57,17 +60,21 @@ func (c *cluster) useCredential() error {
 }
 
 func (c *cluster) copyLongLivedToken() {
-	c.eventually("the Secret has a new token", func() error {
-		token, err := c.try("get", "secret", "ci", "-o", "go-template={{.data.token | base64decode}}")
-		if err != nil {
-			return err
-		}
-		if token == c.longLivedToken {
+	c.longLivedToken = c.awaitNew("token", c.longLivedToken, "get", "secret", "ci", "-o", "go-template={{.data.token | base64decode}}")
+}
+
+func (c *cluster) copyLocalCA() { c.localCA = c.awaitNew("local CA", c.localCA, "https", "ca") }
+
+// awaitNew returns a troupe command's output once it differs from old.
+func (c *cluster) awaitNew(what, old string, args ...string) (output string) {
+	c.eventually("there is a new "+what, func() (err error) {
+		output, err = c.try(args...)
+		if err == nil && output == old {
 			return errors.New("it is unchanged")
 		}
-		c.longLivedToken = token
-		return nil
+		return err
 	})
+	return output
 }
 
 func (c *cluster) writeDiary(line string) {

@@ -60,10 +60,12 @@ func (c *cluster) runUntil(end days) {
 		c.awaitNodes()
 		c.eventually("the user's credential works", c.useCredential)
 		c.rollOutNewImage()
+		checkSites(c)
 		if c.today == credentialDue {
 			c.replaceCredential(c.awaitAnnouncement("CredentialExpiring", c.credentialExpiry))
 		}
 		if c.today == caDue {
+			c.replaceLocalCA(c.awaitAnnouncement("LocalCAExpiring", c.caExpiry))
 			c.rotateCA(c.awaitAnnouncement("CAExpiring", c.caExpiry))
 		}
 	}

@@ -26,7 +26,7 @@ var checks = []struct {
 	name string
 	run  func(*cluster)
 }{
-	{"site", func(c *cluster) { c.eventually("every node serves the site", c.checkSite) }},
+	{"sites", checkSites},
 	{"tokens", checkTokens},
 	{"cronjob", checkCronJob},
 	{"join", checkJoin},
@@ -45,10 +45,15 @@ func (c *cluster) check(t *testing.T) {
 	}
 }
 
-func (c *cluster) checkSite() error {
+func checkSites(c *cluster) {
+	c.eventually("every node serves "+site, func() error { return c.visit(site, c.internet.pebble.Root) })
+	c.eventually("every node serves "+intranet, func() error { return c.visit(intranet, c.localCA) })
+}
+
+func (c *cluster) visit(host, bundle string) error {
 	for _, h := range c.nodes {
-		client := c.internet.httpsClient(c.internet.pebble.Root, netip.AddrPortFrom(h.Addr, 443))
-		body, err := e2e.GetWith(client, "https://"+site)
+		client := c.internet.httpsClient(bundle, netip.AddrPortFrom(h.Addr, 443))
+		body, err := e2e.GetWith(client, "https://"+host)
 		if err != nil {
 			return fmt.Errorf("%s: %w", h.Name, err)
 		}

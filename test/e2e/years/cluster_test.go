@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -52,7 +51,8 @@ type cluster struct {
 
 	kubeconfig       string // the file with the user's credential
 	credentialExpiry days
-	caExpiry         days
+	caExpiry         days   // of the cluster's CA and the local CA for HTTPS
+	localCA          string // as the intranet's clients have it
 	longLivedToken   string
 	imageVersion     int
 	diary            []string // the lines that the volume must contain
@@ -135,8 +135,7 @@ func (c *cluster) boot(hosts []*lab.Host, timeout time.Duration) []error {
 	for i, h := range hosts {
 		booting.Go(func() {
 			if results[i] = up(h, "--wait", timeout.String()); results[i] != nil {
-				message, _, _ := strings.Cut(results[i].Error(), "\nthe last lines of")
-				c.logf("%s", message)
+				c.logf("%v", results[i])
 			}
 		})
 	}

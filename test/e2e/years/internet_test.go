@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -44,7 +45,7 @@ type internet struct {
 }
 
 func startInternet(t *testing.T, h *lab.Host) *internet {
-	i := &internet{Host: h, certsDir: t.TempDir(), inbox: inbox{t: t}}
+	i := &internet{Host: h, certsDir: t.TempDir(), inbox: inbox{t: t, problems: map[string]notify.Message{}}}
 	i.setClockOffset(0)
 	i.dns = acmetest.StartDNS(t, acmetest.On(h))
 	pebble := filepath.Join(lab.ShiftablePrograms(t, binDir, "pebble"), "pebble")
@@ -100,7 +101,7 @@ func (c *shiftedClock) Since(t time.Time) time.Duration { return c.Now().Sub(t) 
 type inbox struct {
 	t        *testing.T
 	mu       sync.Mutex
-	problems []notify.Message
+	problems map[string]notify.Message // the unresolved ones, by incident
 }
 
 func (b *inbox) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -112,9 +113,22 @@ func (b *inbox) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	b.t.Logf("notification: %s %s: %s", m.Type, m.Code, m.Text)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if m.Type == notify.TypeProblem {
-		b.problems = append(b.problems, m)
+	switch m.Type {
+	case notify.TypeProblem:
+		b.problems[m.Incident] = m
+	case notify.TypeResolved:
+		delete(b.problems, m.Incident)
 	}
+}
+
+func (b *inbox) checkAllResolved() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	var unresolved []error
+	for _, m := range b.problems {
+		unresolved = append(unresolved, errors.New(m.Text))
+	}
+	return errors.Join(unresolved...)
 }
 
 // findProblem returns the text of a problem that has a code and mentions a detail.

@@ -47,6 +47,11 @@ func (c *cluster) replaceExpiredCredential() {
 	c.replaceCredential(err.Error())
 }
 
+func (c *cluster) replaceLocalCA(advice string) {
+	c.runAdvice(c.nodes[0], advice, "delete secret")
+	c.copyLocalCA()
+}
+
 // rotateCA starts with the advised command, and continues as in docs/security/rotation.md.
 func (c *cluster) rotateCA(advice string) {
 	nextSteps := c.runAdvice(c.nodes[0], advice, "ca rotate")

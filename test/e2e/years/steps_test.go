@@ -3,6 +3,7 @@
 package years
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/troupe-sh/troupe/internal/must"
@@ -20,7 +21,7 @@ type step struct {
 
 var steps = []step{
 	{name: "first-upgrade", run: firstUpgrade, startsOnPreviousRelease: true},
-	{name: "first-year", run: func(c *cluster) { c.runUntil(year) }},
+	{name: "first-year", run: firstYear},
 	{name: "six-months-off", run: sixMonthsOff},
 	{name: "clock-behind", run: bootWithClockBehind},
 	{name: "clock-ahead", run: bootWithClockAhead},
@@ -32,6 +33,21 @@ var steps = []step{
 func firstUpgrade(c *cluster) {
 	c.upgrade("2.0.0")
 	c.runUntil(c.today + 2*month)
+}
+
+// firstYear outlasts the user's first credential, and a ServiceAccount's token with the same expiry.
+func firstYear(c *cluster) {
+	expiry := c.credentialExpiry
+	bundle := c.troupe("get", "configmap", "kube-root-ca.crt", "-o", `jsonpath={.data.ca\.crt}`)
+	old := c.troupe("create", "token", "ci", fmt.Sprintf("--duration=%dh", 24*(expiry-c.today)))
+	c.runUntil(expiry - credentialNotice)
+	must.Succeed(c.t, c.useToken(old, bundle))
+	replacement := c.runAdvice(c.nodes[0], c.awaitAnnouncement("TokenExpiring", expiry), "create token")
+	c.runUntil(expiry + 1)
+	must.Succeed(c.t, c.useToken(replacement, bundle))
+	if err := c.useToken(old, bundle); err == nil || !strings.Contains(err.Error(), "troupe create token") {
+		c.t.Errorf("want an error that names the command for a new token, got: %v", err)
+	}
 }
 
 // sixMonthsOff outlasts the certificates of the nodes and the site. The user's credential expires too, before it
@@ -54,7 +70,8 @@ func bootWithClockBehind(c *cluster) {
 		h.SetClockOffset(0)
 	}
 	for i, err := range c.boot(hosts, failingBootTimeout) {
-		if err == nil || !strings.Contains(err.Error(), "clock") {
+		message, _, _ := strings.Cut(fmt.Sprint(err), "the last lines of") // any log can mention a clock
+		if !strings.Contains(message, "clock") {
 			c.t.Errorf("want an error about the clock of %s, got: %v", hosts[i].Name, err)
 		}
 	}
@@ -75,6 +92,8 @@ func bootWithClockAhead(c *cluster) {
 	must.Succeed(c.t, c.boot(c.nodes, bootTimeout)...)
 	c.eventually("the CronJob runs by the wrong clock", func() error { return c.cronJobRanOn(wrongDate) })
 	c.runUntil(c.today + 1)
+	// A false alarm that stayed open would suppress the announcement of the real expiry.
+	c.eventually("all notifications are resolved", c.internet.inbox.checkAllResolved)
 }
 
 func sixthYear(c *cluster) {
@@ -93,7 +112,7 @@ func eleventhYear(c *cluster) {
 	c.awaitNodes()
 }
 
-// tenYearsOff lets the CAs expire while nothing can announce it.
+// tenYearsOff lets the CAs expire while nothing can announce it. It must be the last step.
 func tenYearsOff(c *cluster) {
 	powerOff(c.nodes)
 	c.setDate(c.today + caLifetime + month)
@@ -102,10 +121,10 @@ func tenYearsOff(c *cluster) {
 		if err == nil {
 			c.t.Fatalf("%s has started with an expired CA", h.Name)
 		}
-		c.runAdvice(h, err.Error(), "ca renew", h.DirFlags()...)
+		c.runAdvice(h, err.Error(), "ca renew")
 	}
-	c.caExpiry = c.today + caLifetime
 	must.Succeed(c.t, c.boot(c.nodes, bootTimeout)...)
 	c.awaitNodes()
 	c.replaceExpiredCredential()
+	c.replaceLocalCA(c.troupe("why", "--cluster", "-o", "json"))
 }
