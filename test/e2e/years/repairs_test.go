@@ -61,4 +61,5 @@ func (c *cluster) rotateCA(advice string) {
 	// A container's start time is that of a file, so even new pods would count as older than the rotation.
 	c.runAdvice(c.nodes[0], nextSteps, "ca finish", "--withdraw-from-pods")
 	c.copyLongLivedToken()
+	checkTokens(c) // before the next jump renews them anyway
 }

@@ -3,7 +3,9 @@
 package years
 
 import (
+	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 
 	"github.com/troupe-sh/troupe/internal/must"
@@ -77,20 +79,28 @@ func bootWithClockBehind(c *cluster) {
 	}
 	for _, h := range hosts {
 		e2e.WaitOutput(c.t, c.nodes[0], "ClockSkew", "why", "node", h.Name, "-o", "json")
+		c.eventually("doctor finds the wrong clock of "+h.Name, func() error {
+			out, stderr, _ := h.TryTroupe("", append([]string{"doctor"}, h.DirFlags()...)...)
+			if !regexp.MustCompile("node " + h.Name + " has a clock that is .* behind .* set the clock").MatchString(out) {
+				return errors.New(out + stderr)
+			}
+			return nil
+		})
 	}
 	c.runUntil(c.today + 1) // corrects the clocks, and restarts nothing
 }
 
-// bootWithClockAhead lets all nodes issue certificates and run schedules a year early, as after a wrong response
+// bootWithClockAhead lets all nodes issue certificates and run schedules months early, as after a wrong response
 // from their time server.
 func bootWithClockAhead(c *cluster) {
-	wrongDate := c.today + year
+	wrongDate := c.credentialExpiry + 1
 	powerOff(c.nodes)
 	for _, h := range c.nodes {
 		h.SetClockOffset(c.offset(wrongDate))
 	}
 	must.Succeed(c.t, c.boot(c.nodes, bootTimeout)...)
 	c.eventually("the CronJob runs by the wrong clock", func() error { return c.cronJobRanOn(wrongDate) })
+	c.awaitAnnouncement("CredentialExpired", c.credentialExpiry)
 	c.runUntil(c.today + 1)
 	// A false alarm that stayed open would suppress the announcement of the real expiry.
 	c.eventually("all notifications are resolved", c.internet.inbox.checkAllResolved)
