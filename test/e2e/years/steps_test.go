@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"time"
 
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
@@ -103,7 +104,8 @@ func bootWithClockAhead(c *cluster) {
 	c.awaitAnnouncement("CredentialExpired", c.credentialExpiry)
 	c.runUntil(c.today + 1)
 	// A false alarm that stayed open would suppress the announcement of the real expiry.
-	c.eventually("all notifications are resolved", c.internet.inbox.checkAllResolved)
+	const resolveDelay = 2 * time.Minute // for which a problem must be absent
+	lab.Eventually(c.t, resolveDelay+e2e.Timeout, "all notifications are resolved", c.internet.inbox.checkAllResolved)
 }
 
 func sixthYear(c *cluster) {
