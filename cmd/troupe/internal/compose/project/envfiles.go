@@ -55,13 +55,32 @@ func readServiceEnvFiles(p *types.Project) (*types.Project, error) {
 	return p.WithServicesEnvironmentResolved(discardEnvFiles)
 }
 
+// maxExpansion bounds the bytes that references insert into one env file, in which each line could double the last.
+const maxExpansion = 1 << 20
+
 func parseDotEnv(r io.Reader, path string, variables map[string]string, lookup func(string) (string, bool)) error {
 	text, err := readText(r)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
+	inserted := 0
+	boundedLookup := func(name string) (string, bool) {
+		value, isSet := lookup(name)
+		if !isSet {
+			value, isSet = variables[name]
+		}
+		inserted += len(value)
+		if inserted > maxExpansion {
+			return "", true // a lookup cannot stop the parser
+		}
+		return value, isSet
+	}
 	// The parser misreads a name without a value on an unterminated last line.
-	return dotenv.ParseWithFormat(strings.NewReader(text+"\n"), path, variables, lookup, dotenv.DotEnv)
+	err = dotenv.ParseWithFormat(strings.NewReader(text+"\n"), path, variables, boundedLookup, dotenv.DotEnv)
+	if inserted > maxExpansion {
+		return fmt.Errorf("%s: its variables expand to more than %d MiB: shorten those that refer to others", path, maxExpansion>>20)
+	}
+	return err
 }
 
 // parseRawEnv reads NAME=VALUE lines, in which quotes and dollar signs have no special meaning.

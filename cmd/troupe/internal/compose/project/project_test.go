@@ -160,3 +160,11 @@ func TestErrorsNameTheFileAndCause(t *testing.T) {
 		})
 	}
 }
+
+func TestVariablesCannotExpandWithoutLimit(t *testing.T) {
+	files{"compose.yaml": app, ".env": "VALUE=x\n" + strings.Repeat("VALUE=${VALUE}${VALUE}\n", 24)}.enter(t)
+	const want = ".env: its variables expand to more than 1 MiB"
+	if _, err := Load(t.Context(), Options{}); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %q", err, want)
+	}
+}
