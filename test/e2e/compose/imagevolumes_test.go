@@ -79,6 +79,7 @@ func TestUpPushesNoImageThatWouldDeleteAnImageVolume(t *testing.T) {
 	p.expect("replaced for the same image", p.replacedBy("up", "--build"), "")
 	p.writeVolumeImage("db", "2")
 	p.mentions(p.fails("up", "--build"), refusal)
+	p.mentions(p.fails("up", "--force-recreate"), refusal)
 	p.expect("replaced after the refusal", p.replacedBy("up"), "")
 	p.expect("replaced with the flag", p.replacedBy("up", "--build", "-V"), "db")
 }

@@ -93,10 +93,14 @@ func (t *target) foreignError(o *object) error {
 	remedy := "delete it, or choose another namespace with --namespace"
 	if o.GetKind() == kindPVC {
 		remedy = fmt.Sprintf(`declare the volume with "external: true", or choose another namespace with --namespace; `+
-			`if it has the project's data, as after a restore, run "troupe -n %s label %s %s"`,
-			t.namespace, keyOf(o), strings.ReplaceAll(t.selector.String(), ",", " "))
+			`if it has the project's data, as after a restore, run "%s"`, t.labelCommand(o))
 	}
 	return fmt.Errorf("%s exists in namespace %s, but does not belong to project %s: %s", keyOf(o), t.namespace, t.projectName, remedy)
+}
+
+// labelCommand returns the command that makes o a part of the project.
+func (t *target) labelCommand(o *object) string {
+	return fmt.Sprintf("troupe -n %s label %s %s", t.namespace, keyOf(o), strings.ReplaceAll(t.selector.String(), ",", " "))
 }
 
 // mustRecreate reports whether no update can turn live into desired.
@@ -113,7 +117,8 @@ func mustRecreate(live, desired *object) bool {
 		return isHeadless(live) != isHeadless(desired)
 	case kind == kindJob:
 		version := func(o *object) string {
-			return o.GetAnnotations()[convert.ChecksumAnnotation] + templateOf(o).Annotations[inputsAnnotation]
+			stamps := templateOf(o).Annotations
+			return o.GetAnnotations()[convert.ChecksumAnnotation] + stamps[inputsAnnotation] + stamps[recreatedAnnotation] + stamps[pullSecretAnnotation]
 		}
 		return version(live) != version(desired) || jobHas(live, batchv1.JobFailed)
 	}

@@ -42,11 +42,51 @@ func (u *up) planBinds() (*convert.Plan, error) {
 		isIn := func(plan *convert.Plan) bool { return plan != nil && indexByKey(plan.Shared)[keyOf(claim)] != nil }
 		return isIn(copied) && !isIn(live) && strings.HasPrefix(claim.GetName(), "bind-")
 	})
-	if len(copies) > 0 && !explicit {
+	hasCopies := len(copies) > 0 || u.keepsCopiedFiles(live, copied)
+	if hasCopies && !explicit {
 		return copied, copiedErr
 	}
 	u.outdated = filter(copies, u.owns)
 	return live, liveErr
+}
+
+// keepsCopiedFiles reports whether the project's bind mounts are all files, and its workloads have copies of them.
+// Its services may have left this node. live and copied are the two translations, or nil.
+func (u *up) keepsCopiedFiles(live, copied *convert.Plan) bool {
+	if live == nil || copied == nil {
+		return false
+	}
+	hasDirectories := slices.ContainsFunc(copied.Shared, func(o *object) bool { return u.copiedDirectory(o) != "" })
+	isPinned := slices.ContainsFunc(u.owned, func(o *object) bool { return pinnedNode(o) != "" })
+	if hasDirectories || isPinned {
+		return false
+	}
+	for _, s := range live.Services {
+		existing := u.existing[keyOf(s.Workload)]
+		if existing == nil {
+			continue
+		}
+		current := sourcesByMountPath(existing)
+		for at, planned := range sourcesByMountPath(s.Workload) {
+			if planned.HostPath != nil && current[at].Secret != nil {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func sourcesByMountPath(workload *object) map[string]corev1.VolumeSource {
+	pod := templateOf(workload).Spec
+	sources := map[string]corev1.VolumeSource{}
+	for _, mount := range pod.Containers[0].VolumeMounts {
+		for _, volume := range pod.Volumes {
+			if volume.Name == mount.Name {
+				sources[mount.MountPath] = volume.VolumeSource
+			}
+		}
+	}
+	return sources
 }
 
 // planFor translates the project with host paths on bindNode, or with copies if that is empty.

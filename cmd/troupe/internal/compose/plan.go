@@ -97,6 +97,10 @@ func obsoleteObjects(plan *convert.Plan, owned []*object, removeOrphans bool) []
 	})
 }
 
+func setPodAnnotation(workload *object, name, value string) error {
+	return unstructured.SetNestedField(workload.Object, value, "spec", "template", "metadata", "annotations", name)
+}
+
 // stampInputs makes each pod template depend on the IDs of its built images, and on the templates of its
 // dependencies with "restart: true". The stamp is a function of the plan, so an interruption loses no restart.
 func stampInputs(plan *convert.Plan, imageIDs map[string][]string) error {
@@ -119,11 +123,13 @@ func stampInputs(plan *convert.Plan, imageIDs map[string][]string) error {
 				return err
 			}
 			stamp := fmt.Sprintf("%.8x", sha256.Sum256(encoded))
-			if err := unstructured.SetNestedField(s.Workload.Object, stamp, "spec", "template", "metadata", "annotations", inputsAnnotation); err != nil {
+			if err := setPodAnnotation(s.Workload, inputsAnnotation, stamp); err != nil {
 				return err
 			}
 		}
-		specs[s.Name] = templateOf(s.Workload)
+		template := templateOf(s.Workload)
+		delete(template.Annotations, recreatedAnnotation) // a later "up" must not restart the dependents for it
+		specs[s.Name] = template
 	}
 	return nil
 }

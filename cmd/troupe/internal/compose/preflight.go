@@ -64,6 +64,7 @@ func (u *up) preflight(ctx context.Context, namespace *corev1.Namespace, isNew b
 		u.checkBindsStay(),
 		u.checkCopiesStay(),
 		u.checkImports(ctx),
+		u.checkOrphanedData(ctx, isNew),
 		u.checkStorageQuotas(ctx),
 		u.checkStorageClass(ctx),
 		u.checkPorts(ctx),

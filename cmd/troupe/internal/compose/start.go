@@ -138,7 +138,8 @@ func (u *up) await(ctx context.Context, s convert.Service, c condition) error {
 	})
 	if err != nil {
 		failure := map[condition]string{started: "did not start", healthy: "is not healthy", completed: "did not complete"}[c]
-		return withCause(fmt.Errorf("service %q %s: %w", s.Name, failure, err), u.explain(ctx, s.Workload, last))
+		reason := u.explain(ctx, s.Workload, last)
+		return withLoginAdvice(withCause(fmt.Errorf("service %q %s: %w", s.Name, failure, err), reason), reason)
 	}
 	if previous, _ := u.states.Swap(s.Name, last.reached); previous != last.reached {
 		u.report("%s: %s", s.Name, last.reached)

@@ -21,6 +21,8 @@ import (
 type up struct {
 	*target
 	build, noBuild   bool
+	forceRecreate    bool
+	withRegistryAuth bool
 	removeOrphans    bool
 	renewAnonVolumes bool
 	waitHealthy      bool
@@ -69,11 +71,13 @@ func newUp(o *options) *cobra.Command {
 	flags.BoolP("detach", "d", false, "Has no effect: services always run in the background")
 	flags.BoolVar(&u.build, "build", false, "Build images even if the cluster has them")
 	flags.BoolVar(&u.noBuild, "no-build", false, "Build no images; nodes pull those that the cluster lacks")
+	flags.BoolVar(&u.forceRecreate, "force-recreate", false, "Replace the pods of the named services, or of all, even if nothing has changed")
+	flags.BoolVar(&u.withRegistryAuth, "with-registry-auth", false, `Store the credentials of "docker login" for the services' registries in a Secret, which later runs keep`)
 	flags.BoolVar(&u.removeOrphans, "remove-orphans", true, "Remove the services that are no longer in the file, unless services are named")
 	flags.BoolVarP(&u.renewAnonVolumes, "renew-anon-volumes", "V", false, "Replace or remove pods even if that deletes the data in an image's VOLUME that the file does not list")
 	flags.BoolVar(&u.waitHealthy, "wait", false, "Wait until the services are healthy")
 	flags.Var((*durationFlag)(&waitTimeout), "wait-timeout", "Maximum time to wait for each service; 0 means no limit")
-	copyBinds := flags.Bool("copy-binds", false, "Copy bind mounts into the cluster even on a node, so that their services can move. Later runs keep copied directories, unless this is set to false")
+	copyBinds := flags.Bool("copy-binds", false, "Copy bind mounts into the cluster even on a node, so that their services can move. Later runs keep the copies, unless this is set to false")
 	cmd.PreRun = func(*cobra.Command, []string) {
 		if flags.Changed("copy-binds") {
 			u.copyBinds = copyBinds
@@ -101,6 +105,12 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 		return err
 	}
 	u.plan = selectServices(whole, services)
+	if err := u.planRegistryAuth(ctx); err != nil {
+		return err
+	}
+	if err := u.planRecreation(services); err != nil {
+		return err
+	}
 	for _, o := range u.plan.Shared {
 		setAnnotation(o, originAnnotation, originOf(u.file))
 	}
@@ -123,7 +133,7 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := u.checkDataStays(ctx, imageIDs); err != nil {
+	if err := errors.Join(u.checkReplacementsCanRun(ctx, imageIDs, builds), u.checkDataStays(ctx, imageIDs)); err != nil {
 		return fmt.Errorf("project %s cannot be updated, and nothing was changed:\n%w", u.projectName, err)
 	}
 	if err := u.buildImages(ctx, builds); err != nil {

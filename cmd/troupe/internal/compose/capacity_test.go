@@ -1,0 +1,39 @@
+package compose
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// The pod mounts two PVCs. Node "b" has no obstacle of its own.
+func TestAReplacementNeedsTheNodeOfItsVolumes(t *testing.T) {
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop"}}
+	for _, claim := range []string{"data", "logs"} {
+		source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}
+		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{VolumeSource: source})
+	}
+	nodes := []*corev1.Node{
+		{ObjectMeta: metav1.ObjectMeta{Name: "a"}, Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: "repair", Effect: corev1.TaintEffectNoSchedule}}}},
+		{ObjectMeta: metav1.ObjectMeta{Name: "b"}, Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: "slow", Effect: corev1.TaintEffectPreferNoSchedule}}}},
+	}
+	const fits = "<nil>"
+	for name, c := range map[string]struct {
+		nodes       []*corev1.Node
+		volumeNodes map[string]string
+		want        string
+	}{
+		"new volumes can be on any node": {nodes, nil, fits},
+		"a volume is on a tainted node":  {nodes, map[string]string{"logs": "a"}, "node a has the taint repair"},
+		"a tenant sees no taint":         {nil, map[string]string{"logs": "a"}, fits},
+		"a tenant sees split volumes":    {nil, map[string]string{"data": "b", "logs": "a"}, `"troupe -n shop volume move logs --to b"`},
+	} {
+		available := capacity{nodes: c.nodes, volumeNodes: c.volumeNodes}
+		if got := fmt.Sprint(available.checkNodes(pod)); !strings.Contains(got, c.want) {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}

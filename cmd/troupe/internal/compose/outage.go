@@ -1,0 +1,160 @@
+package compose
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	authorizationv1 "k8s.io/api/authorization/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
+)
+
+// This file refuses the updates that would stop a running service for a pod that cannot run. A rolling update needs
+// no check, because its old pods stay until the new ones are ready.
+
+// checkReplacementsCanRun stamps the plan with imageIDs, and assumes that each of builds changes its image.
+func (u *up) checkReplacementsCanRun(ctx context.Context, imageIDs map[string][]string, builds []build) error {
+	if err := stampInputs(u.plan, imageIDs); err != nil {
+		return err
+	}
+	replaced, err := u.replacedDeployments(ctx, builds)
+	if err != nil || len(replaced) == 0 {
+		return err
+	}
+	available, err := u.readCapacity(ctx, replaced)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, s := range u.plan.Services {
+		isRunning := slices.ContainsFunc(available.leaving, func(p corev1.Pod) bool {
+			return serviceOf(&p) == s.Workload.GetName() && p.Status.Phase == corev1.PodRunning
+		})
+		if !isRunning {
+			continue
+		}
+		pod, err := u.podAfterStop(ctx, s.Workload)
+		if err != nil {
+			return fmt.Errorf("%s: %w", keyOf(s.Workload), err)
+		}
+		if pod == nil {
+			continue
+		}
+		if pod, err = u.admit(ctx, pod); err == nil {
+			err = cmp.Or(available.checkQuotas(pod), available.checkNodes(pod))
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("service %q would stop for a pod that cannot run: %w", s.Name, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// replacedDeployments returns the names of the Deployments that would lose pods.
+func (u *up) replacedDeployments(ctx context.Context, builds []build) (sets.Set[string], error) {
+	names := sets.New[string]()
+	for _, live := range ofKind(u.owned, kindDeployment) {
+		deletes, err := u.deletesPods(ctx, live)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", keyOf(live), err)
+		}
+		rebuilt := slices.ContainsFunc(builds, func(b build) bool { return b.Image == templateOf(live).Spec.Containers[0].Image })
+		if deletes || rebuilt {
+			names.Insert(live.GetName())
+		}
+	}
+	return names, nil
+}
+
+// podAfterStop returns the pod that a workload would start after its old pods have stopped, or nil if there is none.
+func (u *up) podAfterStop(ctx context.Context, desired *object) (*corev1.Pod, error) {
+	spec := decode[appsv1.DeploymentSpec](desired, "spec")
+	replicas := ptr.Deref(spec.Replicas, 1)
+	if replicas == 0 {
+		return nil, nil
+	}
+	if live := u.existing[keyOf(desired)]; live != nil && !mustRecreate(live, desired) {
+		if spec.Strategy.Type != appsv1.RecreateDeploymentStrategyType {
+			return nil, nil
+		}
+		updated, err := u.write(ctx, desired, dryRun) // adds the fields of other managers, such as tolerations
+		if err != nil {
+			return nil, err
+		}
+		spec.Template = *templateOf(updated)
+		before := decode[appsv1.DeploymentSpec](live, "spec")
+		onlyScalesDown := replicas < ptr.Deref(before.Replicas, 1) && equality.Semantic.DeepEqual(before.Template, spec.Template)
+		if onlyScalesDown {
+			return nil, nil
+		}
+	}
+	pod := &corev1.Pod{ObjectMeta: spec.Template.ObjectMeta, Spec: spec.Template.Spec}
+	pod.Namespace = u.namespace
+	pod.GenerateName = desired.GetName() + "-"
+	return pod, nil
+}
+
+// admit creates a pod in a dry run, which applies LimitRanges, RuntimeClasses and admission policies. It returns
+// the pod unchanged if the dry run cannot tell.
+func (t *target) admit(ctx context.Context, pod *corev1.Pod) (*corev1.Pod, error) {
+	admitted, refusal := t.kube.CoreV1().Pods(t.namespace).Create(ctx, pod, metav1.CreateOptions{DryRun: dryRun})
+	if !apierrors.IsForbidden(refusal) {
+		return admitted, refusal
+	}
+	// The old pods still count against a quota. Kubernetes has no type for this error.
+	if strings.Contains(refusal.Error(), "exceeded quota") {
+		return pod, nil
+	}
+	createPods := &authorizationv1.ResourceAttributes{Namespace: t.namespace, Verb: "create", Resource: "pods"}
+	review := &authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: createPods}}
+	review, err := t.kube.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx, review, metav1.CreateOptions{})
+	if err != nil || !review.Status.Allowed {
+		return pod, err
+	}
+	return nil, fmt.Errorf("%w: change the service to comply", refusal)
+}
+
+// readCapacity reads as much as the user is authorized to. replaced names the Deployments whose pods leave.
+func (u *up) readCapacity(ctx context.Context, replaced sets.Set[string]) (*capacity, error) {
+	c := &capacity{nodes: u.nodes, volumeNodes: map[string]string{}}
+	active := metav1.ListOptions{FieldSelector: "status.phase!=Succeeded,status.phase!=Failed"}
+	pods, err := u.kube.CoreV1().Pods(metav1.NamespaceAll).List(ctx, active)
+	if apierrors.IsForbidden(err) {
+		pods, err = u.kube.CoreV1().Pods(u.namespace).List(ctx, active)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range pods.Items {
+		switch {
+		case u.hasProjectLabels(&p) && replaced.Has(serviceOf(&p)):
+			c.leaving = append(c.leaving, p)
+		case p.DeletionTimestamp == nil:
+			c.staying = append(c.staying, p)
+		}
+	}
+	volumes, err := u.client.Volumes(ctx, u.namespace)
+	if err != nil {
+		return nil, fmt.Errorf("list volumes: %w", err)
+	}
+	for _, v := range volumes {
+		if v.Phase == string(corev1.VolumeBound) {
+			c.volumeNodes[path.Base(v.Claim)] = v.Node
+		}
+	}
+	quotas, err := u.kube.CoreV1().ResourceQuotas(u.namespace).List(ctx, metav1.ListOptions{})
+	if err == nil {
+		c.quotas = quotas.Items
+	}
+	return c, ignoreForbidden(err)
+}
