@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -33,6 +34,8 @@ func (v *volumes) newRestore() *cobra.Command {
 			# After losing a node or the cluster, restore every PVC whose data is gone
 			troupe volume restore --missing`),
 	}, func(ctx context.Context, claim string) error {
+		namespacePrefix, source := path.Split(o.Of)
+		o.Of = namespacePrefix + claimName(source)
 		result, err := v.client.RestoreVolume(ctx, v.namespace, claim, o)
 		if err == nil {
 			v.printRestored(claim, result)

@@ -26,7 +26,7 @@ func (v *volumes) newUndelete() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		as = cmp.Or(as, name)
+		as = cmp.Or(claimName(as), name)
 		err = v.client.UndeleteVolume(ctx, v.namespace, as, o.Name)
 		if apierrors.IsAlreadyExists(err) {
 			return fmt.Errorf("PVC %s already exists: choose another name with --as, or stop its pods, delete it and run the command again with --volume %s", as, o.Name)

@@ -5,6 +5,7 @@ package volume
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -12,10 +13,12 @@ import (
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/sdk"
@@ -29,6 +32,7 @@ func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 		Short:   "List, back up, restore, move, import and export the data of PVCs",
 		Long: templates.LongDesc(`
 			List, back up, restore, move, import and export the data of PersistentVolumeClaims (PVCs).
+			A Compose volume's name, such as pg_data, stands for its PVC, pg-data.
 
 			Backups, restores, moves and failovers run in the cluster. They continue if you
 			interrupt the command or an agent restarts. To stop one, use "troupe volume cancel".`),
@@ -71,8 +75,17 @@ func (v *volumes) pvcCommand(cmd *cobra.Command, f func(ctx context.Context, cla
 	return cmd
 }
 
+var composeVolumeName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9._-]*$`)
+
+// claimName returns the PVC that an argument names. A name that no PVC can have, such as pg_data, is taken for
+// that of a Compose volume.
 func claimName(arg string) string {
-	return strings.TrimPrefix(strings.TrimPrefix(arg, "pvc/"), "persistentvolumeclaim/")
+	name := strings.TrimPrefix(strings.TrimPrefix(arg, "pvc/"), "persistentvolumeclaim/")
+	isValid := len(validation.IsDNS1123Subdomain(name)) == 0
+	if !isValid && composeVolumeName.MatchString(name) {
+		return convert.Name(name)
+	}
+	return name
 }
 
 func (v *volumes) pvcs() sdk.Objects[*corev1.PersistentVolumeClaim] {
