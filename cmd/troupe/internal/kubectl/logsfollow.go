@@ -2,6 +2,7 @@ package kubectl
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -43,6 +44,7 @@ func replacesPods(o runtime.Object) bool {
 type workloadLogs struct {
 	options    *logs.LogsOptions
 	pods       corev1client.PodInterface
+	prefix     func(pod, container string) string
 	maxStreams int
 	fail       context.CancelCauseFunc
 
@@ -63,14 +65,35 @@ func followWorkload(cmd *cobra.Command, client kubernetes.Interface, o *logs.Log
 	if err != nil {
 		return err
 	}
-	ctx, fail := context.WithCancelCause(cmd.Context())
-	defer fail(nil)
-	w := &workloadLogs{options: o, pods: client.CoreV1().Pods(namespace), maxStreams: defaultMaxStreams, fail: fail, followers: map[podContainer]*containerLog{}}
+	pods := FollowedPods{Namespace: namespace, Selector: selector.String(), Prefix: logPrefix}
 	if cmd.Flags().Changed("max-log-requests") {
-		w.maxStreams = o.MaxFollowConcurrency
+		pods.maxStreams = o.MaxFollowConcurrency
 	}
-	listWatch := cache.NewFilteredListWatchFromClient(client.CoreV1().RESTClient(), "pods", namespace, func(list *metav1.ListOptions) {
-		list.LabelSelector = selector.String()
+	return pods.Follow(cmd.Context(), client, o)
+}
+
+// FollowedPods are the pods that match a label selector, now or later.
+type FollowedPods struct {
+	Namespace  string
+	Selector   string
+	Prefix     func(pod, container string) string // of each line
+	maxStreams int
+}
+
+// Follow prints the pods' logs until parent ends or a request is refused.
+func (f FollowedPods) Follow(parent context.Context, client kubernetes.Interface, o *logs.LogsOptions) error {
+	ctx, fail := context.WithCancelCause(parent)
+	defer fail(nil)
+	w := &workloadLogs{
+		options:    o,
+		pods:       client.CoreV1().Pods(f.Namespace),
+		prefix:     f.Prefix,
+		maxStreams: cmp.Or(f.maxStreams, defaultMaxStreams),
+		fail:       fail,
+		followers:  map[podContainer]*containerLog{},
+	}
+	listWatch := cache.NewFilteredListWatchFromClient(client.CoreV1().RESTClient(), "pods", f.Namespace, func(list *metav1.ListOptions) {
+		list.LabelSelector = f.Selector
 	})
 	const noResync = 0
 	informer := cache.NewSharedInformer(listWatch, &corev1.Pod{}, noResync)
@@ -94,7 +117,7 @@ func followWorkload(cmd *cobra.Command, client kubernetes.Interface, o *logs.Log
 		return err
 	}
 	informer.RunWithContext(ctx)
-	if cmd.Context().Err() != nil {
+	if parent.Err() != nil {
 		return nil
 	}
 	return context.Cause(ctx)
@@ -268,7 +291,7 @@ func (c *containerLog) Write(line []byte) (int, error) {
 	}
 	c.outMu.Lock()
 	defer c.outMu.Unlock()
-	if _, err := fmt.Fprintf(c.options.Out, "%s%s\n", logPrefix(c.pod, c.request.Container), bytes.TrimSuffix(text, []byte("\n"))); err != nil {
+	if _, err := fmt.Fprintf(c.options.Out, "%s%s\n", c.prefix(c.pod, c.request.Container), bytes.TrimSuffix(text, []byte("\n"))); err != nil {
 		c.fail(err)
 		return 0, err
 	}

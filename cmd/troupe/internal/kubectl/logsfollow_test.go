@@ -13,7 +13,7 @@ import (
 // and so is the last line, which was written after the clock was set back.
 func TestFollowedLogResumesWithoutDuplicates(t *testing.T) {
 	streams, _, out, _ := genericiooptions.NewTestIOStreams()
-	c := &containerLog{workloadLogs: &workloadLogs{options: logs.NewLogsOptions(streams)}, pod: "web"}
+	c := &containerLog{workloadLogs: &workloadLogs{prefix: logPrefix, options: logs.NewLogsOptions(streams)}, pod: "web"}
 	c.request.Container = "app"
 	for _, response := range [][]string{{"1 a", "2 b"}, {"1 a", "2 b", "2 c", "3 d", "1 clock-step"}} {
 		c.receivedAtLastTime = 0
