@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/kubectl"
 )
 
@@ -42,6 +43,9 @@ func checkArguments(root *cobra.Command, args []string, warnings io.Writer) erro
 		return nil
 	case !forHelp && cmd.Args != nil && cmd.Args(cmd, words) == nil: // as in "actors PATH"
 		return nil
+	}
+	if err := compose.CheckSupported(cmd, words[0]); err != nil {
+		return err
 	}
 	cmd.SuggestionsMinimumDistance = 2
 	var similar []string

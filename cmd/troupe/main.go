@@ -12,6 +12,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose"
 	"github.com/troupe-sh/troupe/internal/redirect"
 	"github.com/troupe-sh/troupe/internal/safetext"
 )
@@ -20,7 +21,11 @@ func main() {
 	redirect.GuardDefault()
 	streams := genericiooptions.IOStreams{In: os.Stdin, Out: os.Stdout, ErrOut: os.Stderr}
 	root := newRoot(streams)
-	err := checkArguments(root, os.Args[1:], streams.ErrOut)
+	args, err := compose.ExpandArguments(root, os.Args[1:])
+	if err == nil {
+		copy(os.Args[1:], args) // SetArgs would undo a kuberc alias
+		err = checkArguments(root, args, streams.ErrOut)
+	}
 	if err == nil {
 		err = root.Execute()
 	}

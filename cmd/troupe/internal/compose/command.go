@@ -52,7 +52,8 @@ func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 	flags.StringVar(&o.project.Directory, "project-directory", "", "Base of relative paths (default the directory of the first file)")
 	flags.StringArrayVar(&o.project.EnvFiles, "env-file", nil, "File with variables for interpolation; can be repeated (default .env)")
 	flags.StringArrayVar(&o.project.Profiles, "profile", nil, "Compose profile to enable, or * for all; can be repeated")
-	cmd.AddCommand(newUp(o), newDown(o), newConvert(o))
+	cmd.AddCommand(newUp(o), newDown(o), newConvert(o), newConfig(o), newLs(o))
+	cmd.AddCommand(newPs(o), newLogs(o, cmd), newExec(o), newRun(o, cmd), newRestart(o))
 	return cmd
 }
 
@@ -102,6 +103,20 @@ func (o *options) printLine(w io.Writer, text string) {
 	o.outputMu.Lock()
 	defer o.outputMu.Unlock()
 	fmt.Fprintln(w, safetext.Line(text, safetext.MaxMessage))
+}
+
+// rawStreams returns streams that escape nothing, for a container's own output.
+func (o *options) rawStreams() genericiooptions.IOStreams {
+	return genericiooptions.IOStreams{In: o.In, Out: safetext.Unwrap(o.Out), ErrOut: safetext.Unwrap(o.ErrOut)}
+}
+
+const formatTable = "table"
+
+func checkFormat(format string, supported ...string) error {
+	if !slices.Contains(supported, format) {
+		return fmt.Errorf("--format %q is not supported: use %s", format, strings.Join(supported, " or "))
+	}
+	return nil
 }
 
 // interruptible returns a command's RunE. An interrupt ends the context of run, and a second one the process.

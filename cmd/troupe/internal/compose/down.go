@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/kubectl/pkg/util/templates"
 
@@ -29,7 +30,7 @@ func newDown(o *options) *cobra.Command {
 		Short: "Stop and remove a Compose project",
 		Long: templates.LongDesc(`
 			Stop the named services, or those of all profiles, each before its dependencies, and delete
-			their objects. The namespace stays, and so do the PVCs unless you add --volumes.
+			their objects and the pods of "run". The namespace stays, and so do the PVCs unless you add --volumes.
 			A deleted PVC's data is kept, by default for a week. A note shows how to free its space.
 
 			With --project-name, the command needs no Compose file.`),
@@ -69,7 +70,11 @@ func (d *down) run(ctx context.Context, services []string) error {
 		return err
 	}
 	defer t.client.Close()
-	if len(t.owned) == 0 {
+	_, oneOffs, err := t.listPods(ctx, services)
+	if err != nil {
+		return err
+	}
+	if len(t.owned)+len(oneOffs) == 0 {
 		d.warn("project %s has no objects in namespace %s", name, t.namespace)
 		return nil
 	}
@@ -85,6 +90,16 @@ func (d *down) run(ctx context.Context, services []string) error {
 	}
 	if err := t.checkRemovable(ctx, objects...); err != nil {
 		return fmt.Errorf("nothing was changed:\n%w", err)
+	}
+	err = concurrently(oneOffs, func(pod *corev1.Pod) error {
+		if err := t.removeOneOff(ctx, pod, d.graceSeconds); err != nil {
+			return err
+		}
+		d.report("pod/%s deleted", pod.Name)
+		return nil
+	})
+	if err != nil {
+		return err
 	}
 	if err := t.removeAll(ctx, objects, d.graceSeconds); err != nil {
 		return err
@@ -106,7 +121,7 @@ func (d *down) readProject(ctx context.Context) (name string, file *project.Proj
 	case d.volumes && !errors.Is(err, project.ErrNoFile): // the unreadable file may declare external volumes
 		return "", nil, err
 	case d.requestedName() == "":
-		return "", nil, fmt.Errorf("%w\nwith --project-name, the command needs no file", err)
+		return "", nil, withNameHint(err)
 	}
 	return d.requestedName(), nil, nil
 }

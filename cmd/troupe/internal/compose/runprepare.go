@@ -1,0 +1,142 @@
+package compose
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
+)
+
+// prepare creates what the pod needs and the cluster lacks. Unlike "up", it updates and removes nothing.
+func (r *oneOff) prepare(ctx context.Context) error {
+	if err := r.planNeeds(ctx); err != nil {
+		return err
+	}
+	namespace, isNew, err := r.checkNamespace(ctx)
+	if err != nil {
+		return err
+	}
+	builds, buildErr := r.planBuilds(ctx)
+	if err := errors.Join(buildErr, r.checkVolumesAreCurrent(), r.preflight(ctx, namespace, isNew)); err != nil {
+		return fmt.Errorf("service %q cannot run, and nothing was changed:\n%w", r.service, err)
+	}
+	if err := r.buildImages(ctx, builds); err != nil {
+		return err
+	}
+	if isNew {
+		if _, err := r.kube.CoreV1().Namespaces().Create(ctx, namespace, metav1.CreateOptions{}); err != nil {
+			return err
+		}
+		r.report("namespace/%s created", r.namespace)
+	}
+	claims, shared := partition(filter(r.plan.Shared, r.isMissing), kindPVC)
+	if err := r.provideVolumes(ctx, claims); err != nil {
+		return err
+	}
+	if err := r.applyAll(ctx, shared); err != nil {
+		return err
+	}
+	return r.startDependencies(ctx)
+}
+
+// planNeeds plans the service and its dependencies as "up" would, so that a later "up" replaces none of them.
+func (r *oneOff) planNeeds(ctx context.Context) (err error) {
+	if err := r.checkOrigin(r.file); err != nil {
+		return err
+	}
+	if err := r.readNodes(ctx); err != nil {
+		return err
+	}
+	if r.node, err = r.localNode(ctx); err != nil {
+		return err
+	}
+	whole, err := r.planBinds()
+	if err != nil {
+		return err
+	}
+	if r.noDeps {
+		plannedService(whole, r.service).DependsOn = nil
+	}
+	r.plan = selectServices(whole, []string{r.service})
+	if err := r.planRegistryAuth(ctx); err != nil {
+		return err
+	}
+	for i := range r.plan.Builds {
+		r.plan.Builds[i].Always = false // a push would change the image of existing services
+	}
+	for _, o := range r.plan.Shared {
+		setAnnotation(o, originAnnotation, originOf(r.file))
+	}
+	for _, warning := range r.file.Warnings {
+		r.warn("%s", warning)
+	}
+	return r.prepareClaims()
+}
+
+// plannedService returns a service that the plan is known to have.
+func plannedService(plan *convert.Plan, name string) *convert.Service {
+	return &plan.Services[slices.IndexFunc(plan.Services, func(s convert.Service) bool { return s.Name == name })]
+}
+
+func (r *oneOff) isMissing(planned *object) bool {
+	live := r.existing[keyOf(planned)]
+	return live == nil || awaitsImport(live)
+}
+
+// liveWorkload returns a service's Deployment or Job, whichever kind the file calls for now, or nil.
+func (r *oneOff) liveWorkload(service string) *object {
+	name := convert.Name(service)
+	return cmp.Or(r.existing[key{kindDeployment, name}], r.existing[key{kindJob, name}])
+}
+
+// checkVolumesAreCurrent fails if the file gives an existing service a new PVC. The service's data may have to be
+// copied there, which is safe only while "up" replaces it.
+func (r *oneOff) checkVolumesAreCurrent() error {
+	for _, claim := range filter(ofKind(r.plan.Shared, kindPVC), r.isMissing) {
+		for _, s := range r.plan.Services {
+			mounts := slices.Contains(claimsOf(templateOf(s.Workload).Spec), claim.GetName())
+			if mounts && r.liveWorkload(s.Name) != nil {
+				return fmt.Errorf(`service %q does not have the volume %s yet: run "troupe compose up" first`, s.Name, claim.GetName())
+			}
+		}
+	}
+	return nil
+}
+
+// startDependencies starts the missing dependencies, and waits until the service itself may start.
+func (r *oneOff) startDependencies(ctx context.Context) error {
+	for _, s := range r.plan.Services {
+		if s.Name == r.service || r.liveWorkload(s.Name) != nil {
+			continue
+		}
+		if err := r.awaitDependencies(ctx, s); err != nil {
+			return err
+		}
+		if err := r.applyAll(ctx, append(slices.Clone(s.Objects), s.Workload)); err != nil {
+			return err
+		}
+		if s.MayComplete && r.await(ctx, s, started) == nil { // its dependents report a failure
+			r.stopIfExited(ctx, s)
+		}
+	}
+	return r.awaitDependencies(ctx, *plannedService(r.plan, r.service))
+}
+
+func (r *oneOff) awaitDependencies(ctx context.Context, s convert.Service) error {
+	for _, d := range s.DependsOn {
+		dependency := *plannedService(r.plan, d.Service)
+		dependency.Workload = cmp.Or(r.liveWorkload(d.Service), dependency.Workload)
+		switch err := r.await(ctx, dependency, cmp.Or(conditionsInFile[d.Condition], started)); {
+		case err != nil && d.Required:
+			return err
+		case err != nil:
+			r.warn("service %q starts without its optional dependency %q, which has failed", s.Name, d.Service)
+		}
+	}
+	return nil
+}
