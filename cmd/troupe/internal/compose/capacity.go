@@ -14,6 +14,7 @@ import (
 	schedulinghelper "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
+	"k8s.io/kubectl/pkg/util/qos"
 )
 
 // capacity is what the cluster offers to the new pods of an update. Its checks take one pod at a time, and pass when in doubt.
@@ -21,7 +22,7 @@ type capacity struct {
 	nodes       []*corev1.Node    // empty if the user cannot list them
 	volumeNodes map[string]string // by PVC
 	quotas      []corev1.ResourceQuota
-	leaving     []corev1.Pod // the update deletes them
+	leaving     []corev1.Pod // the namespace's pods that are terminating, or that the update deletes
 	staying     []corev1.Pod
 }
 
@@ -90,7 +91,7 @@ func (c *capacity) obstacleOn(node *corev1.Node, pod *corev1.Pod) string {
 		return fmt.Sprintf(`is cordoned: run "troupe uncordon %s"`, node.Name)
 	}
 	for _, taint := range node.Spec.Taints {
-		if taint.Key != cordon.Key && repels(taint) { // that taint briefly outlasts a cordon
+		if repels(taint) && !c.isHarmless(taint, node, pod) {
 			return fmt.Sprintf(`has the taint %s: see "troupe why node/%s"`, taint.ToString(), node.Name)
 		}
 	}
@@ -105,6 +106,21 @@ func (c *capacity) obstacleOn(node *corev1.Node, pod *corev1.Pod) string {
 		return lack + ": lower the service's reservations"
 	}
 	return ""
+}
+
+// isHarmless reports whether a node's taint causes no outage although the pod does not tolerate it.
+func (c *capacity) isHarmless(taint corev1.Taint, node *corev1.Node, pod *corev1.Pod) bool {
+	switch taint.Key {
+	case corev1.TaintNodeUnschedulable: // it briefly outlasts a cordon
+		return true
+	case corev1.TaintNodeMemoryPressure: // as in the scheduler
+		return qos.GetPodQOS(pod) != corev1.PodQOSBestEffort
+	case corev1.TaintNodeNotReady, corev1.TaintNodeUnreachable: // the service already waits for that node
+		return slices.ContainsFunc(c.leaving, func(old corev1.Pod) bool {
+			return old.Spec.NodeName == node.Name && serviceOf(&old) == serviceOf(pod)
+		})
+	}
+	return false
 }
 
 // shortage describes the first resource of which too little is free, or returns "".

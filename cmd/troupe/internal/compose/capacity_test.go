@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
@@ -34,6 +35,34 @@ func TestAReplacementNeedsTheNodeOfItsVolumes(t *testing.T) {
 		available := capacity{nodes: c.nodes, volumeNodes: c.volumeNodes}
 		if got := fmt.Sprint(available.checkNodes(pod)); !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestOnlyATaintThatCausesAnOutageStopsAnUpdate(t *testing.T) {
+	memory := corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("64Mi")}
+	for _, c := range []struct {
+		taint   string // of node "a"
+		oldNode string
+		limits  corev1.ResourceList
+		fits    bool
+	}{
+		{corev1.TaintNodeMemoryPressure, "a", memory, true},
+		{corev1.TaintNodeMemoryPressure, "a", nil, false},
+		{corev1.TaintNodeDiskPressure, "a", memory, false},
+		{corev1.TaintNodeNotReady, "a", nil, true},
+		{corev1.TaintNodeUnreachable, "a", nil, true},
+		{corev1.TaintNodeUnreachable, "b", nil, false},
+	} {
+		node := &corev1.Node{
+			ObjectMeta: metav1.ObjectMeta{Name: "a"},
+			Spec:       corev1.NodeSpec{Taints: []corev1.Taint{{Key: c.taint, Effect: corev1.TaintEffectNoSchedule}}},
+			Status:     corev1.NodeStatus{Allocatable: memory},
+		}
+		available := capacity{nodes: []*corev1.Node{node}, leaving: []corev1.Pod{{Spec: corev1.PodSpec{NodeName: c.oldNode}}}}
+		pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Resources: corev1.ResourceRequirements{Limits: c.limits}}}}}
+		if err := available.checkNodes(pod); (err == nil) != c.fits {
+			t.Errorf("%+v: got %v", c, err)
 		}
 	}
 }

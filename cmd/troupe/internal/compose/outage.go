@@ -22,12 +22,9 @@ import (
 // This file refuses the updates that would stop a running service for a pod that cannot run. A rolling update needs
 // no check, because its old pods stay until the new ones are ready.
 
-// checkReplacementsCanRun stamps the plan with imageIDs, and assumes that each of builds changes its image.
-func (u *up) checkReplacementsCanRun(ctx context.Context, imageIDs map[string][]string, builds []build) error {
-	if err := stampInputs(u.plan, imageIDs); err != nil {
-		return err
-	}
-	replaced, err := u.replacedDeployments(ctx, builds)
+// checkReplacementsCanRun needs a plan that [stampInputs] has stamped.
+func (u *up) checkReplacementsCanRun(ctx context.Context) error {
+	replaced, err := u.replacedDeployments(ctx)
 	if err != nil || len(replaced) == 0 {
 		return err
 	}
@@ -38,7 +35,7 @@ func (u *up) checkReplacementsCanRun(ctx context.Context, imageIDs map[string][]
 	var errs []error
 	for _, s := range u.plan.Services {
 		isRunning := slices.ContainsFunc(available.leaving, func(p corev1.Pod) bool {
-			return serviceOf(&p) == s.Workload.GetName() && p.Status.Phase == corev1.PodRunning
+			return serviceOf(&p) == s.Workload.GetName() && p.Status.Phase == corev1.PodRunning && p.DeletionTimestamp == nil
 		})
 		if !isRunning {
 			continue
@@ -61,15 +58,14 @@ func (u *up) checkReplacementsCanRun(ctx context.Context, imageIDs map[string][]
 }
 
 // replacedDeployments returns the names of the Deployments that would lose pods.
-func (u *up) replacedDeployments(ctx context.Context, builds []build) (sets.Set[string], error) {
+func (u *up) replacedDeployments(ctx context.Context) (sets.Set[string], error) {
 	names := sets.New[string]()
 	for _, live := range ofKind(u.owned, kindDeployment) {
 		deletes, err := u.deletesPods(ctx, live)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", keyOf(live), err)
 		}
-		rebuilt := slices.ContainsFunc(builds, func(b build) bool { return b.Image == templateOf(live).Spec.Containers[0].Image })
-		if deletes || rebuilt {
+		if deletes {
 			names.Insert(live.GetName())
 		}
 	}
@@ -141,11 +137,13 @@ func (u *up) readCapacity(ctx context.Context, replaced sets.Set[string]) (*capa
 			c.leaving = append(c.leaving, p)
 		case p.DeletionTimestamp == nil:
 			c.staying = append(c.staying, p)
+		case p.Namespace == u.namespace:
+			c.leaving = append(c.leaving, p)
 		}
 	}
 	volumes, err := u.client.Volumes(ctx, u.namespace)
-	if err != nil {
-		return nil, fmt.Errorf("list volumes: %w", err)
+	if err != nil { // a proxy may pass only the Kubernetes API, which is enough for the update
+		u.warn("cannot check the nodes of the project's volumes: %v", err)
 	}
 	for _, v := range volumes {
 		if v.Phase == string(corev1.VolumeBound) {

@@ -133,11 +133,19 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(u.checkReplacementsCanRun(ctx, imageIDs, builds), u.checkDataStays(ctx, imageIDs)); err != nil {
+	if err := stampInputs(u.plan, imageIDs); err != nil {
+		return err
+	}
+	if err := errors.Join(u.checkReplacementsCanRun(ctx), u.checkDataStays(ctx, imageIDs)); err != nil {
 		return fmt.Errorf("project %s cannot be updated, and nothing was changed:\n%w", u.projectName, err)
 	}
 	if err := u.buildImages(ctx, builds); err != nil {
 		return err
+	}
+	if len(builds) > 0 { // only a build that has changed its image replaces pods
+		if err := u.checkReplacementsCanRun(ctx); err != nil {
+			return fmt.Errorf("the images of project %s were pushed, but no pod was replaced:\n%w", u.projectName, err)
+		}
 	}
 	if isNew {
 		if _, err := u.kube.CoreV1().Namespaces().Create(ctx, namespace, metav1.CreateOptions{}); err != nil {
