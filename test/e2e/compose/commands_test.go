@@ -7,8 +7,11 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
 )
 
 // newTenantProject returns a project whose commands have only the role "edit", under the Pod Security level "baseline".
@@ -19,14 +22,13 @@ func newTenantProject(t *testing.T, file string) *project {
 	return p
 }
 
-// pipe runs "troupe compose" with input, checks its exit code, and returns its standard output.
+// pipe runs "troupe compose" with input, checks its exit code, and returns both of its outputs.
 func (p *project) pipe(input string, wantCode int, args ...string) string {
 	p.t.Helper()
-	var stderr strings.Builder
 	c := p.command(args...)
-	c.Stdin, c.Stderr = strings.NewReader(input), &stderr
-	out, err := c.Output()
-	p.t.Logf("troupe compose %s\n%s%s", strings.Join(args, " "), &stderr, out)
+	c.Stdin = strings.NewReader(input)
+	out, err := c.CombinedOutput()
+	p.t.Logf("troupe compose %s\n%s", strings.Join(args, " "), out)
 	if c.ProcessState.ExitCode() != wantCode {
 		p.t.Errorf("got %v, want exit code %d", err, wantCode)
 	}
@@ -63,7 +65,7 @@ volumes: {pg_data: {}}`)
 	const script = `cat; echo $A $PWD $(id -u) $(id -g); exit 7`
 	p.expect("exec", p.pipe("in\n", 7, "exec", "-T", "-e", "A=b c", "-w", "/data", "-u", "app", "my_web", "sh", "-c", script), "in b c /data 33 34")
 	p.expect("exec with IDs", p.pipe("", 7, "exec", "-u", "5:6", "my_web", "sh", "-c", script), "/ 5 6")
-	p.expect("exec as root", p.pipe("", 126, "exec", "-u", "0", "client", "id"), "")
+	p.mentions(p.pipe("", 126, "exec", "-u", "0", "client", "id"), "does not run as root")
 	shell := e2e.StartTerminal(t, p.command("exec", "my_web", "tty"))
 	shell.Expect("/dev/pts/")
 	shell.ExpectSuccess()
@@ -89,15 +91,16 @@ services:
   db: {<<: *server}
   web: {<<: *server, depends_on: [db], environment: {A: file, B: file}, expose: [80], x-troupe: {stable_ip: true}}
 volumes: {data: {}}`)
-	p.expect("output", p.pipe("hello", 7, "run", "--rm", "--no-deps", "-e", "B=flag", "web", "sh", "-c", "echo $A $B; cat >/data/index.html; exit 7"), "file flag")
+	p.mentions(p.pipe("hello", 7, "run", "--rm", "--no-deps", "-e", "B=flag", "web", "sh", "-c", "echo $A $B; cat >/data/index.html; exit 7"), "file flag")
 	p.expect("after --rm and --no-deps", p.names("pods,deployments"), "")
 	const fetch = `until wget -qO- "$0"; do sleep 1; done`
-	p.expect("the dependency's page", p.pipe("", 0, "run", "web", "sh", "-c", fetch, "http://db"), "hello")
+	p.mentions(p.pipe("", 0, "run", "web", "sh", "-c", fetch, "http://db"), "hello")
 	p.expect("Deployments", p.names("deployments"), "db")
 	p.expect("replaced by up", p.replacedBy("up"), "")
-	p.expect("the service's page", p.pipe("", 0, "run", "--rm", "--entrypoint", "sh -c", "web", fetch, "http://web"), "hello")
+	p.mentions(p.pipe("", 0, "run", "--rm", "--entrypoint", "sh -c", "web", fetch, "http://web"), "hello")
 	p.mentions(p.fails("run", "--rm", "web", "absent"), "did not start", "absent")
 	p.mentions(p.fails("run", "--rm", "web", "head", "-c1", "/dev/zero"), "binary output")
+	p.mentions(p.fails("run", "--rm", "db"), "second instance", "/data")
 
 	shell := e2e.StartTerminal(t, p.command("run", "--rm", "-e", "B=flag", "web", "sh"))
 	shell.Expect("# ")
@@ -110,10 +113,8 @@ volumes: {data: {}}`)
 	shell.Type("exit\n")
 	shell.ExpectSuccess()
 
-	interrupted := p.command("run", "db", "sh", "-c", "echo; sleep 3600")
-	stdout := must.Get(interrupted.StdoutPipe())(t)
-	must.Succeed(t, interrupted.Start())
-	must.Get(stdout.Read(make([]byte, 1)))(t)
+	interrupted := p.command("run", "-T", "db", "sh", "-c", "echo begun; sleep 3600")
+	e2e.StartTerminal(t, interrupted).Expect("begun")
 	must.Succeed(t, interrupted.Process.Signal(syscall.SIGINT))
 	if err := interrupted.Wait(); interrupted.ProcessState.ExitCode() != 130 {
 		t.Errorf("after an interrupt: got %v, want exit code 130", err)
@@ -123,4 +124,26 @@ volumes: {data: {}}`)
 	p.mentions(p.compose("ps", "-a", "web"), "web-run-")
 	p.compose("down", "--volumes")
 	must.Eventually(t, e2e.Timeout, "down leaves nothing", func() bool { return p.names("pods,pvc,secrets,networkpolicies") == "" })
+}
+
+func TestRestartKeepsAnImageVolume(t *testing.T) {
+	t.Parallel()
+	certs := t.TempDir()
+	h := e2e.StartWith(t, lab.Options{Switch: lab.NewSwitch(t), Containerd: lab.StartContainerd(t), Flags: []string{"--certs-dir", certs}})
+	h.Namespace = "team"
+	h.Troupe("create", "namespace", h.Namespace)
+	registry := h.StartRegistry(certs, "docker.io", "https")
+	p := newProject(t, h, `
+services:
+  db: {image: "ann/store:1", restart: always}
+  pulling: {image: "ann/store:1", restart: always, pull_policy: always}`)
+	p.useEditRole()
+	image := must.Get(tarball.ImageFromPath(p.writeVolumeImage("ann/store:1", "1"), nil))(t)
+	must.Succeed(t, registry.Push("ann/store:1", image))
+	p.compose("up")
+	p.inside("db", "echo orders >/data/table")
+	p.compose("restart")
+	p.expect("data after a restart", p.inside("db", "cat /data/table"), "orders")
+	p.inside("pulling", "echo orders >/data/table")
+	p.mentions(p.fails("restart"), "nothing was restarted", `"pulling"`, `VOLUME "/data"`)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -82,6 +83,9 @@ func (d *deployed) restart(ctx context.Context, selected, required []string) err
 			return d.notRunningError(service)
 		}
 	}
+	if err := d.checkImageVolumesStay(ctx, selected); err != nil {
+		return fmt.Errorf("nothing was restarted: %w", err)
+	}
 	var errs []error
 	for _, stage := range slices.Backward(stopOrder(d.workloads(selected))) {
 		errs = append(errs, concurrently(stage, func(workload *object) error {
@@ -89,6 +93,28 @@ func (d *deployed) restart(ctx context.Context, selected, required []string) err
 		}))
 	}
 	return errors.Join(errs...)
+}
+
+// checkImageVolumesStay fails if a restart could pull another image, which gets new VOLUMEs.
+func (d *deployed) checkImageVolumesStay(ctx context.Context, services []string) error {
+	for _, workload := range d.workloads(services) {
+		container := templateOf(workload).Spec.Containers[0]
+		hasDigest := strings.Contains(container.Image, "@")
+		if container.ImagePullPolicy != corev1.PullAlways || hasDigest {
+			continue
+		}
+		volumes, err := d.imageVolumesOf(ctx, workload)
+		if err != nil {
+			return fmt.Errorf("%s: look for data in its image's VOLUMEs: %w", keyOf(workload), err)
+		}
+		for _, v := range volumes {
+			if !d.isEmpty(ctx, v) {
+				return fmt.Errorf(`service %q has "pull_policy: always", and a newer image would start without the data in its VOLUME %q: `+
+					`add that path to its volumes, and "troupe compose up" shows how to keep the data`, d.serviceNames[workload.GetName()], v.path)
+			}
+		}
+	}
+	return nil
 }
 
 func (d *deployed) restartService(ctx context.Context, service string, pods []*corev1.Pod) error {

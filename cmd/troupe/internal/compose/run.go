@@ -37,14 +37,17 @@ func newRun(o *options, parent *cobra.Command) *cobra.Command {
 			dependencies start first, and existing services stay as they are. Put all flags before the service.
 
 			The output passes through the pod's log, which merges standard error into standard output and suits
-			only text. For a dump or an archive, write to a volume, or use "troupe compose exec".
-			An interrupt stops and deletes the pod.`),
+			only text. A file or a pipe must therefore take both streams. For a dump or an archive, write to a
+			volume, or use "troupe compose exec". An interrupt stops and deletes the pod.`),
 		Example: templates.Examples(`
 			# Migrate a database
 			troupe compose run --rm web ./manage.py migrate`),
 		RunE: interruptible(func(ctx context.Context, args []string) (err error) {
 			if r.service, r.command = splitCommand(args); r.service == "" {
 				return errors.New(`specify a service, as in "troupe compose run --rm web sh"`)
+			}
+			if err := checkOutputIsLog(r.streams); err != nil {
+				return err
 			}
 			o.Out = o.ErrOut // standard output belongs to the container
 			if r.file, err = o.load(ctx, []string{r.service}); err != nil {
@@ -132,7 +135,6 @@ func (r *oneOff) execute(ctx context.Context) error {
 }
 
 func (r *oneOff) resultOf(exit *corev1.ContainerStateTerminated, stdout *textCheck) error {
-	const advice = `write it to a volume, or use "troupe compose exec -T"`
 	switch {
 	case exit.ExitCode != 0:
 		if exit.Reason != "Error" { // such as OOMKilled, which the command cannot report itself
@@ -140,11 +142,9 @@ func (r *oneOff) resultOf(exit *corev1.ContainerStateTerminated, stdout *textChe
 		}
 		return exitCodeError(int(exit.ExitCode))
 	case stdout.binary:
-		return fmt.Errorf("the command succeeded, but the pod's log may have changed its binary output: %s", advice)
+		return fmt.Errorf("the command succeeded, but the pod's log may have changed its binary output: %s", exactOutputAdvice)
 	case stdout.size > maxReliableOutput:
-		r.warn("log rotation may have dropped parts of this large output: %s", advice)
-	case isRegularFile(r.streams.Out) && !isRegularFile(r.streams.ErrOut):
-		r.warn("the saved output includes the command's standard error; if it is a dump, %s", advice)
+		r.warn("log rotation may have dropped parts of this large output: %s", exactOutputAdvice)
 	}
 	return nil
 }

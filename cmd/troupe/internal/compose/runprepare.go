@@ -7,8 +7,11 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/compose-spec/compose-go/v2/types"
+	appsv1 "k8s.io/api/apps/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 )
 
@@ -22,7 +25,7 @@ func (r *oneOff) prepare(ctx context.Context) error {
 		return err
 	}
 	builds, buildErr := r.planBuilds(ctx)
-	if err := errors.Join(buildErr, r.checkVolumesAreCurrent(), r.preflight(ctx, namespace, isNew)); err != nil {
+	if err := errors.Join(buildErr, r.checkSingleWriter(), r.checkVolumesAreCurrent(), r.preflight(ctx, namespace, isNew)); err != nil {
 		return fmt.Errorf("service %q cannot run, and nothing was changed:\n%w", r.service, err)
 	}
 	if err := r.buildImages(ctx, builds); err != nil {
@@ -92,6 +95,24 @@ func (r *oneOff) isMissing(planned *object) bool {
 func (r *oneOff) liveWorkload(service string) *object {
 	name := convert.Name(service)
 	return cmp.Or(r.existing[key{kindDeployment, name}], r.existing[key{kindJob, name}])
+}
+
+// checkSingleWriter fails if the pod would be a second server on a service's data. A lock file with a process ID,
+// such as PostgreSQL's, does not keep out another container.
+func (r *oneOff) checkSingleWriter() error {
+	live := r.existing[key{kindDeployment, convert.Name(r.service)}]
+	hasOwnCommand := len(r.command) > 0 || r.entrypoint != nil
+	if live == nil || hasOwnCommand {
+		return nil
+	}
+	isUp := decode[appsv1.Deployment](live).Status.Replicas > 0 || sleep.Asleep(live)
+	for _, v := range r.file.Services[r.service].Volumes {
+		holdsData := !v.ReadOnly && v.Type != types.VolumeTypeTmpfs
+		if isUp && holdsData {
+			return fmt.Errorf(`it is already up, and a second instance could damage the data in %s: specify a command, or use "troupe compose exec"`, v.Target)
+		}
+	}
+	return nil
 }
 
 // checkVolumesAreCurrent fails if the file gives an existing service a new PVC. The service's data may have to be

@@ -118,14 +118,31 @@ func (w *terminalLog) Write(p []byte) (int, error) {
 	return len(p), err
 }
 
-// isRegularFile reports whether a stream is redirected to a file.
-func isRegularFile(stream io.Writer) bool {
-	file, ok := stream.(*os.File)
-	if !ok {
-		return false
+const exactOutputAdvice = `write it to a volume, or use "troupe compose exec -T"`
+
+// checkOutputIsLog fails if standard output goes to a file or a pipe without standard error. Its reader then expects
+// the command's exact output, such as a dump.
+func checkOutputIsLog(streams genericiooptions.IOStreams) error {
+	stdout, stderr := fileInfoOf(streams.Out), fileInfoOf(streams.ErrOut)
+	if stdout == nil || stdout.Mode()&os.ModeCharDevice != 0 { // a terminal, or the null device
+		return nil
 	}
-	info, err := file.Stat()
-	return err == nil && info.Mode().IsRegular()
+	// On Windows, SameFile takes a pipe and a console for one file.
+	if os.SameFile(stdout, stderr) && stdout.Mode() == stderr.Mode() {
+		return nil
+	}
+	return fmt.Errorf(`standard output is redirected, but "run" would mix standard error into it and can drop bytes: `+
+		`if the output is data, such as a dump, %s; if it is only a log, add 2>&1`, exactOutputAdvice)
+}
+
+// fileInfoOf returns nil if a stream is not an open file.
+func fileInfoOf(stream io.Writer) os.FileInfo {
+	if file, ok := stream.(*os.File); ok {
+		if info, err := file.Stat(); err == nil {
+			return info
+		}
+	}
+	return nil
 }
 
 // maxReliableOutput is the size at which a log is rotated.
