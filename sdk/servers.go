@@ -34,8 +34,9 @@ type dialFunc = func(context.Context) (net.Conn, error)
 // serverPool sends calls to one server at a time. Each server has its own connection, which is
 // opened on demand, so a failover does not interrupt calls that still make progress.
 type serverPool struct {
-	servers []*serverConn
-	current atomic.Int64 // an index in servers
+	servers    []*serverConn
+	current    atomic.Int64 // an index in servers
+	failedOver atomic.Bool  // the server before the current one has failed a call since the last pick
 
 	lifetime context.Context //nolint:containedctx // ends with Close
 	cancel   context.CancelFunc
@@ -89,6 +90,10 @@ func (p *serverPool) untilClosed(ctx context.Context) (context.Context, context.
 // handshake. If none does, it returns the current one, where a call will fail with the cause.
 func (p *serverPool) pick(ctx context.Context) int {
 	current, n := int(p.current.Load()), len(p.servers)
+	failedOver := p.failedOver.Load()
+	if failedOver {
+		defer p.failedOver.Store(false)
+	}
 	if n == 1 || p.servers[current].GetState() == connectivity.Ready {
 		return current
 	}
@@ -97,7 +102,16 @@ func (p *serverPool) pick(ctx context.Context) int {
 		return index, p.servers[index].connect(ctx)
 	}
 	keepOpen := func(int) {} // a connection that succeeds late stays in the pool
-	picked, err := firstSuccess(ctx, n, connect, keepOpen)
+	// A server that has just rejected a call is still connected, and would win against a slow handshake.
+	previousIsLastResort := failedOver && p.servers[(current+n-1)%n].GetState() == connectivity.Ready
+	candidates := n
+	if previousIsLastResort {
+		candidates--
+	}
+	picked, err := firstSuccess(ctx, candidates, connect, keepOpen)
+	if err != nil && previousIsLastResort {
+		picked, err = connect(ctx, n-1)
+	}
 	if err != nil {
 		return current
 	}
@@ -107,7 +121,9 @@ func (p *serverPool) pick(ctx context.Context) int {
 
 // failOverFrom sends later calls to the server after the given one, unless they have already moved.
 func (p *serverPool) failOverFrom(index int) {
-	p.current.CompareAndSwap(int64(index), int64((index+1)%len(p.servers)))
+	if p.current.CompareAndSwap(int64(index), int64((index+1)%len(p.servers))) {
+		p.failedOver.Store(true)
+	}
 }
 
 // dial opens a plain connection to the server that receives the calls.

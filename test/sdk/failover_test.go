@@ -98,6 +98,15 @@ func TestFailover(t *testing.T) {
 	}
 }
 
+func TestFailoverWaitsForASlowHandshake(t *testing.T) {
+	t.Parallel()
+	s, _ := start(t)
+	first, second := startReplica(t, s), startReplica(t, s)
+	first.leaderless.Store(true)
+	second.slowHandshake.Store(true)
+	must.Get(configMapsAt(t, first, second).List(t.Context(), metav1.ListOptions{}))(t)
+}
+
 func TestErrorsWhenNoServerCanServe(t *testing.T) {
 	t.Parallel()
 	s, _ := start(t)

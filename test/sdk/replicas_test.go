@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
@@ -39,6 +40,7 @@ type replica struct {
 
 	dropsResponses atomic.Bool // it handles requests, but everything that it sends is lost
 	leaderless     atomic.Bool
+	slowHandshake  atomic.Bool  // longer than the head start that the SDK gives a server
 	streams        atomic.Int32 // open gRPC streams
 }
 
@@ -70,6 +72,12 @@ func startReplica(t *testing.T, s *apiservertest.Server) *replica {
 	messages.RegisterObjectsServer(rpc, objects.New(r.api.Handler(nil), s.Journal.Hub()))
 	r.Server = httptest.NewUnstartedServer(r.api.Handler(rpc))
 	r.Listener, r.EnableHTTP2 = lossyListener{r.Listener, &r.dropsResponses}, true
+	r.TLS = &tls.Config{VerifyConnection: func(tls.ConnectionState) error {
+		if r.slowHandshake.Load() {
+			time.Sleep(1200 * time.Millisecond)
+		}
+		return nil
+	}}
 	r.StartTLS()
 	t.Cleanup(r.stop)
 	return r
