@@ -22,7 +22,7 @@ var errKeeperUnresponsive = fmt.Errorf("%w: the probe timed out while troupe-kee
 // fails. The keeper is the process that collects logs, so an app blocks on its output while the keeper hangs.
 func NewWithKeeper(r container.Runtime, pingKeeper func(context.Context) error) *Prober {
 	p := New(r)
-	p.pingKeeper = pingKeeper
+	p.pingKeeper = &pingKeeper
 	return p
 }
 
@@ -35,7 +35,7 @@ func (p *Prober) blockedByKeeper(ctx context.Context, t pod.Target, spec *corev1
 	}
 	ctx, cancel := context.WithTimeout(ctx, keeperTimeout)
 	defer cancel()
-	return p.pingKeeper(ctx) != nil && !p.refusesGRPC(t, spec)
+	return (*p.pingKeeper)(ctx) != nil && !p.refusesGRPC(t, spec)
 }
 
 // timedOut reads the result of Kubernetes' probers, which is only text.

@@ -43,7 +43,7 @@ type Prober struct {
 	grpc    grpcprobe.Prober
 	exec    execprobe.Prober
 
-	pingKeeper func(context.Context) error // optional
+	pingKeeper *func(context.Context) error // optional; the pointer keeps Prober comparable
 }
 
 // New returns a Prober that runs commands through r.
