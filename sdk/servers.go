@@ -103,14 +103,20 @@ func (p *serverPool) pick(ctx context.Context) int {
 	}
 	keepOpen := func(int) {} // a connection that succeeds late stays in the pool
 	// A server that has just rejected a call is still connected, and would win against a slow handshake.
-	previousIsLastResort := failedOver && p.servers[(current+n-1)%n].GetState() == connectivity.Ready
+	previous := (current + n - 1) % n
+	previousIsLastResort := failedOver && p.servers[previous].GetState() == connectivity.Ready
 	candidates := n
 	if previousIsLastResort {
 		candidates--
+		if deadline, ok := ctx.Deadline(); ok { // leave time for the call itself
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+			defer cancel()
+		}
 	}
 	picked, err := firstSuccess(ctx, candidates, connect, keepOpen)
 	if err != nil && previousIsLastResort {
-		picked, err = connect(ctx, n-1)
+		picked, err = previous, nil
 	}
 	if err != nil {
 		return current
