@@ -110,13 +110,14 @@ func (p *serverPool) pick(ctx context.Context) int {
 		candidates--
 		if deadline, ok := ctx.Deadline(); ok { // leave time for the call itself
 			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+			allHeadStarts := time.Duration(candidates) * headStart
+			ctx, cancel = context.WithTimeout(ctx, max(time.Until(deadline)/2, allHeadStarts))
 			defer cancel()
 		}
 	}
 	picked, err := firstSuccess(ctx, candidates, connect, keepOpen)
 	if err != nil && previousIsLastResort {
-		picked, err = previous, nil
+		picked, err = connect(ctx, n-1)
 	}
 	if err != nil {
 		return current
