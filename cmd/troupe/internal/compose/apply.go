@@ -103,6 +103,9 @@ func (t *target) labelCommand(o *object) string {
 	return fmt.Sprintf("troupe -n %s label %s %s", t.namespace, keyOf(o), strings.ReplaceAll(t.selector.String(), ",", " "))
 }
 
+// jobStamps are the pod annotations that "up" adds after a Job's checksum has been computed.
+var jobStamps = []string{inputsAnnotation, recreatedAnnotation, pullSecretAnnotation, extendedAnnotation}
+
 // mustRecreate reports whether no update can turn live into desired.
 func mustRecreate(live, desired *object) bool {
 	switch kind := live.GetKind(); {
@@ -117,8 +120,11 @@ func mustRecreate(live, desired *object) bool {
 		return isHeadless(live) != isHeadless(desired)
 	case kind == kindJob:
 		version := func(o *object) string {
-			stamps := templateOf(o).Annotations
-			return o.GetAnnotations()[convert.ChecksumAnnotation] + stamps[inputsAnnotation] + stamps[recreatedAnnotation] + stamps[pullSecretAnnotation]
+			version := o.GetAnnotations()[convert.ChecksumAnnotation]
+			for _, name := range jobStamps {
+				version += templateOf(o).Annotations[name]
+			}
+			return version
 		}
 		return version(live) != version(desired) || jobHas(live, batchv1.JobFailed)
 	}

@@ -133,7 +133,7 @@ func imageIDs(cluster *messages.ClusterImageList, name string) (ids []string) {
 	return ids
 }
 
-// buildImages builds and pushes images, and makes the services whose image has changed restart.
+// buildImages builds and pushes images.
 func (u *up) buildImages(ctx context.Context, builds []build) error {
 	for _, b := range builds {
 		u.report("%s: building %s for %s", b.Service, b.Image, b.Platform)
@@ -143,18 +143,11 @@ func (u *up) buildImages(ctx context.Context, builds []build) error {
 		if err := cmd.Run(); err != nil {
 			return fmt.Errorf("service %q: %s build: %w", b.Service, b.engine, err)
 		}
-		if err := u.checkDataSurvivesPush(ctx, b); err != nil {
-			return fmt.Errorf("%s was not pushed, and no service was changed:\n%w", b.Image, err)
-		}
 		if err := image.Push(ctx, u.client, u.IOStreams, b.engine, b.Image); err != nil {
 			return fmt.Errorf("service %q: push %s: %w", b.Service, b.Image, err)
 		}
 	}
-	ids, err := u.builtImageIDs(ctx)
-	if err != nil {
-		return err
-	}
-	return stampInputs(u.plan, ids)
+	return nil
 }
 
 // builtImageIDs returns the cluster's IDs of each image that has a "build" section.

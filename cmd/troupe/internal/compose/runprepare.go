@@ -9,7 +9,6 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 	appsv1 "k8s.io/api/apps/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
@@ -28,14 +27,13 @@ func (r *oneOff) prepare(ctx context.Context) error {
 	if err := errors.Join(buildErr, r.checkSingleWriter(), r.checkVolumesAreCurrent(), r.preflight(ctx, namespace, isNew)); err != nil {
 		return fmt.Errorf("service %q cannot run, and nothing was changed:\n%w", r.service, err)
 	}
-	if err := r.buildImages(ctx, builds); err != nil {
+	if err := r.completePlan(ctx, builds, isNew); err != nil {
 		return err
 	}
 	if isNew {
-		if _, err := r.kube.CoreV1().Namespaces().Create(ctx, namespace, metav1.CreateOptions{}); err != nil {
+		if err := r.createNamespace(ctx, namespace); err != nil {
 			return err
 		}
-		r.report("namespace/%s created", r.namespace)
 	}
 	claims, shared := partition(filter(r.plan.Shared, r.isMissing), kindPVC)
 	if err := r.provideVolumes(ctx, claims); err != nil {
@@ -48,37 +46,24 @@ func (r *oneOff) prepare(ctx context.Context) error {
 }
 
 // planNeeds plans the service and its dependencies as "up" would, so that a later "up" replaces none of them.
-func (r *oneOff) planNeeds(ctx context.Context) (err error) {
-	if err := r.checkOrigin(r.file); err != nil {
-		return err
-	}
-	if err := r.readNodes(ctx); err != nil {
-		return err
-	}
-	if r.node, err = r.localNode(ctx); err != nil {
-		return err
-	}
-	whole, err := r.planBinds()
+func (r *oneOff) planNeeds(ctx context.Context) error {
+	whole, err := r.planProject(ctx)
 	if err != nil {
 		return err
 	}
 	if r.noDeps {
 		plannedService(whole, r.service).DependsOn = nil
 	}
-	r.plan = selectServices(whole, []string{r.service})
-	if err := r.planRegistryAuth(ctx); err != nil {
+	if err := r.planServices(ctx, whole, []string{r.service}); err != nil {
 		return err
 	}
 	for i := range r.plan.Builds {
 		r.plan.Builds[i].Always = false // a push would change the image of existing services
 	}
-	for _, o := range r.plan.Shared {
-		setAnnotation(o, originAnnotation, originOf(r.file))
-	}
 	for _, warning := range r.file.Warnings {
 		r.warn("%s", warning)
 	}
-	return r.prepareClaims()
+	return nil
 }
 
 // plannedService returns a service that the plan is known to have.

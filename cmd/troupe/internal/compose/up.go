@@ -29,9 +29,10 @@ type up struct {
 	copyBinds        *bool // nil: decided by [up.planBinds]
 
 	file     *project.Project
-	nodes    []*corev1.Node // empty if the user cannot list them
-	node     string         // on which the command runs, if any
-	plan     *convert.Plan  // of the selected services
+	nodes    []*corev1.Node           // empty if the user cannot list them
+	node     string                   // on which the command runs, if any
+	plan     *convert.Plan            // of the selected services
+	images   map[string]resolvedImage // by the service's name in the file
 	obsolete []*object
 	outdated []*object // PVCs with copies that host paths replace
 	states   sync.Map  // the last reported state of each service
@@ -91,35 +92,19 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 	if len(services) > 0 && !ptr.Deref(u.copyBinds, true) {
 		return errors.New("--copy-binds=false applies only to the whole project: omit the services")
 	}
-	if err := u.checkOrigin(u.file); err != nil {
-		return err
-	}
-	if err := u.readNodes(ctx); err != nil {
-		return err
-	}
-	if u.node, err = u.localNode(ctx); err != nil {
-		return err
-	}
-	whole, err := u.planBinds()
+	whole, err := u.planProject(ctx)
 	if err != nil {
 		return err
 	}
-	u.plan = selectServices(whole, services)
-	if err := u.planRegistryAuth(ctx); err != nil {
+	if err := u.planServices(ctx, whole, services); err != nil {
 		return err
 	}
 	if err := u.planRecreation(services); err != nil {
 		return err
 	}
-	for _, o := range u.plan.Shared {
-		setAnnotation(o, originAnnotation, originOf(u.file))
-	}
 	u.obsolete = obsoleteObjects(u.plan, u.owned, u.removeOrphans && len(services) == 0)
 	for _, finding := range u.plan.Warnings {
 		u.warn("%s", finding)
-	}
-	if err := u.prepareClaims(); err != nil {
-		return err
 	}
 	namespace, isNew, err := u.checkNamespace(ctx)
 	if err != nil {
@@ -129,29 +114,19 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 	if err := errors.Join(buildErr, u.preflight(ctx, namespace, isNew)); err != nil {
 		return fmt.Errorf("project %s cannot start, and nothing was changed:\n%w", u.projectName, err)
 	}
-	imageIDs, err := u.builtImageIDs(ctx)
-	if err != nil {
-		return err
+	if err := u.completePlan(ctx, builds, isNew); err != nil {
+		return fmt.Errorf("project %s cannot start, and no service was changed:\n%w", u.projectName, err)
 	}
-	if err := stampInputs(u.plan, imageIDs); err != nil {
-		return err
-	}
-	if err := errors.Join(u.checkReplacementsCanRun(ctx), u.checkDataStays(ctx, imageIDs)); err != nil {
-		return fmt.Errorf("project %s cannot be updated, and nothing was changed:\n%w", u.projectName, err)
-	}
-	if err := u.buildImages(ctx, builds); err != nil {
-		return err
-	}
-	if len(builds) > 0 { // only a build that has changed its image replaces pods
-		if err := u.checkReplacementsCanRun(ctx); err != nil {
+	if err := errors.Join(u.checkReplacementsCanRun(ctx), u.checkDataStays(ctx, nil)); err != nil {
+		if len(builds) > 0 {
 			return fmt.Errorf("the images of project %s were pushed, but no pod was replaced:\n%w", u.projectName, err)
 		}
+		return fmt.Errorf("project %s cannot be updated, and nothing was changed:\n%w", u.projectName, err)
 	}
 	if isNew {
-		if _, err := u.kube.CoreV1().Namespaces().Create(ctx, namespace, metav1.CreateOptions{}); err != nil {
+		if err := u.createNamespace(ctx, namespace); err != nil {
 			return err
 		}
-		u.report("namespace/%s created", u.namespace)
 	}
 	err = u.deploy(ctx)
 	// These also concern the services that have started before a failure.
@@ -161,6 +136,58 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 		return err
 	}
 	return u.summarize(ctx)
+}
+
+// planProject translates all services for this cluster.
+func (u *up) planProject(ctx context.Context) (_ *convert.Plan, err error) {
+	if err := u.checkOrigin(u.file); err != nil {
+		return nil, err
+	}
+	if err := u.readNodes(ctx); err != nil {
+		return nil, err
+	}
+	if u.node, err = u.localNode(ctx); err != nil {
+		return nil, err
+	}
+	return u.planBinds()
+}
+
+// planServices sets [up.plan] to the named services and their dependencies.
+func (u *up) planServices(ctx context.Context, whole *convert.Plan, names []string) error {
+	u.plan = selectServices(whole, names)
+	if err := u.planRegistryAuth(ctx); err != nil {
+		return err
+	}
+	for _, o := range u.plan.Shared {
+		setAnnotation(o, originAnnotation, originOf(u.file))
+	}
+	return u.prepareClaims()
+}
+
+// completePlan builds and pulls the images, and adds to the plan what depends on them. It changes no service.
+func (u *up) completePlan(ctx context.Context, builds []build, namespaceIsNew bool) error {
+	if err := u.buildImages(ctx, builds); err != nil {
+		return err
+	}
+	if err := u.resolveImages(ctx); err != nil {
+		return err
+	}
+	if err := u.completeTemplates(ctx); err != nil {
+		return err
+	}
+	var errs []error
+	for _, s := range u.plan.Services {
+		errs = append(errs, u.checkObject(ctx, s.Workload, namespaceIsNew))
+	}
+	return errors.Join(errs...)
+}
+
+func (u *up) createNamespace(ctx context.Context, namespace *corev1.Namespace) error {
+	if _, err := u.kube.CoreV1().Namespaces().Create(ctx, namespace, metav1.CreateOptions{}); err != nil {
+		return err
+	}
+	u.report("namespace/%s created", u.namespace)
+	return nil
 }
 
 // deploy changes the namespace's objects. After an interruption at any point, a new run completes the work.
