@@ -28,6 +28,10 @@ var kindsOf = map[string][]string{
 	"dns-aliases":       {"Service"},
 	"thin":              {pvc},
 
+	"all-ports":           {"Service"},
+	"stable-address":      {"Service"},
+	"keep-client-address": {"Service"},
+
 	"scale-to-zero-after":      {"Deployment", "StatefulSet"},
 	"rollback-on-failure":      {"Deployment", "StatefulSet", "DaemonSet"},
 	"restart-on-config-change": {"Deployment", "StatefulSet", "DaemonSet"},

@@ -43,6 +43,7 @@ func Check(o api.Object) field.ErrorList {
 	switch o := o.(type) {
 	case *corev1.Service:
 		c.checkAliases(o)
+		c.checkAddresses(o)
 	case *corev1.PersistentVolumeClaim:
 		if value, ok := o.Annotations[dockercompat.ThinAnnotation]; ok && value != "true" && value != "false" {
 			c.reject(dockercompat.ThinAnnotation, value, `must be "true" or "false"`)
