@@ -13,6 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/troupe-sh/troupe/api/dockercompat"
 )
 
 const (
@@ -164,7 +166,8 @@ func Selects(s *corev1.Service, labels map[string]string) bool {
 // CanWake reports whether connections to a Service pass the nodes' Service rules, which hold them.
 func CanWake(s *corev1.Service) bool {
 	_, otherProxy := s.Labels["service.kubernetes.io/service-proxy-name"]
-	return !otherProxy && s.Spec.ClusterIP != "" && s.Spec.ClusterIP != corev1.ClusterIPNone
+	hasClusterIP := s.Spec.ClusterIP != "" && s.Spec.ClusterIP != corev1.ClusterIPNone
+	return hasClusterIP && !otherProxy && !dockercompat.ForwardsAllPorts(s)
 }
 
 // WakesOnConnection reports whether a Service has no endpoints only because its workload sleeps.

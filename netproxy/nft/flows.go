@@ -101,6 +101,10 @@ func (f flowFilter) MatchConntrackFlow(e *netlink.ConntrackFlow) bool {
 		{Port: e.Forward.DstPort},
 		{Port: e.Forward.DstPort, Backend: backend},
 		{Backend: backend},
+		// A Service that forwards all ports has no port numbers.
+		{Addr: to},
+		{Addr: to, Backend: ruleset.Backend{Addr: from}},
+		{Backend: ruleset.Backend{Addr: from}},
 	} {
 		flow.Proto = e.Forward.Protocol
 		if !f.flows[flow] {

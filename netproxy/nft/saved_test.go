@@ -56,7 +56,7 @@ func TestASavedServiceTableIsReplaced(t *testing.T) {
 		load()
 
 		change := l.plan.Repair(l.read())
-		if got, want := len(change.Chains), len(l.plan.Wanted().Chains); got != want {
+		if got, want := len(change.Chains), len(l.plan.Wanted().Chains)-1; got != want { // all-ports has no rules
 			t.Errorf("%d chains are rewritten, want all %d", got, want)
 		}
 		l.change(change)

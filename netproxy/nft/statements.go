@@ -98,6 +98,11 @@ func (f family) exprs(s ruleset.Statement) []expr.Any {
 		return matchTranslated(s.Not)
 	case ruleset.Translate:
 		return f.translate(s.To)
+	case ruleset.TranslateAddress:
+		return []expr.Any{
+			&expr.Immediate{Register: reg0, Data: s.To.Bytes()},
+			&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(f.number()), RegAddrMin: reg0},
+		}
 	case ruleset.SetSource:
 		return setAddress(layouts[ipv4].srcAt, s.Addr)
 	case ruleset.SetDestination:

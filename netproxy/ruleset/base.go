@@ -147,6 +147,7 @@ func (e Env) addDispatch(r Rules) {
 	r.append("services", Dispatch{Services})
 	r.append("services", ToMachine{}, Goto{"machine"}) // "machine" is this node, with all its addresses
 	if e.ServiceCIDR.IsValid() {
+		r.append("services", To{Prefix: e.ServiceCIDR}, Jump{allPortsChain})
 		r.append("services", To{Prefix: e.ServiceCIDR}, Goto{refuseChain})
 	}
 	// Of these addresses only 127.0.0.1 has node ports, as frontends of their own.
@@ -158,6 +159,7 @@ func (e Env) addDispatch(r Rules) {
 	for _, protocol := range []uint8{TCP, UDP, SCTP} {
 		r.append(forwardChain, Over{protocol}, Forward{})
 	}
+	r.Chains[allPortsChain] = Chain{}
 	r.Chains[refuseChain] = Chain{Rules: []Rule{rule(Over{TCP}, Reset{}), rule(Unreachable{})}}
 	r.Chains[discardChain] = Chain{Rules: []Rule{rule(Drop{})}}
 }

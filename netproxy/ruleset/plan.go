@@ -24,6 +24,8 @@ type Plan struct {
 	claims       map[Key][]claim        // by frontend; the first claim wins
 	kernelBlocks map[string]block       // the blocks found in the kernel, by port, until the port adopts its block
 	kernelSlots  map[uint32]Backend     // the backends found in the kernel, by slot
+
+	allPortsEntries map[string]Rule // the rules of allPortsChain, by Service
 }
 
 // allocation is the assignment of a port's endpoints to slots.
@@ -62,6 +64,7 @@ func NewPlan(env Env, kernel Rules) *Plan {
 	p := &Plan{
 		env: env, base: env.base(),
 		services: map[string]Service{}, ports: map[string]*allocation{}, claims: map[Key][]claim{},
+		allPortsEntries: map[string]Rule{},
 	}
 	used := map[string]block{}
 	for name, c := range kernel.Chains {
@@ -109,6 +112,9 @@ func (p *Plan) Wanted() Rules {
 		for _, port := range s.Ports {
 			p.render(port, all)
 		}
+	}
+	if len(p.allPortsEntries) > 0 {
+		all.Chains[allPortsChain] = p.renderAllPortsEntries()
 	}
 	for key, claims := range p.claims {
 		all.Elements[key] = Value{Chain: claims[0].chain} // the winner
@@ -187,6 +193,7 @@ func (p *Plan) Set(name string, s Service) (Change, []Lost, error) {
 	}
 	change := Diff(before, p.renderService(s))
 	change.Flows = flows
+	p.setAllPortsEntry(name, s, change.Chains)
 	lost := p.claimFronts(name, old, s, change.Elements) // adds to change.Elements
 	return change, lost, errors.Join(errs...)
 }
@@ -369,6 +376,11 @@ func (p *Plan) render(port Port, to Rules) {
 	if alloc == nil {
 		return
 	}
+	alloc.renderSlots(port, to)
+	if port.allPorts {
+		alloc.renderAllPorts(port, to)
+		return
+	}
 	used := map[Way]bool{}
 	for _, f := range port.Fronts {
 		used[f.Way] = true
@@ -379,6 +391,9 @@ func (p *Plan) render(port Port, to Rules) {
 	}
 	if used[Outside] || used[Balanced] || outsideLocal {
 		alloc.renderRoundRobin(maskedChain, port, alloc.any, Masked, to)
+		if port.prefersLocal && alloc.local.count > 0 {
+			p.env.renderLocalPreference(port, to)
+		}
 	}
 	if alloc.local.count > 0 {
 		alloc.renderRoundRobin(localChain, port, alloc.local, Plain, to)
@@ -407,7 +422,6 @@ func (p *Plan) render(port Port, to Rules) {
 		}
 		to.Chains[sourcesChain+port.Name] = Chain{Rules: append(rules, rule(Goto{discardChain}))}
 	}
-	alloc.renderSlots(port, to)
 }
 
 // renderRoundRobin adds a chain that balances connections over a span of the port's endpoints.
@@ -453,12 +467,12 @@ func (p *Plan) claimFronts(name string, old, updated Service, edits map[Key]Edit
 	wanted := map[Key]claim{}
 	touched := map[Key]bool{}
 	for _, port := range old.Ports {
-		for _, f := range port.Fronts {
+		for _, f := range port.mappedFronts() {
 			touched[f.key(port.Proto)] = true
 		}
 	}
 	for _, port := range updated.Ports {
-		for _, f := range port.Fronts {
+		for _, f := range port.mappedFronts() {
 			key := f.key(port.Proto)
 			wanted[key] = claim{name, updated.Since, port.entryChain(f)}
 			touched[key] = true
@@ -504,7 +518,7 @@ func loses(claims []claim, service, to string) bool {
 // staleFlows returns the UDP flows whose conntrack entries must be deleted when a port changes. UDP has no
 // close, so an active client would otherwise keep sending to a removed backend.
 func staleFlows(previous, current Port) (flows []Flow) {
-	if previous.Proto != UDP && current.Proto != UDP {
+	if !previous.forwardsUDP() && !current.forwardsUDP() {
 		return nil
 	}
 	fronts := func(p Port) map[Key]Front {

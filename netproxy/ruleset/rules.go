@@ -9,6 +9,7 @@
 //
 //	prerouting, output → services      address, protocol and port → a port's chain
 //	                     machine       protocol and node port → a port's chain
+//	                     all-ports     address → the chain of a Service that forwards all ports
 //	a port's chain                     stores a slot in the conntrack mark, round-robin
 //	forward                            translates to the address and port of that slot
 //	postrouting                        masquerades traffic whose replies would not return
@@ -211,8 +212,8 @@ type Change struct {
 type Flow struct {
 	Proto   uint8
 	Addr    Addr    // zero: any address of the node
-	Port    uint16  // zero: any port at any address
-	Backend Backend // zero: any backend, or untranslated
+	Port    uint16  // zero: any port, and without Addr any address
+	Backend Backend // zero: any backend, or untranslated; without a port: any port of that address
 
 	// Astray selects the untranslated connections of any protocol to this prefix, except to the node's own
 	// addresses. The kernel evaluates NAT rules once per connection, so they would miss rules added later.

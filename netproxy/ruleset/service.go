@@ -17,6 +17,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 )
 
 // Service is the forwarding configuration of a Kubernetes Service.
@@ -44,6 +45,9 @@ type Port struct {
 	Holds    bool           // without endpoints, new connections wait: see [Service.Hold]
 	// UnlessLocal are the external IPs that are forwarded only while the node itself does not have them.
 	UnlessLocal []Addr
+
+	allPorts     bool // it stands for every port and protocol: see allports.go
+	prefersLocal bool // see [Port.preferLocalEndpoints]
 }
 
 // Endpoint is a backend of a port.
@@ -108,6 +112,10 @@ func ComputeFor(f clusternet.Family, s *corev1.Service, endpointSlices []*discov
 	if len(ips) == 0 {
 		return out
 	}
+	if dockercompat.ForwardsAllPorts(s) && len(s.Spec.Ports) > 0 { // one port suffices to find the pods
+		out.Ports = []Port{allPortsOf(s, ips, endpoints(f, s.Spec.Ports[0], endpointSlices, node, zone))}
+		return out
+	}
 	affinity := affinityOf(s)
 	hasSourceRanges := len(s.Spec.LoadBalancerSourceRanges) > 0 // without a range of this family, no client of it is allowed
 	insideLocal := s.Spec.InternalTrafficPolicy != nil && *s.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal
@@ -131,6 +139,9 @@ func ComputeFor(f clusternet.Family, s *corev1.Service, endpointSlices []*discov
 			p.addFronts([]Addr{anyNodeAddress}, sp.NodePort, byTrafficPolicy(outsideLocal, OutsideLocal, Outside))
 		}
 		p.selectEndpoints(endpoints(f, sp, endpointSlices, node, zone), insideLocal || outsideLocal)
+		if dockercompat.KeepsClientAddress(s) && !outsideLocal {
+			p.preferLocalEndpoints()
+		}
 		out.Ports = append(out.Ports, p)
 		out.Check.Port = uint16(s.Spec.HealthCheckNodePort)
 		if out.Check.Port != 0 && slices.ContainsFunc(p.Local, func(e Endpoint) bool { return !e.Leaving }) {

@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
@@ -82,6 +83,10 @@ func hasLocalPolicy(svc *corev1.Service) bool {
 	return svc != nil && svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 }
 
+func prefersLocalEndpoints(svc *corev1.Service) bool {
+	return svc != nil && dockercompat.KeepsClientAddress(svc)
+}
+
 func externalIPs(svc *corev1.Service) (all []netip.Addr) {
 	if svc == nil {
 		return nil
@@ -100,11 +105,15 @@ func serviceRequests(replica *journal.State, pool floating.Pool) (all []request)
 		return !api.WantsBuiltInBalancer(svc)
 	})
 	for _, svc := range oldestFirst(services) {
-		var endpoints map[string]bool
+		var endpoints, preferred map[string]bool
 		if hasLocalPolicy(svc) {
 			endpoints = servingNodes(replica, svc)
+		} else if prefersLocalEndpoints(svc) {
+			preferred = servingNodes(replica, svc)
 		}
-		all = append(all, withEndpoints(pool.Serves(floating.RequestsOf(svc)), endpoints)...)
+		for _, r := range pool.Serves(floating.RequestsOf(svc)) {
+			all = append(all, request{Request: r, endpoints: endpoints, preferred: preferred})
+		}
 	}
 	return all
 }
@@ -163,7 +172,8 @@ func (config Config) affectsPlan(c journal.Changed, configured bool) bool {
 		if !reflect.DeepEqual(before, after) {
 			return true
 		}
-		policyChanged := len(after) > 0 && hasLocalPolicy(oldObj) != hasLocalPolicy(newObj)
+		samePolicy := hasLocalPolicy(oldObj) == hasLocalPolicy(newObj) && prefersLocalEndpoints(oldObj) == prefersLocalEndpoints(newObj)
+		policyChanged := len(after) > 0 && !samePolicy
 		return policyChanged || !slices.Equal(externalIPs(oldObj), externalIPs(newObj))
 	}
 	// An EndpointSlice matters only for a Service with externalTrafficPolicy: Local that requests an address.
@@ -174,6 +184,6 @@ func (config Config) affectsPlan(c journal.Changed, configured bool) bool {
 		name := slice.GetLabels()[discoveryv1.LabelServiceName]
 		svc := journal.MustGet[*corev1.Service](hub, key.Namespace, name)
 		_, requests := floating.RequestOf(svc)
-		return requests && hasLocalPolicy(svc)
+		return requests && (hasLocalPolicy(svc) || prefersLocalEndpoints(svc))
 	})
 }

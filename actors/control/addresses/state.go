@@ -80,6 +80,8 @@ type request struct {
 	// endpoints is set for externalTrafficPolicy: Local. It has the nodes with a serving
 	// endpoint, and is true for those with a ready one.
 	endpoints map[string]bool
+	// preferred is like endpoints, for a Service that every node can serve. Only these nodes keep the client's address.
+	preferred map[string]bool
 	// hasGuests means that Services share the ingress's address, which then needs a holder even if no proxy runs.
 	hasGuests bool
 }
@@ -373,13 +375,14 @@ func lacksSubnet(a floating.Allocation) bool { return !a.Subnet.IsValid() }
 type rank int
 
 const (
-	cordoned   rank = 1 << iota
-	degraded        // it has only terminating endpoints, or serves only one of the ingress's ports or of the owner's addresses
-	failing         // it reports that it cannot announce
-	absent          // it may have no agent to take over an address
-	noProxy         // it can serve only the Services that share the ingress's address
-	unfit           // it cannot serve now: it gets no address, but keeps one that no other node can take
-	ineligible      // it must not hold the address
+	hidesClient rank = 1 << iota // it is not one of request.preferred
+	cordoned                     // it is unschedulable
+	degraded                     // it has only terminating endpoints, or serves only one of the ingress's ports or of the owner's addresses
+	failing                      // it reports that it cannot announce
+	absent                       // it may have no agent to take over an address
+	noProxy                      // it can serve only the Services that share the ingress's address
+	unfit                        // it cannot serve now: it gets no address, but keeps one that no other node can take
+	ineligible                   // it must not hold the address
 )
 
 // rank rates n as the holder of a and of the other allocations in its group.
@@ -402,6 +405,9 @@ func (s *state) rank(n node, a floating.Allocation, r request, others []*floatin
 	}
 	if lacksProxy {
 		penalty |= noProxy
+	}
+	if len(r.preferred) > 0 && !r.preferred[n.name] {
+		penalty |= hidesClient
 	}
 	if n.cordoned {
 		penalty |= cordoned

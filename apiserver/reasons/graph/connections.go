@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/hostrefs"
 	"github.com/troupe-sh/troupe/apiserver/reasons/view"
 	"github.com/troupe-sh/troupe/messages"
@@ -116,7 +117,7 @@ func targetOf(v view.View, client *corev1.Pod, c Connection) api.Key {
 	address := c.Address.Addr().String()
 	for _, record := range v.Snapshot().Index(api.AddressTerm(address), "services") {
 		if canCheck(v, record.Key) {
-			return record.Key
+			return namingService(v, record.Key)
 		}
 	}
 	if key, ok := hostrefs.Service(c.Host, client.Namespace, v.Domain); ok && canCheck(v, key) { // headless, or an alias
@@ -129,6 +130,19 @@ func targetOf(v view.View, client *corev1.Pod, c Connection) api.Key {
 		}
 	}
 	return PodWithIP(v, client.Namespace, c.Address.Addr())
+}
+
+// namingService returns the headless Service for which a Service provides the stable address, or else key.
+func namingService(v view.View, key api.Key) api.Key {
+	if svc := view.Get[*corev1.Service](v, key); svc == nil || !dockercompat.ForwardsAllPorts(svc) {
+		return key
+	}
+	for _, svc := range view.AllOf[*corev1.Service](v, key.Namespace) {
+		if svc.Annotations[dockercompat.StableAddressAnnotation] == key.Name {
+			return api.KeyOf(svc)
+		}
+	}
+	return key
 }
 
 // PodWithIP returns the pod that has an address now, or the zero key. An empty namespace means all.

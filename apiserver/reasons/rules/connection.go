@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
 	"github.com/troupe-sh/troupe/apiserver/reasons/rule"
@@ -124,6 +125,8 @@ func (c *connection) checkDNS() *messages.Reason {
 		return failure
 	case c.service.Spec.Type == corev1.ServiceTypeExternalName:
 		return why.Done("%s is an alias for %s", host, c.service.Spec.ExternalName)
+	case c.service.Annotations[dockercompat.StableAddressAnnotation] != "":
+		return why.Done("%s resolves to an address that leads to the pod on all ports", host)
 	case c.headless():
 		return why.Done("%s resolves to the addresses of the ready pods", host)
 	}

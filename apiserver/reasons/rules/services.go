@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/hostrefs"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
 	"github.com/troupe-sh/troupe/apiserver/reasons/judge"
@@ -58,9 +59,10 @@ func workloadsWithoutPods(v view.View, svc *corev1.Service) []rule.Finding {
 }
 
 // servicePorts checks that connections to the ready endpoints can succeed. The ports of a headless
-// Service are only advisory, so they are not checked.
+// Service, or of one that forwards all ports, are only advisory, so they are not checked.
 func servicePorts(v view.View, svc *corev1.Service) (found []rule.Finding) {
-	if svc.Spec.Type == corev1.ServiceTypeExternalName || svc.Spec.ClusterIP == corev1.ClusterIPNone || !v.NeedList("pods", svc.Namespace) {
+	portsAreAdvisory := svc.Spec.ClusterIP == corev1.ClusterIPNone || dockercompat.ForwardsAllPorts(svc)
+	if svc.Spec.Type == corev1.ServiceTypeExternalName || portsAreAdvisory || !v.NeedList("pods", svc.Namespace) {
 		return nil
 	}
 	limit := maxEndpoints
