@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/composelabels"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -88,6 +89,8 @@ func (c *claim) step(pvc *corev1.PersistentVolumeClaim, class *storagev1.Storage
 	case unsupported != "":
 		c.failure = unsupported
 		return []command.Change{event(c.hub, pvc, corev1.EventTypeWarning, failureReasons[provisioning], unsupported, c.now)}
+	case hasFinalizer && composelabels.IsManaged(pvc) && !c.hasNoOrphans():
+	// A Compose app must not start on an empty volume beside its data.
 	case hasFinalizer:
 		return c.provision(pvc, class, place)
 	case place.Node != "" && !metav1.HasAnnotation(pvc.ObjectMeta, storagehelpers.AnnStorageProvisioner):

@@ -57,7 +57,7 @@ func (v *volume) findDisk() []command.Change {
 		if err != nil || d != nil {
 			return &search{}, err
 		}
-		return &search{missing: true, orphans: v.orphans(ctx, claim)}, nil
+		return &search{missing: true, orphans: orphansOf(ctx, v.hub, v.disks, claim)}, nil
 	})
 	if found == nil {
 		return nil
@@ -93,29 +93,6 @@ func (s *state) getDisk(ctx context.Context, at persistent.Place) (*messages.Dis
 		return list.Disks[i], nil
 	}
 	return nil, err
-}
-
-// orphans returns the disks of a PVC on reachable nodes that a pod has used, and that no volume refers to.
-func (s *state) orphans(ctx context.Context, claim string) (all []persistent.Place) {
-	for _, node := range keysOf(s.hub, "nodes") {
-		if checkNodesAvailable(s.hub, node.Name) != nil {
-			continue
-		}
-		list, _ := callNode(ctx, s.disks, node.Name, messages.DisksClient.ListDisks, &emptypb.Empty{}) // the next search asks again
-		for _, d := range list.GetDisks() {
-			if at := (persistent.Place{Node: node.Name, Disk: d.Id}); d.Claim == claim && d.Live && !s.referenced(at) {
-				all = append(all, at)
-			}
-		}
-	}
-	return all
-}
-
-// referenced reports whether any volume refers to a disk.
-func (s *state) referenced(at persistent.Place) bool {
-	return slices.ContainsFunc(builtInVolumeStatuses(s.hub), func(status persistent.Status) bool {
-		return slices.ContainsFunc(status.Places(), func(p persistent.Place) bool { return p.Node == at.Node && p.Disk == at.Disk })
-	})
 }
 
 // checkDisk records in job whether the disk that it replaces still exists.

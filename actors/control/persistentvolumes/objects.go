@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/composelabels"
 	"github.com/troupe-sh/troupe/api/fit"
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/persistent"
@@ -106,7 +107,7 @@ func placementObstacle(hub *journal.Hub, n *corev1.Node, p *corev1.Pod) string {
 		return "it does not tolerate the taint " + taint.Key
 	}
 	if ok, _ := nodeaffinity.GetRequiredNodeAffinity(p).Match(n); !ok {
-		return "the node does not match its node selector or affinity"
+		return "the node does not match its node selector or affinity" + bindMountAdvice(p)
 	}
 	for _, claim := range api.LastingClaimsOf(p) {
 		if v := volumeOf(hub, claim); v != nil && !persistent.Ours(v) && storagehelpers.CheckNodeAffinity(v, n.Labels) != nil {
@@ -114,6 +115,24 @@ func placementObstacle(hub *journal.Hub, n *corev1.Node, p *corev1.Pod) string {
 		}
 	}
 	return ""
+}
+
+// bindMountAdvice explains the node affinity that "troupe compose" has set. It returns "" for other pods.
+func bindMountAdvice(p *corev1.Pod) string {
+	if !composelabels.IsManaged(p) {
+		return ""
+	}
+	var paths []string
+	for _, v := range p.Spec.Volumes {
+		if v.HostPath != nil {
+			paths = append(paths, v.HostPath.Path)
+		}
+	}
+	if len(paths) == 0 {
+		return "; Compose sets that for a port on the node's address, or for a bind mount of a service that shares a volume"
+	}
+	return fmt.Sprintf(`, because of its bind mount of %s: list directories in x-troupe.copy_binds, or use "troupe compose up --copy-binds", which also copies files`,
+		strings.Join(paths, " and "))
 }
 
 // resourceShortage describes a resource of which n has too little free for p, or returns "".

@@ -56,7 +56,7 @@ func (v *volume) acceptRequest() []command.Change {
 		return v.finishJob(errors.New(`the volume has no standby copy: restore a backup with "troupe volume restore --to NODE" instead`))
 	case job.Verb == persistent.FailOver:
 		job.Next = status.Copy
-	case job.Verb == persistent.Adopt && v.referenced(persistent.Place{Node: job.Node, Disk: job.Disk}):
+	case job.Verb == persistent.Adopt && isReferenced(v.hub, persistent.Place{Node: job.Node, Disk: job.Disk}):
 		return v.finishJob(fmt.Errorf("disk %s on node %s belongs to a volume: only orphaned data can be adopted", job.Disk, job.Node))
 	case job.Verb == persistent.Adopt:
 		job.Next, job.Filled = persistent.Place{Node: job.Node, Disk: job.Disk}, true

@@ -49,12 +49,15 @@ func (c *claim) Explain(api.Key, time.Time) *messages.Reason {
 
 func (c *claim) explainPending(pvc *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) *messages.Reason {
 	node := pvc.Annotations[storagehelpers.AnnSelectedNode]
+	search := c.taskByKind[searching]
 	ours := class != nil && class.Provisioner == persistent.Provisioner
 	switch pods := reconcile.NonTerminalPods(c.hub.Snapshot(), api.Claiming(c.key)); {
 	case pvc.Spec.VolumeName != "":
 		return why.Waiting(catalog.VolumeBinding, "is not bound to volume %s yet: the volume must be available and match the PVC", pvc.Spec.VolumeName)
 	case class == nil:
 		return why.Stuck(catalog.ClassNotFound, "has no volume: no PersistentVolume matches it, and there is no StorageClass %q to provision one", storagehelpers.GetPersistentVolumeClaimClass(pvc))
+	case search != nil && search.err != nil:
+		return why.Stuck(catalog.ProvisioningFailed, "gets no empty volume, because %v", search.err)
 	case ours && node != "":
 		return why.Waiting(catalog.Provisioning, "is being provisioned on node %s", node)
 	case ours && c.failure != "":

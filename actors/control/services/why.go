@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -14,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
+	"github.com/troupe-sh/troupe/api/composelabels"
 	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -70,6 +72,8 @@ func (s *state) explainBackends(svc *corev1.Service) *messages.Reason {
 	ready, since, unreadyPods := reconcile.Unready(pods)
 	labels := metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: svc.Spec.Selector})
 	switch {
+	case len(pods) == 0 && s.isCompletedOneShot(svc):
+		return why.Done("belongs to a one-shot service that has completed")
 	case len(pods) == 0 && s.hasWorkload(svc):
 		return why.Since(why.Waiting(catalog.WorkloadHasNoPods, "has no endpoints: the workload that creates pods with the labels %s currently has none", labels), s.noPodsSince, time.Time{})
 	case len(pods) == 0:
@@ -84,6 +88,15 @@ func (s *state) explainBackends(svc *corev1.Service) *messages.Reason {
 		return why.For(why.Since(r, since, time.Time{}), unreadyPods...)
 	}
 	return why.Since(why.Done("routes to %s: %s", why.Count(ready, "pod"), reconcile.OfPods(ready, len(pods))), since, time.Time{})
+}
+
+// isCompletedOneShot reports whether svc only provides the name of a Compose service whose Job has succeeded.
+func (s *state) isCompletedOneShot(svc *corev1.Service) bool {
+	if !composelabels.IsManaged(svc) {
+		return false
+	}
+	job := journal.MustGet[*batchv1.Job](s.hub, svc.Namespace, svc.Labels[composelabels.Service])
+	return job != nil && job.Status.CompletionTime != nil
 }
 
 // hasEndpointSlice reports whether any EndpointSlice is labeled for the Service.

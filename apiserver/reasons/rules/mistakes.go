@@ -13,6 +13,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
 	"github.com/troupe-sh/troupe/apiserver/reasons/rule"
@@ -150,6 +151,8 @@ func accessMistake(p *corev1.Pod, c *corev1.Container, line string) string {
 		return ""
 	case isConfigVolume(volume):
 		return fmt.Sprintf("it was denied access to volume %s: check the volume's defaultMode, which must be 0755 for a script, and the pod's fsGroup", mount.Name)
+	case p.Annotations[dockercompat.FillAnnotation] != "": // the API rejects fsGroup for such a pod
+		return fmt.Sprintf("it was denied access to volume %s: run the container as the files' owner, or change their owner", mount.Name)
 	case volume.HostPath == nil && (p.Spec.SecurityContext == nil || p.Spec.SecurityContext.FSGroup == nil):
 		return fmt.Sprintf("it was denied access to volume %s: set securityContext.fsGroup on the pod, or change the files' owner", mount.Name)
 	}

@@ -68,7 +68,7 @@ func (s sample) fault(users []int64, wasWritable bool) *Fault {
 		return &Fault{Code: catalog.VolumeOutOfInodes, Text: fmt.Sprintf("has used all of its %d inodes, so no file can be created: %s", s.fs.Files, expand)}
 	case s.deniesAllWrites(users):
 		return &Fault{Code: catalog.VolumePermissionDenied, Text: fmt.Sprintf("belongs to user %d with mode %04o, so user %d has no permission to write to it: "+
-			"change its owner in an init container, set securityContext.fsGroup (which does not apply to hostPath), or mount it with readOnly", s.root.Uid, s.root.Mode&0o7777, users[0])}
+			"run the container as its owner, change its owner in an init container, or mount it with readOnly", s.root.Uid, s.root.Mode&0o7777, users[0])}
 	case free < min(size/100*nearlyFullPercent, nearlyFullBytes):
 		return &Fault{Code: catalog.VolumeNearlyFull, Text: fmt.Sprintf("is %d%% full, with %dMi left: %s", used*100/size, free>>20, expand), Writable: true}
 	case s.fs.Ffree < s.fs.Files/100*fewInodesPercent:

@@ -1,0 +1,17 @@
+// Package composelabels defines the labels that mark the objects and pods of "troupe compose".
+package composelabels
+
+import metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+// The labels' keys.
+const (
+	ManagedBy = "app.kubernetes.io/managed-by"
+	Project   = "app.kubernetes.io/instance"
+	Service   = "app.kubernetes.io/name" // the name of the service's workload
+)
+
+// Manager is the value of [ManagedBy].
+const Manager = "troupe-compose"
+
+// IsManaged reports whether o belongs to a Compose project. Any user can set the label, so it must grant nothing.
+func IsManaged(o metav1.Object) bool { return o.GetLabels()[ManagedBy] == Manager }
