@@ -35,6 +35,9 @@ func (u *up) planBinds() (*convert.Plan, error) {
 		return u.owns(claim) || len(claim.GetLabels()) == 0
 	})
 	copies := filter(claims, func(claim *object) bool {
+		if isChosen(claim) {
+			return false
+		}
 		if state := claim.GetAnnotations()[importAnnotation]; state != "" {
 			return state != importOutdated
 		}
@@ -46,8 +49,33 @@ func (u *up) planBinds() (*convert.Plan, error) {
 	if hasCopies && !explicit {
 		return copied, copiedErr
 	}
-	u.outdated = filter(copies, u.owns)
-	return live, liveErr
+	if liveErr != nil {
+		return nil, liveErr
+	}
+	abandoned := filter(claims, func(claim *object) bool { return u.returnsToDirectory(live, claim) })
+	if len(abandoned) > 0 && !explicit {
+		return nil, fmt.Errorf(`%s has the app's current data, but the services would return to the older files in %s: `+
+			`list that mount in x-troupe.copy_binds again, or run "troupe compose up --copy-binds=false" to use the older files`,
+			keyOf(abandoned[0]), u.copiedDirectory(abandoned[0]))
+	}
+	planned := indexByKey(live.Shared)
+	u.outdated = filter(append(copies, abandoned...), func(claim *object) bool { return u.owns(claim) && planned[keyOf(claim)] == nil })
+	return live, nil
+}
+
+// isChosen reports whether a PVC replaces a mount in x-troupe.copy_binds.
+func isChosen(claim *object) bool { return claim.GetAnnotations()[convert.ChosenAnnotation] != "" }
+
+// returnsToDirectory reports whether plan mounts a directory whose newer files are in a chosen PVC.
+func (u *up) returnsToDirectory(plan *convert.Plan, claim *object) bool {
+	return isChosen(claim) && u.supersedesDirectory(claim) && slices.ContainsFunc(plan.Services, func(s convert.Service) bool {
+		return mountsDirectory(templateOf(s.Workload).Spec, u.copiedDirectory(claim))
+	})
+}
+
+// supersedesDirectory reports whether the app's current data is in a PVC, and not in the directory that it copies.
+func (u *up) supersedesDirectory(claim *object) bool {
+	return u.copiedDirectory(claim) != "" && !awaitsImport(claim) && claim.GetAnnotations()[importAnnotation] != importOutdated
 }
 
 // keepsCopiedFiles reports whether the project's bind mounts are all files, and its workloads have copies of them.
@@ -159,9 +187,8 @@ func (u *up) checkCopiesStay() error {
 	for _, planned := range ofKind(u.plan.Shared, kindPVC) {
 		for _, old := range ofKind(u.owned, kindPVC) {
 			from, to := u.copiedDirectory(old), u.copiedDirectory(planned)
-			hasData := from != "" && !awaitsImport(old) && old.GetAnnotations()[importAnnotation] != importOutdated
 			nested := to != "" && (strings.HasPrefix(from, to+"/") || strings.HasPrefix(to, from+"/"))
-			if hasData && nested {
+			if nested && u.supersedesDirectory(old) {
 				errs = append(errs, fmt.Errorf(`%s has the app's data for %s, but the changed bind mounts would use %s for %s: undo the change, `+
 					`or save the data with "troupe volume export" and run "troupe -n %s annotate %[1]s %[6]s-"`,
 					keyOf(old), from, keyOf(planned), to, u.namespace, convert.DirectoryAnnotation))

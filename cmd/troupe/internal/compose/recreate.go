@@ -23,7 +23,7 @@ func (u *up) planRecreation(named []string) error {
 		}
 		stamp := templateOf(live).Annotations[recreatedAnnotation]
 		isNamed := len(named) == 0 || slices.Contains(named, s.Name)
-		isForced := u.forceRecreate && isNamed
+		isForced := u.forceRecreate && isNamed || u.stopsForFill(live)
 		if isForced || slices.ContainsFunc(s.DependsOn, restartsWith) {
 			recreated.Insert(s.Name)
 			stamp = rand.Text()

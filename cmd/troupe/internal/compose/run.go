@@ -77,9 +77,12 @@ func newRun(o *options, parent *cobra.Command) *cobra.Command {
 	flags.FuncP("publish", "p", `Not supported: use "troupe port-forward"`, func(string) error {
 		return errors.New(`the pod publishes no ports: use "troupe port-forward"; to name the project, put -p before "run"`)
 	})
-	flags.FuncP("v", "v", "Not supported: add the volume in an override file", func(string) error {
+	rejectVolume := func(string) error {
 		return errors.New("the pod has only the service's volumes: add this one in an override file")
-	})
+	}
+	flags.Func("volume", "Not supported: add the volume in an override file", rejectVolume)
+	flags.FuncP("v", "v", "", rejectVolume) // only a flag with the same name can replace the global -v
+	flags.Lookup("v").Hidden = true
 	return cmd
 }
 

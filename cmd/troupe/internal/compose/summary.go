@@ -28,7 +28,9 @@ func (u *up) summarize(ctx context.Context) error {
 		return err
 	}
 	for _, o := range ofKind(objects, kindPVC, kindDeployment, kindJob) {
-		if reason := u.why(ctx, o); reason.GetSeverity() >= messages.Severity_SEVERITY_WARNING {
+		reason := u.why(ctx, o)
+		alreadyWarned := reason.GetCode() == catalog.SizeNotEnforced && slices.Contains(u.unenforced, o)
+		if reason.GetSeverity() >= messages.Severity_SEVERITY_WARNING && !alreadyWarned {
 			u.warn("%s: %s", keyOf(o), rootcause.Text(reason))
 		}
 	}

@@ -26,7 +26,8 @@ type up struct {
 	removeOrphans    bool
 	renewAnonVolumes bool
 	waitHealthy      bool
-	copyBinds        *bool // nil: decided by [up.planBinds]
+	copyBinds        *bool             // nil: decided by [up.planBinds]
+	imports          map[string]string // the source of each volume
 
 	file     *project.Project
 	nodes    []*corev1.Node           // empty if the user cannot list them
@@ -35,7 +36,10 @@ type up struct {
 	images   map[string]resolvedImage // by the service's name in the file
 	obsolete []*object
 	outdated []*object // PVCs with copies that host paths replace
-	states   sync.Map  // the last reported state of each service
+	fills    []fill
+	states   sync.Map // the last reported state of each service
+
+	unenforced []*object // the planned PVCs whose size has caused a warning
 }
 
 func newUp(o *options) *cobra.Command {
@@ -50,10 +54,13 @@ func newUp(o *options) *cobra.Command {
 			and returns when the containers have started.
 
 			On a node, bind mounts are host paths, and their services stay on that node. Elsewhere, each
-			directory is copied once into a new PVC.`),
+			directory is copied once into a new PVC, as are those that a service lists in x-troupe.copy_binds.`),
 		Example: templates.Examples(`
 			# Start the project in this directory, and wait until it is healthy
 			troupe compose up --wait
+
+			# Bring a volume along from Docker, after "docker compose stop"
+			troupe compose up --import pg_data=/var/lib/docker/volumes/shop_pg_data/_data
 
 			# Rebuild and update one service
 			troupe compose -f compose.yaml -f production.yaml up --build web`),
@@ -78,6 +85,7 @@ func newUp(o *options) *cobra.Command {
 	flags.BoolVarP(&u.renewAnonVolumes, "renew-anon-volumes", "V", false, "Replace or remove pods even if that deletes the data in an image's VOLUME that the file does not list")
 	flags.BoolVar(&u.waitHealthy, "wait", false, "Wait until the services are healthy")
 	flags.Var((*durationFlag)(&waitTimeout), "wait-timeout", "Maximum time to wait for each service; 0 means no limit")
+	flags.StringToStringVar(&u.imports, "import", nil, "Fill a volume once from a directory or a tar file, given as `VOLUME=SOURCE`; can be repeated. Its services stop meanwhile, and its previous data is kept like that of a deleted PVC")
 	copyBinds := flags.Bool("copy-binds", false, "Copy bind mounts into the cluster even on a node, so that their services can move. Later runs keep the copies, unless this is set to false")
 	cmd.PreRun = func(*cobra.Command, []string) {
 		if flags.Changed("copy-binds") {

@@ -2,43 +2,65 @@ package compose
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"path"
-	"slices"
-	"strings"
 
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	apitypes "k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
-	"github.com/troupe-sh/troupe/cmd/troupe/internal/localfiles"
-	"github.com/troupe-sh/troupe/cmd/troupe/internal/volume"
-	"github.com/troupe-sh/troupe/internal/volumetar"
-	"github.com/troupe-sh/troupe/sdk"
 )
 
-// prepareClaims adapts the planned PVCs to the existing ones. Only a new PVC gets an import, and none shrinks.
+// prepareClaims adapts the planned PVCs to the existing ones, and plans their fills. Only a new PVC gets its directory's files.
 func (u *up) prepareClaims() error {
 	for _, claim := range ofKind(u.plan.Shared, kindPVC) {
-		live := u.existing[keyOf(claim)]
-		if live == nil {
-			if u.directoryOf(claim) != "" {
-				setAnnotation(claim, importAnnotation, importPending)
-			}
-			continue
-		}
-		if state := live.GetAnnotations()[importAnnotation]; state != "" {
-			setAnnotation(claim, importAnnotation, state)
-		}
-		u.warnOfUnenforcedSize(claim, live)
-		if size := storageRequest(live); size.Cmp(*storageRequest(claim)) > 0 {
-			if err := unstructured.SetNestedField(claim.Object, size.String(), "spec", "resources", "requests", "storage"); err != nil {
+		directory := u.directoryOf(claim)
+		if live := u.existing[keyOf(claim)]; live != nil {
+			u.keepRecords(claim, live)
+			u.warnOfUnenforcedSize(claim, live)
+			if err := keepSize(claim, live); err != nil {
 				return err
 			}
+		} else if directory != "" {
+			setAnnotation(claim, importAnnotation, importPending)
 		}
+		if directory != "" && awaitsImport(claim) {
+			u.fills = append(u.fills, fill{claim, directory})
+		}
+	}
+	return u.planImportFlags()
+}
+
+// keepRecords copies the annotations of earlier runs to the planned PVC.
+func (u *up) keepRecords(claim, live *object) {
+	names := []string{importAnnotation, importedFromAnnotation}
+	if u.copyBinds == nil { // a run on another computer must not make later runs copy all bind mounts
+		names = append(names, convert.ChosenAnnotation)
+	}
+	for _, name := range names {
+		if value := live.GetAnnotations()[name]; value != "" {
+			setAnnotation(claim, name, value)
+		}
+	}
+}
+
+// keepSize keeps the live PVC's request if it would shrink, or if it would grow to the default size and reserve
+// all of that, as a PVC from "troupe volume import --size" would.
+func keepSize(claim, live *object) error {
+	size := storageRequest(live)
+	growth := storageRequest(claim).Cmp(*size)
+	isThin := live.GetAnnotations()[persistent.ThinAnnotation] == "true"
+	reservesDefault := growth > 0 && hasDefaultSize(claim) && !isThin
+	if !isThin { // the annotation cannot change an existing volume, and would mislead the next run
+		unstructured.RemoveNestedField(claim.Object, "metadata", "annotations", persistent.ThinAnnotation)
+	}
+	if reservesDefault {
+		unstructured.RemoveNestedField(claim.Object, "metadata", "annotations", persistent.DefaultSizeAnnotation)
+	}
+	if growth < 0 || reservesDefault {
+		return unstructured.SetNestedField(claim.Object, size.String(), "spec", "resources", "requests", "storage")
 	}
 	return nil
 }
@@ -60,7 +82,10 @@ func (u *up) warnOfUnenforcedSize(claim, live *object) {
 	case hasDefaultSize(live):
 		u.warn(`%s had no size, so x-troupe.size may not be enforced: to enforce it, run "%s", then "%s && %s --replace", then repeat this "up"`,
 			keyOf(claim), u.downCommand(), transfer("export"), transfer("import"))
+	default:
+		return
 	}
+	u.unenforced = append(u.unenforced, claim)
 }
 
 func hasDefaultSize(claim *object) bool {
@@ -81,33 +106,19 @@ func awaitsImport(claim *object) bool {
 	return claim.GetAnnotations()[importAnnotation] == importPending
 }
 
-// checkImports fails if a PVC would not get the current files of its directory.
+// checkImports fails if a PVC would not get the current files of its source.
 func (u *up) checkImports(ctx context.Context) error {
-	return concurrently(ofKind(u.plan.Shared, kindPVC), func(claim *object) error {
-		directory := u.directoryOf(claim)
+	var errs []error
+	for _, claim := range ofKind(u.plan.Shared, kindPVC) {
 		switch {
 		case claim.GetAnnotations()[importAnnotation] == importOutdated:
-			return fmt.Errorf("%s has a copy from before --copy-binds=false: delete it to copy the directory again, or remove its annotation %s to use it", keyOf(claim), importAnnotation)
-		case !awaitsImport(claim):
-			return nil
-		case directory == "":
-			return fmt.Errorf("the import into %s is unfinished, and its directory is missing: restore the directory, or delete the PVC", keyOf(claim))
+			errs = append(errs, fmt.Errorf("%s has a copy from before --copy-binds=false: delete it to copy the directory again, or remove its annotation %s to use it", keyOf(claim), importAnnotation))
+		case awaitsImport(claim) && u.directoryOf(claim) == "":
+			errs = append(errs, fmt.Errorf("the import into %s is unfinished, and its directory is missing: restore the directory, or delete the PVC", keyOf(claim)))
 		}
-		for _, o := range u.owned {
-			if u.node != "" && pinnedNode(o) == u.node && mountsDirectory(o, directory) {
-				return fmt.Errorf(`%s uses %s, so a copy could miss its writes: run "%s" first`, keyOf(o), directory, u.downCommand())
-			}
-		}
-		_, err := localfiles.Scan(ctx, directory, &volumetar.Warnings{})
-		return err
-	})
-}
-
-// mountsDirectory reports whether a workload has a host path in directory.
-func mountsDirectory(workload *object, directory string) bool {
-	return slices.ContainsFunc(templateOf(workload).Spec.Volumes, func(v corev1.Volume) bool {
-		return v.HostPath != nil && strings.HasPrefix(v.HostPath.Path+"/", directory+"/")
-	})
+	}
+	errs = append(errs, concurrently(u.fills, func(f fill) error { return u.checkFill(ctx, f) }))
+	return errors.Join(errs...)
 }
 
 // provideVolumes creates and fills the PVCs.
@@ -125,17 +136,14 @@ func (u *up) provideVolumes(ctx context.Context, claims []*object) error {
 	}
 	for _, claim := range claims {
 		switch directory := u.directoryOf(claim); {
-		case awaitsImport(claim):
-			if err := u.importDirectory(ctx, claim, directory); err != nil {
-				return fmt.Errorf("import %s: %w\nrun the command again to repeat the import; x-troupe.size sets the PVC's size", directory, err)
-			}
-		case directory != "" && claim.GetAnnotations()[importAnnotation] == "":
+		case directory == "", awaitsImport(claim):
+		case claim.GetAnnotations()[importAnnotation] == "":
 			u.report(`%s keeps its data; %s is not copied into an existing PVC: if it is empty, use "troupe volume import"`, keyOf(claim), directory)
-		case directory != "":
+		default:
 			u.report("%s keeps its data; %s is not copied again", keyOf(claim), directory)
 		}
 	}
-	return nil
+	return u.fillVolumes(ctx)
 }
 
 // releaseExternal removes the project's label from its objects that the file now declares as external. They
@@ -155,62 +163,4 @@ func (u *up) releaseExternal(ctx context.Context) error {
 func (t *target) patch(ctx context.Context, o *object, mergePatch string) error {
 	_, err := t.objects(o.GetKind()).Patch(ctx, o.GetName(), apitypes.MergePatchType, []byte(mergePatch), metav1.PatchOptions{})
 	return err
-}
-
-// importDirectory fills a PVC that has no files, and records that. The server also refuses to import over files.
-func (u *up) importDirectory(ctx context.Context, claim *object, directory string) error {
-	name := claim.GetName()
-	o := sdk.ImportOptions{Node: u.nodeOfSiblings(ctx, name)}
-	filled := false
-	if resumed := u.existing[keyOf(claim)] != nil; resumed {
-		// The interrupted import may have succeeded, or may still hold the volume.
-		if err := poll(ctx, 2*persistent.UploadTimeout, func(ctx context.Context) (bool, error) {
-			if filled = u.hasFiles(ctx, name); filled {
-				return true, nil
-			}
-			_, err := u.client.ImportVolume(ctx, u.namespace, name, nil, sdk.ImportOptions{Node: o.Node, DryRun: true})
-			return err == nil, err
-		}); err != nil {
-			return err
-		}
-	}
-	if !filled {
-		u.report("copying %s into %s", directory, keyOf(claim))
-		if err := volume.Import(ctx, u.client, u.IOStreams, apitypes.NamespacedName{Namespace: u.namespace, Name: name}, directory, o); err != nil {
-			return err
-		}
-	}
-	setAnnotation(claim, importAnnotation, importDone)
-	return u.apply(ctx, claim)
-}
-
-// hasFiles reports whether a PVC is known to have files.
-func (t *target) hasFiles(ctx context.Context, claim string) bool {
-	export, err := t.client.ExportVolume(sdk.WithWarnings(ctx, func(string) {}), t.namespace, claim)
-	if err != nil {
-		return false
-	}
-	defer export.Close()
-	archive := volumetar.NewReader(export, &volumetar.Warnings{})
-	for {
-		if entry, err := archive.Next(); err != nil || entry.Path != "." {
-			return err == nil
-		}
-	}
-}
-
-// nodeOfSiblings returns the node of the volumes that a service mounts together with claim. The server cannot
-// find it, because the workload is applied after the import. "" leaves the choice to the server.
-func (u *up) nodeOfSiblings(ctx context.Context, claim string) string {
-	volumes, _ := u.client.Volumes(ctx, u.namespace)
-	for _, s := range u.plan.Services {
-		mounted := claimsOf(templateOf(s.Workload).Spec)
-		for _, v := range volumes {
-			isSibling := slices.Contains(mounted, claim) && slices.Contains(mounted, path.Base(v.Claim))
-			if isSibling && v.Phase != string(corev1.VolumeReleased) {
-				return v.Node
-			}
-		}
-	}
-	return ""
 }

@@ -28,7 +28,11 @@ func (v *volumes) newDiskUsage() *cobra.Command {
 			if len(args) == 2 {
 				dir = args[1]
 			}
-			list, err := v.client.MeasureVolumeFiles(ctx, v.namespace, claimName(args[0]), dir)
+			claim, err := v.resolveClaim(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			list, err := v.client.MeasureVolumeFiles(ctx, v.namespace, claim, dir)
 			if err != nil {
 				return explainUnsupported("du", err)
 			}
@@ -61,7 +65,10 @@ func (v *volumes) newRemoveFiles() *cobra.Command {
 			if len(args) < 2 {
 				return errors.New(`specify a PVC and the paths to delete: "troupe volume du PVC" lists the largest`)
 			}
-			claim := claimName(args[0])
+			claim, err := v.resolveClaim(ctx, args[0])
+			if err != nil {
+				return err
+			}
 			for _, path := range args[1:] {
 				if err := v.client.RemoveVolumeFiles(ctx, v.namespace, claim, path); err != nil {
 					return explainUnsupported("rm-files", err)

@@ -64,6 +64,29 @@ func Import(ctx context.Context, c *sdk.Client, streams genericiooptions.IOStrea
 	return v.runImport(ctx, claim.Name, source, "", o)
 }
 
+// CheckSource fails if [Import] obviously cannot read source. It returns about how much space the files need at least.
+func CheckSource(ctx context.Context, source string) (size int64, _ error) {
+	switch info, err := os.Stat(source); {
+	case err != nil:
+		return 0, err
+	case info.IsDir():
+		dir, err := localfiles.Scan(ctx, source, &volumetar.Warnings{})
+		if err != nil {
+			return 0, err
+		}
+		return dir.Bytes, nil
+	case info.Mode().IsRegular():
+		f, err := os.Open(source)
+		if err != nil {
+			return 0, err
+		}
+		defer f.Close()
+		_, err = decompress(source, f)
+		return info.Size(), err
+	}
+	return 0, fmt.Errorf("%s is a pipe or a device: specify a directory or a tar file", source)
+}
+
 func (v *volumes) runImport(ctx context.Context, claim, name, size string, o sdk.ImportOptions) error {
 	bar := newProgress(v.ErrOut, "importing")
 	defer bar.end()
@@ -101,10 +124,14 @@ func (v *volumes) transferCommand(cmd *cobra.Command, f func(ctx context.Context
 		if len(args) != 2 || args[0] == "" || args[1] == "" {
 			return fmt.Errorf("specify a PVC, and a directory, a tar file or -: troupe volume %s", cmd.Use)
 		}
+		claim, err := v.resolveClaim(ctx, args[0])
+		if err != nil {
+			return err
+		}
 		ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 		defer stop()
 		context.AfterFunc(ctx, stop) // a second interrupt ends a command that waits for a pipe
-		switch err := f(ctx, claimName(args[0]), args[1]); {
+		switch err := f(ctx, claim, args[1]); {
 		case errors.Is(err, errors.ErrUnsupported):
 			return fmt.Errorf("the server runs a version of Troupe without \"troupe volume %s\": upgrade it first", cmd.Name())
 		case err != nil && ctx.Err() != nil:

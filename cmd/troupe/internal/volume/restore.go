@@ -33,12 +33,18 @@ func (v *volumes) newRestore() *cobra.Command {
 
 			# After losing a node or the cluster, restore every PVC whose data is gone
 			troupe volume restore --missing`),
-	}, func(ctx context.Context, claim string) error {
+	}, func(ctx context.Context, claim string) (err error) {
 		namespacePrefix, source := path.Split(o.Of)
+		if namespacePrefix == "" && source != "" {
+			if source, err = v.resolveClaim(ctx, source); err != nil {
+				return err
+			}
+		}
 		o.Of = namespacePrefix + claimName(source)
 		result, err := v.client.RestoreVolume(ctx, v.namespace, claim, o)
 		if err == nil {
 			v.printRestored(claim, result)
+			v.warnAboutPVC(v.namespace, claim, result.Warning)
 			v.noteKeptData()
 		}
 		return err

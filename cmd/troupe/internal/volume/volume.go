@@ -5,20 +5,16 @@ package volume
 import (
 	"context"
 	"fmt"
-	"regexp"
-	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/api/persistent"
-	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/sdk"
@@ -32,7 +28,8 @@ func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 		Short:   "List, back up, restore, move, import and export the data of PVCs",
 		Long: templates.LongDesc(`
 			List, back up, restore, move, import and export the data of PersistentVolumeClaims (PVCs).
-			A Compose volume's name, such as pg_data, stands for its PVC, pg-data.
+			A Compose volume's name, such as pg_data, stands for its PVC, pg-data. While the PVC exists, so do
+			Docker's name, such as shop_pg_data, and the key of a volume that sets "name".
 
 			Backups, restores, moves and failovers run in the cluster. They continue if you
 			interrupt the command or an agent restarts. To stop one, use "troupe volume cancel".`),
@@ -70,22 +67,13 @@ func (v *volumes) pvcCommand(cmd *cobra.Command, f func(ctx context.Context, cla
 		if len(args) != 1 || args[0] == "" {
 			return fmt.Errorf("specify one PVC: troupe volume %s; \"troupe volume ls\" lists the PVCs", cmd.Use)
 		}
-		return f(ctx, claimName(args[0]))
+		claim, err := v.resolveClaim(ctx, args[0])
+		if err != nil {
+			return err
+		}
+		return f(ctx, claim)
 	})
 	return cmd
-}
-
-var composeVolumeName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9._-]*$`)
-
-// claimName returns the PVC that an argument names. A name that no PVC can have, such as pg_data, is taken for
-// that of a Compose volume.
-func claimName(arg string) string {
-	name := strings.TrimPrefix(strings.TrimPrefix(arg, "pvc/"), "persistentvolumeclaim/")
-	isValid := len(validation.IsDNS1123Subdomain(name)) == 0
-	if !isValid && composeVolumeName.MatchString(name) {
-		return convert.Name(name)
-	}
-	return name
 }
 
 func (v *volumes) pvcs() sdk.Objects[*corev1.PersistentVolumeClaim] {

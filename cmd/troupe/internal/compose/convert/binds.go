@@ -44,9 +44,12 @@ func (s *service) mountBind(m mount) {
 		s.mountLocalFile("volumes", m.Source, m.Target, nil)
 	case isTimeZone:
 		s.warnf("volumes", "this host has no file %s, so it is not mounted; set the variable TZ instead", source)
+	case s.chosenRoot(m.Source) != "": // the user may delete the directory after the copy
+		s.mountCopiedDirectory(m)
 	case missing && m.Bind != nil && !bool(m.Bind.CreateHostPath):
 		s.failf("volumes", "%s does not exist; create it, or set bind.create_host_path", m.Source)
 	case live && isDirectory:
+		s.warnOfStaleFiles(m.Source)
 		s.mountHostPath(m, corev1.HostPathDirectoryOrCreate)
 	case live: // a file, or a path that only the agent may read
 		s.mountHostPath(m, corev1.HostPathUnset)
@@ -77,7 +80,7 @@ func (s *service) mountHostPath(m mount, kind corev1.HostPathType) {
 	source := &corev1.HostPathVolumeSource{Path: filepath.ToSlash(m.Source), Type: &kind}
 	s.pinToNode("volumes", source.Path)
 	if kind == corev1.HostPathDirectoryOrCreate && s.expectsCopies(m) {
-		s.warnf("volumes", "%s is a host path, which gets no backup or standby copy; pass --copy-binds to make it a PVC", s.displayPath(m.Source))
+		s.warnf("volumes", "%s is a host path, which gets no backup or standby copy; to make it a PVC, list %s in x-troupe.copy_binds", s.displayPath(m.Source), m.Target)
 	}
 	attached := s.attachData(m, corev1.VolumeSource{HostPath: source}, "")
 	switch propagation(m) {

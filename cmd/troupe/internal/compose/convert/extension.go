@@ -22,7 +22,7 @@ const extensionKey = "x-troupe"
 var (
 	// storageKeys are valid on a volume, on a service for its PVCs, and at the top level for all PVCs.
 	storageKeys = []string{"size", "backup", "standby", "failover"}
-	serviceKeys = append([]string{"host", "port", "sleep", "stable_ip"}, storageKeys...)
+	serviceKeys = append([]string{"host", "port", "sleep", "stable_ip", copyBindsKey}, storageKeys...)
 
 	storageAnnotations = map[string]string{
 		"backup":   "troupe.sh/backup-schedule",
@@ -33,11 +33,12 @@ var (
 
 // settings is the content of one x-troupe key.
 type settings struct {
-	hosts    []string
-	port     int32
-	sleep    string
-	stableIP bool
-	storage  map[string]string // by key
+	hosts     []string
+	port      int32
+	sleep     string
+	stableIP  bool
+	copyBinds []string          // paths in the container
+	storage   map[string]string // by key
 }
 
 // readSettings validates the x-troupe key in extensions, and returns its valid entries.
@@ -63,6 +64,10 @@ func (s *settings) set(key string, value any) error {
 	switch key {
 	case "host":
 		return s.setHosts(value)
+	case copyBindsKey:
+		targets, err := parseTargets(value)
+		s.copyBinds = targets
+		return err
 	case "port":
 		port, err := strconv.ParseUint(text, 10, 16)
 		if err != nil || port == 0 {
@@ -97,11 +102,7 @@ func (s *settings) set(key string, value any) error {
 }
 
 func (s *settings) setHosts(value any) error {
-	list, isList := value.([]any)
-	if !isList {
-		list = []any{value}
-	}
-	for _, item := range list {
+	for _, item := range asList(value) {
 		host, _ := item.(string)
 		host = strings.ToLower(host)
 		if _, err := netip.ParseAddr(host); err == nil || !isHostName(strings.TrimPrefix(host, "*.")) {
@@ -110,6 +111,14 @@ func (s *settings) setHosts(value any) error {
 		s.hosts = appendNew(s.hosts, host)
 	}
 	return nil
+}
+
+// asList accepts a single value in place of a list.
+func asList(value any) []any {
+	if list, isList := value.([]any); isList {
+		return list
+	}
+	return []any{value}
 }
 
 func scalar(value any) string {

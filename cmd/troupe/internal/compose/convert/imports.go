@@ -13,6 +13,10 @@ import (
 // mountCopiedDirectory replaces a bind mount with a PVC, into which the directory is imported.
 func (s *service) mountCopiedDirectory(m mount) {
 	root := s.outermostBind(m.Source)
+	othersStayLive := s.options.Node != ""
+	if othersStayLive {
+		root = s.chosenRoot(m.Source)
+	}
 	shown := s.displayPath(root)
 	name := "bind-" + shown
 	if Name(name) != name {
@@ -35,6 +39,7 @@ func (s *service) mountCopiedDirectory(m mount) {
 	}
 	s.attachData(m, s.usePVC(s.about("directory", shown), name, settings{}), subPath)
 	s.pvcs[name].directory = shown
+	s.pvcs[name].chosen = othersStayLive
 }
 
 // outermostBind returns the highest mounted directory that contains source. Mounts of ./data and ./data/uploads
@@ -42,12 +47,9 @@ func (s *service) mountCopiedDirectory(m mount) {
 func (c *converter) outermostBind(source string) string {
 	for _, config := range c.project.AllServices() {
 		for _, volume := range config.Volumes {
-			other := volume.Source
-			if volume.Type != types.VolumeTypeBind {
-				other = c.boundDirectory(c.project.Volumes[volume.Source])
-			}
-			if other != "" && within(other, source) && !c.isSystemPath(filepath.Clean(other)) {
-				source = filepath.Clean(other)
+			other := c.bindSource(volume)
+			if other != "" && within(other, source) && !c.isSystemPath(other) {
+				source = other
 			}
 		}
 	}

@@ -22,6 +22,7 @@ func (m mount) volumeOptions() types.ServiceVolumeVolume {
 }
 
 func (s *service) setMounts() {
+	s.checkChosenBinds()
 	mounts := s.mountsOf(s.config)
 	for _, target := range sortedKeys(mounts) {
 		switch m := mounts[target]; m.Type {
@@ -47,7 +48,7 @@ func (s *service) setMounts() {
 	}
 	s.mountDevices()
 	if len(s.extension.storage) > 0 && len(s.pvcNames) == 0 {
-		s.failf("x-troupe."+sortedKeys(s.extension.storage)[0], "the service has no PVC; give it a named volume, or pass --copy-binds")
+		s.failf("x-troupe."+sortedKeys(s.extension.storage)[0], "the service has no PVC; give it a named volume, or list a bind mount in x-troupe.copy_binds")
 	}
 }
 

@@ -8,14 +8,16 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/troupe-sh/troupe/api/composelabels"
 )
 
 // The labels that mark a project's objects and pods.
 const (
-	ManagedByLabel = "app.kubernetes.io/managed-by"
-	ManagedBy      = "troupe-compose"
-	ProjectLabel   = "app.kubernetes.io/instance"
-	ServiceLabel   = "app.kubernetes.io/name" // not on PVCs, which services can share
+	ManagedByLabel = composelabels.ManagedBy
+	ManagedBy      = composelabels.Manager
+	ProjectLabel   = composelabels.Project
+	ServiceLabel   = composelabels.Service // not on PVCs, which services can share
 )
 
 // ChecksumAnnotation of a Job is a hash of its immutable spec. In a pod template, it is a hash of the service's

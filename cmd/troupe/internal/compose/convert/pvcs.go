@@ -19,6 +19,8 @@ type pvc struct {
 	reporter
 	storage   map[string]string // by key of x-troupe
 	directory string            // see [DirectoryAnnotation]
+	chosen    bool              // see [ChosenAnnotation]
+	volumeKey string            // see [VolumeAnnotation]
 }
 
 // usePVC adds a PVC to the project. A volume's own settings take precedence over the service's.
@@ -68,6 +70,12 @@ func (c *converter) addPVCs() {
 		}
 		if directory := c.pvcs[name].directory; directory != "" {
 			annotations[DirectoryAnnotation] = directory
+		}
+		if c.pvcs[name].chosen {
+			annotations[ChosenAnnotation] = "true"
+		}
+		if key := c.pvcs[name].volumeKey; key != "" && Name(key) != name {
+			annotations[VolumeAnnotation] = key
 		}
 		for key, annotation := range storageAnnotations {
 			if value := c.pvcSetting(name, key); value != "" {

@@ -37,6 +37,7 @@ func (s *service) mountVolume(m mount) {
 			report.warnf("name", `other projects do not share the PVC %q; to share it, run them with "-n %s" and declare it external there`, Name(name), s.plan.Namespace)
 		}
 		s.mountFilled(m, s.usePVC(report, Name(name), own))
+		s.pvcs[Name(name)].volumeKey = m.Source
 		return
 	case s.boundDirectory(volume) != "":
 		report.warnf("driver_opts", "is treated as a bind mount, which does not get the image's files")
