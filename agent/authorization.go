@@ -108,6 +108,9 @@ var methodAccess = map[string]access{
 	messages.Inspection_FindSpans_FullMethodName:   users,
 	messages.Inspection_ListVolumes_FullMethodName: users,
 
+	volumedata.KeptVolumes_ExportKeptVolume_FullMethodName: localRoot,
+	volumedata.KeptVolumes_ListKeptVolumes_FullMethodName:  localRoot,
+
 	messages.Members_ListMembers_FullMethodName:     localRoot,
 	messages.Members_RestoreSnapshot_FullMethodName: localRoot,
 	messages.Members_SaveSnapshot_FullMethodName:    localRoot,
@@ -123,6 +126,9 @@ var methodAccess = map[string]access{
 	messages.Objects_PatchObject_FullMethodName:   everyone,
 	messages.Objects_UpdateObject_FullMethodName:  everyone,
 	messages.Objects_WatchObjects_FullMethodName:  everyone,
+
+	volumedata.PodVolumes_CopyPodVolume_FullMethodName:  users | localRoot,
+	volumedata.PodVolumes_ListPodVolumes_FullMethodName: users | localRoot,
 
 	messages.Upgrades_GetInstallation_FullMethodName: localRoot,
 	messages.Upgrades_StageRelease_FullMethodName:    localRoot,

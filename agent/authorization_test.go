@@ -47,6 +47,8 @@ func TestEachRolesGRPCPermissions(t *testing.T) {
 		"Images/PushImage",
 		"Inspection/FindSpans",
 		"Inspection/ListVolumes",
+		"PodVolumes/CopyPodVolume",
+		"PodVolumes/ListPodVolumes",
 		"Why/CheckConnection",
 		"Why/GetEvidence",
 		"Why/GetReason",

@@ -17,3 +17,11 @@ func (v *Viewer) RequireVerb(verb string, key api.Key) error {
 	}
 	return v.Deny(fmt.Sprintf("%s in the namespace %q", what, key.Namespace))
 }
+
+// RequireExec returns a gRPC error unless the user can run commands in a pod.
+func (v *Viewer) RequireExec(pod api.Key) error {
+	if v.can(access{verb: "create", subresource: "exec", key: pod}) {
+		return nil
+	}
+	return v.Deny(fmt.Sprintf("create pods/exec %q in the namespace %q", pod.Name, pod.Namespace))
+}

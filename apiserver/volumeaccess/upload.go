@@ -7,6 +7,8 @@ import (
 	"io"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/messages/volumedata"
 )
@@ -19,7 +21,7 @@ const idleTimeout = 5 * time.Minute
 
 // upload is the data that a client sends.
 type upload struct {
-	client     importStream
+	client     grpc.ServerStreamingServer[volumedata.ImportStep]
 	parts      <-chan *volumedata.ImportPart
 	privileged bool // the client is a cluster administrator
 }

@@ -120,6 +120,12 @@ var grpcCallers = map[string]string{
 	"Usages/GetUsagePast":    "admin",
 	"Usages/ListConnections": "admin",
 
+	"KeptVolumes/ExportKeptVolume": "admin",
+	"KeptVolumes/ListKeptVolumes":  "admin",
+
+	"PodVolumes/CopyPodVolume":  writers,
+	"PodVolumes/ListPodVolumes": writers,
+
 	"VolumeData/ExportVolume": writers,
 	"VolumeData/ImportVolume": writers,
 
@@ -164,6 +170,13 @@ func harmlessRequest(name string, method protoreflect.MethodDescriptor, node str
 		return &messages.ListSpans{Object: "pods/" + tenantNamespace + "/none"}
 	case name == "Inspection/ListVolumes":
 		return &messages.ListVolumes{Namespace: tenantNamespace}
+	case name == "PodVolumes/ListPodVolumes":
+		return &volumedata.PodContainer{Namespace: tenantNamespace, Pod: "none"}
+	case name == "PodVolumes/CopyPodVolume":
+		return &volumedata.PodVolumeCopy{
+			Source: &volumedata.KeptVolumeName{Container: &volumedata.PodContainer{Namespace: tenantNamespace, Pod: "none"}},
+			Target: &volumedata.VolumeTarget{Claim: &volumedata.ClaimName{Namespace: tenantNamespace, Name: "none"}},
+		}
 	case name == "VolumeData/ExportVolume":
 		return &volumedata.ClaimName{Namespace: tenantNamespace, Name: "none"}
 	case name == "VolumeData/ImportVolume":
