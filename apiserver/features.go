@@ -49,6 +49,9 @@ func (a admission) gateFeatures(ctx context.Context, req kadmission.Attributes, 
 	if err == nil && dockerannotations.Used(o) {
 		err = a.enableFeature(ctx, req, features.DockerCompat)
 	}
+	if err == nil && stopsPod(req, o) { // an older node would keep it running, and an older leader would report a failure
+		err = features.Check(a.store.Hub(), features.PodStop)
+	}
 	if _, unsupported := errors.AsType[*features.UnsupportedError](err); unsupported {
 		return kadmission.NewForbidden(req, err)
 	}

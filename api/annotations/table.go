@@ -20,6 +20,9 @@ var kindsOf = map[string][]string{
 	"backup-container": {pod},
 
 	"max-restart-backoff": {pod},
+	"docker-restart":      {pod},
+	"keep-files":          {pod},
+	"stopped":             {pod},
 
 	"fill-from-image":   {pod},
 	"image-healthcheck": {pod},

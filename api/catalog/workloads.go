@@ -21,6 +21,7 @@ var (
 	NoDisruptionsAllowed     = workloads.code("NoDisruptionsAllowed", info, "A PodDisruptionBudget allows no eviction")
 	NoPodNames               = workloads.code("NoPodNames", info, "A StatefulSet's `serviceName` does not match its pods")
 
+	Stopped          = workloads.code("Stopped", ok, "The containers are stopped in place until they are started again")
 	Sleeping         = workloads.code("Sleeping", ok, "The workload is scaled to zero until the next connection")
 	PreparingToSleep = workloads.code("PreparingToSleep", info, "Nodes are confirming that no connection is open")
 	CannotSleep      = workloads.code("CannotSleep", warning, "The workload cannot scale to zero as requested")

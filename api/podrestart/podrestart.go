@@ -11,6 +11,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/api/dockercompat"
 )
 
 // Annotation holds the [Record] of a pod, as JSON. Only the API server writes it.
@@ -62,9 +64,12 @@ func Unrequested(p *corev1.Pod, c *corev1.ContainerStatus) int32 {
 	return max(c.RestartCount-completed, 0)
 }
 
-// ExplainsLastExit reports whether a requested restart is pending, or has started a run that has not exited.
-// The last exit in the container's status is then no sign of a failure.
+// ExplainsLastExit reports whether a container is stopped in place, or a requested restart is pending or has started
+// a run that has not exited. The last exit in the container's status is then no sign of a failure.
 func ExplainsLastExit(p *corev1.Pod, c *corev1.ContainerStatus) bool {
+	if dockercompat.IsContainerStopped(*c) {
+		return true
+	}
 	request := RecordOf(p).Containers[c.Name]
 	if request.RestartCount != c.RestartCount {
 		return request.isPending(c)

@@ -45,14 +45,14 @@ func Check(o api.Object) field.ErrorList {
 		c.checkAliases(o)
 		c.checkAddresses(o)
 	case *corev1.PersistentVolumeClaim:
-		if value, ok := o.Annotations[dockercompat.ThinAnnotation]; ok && value != "true" && value != "false" {
-			c.reject(dockercompat.ThinAnnotation, value, `must be "true" or "false"`)
-		}
+		c.checkChoice(dockercompat.ThinAnnotation, "true", "false")
 	default:
-		if spec, path := api.PodSpecOf(o); spec != nil && Used(o) {
+		if spec, path := api.PodSpecOf(o); spec != nil {
 			c = checker{path: strings.TrimSuffix(path, "spec") + "metadata", annotations: podAnnotations(o)}
 			c.checkVolumes(o, spec)
 			c.checkContainers(spec)
+			c.checkChoice(dockercompat.StoppedAnnotation, "true", "false")
+			c.checkChoice(dockercompat.RestartAnnotation, dockercompat.RestartAlways, dockercompat.RestartOnFailure)
 		}
 	}
 	return c.errs
@@ -69,6 +69,12 @@ func (c *checker) reject(key string, value any, detail string) {
 	const maxErrors = 10
 	if len(c.errs) < maxErrors {
 		c.errs = append(c.errs, field.Invalid(field.NewPath(c.path, "annotations").Key(key), value, detail))
+	}
+}
+
+func (c *checker) checkChoice(key, first, second string) {
+	if value, ok := c.annotations[key]; ok && value != first && value != second {
+		c.reject(key, value, fmt.Sprintf("must be %q or %q", first, second))
 	}
 }
 
@@ -114,7 +120,7 @@ func (c *checker) checkContainers(spec *corev1.PodSpec) {
 	for i, container := range slices.Concat(spec.Containers, spec.InitContainers) {
 		isRegular[container.Name] = i < len(spec.Containers)
 	}
-	for _, key := range []string{dockercompat.HealthcheckAnnotation, dockercompat.KeepVolumesAnnotation} {
+	for _, key := range []string{dockercompat.HealthcheckAnnotation, dockercompat.KeepVolumesAnnotation, dockercompat.KeepFilesAnnotation} {
 		for _, name := range dockercompat.Split(c.annotations[key]) {
 			if !isRegular[name] {
 				c.reject(key, name, "must be the name of one of the pod's containers, other than an init container")

@@ -42,6 +42,7 @@ const (
 	Notifications        Feature = "Troupe/notifications"
 	PodNetworkCNI        Feature = "Troupe/podNetworkCNI"
 	PodRestart           Feature = "Troupe/podRestart"
+	PodStop              Feature = "Troupe/podStop"
 	RepositoryOptions    Feature = "Troupe/repositoryOptions"
 	ScaleToZero          Feature = "Troupe/scaleToZero"
 	SecurityProfiles     Feature = "Troupe/securityProfiles"
@@ -73,6 +74,7 @@ var descriptions = map[Feature]string{
 	Notifications:        "notifications",
 	PodNetworkCNI:        "--pod-network cni",
 	PodRestart:           "restarting pods in place",
+	PodStop:              "stopping pods in place",
 	RepositoryOptions:    "backup repositories that are read-only or have no static access key",
 	ScaleToZero:          "scale to zero",
 	SecurityProfiles:     "appArmorProfile and seLinuxOptions",
@@ -84,7 +86,7 @@ var descriptions = map[Feature]string{
 }
 
 // core are the features that every agent runs. An agent.Feature declares each of the others.
-var core = []Feature{CARotation, CredentialRevocation, DockerCompat, DualStack, Kubernetes137, NodeDiscovery, NodeTimeouts, PodNetworkCNI, PodRestart, RepositoryOptions, SecurityProfiles, UserNamespaces, VolumeAdoption, VolumeImport, WireGuard, Witness}
+var core = []Feature{CARotation, CredentialRevocation, DockerCompat, DualStack, Kubernetes137, NodeDiscovery, NodeTimeouts, PodNetworkCNI, PodRestart, PodStop, RepositoryOptions, SecurityProfiles, UserNamespaces, VolumeAdoption, VolumeImport, WireGuard, Witness}
 
 // All returns the features that this version knows.
 func All() []Feature { return slices.Sorted(maps.Keys(descriptions)) }

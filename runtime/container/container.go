@@ -212,7 +212,10 @@ type Spec struct {
 	// Healthcheck is only stored, so that it outlasts the agent and the image.
 	Healthcheck *Healthcheck
 	// KeepVolumes shares the image's VOLUMEs between the container's attempts, until the sandbox is removed.
+	// An attempt gets the image of the previous one, unless Hash has changed.
 	KeepVolumes bool
+	// KeepFiles, together with KeepVolumes, also passes on the writable layer. The previous attempt must have exited.
+	KeepFiles bool
 
 	// Target names the container whose PID namespace this one joins, and with which it therefore exits. It is
 	// ignored with SharePID or HostPID.
@@ -284,6 +287,10 @@ type Container struct {
 
 	// Grace is the termination grace period to use if the Pod object no longer exists. It is 0 with [Spec.Lease].
 	Grace time.Duration
+
+	// OwnImage describes its image, which may have been removed since. Only [Runtime.Container] sets it, for a
+	// container that has exited. It is nil if it is unknown.
+	OwnImage *Image
 
 	// ShimUnresponsive means that its pod's shim has stopped responding. Subscribers get a Gap when that changes.
 	ShimUnresponsive bool

@@ -37,6 +37,11 @@ func newConvert(o *options) *cobra.Command {
 				return err
 			}
 			plan = selectServices(plan, services)
+			for i := range plan.Services {
+				if err := convert.MakeLasting(&plan.Services[i], ""); err != nil {
+					return err
+				}
+			}
 			for _, finding := range plan.Warnings {
 				o.warn("%s", finding)
 			}

@@ -39,6 +39,9 @@ func (r *oneOff) planPod() (pod *corev1.Pod, companions []*object, err error) {
 		return nil, nil, err
 	}
 	service := plannedService(plan, r.service)
+	if err := convert.MakeLasting(service, ""); err != nil {
+		return nil, nil, err
+	}
 	pod = oneOffPod(service.Workload, config.ExtraHosts)
 	if logins := r.existing[r.pullSecretKey()]; logins != nil && r.owns(logins) {
 		pod.Spec.ImagePullSecrets = []corev1.LocalObjectReference{{Name: logins.GetName()}}
@@ -72,6 +75,7 @@ func oneOffPod(workload *object, extraHosts types.HostsList) *corev1.Pod {
 	pod.Labels[oneOffServiceLabel] = workload.GetName()
 	pod.Labels[oneOffPodLabel] = pod.Name
 	pod.Spec.RestartPolicy = corev1.RestartPolicyNever
+	pod.Spec.Hostname = ""
 	pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{Name: companionsGate}}
 	container := &pod.Spec.Containers[0]
 	container.Ports = nil

@@ -56,5 +56,8 @@ func isExtended(workload *object) bool {
 
 // extendTemplate must give the same result in each run with the same files and images.
 func (u *up) extendTemplate(ctx context.Context, s *convert.Service) error {
+	if err := u.makeLasting(ctx, s); err != nil {
+		return err
+	}
 	return setPodAnnotation(s.Workload, extendedAnnotation, "true")
 }
