@@ -10,6 +10,7 @@ import (
 	"k8s.io/kubectl/pkg/util/podutils"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 )
 
 // containerState is the state of a service's container, in Docker's terms.
@@ -46,6 +47,11 @@ func lastExitOf(pod *corev1.Pod) *corev1.ContainerStateTerminated {
 	return cmp.Or(status.State.Terminated, status.LastTerminationState.Terminated)
 }
 
+// isStopped reports whether the service's container is stopped, and can start again in the same pod.
+func isStopped(pod *corev1.Pod) bool {
+	return dockercompat.IsContainerStopped(containerStatusOf(pod))
+}
+
 func containerStateOf(pod *corev1.Pod) containerState {
 	switch {
 	case api.Ended(pod.Status.Phase):
@@ -56,7 +62,7 @@ func containerStateOf(pod *corev1.Pod) containerState {
 		return stateRunning
 	case lastExitOf(pod) == nil:
 		return stateCreated
-	case pod.Spec.RestartPolicy == corev1.RestartPolicyNever:
+	case pod.Spec.RestartPolicy == corev1.RestartPolicyNever, isStopped(pod):
 		return stateExited
 	}
 	return stateRestarting

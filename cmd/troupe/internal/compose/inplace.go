@@ -35,7 +35,7 @@ func (t *target) startInPlace(ctx context.Context, workload *object) error {
 	if err != nil {
 		return err
 	}
-	return concurrently(filter(pods, dockercompat.IsStopped), func(pod *corev1.Pod) error { return t.startPod(ctx, pod) })
+	return concurrently(filter(pods, dockercompat.IsStopped), func(pod *corev1.Pod) error { return t.startStoppedPod(ctx, pod) })
 }
 
 // startIfUnchanged starts the stopped containers of a workload that was just applied, unless that replaces them.
@@ -68,17 +68,17 @@ func (t *target) stopPod(ctx context.Context, pod *corev1.Pod) error {
 			return apierrors.IsNotFound(err), err
 		}
 		runsNothing := live.Spec.NodeName == "" || api.Ended(live.Status.Phase)
-		return runsNothing || dockercompat.IsContainerStopped(containerStatusOf(live)), nil
+		return runsNothing || isStopped(live), nil
 	}))
 }
 
-// startPod undoes stopPod, and also starts a container that has finished.
-func (t *target) startPod(ctx context.Context, pod *corev1.Pod) error {
+// startStoppedPod undoes stopPod, and also starts a container that has finished.
+func (t *target) startStoppedPod(ctx context.Context, pod *corev1.Pod) error {
 	live, err := t.kube.CoreV1().Pods(t.namespace).Get(ctx, pod.Name, metav1.GetOptions{})
 	if err != nil {
 		return err
 	}
-	if status := containerStatusOf(live); dockercompat.IsContainerStopped(status) && status.ContainerID != "" {
+	if isStopped(live) && containerStatusOf(live).ContainerID != "" {
 		return t.restartPod(ctx, live) // a requested restart is not counted as a crash
 	}
 	return t.annotatePod(ctx, pod, dockercompat.StoppedAnnotation, nil)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -114,7 +115,8 @@ func observeDeployment(d *appsv1.Deployment, replicaSets []appsv1.ReplicaSet, po
 // hasFinished reports whether a container has exited with code 0, and its restart has not begun.
 func hasFinished(s corev1.ContainerStatus) bool {
 	exit := s.State.Terminated
-	if s.State.Waiting != nil && s.State.Waiting.Reason == catalog.CrashLoopBackOff {
+	backsOff := s.State.Waiting != nil && s.State.Waiting.Reason == catalog.CrashLoopBackOff
+	if backsOff || dockercompat.IsContainerStopped(s) {
 		exit = s.LastTerminationState.Terminated
 	}
 	return exit != nil && exit.ExitCode == 0

@@ -17,27 +17,22 @@ var replacements = map[string]string{
 	"events":  `use "troupe -n PROJECT events --watch"`,
 	"export":  `use "troupe -n PROJECT volume export" for a volume, or "troupe -n PROJECT cp" for other files`,
 	"images":  `use "troupe compose ps"`,
-	"kill":    stopAdvice,
-	"pause":   stopAdvice,
+	"kill":    `use "troupe compose stop [SERVICE...]"`,
+	"pause":   `use "troupe compose stop [SERVICE...]"`,
 	"port":    `use "troupe compose ps"`,
 	"publish": `share the Compose file, or the output of "troupe compose convert"`,
 	"pull":    `set the new tag or digest in the file, and use "troupe compose up"`,
 	"push":    `use "troupe image push IMAGE" for the cluster, or "docker push" for a registry`,
-	"rm":      `use "troupe -n PROJECT delete pod" with a pod that "troupe compose ps -a" lists as exited`,
+	"rm":      `use "troupe compose down SERVICE", or "troupe -n PROJECT delete pod" for a container of "run"`,
 	"scale":   `set the service's "scale" in the file, and use "troupe compose up"`,
-	"start":   `use "troupe compose up [SERVICE...]"`,
 	"stats":   `use "troupe -n PROJECT top pods"`,
-	"stop":    stopAdvice,
 	"top":     `use "troupe compose exec SERVICE ps"`,
-	"unpause": `use "troupe compose up [SERVICE...]"`,
+	"unpause": `use "troupe compose start [SERVICE...]"`,
 	"version": `use "troupe version"`,
 	"volumes": `use "troupe -n PROJECT volume ls"`,
 	"wait":    `use "troupe -n PROJECT wait --for=condition=Complete job/SERVICE"`,
 	"watch":   `use "troupe compose up --build" after each change`,
 }
-
-const stopAdvice = `"troupe compose down SERVICE" stops a service, but also deletes its files outside the volumes that the Compose file lists, ` +
-	`even a database in an image's VOLUME`
 
 // CheckSupported fails if parent is "troupe compose", and name is a command that only Docker has.
 func CheckSupported(parent *cobra.Command, name string) error {

@@ -5,16 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
-	watchtools "k8s.io/client-go/tools/watch"
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
-	"github.com/troupe-sh/troupe/sdk"
 )
 
 func newRestart(o *options) *cobra.Command {
@@ -25,7 +22,7 @@ func newRestart(o *options) *cobra.Command {
 		Short: "Restart the containers of a Compose project in place",
 		Long: templates.LongDesc(`
 			Restart all services, or the named ones, each after its dependencies. They keep their pods, host
-			names, addresses and volumes, but not the files that they wrote elsewhere. A one-shot service that
+			names, addresses, images and files. A stopped service starts, but a Job that
 			has finished does not run again. To apply changes of the file, use "troupe compose up".`),
 		RunE: interruptible(func(ctx context.Context, services []string) error {
 			d, err := o.open(ctx, services)
@@ -74,7 +71,7 @@ func (d *deployed) restart(ctx context.Context, selected, required []string) err
 	}
 	restartable := map[string][]*corev1.Pod{} // by workload
 	for _, pod := range pods {
-		if state := containerStateOf(pod); state == stateRunning || state == stateRestarting {
+		if state := containerStateOf(pod); state == stateRunning || state == stateRestarting || isStopped(pod) {
 			restartable[serviceOf(pod)] = append(restartable[serviceOf(pod)], pod)
 		}
 	}
@@ -82,9 +79,6 @@ func (d *deployed) restart(ctx context.Context, selected, required []string) err
 		if len(restartable[convert.Name(service)]) == 0 {
 			return d.notRunningError(service)
 		}
-	}
-	if err := d.checkImageVolumesStay(ctx, selected); err != nil {
-		return fmt.Errorf("nothing was restarted: %w", err)
 	}
 	var errs []error
 	for _, stage := range slices.Backward(stopOrder(d.workloads(selected))) {
@@ -95,46 +89,13 @@ func (d *deployed) restart(ctx context.Context, selected, required []string) err
 	return errors.Join(errs...)
 }
 
-// checkImageVolumesStay fails if a restart could pull another image, which gets new VOLUMEs.
-func (d *deployed) checkImageVolumesStay(ctx context.Context, services []string) error {
-	for _, workload := range d.workloads(services) {
-		container := templateOf(workload).Spec.Containers[0]
-		hasDigest := strings.Contains(container.Image, "@")
-		if container.ImagePullPolicy != corev1.PullAlways || hasDigest {
-			continue
-		}
-		volumes, err := d.imageVolumesOf(ctx, workload)
-		if err != nil {
-			return fmt.Errorf("%s: look for data in its image's VOLUMEs: %w", keyOf(workload), err)
-		}
-		for _, v := range volumes {
-			if !d.isEmpty(ctx, v) {
-				return fmt.Errorf(`service %q has "pull_policy: always", and a newer image would start without the data in its VOLUME %q: `+
-					`add that path to its volumes, and "troupe compose up" shows how to keep the data`, d.serviceNames[workload.GetName()], v.path)
-			}
-		}
-	}
-	return nil
-}
-
 func (d *deployed) restartService(ctx context.Context, service string, pods []*corev1.Pod) error {
 	if len(pods) == 0 {
 		d.warn("%v", d.notRunningError(service))
 		return nil
 	}
-	ctx, cancel := watchtools.ContextWithOptionalTimeout(ctx, d.waitTimeout)
-	defer cancel()
 	d.report("%s: restarting", service)
-	err := concurrently(pods, func(pod *corev1.Pod) error {
-		restart, err := d.client.RestartPod(ctx, d.namespace, pod.Name, sdk.RestartOptions{UID: pod.UID})
-		if err != nil {
-			return err
-		}
-		if _, err := restart.Wait(ctx); err != nil {
-			return fmt.Errorf(`%w: "troupe -n %s why pod/%s" shows its state`, err, d.namespace, pod.Name)
-		}
-		return nil
-	})
+	err := concurrently(pods, func(pod *corev1.Pod) error { return d.restartPod(ctx, pod) })
 	if err != nil {
 		return fmt.Errorf("restart service %q: %w", service, err)
 	}

@@ -94,6 +94,9 @@ func (u *up) startService(ctx context.Context, s convert.Service, services map[s
 	if err := u.applyAll(ctx, append(slices.Clone(s.Objects), s.Workload)); err != nil {
 		return err
 	}
+	if err := u.startIfUnchanged(ctx, s.Workload); err != nil {
+		return fmt.Errorf("start service %q: %w", s.Name, err)
+	}
 	return u.await(ctx, s, started)
 }
 

@@ -12,7 +12,6 @@ import (
 
 	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/sleep"
-	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 )
 
 func newStop(o *options) *cobra.Command {
@@ -120,7 +119,7 @@ func (d *deployed) startStopped(ctx context.Context, workload *object) error {
 	if err := d.awaitDependencies(ctx, service); err != nil {
 		return err
 	}
-	if err := concurrently(stopped, func(pod *corev1.Pod) error { return d.startPod(ctx, pod) }); err != nil {
+	if err := concurrently(stopped, func(pod *corev1.Pod) error { return d.startStoppedPod(ctx, pod) }); err != nil {
 		return fmt.Errorf("start service %q: %w", service, err)
 	}
 	d.report("%s: started", service)
@@ -134,7 +133,7 @@ func (d *deployed) awaitDependencies(ctx context.Context, service string) error 
 	}
 	for name, dependency := range d.file.AllServices()[service].DependsOn {
 		c := conditionsInFile[dependency.Condition]
-		workloads := d.workloads([]string{convert.Name(name)})
+		workloads := d.workloads([]string{name})
 		if c == started || !dependency.Required || len(workloads) == 0 {
 			continue
 		}
