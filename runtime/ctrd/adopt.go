@@ -17,6 +17,7 @@ func (r *Runtime) adopt(ctx context.Context) error {
 	}
 	for _, c := range all {
 		cached := r.ensureCached(c)
+		r.protectImageConfig(ctx, c)
 		state := r.readState(c.ID, cached)
 		// The previous agent may have exited in the middle of starting it.
 		cached.mayHaveLeftovers.Store(state.startedAt.IsZero() && !cached.isSandboxInit)

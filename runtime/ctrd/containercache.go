@@ -23,6 +23,8 @@ type cachedContainer struct {
 	shimGroup string // see shimGroups
 	cgroup    string
 	image     string
+	layer     string // the key of its snapshot
+	attempt   uint32
 	log       keeper.Log // for the keeper (the log collector process); Path is empty if output is not collected
 	stdin     bool
 	tty       bool
@@ -54,6 +56,8 @@ type cachedContainer struct {
 	exitReported atomic.Bool
 	// exitMissed means that it exited while its shim did not respond.
 	exitMissed atomic.Bool
+	// recordDeleted means that it no longer needs its layer.
+	recordDeleted atomic.Bool
 	// mustStop means that SIGKILL was requested for it.
 	mustStop atomic.Bool
 	// abandonedExecs has as keys the IDs of exec processes that could not be killed while the runtime was stalled.
@@ -119,7 +123,7 @@ func (r *Runtime) ensureCached(c containers.Container) *cachedContainer {
 		name: c.Labels[labelName], sandbox: c.Labels[labelSandbox], shimGroup: c.Labels[labelGroup], cgroup: c.Labels[labelCgroup], image: c.Labels[labelImage],
 		stdin: c.Labels[labelStdin] != "", tty: c.Labels[labelTTY] != "", isSandboxInit: c.Labels[labelSandboxInit] != "",
 		usesRunc: isRunc(c.Runtime), usesTroupeShim: filepath.Base(c.Runtime.Name) == container.Shim, mountLabel: c.Labels[labelMountLabel],
-		isRestart: c.Labels[labelAttempt] != "0",
+		isRestart: c.Labels[labelAttempt] != "0", attempt: attemptOf(c), layer: c.SnapshotKey,
 	}
 	if id, err := strconv.ParseUint(c.Labels[labelHostRoot], 10, 32); err == nil {
 		cached.rootHostUID = uint32(id)

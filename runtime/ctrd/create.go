@@ -22,7 +22,8 @@ type plan struct {
 	specInput
 	dir         stateDir
 	storedImage *image
-	mounted     []string // IDs of the images that it mounts
+	previous    *containers.Container // the attempt that storedImage is from, if any
+	mounted     []string              // IDs of the images that it mounts
 	runtime     containers.RuntimeInfo
 	rootfs      []mount.Mount // set by createRootfs
 }
@@ -54,8 +55,12 @@ func (r *Runtime) create(ctx context.Context, s container.Spec) error {
 	if err != nil {
 		return err
 	}
+	layer, err := r.claimLayer(ctx, p)
+	if err != nil {
+		return fmt.Errorf("keep the files of the previous container: %w", err)
+	}
 	record := containers.Container{
-		ID: s.ID, Image: p.storedImage.recordNames[0], Spec: spec, Snapshotter: r.snapshotter, SnapshotKey: s.ID, // any of the image's names will do
+		ID: s.ID, Image: p.storedImage.recordNames[0], Spec: spec, Snapshotter: r.snapshotter, SnapshotKey: layer, // any of the image's names will do
 		Runtime:    p.runtime,
 		Labels:     p.labels(),
 		Extensions: p.extensions(),
@@ -94,7 +99,10 @@ func (r *Runtime) plan(ctx context.Context, s container.Spec) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	img, err := r.images.find(ctx, s.Image)
+	img, previous, err := r.inheritedImage(ctx, s)
+	if err == nil && img == nil {
+		img, err = r.images.find(ctx, s.Image)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +126,7 @@ func (r *Runtime) plan(ctx context.Context, s container.Spec) (*plan, error) {
 	if err := os.MkdirAll(string(dir), 0o755); err != nil {
 		return nil, err
 	}
-	p := &plan{dir: dir, storedImage: img, runtime: runtime, specInput: specInput{
+	p := &plan{dir: dir, storedImage: img, previous: previous, runtime: runtime, specInput: specInput{
 		Spec: s, sandboxSpec: sandboxSpec, paths: r.sandboxes.Paths(sandboxSpec), image: img.config, user: user, oomFloor: r.oomFloor, cdiDirs: r.config.CDIDirs,
 		shimGroup: r.shimGroups.join(s.Sandbox, s.ID), blankMountNS: r.blankMountNSPath(), seccompDir: filepath.Join(r.config.DataDir, "seccomp"), volumesDir: dir.volumes(),
 		appArmor: r.appArmor, seLinux: hostLabels, rootHostUID: rootHostUID, rlimits: r.rlimits(),
@@ -157,7 +165,9 @@ func (r *Runtime) createRecordAndRootfs(ctx context.Context, p *plan, record con
 	snapshotExisted := false
 	go func() {
 		var err error
-		snapshotExisted, err = r.createRootfs(ctx, p)
+		if record.SnapshotKey == p.ID { // otherwise it has the snapshot of an earlier attempt
+			snapshotExisted, err = r.createRootfs(ctx, p)
+		}
 		root <- err
 	}()
 	_, err := r.containers.Create(ctx, record)

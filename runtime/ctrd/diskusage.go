@@ -6,9 +6,12 @@ import (
 	"path/filepath"
 )
 
-// LayerUsage returns the disk usage of a container's writable layer.
+// LayerUsage returns the disk usage of a container's writable layer. A kept layer counts only for the latest attempt.
 func (r *Runtime) LayerUsage(ctx context.Context, id string) (bytes, inodes int64, err error) {
-	use, err := r.snapshots.Usage(r.withNamespace(ctx), id)
+	if r.hasPassedOnLayer(id) {
+		return 0, 0, nil
+	}
+	use, err := r.snapshots.Usage(r.withNamespace(ctx), r.layerOf(id))
 	if err != nil {
 		return 0, 0, fmt.Errorf("measure the writable layer of container %s: %w", id, translateError(err))
 	}

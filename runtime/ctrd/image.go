@@ -208,22 +208,31 @@ func (i *images) read(ctx context.Context, record coreimages.Image) (*image, err
 	if err != nil {
 		return nil, err
 	}
+	img, err := imageFromConfig(manifest.Config.Digest, raw)
+	if err != nil {
+		return nil, err
+	}
+	for _, layer := range manifest.Layers {
+		img.Size += layer.Size
+		img.layers = append(img.layers, layer.Digest)
+	}
+	return img, nil
+}
+
+// imageFromConfig decodes the configuration of the image with an ID.
+func imageFromConfig(id digest.Digest, raw []byte) (*image, error) {
 	var config ocispec.Image
 	if err := json.Unmarshal(raw, &config); err != nil {
 		return nil, err
 	}
 	img := &image{
-		Image:      container.Image{ID: manifest.Config.Digest.String(), User: config.Config.User, Size: manifest.Config.Size, Healthcheck: imageHealthcheck(raw)},
+		Image:      container.Image{ID: id.String(), User: config.Config.User, Size: int64(len(raw)), Healthcheck: imageHealthcheck(raw)},
 		config:     config.Config,
 		chainID:    identity.ChainID(config.RootFS.DiffIDs).String(),
 		diffIDs:    config.RootFS.DiffIDs,
 		stopSignal: config.Config.StopSignal,
 	}
 	img.Volumes = volumePaths(config.Config.Volumes)
-	for _, layer := range manifest.Layers {
-		img.Size += layer.Size
-		img.layers = append(img.layers, layer.Digest)
-	}
 	return img, nil
 }
 

@@ -35,7 +35,11 @@ func (r *Runtime) Container(ctx context.Context, id string) (container.Container
 	if err != nil && !errors.Is(err, container.ErrNotFound) {
 		return container.Container{}, fmt.Errorf("container %s: %w", id, err)
 	}
-	return r.containerStatus(c, p), nil
+	status := r.containerStatus(c, p)
+	if status.State == container.Exited {
+		status.OwnImage = r.ownImage(ctx, c)
+	}
+	return status, nil
 }
 
 // Containers implements [container.Runtime]. It includes containers that other clients created in the

@@ -64,6 +64,10 @@ func (p *plan) labels() map[string]string {
 		labelGrant: p.Grant, labelImage: p.Image, labelImageID: p.storedImage.ID, labelImageRef: p.storedImage.Ref(p.Image), labelLog: p.LogPath, labelStop: p.stopSignal(),
 		labelGrace: p.Grace.String(), labelGroup: p.shimGroup, labelCgroup: p.cgroup(), labelLogRate: strconv.FormatUint(logRate(p.Resources), 10),
 	}
+	l[labelImageConfig] = p.storedImage.ID
+	if p.previous != nil { // the image may have lost its names
+		l[labelImageRef] = p.previous.Labels[labelImageRef]
+	}
 	for key, set := range map[string]bool{labelStdin: p.Stdin, labelTTY: p.TTY, labelLease: p.Lease, labelMessage: p.messageFile != ""} {
 		if set {
 			l[key] = "true"
@@ -86,11 +90,15 @@ func (p *plan) stopSignal() string {
 	return p.storedImage.stopSignal
 }
 
+func attemptOf(c containers.Container) uint32 {
+	attempt, _ := strconv.ParseUint(c.Labels[labelAttempt], 10, 32) // 0 for foreign containers
+	return uint32(attempt)
+}
+
 // fromRecord decodes a container record, which another client may have created.
 func fromRecord(c containers.Container) container.Container {
-	attempt, _ := strconv.ParseUint(c.Labels[labelAttempt], 10, 32) // 0 for foreign containers
 	v := container.Container{
-		ID: c.ID, Sandbox: c.Labels[labelSandbox], Name: c.Labels[labelName], Attempt: uint32(attempt), Hash: c.Labels[labelHash],
+		ID: c.ID, Sandbox: c.Labels[labelSandbox], Name: c.Labels[labelName], Attempt: attemptOf(c), Hash: c.Labels[labelHash],
 		Grant: c.Labels[labelGrant],
 		Pod:   container.Pod{Namespace: c.Labels[labelNamespace], Name: c.Labels[labelPod], UID: c.Labels[labelUID]},
 		Image: c.Labels[labelImage], ImageID: c.Labels[labelImageID], ImageRef: cmp.Or(c.Labels[labelImageRef], c.Labels[labelImageID]),

@@ -87,8 +87,8 @@ func (r *Runtime) remove(ctx context.Context, id string) error {
 	if err := r.containers.Delete(ctx, id); err != nil && !errdefs.IsNotFound(err) {
 		return translateError(err)
 	}
-	if err := r.snapshots.Remove(ctx, id); err != nil && !errdefs.IsNotFound(err) {
-		return fmt.Errorf("remove the root file system: %w", translateError(err))
+	if err := r.removeLayer(ctx, id, cached); err != nil {
+		return err
 	}
 	if err := errors.Join(r.removeIO(ctx, id), r.unstageIDMappedMounts(id)); err != nil {
 		return err

@@ -46,7 +46,7 @@ func (r *Runtime) createTask(ctx context.Context, id string, cached *cachedConta
 		mounts = *prepared
 	} else if !cached.isSandboxInit {
 		var err error
-		if mounts, err = r.snapshots.Mounts(ctx, id); err != nil {
+		if mounts, err = r.snapshots.Mounts(ctx, r.layerOf(id)); err != nil {
 			return fmt.Errorf("get the root file system: %w", translateError(err))
 		}
 	}

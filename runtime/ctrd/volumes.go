@@ -74,7 +74,7 @@ func (r *Runtime) fillVolumes(ctx context.Context, in *specInput, mounts []specs
 	if err := os.Mkdir(tempDir, 0o700); err != nil {
 		return err
 	}
-	root, err := r.snapshots.Mounts(ctx, in.ID)
+	root, err := r.snapshots.Mounts(ctx, r.layerOf(in.ID))
 	if err != nil {
 		return translateError(err)
 	}

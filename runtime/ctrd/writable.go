@@ -30,7 +30,7 @@ func (r *Runtime) EphemeralMounts(ctx context.Context, id string) (all []contain
 			all = append(all, container.Mount{HostPath: m.Source, ContainerPath: m.Destination})
 		}
 	}
-	root, err := r.snapshots.Mounts(ctx, id)
+	root, err := r.snapshots.Mounts(ctx, r.layerOf(id))
 	if err != nil {
 		return all, fmt.Errorf("find the writable layer of container %s: %w", id, translateError(err))
 	}

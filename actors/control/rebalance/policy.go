@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/replicas"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/rebalance"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -89,6 +90,10 @@ func exclusionReason(pod *corev1.Pod, owner *owner) string {
 		return "uses a PVC or host storage"
 	case !optedIn && pod.Annotations[safeToEvict] != "true" && slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.EmptyDir != nil }):
 		return "uses an emptyDir volume"
+	case dockercompat.IsStopped(pod):
+		return "is stopped"
+	case !optedIn && dockercompat.HoldsData(pod.Annotations):
+		return "keeps files or an image's VOLUME"
 	case !owner.allowsSurge:
 		return "its Deployment allows no extra pod"
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
-	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/rebalance"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/api/trial"
@@ -170,8 +169,7 @@ func (s *state) startTrial(namespace, name string, now time.Time) []command.Chan
 
 // allowsTrial reports whether a failing pod may get a second copy now. owner can be nil.
 func (s *state) allowsTrial(pod *corev1.Pod, owner *owner, now time.Time) bool {
-	keepsFiles := pod.Annotations[dockercompat.KeepVolumesAnnotation] != "" // as every pod of Compose does
-	if keepsFiles || exclusionReason(pod, owner) != "" {
+	if exclusionReason(pod, owner) != "" {
 		return false
 	}
 	triedRecently := now.Before(s.nextTrial[owner.workload()])

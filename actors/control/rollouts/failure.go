@@ -2,6 +2,7 @@ package rollouts
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/rollouts"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/api/trial"
@@ -42,6 +44,10 @@ type progress struct {
 // node is not the cause.
 func (s *state) detectFailure(pass *reconcilePass) *failure {
 	if pass.paused {
+		return nil
+	}
+	if slices.ContainsFunc(pass.updatedPods, dockercompat.IsStopped) {
+		s.progress = progress{}
 		return nil
 	}
 	s.blame.updateFaultyNodes(pass)

@@ -95,6 +95,10 @@ func (s *state) nextImage() neededImage {
 
 // ensureImages requests the next missing image, or tries to start the container if all are present.
 func (s *state) ensureImages() []effect {
+	if s.stopRequested() {
+		return s.holdStopped()
+	}
+	s.reuseImage()
 	if s.images.allPresent() {
 		return s.tryStart()
 	}

@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -82,6 +83,7 @@ func (s *state) adopt(found []container.Container, old *corev1.ContainerStatus, 
 		todo = append(todo, reportStatus{})
 		return append(todo, s.ensureImages()...)
 	default:
+		s.hold.reported = old != nil && dockercompat.IsContainerStopped(*old) && old.RestartCount == int32(s.attempt)
 		s.setPhase(checking) // to read its termination message
 		return append(todo, inspect{s.id()})
 	}

@@ -23,9 +23,9 @@ func (s *state) restartRequested() bool {
 	return int64(s.request().RestartCount) == int64(s.attempt)+1
 }
 
-// stopsOnRequest reports whether the container is stopping for a requested restart.
+// stopsOnRequest reports whether the container is stopping for a requested restart or stop.
 func (s *state) stopsOnRequest() bool {
-	return s.termination.goal == restartWithNewSpec && s.restartRequested()
+	return s.termination.goal == restartWithNewSpec && (s.restartRequested() || s.stopRequested())
 }
 
 // stopOnRequest stops the running container. The report makes it unready, so that its preStop hook can wait for
@@ -33,6 +33,9 @@ func (s *state) stopsOnRequest() bool {
 func (s *state) stopOnRequest(now time.Time) []effect {
 	s.termination.requestedAt = now
 	message := fmt.Sprintf("Stopping container %s for a requested restart", s.spec.Name)
+	if s.stopRequested() {
+		message = fmt.Sprintf("Stopping container %s on request", s.spec.Name)
+	}
 	return append([]effect{reportStatus{}}, s.stopForRestart(restartWithNewSpec, pod.Grace(s.pod), now, message)...)
 }
 

@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/podrestart"
 	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -17,6 +18,13 @@ const (
 	backoffMax   = 5 * time.Minute
 	backoffReset = 10 * time.Minute // a container that runs this long resets its back-off
 	minRunTime   = time.Second      // a container that is removed after running this long restarts without a back-off
+)
+
+// The back-off of a pod with [dockercompat.RestartAnnotation].
+const (
+	dockerBackoffBase  = 100 * time.Millisecond
+	dockerBackoffMax   = time.Minute
+	dockerBackoffReset = 10 * time.Second
 )
 
 // restarts holds the inputs for the next restart.
@@ -31,7 +39,7 @@ type restarts struct {
 }
 
 // exited handles a container's exit. It ends in finish (no restart), restart, replace or startOnRequest
-// (immediately), or backOff. Three things decide, in this order:
+// (immediately), or backOff. Unless the container stays stopped in place, three things decide, in this order:
 //
 //  1. stopping.goal, the reason why this worker stopped the container. It is keepRunning if the worker did not.
 //  2. The checkpoint, if a previous worker had already handled this exit and was about to restart the container.
@@ -43,6 +51,8 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, failur
 	if t.FinishedAt.IsZero() { // unknown, so report when the exit was noticed
 		t.FinishedAt = pod.Time(now)
 	}
+	staysStopped := s.staysStopped(t)
+	s.hold = hold{}
 	stopping := s.termination
 	s.restarts.lastStop = stopping
 	if failure == nil {
@@ -59,6 +69,9 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, failur
 	s.restarts.replacesUnhealthy = s.restarts.replacesUnhealthy && decided && stopping.goal != stopPermanently
 	s.status.State = corev1.ContainerState{Terminated: t}
 	s.markNotStarted()
+	if staysStopped {
+		return s.holdStopped()
+	}
 	shouldRestart := pod.Restarts(s.pod, s.spec, t.ExitCode)
 	switch stopping.goal {
 	case stopPermanently:
@@ -142,10 +155,15 @@ func (s *state) nextAttempt() []effect {
 
 // backOff schedules the next attempt with exponential back-off, less the time that has passed since the exit.
 func (s *state) backOff(t *corev1.ContainerStateTerminated, ran, sinceExit time.Duration, failure *corev1.ContainerStateWaiting) []effect {
-	if ran >= backoffReset || t.Reason == pod.ReasonUnknown { // an exit of unknown cause is not counted as a crash
+	asInDocker := s.pod.Annotations[dockercompat.RestartAnnotation] != ""
+	ranLong := ran >= backoffReset || asInDocker && ran >= dockerBackoffReset
+	if ranLong || t.Reason == pod.ReasonUnknown { // an exit of unknown cause is not counted as a crash
 		s.restarts.streak = 0
 	}
 	fullDelay := s.backoffDelay(s.restarts.streak)
+	if asInDocker && s.restarts.streak > 0 {
+		fullDelay = max(backoff.Delay(s.restarts.streak, dockerBackoffBase, dockerBackoffMax), s.backoffFloor)
+	}
 	if limit, ok := podrestart.MaxBackoff(s.pod.Annotations); ok {
 		fullDelay = min(fullDelay, max(limit, s.backoffFloor))
 	}

@@ -34,6 +34,12 @@ func (s *state) revise(m pod.Revise, now time.Time) []effect {
 		return nil
 	}
 	imageChanged := s.spec.Image != oldImage
+	if s.phase == stoppedInPlace {
+		return s.reviseStopped(imageChanged)
+	}
+	if s.stopRequested() && (s.phase == waiting || s.phase == backingOff) {
+		return s.holdStopped()
+	}
 	if s.status.Resources != nil && !oldResources.Equal(pod.GrantOf(s.pod, s.spec)) { // resized; the status shows the allocation
 		s.restarts.streak = 0 // the new resources may end a crash loop
 		if s.phase == backingOff {
@@ -73,12 +79,12 @@ func (s *state) replaceImage() []effect {
 	return s.ensureImages()
 }
 
-// restartIfChanged stops a running container that no longer matches its spec, or whose restart was requested.
+// restartIfChanged stops a running container that no longer matches its spec, or whose restart or stop was requested.
 func (s *state) restartIfChanged(now time.Time) []effect {
 	if !s.phase.isRunning() || s.termination.goal != keepRunning {
 		return nil
 	}
-	if s.restartRequested() {
+	if s.restartRequested() || s.stopRequested() {
 		return s.stopOnRequest(now)
 	}
 	specChanged := s.observed.Hash != "" && s.observed.Hash != pod.Hash(s.spec)

@@ -95,6 +95,7 @@ func (s *state) inspected(m inspected, now time.Time) []effect {
 		return []effect{s.inspectAfter(backoff.Delay(s.runtimeFailures, runtimeRetryMin, runtimeRetryMax))}
 	case m.observed.State == container.Exited:
 		s.observed, s.watch.lastOutput = m.observed, m.lastOutput
+		s.lastImage = lastImage{m.observed.OwnImage, m.observed.Hash}
 		return s.exited(pod.Terminated(m.observed, m.message), now, nil)
 	case m.observed.State == container.Created:
 		return s.neverRan(now)

@@ -34,6 +34,9 @@ func (s *state) tryStart() []effect {
 	if s.phase != waiting || !inSandbox || !s.images.allPresent() || heldBack {
 		return nil
 	}
+	if s.stopRequested() {
+		return s.holdStopped()
+	}
 	setting := pod.Setting{
 		Machine: s.machine, Addr: s.sandbox.addr, Addr6: s.sandbox.addr6, Sources: s.sources, Image: s.images.own, Volumes: s.sandbox.volumes,
 	}
@@ -102,6 +105,7 @@ func (s *state) launched(m launched, now time.Time) []effect {
 		return s.sandboxLost()
 	case errors.Is(m.err, container.ErrNotFound): // an image was removed meanwhile
 		s.images.phase, s.images.mounted = missing, nil
+		s.lastImage = lastImage{}
 		return []effect{s.retryRuntime(retry{s.epoch})}
 	}
 	return s.createFailed("CreateContainerError", m.err)

@@ -21,18 +21,19 @@ const (
 type phase uint8
 
 const (
-	idle       phase = iota // waiting for pod.Run
-	checking                // inspecting a container that may be running
-	waiting                 // for images, the sandbox, referenced objects or a retry
-	creating                // being created and started
-	starting                // running its postStart hook; not yet reported as running
-	running                 // as last observed
-	backingOff              // exited, and restarts later
-	ended                   // exited, and will not restart
+	idle           phase = iota // waiting for pod.Run
+	checking                    // inspecting a container that may be running
+	waiting                     // for images, the sandbox, referenced objects or a retry
+	creating                    // being created and started
+	starting                    // running its postStart hook; not yet reported as running
+	running                     // as last observed
+	backingOff                  // exited, and restarts later
+	ended                       // exited, and will not restart
+	stoppedInPlace              // not running until a user starts it
 )
 
 func (p phase) String() string {
-	return [...]string{"idle", "checking", "waiting", "making", "starting", "running", "backing off", "ended"}[p]
+	return [...]string{"idle", "checking", "waiting", "making", "starting", "running", "backing off", "ended", "stopped"}[p]
 }
 
 // isRunning reports whether the container was running when last observed.
@@ -66,6 +67,8 @@ func (p phase) mayBeRunning() bool { return p == checking || p == creating || p.
 //	ended         waiting     it must run again in the next sandbox             termination.go
 //	not running   ended       pod.Stop arrives                                  termination.go
 //
+// stopped.go adds the phase stoppedInPlace. It follows an exit, waiting or backingOff, and leads to waiting.
+//
 // termination.go stops a running container. The causes are in probe.go (a failed probe), hooks.go (a failed postStart
 // hook), revise.go (a changed spec), resize.go (a resize that requires a restart), request.go (a requested restart) and
 // termination.go (pod termination or a new sandbox). checkpoint.go defines what survives a restart of the worker.
@@ -98,6 +101,8 @@ type state struct {
 	termination termination
 	restarts    restarts
 	resizing    resizing
+	hold        hold
+	lastImage   lastImage
 }
 
 // stage combines the phase with its sub-states, for the debug log.

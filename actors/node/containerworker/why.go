@@ -55,10 +55,14 @@ func (s *state) reason() *messages.Reason {
 		return why.Waiting(catalog.Terminating, "is terminating, and is killed if it does not exit in time")
 	case s.termination.hookFailure != nil && s.phase.mayBeRunning():
 		return why.As(catalog.HookFailed, why.Warn(why.Waiting(catalog.Restarting, "is stopping because %s", describeHookFailure(s.termination.hookFailure))))
+	case s.stopRequested() && s.phase.mayBeRunning():
+		return why.Waiting(catalog.Terminating, "is stopping on request, and is killed if it does not exit in time")
 	case s.termination.goal != keepRunning && s.phase.mayBeRunning():
 		return why.Waiting(catalog.Restarting, "is stopping for a restart: %s", s.termination.message)
 	case s.phase == backingOff:
 		return s.backOffReason()
+	case s.phase == stoppedInPlace:
+		return why.Done("is stopped")
 	case s.phase == ended:
 		return s.finalReason()
 	case s.phase == starting && s.start.hookDelayed:

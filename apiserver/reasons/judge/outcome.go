@@ -34,7 +34,7 @@ func Weigh(v view.View, o api.Object, r *messages.Reason, hasError func(*corev1.
 	works := func(p *corev1.Pod) bool { return staysReady(p, v.Now) && !hasErrorOf(r, api.KeyOf(p)) && !hasError(p) }
 	job, isJob := o.(*batchv1.Job)
 	switch {
-	case isLeaving(v, o), IsOutdatedFailure(v, o), isHarmless(v, o, r):
+	case isLeaving(v, o), IsOutdatedFailure(v, o), isHarmless(v, o, r), IsStopped(v, o):
 		Limit(rule.Info, r)
 	case isJob && !JobHas(job, batchv1.JobFailed):
 		weighAttempts(v, job, r.Causes)

@@ -106,6 +106,9 @@ func LacksReplicas(o api.Object) bool {
 
 // IsRecovering reports whether a workload still lacks ready pods. Between two failures, it only seems to be starting.
 func IsRecovering(v view.View, key api.Key) bool {
+	if IsStopped(v, v.Object(key)) {
+		return false
+	}
 	switch o := v.Object(key).(type) {
 	case *corev1.Pod, *appsv1.ReplicaSet, *corev1.ReplicationController:
 		return LacksReplicas(o)

@@ -10,6 +10,7 @@ import (
 func Core() []rule.Rule {
 	return []rule.Rule{
 		// Any object.
+		rule.For(rule.Answer, stoppedState),
 		rule.Always(rule.Cheap(rule.Find, unsettledStatus)),
 		rule.Cheap(rule.Find, failedConditions),
 		rule.Always(rule.Cheap(rule.Explain, warningEvents)),
