@@ -23,7 +23,7 @@ import (
 // with the image's files at that path, and is writable even if the rootfs is not.
 
 // keptVolumesDir replaces the stateDir for [container.Spec.KeepVolumes]. It has a directory for each container name
-// and image, because another image can have other VOLUMEs. "troupe compose up" finds VOLUMEs by this path.
+// and image, because another image can have other VOLUMEs. "troupe compose up" can look for this path in a mount table.
 func (r *Runtime) keptVolumesDir(sandbox string) string {
 	return filepath.Join(r.config.DataDir, "pods", sandbox, "kept-volumes")
 }

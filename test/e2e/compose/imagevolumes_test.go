@@ -3,12 +3,14 @@
 package compose
 
 import (
+	"bufio"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/container/suite"
 	"github.com/troupe-sh/troupe/test/e2e"
 )
@@ -28,58 +30,105 @@ func (p *project) writeVolumeImage(name, version string) string {
 	return filepath.Join(p.dir, "image.tar")
 }
 
-func TestUpRefusesToDeleteAnImageVolume(t *testing.T) {
+func TestAnImageVolumeOutlastsItsPods(t *testing.T) {
 	t.Parallel()
-	const db = `image: "store:1", restart: always, volumes: ["./conf:/data/conf"]`
-	p := newProject(t, e2e.Shared(t), `services: {db: {`+db+`, environment: [A=1]}}`)
-	p.write("conf/file", "not in the VOLUME")
+	p := newProject(t, e2e.Shared(t), `
+services:
+  once: {image: "store:1", command: [sh, -c, "echo run >>/data/runs; cat /data/runs"]}
+  db: {image: "store:1", restart: always, volumes: ["named:/named"], depends_on: {once: {condition: service_completed_successfully}}}
+volumes: {named: {x-troupe: {size: 32Mi}}}`)
 	p.Troupe("image", "load", p.writeVolumeImage("store:1", "1"))
+	p.Troupe("create", "quota", "storage", "--hard", "requests.storage=256Mi")
+	p.useEditRole()
 	p.compose("up")
-	p.define(`services: {db: {` + db + `}}`)
-	p.expect("replaced with an empty VOLUME", p.replacedBy("up"), "db")
-	p.inside("db", "echo orders >/data/table; chown 7:8 /data /data/table")
+	p.inside("db", "touch /data/table /named/file")
+	const listFiles = "ls /data; ls /named"
 	p.expect("replaced without an edit", p.replacedBy("up"), "")
 
-	t.Log("the refusal needs neither Events nor a record")
-	pod := strings.TrimSpace(p.podOf("db"))
-	p.Troupe("delete", "events", "--all")
-	p.Troupe("annotate", "deployment/db", "compose.troupe.sh/image-volumes-")
-	objects := p.names("deployments,services,secrets,pvc")
-	for _, edited := range []string{
-		`services: {db: {` + db + `, environment: [A=2]}, added: *idle}`,
-		`services: {db: {` + db + `, scale: 0}}`,
-		`services: {renamed: {` + db + `}}`,
-		`services: {db: {image: "store:1", volumes: [/data]}}`,
-	} {
-		p.define(edited)
-		p.mentions(p.fails("up"), "nothing was changed", refusal, pod, "--renew-anon-volumes")
-	}
-	p.expect("objects after the refusals", p.names("deployments,services,secrets,pvc"), objects)
+	p.Troupe("image", "load", p.writeVolumeImage("store:1", "2"))
+	p.expect("replaced for a new image", p.replacedBy("up"), "db once")
+	p.expect("files with the new image", p.inside("db", listFiles), "table file")
+	p.expect("the Job's file", p.Troupe("logs", "job/once"), "run run")
+	p.compose("run", "--rm", "-T", "db", "test", "!", "-e", "/data/table")
 
-	t.Log("the printed steps keep the data")
-	p.write("kept.tar", p.Troupe("exec", pod, "--", "tar", "-C", "/data", "-cf", "-", "."))
-	p.Troupe("volume", "import", "kept", filepath.Join(p.dir, "kept.tar"), "--size", "16Mi", "--to", p.names("nodes"))
-	p.define(`services: {db: {image: "store:1", restart: always, volumes: ["kept:/data"]}}` + "\nvolumes: {kept: {external: true}}")
-	p.expect("replaced with the flag", p.replacedBy("up", "--renew-anon-volumes"), "db")
-	p.write("compose.override.yaml", "services: {db: {environment: [A=3]}}")
-	p.expect("replaced with a listed VOLUME", p.replacedBy("up"), "db")
-	p.expect("data and owners", p.inside("db", "cat /data/table; stat -c %u:%g /data /data/table"), "orders 7:8 7:8")
+	p.Troupe("delete", "pod", strings.TrimSpace(p.podOf("db")))
+	p.compose("down")
+	p.compose("up")
+	p.expect("files after down", p.inside("db", listFiles), "table file")
+
+	p.expect("replaced by the renewal", p.replacedBy("up", "-V", "db"), "db")
+	p.expect("files after the renewal", p.inside("db", listFiles), "file")
+	p.expect("replaced after the renewal", p.replacedBy("up"), "")
+	p.compose("down", "--volumes")
+	p.expect("PVCs", p.names("pvc"), "")
 }
 
-// A script takes the place of Docker. The service's PATH has no programs, as in a distroless image.
-func TestUpPushesNoImageThatWouldDeleteAnImageVolume(t *testing.T) {
+func TestAnImageVolumeWithoutAPVCIsProtectedAndLaterCopied(t *testing.T) {
 	t.Parallel()
-	p := newProject(t, e2e.Shared(t).For(t), `services: {db: {build: ., restart: always, environment: [PATH=/none]}}`)
-	p.write("Dockerfile", "FROM busybox")
-	p.write("bin/docker", "#!/bin/sh\ncase $1 in save) /bin/cat image.tar ;; esac")
-	p.Options.Env = []string{"PATH=" + filepath.Join(p.dir, "bin")}
-	p.writeVolumeImage("db", "1")
+	const db = `image: "unclaimed:1", restart: always`
+	const withFile = db + `, volumes: ["./conf:/data/conf:ro"]`
+	p := newProject(t, e2e.Shared(t), `services: {db: {`+withFile+`}}`)
+	p.write("conf", "not in the VOLUME")
+	p.Troupe("image", "load", p.writeVolumeImage("unclaimed:1", "1"))
+	p.Troupe("create", "quota", "none", "--hard", "persistentvolumeclaims=0")
+	p.useEditRole()
+	p.mentions(p.compose("up"), `service "db" has no PVC`, "ResourceQuota")
+	p.expect("replaced with an empty VOLUME", p.replacedBy("up", "--force-recreate"), "db")
+	p.inside("db", "echo orders >/data/table; chown 7:8 /data /data/table; head -c 20000000 /dev/urandom >/data/large")
+	const describe = "cat /data/table; stat -c %u:%g /data /data/table; md5sum /data/large"
+	want := p.inside("db", describe)
+	pod := strings.TrimSpace(p.podOf("db"))
+	for _, edited := range []string{
+		`services: {db: {` + db + `}}`,
+		`services: {db: {` + withFile + `, scale: 0}}`,
+		`services: {renamed: {` + withFile + `}}`,
+	} {
+		p.define(edited)
+		p.mentions(p.fails("up"), refusal, pod, "--renew-anon-volumes")
+	}
+
+	t.Log("a copy that runs out of space starts the old container again")
+	p.Troupe("delete", "quota", "none")
+	const named = `services: {db: {` + db + `, volumes: ["data:/data"]}}` + "\nvolumes: {data: {}}\n"
+	p.define(named + "x-troupe: {size: 16Mi}")
+	p.mentions(p.fails("up"), "its pod keeps its data", "does not fit")
+	p.expect("pod after the failure", p.podOf("db"), pod)
+	p.expect("data after the failure", p.inside("db", describe), want)
+
+	t.Log("a repeated command completes an interrupted copy")
+	p.define(named + "x-troupe: {size: 64Mi}")
+	p.killAt("copying its image's VOLUME", "up")
 	p.compose("up")
-	p.Troupe("delete", "events", "--all")
-	p.expect("replaced for the same image", p.replacedBy("up", "--build"), "")
-	p.writeVolumeImage("db", "2")
-	p.mentions(p.fails("up", "--build"), refusal)
+	p.expect("data in the PVC", p.inside("db", describe), want)
+	p.mentions(p.Troupe("volume", "du", "data"), "large")
+}
+
+// killAt runs "troupe compose", and kills it when it has printed text.
+func (p *project) killAt(text string, args ...string) {
+	p.t.Helper()
+	c := p.command(args...)
+	out, err := c.StdoutPipe()
+	must.Succeed(p.t, err)
+	c.Stderr = c.Stdout
+	must.Succeed(p.t, c.Start())
+	defer c.Wait()
+	for lines := bufio.NewScanner(out); lines.Scan(); {
+		p.t.Log(lines.Text())
+		if strings.Contains(lines.Text(), text) {
+			must.Succeed(p.t, c.Process.Kill())
+			return
+		}
+	}
+	p.t.Fatalf("the command did not print %q", text)
+}
+
+func TestReplicasDoNotShareAnImageVolume(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, e2e.Shared(t), `services: {db: {image: "replicated:1", restart: always, scale: 2}}`)
+	p.Troupe("image", "load", p.writeVolumeImage("replicated:1", "1"))
+	p.mentions(p.compose("up"), "replicas do not share it")
+	p.expect("PVCs", p.names("pvc"), "")
+	p.inside("db", "touch /data/table")
 	p.mentions(p.fails("up", "--force-recreate"), refusal)
-	p.expect("replaced after the refusal", p.replacedBy("up"), "")
-	p.expect("replaced with the flag", p.replacedBy("up", "--build", "-V"), "db")
+	p.expect("replaced with the flag", p.replacedBy("up", "-V"), "db")
 }

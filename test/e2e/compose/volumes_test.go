@@ -124,7 +124,7 @@ volumes: {early: {}, late: {}, lent: {}, own: {}}`)
 }
 
 // The image has the VOLUME /db/data. As in Docker, a mount of its parent does not replace it.
-func TestAnUnlistedImageVolumeIsReportedAndOutlastsARestart(t *testing.T) {
+func TestAnUnlistedImageVolumeKeepsItsPVCWhenItIsListed(t *testing.T) {
 	t.Parallel()
 	p := newProject(t, e2e.Shared(t), `
 x-troupe: {size: 16Mi}
@@ -137,16 +137,15 @@ services:
 	}
 	p.write("image.tar", string(archive))
 	p.Troupe("image", "load", filepath.Join(p.dir, "image.tar"))
-	p.mentions(p.compose("up"), `service "bare" loses`, `service "parent" loses`, `add "- /db/data" to its volumes`)
-
-	p.inside("bare", "echo kept >/db/data/file; (sleep 3; kill 1) >/dev/null 2>&1 &")
-	e2e.WaitOutput(t, p.Host, "1 true", "get", "pod", strings.TrimSpace(p.podOf("bare")), "-o", "jsonpath={..restartCount} {..ready}")
-	p.expect("file after a restart", p.inside("bare", "cat /db/data/file"), "kept")
+	p.compose("up")
+	p.inside("bare", "touch /db/data/file")
+	p.inside("parent", "touch /db/data/file")
+	claims := p.names("pvc")
 
 	p.write("compose.override.yaml", "services: {bare: {volumes: [/db/data]}, parent: {volumes: [/db/data]}}")
-	if strings.Contains(p.compose("up", "--renew-anon-volumes"), "VOLUME") {
-		t.Error("the warning remains after its advice was followed")
-	}
+	p.compose("up", "--force-recreate")
+	p.expect("PVCs", p.names("pvc"), claims)
+	p.expect("files", p.inside("bare", "ls /db/data")+p.inside("parent", "ls /db/data"), "file file")
 }
 
 // Nested mounts share the outermost directory's PVC, so adding or removing "." would hide the app's writes.

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/util/csaupgrade"
 
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 )
 
@@ -104,7 +105,7 @@ func (t *target) labelCommand(o *object) string {
 }
 
 // jobStamps are the pod annotations that "up" adds after a Job's checksum has been computed.
-var jobStamps = []string{inputsAnnotation, recreatedAnnotation, pullSecretAnnotation, extendedAnnotation}
+var jobStamps = []string{inputsAnnotation, recreatedAnnotation, pullSecretAnnotation, extendedAnnotation, dockercompat.FillAnnotation}
 
 // mustRecreate reports whether no update can turn live into desired.
 func mustRecreate(live, desired *object) bool {

@@ -4,71 +4,112 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
+	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/utils/ptr"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
+	"github.com/troupe-sh/troupe/sdk"
 )
 
-// This file refuses the updates that would delete the files in an image's unlisted VOLUME.
+// This file decides what an update does with the VOLUMEs that are stored with pods: it copies them, or is refused.
 
-// keepDataSteps has a verb for the namespace. The import comes first, so that the app never starts on an empty volume.
-const keepDataSteps = `To discard the data, repeat the command with --renew-anon-volumes.
-To keep it, stop the service's clients, and copy each VOLUME into a new PVC, whose NAME and SIZE you choose:
-  troupe -n %[1]s exec POD -- tar -C VOLUME -cf - . >NAME.tar
-  troupe -n %[1]s volume import NAME NAME.tar --size SIZE --to NODE
-Then add "- NAME:VOLUME" to the service's volumes and "NAME: {external: true}" to the file's,
-and repeat the command with --renew-anon-volumes`
-
-// checkDataStays fails if the plan would delete a pod that may have files in an unlisted VOLUME. It stamps the
-// plan with imageIDs, the IDs of the built images.
-func (u *up) checkDataStays(ctx context.Context, imageIDs map[string][]string) error {
-	if u.renewAnonVolumes {
-		return nil
-	}
-	if err := stampInputs(u.plan, imageIDs); err != nil {
-		return err
-	}
-	var losses []string
+// planVolumeCopies sets [up.volumeCopies]. It fails if the plan would delete files that no PVC can take.
+func (u *up) planVolumeCopies(ctx context.Context) error {
+	u.volumeCopies = map[string][]*volumeCopy{}
+	var errs []error
 	for _, live := range ofKind(u.owned, kindDeployment) {
 		deletes, err := u.deletesPods(ctx, live)
 		if err != nil {
 			return fmt.Errorf("%s: %w", keyOf(live), err)
 		}
-		if !deletes {
+		if !deletes || u.renewed.Has(live.GetName()) {
 			continue
 		}
-		volumes, err := u.imageVolumesOf(ctx, live)
-		if err != nil {
-			return fmt.Errorf("%s: look for data in its image's VOLUMEs: %w: try again, or discard any with --renew-anon-volumes", keyOf(live), err)
-		}
-		for _, v := range volumes {
-			if !u.isEmpty(ctx, v) {
-				losses = append(losses, fmt.Sprintf("service %q would lose the data in its image's VOLUME %q (pod %s on node %s)",
-					live.GetName(), v.path, v.pod.Name, v.pod.Spec.NodeName))
-			}
+		if err := u.planCopiesOf(ctx, live); err != nil {
+			errs = append(errs, fmt.Errorf("%w\nTo discard the data, first run \"%s %s\". --renew-anon-volumes discards all anonymous volumes of the selected services",
+				err, u.downCommand(), live.GetName()))
 		}
 	}
-	if len(losses) == 0 {
-		return nil
-	}
-	return errors.New(strings.Join(losses, "\n") + "\n" + fmt.Sprintf(keepDataSteps, u.namespace))
+	return errors.Join(errs...)
 }
 
-// checkDataSurvivesPush is [up.checkDataStays] for the image that b has just built. After the push it would be too
-// late: a container that restarts with another image gets new VOLUMEs.
-func (u *up) checkDataSurvivesPush(ctx context.Context, b build) error {
-	ids, err := u.builtImageIDs(ctx)
+func (u *up) planCopiesOf(ctx context.Context, live *object) error {
+	name := live.GetName()
+	volumes, err := u.podVolumesOf(ctx, live)
+	if errors.Is(err, errors.ErrUnsupported) {
+		err = errors.New("the server runs a version of Troupe that cannot copy it: upgrade all nodes first")
+	}
 	if err != nil {
-		return err
+		return fmt.Errorf("service %q may have data in its image's VOLUMEs: %w", name, err)
 	}
-	pushed := ids[b.Image]
-	ids[b.Image] = []string{"changed"} // the real ID takes an export of the image, which is rarely needed
-	if err := u.checkDataStays(ctx, ids); err != nil && !b.producedOneOf(ctx, pushed) {
-		return err
+	var errs []error
+	for _, v := range volumes {
+		claim, obstacle := u.destinationOf(ctx, live, v)
+		hasRival := slices.ContainsFunc(volumes, func(other podVolume) bool {
+			return other.Path == v.Path && other.Pod.UID != v.Pod.UID && (other.content.HasFiles || !v.content.HasFiles)
+		})
+		if hasRival {
+			obstacle = errors.New(`each of its pods has data of its own: save it with "troupe cp"`)
+		}
+		switch {
+		case obstacle == nil: // even if v is empty, because the container is still running
+			u.volumeCopies[name] = append(u.volumeCopies[name], &volumeCopy{from: v, to: claim})
+		case v.content.HasFiles:
+			errs = append(errs, fmt.Errorf("service %q would lose the data in its image's VOLUME %q (pod %s on node %s): %w",
+				name, v.Path, v.Pod.Name, v.Pod.Spec.NodeName, obstacle))
+		}
 	}
-	return nil
+	return errors.Join(errs...)
+}
+
+// destinationOf returns the planned PVC that takes the place of v, or else the reason why v cannot be copied.
+func (u *up) destinationOf(ctx context.Context, live *object, v podVolume) (*object, error) {
+	claim := u.exclusiveClaimAt(keyOf(live), v.Path)
+	getsOtherFiles := slices.ContainsFunc(u.fills, func(f fill) bool { return f.claim == claim })
+	if claim == nil || getsOtherFiles {
+		return nil, fmt.Errorf(`the update gives it no PVC of its own there: first update the service with one replica and "- %s" in its volumes`, v.Path)
+	}
+	existing := u.existing[keyOf(claim)]
+	if existing == nil {
+		class, err := u.builtInClass(ctx)
+		if err == nil && class.Name == "" {
+			err = errors.New(`only the built-in StorageClass can take a copy: save the data with "troupe cp"`)
+		}
+		return claim, err
+	}
+	if existing.GetAnnotations()[copiedFromAnnotation] == string(v.Pod.UID) {
+		return claim, nil
+	}
+	if _, err := u.client.ImportVolume(ctx, u.namespace, claim.GetName(), nil, sdk.ImportOptions{DryRun: true}); err != nil {
+		return nil, fmt.Errorf("%s has other data, or is unavailable: to keep the pod's data instead, delete the PVC", keyOf(claim))
+	}
+	return claim, nil
+}
+
+// exclusiveClaimAt returns the project's PVC that a planned workload mounts as a whole at path, if the plan has no
+// other mount of it.
+func (u *up) exclusiveClaimAt(workload key, path string) *object {
+	planned := indexByKey(u.plan.Objects())
+	if planned[workload] == nil {
+		return nil
+	}
+	pvc := sourcesByMountPath(planned[workload])[path].PersistentVolumeClaim
+	if pvc == nil {
+		return nil
+	}
+	var mounts []corev1.VolumeMount
+	for _, s := range u.plan.Services {
+		all := templateOf(s.Workload).Spec.Containers[0].VolumeMounts
+		mounts = append(mounts, filter(all, func(m corev1.VolumeMount) bool { return m.Name == convert.Name(pvc.ClaimName) })...)
+	}
+	if len(mounts) != 1 || mounts[0].SubPath != "" {
+		return nil
+	}
+	return planned[key{kindPVC, pvc.ClaimName}]
 }
 
 // deletesPods reports whether the plan would delete any pod of a Deployment.

@@ -128,6 +128,14 @@ func (u *up) checkFill(ctx context.Context, f fill) error {
 // fillVolumes deletes the conflicting workloads, so that nothing restarts them on old files, and then copies.
 func (u *up) fillVolumes(ctx context.Context) error {
 	stopped := filter(u.owned, u.stopsForFill)
+	for _, s := range u.plan.Services {
+		if indexByKey(stopped)[keyOf(s.Workload)] == nil {
+			continue
+		}
+		if err := u.copyPodVolumes(ctx, s); err != nil {
+			return err
+		}
+	}
 	if err := u.removeAll(ctx, stopped, nil); err != nil {
 		return err
 	}

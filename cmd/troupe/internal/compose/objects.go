@@ -28,8 +28,6 @@ const (
 	originAnnotation = "compose.troupe.sh/origin"
 	// inputsAnnotation of a pod template changes when the pods must restart although their spec is the same.
 	inputsAnnotation = "compose.troupe.sh/inputs"
-	// imageVolumesAnnotation of a Deployment maps its image to the VOLUMEs that the file does not list, in JSON.
-	imageVolumesAnnotation = "compose.troupe.sh/image-volumes"
 	// importAnnotation of a PVC is importPending from its creation until its directory has been imported.
 	importAnnotation = "compose.troupe.sh/import"
 	importPending    = "pending"

@@ -150,6 +150,11 @@ func (u *up) readCapacity(ctx context.Context, replaced sets.Set[string]) (*capa
 			c.volumeNodes[path.Base(v.Claim)] = v.Node
 		}
 	}
+	for _, s := range u.plan.Services {
+		for _, planned := range u.volumeCopies[s.Workload.GetName()] {
+			c.volumeNodes[planned.to.GetName()] = u.nodeOfCopy(ctx, planned)
+		}
+	}
 	quotas, err := u.kube.CoreV1().ResourceQuotas(u.namespace).List(ctx, metav1.ListOptions{})
 	if err == nil {
 		c.quotas = quotas.Items

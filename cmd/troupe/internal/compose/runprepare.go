@@ -30,6 +30,11 @@ func (r *oneOff) prepare(ctx context.Context) error {
 	if err := r.completePlan(ctx, builds, isNew); err != nil {
 		return err
 	}
+	// As in Docker, the pod itself gets new VOLUMEs.
+	missing := filter(r.plan.Services, func(s convert.Service) bool { return s.Name != r.service && r.liveWorkload(s.Name) == nil })
+	if err := r.planImageVolumes(ctx, missing, isNew); err != nil {
+		return err
+	}
 	if isNew {
 		if err := r.createNamespace(ctx, namespace); err != nil {
 			return err

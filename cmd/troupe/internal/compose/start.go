@@ -91,6 +91,9 @@ func (u *up) startService(ctx context.Context, s convert.Service, services map[s
 			u.awaitOldPods(ctx, d.Service)
 		}
 	}
+	if err := u.copyPodVolumes(ctx, s); err != nil {
+		return err
+	}
 	if err := u.applyAll(ctx, append(slices.Clone(s.Objects), s.Workload)); err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/kubectl/pkg/util/templates"
 	"k8s.io/utils/ptr"
 
@@ -40,6 +41,9 @@ type up struct {
 	states   sync.Map // the last reported state of each service
 
 	unenforced []*object // the planned PVCs whose size has caused a warning
+
+	renewed      sets.Set[string]         // the workloads whose anonymous volumes are discarded
+	volumeCopies map[string][]*volumeCopy // by workload
 }
 
 func newUp(o *options) *cobra.Command {
@@ -82,7 +86,7 @@ func newUp(o *options) *cobra.Command {
 	flags.BoolVar(&u.forceRecreate, "force-recreate", false, "Replace the pods of the named services, or of all, even if nothing has changed")
 	flags.BoolVar(&u.withRegistryAuth, "with-registry-auth", false, `Store the credentials of "docker login" for the services' registries in a Secret, which later runs keep`)
 	flags.BoolVar(&u.removeOrphans, "remove-orphans", true, "Remove the services that are no longer in the file, unless services are named")
-	flags.BoolVarP(&u.renewAnonVolumes, "renew-anon-volumes", "V", false, "Replace or remove pods even if that deletes the data in an image's VOLUME that the file does not list")
+	flags.BoolVarP(&u.renewAnonVolumes, "renew-anon-volumes", "V", false, "Replace the named services, or all, and discard the data in their anonymous volumes and their images' VOLUMEs")
 	flags.BoolVar(&u.waitHealthy, "wait", false, "Wait until the services are healthy")
 	flags.Var((*durationFlag)(&waitTimeout), "wait-timeout", "Maximum time to wait for each service; 0 means no limit")
 	flags.StringToStringVar(&u.imports, "import", nil, "Fill a volume once from a directory or a tar file, given as `VOLUME=SOURCE`; can be repeated. Its services stop meanwhile, and its previous data is kept like that of a deleted PVC")
@@ -107,6 +111,7 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 	if err := u.planServices(ctx, whole, services); err != nil {
 		return err
 	}
+	u.planRenewal(services)
 	if err := u.planRecreation(services); err != nil {
 		return err
 	}
@@ -125,7 +130,10 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 	if err := u.completePlan(ctx, builds, isNew); err != nil {
 		return fmt.Errorf("project %s cannot start, and no service was changed:\n%w", u.projectName, err)
 	}
-	if err := errors.Join(u.checkReplacementsCanRun(ctx), u.checkDataStays(ctx, nil)); err != nil {
+	if err := u.planImageVolumes(ctx, u.plan.Services, isNew); err != nil {
+		return fmt.Errorf("project %s cannot start, and no service was changed:\n%w", u.projectName, err)
+	}
+	if err := errors.Join(u.planVolumeCopies(ctx), u.checkRenewable(ctx), u.checkReplacementsCanRun(ctx)); err != nil {
 		if len(builds) > 0 {
 			return fmt.Errorf("the images of project %s were pushed, but no pod was replaced:\n%w", u.projectName, err)
 		}
@@ -136,10 +144,10 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 			return err
 		}
 	}
+	u.warnOfUnmountedData()
 	err = u.deploy(ctx)
-	// These also concern the services that have started before a failure.
+	// This also concerns the services that have started before a failure.
 	u.warnOfNewAddresses(ctx)
-	u.warnOfImageVolumes(ctx)
 	if err != nil {
 		return err
 	}
@@ -200,6 +208,9 @@ func (u *up) createNamespace(ctx context.Context, namespace *corev1.Namespace) e
 
 // deploy changes the namespace's objects. After an interruption at any point, a new run completes the work.
 func (u *up) deploy(ctx context.Context) error {
+	if err := u.removeRenewedClaims(ctx); err != nil {
+		return err
+	}
 	claims, shared := partition(u.plan.Shared, kindPVC)
 	if err := u.provideVolumes(ctx, claims); err != nil {
 		return err
