@@ -68,7 +68,7 @@ func (a admission) Admit(ctx context.Context, req kadmission.Attributes, o kadmi
 			f.Mutate(ctx, req)
 		}
 	}
-	return nil
+	return a.joinComposeNetworks(ctx, req)
 }
 
 // readsLog reports whether req is for pods/log. Troupe serves that as a connection, but in Kubernetes it is a read,

@@ -8,10 +8,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-)
 
-// networkLabelPrefix and a network's name form the label of the pods on that network.
-const networkLabelPrefix = "compose.troupe.sh/network-"
+	"github.com/troupe-sh/troupe/api/composenet"
+)
 
 // ingressProxy can reach every service, as the host can in Docker, so that the user's own Ingresses work too.
 var ingressProxy = networkingv1.NetworkPolicyPeer{
@@ -80,18 +79,18 @@ func (s *service) networks() types.Networks {
 	return networks
 }
 
-// joinNetwork labels the pod as a member of a network, and returns the selector of all members.
+// joinNetwork labels the pod as a member of a network, and returns the selector of all members. The server fills
+// in their namespaces; see package composenet.
 func (s *service) joinNetwork(key string, network types.NetworkConfig) networkingv1.NetworkPolicyPeer {
 	report := s.about("network", key)
 	if !slices.Contains([]string{"", "default", "bridge", "overlay"}, network.Driver) {
 		report.failf("driver", `%s is not supported; use "network_mode: host", or request an additional pod network in the service's annotations`, network.Driver)
 	}
-	label := networkLabelPrefix + uniqueName(network.Name)
+	label := composenet.LabelPrefix + uniqueName(network.Name)
 	s.pod.Labels[label] = "true"
 	peer := networkingv1.NetworkPolicyPeer{PodSelector: &metav1.LabelSelector{MatchLabels: map[string]string{label: "true"}}}
 	if network.External {
 		peer.NamespaceSelector = &metav1.LabelSelector{}
-		report.warnf("external", "any project in the cluster can join this network; reach another project's services as SERVICE.NAMESPACE")
 	}
 	return peer
 }

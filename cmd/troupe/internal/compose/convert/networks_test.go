@@ -80,11 +80,10 @@ func TestNetworksAreIsolated(t *testing.T) {
 			topLevelKeys: `networks: {default: {internal: true}}`,
 			want:         `NetworkPolicy/web: {spec: {policyTypes: [Ingress, Egress], egress: [{to: [{podSelector: {}}]}]}}`,
 		},
-		// Pods of any namespace can join an external network.
+		// The server replaces the empty selector with the members' namespaces.
 		"external": {
 			topLevelKeys: `networks: {default: {external: true, name: proxy}}`,
 			want:         `NetworkPolicy/web: {spec: {ingress: [{from: [{namespaceSelector: {}}, {}]}]}}`,
-			wantWarnings: []string{`network "default": external`},
 		},
 		"none":              {webKeys: `network_mode: none`, want: `NetworkPolicy/web: {spec: {policyTypes: [Ingress, Egress], ingress: absent, egress: absent}}`},
 		"host":              {webKeys: `network_mode: host`, want: `pod: {hostNetwork: true}, Deployment/web: {spec: {strategy: {type: Recreate}}}`},
