@@ -8,7 +8,10 @@ import (
 	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/agent/poddns"
 	"github.com/troupe-sh/troupe/dns/custom"
 	"github.com/troupe-sh/troupe/dns/server"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -22,9 +25,19 @@ const resolvConfInterval = 5 * time.Second
 func (n *Node) openDNS(at netip.AddrPort) error {
 	current, err := host.DNS(n.Settings.ResolvConf)
 	n.resolvConf.Store(&current)
-	n.dns = server.New(server.Config{Addr: at, Upstreams: n.upstreams, Clients: n.Settings.Pods, Log: n.Agent.Log, Listen: n.ListenDNS})
+	n.dns = server.New(server.Config{Addr: at, Upstreams: n.upstreams, Clients: n.Settings.Pods, Log: n.Agent.Log, Listen: n.ListenDNS, PodAt: n.podAt})
 	return err
 }
+
+// connectPodsToDNS returns the runtime, wrapped so that the DNS server knows its clients.
+func (n *Node) connectPodsToDNS(runtime container.Runtime, clusterDNS netip.Addr) (_ container.Runtime, err error) {
+	n.dnsClients, err = poddns.Wrap(runtime, poddns.Config{
+		RunDir: n.Settings.RunDir, DataDir: n.Settings.DataDir, ClusterDNS: clusterDNS, Pod: n.findPod, Log: n.Agent.Log,
+	})
+	return n.dnsClients, err
+}
+
+func (n *Node) podAt(address netip.Addr) *corev1.Pod { return n.dnsClients.PodAt(address) }
 
 func (n *Node) upstreams() (addrs []string) {
 	for _, ip := range n.resolvConf.Load().Servers {

@@ -23,6 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/agent/member"
 	"github.com/troupe-sh/troupe/agent/noderuntime"
+	"github.com/troupe-sh/troupe/agent/poddns"
 	"github.com/troupe-sh/troupe/agent/replica"
 	"github.com/troupe-sh/troupe/agent/serving"
 	"github.com/troupe-sh/troupe/agent/settings"
@@ -68,6 +69,7 @@ type Node struct {
 	Services []lifecycle.Service
 
 	dns          *server.Server
+	dnsClients   *poddns.Runtime
 	resolvConf   atomic.Pointer[container.DNS] // the host's
 	imageGC      atomic.Pointer[images.GC]
 	registryAuth atomic.Pointer[pod.Keyring]
@@ -161,7 +163,9 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	c.Runtime.CheckAttached = n.checkAttached
 	c.Agent.Metrics.MustRegister(n.dns, c.Disks)
 	deps.DNS = n.dns
-	deps.Runtime = n.recordActivity()
+	if deps.Runtime, err = n.connectPodsToDNS(n.recordActivity(), deps.Machine.ClusterDNS); err != nil {
+		return nil, err
+	}
 	deps.Routes = routes
 	deps.Reserved = reserved.Scan
 	n.openServiceRules(&deps)

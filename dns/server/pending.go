@@ -20,14 +20,15 @@ const (
 // lookupInZone waits briefly for the records of a pending name, because a container starts before its address has
 // reached the zone.
 func (s *Server) lookupInZone(q dns.Question, from netip.Addr) (a zone.Answer, inZone bool) {
-	a, inZone = s.zone.Load().Lookup(q.Name, q.Qtype)
+	pod := s.config.PodAt(from)
+	a, inZone = s.zone.Load().LookupFor(pod, q.Name, q.Qtype)
 	if !a.Pending || !s.pending.TryAcquire(from, 1, usage.Limit[int]{Pool: maxPending}) {
 		return a, inZone
 	}
 	defer s.pending.Release(from, 1)
 	for start := time.Now(); a.Pending && time.Since(start) < pendingTimeout; {
 		time.Sleep(pendingInterval)
-		a, inZone = s.zone.Load().Lookup(q.Name, q.Qtype)
+		a, inZone = s.zone.Load().LookupFor(pod, q.Name, q.Qtype)
 	}
 	return a, inZone
 }

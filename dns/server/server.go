@@ -17,6 +17,7 @@ import (
 
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/dns/custom"
 	"github.com/troupe-sh/troupe/dns/zone"
@@ -42,6 +43,8 @@ type Config struct {
 	Log       *slog.Logger
 	// Listen opens both sockets for each call of [Server.Run]. The default is [Listen].
 	Listen func(context.Context, netip.AddrPort) (*net.UDPConn, *net.TCPListener, error)
+	// PodAt returns the local pod that has an address, or nil. It is optional; see [zone.Zone.LookupFor].
+	PodAt func(netip.Addr) *corev1.Pod
 }
 
 // Server is a cluster DNS server. It is safe for concurrent use.
@@ -64,6 +67,9 @@ type Server struct {
 func New(c Config) *Server {
 	if c.Listen == nil {
 		c.Listen = Listen
+	}
+	if c.PodAt == nil {
+		c.PodAt = func(netip.Addr) *corev1.Pod { return nil }
 	}
 	s := &Server{config: c, ready: make(chan struct{}), metrics: newMetrics()}
 	s.routes.Store(newRoutes(c, nil, s.metrics))

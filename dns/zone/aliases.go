@@ -31,16 +31,23 @@ func (z *Zone) lookupInNamespace(namespace, path, name string) nameRecords {
 	if n, taken := z.lookupService(namespace, path); taken {
 		return n
 	}
-	var services []*service
-	treesOf(z).aliases.Root().WalkPrefix(key(namespace, path+"/"), func(_, serviceKey []byte) bool {
+	services := z.servicesWithAlias(namespace, path)
+	if len(services) == 0 {
+		return nameRecords{}
+	}
+	return aliasRecords(name, services)
+}
+
+func (z *Zone) servicesWithAlias(namespace, alias string) (services []*service) {
+	treesOf(z).aliases.Root().WalkPrefix(key(namespace, alias+"/"), func(_, serviceKey []byte) bool {
 		s, _ := treesOf(z).services.Get(serviceKey) // setService keeps both trees consistent
 		services = append(services, s)
 		return len(services) == maxServicesPerAlias
 	})
-	if len(services) == 0 || z.hidesService(path) {
-		return nameRecords{}
+	if len(services) == 0 || z.hidesService(alias) {
+		return nil
 	}
-	return aliasRecords(name, services)
+	return services
 }
 
 // lookupService looks up the names that Kubernetes defines. A Service's own name is taken even without records.

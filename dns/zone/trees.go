@@ -15,6 +15,7 @@ type trees struct {
 	slices     *iradix.Tree[*discoveryv1.EndpointSlice] // <namespace>/<slice>
 	reverse    *iradix.Tree[owner]                      // see reverseKey
 	aliases    *iradix.Tree[[]byte]                     // <namespace>/<alias>/<service>, with the key in services
+	policies   *iradix.Tree[map[string][]string]        // <namespace>/<policy>, with the result of composenet.SharedWith
 }
 
 // txns holds the changes of an Edit, in one transaction per tree.
@@ -24,6 +25,7 @@ type txns struct {
 	slices     *iradix.Txn[*discoveryv1.EndpointSlice]
 	reverse    *iradix.Txn[owner]
 	aliases    *iradix.Txn[[]byte]
+	policies   *iradix.Txn[map[string][]string]
 }
 
 func treesOf(z *Zone) *trees { return z.trees.(*trees) }
@@ -37,13 +39,14 @@ func newTrees() *trees {
 		slices:     iradix.New[*discoveryv1.EndpointSlice](),
 		reverse:    iradix.New[owner](),
 		aliases:    iradix.New[[]byte](),
+		policies:   iradix.New[map[string][]string](),
 	}
 }
 
 func (t *trees) begin() *txns {
-	return &txns{t.namespaces.Txn(), t.services.Txn(), t.slices.Txn(), t.reverse.Txn(), t.aliases.Txn()}
+	return &txns{t.namespaces.Txn(), t.services.Txn(), t.slices.Txn(), t.reverse.Txn(), t.aliases.Txn(), t.policies.Txn()}
 }
 
 func (t *txns) commit() *trees {
-	return &trees{t.namespaces.Commit(), t.services.Commit(), t.slices.Commit(), t.reverse.Commit(), t.aliases.Commit()}
+	return &trees{t.namespaces.Commit(), t.services.Commit(), t.slices.Commit(), t.reverse.Commit(), t.aliases.Commit(), t.policies.Commit()}
 }

@@ -33,7 +33,7 @@ func layerOf(dir string) (layer int, topDir string) {
 
 // adapters are only for commands, tests and the packages below agent. Other code uses their ports.
 var adapters = []string{
-	"cluster/journal/raftlog", "cluster/consul", "cluster/issuer", "cluster/webhook", "runtime/ctrd", "netproxy/arp", "netproxy/conflict", "netproxy/connlog", "netproxy/firewall", "netproxy/healthcheck", "netproxy/ingress/peers", "netproxy/ingress/process", "netproxy/ingress/server", "netproxy/nfqueue", "netproxy/nft", "netproxy/podlink", "netproxy/route", "netproxy/wireguard", "dns/server",
+	"cluster/journal/raftlog", "cluster/consul", "cluster/issuer", "cluster/webhook", "runtime/ctrd", "netproxy/arp", "netproxy/conflict", "netproxy/connlog", "netproxy/dnsredirect", "netproxy/firewall", "netproxy/healthcheck", "netproxy/ingress/peers", "netproxy/ingress/process", "netproxy/ingress/server", "netproxy/nfqueue", "netproxy/nft", "netproxy/podlink", "netproxy/route", "netproxy/wireguard", "dns/server",
 }
 
 // crossDirectoryPorts may be imported by adapters in another top-level directory of the same layer.

@@ -1,6 +1,6 @@
 // Package resolver maintains the zone that this node's DNS server serves. It watches Services,
-// their endpoints and namespaces, and publishes the zone that package dns/zone builds from
-// them.
+// their endpoints, namespaces and NetworkPolicies, and publishes the zone that package dns/zone
+// builds from them.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     nothing
@@ -12,6 +12,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
@@ -43,7 +44,7 @@ type DNS interface {
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		r := &resolver{config: c}
-		r.changes = follow.Objects(c.Feed, "the objects that cluster DNS serves", r.rebuild, r.update, namespaces, services, endpointSlices)
+		r.changes = follow.Objects(c.Feed, "the objects that cluster DNS serves", r.rebuild, r.update, namespaces, services, endpointSlices, api.NetworkPolicies)
 		return r
 	}
 }
@@ -100,12 +101,16 @@ func apply(e *zone.Edit, c feed.ObjectChange) {
 		e.Service(o)
 	case *discoveryv1.EndpointSlice:
 		e.Slice(o)
+	case *networkingv1.NetworkPolicy:
+		e.Policy(o)
 	case nil: // the object was deleted
 		switch c.Key.Resource {
 		case namespaces:
 			e.NoNamespace(c.Key.Name)
 		case services:
 			e.NoService(c.Key.Namespace, c.Key.Name)
+		case api.NetworkPolicies:
+			e.NoPolicy(c.Key.Namespace, c.Key.Name)
 		case endpointSlices:
 			e.NoSlice(c.Key.Namespace, c.Key.Name)
 		}
