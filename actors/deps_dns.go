@@ -11,5 +11,6 @@ import (
 func (d NodeDeps) resolverConfig() resolver.Config {
 	return resolver.Config{Feed: d.Feed, DNS: d.DNS, Zone: zone.Options{
 		Domain: d.Machine.ClusterDomain, Server: d.Machine.ClusterDNS, Own: []netip.Prefix{d.Services.Prefix, d.Pods, d.Services6, d.Pods6},
+		OtherProxy: d.NoServiceRules,
 	}}
 }

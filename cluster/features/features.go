@@ -46,6 +46,7 @@ const (
 	RepositoryOptions    Feature = "Troupe/repositoryOptions"
 	ScaleToZero          Feature = "Troupe/scaleToZero"
 	SecurityProfiles     Feature = "Troupe/securityProfiles"
+	StableAddresses      Feature = "Troupe/stableAddresses"
 	UserNamespaces       Feature = "Troupe/userNamespaces"
 	VolumeAdoption       Feature = "Troupe/volumeAdoption"
 	VolumeImport         Feature = "Troupe/volumeImport"
@@ -78,6 +79,7 @@ var descriptions = map[Feature]string{
 	RepositoryOptions:    "backup repositories that are read-only or have no static access key",
 	ScaleToZero:          "scale to zero",
 	SecurityProfiles:     "appArmorProfile and seLinuxOptions",
+	StableAddresses:      "stable addresses of Compose services",
 	UserNamespaces:       "hostUsers: false",
 	VolumeAdoption:       "adopting orphaned volume data",
 	VolumeImport:         "importing volume data",
@@ -86,7 +88,7 @@ var descriptions = map[Feature]string{
 }
 
 // core are the features that every agent runs. An agent.Feature declares each of the others.
-var core = []Feature{CARotation, CredentialRevocation, DockerCompat, DualStack, Kubernetes137, NodeDiscovery, NodeTimeouts, PodNetworkCNI, PodRestart, PodStop, RepositoryOptions, SecurityProfiles, UserNamespaces, VolumeAdoption, VolumeImport, WireGuard, Witness}
+var core = []Feature{CARotation, CredentialRevocation, DockerCompat, DualStack, Kubernetes137, NodeDiscovery, NodeTimeouts, PodNetworkCNI, PodRestart, PodStop, RepositoryOptions, SecurityProfiles, StableAddresses, UserNamespaces, VolumeAdoption, VolumeImport, WireGuard, Witness}
 
 // All returns the features that this version knows.
 func All() []Feature { return slices.Sorted(maps.Keys(descriptions)) }

@@ -21,14 +21,19 @@ const (
 // reached the zone.
 func (s *Server) lookupInZone(q dns.Question, from netip.Addr) (a zone.Answer, inZone bool) {
 	pod := s.config.PodAt(from)
-	a, inZone = s.zone.Load().LookupFor(pod, q.Name, q.Qtype)
+	lookup := func() (zone.Answer, bool) {
+		z := s.zone.Load()
+		a, inZone := z.LookupFor(pod, q.Name, q.Qtype)
+		return z.WithOwnAddress(a, pod, from), inZone
+	}
+	a, inZone = lookup()
 	if !a.Pending || !s.pending.TryAcquire(from, 1, usage.Limit[int]{Pool: maxPending}) {
 		return a, inZone
 	}
 	defer s.pending.Release(from, 1)
 	for start := time.Now(); a.Pending && time.Since(start) < pendingTimeout; {
 		time.Sleep(pendingInterval)
-		a, inZone = s.zone.Load().LookupFor(pod, q.Name, q.Qtype)
+		a, inZone = lookup()
 	}
 	return a, inZone
 }

@@ -35,7 +35,7 @@ func (z *Zone) lookupInNamespace(namespace, path, name string) nameRecords {
 	if len(services) == 0 {
 		return nameRecords{}
 	}
-	return aliasRecords(name, services)
+	return z.aliasRecords(name, services)
 }
 
 func (z *Zone) servicesWithAlias(namespace, alias string) (services []*service) {
@@ -57,7 +57,7 @@ func (z *Zone) lookupService(namespace, path string) (n nameRecords, taken bool)
 	if !ok || s.object == nil {
 		return n, false
 	}
-	n = s.find(rest)
+	n = z.findInService(s, rest)
 	n.pending = rest == "" && !n.exists && s.object.Annotations[dockercompat.AliasesAnnotation] != ""
 	return n, n.exists || rest == ""
 }
@@ -74,10 +74,10 @@ func (z *Zone) hidesService(alias string) bool {
 }
 
 // aliasRecords returns the Services' addresses under the alias's name. A CNAME could refer to only one Service.
-func aliasRecords(name string, services []*service) (n nameRecords) {
+func (z *Zone) aliasRecords(name string, services []*service) (n nameRecords) {
 	for _, qtype := range []uint16{dns.TypeA, dns.TypeAAAA} {
 		for _, s := range services {
-			records := s.find("").records(qtype)
+			records := z.findInService(s, "").records(qtype)
 			for _, r := range records[:min(len(records), maxAddressesPerAlias-len(n.rrs))] {
 				r = dns.Copy(r)
 				r.Header().Name = name

@@ -22,7 +22,7 @@ func (z *Zone) LookupFor(pod *corev1.Pod, name string, qtype uint16) (Answer, bo
 	if len(services) == 0 {
 		return z.Lookup(name, qtype)
 	}
-	n := aliasRecords(dns.Fqdn(name), services)
+	n := z.aliasRecords(dns.Fqdn(name), services)
 	if external := services[0].atApex.alias; external != nil {
 		n.alias = &dns.CNAME{Hdr: header(dns.Fqdn(name), dns.TypeCNAME), Target: external.Target}
 	}

@@ -34,6 +34,8 @@ type Options struct {
 	Domain string         // the cluster domain, such as cluster.local
 	Server netip.Addr     // the cluster DNS address
 	Own    []netip.Prefix // the pod and Service ranges, whose reverse lookups are never forwarded
+	// OtherProxy means that another program forwards the traffic of Services, and only on their listed ports.
+	OtherProxy bool
 }
 
 // Zone is a snapshot of the cluster's DNS records. It is safe for concurrent use.
@@ -314,7 +316,7 @@ func (z *Zone) ptrRecords(a netip.Addr, name string) (found []dns.RR) {
 		switch {
 		case o.slice == nil:
 			isClusterIP = true
-		case !s.ready(o.slice.Endpoints[o.index]):
+		case !s.ready(o.slice.Endpoints[o.index]), s.forwardsAllPorts(): // the headless Service names such a pod
 			return false
 		default:
 			target = endpointLabel(o.slice.Endpoints[o.index], a) + "." + s.apex
