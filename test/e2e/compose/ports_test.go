@@ -4,7 +4,6 @@ package compose
 
 import (
 	"net/http"
-	"strings"
 	"testing"
 
 	"github.com/troupe-sh/troupe/test/e2e"
@@ -64,9 +63,8 @@ services:
 	}
 }
 
-// httpd logs the source address of each request. Only a port at the node's own address keeps the client's, and "up"
-// says so for the other.
-func TestAPortAtTheNodesAddressKeepsTheClientsAddress(t *testing.T) {
+// httpd logs the source address of each request.
+func TestAPublishedPortKeepsTheClientsAddress(t *testing.T) {
 	t.Parallel()
 	network := lab.NewSwitch(t)
 	node := e2e.StartWith(t, lab.Options{Switch: network, Containerd: lab.StartContainerd(t)}, "busybox")
@@ -75,23 +73,17 @@ func TestAPortAtTheNodesAddressKeepsTheClientsAddress(t *testing.T) {
 services:
   everywhere: {image: busybox, init: true, command: httpd -f -v -h /etc, ports: ["8181:80"]}
   here: {image: busybox, init: true, command: httpd -f -v -h /etc, ports: ["`+node.Addr.String()+`:8182:80"]}`)
-	p.mentions(p.compose("up"), "hide clients' addresses")
+	p.compose("up")
 
 	visitor := lab.NewHost(t, lab.Options{Switch: network})
-	for _, c := range []struct {
-		service, port string
-		seesClient    bool
-	}{{"everywhere", "8181", false}, {"here", "8182", true}} {
-		lab.Eventually(t, e2e.Timeout, c.service+" responds", func() error {
-			response, err := visitor.HTTP().Get("http://" + node.Addr.String() + ":" + c.port + "/hosts")
+	for service, port := range map[string]string{"everywhere": "8181", "here": "8182"} {
+		lab.Eventually(t, e2e.Timeout, service+" responds", func() error {
+			response, err := visitor.HTTP().Get("http://" + node.Addr.String() + ":" + port + "/hosts")
 			if err != nil {
 				return err
 			}
 			return response.Body.Close()
 		})
-		e2e.WaitOutput(t, node, "response:200", "logs", "deployment/"+c.service)
-		if log := p.Troupe("logs", "deployment/"+c.service); strings.Contains(log, visitor.Addr.String()) != c.seesClient {
-			t.Errorf("%s must log the client %s: %t, but has:\n%s", c.service, visitor.Addr, c.seesClient, log)
-		}
+		e2e.WaitOutput(t, node, visitor.Addr.String(), "logs", "deployment/"+service)
 	}
 }

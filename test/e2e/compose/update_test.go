@@ -160,7 +160,7 @@ func TestClientsFollowAReplacedBackend(t *testing.T) {
 	t.Parallel()
 	p := newProject(t, e2e.Shared(t), `
 services:
-  backend: &backend {image: busybox, command: httpd -f -h /etc, stop_grace_period: 3s, environment: ["VERSION=${VERSION:-1}"]}
+  backend: &backend {image: busybox, command: httpd -f -h /etc, stop_grace_period: 3s, environment: ["VERSION=${VERSION:-1}"], x-troupe: {stable_ip: false}}
   stable: {<<: *backend, expose: [80], x-troupe: {stable_ip: true}}
   client: {<<: *idle, depends_on: [backend, stable]}
   nginx:

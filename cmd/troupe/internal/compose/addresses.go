@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 )
 
-// A service's name resolves to its pods. Unlike a container that Docker re-creates, a new pod has a new address.
+// Without a stable address, a service's name resolves to its pods, and a new pod has a new address.
 
 // awaitOldPods waits until a service's name no longer resolves to replaced pods, whose addresses a starting client could keep.
 func (u *up) awaitOldPods(ctx context.Context, service string) {
@@ -41,14 +41,18 @@ func (u *up) warnOfNewAddresses(ctx context.Context) {
 		if before == nil || !wasHeadless || !u.hasNewTemplate(ctx, before) {
 			continue
 		}
+		isStable := hasStableAddress(u.existing, s.Name) && u.keepsAddress(s.Name) && !slices.ContainsFunc(u.nodes, ignoresAddressAnnotations)
 		var clients []string
 		for _, o := range ofKind(u.owned, kindDeployment) {
+			if isStable && isExtended(o) { // an older client may have looked the name up before it had that address
+				continue
+			}
 			if slices.Contains(strings.Split(o.GetAnnotations()[dependsOnAnnotation], ","), name) && !u.hasNewTemplate(ctx, o) {
 				clients = append(clients, keyOf(o).String())
 			}
 		}
 		if len(clients) > 0 {
-			u.warn(`service %q has a new IP address: if its clients keep the old one, run "troupe -n %s rollout restart %s"; x-troupe.stable_ip avoids this`,
+			u.warn(`service %q has a new IP address: if its clients keep the old one, run "troupe -n %s rollout restart %s"`,
 				s.Name, u.namespace, strings.Join(clients, " "))
 		}
 	}

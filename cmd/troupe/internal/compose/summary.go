@@ -39,8 +39,9 @@ func (u *up) summarize(ctx context.Context) error {
 			u.report("%s: %s", s.Name, url)
 		}
 	}
-	if slices.ContainsFunc(ofKind(objects, kindService), publishesPorts) {
-		u.report("published ports hide clients' addresses, so apps must not trust private ones; NODE_ADDRESS:PORT:PORT keeps them")
+	allClientsAreShown := len(u.nodes) == 1 && !ignoresAddressAnnotations(u.nodes[0])
+	if !allClientsAreShown && slices.ContainsFunc(ofKind(objects, kindService), publishesPorts) {
+		u.report("published ports can hide clients' addresses, as on a node that does not run the service, so apps must not trust private ones")
 	}
 	u.report("project %s is up in namespace %s", u.projectName, u.namespace)
 	return nil

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apimachinery/pkg/util/validation"
 
@@ -24,15 +25,39 @@ func (s *service) addNameService() {
 		s.failf("x-troupe.stable_ip", "forwards only known ports; list them in expose")
 	}
 	if s.sleeps() || s.extension.stableIP {
-		// Only a cluster IP can hold connections and outlast a pod. A health check that called it would wait for its own success.
+		// This cluster IP forwards only to ready pods. A health check that called it would wait for its own success.
 		own := slices.DeleteFunc(appendNew(aliases, s.name), func(name string) bool { return !isHostName(name) })
 		s.pod.Spec.HostAliases = withHostNames(s.pod.Spec.HostAliases, "127.0.0.1", own...)
 		s.clusterIPs.Insert(s.config.Name)
 	} else {
 		object.Spec.ClusterIP = corev1.ClusterIPNone
 		object.Spec.PublishNotReadyAddresses = true
+		s.addStableAddress(object)
 	}
 	s.addSharedObject("v1", "Service", object)
+}
+
+// addStableAddress adds a Service whose cluster IP outlasts the pods, and makes the headless Service's names resolve
+// to it. Nodes that cannot forward all of its ports still respond with the pods' addresses.
+func (s *service) addStableAddress(headless *corev1.Service) {
+	if s.pod.Spec.HostNetwork || s.runsOnce() || s.extension.podIP {
+		return
+	}
+	// The API requires a port. The listed ones also keep working for running clients after a downgrade.
+	const maxListed, discardPort = 16, 9
+	ports := headless.Spec.Ports[:min(len(headless.Spec.Ports), maxListed)]
+	if len(ports) == 0 {
+		ports = []corev1.ServicePort{servicePort(corev1.ProtocolTCP, discardPort, discardPort)}
+	}
+	stable := &corev1.Service{ObjectMeta: s.metadata("-stable-ip"), Spec: corev1.ServiceSpec{
+		Type: corev1.ServiceTypeClusterIP, Selector: s.serviceLabels(), Ports: ports, PublishNotReadyAddresses: true,
+	}}
+	metav1.SetMetaDataAnnotation(&stable.ObjectMeta, dockercompat.AllPortsAnnotation, "true")
+	s.addSharedObject("v1", "Service", stable)
+	// The name of several replicas lists them all. The cluster IP remains for the clients that already have it.
+	if s.config.GetScale() <= 1 {
+		metav1.SetMetaDataAnnotation(&headless.ObjectMeta, dockercompat.StableAddressAnnotation, stable.Name)
+	}
 }
 
 // aliases returns the names under which Docker's DNS knows the service.

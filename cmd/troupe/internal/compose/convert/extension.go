@@ -36,7 +36,8 @@ type settings struct {
 	hosts     []string
 	port      int32
 	sleep     string
-	stableIP  bool
+	stableIP  bool              // stable_ip is true
+	podIP     bool              // stable_ip is false
 	copyBinds []string          // paths in the container
 	storage   map[string]string // by key
 }
@@ -84,6 +85,7 @@ func (s *settings) set(key string, value any) error {
 			return errors.New("must be true or false")
 		}
 		s.stableIP = text == "true"
+		s.podIP = text == "false"
 	case "size":
 		// The lower bound catches a missing unit, and "500m", which Kubernetes reads as half a byte.
 		if size, err := resource.ParseQuantity(text); err != nil || size.CmpInt64(16<<20) < 0 || size.CmpInt64(volumepolicy.Largest) > 0 {

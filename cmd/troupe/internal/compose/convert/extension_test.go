@@ -93,6 +93,11 @@ func TestProxiesKeepReachingTheirBackends(t *testing.T) {
 	const proxy = `proxy: {image: "nginx:1", depends_on: [web]}`
 	examples{
 		"by a restart": {otherServices: proxy, want: `plan: {Services: [{}, {DependsOn: [{Restart: true}]}]}`},
+		"by a stable address": {
+			want: `Service/web: {metadata: {annotations: {troupe.sh/stable-address: web-stable-ip}}}, Service/web-stable-ip: {spec: {ports: [{port: 9}]}}`,
+		},
+		"which replicas do not use": {webKeys: `scale: 2`, want: `Service/web: {metadata: {annotations: {troupe.sh/stable-address: absent}}}`},
+		"which can be turned off":   {webKeys: `x-troupe: {stable_ip: false}`, want: `Service/web-stable-ip: absent`},
 		"by a cluster IP": {
 			webKeys:       `expose: [80], x-troupe: {stable_ip: true}`,
 			otherServices: proxy,

@@ -34,8 +34,11 @@ func (s *service) setDependencies() {
 		if _, enabled := s.project.Services[name]; enabled {
 			d := s.config.DependsOn[name]
 			changesIP := d.Condition != types.ServiceConditionCompletedSuccessfully && !s.clusterIPs.Has(name)
-			d.Restart = d.Restart || changesIP && s.resolvesOnce()
-			s.result.DependsOn = append(s.result.DependsOn, Dependency{Service: name, Condition: d.Condition, Required: d.Required, Restart: d.Restart})
+			forAddress := !d.Restart && changesIP && s.resolvesOnce()
+			s.result.DependsOn = append(s.result.DependsOn, Dependency{
+				Service: name, Condition: d.Condition, Required: d.Required,
+				Restart: d.Restart || forAddress, RestartIsForAddress: forAddress,
+			})
 		}
 	}
 }

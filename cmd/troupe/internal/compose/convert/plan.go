@@ -46,6 +46,8 @@ type Dependency struct {
 	Condition string // such as [types.ServiceConditionHealthy]
 	Required  bool   // if false, a failure is only a warning
 	Restart   bool   // restart the dependent service after an update of Service
+	// RestartIsForAddress means that the file does not request Restart: a proxy needs it if Service changes its address.
+	RestartIsForAddress bool
 }
 
 // Reference names an object that the project uses but does not create.

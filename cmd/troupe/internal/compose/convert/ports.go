@@ -12,6 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/troupe-sh/troupe/api/dockercompat"
 )
 
 // maxPorts keeps a service's objects within the API's size limit. Kubernetes has no port ranges.
@@ -109,7 +111,9 @@ func (s *service) addPublicService(nameSuffix string, spec corev1.ServiceSpec) {
 	spec.Selector = s.serviceLabels()
 	// Docker forwards to an unhealthy container too. Rolling updates and waking, however, depend on readiness.
 	spec.PublishNotReadyAddresses = s.exclusive && !s.sleeps()
-	s.addObject("v1", "Service", &corev1.Service{ObjectMeta: s.metadata(nameSuffix), Spec: spec})
+	object := &corev1.Service{ObjectMeta: s.metadata(nameSuffix), Spec: spec}
+	object.Annotations = map[string]string{dockercompat.ClientAddressAnnotation: "true"}
+	s.addObject("v1", "Service", object)
 }
 
 // declaredPorts returns the container's ports that x-troupe.port, "ports" and "expose" name.
