@@ -15,6 +15,7 @@ func MakeLasting(s *Service, hostname string) error {
 	annotations := map[string]string{
 		dockercompat.KeepFilesAnnotation: s.Workload.GetName(),
 		dockercompat.RestartAnnotation:   dockercompat.RestartAlways,
+		dockercompat.ResolverAnnotation:  "true",
 	}
 	if s.MayComplete {
 		annotations[dockercompat.RestartAnnotation] = dockercompat.RestartOnFailure
