@@ -10,6 +10,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/apiserver/clusterimages"
+	"github.com/troupe-sh/troupe/apiserver/imageresolver"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -48,6 +49,17 @@ func (a *Agent) ClusterImages(c clusterimages.Config) *clusterimages.Service {
 	return clusterimages.New(c)
 }
 
+// ImageResolver completes c with the agent's node, replica and images actor, and returns the service.
+func (a *Agent) ImageResolver(c imageresolver.Config) *imageresolver.Service {
+	c.Node = a.Node
+	c.Hub = a.Replica
+	c.Verify = a.Verify
+	c.Provide = func(ctx context.Context, m pod.ProvideImage) (container.Image, error) {
+		return pullImage(ctx, a.System.Root, a.System.NewLocalPID(actors.ImagesPath), m, func(container.Step) {})
+	}
+	return imageresolver.New(c)
+}
+
 // pull has the node tree pull an image. Concurrent requests share one pull.
 func (a *Agent) pull(ctx context.Context, name string, auth container.Auth, step func(container.Step)) (container.Image, error) {
 	return pullImage(ctx, a.System.Root, a.System.NewLocalPID(actors.ImagesPath), pod.PullImage{Name: name, Auth: auth}, step)
@@ -55,7 +67,7 @@ func (a *Agent) pull(ctx context.Context, name string, auth container.Auth, step
 
 // pullImage calls the images actor from outside the actors, and reports progress to step. The pull
 // continues after ctx ends if other callers wait for it.
-func pullImage(ctx context.Context, root *actor.RootContext, images *actor.PID, m pod.PullImage, step func(container.Step)) (container.Image, error) {
+func pullImage[M pod.PullImage | pod.ProvideImage](ctx context.Context, root *actor.RootContext, images *actor.PID, m M, step func(container.Step)) (container.Image, error) {
 	steps := make(chan container.Step, 1)
 	found := make(chan pod.ImageFound, 1)
 	receiver := root.Spawn(actor.PropsFromFunc(func(c actor.Context) {

@@ -28,10 +28,12 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/dashboardlink"
 	"github.com/troupe-sh/troupe/api/kubescheme"
+	"github.com/troupe-sh/troupe/api/podimage"
 	"github.com/troupe-sh/troupe/apiserver/aggregation"
 	"github.com/troupe-sh/troupe/apiserver/auditlog"
 	"github.com/troupe-sh/troupe/apiserver/dashboard/sessions"
 	"github.com/troupe-sh/troupe/apiserver/dashboard/sources"
+	"github.com/troupe-sh/troupe/apiserver/imageresolver"
 	"github.com/troupe-sh/troupe/apiserver/oidc"
 	"github.com/troupe-sh/troupe/apiserver/ondemand"
 	"github.com/troupe-sh/troupe/apiserver/rights"
@@ -88,6 +90,9 @@ type Config struct {
 	Done <-chan struct{}
 	Log  *slog.Logger
 
+	// Images serves pods/resolve-image. It can be nil.
+	Images *imageresolver.Service
+
 	Admission []Admission // hooks that Troupe's features add to admission
 }
 
@@ -126,7 +131,7 @@ type Server struct {
 	oidc            oidc.Authenticator
 	admission       admission
 	sessions        *sessions.Store
-	pods            rest.Updater // the storage of pods, for restart requests
+	pods            rest.CreaterUpdater // the storage of pods, for their subresources restart and resolve-image
 }
 
 // New builds the handlers. Nothing runs until a request comes, or Start is called.
@@ -154,6 +159,9 @@ func New(c Config) (*Server, error) {
 	mux.Handle("/api", s.container)
 	mux.Handle("/api/", s.container)
 	mux.HandleFunc(restartRoute, s.serveRestart)
+	if s.config.Images != nil {
+		mux.HandleFunc(resolveImageRoute, s.serveResolveImage)
+	}
 	mux.Handle("/apis", s.afterExtensionsReady(s.readOnly(s.discovery.serve())))
 	mux.Handle("/apis/{$}", s.afterExtensionsReady(s.readOnly(s.discovery.serve())))
 	mux.Handle("/apis/{group}", s.afterExtensionsReady(s.readOnly(s.discovery.group(unknown))))
@@ -208,9 +216,9 @@ var requestInfos = &request.RequestInfoFactory{
 	GrouplessAPIPrefixes: sets.NewString("api"),
 }
 
-// longRunning reports whether a request is a watch or a stream, which has no timeout.
+// longRunning reports whether a request is a watch, a stream or an image pull, which has no timeout.
 var longRunning = genericfilters.BasicLongRunningRequestCheck(
-	sets.NewString("watch", "proxy"), sets.NewString("attach", "exec", "log", "portforward", "proxy"))
+	sets.NewString("watch", "proxy"), sets.NewString("attach", "exec", "log", "portforward", "proxy", podimage.Subresource))
 
 // withFilterChain wraps h in the filter chain. The last filter listed runs first.
 func (s *Server) withFilterChain(h http.Handler) http.Handler {

@@ -30,6 +30,9 @@ func (s *Server) withAuthorization(h http.Handler) http.Handler {
 		if restartsPod(attributes) {
 			attributes = asDeletion{attributes}
 		}
+		if resolvesImage(attributes) {
+			attributes = asCreation{attributes}
+		}
 		decision, reason, err := s.authorizer.Authorize(r.Context(), attributes)
 		if decision == authorizer.DecisionAllow && opensStream(attributes) { // otherwise read access would allow exec over WebSocket
 			attributes = asCreateVerb{attributes}

@@ -51,7 +51,7 @@ func (s *Server) install() error {
 		return err
 	}
 	core := storages[corev1.SchemeGroupVersion]
-	s.pods = core["pods"].(rest.Updater)
+	s.pods = core["pods"].(rest.CreaterUpdater)
 	maps.Copy(core, streams(s.config.Store, s.config.Streams))
 	maps.Copy(core, proxies(s.config.Store, s.config.Pods))
 	relay, _ := s.config.Streams.(*Relay) // nil if requests cannot be forwarded to other nodes

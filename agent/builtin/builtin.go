@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/nodecheck"
 	"github.com/troupe-sh/troupe/apiserver/clusterimages"
+	"github.com/troupe-sh/troupe/apiserver/imageresolver"
 	"github.com/troupe-sh/troupe/internal/hang"
 	"github.com/troupe-sh/troupe/netproxy/nft"
 	"github.com/troupe-sh/troupe/runtime/layers"
@@ -43,16 +44,17 @@ func All(h Host) agent.Features {
 
 // Host is what features can use of the agent and its host.
 type Host struct {
-	Agent     *agent.Agent
-	Settings  *settings.Settings
-	Cluster   string // the cluster's name; empty on a single node
-	Peers     Peers
-	Mesh      *nodemesh.Mesh         // nil on a single node
-	HostPorts *nft.HostPorts         // the nftables rules of the pods' host ports
-	Images    *clusterimages.Service // distributes pushed and loaded images
-	OpenLayer layers.Open            // reads a local image layer, for other nodes
-	Exit      lifecycle.Exit         // stops the agent
-	Monitor   *hang.Monitor          // checks the liveness of helper processes; optional
+	Agent         *agent.Agent
+	Settings      *settings.Settings
+	Cluster       string // the cluster's name; empty on a single node
+	Peers         Peers
+	Mesh          *nodemesh.Mesh         // nil on a single node
+	HostPorts     *nft.HostPorts         // the nftables rules of the pods' host ports
+	Images        *clusterimages.Service // distributes pushed and loaded images
+	ImageResolver *imageresolver.Service // provides images before their pods exist
+	OpenLayer     layers.Open            // reads a local image layer, for other nodes
+	Exit          lifecycle.Exit         // stops the agent
+	Monitor       *hang.Monitor          // checks the liveness of helper processes; optional
 
 	// Systemd is true if the agent is a systemd service.
 	Systemd bool

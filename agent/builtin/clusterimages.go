@@ -54,7 +54,9 @@ func (h Host) clusterImages() agent.Feature {
 	f := ClusterImages(h.Images)
 	f.Observer = h.observeImageMigration
 	f.RegisterGRPC = func(r grpc.ServiceRegistrar) { messages.RegisterImagesServer(r, h.Images) }
-	f.ServePeers = func(next http.Handler) http.Handler { return h.Images.Serve(next, h.Peers.Sender, h.OpenLayer) }
+	f.ServePeers = func(next http.Handler) http.Handler {
+		return h.Images.Serve(h.ImageResolver.Serve(next, h.Peers.Sender), h.Peers.Sender, h.OpenLayer)
+	}
 	return f
 }
 

@@ -24,6 +24,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/serving"
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/apiserver/clusterimages"
+	"github.com/troupe-sh/troupe/apiserver/imageresolver"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/listener"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
@@ -191,9 +192,10 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	}
 	listeners := &serving.Listeners{Agent: a, Credentials: keys, Clients: clients}
 	clusterImages := a.ClusterImages(clusterimages.Config{Store: containers.Containers, Servers: cluster.Servers, Workers: cluster.Workers})
+	imageResolver := a.ImageResolver(imageresolver.Config{Image: containers.Containers.Image, Servers: cluster.Servers, Workers: cluster.Workers})
 	a.Features = builtin.All(builtin.Host{
 		Agent: a, Settings: s, Cluster: cluster.Name(), Peers: cluster, Mesh: cluster.Mesh(), LastContact: state.LastContact, ServeAPI: listeners.CertifyAndServe,
-		HostPorts: containers.HostPorts, Images: clusterImages, OpenLayer: containers.Containers.Layer, Exit: exit, SaveNetwork: keys.SaveNetwork,
+		HostPorts: containers.HostPorts, Images: clusterImages, ImageResolver: imageResolver, OpenLayer: containers.Containers.Layer, Exit: exit, SaveNetwork: keys.SaveNetwork,
 		Systemd: manager.Systemd != nil, LeaseLeft: containers.Keeper.LeaseLeft, TestContainer: containers.Containers.TestContainer, Monitor: monitor,
 	})
 	startup, permanent := a.Features.Services()
@@ -215,7 +217,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	defer stopRunning()
 	apiServer, err := serving.Open(running, serving.Config{
 		Settings: s, Agent: a, Cluster: cluster, Single: single, Credentials: keys, Listeners: listeners,
-		Replica: state, Runtime: containers, Disks: disks, Images: clusterImages, LogLevel: level,
+		Replica: state, Runtime: containers, Disks: disks, Images: clusterImages, ImageResolver: imageResolver, LogLevel: level,
 	})
 	if err != nil {
 		return err

@@ -28,6 +28,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/agentapi"
 	"github.com/troupe-sh/troupe/apiserver/auditlog"
 	"github.com/troupe-sh/troupe/apiserver/clusterimages"
+	"github.com/troupe-sh/troupe/apiserver/imageresolver"
 	"github.com/troupe-sh/troupe/apiserver/members"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/cluster/installer"
@@ -42,17 +43,18 @@ import (
 
 // Config is what the API needs of the node.
 type Config struct {
-	Settings    *settings.Settings
-	Agent       *agent.Agent
-	Cluster     *member.Cluster  // nil on a single node
-	Single      *singlenode.Node // nil in a cluster, and on a single node without the TLS API
-	Credentials *credentials.Credentials
-	Listeners   *Listeners
-	Replica     *replica.Replica
-	Runtime     *noderuntime.Runtime
-	Disks       *disk.Store
-	Images      *clusterimages.Service
-	LogLevel    *slog.LevelVar
+	Settings      *settings.Settings
+	Agent         *agent.Agent
+	Cluster       *member.Cluster  // nil on a single node
+	Single        *singlenode.Node // nil in a cluster, and on a single node without the TLS API
+	Credentials   *credentials.Credentials
+	Listeners     *Listeners
+	Replica       *replica.Replica
+	Runtime       *noderuntime.Runtime
+	Disks         *disk.Store
+	Images        *clusterimages.Service
+	ImageResolver *imageresolver.Service
+	LogLevel      *slog.LevelVar
 }
 
 // Server is a node's API server.
@@ -76,7 +78,7 @@ func Open(ctx context.Context, c Config) (s *Server, err error) {
 		return nil, err
 	}
 	rest := apiserver.Config{
-		Audit: s.audit, Usage: s.usages, Tokens: c.Credentials.Tokens,
+		Audit: s.audit, Usage: s.usages, Tokens: c.Credentials.Tokens, Images: c.ImageResolver,
 		Streams: stream.New(stream.Config{
 			Runtime: nodeRuntime.Containers, LogDir: poddir.LogDir(opts.DataDir), DeletedLogDir: nodeRuntime.DeletedLogs.Dir(),
 			Drain: nodeRuntime.Keeper.Drain, Attach: nodeRuntime.Keeper.Attach, Log: a.Log,

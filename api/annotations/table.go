@@ -19,10 +19,11 @@ var kindsOf = map[string][]string{
 	"after-backup":     {pod},
 	"backup-container": {pod},
 
-	"max-restart-backoff": {pod},
-	"docker-restart":      {pod},
-	"keep-files":          {pod},
-	"stopped":             {pod},
+	"max-restart-backoff":   {pod},
+	"cluster-image-digests": {pod},
+	"docker-restart":        {pod},
+	"keep-files":            {pod},
+	"stopped":               {pod},
 
 	"fill-from-image":   {pod},
 	"image-healthcheck": {pod},

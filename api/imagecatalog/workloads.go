@@ -1,9 +1,12 @@
 package imagecatalog
 
 import (
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 )
 
 // Workloads are the resources whose objects refer to images.
@@ -36,5 +39,18 @@ func ImagesOf(o api.Object) (images []string) {
 			images = append(images, v.Reference)
 		}
 	}
-	return images
+	return append(images, dockercompat.PinnedImages(podAnnotations(o))...)
+}
+
+// podAnnotations covers the kinds that "troupe compose" creates.
+func podAnnotations(o api.Object) map[string]string {
+	switch o := o.(type) {
+	case *corev1.Pod:
+		return o.Annotations
+	case *appsv1.Deployment:
+		return o.Spec.Template.Annotations
+	case *batchv1.Job:
+		return o.Spec.Template.Annotations
+	}
+	return nil
 }

@@ -13,6 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	kadmission "k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/admission/initializer"
+	"k8s.io/apiserver/pkg/admission/plugin/resourcequota"
 	webhook "k8s.io/apiserver/pkg/admission/plugin/webhook/initializer"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 	serverstorage "k8s.io/apiserver/pkg/server/storage"
@@ -127,7 +128,8 @@ func (p *pluginSpec) appliesTo(resource string, state *journal.State) bool {
 func (c *Chain) forEachPlugin(ctx context.Context, a kadmission.Attributes, yield func(kadmission.Interface) error) error {
 	resource, state := a.GetResource().GroupResource().String(), c.config.Hub.Snapshot()
 	for _, m := range c.plugins {
-		if !m.appliesTo(resource, state) {
+		skipped := m.name == resourcequota.PluginName && a.IsDryRun() && skipsQuotas(ctx)
+		if skipped || !m.appliesTo(resource, state) {
 			continue
 		}
 		plugin, err := m.plugin()

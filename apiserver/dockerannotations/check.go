@@ -51,6 +51,7 @@ func Check(o api.Object) field.ErrorList {
 			c = checker{path: strings.TrimSuffix(path, "spec") + "metadata", annotations: podAnnotations(o)}
 			c.checkVolumes(o, spec)
 			c.checkContainers(spec)
+			c.checkImageDigests()
 			c.checkChoice(dockercompat.StoppedAnnotation, "true", "false")
 			c.checkChoice(dockercompat.RestartAnnotation, dockercompat.RestartAlways, dockercompat.RestartOnFailure)
 		}

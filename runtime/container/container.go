@@ -347,6 +347,14 @@ type Image struct {
 	// Pulled maps each pulled name and digest to the fingerprints of the credentials that pulled it. Other names
 	// were imported, and any pod may use them.
 	Pulled map[string][]string
+	// Tags has the details of each of Names.
+	Tags map[string]Tag
+}
+
+// Tag is one name of an image.
+type Tag struct {
+	Digest string    // sha256:… of its manifest or index
+	At     time.Time // of its last pull or import
 }
 
 // Disk is the file system that holds the images.

@@ -143,6 +143,7 @@ func (i *images) all(ctx context.Context) (map[string]*image, error) {
 			merged.Digests = nil
 			merged.At = time.Time{}
 			merged.Pulled = map[string][]string{}
+			merged.Tags = map[string]container.Tag{}
 			merged.imported = map[string]bool{}
 			fresh[img.ID] = merged
 		}
@@ -171,6 +172,7 @@ func (img *image) addName(record coreimages.Image) {
 	}
 	if _, isDigest := named.(reference.Digested); !isDigest {
 		img.Names = append(img.Names, named.String())
+		img.Tags[named.String()] = container.Tag{Digest: record.Target.Digest.String(), At: record.UpdatedAt}
 	}
 	digested := named.Name() + "@" + record.Target.Digest.String()
 	img.Digests = append(img.Digests, digested)
@@ -352,6 +354,7 @@ func (img *image) clone() container.Image {
 	clone.Names = slices.Clone(clone.Names)
 	clone.Digests = slices.Clone(clone.Digests)
 	clone.Pulled = maps.Clone(clone.Pulled)
+	clone.Tags = maps.Clone(clone.Tags)
 	return clone
 }
 
@@ -428,6 +431,7 @@ func (r *Runtime) importImages(ctx context.Context, archive io.Reader, beforeNam
 			beforeNaming(name)
 			if previous, ok := previousByName[name]; ok {
 				r.protectFromGC(ctx, previous)
+				r.keepIfPinned(ctx, previous)
 			}
 			return true
 		}))

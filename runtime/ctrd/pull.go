@@ -96,7 +96,9 @@ func (r *Runtime) pull(ctx context.Context, fullName string, auth container.Auth
 		}
 	}()
 	before, err := r.client.ImageService().Get(ctx, fullName)
-	if err != nil && !errdefs.IsNotFound(err) {
+	if err == nil {
+		r.keepIfPinned(ctx, before)
+	} else if !errdefs.IsNotFound(err) {
 		return translateError(err)
 	}
 

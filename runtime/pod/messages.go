@@ -226,6 +226,14 @@ type (
 		Pod    *corev1.Pod
 	}
 
+	// ProvideImage is FindImage for a pod that does not exist yet.
+	ProvideImage struct {
+		Name      string
+		Policy    corev1.PullPolicy
+		Namespace string
+		Secrets   []*corev1.Secret // its imagePullSecrets
+	}
+
 	// PullImage pulls an image even if it is present. The replies are ImagePulling, periodic ImageSteps, and
 	// ImageFound.
 	PullImage struct {

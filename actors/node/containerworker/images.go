@@ -3,11 +3,13 @@ package containerworker
 import (
 	"errors"
 	"fmt"
+	"runtime"
 	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -40,7 +42,7 @@ type images struct {
 	phase     imagePhase
 	mounted   map[string]bool // the image volumes that are present, by reference
 	own       container.Image // set once all images are present
-	ownName   string          // the spec's image that own was requested for
+	ownName   string          // the name that own was requested for
 	pulling   time.Time       // when the current pull began; zero if there is none
 	failures  int             // failed pulls
 	lastError error           // of the last failed pull
@@ -90,7 +92,12 @@ func (s *state) nextImage() neededImage {
 			return v
 		}
 	}
-	return neededImage{image: s.spec.Image, policy: s.spec.ImagePullPolicy}
+	return neededImage{image: s.ownImage(), policy: s.spec.ImagePullPolicy}
+}
+
+// ownImage returns the name of the container's image on this node.
+func (s *state) ownImage() string {
+	return dockercompat.PinnedImage(s.pod.Annotations, s.spec.Image, runtime.GOARCH)
 }
 
 // ensureImages requests the next missing image, or tries to start the container if all are present.
@@ -249,7 +256,7 @@ func (s *state) resetImages() {
 	if s.images.phase == pulled {
 		s.images.phase = present
 	}
-	if s.spec.ImagePullPolicy == corev1.PullAlways || s.spec.Image != s.images.ownName {
+	if s.spec.ImagePullPolicy == corev1.PullAlways || s.ownImage() != s.images.ownName {
 		s.images.phase = missing
 	}
 	for _, v := range s.imageVolumes() {

@@ -44,6 +44,7 @@ func (s *state) tryStart() []effect {
 	if err != nil {
 		return s.configFailed(err)
 	}
+	spec.Image = s.images.ownName // can have a digest that s.spec lacks; see ownImage
 	s.setPhase(creating)
 	s.start.exitedEarly, s.start.ambiguousErr = false, nil
 	return []effect{launch{spec, s.pod, s.spec, setting}}

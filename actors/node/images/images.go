@@ -4,7 +4,7 @@
 // unused images.
 //
 //	Supervisor  node: 5 restarts in 1m
-//	Accepts     pod.FindImage pod.PullImage pod.ImagesLoaded pod.CollectImages
+//	Accepts     pod.FindImage pod.ProvideImage pod.PullImage pod.ImagesLoaded pod.CollectImages
 //	Emits       pod.ImagePulling pod.ImageStep pod.ImageFound pod.ImagesCollected to the requester; pod.ImageFound again when an absent image appears; pod.ImagesCollected to imagecopies
 //	On restart  cancels its pulls and forgets pending requests; the requesters retry
 package images
@@ -66,6 +66,8 @@ func (i *images) Receive(ctx actor.Context) {
 		i.scheduleGC(ctx)
 	case pod.FindImage:
 		i.find(ctx, i.podRequest(ctx.Sender(), m))
+	case pod.ProvideImage:
+		i.find(ctx, i.tenantRequest(ctx.Sender(), m))
 	case pod.PullImage:
 		i.find(ctx, i.manualRequest(ctx.Sender(), m))
 	case pod.ImagesLoaded:

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/step"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/imagecatalog"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -22,7 +23,7 @@ import (
 
 // podRequest builds a container's request, with its pod's registry credentials.
 func (i *images) podRequest(who *actor.PID, m pod.FindImage) *request {
-	req := &request{requester: who, name: m.Name, namespace: m.Pod.Namespace, podUID: m.Pod.UID, policy: m.Policy}
+	var missing []string
 	var secrets []*corev1.Secret
 	if len(m.Pod.Spec.ImagePullSecrets) > 0 {
 		sources, err := i.config.Feed.Sources(m.Pod)
@@ -33,11 +34,21 @@ func (i *images) podRequest(who *actor.PID, m pod.FindImage) *request {
 			if s := sources.Secrets[ref.Name]; s != nil {
 				secrets = append(secrets, s)
 			} else {
-				req.missingSecrets = append(req.missingSecrets, ref.Name)
+				missing = append(missing, ref.Name)
 			}
 		}
 	}
-	req.auths, req.secretsErr = pod.Credentials(m.Name, secrets, i.keys())
+	req := i.tenantRequest(who, pod.ProvideImage{Name: m.Name, Policy: m.Policy, Namespace: m.Pod.Namespace, Secrets: secrets})
+	req.podUID = m.Pod.UID
+	req.missingSecrets = missing
+	req.clusterOnly = slices.Contains(dockercompat.PinnedImages(m.Pod.Annotations), m.Name)
+	return req
+}
+
+// tenantRequest builds a request that has a pod's access to images.
+func (i *images) tenantRequest(who *actor.PID, m pod.ProvideImage) *request {
+	req := &request{requester: who, name: m.Name, namespace: m.Namespace, policy: m.Policy}
+	req.auths, req.secretsErr = pod.Credentials(m.Name, m.Secrets, i.keys())
 	req.auths = withProviders(req.auths, i.config.Providers, m.Name)
 	return req
 }
@@ -147,6 +158,8 @@ func (i *images) replyOrPull(ctx actor.Context, req *request, m looked) {
 		i.awaitPull(ctx, req)
 	case req.source.OtherArchs != "":
 		replyUnavailable(ctx, req, pod.ImageFound{Name: req.name, Asked: true, Err: wrongArchitecture(req.name, req.source)})
+	case req.clusterOnly:
+		replyUnavailable(ctx, req, pod.ImageFound{Name: req.name, Asked: true, Err: errNoClusterImage})
 	case req.policy == corev1.PullNever:
 		replyUnavailable(ctx, req, pod.ImageFound{Name: req.name, Err: container.ErrNotFound})
 	case isID(req.name):

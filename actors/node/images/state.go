@@ -38,6 +38,7 @@ type request struct {
 	namespace      string    // of the pod; empty for a manual pull
 	podUID         types.UID // empty for a manual pull
 	policy         corev1.PullPolicy
+	clusterOnly    bool             // the name is from an annotation, which policies for a registry's images do not check
 	manual         bool             // always pulls, and gets progress reports
 	repairs        bool             // a manual pull of an image that is present; a pod's pull would not repair it
 	auths          []container.Auth // to be tried in turn
@@ -118,6 +119,8 @@ func usable(req *request, i container.Image) bool {
 		return false
 	case req.source.Name != "": // a cluster image
 		return i.ID == req.source.ID.String()
+	case req.clusterOnly:
+		return false
 	case req.name == i.ID: // requested by ID: one usable name is enough
 		return len(i.Pulled) == 0 || slices.ContainsFunc(slices.Concat(i.Names, i.Digests), func(name string) bool {
 			pulledWith, pulled := i.Pulled[name]
@@ -132,6 +135,8 @@ func usable(req *request, i container.Image) bool {
 	}
 	return req.hasOneOf(pulledWith)
 }
+
+var errNoClusterImage = errors.New(`the pod is pinned to a cluster image that was removed: push an image, and run "troupe compose up"`)
 
 var errPullByID = errors.New("no image with this ID is available, and an ID cannot be pulled: specify NAME:TAG or NAME@DIGEST")
 
