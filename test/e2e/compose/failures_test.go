@@ -88,7 +88,7 @@ func TestAFailureNamesItsCauseAndStopsDependents(t *testing.T) {
 	t.Parallel()
 	p := newProject(t, e2e.Shared(t), `
 services:
-  absent: {image: "absent:1", pull_policy: never}
+  absent: {<<: *idle, user: no-such-user}
   sick: {<<: *idle, healthcheck: {test: "echo no connection; false", interval: 1s, timeout: 10s, retries: 1}}
   migrate: {image: busybox, command: cat /input/schema, volumes: ["./input:/input"]}
   needs-absent: {<<: *idle, depends_on: [absent]}
@@ -96,7 +96,7 @@ services:
   needs-migrate: {<<: *idle, depends_on: {migrate: {condition: service_completed_successfully}}}
   tolerant: {<<: *idle, depends_on: {sick: {condition: service_healthy, required: false}}}`)
 	_, failure, _ := strings.Cut(p.fails("up"), "\nerror: ")
-	p.mentions(failure, `"absent" did not start`, "absent:1", `"sick" is not healthy`, "no connection", `"migrate" did not complete`, "/input/schema")
+	p.mentions(failure, `"absent" did not start`, "no-such-user", `"sick" is not healthy`, "no connection", `"migrate" did not complete`, "/input/schema")
 	p.expect("Deployments", p.names("deployments"), "absent sick tolerant")
 	p.mentions(p.fails("up", "sick", "--wait", "--wait-timeout", "1"), "timed out after 1s")
 

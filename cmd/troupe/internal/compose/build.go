@@ -3,12 +3,10 @@ package compose
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
-	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -18,7 +16,6 @@ import (
 	"github.com/distribution/reference"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/troupe-sh/troupe/cmd/internal/imagearchive"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/image"
 	"github.com/troupe-sh/troupe/internal/safetext"
@@ -161,30 +158,6 @@ func (u *up) builtImageIDs(ctx context.Context) (map[string][]string, error) {
 		ids[b.Image] = imageIDs(cluster, b.Image)
 	}
 	return ids, ignoreForbidden(err)
-}
-
-// producedOneOf reports whether the built image is known to have one of the IDs. It exports the image, because
-// the ID that Docker shows depends on its image store.
-func (b build) producedOneOf(ctx context.Context, ids []string) bool {
-	name := b.Image
-	if !strings.Contains(path.Base(name), ":") {
-		name += ":latest" // Docker would save every tag
-	}
-	save := exec.CommandContext(ctx, b.engine, "save", name)
-	stdout, err := save.StdoutPipe()
-	if err != nil || save.Start() != nil {
-		return false
-	}
-	archive, err := imagearchive.Read(stdout)
-	stdout.Close()
-	_ = save.Wait() // a failure leaves no valid archive
-	if err != nil {
-		return false
-	}
-	defer archive.Close()
-	return slices.ContainsFunc(archive.Images, func(i imagearchive.Image) bool {
-		return slices.Contains(ids, fmt.Sprintf("sha256:%x", sha256.Sum256(i.Config)))
-	})
 }
 
 // command returns the engine's command line for the service's "build" section.

@@ -52,7 +52,7 @@ func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 	flags.StringVar(&o.project.Directory, "project-directory", "", "Base of relative paths (default the directory of the first file)")
 	flags.StringArrayVar(&o.project.EnvFiles, "env-file", nil, "File with variables for interpolation; can be repeated (default .env)")
 	flags.StringArrayVar(&o.project.Profiles, "profile", nil, "Compose profile to enable, or * for all; can be repeated")
-	cmd.AddCommand(newUp(o), newDown(o), newConvert(o), newConfig(o), newLs(o))
+	cmd.AddCommand(newUp(o), newPull(o), newDown(o), newConvert(o), newConfig(o), newLs(o))
 	cmd.AddCommand(newPs(o), newLogs(o, cmd), newExec(o), newRun(o, cmd), newRestart(o), newStop(o), newStart(o))
 	return cmd
 }

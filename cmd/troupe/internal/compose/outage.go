@@ -22,7 +22,7 @@ import (
 // This file refuses the updates that would stop a running service for a pod that cannot run. A rolling update needs
 // no check, because its old pods stay until the new ones are ready.
 
-// checkReplacementsCanRun needs a plan that [stampInputs] has stamped.
+// checkReplacementsCanRun needs a plan that [up.completePlan] has completed.
 func (u *up) checkReplacementsCanRun(ctx context.Context) error {
 	replaced, err := u.replacedDeployments(ctx)
 	if err != nil || len(replaced) == 0 {

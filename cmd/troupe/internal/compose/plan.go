@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/sets"
 
@@ -101,35 +102,24 @@ func setPodAnnotation(workload *object, name, value string) error {
 	return unstructured.SetNestedField(workload.Object, value, "spec", "template", "metadata", "annotations", name)
 }
 
-// stampInputs makes each pod template depend on the IDs of its built images, and on the templates of its
+// stampInputs makes a service's pod template depend on the IDs of its built image, and on the templates of its
 // dependencies with "restart: true". The stamp is a function of the plan, so an interruption loses no restart.
-func stampInputs(plan *convert.Plan, imageIDs map[string][]string) error {
-	specs := map[string]any{}
-	for _, s := range plan.Services {
-		var inputs []any
-		for _, c := range templateOf(s.Workload).Spec.Containers {
-			if ids := imageIDs[c.Image]; len(ids) > 0 {
-				inputs = append(inputs, ids)
-			}
-		}
-		for _, d := range s.DependsOn {
-			if d.Restart {
-				inputs = append(inputs, specs[d.Service])
-			}
-		}
-		if len(inputs) > 0 {
-			encoded, err := json.Marshal(inputs)
-			if err != nil {
-				return err
-			}
-			stamp := fmt.Sprintf("%.8x", sha256.Sum256(encoded))
-			if err := setPodAnnotation(s.Workload, inputsAnnotation, stamp); err != nil {
-				return err
-			}
-		}
-		template := templateOf(s.Workload)
-		delete(template.Annotations, recreatedAnnotation) // a later "up" must not restart the dependents for it
-		specs[s.Name] = template
+func stampInputs(s *convert.Service, imageIDs []string, templates map[string]*corev1.PodTemplateSpec) error {
+	var inputs []any
+	if len(imageIDs) > 0 {
+		inputs = append(inputs, imageIDs)
 	}
-	return nil
+	for _, d := range s.DependsOn {
+		if d.Restart {
+			inputs = append(inputs, templates[d.Service])
+		}
+	}
+	if len(inputs) == 0 {
+		return nil
+	}
+	encoded, err := json.Marshal(inputs)
+	if err != nil {
+		return err
+	}
+	return setPodAnnotation(s.Workload, inputsAnnotation, fmt.Sprintf("%.8x", sha256.Sum256(encoded)))
 }

@@ -118,7 +118,7 @@ func (d *deployed) rowOf(pod *corev1.Pod, now time.Time) containerRow {
 		Name:       pod.Name,
 		Project:    d.projectName,
 		Service:    cmp.Or(d.serviceNames[containerNameOf(pod)], containerNameOf(pod)),
-		Image:      pod.Spec.Containers[0].Image,
+		Image:      imageNameOf(pod.Annotations, pod.Spec.Containers[0]),
 		Node:       pod.Spec.NodeName,
 		State:      containerStateOf(pod),
 		Status:     describeState(pod, now),

@@ -152,9 +152,9 @@ func (u *up) usesPullSecret(s convert.Service, logins map[string]registryLogin) 
 	if u.withRegistryAuth || live == nil {
 		return true
 	}
-	pod := templateOf(live).Spec
-	keepsImage := slices.ContainsFunc(pod.Containers, func(c corev1.Container) bool { return c.Image == imageName })
-	return !keepsImage || slices.Contains(pod.ImagePullSecrets, corev1.LocalObjectReference{Name: u.pullSecretKey().name})
+	pod := templateOf(live)
+	keepsImage := slices.ContainsFunc(pod.Spec.Containers, func(c corev1.Container) bool { return imageNameOf(pod.Annotations, c) == imageName })
+	return !keepsImage || slices.Contains(pod.Spec.ImagePullSecrets, corev1.LocalObjectReference{Name: u.pullSecretKey().name})
 }
 
 // withLoginAdvice names the flag after a failed pull, because a Compose file has no key for imagePullSecrets.
@@ -163,5 +163,7 @@ func withLoginAdvice(err error, reason *messages.Reason) error {
 	if reason == nil || rootcause.Of(reason).Code != catalog.ImagePullFailed {
 		return err
 	}
-	return fmt.Errorf("%w\n"+`if the image is private, run "docker login", and then "up" with --with-registry-auth, which sets imagePullSecrets`, err)
+	return fmt.Errorf("%w\n%s", err, loginAdvice)
 }
+
+const loginAdvice = `if the image is private, run "docker login", and then "up" with --with-registry-auth, which sets imagePullSecrets`

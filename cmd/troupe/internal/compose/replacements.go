@@ -21,7 +21,6 @@ var replacements = map[string]string{
 	"pause":   `use "troupe compose stop [SERVICE...]"`,
 	"port":    `use "troupe compose ps"`,
 	"publish": `share the Compose file, or the output of "troupe compose convert"`,
-	"pull":    `set the new tag or digest in the file, and use "troupe compose up"`,
 	"push":    `use "troupe image push IMAGE" for the cluster, or "docker push" for a registry`,
 	"rm":      `use "troupe compose down SERVICE", or "troupe -n PROJECT delete pod" for a container of "run"`,
 	"scale":   `set the service's "scale" in the file, and use "troupe compose up"`,

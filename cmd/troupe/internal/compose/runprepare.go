@@ -65,6 +65,11 @@ func (r *oneOff) planNeeds(ctx context.Context) error {
 	for i := range r.plan.Builds {
 		r.plan.Builds[i].Always = false // a push would change the image of existing services
 	}
+	for _, s := range r.plan.Services {
+		if s.Name != r.service && r.liveWorkload(s.Name) != nil {
+			r.leftAlone = append(r.leftAlone, s.Name)
+		}
+	}
 	for _, warning := range r.file.Warnings {
 		r.warn("%s", warning)
 	}

@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 )
@@ -21,11 +23,14 @@ func (u *up) completeTemplates(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := stampInputs(u.plan, imageIDs); err != nil {
-		return err
-	}
+	forDependents := map[string]*corev1.PodTemplateSpec{} // by service: what its dependents restart for
 	for i := range u.plan.Services {
 		s := &u.plan.Services[i]
+		if err := stampInputs(s, imageIDs[plannedImage(*s)], forDependents); err != nil {
+			return err
+		}
+		template := templateOf(s.Workload)
+		delete(template.Annotations, recreatedAnnotation) // a later "up" must not restart the dependents for it
 		extend, err := u.canExtend(ctx, s)
 		if err == nil && extend {
 			err = u.extendTemplate(ctx, s)
@@ -33,6 +38,10 @@ func (u *up) completeTemplates(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("service %q: %w", s.Name, err)
 		}
+		if pin, ok := templateOf(s.Workload).Annotations[imageAnnotation]; ok {
+			metav1.SetMetaDataAnnotation(&template.ObjectMeta, imageAnnotation, pin)
+		}
+		forDependents[s.Name] = template
 	}
 	return nil
 }
@@ -40,7 +49,10 @@ func (u *up) completeTemplates(ctx context.Context) error {
 // canExtend reports whether a service is new, is already extended, or is replaced anyway.
 func (u *up) canExtend(ctx context.Context, s *convert.Service) (bool, error) {
 	live := u.existing[keyOf(s.Workload)]
-	if live == nil || isExtended(live) || mustRecreate(live, s.Workload) {
+	if live == nil || isExtended(live) {
+		return true, nil
+	}
+	if u.hasNewImage(s) || mustRecreate(live, s.Workload) {
 		return true, nil
 	}
 	updated, err := u.write(ctx, s.Workload, dryRun) // adds the defaults, and the fields of other managers
@@ -57,6 +69,9 @@ func isExtended(workload *object) bool {
 // extendTemplate must give the same result in each run with the same files and images.
 func (u *up) extendTemplate(ctx context.Context, s *convert.Service) error {
 	if err := u.makeLasting(ctx, s); err != nil {
+		return err
+	}
+	if err := u.pinImage(s); err != nil {
 		return err
 	}
 	return setPodAnnotation(s.Workload, extendedAnnotation, "true")

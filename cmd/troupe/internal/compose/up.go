@@ -22,6 +22,7 @@ import (
 type up struct {
 	*target
 	build, noBuild   bool
+	pull             pullFlag
 	forceRecreate    bool
 	withRegistryAuth bool
 	removeOrphans    bool
@@ -30,15 +31,16 @@ type up struct {
 	copyBinds        *bool             // nil: decided by [up.planBinds]
 	imports          map[string]string // the source of each volume
 
-	file     *project.Project
-	nodes    []*corev1.Node           // empty if the user cannot list them
-	node     string                   // on which the command runs, if any
-	plan     *convert.Plan            // of the selected services
-	images   map[string]resolvedImage // by the service's name in the file
-	obsolete []*object
-	outdated []*object // PVCs with copies that host paths replace
-	fills    []fill
-	states   sync.Map // the last reported state of each service
+	file      *project.Project
+	nodes     []*corev1.Node           // empty if the user cannot list them
+	node      string                   // on which the command runs, if any
+	plan      *convert.Plan            // of the selected services
+	images    map[string]resolvedImage // by the service's name in the file
+	leftAlone []string                 // the services that "run" finds deployed, and does not update
+	obsolete  []*object
+	outdated  []*object // PVCs with copies that host paths replace
+	fills     []fill
+	states    sync.Map // the last reported state of each service
 
 	unenforced []*object // the planned PVCs whose size has caused a warning
 
@@ -56,6 +58,8 @@ func newUp(o *options) *cobra.Command {
 			Create or update all services, or the named ones and their dependencies, in the order of
 			depends_on. The command checks the project against the cluster before it changes anything,
 			and returns when the containers have started.
+
+			A service keeps its image until this command finds that a pull, load or push has moved its tag.
 
 			On a node, bind mounts are host paths, and their services stay on that node. Elsewhere, each
 			directory is copied once into a new PVC, as are those that a service lists in x-troupe.copy_binds.`),
@@ -83,6 +87,7 @@ func newUp(o *options) *cobra.Command {
 	flags.BoolP("detach", "d", false, "Has no effect: services always run in the background")
 	flags.BoolVar(&u.build, "build", false, "Build images even if the cluster has them")
 	flags.BoolVar(&u.noBuild, "no-build", false, "Build no images; nodes pull those that the cluster lacks")
+	flags.Var(&u.pull, "pull", "When to pull images: always, missing or never (default each service's pull_policy)")
 	flags.BoolVar(&u.forceRecreate, "force-recreate", false, "Replace the pods of the named services, or of all, even if nothing has changed")
 	flags.BoolVar(&u.withRegistryAuth, "with-registry-auth", false, `Store the credentials of "docker login" for the services' registries in a Secret, which later runs keep`)
 	flags.BoolVar(&u.removeOrphans, "remove-orphans", true, "Remove the services that are no longer in the file, unless services are named")
@@ -185,7 +190,7 @@ func (u *up) completePlan(ctx context.Context, builds []build, namespaceIsNew bo
 	if err := u.buildImages(ctx, builds); err != nil {
 		return err
 	}
-	if err := u.resolveImages(ctx); err != nil {
+	if err := u.resolveImages(ctx, namespaceIsNew); err != nil {
 		return err
 	}
 	if err := u.completeTemplates(ctx); err != nil {

@@ -36,9 +36,10 @@ func (s *service) pullPolicy() corev1.PullPolicy {
 		return corev1.PullAlways
 	case types.PullPolicyNever:
 		return corev1.PullNever
-	case "", types.PullPolicyMissing, types.PullPolicyBuild:
-	default:
-		s.warnf("pull_policy", "ignored; %s", noPeriodicPulls)
+	}
+	policy, interval, err := s.config.GetPullPolicy()
+	if lacksInterval := policy == types.PullPolicyRefresh && interval == 0; lacksInterval || err != nil {
+		s.warnf("pull_policy", "ignored; %s", useAnInterval)
 	}
 	return corev1.PullIfNotPresent
 }

@@ -2,10 +2,10 @@ package convert
 
 // Explanations that several keys share.
 const (
-	noDocker        = "Troupe has no Docker API; remove this if the app can do without it, or keep the service on Docker"
-	noPeriodicPulls = `a node pulls an image only if it is missing, or with "pull_policy: always"`
-	tmpfsMode       = "every user can write and execute files in a tmpfs"
-	useExternalPVC  = `create a PVC for this storage, and declare the volume with "external: true"`
+	noDocker       = "Troupe has no Docker API; remove this if the app can do without it, or keep the service on Docker"
+	useAnInterval  = "set pull_policy to daily, weekly or an interval such as every_12h"
+	tmpfsMode      = "every user can write and execute files in a tmpfs"
+	useExternalPVC = `create a PVC for this storage, and declare the volume with "external: true"`
 )
 
 type treatment int
@@ -55,7 +55,7 @@ var keyRules = []keyRule{
 	{ignored, "services.*", "develop", `run "troupe compose up" again after a change`},
 	{ignored, "services.*", "dns", "cluster DNS forwards to the node's resolvers, or to dns.upstreams of its configuration"},
 	{ignored, "services.*", "domainname uts", "set the full name in hostname"},
-	{ignored, "services.*", "pull_refresh_after", noPeriodicPulls},
+	{ignored, "services.*", "pull_refresh_after", useAnInterval},
 	{ignored, "services.*", "ulimits", `nofile is already 1048576 or the host's limit, and "cap_add: [IPC_LOCK]" lifts memlock`},
 	{ignored, "services.*", "pids_limit deploy.resources.limits.pids", "the node's --pod-pids-limit applies"},
 	{ignored, "services.*", "cpu_count cpu_percent cpu_rt_period cpu_rt_runtime cpu_shares cpuset", "use cpus or deploy.resources"},
