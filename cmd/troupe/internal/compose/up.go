@@ -94,7 +94,7 @@ func newUp(o *options) *cobra.Command {
 	flags.BoolVarP(&u.renewAnonVolumes, "renew-anon-volumes", "V", false, "Replace the named services, or all, and discard the data in their anonymous volumes and their images' VOLUMEs")
 	flags.BoolVar(&u.waitHealthy, "wait", false, "Wait until the services are healthy")
 	flags.Var((*durationFlag)(&waitTimeout), "wait-timeout", "Maximum time to wait for each service; 0 means no limit")
-	flags.StringToStringVar(&u.imports, "import", nil, "Fill a volume once from a directory or a tar file, given as `VOLUME=SOURCE`; can be repeated. Its services stop meanwhile, and its previous data is kept like that of a deleted PVC")
+	flags.StringToStringVar(&u.imports, "import", nil, "Fill a volume once from a directory or a tar file, given as VOLUME=SOURCE; can be repeated. Its services stop meanwhile, and its previous data is kept like that of a deleted PVC")
 	copyBinds := flags.Bool("copy-binds", false, "Copy bind mounts into the cluster even on a node, so that their services can move. Later runs keep the copies, unless this is set to false")
 	cmd.PreRun = func(*cobra.Command, []string) {
 		if flags.Changed("copy-binds") {

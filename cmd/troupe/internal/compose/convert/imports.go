@@ -26,7 +26,7 @@ func (s *service) mountCopiedDirectory(m mount) {
 	case err == nil:
 		s.plan.Imports = appendNew(s.plan.Imports, Import{PVC: name, Directory: root})
 	case errors.Is(err, fs.ErrNotExist):
-		s.warnf("volumes", "%s does not exist here, so the PVC %q starts as an empty directory", shown, name)
+		s.warnf("volumes", "%s does not exist here, so nothing is copied into the PVC %q", shown, name)
 	default:
 		s.failf("volumes", "%v; correct the path or its permissions", err)
 	}
