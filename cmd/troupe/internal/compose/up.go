@@ -176,6 +176,9 @@ func (u *up) planProject(ctx context.Context) (_ *convert.Plan, err error) {
 // planServices sets [up.plan] to the named services and their dependencies.
 func (u *up) planServices(ctx context.Context, whole *convert.Plan, names []string) error {
 	u.plan = selectServices(whole, names)
+	if err := u.planStableAddresses(ctx); err != nil {
+		return err
+	}
 	if err := u.planRegistryAuth(ctx); err != nil {
 		return err
 	}
