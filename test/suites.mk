@@ -153,7 +153,8 @@ diagnosis: test-packages build ## "troupe why" on 40 real apps, broken or untidy
 	grep -o 'known miss: [^\\]*' $(RESULTS)/diagnosis.json || true; exit $${failed:-0}
 
 compose: test-packages build ## "troupe compose" against recordings of Docker Compose (FOCUS=pattern selects projects)
-	@$(call roottest,compose,long) -parallel 6 -run '/($(FOCUS))' ./test/composediff
+	@$(call roottest,compose,long) -parallel 6 -run '/($(FOCUS))' ./test/composediff || failed=1; \
+	grep -oP 'known difference: .*(?=\\n)' $(RESULTS)/compose.json || true; exit $${failed:-0}
 
 bench: build images node-image consul kubernetes ## run the benchmarks and compare with baselines: plain containerd, rsync, Kubernetes (needs micromamba), …
 	$(call install,$(TEST_NEEDS) rsync:rsync openssl:openssl wrk:wrk)

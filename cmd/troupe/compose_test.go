@@ -29,7 +29,7 @@ func TestComposeShortFlagsDependOnTheirPosition(t *testing.T) {
 func TestComposeNamesReplacements(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "absent")
 	troupe(t, socket, "", "compose", "-f", "x.yaml", "build", "--no-cache").failed(t, 1, "up --build")
-	troupe(t, socket, "", "compose", "stop").failed(t, 1, "image's VOLUME")
+	troupe(t, socket, "", "compose", "kill").failed(t, 1, "compose stop")
 	troupe(t, socket, "", "compose", "run", "-p", "80", "web").failed(t, 1, "port-forward")
 	troupe(t, socket, "", "--user", "ann", "compose", "exec", "web", "id").failed(t, 1, "--context")
 }

@@ -22,5 +22,5 @@ func (s *state) reuseImage() {
 		return
 	}
 	s.images.phase = present
-	s.images.own, s.images.ownName = *s.lastImage.image, s.spec.Image
+	s.images.own, s.images.ownName = *s.lastImage.image, s.ownImage()
 }

@@ -145,5 +145,8 @@ services:
 	p.compose("restart")
 	p.expect("data after a restart", p.inside("db", "cat /data/table"), "orders")
 	p.inside("pulling", "echo orders >/data/table")
-	p.mentions(p.fails("restart"), "nothing was restarted", `"pulling"`, `VOLUME "/data"`)
+	newer := must.Get(tarball.ImageFromPath(p.writeVolumeImage("ann/store:1", "2"), nil))(t)
+	must.Succeed(t, registry.Push("ann/store:1", newer))
+	p.compose("restart")
+	p.expect("data after a push and a restart", p.inside("pulling", "cat /data/table"), "orders")
 }

@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/compose-spec/compose-go/v2/types"
-	appsv1 "k8s.io/api/apps/v1"
 
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
@@ -24,7 +23,7 @@ func (r *oneOff) prepare(ctx context.Context) error {
 		return err
 	}
 	builds, buildErr := r.planBuilds(ctx)
-	if err := errors.Join(buildErr, r.checkSingleWriter(), r.checkVolumesAreCurrent(), r.preflight(ctx, namespace, isNew)); err != nil {
+	if err := errors.Join(buildErr, r.checkSingleWriter(ctx), r.checkVolumesAreCurrent(), r.preflight(ctx, namespace, isNew)); err != nil {
 		return fmt.Errorf("service %q cannot run, and nothing was changed:\n%w", r.service, err)
 	}
 	if err := r.completePlan(ctx, builds, isNew); err != nil {
@@ -94,13 +93,17 @@ func (r *oneOff) liveWorkload(service string) *object {
 
 // checkSingleWriter fails if the pod would be a second server on a service's data. A lock file with a process ID,
 // such as PostgreSQL's, does not keep out another container.
-func (r *oneOff) checkSingleWriter() error {
+func (r *oneOff) checkSingleWriter(ctx context.Context) error {
 	live := r.existing[key{kindDeployment, convert.Name(r.service)}]
 	hasOwnCommand := len(r.command) > 0 || r.entrypoint != nil
 	if live == nil || hasOwnCommand {
 		return nil
 	}
-	isUp := decode[appsv1.Deployment](live).Status.Replicas > 0 || sleep.Asleep(live)
+	pods, err := r.activePods(ctx, live)
+	if err != nil {
+		return err
+	}
+	isUp := len(filter(pods, isStopped)) < len(pods) || sleep.Asleep(live)
 	for _, v := range r.file.Services[r.service].Volumes {
 		holdsData := !v.ReadOnly && v.Type != types.VolumeTypeTmpfs
 		if isUp && holdsData {
@@ -124,10 +127,16 @@ func (r *oneOff) checkVolumesAreCurrent() error {
 	return nil
 }
 
-// startDependencies starts the missing dependencies, and waits until the service itself may start.
+// startDependencies starts the missing and stopped dependencies, and waits until the service itself may start.
 func (r *oneOff) startDependencies(ctx context.Context) error {
 	for _, s := range r.plan.Services {
-		if s.Name == r.service || r.liveWorkload(s.Name) != nil {
+		if s.Name == r.service {
+			continue
+		}
+		if live := r.liveWorkload(s.Name); live != nil {
+			if err := r.startInPlace(ctx, live); err != nil {
+				return fmt.Errorf("start service %q: %w", s.Name, err)
+			}
 			continue
 		}
 		if err := r.awaitDependencies(ctx, s); err != nil {

@@ -70,6 +70,6 @@ func (s *service) checkRestart() {
 	case s.runsOnce():
 		s.warnf("restart", `runs once, as a Job; if it must keep running, set "restart: always"`)
 	case mode != "":
-		s.warnf("restart", "runs as a Deployment, which restarts it after every exit")
+		s.warnf("restart", "runs as a Deployment, which restarts it after every failure")
 	}
 }
