@@ -29,6 +29,7 @@ var kindsOf = map[string][]string{
 	"image-healthcheck": {pod},
 	"keep-volumes":      {pod},
 	"run-as":            {pod},
+	"docker-resolver":   {pod},
 	"dns-aliases":       {"Service"},
 	"thin":              {pvc},
 

@@ -52,6 +52,7 @@ func Check(o api.Object) field.ErrorList {
 			c.checkVolumes(o, spec)
 			c.checkContainers(spec)
 			c.checkImageDigests()
+			c.checkChoice(dockercompat.ResolverAnnotation, "true", "false")
 			c.checkChoice(dockercompat.StoppedAnnotation, "true", "false")
 			c.checkChoice(dockercompat.RestartAnnotation, dockercompat.RestartAlways, dockercompat.RestartOnFailure)
 		}
