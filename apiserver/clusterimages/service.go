@@ -18,6 +18,7 @@ import (
 	"log/slog"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -351,6 +352,9 @@ func (s *Service) inUseFunc() (func(imagecatalog.Entry) bool, error) {
 			}
 			for _, image := range imagecatalog.ImagesOf(o) {
 				references[image] = true
+				// A pinned workload's tag also stays, or its next update could pull a third party's image of that name.
+				tag, _, _ := strings.Cut(image, "@")
+				references[tag] = true
 			}
 		}
 	}

@@ -93,7 +93,12 @@ func TestOnlyUpAppliesAPulledImage(t *testing.T) {
 	p.evictAppTo("m1")
 	p.expectVersion("after a move", "2")
 	p.Troupe("image", "rm", "--node", "m2", "far.test/app:1")
+	p.Troupe("delete", "job", "migrate")
 	p.expect("replaced with only a stale tag", p.replacedBy("up"), "")
+	imageOf := func(workload string) string {
+		return p.Troupe("get", workload, "-o", "jsonpath={..containers[0].image}")
+	}
+	p.expect("image of the repeated Job", imageOf("job/migrate"), imageOf("deployment/app"))
 	p.expect("replaced by a pull without news", p.replacedBy("up", "--pull", "always"), "")
 	publishVersion(t, registry, "3")
 	p.write("compose.override.yaml", `services: {app: {pull_policy: always}}`)

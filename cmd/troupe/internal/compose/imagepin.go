@@ -53,6 +53,17 @@ func (t *target) livePin(s convert.Service) *imagePin {
 	return nil
 }
 
+// latestPinned returns the newest image that any of the project's services has under a name, or nil.
+func (t *target) latestPinned(name string) (latest *podimage.Image) {
+	for _, workload := range ofKind(t.owned, kindDeployment, kindJob) {
+		pin := pinOf(templateOf(workload).Annotations)
+		if pin.Name == name && (latest == nil || pin.Tagged.After(latest.Tagged)) {
+			latest = &pin.Image
+		}
+	}
+	return latest
+}
+
 // keptRevisions limits the old ReplicaSets of a service with a pushed image. Each keeps its image on every server.
 const keptRevisions int64 = 2
 

@@ -104,6 +104,8 @@ func (u *up) resolveImage(ctx context.Context, s convert.Service, namespaceIsNew
 		request.Current = &pin.Image
 	} else if runsByTag && fromRegistry {
 		request.Current = &podimage.Image{Digest: digest, Tagged: pod.CreationTimestamp.UTC()}
+	} else {
+		request.Current = u.latestPinned(plannedImage(s))
 	}
 	image, err := u.queryImage(ctx, s, request, namespaceIsNew)
 	if err != nil {
