@@ -54,9 +54,10 @@ volumes: {named: {x-troupe: {size: 32Mi}}}`)
 	p.Troupe("delete", "pod", strings.TrimSpace(p.podOf("db")))
 	p.compose("down")
 	p.compose("up")
+	p.expect("replaced by a renewal without a change", p.replacedBy("up", "-V"), "")
 	p.expect("files after down", p.inside("db", listFiles), "table file")
 
-	p.expect("replaced by the renewal", p.replacedBy("up", "-V", "db"), "db")
+	p.expect("replaced by the renewal", p.replacedBy("up", "-V", "--force-recreate", "db"), "db")
 	p.expect("files after the renewal", p.inside("db", listFiles), "file")
 	p.expect("replaced after the renewal", p.replacedBy("up"), "")
 	p.compose("down", "--volumes")
@@ -130,5 +131,31 @@ func TestReplicasDoNotShareAnImageVolume(t *testing.T) {
 	p.expect("PVCs", p.names("pvc"), "")
 	p.inside("db", "touch /data/table")
 	p.mentions(p.fails("up", "--force-recreate"), refusal)
-	p.expect("replaced with the flag", p.replacedBy("up", "-V"), "db")
+	p.expect("replaced with the flag", p.replacedBy("up", "-V", "--force-recreate"), "db")
+}
+
+func TestAnImageVolumeIsCopiedOnAWorkerNodeAndMoves(t *testing.T) {
+	t.Parallel()
+	cluster := e2e.StartCluster(t, 1, 1)
+	server := cluster.Hosts[0]
+	server.Namespace = "team"
+	server.Troupe("create", "namespace", server.Namespace)
+	p := newProject(t, server, `services: {db: {image: "store:1", restart: always}}`)
+	for _, h := range cluster.Hosts {
+		h.Troupe("image", "load", p.writeVolumeImage("store:1", "1"))
+	}
+	p.useEditRole()
+	p.Troupe("create", "quota", "none", "--hard", "persistentvolumeclaims=0")
+	p.Troupe("cordon", "m1")
+	p.compose("up")
+	p.inside("db", "echo orders >/data/table")
+	p.Troupe("uncordon", "m1")
+	p.Troupe("delete", "quota", "none")
+
+	p.compose("up")
+	claim := p.names("pvc")
+	p.waitForVolumes("m2", claim)
+	p.Troupe("volume", "move", claim, "--to", "m1")
+	p.waitForVolumes("m1", claim)
+	e2e.WaitOutput(t, server, "orders", "exec", "deployment/db", "--", "cat", "/data/table")
 }

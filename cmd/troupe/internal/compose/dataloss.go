@@ -30,7 +30,7 @@ func (u *up) planVolumeCopies(ctx context.Context) error {
 			continue
 		}
 		if err := u.planCopiesOf(ctx, live); err != nil {
-			errs = append(errs, fmt.Errorf("%w\nTo discard the data, first run \"%s %s\". --renew-anon-volumes discards all anonymous volumes of the selected services",
+			errs = append(errs, fmt.Errorf("%w\nTo discard the data, first run \"%s %s\". --renew-anon-volumes discards all anonymous volumes of the replaced services",
 				err, u.downCommand(), live.GetName()))
 		}
 	}

@@ -12,12 +12,11 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 )
 
-// planRenewal applies --renew-anon-volumes to the named services, or to all. It spares their dependencies.
-func (u *up) planRenewal(named []string) {
+// selectRenewed applies --renew-anon-volumes to the named services, or to all. It spares their dependencies.
+func (u *up) selectRenewed(named []string) {
 	if !u.renewAnonVolumes {
 		return
 	}
-	u.forceRecreate = true // as in Docker
 	u.renewed = sets.New[string]()
 	for _, name := range named {
 		u.renewed.Insert(convert.Name(name))
@@ -27,6 +26,28 @@ func (u *up) planRenewal(named []string) {
 			u.renewed.Insert(workload.GetName())
 		}
 	}
+}
+
+// planRenewal needs the final plan. It spares the services that are not replaced, and checks the others.
+func (u *up) planRenewal(ctx context.Context) error {
+	for _, s := range u.plan.Services {
+		live := u.existing[keyOf(s.Workload)]
+		if live == nil || !u.renewed.Has(live.GetName()) {
+			continue
+		}
+		replaced, err := u.deletesPods(ctx, live)
+		if err != nil {
+			return fmt.Errorf("%s: %w", keyOf(live), err)
+		}
+		if replaced {
+			continue
+		}
+		u.renewed.Delete(live.GetName())
+		if len(anonymousClaims(s.Name, live)) > 0 {
+			u.warn("service %q is unchanged, and keeps its anonymous volumes: to discard them, add --force-recreate", s.Name)
+		}
+	}
+	return u.checkRenewable(ctx)
 }
 
 // renewedClaims returns the existing PVCs that --renew-anon-volumes replaces, and the workloads that use them.
@@ -63,11 +84,11 @@ func (u *up) checkRenewable(ctx context.Context) error {
 		}
 		for _, claim := range claims {
 			if slices.Contains(claimsOf(pod.Spec), claim.GetName()) {
-				return fmt.Errorf("%s cannot be renewed, because pod/%s uses it: name that pod's service too, or delete the pod", keyOf(claim), pod.Name)
+				return fmt.Errorf("%s cannot be renewed, because pod/%s uses it: replace that pod's service too, or delete the pod", keyOf(claim), pod.Name)
 			}
 		}
 	}
-	return u.checkRemovable(ctx, slices.Concat(users, claims)...)
+	return u.checkRemovable(ctx, users...)
 }
 
 // removeRenewedClaims deletes the renewed PVCs with their workloads. The plan then creates both again.

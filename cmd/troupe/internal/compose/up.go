@@ -91,7 +91,7 @@ func newUp(o *options) *cobra.Command {
 	flags.BoolVar(&u.forceRecreate, "force-recreate", false, "Replace the pods of the named services, or of all, even if nothing has changed")
 	flags.BoolVar(&u.withRegistryAuth, "with-registry-auth", false, `Store the credentials of "docker login" for the services' registries in a Secret, which later runs keep`)
 	flags.BoolVar(&u.removeOrphans, "remove-orphans", true, "Remove the services that are no longer in the file, unless services are named")
-	flags.BoolVarP(&u.renewAnonVolumes, "renew-anon-volumes", "V", false, "Replace the named services, or all, and discard the data in their anonymous volumes and their images' VOLUMEs")
+	flags.BoolVarP(&u.renewAnonVolumes, "renew-anon-volumes", "V", false, "Discard the anonymous volumes of the services that are replaced, including their images' VOLUMEs. The dependencies of named services keep theirs")
 	flags.BoolVar(&u.waitHealthy, "wait", false, "Wait until the services are healthy")
 	flags.Var((*durationFlag)(&waitTimeout), "wait-timeout", "Maximum time to wait for each service; 0 means no limit")
 	flags.StringToStringVar(&u.imports, "import", nil, "Fill a volume once from a directory or a tar file, given as VOLUME=SOURCE; can be repeated. Its services stop meanwhile, and its previous data is kept like that of a deleted PVC")
@@ -116,7 +116,7 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 	if err := u.planServices(ctx, whole, services); err != nil {
 		return err
 	}
-	u.planRenewal(services)
+	u.selectRenewed(services)
 	if err := u.planRecreation(services); err != nil {
 		return err
 	}
@@ -138,7 +138,7 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 	if err := u.planImageVolumes(ctx, u.plan.Services, isNew); err != nil {
 		return fmt.Errorf("project %s cannot start, and no service was changed:\n%w", u.projectName, err)
 	}
-	if err := errors.Join(u.planVolumeCopies(ctx), u.checkRenewable(ctx), u.checkReplacementsCanRun(ctx)); err != nil {
+	if err := errors.Join(u.planRenewal(ctx), u.planVolumeCopies(ctx), u.checkReplacementsCanRun(ctx)); err != nil {
 		if len(builds) > 0 {
 			return fmt.Errorf("the images of project %s were pushed, but no pod was replaced:\n%w", u.projectName, err)
 		}
