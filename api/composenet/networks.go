@@ -8,6 +8,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/troupe-sh/troupe/api/composelabels"
 )
 
 // Networks are the networks that a cluster's NetworkPolicies form.
@@ -61,7 +63,7 @@ func Read(policies []*networkingv1.NetworkPolicy, getNamespace func(name string)
 func membersOf(policy *networkingv1.NetworkPolicy) (members []*member) {
 	recorded := recordedMemberships(policy)
 	for label, peers := range peersOf(policy) {
-		m := &member{membership: recorded[label], label: label, namespace: policy.Namespace, project: policy.Labels[projectLabel]}
+		m := &member{membership: recorded[label], label: label, namespace: policy.Namespace, project: policy.Labels[composelabels.Project]}
 		m.requested = listedNamespaces(peers[0]) == nil
 		m.External = declaresExternal(peers[0], m.membership)
 		members = append(members, m)

@@ -15,6 +15,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/api/composelabels"
 )
 
 const (
@@ -24,13 +26,8 @@ const (
 	Annotation = "compose.troupe.sh/memberships"
 )
 
-// The labels of the policies that "troupe compose" writes.
-const (
-	managedByLabel = "app.kubernetes.io/managed-by"
-	managedBy      = "troupe-compose"
-	projectLabel   = "app.kubernetes.io/instance"
-	oneOffPodLabel = "compose.troupe.sh/one-off-pod"
-)
+// oneOffPodLabel marks the policy of a pod of "troupe compose run", which lacks the project's labels.
+const oneOffPodLabel = "compose.troupe.sh/one-off-pod"
 
 // founder is the namespace of a network's first member. It distinguishes networks of the same name. The UID keeps
 // the network from a later namespace of that name, and from a tenant who wrote [Annotation] through an older server.
@@ -73,7 +70,7 @@ func recordedMemberships(policy *networkingv1.NetworkPolicy) (byLabel map[string
 
 // peersOf returns the peers that select the pods of networks, by label. Users' own policies have none.
 func peersOf(policy *networkingv1.NetworkPolicy) map[string][]*networkingv1.NetworkPolicyPeer {
-	if policy.Labels[managedByLabel] != managedBy && policy.Labels[oneOffPodLabel] == "" {
+	if !composelabels.IsManaged(policy) && policy.Labels[oneOffPodLabel] == "" {
 		return nil
 	}
 	byLabel := map[string][]*networkingv1.NetworkPolicyPeer{}
