@@ -27,8 +27,9 @@ services:
         mkdir -p /data/cgi-bin
         printf '#!/bin/sh\necho; echo client=$$REMOTE_ADDR.' >/data/cgi-bin/index.cgi
         chmod +x /data/cgi-bin/index.cgi
-        httpd -p my_app:81 -h /data
-        exec httpd -f -p my_app:80 -h /data
+        own=$$(ping -c1 my_app | sed -n '1s/.*(\(.*\)).*/\1/p')
+        httpd -p $${own:?}:81 -h /data
+        exec httpd -f -p $$own:80 -h /data
     environment: ["VERSION=${VERSION:-1}"]
     ports: ["8181:80"]
     volumes: ["data:/data"]
@@ -45,6 +46,7 @@ func TestAddressesOutlastAPod(t *testing.T) {
 		"floating": {"--address-pool", "192.168.77.200-192.168.77.209"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			cluster := e2e.StartCluster(t, 1, 1, flags...)
 			server, worker := cluster.Hosts[0], cluster.Hosts[1]
 			visitor := lab.NewHost(t, lab.Options{Switch: cluster.Net})
