@@ -85,6 +85,22 @@ func EndpointsOf(v view.View, f clusternet.Family, svc *corev1.Service, port *co
 	return all
 }
 
+// EndpointPods returns the pods in the EndpointSlices that svc owns, even if they are not ready.
+func EndpointPods(v view.View, svc *corev1.Service) (pods []*corev1.Pod) {
+	records := v.Snapshot().Index(api.OwnedBy(svc.UID), endpointSlices)
+	for _, slice := range journal.MustDecodeAll[*discoveryv1.EndpointSlice](records) {
+		for _, e := range slice.Endpoints {
+			if e.TargetRef == nil || slice.Namespace != svc.Namespace {
+				continue
+			}
+			if p := view.Named[*corev1.Pod](v.Optional(), svc.Namespace, e.TargetRef.Name); p != nil {
+				pods = append(pods, p)
+			}
+		}
+	}
+	return pods
+}
+
 // SelectsPod reports whether the selector of svc matches a pod, or the pods of a workload.
 func SelectsPod(svc *corev1.Service, o api.Object) bool {
 	selector := labels.ValidatedSetSelector(svc.Spec.Selector)

@@ -3,6 +3,8 @@ package judge
 import (
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
@@ -15,7 +17,7 @@ func IsStopped(v view.View, o api.Object) bool {
 		return false
 	}
 	found := false
-	for _, p := range graph.Pods(v, o) {
+	for _, p := range podsOf(v, o) {
 		if api.Ended(p.Status.Phase) {
 			continue
 		}
@@ -25,4 +27,11 @@ func IsStopped(v view.View, o api.Object) bool {
 		found = true
 	}
 	return found
+}
+
+func podsOf(v view.View, o api.Object) []*corev1.Pod {
+	if svc, ok := o.(*corev1.Service); ok {
+		return graph.EndpointPods(v, svc)
+	}
+	return graph.Pods(v, o)
 }

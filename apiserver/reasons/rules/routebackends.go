@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
+	"github.com/troupe-sh/troupe/apiserver/reasons/judge"
 	"github.com/troupe-sh/troupe/apiserver/reasons/rule"
 	"github.com/troupe-sh/troupe/apiserver/reasons/view"
 	"github.com/troupe-sh/troupe/messages"
@@ -48,7 +49,7 @@ func backendDefect(v view.View, b graph.Backend) string {
 	switch {
 	case !ok:
 		return "has no port " + portName(b) + ": use one of the Service's ports"
-	case !sleepingService(svc) && len(graph.Endpoints(v, svc, &port)) == 0:
+	case !sleepingService(svc) && len(graph.Endpoints(v, svc, &port)) == 0 && !judge.IsStopped(v, svc):
 		return "has no ready endpoint: compare the Service's selector and ports with its pods or EndpointSlices"
 	}
 	return ""

@@ -16,6 +16,7 @@ services:
   db: {<<: *idle, restart: always, healthcheck: {test: "true", interval: 1s}}
   web: {<<: *idle, restart: always, ports: ["18096:80"], depends_on: {db: {condition: service_healthy}}}`)
 	p.compose("up")
+	p.Troupe("create", "ingress", "web", "--rule", "shop.test/*=web-published:18096")
 	hostname := p.inside("db", "hostname | tee /etc/app.conf")
 	pods := p.compose("ps", "-q")
 
