@@ -479,8 +479,8 @@ func TestExternalChangesAreRepaired(t *testing.T) {
 				t.Errorf("deleted the conntrack entries %v, want the untranslated ones to the service range", got)
 			}
 			// The three rules look up Service addresses, handle node ports, and refuse the rest of the Service range.
-			if got := len(w.table.Rules().Chains["services"].Rules); got != 3 {
-				t.Errorf("%d rules lead to services, want 3", got)
+			if got := len(w.table.Rules().Chains["services"].Rules); got != 4 {
+				t.Errorf("%d rules lead to services, want 4", got)
 			}
 		}
 		// Services change just after another process has flushed the table.

@@ -85,7 +85,7 @@ func TestNamesAreValidAndDistinct(t *testing.T) {
 	}
 	examples{
 		// Objects' names are in lower case, with "-" for "_".
-		"colliding services": {otherServices: `WEB: {image: web}`, wantErrors: []string{`also needs the name "web-stable-ip"`, `also needs the name "web"`}},
+		"colliding services": {otherServices: `WEB: {image: web}`, wantErrors: []string{`name: service "WEB" also needs the name "web-stable-ip"`, `name: service "WEB" also needs the name "web"`}},
 		"colliding volumes": {
 			webKeys:      `volumes: ["a_b:/1", "a-b:/2"]`,
 			topLevelKeys: `volumes: {a_b: {}, a-b: {}}`,
