@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api/podrestart"
 )
 
 // The annotations that make a pod last, stop and restart like a container of Docker.
@@ -25,7 +27,7 @@ const (
 )
 
 // StoppedReason is the reason of a container that waits because of [StoppedAnnotation] or [RestartOnFailure].
-const StoppedReason = "Stopped"
+const StoppedReason = podrestart.StoppedReason
 
 // KeepsFiles reports whether a pod's [KeepFilesAnnotation] lists a container.
 func KeepsFiles(annotations map[string]string, container string) bool {

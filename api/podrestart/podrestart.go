@@ -11,12 +11,13 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
-
-	"github.com/troupe-sh/troupe/api/dockercompat"
 )
 
 // Annotation holds the [Record] of a pod, as JSON. Only the API server writes it.
 const Annotation = "troupe.sh/requested-restarts"
+
+// StoppedReason is the waiting reason of a container that is stopped in place.
+const StoppedReason = "Stopped"
 
 // Record lists the restarts that were requested for a pod.
 type Record struct {
@@ -67,7 +68,7 @@ func Unrequested(p *corev1.Pod, c *corev1.ContainerStatus) int32 {
 // ExplainsLastExit reports whether a container is stopped in place, or a requested restart is pending or has started
 // a run that has not exited. The last exit in the container's status is then no sign of a failure.
 func ExplainsLastExit(p *corev1.Pod, c *corev1.ContainerStatus) bool {
-	if dockercompat.IsContainerStopped(*c) {
+	if c.State.Waiting != nil && c.State.Waiting.Reason == StoppedReason {
 		return true
 	}
 	request := RecordOf(p).Containers[c.Name]
