@@ -8,11 +8,8 @@ import (
 )
 
 func (c *checker) checkAddresses(s *corev1.Service) {
-	for _, key := range []string{dockercompat.AllPortsAnnotation, dockercompat.ClientAddressAnnotation} {
-		if value, ok := c.annotations[key]; ok && value != "true" && value != "false" {
-			c.reject(key, value, `must be "true" or "false"`)
-		}
-	}
+	c.checkChoice(dockercompat.AllPortsAnnotation, "true", "false")
+	c.checkChoice(dockercompat.ClientAddressAnnotation, "true", "false")
 	if value := c.annotations[dockercompat.AllPortsAnnotation]; value == "true" && !dockercompat.ForwardsAllPorts(s) {
 		c.reject(dockercompat.AllPortsAnnotation, value, "needs a Service of type ClusterIP that has a cluster IP and no external IPs")
 	}

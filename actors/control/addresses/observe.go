@@ -176,7 +176,7 @@ func (config Config) affectsPlan(c journal.Changed, configured bool) bool {
 		policyChanged := len(after) > 0 && !samePolicy
 		return policyChanged || !slices.Equal(externalIPs(oldObj), externalIPs(newObj))
 	}
-	// An EndpointSlice matters only for a Service with externalTrafficPolicy: Local that requests an address.
+	// An EndpointSlice matters only for a Service that requests an address, and needs or prefers local endpoints.
 	return slices.ContainsFunc([]api.Object{was, is}, func(slice api.Object) bool {
 		if slice == nil {
 			return false

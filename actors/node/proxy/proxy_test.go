@@ -478,7 +478,7 @@ func TestExternalChangesAreRepaired(t *testing.T) {
 			if got := w.table.Flows()[before:]; !slices.Contains(got, ruleset.Flow{Astray: env.ServiceCIDR}) {
 				t.Errorf("deleted the conntrack entries %v, want the untranslated ones to the service range", got)
 			}
-			// The three rules look up Service addresses, handle node ports, and refuse the rest of the Service range.
+			// The rules look up Service addresses, node ports and all-ports Services, and refuse the rest of the Service range.
 			if got := len(w.table.Rules().Chains["services"].Rules); got != 4 {
 				t.Errorf("%d rules lead to services, want 4", got)
 			}
