@@ -172,7 +172,7 @@ services:
 	p.compose("up")
 	stableIP := p.Troupe("get", "service", "stable", "-o", "jsonpath={.spec.clusterIP}")
 	p.write(".env", "VERSION=2")
-	p.mentions(p.compose("up", "--wait"), `service "backend" has a new IP address`, `rollout restart deployment/client"`)
+	p.mentions(p.compose("up", "--wait"), `service "backend" has a new IP address`, `compose restart client"`)
 	resolved := p.Troupe("exec", strings.TrimSpace(p.podOf("nginx")), "--", "sed", "-n", "/^Name:/,$s/^Address://p", "/tmp/lookup")
 	p.expect("nginx's backends", resolved, p.Troupe("get", "pod", strings.TrimSpace(p.podOf("backend")), "-o", "jsonpath={.status.podIP}"))
 	e2e.WaitOutput(t, p.Host, "localhost", "exec", "deployment/client", "--", "wget", "-qO-", "http://"+stableIP+"/hosts")

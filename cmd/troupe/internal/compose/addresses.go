@@ -35,25 +35,22 @@ func (u *up) hasNewTemplate(ctx context.Context, before *object) bool {
 // warnOfNewAddresses names the services that kept running while a dependency changed its address.
 func (u *up) warnOfNewAddresses(ctx context.Context) {
 	for _, s := range u.plan.Services {
+		u.warnOfAllowLists(s)
 		name := s.Workload.GetName()
 		before, service := u.existing[key{kindDeployment, name}], u.existing[key{kindService, name}]
 		wasHeadless := service != nil && decode[corev1.Service](service).Spec.ClusterIP == corev1.ClusterIPNone
-		if before == nil || !wasHeadless || !u.hasNewTemplate(ctx, before) {
+		isStable := hasStableAddress(u.existing, s.Name) && u.keepsAddress(s.Name) && !slices.ContainsFunc(u.nodes, ignoresAddressAnnotations)
+		if before == nil || !wasHeadless || isStable || !u.hasNewTemplate(ctx, before) {
 			continue
 		}
-		isStable := hasStableAddress(u.existing, s.Name) && u.keepsAddress(s.Name) && !slices.ContainsFunc(u.nodes, ignoresAddressAnnotations)
 		var clients []string
 		for _, o := range ofKind(u.owned, kindDeployment) {
-			if isStable && isExtended(o) { // an older client may have looked the name up before it had that address
-				continue
-			}
 			if slices.Contains(strings.Split(o.GetAnnotations()[dependsOnAnnotation], ","), name) && !u.hasNewTemplate(ctx, o) {
-				clients = append(clients, keyOf(o).String())
+				clients = append(clients, o.GetName())
 			}
 		}
 		if len(clients) > 0 {
-			u.warn(`service %q has a new IP address: if its clients keep the old one, run "troupe -n %s rollout restart %s"`,
-				s.Name, u.namespace, strings.Join(clients, " "))
+			u.warn(`service %q has a new IP address: if its clients keep the old one, run "troupe compose restart %s"`, s.Name, strings.Join(clients, " "))
 		}
 	}
 }

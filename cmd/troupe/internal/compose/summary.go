@@ -39,12 +39,16 @@ func (u *up) summarize(ctx context.Context) error {
 			u.report("%s: %s", s.Name, url)
 		}
 	}
-	allClientsAreShown := len(u.nodes) == 1 && !ignoresAddressAnnotations(u.nodes[0])
-	if !allClientsAreShown && slices.ContainsFunc(ofKind(objects, kindService), publishesPorts) {
+	if slices.ContainsFunc(ofKind(objects, kindService), u.canHideClients) {
 		u.report("published ports can hide clients' addresses, as on a node that does not run the service, so apps must not trust private ones")
 	}
 	u.report("project %s is up in namespace %s", u.projectName, u.namespace)
 	return nil
+}
+
+func (u *up) canHideClients(service *object) bool {
+	showsAll := showsClients(service) && len(u.nodes) == 1 && !ignoresAddressAnnotations(u.nodes[0])
+	return publishesPorts(service) && !showsAll
 }
 
 func publishesPorts(service *object) bool {

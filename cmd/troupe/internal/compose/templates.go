@@ -26,6 +26,7 @@ func (u *up) completeTemplates(ctx context.Context) error {
 	forDependents := map[string]*corev1.PodTemplateSpec{} // by service: what its dependents restart for
 	for i := range u.plan.Services {
 		s := &u.plan.Services[i]
+		u.omitProxyRestarts(s)
 		if err := stampInputs(s, imageIDs[plannedImage(*s)], forDependents); err != nil {
 			return err
 		}
@@ -37,6 +38,9 @@ func (u *up) completeTemplates(ctx context.Context) error {
 		}
 		if err != nil {
 			return fmt.Errorf("service %q: %w", s.Name, err)
+		}
+		if !extend {
+			u.postponeAddressChanges(s)
 		}
 		if pin, ok := templateOf(s.Workload).Annotations[imageAnnotation]; ok {
 			metav1.SetMetaDataAnnotation(&template.ObjectMeta, imageAnnotation, pin)
