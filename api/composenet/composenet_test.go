@@ -99,7 +99,7 @@ func (c *cluster) expectRefusal(user string, policy *networkingv1.NetworkPolicy,
 // expectShared checks the namespaces that a policy admits. want is empty for a private network.
 func (c *cluster) expectShared(namespace, want string) {
 	c.t.Helper()
-	if got := strings.Join(SharedWith(c.policies[namespace])[proxyLabel], " "); got != want {
+	if got := strings.Join(listedNamespaces(&c.policies[namespace].Spec.Ingress[0].From[0]), " "); got != want {
 		c.t.Errorf("%s admits %q, want %q", namespace, got, want)
 	}
 }
@@ -158,8 +158,8 @@ func TestTakingANameFirstGainsNothing(t *testing.T) {
 		c.up("admin", creating("b"))
 		c.up("admin", external("c"))
 		c.up("a", early)
-		c.expectShared("a", "")
 		c.expectShared("b", "b c")
+		c.expectShared("c", "b c")
 	}
 }
 
@@ -180,6 +180,18 @@ func TestDeclaringAPrivateNetworkExternalJoinsTheOther(t *testing.T) {
 	c.expectRefusal("b", external("b"), "belongs to namespace a")
 	c.up("admin", external("b"))
 	c.expectShared("a", "a b")
+}
+
+func TestAnOlderMemberSharesNamesOnlyOnceItIsAuthorized(t *testing.T) {
+	c := newCluster(t, creating("a"), external("b"))
+	c.up("b", external("b"))
+	if shared := SharedWith(c.policies["b"]); len(shared) > 0 {
+		t.Errorf("an unverified member shares names with %v", shared)
+	}
+	c.up("a+b", external("b"))
+	if shared := SharedWith(c.policies["b"])[proxyLabel]; !slices.Contains(shared, "a") {
+		t.Errorf("an authorized member shares names with %v, which lacks the owner", shared)
+	}
 }
 
 func TestAnUpgradeKeepsConnectionsAndAddsNone(t *testing.T) {

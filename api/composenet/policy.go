@@ -112,11 +112,13 @@ func displayName(label string) string {
 // Joins reports whether a policy is a member of any network.
 func Joins(policy *networkingv1.NetworkPolicy) bool { return len(peersOf(policy)) > 0 }
 
-// SharedWith returns, by label, the namespaces that a stored policy admits. It omits networks within one namespace.
+// SharedWith returns, by label, the namespaces with which a stored policy's service shares names. It omits networks
+// within one namespace. An unverified member shares none, or it could attract the other members' connections.
 func SharedWith(policy *networkingv1.NetworkPolicy) map[string][]string {
+	recorded := recordedMemberships(policy)
 	byLabel := map[string][]string{}
 	for label, peers := range peersOf(policy) {
-		if namespaces := listedNamespaces(peers[0]); len(namespaces) > 1 {
+		if namespaces := listedNamespaces(peers[0]); len(namespaces) > 1 && recorded[label].Standing != unverified {
 			byLabel[label] = namespaces
 		}
 	}
