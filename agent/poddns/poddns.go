@@ -52,6 +52,10 @@ func (r *Runtime) PodAt(address netip.Addr) *corev1.Pod {
 	if !found {
 		return nil
 	}
+	return r.findPod(identity)
+}
+
+func (r *Runtime) findPod(identity container.Pod) *corev1.Pod {
 	if pod := r.config.Pod(identity.Namespace, identity.Name); pod != nil && string(pod.UID) == identity.UID {
 		return pod
 	}
@@ -89,8 +93,11 @@ func (r *Runtime) forget(id string) {
 func (r *Runtime) Sandboxes(ctx context.Context) ([]container.Sandbox, error) {
 	all, err := r.Runtime.Sandboxes(ctx)
 	for _, found := range all {
-		pod := r.PodAt(found.Addr)
-		if pod == nil || !found.Ready || !r.takeInherited(found.Addr) {
+		if !found.Ready {
+			continue
+		}
+		pod := r.takeInherited(found.Addr)
+		if pod == nil {
 			continue
 		}
 		if err := r.addDockerResolver(found, pod.Annotations); err != nil {
@@ -100,13 +107,19 @@ func (r *Runtime) Sandboxes(ctx context.Context) ([]container.Sandbox, error) {
 	return all, err
 }
 
-// takeInherited reports, only once, that the previous agent created the sandbox with an address.
-func (r *Runtime) takeInherited(address netip.Addr) bool {
+// takeInherited returns, only once, the pod of the previous agent's sandbox with an address. Otherwise it returns nil.
+func (r *Runtime) takeInherited(address netip.Addr) *corev1.Pod {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	_, inherited := r.inherited[address]
-	delete(r.inherited, address)
-	return inherited
+	identity, found := r.inherited[address]
+	if !found {
+		return nil
+	}
+	pod := r.findPod(identity)
+	if pod != nil { // the replica may still be loading
+		delete(r.inherited, address)
+	}
+	return pod
 }
 
 func (r *Runtime) addDockerResolver(s container.Sandbox, annotations map[string]string) error {
