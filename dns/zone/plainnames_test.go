@@ -33,6 +33,8 @@ func TestPlainNamesDependOnTheClient(t *testing.T) {
 	add("a", "db", "10.96.1.1", "db.example.org", "a", "b")
 	add("b", "db", "10.96.2.1", "", "a", "b")
 	add("b", "app", "10.96.2.2", "my_app,example.com,localhost", "a", "b")
+	add("a", "stopped", corev1.ClusterIPNone, "my_stopped", "a", "b")
+	add("b", "stopped", "10.96.2.4", "my_stopped", "a", "b")
 	add("b", "private", "10.96.2.3", "")
 	add("c", "stranger", "10.96.3.1", "", "a", "b", "c")
 	z := e.Done(1)
@@ -47,6 +49,9 @@ func TestPlainNamesDependOnTheClient(t *testing.T) {
 		{"a", onShared, "my_app.", "10.96.2.2"},
 		{"a", onShared, "app.a.svc.cluster.local.", "10.96.2.2"},
 		{"a", onShared, "db.a.svc.cluster.local.", "10.96.1.1"},
+		{"a", onShared, "stopped.", ""},
+		{"a", onShared, "stopped.a.svc.cluster.local.", ""},
+		{"a", onShared, "my_stopped.", ""},
 		{"a", onShared, "example.com.", "forwarded"},
 		{"a", onShared, "example.com.a.svc.cluster.local.", ""},
 		{"a", onShared, "localhost.", "forwarded"},
