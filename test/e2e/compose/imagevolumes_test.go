@@ -158,4 +158,11 @@ func TestAnImageVolumeIsCopiedOnAWorkerNodeAndMoves(t *testing.T) {
 	p.Troupe("volume", "move", claim, "--to", "m1")
 	p.waitForVolumes("m1", claim)
 	e2e.WaitOutput(t, server, "orders", "exec", "deployment/db", "--", "cat", "/data/table")
+
+	t.Log("the service gets its PVC back even if no node can resolve its image")
+	p.compose("down")
+	p.Troupe("taint", "nodes", "--all", "maintenance:NoSchedule")
+	p.mentions(p.fails("up", "--wait-timeout", "1s"), "cannot check for a new image")
+	p.Troupe("taint", "nodes", "--all", "maintenance-")
+	e2e.WaitOutput(t, server, "orders", "exec", "deployment/db", "--", "cat", "/data/table")
 }

@@ -32,6 +32,7 @@ func newDown(o *options) *cobra.Command {
 			Stop the named services, or those of all profiles, each before its dependencies, and delete
 			their objects and the pods of "run". The namespace stays, and so do the PVCs unless you add --volumes.
 			A deleted PVC's data is kept, by default for a week. A note shows how to free its space.
+			If "up" warns that an image's VOLUME has no PVC, its data is deleted immediately.
 
 			With --project-name, the command needs no Compose file.`),
 		RunE: interruptible(d.run),

@@ -18,6 +18,9 @@ import (
 // Docker Compose passes an image's VOLUMEs on to a service's next container. This file gives each of them a PVC.
 // Where that is impossible, the VOLUME is stored with the pod, and dataloss.go protects it.
 
+// imageVolumeAnnotation of a PVC is the path of the VOLUME that it was created for.
+const imageVolumeAnnotation = "compose.troupe.sh/image-volume"
+
 // imageVolume is a VOLUME of a service's image that the file does not list.
 type imageVolume struct {
 	service *convert.Service
@@ -27,11 +30,11 @@ type imageVolume struct {
 
 // planImageVolumes adds the PVCs of some of the plan's services.
 func (u *up) planImageVolumes(ctx context.Context, services []convert.Service, namespaceIsNew bool) error {
-	var added []imageVolume
 	volumes, err := u.imageVolumesOf(services)
 	if err != nil || len(volumes) == 0 {
 		return err
 	}
+	var added []imageVolume
 	for _, v := range volumes {
 		live := u.existing[keyOf(v.claim)]
 		if live == nil {
@@ -65,6 +68,9 @@ func (u *up) planImageVolumes(ctx context.Context, services []convert.Service, n
 // imageVolumesOf returns the VOLUMEs whose services can use a PVC, and warns of the others.
 func (u *up) imageVolumesOf(services []convert.Service) (volumes []imageVolume, err error) {
 	for _, s := range services {
+		if s.Workload.GetKind() == kindJob && !isExtended(s.Workload) {
+			continue // a Job's data is never copied, so a warning would only make the user run it again
+		}
 		for _, path := range u.unlistedVolumes(s) {
 			v := imageVolume{service: &s, path: path}
 			if obstacle := u.checkCanUsePVC(s); obstacle != nil {
@@ -75,21 +81,36 @@ func (u *up) imageVolumesOf(services []convert.Service) (volumes []imageVolume, 
 				return nil, err
 			}
 			setAnnotation(v.claim, originAnnotation, originOf(u.file))
+			setAnnotation(v.claim, imageVolumeAnnotation, path)
 			volumes = append(volumes, v)
 		}
 	}
 	return volumes, nil
 }
 
-// unlistedVolumes returns the VOLUMEs that the planned service does not mount. If its image is unknown, the service
-// keeps those that it has.
+// unlistedVolumes returns the VOLUMEs that the planned service does not mount.
 func (u *up) unlistedVolumes(s convert.Service) []string {
 	image, known := u.images[s.Name]
 	paths := image.volumes
-	if live := u.existing[keyOf(s.Workload)]; !known && live != nil {
-		paths = slices.Sorted(maps.Keys(anonymousClaims(s.Name, live)))
+	if !known {
+		paths = u.previousVolumes(s)
 	}
 	return convert.UnmountedVolumes(templateOf(s.Workload).Spec.Containers[0], paths)
+}
+
+// previousVolumes returns the paths at which a service has anonymous volumes. After "down", only its PVCs show them.
+func (u *up) previousVolumes(s convert.Service) (paths []string) {
+	if live := u.existing[keyOf(s.Workload)]; live != nil {
+		return slices.Sorted(maps.Keys(anonymousClaims(s.Name, live)))
+	}
+	for _, claim := range ofKind(u.owned, kindPVC) {
+		path := claim.GetAnnotations()[imageVolumeAnnotation]
+		if path != "" && claim.GetName() == convert.AnonymousPVCName(s.Name, path) {
+			paths = append(paths, path)
+		}
+	}
+	slices.Sort(paths)
+	return paths
 }
 
 // anonymousClaims returns the PVCs of a workload's own anonymous volumes, listed or not, by mount path.
