@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"path"
 	"path/filepath"
 	"slices"
@@ -17,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/disk/archive"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
+	"github.com/troupe-sh/troupe/runtime/host"
 )
 
 // KeptVolumes implements [volumedata.KeptVolumesServer]. It reads the VOLUMEs that are stored with a pod.
@@ -78,13 +80,19 @@ func (k KeptVolumes) ExportKeptVolume(name *volumedata.KeptVolumeName, stream gr
 	if i < 0 {
 		return errors.New("the container keeps no such VOLUME")
 	}
-	t, err := tree.Open(before.Volumes[i].HostPath)
+	volume := before.Volumes[i]
+	content, err := measureKeptVolume(ctx, volume, nil)
+	if err != nil {
+		return err
+	}
+	t, err := tree.Open(volume.HostPath)
 	if err != nil {
 		return err
 	}
 	defer t.Close()
-	out := bufio.NewWriterSize(download{stream}, volumedata.PartSize)
-	if err := archive.Write(ctx, out, t, scratchBeside(before.Volumes[i]), &volumetar.Warnings{}); err != nil {
+	guard := &evictionGuard{out: download{stream}, dir: volume.HostPath, remaining: content.Bytes}
+	out := bufio.NewWriterSize(guard, volumedata.PartSize)
+	if err := archive.Write(ctx, out, t, scratchBeside(volume), &volumetar.Warnings{}); err != nil {
 		return err
 	}
 	after, err := k.findStopped(ctx, name.Container)
@@ -95,6 +103,28 @@ func (k KeptVolumes) ExportKeptVolume(name *volumedata.KeptVolumeName, stream gr
 		return errors.New("the container was started or deleted during the copy")
 	}
 	return out.Flush()
+}
+
+// evictionGuard fails an export if the rest of the copy would bring this node close to disk pressure. An import stops
+// only under pressure, which could evict the pod that has the only complete data.
+type evictionGuard struct {
+	out       io.Writer
+	dir       string
+	remaining int64 // bytes
+}
+
+// Write implements [io.Writer].
+func (g *evictionGuard) Write(data []byte) (int, error) {
+	var stat unix.Statfs_t
+	if err := unix.Statfs(g.dir, &stat); err != nil {
+		return 0, fmt.Errorf("check the free disk space: %w", err)
+	}
+	available := int64(stat.Bavail)*stat.Bsize - host.StorageLow(int64(stat.Blocks)*stat.Bsize)
+	if missing := g.remaining - available; missing > 0 {
+		return 0, fmt.Errorf("%w for a copy without the risk of an eviction: free %dMi on the node's disk", tree.ErrNoRoom, missing>>20+1)
+	}
+	g.remaining = max(0, g.remaining-int64(len(data)))
+	return g.out.Write(data)
 }
 
 func (k KeptVolumes) findStopped(ctx context.Context, c *volumedata.PodContainer) (container.KeptVolumes, error) {

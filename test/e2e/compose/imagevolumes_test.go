@@ -152,7 +152,13 @@ func TestAnImageVolumeIsCopiedOnAWorkerNodeAndMoves(t *testing.T) {
 	p.Troupe("uncordon", "m1")
 	p.Troupe("delete", "quota", "none")
 
+	t.Log("a copy that could cause disk pressure is refused")
+	p.inside("db", "ln -s /etc /data/link; truncate -s 8000000000000 /data/huge")
+	p.mentions(p.fails("up"), "its pod keeps its data", "risk of an eviction")
+	p.inside("db", "rm /data/huge")
+
 	p.compose("up")
+	p.expect("the copied symbolic link", p.inside("db", "readlink /data/link"), "/etc")
 	claim := p.names("pvc")
 	p.waitForVolumes("m2", claim)
 	p.Troupe("volume", "move", claim, "--to", "m1")
