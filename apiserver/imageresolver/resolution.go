@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -40,10 +41,8 @@ func (r *resolution) resolve(ctx context.Context) (podimage.Image, error) {
 	expired := r.MaxAge > 0 && r.now.Sub(latest.Tagged) > r.MaxAge
 	pull := r.Policy == corev1.PullAlways || expired
 	if !pull && r.isCurrent(latest) {
-		if current, err := r.provideCurrent(ctx); err == nil {
-			return current, nil
-		}
-		pull = true // the current image is gone, and the node's tag may be even older
+		// The tag is no fallback: in the registry it can name a later version, or a third party's image.
+		return r.provideCurrent(ctx)
 	}
 	if isStale := r.tags[r.node.Name].Digest != latest.Digest; isStale {
 		pull = true
@@ -53,6 +52,11 @@ func (r *resolution) resolve(ctx context.Context) (podimage.Image, error) {
 		policy = corev1.PullAlways
 	}
 	image, err := r.provide(ctx, r.Name, policy)
+	if err != nil && r.Current != nil && r.Policy != corev1.PullAlways {
+		// A client without credentials gets the same error as above, and so learns nothing about other tenants' pulls.
+		_, currentErr := r.provideCurrent(ctx)
+		err = cmp.Or(currentErr, err)
+	}
 	if err != nil {
 		return image, err
 	}
@@ -81,6 +85,11 @@ func (r *resolution) isCurrent(latest podimage.Image) bool {
 	return r.Current != nil && (latest.Digest == r.Current.Digest || !latest.Tagged.After(r.Current.Tagged))
 }
 
+var errImportedAbsent = errors.New(`the pushed or loaded image is no longer available: ` +
+	`push it with "troupe image push", or get the registry's image with "troupe compose pull"`)
+
+const deletedDigestAdvice = `if the registry has deleted the deployed image, get the tag's latest with "troupe compose pull"`
+
 func (r *resolution) provideCurrent(ctx context.Context) (podimage.Image, error) {
 	current := *r.Current
 	policy := corev1.PullIfNotPresent
@@ -88,6 +97,12 @@ func (r *resolution) provideCurrent(ctx context.Context) (podimage.Image, error)
 		policy = corev1.PullNever
 	}
 	found, err := r.provide(ctx, r.referenceTo(current), policy)
+	if current.Imported && errors.Is(err, errAbsent) {
+		return current, errImportedAbsent
+	}
+	if _, pullFailed := errors.AsType[pullError](err); pullFailed {
+		return current, fmt.Errorf("%w\n%s", err, deletedDigestAdvice)
+	}
 	if len(current.IDs) == 0 { // the client knew only the digest
 		current.IDs, current.Volumes = found.IDs, found.Volumes
 	}

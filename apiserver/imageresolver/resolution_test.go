@@ -44,7 +44,7 @@ func TestTheLatestPullDecides(t *testing.T) {
 		"a stale tag does not":                 {tags: tags{"a": v1}, request: podimage.Request{Current: &v2}, want: v2},
 		"a collected image returns by digest":  {request: podimage.Request{Current: &v2}, want: v2},
 		"another node's digest is not trusted": {tags: tags{"a": v1, "b": v2}, request: podimage.Request{Current: &v1}, want: fresh},
-		"a lost image leads to no stale tag":   {tags: tags{"a": v1}, request: podimage.Request{Current: new(pulled("v0", 5))}, want: fresh},
+		"a later pull replaces a lost image":   {tags: tags{"a": v1}, request: podimage.Request{Current: new(pulled("v0", 0))}, want: v1},
 		"a pull without news changes nothing":  {request: podimage.Request{Policy: corev1.PullAlways, Current: new(pulled("v3", 3))}, want: pulled("v3", 3)},
 		"never ignores other nodes":            {tags: tags{"a": v1, "b": v2}, request: podimage.Request{Policy: corev1.PullNever}, want: v1},
 		"an old pull is repeated":              {tags: tags{"a": v1}, request: podimage.Request{MaxAge: time.Hour}, want: fresh},
@@ -70,6 +70,38 @@ func TestTheLatestPullDecides(t *testing.T) {
 				t.Errorf("error %v; image (-want +got):\n%s", err, diff)
 			}
 		})
+	}
+}
+
+func TestTheTagIsNoSubstituteForALostImage(t *testing.T) {
+	for _, imported := range []bool{false, true} {
+		r := resolution{Query: Query{Name: "web:1"}, node: readyNode("a", "amd64")}
+		r.Request = podimage.Request{Policy: corev1.PullIfNotPresent, Current: &podimage.Image{Digest: "v1", Imported: imported}}
+		r.provide = func(_ context.Context, name string, policy corev1.PullPolicy) (podimage.Image, error) {
+			switch {
+			case policy == corev1.PullNever:
+				return podimage.Image{}, errAbsent
+			case name == r.Name:
+				return pulled("v2", 2), nil
+			}
+			return podimage.Image{}, pullError{errors.New("not found")}
+		}
+		if got, err := r.resolve(t.Context()); err == nil || !strings.Contains(err.Error(), "troupe compose pull") {
+			t.Errorf("imported: %t: got %+v, %v; want the advice to pull", imported, got, err)
+		}
+	}
+}
+
+func TestARefusalRevealsNoPullOfAnotherTenant(t *testing.T) {
+	r := resolution{Query: Query{Name: "private:1"}, node: readyNode("a", "amd64")}
+	r.Request = podimage.Request{Policy: corev1.PullIfNotPresent, Current: new(pulled("v1", 1))}
+	r.provide = func(_ context.Context, name string, _ corev1.PullPolicy) (podimage.Image, error) {
+		return podimage.Image{}, pullError{errors.New(name + ": unauthorized")}
+	}
+	_, before := r.resolve(t.Context())
+	r.tags = map[string]podimage.Image{"a": pulled("v2", 2)}
+	if _, after := r.resolve(t.Context()); before == nil || after == nil || after.Error() != before.Error() {
+		t.Errorf("got %v before the pull and %v after it, want the same error", before, after)
 	}
 }
 
