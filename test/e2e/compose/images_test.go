@@ -136,6 +136,27 @@ func TestOnlyUpAppliesAPushedImage(t *testing.T) {
 	p.expectVersion("after a load and a move", "2")
 }
 
+func TestAnUnavailableImageBlocksOnlyItsOwnServices(t *testing.T) {
+	t.Parallel()
+	p, registry := startWithRegistry(t)
+	publishVersion(t, registry, "1")
+	p.Troupe("cordon", "m2")
+	p.compose("up")
+	p.Troupe("image", "rm", "far.test/app:1")
+	registry.Require("app", container.Auth{Username: "nobody", Password: "unknown"})
+	before := p.names("pods")
+	p.expect("replaced by an unchanged up", p.replacedBy("up"), "")
+	p.mentions(p.fails("up", "--force-recreate", "app"), "troupe compose pull", "no service was changed")
+	p.mentions(p.fails("up", "--pull", "always"), "no service was changed")
+	p.mentions(p.fails("run", "--rm", "-T", "app", "true"), "troupe compose pull")
+	p.expect("pods", p.names("pods"), before)
+
+	must.Succeed(t, registry.Push("other:1", must.Get(suite.BusyboxImage(versionConfig("other")))(t)))
+	p.write("compose.override.yaml", `services: {other: {image: "far.test/other:1", restart: always}}`)
+	p.expect("replaced for another service", p.replacedBy("up"), "")
+	p.expect("the other service's version", p.inside("other", "echo $VERSION"), "other")
+}
+
 func TestAPullHasThePermissionsOfAPod(t *testing.T) {
 	t.Parallel()
 	p, registry := startWithRegistry(t)

@@ -41,7 +41,8 @@ func (u *up) queryImage(ctx context.Context, s convert.Service, request podimage
 	switch response, err := u.postImageQuery(ctx, namespace, request); {
 	case apierrors.IsNotFound(err):
 		return nil, fmt.Errorf("%w: the server needs an upgrade", errCannotResolve)
-	case apierrors.IsForbidden(err):
+	case apierrors.IsForbidden(err), apierrors.IsInvalid(err), apierrors.IsBadRequest(err):
+		// An admission policy or webhook may reject only pods without a controller.
 		return nil, fmt.Errorf("%w, which needs an upgraded server and permission to create the pod: %w", errCannotResolve, err)
 	case err != nil:
 		return nil, err

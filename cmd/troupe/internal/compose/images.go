@@ -2,8 +2,6 @@ package compose
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -34,6 +32,7 @@ const maxImageQueries = 4
 // cannot resolve its image, and it has no pin.
 func (u *up) resolveImages(ctx context.Context, namespaceIsNew bool) error {
 	u.images = map[string]resolvedImage{}
+	u.imageErrors = map[string]error{}
 	for _, s := range u.plan.Services {
 		if pin := u.livePin(s); pin != nil {
 			u.images[s.Name] = resolvedImage{pin: *pin, volumes: pin.Volumes}
@@ -45,16 +44,13 @@ func (u *up) resolveImages(ctx context.Context, namespaceIsNew bool) error {
 		slots <- struct{}{}
 		defer func() { <-slots }()
 		image, err := u.resolveImage(ctx, s, namespaceIsNew)
-		if errors.Is(err, errCannotResolve) && u.pull != pullAlways {
-			u.warn("service %q: %v", s.Name, err)
-			return nil
-		}
-		if err != nil {
-			return fmt.Errorf("service %q: image %s: %w", s.Name, plannedImage(s), err)
-		}
 		mu.Lock()
 		defer mu.Unlock()
+		if err != nil {
+			return u.handleImageError(s, err)
+		}
 		u.images[s.Name] = image
+		delete(u.imageErrors, s.Name)
 		return nil
 	}
 	services := filter(u.plan.Services, func(s convert.Service) bool { return !slices.Contains(u.leftAlone, s.Name) })

@@ -29,6 +29,9 @@ func (r *oneOff) prepare(ctx context.Context) error {
 	if err := r.completePlan(ctx, builds, isNew); err != nil {
 		return err
 	}
+	if err := r.imageErrors[r.service]; err != nil {
+		return err
+	}
 	// As in Docker, the pod itself gets new VOLUMEs.
 	missing := filter(r.plan.Services, func(s convert.Service) bool { return s.Name != r.service && r.liveWorkload(s.Name) == nil })
 	if err := r.planImageVolumes(ctx, missing, isNew); err != nil {

@@ -42,6 +42,8 @@ type up struct {
 	fills     []fill
 	states    sync.Map // the last reported state of each service
 
+	imageErrors map[string]error // by deployed service: why its image is unavailable
+
 	unenforced []*object // the planned PVCs whose size has caused a warning
 
 	renewed      sets.Set[string]         // the workloads whose anonymous volumes are discarded
@@ -137,6 +139,9 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 	}
 	if err := u.planImageVolumes(ctx, u.plan.Services, isNew); err != nil {
 		return fmt.Errorf("project %s cannot start, and no service was changed:\n%w", u.projectName, err)
+	}
+	if err := u.checkImageErrors(ctx); err != nil {
+		return fmt.Errorf("project %s cannot be updated, and no service was changed:\n%w", u.projectName, err)
 	}
 	if err := errors.Join(u.planRenewal(ctx), u.planVolumeCopies(ctx), u.checkReplacementsCanRun(ctx)); err != nil {
 		if len(builds) > 0 {
