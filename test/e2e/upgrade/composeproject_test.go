@@ -106,6 +106,17 @@ func TestAComposeProjectRunsThroughAnUpgrade(t *testing.T) {
 		return nil
 	})
 	awaitUpload()
+
+	t.Log("after a downgrade, new pods run the pinned images")
+	publish("3")
+	compose("pull")
+	original = containers()
+	install(h, previous(t))
+	e2e.WaitOutput(t, h, original, "get", "pods", "-o", "jsonpath={..containerStatuses[*].containerID}")
+	h.Troupe("delete", "pods", "-l", "app.kubernetes.io/name=app")
+	e2e.WaitOutput(t, h, "VERSION=2", "exec", "deployment/app", "--", "env")
+	h.Troupe("delete", "pods", "-l", "app.kubernetes.io/name=proxy") // nginx has a stable address, which an old node does not forward
+	awaitUpload()
 }
 
 // An old node cannot check an image in advance, but runs the service.
