@@ -9,7 +9,6 @@ import (
 	"errors"
 	"io"
 	"log/slog"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -22,6 +21,7 @@ import (
 	"github.com/containerd/containerd/v2/core/snapshots"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"golang.org/x/sync/semaphore"
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/internal/progress"
@@ -29,13 +29,16 @@ import (
 
 const removeTimeout = time.Minute
 
+// unpackSlots bounds the memory that all pulls of this process use for unpacking. A slow registry can hold slots for
+// long, so no layer waits for one: containerd unpacks it instead, one layer per pull at a time.
+var unpackSlots = semaphore.NewWeighted(6)
+
 // earlyUnpacker unpacks the layers of one pull early. containerd creates a layer's snapshot only when the layer below is
 // complete, so each layer is unpacked into a spare snapshot, and the two directories are swapped later.
 type earlyUnpacker struct {
 	snapshots snapshots.Snapshotter
 	log       *slog.Logger
 	ctx       context.Context //nolint:containedctx // the pull's, because a download's context ends before its layer is unpacked
-	cores     chan struct{}   // a semaphore for unpacking stored layers
 	running   sync.WaitGroup
 
 	mu     sync.Mutex
@@ -56,7 +59,7 @@ type aheadKey struct{}
 // snapshotter must be overlayfs. ctx must have a lease, which owns any snapshots that a crash leaves behind.
 func Ahead(ctx context.Context, s snapshots.Snapshotter, log *slog.Logger) (_ context.Context, end func()) {
 	pullCtx, cancel := context.WithCancel(ctx)
-	a := &earlyUnpacker{snapshots: s, log: log, ctx: pullCtx, cores: make(chan struct{}, runtime.GOMAXPROCS(0)), layers: map[digest.Digest]*layer{}}
+	a := &earlyUnpacker{snapshots: s, log: log, ctx: pullCtx, layers: map[digest.Digest]*layer{}}
 	return context.WithValue(ctx, aheadKey{}, a), func() {
 		a.mu.Lock() // so that startUnpack adds no goroutine once Wait has begun
 		cancel()
@@ -77,8 +80,6 @@ func Stored(ctx context.Context, store content.Provider, d ocispec.Descriptor) {
 		return
 	}
 	a.startUnpack(d, func() {}, func(dir string) (unpacked, error) {
-		a.cores <- struct{}{}
-		defer func() { <-a.cores }()
 		blob, err := store.ReaderAt(a.ctx, d)
 		if err != nil {
 			return unpacked{}, err
@@ -92,7 +93,8 @@ func Stored(ctx context.Context, store content.Provider, d ocispec.Descriptor) {
 func (a *earlyUnpacker) startUnpack(d ocispec.Descriptor, onDone func(), fill func(dir string) (unpacked, error)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.layers[d.Digest] != nil || a.ctx.Err() != nil {
+	needed := a.layers[d.Digest] == nil && a.ctx.Err() == nil
+	if !needed || !unpackSlots.TryAcquire(1) {
 		onDone()
 		return
 	}
@@ -104,6 +106,7 @@ func (a *earlyUnpacker) startUnpack(d ocispec.Descriptor, onDone func(), fill fu
 		if l.err == nil {
 			l.unpacked, l.err = fill(l.dir)
 		}
+		unpackSlots.Release(1)
 		onDone()
 		close(l.done)
 		if l.err == nil {

@@ -37,7 +37,7 @@ type tee struct {
 	content.Writer
 	unpacker *earlyUnpacker
 	layer    ocispec.Descriptor
-	pipe     *io.PipeWriter // created by the first Write, because most writers are queued at first
+	pipe     *io.PipeWriter // created by the first Write, so that a registry that sends nothing takes no slot
 }
 
 // Write implements [content.Writer].

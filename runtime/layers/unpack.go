@@ -23,7 +23,7 @@ import (
 
 // These limits protect the agent's memory from untrusted images.
 const (
-	chunk          = 1 << 20
+	chunk          = 256 << 10
 	maxHeaderBytes = 64 << 20 // tar headers stay in memory until the end of the layer
 	maxWindow      = 32 << 20
 )
