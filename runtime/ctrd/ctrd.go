@@ -104,6 +104,8 @@ type Runtime struct {
 	cpuLimits    cpuLimits
 	appArmor     appArmorHost
 	rateLimits   rateLimits
+	pullLocks    pullLocks
+	keptLeases   sync.Map    // by the lease of an interrupted pull, the timer that removes it
 	shimFailed   atomic.Bool // Troupe's shim cannot start on this host
 	oomFloor     int         // oom_score_adj cannot go below
 	blankMountNS *os.File    // the mount namespace from [view.Blank]; may be nil
@@ -143,7 +145,7 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 	}
 	r := &Runtime{config: c, client: cl, blobs: contentproxy.NewContentStore(cl.Conn()), appArmor: hostAppArmor()}
 	blobs := &durableBlobs{Store: r.blobs, leases: cl.LeasesService(), log: c.Log}
-	store.Store = layers.Store{Store: blobs}
+	store.Store = layers.Store{Store: receiptStore{blobs}}
 	differ.DiffService = client.NewDiffServiceFromClient(diff.NewDiffClient(cl.Conn().(grpc.ClientConnInterface)))
 	records.Store = client.NewImageStoreFromClient(imagesapi.NewImagesClient(cl.Conn().(grpc.ClientConnInterface)))
 	r.cache.groups = &r.shimGroups
@@ -198,6 +200,7 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 // Close closes the connection. Containers keep running.
 func (r *Runtime) Close() error {
 	r.shimWatches.close()
+	r.stopLeaseTimers()
 	if r.events != nil {
 		r.events.close()
 	}

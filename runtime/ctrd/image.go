@@ -147,6 +147,9 @@ func (i *images) all(ctx context.Context) (map[string]*image, error) {
 			merged.imported = map[string]bool{}
 			fresh[img.ID] = merged
 		}
+		if err := includeSources(ctx, i.client.ContentStore(), &record); err != nil {
+			return nil, fmt.Errorf("image %s: %w", record.Name, translateError(err))
+		}
 		merged.addName(record)
 	}
 	for _, img := range fresh {

@@ -20,8 +20,7 @@ import (
 // Nodes share the layers of pulled images with each other, to save downloads from the registry. beforeFetch is
 // the receiving side, and Layer the serving side.
 
-// beforeFetch returns a handler that records each layer in p and tries to fetch it from other nodes before the
-// registry.
+// beforeFetch returns a handler that tries to fetch each layer from other nodes before the registry.
 func (r *Runtime) beforeFetch(proof *pullProof, p *container.Progress) coreimages.HandlerFunc {
 	var nodes map[string]http.RoundTripper
 	if r.config.Peers != nil {
@@ -32,14 +31,11 @@ func (r *Runtime) beforeFetch(proof *pullProof, p *container.Progress) coreimage
 		if !coreimages.IsLayerType(d.MediaType) {
 			return nil, nil
 		}
-		_, err := r.blobs.Info(ctx, d.Digest)
-		stored := err == nil
-		p.Expect(d.Digest.String(), d.Size, stored)
-		if !stored {
+		if _, err := r.blobs.Info(ctx, d.Digest); err != nil {
 			if !peers.Bring(ctx, d, func(bytes int64) { p.Here(d.Digest.String(), bytes) }) {
 				return nil, nil // no peer sent it, so containerd downloads it from the registry
 			}
-			proof.received.Store(d.Digest, true) // so that pullProof does not download it again
+			proof.receivedFromPeer(ctx, d)
 		}
 		p.Here(d.Digest.String(), d.Size)
 		layers.Stored(ctx, r.blobs, d) // starts unpacking it early

@@ -2,14 +2,12 @@ package ctrd
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/url"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -17,10 +15,8 @@ import (
 
 	"github.com/containerd/containerd/v2/client"
 	coreimages "github.com/containerd/containerd/v2/core/images"
-	"github.com/containerd/containerd/v2/core/leases"
 	"github.com/containerd/containerd/v2/core/remotes"
 	"github.com/containerd/containerd/v2/core/remotes/docker"
-	"github.com/containerd/containerd/v2/core/remotes/docker/config"
 	remoteerrors "github.com/containerd/containerd/v2/core/remotes/errors"
 	"github.com/containerd/errdefs"
 	"github.com/containerd/log"
@@ -30,7 +26,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/internal/progress"
-	"github.com/troupe-sh/troupe/internal/redirect"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/layers"
 )
@@ -39,13 +34,10 @@ const (
 	// labelPulledBy holds the fingerprints of the credentials that pulled an image name. An import removes it.
 	labelPulledBy = "troupe.sh/pulled"
 
-	layersAtOnce = 3
-	stallMax     = 5 * time.Minute // longest time without progress, as in containerd's CRI plugin
-	blobLeaseTTL = 24 * time.Hour  // how long the blobs of a crashed agent's pull are kept
+	stallMax = 5 * time.Minute // longest time without progress, as in containerd's CRI plugin
 )
 
-// Pull implements [container.Runtime]. The containerd lease that holds the blobs is named after the image, so
-// the next pull inherits them if the agent crashes.
+// Pull implements [container.Runtime].
 func (r *Runtime) Pull(ctx context.Context, name string, auth container.Auth, p *container.Progress) (container.Image, error) {
 	return r.pullImage(ctx, name, auth, p, false)
 }
@@ -81,20 +73,13 @@ func quiet(ctx context.Context) context.Context {
 
 // pull downloads and unpacks an image, and records which credentials pulled it. With repair, it also restores damaged
 // files of an image that was already unpacked before this pull.
-func (r *Runtime) pull(ctx context.Context, fullName string, auth container.Auth, p *container.Progress, repair bool) error {
+func (r *Runtime) pull(ctx context.Context, fullName string, auth container.Auth, p *container.Progress, repair bool) (err error) {
 	began := time.Now()
-	lease := fmt.Sprintf("troupe-pull-%x", sha256.Sum256([]byte(fullName)))
-	_, err := r.client.LeasesService().Create(ctx, leases.WithID(lease), leases.WithExpiration(blobLeaseTTL))
-	if err != nil && !errdefs.IsAlreadyExists(fromGRPC(err)) {
-		return translateError(err)
+	ctx, endLease, err := r.leasePull(ctx, fullName, auth)
+	if err != nil {
+		return err
 	}
-	defer func() {
-		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout)
-		defer cancel()
-		if err := r.client.LeasesService().Delete(cleanupCtx, leases.Lease{ID: lease}); err != nil && !errdefs.IsNotFound(fromGRPC(err)) {
-			r.config.Log.Warn("cannot remove the containerd lease of an image pull", "image", fullName, "error", err)
-		}
-	}()
+	defer func() { endLease(err) }()
 	before, err := r.client.ImageService().Get(ctx, fullName)
 	if err == nil {
 		r.keepIfPinned(ctx, before)
@@ -102,24 +87,19 @@ func (r *Runtime) pull(ctx context.Context, fullName string, auth container.Auth
 		return translateError(err)
 	}
 
-	ctx, cancel := context.WithCancelCause(leases.WithLease(ctx, lease))
+	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	m := &meter{progress: p, last: time.Now()}
-	limited := func(next http.RoundTripper) http.RoundTripper {
-		return r.rateLimits.transport(auth, redirect.Guard(next))
-	}
 	stop := m.watchStall(stallMax, func(after time.Duration) {
 		cancel(fmt.Errorf("the registry has sent nothing for %s: %w", after, container.ErrUnreachable))
 	})
 	defer stop()
-	resolver := plainStorageResolver{docker.NewResolver(docker.ResolverOptions{
-		Headers: http.Header{"User-Agent": {"troupe"}},
-		Hosts: markTokenRequests(config.ConfigureHosts(ctx, config.HostOptions{
-			HostDir:      config.HostDirFromRoot(r.config.CertsDir),
-			Credentials:  func(string) (string, string, error) { return auth.Username, auth.Password, nil },
-			UpdateClient: func(c *http.Client) error { m.measure(c, limited); return nil },
-		})),
-	})}
+	hosts, err := r.openHosts(ctx, fullName, auth, m)
+	if err != nil {
+		return err
+	}
+	defer hosts.close()
+	resolver := hosts.resolver()
 	// The proof keeps a registry from gaining access to stored private layers by only listing their digests.
 	proof := &pullProof{Resolver: resolver, runtime: r, name: fullName, auth: auth}
 	unpacking := ctx
@@ -133,7 +113,7 @@ func (r *Runtime) pull(ctx context.Context, fullName string, auth container.Auth
 		client.WithResolver(proof),
 		client.WithPullUnpack,
 		client.WithPullSnapshotter(r.snapshotter),
-		client.WithMaxConcurrentDownloads(layersAtOnce),
+		client.WithImageHandlerWrapper(r.queueLayers(proof.scope(), p)),
 		client.WithPullLabel(labelPulledBy, auth.Fingerprint()),
 		client.WithImageHandler(r.beforeFetch(proof, p)),
 	)
@@ -150,7 +130,10 @@ func (r *Runtime) pull(ctx context.Context, fullName string, auth container.Auth
 		if cause := context.Cause(ctx); cause != nil {
 			err = cause
 		}
-		return pullError(err)
+		return hosts.explain(err)
+	}
+	for _, problem := range hosts.problems() {
+		r.config.Log.Warn("pulled an image despite a problem with its registry's settings", "image", fullName, "error", problem)
 	}
 	// The pull has overwritten the label. The earlier credentials still count if they pulled the same content.
 	if earlierFingerprints := before.Labels[labelPulledBy]; earlierFingerprints != "" && before.Target.Digest == pulled.Target().Digest {
@@ -162,14 +145,7 @@ func (r *Runtime) pull(ctx context.Context, fullName string, auth container.Auth
 // mergeFingerprints adds the fingerprints of earlier pulls to a record's labelPulledBy.
 func (r *Runtime) mergeFingerprints(ctx context.Context, record coreimages.Image, earlier string) error {
 	const most = 32 // a label has 4,096 bytes
-	all := strings.Split(earlier, ",")
-	for _, f := range strings.Split(record.Labels[labelPulledBy], ",") {
-		if !slices.Contains(all, f) {
-			all = append(all, f)
-		}
-	}
-	all = all[max(0, len(all)-most):] // keeps the newest
-	record.Labels[labelPulledBy] = strings.Join(all, ",")
+	record.Labels[labelPulledBy] = appendToList(earlier, strings.Split(record.Labels[labelPulledBy], ","), most)
 	_, err := r.client.ImageService().Update(ctx, record, "labels."+labelPulledBy)
 	return translateError(err)
 }
@@ -187,6 +163,8 @@ func pullError(err error) error {
 	case errors.As(err, &status) && (status.StatusCode == http.StatusUnauthorized || status.StatusCode == http.StatusForbidden):
 		return as(container.ErrDenied)
 	case errors.As(err, &status) && (status.StatusCode >= 500 || status.StatusCode == http.StatusTooManyRequests), errors.As(err, &transport):
+		return as(container.ErrUnreachable)
+	case errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, layers.ErrWrongContent): // a download broke, and could not be resumed
 		return as(container.ErrUnreachable)
 	case errdefs.IsNotFound(err):
 		return as(container.ErrNotFound)

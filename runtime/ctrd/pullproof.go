@@ -3,6 +3,7 @@ package ctrd
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -63,7 +64,7 @@ func (p *pullProof) check(ctx context.Context, record coreimages.Image) error {
 	if configs[manifest.Config.Digest] {
 		return nil // the requester can already use this very image
 	}
-	if !p.hasReceived(manifest.Config) {
+	if !p.hasReceipt(ctx, manifest.Config) {
 		if err := p.download(ctx, manifest.Config, func(*bufio.Reader) error { return nil }); err != nil {
 			return fmt.Errorf("download the configuration: %w", err)
 		}
@@ -72,7 +73,7 @@ func (p *pullProof) check(ctx context.Context, record coreimages.Image) error {
 	if err != nil {
 		return err
 	}
-	blobs := slices.DeleteFunc(manifest.Layers, func(d ocispec.Descriptor) bool { return !coreimages.IsLayerType(d.MediaType) })
+	blobs := onlyLayers(manifest.Layers)
 	if len(blobs) != len(listed) {
 		return fmt.Errorf("the manifest has %d layers and the configuration %d: %w", len(blobs), len(listed), container.ErrInvalid)
 	}
@@ -80,8 +81,7 @@ func (p *pullProof) check(ctx context.Context, record coreimages.Image) error {
 		if proven[diffID] {
 			continue
 		}
-		sentInThisPull := p.hasReceived(blobs[i]) && p.runtime.diffIDOf(ctx, blobs[i].Digest) == diffID
-		if sentInThisPull {
+		if p.hasReceipt(ctx, blobs[i]) && p.runtime.unpacksTo(ctx, blobs[i], diffID) {
 			continue
 		}
 		if err := p.download(ctx, blobs[i], func(layer *bufio.Reader) error { return layers.Verify(layer, diffID) }); err != nil {
@@ -122,6 +122,20 @@ func (p *pullProof) canUse(img *image) bool {
 func (r *Runtime) diffIDOf(ctx context.Context, blob digest.Digest) digest.Digest {
 	info, _ := r.blobs.Info(ctx, blob) // a blob that cannot be read has no labels
 	return digest.Digest(info.Labels[labels.LabelUncompressed])
+}
+
+// unpacksTo reports whether a stored blob has that diff ID.
+func (r *Runtime) unpacksTo(ctx context.Context, d ocispec.Descriptor, diffID digest.Digest) bool {
+	if verified := r.diffIDOf(ctx, d.Digest); verified != "" {
+		return verified == diffID
+	}
+	// Another pull has created the snapshot, and has not labelled this blob.
+	blob, err := r.blobs.ReaderAt(ctx, d)
+	if err != nil {
+		return false
+	}
+	defer blob.Close()
+	return layers.Verify(bufio.NewReaderSize(io.NewSectionReader(blob, 0, blob.Size()), 1<<20), diffID) == nil
 }
 
 func (p *pullProof) hasReceived(d ocispec.Descriptor) bool {
@@ -174,14 +188,22 @@ func (p *pullProof) Fetcher(ctx context.Context, name string) (remotes.Fetcher, 
 	}), nil
 }
 
-// receivedBlob adds a blob to a pullProof once all of it was read. It cannot seek, because a
-// resumed download would prove only the end of the blob.
+// receivedBlob adds a blob to a pullProof once all of it was read.
 type receivedBlob struct {
 	io.ReadCloser
 	proof    *pullProof
 	blob     ocispec.Descriptor
 	verifier digest.Verifier
 	size     int64
+}
+
+// Seek implements [io.Seeker], to resume a download. The verifier then misses the start, so only labelReceipt proves the blob.
+func (b *receivedBlob) Seek(offset int64, whence int) (int64, error) {
+	seeker, ok := b.ReadCloser.(io.Seeker)
+	if !ok {
+		return 0, errors.ErrUnsupported
+	}
+	return seeker.Seek(offset, whence)
 }
 
 // Read implements [io.Reader].

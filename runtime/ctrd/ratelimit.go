@@ -24,8 +24,11 @@ type rateLimits struct {
 	pauses map[quota]pause
 }
 
-// quota is what a registry limits. Docker Hub, for one, counts per account and does not count HEAD requests.
-type quota struct{ host, credentials, method string }
+// quota is what a registry limits. Docker Hub, for one, counts per account and counts neither HEAD requests nor blobs.
+type quota struct {
+	host, credentials, method string
+	blobs                     bool
+}
 
 type pause struct {
 	until  time.Time
@@ -90,7 +93,7 @@ type limitedTransport struct {
 
 // RoundTrip implements [http.RoundTripper].
 func (t *limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	q := quota{r.URL.Host, t.credentials, r.Method}
+	q := quota{r.URL.Host, t.credentials, r.Method, blobOf(r) != ""}
 	until := t.limits.until(q)
 	switch wait := time.Until(until); {
 	case wait > maxWait:

@@ -80,3 +80,14 @@ func TestALongPauseOutlastsThePull(t *testing.T) {
 		}
 	})
 }
+
+func TestAPauseForManifestsDoesNotStopLayers(t *testing.T) {
+	client := &http.Client{Transport: new(rateLimits).transport(container.Auth{}, &busyRegistry{refusals: 1, retryAfter: "600"})}
+	for _, path := range []string{"manifests/1", "blobs/sha256:00"} {
+		response, err := client.Get("https://registry.test/v2/web/" + path)
+		if err != nil {
+			t.Fatalf("%s: got %v, want a response", path, err)
+		}
+		response.Body.Close()
+	}
+}

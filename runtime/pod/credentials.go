@@ -3,7 +3,9 @@ package pod
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/kubernetes/pkg/credentialprovider"
@@ -16,6 +18,8 @@ import (
 // Keyring holds a node's image registry credentials, which apply to every pod. A nil Keyring is empty.
 type Keyring struct {
 	ring credentialprovider.BasicDockerKeyring
+	// mirrors is ring without Docker Hub's entry, which a lookup returns for every host without a dot or a port.
+	mirrors credentialprovider.BasicDockerKeyring
 }
 
 // ParseKeyring parses a Docker config.json. It rejects the whole file if a registry lacks a username or password,
@@ -37,6 +41,10 @@ func ParseKeyring(config []byte) (*Keyring, error) {
 	}
 	k := &Keyring{}
 	k.ring.Add(nil, c.Auths) // nil: the credentials come from no Secret or ServiceAccount
+	maps.DeleteFunc(c.Auths, func(registry string, _ credentialprovider.DockerConfigEntry) bool {
+		return strings.Contains(registry, "index.docker.io")
+	})
+	k.mirrors.Add(nil, c.Auths)
 	return k, nil
 }
 

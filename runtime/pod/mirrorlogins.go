@@ -1,0 +1,34 @@
+package pod
+
+import (
+	"context"
+
+	"github.com/troupe-sh/troupe/runtime/container"
+)
+
+// MirrorLogin returns the most specific entry for a repository on a mirror, given as HOST/PATH.
+// Without one, it returns the zero Auth.
+func (k *Keyring) MirrorLogin(repository string) container.Auth {
+	if k == nil {
+		return container.Auth{}
+	}
+	found, ok := k.mirrors.Lookup(repository)
+	if !ok {
+		return container.Auth{}
+	}
+	return container.Auth{Username: found[0].Username, Password: found[0].Password}
+}
+
+type mirrorLoginsKey struct{}
+
+// WithMirrorLogins returns a context whose pulls send their credentials only to the image's registry.
+// Every other host gets its own entry in keys.
+func WithMirrorLogins(ctx context.Context, keys *Keyring) context.Context {
+	return context.WithValue(ctx, mirrorLoginsKey{}, keys)
+}
+
+// MirrorLogins returns the Keyring of [WithMirrorLogins], and whether that was called.
+func MirrorLogins(ctx context.Context) (*Keyring, bool) {
+	keys, ok := ctx.Value(mirrorLoginsKey{}).(*Keyring)
+	return keys, ok
+}
