@@ -198,6 +198,8 @@ type NodeDeps struct {
 	ImageKeys func() *pod.Keyring
 	Evicted   func(*corev1.Pod) // counts node-pressure evictions
 
+	ImageSources images.SourceRecorder // optional
+
 	BackoffFloor   time.Duration    // the lowest cap that a pod can set for its back-off; 0: 1 s
 	ImageProviders images.Providers // nil: there are no credential provider plugins
 
@@ -262,7 +264,7 @@ type Disk interface {
 func (d NodeDeps) imagesConfig() images.Config {
 	return images.Config{
 		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Feed: d.Feed, GC: d.ImageGC, Keys: d.ImageKeys, Providers: d.ImageProviders,
-		Cluster: d.Hooks.Images, Copies: d.PID(ImageCopiesPath),
+		Cluster: d.Hooks.Images, Copies: d.PID(ImageCopiesPath), Sources: d.ImageSources,
 	}
 }
 

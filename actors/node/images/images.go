@@ -34,7 +34,8 @@ type Config struct {
 	GC      func() GC           // the current settings; nil: kubelet's defaults
 	Keys    func() *pod.Keyring // the node's current registry credentials; nil: none
 
-	Providers Providers // nil: there are no credential provider plugins
+	Providers Providers      // nil: there are no credential provider plugins
+	Sources   SourceRecorder // nil: renewed credentials must pull again
 }
 
 // Feed provides a pod's image pull secrets. cluster/feed implements it.

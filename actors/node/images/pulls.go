@@ -30,7 +30,7 @@ func (i *images) awaitPull(ctx actor.Context, req *request) {
 	}
 	p := &pull{
 		name: req.name, namespace: req.namespace, podUID: req.podUID, key: req.key(),
-		auths: req.auths, entry: req.source.Entry, repair: req.manual, progress: &container.Progress{},
+		auths: req.auths, logins: req.logins, entry: req.source.Entry, repair: req.manual, progress: &container.Progress{},
 	}
 	img.pulls = append(img.pulls, p)
 	fromRegistry := p.entry.Name == ""
@@ -59,15 +59,15 @@ func (i *images) startPulls(ctx actor.Context) {
 }
 
 func (i *images) startPull(ctx actor.Context, p *pull) {
-	runtime, cluster := i.config.Runtime, i.config.Cluster
-	run := func(c context.Context) (container.Image, error) { return runPull(c, runtime, cluster, p) }
+	runtime, cluster, keys := i.config.Runtime, i.config.Cluster, i.keys()
+	run := func(c context.Context) (container.Image, error) { return runPull(c, runtime, cluster, keys, p) }
 	p.cancel = step.Call(ctx, i.work, "pull image", step.ReportSilence(10*time.Minute).OnPod(p.podUID), run, func(ctx actor.Context, found container.Image, err error) {
 		i.pulled(ctx, p, found, err)
 	})
 }
 
 // runPull fetches a cluster image from other nodes. For a registry it tries the credentials in turn.
-func runPull(ctx context.Context, r container.Runtime, cluster Cluster, p *pull) (container.Image, error) {
+func runPull(ctx context.Context, r container.Runtime, cluster Cluster, keys *pod.Keyring, p *pull) (container.Image, error) {
 	if p.entry.Name != "" {
 		return cluster.Fetch(ctx, p.entry, p.progress)
 	}
@@ -77,7 +77,11 @@ func runPull(ctx context.Context, r container.Runtime, cluster Cluster, p *pull)
 	}
 	var failed []error
 	for _, auth := range p.auths {
-		found, err := pull(ctx, p.name, auth, p.progress)
+		attempt := ctx
+		if p.usesNodeLogins(auth) {
+			attempt = pod.WithMirrorLogins(ctx, keys)
+		}
+		found, err := pull(attempt, p.name, auth, p.progress)
 		if err == nil {
 			return found, nil
 		}

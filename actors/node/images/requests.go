@@ -48,8 +48,7 @@ func (i *images) podRequest(who *actor.PID, m pod.FindImage) *request {
 // tenantRequest builds a request that has a pod's access to images.
 func (i *images) tenantRequest(who *actor.PID, m pod.ProvideImage) *request {
 	req := &request{requester: who, name: m.Name, namespace: m.Namespace, policy: m.Policy}
-	req.auths, req.secretsErr = pod.Credentials(m.Name, m.Secrets, i.keys())
-	req.auths = withProviders(req.auths, i.config.Providers, m.Name)
+	i.setCredentials(req, m.Secrets)
 	return req
 }
 
@@ -57,10 +56,17 @@ func (i *images) tenantRequest(who *actor.PID, m pod.ProvideImage) *request {
 func (i *images) manualRequest(who *actor.PID, m pod.PullImage) *request {
 	req := &request{requester: who, name: m.Name, manual: true, auths: []container.Auth{m.Auth}}
 	if m.Auth == (container.Auth{}) {
-		req.auths, req.secretsErr = pod.Credentials(m.Name, nil, i.keys())
-		req.auths = withProviders(req.auths, i.config.Providers, m.Name)
+		i.setCredentials(req, nil)
 	}
 	return req
+}
+
+// setCredentials gives a request the credentials of secrets, the node and its providers.
+func (i *images) setCredentials(req *request, secrets []*corev1.Secret) {
+	keys := i.keys()
+	req.auths, req.secretsErr = pod.Credentials(req.name, secrets, keys)
+	req.auths = withProviders(req.auths, i.config.Providers, req.name)
+	req.logins = findLogins(req, secrets, keys)
 }
 
 func (i *images) keys() *pod.Keyring {
@@ -183,6 +189,7 @@ func replyUnavailable(ctx actor.Context, req *request, reply pod.ImageFound) {
 func (i *images) complete(ctx actor.Context, req *request, reply pod.ImageFound) {
 	if reply.Err == nil {
 		i.lastUsed[reply.Image.ID] = i.work.Now() // a container is about to use it
+		i.recordSources(ctx, req, reply.Image)
 	}
 	req.stage = unavailable // so that removeRequest cancels no pull
 	ctx.Send(req.requester, reply)

@@ -42,6 +42,7 @@ type request struct {
 	manual         bool             // always pulls, and gets progress reports
 	repairs        bool             // a manual pull of an image that is present; a pod's pull would not repair it
 	auths          []container.Auth // to be tried in turn
+	logins         []login          // the sources of auths
 	missingSecrets []string         // image pull secrets that do not exist
 	secretsErr     error            // from parsing the secrets
 	stage          stage
@@ -81,6 +82,7 @@ type pull struct {
 	podUID    types.UID // of the first request; after a restart, a stuck pull delays only this pod
 	key       string    // see request.key
 	auths     []container.Auth
+	logins    []login            // of the first request
 	entry     imagecatalog.Entry // set for a cluster image
 	repair    bool
 	running   bool
@@ -144,8 +146,11 @@ var errPullByID = errors.New("no image with this ID is available, and an ID cann
 // but the runtime would run the image with that ID instead of the one that was pulled.
 func isID(name string) bool { return digest.Digest(name).Validate() == nil }
 
-// hasOneOf reports whether a request has one of the credentials with which an image was pulled.
+// hasOneOf reports whether a request has one of the credentials with which an image was pulled, or their source.
 func (a *request) hasOneOf(fingerprints []string) bool {
+	if slices.ContainsFunc(a.logins, func(l login) bool { return slices.Contains(fingerprints, l.source) }) {
+		return true
+	}
 	return slices.Contains(fingerprints, container.Anyone) || slices.ContainsFunc(a.auths, func(auth container.Auth) bool {
 		return slices.Contains(fingerprints, auth.Fingerprint())
 	})
