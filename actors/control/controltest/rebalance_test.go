@@ -19,6 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/controltest"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/rebalance"
 )
 
@@ -192,6 +193,7 @@ func TestPodsThatStay(t *testing.T) {
 	for name, edit := range map[string]func(*appsv1.DeploymentSpec){
 		"opted out":    annotate(rebalance.Annotation, "false"),
 		"at most once": annotate(api.AtMostOnceAnnotation, "true"),
+		"kept files":   annotate(dockercompat.KeepFilesAnnotation, "c"),
 		"emptyDir":     volume(corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}),
 		"hostPath":     volume(corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/data"}}),
 		"Recreate":     func(d *appsv1.DeploymentSpec) { d.Strategy.Type = appsv1.RecreateDeploymentStrategyType },

@@ -283,6 +283,7 @@ func TestPodsThatGetNoTrial(t *testing.T) {
 	for name, edit := range map[string]func(*appsv1.Deployment){
 		"opted out":    annotate(rebalance.Annotation, "false"),
 		"at most once": annotate(api.AtMostOnceAnnotation, "true"),
+		"stopped":      annotate(dockercompat.StoppedAnnotation, "true"),
 		"Compose":      annotate(dockercompat.KeepVolumesAnnotation, "c"),
 		"Recreate":     func(d *appsv1.Deployment) { d.Spec.Strategy.Type = appsv1.RecreateDeploymentStrategyType },
 		"emptyDir":     func(d *appsv1.Deployment) { d.Spec.Template.Spec.Volumes = []corev1.Volume{{Name: "v"}} },

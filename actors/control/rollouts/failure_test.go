@@ -5,9 +5,11 @@ import (
 	"testing"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/trial"
 )
 
@@ -52,5 +54,18 @@ func TestFailedStartsAndHooksCountAsExits(t *testing.T) {
 		} else if failed && !strings.HasSuffix(got.cause, c.want) {
 			t.Errorf("%s: got the cause %q, want the ending %q", name, got.cause, c.want)
 		}
+	}
+}
+
+func TestAStoppedPodSuspendsTheProgressDeadline(t *testing.T) {
+	now := time.Unix(1_700_000_000, 0)
+	stopped := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{dockercompat.StoppedAnnotation: "true"}}}
+	pass := &reconcilePass{now: now, workload: &workload{Object: &appsv1.StatefulSet{}, desired: 1, updatedPods: []*corev1.Pod{stopped}}}
+	s := &state{progress: progress{since: now.Add(-time.Hour)}}
+	if got := s.detectFailure(pass); got != nil {
+		t.Errorf("got the failure %+v, want none", got)
+	}
+	if _, overdue := s.overdue(pass); overdue {
+		t.Error("the time before the pod's start counts toward the deadline")
 	}
 }

@@ -115,3 +115,49 @@ func TestAWorkerThatExitsByDesignDoesNotWait(t *testing.T) {
 		w.Want("web", "Running, c#20 running ready (0 Completed)")
 	})
 }
+
+// The default image exits with code 0 on SIGTERM, which must not count as a finished script.
+func TestAServerWithoutARestartPolicyReturns(t *testing.T) {
+	for name, interrupt := range map[string]func(*nodetest.World){
+		"restart":   func(w *nodetest.World) { requestRestart(t, w, "") },
+		"power cut": reboot,
+		"shutdown": func(w *nodetest.World) {
+			until, finished := beginShutdown(w)
+			until(time.Minute)
+			finished()
+			reboot(w)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			nodetest.Run(t, func(w *nodetest.World) {
+				web := w.Make(nodetest.Pod("web", withDockerRestart(dockercompat.RestartOnFailure)))
+				stopped := w.Make(nodetest.Pod("stopped", withDockerRestart(dockercompat.RestartOnFailure)))
+				w.UpdatePod("stopped", withStopped("true"))
+				w.Advance(time.Minute)
+				interrupt(w)
+				w.Advance(time.Minute)
+				wantRunning(w, "web", web, stopped)
+				w.UpdatePod("stopped", withStopped("false"))
+				w.Advance(time.Minute)
+				wantRunning(w, "web stopped", web, stopped)
+			})
+		})
+	}
+}
+
+func TestDockersBackOffGrowsToOneMinute(t *testing.T) {
+	nodetest.Run(t, func(w *nodetest.World) {
+		p := w.Make(nodetest.Pod("web", withDockerRestart(dockercompat.RestartAlways)))
+		for attempt, want := range []int{0, 1, 1, 1, 1, 2, 4, 7, 13, 26, 52, 60, 60} {
+			w.Runtime.Exit(containerID(p, uint32(attempt)), 1)
+			w.Advance(0)
+			seconds := 0
+			for ; !running(w, p) && seconds <= want; seconds++ {
+				w.Advance(time.Second)
+			}
+			if seconds != want {
+				t.Fatalf("attempt %d: waited %d s for the restart, want %d s", attempt, seconds, want)
+			}
+		}
+	})
+}
