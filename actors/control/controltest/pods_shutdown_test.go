@@ -10,6 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/shutdown"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 )
 
 // replicaSet(name, replicas, edit) in pods_evict_test.go labels its pods app=name. They all start on n1, the only node
@@ -46,4 +47,28 @@ func TestPodsStoppedForAShutdownAreReplacedOnOtherNodes(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAPodThatIsStoppedInPlaceFailsOverOnlyAfterItsStart(t *testing.T) {
+	runInBothActorModes(t, func(w *controltest.World) {
+		addReadyNodes(w, "n1")
+		w.Create(replicaSet("web", 1, func(p *corev1.PodTemplateSpec) {
+			p.Annotations = map[string]string{dockercompat.StoppedAnnotation: "true"}
+		}))
+		key := api.KeyOf(controltest.List[*corev1.Pod](w, "pods", "default")[0])
+		addReadyNodes(w, "n2")
+		reportReady(w, "n1", corev1.ConditionFalse)
+		w.Advance(10 * time.Minute)
+		pod := w.Get(key).(*corev1.Pod).DeepCopy()
+		if pod.DeletionTimestamp != nil {
+			t.Fatal("the stopped pod was evicted")
+		}
+
+		delete(pod.Annotations, dockercompat.StoppedAnnotation)
+		w.Must(command.Change{Op: command.Update, Key: key, Object: pod})
+		w.Advance(time.Minute)
+		if w.Get(key).GetDeletionTimestamp() == nil {
+			t.Error("the started pod stays on the failed node")
+		}
+	})
 }

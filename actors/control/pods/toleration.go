@@ -9,6 +9,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/shutdown"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -88,6 +89,8 @@ func (s *state) toleration(pod *corev1.Pod, node *corev1.Node, t corev1.Taint) t
 		return min(s.timeouts.Unreachable, timeouts.Unreachable) // a node's longer timeout does not delay a pod that has stopped
 	case isBare(pod) || len(s.localClaims(pod)) > 0: // nothing could replace it on another node
 		return forever
+	case dockercompat.StopRequested(pod.Annotations) && pod.DeletionTimestamp == nil:
+		return forever // a replacement would run, and lack the pod's files
 	case !unreachable && shutdown.Affects(pod):
 		// The node has begun to stop the pod for a host shutdown, so there is no recovery to wait for.
 		return 0

@@ -166,7 +166,8 @@ func (t *target) explain(ctx context.Context, workload *object, o observation) *
 // settleTime is how long a new container is watched for an early exit.
 const settleTime = 3 * time.Second
 
-// stopIfExited scales a Deployment to zero if it turns out to be a one-shot service, which would run in an endless loop.
+// stopIfExited scales a Deployment to zero if it turns out to be a one-shot service. Its pod would run again after
+// each reboot or replacement, and in an endless loop if an earlier version has created its template or runs its node.
 func (u *up) stopIfExited(ctx context.Context, s convert.Service) bool {
 	var o observation
 	_ = poll(ctx, settleTime, func(ctx context.Context) (_ bool, err error) { // after a timeout, the service keeps running
