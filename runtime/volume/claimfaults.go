@@ -11,6 +11,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/pod"
 	"github.com/troupe-sh/troupe/runtime/volume/health"
@@ -30,6 +31,8 @@ type Writer struct {
 	hostPath  string  // the name of a hostPath volume
 	dataPath  string  // the mount path at which a long-running pod is expected to store data, or ""
 	mountedAt time.Time
+
+	rejectsFSGroup bool // see [health.Volume]
 }
 
 // ClaimFault is a fault of a PVC's volume or a hostPath volume on this node.
@@ -55,6 +58,7 @@ func (s *Storage) recordWriters(p *corev1.Pod, mounts pod.VolumePaths) {
 			continue
 		}
 		w := Writer{Pod: api.KeyOf(p), UID: p.UID, claim: claim, path: m.Path, users: writingUsers(p, v.Name), mountedAt: since}
+		w.rejectsFSGroup = p.Annotations[dockercompat.FillAnnotation] != ""
 		switch {
 		case len(w.users) == 0: // no container writes
 			continue
@@ -112,6 +116,7 @@ func (s *Storage) Faults() []ClaimFault {
 		v := health.Volume{Path: writers[0].path}
 		for _, w := range writers {
 			v.Users = append(v.Users, w.users...)
+			v.RejectsFSGroup = v.RejectsFSGroup || w.rejectsFSGroup
 			if time.Since(w.mountedAt) >= firstWriteWithin {
 				v.DataPath = cmp.Or(v.DataPath, w.dataPath)
 			}

@@ -40,9 +40,9 @@ type sample struct {
 
 func (s sample) readOnly() bool { return s.fs.Flags&unix.ST_RDONLY != 0 }
 
-// fault returns the most severe fault in s, or nil. users are the user IDs that need to write.
+// fault returns the most severe fault of v, or nil.
 // A read-only volume that was never known to be writable is taken to be read-only on purpose.
-func (s sample) fault(users []int64, wasWritable bool) *Fault {
+func (s sample) fault(v Volume, wasWritable bool) *Fault {
 	expand := "delete files, or increase the PVC's storage request"
 	if s.unlimited {
 		expand = "it shares the node's disk, so delete files, or free disk space on the node"
@@ -66,9 +66,13 @@ func (s sample) fault(users []int64, wasWritable bool) *Fault {
 		return &Fault{Code: catalog.VolumeFull, Text: fmt.Sprintf("is full, with no space left of its usable %dMi: %s", size>>20, expand)}
 	case s.fs.Files > 0 && s.fs.Ffree == 0:
 		return &Fault{Code: catalog.VolumeOutOfInodes, Text: fmt.Sprintf("has used all of its %d inodes, so no file can be created: %s", s.fs.Files, expand)}
-	case s.deniesAllWrites(users):
+	case s.deniesAllWrites(v.Users):
+		remedy := "set securityContext.fsGroup (which does not apply to hostPath)"
+		if v.RejectsFSGroup {
+			remedy = "run the container as its owner"
+		}
 		return &Fault{Code: catalog.VolumePermissionDenied, Text: fmt.Sprintf("belongs to user %d with mode %04o, so user %d has no permission to write to it: "+
-			"run the container as its owner, change its owner in an init container, or mount it with readOnly", s.root.Uid, s.root.Mode&0o7777, users[0])}
+			"change its owner in an init container, %s, or mount it with readOnly", s.root.Uid, s.root.Mode&0o7777, v.Users[0], remedy)}
 	case free < min(size/100*nearlyFullPercent, nearlyFullBytes):
 		return &Fault{Code: catalog.VolumeNearlyFull, Text: fmt.Sprintf("is %d%% full, with %dMi left: %s", used*100/size, free>>20, expand), Writable: true}
 	case s.fs.Ffree < s.fs.Files/100*fewInodesPercent:

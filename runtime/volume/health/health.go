@@ -25,6 +25,8 @@ type Volume struct {
 	Path string
 	// Users are the user IDs of the containers that mount it. An unknown user is 0.
 	Users []int64
+	// RejectsFSGroup is set if the API would reject fsGroup for one of its pods.
+	RejectsFSGroup bool
 	// Own is set for a built-in volume, which is always mounted writable.
 	Own bool
 	// HostPath is set for a hostPath volume, of which only the permissions are judged.
@@ -108,7 +110,7 @@ func (p *probe) run(v Volume) {
 	}
 	p.fault = s.advisoryFault(v)
 	if !v.HostPath { // a definite fault takes precedence
-		p.fault = cmp.Or(s.fault(v.Users, p.wasWritable), p.fault)
+		p.fault = cmp.Or(s.fault(v, p.wasWritable), p.fault)
 	}
 }
 

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -46,13 +47,23 @@ func TestFaults(t *testing.T) {
 			root: unix.Stat_t{Mode: 0o777},
 		}
 		c.change(&s)
-		if f := s.fault([]int64{1000}, true); codeOf(f) != c.want {
+		if f := s.fault(Volume{Users: []int64{1000}}, true); codeOf(f) != c.want {
 			t.Errorf("%s: got %v, want %q", c.name, f, c.want)
 		}
 	}
-	// The arguments of fault are the users that need to write, and whether the volume was ever writable.
-	if f := (sample{fs: unix.Statfs_t{Flags: unix.ST_RDONLY, Bsize: 4096, Blocks: 1000}}).fault(nil, false); f != nil {
+	// The second argument of fault is whether the volume was ever writable.
+	if f := (sample{fs: unix.Statfs_t{Flags: unix.ST_RDONLY, Bsize: 4096, Blocks: 1000}}).fault(Volume{}, false); f != nil {
 		t.Errorf("a volume that was always read-only: %v", f)
+	}
+}
+
+func TestFSGroupIsAdvisedOnlyWhereItIsValid(t *testing.T) {
+	denied := sample{fs: unix.Statfs_t{Type: unix.EXT4_SUPER_MAGIC}, root: unix.Stat_t{Mode: 0o700}}
+	for _, rejected := range []bool{false, true} {
+		text := denied.fault(Volume{Users: []int64{1000}, RejectsFSGroup: rejected}, true).Text
+		if strings.Contains(text, "fsGroup") == rejected {
+			t.Errorf("RejectsFSGroup is %t, but the volume %s", rejected, text)
+		}
 	}
 }
 
