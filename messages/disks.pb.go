@@ -1090,14 +1090,17 @@ func (x *Transfer) GetImagesError() string {
 
 // Backup is a point-in-time copy of a volume's data or of the cluster state.
 type Backup struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Moment        *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=moment,proto3" json:"moment,omitempty"`
-	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"` // the total size of the files
-	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`   // the volume's capacity
-	Scheduled     bool                   `protobuf:"varint,5,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
-	ClusterUid    string                 `protobuf:"bytes,6,opt,name=cluster_uid,json=clusterUid,proto3" json:"cluster_uid,omitempty"` // of a state backup: the UID of the kube-system namespace
-	Images        string                 `protobuf:"bytes,7,opt,name=images,proto3" json:"images,omitempty"`                           // of a state backup: the ID of the backup of its cluster images, if any
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Id         string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Moment     *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=moment,proto3" json:"moment,omitempty"`
+	Bytes      int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"` // the total size of the files
+	Size       int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`   // the volume's capacity
+	Scheduled  bool                   `protobuf:"varint,5,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
+	ClusterUid string                 `protobuf:"bytes,6,opt,name=cluster_uid,json=clusterUid,proto3" json:"cluster_uid,omitempty"` // of a state backup: the UID of the kube-system namespace
+	Images     string                 `protobuf:"bytes,7,opt,name=images,proto3" json:"images,omitempty"`                           // of a state backup: the ID of the backup of its cluster images, if any
+	// As in the Disk that was backed up. Earlier releases record neither.
+	Thin          bool `protobuf:"varint,8,opt,name=thin,proto3" json:"thin,omitempty"`
+	Unlimited     bool `protobuf:"varint,9,opt,name=unlimited,proto3" json:"unlimited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1179,6 +1182,20 @@ func (x *Backup) GetImages() string {
 		return x.Images
 	}
 	return ""
+}
+
+func (x *Backup) GetThin() bool {
+	if x != nil {
+		return x.Thin
+	}
+	return false
+}
+
+func (x *Backup) GetUnlimited() bool {
+	if x != nil {
+		return x.Unlimited
+	}
+	return false
 }
 
 // BackupList is the response to ListBackups.
@@ -1652,7 +1669,7 @@ const file_disks_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\a \x01(\x04R\n" +
 	"generation\x12!\n" +
-	"\fimages_error\x18\b \x01(\tR\vimagesError\"\xcd\x01\n" +
+	"\fimages_error\x18\b \x01(\tR\vimagesError\"\xff\x01\n" +
 	"\x06Backup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x122\n" +
 	"\x06moment\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06moment\x12\x14\n" +
@@ -1661,7 +1678,9 @@ const file_disks_proto_rawDesc = "" +
 	"\tscheduled\x18\x05 \x01(\bR\tscheduled\x12\x1f\n" +
 	"\vcluster_uid\x18\x06 \x01(\tR\n" +
 	"clusterUid\x12\x16\n" +
-	"\x06images\x18\a \x01(\tR\x06images\"9\n" +
+	"\x06images\x18\a \x01(\tR\x06images\x12\x12\n" +
+	"\x04thin\x18\b \x01(\bR\x04thin\x12\x1c\n" +
+	"\tunlimited\x18\t \x01(\bR\tunlimited\"9\n" +
 	"\n" +
 	"BackupList\x12+\n" +
 	"\abackups\x18\x01 \x03(\v2\x11.troupe.v1.BackupR\abackups\"f\n" +

@@ -129,24 +129,23 @@ func (c *Client) RestoreVolume(ctx context.Context, namespace, claim string, o R
 	case len(matches) > 1 && o.Backup != "":
 		return nil, badRequestf("%d backup IDs of PVC %s start with %s: specify a longer prefix", len(matches), source, o.Backup)
 	}
-	backup := matches[len(matches)-1] // the newest
-	original, found, err := c.originalVolumeOf(ctx, source)
+	backup := matches[len(matches)-1]                  // the newest
+	original, thin, err := c.thinVolumeOf(ctx, source) // an older backup records only the size
 	if err != nil {
 		return nil, err
 	}
 	template := newClaim(namespace, claim, o.StorageClass, backup.Size)
 	template.Annotations = defaultSizeIn(original.Annotations)
-	presumedThin := !found && isComposeDefault(backup.Size) // a backup records only the size
-	volume, err := c.ensureVolume(ctx, template, o.Node, isThin(original) || presumedThin)
+	if backup.Unlimited { // its files can exceed its size
+		template.Annotations = map[string]string{persistent.DefaultSizeAnnotation: persistent.DefaultSize}
+	}
+	volume, err := c.ensureVolume(ctx, template, o.Node, thin || backup.Thin)
 	if err != nil {
 		return nil, err
 	}
 	result, err := c.runVolumeRequest(ctx, volume, persistent.Request{Verb: persistent.Restore, Node: o.Node, Repository: backups.Repository, Of: source, Backup: backup.Id})
 	if err != nil {
 		return nil, err
-	}
-	if status, _ := persistent.StatusOf(volume); presumedThin && isThin(status) {
-		result.Warning = cmp.Or(result.Warning, "it reserves no space, because the backup has the default size of a Compose volume")
 	}
 	result.Backup = backup.Id
 	result.AsOf = backup.Moment.AsTime()

@@ -121,30 +121,20 @@ func (c *Client) ensureVolume(ctx context.Context, template *corev1.PersistentVo
 	})
 }
 
-// originalVolumeOf returns the status of a volume of the PVC NAMESPACE/NAME, bound or retained. It prefers a thin one.
-func (c *Client) originalVolumeOf(ctx context.Context, claim string) (status persistent.Status, found bool, _ error) {
+// thinVolumeOf returns the status of a thin volume of the PVC NAMESPACE/NAME, bound or retained, if there is one.
+func (c *Client) thinVolumeOf(ctx context.Context, claim string) (_ persistent.Status, found bool, _ error) {
 	volumes, err := pvClient(c).List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return status, false, err
+		return persistent.Status{}, false, err
 	}
 	for _, pv := range volumes.Items {
-		if persistent.ClaimOf(pv) == claim && !isThin(status) {
-			status, _ = persistent.StatusOf(pv) // empty for other provisioners' volumes
-			found = true
+		status, _ := persistent.StatusOf(pv) // empty for other provisioners' volumes
+		thin, _ := strconv.ParseBool(status.Parameters[persistent.ThinParameter])
+		if thin && persistent.ClaimOf(pv) == claim {
+			return status, true, nil
 		}
 	}
-	return status, found, nil
-}
-
-func isThin(status persistent.Status) bool {
-	thin, _ := strconv.ParseBool(status.Parameters[persistent.ThinParameter])
-	return thin
-}
-
-// isComposeDefault reports whether size is that of a Compose volume for which the user has chosen none.
-func isComposeDefault(size int64) bool {
-	defaultSize := resource.MustParse(persistent.DefaultSize)
-	return size == defaultSize.Value()
+	return persistent.Status{}, false, nil
 }
 
 // defaultSizeIn returns only the annotation that marks a PVC's size as not chosen, or nil.

@@ -159,6 +159,8 @@ const (
 	volumeTag    = "tag:volume"
 	diskTag      = "tag:disk"
 	sizeTag      = "tag:size"
+	thinTag      = "tag:thin"
+	unlimitedTag = "tag:unlimited"
 	scheduledTag = "tag:scheduled"
 	imagesTag    = "tag:images"
 	sequenceTag  = "tag:sequence"
@@ -194,5 +196,6 @@ func backupOf(m *snapshot.Manifest) order.Backup {
 	return order.Backup{
 		ID: fmt.Sprintf("%.12s", m.ID), Volume: m.Tags[volumeTag], Disk: m.Tags[diskTag], Images: m.Tags[imagesTag], Moment: m.StartTime.ToTime(),
 		Bytes: m.Stats.TotalFileSize, Size: size, Scheduled: m.Tags[scheduledTag] == "true",
+		Thin: m.Tags[thinTag] == "true", Unlimited: m.Tags[unlimitedTag] == "true",
 	}
 }

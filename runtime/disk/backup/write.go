@@ -78,7 +78,10 @@ func uploadSnapshot(ctx context.Context, c *capture, o order.Order) (*snapshot.M
 	m := &snapshot.Manifest{
 		Source: snapshot.SourceInfo{Host: snapshotOwner, UserName: snapshotOwner, Path: "/" + o.Claim}, RootEntry: root,
 		StartTime: fs.UTCTimestampFromTime(c.pausedAt), EndTime: fs.UTCTimestampFromTime(time.Now()),
-		Tags: map[string]string{volumeTag: o.Volume, diskTag: o.Disk, sizeTag: strconv.FormatInt(o.Size, 10), scheduledTag: strconv.FormatBool(o.Scheduled)},
+		Tags: map[string]string{
+			volumeTag: o.Volume, diskTag: o.Disk, sizeTag: strconv.FormatInt(o.Size, 10), scheduledTag: strconv.FormatBool(o.Scheduled),
+			thinTag: strconv.FormatBool(o.Thin), unlimitedTag: strconv.FormatBool(o.Unlimited),
+		},
 	}
 	if o.Images != "" {
 		m.Tags[imagesTag] = o.Images

@@ -32,7 +32,10 @@ func (s *Server) ListBackups(ctx context.Context, r *messages.Repository) (*mess
 
 func backupsOf(report order.Report) (all []*messages.Backup) {
 	for _, b := range report.Backups {
-		backup := &messages.Backup{Id: b.ID, Moment: timestamppb.New(b.Moment), Bytes: b.Bytes, Size: b.Size, Scheduled: b.Scheduled}
+		backup := &messages.Backup{
+			Id: b.ID, Moment: timestamppb.New(b.Moment), Bytes: b.Bytes, Size: b.Size, Scheduled: b.Scheduled,
+			Thin: b.Thin, Unlimited: b.Unlimited,
+		}
 		if b.Size == 0 { // a backup of the cluster state; only those of volumes have a size
 			backup.ClusterUid, backup.Images = b.Volume, b.Images
 		}
@@ -52,6 +55,7 @@ func (s *Server) BackUpDisk(ctx context.Context, m *messages.BackUpDisk) (*messa
 		return s.runBackupProcess(ctx, m.To, order.Order{
 			Verb: order.BackUp, Path: w.Path, Scratch: w.Scratch,
 			Claim: w.Claim, Volume: m.Volume, Disk: w.ID, Size: w.Size, Scheduled: m.Scheduled, Keep: int(m.Keep),
+			Thin: w.Thin, Unlimited: w.Plain && s.config.Store.CanEnforceSizes(),
 		}, func(f func(context.Context) error) error {
 			return s.withHooks(ctx, m.Hooks, func() error { return w.Pause(ctx, m.LongestPause.AsDuration(), f) })
 		})

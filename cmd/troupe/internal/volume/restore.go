@@ -44,7 +44,6 @@ func (v *volumes) newRestore() *cobra.Command {
 		result, err := v.client.RestoreVolume(ctx, v.namespace, claim, o)
 		if err == nil {
 			v.printRestored(claim, result)
-			v.warnAboutPVC(v.namespace, claim, result.Warning)
 			v.noteKeptData()
 		}
 		return err

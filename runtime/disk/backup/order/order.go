@@ -54,6 +54,7 @@ type Order struct {
 	// For BackUp: what is backed up, and how long backups are retained.
 	Claim, Volume, Disk string // the PVC, its volume, and the instance of the data on this node
 	Size                int64  // the volume's capacity in bytes
+	Thin, Unlimited     bool   // as in [messages.Disk]
 	Scheduled           bool   // started by a schedule, not by a user
 	Keep                int    // the number of backups to retain; 0 retains all
 	Images              string // of a state backup: the ID of the backup of its cluster images
@@ -81,4 +82,6 @@ type Backup struct {
 	Moment       time.Time // when the data was captured
 	Bytes, Size  int64     // the total size of the files, and the volume's capacity
 	Scheduled    bool
+	Thin         bool // as in Order
+	Unlimited    bool // as in Order
 }
