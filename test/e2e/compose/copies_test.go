@@ -77,6 +77,33 @@ func TestAnUnfinishedCopyOfAChosenMountIsRepeated(t *testing.T) {
 	p.expect("file", p.inside("app", "cat /data/file"), "newer")
 }
 
+func TestServicesRunAgainAfterAFailedCopy(t *testing.T) {
+	t.Parallel()
+	// The app's directory outgrows the PVC only when the app stops, which is after the checks.
+	p := newProject(t, e2e.Shared(t), `
+services:
+  app:
+    image: busybox
+    command: [sh, -c, "trap 'yes | head -c 30000000 >/data/large; exit' TERM; sleep 3600 & wait"]
+    volumes: ["./data:/data"]
+  db: {<<: *idle, volumes: ["db:/db"]}
+volumes: {db: {}}`)
+	p.write("data/file", "original")
+	p.compose("up")
+	p.inside("app", "echo kept >/tmp/file")
+	p.write("compose.override.yaml", "services: {app: {x-troupe: {copy_binds: [/data], size: 16Mi}}}")
+	p.mentions(p.fails("up"), "repeat the import")
+	p.expect("files", p.inside("app", "cat /tmp/file /data/file"), "kept original")
+
+	p.write("compose.override.yaml", "services: {}")
+	p.inside("db", "echo previous >/db/file")
+	p.inside("app", "tar -cC /data large | head -c 100000 >/data/truncated.tar")
+	p.mentions(p.fails("up", "--import", "db=data/truncated.tar"), "repeat the import")
+	p.Troupe("rollout", "status", "deployment/db")
+	p.expect("file", p.inside("db", "cat /db/file"), "previous")
+	p.expect("services that the next run replaces", p.replacedBy("up"), "")
+}
+
 func TestATenantImportsDockersVolumes(t *testing.T) {
 	t.Parallel()
 	p := newTenantProject(t, `
@@ -123,8 +150,9 @@ volumes: {data: {}, small: {}}`)
 	p.Troupe("volume", "backup", "data")
 	p.compose("down", "--volumes")
 	p.Troupe("delete", "pv", "--all")
-	_, warning, _ := p.TryTroupe("", "volume", "restore", "data")
-	p.mentions(warning, "reserves no space")
+	p.Troupe("volume", "restore", "data")
+	p.mentions(p.Troupe("get", "pv", "-o", "jsonpath={.items[*].metadata.annotations}"), `thin\":\"true`)
+	p.mentions(p.Troupe("get", "pvc", "data", "-o", "yaml"), "compose.troupe.sh/default-size")
 	p.mentions(p.Troupe("volume", "du", "data"), "saved")
 }
 

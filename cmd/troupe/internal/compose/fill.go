@@ -33,8 +33,17 @@ type fill struct {
 
 func (f fill) isBindMount() bool { return f.claim.GetAnnotations()[convert.DirectoryAnnotation] != "" }
 
+func (f fill) isImportFlag() bool { return !f.isBindMount() }
+
+// isImported reports whether the copy of an --import has been made.
+func (f fill) isImported() bool { return f.claim.GetAnnotations()[importedFromAnnotation] == f.source }
+
+func (f fill) failure(err error) error {
+	return fmt.Errorf("import %s: %w\nrun the command again to repeat the import; x-troupe.size sets the PVC's size", f.source, err)
+}
+
 // isRequested reports whether the user has named this PVC or mount. Only then may the copy stop services and replace data.
-func (f fill) isRequested() bool { return !f.isBindMount() || isChosen(f.claim) }
+func (f fill) isRequested() bool { return f.isImportFlag() || isChosen(f.claim) }
 
 // planImportFlags adds the fills of --import.
 func (u *up) planImportFlags() error {
@@ -50,12 +59,13 @@ func (u *up) planImportFlags() error {
 		if err != nil {
 			return err
 		}
-		if live := u.existing[keyOf(claim)]; live != nil && live.GetAnnotations()[importedFromAnnotation] == source {
+		f := fill{claim, source}
+		if f.isImported() {
 			u.warn(`%s keeps its data, because %s was already imported: to import it again, first run "troupe -n %s annotate %[1]s %[4]s-"`,
 				keyOf(claim), source, u.namespace, importedFromAnnotation)
 			continue
 		}
-		u.fills = append(u.fills, fill{claim, source})
+		u.fills = append(u.fills, f)
 	}
 	return nil
 }
@@ -125,34 +135,8 @@ func (u *up) checkFill(ctx context.Context, f fill) error {
 	return err
 }
 
-// fillVolumes deletes the conflicting workloads, so that nothing restarts them on old files, and then copies.
-func (u *up) fillVolumes(ctx context.Context) error {
-	stopped := filter(u.owned, u.stopsForFill)
-	for _, s := range u.plan.Services {
-		if indexByKey(stopped)[keyOf(s.Workload)] == nil {
-			continue
-		}
-		if err := u.copyPodVolumes(ctx, s); err != nil {
-			return err
-		}
-	}
-	if err := u.removeAll(ctx, stopped, nil); err != nil {
-		return err
-	}
-	for _, f := range u.fills {
-		if err := u.fillVolume(ctx, f); err != nil {
-			advice := "run the command again to repeat the import; x-troupe.size sets the PVC's size"
-			if len(stopped) > 0 {
-				advice += "\nto start the stopped services on their previous data instead, remove this entry from x-troupe.copy_binds or --import"
-			}
-			return fmt.Errorf("import %s: %w\n%s", f.source, err, advice)
-		}
-	}
-	return nil
-}
-
-// fillVolume copies the files, and records that. An unrecorded copy of a chosen mount is replaced, because the
-// services may have returned to the directory since.
+// fillVolume copies the files. An unrecorded copy of a chosen mount is replaced, because the services may have
+// returned to the directory since.
 func (u *up) fillVolume(ctx context.Context, f fill) error {
 	name := f.claim.GetName()
 	existed := u.existing[keyOf(f.claim)] != nil
@@ -170,12 +154,15 @@ func (u *up) fillVolume(ctx context.Context, f fill) error {
 			return err
 		}
 	}
-	if !filled {
-		u.report("copying %s into %s", f.source, keyOf(f.claim))
-		if err := volume.Import(ctx, u.client, u.IOStreams, apitypes.NamespacedName{Namespace: u.namespace, Name: name}, f.source, o); err != nil {
-			return err
-		}
+	if filled {
+		return nil
 	}
+	u.report("copying %s into %s", f.source, keyOf(f.claim))
+	return volume.Import(ctx, u.client, u.IOStreams, apitypes.NamespacedName{Namespace: u.namespace, Name: name}, f.source, o)
+}
+
+// recordFill keeps later runs from repeating a copy.
+func (u *up) recordFill(ctx context.Context, f fill) error {
 	if f.isBindMount() {
 		setAnnotation(f.claim, importAnnotation, importDone)
 	} else {
