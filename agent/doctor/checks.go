@@ -48,6 +48,7 @@ var checks = []check{
 	{AddressesCheck, addresses},
 	{"ipv6", ipv6},
 	{"cni", cniPlugins},
+	{"registries", registrySettings},
 	{"names", clusterDNS},
 	{"socket", socket},
 	{"data", dataIntact},

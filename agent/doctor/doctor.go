@@ -57,6 +57,9 @@ type Subject struct {
 
 	ResolvConf string         // empty for the host's
 	DNSRecords custom.Records // from --dns-record
+
+	CertsDir     string // settings of image registries
+	RegistryAuth string // empty if the node has no registry credentials
 }
 
 // Role is a node's cluster membership, which determines the settings that can still change.

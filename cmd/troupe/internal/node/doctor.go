@@ -115,6 +115,8 @@ func (f *AgentFlags) doctorSubject() doctor.Subject {
 	running := config.Values{}
 	_ = running.Read(s.Dirs.RunningConfig()) // missing if no agent has run since the boot
 	s.ResolvConf = setting("resolv-conf", c.ResolvConf, running["resolvConf"])
+	s.CertsDir = setting("certs-dir", c.CertsDir, running["certsDir"])
+	s.RegistryAuth = setting("registry-auth", c.RegistryAuth, running["registryAuth"])
 	s.DNSRecords, _ = config.DNS{Records: setting("dns-record", c.DNS.Records, running["dns.records"])}.Parse()
 	return s
 }

@@ -60,6 +60,8 @@ func (u *upCommand) doctorSubject() doctor.Subject {
 	s := u.flags.doctorSubject()
 	s.CNIChain = u.flags.config.CNI.Chain // not that of the last start
 	s.ResolvConf = u.flags.config.ResolvConf
+	s.CertsDir = u.flags.config.CertsDir
+	s.RegistryAuth = u.flags.config.RegistryAuth
 	if s.Role == doctor.NewNode {
 		s.Role = doctor.SingleNode
 	}
