@@ -1,13 +1,13 @@
 # The long suites and the benchmarks. The Makefile includes this file.
 
-.PHONY: test-all e2e race-all flakes apidiff bench kubernetes kube-proxy stuck-actor
-.PHONY: soak churn stress faults guarantees hangs years reachability twin diagnosis compose containerd2 e2e-clients addons programs published gateway-api conformance conformance-quick specs dual-stack storage kernel
+.PHONY: test-all e2e race-all flakes apidiff bench kubernetes kube-proxy docker-registry stuck-actor
+.PHONY: soak churn stress faults guarantees hangs years reachability twin diagnosis compose registries containerd2 e2e-clients addons programs published gateway-api conformance conformance-quick specs dual-stack storage kernel
 
 # A directory of published manifests, which are not part of this repository; see test/results/manifests.md.
 override PUBLISHED_MANIFESTS := $(abspath $(PUBLISHED_MANIFESTS))
 export PUBLISHED_MANIFESTS
 
-ALL := gate apidiff e2e race-all flakes soak churn stress faults guarantees hangs years reachability twin diagnosis compose containerd2 dist-check e2e-clients $(if $(PUBLISHED_MANIFESTS),published) \
+ALL := gate apidiff e2e race-all flakes soak churn stress faults guarantees hangs years reachability twin diagnosis compose registries containerd2 dist-check e2e-clients $(if $(PUBLISHED_MANIFESTS),published) \
 	addons gateway-api conformance specs dual-stack $(if $(CSI),storage) kernel
 test-all: ## the gate and every long suite; continues after a failure (RESUME=1 skips what passed, ALL='stress kernel' selects parts)
 	@test/parts --keep-going test-all $(ALL) || failed=1; \
@@ -15,7 +15,7 @@ test-all: ## the gate and every long suite; continues after a failure (RESUME=1 
 	$(if $(CSI),,echo 'NOT RUN: storage needs CSI=DIRECTORY; see test/results/storage.md';) exit $${failed:-0}
 
 # The packages that take longest start first.
-E2E_APART := $(addprefix ./test/e2e/,addons churn clients guarantees hangs reachability stress years)
+E2E_APART := $(addprefix ./test/e2e/,addons churn clients guarantees hangs reachability registries stress years)
 E2E_FIRST := $(addprefix ./test/e2e/,cluster storage install security workloads manifests images network)
 E2E        = $(E2E_FIRST) $(filter-out $(E2E_FIRST) $(E2E_APART),$(filter ./test/e2e/%,$(call dirs,$(call tagged,integration))))
 e2e: test-packages build test-programs consul nfpm ## all end-to-end tests without the tag "long" (RUN=pattern selects tests, PKG=network one package)
@@ -40,7 +40,7 @@ churn: test-packages build images ## 20,000 short pods must leave a node's memor
 	@$(GO) test -v -vet=off -count=1 -timeout 0 -tags integration,long $(ISOLATED) ./test/e2e/churn -args $(if $(PODS),-pods=$(PODS)) $(if $(IDLE),-idle=$(IDLE)) \
 		-programs='$(abspath $(or $(PROGRAMS_DIR),bin))' -profiles='$(abspath $(RESULTS))/churn'
 
-LONG = $(filter-out ./test/e2e/churn/% ./test/e2e/faults/% ./test/e2e/guarantees/% ./test/e2e/hangs/% ./test/e2e/years/% ./test/e2e/reachability/% ./test/twin/% ./test/diagnosis/% ./test/composediff/%,$(call tagged,integration && long))
+LONG = $(filter-out ./test/e2e/churn/% ./test/e2e/faults/% ./test/e2e/guarantees/% ./test/e2e/hangs/% ./test/e2e/years/% ./test/e2e/reachability/% ./test/e2e/registries/% ./test/twin/% ./test/diagnosis/% ./test/composediff/%,$(call tagged,integration && long))
 stress: test-packages build images node-image kubectl consul pebble oauth2-proxy previous previous-kubernetes earliest nfpm ## long fault-injection tests; floods of objects, requests, logs and processes
 	@$(call roottest,long,long) -p 3 $(call only,$(LONG)) $(call dirs,$(LONG))
 	@$(call roottest,stress) -parallel 3 ./test/e2e/stress
@@ -155,6 +155,14 @@ diagnosis: test-packages build ## "troupe why" on 40 real apps, broken or untidy
 compose: test-packages build ## "troupe compose" against recordings of Docker Compose (FOCUS=pattern selects projects)
 	@$(call roottest,compose,long) -parallel 6 -run '/($(FOCUS))' ./test/composediff || failed=1; \
 	grep -oP 'known difference: .*(?=\\n)' $(RESULTS)/compose.json || true; exit $${failed:-0}
+
+# docker-registry is unpacked and not installed, because its service would listen on the host.
+docker-registry:
+	@[ -x bin/$@/usr/bin/$@ ] || { mkdir -p bin/$@ && cd bin/$@ && apt-get -qq -o APT::Sandbox::User=root download $@ && dpkg -x $@_*.deb .; }
+
+registries: test-packages build images docker-registry ## image pulls from docker-registry, compared with containerd's CRI (RUN=pattern selects tests; PROGRAMS_DIR=directory tests other programs)
+	@$(call roottest,registries,long) -parallel 6 ./test/e2e/registries -args -programs='$(abspath $(or $(PROGRAMS_DIR),bin))' || failed=1; \
+	grep -o 'traffic of [^\\]*' $(RESULTS)/registries.json | sort || true; exit $${failed:-0}
 
 bench: build images node-image consul kubernetes ## run the benchmarks and compare with baselines: plain containerd, rsync, Kubernetes (needs micromamba), …
 	$(call install,$(TEST_NEEDS) rsync:rsync openssl:openssl wrk:wrk)
