@@ -26,8 +26,9 @@ const (
 	Annotation = "compose.troupe.sh/memberships"
 )
 
-// oneOffPodLabel marks the policy of a pod of "troupe compose run", which lacks the project's labels.
-const oneOffPodLabel = "compose.troupe.sh/one-off-pod"
+// OneOffPodLabel has the name of a pod of "troupe compose run". It marks that pod and its policy, which lacks the
+// project's labels.
+const OneOffPodLabel = "compose.troupe.sh/one-off-pod"
 
 // founder is the namespace of a network's first member. It distinguishes networks of the same name. The UID keeps
 // the network from a later namespace of that name, and from a tenant who wrote [Annotation] through an older server.
@@ -70,7 +71,7 @@ func recordedMemberships(policy *networkingv1.NetworkPolicy) (byLabel map[string
 
 // peersOf returns the peers that select the pods of networks, by label. Users' own policies have none.
 func peersOf(policy *networkingv1.NetworkPolicy) map[string][]*networkingv1.NetworkPolicyPeer {
-	if !composelabels.IsManaged(policy) && policy.Labels[oneOffPodLabel] == "" {
+	if !composelabels.IsManaged(policy) && policy.Labels[OneOffPodLabel] == "" {
 		return nil
 	}
 	byLabel := map[string][]*networkingv1.NetworkPolicyPeer{}

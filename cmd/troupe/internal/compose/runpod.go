@@ -16,6 +16,7 @@ import (
 	apitypes "k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/rand"
 
+	"github.com/troupe-sh/troupe/api/composenet"
 	"github.com/troupe-sh/troupe/api/rootcause"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 	"github.com/troupe-sh/troupe/messages"
@@ -25,7 +26,6 @@ import (
 // copies of the service's NetworkPolicy and Secrets. The service's own stay as the last "up" left them.
 const (
 	oneOffServiceLabel = "compose.troupe.sh/one-off-service" // the name of the service's workload
-	oneOffPodLabel     = "compose.troupe.sh/one-off-pod"     // the pod's name
 	// companionsGate keeps the pod from starting until its companions exist.
 	companionsGate = "compose.troupe.sh/companions"
 )
@@ -57,7 +57,7 @@ func (r *oneOff) planPod() (pod *corev1.Pod, companions []*object, err error) {
 	}
 	if policy := indexByKey(plan.Shared)[key{"NetworkPolicy", service.Workload.GetName()}]; policy != nil {
 		spec := decode[networkingv1.NetworkPolicySpec](policy, "spec")
-		spec.PodSelector = metav1.LabelSelector{MatchLabels: map[string]string{oneOffPodLabel: pod.Name}}
+		spec.PodSelector = metav1.LabelSelector{MatchLabels: map[string]string{composenet.OneOffPodLabel: pod.Name}}
 		opensPublishedPorts := func(rule networkingv1.NetworkPolicyIngressRule) bool { return len(rule.From) == 0 }
 		spec.Ingress = slices.DeleteFunc(spec.Ingress, opensPublishedPorts)
 		if policy.Object["spec"], err = runtime.DefaultUnstructuredConverter.ToUnstructured(spec); err != nil {
@@ -76,7 +76,7 @@ func oneOffPod(workload *object, extraHosts types.HostsList) *corev1.Pod {
 	pod.Name = workload.GetName() + "-run-" + rand.String(8)
 	delete(pod.Labels, convert.ServiceLabel)
 	pod.Labels[oneOffServiceLabel] = workload.GetName()
-	pod.Labels[oneOffPodLabel] = pod.Name
+	pod.Labels[composenet.OneOffPodLabel] = pod.Name
 	pod.Spec.RestartPolicy = corev1.RestartPolicyNever
 	pod.Spec.Hostname = ""
 	pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{Name: companionsGate}}
@@ -129,7 +129,7 @@ func (t *target) startPod(ctx context.Context, pod *corev1.Pod, companions []*ob
 		return err
 	}
 	for _, o := range companions {
-		o.SetLabels(map[string]string{oneOffPodLabel: pod.Name})
+		o.SetLabels(map[string]string{composenet.OneOffPodLabel: pod.Name})
 		o.SetOwnerReferences([]metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: pod.Name, UID: created.UID}})
 		if _, err := t.objects(o.GetKind()).Create(ctx, o, metav1.CreateOptions{}); err != nil {
 			return fmt.Errorf("create %s: %w", keyOf(o), err)
