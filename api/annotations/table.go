@@ -36,6 +36,7 @@ var kindsOf = map[string][]string{
 	"all-ports":           {"Service"},
 	"stable-address":      {"Service"},
 	"keep-client-address": {"Service"},
+	"unready-fallback":    {"Service"},
 
 	"scale-to-zero-after":      {"Deployment", "StatefulSet"},
 	"rollback-on-failure":      {"Deployment", "StatefulSet", "DaemonSet"},

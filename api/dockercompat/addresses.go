@@ -12,6 +12,8 @@ const (
 	// ClientAddressAnnotation, if "true", makes a node pass external clients to its own endpoints without
 	// masquerading. A node without endpoints forwards to the other nodes as usual.
 	ClientAddressAnnotation = "troupe.sh/keep-client-address"
+	// UnreadyFallbackAnnotation, if "true", makes a Service use its unready endpoints while it has no others.
+	UnreadyFallbackAnnotation = "troupe.sh/unready-fallback"
 )
 
 // ForwardsAllPorts reports whether a Service has [AllPortsAnnotation], and is of a type to which that applies.
@@ -23,4 +25,9 @@ func ForwardsAllPorts(s *corev1.Service) bool {
 // KeepsClientAddress reports whether a Service has [ClientAddressAnnotation].
 func KeepsClientAddress(s *corev1.Service) bool {
 	return s.Annotations[ClientAddressAnnotation] == "true"
+}
+
+// FallsBackToUnready reports whether a Service has [UnreadyFallbackAnnotation].
+func FallsBackToUnready(s *corev1.Service) bool {
+	return s.Annotations[UnreadyFallbackAnnotation] == "true"
 }

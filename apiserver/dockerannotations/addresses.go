@@ -10,6 +10,7 @@ import (
 func (c *checker) checkAddresses(s *corev1.Service) {
 	c.checkChoice(dockercompat.AllPortsAnnotation, "true", "false")
 	c.checkChoice(dockercompat.ClientAddressAnnotation, "true", "false")
+	c.checkChoice(dockercompat.UnreadyFallbackAnnotation, "true", "false")
 	if value := c.annotations[dockercompat.AllPortsAnnotation]; value == "true" && !dockercompat.ForwardsAllPorts(s) {
 		c.reject(dockercompat.AllPortsAnnotation, value, "needs a Service of type ClusterIP that has a cluster IP and no external IPs")
 	}

@@ -138,7 +138,11 @@ func ComputeFor(f clusternet.Family, s *corev1.Service, endpointSlices []*discov
 			var anyNodeAddress Addr
 			p.addFronts([]Addr{anyNodeAddress}, sp.NodePort, byTrafficPolicy(outsideLocal, OutsideLocal, Outside))
 		}
-		p.selectEndpoints(endpoints(f, sp, endpointSlices, node, zone), insideLocal || outsideLocal)
+		candidates := endpoints(f, sp, endpointSlices, node, zone)
+		if dockercompat.FallsBackToUnready(s) {
+			fallBackToUnready(candidates)
+		}
+		p.selectEndpoints(candidates, insideLocal || outsideLocal)
 		if dockercompat.KeepsClientAddress(s) && !outsideLocal {
 			p.preferLocalEndpoints()
 		}
@@ -181,6 +185,16 @@ func (p *Port) selectEndpoints(all []candidate, local bool) {
 	p.Any = serving(nearest(all))
 	if local {
 		p.Local = serving(slices.DeleteFunc(slices.Clone(all), func(c candidate) bool { return !c.Local }))
+	}
+}
+
+// fallBackToUnready marks the endpoints that are not terminating as ready, if none would get traffic otherwise.
+func fallBackToUnready(all []candidate) {
+	if len(serving(all)) > 0 {
+		return
+	}
+	for i := range all {
+		all[i].ready = !all[i].Leaving
 	}
 }
 

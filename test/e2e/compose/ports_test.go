@@ -63,7 +63,7 @@ services:
 	}
 }
 
-// httpd logs the source address of each request.
+// httpd logs the source address of each request. As in Docker, an unhealthy service gets requests too.
 func TestAPublishedPortKeepsTheClientsAddress(t *testing.T) {
 	t.Parallel()
 	network := lab.NewSwitch(t)
@@ -72,11 +72,12 @@ func TestAPublishedPortKeepsTheClientsAddress(t *testing.T) {
 	p := newProject(t, node, `
 services:
   everywhere: {image: busybox, init: true, command: httpd -f -v -h /etc, ports: ["8181:80"]}
+  unhealthy: {image: busybox, init: true, command: httpd -f -v -h /etc, ports: ["8183:80"], scale: 2, healthcheck: {test: "false"}}
   here: {image: busybox, init: true, command: httpd -f -v -h /etc, ports: ["`+node.Addr.String()+`:8182:80"]}`)
 	p.compose("up")
 
 	visitor := lab.NewHost(t, lab.Options{Switch: network})
-	for service, port := range map[string]string{"everywhere": "8181", "here": "8182"} {
+	for service, port := range map[string]string{"everywhere": "8181", "here": "8182", "unhealthy": "8183"} {
 		lab.Eventually(t, e2e.Timeout, service+" responds", func() error {
 			response, err := visitor.HTTP().Get("http://" + node.Addr.String() + ":" + port + "/hosts")
 			if err != nil {
@@ -84,6 +85,6 @@ services:
 			}
 			return response.Body.Close()
 		})
-		e2e.WaitOutput(t, node, visitor.Addr.String(), "logs", "deployment/"+service)
+		e2e.WaitOutput(t, node, visitor.Addr.String(), "logs", "-l", "app.kubernetes.io/name="+service)
 	}
 }

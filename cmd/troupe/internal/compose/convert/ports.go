@@ -109,10 +109,13 @@ func (s *service) addPublicService(nameSuffix string, spec corev1.ServiceSpec) {
 		return
 	}
 	spec.Selector = s.serviceLabels()
-	// Docker forwards to an unhealthy container too. Rolling updates and waking, however, depend on readiness.
+	// Docker forwards to an unhealthy container too. A rolling update, however, must prefer ready pods, and waking waits for one.
 	spec.PublishNotReadyAddresses = s.exclusive && !s.sleeps()
 	object := &corev1.Service{ObjectMeta: s.metadata(nameSuffix), Spec: spec}
 	object.Annotations = map[string]string{dockercompat.ClientAddressAnnotation: "true"}
+	if !s.exclusive && !s.sleeps() {
+		object.Annotations[dockercompat.UnreadyFallbackAnnotation] = "true"
+	}
 	s.addObject("v1", "Service", object)
 }
 
