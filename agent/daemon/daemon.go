@@ -192,7 +192,10 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	}
 	listeners := &serving.Listeners{Agent: a, Credentials: keys, Clients: clients}
 	clusterImages := a.ClusterImages(clusterimages.Config{Store: containers.Containers, Servers: cluster.Servers, Workers: cluster.Workers})
-	imageResolver := a.ImageResolver(imageresolver.Config{Image: containers.Containers.Image, Servers: cluster.Servers, Workers: cluster.Workers})
+	imageResolver := a.ImageResolver(imageresolver.Config{
+		Image: containers.Containers.Image, Servers: cluster.Servers, Workers: cluster.Workers,
+		Shortage: func() imageresolver.Shortage { return measureShortage(s.DataDir) },
+	})
 	a.Features = builtin.All(builtin.Host{
 		Agent: a, Settings: s, Cluster: cluster.Name(), Peers: cluster, Mesh: cluster.Mesh(), LastContact: state.LastContact, ServeAPI: listeners.CertifyAndServe,
 		HostPorts: containers.HostPorts, Images: clusterImages, ImageResolver: imageResolver, OpenLayer: containers.Containers.Layer, Exit: exit, SaveNetwork: keys.SaveNetwork,

@@ -27,15 +27,19 @@ type Request struct {
 	Replaces string `json:"replaces,omitempty"`
 	// Current is the result again, unless the tag has since moved to another image.
 	Current *Image `json:"current,omitempty"`
+	// CheckSpace resolves no image, and only queries [Response.NoSpace]. A client sends it after all of its pulls.
+	CheckSpace bool `json:"checkSpace,omitempty"`
 }
 
-// Response has exactly one field set.
+// Response has at most one field set.
 type Response struct {
 	Image *Image `json:"image,omitempty"`
 	// PullError is the reason why the node could not pull the image.
 	PullError string `json:"pullError,omitempty"`
 	// NoNode is the reason why no node could try.
 	NoNode string `json:"noNode,omitempty"`
+	// NoSpace names the full disk that would keep the pod from being created or scheduled.
+	NoSpace string `json:"noSpace,omitempty"`
 }
 
 // Image is what a tag named at one time. For a name that cannot move, such as a digest, only Volumes is set.

@@ -32,12 +32,16 @@ type nodeRequest struct {
 	Image pod.ProvideImage `json:"image"`
 	// LookUp only reads the node's tag. That checks no credentials, so no user may see the response.
 	LookUp bool `json:"lookUp"`
+	// Measure only queries the node's [Shortage].
+	Measure bool `json:"measure"`
 }
 
 type nodeResponse struct {
 	Image  podimage.Image `json:"image"`
 	Error  string         `json:"error"`
 	Absent bool           `json:"absent"` // the node lacks the image, and was not to pull it
+
+	Shortage Shortage `json:"shortage"`
 }
 
 var errAbsent = errors.New(`the image is not present, and the pull policy is "never": push it with "troupe image push", or allow a pull`)
@@ -69,6 +73,9 @@ func (s *Service) Serve(next http.Handler, sender func(*http.Request) string) ht
 }
 
 func (s *Service) respond(ctx context.Context, request nodeRequest) nodeResponse {
+	if request.Measure {
+		return nodeResponse{Shortage: s.config.Shortage()}
+	}
 	var found container.Image
 	var err error
 	if request.LookUp {

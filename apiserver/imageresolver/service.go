@@ -37,6 +37,8 @@ type Config struct {
 	Image func(ctx context.Context, name string) (container.Image, error)
 	// Provide calls this node's images actor.
 	Provide func(context.Context, pod.ProvideImage) (container.Image, error)
+	// Shortage measures this node's disks.
+	Shortage func() Shortage
 }
 
 // Service is one node's part in resolving images.
@@ -60,6 +62,9 @@ const (
 
 // Resolve responds to a query. It works only on a server.
 func (s *Service) Resolve(ctx context.Context, q Query) (podimage.Response, error) {
+	if q.CheckSpace {
+		return podimage.Response{NoSpace: s.findFullDisk(ctx, q)}, nil
+	}
 	fullName, err := container.ImageName(q.Name)
 	if err != nil {
 		return podimage.Response{}, apierrors.NewBadRequest(err.Error())

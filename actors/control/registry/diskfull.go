@@ -1,7 +1,9 @@
 package registry
 
 import (
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
 
 	"github.com/troupe-sh/troupe/api"
 )
@@ -19,7 +21,18 @@ func allowedOnFullDisk(o api.Object, size int, prev staged) bool {
 		return true
 	case *corev1.Event:
 		return o.InvolvedObject.Kind == "Node" || o.Reason == api.ReasonEvicted
+	case *appsv1.Deployment:
+		if before, ok := prev.object.(*appsv1.Deployment); ok && recreatesPods(before, o) {
+			return false
+		}
 	}
 	smallUpdate := prev.object != nil && size <= len(prev.value)+maxGrowth
 	return o.GetDeletionTimestamp() != nil || smallUpdate
+}
+
+// recreatesPods reports whether an update stops a Deployment's pods before it creates new ones, which a full disk
+// would prevent.
+func recreatesPods(before, after *appsv1.Deployment) bool {
+	stopsFirst := after.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType
+	return stopsFirst && !equality.Semantic.DeepEqual(before.Spec.Template, after.Spec.Template)
 }

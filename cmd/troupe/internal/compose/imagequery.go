@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
+	"syscall"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -41,18 +43,33 @@ func (u *up) queryImage(ctx context.Context, s convert.Service, request podimage
 	switch response, err := u.postImageQuery(ctx, namespace, request); {
 	case apierrors.IsNotFound(err):
 		return nil, fmt.Errorf("%w: the server needs an upgrade", errCannotResolve)
-	case apierrors.IsForbidden(err), apierrors.IsInvalid(err), apierrors.IsBadRequest(err):
+	case isRefusal(err):
 		// An admission policy or webhook may reject only pods without a controller.
 		return nil, fmt.Errorf("%w, which needs an upgraded server and permission to create the pod: %w", errCannotResolve, err)
 	case err != nil:
 		return nil, err
 	case response.PullError != "":
-		return nil, fmt.Errorf("%s\ncheck the name; %s", response.PullError, loginAdvice)
+		return nil, explainPullError(response.PullError)
 	case response.Image == nil:
 		return nil, fmt.Errorf("%w: %s", errCannotResolve, response.NoNode)
 	default:
 		return response.Image, nil
 	}
+}
+
+func isRefusal(err error) bool {
+	return apierrors.IsForbidden(err) || apierrors.IsInvalid(err) || apierrors.IsBadRequest(err)
+}
+
+// registryError means that a registry has not provided an image.
+type registryError struct{ error }
+
+// explainPullError adds the next step to a node's message. containerd passes on the kernel's errors only as text.
+func explainPullError(message string) error {
+	if strings.Contains(message, syscall.ENOSPC.Error()) {
+		return fmt.Errorf("%s\nthe node's disk is full: %s", message, fullDiskAdvice)
+	}
+	return registryError{fmt.Errorf("%s\ncheck the name; %s", message, loginAdvice)}
 }
 
 func (t *target) postImageQuery(ctx context.Context, namespace string, request podimage.Request) (response podimage.Response, _ error) {

@@ -3,10 +3,10 @@ package compose
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"path"
-	"slices"
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -17,6 +17,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
+
+	"github.com/troupe-sh/troupe/api/podimage"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 )
 
 // This file refuses the updates that would stop a running service for a pod that cannot run. A rolling update needs
@@ -34,10 +37,8 @@ func (u *up) checkReplacementsCanRun(ctx context.Context) error {
 	}
 	var errs []error
 	for _, s := range u.plan.Services {
-		isRunning := slices.ContainsFunc(available.leaving, func(p corev1.Pod) bool {
-			return serviceOf(&p) == s.Workload.GetName() && p.Status.Phase == corev1.PodRunning && p.DeletionTimestamp == nil
-		})
-		if !isRunning {
+		old := u.runningPredecessor(s, available.leaving)
+		if old == nil {
 			continue
 		}
 		pod, err := u.podAfterStop(ctx, s.Workload)
@@ -45,6 +46,13 @@ func (u *up) checkReplacementsCanRun(ctx context.Context) error {
 			return fmt.Errorf("%s: %w", keyOf(s.Workload), err)
 		}
 		if pod == nil {
+			continue
+		}
+		if err := u.checkDiskSpace(ctx, pod, old); err != nil {
+			errs = append(errs, fmt.Errorf("service %q would stop for a pod that cannot run: %w", serviceOf(old), err))
+			continue
+		}
+		if mayBeUnrelated := serviceOf(old) != s.Workload.GetName(); mayBeUnrelated {
 			continue
 		}
 		if pod, err = u.admit(ctx, pod); err == nil {
@@ -55,6 +63,45 @@ func (u *up) checkReplacementsCanRun(ctx context.Context) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// runningPredecessor returns a running pod that stops for s, or nil. A new service may be a removed one under
+// another name.
+func (u *up) runningPredecessor(s convert.Service, leaving []corev1.Pod) (renamed *corev1.Pod) {
+	isNew := u.existing[keyOf(s.Workload)] == nil
+	removed := indexByKey(u.obsolete)
+	for _, p := range leaving {
+		switch {
+		case p.Status.Phase != corev1.PodRunning || p.DeletionTimestamp != nil:
+		case serviceOf(&p) == s.Workload.GetName():
+			return &p
+		case isNew && removed[key{kindDeployment, serviceOf(&p)}] != nil:
+			renamed = &p
+		}
+	}
+	return renamed
+}
+
+const fullDiskAdvice = `free space on it, and repeat the command; "troupe why node/NAME" shows an administrator what fills it`
+
+// checkDiskSpace fails if a full disk would keep pod from replacing old.
+func (t *target) checkDiskSpace(ctx context.Context, pod, old *corev1.Pod) error {
+	encoded, err := json.Marshal(pod)
+	if err != nil {
+		return err
+	}
+	response, err := t.postImageQuery(ctx, t.namespace, podimage.Request{
+		CheckSpace: true, Pod: encoded, Container: pod.Spec.Containers[0].Name, Policy: corev1.PullNever, Replaces: old.Name,
+	})
+	switch {
+	case apierrors.IsNotFound(err), isRefusal(err): // the query for the image has caused a warning
+		return nil
+	case err != nil:
+		return fmt.Errorf("check the free disk space: %w", err)
+	case response.NoSpace != "":
+		return fmt.Errorf("%s: %s", response.NoSpace, fullDiskAdvice)
+	}
+	return nil
 }
 
 // replacedDeployments returns the names of the Deployments that would lose pods.
