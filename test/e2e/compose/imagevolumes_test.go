@@ -172,3 +172,17 @@ func TestAnImageVolumeIsCopiedOnAWorkerNodeAndMoves(t *testing.T) {
 	p.Troupe("taint", "nodes", "--all", "maintenance-")
 	e2e.WaitOutput(t, server, "orders", "exec", "deployment/db", "--", "cat", "/data/table")
 }
+
+func TestARenamedServiceCanMountItsPreviousImageVolume(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, e2e.Shared(t), `services: {old_name: {image: "renamed:1", restart: always}}`)
+	p.Troupe("image", "load", p.writeVolumeImage("renamed:1", "1"))
+	p.compose("up")
+	p.inside("old-name", "touch /data/table")
+	claim := p.names("pvc")
+	p.define(`services: {db: {image: "renamed:1", restart: always}}`)
+	p.mentions(p.compose("up"), "its data at /data stays in PVC "+claim)
+	p.write("compose.override.yaml", `{services: {db: {volumes: ["data:/data"]}}, volumes: {data: {external: true, name: `+claim+`}}}`)
+	p.compose("up")
+	p.expect("files", p.inside("db", "ls /data"), "table")
+}

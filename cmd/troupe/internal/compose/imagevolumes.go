@@ -160,8 +160,22 @@ func setStorageRequest(claim *object, size resource.Quantity) error {
 	return unstructured.SetNestedField(claim.Object, size.String(), "spec", "resources", "requests", "storage")
 }
 
-// warnOfUnmountedData names the anonymous volumes that the update takes from their services.
+// warnOfUnmountedData names the PVCs that removed or renamed services leave unused, and the anonymous volumes that
+// the update takes from the other services.
 func (u *up) warnOfUnmountedData() {
+	var mounted []string
+	for _, s := range u.plan.Services {
+		mounted = append(mounted, claimsOf(templateOf(s.Workload).Spec)...)
+	}
+	for _, removed := range ofKind(u.obsolete, kindDeployment, kindJob) {
+		sources := sourcesByMountPath(removed)
+		for _, path := range slices.Sorted(maps.Keys(sources)) {
+			if pvc := sources[path].PersistentVolumeClaim; pvc != nil && !slices.Contains(mounted, pvc.ClaimName) {
+				u.warn(`service %q is removed, and its data at %s stays in PVC %s: to use it in a renamed service, mount it as a volume with "external: true" and "name: %[3]s"`,
+					removed.GetName(), path, pvc.ClaimName)
+			}
+		}
+	}
 	for _, s := range u.plan.Services {
 		live := u.existing[keyOf(s.Workload)]
 		if live == nil {
