@@ -182,3 +182,11 @@ func TestAPullHasThePermissionsOfAPod(t *testing.T) {
 	p.Troupe("delete", "rolebinding", "edit")
 	p.mentions(p.fails("pull"), `cannot create resource "pods"`)
 }
+
+func TestPullSkipsAnUnpublishedImageThatCanBeBuilt(t *testing.T) {
+	t.Parallel()
+	p, registry := startWithRegistry(t)
+	publishVersion(t, registry, "1")
+	p.write("compose.override.yaml", `services: {own: {image: "far.test/own:1", build: .}, worker: {image: "far.test/own:1"}}`)
+	p.mentions(p.compose("pull"), "own: skipped", "worker: skipped", "app: pulled")
+}

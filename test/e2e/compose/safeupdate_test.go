@@ -132,3 +132,28 @@ volumes: {data: {}}`)
 	p.compose("up")
 	p.expect("adopted file", p.inside("app", "cat /data/orders"), "order")
 }
+
+func TestNoDepsLeavesDependenciesAlone(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, e2e.Shared(t), `
+services:
+  db: {<<: *idle, restart: always}
+  app: {<<: *idle, restart: always, depends_on: {db: {condition: service_started, restart: true}}}
+  nginx: {<<: *idle, restart: always, depends_on: [app]}`)
+	p.compose("up", "--no-deps", "app")
+	p.expect("Deployments", p.names("deployments"), "app")
+	p.compose("up")
+	p.expect("replaced without an edit", p.replacedBy("up", "--no-deps", "app", "nginx"), "")
+	p.write("compose.override.yaml", "services: {app: {environment: [A=1]}, nginx: {environment: [A=1]}}")
+	p.expect("replaced for nginx", p.replacedBy("up", "--no-deps", "nginx"), "nginx")
+	p.expect("replaced for app", p.replacedBy("up", "--no-deps", "app"), "app")
+	p.expect("replaced by a plain up", p.replacedBy("up"), "")
+}
+
+func TestDockersFlagsAreAcceptedOrNameAReplacement(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, e2e.Shared(t), "services: {app: *idle}")
+	p.compose("--progress", "plain", "up", "-d", "--quiet-pull")
+	p.mentions(p.fails("up", "--scale", "app=2"), `"scale" in the file`)
+	p.mentions(p.fails("stop", "-t", "1"), "stop_grace_period")
+}

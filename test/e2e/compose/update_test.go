@@ -28,7 +28,7 @@ services:
   app: {<<: *idle, depends_on: {db: {condition: service_started}, migrate: {condition: service_completed_successfully}}}`)
 	p.compose("up")
 	p.expect("replaced without a change", p.replacedBy("up"), "")
-	p.mentions(p.compose("up"), "job/migrate is unchanged and does not run again")
+	p.mentions(p.compose("up"), "job/migrate is unchanged and does not run again", "compose run --rm")
 	p.write("next.env", "VERSION=2")
 	p.expect("replaced for db's variable", p.replacedBy("--env-file", "next.env", "up"), "db follower")
 	p.write("next.env", "VERSION=2\nSCHEMA=2")

@@ -53,7 +53,7 @@ func (t *target) apply(ctx context.Context, desired *object) error {
 	if outcome != "" || !sameContent(before, after) {
 		t.report("%s %s", keyOf(desired), cmp.Or(outcome, "configured"))
 	} else if jobHas(after, batchv1.JobComplete) {
-		t.report(`%s is unchanged and does not run again: to repeat it, first run "troupe -n %s delete %[1]s"`, keyOf(after), t.namespace)
+		t.report(`%s is unchanged and does not run again: to repeat it, use "troupe compose run --rm SERVICE"`, keyOf(after))
 	}
 	return nil
 }

@@ -150,11 +150,11 @@ func (u *up) buildImages(ctx context.Context, builds []build) error {
 // builtImageIDs returns the cluster's IDs of each image that has a "build" section.
 func (u *up) builtImageIDs(ctx context.Context) (map[string][]string, error) {
 	ids := map[string][]string{}
-	if len(u.plan.Builds) == 0 {
+	if len(u.withDependencies.Builds) == 0 {
 		return ids, nil
 	}
 	cluster, err := u.client.ClusterImages(ctx)
-	for _, b := range u.plan.Builds {
+	for _, b := range u.withDependencies.Builds {
 		ids[b.Image] = imageIDs(cluster, b.Image)
 	}
 	return ids, ignoreForbidden(err)

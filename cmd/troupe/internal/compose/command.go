@@ -54,6 +54,7 @@ func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 	flags.StringArrayVar(&o.project.Profiles, "profile", nil, "Compose profile to enable, or * for all; can be repeated")
 	cmd.AddCommand(newUp(o), newPull(o), newDown(o), newConvert(o), newConfig(o), newLs(o))
 	cmd.AddCommand(newPs(o), newLogs(o, cmd), newExec(o), newRun(o, cmd), newRestart(o), newStop(o), newStart(o))
+	handleDockerFlags(cmd)
 	return cmd
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -22,12 +23,21 @@ func (u *up) handleImageError(s convert.Service, err error) error {
 		return nil
 	}
 	err = fmt.Errorf("service %q: image %s: %w", s.Name, plannedImage(s), err)
+	_, isUnpublished := errors.AsType[registryError](err)
+	if u.onlyPulls && isUnpublished && u.canBuild(plannedImage(s)) {
+		u.imageErrors[s.Name] = err
+		return nil
+	}
 	isNew := u.existing[keyOf(s.Workload)] == nil
 	if policy, _ := u.pullPolicyOf(s); isNew || policy == corev1.PullAlways {
 		return err
 	}
 	u.imageErrors[s.Name] = err
 	return nil
+}
+
+func (u *up) canBuild(image string) bool {
+	return slices.ContainsFunc(u.plan.Builds, func(b convert.Build) bool { return b.Image == image })
 }
 
 // checkImageErrors returns the [up.imageErrors] of the images that new pods need, and warns of the others. An error

@@ -40,7 +40,6 @@ func selectServices(whole *convert.Plan, names []string) *convert.Plan {
 		return whole
 	}
 	selected := sets.New(names...)
-	workloads, images, mounted := sets.New[string](), sets.New[string](), sets.New[string]()
 	for _, s := range slices.Backward(whole.Services) {
 		if !selected.Has(s.Name) {
 			continue
@@ -48,6 +47,16 @@ func selectServices(whole *convert.Plan, names []string) *convert.Plan {
 		for _, d := range s.DependsOn {
 			selected.Insert(d.Service)
 		}
+	}
+	return narrowPlan(whole, selected)
+}
+
+// narrowPlan returns the part of a plan that the selected services themselves need.
+func narrowPlan(whole *convert.Plan, selected sets.Set[string]) *convert.Plan {
+	part := *whole
+	part.Services = filter(whole.Services, func(s convert.Service) bool { return selected.Has(s.Name) })
+	workloads, images, mounted := sets.New[string](), sets.New[string](), sets.New[string]()
+	for _, s := range part.Services {
 		workloads.Insert(s.Workload.GetName())
 		pod := templateOf(s.Workload).Spec
 		mounted.Insert(claimsOf(pod)...)
@@ -55,8 +64,6 @@ func selectServices(whole *convert.Plan, names []string) *convert.Plan {
 			images.Insert(c.Image)
 		}
 	}
-	part := *whole
-	part.Services = filter(whole.Services, func(s convert.Service) bool { return selected.Has(s.Name) })
 	part.Builds = filter(whole.Builds, func(b convert.Build) bool { return images.Has(b.Image) })
 	part.Imports = filter(whole.Imports, func(i convert.Import) bool { return mounted.Has(i.PVC) })
 	part.External = filter(whole.External, func(r convert.Reference) bool { return r.Kind != kindPVC || mounted.Has(r.Name) })
@@ -67,6 +74,11 @@ func selectServices(whole *convert.Plan, names []string) *convert.Plan {
 		return serviceOf(o) == "" || workloads.Has(serviceOf(o))
 	})
 	return &part
+}
+
+// isPlanned is false for a dependency that --no-deps skips.
+func (u *up) isPlanned(service string) bool {
+	return slices.ContainsFunc(u.plan.Services, func(s convert.Service) bool { return s.Name == service })
 }
 
 func filter[T any](all []T, keep func(T) bool) []T {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -16,7 +17,7 @@ import (
 )
 
 func newPull(o *options) *cobra.Command {
-	u := &up{pull: pullAlways}
+	u := &up{pull: pullAlways, onlyPulls: true}
 	var quiet bool
 	cmd := &cobra.Command{
 		Use:   "pull [SERVICE...]",
@@ -70,6 +71,10 @@ func (u *up) pullImages(ctx context.Context, names []string) (err error) {
 	}
 	for _, s := range named {
 		switch image, resolved := u.images[s.Name]; {
+		case u.imageErrors[s.Name] != nil:
+			cause, _, _ := strings.Cut(u.imageErrors[s.Name].Error(), "\n")
+			u.warn("%s", cause)
+			u.report(`%s: skipped, because its image cannot be pulled: "up --build" builds it`, s.Name)
 		case !resolved:
 			u.report("%s: skipped, because its image is built or never pulled", s.Name)
 		case image.pin.Imported:

@@ -40,6 +40,7 @@ func (u *up) postponeAddressChanges(s *convert.Service) {
 	}
 	for _, o := range filter(s.Objects, u.startsShowingClients) {
 		removeAnnotation(o, dockercompat.ClientAddressAnnotation)
+		removeAnnotation(o, dockercompat.UnreadyFallbackAnnotation)
 	}
 }
 
@@ -83,8 +84,11 @@ func ignoresAddressAnnotations(node *corev1.Node) bool {
 	return clusternet.OfNode(node).NoServiceRules || !slices.Contains(node.Status.DeclaredFeatures, feature)
 }
 
-// keepsAddress reports whether the plan gives a service's name a stable address.
+// keepsAddress reports whether a service's name has a stable address after this command.
 func (u *up) keepsAddress(service string) bool {
+	if !u.isPlanned(service) {
+		return hasStableAddress(u.existing, service)
+	}
 	return hasStableAddress(indexByKey(u.plan.Shared), service)
 }
 

@@ -81,6 +81,9 @@ func (u *up) goalOf(s convert.Service) condition {
 
 func (u *up) startService(ctx context.Context, s convert.Service, services map[string]milestones) error {
 	for _, d := range s.DependsOn {
+		if !u.isPlanned(d.Service) {
+			continue
+		}
 		switch err := services[d.Service][cmp.Or(conditionsInFile[d.Condition], started)](); {
 		case err != nil && d.Required:
 			u.report("%s: skipped, because it depends on %s", s.Name, d.Service)

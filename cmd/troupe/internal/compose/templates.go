@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -24,30 +25,46 @@ func (u *up) completeTemplates(ctx context.Context) error {
 		return err
 	}
 	forDependents := map[string]*corev1.PodTemplateSpec{} // by service: what its dependents restart for
-	for i := range u.plan.Services {
-		s := &u.plan.Services[i]
+	// Skipped dependencies count too, or a later "up" would compute other stamps, and replace the dependents again.
+	for i := range u.withDependencies.Services {
+		s := &u.withDependencies.Services[i]
+		if u.isPlanned(s.Name) {
+			s = plannedService(u.plan, s.Name)
+		}
 		u.omitProxyRestarts(s)
 		if err := stampInputs(s, imageIDs[plannedImage(*s)], forDependents); err != nil {
 			return err
 		}
 		template := templateOf(s.Workload)
 		delete(template.Annotations, recreatedAnnotation) // a later "up" must not restart the dependents for it
-		extend, err := u.canExtend(ctx, s)
-		if err == nil && extend {
-			err = u.extendTemplate(ctx, s)
-		}
+		pin, err := u.completeTemplate(ctx, s)
 		if err != nil {
 			return fmt.Errorf("service %q: %w", s.Name, err)
 		}
-		if !extend {
-			u.postponeAddressChanges(s)
-		}
-		if pin, ok := templateOf(s.Workload).Annotations[imageAnnotation]; ok {
+		if pin != "" {
 			metav1.SetMetaDataAnnotation(&template.ObjectMeta, imageAnnotation, pin)
 		}
 		forDependents[s.Name] = template
 	}
 	return nil
+}
+
+// completeTemplate extends a service's template if it can, and returns the [imageAnnotation] that the service has
+// after this command.
+func (u *up) completeTemplate(ctx context.Context, s *convert.Service) (pin string, _ error) {
+	if !u.isPlanned(s.Name) {
+		return templateOf(cmp.Or(u.existing[keyOf(s.Workload)], s.Workload)).Annotations[imageAnnotation], nil
+	}
+	extend, err := u.canExtend(ctx, s)
+	if err != nil {
+		return "", err
+	}
+	if extend {
+		err = u.extendTemplate(ctx, s)
+	} else {
+		u.postponeAddressChanges(s)
+	}
+	return templateOf(s.Workload).Annotations[imageAnnotation], err
 }
 
 // canExtend reports whether a service is new, is already extended, or is replaced anyway.

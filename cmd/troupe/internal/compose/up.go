@@ -23,6 +23,8 @@ type up struct {
 	*target
 	build, noBuild   bool
 	pull             pullFlag
+	onlyPulls        bool // the command is "pull"
+	skipDependencies bool
 	forceRecreate    bool
 	withRegistryAuth bool
 	removeOrphans    bool
@@ -41,6 +43,8 @@ type up struct {
 	outdated  []*object // PVCs with copies that host paths replace
 	fills     []fill
 	states    sync.Map // the last reported state of each service
+
+	withDependencies *convert.Plan // the plan before --no-deps has narrowed it
 
 	imageErrors map[string]error // by deployed service: why its image is unavailable
 
@@ -91,6 +95,7 @@ func newUp(o *options) *cobra.Command {
 	flags.BoolVar(&u.noBuild, "no-build", false, "Build no images; nodes pull those that the cluster lacks")
 	flags.Var(&u.pull, "pull", "When to pull images: always, missing or never (default each service's pull_policy)")
 	flags.BoolVar(&u.forceRecreate, "force-recreate", false, "Replace the pods of the named services, or of all, even if nothing has changed")
+	flags.BoolVar(&u.skipDependencies, "no-deps", false, "Do not start, update or wait for the dependencies of the named services")
 	flags.BoolVar(&u.withRegistryAuth, "with-registry-auth", false, `Store the credentials of "docker login" for the services' registries in a Secret, which later runs keep`)
 	flags.BoolVar(&u.removeOrphans, "remove-orphans", true, "Remove the services that are no longer in the file, unless services are named")
 	flags.BoolVarP(&u.renewAnonVolumes, "renew-anon-volumes", "V", false, "Discard the anonymous volumes of the services that are replaced, including their images' VOLUMEs. The dependencies of named services keep theirs")
@@ -178,7 +183,7 @@ func (u *up) planProject(ctx context.Context) (_ *convert.Plan, err error) {
 	return u.planBinds()
 }
 
-// planServices sets [up.plan] to the named services and their dependencies.
+// planServices sets [up.plan] to the named services and, without --no-deps, their dependencies.
 func (u *up) planServices(ctx context.Context, whole *convert.Plan, names []string) error {
 	u.plan = selectServices(whole, names)
 	if err := u.planStableAddresses(ctx); err != nil {
@@ -189,6 +194,10 @@ func (u *up) planServices(ctx context.Context, whole *convert.Plan, names []stri
 	}
 	for _, o := range u.plan.Shared {
 		setAnnotation(o, originAnnotation, originOf(u.file))
+	}
+	u.withDependencies = u.plan
+	if u.skipDependencies && len(names) > 0 {
+		u.plan = narrowPlan(u.plan, sets.New(names...))
 	}
 	return u.prepareClaims()
 }
