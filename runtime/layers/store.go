@@ -1,6 +1,7 @@
 package layers
 
 import (
+	"bufio"
 	"context"
 	"io"
 
@@ -8,7 +9,11 @@ import (
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"golang.org/x/sync/semaphore"
 )
+
+// writeSlots bounds the concurrent writes to containerd, because gRPC takes a buffer of 1 MiB for each.
+var writeSlots = semaphore.NewWeighted(4)
 
 // Store wraps containerd's content store to unpack layers while they are written; see [Ahead].
 type Store struct{ content.Store }
@@ -48,9 +53,27 @@ func (t *tee) Write(p []byte) (int, error) {
 		t.unpacker.startUnpack(t.layer, func() { r.Close() }, func(dir string) (unpacked, error) { return unpack(t.unpacker.ctx, dir, r) })
 	}
 	_, _ = t.pipe.Write(p) // fails if unpacking was abandoned
-	n, err := t.Writer.Write(p)
+	n, err := t.store(p)
 	if err != nil {
 		t.end(err)
+	}
+	return n, err
+}
+
+func (t *tee) store(p []byte) (int, error) {
+	if err := writeSlots.Acquire(t.unpacker.ctx, 1); err != nil {
+		return 0, err
+	}
+	defer writeSlots.Release(1)
+	return t.Writer.Write(p)
+}
+
+// ReadFrom implements [io.ReaderFrom], so that a download uses a smaller buffer than containerd's.
+func (t *tee) ReadFrom(download io.Reader) (int64, error) {
+	buffer := bufio.NewWriterSize(struct{ io.Writer }{t}, chunk) // hides this method
+	n, err := buffer.ReadFrom(download)
+	if err := buffer.Flush(); err != nil { // also after a failure, for the next attempt to resume
+		return n, err
 	}
 	return n, err
 }
