@@ -305,6 +305,12 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 		"a single node's pods":        {"addresses", Fail, "pod range", `"troupe down" and`, func(f *fakeHost, s *Subject) { f.addAddress("10.244.0.5/24"); s.Role = SingleNode }},
 		"a single node's Services":    {"addresses", Fail, "Service range", "--purge", func(f *fakeHost, s *Subject) { f.addRoute("10.96.7.0/24"); s.Role = SingleNode }},
 		"a member's pods":             {"addresses", Fail, "pod range", "renumber", func(f *fakeHost, s *Subject) { f.addAddress("10.244.0.5/24"); s.Role = Member }},
+		"an invalid registryAuth file": {"registries", Warn, "/auth.json", "check it", func(f *fakeHost, s *Subject) {
+			s.CertsDir, s.RegistryAuth = "/certs", "/auth.json"
+			for _, path := range []string{"/certs/a.test", "/certs/a.test/hosts.toml", "/auth.json"} {
+				f.files[path] = ""
+			}
+		}},
 		"a CNI plugin": {"cni", Warn, "10-flannel.conflist", "uninstall", func(f *fakeHost, _ *Subject) {
 			f.files["/etc/cni/net.d/10-flannel.conflist"] = `{"plugins": [{"type": "flannel"}, {"type": "portmap"}]}`
 		}},
