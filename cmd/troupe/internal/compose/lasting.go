@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 )
 
@@ -30,6 +31,10 @@ func (u *up) makeLasting(ctx context.Context, s *convert.Service) error {
 	}
 	oldest := slices.MinFunc(pods, func(a, b *corev1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
 	return convert.MakeLasting(s, cmp.Or(oldest.Spec.Hostname, oldest.Name))
+}
+
+func isLasting(workload *object) bool {
+	return templateOf(workload).Annotations[dockercompat.KeepFilesAnnotation] != ""
 }
 
 // activePods returns the pods of a workload that have neither finished nor been deleted.

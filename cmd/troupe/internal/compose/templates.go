@@ -55,6 +55,12 @@ func (u *up) completeTemplate(ctx context.Context, s *convert.Service) (pin stri
 	if !u.isPlanned(s.Name) {
 		return templateOf(cmp.Or(u.existing[keyOf(s.Workload)], s.Workload)).Annotations[imageAnnotation], nil
 	}
+	// The manifests of "convert" are lasting without being extended. Their pods would be replaced for losing that.
+	if live := u.existing[keyOf(s.Workload)]; live != nil && isLasting(live) && !isExtended(live) {
+		if err := u.makeLasting(ctx, s); err != nil {
+			return "", err
+		}
+	}
 	extend, err := u.canExtend(ctx, s)
 	if err != nil {
 		return "", err
