@@ -148,7 +148,10 @@ func TestATenantRunsAProject(t *testing.T) {
 // Nothing in the file shows that "hello" exits, so it becomes a Deployment. Its health check makes "up" wait for the exit.
 func TestAnUndeclaredOneShotServiceDoesNotLoop(t *testing.T) {
 	t.Parallel()
-	p := newProject(t, e2e.Shared(t), `services: {hello: {image: busybox, command: echo hello, healthcheck: {test: "false"}}}`)
-	p.mentions(p.compose("up", "--wait"), `restart: "no"`)
-	p.expect("replicas", p.Troupe("get", "deployment", "hello", "-o", "jsonpath={.spec.replicas}"), "0")
+	p := newProject(t, e2e.Shared(t), `services: {hello: {image: busybox, command: echo usage, healthcheck: {test: "false"}}}`)
+	for range 2 {
+		p.mentions(p.compose("up", "--wait"), `restart: "no"`, "stays stopped")
+		p.mentions(p.compose("ps", "-a"), "Exited (0)")
+		p.mentions(p.compose("logs"), "usage")
+	}
 }

@@ -169,17 +169,31 @@ func (t *target) explain(ctx context.Context, workload *object, o observation) *
 // settleTime is how long a new container is watched for an early exit.
 const settleTime = 3 * time.Second
 
-// stopIfExited scales a Deployment to zero if it turns out to be a one-shot service. Its pod would run again after
-// each reboot or replacement, and in an endless loop if an earlier version has created its template or runs its node.
+// exitedStopTimeout is how long a node may take to report an exited container as stopped.
+const exitedStopTimeout = 30 * time.Second
+
+// stopIfExited stops a Deployment's pods if it turns out to be a one-shot service. They would run again after
+// each reboot, and in an endless loop if an earlier version has created its template or runs its node.
 func (u *up) stopIfExited(ctx context.Context, s convert.Service) bool {
 	var o observation
 	_ = poll(ctx, settleTime, func(ctx context.Context) (_ bool, err error) { // after a timeout, the service keeps running
 		o, err = u.observe(ctx, s.Workload, started)
 		return err == nil && (o.exited || time.Since(o.lastStart) > settleTime), err
 	})
-	if !o.exited || u.patch(ctx, s.Workload, `{"spec": {"replicas": 0}}`) != nil {
+	if !o.exited {
 		return false
 	}
-	u.warn(`service %q has exited with code 0, and was scaled to zero: set restart: "no" to run it once as a Job, or restart: always`, s.Name)
+	const advice = `set restart: "no" to run it once as a Job, or restart: always`
+	stopCtx, cancel := context.WithTimeout(ctx, exitedStopTimeout)
+	defer cancel()
+	if u.stopInPlace(stopCtx, s.Workload) == nil {
+		u.warn(`service %q has exited with code 0, and stays stopped; "troupe compose logs %[1]s" shows its output: %s`, s.Name, advice)
+		return true
+	}
+	// An older server or node cannot stop a pod in place.
+	if u.patch(ctx, s.Workload, `{"spec": {"replicas": 0}}`) != nil {
+		return false
+	}
+	u.warn("service %q has exited with code 0, and was scaled to zero: %s", s.Name, advice)
 	return true
 }
