@@ -4,6 +4,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
 )
@@ -22,7 +23,7 @@ func allowedOnFullDisk(o api.Object, size int, prev staged) bool {
 	case *corev1.Event:
 		return o.InvolvedObject.Kind == "Node" || o.Reason == api.ReasonEvicted
 	case *appsv1.Deployment:
-		if before, ok := prev.object.(*appsv1.Deployment); ok && recreatesPods(before, o) {
+		if before, ok := prev.object.(*appsv1.Deployment); ok && recreatesReadyPods(before, o) {
 			return false
 		}
 	}
@@ -30,9 +31,12 @@ func allowedOnFullDisk(o api.Object, size int, prev staged) bool {
 	return o.GetDeletionTimestamp() != nil || smallUpdate
 }
 
-// recreatesPods reports whether an update stops a Deployment's pods before it creates new ones, which a full disk
-// would prevent.
-func recreatesPods(before, after *appsv1.Deployment) bool {
+// recreatesReadyPods reports whether an update stops a Deployment's ready pods before it creates new ones, which a
+// full disk would prevent. A Deployment that is already down can be repaired or rolled back.
+func recreatesReadyPods(before, after *appsv1.Deployment) bool {
+	if before.Status.ReadyReplicas == 0 || ptr.Deref(after.Spec.Replicas, 1) == 0 {
+		return false
+	}
 	stopsFirst := after.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType
 	return stopsFirst && !equality.Semantic.DeepEqual(before.Spec.Template, after.Spec.Template)
 }

@@ -27,7 +27,7 @@ func TestNoServiceStopsOnAFullDisk(t *testing.T) {
 	}
 	p := newProject(t, h, fileWith("db"))
 	p.useEditRole()
-	p.compose("up")
+	p.compose("up", "--wait")
 	original := p.podOf("db")
 
 	for _, step := range []struct {
