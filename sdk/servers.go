@@ -34,12 +34,17 @@ type dialFunc = func(context.Context) (net.Conn, error)
 // serverPool sends calls to one server at a time. Each server has its own connection, which is
 // opened on demand, so a failover does not interrupt calls that still make progress.
 type serverPool struct {
-	servers    []*serverConn
-	current    atomic.Int64 // an index in servers
-	failedOver atomic.Bool  // the server before the current one has failed a call since the last pick
+	servers []*serverConn
+	current atomic.Pointer[serverChoice]
 
 	lifetime context.Context //nolint:containedctx // ends with Close
 	cancel   context.CancelFunc
+}
+
+// serverChoice is the server that receives the calls.
+type serverChoice struct {
+	index      int
+	failedOver bool // the server before it has failed a call since the last pick
 }
 
 func newServerPool(dialers []dialFunc, options []grpc.DialOption) (*serverPool, error) {
@@ -47,6 +52,7 @@ func newServerPool(dialers []dialFunc, options []grpc.DialOption) (*serverPool, 
 		return nil, errors.New("no server address is specified")
 	}
 	p := &serverPool{}
+	p.current.Store(&serverChoice{})
 	p.lifetime, p.cancel = context.WithCancel(context.Background())
 	for _, dial := range dialers {
 		s := &serverConn{dial: dial}
@@ -89,11 +95,16 @@ func (p *serverPool) untilClosed(ctx context.Context) (context.Context, context.
 // pick returns the index of the first server, counting from the current one, that completes its
 // handshake. If none does, it returns the current one, where a call will fail with the cause.
 func (p *serverPool) pick(ctx context.Context) int {
-	current, n := int(p.current.Load()), len(p.servers)
-	failedOver := p.failedOver.Load()
-	if failedOver {
-		defer p.failedOver.Store(false)
+	choice := p.current.Load()
+	picked := p.firstConnected(ctx, *choice)
+	if picked != choice.index || choice.failedOver {
+		p.current.CompareAndSwap(choice, &serverChoice{index: picked})
 	}
+	return picked
+}
+
+func (p *serverPool) firstConnected(ctx context.Context, from serverChoice) int {
+	current, n := from.index, len(p.servers)
 	if n == 1 || p.servers[current].GetState() == connectivity.Ready {
 		return current
 	}
@@ -104,7 +115,7 @@ func (p *serverPool) pick(ctx context.Context) int {
 	keepOpen := func(int) {} // a connection that succeeds late stays in the pool
 	// A server that has just rejected a call is still connected, and would win against a slow handshake.
 	previous := (current + n - 1) % n
-	previousIsLastResort := failedOver && p.servers[previous].GetState() == connectivity.Ready
+	previousIsLastResort := from.failedOver && p.servers[previous].GetState() == connectivity.Ready
 	candidates := n
 	if previousIsLastResort {
 		candidates--
@@ -122,14 +133,17 @@ func (p *serverPool) pick(ctx context.Context) int {
 	if err != nil {
 		return current
 	}
-	p.current.CompareAndSwap(int64(current), int64(picked))
 	return picked
 }
 
 // failOverFrom sends later calls to the server after the given one, unless they have already moved.
 func (p *serverPool) failOverFrom(index int) {
-	if p.current.CompareAndSwap(int64(index), int64((index+1)%len(p.servers))) {
-		p.failedOver.Store(true)
+	next := &serverChoice{index: (index + 1) % len(p.servers), failedOver: true}
+	for {
+		choice := p.current.Load()
+		if choice.index != index || p.current.CompareAndSwap(choice, next) {
+			return
+		}
 	}
 }
 
