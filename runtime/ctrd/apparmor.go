@@ -6,16 +6,12 @@ import (
 	"strings"
 	"sync"
 
-	profiles "github.com/containerd/containerd/v2/contrib/apparmor"
 	"github.com/containerd/containerd/v2/pkg/apparmor"
 	"github.com/moby/sys/userns"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"github.com/troupe-sh/troupe/runtime/container"
 )
-
-// defaultAppArmorProfile has the name that containerd's CRI plugin gives the same profile.
-const defaultAppArmorProfile = "cri-containerd.apparmor.d"
 
 // AppArmorEnabled reports whether this host can enforce AppArmor profiles.
 func AppArmorEnabled() bool { return apparmor.HostSupports() && appArmorDenied() == nil }
@@ -26,7 +22,7 @@ var appArmorDenied = sync.OnceValue(func() error {
 	if !apparmor.HostSupports() || !userns.RunningInUserNS() {
 		return nil
 	}
-	return profiles.LoadDefaultProfile(defaultAppArmorProfile)
+	return new(kernelAppArmor).loadDefault(defaultAppArmorProfile)
 })
 
 // appArmorHost is the kernel's AppArmor. It is nil on a host without it.
@@ -50,11 +46,27 @@ type kernelAppArmor struct {
 func (k *kernelAppArmor) loadDefault(name string) error {
 	k.loading.Lock()
 	defer k.loading.Unlock()
-	return profiles.LoadDefaultProfile(name)
+	loaded, err := isProfileLoaded(k, name)
+	if err != nil || loaded {
+		return err
+	}
+	profile, err := generateAppArmorProfile(name)
+	if err != nil {
+		return err
+	}
+	return loadAppArmorProfile(profile)
 }
 
 func (*kernelAppArmor) loaded() ([]byte, error) {
 	return os.ReadFile("/sys/kernel/security/apparmor/profiles")
+}
+
+func isProfileLoaded(host appArmorHost, name string) (bool, error) {
+	list, err := host.loaded()
+	if err != nil {
+		return false, fmt.Errorf("list AppArmor profiles: %w", err)
+	}
+	return strings.Contains("\n"+string(list), "\n"+name+" ("), nil
 }
 
 // setAppArmor sets the profile as containerd's CRI plugin does, and loads the default one if needed.
@@ -64,11 +76,11 @@ func setAppArmor(s *specs.Spec, sec container.Security, host appArmorHost) error
 	case local && host == nil:
 		return fmt.Errorf("AppArmor profile %q: %w: AppArmor is not enabled on the host", name, container.ErrInvalid)
 	case local:
-		loaded, err := host.loaded()
+		loaded, err := isProfileLoaded(host, name)
 		if err != nil {
-			return fmt.Errorf("list AppArmor profiles: %w", err)
+			return err
 		}
-		if !strings.Contains("\n"+string(loaded), "\n"+name+" (") {
+		if !loaded {
 			return fmt.Errorf("AppArmor profile %q is not loaded: %w: load it on the node with apparmor_parser", name, container.ErrInvalid)
 		}
 		s.Process.ApparmorProfile = name

@@ -31,7 +31,7 @@ func TestAppArmorConfinesContainers(t *testing.T) {
 	defer h.Exec("/sbin/apparmor_parser", "--remove", file)
 
 	for _, c := range []struct{ name, context, profile, allowed, denied string }{
-		{"default", "capabilities: {add: [SYS_ADMIN]}", "cri-containerd.apparmor.d (enforce)", "touch /tmp/file", "mount -t tmpfs none /tmp"},
+		{"default", "capabilities: {add: [SYS_ADMIN]}", "troupe-default (enforce)", "touch /tmp/file", "mount -t tmpfs none /tmp"},
 		{"unconfined", "capabilities: {add: [SYS_ADMIN]}, appArmorProfile: {type: Unconfined}", "unconfined", "mount -t tmpfs none /tmp", ""},
 		{"privileged", "privileged: true", "unconfined", "mount -t tmpfs none /tmp", ""},
 		{"local", "appArmorProfile: {type: Localhost, localhostProfile: troupe-test-deny-tmp}", "troupe-test-deny-tmp (enforce)", "touch /file", "touch /tmp/file"},
