@@ -76,7 +76,11 @@ func (s *Service) StageRelease(stream grpc.ClientStreamingServer[messages.Releas
 	if err != nil {
 		return err
 	}
-	if _, err := s.checkRelease(stream.Context(), r); err != nil {
+	err = r.RestoreLabels(stream.Context())
+	if err == nil {
+		_, err = s.checkRelease(stream.Context(), r)
+	}
+	if err != nil {
 		_ = root.Prune(s.release) // the next call tries again
 		return err
 	}

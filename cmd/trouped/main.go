@@ -112,6 +112,7 @@ func run(args []string) (code int) {
 			fmt.Fprintln(journald.Stderr(), "trouped:", err)
 			return 1
 		}
+		restoreLabels()
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
@@ -140,6 +141,18 @@ func run(args []string) (code int) {
 		return 1
 	}
 	return 0
+}
+
+// restoreLabels corrects the SELinux labels of this release, which an older agent may have unpacked without doing so.
+// A failure does not stop the agent, because systemd might not be able to start another.
+func restoreLabels() {
+	release, ok := installation.Running()
+	if !ok {
+		return
+	}
+	if err := release.RestoreLabels(context.Background()); err != nil {
+		fmt.Fprintln(journald.Stderr(), "trouped:", err)
+	}
 }
 
 // abort ends an agent that cannot shut down in order. If nothing else would restart it, the process becomes
