@@ -53,6 +53,10 @@ var defaultCaps = []string{
 	"CAP_NET_BIND_SERVICE", "CAP_NET_RAW", "CAP_SETFCAP", "CAP_SETGID", "CAP_SETPCAP", "CAP_SETUID", "CAP_SYS_CHROOT",
 }
 
+// ociVersion is older than [specs.Version], which the crun of Debian 12 and Ubuntu 24.04 rejects. Runtimes apply
+// the fields that they know, whatever the version.
+const ociVersion = "1.0.2"
+
 const defaultPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 // cgroup returns the cgroup of a new container, below its pod's. Tracing and security tools look in that path
@@ -74,7 +78,7 @@ func (in *specInput) oci() (*specs.Spec, error) {
 	}
 	score := max(in.Resources.OOMScoreAdj, in.oomFloor)
 	s := &specs.Spec{
-		Version: specs.Version,
+		Version: ociVersion,
 		Root:    &specs.Root{Path: "rootfs", Readonly: in.Security.ReadOnlyRoot},
 		Process: &specs.Process{
 			Args:            args,
