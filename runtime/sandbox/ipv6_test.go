@@ -113,6 +113,7 @@ func TestIPv6IsRestoredAndRemoved(t *testing.T) {
 			t.Errorf("%s: %v, want unreachable", unused, err)
 		}
 	}
+	n.StopRepairs()
 	must.Succeed(t, n.Remove(t.Context(), "a"), sandbox.Teardown())
 	if left := command(t, "sh", "-c", "ip -6 route show table all; ip -6 rule; ip addr"); strings.Contains(left, "fd77") || strings.Contains(left, "troupe") {
 		t.Errorf("left over:\n%s", left)

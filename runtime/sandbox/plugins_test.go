@@ -323,6 +323,7 @@ func TestDetachAll(t *testing.T) {
 func TestALostSandboxRecordStillGetsItsDEL(t *testing.T) {
 	n := startNode(t, ipv4Network, ptp)
 	n.run(spec("a"))
+	n.StopRepairs()
 	must.Succeed(t, os.RemoveAll(n.dir+"/data/pods"), purge(n.config))
 	n.reboot()
 	must.Succeed(t, n.Remove(t.Context(), n.onlySandbox().ID))

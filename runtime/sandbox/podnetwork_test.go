@@ -156,6 +156,7 @@ func (n *node) reboot() {
 	for _, path := range append(pins, published...) {
 		must.Succeed(n.t, unix.Unmount(path, unix.MNT_DETACH), os.Remove(path))
 	}
+	n.StopRepairs()
 	must.Succeed(n.t, os.RemoveAll(n.config.RunDir), sandbox.Teardown())
 	n.waitForLinks(0)
 	n.reopen()

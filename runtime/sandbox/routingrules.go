@@ -116,6 +116,15 @@ func (s *Store) setRules(p hostPlan) error {
 	return nil
 }
 
+// rulesChanged repairs routes as well as rules. Whenever systemd-networkd configures a link, it deletes the
+// unreachable routes of other programs, and then their rules.
+func (s *Store) rulesChanged() {
+	s.reorderRules()
+	if err := s.restoreHostNetwork(); err != nil { // List retries
+		s.config.Log.Warn("failed to restore the pod network", "error", err)
+	}
+}
+
 // reorderRules adapts the cluster's routing rules to a change in those of other programs.
 func (s *Store) reorderRules() {
 	s.mu.Lock()

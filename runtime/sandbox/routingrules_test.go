@@ -76,6 +76,18 @@ func TestClusterRoutesWinOverAVPN(t *testing.T) {
 	}
 }
 
+// systemd-networkd makes these deletions when it restarts. The repair must not wait for the next List.
+func TestDeletedRulesAndRoutesAreRestored(t *testing.T) {
+	h := testHost{t}
+	startNode(t, dualNetwork)
+	h.Exec("sh", "-ec", "ip route delete unreachable 10.77.0.0/16; ip rule delete table 116")
+	h.waitFor("ip route get 10.96.0.5", "table 116")
+	h.waitFor("ip route", "unreachable 10.77.0.0/16")
+	h.Exec("sh", "-ec", "ip -6 route delete unreachable fd77:1::/56; ip -6 rule delete table 116")
+	h.waitFor("ip route get fd77:2::5", "table 116")
+	h.waitFor("ip -6 route", "unreachable fd77:1::/56")
+}
+
 // want lists the priorities of Troupe's rules. The Service rule is normally at 32000, and the pod range needs one only
 // to precede another program's catch-all. Rules that are specific, or have a priority below 10, stay first. To overtake
 // a rule, Troupe uses its priority minus one.
@@ -92,7 +104,7 @@ func TestOnlyCatchAllRulesAreOvertaken(t *testing.T) {
 		t.Run(rule, func(t *testing.T) {
 			command(t, "sh", "-c", "ip rule add "+rule)
 			t.Cleanup(func() { command(t, "sh", "-c", "ip rule delete "+rule) })
-			open(t, config(t))
+			open(t, config(t)).StopRepairs()
 			priorities := func() string {
 				return strings.TrimSpace(command(t, "sh", "-c", "ip rule | grep 'proto 116' | cut -d: -f1 | xargs"))
 			}

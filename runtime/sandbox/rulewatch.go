@@ -12,7 +12,7 @@ import (
 // ruleWatchPause limits the work if another program also keeps moving its rule to the front.
 const ruleWatchPause = 10 * time.Millisecond
 
-// watchRules calls changed when another program adds or deletes a routing rule. It runs a goroutine until stop is called.
+// watchRules calls changed when a routing rule is deleted, or another program adds one. It runs a goroutine until stop is called.
 func watchRules(changed func()) (stop func(), err error) {
 	const groups = 1<<(unix.RTNLGRP_IPV4_RULE-1) | 1<<(unix.RTNLGRP_IPV6_RULE-1)
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: groups})
@@ -28,7 +28,7 @@ func watchRules(changed func()) (stop func(), err error) {
 			if ctx.Err() != nil {
 				return
 			}
-			if err != nil || slices.ContainsFunc(all, isForeignRule) { // an error means that notifications were lost
+			if err != nil || slices.ContainsFunc(all, affectsOwnRules) { // an error means that notifications were lost
 				changed()
 				time.Sleep(ruleWatchPause)
 			}
@@ -39,6 +39,10 @@ func watchRules(changed func()) (stop func(), err error) {
 		_ = conn.Close() // a netlink socket has no unsent data to lose
 		<-done
 	}, nil
+}
+
+func affectsOwnRules(m netlink.Message) bool {
+	return m.Header.Type == unix.RTM_DELRULE || isForeignRule(m)
 }
 
 func isForeignRule(m netlink.Message) bool {

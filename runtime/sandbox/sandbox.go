@@ -131,7 +131,7 @@ func Open(c Config) (*Store, error) {
 		s.host.Close()
 		return nil, fmt.Errorf("open sandboxes: open the agent's network namespace: %w", err)
 	}
-	if s.stopWatch, err = watchRules(s.reorderRules); err != nil {
+	if s.stopWatch, err = watchRules(s.rulesChanged); err != nil {
 		s.host.Close()
 		return nil, errors.Join(fmt.Errorf("open sandboxes: watch routing rules: %w", err), unix.Close(s.hostNS))
 	}

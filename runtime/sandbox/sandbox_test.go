@@ -82,6 +82,7 @@ func open(t testing.TB, c sandbox.Config) *sandbox.Store {
 				t.Error(err)
 			}
 		}
+		s.StopRepairs()
 		if err := purge(c); err != nil {
 			t.Error(err)
 		}
@@ -676,6 +677,7 @@ func TestAddressExhaustionIsReported(t *testing.T) {
 		for _, sb := range all {
 			err = errors.Join(err, s.Remove(context.Background(), sb.ID))
 		}
+		s.StopRepairs()
 		if err := errors.Join(err, purge(c)); err != nil {
 			t.Error(err)
 		}
