@@ -663,17 +663,18 @@ func (x *RepositoryRoot) GetInitialized() bool {
 
 // Bucket is a location in an S3-compatible object store.
 type Bucket struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Endpoint      string                 `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"` // HOST[:PORT]
-	Plain         bool                   `protobuf:"varint,2,opt,name=plain,proto3" json:"plain,omitempty"`      // without TLS
-	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	Prefix        string                 `protobuf:"bytes,4,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	Region        string                 `protobuf:"bytes,5,opt,name=region,proto3" json:"region,omitempty"`
-	AccessKey     string                 `protobuf:"bytes,6,opt,name=access_key,json=accessKey,proto3" json:"access_key,omitempty"` // empty: the node uses the default AWS credential chain
-	SecretKey     string                 `protobuf:"bytes,7,opt,name=secret_key,json=secretKey,proto3" json:"secret_key,omitempty"`
-	SessionToken  string                 `protobuf:"bytes,8,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Endpoint       string                 `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"` // HOST[:PORT]
+	Plain          bool                   `protobuf:"varint,2,opt,name=plain,proto3" json:"plain,omitempty"`      // without TLS
+	Name           string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Prefix         string                 `protobuf:"bytes,4,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Region         string                 `protobuf:"bytes,5,opt,name=region,proto3" json:"region,omitempty"`
+	AccessKey      string                 `protobuf:"bytes,6,opt,name=access_key,json=accessKey,proto3" json:"access_key,omitempty"` // empty: the node uses the default AWS credential chain
+	SecretKey      string                 `protobuf:"bytes,7,opt,name=secret_key,json=secretKey,proto3" json:"secret_key,omitempty"`
+	SessionToken   string                 `protobuf:"bytes,8,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
+	CaCertificates string                 `protobuf:"bytes,9,opt,name=ca_certificates,json=caCertificates,proto3" json:"ca_certificates,omitempty"` // in PEM; empty: the node trusts its host's CAs
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Bucket) Reset() {
@@ -758,6 +759,13 @@ func (x *Bucket) GetSecretKey() string {
 func (x *Bucket) GetSessionToken() string {
 	if x != nil {
 		return x.SessionToken
+	}
+	return ""
+}
+
+func (x *Bucket) GetCaCertificates() string {
+	if x != nil {
+		return x.CaCertificates
 	}
 	return ""
 }
@@ -1628,7 +1636,7 @@ const file_disks_proto_rawDesc = "" +
 	"\x05place\"F\n" +
 	"\x0eRepositoryRoot\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12 \n" +
-	"\vinitialized\x18\x02 \x01(\bR\vinitialized\"\xe1\x01\n" +
+	"\vinitialized\x18\x02 \x01(\bR\vinitialized\"\x8a\x02\n" +
 	"\x06Bucket\x12\x1a\n" +
 	"\bendpoint\x18\x01 \x01(\tR\bendpoint\x12\x14\n" +
 	"\x05plain\x18\x02 \x01(\bR\x05plain\x12\x12\n" +
@@ -1639,7 +1647,8 @@ const file_disks_proto_rawDesc = "" +
 	"access_key\x18\x06 \x01(\tR\taccessKey\x12\x1d\n" +
 	"\n" +
 	"secret_key\x18\a \x01(\tR\tsecretKey\x12#\n" +
-	"\rsession_token\x18\b \x01(\tR\fsessionToken\"q\n" +
+	"\rsession_token\x18\b \x01(\tR\fsessionToken\x12'\n" +
+	"\x0fca_certificates\x18\t \x01(\tR\x0ecaCertificates\"q\n" +
 	"\n" +
 	"BackupHook\x12\x17\n" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x12\x1c\n" +

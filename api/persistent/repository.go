@@ -35,7 +35,8 @@ const (
 	SecretKey = "secretKey"
 	Region    = "region"
 
-	SessionToken = "sessionToken"
+	SessionToken   = "sessionToken"
+	CACertificates = "ca.crt"
 )
 
 const (
@@ -163,6 +164,7 @@ func RepositoryOf(secret *corev1.Secret, claim string) (repo *messages.Repositor
 	repo.Place = &messages.Repository_Bucket{Bucket: &messages.Bucket{
 		Endpoint: u.Host, Plain: u.Scheme == "http", Name: bucket, Prefix: claimPrefix,
 		Region: value(Region), AccessKey: value(AccessKey), SecretKey: value(SecretKey), SessionToken: value(SessionToken),
+		CaCertificates: value(CACertificates),
 	}}
 	if root := strings.TrimPrefix(path.Join("/", prefix), "/"); root != "" {
 		repo.Root.Path = root + "/"

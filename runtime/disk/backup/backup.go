@@ -149,6 +149,7 @@ func storageOf(ctx context.Context, o order.Order) (blob.Storage, error) {
 		return newBucket(ctx, &s3.Options{
 			Endpoint: b.Endpoint, DoNotUseTLS: b.Plain, BucketName: b.Name, Prefix: b.Prefix, Region: b.Region,
 			AccessKeyID: b.AccessKey, SecretAccessKey: b.SecretKey, SessionToken: b.SessionToken,
+			RootCA: []byte(b.CaCertificates),
 		}, isCreate)
 	}
 	return webdav.New(ctx, &webdav.Options{URL: o.URL}, isCreate)

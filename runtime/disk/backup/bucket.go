@@ -2,6 +2,8 @@ package backup
 
 import (
 	"context"
+	"crypto/x509"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -67,6 +69,9 @@ func (b *bucket) storage(ctx context.Context) (blob.Storage, error) {
 		o.SessionToken = c.SessionToken
 		const isCreate = true // Kopia's flag for a storage that may be new
 		next, err := s3.New(ctx, &o, isCreate)
+		if _, untrusted := errors.AsType[x509.UnknownAuthorityError](err); untrusted {
+			return nil, fmt.Errorf(`%w: if %s uses a private CA, pass its certificate to "troupe volume repository" with --ca-file`, err, o.Endpoint)
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"encoding/pem"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -90,6 +91,24 @@ func TestVerifyBucket(t *testing.T) {
 	expectError(t, "no session token", err, "expired")
 	// After a backup, verify must accept only the encryption key that the backup used.
 	checkKeyIsVerified(l)
+}
+
+func TestBucketWithPrivateCA(t *testing.T) {
+	isolateAWS(t)
+	buckets := s3mem.New()
+	must.Succeed(t, buckets.CreateBucket("backups"))
+	server := httptest.NewTLSServer(gofakes3.New(buckets).Server())
+	t.Cleanup(server.Close)
+	l := withKeys(newLocation(t, "s3:"+server.URL+"/backups"))
+
+	_, err := l.verify(false)
+	expectError(t, "verify without the CA", err, "--ca-file")
+
+	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+	l = l.with(persistent.CACertificates, string(ca))
+	_, err = l.verify(false)
+	must.Succeed(t, err)
+	must.Succeed(t, l.backUp("default/data", ""))
 }
 
 func roleCredentials(key string, lifetime time.Duration) string {

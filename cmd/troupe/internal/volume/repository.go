@@ -19,6 +19,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/util/cert"
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/api/persistent"
@@ -28,7 +29,7 @@ import (
 )
 
 type repositoryOptions struct {
-	keyFile                string
+	keyFile, caFile        string
 	readOnly, reinitialize bool
 }
 
@@ -70,6 +71,7 @@ func (v *volumes) newRepository() *cobra.Command {
 		}),
 	}
 	cmd.Flags().StringVar(&o.keyFile, "key-file", "", "File with the repository's encryption key (default a newly generated key)")
+	cmd.Flags().StringVar(&o.caFile, "ca-file", "", "PEM file with the CA certificates of the S3 endpoint (default the CAs that each node trusts)")
 	cmd.Flags().BoolVar(&o.readOnly, "read-only", false, "Only restore from this repository; nothing is written to it")
 	cmd.Flags().BoolVar(&o.reinitialize, "reinitialize", false, "Start an empty repository at a location whose backups are gone")
 	return cmd
@@ -142,6 +144,11 @@ func (v *volumes) setRepository(ctx context.Context, name, location string, o re
 	if persistent.NodeOf(location) == "" {
 		v.addS3Credentials(secret)
 	}
+	if o.caFile != "" {
+		if err := addCACertificates(secret, o.caFile); err != nil {
+			return fmt.Errorf("--ca-file: %w", err)
+		}
+	}
 	existing, err := v.repositories().Get(ctx, secret.Name, metav1.GetOptions{})
 	isNew := apierrors.IsNotFound(err)
 	switch {
@@ -179,6 +186,19 @@ func (v *volumes) addS3Credentials(s *corev1.Secret) {
 		s.Data[persistent.SessionToken] = []byte(token)
 		fmt.Fprintln(v.ErrOut, "Warning: backups fail once AWS_SESSION_TOKEN expires. For scheduled backups, give the nodes a role or profile and add the repository without keys.")
 	}
+}
+
+// addCACertificates copies the certificates in a PEM file into s, without any private key beside them.
+func addCACertificates(s *corev1.Secret, file string) error {
+	if !strings.HasPrefix(persistent.LocationOf(s), "s3:https://") {
+		return errors.New("the location must start with s3:https://")
+	}
+	certificates, err := cert.CertsFromFile(file)
+	if err != nil {
+		return err
+	}
+	s.Data[persistent.CACertificates], err = cert.EncodeCertificates(certificates...)
+	return err
 }
 
 // verifyRepository has a node check the location and key of s, and returns the status to store.
