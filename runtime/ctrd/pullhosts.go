@@ -1,6 +1,7 @@
 package ctrd
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -48,19 +49,16 @@ func (r *Runtime) openHosts(ctx context.Context, fullName string, auth container
 		return r.rateLimits.transport(auth, resumingTransport{redirect.Guard(next)})
 	}
 	h.settings, err = registries.Load(ctx, h.certsDir, h.registry, config.HostOptions{
-		Credentials: func(host string) (string, string, error) {
-			login := h.login(host)
-			return login.Username, login.Password, nil
-		},
 		UpdateClient: func(c *http.Client) error { m.measure(c, wrap); return nil },
 	})
 	if err != nil {
 		return nil, err
 	}
 	for i, host := range h.settings.Hosts {
-		observed := &observedHost{name: host.Host, next: host.Client.Transport}
+		observed := &observedHost{name: host.Host, login: h.login(host), next: host.Client.Transport}
 		h.observed = append(h.observed, observed)
 		h.settings.Hosts[i].Client = &http.Client{Transport: observed}
+		h.settings.Hosts[i].Authorizer = h.authorizer(host)
 	}
 	return h, nil
 }
@@ -78,16 +76,27 @@ func (h *pullHosts) resolver() remotes.Resolver {
 	})}
 }
 
-// login returns the credentials for a host that requires some.
-func (h *pullHosts) login(host string) container.Auth {
-	if !h.loginByHost || !registries.IsMirror(host, h.registry) {
+// login returns the credentials for the registry or one of its mirrors.
+func (h *pullHosts) login(host docker.RegistryHost) container.Auth {
+	if !h.loginByHost || !registries.IsMirror(host.Host, h.registry) {
 		return h.auth
 	}
-	var project string // of a mirror with override_path
-	if i := slices.IndexFunc(h.settings.Hosts, func(m docker.RegistryHost) bool { return m.Host == host }); i >= 0 {
-		project = strings.TrimPrefix(h.settings.Hosts[i].Path, "/v2")
+	project := strings.TrimPrefix(host.Path, "/v2") // of a mirror with override_path
+	entryFor := func(name string) container.Auth { return h.keys.MirrorLogin(path.Join(name, project, h.repository)) }
+	return cmp.Or(entryFor(host.Host), entryFor(registries.Canonical(host.Host)))
+}
+
+// authorizer authenticates the requests to host, and their redirects. A redirect selects no other entry of the
+// node, or a tenant's registry could use that login for any path.
+func (h *pullHosts) authorizer(host docker.RegistryHost) docker.Authorizer {
+	credentials := func(challenger string) (username, password string, _ error) {
+		login := h.auth
+		if registries.IsMirror(challenger, h.registry) {
+			login = h.login(host)
+		}
+		return login.Username, login.Password, nil
 	}
-	return h.keys.MirrorLogin(path.Join(host, project, h.repository))
+	return docker.NewDockerAuthorizer(docker.WithAuthClient(host.Client), docker.WithAuthHeader(host.Header), docker.WithAuthCreds(credentials))
 }
 
 // explain classifies a pull's error, and adds the hosts' problems. containerd reports only one host's error, so a
@@ -138,7 +147,7 @@ func (h *pullHosts) problemOf(host *observedHost) string {
 		return ""
 	case err != nil:
 		return fmt.Sprintf("%s failed: %v: repair it, or remove it from %s", subject, err, file)
-	case denied && h.login(host.name) == container.Auth{}:
+	case denied && host.login == container.Auth{}:
 		return fmt.Sprintf("%s requires a login: add an entry for %q to the node's registryAuth file", subject, host.name)
 	case denied && h.loginByHost:
 		return subject + " refused its login: correct its entry in the node's registryAuth file"
@@ -152,8 +161,9 @@ func (h *pullHosts) problemOf(host *observedHost) string {
 
 // observedHost is a transport that remembers the result of its latest request.
 type observedHost struct {
-	name string
-	next http.RoundTripper
+	name  string
+	login container.Auth
+	next  http.RoundTripper
 
 	mu     sync.Mutex
 	status int

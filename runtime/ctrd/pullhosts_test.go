@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/containerd/containerd/v2/core/remotes/docker"
+
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -93,4 +95,34 @@ func TestAMirrorGetsItsOwnNodeLogin(t *testing.T) {
 	check(pod.WithMirrorLogins(t.Context(), keys), "robot", "refused its login")
 	check(pod.WithMirrorLogins(t.Context(), nil), "", `add an entry for "`+mirror.name)
 	check(t.Context(), "ann", "refused the credentials")
+}
+
+func TestARedirectSelectsNoOtherNodeLogin(t *testing.T) {
+	t.Parallel()
+	target := newRefusingHost(t, httptest.NewServer, http.StatusUnauthorized)
+	registry := httptest.NewServer(http.RedirectHandler("http://"+target.name+"/v2/other/manifests/1", http.StatusTemporaryRedirect))
+	defer registry.Close()
+	keys, err := pod.ParseKeyring(fmt.Appendf(nil, `{"auths": {"%s/app": {"username": "robot", "password": "r"}}}`, target.name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, auth := range []container.Auth{{}, {Username: "ann", Password: "a"}} {
+		pullFailure(pod.WithMirrorLogins(t.Context(), keys), t, registry.Listener.Addr().String(), "", auth)
+		if got := target.user.Load(); got != auth.Username {
+			t.Errorf("the redirect's target got the login %q, want %q", got, auth.Username)
+		}
+	}
+}
+
+func TestAMirrorsEntryNeedsNoDefaultPort(t *testing.T) {
+	keys, err := pod.ParseKeyring([]byte(`{"auths": {"cache.test/hub": {"username": "robot", "password": "r"}}}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := pullHosts{registry: "registry.test", repository: "app", loginByHost: true, keys: keys}
+	for host, want := range map[string]string{"cache.test:443": "robot", "cache.test:5000": ""} {
+		if got := h.login(docker.RegistryHost{Host: host, Path: "/v2/hub"}).Username; got != want {
+			t.Errorf("%s gets the login %q, want %q", host, got, want)
+		}
+	}
 }

@@ -22,7 +22,7 @@ func (k *Keyring) MirrorLogin(repository string) container.Auth {
 type mirrorLoginsKey struct{}
 
 // WithMirrorLogins returns a context whose pulls send their credentials only to the image's registry.
-// Every other host gets its own entry in keys.
+// Each mirror gets its own entry in keys.
 func WithMirrorLogins(ctx context.Context, keys *Keyring) context.Context {
 	return context.WithValue(ctx, mirrorLoginsKey{}, keys)
 }
