@@ -113,7 +113,7 @@ func (r *Runtime) pull(ctx context.Context, fullName string, auth container.Auth
 		client.WithResolver(proof),
 		client.WithPullUnpack,
 		client.WithPullSnapshotter(r.snapshotter),
-		client.WithImageHandlerWrapper(r.queueLayers(proof.scope(), p)),
+		client.WithImageHandlerWrapper(r.queueLayers(proof, p)),
 		client.WithPullLabel(labelPulledBy, auth.Fingerprint()),
 		client.WithImageHandler(r.beforeFetch(proof, p)),
 	)

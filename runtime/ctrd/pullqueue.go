@@ -25,7 +25,7 @@ const layersAtOnce = 3
 // The queue pauses at a layer that another pull of the same [pullProof.scope] is downloading.
 type layerQueue struct {
 	runtime  *Runtime
-	scope    string
+	proof    *pullProof
 	progress *container.Progress
 	slots    *semaphore.Weighted
 	next     coreimages.Handler
@@ -42,9 +42,9 @@ type turn struct {
 }
 
 // queueLayers returns a wrapper for the handler of a pull.
-func (r *Runtime) queueLayers(scope string, p *container.Progress) func(coreimages.Handler) coreimages.Handler {
+func (r *Runtime) queueLayers(proof *pullProof, p *container.Progress) func(coreimages.Handler) coreimages.Handler {
 	return func(next coreimages.Handler) coreimages.Handler {
-		return &layerQueue{runtime: r, scope: scope, progress: p, slots: semaphore.NewWeighted(layersAtOnce), next: next}
+		return &layerQueue{runtime: r, proof: proof, progress: p, slots: semaphore.NewWeighted(layersAtOnce), next: next}
 	}
 }
 
@@ -57,7 +57,9 @@ func (q *layerQueue) Handle(ctx context.Context, d ocispec.Descriptor) ([]ocispe
 	if coreimages.IsManifestType(d.MediaType) {
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		q.manifest = children
+		if q.manifest == nil { // a later manifest is nested in the first
+			q.manifest = children
+		}
 	}
 	return children, err
 }
@@ -73,7 +75,7 @@ func (q *layerQueue) download(ctx context.Context, layer ocispec.Descriptor) err
 		return err
 	}
 	defer q.slots.Release(1)
-	unlock, err := q.runtime.pullLocks.lock(ctx, q.scope+layer.Digest.String())
+	unlock, err := q.runtime.pullLocks.lock(ctx, q.proof.scope(layer)+layer.Digest.String())
 	if err != nil {
 		return err
 	}
@@ -89,7 +91,7 @@ func (q *layerQueue) awaitTurn(ctx context.Context, layer digest.Digest) (pass f
 		return nil, err
 	}
 	t, queued := turns[layer]
-	if !queued { // another pull has just unpacked it
+	if !queued { // another pull has just unpacked it, or the image is not plain
 		return func() {}, nil
 	}
 	select {
@@ -104,7 +106,7 @@ func (q *layerQueue) awaitTurn(ctx context.Context, layer digest.Digest) (pass f
 func (q *layerQueue) assignTurns(ctx context.Context) (map[digest.Digest]turn, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.turns != nil || len(q.manifest) == 0 {
+	if q.turns != nil || !isPlainImage(q.manifest) {
 		return q.turns, nil
 	}
 	missing, err := q.missingLayers(ctx)
@@ -122,6 +124,12 @@ func (q *layerQueue) assignTurns(ctx context.Context) (map[digest.Digest]turn, e
 		}
 	}
 	return q.turns, nil
+}
+
+// isPlainImage reports whether a manifest lists one configuration and otherwise only layers. For any other,
+// missingLayers could return a layer that containerd never requests, whose turn would never pass.
+func isPlainImage(children []ocispec.Descriptor) bool {
+	return len(children) == len(onlyLayers(children))+1 && coreimages.IsConfigType(children[0].MediaType)
 }
 
 // missingLayers returns the layers that containerd requests: those from the first without a snapshot.

@@ -165,6 +165,77 @@ func TestASlowRegistryDoesNotBlockTheSameLayerFromAnother(t *testing.T) {
 	}
 }
 
+func TestALayersOwnURLDoesNotBlockItsRegistry(t *testing.T) {
+	m, r, plain := newTestNode(t), newLayerRegistry(t), noiseLayers(t, 1)
+	name, blobs := r.publish("app", plain)
+	slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+		defer cancel()
+		if _, err := m.Pull(ctx, name, container.Auth{}, nil); err != nil {
+			t.Errorf("the pull from the registry: %v", err)
+		}
+		_, _ = w.Write(r.layers[blobs[0].Digest])
+	}))
+	defer slow.Close()
+	foreignName, _ := r.publish("foreign", plain)
+	blobs[0].URLs = []string{slow.URL}
+	foreign := r.images["foreign"]
+	foreign.setManifest(foreign.addConfig(digest.FromBytes(plain[0])), blobs...)
+	if _, err := m.Pull(t.Context(), foreignName, container.Auth{}, nil); err != nil {
+		t.Errorf("the pull from the layer's URL: %v", err)
+	}
+	r.wantEachLayerOnce()
+}
+
+func TestAPullOutlivesTheCancelledPullThatItWaitsFor(t *testing.T) {
+	m, r, plain := newTestNode(t), newLayerRegistry(t), noiseLayers(t, 1)
+	first, _ := r.publish("first", plain)
+	second, _ := r.publish("second", plain)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	result := make(chan error, 1)
+	r.intercept = func(_ http.ResponseWriter, q *http.Request, _ digest.Digest) bool {
+		if !strings.Contains(q.URL.Path, "/first/") {
+			return false
+		}
+		var progress container.Progress
+		go func() {
+			_, err := m.Pull(t.Context(), second, container.Auth{}, &progress)
+			result <- err
+		}()
+		for progress.Step().Layers == 0 && len(result) == 0 { // until the second pull has queued the layer
+			time.Sleep(10 * time.Millisecond)
+		}
+		cancel()
+		return true
+	}
+	if _, err := m.Pull(ctx, first, container.Auth{}, nil); !errors.Is(err, context.Canceled) {
+		t.Fatalf("the first pull: got %v, want it cancelled", err)
+	}
+	if err := <-result; err != nil {
+		t.Errorf("the second pull: %v", err)
+	}
+}
+
+// By the first configuration both layers are missing. containerd uses the second, and requests only the upper layer.
+func TestAManifestWithTwoConfigurationsDoesNotHang(t *testing.T) {
+	m, r, plain := newTestNode(t), newLayerRegistry(t), noiseLayers(t, 2)
+	base, _ := r.publish("base", plain[:1])
+	name, blobs := r.publish("app", plain)
+	img, lower, upper := r.images["app"], digest.FromBytes(plain[0]), digest.FromBytes(plain[1])
+	ignored := img.addConfig(upper, lower)
+	ignored.MediaType = "application/json"
+	img.setManifest(ignored, append(blobs, img.addConfig(lower, upper))...)
+	if _, err := m.Pull(t.Context(), base, container.Auth{}, nil); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	defer cancel()
+	if _, err := m.Pull(ctx, name, container.Auth{}, nil); err == nil || ctx.Err() != nil {
+		t.Errorf("got %v, want a refusal", err)
+	}
+}
+
 func TestAResetDownloadResumes(t *testing.T) {
 	m, r := newTestNode(t), newLayerRegistry(t)
 	name, _ := r.publish("app", noiseLayers(t, 2))

@@ -19,11 +19,11 @@ import (
 // and for the next attempt after a failure or a crash, when no image contains the blob yet.
 const labelReceipt = "troupe.sh/received"
 
-// scope is equal for pulls from one registry with the same credentials. Only these wait for each other, and resume
-// each other's partial downloads.
-func (p *pullProof) scope() string {
+// scope is equal for downloads from one registry with the same credentials. Only these wait for each other, and
+// resume each other's partial data. A blob with URLs comes from a server that the image's author chooses.
+func (p *pullProof) scope(blob ocispec.Descriptor) string {
 	registry, _, _ := strings.Cut(p.name, "/")
-	return fmt.Sprintf("%x", sha256.Sum256([]byte(registry+" "+p.auth.Fingerprint())))
+	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%s %s %q", registry, p.auth.Fingerprint(), blob.URLs)))
 }
 
 // hasReceipt reports whether a blob was sent to this pull, or to one with the same or no credentials.
@@ -58,7 +58,7 @@ func (s receiptStore) Writer(ctx context.Context, opts ...content.WriterOpt) (co
 			return nil, err
 		}
 	}
-	ref := proof.scope() + "-" + wanted.Ref
+	ref := proof.scope(wanted.Desc) + "-" + wanted.Ref
 	w, err := s.Store.Writer(ctx, append(slices.Clip(opts), content.WithRef(ref))...)
 	if err != nil {
 		return nil, err
