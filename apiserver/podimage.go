@@ -132,7 +132,8 @@ func (s *Server) admitPod(ctx context.Context, encoded []byte) (*corev1.Pod, err
 	return admitted, kubescheme.Scheme.Convert(created, admitted, nil)
 }
 
-// pullSecretsOf returns the content of a pod's imagePullSecrets. As on a node, a missing Secret is no error.
+// pullSecretsOf returns a pod's imagePullSecrets, as they will be once the client has stored the content in unstored.
+// As on a node, a missing Secret is no error.
 func (s *Server) pullSecretsOf(ctx context.Context, pod *corev1.Pod, unstored map[string][]byte) (secrets []*corev1.Secret, _ error) {
 	seen := map[string]bool{"": true}
 	for _, ref := range pod.Spec.ImagePullSecrets {
@@ -140,15 +141,19 @@ func (s *Server) pullSecretsOf(ctx context.Context, pod *corev1.Pod, unstored ma
 			continue
 		}
 		seen[ref.Name] = true
-		if config, ok := unstored[ref.Name]; ok {
-			secrets = append(secrets, &corev1.Secret{Type: corev1.SecretTypeDockerConfigJson, Data: map[string][]byte{corev1.DockerConfigJsonKey: config}})
-			continue
-		}
+		var secret corev1.Secret
 		switch stored, err := storage.Get[*corev1.Secret](ctx, s.config.Store, pod.Namespace, ref.Name); {
 		case err == nil:
-			secrets = append(secrets, &corev1.Secret{Type: stored.Type, Data: stored.Data})
+			secret.Name, secret.UID = stored.Name, stored.UID // by which a node recognizes a renewed Secret
+			secret.Type, secret.Data = stored.Type, stored.Data
 		case !apierrors.IsNotFound(err):
 			return nil, err
+		}
+		if config, ok := unstored[ref.Name]; ok {
+			secret.Type, secret.Data = corev1.SecretTypeDockerConfigJson, map[string][]byte{corev1.DockerConfigJsonKey: config}
+		}
+		if secret.Data != nil {
+			secrets = append(secrets, &secret)
 		}
 	}
 	return secrets, nil

@@ -183,6 +183,26 @@ func TestAPullHasThePermissionsOfAPod(t *testing.T) {
 	p.mentions(p.fails("pull"), `cannot create resource "pods"`)
 }
 
+func TestUpNeedsNoRegistryAfterASecretIsRenewed(t *testing.T) {
+	t.Parallel()
+	p, registry := startWithRegistry(t)
+	publishVersion(t, registry, "private")
+	registry.Require("app", container.Auth{Username: "bob", Password: "first"})
+	setPassword := func(password string) {
+		secret := p.Troupe("create", "secret", "docker-registry", "bob", "--dry-run=client", "-o", "yaml",
+			"--docker-server=far.test", "--docker-username=bob", "--docker-password="+password)
+		p.TroupeIn(secret, "apply", "-f", "-")
+	}
+	setPassword("first")
+	p.Troupe("cordon", "m2")
+	p.Troupe("patch", "serviceaccount", "default", "-p", `{"imagePullSecrets": [{"name": "bob"}]}`)
+	p.compose("up")
+
+	setPassword("second") // the registry refuses it, so only the node's copy can work
+	p.compose("up", "--force-recreate", "app")
+	p.expectVersion("with the renewed Secret", "private")
+}
+
 func TestPullSkipsAnUnpublishedImageThatCanBeBuilt(t *testing.T) {
 	t.Parallel()
 	p, registry := startWithRegistry(t)
