@@ -24,7 +24,6 @@ import (
 
 const (
 	route             = "/troupe/layers/"
-	maxTransfers      = 3
 	lookupTimeout     = 2 * time.Second
 	idleTimeout       = 10 * time.Second // for the next byte
 	minBytesPerSecond = 2 << 20          // the slowest acceptable transfer of a layer
@@ -88,20 +87,17 @@ type Peers struct {
 	repository string
 	store      content.Store
 	log        *slog.Logger
-	slots      chan struct{} // a semaphore for Bring
-	failed     sync.Map      // names of the nodes that are not tried again
+	failed     sync.Map // names of the nodes that are not tried again
 }
 
 // NewPeers returns Peers with which the node self fetches a repository's layers from nodes.
 func NewPeers(self string, nodes map[string]http.RoundTripper, repository string, store content.Store, log *slog.Logger) *Peers {
-	return &Peers{self: self, nodes: nodes, repository: repository, store: store, log: log, slots: make(chan struct{}, maxTransfers)}
+	return &Peers{self: self, nodes: nodes, repository: repository, store: store, log: log}
 }
 
 // Bring copies a layer from another node into the store, and reports whether it succeeded. Nodes are not trusted:
-// the store verifies the digest. progress receives the number of bytes so far.
+// the store verifies the digest. progress receives the number of bytes so far. The caller limits concurrent calls.
 func (p *Peers) Bring(ctx context.Context, d ocispec.Descriptor, progress func(int64)) bool {
-	p.slots <- struct{}{}
-	defer func() { <-p.slots }()
 	node := p.firstNodeWith(ctx, d)
 	if node == "" {
 		return false
