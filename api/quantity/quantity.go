@@ -13,8 +13,6 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/api/resource"
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 	"sigs.k8s.io/yaml"
 )
 
@@ -27,41 +25,6 @@ var (
 	quantityType = reflect.TypeFor[resource.Quantity]()
 )
 
-// Decoder wraps d to reject objects with an unsafe quantity. types creates the objects of the kinds that d
-// decodes.
-func Decoder(d runtime.Decoder, types runtime.ObjectCreater) runtime.Decoder {
-	return decoder{d, types}
-}
-
-type decoder struct {
-	runtime.Decoder
-	types runtime.ObjectCreater
-}
-
-// Decode implements [runtime.Decoder].
-func (d decoder) Decode(data []byte, defaults *schema.GroupVersionKind, into runtime.Object) (runtime.Object, *schema.GroupVersionKind, error) {
-	var raw runtime.Unknown
-	if _, kind, err := d.Decoder.Decode(data, defaults, &raw); err == nil { // otherwise the final Decode reports the error
-		var types []reflect.Type
-		if into != nil {
-			types = append(types, reflect.TypeOf(into))
-		}
-		if o, err := d.types.New(*kind); err == nil {
-			types = append(types, reflect.TypeOf(o))
-		}
-		check := JSON
-		if bytes.HasPrefix(data, []byte("k8s\x00")) { // the magic number of Kubernetes' protobuf encoding
-			check = func(t reflect.Type, _ []byte) error { return Protobuf(deref(t), raw.Raw) }
-		}
-		for _, t := range types {
-			if err := check(t, data); err != nil {
-				return nil, kind, err
-			}
-		}
-	}
-	return d.Decoder.Decode(data, defaults, into)
-}
-
 // suspicious reports whether JSON text could contain an unsafe quantity: it has a four-digit exponent, 300 digits,
 // or an escape that could hide them. It runs on every write, so a regular expression would be too slow.
 func suspicious(text []byte) bool {
@@ -73,7 +36,8 @@ func suspicious(text []byte) bool {
 			if exponent >= 0 {
 				exponent++
 			}
-			if digits >= 300 || exponent == 4 {
+			endsLargeExponent := exponent >= 4 && !continuesWord(text[i+1:])
+			if digits >= 300 || endsLargeExponent {
 				return true
 			}
 			continue
@@ -94,9 +58,19 @@ func suspicious(text []byte) bool {
 	return false
 }
 
+// continuesWord reports whether rest starts with a character of base64 text or of a UID. Those often contain what
+// looks like an exponent, but a quantity ends with its exponent.
+func continuesWord(rest []byte) bool {
+	const wordCharacters = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ+/-"
+	return len(rest) > 0 && strings.IndexByte(wordCharacters, rest[0]) >= 0
+}
+
 // JSON checks the quantities in JSON or YAML text that encodes a t or a patch of one. It expands YAML aliases, so
 // untrusted text must pass yamlsize.Check first.
 func JSON(t reflect.Type, text []byte) error {
+	if !containsQuantity(t) {
+		return nil
+	}
 	if !json.Valid(text) {
 		var err error
 		if text, err = yaml.YAMLToJSON(text); err != nil {
