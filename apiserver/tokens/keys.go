@@ -24,12 +24,12 @@ type keySet struct {
 	generators map[string]serviceaccount.TokenGenerator // by issuer name
 	public     serviceaccount.PublicKeysGetter
 
-	validSignatures map[string]*lru.Cache // by key ID; see verifier
+	verified *lru.Cache // the claims of tokens that these keys signed, by cacheKey
 }
 
 // SetKeys makes signer sign new tokens. Tokens of signer and of others are accepted.
 func (i *Issuer) SetKeys(signer *ecdsa.PrivateKey, others ...crypto.PublicKey) (err error) {
-	next := &keySet{generators: map[string]serviceaccount.TokenGenerator{}, validSignatures: map[string]*lru.Cache{}}
+	next := &keySet{generators: map[string]serviceaccount.TokenGenerator{}, verified: lru.New(maxCachedTokens)}
 	for _, name := range []string{i.name, serviceaccount.LegacyIssuer} {
 		if next.generators[name], err = serviceaccount.JWTTokenGenerator(name, signer); err != nil {
 			return err
@@ -41,9 +41,6 @@ func (i *Issuer) SetKeys(signer *ecdsa.PrivateKey, others ...crypto.PublicKey) (
 	}
 	if next.public, err = serviceaccount.StaticPublicKeysGetter(public); err != nil {
 		return err
-	}
-	for _, key := range next.public.GetPublicKeys(context.Background(), "") {
-		next.validSignatures[key.KeyID] = lru.New(maxSignatures)
 	}
 	i.keys.mu.Lock()
 	defer i.keys.mu.Unlock()

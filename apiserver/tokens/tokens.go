@@ -70,8 +70,8 @@ func (i *Issuer) Authenticator(cached, consistent Objects, secrets clientcorev1.
 			return nil, err
 		}
 		all = append(all,
-			serviceaccount.JWTTokenAuthenticator([]string{i.name}, verifiers{i.keys}, i.Audiences(), withRecording(serviceaccount.NewValidator(objects), i.uses)),
-			serviceaccount.JWTTokenAuthenticator([]string{serviceaccount.LegacyIssuer}, verifiers{i.keys}, i.Audiences(), old))
+			newCachingAuthenticator(i, i.name, withRecording(serviceaccount.NewValidator(objects), i.uses)),
+			newCachingAuthenticator(i, serviceaccount.LegacyIssuer, old))
 	}
 	for _, e := range external {
 		all = append(all, authenticator.WrapAudienceAgnosticToken(i.Audiences(), e))

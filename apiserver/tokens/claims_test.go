@@ -7,6 +7,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"net/http"
+	"reflect"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -15,6 +16,7 @@ import (
 	"gopkg.in/go-jose/go-jose.v2/jwt"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apiserver/pkg/audit"
 	"k8s.io/apiserver/pkg/authentication/authenticator"
 	clientcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/kubernetes/pkg/serviceaccount"
@@ -80,11 +82,7 @@ func (f *fixture) accepts(token string) bool {
 	return ok
 }
 
-// remembered returns the valid signatures of the only key.
-func (f *fixture) remembered() *lru.Cache {
-	current := f.issuer.keys.current.Load()
-	return current.validSignatures[current.public.GetPublicKeys(f.t.Context(), "")[0].KeyID]
-}
+func (f *fixture) remembered() *lru.Cache { return f.issuer.keys.current.Load().verified }
 
 func TestASignatureIsVerifiedOnce(t *testing.T) {
 	f := newFixture(t)
@@ -101,10 +99,13 @@ func TestASignatureIsVerifiedOnce(t *testing.T) {
 	}
 }
 
-// Only the signature's verification is cached. All other checks must run for each request.
+// Only the verified claims are cached. All checks of them must run for each request.
 func TestARememberedTokenIsRevokedImmediately(t *testing.T) {
 	bound := func(f *fixture) string { return f.token(time.Hour) }
 	deletion := func(resource string) func(*fixture) { return func(f *fixture) { delete(f.objects, resource) } }
+	recreation := func(f *fixture) { f.objects["pods"].SetUID("2") }
+	otherAudience := func(f *fixture) { f.audiences = authenticator.Audiences{"bank"} }
+	replacement := func(f *fixture) { f.legacyToken() }
 	rotation := func(f *fixture) {
 		if err := f.issuer.SetKeys(newKey(f.t)); err != nil {
 			f.t.Fatal(err)
@@ -115,13 +116,16 @@ func TestARememberedTokenIsRevokedImmediately(t *testing.T) {
 		revoke func(*fixture)
 	}{
 		"expiry":                         {bound, func(*fixture) { time.Sleep(time.Hour + jwt.DefaultLeeway + time.Second) }},
-		"another audience":               {bound, func(f *fixture) { f.audiences = authenticator.Audiences{"bank"} }},
+		"another audience":               {bound, otherAudience},
+		"re-created pod":                 {bound, recreation},
 		"deleted pod":                    {bound, deletion("pods")},
 		"deleted Secret":                 {bound, deletion("secrets")},
 		"deleted ServiceAccount":         {bound, deletion("serviceaccounts")},
 		"retired key":                    {bound, rotation},
 		"legacy, deleted Secret":         {(*fixture).legacyToken, deletion("secrets")},
 		"legacy, deleted ServiceAccount": {(*fixture).legacyToken, deletion("serviceaccounts")},
+		"legacy, another audience":       {(*fixture).legacyToken, otherAudience},
+		"legacy, replaced in its Secret": {(*fixture).legacyToken, replacement},
 		"legacy, retired key":            {(*fixture).legacyToken, rotation},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -154,14 +158,44 @@ func TestARememberedSignatureFitsOnlyItsToken(t *testing.T) {
 	}
 }
 
-func TestRememberedSignaturesAreBounded(t *testing.T) {
+func TestRememberedTokensAreBounded(t *testing.T) {
 	f := newFixture(t)
-	for range maxSignatures + 1 {
+	for range maxCachedTokens + 1 {
 		if !f.accepts(f.token(time.Hour)) {
 			t.Fatal("a token was rejected")
 		}
 	}
-	if n := f.remembered().Len(); n != maxSignatures {
-		t.Errorf("%d signatures are remembered, want %d", n, maxSignatures)
+	if n := f.remembered().Len(); n != maxCachedTokens {
+		t.Errorf("%d tokens are remembered, want %d", n, maxCachedTokens)
+	}
+}
+
+func TestALargeTokenIsNotRemembered(t *testing.T) {
+	f := newFixture(t)
+	f.audiences = append(f.audiences, strings.Repeat("a", maxCachedTokenBytes))
+	if !f.accepts(f.token(time.Hour)) || f.remembered().Len() != 0 {
+		t.Error("expected the token to be accepted, but not remembered")
+	}
+}
+
+// Kubernetes' authenticator handles the first request, and the cache handles the second.
+func TestARememberedTokenHasTheSameResult(t *testing.T) {
+	f := newFixture(t)
+	f.audiences = append(f.audiences, "bank")
+	authenticate := func(token string) (*authenticator.Response, map[string]string) {
+		ctx := audit.WithAuditContext(t.Context())
+		r := &http.Request{Header: http.Header{"Authorization": {"Bearer " + token}}}
+		response, ok, err := f.auth.AuthenticateRequest(r.WithContext(ctx))
+		if !ok {
+			t.Fatal("the token was rejected:", err)
+		}
+		return response, audit.AuditContextFrom(ctx).GetEventAnnotations()
+	}
+	for name, token := range map[string]string{"bound": f.token(time.Hour), "legacy": f.legacyToken()} {
+		want, wantAnnotations := authenticate(token)
+		got, annotations := authenticate(token)
+		if !reflect.DeepEqual(got, want) || !reflect.DeepEqual(annotations, wantAnnotations) {
+			t.Errorf("%s: got %+v with %v, want %+v with %v", name, got, annotations, want, wantAnnotations)
+		}
 	}
 }
