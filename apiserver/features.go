@@ -11,7 +11,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	kadmission "k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
-	psadmission "k8s.io/pod-security-admission/admission"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/kubeversion"
@@ -41,7 +40,7 @@ func (a admission) gateFeatures(ctx context.Context, req kadmission.Attributes, 
 			err = a.enableFeature(ctx, req, features.RepositoryOptions)
 		}
 	default:
-		_, spec, _ := (psadmission.DefaultPodSpecExtractor{}).ExtractPodSpec(o) // an error: o has no pod template
+		spec, _ := api.PodSpecOf(o)
 		if spec != nil && spec.HostUsers != nil && !*spec.HostUsers {
 			err = a.enableFeature(ctx, req, features.UserNamespaces)
 		}

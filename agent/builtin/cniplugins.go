@@ -31,8 +31,11 @@ func CNIPlugins() agent.Feature {
 // bandwidthWarnings warns about an invalid bandwidth annotation of a pod or template, if plugins provide the
 // pod network. It is no error, because only a node knows whether its plugins read the annotation.
 func bandwidthWarnings(s *journal.State, o api.Object) []string {
-	meta, spec, _ := psadmission.DefaultPodSpecExtractor{}.ExtractPodSpec(o) // an error: o has no pod template
-	if meta == nil || spec == nil || spec.HostNetwork {
+	if spec, _ := api.PodSpecOf(o); spec == nil {
+		return nil
+	}
+	meta, spec, _ := psadmission.DefaultPodSpecExtractor{}.ExtractPodSpec(o) // fails only without a pod template
+	if spec.HostNetwork {
 		return nil
 	}
 	err := cni.CheckBandwidth(meta.Annotations)

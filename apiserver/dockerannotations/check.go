@@ -30,10 +30,10 @@ func Used(o api.Object) bool {
 }
 
 func podAnnotations(o api.Object) map[string]string {
-	meta, _, _ := psadmission.DefaultPodSpecExtractor{}.ExtractPodSpec(o) // an error: o has no pod template
-	if meta == nil {
+	if spec, _ := api.PodSpecOf(o); spec == nil {
 		return nil
 	}
+	meta, _, _ := psadmission.DefaultPodSpecExtractor{}.ExtractPodSpec(o) // fails only without a pod template
 	return meta.Annotations
 }
 
