@@ -34,7 +34,9 @@ type podClient struct {
 func (p nodePair) compareAPI() {
 	clients := map[*node]podClient{}
 	p.each(func(n *node) { clients[n] = n.newPodClient() })
+	before := p.ours.allocations()
 	p.compare("  CPU to create 10,000 ConfigMaps with a ServiceAccount token", 1, 0.35, func(n *node) time.Duration { return clients[n].create() })
+	p.addAllocationsPerWrite((p.ours.allocations() - before) / configMaps)
 	p.compare("  CPU to list them as JSON", 3, 0.3, func(n *node) time.Duration { return clients[n].list("json", runtime.ContentTypeJSON) })
 	p.compare("  CPU to list them as protobuf", 3, 0.3, func(n *node) time.Duration { return clients[n].list("protobuf", runtime.ContentTypeProtobuf) })
 }
