@@ -23,6 +23,7 @@ type Hub struct {
 	mu           sync.Mutex
 	lastCursorID uint64
 	parked       map[string]map[*Cursor]struct{} // cursors waiting for changes, by resource or Everything
+	scoped       map[string]cursorsByScope       // the waiting cursors that have a scope, by resource
 	waiters      map[*seqWaiter]struct{}
 }
 
@@ -34,7 +35,11 @@ type seqWaiter struct {
 
 // NewHub returns a hub that serves s.
 func NewHub(s *State) *Hub {
-	h := &Hub{parked: make(map[string]map[*Cursor]struct{}), waiters: make(map[*seqWaiter]struct{})}
+	h := &Hub{
+		parked:  make(map[string]map[*Cursor]struct{}),
+		scoped:  make(map[string]cursorsByScope),
+		waiters: make(map[*seqWaiter]struct{}),
+	}
 	h.state.Store(s)
 	return h
 }
@@ -69,7 +74,7 @@ func (h *Hub) Publish(s *State) {
 			delete(h.waiters, waiter)
 		}
 	}
-	var woken []*Cursor
+	woken := h.unparkChangedScopes(before, s)
 	for resource, cursors := range h.parked {
 		if len(cursors) == 0 {
 			continue
@@ -150,6 +155,11 @@ func (h *Hub) Subscribe(from uint64, wake func(), resources ...string) *Cursor {
 	if !slices.Contains(resources, Everything) {
 		c.resources = slices.Compact(slices.Sorted(slices.Values(resources)))
 	}
+	return h.register(c)
+}
+
+// register parks a new cursor, or wakes it if changes are available.
+func (h *Hub) register(c *Cursor) *Cursor {
 	h.mu.Lock()
 	h.lastCursorID++
 	c.id = h.lastCursorID
@@ -159,13 +169,17 @@ func (h *Hub) Subscribe(from uint64, wake func(), resources ...string) *Cursor {
 	}
 	h.mu.Unlock()
 	if ready {
-		wake()
+		c.wake()
 	}
 	return c
 }
 
 // park registers c to be woken by the next change to its resources. The caller holds h.mu.
 func (h *Hub) park(c *Cursor) {
+	if c.hasScope() {
+		h.parkInScope(c)
+		return
+	}
 	for _, resource := range c.parkKeys() {
 		if h.parked[resource] == nil {
 			h.parked[resource] = make(map[*Cursor]struct{})
@@ -175,6 +189,10 @@ func (h *Hub) park(c *Cursor) {
 }
 
 func (h *Hub) unpark(c *Cursor) {
+	if c.hasScope() {
+		h.unparkFromScope(c)
+		return
+	}
 	for _, resource := range c.parkKeys() {
 		delete(h.parked[resource], c)
 		if len(h.parked[resource]) == 0 && c.closed { // an open cursor will park again, so keep its map
@@ -189,6 +207,7 @@ type Cursor struct {
 	hub       *Hub
 	id        uint64
 	resources []string // empty means all
+	scope     scope    // if set, there is exactly one resource
 	wake      func()
 
 	// Guarded by hub.mu while parked, and otherwise owned by the reader.
@@ -233,6 +252,7 @@ func (c *Cursor) Close() {
 func (c *Cursor) unpark() {
 	c.hub.mu.Lock()
 	defer c.hub.mu.Unlock()
+	c.skipUnrelated(c.hub.Snapshot())
 	c.hub.unpark(c)
 }
 

@@ -78,7 +78,7 @@ func (s *kindStorage) Watch(ctx context.Context, path string, opts storage.ListO
 	w.ctx, w.cancel = context.WithCancel(ctx)
 	woken := make(chan struct{}, 1)
 	// The send never blocks, because the hub does not call back again until the watcher has read all changes.
-	w.cursor = s.store.hub.Subscribe(seq, func() { woken <- struct{}{} }, s.kind.GroupResource().String())
+	w.cursor = s.store.hub.SubscribeWithin(seq, func() { woken <- struct{}{} }, s.kind.Key(namespace, name))
 	go w.run(state, seq, announce, woken)
 	return w, nil
 }
@@ -139,13 +139,13 @@ func (w *watcher) run(state *journal.State, seq uint64, announce bool, woken <-c
 			w.fail(errIsolated())
 			return
 		case <-tick.C:
-			if w.predicate.AllowWatchBookmarks && !w.sendBookmark(seq, false) {
+			if w.predicate.AllowWatchBookmarks && !w.sendBookmark(w.cursor.Position(), false) {
 				return
 			}
 			tick.Reset(w.nextBookmark())
 			continue
 		case <-renewals:
-			if !w.sendRenewals(seq) {
+			if !w.sendRenewals(w.cursor.Position()) {
 				return
 			}
 			continue
@@ -153,7 +153,7 @@ func (w *watcher) run(state *journal.State, seq uint64, announce bool, woken <-c
 		}
 		for more := true; more; {
 			var ok bool
-			if seq, more, ok = w.sendBatch(); !ok {
+			if more, ok = w.sendBatch(); !ok {
 				return
 			}
 		}
@@ -165,11 +165,10 @@ func (w *watcher) run(state *journal.State, seq uint64, announce bool, woken <-c
 
 var batches = sync.Pool{New: func() any { return new([watchBatch]journal.Changed) }}
 
-// sendBatch sends a batch of changes, and returns the sequence number that the watch has reached. ok is false if
-// the watch has ended.
-func (w *watcher) sendBatch() (upTo uint64, more, ok bool) {
+// sendBatch sends a batch of changes. ok is false if the watch has ended.
+func (w *watcher) sendBatch() (more, ok bool) {
 	buffer := batches.Get().(*[watchBatch]journal.Changed)
-	changes, upTo, err := w.cursor.AppendNext(buffer[:0], watchBatch)
+	changes, _, err := w.cursor.AppendNext(buffer[:0], watchBatch)
 	defer func() {
 		clear(changes)
 		batches.Put(buffer)
@@ -185,17 +184,17 @@ func (w *watcher) sendBatch() (upTo uint64, more, ok bool) {
 			continue
 		}
 		if pending.Object != nil && !w.send(pending) {
-			return upTo, false, false
+			return false, false
 		}
 		pending = event
 	}
 	if pending.Object != nil && !w.send(pending) {
-		return upTo, false, false
+		return false, false
 	}
 	if err != nil {
 		w.fail(err)
 	}
-	return upTo, len(changes) >= watchBatch, err == nil
+	return len(changes) >= watchBatch, err == nil
 }
 
 // nextBookmark returns the delay until the next bookmark. They are sent periodically, and shortly before the
