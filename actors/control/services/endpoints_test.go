@@ -27,7 +27,7 @@ func TestSubsetsAreAsKubernetesPacksThem(t *testing.T) {
 	sizes := map[int]int{}
 	for round := range 500 {
 		svc := &corev1.Service{Spec: corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Ports: ports[:random.IntN(4)]}}
-		var pods []*corev1.Pod
+		var backends []*backend
 		var perPod []corev1.EndpointSubset
 		for i := range random.IntN(5) {
 			ready := []corev1.ConditionStatus{corev1.ConditionTrue, corev1.ConditionFalse}[random.IntN(2)]
@@ -37,9 +37,10 @@ func TestSubsetsAreAsKubernetesPacksThem(t *testing.T) {
 				Spec:       corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{port}}}},
 				Status:     corev1.PodStatus{PodIP: fmt.Sprint("10.0.0.", random.IntN(12)), Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: ready}}},
 			}
-			pods, perPod = append(pods, p), append(perPod, subsets(svc, []*corev1.Pod{p})...)
+			b := newBackend(svc, p, "")
+			backends, perPod = append(backends, b), append(perPod, subsets(svc, []*backend{b})...)
 		}
-		got, want := &corev1.Endpoints{Subsets: subsets(svc, pods)}, &corev1.Endpoints{Subsets: kubeendpoints.RepackSubsets(perPod)}
+		got, want := &corev1.Endpoints{Subsets: subsets(svc, backends)}, &corev1.Endpoints{Subsets: kubeendpoints.RepackSubsets(perPod)}
 		if sizes[len(got.Subsets)]++; !api.Same(got, want) {
 			t.Fatalf("round %d: %v, want %v", round, got, want)
 		}

@@ -79,6 +79,15 @@ func (f fallback) correctEndpoints(svc *corev1.Service) []command.Change {
 	return []command.Change{command.Replace(old, updated)}
 }
 
+// addAddress adds the address of p to a subset, as ready or not ready.
+func addAddress(to *corev1.EndpointSubset, address corev1.EndpointAddress, svc *corev1.Service, p *corev1.Pod) {
+	if svc.Spec.PublishNotReadyAddresses || endpointsutil.IsPodReady(p) {
+		to.Addresses = append(to.Addresses, address)
+	} else {
+		to.NotReadyAddresses = append(to.NotReadyAddresses, address)
+	}
+}
+
 // livePod returns the pod of an endpoint, or a copy that is not ready if its node is unreachable. It returns nil
 // if the pod has finished, no longer has the endpoint's address, or it or its node was deleted.
 func (f fallback) livePod(ref *corev1.ObjectReference, addresses ...string) *corev1.Pod {
@@ -88,11 +97,11 @@ func (f fallback) livePod(ref *corev1.ObjectReference, addresses ...string) *cor
 	hub := f.hub.Snapshot()
 	p := journal.MustGet[*corev1.Pod](f.hub, f.key.Namespace, ref.Name)
 	deleted := p == nil || p.UID != ref.UID
-	if deleted || api.Ended(p.Status.Phase) || nodeRemoved(hub, p.Spec.NodeName) {
+	if deleted {
 		return nil
 	}
 	if !slices.Contains(addresses, podIP(clusternet.IPv4, p)) && !slices.Contains(addresses, podIP(clusternet.IPv6, p)) {
 		return nil
 	}
-	return withNodeReachability(hub, p)
+	return effectivePod(p, readNodeFacts(hub, p.Spec.NodeName))
 }

@@ -5,13 +5,16 @@ package services
 import (
 	"cmp"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	endpointsutil "k8s.io/endpointslice/util"
+	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
@@ -70,8 +73,12 @@ func reconcileSlices(have []*discoveryv1.EndpointSlice, want map[groupKey]*group
 		addToGroup(want, clusternet.IPv4, []discoveryv1.EndpointPort{})
 	}
 	slicesByGroup := map[groupKey][]*discoveryv1.EndpointSlice{}
-	for _, s := range have {
-		key := groupKey{s.AddressType, endpointsutil.NewPortMapKey(slices.Clone(s.Ports))} // NewPortMapKey sorts its argument
+	var ports endpointsutil.PortMapKey
+	for i, s := range have {
+		if i == 0 || !reflect.DeepEqual(&s.Ports, &have[i-1].Ports) { // hashing costs far more than comparing
+			ports = endpointsutil.NewPortMapKey(slices.Clone(s.Ports)) // NewPortMapKey sorts its argument
+		}
+		key := groupKey{s.AddressType, ports}
 		if want[key] == nil {
 			changes = append(changes, deleteSlices([]*discoveryv1.EndpointSlice{s})...)
 			continue
@@ -87,38 +94,48 @@ func reconcileSlices(have []*discoveryv1.EndpointSlice, want map[groupKey]*group
 
 // reconcileGroup does the work of reconcileSlices for one group.
 func reconcileGroup(have []*discoveryv1.EndpointSlice, want *group, blank func() *discoveryv1.EndpointSlice) (changes []command.Change) {
-	unplaced := make(map[string]discoveryv1.Endpoint, len(want.endpoints))
+	unplaced := make(map[endpointID]*discoveryv1.Endpoint, len(want.endpoints))
 	for _, e := range want.endpoints {
 		unplaced[identity(e)] = e
 	}
 	slices.SortFunc(have, func(a, b *discoveryv1.EndpointSlice) int { return cmp.Compare(a.Name, b.Name) })
-	// Keep each endpoint that is still desired in its slice.
-	updated := make([]*discoveryv1.EndpointSlice, len(have))
+	// Keep each endpoint that is still desired in its slice. Only a slice that changes is copied.
+	template := blank()
+	updated := slices.Clone(have)
+	edit := func(i int, endpoints []discoveryv1.Endpoint) {
+		updated[i] = new(*have[i])
+		updated[i].Labels, updated[i].OwnerReferences = maps.Clone(template.Labels), slices.Clone(template.OwnerReferences)
+		updated[i].Endpoints = endpoints
+	}
+	remaining := make([]discoveryv1.Endpoint, 0, min(len(want.endpoints), sliceMax))
 	for i, old := range have {
-		updated[i] = new(*old)
-		updated[i].Labels, updated[i].OwnerReferences = blank().Labels, blank().OwnerReferences
-		updated[i].Endpoints = make([]discoveryv1.Endpoint, 0, len(old.Endpoints))
-		for _, e := range old.Endpoints {
-			if desired, ok := unplaced[identity(e)]; ok && len(updated[i].Endpoints) < sliceMax {
-				updated[i].Endpoints = append(updated[i].Endpoints, desired)
-				delete(unplaced, identity(e))
+		remaining = remaining[:0]
+		for j := range old.Endpoints {
+			id := identity(&old.Endpoints[j])
+			if desired, ok := unplaced[id]; ok && len(remaining) < sliceMax {
+				remaining = append(remaining, *desired)
+				delete(unplaced, id)
 			}
+		}
+		sameMetadata := maps.Equal(old.Labels, template.Labels) && reflect.DeepEqual(&old.OwnerReferences, &template.OwnerReferences)
+		if !sameMetadata || !slices.EqualFunc(old.Endpoints, remaining, equalEndpoints) {
+			edit(i, slices.Clone(remaining))
 		}
 	}
 	var fresh []discoveryv1.Endpoint
 	for _, e := range want.endpoints {
 		if _, ok := unplaced[identity(e)]; ok {
-			fresh = append(fresh, e)
+			fresh = append(fresh, *e)
 			delete(unplaced, identity(e)) // skips duplicates
 		}
 	}
 	// Add new endpoints first to the slices that change anyway, then to the others.
 	for _, wantChanged := range []bool{true, false} {
 		for i, old := range have {
-			changed := !api.Same(old, updated[i])
-			if changed == wantChanged {
-				n := min(len(fresh), sliceMax-len(updated[i].Endpoints))
-				updated[i].Endpoints = append(updated[i].Endpoints, fresh[:n]...)
+			changed := updated[i] != old
+			n := min(len(fresh), sliceMax-len(updated[i].Endpoints))
+			if changed == wantChanged && n > 0 {
+				edit(i, slices.Concat(updated[i].Endpoints, fresh[:n]))
 				fresh = fresh[n:]
 			}
 		}
@@ -130,7 +147,7 @@ func reconcileGroup(have []*discoveryv1.EndpointSlice, want *group, blank func()
 		case len(updated[i].Endpoints) == 0 && (len(want.endpoints) > 0 || kept > 0):
 			changes = append(changes, deleteSlices([]*discoveryv1.EndpointSlice{old})...)
 			continue
-		case !api.Same(old, updated[i]):
+		case updated[i] != old:
 			updated[i].Generation++
 			changes = append(changes, command.Replace(old, updated[i]))
 		}
@@ -149,11 +166,32 @@ func reconcileGroup(have []*discoveryv1.EndpointSlice, want *group, blank func()
 	return changes
 }
 
-// identity returns a key for an endpoint that does not depend on its conditions.
-func identity(e discoveryv1.Endpoint) string {
-	id := strings.Join(e.Addresses, ",")
+// endpointID identifies an endpoint regardless of its conditions.
+type endpointID struct {
+	addresses string
+	target    types.UID
+}
+
+func identity(e *discoveryv1.Endpoint) endpointID {
+	id := endpointID{addresses: strings.Join(e.Addresses, ",")}
 	if e.TargetRef != nil {
-		id += " " + string(e.TargetRef.UID)
+		id.target = e.TargetRef.UID
 	}
 	return id
+}
+
+// equalEndpoints compares all fields, without the allocations of encoding or reflection.
+func equalEndpoints(a, b discoveryv1.Endpoint) bool {
+	hintsA, hintsB := ptr.Deref(a.Hints, discoveryv1.EndpointHints{}), ptr.Deref(b.Hints, discoveryv1.EndpointHints{})
+	return slices.Equal(a.Addresses, b.Addresses) &&
+		ptr.Equal(a.Conditions.Ready, b.Conditions.Ready) &&
+		ptr.Equal(a.Conditions.Serving, b.Conditions.Serving) &&
+		ptr.Equal(a.Conditions.Terminating, b.Conditions.Terminating) &&
+		ptr.Equal(a.Hostname, b.Hostname) &&
+		ptr.Equal(a.TargetRef, b.TargetRef) &&
+		maps.Equal(a.DeprecatedTopology, b.DeprecatedTopology) &&
+		ptr.Equal(a.NodeName, b.NodeName) &&
+		ptr.Equal(a.Zone, b.Zone) &&
+		slices.Equal(hintsA.ForZones, hintsB.ForZones) &&
+		slices.Equal(hintsA.ForNodes, hintsB.ForNodes)
 }

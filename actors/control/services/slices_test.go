@@ -34,7 +34,7 @@ func TestReconcileSlicesKeepsItsInvariants(t *testing.T) {
 				if random.IntN(3) == 0 {
 					continue
 				}
-				e := discoveryv1.Endpoint{
+				e := &discoveryv1.Endpoint{
 					Addresses:  []string{fmt.Sprintf("10.0.%d.%d", i/250, i%250)},
 					TargetRef:  &corev1.ObjectReference{UID: types.UID(fmt.Sprint(i))},
 					Conditions: discoveryv1.EndpointConditions{Ready: ptr.To(random.IntN(4) > 0)},
@@ -79,7 +79,7 @@ func sliceByEndpoint(have []*discoveryv1.EndpointSlice) map[string]string {
 	in := map[string]string{}
 	for _, s := range have {
 		for _, e := range s.Endpoints {
-			in[fmt.Sprint(min(len(s.Ports), 1), identity(e))] = s.Name
+			in[fmt.Sprint(min(len(s.Ports), 1), identity(&e))] = s.Name
 		}
 	}
 	return in

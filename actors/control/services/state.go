@@ -22,7 +22,6 @@ import (
 	kubelabels "k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/endpointslice"
 	endpointsutil "k8s.io/endpointslice/util"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
@@ -202,6 +201,7 @@ type state struct {
 	config      Config
 	reported    map[problem]bool // the problems that already have an Event
 	noPodsSince time.Time        // zero while the Service selects a pod
+	cache       backendCache
 }
 
 // problem is a warning for the Service's owner.
@@ -242,20 +242,20 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 			changes = append(changes, deleteSlices(mirrored)...)
 		}
 	default:
-		pods := s.pods(svc)
-		problems = portsMissing(svc, pods)
-		again = s.noPodsDelay(pods, now)
-		if again == 0 && len(pods) == 0 && !s.hasWorkload(svc) {
+		backends := s.cache.backends(s.hub.Snapshot(), svc)
+		problems = portsMissing(svc, backends)
+		again = s.noPodsDelay(backends, now)
+		if again == 0 && len(backends) == 0 && !s.hasWorkload(svc) {
 			problems = append(problems, problem{catalog.NoPods, phrase.Format("no endpoints: no pod has the labels %s; compare the selector with the labels of the intended pods",
 				metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: svc.Spec.Selector}))})
 		}
 		changes = deleteSlices(mirrored)
-		if want := endpointsOf(svc, endpoints, pods); endpoints == nil {
+		if want := endpointsOf(svc, endpoints, backends); endpoints == nil {
 			changes = append(changes, command.Change{Op: command.Create, Key: api.KeyOf(want), Object: want})
 		} else if !api.Same(endpoints, want) {
 			changes = append(changes, command.Replace(endpoints, want))
 		}
-		changes = append(changes, reconcileSlices(own, s.groups(svc, pods), func() *discoveryv1.EndpointSlice { return newSlice(svc) })...)
+		changes = append(changes, reconcileSlices(own, groups(svc, backends), func() *discoveryv1.EndpointSlice { return newSlice(svc) })...)
 	}
 	if svc.DeletionTimestamp != nil || reconcile.Closing(s.hub, s.key.Namespace) { // existing objects are deleted with the Service or the namespace
 		changes = slices.DeleteFunc(changes, func(c command.Change) bool { return c.Op == command.Create })
@@ -288,24 +288,17 @@ func (s *state) pods(svc *corev1.Service) (pods []*corev1.Pod) {
 	hub := s.hub.Snapshot()
 	for _, record := range hub.Labelled(svc.Namespace, svc.Spec.Selector) {
 		p := journal.MustDecode[*corev1.Pod](record)
-		if selects(svc, p) && !api.Ended(p.Status.Phase) && !nodeRemoved(hub, p.Spec.NodeName) {
-			pods = append(pods, withNodeReachability(hub, p))
+		if p = effectivePod(p, readNodeFacts(hub, p.Spec.NodeName)); p != nil && selects(svc, p) {
+			pods = append(pods, p)
 		}
 	}
 	return pods
 }
 
-// nodeRemoved reports whether a node was removed from the cluster. That is never so in a single-node cluster,
-// which re-creates its Node immediately and has no other node to serve the traffic.
-func nodeRemoved(hub *journal.State, node string) bool {
-	_, there := hub.Get(journal.Key[*corev1.Node]("", node))
-	return node != "" && !there && hub.Any("nodes")
-}
-
 // noPodsDelay returns the time until a lack of pods is reported.
-func (s *state) noPodsDelay(pods []*corev1.Pod, now time.Time) time.Duration {
+func (s *state) noPodsDelay(backends []*backend, now time.Time) time.Duration {
 	switch {
-	case len(pods) > 0:
+	case len(backends) > 0:
 		s.noPodsSince = time.Time{}
 		return 0
 	case s.noPodsSince.IsZero():
@@ -336,13 +329,13 @@ func (s *state) hasWorkload(svc *corev1.Service) bool {
 }
 
 // portsMissing returns a problem for each named target port that no pod has.
-func portsMissing(svc *corev1.Service, pods []*corev1.Pod) (all []problem) {
+func portsMissing(svc *corev1.Service, backends []*backend) (all []problem) {
 	for i := range svc.Spec.Ports {
 		port := &svc.Spec.Ports[i]
-		if port.TargetPort.Type != intstr.String || len(pods) == 0 {
+		if port.TargetPort.Type != intstr.String || len(backends) == 0 {
 			continue
 		}
-		if !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { _, err := endpointslice.FindPort(p, port); return err == nil }) {
+		if !slices.ContainsFunc(backends, func(b *backend) bool { return b.ports[i] != noPort }) {
 			all = append(all, problem{catalog.TargetPortMissing, phrase.Format("port %d has no endpoints: no container of its pods has a port named %q; add that port name, or set targetPort to a number",
 				port.Port, port.TargetPort.StrVal)})
 		}
