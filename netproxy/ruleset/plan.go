@@ -38,7 +38,8 @@ type allocation struct {
 	local span
 	// filled is the number of slots that have a backend. When order shrinks, the slots beyond it stay filled,
 	// for connections that picked them just before the change.
-	filled int
+	filled  int
+	content portSlots
 }
 
 // span is a range of indexes in allocation.order.
@@ -112,6 +113,7 @@ func (p *Plan) Wanted() Rules {
 		for _, port := range s.Ports {
 			p.render(port, all)
 		}
+		renderSlots(p.slotsOf(s), nil, all)
 	}
 	if len(p.allPortsEntries) > 0 {
 		all.Chains[allPortsChain] = p.renderAllPortsEntries()
@@ -164,7 +166,7 @@ func (r Rules) clone() Rules {
 // connections.
 func (p *Plan) Set(name string, s Service) (Change, []Lost, error) {
 	old := p.services[name]
-	before := p.renderService(old)
+	before, slotsBefore := p.renderService(old), p.slotsOf(old)
 	gone := map[string]Port{}
 	for _, port := range old.Ports {
 		gone[port.Name] = port
@@ -191,7 +193,10 @@ func (p *Plan) Set(name string, s Service) (Change, []Lost, error) {
 	} else {
 		p.services[name] = s
 	}
-	change := Diff(before, p.renderService(s))
+	after, slotsAfter := p.renderService(s), p.slotsOf(s)
+	renderSlots(slotsBefore, slotsAfter, before)
+	renderSlots(slotsAfter, slotsBefore, after)
+	change := Diff(before, after)
 	change.Flows = flows
 	p.setAllPortsEntry(name, s, change.Chains)
 	lost := p.claimFronts(name, old, s, change.Elements) // adds to change.Elements
@@ -212,7 +217,7 @@ func (p *Plan) Counting(name string) (chains []string) {
 	return chains
 }
 
-// renderService returns a Service's part of the table, without the elements for its frontends.
+// renderService returns a Service's part of the table, without the elements for its slots and frontends.
 func (p *Plan) renderService(s Service) Rules {
 	r := NewRules()
 	for _, port := range s.Ports {
@@ -249,6 +254,7 @@ func (p *Plan) assignSlots(port Port) error {
 	alloc.any = cluster
 	alloc.local = local
 	alloc.filled = max(alloc.filled, len(order))
+	alloc.content = alloc.fill(port)
 	p.ports[port.Name] = alloc
 	return nil
 }
@@ -366,7 +372,7 @@ func (port Port) firstChain(w Way) string {
 	return prefixes[w] + port.Name
 }
 
-// render adds a port's chains and slots, but not the elements for its frontends.
+// render adds a port's chains, but not the elements for its slots and frontends.
 func (p *Plan) render(port Port, to Rules) {
 	port.renderExternal(to)
 	if port.holding() {
@@ -376,7 +382,6 @@ func (p *Plan) render(port Port, to Rules) {
 	if alloc == nil {
 		return
 	}
-	alloc.renderSlots(port, to)
 	if port.allPorts {
 		alloc.renderAllPorts(port, to)
 		return
@@ -435,30 +440,6 @@ func (alloc *allocation) renderRoundRobin(kind string, port Port, r span, tag ui
 	store := port.storeName(kind)
 	to.Stores[store] = Store{port.Affinity}
 	to.Chains[kind+port.Name] = Chain{Rules: affinityRules(store, alloc.order[r.start:r.start+r.count], next.First, ruleWithTagSuffix(suffix, next))}
-}
-
-// renderSlots adds the port's elements of the Slots map and the Hairpin set.
-func (alloc *allocation) renderSlots(port Port, to Rules) {
-	canHairpin := map[Backend]bool{}
-	for _, e := range slices.Concat(port.Any, port.Local) {
-		canHairpin[e.Backend] = e.Self
-	}
-	// The filled slots beyond the current backends repeat the backends of this span.
-	filler := alloc.any
-	if filler.count == 0 {
-		filler = alloc.local
-	}
-	for i := range alloc.filled {
-		b := alloc.order[filler.start+i%filler.count]
-		if i < len(alloc.order) {
-			b = alloc.order[i]
-		}
-		slot := alloc.base + uint32(i)
-		to.Elements[Key{Map: Slots, Mark: slot}] = Value{Backend: b}
-		if canHairpin[b] {
-			to.Elements[Key{Map: Hairpin, Mark: Plain | slot, Addr: b.Addr}] = Value{}
-		}
-	}
 }
 
 // claimFronts updates a Service's claims to frontends, and adds the resulting changes to edits. The oldest

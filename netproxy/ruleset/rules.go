@@ -240,14 +240,14 @@ func diff[K comparable, T any](from, to map[K]T, equal func(a, b T) bool) map[K]
 		is, ok := to[k]
 		switch {
 		case !ok:
-			edits[k] = Edit[T]{Was: &was}
+			edits[k] = Edit[T]{Was: new(was)}
 		case !equal(was, is):
-			edits[k] = Edit[T]{&was, &is}
+			edits[k] = Edit[T]{new(was), new(is)}
 		}
 	}
 	for k, is := range to {
 		if _, ok := from[k]; !ok {
-			edits[k] = Edit[T]{Is: &is}
+			edits[k] = Edit[T]{Is: new(is)}
 		}
 	}
 	return edits

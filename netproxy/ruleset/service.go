@@ -200,6 +200,9 @@ func fallBackToUnready(all []candidate) {
 
 func serving(all []candidate) (out []Endpoint) {
 	ready := slices.ContainsFunc(all, func(c candidate) bool { return c.ready })
+	if ready {
+		out = make([]Endpoint, 0, len(all))
+	}
 	for _, c := range all {
 		fallback := !ready && c.serving && c.Leaving
 		if c.ready || fallback {
@@ -211,7 +214,11 @@ func serving(all []candidate) (out []Endpoint) {
 
 // endpoints returns the unique endpoints of a Service port, sorted with local endpoints first.
 func endpoints(f clusternet.Family, sp corev1.ServicePort, endpointSlices []*discoveryv1.EndpointSlice, node, zone string) []candidate {
-	byBackend := map[Backend]candidate{}
+	total := 0
+	for _, s := range endpointSlices {
+		total += len(s.Endpoints)
+	}
+	byBackend := make(map[Backend]candidate, total)
 	for _, s := range endpointSlices {
 		if _, headless := s.Labels[headlessLabel]; headless || s.AddressType != f.AddressType() {
 			continue
@@ -235,9 +242,11 @@ func endpoints(f clusternet.Family, sp corev1.ServicePort, endpointSlices []*dis
 			}
 		}
 	}
-	return slices.SortedFunc(maps.Values(byBackend), func(a, b candidate) int {
+	all := slices.AppendSeq(make([]candidate, 0, len(byBackend)), maps.Values(byBackend))
+	slices.SortFunc(all, func(a, b candidate) int {
 		return cmp.Or(cmp.Compare(localFirst(a), localFirst(b)), a.compare(b.Backend))
 	})
+	return all
 }
 
 func localFirst(c candidate) int {
