@@ -52,7 +52,7 @@ func Endpoints(v view.View, svc *corev1.Service, port *corev1.ServicePort) []End
 func EndpointsOf(v view.View, f clusternet.Family, svc *corev1.Service, port *corev1.ServicePort) (all []Endpoint) {
 	records := v.Snapshot().Index(api.OwnedBy(svc.UID), endpointSlices)
 	if len(svc.Spec.Selector) == 0 {
-		records = v.Public().List(endpointSlices, svc.Namespace)
+		records = slicesByService(v, svc.Namespace)[svc.Name]
 	}
 	for _, slice := range journal.MustDecodeAll[*discoveryv1.EndpointSlice](records) {
 		belongsToService := slice.Namespace == svc.Namespace && slice.Labels[discoveryv1.LabelServiceName] == svc.Name
@@ -83,6 +83,19 @@ func EndpointsOf(v view.View, f clusternet.Family, svc *corev1.Service, port *co
 	}
 	slices.SortFunc(all, func(a, b Endpoint) int { return strings.Compare(a.Address, b.Address) })
 	return all
+}
+
+// slicesByService groups the EndpointSlices of a namespace by the name of their Service, once per request.
+func slicesByService(v view.View, namespace string) map[string][]*journal.Record {
+	type slicesKey struct{ namespace string }
+	return view.Once(v, slicesKey{namespace}, func() map[string][]*journal.Record {
+		byService := map[string][]*journal.Record{}
+		for _, record := range v.Public().List(endpointSlices, namespace) {
+			name := journal.MustDecode[*discoveryv1.EndpointSlice](record).Labels[discoveryv1.LabelServiceName]
+			byService[name] = append(byService[name], record)
+		}
+		return byService
+	})
 }
 
 // EndpointPods returns the pods in the EndpointSlices that svc owns, even if they are not ready.
