@@ -69,24 +69,36 @@ func (d decoder) acceptsOnlyJSON() bool {
 }
 
 // targetTypes returns the types that a body of that kind can be decoded into. That is usually one: Kubernetes'
-// serializers prefer into only if the kind is incomplete, or if into's type is not registered.
+// serializers prefer into only if its type is not registered.
 func (d decoder) targetTypes(kind schema.GroupVersionKind, into runtime.Object) []reflect.Type {
+	// The serializers complete the kind from into. A patch can remove either part of it.
+	intoKind, registered := d.registeredKind(into)
+	if kind.Kind == "" {
+		kind.Kind = intoKind.Kind
+	}
+	if kind.Version == "" {
+		kind.Group, kind.Version = intoKind.Group, intoKind.Version
+	}
 	named, err := d.types.New(kind)
 	switch {
 	case err != nil:
 		return []reflect.Type{reflect.TypeOf(into)}
-	case into == nil || d.isRegistered(into):
+	case into == nil || registered:
 		return []reflect.Type{reflect.TypeOf(named)}
 	default: // the serializer's scheme can differ from d.types
 		return []reflect.Type{reflect.TypeOf(named), reflect.TypeOf(into)}
 	}
 }
 
-func (d decoder) isRegistered(o runtime.Object) bool {
+// registeredKind returns the kind of o's type in d.types, if it has one. o can be nil.
+func (d decoder) registeredKind(o runtime.Object) (schema.GroupVersionKind, bool) {
 	typer, ok := d.types.(runtime.ObjectTyper)
-	if !ok {
-		return false
+	if !ok || o == nil {
+		return schema.GroupVersionKind{}, false
 	}
-	_, _, err := typer.ObjectKinds(o)
-	return err == nil
+	kinds, _, err := typer.ObjectKinds(o)
+	if err != nil {
+		return schema.GroupVersionKind{}, false
+	}
+	return kinds[0], true
 }

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
+	"k8s.io/kubernetes/pkg/apis/core"
 
 	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/api/quantity"
@@ -54,6 +55,20 @@ func TestJSONIsCheckedAsTheTypeThatItIsDecodedInto(t *testing.T) {
 			if _, _, err := d.Decode([]byte(body), nil, into); !errors.Is(err, quantity.ErrEndless) {
 				t.Errorf("%s into %T: got %v, want ErrEndless", body, into, err)
 			}
+		}
+	}
+}
+
+// The result of a JSON patch is decoded without a default kind.
+func TestAnIncompleteKindIsChecked(t *testing.T) {
+	d := quantity.Decoder(jsonFormat().Serializer, kubescheme.Scheme)
+	for body, into := range map[string]runtime.Object{
+		`{"kind": "Pod", "spec": {"overhead": {"cpu": "1e-9999"}}}`:      &corev1.ConfigMap{},
+		`{"kind": "Pod", "Spec": {"Overhead": {"cpu": "1e-9999"}}}`:      &core.ConfigMap{},
+		`{"apiVersion": "v1", "spec": {"overhead": {"cpu": "1e-9999"}}}`: &core.Pod{},
+	} {
+		if _, _, err := d.Decode([]byte(body), nil, into); !errors.Is(err, quantity.ErrEndless) {
+			t.Errorf("%s into %T: got %v, want ErrEndless", body, into, err)
 		}
 	}
 }
