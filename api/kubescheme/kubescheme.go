@@ -43,6 +43,9 @@ func setUp() *runtime.Scheme {
 	apiextensions.Install(legacyscheme.Scheme)
 	apiregistration.Install(legacyscheme.Scheme)
 	troupev1.Install(legacyscheme.Scheme)
+	if err := guardAutoscalerAnnotations(legacyscheme.Scheme); err != nil {
+		panic(fmt.Errorf("register a conversion: %w", err)) // its types are not pointers
+	}
 
 	// Kubernetes silently drops the fields of a disabled feature, and Troupe implements this one.
 	const gate = string(features.ContainerStopSignals)
