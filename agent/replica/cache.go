@@ -15,16 +15,14 @@ const (
 	watchHistoryAge = 5 * time.Minute
 )
 
-// CacheService frees old watch history and command results, and evicts unused decoded objects of the most
-// numerous resources. A decoded object is several times as large as its stored form.
+// CacheService frees old watch history and command results, and evicts unused decoded objects. A decoded object is
+// up to several times as large as its stored form, and a decoded Secret is not encrypted.
 func (r *Replica) CacheService() lifecycle.Service {
 	return lifecycle.Service{Name: "object-cache", Purpose: "evicts unused decoded objects and old watch history from the replica", Run: lifecycle.Loop(func(ctx context.Context) {
 		var past timeline
 		for lifecycle.Sleep(ctx, tidyInterval) {
 			state := r.Hub().Snapshot()
-			for _, resource := range []string{"pods", "events", "deployments.apps", "replicasets.apps", "endpoints"} {
-				state.Tidy(resource)
-			}
+			state.TidyAll()
 			past.record(position{state.Seq(), state.Time()})
 			r.Hub().ExpireCommands(past.before(journal.CommandAge).entryTime)
 			age := watchHistoryAge

@@ -36,10 +36,11 @@ func (h redactor) value(r *journal.Record) ([]byte, error) {
 	if r.Key.Resource != api.Secrets {
 		return r.Value, nil
 	}
-	s, err := journal.Decode[*corev1.Secret](r)
+	object, err := r.Peek() // most Secrets have no other reader
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("read %s: %w", r.Key, err)
 	}
+	s := object.(*corev1.Secret)
 	kept := &corev1.Secret{TypeMeta: s.TypeMeta, ObjectMeta: *s.ObjectMeta.DeepCopy(), Immutable: s.Immutable, Type: s.Type, Data: make(map[string][]byte, len(s.Data))}
 	for k, v := range s.Data {
 		kept.Data[k] = h.digest(v)

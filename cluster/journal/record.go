@@ -5,9 +5,6 @@ import (
 	"slices"
 	"sync"
 	"unique"
-	"weak"
-
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
@@ -28,9 +25,9 @@ type Record struct {
 	decode   Decoder
 	mu       sync.Mutex
 	object   api.Object // decoded on first use
-	accessed bool       // since the last [State.Tidy]
+	accessed bool       // since the last [State.TidyAll]
 	// remnant avoids a second decode while someone else, such as a pod worker, holds the object. It is a
-	// weak.Pointer[corev1.Pod] once a Pod was dropped from this cache, or a *decodedCRD, which takes the
+	// weakObject once the object was dropped from this cache, or a *decodedCRD, which takes the
 	// place of object. Like [tree], it hides generic types from importers.
 	remnant any
 }
@@ -71,39 +68,6 @@ func (r *Record) Peek() (api.Object, error) {
 // Mentions is a prefilter that needs no decoding: if it returns false, no label, name or other string
 // of the object equals text. It does not work for Secrets, which are encrypted.
 func (r *Record) Mentions(text string) bool { return bytes.Contains(r.Value, []byte(text)) }
-
-// cachedObject returns the decoded object if it is still in memory, or nil. The caller holds r.mu.
-func (r *Record) cachedObject() api.Object {
-	if pod, ok := r.remnant.(weak.Pointer[corev1.Pod]); ok && r.object == nil {
-		if p := pod.Value(); p != nil {
-			return p
-		}
-	}
-	return r.object
-}
-
-// evictDecoded drops the cached object to save memory.
-func (r *Record) evictDecoded() {
-	r.mu.Lock()
-	if p, ok := r.object.(*corev1.Pod); ok {
-		r.remnant = weak.Make(p)
-	}
-	r.object = nil
-	r.mu.Unlock()
-}
-
-// Tidy evicts a resource's decoded objects that were not accessed since the previous call.
-func (s *State) Tidy(resource string) {
-	for r := range open(s.objects).values(resource + keySep) {
-		r.mu.Lock()
-		idle := !r.accessed && r.object != nil
-		r.accessed = false
-		r.mu.Unlock()
-		if idle {
-			r.evictDecoded()
-		}
-	}
-}
 
 // Changed is a watch event. New is nil for a deletion, and Old is nil for a creation.
 type Changed struct {
