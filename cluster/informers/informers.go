@@ -1,7 +1,7 @@
 // Package informers provides client-go informers for embedded Kubernetes code, backed
 // by this node's replica of the journal. The informers share the replica's decoded
-// objects, so nothing is fetched, decoded or cached twice. The informer of pods has no
-// cache at all, so idle pods stay encoded.
+// objects, so nothing is fetched, decoded or cached twice. The informers of large or numerous
+// objects have no cache at all, so those objects stay encoded while they are unused.
 package informers
 
 import (
@@ -65,11 +65,21 @@ func (f *factory) informer(owner informers.SharedInformerFactory, kind *api.Kind
 	}
 	o := kind.New()
 	return owner.InformerFor(o, func(kubernetes.Interface, time.Duration) cache.SharedIndexInformer {
-		if kind.GroupResource().String() == podResource {
+		if staysEncoded(kind.GroupResource().String()) {
 			return newHubInformer(f.hub, kind)
 		}
 		return cache.NewSharedIndexInformer(&source{f.hub, kind}, o, 0, cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc})
 	})
+}
+
+// staysEncoded reports whether a resource gets a [hubInformer]. The others get client-go's informer, which supports
+// any index but keeps every object decoded.
+func staysEncoded(resource string) bool {
+	switch resource {
+	case podResource, api.Secrets, api.ConfigMaps:
+		return true
+	}
+	return api.IsCustom(resource)
 }
 
 // ForResource implements [informers.SharedInformerFactory].

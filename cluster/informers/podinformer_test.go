@@ -43,7 +43,7 @@ func newPodHub(t *testing.T) *podHub {
 	return h
 }
 
-func (h *podHub) put(p *corev1.Pod) journal.Change {
+func (h *podHub) put(p api.Object) journal.Change {
 	value, err := api.Encode(p)
 	if err != nil {
 		h.t.Fatal(err)

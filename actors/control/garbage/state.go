@@ -66,12 +66,11 @@ func (s *state) Reset() {
 	for _, k := range snapshot.Kinds() {
 		resource := k.GroupResource().String()
 		for _, record := range snapshot.List(resource, "") {
-			object := reconcile.Object(record)
 			if resource == "events" {
-				s.events = append(s.events, event{record.Key, retainedSince(object.(*corev1.Event), s.now())})
-				continue
+				s.events = append(s.events, event{record.Key, retainedSince(peek(record).(*corev1.Event), s.now())})
+			} else if mayNeedCollection(record) {
+				s.observe(record.Key, peek(record))
 			}
-			s.observe(record.Key, object)
 		}
 	}
 	slices.SortStableFunc(s.events, func(a, b event) int { return a.since.Compare(b.since) })
@@ -86,17 +85,29 @@ func (s *state) Changed(changes []journal.Changed) {
 				s.events = append(s.events, event{c.New.Key, s.now()})
 			}
 		case c.New != nil:
-			current := reconcile.Object(c.New)
-			s.observe(c.New.Key, current)
-			if previous := reconcile.Object(c.Old); previous != nil && !equality.Semantic.DeepEqual(previous.GetOwnerReferences(), current.GetOwnerReferences()) {
-				s.enqueueOwners(previous) // former owners may no longer be blocked
-			}
+			s.written(c)
 		default: // the object was deleted
-			previous := reconcile.Object(c.Old)
+			previous := read(c.Old)
 			delete(s.dirty, c.Old.Key)
 			s.enqueueDependents(previous.GetUID())
 			s.enqueueOwners(previous)
 		}
+	}
+}
+
+// written queues the objects that a creation or an update affects.
+func (s *state) written(c journal.Changed) {
+	hadOwners := c.Old != nil && hasOwners(c.Old)
+	if !hadOwners && !mayNeedCollection(c.New) {
+		return
+	}
+	current := read(c.New)
+	s.observe(c.New.Key, current)
+	if !hadOwners {
+		return
+	}
+	if previous := read(c.Old); !equality.Semantic.DeepEqual(previous.GetOwnerReferences(), current.GetOwnerReferences()) {
+		s.enqueueOwners(previous) // former owners may no longer be blocked
 	}
 }
 

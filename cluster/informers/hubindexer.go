@@ -31,9 +31,9 @@ var podTerms = map[string]func(value string) (term string){
 	},
 }
 
-// podIndexer is the store of a [hubInformer]. It reads the hub and its indexes, and decodes only
-// the pods that a lookup finds.
-type podIndexer struct {
+// hubIndexer is the store of a [hubInformer]. It reads the hub and its indexes, and decodes only
+// the objects that a lookup finds.
+type hubIndexer struct {
 	indexer
 
 	mu    sync.RWMutex
@@ -41,12 +41,12 @@ type podIndexer struct {
 }
 
 // LastStoreSyncResourceVersion implements [cache.Store].
-func (x *podIndexer) LastStoreSyncResourceVersion() string {
+func (x *hubIndexer) LastStoreSyncResourceVersion() string {
 	return strconv.FormatUint(x.hub.Seq(), 10)
 }
 
 // GetIndexers implements [cache.Indexer].
-func (x *podIndexer) GetIndexers() cache.Indexers {
+func (x *hubIndexer) GetIndexers() cache.Indexers {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 	all := x.indexer.GetIndexers()
@@ -55,11 +55,14 @@ func (x *podIndexer) GetIndexers() cache.Indexers {
 }
 
 // AddIndexers implements [cache.Indexer]. It rejects an index that the journal cannot serve,
-// because each lookup would have to decode all pods.
-func (x *podIndexer) AddIndexers(added cache.Indexers) error {
+// because each lookup would have to decode all objects.
+func (x *hubIndexer) AddIndexers(added cache.Indexers) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for name := range added {
+		if x.kind.GroupResource().String() != podResource {
+			return fmt.Errorf("index %q of %s needs a cache: remove the resource from staysEncoded in cluster/informers", name, x.kind.Resource)
+		}
 		if podTerms[name] == nil {
 			return fmt.Errorf("pod index %q has no counterpart in the journal: add it to podTerms in cluster/informers", name)
 		}
@@ -70,7 +73,7 @@ func (x *podIndexer) AddIndexers(added cache.Indexers) error {
 
 // ByIndex implements [cache.Indexer]. The journal supplies the candidates, and the controller's
 // own index function decides which of them match.
-func (x *podIndexer) ByIndex(name, value string) ([]any, error) {
+func (x *hubIndexer) ByIndex(name, value string) ([]any, error) {
 	if name == cache.NamespaceIndex {
 		return x.list(value)
 	}

@@ -16,12 +16,12 @@ import (
 
 const podResource = "pods"
 
-// hubInformer is the informer of pods. Unlike client-go's informer it has no cache, so idle pods
+// hubInformer is an informer that reads the hub. Unlike client-go's informer it has no cache, so unused objects
 // stay encoded however many controllers watch them. As in client-go, the store can be ahead of the
 // events that a handler has received, but never behind. Like all informers here, it never resyncs.
 type hubInformer struct {
-	signal // closed when the handlers that were added before the start have received the initial pods
-	store  *podIndexer
+	signal // closed when the handlers that were added before the start have received the initial objects
+	store  *hubIndexer
 
 	mu        sync.Mutex
 	start     func(*listener) // nil until the informer runs
@@ -29,8 +29,8 @@ type hubInformer struct {
 	listeners []*listener
 }
 
-func newHubInformer(hub *journal.Hub, pods *api.Kind) *hubInformer {
-	return &hubInformer{signal: make(signal), store: &podIndexer{indexer: indexer{hub: hub, kind: pods}, funcs: cache.Indexers{}}}
+func newHubInformer(hub *journal.Hub, kind *api.Kind) *hubInformer {
+	return &hubInformer{signal: make(signal), store: &hubIndexer{indexer: indexer{hub: hub, kind: kind}, funcs: cache.Indexers{}}}
 }
 
 // RunWithContext implements [cache.SharedInformer]. It returns when ctx is done and no handler is running.
@@ -78,9 +78,9 @@ func (i *hubInformer) AddEventHandler(h cache.ResourceEventHandler) (cache.Resou
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.stopped {
-		return nil, errors.New("cannot add an event handler: the pod informer has stopped")
+		return nil, errors.New("cannot add an event handler: the informer has stopped")
 	}
-	l := &listener{signal: make(signal), hub: i.store.hub, handler: h}
+	l := &listener{signal: make(signal), hub: i.store.hub, resource: i.store.kind.GroupResource().String(), handler: h}
 	i.listeners = append(i.listeners, l)
 	if i.start != nil {
 		i.start(l)
@@ -102,7 +102,7 @@ func (i *hubInformer) AddEventHandlerWithOptions(h cache.ResourceEventHandler, _
 func (i *hubInformer) RemoveEventHandler(handle cache.ResourceEventHandlerRegistration) error {
 	l, ok := handle.(*listener)
 	if !ok {
-		return errors.New("cannot remove an event handler: it was not added to a pod informer")
+		return errors.New("cannot remove an event handler: it was not added to this informer")
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -135,7 +135,7 @@ func (*hubInformer) SetWatchErrorHandlerWithContext(cache.WatchErrorHandlerWithC
 
 // SetTransform implements [cache.SharedInformer].
 func (*hubInformer) SetTransform(cache.TransformFunc) error {
-	return errors.New("pods cannot be transformed: all readers of the hub share them")
+	return errors.New("objects cannot be transformed: all readers of the hub share them")
 }
 
 // GetController implements [cache.SharedInformer].
