@@ -17,6 +17,7 @@ import (
 	"github.com/containerd/containerd/v2/client"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/gcpolicy"
 	"github.com/troupe-sh/troupe/internal/hang"
 )
 
@@ -134,6 +135,7 @@ func private(ctx context.Context, c PrivateConfig) (*Daemon, error) {
 	}
 	defer output.Close()
 	cmd := exec.Command(binary, "--config", config)
+	cmd.Env = gcpolicy.DaemonEnvironment()
 	cmd.Stdout, cmd.Stderr = output, output
 	// In its own session, it survives the agent and its terminal.
 	d := &Daemon{Address: address}

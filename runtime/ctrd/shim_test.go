@@ -159,7 +159,7 @@ func TestShimSetsUpStdioAndEnvironment(t *testing.T) {
 		want         string
 	}{
 		// The output is the three standard descriptors, an empty mask and two counts of zero.
-		{"no file, signal mask or variable leaks from the shim", `ls /proc/1/fd; grep SigBlk /proc/self/status; grep -c GOMAXPROCS /proc/1/environ; env | grep -c GOMAXPROCS`, container.ExecSpec{}, "0\n1\n2\nSigBlk:\t0000000000000000\n0\n0\n"},
+		{"no file, signal mask or variable leaks from the shim", `ls /proc/1/fd; grep SigBlk /proc/self/status; grep -c -e GOMAXPROCS -e GOGC /proc/1/environ; env | grep -c -e GOMAXPROCS -e GOGC`, container.ExecSpec{}, "0\n1\n2\nSigBlk:\t0000000000000000\n0\n0\n"},
 		// 141 is 128 + SIGPIPE.
 		{"SIGPIPE is not ignored", `(yes; echo $? >&3) 3>/dev/shm/code | true; cat /dev/shm/code`, container.ExecSpec{}, "141\n"},
 		{"input larger than the pipe buffers", "cat", container.ExecSpec{Stdin: bytes.NewReader(noise)}, string(noise)},

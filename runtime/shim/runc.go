@@ -30,9 +30,11 @@ type runc struct {
 
 // environment returns the environment of the shim and of runc. Neither benefits from a second CPU, which only
 // adds scheduling overhead. With NOTIFY_SOCKET, runc would wait for the container to report readiness.
+// GOGC is meant for containerd, and would make runc collect garbage during its short run.
 func environment() []string {
 	env := slices.DeleteFunc(os.Environ(), func(e string) bool {
-		return strings.HasPrefix(e, "GOMAXPROCS=") || strings.HasPrefix(e, "NOTIFY_SOCKET=")
+		name, _, _ := strings.Cut(e, "=")
+		return slices.Contains([]string{"GOMAXPROCS", "NOTIFY_SOCKET", "GOGC"}, name)
 	})
 	return append(env, "GOMAXPROCS=1")
 }
