@@ -89,6 +89,8 @@ var measures = []measure{
 	{"neighbours on shared cores", neighbours(false)},
 	{"neighbours on exclusive cores", neighbours(true)},
 	{"CRDs", crds},
+	{"stored Secrets", storedSecrets},
+	{"stored CRDs", storedCRDs},
 	{"volumes with large files", volumes(largeFiles)},
 	{"volumes with small files", volumes(smallFiles)},
 	{"watching for problems", problemChecks},
