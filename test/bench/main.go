@@ -1,6 +1,6 @@
 // Command bench measures Troupe and prints each figure next to a baseline, such as bare
 // containerd or the disk's fsync rate. Ratios carry over to other hardware better than
-// times do. It needs root and the output of "make build images kubernetes".
+// times do. It needs root and the output of "make build images kubernetes previous".
 package main
 
 import (
@@ -26,6 +26,7 @@ func main() {
 	}
 	only := flag.String("only", "", "run only the benchmark of this name, or else those whose names contain this text")
 	profiles := flag.String("profiles", "", "directory for profiles of the agent under load; profiling slows the agent slightly")
+	small := flag.Bool("small", false, `run "whole node" and "mixed workload" at a twentieth of their size, to test the benchmarks themselves`)
 	flag.Parse()
 	selected, err := selectMeasures(measures, *only)
 	if err != nil {
@@ -35,7 +36,7 @@ func main() {
 	// The measured programs inherit the environment, and must run with their defaults.
 	os.Unsetenv("GOGC")
 	os.Unsetenv("GOMEMLIMIT")
-	b := &bench{profiles: *profiles}
+	b := &bench{profiles: *profiles, small: *small}
 	ok := b.run(interruptContext(), selected)
 	b.print()
 	if !ok {
@@ -77,6 +78,7 @@ var measures = []measure{
 	{"names", dnsThroughput},
 	{"endpoints", dnsPropagation},
 	{"whole node", wholeNode},
+	{"mixed workload", mixedWorkload},
 	{"memory of pods", podMemory},
 	{"machines", machines},
 	{"upgrade", upgrade},
@@ -139,7 +141,16 @@ func (f figure) withRatio(ratio, limit float64) figure {
 type bench struct {
 	lab.TB   // of the running benchmark
 	profiles string
+	small    bool
 	figures  []figure
+}
+
+// scaled returns a size, which -small reduces.
+func (b *bench) scaled(size int) int {
+	if b.small {
+		return max(1, size/20)
+	}
+	return size
 }
 
 // run runs the benchmarks and reports whether all of them completed. When ctx is

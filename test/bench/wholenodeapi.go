@@ -23,30 +23,36 @@ const (
 	listsPerRound = 10
 )
 
-// podClient calls a node's API with the ServiceAccount token of its only pod.
+// podClient calls a node's API with the ServiceAccount token of one of its pods.
 type podClient struct {
 	node   *node
 	client *kubernetes.Clientset
 	pids   []int
 }
 
-// compareAPI adds the nodes' CPU time for writing and listing ConfigMaps.
-func (p nodePair) compareAPI() {
+// compareAPI adds the nodes' CPU time for writing and listing ConfigMaps, and their memory with those.
+func (s nodeSet) compareAPI(pods int) {
 	clients := map[*node]podClient{}
-	p.each(func(n *node) { clients[n] = n.newPodClient() })
-	before := p.ours.allocations()
-	p.compare("  CPU to create 10,000 ConfigMaps with a ServiceAccount token", 1, 0.35, func(n *node) time.Duration { return clients[n].create() })
-	p.addAllocationsPerWrite((p.ours.allocations() - before) / configMaps)
-	p.compare("  CPU to list them as JSON", 3, 0.3, func(n *node) time.Duration { return clients[n].list("json", runtime.ContentTypeJSON) })
-	p.compare("  CPU to list them as protobuf", 3, 0.3, func(n *node) time.Duration { return clients[n].list("protobuf", runtime.ContentTypeProtobuf) })
+	s.each(func(n *node) { clients[n] = n.newPodClient(n.programs(pods)) })
+	time.Sleep(settleTime)
+	objects := fmt.Sprint(s.scaled(configMaps), " ConfigMaps")
+	before := s.ours.allocations()
+	s.compare("  CPU to create "+objects+" with a ServiceAccount token", 1, 0.43, func(n *node) time.Duration { return clients[n].create() })
+	s.addAllocationsPerWrite((s.ours.allocations() - before) / float64(s.scaled(configMaps)))
+	// This precedes the lists, whose garbage would count against the nodes that decode the objects.
+	s.compareIdle(idlePeriod{what: fmt.Sprint(pods, " pods and ", objects), profile: "objects", pods: pods, memoryOnly: true, memoryLimit: 0.16})
+	s.compare("  CPU to list them as JSON", 3, 0.2, func(n *node) time.Duration { return clients[n].list("json", runtime.ContentTypeJSON) })
+	s.compare("  CPU to list them as protobuf", 3, 0.3, func(n *node) time.Duration { return clients[n].list("protobuf", runtime.ContentTypeProtobuf) })
+	s.report("  anonymous memory right after the lists", "%.0f MiB", 0, func(n *node) float64 {
+		return float64(footprintOf(s.bench, clients[n].pids).anonymous) / (1 << 20)
+	})
 }
 
-func (n *node) newPodClient() podClient {
+func (n *node) newPodClient(programs []program) podClient {
 	ctx := context.Background()
 	n.b.post(n.client, "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings", `metadata: {name: app}
 roleRef: {kind: ClusterRole, name: edit}
 subjects: [{kind: ServiceAccount, name: default}]`)
-	pids := n.settle(1)
 	pods, err := n.api.List(ctx, metav1.ListOptions{})
 	must.Succeed(n.b, err)
 	token, err := n.client.CoreV1().ServiceAccounts("default").CreateToken(ctx, "default", &authenticationv1.TokenRequest{
@@ -59,7 +65,7 @@ subjects: [{kind: ServiceAccount, name: default}]`)
 	config.DisableCompression = true
 	client, err := kubernetes.NewForConfig(config)
 	must.Succeed(n.b, err)
-	return podClient{n, client, pids}
+	return podClient{n, client, pidsOf(programs)}
 }
 
 // cost returns the node's CPU time for work.
@@ -77,7 +83,7 @@ func (c podClient) create() time.Duration {
 	defer c.node.profile("writes", "profile?seconds=10")()
 	data := map[string]string{"key": strings.Repeat("x", configMapBytes)}
 	return c.cost(func(ctx context.Context) error {
-		return each(configMaps, func(i int) error {
+		return each(c.node.b.scaled(configMaps), func(i int) error {
 			m := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint("m", i)}, Data: data}
 			_, err := c.client.CoreV1().ConfigMaps("default").Create(ctx, m, metav1.CreateOptions{})
 			return err
@@ -96,7 +102,7 @@ func (c podClient) list(format, mediaType string) time.Duration {
 			if err != nil {
 				return err
 			}
-			if len(body) < configMaps*configMapBytes {
+			if len(body) < c.node.b.scaled(configMaps)*configMapBytes {
 				return fmt.Errorf("the list of %s is incomplete: it has %d bytes", c.node.name, len(body))
 			}
 		}
