@@ -225,7 +225,7 @@ func (s *Server) withFilterChain(h http.Handler) http.Handler {
 	if s.authorizer == nil {
 		s.authorizer = s.newAuthorizer()
 	}
-	h = withVerbatim(h)
+	h = s.withVerbatim(h)
 	h = withBatches(h)
 	h = s.withPatchErrors(h)
 	h = withBodyChecks(h)

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	auditapi "k8s.io/apiserver/pkg/apis/audit"
 	"k8s.io/apiserver/pkg/audit"
+	"k8s.io/apiserver/pkg/endpoints/handlers/negotiation"
 	"k8s.io/apiserver/pkg/endpoints/handlers/responsewriters"
 	"k8s.io/apiserver/pkg/endpoints/request"
 
@@ -21,13 +22,14 @@ import (
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
 
-// withVerbatim serves protobuf lists from the stored bytes, without decoding them. Kubernetes' handler still
+// withVerbatim serves protobuf and JSON lists from the stored bytes, without decoding them. Kubernetes' handler still
 // validates the request, and encodes the list without its items.
-func withVerbatim(h http.Handler) http.Handler {
+func (s *Server) withVerbatim(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx := r.Context()
 		var found *storage.Verbatim // the store puts the items here, instead of into the list
-		if kind := listedAsStored(r); kind != nil {
+		kind, mediaType := s.listedAsStored(r)
+		if kind != nil {
 			ctx, found = storage.WithVerbatim(ctx, kind)
 		}
 		if found == nil {
@@ -39,34 +41,46 @@ func withVerbatim(h http.Handler) http.Handler {
 		if !empty.buffering {
 			return // the response has been passed through
 		}
-		list, err := fillList(empty.body.Bytes(), found.Records)
+		var list runtime.Encoder
+		var err error
+		if mediaType == runtime.ContentTypeJSON {
+			list, err = fillJSONList(empty.body.Bytes(), kind, found.Records)
+		} else {
+			list, err = fillList(empty.body.Bytes(), found.Records)
+		}
 		if err != nil {
 			writeStatus(w, apierrors.NewInternalError(err).Status())
 			return
 		}
-		responsewriters.SerializeObject(runtime.ContentTypeProtobuf, list, w, r, http.StatusOK, nil)
+		responsewriters.SerializeObject(mediaType, list, w, r, http.StatusOK, nil)
 	})
 }
 
-// listedAsStored returns the kind that r lists if the stored version and encoding can be served, or nil. That
-// excludes an Accept header with parameters (as for a Table), a list as of a past time, and the kinds of
-// troupe.sh, which are stored as JSON.
-func listedAsStored(r *http.Request) *api.Kind {
+// listedAsStored returns the kind that r lists and the response's media type, or nil if the stored bytes cannot
+// serve r. That is so for an Accept header with parameters (as for a Table), YAML, indented JSON, another version
+// than the stored one, a list as of a past time, and the kinds of troupe.sh, which are not stored as protobuf.
+func (s *Server) listedAsStored(r *http.Request) (kind *api.Kind, mediaType string) {
 	info, _ := request.RequestInfoFrom(r.Context())
-	accept := r.Header.Get("Accept")
-	first, _, _ := strings.Cut(accept, ",")
-	plainProtobuf := first == runtime.ContentTypeProtobuf && !strings.Contains(accept, ";")
-	if info.Verb != "list" || !plainProtobuf || r.Header.Get(pastHeader) != "" {
-		return nil
+	hasParameters := strings.Contains(r.Header.Get("Accept"), ";")
+	if info.Verb != "list" || hasParameters || r.Header.Get(pastHeader) != "" {
+		return nil, ""
 	}
 	if a := audit.AuditContextFrom(r.Context()); a != nil && a.GetEventLevel() == auditapi.LevelRequestResponse { // the audit event needs the decoded items
-		return nil
+		return nil, ""
 	}
-	kind := api.KindFor(schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}.String())
+	kind = api.KindFor(schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}.String())
 	if kind == nil || kind.JSON || kind.Group != info.APIGroup || kind.Version != info.APIVersion {
-		return nil
+		return nil, ""
 	}
-	return kind
+	_, format, err := negotiation.NegotiateOutputMediaType(r, s.codecs, negotiation.DefaultEndpointRestrictions)
+	if err != nil {
+		return nil, "" // Kubernetes' handler reports it
+	}
+	compactJSON := format.MediaType == runtime.ContentTypeJSON && format.Serializer != format.PrettySerializer
+	if !compactJSON && format.MediaType != runtime.ContentTypeProtobuf {
+		return nil, ""
+	}
+	return kind, format.MediaType
 }
 
 // emptyListWriter holds back a list that lacks its items, and passes any other response through.

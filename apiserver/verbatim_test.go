@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 )
 
-// Protobuf lists are assembled from the stored bytes, without decoding. The response must be identical to that of
+// Protobuf and JSON lists are assembled from the stored bytes, without decoding. The response must be identical to that of
 // Kubernetes' encoder, including errors and compression.
 func TestVerbatimListsMatchKubernetesEncoding(t *testing.T) {
 	t.Parallel()
@@ -37,12 +37,14 @@ func TestVerbatimListsMatchKubernetesEncoding(t *testing.T) {
 	page := must.Get(s.Client("").CoreV1().Pods("").List(t.Context(), metav1.ListOptions{Limit: 7}))(t)
 	for _, path := range []string{
 		"pods", "pods?limit=7", "pods?limit=7&continue=" + page.Continue, "pods?labelSelector=third%3D1&limit=4", "pods?labelSelector=none", "pods?labelSelector=%21%21",
-		"namespaces/default/pods?fieldSelector=metadata.name%3Dp3", "namespaces", "nodes", "services", "configmaps",
+		"namespaces/default/pods?fieldSelector=metadata.name%3Dp3", "namespaces", "nodes", "services", "configmaps", "pods?pretty=true",
 	} {
-		head, got := get(path, runtime.ContentTypeProtobuf+", */*")
-		wantHead, want := get(path, runtime.ContentTypeProtobuf+";q=1") // a parameter selects Kubernetes' encoder
-		if head != wantHead || !bytes.Equal(got, want) {
-			t.Errorf("%s: %s, %d bytes; want %s, %d bytes", path, head, len(got), wantHead, len(want))
+		for _, mediaType := range []string{runtime.ContentTypeProtobuf, runtime.ContentTypeJSON, runtime.ContentTypeYAML, "*/*"} {
+			head, got := get(path, mediaType+", */*")
+			wantHead, want := get(path, mediaType+";q=1") // a parameter selects Kubernetes' encoder
+			if head != wantHead || !bytes.Equal(got, want) {
+				t.Errorf("%s as %s: %s, %d bytes; want %s, %d bytes", path, mediaType, head, len(got), wantHead, len(want))
+			}
 		}
 	}
 }
