@@ -164,7 +164,7 @@ registries: test-packages build images docker-registry ## image pulls from docke
 	@$(call roottest,registries,long) -parallel 6 ./test/e2e/registries -args -programs='$(abspath $(or $(PROGRAMS_DIR),bin))' || failed=1; \
 	grep -o 'traffic of [^\\]*' $(RESULTS)/registries.json | sort || true; exit $${failed:-0}
 
-bench: build images node-image consul kubernetes ## run the benchmarks and compare with baselines: plain containerd, rsync, Kubernetes (needs micromamba), …
+bench: build images node-image consul kubernetes previous ## run the benchmarks and compare with baselines: plain containerd, rsync, Kubernetes (needs micromamba), …
 	$(call install,$(TEST_NEEDS) rsync:rsync openssl:openssl wrk:wrk)
 	@$(GO) build -o bin/wireguard-go golang.zx2c4.com/wireguard
 	@go run ./test/bench
