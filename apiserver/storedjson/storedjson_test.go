@@ -79,6 +79,8 @@ func compare(t *testing.T, kind *api.Kind, value []byte) (transcoded bool) {
 
 func TestRandomObjectsOfEveryKindMatchKubernetesEncoding(t *testing.T) {
 	const seeds = 60
+	// Some values of these kinds need the fallback, such as nil or a list in a map.
+	needFallback := []string{"ConfigMap", "Secret", "CertificateSigningRequest", "CustomResourceDefinition"}
 	for _, kind := range api.Kinds() {
 		if kind.JSON {
 			continue
@@ -92,9 +94,12 @@ func TestRandomObjectsOfEveryKindMatchKubernetesEncoding(t *testing.T) {
 					transcoded++
 				}
 			}
-			t.Logf("%d of %d objects needed no fallback", transcoded, seeds)
-			if transcoded < seeds/3 {
-				t.Error("want at least a third")
+			want := seeds
+			if slices.Contains(needFallback, kind.Kind) {
+				want = seeds / 3
+			}
+			if transcoded < want {
+				t.Errorf("%d of %d objects needed no fallback, want at least %d", transcoded, seeds, want)
 			}
 		})
 	}
