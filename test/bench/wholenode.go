@@ -30,13 +30,7 @@ func wholeNode(b *bench) {
 		n.createService("default", app)
 		n.scaleApp(few)
 	})
-	s.compare("whole node: pod created → Ready", 9, 0.11, func(n *node) time.Duration {
-		if n == s.theirs {
-			// kubelet polls its containers each second, so the previous removal must not determine the phase.
-			time.Sleep(rand.N(time.Second))
-		}
-		return n.timePodStart(few)
-	})
+	s.compare("whole node: pod created → Ready", 9, 0.11, func(n *node) time.Duration { return n.timePodStart(few) })
 	s.compareIdle(idlePeriod{what: fmt.Sprint(few, " idle pods"), profile: "few-pods", pods: few, cpuLimit: 0.14, memoryLimit: 0.17})
 	s.compare(fmt.Sprintf("  scaling from %d to %d pods", few, many), 1, 0, func(n *node) time.Duration { return n.scaleApp(many) })
 	s.compareIdle(idlePeriod{what: fmt.Sprint(many, " idle pods"), profile: "many-pods", pods: many, memoryOnly: true, memoryLimit: 0.31})
@@ -56,6 +50,9 @@ func confinedSpec() corev1.PodSpec {
 
 // timePodStart starts one more pod beside those that are running, and removes it.
 func (n *node) timePodStart(running int) time.Duration {
+	// kubelet polls its containers each second, so the previous removal must not determine the phase.
+	// Every node gets the pause, so that each starts from an idle host.
+	time.Sleep(rand.N(time.Second))
 	pod, took := n.createWith(confinedSpec())
 	must.Succeed(n.b, n.api.Delete(context.Background(), pod.Name, metav1.DeleteOptions{}))
 	n.awaitPodCount(running)
