@@ -36,20 +36,32 @@ func Measure(prepare, operation func()) Cost {
 // Flat fails the test if ten times the usual size needs more than 1.5 times the allocations or bytes.
 func Flat(t testing.TB, usual int, costAt func(size int) Cost) {
 	t.Helper()
-	if bytesRatio := FlatCount(t, usual, costAt); bytesRatio > maxRatio {
+	small, large := compareCounts(t, usual, costAt)
+	if bytesRatio := ratio(small.Bytes, large.Bytes); bytesRatio > maxRatio {
 		t.Errorf("the allocated bytes grow %.2f times, want at most %.1f", bytesRatio, maxRatio)
 	}
 }
 
-// FlatCount is [Flat] for an operation whose result grows with the size. It limits only the number of allocations.
-func FlatCount(t testing.TB, usual int, costAt func(size int) Cost) (bytesRatio float64) {
+// Linear is [Flat] for an operation whose result lists every item. Each added item may cost bytesPerItem.
+func Linear(t testing.TB, usual, bytesPerItem int, costAt func(size int) Cost) {
 	t.Helper()
-	small, large := costAt(usual), costAt(factor*usual)
-	countRatio := float64(large.Allocations) / float64(max(small.Allocations, 1))
-	bytesRatio = float64(large.Bytes) / float64(max(small.Bytes, 1))
+	small, large := compareCounts(t, usual, costAt)
+	addedItems := (factor - 1) * usual
+	if got := (int(large.Bytes) - int(small.Bytes)) / addedItems; got > bytesPerItem {
+		t.Errorf("each added item allocates %d bytes, want at most %d", got, bytesPerItem)
+	}
+}
+
+// compareCounts measures both sizes, and limits the growth of the number of allocations.
+func compareCounts(t testing.TB, usual int, costAt func(size int) Cost) (small, large Cost) {
+	t.Helper()
+	small, large = costAt(usual), costAt(factor*usual)
+	countRatio, bytesRatio := ratio(small.Allocations, large.Allocations), ratio(small.Bytes, large.Bytes)
 	t.Logf("size %d: %+v; size %d: %+v; ratios %.2f and %.2f", usual, small, factor*usual, large, countRatio, bytesRatio)
 	if countRatio > maxRatio {
 		t.Errorf("the number of allocations grows %.2f times, want at most %.1f", countRatio, maxRatio)
 	}
-	return bytesRatio
+	return small, large
 }
+
+func ratio(small, large uint64) float64 { return float64(large) / float64(max(small, 1)) }

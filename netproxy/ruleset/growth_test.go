@@ -11,28 +11,46 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 )
 
-// endpointLossCost measures how the loss of one endpoint becomes a change of the table.
-func endpointLossCost(t *testing.T, services, endpoints int) growthtest.Cost {
-	var all []discoveryv1.Endpoint
-	for i := range endpoints {
+func numberedEndpoints(count int) (all []discoveryv1.Endpoint) {
+	for i := range count {
 		all = append(all, endpoint(fmt.Sprintf("10.64.%d.%d", i/250, i%250+1), "n1"))
 	}
-	web := service("web")
+	return all
+}
+
+func computeWithEndpoints(s *corev1.Service, endpoints []discoveryv1.Endpoint) Service {
+	return Compute(s, []*discoveryv1.EndpointSlice{slice(s, endpoints...)}, env.Node, "")
+}
+
+// endpointLossCost measures Plan.Set after the loss of one endpoint.
+func endpointLossCost(t *testing.T, services, endpoints int) growthtest.Cost {
+	all := numberedEndpoints(endpoints)
 	plan := NewPlan(env, NewRules())
-	apply := func(s *corev1.Service, endpoints []discoveryv1.Endpoint) {
-		_, _, err := plan.Set(s.Name, Compute(s, []*discoveryv1.EndpointSlice{slice(s, endpoints...)}, env.Node, ""))
+	apply := func(name string, s Service) {
+		_, _, err := plan.Set(name, s)
 		must.Succeed(t, err)
 	}
 	for i := range services - 1 {
 		other := service(fmt.Sprint("other-", i))
 		other.Spec.ClusterIP = fmt.Sprintf("10.96.%d.%d", 1+i/250, i%250+1)
-		apply(other, all)
+		apply(other.Name, computeWithEndpoints(other, all))
 	}
-	return growthtest.Measure(func() { apply(web, all) }, func() { apply(web, all[1:]) })
+	web := service("web")
+	before, after := computeWithEndpoints(web, all), computeWithEndpoints(web, all[1:])
+	return growthtest.Measure(func() { apply(web.Name, before) }, func() { apply(web.Name, after) })
 }
 
 func TestChangeCostDoesNotGrowWithEndpoints(t *testing.T) {
-	growthtest.FlatCount(t, 100, func(endpoints int) growthtest.Cost { return endpointLossCost(t, 1, endpoints) })
+	growthtest.Flat(t, 100, func(endpoints int) growthtest.Cost { return endpointLossCost(t, 1, endpoints) })
+}
+
+// Compute lists every endpoint twice: as a candidate, and in its result.
+func TestComputeCostPerEndpoint(t *testing.T) {
+	const bytesPerEndpoint = 120
+	growthtest.Linear(t, 100, bytesPerEndpoint, func(endpoints int) growthtest.Cost {
+		web, all := service("web"), numberedEndpoints(endpoints)
+		return growthtest.Measure(func() {}, func() { computeWithEndpoints(web, all) })
+	})
 }
 
 func TestChangeCostDoesNotGrowWithServices(t *testing.T) {

@@ -26,6 +26,9 @@ type Plan struct {
 	kernelSlots  map[uint32]Backend     // the backends found in the kernel, by slot
 
 	allPortsEntries map[string]Rule // the rules of allPortsChain, by Service
+
+	// scratch is working memory for arrange and fill, so that a change allocates no set of all backends.
+	scratch map[Backend]bool
 }
 
 // allocation is the assignment of a port's endpoints to slots.
@@ -40,6 +43,8 @@ type allocation struct {
 	// for connections that picked them just before the change.
 	filled  int
 	content portSlots
+	// previous holds the slots before the last change. The next change reuses its memory.
+	previous []slot
 }
 
 // span is a range of indexes in allocation.order.
@@ -65,7 +70,7 @@ func NewPlan(env Env, kernel Rules) *Plan {
 	p := &Plan{
 		env: env, base: env.base(),
 		services: map[string]Service{}, ports: map[string]*allocation{}, claims: map[Key][]claim{},
-		allPortsEntries: map[string]Rule{},
+		allPortsEntries: map[string]Rule{}, scratch: map[Backend]bool{},
 	}
 	used := map[string]block{}
 	for name, c := range kernel.Chains {
@@ -236,7 +241,7 @@ func (p *Plan) assignSlots(port Port) error {
 	if alloc != nil {
 		before = alloc.order
 	}
-	order, cluster, local := layout(before, port)
+	order, cluster, local := p.layout(before, port)
 	if len(order) == 0 {
 		p.releaseSlots(port.Name)
 		return nil
@@ -254,7 +259,7 @@ func (p *Plan) assignSlots(port Port) error {
 	alloc.any = cluster
 	alloc.local = local
 	alloc.filled = max(alloc.filled, len(order))
-	alloc.content = alloc.fill(port)
+	p.fill(alloc, port)
 	p.ports[port.Name] = alloc
 	return nil
 }
@@ -288,23 +293,23 @@ func (p *Plan) adopt(port string) *allocation {
 }
 
 // layout returns a port's backends in slot order, and the spans for port.Any and port.Local. If port.Local
-// is empty, backends keep their positions in before where possible.
-func layout(before []Backend, port Port) (order []Backend, cluster, local span) {
-	all := backends(port.Any)
+// is empty, backends keep their positions in before where possible. It may overwrite before.
+func (p *Plan) layout(before []Backend, port Port) (order []Backend, cluster, local span) {
+	all := port.Any
 	if !slices.ContainsFunc(port.Fronts, func(f Front) bool { return f.Way != InsideLocal }) {
 		all = nil // no frontend uses port.Any
 	}
 	if len(port.Local) == 0 {
-		return arrange(before, all), span{0, len(all)}, span{}
+		return p.arrange(before, all), span{0, len(all)}, span{}
 	}
 	order = backends(port.Local)
 	local = span{0, len(order)}
-	rest := slices.DeleteFunc(slices.Clone(all), func(b Backend) bool { return slices.Contains(order, b) })
+	rest := slices.DeleteFunc(backends(all), func(b Backend) bool { return slices.Contains(order, b) })
 	if len(all) == 0 || len(rest)+len(order) == len(all) { // port.Any is unused, or includes all local endpoints
 		return append(order, rest...), span{0, len(all)}, local
 	}
 	// Some local endpoints are not in port.Any, as when they are terminating, so the spans cannot overlap.
-	return append(order, all...), span{len(order), len(all)}, local
+	return append(order, backends(all)...), span{len(order), len(all)}, local
 }
 
 func backends(endpoints []Endpoint) []Backend {
@@ -315,33 +320,34 @@ func backends(endpoints []Endpoint) []Backend {
 	return out
 }
 
-// arrange orders wanted so that backends keep their indexes in before where possible. The others fill the
-// gaps.
-func arrange(before, wanted []Backend) []Backend {
-	out := make([]Backend, len(wanted))
-	left := make(map[Backend]bool, len(wanted))
-	for _, b := range wanted {
-		left[b] = true
+// arrange updates order in place to hold the wanted backends. Backends keep their indexes where possible, and
+// the others fill the gaps.
+func (p *Plan) arrange(order []Backend, wanted []Endpoint) []Backend {
+	unplaced := p.scratch
+	defer clear(unplaced)
+	for _, e := range wanted {
+		unplaced[e.Backend] = true
 	}
-	taken := make([]bool, len(wanted))
-	for i, b := range before[:min(len(before), len(wanted))] {
-		if left[b] {
-			delete(left, b)
-			out[i], taken[i] = b, true
+	order = order[:min(len(order), len(wanted))]
+	var gaps []int
+	for i, b := range order {
+		if !unplaced[b] {
+			gaps = append(gaps, i)
 		}
+		delete(unplaced, b)
 	}
-	i := 0
-	for _, b := range wanted {
-		if !left[b] {
+	for _, e := range wanted {
+		if !unplaced[e.Backend] {
 			continue
 		}
-		for taken[i] {
-			i++
+		if len(gaps) == 0 {
+			order = append(order, e.Backend)
+		} else {
+			order[gaps[0]] = e.Backend
+			gaps = gaps[1:]
 		}
-		out[i] = b
-		i++
 	}
-	return out
+	return order
 }
 
 // The name prefixes of a port's chains.

@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -218,7 +217,7 @@ func endpoints(f clusternet.Family, sp corev1.ServicePort, endpointSlices []*dis
 	for _, s := range endpointSlices {
 		total += len(s.Endpoints)
 	}
-	byBackend := make(map[Backend]candidate, total)
+	all := make([]candidate, 0, total)
 	for _, s := range endpointSlices {
 		if _, headless := s.Labels[headlessLabel]; headless || s.AddressType != f.AddressType() {
 			continue
@@ -236,17 +235,26 @@ func endpoints(f clusternet.Family, sp corev1.ServicePort, endpointSlices []*dis
 				}
 				c.hints = hintsOf(e, node, zone)
 				c.Port = uint16(*port.Port)
-				if old, twice := byBackend[c.Backend]; !twice || !old.ready && c.ready { // of duplicates, a ready one wins
-					byBackend[c.Backend] = c
-				}
+				all = append(all, c)
 			}
 		}
 	}
-	all := slices.AppendSeq(make([]candidate, 0, len(byBackend)), maps.Values(byBackend))
+	// Of duplicates, the first ready one wins.
+	slices.SortStableFunc(all, func(a, b candidate) int {
+		return cmp.Or(a.compare(b.Backend), cmp.Compare(readyFirst(a), readyFirst(b)))
+	})
+	all = slices.CompactFunc(all, func(a, b candidate) bool { return a.Backend == b.Backend })
 	slices.SortFunc(all, func(a, b candidate) int {
 		return cmp.Or(cmp.Compare(localFirst(a), localFirst(b)), a.compare(b.Backend))
 	})
 	return all
+}
+
+func readyFirst(c candidate) int {
+	if c.ready {
+		return 0
+	}
+	return 1
 }
 
 func localFirst(c candidate) int {

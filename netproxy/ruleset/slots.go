@@ -6,15 +6,16 @@ type slot struct {
 	canHairpin bool
 }
 
-// portSlots is the content of a port's filled slots. It is never modified.
+// portSlots is the content of a port's filled slots. It stays valid for one further change of the port.
 type portSlots struct {
 	base  uint32
 	slots []slot
 }
 
-// fill returns the content of the slots that alloc has assigned to port.
-func (alloc *allocation) fill(port Port) portSlots {
-	canHairpin := make(map[Backend]bool, len(alloc.order))
+// fill updates the content of the slots that alloc has assigned to port.
+func (p *Plan) fill(alloc *allocation, port Port) {
+	canHairpin := p.scratch
+	defer clear(canHairpin)
 	for _, endpoints := range [][]Endpoint{port.Any, port.Local} {
 		for _, e := range endpoints {
 			canHairpin[e.Backend] = e.Self
@@ -25,15 +26,16 @@ func (alloc *allocation) fill(port Port) portSlots {
 	if filler.count == 0 {
 		filler = alloc.local
 	}
-	slots := make([]slot, alloc.filled)
-	for i := range slots {
+	slots := alloc.previous[:0]
+	for i := range alloc.filled {
 		b := alloc.order[filler.start+i%filler.count]
 		if i < len(alloc.order) {
 			b = alloc.order[i]
 		}
-		slots[i] = slot{b, canHairpin[b]}
+		slots = append(slots, slot{b, canHairpin[b]})
 	}
-	return portSlots{alloc.base, slots}
+	alloc.previous = alloc.content.slots
+	alloc.content = portSlots{alloc.base, slots}
 }
 
 // slotsOf returns the slots of a Service, by port name.

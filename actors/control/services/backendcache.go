@@ -1,6 +1,8 @@
 package services
 
 import (
+	"slices"
+
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
@@ -37,17 +39,15 @@ func (c *backendCache) backends(hub *journal.State, svc *corev1.Service) []*back
 		return nodes[name]
 	}
 	records := hub.Labelled(svc.Namespace, svc.Spec.Selector)
-	previous := c.pods
-	c.pods = make([]cachedPod, len(records))
 	all := make([]*backend, 0, len(records))
 	for i, record := range records {
-		for len(previous) > 0 && previous[0].name < record.Key.Name {
-			previous = previous[1:]
+		for i < len(c.pods) && c.pods[i].name < record.Key.Name {
+			c.pods = slices.Delete(c.pods, i, i+1)
 		}
-		var entry cachedPod
-		if len(previous) > 0 {
-			entry = previous[0]
+		if i == len(c.pods) || c.pods[i].name != record.Key.Name {
+			c.pods = slices.Insert(c.pods, i, cachedPod{})
 		}
+		entry := c.pods[i]
 		samePod := entry.name == record.Key.Name && entry.seq == record.Seq
 		if !samePod || entry.node != factsOf(entry.nodeName) {
 			p := journal.MustDecode[*corev1.Pod](record)
@@ -61,6 +61,7 @@ func (c *backendCache) backends(hub *journal.State, svc *corev1.Service) []*back
 			all = append(all, entry.backend)
 		}
 	}
+	c.pods = slices.Delete(c.pods, len(records), len(c.pods))
 	return all
 }
 

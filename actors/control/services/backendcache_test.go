@@ -169,11 +169,12 @@ func podEventCost(t *testing.T, endpoints, otherApps int) growthtest.Cost {
 	})
 }
 
-// The bytes must grow, because the Endpoints object lists every address.
-func TestPodEventCostDoesNotGrowWithEndpoints(t *testing.T) {
-	for _, usual := range []int{10, 100} {
-		growthtest.FlatCount(t, usual, func(endpoints int) growthtest.Cost { return podEventCost(t, endpoints, 0) })
-	}
+// The Endpoints object lists every address. Up to sliceMax endpoints, so does the changed EndpointSlice.
+func TestPodEventCostPerEndpoint(t *testing.T) {
+	const bytesInOneSlice, bytesInManySlices = 350, 120
+	costAt := func(endpoints int) growthtest.Cost { return podEventCost(t, endpoints, 0) }
+	growthtest.Linear(t, sliceMax/10, bytesInOneSlice, costAt)
+	growthtest.Linear(t, sliceMax, bytesInManySlices, costAt)
 }
 
 func TestPodEventCostDoesNotGrowWithOtherApps(t *testing.T) {

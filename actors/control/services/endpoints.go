@@ -14,6 +14,7 @@ import (
 	kubeendpoints "k8s.io/kubernetes/pkg/api/v1/endpoints"
 	"k8s.io/utils/ptr"
 
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
@@ -44,6 +45,12 @@ func endpointsOf(svc *corev1.Service, was *corev1.Endpoints, backends []*backend
 		e.Subsets = slices.DeleteFunc(e.Subsets, func(s corev1.EndpointSubset) bool { return len(s.Addresses)+len(s.NotReadyAddresses) == 0 })
 	}
 	return e
+}
+
+// sameEndpointsObject is [api.Same], but detects a change of readiness without encoding all addresses.
+func sameEndpointsObject(a, b *corev1.Endpoints) bool {
+	sameReadyCount := func(a, b corev1.EndpointSubset) bool { return len(a.Addresses) == len(b.Addresses) }
+	return slices.EqualFunc(a.Subsets, b.Subsets, sameReadyCount) && api.Same(a, b)
 }
 
 // ownerReferences returns the references for an object that svc controls.
@@ -86,6 +93,10 @@ func subsets(svc *corev1.Service, backends []*backend) (all []corev1.EndpointSub
 
 // splitByPorts returns the included backends in lists that have the same target ports. There is usually one list.
 func splitByPorts(backends []*backend, include func(*backend) bool) (lists [][]*backend) {
+	differs := func(b *backend) bool { return !include(b) || !slices.Equal(b.ports, backends[0].ports) }
+	if len(backends) > 0 && !slices.ContainsFunc(backends, differs) {
+		return [][]*backend{backends}
+	}
 	for _, b := range backends {
 		if !include(b) {
 			continue

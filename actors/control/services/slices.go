@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -92,9 +93,18 @@ func reconcileSlices(have []*discoveryv1.EndpointSlice, want map[groupKey]*group
 	return changes
 }
 
+// endpointSets holds empty maps for reconcileGroup, so that a change allocates no set of all endpoints.
+var endpointSets = sync.Pool{New: func() any { return endpointSet{} }}
+
+type endpointSet map[endpointID]*discoveryv1.Endpoint
+
 // reconcileGroup does the work of reconcileSlices for one group.
 func reconcileGroup(have []*discoveryv1.EndpointSlice, want *group, blank func() *discoveryv1.EndpointSlice) (changes []command.Change) {
-	unplaced := make(map[endpointID]*discoveryv1.Endpoint, len(want.endpoints))
+	unplaced := endpointSets.Get().(endpointSet)
+	defer func() {
+		clear(unplaced)
+		endpointSets.Put(unplaced)
+	}()
 	for _, e := range want.endpoints {
 		unplaced[identity(e)] = e
 	}

@@ -252,7 +252,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		changes = deleteSlices(mirrored)
 		if want := endpointsOf(svc, endpoints, backends); endpoints == nil {
 			changes = append(changes, command.Change{Op: command.Create, Key: api.KeyOf(want), Object: want})
-		} else if !api.Same(endpoints, want) {
+		} else if !sameEndpointsObject(endpoints, want) {
 			changes = append(changes, command.Replace(endpoints, want))
 		}
 		changes = append(changes, reconcileSlices(own, groups(svc, backends), func() *discoveryv1.EndpointSlice { return newSlice(svc) })...)
