@@ -86,8 +86,13 @@ func EndOf(a netip.Addr) MAC {
 	return MAC{0x0a, 0x59, b[0], b[1], b[2], b[3]}
 }
 
-// Hop returns a node's own address in its pod CIDR, which is the first host address.
-func Hop(pods netip.Prefix) netip.Addr { return pods.Masked().Addr().Next() }
+// Hop returns a node's own address in its pod CIDR, which is the first host address. Without a CIDR, it returns the zero Addr.
+func Hop(pods netip.Prefix) netip.Addr {
+	if !pods.IsValid() {
+		return netip.Addr{} // its Next is invalid too, but does not equal it
+	}
+	return pods.Masked().Addr().Next()
+}
 
 // Tunnel is this node's VXLAN interface.
 type Tunnel struct {

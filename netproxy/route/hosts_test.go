@@ -104,6 +104,9 @@ func syncRoutes(t testing.TB, hosts ...*host) {
 		if err := h.routes.Change(t.Context(), pathset.Diff(there, w.Paths)); err != nil {
 			t.Fatal(err)
 		}
+		if there, err = h.routes.Read(t.Context()); err != nil || !pathset.Diff(there, w.Paths).Empty() {
+			t.Fatalf("after the change, got the error %v and\n%v\nwant\n%v", err, there, w.Paths)
+		}
 		h.setMTU(t, w.MTU)
 	}
 }

@@ -29,6 +29,7 @@ type fixture struct {
 	reports   int  // of the mode
 	reads     int
 	probeErr  error
+	forgetful bool // the kernel accepts changes, but does not keep them
 }
 
 func run(t *testing.T, body func(*fixture)) {
@@ -87,6 +88,13 @@ func (f *fixture) Next(int) ([]feed.ObjectChange, bool, error) {
 func (f *fixture) Read(ctx context.Context) (pathset.Paths, error) {
 	f.reads++
 	return f.Routes.Read(ctx)
+}
+
+func (f *fixture) Change(ctx context.Context, c pathset.Change) error {
+	if f.forgetful {
+		return nil
+	}
+	return f.Routes.Change(ctx, c)
 }
 
 func (f *fixture) Ask(ctx context.Context, q pathset.Question) (pathset.Answer, error) {

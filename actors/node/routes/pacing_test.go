@@ -67,3 +67,18 @@ func TestChangesOfNodesShareAReadInLargeClusters(t *testing.T) {
 		})
 	}
 }
+
+func TestASyncThatChangesNothingBacksOff(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.forgetful, f.reads = true, 0
+		f.put(node("a", 1, ""), node("b", 2, ""))
+		if f.reads != maxWrites+1 {
+			t.Errorf("%d reads before the backoff, want %d", f.reads, maxWrites+1)
+		}
+		f.forgetful = false
+		f.Advance(retryMax)
+		if paths, err := f.Read(t.Context()); err != nil || len(paths.Routes) != 1 {
+			t.Errorf("got the routes %v and the error %v, want the route to node b", paths.Routes, err)
+		}
+	})
+}

@@ -38,6 +38,9 @@ const nodes = "nodes"
 // quietRetries is how often the routes wait for their source address before that is logged.
 const quietRetries = 5
 
+// maxWrites is how often one sync writes the same desired routes before it backs off.
+const maxWrites = 3
+
 // Config holds the actor's dependencies.
 type Config struct {
 	Kernel  mailbox.Kernel // provides the clock, timers and background calls; not the Linux kernel
@@ -72,6 +75,7 @@ type routes struct {
 	pacing   bool // nextRead is due within settleMax, and changes of Nodes wait for it
 	stale    bool // the actual or desired routes may have changed since the last read
 	inSync   bool // the kernel had the desired routes, which have not changed since
+	writes   int  // in this sync, since the desired routes changed
 	failures int  // consecutive, since the desired routes changed
 	failing  bool // a failure was logged, and no recovery yet
 
@@ -141,7 +145,7 @@ func (r *routes) nodesChanged(ctx actor.Context, changes []feed.ObjectChange) {
 func (r *routes) desiredChanged(ctx actor.Context) {
 	r.stale = true
 	r.inSync = false
-	r.failures = 0
+	r.writes, r.failures = 0, 0
 	if !r.syncing && !r.pacing {
 		r.read(ctx)
 	}
@@ -197,11 +201,17 @@ func (r *routes) readDone(ctx actor.Context, host hostNetwork, err error) {
 	}
 	r.syncing = false
 	r.inSync = true
-	r.failures = 0
+	r.writes, r.failures = 0, 0
 	r.readIfStale(ctx)
 }
 
 func (r *routes) write(ctx actor.Context, diff pathset.Change) {
+	if r.writes == maxWrites {
+		r.config.Log.Warn("the routes to other nodes' pods still differ after each update: check whether another program manages them")
+		r.retry(ctx)
+		return
+	}
+	r.writes++
 	if r.inSync {
 		r.inSync = false
 		r.config.Log.Warn("another process changed the routes to other nodes' pods, restoring them")
@@ -228,6 +238,7 @@ func (r *routes) writeDone(ctx actor.Context, err error) {
 // retry ends a failed sync, and backs off.
 func (r *routes) retry(ctx actor.Context) {
 	r.syncing = false
+	r.writes = 0
 	r.failures++
 	if !r.nextRead.Pending() {
 		r.readAfter(ctx, backoff.Delay(r.failures, retryMin, retryMax))
