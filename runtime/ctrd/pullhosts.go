@@ -55,7 +55,7 @@ func (r *Runtime) openHosts(ctx context.Context, fullName string, auth container
 		return nil, err
 	}
 	for i, host := range h.settings.Hosts {
-		observed := &observedHost{name: host.Host, login: h.login(host), next: host.Client.Transport}
+		observed := &observedHost{name: host.Host, plainHTTP: host.Scheme == "http", login: h.login(host), next: host.Client.Transport}
 		h.observed = append(h.observed, observed)
 		h.settings.Hosts[i].Client = &http.Client{Transport: observed}
 		h.settings.Hosts[i].Authorizer = h.authorizer(host)
@@ -100,18 +100,38 @@ func (h *pullHosts) authorizer(host docker.RegistryHost) docker.Authorizer {
 }
 
 // explain classifies a pull's error, and adds the hosts' problems. containerd reports only one host's error, so a
-// mirror's refusal can hide that the registry is unavailable.
+// mirror's response can hide the registry's.
 func (h *pullHosts) explain(err error) error {
 	err = pullError(err)
 	if n := len(h.observed); n > 1 {
-		if outage := h.observed[n-1].outage(); outage != nil {
-			err = fmt.Errorf("%w; %w", err, outage)
-		}
+		err = h.withOriginResult(err, h.observed[:n-1], h.observed[n-1])
 	}
 	for _, problem := range h.problems() {
 		err = fmt.Errorf("%w; %s", err, problem)
 	}
+	for _, host := range h.observed {
+		if registries.IsMirror(host.name, h.registry) && host.denied() {
+			return pod.MirrorDeniedError{Err: err}
+		}
+	}
 	return err
+}
+
+// withOriginResult corrects a pull's error with the result of origin, the host that is tried last.
+func (h *pullHosts) withOriginResult(err error, mirrors []*observedHost, origin *observedHost) error {
+	if errors.Is(err, container.ErrDenied) && origin.notFound() {
+		return fmt.Errorf("%s: %w", origin.name, container.ErrNotFound)
+	}
+	outage := origin.outage()
+	if outage == nil {
+		return err
+	}
+	for _, mirror := range mirrors {
+		if mirror.notFound() {
+			err = fmt.Errorf("%w; mirror %s does not have the image: check the image's name, and the mirror's URL and override_path in %s", err, mirror.name, h.settings.File)
+		}
+	}
+	return fmt.Errorf("%w; %w", err, outage)
 }
 
 // problems describes what an administrator can correct.
@@ -137,12 +157,14 @@ func (h *pullHosts) problemOf(host *observedHost) string {
 		file = filepath.Join(h.certsDir, h.registry, "hosts.toml")
 	}
 	var notTLS tls.RecordHeaderError
-	denied := status == http.StatusUnauthorized || status == http.StatusForbidden
+	denied := host.denied()
 	switch {
 	case errors.As(err, &notTLS) && string(notTLS.RecordHeader[:]) == "HTTP/":
 		return fmt.Sprintf(`%s uses plain HTTP: to allow that, %s "http://%s" in %s`, subject, setting, host.name, file)
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return fmt.Sprintf(`%s has a certificate from an unknown CA: set ca = "ca.crt" for it in %s, and put the CA's certificate beside that file`, subject, file)
+		return fmt.Sprintf(`%s has a certificate from an unknown CA: its ca setting in %s is missing or names another CA: set ca to the certificate file of the CA that signed it`, subject, file)
+	case host.plainHTTP && status == http.StatusBadRequest:
+		return fmt.Sprintf(`%s responded to plain HTTP with 400 Bad Request: if it uses TLS, %s "https://%s" in %s`, subject, setting, host.name, file)
 	case !isMirror:
 		return ""
 	case err != nil:
@@ -152,7 +174,7 @@ func (h *pullHosts) problemOf(host *observedHost) string {
 	case denied && h.loginByHost:
 		return subject + " refused its login: correct its entry in the node's registryAuth file"
 	case denied:
-		return fmt.Sprintf("%s refused the credentials for %s: give them access to the mirror, or use registryAuth instead", subject, h.registry)
+		return fmt.Sprintf("%s refused the credentials for %s: give them access to the mirror, or give the mirror its own entry in the node's registryAuth file", subject, h.registry)
 	case status >= http.StatusBadRequest && status != http.StatusNotFound: // a mirror need not have every image
 		return fmt.Sprintf("%s responded with %d %s: repair it, or remove it from %s", subject, status, http.StatusText(status), file)
 	}
@@ -161,9 +183,10 @@ func (h *pullHosts) problemOf(host *observedHost) string {
 
 // observedHost is a transport that remembers the result of its latest request.
 type observedHost struct {
-	name  string
-	login container.Auth
-	next  http.RoundTripper
+	name      string
+	plainHTTP bool
+	login     container.Auth
+	next      http.RoundTripper
 
 	mu     sync.Mutex
 	status int
@@ -194,6 +217,16 @@ func (o *observedHost) outage() error {
 		return nil
 	}
 	return fmt.Errorf("%s: %w: %w", o.name, container.ErrUnreachable, err)
+}
+
+func (o *observedHost) denied() bool {
+	status, _ := o.lastResult()
+	return status == http.StatusUnauthorized || status == http.StatusForbidden
+}
+
+func (o *observedHost) notFound() bool {
+	status, _ := o.lastResult()
+	return status == http.StatusNotFound
 }
 
 func (o *observedHost) lastResult() (status int, err error) {

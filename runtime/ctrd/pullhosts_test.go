@@ -2,6 +2,7 @@ package ctrd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -37,7 +38,7 @@ func newRefusingHost(t *testing.T, start func(http.Handler) *httptest.Server, st
 }
 
 // pullFailure returns the error of a pull from a registry with that hosts.toml.
-func pullFailure(ctx context.Context, t *testing.T, registry, hostsFile string, auth container.Auth) string {
+func pullFailure(ctx context.Context, t *testing.T, registry, hostsFile string, auth container.Auth) error {
 	r := &Runtime{config: Config{CertsDir: t.TempDir()}}
 	dir := filepath.Join(r.config.CertsDir, registry)
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -48,11 +49,11 @@ func pullFailure(ctx context.Context, t *testing.T, registry, hostsFile string, 
 	}
 	hosts, err := r.openHosts(ctx, registry+"/app:1", auth, &meter{})
 	if err != nil {
-		return err.Error()
+		return err
 	}
 	defer hosts.close()
 	_, _, err = hosts.resolver().Resolve(quiet(ctx), registry+"/app:1")
-	return hosts.explain(err).Error()
+	return hosts.explain(err)
 }
 
 func TestAPullErrorNamesTheHostAndTheRemedy(t *testing.T) {
@@ -64,13 +65,28 @@ func TestAPullErrorNamesTheHostAndTheRemedy(t *testing.T) {
 		{plain, "\nserver = http://" + plain, "hosts.toml is invalid and ignored: line 2"},
 		{plain, `ca = "missing.crt"`, "invalid registry settings in"},
 		{plain, `server = "https://` + plain + `"`, `uses plain HTTP: to allow that, set server to "http://` + plain},
-		{private, `server = "https://` + private + `"`, "unknown CA: set ca"},
+		{private, `server = "https://` + private + `"`, "is missing or names another CA"},
+		{private, `server = "http://` + private + `"`, `if it uses TLS, set server to "https://` + private},
+		{broken, `[host."http://` + plain + `"]`, "mirror " + plain + " does not have the image"},
 		{plain, `[host."http://` + broken + `"]`, "mirror " + broken + " responded with 502"},
 		{broken, `[host."http://` + plain + `"]`, broken + ": " + container.ErrUnreachable.Error()},
 	} {
-		if got := pullFailure(t.Context(), t, c.registry, c.file, container.Auth{}); !strings.Contains(got, c.want) {
+		if got := pullFailure(t.Context(), t, c.registry, c.file, container.Auth{}).Error(); !strings.Contains(got, c.want) {
 			t.Errorf("with %q: got %q, want %q", c.file, got, c.want)
 		}
+	}
+}
+
+func TestAMirrorsRefusalDoesNotHideAMissingTag(t *testing.T) {
+	t.Parallel()
+	origin := newRefusingHost(t, httptest.NewServer, http.StatusNotFound)
+	mirror := newRefusingHost(t, httptest.NewServer, http.StatusUnauthorized)
+	err := pullFailure(t.Context(), t, origin.name, `[host."http://`+mirror.name+`"]`, container.Auth{Username: "ann", Password: "a"})
+	if !errors.Is(err, container.ErrNotFound) || errors.Is(err, container.ErrDenied) {
+		t.Errorf("got %v, want ErrNotFound without ErrDenied", err)
+	}
+	if !errors.As(err, new(pod.MirrorDeniedError)) {
+		t.Errorf("got %v, want a MirrorDeniedError", err)
 	}
 }
 
@@ -84,7 +100,7 @@ func TestAMirrorGetsItsOwnNodeLogin(t *testing.T) {
 	}
 	check := func(ctx context.Context, wantUser, wantError string) {
 		t.Helper()
-		got := pullFailure(ctx, t, origin.name, `[host."http://`+mirror.name+`"]`, container.Auth{Username: "ann", Password: "a"})
+		got := pullFailure(ctx, t, origin.name, `[host."http://`+mirror.name+`"]`, container.Auth{Username: "ann", Password: "a"}).Error()
 		if mirror.user.Load() != wantUser || origin.user.Load() != "ann" {
 			t.Errorf("the mirror got %q and the registry %q, want %q and ann", mirror.user.Load(), origin.user.Load(), wantUser)
 		}
@@ -107,7 +123,7 @@ func TestARedirectSelectsNoOtherNodeLogin(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, auth := range []container.Auth{{}, {Username: "ann", Password: "a"}} {
-		pullFailure(pod.WithMirrorLogins(t.Context(), keys), t, registry.Listener.Addr().String(), "", auth)
+		_ = pullFailure(pod.WithMirrorLogins(t.Context(), keys), t, registry.Listener.Addr().String(), "", auth)
 		if got := target.user.Load(); got != auth.Username {
 			t.Errorf("the redirect's target got the login %q, want %q", got, auth.Username)
 		}

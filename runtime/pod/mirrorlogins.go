@@ -19,6 +19,15 @@ func (k *Keyring) MirrorLogin(repository string) container.Auth {
 	return container.Auth{Username: found[0].Username, Password: found[0].Password}
 }
 
+// MirrorDeniedError marks the error of a pull during which a mirror refused access.
+type MirrorDeniedError struct{ Err error }
+
+// Error implements error.
+func (e MirrorDeniedError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the pull's error.
+func (e MirrorDeniedError) Unwrap() error { return e.Err }
+
 type mirrorLoginsKey struct{}
 
 // WithMirrorLogins returns a context whose pulls send their credentials only to the image's registry.
