@@ -2,6 +2,7 @@ package images
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -88,11 +89,23 @@ func runPull(ctx context.Context, r container.Runtime, cluster Cluster, keys *po
 		failed = append(failed, err)
 		progress.Report(ctx) // the timeouts of many pull secrets must not add up to an overdue call
 	}
+	// The node can have a login for a mirror without having one for the registry.
+	nodeLoginsUntried := keys != nil && !slices.ContainsFunc(p.auths, p.usesNodeLogins)
+	if nodeLoginsUntried && slices.ContainsFunc(failed, isMirrorDenied) {
+		found, err := pull(pod.WithMirrorLogins(ctx, keys), p.name, container.Auth{}, p.progress)
+		if err == nil {
+			return found, nil
+		}
+		// Not wrapped: a private registry denies this anonymous attempt, which must not hide a missing tag.
+		failed = append(failed, errors.New("with only the node's mirror logins: "+err.Error()))
+	}
 	if len(failed) == 1 {
 		return container.Image{}, joinErrors(p.providerErr, failed[0])
 	}
 	return container.Image{}, joinErrors(p.providerErr, utilerrors.NewAggregate(failed))
 }
+
+func isMirrorDenied(err error) bool { return errors.As(err, new(pod.MirrorDeniedError)) }
 
 // pulled handles the result of a pull.
 func (i *images) pulled(ctx actor.Context, p *pull, found container.Image, err error) {
