@@ -68,7 +68,8 @@ func callEveryMethod(ctx context.Context, c *sdk.Client, except ...string) map[s
 
 func sampleArgument(of reflect.Type) reflect.Value {
 	adopt := sdk.AdoptOptions{Node: "a", Disk: &messages.Disk{Id: "a"}}
-	for _, sample := range []any{configMap("a"), "a", bytes.NewBufferString("data"), adopt, sdk.MoveOptions{Node: "a"}} {
+	volume := sdk.PodVolume{Pod: &corev1.Pod{}}
+	for _, sample := range []any{configMap("a"), "a", bytes.NewBufferString("data"), adopt, volume, sdk.MoveOptions{Node: "a"}} {
 		if v := reflect.ValueOf(sample); v.CanConvert(of) {
 			return v.Convert(of)
 		}
