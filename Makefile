@@ -197,7 +197,8 @@ CONCURRENT = ./test/sdk $(call dirs,$(filter-out %_test.go %.pb.go ./test/% ./ex
 REPETITIVE := TestTheNodeConvergesAfterRandomFaults TestTheAnswersAreThoseOfKubernetes TestSnapshotRoundTrip \
 	TestADamagedSnapshotIsFound TestFaultsBySeed TestPastMatchesEarlierStates TestUpdatesAddUpToTheWholeTable \
 	TestCostGrowsNoFasterThanInput TestPagesShowAnyText TestPagesDoNotDependOnAnotherNamespace TestNamespaceLimit \
-	TestStateBackupsRotatePerCluster TestANamespaceLeavesOthersAShareOfADomain
+	TestStateBackupsRotatePerCluster TestANamespaceLeavesOthersAShareOfADomain \
+	TestRandomObjectsOfEveryKindMatchKubernetesEncoding TestIncrementalDecisionsEqualFullOnes
 
 race: ## unit tests with the race detector, for the packages that share memory between goroutines
 	$(call install,gcc:gcc)

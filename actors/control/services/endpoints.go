@@ -79,7 +79,9 @@ func subsets(svc *corev1.Service, backends []*backend) (all []corev1.EndpointSub
 			list := &subset.NotReadyAddresses
 			if b.ready {
 				list = &subset.Addresses
-				*list = slices.Grow(*list, len(same)-i) // most pods are ready
+				if *list == nil { // most pods are ready
+					*list = make([]corev1.EndpointAddress, 0, len(same)-i)
+				}
 			}
 			*list = append(*list, *b.address)
 		}
