@@ -31,14 +31,14 @@ func TestOtherCredentialsProveEachLayer(t *testing.T) {
 	}
 }
 
-// Ann's stalled pull has finished and partial layers. Bob's pulls neither use them nor wait for them.
+// Ann's stalled pull has finished and partial layers. Bob's pulls do not use them, and succeed while her registry is silent.
 func TestAnUnfinishedPullProvesNothingForOthers(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	stalled, other, n := s.startRegistry(ann), s.startRegistry(bob), s.startNode()
 	img := busybox(t).extend(t, 3, 4*mib)
 	stalled.pauseAfter(img.size() * 2 / 3)
-	wait := n.startPulls(ann, stalled.add("ann/app", img))
+	tenant, pods := n.createPods(ann, stalled.add("ann/app", img))
 	stalled.awaitPause()
 	for repository, missing := range map[string]layer{"bob/finished": img[0], "bob/partial": img[3]} {
 		name := other.add(repository, image{missing})
@@ -47,7 +47,8 @@ func TestAnUnfinishedPullProvesNothingForOthers(t *testing.T) {
 	}
 	pull(n, bob, other.add("bob/complete", img))
 	stalled.resume()
-	wait()
+	// On a busy host, the stall outlasts a request's timeout, and the node repeats the pull.
+	tenant.Troupe("wait", "pod/"+pods[0], "--for=jsonpath={.status.phase}=Succeeded", "--timeout", pullTimeout.String())
 }
 
 func TestACacheGetsItsOwnLogin(t *testing.T) {
