@@ -263,6 +263,7 @@ func endsWithCode(s *fixture) {
 	must.Succeed(s, s.Runtime.Signal(s.ctx, "c1", syscall.SIGTERM))
 	all, err := s.Runtime.Containers(s.ctx)
 	must.Succeed(s, err)
+	c.OwnImage = nil // only Container sets it
 	if len(all) != 1 || !cmp.Equal(all[0], c) {
 		s.Errorf("Containers and Container differ: %s", cmp.Diff(all, []container.Container{c}))
 	}

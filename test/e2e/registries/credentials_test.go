@@ -31,7 +31,7 @@ func TestOtherCredentialsProveEachLayer(t *testing.T) {
 	}
 }
 
-// Ann's stalled pull has finished and partial layers. Bob's pulls do not use them, and succeed while her registry is silent.
+// Ann's stalled pull has finished and partial layers. Bob's pulls do not use them, and succeed while her registry is stalled.
 func TestAnUnfinishedPullProvesNothingForOthers(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
