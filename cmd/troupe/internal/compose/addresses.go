@@ -40,7 +40,8 @@ func (u *up) warnOfNewAddresses(ctx context.Context) {
 		before, service := u.existing[key{kindDeployment, name}], u.existing[key{kindService, name}]
 		wasHeadless := service != nil && decode[corev1.Service](service).Spec.ClusterIP == corev1.ClusterIPNone
 		isStable := hasStableAddress(u.existing, s.Name) && u.keepsAddress(s.Name) && !slices.ContainsFunc(u.nodes, ignoresAddressAnnotations)
-		if before == nil || !wasHeadless || isStable || !u.hasNewTemplate(ctx, before) {
+		addressFollowsPod := before != nil && wasHeadless && !isStable
+		if !addressFollowsPod || !u.hasNewTemplate(ctx, before) {
 			continue
 		}
 		var clients []string

@@ -50,7 +50,9 @@ func (u *up) planCopiesOf(ctx context.Context, live *object) error {
 	for _, v := range volumes {
 		claim, obstacle := u.destinationOf(ctx, live, v)
 		hasRival := slices.ContainsFunc(volumes, func(other podVolume) bool {
-			return other.Path == v.Path && other.Pod.UID != v.Pod.UID && (other.content.HasFiles || !v.content.HasFiles)
+			samePathInOtherPod := other.Path == v.Path && other.Pod.UID != v.Pod.UID
+			onlyThisHasFiles := v.content.HasFiles && !other.content.HasFiles
+			return samePathInOtherPod && !onlyThisHasFiles
 		})
 		if hasRival {
 			obstacle = errors.New(`each of its pods has data of its own: save it with "troupe cp"`)
