@@ -228,14 +228,15 @@ func (c *Cursor) AppendNext(changes []Changed, max int) (_ []Changed, upTo uint6
 	for {
 		s := c.hub.Snapshot()
 		changes, err = c.read(s, changes, max)
+		upTo = c.upTo // Publish may advance c once it is parked
 		if err != nil {
-			return nil, c.upTo, err
+			return nil, upTo, err
 		}
 		if len(changes) >= max {
-			return changes, c.upTo, nil
+			return changes, upTo, nil
 		}
 		if parked := c.parkAt(s); parked { // otherwise there are new changes to read
-			return changes, c.upTo, nil
+			return changes, upTo, nil
 		}
 	}
 }
