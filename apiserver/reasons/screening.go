@@ -88,6 +88,9 @@ func (q *inquiry) suspects(records []*journal.Record, budget *scanBudget) (keys,
 		if budget.exhausted(key.Namespace) || q.ctx.Err() != nil {
 			continue
 		}
+		if slices.Contains(passiveResources, key.Resource) {
+			record = record.Detached() // so that they are not all held in decoded form at once
+		}
 		began := time.Now()
 		o, c := reconcile.Object(record), q.screen(record)
 		budget.charge(key.Namespace, time.Since(began))

@@ -65,6 +65,13 @@ func (r *Record) Peek() (api.Object, error) {
 	return r.decode(r.Key, r.Value, r.Seq)
 }
 
+// Detached returns a copy of r with a cache of its own, for a one-off scan that reads the object several times.
+func (r *Record) Detached() *Record {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return &Record{Key: r.Key, Seq: r.Seq, Value: r.Value, Index: r.Index, decode: r.decode, object: r.cachedObject()}
+}
+
 // Mentions is a prefilter that needs no decoding: if it returns false, no label, name or other string
 // of the object equals text. It does not work for Secrets, which are encrypted.
 func (r *Record) Mentions(text string) bool { return bytes.Contains(r.Value, []byte(text)) }
