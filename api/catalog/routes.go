@@ -23,7 +23,7 @@ var (
 
 // The codes of what the ingress proxy measures. The share of failed requests selects the severity.
 var (
-	BackendErrors        = requests.code("BackendErrors", infoToError, "The app responds with status 5xx. On a site that has worked, scanners' paths do not count")
+	BackendErrors        = requests.code("BackendErrors", infoToError, "The app responds with status 5xx to a large share of requests, or to all requests for one path. On a site that has worked, scanners' paths do not count")
 	BackendReset         = requests.code("BackendReset", infoToError, "The app closes connections without a valid response")
 	BackendTimeout       = requests.code("BackendTimeout", infoToError, "Requests get status 504. Or, for 20 seconds, at least 3 and 60% get no response, apart from streams, WebSockets, long polls and those that were always slow")
 	BackendRefused       = requests.code("BackendRefused", infoToError, "A test connection is refused. The proxy tests endpoints that have failed, and new ones that are not pods")
