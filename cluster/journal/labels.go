@@ -2,6 +2,7 @@ package journal
 
 import (
 	"bytes"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -73,12 +74,17 @@ func selectorKeys(k api.Key, selector api.Pairs) []string {
 // Labelled returns the pods that have the rarest of the labels, sorted by key. That is a superset of
 // the matching pods, which the caller must filter. An empty namespace means all namespaces.
 func (s *State) Labelled(namespace string, labels map[string]string) []*Record {
-	if len(labels) == 0 {
-		return s.List(pods, namespace)
-	}
+	return slices.Collect(s.LabelledSeq(namespace, labels))
+}
+
+// LabelledSeq yields the pods that [State.Labelled] returns.
+func (s *State) LabelledSeq(namespace string, labels map[string]string) iter.Seq[*Record] {
 	keyPrefix := pods + keySep
 	if namespace != "" {
 		keyPrefix += namespace + keySep
+	}
+	if len(labels) == 0 {
+		return open(s.objects).values(keyPrefix)
 	}
 	names := slices.Sorted(maps.Keys(labels))
 	// Raise the limit until some label has fewer pods. That finds a rare label without counting all pods of
@@ -105,7 +111,7 @@ func (s *State) Selecting(namespace string, labels map[string]string) (found []*
 		}
 		keys, _, _ := strings.Cut(rest, keySep)
 		if values, all := joinLabelValues(labels, keys); all {
-			found = append(found, s.lookup(s.labelIndex.selectors, prefix+keys+keySep+values+keySep, "")...)
+			found = slices.AppendSeq(found, s.lookup(s.labelIndex.selectors, prefix+keys+keySep+values+keySep, ""))
 		}
 		from = prefix + keys + afterKeySep // skip to the next set of selector keys
 	}
@@ -125,12 +131,13 @@ func joinLabelValues(labels map[string]string, keys string) (joined string, all 
 	return strings.Join(values, ","), true
 }
 
-// lookup returns the objects that are indexed under prefix and whose keys start with keyPrefix.
-func (s *State) lookup(index tree[struct{}], prefix, keyPrefix string) (records []*Record) {
-	for key := range open(index).keys(prefix + keyPrefix) {
-		if r, ok := open(s.objects).get(key[len(prefix):]); ok {
-			records = append(records, r)
+// lookup yields the objects that are indexed under prefix and whose keys start with keyPrefix.
+func (s *State) lookup(index tree[struct{}], prefix, keyPrefix string) iter.Seq[*Record] {
+	return func(yield func(*Record) bool) {
+		for key := range open(index).keys(prefix + keyPrefix) {
+			if r, ok := open(s.objects).get(key[len(prefix):]); ok && !yield(r) {
+				return
+			}
 		}
 	}
-	return records
 }
