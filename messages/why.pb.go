@@ -251,6 +251,56 @@ func (TextKind) EnumDescriptor() ([]byte, []int) {
 	return file_why_proto_rawDescGZIP(), []int{3}
 }
 
+// TextRole decides how a summary in one line treats a TextPart.
+type TextRole int32
+
+const (
+	TextRole_TEXT_ROLE_UNSPECIFIED TextRole = 0
+	TextRole_TEXT_ROLE_ERROR       TextRole = 1 // the log line that explains the failure, with which a summary starts
+	TextRole_TEXT_ROLE_INCIDENTAL  TextRole = 2 // changes while the problem lasts, as a counter does
+)
+
+// Enum value maps for TextRole.
+var (
+	TextRole_name = map[int32]string{
+		0: "TEXT_ROLE_UNSPECIFIED",
+		1: "TEXT_ROLE_ERROR",
+		2: "TEXT_ROLE_INCIDENTAL",
+	}
+	TextRole_value = map[string]int32{
+		"TEXT_ROLE_UNSPECIFIED": 0,
+		"TEXT_ROLE_ERROR":       1,
+		"TEXT_ROLE_INCIDENTAL":  2,
+	}
+)
+
+func (x TextRole) Enum() *TextRole {
+	p := new(TextRole)
+	*p = x
+	return p
+}
+
+func (x TextRole) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TextRole) Descriptor() protoreflect.EnumDescriptor {
+	return file_why_proto_enumTypes[4].Descriptor()
+}
+
+func (TextRole) Type() protoreflect.EnumType {
+	return &file_why_proto_enumTypes[4]
+}
+
+func (x TextRole) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use TextRole.Descriptor instead.
+func (TextRole) EnumDescriptor() ([]byte, []int) {
+	return file_why_proto_rawDescGZIP(), []int{4}
+}
+
 // GetEvidence is answered by Evidence. Its fields are those of GetReason.
 type GetEvidence struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1273,6 +1323,7 @@ type ReasonList struct {
 	More            int64                  `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`                                              // objects that seem to be waiting, but exceed the limit and were not examined
 	Unchecked       int64                  `protobuf:"varint,3,opt,name=unchecked,proto3" json:"unchecked,omitempty"`                                    // Services that seem healthy, whose pods' sockets were not checked
 	UnobservedNodes int64                  `protobuf:"varint,4,opt,name=unobserved_nodes,json=unobservedNodes,proto3" json:"unobserved_nodes,omitempty"` // Ready nodes whose measurements are missing; only for administrators
+	Gaps            []string               `protobuf:"bytes,5,rep,name=gaps,proto3" json:"gaps,omitempty"`                                               // as in Reason
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1335,6 +1386,13 @@ func (x *ReasonList) GetUnobservedNodes() int64 {
 	return 0
 }
 
+func (x *ReasonList) GetGaps() []string {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
 // Reason is what an object, or a part of one, waits for. Subject and text are one sentence:
 // "pod web-3" "is Pending: 2 nodes lack memory (needs 4Gi, most free 1.2Gi on n2)".
 type Reason struct {
@@ -1344,19 +1402,21 @@ type Reason struct {
 	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	Text          string                 `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"` // for people; begins with a verb, and omits since and next_try
 	State         ReasonState            `protobuf:"varint,5,opt,name=state,proto3,enum=troupe.v1.ReasonState" json:"state,omitempty"`
-	Since         *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=since,proto3" json:"since,omitempty"`                                 // unset: not known
-	NextTry       *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=next_try,json=nextTry,proto3" json:"next_try,omitempty"`              // unset: none is planned
-	Node          string                 `protobuf:"bytes,8,opt,name=node,proto3" json:"node,omitempty"`                                   // the node whose agent reported it
-	Actor         string                 `protobuf:"bytes,9,opt,name=actor,proto3" json:"actor,omitempty"`                                 // the path of the actor that reported it, if one did
-	Causes        []*Reason              `protobuf:"bytes,10,rep,name=causes,proto3" json:"causes,omitempty"`                              // what it waits for in turn, the worst first
-	Subject       string                 `protobuf:"bytes,11,opt,name=subject,proto3" json:"subject,omitempty"`                            // the display name: "pod web-3", "container app"
-	Output        []string               `protobuf:"bytes,12,rep,name=output,proto3" json:"output,omitempty"`                              // a failed container's last log lines; requires pods/log
-	Code          string                 `protobuf:"bytes,13,opt,name=code,proto3" json:"code,omitempty"`                                  // for programs, such as "ImagePullFailed"; never contains user data
-	Severity      Severity               `protobuf:"varint,14,opt,name=severity,proto3,enum=troupe.v1.Severity" json:"severity,omitempty"` // at least that of each cause
-	Parts         []*TextPart            `protobuf:"bytes,15,rep,name=parts,proto3" json:"parts,omitempty"`                                // what text was rendered from, in order
-	Notes         []*Reason              `protobuf:"bytes,16,rep,name=notes,proto3" json:"notes,omitempty"`                                // context that is not known to be a cause, such as the last change
-	NextStep      string                 `protobuf:"bytes,17,opt,name=next_step,json=nextStep,proto3" json:"next_step,omitempty"`          // general advice for the root cause; set only at the root of a tree
-	Details       *ReasonDetails         `protobuf:"bytes,18,opt,name=details,proto3" json:"details,omitempty"`                            // set only between agents
+	Since         *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=since,proto3" json:"since,omitempty"`                                         // unset: not known
+	NextTry       *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=next_try,json=nextTry,proto3" json:"next_try,omitempty"`                      // unset: none is planned
+	Node          string                 `protobuf:"bytes,8,opt,name=node,proto3" json:"node,omitempty"`                                           // the node whose agent reported it
+	Actor         string                 `protobuf:"bytes,9,opt,name=actor,proto3" json:"actor,omitempty"`                                         // the path of the actor that reported it, if one did
+	Causes        []*Reason              `protobuf:"bytes,10,rep,name=causes,proto3" json:"causes,omitempty"`                                      // what it waits for in turn, the worst first
+	Subject       string                 `protobuf:"bytes,11,opt,name=subject,proto3" json:"subject,omitempty"`                                    // the display name: "pod web-3", "container app"
+	Output        []string               `protobuf:"bytes,12,rep,name=output,proto3" json:"output,omitempty"`                                      // a failed container's last log lines; requires pods/log
+	Code          string                 `protobuf:"bytes,13,opt,name=code,proto3" json:"code,omitempty"`                                          // for programs, such as "ImagePullFailed"; never contains user data
+	Severity      Severity               `protobuf:"varint,14,opt,name=severity,proto3,enum=troupe.v1.Severity" json:"severity,omitempty"`         // at least that of each cause
+	Parts         []*TextPart            `protobuf:"bytes,15,rep,name=parts,proto3" json:"parts,omitempty"`                                        // what text was rendered from, in order
+	Notes         []*Reason              `protobuf:"bytes,16,rep,name=notes,proto3" json:"notes,omitempty"`                                        // context that is not known to be a cause, such as the last change
+	NextStep      string                 `protobuf:"bytes,17,opt,name=next_step,json=nextStep,proto3" json:"next_step,omitempty"`                  // general advice for the root cause; set only at the root of a tree
+	Details       *ReasonDetails         `protobuf:"bytes,18,opt,name=details,proto3" json:"details,omitempty"`                                    // set only between agents
+	StackFrames   []int32                `protobuf:"varint,19,rep,packed,name=stack_frames,json=stackFrames,proto3" json:"stack_frames,omitempty"` // the indexes of the lines in output that only give the location of an error
+	Gaps          []string               `protobuf:"bytes,20,rep,name=gaps,proto3" json:"gaps,omitempty"`                                          // what could not be read in time, for people; set only by GetReason and GetEvidence, at the root
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1513,6 +1573,20 @@ func (x *Reason) GetNextStep() string {
 func (x *Reason) GetDetails() *ReasonDetails {
 	if x != nil {
 		return x.Details
+	}
+	return nil
+}
+
+func (x *Reason) GetStackFrames() []int32 {
+	if x != nil {
+		return x.StackFrames
+	}
+	return nil
+}
+
+func (x *Reason) GetGaps() []string {
+	if x != nil {
+		return x.Gaps
 	}
 	return nil
 }
@@ -1750,6 +1824,7 @@ type TextPart struct {
 	Namespace     string                 `protobuf:"bytes,4,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Name          string                 `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
 	Fallback      string                 `protobuf:"bytes,6,opt,name=fallback,proto3" json:"fallback,omitempty"` // replaces text for an unauthorized user; set only between agents
+	Role          TextRole               `protobuf:"varint,7,opt,name=role,proto3,enum=troupe.v1.TextRole" json:"role,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1826,6 +1901,13 @@ func (x *TextPart) GetFallback() string {
 	return ""
 }
 
+func (x *TextPart) GetRole() TextRole {
+	if x != nil {
+		return x.Role
+	}
+	return TextRole_TEXT_ROLE_UNSPECIFIED
+}
+
 var File_why_proto protoreflect.FileDescriptor
 
 const file_why_proto_rawDesc = "" +
@@ -1900,13 +1982,14 @@ const file_why_proto_rawDesc = "" +
 	"\bresource\x18\x02 \x01(\tR\bresource\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x14\n" +
-	"\x05typed\x18\x05 \x01(\bR\x05typed\"\x96\x01\n" +
+	"\x05typed\x18\x05 \x01(\bR\x05typed\"\xaa\x01\n" +
 	"\n" +
 	"ReasonList\x12+\n" +
 	"\areasons\x18\x01 \x03(\v2\x11.troupe.v1.ReasonR\areasons\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\x03R\x04more\x12\x1c\n" +
 	"\tunchecked\x18\x03 \x01(\x03R\tunchecked\x12)\n" +
-	"\x10unobserved_nodes\x18\x04 \x01(\x03R\x0funobservedNodes\"\xf2\x04\n" +
+	"\x10unobserved_nodes\x18\x04 \x01(\x03R\x0funobservedNodes\x12\x12\n" +
+	"\x04gaps\x18\x05 \x03(\tR\x04gaps\"\xa9\x05\n" +
 	"\x06Reason\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
@@ -1926,7 +2009,9 @@ const file_why_proto_rawDesc = "" +
 	"\x05parts\x18\x0f \x03(\v2\x13.troupe.v1.TextPartR\x05parts\x12'\n" +
 	"\x05notes\x18\x10 \x03(\v2\x11.troupe.v1.ReasonR\x05notes\x12\x1b\n" +
 	"\tnext_step\x18\x11 \x01(\tR\bnextStep\x122\n" +
-	"\adetails\x18\x12 \x01(\v2\x18.troupe.v1.ReasonDetailsR\adetails\"\xc6\x01\n" +
+	"\adetails\x18\x12 \x01(\v2\x18.troupe.v1.ReasonDetailsR\adetails\x12!\n" +
+	"\fstack_frames\x18\x13 \x03(\x05R\vstackFrames\x12\x12\n" +
+	"\x04gaps\x18\x14 \x03(\tR\x04gaps\"\xc6\x01\n" +
 	"\rReasonDetails\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x1c\n" +
 	"\tcontainer\x18\x02 \x01(\tR\tcontainer\x122\n" +
@@ -1944,14 +2029,15 @@ const file_why_proto_rawDesc = "" +
 	"\x05total\x18\x04 \x01(\x03R\x05total\x12=\n" +
 	"\flast_started\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\vlastStarted\x129\n" +
 	"\n" +
-	"last_ended\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tlastEnded\"\xb1\x01\n" +
+	"last_ended\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tlastEnded\"\xda\x01\n" +
 	"\bTextPart\x12'\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x13.troupe.v1.TextKindR\x04kind\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x1a\n" +
 	"\bresource\x18\x03 \x01(\tR\bresource\x12\x1c\n" +
 	"\tnamespace\x18\x04 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x05 \x01(\tR\x04name\x12\x1a\n" +
-	"\bfallback\x18\x06 \x01(\tR\bfallback*\xe5\x01\n" +
+	"\bfallback\x18\x06 \x01(\tR\bfallback\x12'\n" +
+	"\x04role\x18\a \x01(\x0e2\x13.troupe.v1.TextRoleR\x04role*\xe5\x01\n" +
 	"\x10ConnectionResult\x12!\n" +
 	"\x1dCONNECTION_RESULT_UNSPECIFIED\x10\x00\x12!\n" +
 	"\x1dCONNECTION_RESULT_ESTABLISHED\x10\x01\x12\x1d\n" +
@@ -1976,7 +2062,11 @@ const file_why_proto_rawDesc = "" +
 	"\x0fTEXT_KIND_PLAIN\x10\x01\x12\x17\n" +
 	"\x13TEXT_KIND_REFERENCE\x10\x02\x12\x11\n" +
 	"\rTEXT_KIND_LOG\x10\x03\x12\x13\n" +
-	"\x0fTEXT_KIND_ADMIN\x10\x042\x84\x04\n" +
+	"\x0fTEXT_KIND_ADMIN\x10\x04*T\n" +
+	"\bTextRole\x12\x19\n" +
+	"\x15TEXT_ROLE_UNSPECIFIED\x10\x00\x12\x13\n" +
+	"\x0fTEXT_ROLE_ERROR\x10\x01\x12\x18\n" +
+	"\x14TEXT_ROLE_INCIDENTAL\x10\x022\x84\x04\n" +
 	"\x03Why\x124\n" +
 	"\tGetReason\x12\x14.troupe.v1.GetReason\x1a\x11.troupe.v1.Reason\x12<\n" +
 	"\vListReasons\x12\x16.troupe.v1.ListReasons\x1a\x15.troupe.v1.ReasonList\x122\n" +
@@ -1999,83 +2089,85 @@ func file_why_proto_rawDescGZIP() []byte {
 	return file_why_proto_rawDescData
 }
 
-var file_why_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_why_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
 var file_why_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_why_proto_goTypes = []any{
 	(ConnectionResult)(0),         // 0: troupe.v1.ConnectionResult
 	(ReasonState)(0),              // 1: troupe.v1.ReasonState
 	(Severity)(0),                 // 2: troupe.v1.Severity
 	(TextKind)(0),                 // 3: troupe.v1.TextKind
-	(*GetEvidence)(nil),           // 4: troupe.v1.GetEvidence
-	(*Evidence)(nil),              // 5: troupe.v1.Evidence
-	(*GetPodActivity)(nil),        // 6: troupe.v1.GetPodActivity
-	(*PodActivity)(nil),           // 7: troupe.v1.PodActivity
-	(*PodConnection)(nil),         // 8: troupe.v1.PodConnection
-	(*PodListener)(nil),           // 9: troupe.v1.PodListener
-	(*WrittenDirectory)(nil),      // 10: troupe.v1.WrittenDirectory
-	(*ListObservations)(nil),      // 11: troupe.v1.ListObservations
-	(*ObservationList)(nil),       // 12: troupe.v1.ObservationList
-	(*Observation)(nil),           // 13: troupe.v1.Observation
-	(*CheckConnection)(nil),       // 14: troupe.v1.CheckConnection
-	(*ConnectionCheck)(nil),       // 15: troupe.v1.ConnectionCheck
-	(*ListSockets)(nil),           // 16: troupe.v1.ListSockets
-	(*SocketList)(nil),            // 17: troupe.v1.SocketList
-	(*GetReason)(nil),             // 18: troupe.v1.GetReason
-	(*ListReasons)(nil),           // 19: troupe.v1.ListReasons
-	(*AskActor)(nil),              // 20: troupe.v1.AskActor
-	(*ReasonList)(nil),            // 21: troupe.v1.ReasonList
-	(*Reason)(nil),                // 22: troupe.v1.Reason
-	(*ReasonDetails)(nil),         // 23: troupe.v1.ReasonDetails
-	(*RelatedObject)(nil),         // 24: troupe.v1.RelatedObject
-	(*FailedRequests)(nil),        // 25: troupe.v1.FailedRequests
-	(*TextPart)(nil),              // 26: troupe.v1.TextPart
-	(*timestamppb.Timestamp)(nil), // 27: google.protobuf.Timestamp
+	(TextRole)(0),                 // 4: troupe.v1.TextRole
+	(*GetEvidence)(nil),           // 5: troupe.v1.GetEvidence
+	(*Evidence)(nil),              // 6: troupe.v1.Evidence
+	(*GetPodActivity)(nil),        // 7: troupe.v1.GetPodActivity
+	(*PodActivity)(nil),           // 8: troupe.v1.PodActivity
+	(*PodConnection)(nil),         // 9: troupe.v1.PodConnection
+	(*PodListener)(nil),           // 10: troupe.v1.PodListener
+	(*WrittenDirectory)(nil),      // 11: troupe.v1.WrittenDirectory
+	(*ListObservations)(nil),      // 12: troupe.v1.ListObservations
+	(*ObservationList)(nil),       // 13: troupe.v1.ObservationList
+	(*Observation)(nil),           // 14: troupe.v1.Observation
+	(*CheckConnection)(nil),       // 15: troupe.v1.CheckConnection
+	(*ConnectionCheck)(nil),       // 16: troupe.v1.ConnectionCheck
+	(*ListSockets)(nil),           // 17: troupe.v1.ListSockets
+	(*SocketList)(nil),            // 18: troupe.v1.SocketList
+	(*GetReason)(nil),             // 19: troupe.v1.GetReason
+	(*ListReasons)(nil),           // 20: troupe.v1.ListReasons
+	(*AskActor)(nil),              // 21: troupe.v1.AskActor
+	(*ReasonList)(nil),            // 22: troupe.v1.ReasonList
+	(*Reason)(nil),                // 23: troupe.v1.Reason
+	(*ReasonDetails)(nil),         // 24: troupe.v1.ReasonDetails
+	(*RelatedObject)(nil),         // 25: troupe.v1.RelatedObject
+	(*FailedRequests)(nil),        // 26: troupe.v1.FailedRequests
+	(*TextPart)(nil),              // 27: troupe.v1.TextPart
+	(*timestamppb.Timestamp)(nil), // 28: google.protobuf.Timestamp
 }
 var file_why_proto_depIdxs = []int32{
-	22, // 0: troupe.v1.Evidence.reason:type_name -> troupe.v1.Reason
-	8,  // 1: troupe.v1.PodActivity.connections:type_name -> troupe.v1.PodConnection
-	9,  // 2: troupe.v1.PodActivity.listeners:type_name -> troupe.v1.PodListener
-	10, // 3: troupe.v1.PodActivity.directories:type_name -> troupe.v1.WrittenDirectory
+	23, // 0: troupe.v1.Evidence.reason:type_name -> troupe.v1.Reason
+	9,  // 1: troupe.v1.PodActivity.connections:type_name -> troupe.v1.PodConnection
+	10, // 2: troupe.v1.PodActivity.listeners:type_name -> troupe.v1.PodListener
+	11, // 3: troupe.v1.PodActivity.directories:type_name -> troupe.v1.WrittenDirectory
 	0,  // 4: troupe.v1.PodConnection.result:type_name -> troupe.v1.ConnectionResult
-	27, // 5: troupe.v1.PodConnection.last_seen:type_name -> google.protobuf.Timestamp
-	13, // 6: troupe.v1.ObservationList.observations:type_name -> troupe.v1.Observation
-	22, // 7: troupe.v1.Observation.reason:type_name -> troupe.v1.Reason
-	22, // 8: troupe.v1.ConnectionCheck.steps:type_name -> troupe.v1.Reason
-	22, // 9: troupe.v1.ReasonList.reasons:type_name -> troupe.v1.Reason
+	28, // 5: troupe.v1.PodConnection.last_seen:type_name -> google.protobuf.Timestamp
+	14, // 6: troupe.v1.ObservationList.observations:type_name -> troupe.v1.Observation
+	23, // 7: troupe.v1.Observation.reason:type_name -> troupe.v1.Reason
+	23, // 8: troupe.v1.ConnectionCheck.steps:type_name -> troupe.v1.Reason
+	23, // 9: troupe.v1.ReasonList.reasons:type_name -> troupe.v1.Reason
 	1,  // 10: troupe.v1.Reason.state:type_name -> troupe.v1.ReasonState
-	27, // 11: troupe.v1.Reason.since:type_name -> google.protobuf.Timestamp
-	27, // 12: troupe.v1.Reason.next_try:type_name -> google.protobuf.Timestamp
-	22, // 13: troupe.v1.Reason.causes:type_name -> troupe.v1.Reason
+	28, // 11: troupe.v1.Reason.since:type_name -> google.protobuf.Timestamp
+	28, // 12: troupe.v1.Reason.next_try:type_name -> google.protobuf.Timestamp
+	23, // 13: troupe.v1.Reason.causes:type_name -> troupe.v1.Reason
 	2,  // 14: troupe.v1.Reason.severity:type_name -> troupe.v1.Severity
-	26, // 15: troupe.v1.Reason.parts:type_name -> troupe.v1.TextPart
-	22, // 16: troupe.v1.Reason.notes:type_name -> troupe.v1.Reason
-	23, // 17: troupe.v1.Reason.details:type_name -> troupe.v1.ReasonDetails
-	24, // 18: troupe.v1.ReasonDetails.related:type_name -> troupe.v1.RelatedObject
-	25, // 19: troupe.v1.ReasonDetails.requests:type_name -> troupe.v1.FailedRequests
-	27, // 20: troupe.v1.FailedRequests.last_started:type_name -> google.protobuf.Timestamp
-	27, // 21: troupe.v1.FailedRequests.last_ended:type_name -> google.protobuf.Timestamp
+	27, // 15: troupe.v1.Reason.parts:type_name -> troupe.v1.TextPart
+	23, // 16: troupe.v1.Reason.notes:type_name -> troupe.v1.Reason
+	24, // 17: troupe.v1.Reason.details:type_name -> troupe.v1.ReasonDetails
+	25, // 18: troupe.v1.ReasonDetails.related:type_name -> troupe.v1.RelatedObject
+	26, // 19: troupe.v1.ReasonDetails.requests:type_name -> troupe.v1.FailedRequests
+	28, // 20: troupe.v1.FailedRequests.last_started:type_name -> google.protobuf.Timestamp
+	28, // 21: troupe.v1.FailedRequests.last_ended:type_name -> google.protobuf.Timestamp
 	3,  // 22: troupe.v1.TextPart.kind:type_name -> troupe.v1.TextKind
-	18, // 23: troupe.v1.Why.GetReason:input_type -> troupe.v1.GetReason
-	19, // 24: troupe.v1.Why.ListReasons:input_type -> troupe.v1.ListReasons
-	20, // 25: troupe.v1.Why.AskActor:input_type -> troupe.v1.AskActor
-	14, // 26: troupe.v1.Why.CheckConnection:input_type -> troupe.v1.CheckConnection
-	16, // 27: troupe.v1.Why.ListSockets:input_type -> troupe.v1.ListSockets
-	11, // 28: troupe.v1.Why.ListObservations:input_type -> troupe.v1.ListObservations
-	4,  // 29: troupe.v1.Why.GetEvidence:input_type -> troupe.v1.GetEvidence
-	6,  // 30: troupe.v1.Why.GetPodActivity:input_type -> troupe.v1.GetPodActivity
-	22, // 31: troupe.v1.Why.GetReason:output_type -> troupe.v1.Reason
-	21, // 32: troupe.v1.Why.ListReasons:output_type -> troupe.v1.ReasonList
-	22, // 33: troupe.v1.Why.AskActor:output_type -> troupe.v1.Reason
-	15, // 34: troupe.v1.Why.CheckConnection:output_type -> troupe.v1.ConnectionCheck
-	17, // 35: troupe.v1.Why.ListSockets:output_type -> troupe.v1.SocketList
-	12, // 36: troupe.v1.Why.ListObservations:output_type -> troupe.v1.ObservationList
-	5,  // 37: troupe.v1.Why.GetEvidence:output_type -> troupe.v1.Evidence
-	7,  // 38: troupe.v1.Why.GetPodActivity:output_type -> troupe.v1.PodActivity
-	31, // [31:39] is the sub-list for method output_type
-	23, // [23:31] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	4,  // 23: troupe.v1.TextPart.role:type_name -> troupe.v1.TextRole
+	19, // 24: troupe.v1.Why.GetReason:input_type -> troupe.v1.GetReason
+	20, // 25: troupe.v1.Why.ListReasons:input_type -> troupe.v1.ListReasons
+	21, // 26: troupe.v1.Why.AskActor:input_type -> troupe.v1.AskActor
+	15, // 27: troupe.v1.Why.CheckConnection:input_type -> troupe.v1.CheckConnection
+	17, // 28: troupe.v1.Why.ListSockets:input_type -> troupe.v1.ListSockets
+	12, // 29: troupe.v1.Why.ListObservations:input_type -> troupe.v1.ListObservations
+	5,  // 30: troupe.v1.Why.GetEvidence:input_type -> troupe.v1.GetEvidence
+	7,  // 31: troupe.v1.Why.GetPodActivity:input_type -> troupe.v1.GetPodActivity
+	23, // 32: troupe.v1.Why.GetReason:output_type -> troupe.v1.Reason
+	22, // 33: troupe.v1.Why.ListReasons:output_type -> troupe.v1.ReasonList
+	23, // 34: troupe.v1.Why.AskActor:output_type -> troupe.v1.Reason
+	16, // 35: troupe.v1.Why.CheckConnection:output_type -> troupe.v1.ConnectionCheck
+	18, // 36: troupe.v1.Why.ListSockets:output_type -> troupe.v1.SocketList
+	13, // 37: troupe.v1.Why.ListObservations:output_type -> troupe.v1.ObservationList
+	6,  // 38: troupe.v1.Why.GetEvidence:output_type -> troupe.v1.Evidence
+	8,  // 39: troupe.v1.Why.GetPodActivity:output_type -> troupe.v1.PodActivity
+	32, // [32:40] is the sub-list for method output_type
+	24, // [24:32] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_why_proto_init() }
@@ -2088,7 +2180,7 @@ func file_why_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_why_proto_rawDesc), len(file_why_proto_rawDesc)),
-			NumEnums:      4,
+			NumEnums:      5,
 			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,

@@ -21,6 +21,7 @@ type Text struct {
 	kind           messages.TextKind // decides who can see text
 	text, fallback string            // other users see fallback
 	object         api.Key           // for a reference: the object that the user must be able to read
+	role           messages.TextRole
 }
 
 const plain = messages.TextKind_TEXT_KIND_PLAIN
@@ -141,7 +142,7 @@ func (t Text) concat(next Text) Text {
 	switch {
 	case next.text == "":
 		return t
-	case t.kind == plain && next.kind == plain:
+	case t.kind == plain && next.kind == plain && t.role == next.role:
 		t.text += next.text
 		return t
 	case !t.Empty():
@@ -179,7 +180,7 @@ func (t Text) Parts() []*messages.TextPart {
 	}
 	before, _ := t.before.(Text)
 	return append(before.Parts(), &messages.TextPart{
-		Kind: t.kind, Text: strings.ToValidUTF8(t.text, "\ufffd"), Fallback: t.fallback,
+		Kind: t.kind, Text: strings.ToValidUTF8(t.text, "\ufffd"), Fallback: t.fallback, Role: t.role,
 		Resource: t.object.Resource, Namespace: t.object.Namespace, Name: t.object.Name,
 	})
 }
@@ -187,7 +188,7 @@ func (t Text) Parts() []*messages.TextPart {
 // FromParts is the inverse of [Text.Parts].
 func FromParts(parts ...*messages.TextPart) (t Text) {
 	for _, p := range parts {
-		t = t.concat(Text{kind: p.Kind, text: p.Text, fallback: p.Fallback, object: api.Key{Resource: p.Resource, Namespace: p.Namespace, Name: p.Name}})
+		t = t.concat(Text{kind: p.Kind, role: p.Role, text: p.Text, fallback: p.Fallback, object: api.Key{Resource: p.Resource, Namespace: p.Namespace, Name: p.Name}})
 	}
 	return t
 }

@@ -3,11 +3,8 @@ package rootcause
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/troupe-sh/troupe/api/catalog"
-	"github.com/troupe-sh/troupe/api/phrase"
-	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -49,39 +46,4 @@ func explains(cause, parent *messages.Reason) bool {
 	}
 	// For both Severity and State, a higher value is worse.
 	return cause.Code != Hidden && cause.Severity >= parent.Severity && cause.State >= parent.State
-}
-
-// maxText is the length of a summary in bytes. Users' text, such as a command, can have any length.
-const maxText = 500
-
-// Text describes the root cause of r. It omits the middle of a long text, whose end usually has the error.
-func Text(r *messages.Reason) string {
-	root := Of(r)
-	if root == r {
-		return safetext.Line(r.Text, maxText)
-	}
-	// A part such as a container needs its object's name, because that can be a dependency of r.
-	text := root.Subject + " " + root.Text
-	if object := Object(r); object != r && object != root {
-		text = object.Subject + ": " + text
-	}
-	return safetext.Line(text, maxText)
-}
-
-// SplitOutput returns the text of r and the log lines to show below it. A single line stays in the text.
-func SplitOutput(r *messages.Reason) (text string, output []string) {
-	if len(r.Output) < 2 {
-		return r.Text, nil
-	}
-	// The text quotes the last log line, which r.Output would repeat.
-	if i := slices.IndexFunc(r.Parts, IsLastOutput); i >= 0 {
-		otherParts := slices.Delete(slices.Clone(r.Parts), i, i+1)
-		return phrase.FromParts(otherParts...).String(), r.Output
-	}
-	return r.Text, r.Output
-}
-
-// IsLastOutput reports whether p is the result of [phrase.LastOutput].
-func IsLastOutput(p *messages.TextPart) bool {
-	return phrase.IsLog(p) && strings.HasPrefix(p.Text, phrase.OutputPrefix)
 }
