@@ -30,6 +30,7 @@ type Finding struct {
 func Check(o api.Object) (found []Finding) {
 	places := appendPlaces(make([]metadataSite, 0, 4), o)
 	for i, p := range places {
+		found = append(found, p.checkMutedCodes()...)
 		for _, field := range []struct {
 			name string
 			keys map[string]string
@@ -76,6 +77,9 @@ var singleHolders = map[string]string{
 
 // accepts reports whether an annotation can have an effect here. An operator can pass any on.
 func (p metadataSite) accepts(name string) bool {
+	if name == muteName {
+		return p.acceptsMute()
+	}
 	kinds, known := kindsOf[name]
 	if only, ok := singleHolders[name]; ok && p.GetName() != path.Base(only) {
 		return false
@@ -115,6 +119,10 @@ func (p metadataSite) advise(field, key string, places []metadataSite) (advice s
 		}
 	case name == "progress-deadline" && places[0].kind == "Deployment":
 		steps = []string{"replace it with spec.progressDeadlineSeconds"}
+	case name == muteName && p.kind == "Node":
+		steps = []string{"remove it, because a node's problems cannot be muted"}
+	case name == muteName && target < 0:
+		steps = append(steps, "move it to the annotations of the workload")
 	case singleHolders[name] != "":
 		steps = append(steps, "move it to the annotations of the "+kindsOf[name][0]+" "+singleHolders[name])
 	case target >= 0 && places[target].kind == pvc:

@@ -53,6 +53,10 @@ func annotated(keys ...string) metav1.ObjectMeta {
 	return m
 }
 
+func muted(codes string) metav1.ObjectMeta {
+	return metav1.ObjectMeta{Annotations: map[string]string{Mute: codes}}
+}
+
 // deployment returns a Deployment with its own metadata and that of its pod template.
 func deployment(own, template metav1.ObjectMeta) api.Object {
 	return &appsv1.Deployment{ObjectMeta: own, Spec: appsv1.DeploymentSpec{Template: corev1.PodTemplateSpec{ObjectMeta: template}}}
@@ -97,6 +101,12 @@ func TestCheck(t *testing.T) {
 		"in a PVC template":    {set(annotated(), annotated("troupe.sh/backup-shedule")), "rename it", false},
 		"another Namespace":    {&corev1.Namespace{ObjectMeta: annotated("troupe.sh/source-check-exempt")}, "Namespace kube-system", true},
 		"another Service":      {&corev1.Service{ObjectMeta: annotated("troupe.sh/yield-ports")}, "troupe-ingress", true},
+		"muted codes":          {deployment(muted("CrashLoopBackOff, ProbeFailed"), annotated()), "", false},
+		"a muted Namespace":    {&corev1.Namespace{ObjectMeta: muted("*")}, "", false},
+		"a muted PVC template": {set(annotated(), muted("BackupFailed")), "", false},
+		"an unknown code":      {deployment(muted("ProbeFailed,true"), annotated()), `unknown code "true"`, true},
+		"a muted template":     {deployment(annotated(), muted("*")), "move it to metadata.annotations", true},
+		"a muted Node":         {&corev1.Node{ObjectMeta: muted("*")}, "cannot be muted", true},
 		"a route":              {custom("gateway.networking.k8s.io/v1", "HTTPRoute", "troupe.sh/certificate-issuer"), "Ingress or Gateway", true},
 		"an operator's kind":   {custom("example.org/v1", "Database", schedule), "", false},
 	} {

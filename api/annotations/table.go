@@ -13,6 +13,8 @@ const (
 // kindsOf maps each annotation that users set to the kinds on which it has an effect. The names
 // lack their prefix, so that test/architecture still notices one that no other code uses.
 var kindsOf = map[string][]string{
+	muteName: {"Any kind except Node"}, // see acceptsMute
+
 	"at-most-once":     {pod},
 	"rebalance":        {pod},
 	"before-backup":    {pod},

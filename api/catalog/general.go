@@ -25,6 +25,7 @@ var (
 	StatusUnknown     = general.code("StatusUnknown", warning, "The status could not be determined in time")
 	CheckIncomplete   = general.code("CheckIncomplete", warning, "A namespace takes too long to check")
 	MoreProblems      = general.code("MoreProblems", warningToError, "One notification stands for the problems beyond the limit")
+	Muted             = general.code("Muted", ok, "A note that an annotation [mutes](../operate/notifications.md#mute-a-problem) the problem's notifications")
 	Hidden            = general.code("Hidden", anySeverity, "You do not have permission to read the cause")
 	Unclassified      = general.code("Unclassified", anySeverity, "An older node reports no code")
 )

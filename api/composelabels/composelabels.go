@@ -13,5 +13,8 @@ const (
 // Manager is the value of [ManagedBy].
 const Manager = "troupe-compose"
 
+// EnvSuffix ends the name of the Secret that holds a service's environment variables.
+const EnvSuffix = "-env"
+
 // IsManaged reports whether o belongs to a Compose project. Any user can set the label, so it must grant nothing.
 func IsManaged(o metav1.Object) bool { return o.GetLabels()[ManagedBy] == Manager }
