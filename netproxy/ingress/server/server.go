@@ -39,7 +39,7 @@ type Limits struct {
 	Shutdown time.Duration
 }
 
-// DefaultLimits are the limits that docs/apps/ingress.md states.
+// DefaultLimits are the limits that docs/reference/ingress.md states.
 var DefaultLimits = Limits{Header: 10 * time.Second, Idle: 75 * time.Second, Stall: time.Minute, Linger: 10 * time.Second, Shutdown: 10 * time.Minute}
 
 // Config is what a Server needs.
