@@ -130,7 +130,7 @@ func (a *Agent) target() (target, error) {
 	return a.selected, a.selectionErr
 }
 
-// selectTarget implements the order of precedence in docs/security/access.md.
+// selectTarget implements the order of precedence in docs/reference/client.md.
 func (a *Agent) selectTarget() (target, error) {
 	kubeconfigFlag := a.kube.firstGiven(selectingFlags...)
 	switch {
