@@ -1,11 +1,16 @@
 // Package pods handles the parts of the pod lifecycle that belong to neither the scheduler nor
-// the node. It finishes the deletion of pods that were never scheduled, cleans up pods whose
-// node is deleted or unreachable, and evicts pods for NoExecute taints
-// (https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-garbage-collection,
-// https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/#taint-based-evictions).
-// It evicts a pod from a failed node only if a replacement can run elsewhere.
+// the node:
+//
+//   - It finishes the deletion of pods that were never scheduled.
+//   - It [cleans up] pods whose node is deleted or unreachable.
+//   - It [evicts] pods that do not tolerate a NoExecute taint. A pod on a failed node is evicted
+//     only if a replacement can run elsewhere.
+//
 // Each pod has one actor, in the control loop of package reconcile. Above 2,000 pods, an actor is
 // started only for a pod that needs work.
+//
+// [cleans up]: https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-garbage-collection
+// [evicts]: https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/#taint-based-evictions
 package pods
 
 import (

@@ -1,7 +1,10 @@
-// Package eviction reclaims resources before the node runs out of memory, disk space, inodes or PIDs. Under
-// disk pressure it first removes unused images. It then evicts pods, one at a time, if that helps. It also
-// evicts a pod that exceeds its ephemeral storage limits
-// (https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/).
+// Package eviction evicts pods before the node runs out of memory, disk space, inodes or PIDs. It evicts
+// one pod at a time, and spares pods that use too little to relieve the pressure. Under disk pressure,
+// unused images are removed before any pod is evicted.
+//
+// A pod that exceeds its own ephemeral storage limit is evicted even if the node has no pressure.
+//
+// See https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     pod.ImagesCollected *command.Committed writer.Retry
