@@ -78,6 +78,8 @@ func explainFinding(f outcome.Finding) *messages.Reason {
 		return why.Of("host "+cmp.Or(f.Route.Host, "*"), why.Waiting(code, "had its last %d TLS handshakes aborted by clients: %s", f.Failed, cause))
 	case f.Kind == outcome.Refused || f.Kind == outcome.Unreachable:
 		count = fmt.Sprintf("cannot connect to %d of %s", f.Failed, why.Count(f.Total, "endpoint"))
+	case f.OnePath:
+		count = fmt.Sprintf("failed for the last %d requests to one URL", f.Failed)
 	case f.Total == 1:
 		count = "failed for the last request"
 	default:

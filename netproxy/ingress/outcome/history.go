@@ -49,6 +49,7 @@ func (s Sample) started() time.Time { return s.At.Add(-s.Latency) }
 type History struct {
 	mu            sync.Mutex
 	baseline      baseline
+	failingPaths  failingPaths
 	pending       []pendingRequest
 	samples       []Sample  // a ring buffer
 	oldest        int       // the index of the oldest sample
@@ -75,6 +76,7 @@ func (h *History) Add(s Sample) {
 	if s.Kind == Success && !s.Noise {
 		h.baseline.add(s)
 	}
+	h.failingPaths.add(s, &h.baseline)
 	switch {
 	case h.successStreak > len(h.samples): // no failure is left among the samples
 		h.replace(nil)
@@ -116,8 +118,24 @@ func (h *History) Forget(k Kind) {
 func (h *History) Judge(route table.Route, namedHost bool, now time.Time, current func(Sample) bool) (*Finding, Sample) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.remove(func(s Sample) bool { return now.Sub(s.At) > maxAge || !current(s) })
-	samples := slices.Concat(h.samples, filter(h.hanging(now), current))
+	isOutdated := func(s Sample) bool { return now.Sub(s.At) > maxAge || !current(s) }
+	h.remove(isOutdated)
+	h.failingPaths.remove(isOutdated)
+	f, s := h.judgeSamples(route, namedHost, slices.Concat(h.samples, filter(h.hanging(now), current)))
+	ruleFails := f != nil && f.Severity > Info
+	p, pathFails := h.failingPaths.broken()
+	if ruleFails || !pathFails {
+		return f, s
+	}
+	s = p.last
+	return &Finding{
+		Route: route, Kind: s.Kind, Severity: Warning, Status: int(s.Status), Failed: p.failures, Total: p.failures, OnePath: true,
+		Since: p.since, Requests: s.Request, Method: s.Method, Started: s.started(), Ended: s.At,
+	}, s
+}
+
+// judgeSamples is [History.Judge] for the latest requests to the rule.
+func (h *History) judgeSamples(route table.Route, namedHost bool, samples []Sample) (*Finding, Sample) {
 	if len(samples) == 0 {
 		return nil, Sample{}
 	}

@@ -46,8 +46,12 @@ func TestJudge(t *testing.T) {
 		'X': {Kind: outcome.Rejected, Status: 404, Method: outcome.Asset, Path: 3, Request: "GET /a.css (404)"},
 		'Y': {Kind: outcome.Rejected, Status: 404, Method: outcome.Asset, Path: 4, Request: "GET /a.js (404)"},
 		'P': {Kind: outcome.Rejected, Status: 403, Path: 6, FromPage: true, Request: "POST /login (403)"},
+		'p': {Path: 6},
+		'L': {Kind: outcome.ServerError, Status: 500, Path: 6, FromPage: true, Request: "POST /login (500)"},
+		'A': {Kind: outcome.ServerError, Status: 500, Path: 6, Request: "POST /login (500)"},
 	}
 	times := strings.Repeat
+	busy := times(".", 200) + "m" // displaces all samples
 	// path is the rule's path. want has one character for each "?": Info, Warning, Error, or "-" for no finding.
 	for _, c := range []struct{ name, path, script, want string }{
 		// One or two errors are Info until the next success. A problem is over once a failed path works again, and the
@@ -118,6 +122,18 @@ func TestJudge(t *testing.T) {
 		{"a crawler requests old assets", "/", ".cj" + times(".XYm", 9) + "?", "I"},
 		{"wrong passwords or spam", "/", times(".Pm", 9) + "?", "I"},
 		{"a rate limit", "/", "rrrrrr?", "I"},
+		// A path that returns only 5xx is a Warning at any share: after three requests of users, or ten of others.
+		// "S" is a scan of eight fixed paths, and "Z" one of a hundred new paths. All of them get status 500.
+		{"every login fails", "/", times("........Lm", 3) + "?p?", "W-"},
+		{"every login fails on a busy site", "/", times("L"+busy+"?", 3) + times("m", 10) + "?", "--W-"},
+		{"some logins work", "/", times("LLp"+busy, 9) + "?", "-"},
+		{"one visitor retries a login", "/", "LLLL" + busy + "?", "-"},
+		{"logins fail far apart", "/", times("L"+times("m", 10), 2) + "mL" + busy + "?", "-"},
+		{"a path that used to work", "/", "p" + times("A"+busy, 3) + "?", "W"},
+		{"a webhook that has never worked", "/", times("A"+busy, 9) + "?SA" + busy + "?", "-W"},
+		{"a scanner repeats a well-known path", "/", times("n"+busy, 20) + "?", "-"},
+		{"a scanner repeats its list", "/", times("S"+busy, 20) + "?", "-"},
+		{"scans do not hide a broken login", "/", times("LZ"+busy, 3) + "?", "W"},
 	} {
 		var h outcome.History
 		now, got := time.Unix(1e9, 0), ""
@@ -129,6 +145,10 @@ func TestJudge(t *testing.T) {
 				h.Begin(outcome.Sample{At: now}, "GET", "/")
 			case 's':
 				h.Add(outcome.Sample{At: now, Kind: outcome.Rejected, Status: 404, Path: uint64(i)})
+			case 'S':
+				failPaths(&h, now, 100, 8)
+			case 'Z':
+				failPaths(&h, now, 100*i, 100)
 			case '?':
 				// The rule has a host name (true), and no sample is from a replaced endpoint.
 				if f, _ := h.Judge(table.Route{Path: c.path}, true, now, func(outcome.Sample) bool { return true }); f != nil {
@@ -144,5 +164,11 @@ func TestJudge(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
 		}
+	}
+}
+
+func failPaths(h *outcome.History, at time.Time, first, count int) {
+	for i := range count {
+		h.Add(outcome.Sample{At: at, Kind: outcome.ServerError, Status: 500, Path: uint64(first + i)})
 	}
 }

@@ -3,6 +3,8 @@ package outcome
 import (
 	"testing"
 	"time"
+
+	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
 // The proxy has a History for each routing rule, so it must stay small. It drops its samples once no failure is among
@@ -29,5 +31,20 @@ func TestAWorkingRuleKeepsLittle(t *testing.T) {
 	}
 	if n := h.Hanging(start.Add(time.Hour)); n > 0 {
 		t.Errorf("%d requests hang after all have ended", n)
+	}
+}
+
+func TestFailingPathsAreBoundedAndEndWithTheirEndpoint(t *testing.T) {
+	var h History
+	now := time.Unix(1e9, 0)
+	for path := range uint64(1000) {
+		h.Add(Sample{At: now, Kind: ServerError, Status: 500, Path: path, FromPage: true})
+	}
+	if len(h.failingPaths) != maxFailingPaths {
+		t.Errorf("got %d paths, want %d", len(h.failingPaths), maxFailingPaths)
+	}
+	h.Judge(table.Route{}, true, now, func(Sample) bool { return false })
+	if len(h.failingPaths) > 0 {
+		t.Errorf("got %d paths of a replaced endpoint, want none", len(h.failingPaths))
 	}
 }

@@ -68,6 +68,8 @@ type Finding struct {
 	Failed int       `json:"failed"`
 	Total  int       `json:"total"`
 	Since  time.Time `json:"since,omitzero"`
+	// OnePath reports that Failed and Total count only the requests with one path and method.
+	OnePath bool `json:"onePath,omitempty"`
 	// Backend and Endpoint are those of one failure. They are empty if the proxy itself responded.
 	Backend  string `json:"backend,omitempty"`
 	Endpoint string `json:"endpoint,omitempty"`

@@ -131,7 +131,7 @@ func (s *snapshot) diagnoseRequests(ctx context.Context, r *rule, named bool) *o
 	f.Backend, f.Endpoint = ref.Name, e.address
 	// If every request is reset or gets a 400, test whether the backend speaks another protocol than the configured
 	// one. Declined responses are no evidence, because each concerns only one path and method.
-	allFailed := f.Failed == f.Total && f.Kind != outcome.Declined
+	allFailed := f.Failed == f.Total && f.Kind != outcome.Declined && !f.OnePath
 	suggestsWrongProtocol := f.Kind == outcome.Reset || f.Status == http.StatusBadRequest
 	if allFailed && !e.isTemporary() && suggestsWrongProtocol {
 		if kind := e.detectProtocols(ctx).mismatch(ref.Protocol, f.Kind); kind != outcome.Success {
