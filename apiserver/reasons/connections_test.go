@@ -55,7 +55,7 @@ func TestWhatBlocksTheConnectionOfAWorkingAppIsAHint(t *testing.T) {
 		{"", "[::1]:80", graph.Refused, "with the host name api"},
 		{"", "10.244.0.99:80", graph.NoResponse, "no pod has that IP"},
 		{"apy", "", graph.NameNotFound, "which has api"},
-		{"db", "", graph.NameNotFound, "use db.data"},
+		{"api.staging", "", graph.NameNotFound, "use api for the one in the pod's own namespace"},
 		{"bd.data", "", graph.LookupFailed, "no such Service in the namespace data"},
 		{"a.test", "", graph.NameNotFound, "spelling"},
 		{"a.test", "", graph.LookupFailed, "upstream DNS"},

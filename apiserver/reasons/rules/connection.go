@@ -118,7 +118,7 @@ func (c *connection) checkDNS() *messages.Reason {
 	}
 	c.service = view.Get[*corev1.Service](c.view, c.serviceKey)
 	if c.service == nil {
-		return why.Stuck(catalog.ServiceNotFound, "%s does not resolve: there is no Service %s in the namespace %s%s", host, c.serviceKey.Name, c.serviceKey.Namespace, c.suggestNamespace())
+		return why.Stuck(catalog.ServiceNotFound, "%s does not resolve: there is no Service %s in the namespace %s%s", host, c.serviceKey.Name, c.serviceKey.Namespace, c.suggestService())
 	}
 	switch failure := c.dnsServerFailure(); {
 	case failure != nil:
@@ -133,14 +133,23 @@ func (c *connection) checkDNS() *messages.Reason {
 	return why.Done("%s resolves to %s", host, cmp.Or(strings.Join(c.service.Spec.ClusterIPs, " and "), c.service.Spec.ClusterIP))
 }
 
-// suggestNamespace names a Service of the same name in another namespace that the user can list.
-func (c *connection) suggestNamespace() string {
-	for _, record := range c.view.Public().List("services", "") {
-		if key := record.Key; key.Name == c.serviceKey.Name && c.view.NeedList("services", key.Namespace) {
-			return fmt.Sprintf("; use %s.%s for the one in the namespace %[2]s", key.Name, key.Namespace)
+// suggestService continues a sentence about a missing Service. It suggests only what is in the client's namespace,
+// because a namesake in another can be the database of another environment or tenant.
+func (c *connection) suggestService() string {
+	v, name, home := c.view.Optional(), c.serviceKey.Name, c.client.Namespace
+	if c.serviceKey.Namespace != home {
+		if view.Named[*corev1.Service](v, home, name) == nil {
+			return ""
+		}
+		return fmt.Sprintf("; use %s for the one in the pod's own namespace", name)
+	}
+	for _, resource := range graph.Workloads {
+		o := v.Object(api.Key{Resource: resource, Namespace: home, Name: name})
+		if graph.IsReplicated(o) && len(graph.Sources(v, o)) == 0 {
+			return fmt.Sprintf("; create one for %s %s", why.Kind(resource), name)
 		}
 	}
-	return ""
+	return serviceNames(v, home)
 }
 
 func (c *connection) headless() bool { return c.service.Spec.ClusterIP == corev1.ClusterIPNone }

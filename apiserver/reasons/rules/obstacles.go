@@ -202,17 +202,14 @@ func (c *connection) nameObstacle(to graph.Connection) *messages.Reason {
 		}
 		return why.Done("Service %s resolves now", target.Name)
 	}
-	// A name with two labels is taken for a Service only if one of them exists in the cluster.
+	// A name with two labels is taken for a Service only if its namespace has Services, or the pod's has a namesake.
 	c.serviceKey = ParseHost(to.Host, c.client.Namespace)
 	_, hasServiceForm := hostrefs.Service(to.Host, c.client.Namespace, v.Domain)
-	elsewhere := c.suggestNamespace()
-	isDomain := strings.Count(to.Host, ".") == 1 && elsewhere == "" && len(v.List("services", c.serviceKey.Namespace)) == 0
+	suggestion := c.suggestService()
+	isDomain := strings.Count(to.Host, ".") == 1 && suggestion == "" && len(v.List("services", c.serviceKey.Namespace)) == 0
 	switch {
 	case hasServiceForm && !isDomain && v.Missing(c.serviceKey):
-		if elsewhere == "" {
-			elsewhere = serviceNames(v, c.serviceKey.Namespace)
-		}
-		return why.Stuck(catalog.NameNotResolved, "there is no such Service in the namespace %s%s", private(v, to, c.serviceKey.Namespace, "that it searches"), elsewhere)
+		return why.Stuck(catalog.NameNotResolved, "there is no such Service in the namespace %s%s", private(v, to, c.serviceKey.Namespace, "that it searches"), suggestion)
 	case strings.Contains(to.Host, ".svc.") && !strings.HasSuffix(to.Host, "."+v.Domain) && v.Exists(c.serviceKey):
 		return why.Stuck(catalog.NameNotResolved, "the full name of a Service ends in .svc.%s", v.Domain)
 	case to.Result == graph.LookupFailed:
