@@ -32,6 +32,7 @@ func dualStackApp(cidrs ...string) []api.Object {
 		policy.Spec.Ingress[0].From = append(policy.Spec.Ingress[0].From, networkingv1.NetworkPolicyPeer{IPBlock: &networkingv1.IPBlock{CIDR: cidr}})
 	}
 	all := []api.Object{running("client", "1"), running("web", "2"), policy, &corev1.Service{ObjectMeta: meta("team", "web"), Spec: corev1.ServiceSpec{
+		Type:      corev1.ServiceTypeNodePort,
 		ClusterIP: "10.96.0.5", IPFamilies: []corev1.IPFamily{corev1.IPv4Protocol, corev1.IPv6Protocol}, Ports: []corev1.ServicePort{{Port: 80, Protocol: "TCP"}},
 	}}}
 	for family, address := range map[discoveryv1.AddressType]string{discoveryv1.AddressTypeIPv4: "10.0.0.2", discoveryv1.AddressTypeIPv6: "fd00::2"} {

@@ -111,7 +111,9 @@ func TestAnAutoscalerWaitsForItsFirstMetrics(t *testing.T) {
 	w.objects = append(w.objects, hpa)
 	w.expectEverywhere(t, hpa, rule.Info, catalog.ConditionFailed)
 	hpa.Status.Conditions[0].LastTransitionTime = minutesAgo(3)
-	w.expectEverywhere(t, hpa, rule.Error, catalog.ConditionFailed)
+	w.expectEverywhere(t, hpa, rule.Warning, catalog.ConditionFailed)
+	hpa.Status.Conditions[0].Reason = "FailedGetResourceMetric" // as for pods without requests
+	w.expectEverywhere(t, hpa, rule.Info, catalog.ConditionFailed)
 }
 
 // An older agent identifies its DNS server only by the component's path, host/dns.

@@ -225,6 +225,7 @@ func TestAPolicyThatAdmitsOnlyTheLocalProxy(t *testing.T) {
 	s.objects = append(s.objects, deny)
 	s.expectEverywhere(t, s.ingress, rule.Info, catalog.IngressDenied)
 	s.ingress.Spec.DefaultBackend = nil
+	s.dial(s.pod("client"), "web", "10.96.0.9:80", graph.NoResponse, time.Now())
 	s.expectEverywhere(t, s.svc, rule.Error, catalog.IngressDenied)
 }
 
@@ -393,7 +394,7 @@ func TestASilentProxyIsNoRecovery(t *testing.T) {
 }
 
 // minutes is the length of the run, and serves tells whether a Service selects the pod. An exit with code 0 after at
-// least 2 minutes is taken for deliberate, but behind a Service the back-off is still an outage.
+// least 2 seconds is taken for deliberate, but behind a Service the back-off is still an outage.
 func TestTheBackOffAfterACleanExit(t *testing.T) {
 	for name, c := range map[string]struct {
 		minutes  int
@@ -404,7 +405,8 @@ func TestTheBackOffAfterACleanExit(t *testing.T) {
 	}{
 		"of a worker":          {3, catalog.ExitedCleanly, false, rule.Info, catalog.ContainerRestarted},
 		"of a server":          {3, catalog.ExitedCleanly, true, rule.Error, catalog.CrashLoopBackOff},
-		"after a short run":    {1, catalog.ExitedCleanly, false, rule.Error, catalog.CrashLoopBackOff},
+		"after a short run":    {1, catalog.ExitedCleanly, false, rule.Info, catalog.ContainerRestarted},
+		"immediately":          {0, catalog.ExitedCleanly, false, rule.Error, catalog.CrashLoopBackOff},
 		"after a failed probe": {3, catalog.LivenessFailed, false, rule.Error, catalog.CrashLoopBackOff},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"google.golang.org/protobuf/proto"
@@ -40,6 +41,8 @@ type watched struct {
 	activity map[string]*messages.PodActivity  // by pod name
 	log      string                            // of every container
 	changes  map[string][]*messages.PastChange // by object name
+
+	portsClosed bool // pods listen on no port
 }
 
 func newWatched() *watched {
@@ -135,6 +138,9 @@ func (w *watched) serve(t *testing.T) *reasons.Server {
 			return why.Done("is ready"), nil
 		},
 		Listeners: func(context.Context, string) (tcp, udp []netip.AddrPort, err error) {
+			if w.portsClosed {
+				return nil, nil, nil
+			}
 			return []netip.AddrPort{netip.MustParseAddrPort("[::]:8080")}, nil, nil
 		},
 	})
@@ -227,6 +233,7 @@ func TestServicesTakeTurnsAndKeepTheirProblems(t *testing.T) {
 		w.service(fmt.Sprint("app", i), 8080)
 	}
 	w.service("wrong", 3000)
+	w.dial(w.pod("a-client"), "wrong", "10.96.0.99:80", messages.ConnectionResult_CONNECTION_RESULT_REFUSED, time.Now())
 	s := w.serve(t)
 	checkProblems(t, s)
 	checkProblems(t, s)

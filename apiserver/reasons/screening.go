@@ -73,8 +73,8 @@ func (q *inquiry) mostSuspect(keys []api.Key) []api.Key {
 var apiService = api.Key{Resource: "services", Namespace: metav1.NamespaceDefault, Name: "kubernetes"}
 
 // suspects returns the objects of records that give concern, the most and then the oldest first. It also returns
-// the other Services, whose stored state cannot show a wrong targetPort.
-func (q *inquiry) suspects(records []*journal.Record, budget *scanBudget) (keys, otherServices []api.Key) {
+// the other Services and workers, whose stored state cannot show a wrong targetPort or failed connections.
+func (q *inquiry) suspects(records []*journal.Record, budget *scanBudget) (keys, others []api.Key) {
 	q.view.ObservationsOn(q.view.NodeNames()...) // concurrently, and outside any namespace's budget
 	type group struct {
 		owner   types.UID
@@ -82,6 +82,7 @@ func (q *inquiry) suspects(records []*journal.Record, budget *scanBudget) (keys,
 	}
 	represented := map[group]bool{}
 	found, since := map[api.Key]concern{}, map[api.Key]time.Time{}
+	var workers []api.Key
 	var sleeping []api.Key // Services that have no pods to check
 	for _, record := range records {
 		key := record.Key
@@ -112,11 +113,14 @@ func (q *inquiry) suspects(records []*journal.Record, budget *scanBudget) (keys,
 		case isService && sleep.MarkerOf(svc).Phase == sleep.Sleeping:
 			sleeping = append(sleeping, key)
 		case isService && key != apiService:
-			otherServices = append(otherServices, key)
+			others = append(others, key)
+		case graph.IsReplicated(o) && !graph.HasWorkload(o) && graph.IsWorker(q.view, graph.PodOf(o)):
+			workers = append(workers, key)
 		}
 	}
+	workers = slices.DeleteFunc(workers, func(key api.Key) bool { return found[key] != noConcern }) // for one of its pods
 	slices.SortStableFunc(keys, func(a, b api.Key) int { return cmp.Or(cmp.Compare(found[b], found[a]), since[a].Compare(since[b])) })
-	return keys, append(otherServices, sleeping...)
+	return keys, slices.Concat(others, workers, sleeping)
 }
 
 // workloadOf returns the workload that stands for a pod in lists, or else pod. A CronJob does not know all of its Jobs.

@@ -33,6 +33,7 @@ func TestAWorkloadThatCannotSleepIsListed(t *testing.T) {
 	web.Annotations = map[string]string{sleep.AfterAnnotation: "5m"}
 	marked := &corev1.Service{ObjectMeta: meta("team", "front"), Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.5", Selector: web.Labels}}
 	marked.Annotations = map[string]string{sleep.ServiceAnnotation: "Awake 5m0s"}
+	marked.Spec.Ports = []corev1.ServicePort{{Port: 80}}
 	broken := &corev1.Node{ObjectMeta: meta("", "n2")}
 	broken.Annotations = map[string]string{sleep.NodeAnnotation: sleep.Report{Error: "no module"}.String()}
 	for _, c := range []struct {
@@ -43,7 +44,7 @@ func TestAWorkloadThatCannotSleepIsListed(t *testing.T) {
 		{"without a marked Service", []api.Object{web}, true},
 		{"with a node that cannot hold connections", []api.Object{web, marked, broken}, true},
 		{"with neither obstacle", []api.Object{web, marked}, false},
-		{"without the annotation", []api.Object{completeDeployment("web"), broken}, false},
+		{"without the annotation", []api.Object{completeDeployment("web"), marked, broken}, false},
 	} {
 		s := serve(t, []string{"*"}, map[string]*messages.Reason{"web": why.Stuck("Test", "cannot scale to zero")}, c.objects...)
 		list, err := s.ListReasons(t.Context(), &messages.ListReasons{Namespace: "team"})

@@ -59,7 +59,7 @@ func TestOnlyRepeatedRestartsAreAProblem(t *testing.T) {
 		return p
 	}
 	expectVerdict(t, "INFO ContainerRestarted", nil, restarted(1, 1, 1, 0))
-	expectVerdict(t, "WARNING ContainerRestarted", nil, restarted(2, 0, 1, 0))
+	expectVerdict(t, "WARNING ContainerRestarted", nil, restarted(2, 1, 1, 0))
 	expectVerdict(t, "ERROR ContainerRestarted", nil, restarted(5, 1, 30, 20))
 	expectVerdict(t, "INFO ContainerRestarted", nil, restarted(5, 1, 600, 0))
 	expectVerdict(t, "INFO ContainerRestarted", nil, restarted(5, 1, 0, 5))

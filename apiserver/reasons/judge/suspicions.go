@@ -80,7 +80,7 @@ func isUnused(v view.View, svc *corev1.Service) bool {
 	if metav1.GetControllerOfNoCopy(svc) != nil { // such as a database operator's Service for replicas
 		return true
 	}
-	if ingressnet.IsExposed(svc) || api.KeyOf(svc) == ingressnet.Service || len(graph.Sources(v, svc)) > 0 {
+	if isPublished(v, svc) {
 		return false
 	}
 	v = v.Optional()
@@ -95,10 +95,32 @@ func isUnused(v view.View, svc *corev1.Service) bool {
 			servers = append(servers, p)
 		}
 	}
+	return !hasFailingClient(v, svc, func(client *corev1.Pod) bool {
+		return slices.ContainsFunc(servers, func(p *corev1.Pod) bool { return p != client })
+	})
+}
+
+// IsUntried reports whether a defect of svc has harmed no client, as far as Troupe can tell. Nodes record only the
+// TCP connections of pods, so a Service that can have other clients is assumed to have them.
+func IsUntried(v view.View, svc *corev1.Service) bool {
+	isUnrecorded := func(port corev1.ServicePort) bool { return port.Protocol != corev1.ProtocolTCP }
+	if isPublished(v, svc) || slices.ContainsFunc(svc.Spec.Ports, isUnrecorded) {
+		return false
+	}
+	return !hasFailingClient(v.Optional(), svc, func(*corev1.Pod) bool { return true })
+}
+
+// isPublished reports whether svc has a route, or an address for clients outside the cluster.
+func isPublished(v view.View, svc *corev1.Service) bool {
+	return ingressnet.IsExposed(svc) || api.KeyOf(svc) == ingressnet.Service || len(graph.Sources(v, svc)) > 0
+}
+
+// hasFailingClient reports whether a relevant pod in the namespace of svc has failed to connect to svc.
+func hasFailingClient(v view.View, svc *corev1.Service, isRelevant func(*corev1.Pod) bool) bool {
+	pods := samplePods(v, svc.Namespace)
 	failsToConnect := func(c graph.Connection) bool { return c.Failed() && c.Target == api.KeyOf(svc) }
-	return !slices.ContainsFunc(pods[:min(len(pods), maxCheckedClients)], func(client *corev1.Pod) bool {
-		hasServer := slices.ContainsFunc(servers, func(p *corev1.Pod) bool { return p != client })
-		return hasServer && slices.ContainsFunc(graph.Connections(v, client), failsToConnect)
+	return slices.ContainsFunc(pods[:min(len(pods), maxCheckedClients)], func(client *corev1.Pod) bool {
+		return isRelevant(client) && slices.ContainsFunc(graph.Connections(v, client), failsToConnect)
 	})
 }
 

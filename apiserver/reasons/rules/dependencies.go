@@ -200,7 +200,8 @@ func newestPod(v view.View, o api.Object) *corev1.Pod {
 func connectionHints(v view.View, o api.Object) (found []rule.Finding) {
 	v = v.Optional()
 	p := newestPod(v, o)
-	if p == nil || hasAppFailure(v.Reason) {
+	isDisconnectedWorker := func(c *messages.Reason) bool { return c.Resource == "" && c.Code == catalog.NotWorking }
+	if p == nil || hasAppFailure(v.Reason) || slices.ContainsFunc(v.Reason.Causes, isDisconnectedWorker) {
 		return nil
 	}
 	for _, b := range blockedConnections(v, p) {

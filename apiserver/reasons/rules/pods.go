@@ -29,8 +29,10 @@ import (
 const (
 	// replacementWindow is how long after a node's failure a new pod is taken for a replacement of one of its pods.
 	replacementWindow = 6 * time.Minute
-	// minRecycledRun is the run from which a clean exit is taken for deliberate, as that of a worker with a time limit.
+	// A clean exit is taken for deliberate after a run of minRecycledRun, as that of a server with a time limit. A
+	// worker needs only minWorkerRun, which excludes a missing command and a daemon that detaches.
 	minRecycledRun = 2 * time.Minute
+	minWorkerRun   = 2 * time.Second
 )
 
 func containerStatuses(p *corev1.Pod) []corev1.ContainerStatus {
@@ -42,6 +44,17 @@ func containerStatuses(p *corev1.Pod) []corev1.ContainerStatus {
 
 func containersReady(p *corev1.Pod) bool {
 	return len(p.Status.ContainerStatuses) > 0 && !slices.ContainsFunc(p.Status.ContainerStatuses, func(c corev1.ContainerStatus) bool { return !c.Ready })
+}
+
+// firstStart returns when the last container of p began its first run. After restarts, only p's creation is known.
+func firstStart(p *corev1.Pod) time.Time {
+	at := p.CreationTimestamp.Time
+	for _, c := range p.Status.ContainerStatuses {
+		if c.RestartCount == 0 && c.State.Running != nil {
+			at = latest(at, c.State.Running.StartedAt.Time)
+		}
+	}
+	return at
 }
 
 // containerSpec returns an empty container if the pod has none of that name.
@@ -161,8 +174,12 @@ func exitReason(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) *messages
 
 // isRecycled reports whether a container's last exit seems deliberate.
 func isRecycled(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) bool {
+	minRun := minRecycledRun
+	if graph.IsWorker(v, p) {
+		minRun = minWorkerRun
+	}
 	exit := judge.LastExit(c)
-	if exit == nil || exit.ExitCode != 0 || exit.FinishedAt.Sub(exit.StartedAt.Time) < minRecycledRun {
+	if exit == nil || exit.ExitCode != 0 || exit.FinishedAt.Sub(exit.StartedAt.Time) < minRun {
 		return false
 	}
 	_, stopped := stopOfRun(v, p, c.Name, exit)
@@ -175,7 +192,7 @@ func recycledWorkers(v view.View, p *corev1.Pod) (found []rule.Finding) {
 		for _, cause := range v.Reason.Causes {
 			backsOff := cause.Code == catalog.CrashLoopBackOff && why.IsOfContainer(c.Name, cause)
 			pausesBetweenRuns := backsOff && why.VariantOf(cause) == catalog.ExitedCleanly && isRecycled(v, p, &c)
-			if pausesBetweenRuns && len(graph.Sources(v, p)) == 0 {
+			if pausesBetweenRuns && graph.IsWorker(v, p) {
 				found = append(found, rule.Restate(cause, why.Waiting(catalog.ContainerRestarted, ""))...)
 			}
 		}

@@ -119,6 +119,9 @@ func failingEndpoints(v view.View, _ api.Object) (found []rule.Finding) {
 		case c.Code == catalog.BackendUnreachable:
 			nodes := rule.FollowProblems(backendFailing, view.NodeKey(endpoints[0].Pod.Spec.NodeName), view.NodeKey(c.Node))
 			found = append(found, rule.First(rule.OnlyIf(canDropTraffic, nodes))...)
+		case c.Code == catalog.BackendRefused && checkSockets(v, endpoints[:1]).starting > 0:
+			// Requests have failed, but that is expected to end without help.
+			found = append(found, rule.Restate(c, &messages.Reason{State: rule.Waiting, Severity: rule.Warning})...)
 		default:
 			found = append(found, rule.FollowProblems(backendFailing, api.KeyOf(endpoints[0].Pod))...)
 		}

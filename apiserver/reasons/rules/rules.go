@@ -44,6 +44,7 @@ func Core() []rule.Rule {
 		rule.For(rule.Find, failingJobPods),
 		rule.Cheap(rule.Find, cronJobRuns),
 		rule.Cheap(rule.Find, accumulatingJobs),
+		rule.For(rule.Root, disconnectedWorker),
 
 		// Services and volumes.
 		rule.For(rule.Find, externalName),

@@ -88,6 +88,10 @@ func servicePorts(v view.View, svc *corev1.Service) (found []rule.Finding) {
 		failure := blockedForAll(v, endpoints)
 		if check.failed > 0 {
 			failure = why.Stuck(catalog.NotListening, "has targetPort %s, but %s", port.TargetPort.String(), check.problem)
+			if check.starting == check.failed {
+				why.Append(failure, "; it may still be starting, and has no readinessProbe")
+				why.Warn(why.As(catalog.Unconfirmed, failure))
+			}
 		} else if failure == nil {
 			serves = true
 			failure = secondFamilyFailure(v, svc, &port, limit)
@@ -101,8 +105,9 @@ func servicePorts(v view.View, svc *corev1.Service) (found []rule.Finding) {
 			}
 		}
 	}
-	for _, failure := range spare {
-		if serves {
+	for _, failure := range causes {
+		isSpare := serves && slices.Contains(spare, failure)
+		if isSpare || judge.IsUntried(v, svc) {
 			why.Warn(why.As(catalog.Unconfirmed, failure))
 		}
 	}
@@ -122,14 +127,18 @@ func isNeeded(v view.View, svc *corev1.Service, port corev1.ServicePort) bool {
 	return len(routesTo(v, svc, port)) > 0
 }
 
-// sparePortName makes a targetPort name that no pod declares a hint, if all needed ports have endpoints.
+// sparePortName makes a targetPort name that no pod declares a hint, if all needed ports have endpoints, or no
+// client has tried the Service.
 func sparePortName(v view.View, svc *corev1.Service) []rule.Finding {
 	fails := func(port corev1.ServicePort) bool {
 		return isNeeded(v, svc, port) && len(graph.Endpoints(v, svc, &port)) == 0
 	}
 	lacksAddress := svc.Spec.Type == corev1.ServiceTypeLoadBalancer && len(svc.Status.LoadBalancer.Ingress) == 0
-	mayBeSpare := v.Reason.Code == catalog.TargetPortMissing && len(svc.Spec.Ports) > 1
-	if !mayBeSpare || lacksAddress || slices.ContainsFunc(svc.Spec.Ports, fails) {
+	if v.Reason.Code != catalog.TargetPortMissing || lacksAddress {
+		return nil
+	}
+	isSpare := len(svc.Spec.Ports) > 1 && !slices.ContainsFunc(svc.Spec.Ports, fails)
+	if !isSpare && !judge.IsUntried(v, svc) {
 		return nil
 	}
 	return rule.Restate(v.Reason, &messages.Reason{State: rule.Waiting, Severity: rule.Info})

@@ -22,6 +22,7 @@ const maxPortsNamed = 8
 type socketCheck struct {
 	problem          string // of the first endpoint that does not listen
 	failed, verified int
+	starting         int // failed endpoints whose app may still be starting
 	unreachable      int // endpoints whose node did not respond
 }
 
@@ -48,6 +49,9 @@ func checkSockets(v view.View, endpoints []graph.Endpoint) (c socketCheck) {
 				continue
 			}
 			c.failed++
+			if mayBeStarting(v, e, lists[i]) {
+				c.starting++
+			}
 			if c.problem == "" {
 				c.problem = problem
 			}
@@ -57,6 +61,14 @@ func checkSockets(v view.View, endpoints []graph.Endpoint) (c socketCheck) {
 		c.problem += fmt.Sprintf(" (%d of %d checked pods)", c.failed, c.failed+c.verified)
 	}
 	return c
+}
+
+// mayBeStarting reports whether the pod of e is new, has opened no port yet, and is ready only for lack of a probe.
+func mayBeStarting(v view.View, e graph.Endpoint, sockets *messages.SocketList) bool {
+	hasProbe := func(c corev1.Container) bool { return c.ReadinessProbe != nil || c.StartupProbe != nil }
+	listens := len(sockets.Tcp) > 0 || e.Protocol == corev1.ProtocolUDP && len(sockets.Udp) > 0
+	isNew := v.Now.Sub(firstStart(e.Pod)) < initTimeout
+	return isNew && !listens && !slices.ContainsFunc(e.Pod.Spec.Containers, hasProbe)
 }
 
 // socketsAreConclusive reports whether the socket table of a pod decides which connections it accepts.

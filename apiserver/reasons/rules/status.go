@@ -43,6 +43,9 @@ const autoscalers = "horizontalpodautoscalers.autoscaling"
 // metricsDelay is how long an autoscaler normally lacks the metrics of new pods.
 const metricsDelay = 2 * time.Minute
 
+// noUtilizationReasons are those of an autoscaler whose pods lack resource requests, or are not ready.
+var noUtilizationReasons = []string{"FailedGetResourceMetric", "FailedGetContainerResourceMetric"}
+
 // The condition types that report a failure by being False, and by being True.
 var (
 	healthConditions  = []string{"Ready", "Available", "Synced", "AbleToScale", "ScalingActive", "Established", "NamesAccepted"}
@@ -88,10 +91,13 @@ func failedConditions(v view.View, o api.Object) []rule.Finding {
 		return nil
 	}
 	r := why.Stuck(catalog.ConditionFailed, "has the condition %s=%s: %s", c.Type, c.Status, cmp.Or(c.Message, c.Reason, "no reason is given"))
-	awaitsMetrics := c.Type == "ScalingActive" && v.Now.Sub(c.LastTransitionTime.Time).Abs() < metricsDelay
-	if awaitsMetrics {
-		judge.Limit(rule.Info, r)
-		return rule.Causes(rule.Notice, why.Of("its status", r))
+	if c.Type == "ScalingActive" { // the autoscaler's target keeps its replicas
+		awaitsMetrics := v.Now.Sub(c.LastTransitionTime.Time).Abs() < metricsDelay
+		if awaitsMetrics || slices.Contains(noUtilizationReasons, c.Reason) {
+			judge.Limit(rule.Info, r)
+			return rule.Causes(rule.Notice, why.Of("its status", r))
+		}
+		why.Warn(r)
 	}
 	return rule.Restate(v.Reason, since(c.LastTransitionTime.Time, r))
 }
