@@ -5,6 +5,7 @@ package redact
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 )
@@ -65,7 +66,13 @@ func lazy(expression string) func() *regexp.Regexp {
 
 // Masker replaces credentials with numbers, so that a reader can still tell which are equal. Its zero value is
 // ready for use. A nil Masker omits the numbers.
-type Masker struct{ numbers map[string]int }
+type Masker struct {
+	Unnumbered bool // omits the numbers too, but remembers the credentials for [Masker.Copies]
+	numbers    map[string]int
+}
+
+// Masked replaces a credential that has no number.
+const Masked = "<masked>"
 
 // Mask returns the replacement of a credential.
 func (m *Masker) Mask(secret string) string {
@@ -73,13 +80,16 @@ func (m *Masker) Mask(secret string) string {
 	case secret == "":
 		return ""
 	case m == nil:
-		return "<masked>"
+		return Masked
 	case m.numbers == nil:
 		m.numbers = map[string]int{}
 	}
 	trimmed := strings.TrimRight(secret, " \r\n")
 	if m.numbers[trimmed] == 0 {
 		m.numbers[trimmed] = len(m.numbers) + 1
+	}
+	if m.Unnumbered {
+		return Masked
 	}
 	if trimmed != secret {
 		return fmt.Sprintf("<masked-%d, then white space>", m.numbers[trimmed])
@@ -110,10 +120,31 @@ func (m *Masker) Value(name, value string) string {
 }
 
 // Text masks the credentials in a URL, a script or a configuration file.
-func (m *Masker) Text(text string) string { return m.replace(settings, m.Prose(text)) }
+func (m *Masker) Text(text string) string {
+	if !hasClue(text) {
+		return text
+	}
+	return m.replace(settings, m.Prose(text))
+}
 
 // Prose masks the credentials in a log or an error message.
-func (m *Masker) Prose(text string) string { return m.replace(formats, text) }
+func (m *Masker) Prose(text string) string {
+	if !hasClue(text) {
+		return text
+	}
+	return m.replace(formats, text)
+}
+
+// clues spare most text the slow expressions. Each match of formats and settings must contain one, in any case.
+var clues = []string{
+	"pass", "pw", "secret", "token", "credential", "salt", "auth", "key", "@", "bearer ", "basic ", "identified by", "hooks",
+	"eyj", "ghp_", "gho_", "ghu_", "ghs_", "ghr_", "glpat-", "xox", "sk-", "sk_", " -a ", " -p", " -u ", " --user ",
+}
+
+func hasClue(text string) bool {
+	text = strings.ToLower(text)
+	return slices.ContainsFunc(clues, func(clue string) bool { return strings.Contains(text, clue) })
+}
 
 func (m *Masker) replace(formats []func() *regexp.Regexp, text string) string {
 	for _, format := range formats {

@@ -53,14 +53,17 @@ func TestErrorMessagesStayReadable(t *testing.T) {
 	}
 }
 
-// Copies masks further occurrences of the given secrets and of earlier masked values. 5432 stays because it is shorter
-// than 6 bytes, and postgres because it is part of the second argument, which is public. Only 256 KiB of values are
+// Copies masks further occurrences of earlier masked values. 5432 stays because it is shorter
+// than 6 bytes, and postgres because it is part of the argument, which is public. Only 256 KiB of values are
 // searched.
 func TestCopiesAreMasked(t *testing.T) {
 	var m redact.Masker
 	m.Value("DB_PASSWORD", "hunter2")
 	m.Value("CHAT_WEBHOOK", "https://chat.test/hooks/0123456789abcdef")
-	copies, complete := m.Copies([]string{"hunter2-long", `p@ss"word`, "line-one\nline-two\n", "x://u:pw@host", "5432", "postgres"}, "postgres:17")
+	for _, secret := range []string{"hunter2-long", `p@ss"word`, "line-one\nline-two\n", "x://u:pw@host", "5432", "postgres"} {
+		m.Mask(secret)
+	}
+	copies, complete := m.Copies("postgres:17")
 	for _, text := range []string{"hunter2", "hunter2-long", `p@ss\"word`, "line-two", "x://u:pw@host", "hooks/0123456789abcdef"} {
 		if got := copies.Replace(m.Prose(text)); !strings.HasPrefix(got, "<masked-") || !strings.HasSuffix(got, ">") {
 			t.Errorf("%q became %q", text, got)
@@ -69,8 +72,28 @@ func TestCopiesAreMasked(t *testing.T) {
 	if got := copies.Replace("postgres:5432"); got != "postgres:5432" || !complete {
 		t.Errorf("got %q, complete: %t", got, complete)
 	}
-	if _, complete := m.Copies([]string{strings.Repeat("a", 1<<20)}, ""); complete {
+	m.Mask(strings.Repeat("a", 1<<20))
+	if _, complete := m.Copies(""); complete {
 		t.Error("a skipped value is not reported")
+	}
+}
+
+// A node shortens a container's last line before a server can mask it.
+func TestTheRestOfACutValueIsMasked(t *testing.T) {
+	var m redact.Masker
+	m.Mask("plum-tree-4711")
+	copies, _ := m.Copies("")
+	if got, want := copies.Replace("a plum-tr… b …ee-4711 c tree…"), "a <masked>… b …<masked> c tree…"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestTokensAreRecognizedWithoutAName(t *testing.T) {
+	const token = "0123456789abcdefghij"
+	for _, prefix := range []string{"Bearer ", "Basic ", "IDENTIFIED BY ", "eyJa.b.", "ghp_", "gho_", "ghu_", "ghs_", "ghr_", "glpat-", "xoxb-", "sk-", "sk_"} {
+		if got := new(redact.Masker).Prose(prefix + token); strings.Contains(got, token) {
+			t.Errorf("got %q, want it masked", got)
+		}
 	}
 }
 

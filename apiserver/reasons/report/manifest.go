@@ -11,6 +11,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/apiserver/reasons/masking"
 	"github.com/troupe-sh/troupe/apiserver/reasons/redact"
 	"github.com/troupe-sh/troupe/internal/safetext"
 )
@@ -42,7 +43,7 @@ var userMaps = []string{"labels", "annotations", "matchLabels", "selector", "nod
 // manifest returns the trimmed fields of an object.
 func manifest(o api.Object, m *redact.Masker) map[string]any {
 	if s, ok := o.(*corev1.Secret); ok { // even its annotations can repeat its data
-		return map[string]any{"type": s.Type, "data": maskedData(s.Data, m)}
+		return map[string]any{"type": s.Type, "data": masking.SecretData(m, s)}
 	}
 	var fields map[string]any
 	encoded, err := json.Marshal(withoutBulk(o))
@@ -61,14 +62,6 @@ func manifest(o api.Object, m *redact.Masker) map[string]any {
 	}
 	trimFields("", fields, 0, m)
 	return fields
-}
-
-func maskedData(data map[string][]byte, m *redact.Masker) map[string]string {
-	masked := map[string]string{}
-	for _, key := range slices.Sorted(maps.Keys(data)) {
-		masked[key] = m.Mask(string(data[key]))
-	}
-	return masked
 }
 
 // withoutBulk removes the large parts of a status that repeat the spec, or only confirm that all is well.

@@ -41,6 +41,7 @@ type shared struct {
 	Request
 	snapshot *journal.State
 	sources  Sources
+	user     *rights.Viewer
 	memo     sync.Map
 }
 
@@ -62,7 +63,7 @@ type View struct {
 
 // New returns the view of one request. It is safe for concurrent use.
 func New(r Request, snapshot *journal.State, sources Sources, viewer *rights.Viewer) View {
-	return View{shared: &shared{Request: r, snapshot: snapshot, sources: sources}, viewer: viewer}
+	return View{shared: &shared{Request: r, snapshot: snapshot, sources: sources, user: viewer}, viewer: viewer}
 }
 
 // At returns a view that need not look up the object under examination again.
@@ -95,6 +96,12 @@ var everything = rights.Unrestricted()
 // observe, such as a Service's endpoints or the certificate that a host serves.
 func (v View) Public() View {
 	v.viewer = everything
+	return v
+}
+
+// AsUser undoes [View.Public].
+func (v View) AsUser() View {
+	v.viewer = v.user
 	return v
 }
 
