@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/problem"
 	"github.com/troupe-sh/troupe/apiserver/reasons/judge"
+	"github.com/troupe-sh/troupe/apiserver/reasons/masking"
 	"github.com/troupe-sh/troupe/apiserver/reasons/rule"
 	"github.com/troupe-sh/troupe/apiserver/reasons/view"
 	"github.com/troupe-sh/troupe/messages"
@@ -30,12 +31,15 @@ func (q *inquiry) explain(key api.Key) *messages.Reason {
 	if q.withHints {
 		q.newDiagnosis().examine(r, rule.Hint)
 	}
-	q.view.Authorize(r, key)
+	if note := judge.MuteNote(q.view, r); note != nil {
+		r.Notes = append(r.Notes, note)
+	}
+	q.present(r, key)
 	if v := q.view.Recording(); v.Purpose == view.Single {
 		v.Reason = r
 		for _, note := range rule.Run(q.rules, rule.Context, v, v.Object(key)) {
 			judge.Prune(note.Reason)
-			v.Authorize(note.Reason, key)
+			q.present(note.Reason, key)
 			r.Notes = append(r.Notes, note.Reason)
 		}
 	}
@@ -47,6 +51,12 @@ func (q *inquiry) explain(key api.Key) *messages.Reason {
 		stripDetails(r)
 	}
 	return r
+}
+
+// present masks the credentials in r, and reduces r to what the user can read.
+func (q *inquiry) present(r *messages.Reason, about api.Key) {
+	masking.Reason(q.view, r, about)
+	q.view.Authorize(r, about)
 }
 
 // qualifyDependencies adds the namespace to the subjects outside home, which is that of the first pod in their chain.

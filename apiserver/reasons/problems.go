@@ -99,6 +99,9 @@ func (s *Server) Problems(ctx context.Context, known []api.Key) (_ problem.Repor
 			continue
 		case ctx.Err() != nil && !rule.IsProblem(r): // it has had its turn, but the result may be partial
 			e.reason = examined[key].reason
+		case rule.IsProblem(r) && judge.HasOnlyMutedProblems(q.view, r):
+			e.reason, e.proxies = r, failingProxies(r)
+			decided[key] = q.fullyObserved(key) && !judge.IsRecovering(q.view, key)
 		case rule.IsProblem(r):
 			e.reason, e.proxies = r, failingProxies(r)
 			decided[key] = key.Resource == "nodes" && !judge.IsDown(q.view, key) // a node's outage is a separate problem, which ends when the node is Ready

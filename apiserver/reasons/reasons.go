@@ -168,7 +168,7 @@ func (s *Server) CheckConnection(ctx context.Context, m *messages.CheckConnectio
 	}
 	steps := rules.CheckConnection(q.view, m, client, q.diagnose)
 	for _, step := range steps {
-		q.view.Authorize(step, source)
+		q.present(step, source)
 		stripDetails(step)
 	}
 	return &messages.ConnectionCheck{Steps: steps}, nil

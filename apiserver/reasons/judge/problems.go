@@ -23,7 +23,7 @@ type origin struct {
 }
 
 // Problems turns the explanations of failing objects into one problem for each object to repair, so that one
-// failure, such as a lost node, sends one notification.
+// failure, such as a lost node, sends one notification. It omits muted problems.
 func Problems(v view.View, failing []*messages.Reason) (all []problem.Problem) {
 	slices.SortFunc(failing, func(a, b *messages.Reason) int { return compareKeys(why.KeyOf(a), why.KeyOf(b)) })
 	byID := map[string]*problem.Problem{}
@@ -34,7 +34,8 @@ func Problems(v view.View, failing []*messages.Reason) (all []problem.Problem) {
 			chains = r.Causes
 		}
 		for _, chain := range chains {
-			for _, o := range origins(v, chain, affected) {
+			unmuted, _ := splitMuted(v, chain, affected)
+			for _, o := range unmuted {
 				id := problemID(v, o)
 				if byID[id] == nil {
 					byID[id] = &problem.Problem{ID: id, Object: o.object}

@@ -1,0 +1,24 @@
+package notifications
+
+import (
+	"slices"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/annotations"
+	"github.com/troupe-sh/troupe/api/troupev1"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+// dropMuted forgets the open incidents that c omits because they have been muted. A recovery message would be untrue.
+func (d *destination) dropMuted(c check) {
+	get := func(key api.Key) api.Object { return journal.LookupOrSkip[api.Object](c.replica, key) }
+	muted := map[string]bool{} // by problem ID
+	for _, i := range d.spec.Incidents {
+		isReported := d.timersOf(i).lastSeen.Equal(c.now)
+		crossesNamespaces := slices.ContainsFunc(i.Affected, func(o troupev1.Reference) bool { return o.Namespace != i.Object.Namespace })
+		if i.Resolved == 0 && !isReported && !crossesNamespaces {
+			_, muted[i.Problem] = annotations.MutedBy(get, api.Key(i.Object), i.Code)
+		}
+	}
+	d.removeIncidents(func(i incident) bool { return muted[i.Problem] })
+}
