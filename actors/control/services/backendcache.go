@@ -16,6 +16,7 @@ type backendCache struct {
 	epoch          journal.Epoch // a restore changes the meaning of versions
 	serviceVersion string
 	pods           []cachedPod // sorted by name
+	selected       []*backend  // the backends in pods
 }
 
 type cachedPod struct {
@@ -26,7 +27,7 @@ type cachedPod struct {
 	backend  *backend // nil if the pod does not belong to the Service
 }
 
-// backends returns the backends of svc, sorted by pod name.
+// backends returns the backends of svc, sorted by pod name. The list is valid until the next call.
 func (c *backendCache) backends(hub *journal.State, svc *corev1.Service) []*backend {
 	if c.epoch != hub.Epoch() || c.serviceVersion != svc.ResourceVersion {
 		*c = backendCache{epoch: hub.Epoch(), serviceVersion: svc.ResourceVersion}
@@ -38,9 +39,10 @@ func (c *backendCache) backends(hub *journal.State, svc *corev1.Service) []*back
 		}
 		return nodes[name]
 	}
-	records := hub.Labelled(svc.Namespace, svc.Spec.Selector)
-	all := make([]*backend, 0, len(records))
-	for i, record := range records {
+	clear(c.selected)
+	c.selected = c.selected[:0]
+	i := 0
+	for record := range hub.LabelledSeq(svc.Namespace, svc.Spec.Selector) {
 		for i < len(c.pods) && c.pods[i].name < record.Key.Name {
 			c.pods = slices.Delete(c.pods, i, i+1)
 		}
@@ -58,11 +60,12 @@ func (c *backendCache) backends(hub *journal.State, svc *corev1.Service) []*back
 		}
 		c.pods[i] = entry
 		if entry.backend != nil {
-			all = append(all, entry.backend)
+			c.selected = append(c.selected, entry.backend)
 		}
+		i++
 	}
-	c.pods = slices.Delete(c.pods, len(records), len(c.pods))
-	return all
+	c.pods = slices.Delete(c.pods, i, len(c.pods))
+	return c.selected
 }
 
 // nodeFacts is all that a pod's endpoints take from its Node.

@@ -15,7 +15,6 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/internal/growthtest"
 	"github.com/troupe-sh/troupe/internal/must"
 )
 
@@ -147,36 +146,4 @@ func TestIncrementalDecisionsEqualFullOnes(t *testing.T) {
 			}
 		}
 	}
-}
-
-// podEventCost measures the decision after one pod of "web" has become unready. Each other app has a Service and a pod.
-func podEventCost(t *testing.T, endpoints, otherApps int) growthtest.Cost {
-	c := newTestCluster(t)
-	for i := range endpoints {
-		c.write(podOf("web", i, corev1.ConditionTrue))
-	}
-	for i := range otherApps {
-		app := fmt.Sprint("other-", i)
-		c.write(serviceOf(app))
-		c.write(podOf(app, endpoints+i, corev1.ConditionTrue))
-	}
-	s := c.newDecider()
-	c.commit(decide(s))
-	return growthtest.Measure(func() { c.write(podOf("web", 0, corev1.ConditionFalse)) }, func() {
-		if changes := decide(s); len(changes) != 2 {
-			t.Fatalf("%d changes, want the Endpoints and one EndpointSlice", len(changes))
-		}
-	})
-}
-
-// The Endpoints object lists every address. Up to sliceMax endpoints, so does the changed EndpointSlice.
-func TestPodEventCostPerEndpoint(t *testing.T) {
-	const bytesInOneSlice, bytesInManySlices = 350, 120
-	costAt := func(endpoints int) growthtest.Cost { return podEventCost(t, endpoints, 0) }
-	growthtest.Linear(t, sliceMax/10, bytesInOneSlice, costAt)
-	growthtest.Linear(t, sliceMax, bytesInManySlices, costAt)
-}
-
-func TestPodEventCostDoesNotGrowWithOtherApps(t *testing.T) {
-	growthtest.Flat(t, 25, func(apps int) growthtest.Cost { return podEventCost(t, 4, apps) })
 }

@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	endpointsutil "k8s.io/endpointslice/util"
 	kubeendpoints "k8s.io/kubernetes/pkg/api/v1/endpoints"
@@ -47,10 +48,21 @@ func endpointsOf(svc *corev1.Service, was *corev1.Endpoints, backends []*backend
 	return e
 }
 
-// sameEndpointsObject is [api.Same], but detects a change of readiness without encoding all addresses.
+// sameEndpointsObject is [api.Same], but does not encode the addresses.
 func sameEndpointsObject(a, b *corev1.Endpoints) bool {
-	sameReadyCount := func(a, b corev1.EndpointSubset) bool { return len(a.Addresses) == len(b.Addresses) }
-	return slices.EqualFunc(a.Subsets, b.Subsets, sameReadyCount) && api.Same(a, b)
+	restOfA, restOfB := *a, *b
+	restOfA.Subsets, restOfB.Subsets = nil, nil
+	return slices.EqualFunc(a.Subsets, b.Subsets, equalSubsets) && api.Same(&restOfA, &restOfB)
+}
+
+func equalSubsets(a, b corev1.EndpointSubset) bool {
+	return slices.EqualFunc(a.Addresses, b.Addresses, equalAddresses) &&
+		slices.EqualFunc(a.NotReadyAddresses, b.NotReadyAddresses, equalAddresses) &&
+		equality.Semantic.DeepEqual(a.Ports, b.Ports)
+}
+
+func equalAddresses(a, b corev1.EndpointAddress) bool {
+	return a.IP == b.IP && a.Hostname == b.Hostname && ptr.Equal(a.NodeName, b.NodeName) && ptr.Equal(a.TargetRef, b.TargetRef)
 }
 
 // ownerReferences returns the references for an object that svc controls.
@@ -73,19 +85,15 @@ func podIP(f clusternet.Family, p *corev1.Pod) string {
 
 // subsets groups the pods' ready and unready addresses by ports, for an Endpoints object.
 func subsets(svc *corev1.Service, backends []*backend) (all []corev1.EndpointSubset) {
-	for _, same := range splitByPorts(backends, func(b *backend) bool { return b.address != nil }) {
-		subset := corev1.EndpointSubset{Ports: same[0].ports.forEndpoints(svc)}
-		for i, b := range same {
-			list := &subset.NotReadyAddresses
-			if b.ready {
-				list = &subset.Addresses
-				if *list == nil { // most pods are ready
-					*list = make([]corev1.EndpointAddress, 0, len(same)-i)
-				}
-			}
-			*list = append(*list, *b.address)
-		}
-		all = append(all, subset)
+	listed := func(b *backend) bool { return b.address != nil }
+	address := func(b *backend) corev1.EndpointAddress { return *b.address }
+	for _, ports := range distinctPorts(backends, listed) {
+		inSubset := func(b *backend) bool { return listed(b) && slices.Equal(b.ports, ports) }
+		all = append(all, corev1.EndpointSubset{
+			Ports:             ports.forEndpoints(svc),
+			Addresses:         collect(backends, func(b *backend) bool { return b.ready && inSubset(b) }, address),
+			NotReadyAddresses: collect(backends, func(b *backend) bool { return !b.ready && inSubset(b) }, address),
+		})
 	}
 	if len(all) == 1 { // the usual case; repacking takes a millisecond per hundred addresses
 		return kubeendpoints.SortSubsets(all)
@@ -93,24 +101,34 @@ func subsets(svc *corev1.Service, backends []*backend) (all []corev1.EndpointSub
 	return kubeendpoints.RepackSubsets(all)
 }
 
-// splitByPorts returns the included backends in lists that have the same target ports. There is usually one list.
-func splitByPorts(backends []*backend, include func(*backend) bool) (lists [][]*backend) {
-	differs := func(b *backend) bool { return !include(b) || !slices.Equal(b.ports, backends[0].ports) }
-	if len(backends) > 0 && !slices.ContainsFunc(backends, differs) {
-		return [][]*backend{backends}
-	}
+// distinctPorts returns the different target ports of the included backends. Usually, all have the same.
+func distinctPorts(backends []*backend, include func(*backend) bool) (all []targetPorts) {
 	for _, b := range backends {
-		if !include(b) {
-			continue
-		}
-		i := slices.IndexFunc(lists, func(list []*backend) bool { return slices.Equal(list[0].ports, b.ports) })
-		if i < 0 {
-			lists = append(lists, []*backend{b})
-		} else {
-			lists[i] = append(lists[i], b)
+		if include(b) && !slices.ContainsFunc(all, func(ports targetPorts) bool { return slices.Equal(ports, b.ports) }) {
+			all = append(all, b.ports)
 		}
 	}
-	return lists
+	return all
+}
+
+// collect returns the entry of each included backend, in one allocation.
+func collect[T any](backends []*backend, include func(*backend) bool, entry func(*backend) T) []T {
+	count := 0
+	for _, b := range backends {
+		if include(b) {
+			count++
+		}
+	}
+	if count == 0 {
+		return nil
+	}
+	entries := make([]T, 0, count)
+	for _, b := range backends {
+		if include(b) {
+			entries = append(entries, entry(b))
+		}
+	}
+	return entries
 }
 
 // truncate limits the subsets to addressesMax addresses, dropping unready ones first.
@@ -152,15 +170,13 @@ type group struct {
 func groups(svc *corev1.Service, backends []*backend) map[groupKey]*group {
 	all := map[groupKey]*group{}
 	for i, f := range clusternet.ServiceFamilies(svc) {
-		lists := splitByPorts(backends, func(b *backend) bool { return b.endpoints[i] != nil })
-		for _, same := range lists {
-			endpoints := make([]*discoveryv1.Endpoint, len(same))
-			for j, b := range same {
-				endpoints[j] = b.endpoints[i]
-			}
-			addToGroup(all, f, slicePorts(same[0].ports.forEndpoints(svc)), endpoints...)
+		listed := func(b *backend) bool { return b.endpoints[i] != nil }
+		for _, ports := range distinctPorts(backends, listed) {
+			inGroup := func(b *backend) bool { return listed(b) && slices.Equal(b.ports, ports) }
+			endpoints := collect(backends, inGroup, func(b *backend) *discoveryv1.Endpoint { return b.endpoints[i] })
+			addToGroup(all, f, slicePorts(ports.forEndpoints(svc)), endpoints...)
 		}
-		if len(lists) == 0 {
+		if !slices.ContainsFunc(backends, listed) {
 			addToGroup(all, f, []discoveryv1.EndpointPort{})
 		}
 	}
@@ -174,10 +190,12 @@ func endpointConditions(svc *corev1.Service, p *corev1.Pod) discoveryv1.Endpoint
 	return discoveryv1.EndpointConditions{Ready: &ready, Serving: &serving, Terminating: &terminating}
 }
 
+// addToGroup adds endpoints to the group for a family and ports. It takes ownership of the list.
 func addToGroup(all map[groupKey]*group, f clusternet.Family, ports []discoveryv1.EndpointPort, endpoints ...*discoveryv1.Endpoint) {
 	key := groupKey{f.AddressType(), endpointsutil.NewPortMapKey(ports)}
 	if all[key] == nil {
-		all[key] = &group{family: key.family, ports: ports}
+		all[key] = &group{family: key.family, ports: ports, endpoints: endpoints}
+		return
 	}
 	all[key].endpoints = append(all[key].endpoints, endpoints...)
 }

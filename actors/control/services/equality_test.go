@@ -1,9 +1,12 @@
 package services
 
+//lint:file-ignore SA1019 Endpoints are deprecated, but Kubernetes clients still use them
+
 import (
 	"reflect"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 )
 
@@ -26,6 +29,9 @@ func setEachField(t *testing.T, v reflect.Value, path string, changed func(path 
 	case reflect.String:
 		v.SetString("value")
 		changed(path)
+	case reflect.Int32:
+		v.SetInt(1)
+		changed(path)
 	case reflect.Bool:
 		v.SetBool(true)
 		changed(path)
@@ -44,6 +50,19 @@ func TestEqualEndpointsNoticesEveryField(t *testing.T) {
 		before = *after.DeepCopy()
 		if !equalEndpoints(before, after) {
 			t.Errorf("an endpoint with %s differs from its copy", path)
+		}
+	})
+}
+
+func TestEqualSubsetsNoticesEveryField(t *testing.T) {
+	var before, after corev1.EndpointSubset
+	setEachField(t, reflect.ValueOf(&after).Elem(), "EndpointSubset", func(path string) {
+		if equalSubsets(before, after) {
+			t.Errorf("equalSubsets ignores %s", path)
+		}
+		before = *after.DeepCopy()
+		if !equalSubsets(before, after) {
+			t.Errorf("a subset with %s differs from its copy", path)
 		}
 	})
 }

@@ -117,19 +117,20 @@ func reconcileGroup(have []*discoveryv1.EndpointSlice, want *group, blank func()
 		updated[i].Labels, updated[i].OwnerReferences = maps.Clone(template.Labels), slices.Clone(template.OwnerReferences)
 		updated[i].Endpoints = endpoints
 	}
-	remaining := make([]discoveryv1.Endpoint, 0, min(len(want.endpoints), sliceMax))
+	remaining := make([]*discoveryv1.Endpoint, 0, min(len(want.endpoints), sliceMax))
 	for i, old := range have {
 		remaining = remaining[:0]
 		for j := range old.Endpoints {
 			id := identity(&old.Endpoints[j])
 			if desired, ok := unplaced[id]; ok && len(remaining) < sliceMax {
-				remaining = append(remaining, *desired)
+				remaining = append(remaining, desired)
 				delete(unplaced, id)
 			}
 		}
 		sameMetadata := maps.Equal(old.Labels, template.Labels) && reflect.DeepEqual(&old.OwnerReferences, &template.OwnerReferences)
-		if !sameMetadata || !slices.EqualFunc(old.Endpoints, remaining, equalEndpoints) {
-			edit(i, slices.Clone(remaining))
+		sameEndpoints := slices.EqualFunc(old.Endpoints, remaining, func(a discoveryv1.Endpoint, b *discoveryv1.Endpoint) bool { return equalEndpoints(a, *b) })
+		if !sameMetadata || !sameEndpoints {
+			edit(i, copyEndpoints(remaining))
 		}
 	}
 	var fresh []discoveryv1.Endpoint
@@ -174,6 +175,14 @@ func reconcileGroup(have []*discoveryv1.EndpointSlice, want *group, blank func()
 		kept++
 	}
 	return changes
+}
+
+func copyEndpoints(from []*discoveryv1.Endpoint) []discoveryv1.Endpoint {
+	copies := make([]discoveryv1.Endpoint, len(from))
+	for i, e := range from {
+		copies[i] = *e
+	}
+	return copies
 }
 
 // endpointID identifies an endpoint regardless of its conditions.
