@@ -23,27 +23,25 @@ func (TranslateAddress) statement() {}
 func (s TranslateAddress) String() string { return fmt.Sprintf("dnat to %v", s.To) }
 
 // allPortsOf returns the only Port of a Service that forwards all ports.
-func allPortsOf(s *corev1.Service, clusterIPs []Addr, candidates []candidate) Port {
+func allPortsOf(s *corev1.Service, clusterIPs []Addr, all candidates) Port {
 	port := Port{Name: portName(s, corev1.ServicePort{Protocol: "all"}), allPorts: true}
 	port.addFronts(clusterIPs, 0, Inside)
-	port.Any = serving(healthiest(candidates))
+	port.Any = all.healthiest()
 	for i := range port.Any {
 		port.Any[i].Port = 0
 	}
+	port.Any = sortUnique(port.Any) // two EndpointSlices can list one address with different ports
 	return port
 }
 
 // healthiest keeps a rolling update free of gaps with publishNotReadyAddresses, which marks all endpoints as ready.
-func healthiest(all []candidate) []candidate {
-	for _, isWorse := range []func(candidate) bool{
-		func(c candidate) bool { return !c.ready || c.Leaving || !c.serving },
-		func(c candidate) bool { return !c.ready || c.Leaving },
-	} {
-		if best := slices.DeleteFunc(slices.Clone(all), isWorse); len(best) > 0 {
-			return best
-		}
-	}
-	return all
+func (all candidates) healthiest() []Endpoint {
+	return all.best(
+		func(c candidate) bool { return c.ready && !c.Leaving && c.serving },
+		func(c candidate) bool { return c.ready && !c.Leaving },
+		isReady,
+		isDraining,
+	)
 }
 
 // renderAllPorts adds the port's chain. It cannot continue in forwardChain, which also translates the port number.

@@ -1,11 +1,14 @@
 package ruleset
 
-import "slices"
-
 // preferLocalEndpoints makes a port with externalTrafficPolicy: Cluster pass external clients to this node's
 // endpoints, if it has any. Their replies pass this node, so the clients need no masquerading.
 func (p *Port) preferLocalEndpoints() {
-	local := slices.DeleteFunc(slices.Clone(p.Any), func(e Endpoint) bool { return !e.Local })
+	var local []Endpoint
+	for _, e := range p.Any {
+		if e.Local {
+			local = append(local, e)
+		}
+	}
 	if len(local) > 0 {
 		p.Local = local
 		p.prefersLocal = true

@@ -1,21 +1,29 @@
 package ruleset
 
-import "testing"
+import (
+	"testing"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
+
+	"github.com/troupe-sh/troupe/api/dockercompat"
+)
 
 func TestUnreadyEndpointsAreTheLastResort(t *testing.T) {
-	leaving := Endpoint{Leaving: true}
+	const unreadyIP, otherIP = "10.64.0.2", "10.64.0.3"
+	web := service("web")
+	web.Annotations = map[string]string{dockercompat.UnreadyFallbackAnnotation: "true"}
+	stopped := func(c *discoveryv1.EndpointConditions) { c.Serving = new(false) }
 	for name, c := range map[string]struct {
-		other candidate
-		want  bool
+		other discoveryv1.Endpoint
+		want  string
 	}{
-		"a ready pod":    {candidate{ready: true, serving: true}, false},
-		"a draining pod": {candidate{Endpoint: leaving, serving: true}, false},
-		"a stopped pod":  {candidate{Endpoint: leaving}, true},
+		"a ready pod":    {endpoint(otherIP, "n1"), otherIP},
+		"a draining pod": {endpoint(otherIP, "n1", terminating), otherIP},
+		"a stopped pod":  {endpoint(otherIP, "n1", terminating, stopped), unreadyIP},
 	} {
-		all := []candidate{{}, c.other}
-		fallBackToUnready(all)
-		if all[0].ready != c.want || len(serving(all)) != 1 {
-			t.Errorf("beside %s: got %+v, want one endpoint in use, and the unready one: %t", name, all, c.want)
+		got := computeWithEndpoints(web, []discoveryv1.Endpoint{endpoint(unreadyIP, "n1", unready), c.other}).Ports[0].Any
+		if len(got) != 1 || got[0].Addr.String() != c.want {
+			t.Errorf("beside %s: got %+v, want only %s", name, got, c.want)
 		}
 	}
 }

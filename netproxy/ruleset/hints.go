@@ -20,17 +20,17 @@ func hintsOf(e discoveryv1.Endpoint, node, zone string) [2]hint {
 	}
 }
 
-// nearest returns the endpoints hinted for this node, otherwise those for its zone, otherwise all. As in
-// kube-proxy, hints apply only if every ready endpoint has them.
-func nearest(all []candidate) []candidate {
+// nearest returns the endpoints for the traffic policy Cluster: those hinted for this node, otherwise those for its
+// zone, otherwise all that serve. As in kube-proxy, hints apply only if every ready endpoint has them.
+func (all candidates) nearest() []Endpoint {
 	for level := range 2 { // node hints, then zone hints
-		if slices.ContainsFunc(all, func(c candidate) bool { return c.ready && !c.hints[level].present }) {
+		if all.contains(func(c candidate) bool { return c.ready && !c.hints[level].present }) {
 			continue
 		}
-		near := slices.DeleteFunc(slices.Clone(all), func(c candidate) bool { return !c.ready || !c.hints[level].matchesNode })
+		near := all.matching(func(c candidate) bool { return c.ready && c.hints[level].matchesNode })
 		if len(near) > 0 {
 			return near
 		}
 	}
-	return all
+	return all.best(isReady, isDraining)
 }

@@ -27,7 +27,7 @@ type Plan struct {
 
 	allPortsEntries map[string]Rule // the rules of allPortsChain, by Service
 
-	// scratch is working memory for arrange and fill, so that a change allocates no set of all backends.
+	// scratch is working memory for arrange, fill and removedBackends, so that a change allocates no set of all backends.
 	scratch map[Backend]bool
 }
 
@@ -186,11 +186,11 @@ func (p *Plan) Set(name string, s Service) (Change, []Lost, error) {
 			errs = append(errs, fmt.Errorf("port %d of service %s: %w", port.Fronts[0].Port, name, err))
 			port.Any, port.Local = nil, nil
 		}
-		flows = append(flows, staleFlows(gone[port.Name], *port)...)
+		flows = append(flows, p.staleFlows(gone[port.Name], *port)...)
 		delete(gone, port.Name)
 	}
 	for _, portName := range slices.Sorted(maps.Keys(gone)) {
-		flows = append(flows, staleFlows(gone[portName], Port{})...)
+		flows = append(flows, p.staleFlows(gone[portName], Port{})...)
 		p.releaseSlots(portName)
 	}
 	if len(s.Ports) == 0 {
@@ -292,62 +292,52 @@ func (p *Plan) adopt(port string) *allocation {
 	return alloc
 }
 
-// layout returns a port's backends in slot order, and the spans for port.Any and port.Local. If port.Local
-// is empty, backends keep their positions in before where possible. It may overwrite before.
+// layout returns a port's backends in slot order, and the spans for port.Any and port.Local. Backends
+// keep their positions in before where possible. It may overwrite before.
 func (p *Plan) layout(before []Backend, port Port) (order []Backend, cluster, local span) {
 	all := port.Any
 	if !slices.ContainsFunc(port.Fronts, func(f Front) bool { return f.Way != InsideLocal }) {
 		all = nil // no frontend uses port.Any
 	}
-	if len(port.Local) == 0 {
-		return p.arrange(before, all), span{0, len(all)}, span{}
+	local = span{0, len(port.Local)}
+	// Local endpoints are sorted first, so the spans can overlap. They cannot if port.Any lacks some of port.Local,
+	// as when those are terminating.
+	startsWithLocal := len(all) >= local.count && slices.EqualFunc(all[:local.count], port.Local, sameBackend)
+	cluster, rest := span{local.count, len(all)}, all
+	if startsWithLocal {
+		cluster.start, rest = 0, all[local.count:]
 	}
-	order = backends(port.Local)
-	local = span{0, len(order)}
-	rest := slices.DeleteFunc(backends(all), func(b Backend) bool { return slices.Contains(order, b) })
-	if len(all) == 0 || len(rest)+len(order) == len(all) { // port.Any is unused, or includes all local endpoints
-		return append(order, rest...), span{0, len(all)}, local
-	}
-	// Some local endpoints are not in port.Any, as when they are terminating, so the spans cannot overlap.
-	return append(order, backends(all)...), span{len(order), len(all)}, local
+	size := local.count + len(rest)
+	order = before[:min(len(before), size)]
+	order = append(order, make([]Backend, size-len(order))...)
+	p.arrange(order[:local.count], port.Local)
+	p.arrange(order[local.count:], rest)
+	return order, cluster, local
 }
 
-func backends(endpoints []Endpoint) []Backend {
-	out := make([]Backend, len(endpoints))
-	for i, e := range endpoints {
-		out[i] = e.Backend
-	}
-	return out
-}
-
-// arrange updates order in place to hold the wanted backends. Backends keep their indexes where possible, and
-// the others fill the gaps.
-func (p *Plan) arrange(order []Backend, wanted []Endpoint) []Backend {
-	unplaced := p.scratch
-	defer clear(unplaced)
+// arrange updates order, which is as long as wanted, to hold the wanted backends. Backends keep their indexes
+// where possible, and the others fill the gaps.
+func (p *Plan) arrange(order []Backend, wanted []Endpoint) {
+	placed := p.scratch
+	defer clear(placed)
 	for _, e := range wanted {
-		unplaced[e.Backend] = true
+		placed[e.Backend] = false
 	}
-	order = order[:min(len(order), len(wanted))]
 	var gaps []int
 	for i, b := range order {
-		if !unplaced[b] {
+		if isPlaced, isWanted := placed[b]; isWanted && !isPlaced {
+			placed[b] = true
+		} else {
 			gaps = append(gaps, i)
 		}
-		delete(unplaced, b)
 	}
 	for _, e := range wanted {
-		if !unplaced[e.Backend] {
-			continue
-		}
-		if len(gaps) == 0 {
-			order = append(order, e.Backend)
-		} else {
+		if !placed[e.Backend] {
 			order[gaps[0]] = e.Backend
 			gaps = gaps[1:]
 		}
+		delete(placed, e.Backend) // a repeated endpoint fills a gap too, so that none remains
 	}
-	return order
 }
 
 // The name prefixes of a port's chains.
@@ -504,28 +494,19 @@ func loses(claims []claim, service, to string) bool {
 
 // staleFlows returns the UDP flows whose conntrack entries must be deleted when a port changes. UDP has no
 // close, so an active client would otherwise keep sending to a removed backend.
-func staleFlows(previous, current Port) (flows []Flow) {
+func (p *Plan) staleFlows(previous, current Port) (flows []Flow) {
 	if !previous.forwardsUDP() && !current.forwardsUDP() {
 		return nil
 	}
-	fronts := func(p Port) map[Key]Front {
+	fronts := func(port Port) map[Key]Front {
 		out := map[Key]Front{}
-		for _, f := range p.Fronts {
+		for _, f := range port.Fronts {
 			out[f.key(UDP)] = f
 		}
 		return out
 	}
 	before, now := fronts(previous), fronts(current)
-	serves := map[Backend]bool{}
-	for _, e := range slices.Concat(current.Any, current.Local) {
-		serves[e.Backend] = true
-	}
-	var gone []Backend
-	for _, e := range slices.Concat(previous.Any, previous.Local) {
-		if !serves[e.Backend] && !slices.Contains(gone, e.Backend) {
-			gone = append(gone, e.Backend)
-		}
-	}
+	gone := p.removedBackends(previous, current)
 	all := maps.Clone(before)
 	maps.Copy(all, now)
 	for _, key := range slices.SortedFunc(maps.Keys(all), Key.compare) {
@@ -542,4 +523,31 @@ func staleFlows(previous, current Port) (flows []Flow) {
 		}
 	}
 	return flows
+}
+
+// removedBackends returns the backends of previous that current lacks.
+func (p *Plan) removedBackends(previous, current Port) (removed []Backend) {
+	seen := p.scratch
+	defer clear(seen)
+	for e := range current.eachEndpoint {
+		seen[e.Backend] = true
+	}
+	for e := range previous.eachEndpoint {
+		if !seen[e.Backend] {
+			seen[e.Backend] = true
+			removed = append(removed, e.Backend)
+		}
+	}
+	return removed
+}
+
+// eachEndpoint yields port.Any and then port.Local.
+func (port Port) eachEndpoint(yield func(Endpoint) bool) {
+	for _, endpoints := range [][]Endpoint{port.Any, port.Local} {
+		for _, e := range endpoints {
+			if !yield(e) {
+				return
+			}
+		}
+	}
 }

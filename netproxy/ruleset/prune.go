@@ -15,7 +15,7 @@ func (s Service) Pruned(current []*discoveryv1.EndpointSlice) Service {
 		for _, e := range slice.Endpoints {
 			if c, ok := candidateOf(e, ""); ok { // no node name, because locality does not matter here
 				ready[c.Addr] = ready[c.Addr] || c.ready
-				draining[c.Addr] = draining[c.Addr] || c.serving && c.Leaving
+				draining[c.Addr] = draining[c.Addr] || isDraining(c)
 			}
 		}
 	}

@@ -13,7 +13,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/dockercompat"
@@ -111,8 +110,11 @@ func ComputeFor(f clusternet.Family, s *corev1.Service, endpointSlices []*discov
 	if len(ips) == 0 {
 		return out
 	}
+	candidatesOf := func(port corev1.ServicePort) candidates {
+		return candidates{slices: endpointSlices, family: f, port: port, node: node, zone: zone}
+	}
 	if dockercompat.ForwardsAllPorts(s) && len(s.Spec.Ports) > 0 { // one port suffices to find the pods
-		out.Ports = []Port{allPortsOf(s, ips, endpoints(f, s.Spec.Ports[0], endpointSlices, node, zone))}
+		out.Ports = []Port{allPortsOf(s, ips, candidatesOf(s.Spec.Ports[0]))}
 		return out
 	}
 	affinity := affinityOf(s)
@@ -137,11 +139,14 @@ func ComputeFor(f clusternet.Family, s *corev1.Service, endpointSlices []*discov
 			var anyNodeAddress Addr
 			p.addFronts([]Addr{anyNodeAddress}, sp.NodePort, byTrafficPolicy(outsideLocal, OutsideLocal, Outside))
 		}
-		candidates := endpoints(f, sp, endpointSlices, node, zone)
+		all := candidatesOf(sp)
 		if dockercompat.FallsBackToUnready(s) {
-			fallBackToUnready(candidates)
+			all.ignoresReadiness = !all.contains(isReady) && !all.contains(isDraining) // the last resort
 		}
-		p.selectEndpoints(candidates, insideLocal || outsideLocal)
+		p.Any = all.nearest()
+		if insideLocal || outsideLocal {
+			p.Local = all.local()
+		}
 		if dockercompat.KeepsClientAddress(s) && !outsideLocal {
 			p.preferLocalEndpoints()
 		}
@@ -169,122 +174,6 @@ func (p *Port) addFronts(at []Addr, port int32, way Way) {
 			p.Fronts = append(p.Fronts, f)
 		}
 	}
-}
-
-// candidate is an endpoint with the conditions and hints that decide whether it gets traffic.
-type candidate struct {
-	Endpoint
-	ready, serving bool
-	hints          [2]hint // its topology hints, for nodes and for zones
-}
-
-// selectEndpoints sets p.Any and p.Local to the ready endpoints. If there are none, it falls back to those that
-// are serving and terminating (KEP-1669). Topology hints can narrow p.Any to the endpoints for this node or zone.
-func (p *Port) selectEndpoints(all []candidate, local bool) {
-	p.Any = serving(nearest(all))
-	if local {
-		p.Local = serving(slices.DeleteFunc(slices.Clone(all), func(c candidate) bool { return !c.Local }))
-	}
-}
-
-// fallBackToUnready marks the endpoints that are not terminating as ready, if none would get traffic otherwise.
-func fallBackToUnready(all []candidate) {
-	if len(serving(all)) > 0 {
-		return
-	}
-	for i := range all {
-		all[i].ready = !all[i].Leaving
-	}
-}
-
-func serving(all []candidate) (out []Endpoint) {
-	ready := slices.ContainsFunc(all, func(c candidate) bool { return c.ready })
-	if ready {
-		out = make([]Endpoint, 0, len(all))
-	}
-	for _, c := range all {
-		fallback := !ready && c.serving && c.Leaving
-		if c.ready || fallback {
-			out = append(out, c.Endpoint)
-		}
-	}
-	return out
-}
-
-// endpoints returns the unique endpoints of a Service port, sorted with local endpoints first.
-func endpoints(f clusternet.Family, sp corev1.ServicePort, endpointSlices []*discoveryv1.EndpointSlice, node, zone string) []candidate {
-	total := 0
-	for _, s := range endpointSlices {
-		total += len(s.Endpoints)
-	}
-	all := make([]candidate, 0, total)
-	for _, s := range endpointSlices {
-		if _, headless := s.Labels[headlessLabel]; headless || s.AddressType != f.AddressType() {
-			continue
-		}
-		for _, port := range s.Ports {
-			sameName := ptr.Deref(port.Name, "") == sp.Name
-			sameProtocol := cmp.Or(ptr.Deref(port.Protocol, ""), corev1.ProtocolTCP) == cmp.Or(sp.Protocol, corev1.ProtocolTCP)
-			if !sameName || !sameProtocol || port.Port == nil {
-				continue
-			}
-			for _, e := range s.Endpoints {
-				c, ok := candidateOf(e, node)
-				if !ok || c.Addr.Family() != f {
-					continue
-				}
-				c.hints = hintsOf(e, node, zone)
-				c.Port = uint16(*port.Port)
-				all = append(all, c)
-			}
-		}
-	}
-	// Of duplicates, the first ready one wins.
-	slices.SortStableFunc(all, func(a, b candidate) int {
-		return cmp.Or(a.compare(b.Backend), cmp.Compare(readyFirst(a), readyFirst(b)))
-	})
-	all = slices.CompactFunc(all, func(a, b candidate) bool { return a.Backend == b.Backend })
-	slices.SortFunc(all, func(a, b candidate) int {
-		return cmp.Or(cmp.Compare(localFirst(a), localFirst(b)), a.compare(b.Backend))
-	})
-	return all
-}
-
-func readyFirst(c candidate) int {
-	if c.ready {
-		return 0
-	}
-	return 1
-}
-
-func localFirst(c candidate) int {
-	if c.Local {
-		return 0
-	}
-	return 1
-}
-
-func candidateOf(e discoveryv1.Endpoint, node string) (c candidate, ok bool) {
-	if len(e.Addresses) == 0 {
-		return c, false
-	}
-	a, err := netip.ParseAddr(e.Addresses[0]) // as in kube-proxy, further addresses are ignored
-	if err != nil {
-		return c, false
-	}
-	if c.Addr, ok = AddrOf(a); !ok {
-		return c, false
-	}
-	// Unset conditions have the API's defaults.
-	c.ready = ptr.Deref(e.Conditions.Ready, true)
-	c.serving = ptr.Deref(e.Conditions.Serving, c.ready)
-	c.Leaving = ptr.Deref(e.Conditions.Terminating, false)
-	c.Local = ptr.Deref(e.NodeName, "") == node
-	c.Self = c.Local || e.NodeName == nil
-	if e.TargetRef != nil && e.TargetRef.Kind == "Pod" {
-		c.Pod = e.TargetRef.UID
-	}
-	return c, true
 }
 
 // ProtoOf returns the IP protocol number of p, or false if p is unknown.

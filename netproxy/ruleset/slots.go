@@ -16,10 +16,8 @@ type portSlots struct {
 func (p *Plan) fill(alloc *allocation, port Port) {
 	canHairpin := p.scratch
 	defer clear(canHairpin)
-	for _, endpoints := range [][]Endpoint{port.Any, port.Local} {
-		for _, e := range endpoints {
-			canHairpin[e.Backend] = e.Self
-		}
+	for e := range port.eachEndpoint {
+		canHairpin[e.Backend] = e.Self
 	}
 	// The filled slots beyond the current backends repeat the backends of this span.
 	filler := alloc.any

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"log/slog"
 	"maps"
 	"slices"
@@ -60,7 +61,7 @@ type table struct {
 	failing   bool                       // a failure was logged, and no recovery yet
 
 	// The pods of this node to which rules lead.
-	routed          map[types.UID]int  // the number of Services that do
+	routed          map[types.UID]int  // the number of endpoints that do, in all Services
 	removalPending  map[types.UID]bool // none does, but the change is not written yet
 	removalInFlight map[types.UID]bool // none does, and the change is in flight
 }
@@ -82,19 +83,15 @@ func (t *table) setService(name string, rules ruleset.Service) {
 	if len(rules.Ports) == 0 && len(t.plan.Service(name).Ports) == 0 {
 		return // most Services have only one family
 	}
-	before := routedPods(t.plan.Service(name))
+	before := t.plan.Service(name)
 	change, conflicts, err := t.plan.Set(name, rules)
-	after := routedPods(t.plan.Service(name)) // without those of a port that gets no rules
-	for uid := range after {
-		if !before[uid] {
-			t.routed[uid]++
-			delete(t.removalPending, uid)
-		}
+	after := t.plan.Service(name) // without the endpoints of a port that gets no rules
+	// Count up first, so that only a removed pod reaches zero.
+	for uid := range routedPods(after) {
+		t.routed[uid]++
+		delete(t.removalPending, uid)
 	}
-	for uid := range before {
-		if after[uid] {
-			continue
-		}
+	for uid := range routedPods(before) {
 		t.routed[uid]--
 		if t.routed[uid] == 0 {
 			delete(t.routed, uid)
@@ -111,19 +108,20 @@ func (t *table) setService(name string, rules ruleset.Service) {
 	}
 }
 
-// routedPods returns the pods of this node to which a Service's rules lead, except terminating ones.
-func routedPods(rules ruleset.Service) map[types.UID]bool {
-	out := map[types.UID]bool{}
-	for _, p := range rules.Ports {
-		for _, list := range [][]ruleset.Endpoint{p.Any, p.Local} {
-			for _, e := range list {
-				if e.Local && !e.Leaving && e.Pod != "" {
-					out[e.Pod] = true
+// routedPods yields the pod of each endpoint on this node to which a Service's rules lead, unless it is terminating.
+func routedPods(rules ruleset.Service) iter.Seq[types.UID] {
+	return func(yield func(types.UID) bool) {
+		for _, p := range rules.Ports {
+			for _, list := range [][]ruleset.Endpoint{p.Any, p.Local} {
+				for _, e := range list {
+					isRouted := e.Local && !e.Leaving && e.Pod != ""
+					if isRouted && !yield(e.Pod) {
+						return
+					}
 				}
 			}
 		}
 	}
-	return out
 }
 
 // delaysTermination reports whether a pod's termination must wait for this table. A broken IPv6 table delays
