@@ -178,6 +178,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The backups of the cluster state are failing or overdue.
+      - alert: TroupeStateSnapshotOverdue
+        # A new server reports the timestamp 0 for ten minutes, until its first snapshot.
+        expr: time() - troupe_state_snapshot_timestamp_seconds > troupe_state_snapshot_interval_seconds
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not saved its scheduled snapshot of the cluster state to its disk."
 
   - name: troupe-pods
     rules:

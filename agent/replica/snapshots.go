@@ -83,7 +83,7 @@ func (r *Replica) ScheduledSnapshots(a *agent.Agent) scheduled.Store {
 		Dir: dir, Keep: r.settings.Snapshots.Keep, Interval: r.settings.Snapshots.Interval.Duration,
 		Save: r.State(a).Save, CheckSpace: func() error { return checkSpareSpace(dir) },
 	}
-	a.Metrics.MustRegister(store.Metric())
+	a.Metrics.MustRegister(store.Metric(), store.IntervalMetric())
 	return store
 }
 

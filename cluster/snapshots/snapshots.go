@@ -149,3 +149,10 @@ func (s *Store) Metric() prometheus.Collector {
 		Name: "troupe_state_snapshot_timestamp_seconds", Help: "When this server saved its newest scheduled state snapshot; 0 if it has none.",
 	}, func() float64 { return float64(max(s.Latest(time.Now()).Unix(), 0)) })
 }
+
+// IntervalMetric returns a gauge with the schedule's interval, so that one alert fits every schedule.
+func (s *Store) IntervalMetric() prometheus.Collector {
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "troupe_state_snapshot_interval_seconds", Help: "Configured time between this server's scheduled state snapshots.",
+	}, s.Interval.Seconds)
+}
