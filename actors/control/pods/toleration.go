@@ -64,7 +64,7 @@ func (s *state) timeUntilEviction(pod *corev1.Pod, node *corev1.Node, now time.T
 	return left
 }
 
-// toleration returns how long the pod stays on a node with the taint. docs/operate/failures.md has the
+// toleration returns how long the pod stays on a node with the taint. docs/reference/failures.md has the
 // same rules as a table.
 func (s *state) toleration(pod *corev1.Pod, node *corev1.Node, t corev1.Taint) time.Duration {
 	unreachable := t.Key == corev1.TaintNodeUnreachable
