@@ -27,7 +27,8 @@ func (s *Server) GetPodActivity(ctx context.Context, m *messages.GetPodActivity)
 }
 
 // Activity implements [view.Sources].
-func (q *inquiry) Activity(p *corev1.Pod, m *messages.GetPodActivity) (*messages.PodActivity, error) {
+func (q *inquiry) Activity(p *corev1.Pod, m *messages.GetPodActivity) (_ *messages.PodActivity, err error) {
+	defer func() { q.recordTimeout(view.GapMeasurements, err) }()
 	switch node := p.Spec.NodeName; {
 	case node == "" || q.ctx.Err() != nil || judge.IsDown(q.view, view.NodeKey(node)):
 		return nil, status.Error(codes.Unavailable, "the pod's node cannot be queried")

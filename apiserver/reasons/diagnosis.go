@@ -307,6 +307,7 @@ func amend(f rule.Finding) {
 			why.SetText(r, phrase.FromParts(append(slices.DeleteFunc(slices.Clone(r.Parts), phrase.IsLogLine), change.Parts...)...))
 		}
 		r.Output = change.Output
+		r.StackFrames = change.StackFrames
 	case rule.IsReplacement:
 		proto.Reset(r)
 		proto.Merge(r, change)

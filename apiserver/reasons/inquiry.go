@@ -154,6 +154,7 @@ func (q *inquiry) Log(query view.LogQuery) string {
 		timeout = min(timeout, time.Until(deadline)-timeReserve)
 	}
 	if timeout <= 0 {
+		q.view.RecordGap(view.GapLogs)
 		return ""
 	}
 	ctx, cancel := context.WithTimeout(q.ctx, timeout)
@@ -161,12 +162,18 @@ func (q *inquiry) Log(query view.LogQuery) string {
 	if q.view.Purpose == view.Background {
 		ctx = request.WithUser(ctx, backgroundUser)
 	}
-	return q.deps.Log(ctx, query)
+	log := q.deps.Log(ctx, query)
+	q.recordTimeout(view.GapLogs, ctx.Err())
+	return log
 }
 
 // History implements [view.Sources].
 func (q *inquiry) History(query view.HistoryQuery) *messages.ChangeList {
-	if q.deps.Changes == nil || q.ctx.Err() != nil {
+	if q.deps.Changes == nil {
+		return nil
+	}
+	if q.ctx.Err() != nil {
+		q.view.RecordGap(view.GapHistory)
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(q.ctx, historyTimeout)
@@ -177,5 +184,6 @@ func (q *inquiry) History(query view.HistoryQuery) *messages.ChangeList {
 		Key:   &messages.ObjectKey{Resource: query.Key.Resource, Namespace: query.Key.Namespace, Name: query.Key.Name},
 		Since: why.Time(query.Since), Until: why.Time(query.Until), Before: query.Before, Limit: query.Limit, Whole: query.Whole, Own: true,
 	})
+	q.recordTimeout(view.GapHistory, ctx.Err())
 	return list
 }

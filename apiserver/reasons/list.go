@@ -82,6 +82,7 @@ func (s *Server) ListReasons(ctx context.Context, m *messages.ListReasons) (*mes
 	if q.viewer.Unrestricted() {
 		list.UnobservedNodes = int64(q.view.CountUnobserved(q.view.NodeNames()))
 	}
+	list.Gaps = q.gaps()
 	return list, nil
 }
 

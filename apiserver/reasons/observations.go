@@ -106,5 +106,6 @@ func (q *inquiry) Observations(node string) (*messages.ObservationList, error) {
 	if status.Code(err) == codes.Unimplemented { // an older agent
 		return nil, nil
 	}
+	q.recordTimeout(view.GapMeasurements, err)
 	return list, err
 }

@@ -105,7 +105,9 @@ func (s *Server) GetReason(ctx context.Context, m *messages.GetReason) (*message
 	if err := q.require(key); err != nil {
 		return nil, err
 	}
-	return q.explain(key), nil
+	r := q.explain(key)
+	r.Gaps = q.gaps()
+	return r, nil
 }
 
 // keyOf validates the object that a request names.

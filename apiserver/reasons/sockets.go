@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/apiserver/reasons/view"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -39,7 +40,8 @@ func (s *Server) ListSockets(ctx context.Context, m *messages.ListSockets) (*mes
 }
 
 // Sockets implements [view.Sources].
-func (q *inquiry) Sockets(p *corev1.Pod) (*messages.SocketList, error) {
+func (q *inquiry) Sockets(p *corev1.Pod) (_ *messages.SocketList, err error) {
+	defer func() { q.recordTimeout(view.GapMeasurements, err) }()
 	i := slices.IndexFunc(p.Status.ContainerStatuses, func(c corev1.ContainerStatus) bool { return c.State.Running != nil })
 	if i < 0 {
 		return nil, errors.New("no container is running")

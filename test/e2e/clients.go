@@ -49,7 +49,9 @@ func DialSDK(t *testing.T, h *lab.Host) *sdk.Client {
 func WaitOutput(t *testing.T, h *lab.Host, want string, args ...string) {
 	t.Helper()
 	lab.Eventually(t, Timeout, fmt.Sprintf("%v prints %q", args, want), func() error {
-		if stdout, stderr, _ := h.TryTroupe("", args...); !strings.Contains(stdout, want) {
+		stdout, stderr, _ := h.TryTroupe("", args...)
+		unwrapped := strings.Join(strings.Fields(stdout), " ") // "troupe why" wraps its lines
+		if !strings.Contains(stdout, want) && !strings.Contains(unwrapped, want) {
 			return fmt.Errorf("%s%s", stdout, stderr)
 		}
 		return nil

@@ -125,7 +125,7 @@ func (s *state) backOffReason() *messages.Reason {
 		why.Append(r, " (%s)", t.Reason)
 	}
 	if n := s.restarts.streak; n > 1 {
-		why.Append(r, ", %d times in a row", n)
+		why.Append(r, "%s", phrase.Incidental(", %d times in a row", n))
 	}
 	stop := s.restarts.lastStop
 	if stop.hookFailure != nil {

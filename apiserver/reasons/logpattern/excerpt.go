@@ -31,7 +31,31 @@ func Last(entries []Entry) (patterns []Pattern) {
 
 // Excerpt returns the lines of as many patterns as fit, in the order of the log. Each starts with its [Pattern.Label].
 func Excerpt(patterns []Pattern, container string) (lines []string) {
-	var chosen []Pattern
+	for _, p := range choose(patterns) {
+		for _, line := range p.Lines {
+			lines = append(lines, p.Label(container)+line)
+		}
+	}
+	return lines
+}
+
+// StackFrames returns the indexes of the lines of an [Excerpt] that belong to a stack trace, but are not its error.
+func StackFrames(patterns []Pattern) (indexes []int32) {
+	offset := 0
+	for _, p := range choose(patterns) {
+		start, end := p.messageLines()
+		for i := range p.Lines {
+			if i < start || i >= end {
+				indexes = append(indexes, int32(offset+i))
+			}
+		}
+		offset += len(p.Lines)
+	}
+	return indexes
+}
+
+// choose returns the patterns of an excerpt, with the lines to quote.
+func choose(patterns []Pattern) (chosen []Pattern) {
 	linesLeft, bytesLeft := maxExcerptLines, maxExcerptBytes
 	for _, p := range patterns {
 		if len(chosen) == maxEntries {
@@ -49,12 +73,7 @@ func Excerpt(patterns []Pattern, container string) (lines []string) {
 		}
 	}
 	slices.SortFunc(chosen, func(a, b Pattern) int { return cmp.Or(a.Time.Compare(b.Time), a.index-b.index) })
-	for _, p := range chosen {
-		for _, line := range p.Lines {
-			lines = append(lines, p.Label(container)+line)
-		}
-	}
-	return lines
+	return chosen
 }
 
 // Label returns a prefix for the lines of a pattern that is from another container, or not near the failure.

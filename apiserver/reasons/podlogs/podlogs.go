@@ -19,9 +19,10 @@ const maxContainers = 6 // of one pod
 
 // Quotation is what a pod logged about a failure. It is empty if the log is unavailable to the user.
 type Quotation struct {
-	Summary   phrase.Text // ends a sentence with the most telling line
-	Container string      // of that line
-	Lines     []string
+	Summary     phrase.Text // ends a sentence with the most telling line
+	Container   string      // of that line
+	Lines       []string
+	StackFrames []int32 // indexes of Lines
 	// Messages has the lines of each container that may explain the failure, the most telling last.
 	Messages map[string][]string
 }
@@ -71,7 +72,21 @@ func quote(v view.View, p *corev1.Pod, main string, f Failure) Quotation {
 	if len(last) > 0 && len(last[0].Lines) == 1 && slices.Equal(patterns[0].Lines, last[0].Lines) {
 		q.Summary = phrase.LastOutput(last[0].Summary())
 	}
+	q.Summary = withRole(q.Summary, patterns[0], f)
 	return q
+}
+
+// withRole decides whether a headline starts with summary, which quotes best, ends with it, or omits it.
+func withRole(summary phrase.Text, best logpattern.Pattern, f Failure) phrase.Text {
+	switch {
+	case !best.Near || best.IsAccess():
+		return phrase.Incidental("%s", summary)
+	case best.IsError() && !best.Usual:
+		return summary.AsError()
+	case best.IsError() || best.New || f.exited:
+		return summary // it may or may not be related
+	}
+	return phrase.Incidental("%s", summary)
 }
 
 func quotation(patterns []logpattern.Pattern, main string) Quotation {
@@ -79,7 +94,7 @@ func quotation(patterns []logpattern.Pattern, main string) Quotation {
 	best := patterns[0]
 	q := Quotation{
 		Summary: phrase.Logged(best.Label(main) + best.Summary()), Container: best.Container,
-		Lines: logpattern.Excerpt(patterns, main), Messages: map[string][]string{},
+		Lines: logpattern.Excerpt(patterns, main), StackFrames: logpattern.StackFrames(patterns), Messages: map[string][]string{},
 	}
 	for i, p := range slices.Backward(patterns[:min(len(patterns), maxMessages)]) {
 		if suspicious := i == 0 || p.IsError() && !p.Usual; suspicious && p.Near {

@@ -64,7 +64,7 @@ func Write(v view.View, reason *messages.Reason, app *graph.App) string {
 	if !w.maskCopies() {
 		head += "\n**The Secrets are too large to search for all of their values, so other copies can be visible too.**\n"
 	}
-	if v.Context().Err() != nil {
+	if v.Context().Err() != nil || len(v.Gaps()) > 0 || len(reason.Gaps) > 0 {
 		head += "\nThe collection timed out, so logs, changes and measurements are incomplete.\n"
 	}
 	return render(head, w.sections)

@@ -133,6 +133,14 @@ func Quote(target *messages.Reason, line phrase.Text, output []string) []Finding
 	return []Finding{{Kind: IsQuotation, Target: target, Reason: &messages.Reason{Parts: line.Parts(), Output: output}}}
 }
 
+// WithStackFrames marks lines in the output of a [Quote] as stack frames.
+func WithStackFrames(indexes []int32, quotations []Finding) []Finding {
+	for _, f := range quotations {
+		f.Reason.StackFrames = indexes
+	}
+	return quotations
+}
+
 // Continue adds to the sentence of target, before all quotations.
 func Continue(target *messages.Reason, format string, args ...any) []Finding {
 	return []Finding{{Kind: IsContinuation, Target: target, Reason: why.Done(format, args...)}}

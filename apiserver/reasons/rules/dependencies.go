@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
 	"github.com/troupe-sh/troupe/apiserver/reasons/judge"
 	"github.com/troupe-sh/troupe/apiserver/reasons/rule"
@@ -74,9 +75,9 @@ func (b blockedConnection) reason(v view.View, severity messages.Severity) *mess
 	case !b.Failed():
 		r = why.Of(b.Where, why.Stuck(code, "names %s, but %s", b.Host, why.TextOf(b.obstacle)))
 	case b.Address.IsValid():
-		r = ofApp(b.client, why.Stuck(code, "cannot connect to %s (%s, %s)", private(v, b.Connection, b.String(), "a server"), b.Outcome(), b.attempts(v)))
+		r = ofApp(b.client, why.Stuck(code, "cannot connect to %s (%s%s)", private(v, b.Connection, b.String(), "a server"), b.Outcome(), phrase.Incidental(", %s", b.attempts(v))))
 	default:
-		r = ofApp(b.client, why.Stuck(code, "cannot resolve %s (%s)", private(v, b.Connection, "the name "+b.Host, "a name"), b.attempts(v)))
+		r = ofApp(b.client, why.Stuck(code, "cannot resolve %s%s", private(v, b.Connection, "the name "+b.Host, "a name"), phrase.Incidental(" (%s)", b.attempts(v))))
 	}
 	if b.Failed() && b.obstacle.State != rule.Unknown {
 		why.Append(r, ": %s", why.TextOf(b.obstacle))
@@ -181,7 +182,7 @@ func acceptQueue(v view.View, p *corev1.Pod, atLeast int64) *messages.Reason {
 	}
 	at, _ := netip.ParseAddrPort(listeners[0].Address)
 	return ofApp(p, why.Stuck(catalog.ConnectionsNotAccepted,
-		"has not accepted %d connections that wait on port %d: it hangs, or all of its workers are busy", listeners[0].Queued, at.Port()))
+		"has not accepted %sconnections that wait on port %d: it hangs, or all of its workers are busy", phrase.Incidental("%d ", listeners[0].Queued), at.Port()))
 }
 
 // newestPod returns the pod whose activity stands for o in hints, or nil.

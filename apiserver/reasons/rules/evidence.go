@@ -55,8 +55,11 @@ func containerEvidence(v view.View, p *corev1.Pod) (found []rule.Finding) {
 				continue
 			}
 			log := containerLog(v, cause, p, &c)
+			if outOfMemory { // which is the cause, whatever the log says
+				log.Summary = phrase.Incidental("%s", log.Summary)
+			}
 			found = append(found, quoteLog(v, cause, log)...)
-			if !outOfMemory { // which is the cause, whatever the log says
+			if !outOfMemory {
 				found = append(found, explainMistake(v, cause, p, spec, startError, log.Messages[c.Name])...)
 			}
 		}
@@ -189,7 +192,7 @@ func containerLog(v view.View, cause *messages.Reason, p *corev1.Pod, c *corev1.
 // quoteLog attaches a log to cause. A list gets only the most telling line.
 func quoteLog(v view.View, cause *messages.Reason, log podlogs.Quotation) []rule.Finding {
 	if v.Purpose != view.Single {
-		log.Lines = nil
+		return rule.Quote(cause, log.Summary, nil)
 	}
-	return rule.Quote(cause, log.Summary, log.Lines)
+	return rule.WithStackFrames(log.StackFrames, rule.Quote(cause, log.Summary, log.Lines))
 }

@@ -26,5 +26,6 @@ func loggedErrors(v view.View, p *corev1.Pod, c *corev1.Container) []rule.Findin
 	}
 	r := since(began, why.Waiting(catalog.ErrorsInLog, "%s%s", text, log.Summary))
 	r.Output = log.Lines
+	r.StackFrames = log.StackFrames
 	return append(rule.Causes(rule.Notice, r), explainMistake(v, r, p, c, "", log.Messages[c.Name])...) // there is no start error
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/rootcause"
 	"github.com/troupe-sh/troupe/apiserver/reasons/judge"
 	"github.com/troupe-sh/troupe/apiserver/reasons/rule"
@@ -74,7 +75,7 @@ func overdueStart(v view.View, p *corev1.Pod) []rule.Finding {
 		progress = latest(progress, root.Since.AsTime())
 	}
 	if waited := v.Now.Sub(progress); waited > timeout {
-		return escalate(v.Reason, why.Stuck(catalog.NotReadyTooLong, ", and has been waiting for %s", duration.HumanDuration(waited)))
+		return escalate(v.Reason, why.Stuck(catalog.NotReadyTooLong, ", and has been waiting%s", phrase.Incidental(" for %s", duration.HumanDuration(waited))))
 	}
 	return nil
 }
@@ -119,7 +120,7 @@ func overdueDeletion(v view.View, p *corev1.Pod) []rule.Finding {
 		return nil
 	}
 	late := duration.HumanDuration(v.Now.Sub(p.DeletionTimestamp.Time))
-	return escalate(v.Reason, why.Stuck(catalog.TerminatingTooLong, ", although its grace period ended %s ago", late))
+	return escalate(v.Reason, why.Stuck(catalog.TerminatingTooLong, ", although its grace period ended%s", phrase.Incidental(" %s ago", late)))
 }
 
 // escalate turns r into the error overdue. It escalates the root cause of r too, so that it remains the root cause.

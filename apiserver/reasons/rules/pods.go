@@ -14,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/nodecondition"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/podrestart"
 	"github.com/troupe-sh/troupe/api/probetext"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
@@ -161,7 +162,9 @@ func exitReason(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) *messages
 	if c.State.Terminated != nil {
 		return why.Stuck(catalog.ContainerFailed, "has exited %s", code)
 	}
-	r := why.Waiting(catalog.ContainerRestarted, "has been restarted %s, and last exited %s", why.Count(max(int(c.RestartCount), 1), "time"), code)
+	// Without the restarts, the headline is the same as during the back-off.
+	restarts := phrase.Incidental(" been restarted %s, and last", why.Count(max(int(c.RestartCount), 1), "time"))
+	r := why.Waiting(catalog.ContainerRestarted, "has%s exited %s", restarts, code)
 	switch repeats := judge.KeepsRestarting(c, v.Now); {
 	case isRecycled(v, p, c):
 	case repeats && podrestart.Unrequested(p, c) >= judge.CrashRestarts:

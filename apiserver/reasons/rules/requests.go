@@ -70,20 +70,20 @@ func explainFinding(f outcome.Finding) *messages.Reason {
 	if f.Requests != "" {
 		cause = phrase.Format("%s%s", cause, phrase.Output("; requests: "+f.Requests))
 	}
-	var count string
+	var count phrase.Text
 	switch {
 	case f.Kind == outcome.Unrouted:
 		return why.Of("host "+cmp.Or(f.Route.Host, "*"), why.Waiting(code, "got %s that no rule matches (status 404): %s", why.Count(f.Failed, "request"), cause))
 	case f.Kind == outcome.CertificateRejected:
 		return why.Of("host "+cmp.Or(f.Route.Host, "*"), why.Waiting(code, "had its last %d TLS handshakes aborted by clients: %s", f.Failed, cause))
 	case f.Kind == outcome.Refused || f.Kind == outcome.Unreachable:
-		count = fmt.Sprintf("cannot connect to %d of %s", f.Failed, why.Count(f.Total, "endpoint"))
+		count = phrase.Format("cannot connect to %d of %s", f.Failed, why.Count(f.Total, "endpoint"))
 	case f.OnePath:
-		count = fmt.Sprintf("failed for the last %d requests to one URL", f.Failed)
+		count = phrase.Format("failed for %sone URL", phrase.Incidental("the last %d requests to ", f.Failed))
 	case f.Total == 1:
-		count = "failed for the last request"
+		count = phrase.Format("failed%s", phrase.Incidental(" for the last request"))
 	default:
-		count = fmt.Sprintf("failed for %d of the last %d requests", f.Failed, f.Total)
+		count = phrase.Format("failed%s", phrase.Incidental(" for %d of the last %d requests", f.Failed, f.Total))
 	}
 	r := why.Stuck(code, "%s: %s", count, cause)
 	switch f.Severity {
@@ -98,7 +98,7 @@ func explainFinding(f outcome.Finding) *messages.Reason {
 // findingCause returns the code and the text for f. Only readers of the Service see the endpoint.
 func findingCause(f outcome.Finding) (why.Code, phrase.Text) {
 	service, _ := gateway.ParseBackend(f.Backend)
-	app := phrase.Format("the app at %s", phrase.About(service, f.Endpoint, "an endpoint"))
+	app := phrase.Format("the app%s", phrase.Incidental(" at %s", phrase.About(service, f.Endpoint, "an endpoint")))
 	if f.Endpoint == "" {
 		app = phrase.Plain("the rule's authentication")
 	}

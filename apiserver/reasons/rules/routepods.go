@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
 	"github.com/troupe-sh/troupe/apiserver/reasons/judge"
 	"github.com/troupe-sh/troupe/apiserver/reasons/podlogs"
@@ -137,7 +138,7 @@ func requestEvidence(v view.View, o api.Object) (found []rule.Finding) {
 			continue
 		}
 		p := endpoints[0].Pod
-		found = append(found, rule.Continue(c, " (pod %s)", p.Name)...)
+		found = append(found, rule.Continue(c, "%s", phrase.Incidental(" (pod %s)", p.Name))...)
 		if own, ok := o.(*corev1.Pod); ok {
 			p = own
 		}

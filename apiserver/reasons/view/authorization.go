@@ -42,6 +42,7 @@ func (v View) Authorize(r *messages.Reason, about api.Key) {
 	}
 	if !v.Optional().NeedLogs(about) {
 		r.Output = nil
+		r.StackFrames = nil
 	}
 	why.SetText(r, v.Redact(why.TextOf(r), about))
 	r.Text = PrintableLine(r.Text)
@@ -71,7 +72,7 @@ func (v View) Redact(text phrase.Text, about api.Key) phrase.Text {
 		}
 		p.Fallback = "" // not sent to the client
 		if !allowed {
-			parts[i] = &messages.TextPart{Kind: messages.TextKind_TEXT_KIND_PLAIN, Text: fallback}
+			parts[i] = &messages.TextPart{Kind: messages.TextKind_TEXT_KIND_PLAIN, Text: fallback, Role: p.Role}
 		}
 	}
 	return phrase.FromParts(parts...)

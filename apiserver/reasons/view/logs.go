@@ -34,7 +34,11 @@ func (v View) Log(q LogQuery) string {
 	type bytesReadIn string
 	read := Once(v, bytesReadIn(q.Pod.Namespace), func() *atomic.Int64 { return new(atomic.Int64) })
 	allowed := v.Optional().NeedLogs(q.Pod) || v.unquoted && v.viewer.CanReadLogs(q.Pod)
-	if !allowed || read.Load() >= maxLogBytes {
+	if !allowed {
+		return ""
+	}
+	if read.Load() >= maxLogBytes {
+		v.RecordGap(GapLogs)
 		return ""
 	}
 	log := v.sources.Log(q)

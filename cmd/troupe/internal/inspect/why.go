@@ -2,23 +2,15 @@ package inspect
 
 import (
 	"context"
-	"io"
-	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
-	"k8s.io/apimachinery/pkg/util/duration"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/cli-runtime/pkg/resource"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 	utilcomp "k8s.io/kubectl/pkg/util/completion"
 	"k8s.io/kubectl/pkg/util/templates"
 
-	"github.com/troupe-sh/troupe/api/rootcause"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
-	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -27,6 +19,7 @@ import (
 func NewWhy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
 	var format, from, to string
 	var allNamespaces, cluster, evidence, exitCode bool
+	var style treeStyle
 	cmd := &cobra.Command{
 		Use:   "why [TYPE NAME | TYPE/NAME | --cluster | --from POD --to SERVICE:PORT]",
 		Short: "Explain what is wrong with an object, or what it is waiting for",
@@ -96,19 +89,19 @@ func NewWhy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOS
 			case connection != nil:
 				connection.Namespace = namespace
 				if reasons, err = c.CheckConnection(cmd.Context(), connection); err == nil {
-					err = printConnection(streams.Out, format, reasons)
+					err = printConnection(streams.Out, format, reasons, style)
 				}
 			case cluster:
 				var reason *messages.Reason
 				if reason, err = c.WhyCluster(cmd.Context()); err == nil {
 					reasons = []*messages.Reason{reason}
-					err = printReasons(streams.Out, format, reasons)
+					err = printReasons(streams.Out, format, reasons, style)
 				}
 			case evidence:
 				reasons, err = printEvidence(cmd.Context(), streams.Out, c, f, namespace, args)
 			case len(args) > 0:
 				if reasons, err = whyAll(cmd.Context(), c, f, namespace, args); err == nil {
-					err = printReasons(streams.Out, format, reasons)
+					err = printReasons(streams.Out, format, reasons, style)
 				}
 			default:
 				if allNamespaces {
@@ -133,6 +126,7 @@ func NewWhy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOS
 	cmd.Flags().StringVar(&to, "to", "", "Destination of the connection to check: SERVICE:PORT or SERVICE.NAMESPACE:PORT")
 	cmd.Flags().BoolVar(&cluster, "cluster", false, "Explain the cluster as a whole: writes, state backups and expiring certificates")
 	cmd.Flags().BoolVar(&evidence, "evidence", false, "Print a Markdown report of at most 32 kB on the object's app")
+	cmd.Flags().BoolVar(&style.stackTraces, "stack-traces", false, "Print the stack traces in an object's logs, instead of only their errors")
 	cmd.Flags().BoolVar(&exitCode, "exit-code", false, "Exit with 2 if there is a problem: a result of the severity WARNING or ERROR")
 	return cmd
 }
@@ -157,90 +151,4 @@ func whyAll(ctx context.Context, c *sdk.Client, f cmdutil.Factory, namespace str
 		all = append(all, r)
 	}
 	return all, nil
-}
-
-const columns = 80 // maximum line width
-
-// FormatReason returns a reason as "troupe why" prints it.
-func FormatReason(r *messages.Reason) string {
-	var b strings.Builder
-	_ = printReasons(&b, "", []*messages.Reason{r}) // a Builder does not fail
-	return b.String()
-}
-
-// printReasons writes each reason with its causes, and the next step. A problem starts with its root cause.
-func printReasons(w io.Writer, format string, reasons []*messages.Reason) error {
-	if format != "" {
-		return output.Messages(w, format, reasons)
-	}
-	var b strings.Builder
-	for _, r := range reasons {
-		if isProblem(r) && rootcause.Of(r) != r {
-			b.WriteString("cause: " + rootcause.Text(r) + "\n") // not wrapped, so that "head -1" gets all of it
-		}
-		writeReason(&b, r, "")
-		if r.NextStep != "" {
-			writeWrapped(&b, "  ", "      ", "next step: "+r.NextStep)
-		}
-	}
-	_, err := io.WriteString(w, b.String())
-	return err
-}
-
-// writeReason writes one explanation with any program output that it quotes, and then its causes and
-// notes as an indented tree.
-func writeReason(b *strings.Builder, r *messages.Reason, indent string) {
-	text, output := rootcause.SplitOutput(r)
-	writeWrapped(b, indent, indent+"    ", r.Subject+" "+text+formatTimes(r))
-	for _, line := range output {
-		b.WriteString(indent + "    | " + line + "\n")
-	}
-	for _, c := range r.Causes {
-		writeReason(b, c, indent+"  ")
-	}
-	for _, note := range r.Notes {
-		labeled := proto.CloneOf(note)
-		labeled.Subject = "note: " + note.Subject
-		writeReason(b, labeled, indent+"  ")
-	}
-}
-
-// writeWrapped writes text in lines of at most columns characters. The first line starts with first, and the others with rest.
-func writeWrapped(b *strings.Builder, first, rest, text string) {
-	writeWrappedAt(b, columns, first, rest, text)
-}
-
-func writeWrappedAt(b *strings.Builder, width int, first, rest, text string) {
-	line := first
-	for i, word := range strings.Fields(text) {
-		switch {
-		case i == 0:
-		case len([]rune(line))+1+len([]rune(word)) > width:
-			b.WriteString(line + "\n")
-			line = rest
-		default:
-			line += " "
-		}
-		line += word
-	}
-	b.WriteString(line + "\n")
-}
-
-// formatTimes formats the age of a reason and the time until the next retry.
-func formatTimes(r *messages.Reason) string {
-	var parts []string
-	if r.Since != nil {
-		parts = append(parts, "since "+ago(r.Since))
-	}
-	if r.NextTry != nil && time.Until(r.NextTry.AsTime()) > 0 {
-		parts = append(parts, "next try in "+duration.HumanDuration(time.Until(r.NextTry.AsTime())))
-	}
-	if len(parts) == 0 {
-		return ""
-	}
-	return " (" + strings.Join(parts, ", ") + ")"
-}
-
-func ago(t *timestamppb.Timestamp) string {
-	return duration.HumanDuration(max(time.Since(t.AsTime()), 0))
 }

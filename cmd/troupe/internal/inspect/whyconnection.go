@@ -37,7 +37,7 @@ func trimType(name string, prefixes ...string) string {
 
 // printConnection prints each step of a connection, and then the verdict. The server stops at the first step that
 // does not pass, so only the last of steps can change the verdict.
-func printConnection(w io.Writer, format string, steps []*messages.Reason) error {
+func printConnection(w io.Writer, format string, steps []*messages.Reason, style treeStyle) error {
 	if format != "" {
 		return output.Messages(w, format, steps)
 	}
@@ -56,7 +56,7 @@ func printConnection(w io.Writer, format string, steps []*messages.Reason) error
 		}
 		writeWrapped(&b, fmt.Sprintf("%-8s", mark), "            ", step.Name+": "+step.Text)
 		for _, cause := range step.Causes {
-			writeReason(&b, cause, "          ")
+			style.writeReason(&b, cause, "          ", "")
 		}
 	}
 	_, err := fmt.Fprintf(w, "%s\n%s\n", b.String(), verdict)

@@ -31,12 +31,18 @@ func printList(streams genericiooptions.IOStreams, format, namespace string, lis
 		fmt.Fprintf(streams.ErrOut, "Warning: the measurements of %d nodes are missing, so problems there may be missing too.\n", list.UnobservedNodes)
 	}
 	if list.Unchecked > 0 {
-		fmt.Fprintf(streams.ErrOut, "Warning: %d Services were not checked: run \"troupe why service NAME\" to check one.\n", list.Unchecked)
+		fmt.Fprintf(streams.ErrOut, "Warning: %d Services and workloads were not checked: run \"troupe why TYPE NAME\" to check one.\n", list.Unchecked)
+	}
+	if len(list.Gaps) > 0 {
+		fmt.Fprintf(streams.ErrOut, "Warning: the result is incomplete: %s.\n", rootcause.Incomplete(list.Gaps))
+	}
+	if list.More > 0 {
+		defer fmt.Fprintf(streams.ErrOut, "%d more objects appear to be waiting.\n", list.More) // below the rows
 	}
 	if format != "" {
 		return output.Messages(streams.Out, format, list.Reasons)
 	}
-	if len(list.Reasons) == 0 {
+	if len(list.Reasons) == 0 && list.More == 0 {
 		fmt.Fprintf(streams.ErrOut, "Nothing is waiting%s.\n", in)
 		return nil
 	}
@@ -58,19 +64,13 @@ func printList(streams genericiooptions.IOStreams, format, namespace string, lis
 		if allNamespaces {
 			text = safetext.Truncate(text, maxOverviewText)
 		}
-		row := []string{strings.TrimPrefix(kind+"/"+r.Name, "/"), age, severityLabel(r) + text + alsoAffected(r)}
+		row := []string{strings.TrimPrefix(kind+"/"+r.Name, "/"), age, severityLabel(r) + text + mutedLabel(r) + alsoAffected(r)}
 		if allNamespaces {
 			row = append([]string{r.Namespace}, row...)
 		}
 		rows = append(rows, row)
 	}
-	if err := printRows(streams.Out, rows); err != nil {
-		return err
-	}
-	if list.More > 0 {
-		fmt.Fprintf(streams.ErrOut, "%d more objects appear to be waiting.\n", list.More)
-	}
-	return nil
+	return printRows(streams.Out, rows)
 }
 
 // alsoAffected names the objects that have no row, because they have the same root cause as r.
