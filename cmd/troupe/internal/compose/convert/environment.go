@@ -3,6 +3,8 @@ package convert
 import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/troupe-sh/troupe/api/composelabels"
 )
 
 // setEnvironment stores all variables in a Secret, because any of them can be a password. Kubernetes expands
@@ -25,9 +27,8 @@ func (s *service) setEnvironment() {
 		}
 	}
 	if len(data) > 0 {
-		const suffix = "-env"
-		s.addSecret(suffix, data)
-		secret := corev1.LocalObjectReference{Name: s.name + suffix}
+		s.addSecret(composelabels.EnvSuffix, data)
+		secret := corev1.LocalObjectReference{Name: s.name + composelabels.EnvSuffix}
 		s.container.EnvFrom = []corev1.EnvFromSource{{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: secret}}}
 	}
 }
