@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/apiserver/reasons/logpattern"
+	"github.com/troupe-sh/troupe/apiserver/reasons/masking"
 	"github.com/troupe-sh/troupe/apiserver/reasons/view"
 )
 
@@ -68,9 +69,10 @@ func quote(v view.View, p *corev1.Pod, main string, f Failure) Quotation {
 	if len(patterns) == 0 {
 		return Quotation{}
 	}
-	q := quotation(patterns, main)
+	filter := masking.For(v, api.KeyOf(p))
+	q := quotation(patterns, main, filter)
 	if len(last) > 0 && len(last[0].Lines) == 1 && slices.Equal(patterns[0].Lines, last[0].Lines) {
-		q.Summary = phrase.LastOutput(last[0].Summary())
+		q.Summary = phrase.LastOutput(maskedSummary(last[0].Entry, filter))
 	}
 	q.Summary = withRole(q.Summary, patterns[0], f)
 	return q
@@ -89,11 +91,17 @@ func withRole(summary phrase.Text, best logpattern.Pattern, f Failure) phrase.Te
 	return phrase.Incidental("%s", summary)
 }
 
-func quotation(patterns []logpattern.Pattern, main string) Quotation {
+// maskedSummary masks e first, because a summary can cut off the part by which a credential is recognized.
+func maskedSummary(e logpattern.Entry, filter masking.Filter) string {
+	e.Lines = filter.Lines(e.Lines)
+	return e.Summary()
+}
+
+func quotation(patterns []logpattern.Pattern, main string, filter masking.Filter) Quotation {
 	const maxMessages = 10
 	best := patterns[0]
 	q := Quotation{
-		Summary: phrase.Logged(best.Label(main) + best.Summary()), Container: best.Container,
+		Summary: phrase.Logged(best.Label(main) + maskedSummary(best.Entry, filter)), Container: best.Container,
 		Lines: logpattern.Excerpt(patterns, main), StackFrames: logpattern.StackFrames(patterns), Messages: map[string][]string{},
 	}
 	for i, p := range slices.Backward(patterns[:min(len(patterns), maxMessages)]) {
@@ -192,5 +200,5 @@ func CurrentErrors(v view.View, p *corev1.Pod, container string) (q Quotation, s
 		return q, since
 	}
 	patterns := rankAll(v, p, errors)
-	return quotation(patterns[:min(len(patterns), maxErrors)], container), errors[0].Time
+	return quotation(patterns[:min(len(patterns), maxErrors)], container, masking.For(v, api.KeyOf(p))), errors[0].Time
 }
