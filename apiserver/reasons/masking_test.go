@@ -80,6 +80,19 @@ func TestEveryOutputMasksCredentials(t *testing.T) {
 	}
 }
 
+func TestMaskingKeepsCommonWordsAndNames(t *testing.T) {
+	w := newWatched()
+	p := w.pod("web")
+	p.Status.Conditions[0].Status = corev1.ConditionFalse
+	w.objects = append(w.objects, importVariables(p, map[string]string{"CACHE": "memory", "DB_PASSWORD": "password", "DB_NAME": "orders"}))
+	pvc := api.Key{Resource: "persistentvolumeclaims", Namespace: "team", Name: "orders-data"}
+	w.says[api.KeyOf(p)] = why.Stuck("Test", "lacks memory and %s%s", phrase.Name(pvc), phrase.LastOutput("wrong password for orders"))
+	const want = "lacks memory and orders-data; last output: wrong password for <masked>"
+	if got := outputsAboutWeb(t, w.serve(t))["why"]; !strings.Contains(got, want) {
+		t.Errorf("got %s, want %q", got, want)
+	}
+}
+
 // The summary of a log line loses its middle, and with it the @ by which a URL's password is recognized.
 func TestALogLineIsMaskedBeforeItIsShortened(t *testing.T) {
 	w := newWatched()

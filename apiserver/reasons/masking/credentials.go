@@ -23,13 +23,20 @@ const (
 	maxScanned = 64 << 10 // of text that is searched for the formats of credentials
 )
 
+// commonWords are frequent both in Secrets and in error messages. Masking their copies would hide nothing, because
+// the context reveals them, as in "<masked> authentication failed".
+var commonWords = []string{
+	"backend", "backup", "client", "cluster", "container", "database", "default", "disabled", "enabled", "ingress",
+	"localhost", "memory", "password", "required", "secret", "server", "service", "troupe", "volume", "warning", "worker",
+}
+
 // Copies returns a replacer for what m has masked so far, and for the credentials that the pods and workloads among
 // keys receive. Unless complete, they were too large to search for all.
 //
 // It uses only objects that the user can read. Otherwise, a user could get guesses logged and see which is masked.
 func Copies(v view.View, m *redact.Masker, keys []api.Key) (_ *redact.Replacer, complete bool) {
 	v = v.AsUser().Optional()
-	c := collector{masker: m, names: sets.New[string](), sources: sets.New[api.Key](), scanned: sets.New[setting]()}
+	c := collector{masker: m, names: sets.New(commonWords...), sources: sets.New[api.Key](), scanned: sets.New[setting]()}
 	for _, key := range keys {
 		if o := journal.DecodeOrSkip[api.Object](v.Record(key)); o != nil {
 			c.names.Insert(key.Namespace, key.Name)

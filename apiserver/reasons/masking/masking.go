@@ -119,6 +119,9 @@ func (f Filter) reason(r *messages.Reason) {
 	r.Output = f.Lines(r.Output)
 	r.Parts = slices.Clone(r.Parts) // reasons can share them
 	for i, part := range r.Parts {
+		if isObjectName := part.Text == part.Name; isObjectName {
+			continue
+		}
 		r.Parts[i] = proto.CloneOf(part)
 		r.Parts[i].Text = f.Text(part.Text)
 	}

@@ -28,7 +28,7 @@ Troupe's diagnosis can miss a mistake that the facts below show. Code blocks hol
 **Read this before you share it: logs and configuration can contain secrets.** The data of Secrets and obvious passwords
 are masked, and equal values have the same number. So are exact copies, as in logs, of the current values of the pods' Secrets,
 but only of Secrets that this user can read. A copy can remain visible if it is encoded, reformatted, cut, shorter than %d
-characters, or part of a name. Compose variables that look like settings are shown. Manifests omit some default values.
+characters, a common word, or part of a name. Compose variables that look like settings are shown. Manifests omit some default values.
 `
 
 // maxCollected bounds the work on text that would be cut anyway, in bytes.
