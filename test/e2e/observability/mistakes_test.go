@@ -112,7 +112,7 @@ var mistakes = []mistake{
 	brokenPod("no-key", sleeper+", env: [{name: A, valueFrom: {configMapKeyRef: {name: settings, key: absent}}}]", "", "key absent"),
 	brokenPod("root", sleeper+", securityContext: {runAsNonRoot: true}", "", "runAsNonRoot"),
 	brokenPod("command", "image: busybox, command: [no-such-program]", "", "no-such-program"),
-	brokenPod("crash", shell(crashLines), "", "with code 3", "| reading config | password=hunter2 | no database"),
+	brokenPod("crash", shell(crashLines), "", "with code 3", "| reading config | password=<masked> | no database"),
 	brokenPod("finishes", shell("true"), "", "with code 0", "restartPolicy Always"),
 	brokenPod("failed", shell("echo bad input; exit 4"), "restartPolicy: Never,", "Failed", "with code 4", "bad input"),
 	brokenPod("init", sleeper, "initContainers: [{name: migrate, "+shell("echo no schema; exit 5")+"}],", "container migrate", "with code 5", "no schema"),
