@@ -23,7 +23,7 @@ func failingSite(log string) site {
 	s.observer = rules.RouteObserver(func(context.Context) ([]outcome.Finding, error) {
 		f := outcome.Finding{
 			Kind: outcome.ServerError, Severity: outcome.Error, Status: 500, Failed: 9, Total: 9, Started: now, Ended: now,
-			Backend: "team/web:80", Endpoint: s.app.Status.PodIP + ":8080",
+			Backend: "team/web:80", Endpoint: s.app.Status.PodIP + ":8080", Requests: "GET /cart",
 		}
 		f.Route.Kind, f.Route.Namespace, f.Route.Name = "Ingress", "team", "web"
 		return []outcome.Finding{f}, nil

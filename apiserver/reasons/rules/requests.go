@@ -68,7 +68,11 @@ func findingDetails(f outcome.Finding) *messages.ReasonDetails {
 func explainFinding(f outcome.Finding) *messages.Reason {
 	code, cause := findingCause(f)
 	if f.Requests != "" {
-		cause = phrase.Format("%s%s", cause, phrase.Output("; requests: "+f.Requests))
+		examples := phrase.Output("; requests: " + f.Requests)
+		if !f.OnePath { // the examples change with the traffic
+			examples = phrase.Incidental("%s", examples)
+		}
+		cause = phrase.Format("%s%s", cause, examples)
 	}
 	var count phrase.Text
 	switch {

@@ -109,7 +109,7 @@ func TestWhyNamesKeptDataOnADedicatedDisk(t *testing.T) {
 	h.Troupe("delete", "pod/writer", "pvc/data")
 	fill(t, filepath.Join(disk, "big"), 0)
 	lab.Eventually(t, e2e.Timeout, "why names the kept data", func() error {
-		if out, stderr, _ := h.TryTroupe("", "why", "node", h.Name); !strings.Contains(out, "as kept data") {
+		if out, stderr, _ := h.TryTroupe("", "why", "node", h.Name); !strings.Contains(strings.Join(strings.Fields(out), " "), "as kept data") {
 			return fmt.Errorf("got %s%s", out, stderr)
 		}
 		return nil
