@@ -82,5 +82,3 @@ func isIndented(line string) bool { return line[0] == ' ' }
 func isPython(lines []string) bool {
 	return slices.ContainsFunc(lines[:min(len(lines), 2)], func(line string) bool { return strings.HasSuffix(line, pythonTraceback) })
 }
-
-func (e Entry) hasStackTrace() bool { return slices.ContainsFunc(e.Lines[1:], frame.MatchString) }

@@ -39,15 +39,12 @@ func Excerpt(patterns []Pattern, container string) (lines []string) {
 	return lines
 }
 
-// StackFrames returns the indexes of the lines of an [Excerpt] that belong to a stack trace, but are not its error.
+// StackFrames returns the indexes of the lines of an [Excerpt] that only give the location of an error.
 func StackFrames(patterns []Pattern) (indexes []int32) {
 	offset := 0
 	for _, p := range choose(patterns) {
-		start, end := p.messageLines()
-		for i := range p.Lines {
-			if i < start || i >= end {
-				indexes = append(indexes, int32(offset+i))
-			}
+		for _, i := range p.frameLines() {
+			indexes = append(indexes, int32(offset+i))
 		}
 		offset += len(p.Lines)
 	}

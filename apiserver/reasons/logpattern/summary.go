@@ -32,30 +32,20 @@ func (e Entry) Summary() string {
 
 // message returns the entry's text without its stack frames.
 func (e Entry) message() string {
-	start, end := e.messageLines()
-	lines := e.Lines[start:end]
+	lines := e.Lines
+	if e.hasStackTrace() {
+		for i, line := range slices.Backward(lines) {
+			if e.startsException(i) {
+				return line
+			}
+		}
+		lines = lines[:e.firstFrame()]
+	}
 	if len(lines) == 1 {
 		return lines[0]
 	}
 	isDecoration := func(line string) bool { return strings.Trim(line, " *=-#") == "" || line == "Stack trace:" }
 	return safetext.Truncate(strings.Join(slices.DeleteFunc(slices.Clone(lines), isDecoration), " "), safetext.MaxMessage)
-}
-
-// messageLines returns the range of the lines that have the message. In a stack trace, that is the last exception, or
-// else the text above the frames.
-func (e Entry) messageLines() (start, end int) {
-	firstFrame := slices.IndexFunc(e.Lines[1:], frame.MatchString)
-	if firstFrame < 0 {
-		return 0, len(e.Lines)
-	}
-	python := isPython(e.Lines)
-	for i, line := range slices.Backward(e.Lines) {
-		endsTraceback := python && i > 0 && !isIndented(line) && isIndented(e.Lines[i-1])
-		if endsTraceback || exception.MatchString(line) {
-			return i, i + 1
-		}
-	}
-	return 0, firstFrame + 1
 }
 
 // messageFields hold the message and the error in the JSON of common loggers.

@@ -3,7 +3,6 @@ package inspect
 import (
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
@@ -69,7 +68,7 @@ func mutedLabel(r *messages.Reason) string {
 
 // writeReason writes one entry with the log lines that it quotes, and then its causes and notes.
 func (s treeStyle) writeReason(b *strings.Builder, r *messages.Reason, indent, label string) {
-	text, log := s.splitOutput(r, b.String())
+	text, log := s.splitOutput(r)
 	writeWrapped(b, indent, indent+"    ", label+r.Subject+" "+text+formatTimes(r))
 	for _, line := range log {
 		b.WriteString(indent + "    | " + line + "\n")
@@ -86,18 +85,16 @@ func (s treeStyle) writeChildren(b *strings.Builder, r *messages.Reason, indent 
 	}
 }
 
-// splitOutput returns the text of r and the log lines to print below it. If it folds a stack trace, it also omits the
-// lines that are already printed, such as the error in the first line or in another replica's log.
-func (s treeStyle) splitOutput(r *messages.Reason, printed string) (text string, log []string) {
+// splitOutput returns the text of r and the log lines to print below it.
+func (s treeStyle) splitOutput(r *messages.Reason) (text string, log []string) {
 	if s.stackTraces {
 		return rootcause.SplitOutput(r)
 	}
 	text, log, folded := rootcause.FoldOutput(r)
-	if folded == 0 {
-		return text, log
+	if folded > 0 {
+		log = append(log, fmt.Sprintf(`(%d of %d lines folded: see "troupe why --stack-traces")`, folded, len(r.Output)))
 	}
-	log = slices.DeleteFunc(log, func(line string) bool { return strings.Contains(printed, line) })
-	return text, append(log, fmt.Sprintf(`(%d of %d lines folded: see "troupe why --stack-traces")`, len(r.Output)-len(log), len(r.Output)))
+	return text, log
 }
 
 // writeWrapped writes text in lines of at most columns characters. The first line starts with first, and the others with rest.

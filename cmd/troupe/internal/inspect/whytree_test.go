@@ -24,7 +24,8 @@ func TestAStackTraceIsFoldedToItsError(t *testing.T) {
 pod web is not ready
   container c has exited
       | starting
-      | (3 of 4 lines folded: see "troupe why --stack-traces")
+      | KeyError: 'DB'
+      | (2 of 4 lines folded: see "troupe why --stack-traces")
 `
 	if got := FormatReason(crashedPod()); got != want {
 		t.Errorf("got:\n%swant:\n%s", got, want)
