@@ -103,11 +103,12 @@ func (h *History) remove(outdated func(Sample) bool) {
 	h.replace(slices.DeleteFunc(oldestFirst, outdated))
 }
 
-// Forget removes the samples of a kind.
+// Forget removes the samples and the failing paths of a kind.
 func (h *History) Forget(k Kind) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	hasKind := func(s Sample) bool { return s.Kind == k }
+	h.failingPaths.remove(hasKind)
 	if slices.ContainsFunc(h.samples, hasKind) {
 		h.remove(hasKind)
 	}

@@ -167,6 +167,20 @@ func TestJudge(t *testing.T) {
 	}
 }
 
+// The proxy calls Forget when the authentication server responds again, for any path.
+func TestForgetClearsAFailingPath(t *testing.T) {
+	var h outcome.History
+	now := time.Unix(1e9, 0)
+	for range 3 {
+		now = now.Add(time.Minute)
+		h.Add(outcome.Sample{At: now, Kind: outcome.AuthFailed, Status: 500, HasCredentials: true})
+	}
+	h.Forget(outcome.AuthFailed)
+	if f, _ := h.Judge(table.Route{}, true, now, func(outcome.Sample) bool { return true }); f != nil {
+		t.Errorf("got %+v, want no finding", f)
+	}
+}
+
 func failPaths(h *outcome.History, at time.Time, first, count int) {
 	for i := range count {
 		h.Add(outcome.Sample{At: at, Kind: outcome.ServerError, Status: 500, Path: uint64(first + i)})
