@@ -2,6 +2,7 @@ package reasons_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
@@ -29,6 +30,7 @@ func TestABrokenServiceIsAHintUntilAClientTriesIt(t *testing.T) {
 		t.Run(code, func(t *testing.T) {
 			s := newSite()
 			s.ingress.Spec.DefaultBackend = nil
+			s.activity["web"] = &messages.PodActivity{}
 			breakService(s)
 			s.expectEverywhere(t, s.svc, rule.Info, code)
 			s.svc.Spec.Type = corev1.ServiceTypeNodePort // its clients are not recorded
@@ -36,6 +38,27 @@ func TestABrokenServiceIsAHintUntilAClientTriesIt(t *testing.T) {
 			s.svc.Spec.Type = corev1.ServiceTypeClusterIP
 			s.dial(s.pod("client"), "web", "10.96.0.9:80", graph.Refused, time.Now())
 			s.expectEverywhere(t, s.svc, rule.Error, code)
+		})
+	}
+}
+
+func TestABrokenServiceWithUnknownClientsIsAProblem(t *testing.T) {
+	for name, addClients := range map[string]func(site){
+		"without a record":          func(s site) { s.pod("client") },
+		"with an incomplete record": func(s site) { s.activity[s.pod("client").Name] = &messages.PodActivity{Incomplete: true} },
+		"too many to check": func(s site) {
+			for i := range 20 {
+				s.activity[s.pod(fmt.Sprint("client", i)).Name] = &messages.PodActivity{}
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite()
+			s.ingress.Spec.DefaultBackend = nil
+			s.activity["web"] = &messages.PodActivity{}
+			s.slice.Ports[0].Port = new(int32(9090))
+			addClients(s)
+			s.expectEverywhere(t, s.svc, rule.Error, catalog.NotListening)
 		})
 	}
 }
@@ -113,6 +136,21 @@ func TestAWorkerAndItsBrokenQueueAreOneProblem(t *testing.T) {
 	found := checkProblems(t, s.serve(t)).Problems
 	if len(found) != 1 || found[0].Object.Name != "queue" || len(found[0].Affected) != 1 {
 		t.Errorf("got %+v, want only the queue, which affects the worker", found)
+	}
+}
+
+// The queue seems unused, because only its own namespace is searched for clients.
+func TestAWorkerReportsABrokenQueueInAnotherNamespace(t *testing.T) {
+	s := newWorker()
+	ofWorker := len(s.objects)
+	s.service("queue", 9090)
+	for _, o := range s.objects[ofWorker:] {
+		o.SetNamespace("shared")
+	}
+	s.activity["queue"] = &messages.PodActivity{}
+	s.dial(s.app, "queue.shared", "10.96.0.9:80", graph.Refused, time.Now())
+	if found := checkProblems(t, s.serve(t)).Problems; len(found) != 1 || found[0].Severity != rule.Warning {
+		t.Errorf("got %+v, want one warning", found)
 	}
 }
 

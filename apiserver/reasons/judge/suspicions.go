@@ -107,7 +107,21 @@ func IsUntried(v view.View, svc *corev1.Service) bool {
 	if isPublished(v, svc) || slices.ContainsFunc(svc.Spec.Ports, isUnrecorded) {
 		return false
 	}
-	return !hasFailingClient(v.Optional(), svc, func(*corev1.Pod) bool { return true })
+	v = v.Optional()
+	return connectionsAreKnown(v, svc.Namespace) && !hasFailingClient(v, svc, func(*corev1.Pod) bool { return true })
+}
+
+// connectionsAreKnown reports whether [hasFailingClient] sees the connections of every workload in a namespace.
+func connectionsAreKnown(v view.View, namespace string) bool {
+	isUnknown := func(p *corev1.Pod) bool {
+		if p.Status.Phase != corev1.PodRunning || p.DeletionTimestamp != nil {
+			return false
+		}
+		activity := v.Activity(p)
+		return activity == nil || activity.Incomplete
+	}
+	pods := samplePods(v, namespace)
+	return v.NeedList("pods", namespace) && len(pods) <= maxCheckedClients && !slices.ContainsFunc(pods, isUnknown)
 }
 
 // isPublished reports whether svc has a route, or an address for clients outside the cluster.
