@@ -203,7 +203,7 @@ func TestEachPartOfAnAppLinksToItsMap(t *testing.T) {
 func TestANamespacesPageShowsItsProblems(t *testing.T) {
 	w := busyWorld(t)
 	page := text(w.get("object?of=namespaces/shop").Body.String())
-	shows(t, page, "3 problems", "payments-0", "App map", "exited with code 1")
+	shows(t, page, "3 problems", "payments-0", "exited with code 1", "Map")
 	omits(t, page, "cart")
 	w.put(&corev1.Namespace{ObjectMeta: named("", "empty")})
 	shows(t, w.get("object?of=namespaces/empty").Body.String(), ">No problems<")

@@ -94,7 +94,7 @@ func TestTheOverviewCountsWhatWhyReports(t *testing.T) {
 			d, r := w.deployment("web", 3, 0)
 			w.why[key] = why.Since(why.Stuck("Test", "has 0 of 3 pods: violates PodSecurity"), w.ago(5*time.Minute).Time, time.Time{})
 			return []api.Object{d, r}
-		}, []string{"1 problem<", "Stuck", "object?of=deployments.apps%2Fdefault%2Fweb", "for 5m", "violates PodSecurity"}},
+		}, []string{"1 problem<", "Stuck", "object?of=deployments.apps%2Fdefault%2Fweb", "violates PodSecurity", "for 5m"}},
 		"the old pods keep running": {func(w *world) []api.Object {
 			d, r := w.deployment("web", 3, 3)
 			d.Status.UpdatedReplicas, w.why[key] = 0, why.Stuck("Test", "cannot roll out: violates PodSecurity")
@@ -173,7 +173,10 @@ func (w *world) crawl(who user.Info) map[string]string {
 			w.t.Errorf("link %s returned %d: %s", path, a.Code, text(pages[path]))
 		}
 		for _, match := range hrefs.FindAllStringSubmatch(pages[path], -1) {
-			link := html.UnescapeString(match[1])
+			link, _, _ := strings.Cut(html.UnescapeString(match[1]), "#")
+			if strings.Contains(link, "://") { // an app's URL
+				continue
+			}
 			if strings.HasPrefix(link, "?") {
 				link = strings.SplitN(path, "?", 2)[0] + link
 			}
@@ -274,7 +277,7 @@ func TestSecretsAreNotShown(t *testing.T) {
 
 func TestAnObjectsPageShowsItsReasons(t *testing.T) {
 	w := busyWorld(t)
-	shows(t, w.get("object?of=pods/shop/report-27").Body.String(), "Stuck", "pod report-27", "is not scheduled", "the scheduler", "2 nodes lack memory", "next try in", "object?of=nodes%2Fn3", "is unreachable")
+	shows(t, w.get("object?of=pods/shop/report-27").Body.String(), "Cause", "pod report-27", "is not scheduled", "the scheduler", "2 nodes lack memory", "next try in", "object?of=nodes%2Fn3", "is unreachable")
 	if page := w.get("object?of=nodes/n1").Body.String(); strings.Contains(page, "reasons") {
 		t.Errorf("a healthy node has reasons: %s", page)
 	}
@@ -335,7 +338,7 @@ func TestFilters(t *testing.T) {
 	shows(t, w.get("object?of=services/default/web").Body.String(), "10.96.3.4", "Connections", "1.4/s", "Endpoints", "web-5d9f8c7b6-00000", "Ready", "10.244.1.7")
 }
 
-// A family is a supervisor with one actor for each object. That of the pods has 40, and more than 30 are collapsed. The
+// A family is a supervisor with one actor for each object. That of the pods has 40, which are folded. The
 // scheduler has spent 9 s on 1200 messages (7.5 ms each), and 840 ms on the slowest. n3 reports no actors.
 func TestALargeFamilyIsCollapsed(t *testing.T) {
 	w := busyWorld(t)
@@ -343,9 +346,9 @@ func TestALargeFamilyIsCollapsed(t *testing.T) {
 	if strings.Contains(page, "default.web-7") {
 		t.Error("all 40 are shown at once")
 	}
-	shows(t, page, "40 actors below", "shop.payments", "Failed", "Slowest on all nodes", "control/controllers/scheduler", "840ms", "reconcile.look", "7.5ms")
+	shows(t, page, "40 Running", "shop.payments", "Failed", "Slowest on all nodes", "control/controllers/scheduler", "840ms", "reconcile.look", "7.5ms")
 	shows(t, w.get("actors?node=n1&at=control/controllers/pods").Body.String(), "default.web-7")
 	shows(t, w.get("actors?q=web-3").Body.String(), "control/controllers/pods/default.web-3")
 	shows(t, w.get("actors?at=control/controllers/services/shop.payments").Body.String(), "index out of range", "reconcile.look", "goroutine 1")
-	shows(t, w.get("actors?node=n3").Body.String(), "This actor has no children.")
+	shows(t, w.get("actors?node=n3").Body.String(), "0 actors")
 }

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/apiserver/reasons/masking"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -52,7 +53,10 @@ func (p *Page) eventRow(e *corev1.Event) []cell {
 	if e.Series != nil {
 		n = max(n, e.Series.Count)
 	}
-	return []cell{stateCell(s), timeCell(lastSeen(e)), {Text: formatInt(int(n))}, {Text: abbreviate(p.Hub.eventMessage(e), maxEventMessage)}}
+	// The zero key of an unknown kind still masks by names and formats.
+	about, _ := p.resolveReference(e.InvolvedObject.APIVersion, e.InvolvedObject.Kind, e.Namespace, e.InvolvedObject.Name)
+	message := masking.For(p.Hub.view, about).Text(p.Hub.eventMessage(e))
+	return []cell{stateCell(s), timeCell(lastSeen(e)), {Text: formatInt(int(n))}, {Text: abbreviate(message, maxEventMessage)}}
 }
 
 func (p *Page) listEvents(r *http.Request) view {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/apiserver/reasons/masking"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -69,10 +70,11 @@ func (p *Page) readChanges(ctx context.Context, req *messages.ListChanges, all b
 func (p *Page) addChanges(c *changes, l *messages.ChangeList, single bool, search []string, limit int) {
 	before := l.Before
 	for _, change := range l.Changes {
-		who, lines := author(change.Author), changedFields(change, c.All)
 		if !c.All && !single && byController(change) {
 			continue
 		}
+		k := api.Key{Resource: change.Key.GetResource(), Namespace: change.Key.GetNamespace(), Name: change.Key.GetName()}
+		who, lines := author(change.Author), changedFields(change, c.All, masking.For(p.Hub.view, k))
 		if len(lines) == 0 || !matches(search, change.Key.GetNamespace()+"/"+change.Key.GetName(), change.Key.GetResource(), who, strings.Join(lines, " ")) {
 			continue
 		}
@@ -85,7 +87,6 @@ func (p *Page) addChanges(c *changes, l *messages.ChangeList, single bool, searc
 		}
 		row := []cell{timeCell(change.Time.AsTime()), {Text: who}, {Lines: lines}}
 		if !single {
-			k := api.Key{Resource: change.Key.GetResource(), Namespace: change.Key.GetNamespace(), Name: change.Key.GetName()}
 			objectCell := cell{Text: k.Name, More: k.Resource}
 			if p.Hub.Snapshot().KindFor(k.Resource) != nil {
 				objectCell.Link, objectCell.More = linkTo(k), p.kindAndNamespace(k)
@@ -129,7 +130,7 @@ func author(a *messages.Author) string {
 
 // changedFields returns a line for each changed field. Unless all is set, it omits status, managedFields and
 // generation.
-func changedFields(m *messages.PastChange, all bool) (lines []string) {
+func changedFields(m *messages.PastChange, all bool, mask masking.Filter) (lines []string) {
 	switch m.Verb {
 	case messages.PastVerb_PAST_VERB_CREATED:
 		return []string{"created"}
@@ -141,16 +142,17 @@ func changedFields(m *messages.PastChange, all bool) (lines []string) {
 		if !all && isBookkeeping {
 			continue
 		}
+		before, after := mask.Change(f.Path, f.GetOld()), mask.Change(f.Path, f.GetNew())
 		line := f.Path + " "
 		switch {
 		case f.Secret:
 			line += "changed (secret)"
 		case f.Old == nil:
-			line += "= " + abbreviate(f.GetNew(), 120)
+			line += "= " + abbreviate(after, 120)
 		case f.New == nil:
-			line += "removed, was " + abbreviate(f.GetOld(), 120)
+			line += "removed, was " + abbreviate(before, 120)
 		default:
-			line += abbreviate(f.GetOld(), 80) + " → " + abbreviate(f.GetNew(), 80)
+			line += abbreviate(before, 80) + " → " + abbreviate(after, 80)
 		}
 		lines = append(lines, line)
 	}

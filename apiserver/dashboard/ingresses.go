@@ -46,20 +46,28 @@ func routesOf(ing *networkingv1.Ingress) (all []route) {
 
 // hostCells returns the hosts of ing, and marks those for which it configures TLS.
 func hostCells(ing *networkingv1.Ingress) []cell {
-	certificates := ingressapi.Certificates(ing)
+	hasTLS := tlsHosts(ing)
 	return limitedCells(ingressapi.Hosts(ing), func(host string) cell {
 		c := cell{Text: cmp.Or(host, "*")}
-		wildcard := ingressapi.Wildcard(host)
-		coversHost := func(cert ingressapi.Certificate) bool {
-			byWildcard := wildcard != "" && slices.Contains(cert.Hosts, wildcard)
-			bothHostless := host == "" && len(cert.Hosts) == 0
-			return slices.Contains(cert.Hosts, host) || byWildcard || bothHostless
-		}
-		if slices.ContainsFunc(certificates, coversHost) {
+		if hasTLS(host) {
 			c.More = "HTTPS"
 		}
 		return c
 	})
+}
+
+// tlsHosts returns a function that reports whether ing configures TLS for the host of one of its rules.
+func tlsHosts(ing *networkingv1.Ingress) func(host string) bool {
+	if slices.ContainsFunc(ing.Spec.TLS, func(entry networkingv1.IngressTLS) bool { return len(entry.Hosts) == 0 && entry.SecretName != "" }) {
+		return func(string) bool { return true } // an entry without hosts covers them all
+	}
+	covered := map[string]bool{}
+	for _, certificate := range ingressapi.Certificates(ing) {
+		for _, host := range certificate.Hosts {
+			covered[host] = true
+		}
+	}
+	return func(host string) bool { return covered[host] || covered[ingressapi.Wildcard(host)] }
 }
 
 func ingressAddresses(ing *networkingv1.Ingress) (all []string) {

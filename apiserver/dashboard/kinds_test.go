@@ -62,7 +62,7 @@ func (w *world) addOtherKinds() {
 	}}
 	template := corev1.PodTemplateSpec{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: "registry.example/tool:3"}}}}
 	job := &batchv1.Job{ObjectMeta: named("shop", "migrate"), Spec: batchv1.JobSpec{Template: template}, Status: batchv1.JobStatus{
-		Succeeded: 1, StartTime: ptr.To(w.ago(time.Hour)),
+		Succeeded: 1, CompletionTime: ptr.To(w.ago(45 * time.Minute)), StartTime: ptr.To(w.ago(time.Hour)),
 		Conditions: []batchv1.JobCondition{{Type: batchv1.JobComplete, Status: corev1.ConditionTrue, LastTransitionTime: w.ago(45 * time.Minute)}},
 	}}
 	w.put(wiki, wikis, service, ingress, claim, job,
@@ -114,7 +114,7 @@ func TestPagesOfEachKind(t *testing.T) {
 		"persistentvolumeclaims":      {"pages default Bound 512 MiB of 2.0 GiB 5h ago all backups are on the same node 20m ago on n1 n2"},
 
 		"object?of=deployments.apps/default/wiki": {
-			"wiki Sleeping deployment wiki is sleeping", "Ready pods 0 of 2", "Sleeps after 5m", "Services wiki", "External addresses 192.0.2.80", "Hosts wiki.example.org", "PVCs pages",
+			"wiki Sleeping deployment wiki is sleeping", "Ready pods 0 of 2", "Sleeps after 5m", "URLs https://wiki.example.org/docs http://192.0.2.80", "Routes site", "Services wiki", "PVCs pages",
 		},
 		"object?of=services/default/wiki":                    {"wiki Sleeping", "External addresses 192.0.2.80", "No endpoints while the workload sleeps"},
 		"object?of=ingresses.networking.k8s.io/default/site": {"External addresses 192.0.2.1", "Routes", "wiki.example.org /docs wiki 80"},
@@ -168,24 +168,6 @@ func TestRestartedPodsDoNotHideAStuckOne(t *testing.T) {
 		w.put(p)
 	}
 	shows(t, w.get("pods?q=stuck").Body.String(), "web-last")
-}
-
-// Actors are the agent's components, and a family has one for each object. A collapsed family adds up the queued
-// messages (1 + 6) and restarts (2 + 3), and still shows a failed child.
-func TestTheSupervisionTreeFoldsFamilies(t *testing.T) {
-	w := newWorld(t)
-	w.actors["n1"] = []*messages.Actor{
-		{Path: "node", Kind: "node", State: "Running"},
-		{Path: "node/pods", Kind: "node/pods", State: "Running", Mailbox: 1},
-		{Path: "node/pods/a.quiet", Kind: "node/pods/*", State: "Running", Mailbox: 6, Restarts: 2},
-		{Path: "node/pods/a.broken", Kind: "node/pods/*", State: "Failed", Restarts: 3},
-	}
-	page := w.get("actors").Body.String()
-	shows(t, text(page), "4 actors, 7 messages in mailboxes, 5 restarts", "Mailbox Restarts", "pods 2 actors below Running 7 5", "a.broken Failed 0 3")
-	if strings.Contains(page, "a.quiet") || !strings.Contains(page, "open=node%2Fpods") {
-		t.Errorf("the family is not collapsed: %s", page)
-	}
-	shows(t, text(w.get("actors?open=node/pods").Body.String()), "pods Running 1 0", "a.broken", "a.quiet Running 6 2")
 }
 
 // A user with a role in the namespace default follows every link.

@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/apiserver/reasons/masking"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/internal/shorten"
 )
@@ -121,7 +122,7 @@ func (p *Page) logs(r *http.Request) (view, error) {
 		page.Note = "This pod is not scheduled, so it has no log."
 	} else if exists && page.Previous && containerStatus(o, page.Container).LastTerminationState.Terminated == nil {
 		page.Note = "This container has not been restarted, so it has no previous log."
-	} else if err := page.read(ctx, p.PodLog); err != nil {
+	} else if err := page.read(ctx, p.PodLog, masking.For(p.Hub.view, key)); err != nil {
 		page.Error = "Cannot read the log: " + err.Error()
 	}
 	return view{"logs", key.Name + " · Logs", page}, nil
@@ -152,7 +153,7 @@ func (l *logs) link(container, previous string) string {
 }
 
 // read fills in Lines and Note.
-func (l *logs) read(ctx context.Context, podLog PodLog) error {
+func (l *logs) read(ctx context.Context, podLog PodLog, mask masking.Filter) error {
 	q := url.Values{"container": {l.Container}, "previous": {strconv.FormatBool(l.Previous)}, "timestamps": {"true"}, "limitBytes": {strconv.Itoa(maxLogBytes)}}
 	if l.Deleted {
 		q.Set("deleted", "true")
@@ -171,10 +172,10 @@ func (l *logs) read(ctx context.Context, podLog PodLog) error {
 		}
 		tail = max(1, tail/4)
 	}
-	search, total := searchWords(l.Search), 0
-	for raw := range strings.Lines(text) {
-		total++
-		if line := parseLogLine(raw); matches(search, line.Text) {
+	lines := parseLog(text, mask)
+	search, total := searchWords(l.Search), len(lines)
+	for _, line := range lines {
+		if matches(search, line.Text) {
 			line.Text = truncate(line.Text, maxLogLine)
 			l.Lines = append(l.Lines, line)
 		}
@@ -192,6 +193,19 @@ func (l *logs) read(ctx context.Context, podLog PodLog) error {
 		l.Note = countOf(total, "line") + ". Times are in UTC."
 	}
 	return nil
+}
+
+// parseLog splits a log into lines, and masks its credentials.
+func parseLog(log string, mask masking.Filter) (lines []logLine) {
+	var texts []string
+	for raw := range strings.Lines(log) {
+		line := parseLogLine(raw)
+		lines, texts = append(lines, line), append(texts, line.Text)
+	}
+	for i, masked := range mask.Lines(texts) {
+		lines[i].Text = masked
+	}
+	return lines
 }
 
 func parseLogLine(raw string) logLine {

@@ -20,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/json"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/apiserver/reasons/masking"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -29,7 +30,9 @@ type object struct {
 	Kind, Name string
 	Namespace  cell
 	State      state
-	Why        *reason  // nil: "troupe why" reports no problem
+	Cause      *cause // nil unless the object has a problem
+	Commands   []command
+	Why        *reason  // nil: "troupe why" reports no problem, or no more than Cause
 	Summary    string   // what "troupe why" reports otherwise
 	Notes      []string // of Summary
 	Warning    string
@@ -90,12 +93,20 @@ func (p *Page) object(r *http.Request) (view, error) {
 		return page, nil
 	}
 	body.App = appLink(key)
+	body.Commands = commandsFor(o)
 	why := p.why(ctx, key)
 	body.State = stateOf(o, why)
 	if verdictOf(why).Level != levelGood {
 		tree := p.reasonOf(why, maxCauseDepth)
 		tree.Subject.Link = "" // it would link to this very page
-		body.Why = &tree
+		if tree.State.needsAttention() {
+			body.Cause = p.causeOf(why)
+			tree.omitRepeated(body.Cause)
+		}
+		repeatsCause := body.Cause != nil && body.Cause.Headline == why.Subject+" "+why.Text
+		if !repeatsCause || len(tree.Causes) > 0 {
+			body.Why = &tree
+		}
 	} else if body.State.Word != "" && key.Resource != "namespaces" {
 		body.Summary, body.Notes = why.Subject+" "+why.Text, notesOf(why)
 	}
@@ -117,11 +128,12 @@ func (p *Page) object(r *http.Request) (view, error) {
 	}
 	p.describeMetadata(body, o)
 	body.Tables = append(body.Tables, p.ownedTables(ctx, o)...)
-	if c := conditions(o); len(c.Rows) > 0 {
+	mask := masking.For(p.Hub.view, key)
+	if c := conditions(o, mask); len(c.Rows) > 0 {
 		body.Tables = append(body.Tables, c)
 	}
 	body.Tables = append(body.Tables, p.events(o))
-	if body.Source, err = redactedYAML(o); err != nil {
+	if body.Source, err = redactedYAML(o, mask); err != nil {
 		body.Source = "Cannot show the object as YAML: " + err.Error()
 	}
 	return page, nil
@@ -149,10 +161,10 @@ func (p *Page) describeMetadata(v *object, o api.Object) {
 }
 
 // conditions lists the status conditions of o. The table is empty for kinds other than those below.
-func conditions(o api.Object) table {
+func conditions(o api.Object, mask masking.Filter) table {
 	t := table{Caption: "Conditions", Columns: []column{{Name: "Condition"}, {Name: "Status"}, {Name: "Since", Class: "number"}, {Name: "Reason", Class: "text"}}}
 	add := func(name, status, reason, message string, since time.Time) {
-		t.Rows = append(t.Rows, []cell{{Text: name}, {Text: status}, {Text: age(since)}, {Text: reason, More: message}})
+		t.Rows = append(t.Rows, []cell{{Text: name}, {Text: status}, {Text: age(since)}, {Text: reason, More: mask.Text(message)}})
 	}
 	switch o := o.(type) {
 	case *corev1.Pod:
@@ -232,7 +244,7 @@ func (p *Page) relatedTable(ctx context.Context, caption string, records []*jour
 const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
 
 // redactedYAML returns an object as YAML, with a Secret's values redacted.
-func redactedYAML(o api.Object) (string, error) {
+func redactedYAML(o api.Object, mask masking.Filter) (string, error) {
 	o = o.DeepCopyObject().(api.Object)
 	o.SetManagedFields(nil)
 	if a := o.GetAnnotations(); a != nil {
@@ -246,7 +258,7 @@ func redactedYAML(o api.Object) (string, error) {
 		s.Data = nil
 	}
 	o.GetObjectKind().SetGroupVersionKind(api.KindOf(o).GroupVersionKind)
-	b, err := toYAML(o)
+	b, err := toYAML(o, mask)
 	if len(b) > maxSource {
 		b = append(b[:maxSource], "\n… truncated: \"troupe get -o yaml\" prints the whole object"...)
 	}
@@ -254,7 +266,7 @@ func redactedYAML(o api.Object) (string, error) {
 }
 
 // toYAML does not use sigs.k8s.io/yaml, which parses the JSON as YAML and so rejects control characters.
-func toYAML(o api.Object) ([]byte, error) {
+func toYAML(o api.Object, mask masking.Filter) ([]byte, error) {
 	data, err := json.Marshal(o)
 	if err != nil {
 		return nil, err
@@ -262,6 +274,9 @@ func toYAML(o api.Object) ([]byte, error) {
 	var fields map[string]any
 	if err := json.Unmarshal(data, &fields); err != nil {
 		return nil, err
+	}
+	if _, isSecret := o.(*corev1.Secret); !isSecret { // a Secret has only placeholders here
+		mask.Fields(fields)
 	}
 	var out bytes.Buffer
 	encoder := yaml.NewEncoder(&out)

@@ -25,6 +25,8 @@ type overview struct {
 	List     *problemList
 	Headline string    // empty: there is nothing to list
 	Warnings []problem // about memory and actors, which "why" does not cover
+	Apps     table
+	Pages    pages // of Apps
 	Machines table
 	Nodes    int
 	Totals   []total
@@ -46,6 +48,7 @@ func (p *Page) overview(r *http.Request) (view, error) {
 	var actorWarnings []problem
 	var queries sync.WaitGroup
 	queries.Go(func() { o.List = p.listProblems(ctx, p.namespace) })
+	queries.Go(func() { o.Apps, o.Pages = p.appTable(ctx, r.URL.Query()) })
 	if !p.restricted() {
 		queries.Go(func() { actorWarnings = p.actorWarnings(ctx) })
 	}
@@ -88,7 +91,7 @@ const busiestPerNode = 20
 func (p *Page) actorWarnings(ctx context.Context) (all []problem) {
 	for _, a := range p.busiestActors(ctx) {
 		if s := actorState(a); s.needsAttention() {
-			all = append(all, problem{State: s, Name: a.Path, Kind: "Actor on " + a.Node, Link: pageURL("actors", "node", a.Node, "at", a.Path)})
+			all = append(all, problem{State: s, Name: a.Path, Kind: "Actor on " + a.Node, Link: actorLink(a.Node, a.Path)})
 		}
 	}
 	return all

@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/nodecondition"
+	"github.com/troupe-sh/troupe/apiserver/reasons/masking"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -214,6 +215,7 @@ func (p *Page) containers(o *corev1.Pod, explanation *messages.Reason) table {
 	for _, spec := range allContainers(o) {
 		c := containerStatus(o, spec.Name)
 		s := containerPhase(c)
+		s.Why = masking.For(p.Hub.view, api.KeyOf(o)).Text(s.Why)
 		if i := slices.IndexFunc(explanation.Causes, func(r *messages.Reason) bool { return why.IsOfContainer(spec.Name, r) }); i >= 0 {
 			verdict := verdictOf(explanation.Causes[i])
 			s.Level = verdict.Level

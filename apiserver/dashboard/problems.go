@@ -1,11 +1,15 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
+	"strings"
 
 	"google.golang.org/grpc/status"
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/api/catalog"
+	"github.com/troupe-sh/troupe/api/rootcause"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -13,10 +17,12 @@ import (
 type problemList struct {
 	Namespace  string // empty: all
 	Problems   []problem
+	Unknown    []problem // objects whose status could not be determined
 	Notices    []problem // normal operation and hints
 	More       int       // objects that may have a problem and were not examined
-	Unchecked  int       // Services that were not checked
+	Unchecked  int       // Services and workers that were not checked
 	Unobserved int       // nodes whose observations are missing
+	Incomplete string    // what could not be read in time
 	Error      string
 }
 
@@ -27,6 +33,7 @@ type problem struct {
 	Kind  string // with its namespace or node
 	Link  string // empty for the cluster
 	App   string // a link
+	Muted bool   // it sends no notifications
 
 	Causes   []reason // of the cluster, which has no page
 	Notes    []string
@@ -42,11 +49,12 @@ func (p *Page) listProblems(ctx context.Context, namespace string) *problemList 
 		return &problemList{Namespace: namespace, Error: "Cannot list the problems: " + status.Convert(err).Message()}
 	}
 	l := &problemList{Namespace: namespace, More: int(list.More), Unchecked: int(list.Unchecked), Unobserved: int(list.UnobservedNodes)}
+	l.Incomplete = rootcause.Incomplete(list.Gaps)
 	for _, r := range list.Reasons {
 		key := why.KeyOf(r)
-		entry := problem{State: stateOf(p.getObject(key), r), Name: "Cluster", Notes: notesOf(r), NextStep: r.NextStep}
+		entry := problem{State: stateOf(p.getObject(key), r), Name: "Cluster", Muted: rootcause.IsMuted(r), Notes: notesOf(r), NextStep: r.NextStep}
 		if r.Resource == "" { // about the cluster as a whole
-			entry.State.Why = r.Text
+			entry.State.Why = clusterSummary(r)
 			entry.Causes = p.reasonOf(r, maxCauseDepth).Causes
 		} else {
 			entry.Name = key.Name
@@ -54,30 +62,49 @@ func (p *Page) listProblems(ctx context.Context, namespace string) *problemList 
 			entry.Link = linkTo(key)
 			entry.App = appLink(key)
 		}
-		if entry.State.needsAttention() {
+		switch {
+		case isUndetermined(r):
+			l.Unknown = append(l.Unknown, entry)
+		case entry.State.needsAttention():
 			l.Problems = append(l.Problems, entry)
-		} else {
+		default:
 			l.Notices = append(l.Notices, entry)
 		}
 	}
 	return l
 }
 
+// clusterSummary names all causes of r, because the problems of the cluster are unrelated to each other.
+func clusterSummary(r *messages.Reason) string {
+	var causes []string
+	for _, c := range r.Causes {
+		causes = append(causes, c.Subject+" "+c.Text)
+	}
+	return cmp.Or(strings.Join(causes, "; "), r.Text)
+}
+
+// isUndetermined reports whether r only says that a query got no response, as happens under load.
+func isUndetermined(r *messages.Reason) bool {
+	code := rootcause.Of(r).Code
+	return code == catalog.StatusUnknown || code == catalog.AgentUnreachable
+}
+
 // Headline counts the problems, and tells whether that count is complete.
 func (l *problemList) Headline() string {
+	incomplete := l.More > 0 || len(l.Unknown) > 0
 	switch n := len(l.Problems); {
 	case l.Error != "":
 		return "Status unknown"
-	case n > 0 && l.More > 0:
+	case n > 0 && incomplete:
 		return "At least " + countOf(n, "problem")
 	case n > 0:
 		return countOf(n, "problem")
-	case l.More > 0:
+	case incomplete:
 		return "No problems in the examined objects"
 	}
 	return "No problems"
 }
 
 func (l *problemList) empty() bool {
-	return l.Error == "" && len(l.Problems)+len(l.Notices)+l.More == 0
+	return l.Error == "" && len(l.Problems)+len(l.Unknown)+len(l.Notices)+l.More == 0
 }

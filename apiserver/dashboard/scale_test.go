@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/internal/growthtest"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -37,7 +38,7 @@ func TestTenThousandPods(t *testing.T) {
 	}
 	for path, wanted := range map[string]string{
 		"": "1\u202f000 not ready", "pods": "of 10\u202f000", "pods?q=web-099&sort=state": "web-09900", "find?q=web": "10\u202f000",
-		"actors": "10\u202f000 actors below", "actors?at=control/pods": "of 10\u202f000", "object?of=deployments.apps/default/web": "9000",
+		"actors": "10000 Running", "actors?at=control/pods": "of 10\u202f000", "object?of=deployments.apps/default/web": "9000",
 		"object?of=replicasets.apps/default/web-5d9f8c7b6": "10\u202f000", "app?of=deployments.apps/default/web": "9\u202f997 more pods", "object?of=nodes/n1": "10\u202f000",
 	} {
 		shows(t, w.get(path).Body.String(), wanted) // also caches the decoded objects
@@ -47,5 +48,24 @@ func TestTenThousandPods(t *testing.T) {
 			t.Errorf("%s: %d bytes, made with %.0f allocations", path, size, taken)
 		}
 		t.Logf("%s: %d bytes, %.0f allocations", path, size, taken)
+	}
+}
+
+// All apps share one namespace and one Ingress, so a search through either for each app would be quadratic.
+func TestTheOverviewGrowsNoFasterThanTheApps(t *testing.T) {
+	cost := func(apps int) growthtest.Cost {
+		w := newWorld(t)
+		var names []string
+		for i := range apps {
+			names = append(names, fmt.Sprint("tier", i))
+			w.addTier(names[i], 1, "")
+		}
+		w.addStore(names...)
+		shows(t, w.get("").Body.String(), fmt.Sprint("1 to 50 of ", apps))
+		return growthtest.Measure(func() {}, func() { w.get("") })
+	}
+	small, large := cost(60), cost(600)
+	if large.Allocations > 10*small.Allocations || large.Bytes > 10*small.Bytes {
+		t.Errorf("60 apps cost %+v and 600 cost %+v, want at most ten times as much", small, large)
 	}
 }

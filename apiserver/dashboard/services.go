@@ -78,7 +78,9 @@ func (p *Page) describeService(ctx context.Context, v *object, s *corev1.Service
 	v.Facts.add("Type", cell{Text: string(s.Spec.Type)})
 	v.Facts.add("Cluster IP", cell{Text: cmp.Or(strings.Join(s.Spec.ClusterIPs, ", "), s.Spec.ClusterIP)})
 	v.Facts.add("External addresses", textItems(externalAddresses(s)))
-	v.Facts.add("Hosts", p.hostsOf(s.Namespace, []api.Key{api.KeyOf(s)})...)
+	self := []api.Key{api.KeyOf(s)}
+	v.Facts.add("URLs", p.urlsOf(self)...)
+	v.Facts.add("Routes", p.references(p.routesTo(self))...)
 	v.Facts.add("Ports", ports...)
 	v.Facts.add("Selector", cell{Text: labels.Set(s.Spec.Selector).String()})
 	v.Facts.add("Connections", cell{Text: p.connections(ctx, []*corev1.Service{s})[s.Namespace+"/"+s.Name], More: "opened, on all reachable nodes"})

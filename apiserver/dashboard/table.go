@@ -39,8 +39,6 @@ type cell struct {
 	State *state
 	Bar   *bar
 	Plot  *plot // instead of the bar, with its text
-	Depth int   // in a tree
-	Fold  *fold // in a tree
 }
 
 func (c cell) empty() bool { return c.Text == "" && c.Bar == nil && len(c.Items) == 0 }

@@ -15,17 +15,13 @@ import (
 )
 
 var functions = template.FuncMap{
-	"short":   func(text string) string { return safetext.Truncate(text, safetext.MaxMessage) },
-	"age":     age,
-	"clock":   func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
-	"iso":     func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
-	"number":  formatInt,
-	"count":   countOf,
-	"int":     func(n int64) int { return int(n) },
-	"mean":    meanHandlingTime,
-	"took":    formatDuration,
-	"waiting": describeMailbox,
-	"state":   func(l level, word string) state { return state{Level: l, Word: word} },
+	"short":  func(text string) string { return safetext.Truncate(text, safetext.MaxMessage) },
+	"age":    age,
+	"clock":  func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
+	"iso":    func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
+	"number": formatInt,
+	"count":  countOf,
+	"state":  func(l level, word string) state { return state{Level: l, Word: word} },
 }
 
 // age formats the time since t, such as "5m".

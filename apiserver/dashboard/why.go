@@ -63,7 +63,7 @@ func stateOf(o api.Object, r *messages.Reason) state {
 		}
 		return phase
 	}
-	s.Why = rootcause.Text(r)
+	s.Why = rootcause.Headline(r)
 	wordFitsLevel := phase.Word != running || s.Level == levelBusy
 	if phase.Level == levelBusy && s.Word != unknownWord && wordFitsLevel {
 		s.Word = phase.Word
@@ -92,24 +92,29 @@ func (p *Page) why(ctx context.Context, k api.Key) *messages.Reason {
 	return r
 }
 
-// statesOf returns the states of objects, in the same order. Its cost grows with their number, so
-// pass only the rows of one page.
-func statesOf[T api.Object](ctx context.Context, p *Page, objects []T) []state {
-	if len(objects) == 0 {
+// explain returns the reason of each key. Its cost grows with their number, so pass only the rows of one page.
+func (p *Page) explain(ctx context.Context, keys []api.Key) map[api.Key]*messages.Reason {
+	if len(keys) == 0 {
 		return nil
 	}
-	keys := make([]api.Key, len(objects))
-	for i, o := range objects {
-		keys[i] = api.KeyOf(o)
-	}
 	explained, err := p.Explain(ctx, keys)
+	byKey := make(map[api.Key]*messages.Reason, len(keys))
+	for i, key := range keys {
+		if err != nil {
+			byKey[key] = unknownReason(err)
+		} else {
+			byKey[key] = explained[i]
+		}
+	}
+	return byKey
+}
+
+// statesOf returns the states of objects, in the same order. It calls [Page.explain].
+func statesOf[T api.Object](ctx context.Context, p *Page, objects []T) []state {
+	explained := p.explain(ctx, graph.Keys(objects))
 	states := make([]state, len(objects))
 	for i, o := range objects {
-		if err != nil {
-			states[i] = stateOf(o, unknownReason(err))
-		} else {
-			states[i] = stateOf(o, explained[i])
-		}
+		states[i] = stateOf(o, explained[api.KeyOf(o)])
 	}
 	return states
 }
@@ -161,19 +166,27 @@ func filtersByVerdict(words []string) bool {
 
 // reason is one line of the output of "troupe why", with the lines below it.
 type reason struct {
-	State    state
-	Subject  cell
-	Text     string
-	Times    string   // since when, and the next retry
-	Output   []string // a container's last log lines
-	Causes   []reason
-	Notes    []string
-	NextStep string
+	State     state
+	Subject   cell
+	Text      string
+	Times     string   // since when, and the next retry
+	Output    []string // a container's last log lines
+	Traceback []string // Output with its stack frames; nil if it has none
+	Causes    []reason
+	Notes     []string
+	NextStep  string
+
+	// Inherited means that a cause accounts for State. The line then has no mark, which could contradict its text:
+	// a Deployment can be complete while its app fails.
+	Inherited bool
 }
 
 func notesOf(r *messages.Reason) (notes []string) {
 	for _, n := range r.Notes {
 		notes = append(notes, strings.TrimSpace(n.Subject+" "+n.Text))
+	}
+	if len(r.Gaps) > 0 {
+		notes = append(notes, rootcause.Incomplete(r.Gaps))
 	}
 	return notes
 }
@@ -184,7 +197,12 @@ func (p *Page) reasonOf(r *messages.Reason, depth int) reason {
 	if key := why.KeyOf(r); p.getObject(key) != nil {
 		out.Subject.Link = linkTo(key)
 	}
-	out.Text, out.Output = rootcause.SplitOutput(r)
+	var folded int
+	out.Text, out.Output, folded = rootcause.FoldOutput(r)
+	if folded > 0 {
+		out.Traceback = r.Output
+	}
+	out.Inherited = slices.ContainsFunc(r.Causes, func(c *messages.Reason) bool { return c.Severity >= r.Severity })
 	var times []string
 	if r.Since != nil {
 		times = append(times, "for "+age(r.Since.AsTime()))

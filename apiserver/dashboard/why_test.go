@@ -12,6 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -91,4 +93,52 @@ func TestPagesShowAnyText(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestAnUnknownStatusIsNotCountedAsAProblem(t *testing.T) {
+	w := newWorld(t)
+	d, set := w.deployment("web", 1, 0)
+	w.put(w.node("n1", corev1.ConditionTrue), d, set)
+	w.why["deployments.apps/default/web"] = why.Silent(catalog.StatusUnknown, "has an unknown status")
+	shows(t, text(w.get("").Body.String()), "No problems in the examined objects", "status of 1 object could not be determined", "Unknown web")
+}
+
+func TestAMutedProblemIsListedAsMuted(t *testing.T) {
+	w := newWorld(t)
+	pod := waits(w.pod("default", "a", "n1", nil), "ErrImagePull", "not found", w.ago(time.Hour))
+	pod.Annotations = map[string]string{"troupe.sh/mute": "*"}
+	w.put(w.node("n1", corev1.ConditionTrue), pod)
+	shows(t, w.get("").Body.String(), "1 problem", "not found", ">muted<")
+}
+
+func TestAWorkloadsPageStartsWithTheCauseAndOffersCommands(t *testing.T) {
+	w := busyWorld(t)
+	w.why["deployments.apps/default/web"] = why.For(why.Waiting("Test", "is complete"), why.Of("its app", why.Stuck("Test", "cannot connect")))
+	page := text(w.get("object?of=deployments.apps/default/web").Body.String())
+	shows(t, page, "web Stuck Cause", "its app cannot connect", "deployment web is complete Stuck its app",
+		"troupe why deployment/web -n default --evidence", "troupe rollout restart deployment/web -n default", "troupe rollout undo deployment/web -n default")
+	omits(t, page, "Stuck deployment web")
+	omits(t, w.get("object?of=cronjobs.batch/shop/nightly").Body.String(), "troupe rollout")
+}
+
+// The pod gets a password from a Secret, and repeats it wherever it can.
+func TestEveryPageMasksACopyOfASecret(t *testing.T) {
+	const password = "pw81kq7Zr4455"
+	said := "rejected " + password
+	w := newWorld(t)
+	pod := waits(w.pod("default", "a", "n1", nil), "CrashLoopBackOff", "back-off", w.ago(time.Hour))
+	pod.UID = "u"
+	pod.Spec.Containers[0].EnvFrom = []corev1.EnvFromSource{{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "db"}}}}
+	pod.Status.Conditions[1].Message = said
+	pod.Status.ContainerStatuses[0].LastTerminationState.Terminated = &corev1.ContainerStateTerminated{ExitCode: 1, Message: said}
+	w.logs["a/main"] = said + "\n"
+	w.changed(time.Minute, api.KeyOf(pod), messages.PastVerb_PAST_VERB_CHANGED, &messages.Author{User: "ann"}, &messages.FieldChange{Path: "metadata.annotations.note", New: &said})
+	w.put(w.node("n1", corev1.ConditionTrue), pod,
+		&corev1.Secret{ObjectMeta: named("default", "db"), Data: map[string][]byte{"PASSWORD": []byte(password)}},
+		&corev1.Event{ObjectMeta: named("default", "e"), Message: said, InvolvedObject: corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "a", UID: "u"}})
+	for _, page := range w.crawl(admin) {
+		omits(t, page, password)
+	}
+	// Masking would confirm a guess of a Secret that the user cannot read.
+	shows(t, w.getAs(w.grant("dev", "default", "pods", "pods/log"), "logs?of=pods/default/a").Body.String(), said)
 }

@@ -9,16 +9,13 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
-	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // workload holds the pod counts of a kind that maintains a number of pods.
@@ -143,7 +140,7 @@ func lastTime(t *metav1.Time) cell {
 	return cell{Text: age(t.Time) + " ago"}
 }
 
-// describeWorkload adds a workload's progress, usage, Services, hosts and PVCs to its page.
+// describeWorkload adds a workload's progress, usage, URLs, Services and PVCs to its page.
 func (p *Page) describeWorkload(ctx context.Context, v *object, o api.Object) {
 	w, pods := workloadOf(o), graph.Pods(p.Hub.view, o)
 	switch o := o.(type) {
@@ -166,32 +163,25 @@ func (p *Page) describeWorkload(ctx context.Context, v *object, o api.Object) {
 	v.Facts = append(v.Facts, p.usageFacts(ctx, pods...)...)
 	v.Facts.add("Images", textItems(images(o)))
 	services := graph.Sources(p.Hub.view, o)
-	var addresses []string
-	for _, key := range services {
-		addresses = append(addresses, externalAddresses(p.getObject(key).(*corev1.Service))...)
-	}
-	slices.Sort(addresses)
+	v.Facts.add("URLs", p.urlsOf(services)...)
+	v.Facts.add("Routes", p.references(p.routesTo(services))...)
 	v.Facts.add("Services", p.references(services)...)
-	v.Facts.add("External addresses", textItems(slices.Compact(addresses)))
-	v.Facts.add("Hosts", p.hostsOf(o.GetNamespace(), services)...)
-	claims := graph.Targets(p.Hub.view, o, graph.Mounts)
-	for _, pod := range pods {
-		claims = append(claims, api.ClaimsOf(pod)...)
-	}
-	slices.SortFunc(claims, compareBy(func(k api.Key) string { return k.Name }))
-	v.Facts.add("PVCs", p.references(slices.Compact(claims))...)
+	v.Facts.add("PVCs", p.references(p.claimsOf(o))...)
 }
 
-// hostsOf returns the hosts that route to any of services, each with a link to its Ingress.
-func (p *Page) hostsOf(namespace string, services []api.Key) (cells []cell) {
-	for _, ing := range journal.ListOrSkip[*networkingv1.Ingress](p.Hub, namespace) {
-		for _, r := range routesOf(ing) {
-			host := cell{Text: r.host, Link: linkTo(ingressapi.KeyOf(ing))}
-			listed := slices.ContainsFunc(cells, func(c cell) bool { return c.Text == host.Text })
-			if len(cells) < maxItems && slices.Contains(services, r.service) && !listed {
-				cells = append(cells, host)
-			}
-		}
+// routesTo returns the Ingresses and routes that send requests to any of services, which must exist.
+func (p *Page) routesTo(services []api.Key) (routes []api.Key) {
+	for _, key := range services {
+		routes = append(routes, graph.Sources(p.Hub.view, p.getObject(key))...)
 	}
-	return cells
+	return distinctKeys(routes)
+}
+
+// claimsOf returns the PVCs of a workload's template and of its pods.
+func (p *Page) claimsOf(o api.Object) []api.Key {
+	claims := graph.Targets(p.Hub.view, o, graph.Mounts)
+	for _, pod := range graph.Pods(p.Hub.view, o) {
+		claims = append(claims, api.ClaimsOf(pod)...)
+	}
+	return distinctKeys(claims)
 }

@@ -1,4 +1,4 @@
-// Every page works without this script. It refreshes pages automatically, and filters lists as the user types.
+// Every page works without this script. It refreshes pages automatically, filters lists as the user types, and copies commands.
 "use strict";
 
 const defaultInterval = 5000; // ms between refreshes, unless the page has data-interval
@@ -12,8 +12,6 @@ let timer;
 function patch(now, then) {
   if (now.isEqualNode(then)) return;
   if (now.nodeType !== Node.ELEMENT_NODE || now.nodeName !== then.nodeName) {
-    // A counter of the supervision tree lights up when it changes.
-    now.parentElement.closest(".tree td.number")?.animate({ backgroundColor: ["#2f6fdb40", "transparent"] }, 900);
     now.replaceWith(document.importNode(then, true));
     return;
   }
@@ -44,7 +42,7 @@ async function load(url) {
       if (then) patch(now, then);
     }
     // Rows may have changed places: the focus goes with the row that had it.
-    if (focused && !document.activeElement?.matches(".fold") && document.activeElement?.getAttribute("href") !== focused) {
+    if (focused && document.activeElement?.getAttribute("href") !== focused) {
       const links = document.querySelectorAll(`[data-live] a[href="${CSS.escape(focused)}"]`);
       [...links].find((a) => a.getBoundingClientRect().width > 0)?.focus({ preventScroll: true });
     }
@@ -75,11 +73,17 @@ function show(url) {
   load(url);
 }
 
-addEventListener("click", (e) => {
-  const fold = e.target.closest("a.fold");
-  if (!fold) return;
-  e.preventDefault();
-  show(fold.href);
+// Browsers offer the clipboard only over HTTPS and on localhost. Elsewhere, a click on a command selects it.
+document.body.classList.toggle("has-clipboard", Boolean(navigator.clipboard));
+addEventListener("click", async (e) => {
+  const button = e.target.closest(".copy");
+  if (!button) return;
+  try {
+    await navigator.clipboard.writeText(button.previousElementSibling.textContent);
+    button.textContent = "Copied"; // until the next refresh
+  } catch {
+    say("The browser denied access to the clipboard. Select the command to copy it.");
+  }
 });
 
 for (const form of document.querySelectorAll("[data-filter]")) {
