@@ -9,11 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/duration"
 
+	"github.com/troupe-sh/troupe/internal/actorview"
 	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/internal/shorten"
 	"github.com/troupe-sh/troupe/messages"
@@ -22,13 +21,6 @@ import (
 
 // containerLookupTimeout keeps "actors describe" usable on a node that cannot reach the control plane.
 const containerLookupTimeout = 2 * time.Second
-
-// limitActions describe what happens when an actor exceeds its restart limit.
-var limitActions = map[messages.ActorLimitAction]string{
-	messages.ActorLimitAction_ACTOR_LIMIT_ACTION_ESCALATE: "its supervisor fails",
-	messages.ActorLimitAction_ACTOR_LIMIT_ACTION_SUSPEND:  "it is retried with a growing delay",
-	messages.ActorLimitAction_ACTOR_LIMIT_ACTION_EXIT:     "the agent exits",
-}
 
 // describeActor prints an actor's details. container is nil unless the actor manages one.
 func describeActor(w io.Writer, a *messages.Actor, container *corev1.ContainerStatus, now time.Time) error {
@@ -40,11 +32,11 @@ func describeActor(w io.Writer, a *messages.Actor, container *corev1.ContainerSt
 	line("Why", "%s", a.Why) // the actor's purpose
 	line("State", "%s", a.State)
 	if a.RetryTime != nil {
-		line("Next retry", "%s", dueText(a.RetryTime, now))
+		line("Next retry", "%s", actorview.Due(a.RetryTime, now))
 	}
 	if s := a.Supervision; s != nil {
 		line("Supervisor", "%s (%s)", s.Supervisor, s.Strategy)
-		line("Restart limit", "%s, %d left; then %s", restartLimit(s), s.RestartsLeft, limitActions[s.AtLimit])
+		line("Restart limit", "%s", actorview.RestartBudget(s))
 	}
 	if a.Handling != "" {
 		line("Busy with", "%s for %s", a.Handling, formatProtoDuration(a.HandlingFor))
@@ -61,11 +53,7 @@ func describeActor(w io.Writer, a *messages.Actor, container *corev1.ContainerSt
 	}
 	label := "Waits for:"
 	for _, p := range a.Pending {
-		when := "for " + elapsedText(p.Since, now)
-		if p.Due != nil {
-			when = dueText(p.Due, now)
-		}
-		fmt.Fprintf(w, "%-14s %s %s\n", label, p.What, when)
+		fmt.Fprintf(w, "%-14s %s\n", label, actorview.Pending(p, now))
 		label = ""
 	}
 	if a.LastFailure == "" {
@@ -74,29 +62,12 @@ func describeActor(w io.Writer, a *messages.Actor, container *corev1.ContainerSt
 	}
 	label = "Failures:"
 	for _, f := range a.RecentFailures {
-		fmt.Fprintf(w, "%-14s %s ago, at %s: %s\n", label, elapsedText(f.Time, now), f.Message, shorten.Runes(safetext.Line(f.Reason, safetext.MaxMessage), 80))
+		fmt.Fprintf(w, "%-14s %s ago, at %s: %s\n", label, actorview.Elapsed(f.Time, now), f.Message, shorten.Runes(safetext.Line(f.Reason, safetext.MaxMessage), 80))
 		label = ""
 	}
-	line("Last failure", "%s ago, at a message %s", elapsedText(a.LastFailureTime, now), a.LastMessage)
+	line("Last failure", "%s ago, at a message %s", actorview.Elapsed(a.LastFailureTime, now), a.LastMessage)
 	_, err := fmt.Fprintf(w, "  %s\n%s\n", strings.ReplaceAll(a.LastFailure, "\n", "\n  "), indent(a.LastStack))
 	return err
-}
-
-// elapsedText formats the time since t, which is from another host's clock and so can be in the future.
-func elapsedText(t *timestamppb.Timestamp, now time.Time) string {
-	return duration.HumanDuration(max(0, now.Sub(t.AsTime())))
-}
-
-// dueText formats a timer's deadline. The timers of a suspended actor become overdue.
-func dueText(t *timestamppb.Timestamp, now time.Time) string {
-	if t.AsTime().Before(now) {
-		return "overdue by " + elapsedText(t, now)
-	}
-	return "in " + duration.HumanDuration(t.AsTime().Sub(now))
-}
-
-func restartLimit(s *messages.ActorSupervision) string {
-	return fmt.Sprintf("%d in %s", s.RestartLimit, duration.HumanDuration(s.Period.AsDuration()))
 }
 
 // restartWarning returns a warning if failing a, or failing it once more, terminates the agent.
@@ -107,9 +78,9 @@ func restartWarning(a *messages.Actor) string {
 	case s.GetAtLimit() != messages.ActorLimitAction_ACTOR_LIMIT_ACTION_EXIT || onlyRetries || s.RestartsLeft > 1:
 		return ""
 	case s.RestartsLeft == 1:
-		return fmt.Sprintf("%s reaches its restart limit of %s: another failure within that time terminates the agent on node %s", a.Path, restartLimit(s), a.Node)
+		return fmt.Sprintf("%s reaches its restart limit of %s: another failure within that time terminates the agent on node %s", a.Path, actorview.RestartLimit(s), a.Node)
 	}
-	return fmt.Sprintf("%s exceeds its restart limit of %s, which terminates the agent on node %s", a.Path, restartLimit(s), a.Node)
+	return fmt.Sprintf("%s exceeds its restart limit of %s, which terminates the agent on node %s", a.Path, actorview.RestartLimit(s), a.Node)
 }
 
 func containerRestarts(c *corev1.ContainerStatus) string {

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/internal/actorview"
 	"github.com/troupe-sh/troupe/internal/shorten"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -35,7 +36,7 @@ func printActorSummary(w io.Writer, opts actorsOptions, actors []*messages.Actor
 	nodes := map[string]bool{}
 	for _, a := range actors {
 		key := a.Kind
-		if !strings.HasSuffix(key, "/*") {
+		if !actorview.IsFamilyMember(a) {
 			key, _, _ = strings.Cut(a.Path, "/")
 		}
 		groups[key] = append(groups[key], a)
@@ -51,7 +52,7 @@ func printActorSummary(w io.Writer, opts actorsOptions, actors []*messages.Actor
 		if opts.match != "" {
 			label = key // the filter may have excluded its parents
 		}
-		rows = append(rows, []string{label, countStates(groups[key]), strconv.FormatInt(restarts, 10), exampleNames(groups[key])})
+		rows = append(rows, []string{label, actorview.CountStates(groups[key]), strconv.FormatInt(restarts, 10), exampleNames(groups[key])})
 	}
 	if err := output.Table(w, rows); err != nil {
 		return err
@@ -60,7 +61,7 @@ func printActorSummary(w io.Writer, opts actorsOptions, actors []*messages.Actor
 	if len(nodes) == 1 {
 		where = "node " + actors[0].Node
 	}
-	if _, err := fmt.Fprintf(w, "\nActors on %s: %s\n", where, countStates(actors)); err != nil {
+	if _, err := fmt.Fprintf(w, "\nActors on %s: %s\n", where, actorview.CountStates(actors)); err != nil {
 		return err
 	}
 	return printFailedActors(w, opts, actors)
@@ -73,19 +74,6 @@ func groupLabel(key string) string {
 		name = "each pod"
 	}
 	return strings.Repeat("  ", strings.Count(key, "*")) + name
-}
-
-// countStates returns a text such as "1 Failed, 57 Running".
-func countStates(actors []*messages.Actor) string {
-	counts := map[string]int{}
-	for _, a := range actors {
-		counts[a.State]++
-	}
-	var parts []string
-	for _, state := range slices.Sorted(maps.Keys(counts)) {
-		parts = append(parts, fmt.Sprintf("%d %s", counts[state], state))
-	}
-	return cmp.Or(strings.Join(parts, ", "), "none")
 }
 
 // exampleNames lists as many distinct names as fit into a row, without those of the roots.

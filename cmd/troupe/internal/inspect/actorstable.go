@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/internal/actorview"
 	"github.com/troupe-sh/troupe/internal/shorten"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -120,7 +121,7 @@ func lastFailure(format string, a *messages.Actor) string {
 	if a.LastFailureTime == nil {
 		return text
 	}
-	return fmt.Sprintf("%s (%s ago)", text, elapsedText(a.LastFailureTime, time.Now()))
+	return fmt.Sprintf("%s (%s ago)", text, actorview.Elapsed(a.LastFailureTime, time.Now()))
 }
 
 // hotLists are the tables of --hot. Each ranks the actors by score.
