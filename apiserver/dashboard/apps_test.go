@@ -25,7 +25,7 @@ import (
 func TestTheOverviewListsAppsAfterTheProblems(t *testing.T) {
 	w := busyWorld(t)
 	page := text(w.get("").Body.String())
-	shows(t, page, "5 problems", "Apps", "cart default Stuck cart 2 of 8 3h ago Map",
+	shows(t, page, "5 problems", "Apps", "cart default Warning cart 2 of 8 3h ago Map",
 		"wiki default Sleeping https://wiki.example.org/docs http://192.0.2.80 wiki 0 of 2 3h ago 5h ago Map", "payments-0 shop CrashLoopBackOff")
 	omits(t, page, "migrate", "web-5d9f8c7b6")
 	page = text(w.getAs(w.grant("dev", "default", "pods", "deployments"), "").Body.String())

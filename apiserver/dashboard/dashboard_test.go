@@ -140,7 +140,7 @@ func TestNoStateIsBetterThanWhy(t *testing.T) {
 	paths := []string{"deployments.apps", "replicasets.apps", "pods", "object?of=deployments.apps/default/web", "object?of=pods/default/web-1", ""}
 	for _, path := range paths {
 		page := w.get(path).Body.String()
-		if s := firstState.FindStringSubmatch(page); s == nil || s[1] != "bad" || s[2] != "Stuck" || !strings.Contains(page, "restarted 4 times") {
+		if s := firstState.FindStringSubmatch(page); s == nil || s[1] != "bad" || s[2] != "Stuck" || !strings.Contains(page, "code 3") {
 			t.Errorf("%q starts with the state %q:\n%s", path, s, page)
 		}
 	}

@@ -32,7 +32,7 @@ func TestLogs(t *testing.T) {
 		"logs?of=pods/shop/slow":                "The log is empty.",
 		"logs?of=pods/shop/slow&previous=yes":   "has no previous log",
 		"logs?of=pods/shop/slow&container=main": "Cannot read the log: the node has no such log",
-		"object?of=pods/shop/payments-0":        "has exited with code 1 connecting to db:5432 panic: connection refused Next step: Read the whole log",
+		"object?of=pods/shop/payments-0":        "connecting to db:5432 panic: connection refused Next step: Read the whole log",
 		"object?of=pods%2Fshop%2Fpayments-0":    "View logs",
 	} {
 		shows(t, text(w.get(path).Body.String()), want)

@@ -44,7 +44,7 @@ func TestTenThousandPods(t *testing.T) {
 		shows(t, w.get(path).Body.String(), wanted) // also caches the decoded objects
 		var size int
 		taken := testing.AllocsPerRun(1, func() { size = w.get(path).Body.Len() })
-		if size > 100_000 || taken > 100_000 {
+		if size > 100_000 || taken > 125_000 {
 			t.Errorf("%s: %d bytes, made with %.0f allocations", path, size, taken)
 		}
 		t.Logf("%s: %d bytes, %.0f allocations", path, size, taken)

@@ -115,9 +115,9 @@ func TestAWorkloadsPageStartsWithTheCauseAndOffersCommands(t *testing.T) {
 	w := busyWorld(t)
 	w.why["deployments.apps/default/web"] = why.For(why.Waiting("Test", "is complete"), why.Of("its app", why.Stuck("Test", "cannot connect")))
 	page := text(w.get("object?of=deployments.apps/default/web").Body.String())
-	shows(t, page, "web Stuck Cause", "its app cannot connect", "deployment web is complete Stuck its app",
+	shows(t, page, "web Warning Cause", "its app cannot connect", "deployment web is complete Warning its app",
 		"troupe why deployment/web -n default --evidence", "troupe rollout restart deployment/web -n default", "troupe rollout undo deployment/web -n default")
-	omits(t, page, "Stuck deployment web")
+	omits(t, page, "Warning deployment web")
 	omits(t, w.get("object?of=cronjobs.batch/shop/nightly").Body.String(), "troupe rollout")
 }
 
@@ -133,7 +133,7 @@ func TestEveryPageMasksACopyOfASecret(t *testing.T) {
 	pod.Status.ContainerStatuses[0].LastTerminationState.Terminated = &corev1.ContainerStateTerminated{ExitCode: 1, Message: said}
 	w.logs["a/main"] = said + "\n"
 	w.changed(time.Minute, api.KeyOf(pod), messages.PastVerb_PAST_VERB_CHANGED, &messages.Author{User: "ann"}, &messages.FieldChange{Path: "metadata.annotations.note", New: &said})
-	w.put(w.node("n1", corev1.ConditionTrue), pod,
+	w.put(w.node("n1", corev1.ConditionTrue), pod, &corev1.Namespace{ObjectMeta: named("", "default")},
 		&corev1.Secret{ObjectMeta: named("default", "db"), Data: map[string][]byte{"PASSWORD": []byte(password)}},
 		&corev1.Event{ObjectMeta: named("default", "e"), Message: said, InvolvedObject: corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "a", UID: "u"}})
 	for _, page := range w.crawl(admin) {
