@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/troupe-sh/troupe/apiserver/reasons/redact"
+	"github.com/troupe-sh/troupe/apiserver/reasons/masking"
 	"github.com/troupe-sh/troupe/cluster/history"
 	"github.com/troupe-sh/troupe/internal/shorten"
 )
@@ -69,8 +69,7 @@ func describe(old, new map[string]any) (fields []string) {
 }
 
 func describeValues(f history.Field) string {
-	name := strings.TrimSuffix(strings.TrimSuffix(f.Path, ".value"), "]") // it ends with the name of a variable or key
-	old, new := masked(name, f.Old), masked(name, f.New)
+	old, new := masked(f.Path, f.Old), masked(f.Path, f.New)
 	switch {
 	case f.Old == "":
 		return "added " + shorten.Runes(new, maxValue)
@@ -85,44 +84,31 @@ func describeValues(f history.Field) string {
 	return shorten.Runes(old, maxValue) + " → " + shorten.Runes(new, maxValue)
 }
 
-// masked formats a JSON value.
-func masked(name, encoded string) string {
+// masked formats the JSON value of the field at path, without its credentials.
+func masked(path, encoded string) string {
 	var value any
-	decoder := json.NewDecoder(strings.NewReader(encoded))
+	decoder := json.NewDecoder(strings.NewReader(masking.Filter{}.Change(path, encoded)))
 	decoder.UseNumber()
 	if decoder.Decode(&value) != nil {
 		return ""
 	}
-	return format(name, value)
+	return format(value)
 }
 
-// format writes the value of the named field in YAML's flow style, and masks its credentials.
-func format(name string, value any) string {
-	var unnumbered *redact.Masker
+// format writes a decoded JSON value in YAML's flow style.
+func format(value any) string {
 	var items []string
 	switch value := value.(type) {
 	case string:
-		return strconv.Quote(unnumbered.Value(name, value))
+		return strconv.Quote(value)
 	case map[string]any:
 		for _, key := range slices.Sorted(maps.Keys(value)) {
-			field := redact.Field(name, key)
-			if variable, ok := value["name"].(string); ok && key == "value" {
-				field = variable
-			}
-			items = append(items, key+": "+format(field, value[key]))
+			items = append(items, key+": "+format(value[key]))
 		}
 		return "{" + strings.Join(items, ", ") + "}"
 	case []any:
-		var arguments []string
 		for _, item := range value {
-			if text, ok := item.(string); ok {
-				arguments = append(arguments, text)
-			} else {
-				items = append(items, format(name, item))
-			}
-		}
-		for _, argument := range unnumbered.Arguments(arguments) {
-			items = append(items, strconv.Quote(argument))
+			items = append(items, format(item))
 		}
 		return "[" + strings.Join(items, ", ") + "]"
 	}
