@@ -68,13 +68,14 @@ func (p *Page) readChanges(ctx context.Context, req *messages.ListChanges, all b
 
 // addChanges appends the matching changes of l to c, up to limit rows.
 func (p *Page) addChanges(c *changes, l *messages.ChangeList, single bool, search []string, limit int) {
+	// A search reads thousands of changes, so only those that it shows are masked.
+	unmasked := func(_, value string) string { return value }
 	before := l.Before
 	for _, change := range l.Changes {
 		if !c.All && !single && byController(change) {
 			continue
 		}
-		k := api.Key{Resource: change.Key.GetResource(), Namespace: change.Key.GetNamespace(), Name: change.Key.GetName()}
-		who, lines := author(change.Author), changedFields(change, c.All, masking.For(p.Hub.view, k))
+		who, lines := author(change.Author), changedFields(change, c.All, unmasked)
 		if len(lines) == 0 || !matches(search, change.Key.GetNamespace()+"/"+change.Key.GetName(), change.Key.GetResource(), who, strings.Join(lines, " ")) {
 			continue
 		}
@@ -82,6 +83,8 @@ func (p *Page) addChanges(c *changes, l *messages.ChangeList, single bool, searc
 			before = change.Version + 1 // so that the next page starts with this change
 			break
 		}
+		k := api.Key{Resource: change.Key.GetResource(), Namespace: change.Key.GetNamespace(), Name: change.Key.GetName()}
+		lines = changedFields(change, c.All, masking.For(p.Hub.view, k).Change)
 		if n := len(lines); n > maxFields {
 			lines = append(lines[:maxFields], fmt.Sprintf("and %d more", n-maxFields))
 		}
@@ -130,7 +133,7 @@ func author(a *messages.Author) string {
 
 // changedFields returns a line for each changed field. Unless all is set, it omits status, managedFields and
 // generation.
-func changedFields(m *messages.PastChange, all bool, mask masking.Filter) (lines []string) {
+func changedFields(m *messages.PastChange, all bool, mask func(path, value string) string) (lines []string) {
 	switch m.Verb {
 	case messages.PastVerb_PAST_VERB_CREATED:
 		return []string{"created"}
@@ -142,7 +145,7 @@ func changedFields(m *messages.PastChange, all bool, mask masking.Filter) (lines
 		if !all && isBookkeeping {
 			continue
 		}
-		before, after := mask.Change(f.Path, f.GetOld()), mask.Change(f.Path, f.GetNew())
+		before, after := mask(f.Path, f.GetOld()), mask(f.Path, f.GetNew())
 		line := f.Path + " "
 		switch {
 		case f.Secret:

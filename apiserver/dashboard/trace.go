@@ -11,6 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/timeline"
+	"github.com/troupe-sh/troupe/apiserver/reasons/masking"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -86,8 +87,9 @@ func (p *Page) trace(r *http.Request) (view, error) {
 			t.Others = append(t.Others, cell{Text: s.What + ", " + age(s.Begin.AsTime()) + " ago", Link: pageURL("trace", "of", key.String(), "id", other)})
 		}
 	}
+	mask := masking.For(p.Hub.view, key)
 	if len(id) > 0 {
-		t.layOutSteps(p.spans(r.Context(), &messages.ListSpans{Trace: id}))
+		t.layOutSteps(p.spans(r.Context(), &messages.ListSpans{Trace: id}), mask)
 		return v, nil
 	}
 	spans, omitted, err := timeline.LastChange(r.Context(), writes, func(ctx context.Context, id []byte) ([]*messages.Span, error) {
@@ -98,14 +100,14 @@ func (p *Page) trace(r *http.Request) (view, error) {
 		t.ID = hex.EncodeToString(spans[0].Trace)
 	}
 	slices.SortStableFunc(spans, earliestFirst)
-	t.layOutSteps(spans)
+	t.layOutSteps(spans, mask)
 	return v, err
 }
 
 func earliestFirst(a, b *messages.Span) int { return a.Begin.AsTime().Compare(b.Begin.AsTime()) }
 
 // layOutSteps fills t.Steps, with each span below its parent.
-func (t *trace) layOutSteps(spans []*messages.Span) {
+func (t *trace) layOutSteps(spans []*messages.Span, mask masking.Filter) {
 	if len(spans) == 0 {
 		return
 	}
@@ -141,7 +143,7 @@ func (t *trace) layOutSteps(spans []*messages.Span) {
 			waited := s.Waited.AsDuration()
 			worked := max(took-waited, total/300) // wide enough to be visible
 			row := step{
-				Depth: min(depth, maxIndent), Who: s.Who, What: s.What, Node: s.Node, At: formatDuration(begin), Took: formatDuration(took), Error: s.Error,
+				Depth: min(depth, maxIndent), Who: s.Who, What: s.What, Node: s.Node, At: formatDuration(begin), Took: formatDuration(took), Error: mask.Text(s.Error),
 				From: percent(begin), Waited: percent(waited), Begins: percent(begin + waited), Works: percent(worked),
 			}
 			if s.Why != "" {

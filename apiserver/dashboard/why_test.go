@@ -132,12 +132,17 @@ func TestEveryPageMasksACopyOfASecret(t *testing.T) {
 	pod.Status.Conditions[1].Message = said
 	pod.Status.ContainerStatuses[0].LastTerminationState.Terminated = &corev1.ContainerStateTerminated{ExitCode: 1, Message: said}
 	w.logs["a/main"] = said + "\n"
+	w.span("n1", "node/pods/default.a", "start container", 1, 0, 0, 0, 10, "pods/default/a")
+	w.spans[0].Error = said
 	w.changed(time.Minute, api.KeyOf(pod), messages.PastVerb_PAST_VERB_CHANGED, &messages.Author{User: "ann"}, &messages.FieldChange{Path: "metadata.annotations.note", New: &said})
 	w.put(w.node("n1", corev1.ConditionTrue), pod, &corev1.Namespace{ObjectMeta: named("", "default")},
 		&corev1.Secret{ObjectMeta: named("default", "db"), Data: map[string][]byte{"PASSWORD": []byte(password)}},
 		&corev1.Event{ObjectMeta: named("default", "e"), Message: said, InvolvedObject: corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "a", UID: "u"}})
 	for _, page := range w.crawl(admin) {
 		omits(t, page, password)
+	}
+	for _, path := range []string{"trace?of=pods/default/a", "changes?q=rejected"} {
+		shows(t, w.get(path).Body.String(), "rejected &lt;masked&gt;")
 	}
 	// Masking would confirm a guess of a Secret that the user cannot read.
 	shows(t, w.getAs(w.grant("dev", "default", "pods", "pods/log"), "logs?of=pods/default/a").Body.String(), said)
