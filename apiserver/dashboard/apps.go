@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/url"
 	"slices"
+	"sync"
 	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
@@ -55,7 +56,11 @@ func (p *Page) appTable(ctx context.Context, params url.Values) (table, pages) {
 		keys = append(keys, slices.Concat(graph.Keys(a.workloads), a.services, a.routes)...)
 		claims = append(claims, a.claims...)
 	}
-	explained, volumes := p.explain(ctx, distinctKeys(keys)), p.claimDetails(ctx, claims)
+	var volumes claimDetails
+	var queries sync.WaitGroup // both calls wait for an unreachable node
+	queries.Go(func() { volumes = p.claimDetails(ctx, claims) })
+	explained := p.explain(ctx, distinctKeys(keys))
+	queries.Wait()
 	for _, a := range apps {
 		s, decisive := p.appState(a, explained)
 		name := cell{Text: a.name, Link: linkTo(api.KeyOf(a.workloads[0])), More: a.namespace}
@@ -132,9 +137,7 @@ func (p *Page) partsOf(id appID, workloads []api.Object) appParts {
 
 // distinctKeys sorts keys in place, and removes duplicates.
 func distinctKeys(keys []api.Key) []api.Key {
-	slices.SortFunc(keys, func(a, b api.Key) int {
-		return cmp.Or(cmp.Compare(a.Resource, b.Resource), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
-	})
+	slices.SortFunc(keys, api.Key.Compare)
 	return slices.Compact(keys)
 }
 

@@ -86,3 +86,13 @@ func TestTheURLsOfAnApp(t *testing.T) {
 	shows(t, w.get("").Body.String(), `id="apps"`, "http://*.example.com</span>", "http://[2001:db8::1]/api</a>",
 		`href="http://b.example.net"`, `href="https://a.example.org:8443"`, ">192.0.2.5:5432</span>", `href="http://192.0.2.5:8080"`)
 }
+
+func TestAnExternalNameIsNotAPublishedURL(t *testing.T) {
+	w := newWorld(t)
+	w.put(&corev1.Service{ObjectMeta: named("default", "mail"), Spec: corev1.ServiceSpec{
+		Type: corev1.ServiceTypeExternalName, ExternalName: "mail.example.org", Ports: []corev1.ServicePort{{Port: 443}},
+	}})
+	page := w.get("object?of=services/default/mail").Body.String()
+	shows(t, page, "mail.example.org")
+	omits(t, page, "https://mail.example.org")
+}

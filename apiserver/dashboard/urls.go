@@ -145,6 +145,9 @@ func acceptsHost(l gatewayapi.Listener, host string) bool {
 
 // serviceURLs returns each port of s at its first external address, or else as a node port.
 func serviceURLs(s *corev1.Service) (urls []publicURL) {
+	if s.Spec.Type == corev1.ServiceTypeExternalName { // it publishes nothing
+		return nil
+	}
 	address := cmp.Or(externalAddresses(s)...)
 	for _, port := range s.Spec.Ports {
 		switch scheme := schemeOf(port); {
