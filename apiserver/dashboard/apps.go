@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -183,21 +184,29 @@ func workloadItem(o api.Object) cell {
 	return item
 }
 
-// lastChange shows when a client last created or edited one of workloads, and links to that workload's history.
-// It reads managedFields, because the history expires and is too costly to search for every app on each refresh.
+// lastChange shows the latest change of workloads, and links to that workload's history.
 func lastChange(workloads []api.Object) cell {
-	editedAt := func(o api.Object) time.Time {
-		latest := o.GetCreationTimestamp().Time
-		for _, entry := range o.GetManagedFields() {
-			isEdit := entry.Subresource == "" && entry.Time != nil
-			if isEdit && entry.Time.After(latest) {
-				latest = entry.Time.Time
+	o := slices.MaxFunc(workloads, func(a, b api.Object) int { return changedAt(a).Compare(changedAt(b)) })
+	return cell{Text: age(changedAt(o)) + " ago", Link: linkTo(api.KeyOf(o)) + "#history"}
+}
+
+// changedAt returns when o was last created, edited or rolled out. It reads only o, because the history expires and is
+// too costly to search for every app on each refresh.
+func changedAt(o api.Object) time.Time {
+	times := []time.Time{o.GetCreationTimestamp().Time}
+	for _, entry := range o.GetManagedFields() {
+		if entry.Subresource == "" && entry.Time != nil {
+			times = append(times, entry.Time.Time)
+		}
+	}
+	if d, ok := o.(*appsv1.Deployment); ok { // a rollback can leave no trace in managedFields
+		for _, c := range d.Status.Conditions {
+			if c.Type == appsv1.DeploymentProgressing && c.Status == corev1.ConditionTrue {
+				times = append(times, c.LastUpdateTime.Time)
 			}
 		}
-		return latest
 	}
-	o := slices.MaxFunc(workloads, func(a, b api.Object) int { return editedAt(a).Compare(editedAt(b)) })
-	return cell{Text: age(editedAt(o)) + " ago", Link: linkTo(api.KeyOf(o)) + "#history"}
+	return slices.MaxFunc(times, time.Time.Compare)
 }
 
 // oldestBackup shows the last backup of the least protected of claims, and links to that PVC.

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	extensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
@@ -48,6 +49,9 @@ func TestAnAppHasTheWorstStateTheLatestChangeAndTheOldestBackupOfItsWorkloads(t 
 	w.put(front, db, &corev1.PersistentVolumeClaim{ObjectMeta: named("default", "rows")})
 	w.why["deployments.apps/default/db"] = why.Stuck("Test", "has no pods")
 	shows(t, text(w.get("").Body.String()), "blog default Stuck db 0 of 1 front 1 of 1 15", "m ago unknown Map")
+	db.Status.Conditions = []appsv1.DeploymentCondition{{Type: appsv1.DeploymentProgressing, Status: corev1.ConditionTrue, LastUpdateTime: w.ago(40 * time.Minute)}}
+	w.put(db)
+	shows(t, text(w.get("").Body.String()), "front 1 of 1 4", "m ago unknown Map")
 }
 
 func TestASharedRouteFailsOnlyTheAppsThatItsProblemConcerns(t *testing.T) {

@@ -2,6 +2,7 @@ package dashboard
 
 import (
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -20,6 +21,11 @@ type cause struct {
 	Elsewhere bool   // the page's own object has no problem
 	Object    cell   // that has the cause; empty if the explanation has only one line
 	Logs      string // a link
+}
+
+// HeadlineHasOutput reports whether the log lines would only repeat the headline.
+func (c *cause) HeadlineHasOutput() bool {
+	return len(c.Output) == 1 && strings.Contains(c.Headline, c.Output[0])
 }
 
 func (p *Page) causeOf(r *messages.Reason) *cause {

@@ -32,6 +32,9 @@ func TestNoPageOverflowsOnAPhone(t *testing.T) {
 	for _, path := range slices.Sorted(maps.Keys(w.crawl(admin))) {
 		u := must.Get(url.Parse(path))(t)
 		resource, _, _ := strings.Cut(u.Query().Get("of"), "/")
+		if u.Path != "object" { // only an object's own page differs by its kind
+			resource = ""
+		}
 		sort := fmt.Sprint(u.Path, resource, u.Query().Has("at"))
 		isAsset := slices.Contains([]string{"style.css", "mark.svg"}, path)
 		if !isAsset && len(path) >= len(pages[sort]) {

@@ -35,6 +35,7 @@ type problem struct {
 	App   string // a link
 	Muted bool   // it sends no notifications
 
+	Detail   string   // the whole cause, if State has only a part of it
 	Causes   []reason // of the cluster, which has no page
 	Notes    []string
 	NextStep string
@@ -61,6 +62,9 @@ func (p *Page) listProblems(ctx context.Context, namespace string) *problemList 
 			entry.Kind = p.kindAndNamespace(key)
 			entry.Link = linkTo(key)
 			entry.App = appLink(key)
+			if whole := rootcause.Text(r); !strings.Contains(entry.State.Why, whole) {
+				entry.Detail = whole
+			}
 		}
 		switch {
 		case isUndetermined(r):
