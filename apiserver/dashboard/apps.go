@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net/url"
 	"slices"
-	"sync"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -58,7 +57,7 @@ func (p *Page) appTable(ctx context.Context, params url.Values) (table, pages) {
 		claims = append(claims, a.claims...)
 	}
 	var volumes claimDetails
-	var queries sync.WaitGroup // both calls wait for an unreachable node
+	var queries queryGroup // both calls wait for an unreachable node
 	queries.Go(func() { volumes = p.claimDetails(ctx, claims) })
 	explained := p.explain(ctx, distinctKeys(keys))
 	queries.Wait()

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
-	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -54,7 +53,7 @@ func (m nodeSummary) withWarning(s state) state {
 // summarizeNodes collects the nodes' state, usage and usage history, and forecasts their memory use.
 func (p *Page) summarizeNodes(ctx context.Context, nodes []*corev1.Node) []nodeSummary {
 	var usage map[string]*pod.Usage
-	var queries sync.WaitGroup
+	var queries queryGroup
 	queries.Go(func() { usage = p.usage(ctx, nodes) })
 	var names []string
 	for _, n := range nodes {

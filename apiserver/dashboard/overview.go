@@ -5,7 +5,6 @@ import (
 	"context"
 	"net/http"
 	"slices"
-	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -46,7 +45,7 @@ func (p *Page) overview(r *http.Request) (view, error) {
 	nodes := journal.ListOrSkip[*corev1.Node](p.Hub, "")
 	o := overview{Nodes: len(nodes), Restricted: p.restricted(), Totals: p.totals()}
 	var actorWarnings []problem
-	var queries sync.WaitGroup
+	var queries queryGroup
 	queries.Go(func() { o.List = p.listProblems(ctx, p.namespace) })
 	queries.Go(func() { o.Apps, o.Pages = p.appTable(ctx, r.URL.Query()) })
 	if !p.restricted() {

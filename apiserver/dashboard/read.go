@@ -106,7 +106,7 @@ func (p *Page) usageHistory(ctx context.Context, node, uid string) (*messages.Us
 // queryNodes queries nodes concurrently and returns the successful responses by node.
 func queryNodes[T any](nodes []string, call func(node string) (T, error)) map[string]T {
 	var mu sync.Mutex
-	var queries sync.WaitGroup
+	var queries queryGroup
 	all := map[string]T{}
 	for _, node := range nodes[:min(len(nodes), maxNodesQueried)] {
 		queries.Go(func() {
