@@ -2,6 +2,7 @@ package controltest_test
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -149,6 +150,35 @@ func TestStateBackupProblems(t *testing.T) {
 		m.locked(func() { m.backupError = nil })
 		expect(time.Minute, "OK", "the last successful backup")
 	})
+}
+
+func TestStateBackupReportsARemovedNodeBeforeTheNextBackup(t *testing.T) {
+	for _, c := range []struct {
+		location           string
+		readOnly, reported bool
+	}{
+		{location: "removed:/backups", reported: true},
+		{location: "removed:/backups", readOnly: true}, // a rehearsed recovery
+		{location: "leader:/backups"},                  // without a Node
+		{location: "member:/backups"},
+		{location: "s3:https://s3.example/bucket"},
+	} {
+		m := &diskNodes{}
+		controltest.RunWith(t, actors.ControlDeps{Disks: m.disks, StateBackups: persistentvolumes.StateBackups{Interval: time.Hour}}, func(w *controltest.World) {
+			member := &corev1.Node{}
+			member.Name = "member"
+			w.Create(member)
+			secret := repository("default", c.location)
+			persistent.SetRepositoryStatus(secret, persistent.RepositoryStatus{StateBackedUp: time.Now(), ReadOnly: c.readOnly})
+			w.Create(secret)
+			w.Advance(time.Second)
+			r, err := reasonsOf(w).GetReason(w.T.Context(), &messages.GetReason{Name: problem.Cluster.Name})
+			reported := slices.ContainsFunc(r.GetCauses(), func(cause *messages.Reason) bool { return cause.Code == "StateBackupFailed" })
+			if err != nil || reported != c.reported {
+				t.Errorf("%+v: got %v, %v", c, r, err)
+			}
+		})
+	}
 }
 
 func TestLostVolumeWithoutARecordedBackupSuggestsARestore(t *testing.T) {

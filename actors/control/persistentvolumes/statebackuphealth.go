@@ -57,8 +57,14 @@ func (b *stateBackup) Explain(_ api.Key, now time.Time) *messages.Reason {
 	s := persistent.RepositoryStatusOf(secret)
 	name := persistent.RepositoryName(secret)
 	last := lastBackupText(h.LastSuccess)
+	host := persistent.NodeOf(s.Location)
+	node := journal.MustGet[*corev1.Node](b.hub, "", host)
+	// The leader reaches its own directory even before it has registered its Node.
+	hostRemoved := host != "" && host != b.node && node == nil
 	var r *messages.Reason
 	switch {
+	case hostRemoved:
+		r = why.Stuck(catalog.StateBackupFailed, `cannot reach repository %s, because node %s is not in the cluster: join that node again, or copy the directory to another node and run "troupe volume repository %s NODE:/DIRECTORY"`, name, host, name)
 	case s.StateError != "":
 		r = why.Stuck(catalog.StateBackupFailed, "to repository %s fails: %s; %s. Correct the cause, and it is retried within %s", name, s.StateError, last, retryMax)
 	case h.Overdue:
@@ -68,8 +74,8 @@ func (b *stateBackup) Explain(_ api.Key, now time.Time) *messages.Reason {
 	default:
 		return why.Done("uses repository %s, and %s", name, last)
 	}
-	if n := journal.MustGet[*corev1.Node](b.hub, "", persistent.NodeOf(s.Location)); n != nil && availabilityOf(n) != nodeReachable {
-		why.For(r, why.Object(api.KeyOf(n))) // adds the repository's node to r as a cause
+	if node != nil && availabilityOf(node) != nodeReachable {
+		why.For(r, why.Object(api.KeyOf(node))) // adds the repository's node to r as a cause
 	}
 	return r
 }
