@@ -71,6 +71,7 @@ func NewLeave(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Co
 // leave removes a node from the cluster and prints the progress.
 func leave(ctx context.Context, c *sdk.Client, node string, force bool, streams genericiooptions.IOStreams) error {
 	const maxShown = 5
+	warnOfRepositories(ctx, c, node, streams.ErrOut) // first, because a node that has left cannot read them
 	return c.Leave(ctx, node, force, func(l *messages.Leaving) {
 		switch l.GetStage() {
 		case messages.Leaving_STAGE_PODS:
