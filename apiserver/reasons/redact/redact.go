@@ -32,6 +32,8 @@ var (
 	// The path of a public webhook's URL is its credential.
 	webhookName  = lazy(`(?i)webhook(?:_?ur[il])?$`)
 	webhookPaths = []func() *regexp.Regexp{lazy(`^https://[^/\s]+/(\S{16,})`)}
+	// colorCode can separate a credential from its name in a log.
+	colorCode = lazy(`\x1b\[[0-9;]*m`)
 
 	// In each of the formats, the first group is the credential.
 	formats = []func() *regexp.Regexp{
@@ -48,6 +50,11 @@ var (
 		lazy(`\bredis-cli\b[^\n;|&]*? -a +` + word),
 		lazy(`\b(?:mysql|mariadb)[\w-]*(?: [^\n;|&]*?)?? -p` + word),
 		lazy(`\bcurl\b[^\n;|&]*? (?:-u|--user) +["']?[^\s:]+:` + word),
+		// Python, Ruby and PHP print their maps in the first way, and Node.js in the second.
+		lazy(`(?i)` + secretWord + `(?:': |["']? ?=> ?)(` + quoted + `)`),
+		lazy(`(?im)(?:^|[{,]) +\w*` + secretWord + `: (` + quoted + `)`),
+		// An app announces a generated password. An error message has a path before the colon, or several words after it.
+		lazy(`(?im)(?:^|[ \t])\w*password: +([^\s"']{8,})[ \t\r]*$`),
 		lazy(`(?i)` + secretWord + `(?:=|": ?)` + word),
 	}
 	// settings would also match a sentence such as "open /run/password: permission denied".
@@ -124,11 +131,14 @@ func (m *Masker) Text(text string) string {
 	if !hasClue(text) {
 		return text
 	}
-	return m.replace(settings, m.Prose(text))
+	return m.replace(settings, m.replace(formats, text))
 }
 
-// Prose masks the credentials in a log or an error message.
+// Prose masks the credentials in a log or an error message, and removes its colour codes.
 func (m *Masker) Prose(text string) string {
+	if strings.Contains(text, "\x1b") {
+		text = colorCode().ReplaceAllString(text, "")
+	}
 	if !hasClue(text) {
 		return text
 	}

@@ -53,6 +53,36 @@ func TestErrorMessagesStayReadable(t *testing.T) {
 	}
 }
 
+func TestLoggedCredentialsAreMasked(t *testing.T) {
+	for line, want := range map[string]string{
+		`{'PASSWORD': 'sunshine', 'HOST': 'db'}`:   `{'PASSWORD': '<masked-1>', 'HOST': 'db'}`,
+		`{ password: 'sunshine', port: 5432 }`:     `{ password: '<masked-1>', port: 5432 }`,
+		`{"password"=>"sunshine"}`:                 `{"password"=>"<masked-1>"}`,
+		`{:password=>"sunshine"}`:                  `{:password=>"<masked-1>"}`,
+		"GENERATED ROOT PASSWORD: sunshine\nready": "GENERATED ROOT PASSWORD: <masked-1>\nready",
+		"\x1b[36mtoken\x1b[0m=sunshine":            "token=<masked-1>",
+	} {
+		if got := new(redact.Masker).Prose(line); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestErrorsAboutCredentialsAreKept(t *testing.T) {
+	for _, line := range []string{
+		"Access denied for user 'ann' (using password: YES)",
+		"cannot read password: permission denied",
+		"cannot open '/run/password': No such file or directory",
+		"KeyError: 'DB_PASSWORD'",
+		"SyntaxError: unexpected token: 'else'",
+		`cannot find secret: "db"`,
+	} {
+		if got := new(redact.Masker).Prose(line); got != line {
+			t.Errorf("%q became %q", line, got)
+		}
+	}
+}
+
 // Copies masks further occurrences of earlier masked values. 5432 stays because it is shorter
 // than 6 bytes, and postgres because it is part of the argument, which is public. Only 256 KiB of values are
 // searched.
