@@ -14,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
+	"github.com/troupe-sh/troupe/api/rollouts"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -116,9 +117,19 @@ func TestAWorkloadsPageStartsWithTheCauseAndOffersCommands(t *testing.T) {
 	w.why["deployments.apps/default/web"] = why.For(why.Waiting("Test", "is complete"), why.Of("its app", why.Stuck("Test", "cannot connect")))
 	page := text(w.get("object?of=deployments.apps/default/web").Body.String())
 	shows(t, page, "web Warning Cause", "its app cannot connect", "deployment web is complete Warning its app",
-		"troupe why deployment/web -n default --evidence", "troupe rollout restart deployment/web -n default", "troupe rollout undo deployment/web -n default")
+		"troupe why deployment/web -n default --evidence", "troupe rollout undo deployment/web -n default", "troupe rollout restart deployment/web -n default")
 	omits(t, page, "Warning deployment web")
 	omits(t, w.get("object?of=cronjobs.batch/shop/nightly").Body.String(), "troupe rollout")
+}
+
+func TestARolledBackWorkloadOffersNoRollbackToTheFailedRevision(t *testing.T) {
+	w := newWorld(t)
+	d, _ := w.deployment("web", 1, 1)
+	d.Annotations = map[string]string{rollouts.RolledBackAnnotation: rollouts.Rollback{Cause: "its pod crashes"}.Annotation()}
+	w.put(d)
+	page := w.get("object?of=deployments.apps/default/web").Body.String()
+	shows(t, page, "troupe rollout restart")
+	omits(t, page, "troupe rollout undo")
 }
 
 // The pod gets a password from a Secret, and repeats it wherever it can.
