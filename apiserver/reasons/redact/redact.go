@@ -33,7 +33,7 @@ var (
 	webhookName  = lazy(`(?i)webhook(?:_?ur[il])?$`)
 	webhookPaths = []func() *regexp.Regexp{lazy(`^https://[^/\s]+/(\S{16,})`)}
 	// colorCode can separate a credential from its name in a log.
-	colorCode = lazy(`\x1b\[[0-9;]*m`)
+	colorCode = lazy(`\x1b\[[0-9;]*[mK]`)
 
 	// In each of the formats, the first group is the credential.
 	formats = []func() *regexp.Regexp{
@@ -53,6 +53,7 @@ var (
 		// Python, Ruby and PHP print their maps in the first way, and Node.js in the second.
 		lazy(`(?i)` + secretWord + `(?:': |["']? ?=> ?)(` + quoted + `)`),
 		lazy(`(?im)(?:^|[{,]) +\w*` + secretWord + `: (` + quoted + `)`),
+		lazy(`(?i)` + secretWord + `\] => ` + word), // PHP's print_r
 		// An app announces a generated password. An error message has a path before the colon, or several words after it.
 		lazy(`(?im)(?:^|[ \t])\w*password: +([^\s"']{8,})[ \t\r]*$`),
 		lazy(`(?i)` + secretWord + `(?:=|": ?)` + word),
