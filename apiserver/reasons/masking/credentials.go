@@ -47,7 +47,7 @@ func Copies(v view.View, m *redact.Masker, keys []api.Key) (_ *redact.Replacer, 
 	}
 	readAll := c.addSources(v, api.Secrets)
 	c.addSources(v, api.ConfigMaps)
-	copies, searchesAll := m.Copies(strings.Join(sets.List(c.names), "\n"))
+	copies, searchesAll := m.Replacer(strings.Join(sets.List(c.names), "\n"))
 	return copies, readAll && searchesAll
 }
 

@@ -75,7 +75,7 @@ func lazy(expression string) func() *regexp.Regexp {
 // Masker replaces credentials with numbers, so that a reader can still tell which are equal. Its zero value is
 // ready for use. A nil Masker omits the numbers.
 type Masker struct {
-	Unnumbered bool // omits the numbers too, but remembers the credentials for [Masker.Copies]
+	Unnumbered bool // omits the numbers too, but remembers the credentials for [Masker.Replacer]
 	numbers    map[string]int
 }
 

@@ -85,7 +85,7 @@ func TestErrorsAboutCredentialsAreKept(t *testing.T) {
 	}
 }
 
-// Copies masks further occurrences of earlier masked values. 5432 stays because it is shorter
+// Replacer masks further occurrences of earlier masked values. 5432 stays because it is shorter
 // than 6 bytes, and postgres because it is part of the argument, which is public. Only 256 KiB of values are
 // searched.
 func TestCopiesAreMasked(t *testing.T) {
@@ -95,7 +95,7 @@ func TestCopiesAreMasked(t *testing.T) {
 	for _, secret := range []string{"hunter2-long", `p@ss"word`, "line-one\nline-two\n", "x://u:pw@host", "5432", "postgres"} {
 		m.Mask(secret)
 	}
-	copies, complete := m.Copies("postgres:17")
+	copies, complete := m.Replacer("postgres:17")
 	for _, text := range []string{"hunter2", "hunter2-long", `p@ss\"word`, "line-two", "x://u:pw@host", "hooks/0123456789abcdef"} {
 		if got := copies.Replace(m.Prose(text)); !strings.HasPrefix(got, "<masked-") || !strings.HasSuffix(got, ">") {
 			t.Errorf("%q became %q", text, got)
@@ -105,7 +105,7 @@ func TestCopiesAreMasked(t *testing.T) {
 		t.Errorf("got %q, complete: %t", got, complete)
 	}
 	m.Mask(strings.Repeat("a", 1<<20))
-	if _, complete := m.Copies(""); complete {
+	if _, complete := m.Replacer(""); complete {
 		t.Error("a skipped value is not reported")
 	}
 }
@@ -114,7 +114,7 @@ func TestCopiesAreMasked(t *testing.T) {
 func TestTheRestOfACutValueIsMasked(t *testing.T) {
 	var m redact.Masker
 	m.Mask("plum-tree-4711")
-	copies, _ := m.Copies("")
+	copies, _ := m.Replacer("")
 	if got, want := copies.Replace("a plum-tr… b …ee-4711 c tree…"), "a <masked>… b …<masked> c tree…"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -140,5 +140,13 @@ func TestAPasswordCanLookLikeAPortAndPath(t *testing.T) {
 func TestAFieldKeepsOnlyTheEndOfALongParent(t *testing.T) {
 	if got := redact.Field(strings.Repeat("a.", 1000)+"basicAuth", "secret"); len(got) > 200 || !strings.HasSuffix(got, ".basicAuth.secret") {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestCopiesMasksTheGivenSecrets(t *testing.T) {
+	copies, complete := new(redact.Masker).Copies([]string{"hunter2-long", "hunter2", "postgres"}, "postgres:17")
+	const want = "<masked-1> postgres <masked-3>"
+	if got := copies.Replace("hunter2 postgres hunter2-long"); got != want || !complete {
+		t.Errorf("got %q, complete: %t; want %q", got, complete, want)
 	}
 }
