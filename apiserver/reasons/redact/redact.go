@@ -53,7 +53,7 @@ var (
 		// Python, Ruby and PHP print their maps in the first way, and Node.js in the second.
 		lazy(`(?i)` + secretWord + `(?:': |["']? ?=> ?)(` + quoted + `)`),
 		lazy(`(?im)(?:^|[{,]) +\w*` + secretWord + `: (` + quoted + `)`),
-		lazy(`(?i)` + secretWord + `\] => ` + word), // PHP's print_r
+		lazy(`(?i)` + secretWord + `\] => ([^\r\n]+)`), // PHP's print_r, which does not quote
 		// An app announces a generated password. An error message has a path before the colon, or several words after it.
 		lazy(`(?im)(?:^|[ \t])\w*password: +([^\s"']{8,})[ \t\r]*$`),
 		lazy(`(?i)` + secretWord + `(?:=|": ?)` + word),

@@ -60,6 +60,7 @@ func TestLoggedCredentialsAreMasked(t *testing.T) {
 		`{"password"=>"sunshine"}`:                 `{"password"=>"<masked-1>"}`,
 		`{:password=>"sunshine"}`:                  `{:password=>"<masked-1>"}`,
 		"GENERATED ROOT PASSWORD: sunshine\nready": "GENERATED ROOT PASSWORD: <masked-1>\nready",
+		"[password] => sun shine;1\nready":         "[password] => <masked-1>\nready",
 		"[password] => sunshine":                   "[password] => <masked-1>",
 		"\x1b[Ktoken\x1b[m\x1b[K=sunshine":         "token=<masked-1>",
 		"\x1b[36mtoken\x1b[0m=sunshine":            "token=<masked-1>",
