@@ -62,7 +62,9 @@ func equalSubsets(a, b corev1.EndpointSubset) bool {
 }
 
 func equalAddresses(a, b corev1.EndpointAddress) bool {
-	return a.IP == b.IP && a.Hostname == b.Hostname && ptr.Equal(a.NodeName, b.NodeName) && ptr.Equal(a.TargetRef, b.TargetRef)
+	sameAddress := a.IP == b.IP && a.Hostname == b.Hostname
+	samePod := ptr.Equal(a.NodeName, b.NodeName) && ptr.Equal(a.TargetRef, b.TargetRef)
+	return sameAddress && samePod
 }
 
 // ownerReferences returns the references for an object that svc controls.

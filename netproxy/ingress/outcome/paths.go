@@ -36,7 +36,8 @@ func (all *failingPaths) add(s Sample, usual *baseline) {
 		p := all.track(s)
 		p.last = s
 		p.failures++
-		p.hasUsers = p.hasUsers || s.FromPage || s.HasCredentials || usual.usedToWork(s)
+		fromUser := s.FromPage || s.HasCredentials
+		p.hasUsers = p.hasUsers || fromUser || usual.usedToWork(s)
 	case s.Kind == Success, s.Kind == Rejected:
 		if i := all.index(s); i >= 0 {
 			*all = slices.Delete(*all, i, i+1)
