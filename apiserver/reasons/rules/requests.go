@@ -68,11 +68,7 @@ func findingDetails(f outcome.Finding) *messages.ReasonDetails {
 func explainFinding(f outcome.Finding) *messages.Reason {
 	code, cause := findingCause(f)
 	if f.Requests != "" {
-		examples := phrase.Output("; requests: " + f.Requests)
-		if !f.OnePath { // the examples change with the traffic
-			examples = phrase.Incidental("%s", examples)
-		}
-		cause = phrase.Format("%s%s", cause, examples)
+		cause = phrase.Format("%s%s", cause, failedRequests(f))
 	}
 	var count phrase.Text
 	switch {
@@ -97,6 +93,17 @@ func explainFinding(f outcome.Finding) *messages.Reason {
 		why.Warn(r)
 	}
 	return why.Of(fmt.Sprintf("path %s%.200s", f.Route.Host, cmp.Or(f.Route.Path, "/")), why.Since(r, f.Since, time.Time{}))
+}
+
+// failedRequests ends a sentence with the requests of f. A path can contain a token, so it is authorized like a log.
+func failedRequests(f outcome.Finding) phrase.Text {
+	requests := phrase.Output("; requests: " + f.Requests)
+	if !f.OnePath { // the examples change with the traffic
+		return phrase.Incidental("%s", requests)
+	}
+	part := requests.Parts()[0]
+	part.Fallback = `; "troupe why" shows the URL to users who can read logs`
+	return phrase.FromParts(part)
 }
 
 // findingCause returns the code and the text for f. Only readers of the Service see the endpoint.

@@ -2,9 +2,16 @@ package rules
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/rootcause"
+	"github.com/troupe-sh/troupe/apiserver/reasons/masking"
+	"github.com/troupe-sh/troupe/apiserver/reasons/view"
+	"github.com/troupe-sh/troupe/apiserver/rights"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/netproxy/ingress/outcome"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
@@ -26,5 +33,22 @@ func TestRouteObservationsIdentifyTheFailedRequest(t *testing.T) {
 	}
 	if related := details.Related; len(related) != 1 || related[0].Namespace != "shop" || related[0].Name != "web" {
 		t.Errorf("got the related objects %v, want the Service shop/web", related)
+	}
+}
+
+func TestANotificationTellsHowToFindTheFailingURL(t *testing.T) {
+	f := outcome.Finding{Kind: outcome.ServerError, Status: 500, Endpoint: "10.0.0.1:80", OnePath: true, Requests: "POST /login (500)"}
+	ingress := api.Key{Resource: routeResources["Ingress"], Namespace: "shop", Name: "site"}
+	for purpose, want := range map[view.Purpose]string{
+		view.Single:     "status 500; requests: POST /login (500)",
+		view.Background: `status 500; "troupe why" shows the URL to users who can read logs`,
+	} {
+		v := view.New(view.Request{Purpose: purpose, Cache: view.NewCache()}, journal.NewState(api.Decode), nil, rights.Unrestricted())
+		r := explainFinding(f)
+		masking.Reason(v, r, ingress)
+		v.Authorize(r, ingress)
+		if got := rootcause.Headline(r); !strings.HasSuffix(got, want) {
+			t.Errorf("got %q, want it to end with %q", got, want)
+		}
 	}
 }

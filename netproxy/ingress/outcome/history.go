@@ -64,6 +64,13 @@ func (h *History) HasServed() bool {
 	return h.baseline.hasServed()
 }
 
+// UsedToWork reports whether a request like s has succeeded.
+func (h *History) UsedToWork(s Sample) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.baseline.usedToWork(s)
+}
+
 // Add records a request.
 func (h *History) Add(s Sample) {
 	h.mu.Lock()

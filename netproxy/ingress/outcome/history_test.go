@@ -133,6 +133,8 @@ func TestJudge(t *testing.T) {
 		{"a webhook that has never worked", "/", times("A"+busy, 9) + "?SA" + busy + "?", "-W"},
 		{"a scanner repeats a well-known path", "/", times("n"+busy, 20) + "?", "-"},
 		{"a scanner repeats its list", "/", times("S"+busy, 20) + "?", "-"},
+		// Scanners look the same if the app fails their unknown paths, but this outage must not be missed.
+		{"an API fails for every ID while its health check works", "/", ".S.?", "E"},
 		{"scans do not hide a broken login", "/", times("LZ"+busy, 3) + "?", "W"},
 	} {
 		var h outcome.History

@@ -58,13 +58,18 @@ func (x *exchange) deniedByFilter() bool {
 	return deniedByProxy && (x.r.Header.Get("Authorization") != "" || x.sampledMethod() == outcome.Preflight)
 }
 
+// isBrokenPage reports whether a request that used to work has got status 5xx.
+func (x *exchange) isBrokenPage(s outcome.Sample) bool {
+	return x.status >= http.StatusInternalServerError && x.rule != nil && x.rule.history.UsedToWork(s)
+}
+
 // describeFailure adds a failed request to s. It omits queries, which can hold secrets.
 func (x *exchange) describeFailure(s *outcome.Sample, rulePath string) {
 	path := x.requested.path[:min(len(x.requested.path), maxSampledPath)]
 	method := x.r.Method
 	s.HTML = strings.HasPrefix(x.w.Header().Get("Content-Type"), "text/html")
 	s.Noise = outcome.IsNoise(strings.TrimPrefix(path, strings.TrimRight(rulePath, "/")))
-	if s.Noise {
+	if s.Noise && !x.isBrokenPage(*s) { // some sites do have /wp-login.php
 		return
 	}
 	if s.Method == outcome.WebSocket {

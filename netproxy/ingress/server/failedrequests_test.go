@@ -33,6 +33,8 @@ func TestFindingsListFailingRequests(t *testing.T) {
 		{"GET /app/a?401,GET /app/a?401,GET /app/a", "", nil},
 		{"PUT /app?405,PUT /app?405,GET /app", "PUT /app (405)", nil},
 		{"GET /app/a?500,GET /app/a?500,GET /app", "GET /app/a (500)", nil},
+		{"GET /app/wp-login.php?200,GET /app/wp-login.php?500", "GET /app/wp-login.php (500)", nil},
+		{"GET /app,GET /app/wp-login.php?500,GET /app/wp-login.php?500", "", nil},
 		{"GET /app", "WebSocket /app (200)", []string{"Connection: Upgrade", "Upgrade: websocket"}},
 		{"OPTIONS /app", "OPTIONS /app (200)", []string{"Access-Control-Request-Method: PUT"}},
 	} {
