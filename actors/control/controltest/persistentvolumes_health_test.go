@@ -177,6 +177,13 @@ func TestStateBackupReportsARemovedNodeBeforeTheNextBackup(t *testing.T) {
 			if err != nil || reported != c.reported {
 				t.Errorf("%+v: got %v, %v", c, r, err)
 			}
+			leader := &corev1.Node{}
+			leader.Name = "leader"
+			w.Create(leader) // the metrics do not know which node leads
+			health := persistentvolumes.StateBackups{Interval: time.Hour}.Health(w.Journal.Hub(), time.Now())
+			if failing := health != nil && health.Failing; failing != c.reported {
+				t.Errorf("%+v: the metrics report %+v", c, health)
+			}
 		})
 	}
 }

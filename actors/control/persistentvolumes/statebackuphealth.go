@@ -39,9 +39,15 @@ func (b *stateBackup) health(secret *corev1.Secret, now time.Time) *Health {
 	}
 	return &Health{
 		LastSuccess: repoStatus.StateBackedUp,
-		Failing:     repoStatus.StateError != "" || repoStatus.ImagesError != "",
+		Failing:     repoStatus.StateError != "" || repoStatus.ImagesError != "" || b.isRemoved(persistent.NodeOf(repoStatus.Location)),
 		Overdue:     now.After(due.Add(gracePeriod(c.Interval))),
 	}
+}
+
+// isRemoved reports whether host, the node of a repository or "", is not in the cluster.
+func (b *stateBackup) isRemoved(host string) bool {
+	// The leader reaches its own directory even before it has registered its Node.
+	return host != "" && host != b.node && journal.MustGet[*corev1.Node](b.hub, "", host) == nil
 }
 
 // Explain implements [reconcile.Explainer]. The subject of its texts is "state backup".
@@ -59,11 +65,9 @@ func (b *stateBackup) Explain(_ api.Key, now time.Time) *messages.Reason {
 	last := lastBackupText(h.LastSuccess)
 	host := persistent.NodeOf(s.Location)
 	node := journal.MustGet[*corev1.Node](b.hub, "", host)
-	// The leader reaches its own directory even before it has registered its Node.
-	hostRemoved := host != "" && host != b.node && node == nil
 	var r *messages.Reason
 	switch {
-	case hostRemoved:
+	case b.isRemoved(host):
 		r = why.Stuck(catalog.StateBackupFailed, `cannot reach repository %s, because node %s is not in the cluster: join that node again, or copy the directory to another node and run "troupe volume repository %s NODE:/DIRECTORY"`, name, host, name)
 	case s.StateError != "":
 		r = why.Stuck(catalog.StateBackupFailed, "to repository %s fails: %s; %s. Correct the cause, and it is retried within %s", name, s.StateError, last, retryMax)
