@@ -63,7 +63,7 @@ func (d *destination) updateIncidents(c check, seen sightings) {
 		d.opened = append(d.opened, opening{c.now, scopesOf(inc)})
 		d.timersOf(inc).lastSeen = c.now
 	}
-	d.dropMuted(c)
+	d.dropMuted(c, seen)
 	for n := range d.spec.Incidents {
 		if inc := &d.spec.Incidents[n]; inc.Resolved == 0 {
 			d.resolveIfOver(c, inc)

@@ -1,6 +1,7 @@
 package notifications
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/troupe-sh/troupe/api"
@@ -10,7 +11,7 @@ import (
 )
 
 // dropMuted forgets the open incidents that c omits because they have been muted. A recovery message would be untrue.
-func (d *destination) dropMuted(c check) {
+func (d *destination) dropMuted(c check, seen sightings) {
 	get := func(key api.Key) api.Object { return journal.LookupOrSkip[api.Object](c.replica, key) }
 	muted := map[string]bool{} // by problem ID
 	for _, i := range d.spec.Incidents {
@@ -21,4 +22,6 @@ func (d *destination) dropMuted(c check) {
 		}
 	}
 	d.removeIncidents(func(i incident) bool { return muted[i.Problem] })
+	// After an unmute, the old sighting would give the new incident the same ID.
+	maps.DeleteFunc(seen, func(id string, _ sighting) bool { return muted[id] })
 }

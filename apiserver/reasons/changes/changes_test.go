@@ -172,3 +172,9 @@ func TestChangesOfAnEarlierInstallationDoNotCount(t *testing.T) {
 		t.Errorf("got %q, want no change", got)
 	}
 }
+
+func TestAMuteIsNoChange(t *testing.T) {
+	if got := changesOf("services", 2, `{"metadata":{}}`, `{"metadata":{"annotations":{"troupe.sh/mute":"*"}}}`); got != "" {
+		t.Errorf("got %q, want no change", got)
+	}
+}

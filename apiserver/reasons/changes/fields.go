@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/troupe-sh/troupe/api/annotations"
 	"github.com/troupe-sh/troupe/apiserver/reasons/masking"
 	"github.com/troupe-sh/troupe/cluster/history"
 	"github.com/troupe-sh/troupe/internal/shorten"
@@ -27,11 +28,12 @@ func settings(encoded []byte) (object map[string]any) {
 	if json.Unmarshal(encoded, &object) != nil || object == nil {
 		return nil
 	}
-	annotations := mapAt(object, "metadata.annotations")
-	maps.DeleteFunc(annotations, func(name string, _ any) bool {
+	relevant := mapAt(object, "metadata.annotations")
+	maps.DeleteFunc(relevant, func(name string, _ any) bool {
 		return !strings.HasPrefix(name, "troupe.sh/") && !strings.Contains(name, "ingress") && !strings.HasPrefix(name, "service.")
 	})
-	object["annotations"], object["data"] = annotations, mapAt(object, "data")
+	delete(relevant, annotations.Mute)
+	object["annotations"], object["data"] = relevant, mapAt(object, "data")
 	delete(object, "metadata")
 	delete(object, "status")
 	return object
