@@ -68,11 +68,18 @@ func stateOf(o api.Object, r *messages.Reason) state {
 	if phase.Level == levelBusy && s.Word != unknownWord && wordFitsLevel {
 		s.Word = phase.Word
 	}
-	hasOnlyHint := s.Level == levelBusy && phase.Level == levelGood && graph.PodOf(o) != nil && !judge.LacksReplicas(o)
-	if hasOnlyHint {
+	if s.Level == levelBusy && phase.Level == levelGood && waitsForNothing(o, r) {
 		s.Word = phase.Word
 	}
 	return s
+}
+
+// waitsForNothing reports whether r, the informational reason of o, is only a hint.
+func waitsForNothing(o api.Object, r *messages.Reason) bool {
+	if graph.PodOf(o) != nil {
+		return !judge.LacksReplicas(o)
+	}
+	return slices.Contains([]why.Code{catalog.Notice, catalog.ConnectionsFail, catalog.TargetPortMissing}, r.Code)
 }
 
 // unknownReason is the reason of an object for which "why" failed.

@@ -42,6 +42,18 @@ func TestAReadyPodWithAHintIsRunning(t *testing.T) {
 	shows(t, w.get("pods").Body.String(), `state busy"><i></i>Running`, "outdated variables")
 }
 
+func TestAServiceWithAHintIsNotWaiting(t *testing.T) {
+	for code, want := range map[why.Code]string{catalog.ConnectionsFail: "Ready", catalog.NoReadyEndpoints: "Waiting"} {
+		w := newWorld(t)
+		service := &corev1.Service{}
+		service.Namespace, service.Name = "default", "metrics"
+		w.put(service)
+		w.why["services/default/metrics"] = why.Waiting(code, "has a reason")
+		w.why["services/default/metrics"].Severity = messages.Severity_SEVERITY_INFO
+		shows(t, w.get("services").Body.String(), `state busy"><i></i>`+want, "has a reason")
+	}
+}
+
 // withReason adds a reason to the result of ListReasons.
 type withReason struct {
 	grpc.ClientConnInterface
