@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/composelabels"
 	"github.com/troupe-sh/troupe/api/rootcause"
+	"github.com/troupe-sh/troupe/apiserver/querygroup"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
@@ -57,7 +58,7 @@ func (p *Page) appTable(ctx context.Context, params url.Values) (table, pages) {
 		claims = append(claims, a.claims...)
 	}
 	var volumes claimDetails
-	var queries queryGroup // both calls wait for an unreachable node
+	var queries querygroup.Group // both calls wait for an unreachable node
 	queries.Go(func() { volumes = p.claimDetails(ctx, claims) })
 	explained := p.explain(ctx, distinctKeys(keys))
 	queries.Wait()

@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/forecast"
 	"github.com/troupe-sh/troupe/api/nodecondition"
+	"github.com/troupe-sh/troupe/apiserver/querygroup"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -53,7 +54,7 @@ func (m nodeSummary) withWarning(s state) state {
 // summarizeNodes collects the nodes' state, usage and usage history, and forecasts their memory use.
 func (p *Page) summarizeNodes(ctx context.Context, nodes []*corev1.Node) []nodeSummary {
 	var usage map[string]*pod.Usage
-	var queries queryGroup
+	var queries querygroup.Group
 	queries.Go(func() { usage = p.usage(ctx, nodes) })
 	var names []string
 	for _, n := range nodes {

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/apiserver/querygroup"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -45,7 +46,7 @@ func (p *Page) overview(r *http.Request) (view, error) {
 	nodes := journal.ListOrSkip[*corev1.Node](p.Hub, "")
 	o := overview{Nodes: len(nodes), Restricted: p.restricted(), Totals: p.totals()}
 	var actorWarnings []problem
-	var queries queryGroup
+	var queries querygroup.Group
 	queries.Go(func() { o.List = p.listProblems(ctx, p.namespace) })
 	queries.Go(func() { o.Apps, o.Pages = p.appTable(ctx, r.URL.Query()) })
 	if !p.restricted() {

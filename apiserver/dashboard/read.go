@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/nodecondition"
+	"github.com/troupe-sh/troupe/apiserver/querygroup"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -106,7 +107,7 @@ func (p *Page) usageHistory(ctx context.Context, node, uid string) (*messages.Us
 // queryNodes queries nodes concurrently and returns the successful responses by node.
 func queryNodes[T any](nodes []string, call func(node string) (T, error)) map[string]T {
 	var mu sync.Mutex
-	var queries queryGroup
+	var queries querygroup.Group
 	all := map[string]T{}
 	for _, node := range nodes[:min(len(nodes), maxNodesQueried)] {
 		queries.Go(func() {

@@ -32,7 +32,7 @@ func (s *Server) App(ctx context.Context, key api.Key) (*graph.App, error) {
 		return nil, err
 	}
 	q.withDetails = true
-	return q.app(key)
+	return q.app(key), nil
 }
 
 // appBuilder collects a [graph.App] breadth first.
@@ -43,14 +43,12 @@ type appBuilder struct {
 	blamed   []api.Key        // by the problems of the nodes so far
 }
 
-func (q *inquiry) app(root api.Key) (*graph.App, error) {
+func (q *inquiry) app(root api.Key) *graph.App {
 	b := &appBuilder{App: graph.App{Root: root}, q: q, included: map[api.Key]bool{}}
 	b.addEntryPoints()
 	for done := 0; done < len(b.Nodes); {
 		level := b.Nodes[done:]
-		if err := b.explain(level); err != nil {
-			return nil, err
-		}
+		b.explain(level)
 		for _, n := range level {
 			b.addTargets(n)
 		}
@@ -63,9 +61,7 @@ func (q *inquiry) app(root api.Key) (*graph.App, error) {
 			b.add(e.To, maxAppNodes)
 		}
 	}
-	if err := b.explain(b.Nodes[essential:]); err != nil {
-		return nil, err
-	}
+	b.explain(b.Nodes[essential:])
 	b.Omitted = len(b.included) - len(b.Nodes)
 	b.Edges = slices.DeleteFunc(b.Edges, func(e graph.Edge) bool { return !b.included[e.To] })
 	for i, n := range b.Nodes {
@@ -73,7 +69,7 @@ func (q *inquiry) app(root api.Key) (*graph.App, error) {
 			b.Nodes[i].Severity = rule.Error
 		}
 	}
-	return &b.App, nil
+	return &b.App
 }
 
 // add includes an object if there are fewer nodes than limit, and reports whether it is included.
@@ -107,7 +103,7 @@ func (b *appBuilder) addEntryPoints() {
 }
 
 // explain sets the reasons of the nodes that exist.
-func (b *appBuilder) explain(nodes []graph.Node) error {
+func (b *appBuilder) explain(nodes []graph.Node) {
 	var keys []api.Key
 	var existing []*graph.Node
 	for i, n := range nodes {
@@ -115,11 +111,9 @@ func (b *appBuilder) explain(nodes []graph.Node) error {
 			keys, existing = append(keys, n.Key), append(existing, &nodes[i])
 		}
 	}
-	explained, err := b.q.explainAll(keys)
-	for i, r := range explained {
+	for i, r := range b.q.explainAll(keys) {
 		existing[i].Reason, existing[i].Severity = r, r.Severity
 	}
-	return err
 }
 
 // addTargets adds the edges from n, and the targets of those that are not incidental.

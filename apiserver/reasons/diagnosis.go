@@ -4,9 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"golang.org/x/sync/errgroup"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
 
@@ -16,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/problem"
+	"github.com/troupe-sh/troupe/apiserver/querygroup"
 	"github.com/troupe-sh/troupe/apiserver/reasons/judge"
 	"github.com/troupe-sh/troupe/apiserver/reasons/masking"
 	"github.com/troupe-sh/troupe/apiserver/reasons/rule"
@@ -73,28 +71,15 @@ func qualifyDependencies(r *messages.Reason, home string) {
 }
 
 // explainAll calls [inquiry.explain] for each key, a few concurrently.
-func (q *inquiry) explainAll(keys []api.Key) ([]*messages.Reason, error) {
+func (q *inquiry) explainAll(keys []api.Key) []*messages.Reason {
 	all := make([]*messages.Reason, len(keys))
-	var group errgroup.Group
+	var group querygroup.Group
 	group.SetLimit(maxConcurrentExplains)
 	for i, key := range keys {
-		group.Go(func() (err error) {
-			defer func() { // a server recovers only the goroutine of its handler
-				if p := recover(); p != nil {
-					err = status.Errorf(codes.Internal, "internal error while explaining %s", key)
-					if q.viewer.Unrestricted() {
-						err = status.Errorf(codes.Internal, "internal error while explaining %s: %v", key, p)
-					}
-				}
-			}()
-			all[i] = q.explain(key)
-			return nil
-		})
+		group.Go(func() { all[i] = q.explain(key) })
 	}
-	if err := group.Wait(); err != nil {
-		return nil, err
-	}
-	return all, nil
+	group.Wait()
+	return all
 }
 
 // diagnose returns the judged reason of an object, which is not yet authorized.

@@ -51,10 +51,7 @@ func (s *Server) ListReasons(ctx context.Context, m *messages.ListReasons) (*mes
 		suspects = slices.Insert(suspects, 0, problem.Cluster)
 	}
 	keys := slices.Concat(suspects, fairShare(services, maxListedServices))
-	explained, err := q.explainAll(append(keys, q.hintCandidates(records, keys)...))
-	if err != nil {
-		return nil, err
-	}
+	explained := q.explainAll(append(keys, q.hintCandidates(records, keys)...))
 	var all []*messages.Reason
 	for i, r := range explained {
 		switch {

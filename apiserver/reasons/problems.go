@@ -81,10 +81,7 @@ func (s *Server) Problems(ctx context.Context, known []api.Key) (_ problem.Repor
 	if ctx.Err() != nil {
 		return problem.Report{}, fmt.Errorf("the objects could not be examined in time: %w", ctx.Err())
 	}
-	reasons, err := q.explainAll(toExamine)
-	if err != nil {
-		return problem.Report{}, err
-	}
+	reasons := q.explainAll(toExamine)
 	if s.deps.Leader() == "" {
 		return problem.Report{}, errors.New("there is no leader")
 	}

@@ -141,7 +141,7 @@ func (s *Server) Explain(ctx context.Context, keys []api.Key) ([]*messages.Reaso
 			return nil, err
 		}
 	}
-	return q.explainAll(keys)
+	return q.explainAll(keys), nil
 }
 
 // CheckConnection implements [messages.WhyServer].

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 
-	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
@@ -13,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/phrase"
+	"github.com/troupe-sh/troupe/apiserver/querygroup"
 	"github.com/troupe-sh/troupe/apiserver/reasons/judge"
 	"github.com/troupe-sh/troupe/apiserver/reasons/rule"
 	"github.com/troupe-sh/troupe/messages"
@@ -95,18 +95,18 @@ func (w *walk) nextUnresolved(answered []*messages.Reason) (open []*messages.Rea
 // askAll resolves open reasons, concurrently unless Deps.InTurn is set.
 func (w *walk) askAll(open []*messages.Reason) {
 	answers := make([]*messages.Reason, len(open))
-	var asking errgroup.Group
+	var asking querygroup.Group
 	asking.SetLimit(maxConcurrentQueries)
 	for i, r := range open {
 		if w.deps.InTurn {
 			answers[i] = w.answer(r)
 		} else {
-			asking.Go(func() error { answers[i] = w.answer(r); return nil })
+			asking.Go(func() { answers[i] = w.answer(r) })
 		}
 	}
-	_ = asking.Wait() // none returns an error
+	asking.Wait()
 	for i, r := range open {
-		w.resolve(r, answers[i]) // in this goroutine, where the panic of a rule is recovered
+		w.resolve(r, answers[i])
 	}
 }
 

@@ -6,11 +6,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/apiserver/querygroup"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
 	"github.com/troupe-sh/troupe/apiserver/reasons/view"
 	"github.com/troupe-sh/troupe/messages"
@@ -30,7 +30,7 @@ type socketCheck struct {
 func checkSockets(v view.View, endpoints []graph.Endpoint) (c socketCheck) {
 	lists := make([]*messages.SocketList, len(endpoints))
 	errs := make([]error, len(endpoints))
-	var queries sync.WaitGroup
+	var queries querygroup.Group
 	for i, e := range endpoints {
 		if e.Pod != nil && socketsAreConclusive(e.Pod, e.Protocol) {
 			queries.Go(func() { lists[i], errs[i] = v.Sockets(e.Pod) })

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/problem"
+	"github.com/troupe-sh/troupe/apiserver/querygroup"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -51,12 +51,12 @@ func (v View) ObservationsOn(nodes ...string) []Observations {
 		return !begun
 	}
 	if slices.ContainsFunc(nodes, isNew) {
-		var queries errgroup.Group
+		var queries querygroup.Group
 		queries.SetLimit(maxConcurrentNodes)
 		for _, node := range nodes {
-			queries.Go(func() error { v.observationsOn(node); return nil })
+			queries.Go(func() { v.observationsOn(node) })
 		}
-		_ = queries.Wait() // none returns an error
+		queries.Wait()
 	}
 	all := make([]Observations, len(nodes))
 	for i, node := range nodes {

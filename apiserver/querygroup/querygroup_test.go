@@ -1,4 +1,4 @@
-package dashboard
+package querygroup
 
 import (
 	"fmt"
@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func brokenQuery(string) (int, error) { panic("a bug") }
+func brokenQuery() { panic("a bug") }
 
 func TestAQuerysPanicReachesTheRequest(t *testing.T) {
 	defer func() {
@@ -14,7 +14,13 @@ func TestAQuerysPanicReachesTheRequest(t *testing.T) {
 			t.Errorf("want the query's panic and stack, got %s", got)
 		}
 	}()
-	var queries queryGroup
-	queries.Go(func() { queryNodes([]string{"n1", "n2"}, brokenQuery) })
+	var queries Group
+	queries.Go(func() {
+		var nested Group
+		nested.SetLimit(1)
+		nested.Go(brokenQuery)
+		nested.Go(brokenQuery)
+		nested.Wait()
+	})
 	queries.Wait()
 }
