@@ -63,7 +63,6 @@ func (d Disk) Reason() *messages.Reason {
 	default:
 		return nil
 	}
-	why.Append(r, "; %s for this node lists what fills it", phrase.AdminCommand("troupe why node"))
 	return why.Of("its data disk", r)
 }
 

@@ -85,6 +85,7 @@ func (q *inquiry) explainAll(keys []api.Key) []*messages.Reason {
 // diagnose returns the judged reason of an object, which is not yet authorized.
 func (q *inquiry) diagnose(key api.Key) *messages.Reason {
 	d := q.newDiagnosis()
+	d.view.Root = key
 	r := why.Of(problem.Cluster.Name, why.Done("has no known problem"))
 	if key != problem.Cluster {
 		r = q.askActors(why.Object(key))

@@ -38,8 +38,7 @@ func (p observingPeer) ListObservations(context.Context, *messages.ListObservati
 	return &messages.ObservationList{Observations: p.found}, nil
 }
 
-// serveNodes returns the Server of node n1, whose actors report no problem. Actors are the agent's controllers.
-func serveNodes(t *testing.T, leader string, observed observationsByNode, objects ...api.Object) *reasons.Server {
+func hubOf(t *testing.T, objects ...api.Object) func() *journal.Hub {
 	t.Helper()
 	e := journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}}
 	for _, o := range objects {
@@ -53,8 +52,14 @@ func serveNodes(t *testing.T, leader string, observed observationsByNode, object
 	if err != nil {
 		t.Fatal(err)
 	}
+	return func() *journal.Hub { return journal.NewHub(state) }
+}
+
+// serveNodes returns the Server of node n1, whose actors report no problem. Actors are the agent's controllers.
+func serveNodes(t *testing.T, leader string, observed observationsByNode, objects ...api.Object) *reasons.Server {
+	t.Helper()
 	return reasons.New(reasons.Deps{
-		Node: "n1", Leader: func() string { return leader }, Hub: func() *journal.Hub { return journal.NewHub(state) },
+		Node: "n1", Leader: func() string { return leader }, Hub: hubOf(t, objects...),
 		Actor: func(context.Context, string, api.Key) (*messages.Reason, error) { return why.Done("is ready"), nil },
 		Agent: func(node string) (reasons.Agent, error) { return observingPeer{found: observed[node]}, nil },
 		Rules: rules.AgentRestarts(),
@@ -176,6 +181,32 @@ func TestAFullJournalBelongsToItsFailingNode(t *testing.T) {
 	}
 }
 
+// Without disk pressure, the node has only a warning, which does not account for the journal's error.
+func TestAFullDiskIsListedOnce(t *testing.T) {
+	node := workingNode("n1")
+	full := why.Observation(problem.Cluster, "", why.For(why.Of("the journal", why.Stuck("JournalFull", "rejects writes")), why.Object(api.KeyOf(node))))
+	for code, rows := range map[string]int{"NodePressure": 1, "DataDiskFull": 2} {
+		disk := why.Observation(api.KeyOf(node), "", why.Of("its disk", why.Stuck(code, "is full")))
+		list, err := serveNodes(t, "n1", observationsByNode{"n1": {full, disk}}, node).ListReasons(t.Context(), &messages.ListReasons{})
+		if err != nil || len(list.Reasons) != rows || !strings.Contains(list.String(), "JournalFull") {
+			t.Errorf("%s: got %v, %v, want %d rows that include the journal", code, list, err, rows)
+		}
+	}
+}
+
+func TestWhyNodeDoesNotRecommendItself(t *testing.T) {
+	node := workingNode("n1")
+	disk := why.Observation(api.KeyOf(node), "", why.Of("its disk", why.Stuck("DataDiskFull", "is full")))
+	s := serveNodes(t, "n1", observationsByNode{"n1": {disk}}, node)
+	const command = "troupe why node n1"
+	if r, err := s.GetReason(t.Context(), &messages.GetReason{Resource: "nodes", Name: "n1"}); err != nil || strings.Contains(r.String(), command) {
+		t.Errorf("got %v, %v, want no %q", r, err, command)
+	}
+	if list, err := s.ListReasons(t.Context(), &messages.ListReasons{}); err != nil || !strings.Contains(list.String(), command) {
+		t.Errorf("got %v, %v, want %q in the list", list, err, command)
+	}
+}
+
 func TestAWebhookWithoutEndpoints(t *testing.T) {
 	for _, c := range []struct {
 		policy        registration.FailurePolicyType
@@ -208,5 +239,16 @@ func TestAClusterWithoutALeader(t *testing.T) {
 	}
 	if list, err := s.ListReasons(t.Context(), &messages.ListReasons{}); status.Code(err) != codes.FailedPrecondition {
 		t.Errorf("got %v, %v; want FailedPrecondition", list, err)
+	}
+}
+
+func TestAPanicInAQueryFailsOnlyTheCheck(t *testing.T) {
+	s := reasons.New(reasons.Deps{
+		Node: "n1", Leader: func() string { return "n1" }, Hub: hubOf(t, workingNode("n1")),
+		Actor:     func(context.Context, string, api.Key) (*messages.Reason, error) { return why.Done("is ready"), nil },
+		Observers: func() []reasons.Observer { panic("a bug") },
+	})
+	if _, err := s.Problems(t.Context(), nil); err == nil || !strings.Contains(err.Error(), "a bug") {
+		t.Errorf("got %v, want the panic as an error", err)
 	}
 }

@@ -8,7 +8,9 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
 	"github.com/troupe-sh/troupe/apiserver/reasons/rule"
 	"github.com/troupe-sh/troupe/apiserver/reasons/view"
@@ -32,6 +34,19 @@ func diskOfConsumer(consumer *messages.Reason) string {
 		return related[0].Name
 	}
 	return ""
+}
+
+// referToDiskConsumers names the command that shows [diskConsumers], except in that command's own output.
+func referToDiskConsumers(v view.View, n *corev1.Node) (found []rule.Finding) {
+	if v.Purpose == view.Single && v.Root == api.KeyOf(n) && v.Optional().NeedAdmin() {
+		return nil
+	}
+	for _, c := range v.Reason.Causes {
+		if c.Code == catalog.DataDiskFull {
+			found = append(found, rule.Continue(c, "; %s lists what fills it", phrase.AdminCommand("troupe why node "+n.Name))...)
+		}
+	}
+	return found
 }
 
 // diskConsumers shows an administrator what takes the space of a nearly full data disk.

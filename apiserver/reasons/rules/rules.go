@@ -66,6 +66,7 @@ func Core() []rule.Rule {
 		rule.Cheap(rule.Find, ifReady(podLimits)),
 		rule.For(rule.Find, ifReady(allocatedResources)),
 		rule.For(rule.Find, nodeHistory),
+		rule.For(rule.Explain, referToDiskConsumers),
 		rule.For(rule.Context, diskConsumers),
 		rule.Cheap(rule.Find, unservedWebhooks),
 		rule.ForCluster(rule.Find, controlPlane),

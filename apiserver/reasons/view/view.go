@@ -52,6 +52,8 @@ type View struct {
 	// Answer is what the actor of the object under examination reported, without causes, or nil while screening.
 	// Reason is the object's explanation after the earlier stages. Rules must not change either.
 	Answer, Reason *messages.Reason
+	// Root is the object that the whole explanation is about.
+	Root api.Key
 	// Screening is set while the cheap rules select the objects to examine. No actor has been asked then.
 	Screening bool
 
