@@ -15,6 +15,9 @@ const (
 	MaxFailures = 3
 	// StableRun is the length of a run after which an exit is not part of a crash loop, as in kubelet.
 	StableRun = 10 * time.Minute
+
+	// rebootReason is the reason of an exit that the node did not observe, as in Kubernetes.
+	rebootReason = "Unknown"
 )
 
 // Exits summarizes a container's exits. A failed start and a failed postStart hook also end in an exit.
@@ -23,7 +26,8 @@ type Exits struct {
 	Last      *corev1.ContainerStateTerminated // nil if the container has never exited
 	LastRun   time.Duration                    // 0 if it is unknown
 	Restarted bool                             // the next run has begun
-	Crashing  bool                             // the container is not ready, and its last run was short and not ended on request
+	Rebooted  bool                             // a reboot of the node ended the last run
+	Crashing  bool                             // the container is not ready, and its last run was short and ended by neither a request nor a reboot
 }
 
 // ExitsOf returns the exits of one of pod's containers.
@@ -43,7 +47,8 @@ func ExitsOf(pod *corev1.Pod, c corev1.ContainerStatus) Exits {
 	if last.StartedAt.Unix() > 0 {
 		e.LastRun = last.FinishedAt.Sub(last.StartedAt.Time)
 	}
-	e.Crashing = !c.Ready && !requested && e.LastRun <= StableRun
+	e.Rebooted = last.Reason == rebootReason
+	e.Crashing = !c.Ready && !requested && !e.Rebooted && e.LastRun <= StableRun
 	return e
 }
 

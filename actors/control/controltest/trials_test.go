@@ -21,6 +21,8 @@ import (
 	"github.com/troupe-sh/troupe/api/rebalance"
 	"github.com/troupe-sh/troupe/api/rollouts"
 	"github.com/troupe-sh/troupe/api/trial"
+	"github.com/troupe-sh/troupe/runtime/container"
+	podstatus "github.com/troupe-sh/troupe/runtime/pod"
 )
 
 // In a trial, the rebalancer starts a replacement of a failing pod on another node. The tests play the nodes by
@@ -123,6 +125,15 @@ func (c trialWorld) crashAfter(pod api.Key, exits int32, run time.Duration) {
 	setContainerStatus(c.World, c.pod(pod), corev1.ConditionFalse, corev1.ContainerStatus{
 		Name: "c", RestartCount: exits - 1, LastTerminationState: corev1.ContainerState{Terminated: exit},
 		State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}},
+	})
+	c.Advance(time.Second)
+}
+
+// reboot reports that a reboot of its node has caused a pod's last exit.
+func (c trialWorld) reboot(pod api.Key, exits int32) {
+	setContainerStatus(c.World, c.pod(pod), corev1.ConditionFalse, corev1.ContainerStatus{
+		Name: "c", RestartCount: exits - 1,
+		State: corev1.ContainerState{Terminated: podstatus.Terminated(container.Container{ID: "lost"}, "")}, ContainerID: podstatus.FullID("lost"),
 	})
 	c.Advance(time.Second)
 }
@@ -264,6 +275,7 @@ func TestTrialNeedsThreeFailuresInARow(t *testing.T) {
 	for name, restartFourTimes := range map[string]func(c trialWorld, pod api.Key){
 		"a stable run":       func(c trialWorld, pod api.Key) { c.crashAfter(pod, 5, time.Hour) },
 		"requested restarts": func(c trialWorld, pod api.Key) { c.requestRestarts(pod, 4) },
+		"reboots":            func(c trialWorld, pod api.Key) { c.reboot(pod, 4) },
 	} {
 		runTrials(t, func(c trialWorld) {
 			pod := c.deployOne()
@@ -449,5 +461,13 @@ func TestRollbackWhereNoTrialIsPossible(t *testing.T) {
 		c.crash(pod, 6)
 		c.Advance(6 * time.Second)
 		expectImage(c.World, "good", "after three crashes")
+	})
+}
+
+func TestARebootCausesNoRollback(t *testing.T) {
+	runTrials(t, func(c trialWorld) {
+		c.reboot(c.rollOutWithRollback(), 3)
+		c.Advance(6 * time.Second)
+		expectImage(c.World, "new", "after three reboots")
 	})
 }

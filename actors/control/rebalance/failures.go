@@ -43,8 +43,8 @@ func (f failure) String() string {
 // failureHistory holds what a pod's status does not show about its failures. Pods that never failed have no entries.
 type failureHistory struct {
 	events map[api.Key]map[string]*corev1.Event // about failed starts, by pod and by the Event's name
-	// earlierExits counts the exits before a container's last stable run, by pod and container. A new leader that
-	// has not seen that run counts them too, and so can start a trial one failure early.
+	// earlierExits counts the exits before a container's last stable run or reboot, by pod and container. A new
+	// leader that has not seen that run counts them too, and so can start a trial one failure early.
 	earlierExits map[api.Key]map[string]int32
 }
 
@@ -78,18 +78,24 @@ func (h failureHistory) removeEvent(pod api.Key, e *corev1.Event) {
 	}
 }
 
-// noteStableRuns begins a new count for each container whose last run was stable.
-func (h failureHistory) noteStableRuns(pod *corev1.Pod) {
+// resetCounts begins a new count for each container whose last run was stable, or lasted until a reboot.
+func (h failureHistory) resetCounts(pod *corev1.Pod) {
 	for _, c := range trial.Statuses(pod) {
 		exits := trial.ExitsOf(pod, c)
-		if exits.LastRun <= trial.StableRun {
+		var earlier int32
+		switch {
+		case exits.Rebooted:
+			earlier = exits.Count
+		case exits.LastRun > trial.StableRun:
+			earlier = max(exits.Count-1, 0) // its exit is the first failure
+		default:
 			continue
 		}
 		key := api.KeyOf(pod)
 		if h.earlierExits[key] == nil {
 			h.earlierExits[key] = map[string]int32{}
 		}
-		h.earlierExits[key][c.Name] = max(exits.Count-1, 0)
+		h.earlierExits[key][c.Name] = earlier
 	}
 }
 

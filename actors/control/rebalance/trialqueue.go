@@ -104,7 +104,7 @@ func (s *state) observePod(pod *corev1.Pod) {
 	if pod == nil {
 		return
 	}
-	s.history.noteStableRuns(pod)
+	s.history.resetCounts(pod)
 	if s.history.failureOf(pod).count >= trial.MaxFailures {
 		s.queue.add(pod)
 	}
