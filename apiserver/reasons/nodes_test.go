@@ -181,16 +181,17 @@ func TestAFullJournalBelongsToItsFailingNode(t *testing.T) {
 	}
 }
 
-// Without disk pressure, the node has only a warning, which does not account for the journal's error.
-func TestAFullDiskIsListedOnce(t *testing.T) {
+// Scripts read the cluster's result in the JSON list, so it stays although the node has the same root cause.
+func TestAFullJournalIsListedBesideItsNode(t *testing.T) {
 	node := workingNode("n1")
 	full := why.Observation(problem.Cluster, "", why.For(why.Of("the journal", why.Stuck("JournalFull", "rejects writes")), why.Object(api.KeyOf(node))))
-	for code, rows := range map[string]int{"NodePressure": 1, "DataDiskFull": 2} {
-		disk := why.Observation(api.KeyOf(node), "", why.Of("its disk", why.Stuck(code, "is full")))
-		list, err := serveNodes(t, "n1", observationsByNode{"n1": {full, disk}}, node).ListReasons(t.Context(), &messages.ListReasons{})
-		if err != nil || len(list.Reasons) != rows || !strings.Contains(list.String(), "JournalFull") {
-			t.Errorf("%s: got %v, %v, want %d rows that include the journal", code, list, err, rows)
-		}
+	disk := why.Observation(api.KeyOf(node), "", why.Of("its disk", why.Stuck("NodePressure", "is full")))
+	list, err := serveNodes(t, "n1", observationsByNode{"n1": {full, disk}}, node).ListReasons(t.Context(), &messages.ListReasons{})
+	if err != nil || len(list.Reasons) != 2 {
+		t.Fatalf("got %v, %v, want the cluster and the node", list, err)
+	}
+	if cluster := list.Reasons[0]; cluster.Code != "ClusterDegraded" || cluster.Causes[0].Code != "JournalFull" {
+		t.Errorf("got %v, want ClusterDegraded with the cause JournalFull", cluster)
 	}
 }
 

@@ -6,8 +6,6 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/catalog"
-	"github.com/troupe-sh/troupe/api/problem"
 	"github.com/troupe-sh/troupe/api/rootcause"
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
 	"github.com/troupe-sh/troupe/apiserver/reasons/rule"
@@ -27,7 +25,6 @@ type sharedCause struct {
 func Distinct(v view.View, all []*messages.Reason) []*messages.Reason {
 	all = slices.DeleteFunc(all, func(r *messages.Reason) bool { return r.State == rule.Done })
 	slices.SortStableFunc(all, WorstFirst)
-	all = mergeFullJournal(all)
 	groups := map[sharedCause][]*messages.Reason{}
 	for _, r := range all {
 		if rule.IsProblem(r) && r.Namespace != "" {
@@ -43,25 +40,6 @@ func Distinct(v view.View, all []*messages.Reason) []*messages.Reason {
 		}
 	}
 	return uncovered(slices.DeleteFunc(all, func(r *messages.Reason) bool { return merged[r] }))
-}
-
-// mergeFullJournal turns the cluster's row into a note of a node's row, if both report only that node's full disk.
-func mergeFullJournal(all []*messages.Reason) []*messages.Reason {
-	rowOf := func(key api.Key) int {
-		return slices.IndexFunc(all, func(r *messages.Reason) bool { return why.KeyOf(r) == key })
-	}
-	cluster := rowOf(problem.Cluster)
-	if cluster < 0 || len(all[cluster].Causes) != 1 {
-		return all
-	}
-	journal := all[cluster].Causes[0]
-	node := rowOf(why.KeyOf(rootcause.Object(journal)))
-	if journal.Code != catalog.JournalFull || node < 0 {
-		return all
-	}
-	journal.Causes = nil
-	all[node].Notes = append(all[node].Notes, journal)
-	return slices.Delete(all, cluster, cluster+1)
 }
 
 // merge returns the row that is closest to the root cause in owner, with a note for each other row.
