@@ -48,7 +48,9 @@ func ExitsOf(pod *corev1.Pod, c corev1.ContainerStatus) Exits {
 		e.LastRun = last.FinishedAt.Sub(last.StartedAt.Time)
 	}
 	e.Rebooted = last.Reason == rebootReason
-	e.Crashing = !c.Ready && !requested && !e.Rebooted && e.LastRun <= StableRun
+	interrupted := requested || e.Rebooted
+	ranBriefly := e.LastRun <= StableRun
+	e.Crashing = !c.Ready && ranBriefly && !interrupted
 	return e
 }
 
