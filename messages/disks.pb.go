@@ -220,6 +220,7 @@ func (x *Disk) GetUnlimited() bool {
 type DiskList struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Disks         []*Disk                `protobuf:"bytes,1,rep,name=disks,proto3" json:"disks,omitempty"`
+	Transfers     []*TransferProgress    `protobuf:"bytes,2,rep,name=transfers,proto3" json:"transfers,omitempty"` // earlier releases report none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -261,6 +262,82 @@ func (x *DiskList) GetDisks() []*Disk {
 	return nil
 }
 
+func (x *DiskList) GetTransfers() []*TransferProgress {
+	if x != nil {
+		return x.Transfers
+	}
+	return nil
+}
+
+// TransferProgress is how far a running backup or restore has come.
+type TransferProgress struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Subject       string                 `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`      // NAMESPACE/NAME of a PVC, "state" or "images"
+	Done          int64                  `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`           // bytes
+	Total         int64                  `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`         // bytes; it changes if pods write during a backup
+	Verifying     bool                   `protobuf:"varint,4,opt,name=verifying,proto3" json:"verifying,omitempty"` // the backup is written, and done counts the bytes that were read back
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransferProgress) Reset() {
+	*x = TransferProgress{}
+	mi := &file_disks_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransferProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransferProgress) ProtoMessage() {}
+
+func (x *TransferProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_disks_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransferProgress.ProtoReflect.Descriptor instead.
+func (*TransferProgress) Descriptor() ([]byte, []int) {
+	return file_disks_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *TransferProgress) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *TransferProgress) GetDone() int64 {
+	if x != nil {
+		return x.Done
+	}
+	return 0
+}
+
+func (x *TransferProgress) GetTotal() int64 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *TransferProgress) GetVerifying() bool {
+	if x != nil {
+		return x.Verifying
+	}
+	return false
+}
+
 // CreateTicket is answered by Ticket.
 type CreateTicket struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -277,7 +354,7 @@ type CreateTicket struct {
 
 func (x *CreateTicket) Reset() {
 	*x = CreateTicket{}
-	mi := &file_disks_proto_msgTypes[2]
+	mi := &file_disks_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -289,7 +366,7 @@ func (x *CreateTicket) String() string {
 func (*CreateTicket) ProtoMessage() {}
 
 func (x *CreateTicket) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[2]
+	mi := &file_disks_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -302,7 +379,7 @@ func (x *CreateTicket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTicket.ProtoReflect.Descriptor instead.
 func (*CreateTicket) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{2}
+	return file_disks_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *CreateTicket) GetHolder() string {
@@ -372,7 +449,7 @@ type Ticket struct {
 
 func (x *Ticket) Reset() {
 	*x = Ticket{}
-	mi := &file_disks_proto_msgTypes[3]
+	mi := &file_disks_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -384,7 +461,7 @@ func (x *Ticket) String() string {
 func (*Ticket) ProtoMessage() {}
 
 func (x *Ticket) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[3]
+	mi := &file_disks_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -397,7 +474,7 @@ func (x *Ticket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ticket.ProtoReflect.Descriptor instead.
 func (*Ticket) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{3}
+	return file_disks_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Ticket) GetNode() string {
@@ -428,7 +505,7 @@ type CopyDisk struct {
 
 func (x *CopyDisk) Reset() {
 	*x = CopyDisk{}
-	mi := &file_disks_proto_msgTypes[4]
+	mi := &file_disks_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -440,7 +517,7 @@ func (x *CopyDisk) String() string {
 func (*CopyDisk) ProtoMessage() {}
 
 func (x *CopyDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[4]
+	mi := &file_disks_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -453,7 +530,7 @@ func (x *CopyDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyDisk.ProtoReflect.Descriptor instead.
 func (*CopyDisk) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{4}
+	return file_disks_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CopyDisk) GetDisk() string {
@@ -508,7 +585,7 @@ type Repository struct {
 
 func (x *Repository) Reset() {
 	*x = Repository{}
-	mi := &file_disks_proto_msgTypes[5]
+	mi := &file_disks_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -520,7 +597,7 @@ func (x *Repository) String() string {
 func (*Repository) ProtoMessage() {}
 
 func (x *Repository) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[5]
+	mi := &file_disks_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -533,7 +610,7 @@ func (x *Repository) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repository.ProtoReflect.Descriptor instead.
 func (*Repository) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{5}
+	return file_disks_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Repository) GetKey() string {
@@ -619,7 +696,7 @@ type RepositoryRoot struct {
 
 func (x *RepositoryRoot) Reset() {
 	*x = RepositoryRoot{}
-	mi := &file_disks_proto_msgTypes[6]
+	mi := &file_disks_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -631,7 +708,7 @@ func (x *RepositoryRoot) String() string {
 func (*RepositoryRoot) ProtoMessage() {}
 
 func (x *RepositoryRoot) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[6]
+	mi := &file_disks_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -644,7 +721,7 @@ func (x *RepositoryRoot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepositoryRoot.ProtoReflect.Descriptor instead.
 func (*RepositoryRoot) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{6}
+	return file_disks_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RepositoryRoot) GetPath() string {
@@ -679,7 +756,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_disks_proto_msgTypes[7]
+	mi := &file_disks_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -691,7 +768,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[7]
+	mi := &file_disks_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -704,7 +781,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{7}
+	return file_disks_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Bucket) GetEndpoint() string {
@@ -783,7 +860,7 @@ type BackupHook struct {
 
 func (x *BackupHook) Reset() {
 	*x = BackupHook{}
-	mi := &file_disks_proto_msgTypes[8]
+	mi := &file_disks_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -795,7 +872,7 @@ func (x *BackupHook) String() string {
 func (*BackupHook) ProtoMessage() {}
 
 func (x *BackupHook) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[8]
+	mi := &file_disks_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -808,7 +885,7 @@ func (x *BackupHook) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupHook.ProtoReflect.Descriptor instead.
 func (*BackupHook) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{8}
+	return file_disks_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *BackupHook) GetPodUid() string {
@@ -851,13 +928,14 @@ type BackUpDisk struct {
 	Keep          int32                `protobuf:"varint,5,opt,name=keep,proto3" json:"keep,omitempty"`
 	Hooks         []*BackupHook        `protobuf:"bytes,6,rep,name=hooks,proto3" json:"hooks,omitempty"`
 	LongestPause  *durationpb.Duration `protobuf:"bytes,7,opt,name=longest_pause,json=longestPause,proto3" json:"longest_pause,omitempty"`
+	ClusterBackup *ClusterBackup       `protobuf:"bytes,8,opt,name=cluster_backup,json=clusterBackup,proto3" json:"cluster_backup,omitempty"` // if set, leave scheduled and keep unset
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BackUpDisk) Reset() {
 	*x = BackUpDisk{}
-	mi := &file_disks_proto_msgTypes[9]
+	mi := &file_disks_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -869,7 +947,7 @@ func (x *BackUpDisk) String() string {
 func (*BackUpDisk) ProtoMessage() {}
 
 func (x *BackUpDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[9]
+	mi := &file_disks_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -882,7 +960,7 @@ func (x *BackUpDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackUpDisk.ProtoReflect.Descriptor instead.
 func (*BackUpDisk) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{9}
+	return file_disks_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *BackUpDisk) GetDisk() string {
@@ -934,6 +1012,59 @@ func (x *BackUpDisk) GetLongestPause() *durationpb.Duration {
 	return nil
 }
 
+func (x *BackUpDisk) GetClusterBackup() *ClusterBackup {
+	if x != nil {
+		return x.ClusterBackup
+	}
+	return nil
+}
+
+// ClusterBackup marks a backup as part of a backup of the whole cluster that a user has requested.
+// Such backups and scheduled ones never expire each other.
+type ClusterBackup struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keep          int32                  `protobuf:"varint,1,opt,name=keep,proto3" json:"keep,omitempty"` // how many such backups of the same volume or cluster to keep; 0 keeps all
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClusterBackup) Reset() {
+	*x = ClusterBackup{}
+	mi := &file_disks_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClusterBackup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClusterBackup) ProtoMessage() {}
+
+func (x *ClusterBackup) ProtoReflect() protoreflect.Message {
+	mi := &file_disks_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClusterBackup.ProtoReflect.Descriptor instead.
+func (*ClusterBackup) Descriptor() ([]byte, []int) {
+	return file_disks_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ClusterBackup) GetKeep() int32 {
+	if x != nil {
+		return x.Keep
+	}
+	return 0
+}
+
 // RestoreDisk is answered by Transfer.
 type RestoreDisk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -946,7 +1077,7 @@ type RestoreDisk struct {
 
 func (x *RestoreDisk) Reset() {
 	*x = RestoreDisk{}
-	mi := &file_disks_proto_msgTypes[10]
+	mi := &file_disks_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -958,7 +1089,7 @@ func (x *RestoreDisk) String() string {
 func (*RestoreDisk) ProtoMessage() {}
 
 func (x *RestoreDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[10]
+	mi := &file_disks_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -971,7 +1102,7 @@ func (x *RestoreDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreDisk.ProtoReflect.Descriptor instead.
 func (*RestoreDisk) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{10}
+	return file_disks_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RestoreDisk) GetDisk() string {
@@ -1012,7 +1143,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_disks_proto_msgTypes[11]
+	mi := &file_disks_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1024,7 +1155,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[11]
+	mi := &file_disks_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1037,7 +1168,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{11}
+	return file_disks_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Transfer) GetMoment() *timestamppb.Timestamp {
@@ -1115,7 +1246,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_disks_proto_msgTypes[12]
+	mi := &file_disks_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1127,7 +1258,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[12]
+	mi := &file_disks_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1140,7 +1271,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{12}
+	return file_disks_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Backup) GetId() string {
@@ -1216,7 +1347,7 @@ type BackupList struct {
 
 func (x *BackupList) Reset() {
 	*x = BackupList{}
-	mi := &file_disks_proto_msgTypes[13]
+	mi := &file_disks_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1228,7 +1359,7 @@ func (x *BackupList) String() string {
 func (*BackupList) ProtoMessage() {}
 
 func (x *BackupList) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[13]
+	mi := &file_disks_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1241,7 +1372,7 @@ func (x *BackupList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupList.ProtoReflect.Descriptor instead.
 func (*BackupList) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{13}
+	return file_disks_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *BackupList) GetBackups() []*Backup {
@@ -1262,7 +1393,7 @@ type VerifyRepository struct {
 
 func (x *VerifyRepository) Reset() {
 	*x = VerifyRepository{}
-	mi := &file_disks_proto_msgTypes[14]
+	mi := &file_disks_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1274,7 +1405,7 @@ func (x *VerifyRepository) String() string {
 func (*VerifyRepository) ProtoMessage() {}
 
 func (x *VerifyRepository) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[14]
+	mi := &file_disks_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1287,7 +1418,7 @@ func (x *VerifyRepository) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRepository.ProtoReflect.Descriptor instead.
 func (*VerifyRepository) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{14}
+	return file_disks_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *VerifyRepository) GetRepository() *Repository {
@@ -1315,7 +1446,7 @@ type RepositoryVerified struct {
 
 func (x *RepositoryVerified) Reset() {
 	*x = RepositoryVerified{}
-	mi := &file_disks_proto_msgTypes[15]
+	mi := &file_disks_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1327,7 +1458,7 @@ func (x *RepositoryVerified) String() string {
 func (*RepositoryVerified) ProtoMessage() {}
 
 func (x *RepositoryVerified) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[15]
+	mi := &file_disks_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1340,7 +1471,7 @@ func (x *RepositoryVerified) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepositoryVerified.ProtoReflect.Descriptor instead.
 func (*RepositoryVerified) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{15}
+	return file_disks_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RepositoryVerified) GetCreated() bool {
@@ -1362,15 +1493,16 @@ type BackUpState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	To            *Repository            `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
 	ClusterUid    string                 `protobuf:"bytes,2,opt,name=cluster_uid,json=clusterUid,proto3" json:"cluster_uid,omitempty"`
-	Keep          int32                  `protobuf:"varint,3,opt,name=keep,proto3" json:"keep,omitempty"`                        // how many backups with this cluster_uid to keep
-	ImagesTo      *Repository            `protobuf:"bytes,4,opt,name=images_to,json=imagesTo,proto3" json:"images_to,omitempty"` // for the cluster images that are in use
+	Keep          int32                  `protobuf:"varint,3,opt,name=keep,proto3" json:"keep,omitempty"`                                       // how many backups with this cluster_uid to keep
+	ImagesTo      *Repository            `protobuf:"bytes,4,opt,name=images_to,json=imagesTo,proto3" json:"images_to,omitempty"`                // for the cluster images that are in use
+	ClusterBackup *ClusterBackup         `protobuf:"bytes,5,opt,name=cluster_backup,json=clusterBackup,proto3" json:"cluster_backup,omitempty"` // if set, leave keep unset; if not, the backup is a scheduled one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BackUpState) Reset() {
 	*x = BackUpState{}
-	mi := &file_disks_proto_msgTypes[16]
+	mi := &file_disks_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1382,7 +1514,7 @@ func (x *BackUpState) String() string {
 func (*BackUpState) ProtoMessage() {}
 
 func (x *BackUpState) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[16]
+	mi := &file_disks_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1395,7 +1527,7 @@ func (x *BackUpState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackUpState.ProtoReflect.Descriptor instead.
 func (*BackUpState) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{16}
+	return file_disks_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *BackUpState) GetTo() *Repository {
@@ -1426,6 +1558,13 @@ func (x *BackUpState) GetImagesTo() *Repository {
 	return nil
 }
 
+func (x *BackUpState) GetClusterBackup() *ClusterBackup {
+	if x != nil {
+		return x.ClusterBackup
+	}
+	return nil
+}
+
 // FetchState is answered by a stream of SnapshotPart.
 type FetchState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1437,7 +1576,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_disks_proto_msgTypes[17]
+	mi := &file_disks_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1449,7 +1588,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[17]
+	mi := &file_disks_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1462,7 +1601,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{17}
+	return file_disks_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *FetchState) GetFrom() *Repository {
@@ -1491,7 +1630,7 @@ type RestoreImages struct {
 
 func (x *RestoreImages) Reset() {
 	*x = RestoreImages{}
-	mi := &file_disks_proto_msgTypes[18]
+	mi := &file_disks_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1503,7 +1642,7 @@ func (x *RestoreImages) String() string {
 func (*RestoreImages) ProtoMessage() {}
 
 func (x *RestoreImages) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[18]
+	mi := &file_disks_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1516,7 +1655,7 @@ func (x *RestoreImages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreImages.ProtoReflect.Descriptor instead.
 func (*RestoreImages) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{18}
+	return file_disks_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RestoreImages) GetFrom() *Repository {
@@ -1550,7 +1689,7 @@ type ImagesRestored struct {
 
 func (x *ImagesRestored) Reset() {
 	*x = ImagesRestored{}
-	mi := &file_disks_proto_msgTypes[19]
+	mi := &file_disks_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1562,7 +1701,7 @@ func (x *ImagesRestored) String() string {
 func (*ImagesRestored) ProtoMessage() {}
 
 func (x *ImagesRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[19]
+	mi := &file_disks_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1575,7 +1714,7 @@ func (x *ImagesRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImagesRestored.ProtoReflect.Descriptor instead.
 func (*ImagesRestored) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{19}
+	return file_disks_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ImagesRestored) GetNames() []string {
@@ -1608,9 +1747,15 @@ const file_disks_proto_rawDesc = "" +
 	"\tunlimited\x18\f \x01(\bR\tunlimitedB\r\n" +
 	"\v_generationB\f\n" +
 	"\n" +
-	"_available\"1\n" +
+	"_available\"l\n" +
 	"\bDiskList\x12%\n" +
-	"\x05disks\x18\x01 \x03(\v2\x0f.troupe.v1.DiskR\x05disks\"\x8b\x01\n" +
+	"\x05disks\x18\x01 \x03(\v2\x0f.troupe.v1.DiskR\x05disks\x129\n" +
+	"\ttransfers\x18\x02 \x03(\v2\x1b.troupe.v1.TransferProgressR\ttransfers\"t\n" +
+	"\x10TransferProgress\x12\x18\n" +
+	"\asubject\x18\x01 \x01(\tR\asubject\x12\x12\n" +
+	"\x04done\x18\x02 \x01(\x03R\x04done\x12\x14\n" +
+	"\x05total\x18\x03 \x01(\x03R\x05total\x12\x1c\n" +
+	"\tverifying\x18\x04 \x01(\bR\tverifying\"\x8b\x01\n" +
 	"\fCreateTicket\x12\x16\n" +
 	"\x06holder\x18\x01 \x01(\tR\x06holder\x12\x14\n" +
 	"\x04disk\x18\x02 \x01(\tH\x00R\x04disk\x12\x18\n" +
@@ -1654,7 +1799,7 @@ const file_disks_proto_rawDesc = "" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x12\x1c\n" +
 	"\tcontainer\x18\x02 \x01(\tR\tcontainer\x12\x16\n" +
 	"\x06before\x18\x03 \x03(\tR\x06before\x12\x14\n" +
-	"\x05after\x18\x04 \x03(\tR\x05after\"\xfe\x01\n" +
+	"\x05after\x18\x04 \x03(\tR\x05after\"\xbf\x02\n" +
 	"\n" +
 	"BackUpDisk\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12%\n" +
@@ -1663,7 +1808,10 @@ const file_disks_proto_rawDesc = "" +
 	"\tscheduled\x18\x04 \x01(\bR\tscheduled\x12\x12\n" +
 	"\x04keep\x18\x05 \x01(\x05R\x04keep\x12+\n" +
 	"\x05hooks\x18\x06 \x03(\v2\x15.troupe.v1.BackupHookR\x05hooks\x12>\n" +
-	"\rlongest_pause\x18\a \x01(\v2\x19.google.protobuf.DurationR\flongestPause\"d\n" +
+	"\rlongest_pause\x18\a \x01(\v2\x19.google.protobuf.DurationR\flongestPause\x12?\n" +
+	"\x0ecluster_backup\x18\b \x01(\v2\x18.troupe.v1.ClusterBackupR\rclusterBackup\"#\n" +
+	"\rClusterBackup\x12\x12\n" +
+	"\x04keep\x18\x01 \x01(\x05R\x04keep\"d\n" +
 	"\vRestoreDisk\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12)\n" +
 	"\x04from\x18\x02 \x01(\v2\x15.troupe.v1.RepositoryR\x04from\x12\x16\n" +
@@ -1700,13 +1848,14 @@ const file_disks_proto_rawDesc = "" +
 	"\tread_only\x18\x02 \x01(\bR\breadOnly\"f\n" +
 	"\x12RepositoryVerified\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\bR\acreated\x126\n" +
-	"\rstate_backups\x18\x02 \x03(\v2\x11.troupe.v1.BackupR\fstateBackups\"\x9d\x01\n" +
+	"\rstate_backups\x18\x02 \x03(\v2\x11.troupe.v1.BackupR\fstateBackups\"\xde\x01\n" +
 	"\vBackUpState\x12%\n" +
 	"\x02to\x18\x01 \x01(\v2\x15.troupe.v1.RepositoryR\x02to\x12\x1f\n" +
 	"\vcluster_uid\x18\x02 \x01(\tR\n" +
 	"clusterUid\x12\x12\n" +
 	"\x04keep\x18\x03 \x01(\x05R\x04keep\x122\n" +
-	"\timages_to\x18\x04 \x01(\v2\x15.troupe.v1.RepositoryR\bimagesTo\"O\n" +
+	"\timages_to\x18\x04 \x01(\v2\x15.troupe.v1.RepositoryR\bimagesTo\x12?\n" +
+	"\x0ecluster_backup\x18\x05 \x01(\v2\x18.troupe.v1.ClusterBackupR\rclusterBackup\"O\n" +
 	"\n" +
 	"FetchState\x12)\n" +
 	"\x04from\x18\x01 \x01(\v2\x15.troupe.v1.RepositoryR\x04from\x12\x16\n" +
@@ -1754,91 +1903,96 @@ func file_disks_proto_rawDescGZIP() []byte {
 }
 
 var file_disks_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_disks_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_disks_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_disks_proto_goTypes = []any{
 	(CopyMode)(0),                 // 0: troupe.v1.CopyMode
 	(*Disk)(nil),                  // 1: troupe.v1.Disk
 	(*DiskList)(nil),              // 2: troupe.v1.DiskList
-	(*CreateTicket)(nil),          // 3: troupe.v1.CreateTicket
-	(*Ticket)(nil),                // 4: troupe.v1.Ticket
-	(*CopyDisk)(nil),              // 5: troupe.v1.CopyDisk
-	(*Repository)(nil),            // 6: troupe.v1.Repository
-	(*RepositoryRoot)(nil),        // 7: troupe.v1.RepositoryRoot
-	(*Bucket)(nil),                // 8: troupe.v1.Bucket
-	(*BackupHook)(nil),            // 9: troupe.v1.BackupHook
-	(*BackUpDisk)(nil),            // 10: troupe.v1.BackUpDisk
-	(*RestoreDisk)(nil),           // 11: troupe.v1.RestoreDisk
-	(*Transfer)(nil),              // 12: troupe.v1.Transfer
-	(*Backup)(nil),                // 13: troupe.v1.Backup
-	(*BackupList)(nil),            // 14: troupe.v1.BackupList
-	(*VerifyRepository)(nil),      // 15: troupe.v1.VerifyRepository
-	(*RepositoryVerified)(nil),    // 16: troupe.v1.RepositoryVerified
-	(*BackUpState)(nil),           // 17: troupe.v1.BackUpState
-	(*FetchState)(nil),            // 18: troupe.v1.FetchState
-	(*RestoreImages)(nil),         // 19: troupe.v1.RestoreImages
-	(*ImagesRestored)(nil),        // 20: troupe.v1.ImagesRestored
-	(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 22: google.protobuf.Timestamp
-	(*emptypb.Empty)(nil),         // 23: google.protobuf.Empty
-	(*SnapshotPart)(nil),          // 24: troupe.v1.SnapshotPart
+	(*TransferProgress)(nil),      // 3: troupe.v1.TransferProgress
+	(*CreateTicket)(nil),          // 4: troupe.v1.CreateTicket
+	(*Ticket)(nil),                // 5: troupe.v1.Ticket
+	(*CopyDisk)(nil),              // 6: troupe.v1.CopyDisk
+	(*Repository)(nil),            // 7: troupe.v1.Repository
+	(*RepositoryRoot)(nil),        // 8: troupe.v1.RepositoryRoot
+	(*Bucket)(nil),                // 9: troupe.v1.Bucket
+	(*BackupHook)(nil),            // 10: troupe.v1.BackupHook
+	(*BackUpDisk)(nil),            // 11: troupe.v1.BackUpDisk
+	(*ClusterBackup)(nil),         // 12: troupe.v1.ClusterBackup
+	(*RestoreDisk)(nil),           // 13: troupe.v1.RestoreDisk
+	(*Transfer)(nil),              // 14: troupe.v1.Transfer
+	(*Backup)(nil),                // 15: troupe.v1.Backup
+	(*BackupList)(nil),            // 16: troupe.v1.BackupList
+	(*VerifyRepository)(nil),      // 17: troupe.v1.VerifyRepository
+	(*RepositoryVerified)(nil),    // 18: troupe.v1.RepositoryVerified
+	(*BackUpState)(nil),           // 19: troupe.v1.BackUpState
+	(*FetchState)(nil),            // 20: troupe.v1.FetchState
+	(*RestoreImages)(nil),         // 21: troupe.v1.RestoreImages
+	(*ImagesRestored)(nil),        // 22: troupe.v1.ImagesRestored
+	(*durationpb.Duration)(nil),   // 23: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 24: google.protobuf.Timestamp
+	(*emptypb.Empty)(nil),         // 25: google.protobuf.Empty
+	(*SnapshotPart)(nil),          // 26: troupe.v1.SnapshotPart
 }
 var file_disks_proto_depIdxs = []int32{
 	1,  // 0: troupe.v1.DiskList.disks:type_name -> troupe.v1.Disk
-	7,  // 1: troupe.v1.CreateTicket.root:type_name -> troupe.v1.RepositoryRoot
-	4,  // 2: troupe.v1.CopyDisk.to:type_name -> troupe.v1.Ticket
-	0,  // 3: troupe.v1.CopyDisk.mode:type_name -> troupe.v1.CopyMode
-	21, // 4: troupe.v1.CopyDisk.longest_pause:type_name -> google.protobuf.Duration
-	4,  // 5: troupe.v1.Repository.ticket:type_name -> troupe.v1.Ticket
-	8,  // 6: troupe.v1.Repository.bucket:type_name -> troupe.v1.Bucket
-	7,  // 7: troupe.v1.Repository.root:type_name -> troupe.v1.RepositoryRoot
-	6,  // 8: troupe.v1.BackUpDisk.to:type_name -> troupe.v1.Repository
-	9,  // 9: troupe.v1.BackUpDisk.hooks:type_name -> troupe.v1.BackupHook
-	21, // 10: troupe.v1.BackUpDisk.longest_pause:type_name -> google.protobuf.Duration
-	6,  // 11: troupe.v1.RestoreDisk.from:type_name -> troupe.v1.Repository
-	22, // 12: troupe.v1.Transfer.moment:type_name -> google.protobuf.Timestamp
-	21, // 13: troupe.v1.Transfer.took:type_name -> google.protobuf.Duration
-	21, // 14: troupe.v1.Transfer.paused:type_name -> google.protobuf.Duration
-	22, // 15: troupe.v1.Backup.moment:type_name -> google.protobuf.Timestamp
-	13, // 16: troupe.v1.BackupList.backups:type_name -> troupe.v1.Backup
-	6,  // 17: troupe.v1.VerifyRepository.repository:type_name -> troupe.v1.Repository
-	13, // 18: troupe.v1.RepositoryVerified.state_backups:type_name -> troupe.v1.Backup
-	6,  // 19: troupe.v1.BackUpState.to:type_name -> troupe.v1.Repository
-	6,  // 20: troupe.v1.BackUpState.images_to:type_name -> troupe.v1.Repository
-	6,  // 21: troupe.v1.FetchState.from:type_name -> troupe.v1.Repository
-	6,  // 22: troupe.v1.RestoreImages.from:type_name -> troupe.v1.Repository
-	23, // 23: troupe.v1.Disks.ListDisks:input_type -> google.protobuf.Empty
-	6,  // 24: troupe.v1.Disks.ListBackups:input_type -> troupe.v1.Repository
-	1,  // 25: troupe.v1.Disks.MakeDisk:input_type -> troupe.v1.Disk
-	1,  // 26: troupe.v1.Disks.GrowDisk:input_type -> troupe.v1.Disk
-	1,  // 27: troupe.v1.Disks.TrimDisk:input_type -> troupe.v1.Disk
-	1,  // 28: troupe.v1.Disks.RemoveDisk:input_type -> troupe.v1.Disk
-	3,  // 29: troupe.v1.Disks.CreateTicket:input_type -> troupe.v1.CreateTicket
-	5,  // 30: troupe.v1.Disks.CopyDisk:input_type -> troupe.v1.CopyDisk
-	10, // 31: troupe.v1.Disks.BackUpDisk:input_type -> troupe.v1.BackUpDisk
-	11, // 32: troupe.v1.Disks.RestoreDisk:input_type -> troupe.v1.RestoreDisk
-	15, // 33: troupe.v1.Disks.VerifyRepository:input_type -> troupe.v1.VerifyRepository
-	17, // 34: troupe.v1.Disks.BackUpState:input_type -> troupe.v1.BackUpState
-	18, // 35: troupe.v1.Disks.FetchState:input_type -> troupe.v1.FetchState
-	19, // 36: troupe.v1.Disks.RestoreImages:input_type -> troupe.v1.RestoreImages
-	2,  // 37: troupe.v1.Disks.ListDisks:output_type -> troupe.v1.DiskList
-	14, // 38: troupe.v1.Disks.ListBackups:output_type -> troupe.v1.BackupList
-	1,  // 39: troupe.v1.Disks.MakeDisk:output_type -> troupe.v1.Disk
-	1,  // 40: troupe.v1.Disks.GrowDisk:output_type -> troupe.v1.Disk
-	23, // 41: troupe.v1.Disks.TrimDisk:output_type -> google.protobuf.Empty
-	23, // 42: troupe.v1.Disks.RemoveDisk:output_type -> google.protobuf.Empty
-	4,  // 43: troupe.v1.Disks.CreateTicket:output_type -> troupe.v1.Ticket
-	12, // 44: troupe.v1.Disks.CopyDisk:output_type -> troupe.v1.Transfer
-	12, // 45: troupe.v1.Disks.BackUpDisk:output_type -> troupe.v1.Transfer
-	12, // 46: troupe.v1.Disks.RestoreDisk:output_type -> troupe.v1.Transfer
-	16, // 47: troupe.v1.Disks.VerifyRepository:output_type -> troupe.v1.RepositoryVerified
-	12, // 48: troupe.v1.Disks.BackUpState:output_type -> troupe.v1.Transfer
-	24, // 49: troupe.v1.Disks.FetchState:output_type -> troupe.v1.SnapshotPart
-	20, // 50: troupe.v1.Disks.RestoreImages:output_type -> troupe.v1.ImagesRestored
-	37, // [37:51] is the sub-list for method output_type
-	23, // [23:37] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	3,  // 1: troupe.v1.DiskList.transfers:type_name -> troupe.v1.TransferProgress
+	8,  // 2: troupe.v1.CreateTicket.root:type_name -> troupe.v1.RepositoryRoot
+	5,  // 3: troupe.v1.CopyDisk.to:type_name -> troupe.v1.Ticket
+	0,  // 4: troupe.v1.CopyDisk.mode:type_name -> troupe.v1.CopyMode
+	23, // 5: troupe.v1.CopyDisk.longest_pause:type_name -> google.protobuf.Duration
+	5,  // 6: troupe.v1.Repository.ticket:type_name -> troupe.v1.Ticket
+	9,  // 7: troupe.v1.Repository.bucket:type_name -> troupe.v1.Bucket
+	8,  // 8: troupe.v1.Repository.root:type_name -> troupe.v1.RepositoryRoot
+	7,  // 9: troupe.v1.BackUpDisk.to:type_name -> troupe.v1.Repository
+	10, // 10: troupe.v1.BackUpDisk.hooks:type_name -> troupe.v1.BackupHook
+	23, // 11: troupe.v1.BackUpDisk.longest_pause:type_name -> google.protobuf.Duration
+	12, // 12: troupe.v1.BackUpDisk.cluster_backup:type_name -> troupe.v1.ClusterBackup
+	7,  // 13: troupe.v1.RestoreDisk.from:type_name -> troupe.v1.Repository
+	24, // 14: troupe.v1.Transfer.moment:type_name -> google.protobuf.Timestamp
+	23, // 15: troupe.v1.Transfer.took:type_name -> google.protobuf.Duration
+	23, // 16: troupe.v1.Transfer.paused:type_name -> google.protobuf.Duration
+	24, // 17: troupe.v1.Backup.moment:type_name -> google.protobuf.Timestamp
+	15, // 18: troupe.v1.BackupList.backups:type_name -> troupe.v1.Backup
+	7,  // 19: troupe.v1.VerifyRepository.repository:type_name -> troupe.v1.Repository
+	15, // 20: troupe.v1.RepositoryVerified.state_backups:type_name -> troupe.v1.Backup
+	7,  // 21: troupe.v1.BackUpState.to:type_name -> troupe.v1.Repository
+	7,  // 22: troupe.v1.BackUpState.images_to:type_name -> troupe.v1.Repository
+	12, // 23: troupe.v1.BackUpState.cluster_backup:type_name -> troupe.v1.ClusterBackup
+	7,  // 24: troupe.v1.FetchState.from:type_name -> troupe.v1.Repository
+	7,  // 25: troupe.v1.RestoreImages.from:type_name -> troupe.v1.Repository
+	25, // 26: troupe.v1.Disks.ListDisks:input_type -> google.protobuf.Empty
+	7,  // 27: troupe.v1.Disks.ListBackups:input_type -> troupe.v1.Repository
+	1,  // 28: troupe.v1.Disks.MakeDisk:input_type -> troupe.v1.Disk
+	1,  // 29: troupe.v1.Disks.GrowDisk:input_type -> troupe.v1.Disk
+	1,  // 30: troupe.v1.Disks.TrimDisk:input_type -> troupe.v1.Disk
+	1,  // 31: troupe.v1.Disks.RemoveDisk:input_type -> troupe.v1.Disk
+	4,  // 32: troupe.v1.Disks.CreateTicket:input_type -> troupe.v1.CreateTicket
+	6,  // 33: troupe.v1.Disks.CopyDisk:input_type -> troupe.v1.CopyDisk
+	11, // 34: troupe.v1.Disks.BackUpDisk:input_type -> troupe.v1.BackUpDisk
+	13, // 35: troupe.v1.Disks.RestoreDisk:input_type -> troupe.v1.RestoreDisk
+	17, // 36: troupe.v1.Disks.VerifyRepository:input_type -> troupe.v1.VerifyRepository
+	19, // 37: troupe.v1.Disks.BackUpState:input_type -> troupe.v1.BackUpState
+	20, // 38: troupe.v1.Disks.FetchState:input_type -> troupe.v1.FetchState
+	21, // 39: troupe.v1.Disks.RestoreImages:input_type -> troupe.v1.RestoreImages
+	2,  // 40: troupe.v1.Disks.ListDisks:output_type -> troupe.v1.DiskList
+	16, // 41: troupe.v1.Disks.ListBackups:output_type -> troupe.v1.BackupList
+	1,  // 42: troupe.v1.Disks.MakeDisk:output_type -> troupe.v1.Disk
+	1,  // 43: troupe.v1.Disks.GrowDisk:output_type -> troupe.v1.Disk
+	25, // 44: troupe.v1.Disks.TrimDisk:output_type -> google.protobuf.Empty
+	25, // 45: troupe.v1.Disks.RemoveDisk:output_type -> google.protobuf.Empty
+	5,  // 46: troupe.v1.Disks.CreateTicket:output_type -> troupe.v1.Ticket
+	14, // 47: troupe.v1.Disks.CopyDisk:output_type -> troupe.v1.Transfer
+	14, // 48: troupe.v1.Disks.BackUpDisk:output_type -> troupe.v1.Transfer
+	14, // 49: troupe.v1.Disks.RestoreDisk:output_type -> troupe.v1.Transfer
+	18, // 50: troupe.v1.Disks.VerifyRepository:output_type -> troupe.v1.RepositoryVerified
+	14, // 51: troupe.v1.Disks.BackUpState:output_type -> troupe.v1.Transfer
+	26, // 52: troupe.v1.Disks.FetchState:output_type -> troupe.v1.SnapshotPart
+	22, // 53: troupe.v1.Disks.RestoreImages:output_type -> troupe.v1.ImagesRestored
+	40, // [40:54] is the sub-list for method output_type
+	26, // [26:40] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_disks_proto_init() }
@@ -1848,11 +2002,11 @@ func file_disks_proto_init() {
 	}
 	file_members_proto_init()
 	file_disks_proto_msgTypes[0].OneofWrappers = []any{}
-	file_disks_proto_msgTypes[2].OneofWrappers = []any{
+	file_disks_proto_msgTypes[3].OneofWrappers = []any{
 		(*CreateTicket_Disk)(nil),
 		(*CreateTicket_Folder)(nil),
 	}
-	file_disks_proto_msgTypes[5].OneofWrappers = []any{
+	file_disks_proto_msgTypes[6].OneofWrappers = []any{
 		(*Repository_Folder)(nil),
 		(*Repository_Ticket)(nil),
 		(*Repository_Bucket)(nil),
@@ -1863,7 +2017,7 @@ func file_disks_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_disks_proto_rawDesc), len(file_disks_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   20,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

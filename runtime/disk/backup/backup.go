@@ -18,7 +18,6 @@ import (
 	"slices"
 	"strconv"
 	"sync"
-	"time"
 
 	"github.com/kopia/kopia/repo"
 	"github.com/kopia/kopia/repo/blob"
@@ -26,9 +25,7 @@ import (
 	"github.com/kopia/kopia/repo/blob/webdav"
 	"github.com/kopia/kopia/repo/format"
 	"github.com/kopia/kopia/snapshot"
-	"golang.org/x/time/rate"
 
-	"github.com/troupe-sh/troupe/internal/progress"
 	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
 )
 
@@ -48,9 +45,8 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 		return encoder.Encode(report)
 	}
 	if o.ReportProgress {
-		throttle := rate.Sometimes{Interval: time.Minute}
-		ctx = progress.WithListener(ctx, func() {
-			throttle.Do(func() { _ = send(order.Report{Progress: true}) }) // sending the result fails too
+		ctx = withMeter(ctx, func(p order.Position) {
+			_ = send(order.Report{Progress: true, Position: p}) // sending the result fails too
 		})
 	}
 	// After the order, the agent sends true to confirm each pause or resume request. Anything else, including EOF,
@@ -163,6 +159,7 @@ const (
 	thinTag      = "tag:thin"
 	unlimitedTag = "tag:unlimited"
 	scheduledTag = "tag:scheduled"
+	clusterTag   = "tag:cluster-backup"
 	imagesTag    = "tag:images"
 	sequenceTag  = "tag:sequence"
 )

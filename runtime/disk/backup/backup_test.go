@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -121,6 +122,29 @@ func TestScheduleExpiresOnlyItsOwnBackups(t *testing.T) {
 		if must.Succeed(t, err, listErr); len(all) != step.want {
 			t.Errorf("step %d: got %d backups, want %d", i, len(all), step.want)
 		}
+	}
+}
+
+func TestClusterBackupExpiresOnlyItsOwnKind(t *testing.T) {
+	s := newFixture(t, order.Order{Path: treetest.Dir(t), URL: serveDir(t, treetest.Dir(t))})
+	take := func(volume string, scheduled bool, cluster *messages.ClusterBackup) string {
+		s.Volume, s.Scheduled, s.ClusterBackup = volume, scheduled, cluster
+		report, err := s.backUp()
+		must.Succeed(t, err)
+		return report.Backups[0].ID
+	}
+	keepOne := &messages.ClusterBackup{Keep: 1}
+	want := []string{take("one", true, nil), take("one", false, nil), take("predecessor", false, keepOne)}
+	take("one", false, keepOne)
+	want = append(want, take("one", false, keepOne), take("one", false, &messages.ClusterBackup{}))
+	all, err := snapshots(t.Context(), s.repo)
+	must.Succeed(t, err)
+	var got []string
+	for _, m := range all {
+		got = append(got, backupOf(m).ID)
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the backups are %v, want %v", got, want)
 	}
 }
 

@@ -46,12 +46,28 @@ func (c *capture) run(ctx context.Context) error {
 	if err := errors.Join(err, c.askAgent(order.Report{Resume: true})); err != nil {
 		return err
 	}
+	setMeter(ctx, c.position())
 	return forEachFile(ctx, c.items, func(ctx context.Context, it *item) error {
 		if it.Object != "" {
 			return nil
 		}
 		return c.store(ctx, it, spool, offsets[tree.PackPath(it.Entry.Path)])
 	})
+}
+
+// position counts the files that are already stored as done.
+func (c *capture) position() (p order.Position) {
+	for _, it := range c.items {
+		if !it.entry.HasContent() {
+			continue
+		}
+		size := it.entry.Unpack().Size
+		p.Total += size
+		if it.object != "" {
+			p.Done += size
+		}
+	}
+	return p
 }
 
 // scan rebuilds c.items. Only unchanged files keep their object.
@@ -79,6 +95,7 @@ func (c *capture) storeSettled(ctx context.Context) error {
 	if err := errors.Join(c.tree.Settle(), c.scan(ctx)); err != nil {
 		return err
 	}
+	setMeter(ctx, c.position())
 	return forEachFile(ctx, c.items, func(ctx context.Context, it *item) error {
 		if it.Object != "" || !it.Entry.Settled() {
 			return nil

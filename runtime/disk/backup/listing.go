@@ -23,7 +23,6 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"github.com/troupe-sh/troupe/internal/progress"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
@@ -107,7 +106,7 @@ type progressWriter struct {
 
 // Write implements [io.Writer].
 func (w progressWriter) Write(data []byte) (int, error) {
-	progress.Report(w.ctx)
+	advanceMeter(w.ctx, len(data))
 	return w.to.Write(data)
 }
 
@@ -129,7 +128,7 @@ func (it *item) read(ctx context.Context, r repo.Repository, consume func(data [
 		if _, err := io.ReadFull(in, part); err != nil {
 			return err
 		}
-		progress.Report(ctx)
+		advanceMeter(ctx, len(part))
 		if err := errors.Join(consume(part, at), ctx.Err()); err != nil {
 			return err
 		}

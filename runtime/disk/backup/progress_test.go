@@ -34,5 +34,8 @@ func TestProgressIsReportedOnlyOnRequest(t *testing.T) {
 		if first.Progress != requested || first.Error != "" {
 			t.Errorf("progress requested: %t, but the reports are %s", requested, out.String())
 		}
+		if want := (order.Position{Done: 4, Total: 4}); requested && first.Position != want {
+			t.Errorf("the position is %+v, want %+v", first.Position, want)
+		}
 	}
 }

@@ -22,6 +22,7 @@ func restore(ctx context.Context, r repo.Repository, o order.Order, all []*snaps
 	}
 	items, err := readListing(ctx, r, all[i].RootEntry)
 	if err == nil {
+		setMeter(ctx, order.Position{Total: all[i].Stats.TotalFileSize})
 		err = restoreFiles(ctx, r, o.Path, items)
 	}
 	if err != nil {

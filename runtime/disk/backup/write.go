@@ -83,6 +83,9 @@ func uploadSnapshot(ctx context.Context, c *capture, o order.Order) (*snapshot.M
 			thinTag: strconv.FormatBool(o.Thin), unlimitedTag: strconv.FormatBool(o.Unlimited),
 		},
 	}
+	if o.ClusterBackup != nil {
+		m.Tags[clusterTag] = "true"
+	}
 	if o.Images != "" {
 		m.Tags[imagesTag] = o.Images
 	}
@@ -103,6 +106,7 @@ func readBack(ctx context.Context, c *capture, root *snapshot.DirEntry, o order.
 	if _, err := readListing(ctx, c.writer, root); err != nil {
 		return err
 	}
+	setMeter(ctx, order.Position{Total: c.position().Total, Verifying: true})
 	return forEachFile(ctx, c.items, func(ctx context.Context, it *item) error {
 		if o.Scheduled && !it.fresh && rand.N(sampleOneIn) != 0 {
 			return nil
@@ -113,11 +117,22 @@ func readBack(ctx context.Context, c *capture, root *snapshot.DirEntry, o order.
 
 // expire deletes the oldest backups so that o.Keep remain, including the new one. A scheduled backup deletes only
 // scheduled backups of the same volume, so a re-created, empty PVC does not expire its predecessor's backups.
+// Likewise, a part of a cluster backup deletes only its own kind.
 func expire(ctx context.Context, w repo.RepositoryWriter, o order.Order, older []*snapshot.Manifest) error {
+	keep := o.Keep
+	if o.ClusterBackup != nil {
+		keep = int(o.ClusterBackup.Keep)
+	}
 	older = slices.DeleteFunc(older, func(m *snapshot.Manifest) bool {
+		if o.ClusterBackup != nil {
+			return m.Tags[clusterTag] != "true" || m.Tags[volumeTag] != o.Volume
+		}
 		return o.Scheduled && (!backupOf(m).Scheduled || m.Tags[volumeTag] != o.Volume)
 	})
-	for ; o.Keep > 0 && len(older) >= o.Keep; older = older[1:] {
+	for ; keep > 0 && len(older) >= keep; older = older[1:] {
+		if slices.Contains(o.Referenced, backupOf(older[0]).ID) {
+			continue
+		}
 		if err := w.DeleteManifest(ctx, older[0].ID); err != nil {
 			return err
 		}

@@ -55,7 +55,7 @@ func (s *Server) BackUpDisk(ctx context.Context, m *messages.BackUpDisk) (*messa
 		return s.runBackupProcess(ctx, m.To, order.Order{
 			Verb: order.BackUp, Path: w.Path, Scratch: w.Scratch,
 			Claim: w.Claim, Volume: m.Volume, Disk: w.ID, Size: w.Size, Scheduled: m.Scheduled, Keep: int(m.Keep),
-			Thin: w.Thin, Unlimited: w.Plain && s.config.Store.CanEnforceSizes(),
+			Thin: w.Thin, Unlimited: w.Plain && s.config.Store.CanEnforceSizes(), ClusterBackup: m.ClusterBackup,
 		}, func(f func(context.Context) error) error {
 			return s.withHooks(ctx, m.Hooks, func() error { return w.Pause(ctx, m.LongestPause.AsDuration(), f) })
 		})
@@ -76,7 +76,7 @@ func (s *Server) namespaceOf(id string) string {
 // RestoreDisk implements [messages.DisksServer].
 func (s *Server) RestoreDisk(ctx context.Context, m *messages.RestoreDisk) (*messages.Transfer, error) {
 	return s.transfer(ctx, m.Disk, disk.Fill, func(ctx context.Context, w *disk.Work) (order.Report, error) {
-		return s.runBackupProcess(ctx, m.From, order.Order{Verb: order.Restore, Path: w.Path, Backup: m.Backup}, nil)
+		return s.runBackupProcess(ctx, m.From, order.Order{Verb: order.Restore, Path: w.Path, Claim: w.Claim, Backup: m.Backup}, nil)
 	})
 }
 
@@ -136,7 +136,9 @@ func (s *Server) runBackupProcess(ctx context.Context, r *messages.Repository, o
 	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
 		return report, err
 	}
-	report, err = runProtocol(ctx, json.NewEncoder(in), json.NewDecoder(out), o, whilePaused, cancel)
+	tracked, forget := s.positions.track(ctx, o.Claim)
+	defer forget()
+	report, err = runProtocol(tracked, json.NewEncoder(in), json.NewDecoder(out), o, whilePaused, cancel)
 	cancel(err) // kills the process; an earlier cause takes precedence over err
 	exitErr := cmd.Wait()
 	switch cause := context.Cause(ctx); {
@@ -186,5 +188,6 @@ func readReport(ctx context.Context, decoder *json.Decoder, report *order.Report
 			return err
 		}
 		progress.Report(ctx)
+		recordPosition(ctx, report.Position)
 	}
 }

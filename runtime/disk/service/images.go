@@ -39,14 +39,20 @@ func (s *Server) backUpImages(ctx context.Context, m *messages.BackUpState) (id 
 		return "", err
 	}
 	// Image backups reuse the fields of volume backups: Volume is the cluster's UID, and Disk the images' fingerprint.
+	// Scheduled and requested state backups expire independently, so each kind has its own image backups.
+	scheduled := m.ClusterBackup == nil
 	var last order.Backup
 	for _, b := range listed.Backups {
-		if b.Volume == m.ClusterUid {
+		if b.Volume == m.ClusterUid && b.Scheduled == scheduled {
 			last = b
 		}
 	}
 	if last.Disk == fingerprint(entries) {
 		return last.ID, nil
+	}
+	referenced, err := s.referencedImages(ctx, m.To)
+	if err != nil {
+		return last.ID, err
 	}
 	err = withTempDir(s.config.Store.StagingDir(), func(dir string) error {
 		exported, exportErr := s.config.Images.Export(ctx, entries, dir, s.config.Store.HasRoom)
@@ -55,7 +61,8 @@ func (s *Server) backUpImages(ctx context.Context, m *messages.BackUpState) (id 
 		}
 		report, err := s.runBackupProcess(ctx, m.ImagesTo, order.Order{
 			Verb: order.BackUp, Path: dir, Scratch: tree.Scratch{Dir: s.config.Store.StagingDir()},
-			Claim: "images", Volume: m.ClusterUid, Disk: fingerprint(exported), Scheduled: true, Keep: int(m.Keep),
+			Claim: "images", Volume: m.ClusterUid, Disk: fingerprint(exported),
+			Scheduled: scheduled, Keep: int(m.Keep), ClusterBackup: m.ClusterBackup, Referenced: referenced,
 		}, func(f func(context.Context) error) error { return f(ctx) }) // nothing writes to dir
 		if report.Warning != "" {
 			s.config.Log.Warn("the backup of the cluster images is complete, but " + report.Warning)
@@ -66,6 +73,15 @@ func (s *Server) backUpImages(ctx context.Context, m *messages.BackUpState) (id 
 		return errors.Join(exportErr, err)
 	})
 	return last.ID, err
+}
+
+// referencedImages returns the IDs of the image backups that the state backups in a repository need.
+func (s *Server) referencedImages(ctx context.Context, states *messages.Repository) (ids []string, err error) {
+	listed, err := s.runBackupProcess(ctx, states, order.Order{Verb: order.List}, nil)
+	for _, b := range listed.Backups {
+		ids = append(ids, b.Images)
+	}
+	return ids, err
 }
 
 // fingerprint identifies a set of images.
@@ -105,7 +121,7 @@ func (s *Server) RestoreImages(ctx context.Context, m *messages.RestoreImages) (
 		if err := s.config.Store.HasRoom(listed.Backups[i].Bytes); err != nil {
 			return err
 		}
-		if _, err := s.runBackupProcess(ctx, m.From, order.Order{Verb: order.Restore, Path: dir, Backup: m.Backup}, nil); err != nil {
+		if _, err := s.runBackupProcess(ctx, m.From, order.Order{Verb: order.Restore, Path: dir, Claim: "images", Backup: m.Backup}, nil); err != nil {
 			return err
 		}
 		files, err := os.OpenRoot(dir) // a link in the backup must not lead to the host's files

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
@@ -47,7 +48,10 @@ type Server struct {
 	backups usage.Ledger[string, int] // in progress, by namespace
 	slots   usage.Ledger[string, int] // backups and restores in progress, by namespace
 
-	progress progressCounters
+	stateBackup *semaphore.Weighted // held during a backup of the cluster state
+
+	progress  progressCounters
+	positions positions
 }
 
 var (
@@ -60,7 +64,7 @@ var (
 
 // New returns a Server.
 func New(c Config) *Server {
-	return &Server{config: c, tickets: tickets{bySecret: map[string]*ticket{}}}
+	return &Server{config: c, tickets: tickets{bySecret: map[string]*ticket{}}, stateBackup: semaphore.NewWeighted(1)}
 }
 
 // errUnavailable means that another node cannot be reached or no longer accepts a ticket.
@@ -94,7 +98,7 @@ func (s *Server) diskMessage(r disk.Record) *messages.Disk {
 
 // ListDisks implements [messages.DisksServer].
 func (s *Server) ListDisks(context.Context, *emptypb.Empty) (*messages.DiskList, error) {
-	list := &messages.DiskList{}
+	list := &messages.DiskList{Transfers: s.positions.list()}
 	for _, r := range s.config.Store.List() {
 		list.Disks = append(list.Disks, s.diskMessage(r))
 	}

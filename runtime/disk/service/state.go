@@ -35,6 +35,10 @@ func (s *Server) BackUpState(ctx context.Context, m *messages.BackUpState) (done
 	if s.config.State == nil {
 		return nil, toStatus(errors.New("only a server node can back up the cluster state"))
 	}
+	if err := s.stateBackup.Acquire(ctx, 1); err != nil { // a requested backup can coincide with a scheduled one
+		return nil, toStatus(err)
+	}
+	defer s.stateBackup.Release(1)
 	err = withTempDir(s.config.RunDir, func(dir string) error {
 		if err := s.saveState(ctx, dir); err != nil {
 			return err
@@ -44,7 +48,8 @@ func (s *Server) BackUpState(ctx context.Context, m *messages.BackUpState) (done
 		// backup.
 		report, err := s.runBackupProcess(ctx, m.To, order.Order{
 			Verb: order.BackUp, Path: dir, Scratch: tree.Scratch{Dir: s.config.RunDir},
-			Claim: "state", Volume: m.ClusterUid, Disk: rand.Text(), Scheduled: true, Keep: int(m.Keep), Images: images,
+			Claim: "state", Volume: m.ClusterUid, Disk: rand.Text(), Images: images,
+			Scheduled: m.ClusterBackup == nil, Keep: int(m.Keep), ClusterBackup: m.ClusterBackup,
 		}, func(f func(context.Context) error) error { return f(ctx) }) // nothing writes to dir
 		if report.Warning != "" {
 			s.config.Log.Warn("the state backup is complete, but " + report.Warning)
@@ -75,7 +80,7 @@ func (s *Server) saveState(ctx context.Context, dir string) error {
 // FetchState implements [messages.DisksServer].
 func (s *Server) FetchState(m *messages.FetchState, to grpc.ServerStreamingServer[messages.SnapshotPart]) error {
 	return toStatus(withTempDir(s.config.RunDir, func(dir string) error {
-		if _, err := s.runBackupProcess(to.Context(), m.From, order.Order{Verb: order.Restore, Path: dir, Backup: m.Backup}, nil); err != nil {
+		if _, err := s.runBackupProcess(to.Context(), m.From, order.Order{Verb: order.Restore, Path: dir, Claim: "state", Backup: m.Backup}, nil); err != nil {
 			return err
 		}
 		files, err := os.OpenRoot(dir) // a link in the backup must not lead to the host's files

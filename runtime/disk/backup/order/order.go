@@ -58,6 +58,9 @@ type Order struct {
 	Scheduled           bool   // started by a schedule, not by a user
 	Keep                int    // the number of backups to retain; 0 retains all
 	Images              string // of a state backup: the ID of the backup of its cluster images
+
+	ClusterBackup *messages.ClusterBackup // if set, it takes the place of Scheduled and Keep
+	Referenced    []string                // the IDs of backups that must not expire
 }
 
 // Report is the final result, or a Pause or Resume request, which the agent confirms by sending true.
@@ -65,13 +68,20 @@ type Report struct {
 	Pause  bool // pause the pods
 	Resume bool // resume the pods, and confirm that they stayed paused until now
 
-	Progress bool // the operation is advancing; another report follows without a confirmation
+	Progress bool     // the operation is advancing; another report follows without a confirmation
+	Position Position // with Progress
 
 	Warning string
 	Error   string
 	Backups []Backup // all backups, or the one that was written or restored
 	Sent    int64    // bytes transferred
 	Created bool     // Verify found an empty location
+}
+
+// Position is how far a backup or restore has come, as in [messages.TransferProgress].
+type Position struct {
+	Done, Total int64
+	Verifying   bool
 }
 
 // Backup describes a point-in-time copy of a volume.
