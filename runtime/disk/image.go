@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/internal/hostfs"
 )
 
 // image is the backend that stores a disk as an ext4 file system in file, loop-mounted at root.
@@ -39,7 +40,7 @@ const (
 )
 
 func (i image) create(size int64) error {
-	if err := errors.Join(os.WriteFile(i.file, nil, 0o600), disableCopyOnWrite(i.file), os.Truncate(i.file, size)); err != nil {
+	if err := errors.Join(os.WriteFile(i.file, nil, 0o600), hostfs.DisableCopyOnWrite(i.file), os.Truncate(i.file, size)); err != nil {
 		return err
 	}
 	// A new file reads as zeros, so nothing has to be cleared. "-T default" avoids the layout for tiny file systems,
@@ -95,12 +96,14 @@ func (i image) mount() error {
 
 func (i image) mountOptions() string {
 	// Zeroing the inode tables would punch holes into reserved space, and so would discarding.
-	const options = "noinit_itable,errors=remount-ro"
+	//
+	// By default, ext4 keeps running after a full host has failed a write, and leaves the blocks marked as unwritten.
+	// A repeated write to them is then lost, although its fsync succeeds. nodioread_nolock avoids that mark, and
+	// data_err=abort stops the file system, so that a remount discards what only the page cache has. Every image needs
+	// both, because ZFS has no reservations, and a snapshot or a reflink defeats one unnoticed.
+	const options = "noinit_itable,errors=remount-ro,nodioread_nolock,data_err=abort"
 	if i.thin {
-		// By default, ext4 keeps running after a full host has failed a write, and leaves the blocks marked as unwritten.
-		// A repeated write to them is then lost, although its fsync succeeds. nodioread_nolock avoids that mark, and
-		// data_err=abort stops the file system, so that a remount discards what only the page cache has.
-		return options + ",discard,nodioread_nolock,data_err=abort"
+		return options + ",discard"
 	}
 	return options
 }
@@ -212,13 +215,14 @@ func (i image) reserve(size int64) error {
 		return err
 	}
 	defer f.Close()
-	if err := unix.Fallocate(int(f.Fd()), 0, 0, size); err != nil && !errors.Is(err, unix.EOPNOTSUPP) {
+	if err := hostfs.Reserve(f, size); err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		return fmt.Errorf("reserve space for %s: %w", i.file, err)
 	}
 	return nil
 }
 
 func (i image) trim() error {
+	defer hostfs.CommitFreedSpace(filepath.Dir(i.file))
 	all := struct{ start, length, least uint64 }{length: math.MaxUint64}
 	if err := ioctl(i.root, ioctlTrim, unsafe.Pointer(&all)); !errors.Is(err, unix.EOPNOTSUPP) {
 		return err

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/hostfs"
 	"github.com/troupe-sh/troupe/runtime/volume/health"
 )
 
@@ -35,9 +36,10 @@ type Detach func(context.Context, User) error
 
 // remountState tracks the remounts of an image.
 type remountState struct {
-	unfinished atomic.Bool  // a remount is running, or has failed
-	deletions  atomic.Int32 // running calls of Modify on a full host
-	notBefore  time.Time    // of the next automatic remount; under disk.mu
+	unfinished  atomic.Bool  // a remount is running, or has failed
+	deletions   atomic.Int32 // running calls of Modify on a full host
+	notBefore   time.Time    // of the next automatic remount; under disk.mu
+	hostWasFull bool         // since the last remount; under disk.mu
 }
 
 func (s *Store) hostIsFull() bool {
@@ -48,7 +50,11 @@ func (s *Store) hostIsFull() bool {
 // failedImage returns d's image, and whether it rejects writes and a full host can be the cause.
 func (d *disk) failedImage() (i image, failed bool) {
 	i, isImage := d.backend().(image)
-	if !isImage || d.removed || i.isReserved(d.record.Load().Size) {
+	if !isImage || d.removed {
+		return i, false
+	}
+	// An image still looks reserved after a snapshot or a reflink has shared its blocks.
+	if i.isReserved(d.record.Load().Size) && !d.remount.hostWasFull {
 		return i, false
 	}
 	if !i.mounted() {
@@ -66,6 +72,7 @@ func (s *Store) recoverFromFullHost(d *disk) {
 	}
 	if s.hostIsFull() { // the image may become read-only only at its next write, when the host has space again
 		d.remount.notBefore = time.Time{}
+		d.remount.hostWasFull = true
 		return
 	}
 	if i, failed := d.failedImage(); failed && time.Now().After(d.remount.notBefore) {
@@ -96,6 +103,7 @@ func (s *Store) remountImage(d *disk, i image) error {
 		return err
 	}
 	d.remount.unfinished.Store(false)
+	d.remount.hostWasFull = false
 	d.discards = false // failed writes can leave allocated blocks behind
 	return nil
 }
@@ -161,6 +169,7 @@ func (s *Store) AwaitRemount(u User) error {
 func (s *Store) Modify(ctx context.Context, id string, f func(ctx context.Context, dir string) error) error {
 	d := s.lookup(id)
 	if d == nil || !d.isImage() {
+		defer hostfs.CommitFreedSpace(s.dir)
 		return s.ViewInTurn(ctx, id, f)
 	}
 	if s.hostIsFull() {

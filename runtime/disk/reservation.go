@@ -1,5 +1,7 @@
 package disk
 
+import "github.com/troupe-sh/troupe/internal/hostfs"
+
 // reservation is the state of a disk's last check.
 type reservation struct {
 	allocated int64 // the image's bytes on the host after the last reservation; less than its size if the host compresses
@@ -44,5 +46,5 @@ func (s *Store) GrowsIn(id string) string {
 
 // isReserved reports whether an image of the given size can be written to while the host is full.
 func (i image) isReserved(size int64) bool {
-	return !i.thin && i.allocated() >= size && !copiesOnWrite(i.file)
+	return !i.thin && i.allocated() >= size && !hostfs.CopiesOnWrite(i.file)
 }

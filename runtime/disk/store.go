@@ -14,13 +14,13 @@ import (
 	"time"
 
 	"github.com/moby/sys/userns"
-	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/atomicfile"
+	"github.com/troupe-sh/troupe/internal/hostfs"
 	"github.com/troupe-sh/troupe/internal/usage"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
@@ -233,11 +233,8 @@ func (s *Store) spaceFor(d *disk) (int64, error) {
 
 // freeSpace returns the file system's available bytes, and how many of them must stay free.
 func (s *Store) freeSpace() (free, spare int64, err error) {
-	var stat unix.Statfs_t
-	if err := unix.Statfs(s.dir, &stat); err != nil {
-		return 0, 0, fmt.Errorf("stat %s: %w", s.dir, err)
-	}
-	return int64(stat.Bavail) * stat.Bsize, host.StorageLeast(int64(stat.Blocks) * stat.Bsize), nil
+	free, total, err := hostfs.Space(s.dir)
+	return free, host.StorageLeast(total), err
 }
 
 // StagingDir is for temporary files that are too large for memory. No disk can have its name.
@@ -336,6 +333,7 @@ func (s *Store) Remove(known Record) error {
 		d.senderCache.Close()
 		// Deleting a directory's files can take minutes, during which s.spaceMu would keep other pods from starting.
 		_ = erase(d.dir) // repeated below
+		hostfs.CommitFreedSpace(s.dir)
 		return nil
 	})
 	if keep || err != nil && !errors.Is(err, ErrNotFound) {

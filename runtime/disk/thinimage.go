@@ -68,6 +68,7 @@ func (s *Store) useSpare(d *disk) error {
 	if !s.hostIsFull() {
 		return nil
 	}
+	_ = os.Truncate(d.path(spareFile), 0) // XFS frees a deleted file in the background; the file may not exist
 	err := d.releaseSpare()
 	_ = syncFileSystem(d.dir) // commits the deletion; it can report the failed writes of other programs
 	return err

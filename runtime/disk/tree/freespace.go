@@ -5,8 +5,7 @@ import (
 	"fmt"
 	"os"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/troupe-sh/troupe/internal/hostfs"
 	"github.com/troupe-sh/troupe/runtime/disk/spill"
 )
 
@@ -21,11 +20,11 @@ type Scratch struct {
 
 // Room returns [ErrNoRoom] if writing n bytes would leave less than s.Spare free.
 func (s Scratch) Room(n int64) error {
-	var stat unix.Statfs_t
-	if err := unix.Statfs(s.Dir, &stat); err != nil {
-		return pathError("stat", s.Dir, err)
+	available, _, err := hostfs.Space(s.Dir)
+	if err != nil {
+		return err
 	}
-	if int64(stat.Bavail)*stat.Bsize-n < s.Spare {
+	if available-n < s.Spare {
 		return fmt.Errorf("%w in %s to stage the changes being transferred: free disk space there", ErrNoRoom, s.Dir)
 	}
 	return nil

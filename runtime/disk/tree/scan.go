@@ -184,6 +184,9 @@ func (s *scan) readEntry(parent *os.File, name, relPath string) (e Entry, err er
 // attrMax is the kernel's size limit for an extended attribute, and for the list of their names.
 const attrMax = 64 << 10
 
+// hostAttrs are specific to a host or its file system, so they are not copied. XFS lists each ACL under a second name.
+var hostAttrs = []string{"security.selinux", "btrfs.compression", "trusted.SGI_ACL_FILE", "trusted.SGI_ACL_DEFAULT"}
+
 func attrNames(file string) ([]string, error) {
 	n, err := unix.Llistxattr(file, nil) // only queries the size of the list
 	if n == 0 || errors.Is(err, unix.ENOTSUP) {
@@ -193,8 +196,8 @@ func attrNames(file string) ([]string, error) {
 	if n, err = unix.Llistxattr(file, list); err != nil {
 		return nil, err
 	}
-	// An SELinux label is specific to the host, so it is not copied.
-	return slices.DeleteFunc(strings.Split(string(list[:n]), "\x00"), func(name string) bool { return name == "" || name == "security.selinux" }), nil
+	names := strings.Split(string(list[:n]), "\x00")
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" || slices.Contains(hostAttrs, name) }), nil
 }
 
 func attrs(file string, buffer []byte) (map[string]string, error) {

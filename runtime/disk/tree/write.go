@@ -105,7 +105,9 @@ func setAttrs(file string, want map[string]string) error {
 		}
 	}
 	for name, value := range want {
-		err = errors.Join(err, unix.Lsetxattr(file, name, []byte(value), 0))
+		if !slices.Contains(hostAttrs, name) { // a backup from an earlier release can have them
+			err = errors.Join(err, unix.Lsetxattr(file, name, []byte(value), 0))
+		}
 	}
 	return err
 }
