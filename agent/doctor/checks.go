@@ -40,6 +40,7 @@ var checks = []check{
 	{"containerd", containerdVersion},
 	{"runc", runc},
 	{"disk", disk},
+	{volumesCheck, volumeReservations},
 	{"memory", memory},
 	{"limits", limits},
 	{"clock", clock},

@@ -30,6 +30,7 @@ type fakeHost struct {
 	links         error
 	nftables      error
 	queue         error
+	reserveErr    error
 	firewalls     netproxy.Admission
 	networks      []host.Network
 	networks6     []host.Network
@@ -120,6 +121,7 @@ func (f *fakeHost) Output(context.Context, string, ...string) (string, error) {
 }
 
 func (f *fakeHost) Room(dir string) (Room, error)                      { return f.rooms[dir], nil }
+func (f *fakeHost) reserveSpace(string) error                          { return f.reserveErr }
 func (f *fakeHost) OpenFiles() (uint64, error)                         { return f.openFiles, nil }
 func (f *fakeHost) Root() bool                                         { return f.root }
 func (f *fakeHost) Namespaces() error                                  { return f.namespaces }
@@ -265,6 +267,7 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 		"few free inodes": {"disk", Warn, "3 of 1000 inodes", "unneeded files", func(f *fakeHost, _ *Subject) {
 			f.rooms["/data"] = Room{Free: 50 << 30, Total: 100 << 30, FreeFiles: 3, TotalFiles: 1000}
 		}},
+		"no reservations":          {"volumes", Warn, "/data/volumes cannot reserve", "zvol", func(f *fakeHost, _ *Subject) { f.reserveErr = errors.ErrUnsupported }},
 		"a full run directory":     {"disk", Fail, "/run/t", "--run-dir", func(f *fakeHost, _ *Subject) { f.rooms["/run/t"] = Room{Free: 1 << 20} }},
 		"a disk too full for pods": {"disk", Fail, "no new pods", "--data-dir", func(f *fakeHost, _ *Subject) { f.rooms["/data"] = Room{Free: 7 << 30, Total: 100 << 30} }},
 		"little memory":            {"memory", Warn, "195 MiB", "memory", func(f *fakeHost, _ *Subject) { f.files["/proc/meminfo"] = "MemAvailable: 200000 kB\n" }},

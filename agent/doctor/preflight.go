@@ -19,8 +19,9 @@ func Preflight(ctx context.Context, p Probe, s Subject) []Finding {
 	findings := make([]Finding, len(checks))
 	var running sync.WaitGroup
 	for i, c := range checks {
-		// queueCheck is skipped because it only warns, and loads kernel modules.
-		if !slices.Contains(agentChecks, c.name) && c.name != queueCheck {
+		// These two only warn, so they are not worth loading kernel modules or writing to the disk.
+		hasSideEffects := c.name == queueCheck || c.name == volumesCheck
+		if !slices.Contains(agentChecks, c.name) && !hasSideEffects {
 			running.Go(func() { findings[i] = c.run(ctx, e) })
 		}
 	}
