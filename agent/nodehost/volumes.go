@@ -80,6 +80,7 @@ func (n *Node) storage(ctx context.Context) (*volume.Storage, error) {
 		Settings: external.Settings{Node: o.Name, Dir: filepath.Clean(o.KubeletDir), RunDir: filepath.Join(o.RunDir, "mounts")},
 		DataDir:  o.DataDir, Log: n.Agent.Log, API: apiProxy, Monitor: n.Monitor,
 	})
+	n.Agent.Metrics.MustRegister(mounter.Metrics())
 	return &volume.Storage{
 		API: client, Log: n.Agent.Log, Disks: n.Disks, RunDir: filepath.Join(o.RunDir, "claims"), External: mounter,
 		Counts: n.isActivePod, Pod: n.boundPod,

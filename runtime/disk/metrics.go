@@ -5,31 +5,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/runtime/internal/volumestats"
 )
 
-// gauges have kubelet's names, which dashboards and alerts query.
-var gauges = []struct {
-	desc  *prometheus.Desc
-	value func(*unix.Statfs_t) uint64
-}{
-	{gauge("capacity_bytes", "Capacity of the volume in bytes."), func(s *unix.Statfs_t) uint64 { return s.Blocks * uint64(s.Bsize) }},
-	{gauge("used_bytes", "Bytes used in the volume."), func(s *unix.Statfs_t) uint64 { return (s.Blocks - s.Bfree) * uint64(s.Bsize) }},
-	{gauge("available_bytes", "Bytes available in the volume."), func(s *unix.Statfs_t) uint64 { return s.Bavail * uint64(s.Bsize) }},
-	{gauge("inodes", "Maximum number of inodes in the volume."), func(s *unix.Statfs_t) uint64 { return s.Files }},
-	{gauge("inodes_used", "Inodes used in the volume."), func(s *unix.Statfs_t) uint64 { return s.Files - s.Ffree }},
-	{gauge("inodes_free", "Inodes free in the volume."), func(s *unix.Statfs_t) uint64 { return s.Ffree }},
-}
-
-func gauge(name, help string) *prometheus.Desc {
-	return prometheus.NewDesc("kubelet_volume_stats_"+name, help, []string{"namespace", "persistentvolumeclaim"}, nil)
-}
-
 // Describe implements [prometheus.Collector].
-func (*Store) Describe(to chan<- *prometheus.Desc) {
-	for _, g := range gauges {
-		to <- g.desc
-	}
-}
+func (*Store) Describe(to chan<- *prometheus.Desc) { volumestats.Describe(to) }
 
 // Collect implements [prometheus.Collector]. It reports only disks that pods use.
 func (s *Store) Collect(to chan<- prometheus.Metric) {
@@ -42,8 +24,11 @@ func (s *Store) Collect(to chan<- prometheus.Metric) {
 		}
 		reported[claim] = true
 		namespace, name, _ := strings.Cut(claim, "/")
-		for _, g := range gauges {
-			to <- prometheus.MustNewConstMetric(g.desc, prometheus.GaugeValue, float64(g.value(&stat)), namespace, name)
-		}
+		blockSize := uint64(stat.Bsize)
+		volumestats.Usage{
+			Claim:  types.NamespacedName{Namespace: namespace, Name: name},
+			Bytes:  volumestats.Amounts{Total: stat.Blocks * blockSize, Used: (stat.Blocks - stat.Bfree) * blockSize, Available: stat.Bavail * blockSize},
+			Inodes: volumestats.Amounts{Total: stat.Files, Used: stat.Files - stat.Ffree, Available: stat.Ffree},
+		}.Collect(to)
 	}
 }

@@ -39,6 +39,7 @@ type mounter struct {
 	host    *host
 	pods    *pods
 	manager volumemanager.VolumeManager
+	usage   usageCache
 }
 
 // Ping shows that the mounter responds. net/rpc requires the arguments.

@@ -55,7 +55,7 @@ func (driver) NodeGetInfo(context.Context, *csi.NodeGetInfoRequest) (*csi.NodeGe
 
 // NodeGetCapabilities implements [csi.NodeServer].
 func (driver) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesRequest) (*csi.NodeGetCapabilitiesResponse, error) {
-	return &csi.NodeGetCapabilitiesResponse{}, nil
+	return &csi.NodeGetCapabilitiesResponse{Capabilities: []*csi.NodeServiceCapability{statsCapability}}, nil
 }
 
 // NodePublishVolume implements [csi.NodeServer]. It writes the request's secrets and contexts to the file "told"
