@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
@@ -47,9 +48,19 @@ func (s *state) evict(pod *corev1.Pod, node *corev1.Node, version uint64, now ti
 		return nil
 	}
 	return []command.Change{
-		command.BeginDelete(withDisruption(pod, "DeletionByTaintManager", "The pod's node has a NoExecute taint", now), now),
+		s.beginEviction(withDisruption(pod, "DeletionByTaintManager", "The pod's node has a NoExecute taint", now), now),
 		command.Event(pod, reconcile.Lookup(s.hub), "taint-eviction-controller", "", corev1.EventTypeNormal, "TaintManagerEviction", "Marking for deletion Pod "+pod.Namespace+"/"+pod.Name, now),
 	}
+}
+
+// beginEviction deletes the pod gracefully. A grace period of zero removes a pod immediately, and so releases its
+// attachments while it may still be running. A pod that depends on those gets one second instead.
+func (s *state) beginEviction(pod *corev1.Pod, now time.Time) command.Change {
+	if ptr.Deref(pod.Spec.TerminationGracePeriodSeconds, 0) == 0 && s.isGuardedByAttachment(pod) {
+		terminating, _ := api.BeginDelete(pod, new(int64(1)), now)
+		return command.Replace(pod, terminating)
+	}
+	return command.BeginDelete(pod, now)
 }
 
 // needsNoConfirmation reports whether the pod can be abandoned on an unreachable node. A bare pod

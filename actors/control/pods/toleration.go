@@ -74,12 +74,14 @@ func (s *state) toleration(pod *corev1.Pod, node *corev1.Node, t corev1.Taint) t
 	if unreachable {
 		timeout = timeouts.Unreachable
 	}
+	guarded := unreachable && s.isGuardedByAttachment(pod)
+	// exclusiveUse finds what two pods must not share: a single-node volume, or the name of a StatefulSet's pod.
+	exclusive := api.AtMostOnce(pod) || s.exclusiveUse(pod) != ""
+	unsafeToEvict := exclusive && !guarded
 	switch stopped := s.isStopped(pod, node); {
 	case t.Key == witness.Taint && witness.Is(node): // a witness only votes, and runs no pods
 		return 0
-	// The pod may still be running, and a second instance would be unsafe. exclusiveUse finds what two pods must not
-	// share: a single-node volume, or the name of a StatefulSet's pod.
-	case unreachable && !stopped && (api.AtMostOnce(pod) || s.exclusiveUse(pod) != ""):
+	case unreachable && !stopped && unsafeToEvict: // the pod may still be running
 		return forever
 	case stopped && displaced.MayBeRunning(pod): // its toleration must not block its namespace's other at-most-once pods
 		return 0
@@ -94,6 +96,8 @@ func (s *state) toleration(pod *corev1.Pod, node *corev1.Node, t corev1.Taint) t
 	case !unreachable && shutdown.Affects(pod):
 		// The node has begun to stop the pod for a host shutdown, so there is no recovery to wait for.
 		return 0
+	case guarded: // a replacement could not start sooner, because it waits for the volume
+		return max(timeout, kubernetesToleration)
 	case s.isReplica(pod) || api.AtMostOnce(pod):
 		return timeout
 	}

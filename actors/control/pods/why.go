@@ -82,6 +82,8 @@ func (s *state) explainUnreachable(pod *corev1.Pod, node *corev1.Node) *messages
 	case !hasNoExecuteTaint(node, corev1.TaintNodeUnreachable) || isOutOfService(node) || s.isStopped(pod, node): // gets the general reason below
 	case api.AtMostOnce(pod):
 		r = why.Waiting(catalog.NodeUnreachable, "may still be running on node %s, which is unreachable: it is not replaced until the node's lease has expired", node.Name)
+	case s.isGuardedByAttachment(pod):
+		r = s.explainAttached(pod, node)
 	case exclusive != "":
 		causes = append(causes, s.claimCauses(pod)...)
 		r = why.Stuck(catalog.NodeUnreachable, "may still be running on node %s, which is unreachable, and no second pod may use %s: wait for the node, or %s", node.Name, exclusive, liveness.Fencing(node.Name))
@@ -96,6 +98,23 @@ func (s *state) explainUnreachable(pod *corev1.Pod, node *corev1.Node) *messages
 		r = why.Since(why.Stuck(catalog.NodeUnreachable, "is on node %s, which is unreachable", node.Name), nodecondition.Ready(node).LastTransitionTime.Time, s.evictAt)
 	}
 	return why.For(r, causes...)
+}
+
+// explainAttached describes a pod whose CSI volumes are attached to an unreachable node.
+func (s *state) explainAttached(pod *corev1.Pod, node *corev1.Node) *messages.Reason {
+	var eviction string
+	var evictAt time.Time
+	switch {
+	case pod.DeletionTimestamp != nil:
+		eviction = "is Terminating, but "
+	case s.evictionBlocker != "":
+		eviction = "is not evicted, because a replacement could not run (" + s.evictionBlocker + "). It "
+	case !s.evictAt.IsZero():
+		eviction, evictAt = "will be evicted, but ", s.evictAt
+	}
+	r := why.Stuck(catalog.NodeUnreachable, "%smay still be running on node %s, which is unreachable, so %s stays attached there: wait for the node, or %s",
+		eviction, node.Name, s.exclusiveUse(pod), liveness.Fencing(node.Name))
+	return why.Since(r, nodecondition.Ready(node).LastTransitionTime.Time, evictAt)
 }
 
 // claimCauses refers to the pod's local PVCs, whose explanations describe how to fail over.
