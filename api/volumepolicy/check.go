@@ -5,6 +5,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api/persistent"
 )
@@ -36,7 +37,8 @@ func Unfit(c *corev1.PersistentVolumeClaim) string {
 	switch s := c.Spec; {
 	case s.VolumeMode != nil && *s.VolumeMode == corev1.PersistentVolumeBlock:
 		return "spec.volumeMode: the StorageClass does not support Block; use a local PersistentVolume or a CSI driver"
-	case s.DataSource != nil || s.DataSourceRef != nil:
+	case s.DataSource != nil && isCloneOrSnapshot(s.DataSource.APIGroup, s.DataSource.Kind),
+		s.DataSourceRef != nil && isCloneOrSnapshot(s.DataSourceRef.APIGroup, s.DataSourceRef.Kind):
 		return `spec.dataSource: the StorageClass does not support clones or snapshots; use "troupe volume restore --of" to fill a PVC from another PVC's backup`
 	case s.Selector != nil:
 		return "spec.selector: no PersistentVolume has those labels, and a PVC with a selector is not provisioned dynamically; create the PersistentVolume, or remove the selector"
@@ -46,4 +48,16 @@ func Unfit(c *corev1.PersistentVolumeClaim) string {
 		return "spec.resources.requests.storage: the StorageClass supports only sizes below 16Ti; request less"
 	}
 	return ""
+}
+
+// isCloneOrSnapshot reports whether a data source is one that the provisioner has to copy. Any other source belongs
+// to a volume populator.
+func isCloneOrSnapshot(apiGroup *string, kind string) bool {
+	switch ptr.Deref(apiGroup, corev1.GroupName) {
+	case corev1.GroupName:
+		return kind == "PersistentVolumeClaim"
+	case "snapshot.storage.k8s.io":
+		return kind == "VolumeSnapshot"
+	}
+	return false
 }

@@ -89,6 +89,8 @@ func (c *claim) step(pvc *corev1.PersistentVolumeClaim, class *storagev1.Storage
 	case unsupported != "":
 		c.failure = unsupported
 		return []command.Change{event(c.hub, pvc, corev1.EventTypeWarning, failureReasons[provisioning], unsupported, c.now)}
+	case pvc.Spec.DataSourceRef != nil:
+		// A volume populator fills a temporary PVC on the selected node, and then binds that PVC's volume to this one.
 	case hasFinalizer && composelabels.IsManaged(pvc) && !c.hasNoOrphans():
 	// A Compose app must not start on an empty volume beside its data.
 	case hasFinalizer:

@@ -58,6 +58,9 @@ func (c *claim) explainPending(pvc *corev1.PersistentVolumeClaim, class *storage
 		return why.Stuck(catalog.ClassNotFound, "has no volume: no PersistentVolume matches it, and there is no StorageClass %q to provision one", storagehelpers.GetPersistentVolumeClaimClass(pvc))
 	case search != nil && search.err != nil:
 		return why.Stuck(catalog.ProvisioningFailed, "gets no empty volume, because %v", search.err)
+	case ours && node != "" && pvc.Spec.DataSourceRef != nil:
+		source := pvc.Spec.DataSourceRef
+		return why.Waiting(catalog.Provisioning, "is waiting for a volume populator to fill it from %s %s: check that the populator is running, and see its temporary PVC and pod", source.Kind, source.Name)
 	case ours && node != "":
 		return why.Waiting(catalog.Provisioning, "is being provisioned on node %s", node)
 	case ours && c.failure != "":
