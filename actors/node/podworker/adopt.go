@@ -92,6 +92,7 @@ func (s *state) adopt(found []container.Container) []effect {
 		c.initialized = i < initialized
 		allExited := !slices.ContainsFunc(existing, func(c container.Container) bool { return c.State != container.Exited })
 		c.adoptedExited = len(existing) > 0 && allExited
+		c.resetsBackoff = c.adoptedExited && s.sandbox.phase != ready
 		if !blocked || len(existing) > 0 || c.role == pod.Ephemeral {
 			effects = append(effects, s.spawn(part.Name))
 		}

@@ -33,6 +33,7 @@ type child struct {
 	signalHeld        bool                  // that pod.Stop had HoldSignal
 
 	adoptedExited  bool // it had containers at adoption, and all had exited
+	resetsBackoff  bool // its sandbox was gone too, as after a reboot or "troupe down", so that exit was no crash
 	preStopStarted bool // possibly before an agent restart
 	signaled       bool // the stop signal was sent, possibly before an agent restart
 }
@@ -116,6 +117,10 @@ func (s *state) sendRun(m lookupResult, now time.Time) []effect {
 		return nil
 	}
 	c.phase = running
+	if c.resetsBackoff {
+		c.resetsBackoff = false
+		m.checkpoint = withoutBackoff(m.checkpoint, m.found)
+	}
 	betweenSandboxes := s.phase == preparing && s.sandbox.recreations > 0
 	if c.role == pod.Init && betweenSandboxes {
 		m.found = nil // they are being purged, and their success does not count in the next sandbox

@@ -7,6 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 // loadContainerCheckpoint reads the checkpoint for a worker that adopts found. Its result is a lookupResult.
@@ -24,4 +25,16 @@ func withCheckpoint(ctx context.Context, c Config, uid types.UID, m lookupResult
 		c.Log.Warn("failed to read a container's checkpoint", slog.String("pod", string(uid)), slog.String("container", m.name), slog.Any("error", err))
 	}
 	return m
+}
+
+// withoutBackoff returns a checkpoint with which the newest container in found restarts immediately. Without any, its
+// worker would estimate the back-off from the restart count.
+func withoutBackoff(saved pod.ContainerCheckpoint, found []container.Container) pod.ContainerCheckpoint {
+	for _, c := range found {
+		if c.Attempt > saved.Attempt {
+			saved = pod.ContainerCheckpoint{Attempt: c.Attempt}
+		}
+	}
+	saved.Streak = 0
+	return saved
 }
