@@ -36,6 +36,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/resolver"
 	"github.com/troupe-sh/troupe/actors/node/snapshots"
 	"github.com/troupe-sh/troupe/actors/node/usage"
+	"github.com/troupe-sh/troupe/actors/node/volumes"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
@@ -191,6 +192,7 @@ type NodeDeps struct {
 	Runtime   container.Runtime
 	Layers    eviction.Layers // can be nil
 	Volumes   Volumes
+	External  volumes.External // may be nil
 	Probes    Probes
 	Disk      Disk
 	Machine   pod.Machine   // the node's settings that shape its pods, such as cluster DNS

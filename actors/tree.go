@@ -166,7 +166,7 @@ func Node(d NodeDeps, features ...supervise.Node) supervise.Node {
 	podWorker := podworker.New(d.podWorkerConfig(containerWorker, prober))
 	children := []supervise.Node{
 		supervise.Leaf("images", "pulls and garbage-collects images", images.New(d.imagesConfig())),
-		supervise.Leaf("volumes", "mounts and unmounts pod volumes", volumes.New(volumes.Config{Kernel: d.Kernel, Port: d.Volumes})),
+		supervise.Leaf("volumes", "mounts and unmounts pod volumes", volumes.New(volumes.Config{Kernel: d.Kernel, Port: d.Volumes, External: d.External})),
 		supervise.Leaf("heartbeat", "sends this node's heartbeats to the leader", heartbeat.New(d.heartbeatConfig())),
 		supervise.Leaf("routes", "maintains routes to pods on other nodes", routes.New(d.routesConfig())),
 		supervise.Leaf("firewall", "adds allow rules for pod traffic to the host's firewalls", firewall.New(d.firewallConfig())),

@@ -6,10 +6,13 @@ import (
 
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/kit/shutdown"
+	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 const (
 	shutdownPoll = 100 * time.Millisecond
+	// firstStepWait is how long [Agent.StopPods] waits for node/pods to begin.
+	firstStepWait = 20 * time.Second
 	// ShutdownOverrun is how much longer than its grace period [Agent.ShutDown] can take, to kill
 	// containers and write the last status.
 	ShutdownOverrun = 10 * time.Second
@@ -18,17 +21,28 @@ const (
 // ShutDown marks the node as not ready and stops its pods in order of priority. Of grace, critical
 // is reserved for critical pods. The agent starts no pods afterwards, so it must exit.
 func (a *Agent) ShutDown(ctx context.Context, grace, critical time.Duration) error {
-	deadline := time.Now().Add(grace)
-	ctx, cancel := context.WithDeadline(ctx, deadline.Add(ShutdownOverrun))
-	defer cancel()
-	for {
-		r := shutdown.Request{Left: time.Until(deadline), Critical: critical}
+	return a.stopPods(ctx, shutdown.Request{Left: grace, Critical: critical})
+}
+
+// StopPods is [Agent.ShutDown] without a limit for the whole node: the containers of each priority get grace.
+func (a *Agent) StopPods(ctx context.Context, grace time.Duration) error {
+	return a.stopPods(ctx, shutdown.Request{Left: firstStepWait, Grace: max(grace, pod.MinGrace)})
+}
+
+func (a *Agent) stopPods(ctx context.Context, r shutdown.Request) error {
+	deadline := time.Now().Add(r.Left)
+	for time.Since(deadline) < ShutdownOverrun {
+		r.Left = time.Until(deadline)
 		// The machine actor reports the node as not ready, and the pods actor stops the pods. The requests
 		// are repeated and errors ignored, because an actor that is restarting misses its request.
 		a.System.Root.Send(a.System.NewLocalPID(actors.MachinePath), r)
 		reply, _ := a.System.Root.RequestFuture(a.System.NewLocalPID(actors.PodsPath), r, time.Second).Result()
-		if progress, _ := reply.(shutdown.Progress); progress.Done {
+		progress, _ := reply.(shutdown.Progress)
+		if progress.Done {
 			return nil
+		}
+		if r.Grace > 0 && progress.StepLeft > 0 {
+			deadline = time.Now().Add(progress.StepLeft)
 		}
 		select {
 		case <-ctx.Done():
@@ -36,4 +50,5 @@ func (a *Agent) ShutDown(ctx context.Context, grace, critical time.Duration) err
 		case <-time.After(shutdownPoll):
 		}
 	}
+	return context.DeadlineExceeded
 }

@@ -277,9 +277,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	if signaled.Err() == nil { // a component called exit
 		return manager.Failed(context.Cause(ctx))
 	}
-	if manager.HostIsShuttingDown(running) {
-		stopPods(running, a, s, manager)
-	}
+	stopPodsIfRequested(running, a, s, manager)
 	a.Features.Stopping()
 	manager.Signaled()
 	return nil

@@ -113,6 +113,19 @@ func statusLine(a *agent.Agent) string {
 	return "Node " + a.Node + " is running"
 }
 
+// stopPodsIfRequested terminates the pods if the agent's SIGTERM is meant for them too.
+func stopPodsIfRequested(ctx context.Context, a *agent.Agent, s *settings.Settings, manager *servicemanager.Manager) {
+	switch grace, byDown := s.Dirs().TakePodStop(); {
+	case byDown:
+		a.Log.Info("terminating the pods and unmounting their external volumes", "grace_period", grace)
+		if err := a.StopPods(ctx, grace); err != nil {
+			a.Log.Warn("some pods may still be running", "error", err)
+		}
+	case manager.HostIsShuttingDown(ctx):
+		stopPods(ctx, a, s, manager)
+	}
+}
+
 // stopPods terminates the pods for a host shutdown, while all parts of the agent still work.
 func stopPods(ctx context.Context, a *agent.Agent, s *settings.Settings, manager *servicemanager.Manager) {
 	c := s.Shutdown

@@ -151,9 +151,11 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if deps.Volumes, err = n.openVolumes(ctx, deps.Machine); err != nil {
+	volumes, err := n.openVolumes(ctx, deps.Machine)
+	if err != nil {
 		return nil, err
 	}
+	deps.Volumes, deps.External = volumes, volumes
 	n.Services, deps.KubeletPort = c.API.KubeletAPI(ctx, deps.Machine.Addrs, deps.Private)
 	reserved := &host.Reservations{Ranges: c.Agent.Ranges(), APIPort: uint16(s.Port), KubeletPort: deps.KubeletPort, Public: deps.Public, Private: deps.Private}
 	reserved.ConsulHost, reserved.ConsulPort = s.ConsulEndpoint()

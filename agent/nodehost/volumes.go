@@ -77,7 +77,7 @@ func (n *Node) storage(ctx context.Context) (*volume.Storage, error) {
 	}
 	o := n.Settings
 	mounter := external.New(ctx, external.Config{
-		Settings: external.Settings{Node: o.Name, Dir: filepath.Clean(o.KubeletDir), RunDir: filepath.Join(o.RunDir, "mounts")},
+		Settings: external.Settings{Node: o.Name, Dir: filepath.Clean(o.KubeletDir), RunDir: o.Dirs().ExternalMounts()},
 		DataDir:  o.DataDir, Log: n.Agent.Log, API: apiProxy, Monitor: n.Monitor,
 	})
 	n.Agent.Metrics.MustRegister(mounter.Metrics())

@@ -120,7 +120,7 @@ func podForMounter(p *corev1.Pod, volumes []corev1.Volume) *corev1.Pod {
 		ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name, UID: p.UID},
 		Spec: corev1.PodSpec{
 			NodeName: p.Spec.NodeName, ServiceAccountName: p.Spec.ServiceAccountName, SecurityContext: p.Spec.SecurityContext,
-			Volumes: volumes, Containers: []corev1.Container{c},
+			Priority: p.Spec.Priority, Volumes: volumes, Containers: []corev1.Container{c},
 		},
 	}
 }

@@ -205,10 +205,7 @@ func (v *Volumes) removeOwnedDirs(ctx context.Context, uid types.UID) error {
 	if err != nil {
 		return err
 	}
-	subPaths, _ := fs.Glob(os.DirFS(dir), subpathsDir+"/*/*/*") // the pattern is valid
-	for _, at := range subPaths {
-		detach(filepath.Join(dir, at))
-	}
+	detachSubPaths(dir)
 	for _, sub := range ownedDirs {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -221,6 +218,13 @@ func (v *Volumes) removeOwnedDirs(ctx context.Context, uid types.UID) error {
 		return err
 	}
 	return nil
+}
+
+func detachSubPaths(podDir string) {
+	subPaths, _ := fs.Glob(os.DirFS(podDir), subpathsDir+"/*/*/*") // the pattern is valid
+	for _, at := range subPaths {
+		detach(filepath.Join(podDir, at))
+	}
 }
 
 // Pods returns the pods that have volumes on this node.

@@ -1,4 +1,4 @@
-// Package shutdown defines the messages of a graceful node shutdown, which node/machine, node/pods
+// Package shutdown defines the messages of a graceful node shutdown, which node/machine, node/pods, node/volumes
 // and the pod workers exchange, and decides how the available time is divided among the pods
 // (https://kubernetes.io/docs/concepts/cluster-administration/node-shutdown/#graceful-node-shutdown).
 package shutdown
@@ -8,6 +8,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 )
 
 // Reason is the reason of the Ready condition of a pod that its node is stopping for a shutdown.
@@ -22,16 +23,45 @@ type (
 	Request struct {
 		Left     time.Duration // until all pods must have stopped
 		Critical time.Duration // the part of Left that is reserved for critical pods
+		// Grace, unless it is zero, is the time that each priority's containers get, as in "troupe down". It
+		// replaces their share of Left, and their own grace periods.
+		Grace time.Duration
 	}
 
 	// Progress is the reply of node/pods to a Request.
-	Progress struct{ Done bool }
+	Progress struct {
+		Done     bool
+		StepLeft time.Duration // until the end of the current step
+	}
 
 	// StopPod tells a pod worker to stop its pod within Grace. Repeating it changes nothing.
-	StopPod struct{ Grace time.Duration }
+	StopPod struct {
+		Grace  time.Duration
+		Extend bool // Grace applies even if the pod's own grace period is shorter
+	}
 
-	// PodStopped is a pod worker's message to its parent after StopPod: no container runs.
+	// PodStopped is a pod worker's message to its parent after StopPod: no container runs, and the pod's external
+	// volumes are unmounted.
 	PodStopped struct{}
+
+	// Unmount tells node/volumes to unmount a stopped pod's external volumes, and to keep its other volumes.
+	Unmount struct{ UID types.UID }
+
+	// Unmounted is the reply to Unmount.
+	Unmounted struct{ Err error }
+
+	// AwaitVolumes asks node/volumes to reply when the external volumes that no pod uses are unstaged. If that takes
+	// longer than Timeout, it flushes the node's external volumes instead.
+	AwaitVolumes struct {
+		Timeout time.Duration
+		Report  bool // wait instead until the Node's status.volumesInUse is up to date
+	}
+
+	// VolumesAwaited is the reply to AwaitVolumes.
+	VolumesAwaited struct {
+		Users []types.UID // the pods that still have external volumes
+		Err   error
+	}
 )
 
 // Affects reports whether the node has begun to stop p for a shutdown.

@@ -89,6 +89,7 @@ func (w *workers) update(ctx actor.Context, c change, listed bool) {
 		w.initWorker(ctx, e)
 	case e.phase < initialized: // Keep will carry the change
 		w.retryResizes(ctx)
+	case w.shutdown.defersDeletion(e) && !e.cleanedUp: // stopForShutdown will send the change
 	default:
 		w.children.Send(ctx, uid, e.desired())
 		w.retryResizes(ctx)

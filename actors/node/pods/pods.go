@@ -4,8 +4,8 @@
 // of priority.
 //
 //	Supervisor  node: 5 restarts in 1m
-//	Accepts     *command.Synced *command.Committed writer.Retry container.Event pod.Hello pod.Report pod.Note pod.Ended pod.VolumesOf pod.Unmounted shutdown.Request shutdown.PodStopped supervise.Suspended
-//	Emits       *command.Sync *command.Commit to the registry; pod.Volumes pod.Unmount to volumes; to its children pod.Keep pod.Desired pod.Look pod.Written container.Event shutdown.StopPod; shutdown.Progress to the requester
+//	Accepts     *command.Synced *command.Committed writer.Retry container.Event pod.Hello pod.Report pod.Note pod.Ended pod.VolumesOf pod.Unmounted shutdown.Request shutdown.PodStopped shutdown.VolumesAwaited supervise.Suspended
+//	Emits       *command.Sync *command.Commit to the registry; pod.Volumes pod.Unmount shutdown.AwaitVolumes to volumes; to its children pod.Keep pod.Desired pod.Look pod.Written container.Event shutdown.StopPod; shutdown.Progress to the requester
 //	On restart  its children stop; it waits for its earlier writes to settle, unless there is no leader, and reads the feed and the runtime again; its new children adopt the running containers
 package pods
 
@@ -102,8 +102,9 @@ func (w *workers) Receive(ctx actor.Context) {
 			w.config.Log.Warn("failed to unmount orphaned volumes", slog.String("pod", string(m.UID)), slog.Any("error", m.Err))
 		}
 	case shutdown.Request:
-		done := w.shutDown(ctx, m)
-		ctx.Respond(shutdown.Progress{Done: done})
+		ctx.Respond(w.shutDown(ctx, m))
+	case shutdown.VolumesAwaited:
+		w.volumesAwaited(m)
 	case shutdown.PodStopped:
 		w.podStopped(w.children.Sender(ctx))
 	case *actor.Terminated:

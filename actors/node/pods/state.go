@@ -105,9 +105,7 @@ type entry struct {
 	examining        bool                   // hostModes is being read
 	hostModes        map[string]fs.FileMode // of its writable host paths that exist; nil until they are examined
 
-	// During a host shutdown:
-	stopping bool // its worker has had StopPod
-	stopped  bool // its worker has sent PodStopped
+	stopped bool // in a host shutdown: its worker has sent PodStopped, or its time is up
 }
 
 func newState(node string) state {

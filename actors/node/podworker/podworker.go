@@ -2,8 +2,8 @@
 // termination. It supervises one worker per container and one actor per probe.
 //
 //	Supervisor  node/pods: 5 restarts in 10m
-//	Accepts     shutdown.StopPod pod.Keep pod.Desired pod.Look pod.Written pod.Hello pod.ContainerReport pod.Health pod.Note pod.Mounted pod.Unmounted pod.Withdrawn ingress.Drained pod.Isolated container.Event
-//	Emits       shutdown.PodStopped pod.Hello pod.Report pod.Note pod.Ended to its parent; pod.Mount pod.Unmount to volumes; pod.Withdraw to proxy; ingress.Drain to ingress; pod.Isolate pod.Release to policies; to its children pod.Run pod.Revise pod.Enter pod.Leave pod.Stop pod.Seen pod.Health container.Event, and to probes pod.Examine pod.Rest
+//	Accepts     shutdown.StopPod shutdown.Unmounted pod.Keep pod.Desired pod.Look pod.Written pod.Hello pod.ContainerReport pod.Health pod.Note pod.Mounted pod.Unmounted pod.Withdrawn ingress.Drained pod.Isolated container.Event
+//	Emits       shutdown.PodStopped pod.Hello pod.Report pod.Note pod.Ended to its parent; pod.Mount pod.Unmount shutdown.Unmount to volumes; pod.Withdraw to proxy; ingress.Drain to ingress; pod.Isolate pod.Release to policies; to its children pod.Run pod.Revise pod.Enter pod.Leave pod.Stop pod.Seen pod.Health container.Event, and to probes pod.Examine pod.Rest
 //	On restart  its children stop; its parent sends pod.Keep with the runtime's current state, which it adopts
 package podworker
 
@@ -57,6 +57,8 @@ func (w *worker) Receive(ctx actor.Context) {
 		w.apply(ctx, w.state.updatePod(m, w.work.Now()))
 	case shutdown.StopPod:
 		w.apply(ctx, w.state.shutDown(m, w.work.Now()))
+	case shutdown.Unmounted:
+		w.apply(ctx, w.state.externalUnmounted(m.Err))
 	case pod.Look:
 		w.apply(ctx, w.state.resync(m.Found, w.work.Now()))
 	case pod.Written:
@@ -102,7 +104,7 @@ func (w *worker) senderName(ctx actor.Context) string {
 // apply executes the state machine's effects.
 func (w *worker) apply(ctx actor.Context, effects []effect) {
 	w.logStage(ctx)
-	for _, e := range effects {
+	for _, e := range append(effects, w.state.advanceShutdown()...) {
 		switch e := e.(type) {
 		case spawn:
 			w.spawn(ctx, e.name, "manages one container's lifecycle", w.config.Container)
@@ -121,6 +123,10 @@ func (w *worker) apply(ctx actor.Context, effects []effect) {
 		case unmount: // the sandbox is already removed
 			ctx.Send(w.config.Policies(), pod.Release{UID: w.state.pod.UID})
 			ctx.Request(w.config.Volumes(), pod.Unmount{UID: w.state.pod.UID})
+		case unmountExternal:
+			ctx.Request(w.config.Volumes(), shutdown.Unmount{UID: w.state.pod.UID})
+		case reportStopped:
+			ctx.Request(ctx.Parent(), shutdown.PodStopped{})
 		case withdraw:
 			ctx.Request(w.config.Proxy(), pod.Withdraw{UID: w.state.pod.UID})
 		case requestDrain:
@@ -138,9 +144,6 @@ func (w *worker) apply(ctx actor.Context, effects []effect) {
 		}
 	}
 	w.flaps.observe(w.state.lastStatus, w.work.Now())
-	if w.state.justStopped() {
-		ctx.Request(ctx.Parent(), shutdown.PodStopped{})
-	}
 }
 
 // logStage records and logs a change of the pod's stage.

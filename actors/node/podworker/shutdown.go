@@ -12,12 +12,35 @@ import (
 
 // hostShutdown is the pod's part in a graceful node shutdown. A running pod with the restart policy
 // Never fails, as with kubelet. Any other pod is suspended: it stays in the phase stopping with
-// its sandbox and volumes, and the next agent starts its containers again.
+// its sandbox, and the next agent starts its containers again. In both cases its external volumes are
+// unmounted, because the pods that serve them may stop next.
 type hostShutdown struct {
-	deadline time.Time // for the containers; zero: the host is not shutting down
-	suspends bool      // the pod is suspended rather than failed
-	reported bool      // [shutdown.PodStopped] was sent to the parent
+	deadline time.Time     // for the containers; zero: the host is not shutting down
+	minGrace time.Duration // replaces a shorter grace period in the pod's spec
+	suspends bool          // the pod is suspended rather than failed
+	phase    shutdownPhase
 }
+
+// shutdownPhase is the pod's progress in a shutdown.
+type shutdownPhase uint8
+
+const (
+	awaitingContainers shutdownPhase = iota
+	unmountingExternal
+	unmountedExternal
+	reportedStopped
+)
+
+type (
+	unmountExternal struct{} // unmount the external volumes, and keep the others
+	reportStopped   struct{} // notify the parent that the pod no longer delays the shutdown
+)
+
+func (unmountExternal) effect() {}
+func (reportStopped) effect()   {}
+
+// unmountRetry is the worker's timer after unmountExternal has failed.
+type unmountRetry struct{}
 
 // shutdownFailure has kubelet's reason.
 var shutdownFailure = pod.Failure{Reason: "Terminated", Message: shutdown.Message}
@@ -42,6 +65,9 @@ func (s *state) shutDown(m shutdown.StopPod, now time.Time) []effect {
 		return nil
 	}
 	s.shutdown.deadline = now.Add(m.Grace)
+	if m.Extend {
+		s.shutdown.minGrace = m.Grace
+	}
 	switch {
 	case s.phase == stopping && s.termination.phase == stoppingContainers:
 		return s.stopContainers(s.termination.killAt, now) // which applies the deadline
@@ -83,21 +109,36 @@ func (s *state) markShutdown(status *corev1.PodStatus, now time.Time) {
 	}
 }
 
-// justStopped reports once that the pod no longer delays the shutdown. A deleted pod delays it until
-// its volumes are unmounted, because a CSI driver's pod may stop next.
-func (s *state) justStopped() bool {
-	if s.shutdown.deadline.IsZero() || s.shutdown.reported {
-		return false
-	}
+// advanceShutdown unmounts the external volumes once the containers have exited, and then reports the pod as stopped.
+// A deleted pod must also be cleaned up, so that it can leave the API.
+func (s *state) advanceShutdown() []effect {
 	switch {
-	case s.phase == cleanedUp:
-		s.shutdown.reported = true
-	case s.deleted(): // must be cleaned up first
-	case s.phase != stopping:
-		// shutDown moves every pod with running containers to stopping, so this pod has none.
-		s.shutdown.reported = true
-	case s.termination.phase == stoppingContainers:
-		s.shutdown.reported = s.allReports(func(r *pod.ContainerReport) bool { return r.Stopped })
+	case s.shutdown.deadline.IsZero() || s.shutdown.phase == reportedStopped:
+	case s.phase == cleanedUp, s.shutdown.phase == unmountedExternal && !s.deleted():
+		s.shutdown.phase = reportedStopped
+		return []effect{reportStopped{}}
+	case s.shutdown.phase == awaitingContainers && s.exitedForShutdown():
+		s.shutdown.phase = unmountingExternal
+		return []effect{unmountExternal{}}
 	}
-	return s.shutdown.reported
+	return nil
+}
+
+func (s *state) exitedForShutdown() bool {
+	if s.phase != stopping {
+		return true // shutDown moves every pod with running containers to stopping
+	}
+	return s.termination.phase == stoppingContainers && s.allReports(func(r *pod.ContainerReport) bool { return r.Stopped })
+}
+
+// externalUnmounted retries a failed unmount until the agent exits. The parent enforces the deadline.
+func (s *state) externalUnmounted(err error) []effect {
+	if s.shutdown.phase != unmountingExternal {
+		return nil
+	}
+	if err != nil {
+		return []effect{wait{retryMin, unmountRetry{}}}
+	}
+	s.shutdown.phase = unmountedExternal
+	return nil
 }

@@ -44,6 +44,8 @@ func (w *worker) startTimer(ctx actor.Context, e wait) {
 		set(mountTimer, func() []effect { return s.mountRetry(m.epoch) })
 	case removeRetry:
 		set("retry removal", func() []effect { return s.removeRetry(m.epoch, w.work.Now()) })
+	case unmountRetry:
+		set("retry unmount", func() []effect { return []effect{unmountExternal{}} })
 	case inspectRetry:
 		set("retry inspection", func() []effect { return s.retryInspection(m.epoch) })
 	case isolateRetry:

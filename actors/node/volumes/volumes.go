@@ -1,8 +1,8 @@
 // Package volumes mounts and unmounts pod volumes, one operation at a time for each pod.
 //
 //	Supervisor  node: 5 restarts in 1m
-//	Accepts     pod.Mount pod.Unmount pod.Volumes
-//	Emits       pod.Mounted pod.Unmounted pod.VolumesOf to the requester
+//	Accepts     pod.Mount pod.Unmount pod.Volumes shutdown.Unmount shutdown.AwaitVolumes
+//	Emits       pod.Mounted pod.Unmounted pod.VolumesOf shutdown.Unmounted shutdown.VolumesAwaited to the requester
 //	On restart  forgets pending requests; the requesters retry
 package volumes
 
@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/shutdown"
 	"github.com/troupe-sh/troupe/actors/kit/step"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
@@ -38,8 +39,9 @@ type Port interface {
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel mailbox.Kernel // provides the clock, timers and background calls
-	Port   Port
+	Kernel   mailbox.Kernel // provides the clock, timers and background calls
+	Port     Port
+	External External // may be nil
 }
 
 // New returns the actor's producer.
@@ -72,6 +74,10 @@ func (v *volumes) Receive(ctx actor.Context) {
 		v.enqueue(ctx, m.UID, operation{requester: ctx.Sender()})
 	case pod.Volumes:
 		v.list(ctx, ctx.Sender())
+	case shutdown.Unmount:
+		v.unmountExternal(ctx, ctx.Sender(), m.UID)
+	case shutdown.AwaitVolumes:
+		v.awaitExternal(ctx, ctx.Sender(), m)
 	case step.Continuation:
 		m.Run(ctx)
 	case *actor.Stopping, *actor.Restarting:

@@ -25,6 +25,8 @@ type Agent struct {
 
 	KeepVolumes bool      // a purge keeps the data of PVCs
 	Warnings    io.Writer // for failures that do not stop the removal; may be nil
+
+	runningBefore int // the number of containers that ran before ReleaseVolumes
 }
 
 // Find returns the agent that uses dirs, and changes nothing. It fails if the directories belong to

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	tasksapi "github.com/containerd/containerd/api/services/tasks/v1"
 	containerd "github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/defaults"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
@@ -56,8 +57,24 @@ type stoppingTask struct {
 	exit <-chan containerd.ExitStatus
 }
 
-// stopContainers sends SIGTERM to all containers, and SIGKILL after the grace period.
+// countRunning returns the number of running containers, or 0 if containerd does not respond.
+func (a *Agent) countRunning(ctx context.Context) (running int) {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	_ = a.withContainerd(ctx, func(ctx context.Context, c *containerd.Client) error { // stopContainers reports a failure
+		list, err := c.TaskService().List(ctx, &tasksapi.ListTasksRequest{})
+		running = len(list.GetTasks())
+		return err
+	})
+	return running
+}
+
 func (r *removal) stopContainers(ctx context.Context) error {
+	return r.stopSelected(ctx, func(string) bool { return true })
+}
+
+// stopSelected sends SIGTERM to the selected containers, and SIGKILL after the grace period.
+func (r *removal) stopSelected(ctx context.Context, selected func(id string) bool) error {
 	return r.withContainerd(ctx, func(ctx context.Context, c *containerd.Client) error {
 		all, err := c.Containers(ctx)
 		if err != nil {
@@ -66,6 +83,9 @@ func (r *removal) stopContainers(ctx context.Context) error {
 		var tasks []stoppingTask
 		var failed []error
 		for _, ctr := range all {
+			if !selected(ctr.ID()) {
+				continue
+			}
 			t, err := terminate(ctx, ctr)
 			if t.task != nil {
 				tasks = append(tasks, t)
@@ -78,7 +98,7 @@ func (r *removal) stopContainers(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		r.stopped = len(tasks)
+		r.stopped += len(tasks)
 		return errors.Join(append(failed, notKilled...)...)
 	})
 }

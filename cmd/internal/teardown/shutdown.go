@@ -27,12 +27,44 @@ func (a *Agent) ShutDown(ctx context.Context) (ran bool, err error) {
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil && err != syscall.ESRCH {
 		return false, err
 	}
-	for deadline := time.Now().Add(shutdownWait); agentdirs.IsAgent(pid) && time.Now().Before(deadline); {
+	return true, awaitExit(ctx, pid, shutdownWait)
+}
+
+// ReleaseVolumes has the running agent of a node with external volumes stop its pods in order of priority, because only
+// the agent can have the drivers unmount those volumes. It reports whether it has stopped an agent.
+func (a *Agent) ReleaseVolumes(ctx context.Context, grace time.Duration) (ran bool, err error) {
+	if !a.CameUp || !a.hasExternalVolumes() {
+		return false, nil
+	}
+	a.runningBefore = a.countRunning(ctx)
+	pid, err := a.Dirs.TakePID() // without the PID file, the keeper does not restart the agent
+	if err != nil || pid == 0 {
+		return false, err
+	}
+	_ = a.Dirs.RequestPodStop(grace) // otherwise the agent only exits, and stopVolumeUsers protects the data
+	defer a.Dirs.TakePodStop()
+	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil && err != syscall.ESRCH {
+		return false, err
+	}
+	if err := awaitExit(ctx, pid, stopWait); err != nil {
+		return true, err
+	}
+	if _, ignored := a.Dirs.TakePodStop(); !ignored { // an agent that hangs leaves the request
+		if err := awaitExit(ctx, pid, shutdownWait+grace); err != nil {
+			return true, err
+		}
+	}
+	return true, signalAndWait(ctx, []int{pid}, agentdirs.IsAgent, syscall.SIGKILL)
+}
+
+// awaitExit waits until the agent has exited or timeout has passed. It fails only if ctx ends.
+func awaitExit(ctx context.Context, pid int, timeout time.Duration) error {
+	for deadline := time.Now().Add(timeout); agentdirs.IsAgent(pid) && time.Now().Before(deadline); {
 		select {
 		case <-ctx.Done():
-			return true, ctx.Err()
+			return ctx.Err()
 		case <-time.After(pollInterval):
 		}
 	}
-	return true, nil
+	return nil
 }

@@ -51,19 +51,14 @@ func (r *removal) unmountPersistentVolumes(context.Context) (err error) {
 	for _, d := range disks {
 		err = errors.Join(err, unmountUnder(filepath.Join(dir, d.Name())))
 	}
-	if dir := r.ownKubeletDir(); dir != "" {
-		pluginsDir := filepath.Join(dir, external.PluginsDir)
-		podsDir := filepath.Join(dir, external.PodsDir)
-		err = errors.Join(err, detachLoops(pluginsDir), unmountUnder(podsDir), unmountUnder(pluginsDir))
-	}
-	return err
+	return errors.Join(err, r.unmountExternalVolumes())
 }
 
 // ownKubeletDir returns the kubelet directory, where external (CSI) volumes are mounted, or "" if this
 // agent does not own one. Symbolic links are resolved, because the mount table has none and a missed
 // mount would expose a volume to deletion.
-func (r *removal) ownKubeletDir() string {
-	dir := external.DirOf(r.Dirs.Data)
+func (a *Agent) ownKubeletDir() string {
+	dir := external.DirOf(a.Dirs.Data)
 	if dir == "" {
 		return ""
 	}

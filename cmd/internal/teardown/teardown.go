@@ -22,6 +22,7 @@ var steps = []struct {
 }{
 	{stop, (*removal).removeFloatingAddresses},
 	{stop, (*removal).thawPods},
+	{stop, (*removal).stopVolumeUsers},
 	{stop, (*removal).stopContainers},
 	{purge, (*removal).removeNamespace}, // containerd's, with images and layers
 	{stop, (*removal).stopProcesses},
@@ -65,7 +66,7 @@ func (r *removal) run(ctx context.Context, extent level) error {
 func (a *Agent) Stop(ctx context.Context, grace time.Duration) (containers int, err error) {
 	r := removal{Agent: a, grace: grace}
 	err = r.run(ctx, stop)
-	return r.stopped, err
+	return max(r.stopped, a.runningBefore), err
 }
 
 // Purge removes everything that the agent created. It changes the network only if this process is in the network

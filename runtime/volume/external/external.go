@@ -62,6 +62,7 @@ type Config struct {
 type Volumes struct {
 	config   Config
 	lifetime context.Context
+	released sync.Map // the UIDs that were passed to Release
 
 	mu      sync.Mutex
 	mounter *rpc.Client // nil until first needed
@@ -97,9 +98,12 @@ func (v *Volumes) TakePodsDir() (string, error) {
 
 // Mount mounts all volumes of p, and returns them by name. After an error, it returns those that are mounted.
 func (v *Volumes) Mount(ctx context.Context, p *corev1.Pod) (map[string]Mount, error) {
+	if _, released := v.released.Load(p.UID); released {
+		return nil, errors.New("the node is shutting down")
+	}
 	var mounts map[string]Mount
 	if err := v.call(ctx, "Mount", p, &mounts); err != nil {
-		_, mounted := v.readRecord(p.UID) // net/rpc sends no reply with an error
+		_, mounted := v.config.readRecord(p.UID) // net/rpc sends no reply with an error
 		return mounted, err
 	}
 	return mounts, nil
@@ -107,14 +111,14 @@ func (v *Volumes) Mount(ctx context.Context, p *corev1.Pod) (map[string]Mount, e
 
 // Has reports whether the mount of a pod's volume has been requested since boot.
 func (v *Volumes) Has(uid types.UID, name string) bool {
-	requested, _ := v.readRecord(uid)
+	requested, _ := v.config.readRecord(uid)
 	return slices.ContainsFunc(requested.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == name })
 }
 
 // Users returns the pods that have requested the mount of a PVC since boot, and not yet its unmount.
 func (v *Volumes) Users(claim api.Key) (uids []types.UID) {
 	for _, uid := range v.Pods() {
-		if requested, _ := v.readRecord(uid); slices.Contains(api.ClaimsOf(&requested), claim) {
+		if requested, _ := v.config.readRecord(uid); slices.Contains(api.ClaimsOf(&requested), claim) {
 			uids = append(uids, uid)
 		}
 	}
@@ -122,12 +126,12 @@ func (v *Volumes) Users(claim api.Key) (uids []types.UID) {
 }
 
 // readRecord returns a pod and its mounts according to [Settings.Record], or zero values if that cannot be read.
-func (v *Volumes) readRecord(uid types.UID) (requested corev1.Pod, mounted map[string]Mount) {
+func (s Settings) readRecord(uid types.UID) (requested corev1.Pod, mounted map[string]Mount) {
 	var r struct {
 		Pod    corev1.Pod
 		Mounts map[string]Mount
 	}
-	text, err := os.ReadFile(v.config.Record(uid))
+	text, err := os.ReadFile(s.Record(uid))
 	if err != nil || json.Unmarshal(text, &r) != nil {
 		return corev1.Pod{}, nil
 	}

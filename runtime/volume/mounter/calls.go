@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/moby/sys/mountinfo"
@@ -40,6 +41,10 @@ type mounter struct {
 	pods    *pods
 	manager volumemanager.VolumeManager
 	usage   usageCache
+
+	unstaging   *unstaging
+	stopLookups context.CancelFunc
+	reported    atomic.Pointer[[]corev1.UniqueVolumeName] // the last stored status.volumesInUse
 }
 
 // Ping shows that the mounter responds. net/rpc requires the arguments.
@@ -88,7 +93,7 @@ func (m *mounter) awaitMounts(p *corev1.Pod) error {
 
 // Unmount returns when a pod's volumes are unmounted and its directory is removed.
 func (m *mounter) Unmount(uid types.UID, done *bool) error {
-	err := m.pods.drop(uid)
+	err := m.unstaging.drop(uid)
 	if err != nil {
 		return err
 	}
@@ -145,6 +150,7 @@ func (m *mounter) reportVolumesInUse() {
 				return
 			}
 			reported = inUse
+			m.reported.Store(&inUse)
 		}
 		m.manager.MarkVolumesAsReportedInUse(reported)
 	}, tick)

@@ -62,17 +62,21 @@ func Serve(ctx context.Context, s external.Settings, conn io.ReadWriteCloser) er
 	), nil, h); err != nil {
 		return err
 	}
+	allowed, stopLookups := context.WithCancel(ctx)
+	defer stopLookups()
+	unstaging := newUnstaging(plugins, pods)
 	const controllerAttachDetachEnabled = true
 	const noHealthProbes = 0 // they need the alpha feature CSIVolumeHealth, as does the updater of their status
-	manager := volumemanager.NewVolumeManager(controllerAttachDetachEnabled, types.NodeName(s.Node), pods, pods, client, plugins, h.mounter, h.GetHostUtil(),
-		h.GetPodsDir(), h.events, volumepathhandler.NewBlockVolumePathHandler(), nil, noHealthProbes)
+	manager := volumemanager.NewVolumeManager(controllerAttachDetachEnabled, types.NodeName(s.Node), pods, pods, lookups{client, allowed, unstaging.found}, plugins,
+		h.mounter, h.GetHostUtil(), h.GetPodsDir(), h.events, volumepathhandler.NewBlockVolumePathHandler(), nil, noHealthProbes)
+	unstaging.manager = manager
 	drivers := pluginmanager.NewPluginManager(filepath.Join(s.Dir, external.RegistryDir), h.events)
 	drivers.AddHandler(registration.CSIPlugin, csi.PluginHandler)
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	sourcesReady := config.NewSourcesReady(func(sets.Set[string]) bool { return true })
-	m := &mounter{ctx: ctx, host: h, pods: pods, manager: manager}
+	m := &mounter{ctx: ctx, host: h, pods: pods, manager: manager, unstaging: unstaging, stopLookups: stopLookups}
 	go manager.Run(ctx, sourcesReady)
 	go func() {
 		<-h.registered // drivers register in the CSINode, so it must exist

@@ -37,6 +37,9 @@ func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 
 			The data directory is kept, so "troupe up" starts the pods again, as after a reboot.
 
+			If pods have external volumes, such as those of a CSI driver, the pods terminate in order of
+			priority, as in a host shutdown. Their volumes are unmounted before the next priority stops.
+
 			With --purge, the command also deletes the agent's containers, images, mounts, network
 			namespaces, cgroups, nftables tables and files. This works even if the agent is not running.
 			If the node holds data of PersistentVolumeClaims (PVCs), the command lists them and changes
@@ -134,6 +137,11 @@ func (d *takedown) keptVolumesSuffix() string {
 func (d *takedown) run(ctx context.Context, purge bool, grace time.Duration) error {
 	unmark := d.agent.Dirs.MarkStopping() // tells the agent that this exit is not a restart
 	defer unmark()
+	released, err := d.agent.ReleaseVolumes(ctx, grace)
+	if err != nil {
+		return err
+	}
+	d.exitedGracefully = d.exitedGracefully || released
 	serviceWasRunning, err := stopService(ctx, d.agent.Dirs)
 	if err != nil {
 		return err
