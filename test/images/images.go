@@ -131,6 +131,13 @@ var testImages = []image{
 		programs: map[string]string{"bin/csi-driver": "test/images/csi-driver"},
 		config:   v1.Config{Env: []string{searchPath}, Entrypoint: []string{"csi-driver"}},
 	},
+	{
+		name:     "served-disk",
+		tags:     []string{"served-disk:1"},
+		base:     "busybox",
+		programs: map[string]string{"bin/served-disk": "test/images/served-disk"},
+		config:   v1.Config{Env: []string{searchPath}, Entrypoint: []string{"served-disk"}},
+	},
 	redisFollower("gb-redisslave", "redis-master", "gcr.io/google_samples/gb-redisslave:v1"),
 	redisFollower("gb-redis-follower", "redis-leader", "us-docker.pkg.dev/google-samples/containers/gke/gb-redis-follower:v2"),
 	{

@@ -1,0 +1,130 @@
+//go:build integration && long
+
+package storage_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/troupe-sh/troupe/internal/must"
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+const orderlyStop = "unpublish unstage engine-stopped driver-stopped"
+
+func TestAServedDiskSurvivesTheStopOfASingleNode(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	h := e2e.StartWith(t, lab.Options{Name: "m1"})
+	l := startServedLedger(t, dir, h, h)
+	resume := func() {
+		t.Helper()
+		l.expectCleanFileSystem()
+		h.Up()
+		l.expectComplete(h)
+	}
+
+	t.Log("a host shutdown, after a restart of the agent")
+	h.Kill()
+	h.Up()
+	h.Down("--host-shutdown")
+	l.expectEvents(h, orderlyStop)
+	resume()
+
+	t.Log("troupe down")
+	if out := h.Troupe(append([]string{"down"}, h.DirFlags()...)...); !strings.HasPrefix(out, "agent stopped\n3 containers stopped;") {
+		t.Errorf("want the agent and 3 containers stopped, got:\n%s", out)
+	}
+	l.expectEvents(h, orderlyStop)
+	resume()
+
+	t.Log("troupe down, with an agent that hangs")
+	h.Freeze()
+	h.Down()
+	resume()
+
+	if starts := strings.Fields(h.Troupe("exec", "ledger-0", "--", "cat", "/scratch/starts")); len(starts) != 4 {
+		t.Errorf("the emptyDir has recorded %d starts, want 4 of the same pod", len(starts))
+	}
+}
+
+func TestAServedDiskFollowsAnEvictedPod(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	c := e2e.StartCluster(t, 1, 1)
+	server, worker := c.Hosts[0], c.Hosts[1]
+	l := startServedLedger(t, dir, server, worker, server)
+	stopWorker := func(flags ...string) {
+		t.Helper()
+		worker.Down(flags...)
+		l.expectEvents(worker, orderlyStop)
+		if inUse := server.Troupe("get", "node", worker.Name, "-o", "jsonpath={.status.volumesInUse[*]}"); inUse != "" {
+			t.Fatalf("the stopped node still reports %s as in use", inUse)
+		}
+		l.expectComplete(server)
+	}
+	stopWorker("--host-shutdown")
+
+	worker.Up()
+	e2e.WaitPod(t, server, "driver-"+worker.Name, "is ready", e2e.IsReady)
+	server.Troupe("delete", "pod", "ledger-0")
+	l.expectComplete(worker)
+	stopWorker()
+}
+
+func TestAServedDiskSurvivesTheShutdownOfTheCluster(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	c := e2e.NewCluster(t)
+	c.Containerd = nil // a host can reboot only with its own
+	c.Start(3, 0)
+	last := c.Hosts[2]
+	last.Troupe("cordon", "m1", "m2")
+	l := startServedLedger(t, dir, last, last)
+
+	c.Hosts[0].Down("--host-shutdown")
+	c.Hosts[1].Down("--host-shutdown")
+	l.awaitEntries(200) // long enough for the mounter to begin rereading the PVC without a quorum
+	last.Down("--host-shutdown")
+	l.expectEvents(last, orderlyStop)
+	l.expectCleanFileSystem()
+
+	for _, h := range c.Hosts {
+		h.Reboot()
+	}
+	var booting sync.WaitGroup
+	for _, h := range c.Hosts {
+		booting.Go(func() {
+			if _, stderr, code := h.TryUp(); code != 0 {
+				t.Errorf("troupe up on %s: exit code %d: %s", h.Name, code, stderr)
+			}
+		})
+	}
+	booting.Wait()
+	l.expectComplete(last)
+}
+
+// The events show that the shutdown went on in order. nodetest checks its duration, in virtual time.
+func TestAServedDiskIsFlushedIfItsDriverHangs(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	h := e2e.StartWith(t, lab.Options{Name: "m1", Flags: []string{"--shutdown-grace-period=20s"}})
+	l := startServedLedger(t, dir, h, h)
+	for _, c := range []struct{ call, flag, events string }{
+		{"unpublish", "--host-shutdown", "engine-stopped driver-stopped"},
+		{"unstage", "--grace=2s", "unpublish engine-stopped driver-stopped"},
+	} {
+		t.Logf("troupe down %s, while the driver hangs in %s", c.flag, c.call)
+		hang := filepath.Join(dir, "hang-"+c.call)
+		must.Succeed(t, os.WriteFile(hang, nil, 0o644))
+		h.Down(c.flag)
+		l.expectEvents(h, c.events)
+		must.Succeed(t, os.Remove(hang))
+		h.Up()
+		l.expectComplete(h)
+	}
+}
