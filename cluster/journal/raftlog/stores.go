@@ -3,12 +3,14 @@ package raftlog
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/internal/atomicfile"
+	"github.com/troupe-sh/troupe/internal/hostfs"
 )
 
 // stores holds a server's open files.
@@ -39,6 +41,7 @@ func openStores(o Options) (s stores, err error) {
 	if s.lock, err = lockFile(filepath.Join(o.Dir, lockName)); err != nil {
 		return s, err
 	}
+	overwriteInPlace(o.Dir, o.Log)
 	mark, err := verifyAndRepair(o)
 	if err != nil {
 		return s, err
@@ -65,6 +68,14 @@ func openStores(o Options) (s stores, err error) {
 		return s, err
 	}
 	return s, errors.Join(atomicfile.SyncDir(o.Dir), atomicfile.SyncDir(filepath.Dir(o.Dir))) // persist new directory entries
+}
+
+// overwriteInPlace makes preallocation work on Btrfs, for an empty file or the new files of a directory. Otherwise,
+// appending to a partly written block needs free space.
+func overwriteInPlace(path string, log *slog.Logger) {
+	if err := hostfs.DisableCopyOnWrite(path); err != nil {
+		log.Warn("journal: writes will fail if the disk fills up", "error", err)
+	}
 }
 
 // logStore is the log for Raft.

@@ -76,6 +76,7 @@ func openWatermark(path string, value watermark, log *slog.Logger) (*watermarkFi
 	needsWrite := before != value || value == watermark{} // a missing file also reads as zero
 	w.f, err = os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err == nil && needsWrite {
+		overwriteInPlace(path, log)
 		if err = errors.Join(w.sync(), atomicfile.SyncDir(filepath.Dir(path))); err != nil {
 			err = errors.Join(err, w.f.Close())
 		}
