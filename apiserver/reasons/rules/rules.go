@@ -55,6 +55,7 @@ func Core() []rule.Rule {
 		rule.Cheap(rule.Find, expectedEmptyVolume),
 		rule.For(rule.Find, unwritableClaims),
 		rule.For(rule.Find, lostVolumeNode),
+		rule.For(rule.Find, attachedToLostNode),
 		rule.For(rule.Context, claimsOnFullDisks),
 
 		// Nodes and the cluster.
