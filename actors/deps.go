@@ -121,6 +121,7 @@ type ControlDeps struct {
 	Disks    persistentvolumes.Disks                // calls the nodes' disk services; nil: no local volumes
 
 	StateBackups   persistentvolumes.StateBackups // scheduled backups of the cluster state; they need Disks
+	FetchImages    persistentvolumes.FetchImages  // prepares the target node of a volume's move; can be nil
 	NodeLeases     bool                           // each node gets a Lease in kube-node-lease
 	NoLoadBalancer bool                           // LoadBalancer Services are left to other controllers
 	NoEscalation   bool                           // failing pods get no replacement trials, and no measures are taken against faulty nodes

@@ -132,7 +132,7 @@ func Control(d ControlDeps, features ...supervise.Node) supervise.Node {
 				return reconcile.New(shell, persistentvolumes.NewClaim(hub, key, d.Disks))
 			}),
 			d.Family(api.Volumes, "expands, copies, backs up, moves and deletes a local volume", []string{api.Claims, "nodes", "pods", api.Secrets}, persistentvolumes.Route(hub), func(key api.Key) actor.Producer {
-				return reconcile.New(shell, persistentvolumes.New(hub, key, d.Disks, d.Patience.Filled().Silence))
+				return reconcile.New(shell, persistentvolumes.NewWithImages(hub, key, d.Disks, d.Patience.Filled().Silence, d.FetchImages))
 			}))
 	}
 	if d.StateBackups.Interval > 0 {

@@ -21,9 +21,10 @@ type MoveOptions struct {
 	OnResult func(*VolumeResult)
 }
 
-// MoveVolume moves the data of a PersistentVolumeClaim to another node. The data is copied while
-// the pod runs. Then the pod is deleted, the remaining changes are copied, and the pod's
-// controller re-creates it on the new node. MoveVolume does not wait for that pod.
+// MoveVolume moves the data of a PersistentVolumeClaim to another node. That node fetches the pod's
+// images and receives the data while the pod runs. Then the pod is deleted,
+// the remaining changes are copied, and the pod's controller re-creates it on the new node.
+// MoveVolume does not wait for that pod.
 //
 // The pod's other PVCs move too. There is one result for each PVC that moved, in order of
 // completion, even if the error reports that another one did not. The user needs the permissions

@@ -212,7 +212,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 		defer tree.Start(memberServices...)()
 	}
 	if state.Journal != nil {
-		a.Lead(controlDeps(s, a, cluster, state, keys))
+		a.Lead(controlDeps(s, a, cluster, state, keys, imageResolver))
 	}
 
 	// The API. running outlasts a signal, so that a host shutdown finds a working node.

@@ -81,7 +81,7 @@ func startControlPlane(t *testing.T, dir string) (*replica.Replica, *kubernetes.
 	keys, err := credentials.Open(a, renewer, nil)
 	check(err)
 	a.Features = builtin.All(builtin.Host{Agent: a, Settings: s, Peers: (*member.Cluster)(nil), LastContact: state.LastContact, Images: a.ClusterImages(clusterimages.Config{})})
-	a.Lead(controlDeps(s, a, nil, state, keys))
+	a.Lead(controlDeps(s, a, nil, state, keys, nil))
 	<-state.Journal.Settled()
 	served, err := a.API(apiserver.Config{Tokens: keys.Tokens, Streams: &apiserver.Relay{}, Audit: auditlog.New(log)}, agentapi.Deps{Version: &messages.Version{}, Runtime: fake.New(fake.Options{}), Level: &slog.LevelVar{}})
 	check(err)

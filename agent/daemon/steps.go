@@ -24,6 +24,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/agent/singlenode"
 	"github.com/troupe-sh/troupe/apiserver/dashboard"
+	"github.com/troupe-sh/troupe/apiserver/imageresolver"
 	"github.com/troupe-sh/troupe/cluster/join"
 	"github.com/troupe-sh/troupe/internal/build"
 	"github.com/troupe-sh/troupe/internal/hang"
@@ -89,11 +90,11 @@ func openIdentity(ctx context.Context, s *settings.Settings, cluster *member.Clu
 
 // controlDeps returns the dependencies of the scheduler and the controllers, which run while this node is
 // the leader.
-func controlDeps(s *settings.Settings, a *agent.Agent, cluster *member.Cluster, state *replica.Replica, keys *credentials.Credentials) actors.ControlDeps {
+func controlDeps(s *settings.Settings, a *agent.Agent, cluster *member.Cluster, state *replica.Replica, keys *credentials.Credentials, images *imageresolver.Service) actors.ControlDeps {
 	d := actors.ControlDeps{
 		Seal: state.Sealer.Seal, Patience: s.Timeouts(), Guests: guests.All, CA: keys.CABundle, Signer: keys.Signer(), Admit: a.Admit,
 		Disks: serving.DiskClients(s, cluster), StateBackups: state.StateBackups(), NoLoadBalancer: !s.LoadBalancer, NodeLeases: true,
-		NoEscalation: !s.Escalation,
+		NoEscalation: !s.Escalation, FetchImages: images.Fetch,
 	}
 	if cluster != nil {
 		d.Servers, d.Leadership = cluster.RaftServers(), cluster.Leadership()

@@ -135,6 +135,11 @@ type Request struct {
 	Keep       int32  `json:"keep,omitempty"`
 	Force      bool   `json:"force,omitempty"` // fail over even if the node is reachable
 	Upload     Upload `json:"upload,omitzero"` // of an import
+
+	// ClusterBackup marks a part of a backup of the whole cluster, and ClusterKeep is how many of those to keep.
+	// Keep stays zero, because an older leader would apply it to scheduled backups too.
+	ClusterBackup bool  `json:"clusterBackup,omitempty"`
+	ClusterKeep   int32 `json:"clusterKeep,omitempty"`
 }
 
 // UploadTimeout is how long an import can go without a renewal before it is abandoned.
@@ -159,6 +164,8 @@ type Job struct {
 	Figures Figures   `json:"figures,omitzero"`
 	Checked bool      `json:"checked,omitempty"` // whether the current disk exists
 	Missing bool      `json:"missing,omitempty"` // its node does not have it
+
+	ImagesFetched bool `json:"imagesFetched,omitempty"` // the target node of a move has the pods' images
 }
 
 // Figures are the statistics of a request.

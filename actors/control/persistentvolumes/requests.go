@@ -96,7 +96,7 @@ func (v *volume) advanceJob() []command.Change {
 		return v.stopMountingPods(job)
 	case job.Verb == persistent.BackUp:
 		repository := cmp.Or(job.Repository, v.options.BackupTo)
-		return v.runTransfer(job, "backup", v.backUp(repository, &messages.BackUpDisk{Keep: job.Keep}), func() []command.Change {
+		return v.runTransfer(job, "backup", v.backUp(repository, backupRequestOf(job)), func() []command.Change {
 			warnings := v.recordBackup(repository, job.Began)
 			return append(v.finishJob(nil), warnings...)
 		})
@@ -113,6 +113,8 @@ func (v *volume) advanceJob() []command.Change {
 		return v.saveStatus()
 	case job.Verb == persistent.Import:
 		return v.awaitUpload()
+	case v.awaitsImages(job):
+		return v.fetchImagesFor(job)
 	case !job.Filled:
 		return v.runTransfer(job, "fill", v.initialTransfer(job), func() []command.Change { job.Filled = true; return v.saveStatus() })
 	case job.Stopped.IsZero():

@@ -31,9 +31,7 @@ import (
 // New returns the Decider factory for the PersistentVolume with the given key. detection is how long the
 // leader takes to mark a failed node as unreachable.
 func New(hub *journal.Hub, key api.Key, disks Disks, detection time.Duration) func(mailbox.Work) reconcile.Decider {
-	return func(w mailbox.Work) reconcile.Decider {
-		return &state{hub: hub, key: key, disks: disks, failureDetectionTime: detection, newID: w.NewUID, noSpaceAt: map[string]time.Time{}}
-	}
+	return NewWithImages(hub, key, disks, detection, nil)
 }
 
 // state is the in-memory state of a volume's actor.
@@ -47,6 +45,8 @@ type state struct {
 	failoverRequested time.Time            // the last automatic failover request
 	mayHaveMounted    map[types.UID]bool   // the pods that may have had the volume mounted when a job blocked new ones; nil: not known yet
 	noSpaceAt         map[string]time.Time // when each node last failed to create a copy's disk, for example for lack of space
+
+	fetchImages FetchImages // nil: a move fetches no images
 
 	renewal    renewal // of the running import
 	lastSearch search  // the last result of findDisk

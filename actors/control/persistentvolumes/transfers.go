@@ -85,6 +85,14 @@ func (v *volume) findCopy() transfer {
 	}
 }
 
+// backupRequestOf returns the retention of a requested backup, for [volume.backUp] to complete.
+func backupRequestOf(job *persistent.Job) *messages.BackUpDisk {
+	if job.ClusterBackup {
+		return &messages.BackUpDisk{ClusterBackup: &messages.ClusterBackup{Keep: job.ClusterKeep}}
+	}
+	return &messages.BackUpDisk{Keep: job.Keep}
+}
+
 // backUp completes request and returns the transfer that writes the backup.
 func (v *volume) backUp(repository string, request *messages.BackUpDisk) transfer {
 	node := v.status.Node

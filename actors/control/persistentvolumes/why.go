@@ -161,6 +161,8 @@ func (v *volume) explainJob(job *persistent.Job) *messages.Reason {
 		return why.For(why.Waiting(catalog.StoppingPods, "has an import that is waiting for its pods to terminate"), why.Object(api.KeyOf(pods[0])))
 	case job.Verb == persistent.Adopt && (job.Stopped.IsZero() || len(pods) == 0):
 		return why.Waiting(catalog.AdoptingDisk, "is adopting disk %s on node %s", job.Disk, job.Node)
+	case v.awaitsImages(job):
+		return why.Waiting(catalog.CopyingData, "has a move in progress: node %s is fetching its pods' images", job.Next.Node)
 	case job.Stopped.IsZero() || len(pods) == 0:
 		return why.Waiting(catalog.CopyingData, "has a %s in progress: its data is being copied to node %s", job.Verb, job.Next.Node)
 	default:
