@@ -33,7 +33,7 @@ const budgetRetry = time.Second
 // NewDrain is kubectl's drain command with --move-volumes.
 func NewDrain(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := cmddrain.NewCmdDrain(f, streams)
-	moveVolumes := cmd.Flags().Bool("move-volumes", false, "Move the data of local PVCs to other nodes, so that their pods can run there.")
+	moveVolumes := cmd.Flags().Bool("move-volumes", false, "Move the data of local PVCs to other nodes, and wait until their pods are ready there: for 5 minutes, or until --timeout.")
 	evictPods := cmd.Run
 	cmd.Run = func(cmd *cobra.Command, args []string) {
 		if !*moveVolumes {
@@ -56,8 +56,7 @@ type volumeDrain struct {
 	volumesPerNode map[string]int          // volumes, by node
 }
 
-// drain moves the volumes of controlled pods first, so that each pod stops only once. Pods without
-// a controller hold their volumes until evictPods has deleted them.
+// drain plans the moves, cordons the nodes and empties them.
 func (d *volumeDrain) drain(cmd *cobra.Command, f cmdutil.Factory, args []string, evictPods func()) (err error) {
 	if (len(args) == 0) == (cmdutil.GetFlagString(cmd, "selector") == "") { // both or neither
 		return cmdutil.UsageErrorf(cmd, "specify either a node or --selector")
@@ -95,22 +94,43 @@ func (d *volumeDrain) drain(cmd *cobra.Command, f cmdutil.Factory, args []string
 			}
 		}
 	}
+	return d.moveAndEvict(ctx, groups, evictPods)
+}
+
+// moveAndEvict moves the volumes of controlled pods first, so that each pod stops only once. Pods without
+// a controller hold their volumes until evictPods has deleted them. Finally it waits for the moved apps.
+func (d *volumeDrain) moveAndEvict(ctx context.Context, groups []*volumeGroup, evictPods func()) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var apps []*movedApp
+	watch := func(g *volumeGroup) {
+		if !d.dryRun() && slices.ContainsFunc(g.pods, isService) {
+			apps = append(apps, d.watchApp(ctx, g))
+		}
+	}
 	var usedByBarePods []*volumeGroup
 	for _, g := range groups {
 		if g.hasBarePod() {
 			usedByBarePods = append(usedByBarePods, g)
-		} else if err := d.move(ctx, g); err != nil {
-			return err
+			continue
 		}
-	}
-	evictPods()
-	for _, g := range usedByBarePods {
-		g.pods = nil // evictPods has deleted them
 		if err := d.move(ctx, g); err != nil {
 			return err
 		}
+		watch(g)
 	}
-	return nil
+	evictPods()
+	for _, g := range usedByBarePods {
+		withoutPods := &volumeGroup{volumes: g.volumes, podsToPlace: g.podsToPlace} // evictPods has deleted them
+		if err := d.move(ctx, withoutPods); err != nil {
+			return err
+		}
+		watch(g)
+	}
+	if _, hasTimeout := ctx.Deadline(); !hasTimeout {
+		defer time.AfterFunc(readyTimeout, cancel).Stop()
+	}
+	return d.awaitApps(apps)
 }
 
 func (d *volumeDrain) dryRun() bool { return d.helper.DryRunStrategy != cmdutil.DryRunNone }

@@ -24,9 +24,9 @@ func (v *volumes) newMove() *cobra.Command {
 		Use:   "move PVC --to NODE",
 		Short: "Move a PVC's data and pod to another node",
 		Long: templates.LongDesc(`
-			Move a PVC's data to another node. The data is copied while the pod is running. Then the pod
-			is stopped, the remaining changes are copied, and the pod's controller re-creates it on the
-			new node. The pod's other PVCs move with it.`),
+			Move a PVC's data to another node. While the pod is running, that node fetches its images and
+			receives the data. Then the pod is stopped, the remaining changes are copied, and the pod's
+			controller re-creates it on the new node. The pod's other PVCs move with it.`),
 	}, func(ctx context.Context, claim string) error {
 		if to == "" {
 			return errors.New("specify the destination with --to NODE; \"troupe get nodes\" lists the nodes")
@@ -50,7 +50,7 @@ func (v *volumes) newMove() *cobra.Command {
 		return v.awaitPod(ctx, claim, stopped, timeout)
 	})
 	cmd.Flags().StringVar(&to, "to", "", "Node to move the PVC to")
-	cmd.Flags().DurationVar(&timeout, "wait", 5*time.Minute, "Maximum time to wait for the pod to become ready on the new node; 0 does not wait")
+	cmd.Flags().DurationVar(&timeout, "wait", readyTimeout, "Maximum time to wait for the pod to become ready on the new node; 0 does not wait")
 	return cmd
 }
 

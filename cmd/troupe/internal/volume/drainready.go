@@ -1,0 +1,120 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/kubectl/pkg/util/podutils"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/persistent"
+)
+
+// This file makes "troupe drain --move-volumes" wait for the apps that it has moved.
+
+// readyTimeout is how long moved pods may take to become ready, unless a flag sets a limit.
+const readyTimeout = 5 * time.Minute
+
+// movedApp is a volumeGroup that has moved, with the replacements of its pods.
+type movedApp struct {
+	*volumeGroup
+	settled chan struct{} // closed when the following fields are final
+
+	ready, unready []string // pod names
+}
+
+// isService reports whether a pod is expected to come back and stay. A Job's may complete, or not be retried.
+func isService(p *corev1.Pod) bool {
+	owner := metav1.GetControllerOf(p)
+	return owner != nil && owner.Kind != "Job" && p.DeletionTimestamp == nil
+}
+
+// recovered reports whether as many pods are ready as before the move.
+func (a *movedApp) recovered() bool {
+	before := 0
+	for _, p := range a.pods {
+		if isService(p) && podutils.IsPodReady(p) {
+			before++
+		}
+	}
+	return len(a.ready) >= before
+}
+
+// observe finds the replacements among the pods of the app's namespace. The move has deleted the original pods.
+func (a *movedApp) observe(pods []corev1.Pod) {
+	isMoved := func(claim api.Key) bool {
+		return slices.ContainsFunc(a.volumes, func(v managedVolume) bool { return v.Spec.ClaimRef.Name == claim.Name })
+	}
+	a.ready, a.unready = nil, nil
+	for i := range pods {
+		switch p := &pods[i]; {
+		case !isService(p), api.Ended(p.Status.Phase), !slices.ContainsFunc(api.ClaimsOf(p), isMoved):
+		case podutils.IsPodReady(p):
+			a.ready = append(a.ready, p.Name)
+		default:
+			a.unready = append(a.unready, p.Name)
+		}
+	}
+}
+
+func (a *movedApp) namespace() string { return a.volumes[0].Spec.ClaimRef.Namespace }
+
+// problem describes the pods that are not ready, or is nil.
+func (a *movedApp) problem() (problems error) {
+	for _, name := range a.unready {
+		problems = errors.Join(problems, fmt.Errorf(`pod %s/%s is not ready: run "troupe why pod -n %[1]s %[2]s"`, a.namespace(), name))
+	}
+	allReplaced := len(a.ready) > 0 && a.recovered()
+	if problems != nil || allReplaced {
+		return problems
+	}
+	return fmt.Errorf(`a pod of PVC %s has not been re-created yet: run "troupe why -n %s"`, persistent.ClaimOf(a.volumes[0].PersistentVolume), a.namespace())
+}
+
+// watchApp follows a group from its move until it has recovered or ctx ends. By the end of a long drain, an app can
+// be asleep or scaled down.
+func (d *volumeDrain) watchApp(ctx context.Context, g *volumeGroup) *movedApp {
+	app := &movedApp{volumeGroup: g, settled: make(chan struct{})}
+	go func() {
+		defer close(app.settled)
+		_ = wait.PollUntilContextCancel(ctx, 5*pollInterval, true, func(ctx context.Context) (bool, error) { // app has the result
+			pods, err := d.helper.Client.CoreV1().Pods(app.namespace()).List(ctx, metav1.ListOptions{})
+			if err == nil { // otherwise the next poll retries
+				app.observe(pods.Items)
+			}
+			return err == nil && app.recovered(), nil
+		})
+	}()
+	return app
+}
+
+// awaitApps fails if an app has not recovered when its watch ends. A pod that was not ready before its move gets only
+// a warning, so that a broken app does not hold up a drain.
+func (d *volumeDrain) awaitApps(apps []*movedApp) error {
+	if len(apps) > 0 {
+		fmt.Fprintln(d.ErrOut, "waiting until the moved pods are ready")
+	}
+	var failures error
+	for _, app := range apps {
+		<-app.settled
+		for _, name := range app.ready {
+			fmt.Fprintf(d.ErrOut, "pod %s/%s is ready\n", app.namespace(), name)
+		}
+		switch problem := app.problem(); {
+		case !app.recovered():
+			failures = errors.Join(failures, problem)
+		case problem != nil:
+			fmt.Fprintf(d.ErrOut, "Warning: not waiting for an app that was not ready before its move: %v\n", problem)
+		}
+	}
+	if failures != nil {
+		return fmt.Errorf("the volumes were moved and the pods evicted, but not all moved apps became ready in time:\n%w", failures)
+	}
+	return nil
+}
