@@ -130,6 +130,8 @@ var methodAccess = map[string]access{
 	volumedata.PodVolumes_CopyPodVolume_FullMethodName:  users | localRoot,
 	volumedata.PodVolumes_ListPodVolumes_FullMethodName: users | localRoot,
 
+	volumedata.StateBackups_TakeStateBackup_FullMethodName: onlyAdministrators,
+
 	messages.Upgrades_GetInstallation_FullMethodName: localRoot,
 	messages.Upgrades_StageRelease_FullMethodName:    localRoot,
 	messages.Upgrades_StartTrial_FullMethodName:      localRoot,

@@ -83,7 +83,7 @@ func TestEachRolesGRPCPermissions(t *testing.T) {
 		{name: "root on a server", caller: grpcCaller{user: master, onSocket: true}, administrator: true, can: all},
 		{
 			name: "root on a worker node", caller: grpcCaller{user: node, onSocket: true},
-			can: all, except: []string{"History", "Inspection", "Why/CheckConnection", "Why/GetEvidence", "Why/ListReasons"},
+			can: all, except: []string{"History", "Inspection", "StateBackups", "Why/CheckConnection", "Why/GetEvidence", "Why/ListReasons"},
 		},
 		{name: "an impersonated tenant", caller: grpcCaller{user: tenant, byToken: true, impersonated: true}, can: withToken},
 		{name: "an impersonated node", caller: grpcCaller{user: node, byToken: true, impersonated: true}, can: []string{"Objects"}},

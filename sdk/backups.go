@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/messages/volumedata"
 )
 
 // BackupOptions are the options of [Client.BackUpVolume].
@@ -20,6 +21,9 @@ type BackupOptions struct {
 	Repository string
 	// Keep is the number of the PVC's backups to keep in the repository. Zero keeps all.
 	Keep int32
+	// ClusterBackup marks the backup as part of a backup of the whole cluster, which [Client.BackUpState]
+	// completes. Keep then counts and deletes only such backups.
+	ClusterBackup bool
 }
 
 // BackUpVolume takes a crash-consistent backup of a PersistentVolumeClaim while its pod runs, and
@@ -35,7 +39,30 @@ func (c *Client) BackUpVolume(ctx context.Context, namespace, claim string, o Ba
 	if err != nil {
 		return nil, err
 	}
-	return c.runVolumeRequest(ctx, volume.PersistentVolume, persistent.Request{Verb: persistent.BackUp, Repository: o.Repository, Keep: o.Keep})
+	request := persistent.Request{Verb: persistent.BackUp, Repository: o.Repository, ClusterBackup: o.ClusterBackup}
+	if o.ClusterBackup {
+		request.ClusterKeep = o.Keep
+	} else {
+		request.Keep = o.Keep
+	}
+	return c.runVolumeRequest(ctx, volume.PersistentVolume, request)
+}
+
+// BackUpState has the leader back up the cluster state and the cluster images in use. The backup stops if ctx
+// ends or the leader changes. The user must be a cluster administrator.
+//
+// The error wraps [errors.ErrUnsupported] if the leader runs a release without this call.
+func (c *Client) BackUpState(ctx context.Context, m *volumedata.StateBackupRequest) (*volumedata.StateBackupResult, error) {
+	members, err := c.Members(ctx)
+	if err != nil && !errors.Is(err, errors.ErrUnsupported) { // a single node has no member list
+		return nil, err
+	}
+	result, err := volumedata.NewStateBackupsClient(nodeRoutedConn{c.conn, members.GetLeader()}).TakeStateBackup(ctx, m)
+	err = c.translateError(ctx, err)
+	if errors.Is(err, errors.ErrUnsupported) {
+		return nil, classifiedf(errors.ErrUnsupported, `the leader's version of Troupe cannot back up the cluster state on demand: upgrade the servers, or use "troupe snapshot save" and "troupe volume backup"`)
+	}
+	return result, err
 }
 
 // BackupList is the backups of one PersistentVolumeClaim in one repository.

@@ -17,6 +17,12 @@ func (c *Client) Disks(ctx context.Context) ([]*messages.Disk, error) {
 	return l.GetDisks(), c.translateError(ctx, err)
 }
 
+// Transfers returns the progress of the backups and restores that run on the agent's node.
+func (c *Client) Transfers(ctx context.Context) ([]*messages.TransferProgress, error) {
+	l, err := c.disks.ListDisks(ctx, &emptypb.Empty{})
+	return l.GetTransfers(), c.translateError(ctx, err)
+}
+
 // Backups lists the backups in the repository of a PersistentVolumeClaim, oldest first.
 func (c *Client) Backups(ctx context.Context, r *messages.Repository) ([]*messages.Backup, error) {
 	l, err := c.disks.ListBackups(ctx, r)

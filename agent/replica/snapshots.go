@@ -68,7 +68,7 @@ const noRepository = "none"
 func (r *Replica) StateBackups() persistentvolumes.StateBackups {
 	c := r.settings.Snapshots
 	if c.Repository == noRepository {
-		return persistentvolumes.StateBackups{}
+		return persistentvolumes.StateBackups{NoRepository: true}
 	}
 	return persistentvolumes.StateBackups{Interval: c.Interval.Duration, Keep: c.Keep, Repository: c.Repository}
 }

@@ -35,6 +35,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/join"
 	"github.com/troupe-sh/troupe/internal/build"
 	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/messages/volumedata"
 	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/disk/service"
 	"github.com/troupe-sh/troupe/runtime/poddir"
@@ -114,6 +115,7 @@ func Open(ctx context.Context, c Config) (s *Server, err error) {
 	})
 	disks.Recover(ctx)
 	messages.RegisterDisksServer(s.API.GRPC, disks)
+	volumedata.RegisterStateBackupsServer(s.API.GRPC, stateBackups{Config: c})
 	s.registerMembership()
 	s.local = s.API.Server()
 	if c.Cluster != nil {

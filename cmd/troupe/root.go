@@ -125,6 +125,7 @@ func newRoot(raw genericiooptions.IOStreams) *cobra.Command {
 			cluster.NewCredential(agent, streams), cluster.NewCA(agent, streams),
 			upgrade.NewCommand(agent, streams),
 			node.NewLeave(agent, streams),
+			volume.NewClusterBackup(agent, streams),
 			volume.WithStateBackups(cluster.NewSnapshot(agent, streams), agent, streams),
 			node.NewReconnect(agent, streams),
 			node.NewRecover(agent, streams),

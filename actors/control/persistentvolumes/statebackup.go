@@ -24,6 +24,8 @@ type StateBackups struct {
 	Interval   time.Duration // 0 turns them off
 	Keep       int
 	Repository string // empty: see [persistent.StateRepository]
+
+	NoRepository bool // the state goes only to a repository that a request names
 }
 
 // NewStateBackup returns the Decider that backs up the cluster state from node, the leader.
@@ -93,15 +95,7 @@ func (b *stateBackup) backUpIfDue(secret *corev1.Secret, cluster string) []comma
 		keep = backupsToKeep(keep, last.Add(b.config.Interval), b.now)
 	}
 	done, op := ensureTask(&b.tasks, backingUp, fmt.Sprint(secret.UID, settings, last), func(ctx context.Context) (*messages.Transfer, error) {
-		to, err := openRepository(ctx, b.hub, b.disks, name, persistent.StatePath, b.node)
-		if err != nil {
-			return nil, err
-		}
-		images, err := openRepository(ctx, b.hub, b.disks, name, persistent.ImagesPath, b.node)
-		if err != nil {
-			return nil, err
-		}
-		return callNode(ctx, b.disks, b.node, messages.DisksClient.BackUpState, &messages.BackUpState{To: to, ImagesTo: images, ClusterUid: cluster, Keep: keep})
+		return b.write(ctx, name, &messages.BackUpState{ClusterUid: cluster, Keep: keep})
 	})
 	var report command.Change
 	switch {
@@ -125,4 +119,15 @@ func (b *stateBackup) backUpIfDue(secret *corev1.Secret, cluster string) []comma
 	updated := secret.DeepCopy()
 	persistent.SetRepositoryStatus(updated, repoStatus)
 	return []command.Change{command.Replace(secret, updated), report}
+}
+
+// write completes request, and has the leader's disk service write the backup to the named repository.
+func (b *stateBackup) write(ctx context.Context, repository string, request *messages.BackUpState) (_ *messages.Transfer, err error) {
+	if request.To, err = openRepository(ctx, b.hub, b.disks, repository, persistent.StatePath, b.node); err != nil {
+		return nil, err
+	}
+	if request.ImagesTo, err = openRepository(ctx, b.hub, b.disks, repository, persistent.ImagesPath, b.node); err != nil {
+		return nil, err
+	}
+	return callNode(ctx, b.disks, b.node, messages.DisksClient.BackUpState, request)
 }

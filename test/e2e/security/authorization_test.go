@@ -120,6 +120,8 @@ var grpcCallers = map[string]string{
 	"Usages/GetUsagePast":    "admin",
 	"Usages/ListConnections": "admin",
 
+	"StateBackups/TakeStateBackup": "admin",
+
 	"KeptVolumes/ExportKeptVolume": "admin",
 	"KeptVolumes/ListKeptVolumes":  "admin",
 

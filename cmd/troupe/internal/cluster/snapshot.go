@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/node"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -39,7 +41,9 @@ func NewSnapshot(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 			if err != nil {
 				return err
 			}
-			err = errors.Join(c.SaveSnapshot(ctx, f), f.Sync(), f.Close())
+			bar := output.StartProgress(streams.ErrOut, "saving the cluster state")
+			err = errors.Join(c.SaveSnapshot(ctx, io.MultiWriter(f, bar)), f.Sync(), f.Close())
+			bar.End()
 			if err != nil {
 				return errors.Join(err, os.Remove(args[0])) // a partial snapshot is unusable
 			}
@@ -76,6 +80,7 @@ func NewSnapshot(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 			case err != nil:
 				return err
 			case stopped:
+				fmt.Fprintln(streams.ErrOut, "restoring the cluster state on disk")
 				return node.RunOffline(cmd.Context(), agentFlags, streams, "--restore="+args[0], "--seal-key="+keyFile, fmt.Sprint("--force-new-cluster=", forceNewCluster))
 			case forceNewCluster:
 				return errors.New(`--force-new-cluster needs a stopped agent: run "troupe down" on the server first, and this command as root there`)
@@ -95,7 +100,12 @@ func NewSnapshot(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 				}
 			}
 			return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
-				done, err := c.RestoreSealedSnapshot(ctx, f, keys)
+				bar := output.StartProgress(streams.ErrOut, "restoring the cluster state")
+				if info, err := f.Stat(); err == nil {
+					bar.SetTotal(info.Size())
+				}
+				done, err := c.RestoreSealedSnapshot(ctx, io.TeeReader(f, bar), keys)
+				bar.End()
 				if err != nil {
 					return err
 				}

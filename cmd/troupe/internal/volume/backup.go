@@ -16,6 +16,8 @@ import (
 
 const repositoryFlag = "Name of the backup repository (default the PVC's repository, otherwise the one named default)"
 
+var errNegativeKeep = errors.New("--keep must be the number of backups to keep, or 0 to keep all")
+
 func (v *volumes) newBackup() *cobra.Command {
 	var o sdk.BackupOptions
 	cmd := v.pvcCommand(&cobra.Command{
@@ -33,19 +35,27 @@ func (v *volumes) newBackup() *cobra.Command {
 			troupe annotate pvc data-db-0 troupe.sh/backup-schedule=@daily troupe.sh/backup-keep=14`),
 	}, func(ctx context.Context, claim string) error {
 		if o.Keep < 0 {
-			return errors.New("--keep must be the number of backups to keep, or 0 to keep all")
+			return errNegativeKeep
 		}
-		r, err := v.client.BackUpVolume(ctx, v.namespace, claim, o)
-		if err == nil {
-			fmt.Fprintf(v.Out, "backup %s of %s is written and read back: %s; %s stored; paused for %s\n",
-				r.Backup, claim, formatTransfer(r.Bytes, r.Duration), humanize.Bytes(uint64(r.Sent)), r.Paused.Round(time.Millisecond))
-			v.warnAboutPVC(v.namespace, claim, r.Warning)
-		}
-		return err
+		return v.backUpPVC(ctx, v.namespace, claim, claim, o)
 	})
 	cmd.Flags().StringVar(&o.Repository, "to", "", repositoryFlag)
 	cmd.Flags().Int32Var(&o.Keep, "keep", 0, "Number of this PVC's backups to keep in the repository; older ones are deleted, and 0 keeps all")
 	return cmd
+}
+
+// backUpPVC shows the progress of a backup, and prints its result under the given label.
+func (v *volumes) backUpPVC(ctx context.Context, namespace, claim, label string, o sdk.BackupOptions) error {
+	stop := v.followPVC(ctx, backingUp, namespace, claim)
+	r, err := v.client.BackUpVolume(ctx, namespace, claim, o)
+	stop()
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(v.Out, "backup %s of %s is written and read back: %s; %s stored; paused for %s\n",
+		r.Backup, label, formatTransfer(r.Bytes, r.Duration), humanize.Bytes(uint64(r.Sent)), r.Paused.Round(time.Millisecond))
+	v.warnAboutPVC(namespace, claim, r.Warning)
+	return nil
 }
 
 func (v *volumes) newBackups() *cobra.Command {

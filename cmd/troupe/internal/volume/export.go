@@ -18,6 +18,7 @@ import (
 	"k8s.io/kubectl/pkg/util/term"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/localfiles"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/internal/volumetar"
 	"github.com/troupe-sh/troupe/sdk"
@@ -41,15 +42,15 @@ func (v *volumes) newExport() *cobra.Command {
 			troupe volume export data - | troupe --context other volume import data - --size 10Gi`),
 	}, func(ctx context.Context, claim, dest string) error {
 		var warnings volumetar.Warnings
-		bar := newProgress(v.ErrOut, "exporting")
-		defer bar.end()
+		bar := output.NewProgress(v.ErrOut, "exporting")
+		defer bar.End()
 		save, err := v.destination(ctx, dest, bar, &warnings)
 		if err != nil {
 			return err
 		}
 		began := time.Now()
 		warn := func(warning string) {
-			bar.erase()
+			bar.Erase()
 			v.warnAboutPVC(v.namespace, claim, warning)
 		}
 		archive, err := v.client.ExportVolume(sdk.WithWarnings(ctx, warn), v.namespace, claim)
@@ -57,11 +58,11 @@ func (v *volumes) newExport() *cobra.Command {
 			return err
 		}
 		defer archive.Close()
-		bar.total = archive.Bytes
+		bar.SetTotal(archive.Bytes)
 		if err := save(archive); err != nil {
 			return err
 		}
-		bar.end()
+		bar.End()
 		for _, warning := range warnings.Lines() {
 			warn(warning)
 		}
@@ -69,13 +70,13 @@ func (v *volumes) newExport() *cobra.Command {
 		if dest == "-" {
 			out = v.ErrOut
 		}
-		fmt.Fprintf(out, "%s was exported: %s\n", claim, formatTransfer(bar.done, time.Since(began)))
+		fmt.Fprintf(out, "%s was exported: %s\n", claim, formatTransfer(bar.Done(), time.Since(began)))
 		return nil
 	})
 }
 
 // destination checks dest, and returns the function that saves an archive there.
-func (v *volumes) destination(ctx context.Context, dest string, bar *progress, warnings *volumetar.Warnings) (save func(io.Reader) error, err error) {
+func (v *volumes) destination(ctx context.Context, dest string, bar *output.Progress, warnings *volumetar.Warnings) (save func(io.Reader) error, err error) {
 	lower := strings.ToLower(dest)
 	switch extension := filepath.Ext(lower); {
 	case dest == "-":
@@ -92,11 +93,11 @@ func (v *volumes) destination(ctx context.Context, dest string, bar *progress, w
 	case slices.Contains([]string{".gz", ".bz2", ".xz", ".zst", ".zip", ".7z"}, extension):
 		return nil, fmt.Errorf("%s: only .tar, .tar.gz and .tgz files are supported: export to - and pipe that into a compressor", dest)
 	}
-	save = func(archive io.Reader) error { return localfiles.Extract(ctx, dest, archive, bar.add, warnings) }
+	save = func(archive io.Reader) error { return localfiles.Extract(ctx, dest, archive, bar.Add, warnings) }
 	return save, localfiles.CheckEmpty(dest)
 }
 
-func copyArchive(out io.Writer, archive io.Reader, bar *progress) error {
+func copyArchive(out io.Writer, archive io.Reader, bar *output.Progress) error {
 	buffered := bufio.NewWriterSize(out, 256<<10)
 	err := volumetar.Copy(buffered, archive, bar)
 	if flushErr := buffered.Flush(); err == nil {
@@ -106,7 +107,7 @@ func copyArchive(out io.Writer, archive io.Reader, bar *progress) error {
 }
 
 // saveArchive gives the file its name only when it is complete. Only its owner can read it.
-func saveArchive(name string, compress bool, archive io.Reader, bar *progress) error {
+func saveArchive(name string, compress bool, archive io.Reader, bar *output.Progress) error {
 	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.partial")
 	if err != nil {
 		return err

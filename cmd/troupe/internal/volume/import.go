@@ -24,6 +24,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/localfiles"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/internal/volumetar"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -88,8 +89,8 @@ func CheckSource(ctx context.Context, source string) (size int64, _ error) {
 }
 
 func (v *volumes) runImport(ctx context.Context, claim, name, size string, o sdk.ImportOptions) error {
-	bar := newProgress(v.ErrOut, "importing")
-	defer bar.end()
+	bar := output.NewProgress(v.ErrOut, "importing")
+	defer bar.End()
 	var warnings volumetar.Warnings
 	archive, err := v.openSource(ctx, name, bar, &warnings)
 	if err != nil {
@@ -101,7 +102,7 @@ func (v *volumes) runImport(ctx context.Context, claim, name, size string, o sdk
 	}
 	began := time.Now()
 	result, err := v.client.ImportVolume(ctx, v.namespace, claim, archive, o)
-	bar.end()
+	bar.End()
 	if errors.Is(err, sdk.ErrNoAgent) {
 		return fmt.Errorf("%w; the volume is unchanged, unless the PVC has a new Imported event", err)
 	} else if err != nil {
@@ -182,7 +183,7 @@ func (v *volumes) expandClaim(ctx context.Context, claim *corev1.PersistentVolum
 
 // openSource returns SOURCE as an uncompressed archive. It fails for a source that is obviously
 // unusable, before the cluster is changed.
-func (v *volumes) openSource(ctx context.Context, name string, bar *progress, warnings *volumetar.Warnings) (io.ReadCloser, error) {
+func (v *volumes) openSource(ctx context.Context, name string, bar *output.Progress, warnings *volumetar.Warnings) (io.ReadCloser, error) {
 	if name == "-" {
 		if (term.TTY{In: v.In}).IsTerminalIn() {
 			return nil, errors.New("standard input is a terminal: pipe a tar archive into the command, or name a file or a directory")
@@ -199,7 +200,7 @@ func (v *volumes) openSource(ctx context.Context, name string, bar *progress, wa
 		if err != nil {
 			return nil, err
 		}
-		bar.total = dir.Bytes
+		bar.SetTotal(dir.Bytes)
 		r, w := io.Pipe()
 		go func() { w.CloseWithError(dir.Write(io.MultiWriter(w, bar))) }()
 		return r, nil
@@ -209,7 +210,7 @@ func (v *volumes) openSource(ctx context.Context, name string, bar *progress, wa
 		return nil, err
 	}
 	if info.Mode().IsRegular() {
-		bar.total = info.Size()
+		bar.SetTotal(info.Size())
 	}
 	archive, err := decompress(name, io.TeeReader(f, bar))
 	if err != nil {

@@ -150,7 +150,9 @@ func (v *volumes) restoreNewest(ctx context.Context, o managedVolume, r sdk.Rest
 		fmt.Fprintf(v.ErrOut, "Warning: %s may have a newer backup: %v\n", r.Of, listErr)
 	}
 	v.awaitStaleRequest(ctx, o.Name)
+	stop := v.followPVC(ctx, restoring, claim.Namespace, claim.Name)
 	result, err := v.client.RestoreVolume(ctx, claim.Namespace, claim.Name, r)
+	stop()
 	if err == nil {
 		v.printRestored(r.Of, result)
 	}

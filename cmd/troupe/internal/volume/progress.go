@@ -1,91 +1,94 @@
 package volume
 
 import (
-	"fmt"
-	"io"
+	"context"
 	"sync"
-	"time"
 
-	"github.com/dustin/go-humanize"
-	"k8s.io/kubectl/pkg/util/term"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
 
-	"github.com/troupe-sh/troupe/internal/safetext"
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/sdk"
 )
 
-// progress shows the bytes of a transfer: on a terminal in one line that it redraws, and
-// otherwise in a new line every few seconds.
-type progress struct {
-	out      io.Writer
-	action   string
-	terminal bool
-	total    int64 // 0: unknown. Set it before the transfer starts.
-
-	mu    sync.Mutex
-	done  int64
-	next  time.Time // of the next update
-	width int       // of the line on the terminal
-	ended bool
-}
+// This file shows the progress of backups and restores, by polling the node that runs them. It ignores errors: if
+// that node is older, or the user is no administrator, only the elapsed time shows.
 
 const (
-	redrawInterval = 200 * time.Millisecond
-	logInterval    = 5 * time.Second
+	backingUp = "backing up"
+	restoring = "restoring"
+
+	progressPoll = 3 * pollInterval
 )
 
-func newProgress(out io.Writer, action string) *progress {
-	out = safetext.Unwrap(out)
-	return &progress{out: out, action: action, terminal: term.TTY{Out: out}.IsTerminalOut()}
+// stateSubjects maps the subjects of a state backup's transfers to their descriptions.
+var stateSubjects = map[string]string{"state": "the cluster state", "images": "the cluster images"}
+
+// followPVC shows the progress of a PVC's backup or restore until stop is called.
+func (v *volumes) followPVC(ctx context.Context, verb, namespace, claim string) (stop func()) {
+	subject := namespace + "/" + claim
+	node := ""
+	return v.follow(ctx, verb+" "+subject, func(ctx context.Context, bar *output.Progress) {
+		if node == "" {
+			node = v.transferNode(ctx, namespace, claim)
+		}
+		if node != "" {
+			v.showTransfer(ctx, bar, node, verb, map[string]string{subject: subject})
+		}
+	})
 }
 
-// Write implements [io.Writer]. It counts the bytes as transferred.
-func (p *progress) Write(b []byte) (int, error) {
-	p.add(len(b))
-	return len(b), nil
+// followState is followPVC for the stateSubjects, starting with first. An empty node is the connected server.
+func (v *volumes) followState(ctx context.Context, verb, first, node string) (stop func()) {
+	return v.follow(ctx, verb+" "+stateSubjects[first], func(ctx context.Context, bar *output.Progress) {
+		v.showTransfer(ctx, bar, node, verb, stateSubjects)
+	})
 }
 
-func (p *progress) add(n int) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.done += int64(n)
-	now := time.Now()
-	if p.next.IsZero() {
-		p.next = now.Add(redrawInterval)
-	}
-	if p.ended || now.Before(p.next) {
-		return
-	}
-	line := fmt.Sprintf("%s: %s", p.action, humanize.Bytes(uint64(p.done)))
-	if p.total > 0 {
-		total := max(p.total, p.done)
-		line += fmt.Sprintf(" of %s (%.0f%%)", humanize.Bytes(uint64(total)), 100*float64(p.done)/float64(total))
-	}
-	if p.terminal {
-		p.draw(line)
-		p.next = now.Add(redrawInterval)
-	} else {
-		fmt.Fprintln(p.out, line)
-		p.next = now.Add(logInterval)
+func (v *volumes) follow(ctx context.Context, action string, update func(context.Context, *output.Progress)) (stop func()) {
+	bar := output.StartProgress(v.ErrOut, action)
+	ctx, cancel := context.WithCancel(ctx)
+	var polling sync.WaitGroup
+	polling.Go(func() { wait.Until(func() { update(ctx, bar) }, progressPoll, ctx.Done()) })
+	return func() {
+		cancel()
+		polling.Wait()
+		bar.End()
 	}
 }
 
-// draw overwrites the line with spaces, because not every Windows console handles escape sequences.
-func (p *progress) draw(line string) {
-	if p.width > 0 || line != "" {
-		fmt.Fprintf(p.out, "\r%-*s\r", p.width, line)
+// showTransfer shows a node's transfer of one of the subjects, which map to their descriptions.
+func (v *volumes) showTransfer(ctx context.Context, bar *output.Progress, node, verb string, subjects map[string]string) {
+	transfers, _ := v.client.On(node).Transfers(ctx)
+	for _, t := range transfers {
+		if description, ok := subjects[t.Subject]; ok {
+			if t.Verifying {
+				verb = "verifying"
+			}
+			bar.Set(verb+" "+description, t.Done, t.Total)
+			return
+		}
 	}
-	p.width = len(line)
 }
 
-// erase clears the line for another message.
-func (p *progress) erase() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.draw("")
-}
-
-func (p *progress) end() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.draw("")
-	p.ended = true
+// transferNode returns the node that runs a PVC's backup or restore, or "" if none has started.
+func (v *volumes) transferNode(ctx context.Context, namespace, claim string) string {
+	pvc, err := sdk.For[*corev1.PersistentVolumeClaim](v.client).Namespace(namespace).Get(ctx, claim, metav1.GetOptions{})
+	if err != nil || pvc.Spec.VolumeName == "" {
+		return ""
+	}
+	pv, err := v.pvs().Get(ctx, pvc.Spec.VolumeName, metav1.GetOptions{})
+	if err != nil {
+		return ""
+	}
+	switch status, _ := persistent.StatusOf(pv); {
+	case status.Job == nil:
+		return ""
+	case status.Job.Verb == persistent.BackUp:
+		return status.Node
+	default:
+		return status.Job.Next.Node
+	}
 }

@@ -41,7 +41,9 @@ func (v *volumes) newRestore() *cobra.Command {
 			}
 		}
 		o.Of = namespacePrefix + claimName(source)
+		stop := v.followPVC(ctx, restoring, v.namespace, claim)
 		result, err := v.client.RestoreVolume(ctx, v.namespace, claim, o)
+		stop()
 		if err == nil {
 			v.printRestored(claim, result)
 			v.noteKeptData()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -153,7 +154,9 @@ func (v *volumes) restoreState(ctx context.Context, repository, id string, skipI
 		return fmt.Errorf("repository %s %w; \"troupe snapshot backups %[1]s\" lists its snapshots", repository, err)
 	}
 	var snapshot bytes.Buffer
+	stop := v.followState(ctx, "fetching", "state", node)
 	keys, err := v.client.On(node).FetchState(ctx, from, b.Id, &snapshot)
+	stop()
 	if err != nil {
 		return err
 	}
@@ -163,7 +166,10 @@ func (v *volumes) restoreState(ctx context.Context, repository, id string, skipI
 			return fmt.Errorf("no objects were restored, because the cluster images cannot be: %w; fix that, or push the images and add --skip-images", err)
 		}
 	}
-	done, err := v.client.RestoreSealedSnapshot(ctx, &snapshot, keys)
+	bar := output.StartProgress(v.ErrOut, "restoring the cluster state")
+	bar.SetTotal(int64(snapshot.Len()))
+	done, err := v.client.RestoreSealedSnapshot(ctx, io.TeeReader(&snapshot, bar), keys)
+	bar.End()
 	if err != nil {
 		if withImages {
 			fmt.Fprintln(v.ErrOut, "Warning: the restored images remain in this cluster.")
@@ -185,7 +191,9 @@ func (v *volumes) restoreImages(ctx context.Context, repository *corev1.Secret, 
 	if err != nil {
 		return err
 	}
+	stop := v.followState(ctx, restoring, "images", "")
 	names, err := v.client.RestoreImages(ctx, &messages.RestoreImages{From: from, Node: node, Backup: backup})
+	stop()
 	for _, name := range names {
 		fmt.Fprintf(v.Out, "image %s restored\n", name)
 	}

@@ -1,4 +1,4 @@
-// Package volume implements "troupe volume" and the commands that build on it: drain, which can
+// Package volume implements "troupe volume" and the commands that build on it: backup, drain, which can
 // move volumes, and the snapshot subcommands that read a backup repository.
 package volume
 
