@@ -13,6 +13,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/between/gate"
 	"github.com/troupe-sh/troupe/actors/between/link"
+	"github.com/troupe-sh/troupe/actors/control/backupmaintenance"
 	"github.com/troupe-sh/troupe/actors/control/guests"
 	heartbeats "github.com/troupe-sh/troupe/actors/control/liveness"
 	"github.com/troupe-sh/troupe/actors/control/persistentvolumes"
@@ -125,6 +126,8 @@ type ControlDeps struct {
 	NodeLeases     bool                           // each node gets a Lease in kube-node-lease
 	NoLoadBalancer bool                           // LoadBalancer Services are left to other controllers
 	NoEscalation   bool                           // failing pods get no replacement trials, and no measures are taken against faulty nodes
+
+	BackupMaintenance *backupmaintenance.Config // needs Disks; nil: repositories are not maintained
 
 	MaxTerminatedPods int // 0: the default
 

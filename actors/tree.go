@@ -20,6 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/accounts"
 	"github.com/troupe-sh/troupe/actors/control/aggregation"
 	"github.com/troupe-sh/troupe/actors/control/apiservice"
+	"github.com/troupe-sh/troupe/actors/control/backupmaintenance"
 	"github.com/troupe-sh/troupe/actors/control/clusterroles"
 	"github.com/troupe-sh/troupe/actors/control/deployments"
 	"github.com/troupe-sh/troupe/actors/control/dnsservice"
@@ -124,6 +125,11 @@ func Control(d ControlDeps, features ...supervise.Node) supervise.Node {
 		controllers = append(controllers, supervise.Leaf("servers", "keeps Raft membership in sync with the server nodes", servers.New(servers.Config{
 			Hub: hub, Port: d.Servers, Kernel: d.Kernel, Log: d.Log,
 		})))
+	}
+	if c := d.BackupMaintenance; c != nil {
+		d.Disks = c.LockBackups(hub, d.Disks)
+		controllers = append(controllers, supervise.Leaf("backupmaintenance", "frees the space of expired backups",
+			reconcile.New(shell, backupmaintenance.New(hub, d.Node, *c), api.Secrets, api.Volumes)))
 	}
 	if d.Disks != nil {
 		controllers = append(controllers,

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/actors"
+	"github.com/troupe-sh/troupe/actors/control/backupmaintenance"
 	"github.com/troupe-sh/troupe/actors/control/guests"
 	"github.com/troupe-sh/troupe/actors/control/persistentvolumes"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
@@ -65,7 +66,7 @@ func draw(t *testing.T) string {
 	shared.Services.Prefix = netip.MustParsePrefix("10.96.0.0/16")
 	all := builtin.All(builtin.Host{Agent: agent.New(agent.Config{Shared: shared}), Settings: &settings.Settings{}, Peers: struct{ builtin.Peers }{}})
 	control := actors.ControlDeps{
-		Shared: shared, NodeLeases: true, Journal: model.New(model.Options{Decode: api.Decode}), Guests: guests.All,
+		Shared: shared, NodeLeases: true, Journal: model.New(model.Options{Decode: api.Decode}), Guests: guests.All, BackupMaintenance: &backupmaintenance.Config{},
 		StateBackups: persistentvolumes.StateBackups{Interval: 1}, Disks: func(string, func(messages.DisksClient) error) error { return nil },
 	}
 	node := actors.NodeDeps{Shared: shared, Clocks: struct{ clock.Peers }{}, History: &history.Store{}, Snapshots: &snapshots.Store{}}

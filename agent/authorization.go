@@ -97,6 +97,8 @@ var methodAccess = map[string]access{
 	messages.Disks_TrimDisk_FullMethodName:         localRoot,
 	messages.Disks_VerifyRepository_FullMethodName: localRoot,
 
+	messages.RepositoryMaintenance_MaintainRepository_FullMethodName: localRoot,
+
 	messages.Feeds_FollowFeed_FullMethodName: connections,
 
 	messages.History_ListChanges_FullMethodName: users,

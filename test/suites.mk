@@ -1,13 +1,13 @@
 # The long suites and the benchmarks. The Makefile includes this file.
 
 .PHONY: test-all e2e race-all flakes apidiff bench kubernetes kube-proxy docker-registry stuck-actor client-libraries
-.PHONY: soak churn stress faults guarantees hangs years reachability twin api-twin diagnosis compose registries containerd2 e2e-clients addons programs published gateway-api conformance conformance-quick specs dual-stack storage kernel
+.PHONY: soak churn stress faults guarantees hangs years backups reachability twin api-twin diagnosis compose registries containerd2 e2e-clients addons programs published gateway-api conformance conformance-quick specs dual-stack storage kernel
 
 # A directory of published manifests, which are not part of this repository; see test/results/manifests.md.
 override PUBLISHED_MANIFESTS := $(abspath $(PUBLISHED_MANIFESTS))
 export PUBLISHED_MANIFESTS
 
-ALL := gate apidiff e2e race-all flakes soak churn stress faults guarantees hangs years reachability twin api-twin diagnosis compose registries containerd2 dist-check e2e-clients $(if $(PUBLISHED_MANIFESTS),published) \
+ALL := gate apidiff e2e race-all flakes soak churn stress faults guarantees hangs years backups reachability twin api-twin diagnosis compose registries containerd2 dist-check e2e-clients $(if $(PUBLISHED_MANIFESTS),published) \
 	addons gateway-api conformance specs dual-stack $(if $(CSI),storage) kernel
 test-all: ## the gate and every long suite; continues after a failure (RESUME=1 skips what passed, ALL='stress kernel' selects parts)
 	@test/parts --keep-going test-all $(ALL) || failed=1; \
@@ -15,7 +15,7 @@ test-all: ## the gate and every long suite; continues after a failure (RESUME=1 
 	$(if $(CSI),,echo 'NOT RUN: storage needs CSI=DIRECTORY; see test/results/storage.md';) exit $${failed:-0}
 
 # The packages that take longest start first.
-E2E_APART := $(addprefix ./test/e2e/,addons churn clients guarantees hangs reachability registries stress years)
+E2E_APART := $(addprefix ./test/e2e/,addons backups churn clients guarantees hangs reachability registries stress years)
 E2E_FIRST := $(addprefix ./test/e2e/,cluster storage install security workloads manifests images network)
 E2E        = $(E2E_FIRST) $(filter-out $(E2E_FIRST) $(E2E_APART),$(filter ./test/e2e/%,$(call dirs,$(call tagged,integration))))
 e2e: test-packages build test-programs consul nfpm ## all end-to-end tests without the tag "long" (RUN=pattern selects tests, PKG=network one package)
@@ -40,7 +40,7 @@ churn: test-packages build images ## 20,000 short pods must leave a node's memor
 	@$(GO) test -v -vet=off -count=1 -timeout 0 -tags integration,long $(ISOLATED) ./test/e2e/churn -args $(if $(PODS),-pods=$(PODS)) $(if $(IDLE),-idle=$(IDLE)) \
 		-programs='$(abspath $(or $(PROGRAMS_DIR),bin))' -profiles='$(abspath $(RESULTS))/churn'
 
-LONG = $(filter-out ./test/e2e/churn/% ./test/e2e/faults/% ./test/e2e/guarantees/% ./test/e2e/hangs/% ./test/e2e/years/% ./test/e2e/reachability/% ./test/e2e/registries/% ./test/twin/% ./test/apitwin/% ./test/diagnosis/% ./test/composediff/%,$(call tagged,integration && long))
+LONG = $(filter-out ./test/e2e/backups/% ./test/e2e/churn/% ./test/e2e/faults/% ./test/e2e/guarantees/% ./test/e2e/hangs/% ./test/e2e/years/% ./test/e2e/reachability/% ./test/e2e/registries/% ./test/twin/% ./test/apitwin/% ./test/diagnosis/% ./test/composediff/%,$(call tagged,integration && long))
 stress: test-packages build images node-image kubectl consul pebble oauth2-proxy previous legacy previous-kubernetes earliest nfpm ## long fault-injection tests; floods of objects, requests, logs and processes
 	@$(call roottest,long,long) -p 3 $(call only,$(LONG)) $(call dirs,$(LONG))
 	@$(call roottest,stress) -parallel 3 ./test/e2e/stress
@@ -66,6 +66,9 @@ hangs: test-packages build images consul stuck-actor ## docs/operate/self-healin
 years: test-packages build images pebble previous ## eleven years of one cluster, with shifted clocks (FOCUS=pattern selects steps; PROGRAMS_DIR=directory tests other programs; needs amd64)
 	@$(GO) test -v -vet=off -count=1 -timeout 2h -tags integration,long $(ISOLATED) ./test/e2e/years -args -focus='$(FOCUS)' \
 		-programs='$(abspath $(or $(PROGRAMS_DIR),bin))' -logs='$(abspath $(RESULTS))/years'
+
+backups: test-packages build images previous ## 400 days of backups and their maintenance, and what can go wrong meanwhile (RUN=pattern selects tests; needs amd64)
+	@$(GO) test -v -vet=off -count=1 -timeout 3h -parallel 4 -tags integration,long $(if $(RUN),-run '$(RUN)') $(ISOLATED) ./test/e2e/backups
 
 kube-proxy:
 	@test/cached test/e2e/reachability/kubeproxy bin ./build

@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [gate, apidiff, e2e, race-all, flakes, soak, churn, stress, faults, guarantees, hangs, years, reachability, twin, api-twin, diagnosis, compose, registries, containerd2, dist-check, e2e-clients, addons, gateway-api, conformance, specs, kernel]
+        part: [gate, apidiff, e2e, race-all, flakes, soak, churn, stress, faults, guarantees, hangs, years, backups, reachability, twin, api-twin, diagnosis, compose, registries, containerd2, dist-check, e2e-clients, addons, gateway-api, conformance, specs, kernel]
     uses: ./.github/workflows/privileged.yml
     with:
       name: ${{ matrix.part }}

@@ -10,6 +10,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/troupe-sh/troupe/actors"
+	"github.com/troupe-sh/troupe/actors/control/backupmaintenance"
 	"github.com/troupe-sh/troupe/actors/control/guests"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
@@ -95,6 +96,10 @@ func controlDeps(s *settings.Settings, a *agent.Agent, cluster *member.Cluster, 
 		Seal: state.Sealer.Seal, Patience: s.Timeouts(), Guests: guests.All, CA: keys.CABundle, Signer: keys.Signer(), Admit: a.Admit,
 		Disks: serving.DiskClients(s, cluster), StateBackups: state.StateBackups(), NoLoadBalancer: !s.LoadBalancer, NodeLeases: true,
 		NoEscalation: !s.Escalation, FetchImages: images.Fetch,
+	}
+	d.BackupMaintenance = &backupmaintenance.Config{Maintain: serving.MaintenanceCalls(s, cluster), Locks: state.BackupLocks}
+	if keys.Store != nil {
+		d.BackupMaintenance.ClusterID = keys.Store.Identity().Cluster
 	}
 	if cluster != nil {
 		d.Servers, d.Leadership = cluster.RaftServers(), cluster.Leadership()

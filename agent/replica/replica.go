@@ -22,6 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
+	"github.com/troupe-sh/troupe/internal/repolock"
 )
 
 // Replica is a node's open copy of the cluster state.
@@ -31,6 +32,8 @@ type Replica struct {
 	Journal *raftlog.Journal    // nil on a worker node
 	History *history.Store      // nil on a worker node, or if it could not be opened
 
+	BackupLocks *repolock.Locks // in use while this node is the leader
+
 	feed     *feed.Remote // of a worker node
 	cluster  *member.Cluster
 	settings *settings.Settings
@@ -39,7 +42,7 @@ type Replica struct {
 
 // Open opens the replica. cluster is nil on a single node.
 func Open(s *settings.Settings, cluster *member.Cluster, log *slog.Logger) (r *Replica, err error) {
-	r = &Replica{Hub: cluster.Hub, cluster: cluster, settings: s, log: log}
+	r = &Replica{Hub: cluster.Hub, BackupLocks: &repolock.Locks{}, cluster: cluster, settings: s, log: log}
 	if cluster.IsWorker() {
 		if r.feed, err = cluster.OpenFeed(); err != nil {
 			return nil, err

@@ -111,11 +111,12 @@ func Open(ctx context.Context, c Config) (s *Server, err error) {
 	// c.Disks.Watchdog finds troupe-backup, the program that runs both backups and the watchdog of paused pods.
 	disks := service.New(service.Config{
 		Node: opts.Name, Store: c.Disks, Runtime: nodeRuntime.Containers, RunDir: filepath.Join(opts.RunDir, "backups"), To: c.Cluster.Transport, Log: a.Log,
-		Program: c.Disks.Watchdog, State: c.Replica.State(a), Images: c.Images, Disks: DiskClients(opts, c.Cluster),
+		Program: c.Disks.Watchdog, State: c.Replica.State(a), Images: c.Images, Disks: DiskClients(opts, c.Cluster), Locks: c.Replica.BackupLocks,
 	})
 	disks.Recover(ctx)
 	messages.RegisterDisksServer(s.API.GRPC, disks)
 	volumedata.RegisterStateBackupsServer(s.API.GRPC, stateBackups{Config: c})
+	messages.RegisterRepositoryMaintenanceServer(s.API.GRPC, disks.Maintenance(s.hostFacts, s.checkClock))
 	s.registerMembership()
 	s.local = s.API.Server()
 	if c.Cluster != nil {

@@ -68,4 +68,7 @@ var (
 	MeshIncomplete        = cluster.code("MeshIncomplete", warning, "A node has delayed switching WireGuard for a minute")
 	MigrationBlocked      = cluster.code("MigrationBlocked", infoToWarning, "The image catalog cannot become ClusterImages. Waiting for an upgrade is no problem")
 	NotificationFailed    = cluster.code("NotificationFailed", warning, "The last delivery to a destination failed")
+
+	BackupMaintenanceFailed  = cluster.code("BackupMaintenanceFailed", warning, "The maintenance of a backup repository has failed three times in a row")
+	BackupMaintenanceOverdue = cluster.code("BackupMaintenanceOverdue", warning, "That maintenance has been postponed for two days, or another owner has not run it for 30")
 )

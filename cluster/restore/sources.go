@@ -91,7 +91,7 @@ var (
 		"other-site", "pod-network", "pod-network-unreachable", "public-address", "reserved-endpoints", "service-activity", "test-container-failed", "upgrade-timeout", "wireguard", "witness",
 	}
 	// mergedMetadata is handled by the source of the object that has it.
-	mergedMetadata = []string{"ca-state", "required-features", "repository", "request", "strict-mesh", "volume"}
+	mergedMetadata = []string{"backup-maintenance", "ca-state", "required-features", "repository", "request", "strict-mesh", "volume"}
 	// snapshotMetadata comes from the snapshot.
 	snapshotMetadata = []string{
 		"certificate-checksum", "cluster-images", "config-change", "refused-by", "replaces", "requested-restarts", "rolled-back",

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 )
 
@@ -55,3 +56,15 @@ func ShiftablePrograms(t TB, from string, names ...string) string {
 	}
 	return dir
 }
+
+// ShiftedClock is the time of the servers and clients in the test's own process.
+type ShiftedClock struct{ offset atomic.Int64 }
+
+// SetOffset sets how far the clock is ahead of the real one.
+func (c *ShiftedClock) SetOffset(offset time.Duration) { c.offset.Store(int64(offset)) }
+
+// Now returns the shifted time.
+func (c *ShiftedClock) Now() time.Time { return time.Now().UTC().Add(time.Duration(c.offset.Load())) }
+
+// Since is [time.Since] for a shifted time.
+func (c *ShiftedClock) Since(t time.Time) time.Duration { return c.Now().Sub(t) }

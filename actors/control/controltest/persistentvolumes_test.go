@@ -43,8 +43,14 @@ type volumeWorld struct {
 // those of the StorageClass. The fake disks are in persistentvolumes_machines_test.go.
 func runWithDisks(t *testing.T, parameters map[string]string, body func(*volumeWorld)) {
 	t.Helper()
+	runWithDisksAndDeps(t, actors.ControlDeps{}, parameters, body)
+}
+
+func runWithDisksAndDeps(t *testing.T, deps actors.ControlDeps, parameters map[string]string, body func(*volumeWorld)) {
+	t.Helper()
 	m := &diskNodes{data: map[string]int{}, generations: map[string]uint64{}, full: "a"}
-	controltest.RunWith(t, actors.ControlDeps{Disks: m.disks}, func(c *controltest.World) {
+	deps.Disks = m.disks
+	controltest.RunWith(t, deps, func(c *controltest.World) {
 		w := &volumeWorld{World: c, diskNodes: m}
 		for i, name := range []string{"a", "b", "c"} { // the scheduler prefers them in this order
 			w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelHostname: name}}, Status: corev1.NodeStatus{

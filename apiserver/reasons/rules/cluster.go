@@ -15,7 +15,10 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/reasons/view"
 )
 
-const stateBackupActor = "control/controllers/statebackup"
+const (
+	stateBackupActor       = "control/controllers/statebackup"
+	backupMaintenanceActor = "control/controllers/backupmaintenance"
+)
 
 // controlPlane finds what makes writes fail.
 func controlPlane(v view.View) (found []rule.Finding) {
@@ -46,6 +49,18 @@ func stateBackup(v view.View) []rule.Finding {
 		return rule.Notes(why.Of("state backup", r))
 	}
 	return rule.Causes(rule.Measured, why.Of("state backup", r))
+}
+
+// backupMaintenance reports a repository whose space is not being freed.
+func backupMaintenance(v view.View) []rule.Finding {
+	if v.Leader == "" {
+		return nil
+	}
+	r, _ := v.Ask(v.Leader, backupMaintenanceActor, api.Key{}) // an older leader has no such actor
+	if r == nil || r.State == rule.Done {
+		return nil
+	}
+	return rule.Causes(rule.Measured, why.Of("backup maintenance", r))
 }
 
 // lostServers notes each server that is not ready. Each is already a problem of its Node.

@@ -72,6 +72,7 @@ func Core() []rule.Rule {
 		rule.Cheap(rule.Find, unservedWebhooks),
 		rule.ForCluster(rule.Find, controlPlane),
 		rule.ForCluster(rule.Find, stateBackup),
+		rule.ForCluster(rule.Find, backupMaintenance),
 		rule.ForCluster(rule.Find, lostServers),
 		rule.ForCluster(rule.Explain, degradedCluster),
 

@@ -14,18 +14,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"sync"
 
 	"github.com/kopia/kopia/repo"
-	"github.com/kopia/kopia/repo/blob"
-	"github.com/kopia/kopia/repo/blob/s3"
-	"github.com/kopia/kopia/repo/blob/webdav"
-	"github.com/kopia/kopia/repo/format"
 	"github.com/kopia/kopia/snapshot"
 
+	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
 )
 
@@ -58,7 +54,7 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 			confirmations <- struct{}{}
 		}
 	}()
-	report, err := execute(ctx, o, func(request order.Report) error {
+	report, err := executeWithinLimits(ctx, o, func(request order.Report) error {
 		if err := send(request); err != nil {
 			return err
 		}
@@ -80,7 +76,12 @@ func execute(ctx context.Context, o order.Order, askAgent func(order.Report) err
 	if o.Verb == order.Verify {
 		return verify(ctx, o)
 	}
+	ctx, uploads := withUploads(ctx)
+	defer uploads.discard(ctx)
 	r, err := openRepository(ctx, o)
+	if errors.Is(err, repo.ErrRepositoryNotInitialized) && o.Verb == order.Maintain {
+		return order.Report{Maintained: &messages.RepositoryMaintained{}}, nil
+	}
 	if errors.Is(err, repo.ErrRepositoryNotInitialized) && o.Verb == order.List {
 		return report, nil
 	}
@@ -97,6 +98,9 @@ func execute(ctx context.Context, o order.Order, askAgent func(order.Report) err
 		return report, fmt.Errorf("list the backups: %w", err)
 	case o.Verb == order.BackUp:
 		return backUp(ctx, r, o, all, askAgent)
+	case o.Verb == order.Maintain: // after the listing, because Kopia would take an unreadable snapshot for garbage
+		report.Maintained, err = maintain(ctx, r.(repo.DirectRepository))
+		return report, err
 	case o.Verb == order.Restore:
 		return restore(ctx, r, o, all)
 	}
@@ -104,51 +108,6 @@ func execute(ctx context.Context, o order.Order, askAgent func(order.Report) err
 		report.Backups = append(report.Backups, backupOf(m))
 	}
 	return report, nil
-}
-
-// snapshotOwner is the user and host name that Kopia records in snapshots.
-const snapshotOwner = "troupe"
-
-// openRepository opens the Kopia repository of o. It initializes a missing repository if o writes to it.
-func openRepository(ctx context.Context, o order.Order) (repo.Repository, error) {
-	direct, err := storageOf(ctx, o)
-	if err != nil {
-		return nil, err
-	}
-	storage := newBufferedStorage(direct)
-	config := filepath.Join(o.Private, "kopia.config")
-	writes := o.Verb == order.BackUp || o.Verb == order.Verify && !o.ReadOnly
-	options := &repo.ConnectOptions{ClientOptions: repo.ClientOptions{Hostname: snapshotOwner, Username: snapshotOwner, ReadOnly: !writes}}
-	err = repo.Connect(ctx, config, storage, o.Key, options) // no cache, so that reading back verifies the storage
-	if errors.Is(err, repo.ErrRepositoryNotInitialized) && o.Bucket != nil {
-		// A missing bucket or vanished backups must not pass for a new repository.
-		if _, err := findInBucket(ctx, o, 1); err != nil {
-			return nil, err
-		}
-	}
-	if errors.Is(err, repo.ErrRepositoryNotInitialized) && writes {
-		// Smaller chunks than Kopia's default, because databases change scattered pages.
-		fresh := &repo.NewRepositoryOptions{BlockFormat: format.ContentFormat{Hash: "BLAKE3-256-128"}, ObjectFormat: format.ObjectFormat{Splitter: "DYNAMIC-1M-BUZHASH"}}
-		if err = repo.Initialize(ctx, storage, fresh, o.Key); err == nil {
-			err = repo.Connect(ctx, config, storage, o.Key, options)
-		}
-	}
-	if err != nil {
-		return nil, err
-	}
-	return repo.Open(ctx, config, o.Key, &repo.Options{DisableRepositoryLog: true})
-}
-
-func storageOf(ctx context.Context, o order.Order) (blob.Storage, error) {
-	const isCreate = true // Kopia's flag for a storage that may be new
-	if b := o.Bucket; b != nil {
-		return newBucket(ctx, &s3.Options{
-			Endpoint: b.Endpoint, DoNotUseTLS: b.Plain, BucketName: b.Name, Prefix: b.Prefix, Region: b.Region,
-			AccessKeyID: b.AccessKey, SecretAccessKey: b.SecretKey, SessionToken: b.SessionToken,
-			RootCA: []byte(b.CaCertificates),
-		}, isCreate)
-	}
-	return webdav.New(ctx, &webdav.Options{URL: o.URL}, isCreate)
 }
 
 // The tags of a snapshot.

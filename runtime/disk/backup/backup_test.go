@@ -14,12 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/johannesboyne/gofakes3"
-	"github.com/johannesboyne/gofakes3/backend/s3mem"
 	"github.com/kopia/kopia/repo"
-	"github.com/kopia/kopia/repo/maintenance"
 	"github.com/kopia/kopia/snapshot"
-	"github.com/kopia/kopia/snapshot/snapshotmaintenance"
 	"golang.org/x/net/webdav"
 
 	"github.com/troupe-sh/troupe/internal/must"
@@ -78,13 +74,7 @@ func (s *fixture) restored() (trees []string) {
 // Files change at random (treetest.Stir) during six backups. The three that are kept must each restore the volume as
 // it was during the pause.
 func TestBackupIsPointInTime(t *testing.T) {
-	buckets := s3mem.New()
-	must.Succeed(t, buckets.CreateBucket("backups"))
-	server := httptest.NewServer(gofakes3.New(buckets).Server())
-	defer server.Close()
-	s := newFixture(t, order.Order{Path: t.TempDir(), Keep: 3, Bucket: &messages.Bucket{
-		Endpoint: server.Listener.Addr().String(), Plain: true, Name: "backups", Prefix: "default/data/", Region: "here", AccessKey: "a", SecretKey: "b",
-	}})
+	s := newAgingBucket(t, 3)
 	var statesAtPause []string
 	r := rand.New(rand.NewPCG(5, 6))
 	s.onReport = func(q order.Report) error { // pods write right before the pause and right after it
@@ -97,10 +87,7 @@ func TestBackupIsPointInTime(t *testing.T) {
 		_, err := s.backUp()
 		must.Succeed(t, err)
 	}
-	// Force the garbage collection that Kopia normally spreads over days.
-	ctx, w, err := s.repo.(repo.DirectRepository).NewDirectWriter(t.Context(), repo.WriteSessionOptions{})
-	must.Succeed(t, err)
-	must.Succeed(t, snapshotmaintenance.Run(ctx, w, maintenance.ModeFull, true, maintenance.SafetyNone), w.Flush(ctx), s.repo.Refresh(ctx))
+	s.collectGarbage()
 	if got, want := strings.Join(s.restored(), "\n"), strings.Join(statesAtPause[3:], "\n"); got != want {
 		t.Errorf("the restored files are\n%s\nwant\n%s", got, want)
 	}

@@ -121,13 +121,24 @@ func (b *bucket) PutBlob(ctx context.Context, id blob.ID, data blob.Bytes, o blo
 	return s.PutBlob(ctx, id, data, o)
 }
 
+// markerTimeout ends Kopia's retries of a refused deletion early.
+const markerTimeout = 2 * time.Second
+
 // DeleteBlob implements [blob.Storage].
 func (b *bucket) DeleteBlob(ctx context.Context, id blob.ID) error {
 	s, err := b.storage(ctx)
 	if err != nil {
 		return err
 	}
-	return s.DeleteBlob(ctx, id)
+	if !isSessionMarker(id) {
+		return s.DeleteBlob(ctx, id)
+	}
+	// Kopia deletes a marker after each commit, and would fail the backup in a bucket that forbids deletion. A marker
+	// that stays does no harm, and the maintenance reports such a bucket.
+	ctx, cancel := context.WithTimeout(ctx, markerTimeout)
+	defer cancel()
+	_ = s.DeleteBlob(ctx, id)
+	return nil
 }
 
 // ExtendBlobRetention implements [blob.Storage].

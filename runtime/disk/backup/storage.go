@@ -5,12 +5,10 @@ import (
 	"context"
 	"errors"
 	"io"
-	"strings"
 	"sync"
 
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/kopia/kopia/repo/blob"
-	"github.com/kopia/kopia/repo/content"
 )
 
 // bufferedType names a bufferedStorage in the temporary configuration file by which Kopia
@@ -25,7 +23,7 @@ func init() {
 		if err != nil {
 			return nil, err
 		}
-		return newBufferedStorage(s), nil
+		return trackUploads(ctx, newBufferedStorage(s)), nil
 	})
 }
 
@@ -76,8 +74,7 @@ func (s *bufferedStorage) ConnectionInfo() blob.ConnectionInfo {
 // GetBlob implements [blob.Storage].
 func (s *bufferedStorage) GetBlob(ctx context.Context, id blob.ID, offset, length int64, out blob.OutputBuffer) error {
 	isSmall := offset >= 0 && length > 0 && length <= smallRead
-	isPack := strings.HasPrefix(string(id), string(content.PackBlobIDPrefixRegular))
-	if isSmall && isPack {
+	if isSmall && isPack(id) {
 		data, err := s.readAhead(ctx, blockID{id, offset / blockSize}, length)
 		if err != nil {
 			return err

@@ -11,21 +11,22 @@ import (
 
 	"github.com/kopia/kopia/fs"
 	"github.com/kopia/kopia/repo"
-	"github.com/kopia/kopia/repo/maintenance"
 	"github.com/kopia/kopia/snapshot"
-	"github.com/kopia/kopia/snapshot/snapshotmaintenance"
 
 	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// backUp creates a backup. The backup is listed, and older ones expire, only after it has been read back.
+// backUp creates a backup. The backup is listed, and takes the place of an older one, only after it has been read back.
 func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snapshot.Manifest, askAgent func(order.Report) error) (order.Report, error) {
 	t, err := tree.Open(o.Path)
 	if err != nil {
 		return order.Report{}, err
 	}
 	defer t.Close()
+	if err := expireSurplus(ctx, r, o, older); err != nil {
+		return order.Report{}, err
+	}
 	c := &capture{tree: t, scratch: o.Scratch, askAgent: askAgent}
 	// Start from the latest backup's files, to skip the unchanged ones.
 	if n := len(older); n > 0 && older[n-1].Tags[diskTag] == o.Disk { // a tree.Stamp detects changes only within one disk
@@ -49,15 +50,19 @@ func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snap
 	}); err != nil {
 		return order.Report{}, err
 	}
-	report := order.Report{Backups: []order.Backup{backupOf(manifest)}, Sent: sent.Load()}
-	// Do not fail from here on: each retry would expire another older backup.
-	if err := repo.DirectWriteSession(ctx, r.(repo.DirectRepository), repo.WriteSessionOptions{Purpose: "maintenance"}, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
-		const force = true // even if another Kopia user owns the maintenance
-		return snapshotmaintenance.Run(ctx, w, maintenance.ModeAuto, force, maintenance.SafetyFull)
-	}); err != nil {
-		report.Warning = "the space of deleted backups cannot be reclaimed: " + err.Error()
+	return order.Report{Backups: []order.Backup{backupOf(manifest)}, Sent: sent.Load()}, nil
+}
+
+// expireSurplus deletes the scheduled backups beyond o.Keep before a new one is written. A repository that is too full
+// for another backup thus recovers when a user lowers that number.
+func expireSurplus(ctx context.Context, r repo.Repository, o order.Order, older []*snapshot.Manifest) error {
+	if !o.Scheduled || o.Keep == 0 || len(older) <= o.Keep {
+		return nil
 	}
-	return report, nil
+	o.Keep++ // expire counts the new backup
+	return repo.WriteSession(ctx, r, repo.WriteSessionOptions{Purpose: "expire"}, func(ctx context.Context, w repo.RepositoryWriter) error {
+		return expire(ctx, w, o, slices.Clone(older))
+	})
 }
 
 // uploadSnapshot uploads the volume's files, reads them back, and returns the manifest for the caller to save.
@@ -73,6 +78,9 @@ func uploadSnapshot(ctx context.Context, c *capture, o order.Order) (*snapshot.M
 		return nil, err
 	}
 	if err := readBack(ctx, c, root, o); err != nil {
+		if err := checkWatermark(ctx, c.writer.(repo.DirectRepositoryWriter)); err != nil {
+			return nil, fmt.Errorf("the backup cannot be read back: %w", err)
+		}
 		return nil, fmt.Errorf("the backup cannot be read back, so the repository may be damaged: back up to another repository: %w", err)
 	}
 	m := &snapshot.Manifest{

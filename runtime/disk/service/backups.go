@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
 // ListBackups implements [messages.DisksServer].
@@ -92,9 +93,6 @@ func (s *Server) transfer(ctx context.Context, id string, a disk.Access, f func(
 		ctx = s.progress.track(ctx, id)
 		defer s.progress.forget(id)
 		report, err := f(ctx, w)
-		if report.Warning != "" {
-			s.config.Log.Warn("the backup is complete, but "+report.Warning, "claim", w.Claim)
-		}
 		for _, b := range report.Backups { // at most one
 			done = &messages.Transfer{
 				Backup: b.ID, Moment: timestamppb.New(b.Moment), Bytes: b.Bytes, Sent: report.Sent, Took: durationpb.New(time.Since(began)), Paused: durationpb.New(w.Paused),
@@ -120,11 +118,21 @@ func (s *Server) runBackupProcess(ctx context.Context, r *messages.Repository, o
 	defer os.RemoveAll(o.Private)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+	// A full repository only interrupts the process, which then deletes the packs that it has not indexed.
+	running, interrupt := context.WithCancelCause(ctx)
+	defer interrupt(nil)
+	fail := func(err error) {
+		if errors.Is(err, tree.ErrNoRoom) {
+			interrupt(err)
+		} else {
+			cancel(err)
+		}
+	}
 	o.Root, o.Initialized = r.GetRoot().GetPath(), r.GetRoot().GetInitialized()
 	o.Key, o.Bucket = r.GetKey(), r.GetBucket()
 	if o.Bucket == nil {
 		// The repository is a directory, on this node or another. troupe-backup reaches it through a loopback URL.
-		if o.URL, err = s.serveRepository(ctx, r, cancel); err != nil {
+		if o.URL, err = s.serveRepository(ctx, r, o.Verb, fail); err != nil {
 			return report, err
 		}
 	}
@@ -136,12 +144,13 @@ func (s *Server) runBackupProcess(ctx context.Context, r *messages.Repository, o
 	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
 		return report, err
 	}
+	context.AfterFunc(running, func() { _ = in.Close() }) // Wait may have closed it
 	tracked, forget := s.positions.track(ctx, o.Claim)
 	defer forget()
 	report, err = runProtocol(tracked, json.NewEncoder(in), json.NewDecoder(out), o, whilePaused, cancel)
 	cancel(err) // kills the process; an earlier cause takes precedence over err
 	exitErr := cmd.Wait()
-	switch cause := context.Cause(ctx); {
+	switch cause := context.Cause(running); {
 	case err == nil:
 		return report, nil
 	case errors.Is(cause, errNoResult):

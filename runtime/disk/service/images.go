@@ -64,9 +64,6 @@ func (s *Server) backUpImages(ctx context.Context, m *messages.BackUpState) (id 
 			Claim: "images", Volume: m.ClusterUid, Disk: fingerprint(exported),
 			Scheduled: scheduled, Keep: int(m.Keep), ClusterBackup: m.ClusterBackup, Referenced: referenced,
 		}, func(f func(context.Context) error) error { return f(ctx) }) // nothing writes to dir
-		if report.Warning != "" {
-			s.config.Log.Warn("the backup of the cluster images is complete, but " + report.Warning)
-		}
 		for _, b := range report.Backups { // the new backup, if one was written
 			last = b
 		}

@@ -4,18 +4,19 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 	"net/http"
 	"time"
 
-	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 	"k8s.io/apimachinery/pkg/util/wait"
 
+	"github.com/troupe-sh/troupe/internal/repolock"
 	"github.com/troupe-sh/troupe/internal/usage"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -33,6 +34,7 @@ type Config struct {
 	RunDir  string                 // a dedicated in-memory directory
 	State   State                  // nil on a worker node
 	Images  Images
+	Locks   *repolock.Locks // shared with the maintenance's actor; can be nil
 	// Disks calls f with a client for the Server of another node.
 	Disks func(node string, f func(messages.DisksClient) error) error
 	// To returns an HTTP/1.1 transport that sends every request to the agent of node.
@@ -48,8 +50,6 @@ type Server struct {
 	backups usage.Ledger[string, int] // in progress, by namespace
 	slots   usage.Ledger[string, int] // backups and restores in progress, by namespace
 
-	stateBackup *semaphore.Weighted // held during a backup of the cluster state
-
 	progress  progressCounters
 	positions positions
 }
@@ -64,7 +64,8 @@ var (
 
 // New returns a Server.
 func New(c Config) *Server {
-	return &Server{config: c, tickets: tickets{bySecret: map[string]*ticket{}}, stateBackup: semaphore.NewWeighted(1)}
+	c.Locks = cmp.Or(c.Locks, &repolock.Locks{})
+	return &Server{config: c, tickets: tickets{bySecret: map[string]*ticket{}}}
 }
 
 // errUnavailable means that another node cannot be reached or no longer accepts a ticket.

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/troupe-sh/troupe/internal/repolock"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
@@ -35,10 +36,11 @@ func (s *Server) BackUpState(ctx context.Context, m *messages.BackUpState) (done
 	if s.config.State == nil {
 		return nil, toStatus(errors.New("only a server node can back up the cluster state"))
 	}
-	if err := s.stateBackup.Acquire(ctx, 1); err != nil { // a requested backup can coincide with a scheduled one
+	unlock, err := s.config.Locks.Lock(ctx, m.To, repolock.State) // also against another backup: one can be requested at any time
+	if err != nil {
 		return nil, toStatus(err)
 	}
-	defer s.stateBackup.Release(1)
+	defer unlock()
 	err = withTempDir(s.config.RunDir, func(dir string) error {
 		if err := s.saveState(ctx, dir); err != nil {
 			return err
@@ -51,9 +53,6 @@ func (s *Server) BackUpState(ctx context.Context, m *messages.BackUpState) (done
 			Claim: "state", Volume: m.ClusterUid, Disk: rand.Text(), Images: images,
 			Scheduled: m.ClusterBackup == nil, Keep: int(m.Keep), ClusterBackup: m.ClusterBackup,
 		}, func(f func(context.Context) error) error { return f(ctx) }) // nothing writes to dir
-		if report.Warning != "" {
-			s.config.Log.Warn("the state backup is complete, but " + report.Warning)
-		}
 		for _, b := range report.Backups { // the new backup, if one was written
 			done = &messages.Transfer{Backup: b.ID, Moment: timestamppb.New(b.Moment), Bytes: b.Bytes, Sent: report.Sent}
 			if imagesErr != nil {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
 )
 
 // ticketPath is the URL path prefix of other nodes' requests. The ticket's secret follows it.
@@ -35,7 +36,7 @@ func (s *Server) CreateTicket(_ context.Context, m *messages.CreateTicket) (*mes
 	t := &ticket{holder: m.Holder, lastUsed: time.Now(), handler: s.copyReceiver(m.GetDisk())}
 	if m.GetFolder() != "" {
 		var err error
-		if t.handler, err = webdavHandler(m.GetFolder(), m.GetRoot(), ticketPath+secret); err != nil {
+		if t.handler, err = webdavHandler(m.GetFolder(), m.GetRoot(), ticketPath+secret, order.BackUp); err != nil {
 			return nil, toStatus(err)
 		}
 	}

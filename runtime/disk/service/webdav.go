@@ -21,13 +21,14 @@ import (
 
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
 // webdavHandler serves the backup repository in dir to Kopia by WebDAV, below prefix. Local backups use it too,
 // because Kopia's own file system storage does not fsync.
-func webdavHandler(dir string, root *messages.RepositoryRoot, prefix string) (http.Handler, error) {
+func webdavHandler(dir string, root *messages.RepositoryRoot, prefix string, verb order.Verb) (http.Handler, error) {
 	if err := checkMounted(dir, root); err != nil {
 		return nil, err
 	}
@@ -38,14 +39,18 @@ func webdavHandler(dir string, root *messages.RepositoryRoot, prefix string) (ht
 	if err := unix.Statfs(dir, &stat); err != nil {
 		return nil, fmt.Errorf("stat %s: %w", dir, err)
 	}
-	// An upload is rejected if it would take the free space below the threshold at which pods are evicted.
-	room := tree.Scratch{Dir: dir, Spare: host.StorageLeast(int64(stat.Blocks) * stat.Bsize)}
+	evictionThreshold := host.StorageLeast(int64(stat.Blocks) * stat.Bsize)
 	files := &webdav.Handler{Prefix: prefix, FileSystem: syncingDir{webdav.Dir(dir)}, LockSystem: webdav.NewMemLS()}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == "COPY" { // Kopia does not use it, and it would bypass the free space check
 			http.Error(w, "COPY is not supported", http.StatusMethodNotAllowed)
 			return
 		}
+		if r.Method == "PROPFIND" {
+			serveListing(*files, w, r)
+			return
+		}
+		room := tree.Scratch{Dir: dir, Spare: spareAfterUpload(verb, strings.TrimPrefix(r.URL.Path, prefix), r.ContentLength, evictionThreshold)}
 		if r.Method == http.MethodPut && room.Room(max(r.ContentLength, 0)) != nil {
 			_, _ = io.Copy(io.Discard, r.Body) // so that the client reads the response
 			w.WriteHeader(http.StatusInsufficientStorage)
@@ -57,6 +62,22 @@ func webdavHandler(dir string, root *messages.RepositoryRoot, prefix string) (ht
 		}
 		files.ServeHTTP(w, r)
 	}), nil
+}
+
+// spareAfterUpload returns the free space that the upload of a file must leave. Backups stay above the threshold at
+// which pods are evicted. Their data stops earlier, so that backups can still be expired and packs be rewritten. Only the
+// records of the maintenance can go below the threshold, because freeing space needs them.
+func spareAfterUpload(verb order.Verb, file string, size, evictionThreshold int64) int64 {
+	const headroom, largestRecord = 64 << 20, 1 << 20
+	// Kopia stores the contents of files in p, and directories and manifests in q.
+	isData := strings.HasPrefix(file, "/p") || strings.HasPrefix(file, "/q") && size > largestRecord
+	switch {
+	case verb != order.Maintain && isData:
+		return evictionThreshold + min(evictionThreshold/10, headroom)
+	case verb == order.Maintain && !isData:
+		return evictionThreshold / 10
+	}
+	return evictionThreshold
 }
 
 // syncingDir is a WebDAV file system that syncs each file when it is renamed.
@@ -80,7 +101,7 @@ func (d syncingDir) Rename(ctx context.Context, from, to string) error {
 
 // serveRepository serves a local or remote repository directory at a secret loopback URL until ctx ends. It passes
 // permanent errors to fail, because Kopia would retry them for a long time.
-func (s *Server) serveRepository(ctx context.Context, r *messages.Repository, fail func(error)) (string, error) {
+func (s *Server) serveRepository(ctx context.Context, r *messages.Repository, verb order.Verb, fail func(error)) (string, error) {
 	var h http.Handler
 	var err error
 	prefix := "/" + rand.Text()
@@ -88,7 +109,7 @@ func (s *Server) serveRepository(ctx context.Context, r *messages.Repository, fa
 		prefix = ticketPath + t.Secret
 		h, err = s.proxy(ctx, t.Node, fail)
 	} else {
-		h, err = webdavHandler(r.GetFolder(), r.GetRoot(), prefix)
+		h, err = webdavHandler(r.GetFolder(), r.GetRoot(), prefix, verb)
 	}
 	if err != nil {
 		return "", err
@@ -120,6 +141,9 @@ func (s *Server) proxy(ctx context.Context, node string, fail func(error)) (http
 		Transport:  transport,
 		BufferPool: &batches,
 		ModifyResponse: func(r *http.Response) error {
+			if r.StatusCode == http.StatusMultiStatus {
+				return readWholeListing(r)
+			}
 			r.Body = batchedBody{r.Body}
 			return nil
 		},
@@ -146,7 +170,9 @@ type statusWatcher struct {
 func (w statusWatcher) WriteHeader(code int) {
 	switch code {
 	case http.StatusInsufficientStorage:
-		w.fail(fmt.Errorf("%w in the repository directory: free space there, or back up to another repository", tree.ErrNoRoom))
+		w.fail(fmt.Errorf("%w in the repository directory: free space there, keep fewer backups, or back up to another repository", tree.ErrNoRoom))
+	case http.StatusFailedDependency:
+		w.fail(fmt.Errorf("the repository directory cannot be listed (%s): check its disk and permissions", w.Header().Get(causeHeader)))
 	case http.StatusGone:
 		w.fail(fmt.Errorf("the repository's node %w for this transfer: the transfer ticket is no longer valid", errUnavailable))
 	}

@@ -122,6 +122,8 @@ var grpcCallers = map[string]string{
 
 	"StateBackups/TakeStateBackup": "admin",
 
+	"RepositoryMaintenance/MaintainRepository": "admin",
+
 	"KeptVolumes/ExportKeptVolume": "admin",
 	"KeptVolumes/ListKeptVolumes":  "admin",
 

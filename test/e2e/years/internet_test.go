@@ -15,7 +15,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -34,7 +33,7 @@ const registryName = "registry." + acmetest.Zone
 // internet is a host beside the cluster, whose clock is always right. It runs the clients and the outside services.
 type internet struct {
 	*lab.Host
-	clock    shiftedClock
+	clock    lab.ShiftedClock
 	dns      *acmetest.DNS
 	pebble   *acmetest.Pebble
 	registry *suite.Registry
@@ -73,7 +72,7 @@ func (i *internet) serve(t *testing.T, handler http.Handler) string {
 }
 
 func (i *internet) setClockOffset(offset time.Duration) {
-	i.clock.offset.Store(int64(offset))
+	i.clock.SetOffset(offset)
 	i.SetClockOffset(offset)
 }
 
@@ -89,13 +88,6 @@ func (i *internet) httpsClient(bundle string, to netip.AddrPort) *http.Client {
 		},
 	}}
 }
-
-// shiftedClock is the time of the servers and clients in the test's own process.
-type shiftedClock struct{ offset atomic.Int64 }
-
-func (c *shiftedClock) Now() time.Time { return time.Now().UTC().Add(time.Duration(c.offset.Load())) }
-
-func (c *shiftedClock) Since(t time.Time) time.Duration { return c.Now().Sub(t) }
 
 // inbox is the webhook for the cluster's notifications.
 type inbox struct {

@@ -23,7 +23,6 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/api/persistent"
-	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -43,6 +42,9 @@ func (v *volumes) newRepository() *cobra.Command {
 			Without arguments, list the backup repositories. With NAME and LOCATION, add or update one. A
 			location is a directory on this node, a directory on another node (NODE:PATH), or an S3 bucket.
 			PVCs that specify no repository use the one named default.
+
+			The list shows the size of the backups of the state and of this cluster's volumes, as of the daily
+			maintenance, which frees the space of expired backups.
 
 			A new repository gets an encryption key, which the command prints. An updated repository keeps
 			its key. The location is verified first: a file is written and read back, and the key must
@@ -101,24 +103,6 @@ func (v *volumes) knownRepositories(ctx context.Context) persistent.Repositories
 		}
 		return nil
 	}
-}
-
-func (v *volumes) listRepositories(ctx context.Context) error {
-	all, err := v.allRepositories(ctx)
-	if err != nil {
-		return err
-	}
-	return v.printRepositories(all)
-}
-
-func (v *volumes) printRepositories(all []*corev1.Secret) error {
-	rows := [][]string{{"NAME", "LOCATION"}}
-	for _, s := range all {
-		v.warnOfStateError(s)
-		v.noteReadOnly(s)
-		rows = append(rows, []string{persistent.RepositoryName(s), persistent.LocationOf(s)})
-	}
-	return output.Table(v.Out, rows)
 }
 
 func (v *volumes) noteReadOnly(s *corev1.Secret) {

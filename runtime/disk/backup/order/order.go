@@ -21,6 +21,8 @@ const (
 	Restore Verb = "restore"
 	List    Verb = "list"
 	Verify  Verb = "verify" // URL is the location, and Path the repository to initialize below it
+
+	Maintain Verb = "maintain"
 )
 
 // Errors that both the agent and troupe-backup report about a location: the directory or bucket prefix that
@@ -61,6 +63,10 @@ type Order struct {
 
 	ClusterBackup *messages.ClusterBackup // if set, it takes the place of Scheduled and Keep
 	Referenced    []string                // the IDs of backups that must not expire
+
+	// For Maintain.
+	Cluster     string // the ID of the owner
+	MemoryLimit int64  // in bytes
 }
 
 // Report is the final result, or a Pause or Resume request, which the agent confirms by sending true.
@@ -71,11 +77,13 @@ type Report struct {
 	Progress bool     // the operation is advancing; another report follows without a confirmation
 	Position Position // with Progress
 
-	Warning string
+	Warning string // set only by earlier releases
 	Error   string
 	Backups []Backup // all backups, or the one that was written or restored
 	Sent    int64    // bytes transferred
 	Created bool     // Verify found an empty location
+
+	Maintained *messages.RepositoryMaintained
 }
 
 // Position is how far a backup or restore has come, as in [messages.TransferProgress].
