@@ -14,7 +14,7 @@ const volumesCheck = "volumes"
 // spaceReserver is an optional part of a [Probe].
 type spaceReserver interface {
 	// reserveSpace briefly reserves a block on the file system of dir, which need not exist yet.
-	// ErrNotRoot, [errors.ErrUnsupported].
+	// It can return ErrNotRoot or [errors.ErrUnsupported].
 	reserveSpace(dir string) error
 }
 
@@ -32,7 +32,7 @@ func volumeReservations(_ context.Context, e *examination) Finding {
 	case err != nil:
 		return unknown(err)
 	}
-	return ok("the file system of " + dir + " can reserve space")
+	return ok("the file system of " + dir + " supports preallocation")
 }
 
 func (m Machine) reserveSpace(dir string) error {

@@ -33,7 +33,7 @@ func Space(dir string) (available, total int64, err error) {
 // Reserve allocates the holes in the first size bytes of f. It returns [errors.ErrUnsupported] if the file system
 // cannot reserve space.
 //
-// It allocates in pieces for two reasons. XFS needs free space for the whole range of a call, including what is already
+// Except on ext4, it allocates in pieces. XFS needs free space for the whole range of a call, including what is already
 // allocated. Btrfs frees an extent only as a whole, so a hole that is later punched into a large one returns no space.
 func Reserve(f *os.File, size int64) error {
 	var stat unix.Statfs_t
@@ -41,6 +41,9 @@ func Reserve(f *os.File, size int64) error {
 		return errors.ErrUnsupported
 	}
 	piece := (size/maxPieces/pieceUnit + 1) * pieceUnit
+	if stat.Type == unix.EXT4_SUPER_MAGIC {
+		piece = size
+	}
 	for offset := int64(0); offset < size; {
 		switch err := unix.Fallocate(int(f.Fd()), 0, offset, min(piece, size-offset)); {
 		case err == nil:
@@ -54,6 +57,9 @@ func Reserve(f *os.File, size int64) error {
 
 // IsBtrfs reports whether path is on Btrfs.
 func IsBtrfs(path string) bool { return hasType(path, unix.BTRFS_SUPER_MAGIC) }
+
+// IsExt4 reports whether path is on ext4 or one of its predecessors.
+func IsExt4(path string) bool { return hasType(path, unix.EXT4_SUPER_MAGIC) }
 
 func hasType(path string, magic uint32) bool {
 	var stat unix.Statfs_t

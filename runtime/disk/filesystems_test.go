@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -25,7 +26,7 @@ import (
 )
 
 // onFileSystems runs f with an empty store on each type of file system. Its disk has 1 GiB, of which about 120 MiB must
-// stay free. The test runs the checks.
+// stay free. f must call checkImages itself.
 func onFileSystems(t *testing.T, types []string, f func(*testing.T, *Store, hostfstest.Disk)) {
 	for _, fsType := range types {
 		t.Run(fsType, func(t *testing.T) {
@@ -150,7 +151,6 @@ func TestAnImageWhoseReservationFailsKeepsItsSyncedWrites(t *testing.T) {
 		if overwriteUncached(table, content) == nil {
 			t.Fatal("a synced write succeeded on a full host")
 		}
-		s.checkImages()
 		must.Succeed(t, os.Truncate(filler, 0))
 		_ = syncFileSystem(s.dir) // can report the failed writes
 
@@ -161,5 +161,22 @@ func TestAnImageWhoseReservationFailsKeepsItsSyncedWrites(t *testing.T) {
 		if got, err := os.ReadFile(table); !bytes.Equal(got, content) {
 			t.Errorf("%d synced bytes read as zeros: %v", bytes.Count(got, []byte{0}), err)
 		}
+	})
+}
+
+func TestOnlyAReservationOnExt4IsTrusted(t *testing.T) {
+	onFileSystems(t, hostfstest.Reserving, func(t *testing.T, s *Store, _ hostfstest.Disk) {
+		must.Succeed(t, makeDisk(s, Record{ID: "a", Size: 64 << 20}), s.Use("a", user, noPreparation))
+		root := s.lookup("a").backend().(image).root
+		expectOptions := func(when string) {
+			options := string(must.Get(exec.Command("findmnt", "--output=OPTIONS", root).Output())(t))
+			if strings.Contains(options, "data_err=abort") == hostfs.IsExt4(s.dir) {
+				t.Errorf("%s, the mount has the wrong %s", when, options)
+			}
+		}
+		expectOptions("at first")
+		must.Succeed(t, unix.Mount("", root, "", unix.MS_REMOUNT, "dioread_nolock,data_err=ignore")) // as an earlier release mounts it
+		s.checkImages()
+		expectOptions("after an upgrade")
 	})
 }

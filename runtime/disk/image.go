@@ -96,16 +96,24 @@ func (i image) mount() error {
 
 func (i image) mountOptions() string {
 	// Zeroing the inode tables would punch holes into reserved space, and so would discarding.
-	//
-	// By default, ext4 keeps running after a full host has failed a write, and leaves the blocks marked as unwritten.
-	// A repeated write to them is then lost, although its fsync succeeds. nodioread_nolock avoids that mark, and
-	// data_err=abort stops the file system, so that a remount discards what only the page cache has. Every image needs
-	// both, because ZFS has no reservations, and a snapshot or a reflink defeats one unnoticed.
-	const options = "noinit_itable,errors=remount-ro,nodioread_nolock,data_err=abort"
+	options := "noinit_itable,errors=remount-ro"
 	if i.thin {
-		return options + ",discard"
+		options += ",discard"
+	}
+	if i.mayLackSpace() {
+		// By default, ext4 keeps running after a full host has failed a write, and leaves the blocks marked as unwritten.
+		// A repeated write to them is then lost, although its fsync succeeds. nodioread_nolock avoids that mark, and
+		// data_err=abort stops the file system, so that a remount discards what only the page cache has.
+		options += ",nodioread_nolock,data_err=abort"
 	}
 	return options
+}
+
+// mayLackSpace reports whether a full host can fail a write. Only ext4's reservations are certain: elsewhere, a snapshot
+// or a reflink can defeat one unnoticed.
+func (i image) mayLackSpace() bool {
+	info, err := os.Stat(i.file)
+	return err != nil || !hostfs.IsExt4(i.file) || !i.isReserved(info.Size())
 }
 
 // updateMountOptions applies the options to a file system that an earlier release may have mounted.

@@ -37,6 +37,7 @@ func (s *Store) checkImages() {
 		}
 		s.recoverFromFullHost(d)
 		s.restoreReservation(d)
+		s.protectFromFullHost(d)
 		s.maintainThinImage(d)
 	}
 	s.mu.Lock()

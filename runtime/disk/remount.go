@@ -36,10 +36,11 @@ type Detach func(context.Context, User) error
 
 // remountState tracks the remounts of an image.
 type remountState struct {
-	unfinished  atomic.Bool  // a remount is running, or has failed
-	deletions   atomic.Int32 // running calls of Modify on a full host
-	notBefore   time.Time    // of the next automatic remount; under disk.mu
-	hostWasFull bool         // since the last remount; under disk.mu
+	unfinished atomic.Bool  // a remount is running, or has failed
+	deletions  atomic.Int32 // running calls of Modify on a full host
+	notBefore  time.Time    // of the next automatic remount; under disk.mu
+
+	optionsUpdated bool // under disk.mu
 }
 
 func (s *Store) hostIsFull() bool {
@@ -50,17 +51,29 @@ func (s *Store) hostIsFull() bool {
 // failedImage returns d's image, and whether it rejects writes and a full host can be the cause.
 func (d *disk) failedImage() (i image, failed bool) {
 	i, isImage := d.backend().(image)
-	if !isImage || d.removed {
-		return i, false
-	}
-	// An image still looks reserved after a snapshot or a reflink has shared its blocks.
-	if i.isReserved(d.record.Load().Size) && !d.remount.hostWasFull {
+	if !isImage || d.removed || !i.mayLackSpace() {
 		return i, false
 	}
 	if !i.mounted() {
 		return i, d.remount.unfinished.Load()
 	}
 	return i, health.RejectsWrites(i.root)
+}
+
+// protectFromFullHost gives the current options, once, to an image that an earlier release has mounted.
+func (s *Store) protectFromFullHost(d *disk) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	i, isImage := d.backend().(image)
+	if !isImage || d.remount.optionsUpdated {
+		return
+	}
+	d.remount.optionsUpdated = true
+	if i.mounted() && i.mayLackSpace() {
+		if err := i.updateMountOptions(); err != nil {
+			s.log.Warn("cannot update a volume's mount options", "claim", d.record.Load().Claim, "error", err)
+		}
+	}
 }
 
 // recoverFromFullHost remounts a failed image that pods use, once the host has space again.
@@ -72,7 +85,6 @@ func (s *Store) recoverFromFullHost(d *disk) {
 	}
 	if s.hostIsFull() { // the image may become read-only only at its next write, when the host has space again
 		d.remount.notBefore = time.Time{}
-		d.remount.hostWasFull = true
 		return
 	}
 	if i, failed := d.failedImage(); failed && time.Now().After(d.remount.notBefore) {
@@ -103,7 +115,6 @@ func (s *Store) remountImage(d *disk, i image) error {
 		return err
 	}
 	d.remount.unfinished.Store(false)
-	d.remount.hostWasFull = false
 	d.discards = false // failed writes can leave allocated blocks behind
 	return nil
 }

@@ -32,14 +32,14 @@ func (s *Store) maintainThinImage(d *disk) {
 	d.discards = true
 	var err error
 	if i.mounted() {
-		err = errors.Join(i.updateMountOptions(), i.trim())
+		err = i.trim()
 	} else if i.allocated()-r.Used > worthTrimming {
 		if err = i.mount(); err == nil {
 			err = errors.Join(i.trim(), i.unmount())
 		}
 	}
 	if err != nil {
-		s.log.Warn("cannot update a thin volume's mount options or release its unused space", "claim", r.Claim, "error", err)
+		s.log.Warn("cannot release a thin volume's unused space", "claim", r.Claim, "error", err)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 
+	"github.com/troupe-sh/troupe/internal/hostfs"
 	"github.com/troupe-sh/troupe/internal/volumetar"
 	"github.com/troupe-sh/troupe/messages/volumedata"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -115,11 +116,11 @@ type evictionGuard struct {
 
 // Write implements [io.Writer].
 func (g *evictionGuard) Write(data []byte) (int, error) {
-	var stat unix.Statfs_t
-	if err := unix.Statfs(g.dir, &stat); err != nil {
+	free, total, err := hostfs.Space(g.dir)
+	if err != nil {
 		return 0, fmt.Errorf("check the free disk space: %w", err)
 	}
-	available := int64(stat.Bavail)*stat.Bsize - host.StorageLow(int64(stat.Blocks)*stat.Bsize)
+	available := free - host.StorageLow(total)
 	if missing := g.remaining - available; missing > 0 {
 		return 0, fmt.Errorf("%w for a copy without the risk of an eviction: free %dMi on the node's disk", tree.ErrNoRoom, missing>>20+1)
 	}

@@ -99,7 +99,7 @@ func startCrowdedCluster(t *testing.T, fsType string) crowdedCluster {
 	s.LoadImages("busybox")
 	s.Troupe("cordon", "m2")
 	s.Troupe("volume", "repository", "default", backups)
-	s.expectDoctor("OK", "can reserve space")
+	s.expectDoctor("OK", "supports preallocation")
 	disks[0].Leave(t, 1500<<20)
 	disks[1].Leave(t, 750<<20)
 	return crowdedCluster{s, disks[0], c.Hosts[1], map[string]string{}}
@@ -239,6 +239,9 @@ func (c crowdedCluster) freesFullDisk() {
 	for _, app := range []string{"thin", "directory"} {
 		c.expectFreed(0, func() {
 			c.shell(app, `mkdir /data/dumps; for i in $(seq 40); do dd if=/dev/urandom of=/data/dumps/$i bs=1M count=8 conv=fsync || exit 0; done; exit 1`)
+			if free := c.disk.Free(c.t) >> 20; free > 64 {
+				c.t.Fatalf("the writes to %s failed with %d MiB free", app, free)
+			}
 			c.waitOutput("dumps", "volume", "du", app)
 			c.Troupe("volume", "rm-files", app, "dumps")
 		})
