@@ -8,6 +8,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
@@ -25,6 +26,10 @@ func TestATerminatingPodKeepsItsAttachment(t *testing.T) {
 	node := metav1.ObjectMeta{Name: "lost", Annotations: map[string]string{api.AttachAnnotation: "true"}}
 	check(core.Nodes().Create(ctx, &corev1.Node{ObjectMeta: node}, create))
 	check(client.StorageV1().CSINodes().Create(ctx, &storagev1.CSINode{ObjectMeta: node}, create))
+	reportInUse := func(volumes string) {
+		check(core.Nodes().PatchStatus(ctx, node.Name, []byte(`{"status":{"volumesInUse":`+volumes+`}}`)))
+	}
+	reportInUse(`["another"]`) // the controller would wait six minutes for the pod's own
 	size := corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}
 	modes := []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
 	addPod := func(name string) {
@@ -67,4 +72,8 @@ func TestATerminatingPodKeepsItsAttachment(t *testing.T) {
 	if len(attached()) == 0 {
 		t.Error("the volume of the terminating pod was detached")
 	}
+
+	reportInUse("null")
+	check(core.Pods("default").Patch(ctx, "terminating", types.MergePatchType, []byte(`{"metadata":{"labels":{"skip":"the-poll"}}}`), metav1.PatchOptions{}))
+	must.Eventually(t, timeout, "a node that has shut down cleanly loses the attachment", func() bool { return len(attached()) == 0 })
 }
