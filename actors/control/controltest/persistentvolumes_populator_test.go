@@ -46,3 +46,26 @@ func TestAPVCWithADataSourceGetsNoEmptyVolume(t *testing.T) {
 		})
 	}
 }
+
+// A populator sets the nodes of its temporary PVC and pod only once.
+func TestAPopulatorsPVCWaitsForSpaceOnItsNode(t *testing.T) {
+	runWithDisks(t, nil, func(w *volumeWorld) {
+		w.locked(func() { w.full = "c" })
+		pod := bound("populate", "c")
+		addClaim(&pod.Spec, "temporary")
+		w.Create(pod)
+		spec := w.Get(claimKey).(*corev1.PersistentVolumeClaim).Spec
+		spec.VolumeName = ""
+		key := api.KeyOf(w.Put(&corev1.PersistentVolumeClaim{Spec: spec, ObjectMeta: metav1.ObjectMeta{
+			Namespace: "default", Name: "temporary",
+			Annotations: map[string]string{storagehelpers.AnnStorageProvisioner: persistent.Provisioner, storagehelpers.AnnSelectedNode: "c"},
+		}}))
+		w.Advance(10 * time.Second)
+		if got := w.Why(key); !strings.Contains(got, "no room") {
+			t.Errorf("got %s, want the node's error", got)
+		}
+		w.locked(func() { w.full = "" })
+		w.Advance(time.Minute)
+		w.expectDisks(2)
+	})
+}

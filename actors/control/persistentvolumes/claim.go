@@ -120,7 +120,7 @@ func (c *claim) provision(pvc *corev1.PersistentVolumeClaim, class *storagev1.St
 	created, creation := ensureTask(&c.tasks, provisioning, place.Node+place.Disk, func(ctx context.Context) (*messages.Disk, error) {
 		return callNode(ctx, c.disks, place.Node, messages.DisksClient.MakeDisk, request)
 	})
-	if creation.failedPermanently() { // let the scheduler select another node
+	if creation.failedPermanently() && !c.bypassesScheduler() { // let the scheduler select another node
 		c.failedAt, c.failure = c.now, creation.err.Error()
 		updated := pvc.DeepCopy()
 		delete(updated.Annotations, storagehelpers.AnnSelectedNode)
@@ -145,4 +145,10 @@ func (c *claim) provision(pvc *corev1.PersistentVolumeClaim, class *storagev1.St
 		create(persistent.New(place.Disk, pvc, class, s)),
 		event(c.hub, pvc, corev1.EventTypeNormal, "ProvisioningSucceeded", fmt.Sprintf("Successfully provisioned volume %s on node %s", place.Disk, place.Node), c.now),
 	}
+}
+
+// bypassesScheduler reports whether a pod of the PVC already has its node, as that of a volume populator does. Nothing
+// would select another node then.
+func (c *claim) bypassesScheduler() bool {
+	return slices.ContainsFunc(reconcile.NonTerminalPods(c.hub.Snapshot(), api.Claiming(c.key)), func(p *corev1.Pod) bool { return p.Spec.NodeName != "" })
 }

@@ -49,7 +49,7 @@ func (c *claim) Explain(api.Key, time.Time) *messages.Reason {
 
 func (c *claim) explainPending(pvc *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) *messages.Reason {
 	node := pvc.Annotations[storagehelpers.AnnSelectedNode]
-	search := c.taskByKind[searching]
+	search, creation := c.taskByKind[searching], c.taskByKind[provisioning]
 	ours := class != nil && class.Provisioner == persistent.Provisioner
 	switch pods := reconcile.NonTerminalPods(c.hub.Snapshot(), api.Claiming(c.key)); {
 	case pvc.Spec.VolumeName != "":
@@ -58,6 +58,8 @@ func (c *claim) explainPending(pvc *corev1.PersistentVolumeClaim, class *storage
 		return why.Stuck(catalog.ClassNotFound, "has no volume: no PersistentVolume matches it, and there is no StorageClass %q to provision one", storagehelpers.GetPersistentVolumeClaimClass(pvc))
 	case search != nil && search.err != nil:
 		return why.Stuck(catalog.ProvisioningFailed, "gets no empty volume, because %v", search.err)
+	case creation != nil && creation.failedPermanently():
+		return why.Stuck(catalog.ProvisioningFailed, "cannot be provisioned: %s", creation.err.Error())
 	case ours && node != "" && pvc.Spec.DataSourceRef != nil:
 		source := pvc.Spec.DataSourceRef
 		return why.Waiting(catalog.Provisioning, "is waiting for a volume populator to fill it from %s %s: check that the populator is running, and see its temporary PVC and pod", source.Kind, source.Name)
