@@ -197,3 +197,14 @@ func TestBackupsKeepTheirOrderAfterAClockJump(t *testing.T) {
 		t.Errorf("the backups are %q, want the last two in order: %q", got, want)
 	}
 }
+
+func TestReferencedBackupDoesNotExpire(t *testing.T) {
+	s := newFixture(t, order.Order{Path: t.TempDir(), URL: serveDir(t, t.TempDir()), Scheduled: true, Keep: 1})
+	s.Referenced = []string{must.Get(s.backUp())(t).Backups[0].ID}
+	for range 2 {
+		must.Get(s.backUp())(t)
+	}
+	if all := must.Get(snapshots(t.Context(), s.repo))(t); len(all) != 2 || backupOf(all[0]).ID != s.Referenced[0] {
+		t.Errorf("%d backups remain, want the referenced one and the last", len(all))
+	}
+}

@@ -84,6 +84,11 @@ func TestClusterBackup(t *testing.T) {
 			}
 		}
 	}
+
+	s.Troupe("scale", "statefulset", "keeper", "--replicas=1")
+	s.Troupe("delete", "pvc", "data-keeper-1")
+	s.waitOutput("Released", "get", "pv")
+	s.expectStderr("backup --all-volumes", 0, "is left out: no PVC uses it")
 }
 
 func TestBackupsAndRestoresShowProgress(t *testing.T) {

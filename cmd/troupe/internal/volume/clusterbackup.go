@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -39,7 +40,7 @@ func NewClusterBackup(a *connection.Agent, streams genericiooptions.IOStreams) *
 			Back up every local PVC that has a backup schedule or an earlier backup, in all namespaces and one
 			after another. Then back up the cluster state, with the cluster images in use.
 
-			A warning names each PVC that is left out, such as a CSI volume. If a backup fails, the others
+			A warning names each volume that is left out, such as a CSI volume. If a backup fails, the others
 			are still taken, and the exit code is 1.
 
 			These backups and the scheduled ones never expire each other. Limit their number with --keep.`),
@@ -85,7 +86,7 @@ func (b *clusterBackup) backUpCluster(ctx context.Context) error {
 	for _, p := range plans {
 		if p.leftOut == "" {
 			options := sdk.BackupOptions{Repository: cmp.Or(b.repository, p.repository), Keep: b.keep, ClusterBackup: true}
-			record("PVC "+p.fullName(), b.backUpPVC(ctx, p.namespace, p.claim, p.fullName(), options))
+			record(p.subject(), b.backUpPVC(ctx, p.namespace, p.claim, p.fullName(), options))
 		}
 	}
 	// The state comes last, because it records which repository has each volume's newest backup.
@@ -94,7 +95,7 @@ func (b *clusterBackup) backUpCluster(ctx context.Context) error {
 	record("some cluster images", imagesErr)
 	for _, p := range plans {
 		if p.leftOut != "" {
-			fmt.Fprintf(b.ErrOut, "Warning: PVC %s is left out: %s\n", p.fullName(), p.leftOut)
+			fmt.Fprintf(b.ErrOut, "Warning: %s is left out: %s\n", p.subject(), p.leftOut)
 		}
 	}
 	if len(failed) > 0 {
@@ -122,9 +123,17 @@ type volumePlan struct {
 	namespace, claim string
 	repository       string // empty: the PVC's own
 	leftOut          string // why the PVC is not backed up
+	unclaimed        string // instead of a PVC: the name of a volume that has none
 }
 
 func (p volumePlan) fullName() string { return p.namespace + "/" + p.claim }
+
+func (p volumePlan) subject() string {
+	if p.unclaimed != "" {
+		return "volume " + p.unclaimed
+	}
+	return "PVC " + p.fullName()
+}
 
 func (b *clusterBackup) planVolumes(ctx context.Context) (plans []volumePlan, _ error) {
 	pvs := map[string]*corev1.PersistentVolume{}
@@ -133,6 +142,9 @@ func (b *clusterBackup) planVolumes(ctx context.Context) (plans []volumePlan, _ 
 			return nil, err
 		}
 		pvs[pv.Name] = pv
+		if persistent.Ours(pv) && persistent.IsRetained(pv) {
+			plans = append(plans, volumePlan{unclaimed: pv.Name, leftOut: `no PVC uses it: if you need its data, find it with "troupe volume ls -A" and undelete it`})
+		}
 	}
 	for pvc, err := range b.pvcs().Namespace(metav1.NamespaceAll).All(ctx, metav1.ListOptions{}) {
 		if err != nil {
@@ -159,9 +171,10 @@ func planVolume(pvc *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume, 
 	}
 	status, err := persistent.StatusOf(pv)
 	options, _ := volumepolicy.OptionsOf(status.Parameters, pvc.Annotations) // validated by the API
+	inOwnRepository := func(b persistent.BackupRecord) bool { return b.Repository == options.BackupTo }
 	switch {
 	case err != nil: // the backup reports it
-	case options.BackupSchedule != nil:
+	case options.BackupSchedule != nil, slices.ContainsFunc(status.Backups, inOwnRepository):
 	case len(status.Backups) > 0 && options.BackupTo == persistent.DefaultRepository: // which may not exist
 		plan.repository = status.Backups[0].Repository
 	case status.BackedUp.IsZero() && !allVolumes:

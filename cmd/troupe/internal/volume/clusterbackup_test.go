@@ -22,6 +22,7 @@ func TestClusterBackupSelectsVolumesAndRepositories(t *testing.T) {
 		"no backups, but all wanted": {allVolumes: true},
 		"a schedule in its class":    {status: persistent.Status{Parameters: map[string]string{"backupSchedule": "@daily"}}},
 		"only a manual backup":       {status: elsewhere, repository: "usb"},
+		"an earlier one in default":  {status: persistent.Status{Backups: []persistent.BackupRecord{{Repository: "usb"}, {Repository: "default"}}}},
 		"also a schedule":            {status: elsewhere, annotations: map[string]string{"troupe.sh/backup-schedule": "@daily"}},
 		"also its own repository":    {status: elsewhere, annotations: map[string]string{persistent.BackupToAnnotation: "offsite"}},
 	} {

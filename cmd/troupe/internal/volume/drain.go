@@ -104,7 +104,7 @@ func (d *volumeDrain) moveAndEvict(ctx context.Context, groups []*volumeGroup, e
 	defer cancel()
 	var apps []*movedApp
 	watch := func(g *volumeGroup) {
-		if !d.dryRun() && slices.ContainsFunc(g.pods, isService) {
+		if !d.dryRun() && slices.ContainsFunc(g.pods, isLongRunning) {
 			apps = append(apps, d.watchApp(ctx, g))
 		}
 	}
@@ -200,6 +200,9 @@ func (d *volumeDrain) move(ctx context.Context, g *volumeGroup) error {
 		return nil
 	}
 	if err := d.awaitBudgets(ctx, g.pods); err != nil {
+		return err
+	}
+	if err := d.refreshPods(ctx, g); err != nil {
 		return err
 	}
 	claim := g.volumes[0].Spec.ClaimRef // MoveVolume also moves the group's other volumes

@@ -29,8 +29,8 @@ type movedApp struct {
 	ready, unready []string // pod names
 }
 
-// isService reports whether a pod is expected to come back and stay. A Job's may complete, or not be retried.
-func isService(p *corev1.Pod) bool {
+// isLongRunning reports whether a pod is expected to come back and stay. A Job's may complete, or not be retried.
+func isLongRunning(p *corev1.Pod) bool {
 	owner := metav1.GetControllerOf(p)
 	return owner != nil && owner.Kind != "Job" && p.DeletionTimestamp == nil
 }
@@ -39,7 +39,7 @@ func isService(p *corev1.Pod) bool {
 func (a *movedApp) recovered() bool {
 	before := 0
 	for _, p := range a.pods {
-		if isService(p) && podutils.IsPodReady(p) {
+		if isLongRunning(p) && podutils.IsPodReady(p) {
 			before++
 		}
 	}
@@ -48,13 +48,10 @@ func (a *movedApp) recovered() bool {
 
 // observe finds the replacements among the pods of the app's namespace. The move has deleted the original pods.
 func (a *movedApp) observe(pods []corev1.Pod) {
-	isMoved := func(claim api.Key) bool {
-		return slices.ContainsFunc(a.volumes, func(v managedVolume) bool { return v.Spec.ClaimRef.Name == claim.Name })
-	}
 	a.ready, a.unready = nil, nil
 	for i := range pods {
 		switch p := &pods[i]; {
-		case !isService(p), api.Ended(p.Status.Phase), !slices.ContainsFunc(api.ClaimsOf(p), isMoved):
+		case !isLongRunning(p), !a.isUsedBy(p):
 		case podutils.IsPodReady(p):
 			a.ready = append(a.ready, p.Name)
 		default:
@@ -63,7 +60,29 @@ func (a *movedApp) observe(pods []corev1.Pod) {
 	}
 }
 
-func (a *movedApp) namespace() string { return a.volumes[0].Spec.ClaimRef.Namespace }
+func (g *volumeGroup) namespace() string { return g.volumes[0].Spec.ClaimRef.Namespace }
+
+func (g *volumeGroup) isUsedBy(p *corev1.Pod) bool {
+	isInGroup := func(claim api.Key) bool {
+		return slices.ContainsFunc(g.volumes, func(v managedVolume) bool { return v.Spec.ClaimRef.Name == claim.Name })
+	}
+	return !api.Ended(p.Status.Phase) && slices.ContainsFunc(api.ClaimsOf(p), isInGroup)
+}
+
+// refreshPods reads a group's pods again, because its app can have started or gone to sleep during earlier moves.
+func (d *volumeDrain) refreshPods(ctx context.Context, g *volumeGroup) error {
+	pods, err := d.helper.Client.CoreV1().Pods(g.namespace()).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	g.pods = nil
+	for i := range pods.Items {
+		if p := &pods.Items[i]; g.isUsedBy(p) {
+			g.pods = append(g.pods, p)
+		}
+	}
+	return nil
+}
 
 // problem describes the pods that are not ready, or is nil.
 func (a *movedApp) problem() (problems error) {
