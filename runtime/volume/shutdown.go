@@ -23,7 +23,8 @@ func (v *Volumes) UnmountExternal(ctx context.Context, uid types.UID) error {
 }
 
 // AwaitUnstaged waits until the external volumes that no pod uses are unstaged. After timeout, it flushes all external
-// volumes instead. In both cases it returns the pods that still use any.
+// volumes instead. In both cases it returns the pods that still use any. It also disables the mounter's reads of PVCs,
+// so only the next agent can mount one.
 func (v *Volumes) AwaitUnstaged(ctx context.Context, timeout time.Duration) (users []types.UID, err error) {
 	return v.Storage.External.AwaitUnstaged(ctx, timeout)
 }

@@ -87,6 +87,20 @@ func (p *pods) drop(uid types.UID) error {
 	return os.RemoveAll(p.settings.Record(uid))
 }
 
+func (p *pods) mountedClaims() (claims []types.NamespacedName) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, r := range p.all {
+		for _, v := range r.Pod.Spec.Volumes {
+			_, mounted := r.Mounts[v.Name]
+			if claim := claimName(r.Pod, v); mounted && claim.Name != "" {
+				claims = append(claims, claim)
+			}
+		}
+	}
+	return claims
+}
+
 func (p *pods) lastWarning(uid types.UID) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

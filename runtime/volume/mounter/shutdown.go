@@ -12,13 +12,15 @@ import (
 )
 
 // AwaitUnstaged returns when the volumes that no pod needs are unstaged. A shutdown calls it before and after each step.
-// A volume that exceeds the timeout does not delay later calls.
+// A volume that exceeds the timeout does not delay later calls. It also disables the manager's reads of PVCs
+// permanently, because they block without a quorum.
 func (m *mounter) AwaitUnstaged(timeout time.Duration, _ *bool) error {
-	if m.manager.ReconcilerStatesHasBeenSynced() { // until then, it would unmount the volumes that it cannot look up
-		m.stopLookups()
-	}
 	var pending []string
 	unstaged := m.await(timeout, func() bool {
+		// A restarted manager would unmount the volumes that it has not looked up yet.
+		if m.manager.ReconcilerStatesHasBeenSynced() && m.unstaging.foundAllMounted() {
+			m.stopLookups()
+		}
 		pending = m.unstaging.pending()
 		return len(pending) == 0
 	})

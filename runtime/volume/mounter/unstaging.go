@@ -46,6 +46,13 @@ func (u *unstaging) found(pv *corev1.PersistentVolume) {
 	}
 }
 
+// foundAllMounted reports whether the manager has read the PersistentVolume of every mounted PVC.
+func (u *unstaging) foundAllMounted() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return !slices.ContainsFunc(u.pods.mountedClaims(), func(claim types.NamespacedName) bool { return u.bound[claim] == nil })
+}
+
 // drop removes a pod from those that need volumes, and follows its volumes.
 func (u *unstaging) drop(uid types.UID) error {
 	u.mu.Lock()

@@ -53,3 +53,28 @@ func TestAShutdownWaitsOnceForAVolumeThatNoPodUses(t *testing.T) {
 		must.Succeed(t, m.AwaitUnstaged(time.Second, nil))
 	})
 }
+
+func TestAShutdownLetsARestartedMounterReadItsMountedPVCs(t *testing.T) {
+	pods, err := openPods(external.Settings{Dir: t.TempDir(), RunDir: t.TempDir()})
+	must.Succeed(t, err)
+	p := &corev1.Pod{Spec: corev1.PodSpec{Volumes: []corev1.Volume{{Name: "inline"}}}}
+	for _, name := range []string{"mounted", "pending"} {
+		claim := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}}
+		p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: claim})
+	}
+	pods.all[p.UID] = record{p, map[string]external.Mount{"inline": {}, "mounted": {}}}
+	plugins := &volume.VolumePluginMgr{}
+	must.Succeed(t, plugins.InitPlugins(nil, nil, &host{}))
+	stopped := false
+	m := &mounter{ctx: t.Context(), manager: neverUnstages{}, unstaging: newUnstaging(plugins, pods), stopLookups: func() { stopped = true }}
+
+	must.Succeed(t, m.AwaitUnstaged(time.Minute, nil))
+	if stopped {
+		t.Error("the lookups were stopped before the mounted PVC was read")
+	}
+	m.unstaging.found(&corev1.PersistentVolume{Spec: corev1.PersistentVolumeSpec{ClaimRef: &corev1.ObjectReference{Name: "mounted"}}})
+	must.Succeed(t, m.AwaitUnstaged(time.Minute, nil))
+	if !stopped {
+		t.Error("the lookups continue after the mounted PVC was read")
+	}
+}
