@@ -24,7 +24,8 @@ func (a *Agent) ShutDown(ctx context.Context, grace, critical time.Duration) err
 	return a.stopPods(ctx, shutdown.Request{Left: grace, Critical: critical})
 }
 
-// StopPods is [Agent.ShutDown] without a limit for the whole node: the containers of each priority get grace.
+// StopPods stops the pods in order of priority for "troupe down", and gives grace to the containers of each priority.
+// Unlike [Agent.ShutDown], it causes no eviction and reports no exit. The agent must exit afterwards.
 func (a *Agent) StopPods(ctx context.Context, grace time.Duration) error {
 	return a.stopPods(ctx, shutdown.Request{Left: firstStepWait, Grace: max(grace, pod.MinGrace)})
 }
@@ -35,7 +36,9 @@ func (a *Agent) stopPods(ctx context.Context, r shutdown.Request) error {
 		r.Left = time.Until(deadline)
 		// The machine actor reports the node as not ready, and the pods actor stops the pods. The requests
 		// are repeated and errors ignored, because an actor that is restarting misses its request.
-		a.System.Root.Send(a.System.NewLocalPID(actors.MachinePath), r)
+		if r.Grace == 0 {
+			a.System.Root.Send(a.System.NewLocalPID(actors.MachinePath), r)
+		}
 		reply, _ := a.System.Root.RequestFuture(a.System.NewLocalPID(actors.PodsPath), r, time.Second).Result()
 		progress, _ := reply.(shutdown.Progress)
 		if progress.Done {

@@ -36,8 +36,10 @@ type (
 
 	// StopPod tells a pod worker to stop its pod within Grace. Repeating it changes nothing.
 	StopPod struct {
-		Grace  time.Duration
-		Extend bool // Grace applies even if the pod's own grace period is shorter
+		Grace time.Duration
+		// Interrupt is for "troupe down". The containers get all of Grace and run no preStop hook, and their exits
+		// are not reported, so that the pod neither finishes nor is evicted.
+		Interrupt bool
 	}
 
 	// PodStopped is a pod worker's message to its parent after StopPod: no container runs, and the pod's external

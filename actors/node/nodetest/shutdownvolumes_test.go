@@ -9,7 +9,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
+	"github.com/troupe-sh/troupe/actors/kit/shutdown"
 	"github.com/troupe-sh/troupe/actors/node/nodetest"
 	"github.com/troupe-sh/troupe/agent"
 	"github.com/troupe-sh/troupe/internal/must"
@@ -57,6 +59,13 @@ func (*slowVolume) AwaitReported(context.Context, time.Duration) error { return 
 
 func createWithPriority(w *nodetest.World, name string, priority int32) *corev1.Pod {
 	return w.Make(nodetest.Pod(name, func(p *corev1.Pod) { p.Spec.Priority = &priority }))
+}
+
+func createDriver(w *nodetest.World) *corev1.Pod {
+	return w.Make(nodetest.Pod("driver", func(p *corev1.Pod) {
+		registry := &corev1.HostPathVolumeSource{Path: "/var/lib/kubelet/plugins_registry/"}
+		p.Spec.Volumes = []corev1.Volume{{Name: "registry", VolumeSource: corev1.VolumeSource{HostPath: registry}}}
+	}))
 }
 
 func TestAShutdownUnstagesVolumesBeforeTheNextPriority(t *testing.T) {
@@ -110,10 +119,7 @@ func TestAHungDriverDelaysOnlyItsStepOfAShutdown(t *testing.T) {
 func TestAShutdownKeepsTheDriverAndTimeForUnmounting(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		app := createIgnoringTERM(w, "app", 0, time.Hour)
-		driver := w.Make(nodetest.Pod("driver", func(p *corev1.Pod) {
-			registry := &corev1.HostPathVolumeSource{Path: "/var/lib/kubelet/plugins_registry/"}
-			p.Spec.Volumes = []corev1.Volume{{Name: "registry", VolumeSource: corev1.VolumeSource{HostPath: registry}}}
-		}))
+		driver := createDriver(w)
 		addSlowVolume(w, app, 2*time.Second, 2*time.Second)
 		until, finished := beginShutdown(w)
 		until(24 * time.Second)
@@ -152,6 +158,46 @@ func TestDownGivesEachPriorityItsGracePeriod(t *testing.T) {
 		wantRunning(w, "", app, db)
 		must.Succeed(t, <-result)
 	})
+}
+
+func TestADriverOutlastsANodeCriticalPod(t *testing.T) {
+	nodetest.Run(t, func(w *nodetest.World) {
+		app, driver := createWithPriority(w, "app", 2_000_001_000), createDriver(w)
+		addSlowVolume(w, app, 2*time.Second, 2*time.Second)
+		until, finished := beginShutdown(w)
+		until(3 * time.Second)
+		wantRunning(w, "driver", app, driver)
+		until(10 * time.Second)
+		finished()
+	})
+}
+
+// The containers exit with code 0, unless their preStop hook delays the signal.
+func TestDownNeitherFinishesNorEvictsAPod(t *testing.T) {
+	for _, policy := range []corev1.RestartPolicy{corev1.RestartPolicyAlways, corev1.RestartPolicyOnFailure, corev1.RestartPolicyNever} {
+		t.Run(string(policy), func(t *testing.T) {
+			nodetest.Run(t, func(w *nodetest.World) {
+				app := w.Make(nodetest.Pod("app", nodetest.Policy(policy), func(p *corev1.Pod) {
+					p.Spec.Containers[0].Lifecycle = &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{Sleep: &corev1.SleepAction{Seconds: 20}}}
+				}))
+				volume := addSlowVolume(w, app, time.Second, time.Second)
+				result := make(chan error, 1)
+				go func() { result <- agent.New(w.Agent.Config).StopPods(w.T.Context(), time.Minute) }()
+				w.Advance(10 * time.Second)
+				wantRunning(w, "", app)
+				must.Succeed(t, <-result)
+				if !volume.released.Load() {
+					t.Error("the volume is still mounted")
+				}
+				if p := w.Pod("app"); p.Status.Phase != corev1.PodRunning || podutil.IsPodReady(p) || shutdown.Affects(p) {
+					t.Errorf("want an unready, running pod that is not marked for eviction, got %+v", p.Status)
+				}
+				if _, taints := nodeReady(w); taints > 0 {
+					t.Error("the node is tainted")
+				}
+			})
+		})
+	}
 }
 
 func TestCleanStopsCauseNoBackoff(t *testing.T) {

@@ -156,7 +156,7 @@ func (w *workers) stopForShutdown(ctx actor.Context, e *entry) {
 	if step.fixedGrace || w.shutdown.hasExternalVolumes(e) {
 		grace -= step.unmountTime
 	}
-	w.children.Send(ctx, e.pod.UID, shutdown.StopPod{Grace: max(grace, 0), Extend: step.fixedGrace})
+	w.children.Send(ctx, e.pod.UID, shutdown.StopPod{Grace: max(grace, 0), Interrupt: step.fixedGrace})
 }
 
 // mustPostpone reports whether e is a pod that has not started, and must wait: during a shutdown, or

@@ -1,6 +1,7 @@
 package pods
 
 import (
+	"math"
 	"path"
 	"slices"
 	"time"
@@ -16,8 +17,6 @@ const (
 	// fixedUnmountTime after a fixed grace period.
 	sharedUnmountTime = 5 * time.Second
 	fixedUnmountTime  = 15 * time.Second
-
-	nodeCriticalPriority = 2_000_001_000 // of the PriorityClass system-node-critical, which is the highest
 )
 
 // shutdownStep describes the pods that stop together, and their time.
@@ -25,7 +24,7 @@ type shutdownStep struct {
 	maxPriority int32
 	end         time.Time
 	unmountTime time.Duration // pods with external volumes are killed this long before end
-	fixedGrace  bool          // so are all other pods; see [shutdown.Request.Grace]
+	fixedGrace  bool          // every pod gets [shutdown.Request.Grace], whatever its own grace period
 }
 
 // nextStep plans the step for the lowest priorities in left, which must not be empty.
@@ -59,7 +58,7 @@ func unmountTime(available time.Duration) time.Duration { return min(sharedUnmou
 func shutdownPriority(p *corev1.Pod) int32 {
 	for _, v := range p.Spec.Volumes {
 		if v.HostPath != nil && path.Base(v.HostPath.Path) == "plugins_registry" {
-			return nodeCriticalPriority
+			return math.MaxInt32
 		}
 	}
 	return schedulingv1.PodPriority(p)

@@ -128,7 +128,7 @@ func (s *state) stopEligible(now time.Time) []effect {
 		awaitsRequest := c.phase == running && !alreadySent
 		if awaitsRequest && (mayStop || s.hooksOf(name).PreStop != nil) {
 			c.killAt, c.signalHeld = killAt, !mayStop
-			m := pod.Stop{Grace: max(killAt.Sub(now), 0), Hooked: c.preStopStarted, Signaled: c.signaled, SkipHook: s.requestedGrace() == 0}
+			m := pod.Stop{Grace: max(killAt.Sub(now), 0), Hooked: c.preStopStarted, Signaled: c.signaled, SkipHook: s.requestedGrace() == 0 || s.interrupted()}
 			m.HoldSignal = c.signalHeld
 			// Other containers may have used up the grace period while a sidecar waited. As in kubelet, the
 			// sidecar then still gets a short time to handle its stop signal.

@@ -15,10 +15,10 @@ import (
 // its sandbox, and the next agent starts its containers again. In both cases its external volumes are
 // unmounted, because the pods that serve them may stop next.
 type hostShutdown struct {
-	deadline time.Time     // for the containers; zero: the host is not shutting down
-	minGrace time.Duration // replaces a shorter grace period in the pod's spec
-	suspends bool          // the pod is suspended rather than failed
-	phase    shutdownPhase
+	deadline   time.Time // for the containers; zero: the host is not shutting down
+	suspends   bool      // the pod is suspended rather than failed
+	interrupts bool      // see [shutdown.StopPod.Interrupt]
+	phase      shutdownPhase
 }
 
 // shutdownPhase is the pod's progress in a shutdown.
@@ -42,6 +42,9 @@ func (reportStopped) effect()   {}
 // unmountRetry is the worker's timer after unmountExternal has failed.
 type unmountRetry struct{}
 
+// reasonInterrupted differs from [shutdown.Reason], for which the control plane evicts a pod.
+const reasonInterrupted = "NodeStopped"
+
 // shutdownFailure has kubelet's reason.
 var shutdownFailure = pod.Failure{Reason: "Terminated", Message: shutdown.Message}
 
@@ -59,21 +62,25 @@ func (h hostShutdown) limit(killAt, now time.Time) time.Time {
 // suspended reports whether the pod is stopped only until the next boot.
 func (s *state) suspended() bool { return s.shutdown.suspends && !s.deleted() }
 
+// interrupted reports whether the pod is stopped only until "troupe up".
+func (s *state) interrupted() bool { return s.shutdown.interrupts && !s.deleted() }
+
 // shutDown withdraws the pod from its Services, and then stops its containers.
 func (s *state) shutDown(m shutdown.StopPod, now time.Time) []effect {
 	if s.phase == idle || !s.shutdown.deadline.IsZero() {
 		return nil
 	}
 	s.shutdown.deadline = now.Add(m.Grace)
-	if m.Extend {
-		s.shutdown.minGrace = m.Grace
-	}
 	switch {
 	case s.phase == stopping && s.termination.phase == stoppingContainers:
 		return s.stopContainers(s.termination.killAt, now) // which applies the deadline
 	case s.phase >= finishing:
 		// The containers have exited, or the pod is already being stopped or removed.
 		return nil
+	case m.Interrupt:
+		s.shutdown.suspends, s.shutdown.interrupts = true, true
+		s.setPhase(stopping)
+		return append(s.reportStatus(now), s.stopContainers(s.shutdown.deadline, now)...)
 	case s.pod.Spec.RestartPolicy == corev1.RestartPolicyNever && s.lastStatus.Phase == corev1.PodRunning:
 		s.failure = shutdownFailure
 	default:
@@ -101,7 +108,9 @@ func (s *state) markShutdown(status *corev1.PodStatus, now time.Time) {
 		}
 	}
 	fails := s.failure == shutdownFailure
-	if fails || s.shutdown.suspends {
+	if s.shutdown.interrupts {
+		set(corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionFalse, Reason: reasonInterrupted})
+	} else if fails || s.shutdown.suspends {
 		set(corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionFalse, Reason: shutdown.Reason})
 	}
 	if fails {

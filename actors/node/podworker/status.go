@@ -33,6 +33,9 @@ func (s *state) reportStatus(now time.Time) []effect {
 		Ending: s.phase == finishing || s.phase >= removing, Ended: s.phase >= removing, Now: now,
 		Resizes: s.resizeConditions(), RestartingAll: s.phase == recreating && s.sandbox.restartAll,
 	})
+	if s.interrupted() {
+		status = s.lastStatus.DeepCopy() // an exit code of 0 could complete the pod
+	}
 	s.markShutdown(status, now)
 	// overwritten means that another writer changed the stored status, so even an equal status is sent again.
 	if s.gone || !s.overwritten && equality.Semantic.DeepEqual(status, s.lastStatus) {

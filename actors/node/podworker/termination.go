@@ -133,7 +133,7 @@ func (s *state) requestedGrace() time.Duration {
 	case s.pod.DeletionGracePeriodSeconds != nil:
 		return time.Duration(*s.pod.DeletionGracePeriodSeconds) * time.Second
 	}
-	return max(pod.Grace(s.pod), s.shutdown.minGrace)
+	return pod.Grace(s.pod)
 }
 
 // grace is how long the pod's containers have to exit. It can be zero, which kills them without a stop signal,

@@ -24,9 +24,9 @@ type Agent struct {
 	Orphaned bool // containerd was uninstalled, so its data for this agent stays on disk
 
 	KeepVolumes bool      // a purge keeps the data of PVCs
-	Warnings    io.Writer // for failures that do not stop the removal; may be nil
+	Warnings    io.Writer // for long waits, and failures that do not stop the removal; may be nil
 
-	runningBefore int // the number of containers that ran before ReleaseVolumes
+	runningBefore int // the number of containers that ran before StopPodsInOrder
 }
 
 // Find returns the agent that uses dirs, and changes nothing. It fails if the directories belong to

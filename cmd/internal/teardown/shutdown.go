@@ -2,7 +2,11 @@ package teardown
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"os"
+	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -30,9 +34,9 @@ func (a *Agent) ShutDown(ctx context.Context) (ran bool, err error) {
 	return true, awaitExit(ctx, pid, shutdownWait)
 }
 
-// ReleaseVolumes has the running agent of a node with external volumes stop its pods in order of priority, because only
-// the agent can have the drivers unmount those volumes. It reports whether it has stopped an agent.
-func (a *Agent) ReleaseVolumes(ctx context.Context, grace time.Duration) (ran bool, err error) {
+// StopPodsInOrder has the running agent of a node with external volumes stop all pods in order of priority and exit,
+// because only the agent can have the drivers unmount those volumes. It reports whether it has stopped an agent.
+func (a *Agent) StopPodsInOrder(ctx context.Context, grace time.Duration) (ran bool, err error) {
 	if !a.CameUp || !a.hasExternalVolumes() {
 		return false, nil
 	}
@@ -41,6 +45,10 @@ func (a *Agent) ReleaseVolumes(ctx context.Context, grace time.Duration) (ran bo
 	if err != nil || pid == 0 {
 		return false, err
 	}
+	if a.Warnings != nil {
+		fmt.Fprintln(a.Warnings, "waiting for the agent to stop the pods in order of priority and unmount their external volumes")
+	}
+	earlierExits := a.exitRecords()
 	_ = a.Dirs.RequestPodStop(grace) // otherwise the agent only exits, and stopVolumeUsers protects the data
 	defer a.Dirs.TakePodStop()
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil && err != syscall.ESRCH {
@@ -54,7 +62,27 @@ func (a *Agent) ReleaseVolumes(ctx context.Context, grace time.Duration) (ran bo
 			return true, err
 		}
 	}
-	return true, signalAndWait(ctx, []int{pid}, agentdirs.IsAgent, syscall.SIGKILL)
+	if err := signalAndWait(ctx, []int{pid}, agentdirs.IsAgent, syscall.SIGKILL); err != nil {
+		return true, err
+	}
+	return true, a.forgetExitsExcept(earlierExits)
+}
+
+// exitRecords returns the files in which runtime/ctrd has stored the exit codes of containers.
+func (a *Agent) exitRecords() []string {
+	files, _ := filepath.Glob(filepath.Join(a.Dirs.Data, "pods", "*", "containers", "*", "exit.json")) // the pattern is valid
+	return files
+}
+
+// forgetExitsExcept makes the next agent treat the containers as interrupted, like those that stop without an agent.
+// Otherwise, a Job that exits with code 0 on SIGTERM would count as complete.
+func (a *Agent) forgetExitsExcept(keep []string) (err error) {
+	for _, file := range a.exitRecords() {
+		if !slices.Contains(keep, file) {
+			err = errors.Join(err, os.Remove(file))
+		}
+	}
+	return err
 }
 
 // awaitExit waits until the agent has exited or timeout has passed. It fails only if ctx ends.

@@ -118,6 +118,7 @@ func TestStaticAndCSIVolumes(t *testing.T) {
 	if left, err := os.ReadDir(filepath.Join(m2.KubeletDir(), "pods")); len(left) != 1 || err != nil {
 		t.Errorf("pod directories = %v (%v), want one", left, err)
 	}
+	m2.Kill() // so that the command must release the volume itself
 	m2.Down("--purge", "--grace=1s")
 	lab.Eventually(t, e2e.Timeout, "the purge releases the block volume", func() error {
 		if held := m2.Exec("losetup", "--associated", device); held != "" {

@@ -52,28 +52,47 @@ func TestAServedDiskSurvivesTheStopOfASingleNode(t *testing.T) {
 	}
 }
 
-func TestAServedDiskFollowsAnEvictedPod(t *testing.T) {
+// interruptedTask exits with code 0 on SIGTERM. Its container "done" has completed by then.
+const interruptedTask = `apiVersion: v1
+kind: Pod
+metadata: {name: task}
+spec:
+  nodeName: m2
+  restartPolicy: OnFailure
+  containers:
+  - {name: busy, image: "busybox:1.28", command: [sh, -c, "trap 'exit 0' TERM; touch /trapped; while sleep 0.2; do :; done"]}
+  - {name: done, image: "busybox:1.28", command: ["true"]}
+`
+
+func TestAServedDiskMovesInAShutdownButNotInDown(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	c := e2e.StartCluster(t, 1, 1)
 	server, worker := c.Hosts[0], c.Hosts[1]
 	l := startServedLedger(t, dir, server, worker, server)
-	stopWorker := func(flags ...string) {
+	expectRestarts := func(want string) {
 		t.Helper()
-		worker.Down(flags...)
-		l.expectEvents(worker, orderlyStop)
-		if inUse := server.Troupe("get", "node", worker.Name, "-o", "jsonpath={.status.volumesInUse[*]}"); inUse != "" {
-			t.Fatalf("the stopped node still reports %s as in use", inUse)
-		}
-		l.expectComplete(server)
+		l.waitPodOutput("ready", "task", "test -e /trapped && echo ready")
+		l.waitOutput(want, "get", "pod", "task", "-o", "jsonpath={.status.containerStatuses[*].restartCount} {.status.containerStatuses[1].state.terminated.reason}")
 	}
-	stopWorker("--host-shutdown")
+	l.apply(interruptedTask)
+	expectRestarts("0 0 Completed")
 
+	worker.Down()
+	l.expectEvents(worker, orderlyStop)
 	worker.Up()
-	e2e.WaitPod(t, server, "driver-"+worker.Name, "is ready", e2e.IsReady)
-	server.Troupe("delete", "pod", "ledger-0")
 	l.expectComplete(worker)
-	stopWorker()
+	expectRestarts("1 0 Completed")
+	if starts := strings.Fields(server.Troupe("exec", "ledger-0", "--", "cat", "/scratch/starts")); len(starts) != 2 {
+		t.Errorf("the emptyDir has recorded %d starts, want 2 of the same pod", len(starts))
+	}
+
+	worker.Down("--host-shutdown")
+	l.expectEvents(worker, orderlyStop)
+	if inUse := server.Troupe("get", "node", worker.Name, "-o", "jsonpath={.status.volumesInUse[*]}"); inUse != "" {
+		t.Fatalf("the stopped node still reports %s as in use", inUse)
+	}
+	l.expectComplete(server)
 }
 
 func TestAServedDiskSurvivesTheShutdownOfTheCluster(t *testing.T) {

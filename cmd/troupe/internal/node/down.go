@@ -37,8 +37,8 @@ func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 
 			The data directory is kept, so "troupe up" starts the pods again, as after a reboot.
 
-			If pods have external volumes, such as those of a CSI driver, the pods terminate in order of
-			priority, as in a host shutdown. Their volumes are unmounted before the next priority stops.
+			If pods have CSI, NFS or iSCSI volumes, the node's pods stop in order of priority. Their
+			volumes are unmounted before the next priority stops.
 
 			With --purge, the command also deletes the agent's containers, images, mounts, network
 			namespaces, cgroups, nftables tables and files. This works even if the agent is not running.
@@ -70,7 +70,7 @@ func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 	cmd.Flags().BoolVar(&purge, "purge", false, "Also delete everything that the agent created on this host, including its data directory")
 	cmd.Flags().BoolVar(&hostShutdown, "host-shutdown", false, "First terminate the pods gracefully and in order of priority, within the agent's shutdown grace period")
 	volumes.add(cmd)
-	cmd.Flags().DurationVar(&grace, "grace", defaultGracePeriod, "Time that containers get to exit after SIGTERM, before they are killed")
+	cmd.Flags().DurationVar(&grace, "grace", defaultGracePeriod, "Time that containers get to exit after SIGTERM, before they are killed. With CSI, NFS or iSCSI volumes, each priority gets this time")
 	return cmd
 }
 
@@ -137,11 +137,11 @@ func (d *takedown) keptVolumesSuffix() string {
 func (d *takedown) run(ctx context.Context, purge bool, grace time.Duration) error {
 	unmark := d.agent.Dirs.MarkStopping() // tells the agent that this exit is not a restart
 	defer unmark()
-	released, err := d.agent.ReleaseVolumes(ctx, grace)
+	stoppedInOrder, err := d.agent.StopPodsInOrder(ctx, grace)
 	if err != nil {
 		return err
 	}
-	d.exitedGracefully = d.exitedGracefully || released
+	d.exitedGracefully = d.exitedGracefully || stoppedInOrder
 	serviceWasRunning, err := stopService(ctx, d.agent.Dirs)
 	if err != nil {
 		return err
