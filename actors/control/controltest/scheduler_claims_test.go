@@ -55,6 +55,7 @@ func claiming(name, cpu string, claims ...string) *corev1.Pod {
 // requeue them.
 func TestPVCsConstrainScheduling(t *testing.T) {
 	static, driverWithCapacity := storageClass("kubernetes.io/no-provisioner", ""), stored{api.CSIDrivers, "{metadata: {name: d}, spec: {storageCapacity: true}}"}
+	requiredDriver := stored{api.CSIDrivers, "{metadata: {name: d}, spec: {preventPodSchedulingIfMissing: true}}"}
 	one := []*corev1.Pod{claiming("p", "1", "a")}
 	for name, test := range map[string]struct {
 		pods    []*corev1.Pod
@@ -66,6 +67,12 @@ func TestPVCsConstrainScheduling(t *testing.T) {
 		"immediate binding":                {one, []stored{claim("a", ""), {api.StorageClasses, "{metadata: {name: c}, provisioner: d}"}}, "unbound immediate"},
 		"the smallest volume that will do": {
 			one, []stored{volume("x", "1Gi", "big"), volume("large", "9Gi", "small"), volume("z", "3Gi", "small"), static, claim("a", "")}, "a gets z",
+		},
+		"a required driver is missing": {
+			one, []stored{requiredDriver, boundClaim("a", ""), volume("a", "2Gi", "small")}, "d CSI driver is not installed on the node",
+		},
+		"a required driver registers": {
+			one, []stored{requiredDriver, claim("a", ""), storageClass("d", ""), {api.CSINodes, "{metadata: {name: small}, spec: {drivers: [{name: d, nodeID: small}]}}"}}, "a is made on small",
 		},
 		"one volume for two claims": {
 			[]*corev1.Pod{claiming("p", "1", "a", "b")}, []stored{volume("x", "2Gi", "big"), static, claim("a", ""), claim("b", "")}, "didn't find available persistent volumes",

@@ -113,6 +113,7 @@ type filterFailure struct {
 	kind        failureKind
 	taint       *corev1.Taint            // for untoleratedTaint
 	volume      *corev1.PersistentVolume // for volumeNodeConflict
+	driver      string                   // for driverMissing
 	lack        fit.Lack                 // for insufficientResource
 	topologyKey string                   // for pod affinity and topology spread failures
 }
@@ -139,6 +140,7 @@ const (
 	existingAntiAffinityConflict // an existing pod's anti-affinity matches the incoming pod
 	diskConflict                 // another pod on the node uses the same iSCSI target
 	readWriteOncePodConflict
+	driverMissing
 	volumeLimitExceeded
 )
 
@@ -165,6 +167,8 @@ func (failure filterFailure) String() string {
 		return "node(s) did not have enough free storage"
 	case readWriteOncePodConflict:
 		return "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod"
+	case driverMissing:
+		return failure.driver + " CSI driver is not installed on the node"
 	case volumeLimitExceeded:
 		return "node(s) exceed max volume count"
 	case missingTopologyLabel:

@@ -33,6 +33,7 @@ type podVolumes struct {
 	conflictingPods []api.Key             // other assigned pods that use one of the ReadWriteOncePod PVCs
 	atMostOnce      bool                  // a volume has automatic failover, so the pod needs fencing
 	csiVolumes      map[api.Key]csiVolume // by PVC
+	requiredDrivers []string              // the CSI drivers that must be registered on the node
 }
 
 // unboundClaim is a PVC whose binding is delayed until the pod has a node.
@@ -81,6 +82,9 @@ func (c *podVolumes) add(pod *corev1.Pod, v *corev1.Volume) string {
 		return fmt.Sprintf("persistentvolumeclaim %q was not created for this pod", key.Name)
 	}
 	c.csiVolumes[key] = c.state.csiVolumeOfPVC(key)
+	if driver := c.csiVolumes[key].driver; c.state.requiresRegistration(driver) {
+		c.requiredDrivers = append(c.requiredDrivers, driver)
+	}
 	if slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod) {
 		for _, r := range c.state.hub.Index(api.Claiming(key), "pods") {
 			if _, placed := c.state.assigned[r.Key]; placed && r.Key != api.KeyOf(pod) {
@@ -218,7 +222,8 @@ func (c *podVolumes) bind(node *corev1.Node) (changes []command.Change) {
 	return changes
 }
 
-// filterUsage checks the constraints that depend on other pods: ReadWriteOncePod and volume limits.
+// filterUsage checks the constraints that depend on other pods: ReadWriteOncePod and volume limits, which
+// are known only once the driver has registered.
 func (c *podVolumes) filterUsage(ni *nodeInfo) []filterFailure {
 	if c == nil {
 		return nil
@@ -226,6 +231,9 @@ func (c *podVolumes) filterUsage(ni *nodeInfo) []filterFailure {
 	// A user of the PVC conflicts unless simulated preemption has removed it from this node.
 	if slices.ContainsFunc(c.conflictingPods, func(rival api.Key) bool { return c.state.assigned[rival].node != ni.name || ni.pods[rival] != nil }) {
 		return []filterFailure{{kind: readWriteOncePodConflict}}
+	}
+	if driver := c.missingDriver(ni); driver != "" {
+		return []filterFailure{{kind: driverMissing, driver: driver}}
 	}
 	if c.exceedsVolumeLimits(ni) {
 		return []filterFailure{{kind: volumeLimitExceeded}}

@@ -7,6 +7,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	volumehelpers "k8s.io/cloud-provider/volume/helpers"
 	storagehelpers "k8s.io/component-helpers/storage/volume"
+	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -63,6 +64,23 @@ func (ni *nodeInfo) hasDiskConflict(targets []*corev1.ISCSIVolumeSource) bool {
 		}
 	}
 	return false
+}
+
+// requiresRegistration reports whether a CSI driver keeps its volumes' pods off the nodes where it has not registered.
+func (s *state) requiresRegistration(name string) bool {
+	driver := journal.MustGet[*storagev1.CSIDriver](s.hub, "", name)
+	return driver != nil && ptr.Deref(driver.Spec.PreventPodSchedulingIfMissing, false)
+}
+
+// missingDriver returns a required CSI driver that is not registered on the node, or "".
+func (c *podVolumes) missingDriver(ni *nodeInfo) string {
+	for _, name := range c.requiredDrivers {
+		node := journal.MustGet[*storagev1.CSINode](c.state.hub, "", ni.name)
+		if node == nil || !slices.ContainsFunc(node.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return d.Name == name }) {
+			return name
+		}
+	}
+	return ""
 }
 
 // exceedsVolumeLimits reports whether the pod's volumes would exceed a CSI driver's limit on the node.

@@ -160,6 +160,8 @@ func (failure filterFailure) group() failureGroup {
 		return having("to wait for another pod that uses its ReadWriteOncePod PVC")
 	case diskConflict:
 		return having("another pod that uses its iSCSI disk")
+	case driverMissing:
+		return having("not registered its CSI driver " + failure.driver)
 	case volumeLimitExceeded:
 		return having("reached the volume attachment limit of its CSI driver")
 	case missingTopologyLabel:
