@@ -12,18 +12,18 @@ import (
 // The storage tests, which storageHead describes.
 const (
 	storageLabels = "!Conformance && !Slow && !Serial && !Disruptive && !Flaky && Feature: isSubsetOf {VolumeSnapshotDataSource, VolumeAttributesClass}"
-	storageFocus  = `Driver: csi-hostpath|CSI Mock|PVC? Protection`
+	storageFocus  = `Driver: csi-hostpath|CSI Mock|PVC? Protection|Volume metrics .* PVC ref`
 	storageSkip   = `Pre-provisioned PV|Inline-volume|\((ext3|ext4|xfs|ntfs)\)|ROX mode|with mount options|fsgroupchangepolicy|` +
-		`should not mount / map unused|selinux|[mM]etrics|volume health|Node Volume Health`
+		`should not mount / map unused|selinux|CSI.*[mM]etrics|volume health|Node Volume Health`
 
 	storageHead = `# Kubernetes storage (CSI) test results
 
 ` + "`make storage CSI=DIRECTORY`" + ` runs these tests on a worker node and writes this page. They are the end-to-end tests of
-Kubernetes 1.37 for the CSI hostpath driver with its sidecars, for the CSI mock driver, and for PV and PVC protection.
+Kubernetes 1.37 for the CSI hostpath driver with its sidecars, for the CSI mock driver, for PV and PVC protection, and for volume statistics.
 The directory must contain the programs that ` + "`test/images/csi.go`" + ` lists. This repository does not build them.
 
 The run omits tests that are slow, serial or disruptive, and tests of features that the driver does not support. It also
-omits tests that need SELinux, kubelet metrics or a shell on the node. A test that skips itself is counted as failing.
+omits tests that need SELinux, other metrics or a shell on the node. A test that skips itself is counted as failing.
 
 `
 )
