@@ -3,6 +3,7 @@ package lab
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"sync/atomic"
@@ -30,6 +31,26 @@ func (h *Host) SetClockOffset(offset time.Duration) {
 	}
 	if err != nil {
 		h.t.Fatalf("set the clock of %s: %v", h.Name, err)
+	}
+}
+
+// EndForRestart is [Host.End] for a host with a clock offset, whose agent has a mount namespace of its own. It returns
+// the function that starts the agent there again, where containerd sees its mounts.
+func (h *Host) EndForRestart() (up func() error) {
+	h.t.Helper()
+	namespace, err := os.Open(fmt.Sprintf("/proc/%d/ns/mnt", h.PID()))
+	if err != nil {
+		h.t.Fatalf("%v", err)
+	}
+	h.End()
+	inside := h.For(h.t)
+	inside.mountNamespace = fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), namespace.Fd())
+	return func() error {
+		defer namespace.Close()
+		if _, stderr, code := inside.TryUp(); code != 0 {
+			return fmt.Errorf("start %s: %s", h.Name, stderr)
+		}
+		return nil
 	}
 }
 

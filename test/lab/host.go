@@ -73,6 +73,8 @@ type Host struct {
 	ns        string     // its network namespace, pinned
 	slots     *reservation
 	overrides map[string]string // path on the real machine → the file mounted over it for this host
+
+	mountNamespace string // of an earlier agent, in which the overrides are already mounted
 }
 
 // NewHost creates a host without starting an agent. The host is removed when the test ends, and any leak fails the
@@ -225,7 +227,9 @@ func (h *Host) Command(ctx context.Context, name string, args ...string) *exec.C
 	if h.Options.Hostname {
 		line = append(line, "unshare", "--uts", "--", "sh", "-ec", `hostname "$0"; exec "$@"`, h.Name)
 	}
-	if len(h.overrides) > 0 { // visible only to this command and its children
+	if h.mountNamespace != "" {
+		line = append(line, "nsenter", "--mount="+h.mountNamespace, "--")
+	} else if len(h.overrides) > 0 { // visible only to this command and its children
 		script := `exec "$@"`
 		for file, own := range h.overrides {
 			script = fmt.Sprintf("mount --bind %s %s; %s", own, file, script)

@@ -10,10 +10,10 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -177,22 +177,17 @@ func wake(date int, clusters ...*cluster) {
 
 // restartAt sets the clocks while the agents are stopped, because they would postpone the maintenance after a step.
 func restartAt(t *testing.T, offset time.Duration, s *store, hosts []*lab.Host) {
+	var ups []func() error
 	for _, h := range hosts {
-		h.End()
+		ups = append(ups, h.EndForRestart())
 		h.SetClockOffset(offset)
 	}
 	s.clock.SetOffset(offset)
-	var starting sync.WaitGroup
-	for _, h := range hosts {
-		starting.Go(func() {
-			if _, stderr, code := h.TryUp(); code != 0 {
-				t.Errorf("start %s: %s", h.Name, stderr)
-			}
-		})
+	var starting errgroup.Group
+	for _, up := range ups {
+		starting.Go(up)
 	}
-	if starting.Wait(); t.Failed() {
-		t.FailNow()
-	}
+	must.Succeed(t, starting.Wait())
 }
 
 // pass lets days pass on which the backups and the maintenance succeed.
