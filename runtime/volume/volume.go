@@ -220,10 +220,12 @@ func (v *Volumes) removeOwnedDirs(ctx context.Context, uid types.UID) error {
 	return nil
 }
 
+// detachSubPaths also removes the mount points, which unmounts their copies in other mount namespaces. Such a copy
+// would keep the volume's file system mounted.
 func detachSubPaths(podDir string) {
 	subPaths, _ := fs.Glob(os.DirFS(podDir), subpathsDir+"/*/*/*") // the pattern is valid
 	for _, at := range subPaths {
-		detach(filepath.Join(podDir, at))
+		_ = unbind(filepath.Join(podDir, at)) // a teardown reports what remains
 	}
 }
 

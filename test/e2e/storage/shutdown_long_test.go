@@ -4,9 +4,11 @@ package storage_test
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/troupe-sh/troupe/internal/must"
@@ -16,8 +18,8 @@ import (
 
 const orderlyStop = "unpublish unstage engine-stopped driver-stopped"
 
+// The test is not parallel, because other tests' hosts copy its mounts, and only an agent can release such copies.
 func TestAServedDiskSurvivesTheStopOfASingleNode(t *testing.T) {
-	t.Parallel()
 	dir := t.TempDir()
 	h := e2e.StartWith(t, lab.Options{Name: "m1"})
 	l := startServedLedger(t, dir, h, h)
@@ -28,7 +30,14 @@ func TestAServedDiskSurvivesTheStopOfASingleNode(t *testing.T) {
 		l.expectComplete(h)
 	}
 
-	t.Log("a host shutdown, after a restart of the agent")
+	t.Log("a host shutdown, after a restart of the agent, while another mount namespace has copies of the mounts")
+	holder := exec.Command("sleep", "600")
+	holder.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
+	must.Succeed(t, holder.Start())
+	defer func() {
+		_ = holder.Process.Kill() // it may have exited
+		_ = holder.Wait()         // reports the signal
+	}()
 	h.Kill()
 	h.Up()
 	h.Down("--host-shutdown")
