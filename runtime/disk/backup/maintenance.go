@@ -105,7 +105,7 @@ func checkPreconditions(ctx context.Context, w repo.DirectRepositoryWriter) erro
 		return err
 	}
 	if err := w.BlobStorage().DeleteBlob(ctx, "_probe"); err != nil { // a bucket's policy also applies to missing objects
-		return fmt.Errorf("nothing can be deleted there (%w): allow the repository's credentials to delete objects", err)
+		return fmt.Errorf("allow its credentials to delete objects: %w", err)
 	}
 	return nil
 }

@@ -130,7 +130,7 @@ func (d *volumeDrain) moveAndEvict(ctx context.Context, groups []*volumeGroup, e
 	if _, hasTimeout := ctx.Deadline(); !hasTimeout {
 		defer time.AfterFunc(readyTimeout, cancel).Stop()
 	}
-	return d.awaitApps(apps)
+	return d.awaitApps(ctx, apps)
 }
 
 func (d *volumeDrain) dryRun() bool { return d.helper.DryRunStrategy != cmdutil.DryRunNone }

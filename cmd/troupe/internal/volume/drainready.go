@@ -21,10 +21,13 @@ import (
 // readyTimeout is how long moved pods may take to become ready, unless a flag sets a limit.
 const readyTimeout = 5 * time.Minute
 
+// lastLookTimeout bounds the final check of the pods, which also follows a timeout.
+const lastLookTimeout = 10 * time.Second
+
 // movedApp is a volumeGroup that has moved, with the replacements of its pods.
 type movedApp struct {
 	*volumeGroup
-	settled chan struct{} // closed when the following fields are final
+	settled chan struct{} // closed when watchApp no longer writes the following fields
 
 	ready, unready []string // pod names
 }
@@ -55,6 +58,17 @@ func (a *movedApp) observe(pods []corev1.Pod) {
 		case podutils.IsPodReady(p):
 			a.ready = append(a.ready, p.Name)
 		default:
+			a.unready = append(a.unready, p.Name)
+		}
+	}
+}
+
+// observeRelapse takes back the readiness of pods that have failed since. A pod that is gone still counts as ready.
+func (a *movedApp) observeRelapse(pods []corev1.Pod) {
+	for i := range pods {
+		p := &pods[i]
+		if at := slices.Index(a.ready, p.Name); at >= 0 && isLongRunning(p) && !podutils.IsPodReady(p) {
+			a.ready = slices.Delete(a.ready, at, at+1)
 			a.unready = append(a.unready, p.Name)
 		}
 	}
@@ -115,13 +129,20 @@ func (d *volumeDrain) watchApp(ctx context.Context, g *volumeGroup) *movedApp {
 
 // awaitApps fails if an app has not recovered when its watch ends. A pod that was not ready before its move gets only
 // a warning, so that a broken app does not hold up a drain.
-func (d *volumeDrain) awaitApps(apps []*movedApp) error {
+func (d *volumeDrain) awaitApps(ctx context.Context, apps []*movedApp) error {
 	if len(apps) > 0 {
 		fmt.Fprintln(d.ErrOut, "waiting until the moved pods are ready")
 	}
-	var failures error
 	for _, app := range apps {
 		<-app.settled
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastLookTimeout)
+	defer cancel()
+	var failures error
+	for _, app := range apps {
+		if pods, err := d.helper.Client.CoreV1().Pods(app.namespace()).List(ctx, metav1.ListOptions{}); err == nil {
+			app.observeRelapse(pods.Items)
+		}
 		for _, name := range app.ready {
 			fmt.Fprintf(d.ErrOut, "pod %s/%s is ready\n", app.namespace(), name)
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/internal/maintenance"
+	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -45,15 +46,25 @@ func (v *volumes) printRepositories(all []*corev1.Secret, ofVolumes []maintenanc
 		v.noteReadOnly(s)
 		name, location := persistent.RepositoryName(s), persistent.LocationOf(s)
 		records := latestRecords(location, append(maintenance.RecordsOf(s), ofVolumes...))
-		for _, r := range records {
-			if r.Cause != "" {
-				fmt.Fprintf(v.ErrOut, "Maintenance of %s in repository %s: %s: %s\n", r.Path, name, strings.ToLower(string(r.Result)), r.Cause)
-			}
-		}
+		v.noteMaintenance(name, records)
 		size, maintained := summarizeMaintenance(records)
 		rows = append(rows, []string{name, location, size, maintained})
 	}
 	return output.Table(v.Out, rows)
+}
+
+// noteMaintenance prints one line for each reason why a maintenance has not run.
+func (v *volumes) noteMaintenance(repository string, records []maintenance.Record) {
+	pathsByReason := map[string][]string{}
+	for _, r := range records {
+		if r.Cause != "" {
+			reason := strings.ToLower(string(r.Result)) + ": " + safetext.Line(r.Cause, safetext.MaxMessage)
+			pathsByReason[reason] = append(pathsByReason[reason], r.Path)
+		}
+	}
+	for _, reason := range slices.Sorted(maps.Keys(pathsByReason)) {
+		fmt.Fprintf(v.ErrOut, "Maintenance of %s in repository %s %s\n", strings.Join(pathsByReason[reason], ", "), repository, reason)
+	}
 }
 
 // latestRecords returns one record for each path in a location. The volume of a deleted PVC can have an older one.
