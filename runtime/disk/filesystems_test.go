@@ -151,6 +151,7 @@ func TestAnImageWhoseReservationFailsKeepsItsSyncedWrites(t *testing.T) {
 		if overwriteUncached(table, content) == nil {
 			t.Fatal("a synced write succeeded on a full host")
 		}
+		s.checkImages()
 		must.Succeed(t, os.Truncate(filler, 0))
 		_ = syncFileSystem(s.dir) // can report the failed writes
 
@@ -165,18 +166,22 @@ func TestAnImageWhoseReservationFailsKeepsItsSyncedWrites(t *testing.T) {
 }
 
 func TestOnlyAReservationOnExt4IsTrusted(t *testing.T) {
-	onFileSystems(t, hostfstest.Reserving, func(t *testing.T, s *Store, _ hostfstest.Disk) {
+	onFileSystems(t, hostfstest.Reserving, func(t *testing.T, s *Store, host hostfstest.Disk) {
 		must.Succeed(t, makeDisk(s, Record{ID: "a", Size: 64 << 20}), s.Use("a", user, noPreparation))
-		root := s.lookup("a").backend().(image).root
-		expectOptions := func(when string) {
-			options := string(must.Get(exec.Command("findmnt", "--output=OPTIONS", root).Output())(t))
-			if strings.Contains(options, "data_err=abort") == hostfs.IsExt4(s.dir) {
+		i := s.lookup("a").backend().(image)
+		expectSafeOptions := func(when string, want bool) {
+			options := string(must.Get(exec.Command("findmnt", "--output=OPTIONS", i.root).Output())(t))
+			if safe := strings.Contains(options, "data_err=abort") && strings.Contains(options, "nodioread_nolock"); safe != want {
 				t.Errorf("%s, the mount has the wrong %s", when, options)
 			}
 		}
-		expectOptions("at first")
-		must.Succeed(t, unix.Mount("", root, "", unix.MS_REMOUNT, "dioread_nolock,data_err=ignore")) // as an earlier release mounts it
+		expectSafeOptions("at first", !hostfs.IsExt4(s.dir))
+		must.Succeed(t, unix.Mount("", i.root, "", unix.MS_REMOUNT, "dioread_nolock,data_err=ignore")) // as an earlier release mounts it
 		s.checkImages()
-		expectOptions("after an upgrade")
+		expectSafeOptions("after an upgrade", !hostfs.IsExt4(s.dir))
+		must.Succeed(t, i.trim())
+		host.Leave(t, 80<<20)
+		s.checkImages()
+		expectSafeOptions("after fstrim on a crowded disk", true)
 	})
 }

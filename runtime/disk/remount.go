@@ -40,7 +40,8 @@ type remountState struct {
 	deletions  atomic.Int32 // running calls of Modify on a full host
 	notBefore  time.Time    // of the next automatic remount; under disk.mu
 
-	optionsUpdated bool // under disk.mu
+	hostWasFull    bool // since the last remount, while the image could lack space; under disk.mu
+	optionsUpdated bool // since the image could last rely on its reservation; under disk.mu
 }
 
 func (s *Store) hostIsFull() bool {
@@ -51,7 +52,12 @@ func (s *Store) hostIsFull() bool {
 // failedImage returns d's image, and whether it rejects writes and a full host can be the cause.
 func (d *disk) failedImage() (i image, failed bool) {
 	i, isImage := d.backend().(image)
-	if !isImage || d.removed || !i.mayLackSpace() {
+	if !isImage || d.removed {
+		return i, false
+	}
+	// An image still looks reserved after a snapshot or a reflink has shared its blocks. Without a full host, the cause
+	// is more likely damage, which further writes would spread.
+	if i.isReserved(d.record.Load().Size) && !d.remount.hostWasFull {
 		return i, false
 	}
 	if !i.mounted() {
@@ -60,20 +66,18 @@ func (d *disk) failedImage() (i image, failed bool) {
 	return i, health.RejectsWrites(i.root)
 }
 
-// protectFromFullHost gives the current options, once, to an image that an earlier release has mounted.
+// protectFromFullHost updates the options of an image that has lost its reservation, or that an earlier release has mounted.
 func (s *Store) protectFromFullHost(d *disk) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	i, isImage := d.backend().(image)
-	if !isImage || d.remount.optionsUpdated {
-		return
-	}
-	d.remount.optionsUpdated = true
-	if i.mounted() && i.mayLackSpace() {
+	needsOptions := isImage && i.mounted() && i.mayLackSpace()
+	if needsOptions && !d.remount.optionsUpdated && !health.RejectsWrites(i.root) {
 		if err := i.updateMountOptions(); err != nil {
 			s.log.Warn("cannot update a volume's mount options", "claim", d.record.Load().Claim, "error", err)
 		}
 	}
+	d.remount.optionsUpdated = needsOptions
 }
 
 // recoverFromFullHost remounts a failed image that pods use, once the host has space again.
@@ -85,6 +89,9 @@ func (s *Store) recoverFromFullHost(d *disk) {
 	}
 	if s.hostIsFull() { // the image may become read-only only at its next write, when the host has space again
 		d.remount.notBefore = time.Time{}
+		if i, isImage := d.backend().(image); isImage && i.mayLackSpace() {
+			d.remount.hostWasFull = true
+		}
 		return
 	}
 	if i, failed := d.failedImage(); failed && time.Now().After(d.remount.notBefore) {
@@ -115,6 +122,7 @@ func (s *Store) remountImage(d *disk, i image) error {
 		return err
 	}
 	d.remount.unfinished.Store(false)
+	d.remount.hostWasFull = false
 	d.discards = false // failed writes can leave allocated blocks behind
 	return nil
 }
