@@ -84,7 +84,7 @@ var storage = []Guest{
 				reconcilerSyncPeriod        = time.Minute
 				disableForceDetachOnTimeout = false
 			)
-			c, err := attachdetach.NewAttachDetachController(ctx, h.Client, lastingPods{attachablePods{core.Pods(), h.Hub}, h.Hub}, core.Nodes(), core.PersistentVolumeClaims(), core.PersistentVolumes(),
+			c, err := attachdetach.NewAttachDetachController(ctx, h.Client, detachSafePods{attachablePods{core.Pods(), h.Hub}, h.Hub}, core.Nodes(), core.PersistentVolumeClaims(), core.PersistentVolumes(),
 				storageV1.CSINodes(), storageV1.CSIDrivers(), storageV1.VolumeAttachments(), append(csi.ProbeVolumePlugins(), iscsi.ProbeVolumePlugins()...),
 				nil, // no prober for FlexVolume plugins
 				disableReconciliationSync, reconcilerSyncPeriod, disableForceDetachOnTimeout, timers)

@@ -74,6 +74,8 @@ func TestATerminatingPodKeepsItsAttachment(t *testing.T) {
 	}
 
 	reportInUse("null")
-	check(core.Pods("default").Patch(ctx, "terminating", types.MergePatchType, []byte(`{"metadata":{"labels":{"skip":"the-poll"}}}`), metav1.PatchOptions{}))
+	const stoppedByDown = `{"status": {"conditions": [{"type": "Ready", "status": "False", "reason": "NodeStopped"}],
+		"containerStatuses": [{"name": "c", "state": {"running": {}}}]}}`
+	check(core.Pods("default").Patch(ctx, "terminating", types.MergePatchType, []byte(stoppedByDown), metav1.PatchOptions{}, "status"))
 	must.Eventually(t, timeout, "a node that has shut down cleanly loses the attachment", func() bool { return len(attached()) == 0 })
 }

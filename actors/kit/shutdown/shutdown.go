@@ -66,6 +66,10 @@ type (
 	}
 )
 
+// InterruptedReason takes the place of [Reason] for a pod that "troupe down" stops. The control plane does not evict
+// a pod for it, and the statuses of the containers stay as they were.
+const InterruptedReason = "NodeStopped"
+
 // Affects reports whether the node has begun to stop p for a shutdown.
 func Affects(p *corev1.Pod) bool {
 	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodReady && c.Reason == Reason })

@@ -42,9 +42,6 @@ func (reportStopped) effect()   {}
 // unmountRetry is the worker's timer after unmountExternal has failed.
 type unmountRetry struct{}
 
-// reasonInterrupted differs from [shutdown.Reason], for which the control plane evicts a pod.
-const reasonInterrupted = "NodeStopped"
-
 // shutdownFailure has kubelet's reason.
 var shutdownFailure = pod.Failure{Reason: "Terminated", Message: shutdown.Message}
 
@@ -109,7 +106,7 @@ func (s *state) markShutdown(status *corev1.PodStatus, now time.Time) {
 	}
 	fails := s.failure == shutdownFailure
 	if s.shutdown.interrupts {
-		set(corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionFalse, Reason: reasonInterrupted})
+		set(corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionFalse, Reason: shutdown.InterruptedReason})
 	} else if fails || s.shutdown.suspends {
 		set(corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionFalse, Reason: shutdown.Reason})
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"syscall"
@@ -46,8 +47,12 @@ func (a *Agent) StopPodsInOrder(ctx context.Context, grace time.Duration) (ran b
 		return false, err
 	}
 	if a.Warnings != nil {
-		fmt.Fprintln(a.Warnings, "waiting for the agent to stop the pods in order of priority and unmount their external volumes")
+		fmt.Fprintln(a.Warnings, "waiting for the agent to stop the pods in order of priority and unmount their external volumes; Ctrl-C does not interrupt this")
 	}
+	// The agent would continue after an interruption, but forgetExitsExcept would not run.
+	held := make(chan os.Signal, 1)
+	signal.Notify(held, syscall.SIGINT, syscall.SIGHUP)
+	defer signal.Stop(held)
 	earlierExits := a.exitRecords()
 	_ = a.Dirs.RequestPodStop(grace) // otherwise the agent only exits, and stopVolumeUsers protects the data
 	defer a.Dirs.TakePodStop()
