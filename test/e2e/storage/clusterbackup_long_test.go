@@ -48,6 +48,7 @@ func countKinds(backups []*messages.Backup) string {
 // The commands run on the follower m2, which also has the repository.
 func TestClusterBackup(t *testing.T) {
 	t.Parallel()
+	repository := t.TempDir() // outlasts the agent, which maintains it
 	c := e2e.StartCluster(t, 2, 1)
 	s, worker := volumeHost{c.Hosts[1], t}, volumeHost{c.Hosts[2], t}
 	s.LoadImages("busybox")
@@ -55,7 +56,7 @@ func TestClusterBackup(t *testing.T) {
 	s.apply(keeperStatefulSet(2), volumeOfAbsentDriver, claim("external", "16Mi", `storageClassName: ""`), claim("unused", "16Mi"))
 	e2e.WaitReady(t, s.Host, "keeper", 2)
 	s.waitOutput("Bound", "get", "pvc", "external")
-	s.Troupe("volume", "repository", "default", t.TempDir())
+	s.Troupe("volume", "repository", "default", repository)
 	s.Troupe("annotate", "pvc", "data-keeper-0", "troupe.sh/backup-schedule=@every 10s", "troupe.sh/backup-keep=1")
 	s.waitOutput("schedule", "volume", "backups", "data-keeper-0")
 
@@ -93,10 +94,11 @@ func TestClusterBackup(t *testing.T) {
 
 func TestBackupsAndRestoresShowProgress(t *testing.T) {
 	t.Parallel()
+	repository := t.TempDir() // outlasts the agent, which maintains it
 	s := volumeHost{e2e.StartWith(t, lab.Options{Flags: []string{"--snapshot-interval=0s"}}, "busybox"), t}
 	s.apply(keeperStatefulSet(1))
 	s.waitPodOutput("written", "keeper-0", "head -c 8000000 /dev/urandom >/data/file && echo written")
-	s.Troupe("volume", "repository", "default", t.TempDir())
+	s.Troupe("volume", "repository", "default", repository)
 
 	t.Log("the hook holds the backup until the terminal has shown its bytes")
 	s.Troupe("annotate", "--overwrite", "pod", "keeper-0", "troupe.sh/before-backup=until test -e /data/seen; do sleep 1; done")
@@ -121,8 +123,9 @@ func TestBackupsAndRestoresShowProgress(t *testing.T) {
 
 func TestClusterBackupObeysSnapshotsRepository(t *testing.T) {
 	t.Parallel()
+	repository := t.TempDir() // outlasts the agent, which maintains it
 	s := volumeHost{e2e.StartWith(t, lab.Options{Flags: []string{"--snapshot-repository=none"}}), t}
-	s.Troupe("volume", "repository", "default", t.TempDir())
+	s.Troupe("volume", "repository", "default", repository)
 	s.expectStderr("backup", 1, "nothing was backed up", "name a repository with --to")
 	s.waitOutput("to repository default", "backup", "--to", "default")
 
@@ -135,12 +138,13 @@ func TestClusterBackupObeysSnapshotsRepository(t *testing.T) {
 
 func TestClusterBackupRefusesAnOlderLeader(t *testing.T) {
 	t.Parallel()
+	repository := t.TempDir() // outlasts the agent, which maintains it
 	root, err := lab.Root()
 	must.Succeed(t, err)
 	s := volumeHost{e2e.StartWith(t, lab.Options{Programs: filepath.Join(root, "bin", "previous")}, "busybox"), t}
 	s.apply(keeperStatefulSet(1))
 	e2e.WaitReady(t, s.Host, "keeper", 1)
-	s.Troupe("volume", "repository", "default", t.TempDir())
+	s.Troupe("volume", "repository", "default", repository)
 	s.Options.Programs = "" // the current CLI
 	s.expectStderr("volume backup data-keeper-0", 0, "backing up default/data-keeper-0")
 	before := s.Troupe("volume", "backups", "data-keeper-0")

@@ -123,14 +123,14 @@ type volumePlan struct {
 	namespace, claim string
 	repository       string // empty: the PVC's own
 	leftOut          string // why the PVC is not backed up
-	unclaimed        string // instead of a PVC: the name of a volume that has none
+	retainedVolume   string // instead of a PVC: the name of a volume that has none
 }
 
 func (p volumePlan) fullName() string { return p.namespace + "/" + p.claim }
 
 func (p volumePlan) subject() string {
-	if p.unclaimed != "" {
-		return "volume " + p.unclaimed
+	if p.retainedVolume != "" {
+		return "volume " + p.retainedVolume
 	}
 	return "PVC " + p.fullName()
 }
@@ -143,7 +143,7 @@ func (b *clusterBackup) planVolumes(ctx context.Context) (plans []volumePlan, _ 
 		}
 		pvs[pv.Name] = pv
 		if persistent.Ours(pv) && persistent.IsRetained(pv) {
-			plans = append(plans, volumePlan{unclaimed: pv.Name, leftOut: `no PVC uses it: if you need its data, find it with "troupe volume ls -A" and undelete it`})
+			plans = append(plans, volumePlan{retainedVolume: pv.Name, leftOut: `no PVC uses it: if you need its data, find it with "troupe volume ls -A" and undelete it`})
 		}
 	}
 	for pvc, err := range b.pvcs().Namespace(metav1.NamespaceAll).All(ctx, metav1.ListOptions{}) {

@@ -199,10 +199,10 @@ func (d *volumeDrain) move(ctx context.Context, g *volumeGroup) error {
 		d.volumesPerNode[targets[0]] += len(g.volumes)
 		return nil
 	}
-	if err := d.awaitBudgets(ctx, g.pods); err != nil {
+	if err := d.refreshPods(ctx, g); err != nil {
 		return err
 	}
-	if err := d.refreshPods(ctx, g); err != nil {
+	if err := d.awaitBudgets(ctx, g.pods); err != nil {
 		return err
 	}
 	claim := g.volumes[0].Spec.ClaimRef // MoveVolume also moves the group's other volumes

@@ -91,7 +91,7 @@ func (d *volumeDrain) refreshPods(ctx context.Context, g *volumeGroup) error {
 	}
 	g.pods = nil
 	for i := range pods.Items {
-		if p := &pods.Items[i]; g.isUsedBy(p) {
+		if p := &pods.Items[i]; g.isUsedBy(p) && p.Spec.NodeName != "" {
 			g.pods = append(g.pods, p)
 		}
 	}
