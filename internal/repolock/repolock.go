@@ -17,7 +17,7 @@ type Locks struct{ held usage.Ledger[key, int] }
 
 type key struct{ endpoint, bucket, root, subject string }
 
-// Lock waits until ctx ends for the lock of a subject in the location of r.
+// Lock takes the lock of a subject in the location of r. It fails only if ctx ends first.
 func (l *Locks) Lock(ctx context.Context, r *messages.Repository, subject string) (unlock func(), err error) {
 	k := key{r.GetBucket().GetEndpoint(), r.GetBucket().GetName(), r.GetRoot().GetPath(), subject}
 	if err := l.held.Acquire(ctx, k, 1, usage.Limit[int]{PerOwner: 1}); err != nil {

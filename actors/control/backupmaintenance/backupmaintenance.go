@@ -131,7 +131,7 @@ func (a *attempt) applyTo(old maintenance.Record, now time.Time) maintenance.Rec
 	}
 	isPostponed := status.Code(a.err) == codes.Unavailable
 	switch {
-	case isPostponed && old.Result == maintenance.Failed: // the failure stands
+	case isPostponed && old.Result == maintenance.Failed && isProblem(old): // the problem stands
 	case isPostponed:
 		r.Result, r.Cause = maintenance.Postponed, status.Convert(a.err).Message()
 	case a.err != nil:

@@ -121,6 +121,7 @@ func TestMaintenanceProblems(t *testing.T) {
 		{"third failure", maintenance.Failed, 2, &messages.RepositoryMaintained{Error: "denied"}, nil, "BackupMaintenanceFailed"},
 		{"success after failures", maintenance.Failed, 9, &messages.RepositoryMaintained{}, nil, ""},
 		{"unreachable after failures", maintenance.Failed, 9, nil, status.Error(codes.Unavailable, "down"), "BackupMaintenanceFailed"},
+		{"unreachable after two failures", maintenance.Failed, 2, nil, status.Error(codes.Unavailable, "down"), ""},
 		{"briefly unreachable", maintenance.Postponed, 5, nil, status.Error(codes.Unavailable, "down"), ""},
 		{"an old node for two days", maintenance.Postponed, 47, nil, status.Error(codes.Unimplemented, ""), "BackupMaintenanceOverdue"},
 		{"an idle owner", maintenance.Skipped, 29, skipped, nil, "BackupMaintenanceOverdue"},

@@ -37,7 +37,7 @@ func repack(ctx context.Context, w repo.DirectRepositoryWriter) error {
 	})
 }
 
-// findSparsePacks returns the live contents of each pack that is more than half garbage, the emptiest first.
+// findSparsePacks returns the live contents of each pack that is more than half garbage, in order of their size.
 func findSparsePacks(ctx context.Context, w repo.DirectRepositoryWriter) (packs [][]content.ID, err error) {
 	const padding = 8 << 10 // a pack is rounded up to 4 KiB, and ends with an index of its own
 	const indexEntry = 64   // an upper bound for a content's entry in that index

@@ -78,8 +78,8 @@ func uploadSnapshot(ctx context.Context, c *capture, o order.Order) (*snapshot.M
 		return nil, err
 	}
 	if err := readBack(ctx, c, root, o); err != nil {
-		if err := checkWatermark(ctx, c.writer.(repo.DirectRepositoryWriter)); err != nil {
-			return nil, fmt.Errorf("the backup cannot be read back: %w", err)
+		if cause := checkWatermark(ctx, c.writer.(repo.DirectRepositoryWriter)); cause != nil {
+			return nil, fmt.Errorf("the backup cannot be read back (%w): %w", err, cause)
 		}
 		return nil, fmt.Errorf("the backup cannot be read back, so the repository may be damaged: back up to another repository: %w", err)
 	}

@@ -68,13 +68,13 @@ func (s *maintenanceServer) MaintainRepository(ctx context.Context, m *messages.
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	if dir != "" {
-		removeLeftovers(dir)
-	}
 	o := order.Order{Verb: order.Maintain, Cluster: m.Cluster, MemoryLimit: max(facts.MemoryFree/2, minMaintenanceMemory)}
 	report, err := s.disks.runBackupProcess(ctx, m.Repository, o, nil)
 	if err == nil && report.Maintained == nil {
 		err = errors.New("troupe-backup is from an older release: restart the agent")
+	}
+	if dir != "" && report.Maintained.GetSkipped() == "" { // another owner could be listing the directories
+		removeLeftovers(dir)
 	}
 	return report.Maintained, toStatus(err)
 }

@@ -92,3 +92,13 @@ func TestListingFailsIfAnotherNodeBreaksItOff(t *testing.T) {
 		t.Errorf("got %d, want an error", code)
 	}
 }
+
+func TestAFailedMoveKeepsItsDestination(t *testing.T) {
+	dir := t.TempDir()
+	must.Succeed(t, os.WriteFile(filepath.Join(dir, "schedule"), nil, 0o600))
+	request := httptest.NewRequest("MOVE", "/missing", nil)
+	request.Header.Set("Destination", "/schedule")
+	request.Header.Set("Overwrite", "T")
+	must.Get(webdavHandler(dir, nil, "", order.Maintain))(t).ServeHTTP(httptest.NewRecorder(), request)
+	must.Get(os.Stat(filepath.Join(dir, "schedule")))(t)
+}

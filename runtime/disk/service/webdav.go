@@ -40,10 +40,15 @@ func webdavHandler(dir string, root *messages.RepositoryRoot, prefix string, ver
 		return nil, fmt.Errorf("stat %s: %w", dir, err)
 	}
 	evictionThreshold := host.StorageLeast(int64(stat.Blocks) * stat.Bsize)
-	files := &webdav.Handler{Prefix: prefix, FileSystem: syncingDir{webdav.Dir(dir)}, LockSystem: webdav.NewMemLS()}
+	files := &webdav.Handler{Prefix: prefix, FileSystem: webdav.Dir(dir), LockSystem: webdav.NewMemLS()}
+	moves := &webdav.Handler{Prefix: prefix, FileSystem: syncingDir{webdav.Dir(dir)}, LockSystem: files.LockSystem}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == "COPY" { // Kopia does not use it, and it would bypass the free space check
 			http.Error(w, "COPY is not supported", http.StatusMethodNotAllowed)
+			return
+		}
+		if r.Method == "MOVE" {
+			moves.ServeHTTP(w, r)
 			return
 		}
 		if r.Method == "PROPFIND" {
@@ -80,8 +85,12 @@ func spareAfterUpload(verb order.Verb, file string, size, evictionThreshold int6
 	return evictionThreshold
 }
 
-// syncingDir is a WebDAV file system that syncs each file when it is renamed.
+// syncingDir is the WebDAV file system for renames. It syncs the file, and replaces the destination atomically.
 type syncingDir struct{ webdav.Dir }
+
+// RemoveAll implements [webdav.FileSystem]. The server calls it for the destination, which must never be missing:
+// the schedule of the maintenance is replaced in this way.
+func (syncingDir) RemoveAll(context.Context, string) error { return nil }
 
 // Rename implements [webdav.FileSystem]. Kopia finishes every upload with a rename.
 func (d syncingDir) Rename(ctx context.Context, from, to string) error {

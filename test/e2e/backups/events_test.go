@@ -36,17 +36,54 @@ func (c *cluster) expectDeletions(f func()) {
 	c.t.Fatalf("day %d: the maintenance has deleted no data", c.today)
 }
 
-// duringMaintenance lets a day pass, and calls f while the maintenance waits for its nth write.
-func (c *cluster) duringMaintenance(n int, f func()) {
-	trap := c.store.setTrap(n)
-	defer close(trap.release)
-	wake(c.today+1, c)
-	select {
-	case <-trap.reached:
-		f()
-	case <-time.After(timeout):
-		c.t.Fatalf("day %d: the maintenance has made fewer than %d writes", c.today, n)
+// pin takes a backup of today's data that does not expire, so that it lives through what follows.
+func (c *cluster) pin() { c.troupe("volume", "backup", "data") }
+
+const writeSchedule = "PUT " + scheduleBlob
+
+// holdMaintenance lets days pass until a maintenance has come to the last of steps.
+func (c *cluster) holdMaintenance(steps ...string) *trap {
+	trap := c.store.setTrap(append([]string{writeSchedule}, steps...)...)
+	for range 4 { // a run has nothing to delete if no backup has expired since the last
+		wake(c.today+1, c)
+		held := false
+		c.eventually("the maintenance is held or has ended", func() error {
+			select {
+			case <-trap.reached:
+				held = true
+				return nil
+			default:
+				pv, _ := c.objects()
+				return c.checkToday("attempt", maintenance.RecordsOf(pv)[0].Attempted)
+			}
+		})
+		if held {
+			return trap
+		}
+		c.expect(maintenance.Succeeded)
 	}
+	c.t.Fatalf("day %d: no maintenance has made the requests %q", c.today, steps)
+	return nil
+}
+
+func TestExistingRepositoryShrinks(t *testing.T) {
+	onEachStore(t, func(t *testing.T, s *store) {
+		c := newCluster(t, s, previousRelease, 1)
+		c.keepFew()
+		c.pass(4)
+		c.pin()
+		c.pass(12)
+		before, _ := s.usage(volumePath)
+		c.use(currentRelease)
+		c.pass(4)
+		// The static file and the logs, and a dump and a table for each backup that is kept or has expired within 3 days.
+		const limit = (1024 + 512 + (1+shortKept+3)*2*256 + 512) << 10 // the last term is for indexes and directories
+		after, _ := s.usage(volumePath)
+		if t.Logf("the repository went from %d to %d bytes", before, after); after > limit {
+			t.Errorf("want at most %d", limit)
+		}
+		restoreAll(previousRelease, 1+shortKept, c)
+	})
 }
 
 func TestVolumeMovesBetweenNodes(t *testing.T) {
@@ -59,19 +96,20 @@ func TestVolumeMovesBetweenNodes(t *testing.T) {
 			if c.volumeStatus().Node == to {
 				to = c.nodes[1].Name
 			}
+			c.pin()
 			c.troupe("volume", "move", "data", "--to", to)
 			c.expectDeletions(func() { c.pass(3) })
 		}
-		restoreAll(currentRelease, shortKept, c)
+		restoreAll(currentRelease, 2+shortKept, c)
 	})
 }
 
-// Both clusters have a PVC of the same name, and back up while the owner's maintenance runs.
+// Both clusters have a PVC of the same name, and their schedules coincide.
 func TestTwoClustersShareARepository(t *testing.T) {
 	onEachStore(t, func(t *testing.T, s *store) {
 		first := newCluster(t, s, currentRelease, 1)
 		first.keepFew()
-		first.troupe("volume", "backup", "data")
+		first.pin()
 		first.expect(maintenance.Succeeded)
 		second := newCluster(t, s, currentRelease, 1)
 		second.keepFew()
@@ -88,7 +126,7 @@ func TestTwoClustersShareARepository(t *testing.T) {
 		first.nodes[0].End()
 		wake(second.today+20, second)
 		second.expect(maintenance.Skipped)
-		second.today++
+		second.today++ // the three weeks end during this day
 		second.expectDeletions(func() { second.pass(3) })
 		restoreAll(currentRelease, 2*shortKept, second, first)
 	})
@@ -99,23 +137,50 @@ func TestRestoreAndCrashDuringMaintenance(t *testing.T) {
 		c := newCluster(t, s, currentRelease, 1)
 		node := c.nodes[0]
 		c.keepFew()
-		c.pass(7)
-		for _, write := range []int{5, 10, 15} {
-			c.duringMaintenance(write, func() {
-				oldest := must.Get(e2e.DialSDK(t, node).VolumeBackups(t.Context(), "default", "data", ""))(t).Items[0]
-				if restoreVolume(t, node, oldest.Id) != c.written[dateOf(oldest.Moment.AsTime())].checksums {
-					t.Errorf("a restore at write %d of the maintenance has other files than the volume had", write)
-				}
-			})
-			c.expect(maintenance.Succeeded)
+		c.pass(2)
+		c.pin()
+		c.pass(5)
+
+		// The restore reads the index before the maintenance changes anything, and the data after that has ended.
+		maintaining := c.holdMaintenance()
+		pinned := must.Get(e2e.DialSDK(t, node).VolumeBackups(t.Context(), "default", "data", ""))(t).Items[0]
+		reading := s.setTrap(`(GET|HEAD) p\w{32}`)
+		restore := node.TroupeCommand(t.Context(), "volume", "restore", "copy", "--of", "data", "--backup", pinned.Id)
+		must.Succeed(t, restore.Start())
+		select {
+		case <-reading.reached:
+		case <-time.After(timeout):
+			t.Fatal("the restore has read no pack")
 		}
-		for write := 1; write <= 15; write += 2 {
-			c.duringMaintenance(write, node.Reboot)
+		close(maintaining.release)
+		c.expect(maintenance.Succeeded)
+		close(reading.release)
+		must.Succeed(t, restore.Wait())
+		if sumAndDelete(t, node, "copy") != c.written[dateOf(pinned.Moment.AsTime())].checksums {
+			t.Error("the restore has other files than the volume had")
+		}
+
+		crashes := [][]string{
+			{writeSchedule},
+			{"PUT xn"}, // the marks of deleted contents
+			{"PUT xw"}, // the deletion watermark
+			{"PUT xw", writeSchedule, "DELETE [pq]|" + writeSchedule}, // a directory's deletions cannot be held
+			{"PUT p"},                          // a rewritten pack
+			{"PUT p", "PUT xn"},                // its index
+			{"PUT p", "PUT xn", writeSchedule}, // the record that delays the old pack's deletion
+		}
+		for i, steps := range crashes {
+			held := c.holdMaintenance(steps...)
+			node.Reboot()
+			close(held.release)
 			node.Up()
 			c.expect(maintenance.Succeeded)
+			if i == len(crashes)/2 {
+				c.pin()
+			}
 		}
 		c.expectDeletions(func() { c.pass(2) })
-		restoreAll(currentRelease, shortKept, c)
+		restoreAll(currentRelease, 2+shortKept, c)
 	})
 }
 
@@ -125,6 +190,7 @@ func TestClockJumpsByAYearAndBack(t *testing.T) {
 		c := newCluster(t, s, currentRelease, 1)
 		c.keepFew()
 		c.pass(5)
+		c.pin()
 		realDate := c.today
 		step := func(date int) {
 			c.write(date)
@@ -138,10 +204,11 @@ func TestClockJumpsByAYearAndBack(t *testing.T) {
 			wake(c.today+1, c)
 			c.expect(maintenance.Skipped)
 		}
+		c.pin()
 		step(realDate + 4)
 		c.pass(1)
 		c.expectDeletions(func() { c.pass(6) })
-		restoreAll(currentRelease, shortKept, c)
+		restoreAll(currentRelease, 2+shortKept, c)
 	})
 }
 
@@ -162,11 +229,11 @@ func (c *cluster) passUntil(wantSuccess bool, limit int) {
 			return errors.New("it has neither succeeded nor lacked space")
 		})
 		if succeeded == wantSuccess {
-			c.t.Logf("after %d days, the backup succeeds: %t", passed, succeeded)
+			c.t.Logf("after %d days, the repository is full: %t", passed, !succeeded)
 			return
 		}
 	}
-	c.t.Fatalf("day %d: after %d days, the backup still succeeds: %t", c.today, limit, !wantSuccess)
+	c.t.Fatalf("day %d: after %d days, the repository is full: %t", c.today, limit, wantSuccess)
 }
 
 func (c *cluster) lackedSpaceToday() bool {

@@ -7,7 +7,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -35,7 +34,7 @@ func restoreAll(release string, want int, clusters ...*cluster) {
 		client := e2e.DialSDK(t, h)
 		volumes := must.Get(client.VolumeBackups(t.Context(), "default", "data", "default"))(t).Items
 		states := must.Get(client.StateBackups(t.Context(), "default"))(t)
-		if len(volumes) < want || len(states) < want {
+		if len(volumes) < want || len(states) < min(want, kept) {
 			t.Fatalf("there are %d backups of the volume and %d of the state, want at least %d", len(volumes), len(states), want)
 		}
 		for _, b := range volumes {
@@ -60,8 +59,12 @@ func restoreAll(release string, want int, clusters ...*cluster) {
 
 // restoreVolume restores a backup into a new PVC, and returns the checksums of its files.
 func restoreVolume(t *testing.T, h *lab.Host, backup string) string {
-	claim := "copy-" + strings.ToLower(backup)
+	claim := "copy-" + backup
 	h.Troupe("volume", "restore", claim, "--of", "data", "--backup", backup)
+	return sumAndDelete(t, h, claim)
+}
+
+func sumAndDelete(t *testing.T, h *lab.Host, claim string) string {
 	sum := exec.Command("sh", "-c", sumFiles)
 	sum.Dir = t.TempDir()
 	h.Troupe("volume", "export", claim, sum.Dir)

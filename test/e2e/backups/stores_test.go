@@ -122,9 +122,11 @@ func (s *store) handleFile(link string, isRead bool) {
 	path, _ := os.Readlink(link) // an empty path belongs to no repository
 	name, _, isUpload := strings.Cut(strings.TrimPrefix(path, s.location+"/"), ".f-")
 	name = strings.TrimSuffix(name, ".f")
+	info, err := os.Stat(link)
+	isCompleteUpload := isUpload && err == nil && info.Size() > 0
 	switch {
-	case isUpload && !isRead:
-		if info, err := os.Stat(link); err == nil && !info.ModTime().After(time.Now()) { // every shifted date is in the future
+	case isCompleteUpload && !isRead:
+		if !info.ModTime().After(time.Now()) { // every shifted date is in the future
 			_ = os.Chtimes(link, time.Time{}, s.clock.Now()) // Kopia would report the skew
 		}
 		s.observe(name, http.MethodPut)

@@ -4,6 +4,7 @@ package backups
 
 import (
 	"net/http"
+	"regexp"
 	"strings"
 	"sync"
 )
@@ -21,13 +22,15 @@ type traffic struct {
 }
 
 type operation struct {
-	requests          int64
-	maintenanceWrites int // from the first write of the schedule on
+	requests      int64
+	isMaintenance bool
+	matched       int // steps of the trap
 }
 
-// trap holds up one write or deletion in the maintenance of the volume's repository.
+// trap holds up one request to the volume's repository.
 type trap struct {
-	write            int
+	// steps are patterns for "METHOD BLOB" that one operation must match in this order. The last is held up.
+	steps            []string
 	reached, release chan struct{}
 }
 
@@ -56,12 +59,12 @@ func (t *traffic) count(path, blob, method string) (sprung *trap) {
 	}
 	current := t.operations[path][len(t.operations[path])-1]
 	current.requests++
-	isWrite := method == http.MethodPut || method == http.MethodDelete
-	if isWrite && (blob == scheduleBlob || current.maintenanceWrites > 0) {
-		current.maintenanceWrites++
-	}
-	if t.trap != nil && path == volumePath && current.maintenanceWrites == t.trap.write {
-		sprung, t.trap = t.trap, nil
+	current.isMaintenance = current.isMaintenance || blob == scheduleBlob && method == http.MethodPut
+	request := method + " " + strings.ReplaceAll(blob, "/", "")
+	if t.trap != nil && path == volumePath && regexp.MustCompile(t.trap.steps[current.matched]).MatchString(request) {
+		if current.matched++; current.matched == len(t.trap.steps) {
+			sprung, t.trap = t.trap, nil
+		}
 	}
 	return sprung
 }
@@ -71,7 +74,7 @@ func (t *traffic) takeRequests(path string) (ofBackups, ofMaintenance int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, o := range t.operations[path] {
-		if o.maintenanceWrites > 0 {
+		if o.isMaintenance {
 			ofMaintenance += o.requests
 		} else {
 			ofBackups += o.requests
@@ -81,11 +84,10 @@ func (t *traffic) takeRequests(path string) (ofBackups, ofMaintenance int64) {
 	return ofBackups, ofMaintenance
 }
 
-// setTrap holds up the nth write of the next maintenance.
-func (t *traffic) setTrap(n int) *trap {
+func (t *traffic) setTrap(steps ...string) *trap {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	clear(t.operations)
-	t.trap = &trap{write: n, reached: make(chan struct{}), release: make(chan struct{})}
+	t.trap = &trap{steps: steps, reached: make(chan struct{}), release: make(chan struct{})}
 	return t.trap
 }
