@@ -110,7 +110,7 @@ func (s *state) explainAttached(pod *corev1.Pod, node *corev1.Node) *messages.Re
 	case s.evictionBlocker != "":
 		eviction = "is not evicted, because a replacement could not run (" + s.evictionBlocker + "). It "
 	case !s.evictAt.IsZero():
-		eviction, evictAt = "will be evicted, but ", s.evictAt
+		eviction, evictAt = "will be evicted if a replacement can run, but ", s.evictAt
 	}
 	r := why.Stuck(catalog.NodeUnreachable, "%smay still be running on node %s, which is unreachable, so %s stays attached there: wait for the node, or %s",
 		eviction, node.Name, s.exclusiveUse(pod), liveness.Fencing(node.Name))

@@ -46,13 +46,13 @@ func (a *Agent) StopPodsInOrder(ctx context.Context, grace time.Duration) (ran b
 	if err != nil || pid == 0 {
 		return false, err
 	}
-	if a.Warnings != nil {
-		fmt.Fprintln(a.Warnings, "waiting for the agent to stop the pods in order of priority and unmount their external volumes; Ctrl-C does not interrupt this")
-	}
 	// The agent would continue after an interruption, but forgetExitsExcept would not run.
 	held := make(chan os.Signal, 1)
 	signal.Notify(held, syscall.SIGINT, syscall.SIGHUP)
 	defer signal.Stop(held)
+	if a.Warnings != nil {
+		fmt.Fprintln(a.Warnings, "waiting for the agent to stop the pods in order of priority and unmount their external volumes; Ctrl-C does not interrupt this")
+	}
 	earlierExits := a.exitRecords()
 	_ = a.Dirs.RequestPodStop(grace) // otherwise the agent only exits, and stopVolumeUsers protects the data
 	defer a.Dirs.TakePodStop()
@@ -71,6 +71,25 @@ func (a *Agent) StopPodsInOrder(ctx context.Context, grace time.Duration) (ran b
 		return true, err
 	}
 	return true, a.forgetExitsExcept(earlierExits)
+}
+
+// AwaitOtherStop waits for another command that stops a node with external volumes. That has taken the PID file, so this
+// command would otherwise see no agent, and stop the drivers while they are needed.
+func (a *Agent) AwaitOtherStop() (unlock func()) {
+	if !a.CameUp || !a.hasExternalVolumes() {
+		return func() {}
+	}
+	pods, err := os.Open(filepath.Join(a.Dirs.Data, "pods"))
+	if err != nil {
+		return func() {}
+	}
+	if syscall.Flock(int(pods.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == syscall.EWOULDBLOCK {
+		if a.Warnings != nil {
+			fmt.Fprintln(a.Warnings, `waiting for another "troupe down" to stop the pods`)
+		}
+		_ = syscall.Flock(int(pods.Fd()), syscall.LOCK_EX) // an error must not keep the node running
+	}
+	return func() { pods.Close() }
 }
 
 // exitRecords returns the files in which runtime/ctrd has stored the exit codes of containers.

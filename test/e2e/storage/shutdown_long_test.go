@@ -3,6 +3,7 @@
 package storage_test
 
 import (
+	"bufio"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -87,7 +88,16 @@ func TestAServedDiskMovesInAShutdownButNotInDown(t *testing.T) {
 	l.apply(interruptedTask)
 	expectRestarts("0 0 Completed")
 
+	t.Log("an impatient user presses Ctrl-C, and runs the command again")
+	first := worker.TroupeCommand(t.Context(), append([]string{"down"}, worker.DirFlags()...)...)
+	progress := bufio.NewReader(must.Get(first.StderrPipe())(t))
+	must.Succeed(t, first.Start())
+	if line := must.Get(progress.ReadString('\n'))(t); !strings.HasPrefix(line, "waiting for the agent") {
+		t.Fatalf("troupe down printed %q", line)
+	}
+	must.Succeed(t, first.Process.Signal(os.Interrupt))
 	worker.Down()
+	must.Succeed(t, first.Wait())
 	l.expectEvents(worker, orderlyStop)
 	worker.Up()
 	l.expectComplete(worker)

@@ -135,6 +135,8 @@ func (d *takedown) keptVolumesSuffix() string {
 
 // run stops the agent, and then stops its containers or purges the node.
 func (d *takedown) run(ctx context.Context, purge bool, grace time.Duration) error {
+	unlock := d.agent.AwaitOtherStop()
+	defer unlock()
 	unmark := d.agent.Dirs.MarkStopping() // tells the agent that this exit is not a restart
 	defer unmark()
 	stoppedInOrder, err := d.agent.StopPodsInOrder(ctx, grace)
