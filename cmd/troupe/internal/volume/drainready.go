@@ -127,6 +127,21 @@ func (d *volumeDrain) watchApp(ctx context.Context, g *volumeGroup) *movedApp {
 	return app
 }
 
+// lookAgain returns an app's final state. If it has failed since its move, perhaps because the drain has moved its
+// database, it gets the remaining time.
+func (d *volumeDrain) lookAgain(ctx context.Context, app *movedApp) *movedApp {
+	listing, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastLookTimeout)
+	defer cancel()
+	if pods, err := d.helper.Client.CoreV1().Pods(app.namespace()).List(listing, metav1.ListOptions{}); err == nil {
+		app.observeRelapse(pods.Items)
+	}
+	if !app.recovered() && ctx.Err() == nil {
+		app = d.watchApp(ctx, app.volumeGroup)
+		<-app.settled
+	}
+	return app
+}
+
 // awaitApps fails if an app has not recovered when its watch ends. A pod that was not ready before its move gets only
 // a warning, so that a broken app does not hold up a drain.
 func (d *volumeDrain) awaitApps(ctx context.Context, apps []*movedApp) error {
@@ -136,13 +151,9 @@ func (d *volumeDrain) awaitApps(ctx context.Context, apps []*movedApp) error {
 	for _, app := range apps {
 		<-app.settled
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastLookTimeout)
-	defer cancel()
 	var failures error
 	for _, app := range apps {
-		if pods, err := d.helper.Client.CoreV1().Pods(app.namespace()).List(ctx, metav1.ListOptions{}); err == nil {
-			app.observeRelapse(pods.Items)
-		}
+		app = d.lookAgain(ctx, app)
 		for _, name := range app.ready {
 			fmt.Fprintf(d.ErrOut, "pod %s/%s is ready\n", app.namespace(), name)
 		}
