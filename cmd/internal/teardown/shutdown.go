@@ -48,10 +48,10 @@ func (a *Agent) StopPodsInOrder(ctx context.Context, grace time.Duration) (ran b
 	}
 	// The agent would continue after an interruption, but forgetExitsExcept would not run.
 	held := make(chan os.Signal, 1)
-	signal.Notify(held, syscall.SIGINT, syscall.SIGHUP)
+	signal.Notify(held, syscall.SIGINT, syscall.SIGHUP, syscall.SIGTERM)
 	defer signal.Stop(held)
 	if a.Warnings != nil {
-		fmt.Fprintln(a.Warnings, "waiting for the agent to stop the pods in order of priority and unmount their external volumes; Ctrl-C does not interrupt this")
+		fmt.Fprintln(a.Warnings, "waiting for the agent to stop the pods in order of priority and unmount their external volumes; Ctrl-C takes effect after that")
 	}
 	earlierExits := a.exitRecords()
 	_ = a.Dirs.RequestPodStop(grace) // otherwise the agent only exits, and stopVolumeUsers protects the data
@@ -70,7 +70,11 @@ func (a *Agent) StopPodsInOrder(ctx context.Context, grace time.Duration) (ran b
 	if err := signalAndWait(ctx, []int{pid}, agentdirs.IsAgent, syscall.SIGKILL); err != nil {
 		return true, err
 	}
-	return true, a.forgetExitsExcept(earlierExits)
+	err = a.forgetExitsExcept(earlierExits)
+	if err == nil && len(held) > 0 { // a purge must not follow
+		err = errors.New(`interrupted after the pods had stopped: repeat the command, or start them with "troupe up"`)
+	}
+	return true, err
 }
 
 // AwaitOtherStop waits for another command that stops a node with external volumes. That has taken the PID file, so this

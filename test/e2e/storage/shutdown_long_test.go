@@ -88,8 +88,8 @@ func TestAServedDiskMovesInAShutdownButNotInDown(t *testing.T) {
 	l.apply(interruptedTask)
 	expectRestarts("0 0 Completed")
 
-	t.Log("an impatient user presses Ctrl-C, and runs the command again")
-	first := worker.TroupeCommand(t.Context(), append([]string{"down"}, worker.DirFlags()...)...)
+	t.Log("a user interrupts a purge, and immediately runs a plain down")
+	first := worker.TroupeCommand(t.Context(), append([]string{"down", "--purge"}, worker.DirFlags()...)...)
 	progress := bufio.NewReader(must.Get(first.StderrPipe())(t))
 	must.Succeed(t, first.Start())
 	if line := must.Get(progress.ReadString('\n'))(t); !strings.HasPrefix(line, "waiting for the agent") {
@@ -97,7 +97,9 @@ func TestAServedDiskMovesInAShutdownButNotInDown(t *testing.T) {
 	}
 	must.Succeed(t, first.Process.Signal(os.Interrupt))
 	worker.Down()
-	must.Succeed(t, first.Wait())
+	if first.Wait() == nil {
+		t.Error("the interrupted command has succeeded")
+	}
 	l.expectEvents(worker, orderlyStop)
 	worker.Up()
 	l.expectComplete(worker)
