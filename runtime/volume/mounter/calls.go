@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -42,9 +43,10 @@ type mounter struct {
 	manager volumemanager.VolumeManager
 	usage   usageCache
 
-	unstaging   *unstaging
-	stopLookups context.CancelFunc
-	reported    atomic.Pointer[[]corev1.UniqueVolumeName] // the last stored status.volumesInUse
+	unstaging    *unstaging
+	stopLookups  context.CancelFunc
+	awaitLookups sync.Once
+	reported     atomic.Pointer[[]corev1.UniqueVolumeName] // the last stored status.volumesInUse
 }
 
 // Ping shows that the mounter responds. net/rpc requires the arguments.

@@ -15,8 +15,11 @@ import (
 // A volume that exceeds the timeout does not delay later calls. It also disables the manager's reads of PVCs
 // permanently, because they block without a quorum.
 func (m *mounter) AwaitUnstaged(timeout time.Duration, _ *bool) error {
+	deadline := time.Now().Add(timeout)
+	// Before the first pod stops, a restarted manager must look up its volumes, or their unstaging cannot be followed.
+	m.awaitLookups.Do(func() { m.await(timeout, m.unstaging.foundAllMounted) })
 	var pending []string
-	unstaged := m.await(timeout, func() bool {
+	unstaged := m.await(time.Until(deadline), func() bool {
 		// A restarted manager would unmount the volumes that it has not looked up yet.
 		if m.manager.ReconcilerStatesHasBeenSynced() && m.unstaging.foundAllMounted() {
 			m.stopLookups()

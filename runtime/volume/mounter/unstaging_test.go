@@ -55,6 +55,10 @@ func TestAShutdownWaitsOnceForAVolumeThatNoPodUses(t *testing.T) {
 }
 
 func TestAShutdownLetsARestartedMounterReadItsMountedPVCs(t *testing.T) {
+	synctest.Test(t, checkRestartedMounter)
+}
+
+func checkRestartedMounter(t *testing.T) {
 	pods, err := openPods(external.Settings{Dir: t.TempDir(), RunDir: t.TempDir()})
 	must.Succeed(t, err)
 	p := &corev1.Pod{Spec: corev1.PodSpec{Volumes: []corev1.Volume{{Name: "inline"}}}}
@@ -68,7 +72,11 @@ func TestAShutdownLetsARestartedMounterReadItsMountedPVCs(t *testing.T) {
 	stopped := false
 	m := &mounter{ctx: t.Context(), manager: neverUnstages{}, unstaging: newUnstaging(plugins, pods), stopLookups: func() { stopped = true }}
 
-	must.Succeed(t, m.AwaitUnstaged(time.Minute, nil))
+	began := time.Now()
+	must.Succeed(t, m.AwaitUnstaged(time.Minute, nil), m.AwaitUnstaged(time.Minute, nil))
+	if waited := time.Since(began); waited != time.Minute {
+		t.Errorf("two calls waited %s for the PVC, want one timeout", waited)
+	}
 	if stopped {
 		t.Error("the lookups were stopped before the mounted PVC was read")
 	}
