@@ -63,12 +63,12 @@ func (v *Volumes) AwaitReported(ctx context.Context, timeout time.Duration) erro
 	return v.await(ctx, "AwaitReported", timeout)
 }
 
-// await calls a method that takes a timeout, unless the mounter was never started.
+// await calls a method that takes a timeout, unless the node has no use for a mounter.
 func (v *Volumes) await(ctx context.Context, method string, timeout time.Duration) error {
 	v.mu.Lock()
 	started := v.mounter != nil
 	v.mu.Unlock()
-	if !started {
+	if !started && len(v.config.RecordedPods()) == 0 { // a restarted agent may not have started it yet
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout+replyTime)
