@@ -29,6 +29,9 @@ const (
 	retryInterval = time.Hour
 	maxBackoff    = 6 * time.Hour
 	maxCauseRunes = 500
+
+	// firstStateDelay lets a new location get its first state backup, or its size would be recorded as nothing for a day.
+	firstStateDelay = time.Minute
 )
 
 // Config holds the actor's dependencies.
@@ -79,8 +82,8 @@ func (m *maintainer) Decide(now time.Time) reconcile.Decision {
 	if len(all) == 0 {
 		return reconcile.Decision{}
 	}
-	next := slices.MinFunc(all, func(a, b target) int { return dueTime(a.record, now).Compare(dueTime(b.record, now)) })
-	if wait := dueTime(next.record, now).Sub(now); wait > 0 {
+	next := slices.MinFunc(all, func(a, b target) int { return a.dueTime(now).Compare(b.dueTime(now)) })
+	if wait := next.dueTime(now).Sub(now); wait > 0 {
 		return reconcile.Decision{Again: wait}
 	}
 	m.current = m.start(next)
@@ -95,8 +98,11 @@ func (m *maintainer) Answered(_ []command.Change, results []command.Result, err 
 }
 
 // dueTime returns the time of a repository's next attempt.
-func dueTime(r maintenance.Record, now time.Time) time.Time {
+func (t target) dueTime(now time.Time) time.Time {
+	r, added := t.record, t.secret.CreationTimestamp.Time
 	switch {
+	case r.Result == "" && t.lock == repolock.State && !wallclock.IsFuture(added, now):
+		return added.Add(firstStateDelay)
 	case wallclock.IsFuture(r.Attempted, now):
 		return time.Time{}
 	case r.Result == maintenance.Postponed:

@@ -40,6 +40,6 @@ func (m *maintainer) Explain(_ api.Key, now time.Time) *messages.Reason {
 	if len(problems) > 1 {
 		why.Append(r, `. "troupe volume repository" lists %d more`, len(problems)-1)
 	}
-	r.NextTry = why.Time(dueTime(t.record, now))
+	r.NextTry = why.Time(t.dueTime(now))
 	return r
 }

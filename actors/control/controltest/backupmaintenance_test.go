@@ -76,6 +76,7 @@ func TestMaintenanceSchedule(t *testing.T) {
 		repeats  int
 		interval time.Duration
 	}{
+		{"a minute after the repository was added", "", 0, 48 * time.Hour},
 		{"a day after a success", maintenance.Succeeded, 1, 24 * time.Hour},
 		{"an hour after a postponement", maintenance.Postponed, 9, time.Hour},
 		{"later after each failure", maintenance.Failed, 2, 2 * time.Hour},
@@ -102,7 +103,7 @@ func TestReadOnlyRepositoryIsNotMaintained(t *testing.T) {
 		s := repository("default", "a:/backups")
 		persistent.SetRepositoryStatus(s, persistent.RepositoryStatus{Initialized: true, ReadOnly: true})
 		w.Create(s)
-		w.Advance(time.Minute)
+		w.Advance(2 * time.Minute)
 		nodes.expectCalls(w.T, "")
 	})
 }
