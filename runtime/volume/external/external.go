@@ -62,14 +62,16 @@ type Config struct {
 type Volumes struct {
 	config   Config
 	lifetime context.Context
-	released sync.Map // the UIDs that were passed to Release
+	released *sync.Map // the UIDs that were passed to Release
 
 	mu      sync.Mutex
 	mounter *rpc.Client // nil until first needed
 }
 
 // New returns Volumes without starting the mounter. The mounter stops when ctx ends, but its mounts remain.
-func New(ctx context.Context, c Config) *Volumes { return &Volumes{config: c, lifetime: ctx} }
+func New(ctx context.Context, c Config) *Volumes {
+	return &Volumes{config: c, lifetime: ctx, released: &sync.Map{}}
+}
 
 // Expect starts the mounter if p mounts the plugin registration directory, as a CSI driver does.
 func (v *Volumes) Expect(p *corev1.Pod) error {
