@@ -72,7 +72,7 @@ func (a *Agent) StopPodsInOrder(ctx context.Context, grace time.Duration) (ran b
 	}
 	err = a.forgetExitsExcept(earlierExits)
 	if err == nil && len(held) > 0 { // a purge must not follow
-		err = errors.New(`interrupted after the pods had stopped: repeat the command, or start them with "troupe up"`)
+		err = errors.New(`interrupted after the agent had stopped, and pods may still run: repeat the command, or run "troupe up"`)
 	}
 	return true, err
 }
