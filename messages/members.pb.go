@@ -150,7 +150,9 @@ type Member struct {
 	// The number of journal entries that the server is not known to have persisted.
 	Lag *uint64 `protobuf:"varint,7,opt,name=lag,proto3,oneof" json:"lag,omitempty"`
 	// The time since the leader's last contact with the member.
-	LastContact   *durationpb.Duration `protobuf:"bytes,8,opt,name=last_contact,json=lastContact,proto3" json:"last_contact,omitempty"`
+	LastContact *durationpb.Duration `protobuf:"bytes,8,opt,name=last_contact,json=lastContact,proto3" json:"last_contact,omitempty"`
+	// The progress of a server that is catching up with the leader, for display. Empty otherwise.
+	CatchingUp    string `protobuf:"bytes,9,opt,name=catching_up,json=catchingUp,proto3" json:"catching_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -239,6 +241,13 @@ func (x *Member) GetLastContact() *durationpb.Duration {
 		return x.LastContact
 	}
 	return nil
+}
+
+func (x *Member) GetCatchingUp() string {
+	if x != nil {
+		return x.CatchingUp
+	}
+	return ""
 }
 
 // SaveSnapshot is answered by a stream of SnapshotPart.
@@ -414,7 +423,7 @@ const file_members_proto_rawDesc = "" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12 \n" +
 	"\vincarnation\x18\x03 \x01(\x04R\vincarnation\x12\x12\n" +
 	"\x04term\x18\x04 \x01(\x04R\x04term\x12+\n" +
-	"\amembers\x18\x05 \x03(\v2\x11.troupe.v1.MemberR\amembers\"\xf3\x01\n" +
+	"\amembers\x18\x05 \x03(\v2\x11.troupe.v1.MemberR\amembers\"\x94\x02\n" +
 	"\x06Member\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05roles\x18\x02 \x03(\tR\x05roles\x12\x18\n" +
@@ -423,7 +432,9 @@ const file_members_proto_rawDesc = "" +
 	"\aversion\x18\x05 \x01(\tR\aversion\x12\x18\n" +
 	"\ajournal\x18\x06 \x01(\tR\ajournal\x12\x15\n" +
 	"\x03lag\x18\a \x01(\x04H\x00R\x03lag\x88\x01\x01\x12<\n" +
-	"\flast_contact\x18\b \x01(\v2\x19.google.protobuf.DurationR\vlastContactB\x06\n" +
+	"\flast_contact\x18\b \x01(\v2\x19.google.protobuf.DurationR\vlastContact\x12\x1f\n" +
+	"\vcatching_up\x18\t \x01(\tR\n" +
+	"catchingUpB\x06\n" +
 	"\x04_lag\"\x0e\n" +
 	"\fSaveSnapshot\"?\n" +
 	"\fSnapshotPart\x12\x12\n" +

@@ -51,6 +51,7 @@ var (
 	JournalStalled        = cluster.code("JournalStalled", failure, "A server's disk hangs or fails")
 	JournalFull           = cluster.code("JournalFull", failure, "A server has too little disk space for writes")
 	VoterLagging          = cluster.code("VoterLagging", warning, "A Ready server lags for 30 seconds")
+	ServerCatchingUp      = cluster.code("ServerCatchingUp", warning, "A server is still receiving the journal from the leader")
 	WritesRejected        = cluster.code("WritesRejected", failure, "A webhook configuration blocks writes")
 	WebhookUnavailable    = cluster.code("WebhookUnavailable", failure, "A `failurePolicy: Fail` webhook has no ready endpoint")
 	WebhookCallFailed     = cluster.code("WebhookCallFailed", failure, "Such a webhook failed within 30 seconds (5 minutes if repeatedly)")
