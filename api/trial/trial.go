@@ -45,6 +45,8 @@ type Record struct {
 	Container string `json:"container,omitempty"`
 	// Cause says how the original failed.
 	Cause string `json:"cause"`
+	// NodeLost means that the replacement was lost with its node. Such a trial does not count towards [Interval].
+	NodeLost bool `json:"nodeLost,omitempty"`
 }
 
 // Of returns the record of the last trial in which pod took part, or nil. It ignores an annotation that was copied
