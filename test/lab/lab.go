@@ -134,10 +134,11 @@ type Containerd struct {
 	Address string
 	process *exec.Cmd
 	ended   chan struct{}
+	host    *Host // whose network it uses, if any
 }
 
 // StartContainerd runs containerd until the test ends. Its hostNetwork pods have no connectivity; a test that
-// needs it must let the agent run its own containerd.
+// needs it calls [Containerd.MoveTo], or lets the agent run its own containerd.
 func StartContainerd(t TB) *Containerd {
 	t.Helper()
 	checkPrerequisites(t)
@@ -170,6 +171,9 @@ func (c *Containerd) Start() {
 	}
 	defer log.Close()
 	c.process = exec.Command("containerd", "--config", filepath.Join(c.dir, "config.toml"))
+	if c.host != nil {
+		c.process = c.host.Command(context.Background(), c.process.Path, c.process.Args[1:]...)
+	}
 	c.process.Stdout, c.process.Stderr = log, log
 	// Shield it from Ctrl-C. Pods with hostNetwork inherit its network namespace, which must not be the machine's.
 	c.process.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Cloneflags: syscall.CLONE_NEWNET}
@@ -186,6 +190,14 @@ func (c *Containerd) Start() {
 		_, err := c.ctr("version")
 		return err
 	})
+}
+
+// MoveTo restarts containerd in the network namespace of its only host.
+func (c *Containerd) MoveTo(h *Host) {
+	c.t.Helper()
+	c.Kill()
+	c.host = h
+	c.Start()
 }
 
 // PID returns containerd's process ID.
