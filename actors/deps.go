@@ -34,6 +34,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/pods"
 	"github.com/troupe-sh/troupe/actors/node/podworker"
 	"github.com/troupe-sh/troupe/actors/node/probe"
+	"github.com/troupe-sh/troupe/actors/node/proxy"
 	"github.com/troupe-sh/troupe/actors/node/resolver"
 	"github.com/troupe-sh/troupe/actors/node/snapshots"
 	"github.com/troupe-sh/troupe/actors/node/usage"
@@ -219,6 +220,7 @@ type NodeDeps struct {
 	Sites              netproxy.Sites        // of the WireGuard mesh; nil on a single node
 	Table              netproxy.Table        // for Services
 	Table6             netproxy.Table        // the same for IPv6; nil unless the cluster is dual-stack
+	Connections        proxy.Connections     // optional
 	Checks             netproxy.HealthChecks // of load balancers
 	Filter             netproxy.Filter       // for NetworkPolicies
 	Filter6            netproxy.Filter       // the same for IPv6; nil unless the cluster is dual-stack

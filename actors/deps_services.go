@@ -16,7 +16,7 @@ const ruleLag = 250 * time.Millisecond
 // proxyConfig configures the actor that maintains the nftables rules for Services, as kube-proxy does.
 func (d NodeDeps) proxyConfig() proxy.Config {
 	c := proxy.Config{
-		Kernel: d.Kernel, Log: d.Log, Feed: d.Feed, Checks: d.Checks, Sites: d.Sites, Service: servicerules.New(d.Node),
+		Kernel: d.Kernel, Log: d.Log, Feed: d.Feed, Checks: d.Checks, Sites: d.Sites, Connections: d.Connections, Service: servicerules.New(d.Node),
 		Table: d.Table, Env: d.serviceEnv(clusternet.IPv4), Table6: d.Table6, Env6: d.serviceEnv(clusternet.IPv6), ClusterDNSPort: d.ClusterDNSPort,
 	}
 	if d.Joined { // only a member of a multi-node cluster has other nodes to wait for

@@ -1,6 +1,9 @@
 package nodehost
 
 import (
+	"context"
+	"net/netip"
+
 	"github.com/moby/sys/userns"
 
 	"github.com/troupe-sh/troupe/actors"
@@ -10,7 +13,16 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/healthcheck"
 	"github.com/troupe-sh/troupe/netproxy/nft"
 	"github.com/troupe-sh/troupe/netproxy/podlink"
+	"github.com/troupe-sh/troupe/netproxy/route"
 )
+
+// hostConnections implements the proxy actor's Connections.
+type hostConnections struct{ nft.Connections }
+
+// Silent probes the targets from the host's network.
+func (hostConnections) Silent(ctx context.Context, targets []netip.AddrPort) map[netip.AddrPort]bool {
+	return route.Silent(ctx, targets)
+}
 
 // openServiceRules creates the adapters that forward the traffic of Services.
 func (n *Node) openServiceRules(d *actors.NodeDeps) {
@@ -20,6 +32,7 @@ func (n *Node) openServiceRules(d *actors.NodeDeps) {
 	}
 	n.Agent.Metrics.MustRegister(rules)
 	d.Table = rules
+	d.Connections = hostConnections{}
 	d.Checks = healthcheck.New(n.Agent.Log)
 	d.LocalhostNodePorts = n.rewritesLocalhost()
 	d.OtherPolicies, d.ClusterDNSPort = n.rewritesDNSPort()

@@ -80,9 +80,13 @@ func Responds(ctx context.Context, to netip.AddrPort) (bool, error) {
 	return new(Routes).responds(ctx, to)
 }
 
-// responds overlaps its attempts, because TCP repeats a lost SYN only after a second.
 func (r *Routes) responds(ctx context.Context, to netip.AddrPort) (bool, error) {
-	dialing, cancel := context.WithTimeout(ctx, probeTimeout)
+	return r.respondsWithin(ctx, to, probeTimeout)
+}
+
+// respondsWithin overlaps its attempts, because TCP repeats a lost SYN only after a second.
+func (r *Routes) respondsWithin(ctx context.Context, to netip.AddrPort, timeout time.Duration) (bool, error) {
+	dialing, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var reached [probeAttempts]bool
 	var errs [probeAttempts]error

@@ -1,7 +1,8 @@
 // Package proxy maintains the nftables tables that forward Service traffic on this node, one for
 // each IP family. It watches Services and EndpointSlices, has one child actor per Service compute the
 // rules, and applies each table's changes in one transaction. A pod's worker has it withdraw the pod
-// from the tables before the pod terminates. If another program forwards Service traffic, it watches no Services.
+// from the tables before the pod terminates. It also ends the connections to dead pods of lost nodes.
+// If another program forwards Service traffic, it watches no Services.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     netproxy.Hello netproxy.Computed pod.Withdraw netproxy.AskConnections supervise.Suspended
@@ -54,6 +55,7 @@ type Config struct {
 	Others time.Duration
 	// ClusterDNSPort takes Env.OtherPolicies from [dnsport.Annotation].
 	ClusterDNSPort bool
+	Connections    Connections // nil: connections to lost nodes are never ended
 }
 
 // resources returns what the actor watches.
@@ -75,6 +77,7 @@ func New(c Config) actor.Producer {
 		if c.Table6 != nil {
 			p.addTable(c.Table6, c.Env6)
 		}
+		p.failover = p.newFailover()
 		p.services = follow.Objects(c.Feed, "services", p.objectsListed, p.objectsChanged, c.resources()...)
 		return p
 	}
@@ -86,6 +89,7 @@ type proxy struct {
 	state    *state
 	services *follow.Changes[feed.ObjectChange]
 	tables   []*table // by family
+	failover *failover
 	unwatch  []func()
 	children children.Table[string] // by the Service's namespace/name
 	rates    rates                  // of the Services that clients have queried
@@ -177,6 +181,9 @@ func (p *proxy) objectsListed(ctx actor.Context, all []api.Object, _ uint64) {
 
 func (p *proxy) objectsChanged(ctx actor.Context, changes []feed.ObjectChange) {
 	p.trackDNSPort(changes)
+	if p.config.Connections != nil && p.failover.nodes.observe(changes) {
+		p.failover.passes.Request(ctx)
+	}
 	for _, name := range p.state.applyChanges(changes) {
 		p.recompute(ctx, name)
 	}

@@ -58,9 +58,13 @@ func (s *state) withoutUnreachable(all []*discoveryv1.EndpointSlice) []*discover
 }
 
 func (s *state) isUnreachable(e discoveryv1.Endpoint) bool {
-	if len(e.Addresses) == 0 {
-		return false
+	return s.unreachable.Contains(endpointAddress(e))
+}
+
+// endpointAddress returns the invalid address if e has no IP address.
+func endpointAddress(e discoveryv1.Endpoint) (addr netip.Addr) {
+	if len(e.Addresses) > 0 {
+		addr, _ = netip.ParseAddr(e.Addresses[0])
 	}
-	addr, err := netip.ParseAddr(e.Addresses[0])
-	return err == nil && s.unreachable.Contains(addr)
+	return addr
 }
