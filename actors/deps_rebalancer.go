@@ -14,6 +14,7 @@ func (d ControlDeps) rebalancer() actor.Producer {
 	c := rebalance.Config{Hub: hub, Plan: scheduler.Planner(hub), Evict: d.Evict}
 	if !d.NoEscalation {
 		c.OtherNode = scheduler.OtherNode(hub)
+		c.Obstacles = scheduler.OtherNodeObstacles(hub)
 	}
 	return reconcile.New(d.Reconciler(), c.NewDecider, c.Resources()...)
 }

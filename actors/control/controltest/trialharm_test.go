@@ -25,6 +25,10 @@ func backingOff(name string, exits, code int32) corev1.ContainerStatus {
 	}
 }
 
+func waitingWith(reason string) corev1.ContainerStatus {
+	return corev1.ContainerStatus{Name: "c", State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason}}}
+}
+
 // unreadyStatus returns the write that reports a pod as not ready.
 func (c trialWorld) unreadyStatus(key api.Key, containers ...corev1.ContainerStatus) command.Change {
 	pod := c.pod(key).DeepCopy()
@@ -86,8 +90,37 @@ func TestNoTrialWhileAnotherContainerWorks(t *testing.T) {
 		c.Must(c.unreadyStatus(pod, backingOff("c", 1, 0), backingOff("sidecar", 4, 1)))
 		c.expectNoTrial("between two of the app's jobs")
 		c.Must(c.unreadyStatus(pod, backingOff("c", 2, 1), backingOff("sidecar", 4, 1)))
+		c.expectNoTrial("after the app's first crash")
+		c.Must(c.unreadyStatus(pod, backingOff("c", 4, 1), backingOff("sidecar", 4, 1)))
 		c.newPod()
 	})
+}
+
+func TestAFailingInitContainerStartsATrialOnlyIfItBlocksTheApp(t *testing.T) {
+	sidecar := new(corev1.ContainerRestartPolicyAlways)
+	running := corev1.ContainerStatus{Name: "c", Ready: true, State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}}
+	for name, tc := range map[string]struct {
+		policy *corev1.ContainerRestartPolicy
+		app    corev1.ContainerStatus
+		trials int
+	}{
+		"a sidecar of a running app":                {sidecar, running, 0},
+		"a sidecar of an app that has crashed once": {sidecar, backingOff("c", 1, 1), 0},
+		"a sidecar that never starts":               {sidecar, waitingWith("PodInitializing"), 1},
+		"an init container in a new sandbox":        {nil, backingOff("c", 1, 1), 1},
+	} {
+		runTrials(t, func(c trialWorld) {
+			pod := c.deployOne(func(d *appsv1.Deployment) {
+				d.Spec.Template.Spec.InitContainers = []corev1.Container{{Name: "init", Image: "good", RestartPolicy: tc.policy}}
+			})
+			status := c.unreadyStatus(pod, tc.app)
+			status.Object.(*corev1.Pod).Status.InitContainerStatuses = []corev1.ContainerStatus{backingOff("init", 3, 1)}
+			c.Must(status)
+			if got := len(c.newPods()); got != tc.trials {
+				t.Errorf("%s: got %d trials, want %d", name, got, tc.trials)
+			}
+		})
+	}
 }
 
 func TestAReleaseThatKeepsExitingCleanlyIsRolledBack(t *testing.T) {

@@ -228,6 +228,41 @@ func TestOneTrialPerWorkloadAndHour(t *testing.T) {
 	})
 }
 
+func TestAReplacementThatIsLostWithItsNodeDoesNotUseUpTheTrial(t *testing.T) {
+	for _, newLeader := range []bool{false, true} {
+		runTrials(t, func(c trialWorld) {
+			// With a grace period, the lost replacement remains as a terminating pod.
+			original := c.deployOne(func(d *appsv1.Deployment) { d.Spec.Template.Spec.TerminationGracePeriodSeconds = new(int64(30)) })
+			lost := api.Key{Resource: "nodes", Name: c.pod(c.startTrial(original)).Spec.NodeName}
+			controltest.Update(c.World, lost, func(n *corev1.Node) { n.Status.Conditions[0].Status = corev1.ConditionUnknown })
+			c.Advance(6 * time.Minute)
+			expectEvent(c.World, "TrialAbandoned", "lost with that node")
+			if newLeader {
+				c.Fail(rebalancerPath)
+			}
+			c.addNode("n3")
+			c.Advance(time.Minute)
+			c.crash(original, 4)
+			c.newPod()
+		})
+	}
+}
+
+func TestAnEventSaysWhyNoOtherNodeFits(t *testing.T) {
+	runTrials(t, func(c trialWorld) {
+		d := annotatedDeployment()
+		d.Spec.Template.Spec.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{
+			RequiredDuringSchedulingIgnoredDuringExecution: []corev1.PodAffinityTerm{{LabelSelector: d.Spec.Selector, TopologyKey: corev1.LabelHostname}},
+		}}
+		c.Create(d)
+		pods := c.newPods()
+		startPods(c.World, "good")
+		c.crash(pods[0], 3)
+		c.expectNoTrial("with a replica on each node")
+		expectEvent(c.World, "TrialSkipped", pods[0].Name, "anti-affinity")
+	})
+}
+
 func TestTrialAfterFailuresWithoutAContainer(t *testing.T) {
 	for waiting, tc := range map[string]struct {
 		event, fieldPath string

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/trial"
@@ -58,9 +59,23 @@ func (h failureHistory) completesRuns(pod *corev1.Pod, c corev1.ContainerStatus)
 	return h.exitedCleanly(pod, c) && h.containerFailure(pod, c).count == 0
 }
 
-// mayDoUsefulWork reports whether one of pod's app containers is running or completes its runs.
-func (h failureHistory) mayDoUsefulWork(pod *corev1.Pod) bool {
+// mayDoUsefulWork reports whether one of pod's app containers runs, or can run despite the failure f. The crashes of
+// a sidecar say nothing about an app that is between two jobs, is pulling its image, or has crashed once.
+func (h failureHistory) mayDoUsefulWork(pod *corev1.Pod, f failure) bool {
 	return slices.ContainsFunc(pod.Status.ContainerStatuses, func(c corev1.ContainerStatus) bool {
-		return c.State.Running != nil || h.completesRuns(pod, c)
+		keepsFailing := h.containerFailure(pod, c).count >= trial.MaxFailures || f.blocks(pod, c)
+		return c.State.Running != nil || !keepsFailing
 	})
+}
+
+// blocks reports whether f keeps the app container c from starting.
+func (f failure) blocks(pod *corev1.Pod, c corev1.ContainerStatus) bool {
+	for _, init := range pod.Spec.InitContainers {
+		if init.Name == f.container {
+			awaitsInit := c.State.Waiting != nil && c.State.Waiting.Reason == "PodInitializing"
+			isSidecar := ptr.Deref(init.RestartPolicy, "") == corev1.ContainerRestartPolicyAlways
+			return awaitsInit || !isSidecar
+		}
+	}
+	return f.container == "" // the sandbox
 }

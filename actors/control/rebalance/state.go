@@ -46,6 +46,8 @@ type Config struct {
 	Evict Evict
 	// OtherNode returns the node for the trial of a failing pod, or "" if there is none. Nil turns trials off.
 	OtherNode func(*corev1.Pod) string
+	// Obstacles says why OtherNode has found no node. It is optional.
+	Obstacles func(*corev1.Pod) string
 }
 
 // Resources returns the resources whose changes must wake the decider.
@@ -59,7 +61,7 @@ func (c Config) Resources() []string {
 // NewDecider creates the rebalancer's decider.
 func (c Config) NewDecider(mailbox.Work) reconcile.Decider {
 	return &state{
-		hub: c.Hub, plan: c.Plan, evict: c.Evict, otherNode: c.OtherNode,
+		hub: c.Hub, plan: c.Plan, evict: c.Evict, otherNode: c.OtherNode, obstacles: c.Obstacles,
 		lastFailure: map[types.UID]time.Time{}, nextTrial: map[types.UID]time.Time{},
 	}
 }
@@ -74,6 +76,7 @@ type state struct {
 	plan      rebalance.Planner
 	evict     Evict
 	otherNode func(*corev1.Pod) string // nil: trials are turned off
+	obstacles func(*corev1.Pod) string
 
 	recovered bool // moves and trials include those of the previous leader
 

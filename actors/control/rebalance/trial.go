@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/trial"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/internal/shorten"
@@ -100,14 +101,17 @@ func (s *state) recoverTrials(now time.Time) {
 		}
 		pod := journal.MustDecode[*corev1.Pod](stored)
 		r, owner := trial.Of(pod), ownerOf(s.hub, pod)
-		if r == nil || owner == nil {
+		if r == nil || owner == nil || r.NodeLost {
 			continue
+		}
+		if r.Outcome == trial.Running && pod.DeletionTimestamp != nil {
+			continue // a discarded replacement, whose original has the outcome
 		}
 		wait := trial.Interval - max(now.Sub(r.Started), 0)
 		if next := now.Add(wait); next.After(s.nextTrial[owner.workload()]) {
 			s.nextTrial[owner.workload()] = next
 		}
-		if r.Outcome == trial.Running && r.Pod != pod.Name && pod.DeletionTimestamp == nil {
+		if r.Outcome == trial.Running && r.Pod != pod.Name {
 			s.resumeTrial(*r, pod, owner, now)
 		}
 	}
@@ -122,7 +126,7 @@ func (s *state) resumeTrial(r trial.Record, replacement *corev1.Pod, owner *owne
 			return
 		}
 		if ended := trial.Of(original); ended != nil && ended.Replacement == replacement.Name {
-			r.Outcome, r.Error = ended.Outcome, ended.Error // only the replacement's deletion is left
+			r.Outcome, r.Error, r.NodeLost = ended.Outcome, ended.Error, ended.NodeLost // only the replacement's deletion is left
 		}
 	}
 	r.Namespace = replacement.Namespace
@@ -169,7 +173,11 @@ func (s *state) advanceTrial(m *move, now time.Time) (changes []command.Change, 
 		t.record.Outcome, m.Error = s.judge(m, original, replacement, now)
 		if t.record.Outcome != trial.Running {
 			t.recordAttempts = 0 // a refusal's record may have used them up
+			s.excuseLostNode(m)
 		}
+	}
+	if t.record.NodeLost {
+		delete(s.nextTrial, t.workload)
 	}
 	if t.record.Outcome != trial.Running {
 		changes = s.concludeTrial(m, original, replacement, now)
@@ -183,6 +191,18 @@ func (s *state) advanceTrial(m *move, now time.Time) (changes []command.Change, 
 		return s.storeRecord(m, replacement, now), false
 	}
 	return nil, false
+}
+
+// excuseLostNode voids the outcome of an unsuccessful trial if its replacement's node is lost, because that says
+// nothing about the app.
+func (s *state) excuseLostNode(m *move) {
+	node := journal.MustGet[*corev1.Node](s.hub, "", m.To)
+	lost := node == nil || !nodecondition.IsReady(node)
+	if r := &m.trial.record; lost && r.Outcome != trial.Succeeded {
+		r.Outcome = trial.Abandoned
+		r.NodeLost = true
+		m.Error = "its replacement was lost with that node"
+	}
 }
 
 // judge returns a trial's outcome, and why the original stays. A pod that is gone or terminating is nil.

@@ -115,7 +115,7 @@ func (s *state) observePod(pod *corev1.Pod) {
 	}
 }
 
-// startNextTrial returns the creation of a replacement, if a queued pod can have its trial now.
+// startNextTrial returns the writes of [state.startTrial] for the first queued pod that has any.
 func (s *state) startNextTrial(now time.Time) []command.Change {
 	busy := map[string]bool{}
 	for _, t := range s.trials {
@@ -132,8 +132,8 @@ func (s *state) startNextTrial(now time.Time) []command.Change {
 		}
 		for _, name := range slices.Sorted(maps.Keys(s.queue.pods[namespace])) {
 			delete(s.queue.pods[namespace], name)
-			if create := s.startTrial(namespace, name, now); create != nil {
-				return create // the namespace's turn lasts until the trial ends or yields
+			if changes := s.startTrial(namespace, name, now); changes != nil {
+				return changes // the namespace's turn lasts until the trial ends or yields
 			}
 		}
 		s.queue.endTurn(namespace)
@@ -141,14 +141,15 @@ func (s *state) startNextTrial(now time.Time) []command.Change {
 	return nil
 }
 
-// startTrial returns the creation of a pod's replacement, or nil if the pod cannot have a trial now.
+// startTrial returns the creation of a pod's replacement, or an Event if no other node fits. It returns nil if the
+// pod does not qualify now.
 func (s *state) startTrial(namespace, name string, now time.Time) []command.Change {
 	pod := activePod(s.hub, namespace, name)
 	if pod == nil {
 		return nil
 	}
 	failure := s.history.failureOf(pod)
-	if failure.count < trial.MaxFailures || failure.retrying || s.history.mayDoUsefulWork(pod) {
+	if failure.count < trial.MaxFailures || failure.retrying || s.history.mayDoUsefulWork(pod, failure) {
 		return nil
 	}
 	owner := ownerOf(s.hub, pod)
@@ -159,7 +160,7 @@ func (s *state) startTrial(namespace, name string, now time.Time) []command.Chan
 	node := s.otherNode(pod)
 	if node == "" {
 		s.nextTrial[owner.workload()] = now.Add(placementRetry)
-		return nil
+		return s.skippedEvent(pod, now)
 	}
 	m, create := s.newMove(rebalance.Move{Namespace: namespace, Pod: name, From: pod.Spec.NodeName, To: node}, now)
 	if m == nil {
@@ -172,6 +173,19 @@ func (s *state) startTrial(namespace, name string, now time.Time) []command.Chan
 	s.trials = append(s.trials, m)
 	s.nextTrial[owner.workload()] = now.Add(trial.Interval)
 	return []command.Change{create}
+}
+
+// skippedEvent returns the Event that says why no other node fits pod, or nil if there is no other node.
+func (s *state) skippedEvent(pod *corev1.Pod, now time.Time) []command.Change {
+	if s.obstacles == nil {
+		return nil
+	}
+	obstacles := s.obstacles(pod)
+	if obstacles == "" {
+		return nil
+	}
+	message := "no other node fits a second copy of pod " + pod.Name + ": " + obstacles
+	return []command.Change{command.Event(pod, reconcile.Lookup(s.hub), component, "", corev1.EventTypeNormal, "TrialSkipped", message, now)}
 }
 
 // allowsTrial reports whether a failing pod may get a second copy now. owner can be nil.
