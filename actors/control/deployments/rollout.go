@@ -17,12 +17,17 @@ import (
 	"k8s.io/kubernetes/pkg/controller"
 	"k8s.io/kubernetes/pkg/controller/deployment/util"
 	labelsutil "k8s.io/kubernetes/pkg/util/labels"
+	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
 const historyChars = 2000 // length limit of a ReplicaSet's revision history annotation, as in Kubernetes
+
+// waitInterval is how often a wait for terminating pods is recorded as progress. A pod's status changes do not wake
+// the controller, so it polls.
+const waitInterval = 5 * time.Second
 
 // discardLogger discards what Kubernetes' helpers log about malformed annotations.
 var discardLogger klog.Logger
@@ -41,9 +46,10 @@ type rollout struct {
 	now          time.Time
 	clockAnchors *wallclock.Anchors // for the progress deadline
 
-	failure   string                        // why creating the current ReplicaSet failed
-	nameTaken func(name string) bool        // reports whether a ReplicaSet with the name exists
-	hasPods   func(*appsv1.ReplicaSet) bool // reports whether it has non-terminal pods, terminating ones included
+	failure         string                        // why creating the current ReplicaSet failed
+	nameTaken       func(name string) bool        // reports whether a ReplicaSet with the name exists
+	hasPods         func(*appsv1.ReplicaSet) bool // reports whether it has non-terminal pods, terminating ones included
+	waitsForOldPods func() bool                   // reports whether only terminating pods hold up the rollout
 }
 
 func newRollout(d *appsv1.Deployment, sets []*appsv1.ReplicaSet, now time.Time) *rollout {
@@ -442,7 +448,7 @@ func (r *rollout) progress() {
 	switch {
 	case util.DeploymentComplete(d, &r.status):
 		r.setProgressing(&r.status, corev1.ConditionTrue, util.NewRSAvailableReason, subject+" has successfully progressed.")
-	case util.DeploymentProgressing(d, &r.status): // always refreshed: the deadline counts from the last update
+	case util.DeploymentProgressing(d, &r.status), r.mustRecordWait(previous): // always refreshed: the deadline counts from the last update
 		c := r.condition(appsv1.DeploymentProgressing, corev1.ConditionTrue, util.ReplicaSetUpdatedReason, subject+" is progressing.")
 		if previous != nil && previous.Status == c.Status {
 			c.LastTransitionTime = previous.LastTransitionTime
@@ -453,6 +459,20 @@ func (r *rollout) progress() {
 	case r.deadline() < 0:
 		r.setProgressing(&r.status, corev1.ConditionFalse, util.TimedOutReason, subject+" has timed out progressing.")
 	}
+}
+
+// mayWait reports whether the progress deadline is running while pods terminate.
+func (r *rollout) mayWait() bool {
+	return r.deadline() != 0 && ptr.Deref(r.status.TerminatingReplicas, 0) > 0
+}
+
+// mustRecordWait reports whether the deadline must restart, because the new pods have had no chance to start.
+func (r *rollout) mustRecordWait(progressing *appsv1.DeploymentCondition) bool {
+	if !r.mayWait() {
+		return false
+	}
+	due := r.deadline() < 0 || r.clockAnchors.Age(progressing.LastUpdateTime.Time, r.now) >= waitInterval
+	return due && r.waitsForOldPods()
 }
 
 // deadline returns the time left until the progress deadline. It is negative if the deadline has passed, and 0

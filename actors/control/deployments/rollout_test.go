@@ -69,6 +69,7 @@ func reconcileOnce(d *appsv1.Deployment, now time.Time, sets ...*appsv1.ReplicaS
 	r := newRollout(d, sets, now)
 	r.nameTaken = func(string) bool { return false }
 	r.hasPods = func(*appsv1.ReplicaSet) bool { return false }
+	r.waitsForOldPods = func() bool { return false }
 	r.advance()
 	return r
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/internal/wallclock"
+	"github.com/troupe-sh/troupe/internal/workload"
 )
 
 const (
@@ -122,6 +123,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		return ok
 	}
 	r.hasPods = func(set *appsv1.ReplicaSet) bool { return hasPods(hub, set) }
+	r.waitsForOldPods = func() bool { return waitsForOldPods(hub, r) }
 	decision.Changes = append(decision.Changes, ownershipChanges...)
 	switch {
 	case len(ownershipChanges) > 0: // commit adoptions and releases first
@@ -139,7 +141,24 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		decision.Again = retryAfter
 	}
 	decision.Again = cmp.Or(decision.Again, r.deadline())
+	if r.mayWait() {
+		decision.Again = min(decision.Again, waitInterval)
+	}
 	return decision
+}
+
+func waitsForOldPods(hub *journal.State, r *rollout) bool {
+	var updated, terminating []*corev1.Pod
+	for _, set := range r.sets {
+		for _, pod := range reconcile.NonTerminalPods(hub, api.OwnedBy(set.UID)) {
+			if pod.DeletionTimestamp != nil {
+				terminating = append(terminating, pod)
+			} else if set == r.current {
+				updated = append(updated, pod)
+			}
+		}
+	}
+	return workload.RolloutWaits(updated, terminating, r.now)
 }
 
 // hasPods reports whether a ReplicaSet has non-terminal pods, terminating ones included.

@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/api/trial"
 	"github.com/troupe-sh/troupe/internal/shorten"
+	siblings "github.com/troupe-sh/troupe/internal/workload"
 )
 
 const (
@@ -108,7 +109,8 @@ func (s *state) overdue(pass *reconcilePass) (time.Duration, bool) {
 	// while no progress is expected, as when a partition or the OnDelete strategy holds the rollout back.
 	ready := countReady(pass.updatedPods)
 	asleep := pass.GetAnnotations()[sleep.SinceAnnotation] != ""
-	if pass.heldByStrategy || asleep || pass.desired == 0 || pass.complete() {
+	held := pass.heldByStrategy || asleep || pass.waitsForOldPods()
+	if held || pass.desired == 0 || pass.complete() {
 		s.progress = progress{}
 		return 0, false
 	}
@@ -118,6 +120,14 @@ func (s *state) overdue(pass *reconcilePass) (time.Duration, bool) {
 	deadline := rollouts.Deadline(pass.Object)
 	timeRemains := pass.requeueIfBefore(s.progress.since.Add(deadline))
 	return deadline, !timeRemains
+}
+
+// waitsForOldPods reports whether only terminating pods hold up the rollout.
+func (s *reconcilePass) waitsForOldPods() bool {
+	for _, old := range s.terminatingPods {
+		s.requeueIfBefore(old.DeletionTimestamp.Time) // the end of its grace period
+	}
+	return siblings.RolloutWaits(s.updatedPods, s.terminatingPods, s.now)
 }
 
 // timedOut returns the condition that reports an exceeded progress deadline, or nil.

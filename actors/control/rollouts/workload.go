@@ -37,8 +37,9 @@ type workload struct {
 	heldByStrategy     bool // a partition or the OnDelete strategy holds the rollout back on purpose
 	desired, available int
 
-	pods        []*corev1.Pod // without terminating and finished pods
-	updatedPods []*corev1.Pod // the pods that have the current template
+	pods            []*corev1.Pod // without terminating and finished pods
+	updatedPods     []*corev1.Pod // the pods that have the current template
+	terminatingPods []*corev1.Pod
 
 	revisionLabel string // the pod label that names a revision
 	revision      string // the current template's value of revisionLabel; empty before its controller has created one
@@ -122,7 +123,11 @@ func (w *workload) addRevision(label string, r *appsv1.ControllerRevision) {
 
 func (w *workload) addPods(hub *journal.State, owner api.Object) {
 	for _, pod := range owned[*corev1.Pod](hub, owner) {
-		if pod.DeletionTimestamp == nil && !api.Ended(pod.Status.Phase) {
+		switch {
+		case api.Ended(pod.Status.Phase):
+		case pod.DeletionTimestamp != nil:
+			w.terminatingPods = append(w.terminatingPods, pod)
+		default:
 			w.pods = append(w.pods, pod)
 		}
 	}
