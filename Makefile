@@ -31,7 +31,7 @@ TOOL := $(GO) tool -modfile=tools/go.mod
 
 # command:package pairs, and those whose command is not there.
 RUN_NEEDS  := containerd:containerd runc:runc nft:nftables ip:iproute2 mkfs.ext4:e2fsprogs
-TEST_NEEDS := $(RUN_NEEDS) busybox:busybox-static gcc:gcc nsenter:util-linux unshare:util-linux dig:bind9-dnsutils musl-gcc:musl-tools chromium:chromium certutil:libnss3-tools curl:curl wget:wget minisign:minisign jq:jq \
+TEST_NEEDS := $(RUN_NEEDS) busybox:busybox-static gcc:gcc nsenter:util-linux unshare:util-linux dig:bind9-dnsutils musl-gcc:musl-tools chromium:chromium certutil:libnss3-tools curl:curl wget:wget minisign:minisign jq:jq sqlite3:sqlite3 \
 	iptables:iptables ufw:ufw dbus-daemon:dbus systemctl:systemd ps:procps mkfs.btrfs:btrfs-progs mkfs.xfs:xfsprogs /usr/lib/cni/bridge:containernetworking-plugins
 found   = $(if $(filter /%,$(1)),$(wildcard $(1)),$(shell PATH="$$PATH:/usr/sbin:/sbin"; command -v $(1)))
 missing = $(sort $(foreach n,$(1),$(if $(call found,$(firstword $(subst :, ,$(n)))),,$(lastword $(subst :, ,$(n))))))

@@ -24,7 +24,7 @@ import (
 //     deletion begins, while a database still writes until it exits.
 //
 // A running sibling is no obstacle, because a rolling update stops it only when the new pod is ready. A terminating
-// sibling is none either if a ready one writes to the volume too, or if the new pod has opted out.
+// sibling is none either if it only reads the volume, if a ready one writes to it too, or if the new pod has opted out.
 //
 // The node's replica applies changes in the journal's order. However late it learns of a replacement, it has the
 // deletion that caused it. The wait does not end at the deletion's deadline, but when the old pod's volumes are
@@ -56,13 +56,13 @@ func (s *Storage) awaitUsers(ctx context.Context, p *corev1.Pod, v corev1.Volume
 
 // checkUsers returns an error if p must wait for one of the users of its volume v.
 func (s *Storage) checkUsers(p *corev1.Pod, v corev1.Volume, g grant, users []types.UID) error {
-	shared := !g.exclusive && (!workload.WaitsForMounts(p) || s.hasReadyWriter(p, v, users))
+	shared := !workload.WaitsForMounts(p) || s.hasReadyWriter(p, v, users)
 	for _, uid := range users {
 		if uid == p.UID {
 			continue
 		}
 		if sibling := s.sibling(p, uid); sibling != nil && sibling.DeletionTimestamp != nil {
-			if shared {
+			if harmless := shared || !mayWrite(sibling, p, v); harmless && !g.exclusive {
 				continue
 			}
 			return fmt.Errorf("pod %s is terminating and still uses the volume: %w", sibling.Name, workload.ErrPredecessorStopping)
@@ -72,6 +72,12 @@ func (s *Storage) checkUsers(p *corev1.Pod, v corev1.Volume, g grant, users []ty
 		}
 	}
 	return nil
+}
+
+// mayWrite reports whether sibling, which uses p's volume v, can write to it.
+func mayWrite(sibling, p *corev1.Pod, v corev1.Volume) bool {
+	_, devices := mountsAndDevices(p, v)
+	return len(devices) > 0 || workload.CanWrite(sibling, v)
 }
 
 // hasReadyWriter reports whether one of users is a ready sibling of p that writes to v.

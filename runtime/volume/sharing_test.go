@@ -20,10 +20,18 @@ import (
 	"github.com/troupe-sh/troupe/runtime/volume/external"
 )
 
+func volumeOf(claim string) corev1.Volume {
+	return corev1.Volume{Name: "data", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}}
+}
+
+// deploymentPod returns a pod that writes to the PVC "data".
 func deploymentPod(name, deployment, hash string) *corev1.Pod {
 	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{
 		Name: name, UID: types.UID(name), Labels: map[string]string{appsv1.DefaultDeploymentUniqueLabelKey: hash},
 		OwnerReferences: []metav1.OwnerReference{{Kind: "ReplicaSet", Name: deployment + "-" + hash, Controller: new(true)}},
+	}, Spec: corev1.PodSpec{
+		Volumes:    []corev1.Volume{volumeOf("data")},
+		Containers: []corev1.Container{{VolumeMounts: []corev1.VolumeMount{{Name: "data"}}}},
 	}}
 }
 
@@ -35,6 +43,8 @@ func TestANewPodWaitsForItsPredecessor(t *testing.T) {
 	}
 	sibling := deploymentPod("old", "db", "v2")
 	earlier := deploymentPod("old", "db", "v1")
+	reader := terminating(sibling)
+	reader.Spec.Containers[0].VolumeMounts[0].ReadOnly = true
 	const waits = "pod old is terminating"
 	for _, c := range []struct {
 		name      string
@@ -48,6 +58,8 @@ func TestANewPodWaitsForItsPredecessor(t *testing.T) {
 		{name: "a terminating pod without a controller", user: terminating(&corev1.Pod{})},
 		{name: "a terminating sibling", user: terminating(sibling), want: waits},
 		{name: "an earlier revision's terminating pod", user: terminating(earlier), want: waits},
+		{name: "a terminating reader", user: reader},
+		{name: "a terminating reader with ReadWriteOncePod", user: reader, exclusive: true, want: waits},
 		{name: "a pod that was deleted by force", want: errBusy.Error()},
 		{name: "ReadWriteOncePod", user: sibling, exclusive: true, want: errBusy.Error()},
 	} {
@@ -56,7 +68,7 @@ func TestANewPodWaitsForItsPredecessor(t *testing.T) {
 				Counts: func(types.UID) bool { return c.user != nil },
 				Pod:    func(types.UID) *corev1.Pod { return c.user },
 			}
-			err := s.checkUsers(deploymentPod("new", "db", "v2"), corev1.Volume{}, grant{exclusive: c.exclusive}, []types.UID{"new", "old"})
+			err := s.checkUsers(deploymentPod("new", "db", "v2"), volumeOf("data"), grant{exclusive: c.exclusive}, []types.UID{"new", "old"})
 			switch {
 			case c.want == "" && err != nil:
 				t.Errorf("got %v, want the pods to share the volume", err)
@@ -70,11 +82,9 @@ func TestANewPodWaitsForItsPredecessor(t *testing.T) {
 }
 
 func TestAReplacementDoesNotWaitForASharedVolume(t *testing.T) {
-	data := corev1.Volume{Name: "data", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}
+	data := volumeOf("data")
 	writer := func(name string) *corev1.Pod {
 		p := deploymentPod(name, "web", "v1")
-		p.Spec.Volumes = []corev1.Volume{data}
-		p.Spec.Containers = []corev1.Container{{VolumeMounts: []corev1.VolumeMount{{Name: "data"}}}}
 		p.Status = corev1.PodStatus{Phase: corev1.PodRunning, Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}}
 		return p
 	}
@@ -106,6 +116,17 @@ func TestAReplacementDoesNotWaitForASharedVolume(t *testing.T) {
 	}
 }
 
+func TestAReplacementWaitsForABlockDevice(t *testing.T) {
+	old, replacement := deploymentPod("old", "db", "v1"), deploymentPod("new", "db", "v1")
+	old.DeletionTimestamp = new(metav1.Unix(1, 0))
+	old.Spec.Containers = []corev1.Container{{VolumeDevices: []corev1.VolumeDevice{{Name: "data"}}}}
+	replacement.Spec = old.Spec
+	s := &Storage{Pod: func(types.UID) *corev1.Pod { return old }}
+	if err := s.checkUsers(replacement, volumeOf("data"), grant{}, []types.UID{"old"}); !errors.Is(err, workload.ErrPredecessorStopping) {
+		t.Errorf("got %v, want ErrPredecessorStopping", err)
+	}
+}
+
 // mountedBy returns external volumes whose mounter has a record of p.
 func mountedBy(t *testing.T, p *corev1.Pod) *external.Volumes {
 	dir := t.TempDir()
@@ -121,9 +142,6 @@ func TestAReplacementWaitsForAStaticVolumeOfItsNode(t *testing.T) {
 	local := corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{}}
 	hostPath := corev1.PersistentVolumeSource{HostPath: &corev1.HostPathVolumeSource{}}
 	nfs := corev1.PersistentVolumeSource{NFS: &corev1.NFSVolumeSource{}}
-	volumeOf := func(claim string) corev1.Volume {
-		return corev1.Volume{VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}}
-	}
 	for _, c := range []struct {
 		name             string
 		source           corev1.PersistentVolumeSource

@@ -42,6 +42,9 @@ func (w *workers) replaceAll(ctx actor.Context, all []change) {
 func (w *workers) podChanged(ctx actor.Context, c change) {
 	w.update(ctx, c, false)
 	w.recheckSuspended(ctx, c.Pod.UID)
+	if len(w.predecessors) > 0 && len(writableHostMounts(c.Pod)) > 0 {
+		w.startPostponed(ctx) // the pod may have become a ready sibling
+	}
 }
 
 // update applies a change to one pod. If listed is true, the pod comes from a full list, and so replaces

@@ -83,6 +83,30 @@ func TestAReplacementWaitsOnlyForHostPathsWithData(t *testing.T) {
 	}
 }
 
+func TestTheWaitForADirectoryEndsWhenASiblingBecomesReady(t *testing.T) {
+	replica := func(name string) *corev1.Pod {
+		p := database(name)
+		p.Spec.Volumes[0].HostPath.Path = "/srv/uploads"
+		return p
+	}
+	old, sibling := replica("old"), replica("sibling")
+	old.DeletionTimestamp = new(metav1.Unix(60, 0))
+	run(t, nodeWithCPUs("1"), []*corev1.Pod{old, sibling}, func(n *testNode) {
+		n.finishListing()
+		n.change(feed.Change{Pod: replica("new")})
+		n.hello("new", 1)
+		n.finishListing()
+		n.expectNothing("new", "while its sibling is not ready")
+
+		ready := sibling.DeepCopy()
+		ready.ResourceVersion = "100"
+		ready.Status = corev1.PodStatus{Phase: corev1.PodRunning, Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}}
+		n.change(feed.Change{Pod: ready})
+		n.finishListing()
+		expectOne[pod.Keep](n, "new")
+	})
+}
+
 // takeEvents returns the message of each Event in the next commit, once per occurrence.
 func (n *testNode) takeEvents() (messages []string) {
 	n.Advance(time.Second)

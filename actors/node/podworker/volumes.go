@@ -9,6 +9,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -102,12 +103,19 @@ func (s *state) volumesMounted(m pod.Mounted, now time.Time) []effect {
 		s.volumes.mounted = true
 	}
 	for _, err := range unjoin(m.Err) {
-		effects = append(effects, recordEvent{corev1.EventTypeWarning, "FailedMount", err.Error()})
+		event := recordEvent{corev1.EventTypeWarning, "FailedMount", err.Error()}
+		if onlyAwaitsPredecessor(err) {
+			event = recordEvent{corev1.EventTypeNormal, catalog.PreviousPodStopping, describeMountError(err)}
+		}
+		effects = append(effects, event)
 	}
 	s.volumes.lastErr = m.Err
-	if m.Err == nil {
+	switch {
+	case m.Err == nil:
 		s.volumes.failures = 0
-	} else {
+	case onlyAwaitsPredecessor(m.Err): // a growing back-off would keep the app down after the old pod has stopped
+		s.volumes.failures = 1
+	default:
 		s.volumes.failures++
 	}
 	switch {

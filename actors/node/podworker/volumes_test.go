@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -130,5 +131,18 @@ func TestWaitingForAPredecessorsVolumeIsNoFailure(t *testing.T) {
 	s.volumes.lastErr = errors.Join(inUse, errors.New("no such device"))
 	if r := s.reason(); r.Code != catalog.FailedMount {
 		t.Errorf("with another volume's failure: got %v, want FailedMount", r)
+	}
+}
+
+func TestWaitingForAPredecessorsVolumeRaisesNoBackOff(t *testing.T) {
+	p := twoContainers()
+	s := state{pod: p, lastStatus: &p.Status, phase: preparing, children: map[string]*child{}}
+	inUse := errors.Join(fmt.Errorf("pod old is terminating: %w", workload.ErrPredecessorStopping))
+	for attempt := range 10 {
+		s.mount()
+		got := formatEffects(s.volumesMounted(pod.Mounted{UID: "u1", Err: inUse}, noon))
+		if want := "PreviousPodStopping, wait 1s mountRetry"; !strings.HasPrefix(got, want) {
+			t.Fatalf("attempt %d: got %q, want %q", attempt, got, want)
+		}
 	}
 }
