@@ -84,7 +84,8 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	deps := actors.NodeDeps{
 		Feed: feed.FromHub(c.Replica.Hub(), s.Name), Lease: c.Cluster.Lease(c.Runtime.Keeper), Clocks: member.Clocks{Cluster: c.Cluster},
 		Inspect: n.hostHealth(), Health: n.memberHealth(),
-		Probes: probe.NewWithKeeper(c.Runtime.Containers, keeper.Process(s.RunDir).Ping), Devices: c.Runtime.Devices.Offers,
+		Probes:  probe.NewWithKeeper(c.Runtime.Containers, keeper.Process(s.RunDir).Ping).WithOutputCheck(c.Runtime.Keeper.OutputBlocked),
+		Devices: c.Runtime.Devices.Offers,
 		Disk:    archivingDisk{poddir.New(s.DataDir, log), c.Runtime.DeletedLogs, log},
 		Layers:  c.Runtime.Containers,
 		Stat:    os.Stat,

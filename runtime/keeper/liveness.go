@@ -21,6 +21,13 @@ func Process(runDir string) hang.Process {
 	return hang.Process{Name: "troupe-keeper", Ping: ping, PID: hang.ListenerOf(Socket(runDir))}
 }
 
+// OutputBlocked reports whether a container waits for the disk to take its output, or just did. It returns false if
+// the keeper does not respond.
+func (c *Client) OutputBlocked(ctx context.Context, id string) bool {
+	response, err := requestOnce(ctx, c.cfg.RunDir, Request{Op: OpPing, ContainerID: id})
+	return err == nil && response.Blocked
+}
+
 // HoldOutput opens the FIFOs in the keeper's saved state, so that the keeper can be killed before there is a
 // [Client]. The unread output of a container that has exited would otherwise be lost.
 func HoldOutput(runDir string) (fds []int) {

@@ -111,7 +111,7 @@ type Op string
 
 // The operations. A name before a colon is the Request field that the operation uses.
 const (
-	OpPing   Op = "ping"
+	OpPing   Op = "ping"   // ContainerID, optional: report whether it is blocked
 	OpFollow Op = "follow" // Log: start collecting output
 	OpDrain  Op = "drain"  // ContainerID: respond once all its output is in the log
 	OpForget Op = "forget" // ContainerID: drain, then stop collecting
@@ -144,6 +144,7 @@ type Response struct {
 	Logs    []Log    `json:"logs,omitempty"`    // sorted by ContainerID
 	Sockets []string `json:"sockets,omitempty"` // as in a request
 	Loss    string   `json:"loss,omitempty"`    // for OpDetach: the output that could not be logged since OpAttach
+	Blocked bool     `json:"blocked,omitempty"` // for OpPing: the container waits for the disk to take its output, or just did
 }
 
 // BootClock returns CLOCK_BOOTTIME in nanoseconds. All processes on the host share this clock, it cannot be

@@ -18,6 +18,8 @@ const keeperTimeout = 2 * time.Second
 
 var errKeeperUnresponsive = fmt.Errorf("%w: the probe timed out while troupe-keeper, which collects the container's output, did not respond", container.ErrGone)
 
+var errOutputBlocked = fmt.Errorf("%w: the probe failed while the container's output was waiting for the node's disk", container.ErrGone)
+
 // NewWithKeeper is like [New], but a liveness or startup probe that times out has no result if pingKeeper then
 // fails. The keeper is the process that collects logs, so an app blocks on its output while the keeper hangs.
 func NewWithKeeper(r container.Runtime, pingKeeper func(context.Context) error) *Prober {
@@ -26,11 +28,33 @@ func NewWithKeeper(r container.Runtime, pingKeeper func(context.Context) error) 
 	return p
 }
 
+// WithOutputCheck returns a Prober whose failed liveness and startup probes have no result if blocked then reports
+// that the container waits for the disk to take its output.
+func (p *Prober) WithOutputCheck(blocked func(ctx context.Context, id string) bool) *Prober {
+	checking := *p
+	checking.outputBlocked = &blocked
+	return &checking
+}
+
+func canRestart(t pod.Target, spec *corev1.Probe) bool {
+	return spec == t.Container.LivenessProbe || spec == t.Container.StartupProbe
+}
+
+// blockedByDisk reports whether a is a failure that could restart a container whose output is blocked. Any failure
+// counts, because a command such as curl reports its own timeout with an exit code.
+func (p *Prober) blockedByDisk(ctx context.Context, t pod.Target, spec *corev1.Probe, a pod.Answer) bool {
+	if p.outputBlocked == nil || !canRestart(t, spec) || a.Outcome != pod.Failed {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, keeperTimeout)
+	defer cancel()
+	return (*p.outputBlocked)(ctx, t.ID)
+}
+
 // blockedByKeeper reports whether a is a timeout that could restart the container, and that a hung keeper explains.
 // A hung shim blocks output too, but only the container's restart ends that.
 func (p *Prober) blockedByKeeper(ctx context.Context, t pod.Target, spec *corev1.Probe, a pod.Answer) bool {
-	canRestart := spec == t.Container.LivenessProbe || spec == t.Container.StartupProbe
-	if p.pingKeeper == nil || !canRestart || !timedOut(a) {
+	if p.pingKeeper == nil || !canRestart(t, spec) || !timedOut(a) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, keeperTimeout)

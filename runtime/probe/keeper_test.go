@@ -85,3 +85,21 @@ func TestClosedGRPCPortCountsWhileTheKeeperHangs(t *testing.T) {
 		}
 	}
 }
+
+func TestFailureRestartsNoContainerWhoseOutputIsBlocked(t *testing.T) {
+	to := target(nil)
+	spec := corev1.Probe{ProbeHandler: corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt32(80)}}}
+	to.Container.LivenessProbe, to.Container.StartupProbe, to.Container.ReadinessProbe = spec.DeepCopy(), spec.DeepCopy(), spec.DeepCopy()
+	for _, blocked := range []string{to.ID, "another"} {
+		p := New(nil).WithOutputCheck(func(_ context.Context, id string) bool { return id == blocked })
+		p.tcp = failingTCP("any failure")
+		for _, kind := range []pod.ProbeKind{pod.Liveness, pod.Startup, pod.Readiness} {
+			a := p.Probe(t.Context(), to, pod.ProbeOf(to.Container, kind))
+			if blocked != to.ID || kind == pod.Readiness {
+				expect(t, string(kind), a, pod.Failed, "")
+			} else if !errors.Is(a.Err, container.ErrGone) {
+				t.Errorf("%s: %+v, want no result", kind, a)
+			}
+		}
+	}
+}

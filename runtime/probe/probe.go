@@ -31,8 +31,7 @@ import (
 // tries is the number of attempts for a probe that returns an error instead of a result.
 const tries = 3
 
-// runtimeAllowance is the time that the runtime gets to start an exec probe and deliver its result, in addition to
-// the probe's timeout.
+// runtimeAllowance is the time that the runtime gets to start an exec probe, in addition to the probe's timeout.
 const runtimeAllowance = 10 * time.Second
 
 // Prober runs probes and hooks. Create it with [New].
@@ -43,7 +42,8 @@ type Prober struct {
 	grpc    grpcprobe.Prober
 	exec    execprobe.Prober
 
-	pingKeeper *func(context.Context) error // optional; the pointer keeps Prober comparable
+	pingKeeper    *func(context.Context) error               // optional; the pointer keeps Prober comparable
+	outputBlocked *func(ctx context.Context, id string) bool // likewise
 }
 
 // New returns a Prober that runs commands through r.
@@ -65,6 +65,9 @@ func (p *Prober) Probe(ctx context.Context, t pod.Target, spec *corev1.Probe) po
 		if err == nil || stalled || ctx.Err() != nil {
 			break
 		}
+	}
+	if p.blockedByDisk(ctx, t, spec, a) {
+		return pod.Answer{Outcome: pod.Outcome(kubeprobe.Unknown), Err: errOutputBlocked}
 	}
 	if p.blockedByKeeper(ctx, t, spec, a) {
 		return pod.Answer{Outcome: pod.Outcome(kubeprobe.Unknown), Err: errKeeperUnresponsive}

@@ -54,6 +54,8 @@ func (c *container) clientIsBehind() bool {
 	if c.attached == 0 {
 		return false
 	}
+	stop := c.watchStall(noProgress)
+	defer stop()
 	old, _ := c.file.rotated() // without the list, rotate deletes nothing either
 	atFileLimit := len(old) > 0 && len(old)+1 >= c.file.maxFiles
 	return atFileLimit && isLocked(old[0])

@@ -25,7 +25,7 @@ type container struct {
 	spec      keeper.Log
 	statePath string // path of its state files, without the extension
 	log       *slog.Logger
-	buffers   bufferPool
+	disk      *logDisk
 
 	mu        sync.Mutex // guards what follows, and the position in each stream's journal
 	file      *logFile
@@ -46,6 +46,9 @@ type stream struct {
 	raw     syscall.RawConn
 	journal *journal
 	done    chan struct{} // closed when run has returned
+
+	enlarged atomic.Bool  // the FIFO has grown to stallBufferSize
+	dropped  atomic.Int64 // bytes dropped from the FIFO during a stall, and not yet reported
 
 	mu         sync.Mutex
 	stop       bool
@@ -70,10 +73,10 @@ func newBufferPool(n int) bufferPool {
 }
 
 // follow opens a container's FIFOs and log and starts copying. It resumes from an earlier keeper's state.
-func follow(spec keeper.Log, state string, pool bufferPool, log *slog.Logger) (*container, error) {
+func follow(spec keeper.Log, state string, disk *logDisk, log *slog.Logger) (*container, error) {
 	spec.MaxSize = cmp.Or(spec.MaxSize, keeper.DefaultMaxSize)
 	spec.MaxFiles = cmp.Or(spec.MaxFiles, keeper.DefaultMaxFiles)
-	c := &container{spec: spec, statePath: state, buffers: pool, log: log.With("container", spec.ContainerID)}
+	c := &container{spec: spec, statePath: state, disk: disk, log: log.With("container", spec.ContainerID)}
 	if err := c.open(); err != nil {
 		c.close()
 		return nil, fmt.Errorf("collect the output of container %s: %w", spec.ContainerID, err)
@@ -127,6 +130,7 @@ func openFIFO(path string) (*os.File, error) {
 }
 
 func (c *container) close() {
+	c.disk.blockedAt.Delete(c.spec.ContainerID)
 	for _, s := range c.streams {
 		s.fifo.Close()
 		if s.journal != nil {
@@ -148,6 +152,7 @@ func (c *container) halt() {
 	}
 	for _, s := range c.streams {
 		<-s.done
+		s.markGap()
 	}
 	c.close()
 }
@@ -184,6 +189,8 @@ func (c *container) forget() error {
 	}
 	for _, s := range c.streams {
 		<-s.done
+		s.markGap()
+		_ = s.raw.Control(s.flushBacklog) // the FIFO is still open
 		s.flush(flushAtEOF)
 	}
 	c.close()
@@ -242,12 +249,14 @@ func (s *stream) await(eofWaiters []chan<- struct{}) (moved int) {
 	// If the callback returns false, Read waits until the FIFO is readable and calls it again.
 	err := s.raw.Read(func(fd uintptr) bool {
 		for {
+			s.markGap()
 			n, err := s.journal.fill(int(fd))
 			switch {
 			case n > 0:
 				moved = int(n)
 				return true
 			case err == unix.EAGAIN:
+				s.shrink(fd)
 				s.compactIdle()
 				return false
 			case err != nil:
@@ -287,10 +296,10 @@ func (s *stream) flush(m flushMode) {
 	if s.journal.pending() == 0 {
 		return
 	}
-	b := <-s.c.buffers
-	defer func() { s.c.buffers <- b }()
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
+	b := s.c.takeBuffers()
+	defer func() { s.c.disk.buffers <- b }()
 	if s.c.attached > 0 {
 		m = flushAttached
 	}
@@ -329,6 +338,9 @@ func (s *stream) compactIdle() {
 // write appends text, the entries for the next used bytes of s, to the log. On failure it drops them and
 // reports the loss in a later entry, because a full disk must not block a container. The caller holds c.mu.
 func (c *container) write(s *stream, now time.Time, text []byte, used int64) {
+	stop := c.watchStall(noProgress)
+	defer stop()
+	defer c.disk.writes.Add(1)
 	if c.lostBytes > 0 {
 		notice, _ := appendEntries(nil, now, "stderr",
 			fmt.Appendf(nil, "troupe-keeper: %d bytes of output lost: %v\n", c.lostBytes, c.lossCause), flushAtEOF)

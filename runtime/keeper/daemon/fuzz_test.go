@@ -30,7 +30,7 @@ func FuzzRequests(f *testing.F) {
 			}
 		}
 		s := &server{
-			dir: t.TempDir(), log: slog.New(slog.DiscardHandler), buffers: newBufferPool(1), stop: func() {}, containers: map[string]*container{},
+			dir: t.TempDir(), log: slog.New(slog.DiscardHandler), disk: &logDisk{buffers: newBufferPool(1)}, stop: func() {}, containers: map[string]*container{},
 			sockets: &sockets{}, guard: newGuard(slog.New(slog.DiscardHandler), func() {}),
 		}
 		client, served := pair(t)

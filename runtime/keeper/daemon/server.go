@@ -49,7 +49,7 @@ type Config struct {
 type server struct {
 	dir     string // state files
 	log     *slog.Logger
-	buffers bufferPool
+	disk    *logDisk
 	guard   *guard   // restarts the agent
 	sockets *sockets // the agent's listening sockets
 	lease   *lease   // kills at-most-once containers when the node's lease expires
@@ -76,7 +76,7 @@ func Run(ctx context.Context, c Config) error {
 	defer stop()
 	held := &sockets{}
 	s := &server{
-		dir: dir, log: c.Log, buffers: newBufferPool(2 * runtime.GOMAXPROCS(0)), guard: newGuard(c.Log, held.drop), sockets: held, stop: stop,
+		dir: dir, log: c.Log, disk: &logDisk{buffers: newBufferPool(2 * runtime.GOMAXPROCS(0))}, guard: newGuard(c.Log, held.drop), sockets: held, stop: stop,
 		containers: map[string]*container{},
 	}
 	if s.lease, err = openLease(c.RunDir, c.Log); err != nil {
@@ -190,7 +190,7 @@ func (s *server) resumeOne(id string) error {
 		}
 		return errors.Join(removed, removeState(state))
 	}
-	c, err := follow(spec, state, s.buffers, s.log)
+	c, err := follow(spec, state, s.disk, s.log)
 	if err != nil {
 		return err
 	}
@@ -233,6 +233,8 @@ func (s *server) serve(ctx context.Context, conn *receiver) {
 			if err == nil {
 				s.guard.log.Info("holding the agent's listening sockets", "names", request.Sockets)
 			}
+		case request.Op == keeper.OpPing:
+			response.Blocked = s.disk.blocks(request.ContainerID)
 		case request.Op == keeper.OpTake:
 			response.Sockets, toSend = s.sockets.take()
 		default:
@@ -267,7 +269,7 @@ func (s *server) serve(ctx context.Context, conn *receiver) {
 
 func (s *server) handle(ctx context.Context, request keeper.Request) ([]keeper.Log, error) {
 	switch request.Op {
-	case keeper.OpPing, keeper.OpStop:
+	case keeper.OpStop:
 		return nil, nil
 	case keeper.OpFollow:
 		if request.Log == nil {
@@ -335,7 +337,7 @@ func (s *server) follow(spec keeper.Log) error {
 		}
 		return fmt.Errorf("the output of container %s is already being collected, from %v to %s", spec.ContainerID, c.spec.FIFOs(), c.spec.Path)
 	}
-	c, err := follow(spec, filepath.Join(s.dir, spec.ContainerID), s.buffers, s.log)
+	c, err := follow(spec, filepath.Join(s.dir, spec.ContainerID), s.disk, s.log)
 	if err != nil {
 		return err
 	}

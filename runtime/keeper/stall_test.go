@@ -1,0 +1,96 @@
+//go:build integration && long
+
+package keeper_test
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/troupe-sh/troupe/internal/must"
+)
+
+// freezableDisk mounts a new file system at dir.
+func freezableDisk(t *testing.T, dir string) (freeze, thaw func()) {
+	run := func(program string, args ...string) {
+		if out, err := exec.Command(program, args...).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v: %s", program, err, out)
+		}
+	}
+	must.Succeed(t, os.Mkdir(dir, 0o755))
+	run("mkfs.ext4", "-q", dir+".img", "64M")
+	run("mount", "-o", "loop", dir+".img", dir)
+	t.Cleanup(func() { run("umount", dir) })
+	return func() { run("fsfreeze", "-f", dir) }, sync.OnceFunc(func() { run("fsfreeze", "-u", dir) })
+}
+
+func TestAFrozenDisk(t *testing.T) {
+	t.Setenv("GOMAXPROCS", "1") // the keeper then has two write buffers, for which the third container waits
+	ids := []string{"c0", "c1", "c2"}
+	var sent []byte
+	for i := range 30_000 {
+		sent = fmt.Appendf(sent, "%-99d\n", i)
+	}
+	for name, keeperHangs := range map[string]bool{"leaves one marked gap": false, "loses nothing while the keeper hangs": true} {
+		t.Run(name, func(t *testing.T) {
+			dir := runDir(t)
+			freeze, thaw := freezableDisk(t, filepath.Join(dir, "logs"))
+			c := startKeeper(t, config(dir, discardLog()))
+			for _, id := range ids {
+				must.Succeed(t, c.Follow(t.Context(), logOf(dir, id)))
+			}
+			freeze()
+			defer thaw()
+			var apps sync.WaitGroup
+			for _, id := range ids {
+				out := openShim(t, logOf(dir, id).Stdout)
+				must.Succeed(t, out.w.SetWriteDeadline(time.Now().Add(2*time.Minute)))
+				apps.Go(func() {
+					defer out.close()
+					if err := out.write(1, sent, nil); err != nil {
+						t.Error(err)
+					}
+				})
+				must.Eventually(t, time.Minute, id+" is blocked", func() bool { return c.OutputBlocked(t.Context(), id) })
+			}
+			if keeperHangs {
+				pid := must.Get(keeperPID(dir))(t)
+				must.Succeed(t, syscall.Kill(pid, syscall.SIGSTOP))
+				thaw()
+				time.Sleep(16 * time.Second) // the fault's duration
+				must.Succeed(t, syscall.Kill(pid, syscall.SIGCONT))
+			}
+			apps.Wait()
+			thaw()
+			for _, id := range ids {
+				must.Succeed(t, c.Forget(t.Context(), id))
+				if lost := checkGap(t, logOf(dir, id).Path, sent); (lost == 0) != keeperHangs {
+					t.Errorf("%s has lost %d bytes", id, lost)
+				}
+			}
+		})
+	}
+}
+
+// checkGap checks that a log lacks at most one run of whole lines, and reports exactly that many bytes.
+func checkGap(t *testing.T, path string, sent []byte) (lost int) {
+	_, _ = fmt.Sscanf(string(logged(t, path, "stderr")), "troupe-keeper: %d bytes of output lost", &lost) // there may be no gap
+	got := logged(t, path, "stdout")
+	gap := 0
+	for line := range bytes.Lines(got) {
+		if !bytes.HasPrefix(sent[gap:], line) {
+			break
+		}
+		gap += len(line)
+	}
+	if !bytes.Equal(got[gap:], sent[gap+lost:]) || lost > 0 && sent[gap+lost-1] != '\n' {
+		t.Errorf("%s has %d of %d bytes, and reports %d as lost; after the gap: %.200q", path, len(got), len(sent), lost, got[gap:])
+	}
+	return lost
+}
