@@ -19,8 +19,13 @@ import (
 )
 
 // Exec implements [container.Runtime].
-func (r *Runtime) Exec(ctx context.Context, id string, e container.ExecSpec) (int, error) {
-	code, err := r.exec(r.withNamespace(ctx), id, e)
+func (r *Runtime) Exec(ctx context.Context, id string, e container.ExecSpec) (code int, err error) {
+	isProbe := e.Timeout > 0 && len(e.Command) > 0 && e.Stdin == nil && !e.TTY
+	if cached := r.cache.get(id); isProbe && cached != nil {
+		code, err = r.probe(r.withNamespace(ctx), id, cached, e)
+	} else {
+		code, err = r.exec(r.withNamespace(ctx), id, e)
+	}
 	// The caller's deadline limits the command only if that has no timeout of its own.
 	commandTimedOut := errors.Is(err, errExecTimedOut) || e.Timeout == 0 && deadlineReached(ctx)
 	if errors.Is(err, context.DeadlineExceeded) && !commandTimedOut && !errors.Is(err, container.ErrGone) {

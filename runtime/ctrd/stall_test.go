@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/ctrd"
 )
 
 // onOutput is a writer that calls a function, and discards the data.
@@ -25,6 +26,7 @@ func (f onOutput) Write(p []byte) (int, error) {
 // containerd or the shim is stopped as soon as a command prints, so the stall begins in the middle of an exec.
 func TestAStallIsNotChargedToAnExec(t *testing.T) {
 	m := newTestNode(t)
+	m.restart(t, func(c *ctrd.Config) { c.ShimPath = "" }) // only with containerd's shim do probes pass through both
 	m.sandbox(t, sandboxSpec("p1"))
 	m.start(t, m.spec("p1", "c1", "sleep 1000"))
 	containerd, err := daemon()

@@ -36,14 +36,19 @@ type config struct {
 type namespace struct{ Type, Path string }
 
 func (b bundle) config() (c config, err error) {
+	err = b.readSpec(&c)
+	return c, err
+}
+
+func (b bundle) readSpec(into any) error {
 	text, err := os.ReadFile(b.file("config.json"))
 	if err == nil {
-		err = json.Unmarshal(text, &c)
+		err = json.Unmarshal(text, into)
 	}
 	if err != nil {
-		return c, fmt.Errorf("read the container's OCI spec: %w", err)
+		return fmt.Errorf("read the container's OCI spec: %w", err)
 	}
-	return c, nil
+	return nil
 }
 
 // hasOwnPIDNamespace reports whether the container has its own PID namespace, so that all its processes exit with the

@@ -162,6 +162,21 @@ func (c *children) killGroup(leader *child) error {
 	return unix.Kill(leader.pid, unix.SIGKILL)
 }
 
+// killAndReapAll kills all children and the process groups that they lead, and waits until none is left.
+func (c *children) killAndReapAll() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for {
+		for _, pid := range childrenOf(os.Getpid()) {
+			_ = unix.Kill(-pid, unix.SIGKILL) // fails if the child leads no group
+			_ = unix.Kill(pid, unix.SIGKILL)
+		}
+		if _, err := unix.Wait4(-1, nil, 0, nil); errors.Is(err, unix.ECHILD) {
+			return
+		}
+	}
+}
+
 // signal fails with ESRCH when the child has ended.
 func (c *children) signal(to *child, s unix.Signal) error {
 	c.mu.Lock()

@@ -137,8 +137,8 @@ func (p *process) setExit(e exit) {
 	})
 }
 
-// reportExit is setExit plus an event for a main process. Exec processes get no event, because probes create
-// many.
+// reportExit is setExit plus an event for a main process. Exec processes get no event, because their callers
+// wait for them.
 func (p *process) reportExit(e exit) {
 	if p.execID == "" {
 		p.events.send("/tasks/exit", &events.TaskExit{

@@ -19,6 +19,8 @@ import (
 	"github.com/containerd/containerd/api/types"
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/troupe-sh/troupe/runtime/internal/shimprobe"
 )
 
 // invocation holds the parameters with which containerd ran the shim.
@@ -35,12 +37,16 @@ type invocation struct {
 const ttrpcAddressEnv = "TTRPC_ADDRESS"
 
 // Run performs the action that containerd requests with args and standard input, and writes the response to out.
+// The agent has one action of its own, which runs an exec probe.
 func Run(args []string, out io.Writer) error {
 	unix.Umask(0o022) // the processes that runc executes in a container inherit it
 	return run(args, os.Stdin, out)
 }
 
 func run(args []string, in io.Reader, out io.Writer) error {
+	if len(args) == 1 && args[0] == shimprobe.Action {
+		return serveProbe(in)
+	}
 	c := invocation{ttrpcAddress: os.Getenv(ttrpcAddressEnv)}
 	flags := flag.NewFlagSet("shim", flag.ContinueOnError)
 	flags.SetOutput(io.Discard)

@@ -55,18 +55,25 @@ func (s streams) open(ctx context.Context) (_ *stdio, err error) {
 		if s.terminal {
 			continue
 		}
-		var pipe [2]int
-		if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {
-			return nil, fmt.Errorf("create a pipe: %w", err)
+		if err := files.openPipe(i); err != nil {
+			return nil, err
 		}
-		shimEnd, processEnd := pipe[0], pipe[1] // the shim reads, and the process writes
-		if i == unix.Stdin {
-			shimEnd, processEnd = processEnd, shimEnd
-		}
-		files.shimEnds[i] = pollable(shimEnd, "pipe")
-		files.processEnds[i] = os.NewFile(uintptr(processEnd), "pipe")
 	}
 	return files, nil
+}
+
+func (s *stdio) openPipe(i int) error {
+	var pipe [2]int
+	if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {
+		return fmt.Errorf("create a pipe: %w", err)
+	}
+	shimEnd, processEnd := pipe[0], pipe[1] // the shim reads, and the process writes
+	if i == unix.Stdin {
+		shimEnd, processEnd = processEnd, shimEnd
+	}
+	s.shimEnds[i] = pollable(shimEnd, "pipe")
+	s.processEnds[i] = os.NewFile(uintptr(processEnd), "pipe")
+	return nil
 }
 
 func (s *stdio) openFIFO(ctx context.Context, i int, path string) (err error) {

@@ -51,7 +51,7 @@ func (a *Agent) ownsProcess(argv []string) bool {
 			}
 			return arg == a.Dirs.Run || strings.HasPrefix(arg, a.Dirs.Run+"/")
 		})
-	case strings.HasPrefix(name, "containerd-shim-"):
+	case strings.HasPrefix(name, "containerd-shim-") && slices.Contains(argv, "-namespace"): // an exec probe has none, and ends by itself
 		return flagOf(argv, "-namespace") == a.Settings.ContainerdNamespace && flagOf(argv, "-address") == a.Settings.Containerd
 	}
 	return false

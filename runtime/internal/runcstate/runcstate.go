@@ -37,6 +37,9 @@ type Process struct {
 	PID      int // 0 if runc has recorded none
 	Threads  int
 	ExitCode uint32 // valid in the phase Exited
+
+	ParentPID int    // its shim
+	Bundle    string // the container's OCI bundle directory
 }
 
 // Read returns the main process of a container in a containerd namespace. A container that runc has deleted is
@@ -58,6 +61,7 @@ func read(dir string) Process {
 	var state struct {
 		PID       int    `json:"init_process_pid"`
 		StartTime uint64 `json:"init_process_start"`
+		Config    struct{ Labels []string }
 	}
 	if json.Unmarshal(text, &state) != nil || state.PID <= 0 {
 		return Process{}
@@ -66,12 +70,19 @@ func read(dir string) Process {
 	if errors.Is(err, fs.ErrNotExist) {
 		return Process{Phase: Reaped, PID: state.PID}
 	}
-	return parseStat(stat, state.PID, state.StartTime)
+	p := parseStat(stat, state.PID, state.StartTime)
+	for _, label := range state.Config.Labels { // runc appends its own label to the spec's annotations
+		if bundle, ok := strings.CutPrefix(label, "bundle="); ok {
+			p.Bundle = bundle
+		}
+	}
+	return p
 }
 
 // Fields of /proc/PID/stat, numbered as in proc(5).
 const (
 	fieldState     = 3 // the first after the name, which can contain anything
+	fieldParent    = 4
 	fieldFlags     = 9
 	fieldThreads   = 20
 	fieldStartTime = 22
@@ -96,7 +107,7 @@ func parseStat(stat []byte, pid int, startTime uint64) Process {
 	if number(fieldStartTime) != startTime { // the PID was reused
 		return Process{Phase: Reaped, PID: pid}
 	}
-	p := Process{Phase: Running, PID: pid, Threads: int(number(fieldThreads))}
+	p := Process{Phase: Running, PID: pid, ParentPID: int(number(fieldParent)), Threads: int(number(fieldThreads))}
 	// Process 1 of a PID namespace sleeps in its exit until the shim has reaped all exec processes. In the other
 	// states, an exiting process may not have set its exit code yet.
 	settled := fields[0] == "Z" || fields[0] == "S"
