@@ -81,6 +81,7 @@ var measures = []measure{
 	{"mixed workload", mixedWorkload},
 	{"memory of pods", podMemory},
 	{"machines", machines},
+	{"failover", failover},
 	{"upgrade", upgrade},
 	{"starvation", starvation},
 	{"floating addresses", floatingAddresses},
