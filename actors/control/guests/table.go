@@ -72,10 +72,8 @@ var workloads = []Guest{
 		Name: "daemonset", Why: "runs the pod of each DaemonSet on every eligible node", Kinds: []string{"daemonsets.apps"},
 		Account: "daemon-set-controller", Package: controllers + "daemon",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
-			// A witness is a server that only votes in Raft and runs no pods. withoutWitnesses hides those nodes,
-			// because a taint would not keep away the many DaemonSets that tolerate every taint.
 			c, err := daemon.NewDaemonSetsController(ctx, h.Informers.Apps().V1().DaemonSets(), h.Informers.Apps().V1().ControllerRevisions(),
-				h.Informers.Core().V1().Pods(), withoutWitnesses{h.Informers.Core().V1().Nodes()}, h.Client, flowcontrol.NewBackOff(time.Second, 15*time.Minute))
+				h.Informers.Core().V1().Pods(), daemonNodes{h.Informers.Core().V1().Nodes()}, h.Client, flowcontrol.NewBackOff(time.Second, 15*time.Minute))
 			return func(ctx context.Context) { c.Run(ctx, 2) }, err
 		},
 	},

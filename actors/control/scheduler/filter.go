@@ -11,6 +11,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/troupe-sh/troupe/api/fit"
+	"github.com/troupe-sh/troupe/api/nodecheck"
 )
 
 // maxFeasibleNodes ends the search for feasible nodes, because checking every node of a large cluster for
@@ -32,6 +33,7 @@ type cycleState struct {
 	volumes      *podVolumes       // nil without PVCs
 	iscsiVolumes []*corev1.ISCSIVolumeSource
 	locality     imageLocality
+	nodes        []*nodeInfo // all of the cluster
 }
 
 // blocker returns why the pod is unschedulable on every node, or "".
@@ -62,7 +64,7 @@ func (s *state) newCycleState(pod *corev1.Pod) *cycleState {
 	cycle := &cycleState{
 		pod: pod, demand: summary.demand, nodeAffinity: nodeaffinity.GetRequiredNodeAffinity(pod), podAffinity: s.podAffinityStateOf(pod),
 		hardSpread: s.constraintsOf(pod, corev1.DoNotSchedule), volumes: s.podVolumesOf(pod),
-		nonZero: summary.nonZero, iscsiVolumes: iscsiVolumesOf(pod), locality: s.imageLocalityOf(pod),
+		nonZero: summary.nonZero, iscsiVolumes: iscsiVolumesOf(pod), locality: s.imageLocalityOf(pod), nodes: s.sortedNodes,
 	}
 	cycle.core, cycle.coreOnly = coreRequestsOf(cycle.demand)
 	return cycle
@@ -191,7 +193,7 @@ func (failure filterFailure) String() string {
 // filter returns why the pod does not fit the node, or nil if it fits. It ignores nominated pods.
 func (ni *nodeInfo) filter(cycle *cycleState) (all []filterFailure) {
 	if !ni.unrestricted {
-		all = ni.filterTaints(cycle.pod)
+		all = ni.filterTaints(cycle)
 		if all != nil {
 			return all
 		}
@@ -230,7 +232,8 @@ func (ni *nodeInfo) filter(cycle *cycleState) (all []filterFailure) {
 const comparisonOperators = false
 
 // filterTaints checks that the pod tolerates the node's cordon and taints.
-func (ni *nodeInfo) filterTaints(pod *corev1.Pod) []filterFailure {
+func (ni *nodeInfo) filterTaints(cycle *cycleState) []filterFailure {
+	pod := cycle.pod
 	if ni.node.Spec.Unschedulable {
 		cordon := &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}
 		if !schedulingv1.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, cordon, comparisonOperators) {
@@ -240,6 +243,9 @@ func (ni *nodeInfo) filterTaints(pod *corev1.Pod) []filterFailure {
 	needsToleration := func(t *corev1.Taint) bool {
 		if t.Key == corev1.TaintNodeMemoryPressure && pod.Status.QOSClass != corev1.PodQOSBestEffort {
 			return false // the pod's requests are reserved for it
+		}
+		if nodecheck.PodNetwork.IsTaint(*t) {
+			return !cycle.sparedByNetworkTaint()
 		}
 		return blocksScheduling(t)
 	}

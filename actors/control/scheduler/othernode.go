@@ -50,6 +50,8 @@ func findOtherNode(hub *journal.Hub, pod *corev1.Pod) (node string, rejected map
 		}
 		if ni.node.Spec.Unschedulable || !nodecondition.IsReady(ni.node) {
 			rejected["node(s) were cordoned or not ready"]++
+		} else if ni.isCutOff() {
+			rejected["node(s) were cut off from the pod network"]++
 		} else if failures := s.filterWithNominated(ni, cycle); len(failures) > 0 {
 			rejected[failures[0].String()]++
 		} else {

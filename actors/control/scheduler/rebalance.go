@@ -37,7 +37,7 @@ func (p *plan) run() rebalance.Report {
 		if ni.node == nil {
 			continue
 		}
-		if p.policy.Receives(ni.node) {
+		if p.policy.Receives(ni.node) && !ni.isCutOff() { // even a hostNetwork pod would lose its Services there
 			p.targets = append(p.targets, ni)
 		}
 		p.findMovable(ni, report.Pinned)

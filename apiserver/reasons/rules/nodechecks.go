@@ -30,8 +30,12 @@ func failedChecks(_ view.View, n *corev1.Node) (found []rule.Finding) {
 }
 
 func effectOf(check nodecheck.Check, n *corev1.Node) string {
-	if check.HasTainted(n) {
-		return "the taint " + string(check) + " keeps new pods away until that is repaired"
+	if !check.HasTainted(n) {
+		return "the node is not tainted, because no other node accepts new pods"
 	}
-	return "the node is not tainted, because no other node accepts new pods"
+	effect := "the taint " + string(check) + " keeps new pods away until that is repaired"
+	if check == nodecheck.PodNetwork {
+		effect += ", except hostNetwork pods and pods that are tied to this node"
+	}
+	return effect
 }

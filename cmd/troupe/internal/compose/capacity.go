@@ -15,6 +15,8 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
 	"k8s.io/kubectl/pkg/util/qos"
+
+	"github.com/troupe-sh/troupe/api/nodecheck"
 )
 
 // capacity is what the cluster offers to the new pods of an update. Its checks take one pod at a time, and pass when in doubt.
@@ -115,12 +117,23 @@ func (c *capacity) isHarmless(taint corev1.Taint, node *corev1.Node, pod *corev1
 		return true
 	case corev1.TaintNodeMemoryPressure: // as in the scheduler
 		return qos.GetPodQOS(pod) != corev1.PodQOSBestEffort
+	case string(nodecheck.PodNetwork): // as in the scheduler
+		return pod.Spec.HostNetwork || c.isTiedTo(node, pod)
 	case corev1.TaintNodeNotReady, corev1.TaintNodeUnreachable: // the service already waits for that node
 		return slices.ContainsFunc(c.leaving, func(old corev1.Pod) bool {
 			return old.Spec.NodeName == node.Name && serviceOf(&old) == serviceOf(pod)
 		})
 	}
 	return false
+}
+
+// isTiedTo reports whether the pod's volumes or selectors allow no other node.
+func (c *capacity) isTiedTo(node *corev1.Node, pod *corev1.Pod) bool {
+	hasVolume := slices.ContainsFunc(claimsOf(pod.Spec), func(claim string) bool { return c.volumeNodes[claim] == node.Name })
+	return hasVolume || !slices.ContainsFunc(c.nodes, func(other *corev1.Node) bool {
+		matches, _ := nodeaffinity.GetRequiredNodeAffinity(pod).Match(other)
+		return matches && other != node
+	})
 }
 
 // shortage describes the first resource of which too little is free, or returns "".

@@ -8,6 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/api/nodecheck"
 )
 
 // The pod mounts two PVCs. Node "b" has no obstacle of its own.
@@ -21,6 +23,9 @@ func TestAReplacementNeedsTheNodeOfItsVolumes(t *testing.T) {
 		{ObjectMeta: metav1.ObjectMeta{Name: "a"}, Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: "repair", Effect: corev1.TaintEffectNoSchedule}}}},
 		{ObjectMeta: metav1.ObjectMeta{Name: "b"}, Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: "slow", Effect: corev1.TaintEffectPreferNoSchedule}}}},
 	}
+	cutOff := nodes[1].DeepCopy()
+	cutOff.Spec.Taints = []corev1.Taint{{Key: string(nodecheck.PodNetwork), Effect: corev1.TaintEffectNoSchedule}}
+	withCutOff := []*corev1.Node{nodes[0], cutOff}
 	const fits = "<nil>"
 	for name, c := range map[string]struct {
 		nodes       []*corev1.Node
@@ -29,6 +34,8 @@ func TestAReplacementNeedsTheNodeOfItsVolumes(t *testing.T) {
 	}{
 		"new volumes can be on any node": {nodes, nil, fits},
 		"a volume is on a tainted node":  {nodes, map[string]string{"logs": "a"}, "node a has the taint repair"},
+		"a volume is on a cut-off node":  {withCutOff, map[string]string{"logs": "b"}, fits},
+		"no tie to a cut-off node":       {withCutOff, nil, "node b has the taint"},
 		"a tenant sees no taint":         {nil, map[string]string{"logs": "a"}, fits},
 		"a tenant sees split volumes":    {nil, map[string]string{"data": "b", "logs": "a"}, `"troupe -n shop volume move logs --to b"`},
 	} {
@@ -50,6 +57,7 @@ func TestOnlyATaintThatCausesAnOutageStopsAnUpdate(t *testing.T) {
 		{corev1.TaintNodeMemoryPressure, "a", memory, true},
 		{corev1.TaintNodeMemoryPressure, "a", nil, false},
 		{corev1.TaintNodeDiskPressure, "a", memory, false},
+		{string(nodecheck.PodNetwork), "a", nil, true},
 		{corev1.TaintNodeNotReady, "a", nil, true},
 		{corev1.TaintNodeUnreachable, "a", nil, true},
 		{corev1.TaintNodeUnreachable, "b", nil, false},
