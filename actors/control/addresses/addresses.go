@@ -82,6 +82,8 @@ type controller struct {
 	warnings   []warning     // that hold now
 	moved      map[slot]bool // have a new grant, but no event yet
 
+	lastEffects map[floating.Owner]moveEffect // of the last plan
+
 	nextRound probeRound
 	probing   *reconcile.Task // nil between rounds
 	probedAt  time.Time       // when the last round began
@@ -191,9 +193,14 @@ func (c *controller) reconcile(now time.Time) []command.Change {
 		input.nodes = append(input.nodes, node)
 	}
 	input.table.APIPort = cmp.Or(stored.APIPort, c.config.APIPort)
+	input.moveEffects = c.moveEffects(replica, nodes)
+	c.lastEffects = input.moveEffects
 	want, next := c.state.plan(input, now)
 	if c.nextRound = next; len(want.InUse) > 0 || slices.ContainsFunc(want.Allocations, lacksSubnet) {
 		c.replanAt = now.Add(vacancyTTL)
+	}
+	if input.moveEffects != nil {
+		c.replanAt = now.Add(cutOffReplan)
 	}
 	needsTable := configMap != nil || want.Active()
 	if needsTable && (!isStored || !maps.Equal(stored.Data(), want.Data())) {

@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/mesh"
+	"github.com/troupe-sh/troupe/api/nodecheck"
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -44,7 +45,7 @@ func (config Config) nodeOf(n *corev1.Node) node {
 		name: n.Name, journalID: n.Annotations[api.JournalAnnotation], cordoned: n.Spec.Unschedulable, excluded: excluded,
 		refusal: floating.Refusal(n.Labels[floating.RefusalLabel]), ingressPorts: len(ingressapi.NodeStatusOf(n).ForIngresses().Ports),
 		ready: nodecondition.InService(n), witness: witness.Is(n), failureTimeout: liveness.Patience{Silence: config.Silence}.For(n).Silence,
-		onTrial: liveness.UpgradeTimeout(n) > 0,
+		onTrial: liveness.UpgradeTimeout(n) > 0, cutOff: nodecheck.PodNetwork.HasTainted(n),
 	}
 	dualStack := clusternet.OfNode(n).IPv6
 	for _, a := range mesh.HostAddresses(n) {

@@ -42,6 +42,7 @@ type node struct {
 	addresses      []netip.Addr // the internal address first
 	ready          bool
 	cordoned       bool
+	cutOff         bool             // from the pod network
 	excluded       bool             // from load balancers
 	onTrial        bool             // it is being upgraded, so it stays Ready without an agent
 	witness        bool             // the role, which holds no address
@@ -84,6 +85,8 @@ type request struct {
 	preferred map[string]bool
 	// hasGuests means that Services share the ingress's address, which then needs a holder even if no proxy runs.
 	hasGuests bool
+	// avoidsCutOff means that a holder which is cut off from the pod network is worse than another.
+	avoidsCutOff bool
 }
 
 // planInput is the input of a decision.
@@ -98,6 +101,8 @@ type planInput struct {
 	external []netip.Addr
 	// noIngresses means that the ports which the nodes serve are those of Gateways.
 	noIngresses bool
+	// moveEffects is nil unless a node is cut off from the pod network.
+	moveEffects map[floating.Owner]moveEffect
 }
 
 // vacancy is whether a host outside the cluster's control has an address.
@@ -191,6 +196,7 @@ func (s *state) plan(c planInput, now time.Time) (floating.Table, probeRound) {
 		deciding := g.deciding()
 		r := byOwner[deciding[0].Owner]
 		r.hasGuests = len(deciding) < len(g)
+		r.avoidsCutOff = g.moveEffect(c.moveEffects) == helps
 		g.moveTo(s.selectHolder(*deciding[0], r, c.nodes, load, deciding[1:]...), c, load)
 	}
 	r := s.planProbes(t, c.nodes)
@@ -377,6 +383,7 @@ type rank int
 const (
 	hidesClient rank = 1 << iota // it is not one of request.preferred
 	cordoned                     // it is unschedulable
+	isolated                     // it is cut off from the pod network
 	degraded                     // it has only terminating endpoints, or serves only one of the ingress's ports or of the owner's addresses
 	failing                      // it reports that it cannot announce
 	absent                       // it may have no agent to take over an address
@@ -411,6 +418,9 @@ func (s *state) rank(n node, a floating.Allocation, r request, others []*floatin
 	}
 	if n.cordoned {
 		penalty |= cordoned
+	}
+	if n.cutOff && r.avoidsCutOff {
+		penalty |= isolated
 	}
 	noReadyEndpoint := r.endpoints != nil && !ready
 	partialIngress := a.Owner == floating.Ingress && n.ingressPorts == 1
