@@ -33,11 +33,9 @@ func (r *Runtime) Stats(context.Context) ([]container.Stats, error) {
 	out := []container.Stats{{Group: "/", StartedAt: bootTime, Counts: host, Links: links}}
 	all := r.cache.list()
 	pods := map[string]bool{}
-	for _, id := range slices.Sorted(maps.Keys(all)) {
+	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(id string) bool { return all[id].cgroup == "" || all[id].isSandboxInit })
+	for _, id := range ids {
 		cached := all[id]
-		if cached.cgroup == "" || cached.isSandboxInit {
-			continue
-		}
 		state := r.readState(id, cached)
 		if state.exit != nil {
 			continue
@@ -49,8 +47,8 @@ func (r *Runtime) Stats(context.Context) ([]container.Stats, error) {
 		if err != nil {
 			return nil, err
 		}
-		if !pods[cached.sandbox] {
-			pods[cached.sandbox] = true
+		if !pods[cached.pod.UID] {
+			pods[cached.pod.UID] = true
 			podStats, err := r.podStats(cached)
 			if err != nil {
 				return nil, err
@@ -60,6 +58,19 @@ func (r *Runtime) Stats(context.Context) ([]container.Stats, error) {
 		out = append(out, container.Stats{
 			Pod: cached.pod, Name: cached.name, ContainerID: id, Image: cached.image, Group: cached.cgroup, StartedAt: state.startedAt, Counts: counts,
 		})
+	}
+	// A pod without a running container still holds the memory of its tmpfs volumes and shared memory.
+	for _, id := range ids {
+		cached := all[id]
+		if pods[cached.pod.UID] {
+			continue
+		}
+		podStats, err := r.podStats(cached)
+		if err != nil {
+			return nil, err
+		}
+		pods[cached.pod.UID] = len(podStats) > 0
+		out = append(out, podStats...)
 	}
 	return out, nil
 }

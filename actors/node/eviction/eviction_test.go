@@ -123,7 +123,7 @@ func run(t *testing.T, body func(w *world)) {
 }
 
 // Disk pressure begins below 10 GiB free. The actor checks every 10 s, collects images at most every 5 minutes, and
-// waits up to 30 s for an evicted pod's files to disappear. It spares a pod that uses less than 1% of the shortfall.
+// waits up to 30 s for an evicted pod's files to disappear. It spares a pod that uses next to nothing.
 func TestImagesAreRemovedBeforeTheLargestPodIsEvicted(t *testing.T) {
 	run(t, func(w *world) {
 		w.add("small", 5*gib)

@@ -30,9 +30,6 @@ const (
 	// added, because the node is measured before the pods.
 	releaseTimeout = 30 * time.Second
 	settleDelay    = time.Second
-	// A pod is evicted only if it uses more than the shortfall divided by minShareDivisor. Evicting a smaller pod
-	// would not help, and if all are that small, pods are not the cause.
-	minShareDivisor = 100
 )
 
 // The monitored resources.
@@ -47,8 +44,10 @@ func isOnDisk(what corev1.ResourceName) bool { return what == disk || what == in
 
 // supply is the state of one resource.
 type supply struct {
+	capacity        int64
 	free, threshold int64
-	reclaiming      bool // a pod was evicted for the disk, and the pressure has not ended yet
+	baseline        *baseline // nil without pressure
+	reclaiming      bool      // a pod was evicted for the disk, and the pressure has not ended yet
 	measuring       bool
 	measuredAt      time.Time // when the last measurement began
 	lastVictim      types.UID // the last victim
@@ -61,10 +60,12 @@ func (s *supply) belowThreshold() bool { return s.free < s.threshold }
 // toRecover returns how much must be freed before the node accepts pods again.
 func (s *supply) toRecover() int64 { return host.RecoveryLevel(s.threshold) - s.free }
 
-func (s *supply) record(free, threshold int64) {
+func (s *supply) record(capacity, free, threshold int64) {
+	s.capacity = capacity
 	s.free, s.threshold = free, threshold
 	if s.toRecover() <= 0 {
 		s.reclaiming = false
+		s.baseline = nil
 	}
 }
 
@@ -89,10 +90,10 @@ func newState() state {
 // observe records the free resources, and returns a delay for the next check in which they cannot run out.
 func (s *state) observe(f host.Facts) time.Duration {
 	m, p := s.supplies[memory], s.supplies[processes]
-	m.record(f.MemoryFree, host.MemoryLeast(f.Memory))
-	p.record(f.PIDsMax-f.PIDs, host.PIDsLeast(f.PIDsMax))
-	s.supplies[disk].record(f.StorageFree, host.StorageLeast(f.Storage))
-	s.supplies[inodes].record(f.InodesFree, host.InodesLeast(f.Inodes))
+	m.record(f.Memory, f.MemoryFree, host.MemoryLeast(f.Memory))
+	p.record(f.PIDsMax, f.PIDsMax-f.PIDs, host.PIDsLeast(f.PIDsMax))
+	s.supplies[disk].record(f.Storage, f.StorageFree, host.StorageLeast(f.Storage))
+	s.supplies[inodes].record(f.Inodes, f.InodesFree, host.InodesLeast(f.Inodes))
 	return min(m.timeToThreshold(memoryRate), p.timeToThreshold(processRate))
 }
 
@@ -150,10 +151,10 @@ func (s *state) selectVictims(m measured, pods []*corev1.Pod, now time.Time) (vi
 		return victims
 	}
 	supply := s.supplies[what]
-	if isOnDisk(what) {
-		pods = supply.worthEvicting(what, pods, used)
+	if supply.baseline == nil {
+		supply.baseline = &baseline{free: supply.free, used: used}
 	}
-	p := supply.choose(what, pods, used, now)
+	p := supply.choose(m, supply.candidates(m, pods), now)
 	if p == nil {
 		return nil
 	}
@@ -169,41 +170,11 @@ func (s *state) selectVictims(m measured, pods []*corev1.Pod, now time.Time) (vi
 	return []*corev1.Pod{p}
 }
 
-// minUsage returns the usage up to which a pod is spared.
-func (s *supply) minUsage(what corev1.ResourceName) int64 {
-	if isOnDisk(what) {
-		return s.toRecover() / minShareDivisor
-	}
-	return (s.threshold - s.free) / minShareDivisor
-}
-
-// worthEvicting returns the pods whose eviction helps a full disk. An eviction frees no persistent volume, and the pod
-// cannot return while the pressure lasts. So unless the pods together can end the pressure, only one that uses half
-// of the threshold qualifies: that much keeps the journal and the other pods writing.
-func (s *supply) worthEvicting(what corev1.ResourceName, pods []*corev1.Pod, used map[types.UID]podUsage) []*corev1.Pod {
-	var reclaimable int64
-	var large []*corev1.Pod
-	for _, p := range pods {
-		usage := used[p.UID].total
-		if usage > s.minUsage(what) {
-			reclaimable += usage
-		}
-		if usage >= s.threshold/2 {
-			large = append(large, p)
-		}
-	}
-	if reclaimable >= s.toRecover() {
-		return pods
-	}
-	return large
-}
-
 // choose picks a victim in kubelet's order: pods above their requests first, then by priority, then by the excess.
-// System-critical pods come last. It returns nil if no pod uses enough, or the last victim is still releasing
-// resources.
-func (s *supply) choose(what corev1.ResourceName, pods []*corev1.Pod, used map[types.UID]podUsage, now time.Time) *corev1.Pod {
-	minUsage := s.minUsage(what)
-	if used[s.lastVictim].total > minUsage && now.Sub(s.evictedAt) < releaseTimeout {
+// System-critical pods come last. It returns nil while the last victim is still releasing resources.
+func (s *supply) choose(m measured, pods []*corev1.Pod, now time.Time) *corev1.Pod {
+	what, used := m.resource, m.used
+	if used[s.lastVictim].total > s.minUsage(m) && now.Sub(s.evictedAt) < releaseTimeout {
 		s.victimSeenAt = now
 	}
 	if now.Sub(s.victimSeenAt) < settleDelay {
@@ -216,7 +187,7 @@ func (s *supply) choose(what corev1.ResourceName, pods []*corev1.Pod, used map[t
 		priority := int64(scheduling.PodPriority(p))
 		// Ranks are compared element by element, and the lowest is evicted.
 		rank := []int64{boolRank(priority >= systemPriority), boolRank(excess <= 0), priority, -excess}
-		if used[p.UID].total > minUsage && (victim == nil || slices.Compare(rank, lowest) < 0) {
+		if victim == nil || slices.Compare(rank, lowest) < 0 {
 			victim, lowest = p, rank
 		}
 	}

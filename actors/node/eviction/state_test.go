@@ -35,7 +35,7 @@ func TestTheOrderOfEvictions(t *testing.T) {
 		add("greedy", 0, "0", 200)
 		s, now := newState(), time.Unix(1000, 0)
 		// Both memory and PIDs are below their thresholds.
-		if next := s.observe(host.Facts{Memory: 4 << 30, MemoryFree: 50 << 20, PIDs: 990, PIDsMax: 1000}); next != minCheckInterval {
+		if next := s.observe(host.Facts{Memory: 1 << 30, MemoryFree: 50 << 20, PIDs: 990, PIDsMax: 1000}); next != minCheckInterval {
 			t.Errorf("the next check is in %s, want minCheckInterval", next)
 		}
 		var got []string
