@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/reasons/rules"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/hang"
 	"github.com/troupe-sh/troupe/netproxy/route"
 )
 
@@ -37,6 +38,7 @@ func (h Host) nodeChecks() agent.Feature {
 		Log:           h.Agent.Log,
 		GetNode:       func(name string) *corev1.Node { return journal.GetOrSkip[*corev1.Node](h.Agent.Replica(), "", name) },
 		TestContainer: h.TestContainer,
+		CPUWait:       hang.CPUWait,
 		Responds:      route.Responds,
 		Transport:     h.Peers.Transport,
 		FromLeader: func(r *http.Request) bool {

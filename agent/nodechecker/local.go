@@ -20,11 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
-const (
-	maxConcurrent = 256
-	// testTimeout exceeds requestTimeout, so that a slow start can finish and be cleaned up.
-	testTimeout = 2 * time.Minute
-)
+const maxConcurrent = 256
 
 // Checker implements [nodecheck.Agents].
 type Checker struct {
@@ -32,13 +28,16 @@ type Checker struct {
 	Log           *slog.Logger
 	GetNode       func(name string) *corev1.Node // nil if it does not exist
 	TestContainer func(context.Context) nodecheck.Result
+	CPUWait       func() time.Duration // the agent's total wait for a CPU; optional
 	// Responds reports whether a TCP connection is accepted or refused. An error means that this is unknown.
 	Responds func(context.Context, netip.AddrPort) (bool, error)
 
 	Transport  func(node string) (*http.Transport, error)
 	FromLeader func(*http.Request) bool
 
-	test singleflight.Group
+	test        singleflight.Group
+	testing     sync.Mutex                 // guards pendingTest
+	pendingTest <-chan singleflight.Result // nil once a request has taken the result
 }
 
 func (c *Checker) checkLocally(ctx context.Context, request nodecheck.Request) (response nodecheck.Response) {
@@ -47,21 +46,6 @@ func (c *Checker) checkLocally(ctx context.Context, request nodecheck.Request) (
 	}
 	response.Probes = forEach(request.Probe, func(node string) nodecheck.Outcome { return c.probe(ctx, node) })
 	return response
-}
-
-// runTest starts the test container, or waits for the test that is already running.
-func (c *Checker) runTest(ctx context.Context) nodecheck.Result {
-	done := c.test.DoChan("", func() (any, error) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), testTimeout)
-		defer cancel()
-		return c.TestContainer(ctx), nil
-	})
-	select {
-	case result := <-done:
-		return result.Val.(nodecheck.Result)
-	case <-ctx.Done():
-		return nodecheck.Result{}
-	}
 }
 
 // probe connects to a node's own address in the pod network. Its kernel responds, so neither NetworkPolicies nor

@@ -74,19 +74,26 @@ func TestOnlyTheLeaderCanRequestChecks(t *testing.T) {
 	}
 }
 
-func TestASlowTestIsInconclusiveAndRunsOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var starts atomic.Int32
-		c := &Checker{Node: "n1", TestContainer: func(context.Context) nodecheck.Result {
-			starts.Add(1)
-			time.Sleep(requestTimeout * 3 / 2)
-			return nodecheck.Result{Outcome: nodecheck.Passed}
-		}}
-		for _, want := range []nodecheck.Outcome{nodecheck.Inconclusive, nodecheck.Passed} {
-			got := c.Check(t.Context(), map[string]nodecheck.Request{"n1": {TestContainer: true}})["n1"].TestContainer
-			if got.Outcome != want || starts.Load() != 1 {
-				t.Errorf("got %q after %d starts, want %q after one", got.Outcome, starts.Load(), want)
+func TestASlowTestFailsUnlessStarvedAndItsLateResultCounts(t *testing.T) {
+	for starved, whileSlow := range map[bool]nodecheck.Outcome{false: nodecheck.Failed, true: nodecheck.Inconclusive} {
+		synctest.Test(t, func(t *testing.T) {
+			var starts atomic.Int32
+			c := &Checker{Node: "n1", TestContainer: func(context.Context) nodecheck.Result {
+				starts.Add(1)
+				time.Sleep(testWait + time.Second)
+				return nodecheck.Result{Outcome: nodecheck.Passed}
+			}}
+			if starved {
+				began := time.Now()
+				c.CPUWait = func() time.Duration { return time.Since(began) }
 			}
-		}
-	})
+			for _, want := range []nodecheck.Outcome{whileSlow, nodecheck.Passed} {
+				got := c.Check(t.Context(), map[string]nodecheck.Request{"n1": {TestContainer: true}})["n1"].TestContainer
+				if got.Outcome != want || starts.Load() != 1 {
+					t.Errorf("starved: %t: got %q after %d starts, want %q after one", starved, got.Outcome, starts.Load(), want)
+				}
+				time.Sleep(testWait)
+			}
+		})
+	}
 }

@@ -3,10 +3,8 @@ package ctrd
 import (
 	"cmp"
 	"context"
-	"errors"
 	"os"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -32,29 +30,20 @@ func (r *Runtime) TestContainer(ctx context.Context) nodecheck.Result {
 	ctx = r.withNamespace(ctx)
 	defer r.removeTestContainer(ctx)
 	cached, err := r.createTestContainer(ctx)
-	if err != nil { // no start was attempted
-		r.config.Log.Warn("cannot create the test container", "error", err)
-		return nodecheck.Result{Cause: err.Error()}
+	if err == nil {
+		err = r.createTask(ctx, testContainerID, cached)
 	}
-	err = r.createTask(ctx, testContainerID, cached)
 	if err == nil {
 		_, err = r.tasks.Start(ctx, &tasks.StartRequest{ContainerID: testContainerID})
 	}
 	return testResult(cmp.Or(ctx.Err(), translateError(err)))
 }
 
-// overloaded matches the errors of runc and containerd on a host that is slow or has run out of a resource, and
-// those about the remains of a test that was interrupted there.
-var overloaded = regexp.MustCompile(`(?i)resource temporarily unavailable|cannot allocate memory|out of memory|oom-kill|signal: killed|code 137|` +
-	`new OS thread|no space left|quota exceeded|too many open files|deadline exceeded|timeout|timed out|ttrpc: closed|exists|not empty`)
-
-// testResult interprets the error of a start. A failure that a tenant's load can cause is inconclusive.
+// testResult interprets the error of a start.
 func testResult(err error) nodecheck.Result {
 	switch {
 	case err == nil:
 		return nodecheck.Result{Outcome: nodecheck.Passed}
-	case errors.Is(err, container.ErrGone), errors.Is(err, context.Canceled), overloaded.MatchString(err.Error()):
-		return nodecheck.Result{Cause: err.Error()}
 	case strings.Contains(err.Error(), initBinary):
 		// runc works, but cannot mount or execute the keeper, as when that is dynamically linked. Pods are not affected.
 		return nodecheck.Result{Outcome: nodecheck.Passed}
@@ -81,7 +70,7 @@ func (r *Runtime) createTestContainer(ctx context.Context) (*cachedContainer, er
 		Labels: map[string]string{labelSandboxInit: "true", labelGroup: testContainerID},
 	}
 	if _, err := r.containers.Create(ctx, record); err != nil {
-		return nil, translateError(err)
+		return nil, err
 	}
 	cached := r.ensureCached(record)
 	cached.rootfs.Store(&[]mount.Mount{{Type: "tmpfs", Source: "tmpfs"}})
@@ -119,7 +108,7 @@ func (r *Runtime) removeTestContainer(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	err := r.remove(ctx, testContainerID)
-	// A shim cannot delete its task with a broken runc, and the task would make all further tests inconclusive.
+	// A shim cannot delete its task with a broken runc, and the task would make all further tests fail.
 	if err != nil && r.killShims(func(id string) bool { return id == testContainerID }) {
 		for err != nil && sleep(ctx, shimWait) { // until containerd has cleaned up after the shim
 			err = r.remove(ctx, testContainerID)

@@ -10,11 +10,11 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-func TestLoadDoesNotFailTheTestContainer(t *testing.T) {
+func TestEveryErrorOfTheRuntimeFailsTheTestContainer(t *testing.T) {
 	for want, errs := range map[nodecheck.Outcome][]error{
 		nodecheck.Passed: {nil, errors.New("exec /troupe-keeper: no such file or directory")},
-		nodecheck.Failed: {errors.New("exit status 1"), errors.New(`exec: "runc": executable file not found in $PATH`), syscall.ENOEXEC},
-		nodecheck.Inconclusive: {
+		nodecheck.Failed: {
+			errors.New("exit status 1"), errors.New(`exec: "runc": executable file not found in $PATH`), syscall.ENOEXEC,
 			context.DeadlineExceeded, container.ErrGone, errors.New("signal: killed"), errors.New("runc run exited with code 137"),
 			syscall.EAGAIN, syscall.ENOMEM, syscall.ENOSPC, syscall.EDQUOT, syscall.EMFILE, syscall.ENFILE,
 		},

@@ -150,7 +150,7 @@ func TestNodeChecksTaintABrokenRuntimeUntilItPasses(t *testing.T) {
 			t.Errorf("two idle nodes ran %d tests and %d probes, want none", tests, probes)
 		}
 		c.failStart("a")
-		c.run(1, broken)
+		c.run(3, broken)
 		c.expectTainted(nodecheck.TestContainer, "")
 		c.run(2, broken)
 		c.expectTainted(nodecheck.TestContainer, "a")
@@ -168,6 +168,19 @@ func TestNodeChecksTaintABrokenRuntimeUntilItPasses(t *testing.T) {
 		if got := c.Reasons("default", "a"); !slices.Equal(got, want) {
 			t.Errorf("got the Events %v, want %v", got, want)
 		}
+	})
+}
+
+func TestNodeChecksTestANodeThatCreatesNoSandbox(t *testing.T) {
+	runChecked(t, actors.ControlDeps{}, "a", func(c *checkedCluster) {
+		broken := hostFaults{brokenRuntime: []string{"a"}}
+		c.run(1, broken)
+		meta := metav1.ObjectMeta{Namespace: "default", Name: "web"}
+		c.Put(&corev1.Pod{ObjectMeta: meta, Spec: corev1.PodSpec{NodeName: "a", Containers: []corev1.Container{{Name: "c", Image: "app"}}}})
+		about := corev1.ObjectReference{Kind: "Pod", Namespace: meta.Namespace, Name: meta.Name}
+		c.Put(&corev1.Event{ObjectMeta: meta, InvolvedObject: about, Reason: "FailedCreatePodSandBox"})
+		c.run(5, broken)
+		c.expectTainted(nodecheck.TestContainer, "a")
 	})
 }
 
@@ -199,10 +212,10 @@ func TestNodeChecksSpareTheLastUsableNode(t *testing.T) {
 				})
 				broken := hostFaults{brokenRuntime: []string{"a", "b"}}
 				c.failStart("a")
-				c.run(3, broken)
+				c.run(5, broken)
 				c.expectTainted(nodecheck.TestContainer, "a")
 				disable(c)
-				c.run(3, broken)
+				c.run(5, broken)
 				c.expectTainted(nodecheck.TestContainer, "")
 				c.expectWhy("a", "no other node accepts new pods")
 			})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/nodecheck"
 	"github.com/troupe-sh/troupe/api/nodecondition"
+	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -19,7 +20,7 @@ func hasFailedStart(p *corev1.Pod) bool {
 
 func failedToStart(c corev1.ContainerStatus) bool {
 	if waiting := c.State.Waiting; waiting != nil {
-		runtimeFailed := waiting.Reason == "CreateContainerError" || waiting.Reason == "RunContainerError"
+		runtimeFailed := slices.Contains([]string{"CreateContainerError", "RunContainerError", container.ReasonStartTimedOut}, waiting.Reason)
 		return runtimeFailed || isStartError(c.LastTerminationState)
 	}
 	return isStartError(c.State)

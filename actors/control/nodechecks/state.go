@@ -25,13 +25,14 @@ const (
 	// The time between rounds grows in a large cluster, which limits the rate of probes.
 	minInterval     = 15 * time.Second
 	intervalPerNode = 100 * time.Millisecond
-
-	// failureThreshold is the number of consecutive rounds in which a check must fail.
-	failureThreshold = 3
 )
 
+// failureThreshold is the number of consecutive rounds in which a check must fail. Those of the test container span a
+// minute, which outlasts a brief lack of resources or a restart of containerd.
+var failureThreshold = map[nodecheck.Check]int{nodecheck.TestContainer: 5, nodecheck.PodNetwork: 3}
+
 // Resources are what the actor watches.
-var Resources = []string{"nodes", "pods"}
+var Resources = []string{"nodes", "pods", "events"}
 
 // Config holds the actor's dependencies.
 type Config struct {
@@ -83,14 +84,33 @@ func (s *state) Reset() {
 // Changed implements [reconcile.Follower].
 func (s *state) Changed(changes []journal.Changed) {
 	for _, c := range changes {
-		if cmp.Or(c.New, c.Old).Key.Resource == "pods" {
+		switch cmp.Or(c.New, c.Old).Key.Resource {
+		case "pods":
 			s.observePod(c.New)
-			continue
+		case "events":
+			s.observeEvent(c.New)
+		default:
+			s.idle = false
+			if s.anyFails { // the failing node may have become the last usable one
+				s.inSync = false
+			}
 		}
+	}
+}
+
+// observeEvent notes a sandbox that cannot be created, which the pod's status does not show.
+func (s *state) observeEvent(record *journal.Record) {
+	const reason = "FailedCreatePodSandBox"
+	if record == nil || !record.Mentions(reason) {
+		return
+	}
+	e := journal.DecodeOrSkip[*corev1.Event](record)
+	if e == nil || e.Reason != reason {
+		return
+	}
+	if p := journal.GetOrSkip[*corev1.Pod](s.Hub, e.Namespace, e.InvolvedObject.Name); p != nil {
+		s.failedStarts[p.Spec.NodeName] = true
 		s.idle = false
-		if s.anyFails { // the failing node may have become the last usable one
-			s.inSync = false
-		}
 	}
 }
 

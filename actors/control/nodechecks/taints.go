@@ -66,7 +66,7 @@ func (s *state) updateAnnotation(n *corev1.Node, check nodecheck.Check, enabled 
 		return []command.Change{removeAnnotation(n, check)}
 	case recorded && result.Outcome == nodecheck.Passed:
 		return []command.Change{removeAnnotation(n, check), s.event(n, checkEvents[check].passed, now)}
-	case !recorded && enabled[check] && s.failures[checked] >= failureThreshold:
+	case !recorded && enabled[check] && s.failures[checked] >= failureThreshold[check]:
 		cause := cmp.Or(safetext.Sentence(result.Cause, maxCause), "unknown error")
 		updated := n.DeepCopy()
 		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, string(check), cause)
@@ -95,7 +95,7 @@ func (s *state) updateTaint(n *corev1.Node, check nodecheck.Check, nodes []*core
 	if wanted {
 		added := metav1.NewTime(now.Truncate(time.Second))
 		updated.Spec.Taints = append(updated.Spec.Taints, corev1.Taint{Key: string(check), Effect: corev1.TaintEffectNoSchedule, TimeAdded: &added})
-		report = event{corev1.EventTypeNormal, "NodeTainted", fmt.Sprintf("Added the taint %s: the node gets no new pods until it passes the check", check)}
+		report = event{corev1.EventTypeNormal, "NodeTainted", fmt.Sprintf("Added the taint %s: new pods avoid the node until it passes the check", check)}
 	} else {
 		updated.Spec.Taints = slices.DeleteFunc(updated.Spec.Taints, check.IsTaint)
 		report = event{corev1.EventTypeNormal, "NodeUntainted", fmt.Sprintf("Removed the taint %s", check)}
