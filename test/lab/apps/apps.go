@@ -48,7 +48,7 @@ const (
 const (
 	sitePort     = 30180
 	uploadsPort  = 30181
-	notesPort    = 8182
+	notesPort    = 30182
 	exporterPort = 9100
 
 	poolSize = 2
@@ -107,6 +107,7 @@ func Deploy(t *testing.T, server *lab.Host, o Options) *Set {
 	onOtherNodes("cordon")
 	server.TroupeIn(s.manifest(t), "apply", "-n", Namespace, "-f", "-")
 	server.Troupe("compose", "-f", composeFile(t), "up", "--wait")
+	server.TroupeIn(fmt.Sprintf(notesService, notesPort), "apply", "-n", Project, "-f", "-")
 	server.Troupe("wait", "pods", "-n", Namespace, "--all", "--for=condition=PodScheduled", "--timeout", e2e.Timeout.String())
 	onOtherNodes("uncordon")
 	server.Troupe("scale", "deployment", "pool", "-n", Namespace, "--replicas=1")
@@ -133,6 +134,12 @@ func (s *Set) manifest(t *testing.T) string {
 	return text.String()
 }
 
+// notesService is reachable at the nodes' addresses, unlike a published port in a cluster with an address pool.
+const notesService = `apiVersion: v1
+kind: Service
+metadata: {name: node-port}
+spec: {type: NodePort, selector: {app.kubernetes.io/name: notes}, ports: [{port: 8080, nodePort: %d}]}`
+
 func composeFile(t *testing.T) string {
 	path := filepath.Join(t.TempDir(), "compose.yaml")
 	must.Succeed(t, os.WriteFile(path, fmt.Appendf(nil, `name: %[1]s
@@ -141,8 +148,8 @@ services:
     image: busybox:1.28
     restart: unless-stopped
     command: [sh, -c, %[2]q]
-    ports: ["%[3]d:8080"]
-`, Project, strings.ReplaceAll(fileServer, "$", "$$"), notesPort), 0o644))
+    ports: ["8182:8080"]
+`, Project, strings.ReplaceAll(fileServer, "$", "$$")), 0o644))
 	return path
 }
 
