@@ -335,7 +335,7 @@ func (s *stream) Close() error {
 
 // Dial connects to another server.
 func (s *stream) Dial(address string, timeout time.Duration) (net.Conn, error) {
-	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: timeout}, Config: s.owner.config.Store.ToPeer(journalProtocol)}
+	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: timeout, Control: limitUnsent}, Config: s.owner.config.Store.ToPeer(journalProtocol)}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	c, err := d.DialContext(ctx, "tcp", address)
@@ -347,6 +347,15 @@ func (s *stream) Dial(address string, timeout time.Duration) (net.Conn, error) {
 		return nil, fmt.Errorf("the server at %s does not support the protocol %s", address, journalProtocol)
 	}
 	return c, nil
+}
+
+// limitUnsent makes writes advance at the speed of the link. The kernel would otherwise accept megabytes, which a slow
+// link is still sending when the wait for the response ends.
+func limitUnsent(_, _ string, c syscall.RawConn) error {
+	const maxUnsent = 64 << 10
+	return c.Control(func(fd uintptr) {
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsent) // a fast link works without it
+	})
 }
 
 // routedListener is a listener of connections that route has accepted.

@@ -126,11 +126,14 @@ func (p *autopilotDelegate) FilterFailedServerRemovals(_ *autopilot.Config, _ *a
 }
 
 // CalculatePromotionsAndDemotions implements [autopilot.Promoter]: a stable server is
-// promoted only when it reports that it has caught up.
+// promoted only when it has caught up.
 func (p *autopilotDelegate) CalculatePromotionsAndDemotions(c *autopilot.Config, s *autopilot.State) autopilot.RaftChanges {
 	changes := p.StablePromoter.CalculatePromotionsAndDemotions(c, s)
 	changes.Promotions = slices.DeleteFunc(changes.Promotions, func(id raft.ServerID) bool {
-		return !p.journal.caughtUp(raft.Server{ID: id, Address: s.Servers[id].Server.Address})
+		if p.journal.isVoter(id) { // s is older than the promotion, whose connections must stay open
+			return true
+		}
+		return p.journal.network.preparePromotion(id, p.journal.resolveAddress(id, s.Servers[id].Server.Address)) != nil
 	})
 	return changes
 }

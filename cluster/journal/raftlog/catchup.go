@@ -15,7 +15,7 @@ import (
 //   - It refuses Raft connections from servers that count it as a voter. A leader that is
 //     refused demotes it, which takes a quorum of the other servers, and connects again.
 //   - It starts no election, although old entries that it replays may name it as a voter.
-//   - The leader promotes it only after it reports that it has caught up.
+//   - The leader promotes it only after it has accepted a voter's connections.
 
 // noElection is the election timeout of a server that is catching up.
 const noElection = 100 * 365 * 24 * time.Hour
@@ -99,10 +99,4 @@ func (j *Journal) demote(id string) {
 func (j *Journal) isVoter(id raft.ServerID) bool {
 	<-j.started
 	return slices.Contains(j.voters(), id)
-}
-
-// caughtUp asks a non-voter whether it may be promoted.
-func (j *Journal) caughtUp(s raft.Server) bool {
-	status, err := j.network.status(string(s.ID), string(j.resolveAddress(s.ID, s.Address)), 0) // 0 requests no checksum
-	return err == nil && !status.CatchingUp
 }

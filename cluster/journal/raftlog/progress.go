@@ -58,7 +58,7 @@ func (p *progressTracker) recordResponse(id raft.ServerID, readID uint64, req *r
 	}
 	progress.readID = max(progress.readID, readID)
 	progress.lastContact = time.Now()
-	if success && req.PrevLogEntry > 0 { // a heartbeat carries no log position
+	if success && !isHeartbeat(req) { // a heartbeat carries no log position
 		index, term := req.PrevLogEntry, req.PrevLogTerm
 		if n := len(req.Entries); n > 0 {
 			index, term = req.Entries[n-1].Index, req.Entries[n-1].Term

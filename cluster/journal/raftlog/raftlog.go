@@ -5,6 +5,8 @@
 //
 //	identity.go    this server's identity, and which peers it accepts
 //	transport.go   the handshake that rejects servers of other clusters
+//	slowlinks.go   limits and deadlines of large requests; backlog.go reports their progress
+//	promotion.go   connections that are opened before a server gets its vote
 //	admit.go       the caller's veto of a peer, such as a superseded copy of a server
 //	replay.go      local replay at startup, before a leader is known
 //	leadership.go  notifications of leader changes
@@ -76,6 +78,7 @@ type Journal struct {
 	autopilot      autopilotDelegate
 
 	followers     *progressTracker
+	backlogs      backlogTracker
 	leaderReads   readBatcher // read index requests confirmed by a quorum
 	followerReads readBatcher // read index requests forwarded to the leader
 	leaderConn    leaderConnCache

@@ -35,6 +35,9 @@ type Server struct {
 	// Lag is the number of entries that the member has not acknowledged, which only the leader knows. For
 	// the local server it is the number of unapplied entries.
 	Lag uint64
+	// CatchUpProgress describes what the member has yet to receive. It is empty unless the member is catching up,
+	// which only the leader and that member know.
+	CatchUpProgress string
 	// Healthy means that autopilot finds the member alive, in contact and not far behind. Only the leader
 	// sets it.
 	Healthy bool
@@ -57,11 +60,15 @@ func (j *Journal) Servers() []Server {
 		switch {
 		case s.ID == j.id:
 			server.LastContact = 0
+			server.CatchUpProgress = j.CatchUpProgress()
 			server.Lag = last - min(last, j.raft.AppliedIndex())
 		case term != 0:
 			if progress, ok := j.followers.get(s.ID, term); ok {
 				server.LastContact = time.Since(progress.lastContact)
 				server.Lag = last - min(last, progress.matchIndex)
+				if server.LastContact < rpcTimeout {
+					server.CatchUpProgress = j.backlogs.describe(s.ID)
+				}
 			} else {
 				server.Lag = last
 			}

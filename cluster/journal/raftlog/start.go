@@ -115,6 +115,7 @@ func (j *Journal) buildTransport() raft.Transport {
 	}).init()
 	w := newRaftTransport(j.network, j.followers, j.resolveAddress, j.isVoter)
 	w.resignedTerm, w.mayAwait = &j.resignedTerm, j.mayAwaitFollower
+	w.backlogs = &j.backlogs
 	w.canReplaceLog = j.canReplaceLog
 	j.network.running.Go(func() { j.forwardRPCs(w.NetworkTransport.Consumer(), w.incoming) })
 	return w

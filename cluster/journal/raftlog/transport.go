@@ -21,7 +21,8 @@ import (
 // because every connection is trusted to come from a server of this cluster.
 type Stream interface {
 	net.Listener
-	// Dial connects to a server's advertised address.
+	// Dial connects to a server's advertised address. The connection should buffer little unsent data, because
+	// a completed Write counts as progress.
 	Dial(address string, timeout time.Duration) (net.Conn, error)
 }
 
@@ -64,7 +65,7 @@ const (
 	purposeStatus = "who"  // one status request
 
 	dialTimeout    = 2 * time.Second
-	rpcTimeout     = 5 * time.Second
+	rpcTimeout     = 5 * time.Second // without progress
 	maxMessageSize = 4096
 )
 
@@ -88,8 +89,9 @@ type streamLayer struct {
 	closed   chan struct{}
 	running  sync.WaitGroup
 
-	mu    sync.Mutex
-	conns map[net.Conn]struct{} // open connections; nil after Close
+	mu       sync.Mutex
+	conns    map[net.Conn]struct{}             // open connections; nil after Close
+	prepared map[raft.ServerAddress][]net.Conn // by poolKey; see preparePromotion
 }
 
 var _ raft.StreamLayer = (*streamLayer)(nil)
@@ -99,6 +101,7 @@ func (l *streamLayer) init() *streamLayer {
 	l.accepted = make(chan net.Conn)
 	l.closed = make(chan struct{})
 	l.conns = make(map[net.Conn]struct{})
+	l.prepared = make(map[raft.ServerAddress][]net.Conn)
 	return l
 }
 
@@ -282,13 +285,19 @@ func (l *streamLayer) Accept() (net.Conn, error) {
 
 // Dial implements [raft.StreamLayer]. target is a poolKey.
 func (l *streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	if conn := l.takePrepared(target); conn != nil {
+		return &progressConn{Conn: conn, timeout: timeout}, nil
+	}
 	server, voter := strings.CutPrefix(string(target), voterPrefix)
 	id, address, _ := strings.Cut(server, "@")
 	conn, reply, err := l.connect(address, handshake{To: id, Purpose: purposeRaft, Voter: voter}, timeout)
 	if reply.CatchingUp {
 		l.demote(id)
 	}
-	return conn, err
+	if err != nil {
+		return nil, err
+	}
+	return &progressConn{Conn: conn, timeout: timeout}, nil
 }
 
 const voterPrefix = "voter:"
@@ -366,6 +375,7 @@ func readMessage(r io.Reader, message any) error {
 type raftTransport struct {
 	*raft.NetworkTransport
 	followers *progressTracker
+	backlogs  *backlogTracker
 	resolve   func(id raft.ServerID, configured raft.ServerAddress) raft.ServerAddress
 	isVoter   func(id raft.ServerID) bool
 	incoming  chan raft.RPC // from Journal.forwardRPCs
@@ -406,10 +416,15 @@ func (w *raftTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, r
 	if req.Term == w.resignedTerm.Load() {
 		return errDiskStalled
 	}
+	// Raft reads from req which entries the follower has stored, and sends the others next.
+	req.Entries = limitEntries(req.Entries)
 	readID := w.followers.lastReadID()
 	err := w.NetworkTransport.AppendEntries(id, w.target(id, to), req, resp)
 	if err == nil && resp.Term == req.Term {
 		w.followers.recordResponse(id, readID, req, resp.Success)
+		if resp.Success && !isHeartbeat(req) {
+			w.backlogs.recordAppend(id, req.PrevLogEntry+uint64(len(req.Entries)), req.LeaderCommitIndex)
+		}
 	}
 	if err == nil {
 		w.unreachable.Delete(id)
@@ -434,7 +449,7 @@ func (w *raftTransport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, 
 
 // InstallSnapshot implements [raft.Transport].
 func (w *raftTransport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	return w.NetworkTransport.InstallSnapshot(id, w.target(id, to), req, resp, data)
+	return w.NetworkTransport.InstallSnapshot(id, w.target(id, to), req, resp, w.backlogs.trackSnapshot(id, data, req.Size))
 }
 
 // TimeoutNow implements [raft.Transport].

@@ -30,6 +30,13 @@ func (j *Journal) forwardRPCs(from <-chan raft.RPC, to chan<- raft.RPC) {
 			return
 		}
 		switch request := rpc.Command.(type) {
+		case *raft.AppendEntriesRequest:
+			if !isHeartbeat(request) {
+				stored := min(request.PrevLogEntry, j.raft.LastIndex()) + uint64(len(request.Entries))
+				j.backlogs.recordAppend(j.id, stored, request.LeaderCommitIndex)
+			}
+		case *raft.InstallSnapshotRequest:
+			rpc.Reader = j.backlogs.trackSnapshot(j.id, rpc.Reader, request.Size)
 		case *raft.RequestPreVoteRequest:
 			j.allowPromotedCandidate(&request.RPCHeader)
 		case *raft.RequestVoteRequest:
