@@ -51,6 +51,10 @@ type Config struct {
 // deduplicated by ID, so a slow leader costs only a retry.
 const DefaultTimeout = 3 * time.Second
 
+// bytesPerExtraSecond extends the timeout of a large commit. Its objects cross a slow link up to three times: in the
+// request, in the journal and in the response. A retry would only queue another copy behind them.
+const bytesPerExtraSecond = 128 << 10
+
 // Lost reports that the connection to a node broke or that the node left the cluster. The link stops waiting
 // for its responses.
 type Lost struct{ Node string }
@@ -136,7 +140,8 @@ func (l *link) submit(ctx actor.Context, r request) {
 	id := l.lastID
 	l.pending[id] = &r
 	l.pendingBytes += len(r.body)
-	l.timeouts.Set(ctx, l.work, id, "request timeout", l.config.Timeout, func(ctx actor.Context) { l.expired(ctx, id) })
+	timeout := l.config.Timeout + time.Duration(len(r.body)/bytesPerExtraSecond)*time.Second
+	l.timeouts.Set(ctx, l.work, id, "request timeout", timeout, func(ctx actor.Context) { l.expired(ctx, id) })
 	l.forward(ctx, id, "", l.view())
 }
 

@@ -300,6 +300,27 @@ func TestNoLeader(t *testing.T) {
 	}
 }
 
+func TestALargeCommitGetsMoreTime(t *testing.T) {
+	run(t, func(w *world) {
+		w.leader = "n1"
+		secret := &corev1.Secret{
+			TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Secret"},
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "a"},
+			Data:       map[string][]byte{"data": make([]byte, 1<<20)},
+		}
+		large := commit("c1")
+		large.Changes = []command.Change{{Op: command.Create, Key: api.KeyOf(secret), Object: secret}}
+		w.kit.TellFrom(requester, large)
+		w.expectRequestTo("n1")
+		w.kit.Advance(10 * time.Second)
+		if heard := w.kit.Messages(requester); heard != nil {
+			t.Errorf("unexpectedly received %v", heard)
+		}
+		w.kit.Advance(time.Second)
+		w.expectCommitError(isUnknownOutcome)
+	})
+}
+
 func TestRequestsTimeOut(t *testing.T) {
 	run(t, func(w *world) {
 		w.leader = "n1"
