@@ -183,13 +183,14 @@ func isInternalError(err error) bool {
 // receiveList makes a call that returns a list, with failover, and reports its warnings.
 func (c *Client) receiveList(ctx context.Context, call func() (grpc.ServerStreamingClient[messages.ListPart], error)) (data []byte, err error) {
 	var warnings []string
-	err = c.conn.withFailover(func() error {
+	attempt := func() error {
 		parts, err := call()
 		if err == nil {
 			data, warnings, err = joinParts(parts)
 		}
 		return err
-	})
+	}
+	err = c.conn.withLeaderWait(ctx, func() error { return c.conn.withFailover(attempt) })
 	warn(ctx, warnings)
 	return data, err
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/troupe-sh/troupe/messages"
@@ -97,16 +98,19 @@ func (c *Client) SetMesh(ctx context.Context, enabled bool) (*messages.MeshStatu
 func (c *Client) Leave(ctx context.Context, node string, force bool, progress func(*messages.Leaving)) error {
 	ctx, cancel := context.WithCancel(ctx) // closes the stream on an early return
 	defer cancel()
-	steps, err := messages.NewClusterClient(c.conn).Leave(ctx, &messages.Leave{Node: node, Force: force})
-	for err == nil {
-		var step *messages.Leaving
-		if step, err = steps.Recv(); err == nil {
-			progress(step)
-			if step.GetStage() == messages.Leaving_STAGE_LEFT {
-				return nil
+	err := c.conn.withLeaderWait(ctx, func() error {
+		steps, err := messages.NewClusterClient(c.conn).Leave(ctx, &messages.Leave{Node: node, Force: force})
+		for err == nil {
+			var step *messages.Leaving
+			if step, err = steps.Recv(); err == nil {
+				progress(step)
+				if step.GetStage() == messages.Leaving_STAGE_LEFT {
+					return nil
+				}
 			}
 		}
-	}
+		return err
+	})
 	return c.translateError(ctx, err)
 }
 
@@ -147,13 +151,17 @@ func (c *Client) CreateCredential(ctx context.Context, user string, groups []str
 func (c *Client) SaveSnapshot(ctx context.Context, w io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx) // closes the stream on an early return
 	defer cancel()
-	parts, err := messages.NewMembersClient(c.conn).SaveSnapshot(ctx, &messages.SaveSnapshot{})
-	for err == nil {
-		var part *messages.SnapshotPart
-		if part, err = parts.Recv(); err == nil {
-			if _, err := w.Write(part.GetData()); err != nil {
-				return err
-			}
+	var parts grpc.ServerStreamingClient[messages.SnapshotPart]
+	var part *messages.SnapshotPart
+	err := c.conn.withLeaderWait(ctx, func() (err error) {
+		if parts, err = messages.NewMembersClient(c.conn).SaveSnapshot(ctx, &messages.SaveSnapshot{}); err == nil {
+			part, err = parts.Recv()
+		}
+		return err
+	})
+	for ; err == nil; part, err = parts.Recv() {
+		if _, err := w.Write(part.GetData()); err != nil {
+			return err
 		}
 	}
 	if errors.Is(err, io.EOF) {

@@ -65,6 +65,7 @@ func invalidArgumentf(format string, args ...any) error {
 // Troupe's additions to the causes and reasons of a Kubernetes Status.
 const (
 	causeOutcomeUnknown metav1.CauseType    = "OutcomeUnknown"
+	causeNoLeader       metav1.CauseType    = "NoLeader"
 	reasonSlowClient    metav1.StatusReason = "SlowClient"
 )
 

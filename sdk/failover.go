@@ -105,7 +105,7 @@ func (p *serverPool) withFailover(call func() error) (err error) {
 
 // Invoke implements [grpc.ClientConnInterface].
 func (p *serverPool) Invoke(ctx context.Context, method string, request, reply any, o ...grpc.CallOption) error {
-	return p.withFailover(func() error {
+	attempt := func() error {
 		var sentTo peer.Peer
 		var header, trailer metadata.MD
 		index := p.pick(ctx)
@@ -117,7 +117,8 @@ func (p *serverPool) Invoke(ctx context.Context, method string, request, reply a
 			stage = noResponse
 		}
 		return p.observe(index, method, stage, err)
-	})
+	}
+	return p.withLeaderWait(ctx, func() error { return p.withFailover(attempt) })
 }
 
 // NewStream implements [grpc.ClientConnInterface]. Once a stream is open, only the caller can repeat it.

@@ -37,6 +37,8 @@ type serverPool struct {
 	servers []*serverConn
 	current atomic.Pointer[serverChoice]
 
+	leaderWait time.Duration // see [Transport.LeaderWait]
+
 	lifetime context.Context //nolint:containedctx // ends with Close
 	cancel   context.CancelFunc
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -27,6 +28,9 @@ type Transport struct {
 	// Impersonate holds Kubernetes' Impersonate-* headers, to make each call as another user.
 	// An agent that does not support this refuses the calls.
 	Impersonate http.Header
+	// LeaderWait is how long a call is repeated while the server rejects it for lack of a leader,
+	// as during an election. By default, such a call fails with [ErrUnavailable].
+	LeaderWait time.Duration
 }
 
 // DialTransport returns a client that connects through t. The client connects on the
@@ -55,6 +59,7 @@ func (t Transport) client(servers ...dialFunc) (*Client, error) {
 	c, err := dialServers(t.Address, servers, trust, options...)
 	if err == nil {
 		c.transport = t
+		c.conn.leaderWait = t.LeaderWait
 	}
 	return c, err
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
@@ -84,9 +85,17 @@ func (s *Store) State(ctx context.Context) (*journal.State, error) {
 		}
 	}
 	if err != nil {
-		return nil, apierrors.NewServiceUnavailable(fmt.Sprintf("cannot read the current state: %v; try again", err))
+		return nil, leaderUnavailable(fmt.Sprintf("cannot read the current state: %v; try again", err))
 	}
 	return s.localState()
+}
+
+// leaderUnavailable returns the error of a request that had no effect, because it reached no leader. Its cause tells
+// Troupe's clients that they can repeat the request.
+func leaderUnavailable(message string) error {
+	err := apierrors.NewServiceUnavailable(message)
+	err.ErrStatus.Details = &metav1.StatusDetails{Causes: []metav1.StatusCause{{Type: "NoLeader"}}}
+	return err
 }
 
 // localState returns this node's replica, which may be stale.

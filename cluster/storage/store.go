@@ -112,6 +112,9 @@ func (s *Store) send(ctx context.Context, id, verb string, c command.Change) (ap
 			return done.Results[0].Object, done.Results[0].Err
 		}
 		if !unknown {
+			if apierrors.IsServiceUnavailable(err) {
+				return nil, leaderUnavailable(err.Error())
+			}
 			return nil, err
 		}
 		if idempotencyOf(ctx) != nil && time.Since(began) >= isolatedAfter {

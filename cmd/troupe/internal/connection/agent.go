@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -60,6 +61,8 @@ type Agent struct {
 	selected     target
 	selectionErr error
 	warnOnce     sync.Once // prints selected.warning
+
+	leaderWaitExpired atomic.Bool
 
 	discoveryOnce sync.Once
 	discovery     discovery.CachedDiscoveryInterface
@@ -158,6 +161,7 @@ func (a *Agent) ToRESTConfig() (*rest.Config, error) {
 	c.Dial, c.Proxy = a.dial, a.proxy
 	c.Wrap(redirect.Guard)
 	c.Wrap(func(rt http.RoundTripper) http.RoundTripper { return webSocketOnly{rt} })
+	c.Wrap(func(rt http.RoundTripper) http.RoundTripper { return electionTransport{rt, &a.leaderWaitExpired} })
 	if !a.At.IsZero() {
 		c.Wrap(func(rt http.RoundTripper) http.RoundTripper { return pastTimeTransport{rt, a.At} })
 	}

@@ -32,7 +32,7 @@ func (a *Agent) Client() (*sdk.Client, error) {
 
 // grpcTransport gives gRPC calls the connection and the credentials of REST requests.
 func (a *Agent) grpcTransport() (sdk.Transport, error) {
-	t := sdk.Transport{Address: a.Socket, Dial: func(ctx context.Context) (net.Conn, error) { return a.dial(ctx, "", "") }}
+	t := sdk.Transport{Address: a.Socket, LeaderWait: leaderWait, Dial: func(ctx context.Context) (net.Conn, error) { return a.dial(ctx, "", "") }}
 	config, err := a.ToRESTConfig()
 	if err != nil {
 		return t, err
