@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -33,8 +34,11 @@ type RemoteConfig struct {
 	// Servers returns the known server addresses. It is called before each connection attempt.
 	Servers func() []string
 	// Dial returns an authenticated connection to a server, without waiting for it to be established.
-	Dial   func(address string) (*grpc.ClientConn, error)
-	Decode journal.Decoder // decodes the replica's objects
+	Dial func(address string) (*grpc.ClientConn, error)
+	// DialWrapped, if set, replaces Dial, and must pass its network connection through wrap. A large object can then
+	// take longer than Silence to arrive.
+	DialWrapped func(address string, wrap func(net.Conn) net.Conn) (*grpc.ClientConn, error)
+	Decode      journal.Decoder // decodes the replica's objects
 	// Silence is how long a server may be idle or leaderless before the node tries another. The default, 4
 	// s, covers three bookmarks.
 	Silence time.Duration
@@ -239,15 +243,16 @@ var errServerTimeout = errors.New("the server is not responding or has no leader
 // follow applies updates from one server until the stream fails, so err is never nil. sawLeader
 // reports whether the server sent an update while it had a leader.
 func (r *Remote) follow(ctx context.Context, address string) (sawLeader bool, err error) {
-	conn, err := r.config.Dial(address)
-	if err != nil {
-		return false, err
-	}
-	defer conn.Close()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	idleTimer := time.AfterFunc(r.config.Silence, func() { cancel(errServerTimeout) })
 	defer idleTimer.Stop()
+	meter := &arrivalMeter{onProgress: func() { idleTimer.Reset(r.config.Silence) }}
+	conn, err := r.dial(address, meter)
+	if err != nil {
+		return false, err
+	}
+	defer conn.Close()
 	defer r.updateStatus(func(s *Status) { s.Current, s.Server = false, "" })
 
 	at := r.replica.at
@@ -267,6 +272,7 @@ func (r *Remote) follow(ctx context.Context, address string) (sawLeader bool, er
 		if err != nil {
 			return sawLeader, cause(ctx, err)
 		}
+		meter.pending.Store(0)
 		u, err := parts.add(part)
 		if err != nil {
 			return sawLeader, err

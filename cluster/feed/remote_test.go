@@ -209,11 +209,11 @@ func (h *history) serve(address string, bookmarkInterval time.Duration) *server 
 }
 
 // dial connects as the node named machine. A header takes the place of the client certificate.
-func (s *server) dial(machine string) (*grpc.ClientConn, error) {
+func (s *server) dial(machine string, overrides ...grpc.DialOption) (*grpc.ClientConn, error) {
 	as := func(ctx context.Context) context.Context {
 		return metadata.AppendToOutgoingContext(ctx, "machine", machine)
 	}
-	return grpc.NewClient("passthrough:"+s.address,
+	options := []grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			c, err := s.listen.DialContext(ctx)
@@ -227,7 +227,9 @@ func (s *server) dial(machine string) (*grpc.ClientConn, error) {
 		}),
 		grpc.WithStreamInterceptor(func(ctx context.Context, d *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 			return streamer(as(ctx), d, cc, method, opts...)
-		}))
+		}),
+	}
+	return grpc.NewClient("passthrough:"+s.address, append(options, overrides...)...)
 }
 
 // worker is a worker node that follows a feed.
