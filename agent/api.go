@@ -3,11 +3,13 @@ package agent
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"net/http"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/apiserver"
 	"github.com/troupe-sh/troupe/apiserver/agentapi"
@@ -148,6 +150,11 @@ func (a *Agent) Asker() storage.Asker { return storage.Asker{System: a.System, T
 // Ready is the check behind /readyz.
 func (a *Agent) Ready() error {
 	if a.isMultiNode() {
+		if j, ok := a.Journal.(interface{ CatchUpProgress() string }); ok {
+			if progress := j.CatchUpProgress(); progress != "" { // "troupe up" looks for the code
+				return fmt.Errorf("%s: this server is catching up with the leader: %s", catalog.ServerCatchingUp, progress)
+			}
+		}
 		if problem := a.Heartbeats.Problem(); problem != "" {
 			return errors.New(problem)
 		}

@@ -47,7 +47,7 @@ func (c *Cluster) OpenJournal(d *datadir.Dir) (_ *raftlog.Journal, _ *seal.Seale
 func (c *Cluster) OpenFeed() (_ *feed.Remote, err error) {
 	c.workerFeed, err = feed.Open(feed.RemoteConfig{
 		Log: c.log, Node: c.settings.Name, Cluster: c.store.Identity().Cluster, Dir: filepath.Join(c.settings.DataDir, datadir.FeedDir),
-		Servers: c.serverAddresses, Dial: c.dial, Decode: api.Decode,
+		Servers: c.serverAddresses, DialWrapped: c.dialFeed, Decode: api.Decode,
 	})
 	if err == nil {
 		c.hub.Store(c.workerFeed.Hub())
@@ -106,7 +106,7 @@ func (c *Cluster) knownServers() (known []raftlog.KnownServer) {
 
 func (c *Cluster) journalServers() (all []members.JournalServer) {
 	for _, s := range c.raft.Servers() {
-		all = append(all, members.JournalServer{ID: s.ID, Voter: s.Voter, Leader: s.Leader, LastContact: s.LastContact, Lag: s.Lag})
+		all = append(all, members.JournalServer{ID: s.ID, Voter: s.Voter, Leader: s.Leader, LastContact: s.LastContact, Lag: s.Lag, CatchUpProgress: s.CatchUpProgress})
 	}
 	return all
 }

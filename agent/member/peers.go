@@ -100,8 +100,20 @@ func (c *Cluster) Histories() map[string]messages.HistoryClient {
 	return all
 }
 
-func (c *Cluster) dial(address string) (*grpc.ClientConn, error) {
-	return grpc.NewClient("passthrough:///"+address, append(feed.DialOptions(), grpc.WithTransportCredentials(grpccredentials.NewTLS(c.store.ToServer("h2"))), grpc.WithNoProxy())...)
+func (c *Cluster) dial(address string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
+	options = append(options, grpc.WithTransportCredentials(grpccredentials.NewTLS(c.store.ToServer("h2"))), grpc.WithNoProxy())
+	return grpc.NewClient("passthrough:///"+address, append(feed.DialOptions(), options...)...)
+}
+
+// dialFeed implements [feed.RemoteConfig.DialWrapped].
+func (c *Cluster) dialFeed(address string, wrap func(net.Conn) net.Conn) (*grpc.ClientConn, error) {
+	return c.dial(address, grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+		if err != nil {
+			return nil, err
+		}
+		return wrap(conn), nil
+	}))
 }
 
 // leaderClient returns a client for the leader.

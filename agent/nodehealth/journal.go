@@ -46,3 +46,15 @@ func LaggingVoters(servers []raftlog.Server, nodes []*corev1.Node, now time.Time
 	}
 	return all
 }
+
+// CatchingUp reports the progress of the servers that are catching up, as observations of their Nodes.
+func CatchingUp(servers []raftlog.Server, nodes []*corev1.Node) (all []*messages.Observation) {
+	for _, s := range servers {
+		i := slices.IndexFunc(nodes, func(n *corev1.Node) bool { return n.Annotations[api.JournalAnnotation] == s.ID })
+		if i >= 0 && s.CatchUpProgress != "" {
+			r := why.Waiting(catalog.ServerCatchingUp, "is catching up with the leader, and %s: wait, and check the link's bandwidth if that does not advance", s.CatchUpProgress)
+			all = append(all, why.Observation(api.KeyOf(nodes[i]), "", why.Of("its server", r)))
+		}
+	}
+	return all
+}

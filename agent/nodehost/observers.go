@@ -38,6 +38,7 @@ func (n *Node) setObservers(routes *route.Routes) {
 	n.Agent.SetObserver("node", observer(api.Key{Resource: "nodes", Name: n.Settings.Name}, n.nodeFailures))
 	n.Agent.SetObserver("host rules", observer(api.Key{Resource: "nodes", Name: n.Settings.Name}, n.ruleConflicts))
 	n.Agent.SetObserver("control plane", observer(problem.Cluster, n.controlPlaneFailures))
+	n.Agent.SetObserver("followers", n.followersCatchingUp)
 	n.Agent.SetObserver("disk usage", n.diskUsageObserver())
 	n.Agent.SetObserver("calls", n.overdueCalls)
 	n.Agent.SetObserver("expiries", observer(problem.Cluster, n.expiries))
@@ -110,6 +111,13 @@ func (n *Node) controlPlaneFailures(context.Context) ([]*messages.Reason, error)
 		all = slices.Concat(all, failedActors(control), nodehealth.LaggingVoters(journal.Servers(), n.nodes(), time.Now()))
 	}
 	return all, err
+}
+
+func (n *Node) followersCatchingUp(context.Context) ([]*messages.Observation, error) {
+	if !n.Agent.Leads() {
+		return nil, nil
+	}
+	return nodehealth.CatchingUp(n.Replica.Journal.Servers(), n.nodes()), nil
 }
 
 func (n *Node) expiries(context.Context) ([]*messages.Reason, error) {

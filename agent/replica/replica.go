@@ -135,10 +135,15 @@ func (r *Replica) Await(ctx context.Context) (err error) {
 		noQuorum = time.After(member.QuorumTimeout)
 	}
 	current, err := r.cluster.AwaitReplica(ctx, r.Journal.Settled(), noQuorum)
-	if err == nil && !current {
+	if err != nil || current {
+		return err
+	}
+	if progress := r.Journal.CatchUpProgress(); progress != "" {
+		r.log.Info("this server is catching up with the leader, and runs its last known pods meanwhile", "progress", progress)
+	} else {
 		r.log.Warn("the control plane has no quorum: this node keeps running its last known pods, and no changes are possible")
 	}
-	return err
+	return nil
 }
 
 // Disconnected reports whether the replica currently receives no changes.

@@ -31,6 +31,8 @@ type JournalServer struct {
 	Leader      bool
 	LastContact time.Duration // negative: never
 	Lag         uint64        // entries that are not known to be on its disk
+
+	CatchUpProgress string // empty unless it is catching up
 }
 
 // Deps holds the dependencies of a Server.
@@ -113,6 +115,7 @@ func (s *Server) list() (*messages.MemberList, error) {
 		}
 		if server, ok := servers[n.Annotations[api.JournalAnnotation]]; ok {
 			member.Roles = append([]string{"server"}, member.Roles...)
+			member.CatchingUp = server.CatchUpProgress
 			member.Journal = "follower"
 			if server.Voter {
 				member.Journal = "voter"

@@ -60,6 +60,7 @@ func Core() []rule.Rule {
 
 		// Nodes and the cluster.
 		rule.Always(rule.Cheap(rule.Find, clockSkew)),
+		rule.Always(rule.Cheap(rule.Find, serverCatchingUp)),
 		rule.Cheap(rule.Find, ifReady(unreachablePeers)),
 		rule.Cheap(rule.Find, ifReady(nodeConditions)),
 		rule.Cheap(rule.Find, ifReady(uninitializedCloudNode)),

@@ -89,6 +89,11 @@ func printMembers(w io.Writer, format string, members *messages.MemberList) erro
 	if members.GetLeader() == "" {
 		fmt.Fprintln(w, "Without a leader, workers and servers that do not respond are Unknown. An election needs a majority of the voters.")
 	}
+	for _, m := range members.GetMembers() {
+		if progress := m.GetCatchingUp(); progress != "" {
+			fmt.Fprintf(w, "Server %s is catching up with the leader: %s.\n", m.GetNode(), progress)
+		}
+	}
 	if servers := countServers(members); servers == 2 {
 		fmt.Fprintln(w, "Two servers do not survive the loss of one; three do.")
 	}

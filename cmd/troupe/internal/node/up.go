@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -44,10 +45,13 @@ type upCommand struct {
 	flags           *AgentFlags
 	detach, restart bool
 	wait            time.Duration
+	waitIsSet       bool
 	join            string
 
 	dirs    agentdirs.Dirs
 	trouped string // path of the executable
+
+	sawCatchUp atomic.Bool // the agent has reported that it is catching up with the leader
 }
 
 // NewUp returns "troupe up".
@@ -62,7 +66,8 @@ func NewUp(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Comma
 
 			The agent runs in the foreground unless you pass --detach. With --detach, the command waits
 			until the node is Ready and, for a joining server, until the server is a voting member of the
-			control plane.
+			control plane. A server that is catching up with the leader prints its progress. Unless you
+			set --wait, the command waits for as long as that advances.
 
 			The command first runs the host checks of "troupe doctor", and prints a warning for each
 			one that fails. If the host cannot run pods, for example without the memory cgroup, the
@@ -116,6 +121,7 @@ func NewUp(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Comma
 		if u.join == "" && cmd.Flags().Changed("join") {
 			return errors.New("--join is empty: pass a token from \"troupe token create\", or omit --join to create a new cluster")
 		}
+		u.waitIsSet = cmd.Flags().Changed("wait")
 		err := u.run(cmd)
 		// These only print warnings. They also run after a failed start, which they may explain.
 		u.checkJoinedRanges(cmd.Context())
@@ -203,11 +209,6 @@ func (u *upCommand) run(cmd *cobra.Command) (err error) {
 	return startDetached(ctx, u.agent, u.dirs, exec.Command(u.trouped, args...), u.Out)
 }
 
-// withWait limits ctx to --wait.
-func (u *upCommand) withWait(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, u.wait, fmt.Errorf("its node is not Ready after %s", u.wait))
-}
-
 // flagsTargetService reports whether the flags are meant for the systemd service. A service from
 // install.sh takes all flags that do not select another agent's files. A service from a deb or rpm
 // package takes only the flags of a node that joins without Consul: other flags start a separate agent.
@@ -249,10 +250,10 @@ func (u *upCommand) startService(ctx context.Context, given flagValues) error {
 	return errors.Join(err, stopErr)
 }
 
-// agentHasStarted reports whether an agent has finished starting, even if its node is not Ready.
+// agentHasStarted reports whether an agent has finished starting or only has to catch up, even if its node is not Ready.
 func (u *upCommand) agentHasStarted() bool {
 	pid, _ := u.dirs.PID() // 0 with an error
-	return pid != 0
+	return pid != 0 || u.sawCatchUp.Load()
 }
 
 // runningAgent returns the agent's PID, or 0 if it is not running. It waits for an agent that the keeper
@@ -346,7 +347,7 @@ func startDetached(ctx context.Context, a *connection.Agent, dirs agentdirs.Dirs
 		return err
 	}
 	_, notReady := errors.AsType[notReadyError](err)
-	timedOut := err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded)
+	timedOut := err != nil && errors.Is(context.Cause(ctx), errWaitExpired)
 	if notReady || timedOut {
 		return fmt.Errorf("the agent keeps running, but %w\nthe last lines of %s:\n%s", err, dirs.Log(), tail(dirs.Log(), logOffset, logTail))
 	}
@@ -469,7 +470,7 @@ func waitReady(ctx context.Context, a *connection.Agent, dirs agentdirs.Dirs) (s
 		}
 		select {
 		case <-ctx.Done():
-			if message != "" && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			if message != "" && errors.Is(context.Cause(ctx), errWaitExpired) {
 				return startedNode{}, notReadyError{node: name, message: message, cause: context.Cause(ctx)}
 			}
 			return startedNode{}, context.Cause(ctx)
