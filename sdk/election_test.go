@@ -9,7 +9,6 @@ import (
 	"google.golang.org/grpc/status"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -17,9 +16,13 @@ func TestOnlySafeCallsWaitForALeader(t *testing.T) {
 	unavailable := status.New(codes.Unavailable, "")
 	refusal := func(cause metav1.CauseType) *status.Status {
 		data, err := encode(&metav1.Status{Details: &metav1.StatusDetails{Causes: []metav1.StatusCause{{Type: cause}}}}, metav1.Unversioned.WithKind("Status"))
-		must.Succeed(t, err)
+		if err != nil {
+			t.Fatal(err)
+		}
 		s, err := unavailable.WithDetails(&messages.RequestRefused{Status: data})
-		must.Succeed(t, err)
+		if err != nil {
+			t.Fatal(err)
+		}
 		return s
 	}
 	const createToken, createObject = messages.Cluster_CreateToken_FullMethodName, messages.Objects_CreateObject_FullMethodName
