@@ -45,8 +45,8 @@ stress: test-packages build images node-image kubectl consul pebble oauth2-proxy
 	@$(call roottest,long,long) -p 3 $(call only,$(LONG)) $(call dirs,$(LONG))
 	@$(call roottest,stress) -parallel 3 ./test/e2e/stress
 
-faults: test-packages build images consul ## outages, partial failures, clones, and damage to every file of the data directory (SEED=n; CASES=n or FOCUS=text select some)
-	@$(call roottest,faults,long) -timeout 3h -parallel 3 $(if $(FOCUS)$(CASES),-run EveryFault) ./test/e2e/faults \
+faults: test-packages build images consul previous ## outages, partial failures, slow links, clones, and damage to every file of the data directory (SEED=n; CASES=n or FOCUS=text select some, and FOCUS=links or links/home the links)
+	@$(call roottest,faults,long) -timeout 3h -parallel 3 $(if $(filter links links/%,$(FOCUS)),-run '(?i)^Test$(FOCUS)',$(if $(FOCUS)$(CASES),-run EveryFault)) ./test/e2e/faults \
 		-args -seed=$(or $(SEED),$$(date +%s)) -cases=$(or $(CASES),0) -focus='$(FOCUS)' || failed=1; \
 	grep -o 'seed [0-9]*: [0-9]* cases ran[^\\]*' $(RESULTS)/faults.json || true; exit $${failed:-0}
 

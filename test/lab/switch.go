@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -33,6 +34,7 @@ type Switch struct {
 	routed  bool              // the hosts' default route leads to the switch's own address
 	site    byte              // makes the MAC addresses of sites differ
 	sites   byte              // the number of sites that are connected to this switch
+	taps    []*os.File        // of [Switch.SetLink]
 }
 
 const bridge = "switch"
@@ -52,6 +54,7 @@ func newSwitch(t TB, prefix netip.Prefix) *Switch {
 	s := &Switch{t: t, dir: shortDir(t), Prefix: prefix, ports: map[string]string{}}
 	s.ns, s.last = filepath.Join(s.dir, "netns"), s.Prefix.Addr()
 	t.Cleanup(func() { removeDir(t, s.dir) })
+	t.Cleanup(s.closeTaps)
 	if err := makeNetwork(s.ns); err != nil {
 		t.Fatalf("network namespace of the switch: %v", err)
 	}
