@@ -193,9 +193,6 @@ type NodeDeps struct {
 
 	Registration machine.Registration // from the agent's settings
 
-	// VolumeUsage measures the persistent volumes on the data disk. It can be nil.
-	VolumeUsage func(context.Context) (bytes, inodes int64, err error)
-
 	// Pods and images. The functions can be nil.
 	Runtime   container.Runtime
 	Layers    eviction.Layers // can be nil
@@ -290,7 +287,7 @@ type ClusterImages interface {
 func (d NodeDeps) evictionConfig() eviction.Config {
 	return eviction.Config{
 		Kernel: d.Kernel, Log: d.Log, Registry: d.Registry, Images: d.PID(ImagesPath), Pods: d.PID(PodsPath),
-		Feed: d.Feed, Runtime: d.Runtime, Host: d.Host, Disk: d.Disk, Layers: d.Layers, Evicted: d.Evicted, VolumeUsage: d.VolumeUsage,
+		Feed: d.Feed, Runtime: d.Runtime, Host: d.Host, Disk: d.Disk, Layers: d.Layers, Evicted: d.Evicted,
 	}
 }
 

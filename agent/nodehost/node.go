@@ -39,7 +39,6 @@ import (
 	"github.com/troupe-sh/troupe/runtime/ctrd"
 	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/disk/freezeorder"
-	"github.com/troupe-sh/troupe/runtime/diskusage"
 	"github.com/troupe-sh/troupe/runtime/host"
 	"github.com/troupe-sh/troupe/runtime/keeper"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -96,7 +95,6 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 		Version: build.KubeletVersion(), MaxPods: int64(s.MaxPods), Backoff: s.RestartBackoff.Duration, BackoffFloor: s.RestartBackoffFloor.Duration,
 		MeshAddress: c.Cluster.MeshAddress(), CNIChain: s.CNI.Chain != "",
 	}
-	deps.VolumeUsage = diskusage.OfVolumes(s.DataDir, n.volumeHostPaths)
 	address := s.Address
 	if c.Cluster != nil {
 		address = c.Cluster.Address()

@@ -5,24 +5,76 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
-
-	"github.com/troupe-sh/troupe/api/fit"
+	scheduling "k8s.io/component-helpers/scheduling/corev1"
 )
 
-// baseline is the first measurement under pressure.
+// An eviction deletes files, and a growing volume would soon take what it frees. So each time a disk has lost a quarter
+// of its threshold, the pods are measured to learn who took that. Counting in space instead of time gives the same
+// answer for a slow writer, a burst, and a writer that the full disk has stopped.
+
+// baseline is the measurement from which growth is counted.
 type baseline struct {
 	free int64
-	used map[types.UID]podUsage
+	used map[types.UID]podUsage // nil before the first measurement
+}
+
+func (s *supply) baselineIsStale() bool {
+	change := s.free - s.baseline.free
+	return s.baseline.used == nil || max(change, -change) > s.threshold/4
+}
+
+// updateBaseline takes the disk usage of all pods.
+func (s *supply) updateBaseline(used map[types.UID]podUsage) {
+	if used == nil || !s.baselineIsStale() {
+		return
+	}
+	if s.baseline.used == nil { // growth is unknown, so only a pod that outweighs everything else is certain
+		for uid, usage := range used {
+			if usage.total > (s.capacity-s.free)/2 {
+				s.fillers = append(s.fillers, uid)
+			}
+		}
+	} else if s.free < s.baseline.free {
+		s.fillers = s.findFillers(used)
+	}
+	s.baseline = baseline{free: s.free, used: used}
+}
+
+// findFillers returns the pods that have grown since the baseline. It returns none if volumes and the host have grown
+// more, or if those pods hold only a few percent of the disk.
+func (s *supply) findFillers(used map[types.UID]podUsage) (fillers []types.UID) {
+	var netGrowth, largestGrowth, held int64
+	for _, usage := range s.baseline.used {
+		netGrowth -= usage.total
+	}
+	for uid, usage := range used {
+		netGrowth += usage.total
+		largestGrowth = max(largestGrowth, usage.total-s.baseline.used[uid].total)
+	}
+	for uid, usage := range used {
+		if usage.total-s.baseline.used[uid].total > largestGrowth/10 {
+			fillers = append(fillers, uid)
+			held += usage.total
+		}
+	}
+	if netGrowth <= (s.baseline.free-s.free)/2 || held <= s.threshold/2 {
+		return nil
+	}
+	return fillers
 }
 
 // candidates returns those of the active pods whose eviction would help.
-//
-// If persistent volumes or the host hold more than these pods, they would also take what an eviction frees. Only
-// pods that are seen to use up the rest qualify then.
 func (s *supply) candidates(m measured, active []*corev1.Pod) []*corev1.Pod {
 	activeUsage := m.sum(active)
-	if s.heldByOthers(m, activeUsage) > activeUsage {
-		return s.growing(m, active)
+	for uid, usage := range m.used {
+		if !isOnDisk(m.resource) && uid != s.lastVictim && usage.total > activeUsage {
+			return nil // the holder is already terminating
+		}
+	}
+	fillers := slices.DeleteFunc(slices.Clone(active), func(p *corev1.Pod) bool { return !slices.Contains(s.fillers, p.UID) })
+	onlyCritical := len(fillers) > 0 && !slices.ContainsFunc(fillers, func(p *corev1.Pod) bool { return scheduling.PodPriority(p) < systemPriority })
+	if isOnDisk(m.resource) && !onlyCritical { // other pods make room for a system-critical one
+		active = fillers
 	}
 	useful := m.usingMoreThan(s.minUsage(m), active)
 	if m.sum(useful) >= s.toRecover() {
@@ -33,49 +85,14 @@ func (s *supply) candidates(m measured, active []*corev1.Pod) []*corev1.Pod {
 	return m.usingMoreThan(s.threshold/2, active)
 }
 
-// heldByOthers returns the usage that competes with that of the active pods. On a disk, that is the usage of
-// persistent volumes and terminating pods: images and the operating system do not grow by themselves.
-func (s *supply) heldByOthers(m measured, activeUsage int64) int64 {
-	allOthers := s.capacity - s.free - activeUsage
-	if !isOnDisk(m.resource) || m.volumesUnknown {
-		return allOthers
-	}
-	held := m.volumes
-	for uid, usage := range m.used {
-		if uid != s.lastVictim {
-			held += usage.total
-		}
-	}
-	return min(held-activeUsage, allOthers)
-}
-
-// growing returns the pods that have grown most beyond their requests since the baseline. It returns none until they
-// have taken a quarter of the threshold, and at least half of all that was taken.
-func (s *supply) growing(m measured, pods []*corev1.Pod) []*corev1.Pod {
-	growthOf := func(p *corev1.Pod) int64 {
-		allowed := max(s.baseline.used[p.UID].total, fit.Of(p).Requests[m.resource])
-		return max(m.used[p.UID].total-allowed, 0)
-	}
-	var total, largest int64
-	for _, p := range pods {
-		total += growthOf(p)
-		largest = max(largest, growthOf(p))
-	}
-	taken := s.baseline.free - s.free
-	if total <= s.threshold/4 || total < taken/2 {
-		return nil
-	}
-	return slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return growthOf(p) <= largest/2 })
-}
-
-// minUsage returns the usage up to which a pod is spared: a tenth of what must be freed. If many small pods cause the
-// pressure, it is a tenth of the largest.
+// minUsage returns the usage up to which a pod is spared: a tenth of the largest pod's. It is capped, so that a large
+// database does not go in place of a smaller pod that leaks.
 func (s *supply) minUsage(m measured) int64 {
 	var largest int64
 	for _, usage := range m.used {
 		largest = max(largest, usage.total)
 	}
-	return min(s.toRecover(), largest) / 10
+	return min(largest/10, s.threshold/2)
 }
 
 func (m measured) sum(pods []*corev1.Pod) (total int64) {

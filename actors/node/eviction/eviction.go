@@ -46,9 +46,6 @@ type Config struct {
 	Disk     Disk
 	Layers   Layers            // may be nil
 	Evicted  func(*corev1.Pod) // counts evictions; may be nil
-
-	// VolumeUsage measures the persistent volumes on the disk; may be nil.
-	VolumeUsage func(context.Context) (bytes, inodes int64, err error)
 }
 
 // Feed lists this node's pods. cluster/feed implements it.
@@ -139,7 +136,7 @@ func (e *eviction) handleHostFacts(ctx actor.Context, facts host.Facts, err erro
 	}
 	for _, what := range []corev1.ResourceName{memory, processes, disk, inodes} {
 		if suspects := e.state.podsToMeasure(what, pods, now); len(suspects) > 0 {
-			e.measure(ctx, what, suspects, e.state.needsEviction(what, now))
+			e.measure(ctx, what, suspects, len(suspects) == len(pods))
 		}
 	}
 }
@@ -152,21 +149,15 @@ func (e *eviction) pods() []*corev1.Pod {
 	return all
 }
 
-func (e *eviction) measure(ctx actor.Context, what corev1.ResourceName, pods []*corev1.Pod, underPressure bool) {
+func (e *eviction) measure(ctx actor.Context, what corev1.ResourceName, pods []*corev1.Pod, allPods bool) {
 	config := e.config
-	measure := func(c context.Context) (measured, error) {
-		if underPressure {
-			return config.measureAll(c, what, pods)
-		}
-		used, err := config.measure(c, what, pods)
-		return measured{resource: what, used: used}, err
-	}
-	step.Call(ctx, e.work, "measure pod usage", step.ReportAfter(10*time.Minute), measure, func(ctx actor.Context, m measured, err error) {
+	measure := func(c context.Context) (map[types.UID]podUsage, error) { return config.measure(c, what, pods) }
+	step.Call(ctx, e.work, "measure pod usage", step.ReportAfter(10*time.Minute), measure, func(ctx actor.Context, used map[types.UID]podUsage, err error) {
 		e.state.supplies[what].measuring = false
 		if err != nil {
 			config.Log.Warn("failed to measure the resource usage of pods", slog.Any("resource", what), slog.Any("error", err))
 		}
-		e.evict(ctx, m)
+		e.evict(ctx, measured{resource: what, allPods: allPods, used: used})
 	})
 }
 

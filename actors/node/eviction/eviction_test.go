@@ -126,9 +126,6 @@ func run(t *testing.T, body func(w *world)) {
 // waits up to 30 s for an evicted pod's files to disappear. It spares a pod that uses next to nothing.
 func TestImagesAreRemovedBeforeTheLargestPodIsEvicted(t *testing.T) {
 	run(t, func(w *world) {
-		w.add("small", 5*gib)
-		w.add("large", 6*gib)
-		w.add("tiny", 1<<20)
 		w.Start()
 		w.Advance(time.Minute)
 		if got := w.takeMessages(); got != "" {
@@ -139,6 +136,9 @@ func TestImagesAreRemovedBeforeTheLargestPodIsEvicted(t *testing.T) {
 		if got := w.takeMessages(); got != "images" {
 			t.Errorf("when removing images is enough: %s, want images", got)
 		}
+		w.add("small", 5*gib)
+		w.add("large", 6*gib)
+		w.add("tiny", 1<<20)
 		w.free = 1 * gib
 		w.Advance(11 * time.Second)
 		if got, want := w.takeMessages(), "Failed large, Evicted large"; got != want {
@@ -166,11 +166,13 @@ func TestImagesAreRemovedBeforeTheLargestPodIsEvicted(t *testing.T) {
 
 func TestAPodWithinItsRequestIsEvictedLast(t *testing.T) {
 	run(t, func(w *world) {
+		w.free = 17 * gib
+		w.Start()
+		w.Advance(11 * time.Second)
 		w.add("asked", 6*gib)
 		w.add("took", 3*gib)
 		w.pods[0].Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceEphemeralStorage: resource.MustParse("8Gi")}
 		w.free = 8 * gib
-		w.Start()
 		w.Advance(30 * time.Second)
 		if got := w.takeMessages(); got != "images, Failed took, Evicted took" {
 			t.Errorf("got %s, want image collection, then the eviction of took", got)

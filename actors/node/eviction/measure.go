@@ -21,23 +21,8 @@ type podUsage struct {
 // measured is the pods' usage of one resource.
 type measured struct {
 	resource corev1.ResourceName
-	allPods  bool // all pods were measured, because of node pressure
+	allPods  bool // all pods were measured
 	used     map[types.UID]podUsage
-
-	volumes        int64 // the usage of persistent volumes
-	volumesUnknown bool
-}
-
-// measureAll measures what a decision on node pressure needs. It runs outside the actor.
-func (c Config) measureAll(ctx context.Context, resourceName corev1.ResourceName, pods []*corev1.Pod) (measured, error) {
-	used, err := c.measure(ctx, resourceName, pods)
-	m := measured{resource: resourceName, allPods: len(used) > 0, used: used}
-	if isOnDisk(resourceName) && c.VolumeUsage != nil {
-		bytes, inodeCount, volumesErr := c.VolumeUsage(ctx)
-		m.volumes = filesUsage(resourceName, pod.Files{All: bytes, Inodes: inodeCount})
-		m.volumesUnknown = volumesErr != nil
-	}
-	return m, err
 }
 
 // measure returns each pod's usage of a resource. Disk usage is the pod's logs and volumes plus its containers'

@@ -46,8 +46,9 @@ func isOnDisk(what corev1.ResourceName) bool { return what == disk || what == in
 type supply struct {
 	capacity        int64
 	free, threshold int64
-	baseline        *baseline // nil without pressure
-	reclaiming      bool      // a pod was evicted for the disk, and the pressure has not ended yet
+	baseline        baseline    // only for the disk
+	fillers         []types.UID // the pods that took what the disk lost last
+	reclaiming      bool        // a pod was evicted for the disk, and the pressure has not ended yet
 	measuring       bool
 	measuredAt      time.Time // when the last measurement began
 	lastVictim      types.UID // the last victim
@@ -65,7 +66,6 @@ func (s *supply) record(capacity, free, threshold int64) {
 	s.free, s.threshold = free, threshold
 	if s.toRecover() <= 0 {
 		s.reclaiming = false
-		s.baseline = nil
 	}
 }
 
@@ -121,7 +121,9 @@ func (s *state) podsToMeasure(what corev1.ResourceName, pods []*corev1.Pod, now 
 	switch {
 	case supply.measuring || isOnDisk(what) && now.Sub(supply.measuredAt) < checkInterval: // measuring the disk walks all files
 		return nil
-	case s.needsEviction(what, now): // measure all pods
+	case isOnDisk(what) && len(pods) == 0:
+		supply.updateBaseline(map[types.UID]podUsage{})
+	case s.needsEviction(what, now), isOnDisk(what) && supply.baselineIsStale(): // measure all pods
 	case what == disk: // no pressure, so only the pods' own limits matter
 		pods = slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return !isActive(p) || !hasStorageLimit(p) })
 	default:
@@ -139,6 +141,10 @@ func isActive(p *corev1.Pod) bool { return p.DeletionTimestamp == nil && !api.En
 // to relieve node pressure.
 func (s *state) selectVictims(m measured, pods []*corev1.Pod, now time.Time) (victims []*corev1.Pod) {
 	what, used := m.resource, m.used
+	supply := s.supplies[what]
+	if isOnDisk(what) && m.allPods {
+		supply.updateBaseline(used)
+	}
 	pods = slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return !isActive(p) })
 	if what == disk {
 		for _, p := range pods {
@@ -149,10 +155,6 @@ func (s *state) selectVictims(m measured, pods []*corev1.Pod, now time.Time) (vi
 	}
 	if len(victims) > 0 || !m.allPods || !s.needsEviction(what, now) {
 		return victims
-	}
-	supply := s.supplies[what]
-	if supply.baseline == nil {
-		supply.baseline = &baseline{free: supply.free, used: used}
 	}
 	p := supply.choose(m, supply.candidates(m, pods), now)
 	if p == nil {

@@ -35,7 +35,7 @@ func TestTheOrderOfEvictions(t *testing.T) {
 		add("greedy", 0, "0", 200)
 		s, now := newState(), time.Unix(1000, 0)
 		// Both memory and PIDs are below their thresholds.
-		if next := s.observe(host.Facts{Memory: 1 << 30, MemoryFree: 50 << 20, PIDs: 990, PIDsMax: 1000}); next != minCheckInterval {
+		if next := s.observe(host.Facts{Memory: 4 << 30, MemoryFree: 50 << 20, PIDs: 990, PIDsMax: 1000}); next != minCheckInterval {
 			t.Errorf("the next check is in %s, want minCheckInterval", next)
 		}
 		var got []string
@@ -85,8 +85,8 @@ func TestOnlyEvictionsThatHelpTheDisk(t *testing.T) {
 		usage []int64 // of the pods a, b and c
 		want  string
 	}{
-		{"a volume has filled the disk", 0, []int64{300, 50}, ""},
-		{"a volume has just crossed the threshold", 999, []int64{50}, ""},
+		{"small pods on a full disk", 0, []int64{300, 50}, ""},
+		{"a small pod just below the threshold", 999, []int64{50}, ""},
 		{"one pod ends the pressure", 900, []int64{50, 400}, "b"},
 		{"evictions continue until the pressure ends", 900, []int64{200, 150, 100}, "ab"},
 		{"a large pod gives relief", 0, []int64{50, 600}, "b"},
@@ -107,6 +107,7 @@ func TestOnlyEvictionsThatHelpTheDisk(t *testing.T) {
 					facts = host.Facts{Inodes: 20_000, InodesFree: free}
 				}
 				s.observe(facts)
+				s.supplies[what].fillers = []types.UID{"a", "b", "c"}
 				for _, victim := range s.selectVictims(measured{resource: what, allPods: true, used: used}, pods, now) {
 					got += string(victim.UID)
 					free += used[victim.UID].total

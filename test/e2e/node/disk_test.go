@@ -67,7 +67,7 @@ func fill(t *testing.T, file string, left int64) {
 	}
 }
 
-// Under disk pressure, only the pod that wrote 150 MiB is evicted. On a completely full disk, new objects are
+// Under disk pressure, only the pod that fills the disk is evicted. On a completely full disk, new objects are
 // refused, but the agent must still start, read and delete, so that a user can free space.
 func TestTheDiskIsFull(t *testing.T) {
 	t.Parallel()
@@ -107,13 +107,14 @@ func TestTheDiskIsFull(t *testing.T) {
 	}
 
 	t.Run("pods that use most of it are evicted", func(t *testing.T) {
-		// 60 MiB is less than a tenth of the disk, which causes disk pressure. Evicting hog frees enough to end it.
-		fill(t, big, 60<<20)
+		// hog takes the free space below a tenth of the disk. It writes for several of the agent's checks.
+		fill(t, big, 130<<20)
+		h.Troupe("exec", "hog", "--", "sh", "-c", "(for i in $(seq 40); do head -c 2097152 /dev/zero >>/big; sleep 1; done) >/dev/null 2>&1 &")
 		waitDiskPressure(corev1.ConditionTrue)
 		waitEvent(h.Name, "NodeHasDiskPressure")
 		hog := e2e.WaitPod(t, h, "hog", "is evicted", func(p *corev1.Pod) bool { return p.Status.Reason == "Evicted" })
-		if hog.Status.Phase != corev1.PodFailed || !strings.Contains(hog.Status.Message, "Container c was using 15") {
-			t.Errorf("the pod is %s, want Failed with its usage of about 150 MiB: %s", hog.Status.Phase, hog.Status.Message)
+		if hog.Status.Phase != corev1.PodFailed || !strings.Contains(hog.Status.Message, "Container c was using 2") {
+			t.Errorf("the pod is %s, want Failed with its usage of over 200 MiB: %s", hog.Status.Phase, hog.Status.Message)
 		}
 		waitEvent("hog", "Evicted")
 		waitDiskPressure(corev1.ConditionFalse)
