@@ -82,7 +82,7 @@ type controller struct {
 	warnings   []warning     // that hold now
 	moved      map[slot]bool // have a new grant, but no event yet
 
-	lastEffects map[floating.Owner]moveEffect // of the last plan
+	stranded stranded // of the last plan
 
 	nextRound probeRound
 	probing   *reconcile.Task // nil between rounds
@@ -193,13 +193,13 @@ func (c *controller) reconcile(now time.Time) []command.Change {
 		input.nodes = append(input.nodes, node)
 	}
 	input.table.APIPort = cmp.Or(stored.APIPort, c.config.APIPort)
-	input.moveEffects = c.moveEffects(replica, nodes)
-	c.lastEffects = input.moveEffects
+	c.stranded = c.stranded.updated(replica, nodes, now)
+	input.stranded = c.stranded
 	want, next := c.state.plan(input, now)
 	if c.nextRound = next; len(want.InUse) > 0 || slices.ContainsFunc(want.Allocations, lacksSubnet) {
 		c.replanAt = now.Add(vacancyTTL)
 	}
-	if input.moveEffects != nil {
+	if len(c.stranded) > 0 {
 		c.replanAt = now.Add(cutOffReplan)
 	}
 	needsTable := configMap != nil || want.Active()

@@ -85,8 +85,8 @@ type request struct {
 	preferred map[string]bool
 	// hasGuests means that Services share the ingress's address, which then needs a holder even if no proxy runs.
 	hasGuests bool
-	// avoidsCutOff means that a holder which is cut off from the pod network is worse than another.
-	avoidsCutOff bool
+	// stranded means that only the current holder reaches the endpoints.
+	stranded bool
 }
 
 // planInput is the input of a decision.
@@ -101,8 +101,7 @@ type planInput struct {
 	external []netip.Addr
 	// noIngresses means that the ports which the nodes serve are those of Gateways.
 	noIngresses bool
-	// moveEffects is nil unless a node is cut off from the pod network.
-	moveEffects map[floating.Owner]moveEffect
+	stranded    stranded
 }
 
 // vacancy is whether a host outside the cluster's control has an address.
@@ -196,7 +195,7 @@ func (s *state) plan(c planInput, now time.Time) (floating.Table, probeRound) {
 		deciding := g.deciding()
 		r := byOwner[deciding[0].Owner]
 		r.hasGuests = len(deciding) < len(g)
-		r.avoidsCutOff = g.moveEffect(c.moveEffects) == helps
+		r.stranded = g.isStranded(c.stranded, deciding[0].Node)
 		g.moveTo(s.selectHolder(*deciding[0], r, c.nodes, load, deciding[1:]...), c, load)
 	}
 	r := s.planProbes(t, c.nodes)
@@ -383,8 +382,8 @@ type rank int
 const (
 	hidesClient rank = 1 << iota // it is not one of request.preferred
 	cordoned                     // it is unschedulable
-	isolated                     // it is cut off from the pod network
 	degraded                     // it has only terminating endpoints, or serves only one of the ingress's ports or of the owner's addresses
+	isolated                     // it is cut off from the pod network
 	failing                      // it reports that it cannot announce
 	absent                       // it may have no agent to take over an address
 	noProxy                      // it can serve only the Services that share the ingress's address
@@ -419,7 +418,7 @@ func (s *state) rank(n node, a floating.Allocation, r request, others []*floatin
 	if n.cordoned {
 		penalty |= cordoned
 	}
-	if n.cutOff && r.avoidsCutOff {
+	if mayStay := r.stranded && n.name == a.Node; n.cutOff && !mayStay {
 		penalty |= isolated
 	}
 	noReadyEndpoint := r.endpoints != nil && !ready
