@@ -35,9 +35,12 @@ type Checker struct {
 	Transport  func(node string) (*http.Transport, error)
 	FromLeader func(*http.Request) bool
 
-	test        singleflight.Group
-	testing     sync.Mutex                 // guards pendingTest
-	pendingTest <-chan singleflight.Result // nil once a request has taken the result
+	test         singleflight.Group
+	testing      sync.Mutex                 // guards the fields below
+	pendingTest  <-chan singleflight.Result // nil once a request has taken the result
+	testingSince time.Time                  // zero once a test has passed
+	lastResponse time.Time
+	lastCPUWait  time.Duration // at lastResponse
 }
 
 func (c *Checker) checkLocally(ctx context.Context, request nodecheck.Request) (response nodecheck.Response) {

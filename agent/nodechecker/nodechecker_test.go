@@ -7,7 +7,6 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"reflect"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -74,26 +73,36 @@ func TestOnlyTheLeaderCanRequestChecks(t *testing.T) {
 	}
 }
 
-func TestASlowTestFailsUnlessStarvedAndItsLateResultCounts(t *testing.T) {
-	for starved, whileSlow := range map[bool]nodecheck.Outcome{false: nodecheck.Failed, true: nodecheck.Inconclusive} {
+func TestOnlyABrokenRuntimeFailsTheTest(t *testing.T) {
+	for name, test := range map[string]struct {
+		takes                  time.Duration
+		outcome                nodecheck.Outcome
+		starved                bool
+		wantFailed, wantPassed int // of 12 requests
+	}{
+		"a quick error":               {takes: time.Second, outcome: nodecheck.Failed, wantFailed: 12},
+		"a quick error while starved": {takes: time.Second, outcome: nodecheck.Failed, starved: true},
+		"ten stalls of the disk":      {takes: 100 * time.Second, outcome: nodecheck.Passed, wantPassed: 1},
+		"a hang":                      {takes: time.Hour, wantFailed: 5},
+		"a hang while starved":        {takes: time.Hour, starved: true},
+	} {
 		synctest.Test(t, func(t *testing.T) {
-			var starts atomic.Int32
 			c := &Checker{Node: "n1", TestContainer: func(context.Context) nodecheck.Result {
-				starts.Add(1)
-				time.Sleep(testWait + time.Second)
-				return nodecheck.Result{Outcome: nodecheck.Passed}
+				time.Sleep(test.takes)
+				return nodecheck.Result{Outcome: test.outcome}
 			}}
-			if starved {
+			if test.starved {
 				began := time.Now()
 				c.CPUWait = func() time.Duration { return time.Since(began) }
 			}
-			for _, want := range []nodecheck.Outcome{whileSlow, nodecheck.Passed} {
-				got := c.Check(t.Context(), map[string]nodecheck.Request{"n1": {TestContainer: true}})["n1"].TestContainer
-				if got.Outcome != want || starts.Load() != 1 {
-					t.Errorf("starved: %t: got %q after %d starts, want %q after one", starved, got.Outcome, starts.Load(), want)
-				}
-				time.Sleep(testWait)
+			got := map[nodecheck.Outcome]int{}
+			for range 12 {
+				got[c.Check(t.Context(), map[string]nodecheck.Request{"n1": {TestContainer: true}})["n1"].TestContainer.Outcome]++
 			}
+			if got[nodecheck.Failed] != test.wantFailed || got[nodecheck.Passed] != test.wantPassed {
+				t.Errorf("%s: got %v, want %d failed and %d passed", name, got, test.wantFailed, test.wantPassed)
+			}
+			time.Sleep(test.takes) // until the last start has ended
 		})
 	}
 }

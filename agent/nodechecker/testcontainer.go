@@ -21,9 +21,17 @@ func (c *Checker) runTest(ctx context.Context) nodecheck.Result {
 		return nodecheck.Result{}
 	}
 	defer c.testing.Unlock()
-	before := c.cpuWait()
+	if c.testingSince.IsZero() {
+		c.testingSince = time.Now()
+		c.lastResponse, c.lastCPUWait = time.Now(), c.cpuWait()
+	}
 	result := c.awaitTest(ctx)
-	starved := c.cpuWait()-before > testWait/2
+	if result.Outcome == nodecheck.Passed {
+		c.testingSince = time.Time{}
+	}
+	waited := c.cpuWait()
+	starved := waited-c.lastCPUWait > time.Since(c.lastResponse)/2
+	c.lastResponse, c.lastCPUWait = time.Now(), waited
 	if starved && result.Outcome == nodecheck.Failed {
 		result.Outcome = nodecheck.Inconclusive
 	}
@@ -44,6 +52,9 @@ func (c *Checker) awaitTest(ctx context.Context) nodecheck.Result {
 		c.pendingTest = nil
 		return result.Val.(nodecheck.Result)
 	case <-time.After(testWait):
+		if time.Since(c.testingSince) < testTimeout { // the disk may only be slow
+			return nodecheck.Result{}
+		}
 		return nodecheck.Result{Outcome: nodecheck.Failed, Cause: "the container runtime does not finish the start"}
 	case <-ctx.Done():
 		return nodecheck.Result{}
