@@ -3,6 +3,7 @@ package scrape
 import (
 	"context"
 	"runtime"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -14,12 +15,24 @@ import (
 // statsTimeout is the timeout for the runtime's stats, which come from local files.
 const statsTimeout = 10 * time.Second
 
+// runningStats omits the pods in which no container runs.
+func (c Config) runningStats(ctx context.Context) ([]container.Stats, error) {
+	all, err := c.Stats(ctx)
+	running := map[string]bool{}
+	for _, stats := range all {
+		if stats.Name != "" {
+			running[stats.Pod.UID] = true
+		}
+	}
+	return slices.DeleteFunc(all, func(s container.Stats) bool { return s.Pod.UID != "" && !running[s.Pod.UID] }), err
+}
+
 // statsGatherer returns a Gatherer for the metrics that collect derives from the runtime's stats.
 func (c Config) statsGatherer(collect func(all []container.Stats, to chan<- prometheus.Metric)) prometheus.Gatherer {
 	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), statsTimeout)
 		defer cancel()
-		all, err := c.Stats(ctx)
+		all, err := c.runningStats(ctx)
 		if err != nil {
 			return nil, err
 		}

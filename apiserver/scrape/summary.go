@@ -36,7 +36,7 @@ func (c Config) summary(w http.ResponseWriter, r *http.Request) {
 func (c Config) summarize(ctx context.Context) (*v1alpha1.Summary, error) {
 	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
-	all, err := c.Stats(ctx)
+	all, err := c.runningStats(ctx)
 	if err != nil {
 		return nil, err
 	}
