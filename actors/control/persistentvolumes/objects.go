@@ -19,7 +19,6 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/composelabels"
 	"github.com/troupe-sh/troupe/api/fit"
-	"github.com/troupe-sh/troupe/api/nodecheck"
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/strategy"
@@ -102,10 +101,7 @@ func placementObstacle(hub *journal.Hub, n *corev1.Node, p *corev1.Pod) string {
 	if n.Spec.Unschedulable {
 		return "the node is cordoned"
 	}
-	isMandatory := func(t *corev1.Taint) bool {
-		spared := p.Spec.HostNetwork && nodecheck.PodNetwork.IsTaint(*t)
-		return !spared && t.Effect != corev1.TaintEffectPreferNoSchedule
-	}
+	isMandatory := func(t *corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule }
 	const comparisonOperators = false // the toleration operators Lt and Gt
 	if taint, found := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), n.Spec.Taints, p.Spec.Tolerations, isMandatory, comparisonOperators); found {
 		return "it does not tolerate the taint " + taint.Key

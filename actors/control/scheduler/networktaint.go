@@ -2,6 +2,11 @@ package scheduler
 
 import (
 	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	schedulingv1 "k8s.io/component-helpers/scheduling/corev1"
+	"k8s.io/klog/v2"
 
 	"github.com/troupe-sh/troupe/api/nodecheck"
 )
@@ -12,10 +17,10 @@ func (cycle *cycleState) sparedByNetworkTaint() bool {
 	return cycle.pod.Spec.HostNetwork || !slices.ContainsFunc(cycle.nodes, cycle.isAlternative)
 }
 
-// isAlternative reports whether the node is on the pod network, and the pod's selectors and volumes allow it. Free
-// capacity does not matter. The pod of a DaemonSet selects its node by name.
+// isAlternative reports whether the node is on the pod network, and the pod's selectors, tolerations and volumes
+// allow it. Free capacity does not matter. The pod of a DaemonSet selects its node by name.
 func (cycle *cycleState) isAlternative(ni *nodeInfo) bool {
-	if ni.node == nil || ni.isCutOff() {
+	if ni.node == nil || ni.isCutOff() || slices.ContainsFunc(ni.node.Spec.Taints, cycle.isPermanentObstacle) {
 		return false
 	}
 	if matches, _ := cycle.nodeAffinity.Match(ni.node); !matches { // the API has validated the terms
@@ -28,6 +33,13 @@ func (cycle *cycleState) isAlternative(ni *nodeInfo) bool {
 		}
 	}
 	return true
+}
+
+// isPermanentObstacle ignores the taints for a node's health or cordon, which pass.
+func (cycle *cycleState) isPermanentObstacle(t corev1.Taint) bool {
+	temporary := strings.HasPrefix(t.Key, "node.kubernetes.io/") || nodecheck.TestContainer.IsTaint(t)
+	return !temporary && blocksScheduling(&t) &&
+		!schedulingv1.TolerationsTolerateTaint(klog.Background(), cycle.pod.Spec.Tolerations, &t, comparisonOperators)
 }
 
 func (ni *nodeInfo) isCutOff() bool { return nodecheck.PodNetwork.HasTainted(ni.node) }

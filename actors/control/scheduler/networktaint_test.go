@@ -81,3 +81,16 @@ func TestTheNetworkTaintSparesTiedAndHostNetworkPods(t *testing.T) {
 		}
 	}
 }
+
+func TestADedicatedNodeIsNoAlternativeToACutOffNode(t *testing.T) {
+	for taint, want := range map[string]string{"dedicated": "tainted", "tolerated": "", corev1.TaintNodeDiskPressure: ""} {
+		c := newTaintedCluster(t, nodecheck.PodNetwork)
+		other := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "full"}}
+		other.Spec.Taints = []corev1.Taint{{Key: taint, Effect: corev1.TaintEffectNoSchedule}}
+		c.set(api.KeyOf(other), other)
+		pod := &corev1.Pod{Spec: corev1.PodSpec{Tolerations: []corev1.Toleration{{Key: "tolerated"}}}}
+		if got, message := c.findNode(c.newCycleState(pod)); got != want {
+			t.Errorf("%s: got the node %q, want %q: %s", taint, got, want, message)
+		}
+	}
+}

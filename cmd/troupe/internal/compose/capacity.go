@@ -127,12 +127,12 @@ func (c *capacity) isHarmless(taint corev1.Taint, node *corev1.Node, pod *corev1
 	return false
 }
 
-// isTiedTo reports whether the pod's volumes or selectors allow no other node.
+// isTiedTo reports whether the pod's volumes or selectors allow no node on the pod network.
 func (c *capacity) isTiedTo(node *corev1.Node, pod *corev1.Pod) bool {
 	hasVolume := slices.ContainsFunc(claimsOf(pod.Spec), func(claim string) bool { return c.volumeNodes[claim] == node.Name })
 	return hasVolume || !slices.ContainsFunc(c.nodes, func(other *corev1.Node) bool {
 		matches, _ := nodeaffinity.GetRequiredNodeAffinity(pod).Match(other)
-		return matches && other != node
+		return matches && !nodecheck.PodNetwork.HasTainted(other)
 	})
 }
 

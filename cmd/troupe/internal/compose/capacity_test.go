@@ -35,6 +35,7 @@ func TestAReplacementNeedsTheNodeOfItsVolumes(t *testing.T) {
 		"new volumes can be on any node": {nodes, nil, fits},
 		"a volume is on a tainted node":  {nodes, map[string]string{"logs": "a"}, "node a has the taint repair"},
 		"a volume is on a cut-off node":  {withCutOff, map[string]string{"logs": "b"}, fits},
+		"all nodes are cut off":          {[]*corev1.Node{cutOff, cutOff.DeepCopy()}, nil, fits},
 		"no tie to a cut-off node":       {withCutOff, nil, "node b has the taint"},
 		"a tenant sees no taint":         {nil, map[string]string{"logs": "a"}, fits},
 		"a tenant sees split volumes":    {nil, map[string]string{"data": "b", "logs": "a"}, `"troupe -n shop volume move logs --to b"`},
