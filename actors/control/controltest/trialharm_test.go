@@ -205,3 +205,24 @@ func TestAReadyReplacementOutlastsATrialWithoutAResult(t *testing.T) {
 		c.expectPods("after the original has recovered", original)
 	})
 }
+
+func TestACleanRunOfASidecarEndsNoTrialWhileTheAppFails(t *testing.T) {
+	runTrials(t, func(c trialWorld) {
+		original := c.deployOne(func(d *appsv1.Deployment) {
+			d.Spec.Template.Spec.Containers = append(d.Spec.Template.Spec.Containers, corev1.Container{Name: "sidecar", Image: "good"})
+		})
+		c.Must(c.unreadyStatus(original, backingOff("c", 3, 1), backingOff("sidecar", 4, 1)))
+		replacement := c.newPod()
+		c.run(replacement, 0)
+		c.Must(c.unreadyStatus(original, backingOff("c", 3, 1), backingOff("sidecar", 5, 0)))
+		c.Advance(2 * trial.MinReady)
+		c.expectPods("while the app fails", original, replacement)
+
+		running := corev1.ContainerStatus{Name: "c", Ready: true, RestartCount: 3, State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}}
+		c.Must(c.unreadyStatus(original, running, backingOff("sidecar", 5, 0)))
+		c.Advance(10 * time.Second)
+		c.expectPods("just after the app's next start", original, replacement)
+		c.Advance(trial.MinReady)
+		c.expectPods("after the app has stayed ready", original)
+	})
+}

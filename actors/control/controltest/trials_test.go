@@ -233,8 +233,7 @@ func TestAReplacementThatIsLostWithItsNodeDoesNotUseUpTheTrial(t *testing.T) {
 		runTrials(t, func(c trialWorld) {
 			// With a grace period, the lost replacement remains as a terminating pod.
 			original := c.deployOne(func(d *appsv1.Deployment) { d.Spec.Template.Spec.TerminationGracePeriodSeconds = new(int64(30)) })
-			lost := api.Key{Resource: "nodes", Name: c.pod(c.startTrial(original)).Spec.NodeName}
-			controltest.Update(c.World, lost, func(n *corev1.Node) { n.Status.Conditions[0].Status = corev1.ConditionUnknown })
+			c.loseNodeOf(c.startTrial(original))
 			c.Advance(6 * time.Minute)
 			expectEvent(c.World, "TrialAbandoned", "lost with that node")
 			if newLeader {
@@ -243,9 +242,28 @@ func TestAReplacementThatIsLostWithItsNodeDoesNotUseUpTheTrial(t *testing.T) {
 			c.addNode("n3")
 			c.Advance(time.Minute)
 			c.crash(original, 4)
-			c.newPod()
+			c.loseNodeOf(c.newPod())
+			c.Advance(6 * time.Minute)
+			c.addNode("n4")
+			c.crash(original, 5)
+			c.expectNoTrial("after the second lost node")
 		})
 	}
+}
+
+func (c trialWorld) loseNodeOf(pod api.Key) {
+	node := api.Key{Resource: "nodes", Name: c.pod(pod).Spec.NodeName}
+	controltest.Update(c.World, node, func(n *corev1.Node) { n.Status.Conditions[0].Status = corev1.ConditionUnknown })
+}
+
+func TestALostNodeDoesNotHideTheOriginalsRecovery(t *testing.T) {
+	runTrials(t, func(c trialWorld) {
+		original := c.deployOne()
+		c.loseNodeOf(c.startTrial(original))
+		c.exitCleanly(original, 4)
+		c.Advance(time.Second)
+		expectEvent(c.World, "TrialAbandoned", "the original has recovered")
+	})
 }
 
 func TestAnEventSaysWhyNoOtherNodeFits(t *testing.T) {

@@ -50,6 +50,7 @@ type trialState struct {
 	recordAttempts int
 
 	original, replacement readyPeriod
+	containers            map[string]readyPeriod // of the original's app containers
 	// attemptsBefore is the number of attempts that the original had begun when the replacement became ready.
 	// It is 0 until a failure of the original shows that number.
 	attemptsBefore int32
@@ -57,7 +58,7 @@ type trialState struct {
 	workedAt       time.Time // when the replacement had last been ready for the required time; zero if never
 }
 
-// readyPeriod measures how long a pod has been ready without interruption.
+// readyPeriod measures how long a pod or container has been ready without interruption.
 type readyPeriod struct {
 	since time.Time // by the leader's clock; zero while the pod is not ready
 
@@ -69,11 +70,14 @@ type readyPeriod struct {
 // observe returns the length of the period, which is 0 at its start and while pod is not ready.
 func (p *readyPeriod) observe(pod *corev1.Pod, now time.Time) time.Duration {
 	transition, ready := reconcile.ReadySince(pod)
+	return p.update(ready, transition, trial.Restarts(pod), now)
+}
+
+func (p *readyPeriod) update(ready bool, transition time.Time, restarts int32, now time.Time) time.Duration {
 	if !ready {
 		*p = readyPeriod{}
 		return 0
 	}
-	restarts := trial.Restarts(pod)
 	if !p.isReady() || !transition.Equal(p.transition) || restarts != p.restarts {
 		*p = readyPeriod{since: now, transition: transition, restarts: restarts}
 	}
@@ -173,7 +177,6 @@ func (s *state) advanceTrial(m *move, now time.Time) (changes []command.Change, 
 		t.record.Outcome, m.Error = s.judge(m, original, replacement, now)
 		if t.record.Outcome != trial.Running {
 			t.recordAttempts = 0 // a refusal's record may have used them up
-			s.excuseLostNode(m)
 		}
 	}
 	if t.record.NodeLost {
@@ -193,16 +196,18 @@ func (s *state) advanceTrial(m *move, now time.Time) (changes []command.Change, 
 	return nil, false
 }
 
-// excuseLostNode voids the outcome of an unsuccessful trial if its replacement's node is lost, because that says
-// nothing about the app.
-func (s *state) excuseLostNode(m *move) {
-	node := journal.MustGet[*corev1.Node](s.hub, "", m.To)
-	lost := node == nil || !nodecondition.IsReady(node)
-	if r := &m.trial.record; lost && r.Outcome != trial.Succeeded {
-		r.Outcome = trial.Abandoned
-		r.NodeLost = true
-		m.Error = "its replacement was lost with that node"
+// unlessNodeLost returns outcome and cause, unless the replacement's node is lost, which says nothing about the app.
+// Only the first loss in an interval allows another trial, because the app may be what brings its nodes down.
+func (s *state) unlessNodeLost(m *move, now time.Time, outcome trial.Outcome, cause string) (trial.Outcome, string) {
+	if node := journal.MustGet[*corev1.Node](s.hub, "", m.To); node != nil && nodecondition.IsReady(node) {
+		return outcome, cause
 	}
+	lostBefore := slices.ContainsFunc(reconcile.NonTerminalPods(s.hub.Snapshot(), api.OwnedBy(m.owner)), func(pod *corev1.Pod) bool {
+		r := trial.Of(pod)
+		return pod.Namespace == m.Namespace && r != nil && r.NodeLost && now.Sub(r.Started) < trial.Interval
+	})
+	m.trial.record.NodeLost = !lostBefore
+	return trial.Abandoned, "its replacement was lost with that node"
 }
 
 // judge returns a trial's outcome, and why the original stays. A pod that is gone or terminating is nil.
@@ -211,7 +216,7 @@ func (s *state) judge(m *move, original, replacement *corev1.Pod, now time.Time)
 	case m.Error != "": // the replacement was not created
 		return trial.Abandoned, m.Error
 	case replacement == nil:
-		return trial.Abandoned, "its replacement was deleted"
+		return s.unlessNodeLost(m, now, trial.Abandoned, "its replacement was deleted")
 	case original == nil && isReady(replacement):
 		return trial.Succeeded, ""
 	case original == nil:
@@ -219,11 +224,11 @@ func (s *state) judge(m *move, original, replacement *corev1.Pod, now time.Time)
 	case s.otherNode == nil && !isReady(replacement):
 		return trial.Abandoned, "trials were turned off"
 	case api.Ended(replacement.Status.Phase): // its node has rejected or evicted it
-		return trial.Abandoned, "its replacement was terminated: " + cmp.Or(replacement.Status.Reason, string(replacement.Status.Phase))
+		return s.unlessNodeLost(m, now, trial.Abandoned, "its replacement was terminated: "+cmp.Or(replacement.Status.Reason, string(replacement.Status.Phase)))
 	}
 	t := m.trial
 	required := requiredReadyTime(original, t.record.Container)
-	recovered := t.original.observe(original, now) >= required || s.completesRunsAgain(original, t.record.Container)
+	recovered := t.original.observe(original, now) >= required || s.completesRunsAgain(t, original, now)
 	readyFor := t.replacement.observe(replacement, now)
 	failedAgain := t.observeFailure(s.history.failureOf(original), readyFor)
 	t.evictable = failedAgain && readyFor >= max(required, s.minReady(replacement))
@@ -237,17 +242,29 @@ func (s *state) judge(m *move, original, replacement *corev1.Pod, now time.Time)
 	case failure.count >= trial.MaxFailures:
 		return trial.Failed, "its replacement " + failure.String()
 	case !t.replacement.isReady() && now.Sub(cmp.Or(t.workedAt, m.started)) >= moveTimeout:
-		return trial.Failed, fmt.Sprintf("its replacement was not ready after %s", moveTimeout)
+		return s.unlessNodeLost(m, now, trial.Failed, fmt.Sprintf("its replacement was not ready after %s", moveTimeout))
 	}
 	return trial.Running, ""
 }
 
-// completesRunsAgain reports whether the original's failing container has had a clean run. A worker with short jobs
-// never stays ready.
-func (s *state) completesRunsAgain(original *corev1.Pod, container string) bool {
-	return slices.ContainsFunc(original.Status.ContainerStatuses, func(c corev1.ContainerStatus) bool {
-		return c.Name == container && s.history.completesRuns(original, c)
-	})
+// completesRunsAgain reports whether the original's failing container has had a clean run, and each other app container
+// has had one too or has stayed ready. A worker with short jobs never stays ready.
+func (s *state) completesRunsAgain(t *trialState, original *corev1.Pod, now time.Time) bool {
+	completes, othersWork := false, true
+	periods := map[string]readyPeriod{}
+	for _, c := range original.Status.ContainerStatuses {
+		period := t.containers[c.Name]
+		readyFor := period.update(c.Ready, time.Time{}, c.RestartCount, now)
+		periods[c.Name] = period
+		switch clean := s.history.completesRuns(original, c); {
+		case c.Name == t.record.Container:
+			completes = clean
+		case !clean && readyFor < requiredReadyTime(original, c.Name):
+			othersWork = false
+		}
+	}
+	t.containers = periods
+	return completes && othersWork
 }
 
 // observeFailure reports whether the original's latest attempt began while the replacement was ready, and has failed.
