@@ -6,6 +6,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
@@ -36,6 +37,15 @@ func mountHostPath(d *appsv1.Deployment) {
 	spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "data", MountPath: "/data"}}
 }
 
+// reportWait writes the node's Event for each new pod that has a node.
+func (c trialWorld) reportWait() {
+	for _, key := range c.newPods() {
+		if pod := c.pod(key); pod.Spec.NodeName != "" {
+			c.Must(command.Event(pod, c.Get, "kubelet", "", corev1.EventTypeNormal, "PreviousPodStopping", "waiting", time.Now()))
+		}
+	}
+}
+
 func TestTheDeadlineBeginsWhenThePredecessorHasStopped(t *testing.T) {
 	for name, edit := range map[string]func(*appsv1.Deployment){
 		"a host path": mountHostPath,
@@ -48,6 +58,7 @@ func TestTheDeadlineBeginsWhenThePredecessorHasStopped(t *testing.T) {
 	} {
 		runTrials(t, func(c trialWorld) {
 			old := c.updateSlowStopper(edit)
+			c.reportWait()
 			c.Advance(4 * time.Minute)
 			c.Must(command.Change{Op: command.Delete, Key: old})
 			c.Advance(50 * time.Second)
@@ -60,18 +71,20 @@ func TestTheDeadlineBeginsWhenThePredecessorHasStopped(t *testing.T) {
 
 func TestATerminatingPodExcusesNoOtherDelay(t *testing.T) {
 	runTrials(t, func(c trialWorld) {
-		c.updateSlowStopper(func(*appsv1.Deployment) {})
+		c.updateSlowStopper(mountHostPath)
 		c.Advance(70 * time.Second)
-		expectImage(c.World, "good", "without a shared volume")
+		expectImage(c.World, "good", "with a mount for which the node does not wait")
 	})
 	runTrials(t, func(c trialWorld) {
 		c.updateSlowStopper(mountHostPath)
+		c.reportWait()
 		c.Must(c.unreadyStatus(c.newPod(), waitingWith("ImagePullBackOff")))
 		c.Advance(70 * time.Second)
 		expectImage(c.World, "good", "with a missing image")
 	})
 	runTrials(t, func(c trialWorld) {
 		c.updateSlowStopper(mountHostPath)
+		c.reportWait()
 		c.Advance(5*time.Minute + 70*time.Second)
 		expectImage(c.World, "good", "after the grace period")
 	})
@@ -96,5 +109,43 @@ func TestAStatefulSetsDeadlineLeavesOutTheGracePeriod(t *testing.T) {
 		}
 		c.Advance(20 * time.Second)
 		expectEvent(c.World, "RollbackSkipped", "no progress for 1m0s")
+	})
+}
+
+func TestTheWaitForAReadWriteOncePodClaimDoesNotCount(t *testing.T) {
+	runTrials(t, func(c trialWorld) {
+		modes := []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOncePod}
+		size := corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}
+		c.Put(&corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "data"}, Spec: corev1.PersistentVolumeSpec{
+			AccessModes: modes, Capacity: size,
+			PersistentVolumeSource: corev1.PersistentVolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv/db"}},
+		}})
+		c.Put(&corev1.PersistentVolumeClaim{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "data", Annotations: map[string]string{"pv.kubernetes.io/bind-completed": "yes"}},
+			Spec:       corev1.PersistentVolumeClaimSpec{AccessModes: modes, VolumeName: "data", Resources: corev1.VolumeResourceRequirements{Requests: size}},
+			Status:     corev1.PersistentVolumeClaimStatus{Phase: corev1.ClaimBound},
+		})
+		c.updateSlowStopper(func(d *appsv1.Deployment) {
+			claim := &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}
+			d.Spec.Template.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: claim}}}
+		})
+		c.Advance(4 * time.Minute)
+		expectEvent(c.World, "FailedScheduling", "ReadWriteOncePod")
+		expectImage(c.World, "new", "during the wait")
+	})
+}
+
+func TestAWaitingDeploymentIsWrittenTwicePerDeadline(t *testing.T) {
+	runTrials(t, func(c trialWorld) {
+		c.updateSlowStopper(mountHostPath)
+		c.reportWait()
+		versions := map[string]bool{}
+		for range 24 {
+			c.Advance(5 * time.Second)
+			versions[c.Get(api.KeyOf(annotatedDeployment())).GetResourceVersion()] = true
+		}
+		if writes := len(versions) - 1; writes < 3 || writes > 4 {
+			t.Errorf("got %d writes in two minutes, want 3 or 4", writes)
+		}
 	})
 }

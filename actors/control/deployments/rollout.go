@@ -25,7 +25,7 @@ import (
 
 const historyChars = 2000 // length limit of a ReplicaSet's revision history annotation, as in Kubernetes
 
-// waitInterval is how often a wait for terminating pods is recorded as progress. A pod's status changes do not wake
+// waitInterval is how often a wait for terminating pods is checked. A pod's status changes do not wake
 // the controller, so it polls.
 const waitInterval = 5 * time.Second
 
@@ -45,6 +45,7 @@ type rollout struct {
 	toDelete     []*appsv1.ReplicaSet
 	now          time.Time
 	clockAnchors *wallclock.Anchors // for the progress deadline
+	waitedAfter  time.Time          // the Progressing condition's lastUpdateTime when a wait for old pods was last seen
 
 	failure         string                        // why creating the current ReplicaSet failed
 	nameTaken       func(name string) bool        // reports whether a ReplicaSet with the name exists
@@ -467,12 +468,21 @@ func (r *rollout) mayWait() bool {
 }
 
 // mustRecordWait reports whether the deadline must restart, because the new pods have had no chance to start.
+// It restarts when the wait ends. It also restarts whenever half of it has passed, because a new leader can miss that end.
 func (r *rollout) mustRecordWait(progressing *appsv1.DeploymentCondition) bool {
-	if !r.mayWait() {
+	if r.deadline() == 0 {
 		return false
 	}
-	due := r.deadline() < 0 || r.clockAnchors.Age(progressing.LastUpdateTime.Time, r.now) >= waitInterval
-	return due && r.waitsForOldPods()
+	updated := progressing.LastUpdateTime.Time
+	age := r.clockAnchors.Age(updated, r.now)
+	if age < time.Second { // a restart would not change the timestamp
+		return false
+	}
+	if r.mayWait() && r.waitsForOldPods() {
+		r.waitedAfter = updated
+		return age >= r.deadline()
+	}
+	return updated.Equal(r.waitedAfter)
 }
 
 // deadline returns the time left until the progress deadline. It is negative if the deadline has passed, and 0

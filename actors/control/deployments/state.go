@@ -25,7 +25,6 @@ import (
 	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/internal/wallclock"
-	"github.com/troupe-sh/troupe/internal/workload"
 )
 
 const (
@@ -92,7 +91,8 @@ type state struct {
 	failure        string            // why the last ReplicaSet creation was rejected
 	backOff        bool              // a creation was rejected: wait before retrying
 
-	progress wallclock.Anchors // keeps a jump of the wall clock from failing a rollout
+	progress    wallclock.Anchors // keeps a jump of the wall clock from failing a rollout
+	waitedAfter time.Time         // see [rollout]
 }
 
 type event struct{ kind, reason, message string }
@@ -133,7 +133,9 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		decision.Again = retryAfter
 		r.computeStatus()
 	default:
+		r.waitedAfter = s.waitedAfter
 		r.advance()
+		s.waitedAfter = r.waitedAfter
 		decision.Changes = append(decision.Changes, s.changes(r, now)...)
 	}
 	decision.Changes = append(decision.Changes, s.deploymentChanges(r, stored, record.Seq)...)
@@ -148,17 +150,17 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 }
 
 func waitsForOldPods(hub *journal.State, r *rollout) bool {
-	var updated, terminating []*corev1.Pod
+	pods := replicas.RolloutPods{StopsFirst: r.deployment.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType}
 	for _, set := range r.sets {
 		for _, pod := range reconcile.NonTerminalPods(hub, api.OwnedBy(set.UID)) {
 			if pod.DeletionTimestamp != nil {
-				terminating = append(terminating, pod)
+				pods.Terminating = append(pods.Terminating, pod)
 			} else if set == r.current {
-				updated = append(updated, pod)
+				pods.Updated = append(pods.Updated, pod)
 			}
 		}
 	}
-	return workload.RolloutWaits(updated, terminating, r.now)
+	return pods.Waits(hub, r.now)
 }
 
 // hasPods reports whether a ReplicaSet has non-terminal pods, terminating ones included.

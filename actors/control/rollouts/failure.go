@@ -8,14 +8,15 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/troupe-sh/troupe/actors/control/replicas"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/rollouts"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/api/trial"
 	"github.com/troupe-sh/troupe/internal/shorten"
-	siblings "github.com/troupe-sh/troupe/internal/workload"
 )
 
 const (
@@ -127,7 +128,18 @@ func (s *reconcilePass) waitsForOldPods() bool {
 	for _, old := range s.terminatingPods {
 		s.requeueIfBefore(old.DeletionTimestamp.Time) // the end of its grace period
 	}
-	return siblings.RolloutWaits(s.updatedPods, s.terminatingPods, s.now)
+	pods := replicas.RolloutPods{Updated: s.updatedPods, Terminating: s.terminatingPods, StopsFirst: !surges(s.Object)}
+	return pods.Waits(s.hub, s.now)
+}
+
+// surges reports whether o is a DaemonSet that starts a node's new pod while the old one runs.
+func surges(o api.Object) bool {
+	set, ok := o.(*appsv1.DaemonSet)
+	if !ok || set.Spec.UpdateStrategy.RollingUpdate == nil {
+		return false
+	}
+	surge, err := intstr.GetScaledValueFromIntOrPercent(set.Spec.UpdateStrategy.RollingUpdate.MaxSurge, 1, true)
+	return err == nil && surge > 0
 }
 
 // timedOut returns the condition that reports an exceeded progress deadline, or nil.

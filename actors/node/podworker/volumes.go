@@ -103,11 +103,13 @@ func (s *state) volumesMounted(m pod.Mounted, now time.Time) []effect {
 		s.volumes.mounted = true
 	}
 	for _, err := range unjoin(m.Err) {
-		event := recordEvent{corev1.EventTypeWarning, "FailedMount", err.Error()}
-		if onlyAwaitsPredecessor(err) {
-			event = recordEvent{corev1.EventTypeNormal, catalog.PreviousPodStopping, describeMountError(err)}
+		repeated := slices.ContainsFunc(unjoin(s.volumes.lastErr), func(last error) bool { return last.Error() == err.Error() })
+		switch {
+		case !onlyAwaitsPredecessor(err):
+			effects = append(effects, recordEvent{corev1.EventTypeWarning, "FailedMount", err.Error()})
+		case !repeated:
+			effects = append(effects, recordEvent{corev1.EventTypeNormal, catalog.PreviousPodStopping, describeMountError(err)})
 		}
-		effects = append(effects, event)
 	}
 	s.volumes.lastErr = m.Err
 	switch {

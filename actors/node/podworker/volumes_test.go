@@ -141,7 +141,11 @@ func TestWaitingForAPredecessorsVolumeRaisesNoBackOff(t *testing.T) {
 	for attempt := range 10 {
 		s.mount()
 		got := formatEffects(s.volumesMounted(pod.Mounted{UID: "u1", Err: inUse}, noon))
-		if want := "PreviousPodStopping, wait 1s mountRetry"; !strings.HasPrefix(got, want) {
+		want := "wait 1s mountRetry"
+		if attempt == 0 {
+			want = "PreviousPodStopping, " + want
+		}
+		if !strings.HasPrefix(got, want) {
 			t.Fatalf("attempt %d: got %q, want %q", attempt, got, want)
 		}
 	}
