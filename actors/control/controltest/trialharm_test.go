@@ -137,11 +137,30 @@ func TestAReleaseThatKeepsExitingCleanlyIsRolledBack(t *testing.T) {
 func TestACleanRunOfTheOriginalEndsItsTrial(t *testing.T) {
 	runTrials(t, func(c trialWorld) {
 		original := c.deployOne()
-		c.run(c.startTrial(original), 0)
+		replacement := c.startTrial(original)
+		c.run(replacement, 0)
 		c.exitCleanly(original, 4)
+		c.Advance(time.Second)
+		c.expectPods("during the replacement's job", original, replacement)
+		c.exitCleanly(replacement, 1)
 		c.Advance(time.Second)
 		c.expectPods("after a clean run", original)
 		expectEvent(c.World, "TrialAbandoned", "the original has recovered")
+	})
+}
+
+func TestAReplacementThatCompletesShortJobsTakesOver(t *testing.T) {
+	runTrials(t, func(c trialWorld) {
+		original := c.deployOne()
+		replacement := c.startTrial(original)
+		c.run(replacement, 0)
+		c.crash(original, 4)
+		for jobs := int32(1); jobs <= 8; jobs++ {
+			c.exitCleanly(replacement, jobs)
+			c.Advance(15 * time.Second)
+		}
+		c.expectPods("after two minutes of jobs", replacement)
+		expectEvent(c.World, "TrialSucceeded", "")
 	})
 }
 
@@ -223,6 +242,8 @@ func TestACleanRunOfASidecarEndsNoTrialWhileTheAppFails(t *testing.T) {
 		c.Advance(10 * time.Second)
 		c.expectPods("just after the app's next start", original, replacement)
 		c.Advance(trial.MinReady)
+		c.exitCleanly(replacement, 1)
+		c.Advance(time.Second)
 		c.expectPods("after the app has stayed ready", original)
 	})
 }

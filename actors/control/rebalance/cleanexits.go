@@ -59,6 +59,18 @@ func (h failureHistory) completesRuns(pod *corev1.Pod, c corev1.ContainerStatus)
 	return h.exitedCleanly(pod, c) && h.containerFailure(pod, c).count == 0
 }
 
+// completesJobs reports whether some of pod's app containers exit cleanly after each run, and the others are ready.
+func (h failureHistory) completesJobs(pod *corev1.Pod) (completes bool) {
+	for _, c := range pod.Status.ContainerStatuses {
+		if h.completesRuns(pod, c) {
+			completes = true
+		} else if !c.Ready {
+			return false
+		}
+	}
+	return completes
+}
+
 // mayDoUsefulWork reports whether one of pod's app containers runs, or can run despite the failure f. The crashes of
 // a sidecar say nothing about an app that is between two jobs, is pulling its image, or has crashed once.
 func (h failureHistory) mayDoUsefulWork(pod *corev1.Pod, f failure) bool {

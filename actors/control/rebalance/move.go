@@ -196,7 +196,7 @@ func (s *state) mayEvict(m *move, now time.Time) bool {
 	}
 	since, ready := reconcile.ReadySince(replacement)
 	if m.trial != nil {
-		return ready && m.trial.evictable
+		return (ready || s.history.completesJobs(replacement)) && m.trial.evictable
 	}
 	minReady := s.minReady(replacement)
 	return ready && (minReady == 0 || now.Sub(since) >= minReady)

@@ -84,6 +84,11 @@ func (p *readyPeriod) update(ready bool, transition time.Time, restarts int32, n
 	return now.Sub(p.since)
 }
 
+// extend counts the pod as ready, whatever has happened since the last observation.
+func (p *readyPeriod) extend(now time.Time) time.Duration {
+	return p.update(true, p.transition, p.restarts, now)
+}
+
 func (p *readyPeriod) isReady() bool { return !p.since.IsZero() }
 
 // record returns the current record of a trial.
@@ -217,7 +222,7 @@ func (s *state) judge(m *move, original, replacement *corev1.Pod, now time.Time)
 		return trial.Abandoned, m.Error
 	case replacement == nil:
 		return s.unlessNodeLost(m, now, trial.Abandoned, "its replacement was deleted")
-	case original == nil && isReady(replacement):
+	case original == nil && (isReady(replacement) || s.history.completesJobs(replacement)):
 		return trial.Succeeded, ""
 	case original == nil:
 		return trial.Abandoned, "the original was deleted"
@@ -228,8 +233,15 @@ func (s *state) judge(m *move, original, replacement *corev1.Pod, now time.Time)
 	}
 	t := m.trial
 	required := requiredReadyTime(original, t.record.Container)
-	recovered := t.original.observe(original, now) >= required || s.completesRunsAgain(t, original, now)
-	readyFor := t.replacement.observe(replacement, now)
+	// A worker's replacement is deleted between two jobs.
+	inJob := isReady(replacement) && now.Sub(m.started) < maxTurn
+	recovered := t.original.observe(original, now) >= required || s.completesRunsAgain(t, original, now) && !inJob
+	var readyFor time.Duration
+	if s.history.completesJobs(replacement) {
+		readyFor = t.replacement.extend(now)
+	} else {
+		readyFor = t.replacement.observe(replacement, now)
+	}
 	failedAgain := t.observeFailure(s.history.failureOf(original), readyFor)
 	t.evictable = failedAgain && readyFor >= max(required, s.minReady(replacement))
 	if readyFor >= required {
