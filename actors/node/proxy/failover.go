@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"maps"
 	"net/netip"
@@ -12,13 +13,15 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/step"
+	"github.com/troupe-sh/troupe/cluster/feed"
 )
 
 const (
 	// evictionDebounce lets one pass handle all the pods that are evicted together.
 	evictionDebounce = 200 * time.Millisecond
-	// recheckInterval is the time between passes while connections lead to a pod that was given up.
-	recheckInterval = 3 * time.Second
+	// While connections lead to a pod that was given up, the time between passes doubles from recheckMin to recheckMax.
+	recheckMin = 3 * time.Second
+	recheckMax = 30 * time.Second
 )
 
 // Connections gives access to the TCP connections that this node forwards to Services' endpoints, or has opened
@@ -29,6 +32,7 @@ type Connections interface {
 	// Silent returns the targets that are known to neither accept nor refuse a new connection.
 	Silent(ctx context.Context, targets []netip.AddrPort) map[netip.AddrPort]bool
 	// End makes the connections to backends fail, at the latest when their clients send the next packet.
+	// It returns [errors.ErrUnsupported] if it has ended all but the host's own, which the kernel cannot abort.
 	End(backends []netip.AddrPort) error
 }
 
@@ -39,18 +43,29 @@ type failover struct {
 	log         *slog.Logger
 	nodes       lostNodes
 	passes      step.Sync
+	recheck     time.Duration
 }
 
 func (p *proxy) newFailover() *failover {
 	f := &failover{
 		connections: p.config.Connections, log: p.config.Log,
-		nodes: lostNodes{state: p.state, cni: p.config.Env.CNI, existing: map[string]*corev1.Node{}, lost: map[string]*lostNode{}},
+		nodes: lostNodes{
+			state: p.state, cni: p.config.Env.CNI,
+			nodes: map[string]*corev1.Node{}, deleted: map[string]bool{}, suspects: map[netip.AddrPort]*suspect{},
+		},
 	}
 	f.passes = step.Sync{
 		Work: p.work, Name: "check connections to lost nodes", Pass: f.list,
 		Debounce: evictionDebounce, RetryMin: time.Second, RetryMax: retryMax,
 	}
 	return f
+}
+
+func (f *failover) observe(ctx actor.Context, changes []feed.ObjectChange) {
+	if f.connections != nil && f.nodes.observe(changes, f.passes.Work.Now()) {
+		f.recheck = recheckMin
+		f.passes.Request(ctx)
+	}
 }
 
 func (f *failover) list(ctx actor.Context) {
@@ -65,14 +80,29 @@ func (f *failover) probe(ctx actor.Context, backends []netip.AddrPort, err error
 		f.finish(ctx, err)
 		return
 	}
+	f.nodes.forgetDeleted()
+	givenUp := f.nodes.givenUp()
+	unused := maps.Clone(givenUp)
 	targets := map[netip.AddrPort]bool{}
-	for backend, node := range f.nodes.givenUp(backends) {
-		for _, target := range f.nodes.probeTargets(backend, node) {
+	for _, backend := range backends {
+		key := f.nodes.podKey(backend)
+		s := givenUp[key]
+		if s == nil {
+			continue
+		}
+		delete(unused, key)
+		for _, target := range f.nodes.nodeTargets(s.node) {
 			targets[target] = true
 		}
+		// Apps such as MySQL count a probe as a failed login, so it is not repeated while a lost node responds.
+		if !s.nodeResponds || !f.nodes.isLost(s.node.Name) {
+			targets[backend] = true
+		}
+	}
+	for key := range unused {
+		delete(f.nodes.suspects, key)
 	}
 	if len(targets) == 0 {
-		f.nodes.forgetDeleted()
 		f.passes.Done(ctx, step.NoPoll)
 		return
 	}
@@ -80,16 +110,29 @@ func (f *failover) probe(ctx actor.Context, backends []netip.AddrPort, err error
 	step.Do(ctx, f.passes.Work, "probe pods of lost nodes", step.TryFor(time.Minute), func(c context.Context) map[netip.AddrPort]bool {
 		return connections.Silent(c, slices.SortedFunc(maps.Keys(targets), netip.AddrPort.Compare))
 	}, func(ctx actor.Context, silent map[netip.AddrPort]bool) {
-		f.end(ctx, backends, silent)
+		f.end(ctx, backends, targets, silent)
 	})
 }
 
-func (f *failover) end(ctx actor.Context, backends []netip.AddrPort, silent map[netip.AddrPort]bool) {
+func (f *failover) end(ctx actor.Context, backends []netip.AddrPort, probed, silent map[netip.AddrPort]bool) {
 	mayRespond := func(target netip.AddrPort) bool { return !silent[target] }
 	var dead []netip.AddrPort
-	for backend, node := range f.nodes.givenUp(backends) { // again, because a node may have returned during the probe
-		if !slices.ContainsFunc(f.nodes.probeTargets(backend, node), mayRespond) {
+	givenUp := f.nodes.givenUp() // again, because a node may have returned during the probe
+	for _, backend := range backends {
+		key := f.nodes.podKey(backend)
+		s := givenUp[key]
+		if s == nil {
+			continue
+		}
+		s.nodeResponds = slices.ContainsFunc(f.nodes.nodeTargets(s.node), func(target netip.AddrPort) bool { return probed[target] && !silent[target] })
+		switch {
+		case slices.ContainsFunc(f.nodes.nodeTargets(s.node), mayRespond):
+		case !probed[backend]:
+			f.passes.Request(ctx)
+		case silent[backend]:
 			dead = append(dead, backend)
+		case !f.nodes.isLost(s.node.Name): // the pod is alive, and closes its connections when it stops
+			delete(f.nodes.suspects, key)
 		}
 	}
 	if len(dead) == 0 {
@@ -101,7 +144,16 @@ func (f *failover) end(ctx actor.Context, backends []netip.AddrPort, silent map[
 	connections := f.connections
 	step.Do(ctx, f.passes.Work, "end connections", step.ReportAfter(2*time.Minute), func(context.Context) error {
 		return connections.End(dead)
-	}, f.finish)
+	}, func(ctx actor.Context, err error) {
+		if errors.Is(err, errors.ErrUnsupported) {
+			f.log.Warn("cannot end the host's own connections to pods of lost nodes; restart the clients that hang", slog.Any("error", err))
+			for _, backend := range dead {
+				delete(f.nodes.suspects, f.nodes.podKey(backend))
+			}
+			err = nil
+		}
+		f.finish(ctx, err)
+	})
 }
 
 // finish schedules another pass: a pod that responds may die later, and the rules may still have led to a dead one.
@@ -111,5 +163,6 @@ func (f *failover) finish(ctx actor.Context, err error) {
 		f.passes.Failed(ctx)
 		return
 	}
-	f.passes.Done(ctx, recheckInterval)
+	f.passes.Done(ctx, f.recheck)
+	f.recheck = min(2*f.recheck, recheckMax)
 }

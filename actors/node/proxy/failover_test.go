@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -24,13 +25,15 @@ type fakeConnections struct {
 	failures   int    // how often End still fails
 	ended      bool
 	lists      int
+	probes     int  // of the backend
+	noAbort    bool // the kernel cannot abort the host's sockets
 }
 
 func (c *fakeConnections) Backends() ([]netip.AddrPort, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.lists++
-	if c.ended {
+	if c.ended && !c.noAbort {
 		return nil, nil
 	}
 	return []netip.AddrPort{c.backend}, nil
@@ -46,6 +49,9 @@ func (c *fakeConnections) Silent(ctx context.Context, targets []netip.AddrPort) 
 	silent := map[netip.AddrPort]bool{}
 	for _, target := range targets {
 		silent[target] = target.Addr().String() != c.responding
+		if target == c.backend {
+			c.probes++
+		}
 	}
 	return silent
 }
@@ -58,13 +64,16 @@ func (c *fakeConnections) End(backends []netip.AddrPort) error {
 		return errors.New("no buffer space")
 	}
 	c.ended = slices.Contains(backends, c.backend)
+	if c.noAbort {
+		return syscall.EOPNOTSUPP
+	}
 	return nil
 }
 
-func (c *fakeConnections) observed() (ended bool, lists int) {
+func (c *fakeConnections) observed() (ended bool, lists, probes int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.ended, c.lists
+	return c.ended, c.lists, c.probes
 }
 
 // peerNode returns the Node n2 as a worker node receives it: without conditions.
@@ -81,6 +90,7 @@ func peerSlice(n int, address string, port int32) *discoveryv1.EndpointSlice {
 	s := slice(n)
 	s.Ports[0].Port = &port
 	s.Endpoints = []discoveryv1.Endpoint{{Addresses: []string{address}, NodeName: new("n2"), Conditions: discoveryv1.EndpointConditions{Ready: new(false)}}}
+	s.Endpoints[0].TargetRef = &corev1.ObjectReference{UID: "db"}
 	return s
 }
 
@@ -105,43 +115,76 @@ func TestConnectionsEndOnlyIfTheirPodIsGivenUpAndSilent(t *testing.T) {
 		defer c.mu.Unlock()
 		c.responding = ""
 	}
+	list := func(n int, address, node string, ready bool) func(*world) {
+		return func(w *world) {
+			s := peerSlice(n, address, 8080)
+			s.Endpoints[0].NodeName = &node
+			s.Endpoints[0].Conditions.Ready = &ready
+			w.put(s)
+		}
+	}
+	addNode := func(name, cidr string) func(*world) {
+		return func(w *world) {
+			w.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.NodeSpec{PodCIDR: cidr, PodCIDRs: []string{cidr}}})
+		}
+	}
+	clone := func(w *world) {
+		node := peerNode()
+		node.Status.Addresses[0].Address = "192.0.2.3"
+		w.put(node)
+	}
+	const gateway = "10.64.1.1"
+	move := list(1, "10.70.0.6", "n2", true)
 	failOver := steps{start, lose, wait, deletePod}
 	for name, c := range map[string]struct {
 		endpoint   string
 		backend    string // default: the endpoint
 		responding string
 		cni        bool
+		noAbort    bool
 		failures   int
 		steps      steps
 		ended      bool
 	}{
-		"a deleted pod":                   {endpoint: pod, steps: failOver, ended: true},
-		"IPv6":                            {endpoint: "fd00:0:0:1::5", steps: failOver, ended: true},
-		"an undeclared port":              {endpoint: pod, backend: pod + ":5432", steps: failOver, ended: true},
-		"a terminating pod":               {endpoint: pod, steps: steps{start, lose, wait, evict}, ended: true},
-		"deleted before the taint":        {endpoint: pod, steps: steps{start, deletePod, wait, lose}, ended: true},
-		"deleted before the agent starts": {endpoint: pod, steps: steps{lose, deletePod, start}, ended: true},
-		"a deleted Node":                  {endpoint: pod, steps: steps{start, deleteNode, wait, deletePod}, ended: true},
-		"hostNetwork beside a DaemonSet":  {endpoint: host, steps: steps{start, addDaemon, lose, deletePod}, ended: true},
-		"a plugin's address":              {endpoint: pluginPod, cni: true, steps: failOver, ended: true},
-		"a pod that dies later":           {endpoint: pod, responding: pod, steps: steps{start, lose, deletePod, wait, die}, ended: true},
-		"after errors":                    {endpoint: pod, failures: 2, steps: failOver, ended: true},
+		"a deleted pod":                  {endpoint: pod, steps: failOver, ended: true},
+		"IPv6":                           {endpoint: "fd00:0:0:1::5", steps: failOver, ended: true},
+		"an undeclared port":             {endpoint: pod, backend: pod + ":5432", steps: failOver, ended: true},
+		"a terminating pod":              {endpoint: pod, steps: steps{start, lose, wait, evict}, ended: true},
+		"evicted before the taint":       {endpoint: pod, steps: steps{start, evict, wait, lose}, ended: true},
+		"a node that returns empty":      {endpoint: pod, responding: gateway, steps: steps{start, lose, deletePod, wait, restore}, ended: true},
+		"replaced after the return":      {endpoint: pod, responding: gateway, steps: steps{start, lose, wait, restore, wait, deletePod}, ended: true},
+		"a reboot without a taint":       {endpoint: pluginPod, cni: true, responding: host, steps: steps{start, move}, ended: true},
+		"briefly without an address":     {endpoint: pluginPod, cni: true, responding: host, steps: steps{start, deletePod, wait, move}, ended: true},
+		"hostNetwork on a clone":         {endpoint: host, steps: steps{start, lose, wait, clone, wait, list(1, "192.0.2.3", "n2", true)}, ended: true},
+		"listed for the wrong node":      {endpoint: pod, steps: steps{start, addNode("n3", "10.64.2.0/24"), lose, deletePod, list(2, pod, "n3", true)}, ended: true},
+		"a node that dies later":         {endpoint: pod, responding: gateway, steps: steps{start, lose, deletePod, wait, die}, ended: true},
+		"a kernel that cannot abort":     {endpoint: pod, noAbort: true, steps: failOver, ended: true},
+		"a deleted Node":                 {endpoint: pod, steps: steps{start, deleteNode, wait, deletePod}, ended: true},
+		"hostNetwork beside a DaemonSet": {endpoint: host, steps: steps{start, addDaemon, lose, deletePod}, ended: true},
+		"a plugin's address":             {endpoint: pluginPod, cni: true, steps: failOver, ended: true},
+		"a pod that dies later":          {endpoint: pod, responding: pod, steps: steps{start, lose, deletePod, wait, die}, ended: true},
+		"after errors":                   {endpoint: pod, failures: 2, steps: failOver, ended: true},
 
-		"a pod that stays":          {endpoint: pod, steps: steps{start, lose}},
-		"a reachable node":          {endpoint: pod, steps: steps{start, deletePod}},
-		"a pod that responds":       {endpoint: pod, responding: pod, steps: failOver},
-		"behind a policy":           {endpoint: pod, responding: "10.64.1.1", steps: failOver},
-		"behind a plugin's policy":  {endpoint: pluginPod, cni: true, responding: host, steps: failOver},
-		"a plugin ignores the CIDR": {endpoint: pluginPod, cni: true, backend: pod + ":8080", steps: failOver},
-		"a node that returns":       {endpoint: pod, steps: steps{start, lose, deletePod, untilProbing, restore}},
-		"an address in use":         {endpoint: pod, steps: steps{start, reuseAddress, lose, deletePod}},
-		"another node's pod":        {endpoint: pod, backend: "10.64.2.5:8080", steps: failOver},
-		"the host's SSH server":     {endpoint: host, backend: host + ":22", steps: failOver},
-		"the agent's mesh address":  {endpoint: pod, backend: "10.64.1.1:7420", steps: failOver},
+		"a pod that stays":            {endpoint: pod, steps: steps{start, lose}},
+		"a reachable node":            {endpoint: pod, steps: steps{start, deletePod}},
+		"a pod that responds":         {endpoint: pod, responding: pod, steps: failOver},
+		"behind a policy":             {endpoint: pod, responding: "10.64.1.1", steps: failOver},
+		"behind a plugin's policy":    {endpoint: pluginPod, cni: true, responding: host, steps: failOver},
+		"a plugin ignores the CIDR":   {endpoint: pluginPod, cni: true, backend: pod + ":8080", steps: failOver},
+		"draining after the return":   {endpoint: pod, steps: steps{start, lose, evict, untilProbing, restore}},
+		"deselected before the taint": {endpoint: pod, steps: steps{start, deletePod, wait, lose}},
+		"deselected after recovery":   {endpoint: pod, steps: steps{start, lose, wait, restore, list(1, pod, "n2", true), deletePod}},
+		"a pod without a Service":     {endpoint: pod, backend: "10.64.1.6:8080", steps: failOver},
+		"an address of another node":  {endpoint: "10.64.2.5", steps: failOver},
+		"a deleted Node's CIDR":       {endpoint: pod, steps: steps{start, deleteNode, deletePod, addNode("n3", "10.64.1.0/24"), list(2, pod, "n3", true)}},
+		"an address in use":           {endpoint: pod, steps: steps{start, reuseAddress, lose, deletePod}},
+		"another node's pod":          {endpoint: pod, backend: "10.64.2.5:8080", steps: failOver},
+		"the host's SSH server":       {endpoint: host, backend: host + ":22", steps: failOver},
+		"the agent's mesh address":    {endpoint: pod, backend: "10.64.1.1:7420", steps: failOver},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, nil, func(w *world) {
-				connections := &fakeConnections{backend: netip.AddrPortFrom(netip.MustParseAddr(c.endpoint), 8080), responding: c.responding, failures: c.failures}
+				connections := &fakeConnections{backend: netip.AddrPortFrom(netip.MustParseAddr(c.endpoint), 8080), responding: c.responding, failures: c.failures, noAbort: c.noAbort}
 				if c.backend != "" {
 					connections.backend = netip.MustParseAddrPort(c.backend)
 				}
@@ -154,13 +197,20 @@ func TestConnectionsEndOnlyIfTheirPodIsGivenUpAndSilent(t *testing.T) {
 					step(w)
 				}
 				wait(w)
-				ended, before := connections.observed()
+				ended, before, _ := connections.observed()
 				if ended != c.ended {
 					t.Errorf("the connections were ended: %v, want %v", ended, c.ended)
 				}
 				w.put(slice(3, 1))
 				wait(w)
-				if _, after := connections.observed(); c.responding == "" && after != before {
+				_, after, probes := connections.observed()
+				if after-before > 2 {
+					t.Errorf("the connections were listed %d times in the second minute, want at most 2", after-before)
+				}
+				if c.responding == gateway && probes > 2 {
+					t.Errorf("the app was probed %d times, want no repetition while its node responds", probes)
+				}
+				if c.responding == "" && after != before {
 					t.Errorf("the connections were listed %d more times, want no polling while none can be ended", after-before)
 				}
 			})

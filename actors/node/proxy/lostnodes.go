@@ -1,13 +1,14 @@
 package proxy
 
 import (
-	"iter"
 	"maps"
 	"net/netip"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
@@ -19,83 +20,137 @@ import (
 // This file decides which pods the control plane has given up. A worker node receives neither the pods nor the
 // conditions of other nodes, so the decision uses only taints and EndpointSlices.
 
-// lostNodes tracks the other nodes that are unreachable or deleted. Its methods read no clock and do no I/O.
+// suspectLifetime is how long a pod may take to reappear at another address. By then, TCP has given up anyway.
+const suspectLifetime = 15 * time.Minute
+
+// lostNodes tracks the endpoints that may have died with another node. Its methods read no clock and do no I/O.
 type lostNodes struct {
 	state    *state
-	cni      bool                    // a plugin assigns the pods' addresses, and may ignore the pod CIDRs
-	existing map[string]*corev1.Node // all other nodes
-	lost     map[string]*lostNode
+	cni      bool                        // a plugin assigns the pods' addresses, and may ignore the pod CIDRs
+	nodes    map[string]*corev1.Node     // the other nodes, and deleted ones that EndpointSlices may still mention
+	deleted  map[string]bool             // by name
+	suspects map[netip.AddrPort]*suspect // by podKey
 }
 
-type lostNode struct {
-	*corev1.Node
-	endpoints map[netip.AddrPort]bool // those that it has had since it was lost, by podKey
+type endpointPhase int
+
+const (
+	endpointRemoved endpointPhase = iota
+	endpointTerminating
+	endpointNotReady
+	endpointReady
+)
+
+// endpoint is what an EndpointSlice says about an address on another node.
+type endpoint struct {
+	node  *corev1.Node
+	pod   types.UID
+	phase endpointPhase
 }
 
-// observe must be called before the changes are applied to the state. It reports whether they concern a lost node.
-func (l *lostNodes) observe(changes []feed.ObjectChange) (concerned bool) {
+// suspect is a current or former endpoint that is not ready.
+type suspect struct {
+	endpoint
+	changed time.Time
+	// disrupted means that its node was lost while it was an endpoint, or that its pod now has another address.
+	disrupted    bool
+	nodeResponds bool // to the last probe
+}
+
+func (l *lostNodes) isLost(name string) bool {
+	isUnreachable := func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeUnreachable }
+	return l.nodes[name] == nil || l.deleted[name] || slices.ContainsFunc(l.nodes[name].Spec.Taints, isUnreachable)
+}
+
+// observe must be called before the changes are applied to the state. It reports whether they may give up a pod.
+func (l *lostNodes) observe(changes []feed.ObjectChange, now time.Time) (concerned bool) {
+	maps.DeleteFunc(l.suspects, func(_ netip.AddrPort, s *suspect) bool {
+		return s.phase == endpointRemoved && !s.disrupted && now.Sub(s.changed) > suspectLifetime
+	})
 	for _, c := range changes {
-		switch {
-		case c.Key.Resource == nodes && c.Key.Name != l.state.node:
+		if c.Key.Resource == nodes && c.Key.Name != l.state.node {
 			node, _ := c.Object.(*corev1.Node) // nil if it was deleted
 			concerned = l.observeNode(c.Key.Name, node) || concerned
-		case c.Key.Resource == endpointSlices && len(l.lost) > 0:
+		}
+	}
+	for _, c := range changes {
+		if c.Key.Resource == endpointSlices {
+			var before *discoveryv1.EndpointSlice
 			if svc := l.state.services[l.state.owners[c.Key]]; svc != nil {
-				concerned = l.recordEndpoints(svc) || concerned
+				before = svc.slices[c.Key.Name]
 			}
+			after, _ := c.Object.(*discoveryv1.EndpointSlice)
+			concerned = l.observeEndpoints(l.endpoints(before), l.endpoints(after), now) || concerned
 		}
 	}
 	return concerned
 }
 
-func (l *lostNodes) observeNode(name string, node *corev1.Node) (isLost bool) {
+func (l *lostNodes) observeNode(name string, node *corev1.Node) (concerned bool) {
+	wasLost := l.isLost(name)
 	if node == nil {
-		node, isLost = l.existing[name]
-		delete(l.existing, name)
+		l.deleted[name] = true
 	} else {
-		l.existing[name] = node
-		isLost = slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeUnreachable })
+		l.nodes[name] = node
+		delete(l.deleted, name)
 	}
-	if !isLost {
-		delete(l.lost, name)
-	} else if l.lost[name] == nil {
-		l.lost[name] = &lostNode{node, map[netip.AddrPort]bool{}}
-	}
-	return isLost
-}
-
-// recordEndpoints remembers a Service's endpoints on lost nodes, and reports whether it has any.
-func (l *lostNodes) recordEndpoints(svc *service) (found bool) {
-	for backend, e := range svc.backends() {
-		if node := l.lost[ptr.Deref(e.NodeName, "")]; node != nil {
-			node.endpoints[node.podKey(backend)] = true
-			found = true
-		}
-	}
-	return found
-}
-
-// givenUp returns the node of each backend that is on a lost node, and is terminating or no longer an endpoint.
-func (l *lostNodes) givenUp(backends []netip.AddrPort) map[netip.AddrPort]*lostNode {
-	active := map[netip.AddrPort]bool{} // has both forms of a podKey
-	for _, svc := range l.state.services {
-		l.recordEndpoints(svc)
-		for backend, e := range svc.backends() {
-			if !ptr.Deref(e.Conditions.Terminating, false) {
-				active[backend] = true
-				active[withoutPort(backend)] = true
+	if wasLost != l.isLost(name) {
+		for _, s := range l.suspects {
+			if s.node.Name == name {
+				s.disrupted = s.disrupted || s.phase != endpointRemoved
+				concerned = concerned || s.disrupted
 			}
 		}
 	}
-	result := map[netip.AddrPort]*lostNode{}
-	for _, name := range slices.Sorted(maps.Keys(l.lost)) {
-		node := l.lost[name]
-		for _, backend := range backends {
-			key := node.podKey(backend)
-			// The CIDR also identifies the pods that were deleted before the node was lost, or before this agent started.
-			inPodCIDR := !l.cni && key.Port() == 0 && clusternet.FamilyOf(key.Addr()).PodCIDR(node.Node).Contains(key.Addr())
-			if (node.endpoints[key] || inPodCIDR) && !active[key] {
-				result[backend] = node
+	return concerned || node == nil
+}
+
+func (l *lostNodes) observeEndpoints(before, after map[netip.AddrPort]endpoint, now time.Time) (concerned bool) {
+	for key, e := range before {
+		if _, listed := after[key]; !listed {
+			e.phase = endpointRemoved
+			concerned = l.record(key, e, now) || concerned
+		}
+	}
+	addresses := map[types.UID]netip.Addr{}
+	for key, e := range after {
+		if e != before[key] {
+			concerned = l.record(key, e, now) || concerned
+			addresses[e.pod] = key.Addr()
+		}
+	}
+	// A pod's new address is the only sign of a reboot that was too quick for a taint.
+	for key, s := range l.suspects {
+		if addr, found := addresses[s.pod]; found && s.pod != "" && addr != key.Addr() && addr.Is4() == key.Addr().Is4() {
+			s.disrupted = true
+			concerned = true
+		}
+	}
+	return concerned
+}
+
+// record notes that an endpoint has changed, and reports whether this may give it up.
+func (l *lostNodes) record(key netip.AddrPort, e endpoint, now time.Time) bool {
+	if e.phase == endpointReady {
+		delete(l.suspects, key)
+		return false
+	}
+	previous := l.suspects[key]
+	disrupted := l.isLost(e.node.Name) || previous != nil && previous.pod == e.pod && previous.disrupted
+	l.suspects[key] = &suspect{endpoint: e, changed: now, disrupted: disrupted}
+	return disrupted && e.phase <= endpointTerminating
+}
+
+// givenUp returns the disrupted suspects that are no longer endpoints, or are terminating on a lost node.
+func (l *lostNodes) givenUp() map[netip.AddrPort]*suspect {
+	result := maps.Clone(l.suspects)
+	maps.DeleteFunc(result, func(_ netip.AddrPort, s *suspect) bool { return !s.disrupted })
+	for _, svc := range l.state.services {
+		for _, slice := range svc.slices {
+			for key, e := range l.endpoints(slice) {
+				if e.phase != endpointTerminating || !l.isLost(e.node.Name) {
+					delete(result, key)
+				}
 			}
 		}
 	}
@@ -104,56 +159,83 @@ func (l *lostNodes) givenUp(backends []netip.AddrPort) map[netip.AddrPort]*lostN
 
 // forgetDeleted drops the deleted nodes that no EndpointSlice mentions.
 func (l *lostNodes) forgetDeleted() {
-	mentioned := map[string]bool{}
+	unused := maps.Clone(l.deleted)
 	for _, svc := range l.state.services {
-		for _, e := range svc.backends() {
-			mentioned[ptr.Deref(e.NodeName, "")] = true
+		for _, slice := range svc.slices {
+			for _, e := range slice.Endpoints {
+				delete(unused, ptr.Deref(e.NodeName, ""))
+			}
 		}
 	}
-	maps.DeleteFunc(l.lost, func(name string, _ *lostNode) bool { return l.existing[name] == nil && !mentioned[name] })
+	for name := range unused {
+		delete(l.nodes, name)
+		delete(l.deleted, name)
+	}
 }
 
-// probeTargets returns the addresses that must all be silent for a backend to count as dead. A NetworkPolicy can
-// hide the pod, but not its node, whose kernel responds even without an agent.
-func (l *lostNodes) probeTargets(backend netip.AddrPort, node *lostNode) []netip.AddrPort {
-	agent, _ := netip.ParseAddrPort(api.AddressOf(node.Node)) // an invalid target never counts as silent
-	host := node.podNetworkAddress()
+// nodeTargets returns the addresses that must also be silent for a pod to count as dead. A NetworkPolicy can hide the
+// pod, but not its node, whose kernel responds even without an agent. A node that has returned has none, because its
+// agent stops the pods that were given up.
+func (l *lostNodes) nodeTargets(node *corev1.Node) []netip.AddrPort {
+	if !l.isLost(node.Name) {
+		return nil
+	}
+	agent, _ := netip.ParseAddrPort(api.AddressOf(node)) // an invalid target never counts as silent
+	host := podNetworkAddress(node)
 	if l.cni {
 		host = agent.Addr()
 	}
-	return []netip.AddrPort{backend, netip.AddrPortFrom(host, pathset.Port), netip.AddrPortFrom(host, agent.Port())}
+	return []netip.AddrPort{netip.AddrPortFrom(host, pathset.Port), netip.AddrPortFrom(host, agent.Port())}
 }
 
-func (n *lostNode) podNetworkAddress() netip.Addr {
-	return pathset.Hop(clusternet.IPv4.PodCIDR(n.Node))
+func podNetworkAddress(node *corev1.Node) netip.Addr {
+	return pathset.Hop(clusternet.IPv4.PodCIDR(node))
 }
 
-// podKey identifies a backend's pod: by its address alone, or also by its port if it is in the host's network.
-func (n *lostNode) podKey(backend netip.AddrPort) netip.AddrPort {
-	isBackend := func(a corev1.NodeAddress) bool { return a.Address == backend.Addr().String() }
-	if backend.Addr() == n.podNetworkAddress() || slices.ContainsFunc(n.Status.Addresses, isBackend) {
-		return backend
+// endpoints returns a slice's endpoints by podKey. It omits those whose address cannot be on the node that they name,
+// because a namespace's EndpointSlices can list any address.
+func (l *lostNodes) endpoints(slice *discoveryv1.EndpointSlice) map[netip.AddrPort]endpoint {
+	if slice == nil || slice.Labels[discoveryv1.LabelServiceName] == "" {
+		return nil
 	}
-	return withoutPort(backend)
-}
-
-func withoutPort(a netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(a.Addr(), 0) }
-
-// backends yields each endpoint of the Service once for each port, or with port 0 if it has none.
-func (v *service) backends() iter.Seq2[netip.AddrPort, discoveryv1.Endpoint] {
-	return func(yield func(netip.AddrPort, discoveryv1.Endpoint) bool) {
-		for _, slice := range v.slices {
-			ports := slice.Ports
-			if len(ports) == 0 {
-				ports = []discoveryv1.EndpointPort{{}}
-			}
-			for _, e := range slice.Endpoints {
-				for _, port := range ports {
-					if !yield(netip.AddrPortFrom(endpointAddress(e), uint16(ptr.Deref(port.Port, 0))), e) {
-						return
-					}
+	result := map[netip.AddrPort]endpoint{}
+	for _, e := range slice.Endpoints {
+		node, addr := l.nodes[ptr.Deref(e.NodeName, "")], endpointAddress(e)
+		if node == nil {
+			continue
+		}
+		found := endpoint{node, ptr.Deref(e.TargetRef, corev1.ObjectReference{}).UID, phaseOf(e.Conditions)}
+		isAddr := func(a corev1.NodeAddress) bool { return a.Address == addr.String() }
+		switch {
+		case addr == podNetworkAddress(node) || slices.ContainsFunc(node.Status.Addresses, isAddr):
+			for _, port := range slice.Ports {
+				if number := ptr.Deref(port.Port, 0); number != 0 {
+					result[netip.AddrPortFrom(addr, uint16(number))] = found
 				}
 			}
+		case l.cni || clusternet.FamilyOf(addr).PodCIDR(node).Contains(addr):
+			result[anyPort(addr)] = found
 		}
 	}
+	return result
+}
+
+func phaseOf(c discoveryv1.EndpointConditions) endpointPhase {
+	switch {
+	case ptr.Deref(c.Terminating, false):
+		return endpointTerminating
+	case ptr.Deref(c.Ready, true):
+		return endpointReady
+	}
+	return endpointNotReady
+}
+
+func anyPort(addr netip.Addr) netip.AddrPort { return netip.AddrPortFrom(addr, 0) }
+
+// podKey identifies a backend's pod: by its address alone, or also by its port if it is in the host's network.
+func (l *lostNodes) podKey(backend netip.AddrPort) netip.AddrPort {
+	if l.suspects[backend] != nil {
+		return backend
+	}
+	return anyPort(backend.Addr())
 }

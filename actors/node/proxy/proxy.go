@@ -181,9 +181,7 @@ func (p *proxy) objectsListed(ctx actor.Context, all []api.Object, _ uint64) {
 
 func (p *proxy) objectsChanged(ctx actor.Context, changes []feed.ObjectChange) {
 	p.trackDNSPort(changes)
-	if p.config.Connections != nil && p.failover.nodes.observe(changes) {
-		p.failover.passes.Request(ctx)
-	}
+	p.failover.observe(ctx, changes)
 	for _, name := range p.state.applyChanges(changes) {
 		p.recompute(ctx, name)
 	}
