@@ -24,10 +24,12 @@ import (
 	"github.com/troupe-sh/troupe/test/lab/pooled"
 )
 
-const database = `---
+const statefulSet = `---
 {apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db}, spec: {selector: {matchLabels: {app: db}},
   template: {metadata: {labels: {app: db}}, spec: {containers: [` + pooled.Container + `], volumes: [{name: data, emptyDir: {}}]}}}}
----
+`
+
+const database = statefulSet + `---
 {apiVersion: v1, kind: Service, metadata: {name: db},
   spec: {type: LoadBalancer, ipFamilyPolicy: RequireDualStack, selector: {app: db}, ports: [{port: 5432, nodePort: 30432}]}}
 `
