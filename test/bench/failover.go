@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -49,13 +50,19 @@ func (o *outage) untilWrite(from time.Duration) string {
 
 // failover measures how long a pooled client cannot write after PostgreSQL's node is lost, beside the previous release.
 func failover(b *bench) {
+	compareOutages(b, "a worker node's loss", "node")
+	compareOutages(b, "the loss of the leader of three", "server", "server")
+}
+
+// compareOutages adds the figures for a cluster in which nodes with the given roles join the first server.
+func compareOutages(b *bench, event string, roles ...string) {
 	root, err := lab.Root()
 	must.Succeed(b, err)
-	ours := loseDatabaseNode(b, "")
-	previous := loseDatabaseNode(b, filepath.Join(root, "bin", "previous"))
+	ours := loseDatabaseNode(b, "", roles)
+	previous := loseDatabaseNode(b, filepath.Join(root, "bin", "previous"), roles)
 	const baseline = "the previous release "
 	for i, o := range ours {
-		b.add(figure{what: o.what + ": from the node's loss to a pooled client's write", ours: o.untilWrite(0), baseline: baseline + previous[i].untilWrite(0)})
+		b.add(figure{what: o.what + ": from " + event + " to a pooled client's write", ours: o.untilWrite(0), baseline: baseline + previous[i].untilWrite(0)})
 		b.add(figure{
 			what: "  from the replacement becoming ready", ours: o.untilWrite(o.ready), baseline: baseline + previous[i].untilWrite(previous[i].ready),
 			limit: "≤ " + reconnectTarget.String(), missed: o.wrote == 0 || o.wrote-o.ready > reconnectTarget,
@@ -63,27 +70,42 @@ func failover(b *bench) {
 	}
 }
 
-func loseDatabaseNode(b *bench, programs string) []*outage {
+// loseDatabaseNode loses the leader if there are several servers, and otherwise the worker node.
+func loseDatabaseNode(b *bench, programs string, roles []string) []*outage {
 	c := lab.NewClusterWithoutConsul(b)
-	for i, name := range []string{"server", "worker"} {
-		h := c.Host(name)
+	for i := range len(roles) + 1 {
+		h := c.Host(fmt.Sprintf("m%d", i+1))
 		h.Options.Programs = programs
 		if i > 0 {
-			c.Invite(h, "node")
+			c.Invite(h, roles[i-1])
 		}
 		h.Up()
 		h.LoadImages("postgres", "busybox")
 		c.Hosts = append(c.Hosts, h)
 	}
-	server, worker := c.Hosts[0], c.Hosts[1]
+	victim := c.Hosts[1]
+	losesLeader := roles[0] == "server"
+	if losesLeader {
+		victim = c.Leader(victim)
+	}
+	survivors := slices.DeleteFunc(slices.Clone(c.Hosts), func(h *lab.Host) bool { return h == victim })
+	server := survivors[0]
+	for _, h := range survivors[1:] {
+		server.Troupe("cordon", h.Name)
+	}
 	outages := deployDatabases(b, server)
-	c.Net.Cut(worker)
+	if losesLeader && c.Leader(server) != victim {
+		b.Fatalf("%s stopped leading while the databases started; repeat the measurement on an idle machine", victim.Name)
+	}
+	c.Net.Cut(victim)
 	lost := time.Now()
 	pods := server.Client().CoreV1().Pods("default")
 	lab.Promptly(b, 3*time.Minute, "the databases are replaced", func() (pending error) {
 		for _, o := range outages {
 			list, err := pods.List(context.Background(), metav1.ListOptions{LabelSelector: "app=" + o.app, FieldSelector: "spec.nodeName=" + server.Name})
-			must.Succeed(b, err)
+			if err != nil { // during the election
+				return err
+			}
 			if len(list.Items) == 0 || !endpointsutil.IsPodReady(&list.Items[0]) {
 				pending = fmt.Errorf("%s has no ready replacement", o.app)
 			} else if o.ready == 0 {
