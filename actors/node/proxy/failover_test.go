@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/nodecheck"
 )
 
 // fakeConnections has connections to one backend. A probe takes two seconds.
@@ -103,6 +104,9 @@ func TestConnectionsEndOnlyIfTheirPodIsGivenUpAndSilent(t *testing.T) {
 	lose := func(w *world) {
 		w.objects.put(peerNode(corev1.Taint{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoSchedule}), true)
 	}
+	cutOff := func(w *world) {
+		w.put(peerNode(corev1.Taint{Key: string(nodecheck.PodNetwork), Effect: corev1.TaintEffectNoSchedule}))
+	}
 	restore := func(w *world) { w.put(peerNode()) }
 	deleteNode := func(w *world) { w.remove(peerNode()) }
 	deletePod := func(w *world) { w.objects.put(slice(1), true) }
@@ -147,6 +151,7 @@ func TestConnectionsEndOnlyIfTheirPodIsGivenUpAndSilent(t *testing.T) {
 		ended      bool
 	}{
 		"a deleted pod":                  {endpoint: pod, steps: failOver, ended: true},
+		"deleted on a cut-off node":      {endpoint: pod, steps: steps{start, cutOff, wait, deletePod}, ended: true},
 		"IPv6":                           {endpoint: "fd00:0:0:1::5", steps: failOver, ended: true},
 		"an undeclared port":             {endpoint: pod, backend: pod + ":5432", steps: failOver, ended: true},
 		"a terminating pod":              {endpoint: pod, steps: steps{start, lose, wait, evict}, ended: true},
@@ -166,6 +171,7 @@ func TestConnectionsEndOnlyIfTheirPodIsGivenUpAndSilent(t *testing.T) {
 		"after errors":                   {endpoint: pod, failures: 2, steps: failOver, ended: true},
 
 		"a pod that stays":            {endpoint: pod, steps: steps{start, lose}},
+		"staying on a cut-off node":   {endpoint: pod, steps: steps{start, cutOff}},
 		"a reachable node":            {endpoint: pod, steps: steps{start, deletePod}},
 		"a pod that responds":         {endpoint: pod, responding: pod, steps: failOver},
 		"behind a policy":             {endpoint: pod, responding: "10.64.1.1", steps: failOver},

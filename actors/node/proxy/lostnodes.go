@@ -13,6 +13,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/api/nodecheck"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
@@ -58,7 +59,9 @@ type suspect struct {
 }
 
 func (l *lostNodes) isLost(name string) bool {
-	isUnreachable := func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeUnreachable }
+	isUnreachable := func(t corev1.Taint) bool {
+		return t.Key == corev1.TaintNodeUnreachable || t.Key == string(nodecheck.PodNetwork)
+	}
 	return l.nodes[name] == nil || l.deleted[name] || slices.ContainsFunc(l.nodes[name].Spec.Taints, isUnreachable)
 }
 
