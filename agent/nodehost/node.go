@@ -40,7 +40,6 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/disk/freezeorder"
 	"github.com/troupe-sh/troupe/runtime/host"
-	"github.com/troupe-sh/troupe/runtime/keeper"
 	"github.com/troupe-sh/troupe/runtime/pod"
 	"github.com/troupe-sh/troupe/runtime/poddir"
 	"github.com/troupe-sh/troupe/runtime/podresources"
@@ -84,7 +83,7 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	deps := actors.NodeDeps{
 		Feed: feed.FromHub(c.Replica.Hub(), s.Name), Lease: c.Cluster.Lease(c.Runtime.Keeper), Clocks: member.Clocks{Cluster: c.Cluster},
 		Inspect: n.hostHealth(), Health: n.memberHealth(),
-		Probes:  probe.NewWithKeeper(c.Runtime.Containers, keeper.Process(s.RunDir).Ping).WithOutputCheck(c.Runtime.Keeper.OutputBlocked),
+		Probes:  probe.NewWithOutputCheck(c.Runtime.Containers, c.Runtime.Keeper.OutputBlocked),
 		Devices: c.Runtime.Devices.Offers,
 		Disk:    archivingDisk{poddir.New(s.DataDir, log), c.Runtime.DeletedLogs, log},
 		Layers:  c.Runtime.Containers,

@@ -62,6 +62,8 @@ type cachedContainer struct {
 	mustStop atomic.Bool
 	// abandonedExecs has as keys the IDs of exec processes that could not be killed while the runtime was stalled.
 	abandonedExecs sync.Map
+	// killedProbes holds a [killedProbe] for each probe command that has timed out.
+	killedProbes sync.Map
 }
 
 // containerCache holds the cached containers by ID.

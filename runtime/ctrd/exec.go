@@ -24,7 +24,7 @@ func (r *Runtime) Exec(ctx context.Context, id string, e container.ExecSpec) (co
 	if cached := r.cache.get(id); isProbe && cached != nil {
 		code, err = r.probe(r.withNamespace(ctx), id, cached, e)
 	} else {
-		code, err = r.exec(r.withNamespace(ctx), id, e)
+		code, err = r.exec(r.withNamespace(ctx), id, e, make(chan struct{}))
 	}
 	// The caller's deadline limits the command only if that has no timeout of its own.
 	commandTimedOut := errors.Is(err, errExecTimedOut) || e.Timeout == 0 && deadlineReached(ctx)
@@ -41,8 +41,8 @@ func (r *Runtime) Exec(ctx context.Context, id string, e container.ExecSpec) (co
 var errExecTimedOut = fmt.Errorf("the process was killed after its timeout: %w", context.DeadlineExceeded)
 
 // exec runs a command with the user, environment and capabilities of the container's main process. It waits for
-// the exit and the remaining output, and returns the exit code.
-func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (int, error) {
+// the exit and the remaining output, and returns the exit code. It closes processStarted once the command runs.
+func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec, processStarted chan struct{}) (int, error) {
 	// Probes and hooks are repeated, so nothing starts until the processes that a stall left behind are gone.
 	if err := r.discardAbandonedExecs(ctx, id); err != nil {
 		return 0, err
@@ -69,7 +69,7 @@ func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (in
 	}
 	// For calls that must happen even after ctx is canceled.
 	detachedCtx := context.WithoutCancel(ctx)
-	processStarted, ended := make(chan struct{}), make(chan struct{})
+	ended := make(chan struct{})
 	defer close(ended)
 	stdin := e.Stdin
 	if stdin != nil {

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -22,9 +23,15 @@ import (
 var probeSpec = container.ExecSpec{Timeout: waitTimeout}
 
 func TestAProbeNeedsNeitherContainerdNorTheShim(t *testing.T) {
+	t.Run("an ordinary pod", func(t *testing.T) { testProbeWithoutContainerd(t, false) })
+	t.Run("an at-most-once pod", func(t *testing.T) { testProbeWithoutContainerd(t, true) })
+}
+
+func testProbeWithoutContainerd(t *testing.T, leased bool) {
 	m := newTestNode(t)
 	m.sandbox(t, sandboxSpec("p1"))
 	s := m.spec("p1", "c1", "sleep 1000")
+	s.Lease = leased
 	s.Env, s.WorkingDir, s.TTY = []string{"MINE=1"}, "/tmp", true
 	s.Security.User, s.Security.Groups, s.Security.NoNewPrivs, s.Security.DropCaps = "app", []int64{60}, true, []string{"CHOWN"}
 	m.start(t, s)
@@ -71,5 +78,34 @@ func TestAProbeWorksIfTheShimsProgramLacksTheAction(t *testing.T) {
 	var stderr bytes.Buffer
 	if _, code := m.run(t, "c1", "echo sick >&2; exit 3", container.ExecSpec{Stderr: &stderr, Timeout: waitTimeout}); code != 3 || stderr.String() != "sick\n" {
 		t.Errorf("got the code %d and %q, want those of the command", code, &stderr)
+	}
+}
+
+func TestUnkillableProbesDoNotPileUp(t *testing.T) {
+	m := newTestNode(t)
+	volume := t.TempDir()
+	must.Succeed(t, exec.Command("mkfs.ext4", "-q", volume+".img", "16M").Run())
+	must.Succeed(t, exec.Command("mount", "-o", "loop", volume+".img", volume).Run())
+	defer func() { must.Succeed(t, syscall.Unmount(volume, syscall.MNT_DETACH)) }()
+	m.sandbox(t, sandboxSpec("p1"))
+	s := m.spec("p1", "c1", "sleep 1000")
+	s.Mounts = append(s.Mounts, container.Mount{HostPath: volume, ContainerPath: "/data"})
+	m.start(t, s)
+	write := container.ExecSpec{Command: []string{"touch", "/data/alive"}, Timeout: 2 * time.Second}
+	func() {
+		must.Succeed(t, exec.Command("fsfreeze", "-f", volume).Run())
+		defer func() { must.Succeed(t, exec.Command("fsfreeze", "-u", volume).Run()) }()
+		for range 2 {
+			if _, err := m.Exec(t.Context(), "c1", write); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, container.ErrGone) {
+				t.Errorf("got %v, want only DeadlineExceeded", err)
+			}
+		}
+		if left, _ := m.run(t, "c1", "ps", probeSpec); strings.Count(left, "touch") > 1 {
+			t.Errorf("want at most one stuck probe, got\n%s", left)
+		}
+	}()
+	write.Timeout = waitTimeout
+	if code, err := m.Exec(t.Context(), "c1", write); code != 0 || err != nil {
+		t.Errorf("after the thaw: got %d and %v, want success", code, err)
 	}
 }

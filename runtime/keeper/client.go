@@ -190,13 +190,18 @@ func (c *Client) repeatFollow(ctx context.Context, id string) error {
 	return err
 }
 
-// Drain waits until all output of an exited container is in its log. For a running container it gives up after
-// a few seconds.
+// Drain waits until all output of an exited container is in its log, however slow the disk is. For a running
+// container it gives up after a few seconds, unless the disk blocks that container.
 func (c *Client) Drain(ctx context.Context, id string) error {
-	if _, err := c.request(ctx, Request{Op: OpDrain, ContainerID: id}); err != nil {
-		return fmt.Errorf("drain output of container %s: %w", id, err)
+	for {
+		response, err := c.request(ctx, Request{Op: OpDrain, ContainerID: id})
+		if err != nil {
+			return fmt.Errorf("drain output of container %s: %w", id, err)
+		}
+		if !response.Blocked {
+			return nil
+		}
 	}
-	return nil
 }
 
 // Forget drains a container's output and stops collecting it. The log remains, and the caller may remove the

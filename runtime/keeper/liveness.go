@@ -21,11 +21,14 @@ func Process(runDir string) hang.Process {
 	return hang.Process{Name: "troupe-keeper", Ping: ping, PID: hang.ListenerOf(Socket(runDir))}
 }
 
-// OutputBlocked reports whether a container waits for the disk to take its output, or just did. It returns false if
+// OutputBlocked reports whether a container waits for the disk to take its output, or just did. It fails if
 // the keeper does not respond.
-func (c *Client) OutputBlocked(ctx context.Context, id string) bool {
+func (c *Client) OutputBlocked(ctx context.Context, id string) (bool, error) {
+	if err := Process(c.cfg.RunDir).Ping(ctx); err != nil { // also detects a deadlock
+		return false, err
+	}
 	response, err := requestOnce(ctx, c.cfg.RunDir, Request{Op: OpPing, ContainerID: id})
-	return err == nil && response.Blocked
+	return response.Blocked, err
 }
 
 // HoldOutput opens the FIFOs in the keeper's saved state, so that the keeper can be killed before there is a

@@ -144,7 +144,7 @@ type Response struct {
 	Logs    []Log    `json:"logs,omitempty"`    // sorted by ContainerID
 	Sockets []string `json:"sockets,omitempty"` // as in a request
 	Loss    string   `json:"loss,omitempty"`    // for OpDetach: the output that could not be logged since OpAttach
-	Blocked bool     `json:"blocked,omitempty"` // for OpPing: the container waits for the disk to take its output, or just did
+	Blocked bool     `json:"blocked,omitempty"` // for OpPing and OpDrain: the container's output waits for the disk, or just did
 }
 
 // BootClock returns CLOCK_BOOTTIME in nanoseconds. All processes on the host share this clock, it cannot be

@@ -4,6 +4,7 @@ package keeper_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
@@ -57,7 +58,7 @@ func TestAFrozenDisk(t *testing.T) {
 						t.Error(err)
 					}
 				})
-				must.Eventually(t, time.Minute, id+" is blocked", func() bool { return c.OutputBlocked(t.Context(), id) })
+				must.Eventually(t, time.Minute, id+" is blocked", func() bool { return must.Get(c.OutputBlocked(t.Context(), id))(t) })
 			}
 			if keeperHangs {
 				pid := must.Get(keeperPID(dir))(t)
@@ -76,6 +77,35 @@ func TestAFrozenDisk(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestTheBacklogOfAnExitedContainerDelaysOnlyItsOwnRequests(t *testing.T) {
+	dir := runDir(t)
+	freeze, thaw := freezableDisk(t, filepath.Join(dir, "logs"))
+	c := startKeeper(t, config(dir, discardLog()))
+	l := logOf(dir, "c0")
+	must.Succeed(t, c.Follow(t.Context(), l))
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	freeze()
+	defer thaw()
+	sent := bytes.Repeat([]byte("one line of output\n"), 20_000)
+	out := openShim(t, l.Stdout)
+	must.Succeed(t, out.w.SetWriteDeadline(time.Now().Add(time.Minute)))
+	must.Succeed(t, out.write(1, sent, nil))
+	out.close()
+	for name, request := range map[string]func(context.Context, string) error{"Drain": c.Drain, "Forget": c.Forget} {
+		requests.Go(func() {
+			err := request(t.Context(), "c0")
+			if got := logged(t, l.Path, "stdout"); err != nil || !bytes.Equal(got, sent) {
+				t.Errorf("%s returned %v with %d of %d bytes in the log", name, err, len(got), len(sent))
+			}
+		})
+	}
+	time.Sleep(7 * time.Second) // the fault outlasts the keeper's drain timeout
+	other := logOf(dir, "c1")
+	other.Path = filepath.Join(dir, "other.log")
+	must.Succeed(t, c.Follow(t.Context(), other))
 }
 
 // checkGap checks that a log lacks at most one run of whole lines, and reports exactly that many bytes.

@@ -18,48 +18,48 @@ const keeperTimeout = 2 * time.Second
 
 var errKeeperUnresponsive = fmt.Errorf("%w: the probe timed out while troupe-keeper, which collects the container's output, did not respond", container.ErrGone)
 
-var errOutputBlocked = fmt.Errorf("%w: the probe failed while the container's output was waiting for the node's disk", container.ErrGone)
+// diskStallError is a [container.ErrGone], so that the probe has no result, but does not blame the runtime.
+type diskStallError struct{}
 
-// NewWithKeeper is like [New], but a liveness or startup probe that times out has no result if pingKeeper then
-// fails. The keeper is the process that collects logs, so an app blocks on its output while the keeper hangs.
+func (diskStallError) Error() string { return "the container's output is waiting for the node's disk" }
+
+func (diskStallError) Unwrap() error { return container.ErrGone }
+
+// DiskStalled identifies the cause for "troupe why".
+func (diskStallError) DiskStalled() {}
+
+// NewWithKeeper is like [NewWithOutputCheck], but detects only a keeper that hangs.
 func NewWithKeeper(r container.Runtime, pingKeeper func(context.Context) error) *Prober {
+	return NewWithOutputCheck(r, func(ctx context.Context, _ string) (bool, error) { return false, pingKeeper(ctx) })
+}
+
+// NewWithOutputCheck is like [New], but probes do not restart a container that may be blocked on its output.
+// pingKeeper asks the keeper, the process that collects logs, whether the container waits for the disk. It fails if
+// the keeper hangs.
+func NewWithOutputCheck(r container.Runtime, pingKeeper func(ctx context.Context, id string) (blocked bool, err error)) *Prober {
 	p := New(r)
 	p.pingKeeper = &pingKeeper
 	return p
 }
 
-// WithOutputCheck returns a Prober whose failed liveness and startup probes have no result if blocked then reports
-// that the container waits for the disk to take its output.
-func (p *Prober) WithOutputCheck(blocked func(ctx context.Context, id string) bool) *Prober {
-	checking := *p
-	checking.outputBlocked = &blocked
-	return &checking
-}
-
-func canRestart(t pod.Target, spec *corev1.Probe) bool {
-	return spec == t.Container.LivenessProbe || spec == t.Container.StartupProbe
-}
-
-// blockedByDisk reports whether a is a failure that could restart a container whose output is blocked. Any failure
-// counts, because a command such as curl reports its own timeout with an exit code.
-func (p *Prober) blockedByDisk(ctx context.Context, t pod.Target, spec *corev1.Probe, a pod.Answer) bool {
-	if p.outputBlocked == nil || !canRestart(t, spec) || a.Outcome != pod.Failed {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, keeperTimeout)
-	defer cancel()
-	return (*p.outputBlocked)(ctx, t.ID)
-}
-
-// blockedByKeeper reports whether a is a timeout that could restart the container, and that a hung keeper explains.
+// checkOutput returns an error if a is a failure that could restart the container, and that blocked output explains.
 // A hung shim blocks output too, but only the container's restart ends that.
-func (p *Prober) blockedByKeeper(ctx context.Context, t pod.Target, spec *corev1.Probe, a pod.Answer) bool {
-	if p.pingKeeper == nil || !canRestart(t, spec) || !timedOut(a) {
-		return false
+func (p *Prober) checkOutput(ctx context.Context, t pod.Target, spec *corev1.Probe, a pod.Answer) error {
+	canRestart := spec == t.Container.LivenessProbe || spec == t.Container.StartupProbe
+	// A command such as curl reports its own timeout with an exit code.
+	mayBeTimeout := timedOut(a) || spec.Exec != nil && a.Outcome == pod.Failed
+	if p.pingKeeper == nil || !canRestart || !mayBeTimeout {
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, keeperTimeout)
 	defer cancel()
-	return (*p.pingKeeper)(ctx) != nil && !p.refusesGRPC(t, spec)
+	switch blocked, err := (*p.pingKeeper)(ctx, t.ID); {
+	case err == nil && !blocked, p.refusesGRPC(t, spec):
+		return nil
+	case err != nil:
+		return errKeeperUnresponsive
+	}
+	return diskStallError{}
 }
 
 // timedOut reads the result of Kubernetes' probers, which is only text.

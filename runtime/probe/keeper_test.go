@@ -80,7 +80,7 @@ func TestClosedGRPCPortCountsWhileTheKeeperHangs(t *testing.T) {
 	timeout := pod.Answer{Outcome: pod.Failed, Output: "timeout: failed to connect service"}
 	for output, want := range map[failingTCP]bool{"connection refused": false, "i/o timeout": true} {
 		p.tcp = output
-		if got := p.blockedByKeeper(t.Context(), to, to.Container.LivenessProbe, timeout); got != want {
+		if got := p.checkOutput(t.Context(), to, to.Container.LivenessProbe, timeout) != nil; got != want {
 			t.Errorf("%s: blocked by the keeper: %t, want %t", output, got, want)
 		}
 	}
@@ -91,14 +91,37 @@ func TestFailureRestartsNoContainerWhoseOutputIsBlocked(t *testing.T) {
 	spec := corev1.Probe{ProbeHandler: corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt32(80)}}}
 	to.Container.LivenessProbe, to.Container.StartupProbe, to.Container.ReadinessProbe = spec.DeepCopy(), spec.DeepCopy(), spec.DeepCopy()
 	for _, blocked := range []string{to.ID, "another"} {
-		p := New(nil).WithOutputCheck(func(_ context.Context, id string) bool { return id == blocked })
-		p.tcp = failingTCP("any failure")
+		p := NewWithOutputCheck(nil, func(_ context.Context, id string) (bool, error) { return id == blocked, nil })
+		p.tcp = failingTCP("i/o timeout")
 		for _, kind := range []pod.ProbeKind{pod.Liveness, pod.Startup, pod.Readiness} {
 			a := p.Probe(t.Context(), to, pod.ProbeOf(to.Container, kind))
 			if blocked != to.ID || kind == pod.Readiness {
 				expect(t, string(kind), a, pod.Failed, "")
 			} else if !errors.Is(a.Err, container.ErrGone) {
 				t.Errorf("%s: %+v, want no result", kind, a)
+			}
+		}
+	}
+}
+
+func TestBlockedOutputExcusesOnlyWhatMayBeATimeout(t *testing.T) {
+	web := corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{}}
+	for cause, pingErr := range map[error]error{diskStallError{}: nil, errKeeperUnresponsive: context.DeadlineExceeded} {
+		p := NewWithOutputCheck(nil, func(context.Context, string) (bool, error) { return pingErr == nil, pingErr })
+		for output, c := range map[string]struct {
+			handler corev1.ProbeHandler
+			want    error
+		}{
+			"HTTP probe failed with statuscode: 500": {web, nil},
+			"connection refused":                     {web, nil},
+			"context deadline exceeded":              {web, cause},
+			"curl: (28)":                             {corev1.ProbeHandler{Exec: &corev1.ExecAction{}}, cause},
+		} {
+			to := target(nil)
+			to.Container.LivenessProbe = &corev1.Probe{ProbeHandler: c.handler}
+			got := p.checkOutput(t.Context(), to, to.Container.LivenessProbe, pod.Answer{Outcome: pod.Failed, Output: output})
+			if !errors.Is(got, c.want) {
+				t.Errorf("%s: got %v, want %v", output, got, c.want)
 			}
 		}
 	}

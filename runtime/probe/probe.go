@@ -25,6 +25,7 @@ import (
 
 	"github.com/troupe-sh/troupe/internal/shorten"
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/internal/shimprobe"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -42,8 +43,7 @@ type Prober struct {
 	grpc    grpcprobe.Prober
 	exec    execprobe.Prober
 
-	pingKeeper    *func(context.Context) error               // optional; the pointer keeps Prober comparable
-	outputBlocked *func(ctx context.Context, id string) bool // likewise
+	pingKeeper *func(ctx context.Context, id string) (blocked bool, err error) // optional; the pointer keeps Prober comparable
 }
 
 // New returns a Prober that runs commands through r.
@@ -66,11 +66,8 @@ func (p *Prober) Probe(ctx context.Context, t pod.Target, spec *corev1.Probe) po
 			break
 		}
 	}
-	if p.blockedByDisk(ctx, t, spec, a) {
-		return pod.Answer{Outcome: pod.Outcome(kubeprobe.Unknown), Err: errOutputBlocked}
-	}
-	if p.blockedByKeeper(ctx, t, spec, a) {
-		return pod.Answer{Outcome: pod.Outcome(kubeprobe.Unknown), Err: errKeeperUnresponsive}
+	if err := p.checkOutput(ctx, t, spec, a); err != nil {
+		return pod.Answer{Outcome: pod.Outcome(kubeprobe.Unknown), Err: err}
 	}
 	return a
 }
@@ -122,6 +119,8 @@ func (p *Prober) runExec(ctx context.Context, t pod.Target, words []string, time
 	switch {
 	case errors.Is(err, container.ErrGone): // the command's outcome is unknown
 		return text, err
+	case errors.Is(err, shimprobe.ErrStartThrottled):
+		return text, fmt.Errorf("%w: %w", criclient.ErrCommandTimedOut, shimprobe.ErrStartThrottled)
 	case errors.Is(err, context.DeadlineExceeded):
 		return text, fmt.Errorf("%w: %q timed out after %s", criclient.ErrCommandTimedOut, strings.Join(words, " "), timeout)
 	case err != nil:

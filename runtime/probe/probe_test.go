@@ -20,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/internal/shimprobe"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -186,6 +187,9 @@ func TestExec(t *testing.T) {
 			<-ctx.Done()
 			return 0, ctx.Err()
 		}, pod.Failed, `command timed out: "cat /tmp/x  $(NONE)" timed out after 1s`, 1, ""},
+		{"is too throttled to start", func(context.Context, container.ExecSpec) (int, error) {
+			return 0, errors.Join(shimprobe.ErrStartThrottled, context.DeadlineExceeded)
+		}, pod.Failed, "command timed out: " + shimprobe.ErrStartThrottled.Error(), 1, ""},
 		{"has no result if the runtime stalls", func(ctx context.Context, _ container.ExecSpec) (int, error) {
 			<-ctx.Done()
 			return 0, fmt.Errorf("%w: %w", container.ErrGone, ctx.Err())

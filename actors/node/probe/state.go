@@ -30,7 +30,7 @@ type state struct {
 	lastFailure  string    // the output of the last failure; empty after a success
 	failingSince time.Time // when the failures began
 	body         string    // of the last failed HTTP response
-	runtimeDown  bool      // the last attempt had no result, because the container runtime did not respond
+	stall        error     // the [container.ErrGone] that left the last attempt without a result
 
 	startingUntil time.Time // failures before it are part of a normal start; zero after a success
 }
@@ -114,7 +114,7 @@ func (s *state) stop() []effect {
 	s.lastOutcome = ""
 	s.streak = 0
 	s.ignoreFailure = false
-	s.runtimeDown = false
+	s.stall = nil
 	s.earlyDelay, s.early = 0, false
 	s.lastFailure, s.failingSince = "", time.Time{}
 	return []effect{cancelAttempt{}}
@@ -179,8 +179,9 @@ func (s *state) handleResult(m answered, now time.Time) []effect {
 
 // recordResult keeps the last failure for `troupe why`.
 func (s *state) recordResult(a pod.Answer, now time.Time) {
-	s.runtimeDown = errors.Is(a.Err, container.ErrGone)
-	if s.runtimeDown {
+	s.stall = nil
+	if errors.Is(a.Err, container.ErrGone) {
+		s.stall = a.Err
 		return
 	}
 	s.body = a.Body

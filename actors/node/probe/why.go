@@ -1,6 +1,7 @@
 package probe
 
 import (
+	"errors"
 	"strings"
 	"time"
 
@@ -36,8 +37,12 @@ func startBudget(kind pod.ProbeKind, spec *corev1.Probe) time.Duration {
 
 func (s *state) reason(now time.Time) *messages.Reason {
 	kind := strings.ToLower(string(s.kind))
+	var diskStall interface{ DiskStalled() }
 	switch {
-	case s.runtimeDown: // an earlier failure may be over
+	case errors.As(s.stall, &diskStall):
+		r := why.Waiting(catalog.ProbePending, "has no result from its %s probe, because its output is waiting for the node's disk", kind)
+		return why.Since(r, time.Time{}, s.nextAttempt)
+	case s.stall != nil: // an earlier failure may be over
 		r := why.Waiting(catalog.RuntimeUnavailable, "has no result from its %s probe, because the container runtime does not respond", kind)
 		return why.Since(r, time.Time{}, s.nextAttempt)
 	case !s.failingSince.IsZero():

@@ -1,6 +1,7 @@
 package probe
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -72,5 +73,17 @@ func TestAStallHidesAnEarlierFailure(t *testing.T) {
 	s.recordResult(pod.Answer{Outcome: pod.Unknown, Err: container.ErrGone}, now)
 	if r := s.reason(now); r.Code != "RuntimeUnavailable" {
 		t.Errorf("got %v, want RuntimeUnavailable", r)
+	}
+}
+
+type diskStall struct{ error }
+
+func (diskStall) DiskStalled() {}
+
+func TestAStalledDiskIsNotBlamedOnTheRuntime(t *testing.T) {
+	s := state{kind: pod.Liveness}
+	s.recordResult(pod.Answer{Err: errors.Join(container.ErrGone, diskStall{errors.New("stalled")})}, time.Now())
+	if r := s.reason(time.Now()); r.Code != "ProbePending" || !strings.Contains(r.String(), "disk") {
+		t.Errorf("got %v, want ProbePending because of the disk", r)
 	}
 }

@@ -4,7 +4,13 @@
 // command's output, and writes a [Result] as JSON to standard error. SIGTERM cancels the probe.
 package shimprobe
 
-import "time"
+import (
+	"errors"
+	"time"
+)
+
+// ErrStartThrottled is the cause of a start that timed out in a throttled container.
+var ErrStartThrottled = errors.New("the CPU limit of the container or its pod kept the command from starting")
 
 // Action is the argument that selects a probe.
 const Action = "probe"

@@ -36,6 +36,8 @@ type container struct {
 
 	draining atomic.Int32 // calls of drain in progress
 	streams  []*stream
+	stopOnce sync.Once
+	stopped  chan struct{} // closed when stop has written everything and closed the files
 }
 
 // stream is one of a container's FIFOs.
@@ -76,7 +78,7 @@ func newBufferPool(n int) bufferPool {
 func follow(spec keeper.Log, state string, disk *logDisk, log *slog.Logger) (*container, error) {
 	spec.MaxSize = cmp.Or(spec.MaxSize, keeper.DefaultMaxSize)
 	spec.MaxFiles = cmp.Or(spec.MaxFiles, keeper.DefaultMaxFiles)
-	c := &container{spec: spec, statePath: state, disk: disk, log: log.With("container", spec.ContainerID)}
+	c := &container{spec: spec, statePath: state, disk: disk, stopped: make(chan struct{}), log: log.With("container", spec.ContainerID)}
 	if err := c.open(); err != nil {
 		c.close()
 		return nil, fmt.Errorf("collect the output of container %s: %w", spec.ContainerID, err)
@@ -143,22 +145,40 @@ func (c *container) close() {
 }
 
 // halt stops reading. Everything stays for the next keeper.
-func (c *container) halt() {
-	for _, s := range c.streams {
-		s.mu.Lock()
-		s.stop = true
-		s.mu.Unlock()
-		s.wake()
-	}
-	for _, s := range c.streams {
-		<-s.done
-		s.markGap()
-	}
-	c.close()
+func (c *container) halt() { c.stop(func(*stream) {}) }
+
+// finish stops reading, and writes what is left.
+func (c *container) finish() {
+	c.stop(func(s *stream) {
+		_ = s.raw.Control(s.flushBacklog) // the FIFO is still open
+		s.flush(flushAtEOF)
+	})
 }
 
-// drain waits until the FIFOs have no writers and all their data is in the log, or until ctx is done.
-func (c *container) drain(ctx context.Context) {
+// stop ends each stream with a call of last, and closes the files. Further calls only wait for the first.
+func (c *container) stop(last func(*stream)) {
+	c.stopOnce.Do(func() {
+		for _, s := range c.streams {
+			s.mu.Lock()
+			s.stop = true
+			s.mu.Unlock()
+			s.wake()
+		}
+		for _, s := range c.streams {
+			<-s.done
+			s.markGap()
+			last(s)
+		}
+		c.close()
+		close(c.stopped)
+	})
+}
+
+// drain waits until the FIFOs have no writers and all their data is in the log, or for drainTimeout. It reports
+// whether it was still waiting for the disk then, rather than for a process that holds the output open.
+func (c *container) drain(ctx context.Context) (backlog bool) {
+	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
+	defer cancel()
 	c.draining.Add(1)
 	defer c.draining.Add(-1)
 	var seen []<-chan struct{}
@@ -173,28 +193,21 @@ func (c *container) drain(ctx context.Context) {
 	for i, ch := range seen {
 		select {
 		case <-ch:
-		case <-c.streams[i].done:
+		case <-c.stopped:
 		case <-ctx.Done():
+			return c.streams[i].writersClosed() || c.disk.blocks(c.spec.ContainerID)
 		}
 	}
+	return false
 }
 
-// forget stops, writes what is left and removes the state. The log stays.
-func (c *container) forget() error {
-	for _, s := range c.streams {
-		s.mu.Lock()
-		s.stop = true
-		s.mu.Unlock()
-		s.wake()
-	}
-	for _, s := range c.streams {
-		<-s.done
-		s.markGap()
-		_ = s.raw.Control(s.flushBacklog) // the FIFO is still open
-		s.flush(flushAtEOF)
-	}
-	c.close()
-	return removeState(c.statePath)
+// writersClosed reports whether the FIFO has lost its last writer.
+func (s *stream) writersClosed() (closed bool) {
+	_ = s.raw.Control(func(fifo uintptr) { // fails once the stream has stopped
+		events, err := unix.Poll([]unix.PollFd{{Fd: int32(fifo)}}, 0) // reports only a hangup
+		closed = err == nil && events > 0
+	})
+	return closed
 }
 
 func removeState(state string) error {

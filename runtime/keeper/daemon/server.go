@@ -235,6 +235,10 @@ func (s *server) serve(ctx context.Context, conn *receiver) {
 			}
 		case request.Op == keeper.OpPing:
 			response.Blocked = s.disk.blocks(request.ContainerID)
+		case request.Op == keeper.OpDrain:
+			if c := s.collector(request.ContainerID); c != nil {
+				response.Blocked = c.drain(ctx)
+			}
 		case request.Op == keeper.OpTake:
 			response.Sockets, toSend = s.sockets.take()
 		default:
@@ -276,17 +280,11 @@ func (s *server) handle(ctx context.Context, request keeper.Request) ([]keeper.L
 			return nil, errors.New("follow: no log given")
 		}
 		return nil, s.follow(*request.Log)
-	case keeper.OpDrain, keeper.OpForget:
-		s.mu.Lock()
-		c := s.containers[request.ContainerID]
-		s.mu.Unlock()
+	case keeper.OpForget:
+		c := s.collector(request.ContainerID)
 		if c != nil {
-			ctx, cancel := context.WithTimeout(ctx, drainTimeout)
-			defer cancel()
 			c.drain(ctx)
-		}
-		if request.Op == keeper.OpDrain {
-			return nil, nil
+			c.finish() // waits for the disk, so s.mu must not be held
 		}
 		return nil, s.forget(request.ContainerID, c)
 	case keeper.OpGuard:
@@ -313,13 +311,18 @@ func (s *server) handle(ctx context.Context, request keeper.Request) ([]keeper.L
 	return nil, fmt.Errorf("operation %q is not known to this keeper", request.Op)
 }
 
+// collector returns nil if the container's output is not being collected.
+func (s *server) collector(id string) *container {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.containers[id]
+}
+
 // notAttached is the detach function of a connection without an attachment.
 func notAttached() (loss string) { return "" }
 
 func (s *server) attach(id string) (detach func() (loss string), err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if c := s.containers[id]; c != nil {
+	if c := s.collector(id); c != nil {
 		return c.attach(), nil
 	}
 	return notAttached, fmt.Errorf("the output of container %s is not being collected", id)
@@ -350,7 +353,7 @@ func (s *server) follow(spec keeper.Log) error {
 	return nil
 }
 
-// forget removes a container. c is its drained collector, or nil if it has none.
+// forget removes a container. c is its finished collector, or nil if it has none.
 func (s *server) forget(id string, c *container) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -366,5 +369,5 @@ func (s *server) forget(id string, c *container) error {
 		return nil
 	}
 	delete(s.containers, id)
-	return c.forget()
+	return removeState(c.statePath)
 }

@@ -14,6 +14,7 @@ import (
 const (
 	stallBufferSize = 1 << 20          // of each FIFO: the most that Linux allows by default
 	stallTimeout    = 15 * time.Second // after which a full FIFO loses its older half
+	minStall        = time.Second      // a flood of output fills a FIFO during shorter writes, even on a healthy disk
 	stallStep       = 50 * time.Millisecond
 	recoveryTime    = 5 * time.Second // for a container to catch up after it was blocked
 )
@@ -83,6 +84,7 @@ func (s *stream) relieve(fifo uintptr, stalled time.Duration) {
 	case !s.full():
 	case !s.enlarged.Swap(true):
 		_, _ = unix.FcntlInt(fifo, unix.F_SETPIPE_SZ, stallBufferSize) // on failure, the buffer is only smaller
+	case stalled < minStall:
 	case stalled < stallTimeout:
 		s.c.disk.blockedAt.Store(s.c.spec.ContainerID, time.Now())
 	default:

@@ -15,6 +15,7 @@ import (
 
 func TestOutputIsDroppedOnlyFromAFullBufferAfterALongStall(t *testing.T) {
 	slowProgress := func() uint64 { return uint64(time.Now().Unix() / 14) }
+	fastProgress := func() uint64 { return uint64(time.Now().UnixMilli() / 500) }
 	for name, test := range map[string]struct {
 		pages, seconds           int
 		progress                 func() uint64
@@ -23,6 +24,7 @@ func TestOutputIsDroppedOnlyFromAFullBufferAfterALongStall(t *testing.T) {
 		"a short stall": {1000, 14, noProgress, false, true},
 		"a long stall":  {1000, 21, noProgress, true, false},
 		"little output": {200, 60, noProgress, false, false},
+		"a busy disk":   {1000, 60, fastProgress, false, false},
 		"a slow disk":   {1000, 60, slowProgress, false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
