@@ -149,6 +149,25 @@ func TestACleanRunOfTheOriginalEndsItsTrial(t *testing.T) {
 	})
 }
 
+func TestAReplacementFinishesItsJobWhileTheOriginalRunsALongOne(t *testing.T) {
+	runTrials(t, func(c trialWorld) {
+		original := c.deployOne()
+		replacement := c.startTrial(original)
+		c.exitCleanly(replacement, 1)
+		secondJob := backingOff("c", 2, 0)
+		secondJob.Ready, secondJob.State = true, corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}
+		working := c.unreadyStatus(replacement, secondJob)
+		working.Object.(*corev1.Pod).Status.Conditions[0].Status = corev1.ConditionTrue
+		c.Must(working)
+		c.run(original, 3)
+		c.Advance(2 * trial.MinReady)
+		c.expectPods("during the replacement's job", original, replacement)
+		c.exitCleanly(replacement, 2)
+		c.Advance(time.Second)
+		c.expectPods("after that job", original)
+	})
+}
+
 func TestAReplacementThatCompletesShortJobsTakesOver(t *testing.T) {
 	runTrials(t, func(c trialWorld) {
 		original := c.deployOne()

@@ -233,11 +233,14 @@ func (s *state) judge(m *move, original, replacement *corev1.Pod, now time.Time)
 	}
 	t := m.trial
 	required := requiredReadyTime(original, t.record.Container)
+	staysReady := t.original.observe(original, now) >= required
+	completesRuns := s.completesRunsAgain(t, original, now)
+	completesJobs := s.history.completesJobs(replacement)
 	// A worker's replacement is deleted between two jobs.
-	inJob := isReady(replacement) && now.Sub(m.started) < maxTurn
-	recovered := t.original.observe(original, now) >= required || s.completesRunsAgain(t, original, now) && !inJob
+	inJob := (completesRuns || completesJobs) && isReady(replacement) && now.Sub(m.started) < maxTurn
+	recovered := (staysReady || completesRuns) && !inJob
 	var readyFor time.Duration
-	if s.history.completesJobs(replacement) {
+	if completesJobs {
 		readyFor = t.replacement.extend(now)
 	} else {
 		readyFor = t.replacement.observe(replacement, now)
