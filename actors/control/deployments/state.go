@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/kubernetes/pkg/controller/deployment/util"
 
+	"github.com/troupe-sh/troupe/actors/control/internal/rolloutwait"
 	"github.com/troupe-sh/troupe/actors/control/replicas"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
@@ -150,7 +151,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 }
 
 func waitsForOldPods(hub *journal.State, r *rollout) bool {
-	pods := replicas.RolloutPods{StopsFirst: r.deployment.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType}
+	pods := rolloutwait.Pods{StopsFirst: r.deployment.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType}
 	for _, set := range r.sets {
 		for _, pod := range reconcile.NonTerminalPods(hub, api.OwnedBy(set.UID)) {
 			if pod.DeletionTimestamp != nil {

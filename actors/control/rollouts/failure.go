@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/troupe-sh/troupe/actors/control/replicas"
+	"github.com/troupe-sh/troupe/actors/control/internal/rolloutwait"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/rollouts"
@@ -128,7 +128,7 @@ func (s *reconcilePass) waitsForOldPods() bool {
 	for _, old := range s.terminatingPods {
 		s.requeueIfBefore(old.DeletionTimestamp.Time) // the end of its grace period
 	}
-	pods := replicas.RolloutPods{Updated: s.updatedPods, Terminating: s.terminatingPods, StopsFirst: !surges(s.Object)}
+	pods := rolloutwait.Pods{Updated: s.updatedPods, Terminating: s.terminatingPods, StopsFirst: !surges(s.Object)}
 	return pods.Waits(s.hub, s.now)
 }
 

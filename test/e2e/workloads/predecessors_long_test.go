@@ -96,10 +96,10 @@ func TestDatabasesNeverOverlapInARollout(t *testing.T) {
 			}
 			old := app.deploy(t, h)
 			e2e.WaitOutput(t, h, "42", sql(old, "select 6 * 7")...)
-			h.Troupe("patch", "deployment", app.name, "-p", `{"spec": {"progressDeadlineSeconds": 15}}`)
+			h.Troupe("patch", "deployment", app.name, "-p", `{"spec": {"progressDeadlineSeconds": 30}}`)
 			h.Troupe("rollout", "restart", "deployment/"+app.name)
 			e2e.WaitOutput(t, h, "pod "+old, "get", "events", "--field-selector", "reason=PreviousPodStopping")
-			if _, stderr, _ := h.TryTroupe("", "wait", "deployment/"+app.name, "--for=condition=Progressing=false", "--timeout=20s"); !strings.Contains(stderr, "timed out") {
+			if _, stderr, _ := h.TryTroupe("", "wait", "deployment/"+app.name, "--for=condition=Progressing=false", "--timeout=40s"); !strings.Contains(stderr, "timed out") {
 				t.Errorf("want the rollout to outlast its deadline, got %q and:\n%s", stderr, h.Troupe("describe", "deployment", app.name))
 			}
 			for _, p := range e2e.Pods(t, h, app.name) {

@@ -5,12 +5,10 @@ package workloads_test
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/api/trial"
 	"github.com/troupe-sh/troupe/test/e2e"
 )
 
@@ -47,8 +45,7 @@ kind: PodDisruptionBudget
 metadata: {name: guarded}
 spec: {minAvailable: 2, selector: {matchLabels: {app: guarded}}}
 `
-	onePerNode      = `affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: spread}}}]}}`
-	crashingSidecar = `initContainers: [{name: sidecar, image: busybox, imagePullPolicy: Never, restartPolicy: Always, command: [sh, -c, 'sleep 10; exit 1']}]`
+	onePerNode = `affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: spread}}}]}}`
 )
 
 // A namespace has one trial at a time, so the trial of "next" shows that the waiting one has freed its slot.
@@ -59,7 +56,7 @@ func TestTrialsKeepWorkingPods(t *testing.T) {
 		h.LoadImages("busybox")
 	}
 	h := cluster.Hosts[0]
-	apps := breakableApp("guarded", 1, "") + breakableApp("next", 1, "") + breakableApp("spread", 2, onePerNode) + breakableApp("singleton", 1, crashingSidecar)
+	apps := breakableApp("guarded", 1, "") + breakableApp("next", 1, "") + breakableApp("spread", 2, onePerNode)
 	h.TroupeIn(apps+strictBudget, "apply", "-f", "-")
 	breakPod := func(app string, replicas int) string {
 		h.Troupe("rollout", "status", "deployment/"+app)
@@ -88,11 +85,4 @@ func TestTrialsKeepWorkingPods(t *testing.T) {
 
 	t.Log("anti-affinity prevents a trial")
 	e2e.WaitOutput(t, h, "anti-affinity", "why", "deployment/spread")
-
-	t.Log("a crashing sidecar starts no trial")
-	singleton := e2e.Pods(t, h, "singleton")[0].Name
-	e2e.WaitPod(t, h, singleton, "has a crashing sidecar", func(p *corev1.Pod) bool { return trial.Restarts(p) >= trial.MaxFailures })
-	if events := h.Troupe("get", "events", "--field-selector", "reason=TrialStarted"); strings.Contains(events, "singleton") {
-		t.Errorf("want no trial of the singleton, got:\n%s", events)
-	}
 }

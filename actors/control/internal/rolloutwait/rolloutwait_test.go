@@ -1,4 +1,4 @@
-package replicas
+package rolloutwait
 
 import (
 	"testing"
@@ -11,7 +11,7 @@ import (
 func TestARolloutWithoutNewPodsWaitsOnlyIfOldPodsStopFirst(t *testing.T) {
 	old := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{DeletionTimestamp: new(metav1.Unix(60, 0))}}
 	for _, stopsFirst := range []bool{false, true} {
-		pods := RolloutPods{Terminating: []*corev1.Pod{old}, StopsFirst: stopsFirst}
+		pods := Pods{Terminating: []*corev1.Pod{old}, StopsFirst: stopsFirst}
 		if got := pods.Waits(nil, time.Unix(0, 0)); got != stopsFirst {
 			t.Errorf("StopsFirst is %t: got %t", stopsFirst, got)
 		}

@@ -1,4 +1,5 @@
-package replicas
+// Package rolloutwait recognizes a rollout that only waits for its terminating pods.
+package rolloutwait
 
 import (
 	"slices"
@@ -13,8 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// RolloutPods are the pods of a workload that is rolling out.
-type RolloutPods struct {
+// Pods are the pods of a workload that is rolling out.
+type Pods struct {
 	Updated, Terminating []*corev1.Pod
 	// StopsFirst means that a new pod is created only after an old one has stopped, as in a StatefulSet.
 	StopsFirst bool
@@ -22,7 +23,7 @@ type RolloutPods struct {
 
 // Waits reports whether only the terminating pods hold up the rollout, so that the time must not count towards its
 // progress deadline. A pod that has outlasted its grace period, as on a lost node, may never stop, and excuses nothing.
-func (r RolloutPods) Waits(hub *journal.State, now time.Time) bool {
+func (r Pods) Waits(hub *journal.State, now time.Time) bool {
 	stopping := slices.DeleteFunc(slices.Clone(r.Terminating), func(old *corev1.Pod) bool { return !now.Before(old.DeletionTimestamp.Time) })
 	waits := r.StopsFirst && len(stopping) > 0
 	for _, p := range r.Updated {
