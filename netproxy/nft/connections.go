@@ -28,7 +28,7 @@ func (Connections) Backends() ([]netip.AddrPort, error) {
 			found[backend] = true
 		}
 	}
-	for _, s := range establishedSockets() {
+	for _, s := range outgoingSockets() {
 		found[addrPortOf(s.ID.Destination, s.ID.DestinationPort)] = true
 	}
 	return slices.Collect(maps.Keys(found)), nil
@@ -48,7 +48,7 @@ func (Connections) End(backends []netip.AddrPort) error {
 			return fmt.Errorf("delete conntrack entries: %w", err)
 		}
 	}
-	for _, s := range establishedSockets() {
+	for _, s := range outgoingSockets() {
 		if peer := addrPortOf(s.ID.Destination, s.ID.DestinationPort); selected[peer] {
 			if err := abortSocket(s); err != nil {
 				return fmt.Errorf("abort the connection to %v, which needs a kernel with CONFIG_INET_DIAG_DESTROY: %w", peer, err)

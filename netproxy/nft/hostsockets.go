@@ -11,13 +11,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// establishedSockets lists the connected TCP sockets of the process's network namespace.
-func establishedSockets() (all []*netlink.Socket) {
+// outgoingSockets lists the TCP connections that processes in this network namespace have opened. It omits those that
+// they have accepted, whose peers are clients, whatever an EndpointSlice says.
+func outgoingSockets() (all []*netlink.Socket) {
 	for _, f := range []uint8{unix.AF_INET, unix.AF_INET6} {
 		sockets, _ := netlink.SocketDiagTCP(f) // a kernel without tcp_diag must still end Service connections
 		all = append(all, sockets...)
 	}
-	return slices.DeleteFunc(all, func(s *netlink.Socket) bool { return s.State != netlink.TCP_ESTABLISHED })
+	listening := map[uint16]bool{}
+	for _, s := range all {
+		if s.State == netlink.TCP_LISTEN {
+			listening[s.ID.SourcePort] = true
+		}
+	}
+	return slices.DeleteFunc(all, func(s *netlink.Socket) bool { return s.State != netlink.TCP_ESTABLISHED || listening[s.ID.SourcePort] })
 }
 
 // abortSocket does what "ss --kill" does. [netlink.SocketDestroy] supports only IPv4.

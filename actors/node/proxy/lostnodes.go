@@ -55,6 +55,7 @@ type suspect struct {
 	changed time.Time
 	// disrupted means that its node was lost while it was an endpoint, or that its pod now has another address.
 	disrupted    bool
+	moved        bool // its pod now has another address
 	nodeResponds bool // to the last probe
 }
 
@@ -98,8 +99,13 @@ func (l *lostNodes) observeNode(name string, node *corev1.Node) (concerned bool)
 		delete(l.deleted, name)
 	}
 	if wasLost != l.isLost(name) {
-		for _, s := range l.suspects {
-			if s.node.Name == name {
+		for key, s := range l.suspects {
+			switch {
+			case s.node.Name != name:
+			case wasLost && s.phase == endpointRemoved && !s.moved:
+				// The pod may be draining behind a NetworkPolicy. Had its node died, that would have been found silent.
+				delete(l.suspects, key)
+			default:
 				s.disrupted = s.disrupted || s.phase != endpointRemoved
 				concerned = concerned || s.disrupted
 			}
@@ -125,7 +131,7 @@ func (l *lostNodes) observeEndpoints(before, after map[netip.AddrPort]endpoint, 
 	// A pod's new address is the only sign of a reboot that was too quick for a taint.
 	for key, s := range l.suspects {
 		if addr, found := addresses[s.pod]; found && s.pod != "" && addr != key.Addr() && addr.Is4() == key.Addr().Is4() {
-			s.disrupted = true
+			s.disrupted, s.moved = true, true
 			concerned = true
 		}
 	}
