@@ -1,11 +1,11 @@
 package eviction
 
 import (
+	"maps"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
-	scheduling "k8s.io/component-helpers/scheduling/corev1"
 )
 
 // An eviction deletes files, and a growing volume would soon take what it frees. So each time a disk has lost a quarter
@@ -20,13 +20,24 @@ type baseline struct {
 
 func (s *supply) baselineIsStale() bool {
 	change := s.free - s.baseline.free
-	return s.baseline.used == nil || max(change, -change) > s.threshold/4
+	// On a nearly full disk the step shrinks, so that the pod that takes the last space is still found.
+	step := min(s.threshold/4, max(s.baseline.free/2, s.threshold/32))
+	return s.baseline.used == nil || max(change, -change) > step
 }
 
 // updateBaseline takes the disk usage of all pods.
 func (s *supply) updateBaseline(used map[types.UID]podUsage) {
 	if used == nil || !s.baselineIsStale() {
 		return
+	}
+	used = maps.Clone(used)
+	for uid, now := range used { // a failed measurement must not look like growth later
+		switch before, known := s.baseline.used[uid]; {
+		case now.incomplete && known:
+			used[uid] = before
+		case before.incomplete:
+			s.baseline.used[uid] = now
+		}
 	}
 	if s.baseline.used == nil { // growth is unknown, so only a pod that outweighs everything else is certain
 		for uid, usage := range used {
@@ -71,10 +82,8 @@ func (s *supply) candidates(m measured, active []*corev1.Pod) []*corev1.Pod {
 			return nil // the holder is already terminating
 		}
 	}
-	fillers := slices.DeleteFunc(slices.Clone(active), func(p *corev1.Pod) bool { return !slices.Contains(s.fillers, p.UID) })
-	onlyCritical := len(fillers) > 0 && !slices.ContainsFunc(fillers, func(p *corev1.Pod) bool { return scheduling.PodPriority(p) < systemPriority })
-	if isOnDisk(m.resource) && !onlyCritical { // other pods make room for a system-critical one
-		active = fillers
+	if isOnDisk(m.resource) {
+		active = slices.DeleteFunc(slices.Clone(active), func(p *corev1.Pod) bool { return !slices.Contains(s.fillers, p.UID) })
 	}
 	useful := m.usingMoreThan(s.minUsage(m), active)
 	if m.sum(useful) >= s.toRecover() {

@@ -13,6 +13,7 @@ import (
 // The capacity is 10,000 and the threshold 1,000. Pod "a" has the lower priority.
 func TestOnlyTheCauseOfThePressureIsEvicted(t *testing.T) {
 	type usage struct{ others, a, b int64 } // others are volumes or host processes
+	const failed = 3001                     // a usage of pod "b" that cannot be measured
 	onDisk := []corev1.ResourceName{disk, inodes}
 	inMemory := []corev1.ResourceName{memory, processes}
 	all := slices.Concat(onDisk, inMemory)
@@ -30,7 +31,11 @@ func TestOnlyTheCauseOfThePressureIsEvicted(t *testing.T) {
 		"a pod fills the disk and stops":    {resources: onDisk, steps: []usage{{6000, 2500, 0}, {6000, 2500, 1500}}, want: "b"},
 		"a pod grows slowly":                {resources: onDisk, steps: []usage{{7000, 0, 1650}, {7000, 0, 1800}, {7000, 0, 1950}, {7000, 0, 2010}}, want: "b"},
 		"a pod grows after a volume":        {resources: onDisk, steps: []usage{{0, 1800, 300}, {7000, 1800, 300}, {7000, 1810, 600}}, want: "b"},
-		"a critical pod grows":              {resources: all, steps: []usage{{6000, 1000, 0}, {6000, 1000, 2100}}, bCritical: true, want: "a"},
+		"a pod takes the last space":        {resources: onDisk, steps: []usage{{2000, 0, 6500}, {3300, 0, 6500}, {3300, 0, 6700}}, want: "b"},
+		"a measurement fails":               {resources: onDisk, steps: []usage{{5000, 0, 3000}, {5500, 0, failed}, {6200, 0, 3000}}},
+		"the first measurement fails":       {resources: onDisk, steps: []usage{{5500, 0, failed}, {6200, 0, 3000}}},
+		"a critical pod fills the disk":     {resources: onDisk, steps: []usage{{6000, 1000, 0}, {6000, 1000, 2100}}, bCritical: true, want: "b"},
+		"a critical pod grows":              {resources: inMemory, steps: []usage{{6000, 1000, 0}, {6000, 1000, 2100}}, bCritical: true, want: "a"},
 		"a small pod beside the holder":     {resources: all, steps: []usage{{700, 400, 8000}}, want: "b"},
 		"the holder is terminating":         {resources: all, steps: []usage{{100, 1000, 8000}}, bTerminating: true},
 		"an idle holder on a busy host":     {resources: inMemory, steps: []usage{{7000, 100, 2000}}, want: "b"},
@@ -54,6 +59,9 @@ func TestOnlyTheCauseOfThePressureIsEvicted(t *testing.T) {
 			for i, step := range test.steps {
 				s.supplies[m.resource].record(10_000, 10_000-step.others-step.a-step.b, 1000)
 				m.used = map[types.UID]podUsage{"a": {total: step.a}, "b": {total: step.b}}
+				if step.b == failed {
+					m.used["b"] = podUsage{incomplete: true}
+				}
 				for _, victim := range s.selectVictims(m, pods, time.Unix(int64(60*i), 0)) {
 					got += victim.UID
 				}

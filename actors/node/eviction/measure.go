@@ -16,6 +16,7 @@ type podUsage struct {
 	total      int64
 	containers map[string]int64 // running containers, by name
 	files      pod.Files        // on the disk
+	incomplete bool             // a walk has failed, as when a file vanishes meanwhile
 }
 
 // measured is the pods' usage of one resource.
@@ -40,7 +41,7 @@ func (c Config) measure(ctx context.Context, resourceName corev1.ResourceName, p
 	for _, p := range pods {
 		files, err := c.Disk.Used(ctx, p.UID)
 		errs = append(errs, err)
-		used[p.UID] = podUsage{total: filesUsage(resourceName, files), containers: map[string]int64{}, files: files}
+		used[p.UID] = podUsage{total: filesUsage(resourceName, files), containers: map[string]int64{}, files: files, incomplete: err != nil}
 	}
 	for _, ctr := range all {
 		u, wanted := used[types.UID(ctr.Pod.UID)]
@@ -48,8 +49,9 @@ func (c Config) measure(ctx context.Context, resourceName corev1.ResourceName, p
 			continue
 		}
 		n, err := c.layerUsage(ctx, resourceName, ctr.ID)
-		if !errors.Is(err, container.ErrNotFound) {
+		if err != nil && !errors.Is(err, container.ErrNotFound) {
 			errs = append(errs, err)
+			u.incomplete = true
 		}
 		u.total += n
 		if ctr.State == container.Running {
