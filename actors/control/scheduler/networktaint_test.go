@@ -94,3 +94,19 @@ func TestADedicatedNodeIsNoAlternativeToACutOffNode(t *testing.T) {
 		}
 	}
 }
+
+func TestAHostNetworkPodPrefersANodeOnThePodNetwork(t *testing.T) {
+	c := newTaintedCluster(t, nodecheck.PodNetwork)
+	healthy := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "healthy"}, Status: corev1.NodeStatus{
+		Allocatable: corev1.ResourceList{corev1.ResourcePods: resource.MustParse("10")},
+		Conditions:  []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}},
+	}}
+	c.set(api.KeyOf(healthy), healthy)
+	slightPreference := &corev1.NodeAffinity{PreferredDuringSchedulingIgnoredDuringExecution: []corev1.PreferredSchedulingTerm{
+		{Weight: 1, Preference: corev1.NodeSelectorTerm{MatchExpressions: selectTainted("host")}},
+	}}
+	pod := &corev1.Pod{Spec: corev1.PodSpec{HostNetwork: true, Affinity: &corev1.Affinity{NodeAffinity: slightPreference}}}
+	if got, message := c.findNode(c.newCycleState(pod)); got != healthy.Name {
+		t.Errorf("got the node %q, want %q: %s", got, healthy.Name, message)
+	}
+}

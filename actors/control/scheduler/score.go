@@ -8,6 +8,8 @@ import (
 	schedulingv1 "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
+
+	"github.com/troupe-sh/troupe/api/nodecheck"
 )
 
 // Each criterion scores a node from 0 to maxNodeScore, times its weight in kube-scheduler's default profile.
@@ -120,14 +122,16 @@ func spreadNormalizer(scores []int) func(int) int {
 	}
 }
 
-// countUntoleratedSoftTaints counts the node's PreferNoSchedule taints that pod does not tolerate.
+// countUntoleratedSoftTaints counts the node's PreferNoSchedule taints that pod does not tolerate. The network taint counts
+// too, because a hostNetwork pod that it spares cannot reach other nodes' pods from there.
 func (ni *nodeInfo) countUntoleratedSoftTaints(pod *corev1.Pod) (n int) {
 	if ni.unrestricted {
 		return 0
 	}
 	for i := range ni.node.Spec.Taints {
 		t := &ni.node.Spec.Taints[i]
-		if t.Effect == corev1.TaintEffectPreferNoSchedule && !schedulingv1.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, t, comparisonOperators) {
+		isSoft := t.Effect == corev1.TaintEffectPreferNoSchedule || nodecheck.PodNetwork.IsTaint(*t)
+		if isSoft && !schedulingv1.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, t, comparisonOperators) {
 			n++
 		}
 	}
