@@ -21,7 +21,7 @@ func TestALateProbeFailsOnlyInAThrottledContainer(t *testing.T) {
 		shim, script    string
 		quota, podQuota int64
 	}{
-		"an idle container":     {ourShim(t), "sleep 1000", quota, quota},
+		"an idle container":     {ourShim(t), "sleep 1000", 20_000, 20_000},
 		"the container's limit": {ourShim(t), spin, quota, 0},
 		"the pod's limit":       {ourShim(t), spin, 0, quota},
 		"containerd's shim":     {"", spin, quota, quota},

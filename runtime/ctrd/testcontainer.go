@@ -5,6 +5,7 @@ import (
 	"context"
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -25,6 +26,8 @@ import (
 
 const testContainerID = "troupe-test"
 
+var unusableProgram = regexp.MustCompile(`no such file|permission denied|exec format error`)
+
 // TestContainer starts and removes the test container. Calls must not overlap.
 func (r *Runtime) TestContainer(ctx context.Context) nodecheck.Result {
 	ctx = r.withNamespace(ctx)
@@ -44,7 +47,7 @@ func testResult(err error) nodecheck.Result {
 	switch {
 	case err == nil:
 		return nodecheck.Result{Outcome: nodecheck.Passed}
-	case strings.Contains(err.Error(), initBinary):
+	case strings.Contains(err.Error(), initBinary) && unusableProgram.MatchString(err.Error()):
 		// runc works, but cannot mount or execute the keeper, as when that is dynamically linked. Pods are not affected.
 		return nodecheck.Result{Outcome: nodecheck.Passed}
 	}

@@ -15,6 +15,7 @@ func TestEveryErrorOfTheRuntimeFailsTheTestContainer(t *testing.T) {
 		nodecheck.Passed: {nil, errors.New("exec /troupe-keeper: no such file or directory")},
 		nodecheck.Failed: {
 			errors.New("exit status 1"), errors.New(`exec: "runc": executable file not found in $PATH`), syscall.ENOEXEC,
+			errors.New(`error mounting "/troupe-keeper": no space left on device`),
 			context.DeadlineExceeded, container.ErrGone, errors.New("signal: killed"), errors.New("runc run exited with code 137"),
 			syscall.EAGAIN, syscall.ENOMEM, syscall.ENOSPC, syscall.EDQUOT, syscall.EMFILE, syscall.ENFILE,
 		},

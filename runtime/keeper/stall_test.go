@@ -63,9 +63,10 @@ func TestAFrozenDisk(t *testing.T) {
 			if keeperHangs {
 				pid := must.Get(keeperPID(dir))(t)
 				must.Succeed(t, syscall.Kill(pid, syscall.SIGSTOP))
-				thaw()
-				time.Sleep(16 * time.Second) // the fault's duration
+				time.Sleep(16 * time.Second) // the hang's duration
 				must.Succeed(t, syscall.Kill(pid, syscall.SIGCONT))
+				time.Sleep(300 * time.Millisecond) // the keeper finds that its write has still not returned
+				thaw()
 			}
 			apps.Wait()
 			thaw()

@@ -16,7 +16,7 @@ import (
 
 const keeperTimeout = 2 * time.Second
 
-var errKeeperUnresponsive = fmt.Errorf("%w: the probe timed out while troupe-keeper, which collects the container's output, did not respond", container.ErrGone)
+var errKeeperUnresponsive = fmt.Errorf("%w: the probe failed while troupe-keeper, which collects the container's output, did not respond", container.ErrGone)
 
 // diskStallError is a [container.ErrGone], so that the probe has no result, but does not blame the runtime.
 type diskStallError struct{}

@@ -3,7 +3,7 @@
 //
 // The keeper can be killed at any time without losing or duplicating output; journal.go
 // explains how. Unread output stays in the FIFOs, because the shims and the agent hold
-// them open.
+// them open. Only a stalled disk makes the keeper drop output; see stall.go.
 package daemon
 
 import (
