@@ -48,7 +48,8 @@ const (
 	maxLimit         = 10_000          // changes
 	maxResponseBytes = 8 << 20         // of changes
 	partSize         = 1 << 20         // bytes of objects in one message of ReadPast
-	peerTimeout      = 3 * time.Second // for queries to other servers
+	peerTimeout      = 3 * time.Second // for another server's first response
+	transferTimeout  = 2 * time.Minute // for its result, which can be large
 )
 
 // ListChanges implements [messages.HistoryServer].
@@ -187,7 +188,7 @@ func (r coverage) exceeds(o coverage) bool {
 
 // queryPeers queries the other servers concurrently and returns the response with the best coverage.
 func queryPeers[T any](ctx context.Context, s *Server, queryPeer func(context.Context, messages.HistoryClient) (T, coverage, error)) (best T, bestCoverage coverage, err error) {
-	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
 	var queries sync.WaitGroup
 	var mu sync.Mutex
@@ -199,7 +200,12 @@ func queryPeers[T any](ctx context.Context, s *Server, queryPeer func(context.Co
 	}
 	for node, c := range others {
 		queries.Go(func() {
-			response, peerCoverage, peerErr := queryPeer(ctx, c)
+			var response T
+			var peerCoverage coverage
+			peerErr := ping(ctx, c)
+			if peerErr == nil {
+				response, peerCoverage, peerErr = queryPeer(ctx, c)
+			}
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
@@ -215,6 +221,17 @@ func queryPeers[T any](ctx context.Context, s *Server, queryPeer func(context.Co
 		err = nil
 	}
 	return best, bestCoverage, err
+}
+
+// ping fails if a server does not respond to a small query in time. Its other errors are left to the real query.
+func ping(ctx context.Context, c messages.HistoryClient) error {
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
+	defer cancel()
+	_, err := c.ListChanges(ctx, &messages.ListChanges{Limit: 1, Own: true})
+	if status.Code(err) == codes.DeadlineExceeded {
+		return err
+	}
+	return nil
 }
 
 // State returns a journal state with only the selected objects as of at, and warnings about gaps. It implements
