@@ -67,7 +67,7 @@ func NewUp(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Comma
 			The agent runs in the foreground unless you pass --detach. With --detach, the command waits
 			until the node is Ready and, for a joining server, until the server is a voting member of the
 			control plane. A server that is catching up with the leader prints its progress. Unless you
-			set --wait, the command waits for as long as that advances.
+			set --wait, the command waits for up to an hour while that advances.
 
 			The command first runs the host checks of "troupe doctor", and prints a warning for each
 			one that fails. If the host cannot run pods, for example without the memory cgroup, the
@@ -252,8 +252,9 @@ func (u *upCommand) startService(ctx context.Context, given flagValues) error {
 
 // agentHasStarted reports whether an agent has finished starting or only has to catch up, even if its node is not Ready.
 func (u *upCommand) agentHasStarted() bool {
-	pid, _ := u.dirs.PID() // 0 with an error
-	return pid != 0 || u.sawCatchUp.Load()
+	pid, _ := u.dirs.PID()       // 0 with an error
+	running, _ := u.dirs.Taken() // false with an error
+	return pid != 0 || running && u.sawCatchUp.Load()
 }
 
 // runningAgent returns the agent's PID, or 0 if it is not running. It waits for an agent that the keeper

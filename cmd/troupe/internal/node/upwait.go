@@ -16,8 +16,12 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 )
 
-// catchUpInterval is how often "troupe up" reports the progress of a server that is catching up.
-const catchUpInterval = 2 * time.Second
+const (
+	// catchUpInterval is how often "troupe up" reports the progress of a server that is catching up.
+	catchUpInterval = 2 * time.Second
+	// maxCatchUpWait ends the wait for a server whose link is slower than the cluster's writes.
+	maxCatchUpWait = time.Hour
+)
 
 var errWaitExpired = errors.New("its node is not Ready")
 
@@ -25,13 +29,16 @@ var errWaitExpired = errors.New("its node is not Ready")
 // catching up, which restarts the wait unless the user has set the flag.
 func (u *upCommand) withWait(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	expiry := time.AfterFunc(u.wait, func() { cancel(fmt.Errorf("%w after %s", errWaitExpired, u.wait)) })
+	began := time.Now()
+	expiry := time.AfterFunc(u.wait, func() {
+		cancel(fmt.Errorf("%w after %s", errWaitExpired, time.Since(began).Round(min(u.wait, time.Second))))
+	})
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		watchCatchUp(ctx, u.agent, func(progress string) {
 			fmt.Fprintln(u.ErrOut, progress)
 			u.sawCatchUp.Store(true)
-			if !u.waitIsSet {
+			if !u.waitIsSet && time.Since(began) < maxCatchUpWait {
 				expiry.Reset(u.wait)
 			}
 		})
