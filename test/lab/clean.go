@@ -50,7 +50,7 @@ func (h *Host) Left() []string {
 		left = append(left, "process "+p.String())
 	}
 	for _, m := range mounts(h.Dir) {
-		if m != h.ns && m != h.Options.DataDir {
+		if !h.isOwnMount(m) {
 			left = append(left, "mount "+m)
 		}
 	}
@@ -93,6 +93,11 @@ func (h *Host) Left() []string {
 	}
 	slices.Sort(left)
 	return left
+}
+
+// isOwnMount reports whether the lab, and not the agent, has mounted a path.
+func (h *Host) isOwnMount(path string) bool {
+	return path == h.ns || path == h.Options.DataDir || path == h.tmpfs()
 }
 
 // process is a process that belongs to a host.

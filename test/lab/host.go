@@ -48,6 +48,7 @@ type Options struct {
 	Programs   string      // the directory with troupe and the agent's programs; empty: bin
 	Restart    bool        // the keeper restarts a killed agent; otherwise the test calls Up
 	DataDir    string      // overrides the default data directory
+	RunTmpfs   bool        // the run directory is on a small tmpfs, for [Host.FillRunDir]
 	Switch     *Switch     // the switch to connect to; nil: loopback only
 	Hostname   bool        // use Name as the hostname, which pods see too if the agent runs its own containerd
 	Env        []string    // further environment variables of its commands and its agent
@@ -92,8 +93,14 @@ func NewHost(t TB, o Options) *Host {
 	if o.DataDir != "" {
 		h.Data = o.DataDir
 	}
+	if o.RunTmpfs {
+		h.Run = filepath.Join(h.tmpfs(), "run")
+	}
 	h.Socket = filepath.Join(h.Run, "troupe.sock")
 	t.Cleanup(h.remove)
+	if o.RunTmpfs {
+		h.mountTmpfs()
+	}
 	if len(o.Resolvers) > 0 {
 		h.SetResolvers(o.Resolvers...)
 	}
@@ -499,7 +506,7 @@ func (h *Host) Reboot() {
 		}
 	}
 	for _, m := range slices.Backward(mounts(h.Dir)) {
-		if m == h.ns || m == h.Options.DataDir {
+		if h.isOwnMount(m) {
 			continue
 		}
 		if err := unix.Unmount(m, unix.MNT_DETACH); err != nil {

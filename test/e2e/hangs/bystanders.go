@@ -3,12 +3,15 @@ package hangs
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/apps"
 	"github.com/troupe-sh/troupe/test/ledger"
 )
 
@@ -19,6 +22,7 @@ const (
 
 // bystanders are the healthy parts of a cluster, which no remedy may harm.
 type bystanders struct {
+	ordinaryApps  *apps.Set
 	serviceClient *client // requests the app "web", which has a pod on each node
 	ingressClient *client // with setup.ingress
 	apiWriter     *ledger.Writer
@@ -51,7 +55,27 @@ func (s *scenario) startBystanders() {
 	s.apiWriter = ledger.Start(s.t, "the API", writeInterval, func(context.Context) (ledger.Store, error) {
 		return ledger.ConfigMaps(s.api.CoreV1().ConfigMaps(s.namespace), "writes"), nil
 	})
+	s.startOrdinaryApps()
 	s.protectProcesses()
+}
+
+func (s *scenario) startOrdinaryApps() {
+	var addresses []netip.Addr
+	for _, node := range s.nodes {
+		addresses = append(addresses, node.Addr)
+	}
+	s.ordinaryApps = apps.Deploy(s.t, s.server, apps.Options{
+		Client:  lab.NewHost(s.t, lab.Options{Name: "client", Switch: s.network}),
+		Nodes:   func() []netip.Addr { return addresses },
+		StartOn: s.victim.Name,
+	})
+}
+
+// ordinary returns a view of the ordinary apps' namespace.
+func (s *scenario) ordinary() *scenario {
+	view := &scenario{cluster: s.cluster, t: s.t, namespace: apps.Namespace}
+	view.bindHosts()
+	return view
 }
 
 func (s *scenario) protectProcesses() {
@@ -71,7 +95,8 @@ func (s *scenario) protectProcesses() {
 	}
 }
 
-func (s *scenario) checkBystanders() {
+func (s *scenario) checkBystanders(excused []apps.Harm) {
+	s.ordinaryApps.Check(s.t, s.server, time.Now(), excused...)
 	for pid, description := range s.protectedProcesses {
 		if !isAlive(pid) {
 			s.t.Errorf("%s (PID %d) was healthy, but has exited", description, pid)

@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/apps"
 )
 
 var callRows = []row{
@@ -20,6 +21,7 @@ var callRows = []row{
 		fault:   "A call that only reads, such as listing containers, gets no response",
 		outcome: "It is reported as `CallOverdue`, cancelled and retried.",
 		nodes:   oneAndThree, setup: setup{hostContainerd: true, pinned: true}, run: hungRead,
+		harm: []apps.Harm{apps.DelayedJobs},
 	},
 	{
 		name:    "start-once",
@@ -30,7 +32,7 @@ var callRows = []row{
 	{
 		name:    "probe",
 		fault:   "The runtime hangs before it starts an exec probe",
-		outcome: "The probe has no result, so the container is not restarted. Later probes count again.",
+		outcome: "The probe has no result, unless the container is throttled at its CPU limit. The container is not restarted. Later probes count again.",
 		nodes:   oneAndThree, shared: true, run: hungProbe,
 	},
 	{

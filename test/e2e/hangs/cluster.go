@@ -14,6 +14,8 @@ import (
 
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
+	"github.com/troupe-sh/troupe/runtime/cgroup"
+	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -57,6 +59,12 @@ func (c *cluster) start(t *testing.T, size int) {
 		h := lab.NewHost(t, options)
 		h.Options.Flags = append(h.Options.Flags, "--advertise", h.Addr.String())
 		c.hosts = append(c.hosts, h)
+		if isVictim && c.setup.hostContainerd {
+			h.Options.Containerd.MoveTo(h)
+		}
+		if isVictim && c.setup.smallMemory {
+			must.Succeed(t, cgroup.Make("/"+h.Cgroup, container.Resources{Memory: podMemory}))
+		}
 		if isVictim && c.setup.wireGuard {
 			startWireGuardGo(t, h)
 		}
@@ -69,6 +77,7 @@ func (c *cluster) start(t *testing.T, size int) {
 func (c *cluster) prepareVictim(t *testing.T, options *lab.Options) {
 	c.runcDir = wrapRunc(t)
 	options.Env = []string{"PATH=" + c.runcDir + ":" + os.Getenv("PATH")}
+	options.RunTmpfs = c.setup.runTmpfs
 	if c.setup.ownDisk {
 		c.disk = lab.NewDisk(t)
 		options.DataDir = filepath.Join(c.disk.Dir, "data")

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab/apps"
 )
 
 // controlRows look like hangs or faulty nodes, but any remedy would do harm. Each lasts longer than
@@ -19,22 +20,31 @@ var controlRows = []row{
 		nodes:   threeNodes, run: crashesEverywhere,
 	},
 	{
+		name:    "crashing-sidecar",
+		fault:   "A pod's sidecar keeps crashing on one node, while its app works",
+		outcome: "The pod stays, and no second copy starts.",
+		nodes:   threeNodes, shared: true, run: crashingSidecar,
+	},
+	{
 		name:    "cpu-starvation",
 		fault:   "A node's agent, runtime and helpers share a twentieth of a CPU with a busy process",
 		outcome: "Nothing is restarted, moved or tainted.",
 		nodes:   oneAndThree, setup: setup{ingress: true, mounter: true}, run: cpuStarvation,
+		harm: []apps.Harm{apps.DelayedJobs},
 	},
 	{
 		name:    "slow-disk",
 		fault:   "Writes to a node's disk take up to ten seconds",
 		outcome: "Nothing is restarted, moved or tainted.",
 		nodes:   oneAndThree, setup: setup{ingress: true, ownDisk: true}, run: slowDisk,
+		harm: []apps.Harm{apps.FailedWrites, apps.DelayedJobs},
 	},
 	{
 		name:    "stalled-disk",
 		fault:   "The disk of a single-node cluster accepts no writes for minutes",
 		outcome: "Nothing is restarted, and apps keep serving. In a larger cluster, this is a [partial failure](failures.md#partial-failures).",
 		nodes:   oneNode, setup: setup{ingress: true, ownDisk: true}, run: stalledDisk,
+		harm: []apps.Harm{apps.FailedWrites, apps.DelayedJobs},
 	},
 	{
 		name:    "slow-pull",
@@ -47,6 +57,7 @@ var controlRows = []row{
 		fault:   "All nodes are suspended for minutes, like virtual machines on a laptop",
 		outcome: "Nothing is restarted, moved or tainted when they resume.",
 		nodes:   oneAndThree, setup: setup{ingress: true, mounter: true}, run: suspended,
+		harm: []apps.Harm{apps.FailedRequests, apps.FailedHostRequests, apps.FailedWrites, apps.DelayedJobs},
 	},
 	{
 		name:    "database-outage",
@@ -59,6 +70,7 @@ var controlRows = []row{
 		fault:   "The pod network splits in half",
 		outcome: "`troupe why` reports it. No node is tainted, and no pod is moved.",
 		nodes:   []int{4}, run: splitNetwork,
+		harm: []apps.Harm{apps.FailedRequests, apps.FailedWrites},
 	},
 	{
 		name:    "broken-tenant",
@@ -71,6 +83,7 @@ var controlRows = []row{
 		fault:   "With `--escalation=false`, a node can start no container and loses its pod network",
 		outcome: "No trial starts, and the node is not tainted.",
 		nodes:   threeNodes, setup: setup{flags: []string{"--escalation=false"}}, run: escalationOff,
+		harm: []apps.Harm{apps.FailedRequests, apps.FailedWrites, apps.DelayedJobs},
 	},
 }
 
@@ -89,6 +102,16 @@ func crashesEverywhere(s *scenario) {
 		s.awaitOutput("why -o yaml pod "+original.Name, "name: trial")
 	}
 	s.checkNotEvicted(*early, *late)
+}
+
+func crashingSidecar(s *scenario) {
+	s = s.ordinary()
+	s.ordinaryApps.CrashSidecarOn(s.victim.Name)
+	p := s.awaitPod("singleton", "keeps crashing", func(p *corev1.Pod) bool { return restarts(p) >= 4 })
+	s.hold(beyondEscalation)
+	s.ordinaryApps.CrashSidecarOn("")
+	s.checkNoEvent("TrialStarted")
+	s.checkNotEvicted(*p)
 }
 
 // provokeTestContainer creates a pod whose failed starts make the victim run its test container.

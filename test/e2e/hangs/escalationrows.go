@@ -9,6 +9,7 @@ import (
 
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab/apps"
 )
 
 var escalationRows = []row{
@@ -17,6 +18,7 @@ var escalationRows = []row{
 		fault:   "With `rollback-on-failure`, a new template's only pod lands on a node that can start no container",
 		outcome: "The template is not rolled back. Once you delete that pod, the rollout finishes on another node.",
 		nodes:   threeNodes, run: rollbackBadNode,
+		harm: []apps.Harm{apps.DelayedJobs},
 	},
 	{
 		name:    "rollback-start-error",
@@ -43,18 +45,28 @@ var escalationRows = []row{
 		fault:   "A node can start no container",
 		outcome: "It gets the taint `troupe.sh/test-container-failed` until it is repaired. Its failing pod moves, and its running pods stay.",
 		nodes:   threeNodes, run: brokenNode,
+		harm: []apps.Harm{apps.DelayedJobs},
 	},
 	{
 		name:    "broken-last-node",
 		fault:   "The only node can start no container",
 		outcome: "`troupe why` reports `TestContainerFailed`. The node is not tainted.",
 		nodes:   oneNode, run: brokenLastNode,
+		harm: []apps.Harm{apps.DelayedJobs},
 	},
 	{
 		name:    "cut-off-node",
 		fault:   "No other node can reach a node's pods",
 		outcome: "It gets the taint `troupe.sh/pod-network-unreachable` until it is repaired. Other nodes use a Service's other endpoints.",
 		nodes:   threeNodes, run: cutOffNode,
+		harm: []apps.Harm{apps.FailedRequests, apps.FailedWrites},
+	},
+	{
+		name:    "cut-off-update",
+		fault:   "You update a `hostNetwork` DaemonSet and a database on a node that has that taint",
+		outcome: "Their new pods start on that node.",
+		nodes:   threeNodes, run: updateOnCutOffNode,
+		harm: []apps.Harm{apps.FailedRequests, apps.FailedHostRequests, apps.FailedWrites, apps.BrokenConnections, apps.Restarts},
 	},
 }
 
@@ -179,4 +191,25 @@ func cutOffNode(s *scenario) {
 	s.network.Heal()
 	s.awaitTaints()
 	s.awaitBackends(s.serviceClient.url, 3)
+}
+
+func updateOnCutOffNode(s *scenario) {
+	s.taintExpected = true
+	s.duringOutage(func() {
+		s.network.SeparatePods(s.victim)
+		s.awaitTaints("troupe.sh/pod-network-unreachable")
+		ordinary := s.ordinary()
+		ordinary.troupe("rollout", "restart", "daemonset/exporter", "statefulset/postgres")
+		for _, name := range []string{"exporter", "postgres"} {
+			ordinary.awaitPod(name, "has a new, ready pod on "+s.victim.Name, func(p *corev1.Pod) bool {
+				return isRestartedByRollout(p) && s.isOnVictim(p) && e2e.IsReady(p)
+			})
+		}
+		s.network.Heal()
+		s.awaitTaints()
+	}, s.serviceClient)
+}
+
+func isRestartedByRollout(p *corev1.Pod) bool {
+	return p.Annotations["kubectl.kubernetes.io/restartedAt"] != ""
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/apps"
 )
 
 var interventionRows = []row{
@@ -50,6 +52,13 @@ var interventionRows = []row{
 		fault:   "You restart a pod whose deletion an admission policy denies",
 		outcome: "The restart is denied too.",
 		nodes:   oneAndThree, shared: true, run: restartDenied,
+	},
+	{
+		name:    "rollout",
+		fault:   "You update a site that mounts a host file and drains for a minute, and replicas that share a volume",
+		outcome: "The new pods do not wait for the old ones.",
+		nodes:   oneNode, run: rollOutBesideOldPods,
+		harm: []apps.Harm{apps.Restarts},
 	},
 	{
 		name:    "consul-token",
@@ -200,6 +209,20 @@ func restartDenied(s *scenario) {
 }
 
 // renewConsulToken runs a Consul server and a single-node cluster of its own.
+// rollOutBesideOldPods also scales the site up, so that a pod starts while the old one drains.
+func rollOutBesideOldPods(s *scenario) {
+	s = s.ordinary()
+	s.troupe("rollout", "restart", "deployment/site", "deployment/uploads")
+	s.troupe("rollout", "status", "deployment/uploads", "--timeout=1m")
+	s.troupe("rollout", "status", "deployment/site", "--timeout=1m")
+	s.troupe("scale", "deployment/site", "--replicas=2")
+	s.awaitPods("site", "has two ready pods beside the one that drains", func(pods []corev1.Pod) bool {
+		serving := slices.DeleteFunc(slices.Clone(pods), func(p corev1.Pod) bool { return p.DeletionTimestamp != nil || !e2e.IsReady(&p) })
+		return len(pods) == 3 && len(serving) == 2
+	})
+	s.awaitReady("site", 2)
+}
+
 func renewConsulToken(s *scenario) {
 	const service = "troupe-" + lab.ClusterName
 	network := lab.NewSwitch(s.t)

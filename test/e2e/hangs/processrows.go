@@ -11,6 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab/apps"
 )
 
 var processRows = []row{
@@ -25,12 +26,14 @@ var processRows = []row{
 		fault:   "The agent's own containerd hangs",
 		outcome: "It is replaced within three minutes (`ProcessRestarted`). Apps keep serving, also those with exec probes. Meanwhile the node is `NotReady`, but keeps its pods.",
 		nodes:   oneAndThree, run: hungContainerd,
+		harm: []apps.Harm{apps.DelayedJobs},
 	},
 	{
 		name:    "host-containerd",
 		fault:   "The host's containerd hangs",
 		outcome: "`troupe why` reports `ProcessUnresponsive`, and you must restart it. Apps keep serving, or fail over.",
 		nodes:   oneAndThree, setup: setup{hostContainerd: true, pinned: true}, run: hungHostContainerd,
+		harm: []apps.Harm{apps.DelayedJobs},
 	},
 	{
 		name:    "shim",
@@ -40,9 +43,16 @@ var processRows = []row{
 	},
 	{
 		name:    "shim-healthy-app",
-		fault:   "A pod's shim hangs, and its container keeps working",
-		outcome: "`troupe why` reports `ShimUnresponsive`. The app keeps serving, and its exec probes do not fail.",
+		fault:   "A pod's shim hangs, and its container logs little",
+		outcome: "`troupe why` reports `ShimUnresponsive`. The app keeps serving, and its exec probes keep running.",
 		nodes:   oneAndThree, shared: true, run: hungShimOfHealthyApp,
+	},
+	{
+		name:    "shim-logging-app",
+		fault:   "A pod's shim hangs, and its container logs every request",
+		outcome: "The app blocks on its output. Once its liveness probe has failed and its grace period has passed, the shim is killed and the container restarts.",
+		nodes:   oneNode, run: hungShimOfLoggingApp,
+		harm: []apps.Harm{apps.FailedRequests, apps.Restarts},
 	},
 	{
 		name:    "shim-deleted-pod",
@@ -55,6 +65,7 @@ var processRows = []row{
 		fault:   "A pod's shim hangs, and then the agent's own containerd",
 		outcome: "Both are replaced, and the pod's container restarts within three minutes.",
 		nodes:   oneNode, setup: setup{pinned: true}, run: hungShimAndContainerd,
+		harm: []apps.Harm{apps.DelayedJobs},
 	},
 	{
 		name:    "runc",
@@ -67,6 +78,7 @@ var processRows = []row{
 		fault:   "The keeper, which collects container logs, hangs",
 		outcome: "It is replaced within three minutes. No log line is lost, and an app that blocks on its output is not restarted.",
 		nodes:   oneAndThree, run: hungKeeper,
+		harm: []apps.Harm{apps.FailedRequests, apps.DelayedJobs},
 	},
 	{
 		name:    "ingress",
@@ -85,6 +97,7 @@ var processRows = []row{
 		fault:   "wireguard-go hangs",
 		outcome: "It is replaced within three minutes. Until then, the node is unreachable, so its pods can [fail over](failures.md).",
 		nodes:   threeNodes, setup: setup{wireGuard: true, pinned: true}, run: hungWireGuard,
+		harm: []apps.Harm{apps.FailedRequests, apps.FailedWrites, apps.Restarts, apps.LostJobs, apps.SecondCopies},
 	},
 }
 
@@ -146,14 +159,28 @@ func hungShim(s *scenario) {
 
 func hungShimOfHealthyApp(s *scenario) {
 	s.startProbedApp()
-	_, shim := s.processesOf(&s.awaitReady("probed", 1)[0])
-	resume := s.pause(shim)
+	resume := s.pauseShimOf("probed")
+	resumeDatabase := s.ordinary().pauseShimOf("postgres")
 	s.hold(beyondWatchdogs)
 	s.awaitEvent("probed", "ShimUnresponsive")
 	s.awaitWhy("pod probed", "ShimUnresponsive")
 	resume()
+	resumeDatabase()
 	s.hold(aftermath)
 	s.checkNoEvent("ShimKilled", "Killing")
+}
+
+// pauseShimOf stops the shim of an app's only pod.
+func (s *scenario) pauseShimOf(name string) (resume func()) {
+	_, shim := s.processesOf(&s.awaitReady(name, 1)[0])
+	return s.pause(shim)
+}
+
+func hungShimOfLoggingApp(s *scenario) {
+	s = s.ordinary()
+	s.pauseShimOf("site")
+	s.awaitEvent("site", "ShimKilled")
+	s.awaitPod("site", "has restarted", func(p *corev1.Pod) bool { return restarts(p) == 1 && e2e.IsReady(p) })
 }
 
 func hungShimOfDeletedPod(s *scenario) {
@@ -218,7 +245,7 @@ func hungKeeper(s *scenario) {
 		s.awaitPod("job", "has succeeded", e2e.InPhase(corev1.PodSucceeded))
 		s.awaitOutput("logs job", "done\n")
 	})
-	s.awaitOutput("events", "the probe timed out while troupe-keeper")
+	s.awaitOutput("events", "while troupe-keeper")
 	s.awaitOutput("logs logger", "line 1\n", "line 90\n")
 	e2e.CheckConsecutive(s.t, "the log", e2e.LogNumbers(s.t, s.server.Troupe("logs", "logger")))
 }

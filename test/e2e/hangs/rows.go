@@ -2,16 +2,19 @@
 // leaves alone what is only slow. Each fault is a row, which is both a test and a line of the
 // tables in docs/operate/self-healing.md.
 //
-// Every row runs beside a healthy app and its clients. Unless the row declares otherwise, it fails
-// if that app is restarted or moved, a request fails, a node is tainted, or one of Troupe's
-// processes is replaced. bystanders.go has those checks.
+// Every row runs beside the ordinary apps of package apps, which start on the faulty node, and beside an app with
+// a pod on each node. Unless the row declares otherwise, it fails if their clients notice anything, a node is
+// tainted, or one of Troupe's processes is replaced. bystanders.go has those checks.
 package hangs
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/troupe-sh/troupe/test/lab/apps"
 )
 
 const (
@@ -34,10 +37,20 @@ type row struct {
 	outcome string // for the manual
 	nodes   []int  // the sizes of the clusters that it runs on
 	// shared is set if the fault affects only the row's own pods. Such rows run concurrently on one
-	// cluster of each size, and cannot have a setup.
+	// cluster of each size, and cannot have a setup or harm.
 	shared bool
 	setup  setup
 	run    func(*scenario)
+	harm   []apps.Harm // what the clients of the ordinary apps may notice
+}
+
+// describeHarm returns a cell of the manual's table.
+func (r row) describeHarm() string {
+	var words []string
+	for _, harm := range r.harm {
+		words = append(words, string(harm))
+	}
+	return cmp.Or(strings.Join(words, ", "), "nothing")
 }
 
 // setup is what a row needs of its cluster.
@@ -48,6 +61,8 @@ type setup struct {
 	ingress        bool // a client also requests the healthy app through the victim's ingress proxy
 	mounter        bool // the victim runs a CSI driver, and therefore a mounter
 	ownDisk        bool // the victim's data directory is on a loop device
+	runTmpfs       bool // the victim's run directory is on a small tmpfs
+	smallMemory    bool // the victim's pods have podMemory in all
 	stuckActor     bool // the victim's agent has an actor that can get stuck
 	hostContainerd bool // the victim uses a containerd that its agent did not start
 }
@@ -69,6 +84,7 @@ var sections = []section{
 	{"Hung processes", processRows},
 	{"Hung calls", callRows},
 	{"Failing pods, nodes and templates", escalationRows},
+	{"Exhausted resources", resourceRows},
 	{"Interventions", interventionRows},
 }
 
@@ -76,13 +92,13 @@ var sections = []section{
 func markdown() string {
 	var text strings.Builder
 	for _, section := range sections {
-		fmt.Fprintf(&text, "\n## %s\n\n| Situation | Outcome | Nodes tested |\n|---|---|---|\n", section.title)
+		fmt.Fprintf(&text, "\n## %s\n\n| Situation | Outcome | What the apps' users can notice | Nodes tested |\n|---|---|---|---|\n", section.title)
 		for _, r := range section.rows {
 			var sizes []string
 			for _, size := range r.nodes {
 				sizes = append(sizes, strconv.Itoa(size))
 			}
-			fmt.Fprintf(&text, "| %s | %s | %s |\n", r.fault, r.outcome, strings.Join(sizes, ", "))
+			fmt.Fprintf(&text, "| %s | %s | %s | %s |\n", r.fault, r.outcome, r.describeHarm(), strings.Join(sizes, ", "))
 		}
 	}
 	return text.String() + "\n"

@@ -14,6 +14,7 @@ import (
 
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/apps"
 )
 
 // Options selects the cases and the programs.
@@ -29,6 +30,7 @@ type plan struct {
 	name  string
 	size  int
 	setup setup
+	harm  []apps.Harm
 	rows  []row
 }
 
@@ -44,7 +46,7 @@ func planClusters(focus *regexp.Regexp) []*plan {
 				}
 				switch {
 				case !r.shared:
-					plans = append(plans, &plan{name: r.name, size: size, setup: r.setup, rows: []row{r}})
+					plans = append(plans, &plan{name: r.name, size: size, setup: r.setup, harm: r.harm, rows: []row{r}})
 				case shared[size] == nil:
 					shared[size] = &plan{name: "shared", size: size, rows: []row{r}}
 					plans = slices.Insert(plans, 0, shared[size])
@@ -110,5 +112,5 @@ func (p *plan) run(t *testing.T, o Options, started func()) {
 		})
 	}
 	running.Wait()
-	base.checkBystanders()
+	base.checkBystanders(p.harm)
 }

@@ -84,6 +84,7 @@ type Set struct {
 	clients          map[string]*progress
 	rows             writes
 	uploads, notes   writes
+	losses           map[Claim][]loss
 	openJobs         map[string]time.Time // with their start
 	finishedJobs     map[string]bool
 	singletonRuns    map[uptime]uptime // the last sign of life, by start
@@ -95,7 +96,7 @@ func Deploy(t *testing.T, server *lab.Host, o Options) *Set {
 	t.Helper()
 	s := &Set{
 		options: o, incidents: map[Harm][]string{}, clients: map[string]*progress{},
-		rows: writes{}, uploads: writes{}, notes: writes{},
+		rows: writes{}, uploads: writes{}, notes: writes{}, losses: map[Claim][]loss{},
 		openJobs: map[string]time.Time{}, finishedJobs: map[string]bool{}, singletonRuns: map[uptime]uptime{},
 	}
 	server.LoadImages("busybox", "nginx", "postgres")

@@ -26,6 +26,7 @@ const (
 	FailedWrites       Harm = "failed or slow writes"
 	BrokenConnections  Harm = "broken connections"
 	Restarts           Harm = "restarts"
+	DelayedJobs        Harm = "delayed jobs"
 	LostJobs           Harm = "lost jobs"
 	SecondCopies       Harm = "second copies"
 	LostContainerFiles Harm = "lost files outside volumes"
@@ -35,7 +36,7 @@ const (
 const lostData Harm = "lost data in volumes"
 
 // NodeLoss is the harm of a node that stops.
-var NodeLoss = []Harm{FailedRequests, FailedHostRequests, FailedWrites, BrokenConnections, Restarts, LostJobs, LostContainerFiles}
+var NodeLoss = []Harm{FailedRequests, FailedHostRequests, FailedWrites, BrokenConnections, Restarts, DelayedJobs, LostJobs, LostContainerFiles}
 
 // writes maps rows or files to the time of their acknowledgement. Each is named after the Unix microsecond
 // in which its write began.
@@ -53,13 +54,20 @@ func (s *Set) takeIncidents() map[Harm][]string {
 	return maps.Clone(s.incidents)
 }
 
+// loss is a period whose writes a failover or a restore may have discarded.
+type loss struct{ copied, replaced time.Time }
+
 // AcceptLoss excuses the loss of a volume's writes since the time of the copy that has replaced it.
-// Call [Set.AwaitRecovery] first, so that no acknowledgement from the old volume is on its way.
 func (s *Set) AcceptLoss(claim Claim, copied time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	acknowledged := map[Claim]writes{Postgres: s.rows, Uploads: s.uploads}[claim]
-	maps.DeleteFunc(acknowledged, func(_ int64, at time.Time) bool { return at.After(copied) })
+	s.losses[claim] = append(s.losses[claim], loss{copied, time.Now()})
+}
+
+// isAcceptedLoss goes by the write's start, because the old volume's acknowledgement can arrive after its replacement.
+// It requires s.mu.
+func (s *Set) isAcceptedLoss(claim Claim, began, acknowledged time.Time) bool {
+	return slices.ContainsFunc(s.losses[claim], func(l loss) bool { return acknowledged.After(l.copied) && began.Before(l.replaced) })
 }
 
 // AwaitRecovery waits until the pods are ready, and all clients have succeeded since the end of a fault.
@@ -94,7 +102,7 @@ func (s *Set) Check(t *testing.T, server *lab.Host, faultEnded time.Time, excuse
 }
 
 // awaitPods waits until the first container of each current pod is ready, and returns their IDs.
-// The worker has none, because it restarts after each job.
+// It omits the worker, which restarts after each job, and is judged by its jobs.
 func awaitPods(t *testing.T, server *lab.Host) (containers map[string]string) {
 	t.Helper()
 	api := server.Client()
@@ -109,7 +117,6 @@ func awaitPods(t *testing.T, server *lab.Host) (containers map[string]string) {
 				switch statuses := p.Status.ContainerStatuses; {
 				case p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodFailed || p.Status.Phase == corev1.PodSucceeded:
 				case p.Labels["app"] == "worker":
-					containers[p.Name] = ""
 				case len(statuses) > 0 && statuses[0].Ready:
 					containers[p.Name] = statuses[0].ContainerID
 				default:
@@ -161,7 +168,9 @@ func (s *Set) findLostWrites(t *testing.T, app string, acknowledged writes, harm
 	defer s.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(acknowledged)) {
 		if at := acknowledged[name]; at.Before(listed) && !stored[strconv.FormatInt(name, 10)] {
-			s.record(harm, "%s: the write of %s", app, at.Format(time.TimeOnly))
+			if !s.isAcceptedLoss(Claim(app), time.UnixMicro(name), at) {
+				s.record(harm, "%s: the write of %s", app, at.Format(time.TimeOnly))
+			}
 			delete(acknowledged, name)
 		}
 	}

@@ -12,8 +12,12 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 )
 
-// longestQuery is the pause between a connection's rows beyond which its write counts as failed.
-const longestQuery = 15 * time.Second
+const (
+	// longestQuery is the pause between a connection's rows beyond which its write counts as failed.
+	longestQuery = 15 * time.Second
+	// longestJob is the time between the starts of two jobs beyond which the second counts as delayed. A job takes 15 seconds.
+	longestJob = time.Minute
+)
 
 // uptime is in seconds. All hosts of a lab share one kernel.
 type uptime float64
@@ -52,6 +56,9 @@ func (s *Set) startRecorder(t *testing.T) netip.AddrPort {
 	worker := s.addClient("worker")
 	handle("/started/{job}", func(_ http.ResponseWriter, r *http.Request) {
 		if job := r.PathValue("job"); !s.finishedJobs[job] { // a repeated report can arrive late
+			if pause := time.Since(worker.succeeded); pause > longestJob {
+				s.record(DelayedJobs, "worker: no new job for %s", pause.Round(time.Second))
+			}
 			worker.succeeded = time.Now()
 			s.openJobs[job] = worker.succeeded
 		}
