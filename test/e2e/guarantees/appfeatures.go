@@ -30,7 +30,7 @@ func scheduleCopies(c *cluster) {
 
 func verifyStandby(c *cluster) {
 	now := time.Now()
-	c.awaitVolume(c.nodes[0], "has a new standby copy", func(v volume) bool { return v.Status == "Bound" && v.Copied.After(now) })
+	c.awaitVolumes(c.nodes[0], "has a new standby copy", func(v volume) bool { return v.Status == "Bound" && v.Copied.After(now) })
 }
 
 const sleeperPort = 30081

@@ -2,10 +2,12 @@ package guarantees
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/apps"
 )
 
 // baseline is the state before an event.
@@ -23,9 +25,10 @@ func (c *cluster) baseline() baseline {
 func (c *cluster) check(e event, before baseline) {
 	c.logf("check the guarantees")
 	defer c.checkAtMostOnce() // also if the cluster does not recover
+	ended := time.Now()
 	c.awaitRecovery()
 	c.checkAPIWrites()
-	c.checkDatabase(e)
+	c.checkApps(e, ended)
 	for _, f := range featuresNamed(c.enabled) {
 		if f.verify != nil {
 			c.logf("verify %s", f.name)
@@ -101,25 +104,19 @@ func (c *cluster) checkAPIWrites() {
 	}
 }
 
-// checkDatabase checks guarantee 1 for the volume.
-func (c *cluster) checkDatabase(e event) {
-	before, now := c.volume, c.boundVolume()
+// checkApps checks guarantee 1 for the volumes, and what the clients of the ordinary apps have noticed.
+func (c *cluster) checkApps(e event, ended time.Time) {
+	c.ordinaryApps.AwaitRecovery(c.t, c.nodes[0].Host, ended)
+	before, now := c.volumes[redisClaim], c.boundVolumes()
+	harm := e.harm
 	if e.outage {
-		c.acceptFailover(now)
+		c.acceptFailovers(now)
+		harm = slices.Concat(harm, apps.NodeLoss)
 	}
 	if lost := c.database.Missing(c.t, time.Now(), c.database.Dial); len(lost) > 0 {
-		c.t.Errorf("guarantee 1: the database lacks %s; its volume was %+v, and is %+v", lost, before, now)
+		c.t.Errorf("guarantee 1: the database lacks %s; its volume was %+v, and is %+v", lost, before, now[redisClaim])
 	}
-}
-
-// acceptFailover allows the loss of the writes since the last known standby copy, if the volume has failed over.
-func (c *cluster) acceptFailover(now volume) {
-	if now.Volume == c.volume.Volume && now.Node == c.volume.Node {
-		return
-	}
-	c.logf("the volume has failed over from %s to %s", c.volume.Node, now.Node)
-	c.database.ForgetSince(c.volume.Copied)
-	c.volume.Volume, c.volume.Node = now.Volume, now.Node
+	c.ordinaryApps.Check(c.t, c.nodes[0].Host, ended, harm...)
 }
 
 // checkAtMostOnce checks guarantee 2 for pods. A server that acts in two places also fails checkAPIWrites.

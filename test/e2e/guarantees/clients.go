@@ -11,6 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/apps"
 	"github.com/troupe-sh/troupe/test/ledger"
 )
 
@@ -26,6 +27,8 @@ type clients struct {
 	targets    atomic.Pointer[targets]
 	apiWriters []*ledger.Writer // one for each voter
 	database   *ledger.Writer
+
+	ordinaryApps *apps.Set
 
 	mu    sync.Mutex
 	drops []string

@@ -52,7 +52,7 @@ func cloneTakeover(s *scenario) {
 	clone := s.clone(original)
 	s.logf("partition %s", original)
 	s.network.Separate(original.Host)
-	if original.Name == s.volume.Node {
+	if s.hasVolume(original) {
 		s.awaitFailover(original) // the clone lacks the volume
 	}
 	s.nodes[slices.Index(s.nodes, original)] = clone

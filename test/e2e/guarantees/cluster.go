@@ -2,6 +2,7 @@ package guarantees
 
 import (
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/apps"
 )
 
 // settings tolerate a busy machine, but every timeout is still shorter than an upgrade's trial.
@@ -53,7 +55,7 @@ type cluster struct {
 	podCIDRs map[string][]string // by node name
 
 	clients
-	volume      volume // the database's, before the event or after its last failover
+	volumes     map[claim]volume // before the event, or after their last failover
 	backups     backups
 	heartbeats  string // the directory in which at-most-once pods record that they run
 	localCA     string
@@ -79,6 +81,9 @@ func (c *cluster) build() {
 		}
 	}
 	c.startClients()
+	c.ordinaryApps = apps.Deploy(c.t, c.nodes[0].Host, apps.Options{
+		Client: c.client, Nodes: func() []netip.Addr { return c.targets.Load().addresses }, Failover: c.has(standby),
+	})
 }
 
 func featuresNamed(names []featureName) []feature {

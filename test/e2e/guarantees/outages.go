@@ -20,9 +20,9 @@ func (c *cluster) expendable() []*node {
 	return c.nodes
 }
 
-// victim picks a candidate. The leader and the database's node are more likely.
+// victim picks a candidate. The leader and the volumes' nodes are more likely.
 func (s *scenario) victim(candidates []*node) *node {
-	name := pick(s, []string{s.leader().Name, s.volume.Node, pick(s, candidates).Name})
+	name := pick(s, []string{s.leader().Name, s.volumes[pick(s, claims)].Node, pick(s, candidates).Name})
 	return candidates[max(0, slices.IndexFunc(candidates, func(n *node) bool { return n.Name == name }))]
 }
 
@@ -42,7 +42,7 @@ func (s *scenario) awaitFailover(lost *node) {
 	survivor := without(s.voters(), lost)[0]
 	s.awaitCondition(survivor, lost, corev1.NodeReady, corev1.ConditionUnknown)
 	if s.has(standby) {
-		s.acceptFailover(s.awaitVolume(survivor, "is not on "+lost.Name, func(v volume) bool { return v.Node != lost.Name }))
+		s.acceptFailovers(s.awaitVolumes(survivor, "is not on "+lost.Name, func(v volume) bool { return v.Node != lost.Name }))
 		s.database.AwaitProgress(s.t, 3)
 	}
 	for _, ip := range s.floatingIPs {

@@ -32,13 +32,15 @@ func (c *cluster) addRepository() {
 	must.Succeed(c.t, os.WriteFile(c.backups.keyFile(), []byte(words[len(words)-1]+"\n"), 0o600))
 }
 
-// backUp checks the first half of guarantee 4: the repository gets the current volume and state.
+// backUp checks the first half of guarantee 4: the repository gets the current volumes and state.
 // recoverOnNewHosts rebuilds the cluster from what the previous case has left there.
 func (c *cluster) backUp() {
 	c.backups.began = time.Now()
 	c.addRepository()
-	if err := c.start(c.nodes[0], "volume", "backup", databaseClaim).wait(); err != nil {
-		c.t.Fatalf("guarantee 4: %v", err)
+	for _, claim := range claims {
+		if err := c.start(c.nodes[0], "volume", "backup", "-n", claim.namespace, claim.name).wait(); err != nil {
+			c.t.Fatalf("guarantee 4: %v", err)
+		}
 	}
 	client := e2e.DialSDK(c.t, c.nodes[0].Host)
 	defer client.Close()
@@ -74,7 +76,9 @@ func restoreSnapshot(s *scenario) {
 // recoverOnNewHosts loses everything but the repository, and runs the manual's commands.
 func recoverOnNewHosts(s *scenario) {
 	s.discard(s.nodes...)
-	s.database.ForgetSince(s.backups.began)
+	for _, claim := range claims {
+		s.acceptLoss(claim, s.backups.began)
+	}
 	if s.has(consul) {
 		s.consul.Kill()
 		s.consul.Wipe()

@@ -107,7 +107,7 @@ func (c *cluster) runCase(tc testCase) {
 	}
 	c.logf("%s begins", tc)
 	before := c.baseline()
-	c.volume = c.boundVolume()
+	c.volumes = c.boundVolumes()
 	phase = "event"
 	tc.event.run(&scenario{c, newRandom(c.Seed, tc.String()), tc.interrupted})
 	phase = "check"

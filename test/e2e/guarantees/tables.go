@@ -1,6 +1,9 @@
 package guarantees
 
-import "github.com/troupe-sh/troupe/test/e2e"
+import (
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab/apps"
+)
 
 type featureName string
 
@@ -46,22 +49,23 @@ type event struct {
 	run        func(*scenario)
 	seamless   bool                   // guarantee 3 applies
 	outage     bool                   // a node becomes unavailable, so a volume may fail over
+	harm       []apps.Harm            // what the clients of the ordinary apps may notice, besides the harm of an outage
 	adds       featureName            // the cluster starts without this feature, and keeps it
 	impossible map[featureName]string // with the reason
 }
 
 var events = []event{
 	{name: "good-upgrade", run: goodUpgrade, seamless: true},
-	{name: "hanging-upgrade", run: hangingUpgrade, seamless: true},
+	{name: "hanging-upgrade", run: hangingUpgrade, seamless: true, harm: []apps.Harm{apps.DelayedJobs}},
 	{name: "snapshot-restore", run: restoreSnapshot},
-	{name: "recovery", run: recoverOnNewHosts},
+	{name: "recovery", run: recoverOnNewHosts, harm: apps.NodeLoss},
 	{name: "clone-in-minority", run: cloneInMinority, outage: true, impossible: map[featureName]string{singleServer: "one server has no minority"}},
 	{name: "clone-takeover", run: cloneTakeover, outage: true},
 	{name: "new-addresses", run: newAddresses, outage: true},
 	{name: "exchanged-addresses", run: exchangeAddresses, outage: true},
 	{name: "partition", run: partition, outage: true},
 	{name: "power-cut", run: powerCut, outage: true},
-	{name: "full-disk", run: fullDisk},
+	{name: "full-disk", run: fullDisk, harm: []apps.Harm{apps.FailedWrites, apps.DelayedJobs}},
 	{name: "wireguard-toggle", run: toggleWireGuard, impossible: map[featureName]string{cni: "the mesh is part of the built-in pod network"}},
 	{name: "ipv6-on", run: turnOnIPv6, adds: dualStack},
 }

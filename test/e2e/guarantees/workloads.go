@@ -1,9 +1,7 @@
 package guarantees
 
 import (
-	"encoding/json"
 	"fmt"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -93,38 +91,4 @@ func (c *cluster) awaitPods() (pods map[string]string) {
 		return nil
 	})
 	return pods
-}
-
-// volume is a row of "troupe volume ls".
-type volume struct {
-	Claim, Status, Volume, Node, CopyOn string
-	Copied                              time.Time
-}
-
-// awaitVolume waits until the database's current volume, as a server reports it, meets a condition.
-func (c *cluster) awaitVolume(at *node, what string, condition func(volume) bool) (found volume) {
-	c.t.Helper()
-	c.eventually("guarantee 5: the database's volume "+what, func() error {
-		claim, err := at.api.CoreV1().PersistentVolumeClaims("default").Get(e2e.RequestContext(c.t), databaseClaim, metav1.GetOptions{})
-		if err != nil {
-			return err
-		}
-		var list struct{ Items []volume }
-		out, stderr, _ := at.TryTroupe("", "volume", "ls", "-o", "json")
-		if err := json.Unmarshal([]byte(out), &list); err != nil {
-			return fmt.Errorf("%w: %s", err, stderr)
-		}
-		for _, found = range list.Items {
-			if found.Volume == claim.Spec.VolumeName && condition(found) {
-				return nil
-			}
-		}
-		return fmt.Errorf("the volumes are %+v", list.Items)
-	})
-	return found
-}
-
-func (c *cluster) boundVolume() volume {
-	c.t.Helper()
-	return c.awaitVolume(c.nodes[0], "is bound", func(v volume) bool { return v.Status == "Bound" })
 }
