@@ -156,6 +156,7 @@ func TestConnectionsEndOnlyIfTheirPodIsGivenUpAndSilent(t *testing.T) {
 		"an undeclared port":             {endpoint: pod, backend: pod + ":5432", steps: failOver, ended: true},
 		"a terminating pod":              {endpoint: pod, steps: steps{start, lose, wait, evict}, ended: true},
 		"evicted before the taint":       {endpoint: pod, steps: steps{start, evict, wait, lose}, ended: true},
+		"a return during the probe":      {endpoint: pod, steps: steps{start, lose, deletePod, untilProbing, restore}, ended: true},
 		"moved before the return":        {endpoint: pluginPod, cni: true, responding: host, steps: steps{start, lose, wait, move, wait, restore}, ended: true},
 		"replaced after the return":      {endpoint: pod, responding: gateway, steps: steps{start, lose, wait, restore, wait, deletePod}, ended: true},
 		"a reboot without a taint":       {endpoint: pluginPod, cni: true, responding: host, steps: steps{start, move}, ended: true},

@@ -59,6 +59,12 @@ type suspect struct {
 	nodeResponds bool // to the last probe
 }
 
+// mayBeDraining reports whether the pod was deleted while only its agent was down. The returning agent then stops it,
+// and a NetworkPolicy can hide it from the probe meanwhile.
+func (s *suspect) mayBeDraining() bool {
+	return s.phase == endpointRemoved && s.nodeResponds && !s.moved
+}
+
 func (l *lostNodes) isLost(name string) bool {
 	isUnreachable := func(t corev1.Taint) bool {
 		return t.Key == corev1.TaintNodeUnreachable || t.Key == string(nodecheck.PodNetwork)
@@ -102,8 +108,7 @@ func (l *lostNodes) observeNode(name string, node *corev1.Node) (concerned bool)
 		for key, s := range l.suspects {
 			switch {
 			case s.node.Name != name:
-			case wasLost && s.phase == endpointRemoved && !s.moved:
-				// The pod may be draining behind a NetworkPolicy. Had its node died, that would have been found silent.
+			case wasLost && s.mayBeDraining():
 				delete(l.suspects, key)
 			default:
 				s.disrupted = s.disrupted || s.phase != endpointRemoved
