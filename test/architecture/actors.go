@@ -11,7 +11,7 @@ import (
 const kit = "actors/kit"
 
 // shared lists the packages below actors that hold common code rather than an actor kind.
-var shared = []string{kit, "actors/control/replicas", "actors/control/controltest", "actors/node/nodetest"}
+var shared = []string{kit, "actors/control/internal", "actors/control/replicas", "actors/control/controltest", "actors/node/nodetest"}
 
 // actorInfrastructure lists the packages that run actors, and are exempt from the rules for actors.
 var actorInfrastructure = []string{
