@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	endpointsutil "k8s.io/endpointslice/util"
 
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
 	"github.com/troupe-sh/troupe/test/lab/pooled"
@@ -108,9 +109,11 @@ func loseDatabaseNode(b *bench, programs string, roles []string) []*outage {
 			}
 			if len(list.Items) == 0 || !endpointsutil.IsPodReady(&list.Items[0]) {
 				pending = fmt.Errorf("%s has no ready replacement", o.app)
-			} else if o.ready == 0 {
-				o.ready = time.Since(lost)
+				continue
 			}
+			// A slow list would see it late. The pod's own time is rounded down, which can only lengthen the client's wait.
+			since, _ := reconcile.ReadySince(&list.Items[0])
+			o.ready = since.Sub(lost)
 		}
 		return pending
 	})
