@@ -85,10 +85,15 @@ func (c *cluster) readPodCIDRs() {
 	})
 }
 
+// addPodRoutes also adds routes to the client, because the plugins do not masquerade the pods' reports to it.
 func (c *cluster) addPodRoutes() {
-	for _, from := range c.nodes {
-		for _, to := range without(c.nodes, from) {
-			gateways := []netip.Addr{to.Addr, to.Addr6}
+	for _, to := range c.nodes {
+		others := []*lab.Host{c.client}
+		for _, n := range without(c.nodes, to) {
+			others = append(others, n.Host)
+		}
+		gateways := []netip.Addr{to.Addr, to.Addr6}
+		for _, from := range others {
 			for family, cidr := range c.podCIDRs[to.Name] {
 				from.Exec("ip", "route", "replace", cidr, "via", gateways[family].String())
 			}

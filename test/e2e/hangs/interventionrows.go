@@ -208,7 +208,6 @@ func restartDenied(s *scenario) {
 	s.hold(aftermath)
 }
 
-// renewConsulToken runs a Consul server and a single-node cluster of its own.
 // rollOutBesideOldPods also scales the site up, so that a pod starts while the old one drains.
 func rollOutBesideOldPods(s *scenario) {
 	s = s.ordinary()
@@ -221,8 +220,10 @@ func rollOutBesideOldPods(s *scenario) {
 		return len(pods) == 3 && len(serving) == 2
 	})
 	s.awaitReady("site", 2)
+	s.checkNoEvent("PreviousPodStopping")
 }
 
+// renewConsulToken runs a Consul server and a single-node cluster of its own.
 func renewConsulToken(s *scenario) {
 	const service = "troupe-" + lab.ClusterName
 	network := lab.NewSwitch(s.t)

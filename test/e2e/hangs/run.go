@@ -62,7 +62,7 @@ func planClusters(focus *regexp.Regexp) []*plan {
 func caseName(row string, size int) string { return fmt.Sprintf("%s/%d", row, size) }
 
 // Run runs the selected cases. They mostly wait, so many clusters run concurrently, but only one
-// per CPU is starting at any time.
+// per two CPUs is starting at any time. More would starve the others, whose watchdogs then rightly do nothing.
 func Run(t *testing.T, o Options) {
 	o.Programs = must.Get(filepath.Abs(o.Programs))(t)
 	plans := planClusters(must.Get(regexp.Compile(o.Focus))(t))
@@ -71,7 +71,7 @@ func Run(t *testing.T, o Options) {
 	}
 	lab.Admit(t, 1) // once for all clusters, because the lab's limit is meant for busy agents
 	agents := semaphore.NewWeighted(int64(o.Agents))
-	starting := make(chan struct{}, runtime.NumCPU())
+	starting := make(chan struct{}, max(1, runtime.NumCPU()/2))
 	var running sync.WaitGroup
 	defer running.Wait()
 	for _, p := range plans {

@@ -82,7 +82,7 @@ func (s *Set) Check(t *testing.T, server *lab.Host, faultEnded time.Time, excuse
 	t.Helper()
 	s.AwaitRecovery(t, server, faultEnded)
 	s.findRestarts(awaitPods(t, server))
-	s.findLostJobs()
+	s.findLostJobs(slices.Contains(excused, LostJobs))
 	s.findLostWrites(t, "uploads", s.uploads, lostData, func() (string, error) { return s.get(s.serviceURL(uploadsPort) + "cgi-bin/list") })
 	s.findLostWrites(t, "notes", s.notes, LostContainerFiles, func() (string, error) { return s.get(s.serviceURL(notesPort) + "cgi-bin/list") })
 	s.findLostWrites(t, "postgres", s.rows, lostData, func() (string, error) {
@@ -142,8 +142,9 @@ func (s *Set) findRestarts(pods map[string]string) {
 	s.pods = pods
 }
 
-// findLostJobs counts the unfinished jobs after which the worker has started another.
-func (s *Set) findLostJobs() {
+// findLostJobs counts the unfinished jobs after which the worker has started another. If the fault may have killed the
+// newest job too, it forgets that one, so that the next check does not count it.
+func (s *Set) findLostJobs(excused bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for job, started := range s.openJobs {
@@ -151,6 +152,9 @@ func (s *Set) findLostJobs() {
 			s.record(LostJobs, "the job that started at %s", started.Format(time.TimeOnly))
 			delete(s.openJobs, job)
 		}
+	}
+	if excused {
+		clear(s.openJobs)
 	}
 }
 
