@@ -469,7 +469,7 @@ func TestRollbackOfAStartErrorWaitsForTheNodeCheck(t *testing.T) {
 			pod := c.rollOutWithRollback()
 			node := c.pod(pod).Spec.NodeName
 			c.failToStart(pod)
-			c.Advance(time.Minute)
+			c.Advance(2 * time.Minute)
 			c.setTestContainerFailure(node, cause)
 			c.Advance(time.Minute)
 			expectImage(c.World, image, "after the node's check")

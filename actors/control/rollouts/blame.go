@@ -19,7 +19,8 @@ const (
 	// none is possible.
 	trialStartWait = 5 * time.Second
 	// nodeCheckWait is how long a rollback for a start error waits for the node to fail its test container.
-	nodeCheckWait = 90 * time.Second
+	// That takes five checks in a row, and an inconclusive one restarts their count.
+	nodeCheckWait = 150 * time.Second
 	// recoveryTime is how long a node's fault still excuses its pods. It covers the longest back-off and a start.
 	recoveryTime = 10 * time.Minute
 	// confirmingExits on a second node show that a crash loop does not depend on the node.
