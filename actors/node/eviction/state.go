@@ -110,9 +110,13 @@ func (s *state) startImageGC(now time.Time) bool {
 // needsEviction reports whether pods must be evicted for a resource. Disk pressure first waits for image garbage
 // collection.
 func (s *state) needsEviction(what corev1.ResourceName, now time.Time) bool {
-	noGCToAwait := !isOnDisk(what) || !s.gcPending || now.Sub(s.lastImageGC) >= imageGCTimeout
+	noGCToAwait := !isOnDisk(what) || !s.awaitsImageGC(now)
 	underPressure := s.supplies[what].belowThreshold() || s.supplies[what].reclaiming
 	return underPressure && noGCToAwait
+}
+
+func (s *state) awaitsImageGC(now time.Time) bool {
+	return s.gcPending && now.Sub(s.lastImageGC) < imageGCTimeout
 }
 
 // podsToMeasure returns the pods whose usage of a resource must be measured now.
@@ -123,7 +127,8 @@ func (s *state) podsToMeasure(what corev1.ResourceName, pods []*corev1.Pod, now 
 		return nil
 	case isOnDisk(what) && len(pods) == 0:
 		supply.updateBaseline(map[types.UID]podUsage{})
-	case s.needsEviction(what, now), isOnDisk(what) && supply.baselineIsStale(): // measure all pods
+	case s.needsEviction(what, now): // measure all pods
+	case isOnDisk(what) && supply.baselineIsStale() && !s.awaitsImageGC(now): // likewise, unless it would delay an eviction
 	case what == disk: // no pressure, so only the pods' own limits matter
 		pods = slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return !isActive(p) || !hasStorageLimit(p) })
 	default:

@@ -18,6 +18,8 @@ import (
 // every 10 s.
 func TestAPodThatFillsTheDiskIsEvicted(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
+		w.ChangeHost(func(h *host.Facts) { h.StorageFree = 21 << 30 })
+		w.Advance(15 * time.Second)
 		w.Runtime.AddImage("hog:1", fake.Behaviour{Written: 20 << 30})
 		hog := nodetest.Pod("hog")
 		hog.Spec.Containers[0].Image = "hog:1"
