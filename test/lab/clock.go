@@ -38,15 +38,9 @@ func (h *Host) SetClockOffset(offset time.Duration) {
 // the function that starts the agent there again, where containerd sees its mounts.
 func (h *Host) EndForRestart() (up func() error) {
 	h.t.Helper()
-	namespace, err := os.Open(fmt.Sprintf("/proc/%d/ns/mnt", h.PID()))
-	if err != nil {
-		h.t.Fatalf("%v", err)
-	}
+	inside := h.InAgentMounts()
 	h.End()
-	inside := h.For(h.t)
-	inside.mountNamespace = fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), namespace.Fd())
 	return func() error {
-		defer namespace.Close()
 		if _, stderr, code := inside.TryUp(); code != 0 {
 			return fmt.Errorf("start %s: %s", h.Name, stderr)
 		}

@@ -252,6 +252,20 @@ func (h *Host) Command(ctx context.Context, name string, args ...string) *exec.C
 	return exec.CommandContext(ctx, "nsenter", append(append(line, name), args...)...)
 }
 
+// InAgentMounts returns a copy of h whose commands run in the mount namespace of its running agent. After a reboot or
+// another override, each command otherwise gets a new one, and containerd would not see a restarted agent's mounts.
+func (h *Host) InAgentMounts() *Host {
+	h.t.Helper()
+	namespace, err := os.Open(fmt.Sprintf("/proc/%d/ns/mnt", h.PID()))
+	if err != nil {
+		h.t.Fatalf("%v", err)
+	}
+	h.t.Cleanup(func() { namespace.Close() })
+	inside := h.For(h.t)
+	inside.mountNamespace = fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), namespace.Fd())
+	return inside
+}
+
 // Exec runs a command on the host and returns what it printed.
 func (h *Host) Exec(name string, args ...string) string {
 	h.t.Helper()

@@ -18,7 +18,7 @@ func toggleWireGuard(s *scenario) {
 }
 
 func turnOnIPv6(s *scenario) {
-	at := pick(s, s.voters())
+	at := &node{Host: pick(s, s.voters()).InAgentMounts()}
 	cmd := s.up(at, e2e.DualStackFlags()...)
 	must.Succeed(s.t, s.report(cmd))
 	if s.interrupted { // the agents now restart in turn
