@@ -30,7 +30,6 @@ func (s *supply) updateBaseline(used map[types.UID]podUsage) {
 	if used == nil || !s.baselineIsStale() {
 		return
 	}
-	unmeasuredFillers := slices.DeleteFunc(slices.Clone(s.fillers), func(uid types.UID) bool { return !used[uid].incomplete })
 	used = maps.Clone(used)
 	for uid, now := range used { // a failed measurement must not look like growth later
 		switch before, known := s.baseline.used[uid]; {
@@ -47,7 +46,7 @@ func (s *supply) updateBaseline(used map[types.UID]podUsage) {
 			}
 		}
 	} else if s.free < s.baseline.free {
-		s.fillers = append(s.findFillers(used), unmeasuredFillers...)
+		s.fillers = s.findFillers(used)
 	}
 	s.baseline = baseline{free: s.free, used: used}
 }

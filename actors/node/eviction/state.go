@@ -127,8 +127,9 @@ func (s *state) podsToMeasure(what corev1.ResourceName, pods []*corev1.Pod, now 
 		return nil
 	case isOnDisk(what) && len(pods) == 0:
 		supply.updateBaseline(map[types.UID]podUsage{})
-	case s.needsEviction(what, now): // measure all pods
-	case isOnDisk(what) && supply.baselineIsStale() && !s.awaitsImageGC(now): // likewise, unless it would delay an eviction
+	case isOnDisk(what) && s.awaitsImageGC(now): // a walk now would delay the one that decides on an eviction
+		return nil
+	case s.needsEviction(what, now), isOnDisk(what) && supply.baselineIsStale(): // measure all pods
 	case what == disk: // no pressure, so only the pods' own limits matter
 		pods = slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return !isActive(p) || !hasStorageLimit(p) })
 	default:
