@@ -59,8 +59,8 @@ type suspect struct {
 	nodeResponds bool // to the last probe
 }
 
-// mayBeDraining reports whether the pod was deleted while only its agent was down. The returning agent then stops it,
-// and a NetworkPolicy can hide it from the probe meanwhile.
+// mayBeDraining reports whether the pod was deleted, and its lost node then responded to a probe. The returning agent
+// stops such a pod, and a NetworkPolicy can hide it from the probe meanwhile.
 func (s *suspect) mayBeDraining() bool {
 	return s.phase == endpointRemoved && s.nodeResponds && !s.moved
 }
