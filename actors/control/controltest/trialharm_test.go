@@ -67,6 +67,20 @@ func TestCleanExitsStartNoTrial(t *testing.T) {
 	})
 }
 
+func TestANewLeaderCountsNoExitThatMayHaveBeenClean(t *testing.T) {
+	runTrials(t, func(c trialWorld) {
+		pod := c.deployOne()
+		c.exitCleanly(pod, 5)
+		c.crash(pod, 6)
+		c.Fail(rebalancerPath)
+		c.Advance(time.Minute)
+		c.crash(pod, 7)
+		c.expectNoTrial("two failures after a clean exit")
+		c.crash(pod, 8)
+		c.newPod()
+	})
+}
+
 func TestFailedProbesStartATrialDespiteExitCodeZero(t *testing.T) {
 	runTrials(t, func(c trialWorld) {
 		pod := c.deployOne()

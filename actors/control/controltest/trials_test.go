@@ -220,10 +220,10 @@ func TestOneTrialPerWorkloadAndHour(t *testing.T) {
 		c.expectNoTrial("after a failed trial")
 		c.Fail(rebalancerPath)
 		c.Advance(trial.Interval - time.Minute)
-		c.crash(original, 5)
+		c.crash(original, 6)
 		c.expectNoTrial("within the hour")
 		c.Advance(time.Minute)
-		c.crash(original, 6)
+		c.crash(original, 7)
 		c.newPod()
 	})
 }
@@ -241,11 +241,11 @@ func TestAReplacementThatIsLostWithItsNodeDoesNotUseUpTheTrial(t *testing.T) {
 			}
 			c.addNode("n3")
 			c.Advance(time.Minute)
-			c.crash(original, 4)
+			c.crash(original, 5)
 			c.loseNodeOf(c.newPod())
 			c.Advance(6 * time.Minute)
 			c.addNode("n4")
-			c.crash(original, 5)
+			c.crash(original, 6)
 			c.expectNoTrial("after the second lost node")
 		})
 	}

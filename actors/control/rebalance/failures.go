@@ -45,8 +45,7 @@ func (f failure) String() string {
 // stopped or failed have no entries.
 type failureHistory struct {
 	events map[api.Key]map[string]*corev1.Event // about failed starts, by pod and by the Event's name
-	// earlierExits counts the exits before a container's current series of failures, by pod and container. A new
-	// leader that has not seen the series begin counts them too, and so can start a trial early.
+	// earlierExits counts the exits before a container's current series of failures, by pod and container.
 	earlierExits map[api.Key]map[string]int32
 	lastStops    map[api.Key]map[string]time.Time // when the node last stopped a container, by pod and field path
 }
@@ -89,21 +88,30 @@ func (h failureHistory) removeEvent(pod api.Key, e *corev1.Event) {
 func (h failureHistory) resetCounts(pod *corev1.Pod) {
 	for _, c := range trial.Statuses(pod) {
 		exits := trial.ExitsOf(pod, c)
-		var earlier int32
 		switch {
 		case exits.Rebooted, h.exitedCleanly(pod, c):
-			earlier = exits.Count
+			h.setEarlierExits(pod, c, exits.Count)
 		case exits.LastRun > trial.StableRun:
-			earlier = max(exits.Count-1, 0) // its exit is the first failure
-		default:
-			continue
+			h.setEarlierExits(pod, c, max(exits.Count-1, 0)) // its exit is the first failure
 		}
-		key := api.KeyOf(pod)
-		if h.earlierExits[key] == nil {
-			h.earlierExits[key] = map[string]int32{}
-		}
-		h.earlierExits[key][c.Name] = earlier
 	}
+}
+
+// countFromLastExit discounts the exits that pod's status no longer describes, because they may have been clean.
+func (h failureHistory) countFromLastExit(pod *corev1.Pod) {
+	for _, c := range trial.Statuses(pod) {
+		if unseen := trial.ExitsOf(pod, c).Count - 1; unseen > 0 {
+			h.setEarlierExits(pod, c, unseen)
+		}
+	}
+}
+
+func (h failureHistory) setEarlierExits(pod *corev1.Pod, c corev1.ContainerStatus, n int32) {
+	key := api.KeyOf(pod)
+	if h.earlierExits[key] == nil {
+		h.earlierExits[key] = map[string]int32{}
+	}
+	h.earlierExits[key][c.Name] = n
 }
 
 // failureOf returns the one of pod's current failures that has occurred most often.

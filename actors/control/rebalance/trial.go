@@ -237,7 +237,8 @@ func (s *state) judge(m *move, original, replacement *corev1.Pod, now time.Time)
 	completesRuns := s.completesRunsAgain(t, original, now)
 	completesJobs := s.history.completesJobs(replacement)
 	// A worker's replacement is deleted between two jobs.
-	inJob := (completesRuns || completesJobs) && isReady(replacement) && now.Sub(m.started) < maxTurn
+	isWorker, mayWait := completesRuns || completesJobs, now.Sub(m.started) < maxTurn
+	inJob := isWorker && isReady(replacement) && mayWait
 	recovered := (staysReady || completesRuns) && !inJob
 	var readyFor time.Duration
 	if completesJobs {

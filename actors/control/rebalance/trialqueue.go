@@ -71,7 +71,10 @@ func (s *state) Reset() {
 		}
 	}
 	for _, stored := range s.hub.List("pods", "") {
-		s.observePod(journal.DecodeOrSkip[*corev1.Pod](stored))
+		if pod := journal.DecodeOrSkip[*corev1.Pod](stored); pod != nil {
+			s.history.countFromLastExit(pod)
+			s.observePod(pod)
+		}
 	}
 }
 
