@@ -30,6 +30,10 @@ func (s *supply) updateBaseline(used map[types.UID]podUsage) {
 	if used == nil || !s.baselineIsStale() {
 		return
 	}
+	if slices.ContainsFunc(s.fillers, func(uid types.UID) bool { return used[uid].incomplete }) {
+		s.fillers = nil
+		return // the baseline stays stale, so the pods are measured once more
+	}
 	used = maps.Clone(used)
 	for uid, now := range used { // a failed measurement must not look like growth later
 		switch before, known := s.baseline.used[uid]; {

@@ -33,6 +33,7 @@ func TestOnlyTheCauseOfThePressureIsEvicted(t *testing.T) {
 		"a pod grows after a volume":        {resources: onDisk, steps: []usage{{0, 1800, 300}, {7000, 1800, 300}, {7000, 1810, 600}}, want: "b"},
 		"a pod takes the last space":        {resources: onDisk, steps: []usage{{2000, 0, 6500}, {3300, 0, 6500}, {3300, 0, 6700}}, want: "b"},
 		"a measurement fails":               {resources: onDisk, steps: []usage{{5000, 0, 3000}, {5500, 0, failed}, {6200, 0, 3000}}},
+		"a filler's measurement fails":      {resources: onDisk, steps: []usage{{6100, 0, 0}, {6100, 0, 2500}, {6100, 0, failed}, {6100, 0, 3002}}, want: "b"},
 		"the first measurement fails":       {resources: onDisk, steps: []usage{{5500, 0, failed}, {6200, 0, 3000}}},
 		"a critical pod fills the disk":     {resources: onDisk, steps: []usage{{6000, 1000, 0}, {6000, 1000, 2100}}, bCritical: true, want: "b"},
 		"a critical pod grows":              {resources: inMemory, steps: []usage{{6000, 1000, 0}, {6000, 1000, 2100}}, bCritical: true, want: "a"},
