@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"regexp"
 	"strconv"
 	"sync"
 	"time"
@@ -17,17 +18,28 @@ const (
 	maxPause   = time.Hour
 )
 
-// rateLimits holds back requests to the registries that have asked for a pause. containerd's
-// client repeats a request at once after a 429.
+// rateLimits holds back requests to the repositories whose registry has asked for a pause.
+// containerd's client repeats a request at once after a 429.
 type rateLimits struct {
 	mu     sync.Mutex
 	pauses map[quota]pause
 }
 
-// quota is what a registry limits. Docker Hub, for one, counts per account and counts neither HEAD requests nor blobs.
+// quota is the scope of a pause. Docker Hub, for one, counts per account and counts neither HEAD requests nor blobs.
+// A pull-through cache passes on the limit of one repository's upstream, and still serves the others.
 type quota struct {
-	host, credentials, method string
-	blobs                     bool
+	host, repository, credentials, method string
+	blobs                                 bool
+}
+
+var repositoryPath = regexp.MustCompile(`^(.*)/(?:manifests|blobs)/[^/]+$`)
+
+// requestedRepository returns the part of r's path that identifies its repository, or "" for a request such as for a token.
+func requestedRepository(r *http.Request) string {
+	if found := repositoryPath.FindStringSubmatch(r.URL.Path); found != nil {
+		return found[1]
+	}
+	return ""
 }
 
 type pause struct {
@@ -93,7 +105,7 @@ type limitedTransport struct {
 
 // RoundTrip implements [http.RoundTripper].
 func (t *limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	q := quota{r.URL.Host, t.credentials, r.Method, blobOf(r) != ""}
+	q := quota{r.URL.Host, requestedRepository(r), t.credentials, r.Method, blobOf(r) != ""}
 	until := t.limits.until(q)
 	switch wait := time.Until(until); {
 	case wait > maxWait:

@@ -91,3 +91,24 @@ func TestAPauseForManifestsDoesNotStopLayers(t *testing.T) {
 		response.Body.Close()
 	}
 }
+
+func TestAPauseCoversOneRepository(t *testing.T) {
+	client := &http.Client{Transport: new(rateLimits).transport(container.Auth{}, &busyRegistry{refusals: 1, retryAfter: "600"})}
+	for _, c := range []struct {
+		path   string
+		paused bool
+	}{
+		{"cache/app/manifests/1", false}, // is refused
+		{"cache/app/manifests/2", true},
+		{"cache/app/tools/manifests/1", false},
+		{"team/app/manifests/1", false},
+	} {
+		response, err := client.Get("https://registry.test/v2/" + c.path)
+		if err == nil {
+			response.Body.Close()
+		}
+		if paused := err != nil; paused != c.paused {
+			t.Errorf("%s: got the error %v, want a pause: %t", c.path, err, c.paused)
+		}
+	}
+}
