@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -52,7 +53,7 @@ func failureOf(resp *http.Response) *notify.Failure {
 	if code/100 == 2 {
 		return nil
 	}
-	f := &notify.Failure{Reason: strings.TrimSpace(fmt.Sprintf("HTTP %d %s", code, http.StatusText(code))), RetryAfter: retryAfter(resp.Header)}
+	f := &notify.Failure{Reason: strings.TrimSpace(fmt.Sprintf("HTTP %d %s", code, http.StatusText(code))), RetryAfter: retryAfter(resp)}
 	if code/100 == 3 {
 		f.Reason += " (redirects are not followed)"
 	}
@@ -64,12 +65,26 @@ func failureOf(resp *http.Response) *notify.Failure {
 	return f
 }
 
-// retryAfter parses the Retry-After header, which holds seconds or a date. It measures a date against the
+// oldDiscordPath matches the webhooks of Discord's API before version 8. The URLs that Discord shows name no
+// version, and get version 6.
+var oldDiscordPath = regexp.MustCompile(`^/api/(v[67]/)?webhooks/\d+/`)
+
+// retryAfterUnit returns the unit of a number in Retry-After. Discord's API sets X-RateLimit-Scope, unlike the proxy
+// in front of it, which counts in seconds.
+func retryAfterUnit(resp *http.Response) time.Duration {
+	if oldDiscordPath.MatchString(resp.Request.URL.Path) && resp.Header.Get("X-RateLimit-Scope") != "" {
+		return time.Millisecond
+	}
+	return time.Second
+}
+
+// retryAfter parses the Retry-After header, which holds a number or a date. It measures a date against the
 // server's own clock if the response has a Date header.
-func retryAfter(h http.Header) time.Duration {
+func retryAfter(resp *http.Response) time.Duration {
+	h := resp.Header
 	value := h.Get("Retry-After")
-	if seconds, err := strconv.ParseFloat(value, 64); err == nil && seconds > 0 {
-		return time.Duration(min(seconds, notify.MaxRetryAfter.Seconds()) * float64(time.Second))
+	if n, err := strconv.ParseFloat(value, 64); err == nil && n > 0 {
+		return time.Duration(min(n*float64(retryAfterUnit(resp)), float64(notify.MaxRetryAfter)))
 	}
 	until, err := http.ParseTime(value)
 	if err != nil {

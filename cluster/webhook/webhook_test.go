@@ -130,6 +130,30 @@ func TestResponses(t *testing.T) {
 	}
 }
 
+func TestOnlyOldDiscordURLsCountMilliseconds(t *testing.T) {
+	for _, c := range []struct {
+		path, format, scope string
+		want                time.Duration
+	}{
+		{"/api/webhooks/12/token", notify.Discord, "shared", 3 * time.Second},
+		{"/api/v6/webhooks/12/token", notify.Discord, "user", 3 * time.Second},
+		{"/api/webhooks/12/token/slack", notify.Slack, "shared", 3 * time.Second},
+		{"/api/webhooks/12/token", notify.Discord, "", 50 * time.Minute},
+		{"/api/v10/webhooks/12/token", notify.Discord, "shared", 50 * time.Minute},
+		{"/services/T1/B2/token", notify.Slack, "shared", 50 * time.Minute},
+	} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Retry-After", "3000")
+			w.Header().Set("X-RateLimit-Scope", c.scope)
+			w.WriteHeader(http.StatusTooManyRequests)
+		}))
+		if got := New("test")(t.Context(), notify.Destination{URL: server.URL + c.path, Format: c.format}, notify.Message{}); got == nil || got.RetryAfter != c.want {
+			t.Errorf("%s with the scope %q: got %+v, want a pause of %s", c.path, c.scope, got, c.want)
+		}
+		server.Close()
+	}
+}
+
 // A webhook's URL is a credential, and Go's HTTP errors would include it.
 func TestErrorsOmitTheURL(t *testing.T) {
 	abort := http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
