@@ -4,6 +4,7 @@ package node
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -74,10 +75,19 @@ func (f *AgentFlags) load(socket string) error {
 	return nil
 }
 
+// selectsAgent reports whether the flags name an agent's configuration file or one of its directories.
+func (f *AgentFlags) selectsAgent() bool {
+	return f.file != "" || f.flags.Changed("data-dir") || f.flags.Changed("run-dir")
+}
+
 // locate completes the configuration of an existing agent, running or stopped. Paths that the user
-// omitted come from what the agent recorded on disk. It returns [agentdirs.ErrElsewhere] if the user may
-// mean a different agent than the one found.
+// omitted come from what the agent recorded on disk. If nothing selects an agent, the settings of the systemd
+// service apply. It returns [agentdirs.ErrElsewhere] if the user may mean a different agent than the one found.
 func (f *AgentFlags) locate(socket string) error {
+	var serviceData string
+	if socket == "" && !f.selectsAgent() && exists(serviceConfig) {
+		serviceData, f.file = findService(context.Background()).implicitAgent(findLastAgent(), defaultDirs())
+	}
 	for flag, dir := range map[string]*string{"data-dir": &f.config.DataDir, "run-dir": &f.config.RunDir} {
 		if !f.flags.Changed(flag) {
 			*dir = "" // clear the default, to detect whether the file sets it
@@ -86,6 +96,7 @@ func (f *AgentFlags) locate(socket string) error {
 	if err := f.load(socket); err != nil {
 		return err
 	}
+	f.config.DataDir = cmp.Or(serviceData, f.config.DataDir)
 	bothDirsSet := f.config.DataDir != "" && f.config.RunDir != ""
 	dirs, foundSocket, findErr := agentdirs.Find(f.config.Dirs(), f.config.Socket)
 	if findErr != nil && !errors.Is(findErr, agentdirs.ErrElsewhere) {
@@ -104,7 +115,7 @@ func (f *AgentFlags) locate(socket string) error {
 // completeForStart completes the configuration of an agent that is about to start. If only a socket
 // identifies the agent, its previous settings apply unless flags override them.
 func (f *AgentFlags) completeForStart(socket string) error {
-	if socket == "" || f.file != "" || f.flags.Changed("data-dir") || f.flags.Changed("run-dir") {
+	if socket == "" || f.selectsAgent() {
 		return f.complete(socket)
 	}
 	findErr := f.locate(socket)

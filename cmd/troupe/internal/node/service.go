@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
@@ -82,8 +81,7 @@ func serviceLog(ctx context.Context, since time.Time) string {
 // stopService stops the systemd service if it uses the directories d, because systemd would restart an
 // agent that is only signalled. It reports whether the service was running.
 func stopService(ctx context.Context, d agentdirs.Dirs) (ran bool, err error) {
-	c := config.Default()
-	if config.Load(c, serviceConfig) != nil || c.Complete() != nil || c.Dirs() != d {
+	if dirs, err := serviceDirs(serviceConfig); err != nil || dirs != d {
 		return false, nil // the service is another agent
 	}
 	state, hasSystemd, err := systemctl(ctx, "show", "--value", "--property=ActiveState", serviceName)
