@@ -12,6 +12,9 @@ import (
 // empty for a new node. join is the join token, if any: a single node that joins a cluster becomes a new
 // Node, so its old name is dropped. Damaged files are skipped here, and reported when the agent verifies
 // the directory.
+//
+// The containerd namespace and the parent cgroup stay with a directory that was moved. They are empty under
+// another run directory: a copy that runs as a second agent must not share them with its original.
 func Recorded(dirs agentdirs.Dirs, join string) agentdirs.Settings {
 	last, _, _ := dirs.Read()
 	member := certificateSettings(filepath.Join(dirs.Data, PKIDir))
@@ -19,10 +22,16 @@ func Recorded(dirs agentdirs.Dirs, join string) agentdirs.Settings {
 	if join != "" && !dirs.IsMember() {
 		last.Node, single.Node = "", ""
 	}
+	if last.RunDir == "" || !agentdirs.Same(last.RunDir, dirs.Run) {
+		last.ContainerdNamespace, last.CgroupParent = "", ""
+	}
 	return agentdirs.Settings{
 		Node:        cmp.Or(member.Node, last.Node, single.Node),
 		PodCIDR:     cmp.Or(member.PodCIDR, last.PodCIDR, single.PodCIDR),
 		ServiceCIDR: cmp.Or(member.ServiceCIDR, last.ServiceCIDR, single.ServiceCIDR),
+
+		ContainerdNamespace: last.ContainerdNamespace,
+		CgroupParent:        last.CgroupParent,
 	}
 }
 

@@ -32,7 +32,10 @@ func parseWith(args []string, recorded func(dirs agentdirs.Dirs, join string) ag
 	// Again reloads the configuration, with the running node's name and ranges as the defaults.
 	opts.Again = func() (*settings.Settings, error) {
 		return parseWith(args, func(agentdirs.Dirs, string) agentdirs.Settings {
-			return agentdirs.Settings{Node: opts.Name, PodCIDR: opts.PodCIDR, ServiceCIDR: opts.ServiceCIDR}
+			return agentdirs.Settings{
+				Node: opts.Name, PodCIDR: opts.PodCIDR, ServiceCIDR: opts.ServiceCIDR,
+				ContainerdNamespace: opts.ContainerdNamespace, CgroupParent: opts.CgroupParent,
+			}
 		})
 	}
 	// A first pass finds only --config, because the file supplies the defaults of the other flags.
@@ -72,7 +75,8 @@ func parseWith(args []string, recorded func(dirs agentdirs.Dirs, join string) ag
 	}
 	opts.Join = os.Getenv(agentdirs.JoinToken) // unlike a flag, it is hidden from other users
 	os.Unsetenv(agentdirs.JoinToken)           // a restarted agent does not need it
-	defaults.Apply(&opts.Config, recorded(opts.Dirs(), opts.Join))
+	last := recorded(opts.Dirs(), opts.Join)
+	defaults.Apply(&opts.Config, last)
 	if opts.Name == "" {
 		host, err := os.Hostname()
 		opts.Name = strings.ToLower(host)
@@ -81,6 +85,8 @@ func parseWith(args []string, recorded func(dirs agentdirs.Dirs, join string) ag
 		}
 	}
 	opts.Given = opts.Values() // before complete resolves the remaining defaults
+	opts.ContainerdNamespace = cmp.Or(opts.ContainerdNamespace, last.ContainerdNamespace)
+	opts.CgroupParent = cmp.Or(opts.CgroupParent, last.CgroupParent)
 	return opts, complete(opts)
 }
 
