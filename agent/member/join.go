@@ -5,8 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/troupe-sh/troupe/agent/datadir"
@@ -18,6 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 	"github.com/troupe-sh/troupe/internal/build"
 	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/host"
 )
 
 const (
@@ -122,7 +126,7 @@ func (c *Cluster) join(ctx context.Context) error {
 	_, err = os.Stat(journalDir)
 	hasJournal := !errors.Is(err, os.ErrNotExist)
 	if token.Role.IsServer() && hasJournal {
-		return fmt.Errorf("--join: %s exists, so this node has data of its own, and a joining server must be empty: run \"troupe down --purge\" first", journalDir)
+		return fmt.Errorf("--join: %s exists, so this node has data of its own, and a joining server must be empty: join as a worker node or with another --data-dir, which keeps that data, or delete its objects and images with \"troupe down --purge\"", journalDir)
 	}
 	if config.Consul == "" && len(token.Servers()) == 0 {
 		return lifecycle.RefusedError{Err: errors.New("--join: the token has no server addresses: create a new one with \"troupe token create\", or add --cluster and --consul")}
@@ -160,12 +164,36 @@ func (c *Cluster) tryToJoin(ctx context.Context, token pki.Token) error {
 	for _, t := range node.Spec.Taints {
 		taints = append(taints, &messages.Taint{Key: t.Key, Value: t.Value, Effect: string(t.Effect)})
 	}
-	return join.Join(ctx, join.Options{
+	err = join.Join(ctx, join.Options{
 		Store: c.store, SealPath: filepath.Join(config.DataDir, datadir.SealKey), Token: config.Join, Servers: servers, Node: config.Name,
 		Locate: c.adoptSourceAddress, Mesh: c.mesh, RequireMesh: config.WireGuard.Enabled,
 		Address: config.WithPort(c.address), Version: build.KubeletVersion(), Labels: node.Labels, Taints: taints, ProviderID: node.Spec.ProviderID,
 		Requires: func(features []string) { c.requiredAtJoin = features },
 	})
+	if err == nil {
+		return nil
+	}
+	local, _ := host.Addresses() // without them, the advice is only less specific
+	return adviseOnServerAddresses(err, servers, local)
+}
+
+// readvertise is the remedy for a server that has selected the wrong one of its interfaces.
+const readvertise = `on the server, run "troupe up --detach --advertise ADDRESS" with an address that this host can reach, and create a new token`
+
+// adviseOnServerAddresses adds the likely cause to the error of a join through servers. local are this host's
+// addresses. Virtual machines often have the same address on a NAT interface, so the node has dialed itself.
+func adviseOnServerAddresses(err error, servers []string, local []host.Network) error {
+	if errors.Is(err, join.ErrRefused) || errors.Is(err, join.ErrHost) {
+		return err
+	}
+	isRemote := func(server string) bool {
+		at, _ := netip.ParseAddrPort(server)
+		return !slices.ContainsFunc(local, func(n host.Network) bool { return n.Prefix.Addr() == at.Addr() })
+	}
+	if !slices.ContainsFunc(servers, isRemote) {
+		return fmt.Errorf("%w, because it has the same IP address as the server (%s): %s", join.ErrHost, strings.Join(servers, ", "), readvertise)
+	}
+	return fmt.Errorf("%w; if that is the wrong one of the server's addresses: %s", err, readvertise)
 }
 
 // RequiredAtJoin returns the features that the cluster required when this agent joined it. It returns nil if an

@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/nodemesh"
 	"github.com/troupe-sh/troupe/cluster/join"
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/advice"
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 )
 
@@ -66,8 +67,12 @@ func (c *Cluster) replaceIdentity(staged string) error {
 			return err
 		}
 	}
-	if err := unix.Renameat2(unix.AT_FDCWD, staged, unix.AT_FDCWD, filepath.Join(data, datadir.PKIDir), unix.RENAME_EXCHANGE); err != nil {
-		return err
+	current := filepath.Join(data, datadir.PKIDir)
+	if err := unix.Renameat2(unix.AT_FDCWD, staged, unix.AT_FDCWD, current, unix.RENAME_EXCHANGE); err != nil { // as on ZFS before 2.2
+		return advice.New(fmt.Errorf("exchange %s and %s: %w", staged, current, err), advice.Option{
+			Purpose:  "finish the join, which loses nothing (then start the agent again)",
+			Commands: []string{advice.MoveAside(current), "mv " + advice.Quote(staged) + " " + advice.Quote(current)},
+		})
 	}
 	if err := atomicfile.SyncDir(data); err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -19,6 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/join"
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/host"
 )
 
 // clusterService is the part of the service Cluster that a single node has: credentials, the CA,
@@ -86,8 +88,24 @@ func (s clusterService) CreateToken(ctx context.Context, m *messages.CreateToken
 	if err := atomicfile.WriteSync(filepath.Join(s.node.settings.DataDir, datadir.SingleNodeDir, datadir.FounderFile), nil, 0o600); err != nil {
 		return nil, status.Errorf(codes.Internal, "node %s cannot accept other nodes: %v", s.node.settings.Name, err)
 	}
+	if !s.node.settings.Address.IsValid() {
+		local, _ := host.Addresses() // they are needed only for the warning
+		created.Warnings = append(created.Warnings, interfaceWarnings(at.Addr(), local)...)
+	}
 	time.AfterFunc(responseTime, func() { s.node.exit(lifecycle.ErrRestart) })
 	return created, nil
+}
+
+// interfaceWarnings warns if the node has selected its address by itself, although the host has another network card.
+func interfaceWarnings(selected netip.Addr, local []host.Network) []string {
+	own := slices.IndexFunc(local, func(n host.Network) bool { return n.Prefix.Addr() == selected })
+	for _, other := range local {
+		if own >= 0 && other.Uplink && other.Interface != local[own].Interface {
+			return []string{fmt.Sprintf(`nodes will join at %s (%s), but this host also has %s (%s): to use that network, run "troupe up --detach --advertise %[3]s" and create another token`,
+				selected, local[own].Interface, other.Prefix.Addr(), other.Interface)}
+		}
+	}
+	return nil
 }
 
 // checkPromotion returns the address for other nodes, or the reason why the agent would not
