@@ -113,6 +113,7 @@ func newRoot(raw genericiooptions.IOStreams) *cobra.Command {
 	groups := templates.CommandGroups{
 		{Message: "Node Commands:", Commands: []*cobra.Command{
 			node.NewUp(agent, streams),
+			node.NewJoin(agent, streams),
 			node.NewDown(agent, streams),
 			node.NewDoctor(agent, streams),
 			image.NewCommand(agent, streams),

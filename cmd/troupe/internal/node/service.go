@@ -6,13 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"strings"
 	"time"
 
-	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
@@ -46,9 +44,9 @@ func serviceInstalled(ctx context.Context) bool {
 }
 
 // startService has systemd start or restart the agent, and returns when its node is Ready.
-func startService(ctx context.Context, a *connection.Agent, d agentdirs.Dirs, verb, join string, out io.Writer) (err error) {
+func (u *upCommand) startService(ctx context.Context, verb, join string) (err error) {
 	started := time.Now()
-	if err := d.SetRemoved(""); err != nil { // clear the record of an earlier removal
+	if err := u.dirs.SetRemoved(""); err != nil { // clear the record of an earlier removal
 		return err
 	}
 	if join != "" {
@@ -57,25 +55,40 @@ func startService(ctx context.Context, a *connection.Agent, d agentdirs.Dirs, ve
 			return err
 		}
 	}
+	log := serviceLog(ctx, started)
+	u.progress.follow(log.describeStart)
 	if _, _, err := systemctl(ctx, verb, serviceName); err != nil {
-		return fmt.Errorf("%w\n%s", err, serviceLog(ctx, started))
+		return explainServiceFailure(ctx, log, err)
 	}
-	node, err := waitReady(ctx, a, d)
+	node, err := u.waitReady(ctx)
 	if err != nil {
-		return fmt.Errorf("the troupe service has started, but: %w\n%s", err, serviceLog(ctx, started))
+		return log.explain(fmt.Errorf("the troupe service has started, but %w", err))
 	}
-	fmt.Fprintf(out, "service troupe started; %s\n", node.stringWithElapsed(started))
+	fmt.Fprintf(u.Out, "service troupe started; %s\n", node.stringWithElapsed(started))
 	return nil
 }
 
-// serviceLog returns the end of what the service has logged since a time.
-func serviceLog(ctx context.Context, since time.Time) string {
-	out, err := exec.CommandContext(context.WithoutCancel(ctx), "journalctl", "--unit", serviceName, "--output=cat", "--no-pager",
-		fmt.Sprint("--lines=", logTail), fmt.Sprint("--since=@", since.Unix())).Output()
-	if err != nil {
-		return `see "journalctl -u troupe" for the cause`
+// explainServiceFailure returns the error for a failed start. systemctl's own text is shown only if the agent has
+// given no cause, as when systemd could not run it.
+func explainServiceFailure(ctx context.Context, log agentLog, systemctlErr error) error {
+	if ctx.Err() != nil {
+		return log.explain(fmt.Errorf("the troupe service is still starting: %w", context.Cause(ctx)))
 	}
-	return `the last lines of "journalctl -u troupe":` + "\n" + strings.TrimSpace(string(out))
+	// journald may not have stored the agent's last lines yet. After a failure, the log is only shorter.
+	_ = exec.CommandContext(ctx, "journalctl", "--sync").Run()
+	if cause, _ := cutExitMessage(log.tail()); cause != "" {
+		return log.explain(errors.New("the troupe service did not start"))
+	}
+	return log.explain(fmt.Errorf("the troupe service did not start: %w", systemctlErr))
+}
+
+// serviceLog returns what the service's agent has logged since a time, without systemd's messages.
+func serviceLog(ctx context.Context, since time.Time) agentLog {
+	return agentLog{name: `"journalctl -u troupe"`, tail: func() []string {
+		out, _ := exec.CommandContext(context.WithoutCancel(ctx), "journalctl", "--unit", serviceName, "--identifier=trouped", "--output=cat", "--no-pager", "--quiet",
+			fmt.Sprint("--lines=", logTail), fmt.Sprintf("--since=@%d.%06d", since.Unix(), since.Nanosecond()/1000)).Output() // empty with an error
+		return lastLines(out)
+	}}
 }
 
 // stopService stops the systemd service if it uses the directories d, because systemd would restart an

@@ -21,6 +21,11 @@ func NewUp(*connection.Agent, genericiooptions.IOStreams) *cobra.Command {
 	return linuxOnly("up", "Start the agent on this host")
 }
 
+// NewJoin returns a placeholder for "troupe join".
+func NewJoin(*connection.Agent, genericiooptions.IOStreams) *cobra.Command {
+	return linuxOnly("join", "Start the agent on this host, and join a cluster")
+}
+
 // NewDown returns a placeholder for "troupe down".
 func NewDown(*connection.Agent, genericiooptions.IOStreams) *cobra.Command {
 	return linuxOnly("down", "Stop the agent and its pods")

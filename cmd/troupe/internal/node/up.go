@@ -3,7 +3,6 @@
 package node
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -31,12 +30,8 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// pollInterval is how often a command checks the agent's state. logTail is the number of log lines shown
-// after a failed start.
-const (
-	pollInterval = 25 * time.Millisecond
-	logTail      = 20
-)
+// pollInterval is how often a command checks the agent's state.
+const pollInterval = 25 * time.Millisecond
 
 // upCommand is one run of "troupe up".
 type upCommand struct {
@@ -50,7 +45,9 @@ type upCommand struct {
 
 	dirs    agentdirs.Dirs
 	trouped string // path of the executable
+	service service
 
+	progress   upProgress
 	sawCatchUp atomic.Bool // the agent has reported that it is catching up with the leader
 }
 
@@ -83,11 +80,13 @@ func NewUp(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Comma
 			does not start with the new flags, it is started with the previous ones again.
 
 			If the systemd service troupe is installed, "troupe up --detach" starts it, and stores flags in
-			its file /etc/troupe/agent.yaml. With a deb or rpm package whose service is stopped, flags
-			other than those of a joining node start an agent outside systemd instead.
+			its file /etc/troupe/agent.yaml. That includes --data-dir, unless the service's present data
+			directory holds a cluster. The agent runs outside systemd with --config, --run-dir, --socket
+			or --restart=false, and with most flags if the service of a deb or rpm package is stopped.
+			The command then warns what the next boot will start.
 
-			To add a node, run "troupe token create" on a server, and pass the token to --join on the new
-			node. Nodes then find each other without further services. To use Consul as well, pass
+			To add a node, run "troupe token create" on a server, and pass the token to --join or to "troupe join"
+			on the new node. Nodes then find each other without further services. To use Consul as well, pass
 			--cluster and --consul.
 
 			To run several agents on one host, give each its own network namespace, directories and name.`),
@@ -111,32 +110,51 @@ func NewUp(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Comma
 			nsenter --net=/run/netns/b troupe up --detach --name b --data-dir /var/lib/b --run-dir /run/b`),
 		Args: cobra.NoArgs,
 	}
-	u.flags = AddAgentFlags(cmd.Flags())
+	const detach = false
+	u.addFlags(cmd, detach)
 	cmd.Flags().StringVar(&u.join, "join", "", "Join token from \"troupe token create\"; a node that is still a member only takes the servers' addresses from it")
-	cmd.Flags().BoolVar(&u.detach, "detach", false, "Run the agent in the background")
-	cmd.Flags().BoolVar(&u.restart, "restart", true, "With --detach: restart the agent if it exits for any reason other than \"troupe down\" or \"troupe leave\"")
-	cmd.Flags().DurationVar(&u.wait, "wait", time.Minute, "With --detach: maximum time to wait for the node to become Ready")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		u.join = strings.TrimSpace(u.join)
 		if u.join == "" && cmd.Flags().Changed("join") {
 			return errors.New("--join is empty: pass a token from \"troupe token create\", or omit --join to create a new cluster")
 		}
-		u.waitIsSet = cmd.Flags().Changed("wait")
-		err := u.run(cmd)
-		// These only print warnings. They also run after a failed start, which they may explain.
-		u.checkJoinedRanges(cmd.Context())
-		u.warnOfIgnoredRanges()
-		u.warnOfConsulFailure(cmd.Context())
-		switch {
-		case err != nil:
-			return err
-		case u.join == "":
-			return u.applyWireGuard(cmd)
-		}
-		u.warnOfExposure(cmd.Context())
-		return waitForVoter(cmd.Context(), a, streams.ErrOut)
+		return u.execute(cmd)
 	}
 	return cmd
+}
+
+// addFlags adds the flags that "troupe up" and "troupe join" share. detach is the default of --detach.
+func (u *upCommand) addFlags(cmd *cobra.Command, detach bool) {
+	u.flags = AddAgentFlags(cmd.Flags())
+	cmd.Flags().BoolVarP(&u.detach, "detach", "d", detach, "Run the agent in the background")
+	cmd.Flags().BoolVar(&u.restart, "restart", true, "With --detach: restart the agent if it exits for any reason other than \"troupe down\" or \"troupe leave\"")
+	cmd.Flags().DurationVar(&u.wait, "wait", time.Minute, "With --detach: maximum time to wait for the node to become Ready")
+}
+
+// execute starts or updates the agent, and reports the result.
+func (u *upCommand) execute(cmd *cobra.Command) error {
+	ctx := cmd.Context()
+	stopProgress := u.progress.start(u.ErrOut)
+	defer stopProgress()
+	u.waitIsSet = cmd.Flags().Changed("wait")
+	u.warnAll(u.foregroundWarnings(cmd))
+	given := changedFlags(u.flags.flags)
+	err := u.run(cmd)
+	u.progress.waitFor("")
+	// These only print warnings. They also run after a failed start, which they may explain.
+	u.checkJoinedRanges(ctx)
+	u.warnOfIgnoredRanges()
+	u.warnOfConsulFailure(ctx)
+	if err != nil {
+		return err
+	}
+	u.warnOfClusterSettings(given)
+	if u.join == "" {
+		return u.applyWireGuard(cmd)
+	}
+	u.warnOfExposure(ctx)
+	u.progress.waitFor("this server to become a voting member of the control plane")
+	return waitForVoter(ctx, u.agent, u.ErrOut)
 }
 
 // run applies the flags to a running agent, or starts one: as the systemd service, detached, or in the
@@ -145,9 +163,12 @@ func (u *upCommand) run(cmd *cobra.Command) (err error) {
 	f := u.flags
 	socket := explicitSocket(cmd, u.agent)
 	given := changedFlags(f.flags)
-	serviceCompatible := u.detach && u.restart && socket == ""
-	useService := serviceCompatible && u.flagsTargetService(given) && serviceInstalled(cmd.Context())
-	if useService {
+	u.service = findService(cmd.Context())
+	outsideSystemd := u.service.refusal(upRequest{
+		given: given, detach: u.detach, restart: u.restart, join: u.join != "", socket: socket != "",
+		otherNetwork: inOtherNetwork(), defaultInUse: holdsCluster(defaultDirs()),
+	}, defaultDirs())
+	if outsideSystemd == "" {
 		f.file = serviceConfig
 	}
 	if cmd.Flags().Changed("restart") {
@@ -172,10 +193,13 @@ func (u *upCommand) run(cmd *cobra.Command) (err error) {
 		return err
 	}
 	if flagsErr == nil {
+		u.warnOfAdvertise()
+		u.progress.waitFor("the checks of this host")
 		u.preflight(cmd.Context())
 	}
 	ctx, cancel := u.withWait(cmd.Context())
 	defer cancel()
+	u.progress.waitFor("the agent to restart")
 	switch pid, err := runningAgent(ctx, u.dirs); {
 	case err != nil:
 		return err
@@ -184,21 +208,30 @@ func (u *upCommand) run(cmd *cobra.Command) (err error) {
 	case flagsErr != nil: // the agent has just exited
 		return flagsErr
 	case pid != 0:
-		return fmt.Errorf("an agent with the run directory %s is already running as process %d: stop it with \"troupe down\", or choose other directories", u.dirs.Run, pid)
+		return fmt.Errorf("an agent with the run directory %s is already running as process %d: change its settings with \"troupe up --detach\", stop it and its pods with \"troupe down\", or choose other directories", u.dirs.Run, pid)
 	}
+	return u.start(ctx, given, outsideSystemd)
+}
+
+// start starts an agent while none is running. outsideSystemd is the reason why that is not the service, or "".
+func (u *upCommand) start(ctx context.Context, given flagValues, outsideSystemd string) error {
+	f := u.flags
 	// Two agents would keep undoing each other's Service rules. If the cluster DNS responds, one is running.
+	u.progress.waitFor("the check for another agent")
 	services, _ := f.config.ServiceRanges()
 	dnsServed := doctor.Served(ctx, doctor.Machine{}, services, f.config.ClusterDomain)
 	if pid, err := runningAgent(ctx, u.dirs); err != nil {
 		return err
 	} else if dnsServed && pid == 0 { // otherwise the keeper was quicker, which startDetached handles
-		return errors.New("another agent, with other directories, is running in this network namespace: stop it with \"troupe down\", or start this agent in its own network namespace (see \"troupe up --help\")")
+		return errors.New("another agent, with other directories, is running in this network namespace: start this agent in its own network namespace (see \"troupe up --help\"), or stop that agent and its pods with \"troupe down\"")
 	}
 	u.warnOfRename()
+	if outsideSystemd == "" {
+		return u.configureService(ctx, given)
+	}
+	u.warnOfNextBoot(outsideSystemd)
 	args := f.args()
 	switch {
-	case useService:
-		return u.startService(ctx, given)
 	case !u.detach:
 		argv := append([]string{u.trouped}, args...)
 		execErr := syscall.Exec(u.trouped, argv, os.Environ()) // returns only if it fails
@@ -206,48 +239,7 @@ func (u *upCommand) run(cmd *cobra.Command) (err error) {
 	case u.restart:
 		args = append(args, "--restart")
 	}
-	return startDetached(ctx, u.agent, u.dirs, exec.Command(u.trouped, args...), u.Out)
-}
-
-// flagsTargetService reports whether the flags are meant for the systemd service. A service from
-// install.sh takes all flags that do not select another agent's files. A service from a deb or rpm
-// package takes only the flags of a node that joins without Consul: other flags start a separate agent.
-func (u *upCommand) flagsTargetService(given flagValues) bool {
-	if given["config"] != "" || given["data-dir"] != "" || given["run-dir"] != "" {
-		return false
-	}
-	joinsByToken := u.join != "" && given["cluster"] == ""
-	return len(given) == 0 || exists(scriptServiceUnit) || joinsByToken
-}
-
-// startService stores the given flags in the service's configuration file, and starts it. If the
-// agent does not come up, the service is stopped and the file restored, so that the command can
-// be corrected and repeated.
-func (u *upCommand) startService(ctx context.Context, given flagValues) error {
-	service := &agentProcess{flags: flagValues{"config": serviceConfig}, workDir: "/"}
-	next, err := service.mergeFlags(given)
-	if err != nil {
-		return err
-	}
-	stored, storedErr := service.flags.config(service.workDir)
-	wanted, wantedErr := next.config(service.workDir)
-	if err := cmp.Or(storedErr, wantedErr); err != nil {
-		return err
-	}
-	restore, err := storeServiceFlags(stored.Changes(wanted))
-	if err != nil {
-		return err
-	}
-	err = startService(ctx, u.agent, u.dirs, "start", u.join, u.Out)
-	nothingToUndo := u.join == "" && restore == nil
-	if err == nil || u.agentHasStarted() || nothingToUndo {
-		return err
-	}
-	_, _, stopErr := systemctl(context.WithoutCancel(ctx), "stop", serviceName)
-	if restore != nil {
-		stopErr = errors.Join(stopErr, restore())
-	}
-	return errors.Join(err, stopErr)
+	return u.startDetached(ctx, exec.Command(u.trouped, args...))
 }
 
 // agentHasStarted reports whether an agent has finished starting or only has to catch up, even if its node is not Ready.
@@ -308,8 +300,8 @@ func exists(path string) bool {
 
 // startDetached runs the agent in a session of its own and returns when its
 // node is Ready.
-func startDetached(ctx context.Context, a *connection.Agent, dirs agentdirs.Dirs, agent *exec.Cmd, out io.Writer) error {
-	started := time.Now()
+func (u *upCommand) startDetached(ctx context.Context, agent *exec.Cmd) error {
+	dirs, started := u.dirs, time.Now()
 	if err := dirs.Own(); err != nil { // rejects unrelated files, so it must precede the creation of the log file
 		return err
 	}
@@ -334,7 +326,7 @@ func startDetached(ctx context.Context, a *connection.Agent, dirs agentdirs.Dirs
 	if err := agent.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", agent.Path, err)
 	}
-	fmt.Fprintf(out, "agent started: process %d, log %s\n", agent.Process.Pid, dirs.Log())
+	fmt.Fprintf(u.Out, "agent started: process %d, log %s\n", agent.Process.Pid, dirs.Log())
 
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -343,19 +335,19 @@ func startDetached(ctx context.Context, a *connection.Agent, dirs agentdirs.Dirs
 			fail(fmt.Errorf("it exited: %v", exitStatus(err)))
 		}
 	}()
-	node, err := waitReady(ctx, a, dirs)
+	written := fileLog(dirs.Log(), logOffset)
+	u.progress.follow(written.describeStart)
+	node, err := u.waitReady(ctx)
 	if _, removed := errors.AsType[removedError](err); removed || isBlockedError(err) {
 		return err
 	}
-	_, notReady := errors.AsType[notReadyError](err)
-	timedOut := err != nil && errors.Is(context.Cause(ctx), errWaitExpired)
-	if notReady || timedOut {
-		return fmt.Errorf("the agent keeps running, but %w\nthe last lines of %s:\n%s", err, dirs.Log(), tail(dirs.Log(), logOffset, logTail))
+	if errors.Is(err, errWaitExpired) {
+		return written.explain(fmt.Errorf("the agent keeps running, but %w", err))
 	}
 	if err != nil {
-		return fmt.Errorf("the agent did not start: %w\nthe last lines of %s:\n%s", err, dirs.Log(), tail(dirs.Log(), logOffset, logTail))
+		return written.explain(fmt.Errorf("the agent did not start: %w", err))
 	}
-	fmt.Fprintf(out, "%s\n", node.stringWithElapsed(started))
+	fmt.Fprintf(u.Out, "%s\n", node.stringWithElapsed(started))
 	return nil
 }
 
@@ -407,7 +399,9 @@ func (n startedNode) stringWithElapsed(started time.Time) string {
 // waitReady returns once the Node is Ready and its agent has started. The condition alone is not enough:
 // it stays true for some seconds after an agent is killed. It also returns if the node lacks only a CNI
 // configuration, because the user installs the network add-on next.
-func waitReady(ctx context.Context, a *connection.Agent, dirs agentdirs.Dirs) (startedNode, error) {
+func (u *upCommand) waitReady(ctx context.Context) (startedNode, error) {
+	defer u.progress.waitFor("")
+	a, dirs := u.agent, u.dirs
 	c, err := a.ToRESTConfig()
 	if err != nil {
 		return startedNode{}, err
@@ -469,6 +463,9 @@ func waitReady(ctx context.Context, a *connection.Agent, dirs agentdirs.Dirs) (s
 				}
 			}
 		}
+		if name != "" {
+			u.progress.waitFor(describeNodeWait(name, message))
+		}
 		select {
 		case <-ctx.Done():
 			if message != "" && errors.Is(context.Cause(ctx), errWaitExpired) {
@@ -478,17 +475,4 @@ func waitReady(ctx context.Context, a *connection.Agent, dirs agentdirs.Dirs) (s
 		case <-time.After(pollInterval):
 		}
 	}
-}
-
-// tail returns the last n lines of a file that follow the offset from.
-func tail(path string, from int64, n int) string {
-	b, err := os.ReadFile(path)
-	if err != nil {
-		return err.Error()
-	}
-	if from <= int64(len(b)) { // otherwise the log was rotated
-		b = b[from:]
-	}
-	lines := strings.Split(string(bytes.TrimSpace(b)), "\n")
-	return strings.Join(lines[max(0, len(lines)-n):], "\n")
 }

@@ -43,7 +43,8 @@ func (u *upCommand) applyWireGuard(cmd *cobra.Command) error {
 	}
 	ctx, cancel := u.withWait(cmd.Context())
 	defer cancel()
-	_, err = waitReady(ctx, u.agent, u.dirs) // the agent has restarted
+	u.progress.waitFor("the agent to restart")
+	_, err = u.waitReady(ctx)
 	return err
 }
 

@@ -61,8 +61,8 @@ func (v flagValues) config(dir string) (config.Values, error) {
 	if err != nil {
 		return nil, err
 	}
-	if f.file != "" && !filepath.IsAbs(f.file) {
-		f.file = filepath.Join(dir, f.file)
+	if f.file != "" {
+		f.file = absoluteIn(dir, f.file)
 	}
 	if err := f.load(v["socket"]); err != nil {
 		return nil, err
@@ -95,10 +95,7 @@ func (v flagValues) checkResolvConf(dir string) error {
 	if err != nil || file == "" {
 		return err
 	}
-	if !filepath.IsAbs(file) {
-		file = filepath.Join(dir, file)
-	}
-	return doctor.CheckResolvConf(file)
+	return doctor.CheckResolvConf(absoluteIn(dir, file))
 }
 
 // agentProcess is how a running agent was started.
@@ -160,7 +157,7 @@ func (p *agentProcess) changes(next flagValues, d agentdirs.Dirs) ([]config.Chan
 			return nil, err
 		}
 	}
-	saved, hasSaved, err := d.Read()
+	saved, _, err := d.Read()
 	if err != nil {
 		return nil, err
 	}
@@ -182,15 +179,44 @@ func (p *agentProcess) changes(next flagValues, d agentdirs.Dirs) ([]config.Chan
 	// Drop the changes that only spell out a value that the agent already uses.
 	return slices.DeleteFunc(changes, func(c config.Change) bool {
 		if c.Flag == "data-dir" || c.Flag == "run-dir" { // the paths may be spelled differently
-			return hasSaved && saved.RunDir == d.Run
+			return agentdirs.Same(absoluteIn(p.workDir, c.From), absoluteIn(p.workDir, c.To))
 		}
 		return c.Fixed && c.To == resolved[c.Flag]
 	}), nil
 }
 
+// selectRunningAgent points the command at the data directory that the agent in its run directory really uses. It
+// fails if that agent has another socket.
+func (u *upCommand) selectRunningAgent() error {
+	if locked, err := u.dirs.Taken(); err == nil && !locked {
+		owner, known, _ := agentdirs.At(u.agent.Socket) // without it, the settings still show another directory
+		if known && owner.Run == u.dirs.Run {
+			u.dirs = owner
+		}
+	}
+	saved, _, err := u.dirs.Read()
+	if err != nil || saved.Socket == "" || agentdirs.Same(saved.Socket, u.agent.Socket) {
+		return err
+	}
+	return fmt.Errorf("the running agent listens at %s, not at %s: pass that path to --socket, or stop the agent and its pods with %q first", saved.Socket, u.agent.Socket, u.dirs.Command("down"))
+}
+
+// fixedSettingError refuses a change that needs the agent's pods to stop.
+func (u *upCommand) fixedSettingError(c config.Change) error {
+	err := fmt.Errorf("%s cannot change from %q to %q while the agent is running, because its pods depend on it: omit it, or stop the agent and its pods with %q first", c.Name(), c.From, c.To, u.dirs.Command("down"))
+	if c.Flag == "data-dir" {
+		return fmt.Errorf("%w; the cluster stays in %s unless you then move that directory", err, u.dirs.Data)
+	}
+	return err
+}
+
 // update applies the command's flags to the agent that is running. Flags that the command
 // omits keep their values.
 func (u *upCommand) update(ctx context.Context, pid int, given flagValues) error {
+	if err := u.selectRunningAgent(); err != nil {
+		return err
+	}
+	u.progress.waitFor("the check of the join token")
 	rejoin, err := u.checkJoin(ctx)
 	if err != nil {
 		return err
@@ -199,7 +225,7 @@ func (u *upCommand) update(ctx context.Context, pid int, given flagValues) error
 	if err != nil {
 		return err
 	}
-	asService := running.flags["config"] == serviceConfig && !running.detached && serviceInstalled(ctx)
+	asService := running.flags["config"] == serviceConfig && !running.detached && u.service.installed
 	next, err := running.mergeFlags(given)
 	if err != nil {
 		return err
@@ -213,13 +239,19 @@ func (u *upCommand) update(ctx context.Context, pid int, given flagValues) error
 	var changedSettings []string
 	for _, c := range changes {
 		if c.Fixed { // a restart cannot apply it
-			return fmt.Errorf("%s cannot change from %q to %q while the agent is running, because its pods depend on it: omit it, or stop the agent and its pods with \"troupe down\" first", c.Name(), c.From, c.To)
+			return u.fixedSettingError(c)
 		}
 		changedSettings = append(changedSettings, c.Name())
 	}
 	restartFlagChanged := (next["restart"] == "true") != (running.flags["restart"] == "true")
 	if running.detached && restartFlagChanged {
 		changedSettings = append(changedSettings, "--restart")
+	}
+	if !asService {
+		u.warnOfNextBoot("")
+	}
+	if value := given["restart"]; !running.detached && value != "" && (value == "true") != asService {
+		u.warnAll([]string{`--restart has no effect on an agent that systemd or a foreground "troupe up" has started`})
 	}
 	if rejoin {
 		changedSettings = append(changedSettings, "--join")
@@ -231,7 +263,8 @@ func (u *upCommand) update(ctx context.Context, pid int, given flagValues) error
 	}
 	switch {
 	case len(changedSettings) == 0:
-		node, err := waitReady(ctx, u.agent, u.dirs)
+		u.progress.waitFor("the agent to respond")
+		node, err := u.waitReady(ctx)
 		if isBlockedError(err) {
 			return err
 		}
@@ -274,12 +307,13 @@ func (u *upCommand) restartDetached(ctx context.Context, running *agentProcess, 
 		return err
 	}
 	restart := func(ctx context.Context, flags flagValues, env []string) error {
+		u.progress.waitFor("the previous agent to exit")
 		if _, err := old.End(ctx); err != nil {
 			return err
 		}
 		agent := exec.Command(u.trouped, flags.args()...)
 		agent.Dir, agent.Env = running.workDir, env
-		return startDetached(ctx, u.agent, u.dirs, agent, u.Out)
+		return u.startDetached(ctx, agent)
 	}
 	u.announceRestart(changedSettings)
 	if err = restart(ctx, next, append(slices.Clone(running.env), os.Environ()...)); err == nil {
@@ -299,14 +333,14 @@ func (u *upCommand) restartService(ctx context.Context, changes []config.Change,
 		return err
 	}
 	u.announceRestart(changedSettings)
-	if err = startService(ctx, u.agent, u.dirs, "restart", u.join, u.Out); err == nil || restore == nil {
+	if err = u.startService(ctx, "restart", u.join); err == nil || restore == nil {
 		return err
 	}
 	return u.rollBack(ctx, err, func(ctx context.Context) error {
 		if err := restore(); err != nil {
 			return err
 		}
-		return startService(ctx, u.agent, u.dirs, "restart", "", u.Out)
+		return u.startService(ctx, "restart", "")
 	})
 }
 

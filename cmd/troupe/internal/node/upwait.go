@@ -25,6 +25,19 @@ const (
 
 var errWaitExpired = errors.New("its node is not Ready")
 
+// describeNodeWait is the progress of a node that is not Ready for the given reason, which may be unknown. It is
+// empty for a server that is catching up, whose progress withWait prints.
+func describeNodeWait(node, reason string) string {
+	what := "node " + node + " to become Ready"
+	switch code, _, _ := strings.Cut(reason, ": "); code {
+	case catalog.ServerCatchingUp:
+		return ""
+	case "":
+		return what
+	}
+	return what + ": " + reason
+}
+
 // withWait ends ctx with errWaitExpired after --wait. Meanwhile it prints the progress of a server that is
 // catching up, which restarts the wait unless the user has set the flag.
 func (u *upCommand) withWait(ctx context.Context) (context.Context, context.CancelFunc) {
