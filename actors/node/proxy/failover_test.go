@@ -152,6 +152,7 @@ func TestConnectionsEndOnlyIfTheirPodIsGivenUpAndSilent(t *testing.T) {
 	}{
 		"a deleted pod":                  {endpoint: pod, steps: failOver, ended: true},
 		"deleted on a cut-off node":      {endpoint: pod, steps: steps{start, cutOff, wait, deletePod}, ended: true},
+		"stopped just before the repair": {endpoint: pod, responding: gateway, steps: steps{start, cutOff, wait, deletePod, wait, restore}, ended: true},
 		"IPv6":                           {endpoint: "fd00:0:0:1::5", steps: failOver, ended: true},
 		"an undeclared port":             {endpoint: pod, backend: pod + ":5432", steps: failOver, ended: true},
 		"a terminating pod":              {endpoint: pod, steps: steps{start, lose, wait, evict}, ended: true},

@@ -56,20 +56,27 @@ type suspect struct {
 	// disrupted means that its node was lost while it was an endpoint, or that its pod now has another address.
 	disrupted    bool
 	moved        bool // its pod now has another address
+	withoutAgent bool // its node was unreachable at its last change
 	nodeResponds bool // to the last probe
 }
 
-// mayBeDraining reports whether the pod was deleted, and its lost node then responded to a probe. The returning agent
-// stops such a pod, and a NetworkPolicy can hide it from the probe meanwhile.
+// mayBeDraining reports whether the pod was deleted without its agent, and its node then responded to a probe. The
+// returning agent stops such a pod, and a NetworkPolicy can hide it from the probe meanwhile. A node that has lost only
+// the pod network has stopped the pod before its deletion, and its clients may have missed the end of their connections.
 func (s *suspect) mayBeDraining() bool {
-	return s.phase == endpointRemoved && s.nodeResponds && !s.moved
+	return s.phase == endpointRemoved && s.withoutAgent && s.nodeResponds && !s.moved
 }
 
 func (l *lostNodes) isLost(name string) bool {
-	isUnreachable := func(t corev1.Taint) bool {
-		return t.Key == corev1.TaintNodeUnreachable || t.Key == string(nodecheck.PodNetwork)
-	}
-	return l.nodes[name] == nil || l.deleted[name] || slices.ContainsFunc(l.nodes[name].Spec.Taints, isUnreachable)
+	return l.isUnreachable(name) || hasTaint(l.nodes[name], string(nodecheck.PodNetwork))
+}
+
+func (l *lostNodes) isUnreachable(name string) bool {
+	return l.nodes[name] == nil || l.deleted[name] || hasTaint(l.nodes[name], corev1.TaintNodeUnreachable)
+}
+
+func hasTaint(node *corev1.Node, key string) bool {
+	return slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == key })
 }
 
 // observe must be called before the changes are applied to the state. It reports whether they may give up a pod.
@@ -151,7 +158,7 @@ func (l *lostNodes) record(key netip.AddrPort, e endpoint, now time.Time) bool {
 	}
 	previous := l.suspects[key]
 	disrupted := l.isLost(e.node.Name) || previous != nil && previous.pod == e.pod && previous.disrupted
-	l.suspects[key] = &suspect{endpoint: e, changed: now, disrupted: disrupted}
+	l.suspects[key] = &suspect{endpoint: e, changed: now, disrupted: disrupted, withoutAgent: l.isUnreachable(e.node.Name)}
 	return disrupted && e.phase <= endpointTerminating
 }
 
