@@ -181,16 +181,15 @@ func isInternalError(err error) bool {
 }
 
 // receiveList makes a call that returns a list, with failover, and reports its warnings.
-func (c *Client) receiveList(ctx context.Context, call func() (grpc.ServerStreamingClient[messages.ListPart], error)) (data []byte, err error) {
+func (c *Client) receiveList(ctx context.Context, method string, call func(context.Context) (grpc.ServerStreamingClient[messages.ListPart], error)) (data []byte, err error) {
 	var warnings []string
-	attempt := func() error {
-		parts, err := call()
+	err = c.conn.request(ctx, method, func(ctx context.Context) error {
+		parts, err := call(ctx)
 		if err == nil {
 			data, warnings, err = joinParts(parts)
 		}
 		return err
-	}
-	err = c.conn.withLeaderWait(ctx, func() error { return c.conn.withFailover(attempt) })
+	})
 	warn(ctx, warnings)
 	return data, err
 }

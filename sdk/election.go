@@ -39,11 +39,16 @@ func (p *serverPool) withLeaderWait(ctx context.Context, call func() error) erro
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(deadline)/2) // the server's error says more than a timeout
 	}
+	report := p.onLeaderWait
 	for began := time.Now(); ; {
 		err := call()
 		f, ok := errors.AsType[*callFailure](err)
 		if !ok || !f.lacksLeader() || time.Since(began) >= wait {
 			return err
+		}
+		if report != nil {
+			defer report()()
+			report = nil
 		}
 		select {
 		case <-ctx.Done():

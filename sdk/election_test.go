@@ -38,11 +38,18 @@ func TestOnlySafeCallsWaitForALeader(t *testing.T) {
 		"a write with another cause": {callFailure{refusal("Other"), createObject, rejected}, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			pool := &serverPool{leaderWait: time.Minute}
+			var reported time.Duration
+			pool := &serverPool{leaderWait: time.Minute, onLeaderWait: func() func() {
+				began := time.Now()
+				return func() { reported += time.Since(began) }
+			}}
 			began := time.Now()
 			err := pool.withLeaderWait(t.Context(), func() error { return &c.failure })
 			if waited := time.Since(began); err == nil || waited != c.want {
 				t.Errorf("%s: returned %v after %s, want the failure after %s", name, err, waited, c.want)
+			}
+			if reported != c.want {
+				t.Errorf("%s: reported a wait of %s, want %s", name, reported, c.want)
 			}
 		})
 	}

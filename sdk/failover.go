@@ -105,7 +105,7 @@ func (p *serverPool) withFailover(call func() error) (err error) {
 
 // Invoke implements [grpc.ClientConnInterface].
 func (p *serverPool) Invoke(ctx context.Context, method string, request, reply any, o ...grpc.CallOption) error {
-	attempt := func() error {
+	return p.request(ctx, method, func(ctx context.Context) error {
 		var sentTo peer.Peer
 		var header, trailer metadata.MD
 		index := p.pick(ctx)
@@ -117,8 +117,18 @@ func (p *serverPool) Invoke(ctx context.Context, method string, request, reply a
 			stage = noResponse
 		}
 		return p.observe(index, method, stage, err)
-	}
-	return p.withLeaderWait(ctx, func() error { return p.withFailover(attempt) })
+	})
+}
+
+// request repeats attempt on other servers and during an election, as far as that is safe.
+func (p *serverPool) request(ctx context.Context, method string, attempt func(context.Context) error) error {
+	send := func(ctx context.Context) error { return p.withFailover(func() error { return attempt(ctx) }) }
+	return p.withLeaderWait(ctx, func() error {
+		if p.intercept == nil {
+			return send(ctx)
+		}
+		return p.intercept(ctx, method, send)
+	})
 }
 
 // NewStream implements [grpc.ClientConnInterface]. Once a stream is open, only the caller can repeat it.

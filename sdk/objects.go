@@ -324,15 +324,15 @@ func (o Objects[T]) DeleteCollection(ctx context.Context, options metav1.DeleteO
 	_, err = writeIdempotently(ctx, o.client, o.describeCall("delete all", ""), [][]byte{encoded, encodedSelector},
 		func(ctx context.Context, id string, _ bool, callOptions ...grpc.CallOption) ([]byte, error) {
 			ctx = metadata.AppendToOutgoingContext(ctx, "idempotency-key", id)
-			return o.client.receiveList(ctx, func() (grpc.ServerStreamingClient[messages.ListPart], error) {
+			return o.client.receiveList(ctx, messages.Objects_DeleteObjects_FullMethodName, func(ctx context.Context) (grpc.ServerStreamingClient[messages.ListPart], error) {
 				return o.client.objects.DeleteObjects(ctx, &messages.DeleteObjects{Place: o.objectRef("", ""), Options: encoded, Selected: encodedSelector}, callOptions...)
 			})
 		})
 	return err
 }
 
-// Scale returns the scale subresource of an object, which has its desired and current
-// numbers of replicas.
+// Scale reads the scale subresource of an object, which has its desired and current
+// numbers of replicas. To change the number, use [Objects.Modify] or [Objects.UpdateScale].
 func (o Objects[T]) Scale(ctx context.Context, name string) (*autoscalingv1.Scale, error) {
 	encoded, err := o.encodeOptions(&metav1.GetOptions{})
 	if err != nil {
@@ -346,7 +346,9 @@ func (o Objects[T]) Scale(ctx context.Context, name string) (*autoscalingv1.Scal
 	return s, decode(m.Object, s)
 }
 
-// UpdateScale sets the desired number of replicas of an object.
+// UpdateScale sets the desired number of replicas of an object. If scale has a resource
+// version, as the result of [Objects.Scale] does, it returns [ErrConflict] after any change
+// to the object, including its status. Without one, the write is unconditional.
 func (o Objects[T]) UpdateScale(ctx context.Context, scale *autoscalingv1.Scale, options metav1.UpdateOptions) (*autoscalingv1.Scale, error) {
 	encoded, err := o.encodeOptions(&options)
 	if err != nil {
@@ -412,7 +414,7 @@ func (o Objects[T]) List(ctx context.Context, options metav1.ListOptions) (*List
 	if err != nil {
 		return nil, err
 	}
-	data, err := o.client.receiveList(ctx, func() (grpc.ServerStreamingClient[messages.ListPart], error) {
+	data, err := o.client.receiveList(ctx, messages.Objects_ListObjects_FullMethodName, func(ctx context.Context) (grpc.ServerStreamingClient[messages.ListPart], error) {
 		return o.client.objects.ListObjects(ctx, &messages.ListObjects{Place: o.objectRef("", ""), Options: encoded})
 	})
 	if err != nil {

@@ -37,7 +37,10 @@ type serverPool struct {
 	servers []*serverConn
 	current atomic.Pointer[serverChoice]
 
-	leaderWait time.Duration // see [Transport.LeaderWait]
+	// See the fields of [Transport].
+	leaderWait   time.Duration
+	onLeaderWait func() (done func())
+	intercept    func(ctx context.Context, method string, send func(context.Context) error) error
 
 	lifetime context.Context //nolint:containedctx // ends with Close
 	cancel   context.CancelFunc

@@ -31,6 +31,11 @@ type Transport struct {
 	// LeaderWait is how long a call is repeated while the server rejects it for lack of a leader,
 	// as during an election. By default, such a call fails with [ErrUnavailable].
 	LeaderWait time.Duration
+	// OnLeaderWait, if not nil, is called when such a wait begins, and its result when the wait ends.
+	OnLeaderWait func() (done func())
+	// Intercept, if not nil, wraps each attempt of a request or a list, for example to limit or log
+	// it. Watches, transfers and other streams do not pass through it. It must call send once.
+	Intercept func(ctx context.Context, method string, send func(context.Context) error) error
 }
 
 // DialTransport returns a client that connects through t. The client connects on the
@@ -60,6 +65,8 @@ func (t Transport) client(servers ...dialFunc) (*Client, error) {
 	if err == nil {
 		c.transport = t
 		c.conn.leaderWait = t.LeaderWait
+		c.conn.onLeaderWait = t.OnLeaderWait
+		c.conn.intercept = t.Intercept
 	}
 	return c, err
 }
