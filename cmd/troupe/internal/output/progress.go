@@ -21,8 +21,8 @@ type Progress struct {
 	mu     sync.Mutex
 	action string
 	done   int64
-	total  int64       // 0: unknown
-	began  time.Time   // zero unless the line shows the elapsed time
+	total  int64 // 0: unknown
+	began  time.Time
 	clock  *time.Timer // updates the elapsed time
 	next   time.Time   // of the next update
 	width  int         // of the line on the terminal
@@ -34,16 +34,20 @@ const (
 	logInterval    = 5 * time.Second
 )
 
-// NewProgress returns a Progress that shows nothing until bytes flow.
+// NewProgress returns a Progress that shows nothing until bytes flow or [QuietWait] has passed.
 func NewProgress(out io.Writer, action string) *Progress {
 	out = safetext.Unwrap(out)
-	return &Progress{out: out, action: action, terminal: term.TTY{Out: out}.IsTerminalOut()}
+	p := &Progress{out: out, action: action, terminal: term.TTY{Out: out}.IsTerminalOut(), began: time.Now()}
+	explanations.Add(1)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.clock = time.AfterFunc(QuietWait, p.tick)
+	return p
 }
 
-// StartProgress returns a Progress that shows the action immediately, and the elapsed time even while no bytes flow.
+// StartProgress returns a Progress that shows the action immediately.
 func StartProgress(out io.Writer, action string) *Progress {
 	p := NewProgress(out, action)
-	p.began = time.Now()
 	p.tick()
 	return p
 }
@@ -53,7 +57,7 @@ func (p *Progress) tick() {
 	defer p.mu.Unlock()
 	if !p.ended {
 		p.showIfDue()
-		p.clock = time.AfterFunc(time.Second, p.tick)
+		p.clock.Reset(time.Second)
 	}
 }
 
@@ -121,7 +125,7 @@ func (p *Progress) line() string {
 		total := max(p.total, p.done)
 		line += fmt.Sprintf(" of %s (%.0f%%)", humanize.Bytes(uint64(total)), 100*float64(p.done)/float64(total))
 	}
-	if elapsed := time.Since(p.began).Truncate(time.Second); !p.began.IsZero() && elapsed > 0 {
+	if elapsed := time.Since(p.began).Truncate(time.Second); elapsed > 0 {
 		line += ", " + elapsed.String()
 	}
 	return line
@@ -151,8 +155,9 @@ func (p *Progress) End() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.draw("")
-	p.ended = true
-	if p.clock != nil {
+	if !p.ended {
+		p.ended = true
 		p.clock.Stop()
+		explanations.Add(-1)
 	}
 }

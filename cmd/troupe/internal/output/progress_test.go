@@ -26,10 +26,13 @@ func TestProgressInALog(t *testing.T) {
 
 func TestProgressOnATerminalLeavesNoLine(t *testing.T) {
 	var screen strings.Builder
-	p := &Progress{out: &screen, terminal: true}
-	p.Set("restoring", 0, 0)
-	p.Set("done", 0, 0)
-	p.End()
+	synctest.Test(t, func(*testing.T) {
+		p := NewProgress(&screen, "")
+		p.terminal = true
+		p.Set("restoring", 0, 0)
+		p.Set("done", 0, 0)
+		p.End()
+	})
 	if want := "\rrestoring\r\rdone     \r\r    \r"; screen.String() != want {
 		t.Errorf("the terminal received %q, want %q", &screen, want)
 	}
