@@ -16,6 +16,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/ulikunitz/xz"
+
+	"github.com/troupe-sh/troupe/cmd/internal/spool"
 )
 
 const (
@@ -30,10 +32,10 @@ var errFormat = errors.New(`not an image archive: create one with "docker save" 
 type Archive struct {
 	Images []Image
 
-	file      *os.File
-	temporary bool // Close must remove file
-	files     map[string]*io.SectionReader
-	links     map[string]string
+	content *io.SectionReader
+	file    io.Closer
+	files   map[string]*io.SectionReader
+	links   map[string]string
 }
 
 // Open opens an archive file. A compressed archive or a pipe is copied to a temporary file.
@@ -50,7 +52,7 @@ func Open(name string) (*Archive, error) {
 	case info.Mode().IsRegular():
 		start := make([]byte, magicSize)
 		if n, _ := f.ReadAt(start, 0); decompressorFor(start[:n]) == nil {
-			return index(&Archive{file: f})
+			return index(&Archive{content: io.NewSectionReader(f, 0, info.Size()), file: f})
 		}
 	}
 	defer f.Close()
@@ -70,34 +72,23 @@ func Read(r io.Reader) (*Archive, error) {
 		defer plain.Close()
 		r = plain
 	}
-	f, err := os.CreateTemp("", "troupe-image-*.tar")
+	f, err := spool.Create("troupe-image-")
 	if err != nil {
 		return nil, err
 	}
-	// Where an open file can be removed, not even an interrupt leaves it behind.
-	removeErr := os.Remove(f.Name())
-	a := &Archive{file: f, temporary: removeErr != nil}
-	if _, err = io.Copy(f, r); err == nil {
-		_, err = f.Seek(0, io.SeekStart)
-	}
+	size, err := io.Copy(f, r)
 	if err != nil {
-		a.Close()
+		f.Close()
 		if _, isFileError := errors.AsType[*os.PathError](err); isFileError { // such as a full disk
 			return nil, err
 		}
 		return nil, damaged(err)
 	}
-	return index(a)
+	return index(&Archive{content: io.NewSectionReader(f, 0, size), file: f})
 }
 
 // Close closes the archive and removes its temporary file.
-func (a *Archive) Close() error {
-	err := a.file.Close()
-	if a.temporary {
-		err = errors.Join(err, os.Remove(a.file.Name()))
-	}
-	return err
-}
+func (a *Archive) Close() error { return a.file.Close() }
 
 func damaged(err error) error {
 	return fmt.Errorf("the archive is truncated or damaged; save the image again: %w", err)
@@ -147,7 +138,7 @@ func index(a *Archive) (*Archive, error) {
 // locateFiles records the position of each file in the tar archive, and the target of each link.
 func (a *Archive) locateFiles() error {
 	a.files, a.links = map[string]*io.SectionReader{}, map[string]string{}
-	r := tar.NewReader(a.file) // it seeks past the content of files
+	r := tar.NewReader(a.content) // it seeks past the content of files
 	for n := 0; ; n++ {
 		h, err := r.Next()
 		switch {
@@ -162,11 +153,11 @@ func (a *Archive) locateFiles() error {
 		}
 		switch name := path.Clean(h.Name); h.Typeflag {
 		case tar.TypeReg:
-			offset, err := a.file.Seek(0, io.SeekCurrent)
+			offset, err := a.content.Seek(0, io.SeekCurrent)
 			if err != nil {
 				return err
 			}
-			a.files[name] = io.NewSectionReader(a.file, offset, h.Size)
+			a.files[name] = io.NewSectionReader(a.content, offset, h.Size)
 		case tar.TypeSymlink:
 			a.links[name] = path.Join(path.Dir(name), h.Linkname)
 		case tar.TypeLink:

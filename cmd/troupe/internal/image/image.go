@@ -19,7 +19,6 @@ import (
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
-	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -67,14 +66,16 @@ func newImageLoad(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 						return err
 					}
 				}
+				stop := output.Await(streams.ErrOut, "the node to receive and unpack %s", name)
 				images, err := c.LoadImage(cmd.Context(), r)
+				stop()
 				r.Close()
 				if err != nil {
 					return fmt.Errorf("load %s: %w", name, err)
 				}
 				for _, i := range images {
 					fmt.Fprintf(streams.Out, "loaded %s\n", strings.Join(namesOrID(i), ", "))
-					printImageWarning(streams.ErrOut, i.GetWarning())
+					output.ServerWarning(streams.ErrOut, i.GetWarning())
 				}
 			}
 			return nil
@@ -161,7 +162,7 @@ func newImageRemove(a *connection.Agent, streams genericiooptions.IOStreams) *co
 					continue
 				}
 				fmt.Fprintf(streams.Out, "removed %s\n", name)
-				printImageWarning(streams.ErrOut, removed.Warning)
+				output.ServerWarning(streams.ErrOut, removed.Warning)
 			}
 			return errors.Join(failed...)
 		},
@@ -179,12 +180,6 @@ func namesOrID(i *messages.Image) []string {
 func shortImageID(id string) string {
 	id = strings.TrimPrefix(id, "sha256:")
 	return id[:min(12, len(id))]
-}
-
-func printImageWarning(w io.Writer, warning string) {
-	if warning != "" {
-		fmt.Fprintln(w, "Warning:", safetext.Line(warning, safetext.MaxMessage))
-	}
 }
 
 // megabytes formats a byte count, rounded up to whole megabytes.

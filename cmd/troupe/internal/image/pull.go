@@ -80,7 +80,7 @@ func newImagePull(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 					failed = append(failed, err)
 					continue
 				}
-				printImageWarning(streams.ErrOut, i.GetWarning())
+				output.ServerWarning(streams.ErrOut, i.GetWarning())
 				pulled = append(pulled, i)
 				if format == "" {
 					fmt.Fprintf(streams.Out, "pulled %s (%s, %s)\n", image, i.Id, megabytes(i.Size))
@@ -133,8 +133,9 @@ func (d *pullDisplay) begin(image string) {
 	d.image = image
 	d.lastLine = ""
 	d.layersDone = 0
+	fmt.Fprint(d.out, "pulling ", image) // on a terminal, until the first update
 	if !d.terminal {
-		fmt.Fprintf(d.out, "pulling %s\n", image)
+		fmt.Fprintln(d.out)
 	}
 }
 

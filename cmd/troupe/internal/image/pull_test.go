@@ -27,7 +27,7 @@ func TestAPullOnATerminalAndElsewhere(t *testing.T) {
 		want     string
 	}{
 		{false, "pulling web:1\nweb:1: 1 of 2 layers, 10M of 30M\nweb:1: 2 of 2 layers, 30M of 30M\n"},
-		{true, "\r\x1b[Kweb:1: 0 of 2 layers, 0 of 30M\r\x1b[Kweb:1: 1 of 2 layers, 10M of 30M\r\x1b[Kweb:1: 1 of 2 layers, 20M of 30M" +
+		{true, "pulling web:1\r\x1b[Kweb:1: 0 of 2 layers, 0 of 30M\r\x1b[Kweb:1: 1 of 2 layers, 10M of 30M\r\x1b[Kweb:1: 1 of 2 layers, 20M of 30M" +
 			"\r\x1b[Kweb:1: 2 of 2 layers, 30M of 30M\r\x1b[K"},
 	} {
 		var out strings.Builder

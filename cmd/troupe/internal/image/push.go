@@ -19,7 +19,9 @@ import (
 	"k8s.io/kubectl/pkg/util/term"
 
 	"github.com/troupe-sh/troupe/cmd/internal/imagearchive"
+	"github.com/troupe-sh/troupe/cmd/internal/spool"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -54,7 +56,10 @@ func newImagePush(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 			or "-" for standard input.
 
 			Pods then use the pushed image instead of the registry's, whatever their pull policy is. Push the
-			name again to update it, or remove it with "troupe image rm".`),
+			name again to update it, or remove it with "troupe image rm".
+
+			Unless it is an uncompressed file, each image is first copied to TMPDIR. The default is /tmp, or
+			/var/tmp if /tmp is stored in memory and has less free space.`),
 		Example: templates.Examples(`
 			# Build an image and push it
 			docker build -t web:1 .
@@ -124,7 +129,9 @@ func (o *imagePush) isArchive(source string) bool {
 
 // push sends the images of one argument that the cluster's nodes can run.
 func (o *imagePush) push(ctx context.Context, c *sdk.Client, source string, architectures []string) error {
+	stop := output.Await(o.ErrOut, "the image %s to be read", source)
 	archive, err := o.open(ctx, source)
+	stop()
 	if err != nil {
 		return err
 	}
@@ -195,7 +202,7 @@ func saveImage(ctx context.Context, engine, name string) (*imagearchive.Archive,
 	archive, err := imagearchive.Read(stdout)
 	stdout.Close() // stops the engine if the archive could not be stored
 	saveErr := cmd.Wait()
-	if saveErr == nil {
+	if _, cannotStore := errors.AsType[*spool.Error](err); saveErr == nil || cannotStore { // the engine then reports a broken pipe
 		return archive, err
 	}
 	if err == nil {
@@ -250,6 +257,9 @@ func (o *imagePush) send(ctx context.Context, c *sdk.Client, image imagearchive.
 	stderr := safetext.Unwrap(o.ErrOut)
 	bar := &pushProgress{out: stderr, terminal: term.TTY{Out: stderr}.IsTerminalOut(), name: image.Names[0]}
 	sent := 0
+	if !bar.terminal {
+		defer output.Await(o.ErrOut, "the servers to receive and store %s", bar.name)()
+	}
 	pushed, err := c.PushImage(ctx, sdk.ImageUpload{
 		Names: image.Names, Config: image.Config,
 		Missing: func(indexes []int) { // receives the layers that the cluster lacks
@@ -277,7 +287,7 @@ func (o *imagePush) send(ctx context.Context, c *sdk.Client, image imagearchive.
 		fmt.Fprintf(o.Out, "pushed %s (linux/%s, ID %s, %d of %d layers sent)\n", i.Name, i.Architecture, shortImageID(i.Id), sent, len(image.Layers))
 	}
 	for _, warning := range pushed.Warnings {
-		printImageWarning(o.ErrOut, warning)
+		output.ServerWarning(o.ErrOut, warning)
 	}
 	return nil
 }

@@ -56,6 +56,9 @@ func TestImagePushExportsFromDockerOrPodman(t *testing.T) {
 	check("", filepath.Join(dir, "web.tar"), "[localhost/web:latest]")
 	check("", "missing.tar.gz", "no such file")
 	check("", "--output=x", "invalid reference format")
+	// The engine's own message must not hide that its output could not be stored.
+	t.Setenv("TMPDIR", filepath.Join(dir, "missing"))
+	check("docker", "web", "set TMPDIR")
 }
 
 // The nodes are amd64 and arm64, and name is the flag --name. want is "[NAMES]ARCHITECTURE" for each selected image, or

@@ -16,6 +16,7 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 )
 
 // The limits of a trial, in which a node runs the new release and rolls back unless it becomes healthy.
@@ -75,7 +76,9 @@ func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
+			stopWaiting := output.Await(streams.ErrOut, "the release's %s", checksumsFile)
 			r, err := openRelease(ctx, args[0])
+			stopWaiting()
 			if err != nil {
 				return err
 			}

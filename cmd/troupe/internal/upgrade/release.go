@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/troupe-sh/troupe/cmd/internal/spool"
 	"github.com/troupe-sh/troupe/deploy/signature"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -31,19 +32,19 @@ var commitVersion = regexp.MustCompile(`^(?:0~\d+|.*\+\d+)\.([0-9a-f]{7,})$`)
 
 // release is a directory or a base URL with the files of "make dist".
 type release struct {
-	source    string
-	base      *url.URL // nil for a directory
-	version   string
-	signed    *messages.SignedChecksums // without the signature before release.verify
-	files     map[string]bool
-	archives  map[string]*archive // by architecture
-	downloads string              // a temporary directory, or ""
+	source   string
+	base     *url.URL // nil for a directory
+	version  string
+	signed   *messages.SignedChecksums // without the signature before release.verify
+	files    map[string]bool
+	archives map[string]*archive // by architecture
+	opened   []io.Closer         // the archives' files
 }
 
 // archive holds a node's programs for one architecture.
 type archive struct {
 	name, checksum string
-	path           string // of the verified file; empty before release.fetch
+	content        *io.SectionReader // verified; nil before release.fetch
 }
 
 func openRelease(ctx context.Context, source string) (*release, error) {
@@ -128,50 +129,41 @@ func (r *release) open(ctx context.Context, name string) (io.ReadCloser, error) 
 
 // fetch verifies an archive, and first downloads it if the release is at a URL.
 func (r *release) fetch(ctx context.Context, a *archive, guard spaceGuard) (err error) {
-	if a.path != "" {
+	if a.content != nil {
 		return nil
 	}
 	from, err := r.open(ctx, a.name)
 	if err != nil {
 		return err
 	}
-	defer from.Close()
+	r.opened = append(r.opened, from)
 	hash := sha256.New()
-	path := r.location(a.name)
 	to := io.Writer(hash)
-	if r.base != nil {
-		file, err := r.createDownload(a.name)
+	stored, isFile := from.(io.ReaderAt)
+	if !isFile {
+		download, err := spool.Create("troupe-upgrade-")
 		if err != nil {
 			return err
 		}
-		defer file.Close()
-		to = io.MultiWriter(guard(r.downloads), hash, file)
-		path = file.Name()
+		r.opened = append(r.opened, download)
+		to, stored = io.MultiWriter(guard(download.Dir), hash, download), download
 	}
-	switch n, err := io.Copy(to, io.LimitReader(from, maxArchive+1)); {
+	size, err := io.Copy(to, io.LimitReader(from, maxArchive+1))
+	switch {
 	case err != nil:
 		return fmt.Errorf("read %s: %w", r.location(a.name), err)
-	case n > maxArchive:
+	case size > maxArchive:
 		return fmt.Errorf("%s is larger than %d GiB, so it is not a release", r.location(a.name), maxArchive>>30)
 	case hex.EncodeToString(hash.Sum(nil)) != a.checksum:
 		return fmt.Errorf("%s does not match its checksum in %s, so no node was changed: copy or download the release again", r.location(a.name), checksumsFile)
 	}
-	a.path = path
+	a.content = io.NewSectionReader(stored, 0, size)
 	return nil
 }
 
-func (r *release) createDownload(name string) (_ *os.File, err error) {
-	if r.downloads == "" {
-		if r.downloads, err = os.MkdirTemp("", "troupe-upgrade-"); err != nil {
-			return nil, err
-		}
-	}
-	return os.Create(filepath.Join(r.downloads, name))
-}
-
 func (r *release) close() {
-	if r.downloads != "" {
-		os.RemoveAll(r.downloads)
+	for _, f := range r.opened {
+		f.Close()
 	}
 }
 

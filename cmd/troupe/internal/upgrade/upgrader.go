@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -68,7 +69,10 @@ func (u *upgrader) run(ctx context.Context, r *release) error {
 	}
 	steps, _ := p.runnable()
 	for _, s := range steps {
-		if err := r.fetch(ctx, s.archive, u.guard); err != nil {
+		stop := output.Await(u.progress, "%s", r.location(s.archive.name))
+		err := r.fetch(ctx, s.archive, u.guard)
+		stop()
+		if err != nil {
 			return err
 		}
 	}
@@ -148,6 +152,7 @@ func (u *upgrader) saveSnapshot(ctx context.Context, r *release) error {
 	if err != nil {
 		return err
 	}
+	defer output.Await(u.progress, "a snapshot of the cluster state")()
 	if err := errors.Join(u.cluster.saveSnapshot(ctx, io.MultiWriter(u.guard(filepath.Dir(f.Name())), f)), f.Sync(), f.Close()); err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
@@ -175,12 +180,8 @@ func (u *upgrader) stageAll(ctx context.Context, steps []step, r *release) error
 }
 
 func (u *upgrader) stage(ctx context.Context, s step, r *release) error {
-	f, err := os.Open(s.archive.path)
-	if err != nil {
-		return err
-	}
 	ctx, body := watchReads(ctx, uploadStalled)
-	body.body = f
+	body.body = io.NopCloser(io.NewSectionReader(s.archive.content, 0, s.archive.content.Size())) // uploads are concurrent
 	defer body.Close()
 	if err := u.cluster.stage(ctx, s.name, body, s.archive.checksum, r.signed); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
@@ -194,6 +195,7 @@ func (u *upgrader) nextStep(ctx context.Context, steps []step) (index int, err e
 	if steps[0].role == worker { // servers are sorted first, so only workers remain
 		return 0, nil
 	}
+	defer output.Await(u.progress, "all servers to be healthy")()
 	err = poll(ctx, recoveryTimeout, func() error {
 		nodes, err := u.cluster.nodes(ctx)
 		if err != nil {
@@ -220,6 +222,7 @@ func (u *upgrader) nextStep(ctx context.Context, steps []step) (index int, err e
 
 func (u *upgrader) upgradeNode(ctx context.Context, s step, r *release) error {
 	u.report(s.name, "restarting the agent")
+	defer output.Await(u.progress, "the new agent of node %s to be healthy for %s", s.name, u.minReady)()
 	starting, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	startErr := u.cluster.startTrial(starting, s.name, &messages.StartTrial{Archive: s.archive.checksum, Signed: r.signed, Timeout: durationpb.New(u.timeout), MinReady: durationpb.New(u.minReady)})
