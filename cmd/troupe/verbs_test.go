@@ -203,6 +203,7 @@ var masks = []struct {
 	found *regexp.Regexp
 	by    string
 }{
+	{regexp.MustCompile(`(?m)^waiting for .* \(\w+s\)\n`), ""}, // these lines depend on the host's speed
 	{regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}`), "UID"},
 	{regexp.MustCompile(`\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z`), "TIME"},
 	{regexp.MustCompile(`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(\.\d+)? \+0000( UTC)?`), "TIME"},

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 )
 
 // Without a stable address, a service's name resolves to its pods, and a new pod has a new address.
@@ -20,6 +21,7 @@ func (u *up) awaitOldPods(ctx context.Context, service string) {
 	if workload == nil || !u.hasNewTemplate(ctx, workload) {
 		return
 	}
+	defer output.Await(u.ErrOut, "the old pods of service %s to stop", service)()
 	_ = poll(ctx, u.waitTimeout, func(ctx context.Context) (bool, error) { // after a timeout, the client starts anyway
 		o, err := u.observe(ctx, workload, started)
 		return err == nil && !o.terminating, err

@@ -55,6 +55,7 @@ func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 	cmd.AddCommand(newUp(o), newPull(o), newDown(o), newConvert(o), newConfig(o), newLs(o))
 	cmd.AddCommand(newPs(o), newLogs(o, cmd), newExec(o), newRun(o, cmd), newRestart(o), newStop(o), newStart(o))
 	handleDockerFlags(cmd)
+	o.addCompletions(cmd)
 	return cmd
 }
 

@@ -31,6 +31,8 @@ func (o *options) open(ctx context.Context, services []string) (*deployed, error
 		name = file.Name
 	} else if name == "" {
 		return nil, withNameHint(err)
+	} else {
+		o.warnOfUnreadFile(err)
 	}
 	t, err := o.connect(ctx, name, defaultWaitTimeout)
 	if err != nil {
@@ -50,6 +52,13 @@ func (o *options) open(ctx context.Context, services []string) (*deployed, error
 		return nil, errors.Join(err, t.client.Close())
 	}
 	return d, nil
+}
+
+// warnOfUnreadFile is for a command that continues with only the project's name.
+func (o *options) warnOfUnreadFile(loadErr error) {
+	if len(o.project.Files)+len(o.project.EnvFiles) > 0 {
+		o.warn("--file and --env-file have no effect, because the project cannot be read: %v", loadErr)
+	}
 }
 
 func withNameHint(loadErr error) error {

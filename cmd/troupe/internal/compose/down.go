@@ -124,6 +124,7 @@ func (d *down) readProject(ctx context.Context) (name string, file *project.Proj
 	case d.requestedName() == "":
 		return "", nil, withNameHint(err)
 	}
+	d.warnOfUnreadFile(err)
 	return d.requestedName(), nil, nil
 }
 

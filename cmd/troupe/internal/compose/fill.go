@@ -144,13 +144,16 @@ func (u *up) fillVolume(ctx context.Context, f fill) error {
 	filled := false
 	if existed {
 		// An interrupted import may have succeeded, or may still hold the volume.
-		if err := poll(ctx, 2*persistent.UploadTimeout, func(ctx context.Context) (bool, error) {
+		stop := output.Await(u.ErrOut, "an earlier import into PVC %s to end", name)
+		err := poll(ctx, 2*persistent.UploadTimeout, func(ctx context.Context) (bool, error) {
 			if filled = !o.Replace && u.hasFiles(ctx, name); filled {
 				return true, nil
 			}
 			_, err := u.client.ImportVolume(ctx, u.namespace, name, nil, sdk.ImportOptions{Node: o.Node, Replace: o.Replace, DryRun: true})
 			return err == nil, err
-		}); err != nil {
+		})
+		stop()
+		if err != nil {
 			return err
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/podimage"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 )
 
 // errCannotResolve means that no node has tried to provide an image. The service may run all the same.
@@ -40,6 +41,7 @@ func (u *up) queryImage(ctx context.Context, s convert.Service, request podimage
 	}
 	notice := time.AfterFunc(slowQuery, func() { u.report("%s: waiting for the image %s", s.Name, plannedImage(s)) })
 	defer notice.Stop()
+	defer output.Await(u.ErrOut, "a node to pull %s", plannedImage(s))()
 	switch response, err := u.postImageQuery(ctx, namespace, request); {
 	case apierrors.IsNotFound(err):
 		return nil, fmt.Errorf("%w: the server needs an upgrade", errCannotResolve)

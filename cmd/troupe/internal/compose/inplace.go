@@ -15,6 +15,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/dockercompat"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -62,6 +63,7 @@ func (t *target) stopPod(ctx context.Context, pod *corev1.Pod) error {
 	if err := t.annotatePod(ctx, pod, dockercompat.StoppedAnnotation, new("true")); err != nil {
 		return err
 	}
+	defer output.Await(t.ErrOut, "pod %s to stop", pod.Name)()
 	return withWhyAdvice(pod, poll(ctx, t.waitTimeout, func(ctx context.Context) (bool, error) {
 		live, err := t.kube.CoreV1().Pods(t.namespace).Get(ctx, pod.Name, metav1.GetOptions{})
 		if err != nil {
@@ -100,6 +102,7 @@ func (t *target) restartPod(ctx context.Context, pod *corev1.Pod) error {
 			return err
 		}
 	}
+	defer output.Await(t.ErrOut, "pod %s to start again", pod.Name)()
 	_, err = restart.Wait(ctx)
 	return withWhyAdvice(pod, err)
 }

@@ -66,6 +66,9 @@ func newLs(o *options) *cobra.Command {
 }
 
 func (o *options) visibleProjects(ctx context.Context) ([]projectRow, error) {
+	if err := o.agent.Check(); err != nil { // a request's error would start with a placeholder URL
+		return nil, err
+	}
 	config, err := o.agent.ToRESTConfig()
 	if err != nil {
 		return nil, err

@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/messages/volumedata"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -127,6 +128,7 @@ func (u *up) copyPodVolume(ctx context.Context, s convert.Service, c *volumeCopy
 		return err
 	}
 	node := u.nodeOfCopy(ctx, c)
+	defer output.Await(u.ErrOut, "the copy into PVC %s", claim)()
 	resumed := u.existing[keyOf(c.to)] != nil
 	if resumed { // an interrupted copy can still hold the volume
 		err := poll(ctx, 2*persistent.UploadTimeout, func(ctx context.Context) (bool, error) {

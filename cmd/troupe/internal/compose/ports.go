@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/api/witness"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -86,6 +87,7 @@ func (u *up) checkPorts(ctx context.Context) error {
 	}
 	deadline := time.Now().Add(listenerDelay)
 	announce := sync.OnceFunc(func() { u.report("waiting for occupied ports") })
+	defer output.Await(u.ErrOut, "the project's ports to be free")()
 	return poll(ctx, 0, func(ctx context.Context) (bool, error) {
 		usage, err := u.readPortUsage(ctx)
 		if err != nil {

@@ -9,6 +9,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 )
 
 // checkRemovable tries the deletions in a dry run.
@@ -70,6 +72,7 @@ func (t *target) remove(ctx context.Context, o *object, graceSeconds *int64) err
 	if err := objects.Delete(ctx, o.GetName(), *deletion); err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("delete %s: %w", keyOf(o), err)
 	}
+	defer output.Await(t.ErrOut, "%s to be deleted", keyOf(o))()
 	err := poll(ctx, t.waitTimeout, func(ctx context.Context) (bool, error) {
 		live, err := objects.Get(ctx, o.GetName(), metav1.GetOptions{})
 		if apierrors.IsNotFound(err) || err == nil && live.GetUID() != o.GetUID() {

@@ -19,6 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/api/composenet"
 	"github.com/troupe-sh/troupe/api/rootcause"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -146,6 +147,7 @@ func (t *target) awaitPodStart(ctx context.Context, name string) error {
 	var reason *messages.Reason
 	var printedCode string
 	explained, hopeful := time.Now(), time.Now()
+	defer output.Await(t.ErrOut, "pod %s to start", name)()
 	err := poll(ctx, t.waitTimeout, func(ctx context.Context) (bool, error) {
 		pod, err := t.kube.CoreV1().Pods(t.namespace).Get(ctx, name, metav1.GetOptions{})
 		switch {
@@ -181,6 +183,7 @@ func (t *target) removeOneOff(ctx context.Context, pod *corev1.Pod, graceSeconds
 	pods := t.kube.CoreV1().Pods(t.namespace)
 	err := pods.Delete(ctx, pod.Name, metav1.DeleteOptions{GracePeriodSeconds: graceSeconds})
 	if err == nil {
+		defer output.Await(t.ErrOut, "pod %s to stop", pod.Name)()
 		err = poll(ctx, t.waitTimeout, func(ctx context.Context) (bool, error) {
 			_, err := pods.Get(ctx, pod.Name, metav1.GetOptions{})
 			return apierrors.IsNotFound(err), err

@@ -15,6 +15,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/rootcause"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -117,6 +118,7 @@ func (u *up) await(ctx context.Context, s convert.Service, c condition) error {
 	var last observation
 	explained, hopeful := time.Now(), time.Now()
 	printed := sets.New[string]() // codes
+	defer output.Await(u.ErrOut, "service %s to be %s", s.Name, c)()
 	err := poll(ctx, u.waitTimeout, func(ctx context.Context) (bool, error) {
 		current, err := u.observe(ctx, s.Workload, c)
 		if err != nil {

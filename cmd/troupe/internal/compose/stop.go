@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/sleep"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 )
 
 func newStop(o *options) *cobra.Command {
@@ -138,6 +139,7 @@ func (d *deployed) awaitDependencies(ctx context.Context, service string) error 
 			continue
 		}
 		d.report("%s: waiting until %s is %s", service, name, c)
+		stop := output.Await(d.ErrOut, "service %s to be %s", name, c)
 		err := poll(ctx, d.waitTimeout, func(ctx context.Context) (bool, error) {
 			o, err := d.observe(ctx, workloads[0], c)
 			if o.failed {
@@ -145,6 +147,7 @@ func (d *deployed) awaitDependencies(ctx context.Context, service string) error 
 			}
 			return o.reached != "", err
 		})
+		stop()
 		if err != nil {
 			return withCause(fmt.Errorf("service %q stays stopped, because %q is not %s: %w", service, name, c, err), d.why(ctx, workloads[0]))
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/api/rootcause"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -60,6 +61,7 @@ func (u *up) reportAddress(ctx context.Context, o *object) error {
 	if o.GetKind() == kindService && !publishesPorts(o) {
 		return nil
 	}
+	defer output.Await(u.ErrOut, "%s to get an address", keyOf(o))()
 	err := poll(ctx, addressTimeout, func(ctx context.Context) (bool, error) {
 		live, err := u.objects(o.GetKind()).Get(ctx, o.GetName(), metav1.GetOptions{})
 		if err != nil {

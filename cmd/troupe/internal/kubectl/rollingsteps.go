@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -38,14 +39,26 @@ func (u *rollingUpdate) roll(ctx context.Context, oldName, nextName string) erro
 	fmt.Fprintf(u.out, "Scaling up %s from %d to %d, scaling down %s from %d to 0 (keep %d pods available, don't exceed %d pods)\n",
 		nextName, *next.Spec.Replicas, desired, oldName, *old.Spec.Replicas, desired, desired+1)
 	deadline := time.Now().Add(u.timeout)
+	var stopWaiting func() // nil while the update makes progress
+	progressed := func() {
+		if stopWaiting != nil {
+			stopWaiting()
+		}
+		stopWaiting = nil
+	}
+	defer progressed()
 	for *next.Spec.Replicas != desired || *old.Spec.Replicas != 0 {
 		moved := false
 		if n := scaleUpTarget(*old.Spec.Replicas, *next.Spec.Replicas, desired); n != *next.Spec.Replicas {
 			moved = true
+			progressed()
 			if err := u.scale(ctx, nextName, *next.Spec.Replicas, n); err != nil {
 				return err
 			}
-			if err := pause(ctx, u.period); err != nil {
+			stop := output.Await(u.errOut, "the --update-period of %s to pass", u.period)
+			err := pause(ctx, u.period)
+			stop()
+			if err != nil {
 				return err
 			}
 		}
@@ -54,6 +67,7 @@ func (u *rollingUpdate) roll(ctx context.Context, oldName, nextName string) erro
 		}
 		if n := scaleDownTarget(*old.Spec.Replicas, *next.Spec.Replicas, next.Status.AvailableReplicas, desired); n != *old.Spec.Replicas {
 			moved = true
+			progressed()
 			if err := u.scale(ctx, oldName, *old.Spec.Replicas, n); err != nil {
 				return err
 			}
@@ -65,6 +79,9 @@ func (u *rollingUpdate) roll(ctx context.Context, oldName, nextName string) erro
 			return fmt.Errorf("the update of %s to %s made no progress for %s, and %d of %d pods are available: check the pods, then run the same command to resume, or use --rollback",
 				oldName, nextName, u.timeout, next.Status.AvailableReplicas, *next.Spec.Replicas)
 		default:
+			if stopWaiting == nil {
+				stopWaiting = output.Await(u.errOut, "a new pod of %s to be available", nextName)
+			}
 			if err := pause(ctx, u.interval); err != nil {
 				return err
 			}
@@ -218,6 +235,7 @@ func (u *rollingUpdate) annotate(ctx context.Context, name string, annotations m
 
 // waitFor polls a condition until u.timeout. what describes the condition in the error.
 func (u *rollingUpdate) waitFor(ctx context.Context, what string, condition func() (bool, error)) error {
+	defer output.Await(u.errOut, "%s", what)()
 	for deadline := time.Now().Add(u.timeout); ; {
 		if met, err := condition(); met || err != nil {
 			return err

@@ -9,6 +9,7 @@ import (
 	"io"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -43,12 +44,12 @@ type rollingUpdate struct {
 
 	controllers sdk.Objects[*corev1.ReplicationController]
 	pods        sdk.Objects[*corev1.Pod]
-	out         io.Writer
+	out, errOut io.Writer
 }
 
 // NewRollingUpdate returns "troupe rolling-update".
 func NewRollingUpdate(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
-	u := &rollingUpdate{out: streams.Out}
+	u := &rollingUpdate{out: streams.Out, errOut: streams.ErrOut}
 	cmd := &cobra.Command{
 		Use:   "rolling-update OLD ([NEW] --image=IMAGE | -f FILE | [NEW] --rollback)",
 		Short: "Replace a ReplicationController, one pod at a time",
@@ -78,6 +79,12 @@ func NewRollingUpdate(a *connection.Agent, f cmdutil.Factory, streams genericioo
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := u.validateFlags(len(args)); err != nil {
 				return err
+			}
+			for i, arg := range args {
+				var err error
+				if args[i], err = controllerName(arg); err != nil {
+					return err
+				}
 			}
 			namespace, enforce, err := f.ToRawKubeConfigLoader().Namespace()
 			if err != nil {
@@ -114,6 +121,18 @@ func NewRollingUpdate(a *connection.Agent, f cmdutil.Factory, streams genericioo
 	flags.DurationVar(&u.interval, "poll-interval", 3*time.Second, "Time between checks of whether a step is complete")
 	flags.DurationVar(&u.timeout, "timeout", 5*time.Minute, "Maximum time without progress before the command fails")
 	return cmd
+}
+
+// controllerName accepts NAME and rc/NAME.
+func controllerName(argument string) (string, error) {
+	kind, name, hasKind := strings.Cut(argument, "/")
+	if !hasKind {
+		return argument, nil
+	}
+	if name == "" || !slices.Contains([]string{"rc", "replicationcontroller", "replicationcontrollers"}, strings.ToLower(kind)) {
+		return "", fmt.Errorf(`%s is not a ReplicationController: update other workloads with "troupe set image" or "troupe apply"`, argument)
+	}
+	return name, nil
 }
 
 func (u *rollingUpdate) validateFlags(argCount int) error {

@@ -31,3 +31,11 @@ func TestTheStepsOfARollingUpdate(t *testing.T) {
 		}
 	}
 }
+
+func TestControllerName(t *testing.T) {
+	for argument, want := range map[string]string{"web": "web", "rc/web": "web", "ReplicationController/web": "web", "deployment/web": "", "rc/": ""} {
+		if got, err := controllerName(argument); got != want || (err == nil) != (want != "") {
+			t.Errorf("%s: got %q, %v; want %q", argument, got, err, want)
+		}
+	}
+}

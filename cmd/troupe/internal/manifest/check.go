@@ -67,7 +67,9 @@ func NewCheck(streams genericiooptions.IOStreams) *cobra.Command {
 			if format != "" && format != output.JSON && format != output.YAML {
 				return fmt.Errorf("-o %s: use %s or %s", format, output.JSON, output.YAML)
 			}
+			stop := output.Await(streams.ErrOut, "the manifests to be read and checked")
 			report, err := check(cmd, files, streams.In)
+			stop()
 			if err != nil {
 				return err
 			}

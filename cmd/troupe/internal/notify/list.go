@@ -21,10 +21,9 @@ const none = "<none>"
 
 func newList(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
-		Use:     "ls",
-		Aliases: []string{"list"},
-		Short:   "List the destinations and their delivery errors",
-		Args:    cobra.NoArgs,
+		Use:   "ls",
+		Short: "List the destinations and their delivery errors",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := newClient(a)
 			if err != nil {

@@ -23,6 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/api/notify"
 	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 )
 
 const (
@@ -59,7 +60,10 @@ func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 	cmd.AddCommand(
 		newAdd(a, streams),
 		newList(a, streams),
-		subcommand("test NAME", "Send a test message from the cluster's leader", "accepted the test", client.test),
+		subcommand("test NAME", "Send a test message from the cluster's leader", "accepted the test", func(c client, ctx context.Context, secret *corev1.Secret) error {
+			defer output.Await(streams.ErrOut, "the leader to deliver the test message")()
+			return c.test(ctx, secret)
+		}),
 		subcommand("rm NAME", "Remove a destination", "removed", client.remove),
 	)
 	return cmd
@@ -73,6 +77,9 @@ type client struct {
 }
 
 func newClient(a *connection.Agent) (client, error) {
+	if err := a.Check(); err != nil { // a request's error would start with a placeholder URL
+		return client{}, err
+	}
 	config, err := a.ToRESTConfig()
 	if err != nil {
 		return client{}, err

@@ -11,6 +11,7 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -30,6 +31,7 @@ func (v *volumes) newAdopt() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		defer output.Await(v.ErrOut, "PVC %s to be bound to its data on node %s", claim, orphan.Node)()
 		r, err := v.client.AdoptVolume(ctx, v.namespace, claim, sdk.AdoptOptions{Node: orphan.Node, Disk: orphan.disk, StorageClass: class})
 		if err == nil {
 			fmt.Fprintf(v.Out, "%s is on %s, with the data of %s\n", claim, r.Node, orphan.disk.Id)

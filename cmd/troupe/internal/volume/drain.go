@@ -25,6 +25,7 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -208,9 +209,11 @@ func (d *volumeDrain) move(ctx context.Context, g *volumeGroup) error {
 	claim := g.volumes[0].Spec.ClaimRef // MoveVolume also moves the group's other volumes
 	var failures error
 	for _, target := range targets {
+		stop := output.Await(d.ErrOut, "the data of PVC %s/%s to reach node %s", claim.Namespace, claim.Name, target)
 		moved, err := d.client.MoveVolume(ctx, claim.Namespace, claim.Name, sdk.MoveOptions{Node: target, OnResult: func(r *sdk.VolumeResult) {
 			fmt.Fprintf(d.Out, "PVC %s/%s moved to %s: %s\n", claim.Namespace, r.Claim, r.Node, formatTransfer(r.Sent, r.Duration))
 		}})
+		stop()
 		d.volumesPerNode[target] += len(moved)
 		if err == nil {
 			return nil

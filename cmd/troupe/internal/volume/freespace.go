@@ -32,6 +32,7 @@ func (v *volumes) newDiskUsage() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			defer output.Await(v.ErrOut, "the node of PVC %s to measure its files", claim)()
 			list, err := v.client.MeasureVolumeFiles(ctx, v.namespace, claim, dir)
 			if err != nil {
 				return explainUnsupported("du", err)
@@ -69,6 +70,7 @@ func (v *volumes) newRemoveFiles() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			defer output.Await(v.ErrOut, "the node of PVC %s to delete the files", claim)()
 			for _, path := range args[1:] {
 				if err := v.client.RemoveVolumeFiles(ctx, v.namespace, claim, path); err != nil {
 					return explainUnsupported("rm-files", err)

@@ -48,7 +48,7 @@ func (v *volumes) newList() *cobra.Command {
 	var format string
 	var allNamespaces bool
 	cmd := &cobra.Command{
-		Use: "ls", Aliases: []string{"list"}, Short: "List PVCs with their usage, pods and last backup, and the retained data of deleted PVCs", Args: cobra.NoArgs,
+		Use: "ls", Short: "List PVCs with their usage, pods and last backup, and the retained data of deleted PVCs", Args: cobra.NoArgs,
 		RunE: v.run(func(ctx context.Context, _ []string) error {
 			if allNamespaces {
 				v.namespace = metav1.NamespaceAll

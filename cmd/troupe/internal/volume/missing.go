@@ -15,6 +15,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -162,6 +163,7 @@ func (v *volumes) restoreNewest(ctx context.Context, o managedVolume, r sdk.Rest
 // awaitStaleRequest waits for a backup or move that was running when the restored snapshot was
 // taken. Without the volume's data it soon fails.
 func (v *volumes) awaitStaleRequest(ctx context.Context, volume string) {
+	defer output.Await(v.ErrOut, "an earlier operation on volume %s to end", volume)()
 	_ = wait.PollUntilContextTimeout(ctx, pollInterval, time.Minute, true, func(ctx context.Context) (bool, error) { // the restore reports what remains
 		pv, err := v.pvs().Get(ctx, volume, metav1.GetOptions{})
 		if err != nil {

@@ -14,6 +14,7 @@ import (
 	"k8s.io/kubectl/pkg/util/podutils"
 	"k8s.io/kubectl/pkg/util/templates"
 
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -39,11 +40,13 @@ func (v *volumes) newMove() *cobra.Command {
 			return metav1.GetControllerOf(p) != nil && p.DeletionTimestamp == nil
 		})
 		var stopped time.Time
+		stop := output.Await(v.ErrOut, "the data of PVC %s to reach node %s", claim, to)
 		_, err = v.client.MoveVolume(ctx, v.namespace, claim, sdk.MoveOptions{Node: to, OnResult: func(r *sdk.VolumeResult) {
 			fmt.Fprintf(v.Out, "%s is on %s: %s; held for %s\n", r.Claim, r.Node, formatTransfer(r.Sent, r.Duration), r.Paused.Round(time.Millisecond))
 			stopped = time.Now().Add(-r.Paused)
 			v.warnAboutPVC(v.namespace, r.Claim, r.Warning)
 		}})
+		stop()
 		if err != nil || timeout == 0 || !podReturns {
 			return err
 		}
@@ -55,6 +58,7 @@ func (v *volumes) newMove() *cobra.Command {
 }
 
 func (v *volumes) awaitPod(ctx context.Context, claim string, stopped time.Time, timeout time.Duration) error {
+	defer output.Await(v.ErrOut, "the pod of PVC %s to be ready", claim)()
 	if err := wait.PollUntilContextTimeout(ctx, 2*pollInterval, timeout, false, func(ctx context.Context) (bool, error) {
 		users, _ := v.podsByPVC(ctx) // the next poll retries
 		for _, p := range users[v.namespace+"/"+claim] {
@@ -82,6 +86,7 @@ func (v *volumes) newFailover() *cobra.Command {
 
 			The data on the lost node is retained like that of a deleted PVC.`),
 	}, func(ctx context.Context, claim string) error {
+		defer output.Await(v.ErrOut, "PVC %s to switch to its standby copy", claim)()
 		_, err := v.client.FailOverVolume(ctx, v.namespace, claim, sdk.FailoverOptions{Force: force, OnResult: func(r *sdk.VolumeResult) {
 			asOf := r.AsOf.Local().Format(time.DateTime)
 			if r.AsOf.IsZero() {

@@ -23,6 +23,7 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -192,6 +193,7 @@ func (v *volumes) verifyRepository(ctx context.Context, s *corev1.Secret, o repo
 	if err != nil {
 		return status, err
 	}
+	defer output.Await(v.ErrOut, "a node to write and read a test file at %s", persistent.LocationOf(s))()
 	verifying, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	verified, err := v.client.On(node).VerifyRepository(verifying, &messages.VerifyRepository{Repository: r, ReadOnly: o.readOnly})

@@ -178,7 +178,7 @@ func (v *volumes) restoreState(ctx context.Context, repository, id string, skipI
 	}
 	fmt.Fprintf(v.Out, "%d objects restored from backup %s, as of %s\n", done.GetObjects(), b.Id, b.Moment.AsTime().Local().Format(time.DateTime))
 	for _, warning := range done.GetWarnings() {
-		fmt.Fprintln(v.ErrOut, "Warning:", warning)
+		output.ServerWarning(v.ErrOut, warning)
 	}
 	if err := v.confirmRepository(ctx, secret); err != nil {
 		return fmt.Errorf("the objects are restored, but repository %s may have the snapshot's settings: run \"troupe volume repository %[1]s %s\": %w", repository, persistent.LocationOf(secret), err)

@@ -11,6 +11,7 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 )
 
 func (v *volumes) newUndelete() *cobra.Command {
@@ -27,6 +28,7 @@ func (v *volumes) newUndelete() *cobra.Command {
 			return err
 		}
 		as = cmp.Or(claimName(as), name)
+		defer output.Await(v.ErrOut, "PVC %s to be bound to volume %s", as, o.Name)()
 		err = v.client.UndeleteVolume(ctx, v.namespace, as, o.Name)
 		if apierrors.IsAlreadyExists(err) {
 			return fmt.Errorf("PVC %s already exists: choose another name with --as, or stop its pods, delete it and run the command again with --volume %s", as, o.Name)

@@ -16,7 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
-	"github.com/troupe-sh/troupe/internal/safetext"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -106,6 +106,7 @@ const pollInterval = 100 * time.Millisecond
 
 func (v *volumes) newCancel() *cobra.Command {
 	return v.pvcCommand(&cobra.Command{Use: "cancel PVC", Short: "Cancel a PVC's running backup, restore, move or import"}, func(ctx context.Context, claim string) error {
+		defer output.Await(v.ErrOut, "the operation on PVC %s to stop", claim)()
 		operation, err := v.client.CancelVolumeOperation(ctx, v.namespace, claim)
 		if err != nil {
 			return err
@@ -118,7 +119,7 @@ func (v *volumes) newCancel() *cobra.Command {
 // warnAboutPVC prints a warning about a PVC, unless it is empty.
 func (v *volumes) warnAboutPVC(namespace, claim, warning string) {
 	if warning != "" {
-		fmt.Fprintf(v.ErrOut, "Warning: PVC %s/%s: %s\n", namespace, claim, safetext.Line(warning, safetext.MaxMessage))
+		output.ServerWarning(v.ErrOut, fmt.Sprintf("PVC %s/%s: %s", namespace, claim, warning))
 	}
 }
 

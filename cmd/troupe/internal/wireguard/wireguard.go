@@ -69,7 +69,7 @@ func Set(ctx context.Context, c *sdk.Client, enabled bool, wait time.Duration, s
 	}
 	var last *messages.MeshStatus // nil until the request is accepted
 	announceWait := sync.OnceFunc(func() { fmt.Fprintln(streams.ErrOut, "waiting for another operation that restarts agents") })
-	for deadline, reported := time.Now().Add(wait), time.Now(); ; {
+	for deadline, nextReport := time.Now().Add(wait), time.Now().Add(output.QuietWait); ; {
 		next, err := requestOrPoll(ctx, c, enabled, last != nil)
 		switch {
 		case err == nil:
@@ -85,9 +85,9 @@ func Set(ctx context.Context, c *sdk.Client, enabled bool, wait time.Duration, s
 			return err
 		case time.Now().After(deadline):
 			return fmt.Errorf(`after %s, %s. The change continues: "troupe wireguard status" shows the paths`, wait, describe(last))
-		case last != nil && time.Since(reported) >= progressEvery:
+		case last != nil && time.Now().After(nextReport):
 			fmt.Fprintln(streams.ErrOut, describe(last))
-			reported = time.Now()
+			nextReport = time.Now().Add(progressEvery)
 		}
 		select {
 		case <-ctx.Done():

@@ -1,0 +1,43 @@
+package volume
+
+import (
+	"context"
+	"io"
+	"strings"
+
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// RetainedClaims returns, for a shell completion, the PVCs of a namespace that "troupe volume undelete" can recover.
+func RetainedClaims(ctx context.Context, c *sdk.Client, namespace string) (claims []string) {
+	all, _ := listManagedVolumes(ctx, c) // an error means no candidates
+	for _, pv := range all {
+		if name, found := strings.CutPrefix(persistent.ClaimOf(pv.PersistentVolume), namespace+"/"); found && persistent.IsRetained(pv.PersistentVolume) {
+			claims = append(claims, name)
+		}
+	}
+	return claims
+}
+
+// Orphans returns, for a shell completion, the PVCs of a namespace that have orphaned data, and the orphaned disks of
+// all namespaces as NODE/ID.
+func Orphans(ctx context.Context, c *sdk.Client, namespace string) (claims, disks []string) {
+	v := &volumes{IOStreams: genericiooptions.IOStreams{ErrOut: io.Discard}, client: c}
+	rows, err := v.volumeRows(ctx)
+	if err != nil { // disks that are in use would look orphaned
+		return nil, nil
+	}
+	for id, r := range rows {
+		if r.disk == nil {
+			continue
+		}
+		disks = append(disks, id)
+		if r.Namespace == namespace {
+			claims = append(claims, r.Claim)
+		}
+	}
+	return claims, disks
+}
