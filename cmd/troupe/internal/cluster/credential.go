@@ -75,7 +75,7 @@ func newCredentialCreate(a *connection.Agent, streams genericiooptions.IOStreams
 	}
 	cmd.Flags().StringVar(&request.user, "user", "", "User name in the certificate")
 	cmd.Flags().StringSliceVar(&request.groups, "group", nil, "Group of the user; can be repeated")
-	cmd.Flags().DurationVar(&request.ttl, "ttl", 0, "Lifetime of the certificate (default 24h, at most 8760h)")
+	cmd.Flags().DurationVar(&request.ttl, "ttl", 0, "Lifetime of the certificate, such as 30d (default 24h, at most 365d)")
 	cmd.Flags().BoolVar(&portable, "portable", false, "Write the list of servers in a form that Java clients can read")
 	_ = cmd.MarkFlagRequired("user") // the flag exists
 	return cmd
@@ -84,9 +84,8 @@ func newCredentialCreate(a *connection.Agent, streams genericiooptions.IOStreams
 func newCredentialList(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
-		Use:     "ls",
-		Aliases: []string{"list"},
-		Short:   "List the client certificates that have not expired",
+		Use:   "ls",
+		Short: "List the client certificates that have not expired",
 		Long: templates.LongDesc(`
 			List the users' client certificates that have not expired.
 

@@ -80,7 +80,7 @@ func NewKubeconfig(a *connection.Agent, streams genericiooptions.IOStreams) *cob
 	}
 	cmd.Flags().StringVar(&user, "user", "admin", "User name in the client certificate")
 	cmd.Flags().StringSliceVar(&groups, "group", nil, "Group of the user; can be repeated (default system:masters, unless --user is set)")
-	cmd.Flags().DurationVar(&ttl, "ttl", defaultKubeconfigTTL, "Lifetime of the client certificate")
+	cmd.Flags().DurationVar(&ttl, "ttl", defaultKubeconfigTTL, "Lifetime of the client certificate, such as 30d")
 	cmd.Flags().StringVar(&address, "address", "", "HOST:PORT at which the client reaches the API, instead of the servers' own addresses")
 	cmd.Flags().BoolVar(&merge, "merge", false, "Merge the result into $KUBECONFIG or ~/.kube/config and make it the current context")
 	return cmd

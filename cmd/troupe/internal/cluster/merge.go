@@ -32,6 +32,8 @@ func mergeCredential(c *credential, paths *clientcmd.PathOptions, log io.Writer)
 		added.Clusters[names.cluster].ProxyURL = replaced.ProxyURL
 	}
 	destination := paths.GetDefaultFilename()
+	caller := sudoCaller()
+	created := caller.missingInOwnDirectory(destination)
 	err = editKubeconfig(destination, func(config *clientcmdapi.Config) {
 		convertServerLists(config)
 		maps.Copy(config.Clusters, added.Clusters)
@@ -39,6 +41,9 @@ func mergeCredential(c *credential, paths *clientcmd.PathOptions, log io.Writer)
 		maps.Copy(config.Contexts, added.Contexts)
 		config.CurrentContext = added.CurrentContext
 	})
+	if err == nil {
+		err = caller.takeOwnership(created)
+	}
 	if err != nil {
 		return fmt.Errorf("your kubeconfig: %w", err)
 	}
@@ -48,6 +53,7 @@ func mergeCredential(c *credential, paths *clientcmd.PathOptions, log io.Writer)
 		}
 	}
 	fmt.Fprintf(log, "%s: the current context is %s\n", destination, added.CurrentContext)
+	caller.reportOwner(log, destination)
 	return nil
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/rebalance"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -137,6 +138,11 @@ func (r rebalancer) run(ctx context.Context, request rebalance.Request) error {
 
 // await prints the moves of a run as they end, and returns its final report.
 func (r rebalancer) await(ctx context.Context, request rebalance.Request) (report *rebalance.Report, err error) {
+	subject := "the replacements of the moving pods to be available"
+	if request.DryRun {
+		subject = "the leader to plan the moves"
+	}
+	defer output.Await(r.ErrOut, "%s", subject)()
 	printed := 0
 	lastReportAt := time.Now()
 	err = wait.PollUntilContextCancel(ctx, 100*time.Millisecond, false, func(ctx context.Context) (bool, error) {

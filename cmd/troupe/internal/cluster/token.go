@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -16,6 +17,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
+
+// roleSynonyms maps Kubernetes' terms to the values of --role.
+var roleSynonyms = map[string]string{"worker": "node", "control-plane": "server"}
 
 // NewToken returns "troupe token".
 func NewToken(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
@@ -47,6 +51,7 @@ func NewToken(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Co
 			troupe token create --role node --ttl 10m`),
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			role = cmp.Or(roleSynonyms[role], role)
 			if role != "server" && role != "node" && role != "witness" {
 				return fmt.Errorf("--role %q: must be server (control plane), node (worker) or witness (only votes)", role)
 			}
@@ -55,7 +60,9 @@ func NewToken(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Co
 				if err != nil {
 					return err
 				}
+				stop := output.Await(streams.ErrOut, "the agent to restart and accept other nodes")
 				members, err := awaitMembers(ctx, c)
+				stop()
 				if err != nil {
 					return err
 				}
@@ -66,8 +73,8 @@ func NewToken(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Co
 			})
 		},
 	}
-	create.Flags().StringVar(&role, "role", "", "Role of the joining node: server (control plane), node (worker) or witness (only votes)")
-	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "How long the join token is valid")
+	create.Flags().StringVar(&role, "role", "", "Role of the joining node: server (or control-plane), node (or worker), or witness (only votes)")
+	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "How long the join token is valid, such as 10m or 7d")
 	var format string
 	list := &cobra.Command{
 		Use:   "list",
@@ -96,7 +103,8 @@ func NewToken(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Co
 // printTokenNotes prints what to know before using a token in a cluster with that many servers.
 func printTokenNotes(w io.Writer, role string, servers int, warnings []string) {
 	for _, warning := range warnings {
-		fmt.Fprintf(w, "Warning: %s\n\n", warning)
+		output.ServerWarning(w, warning)
+		fmt.Fprintln(w)
 	}
 	if role == "witness" {
 		fmt.Fprint(w, "A witness runs no pods, but it holds the cluster's Secrets and the CA's key: protect it like any server.\n\n")

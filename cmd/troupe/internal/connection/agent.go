@@ -51,7 +51,9 @@ type Agent struct {
 	Credential                 string    // the kubeconfig file of --credential
 	Node                       string    // gRPC calls are forwarded to this node, if set
 	At                         time.Time // REST requests read the state as of this time, if set
+	ReportSlowRequests         bool      // a request that takes long causes a message
 	warnings                   *printers.WarningPrinter
+	errOut                     io.Writer
 
 	kube        kubeFlags
 	scope       Scope
@@ -75,6 +77,7 @@ var _ genericclioptions.RESTClientGetter = (*Agent)(nil)
 func New(root *cobra.Command, errOut io.Writer) *Agent {
 	a := &Agent{
 		defaultDirs: agentdirs.Dirs{Data: agentdirs.DataDir, Run: agentdirs.RunDir},
+		errOut:      errOut,
 		warnings:    printers.NewWarningPrinter(errOut, printers.WarningPrinterOptions{Color: term.AllowsColorOutput(errOut)}),
 	}
 	a.kube.register(root)
@@ -117,11 +120,11 @@ func (a *Agent) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t.remote != nil {
-		return t.remote.dial(ctx)
-	}
 	if t.warning != "" {
 		a.warnOnce.Do(func() { a.warnings.Print(t.warning) })
+	}
+	if t.remote != nil {
+		return t.remote.dial(ctx)
 	}
 	if !CanRunAgent && t.hint != "" { // neither a kubeconfig nor --socket names a target
 		return nil, NoAgentError{a.Socket, os.ErrNotExist, t.hint}
@@ -137,6 +140,7 @@ func (a *Agent) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 // Check returns an error if the command's target cannot be used.
 func (a *Agent) Check() error {
 	if t, err := a.target(); err == nil && t.remote != nil {
+		defer a.awaitResponse()()
 		return t.remote.verify()
 	}
 	c, err := a.dial(context.Background(), "", "")
@@ -161,7 +165,10 @@ func (a *Agent) ToRESTConfig() (*rest.Config, error) {
 	c.Dial, c.Proxy = a.dial, a.proxy
 	c.Wrap(redirect.Guard)
 	c.Wrap(func(rt http.RoundTripper) http.RoundTripper { return webSocketOnly{rt} })
-	c.Wrap(func(rt http.RoundTripper) http.RoundTripper { return electionTransport{rt, &a.leaderWaitExpired} })
+	c.Wrap(func(rt http.RoundTripper) http.RoundTripper { return slowRequestTransport{rt, a} })
+	c.Wrap(func(rt http.RoundTripper) http.RoundTripper {
+		return electionTransport{rt, &a.leaderWaitExpired, a.awaitLeader}
+	})
 	if !a.At.IsZero() {
 		c.Wrap(func(rt http.RoundTripper) http.RoundTripper { return pastTimeTransport{rt, a.At} })
 	}

@@ -36,7 +36,7 @@ func (c *ClientFlags) Register(root *cobra.Command) {
 	klog.InitFlags(logging)
 	flags.AddGoFlag(logging.Lookup("v"))
 	flags.AddGoFlag(logging.Lookup("vmodule"))
-	flags.Lookup("v").Usage = "Verbosity of the client's own log; 6 and higher log each REST request"
+	flags.Lookup("v").Usage = "Verbosity of the client's own log; 6 and higher log each API request"
 	flags.Lookup("vmodule").Usage = "Verbosity for single source files, as comma-separated PATTERN=N"
 	flags.Duration("log-flush-frequency", 5*time.Second, "Has no effect: troupe does not buffer its log")
 	flags.StringVar(&c.profile, "profile", "none", "Profile of this command to capture: none, cpu, heap, goroutine, threadcreate, block, mutex or trace")

@@ -27,6 +27,8 @@ type electionTransport struct {
 	http.RoundTripper
 	// gaveUp is shared by a command's requests, so that it does not wait for each object if quorum is lost.
 	gaveUp *atomic.Bool
+	// report is called when a request begins to wait.
+	report func() (done func())
 }
 
 // RoundTrip implements [http.RoundTripper].
@@ -45,6 +47,10 @@ func (t electionTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		if t.gaveUp.Load() || time.Since(began) >= wait {
 			t.gaveUp.Store(true)
 			return response, nil
+		}
+		if t.report != nil {
+			defer t.report()()
+			t.report = nil
 		}
 		select {
 		case <-ctx.Done():

@@ -42,7 +42,8 @@ func TestRequestsWaitOutAnElection(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
-			client := http.Client{Transport: electionTransport{unavailableServer{began.Add(c.outage), c.rejection}, new(atomic.Bool)}}
+			var log strings.Builder
+			client := http.Client{Transport: electionTransport{unavailableServer{began.Add(c.outage), c.rejection}, new(atomic.Bool), (&Agent{errOut: &log}).awaitLeader}}
 			for range 2 {
 				response, err := client.Post(socketURL, "text/plain", strings.NewReader("object"))
 				must.Succeed(t, err)
@@ -51,6 +52,9 @@ func TestRequestsWaitOutAnElection(t *testing.T) {
 				if waited := time.Since(began); string(body) != c.want || waited != c.wantWait {
 					t.Errorf("%s: got %.80q after %s, want %.80q after %s", name, body, waited, c.want, c.wantWait)
 				}
+			}
+			if reported := log.String() == "waiting for the servers to elect a leader (3s)\n"; reported != (c.wantWait > 0) {
+				t.Errorf("%s: printed %q", name, &log)
 			}
 		})
 	}

@@ -32,10 +32,14 @@ func (a *Agent) Client() (*sdk.Client, error) {
 
 // grpcTransport gives gRPC calls the connection and the credentials of REST requests.
 func (a *Agent) grpcTransport() (sdk.Transport, error) {
-	t := sdk.Transport{Address: a.Socket, LeaderWait: leaderWait, Dial: func(ctx context.Context) (net.Conn, error) { return a.dial(ctx, "", "") }}
+	t := sdk.Transport{Address: a.Socket, LeaderWait: leaderWait, OnLeaderWait: a.awaitLeader, Dial: func(ctx context.Context) (net.Conn, error) { return a.dial(ctx, "", "") }}
 	config, err := a.ToRESTConfig()
 	if err != nil {
 		return t, err
+	}
+	t.Intercept = a.interceptor(config.Timeout)
+	if config.Timeout > 0 {
+		t.LeaderWait = min(leaderWait, config.Timeout/2) // as in electionTransport
 	}
 	if config.Impersonate.UserName != "" {
 		if t.Impersonate, err = impersonationHeaders(config.Impersonate); err != nil {

@@ -51,7 +51,8 @@ type target struct {
 	remote    *remote // nil: the agent's socket
 	namespace string  // of the kubeconfig's context
 	implicit  bool    // remote comes from KUBECONFIG or ~/.kube/config, and no flag selected it
-	warning   string  // why the socket is used although KUBECONFIG is set
+	denied    bool    // remote replaces a socket that the user cannot open
+	warning   string  // why the target is not the one that the user may expect
 	hint      string  // what to add to an error about the socket
 }
 
@@ -89,7 +90,11 @@ func (a *Agent) RestrictToHost(action string) error {
 // that is meant for a new or purged node must not replace the state of another cluster.
 func (a *Agent) RequireExplicitTarget() error {
 	t, err := a.target()
-	if err == nil && t.implicit {
+	switch {
+	case err != nil:
+	case t.denied:
+		return fmt.Errorf("permission denied on the agent's socket %s: run the command as root, or pass --context to replace the state of %s", a.Socket, t.remote.name())
+	case t.implicit:
 		return fmt.Errorf(`this host has no agent: start one with "troupe up", or pass --context to replace the state of %s`, t.remote.name())
 	}
 	return err
@@ -121,6 +126,9 @@ func (a *Agent) RemoteFlag() string {
 func (a *Agent) target() (target, error) {
 	a.selectOnce.Do(func() {
 		a.selected, a.selectionErr = a.selectTarget()
+		if a.selectionErr == nil && a.selected.remote == nil && a.scope != HostScope && isDenied(a.Socket) {
+			a.selected = a.targetWithoutSocket(thisNode(a.Socket))
+		}
 		if flag := a.kube.firstGiven(tlsFlags...); flag != "" && a.selectionErr == nil && a.selected.remote == nil {
 			a.selectionErr = fmt.Errorf("--%s does not apply to the agent's socket: select a cluster with --kubeconfig, --context or --server", flag)
 		}

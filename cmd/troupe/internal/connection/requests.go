@@ -1,0 +1,63 @@
+package connection
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+
+	"google.golang.org/grpc/status"
+	"k8s.io/klog/v2"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+)
+
+// This file limits, logs and reports single requests.
+
+const (
+	slowRequest     = 5 * time.Second
+	requestLogLevel = 6 // as in client-go
+)
+
+func (a *Agent) awaitLeader() (done func()) {
+	return output.AwaitIfUnexplained(a.errOut, output.QuietWait, "the servers to elect a leader")
+}
+
+func (a *Agent) awaitResponse() (done func()) {
+	if !a.ReportSlowRequests {
+		return func() {}
+	}
+	return output.AwaitIfUnexplained(a.errOut, slowRequest, "a response from "+a.Address())
+}
+
+// interceptor applies to gRPC requests the global flags that client-go applies to REST requests.
+func (a *Agent) interceptor(timeout time.Duration) func(context.Context, string, func(context.Context) error) error {
+	return func(ctx context.Context, method string, send func(context.Context) error) error {
+		defer a.awaitResponse()()
+		began := time.Now()
+		if timeout > 0 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, timeout)
+			defer cancel()
+		}
+		err := send(ctx)
+		took := time.Since(began)
+		klog.V(requestLogLevel).InfoS("Response", "method", method, "status", status.Code(err).String(), "milliseconds", took.Milliseconds())
+		if err != nil && timeout > 0 && took >= timeout {
+			return fmt.Errorf("no response from %s within the --request-timeout of %s", a.Address(), timeout)
+		}
+		return err
+	}
+}
+
+// slowRequestTransport reports the REST requests whose response is late.
+type slowRequestTransport struct {
+	http.RoundTripper
+	agent *Agent
+}
+
+// RoundTrip implements [http.RoundTripper].
+func (t slowRequestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	defer t.agent.awaitResponse()()
+	return t.RoundTripper.RoundTrip(r)
+}
