@@ -48,6 +48,7 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/manifest"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/node"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/notify"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/restart"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/upgrade"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/volume"
@@ -90,7 +91,7 @@ func newRoot(raw genericiooptions.IOStreams) *cobra.Command {
 	clientFlags.Register(root)
 
 	warnings := rest.NewWarningWriter(raw.ErrOut, rest.WarningWriterOptions{Deduplicate: true, Color: term.AllowsColorOutput(raw.ErrOut)})
-	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
 		if printsData(cmd, raw.Out) {
 			stdout.Disable()
 		}
@@ -100,10 +101,12 @@ func newRoot(raw genericiooptions.IOStreams) *cobra.Command {
 		if err := agent.SetScope(cmd); err != nil {
 			return err
 		}
+		agent.ReportSlowRequests = !kubectl.IsUpstream(cmd)
+		warnOfIgnoredFlags(streams.ErrOut, invocation{cmd, args, agent})
 		return clientFlags.PreRun(agent)
 	}
 	root.PersistentPostRunE = func(*cobra.Command, []string) error {
-		if n := warnings.WarningCount(); n > 0 && *warningsAsErrors {
+		if n := warnings.WarningCount() + output.ServerWarnings(); n > 0 && *warningsAsErrors {
 			return fmt.Errorf("--warnings-as-errors: the server returned %d warning(s)", n)
 		}
 		return clientFlags.PostRun()
@@ -205,6 +208,10 @@ func newRoot(raw genericiooptions.IOStreams) *cobra.Command {
 	cmdutil.CheckErr(root.RegisterFlagCompletionFunc("namespace", func(_ *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		return utilcomp.CompGetResource(f, "namespace", prefix), cobra.ShellCompDirectiveNoFileComp
 	}))
+	for _, cmd := range ownCommands(root) {
+		acceptCommonSpellings(cmd)
+		addCompletions(cmd, agent)
+	}
 	kubectl.RewriteHelp(root)
 	cmdutil.CheckErr(agent.ApplyKuberc(root, os.Args, streams.ErrOut))
 	return root

@@ -33,6 +33,7 @@ const (
 // Scopes lists the commands that do not have ClusterScope. A scope includes the subcommands.
 var Scopes = map[string]Scope{
 	"troupe up":         HostScope,
+	"troupe join":       HostScope,
 	"troupe down":       HostScope,
 	"troupe doctor":     HostScope,
 	"troupe reconnect":  HostScope,
