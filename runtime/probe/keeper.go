@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -14,7 +15,35 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-const keeperTimeout = 2 * time.Second
+const (
+	// keeperTimeout is short, because a keeper that resumes during the ping hides that it has blocked the container.
+	keeperTimeout = 500 * time.Millisecond
+	// keeperRecovery is how long a failed ping also excuses later probes, which may have begun during the hang.
+	keeperRecovery = 15 * time.Second
+)
+
+// outputCheck asks the keeper whether a container is blocked on its output.
+type outputCheck struct {
+	ping     func(ctx context.Context, id string) (blocked bool, err error)
+	failedAt atomic.Pointer[time.Time] // of the last failed ping
+}
+
+// blockage returns why the container may be blocked, or nil.
+func (c *outputCheck) blockage(ctx context.Context, id string) error {
+	limited, cancel := context.WithTimeout(ctx, keeperTimeout)
+	defer cancel()
+	blocked, err := c.ping(limited, id)
+	if err != nil && ctx.Err() == nil {
+		c.failedAt.Store(new(time.Now()))
+	}
+	switch failedAt := c.failedAt.Load(); {
+	case blocked:
+		return diskStallError{}
+	case err != nil, failedAt != nil && time.Since(*failedAt) < keeperRecovery:
+		return errKeeperUnresponsive
+	}
+	return nil
+}
 
 var errKeeperUnresponsive = fmt.Errorf("%w: the probe failed while troupe-keeper, which collects the container's output, did not respond", container.ErrGone)
 
@@ -38,7 +67,7 @@ func NewWithKeeper(r container.Runtime, pingKeeper func(context.Context) error) 
 // the keeper hangs.
 func NewWithOutputCheck(r container.Runtime, pingKeeper func(ctx context.Context, id string) (blocked bool, err error)) *Prober {
 	p := New(r)
-	p.pingKeeper = &pingKeeper
+	p.output = &outputCheck{ping: pingKeeper}
 	return p
 }
 
@@ -48,18 +77,13 @@ func (p *Prober) checkOutput(ctx context.Context, t pod.Target, spec *corev1.Pro
 	canRestart := spec == t.Container.LivenessProbe || spec == t.Container.StartupProbe
 	// A command such as curl reports its own timeout with an exit code.
 	mayBeTimeout := timedOut(a) || spec.Exec != nil && a.Outcome == pod.Failed
-	if p.pingKeeper == nil || !canRestart || !mayBeTimeout {
+	if p.output == nil || !canRestart || !mayBeTimeout {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, keeperTimeout)
-	defer cancel()
-	switch blocked, err := (*p.pingKeeper)(ctx, t.ID); {
-	case err == nil && !blocked, p.refusesGRPC(t, spec):
-		return nil
-	case err != nil:
-		return errKeeperUnresponsive
+	if err := p.output.blockage(ctx, t.ID); err != nil && !p.refusesGRPC(t, spec) {
+		return err
 	}
-	return diskStallError{}
+	return nil
 }
 
 // timedOut reads the result of Kubernetes' probers, which is only text.

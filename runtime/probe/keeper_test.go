@@ -66,6 +66,29 @@ func TestTimeoutHasNoResultWhileTheKeeperHangs(t *testing.T) {
 	}
 }
 
+func TestTimeoutHasNoResultJustAfterTheKeeperHasHung(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		resumed := time.Now().Add(time.Second)
+		p := NewWithKeeper(nil, func(ctx context.Context) error {
+			select {
+			case <-time.After(time.Until(resumed)):
+			case <-ctx.Done():
+			}
+			return ctx.Err()
+		})
+		p.tcp = failingTCP("i/o timeout")
+		to := target(nil)
+		to.Container.LivenessProbe = &corev1.Probe{ProbeHandler: corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt32(80)}}}
+		for _, when := range []string{"a second before the keeper resumes", "one period later"} {
+			if a := p.Probe(t.Context(), to, to.Container.LivenessProbe); !errors.Is(a.Err, container.ErrGone) {
+				t.Errorf("%s: %+v, want no result", when, a)
+			}
+			time.Sleep(10 * time.Second)
+		}
+		expect(t, "two periods later", p.Probe(t.Context(), to, to.Container.LivenessProbe), pod.Failed, "")
+	})
+}
+
 // failingTCP is a TCP prober that fails with a fixed output.
 type failingTCP string
 

@@ -42,8 +42,7 @@ type Prober struct {
 	tcp     tcpprobe.Prober
 	grpc    grpcprobe.Prober
 	exec    execprobe.Prober
-
-	pingKeeper *func(ctx context.Context, id string) (blocked bool, err error) // optional; the pointer keeps Prober comparable
+	output  *outputCheck // optional
 }
 
 // New returns a Prober that runs commands through r.
