@@ -2,6 +2,7 @@ package workload
 
 import (
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 )
@@ -12,19 +13,30 @@ const WaitAnnotation = "troupe.sh/wait-for-mounts"
 // WaitsForMounts reports whether p has not opted out with [WaitAnnotation].
 func WaitsForMounts(p *corev1.Pod) bool { return p.Annotations[WaitAnnotation] != "false" }
 
-// WritableMounts returns the mounts through which p's containers can write to v.
+// WritableMounts returns the mounts through which p's containers can write to files in v that other pods use too.
 func WritableMounts(p *corev1.Pod, v corev1.Volume) (mounts []corev1.VolumeMount) {
 	if v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly {
 		return nil
 	}
 	for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
 		for _, m := range c.VolumeMounts {
-			if m.Name == v.Name && !m.ReadOnly {
+			if m.Name == v.Name && !m.ReadOnly && !isPerPod(c, m) {
 				mounts = append(mounts, m)
 			}
 		}
 	}
 	return mounts
+}
+
+// isPerPod reports whether the subpath of m contains the pod's name or UID.
+func isPerPod(c corev1.Container, m corev1.VolumeMount) bool {
+	return slices.ContainsFunc(c.Env, func(e corev1.EnvVar) bool {
+		if e.ValueFrom == nil || e.ValueFrom.FieldRef == nil || !strings.Contains(m.SubPathExpr, "$("+e.Name+")") {
+			return false
+		}
+		field := e.ValueFrom.FieldRef.FieldPath
+		return field == "metadata.name" || field == "metadata.uid"
+	})
 }
 
 // SharesWritable reports whether sibling is a ready pod of p's workload that is not terminating, and can write to

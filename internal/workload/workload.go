@@ -3,6 +3,7 @@ package workload
 
 import (
 	"errors"
+	"regexp"
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -23,7 +24,10 @@ func Same(a, b *corev1.Pod) bool {
 // identity names a controller. It has no UID, because a re-created controller replaces the old one's pods.
 type identity struct{ namespace, kind, name string }
 
-// identify returns p's controller, or the Deployment above it. The result is zero if p has no controller.
+// scheduledJobName matches a CronJob's name with the minute, counted from 1970, for which it has created a Job.
+var scheduledJobName = regexp.MustCompile(`^(.+)-\d{8}$`)
+
+// identify returns p's controller, or the Deployment or CronJob above it. The result is zero if p has no controller.
 func identify(p *corev1.Pod) identity {
 	owner := metav1.GetControllerOfNoCopy(p)
 	if owner == nil {
@@ -33,6 +37,9 @@ func identify(p *corev1.Pod) identity {
 	deployment, hasHash := strings.CutSuffix(owner.Name, "-"+p.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
 	if owner.Kind == "ReplicaSet" && hasHash {
 		return identity{p.Namespace, "Deployment", deployment}
+	}
+	if match := scheduledJobName.FindStringSubmatch(owner.Name); owner.Kind == "Job" && match != nil {
+		return identity{p.Namespace, "CronJob", match[1]}
 	}
 	return identity{p.Namespace, owner.Kind, owner.Name}
 }
