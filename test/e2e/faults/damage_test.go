@@ -164,6 +164,7 @@ func (s *system) damage(n *node, pattern string, kind damageKind, random *rand.R
 		for _, name := range s.missing(n) {
 			delete(s.acked, name)
 		}
+		s.awaitCurrentPod(n)
 	}
 	s.verify(what)
 	ownFile := strings.HasPrefix(name, "pods/") // a pod whose own files are damaged may restart

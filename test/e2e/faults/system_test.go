@@ -233,6 +233,22 @@ func (s *system) containers() map[*node]map[string]int {
 	return all
 }
 
+// awaitCurrentPod waits until the only node runs the pod that its state lists. A restored snapshot can have an earlier one.
+func (s *system) awaitCurrentPod(n *node) {
+	s.t.Helper()
+	lab.Eventually(s.t, e2e.Timeout, n.Name+" runs the pod of its restored state", func() error {
+		pods, err := n.client.CoreV1().Pods("default").List(e2e.RequestContext(s.t), metav1.ListOptions{})
+		if err != nil {
+			return err
+		}
+		running := slices.Collect(maps.Keys(e2e.Tasks(n.Host)))
+		if len(pods.Items) != 1 || len(running) != 1 || !strings.HasPrefix(running[0], string(pods.Items[0].UID)) {
+			return fmt.Errorf("it lists %d pods, and runs %v", len(pods.Items), running)
+		}
+		return nil
+	})
+}
+
 // awaitRestart gives a container that may be restarting its minimum grace period, so that the
 // restart is not attributed to the next case.
 func (n *node) awaitRestart(before map[string]int) {
