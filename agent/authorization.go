@@ -29,6 +29,8 @@ const (
 	// connections are the clients without a token or impersonation, even anonymous ones. The method authorizes
 	// the connection's certificate.
 	connections
+	// nodes are the cluster's nodes, on a connection with their own certificate.
+	nodes
 	// everyone is for the methods that pass the request to the REST API, which authorizes it.
 	everyone
 	// mastersIfImpersonated is a restriction, even for administrators: an impersonated user must be in
@@ -43,11 +45,14 @@ const (
 	ownMethods = "/troupe.v1."
 	// forwarding is the name under which package agentapi authorizes any call for another node.
 	forwarding = ownMethods + "Agent/"
+	// actorOutline is the name under which package agentapi authorizes a list of actors without names and failures.
+	actorOutline = messages.Agent_ListActors_FullMethodName + "/outline"
 )
 
 // methodAccess has a row for each of Troupe's gRPC methods. Nobody can call one that it lacks.
 var methodAccess = map[string]access{
-	forwarding: localRoot,
+	forwarding:   localRoot,
+	actorOutline: nodes | localRoot,
 
 	messages.Agent_GetUsage_FullMethodName:     localRoot,
 	messages.Agent_GetVersion_FullMethodName:   users | localRoot,
@@ -189,6 +194,9 @@ func (c grpcCaller) isIn(allowed access) bool {
 	}
 	if !c.byToken {
 		is |= connections
+	}
+	if !c.byToken && rights.IsMachine(c.user) {
+		is |= nodes
 	}
 	return is&allowed != 0
 }

@@ -14,7 +14,7 @@ import (
 
 // The linked protobuf descriptors cover the services that only some nodes register.
 func TestEveryGRPCMethodHasARow(t *testing.T) {
-	declared := sets.New(forwarding)
+	declared := sets.New(forwarding, actorOutline)
 	for file := range protoregistry.GlobalFiles.RangeFiles {
 		if strings.HasPrefix(string(file.Package()), "troupe.") {
 			declared.Insert(methodsOf(file.Services())...)
@@ -73,7 +73,7 @@ func TestEachRolesGRPCPermissions(t *testing.T) {
 	}{
 		{name: "no user", can: withConnection},
 		{name: "anonymous", caller: grpcCaller{user: anonymous}, can: withConnection},
-		{name: "a worker node", caller: grpcCaller{user: node}, can: withConnection},
+		{name: "a worker node", caller: grpcCaller{user: node}, can: append([]string{"Agent/ListActors/outline"}, withConnection...)},
 		{name: "a server node", caller: grpcCaller{user: node}, administrator: true, can: all},
 		{name: "a tenant's certificate", caller: grpcCaller{user: tenant}, can: slices.Concat(withConnection, perObject)},
 		{name: "a tenant's token", caller: grpcCaller{user: tenant, byToken: true}, can: withToken},

@@ -20,14 +20,18 @@ import (
 )
 
 // ListActors implements [messages.AgentServer].
-func (s *Server) ListActors(_ context.Context, q *messages.ListActors) (*messages.ActorList, error) {
+func (s *Server) ListActors(ctx context.Context, q *messages.ListActors) (*messages.ActorList, error) {
 	matches, err := pathMatcher(q.GetMatch())
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
+	outlined := wantsOutline(ctx)
 	var found []supervise.Status
 	for _, t := range s.deps.Trees() {
 		for _, a := range t.Actors() {
+			if outlined {
+				a = outline(a) // before the filter, which would otherwise confirm a guessed name
+			}
 			if matches(a.Path) {
 				found = append(found, a)
 			}

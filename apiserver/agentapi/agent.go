@@ -78,7 +78,7 @@ func New(d Deps) *Server {
 		grpc.MaxRecvMsgSize(maxMessage),
 		grpc.UnaryInterceptor(func(ctx context.Context, req any, info *grpc.UnaryServerInfo, h grpc.UnaryHandler) (response any, err error) {
 			defer s.recoverPanic(info.FullMethod, &err)
-			if err := s.authorize(ctx, info.FullMethod); err != nil {
+			if err := s.authorize(ctx, authorizedAs(ctx, info.FullMethod)); err != nil {
 				return nil, err
 			}
 			return h(ctx, req)

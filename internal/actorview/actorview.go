@@ -15,6 +15,19 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// ControlTree is the root of the supervision tree that runs only on the leader.
+const ControlTree = "control"
+
+// OutlineKey is the gRPC metadata key that makes ListActors return only each actor's kind, state and restarts. A worker
+// node is authorized to request that outline from other nodes.
+const OutlineKey = "troupe-outline"
+
+// InControlTree reports whether path is [ControlTree] or one of its descendants.
+func InControlTree(path string) bool {
+	root, _, _ := strings.Cut(path, "/")
+	return root == ControlTree
+}
+
 // IsFamilyMember reports whether the supervisor of a is a family, which has one child per object.
 // The kind of such a child has * in place of its name, as in node/pods/*.
 func IsFamilyMember(a *messages.Actor) bool { return strings.HasSuffix(a.Kind, "/*") }
