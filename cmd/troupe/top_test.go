@@ -49,6 +49,8 @@ func TestTop(t *testing.T) {
 	}
 	troupe(t, s.Socket, "", "top", "pods").failed(t, 1, "metrics for pods are unavailable: no measurement has been taken yet")
 	s.Measure(u)
+	troupe(t, s.Socket, "", "top", "-n", "default").has(t, "default/busy")
+	troupe(t, s.Socket, "", "top", "-n", "other").has(t, "namespace other, 0 pods measured", "MEMORY%")
 	for _, c := range []struct {
 		args []string
 		want string

@@ -141,6 +141,13 @@ func testCluster(t *testing.T, c *lab.Cluster) {
 		if _, stderr, code := worker.For(t).TryTroupe("", "actors", "--node", server.Name); code == 0 || !strings.Contains(stderr, "system:node:") {
 			t.Errorf("a worker must not list a server's actors: exit code %d, %s", code, stderr)
 		}
+		// The Service kubernetes has an actor in the control tree, whose name a worker cannot see.
+		for _, h := range c.Hosts {
+			out := h.For(t).Troupe("actors", "--summary", "control")
+			if !strings.Contains(out, "control/controllers/services/*") || h == worker && strings.Contains(out, "default.kubernetes") {
+				t.Errorf("the control tree on %s: %s", h.Name, out)
+			}
+		}
 	})
 	t.Run("a credential", func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "ann")

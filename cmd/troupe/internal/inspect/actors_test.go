@@ -31,14 +31,16 @@ func TestAnActorIsNamedByTheEndOfItsPath(t *testing.T) {
 		"default.web":       "node/pods/default.web",
 		"default.web/web":   "node/pods/default.web/web",
 		"control":           "control",
-		"uler":              "uler", // left for the caller to reject
+		"uler":              "",
+		"pods":              "control/pods node/pods",
 	} {
-		if got, err := resolveActor(someActors(), name); got != want || err != nil {
-			t.Errorf("%s: %q, %v; want %q", name, got, err, want)
+		var got []string
+		for _, a := range actorsNamed(someActors(), name) {
+			got = append(got, a.Path)
 		}
-	}
-	if _, err := resolveActor(someActors(), "pods"); err == nil || !strings.Contains(err.Error(), "control/pods, node/pods;") {
-		t.Errorf("an ambiguous name: got %v, want an error with both paths", err)
+		if strings.Join(got, " ") != want {
+			t.Errorf("%s: %q; want %q", name, got, want)
+		}
 	}
 }
 

@@ -33,14 +33,14 @@ const (
 // family, and then the actors that have failed or restarted. The actors of several nodes are added up.
 func printActorSummary(w io.Writer, opts actorsOptions, actors []*messages.Actor) error {
 	groups := map[string][]*messages.Actor{} // by tree name or dynamic kind
-	nodes := map[string]bool{}
+	nodes := map[string]int64{}              // restarts by node
 	for _, a := range actors {
 		key := a.Kind
 		if !actorview.IsFamilyMember(a) {
 			key, _, _ = strings.Cut(a.Path, "/")
 		}
 		groups[key] = append(groups[key], a)
-		nodes[a.Node] = true
+		nodes[a.Node] += a.Restarts
 	}
 	rows := [][]string{{"SUPERVISOR", "ACTORS", "RESTARTS", "NAMES"}}
 	for _, key := range slices.Sorted(maps.Keys(groups)) {
@@ -64,7 +64,28 @@ func printActorSummary(w io.Writer, opts actorsOptions, actors []*messages.Actor
 	if _, err := fmt.Fprintf(w, "\nActors on %s: %s\n", where, actorview.CountStates(actors)); err != nil {
 		return err
 	}
+	if len(nodes) > 1 {
+		opts.allNodes = true // a path needs its node
+		for _, a := range groups[actorview.ControlTree] {
+			if a.Path == actorview.ControlTree {
+				fmt.Fprintf(w, "Control tree: on node %s\n", a.Node)
+			}
+		}
+		fmt.Fprintf(w, "Restarts: %s\n", restartsByNode(nodes))
+	}
 	return printFailedActors(w, opts, actors)
+}
+
+// restartsByNode returns a text such as "3 on n2, 1 on n1", for the nodes that have any.
+func restartsByNode(restarts map[string]int64) string {
+	var parts []string
+	mostFirst := func(a, b string) int { return cmp.Or(cmp.Compare(restarts[b], restarts[a]), strings.Compare(a, b)) }
+	for _, node := range slices.SortedFunc(maps.Keys(restarts), mostFirst) {
+		if restarts[node] > 0 {
+			parts = append(parts, fmt.Sprintf("%d on %s", restarts[node], node))
+		}
+	}
+	return cmp.Or(strings.Join(parts, ", "), "none")
 }
 
 // groupLabel names the supervisor of a group, and indents a family below its tree.
@@ -76,11 +97,12 @@ func groupLabel(key string) string {
 	return strings.Repeat("  ", strings.Count(key, "*")) + name
 }
 
-// exampleNames lists as many distinct names as fit into a row, without those of the roots.
+// exampleNames lists as many distinct names as fit into a row, without those of the roots and those
+// that an outline hides.
 func exampleNames(actors []*messages.Actor) string {
 	distinct := map[string]bool{}
 	for _, a := range actors {
-		if parent, name := path.Split(a.Path); parent != "" {
+		if parent, name := path.Split(a.Path); parent != "" && name != "*" {
 			distinct[name] = true
 		}
 	}
@@ -101,7 +123,7 @@ func printFailedActors(w io.Writer, opts actorsOptions, actors []*messages.Actor
 	var down, restarted []*messages.Actor
 	for _, a := range actors {
 		switch {
-		case a.LastFailure != "" && a.State != actorRunning:
+		case hasFailed(a) && a.State != actorRunning:
 			down = append(down, a)
 		case a.Restarts > 0:
 			restarted = append(restarted, a)
@@ -124,6 +146,6 @@ func printFailedActors(w io.Writer, opts actorsOptions, actors []*messages.Actor
 	if err := output.Table(w, rows); err != nil || len(all) <= summaryFailureRows {
 		return err
 	}
-	_, err := fmt.Fprintf(w, "and %d more; omit --summary to list all actors\n", len(all)-summaryFailureRows)
+	_, err := fmt.Fprintf(w, "and %d more; \"troupe actors -A\" lists all actors\n", len(all)-summaryFailureRows)
 	return err
 }

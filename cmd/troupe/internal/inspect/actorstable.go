@@ -109,12 +109,15 @@ func oldestCall(a *messages.Actor) string {
 	return text
 }
 
+// hasFailed reports whether an actor has ever failed. An outline has only the time of the failure.
+func hasFailed(a *messages.Actor) bool { return a.LastFailure != "" || a.LastFailureTime != nil }
+
 // lastFailure describes an actor's last failure and its age. Only wide output has the full text.
 func lastFailure(format string, a *messages.Actor) string {
-	if a.LastFailure == "" {
+	if !hasFailed(a) {
 		return "<none>"
 	}
-	text := strings.Join(strings.Fields(a.LastFailure), " ")
+	text := cmp.Or(strings.Join(strings.Fields(a.LastFailure), " "), "<hidden>")
 	if format != output.Wide {
 		text = shorten.Runes(text, 60)
 	}
@@ -128,23 +131,23 @@ func lastFailure(format string, a *messages.Actor) string {
 var hotLists = []struct {
 	title, column string
 	score         func(*messages.Actor) int64
-	shown         func(*messages.Actor) string
+	shown         func(format string, a *messages.Actor) string
 }{
 	{
 		"Longest waiting messages", "OLDEST", func(a *messages.Actor) int64 { return int64(a.Oldest.AsDuration()) },
-		func(a *messages.Actor) string { return formatProtoDuration(a.Oldest) },
+		func(_ string, a *messages.Actor) string { return formatProtoDuration(a.Oldest) },
 	},
 	{
 		"Slowest", "ONE MESSAGE", func(a *messages.Actor) int64 { return int64(max(a.Slowest.AsDuration(), a.HandlingFor.AsDuration())) },
-		slowestMessage,
+		func(_ string, a *messages.Actor) string { return slowestMessage(a) },
 	},
 	{
 		"Most restarted", "LAST FAILURE", func(a *messages.Actor) int64 { return a.Restarts },
-		func(a *messages.Actor) string { return lastFailure("", a) },
+		lastFailure,
 	},
 	{
 		"Oldest calls", "CALL", func(a *messages.Actor) int64 { return int64(a.OldestCall.GetAge().AsDuration()) },
-		oldestCall,
+		func(_ string, a *messages.Actor) string { return oldestCall(a) },
 	},
 }
 
@@ -161,7 +164,7 @@ func printHot(w io.Writer, format string, actors []*messages.Actor) error {
 			if list.score(a) > 0 {
 				table = append(table, []string{
 					a.Node + ":" + a.Path, a.State, strconv.FormatInt(a.Mailbox, 10), strconv.FormatInt(a.Handled, 10),
-					formatProtoDuration(a.Busy), strconv.FormatInt(a.Restarts, 10), list.shown(a),
+					formatProtoDuration(a.Busy), strconv.FormatInt(a.Restarts, 10), list.shown(format, a),
 				})
 			}
 		}

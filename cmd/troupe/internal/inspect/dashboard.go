@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"os/exec"
 	"runtime"
 	"strconv"
@@ -34,15 +35,16 @@ func NewDashboard(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 
 			The dashboard is read-only. It shows current problems, nodes, objects and actors. The URL
 			contains a random key: any local user who has the URL can read the dashboard until this
-			command exits.`),
+			command exits. With -n, the URL opens the overview of that namespace.`),
 		Example: templates.Examples(`
 			# Print the URL and serve until Ctrl-C
 			troupe dashboard
 
 			# Also open the dashboard in your browser
 			troupe dashboard --open`),
-		Args: cobra.NoArgs,
-		RunE: func(*cobra.Command, []string) error {
+		Args:              cobra.NoArgs,
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, _ []string) error {
 			key := strings.ToLower(rand.Text())
 			h, err := DashboardHandler(a, key)
 			if err != nil {
@@ -53,6 +55,9 @@ func NewDashboard(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 				return fmt.Errorf("--port %d: %w", port, err)
 			}
 			pageURL := fmt.Sprintf("http://%s/%s/", l.Addr(), key)
+			if namespace := namespaceFlag(cmd); namespace != "" {
+				pageURL += "?ns=" + url.QueryEscape(namespace)
+			}
 			fmt.Fprintf(streams.Out, "%s\n", pageURL)
 			if open {
 				go func() { // the command may block until the browser exits
@@ -90,7 +95,11 @@ func DashboardHandler(a *connection.Agent, key string) (http.Handler, error) {
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
 		body, _ := io.ReadAll(io.LimitReader(response.Body, 1000)) // a partial body is enough for the error
-		return nil, fmt.Errorf("cannot load the dashboard from the agent: %s: %s", response.Status, strings.TrimSpace(string(body)))
+		err := fmt.Errorf("cannot load the dashboard from the agent: %s: %s", response.Status, strings.TrimSpace(string(body)))
+		if response.StatusCode == http.StatusForbidden && !a.Remote() {
+			err = fmt.Errorf("%w; on a worker node, pass --kubeconfig", err)
+		}
+		return nil, err
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /"+key+"/", http.StripPrefix("/"+key, proxy))
@@ -100,13 +109,13 @@ func DashboardHandler(a *connection.Agent, key string) (http.Handler, error) {
 	return mux, nil
 }
 
-// browserCommand returns the command that opens url in the default browser.
-func browserCommand(url string) *exec.Cmd {
+// browserCommand returns the command that opens page in the default browser.
+func browserCommand(page string) *exec.Cmd {
 	switch runtime.GOOS {
 	case "darwin":
-		return exec.Command("open", url)
+		return exec.Command("open", page)
 	case "windows":
-		return exec.Command("rundll32", "url.dll,FileProtocolHandler", url)
+		return exec.Command("rundll32", "url.dll,FileProtocolHandler", page)
 	}
-	return exec.Command("xdg-open", url)
+	return exec.Command("xdg-open", page)
 }

@@ -41,6 +41,7 @@ func newDashboardLink(a *connection.Agent, streams genericiooptions.IOStreams) *
 			}
 			return nil
 		},
+		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			base, err := dashboardBase(args[0])
 			if err != nil {

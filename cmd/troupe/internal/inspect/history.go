@@ -66,6 +66,9 @@ func NewHistory(a *connection.Agent, f cmdutil.Factory, streams genericiooptions
 			if err != nil {
 				return err
 			}
+			if o.allNamespaces && namespaceFlag(cmd) != "" {
+				warnIgnored(streams.ErrOut, "--namespace", "with --all-namespaces")
+			}
 			c, err := a.Client()
 			if err != nil {
 				return err
@@ -102,6 +105,7 @@ func NewHistory(a *connection.Agent, f cmdutil.Factory, streams genericiooptions
 	flags.BoolVar(&o.omitStatus, "spec", false, "Omit changes to the status of objects")
 	flags.BoolVarP(&o.allNamespaces, "all-namespaces", "A", false, "Show changes in all namespaces")
 	flags.StringVarP(&o.output, "output", "o", "", "Output format: wide (all fields, not truncated), json or yaml (with the objects before and after each change)")
+	completeFormats(cmd, output.Wide, output.JSON, output.YAML)
 	return cmd
 }
 

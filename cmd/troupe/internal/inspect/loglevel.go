@@ -48,5 +48,6 @@ func NewLogLevel(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 		},
 	}
 	a.AddNodeFlag(cmd.Flags())
+	completeNodeFlag(a, cmd)
 	return cmd
 }

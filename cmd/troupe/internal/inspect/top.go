@@ -19,7 +19,10 @@ func NewTop(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOS
 		kubectl.Upstream(c)
 	}
 	cmd.Args = cobra.NoArgs
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return runOverview(cmd.Context(), a, streams) }
+	cmd.ValidArgsFunction = cobra.NoFileCompletions
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		return runOverview(cmd.Context(), a, streams, namespaceFlag(cmd))
+	}
 	cmd.Run = nil
 	cmd.Short = "Show the CPU and memory usage of nodes and pods"
 	cmd.Long = templates.LongDesc(`
@@ -28,8 +31,8 @@ func NewTop(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOS
 		Without a subcommand, top shows a live overview: the nodes, with a forecast of when each runs
 		out of memory; the pods that use the most; slow or backlogged actors; and recent warnings.
 		Press c or m to sort by CPU or memory, / to filter, and q to quit. If the output is not a
-		terminal, the overview is printed once. A user who cannot list nodes and all events sees the pods
-		and warnings of one namespace.
+		terminal, the overview is printed once. -n selects the namespace of the pods and warnings. A user who
+		cannot list nodes and all events sees only the pods and warnings of one namespace.
 
 		Each agent samples its node and pods every 5 seconds while clients request metrics, and once
 		a minute otherwise. CPU is the average between two samples. Memory is the working set at the

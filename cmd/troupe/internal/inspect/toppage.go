@@ -44,7 +44,8 @@ type topPage struct {
 	typing     bool   // the user is editing the filter
 	refreshErr error  // if set, the displayed sample is stale
 
-	namespace string // for a user who cannot list nodes and all events; otherwise empty
+	namespace  string // of the pods and warnings; empty: all
+	restricted bool   // the user cannot list nodes and all events
 }
 
 // topSample is the data of one refresh.
@@ -59,7 +60,7 @@ type topSample struct {
 }
 
 // runOverview shows the overview until the user quits. Without a terminal, it prints it once.
-func runOverview(ctx context.Context, a *connection.Agent, streams genericiooptions.IOStreams) error {
+func runOverview(ctx context.Context, a *connection.Agent, streams genericiooptions.IOStreams, namespace string) error {
 	c, err := a.Client()
 	if err != nil {
 		return err
@@ -69,7 +70,7 @@ func runOverview(ctx context.Context, a *connection.Agent, streams genericioopti
 	if err != nil {
 		return err
 	}
-	p := &topPage{client: c}
+	p := &topPage{client: c, namespace: namespace}
 	if p.metrics, err = metricsclient.NewForConfig(config); err != nil {
 		return err
 	}
@@ -78,6 +79,7 @@ func runOverview(ctx context.Context, a *connection.Agent, streams genericioopti
 		// A trial sample shows whether the user can read the whole cluster. If not, show one namespace.
 		_, err = p.sample(ctx)
 		if apierrors.IsForbidden(err) {
+			p.restricted = true
 			p.namespace, _, err = a.ToRawKubeConfigLoader().Namespace()
 		}
 	}
@@ -238,7 +240,7 @@ func (p *topPage) handleKey(key byte) (end bool) {
 
 // sample queries the cluster. It omits data that a node fails to provide.
 func (p *topPage) sample(ctx context.Context) (sample topSample, err error) {
-	if p.namespace != "" {
+	if p.restricted {
 		return p.sampleNamespace(ctx)
 	}
 	sample = topSample{at: time.Now(), nodeUsage: map[string]corev1.ResourceList{}, forecasts: map[string]forecast.Filling{}}
@@ -252,10 +254,10 @@ func (p *topPage) sample(ctx context.Context) (sample topSample, err error) {
 			sample.nodeUsage[n.Name] = n.Usage
 		}
 	}
-	if used, err := p.metrics.MetricsV1beta1().PodMetricses("").List(ctx, metav1.ListOptions{}); err == nil {
+	if used, err := p.metrics.MetricsV1beta1().PodMetricses(p.namespace).List(ctx, metav1.ListOptions{}); err == nil {
 		sample.pods = used.Items
 	}
-	histories, err := connection.FromAllNodes(ctx, p.client, io.Discard, "", func(c *sdk.Client, node string) ([]usageHistory, error) {
+	histories, err := fromAllNodes(ctx, p.client, io.Discard, "", func(ctx context.Context, c *sdk.Client, node string) ([]usageHistory, error) {
 		used, err := c.UsagePast(ctx, "")
 		return []usageHistory{{node, used}}, err
 	})
@@ -272,10 +274,13 @@ func (p *topPage) sample(ctx context.Context) (sample topSample, err error) {
 		}
 	}
 	hot := &messages.ListActors{Hottest: hotRows}
-	if sample.actors, err = connection.FromAllNodes(ctx, p.client, io.Discard, "", func(c *sdk.Client, _ string) ([]*messages.Actor, error) { return c.FindActors(ctx, hot) }); err != nil {
+	sample.actors, err = fromAllNodes(ctx, p.client, io.Discard, "", func(ctx context.Context, c *sdk.Client, _ string) ([]*messages.Actor, error) {
+		return c.FindActors(ctx, hot)
+	})
+	if err != nil {
 		return sample, err
 	}
-	events, err := sdk.For[*corev1.Event](p.client).List(ctx, metav1.ListOptions{FieldSelector: "type=" + corev1.EventTypeWarning})
+	events, err := sdk.For[*corev1.Event](p.client).Namespace(p.namespace).List(ctx, metav1.ListOptions{FieldSelector: "type=" + corev1.EventTypeWarning})
 	if err != nil {
 		return sample, err
 	}

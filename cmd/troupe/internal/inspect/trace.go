@@ -61,6 +61,7 @@ func NewTrace(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.I
 				return err
 			}
 			defer c.Close()
+			opts.warnOfIgnoredFlags(cmd, streams.ErrOut)
 			t := tracer{client: c, streams: streams, opts: opts}
 			if t.restricted, err = a.Restricted(cmd.Context()); err != nil {
 				return err
@@ -93,7 +94,20 @@ func NewTrace(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.I
 	cmd.Flags().StringVar(&opts.id, "id", "", "Show the trace with this ID")
 	cmd.Flags().BoolVar(&opts.list, "list", false, "List the recorded traces of the object")
 	cmd.Flags().BoolVar(&opts.all, "all", false, "Show all steps, including short ones")
+	completeFormats(cmd, output.JSON, output.YAML)
 	return cmd
+}
+
+func (o traceOptions) warnOfIgnoredFlags(cmd *cobra.Command, w io.Writer) {
+	switch {
+	case o.id != "" && o.list:
+		warnIgnored(w, "--list", "with --id")
+	case o.list && o.all:
+		warnIgnored(w, "--all", "with --list")
+	}
+	if o.id != "" && namespaceFlag(cmd) != "" {
+		warnIgnored(w, "--namespace", "with --id")
+	}
 }
 
 // keyOf returns an object's key in spans, RESOURCE[/NAMESPACE]/NAME. The object need not exist.
@@ -130,7 +144,9 @@ func (t tracer) spans(ctx context.Context, q *messages.ListSpans) ([]*messages.S
 	if t.restricted {
 		return t.client.FindSpans(ctx, q)
 	}
-	return connection.FromAllNodes(ctx, t.client, t.streams.ErrOut, "its traces", func(c *sdk.Client, _ string) ([]*messages.Span, error) { return c.Spans(ctx, q) })
+	return fromAllNodes(ctx, t.client, t.streams.ErrOut, "its traces", func(ctx context.Context, c *sdk.Client, _ string) ([]*messages.Span, error) {
+		return c.Spans(ctx, q)
+	})
 }
 
 // showLatest prints the trace of an object's last change or, with --list, lists its traces.

@@ -2,10 +2,12 @@ package inspect
 
 import (
 	"bytes"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -74,6 +76,19 @@ func TestATraceIsAboutAnObject(t *testing.T) {
 		}
 		if got != want {
 			t.Errorf("%s: %q, want %q", key, got, want)
+		}
+	}
+}
+
+func TestTraceWarnsOfIgnoredFlags(t *testing.T) {
+	for opts, want := range map[traceOptions]string{
+		{id: "1", list: true}:   "Warning: --list has no effect with --id.\n",
+		{list: true, all: true}: "Warning: --all has no effect with --list.\n",
+		{id: "1", all: true}:    "",
+	} {
+		var out strings.Builder
+		if opts.warnOfIgnoredFlags(&cobra.Command{}, &out); out.String() != want {
+			t.Errorf("%+v: got %q, want %q", opts, &out, want)
 		}
 	}
 }
