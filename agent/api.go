@@ -78,7 +78,7 @@ func (a *Agent) API(c apiserver.Config, grpcDeps agentapi.Deps) (*API, error) {
 	api.reasons = explainer
 	if a.Dashboard != nil {
 		c.Also[sources.Path] = a.Dashboard(sources.Config{
-			Explain: explainer.Explain, App: explainer.App, PodLog: api.podLog,
+			Explain: explainer.Explain, App: explainer.App, PodLog: api.podLog, Disk: api.nodeDisk,
 			Hub: a.Replica(), Node: a.Node, Leader: a.Config.Leader, Usage: c.Usage, RouteStats: a.RouteStats, Calls: localConn, Log: a.Log,
 			Allowed:  func(ctx context.Context) *apierrors.StatusError { return api.REST.Everything(ctx) },
 			Viewer:   func(ctx context.Context) *rights.Viewer { return api.REST.Viewer(ctx) },

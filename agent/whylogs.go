@@ -36,7 +36,12 @@ func (a *API) readLog(ctx context.Context, q view.LogQuery) string {
 
 // podLog requests a pod's log from the REST API, as the user of ctx. The response is held in
 // memory, so query must limit its size.
-func (a *API) podLog(ctx context.Context, pod api.Key, query url.Values) (text string, err error) {
+func (a *API) podLog(ctx context.Context, pod api.Key, query url.Values) (string, error) {
+	return a.getAsUser(ctx, "/api/v1/namespaces/"+pod.Namespace+"/pods/"+pod.Name+"/log?"+query.Encode())
+}
+
+// getAsUser requests a path that a node serves from the REST API, as the user of ctx.
+func (a *API) getAsUser(ctx context.Context, path string) (text string, err error) {
 	who, ok := request.UserFrom(ctx)
 	if !ok {
 		return "", errors.New("the request has no user")
@@ -46,7 +51,7 @@ func (a *API) podLog(ctx context.Context, pod api.Key, query url.Values) (text s
 	defer cancel()
 	unregister := context.AfterFunc(ctx, cancel)
 	defer unregister()
-	r, err := http.NewRequestWithContext(logCtx, http.MethodGet, "/api/v1/namespaces/"+pod.Namespace+"/pods/"+pod.Name+"/log?"+query.Encode(), http.NoBody)
+	r, err := http.NewRequestWithContext(logCtx, http.MethodGet, path, http.NoBody)
 	if err != nil {
 		return "", err
 	}

@@ -199,6 +199,11 @@ func TestResourceUsageEndpoints(t *testing.T) {
 		sum.Node.NodeName != apiservertest.Node || sum.Node.CPU.UsageCoreNanoSeconds == nil {
 		t.Errorf("unexpected summary: %s", text)
 	}
+	var onlyFS v1alpha1.Summary
+	_, text = read(t, s, "/stats/summary?only_fs=true", "application/json")
+	if err := json.Unmarshal([]byte(text), &onlyFS); err != nil || len(onlyFS.Pods) > 0 || *onlyFS.Node.Fs.CapacityBytes != *sum.Node.Fs.CapacityBytes {
+		t.Errorf("unexpected summary with only_fs: %s", text)
+	}
 }
 
 // /metrics/state has the series of kube-state-metrics. "aHVudGVyMg" is hunter2 in base64.

@@ -10,68 +10,142 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/apiserver/querygroup"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/actorview"
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// actors is the page of a node's supervision trees, or of one actor's subtree.
+// actors is the page of the control tree and one node's supervision trees, or of one actor's subtree.
 type actors struct {
-	Node   string
-	Nodes  []string      // the nodes that can be selected
-	At     string        // the actor; empty: all trees
-	Self   *actorDetails // of the actor at At
-	Search string
-	Totals string
-	Trees  []actorBox
-	Found  *table // replaces Trees during a search
-	Slow   *table // the slowest actors of all nodes
-	Pages  pages
-	Error  string
+	Node     string
+	Nodes    []string      // the nodes that can be selected
+	At       string        // the actor; empty: all trees
+	Self     *actorDetails // of the actor at At
+	Search   string
+	Totals   string
+	Restarts *table // of all nodes; nil in a single-node cluster
+	Control  *actorBox
+	Leader   string     // the node of Control
+	Trees    []actorBox // of Node
+	Found    *table     // replaces the trees during a search
+	Slow     *table     // the slowest actors of all nodes
+	Pages    pages
+	Errors   []string
 }
 
 // actors builds the Actors page. Its parameters are node, at (the path of a subtree's root) and q (a search).
 func (p *Page) actors(r *http.Request) (view, error) {
 	params := r.URL.Query()
-	page := actors{Node: cmp.Or(params.Get("node"), p.Node), At: params.Get("at"), Search: params.Get("q")}
+	page := &actors{Node: cmp.Or(params.Get("node"), p.Node), At: params.Get("at"), Search: params.Get("q"), Leader: p.Node}
+	if p.Leader != nil {
+		page.Leader = p.Leader()
+	}
+	if actorview.InControlTree(page.At) { // a link keeps working after an election
+		page.Node = cmp.Or(page.Leader, page.Node)
+	}
 	for _, n := range journal.ListOrSkip[*corev1.Node](p.Hub, "") {
 		page.Nodes = append(page.Nodes, n.Name)
 	}
 	if !slices.Contains(page.Nodes, p.Node) {
 		page.Nodes = append(page.Nodes, p.Node)
 	}
-	v := view{"actors", "Actors on " + page.Node, &page}
-	listed, err := p.actorsOn(r.Context(), page.Node, &messages.ListActors{})
-	if err != nil {
-		page.Error = fmt.Sprintf("Cannot list the actors of node %s: %v", page.Node, err)
+	v := view{"actors", "Actors", page}
+	if page.At != "" {
+		v.Title = lastSegment(page.At) + " · Actors on " + page.Node
+		return v, p.showSubtree(r.Context(), page, params)
+	}
+	var busiest map[string][]*messages.Actor
+	var queries querygroup.Group
+	if page.Search == "" {
+		queries.Go(func() { busiest = p.busiestActors(r.Context()) })
+	}
+	roots, all := buildTrees(p.withControlTree(r.Context(), page))
+	queries.Wait()
+	if page.Search != "" {
+		page.search(params, all)
 		return v, nil
 	}
-	roots, all := buildTrees(listed)
-	page.Totals = actorTotals(listed)
-	var self *branch
-	if page.At != "" {
-		i := slices.IndexFunc(all, func(b *branch) bool { return b.Path == page.At })
-		if i < 0 {
-			return v, notFound{fmt.Errorf("actor %s does not exist on node %s", page.At, page.Node)}
-		}
-		self = all[i]
-		page.Self = describeActor(page.Node, self)
-	}
-	switch {
-	case page.Search != "":
-		page.search(params, all)
-	case self == nil:
-		for _, root := range roots {
-			page.Trees = append(page.Trees, root.drawFolded(page.Node))
-		}
-		page.Slow = p.slowestActors(r.Context())
-	case len(self.children) > 0:
-		children := slices.SortedStableFunc(slices.Values(self.children), worstBranchFirst)
-		children, page.Pages = paginate("actors", params, children)
-		page.Trees = []actorBox{self.draw(page.Node, children)}
+	page.drawTrees(roots)
+	page.Slow = slowestActors(inNodeOrder(busiest))
+	if len(page.Nodes) > 1 {
+		page.Restarts = restartsByNode(page.Nodes, busiest)
 	}
 	return v, nil
+}
+
+// withControlTree lists the actors of page.Node, and the leader's control tree. It sets page.Totals and page.Errors.
+func (p *Page) withControlTree(ctx context.Context, page *actors) []*messages.Actor {
+	var control []*messages.Actor
+	var controlErr error
+	var queries querygroup.Group
+	isElsewhere := page.Leader != "" && page.Leader != page.Node
+	if isElsewhere {
+		queries.Go(func() {
+			control, controlErr = p.actorsOn(ctx, page.Leader, &messages.ListActors{Match: actorview.ControlTree + "**"})
+		})
+	}
+	listed, err := p.actorsOn(ctx, page.Node, &messages.ListActors{})
+	queries.Wait()
+	if err != nil {
+		page.cannotList(page.Node, err)
+	} else {
+		page.Totals = actorTotals(listed)
+	}
+	if controlErr != nil {
+		page.cannotList(page.Leader, controlErr)
+	} else if page.Leader == "" {
+		page.Errors = append(page.Errors, "The control tree is unavailable, because this server knows no leader.")
+	}
+	if isElsewhere { // a former leader may still be stopping its own control tree
+		listed = slices.DeleteFunc(listed, func(a *messages.Actor) bool { return actorview.InControlTree(a.Path) })
+	}
+	return append(listed, control...)
+}
+
+func (a *actors) cannotList(node string, err error) {
+	a.Errors = append(a.Errors, fmt.Sprintf("Cannot list the actors of node %s: %s", node, status.Convert(err).Message()))
+}
+
+// drawTrees sets a.Control and a.Trees. The tree that runs the pods comes first.
+func (a *actors) drawTrees(roots []*branch) {
+	for _, root := range roots {
+		switch drawn := root.drawFolded(); root.Path {
+		case actorview.ControlTree:
+			a.Control, a.Leader = &drawn, root.Node
+		case nodeTree:
+			a.Trees = slices.Insert(a.Trees, 0, drawn)
+		default:
+			a.Trees = append(a.Trees, drawn)
+		}
+	}
+}
+
+// showSubtree fills the page of the actor at page.At.
+func (p *Page) showSubtree(ctx context.Context, page *actors, params url.Values) error {
+	listed, err := p.actorsOn(ctx, page.Node, &messages.ListActors{})
+	if err != nil {
+		page.cannotList(page.Node, err)
+		return nil
+	}
+	_, all := buildTrees(listed)
+	i := slices.IndexFunc(all, func(b *branch) bool { return b.Path == page.At })
+	if i < 0 {
+		return notFound{fmt.Errorf("actor %s does not exist on node %s", page.At, page.Node)}
+	}
+	self := all[i]
+	page.Self = describeActor(page.Node, self)
+	if page.Search != "" {
+		page.search(params, all)
+	} else if len(self.children) > 0 {
+		children := slices.SortedStableFunc(slices.Values(self.children), worstBranchFirst)
+		children, page.Pages = paginate("actors", params, children)
+		page.Trees = []actorBox{self.draw(children)}
+	}
+	return nil
 }
 
 func actorTotals(all []*messages.Actor) string {
@@ -99,7 +173,7 @@ func (a *actors) search(params url.Values, all []*branch) {
 	}}
 	for _, b := range found {
 		a.Found.Rows = append(a.Found.Rows, []cell{
-			{Text: b.Path, Link: actorLink(a.Node, b.Path)},
+			{Text: b.Path, Link: actorLink(b.Node, b.Path)},
 			stateCell(b.state),
 			{Text: formatInt(int(b.Mailbox))},
 			{Text: formatInt(int(b.Restarts))},
@@ -109,12 +183,11 @@ func (a *actors) search(params url.Values, all []*branch) {
 }
 
 // slowestActors lists the actors of all nodes that took longest to handle a message.
-func (p *Page) slowestActors(ctx context.Context) *table {
+func slowestActors(all []*messages.Actor) *table {
 	const maxRows = 5
 	t := table{Caption: "Slowest on all nodes", Columns: []column{
 		{Name: "Actor"}, {Name: "State", Class: "status"}, {Name: "Longest", Class: "number"}, {Name: "Message"}, {Name: "Mean", Class: "number"}, {Name: "Node"},
 	}}
-	all := p.busiestActors(ctx)
 	longest := func(a *messages.Actor) time.Duration { // including the message in progress
 		return max(a.GetSlowest().AsDuration(), a.GetHandlingFor().AsDuration())
 	}

@@ -12,8 +12,16 @@ import (
 // This file arranges actors as supervision trees. The style sheet draws the boxes and lines, so a tree adapts to the
 // width of the screen.
 
-// maxUnfolded is how many failed or restarted members a folded family shows.
-const maxUnfolded = 8
+const (
+	maxUnfolded = 8  // how many failed or restarted children a folded supervisor shows
+	maxNamed    = 12 // how many members a featured family shows in all
+
+	nodeTree = "node"
+	hostTree = "host" // its services are folded like the members of a family
+)
+
+// featured are the families of pods and Services. They come first, and also show healthy members.
+var featured = []string{"control/controllers/pods", "control/controllers/services", "node/pods", "node/proxy"}
 
 // branch is an actor with its descendants.
 type branch struct {
@@ -89,59 +97,74 @@ type actorBox struct {
 	State      state
 	Restarts   int
 	Strategy   string
-	Members    string // of a family, counted by state
+	Members    string // of a family or the host tree, counted by state
 
-	Workers  []actorBox // healthy children without children, which share one line to their supervisor
-	Families []actorBox // healthy families, which share another
-	Branches []actorBox // all other children, each with a line of its own
+	Branches []actorBox // children with a line of their own to their supervisor
+	Families []actorBox // healthy families, which share one line
+	Workers  []actorBox // healthy children without children, which share another
 	Omitted  int        // members that stand out, beyond maxUnfolded
+	Unnamed  int        // healthy members of a featured family, beyond maxNamed
 }
 
 // HasChildren reports whether any line starts at the box.
 func (b actorBox) HasChildren() bool { return len(b.Workers)+len(b.Families)+len(b.Branches) > 0 }
 
+// folds reports whether the drawing of b counts its child c, instead of always showing it.
+func (b *branch) folds(c *branch) bool {
+	return b.Path == hostTree || actorview.IsFamilyMember(c.Actor)
+}
+
 // draw returns the box of b with the given children, whose families are folded.
-func (b *branch) draw(node string, children []*branch) actorBox {
+func (b *branch) draw(children []*branch) actorBox {
 	drawn := actorBox{
-		Name: lastSegment(b.Path), Link: actorLink(node, b.Path), Purpose: b.Why,
+		Name: lastSegment(b.Path), Link: actorLink(b.Node, b.Path), Purpose: b.Why,
 		State: b.state, Restarts: int(b.Restarts), Strategy: b.strategy(),
 	}
 	drawn.State.Why = abbreviate(b.state.Why, 120)
 	var members []*messages.Actor
 	for _, c := range b.children {
-		if actorview.IsFamilyMember(c.Actor) {
+		if b.folds(c) {
 			members = append(members, c.Actor)
 		}
 	}
 	if len(members) > 0 {
 		drawn.Members = actorview.CountStates(members)
 	}
+	var first []actorBox
 	for _, c := range children {
-		switch child := c.drawFolded(node); {
+		switch child := c.drawFolded(); {
+		case child.HasChildren() && slices.Contains(featured, c.Path):
+			first = append(first, child)
 		case c.standsOut(), child.HasChildren():
 			drawn.Branches = append(drawn.Branches, child)
-		case len(c.children) > 0:
+		case len(c.children) > 0 && !b.folds(c):
 			drawn.Families = append(drawn.Families, child)
 		default:
 			drawn.Workers = append(drawn.Workers, child)
 		}
 	}
+	drawn.Branches = append(first, drawn.Branches...)
 	return drawn
 }
 
-// drawFolded returns the box of b with its fixed children, and with the members of its family that stand out.
-func (b *branch) drawFolded(node string) actorBox {
-	var fixed, members []*branch
+// drawFolded returns the box of b with its fixed children, and with the members of its family that stand out. A featured
+// family adds healthy members.
+func (b *branch) drawFolded() actorBox {
+	var fixed, members, healthy []*branch
 	for _, c := range b.children {
-		if !actorview.IsFamilyMember(c.Actor) {
+		switch {
+		case !b.folds(c):
 			fixed = append(fixed, c)
-		} else if c.standsOut() {
+		case c.standsOut():
 			members = append(members, c)
+		case slices.Contains(featured, b.Path):
+			healthy = append(healthy, c)
 		}
 	}
 	slices.SortStableFunc(members, worstBranchFirst)
 	shown := min(len(members), maxUnfolded)
-	drawn := b.draw(node, slices.Concat(fixed, members[:shown]))
-	drawn.Omitted = len(members) - shown
+	named := min(len(healthy), maxNamed-shown)
+	drawn := b.draw(slices.Concat(fixed, members[:shown], healthy[:named]))
+	drawn.Omitted, drawn.Unnamed = len(members)-shown, len(healthy)-named
 	return drawn
 }

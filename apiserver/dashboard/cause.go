@@ -30,7 +30,7 @@ func (c *cause) HeadlineHasOutput() bool {
 
 func (p *Page) causeOf(r *messages.Reason) *cause {
 	root := rootcause.Of(r)
-	c := &cause{reason: p.reasonOf(root, 0), Headline: rootcause.Headline(r), Logs: p.failureLog(r)}
+	c := &cause{reason: p.reasonOf(root, 0), Headline: rootcause.Whole(r), Logs: p.failureLog(r)}
 	c.NextStep = r.NextStep
 	c.Notes = notesOf(r)
 	if key := why.KeyOf(rootcause.Object(r)); root != r && key.Resource != "" {

@@ -352,3 +352,13 @@ func TestALargeFamilyIsCollapsed(t *testing.T) {
 	shows(t, w.get("actors?at=control/controllers/services/shop.payments").Body.String(), "index out of range", "reconcile.look", "goroutine 1")
 	shows(t, w.get("actors?node=n3").Body.String(), "0 actors")
 }
+
+// n1 and n2 have 20 of 80 GiB free, and n3 is unreachable.
+func TestNodesShowTheirDiskUsage(t *testing.T) {
+	w := busyWorld(t)
+	for _, path := range []string{"", "nodes"} {
+		shows(t, text(w.get(path).Body.String()), "Memory Disk Pods", "60 GiB of 80 GiB")
+	}
+	shows(t, text(w.get("object?of=nodes/n2").Body.String()), "Disk 60 GiB of 80 GiB 20 GiB free")
+	shows(t, text(w.get("object?of=nodes/n3").Body.String()), "Disk unknown")
+}

@@ -3,23 +3,21 @@ package dashboard
 import (
 	"bytes"
 	"cmp"
+	"fmt"
 	"net/http"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver/reasons/masking"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/safetext"
 )
 
-const (
-	maxObjectEvents = 30
-	maxEventMessage = 1000 // characters
-)
+const maxObjectEvents = 50
 
 func eventColumns() []column {
 	return []column{{Name: "Event"}, {Name: "Last seen", Class: "nowrap"}, {Name: "Count", Class: "number"}, {Name: "Message", Class: "text"}}
@@ -56,7 +54,7 @@ func (p *Page) eventRow(e *corev1.Event) []cell {
 	// The zero key of an unknown kind still masks by names and formats.
 	about, _ := p.resolveReference(e.InvolvedObject.APIVersion, e.InvolvedObject.Kind, e.Namespace, e.InvolvedObject.Name)
 	message := masking.For(p.Hub.view, about).Text(p.Hub.eventMessage(e))
-	return []cell{stateCell(s), timeCell(lastSeen(e)), {Text: formatInt(int(n))}, {Text: abbreviate(message, maxEventMessage)}}
+	return []cell{stateCell(s), timeCell(lastSeen(e)), {Text: formatInt(int(n))}, {Text: safetext.Sentence(message, safetext.MaxMessage)}}
 }
 
 func (p *Page) listEvents(r *http.Request) view {
@@ -87,18 +85,39 @@ func (p *Page) listEvents(r *http.Request) view {
 	return view{"list", "Events", list{Search: params.Get("q"), Hint: "warning, object, reason, message or ns:NAMESPACE", Table: t, Pages: pages}}
 }
 
-// events returns the table of the events about o. It decodes only the events that contain its UID.
-func (p *Page) events(o api.Object) table {
-	t := table{Caption: "Events", Empty: "No events in the last hour.", Columns: eventColumns()}
-	uid, namespace := o.GetUID(), o.GetNamespace()
-	if _, ok := o.(*corev1.Node); ok { // a node's events have its name as the UID, as in Kubernetes
-		uid, namespace = types.UID(o.GetName()), metav1.NamespaceDefault
-	}
-	records := slices.DeleteFunc(p.Hub.List(eventResource, namespace), func(r *journal.Record) bool { return !bytes.Contains(r.Value, []byte(uid)) })
-	events := slices.DeleteFunc(journal.DecodeAllOrSkip[*corev1.Event](records), func(e *corev1.Event) bool { return e.InvolvedObject.UID != uid })
+// objectEvents is the list of events on an object's page.
+type objectEvents struct {
+	Table table
+	All   string // a link, if Table omits some
+}
+
+// events lists the events about the object at key, whose UID is empty if it was deleted. Like "troupe events --for", it
+// selects them by name: an event can have no UID, a node's name in its place, or the UID of an earlier object.
+func (p *Page) events(key api.Key, uid types.UID) objectEvents {
+	// Most events need not be decoded.
+	records := slices.DeleteFunc(p.Hub.List(eventResource, key.Namespace), func(r *journal.Record) bool { return !bytes.Contains(r.Value, []byte(key.Name)) })
+	events := slices.DeleteFunc(journal.DecodeAllOrSkip[*corev1.Event](records), func(e *corev1.Event) bool {
+		hasUID := uid != "" && e.InvolvedObject.UID == uid
+		return !hasUID && !refersTo(e.InvolvedObject, p.Hub.KindFor(key.Resource), key)
+	})
 	newestFirst(events)
-	for _, e := range events[:min(len(events), maxObjectEvents)] {
-		t.Rows = append(t.Rows, p.eventRow(e))
+	list := objectEvents{Table: table{Caption: "Events", Empty: "No events in the last hour.", Columns: eventColumns()}}
+	if len(events) > maxObjectEvents {
+		list.Table.Caption = fmt.Sprintf("Events (the latest %d of %s)", maxObjectEvents, formatInt(len(events)))
+		list.All = pageURL(eventResource, "ns", key.Namespace, "q", key.Name)
 	}
-	return t
+	for _, e := range events[:min(len(events), maxObjectEvents)] {
+		row := p.eventRow(e)
+		if about := e.InvolvedObject.UID; uid != "" && !slices.Contains([]types.UID{"", uid, types.UID(key.Name)}, about) {
+			row[len(row)-1].More = "about an earlier object with this name"
+		}
+		list.Table.Rows = append(list.Table.Rows, row)
+	}
+	return list
+}
+
+// refersTo reports whether ref names the object at key, which is of the given kind. A reference can omit its API version.
+func refersTo(ref corev1.ObjectReference, kind *api.Kind, key api.Key) bool {
+	sameGroup := ref.APIVersion == "" || ref.GroupVersionKind().Group == kind.Group
+	return sameGroup && ref.Kind == kind.Kind && ref.Namespace == key.Namespace && ref.Name == key.Name
 }

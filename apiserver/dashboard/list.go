@@ -137,7 +137,10 @@ func nameCell(o api.Object) cell {
 	return cell{Text: o.GetName(), Link: linkTo(api.KeyOf(o)), More: o.GetNamespace()}
 }
 
-func stateCell(s state) cell { return cell{State: &s, More: abbreviate(s.Why, 160)} }
+// maxCauseInRow keeps a row readable if its cause quotes a very long command or log line. The object's page has the rest.
+const maxCauseInRow = 500 // characters
+
+func stateCell(s state) cell { return cell{State: &s, More: abbreviate(s.Why, maxCauseInRow)} }
 
 // search is a parsed filter: words, and the values that certain fields must have.
 type search struct {

@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/querygroup"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -136,6 +137,7 @@ func nodeColumns() []column {
 		{Name: "State", Sort: "state", Class: "status"},
 		{Name: "CPU", Sort: "cpu", Class: "number"},
 		{Name: "Memory", Sort: "memory", Class: "number"},
+		{Name: "Disk", Class: "number"},
 		{Name: "Pods", Sort: "pods", Class: "number"},
 		{Name: "Version"},
 		{Name: "Age", Sort: "age", Class: "number"},
@@ -148,13 +150,40 @@ func (p *Page) nodeRows(ctx context.Context, summaries []nodeSummary) (rows [][]
 	for i, m := range summaries {
 		nodes[i] = m.node
 	}
-	for i, s := range statesOf(ctx, p, nodes) {
-		rows = append(rows, summaries[i].row(s))
+	var disks map[string]container.Disk
+	var queries querygroup.Group
+	queries.Go(func() { disks = p.disks(ctx, nodes) })
+	states := statesOf(ctx, p, nodes)
+	queries.Wait()
+	for i, m := range summaries {
+		rows = append(rows, m.row(states[i], disks[m.node.Name]))
 	}
 	return rows
 }
 
-func (m nodeSummary) row(s state) []cell {
+// disks returns the disks of the nodes that respond in time, by node. A node with a full disk may not be Ready.
+func (p *Page) disks(ctx context.Context, nodes []*corev1.Node) map[string]container.Disk {
+	var names []string
+	for _, n := range nodes {
+		if p.Disk != nil && !nodecondition.IsUnreachable(n) {
+			names = append(names, n.Name)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+	return queryNodes(names, func(node string) (container.Disk, error) { return p.Disk(ctx, node) })
+}
+
+// diskCell shows the usage of a disk. Space that is reserved for root counts as used.
+func diskCell(d container.Disk) cell {
+	if d.Size == 0 {
+		return cell{Text: "unknown"}
+	}
+	used := d.Size - d.Free
+	return cell{Bar: usageBar(used, d.Size, formatBytes(used)+" of "+formatBytes(d.Size))}
+}
+
+func (m nodeSummary) row(s state, disk container.Disk) []cell {
 	cpu, memory := cell{Text: "unknown"}, cell{Text: "unknown"}
 	if m.usage.Window > 0 {
 		cpu = cell{
@@ -170,7 +199,7 @@ func (m nodeSummary) row(s state) []cell {
 	return []cell{
 		{Text: m.node.Name, Link: linkTo(api.KeyOf(m.node))},
 		stateCell(m.withWarning(s)),
-		cpu, memory,
+		cpu, memory, diskCell(disk),
 		{Text: formatInt(m.pods), Link: pageURL("pods", "q", "on:"+m.node.Name)},
 		{Text: version},
 		{Text: age(m.node.CreationTimestamp.Time)},
@@ -216,6 +245,12 @@ func (p *Page) describeNode(ctx context.Context, v *object, n *corev1.Node) {
 	}
 	v.Facts.add("System", cell{Text: info.OSImage, More: "Linux " + info.KernelVersion + ", " + info.Architecture})
 	v.Facts.add("Runtime", cell{Text: info.ContainerRuntimeVersion})
+	disk := p.disks(ctx, []*corev1.Node{n})[n.Name]
+	usage := diskCell(disk)
+	if disk.Size > 0 {
+		usage.More = formatBytes(disk.Free) + " free for images and containers"
+	}
+	v.Facts.add("Disk", usage)
 	for _, t := range n.Spec.Taints {
 		v.Facts.add("Taint", cell{Text: t.ToString()})
 	}

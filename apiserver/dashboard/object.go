@@ -42,6 +42,7 @@ type object struct {
 	Facts      facts
 	Plots      []*plot
 	Tables     []table
+	Events     objectEvents
 	History    changes
 	Trace      string // a link
 	Source     string // YAML; empty if the object was deleted
@@ -67,7 +68,8 @@ const (
 	maxSource  = 64 << 10 // bytes
 )
 
-// object builds the page of the object in the parameter "of". A deleted object still has a page with its history.
+// object builds the page of the object in the parameter "of". A deleted object still has a page with its events
+// and its history.
 func (p *Page) object(r *http.Request) (view, error) {
 	ctx, ref := r.Context(), r.URL.Query().Get("of")
 	key, ok := p.parseKey(ref)
@@ -83,7 +85,8 @@ func (p *Page) object(r *http.Request) (view, error) {
 	}
 	body.History = history
 	if o == nil {
-		if len(history.Table.Rows) == 0 {
+		body.Events = p.events(key, "")
+		if len(history.Table.Rows)+len(body.Events.Table.Rows) == 0 {
 			return view{}, notFound{fmt.Errorf("%s not found", key)}
 		}
 		body.State = state{Level: levelDone, Word: "Deleted"}
@@ -132,7 +135,7 @@ func (p *Page) object(r *http.Request) (view, error) {
 	if c := conditions(o, mask); len(c.Rows) > 0 {
 		body.Tables = append(body.Tables, c)
 	}
-	body.Tables = append(body.Tables, p.events(o))
+	body.Events = p.events(key, o.GetUID())
 	if body.Source, err = redactedYAML(o, mask); err != nil {
 		body.Source = "Cannot show the object as YAML: " + err.Error()
 	}

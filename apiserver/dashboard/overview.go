@@ -11,7 +11,6 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver/querygroup"
 	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/messages"
 )
 
 // The limits of the overview. The list of problems has those of "troupe why".
@@ -84,29 +83,11 @@ func (p *Page) kindAndNamespace(k api.Key) string {
 	return kind + " in " + k.Namespace
 }
 
-// busiestPerNode is how many of its busiest actors each node reports.
-const busiestPerNode = 20
-
 // actorWarnings returns the actors that have failed or are behind.
 func (p *Page) actorWarnings(ctx context.Context) (all []problem) {
-	for _, a := range p.busiestActors(ctx) {
+	for _, a := range inNodeOrder(p.busiestActors(ctx)) {
 		if s := actorState(a); s.needsAttention() {
 			all = append(all, problem{State: s, Name: a.Path, Kind: "Actor on " + a.Node, Link: actorLink(a.Node, a.Path)})
-		}
-	}
-	return all
-}
-
-// busiestActors returns the busiest and most often restarted actors of all reachable nodes.
-func (p *Page) busiestActors(ctx context.Context) (all []*messages.Actor) {
-	names := p.readyNodes()
-	found := queryNodes(names, func(node string) ([]*messages.Actor, error) {
-		return p.actorsOn(ctx, node, &messages.ListActors{Hottest: busiestPerNode})
-	})
-	for _, node := range names {
-		for _, a := range found[node] {
-			a.Node = node
-			all = append(all, a)
 		}
 	}
 	return all

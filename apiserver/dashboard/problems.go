@@ -35,7 +35,7 @@ type problem struct {
 	App   string // a link
 	Muted bool   // it sends no notifications
 
-	Detail   string   // the whole cause, if State has only a part of it
+	Detail   string   // the cause with the details that State omits, such as a count of restarts
 	Causes   []reason // of the cluster, which has no page
 	Notes    []string
 	NextStep string
@@ -62,8 +62,8 @@ func (p *Page) listProblems(ctx context.Context, namespace string) *problemList 
 			entry.Kind = p.kindAndNamespace(key)
 			entry.Link = linkTo(key)
 			entry.App = appLink(key)
-			if whole := rootcause.Text(r); !strings.Contains(entry.State.Why, whole) {
-				entry.Detail = whole
+			if root := rootcause.Of(r); !strings.Contains(entry.State.Why, root.Text) {
+				entry.Detail = root.Subject + " " + root.Text
 			}
 		}
 		switch {

@@ -94,6 +94,9 @@ func (p *Page) actorsOn(ctx context.Context, node string, req *messages.ListActo
 	ctx, cancel := context.WithTimeout(ctx, 2*nodeTimeout)
 	defer cancel()
 	l, err := messages.NewAgentClient(p.Calls).ListActors(onNode(ctx, node), req)
+	for _, a := range l.GetActors() {
+		a.Node = node
+	}
 	return l.GetActors(), err
 }
 

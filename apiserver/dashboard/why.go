@@ -63,7 +63,7 @@ func stateOf(o api.Object, r *messages.Reason) state {
 		}
 		return phase
 	}
-	s.Why = rootcause.Headline(r)
+	s.Why = rootcause.Whole(r)
 	wordFitsLevel := phase.Word != running || s.Level == levelBusy
 	if phase.Level == levelBusy && s.Word != unknownWord && wordFitsLevel {
 		s.Word = phase.Word

@@ -170,3 +170,16 @@ func TestEveryPageMasksACopyOfASecret(t *testing.T) {
 	// Masking would confirm a guess of a Secret that the user cannot read.
 	shows(t, w.getAs(w.grant("dev", "default", "pods", "pods/log"), "logs?of=pods/default/a").Body.String(), said)
 }
+
+// The cause is longer than the first line of "troupe why", which would end at the semicolon.
+func TestACauseIsShownInFull(t *testing.T) {
+	cause := "cannot mount its volume: " + strings.Repeat("the server refuses the export, ", 4) + "and so on; the last word is the important one"
+	w := newWorld(t)
+	w.put(w.node("n1", corev1.ConditionTrue), waits(w.pod("default", "a", "n1", nil), "ContainerCreating", "", w.ago(time.Hour)))
+	w.why["pods/default/a"] = why.Stuck("Test", "%s", cause)
+	for path, before := range map[string]string{
+		"": "<summary>", "pods": "<small>", "object?of=pods/default/a": `"headline">`, "app?of=pods/default/a": `"headline">`,
+	} {
+		shows(t, w.get(path).Body.String(), before+"pod a "+cause)
+	}
+}

@@ -47,6 +47,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/rights"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -67,6 +68,8 @@ type world struct {
 	mu      sync.Mutex        // of logs and actors, while a browser reads them
 	reasons *reasons.Server
 	page    *dashboard.Page
+
+	down string // a node that lists no actors
 
 	activity *messages.PodActivity // of every pod; nil: the node measures none
 }
@@ -122,6 +125,12 @@ func newWorld(t testing.TB) *world {
 		},
 		Viewer: viewer, Explain: w.reasons.Explain, App: w.reasons.App, PodLog: w.podLog,
 		Hub: w.hub, Node: "n1", Leader: func() string { return "n1" }, Calls: calls, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		Disk: func(_ context.Context, node string) (container.Disk, error) {
+			if w.usage[node] == nil {
+				return container.Disk{}, errors.New("connection refused")
+			}
+			return container.Disk{Size: 80 << 30, Free: 20 << 30}, nil
+		},
 		Usage: func(_ context.Context, nodes []string) (map[string]*pod.Usage, error) {
 			all := map[string]*pod.Usage{}
 			for _, n := range nodes {
@@ -146,11 +155,17 @@ type agents struct {
 }
 
 // ListActors implements [messages.AgentServer].
-func (a agents) ListActors(ctx context.Context, _ *messages.ListActors) (*messages.ActorList, error) {
+func (a agents) ListActors(ctx context.Context, q *messages.ListActors) (*messages.ActorList, error) {
 	m, _ := metadata.FromIncomingContext(ctx)
+	node := strings.Join(m.Get("troupe-node"), "")
+	if node == a.w.down {
+		return nil, errors.New("connection refused")
+	}
 	a.w.mu.Lock()
 	defer a.w.mu.Unlock()
-	return &messages.ActorList{Actors: a.w.actors[strings.Join(m.Get("troupe-node"), "")]}, nil
+	prefix := strings.TrimSuffix(q.Match, "**")
+	omitted := func(a *messages.Actor) bool { return !strings.HasPrefix(a.Path, prefix) }
+	return &messages.ActorList{Actors: slices.DeleteFunc(slices.Clone(a.w.actors[node]), omitted)}, nil
 }
 
 // GetUsagePast implements [messages.UsagesServer].

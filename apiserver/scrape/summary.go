@@ -14,9 +14,14 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// summary serves kubelet's /stats/summary, including its parameter only_cpu_and_memory.
+// summary serves kubelet's /stats/summary, including its parameter only_cpu_and_memory. With Troupe's own parameter
+// only_fs, it measures no container.
 func (c Config) summary(w http.ResponseWriter, r *http.Request) {
-	s, err := c.summarize(r.Context())
+	summarize := c.summarize
+	if r.URL.Query().Get("only_fs") == "true" {
+		summarize = c.summarizeDisk
+	}
+	s, err := summarize(r.Context())
 	if err != nil {
 		http.Error(w, fmt.Sprintf("the node's resource usage is unavailable: %v; try again", err), http.StatusServiceUnavailable)
 		return
@@ -54,7 +59,7 @@ func (c Config) summarize(ctx context.Context) (*v1alpha1.Summary, error) {
 				NodeName: c.Node, StartTime: metav1.NewTime(stats.StartedAt), CPU: cpu(stats, rates.Node.CPU, rates.Node.Window > 0), Memory: memory(stats), Swap: swap(stats), Network: network(stats),
 			}
 			if disk, err := c.Disk(ctx); err == nil {
-				fs := &v1alpha1.FsStats{Time: at, CapacityBytes: nonNegative(disk.Size), AvailableBytes: nonNegative(disk.Free), UsedBytes: nonNegative(disk.Size - disk.Free)}
+				fs := fileSystem(disk, at)
 				summary.Node.Fs, summary.Node.Runtime = fs, &v1alpha1.RuntimeStats{ImageFs: fs}
 			}
 		case stats.Name == "":
@@ -86,6 +91,18 @@ func (c Config) summarize(ctx context.Context) (*v1alpha1.Summary, error) {
 		}
 	}
 	return summary, nil
+}
+
+// summarizeDisk returns a summary that has only the node's file system.
+func (c Config) summarizeDisk(ctx context.Context) (*v1alpha1.Summary, error) {
+	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
+	defer cancel()
+	disk, err := c.Disk(ctx)
+	return &v1alpha1.Summary{Node: v1alpha1.NodeStats{NodeName: c.Node, Fs: fileSystem(disk, metav1.Now())}}, err
+}
+
+func fileSystem(disk container.Disk, at metav1.Time) *v1alpha1.FsStats {
+	return &v1alpha1.FsStats{Time: at, CapacityBytes: nonNegative(disk.Size), AvailableBytes: nonNegative(disk.Free), UsedBytes: nonNegative(disk.Size - disk.Free)}
 }
 
 func nonNegative(n int64) *uint64 {

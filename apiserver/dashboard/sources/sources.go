@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
+	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -38,6 +39,8 @@ type Config struct {
 	Leader func() string
 	// Usage is what nodes and their pods use, as in [apiserver.Config].
 	Usage func(ctx context.Context, nodes []string) (map[string]*pod.Usage, error)
+	// Disk returns the file system of a node's images and containers, if the user of ctx can read the node's stats.
+	Disk func(ctx context.Context, node string) (container.Disk, error)
 	// RouteStats is nil if there is no built-in ingress.
 	RouteStats RouteStats
 	Explain    Explain
