@@ -58,7 +58,11 @@ func restartsByNode(nodes []string, busiest map[string][]*messages.Actor) *table
 	if len(quiet) == 1 {
 		t.Rows = append(t.Rows, []cell{quiet[0], {Text: "0"}, {}})
 	} else if len(quiet) > 1 {
-		t.Rows = append(t.Rows, []cell{{Text: countOf(len(quiet), "node")}, {Text: "0"}, {}})
+		what := "other node"
+		if t.Rows == nil {
+			what = "node"
+		}
+		t.Rows = append(t.Rows, []cell{{Text: countOf(len(quiet), what)}, {Text: "0"}, {}})
 	}
 	return t
 }

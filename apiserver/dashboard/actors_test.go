@@ -85,7 +85,7 @@ func followerWorld(t *testing.T) *world {
 func TestAFollowerShowsTheControlTreeAndEveryNodesRestarts(t *testing.T) {
 	w := followerWorld(t)
 	page := w.get("actors").Body.String()
-	shows(t, text(page), "Restarts on all nodes", "n3 3 node/volumes 3 restarts, failed 3h ago: no disk", "n4 unknown", "2 nodes 0",
+	shows(t, text(page), "Restarts on all nodes", "n3 3 node/volumes 3 restarts, failed 3h ago: no disk", "n4 unknown", "2 other nodes 0",
 		"on the leader, n2", "scheduler", "Node n1", "images")
 	omits(t, page, "node%2Froutes")
 	shows(t, page, "actors?at=control%2Fcontrollers%2Fscheduler&amp;node=n2")
