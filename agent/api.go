@@ -115,6 +115,7 @@ func (a *Agent) API(c apiserver.Config, grpcDeps agentapi.Deps) (*API, error) {
 func (a *Agent) newGRPCServer(api *API, d agentapi.Deps) *agentapi.Server {
 	d.Runtime = importNotifier{d.Runtime, a}
 	d.Trees = a.trees
+	d.Nodes = a.nodeNames
 	d.Pull = a.pull
 	d.Usage = a.Usage
 	d.UsagePast = a.UsagePast
@@ -135,6 +136,13 @@ func (a *Agent) Admit(ctx context.Context, changes []command.Change) (admitted, 
 	case <-ctx.Done():
 		return nil, nil, nil
 	}
+}
+
+func (a *Agent) nodeNames() (names []string) {
+	for _, record := range a.Replica().Snapshot().List("nodes", "") {
+		names = append(names, record.Key.Name)
+	}
+	return names
 }
 
 func (a *Agent) trees() (trees []agentapi.Trees) {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/internal/actorview"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -25,11 +26,14 @@ func (s *Server) ListActors(ctx context.Context, q *messages.ListActors) (*messa
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	outlined := wantsOutline(ctx)
+	requested := requestedOutline(ctx)
+	if requested == actorview.OutlineNodes {
+		return s.outlineNodes(), nil
+	}
 	var found []supervise.Status
 	for _, t := range s.deps.Trees() {
 		for _, a := range t.Actors() {
-			if outlined {
+			if requested != "" {
 				a = outline(a) // before the filter, which would otherwise confirm a guessed name
 			}
 			if matches(a.Path) {

@@ -42,7 +42,8 @@ type Trees interface {
 // Deps holds the dependencies of a Server.
 type Deps struct {
 	Version *messages.Version
-	Trees   func() []Trees // returns the running trees
+	Trees   func() []Trees  // returns the running trees
+	Nodes   func() []string // returns the names of all nodes; it can be nil
 	Runtime container.Runtime
 	Catalog Catalog // nil: all images are local to the node
 	// Pull pulls an image and reports progress to step. Concurrent callers share one pull.

@@ -2,6 +2,7 @@ package agentapi
 
 import (
 	"context"
+	"strings"
 
 	"google.golang.org/grpc/metadata"
 
@@ -10,14 +11,14 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// wantsOutline reports whether a call of ListActors has [actorview.OutlineKey].
-func wantsOutline(ctx context.Context) bool {
-	return len(metadata.ValueFromIncomingContext(ctx, actorview.OutlineKey)) > 0
+// requestedOutline returns the value of [actorview.OutlineKey] in a call, or "".
+func requestedOutline(ctx context.Context) string {
+	return strings.Join(metadata.ValueFromIncomingContext(ctx, actorview.OutlineKey), ",")
 }
 
 // authorizedAs returns the name under which a call of method is authorized.
 func authorizedAs(ctx context.Context, method string) string {
-	if method == messages.Agent_ListActors_FullMethodName && wantsOutline(ctx) {
+	if method == messages.Agent_ListActors_FullMethodName && requestedOutline(ctx) != "" {
 		return method + "/outline"
 	}
 	return method
@@ -27,4 +28,15 @@ func authorizedAs(ctx context.Context, method string) string {
 // actor's kind replaces its path, and no other text remains.
 func outline(a supervise.Status) supervise.Status {
 	return supervise.Status{Path: a.Kind, Kind: a.Kind, State: a.State, Restarts: a.Restarts, LastFailureAt: a.LastFailureAt}
+}
+
+// outlineNodes implements [actorview.OutlineNodes].
+func (s *Server) outlineNodes() *messages.ActorList {
+	l := &messages.ActorList{}
+	if s.deps.Nodes != nil {
+		for _, node := range s.deps.Nodes() {
+			l.Actors = append(l.Actors, &messages.Actor{Node: node})
+		}
+	}
+	return l
 }

@@ -38,6 +38,7 @@ func TestAnOutlineNamesNoObject(t *testing.T) {
 	address := listen(t, Deps{
 		Version: &messages.Version{Node: "n1"},
 		Trees:   func() []Trees { return []Trees{actor} },
+		Nodes:   func() []string { return []string{"n1", "n2"} },
 		Allow: func(_ context.Context, method string) error {
 			if method != "/troupe.v1.Agent/ListActors/outline" {
 				return errors.New("forbidden")
@@ -48,7 +49,7 @@ func TestAnOutlineNamesNoObject(t *testing.T) {
 	conn := must.Get(grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials())))(t)
 	defer conn.Close()
 	agent := messages.NewAgentClient(conn)
-	outlined := metadata.AppendToOutgoingContext(t.Context(), actorview.OutlineKey, "true")
+	outlined := metadata.AppendToOutgoingContext(t.Context(), actorview.OutlineKey, actorview.OutlineActors)
 
 	want := []*messages.Actor{{Node: "n1", Path: "node/pods/*", Kind: "node/pods/*", State: "Failed", Restarts: 5, LastFailureTime: timestamppb.New(failedAt)}}
 	if d := cmp.Diff(want, must.Get(agent.ListActors(outlined, &messages.ListActors{}))(t).Actors, protocmp.Transform()); d != "" {
@@ -56,6 +57,10 @@ func TestAnOutlineNamesNoObject(t *testing.T) {
 	}
 	if guessed := must.Get(agent.ListActors(outlined, &messages.ListActors{Match: name}))(t); len(guessed.Actors) > 0 {
 		t.Errorf("a filter confirms the name: %v", guessed)
+	}
+	nodes := must.Get(agent.ListActors(metadata.AppendToOutgoingContext(t.Context(), actorview.OutlineKey, actorview.OutlineNodes), &messages.ListActors{}))(t)
+	if d := cmp.Diff([]*messages.Actor{{Node: "n1"}, {Node: "n2"}}, nodes.Actors, protocmp.Transform()); d != "" {
+		t.Error(d)
 	}
 	if _, err := agent.ListActors(t.Context(), &messages.ListActors{}); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("the full list: got %v, want a refusal", err)

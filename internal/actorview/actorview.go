@@ -18,9 +18,14 @@ import (
 // ControlTree is the root of the supervision tree that runs only on the leader.
 const ControlTree = "control"
 
-// OutlineKey is the gRPC metadata key that makes ListActors return only each actor's kind, state and restarts. A worker
-// node is authorized to request that outline from other nodes.
+// OutlineKey is the gRPC metadata key that reduces the result of ListActors to what a worker node is authorized to see.
 const OutlineKey = "troupe-outline"
+
+// The values of [OutlineKey].
+const (
+	OutlineActors = "actors" // each actor has only its node, kind, state and restarts
+	OutlineNodes  = "nodes"  // each entry has only the name of a node, because a worker's socket cannot list Nodes
+)
 
 // InControlTree reports whether path is [ControlTree] or one of its descendants.
 func InControlTree(path string) bool {

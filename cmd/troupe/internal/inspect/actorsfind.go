@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"sync/atomic"
 
 	"google.golang.org/grpc/metadata"
 
@@ -25,19 +24,36 @@ const workerAdvice = "run the command on a server, or pass --kubeconfig"
 // otherNodesActors lists the matching actors of all nodes but the one of local, which are the connected node's. outlined
 // reports that the result is an outline.
 func otherNodesActors(ctx context.Context, c *sdk.Client, warn io.Writer, q *messages.ListActors, local []*messages.Actor) (found []*messages.Actor, outlined bool, err error) {
-	var refused atomic.Bool
-	found, err = fromAllNodes(ctx, c, warn, "its actors", func(ctx context.Context, c *sdk.Client, node string) ([]*messages.Actor, error) {
-		if len(local) > 0 && node == local[0].Node {
-			return nil, nil
+	nodes, err := listNodeNames(ctx, c)
+	if errors.Is(err, sdk.ErrForbidden) {
+		if nodes = nodesOfWorker(ctx, c); len(nodes) > 0 {
+			outlined, err = true, nil
 		}
-		actors, err := c.FindActors(ctx, q)
-		if !errors.Is(err, sdk.ErrForbidden) {
-			return actors, err
+	}
+	if err != nil {
+		return nil, false, err
+	}
+	if len(local) > 0 {
+		nodes = slices.DeleteFunc(nodes, func(node string) bool { return node == local[0].Node })
+	}
+	found, err = fromNodes(ctx, c, warn, "its actors", nodes, func(ctx context.Context, c *sdk.Client, _ string) ([]*messages.Actor, error) {
+		if outlined {
+			ctx = metadata.AppendToOutgoingContext(ctx, actorview.OutlineKey, actorview.OutlineActors)
 		}
-		refused.Store(true)
-		return c.FindActors(metadata.AppendToOutgoingContext(ctx, actorview.OutlineKey, "true"), q)
+		return c.FindActors(ctx, q)
 	})
-	return found, refused.Load(), err
+	return found, outlined, err
+}
+
+// nodesOfWorker returns the nodes that the connected worker knows, or nil if it does not report them.
+func nodesOfWorker(ctx context.Context, c *sdk.Client) (nodes []string) {
+	entries, _ := c.Actors(metadata.AppendToOutgoingContext(ctx, actorview.OutlineKey, actorview.OutlineNodes))
+	for _, entry := range entries {
+		if entry.Path == "" { // an older agent lists its actors instead
+			nodes = append(nodes, entry.Node)
+		}
+	}
+	return nodes
 }
 
 // clusterActors lists the matching actors for a summary. It needs only the connected node to respond.

@@ -34,9 +34,9 @@ type fakeCluster struct {
 	messages.UnimplementedAgentServer
 	messages.UnimplementedObjectsServer
 
-	isWorker bool             // the other nodes authorize only an outline
+	isWorker bool             // it cannot list Nodes, and the other nodes authorize only an outline
+	isOld    bool             // the agents have no outline
 	failures map[string]error // by node
-	noNodes  bool             // listing the Nodes fails
 
 	mu        sync.Mutex
 	restarted []string // NODE:PATH
@@ -51,7 +51,11 @@ func targetNode(ctx context.Context) string {
 
 func (f *fakeCluster) ListActors(ctx context.Context, q *messages.ListActors) (*messages.ActorList, error) {
 	node := targetNode(ctx)
-	outlined := len(metadata.ValueFromIncomingContext(ctx, actorview.OutlineKey)) > 0
+	outline := metadata.ValueFromIncomingContext(ctx, actorview.OutlineKey)
+	outlined := len(outline) > 0 && !f.isOld
+	if outlined && outline[0] == actorview.OutlineNodes {
+		return &messages.ActorList{Actors: []*messages.Actor{{Node: "n1"}, {Node: "n2"}, {Node: "n3"}}}, nil
+	}
 	if err := f.failures[node]; err != nil {
 		return nil, err
 	}
@@ -81,8 +85,8 @@ func (f *fakeCluster) RestartActor(ctx context.Context, m *messages.RestartActor
 }
 
 func (f *fakeCluster) ListObjects(_ *messages.ListObjects, stream grpc.ServerStreamingServer[messages.ListPart]) error {
-	if f.noNodes {
-		return errors.New("no replica")
+	if f.isWorker {
+		return status.Error(codes.PermissionDenied, "nodes is forbidden")
 	}
 	nodes := &corev1.NodeList{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "NodeList"}}
 	for _, name := range []string{"n1", "n2", "n3"} {
@@ -168,9 +172,9 @@ func TestTheSummaryCoversTheCluster(t *testing.T) {
 	contains(t, out, "Actors on 2 nodes")
 	contains(t, errOut, "Node n2 did not report", "no node has reported the control tree")
 
-	out, errOut = (&fakeCluster{noNodes: true}).run(t, "actors", "--summary")
+	out, errOut = (&fakeCluster{isWorker: true, isOld: true}).run(t, "actors", "--summary")
 	contains(t, out, "Actors on node n1")
-	contains(t, errOut, "cannot list the other nodes")
+	contains(t, errOut, "cannot list the other nodes: nodes is forbidden")
 
 	out, errOut = (&fakeCluster{}).run(t, "actors", "--summary", "--node", "n3", "-A")
 	contains(t, out, "Actors on node n3")

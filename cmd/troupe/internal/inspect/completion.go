@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
@@ -65,17 +63,9 @@ func completeFormats(cmd *cobra.Command, formats ...string) {
 	cmdutil.CheckErr(cmd.RegisterFlagCompletionFunc("output", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp)))
 }
 
-func nodeNames(ctx context.Context, c *sdk.Client, prefix string) (names []string) {
-	nodes, err := sdk.For[*corev1.Node](c).List(ctx, metav1.ListOptions{ResourceVersion: "0"})
-	if err != nil {
-		return nil
-	}
-	for _, n := range nodes.Items {
-		if strings.HasPrefix(n.Name, prefix) {
-			names = append(names, n.Name)
-		}
-	}
-	return names
+func nodeNames(ctx context.Context, c *sdk.Client, prefix string) []string {
+	names, _ := listNodeNames(ctx, c)
+	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) })
 }
 
 // localActorNames completes the paths of one node's actors.

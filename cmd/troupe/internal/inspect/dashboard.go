@@ -95,11 +95,7 @@ func DashboardHandler(a *connection.Agent, key string) (http.Handler, error) {
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
 		body, _ := io.ReadAll(io.LimitReader(response.Body, 1000)) // a partial body is enough for the error
-		err := fmt.Errorf("cannot load the dashboard from the agent: %s: %s", response.Status, strings.TrimSpace(string(body)))
-		if response.StatusCode == http.StatusForbidden && !a.Remote() {
-			err = fmt.Errorf("%w; on a worker node, pass --kubeconfig", err)
-		}
-		return nil, err
+		return nil, fmt.Errorf("cannot load the dashboard from the agent: %s: %s", response.Status, strings.TrimSpace(string(body)))
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /"+key+"/", http.StripPrefix("/"+key, proxy))
