@@ -102,6 +102,7 @@ func (c *Cluster) RegisterServer(r grpc.ServiceRegistrar, d members.Deps) (*join
 			}
 			return ids
 		},
+		Voters:        c.voterIDs,
 		Former:        c.removedServers.Journal, // looks up the Raft ID of a server whose Node was deleted
 		Unseated:      c.hasLeftRaft,            // asks the other servers whether this one was removed from Raft
 		TokenServers:  c.tokenServers,
@@ -115,6 +116,7 @@ func (c *Cluster) RegisterServer(r grpc.ServiceRegistrar, d members.Deps) (*join
 // RegisterWorker adds a worker node's gRPC services.
 func (c *Cluster) RegisterWorker(r grpc.ServiceRegistrar) {
 	messages.RegisterClusterServer(r, leaveForwarder{c: c})
+	messages.RegisterMembersServer(r, workerMembers{c: c})
 }
 
 // leaveForwarder forwards "troupe leave" from a worker's unix socket to a server, as the node.

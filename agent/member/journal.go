@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/identity"
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
+	"github.com/troupe-sh/troupe/internal/quorum"
 )
 
 // This file opens the node's replica of the cluster state: the journal (the Raft datastore) on a server, or
@@ -31,6 +32,7 @@ func (c *Cluster) OpenJournal(d *datadir.Dir) (_ *raftlog.Journal, _ *seal.Seale
 	options.Decode, options.Join, options.StableTime = c.sealer.Decoder(api.Decode), !c.isFounder(), voteAfter
 	options.Heartbeat = c.settings.Failure.Election.Duration
 	options.Claim = c.identity.State().Own.String()
+	options.Departing = c.isDeparting
 	options.Admit, options.CatchUp = c.admitServer, c.identity.State().CatchUp
 	if c.raft, err = raftlog.Open(options); err != nil {
 		return nil, nil, c.explainJournalError(d, err)
@@ -82,13 +84,13 @@ func (c *Cluster) watchJournal(ctx context.Context) {
 			return
 		}
 		if leader, _ := c.raft.Leader(); leader == "" && c.raft.Rebuilding() {
-			if quorum := c.othersHaveQuorum(ctx); quorum != nil {
-				c.log.Warn("this server waits for the leader to send it the journal: check that the other servers can reach it", "address", c.tlsAddress(), "servers", quorum)
+			if others := c.othersHaveQuorum(ctx); others != nil {
+				c.log.Warn("this server waits for the leader to send it the journal: check that the other servers can reach it", "address", c.tlsAddress(), "servers", others)
 				continue
 			}
 			dirs := c.settings.Dirs()
 			c.log.Warn("this server has lost its journal and waits for a leader, which needs a majority of intact servers; its containers keep running. " +
-				"If there is no such majority, stop the agent of the server with the newest data and run 'troupe recover' there. " +
+				"If there is no such majority, stop the agent of the server with the newest data and run 'troupe recover' there, " + quorum.RecoveryRisk + ". " +
 				"If no server has data, stop this agent and run: " + dirs.Command("snapshot", "restore", "SNAPSHOT-FILE", "--force-new-cluster"))
 		}
 	}
@@ -106,7 +108,10 @@ func (c *Cluster) knownServers() (known []raftlog.KnownServer) {
 
 func (c *Cluster) journalServers() (all []members.JournalServer) {
 	for _, s := range c.raft.Servers() {
-		all = append(all, members.JournalServer{ID: s.ID, Voter: s.Voter, Leader: s.Leader, LastContact: s.LastContact, Lag: s.Lag, CatchUpProgress: s.CatchUpProgress})
+		all = append(all, members.JournalServer{
+			ID: s.ID, Node: c.removedServers.NodeOf(s.ID), Voter: s.Voter, Leader: s.Leader,
+			LastContact: s.LastContact, Lag: s.Lag, CatchUpProgress: s.CatchUpProgress,
+		})
 	}
 	return all
 }

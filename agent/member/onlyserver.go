@@ -13,14 +13,14 @@ import (
 // Deleting a Node removes its node from the cluster. The only server cannot be removed, because it holds the cluster's
 // state. Like a single node, it keeps its pods and creates its Node again.
 
-// isOnlyServer reports whether this node is the only member of Raft. It must also lead: while a cluster's first server
-// rebuilds its journal, the first entries name it as the only member too.
+// isOnlyServer reports whether this node is the only voter. It must also lead: while a cluster's first server
+// rebuilds its journal, the first entries name it as the only voter too.
 func (c *Cluster) isOnlyServer() bool {
 	if c.raft == nil {
 		return false
 	}
-	servers := c.raft.Servers()
-	return len(servers) == 1 && servers[0].ID == c.raft.ID() && servers[0].Leader
+	leader, _ := c.raft.Leader()
+	return leader == c.raft.ID() && slices.Equal(c.voterIDs(), []string{leader})
 }
 
 // Feed returns this node's desired state. It lists no pods while the node's Node is missing, except on the only server.

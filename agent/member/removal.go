@@ -124,10 +124,11 @@ func (c *Cluster) ownNode() *corev1.Node {
 // reportRemoval logs the removal with the next steps, and saves the text for "troupe up".
 func (c *Cluster) reportRemoval() {
 	o := c.settings
-	text := fmt.Sprintf(`this host is no longer a member of cluster %s: node %s has left or was deleted. Run "troupe down --purge" here. Then join again with "troupe up" and --join TOKEN ("troupe token create" on a server prints one), or start a single-node cluster with "troupe up", without --cluster and --consul`, c.store.Cluster().Name, o.Name)
+	rejoin := `To join again and keep this node's volumes, run "troupe down --purge --keep-volumes" here, and then "troupe up" with --join TOKEN ("troupe token create" on a server prints one)`
 	if !c.IsServer() {
-		text += `. To return with this node's volumes and images, omit --purge and use a token from "troupe token create --role node"`
+		rejoin = `To join again and keep this node's volumes and images, run "troupe down" here, and then "troupe up" with --join TOKEN ("troupe token create --role node" on a server prints one)`
 	}
+	text := fmt.Sprintf(`this host is no longer a member of cluster %s: node %s has left or was deleted. %s. To delete this host's data instead, run "troupe down --purge"; "troupe up" without --cluster and --consul then starts a single-node cluster`, c.store.Cluster().Name, o.Name, rejoin)
 	if c.rejoinRefusal != nil {
 		text += ". Joining with the given token failed: " + c.rejoinRefusal.Error()
 	}

@@ -27,6 +27,7 @@ import (
 // JournalServer is a Raft member, as seen by this server.
 type JournalServer struct {
 	ID          string
+	Node        string // the name of the Node that it has or had; empty if unknown
 	Voter       bool
 	Leader      bool
 	LastContact time.Duration // negative: never
@@ -106,14 +107,15 @@ func (s *Server) list() (*messages.MemberList, error) {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
 	for _, n := range nodes {
-		readinessKnown := hasLeader || slices.Contains(responding, n.Annotations[api.JournalAnnotation])
+		responds := slices.Contains(responding, n.Annotations[api.JournalAnnotation])
 		member := &messages.Member{
-			Node: n.Name, Roles: []string{"node"}, Address: api.AddressOf(n), State: nodeStatus(n, readinessKnown), Version: n.Status.NodeInfo.KubeletVersion,
+			Node: n.Name, Roles: []string{"node"}, Address: api.AddressOf(n), State: nodeStatus(n, hasLeader, responds), Version: n.Status.NodeInfo.KubeletVersion,
 		}
 		if witness.Is(n) {
 			member.Roles = []string{"witness"}
 		}
 		if server, ok := servers[n.Annotations[api.JournalAnnotation]]; ok {
+			delete(servers, server.ID)
 			member.Roles = append([]string{"server"}, member.Roles...)
 			member.CatchingUp = server.CatchUpProgress
 			member.Journal = "follower"
@@ -132,7 +134,26 @@ func (s *Server) list() (*messages.MemberList, error) {
 		}
 		result.Members = append(result.Members, member)
 	}
+	addVotersWithoutNode(result, servers, responding)
 	return result, nil
+}
+
+// addVotersWithoutNode lists the servers whose Node is deleted, for as long as they count towards the quorum.
+func addVotersWithoutNode(list *messages.MemberList, servers map[string]JournalServer, responding []string) {
+	for _, server := range servers {
+		if !server.Voter || server.Node == "" {
+			continue
+		}
+		member := &messages.Member{Node: server.Node, Roles: []string{"server"}, State: "Unknown", Journal: "voter"}
+		if slices.Contains(responding, server.ID) {
+			member.State = "NotReady"
+		}
+		if server.Leader {
+			list.Leader = server.Node
+		}
+		list.Members = append(list.Members, member)
+	}
+	slices.SortStableFunc(list.Members, func(a, b *messages.Member) int { return strings.Compare(a.Node, b.Node) })
 }
 
 // SaveSnapshot implements [messages.MembersServer].
@@ -205,16 +226,15 @@ func (p *snapshotReader) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// nodeStatus returns a node's status as kubectl prints it. Its Ready condition counts only if known is set.
-func nodeStatus(n *corev1.Node, known bool) string {
+// nodeStatus returns a node's status as kubectl prints it. Without a leader the Ready condition is outdated, so a
+// node is Unknown unless it is a server that responds.
+func nodeStatus(n *corev1.Node, hasLeader, responds bool) string {
 	words := []string{"Unknown"}
-	if known {
-		switch nodecondition.Ready(n).Status {
-		case corev1.ConditionTrue:
-			words[0] = "Ready"
-		case corev1.ConditionFalse:
-			words[0] = "NotReady"
-		}
+	switch ready := nodecondition.Ready(n).Status; {
+	case ready == corev1.ConditionTrue && (hasLeader || responds):
+		words[0] = "Ready"
+	case ready == corev1.ConditionFalse && hasLeader, responds:
+		words[0] = "NotReady"
 	}
 	if n.Spec.Unschedulable {
 		words = append(words, "SchedulingDisabled")

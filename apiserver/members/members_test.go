@@ -130,6 +130,25 @@ func TestWithoutALeaderOnlyRespondingServersAreReady(t *testing.T) {
 	}
 }
 
+// The server a was unreachable when the quorum was lost, and has returned. The Nodes of b and d are deleted.
+func TestEveryVoterIsListedAsMissingOrNot(t *testing.T) {
+	h := hub(t, node("a", "1", corev1.ConditionUnknown, false), node("c", "3", corev1.ConditionTrue, false))
+	servers := []JournalServer{{ID: "1", Voter: true}, {ID: "2", Node: "b", Voter: true}, {ID: "3", Node: "c", Voter: true}, {ID: "4", Node: "d"}}
+	l, err := New(Deps{
+		Cluster: "main", Hub: h, Epoch: h.Snapshot().Epoch, Leads: func() bool { return false },
+		Leader:     func() (messages.MembersClient, error) { return nil, errors.New("none") },
+		Servers:    func() []JournalServer { return servers },
+		Responding: func() []string { return []string{"1"} },
+	}).ListMembers(t.Context(), &messages.ListMembers{})
+	var got []string
+	for _, m := range l.GetMembers() {
+		got = append(got, m.Node+" "+m.Journal+" "+m.State)
+	}
+	if want := "a voter NotReady, b voter Unknown, c voter Unknown"; err != nil || strings.Join(got, ", ") != want {
+		t.Errorf("got %q, %v; want %s", got, err, want)
+	}
+}
+
 // A witness is a server that runs no workloads, so it lacks the role "node".
 func TestAWitnessIsListedWithItsRole(t *testing.T) {
 	n := node("w", "1", corev1.ConditionTrue, false)

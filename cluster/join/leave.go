@@ -116,20 +116,17 @@ func (l *nodeRemoval) checkCanLeave(force bool) error {
 	if n == nil {
 		return status.Errorf(codes.NotFound, "node %q not found: \"troupe members\" lists the nodes", l.node.Name)
 	}
-	if servers := l.server.config.Servers(); slices.Contains(servers, n.Annotations[api.JournalAnnotation]) {
-		if len(servers) == 1 {
-			return status.Errorf(codes.FailedPrecondition, "node %q is the only server: add another first (\"troupe token create --role server\"), or delete the cluster with \"troupe down --purge\" on each node", n.Name)
+	if id := n.Annotations[api.JournalAnnotation]; slices.Contains(l.server.config.Servers(), id) {
+		if err := l.checkHasSuccessor(n, id); err != nil {
+			return err
 		}
-		if !witness.Is(n) && l.onlyWitnessesRemain(servers) {
-			return status.Errorf(codes.FailedPrecondition, "node %q is the only server that is not a witness: add another first (\"troupe token create --role server\"), or delete the cluster with \"troupe down --purge\" on each node", n.Name)
-		}
-		l.raftID = n.Annotations[api.JournalAnnotation]
+		l.raftID = id
 	}
 	if !nodecondition.IsReachable(n) {
-		return status.Errorf(codes.FailedPrecondition, "node %q is unreachable, so its pods cannot terminate gracefully: start its agent, or remove it without draining with \"troupe delete node %s\"", n.Name, n.Name)
+		return status.Errorf(codes.FailedPrecondition, "node %q is unreachable, so its pods cannot terminate gracefully: start its agent or, if it is permanently off, remove it without draining with \"troupe delete node %s\"", n.Name, n.Name)
 	}
 	if reason := liveness.FaultOf(n).Reason; reason != "" {
-		return status.Errorf(codes.FailedPrecondition, "node %q is not ready (%s), so it cannot be drained: repair it, or remove it without draining with \"troupe delete node %s\"", n.Name, reason, n.Name)
+		return status.Errorf(codes.FailedPrecondition, "node %q is not ready (%s), so it cannot be drained: repair it or, if you can do without its pods and volumes, remove it without draining with \"troupe delete node %s\"", n.Name, reason, n.Name)
 	}
 	if force {
 		return nil
@@ -148,6 +145,23 @@ func (l *nodeRemoval) checkCanLeave(force bool) error {
 		return status.Errorf(codes.FailedPrecondition, "node %q has pods that no controller would replace: %s; delete them, or use --force to lose them", n.Name, strings.Join(unmanagedPods, ", "))
 	}
 	return l.checkNoVolumes()
+}
+
+// checkHasSuccessor returns an error if no other voter could replace the server n, whose Raft ID is id.
+func (l *nodeRemoval) checkHasSuccessor(n *corev1.Node, id string) error {
+	const next = `add another first ("troupe token create --role server"), or delete the cluster with "troupe down --purge" on each node`
+	listVoters := l.server.config.Voters
+	if listVoters == nil {
+		listVoters = l.server.config.Servers
+	}
+	switch voters := listVoters(); {
+	case !slices.Contains(voters, id):
+	case len(voters) == 1:
+		return status.Errorf(codes.FailedPrecondition, "node %q is the only server with a vote: %s", n.Name, next)
+	case !witness.Is(n) && l.onlyWitnessesRemain(voters):
+		return status.Errorf(codes.FailedPrecondition, "node %q is the only server that is not a witness: %s", n.Name, next)
+	}
+	return nil
 }
 
 // onlyWitnessesRemain reports whether all servers but the leaving one are witnesses,

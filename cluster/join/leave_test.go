@@ -174,6 +174,22 @@ func TestDaemonSetPodsDoNotBlockLeave(t *testing.T) {
 	}
 }
 
+// The other Raft member has given up its vote, as a purged server has.
+func TestTheOnlyVoterCannotLeave(t *testing.T) {
+	w := newWorld(t)
+	server := w.joinOptions(t, "s2", w.token(t, "server"))
+	if err := Join(t.Context(), server); err != nil {
+		t.Fatal(err)
+	}
+	w.setReady(t, "s2", corev1.ConditionTrue)
+	w.srv.config.Servers = func() []string { return []string{"other", server.Store.Machine()} }
+	w.srv.config.Voters = func() []string { return []string{server.Store.Machine()} }
+	_, err := w.leave(t, server.Store.ToServer("h2"), &messages.Leave{Node: "s2"}, func(*messages.Leaving) {})
+	if status.Code(err) != codes.FailedPrecondition || w.node(t, "s2").Spec.Unschedulable {
+		t.Errorf("got %v, want FailedPrecondition and an unchanged Node", err)
+	}
+}
+
 func TestLeaveIsRefused(t *testing.T) {
 	w := newWorld(t)
 	server := w.joinOptions(t, "s2", w.token(t, "server"))

@@ -51,6 +51,8 @@ type Config struct {
 	Verify func(context.Context) error
 	// Servers returns the IDs in the Raft configuration.
 	Servers func() []string
+	// Voters returns the IDs of those Servers that vote; nil: all do.
+	Voters func() []string
 	// Former returns the Raft ID of a server whose Node was deleted, or "" for any other machine ID.
 	Former func(machine string) string
 	// Unseated asks the other servers whether this server has been removed from Raft.

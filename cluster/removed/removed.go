@@ -82,7 +82,7 @@ func (s *Servers) Refuse(who pki.Identity) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if was, ok := s.list.Removed[who.Machine]; ok {
-		return fmt.Errorf("%w: node %q was deleted and is no longer a server: to add it again, run \"troupe down --purge\" on it and join with a new token", rights.ErrRemoved, was.Node)
+		return fmt.Errorf("%w: node %q was deleted and is no longer a server: to add it again, run \"troupe down --purge --keep-volumes\" on it and join with a new token", rights.ErrRemoved, was.Node)
 	}
 	return nil
 }
@@ -102,17 +102,20 @@ func (s *Servers) Sequence() uint64 {
 }
 
 // HadJournal reports whether a current or removed server has that ID in the journal.
-func (s *Servers) HadJournal(id string) bool {
+func (s *Servers) HadJournal(id string) bool { return s.NodeOf(id) != "" }
+
+// NodeOf returns the node name of the current or removed server with that ID in the journal, or "".
+func (s *Servers) NodeOf(id string) string {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for _, servers := range []map[string]Server{s.list.Servers, s.list.Removed} {
 		for _, server := range servers {
 			if server.Journal == id {
-				return true
+				return server.Node
 			}
 		}
 	}
-	return false
+	return ""
 }
 
 // Journal returns the Raft ID of a removed server, or "".

@@ -22,6 +22,7 @@ type autopilotDelegate struct {
 	mu                sync.Mutex
 	deadSince         map[raft.ServerID]time.Time // when Options.Known first reported the server dead
 	updatingAddresses bool
+	demotingDeparting bool
 }
 
 const minVoters = 3 // autopilot removes no voter below this count
@@ -126,14 +127,18 @@ func (p *autopilotDelegate) FilterFailedServerRemovals(_ *autopilot.Config, _ *a
 }
 
 // CalculatePromotionsAndDemotions implements [autopilot.Promoter]: a stable server is
-// promoted only when it has caught up.
+// promoted only when it has caught up, and never while it is departing.
 func (p *autopilotDelegate) CalculatePromotionsAndDemotions(c *autopilot.Config, s *autopilot.State) autopilot.RaftChanges {
 	changes := p.StablePromoter.CalculatePromotionsAndDemotions(c, s)
 	changes.Promotions = slices.DeleteFunc(changes.Promotions, func(id raft.ServerID) bool {
 		if p.journal.isVoter(id) { // s is older than the promotion, whose connections must stay open
 			return true
 		}
-		return p.journal.network.preparePromotion(id, p.journal.resolveAddress(id, s.Servers[id].Server.Address)) != nil
+		if p.journal.isDeparting(id) {
+			return true
+		}
+		err := p.journal.network.preparePromotion(id, p.journal.resolveAddress(id, s.Servers[id].Server.Address))
+		return err != nil || p.journal.isDeparting(id) // the preparation can take seconds
 	})
 	return changes
 }
@@ -171,18 +176,24 @@ func (p *autopilotDelegate) RemoveFailedServer(s *autopilot.Server) {
 }
 
 // NotifyState implements [autopilot.ApplicationIntegration].
-// It serves as a periodic trigger to record the servers' changed addresses, one update at a time.
+// It serves as a periodic trigger to record the servers' changed addresses, and to demote departing servers.
 func (p *autopilotDelegate) NotifyState(*autopilot.State) {
+	p.spawnUnlessRunning(&p.updatingAddresses, p.journal.updateAddresses)
+	p.spawnUnlessRunning(&p.demotingDeparting, p.journal.demoteDeparting)
+}
+
+// spawnUnlessRunning runs task in the background, once at a time. p.mu guards running.
+func (p *autopilotDelegate) spawnUnlessRunning(running *bool, task func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.updatingAddresses {
+	if *running {
 		return
 	}
 	// spawn reports whether it has started the goroutine.
-	p.updatingAddresses = p.journal.spawn(func() {
-		p.journal.updateAddresses()
+	*running = p.journal.spawn(func() {
+		task()
 		p.mu.Lock()
-		p.updatingAddresses = false
+		*running = false
 		p.mu.Unlock()
 	})
 }

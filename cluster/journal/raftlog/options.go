@@ -52,6 +52,9 @@ type Options struct {
 	// Servers that it omits are not considered dead. If it is nil, no server is removed automatically, and
 	// addresses come only from AddServer.
 	Known func() []KnownServer
+	// Departing, if set, reports whether a server is about to stop for good. The leader demotes such a server, and does
+	// not promote it again. It is called often and must not block.
+	Departing func(id string) bool
 	// Heartbeat is how long followers wait for the leader before they start an election, and how long a
 	// leader waits for a quorum before it steps down. The default is 500 ms. Hosts that stall need more.
 	// It must be the same on all servers.

@@ -129,7 +129,7 @@ func (j *Journal) addServer(ctx context.Context, id raft.ServerID, address raft.
 	case member.Address == address:
 		return nil
 	case j.network.ping(string(id), string(member.Address)) == nil:
-		return fmt.Errorf("server %s is already running at %s: two servers have the same ID, perhaps because a data directory was copied; stop the other server, or remove its journal directory and join it as a new server", id, member.Address)
+		return fmt.Errorf("server %s is already running at %s: two servers have the same ID, perhaps because a data directory was copied; stop the copy, and join it as a new server after \"troupe down --purge --keep-volumes\"", id, member.Address)
 	}
 	if err := j.network.ping(string(id), string(address)); err != nil {
 		return fmt.Errorf("cannot connect to it: %w", err)
