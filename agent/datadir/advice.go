@@ -60,8 +60,12 @@ func (d *Dir) rejoin() advice.Option {
 	case d.isServer():
 		role = pki.RoleServer
 	}
+	purpose := `join the cluster again, which restarts this node's pods and keeps its volumes (then add --join TOKEN to "troupe up")`
+	if role.IsServer() && len(d.Servers.Current()) == 2 {
+		purpose += `; the other server has no quorum without this one, so first stop its agent, run "troupe recover" there and start it again`
+	}
 	return advice.Option{
-		Purpose: `join the cluster again, which restarts this node's pods and keeps its volumes (then add --join TOKEN to "troupe up")`,
+		Purpose: purpose,
 		Commands: []string{
 			d.purgeCommand(),
 			"troupe delete node " + cmp.Or(d.nodeName(), "NODE") + onAnotherServer,

@@ -104,7 +104,7 @@ func (s *Store) loadKey() error {
 		return err
 	}
 	if exists(s.path(certificateFile)) {
-		return fmt.Errorf("it is missing, and %s cannot be used without it: restore the key, or run \"troupe down --purge\" and join the cluster again", certificateFile)
+		return fmt.Errorf("it is missing, and %s cannot be used without it: restore the key, or run \"troupe down --purge --keep-volumes\" and join the cluster again", certificateFile)
 	}
 	return s.createKey()
 }
@@ -283,7 +283,7 @@ func (s *Store) Belongs(ca [sha256.Size]byte) error {
 	if h == nil || h.state.knows(ID(ca)) {
 		return nil
 	}
-	return fmt.Errorf("%s belongs to cluster %q (%s), but the token is for another cluster: to start over, run \"troupe down --purge\"", s.dir, h.cluster.Name, h.trust.cluster)
+	return fmt.Errorf("%s belongs to cluster %q (%s), but the token is for another cluster: omit --join to stay in the present cluster, or move this node with \"troupe leave\" and \"troupe down --purge\", which deletes its data", s.dir, h.cluster.Name, h.trust.cluster)
 }
 
 // Join stores a server's response to [Store.Request], which makes this node a member. A

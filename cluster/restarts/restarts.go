@@ -110,7 +110,7 @@ func (e BusyError) Error() string {
 type QuorumError struct{ Down string }
 
 func (e QuorumError) Error() string {
-	return fmt.Sprintf("server %s is down, so restarting another would cost the quorum: start it, or delete its Node", e.Down)
+	return fmt.Sprintf("server %s is down, so restarting another would cost the quorum: start it, or delete its Node if it is permanently lost", e.Down)
 }
 
 // Conflict returns a [BusyError] if an operation other than op is in progress. An unfinished change of the

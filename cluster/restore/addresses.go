@@ -45,7 +45,7 @@ func (h Here) checkAddresses(saved *journal.State) error {
 				continue // "None", in a headless Service
 			}
 			if !h.Services.Contains(addr) && !h.Network.Services6.Contains(addr) {
-				return fmt.Errorf("service %s/%s in the snapshot has the IP %s, which is outside this cluster's service CIDR %s: run \"troupe down --purge\" and start again with the --service-cidr that the snapshot was saved with",
+				return fmt.Errorf("service %s/%s in the snapshot has the IP %s, which is outside this cluster's service CIDR %s: restore it on a new cluster that has the --service-cidr that the snapshot was saved with; only if this cluster has nothing to keep, delete it with \"troupe down --purge\" and start it again with that flag",
 					service.Namespace, service.Name, ip, h.Services)
 			}
 		}

@@ -54,4 +54,6 @@ func (a Asker) request(ctx context.Context, m any) (any, error) {
 	return a.System.Root.RequestFuture(a.To(), m, wait).Result()
 }
 
-func noLeader() error { return apierrors.NewServiceUnavailable("the cluster has no leader; try again") }
+func noLeader() error {
+	return apierrors.NewServiceUnavailable(`the cluster has no leader; try again, or run "troupe members" to see which servers are missing`)
+}

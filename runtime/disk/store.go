@@ -155,7 +155,7 @@ func (s *Store) Make(r Record) (Record, error) {
 	d = &disk{dir: filepath.Join(s.dir, r.ID)}
 	d.record.Store(&r)
 	if _, err := os.Lstat(d.path(recordFile)); !errors.Is(err, fs.ErrNotExist) {
-		return r, fmt.Errorf("%s exists but is unreadable: repair it, or remove its directory", d.path(recordFile))
+		return r, fmt.Errorf("%s exists but is unreadable: repair it, or move its directory, which may hold data, out of the volumes directory", d.path(recordFile))
 	}
 	if err := errors.Join(erase(d.dir), s.checkFits(d, r.Size), s.checkThinSpace(d)); err != nil {
 		return r, err

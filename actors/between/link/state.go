@@ -146,7 +146,9 @@ func (r *request) unreadable(err error) error {
 	return apierrors.NewInternalError(err)
 }
 
-func noLeader() error { return apierrors.NewServiceUnavailable("the cluster has no leader; try again") }
+func noLeader() error {
+	return apierrors.NewServiceUnavailable(`the cluster has no leader; try again, or run "troupe members" to see which servers are missing`)
+}
 
 func isOlderEpoch(a, b journal.Epoch) bool {
 	return a.Incarnation < b.Incarnation || a.Incarnation == b.Incarnation && a.Term < b.Term

@@ -35,9 +35,9 @@ func explainAgentRestart(status restarts.Status, op restarts.Operation, node str
 	case op == restarts.Upgrade:
 		return why.Waiting(catalog.AgentRestartPending, "is on trial: the node keeps the release or rolls it back by itself")
 	case status.Down(node):
-		return why.Warn(why.Stuck(catalog.AgentRestartBlocked, "cannot continue without this node: start it, or delete its Node"))
+		return why.Warn(why.Stuck(catalog.AgentRestartBlocked, "cannot continue without this node: start it, or delete its Node if it is permanently lost"))
 	case needsQuorum:
-		return why.Warn(why.Stuck(catalog.AgentRestartBlocked, "would cost the quorum while server %s is down: start that server, or delete its Node", view.NodeKey(quorum.Down)))
+		return why.Warn(why.Stuck(catalog.AgentRestartBlocked, "would cost the quorum while server %s is down: start that server, or delete its Node if it is permanently lost", view.NodeKey(quorum.Down)))
 	case busy:
 		return why.Waiting(catalog.AgentRestartPending, "waits until %s has finished on node %s", string(other.Operation), view.NodeKey(other.Node))
 	}

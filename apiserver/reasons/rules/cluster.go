@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
 	"github.com/troupe-sh/troupe/apiserver/reasons/rule"
 	"github.com/troupe-sh/troupe/apiserver/reasons/view"
+	"github.com/troupe-sh/troupe/internal/quorum"
 )
 
 const (
@@ -28,7 +29,7 @@ func controlPlane(v view.View) (found []rule.Finding) {
 		}
 	} else if v.Purpose == view.Single { // a list reports a missing leader as its error
 		return rule.Causes(rule.Measured, why.Of("the control plane", why.Stuck(catalog.NoLeader,
-			`has no leader, so all writes fail, and electing one requires a quorum of servers: start or reconnect those that "troupe members" shows as down`)))
+			`has no leader, so all writes fail, and electing one requires a quorum of servers: start or reconnect those that "troupe members" shows as down; only if they are permanently lost, use "troupe recover", `+quorum.RecoveryRisk)))
 	}
 	return found
 }

@@ -144,7 +144,7 @@ func Import(path string, text []byte) error {
 		return err
 	}
 	if !bytes.Equal(existing, text) {
-		return fmt.Errorf("the encryption keys in %s differ from the cluster's, so this node has data of its own: reset it with \"troupe down --purge\"", path)
+		return fmt.Errorf("the encryption keys in %s differ from the cluster's, so this node has had data of its own, whose snapshots need them: move the file out of the data directory, and join again", path)
 	}
 	return nil
 }
