@@ -49,16 +49,27 @@ func (a *Agent) removeData() error {
 	if a.KeepVolumes && len(a.Volumes()) > 0 {
 		keep = append(keep, disk.Dir(a.Dirs.Data))
 	}
-	if len(keep) == 0 {
-		return removeMounted(a.Dirs.Data)
-	}
 	entries, err := os.ReadDir(a.Dirs.Data)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	// A repeated purge recognizes the directory by these files, so they are removed only after all others.
+	last := []string{filepath.Join(a.Dirs.Data, "agent.json"), a.Dirs.Lockfile()}
 	for _, e := range entries {
-		if path := filepath.Join(a.Dirs.Data, e.Name()); !slices.Contains(keep, path) {
+		if path := filepath.Join(a.Dirs.Data, e.Name()); !slices.Contains(keep, path) && !slices.Contains(last, path) {
 			err = errors.Join(err, removeMounted(path))
 		}
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	for _, path := range last {
+		err = errors.Join(err, removeMounted(path))
+	}
+	if err != nil || len(keep) > 0 {
+		return err
+	}
+	return removeMounted(a.Dirs.Data)
 }
 
 // removeVolumes deletes the volumes while their directory, which can be a separate disk, is still

@@ -45,6 +45,11 @@ func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 			If the node holds data of PersistentVolumeClaims (PVCs), the command lists them and changes
 			nothing until you add --delete-volumes or --keep-volumes.
 
+			Before a purge, a running server gives up its vote, so that the other servers keep their
+			quorum. If it cannot within ten seconds, the command prints what the purge means for them,
+			and continues. The node is not drained, and its Node object remains: to remove a node from
+			its cluster, use "troupe leave --purge".
+
 			With --host-shutdown, the agent first removes the pods from their Services and terminates them
 			in order of priority. Run this before the host shuts down, unless the agent is a systemd
 			service, which does it by itself.
@@ -54,14 +59,21 @@ func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			d, err := newTakedown(f, explicitSocket(cmd, a), streams)
-			if err == nil && purge {
-				err = d.applyVolumeFlags(volumes)
-			}
-			if err == nil && hostShutdown {
-				d.exitedGracefully, err = d.agent.ShutDown(cmd.Context())
+			if err == nil {
+				err = d.applyVolumeFlags(volumes, purge)
 			}
 			if err != nil {
 				return err
+			}
+			if purge {
+				d.prepareForPurge(cmd.Context())
+			} else {
+				d.warnOfStop(cmd.Context())
+			}
+			if hostShutdown {
+				if err := d.shutDown(cmd.Context()); err != nil {
+					return err
+				}
 			}
 			return d.run(cmd.Context(), purge, grace)
 		},
@@ -76,7 +88,7 @@ func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 
 // takedown stops this host's agent and its pods, and prints the progress.
 type takedown struct {
-	out         io.Writer
+	out, errOut io.Writer
 	agent       *teardown.Agent
 	socket      string
 	leftCluster bool // the node has left its cluster
@@ -97,7 +109,7 @@ func newTakedown(f *AgentFlags, socket string, streams genericiooptions.IOStream
 		return nil, err
 	}
 	a.Warnings = streams.ErrOut
-	return &takedown{out: streams.Out, agent: a, socket: f.config.Socket}, nil
+	return &takedown{out: streams.Out, errOut: streams.ErrOut, agent: a, socket: f.config.Socket}, nil
 }
 
 // volumeFlags specify what --purge does with the data of PVCs.
@@ -110,7 +122,13 @@ func (f *volumeFlags) add(cmd *cobra.Command) {
 }
 
 // applyVolumeFlags fails, listing the PVCs, if a purge would delete volumes and neither flag is set.
-func (d *takedown) applyVolumeFlags(f volumeFlags) error {
+func (d *takedown) applyVolumeFlags(f volumeFlags, purge bool) error {
+	if !purge {
+		if f.keep || f.delete {
+			fmt.Fprintln(d.errOut, "Warning: --delete-volumes and --keep-volumes have no effect without --purge: all volumes are kept.")
+		}
+		return nil
+	}
 	d.agent.KeepVolumes = f.keep
 	if f.keep || f.delete {
 		return nil
@@ -133,6 +151,24 @@ func (d *takedown) keptVolumesSuffix() string {
 	return ""
 }
 
+// shutDown has the agent terminate its pods and exit, as before the host shuts down.
+func (d *takedown) shutDown(ctx context.Context) (err error) {
+	defer reportIfSlow(d.errOut, "the agent to terminate its pods in order of priority")()
+	d.exitedGracefully, err = d.agent.ShutDown(ctx)
+	return err
+}
+
+// stopAgent stops the service or the agent's process, and reports whether either was running.
+func (d *takedown) stopAgent(ctx context.Context) (ran bool, err error) {
+	defer reportIfSlow(d.errOut, "the agent to exit")()
+	serviceWasRunning, err := stopService(ctx, d.agent.Dirs)
+	if err != nil {
+		return false, err
+	}
+	processWasRunning, err := d.agent.End(ctx)
+	return serviceWasRunning || processWasRunning, err
+}
+
 // run stops the agent, and then stops its containers or purges the node.
 func (d *takedown) run(ctx context.Context, purge bool, grace time.Duration) error {
 	unlock := d.agent.AwaitOtherStop()
@@ -144,15 +180,11 @@ func (d *takedown) run(ctx context.Context, purge bool, grace time.Duration) err
 		return err
 	}
 	d.exitedGracefully = d.exitedGracefully || stoppedInOrder
-	serviceWasRunning, err := stopService(ctx, d.agent.Dirs)
+	wasRunning, err := d.stopAgent(ctx)
 	if err != nil {
 		return err
 	}
-	processWasRunning, err := d.agent.End(ctx) // stops the agent process
-	if err != nil {
-		return err
-	}
-	if processWasRunning || serviceWasRunning || d.exitedGracefully {
+	if wasRunning || d.exitedGracefully {
 		fmt.Fprintln(d.out, "agent stopped")
 	}
 	switch {
@@ -178,7 +210,10 @@ func (d *takedown) cleanUpUnstarted(purge bool) error {
 }
 
 func (d *takedown) purge(ctx context.Context, grace time.Duration) error {
-	if err := d.agent.Purge(ctx, grace); err != nil {
+	done := reportIfSlow(d.errOut, fmt.Sprintf("the containers to exit (at most %s, see --grace), and for their images and files to be deleted", grace))
+	err := d.agent.Purge(ctx, grace)
+	done()
+	if err != nil {
 		return fmt.Errorf("purge: %w", err)
 	}
 	if err := d.agent.Dirs.Forget(d.socket); err != nil { // deletes the socket and its owner file
@@ -196,7 +231,9 @@ func (d *takedown) purge(ctx context.Context, grace time.Duration) error {
 }
 
 func (d *takedown) stop(ctx context.Context, grace time.Duration) error {
+	done := reportIfSlow(d.errOut, fmt.Sprintf("the containers to exit (at most %s, see --grace)", grace))
 	n, err := d.agent.Stop(ctx, grace)
+	done()
 	if err != nil {
 		return err
 	}

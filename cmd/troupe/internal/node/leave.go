@@ -51,6 +51,11 @@ func NewLeave(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Co
 				if purge {
 					return fmt.Errorf("--purge applies only to the local node: run \"troupe down --purge\" on %s afterwards", args[0])
 				}
+				for _, flag := range []string{"config", "data-dir", "run-dir", "delete-volumes", "keep-volumes"} {
+					if cmd.Flags().Changed(flag) {
+						fmt.Fprintf(streams.ErrOut, "Warning: --%s has no effect with a node name.\n", flag)
+					}
+				}
 				return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
 					if err := leave(ctx, c, args[0], force, streams); err != nil {
 						return err

@@ -32,8 +32,8 @@ func (l *localLeave) run(cmd *cobra.Command, a *connection.Agent, streams generi
 		return err
 	}
 	d, err := newTakedown(l.agentFlags, explicitSocket(cmd, a), streams)
-	if err == nil && o.purge {
-		err = d.applyVolumeFlags(l.volumes)
+	if err == nil {
+		err = d.applyVolumeFlags(l.volumes, o.purge)
 	}
 	if err != nil {
 		return err

@@ -6,8 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
@@ -15,6 +18,7 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/safetext"
 )
 
@@ -45,9 +49,13 @@ func NewRecover(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 				return err
 			}
 			if running, err := f.config.Dirs().Taken(); err != nil || running {
-				return errors.Join(err, fmt.Errorf("an agent is running on %s: stop it first, and make sure that the other servers are permanently lost", f.config.DataDir))
+				return errors.Join(err, fmt.Errorf("an agent is running on %s: check with \"troupe members\" that there is no leader, make sure that the missing servers are permanently lost, and stop it first", f.config.DataDir))
 			}
-			if err := RunOffline(cmd.Context(), f, streams, "--recover", fmt.Sprint("--force-new-cluster=", force)); err != nil {
+			warnOfRecovery(streams.ErrOut, f.config.Dirs())
+			done := reportIfSlow(streams.ErrOut, "the search for other servers, and for the journal to be rewritten")
+			err := RunOffline(cmd.Context(), f, streams, "--recover", fmt.Sprint("--force-new-cluster=", force))
+			done()
+			if err != nil {
 				return err
 			}
 			fmt.Fprintln(streams.Out, "this server is the only one of its cluster now: start its agent, then join others")
@@ -57,6 +65,16 @@ func NewRecover(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 	f = AddAgentFlags(cmd.Flags(), "data-dir", "run-dir", "cluster", "consul", "name")
 	cmd.Flags().BoolVar(&force, "force", false, "Recover even if the other servers have a quorum, which creates a second cluster")
 	return cmd
+}
+
+// warnOfRecovery names the servers whose journals a recovery supersedes.
+func warnOfRecovery(w io.Writer, dirs agentdirs.Dirs) {
+	settings, _, _ := dirs.Read() // trouped reports a damaged file
+	servers := savedServers(dirs)
+	if i := slices.Index(servers, settings.Node); i >= 0 && len(servers) > 1 {
+		fmt.Fprintf(w, "Warning: a recovery discards the writes that only the other servers have (%s), and rejects those servers until their journal directories are moved aside.\n",
+			strings.Join(slices.Delete(servers, i, i+1), ", "))
+	}
 }
 
 // RunOffline runs trouped, the agent's binary, with args on the data directory of a stopped agent. With --recover or
