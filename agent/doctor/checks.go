@@ -484,7 +484,7 @@ func Served(ctx context.Context, p Probe, services netip.Prefix, domain string) 
 // clusterDNS checks that the cluster DNS address is free, or is served by this agent.
 func clusterDNS(ctx context.Context, e *examination) Finding {
 	at := netip.AddrPortFrom(api.ServiceRange{Prefix: e.Services}.DNS(), dnsPort)
-	log := e.Dirs.Log()
+	log := e.logLocation()
 	err := e.Probe.Free(ctx, dnsListener(at))
 	switch {
 	case err == nil && e.agent.PID == 0:
@@ -530,20 +530,37 @@ func socket(ctx context.Context, e *examination) Finding {
 
 func agentReady(_ context.Context, e *examination) Finding {
 	a := e.agent
-	log := e.Dirs.Log()
+	log := e.logLocation()
+	noLeader := fmt.Sprintf("process %d is running, but there is no leader: %s", a.PID, a.NoLeader)
 	switch {
 	case errors.Is(e.agentErr, ErrNotRoot), e.agentErr != nil && a.PID == 0:
 		return unknown(e.agentErr)
+	case !a.CAExpired.IsZero():
+		return fail(fmt.Sprintf("process %d is running, but the cluster's CA expired at %s, so TLS connections to it fail", a.PID, a.CAExpired.UTC().Format(time.RFC3339)),
+			`if the clock is correct, stop the agent and run "troupe ca renew" on every server`)
+	case a.NoLeader != "" && e.agentErr != nil: // a server, which cannot read its Node
+		return fail(noLeader, a.NoLeaderRemedy)
 	case e.agentErr != nil:
 		return fail(fmt.Sprintf("process %d does not respond: %v", a.PID, e.agentErr), "check its log, "+log)
 	case a.PID == 0:
 		return warn("no agent is running with the run directory "+e.Dirs.Run, `start one: troupe up --detach`)
 	case !a.Ready:
 		return fail(fmt.Sprintf("process %d is running, but node %s is not Ready: %s", a.PID, a.Node, a.NotReady), fmt.Sprintf("troupe describe node %s; the agent's log is %s", a.Node, log))
+	case a.NoLeader != "":
+		return warn(noLeader, a.NoLeaderRemedy)
 	case a.Disconnected != "": // the cause can be on another host
 		return warn(fmt.Sprintf("process %d is running, but the status of node %s is unknown: %s", a.PID, a.Node, a.Disconnected), `run "troupe why --cluster" on a server; the agent's log is `+log)
 	case a.Version != e.Version:
 		return warn(fmt.Sprintf("node %s is Ready, but the agent is %s and this command is %s", a.Node, a.Version, e.Version), fmt.Sprintf("restart the agent, which leaves pods running: kill %d; troupe up --detach", a.PID))
 	}
 	return ok(fmt.Sprintf("process %d, node %s is Ready", a.PID, a.Node))
+}
+
+// logLocation names the running agent's log. Under systemd the agent writes no log file.
+func (e *examination) logLocation() string {
+	cgroups, _ := e.ReadFile(fmt.Sprintf("/proc/%d/cgroup", e.agent.PID)) // empty if no agent is running
+	if strings.Contains(cgroups, "/troupe.service") {
+		return `"journalctl -u troupe"`
+	}
+	return e.Dirs.Log()
 }

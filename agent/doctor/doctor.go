@@ -101,6 +101,10 @@ type Agent struct {
 
 	// Disconnected is why the agent cannot confirm Ready with its cluster; empty if it can.
 	Disconnected string
+	// NoLeader is why the agent knows no leader; empty if it knows one, or does not respond.
+	NoLeader, NoLeaderRemedy string
+
+	CAExpired time.Time // zero unless the cluster's CA has expired
 }
 
 // Errors of a [Probe]. Each method's comment lists those that it returns.

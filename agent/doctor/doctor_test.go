@@ -332,13 +332,23 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 		"damage that is repaired": {"data", Warn, "machine.crt", "start the agent", func(f *fakeHost, _ *Subject) {
 			f.data, f.dataErr = agentdirs.DataCheck{Found: "machine.crt is missing", Remedy: "start the agent"}, nil
 		}},
-		"a working Consul":            {"discovery", OK, "Consul at c:8500", "", func(f *fakeHost, _ *Subject) { f.agent.Discovery.Consul = "c:8500" }},
-		"a failing Consul":            {"discovery", Warn, "cannot use Consul", "--consul=", func(f *fakeHost, _ *Subject) { f.agent.Discovery.Failure = "cannot use Consul" }},
-		"unknown discovery status":    {"discovery", Warn, "deadline", "manually", func(f *fakeHost, _ *Subject) { f.agent.Discovery.Err = errors.New("deadline") }},
-		"no agent":                    {"agent", Warn, "no agent is running", "troupe up", func(f *fakeHost, _ *Subject) { f.agent, f.socketErr, f.dnsPortErr = Agent{}, ErrNotFound, nil }},
-		"an agent that is not Ready":  {"agent", Fail, "containerd is away", "describe node n1", func(f *fakeHost, _ *Subject) { f.agent.Ready, f.agent.NotReady = false, "containerd is away" }},
-		"a disconnected agent":        {"agent", Warn, "n1 is unknown: no leader", "troupe why", func(f *fakeHost, _ *Subject) { f.agent.Disconnected = "no leader" }},
-		"an unresponsive agent":       {"agent", Fail, "process 7 does not respond: deadline", "/data/trouped.log", func(f *fakeHost, _ *Subject) { f.agentErr = errors.New("deadline") }},
+		"a working Consul":           {"discovery", OK, "Consul at c:8500", "", func(f *fakeHost, _ *Subject) { f.agent.Discovery.Consul = "c:8500" }},
+		"a failing Consul":           {"discovery", Warn, "cannot use Consul", "--consul=", func(f *fakeHost, _ *Subject) { f.agent.Discovery.Failure = "cannot use Consul" }},
+		"unknown discovery status":   {"discovery", Warn, "deadline", "manually", func(f *fakeHost, _ *Subject) { f.agent.Discovery.Err = errors.New("deadline") }},
+		"no agent":                   {"agent", Warn, "no agent is running", "troupe up", func(f *fakeHost, _ *Subject) { f.agent, f.socketErr, f.dnsPortErr = Agent{}, ErrNotFound, nil }},
+		"an agent that is not Ready": {"agent", Fail, "containerd is away", "describe node n1", func(f *fakeHost, _ *Subject) { f.agent.Ready, f.agent.NotReady = false, "containerd is away" }},
+		"a disconnected agent":       {"agent", Warn, "n1 is unknown: no leader", "troupe why", func(f *fakeHost, _ *Subject) { f.agent.Disconnected = "no leader" }},
+		"an unresponsive agent":      {"agent", Fail, "process 7 does not respond: deadline", "/data/trouped.log", func(f *fakeHost, _ *Subject) { f.agentErr = errors.New("deadline") }},
+		"a server without a leader": {"agent", Fail, "is running, but there is no leader: b is missing", "recover", func(f *fakeHost, _ *Subject) {
+			f.agent.NoLeader, f.agent.NoLeaderRemedy, f.agentErr = "b is missing", "recover", errors.New("deadline")
+		}},
+		"a worker without a leader": {"agent", Warn, "there is no leader: b is missing", "recover", func(f *fakeHost, _ *Subject) {
+			f.agent.NoLeader, f.agent.NoLeaderRemedy, f.agent.Disconnected = "b is missing", "recover", "no leader"
+		}},
+		"an expired CA": {"agent", Fail, "CA expired at 1970-01-01T00:00:01Z", "troupe ca renew", func(f *fakeHost, _ *Subject) { f.agent.CAExpired = time.Unix(1, 0) }},
+		"an unresponsive service": {"agent", Fail, "does not respond", "journalctl -u troupe", func(f *fakeHost, _ *Subject) {
+			f.agentErr, f.files["/proc/7/cgroup"] = errors.New("deadline"), "0::/system.slice/troupe.service\n"
+		}},
 		"an agent of another version": {"agent", Warn, "the agent is v0 and this command is v1", "leaves pods running: kill 7", func(f *fakeHost, _ *Subject) { f.agent.Version = "v0" }},
 		"the agent check needs root":  {"agent", Warn, "requires root", "as root", func(f *fakeHost, _ *Subject) { f.agentErr = ErrNotRoot }},
 	} {

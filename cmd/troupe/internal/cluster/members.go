@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/kubectl/pkg/util/templates"
@@ -19,6 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/wireguard"
+	"github.com/troupe-sh/troupe/internal/quorum"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -35,6 +38,9 @@ func NewMembers(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 			For servers, JOURNAL is the role in the Raft datastore, LAG is the number of log entries
 			that the server has not confirmed, and HEARD is the time since its last contact with the leader.
 
+			If there is no leader, the command names the missing servers and the next step. It then
+			also works on a worker node.
+
 			In a cluster with WireGuard, a second table shows the path between each pair of nodes.`),
 		Args: cobra.NoArgs,
 		RunE: runWithClient(a, func(ctx context.Context, c *sdk.Client, _ []string) error {
@@ -45,6 +51,7 @@ func NewMembers(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 			if err := printMembers(streams.Out, format, l); err != nil || format != "" {
 				return err
 			}
+			printNonVoters(ctx, streams.Out, c, l)
 			// Query the WireGuard mesh, including the paths between its nodes.
 			if mesh, err := c.Mesh(ctx, true); err == nil && len(mesh.GetNodes()) > 1 { // an older agent has no mesh
 				fmt.Fprintln(streams.Out)
@@ -88,6 +95,8 @@ func printMembers(w io.Writer, format string, members *messages.MemberList) erro
 	fmt.Fprintf(w, "cluster %s, epoch %d.%d: %s\n", members.GetCluster(), members.GetIncarnation(), members.GetTerm(), leader)
 	if members.GetLeader() == "" {
 		fmt.Fprintln(w, "Without a leader, workers and servers that do not respond are Unknown. An election needs a majority of the voters.")
+		cause, remedy := quorum.VotersOf(members).ExplainNoLeader()
+		fmt.Fprintf(w, "There is no leader: %s.\nNext: %s.\n", cause, remedy)
 	}
 	for _, m := range members.GetMembers() {
 		if progress := m.GetCatchingUp(); progress != "" {
@@ -98,6 +107,21 @@ func printMembers(w io.Writer, format string, members *messages.MemberList) erro
 		fmt.Fprintln(w, "Two servers do not survive the loss of one; three do.")
 	}
 	return nil
+}
+
+// printNonVoters explains each server that has given up its vote for a purge.
+func printNonVoters(ctx context.Context, w io.Writer, c *sdk.Client, members *messages.MemberList) {
+	for _, m := range members.GetMembers() {
+		if m.GetJournal() != "follower" {
+			continue
+		}
+		// Version 0 reads the server's own replica, which works without a leader.
+		node, err := sdk.For[*corev1.Node](c).Get(ctx, m.GetNode(), metav1.GetOptions{ResourceVersion: "0"})
+		if err == nil && node.Annotations[quorum.NonVoterAnnotation] == "true" {
+			fmt.Fprintf(w, "Server %s has given up its vote for a purge. If it was purged, run \"troupe delete node %[1]s\". If it stays, run \"troupe annotate node %[1]s %s-\".\n",
+				node.Name, quorum.NonVoterAnnotation)
+		}
+	}
 }
 
 func countServers(l *messages.MemberList) (n int) {

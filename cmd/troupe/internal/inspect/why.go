@@ -114,6 +114,7 @@ func NewWhy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOS
 					err = printList(streams, format, namespace, list)
 				}
 			}
+			explainMissingLeader(cmd.Context(), streams.ErrOut, c, reasons, err)
 			if err == nil && exitCode {
 				cmdutil.CheckErr(exitCodeError(reasons, complete))
 			}

@@ -12,6 +12,19 @@ import (
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
+// caExpiredAt returns when the node's CA expired. It returns the zero time if the CA is valid or unreadable.
+func caExpiredAt(dirs agentdirs.Dirs, now time.Time) time.Time {
+	dir := "api" // of a single node
+	if dirs.IsMember() {
+		dir = "pki"
+	}
+	all, err := cert.CertsFromFile(filepath.Join(dirs.Data, dir, "ca.crt"))
+	if err != nil || !now.After(all[0].NotAfter) {
+		return time.Time{}
+	}
+	return all[0].NotAfter
+}
+
 // certificateProblem explains why the other nodes reject a member's expired certificate. It returns "" if the
 // certificate is valid or unreadable.
 func certificateProblem(dirs agentdirs.Dirs, now time.Time) string {

@@ -17,6 +17,20 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 )
 
+func TestAnExpiredCAIsFoundOnSingleNodesAndMembers(t *testing.T) {
+	now := time.Now()
+	ca := must.Get(pki.NewCA("test", now))(t).Certificate()
+	for _, dir := range []string{"api", "pki"} {
+		dirs := agentdirs.Dirs{Data: t.TempDir()}
+		for _, file := range []string{"ca.crt", "machine.crt"} {
+			must.Succeed(t, cert.WriteCert(filepath.Join(dirs.Data, dir, file), must.Get(cert.EncodeCertificates(ca))(t)))
+		}
+		if valid, expired := caExpiredAt(dirs, now), caExpiredAt(dirs, now.AddDate(11, 0, 0)); !valid.IsZero() || !expired.Equal(ca.NotAfter) {
+			t.Errorf("%s: got %v now and %v in 11 years, want the zero time and %v", dir, valid, expired, ca.NotAfter)
+		}
+	}
+}
+
 func TestCertificateProblem(t *testing.T) {
 	dirs := agentdirs.Dirs{Data: t.TempDir()}
 	now := time.Now()

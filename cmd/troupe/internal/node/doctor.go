@@ -26,6 +26,7 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/build"
+	"github.com/troupe-sh/troupe/internal/quorum"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -70,9 +71,16 @@ func NewDoctor(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 		cancel()
 		// doctor.Machine probes this host, and calls Ask for the status of the running agent.
 		host := doctor.Machine{Ask: func(ctx context.Context, s doctor.Subject) (doctor.Agent, error) {
-			return agentStatus(ctx, a, s)
+			status, err := agentStatus(ctx, a, s)
+			if status.Node != "" && (err != nil || status.Disconnected != "") { // the agent responds
+				status.NoLeader, status.NoLeaderRemedy = explainMissingLeader(ctx, s.Socket)
+			}
+			status.CAExpired = caExpiredAt(s.Dirs, time.Now())
+			return status, err
 		}}
+		done := reportIfSlow(streams.ErrOut, "the agent's status and the checks of this host")
 		findings := doctor.Examine(cmd.Context(), host, s)
+		done()
 		if err := printFindings(streams.Out, format, findings); err != nil {
 			return err
 		}
@@ -179,6 +187,22 @@ func agentStatus(ctx context.Context, a *connection.Agent, s doctor.Subject) (ou
 		out.NotReady = message
 	}
 	return out, nil
+}
+
+// explainMissingLeader returns empty strings unless the agent reports that it knows no leader.
+func explainMissingLeader(ctx context.Context, socket string) (cause, remedy string) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	c, err := sdk.Dial(socket)
+	if err != nil {
+		return "", ""
+	}
+	defer c.Close()
+	list, err := c.Members(ctx)
+	if err != nil || list.GetLeader() != "" {
+		return "", ""
+	}
+	return quorum.VotersOf(list).ExplainNoLeader()
 }
 
 // clockSkew describes the clock differences between nodes that the agent's clock actor has measured. It
