@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/signal"
+	"syscall"
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
@@ -34,6 +36,8 @@ func NewSnapshot(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 		Short: "Save a snapshot of the cluster state to a file",
 		Args:  cobra.ExactArgs(1),
 		RunE: runWithClient(a, func(ctx context.Context, c *sdk.Client, args []string) error {
+			ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP) // so that no partial file remains
+			defer stop()
 			f, err := os.OpenFile(args[0], os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 			if errors.Is(err, os.ErrExist) {
 				return fmt.Errorf("%s already exists: choose another file name, or delete the file first", args[0])
@@ -63,6 +67,7 @@ func NewSnapshot(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 		Long: templates.LongDesc(`
 			Replace all objects with those of a snapshot. Run it on a single node, or on the
 			cluster's leader. The cluster keeps its Nodes; pods of other nodes are scheduled again.
+			To be able to undo the restore, run "troupe snapshot save" first.
 
 			If the agent is stopped, the command replaces the journal on disk, even a damaged or
 			missing one, and keeps the old files in the journal's directory. Start the agent
@@ -83,7 +88,7 @@ func NewSnapshot(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 				fmt.Fprintln(streams.ErrOut, "restoring the cluster state on disk")
 				return node.RunOffline(cmd.Context(), agentFlags, streams, "--restore="+args[0], "--seal-key="+keyFile, fmt.Sprint("--force-new-cluster=", forceNewCluster))
 			case forceNewCluster:
-				return errors.New(`--force-new-cluster needs a stopped agent: run "troupe down" on the server first, and this command as root there`)
+				return errors.New(`--force-new-cluster needs a stopped agent: stop it on the server with "systemctl stop troupe", or outside systemd with "troupe down", and run this command as root there`)
 			}
 			if err := a.RequireExplicitTarget(); err != nil {
 				return err
@@ -100,6 +105,7 @@ func NewSnapshot(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 				}
 			}
 			return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
+				fmt.Fprintf(streams.ErrOut, "Replacing all objects with those of %s: later changes to them are lost, and later objects are deleted.\n", args[0])
 				bar := output.StartProgress(streams.ErrOut, "restoring the cluster state")
 				if info, err := f.Stat(); err == nil {
 					bar.SetTotal(info.Size())
