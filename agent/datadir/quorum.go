@@ -92,6 +92,7 @@ func (d *Dir) refuseSecondCluster(forced ...string) error {
 	}
 	rejoin := advice.Option{Purpose: "return to that cluster, which sends this server the current state (add the flags that the agent had before)", Commands: []string{d.Command("up", "--detach")}}
 	if d.has(JournalDir) {
+		rejoin.Purpose += "; skip the first command unless the journal is an older copy, or another server was recovered"
 		rejoin.Commands = slices.Insert(rejoin.Commands, 0, advice.MoveAside(d.path(JournalDir)))
 	}
 	return advice.New(

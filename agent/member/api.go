@@ -92,7 +92,7 @@ func (c *Cluster) RegisterServer(r grpc.ServiceRegistrar, d members.Deps) (*join
 	d.Cluster = c.store.Cluster().Name
 	d.Servers = c.journalServers
 	d.Leader, d.LeaderName = c.leaderClient, c.Leader
-	d.Responding = c.raft.Responding
+	d.Responding, d.Removed = c.raft.Responding, c.removal.isConfirmed
 	messages.RegisterMembersServer(r, members.New(d))
 	c.joinServer = credentials.JoinServer(c.agent, join.Config{
 		Store: c.store, SealPath: filepath.Join(c.settings.DataDir, datadir.SealKey),

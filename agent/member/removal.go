@@ -38,6 +38,15 @@ func newRemoval() removal {
 	return removal{checked, confirmed, sync.OnceFunc(func() { close(checked) }), sync.OnceFunc(func() { close(confirmed) })}
 }
 
+func (r removal) isConfirmed() bool {
+	select {
+	case <-r.confirmed:
+		return true
+	default:
+		return false
+	}
+}
+
 // RemovalChecked is closed after the first check that this node is still a member.
 func (c *Cluster) RemovalChecked() <-chan struct{} { return c.removal.checked }
 

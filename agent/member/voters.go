@@ -79,6 +79,7 @@ func (w workerMembers) ListMembers(ctx context.Context, m *messages.ListMembers)
 		Cluster: c.Name(), Hub: hub, Epoch: hub.Snapshot().Epoch,
 		Servers:    func() []members.JournalServer { return servers },
 		Responding: func() []string { return c.probeServers(ctx, nodes) },
+		Removed:    c.removal.isConfirmed,
 		Leads:      func() bool { return false },
 		Leader:     func() (messages.MembersClient, error) { return nil, errors.New("no leader is known") },
 	}).ListMembers(ctx, m)

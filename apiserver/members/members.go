@@ -44,6 +44,8 @@ type Deps struct {
 	Servers func() []JournalServer
 	// Responding returns the IDs of the servers that respond now, including this one.
 	Responding func() []string
+	// Removed reports whether this node is known to have been removed from the cluster; nil: it never is.
+	Removed func() bool
 	// Leads reports whether this server is the leader. Only the leader knows the other servers' lag.
 	Leads func() bool
 	// Leader returns a client for the leader, and LeaderName its node name.
@@ -83,7 +85,11 @@ func (s *Server) ListMembers(ctx context.Context, m *messages.ListMembers) (*mes
 			}
 		}
 	}
-	return s.list()
+	list, err := s.list()
+	if err == nil && list.Leader == "" && s.deps.Removed != nil && s.deps.Removed() { // the cluster may well have a leader
+		return nil, status.Error(codes.FailedPrecondition, `this node was removed from its cluster: run the command on a member, or "troupe doctor" here for the next steps`)
+	}
+	return list, err
 }
 
 // list builds the member list from this server's Nodes and its view of the journal, the Raft datastore. A server's
@@ -233,6 +239,8 @@ func nodeStatus(n *corev1.Node, hasLeader, responds bool) string {
 	switch ready := nodecondition.Ready(n).Status; {
 	case ready == corev1.ConditionTrue && (hasLeader || responds):
 		words[0] = "Ready"
+	case ready == "" && responds: // a worker node does not receive the conditions of other nodes
+		words[0] = "Reachable"
 	case ready == corev1.ConditionFalse && hasLeader, responds:
 		words[0] = "NotReady"
 	}

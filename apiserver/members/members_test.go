@@ -149,6 +149,21 @@ func TestEveryVoterIsListedAsMissingOrNot(t *testing.T) {
 	}
 }
 
+// The other servers no longer respond to a removed one, which must not report that as a loss of quorum.
+func TestARemovedServerReportsItsRemoval(t *testing.T) {
+	h := hub(t, node("b", "2", corev1.ConditionTrue, false))
+	l, err := New(Deps{
+		Cluster: "main", Hub: h, Epoch: h.Snapshot().Epoch, Leads: func() bool { return false },
+		Leader:     func() (messages.MembersClient, error) { return nil, errors.New("none") },
+		Servers:    func() []JournalServer { return []JournalServer{{ID: "2", Voter: true}} },
+		Responding: func() []string { return []string{"1"} },
+		Removed:    func() bool { return true },
+	}).ListMembers(t.Context(), &messages.ListMembers{})
+	if status.Code(err) != codes.FailedPrecondition {
+		t.Errorf("got %v, %v; want FailedPrecondition", l, err)
+	}
+}
+
 // A witness is a server that runs no workloads, so it lacks the role "node".
 func TestAWitnessIsListedWithItsRole(t *testing.T) {
 	n := node("w", "1", corev1.ConditionTrue, false)

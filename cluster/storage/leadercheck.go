@@ -85,7 +85,7 @@ func (s *Store) State(ctx context.Context) (*journal.State, error) {
 		}
 	}
 	if err != nil {
-		return nil, leaderUnavailable(fmt.Sprintf("cannot read the current state: %v; try again", err))
+		return nil, leaderUnavailable(fmt.Sprintf(`cannot read the current state: %v; try again, or run "troupe members" to see which servers are missing`, err))
 	}
 	return s.localState()
 }

@@ -60,9 +60,10 @@ func (v Voters) ExplainNoLeader() (cause, remedy string) {
 		return missing + ", but the others are enough for an election", "start or reconnect " + them + ", or " + checkResponding
 	}
 	cause = fmt.Sprintf("%s, and an election needs %d of %d voters", missing, v.Quorum(), len(v.All))
+	repair := "start or reconnect " + them + "; if that does not help, read the agents' logs"
 	if len(v.Missing) == len(v.All) {
-		return cause, "start or reconnect " + them + `. Only if no quorum can return, run "troupe recover" on the server with the newest data, ` +
+		return cause, repair + `. Only if no quorum can return, run "troupe recover" on the server with the newest data, ` +
 			RecoveryRisk + "; if no server's disk is left, restore a backup"
 	}
-	return cause, "start or reconnect " + them + `. Only if that is impossible for good, stop the agent of the surviving server with the newest data and run "troupe recover" there, ` + RecoveryRisk
+	return cause, repair + `. Only if the loss is permanent, stop the agent of the surviving server with the newest data and run "troupe recover" there, ` + RecoveryRisk
 }

@@ -105,7 +105,7 @@ func NewSnapshot(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 				}
 			}
 			return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
-				fmt.Fprintf(streams.ErrOut, "Replacing all objects with those of %s: later changes to them are lost, and later objects are deleted.\n", args[0])
+				fmt.Fprintf(streams.ErrOut, "Replacing all objects with those of %s: all changes since that snapshot are lost.\n", args[0])
 				bar := output.StartProgress(streams.ErrOut, "restoring the cluster state")
 				if info, err := f.Stat(); err == nil {
 					bar.SetTotal(info.Size())

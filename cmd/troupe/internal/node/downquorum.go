@@ -111,21 +111,23 @@ func (d *takedown) prepareForPurge(ctx context.Context) {
 		err = vote.run(ctx, agentVotes{c})
 		done()
 	}
+	saved := savedServers(d.agent.Dirs)
 	removal, _ := d.agent.Dirs.Removed()
+	wasRemoved := removal != "" || len(saved) > 0 && !slices.Contains(saved, node)
 	switch {
 	case err == nil && vote.requested:
 		fmt.Fprintf(d.errOut, "Server %s has given up its vote, so the other servers do not need it. Its Node remains: remove it with \"troupe delete node %[1]s\" on one of them.\n", node)
-	case err == nil, removal != "" && (errors.Is(err, errNoQuorum) || errors.Is(err, errNotRunning)): // it is no member any more
+	case err == nil, wasRemoved && (errors.Is(err, errNoQuorum) || errors.Is(err, errNotRunning)):
 	case vote.voters != nil:
 		fmt.Fprintln(d.errOut, purgeWarning(node, vote.voters, err))
 	default:
-		fmt.Fprintln(d.errOut, purgeWarning(node, savedServers(d.agent.Dirs), err))
+		fmt.Fprintln(d.errOut, purgeWarning(node, saved, err))
 	}
 }
 
 // purgeWarning describes the purge of a server that has kept its vote because of cause. voters is nil if unknown.
 func purgeWarning(node string, voters []string, cause error) string {
-	const unlessCopy = "Nothing changes for the cluster if this host is a copy of %s, or if that node was removed. Otherwise "
+	const unlessCopy = "Nothing changes for the cluster if this host is a copy of %s, or if the cluster has continued without that node. Otherwise "
 	others := slices.DeleteFunc(slices.Clone(voters), func(name string) bool { return name == node })
 	if len(voters) == 1 && len(others) == 0 {
 		return fmt.Sprintf("Warning: %s is the only voting server, so the purge deletes the cluster's objects and local snapshots. Any other nodes keep running their pods, without an API.", node)
@@ -172,6 +174,9 @@ func (r *resignation) run(ctx context.Context, agent votes) error {
 	obstacle := errors.New("its agent does not respond")
 	for {
 		list, err := agent.Members(ctx)
+		if apierrors.IsConflict(err) { // the node was removed from its cluster
+			return nil
+		}
 		if err == nil {
 			var final bool
 			if final, obstacle = r.step(ctx, agent, list); final {

@@ -13,6 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
@@ -22,10 +25,14 @@ import (
 type fakeVotes struct {
 	lists   []*messages.MemberList
 	refusal error
+	removed bool
 	marks   int
 }
 
 func (f *fakeVotes) Members(context.Context) (*messages.MemberList, error) {
+	if f.removed {
+		return nil, apierrors.NewConflict(schema.GroupResource{}, "", errors.New("this node was removed"))
+	}
 	if len(f.lists) == 0 {
 		return nil, errors.New("connection refused")
 	}
@@ -62,6 +69,7 @@ func TestAServerGivesUpItsVote(t *testing.T) {
 		"after an election": {agent: fakeVotes{lists: lists{list("", a, b), list("a", a, b), list("a", a, demotedB)}}, wantRequested: true},
 		"a new server":      {agent: fakeVotes{lists: lists{list("a", a, demotedB)}}, wantRequested: true},
 		"a deleted Node":    {agent: fakeVotes{lists: lists{list("a", a, deletedB), list("a", a)}}},
+		"a removed server":  {agent: fakeVotes{removed: true}},
 		"the only server":   {agent: fakeVotes{lists: lists{list("b", b)}}, wantErr: "only voter"},
 		"a cut-off server":  {agent: fakeVotes{lists: lists{list("", deadA, b)}}, wantErr: "does not reach a quorum"},
 		"a clone":           {agent: fakeVotes{lists: lists{list("a", a, b)}, refusal: errors.New("outdated copy")}, wantErr: "outdated copy", wantTimeout: true},
