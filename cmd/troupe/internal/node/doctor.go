@@ -78,7 +78,7 @@ func NewDoctor(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 			status.CAExpired = caExpiredAt(s.Dirs, time.Now())
 			return status, err
 		}}
-		done := reportIfSlow(streams.ErrOut, "the agent's status and the checks of this host")
+		done := output.Await(streams.ErrOut, "the agent's status and the checks of this host")
 		findings := doctor.Examine(cmd.Context(), host, s)
 		done()
 		if err := printFindings(streams.Out, format, findings); err != nil {

@@ -153,14 +153,14 @@ func (d *takedown) keptVolumesSuffix() string {
 
 // shutDown has the agent terminate its pods and exit, as before the host shuts down.
 func (d *takedown) shutDown(ctx context.Context) (err error) {
-	defer reportIfSlow(d.errOut, "the agent to terminate its pods in order of priority")()
+	defer output.Await(d.errOut, "the agent to terminate its pods in order of priority")()
 	d.exitedGracefully, err = d.agent.ShutDown(ctx)
 	return err
 }
 
 // stopAgent stops the service or the agent's process, and reports whether either was running.
 func (d *takedown) stopAgent(ctx context.Context) (ran bool, err error) {
-	defer reportIfSlow(d.errOut, "the agent to exit")()
+	defer output.Await(d.errOut, "the agent to exit")()
 	serviceWasRunning, err := stopService(ctx, d.agent.Dirs)
 	if err != nil {
 		return false, err
@@ -210,7 +210,7 @@ func (d *takedown) cleanUpUnstarted(purge bool) error {
 }
 
 func (d *takedown) purge(ctx context.Context, grace time.Duration) error {
-	done := reportIfSlow(d.errOut, fmt.Sprintf("the containers to exit (at most %s, see --grace), and for their images and files to be deleted", grace))
+	done := output.Await(d.errOut, "the containers to exit within %s, and for their images and files to be deleted", grace)
 	err := d.agent.Purge(ctx, grace)
 	done()
 	if err != nil {
@@ -231,7 +231,7 @@ func (d *takedown) purge(ctx context.Context, grace time.Duration) error {
 }
 
 func (d *takedown) stop(ctx context.Context, grace time.Duration) error {
-	done := reportIfSlow(d.errOut, fmt.Sprintf("the containers to exit (at most %s, see --grace)", grace))
+	done := output.Await(d.errOut, "the containers to exit within %s", grace)
 	n, err := d.agent.Stop(ctx, grace)
 	done()
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/checkedjson"
 	"github.com/troupe-sh/troupe/internal/quorum"
@@ -107,7 +108,7 @@ func (d *takedown) prepareForPurge(ctx context.Context) {
 	c, err := d.dialOwnAgent()
 	if err == nil {
 		defer c.Close()
-		done := reportIfSlow(d.errOut, "the leader to take the vote from "+node)
+		done := output.Await(d.errOut, "the leader to take the vote from %s", node)
 		err = vote.run(ctx, agentVotes{c})
 		done()
 	}

@@ -18,6 +18,7 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/safetext"
 )
@@ -52,7 +53,7 @@ func NewRecover(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 				return errors.Join(err, fmt.Errorf("an agent is running on %s: check with \"troupe members\" that there is no leader, make sure that the missing servers are permanently lost, and stop it first", f.config.DataDir))
 			}
 			warnOfRecovery(streams.ErrOut, f.config.Dirs())
-			done := reportIfSlow(streams.ErrOut, "the search for other servers, and for the journal to be rewritten")
+			done := output.Await(streams.ErrOut, "the search for other servers, and for the journal to be rewritten")
 			err := RunOffline(cmd.Context(), f, streams, "--recover", fmt.Sprint("--force-new-cluster=", force))
 			done()
 			if err != nil {
