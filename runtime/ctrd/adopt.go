@@ -3,10 +3,16 @@ package ctrd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"strings"
 
 	"github.com/containerd/containerd/v2/core/snapshots"
 	"github.com/containerd/errdefs"
+
+	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
 // adopt takes over the existing containers after an agent restart.
@@ -21,7 +27,7 @@ func (r *Runtime) adopt(ctx context.Context) error {
 		state := r.readState(c.ID, cached)
 		// The previous agent may have exited in the middle of starting it.
 		cached.mayHaveLeftovers.Store(state.startedAt.IsZero() && !cached.isSandboxInit)
-		if cached.log.Path == "" || state.exit != nil {
+		if cached.log.Path == "" || state.exit != nil || r.predatesMove(cached.log) {
 			continue
 		}
 		if err := r.config.Logs.Follow(ctx, cached.log); err != nil {
@@ -32,6 +38,16 @@ func (r *Runtime) adopt(ctx context.Context) error {
 		r.removeTestContainer(ctx)
 	}
 	return r.removeOrphanedSnapshots(ctx)
+}
+
+// predatesMove reports whether a container has stopped before the data directory was moved. Following its log would
+// re-create the old directory.
+func (r *Runtime) predatesMove(log keeper.Log) bool {
+	if strings.HasPrefix(log.Path, r.config.DataDir+"/") {
+		return false
+	}
+	_, err := os.Stat(r.ioDir(log.ContainerID))
+	return errors.Is(err, fs.ErrNotExist)
 }
 
 // removeOrphanedSnapshots removes our snapshots that have no container record, as when an agent crashed
