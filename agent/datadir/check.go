@@ -88,8 +88,11 @@ func CheckJoin(s *settings.Settings) (newServers bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("--join: %w", err)
 	}
-	if !HasJoined(s.DataDir) {
-		return false, errors.New(`--join: this host runs a single-node cluster, and a joining node must be empty: run "troupe down --purge" first, which deletes that cluster's objects and images`)
+	switch alone := !HasJoined(s.DataDir); {
+	case alone && token.Role.IsServer():
+		return false, errors.New(`--join: this host runs a single-node cluster, and a joining node must be empty to become a server: run "troupe down --purge" first, which deletes that cluster's objects and images`)
+	case alone:
+		return false, errors.New(`--join: this host runs a single-node cluster: to give that up, run "troupe down" and join again, which keeps its images and volumes; "troupe down --purge" deletes its data instead`)
 	}
 	store, err := pki.Open(filepath.Join(s.DataDir, PKIDir), nil)
 	if err != nil {
