@@ -153,8 +153,7 @@ func (u *upCommand) execute(cmd *cobra.Command) error {
 		return u.applyWireGuard(cmd)
 	}
 	u.warnOfExposure(ctx)
-	u.progress.waitFor("this server to become a voting member of the control plane")
-	return waitForVoter(ctx, u.agent, u.ErrOut)
+	return u.waitForVoter(ctx)
 }
 
 // run applies the flags to a running agent, or starts one: as the systemd service, detached, or in the

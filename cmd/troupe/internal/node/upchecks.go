@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"slices"
 	"strings"
@@ -18,7 +17,6 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/doctor"
 	"github.com/troupe-sh/troupe/api/nodecondition"
-	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -142,8 +140,8 @@ const voterTimeout = 30 * time.Second
 
 // waitForVoter waits until a server that has joined is a Raft voter, because until then it adds no fault
 // tolerance. It returns immediately on a worker. The join has succeeded, so a timeout is only a warning.
-func waitForVoter(ctx context.Context, a *connection.Agent, warnings io.Writer) error {
-	c, err := a.Client()
+func (u *upCommand) waitForVoter(ctx context.Context) error {
+	c, err := u.agent.Client()
 	if err != nil {
 		return err
 	}
@@ -162,9 +160,10 @@ func waitForVoter(ctx context.Context, a *connection.Agent, warnings io.Writer) 
 		if err == nil && slices.ContainsFunc(l.GetMembers(), func(m *messages.Member) bool { return m.GetNode() == v.GetNode() && m.GetJournal() == "voter" }) {
 			return nil
 		}
+		u.progress.waitFor("this server to become a voting member of the control plane")
 		select {
 		case <-ctx.Done():
-			fmt.Fprintf(warnings, "Warning: node %s is Ready, but is not a voting member of the control plane after %s, so it adds no fault tolerance yet; \"troupe members\" shows its status and replication lag\n", v.GetNode(), voterTimeout)
+			fmt.Fprintf(u.ErrOut, "Warning: node %s is Ready, but is not a voting member of the control plane after %s, so it adds no fault tolerance yet; \"troupe members\" shows its status and replication lag\n", v.GetNode(), voterTimeout)
 			return nil
 		case <-time.After(pollInterval):
 		}

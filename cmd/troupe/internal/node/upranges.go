@@ -3,12 +3,8 @@
 package node
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
 	"net/netip"
-	"os"
-	"path/filepath"
 
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/api/clusternet"
@@ -53,10 +49,8 @@ func (u *upCommand) warnOfIgnoredRanges() {
 		return
 	}
 	saved, hasSaved, _ := u.dirs.Read()
-	_, err := os.Stat(filepath.Join(u.dirs.Data, "journal"))
-	isWorker := errors.Is(err, fs.ErrNotExist) // only servers have the journal, the Raft datastore
 	ipv4Only := hasSaved && !saved.PodCIDR6.IsValid()
-	if ipv4Only && isWorker {
+	if ipv4Only && isWorker(u.dirs) {
 		fmt.Fprintln(u.ErrOut, "Warning: IPv6 ranges have no effect on a worker node: set them on a server")
 	}
 }
