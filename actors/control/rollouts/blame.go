@@ -33,6 +33,7 @@ const (
 type blame struct {
 	faultyNodes  map[string]time.Time // when each was last seen to be faulty with an unready, updated pod
 	waitingSince time.Time            // when a crash loop began to wait for a trial or a node check
+	earlierExits earlierExits
 }
 
 // updateFaultyNodes notes the nodes that are known to keep updated pods from working.
@@ -70,7 +71,7 @@ func (b *blame) excusesCrashLoop(pass *reconcilePass, pod *corev1.Pod, c corev1.
 		return other.Spec.NodeName == pod.Spec.NodeName || b.isOnFaultyNode(other)
 	})
 	singleNode := len(pass.hub.List("nodes", "")) < 2
-	if singleNode || slices.ContainsFunc(elsewhere, crashesRepeatedly) || pass.findTrial(trial.Failed) != nil {
+	if singleNode || slices.ContainsFunc(elsewhere, b.crashesRepeatedly) || pass.findTrial(trial.Failed) != nil {
 		return false
 	}
 	worksElsewhere := slices.ContainsFunc(elsewhere, func(other *corev1.Pod) bool { return trial.Works(other, pass.now) })
@@ -106,9 +107,9 @@ func startTimedOut(c corev1.ContainerStatus) bool {
 	return c.State.Waiting != nil && c.State.Waiting.Reason == container.ReasonStartTimedOut
 }
 
-func crashesRepeatedly(pod *corev1.Pod) bool {
+func (b *blame) crashesRepeatedly(pod *corev1.Pod) bool {
 	return slices.ContainsFunc(trial.Statuses(pod), func(c corev1.ContainerStatus) bool {
-		exits := trial.ExitsOf(pod, c)
+		exits := b.earlierExits.exitsOf(pod, c)
 		return exits.Crashing && exits.Count >= confirmingExits
 	})
 }

@@ -45,6 +45,7 @@ type progress struct {
 // detectFailure returns nil unless the current template's pods keep crashing or are overdue, and their
 // node is not the cause.
 func (s *state) detectFailure(pass *reconcilePass) *failure {
+	s.blame.earlierExits = pass.countEarlierExits(s.blame.earlierExits)
 	if pass.paused {
 		return nil
 	}
@@ -55,7 +56,7 @@ func (s *state) detectFailure(pass *reconcilePass) *failure {
 	s.blame.updateFaultyNodes(pass)
 	for _, pod := range pass.updatedPods {
 		for _, c := range trial.Statuses(pod) {
-			if f := detectCrashLoop(pod, c); f != nil && !s.blame.excusesCrashLoop(pass, pod, c) {
+			if f := detectCrashLoop(pod, c, s.blame.earlierExits); f != nil && !s.blame.excusesCrashLoop(pass, pod, c) {
 				return f
 			}
 		}
@@ -82,8 +83,8 @@ func (s *state) detectFailure(pass *reconcilePass) *failure {
 }
 
 // detectCrashLoop returns a failure if a container is crashing, and has exited [trial.MaxFailures] times.
-func detectCrashLoop(pod *corev1.Pod, c corev1.ContainerStatus) *failure {
-	exits := trial.ExitsOf(pod, c)
+func detectCrashLoop(pod *corev1.Pod, c corev1.ContainerStatus, earlier earlierExits) *failure {
+	exits := earlier.exitsOf(pod, c)
 	if !exits.Crashing || exits.Count < trial.MaxFailures {
 		return nil
 	}

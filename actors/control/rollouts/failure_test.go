@@ -20,7 +20,7 @@ func TestAnExitAfterALongRunIsNoCrashLoop(t *testing.T) {
 	for ranFor, fails := range map[time.Duration]bool{time.Second: true, 24 * time.Hour: false} {
 		exit := &corev1.ContainerStateTerminated{ExitCode: 1, StartedAt: start, FinishedAt: metav1.NewTime(start.Add(ranFor))}
 		status := corev1.ContainerStatus{RestartCount: trial.MaxFailures, State: corev1.ContainerState{Terminated: exit}}
-		if got := detectCrashLoop(&corev1.Pod{}, status); (got != nil) != fails {
+		if got := detectCrashLoop(&corev1.Pod{}, status, nil); (got != nil) != fails {
 			t.Errorf("after a run of %s: got %+v, want a crash loop: %t", ranFor, got, fails)
 		}
 	}
@@ -48,7 +48,7 @@ func TestFailedStartsAndHooksCountAsExits(t *testing.T) {
 			RestartCount:         c.restarts,
 			State:                corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: c.waiting}},
 			LastTerminationState: corev1.ContainerState{Terminated: c.lastExit},
-		})
+		}, nil)
 		if failed := got != nil; failed != (c.want != "") {
 			t.Errorf("%s: got the failure %+v, want %q", name, got, c.want)
 		} else if failed && !strings.HasSuffix(got.cause, c.want) {
