@@ -31,6 +31,7 @@ func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*mes
 	}
 	list := &messages.VolumeList{}
 	byDisk := map[string]map[string]*messages.VolumeSummary{} // by node, then by disk ID
+	kept := map[*messages.VolumeSummary]persistent.Status{}
 	for _, pv := range journal.MustList[*corev1.PersistentVolume](s.config.Hub, "") {
 		if !persistent.Ours(pv) || pv.Spec.ClaimRef == nil {
 			continue
@@ -54,6 +55,8 @@ func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*mes
 		}
 		if status.Job != nil {
 			summary.Job = string(status.Job.Verb)
+		} else if pv.Status.Phase == corev1.VolumeReleased {
+			kept[summary] = status
 		}
 		list.Volumes = append(list.Volumes, summary)
 		if byDisk[status.Node] == nil {
@@ -72,6 +75,12 @@ func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*mes
 			}
 		}
 	}
+	for _, n := range s.config.Hub.List("nodes", "") {
+		if _, responded := disksByNode[n.Key.Name]; !responded {
+			disksByNode[n.Key.Name] = nil
+		}
+	}
+	list.Volumes = slices.DeleteFunc(list.Volumes, func(v *messages.VolumeSummary) bool { return volumepolicy.IsLost(kept[v], disksByNode) })
 	return list, nil
 }
 

@@ -308,6 +308,28 @@ func TestDeletedPVCsDataIsRetained(t *testing.T) {
 	}
 }
 
+// A new host has joined under the name of the volume's node, so there is no disk to trim.
+func TestAKeptVolumeOfAReplacedNodeExpires(t *testing.T) {
+	runWithDisks(t, map[string]string{"keepDeleted": "10m"}, func(w *volumeWorld) {
+		w.Delete(api.Key{Resource: "replicationcontrollers", Namespace: "default", Name: "db"})
+		w.runPods()
+		w.locked(func() { clear(w.data) })
+		w.Delete(claimKey)
+		w.updateVolume(func(v *corev1.PersistentVolume) {
+			v.Spec.PersistentVolumeReclaimPolicy, v.Finalizers = corev1.PersistentVolumeReclaimDelete, []string{persistent.Finalizer}
+			v.Status = corev1.PersistentVolumeStatus{Phase: corev1.VolumeReleased, LastPhaseTransitionTime: new(metav1.Now())}
+		})
+		w.Advance(9 * time.Minute)
+		if len(w.Names(api.Volumes, "")) != 1 {
+			t.Fatal("the volume was deleted early")
+		}
+		w.Advance(2 * time.Minute)
+		if len(w.Names(api.Volumes, "")) != 0 {
+			t.Errorf("the volume has not expired: %s", w.Why(w.volume))
+		}
+	})
+}
+
 // The pod writes once a minute, and w.backups records the data of each backup. The data therefore shows its minute.
 func TestBackupsKeepTheirScheduleBesideCopies(t *testing.T) {
 	runWithDisks(t, map[string]string{"backupSchedule": "*/5 * * * *", "copySchedule": "@every 1s"}, func(w *volumeWorld) {

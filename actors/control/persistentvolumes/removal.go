@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 	corev1 "k8s.io/api/core/v1"
 
@@ -112,7 +114,11 @@ func (v *volume) trim() []command.Change {
 		return nil
 	}
 	done, _ := ensureTask(&v.tasks, trimming, place.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
-		return callNode(ctx, v.disks, place.Node, messages.DisksClient.TrimDisk, v.diskSpec(place))
+		_, err := callNode(ctx, v.disks, place.Node, messages.DisksClient.TrimDisk, v.diskSpec(place))
+		if err != nil && status.Code(err) != codes.NotFound { // a new host with the node's name has nothing to trim
+			return nil, err
+		}
+		return &emptypb.Empty{}, nil
 	})
 	if done == nil {
 		return nil

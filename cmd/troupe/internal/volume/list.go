@@ -42,6 +42,7 @@ type volumeRow struct {
 	Warning   string    `json:"warning,omitempty"`
 
 	disk *messages.Disk // of orphaned data
+	lost bool           // the data was kept, but no node has it any more
 }
 
 func (v *volumes) newList() *cobra.Command {
@@ -140,7 +141,7 @@ func (v *volumes) rows(ctx context.Context) (rows []volumeRow, err error) {
 		rows = append(rows, r)
 	}
 	for _, r := range rowsByVolume {
-		if v.namespace == metav1.NamespaceAll || r.Namespace == v.namespace {
+		if !r.lost && (v.namespace == metav1.NamespaceAll || r.Namespace == v.namespace) {
 			rows = append(rows, r)
 		}
 	}
@@ -158,10 +159,11 @@ var statusByVerb = map[persistent.Verb]string{
 
 // volumeRows returns a row for each managed volume, by name, and for each orphaned disk, by NODE/ID.
 func (v *volumes) volumeRows(ctx context.Context) (map[string]volumeRow, error) {
-	rows, err := v.diskRows(ctx)
+	disks, err := v.disksByNode(ctx, "its volume usage")
 	if err != nil {
 		return nil, err
 	}
+	rows := diskRows(disks)
 	volumes, err := listManagedVolumes(ctx, v.client)
 	for _, pv := range volumes {
 		status := pv.status
@@ -176,6 +178,7 @@ func (v *volumes) volumeRows(ctx context.Context) (map[string]volumeRow, error) 
 			r.Status = statusByVerb[status.Job.Verb]
 		} else if pv.Status.Phase == corev1.VolumeReleased {
 			r.Status, r.Warning = "Deleted", ""
+			r.lost = volumepolicy.IsLost(status, disks)
 		} else if status.Disk == "" {
 			r.Warning = "it has no data until a restore or import succeeds, so no pod can use it"
 		}
@@ -189,8 +192,7 @@ func (v *volumes) volumeRows(ctx context.Context) (map[string]volumeRow, error) 
 }
 
 // diskRows returns a row for each disk of each reachable node, by NODE/ID.
-func (v *volumes) diskRows(ctx context.Context) (map[string]volumeRow, error) {
-	all, err := v.disksByNode(ctx, "its volume usage")
+func diskRows(all nodeDisks) map[string]volumeRow {
 	rows := map[string]volumeRow{}
 	for node, list := range all {
 		for _, d := range list.GetDisks() {
@@ -199,7 +201,7 @@ func (v *volumes) diskRows(ctx context.Context) (map[string]volumeRow, error) {
 			rows[node+"/"+d.Id] = r
 		}
 	}
-	return rows, err
+	return rows
 }
 
 // podsByPVC returns the non-terminal pods that use each PVC, by NAMESPACE/NAME.
