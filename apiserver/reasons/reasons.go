@@ -106,6 +106,9 @@ func (s *Server) GetReason(ctx context.Context, m *messages.GetReason) (*message
 		return nil, err
 	}
 	r := q.explain(key)
+	if q.viewer.Unrestricted() && rule.IsActive(q.view.Object(key), r) && !q.fullyObserved(key) { // as in a list
+		q.view.RecordGap(view.GapMeasurements)
+	}
 	r.Gaps = q.gaps()
 	return r, nil
 }

@@ -84,7 +84,7 @@ func NewWhy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOS
 				return err
 			}
 			var reasons []*messages.Reason
-			complete := true // false if some objects or nodes were not examined
+			complete := true // false if a list lacks some objects, nodes or facts
 			switch {
 			case connection != nil:
 				connection.Namespace = namespace
@@ -110,7 +110,7 @@ func NewWhy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOS
 				var list *messages.ReasonList
 				if list, err = c.Waiting(cmd.Context(), namespace); err == nil {
 					reasons = list.Reasons
-					complete = list.More == 0 && list.UnobservedNodes == 0
+					complete = list.More == 0 && list.UnobservedNodes == 0 && len(list.Gaps) == 0
 					err = printList(streams, format, namespace, list)
 				}
 			}

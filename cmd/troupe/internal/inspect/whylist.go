@@ -51,7 +51,8 @@ func printList(streams genericiooptions.IOStreams, format, namespace string, lis
 		head = append([]string{"NAMESPACE"}, head...)
 	}
 	rows := [][]string{head}
-	for _, r := range list.Reasons {
+	reasons, journals := foldFullJournals(list.Reasons)
+	for _, r := range reasons {
 		age := "<unknown>"
 		if r.Since != nil {
 			age = ago(r.Since)
@@ -64,7 +65,7 @@ func printList(streams genericiooptions.IOStreams, format, namespace string, lis
 		if allNamespaces {
 			text = safetext.Truncate(text, maxOverviewText)
 		}
-		row := []string{strings.TrimPrefix(kind+"/"+r.Name, "/"), age, severityLabel(r) + text + mutedLabel(r) + alsoAffected(r)}
+		row := []string{strings.TrimPrefix(kind+"/"+r.Name, "/"), age, severityLabel(r) + text + mutedLabel(r) + alsoAffected(r) + journals[r]}
 		if allNamespaces {
 			row = append([]string{r.Namespace}, row...)
 		}
