@@ -118,6 +118,7 @@ type Server struct {
 	equivalent      runtime.EquivalentResourceRegistry
 	requestMetrics  *requestMetrics
 	denials         podDenials
+	allowed         allowedRequests
 	discovery       *apiDiscovery
 	customResources *ondemand.Part      // the server of custom resources
 	aggregator      *aggregation.Server // proxies to extension API servers

@@ -44,6 +44,7 @@ func (s *Server) withAuthorization(h http.Handler) http.Handler {
 		}
 		if decision == authorizer.DecisionAllow { // even with an error
 			audit.AddAuditAnnotations(r.Context(), "authorization.k8s.io/decision", "allow", "authorization.k8s.io/reason", reason)
+			s.recordAllowed(attributes)
 			h.ServeHTTP(w, r)
 			return
 		}

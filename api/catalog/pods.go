@@ -63,6 +63,7 @@ var (
 
 	Terminating        = pods.code("Terminating", info, "The pod or container is stopping")
 	TerminatingTooLong = pods.code("TerminatingTooLong", failure, "The grace period ended 2 minutes ago")
+	KillFailed         = pods.code("KillFailed", failure, "A container still runs 30 seconds after SIGKILL", unblockProcess)
 	NodeShutdown       = pods.code("NodeShutdown", info, "The pod's node is shutting down")
 	NodeDeleted        = pods.code("NodeDeleted", info, "The pod is about to be removed, because its Node was deleted")
 	CleanupFailed      = pods.code("CleanupFailed", failure, "A terminated pod cannot be removed from its node")

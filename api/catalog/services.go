@@ -35,7 +35,7 @@ var (
 	NameNotResolved       = services.suspicion("NameNotResolved", infoToError, "A name that the app looks up does not exist")
 	PortNotFound          = services.suspicion("PortNotFound", infoToError, "The Service lacks the port that the client uses", "Make the client use one of the Service's ports, or add the port to the Service.")
 	ClusterDNSBypassed    = services.suspicion("ClusterDNSBypassed", infoToError, "The client does not resolve the name through cluster DNS")
-	APIRequestsForbidden  = services.suspicion("APIRequestsForbidden", infoToWarning, "RBAC denies the pod's requests")
+	APIRequestsForbidden  = services.suspicion("APIRequestsForbidden", infoToWarning, "RBAC denies the pod's requests. That is a problem if it allows none, and the pod does no other work")
 	ClientNotRunning      = services.code("ClientNotRunning", failure, "The client of a connection check is not running")
 	PortAmbiguous         = services.code("PortAmbiguous", warning, "A connection check needs a port")
 	NotChecked            = services.code("NotChecked", warning, "A step of a connection check cannot be decided")

@@ -1,6 +1,6 @@
 package catalog
 
-// The next steps that several codes or variants share.
+// The next steps that are long, or that several codes or variants share.
 const (
 	checkHost              = `Check that the node's host is running and connected, and run "troupe doctor" on it. "troupe why -A" shows what is down meanwhile.`
 	checkNode              = `An administrator must run "troupe doctor" on the node. "troupe why -A" shows what is down meanwhile.`
@@ -10,4 +10,5 @@ const (
 	readPreviousLog        = `Read the whole log of the failed run with "troupe logs {target} --previous".`
 	repairCNI              = `An administrator must install the network add-on, or repair the node's CNI configuration or plugins; "troupe doctor" on the node checks their files.`
 	satisfyAdmission       = "Create or change the object that the error names, or adapt the pod template to it."
+	unblockProcess         = `An administrator must find the process in the state D with "ps -eo pid,stat,wchan,cmd" on the pod's node, and repair what it waits for, such as a frozen file system, a disk or a storage server. If that is not possible, only a reboot ends the process.`
 )

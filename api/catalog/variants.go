@@ -62,6 +62,9 @@ var (
 	NoPodNetwork  = variant("NoPodNetwork", repairCNI)
 )
 
+// KeepsTrying marks a forbidden API request that a pod has repeated for a minute.
+var KeepsTrying = variant("KeepsTrying", `Check that the pod's serviceAccountName is the intended one, and compare it with the subjects in "troupe get rolebindings -n {namespace} -o wide".`)
+
 // How a probe fails.
 var (
 	ProbeRejected    = variant("ProbeRejected", "Point the probe at a path that exists and needs no login. If the app checks host names, set the Host header in httpHeaders.")

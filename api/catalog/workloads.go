@@ -17,6 +17,7 @@ var (
 	ProgressDeadlineExceeded = workloads.code("ProgressDeadlineExceeded", failure, "A rollout made no progress within `progressDeadlineSeconds`")
 	RolloutPaused            = workloads.code("RolloutPaused", warning, "A paused Deployment has a pending change")
 	RolloutBlocked           = workloads.code("RolloutBlocked", failure, "An old pod's host port, anti-affinity or `ReadWriteOncePod` PVC blocks its replacement")
+	RollingUpdateUnfinished  = workloads.code("RollingUpdateUnfinished", infoToWarning, "`troupe rolling-update` has not finished: a warning after 15 minutes without a step")
 	RolledBack               = workloads.code("RolledBack", warning, "A failed rollout was rolled back automatically")
 	NoDisruptionsAllowed     = workloads.code("NoDisruptionsAllowed", info, "A PodDisruptionBudget allows no eviction")
 	NoPodNames               = workloads.code("NoPodNames", info, "A StatefulSet's `serviceName` does not match its pods")

@@ -44,6 +44,8 @@ func explains(cause, parent *messages.Reason) bool {
 	if describesNode && cause.Resource == "nodes" {
 		return false // the parent's text names the node, and also how to recover
 	}
-	// For both Severity and State, a higher value is worse.
-	return cause.Code != Hidden && cause.Severity >= parent.Severity && cause.State >= parent.State
+	// For both Severity and State, a higher value is worse. The parent can inherit its state from a less severe
+	// cause, such as a probe that fails while a crashed container starts again.
+	inheritsState := slices.ContainsFunc(parent.Causes, func(c *messages.Reason) bool { return c.State >= parent.State })
+	return cause.Code != Hidden && cause.Severity >= parent.Severity && inheritsState
 }

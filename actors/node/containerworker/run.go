@@ -102,7 +102,7 @@ func (s *state) inspected(m inspected, now time.Time) []effect {
 	case s.phase == checking:
 		return s.started(m.observed, now)
 	case s.termination.overdue(now):
-		return s.kill()
+		return append(s.countSurvival(), s.kill()...)
 	}
 	return nil
 }

@@ -61,6 +61,8 @@ type termination struct {
 	armedEpoch     uint64                        // the epoch whose timer is set
 	hookFailure    *corev1.ContainerStateWaiting // set if a failed postStart hook is the cause
 	requestedAt    time.Time                     // when the stop began, if a requested restart is the cause
+	killed         bool                          // SIGKILL was sent
+	survivedKills  int                           // inspections that found the container running after SIGKILL
 }
 
 // setDeadline changes when the container is killed.
@@ -219,6 +221,7 @@ func (s *state) killingEvent() []effect {
 func (s *state) kill() []effect {
 	todo := append(s.killingEvent(), signal{s.id(), syscall.SIGKILL}, s.inspectAfter(recheck))
 	s.termination.phase = max(s.termination.phase, signaling) // never back from signalDelivered
+	s.termination.killed = true
 	return todo
 }
 

@@ -51,6 +51,8 @@ func (s *state) reason() *messages.Reason {
 		waitingReason, waitingMessage = w.Reason, w.Message
 	}
 	switch {
+	case s.termination.killed && s.phase.mayBeRunning():
+		return s.killReason()
 	case s.termination.goal == stopPermanently && s.phase.mayBeRunning():
 		return why.Waiting(catalog.Terminating, "is terminating, and is killed if it does not exit in time")
 	case s.termination.hookFailure != nil && s.phase.mayBeRunning():

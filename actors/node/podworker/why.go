@@ -77,6 +77,8 @@ func (s *state) reason() *messages.Reason {
 		switch {
 		case !s.ready():
 			return why.Waiting(catalog.NotReady, "is not ready")
+		case slices.ContainsFunc(s.containerNames, s.isBeingStopped):
+			return why.Waiting(catalog.Restarting, "is ready, but a container is being restarted")
 		case s.resize.pending != nil:
 			return why.Stuck(catalog.ResizePending, "is running with its previous resources: its node has not granted the resize: %s", s.resize.pending.Message)
 		case s.resizeError() != "":
@@ -119,11 +121,18 @@ func (s *state) ready() bool {
 	return podutil.IsPodReadyConditionTrue(*s.lastStatus)
 }
 
+// isBeingStopped reports whether the worker of a container is stopping it. Without a failing readiness probe, the
+// container stays ready until it exits.
+func (s *state) isBeingStopped(container string) bool {
+	c := s.children[container]
+	return c.role != pod.Ephemeral && c.report != nil && c.report.Ending && c.report.Status.State.Running != nil
+}
+
 // blockingChildren returns the children that the pod is waiting for: containers that have yet to start or
 // stop, and the probes of running containers that are not ready. It omits containers that an init container
 // blocks.
 func (s *state) blockingChildren() (names []string) {
-	if s.phase < preparing || s.phase > stopping || s.phase == active && s.ready() {
+	if s.phase < preparing || s.phase > stopping {
 		return nil
 	}
 	for _, name := range s.containerNames {
@@ -134,6 +143,9 @@ func (s *state) blockingChildren() (names []string) {
 			if c.report == nil || !c.report.Stopped {
 				names = append(names, name)
 			}
+		case s.isBeingStopped(name):
+			names = append(names, name)
+		case s.phase == active && s.ready():
 		case c.report == nil || c.report.Status.State.Running == nil:
 			unfinished := c.report == nil || !c.report.Over // Over: exited, with no restart to follow
 			if !c.initialized && (unfinished || c.role == pod.Main) {

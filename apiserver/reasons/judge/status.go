@@ -38,8 +38,13 @@ func LastExit(c *corev1.ContainerStatus) *corev1.ContainerStateTerminated {
 // KeepsRestarting reports whether a container's last run both began and ended with a restart, and
 // the current run has not yet lasted clearly longer.
 func KeepsRestarting(c *corev1.ContainerStatus, now time.Time) bool {
+	return c.RestartCount >= 2 && MayExitAgain(c, now)
+}
+
+// MayExitAgain reports whether a container's last run was short, and the current run has not yet lasted clearly longer.
+func MayExitAgain(c *corev1.ContainerStatus, now time.Time) bool {
 	exit := LastExit(c)
-	if exit == nil || c.RestartCount < 2 {
+	if exit == nil {
 		return false
 	}
 	var ran time.Duration

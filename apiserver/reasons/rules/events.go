@@ -31,7 +31,7 @@ var (
 	// livePodReasons are the pod events whose cause the pod's actors report while it lasts.
 	livePodReasons = []string{
 		"BackOff", catalog.CallOverdue, "ErrImageNeverPull", "Evicted", "Failed", "FailedCreatePodSandBox", "FailedMount", "FailedScheduling",
-		"InspectFailed", "NetworkNotReady", "NodeNotReady", "ProbeWarning", "ResizeDeferred", "ResizeError", "ResizeInfeasible", "Unhealthy",
+		"InspectFailed", catalog.KillFailed, "NetworkNotReady", "NodeNotReady", "ProbeWarning", "ResizeDeferred", "ResizeError", "ResizeInfeasible", "Unhealthy",
 	}
 	// liveResources are the resources whose actors or conditions report the cause of every warning but pastReasons.
 	liveResources = []string{

@@ -120,9 +120,7 @@ func startupAdvice(p *corev1.Pod, c *corev1.Container, t *corev1.ContainerStateT
 	switch probe := c.LivenessProbe; {
 	case probe == nil || c.StartupProbe != nil:
 	case c.ReadinessProbe != nil:
-		if slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
-			return c.Type == corev1.PodReady && c.Status == corev1.ConditionFalse && !c.LastTransitionTime.After(t.StartedAt.Time)
-		}) {
+		if isUnreadySince(p, t.StartedAt) {
 			return "; that was before the pod became ready" + advice
 		}
 	default:

@@ -58,6 +58,9 @@ func overdueStart(v view.View, p *corev1.Pod) []rule.Finding {
 		progress = latest(progress, c.LastTransitionTime.Time)
 	}
 	for _, c := range containerStatuses(p) {
+		if retriesFailedStart(v, p, &c) { // failedContainers reports that in the same stage
+			return nil
+		}
 		if t := c.State.Terminated; t != nil {
 			progress = latest(progress, t.FinishedAt.Time)
 		} else if c.State.Running != nil && !c.Ready {
@@ -116,7 +119,7 @@ func overdueDeletion(v view.View, p *corev1.Pod) []rule.Finding {
 	if p.DeletionTimestamp == nil || v.Now.Sub(p.DeletionTimestamp.Time) <= stepTimeout {
 		return nil
 	}
-	if rule.IsProblem(v.Reason) && !isOverdueCall(rootcause.Of(v.Reason)) {
+	if root := rootcause.Of(v.Reason); rule.IsProblem(v.Reason) && !isOverdueCall(root) && root.Code != catalog.KillFailed {
 		return nil
 	}
 	late := duration.HumanDuration(v.Now.Sub(p.DeletionTimestamp.Time))

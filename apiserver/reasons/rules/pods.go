@@ -100,18 +100,23 @@ func failedPod(v view.View, p *corev1.Pod) []rule.Finding {
 var recentRestart = rule.But(catalog.ContainerRestarted, "a container was restarted recently")
 
 // failedContainers finds the failed exits that the pod's actors do not report as a crash loop.
-func failedContainers(v view.View, p *corev1.Pod) []rule.Finding {
+func failedContainers(v view.View, p *corev1.Pod) (found []rule.Finding) {
 	if p.Status.Reason == api.ReasonEvicted || isHistory(v, p) { // an eviction causes exits
 		return nil
 	}
-	var causes []*messages.Reason
 	for _, c := range containerStatuses(p) {
 		reported := slices.ContainsFunc(v.Reason.Causes, func(r *messages.Reason) bool { return why.IsOfContainer(c.Name, r) && judge.IsExit(r) })
-		if !reported && hasFailed(v, p, &c) {
-			causes = append(causes, why.OfContainer(c.Name, since(judge.LastExit(&c).FinishedAt.Time, exitReason(v, p, &c))))
+		if reported || !hasFailed(v, p, &c) {
+			continue
+		}
+		exit := why.OfContainer(c.Name, since(judge.LastExit(&c).FinishedAt.Time, exitReason(v, p, &c)))
+		if retriesFailedStart(v, p, &c) {
+			found = append(found, aheadOfProbes(v, c.Name, exit)...)
+		} else {
+			found = append(found, rule.Causes(recentRestart, exit)...)
 		}
 	}
-	return rule.Causes(recentRestart, causes...)
+	return found
 }
 
 // hasFailed reports whether a container has failed, or recently failed and was restarted.
@@ -257,6 +262,12 @@ func mayFlap(v view.View, p *corev1.Pod) bool {
 		!slices.ContainsFunc(p.Status.ContainerStatuses, func(c corev1.ContainerStatus) bool {
 			return c.State.Running == nil || ready.LastTransitionTime.Sub(c.State.Running.StartedAt.Time) < wellAfter
 		})
+}
+
+// failedKill selects a pod whose status looks healthy, because a container cannot be killed for its restart.
+func failedKill(v view.View, p *corev1.Pod) []rule.Finding {
+	isFailedKill := func(e *corev1.Event) bool { return e.Reason == catalog.KillFailed && v.IsRecent(view.EventTime(e)) }
+	return rule.ExamineIf(v.Screening && v.HasRecentWarning(api.KeyOf(p)) && slices.ContainsFunc(v.Events(p), isFailedKill))
 }
 
 // lingeringContainers returns the containers that keep a batch pod running after another has completed.

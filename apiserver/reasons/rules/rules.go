@@ -23,9 +23,11 @@ func Core() []rule.Rule {
 		rule.Cheap(rule.Find, failedPod),
 		rule.Cheap(rule.Find, failedContainers),
 		rule.Cheap(rule.Find, flappingReadiness),
+		rule.Cheap(rule.Find, failedKill),
 		rule.Cheap(rule.Find, missingConfig),
 		rule.Cheap(rule.Find, staleConfig),
 		rule.For(rule.Find, recycledWorkers),
+		rule.For(rule.Find, forbiddenController),
 		rule.For(rule.Find, lingeringContainers),
 		rule.For(rule.Find, rolloutConflict),
 		rule.For(rule.Find, overdueStart),
@@ -45,6 +47,8 @@ func Core() []rule.Rule {
 		rule.Cheap(rule.Find, cronJobRuns),
 		rule.Cheap(rule.Find, accumulatingJobs),
 		rule.For(rule.Root, disconnectedWorker),
+		rule.Cheap(rule.Root, unfinishedRollingUpdate),
+		rule.For(rule.Context, rollingUpdateSource),
 
 		// Services and volumes.
 		rule.For(rule.Find, externalName),

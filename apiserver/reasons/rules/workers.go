@@ -1,11 +1,14 @@
 package rules
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
@@ -17,7 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// A worker serves no requests, so its connections are all that Troupe observes of its work.
+// A worker serves no requests, so its connections and its API requests are all that Troupe observes of its work.
 
 const (
 	minWorkerAttempts = 3
@@ -51,17 +54,50 @@ func disconnectedWorker(v view.View, o api.Object) []rule.Finding {
 
 // isDisconnected reports whether p is a permanent worker that is known to have reached nothing outside itself.
 func isDisconnected(v view.View, p *corev1.Pod) bool {
-	isPermanent := graph.HasWorkload(p) && p.Spec.RestartPolicy == corev1.RestartPolicyAlways
-	if !isPermanent || !graph.IsWorker(v, p) {
-		return false
-	}
+	return isPermanent(p) && graph.IsWorker(v, p) && hasNoClients(v, p) && reachesOnly(v, p, netip.Addr.IsLoopback)
+}
+
+func isPermanent(p *corev1.Pod) bool {
+	return graph.HasWorkload(p) && p.Spec.RestartPolicy == corev1.RestartPolicyAlways
+}
+
+// hasNoClients is false for a worker that may serve on a port that it does not declare.
+func hasNoClients(v view.View, worker *corev1.Pod) bool {
+	return len(v.Activity(worker).GetListeners()) == 0 || len(graph.Services(v, worker)) == 0
+}
+
+// reachesOnly reports whether the connections of p are known, and all successful ones go to the selected addresses.
+func reachesOnly(v view.View, p *corev1.Pod, selected func(netip.Addr) bool) bool {
 	activity := v.Activity(p)
-	if activity == nil || activity.Incomplete {
-		return false
+	goesElsewhere := func(c graph.Connection) bool { return c.Worked && !selected(c.Address.Addr()) }
+	return activity != nil && !activity.Incomplete && !slices.ContainsFunc(graph.Connections(v, p), goesElsewhere)
+}
+
+// forbiddenController makes denied API requests a problem if they are all that a pod does.
+func forbiddenController(v view.View, p *corev1.Pod) []rule.Finding {
+	i := slices.IndexFunc(v.Reason.Causes, func(c *messages.Reason) bool { return why.VariantOf(c) == catalog.KeepsTrying })
+	if i < 0 || !isPermanent(p) || v.MayUseAPI(p) {
+		return nil
 	}
-	mayServe := len(activity.Listeners) > 0 && len(graph.Services(v, p)) > 0 // on a port that it does not declare
-	hasWorked := func(c graph.Connection) bool { return c.Worked && !c.Address.Addr().IsLoopback() }
-	return !mayServe && !slices.ContainsFunc(graph.Connections(v, p), hasWorked)
+	v = v.Optional()
+	servesNobody := graph.IsWorker(v, p) && hasNoClients(v, p) || graph.ServesOnlyMetrics(v, p)
+	apiAddresses := apiServerAddresses(v)
+	isSelfOrAPI := func(a netip.Addr) bool { return a.IsLoopback() || slices.Contains(apiAddresses, a.String()) }
+	if !servesNobody || !reachesOnly(v, p, isSelfOrAPI) {
+		return nil
+	}
+	denial := proto.CloneOf(v.Reason.Causes[i])
+	denial.State = rule.Stuck
+	r := why.Warn(why.Stuck(catalog.NotWorking, "serves no clients, and all of its API requests are forbidden"))
+	return append(rule.Supersede(v.Reason.Causes[i]), rule.Causes(rule.Measured, why.Of(denial.Name, why.For(r, denial)))...)
+}
+
+// apiServerAddresses returns the IPs of the Service kubernetes, which every pod knows.
+func apiServerAddresses(v view.View) []string {
+	if svc := view.Named[*corev1.Service](v.Public(), metav1.NamespaceDefault, "kubernetes"); svc != nil {
+		return svc.Spec.ClusterIPs
+	}
+	return nil
 }
 
 // isDependency reports whether the destination of c is in the pod's spec or in the cluster, unlike that of a built-in

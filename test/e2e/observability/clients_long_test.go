@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
@@ -42,4 +43,26 @@ func TestWhyReportsTheFailingRequestsOfAReadyPod(t *testing.T) {
 
 	h.Troupe("patch", "service", "db", "--type=json", "-p", `[{"op":"replace","path":"/spec/ports/0/port","value":8080}]`)
 	lab.Eventually(t, e2e.Timeout, "the hints are gone", func() error { return hasHint(false) })
+}
+
+// The pod does nothing but send API requests, so it is a problem for as long as all of them are forbidden.
+func TestWhyReportsAControllerWithoutPermissions(t *testing.T) {
+	t.Parallel()
+	h := e2e.Shared(t)
+	h.Troupe("create", "deployment", "controller", "--image=troupe-test")
+	h.Troupe("rollout", "status", "deployment/controller")
+	listAndCheck := func(wantCode int, resources ...string) error {
+		for _, resource := range resources {
+			h.TryTroupe("", "exec", "deployment/controller", "--", "troupe-test", "api", "/api/v1/namespaces/"+h.Namespace+"/"+resource)
+		}
+		out, warned, code := h.TryTroupe("", "why", "deployment", "controller", "--exit-code")
+		if code != wantCode || !strings.Contains(out, "is forbidden to list secrets") {
+			return fmt.Errorf("exit code %d: %s%s", code, out, warned)
+		}
+		return nil
+	}
+	lab.Eventually(t, time.Minute+e2e.Timeout, "the denials become a problem", func() error { return listAndCheck(2, "secrets") })
+
+	h.Troupe("create", "rolebinding", "controller", "--clusterrole=view", "--serviceaccount="+h.Namespace+":default")
+	lab.Eventually(t, e2e.Timeout, "an allowed request makes them a hint", func() error { return listAndCheck(0, "secrets", "pods") })
 }

@@ -1,0 +1,44 @@
+package rules
+
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/api/catalog"
+	"github.com/troupe-sh/troupe/apiserver/reasons/judge"
+	"github.com/troupe-sh/troupe/apiserver/reasons/rule"
+	"github.com/troupe-sh/troupe/apiserver/reasons/view"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// A container can run for minutes before it crashes. This file keeps that crash the root cause during the next
+// attempt, whose failing probes and long wait are only symptoms.
+
+// retriesFailedStart reports whether c has failed before its pod became ready, and may be about to do so again.
+func retriesFailedStart(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) bool {
+	if c.State.Running == nil || c.Ready || !hasFailed(v, p, c) || isRecycled(v, p, c) {
+		return false
+	}
+	return isUnreadySince(p, judge.LastExit(c).StartedAt) && judge.MayExitAgain(c, v.Now)
+}
+
+func isUnreadySince(p *corev1.Pod, t metav1.Time) bool {
+	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReady && c.Status == corev1.ConditionFalse && !c.LastTransitionTime.After(t.Time)
+	})
+}
+
+// aheadOfProbes reports the exit of a container as a cause that is at least as severe as its failing probes.
+func aheadOfProbes(v view.View, container string, exit *messages.Reason) []rule.Finding {
+	found := rule.Causes(recentRestart, exit)
+	for _, c := range v.Reason.Causes {
+		if c.Code == catalog.ProbeFailed && c.Severity == rule.Error && why.IsOfContainer(container, c) {
+			why.SetState(exit, rule.Stuck, exit.Code)
+			return rule.First(found)
+		}
+	}
+	return found
+}
