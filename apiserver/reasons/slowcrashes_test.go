@@ -72,3 +72,15 @@ func TestAFailingProbeIsTheCauseOnceTheCrashIsNot(t *testing.T) {
 	wasReady.app.Status.Conditions[0].LastTransitionTime = minutesAgo(3)
 	wasReady.expectEverywhere(t, wasReady.set, rule.Error, catalog.ProbeFailed)
 }
+
+func TestRefusedRequestsDoNotHideACrash(t *testing.T) {
+	for restarts, severity := range map[int32]messages.Severity{2: rule.Warning, 3: rule.Error} {
+		s := newSite()
+		s.portsClosed = true
+		s.refuseRequests()
+		c := &s.app.Status.ContainerStatuses[0]
+		c.RestartCount, c.State.Running.StartedAt = restarts, minutesAgo(0)
+		c.LastTerminationState.Terminated = &corev1.ContainerStateTerminated{ExitCode: 1, StartedAt: minutesAgo(1), FinishedAt: minutesAgo(0)}
+		s.expectEverywhere(t, s.ingress, severity, catalog.ContainerRestarted)
+	}
+}

@@ -123,6 +123,11 @@ func failingEndpoints(v view.View, _ api.Object) (found []rule.Finding) {
 		case c.Code == catalog.BackendRefused && checkSockets(v, endpoints[:1]).starting > 0:
 			// Requests have failed, but that is expected to end without help.
 			found = append(found, rule.Restate(c, &messages.Reason{State: rule.Waiting, Severity: rule.Warning})...)
+		case c.Code == catalog.BackendRefused && allBetweenCrashes(v, endpoints):
+			symptom := proto.CloneOf(c) // which follows the crash, and must not outrank it
+			judge.Recovering(symptom)
+			crash := rule.FollowProblems(backendFailing, api.KeyOf(endpoints[0].Pod))
+			found = slices.Concat(found, rule.Supersede(c), crash, rule.Causes(rule.Measured, symptom))
 		default:
 			found = append(found, rule.FollowProblems(backendFailing, api.KeyOf(endpoints[0].Pod))...)
 		}

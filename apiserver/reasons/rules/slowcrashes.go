@@ -8,6 +8,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api/catalog"
+	"github.com/troupe-sh/troupe/apiserver/reasons/graph"
 	"github.com/troupe-sh/troupe/apiserver/reasons/judge"
 	"github.com/troupe-sh/troupe/apiserver/reasons/rule"
 	"github.com/troupe-sh/troupe/apiserver/reasons/view"
@@ -15,7 +16,7 @@ import (
 )
 
 // A container can run for minutes before it crashes. This file keeps that crash the root cause during the next
-// attempt, whose failing probes and long wait are only symptoms.
+// attempt, whose failing probes, refused requests and long wait are only symptoms.
 
 // retriesFailedStart reports whether c has failed before its pod became ready, and may be about to do so again.
 func retriesFailedStart(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) bool {
@@ -41,4 +42,18 @@ func aheadOfProbes(v view.View, container string, exit *messages.Reason) []rule.
 		}
 	}
 	return found
+}
+
+// allBetweenCrashes reports whether each endpoint has a container that keeps crashing. Without a readiness probe, its
+// pod gets requests before it listens.
+func allBetweenCrashes(v view.View, endpoints []graph.Endpoint) bool {
+	for _, e := range endpoints {
+		crashes := func(c corev1.ContainerStatus) bool {
+			return judge.KeepsRestarting(&c, v.Now) && hasFailed(v, e.Pod, &c) && !isRecycled(v, e.Pod, &c)
+		}
+		if !slices.ContainsFunc(e.Pod.Status.ContainerStatuses, crashes) {
+			return false
+		}
+	}
+	return true
 }
