@@ -145,6 +145,9 @@ func (s *state) blockingChildren() (names []string) {
 			}
 		case s.isBeingStopped(name):
 			names = append(names, name)
+			if !c.report.Status.Ready { // a failing readiness probe stays a problem during the grace period
+				names = append(names, s.probesForReadiness(name)...)
+			}
 		case s.phase == active && s.ready():
 		case c.report == nil || c.report.Status.State.Running == nil:
 			unfinished := c.report == nil || !c.report.Over // Over: exited, with no restart to follow
@@ -152,16 +155,21 @@ func (s *state) blockingChildren() (names []string) {
 				names = append(names, name)
 			}
 		case !c.report.Status.Ready:
-			hasProbe := false
-			for _, p := range s.probes {
-				if p.container.Name == name && p.current != nil && p.kind != pod.Liveness {
-					names = append(names, p.name)
-					hasProbe = true
-				}
-			}
-			if !hasProbe {
+			if probes := s.probesForReadiness(name); len(probes) > 0 {
+				names = append(names, probes...)
+			} else {
 				names = append(names, name)
 			}
+		}
+	}
+	return names
+}
+
+// probesForReadiness returns the names of a container's active startup and readiness probes.
+func (s *state) probesForReadiness(container string) (names []string) {
+	for _, p := range s.probes {
+		if p.container.Name == container && p.current != nil && p.kind != pod.Liveness {
+			names = append(names, p.name)
 		}
 	}
 	return names
