@@ -16,11 +16,15 @@ import (
 // isOnlyServer reports whether this node is the only voter. It must also lead: while a cluster's first server
 // rebuilds its journal, the first entries name it as the only voter too.
 func (c *Cluster) isOnlyServer() bool {
+	return c.isRaftLeader() && slices.Equal(c.voterIDs(), []string{c.raft.ID()})
+}
+
+func (c *Cluster) isRaftLeader() bool {
 	if c.raft == nil {
 		return false
 	}
 	leader, _ := c.raft.Leader()
-	return leader == c.raft.ID() && slices.Equal(c.voterIDs(), []string{leader})
+	return leader == c.raft.ID()
 }
 
 // Feed returns this node's desired state. It lists no pods while the node's Node is missing, except on the only server.
@@ -58,7 +62,7 @@ func (c *Cluster) restoreNode(ctx context.Context, deleted *corev1.Node) {
 	case err != nil && ctx.Err() == nil:
 		c.log.Warn("cannot create the Node of the only server; trying again", "error", err)
 	case err == nil && deleted != nil:
-		c.log.Warn("the Node of the only server was deleted, and has been created again")
+		c.log.Warn("the Node of the only server was deleted, and has been created again without the labels, taints and annotations that were added to it")
 	}
 }
 

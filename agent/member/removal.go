@@ -99,10 +99,11 @@ func (c *Cluster) AwaitReplica(ctx context.Context, settled <-chan struct{}, noQ
 }
 
 // isRemoved reports whether the node is certainly no longer a member. A server asks the other
-// servers, and a worker node waits for its feed.
+// servers, and a worker node waits for its feed. A leader is never removed: it transfers leadership first or,
+// if the Nodes of all servers are deleted, becomes the only server.
 func (c *Cluster) isRemoved(ctx context.Context) bool {
 	if c.IsServer() {
-		return c.peersConfirmRemoval(ctx)
+		return c.peersConfirmRemoval(ctx) && !c.isRaftLeader()
 	}
 	ctx, cancel := context.WithTimeout(ctx, feedTimeout)
 	defer cancel()
