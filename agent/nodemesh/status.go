@@ -98,7 +98,7 @@ func (m *Mesh) Observe(context.Context) (found []*messages.Observation, _ error)
 	waiting := blockingNodes(topology)
 	incomplete := topology.Phase != troupev1.MeshOn && len(waiting) > 0
 	if cluster.Leads() && incomplete && time.Since(since) >= slowPhase {
-		r := why.Stuck(catalog.MeshIncomplete, `is still in the phase %s, and waits for %s such as %s: "troupe wireguard status" shows their paths; start or delete a node that is down`,
+		r := why.Stuck(catalog.MeshIncomplete, `is still in the phase %s, and waits for %s such as %s: "troupe wireguard status" shows their paths; start a node that is down, or delete it if it is permanently lost`,
 			topology.Phase, why.Count(len(waiting), "node"), nodeKey(waiting[0]))
 		found = append(found, why.Observation(problem.Cluster, "", why.Of("the WireGuard mesh", why.Since(r, since, time.Time{}))))
 	}

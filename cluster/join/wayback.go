@@ -77,7 +77,7 @@ func (s *Server) usesMesh(r joinRequest) (bool, error) {
 	case r.announcement == nil:
 		return false, status.Error(codes.FailedPrecondition, "the cluster uses WireGuard, which this node's version does not support: upgrade Troupe on it")
 	case len(topology.Peers) >= mesh.MaxNodes && !member:
-		return false, status.Errorf(codes.FailedPrecondition, "a cluster with WireGuard can have at most %d nodes: delete one first", mesh.MaxNodes)
+		return false, status.Errorf(codes.FailedPrecondition, "a cluster with WireGuard can have at most %d nodes: remove one with \"troupe leave\" first", mesh.MaxNodes)
 	case slices.ContainsFunc(topology.Peers, func(p mesh.Peer) bool { return p.PublicKey == r.announcement.PublicKey && p.Node != r.node.Name }):
 		return false, status.Error(codes.AlreadyExists, "another node has this WireGuard key")
 	}

@@ -104,7 +104,7 @@ func (s *Store) loadKey() error {
 		return err
 	}
 	if exists(s.path(certificateFile)) {
-		return fmt.Errorf("it is missing, and %s cannot be used without it: restore the key, or run \"troupe down --purge --keep-volumes\" and join the cluster again", certificateFile)
+		return fmt.Errorf("it is missing, and %s cannot be used without it: restore the key, or run \"troupe doctor\" for the other options", certificateFile)
 	}
 	return s.createKey()
 }

@@ -188,7 +188,7 @@ func (j *Journal) removeServer(ctx context.Context, id raft.ServerID) error {
 	case voters == 0:
 		return errors.New("it is the only voter: add another server first")
 	case reachable <= voters/2:
-		return fmt.Errorf("quorum would be lost: of the %d remaining voters, these are unreachable: %s; remove them first, or bring them back online",
+		return fmt.Errorf("quorum would be lost: of the %d remaining voters, these are unreachable: %s; start them, or delete their Nodes first if they are permanently lost",
 			voters, strings.Join(unreachable, ", "))
 	}
 	j.membersMu.Lock()

@@ -60,7 +60,7 @@ func NewLeave(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Co
 					if err := leave(ctx, c, args[0], force, streams); err != nil {
 						return err
 					}
-					fmt.Fprintf(streams.ErrOut, "Run \"troupe down --purge\" on %s to stop its agent and delete its data.\n", args[0])
+					fmt.Fprintf(streams.ErrOut, "Run \"troupe down\" on %s to stop its agent. Add --purge to also delete its data.\n", args[0])
 					return nil
 				})
 			}

@@ -78,7 +78,7 @@ func stepFor(n node, r *release) (step, error) {
 	case errors.Is(n.err, errors.ErrUnsupported):
 		s.action, s.advice = byHand, "its version is older than this command: install the release there with install.sh or the package manager, as it was installed"
 	case n.err != nil:
-		s.action, s.advice = blocked, fmt.Sprintf("it does not respond (%v): start it, or remove it from the cluster", n.err)
+		s.action, s.advice = blocked, fmt.Sprintf("it does not respond (%v): start it, or delete its Node if it is permanently lost", n.err)
 	case runsRelease(installed, r):
 		s.action = upToDate
 	case installed.GetMethod() != messages.Installation_SCRIPT:

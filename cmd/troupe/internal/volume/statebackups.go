@@ -112,7 +112,8 @@ func (v *volumes) newRestoreFrom() *cobra.Command {
 		Long: templates.LongDesc(`
 			Replace all objects with those of a snapshot in a backup repository. Run it on the leader or
 			on a single-node cluster. The repository also holds the key that encrypts the snapshot's Secrets,
-			and the pushed and loaded images that its workloads use.
+			and the pushed and loaded images that its workloads use. To be able to undo the restore, run
+			"troupe snapshot save" first.
 
 			Without --backup, the repository must hold the snapshots of exactly one cluster other than
 			this one, and the newest is restored.`),
@@ -153,6 +154,8 @@ func (v *volumes) restoreState(ctx context.Context, repository, id string, skipI
 	if err != nil {
 		return fmt.Errorf("repository %s %w; \"troupe snapshot backups %[1]s\" lists its snapshots", repository, err)
 	}
+	asOf := b.Moment.AsTime().Local().Format(time.DateTime)
+	fmt.Fprintf(v.ErrOut, "Replacing all objects with those of backup %s: all changes since %s are lost.\n", b.Id, asOf)
 	var snapshot bytes.Buffer
 	stop := v.followState(ctx, "fetching", "state", node)
 	keys, err := v.client.On(node).FetchState(ctx, from, b.Id, &snapshot)
@@ -176,7 +179,7 @@ func (v *volumes) restoreState(ctx context.Context, repository, id string, skipI
 		}
 		return err
 	}
-	fmt.Fprintf(v.Out, "%d objects restored from backup %s, as of %s\n", done.GetObjects(), b.Id, b.Moment.AsTime().Local().Format(time.DateTime))
+	fmt.Fprintf(v.Out, "%d objects restored from backup %s, as of %s\n", done.GetObjects(), b.Id, asOf)
 	for _, warning := range done.GetWarnings() {
 		output.ServerWarning(v.ErrOut, warning)
 	}
