@@ -59,6 +59,9 @@ func RunWithAbort(signaled context.Context, s *settings.Settings, systemd *servi
 	case s.Restore.File != "":
 		return datadir.Restore(s, log, os.Stdout)
 	}
+	if err := s.Dirs().CheckMove(); err != nil {
+		return lifecycle.RefusedError{Err: err}
+	}
 	if err := datadir.Prepare(s, log); err != nil {
 		return err
 	}

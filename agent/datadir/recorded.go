@@ -13,8 +13,7 @@ import (
 // Node, so its old name is dropped. Damaged files are skipped here, and reported when the agent verifies
 // the directory.
 //
-// The containerd namespace and the parent cgroup stay with a directory that was moved. They are empty under
-// another run directory: a copy that runs as a second agent must not share them with its original.
+// The result also has the containerd namespace and the parent cgroup from [agentdirs.Dirs.Names].
 func Recorded(dirs agentdirs.Dirs, join string) agentdirs.Settings {
 	last, _, _ := dirs.Read()
 	member := certificateSettings(filepath.Join(dirs.Data, PKIDir))
@@ -22,16 +21,14 @@ func Recorded(dirs agentdirs.Dirs, join string) agentdirs.Settings {
 	if join != "" && !dirs.IsMember() {
 		last.Node, single.Node = "", ""
 	}
-	if last.RunDir == "" || !agentdirs.Same(last.RunDir, dirs.Run) {
-		last.ContainerdNamespace, last.CgroupParent = "", ""
-	}
+	namespace, cgroup := dirs.Names()
 	return agentdirs.Settings{
 		Node:        cmp.Or(member.Node, last.Node, single.Node),
 		PodCIDR:     cmp.Or(member.PodCIDR, last.PodCIDR, single.PodCIDR),
 		ServiceCIDR: cmp.Or(member.ServiceCIDR, last.ServiceCIDR, single.ServiceCIDR),
 
-		ContainerdNamespace: last.ContainerdNamespace,
-		CgroupParent:        last.CgroupParent,
+		ContainerdNamespace: namespace,
+		CgroupParent:        cgroup,
 	}
 }
 

@@ -31,6 +31,12 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 	if r.Settings.PrivateContainerd {
 		return nil
 	}
+	if other := r.Dirs.NamespaceSharedWith(); other != "" {
+		if r.Warnings != nil {
+			fmt.Fprintf(r.Warnings, "warning: the images are kept, because the data directory %s also uses them\n", other)
+		}
+		return nil
+	}
 	return r.withContainerd(ctx, func(ctx context.Context, c *containerd.Client) error {
 		for _, remove := range namespaceCleanups {
 			if err := remove(ctx, c); err != nil {
