@@ -92,7 +92,7 @@ func TestMovingTheDataDirectory(t *testing.T) {
 	m.expect(succeeds, "troupe down --data-dir /media/other")
 
 	m.expect(succeeds, "cp -aT /var/lib/troupe /media/troupe; mv /var/lib/troupe /var/lib/troupe.old; troupe up -d --data-dir /media/troupe", "service troupe started")
-	if got, want := m.run("cat", "/etc/troupe/agent.yaml"), settings+"\ndataDir: \"/media/troupe\""; got != want {
+	if got, want := m.run("cat", "/etc/troupe/agent.yaml"), settings+"\ndataDir: \"/media/troupe\"\ncontainerdNamespace: \"troupe\"\ncgroupParent: \"troupe\""; got != want {
 		t.Errorf("the configuration is\n%s\nwant\n%s", got, want)
 	}
 	expectStarts("2")

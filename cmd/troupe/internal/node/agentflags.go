@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/agent/defaults"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/internal/advice"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
@@ -25,6 +26,8 @@ type AgentFlags struct {
 	flags  *pflag.FlagSet
 	config config.Config
 	file   string
+
+	fromService bool // locate has taken the data directory from the systemd service, because nothing selects an agent
 }
 
 // AddAgentFlags adds --config and the named agent flags, or all of them if only is empty.
@@ -88,6 +91,7 @@ func (f *AgentFlags) locate(socket string) error {
 	if socket == "" && !f.selectsAgent() && exists(serviceConfig) {
 		serviceData, f.file = findService(context.Background()).implicitAgent(findLastAgent(), defaultDirs())
 	}
+	f.fromService = serviceData != ""
 	for flag, dir := range map[string]*string{"data-dir": &f.config.DataDir, "run-dir": &f.config.RunDir} {
 		if !f.flags.Changed(flag) {
 			*dir = "" // clear the default, to detect whether the file sets it
@@ -110,6 +114,19 @@ func (f *AgentFlags) locate(socket string) error {
 		return err
 	}
 	return findErr
+}
+
+// checkPurgeTarget fails if locate has selected the service's cluster in a directory that the user may not mean. After
+// a purge of another agent, even an interrupted one, the same command would otherwise continue with that cluster.
+func (f *AgentFlags) checkPurgeTarget() error {
+	dirs := f.config.Dirs()
+	if !f.fromService || dirs.Data == defaultDirs().Data || !holdsCluster(dirs) {
+		return nil
+	}
+	if last, _, _ := agentdirs.At(f.config.Socket); last == dirs {
+		return nil
+	}
+	return fmt.Errorf("nothing was changed: the service's data directory %s holds a cluster, but its agent was not the last to run since the boot: to delete that cluster, add --data-dir %s", dirs.Data, advice.Quote(dirs.Data))
 }
 
 // completeForStart completes the configuration of an agent that is about to start. If only a socket
@@ -165,6 +182,26 @@ func (f *AgentFlags) completeForRunningAgent() bool {
 	}
 	f.config = *located
 	return true
+}
+
+// pinNames sets the flags for the containerd namespace and the parent cgroup, also in given, if they do not follow from
+// the data directory's path. After a downgrade, the agent would otherwise derive other names, and start all containers
+// a second time. staleFile means that the configuration file has been used with another data directory.
+func (f *AgentFlags) pinNames(given flagValues, staleFile bool) error {
+	dirs := f.config.Dirs()
+	_, hasRun, _ := dirs.Read()
+	namespace, cgroup := dirs.Names()
+	for flag, name := range map[string]string{"containerd-namespace": namespace, "cgroup-parent": cgroup} {
+		configured := f.flags.Lookup(flag).Value.String()
+		replaceable := configured == "" || staleFile && hasRun && !f.flags.Changed(flag)
+		if replaceable && name != cmp.Or(configured, dirs.Name()) {
+			given[flag] = name
+			if err := f.flags.Set(flag, name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // args returns the arguments for trouped. It omits empty flags that override nothing, because the keeper reuses

@@ -111,7 +111,9 @@ func (f *AgentFlags) doctorSubject() doctor.Subject {
 		s.Containerd, s.Private = saved.Containerd, saved.PrivateContainerd
 	}
 	setting := func(flag, given, recorded string) string {
-		if f.file != "" || f.flags.Changed(flag) {
+		// The service's file need not have every setting: a node that joins gets the domain from its cluster.
+		inFile := f.file != "" && (!f.fromService || given != f.flags.Lookup(flag).DefValue)
+		if inFile || f.flags.Changed(flag) {
 			return given
 		}
 		return cmp.Or(recorded, given)

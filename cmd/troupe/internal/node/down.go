@@ -54,11 +54,14 @@ func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 			in order of priority. Run this before the host shuts down, unless the agent is a systemd
 			service, which does it by itself.
 
-			If several agents run on this host, select one with --socket or TROUPE_SOCKET, or with
-			--data-dir and --run-dir.`),
+			If the systemd service is installed, its directories are the default. If several agents run
+			on this host, select one with --socket or TROUPE_SOCKET, or with --data-dir and --run-dir.`),
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			d, err := newTakedown(f, explicitSocket(cmd, a), streams)
+			if err == nil && purge {
+				err = f.checkPurgeTarget()
+			}
 			if err == nil {
 				err = d.applyVolumeFlags(volumes, purge)
 			}

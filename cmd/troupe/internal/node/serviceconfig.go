@@ -3,8 +3,12 @@
 package node
 
 import (
+	"cmp"
 	"context"
+	"os"
 	"path/filepath"
+
+	"sigs.k8s.io/yaml"
 
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
@@ -16,9 +20,9 @@ type service struct {
 	enabled    bool // it starts at boot
 	fromScript bool // install.sh has installed it, not a deb or rpm package
 
-	dirs       agentdirs.Dirs
-	hasCluster bool  // dirs.Data holds a cluster
-	configErr  error // serviceConfig is missing or invalid, so dirs is unknown
+	dirs       agentdirs.Dirs // zero if they are unknown
+	hasCluster bool           // dirs.Data holds a cluster
+	configErr  error          // serviceConfig is missing or invalid
 }
 
 // findService returns the zero value if the service is not installed.
@@ -28,20 +32,25 @@ func findService(ctx context.Context) service {
 	}
 	state, _, _ := systemctl(ctx, "show", "--value", "--property=UnitFileState", serviceName)
 	s := service{installed: true, enabled: state != "disabled", fromScript: exists(scriptServiceUnit)}
-	if s.dirs, s.configErr = serviceDirs(serviceConfig); s.configErr == nil {
-		s.hasCluster = holdsCluster(s.dirs)
+	dirs, err := serviceDirs(serviceConfig)
+	if err == nil {
+		s.dirs, s.hasCluster = dirs, holdsCluster(dirs)
 	}
+	s.configErr = cmp.Or(config.Load(config.Default(), serviceConfig), err)
 	return s
 }
 
-// serviceDirs returns the directories that the service's configuration file selects.
+// serviceDirs returns the directories that the service's configuration file selects. It ignores the other keys,
+// because the pods of an agent that rejects them keep running.
 func serviceDirs(file string) (agentdirs.Dirs, error) {
-	c := config.Default()
-	if err := config.Load(c, file); err != nil {
+	var c agentdirs.Dirs // its JSON names are the keys
+	text, readErr := os.ReadFile(file)
+	if err := cmp.Or(readErr, yaml.Unmarshal(text, &c)); err != nil {
 		return agentdirs.Dirs{}, err
 	}
+	c.Data, c.Run = cmp.Or(c.Data, agentdirs.DataDir), cmp.Or(c.Run, agentdirs.RunDir)
 	const workDir = "/" // of a systemd service
-	return agentdirs.Dirs{Data: absoluteIn(workDir, c.DataDir), Run: absoluteIn(workDir, c.RunDir)}.Resolve()
+	return agentdirs.Dirs{Data: absoluteIn(workDir, c.Data), Run: absoluteIn(workDir, c.Run)}.Resolve()
 }
 
 // absoluteIn resolves a relative path against dir.

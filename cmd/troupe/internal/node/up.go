@@ -225,6 +225,10 @@ func (u *upCommand) start(ctx context.Context, given flagValues, outsideSystemd 
 		return errors.New("another agent, with other directories, is running in this network namespace: start this agent in its own network namespace (see \"troupe up --help\"), or stop that agent and its pods with \"troupe down\"")
 	}
 	u.warnOfRename()
+	switchesService := outsideSystemd == "" && u.dirs.Data != u.service.dirs.Data
+	if err := f.pinNames(given, switchesService); err != nil {
+		return err
+	}
 	if outsideSystemd == "" {
 		return u.configureService(ctx, given)
 	}
