@@ -17,6 +17,7 @@ import (
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/internal/must"
 )
 
@@ -153,6 +154,16 @@ func TestWarningsOfIgnoredFlags(t *testing.T) {
 		if got := warningsOf(t, line); got != want {
 			t.Errorf("%s warns of %q, want %q", line, got, want)
 		}
+	}
+}
+
+func TestAWarningInAResponseBodyKeepsTheExitCode(t *testing.T) {
+	streams, _, _, stderr := genericiooptions.NewTestIOStreams()
+	root := newRoot(streams)
+	must.Succeed(t, root.PersistentFlags().Set("warnings-as-errors", "true"))
+	output.ServerWarning(io.Discard, "the image is large")
+	if err := root.PersistentPostRunE(root, nil); err != nil || !strings.Contains(stderr.String(), "--warnings-as-errors has no effect") {
+		t.Errorf("returned %v and printed %q, want only a warning", err, stderr)
 	}
 }
 

@@ -86,7 +86,7 @@ func newRoot(raw genericiooptions.IOStreams) *cobra.Command {
 	kubectl.RejectSleepingWorkloads()
 
 	agent := connection.New(root, raw.ErrOut)
-	warningsAsErrors := root.PersistentFlags().Bool("warnings-as-errors", false, "Exit with an error if the server returns a warning")
+	warningsAsErrors := root.PersistentFlags().Bool("warnings-as-errors", false, "Exit with an error if the Kubernetes API returns a warning")
 	var clientFlags connection.ClientFlags
 	clientFlags.Register(root)
 
@@ -106,8 +106,11 @@ func newRoot(raw genericiooptions.IOStreams) *cobra.Command {
 		return clientFlags.PreRun(agent)
 	}
 	root.PersistentPostRunE = func(*cobra.Command, []string) error {
-		if n := warnings.WarningCount() + output.ServerWarnings(); n > 0 && *warningsAsErrors {
+		if n := warnings.WarningCount(); n > 0 && *warningsAsErrors {
 			return fmt.Errorf("--warnings-as-errors: the server returned %d warning(s)", n)
+		}
+		if output.HasServerWarnings() && *warningsAsErrors { // scripts depend on the exit code 0
+			fmt.Fprintln(streams.ErrOut, "Warning: --warnings-as-errors has no effect on these warnings: it counts only those of the Kubernetes API")
 		}
 		return clientFlags.PostRun()
 	}

@@ -118,7 +118,7 @@ func NewSnapshot(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 				// The incarnation is a counter that each restore or recovery increments.
 				fmt.Fprintf(streams.Out, "%d objects restored, incarnation %d: all watches restart\n", done.GetObjects(), done.GetIncarnation())
 				for _, warning := range done.GetWarnings() {
-					fmt.Fprintln(streams.ErrOut, "Warning:", warning)
+					output.ServerWarning(streams.ErrOut, warning)
 				}
 				return nil
 			})

@@ -8,16 +8,15 @@ import (
 	"github.com/troupe-sh/troupe/internal/safetext"
 )
 
-var serverWarnings atomic.Int32
+var serverWarned atomic.Bool
 
-// ServerWarning prints a warning from the body of a response, and counts it for --warnings-as-errors. It ignores an
-// empty text.
+// ServerWarning prints a warning from the body of a response. It ignores an empty text.
 func ServerWarning(w io.Writer, text string) {
 	if text != "" {
-		serverWarnings.Add(1)
+		serverWarned.Store(true)
 		fmt.Fprintln(w, "Warning:", safetext.Line(text, safetext.MaxMessage))
 	}
 }
 
-// ServerWarnings returns the number of warnings that [ServerWarning] has printed.
-func ServerWarnings() int { return int(serverWarnings.Load()) }
+// HasServerWarnings reports whether [ServerWarning] has printed a warning.
+func HasServerWarnings() bool { return serverWarned.Load() }

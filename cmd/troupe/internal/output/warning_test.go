@@ -5,12 +5,12 @@ import (
 	"testing"
 )
 
-func TestServerWarningsAreCounted(t *testing.T) {
-	defer serverWarnings.Store(0)
+func TestServerWarningsAreRecorded(t *testing.T) {
+	defer serverWarned.Store(false)
 	var log strings.Builder
 	ServerWarning(&log, "")
 	ServerWarning(&log, "the image is large")
-	if log.String() != "Warning: the image is large\n" || ServerWarnings() != 1 {
-		t.Errorf("printed %q and counted %d, want one warning", &log, ServerWarnings())
+	if log.String() != "Warning: the image is large\n" || !HasServerWarnings() {
+		t.Errorf("printed %q and recorded %t, want one warning", &log, HasServerWarnings())
 	}
 }
