@@ -50,10 +50,17 @@ func (a *Agent) targetWithoutSocket(node localNode) target {
 		return target{hint: fmt.Sprintf("this node is stopped or is not in the cluster of your kubeconfig's context %q: pass --context to use that cluster", t.remote.context.name)}
 	}
 	t.implicit, t.denied = true, true
-	if host, _, _ := net.SplitHostPort(t.remote.servers[0]); a.scope == NodeScope && a.Node == "" && !slices.Contains(node.ips, host) {
+	if i := slices.IndexFunc(t.remote.servers, node.hasAddress); i >= 0 {
+		t.remote.current.Store(int32(i)) // the same agent as behind the socket
+	} else if a.scope == NodeScope && a.Node == "" {
 		t.warning = fmt.Sprintf("only root can use the agent on this host, so the command goes to %s, which can be another node", t.remote.name())
 	}
 	return t
+}
+
+func (n localNode) hasAddress(hostPort string) bool {
+	host, _, _ := net.SplitHostPort(hostPort)
+	return slices.Contains(n.ips, host)
 }
 
 // belongsTo reports whether an address of this host presents a certificate that the CA of r has issued to n.

@@ -52,9 +52,10 @@ func TestAUserWithoutTheSocketReachesOnlyThisNodesCluster(t *testing.T) {
 	defer api.Close()
 	ip, port, err := net.SplitHostPort(api.Listener.Addr().String())
 	must.Succeed(t, err)
-	kubeconfig := func(host, ca string) string {
+	kubeconfig := func(host, ca string, secondServer ...string) string {
 		return writeFile(t, "config", fmt.Sprintf(`{current-context: x, contexts: [{name: x, context: {cluster: c, user: u}}], users: [{name: u, user: {token: t}}],
-clusters: [{name: c, cluster: {server: "https://%s", certificate-authority: %q}}]}`, net.JoinHostPort(host, port), ca))
+clusters: [{name: c, cluster: {server: "https://%s", certificate-authority: %q,
+  extensions: [{name: troupe.sh/cluster, extension: {servers: %q}}]}}]}`, net.JoinHostPort(host, port), ca, secondServer))
 	}
 	const refused = "not in the cluster of your kubeconfig"
 	for name, c := range map[string]struct {
@@ -63,6 +64,7 @@ clusters: [{name: c, cluster: {server: "https://%s", certificate-authority: %q}}
 		want             string
 	}{
 		"a server":                    {kubeconfig(ip, ownCA), "n1", NodeScope, api.URL + ";;"},
+		"the second server":           {kubeconfig("server.invalid", ownCA, net.JoinHostPort(ip, port)), "n1", NodeScope, api.URL + ";;"},
 		"a worker":                    {kubeconfig("server.invalid", ownCA), "n1", ClusterScope, "server.invalid:" + port + ";;"},
 		"a node command on a worker":  {kubeconfig("server.invalid", ownCA), "n1", NodeScope, "can be another node"},
 		"another cluster":             {kubeconfig(ip, otherCA), "n1", ClusterScope, refused},
