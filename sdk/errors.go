@@ -136,7 +136,7 @@ type outcomeUnknownError struct {
 }
 
 func (u *outcomeUnknownError) Error() string {
-	return fmt.Sprintf("%s: the outcome of the write is unknown: %v; check the object, or retry with sdk.WithID(ctx, %q)", u.operation, u.err, u.id)
+	return fmt.Sprintf("%s: the outcome of the write is unknown: %v; check the object before you repeat the write (idempotency key %q)", u.operation, u.err, u.id)
 }
 
 func (u *outcomeUnknownError) Is(kind error) bool { return kind == ErrOutcomeUnknown }

@@ -196,7 +196,7 @@ func TestAnOutcomeThatStaysUnknown(t *testing.T) {
 	w.closeConnections()
 	cancel()
 	err := <-result
-	if !errors.Is(err, sdk.ErrOutcomeUnknown) || !strings.Contains(err.Error(), `create ConfigMap default/a`) || !strings.Contains(err.Error(), `sdk.WithID(ctx, "mine")`) {
+	if !errors.Is(err, sdk.ErrOutcomeUnknown) || !strings.Contains(err.Error(), `create ConfigMap default/a`) || !strings.Contains(err.Error(), `idempotency key "mine"`) {
 		t.Fatalf("got %v, want ErrOutcomeUnknown with the operation and its key", err)
 	}
 	w.dropResponses(false)
