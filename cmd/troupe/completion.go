@@ -41,8 +41,6 @@ var commonFlags = map[string]source{
 
 // completionsByCommand covers those of Troupe's own commands that do not set their completions themselves.
 var completionsByCommand = map[string]completions{
-	"actors":            arguments(freeText),
-	"dashboard link":    arguments(freeText),
 	"backup":            arguments().flag("to", repositories),
 	"compose config":    arguments().flag("format", words("yaml", "json")),
 	"config check":      arguments(files),
