@@ -37,13 +37,7 @@ func Text(r *messages.Reason) string {
 
 // Headline is a shorter [Text] that always has a subject. It omits what changes while the problem lasts.
 func Headline(r *messages.Reason) string {
-	root := Of(r)
-	isOmitted := func(p *messages.TextPart) bool { return phrase.IsError(p) || phrase.IsIncidental(p) }
-	symptom := root.Subject + " " + textWithout(root, isOmitted)
-	if object := Object(r); object != r && object != root && object != firstPod(r) {
-		symptom = object.Subject + ": " + symptom
-	}
-	logged := fit(loggedError(root), maxHeadline)
+	symptom, logged := symptomOf(r), fit(loggedError(Of(r)), maxHeadline)
 	if logged == "" {
 		return fit(symptom, maxHeadline)
 	}
@@ -51,6 +45,26 @@ func Headline(r *messages.Reason) string {
 		return logged + " (" + fit(symptom, left) + ")"
 	}
 	return logged
+}
+
+// Whole is [Headline] without its limit of one line.
+func Whole(r *messages.Reason) string {
+	text := symptomOf(r)
+	if logged := loggedError(Of(r)); logged != "" {
+		text = logged + " (" + text + ")"
+	}
+	return safetext.Sentence(text, safetext.MaxMessage)
+}
+
+// symptomOf describes the root cause of r without the logged error and the incidental details.
+func symptomOf(r *messages.Reason) string {
+	root := Of(r)
+	isOmitted := func(p *messages.TextPart) bool { return phrase.IsError(p) || phrase.IsIncidental(p) }
+	symptom := root.Subject + " " + textWithout(root, isOmitted)
+	if object := Object(r); object != r && object != root && object != firstPod(r) {
+		return object.Subject + ": " + symptom
+	}
+	return symptom
 }
 
 // Incomplete describes the gaps of a reason or a list. It returns "" if there are none.
