@@ -97,8 +97,7 @@ func (p *Page) events(key api.Key, uid types.UID) objectEvents {
 	// Most events need not be decoded.
 	records := slices.DeleteFunc(p.Hub.List(eventResource, key.Namespace), func(r *journal.Record) bool { return !bytes.Contains(r.Value, []byte(key.Name)) })
 	events := slices.DeleteFunc(journal.DecodeAllOrSkip[*corev1.Event](records), func(e *corev1.Event) bool {
-		hasUID := uid != "" && e.InvolvedObject.UID == uid
-		return !hasUID && !refersTo(e.InvolvedObject, p.Hub.KindFor(key.Resource), key)
+		return !refersTo(e.InvolvedObject, p.Hub.KindFor(key.Resource), key, uid)
 	})
 	newestFirst(events)
 	list := objectEvents{Table: table{Caption: "Events", Empty: "No events in the last hour.", Columns: eventColumns()}}
@@ -116,8 +115,11 @@ func (p *Page) events(key api.Key, uid types.UID) objectEvents {
 	return list
 }
 
-// refersTo reports whether ref names the object at key, which is of the given kind. A reference can omit its API version.
-func refersTo(ref corev1.ObjectReference, kind *api.Kind, key api.Key) bool {
+// refersTo reports whether ref has the UID, or the kind and name, of the object at key. A reference can omit its API version.
+func refersTo(ref corev1.ObjectReference, kind *api.Kind, key api.Key, uid types.UID) bool {
+	if ref.Namespace != key.Namespace { // otherwise any tenant could add events to a node's page
+		return false
+	}
 	sameGroup := ref.APIVersion == "" || ref.GroupVersionKind().Group == kind.Group
-	return sameGroup && ref.Kind == kind.Kind && ref.Namespace == key.Namespace && ref.Name == key.Name
+	return uid != "" && ref.UID == uid || sameGroup && ref.Kind == kind.Kind && ref.Name == key.Name
 }

@@ -21,7 +21,7 @@ func TestANodesPageHasAllItsEvents(t *testing.T) {
 	w.event("kube-system", "Rebooting", corev1.ObjectReference{Kind: "Node", Name: "n1"})
 	w.event("default", "OfAnotherNode", corev1.ObjectReference{Kind: "Node", Name: "n10", UID: "n10"})
 	w.event("default", "OfAnotherGroup", corev1.ObjectReference{APIVersion: "longhorn.io/v1beta2", Kind: "Node", Name: "n1"})
-	w.event("shop", "OfATenant", corev1.ObjectReference{Kind: "Node", Namespace: "shop", Name: "n1", UID: "n1"})
+	w.event("shop", "OfATenant", corev1.ObjectReference{Kind: "Node", Namespace: "shop", Name: "n1", UID: n.UID})
 	page := text(w.get("object?of=nodes/n1").Body.String())
 	shows(t, page, "Rebooting", "NodeNotReady", "NodeReady")
 	omits(t, page, "OfAnother", "OfATenant", "an earlier object")
