@@ -63,7 +63,7 @@ func TestTheDashboard(t *testing.T) {
 	h.TroupeIn(e2e.PodManifest("broken", "troupe-test", []string{"exit", "3"}), "apply", "-f", "-")
 	at, shows := openDashboard(t, h)
 	shows("", "CrashLoopBackOff", "broken", "exited with code 3", " GiB of ")
-	shows("object?of=nodes/"+h.Name, "Memory in the last", "broken")
+	shows("object?of=nodes/"+h.Name, "Memory in the last", "free for images and containers", "broken")
 	lab.Eventually(t, e2e.Timeout, "/services shows the Service's endpoints and connection rate", func() error {
 		e2e.WaitHTTP(t, h, url) // opens one connection
 		text, err := e2e.Get(h, at+"services?q=ns:"+h.Namespace)
