@@ -68,6 +68,12 @@ func resolve(path string) (string, error) {
 // Socket is the default path of the agent's socket.
 func (d Dirs) Socket() string { return filepath.Join(d.Run, "troupe.sock") }
 
+// OwnerFile returns the path of the file that records which agent owns socket, even while it is down.
+func OwnerFile(socket string) (string, error) {
+	path, err := resolve(socket)
+	return path + ".json", err
+}
+
 // Audit is the default path of the audit log.
 func (d Dirs) Audit() string { return filepath.Join(d.Data, "audit", "audit.log") }
 

@@ -18,15 +18,9 @@ import (
 // An agent writes an owner file, SOCKET.json, that names its directories. Commands such as "troupe down"
 // use it to find the directories from the socket.
 
-// ownerFile returns the path of the file that records which agent owns socket, even while it is down.
-func ownerFile(socket string) (string, error) {
-	path, err := resolve(socket)
-	return path + ".json", err
-}
-
 // Tell records d in the owner file of socket.
 func (d Dirs) Tell(socket string) error {
-	path, err := ownerFile(socket)
+	path, err := OwnerFile(socket)
 	if err != nil {
 		return err
 	}
@@ -46,7 +40,7 @@ func (d Dirs) Forget(socket string) error {
 	if err != nil || !found || owner != d {
 		return err
 	}
-	path, err := ownerFile(socket)
+	path, err := OwnerFile(socket)
 	if err != nil {
 		return err
 	}
@@ -60,7 +54,7 @@ func (d Dirs) Forget(socket string) error {
 
 // At returns the directories of the socket's current or last agent, if an owner file exists.
 func At(socket string) (d Dirs, known bool, err error) {
-	path, err := ownerFile(socket)
+	path, err := OwnerFile(socket)
 	if err != nil {
 		return d, false, err
 	}

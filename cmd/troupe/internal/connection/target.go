@@ -10,6 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 // This file decides whether a command connects to the local agent's socket or to a kubeconfig's cluster.
@@ -154,7 +156,7 @@ func (a *Agent) selectTarget() (target, error) {
 	case a.kube.global == nil || a.kube.firstGiven("socket") != "" || os.Getenv("TROUPE_SOCKET") != "":
 		// The user has named a socket, or there is no command line (global is nil). The zero target is the socket.
 		return target{}, nil
-	case CanRunAgent && (mayExist(a.Socket) || mayExist(a.defaultDirs.Lockfile())): // a stopped agent counts
+	case CanRunAgent && a.hostHasAgent():
 		return a.targetOnNode(), nil
 	}
 	t, err := a.remoteTarget("")
@@ -163,6 +165,12 @@ func (a *Agent) selectTarget() (target, error) {
 	}
 	t.implicit = true
 	return t, nil
+}
+
+// hostHasAgent also counts a stopped agent. With another data directory, only its socket's owner file shows it.
+func (a *Agent) hostHasAgent() bool {
+	owner, _ := agentdirs.OwnerFile(a.Socket) // a path that cannot be resolved may exist
+	return mayExist(a.Socket) || mayExist(owner) || mayExist(a.defaultDirs.Lockfile())
 }
 
 // targetOnNode selects the target on a host that has an agent, when no flag names one.

@@ -51,7 +51,7 @@ clusters: [{name: c, cluster: {server: "https://`+name+`.invalid", extensions: [
 
 	for _, c := range []struct {
 		name                     string
-		host                     string // "running" or "stopped" if it has an agent
+		host                     string // "running", "stopped" or "moved" if it has an agent
 		env, socket, credentials string // KUBECONFIG, TROUPE_SOCKET, TROUPE_CREDENTIAL
 		scope                    Scope
 		args                     []string
@@ -65,6 +65,7 @@ clusters: [{name: c, cluster: {server: "https://`+name+`.invalid", extensions: [
 		{name: "laptop, host command", env: env, credentials: flag, scope: HostScope, want: "socket; "},
 		{name: "node", host: "running", want: "socket; to use a kubeconfig"},
 		{name: "stopped node", host: "stopped", want: "socket; to use a kubeconfig"},
+		{name: "stopped node with another data directory", host: "moved", want: "socket; to use a kubeconfig"},
 		{name: "node with KUBECONFIG", host: "running", env: env, want: "https://env.invalid"},
 		// A host with an agent follows KUBECONFIG only if the file is readable and has one of Troupe's extensions.
 		{name: "node with the other extension", host: "running", env: array, want: "https://array.invalid"},
@@ -91,7 +92,7 @@ clusters: [{name: c, cluster: {server: "https://`+name+`.invalid", extensions: [
 			a.kube.register(root)
 			root.PersistentFlags().StringVar(&a.Socket, "socket", a.defaultDirs.Socket(), "")
 			root.PersistentFlags().StringVar(&a.Credential, "credential", c.credentials, "")
-			if file := map[string]string{"running": a.Socket, "stopped": a.defaultDirs.Lockfile()}[c.host]; file != "" {
+			if file := map[string]string{"running": a.Socket, "stopped": a.defaultDirs.Lockfile(), "moved": a.Socket + ".json"}[c.host]; file != "" {
 				if err := os.WriteFile(file, nil, 0o600); err != nil {
 					t.Fatal(err)
 				}
