@@ -142,13 +142,17 @@ func (s *Set) findRestarts(pods map[string]string) {
 	s.pods = pods
 }
 
-// findLostJobs counts the unfinished jobs after which the worker has started another. If the fault may have killed the
+// findLostJobs counts the unfinished jobs after which a worker has started another. If the fault may have killed the
 // newest job too, it forgets that one, so that the next check does not count it.
 func (s *Set) findLostJobs(excused bool) {
+	overtaken := s.overtakenJobs()
+	for _, started := range overtaken {
+		time.Sleep(time.Until(started.Add(jobTimeout))) // during a trial, two workers run
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for job, started := range s.openJobs {
-		if started.Before(s.clients["worker"].succeeded) {
+	for job, started := range overtaken {
+		if !s.finishedJobs[job] {
 			s.record(LostJobs, "the job that started at %s", started.Format(time.TimeOnly))
 			delete(s.openJobs, job)
 		}
@@ -156,6 +160,15 @@ func (s *Set) findLostJobs(excused bool) {
 	if excused {
 		clear(s.openJobs)
 	}
+}
+
+// overtakenJobs returns the start times of the unfinished jobs other than the newest.
+func (s *Set) overtakenJobs() map[string]time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	jobs := maps.Clone(s.openJobs)
+	maps.DeleteFunc(jobs, func(_ string, started time.Time) bool { return !started.Before(s.clients["worker"].succeeded) })
+	return jobs
 }
 
 func (s *Set) findLostWrites(t *testing.T, app string, acknowledged writes, harm Harm, list func() (string, error)) {

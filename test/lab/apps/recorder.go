@@ -17,6 +17,8 @@ const (
 	longestQuery = 15 * time.Second
 	// longestJob is the time between the starts of two jobs beyond which the second counts as delayed. A job takes 15 seconds.
 	longestJob = time.Minute
+	// jobTimeout is the time after its start by which a job has reported its end.
+	jobTimeout = 25 * time.Second
 )
 
 // uptime is in seconds. All hosts of a lab share one kernel.
