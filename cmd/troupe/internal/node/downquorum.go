@@ -118,6 +118,9 @@ func (d *takedown) prepareForPurge(ctx context.Context) {
 	switch {
 	case err == nil && vote.requested:
 		fmt.Fprintf(d.errOut, "Server %s has given up its vote, so the other servers do not need it. Its Node remains: remove it with \"troupe delete node %[1]s\" on one of them.\n", node)
+		if vote.leavesOnlyWitnesses {
+			fmt.Fprintln(d.errOut, `Warning: only witnesses remain as voters. They keep the cluster's objects, but run no pods and store no images: start another server, or add one with "troupe token create --role server".`)
+		}
 	case err == nil, wasRemoved && (errors.Is(err, errNoQuorum) || errors.Is(err, errNotRunning)):
 	case vote.voters != nil:
 		fmt.Fprintln(d.errOut, purgeWarning(node, vote.voters, err))
@@ -166,6 +169,8 @@ type resignation struct {
 	node      string
 	voters    []string // as last reported; nil if the agent has not responded
 	requested bool     // the Node has quorum.NonVoterAnnotation
+
+	leavesOnlyWitnesses bool // node is no witness, but all other voters are
 }
 
 // run returns nil once the server has no vote and will get none, and otherwise why it keeps its vote.
@@ -196,10 +201,13 @@ func (r *resignation) run(ctx context.Context, agent votes) error {
 func (r *resignation) step(ctx context.Context, agent votes, list *messages.MemberList) (final bool, obstacle error) {
 	voters := quorum.VotersOf(list)
 	r.voters = voters.All
+	r.leavesOnlyWitnesses = leavesOnlyWitnesses(list, r.node)
 	votesNow := slices.Contains(voters.All, r.node)
 	hasNode := slices.ContainsFunc(list.GetMembers(), func(m *messages.Member) bool { return m.GetNode() == r.node && m.GetAddress() != "" })
 	leader := list.GetLeader()
 	switch {
+	case len(voters.All) == 0: // the server has lost its journal, and the others may still count its vote
+		return false, errNoQuorum
 	case votesNow && len(voters.All) == 1:
 		return true, errOnlyVoter
 	case leader != "" && hasNode && !r.requested: // also for a non-voter, which could be promoted at any moment
@@ -216,4 +224,15 @@ func (r *resignation) step(ctx context.Context, agent votes, list *messages.Memb
 		return false, errors.New("the cluster has no leader")
 	}
 	return false, fmt.Errorf("the leader, %s, has not demoted it in time, and may run an older release", leader)
+}
+
+// leavesOnlyWitnesses reports whether node can run pods, and no other voter can.
+func leavesOnlyWitnesses(list *messages.MemberList, node string) bool {
+	for _, m := range list.GetMembers() {
+		isWitness := slices.Contains(m.GetRoles(), "witness")
+		if m.GetNode() == node && isWitness || m.GetNode() != node && m.GetJournal() == "voter" && !isWitness {
+			return false
+		}
+	}
+	return true
 }

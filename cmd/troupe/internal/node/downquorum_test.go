@@ -74,6 +74,7 @@ func TestAServerGivesUpItsVote(t *testing.T) {
 		"a cut-off server":  {agent: fakeVotes{lists: lists{list("", deadA, b)}}, wantErr: "does not reach a quorum"},
 		"a clone":           {agent: fakeVotes{lists: lists{list("a", a, b)}, refusal: errors.New("outdated copy")}, wantErr: "outdated copy", wantTimeout: true},
 		"an older leader":   {agent: fakeVotes{lists: lists{list("a", a, b)}}, wantErr: "older release", wantRequested: true, wantTimeout: true},
+		"an empty journal":  {agent: fakeVotes{lists: lists{list("")}}, wantErr: "does not reach a quorum", wantTimeout: true},
 		"a hung agent":      {wantErr: "does not respond", wantTimeout: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -91,6 +92,26 @@ func TestAServerGivesUpItsVote(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestAPurgeNoticesThatOnlyWitnessesRemain(t *testing.T) {
+	member := func(node, journal, role string) *messages.Member {
+		return &messages.Member{Node: node, Journal: journal, Roles: []string{"server", role}}
+	}
+	witness := member("w", "voter", "witness")
+	for name, c := range map[string]struct {
+		members []*messages.Member
+		want    bool
+	}{
+		"the last regular server":      {[]*messages.Member{member("b", "follower", "node"), witness}, true},
+		"the other server has no vote": {[]*messages.Member{member("a", "follower", "node"), member("b", "follower", "node"), witness}, true},
+		"another server votes":         {[]*messages.Member{member("a", "voter", "node"), member("b", "follower", "node"), witness}, false},
+		"one of two witnesses":         {[]*messages.Member{member("b", "follower", "witness"), witness}, false},
+	} {
+		if got := leavesOnlyWitnesses(&messages.MemberList{Members: c.members}, "b"); got != c.want {
+			t.Errorf("%s: got %t, want %t", name, got, c.want)
+		}
 	}
 }
 
