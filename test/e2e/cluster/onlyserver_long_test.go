@@ -4,6 +4,7 @@ package cluster_test
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -46,5 +47,27 @@ func TestTheOnlyServersNodeComesBack(t *testing.T) {
 	checkCanary(t)
 	if log := must.Get(os.ReadFile(filepath.Join(server.Data, "trouped.log")))(t); strings.Contains(string(log), "--purge") {
 		t.Error("the log advises a purge")
+	}
+}
+
+func TestOneServerRemainsWhenAllNodesAreDeleted(t *testing.T) {
+	t.Parallel()
+	for _, servers := range []int{2, 3} {
+		t.Run(fmt.Sprint(servers, " servers"), func(t *testing.T) {
+			t.Parallel()
+			c := e2e.StartCluster(t, servers, 0)
+			leader := c.Leader(c.Hosts[0])
+			// One request deletes all Nodes. "delete node --all" stops when the connected server is removed.
+			must.Succeed(t, leader.Client().CoreV1().Nodes().DeleteCollection(t.Context(), metav1.DeleteOptions{}, metav1.ListOptions{}))
+			lab.Eventually(t, e2e.Timeout, "one server votes, has its Node and accepts writes", func() error {
+				for _, h := range c.Hosts {
+					_, _, code := h.TryTroupe("", "label", "node", h.Name, "remains=true", "--overwrite", "--request-timeout=3s")
+					if code == 0 {
+						return c.Voters(h, 1)
+					}
+				}
+				return errors.New("no server can update its Node")
+			})
+		})
 	}
 }
