@@ -28,7 +28,7 @@ func printList(streams genericiooptions.IOStreams, format, namespace string, lis
 		in = ""
 	}
 	if list.UnobservedNodes > 0 {
-		fmt.Fprintf(streams.ErrOut, "Warning: the measurements of %d nodes are missing, so problems there may be missing too.\n", list.UnobservedNodes)
+		fmt.Fprintf(streams.ErrOut, "Warning: %d of the nodes sent no measurements, so problems there may be missing.\n", list.UnobservedNodes)
 	}
 	if list.Unchecked > 0 {
 		fmt.Fprintf(streams.ErrOut, "Warning: %d Services and workloads were not checked: run \"troupe why TYPE NAME\" to check one.\n", list.Unchecked)

@@ -48,7 +48,10 @@ func (l *localLeave) run(cmd *cobra.Command, a *connection.Agent, streams generi
 		if d.agent.CameUp && d.agent.Settings.Node != v.GetNode() {
 			return fmt.Errorf("the agent at the socket is node %s, but %s belongs to node %s: --socket, --data-dir and --run-dir must refer to the same agent", v.GetNode(), d.agent.Dirs.Data, d.agent.Settings.Node)
 		}
-		if err := leave(ctx, c, v.GetNode(), o.force, streams); err != nil {
+		switch err := leave(ctx, c, v.GetNode(), o.force, streams); {
+		case errors.Is(err, sdk.ErrNotFound):
+			return fmt.Errorf("node %s has already left or was deleted: stop its agent with \"troupe down\", and add --purge to also delete its data", v.GetNode())
+		case err != nil:
 			return err
 		}
 		d.leftCluster = true
