@@ -45,7 +45,7 @@ func TestAllStateDeclaresItsSourceInARestore(t *testing.T) {
 var (
 	ownObjectName = regexp.MustCompile(`^(troupe|bootstrap)-[a-z0-9-]+$`)
 	// notAnObject matches the constants for headers, label values, Consul metadata and TLS names, which look like object names.
-	notAnObject = regexp.MustCompile(`Header$|Protocol$|^meta[A-Z]|^(Server|Machine)Name$|^(ManagedBy|Manager)$`)
+	notAnObject = regexp.MustCompile(`Header$|Protocol$|^meta[A-Z]|(Server|Machine)Name$|^(ManagedBy|Manager)$`)
 )
 
 // systemObjectNames returns the constants that are named like Troupe's objects, and the literal names in keys and
