@@ -56,15 +56,17 @@ func TestOneServerRemainsWhenAllNodesAreDeleted(t *testing.T) {
 		t.Run(fmt.Sprint(servers, " servers"), func(t *testing.T) {
 			t.Parallel()
 			c := e2e.StartCluster(t, servers, 0)
-			leader := c.Leader(c.Hosts[0])
-			// One request deletes all Nodes. "delete node --all" stops when the connected server is removed.
-			must.Succeed(t, leader.Client().CoreV1().Nodes().DeleteCollection(t.Context(), metav1.DeleteOptions{}, metav1.ListOptions{}))
 			lab.Eventually(t, e2e.Timeout, "one server votes, has its Node and accepts writes", func() error {
 				for _, h := range c.Hosts {
 					_, _, code := h.TryTroupe("", "label", "node", h.Name, "remains=true", "--overwrite", "--request-timeout=3s")
-					if code == 0 {
-						return c.Voters(h, 1)
+					if code != 0 {
+						continue
 					}
+					if err := c.Voters(h, 1); err != nil {
+						// A leader steps down when its Node is deleted, which can interrupt the request.
+						return errors.Join(err, h.Client().CoreV1().Nodes().DeleteCollection(t.Context(), metav1.DeleteOptions{}, metav1.ListOptions{}))
+					}
+					return nil
 				}
 				return errors.New("no server can update its Node")
 			})
