@@ -121,5 +121,7 @@ func refersTo(ref corev1.ObjectReference, kind *api.Kind, key api.Key, uid types
 		return false
 	}
 	sameGroup := ref.APIVersion == "" || ref.GroupVersionKind().Group == kind.Group
-	return uid != "" && ref.UID == uid || sameGroup && ref.Kind == kind.Kind && ref.Name == key.Name
+	sameKindAndName := sameGroup && ref.Kind == kind.Kind && ref.Name == key.Name
+	sameUID := uid != "" && ref.UID == uid
+	return sameUID || sameKindAndName
 }

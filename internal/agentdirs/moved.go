@@ -58,7 +58,8 @@ func (d Dirs) CheckMove() error {
 	own, known, _ := d.Read()
 	original, other := d.predecessor()
 	containers, _ := os.ReadDir(filepath.Join(d.Run, "io")) // "troupe down" removes it
-	if !known || own.RunDir != d.Run || original == "" || len(containers) == 0 {
+	wasMoved := known && own.RunDir == d.Run && original != ""
+	if !wasMoved || len(containers) == 0 {
 		return nil
 	}
 	stop := original

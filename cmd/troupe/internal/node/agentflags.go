@@ -193,7 +193,8 @@ func (f *AgentFlags) pinNames(given flagValues, staleFile bool) error {
 	namespace, cgroup := dirs.Names()
 	for flag, name := range map[string]string{"containerd-namespace": namespace, "cgroup-parent": cgroup} {
 		configured := f.flags.Lookup(flag).Value.String()
-		replaceable := configured == "" || staleFile && hasRun && !f.flags.Changed(flag)
+		fromStaleFile := staleFile && !f.flags.Changed(flag)
+		replaceable := configured == "" || (fromStaleFile && hasRun)
 		if replaceable && name != cmp.Or(configured, dirs.Name()) {
 			given[flag] = name
 			if err := f.flags.Set(flag, name); err != nil {

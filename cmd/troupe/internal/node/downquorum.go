@@ -230,7 +230,12 @@ func (r *resignation) step(ctx context.Context, agent votes, list *messages.Memb
 func leavesOnlyWitnesses(list *messages.MemberList, node string) bool {
 	for _, m := range list.GetMembers() {
 		isWitness := slices.Contains(m.GetRoles(), "witness")
-		if m.GetNode() == node && isWitness || m.GetNode() != node && m.GetJournal() == "voter" && !isWitness {
+		isThisNode := m.GetNode() == node
+		if isThisNode && isWitness {
+			return false
+		}
+		isRegularVoter := m.GetJournal() == "voter" && !isWitness
+		if !isThisNode && isRegularVoter {
 			return false
 		}
 	}
