@@ -62,14 +62,15 @@ func (d Dirs) CheckMove() error {
 	if !wasMoved || len(containers) == 0 {
 		return nil
 	}
-	stop := original
+	stop := fmt.Sprintf(`run "troupe down --data-dir %s"`, advice.Quote(original))
 	switch other.ContainerdNamespace {
 	case own.ContainerdNamespace:
 	case "": // the original is gone
-		stop = d.Data
+		stop = "rename the original back, " + stop
 	default: // it is another node's directory
 		return nil
 	}
-	return fmt.Errorf(`the data directory %s was moved or copied from %s while its pods were running, so they still write to the original: stop them with "troupe down --data-dir %s", repeat a copy, and start the agent again`,
-		d.Data, original, advice.Quote(stop))
+	// A second copy into the same directory would keep files that the pods delete when they stop, such as a database's log.
+	return fmt.Errorf(`the data directory %s was moved or copied from %s while its pods were running, so they still write to the original: %s, and then move it again, or copy it to an empty directory`,
+		d.Data, original, stop)
 }

@@ -54,16 +54,17 @@ func TestNamesFollowAMoveButNotACopy(t *testing.T) {
 
 func TestAMoveWithRunningPodsIsRefused(t *testing.T) {
 	original, copied := copyOfAgent(t, false)
-	expectStop := func(dataDir string) {
+	stop := `run "troupe down --data-dir ` + original.Data + `"`
+	expectAdvice := func(want string) {
 		t.Helper()
-		if err := copied.CheckMove(); err == nil || !strings.Contains(err.Error(), `"troupe down --data-dir `+dataDir+`"`) {
-			t.Errorf("got %v, want the advice to stop %s", err, dataDir)
+		if err := copied.CheckMove(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want the advice: %s", err, want)
 		}
 	}
 	must.Succeed(t, copied.CheckMove(), os.MkdirAll(filepath.Join(original.Run, "io", "container"), 0o700))
 	must.Succeed(t, original.CheckMove(), Dirs{Data: t.TempDir(), Run: original.Run}.CheckMove())
-	expectStop(original.Data)
+	expectAdvice(": " + stop)
 	must.Succeed(t, original.Write(Settings{ContainerdNamespace: "unrelated"}), copied.CheckMove())
 	must.Succeed(t, os.RemoveAll(original.Data))
-	expectStop(copied.Data)
+	expectAdvice("rename the original back, " + stop)
 }
