@@ -4,12 +4,15 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/status"
 	"k8s.io/klog/v2"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/messages/volumedata"
 )
 
 // This file limits, logs and reports single requests.
@@ -18,6 +21,9 @@ const (
 	slowRequest     = 5 * time.Second
 	requestLogLevel = 6 // as in client-go
 )
+
+// transfers are the requests whose response waits for a transfer of any size. Like streams, they have no timeout.
+var transfers = []string{messages.Disks_RestoreImages_FullMethodName, volumedata.StateBackups_TakeStateBackup_FullMethodName}
 
 func (a *Agent) awaitLeader() (done func()) {
 	return output.AwaitIfUnexplained(a.errOut, output.QuietWait, "the servers to elect a leader")
@@ -35,7 +41,8 @@ func (a *Agent) interceptor(timeout time.Duration) func(context.Context, string,
 	return func(ctx context.Context, method string, send func(context.Context) error) error {
 		defer a.awaitResponse()()
 		began := time.Now()
-		if timeout > 0 {
+		limited := timeout > 0 && !slices.Contains(transfers, method)
+		if limited {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, timeout)
 			defer cancel()
@@ -43,7 +50,7 @@ func (a *Agent) interceptor(timeout time.Duration) func(context.Context, string,
 		err := send(ctx)
 		took := time.Since(began)
 		klog.V(requestLogLevel).InfoS("Response", "method", method, "status", status.Code(err).String(), "milliseconds", took.Milliseconds())
-		if err != nil && timeout > 0 && took >= timeout {
+		if err != nil && limited && took >= timeout {
 			return fmt.Errorf("no response from %s within the --request-timeout of %s", a.Address(), timeout)
 		}
 		return err

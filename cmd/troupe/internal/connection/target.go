@@ -169,7 +169,7 @@ func (a *Agent) selectTarget() (target, error) {
 
 // hostHasAgent also counts a stopped agent. With another data directory, only its socket's owner file shows it.
 func (a *Agent) hostHasAgent() bool {
-	owner, _ := agentdirs.OwnerFile(a.Socket) // a path that cannot be resolved may exist
+	owner, _ := agentdirs.OwnerFile(a.Socket) // the connection reports an invalid path
 	return mayExist(a.Socket) || mayExist(owner) || mayExist(a.defaultDirs.Lockfile())
 }
 
