@@ -146,19 +146,29 @@ func (s *Set) findRestarts(pods map[string]string) {
 // newest job too, it forgets that one, so that the next check does not count it.
 func (s *Set) findLostJobs(excused bool) {
 	overtaken := s.overtakenJobs()
-	for _, started := range overtaken {
-		time.Sleep(time.Until(started.Add(jobTimeout))) // during a trial, two workers run
+	if excused {
+		s.mu.Lock()
+		clear(s.openJobs)
+		s.mu.Unlock()
+	}
+	s.awaitJobs(overtaken)
+	if !excused {
+		s.awaitJobs(s.overtakenJobs()) // the newest job can have been overtaken meanwhile
+	}
+}
+
+// awaitJobs counts the jobs that do not finish in time. An overtaken job can still finish, because two workers run during a trial.
+func (s *Set) awaitJobs(jobs map[string]time.Time) {
+	for _, started := range jobs {
+		time.Sleep(time.Until(started.Add(jobTimeout)))
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for job, started := range overtaken {
+	for job, started := range jobs {
 		if !s.finishedJobs[job] {
 			s.record(LostJobs, "the job that started at %s", started.Format(time.TimeOnly))
 			delete(s.openJobs, job)
 		}
-	}
-	if excused {
-		clear(s.openJobs)
 	}
 }
 
