@@ -3,11 +3,13 @@
 package storage_test
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
@@ -24,6 +26,10 @@ func recoverOn(t *testing.T, h *lab.Host, repository, key string) volumeHost {
 		args := strings.Fields(strings.NewReplacer("/srv/backups", repository, "key.txt", keyFile).Replace(command))
 		if args[0] != "up" {
 			t.Log(h.Troupe(args...))
+			if args[1] == "repository" {
+				h.Troupe(args...) // as after an interruption
+				expectNoOwnSnapshot(t, h)
+			}
 			continue
 		}
 		if out, stderr, code := h.TryUp(args[1:]...); code != 0 {
@@ -32,6 +38,17 @@ func recoverOn(t *testing.T, h *lab.Host, repository, key string) volumeHost {
 		h.LoadImages("busybox") // the lab has no registry
 	}
 	return volumeHost{h, t}
+}
+
+// expectNoOwnSnapshot checks that a fresh cluster does not save its empty state, which would make a later recovery ambiguous.
+func expectNoOwnSnapshot(t *testing.T, h *lab.Host) {
+	t.Helper()
+	lab.Never(t, 2*time.Second, "the fresh cluster saves a snapshot", func() error {
+		if list := h.Troupe("snapshot", "backups"); strings.Contains(list, "(this cluster)") {
+			return errors.New(list)
+		}
+		return nil
+	})
 }
 
 // loseNode runs a StatefulSet and a bare pod with data on a node, backs both up, and destroys the node.

@@ -187,7 +187,7 @@ func addCACertificates(s *corev1.Secret, file string) error {
 }
 
 // verifyRepository has a node check the location and key of s, and returns the status to store.
-// Adding an existing repository again makes its state backup due.
+// Adding an existing repository again makes its state backup due, unless it has only other clusters' snapshots.
 func (v *volumes) verifyRepository(ctx context.Context, s *corev1.Secret, o repositoryOptions, isNew bool) (status persistent.RepositoryStatus, err error) {
 	r, node, err := persistent.RepositoryOf(s, persistent.StatePath)
 	if err != nil {
@@ -206,7 +206,7 @@ func (v *volumes) verifyRepository(ctx context.Context, s *corev1.Secret, o repo
 	status = persistent.RepositoryStatus{Initialized: true, ReadOnly: o.readOnly}
 	thisCluster, err := v.clusterUID(ctx)
 	// With only other clusters' snapshots there, a restore is likely. Attached postpones the next state backup.
-	if all := verified.StateBackups; isNew && len(all) > 0 && !slices.ContainsFunc(all, func(b *messages.Backup) bool { return b.ClusterUid == thisCluster }) {
+	if all := verified.StateBackups; len(all) > 0 && !slices.ContainsFunc(all, func(b *messages.Backup) bool { return b.ClusterUid == thisCluster }) {
 		status.Attached = time.Now()
 	}
 	return status, err
