@@ -52,6 +52,7 @@ func (p *proxy) newFailover() *failover {
 		nodes: lostNodes{
 			state: p.state, cni: p.config.Env.CNI,
 			nodes: map[string]*corev1.Node{}, deleted: map[string]bool{}, suspects: map[netip.AddrPort]*suspect{},
+			wasSilent: map[string]bool{},
 		},
 	}
 	f.passes = step.Sync{
@@ -62,10 +63,35 @@ func (p *proxy) newFailover() *failover {
 }
 
 func (f *failover) observe(ctx actor.Context, changes []feed.ObjectChange) {
-	if f.connections != nil && f.nodes.observe(changes, f.passes.Work.Now()) {
+	if f.connections == nil {
+		return
+	}
+	var reachable []string
+	for _, c := range changes {
+		if c.Key.Resource == nodes && !f.nodes.isUnreachable(c.Key.Name) {
+			reachable = append(reachable, c.Key.Name)
+		}
+	}
+	if f.nodes.observe(changes, f.passes.Work.Now()) {
 		f.recheck = recheckMin
 		f.passes.Request(ctx)
 	}
+	for _, name := range reachable {
+		if f.nodes.isUnreachable(name) {
+			f.probeNode(ctx, name)
+		}
+	}
+}
+
+// probeNode records whether a node that has just become unreachable is cut off. The probe that follows the deletion
+// of its pods cannot tell that if the node returns at that moment.
+func (f *failover) probeNode(ctx actor.Context, name string) {
+	connections, targets := f.connections, f.nodes.nodeTargets(f.nodes.nodes[name])
+	step.Do(ctx, f.passes.Work, "probe a lost node", step.TryFor(time.Minute), func(c context.Context) map[netip.AddrPort]bool {
+		return connections.Silent(c, targets)
+	}, func(_ actor.Context, silent map[netip.AddrPort]bool) {
+		f.nodes.wasSilent[name] = !slices.ContainsFunc(targets, func(target netip.AddrPort) bool { return !silent[target] })
+	})
 }
 
 func (f *failover) list(ctx actor.Context) {
@@ -131,6 +157,7 @@ func (f *failover) end(ctx actor.Context, backends []netip.AddrPort, probed, sil
 			f.passes.Request(ctx)
 		case silent[backend]:
 			dead = append(dead, backend)
+		case f.nodes.mayBeEmptySandbox(s, f.passes.Work.Now()):
 		case !f.nodes.isLost(s.node.Name): // the pod is alive, and closes its connections when it stops
 			delete(f.nodes.suspects, key)
 		}

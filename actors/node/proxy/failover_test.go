@@ -113,12 +113,16 @@ func TestConnectionsEndOnlyIfTheirPodIsGivenUpAndSilent(t *testing.T) {
 	evict := func(w *world) { w.put(terminating(peerSlice(1, pod, 8080))) }
 	addDaemon := func(w *world) { w.put(peerSlice(2, host, 9100)) }
 	reuseAddress := func(w *world) { w.put(peerSlice(2, pod, 9100)) }
-	die := func(w *world) {
-		c := w.config.Connections.(*fakeConnections)
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.responding = ""
+	respond := func(address string) func(*world) {
+		return func(w *world) {
+			c := w.config.Connections.(*fakeConnections)
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.responding = address
+		}
 	}
+	die := respond("")
+	afterProbe := func(w *world) { w.Advance(3 * time.Second) }
 	list := func(n int, address, node string, ready bool) func(*world) {
 		return func(w *world) {
 			s := peerSlice(n, address, 8080)
@@ -153,6 +157,8 @@ func TestConnectionsEndOnlyIfTheirPodIsGivenUpAndSilent(t *testing.T) {
 		"a deleted pod":                  {endpoint: pod, steps: failOver, ended: true},
 		"deleted on a cut-off node":      {endpoint: pod, steps: steps{start, cutOff, wait, deletePod}, ended: true},
 		"stopped just before the repair": {endpoint: pod, responding: gateway, steps: steps{start, cutOff, wait, deletePod, wait, restore}, ended: true},
+		"fenced just before the repair":  {endpoint: pod, steps: steps{start, lose, wait, deletePod, respond(gateway), afterProbe, restore}, ended: true},
+		"fenced, with a late removal":    {endpoint: pod, steps: steps{start, lose, wait, deletePod, respond(gateway), afterProbe, respond(pod), restore, afterProbe, die}, ended: true},
 		"IPv6":                           {endpoint: "fd00:0:0:1::5", steps: failOver, ended: true},
 		"an undeclared port":             {endpoint: pod, backend: pod + ":5432", steps: failOver, ended: true},
 		"a terminating pod":              {endpoint: pod, steps: steps{start, lose, wait, evict}, ended: true},

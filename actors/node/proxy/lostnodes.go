@@ -31,6 +31,9 @@ type lostNodes struct {
 	nodes    map[string]*corev1.Node     // the other nodes, and deleted ones that EndpointSlices may still mention
 	deleted  map[string]bool             // by name
 	suspects map[netip.AddrPort]*suspect // by podKey
+
+	// wasSilent has the nodes that did not respond to a probe when they last became unreachable. More than their agent was down.
+	wasSilent map[string]bool
 }
 
 type endpointPhase int
@@ -60,11 +63,17 @@ type suspect struct {
 	nodeResponds bool // to the last probe
 }
 
-// mayBeDraining reports whether the pod was deleted without its agent, and its node then responded to a probe. The
-// returning agent stops such a pod, and a NetworkPolicy can hide it from the probe meanwhile. A node that has lost only
-// the pod network has stopped the pod before its deletion, and its clients may have missed the end of their connections.
-func (s *suspect) mayBeDraining() bool {
-	return s.phase == endpointRemoved && s.withoutAgent && s.nodeResponds && !s.moved
+// mayBeDraining reports whether the pod was deleted without its agent, while its node responded to probes. The
+// returning agent stops such a pod, and a NetworkPolicy can hide it from the probe meanwhile. A node that was cut off
+// may have stopped or fenced the pod before its deletion, and its clients then missed the end of their connections.
+func (l *lostNodes) mayBeDraining(s *suspect) bool {
+	return s.phase == endpointRemoved && s.withoutAgent && s.nodeResponds && !s.moved && !l.wasSilent[s.node.Name]
+}
+
+// mayBeEmptySandbox reports whether a response from the pod's address can come from a pod whose containers were fenced.
+// Its returning agent is about to remove that address.
+func (l *lostNodes) mayBeEmptySandbox(s *suspect, now time.Time) bool {
+	return l.wasSilent[s.node.Name] && now.Sub(s.changed) < time.Minute
 }
 
 func (l *lostNodes) isLost(name string) bool {
@@ -115,7 +124,7 @@ func (l *lostNodes) observeNode(name string, node *corev1.Node) (concerned bool)
 		for key, s := range l.suspects {
 			switch {
 			case s.node.Name != name:
-			case wasLost && s.mayBeDraining():
+			case wasLost && l.mayBeDraining(s):
 				delete(l.suspects, key)
 			default:
 				s.disrupted = s.disrupted || s.phase != endpointRemoved
@@ -191,6 +200,7 @@ func (l *lostNodes) forgetDeleted() {
 	for name := range unused {
 		delete(l.nodes, name)
 		delete(l.deleted, name)
+		delete(l.wasSilent, name)
 	}
 }
 
