@@ -144,6 +144,8 @@ func Restore(s *settings.Settings, log *slog.Logger, out io.Writer) error {
 		if err := d.refuseSecondCluster("snapshot", "restore", s.Restore.File, "--force-new-cluster"); err != nil {
 			return err
 		}
+	} else {
+		d.warnOfSecondCluster(os.Stderr)
 	}
 	snapshot, err := readSnapshot(s.Restore.File, options.Cluster, options.Decode)
 	if err != nil {

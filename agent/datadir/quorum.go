@@ -3,6 +3,7 @@ package datadir
 import (
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/http"
 	"slices"
@@ -100,6 +101,14 @@ func (d *Dir) refuseSecondCluster(forced ...string) error {
 		rejoin,
 		advice.Option{Purpose: "create a second cluster anyway, which competes for the worker nodes and floating addresses", Commands: []string{d.Command(forced...)}},
 	)
+}
+
+// warnOfSecondCluster is for a forced restore, which creates the second cluster only when the agent starts.
+func (d *Dir) warnOfSecondCluster(out io.Writer) {
+	if quorum := d.FindQuorum(); quorum != nil {
+		fmt.Fprintf(out, "Warning: the servers at %s have a quorum, so starting this agent creates a second cluster, which competes for the worker nodes and floating addresses. "+
+			"To return to their cluster instead, run this before you start it:\n  %s\n", strings.Join(quorum, ", "), advice.MoveAside(d.path(JournalDir)))
+	}
 }
 
 // renewExpired reissues a server's certificate if it has expired, as in an old disk image.

@@ -4,6 +4,7 @@ package faults_test
 
 import (
 	"bytes"
+	"errors"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -11,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/internal/must"
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
 )
 
 // expectAfterDamage kills n's agent, damages a path in its data directory, and starts the agent again. It must
@@ -65,4 +68,10 @@ func TestAFounderThatLostItsStateRejoinsItsCluster(t *testing.T) {
 	if _, stderr, code := founder.TryTroupe("", "snapshot", "restore", s.snapshot); code == 0 || !strings.Contains(stderr, "--force-new-cluster") {
 		t.Errorf("an offline restore on one of three servers: exit code %d: %s", code, stderr)
 	}
+	lab.Eventually(t, e2e.Timeout, "a forced restore warns of the other servers' quorum", func() error {
+		if _, stderr, _ := founder.TryTroupe("", "snapshot", "restore", s.snapshot, "--force-new-cluster"); !strings.Contains(stderr, "creates a second cluster") {
+			return errors.New(stderr)
+		}
+		return nil
+	})
 }
