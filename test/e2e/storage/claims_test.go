@@ -194,6 +194,12 @@ func (s volumeHost) checkReinstall() {
 	s.Troupe("volume", "adopt", "-n", "default", "later")
 	s.apply(podWithVolume("later", pvcSource("later")))
 	s.waitPodOutput("kept", "later", "cat /data/file")
+
+	s.Down("--purge", "--keep-volumes", "--grace=1s")
+	s.Down("--purge", "--delete-volumes")
+	if left, _ := os.ReadDir(s.Data); len(left) > 0 {
+		s.t.Errorf("a second purge has left %v", left)
+	}
 }
 
 func (s volumeHost) checkFullAndExpanded() {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -201,7 +202,9 @@ func (d *takedown) run(ctx context.Context, purge bool, grace time.Duration) err
 
 // cleanUpUnstarted handles an agent that never finished starting, and so created only its directories.
 func (d *takedown) cleanUpUnstarted(purge bool) error {
-	if !purge || !exists(d.agent.Dirs.Lockfile()) {
+	hasRecord := func(v teardown.Volume) bool { return v.Size > 0 }                                 // unlike another program's directory
+	deletesKeptVolumes := !d.agent.KeepVolumes && slices.ContainsFunc(d.agent.Volumes(), hasRecord) // of an earlier purge
+	if !purge || !exists(d.agent.Dirs.Lockfile()) && !deletesKeptVolumes {
 		fmt.Fprintf(d.out, "no agent came up with the data directory %s: nothing else to do\n", d.agent.Dirs.Data)
 		return nil
 	}
