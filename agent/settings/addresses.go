@@ -57,7 +57,7 @@ var sharedAddressSpace = netip.MustParsePrefix("100.64.0.0/10")
 // its interface is not up yet. The node must not fall back to another network then.
 func (a Addresses) CheckNAT(listenedBefore bool) error {
 	if a.Public.IsPrivate() || sharedAddressSpace.Contains(a.Public) || listenedBefore {
-		return fmt.Errorf("--advertise %s: no network interface of this host has that address: specify a local address that the other nodes can reach, such as %s", a.Public, a.Own)
+		return fmt.Errorf("--advertise %s: no network interface of this host has that address: specify one that \"ip address\" lists and the other nodes can reach", a.Public)
 	}
 	return nil
 }

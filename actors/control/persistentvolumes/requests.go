@@ -53,7 +53,7 @@ func (v *volume) acceptRequest() []command.Change {
 	case job.Verb == persistent.Move, job.Verb == persistent.Restore:
 		job.Next = v.newPlace(cmp.Or(job.Node, status.Node))
 	case job.Verb == persistent.FailOver && status.Copied.IsZero():
-		return v.finishJob(errors.New(`the volume has no standby copy: restore a backup with "troupe volume restore --to NODE" instead`))
+		return v.finishJob(errors.New(`the volume has no standby copy: if its node still works, use "troupe volume move --to NODE", which loses nothing; otherwise restore a backup with "troupe volume restore --to NODE"`))
 	case job.Verb == persistent.FailOver:
 		job.Next = status.Copy
 	case job.Verb == persistent.Adopt && isReferenced(v.hub, persistent.Place{Node: job.Node, Disk: job.Disk}):
