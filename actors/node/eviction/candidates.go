@@ -87,6 +87,9 @@ func (s *supply) candidates(m measured, active []*corev1.Pod) []*corev1.Pod {
 		}
 	}
 	if isOnDisk(m.resource) {
+		if s.fillersHaveStopped(m) {
+			return nil
+		}
 		active = slices.DeleteFunc(slices.Clone(active), func(p *corev1.Pod) bool { return !slices.Contains(s.fillers, p.UID) })
 	}
 	useful := m.usingMoreThan(s.minUsage(m), active)
@@ -96,6 +99,20 @@ func (s *supply) candidates(m measured, active []*corev1.Pod) []*corev1.Pod {
 	// The pressure will last, and keep an evicted pod from returning. Half of the threshold at least keeps the journal
 	// and the other pods working.
 	return m.usingMoreThan(s.threshold/2, active)
+}
+
+// fillersHaveStopped reports whether the disk has kept losing space since the baseline, but not to the fillers.
+func (s *supply) fillersHaveStopped(m measured) bool {
+	var growth int64
+	for _, uid := range s.fillers {
+		if m.used[uid].incomplete {
+			return false
+		}
+		growth += m.used[uid].total - s.baseline.used[uid].total
+	}
+	lost := s.baseline.free - s.free
+	crossedSince := s.baseline.free > s.threshold
+	return crossedSince && lost > s.threshold/16 && growth < lost/2
 }
 
 // minUsage returns the usage up to which a pod is spared: a tenth of the largest pod's. It is capped, so that a large

@@ -27,6 +27,7 @@ func TestOnlyTheCauseOfThePressureIsEvicted(t *testing.T) {
 		"a volume fills the disk and stops": {resources: onDisk, steps: []usage{{100, 300, 7000}, {2700, 300, 7000}, {2700, 300, 7000}}},
 		"a volume grows faster than a pod":  {resources: onDisk, steps: []usage{{7000, 300, 1800}, {7600, 300, 2100}}},
 		"a volume grows after a pod":        {resources: onDisk, steps: []usage{{5000, 0, 0}, {5000, 0, 3500}, {5600, 0, 3500}}},
+		"a volume crosses just after a pod": {resources: onDisk, steps: []usage{{7000, 0, 0}, {7000, 0, 1800}, {7210, 0, 1800}}},
 		"a small pod crosses the threshold": {resources: onDisk, steps: []usage{{8750, 0, 0}, {8750, 300, 0}}},
 		"a pod fills the disk and stops":    {resources: onDisk, steps: []usage{{6000, 2500, 0}, {6000, 2500, 1500}}, want: "b"},
 		"a pod grows slowly":                {resources: onDisk, steps: []usage{{7000, 0, 1650}, {7000, 0, 1800}, {7000, 0, 1950}, {7000, 0, 2010}}, want: "b"},
