@@ -27,6 +27,7 @@ func TestAControllerWhoseRequestsAreAllForbidden(t *testing.T) {
 	expose := func(c *controller, portName string) {
 		c.svc.Spec.Ports[0].Name, c.slice.Ports[0].Name = portName, &portName
 		c.objects = append(c.objects, c.svc, c.slice)
+		c.activity["web"].Listeners = []*messages.PodListener{{Address: "[::]:8080"}}
 	}
 	for name, c := range map[string]struct {
 		change   func(*controller)
@@ -35,7 +36,11 @@ func TestAControllerWhoseRequestsAreAllForbidden(t *testing.T) {
 		"for a minute":               {func(*controller) {}, rule.Warning},
 		"with a Service for metrics": {func(c *controller) { expose(c, "http-metrics") }, rule.Warning},
 		"with another Service":       {func(c *controller) { expose(c, "http") }, rule.Info},
-		"briefly":                    {func(c *controller) { c.observed[0].Reason.Details = nil }, rule.Info},
+		"with a Service, but no listener": {func(c *controller) {
+			expose(c, "http")
+			c.activity["web"].Listeners = nil
+		}, rule.Warning},
+		"briefly": {func(c *controller) { c.observed[0].Reason.Details = nil }, rule.Info},
 		"except for one": {func(c *controller) {
 			c.observed = append(c.observed, why.Observation(view.AllowedRequestsKey(c.app.UID), "", &messages.Reason{}))
 		}, rule.Info},

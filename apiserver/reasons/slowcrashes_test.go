@@ -56,6 +56,20 @@ func TestACrashStaysTheCauseDuringTheNextAttempt(t *testing.T) {
 	}
 }
 
+func TestAnotherContainersProbeDoesNotHideACrash(t *testing.T) {
+	s := newSlowCrash(1, 1, failingProbe())
+	s.app.Status.ContainerStatuses[0].Ready = true // it has no probe
+	s.says[api.KeyOf(s.app)] = why.For(why.Waiting(catalog.NotReady, "is not ready"), why.OfContainer("proxy", failingProbe()))
+	s.expectEverywhere(t, s.set, rule.Error, catalog.ContainerRestarted)
+}
+
+func TestACleanExitStaysTheCauseIfThePodWasNeverReady(t *testing.T) {
+	s := newSlowCrash(2, 1, why.Hint(failingProbe()))
+	s.app.Spec.Containers[0].ReadinessProbe = &corev1.Probe{}
+	s.app.Status.ContainerStatuses[0].LastTerminationState.Terminated.ExitCode = 0
+	s.expectEverywhere(t, s.set, rule.Warning, catalog.ContainerRestarted)
+}
+
 func TestAStartingReplicaDoesNotHideACrash(t *testing.T) {
 	s := newSlowCrash(2, 0, why.Waiting(catalog.ProbePending, "has no result"))
 	other := s.pod("starting")

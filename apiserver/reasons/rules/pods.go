@@ -111,7 +111,7 @@ func failedContainers(v view.View, p *corev1.Pod) (found []rule.Finding) {
 		}
 		exit := why.OfContainer(c.Name, since(judge.LastExit(&c).FinishedAt.Time, exitReason(v, p, &c)))
 		if retriesFailedStart(v, p, &c) {
-			found = append(found, aheadOfProbes(v, c.Name, exit)...)
+			found = append(found, aheadOfProbes(v, exit)...)
 		} else {
 			found = append(found, rule.Causes(recentRestart, exit)...)
 		}
@@ -191,7 +191,7 @@ func isRecycled(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) bool {
 		return false
 	}
 	_, stopped := stopOfRun(v, p, c.Name, exit)
-	return !stopped
+	return !stopped && !neverPassedProbe(p, c, exit)
 }
 
 // recycledWorkers makes the back-off after a deliberate exit a normal wait. Behind a Service, it is an outage.

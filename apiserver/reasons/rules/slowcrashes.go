@@ -20,7 +20,7 @@ import (
 
 // retriesFailedStart reports whether c has failed before its pod became ready, and may be about to do so again.
 func retriesFailedStart(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) bool {
-	if c.State.Running == nil || c.Ready || !hasFailed(v, p, c) || isRecycled(v, p, c) {
+	if c.State.Running == nil || !hasFailed(v, p, c) || isRecycled(v, p, c) {
 		return false
 	}
 	return isUnreadySince(p, judge.LastExit(c).StartedAt) && judge.MayExitAgain(c, v.Now)
@@ -32,11 +32,21 @@ func isUnreadySince(p *corev1.Pod, t metav1.Time) bool {
 	})
 }
 
-// aheadOfProbes reports the exit of a container as a cause that is at least as severe as its failing probes.
-func aheadOfProbes(v view.View, container string, exit *messages.Reason) []rule.Finding {
+// neverPassedProbe reports whether c has a readiness probe, and its pod was not ready at any time during c's last run.
+func neverPassedProbe(p *corev1.Pod, c *corev1.ContainerStatus, exit *corev1.ContainerStateTerminated) bool {
+	hasProbe := func(spec corev1.Container) bool { return spec.Name == c.Name && spec.ReadinessProbe != nil }
+	return slices.ContainsFunc(p.Spec.Containers, hasProbe) && isUnreadySince(p, exit.StartedAt)
+}
+
+// aheadOfProbes reports the exit of a container as a cause that is at least as severe as its pod's failing probes.
+// Another container can have the probe, as a proxy does.
+func aheadOfProbes(v view.View, exit *messages.Reason) []rule.Finding {
+	if exit.Severity < rule.Warning {
+		why.Warn(exit)
+	}
 	found := rule.Causes(recentRestart, exit)
 	for _, c := range v.Reason.Causes {
-		if c.Code == catalog.ProbeFailed && c.Severity == rule.Error && why.IsOfContainer(container, c) {
+		if c.Code == catalog.ProbeFailed && c.Severity == rule.Error {
 			why.SetState(exit, rule.Stuck, exit.Code)
 			return rule.First(found)
 		}
