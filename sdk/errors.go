@@ -202,7 +202,7 @@ func (c *Client) unavailable(cause error, message string) error {
 	case !ok || failure.stage == notSent:
 		return err
 	case failure.stage == rejected:
-		return classified{fmt.Errorf("%w: %s", ErrNoAgent, message), ErrUnavailable}
+		return classified{classifiedf(ErrNoAgent, "%s", message), ErrUnavailable}
 	case !failure.isQuery():
 		return classified{err, ErrOutcomeUnknown}
 	}

@@ -100,7 +100,7 @@ var ignoredFlags = map[string][]ignored{
 	"snapshot restore": {allNamespaces, transfer}, "snapshot restore-from": {allNamespaces}, "snapshot save": {allNamespaces, transfer},
 
 	"token create": nil, "token list": nil,
-	"top": nil, "trace": nil, "up": nil,
+	"top": {overridden}, "trace": nil, "up": nil,
 	"upgrade": {ignores("timeout min-ready snapshot-dir", with("confirm"), "--confirm installs no release and saves no snapshot")},
 	"version": {{offline.flags, func(c invocation) bool { return with("client")(c) && offline.when(c) }, "with --client, the command contacts no cluster"}},
 

@@ -116,7 +116,7 @@ func findActor(ctx context.Context, c *sdk.Client, warn io.Writer, node, name st
 	case len(found) == 0 && outlined:
 		return nil, fmt.Errorf("actor %q not found on this worker node; to search the other nodes, %s", name, workerAdvice)
 	case len(found) == 0:
-		return nil, fmt.Errorf("actor %q not found; run \"troupe actors -A\" to list the actors", name)
+		return nil, fmt.Errorf("actor %q not found; run \"troupe actors -A\" to list the actors; those of the control plane run only while \"troupe members\" shows a leader", name)
 	case len(found) > 1:
 		return nil, ambiguousActor(name, found, actorsOptions{allNodes: true})
 	case outlined:

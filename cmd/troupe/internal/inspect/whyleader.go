@@ -19,7 +19,7 @@ import (
 const membersTimeout = 5 * time.Second
 
 // explainMissingLeader prints which servers are missing, if a missing leader has caused the reasons or the error of
-// "troupe why". Only administrators can list the servers.
+// "troupe why". After an error, it also names a server that is catching up. Only administrators can list the servers.
 func explainMissingLeader(ctx context.Context, w io.Writer, c *sdk.Client, reasons []*messages.Reason, failure error) {
 	otherCause := apierrors.IsNotFound(failure) || errors.Is(failure, sdk.ErrNoAgent)
 	if otherCause || failure == nil && !slices.ContainsFunc(reasons, mayLackLeader) {
@@ -27,9 +27,19 @@ func explainMissingLeader(ctx context.Context, w io.Writer, c *sdk.Client, reaso
 	}
 	ctx, cancel := context.WithTimeout(ctx, membersTimeout)
 	defer cancel()
-	if list, err := c.Members(ctx); err == nil && list.GetLeader() == "" {
+	list, err := c.Members(ctx)
+	if err != nil {
+		return
+	}
+	if list.GetLeader() == "" {
 		cause, remedy := quorum.VotersOf(list).ExplainNoLeader()
 		fmt.Fprintf(w, "There is no leader: %s.\nNext: %s.\n", cause, remedy)
+		return
+	}
+	for _, m := range list.GetMembers() {
+		if failure != nil && m.GetCatchingUp() != "" {
+			fmt.Fprintf(w, "Server %s is catching up with the leader, and %s.\nNext: wait, or run the command on %s.\n", m.GetNode(), m.GetCatchingUp(), list.GetLeader())
+		}
 	}
 }
 

@@ -7,10 +7,12 @@ import (
 	"context"
 	"errors"
 	"io"
+	"io/fs"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -150,6 +152,9 @@ func printFindings(w io.Writer, format string, all []doctor.Finding) error {
 func agentStatus(ctx context.Context, a *connection.Agent, s doctor.Subject) (out doctor.Agent, err error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
+	if errors.Is(unix.Access(s.Socket, unix.W_OK), fs.ErrPermission) {
+		return out, doctor.ErrNotRoot
+	}
 	agentClient, err := sdk.Dial(s.Socket)
 	if err != nil {
 		return out, err
