@@ -31,6 +31,7 @@ var kindsOf = map[string][]string{
 	"fill-from-image":   {pod},
 	"image-healthcheck": {pod},
 	"keep-volumes":      {pod},
+	"file-owners":       {pod},
 	"run-as":            {pod},
 	"docker-resolver":   {pod},
 	"dns-aliases":       {"Service"},

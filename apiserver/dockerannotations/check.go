@@ -50,6 +50,7 @@ func Check(o api.Object) field.ErrorList {
 		if spec, path := api.PodSpecOf(o); spec != nil {
 			c = checker{path: strings.TrimSuffix(path, "spec") + "metadata", annotations: podAnnotations(o)}
 			c.checkVolumes(o, spec)
+			c.checkFileOwners(spec)
 			c.checkContainers(spec)
 			c.checkImageDigests()
 			c.checkChoice(dockercompat.ResolverAnnotation, "true", "false")
@@ -111,6 +112,16 @@ func (c *checker) checkVolumes(o api.Object, spec *corev1.PodSpec) {
 			c.reject(dockercompat.FillAnnotation, name, "must be the name of one of the pod's volumes that is a writable PVC")
 		case spec.SecurityContext != nil && spec.SecurityContext.FSGroup != nil:
 			c.reject(dockercompat.FillAnnotation, name, "fsGroup would change the owners that the volume gets from the image: use supplementalGroups instead")
+		}
+	}
+}
+
+func (c *checker) checkFileOwners(spec *corev1.PodSpec) {
+	for _, entry := range dockercompat.Split(c.annotations[dockercompat.FileOwnersAnnotation]) {
+		owner, valid := dockercompat.ParseFileOwner(entry)
+		hasFiles := func(v corev1.Volume) bool { return v.Name == owner.Volume && (v.Secret != nil || v.ConfigMap != nil) }
+		if !valid || !slices.ContainsFunc(spec.Volumes, hasFiles) {
+			c.reject(dockercompat.FileOwnersAnnotation, entry, "must be VOLUME=UID:GID:MODE with a mode such as 0600, for one of the pod's secret or configMap volumes")
 		}
 	}
 }

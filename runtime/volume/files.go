@@ -173,7 +173,11 @@ func (v *Volumes) write(p *corev1.Pod, vol corev1.Volume, path string, files Pay
 	if err != nil {
 		return err
 	}
-	return w.Write(files, func(string) error {
+	owner, hasOwner := fileOwnerOf(p, vol.Name)
+	return w.Write(files, func(version string) error {
+		if hasOwner {
+			return setOwner(filepath.Join(path, version), files, owner)
+		}
 		if p.Spec.SecurityContext == nil {
 			return nil
 		}

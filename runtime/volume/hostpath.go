@@ -29,7 +29,13 @@ func ensureHostPath(path string, kind *corev1.HostPathType) error {
 		return err
 	}
 	is := func(t fs.FileMode) bool { return st != nil && st.Mode().Type() == t }
-	wrong := func(what string) error { return fmt.Errorf("hostPath type check failed: %s is not %s", path, what) }
+	wrong := func(what string) error {
+		advice := ""
+		if st == nil && (want == corev1.HostPathDirectory || want == corev1.HostPathFile) {
+			advice = ": it is missing on the node, so restore it or mount its disk, or create it to start without its data"
+		}
+		return fmt.Errorf("hostPath type check failed: %s is not %s%s", path, what, advice)
+	}
 	switch want {
 	case corev1.HostPathUnset:
 		return nil
