@@ -3,6 +3,7 @@ package apiserver
 import (
 	"context"
 
+	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	kadmission "k8s.io/apiserver/pkg/admission"
@@ -12,7 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/composenetworks"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/composenet"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/kubescheme"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // joinComposeNetworks authorizes the networks of a Compose service's NetworkPolicy, and records them in it.
@@ -41,6 +44,12 @@ func (a admission) joinComposeNetworks(ctx context.Context, req kadmission.Attri
 			return can("create", "pods", namespace) && can("create", api.NetworkPolicies, namespace)
 		},
 		Warn: func(message string) { warning.AddWarning(ctx, "", message) },
+		Aliases: func(namespace, name string) []string {
+			if service := journal.GetOrSkip[*corev1.Service](state, namespace, name); service != nil {
+				return dockercompat.Aliases(service.Annotations)
+			}
+			return nil
+		},
 	})
 	if err != nil {
 		return kadmission.NewForbidden(req, err)

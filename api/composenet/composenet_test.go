@@ -37,7 +37,9 @@ func external(namespace string) *networkingv1.NetworkPolicy {
 type cluster struct {
 	t         *testing.T
 	policies  map[string]*networkingv1.NetworkPolicy
-	recreated string // a namespace that has a new UID
+	recreated string              // a namespace that has a new UID
+	aliases   map[string][]string // of each namespace's Service
+	warnings  []string
 }
 
 func newCluster(t *testing.T, fromOlderServer ...*networkingv1.NetworkPolicy) *cluster {
@@ -73,7 +75,12 @@ func (c *cluster) admit(user string, policy *networkingv1.NetworkPolicy) (*netwo
 	canEdit := func(namespace string) bool {
 		return user == "admin" || slices.Contains(strings.Split(user, "+"), namespace)
 	}
-	return c.read().Admit(policy, Client{User: user, CanEdit: canEdit, Warn: func(string) {}})
+	return c.read().Admit(policy, Client{
+		User:    user,
+		CanEdit: canEdit,
+		Warn:    func(message string) { c.warnings = append(c.warnings, message) },
+		Aliases: func(namespace, _ string) []string { return c.aliases[namespace] },
+	})
 }
 
 func (c *cluster) up(user string, policy *networkingv1.NetworkPolicy) {

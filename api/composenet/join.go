@@ -14,6 +14,8 @@ type Client struct {
 	User    string
 	CanEdit func(namespace string) bool
 	Warn    func(message string)
+	// Aliases returns the DNS aliases of a Service. Without it, container names are not checked.
+	Aliases func(namespace, name string) []string
 }
 
 // Admit adds a client's policy to its networks, and returns the policy to store.
@@ -24,6 +26,9 @@ func (all *Networks) Admit(policy *networkingv1.NetworkPolicy, client Client) (*
 			return nil, err
 		}
 		all.add(m)
+	}
+	if err := all.checkContainerName(policy, members, client); err != nil {
+		return nil, err
 	}
 	return withMemberships(policy, members), nil
 }

@@ -29,6 +29,7 @@ type network struct {
 // member is one policy on one network.
 type member struct {
 	membership
+	policy                    *networkingv1.NetworkPolicy
 	label, namespace, project string
 	requested                 bool     // the policy is as "troupe compose" writes it, without a list of namespaces
 	network                   *network // nil until [Networks.add]
@@ -63,7 +64,7 @@ func Read(policies []*networkingv1.NetworkPolicy, getNamespace func(name string)
 func membersOf(policy *networkingv1.NetworkPolicy) (members []*member) {
 	recorded := recordedMemberships(policy)
 	for label, peers := range peersOf(policy) {
-		m := &member{membership: recorded[label], label: label, namespace: policy.Namespace, project: policy.Labels[composelabels.Project]}
+		m := &member{membership: recorded[label], policy: policy, label: label, namespace: policy.Namespace, project: policy.Labels[composelabels.Project]}
 		m.requested = listedNamespaces(peers[0]) == nil
 		m.External = declaresExternal(peers[0], m.membership)
 		members = append(members, m)
