@@ -25,8 +25,8 @@ import (
 )
 
 // ingressAdmission keeps one namespace from taking over another's hostnames. A host belongs to the namespace of the
-// oldest Ingress that names it. A younger Ingress of another namespace is harmless, and only gets a warning. An
-// older one that is edited to name the host would become its owner, so that edit is rejected.
+// oldest Ingress that names it. A younger Ingress of another namespace only gets a warning, unless the host is a Compose
+// project's. An older one that is edited to name the host would become its owner, so that edit is rejected.
 func ingressAdmission(hub *journal.Hub, node nodeingress.Deps) apiserver.Admission {
 	v := ingressValidator{ingressindex.New(hub)}
 	hooks := apiserver.Admission{Check: protectGatewayConfig, Authorize: v.authorizeMiddleware, Validate: v.validate}
@@ -39,8 +39,15 @@ func ingressAdmission(hub *journal.Hub, node nodeingress.Deps) apiserver.Admissi
 type ingressValidator struct{ *ingressindex.Tracker }
 
 // validate rejects an Ingress that would take a host or credentials from another namespace or exceed its
-// namespace's limit, and warns about what the built-in ingress will not serve. It ignores other objects.
+// namespace's limit, and warns about what the built-in ingress will not serve. It also applies [checkClaims].
 func (v ingressValidator) validate(req kadmission.Attributes, o api.Object, found *apiserver.Findings) error {
+	if canClaim(o) {
+		var refusal error
+		v.Read(func(state *journal.State, index *ingressapi.Index) { refusal = checkClaims(state, index, o, found.Can) })
+		if refusal != nil {
+			return kadmission.NewForbidden(req, refusal)
+		}
+	}
 	ing, ok := o.(*networkingv1.Ingress)
 	if !ok {
 		return nil
