@@ -16,5 +16,12 @@ const Manager = "troupe-compose"
 // EnvSuffix ends the name of the Secret that holds a service's environment variables.
 const EnvSuffix = "-env"
 
+// PublishedSuffix ends the name of the LoadBalancer Service for a service's published ports.
+const PublishedSuffix = "-published"
+
+// Localhost labels the EndpointSlices of such a Service if its pods also have host ports at 127.0.0.1. Every node then
+// serves the ports there. Only the controller sets it, so it needs the same permission as those host ports.
+const Localhost = "compose.troupe.sh/localhost"
+
 // IsManaged reports whether o belongs to a Compose project. Any user can set the label, so it must grant nothing.
 func IsManaged(o metav1.Object) bool { return o.GetLabels()[ManagedBy] == Manager }

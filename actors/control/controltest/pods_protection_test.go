@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/controltest"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/composelabels"
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
@@ -238,6 +239,35 @@ func TestRecreatePodsHaveKubernetesProtection(t *testing.T) {
 			w.Advance(time.Minute)
 			if late := podNodes(w, "db"); early != c.early || late != c.late {
 				t.Errorf("%s: pods on %q and then %q, want %q and %q", c.failure, early, late, c.early, c.late)
+			}
+		})
+	}
+}
+
+func TestAComposeServiceThatStopsFirstFailsOverUnlessItNeedsItsNode(t *testing.T) {
+	nfs := func(p *corev1.PodTemplateSpec) {
+		p.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{Server: "nas", Path: "/data"}}}}
+	}
+	privatePort := func(p *corev1.PodTemplateSpec) {
+		p.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: 80, HostPort: 8080, HostIP: "127.0.0.1", Protocol: corev1.ProtocolTCP}}
+	}
+	for _, c := range []struct {
+		edit func(*corev1.PodTemplateSpec)
+		want string
+	}{{nil, "n2"}, {nfs, "n1"}, {privatePort, "n1"}} {
+		runInBothActorModes(t, func(w *controltest.World) {
+			addReadyNodes(w, "n1")
+			d, set := deployment(1, "a"), replicaSet("db", 1, c.edit)
+			d.Labels = map[string]string{composelabels.ManagedBy: composelabels.Manager}
+			d.Spec.Selector, d.Spec.Template = set.Spec.Selector, set.Spec.Template
+			d.Spec.Strategy = appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType}
+			w.Create(d)
+			w.Advance(time.Second)
+			addReadyNodes(w, "n2")
+			failuresOfN1["unreachable"](w)
+			w.Advance(30 * time.Second)
+			if got := podNodes(w, "db"); got != c.want {
+				t.Errorf("pods on %q, want %q", got, c.want)
 			}
 		})
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/composelabels"
 )
 
 // sliceMax is how many endpoints a slice has at most, as in Kubernetes.
@@ -34,6 +35,23 @@ func newSlice(svc *corev1.Service) *discoveryv1.EndpointSlice {
 		s.Labels[corev1.IsHeadlessService] = ""
 	}
 	return s
+}
+
+// blankSlices returns the constructor of the EndpointSlices for a Service with a selector.
+func (s *state) blankSlices(svc *corev1.Service) func() *discoveryv1.EndpointSlice {
+	isPublished := composelabels.IsManaged(svc) && svc.Spec.Type == corev1.ServiceTypeLoadBalancer
+	servesLocalhost := isPublished && slices.ContainsFunc(s.pods(svc), hasLoopbackPort)
+	return func() *discoveryv1.EndpointSlice {
+		slice := newSlice(svc)
+		if servesLocalhost {
+			slice.Labels[composelabels.Localhost] = "true"
+		}
+		return slice
+	}
+}
+
+func hasLoopbackPort(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(pod.Spec.Containers[0].Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 && p.HostIP == "127.0.0.1" })
 }
 
 // mirrorSlice returns an empty EndpointSlice for user-managed Endpoints, which own it.
@@ -55,10 +73,12 @@ func emptySlice(svc *corev1.Service, managedBy string) *discoveryv1.EndpointSlic
 	}
 }
 
+var controllerLabels = []string{corev1.IsHeadlessService, endpointsManagedBy, composelabels.Localhost}
+
 // inheritLabels copies the owner's labels to s, except those that the controller manages.
 func inheritLabels(s *discoveryv1.EndpointSlice, ownerLabels map[string]string) {
 	for k, v := range ownerLabels {
-		if _, own := s.Labels[k]; !own && k != corev1.IsHeadlessService && k != endpointsManagedBy {
+		if _, own := s.Labels[k]; !own && !slices.Contains(controllerLabels, k) {
 			s.Labels[k] = v
 		}
 	}

@@ -255,7 +255,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		} else if !sameEndpointsObject(endpoints, want) {
 			changes = append(changes, command.Replace(endpoints, want))
 		}
-		changes = append(changes, reconcileSlices(own, groups(svc, backends), func() *discoveryv1.EndpointSlice { return newSlice(svc) })...)
+		changes = append(changes, reconcileSlices(own, groups(svc, backends), s.blankSlices(svc))...)
 	}
 	if svc.DeletionTimestamp != nil || reconcile.Closing(s.hub, s.key.Namespace) { // existing objects are deleted with the Service or the namespace
 		changes = slices.DeleteFunc(changes, func(c command.Change) bool { return c.Op == command.Create })

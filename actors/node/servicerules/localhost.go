@@ -1,7 +1,14 @@
 package servicerules
 
 import (
+	"slices"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
+
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/composelabels"
+	"github.com/troupe-sh/troupe/internal/reservation"
+	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
@@ -14,6 +21,24 @@ func addLocalhost(rules ruleset.Service, reserved api.Reserved) {
 			if isNodePort && reserved.Conflict(ruleset.Localhost.IP(), protocols[port.Proto], int32(f.Port), nil) == api.NoConflict {
 				port.Fronts = append(port.Fronts, ruleset.Front{Addr: ruleset.Localhost, Port: f.Port, Way: ruleset.Outside})
 			}
+		}
+	}
+}
+
+// addPublishedLocalhost serves a Compose service's published ports at 127.0.0.1 while its pod, which has those host
+// ports, is on another node.
+func addPublishedLocalhost(rules ruleset.Service, w netproxy.Work, reserved api.Reserved) {
+	if !slices.ContainsFunc(w.Slices, func(s *discoveryv1.EndpointSlice) bool { return s.Labels[composelabels.Localhost] != "" }) {
+		return
+	}
+	held := reservation.HeldPorts(w.Service)
+	for i := range rules.Ports {
+		port := &rules.Ports[i]
+		number, protocol := port.Fronts[0].Port, protocols[port.Proto] // the first frontend is the cluster IP
+		isLocal := slices.ContainsFunc(port.Any, func(e ruleset.Endpoint) bool { return e.Local })
+		isFree := reserved.Conflict(ruleset.Localhost.IP(), protocol, int32(number), nil) == api.NoConflict
+		if !isLocal && isFree && slices.Contains(held, reservation.Port(int32(number), protocol)) {
+			port.Fronts = append(port.Fronts, ruleset.Front{Addr: ruleset.Localhost, Port: number, Way: ruleset.Outside})
 		}
 	}
 }

@@ -52,6 +52,7 @@ func (s *service) compute(f clusternet.Family, w netproxy.Work) ruleset.Service 
 		// Node ports are also served at 127.0.0.1.
 		addTranslated(rules, w, s.node)
 		addLocalhost(rules, w.Reserved[s.node])
+		addPublishedLocalhost(rules, w, w.Reserved[s.node])
 	}
 	// A Service that can scale to zero queues new connections until its workload is ready.
 	if marker := sleep.MarkerOf(w.Service); marker.Phase != "" {
