@@ -66,7 +66,7 @@ func (d Dirs) CheckMove() error {
 	switch other.ContainerdNamespace {
 	case own.ContainerdNamespace:
 	case "": // the original is gone
-		stop = "rename the original back, " + stop
+		stop = "move the original back, " + stop
 	default: // it is another node's directory
 		return nil
 	}

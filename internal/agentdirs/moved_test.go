@@ -66,5 +66,5 @@ func TestAMoveWithRunningPodsIsRefused(t *testing.T) {
 	expectAdvice(": " + stop)
 	must.Succeed(t, original.Write(Settings{ContainerdNamespace: "unrelated"}), copied.CheckMove())
 	must.Succeed(t, os.RemoveAll(original.Data))
-	expectAdvice("rename the original back, " + stop)
+	expectAdvice("move the original back, " + stop)
 }

@@ -105,7 +105,7 @@ func (t *target) labelCommand(o *object) string {
 }
 
 // jobStamps are the pod annotations that "up" adds after a Job's checksum has been computed.
-var jobStamps = []string{inputsAnnotation, recreatedAnnotation, pullSecretAnnotation, imageAnnotation, extendedAnnotation, dockercompat.FillAnnotation}
+var jobStamps = []string{inputsAnnotation, recreatedAnnotation, pullSecretAnnotation, imageAnnotation, extendedAnnotation, dockercompat.FillAnnotation, dockercompat.FileOwnersAnnotation}
 
 // mustRecreate reports whether no update can turn live into desired.
 func mustRecreate(live, desired *object) bool {

@@ -127,6 +127,9 @@ func (u *up) planFor(bindNode string) (*convert.Plan, error) {
 			}
 		}
 	}
+	if u.copyBinds == nil { // the flag attaches the services to this node, or detaches them
+		o.Homes = u.homes(o)
+	}
 	return newPlan(u.file, o)
 }
 
@@ -159,7 +162,7 @@ func (u *up) localNode(ctx context.Context) (string, error) {
 	return "", err
 }
 
-// checkBindsStay fails if a run on another computer would take a service away from its host paths.
+// checkBindsStay fails if a run on another computer would take a service away from its host paths or its address.
 func (u *up) checkBindsStay() error {
 	if u.copyBinds != nil {
 		return nil
@@ -170,14 +173,31 @@ func (u *up) checkBindsStay() error {
 		hasBinds := slices.ContainsFunc(u.file.Services[s.Name].Volumes, func(v types.ServiceVolumeConfig) bool {
 			return v.Type == types.VolumeTypeBind || u.file.Volumes[v.Source].DriverOpts["device"] != ""
 		})
-		if live == nil || !hasBinds {
+		if live == nil {
 			continue
 		}
-		if node := pinnedNode(live); node != "" && node != u.node {
+		node := pinnedNode(live)
+		nodeIsGone := len(u.nodes) > 0 && !slices.ContainsFunc(u.nodes, func(n *corev1.Node) bool { return n.Name == node })
+		switch {
+		case node == "" || node == u.node:
+		case hasBinds && nodeIsGone:
+			errs = append(errs, fmt.Errorf(`service %q used files on node %s, which has been deleted: restore them on this host, run "%s %s", and repeat the command`,
+				s.Name, node, u.downCommand(), s.Name))
+		case hasBinds:
 			errs = append(errs, fmt.Errorf("service %q uses files on node %s: run the command there, or add --copy-binds to use copies of this computer's files instead", s.Name, node))
+		case u.node != "" && !nodeIsGone && sharesNodeAddress(live, s.Workload):
+			errs = append(errs, fmt.Errorf("service %q publishes a port at an address of node %s: run the command there", s.Name, node))
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// sharesNodeAddress reports whether two versions of a workload publish a port at the same address of one node.
+func sharesNodeAddress(a, b *object) bool {
+	others := podPorts(templateOf(b).Spec, "", "")
+	return slices.ContainsFunc(podPorts(templateOf(a).Spec, "", ""), func(p hostPort) bool {
+		return p.address.IsValid() && !p.address.IsLoopback() && slices.Contains(others, p)
+	})
 }
 
 // checkCopiesStay fails if a copied directory would change its PVC, because an outer mount was added or removed. It

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -30,7 +31,8 @@ func newDown(o *options) *cobra.Command {
 		Short: "Stop and remove a Compose project",
 		Long: templates.LongDesc(`
 			Stop the named services, or those of all profiles, each before its dependencies, and delete
-			their objects and the pods of "run". The namespace stays, and so do the PVCs unless you add --volumes.
+			their objects and the pods of "run". The namespace stays. Unless you add --volumes, so do the PVCs, and
+			other tenants cannot take the project's hosts and published ports.
 			A deleted PVC's data is kept, by default for a week. A note shows how to free its space.
 			If "up" warns that an image's VOLUME has no PVC, its data is deleted immediately.
 
@@ -89,8 +91,16 @@ func (d *down) run(ctx context.Context, services []string) error {
 	if len(services) > 0 {
 		objects, claims = d.objectsOf(services, objects), nil
 	}
+	if !d.volumes {
+		objects = slices.DeleteFunc(objects, isReservation)
+	}
 	if err := t.checkRemovable(ctx, objects...); err != nil {
 		return fmt.Errorf("nothing was changed:\n%w", err)
+	}
+	if !d.volumes {
+		if err := t.reserve(ctx, objects); err != nil {
+			return err
+		}
 	}
 	err = concurrently(oneOffs, func(pod *corev1.Pod) error {
 		if err := t.removeOneOff(ctx, pod, d.graceSeconds); err != nil {

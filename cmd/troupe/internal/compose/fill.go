@@ -25,15 +25,15 @@ import (
 // importedFromAnnotation of a PVC is the source of its last --import, which a repeated command must not copy over newer data.
 const importedFromAnnotation = "compose.troupe.sh/imported-from"
 
-// fill is a copy of local files into a PVC: those of a bind mount, or of --import.
+// fill is a copy of local files into a PVC.
 type fill struct {
 	claim  *object // in the plan
 	source string  // an absolute path
+	// replaces is set for --import, and for the new copy of a changed directory. Otherwise this is a bind mount's first copy.
+	replaces bool
 }
 
-func (f fill) isBindMount() bool { return f.claim.GetAnnotations()[convert.DirectoryAnnotation] != "" }
-
-func (f fill) isImportFlag() bool { return !f.isBindMount() }
+func (f fill) isBindMount() bool { return !f.replaces }
 
 // isImported reports whether the copy of an --import has been made.
 func (f fill) isImported() bool { return f.claim.GetAnnotations()[importedFromAnnotation] == f.source }
@@ -43,7 +43,7 @@ func (f fill) failure(err error) error {
 }
 
 // isRequested reports whether the user has named this PVC or mount. Only then may the copy stop services and replace data.
-func (f fill) isRequested() bool { return f.isImportFlag() || isChosen(f.claim) }
+func (f fill) isRequested() bool { return f.replaces || isChosen(f.claim) }
 
 // planImportFlags adds the fills of --import.
 func (u *up) planImportFlags() error {
@@ -59,7 +59,13 @@ func (u *up) planImportFlags() error {
 		if err != nil {
 			return err
 		}
-		f := fill{claim, source}
+		if awaitsImport(claim) {
+			if source != u.directoryOf(claim) {
+				return fmt.Errorf(`--import: %s first needs the copy of its directory: run "up" without the flag, and then repeat the command`, keyOf(claim))
+			}
+			continue
+		}
+		f := fill{claim: claim, source: source, replaces: true}
 		if f.isImported() {
 			u.warn(`%s keeps its data, because %s was already imported: to import it again, first run "troupe -n %s annotate %[1]s %[4]s-"`,
 				keyOf(claim), source, u.namespace, importedFromAnnotation)
@@ -70,11 +76,11 @@ func (u *up) planImportFlags() error {
 	return nil
 }
 
-// namedVolume returns the planned PVC of a volume that has this name in the file or in Docker, or nil.
+// namedVolume returns the planned PVC of a volume that has this name in the file or in Docker, or nil. The PVC of a
+// copied directory has only its own name.
 func (u *up) namedVolume(name string) (found *object) {
 	for _, claim := range ofKind(u.plan.Shared, kindPVC) {
 		switch {
-		case u.copiedDirectory(claim) != "":
 		case claim.GetName() == convert.Name(name):
 			return claim
 		case convert.HasAlias(claim, name):
@@ -161,14 +167,26 @@ func (u *up) fillVolume(ctx context.Context, f fill) error {
 		return nil
 	}
 	u.report("copying %s into %s", f.source, keyOf(f.claim))
-	return volume.Import(ctx, u.client, u.IOStreams, apitypes.NamespacedName{Namespace: u.namespace, Name: name}, f.source, o)
+	var record copyRecord
+	if u.isOwnReadOnlySource(f) { // before the copy, so that the next run notices a concurrent edit
+		var err error
+		if record, err = recordOf(ctx, f.source, copyRecord{}); err != nil {
+			return err
+		}
+	}
+	if err := volume.Import(ctx, u.client, u.IOStreams, apitypes.NamespacedName{Namespace: u.namespace, Name: name}, f.source, o); err != nil {
+		return err
+	}
+	record.store(f.claim)
+	return nil
 }
 
 // recordFill keeps later runs from repeating a copy.
 func (u *up) recordFill(ctx context.Context, f fill) error {
-	if f.isBindMount() {
+	if u.copiedDirectory(f.claim) != "" {
 		setAnnotation(f.claim, importAnnotation, importDone)
-	} else {
+	}
+	if f.replaces && !u.isOwnReadOnlySource(f) { // only writes of the app need protection from a repetition
 		setAnnotation(f.claim, importedFromAnnotation, f.source)
 	}
 	return u.apply(ctx, f.claim)

@@ -53,7 +53,7 @@ func (u *up) stopAndFill(ctx context.Context, affected []*object) error {
 	if err := u.removeAll(ctx, filter(affected, u.blocksImport), nil); err != nil {
 		return err
 	}
-	for _, f := range filter(u.fills, fill.isImportFlag) {
+	for _, f := range slices.DeleteFunc(slices.Clone(u.fills), fill.isBindMount) {
 		if err := u.fillVolume(ctx, f); err != nil {
 			return f.failure(err)
 		}
@@ -86,9 +86,9 @@ func (u *up) stopForFills(ctx context.Context, workloads []*object) error {
 	return nil
 }
 
-// importsInto returns the fills of --import whose PVCs a workload mounts.
+// importsInto returns the replacements whose PVCs a workload mounts.
 func (u *up) importsInto(live *object) []fill {
-	return filter(u.fills, func(f fill) bool { return f.isImportFlag() && u.conflicts(f, templateOf(live).Spec) })
+	return filter(u.fills, func(f fill) bool { return f.replaces && u.conflicts(f, templateOf(live).Spec) })
 }
 
 // blocksImport reports whether a workload must be deleted first: even a stopped pod keeps its PVCs mounted.

@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/kubectl/pkg/util/templates"
 
@@ -104,6 +105,14 @@ func listProjects(ctx context.Context, kube kubernetes.Interface, namespace stri
 	if err != nil {
 		return nil, err
 	}
+	var all []*corev1.Pod
+	for i := range pods.Items {
+		all = append(all, &pods.Items[i])
+	}
+	lost, err := lostNodes(ctx, kube, all)
+	if err != nil {
+		return nil, err
+	}
 	type projectKey struct{ name, namespace string }
 	projectOf := func(o metav1.Object) projectKey {
 		return projectKey{o.GetLabels()[convert.ProjectLabel], o.GetNamespace()}
@@ -115,8 +124,8 @@ func listProjects(ctx context.Context, kube kubernetes.Interface, namespace stri
 	}
 	rows := []projectRow{}
 	for k, origin := range origins {
-		own := filter(pods.Items, func(pod corev1.Pod) bool { return projectOf(&pod) == k })
-		rows = append(rows, projectRow{Name: k.name, Namespace: k.namespace, Status: countStates(own), ConfigFiles: origin})
+		own := filter(all, func(pod *corev1.Pod) bool { return projectOf(pod) == k })
+		rows = append(rows, projectRow{Name: k.name, Namespace: k.namespace, Status: countStates(own, lost), ConfigFiles: origin})
 	}
 	slices.SortFunc(rows, func(a, b projectRow) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Namespace, b.Namespace))
@@ -125,10 +134,14 @@ func listProjects(ctx context.Context, kube kubernetes.Interface, namespace stri
 }
 
 // countStates returns a text such as "exited(1), running(2)".
-func countStates(pods []corev1.Pod) string {
+func countStates(pods []*corev1.Pod, lost sets.Set[string]) string {
 	counts := map[containerState]int{}
 	for _, pod := range pods {
-		counts[containerStateOf(&pod)]++
+		if isOnLostNode(pod, lost) {
+			counts["node unreachable"]++
+		} else {
+			counts[containerStateOf(pod)]++
+		}
 	}
 	var parts []string
 	for _, state := range slices.Sorted(maps.Keys(counts)) {

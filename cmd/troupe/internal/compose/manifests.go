@@ -42,6 +42,11 @@ func newConvert(o *options) *cobra.Command {
 					return err
 				}
 			}
+			for _, s := range plan.Services {
+				if len(s.FileOwners) > 0 {
+					o.warn(`service %q: only "troupe compose up" applies the uid, gid and mode of secrets and configs`, s.Name)
+				}
+			}
 			for _, finding := range plan.Warnings {
 				o.warn("%s", finding)
 			}

@@ -39,6 +39,7 @@ const (
 	kindPVC        = "PersistentVolumeClaim"
 	kindService    = "Service"
 	kindIngress    = "Ingress"
+	kindConfigMap  = "ConfigMap"
 	kindDeployment = "Deployment"
 	kindJob        = "Job"
 )
@@ -48,7 +49,7 @@ var resources = map[string]schema.GroupVersionResource{
 	kindPVC:         corev1.SchemeGroupVersion.WithResource("persistentvolumeclaims"),
 	kindService:     corev1.SchemeGroupVersion.WithResource("services"),
 	"Secret":        corev1.SchemeGroupVersion.WithResource("secrets"),
-	"ConfigMap":     corev1.SchemeGroupVersion.WithResource("configmaps"),
+	kindConfigMap:   corev1.SchemeGroupVersion.WithResource("configmaps"),
 	"NetworkPolicy": networkingv1.SchemeGroupVersion.WithResource("networkpolicies"),
 	kindIngress:     networkingv1.SchemeGroupVersion.WithResource("ingresses"),
 	kindDeployment:  appsv1.SchemeGroupVersion.WithResource("deployments"),
@@ -128,6 +129,19 @@ func pinnedNode(workload *object) string {
 	required := decode[corev1.NodeSelector](workload, "spec", "template", "spec", "affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution")
 	for _, term := range required.NodeSelectorTerms {
 		for _, field := range term.MatchFields {
+			if field.Operator == corev1.NodeSelectorOpIn && len(field.Values) == 1 {
+				return field.Values[0]
+			}
+		}
+	}
+	return ""
+}
+
+// preferredNode returns the node on which a workload has loopback ports without being pinned, or "".
+func preferredNode(workload *object) string {
+	affinity := decode[corev1.NodeAffinity](workload, "spec", "template", "spec", "affinity", "nodeAffinity")
+	for _, term := range affinity.PreferredDuringSchedulingIgnoredDuringExecution {
+		for _, field := range term.Preference.MatchFields {
 			if field.Operator == corev1.NodeSelectorOpIn && len(field.Values) == 1 {
 				return field.Values[0]
 			}

@@ -29,6 +29,8 @@ type observation struct {
 	exited      bool        // all of a Deployment's containers have succeeded, and await their restart
 	lastStart   time.Time   // of a Deployment's running containers
 	completing  bool        // the Job decides whether a failed container ends the wait
+
+	predecessors []appsv1.ReplicaSet // those of a Deployment's earlier templates
 }
 
 func (t *target) observe(ctx context.Context, workload *object, c condition) (o observation, err error) {
@@ -81,6 +83,11 @@ func observeDeployment(d *appsv1.Deployment, replicaSets []appsv1.ReplicaSet, po
 	current := slices.IndexFunc(replicaSets, func(r appsv1.ReplicaSet) bool {
 		return metav1.IsControlledBy(&r, d) && r.Annotations[deploymentutil.RevisionAnnotation] == d.Annotations[deploymentutil.RevisionAnnotation]
 	})
+	for i, r := range replicaSets {
+		if current >= 0 && i != current && metav1.IsControlledBy(&r, d) {
+			o.predecessors = append(o.predecessors, r)
+		}
+	}
 	var meeting, succeeded int32
 	for _, p := range pods {
 		if p.DeletionTimestamp != nil {

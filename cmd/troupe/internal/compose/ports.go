@@ -78,7 +78,7 @@ func (u *up) portsOf(objects []*object) (ports []hostPort) {
 const listenerDelay = 12 * time.Second
 
 // checkPorts fails if a port that the project does not publish yet is occupied. A tenant cannot see the nodes and
-// other namespaces, and learns of a conflict from [up.summarize].
+// other namespaces, and learns of a conflict from [up.reportAddresses].
 func (u *up) checkPorts(ctx context.Context) error {
 	published := u.portsOf(u.owned)
 	wanted := filter(u.portsOf(u.plan.Objects()), func(p hostPort) bool { return !slices.ContainsFunc(published, p.overlaps) })

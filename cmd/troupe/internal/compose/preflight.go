@@ -62,6 +62,7 @@ func (u *up) preflight(ctx context.Context, namespace *corev1.Namespace, isNew b
 		u.checkServerVersion(ctx, isNew),
 		u.checkRemovable(ctx, u.obsolete...),
 		u.checkBindsStay(),
+		u.checkBindSources(),
 		u.checkCopiesStay(),
 		u.checkImports(ctx),
 		u.checkOrphanedData(ctx, isNew),

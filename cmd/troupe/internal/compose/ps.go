@@ -76,10 +76,18 @@ func (p *ps) run(ctx context.Context, services []string) error {
 	if p.all {
 		pods = append(pods, oneOffs...)
 	}
+	lost, err := lostNodes(ctx, d.kube, pods)
+	if err != nil {
+		return err
+	}
 	var rows []containerRow
 	for _, pod := range pods {
-		if p.all || containerStateOf(pod) != stateExited {
-			rows = append(rows, d.rowOf(pod, time.Now()))
+		row := d.rowOf(pod, time.Now())
+		if isOnLostNode(pod, lost) {
+			row.State, row.Status, row.Health = stateUnknown, "Unknown (node is unreachable)", ""
+		}
+		if p.all || row.State != stateExited {
+			rows = append(rows, row)
 		}
 	}
 	for _, workload := range d.workloads(services) {

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -25,7 +26,7 @@ const pullSecretAnnotation = "compose.troupe.sh/pull-secret"
 
 // dockerConfig is the content of a pull Secret.
 type dockerConfig struct {
-	Auths map[string]registryLogin `json:"auths"` // by registry
+	Auths map[string]registryLogin `json:"auths"` // by registry or repository
 }
 
 type registryLogin struct {
@@ -95,11 +96,16 @@ func (u *up) addLocalLogins(ctx context.Context, logins map[string]registryLogin
 		}
 		registry := image.Context().Registry
 		login, err := localLogin(ctx, registry)
+		scope := registry.Name()
+		if err == nil && login.Password == "" { // Podman can log in to a single repository
+			scope = image.Context().Name()
+			login, err = localLogin(ctx, image.Context())
+		}
 		if err != nil {
 			return fmt.Errorf(`read the saved credentials for %s: %w: repeat "docker login", or omit --with-registry-auth`, registry, err)
 		}
 		if login.Password != "" {
-			logins[registry.Name()] = login
+			logins[scope] = login
 			found = true
 		}
 	}
@@ -109,8 +115,8 @@ func (u *up) addLocalLogins(ctx context.Context, logins map[string]registryLogin
 	return nil
 }
 
-func localLogin(ctx context.Context, registry name.Registry) (registryLogin, error) {
-	authenticator, err := authn.Resolve(ctx, authn.DefaultKeychain, registry)
+func localLogin(ctx context.Context, scope authn.Resource) (registryLogin, error) {
+	authenticator, err := authn.Resolve(ctx, authn.DefaultKeychain, scope)
 	if err != nil {
 		return registryLogin{}, err
 	}
@@ -145,7 +151,7 @@ func (u *up) usesPullSecret(s convert.Service, logins map[string]registryLogin) 
 	if err != nil {
 		return false
 	}
-	if _, ok := logins[image.Context().RegistryStr()]; !ok {
+	if cmp.Or(logins[image.Context().RegistryStr()], logins[image.Context().Name()]) == (registryLogin{}) {
 		return false
 	}
 	live := u.existing[keyOf(s.Workload)]

@@ -23,7 +23,7 @@ func newRestart(o *options) *cobra.Command {
 		Long: templates.LongDesc(`
 			Restart all services, or the named ones, each after its dependencies. They keep their pods, host
 			names, addresses, images and files. A stopped service starts, but a Job that
-			has finished does not run again. To apply changes of the file, use "troupe compose up".`),
+			has finished does not run again. To apply changes of the file, or of its secrets and configs, use "troupe compose up".`),
 		RunE: interruptible(func(ctx context.Context, services []string) error {
 			d, err := o.open(ctx, services)
 			if err != nil {
@@ -35,6 +35,7 @@ func newRestart(o *options) *cobra.Command {
 			if !noDeps {
 				selected = d.withRestartingDependents(services)
 			}
+			d.warnOfChangedFiles(ctx, selected)
 			return d.restart(ctx, selected, services)
 		}),
 	}

@@ -46,6 +46,9 @@ func (r *oneOff) planPod() (pod *corev1.Pod, companions []*object, err error) {
 	if err := r.pinImage(service); err != nil {
 		return nil, nil, err
 	}
+	if err := setFileOwners(service); err != nil {
+		return nil, nil, err
+	}
 	pod = oneOffPod(service.Workload, config.ExtraHosts)
 	if logins := r.existing[r.pullSecretKey()]; logins != nil && r.owns(logins) {
 		pod.Spec.ImagePullSecrets = []corev1.LocalObjectReference{{Name: logins.GetName()}}

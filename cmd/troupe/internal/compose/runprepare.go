@@ -37,6 +37,9 @@ func (r *oneOff) prepare(ctx context.Context) error {
 	if err := r.planImageVolumes(ctx, missing, isNew); err != nil {
 		return err
 	}
+	if err := r.guardUpdatedMounts(ctx, missing); err != nil {
+		return err
+	}
 	if isNew {
 		if err := r.createNamespace(ctx, namespace); err != nil {
 			return err

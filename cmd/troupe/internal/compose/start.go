@@ -124,6 +124,9 @@ func (u *up) await(ctx context.Context, s convert.Service, c condition) error {
 		if err != nil {
 			return apierrors.IsNotFound(err), err
 		}
+		if err := u.stopUnhealthyPredecessors(ctx, s, current); err != nil {
+			return false, err
+		}
 		switch last = current; {
 		case last.reached != "":
 			return true, nil

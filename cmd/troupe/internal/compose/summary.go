@@ -22,12 +22,14 @@ import (
 // addressTimeout bounds the wait for an address, which a load balancer add-on may never assign.
 const addressTimeout = 10 * time.Second
 
-// summarize prints the project's addresses and remaining problems. It fails if another app has a port or a host.
-func (u *up) summarize(ctx context.Context) error {
+// reportAddresses fails if another app has one of the project's ports or hosts.
+func (u *up) reportAddresses(ctx context.Context) error {
+	return concurrently(ofKind(u.plan.Objects(), kindService, kindIngress), func(o *object) error { return u.reportAddress(ctx, o) })
+}
+
+// summarize prints the project's remaining problems and its URLs.
+func (u *up) summarize(ctx context.Context) {
 	objects := u.plan.Objects()
-	if err := concurrently(ofKind(objects, kindService, kindIngress), func(o *object) error { return u.reportAddress(ctx, o) }); err != nil {
-		return err
-	}
 	for _, o := range ofKind(objects, kindPVC, kindDeployment, kindJob) {
 		reason := u.why(ctx, o)
 		alreadyWarned := reason.GetCode() == catalog.SizeNotEnforced && slices.Contains(u.unenforced, o)
@@ -36,6 +38,7 @@ func (u *up) summarize(ctx context.Context) error {
 		}
 	}
 	for _, s := range u.plan.Services {
+		u.warnOfPortDifferences(s)
 		for _, url := range s.URLs {
 			u.report("%s: %s", s.Name, url)
 		}
@@ -44,7 +47,6 @@ func (u *up) summarize(ctx context.Context) error {
 		u.report("published ports can hide clients' addresses, as on a node that does not run the service, so apps must not trust private ones")
 	}
 	u.report("project %s is up in namespace %s", u.projectName, u.namespace)
-	return nil
 }
 
 func (u *up) canHideClients(service *object) bool {
@@ -62,11 +64,13 @@ func (u *up) reportAddress(ctx context.Context, o *object) error {
 		return nil
 	}
 	defer output.Await(u.ErrOut, "%s to get an address", keyOf(o))()
+	var applied *object
 	err := poll(ctx, addressTimeout, func(ctx context.Context) (bool, error) {
 		live, err := u.objects(o.GetKind()).Get(ctx, o.GetName(), metav1.GetOptions{})
 		if err != nil {
 			return false, err
 		}
+		applied = live
 		addresses := decode[corev1.LoadBalancerStatus](live, "status", "loadBalancer").Ingress
 		spec := decode[corev1.ServiceSpec](live, "spec")
 		if len(addresses) == 0 && spec.Type != corev1.ServiceTypeNodePort {
@@ -81,12 +85,13 @@ func (u *up) reportAddress(ctx context.Context, o *object) error {
 		}
 		return true, nil
 	})
-	if err != nil && !errors.Is(err, errTimeout) {
+	if applied == nil || err != nil && !errors.Is(err, errTimeout) {
 		return err
 	}
 	switch conflict := findConflict(u.why(ctx, o)); {
 	case conflict != nil && (err != nil || conflict.Severity >= messages.Severity_SEVERITY_ERROR):
-		return withCause(fmt.Errorf("service %q has started, but cannot be published", serviceOf(o)), conflict)
+		refusal := fmt.Errorf(`service %q has started, but cannot be published: resolve the conflict, and repeat "up"`, serviceOf(o))
+		return errors.Join(withCause(refusal, conflict), u.withdraw(ctx, o, applied, conflict))
 	case conflict != nil: // as on only some of the nodes
 		u.warn("%s %s", conflict.Subject, conflict.Text)
 	case err != nil:

@@ -13,7 +13,7 @@ import (
 )
 
 // Any change to a pod template replaces the pods. So [convert.Convert] returns the templates that earlier versions
-// deployed, and a service gets the additions in this file only when "up" creates it or replaces it anyway.
+// deployed, and a service gets the additions in this file and in mountguards.go only when "up" creates it or replaces it anyway.
 
 // extendedAnnotation marks a pod template that [up.extendTemplate] has extended.
 const extendedAnnotation = "compose.troupe.sh/extended"
@@ -79,10 +79,18 @@ func (u *up) canExtend(ctx context.Context, s *convert.Service) (bool, error) {
 	if live == nil || isExtended(live) {
 		return true, nil
 	}
-	if u.hasNewImage(s) || mustRecreate(live, s.Workload) {
+	if u.hasNewImage(s) {
 		return true, nil
 	}
-	updated, err := u.write(ctx, s.Workload, dryRun) // adds the defaults, and the fields of other managers
+	return u.changesTemplate(ctx, live, s.Workload)
+}
+
+// changesTemplate reports whether applying desired would replace the pods of live.
+func (t *target) changesTemplate(ctx context.Context, live, desired *object) (bool, error) {
+	if mustRecreate(live, desired) {
+		return true, nil
+	}
+	updated, err := t.write(ctx, desired, dryRun) // adds the defaults, and the fields of other managers
 	if err != nil {
 		return false, err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/spf13/cobra"
@@ -68,7 +69,8 @@ func newUp(o *options) *cobra.Command {
 			A service keeps its image until this command finds that a pull, load or push has moved its tag.
 
 			On a node, bind mounts are host paths, and their services stay on that node. Elsewhere, each
-			directory is copied once into a new PVC, as are those that a service lists in x-troupe.copy_binds.`),
+			directory is copied into a new PVC, as are those that a service lists in x-troupe.copy_binds. It is
+			copied again only if it has changed, and all services mount it read-only.`),
 		Example: templates.Examples(`
 			# Start the project in this directory, and wait until it is healthy
 			troupe compose up --wait
@@ -101,7 +103,7 @@ func newUp(o *options) *cobra.Command {
 	flags.BoolVarP(&u.renewAnonVolumes, "renew-anon-volumes", "V", false, "Discard the anonymous volumes of the services that are replaced, including their images' VOLUMEs. The dependencies of named services keep theirs")
 	flags.BoolVar(&u.waitHealthy, "wait", false, "Wait until the services are healthy")
 	flags.Var((*durationFlag)(&waitTimeout), "wait-timeout", "Maximum time to wait for each service; 0 means no limit")
-	flags.StringToStringVar(&u.imports, "import", nil, "Fill a volume once from a directory or a tar file, given as VOLUME=SOURCE; can be repeated. Its services stop meanwhile, and its previous data is kept like that of a deleted PVC")
+	flags.StringToStringVar(&u.imports, "import", nil, "Fill a volume or a copied directory's PVC once from a directory or a tar file, given as VOLUME=SOURCE; can be repeated. Its services stop meanwhile, and its previous data is kept like that of a deleted PVC")
 	copyBinds := flags.Bool("copy-binds", false, "Copy bind mounts into the cluster even on a node, so that their services can move. Later runs keep the copies, unless this is set to false")
 	cmd.PreRun = func(*cobra.Command, []string) {
 		if flags.Changed("copy-binds") {
@@ -124,10 +126,12 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 		return err
 	}
 	u.selectRenewed(services)
+	removeOrphans := u.removeOrphans && len(services) == 0
+	u.obsolete = obsoleteObjects(u.plan, slices.DeleteFunc(slices.Clone(u.owned), isReservation), removeOrphans)
+	u.planRecopies(ctx)
 	if err := u.planRecreation(services); err != nil {
 		return err
 	}
-	u.obsolete = obsoleteObjects(u.plan, u.owned, u.removeOrphans && len(services) == 0)
 	for _, finding := range u.plan.Warnings {
 		u.warn("%s", finding)
 	}
@@ -145,6 +149,9 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 	if err := u.planImageVolumes(ctx, u.plan.Services, isNew); err != nil {
 		return fmt.Errorf("project %s cannot start, and no service was changed:\n%w", u.projectName, err)
 	}
+	if err := u.guardUpdatedMounts(ctx, u.plan.Services); err != nil {
+		return fmt.Errorf("project %s cannot start, and no service was changed:\n%w", u.projectName, err)
+	}
 	if err := u.checkImageErrors(ctx); err != nil {
 		return fmt.Errorf("project %s cannot be updated, and no service was changed:\n%w", u.projectName, err)
 	}
@@ -160,13 +167,21 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 		}
 	}
 	u.warnOfUnmountedData()
+	u.warnOfRenamedVolumes()
 	err = u.deploy(ctx)
 	// This also concerns the services that have started before a failure.
 	u.warnOfNewAddresses(ctx)
 	if err != nil {
 		return err
 	}
-	return u.summarize(ctx)
+	if err := u.reportAddresses(ctx); err != nil {
+		return err
+	}
+	if err := u.releaseReservations(ctx, removeOrphans); err != nil {
+		return err
+	}
+	u.summarize(ctx)
+	return nil
 }
 
 // planProject translates all services for this cluster.
@@ -240,6 +255,9 @@ func (u *up) deploy(ctx context.Context) error {
 	// A renamed service must release its volumes, ports and hosts before its successor starts. Old pods
 	// need their configuration and policies until they are replaced.
 	removeFirst, removeLast := partition(u.obsolete, kindDeployment, kindJob, kindService, kindIngress)
+	if err := u.reserve(ctx, removeFirst); err != nil {
+		return err
+	}
 	if err := u.removeAll(ctx, removeFirst, nil); err != nil {
 		return err
 	}

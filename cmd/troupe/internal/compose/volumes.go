@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -27,7 +30,7 @@ func (u *up) prepareClaims() error {
 			setAnnotation(claim, importAnnotation, importPending)
 		}
 		if directory != "" && awaitsImport(claim) {
-			u.fills = append(u.fills, fill{claim, directory})
+			u.fills = append(u.fills, fill{claim: claim, source: directory})
 		}
 	}
 	return u.planImportFlags()
@@ -35,7 +38,7 @@ func (u *up) prepareClaims() error {
 
 // keepRecords copies the annotations of earlier runs to the planned PVC.
 func (u *up) keepRecords(claim, live *object) {
-	names := []string{importAnnotation, importedFromAnnotation}
+	names := []string{importAnnotation, importedFromAnnotation, copyRecordAnnotation}
 	if u.copyBinds == nil { // a run on another computer must not make later runs copy all bind mounts
 		names = append(names, convert.ChosenAnnotation)
 	}
@@ -135,8 +138,9 @@ func (u *up) provideVolumes(ctx context.Context, claims []*object) error {
 		return err
 	}
 	for _, claim := range claims {
+		isFilled := slices.ContainsFunc(u.fills, func(f fill) bool { return f.claim == claim })
 		switch directory := u.directoryOf(claim); {
-		case directory == "", awaitsImport(claim):
+		case directory == "", isFilled, u.isReadOnlyCopy(claim): // see planRecopies
 		case claim.GetAnnotations()[importAnnotation] == "":
 			u.report(`%s keeps its data; %s is not copied into an existing PVC: if it is empty, use "troupe volume import"`, keyOf(claim), directory)
 		default:
@@ -144,6 +148,31 @@ func (u *up) provideVolumes(ctx context.Context, claims []*object) error {
 		}
 	}
 	return u.fillVolumes(ctx)
+}
+
+// warnOfRenamedVolumes warns if a named volume is new while the PVC of another one has left the file.
+func (u *up) warnOfRenamedVolumes() {
+	isInFile := func(claim *object) bool {
+		return slices.ContainsFunc(slices.Collect(maps.Keys(u.file.Volumes)), func(name string) bool {
+			return convert.HasAlias(claim, name) || convert.HasAlias(claim, u.file.Volumes[name].Name)
+		})
+	}
+	planned := indexByKey(u.plan.Objects())
+	var unused []string
+	for _, claim := range ofKind(u.owned, kindPVC) {
+		isMounted := slices.ContainsFunc(u.owned, func(o *object) bool {
+			return planned[keyOf(o)] == nil && slices.Contains(claimsOf(templateOf(o).Spec), claim.GetName())
+		})
+		if planned[keyOf(claim)] == nil && !isInFile(claim) && !isMounted && u.copiedDirectory(claim) == "" && !isExternal(u.file, claim.GetName()) {
+			unused = append(unused, claim.GetName())
+		}
+	}
+	for _, claim := range ofKind(u.plan.Shared, kindPVC) {
+		if len(unused) > 0 && u.existing[keyOf(claim)] == nil && isInFile(claim) {
+			u.warn(`%s is new, and no service uses the data in PVC %s: if you have renamed that volume, set its "name" to %s_%s`,
+				keyOf(claim), strings.Join(unused, " or "), u.projectName, unused[0])
+		}
+	}
 }
 
 // releaseExternal removes the project's label from its objects that the file now declares as external. They

@@ -22,7 +22,10 @@ const (
 
 // statOf extracts the Unix metadata. Blocks has units of 512 bytes, and excludes a sparse file's holes.
 func statOf(info fs.FileInfo) stat {
-	s := info.Sys().(*syscall.Stat_t)
+	s, onDisk := info.Sys().(*syscall.Stat_t)
+	if !onDisk {
+		return stat{stored: info.Size()}
+	}
 	return stat{inode: inode{uint64(s.Dev), s.Ino}, uid: s.Uid, gid: s.Gid, linked: s.Nlink > 1, stored: min(s.Size, s.Blocks*512)}
 }
 

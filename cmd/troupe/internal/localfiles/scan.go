@@ -40,6 +40,12 @@ type stat struct {
 	stored   int64 // bytes without holes
 }
 
+// Owner returns a file's numeric owner and group. They are 0 on a platform without them.
+func Owner(info fs.FileInfo) (uid, gid uint32) {
+	s := statOf(info)
+	return s.uid, s.gid
+}
+
 // headerSize is what the archive needs for a typical entry.
 const headerSize = 3 * 512
 

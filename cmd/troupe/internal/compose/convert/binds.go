@@ -51,12 +51,15 @@ func (s *service) mountBind(m mount) {
 	case live && isDirectory:
 		s.warnOfStaleFiles(m.Source)
 		s.mountHostPath(m, corev1.HostPathDirectoryOrCreate)
+		s.result.Binds = appendNew(s.result.Binds, m.Source)
 	case live: // a file, or a path that only the agent may read
 		s.mountHostPath(m, corev1.HostPathUnset)
+		s.result.Binds = appendNew(s.result.Binds, m.Source)
 	case isFile:
 		if !m.ReadOnly {
 			s.warnf("volumes", "the copy of %s is read-only; if the service writes to it, mount its directory", s.displayPath(m.Source))
 		}
+		s.warnOfPrivateFile(m, info)
 		s.mountLocalFile("volumes", m.Source, m.Target, nil)
 	default:
 		s.mountCopiedDirectory(m)

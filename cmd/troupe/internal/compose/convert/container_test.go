@@ -66,8 +66,9 @@ func TestHealthcheckIsOnlyAReadinessProbe(t *testing.T) {
 		},
 		// A probe has only one period. 24 failures of 5 seconds last as long as 2 retries of a minute.
 		"a start period shortens the interval": {
-			webKeys: `healthcheck: {test: [CMD, ping], interval: 1m, retries: 2, timeout: 500ms, start_period: 1m, start_interval: 5s}`,
-			want:    `container: {readinessProbe: {exec: {command: [ping]}, periodSeconds: 5, timeoutSeconds: 1, failureThreshold: 24}}`,
+			webKeys:      `healthcheck: {test: [CMD, ping], interval: 1m, retries: 2, timeout: 500ms, start_period: 1m, start_interval: 5s}`,
+			want:         `container: {readinessProbe: {exec: {command: [ping]}, periodSeconds: 5, timeoutSeconds: 1, failureThreshold: 24}}`,
+			wantWarnings: []string{"healthcheck: keeps running every 5s"},
 		},
 		"timings without a test": {webKeys: `healthcheck: {interval: 1s}`, wantWarnings: []string{"healthcheck: the image's check"}},
 	}.run(t)

@@ -25,7 +25,15 @@ type Options struct {
 	Node string
 	// NodeAddress, if known, replaces "host-gateway" in extra_hosts.
 	NodeAddress string
-	Files       Files
+	// Homes takes the place of Node and NodeAddress for some of an existing service's settings. Its keys are workloads' names.
+	Homes map[string]Home
+	Files Files
+}
+
+// Home keeps a service from being replaced only because the command runs elsewhere. Either field can be empty.
+type Home struct {
+	Node    string // that it prefers for its loopback ports; without one, published ports get none
+	Address string // that replaces "host-gateway"
 }
 
 // Files reads the sources of bind mounts, configs and secrets, by absolute path.
@@ -53,6 +61,7 @@ type service struct {
 	reporter
 	config    types.ServiceConfig
 	name      string // of its workload, container and Service
+	home      Home
 	extension settings
 	pod       corev1.PodTemplateSpec
 	container *corev1.Container // in pod
@@ -99,9 +108,13 @@ func (c *converter) translate(config types.ServiceConfig) *service {
 		reporter:  c.about("service", config.Name),
 		config:    config,
 		name:      Name(config.Name),
+		home:      Home{Node: c.options.Node, Address: c.options.NodeAddress},
 		files:     map[string][]byte{},
 		pvcNames:  sets.New[string](),
 		result:    Service{Name: config.Name},
+	}
+	if home, exists := c.options.Homes[s.name]; exists {
+		s.home = home
 	}
 	s.extension = readSettings(s.reporter, config.Extensions, serviceKeys)
 	s.initPod()
@@ -115,6 +128,7 @@ func (c *converter) translate(config types.ServiceConfig) *service {
 	s.setMounts()
 	s.setFiles()
 	s.setResolver()
+	s.setUpdateOrder()
 	s.publishPorts()
 	s.addNameService()
 	s.joinNetworks()

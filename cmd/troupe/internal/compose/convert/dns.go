@@ -130,7 +130,7 @@ func (s *service) setHostname() {
 func (s *service) addExtraHost(name, address string) {
 	const key = "extra_hosts"
 	if address == "host-gateway" {
-		address = s.options.NodeAddress
+		address = s.home.Address
 		if address == "" {
 			report := s.warnf // many files add this entry only in case the user needs it
 			if s.mentions(name) {

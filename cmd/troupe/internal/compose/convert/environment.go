@@ -20,7 +20,7 @@ func (s *service) setEnvironment() {
 			// A name such as "Logging:Level" needs another key, in a Secret that envFrom does not import.
 			key := uniqueName("variable " + name)
 			s.files[key] = []byte(*value)
-			from := &corev1.SecretKeySelector{LocalObjectReference: corev1.LocalObjectReference{Name: s.name + filesSuffix}, Key: key}
+			from := &corev1.SecretKeySelector{LocalObjectReference: corev1.LocalObjectReference{Name: s.name + FilesSuffix}, Key: key}
 			s.container.Env = append(s.container.Env, corev1.EnvVar{Name: name, ValueFrom: &corev1.EnvVarSource{SecretKeyRef: from}})
 		default:
 			s.failf("environment", `%q is not a valid name; use printable ASCII characters other than "="`, name)

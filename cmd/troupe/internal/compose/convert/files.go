@@ -9,9 +9,9 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// filesSuffix names the Secret with a service's secrets, configs and copied files. Configs are not in a ConfigMap,
+// FilesSuffix names the Secret with a service's secrets, configs and copied files. Configs are not in a ConfigMap,
 // because they often contain passwords.
-const filesSuffix = "-files"
+const FilesSuffix = "-files"
 
 const (
 	readable   = 0o444
@@ -39,7 +39,7 @@ func (s *service) setFiles() {
 		s.failf("volumes", "the service's copied files, configs and secrets exceed 1 MiB; mount the directory of the largest instead")
 	}
 	if len(s.files) > 0 {
-		s.addSecret(filesSuffix, s.files)
+		s.addSecret(FilesSuffix, s.files)
 	}
 }
 
@@ -49,10 +49,10 @@ func (s *service) mountDefinedFile(key string, use types.FileReferenceConfig, fi
 	if use.Mode != nil {
 		mode = new(int32(*use.Mode & 0o777))
 	}
-	if cmp.Or(use.UID, "0") != "0" || cmp.Or(use.GID, "0") != "0" {
-		s.warnf(key, "uid and gid are ignored; %s belongs to root, and all users of the container can read it", use.Target)
+	if cmp.Or(use.UID, "0") != "0" || cmp.Or(use.GID, "0") != "0" { // for a node that cannot set the owner
 		mode = new(ptr.Deref(mode, 0) | readable)
 	}
+	s.setFileOwner(key, use, file.File)
 	_, variableIsSet := s.project.Environment[file.Environment]
 	switch {
 	case bool(file.External):
@@ -102,7 +102,7 @@ func (s *service) mountLocalFile(key, source, target string, mode *int32) {
 func (s *service) mountContent(target string, content []byte, mode int32) {
 	key := uniqueName(target)
 	s.files[key] = content
-	secret := &corev1.SecretVolumeSource{SecretName: s.name + filesSuffix, Items: []corev1.KeyToPath{{Key: key, Path: key, Mode: &mode}}}
+	secret := &corev1.SecretVolumeSource{SecretName: s.name + FilesSuffix, Items: []corev1.KeyToPath{{Key: key, Path: key, Mode: &mode}}}
 	s.attachFile(target, corev1.VolumeSource{Secret: secret}, key)
 }
 

@@ -44,6 +44,9 @@ func (s *service) setProbe(check types.HealthCheckConfig) {
 	if startPeriod > 0 {
 		period = min(interval, durationOr(check.StartInterval, 10*time.Second))
 	}
+	if period < interval {
+		s.warnf("healthcheck", "keeps running every %s after start_period; if that is too often, set start_interval to %s, or remove start_period", period, interval)
+	}
 	s.container.ReadinessProbe = &corev1.Probe{
 		ProbeHandler:     corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: escape(command)}},
 		PeriodSeconds:    seconds(period),

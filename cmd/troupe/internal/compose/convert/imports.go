@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -30,6 +31,9 @@ func (s *service) mountCopiedDirectory(m mount) {
 	default:
 		s.failf("volumes", "%v; correct the path or its permissions", err)
 	}
+	if !s.isWritten(root) {
+		s.plan.ReadOnlyCopies = appendNew(s.plan.ReadOnlyCopies, name)
+	}
 	if propagation(m) != types.PropagationPrivate {
 		s.warnf("volumes.bind.propagation", "ignored; %s is copied", shown)
 	}
@@ -40,6 +44,16 @@ func (s *service) mountCopiedDirectory(m mount) {
 	s.attachData(m, s.usePVC(s.about("directory", shown), name, settings{}), subPath)
 	s.pvcs[name].directory = shown
 	s.pvcs[name].chosen = othersStayLive
+}
+
+// isWritten reports whether any service, even a disabled one, has a writable mount in directory.
+func (c *converter) isWritten(directory string) bool {
+	return c.anyService(func(config types.ServiceConfig) bool {
+		return slices.ContainsFunc(config.Volumes, func(v types.ServiceVolumeConfig) bool {
+			source := c.bindSource(v)
+			return source != "" && within(directory, source) && !v.ReadOnly
+		})
+	})
 }
 
 // outermostBind returns the highest mounted directory that contains source. Mounts of ./data and ./data/uploads

@@ -37,7 +37,7 @@ var keyRules = []keyRule{
 		use_api_socket user volumes_from working_dir networks.*.aliases`, ""},
 	{translated, "services.*.configs services.*.secrets", "source target uid gid mode", ""},
 	{translated, "services.*.depends_on.*", "condition required restart", ""},
-	{translated, "services.*.deploy", "replicas restart_policy.condition restart_policy.max_attempts", ""},
+	{translated, "services.*.deploy", "replicas restart_policy.condition restart_policy.max_attempts update_config.order", ""},
 	{translated, "services.*.deploy.resources", "limits.cpus limits.memory reservations.cpus reservations.memory reservations.devices", ""},
 	{translated, "services.*.devices", "source target permissions", ""}, // a privileged container has all permissions
 	{translated, "services.*.healthcheck", "disable interval retries start_interval start_period test timeout", ""},
@@ -62,7 +62,8 @@ var keyRules = []keyRule{
 	{ignored, "services.*", "mem_swappiness memswap_limit oom_kill_disable oom_score_adj", "use mem_limit and mem_reservation"},
 	{ignored, "services.*", "blkio_config cgroup cgroup_parent isolation storage_opt userns_mode", "the node sets this for all pods"},
 	{ignored, "services.*.deploy", `endpoint_mode mode placement resources.reservations.generic_resources restart_policy.delay
-		restart_policy.window rollback_config update_config`, "it applies only to Docker Swarm"},
+		restart_policy.window rollback_config update_config.delay update_config.failure_action
+		update_config.max_failure_ratio update_config.monitor update_config.parallelism`, "it applies only to Docker Swarm"},
 	{ignored, "services.*.ports", "name app_protocol", "it only describes the port"},
 	{ignored, "services.*.volumes", "consistency bind.recursive bind.selinux", "a host path is mounted as it is, with its submounts"},
 	{ignored, "services.*.volumes", "tmpfs.mode", tmpfsMode},

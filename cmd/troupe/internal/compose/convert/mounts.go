@@ -31,6 +31,7 @@ func (s *service) setMounts() {
 		case types.VolumeTypeBind:
 			s.mountBind(m)
 		case types.VolumeTypeTmpfs:
+			s.warnOfLastingTmpfs()
 			s.mountMemory(m.Target, ptr.Deref(m.Tmpfs, types.ServiceVolumeTmpfs{}).Size).ReadOnly = m.ReadOnly
 		case types.VolumeTypeImage:
 			image := &corev1.ImageVolumeSource{Reference: m.Source, PullPolicy: corev1.PullIfNotPresent}
@@ -121,7 +122,12 @@ func (s *service) mountTmpfs(target, options string) {
 			s.warnf("tmpfs", "the option %s is ignored; %s", option, tmpfsMode)
 		}
 	}
+	s.warnOfLastingTmpfs()
 	s.mountMemory(target, size).ReadOnly = readOnly
+}
+
+func (s *service) warnOfLastingTmpfs() {
+	s.warnf("tmpfs", "keeps its files when the container restarts; if the service needs it empty, delete them in its entrypoint")
 }
 
 func (s *service) mountMemory(target string, size types.UnitBytes) *corev1.VolumeMount {

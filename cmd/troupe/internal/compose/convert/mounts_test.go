@@ -52,8 +52,9 @@ func TestVolumesBecomePVCs(t *testing.T) {
 		},
 		"a plugin": {webKeys: `volumes: ["media:/a"]`, topLevelKeys: `volumes: {media: {driver: rclone}}`, wantErrors: []string{`volume "media": driver`}},
 		"memory": {
-			webKeys: `tmpfs: "/tmp:size=8m", shm_size: 1g`,
-			want:    `pod: {volumes: [{emptyDir: {medium: Memory, sizeLimit: 8Mi}}, {emptyDir: {sizeLimit: 1Gi}}]}`,
+			webKeys:      `tmpfs: "/tmp:size=8m", shm_size: 1g`,
+			want:         `pod: {volumes: [{emptyDir: {medium: Memory, sizeLimit: 8Mi}}, {emptyDir: {sizeLimit: 1Gi}}]}`,
+			wantWarnings: []string{"tmpfs: keeps its files"},
 		},
 	}.run(t)
 }
@@ -120,7 +121,13 @@ func TestBindMountsAreCopiedElsewhere(t *testing.T) {
 		"files stay executable": {
 			webKeys:      `volumes: ["./app.conf:/a", "./run.sh:/b:ro"]`,
 			want:         `pod: {volumes: [{secret: {items: [{mode: 0444}]}}, {secret: {items: [{mode: 0555}]}}]}`,
-			wantWarnings: []string{"volumes: the copy of app.conf is read-only"},
+			wantWarnings: []string{"volumes: the copy of app.conf is read-only", "volumes: all users of the container can read the copy of run.sh"},
+		},
+		"a directory that no service writes to": {
+			webKeys:       `volumes: ["./data:/a:ro", "./new:/b:ro"]`,
+			otherServices: `job: {image: x, profiles: [off], volumes: ["./new/files:/a"]}`,
+			want:          `plan: {ReadOnlyCopies: [bind-data]}`,
+			wantWarnings:  []string{"volumes: new does not exist"},
 		},
 		"a large file": {webKeys: `volumes: ["./large.db:/a"]`, wantErrors: []string{"volumes: /srv/shop/large.db is not a regular file of at most 1 MiB"}},
 		"the host's root is never copied": {
@@ -149,6 +156,23 @@ func TestSecretsAndConfigsAreMountedFiles(t *testing.T) {
 			webKeys:      `user: "1000", secrets: [{source: key, mode: "0400"}]`,
 			topLevelKeys: `secrets: {key: {file: app.conf}}`,
 			want:         `pod: {volumes: [{secret: {items: [{mode: 0444}]}}]}`,
+		},
+		"a private file": {
+			webKeys:      `secrets: [key, {source: key, target: public, mode: "0444"}]`,
+			topLevelKeys: `secrets: {key: {file: run.sh}}`,
+			want:         `plan: {Services: [{FileOwners: absent}]}`,
+			wantWarnings: []string{`secrets: all users of the container can read /run/secrets/key, unlike its source; to restrict it, add {uid: "0", gid: "0", mode: 0700}`},
+		},
+		// The volume's own mode is for a node that cannot set the owner.
+		"an owner": {
+			webKeys:      `configs: [{source: motd, uid: "999", gid: "5", mode: "0600"}]`,
+			topLevelKeys: `configs: {motd: {content: a}}`,
+			want:         `plan: {Services: [{FileOwners: ["motd-6d9e67=999:5:0600"]}]}, pod: {volumes: [{name: motd-6d9e67, secret: {items: [{mode: 0644}]}}]}`,
+		},
+		"an owner's name": {
+			webKeys:      `configs: [{source: motd, uid: www}]`,
+			topLevelKeys: `configs: {motd: {content: a}}`,
+			wantWarnings: []string{"configs: uid and gid are ignored"},
 		},
 		"an unset variable": {webKeys: `secrets: [key]`, topLevelKeys: `secrets: {key: {environment: UNSET}}`, wantErrors: []string{`secrets: "key" needs the variable UNSET`}},
 	}.run(t)

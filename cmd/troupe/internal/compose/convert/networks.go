@@ -3,11 +3,13 @@ package convert
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api/composenet"
 )
@@ -49,7 +51,33 @@ func (s *service) joinNetworks() {
 	if len(public.Ports) > 0 {
 		spec.Ingress = append(spec.Ingress, public)
 	}
-	s.addSharedObject("networking.k8s.io/v1", "NetworkPolicy", &networkingv1.NetworkPolicy{ObjectMeta: s.metadata(""), Spec: spec})
+	policy := &networkingv1.NetworkPolicy{ObjectMeta: s.metadata(""), Spec: spec}
+	if name := s.config.ContainerName; name != "" {
+		policy.Annotations = map[string]string{composenet.ContainerNameAnnotation: strings.ToLower(name)}
+	}
+	s.addSharedObject("networking.k8s.io/v1", "NetworkPolicy", policy)
+	s.checkNetworkNames(networks)
+}
+
+// checkNetworkNames reports the names that do not resolve on the same networks as in Docker.
+func (s *service) checkNetworkNames(networks types.Networks) {
+	aliasesOn := func(key string) []string {
+		return ptr.Deref(s.config.Networks[key], types.ServiceNetworkConfig{}).Aliases
+	}
+	keys := sortedKeys(networks)
+	for _, key := range keys {
+		for _, alias := range aliasesOn(key) {
+			isOnAll := !slices.ContainsFunc(keys, func(other string) bool { return !slices.Contains(aliasesOn(other), alias) })
+			if !isOnAll {
+				s.warnf("networks", "the alias %q applies on all networks of the service; choose one that is unique on each, and list it there", alias)
+			}
+		}
+		for _, name := range append(slices.Clone(aliasesOn(key)), s.config.ContainerName) {
+			if bool(networks[key].External) && strings.Contains(name, ".") {
+				s.warnf("networks", "other projects cannot resolve %q; give them a name without a dot", name)
+			}
+		}
+	}
 }
 
 // isInternal reports whether none of the service's networks connects it to the outside.

@@ -20,6 +20,12 @@ func TestNamesResolveAsInDocker(t *testing.T) {
 			otherServices: `api: {image: x, links: ["web:linked"]}`,
 			want:          `Service/web: {metadata: {annotations: {troupe.sh/dns-aliases: "linked,my_web,site,web,www.local"}}}, pod: {hostnameOverride: www.local}`,
 		},
+		"names that other networks see differently": {
+			webKeys:      `container_name: Shop.Web, networks: {default: {aliases: [api, site]}, proxy: {aliases: [site]}}`,
+			topLevelKeys: `networks: {proxy: {external: true}}`,
+			want:         `NetworkPolicy/web: {metadata: {annotations: {compose.troupe.sh/container-name: shop.web}}}`,
+			wantWarnings: []string{`networks: the alias "api" applies on all networks`, `networks: other projects cannot resolve "Shop.Web"`},
+		},
 		// host-gateway is the address of n1, 192.0.2.1, so both names share an entry.
 		"hosts and resolver": {
 			webKeys:   `extra_hosts: [a=192.0.2.1, b=host-gateway], dns_search: lan, dns_opt: ["timeout:1"]`,
@@ -50,8 +56,10 @@ func TestPublishedPorts(t *testing.T) {
 		"loopback ports stay private": {
 			webKeys:      `ports: ["127.0.0.1:8080:80", "127.0.0.1::81"]`,
 			want:         `container: {ports: [{hostPort: 8080}]}, Service/web-published: absent, Service/web-random: absent, NetworkPolicy/web: {spec: {ingress: [{ports: absent}]}}`,
-			wantWarnings: []string{"ports: 81 is not published"},
+			wantWarnings: []string{"ports: 127.0.0.1:8080 refers to whichever node", "ports: 81 is not published"},
 		},
+		"a range for one port": {webKeys: `ports: ["8080-8090:80"]`, want: `Service/web-published: {spec: {ports: [{port: 8080}]}}`, wantWarnings: []string{"ports: 80 is published only at 8080"}},
+		"all IPv6 addresses":   {webKeys: `ports: ["[::]:8080:80"]`, wantWarnings: []string{"ports: 80 is published only with IPv4"}},
 		"Docker publishes nothing from an internal network": {
 			webKeys:      `ports: ["5432:5432"]`,
 			topLevelKeys: `networks: {default: {internal: true}}`,

@@ -22,9 +22,9 @@ func placeServices(services []*service) {
 			affinity := corev1.Affinity{PodAffinity: s.joinVolumeGroup(anchors)}
 			if pinned >= 0 {
 				affinity.NodeAffinity = s.requireNode(group[pinned])
-			} else if s.hasHostPorts() && s.options.Node != "" {
+			} else if s.hasHostPorts() && s.home.Node != "" {
 				// Loopback ports are most useful on the user's node, but must not prevent a move.
-				preferred := []corev1.PreferredSchedulingTerm{{Weight: 100, Preference: s.nodeTerm()}}
+				preferred := []corev1.PreferredSchedulingTerm{{Weight: 100, Preference: nodeTerm(s.home.Node)}}
 				affinity.NodeAffinity = &corev1.NodeAffinity{PreferredDuringSchedulingIgnoredDuringExecution: preferred}
 			}
 			if affinity != (corev1.Affinity{}) {
@@ -107,13 +107,13 @@ func (s *service) requireNode(cause *service) *corev1.NodeAffinity {
 			s.failf("x-troupe.standby", "cannot fail over, because %s needs a path or an address of node %s; pass --copy-binds", cause.subject, s.options.Node)
 		}
 	}
-	required := &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{s.nodeTerm()}}
+	required := &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{nodeTerm(s.options.Node)}}
 	return &corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: required}
 }
 
-func (c *converter) nodeTerm() corev1.NodeSelectorTerm {
+func nodeTerm(node string) corev1.NodeSelectorTerm {
 	return corev1.NodeSelectorTerm{MatchFields: []corev1.NodeSelectorRequirement{{
-		Key: metav1.ObjectNameField, Operator: corev1.NodeSelectorOpIn, Values: []string{c.options.Node},
+		Key: metav1.ObjectNameField, Operator: corev1.NodeSelectorOpIn, Values: []string{node},
 	}}}
 }
 

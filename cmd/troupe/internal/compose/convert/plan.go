@@ -21,8 +21,10 @@ type Plan struct {
 	Inactive []string
 	External []Reference
 	Imports  []Import
-	Builds   []Build
-	Warnings []Finding
+	// ReadOnlyCopies has the PVCs of the copied directories that no service can write to.
+	ReadOnlyCopies []string
+	Builds         []Build
+	Warnings       []Finding
 }
 
 // Service is the translation of one Compose service.
@@ -38,6 +40,9 @@ type Service struct {
 	UnhealthyAfter time.Duration
 	// MayComplete marks a Deployment whose container Docker would not restart after a successful exit.
 	MayComplete bool
+	// FileOwners has the entries of dockercompat.FileOwnersAnnotation, and Binds the sources of the live bind mounts.
+	// Workload reflects neither, because that would replace the pods that an earlier version has started.
+	FileOwners, Binds []string
 }
 
 // Dependency is a condition that another service must meet before a service starts.

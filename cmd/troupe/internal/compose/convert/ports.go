@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/troupe-sh/troupe/api/composelabels"
 	"github.com/troupe-sh/troupe/api/dockercompat"
 )
 
@@ -35,9 +36,13 @@ func (s *service) publishPorts() {
 	var fixed, random []corev1.ServicePort
 	for _, config := range s.config.Ports {
 		port, address, ok := s.parsePort(config)
-		switch {
-		case !ok:
+		if !ok {
 			continue
+		}
+		if address == netip.IPv6Unspecified() {
+			s.warnf("ports", "%d is published only with IPv4; for IPv6, replace :: with the node's address", config.Target)
+		}
+		switch {
 		case port.Port == 0 && !address.IsUnspecified():
 			s.warnf("ports", `%d is not published, because %s cannot have a random port; specify one, or use "troupe port-forward"`, config.Target, address)
 			continue
@@ -54,13 +59,16 @@ func (s *service) publishPorts() {
 		}
 	}
 	s.addLoopbackPorts(fixed)
-	s.addPublicService("-published", corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, Ports: fixed, AllocateLoadBalancerNodePorts: new(false)})
+	s.addPublicService(composelabels.PublishedSuffix, corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, Ports: fixed, AllocateLoadBalancerNodePorts: new(false)})
 	s.addPublicService("-random", corev1.ServiceSpec{Type: corev1.ServiceTypeNodePort, Ports: random})
 }
 
 // parsePort returns a Port of 0 if Docker would choose it at random.
 func (s *service) parsePort(config types.ServicePortConfig) (port corev1.ServicePort, address netip.Addr, ok bool) {
-	first, _, _ := strings.Cut(config.Published, "-") // Docker takes any one port of such a range
+	first, _, isRange := strings.Cut(config.Published, "-") // Docker takes any one port of such a range
+	if isRange {
+		s.warnf("ports", "%d is published only at %s, the first port of %s; specify a single port", config.Target, first, config.Published)
+	}
 	published, portErr := strconv.ParseUint(cmp.Or(first, "0"), 10, 16)
 	address, addressErr := netip.ParseAddr(cmp.Or(config.HostIP, "0.0.0.0"))
 	if portErr != nil || addressErr != nil || len(validation.IsValidPortNum(int(config.Target))) > 0 {
@@ -81,13 +89,15 @@ func (s *service) bindAddress(port corev1.ServicePort, address netip.Addr) {
 	}
 	if !address.IsLoopback() {
 		s.pinToNode("ports", address.String())
+	} else if s.home.Node == "" && s.options.Node == "" {
+		s.warnf("ports", `%s:%d refers to whichever node runs the pod; from other hosts, use "troupe port-forward"`, address, port.Port)
 	}
 	s.addHostPort(port, address.String())
 }
 
 // addLoopbackPorts makes http://localhost:PORT work for a user on the node. A LoadBalancer does not answer there.
 func (s *service) addLoopbackPorts(ports []corev1.ServicePort) {
-	if s.options.Node == "" || s.config.GetScale() > 1 || s.sleeps() {
+	if s.home.Node == "" || s.config.GetScale() > 1 || s.sleeps() {
 		return
 	}
 	for _, port := range ports {

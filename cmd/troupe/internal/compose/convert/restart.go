@@ -66,10 +66,12 @@ func (s *service) checkRestart() {
 	switch {
 	case !slices.Contains([]string{"", types.RestartPolicyNo, types.RestartPolicyOnFailure, types.RestartPolicyAlways}, mode):
 		s.failf("restart", `%q is not a restart policy; use "no", on-failure, always or unless-stopped`, mode)
+	case mode == types.RestartPolicyOnFailure && s.runsOnce() && restartPolicyOf(s.config).retries == 0:
+		s.warnf("restart", `runs once, as a Job, and is retried only %d times; set "on-failure:N" for another limit, or "restart: always" if it must keep running`, defaultRetries)
 	case mode == types.RestartPolicyAlways, s.config.GetScale() == 0, s.awaitedWith(types.ServiceConditionCompletedSuccessfully):
 	case s.runsOnce():
 		s.warnf("restart", `runs once, as a Job; if it must keep running, set "restart: always"`)
 	case mode != "":
-		s.warnf("restart", "runs as a Deployment, which restarts it after every failure")
+		s.warnf("restart", `runs as a Deployment, which restarts it after every failure; set "restart: unless-stopped" to accept that`)
 	}
 }

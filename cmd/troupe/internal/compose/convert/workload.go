@@ -35,6 +35,20 @@ func (s *service) initPod() {
 	}
 }
 
+// setUpdateOrder translates deploy.update_config.order.
+func (s *service) setUpdateOrder() {
+	if s.updateOrder() == "stop-first" {
+		s.exclusive = true
+	}
+}
+
+func (s *service) updateOrder() string {
+	if s.config.Deploy == nil || s.config.Deploy.UpdateConfig == nil {
+		return ""
+	}
+	return s.config.Deploy.UpdateConfig.Order
+}
+
 func (s *service) addWorkload() {
 	s.checkRestart()
 	s.checkSleep()
@@ -61,11 +75,16 @@ func (s *service) deployment() *appsv1.Deployment {
 			RollingUpdate: &appsv1.RollingUpdateDeployment{MaxSurge: new(intstr.FromInt32(1)), MaxUnavailable: new(intstr.FromInt32(0))},
 		}
 	}
+	if s.exclusive && s.updateOrder() == "start-first" {
+		s.warnf("deploy.update_config.order", "the old pod stops first, because two cannot share a volume, a host port or a device; remove the key")
+	}
 	if s.sleeps() {
 		d.Annotations = map[string]string{sleep.AfterAnnotation: s.extension.sleep}
 	}
 	return d
 }
+
+const defaultRetries = 6 // of a Job, as in Kubernetes
 
 func (s *service) job() *batchv1.Job {
 	replicas := new(int32(s.config.GetScale()))
@@ -82,7 +101,6 @@ func (s *service) job() *batchv1.Job {
 	}
 	spec.Template.Spec.RestartPolicy = corev1.RestartPolicyNever
 	if policy := restartPolicyOf(s.config); policy.mode != "" && policy.mode != types.RestartPolicyNo {
-		const defaultRetries = 6 // as in Kubernetes
 		spec.BackoffLimit = new(cmp.Or(policy.retries, defaultRetries))
 	}
 	job := &batchv1.Job{ObjectMeta: s.metadata(""), Spec: spec}

@@ -50,6 +50,18 @@ func TestOneShotServicesAreJobs(t *testing.T) {
 	}.run(t)
 }
 
+func TestTheUpdateOrder(t *testing.T) {
+	examples{
+		"stop-first":  {webKeys: `deploy: {update_config: {order: stop-first}}`, want: `Deployment/web: {spec: {strategy: {type: Recreate}}}`},
+		"start-first": {webKeys: `deploy: {update_config: {order: start-first}}`, want: `Deployment/web: {spec: {strategy: {type: RollingUpdate}}}`},
+		"start-first with a volume": {
+			webKeys:      `volumes: [/data], deploy: {update_config: {order: start-first, delay: 5s}}`,
+			want:         `Deployment/web: {spec: {strategy: {type: Recreate}}}`,
+			wantWarnings: []string{"deploy.update_config.delay: ignored", "deploy.update_config.order: the old pod stops first"},
+		},
+	}.run(t)
+}
+
 // Variables are in a Secret, so only its checksum in the pod template makes the Deployment change.
 func TestChangedVariableReplacesOnlyItsService(t *testing.T) {
 	workloads := func(value string) (db, web any) {
