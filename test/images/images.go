@@ -273,6 +273,9 @@ if [ ! -s "$PGDATA/PG_VERSION" ]; then
 	echo "${POSTGRES_PASSWORD:?}" >/tmp/password
 	(run initdb --username postgres --pwfile /tmp/password --auth-local trust --auth-host scram-sha-256)
 	echo "host all all all scram-sha-256" >>"$PGDATA/pg_hba.conf"
+	for script in /docker-entrypoint-initdb.d/*.sql; do
+		[ ! -e "$script" ] || (run postgres --single -c exit_on_error=true postgres <"$script")
+	done
 fi
 run "$@" -h '*' -k /tmp
 `

@@ -4,8 +4,6 @@ package storage_test
 
 import (
 	"context"
-	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,53 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/johannesboyne/gofakes3"
-	"github.com/johannesboyne/gofakes3/backend/s3mem"
-
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 	"github.com/troupe-sh/troupe/test/ledger"
 )
-
-// startBucketOn serves S3 on a host until the test ends, and returns the location of a repository.
-func startBucketOn(t *testing.T, h *lab.Host) string {
-	buckets := s3mem.New()
-	var listener net.Listener
-	must.Succeed(t, buckets.CreateBucket("backups"), h.In(func() (err error) {
-		listener, err = net.Listen("tcp", h.Addr.String()+":0")
-		return err
-	}))
-	server := &http.Server{Handler: gofakes3.New(buckets).Server()}
-	go func() { _ = server.Serve(listener) }()
-	t.Cleanup(func() { server.Close() })
-	return "s3:http://" + listener.Addr().String() + "/backups/troupe"
-}
-
-// runWithS3Keys runs a command of the manual on a lab host, and returns its standard output.
-func runWithS3Keys(t *testing.T, h *lab.Host, args ...string) string {
-	t.Helper()
-	switch args[0] {
-	case "up":
-		if out, stderr, code := h.TryUp(args[1:]...); code != 0 {
-			t.Fatal(out, stderr)
-		}
-		return ""
-	case "down":
-		h.Down(args[1:]...)
-		return ""
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	defer cancel()
-	var stderr strings.Builder
-	command := h.TroupeCommand(ctx, args...)
-	command.Env = append(command.Env, "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test", "AWS_SESSION_TOKEN=", "AWS_REGION=here")
-	command.Stderr = &stderr
-	out, err := command.Output()
-	t.Logf("%s: troupe %s\n%s%s", h.Name, strings.Join(args, " "), &stderr, out)
-	must.Succeed(t, err)
-	return string(out)
-}
 
 // A client writes to PostgreSQL throughout the commands of docs/operate/move-cluster.md. The new hosts get the image,
 // the password and the data only from the backup. The old server is m1, and the database runs on the worker m2.
@@ -75,10 +31,10 @@ func checkMoveToNewHosts(t *testing.T, serverName, workerName, wantNode string) 
 	c.Containerd = nil // a shared containerd would already have the image
 	c.Start(1, 1)
 	old, server, worker := volumeHost{c.Hosts[0], t}, c.Host(serverName), c.Host(workerName)
-	location := startBucketOn(t, c.Host("s3"))
+	location := e2e.StartBucketOn(t, c.Host("s3"))
 	keyFile := filepath.Join(t.TempDir(), "key.txt")
 	must.Succeed(t, os.WriteFile(keyFile, []byte("the key\n"), 0o600))
-	runWithS3Keys(t, old.Host, "volume", "repository", "default", location, "--key-file", keyFile)
+	e2e.RunWithS3Keys(t, old.Host, "volume", "repository", "default", location, "--key-file", keyFile)
 	old.LoadImages("example-postgres")
 	old.Troupe("cordon", "m1")
 	old.apply(databaseManifest(t, "postgres"))
@@ -109,7 +65,7 @@ func checkMoveToNewHosts(t *testing.T, serverName, workerName, wantNode string) 
 				w.AwaitProgress(t, 200) // rows that the first backup lacks
 			}
 			for _, h := range slices.Backward(hosts[where]) {
-				if out := runWithS3Keys(t, h, args...); args[0] == "token" {
+				if out := e2e.RunWithS3Keys(t, h, args...); args[0] == "token" {
 					placeholders = append(placeholders, "TOKEN", strings.TrimSpace(out))
 				}
 			}
