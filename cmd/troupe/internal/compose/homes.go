@@ -15,7 +15,9 @@ func (u *up) homes(o convert.Options) map[string]convert.Home {
 	homes := map[string]convert.Home{}
 	for _, workload := range ofKind(u.owned, kindDeployment, kindJob) {
 		home := convert.Home{Node: cmp.Or(preferredNode(workload), o.Node), Address: o.NodeAddress}
-		if u.existing[publishedServiceOf(workload)] != nil && !hasLoopbackPorts(workload) {
+		lacksLocalhost := u.existing[publishedServiceOf(workload)] != nil && !hasLoopbackPorts(workload)
+		startedElsewhere := hasLoopbackPorts(workload) && preferredNode(workload) == "" && pinnedNode(workload) == ""
+		if lacksLocalhost || startedElsewhere {
 			home.Node = ""
 		}
 		for _, alias := range templateOf(workload).Spec.HostAliases {
