@@ -24,7 +24,7 @@ import (
 func canClaim(o api.Object) bool {
 	switch o := o.(type) {
 	case *corev1.Service:
-		return api.WantsBuiltInBalancer(o)
+		return api.WantsBuiltInBalancer(o) || len(o.Spec.ExternalIPs) > 0
 	case *corev1.ConfigMap:
 		return reservation.Is(o)
 	}
@@ -34,9 +34,9 @@ func canClaim(o api.Object) bool {
 
 // checkClaims checks the claims that a request adds to an Ingress, a Service or a reservation.
 func checkClaims(state *journal.State, index *ingressapi.Index, o api.Object, can apiserver.Permissions) error {
-	added := claimsOf(index, o)
+	added := claimsOf(state, index, o)
 	if record, exists := state.Get(api.KeyOf(o)); exists {
-		added = added.Difference(claimsOf(index, journal.DecodeOrSkip[api.Object](record)))
+		added = added.Difference(claimsOf(state, index, journal.DecodeOrSkip[api.Object](record)))
 	}
 	if added.Len() == 0 {
 		return nil
@@ -77,7 +77,7 @@ func checkClaims(state *journal.State, index *ingressapi.Index, o api.Object, ca
 }
 
 // claimsOf returns the hosts or ports that an object requests or reserves.
-func claimsOf(index *ingressapi.Index, o api.Object) sets.Set[string] {
+func claimsOf(state *journal.State, index *ingressapi.Index, o api.Object) sets.Set[string] {
 	claims := sets.New[string]()
 	switch o := o.(type) {
 	case *networkingv1.Ingress:
@@ -85,7 +85,7 @@ func claimsOf(index *ingressapi.Index, o api.Object) sets.Set[string] {
 			claims.Insert(ingressapi.Hosts(o)...)
 		}
 	case *corev1.Service:
-		if api.WantsBuiltInBalancer(o) {
+		if api.WantsBuiltInBalancer(o) || hasNodeAddress(state, o) {
 			for _, p := range o.Spec.Ports {
 				claims.Insert(reservation.Port(p.Port, p.Protocol))
 			}
@@ -94,6 +94,14 @@ func claimsOf(index *ingressapi.Index, o api.Object) sets.Set[string] {
 		claims.Insert(reservation.Claims(o)...)
 	}
 	return claims.Delete("") // nobody owns the rules without a host
+}
+
+// hasNodeAddress reports whether one of a Service's external IPs is a node's, where the load balancers have their ports.
+func hasNodeAddress(state *journal.State, s *corev1.Service) bool {
+	isExternalIP := func(a corev1.NodeAddress) bool { return slices.Contains(s.Spec.ExternalIPs, a.Address) }
+	return slices.ContainsFunc(journal.DecodeAllOrSkip[*corev1.Node](state.List("nodes", "")), func(n *corev1.Node) bool {
+		return slices.ContainsFunc(n.Status.Addresses, isExternalIP)
+	})
 }
 
 // portHolders returns the Service that has each port on the nodes' addresses.

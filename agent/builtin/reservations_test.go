@@ -43,6 +43,10 @@ func TestOnlyAProjectsEditorsCanClaimItsHostsAndPorts(t *testing.T) {
 		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: "web"},
 		Subjects:   []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: "User", Name: "tenant"}},
 	})
+	s.Must(&corev1.Node{
+		ObjectMeta: metav1.ObjectMeta{Name: "n1"},
+		Status:     corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "192.0.2.1"}}},
+	})
 	config := s.Config()
 	config.Impersonate.UserName = "tenant"
 	tenant := must.Get(kubernetes.NewForConfig(config))(t)
@@ -61,6 +65,10 @@ func TestOnlyAProjectsEditorsCanClaimItsHostsAndPorts(t *testing.T) {
 		}
 		_, err := client.CoreV1().Services("tenant").Create(ctx, balancerFor("tenant", 8080), dryRun)
 		expect(when+", the port", err, want)
+		external := balancerFor("tenant", 8080)
+		external.Spec.Type, external.Spec.ExternalIPs = corev1.ServiceTypeClusterIP, []string{"192.0.2.1"}
+		_, err = client.CoreV1().Services("tenant").Create(ctx, external, dryRun)
+		expect(when+", the port at an external IP", err, want)
 	}
 	const refused, accepted = "belongs to a Compose project", "<nil>"
 
