@@ -36,8 +36,9 @@ services:
 
 	t.Log("a source that is empty or missing changes nothing")
 	must.Succeed(t, os.Remove(filepath.Join(conf, "site")))
+	p.write("conf/sites/.gitkeep", "")
 	p.mentions(p.compose("up"), "it is empty", command)
-	must.Succeed(t, os.Remove(conf))
+	must.Succeed(t, os.RemoveAll(conf))
 	p.mentions(p.compose("up"), "it is missing", command)
 	p.expect("file", p.inside("proxy", "cat /conf/site"), "again")
 
@@ -55,6 +56,20 @@ services:
 	p.expect("file", p.inside("proxy", "cat /conf/site"), "imported")
 }
 
+func TestAFailedMigrationLeavesARecopiedServiceRunning(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, e2e.Shared(t), `
+services:
+  migrate: {image: busybox, command: "${MIGRATE:-true}"}
+  web: {<<: *idle, volumes: ["./conf:/conf:ro"], depends_on: {migrate: {condition: service_completed_successfully}}}`)
+	p.write("conf/site", "first")
+	p.compose("up", "--copy-binds")
+	p.write("conf/site", "second")
+	p.write(".env", "MIGRATE=false")
+	p.mentions(p.fails("up"), "web: skipped")
+	e2e.WaitOutput(t, p.Host, "second", "exec", "deployment/web", "--", "cat", "/conf/site")
+}
+
 func TestAServiceWaitsForItsLostBindMount(t *testing.T) {
 	t.Parallel()
 	p := newProject(t, e2e.Shared(t), `services: {db: {<<: *idle, volumes: ["./db:/data"]}}`)
@@ -63,6 +78,7 @@ func TestAServiceWaitsForItsLostBindMount(t *testing.T) {
 	p.inside("db", "echo orders >/data/table")
 	p.expect("replaced by the next run", p.replacedBy("up"), "")
 	must.Succeed(t, os.Rename(data, data+".away"))
+	p.mentions(p.fails("restart"), "has lost its bind mount")
 	p.Troupe("delete", "pods", "--all")
 	e2e.WaitOutput(t, p.Host, data+" is not a directory: it is missing", "why", "deployment/db")
 	p.mentions(p.fails("up"), "has lost its bind mount")

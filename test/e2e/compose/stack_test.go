@@ -181,7 +181,11 @@ func (s *stack) runEverydayCommands() {
 	s.placeOrder()
 	s.publish()
 	s.compose("pull")
-	s.mentions(s.compose("run", "--rm", "--entrypoint", "bash", "app", "/srv/cgi-bin/orders"), s.ledger(s.orders))
+	out := s.compose("run", "--rm", "--entrypoint", "bash", "app", "/srv/cgi-bin/orders")
+	s.mentions(out, s.ledger(s.orders))
+	if strings.Contains(out, "Warning") {
+		s.t.Errorf("run has printed a warning:\n%s", out)
+	}
 	s.expect("replaced after the pull", s.replacedBy("up"), "app worker")
 	s.compose("restart")
 	s.placeOrder()

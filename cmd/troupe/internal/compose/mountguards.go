@@ -106,14 +106,33 @@ func mustExist(kind corev1.HostPathType) bool {
 // checkBindSources fails if the plan would create the missing source of a deployed bind mount. Its service would then
 // start without its data.
 func (u *up) checkBindSources() error {
+	return lostBindSources(u.owned, u.node, func(source string) bool {
+		return slices.ContainsFunc(u.plan.Services, func(s convert.Service) bool { return slices.Contains(s.Binds, source) })
+	})
+}
+
+// checkCanStart fails if a service would wait for a bind mount that is missing on this host.
+func (d *deployed) checkCanStart(ctx context.Context, services []string) (err error) {
+	u := &up{target: d.target}
+	if err := u.readNodes(ctx); err != nil {
+		return err
+	}
+	if u.node, err = u.localNode(ctx); err != nil {
+		return err
+	}
+	return lostBindSources(d.workloads(services), u.node, func(string) bool { return true })
+}
+
+// lostBindSources reports the selected host paths that Deployments require on node, which is this host or "", and that are missing.
+func lostBindSources(objects []*object, node string, selected func(source string) bool) error {
 	var errs []error
-	for _, live := range ofKind(u.owned, kindDeployment) {
+	for _, live := range ofKind(objects, kindDeployment) {
 		for _, v := range templateOf(live).Spec.Volumes {
-			if v.HostPath == nil || pinnedNode(live) != u.node || !mustExist(ptr.Deref(v.HostPath.Type, "")) {
+			isRequiredHere := v.HostPath != nil && pinnedNode(live) == node && mustExist(ptr.Deref(v.HostPath.Type, ""))
+			if !isRequiredHere || !selected(v.HostPath.Path) {
 				continue
 			}
-			isPlanned := slices.ContainsFunc(u.plan.Services, func(s convert.Service) bool { return slices.Contains(s.Binds, v.HostPath.Path) })
-			if _, err := os.Stat(v.HostPath.Path); isPlanned && errors.Is(err, fs.ErrNotExist) {
+			if _, err := os.Stat(v.HostPath.Path); errors.Is(err, fs.ErrNotExist) {
 				errs = append(errs, fmt.Errorf("service %q has lost its bind mount %s: restore it or mount its disk, or create it to start without its data", live.GetName(), v.HostPath.Path))
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/localfiles"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/internal/advice"
@@ -98,7 +99,7 @@ func (u *up) needsRecopy(ctx context.Context, f fill) (bool, error) {
 	if err != nil || current.digest == last.digest {
 		return false, err
 	}
-	if localfiles.CheckEmpty(f.source) == nil {
+	if files, err := localfiles.Scan(ctx, f.source, &volumetar.Warnings{}); err == nil && files.IsEmpty() {
 		return false, errors.New("it is empty")
 	}
 	if err := u.checkFill(ctx, f); err != nil {
@@ -111,6 +112,22 @@ func (u *up) needsRecopy(ctx context.Context, f fill) (bool, error) {
 		return false, errors.New("the PVC has other files than its last copy")
 	}
 	return true, nil
+}
+
+// resumeAfterRecopy starts the previous version of a skipped service if only a read-only directory's copy has stopped it.
+func (u *up) resumeAfterRecopy(ctx context.Context, s convert.Service) {
+	before := u.existing[key{kindDeployment, s.Workload.GetName()}]
+	if before == nil || len(u.volumeCopies[before.GetName()]) > 0 {
+		return
+	}
+	stoppedFor := filter(u.fills, func(f fill) bool { return f.isRequested() && u.conflicts(f, templateOf(before).Spec) })
+	if len(stoppedFor) == 0 || slices.ContainsFunc(stoppedFor, func(f fill) bool { return !f.replaces || !u.isOwnReadOnlySource(f) }) {
+		return
+	}
+	u.report("%s: starting its previous version with the new copy", s.Name)
+	if err := u.apply(ctx, manifestOf(before)); err != nil {
+		u.warn("service %q stays stopped: %v", s.Name, err)
+	}
 }
 
 func (t *target) digestOf(ctx context.Context, claim *object) (string, error) {

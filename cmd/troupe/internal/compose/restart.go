@@ -35,6 +35,9 @@ func newRestart(o *options) *cobra.Command {
 			if !noDeps {
 				selected = d.withRestartingDependents(services)
 			}
+			if err := d.checkCanStart(ctx, selected); err != nil {
+				return err
+			}
 			d.warnOfChangedFiles(ctx, selected)
 			return d.restart(ctx, selected, services)
 		}),

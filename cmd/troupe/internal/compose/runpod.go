@@ -132,6 +132,10 @@ func (t *target) startPod(ctx context.Context, pod *corev1.Pod, companions []*ob
 	if err != nil {
 		return err
 	}
+	// A read brings a follower up to date. It would otherwise warn that the companions' owner does not exist.
+	if _, err := pods.Get(ctx, pod.Name, metav1.GetOptions{}); err != nil {
+		return err
+	}
 	for _, o := range companions {
 		o.SetLabels(map[string]string{composenet.OneOffPodLabel: pod.Name})
 		o.SetOwnerReferences([]metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: pod.Name, UID: created.UID}})

@@ -88,6 +88,7 @@ func (u *up) startService(ctx context.Context, s convert.Service, services map[s
 		switch err := services[d.Service][cmp.Or(conditionsInFile[d.Condition], started)](); {
 		case err != nil && d.Required:
 			u.report("%s: skipped, because it depends on %s", s.Name, d.Service)
+			u.resumeAfterRecopy(ctx, s)
 			return err
 		case err != nil:
 			u.warn("service %q starts without its optional dependency %q, which has failed", s.Name, d.Service)

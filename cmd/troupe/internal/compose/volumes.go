@@ -158,8 +158,9 @@ func (u *up) warnOfRenamedVolumes() {
 		})
 	}
 	planned := indexByKey(u.plan.Objects())
+	newestFirst := func(a, b *object) int { return b.GetCreationTimestamp().Compare(a.GetCreationTimestamp().Time) }
 	var unused []string
-	for _, claim := range ofKind(u.owned, kindPVC) {
+	for _, claim := range slices.SortedStableFunc(slices.Values(ofKind(u.owned, kindPVC)), newestFirst) {
 		isMounted := slices.ContainsFunc(u.owned, func(o *object) bool {
 			return planned[keyOf(o)] == nil && slices.Contains(claimsOf(templateOf(o).Spec), claim.GetName())
 		})

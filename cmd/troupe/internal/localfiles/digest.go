@@ -21,6 +21,11 @@ func (d *Directory) Stamp() string {
 	return fmt.Sprintf("%.12x", hash.Sum(nil))
 }
 
+// IsEmpty reports whether the directory has only subdirectories and empty files, such as .gitkeep.
+func (d *Directory) IsEmpty() bool {
+	return !slices.ContainsFunc(d.files, func(f file) bool { return f.Type != volumetar.Directory && f.Size > 0 })
+}
+
 // Digest returns a hash of the names and contents in an archive. It ignores what differs between two checkouts of the
 // same files: their order, times, owners and hard links, and all of their modes but the owner's permission to execute.
 func Digest(ctx context.Context, archive io.Reader) (string, error) {

@@ -37,6 +37,9 @@ func (s *service) setFileOwner(key string, use types.FileReferenceConfig, source
 			return
 		}
 		owner.UID, owner.GID = int32(*uid), int32(*gid)
+		if use.Mode == nil && hasFile && isPrivate(info) {
+			s.warnf(key, "all users of the container can read %s, unlike its source; to restrict it, add {mode: %04o}", use.Target, info.Mode().Perm())
+		}
 	case !hasFile || !isPrivate(info):
 		return
 	case use.Mode == nil:

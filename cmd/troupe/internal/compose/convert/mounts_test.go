@@ -169,6 +169,11 @@ func TestSecretsAndConfigsAreMountedFiles(t *testing.T) {
 			topLevelKeys: `configs: {motd: {content: a}}`,
 			want:         `plan: {Services: [{FileOwners: ["motd-6d9e67=999:5:0600"]}]}, pod: {volumes: [{name: motd-6d9e67, secret: {items: [{mode: 0644}]}}]}`,
 		},
+		"an owner without a mode": {
+			webKeys:      `secrets: [{source: key, uid: "999"}]`,
+			topLevelKeys: `secrets: {key: {file: run.sh}}`,
+			wantWarnings: []string{"secrets: all users of the container can read /run/secrets/key, unlike its source; to restrict it, add {mode: 0700}"},
+		},
 		"an owner's name": {
 			webKeys:      `configs: [{source: motd, uid: www}]`,
 			topLevelKeys: `configs: {motd: {content: a}}`,
