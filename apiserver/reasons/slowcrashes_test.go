@@ -63,10 +63,21 @@ func TestAnotherContainersProbeDoesNotHideACrash(t *testing.T) {
 	s.expectEverywhere(t, s.set, rule.Error, catalog.ContainerRestarted)
 }
 
-func TestACleanExitStaysTheCauseIfThePodWasNeverReady(t *testing.T) {
+func TestARecoveredSidecarIsNoProblemWhileTheAppStarts(t *testing.T) {
+	s := newSlowCrash(1, 0, failingProbe())
+	s.app.CreationTimestamp, s.app.Status.Conditions[0].LastTransitionTime = minutesAgo(1), minutesAgo(1)
+	sidecar := &s.app.Status.ContainerStatuses[0]
+	sidecar.Ready, sidecar.LastTerminationState.Terminated.StartedAt = true, minutesAgo(1)
+	s.says[api.KeyOf(s.app)] = why.For(why.Waiting(catalog.NotReady, "is not ready"), why.OfContainer("app", why.Hint(failingProbe())))
+	s.expectEverywhere(t, s.app, rule.Info, catalog.ProbeFailed)
+}
+
+func TestACleanExitBeforeThePodWasReadyIsAProblemOnlyBehindAService(t *testing.T) {
 	s := newSlowCrash(2, 1, why.Hint(failingProbe()))
 	s.app.Spec.Containers[0].ReadinessProbe = &corev1.Probe{}
 	s.app.Status.ContainerStatuses[0].LastTerminationState.Terminated.ExitCode = 0
+	s.expectEverywhere(t, s.app, rule.Info, catalog.ProbeFailed)
+	s.objects = append(s.objects, s.svc, s.slice)
 	s.expectEverywhere(t, s.set, rule.Warning, catalog.ContainerRestarted)
 }
 

@@ -182,8 +182,8 @@ func exitReason(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) *messages
 
 // isRecycled reports whether a container's last exit seems deliberate.
 func isRecycled(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) bool {
-	minRun := minRecycledRun
-	if graph.IsWorker(v, p) {
+	minRun, isWorker := minRecycledRun, graph.IsWorker(v, p)
+	if isWorker {
 		minRun = minWorkerRun
 	}
 	exit := judge.LastExit(c)
@@ -191,7 +191,8 @@ func isRecycled(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) bool {
 		return false
 	}
 	_, stopped := stopOfRun(v, p, c.Name, exit)
-	return !stopped && !neverPassedProbe(p, c, exit)
+	neverServed := !isWorker && hasReadinessProbe(p, c) && isUnreadySince(p, exit.StartedAt)
+	return !stopped && !neverServed
 }
 
 // recycledWorkers makes the back-off after a deliberate exit a normal wait. Behind a Service, it is an outage.

@@ -23,6 +23,13 @@ func retriesFailedStart(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) b
 	if c.State.Running == nil || !hasFailed(v, p, c) || isRecycled(v, p, c) {
 		return false
 	}
+	// Without a probe of its own, c is Ready at once. Another container's probe can still fail for it, as a proxy's does.
+	probeFails := slices.ContainsFunc(v.Reason.Causes, func(r *messages.Reason) bool {
+		return r.Code == catalog.ProbeFailed && r.Severity >= rule.Warning
+	})
+	if c.Ready && (hasReadinessProbe(p, c) || !probeFails) {
+		return false
+	}
 	return isUnreadySince(p, judge.LastExit(c).StartedAt) && judge.MayExitAgain(c, v.Now)
 }
 
@@ -32,14 +39,13 @@ func isUnreadySince(p *corev1.Pod, t metav1.Time) bool {
 	})
 }
 
-// neverPassedProbe reports whether c has a readiness probe, and its pod was not ready at any time during c's last run.
-func neverPassedProbe(p *corev1.Pod, c *corev1.ContainerStatus, exit *corev1.ContainerStateTerminated) bool {
-	hasProbe := func(spec corev1.Container) bool { return spec.Name == c.Name && spec.ReadinessProbe != nil }
-	return slices.ContainsFunc(p.Spec.Containers, hasProbe) && isUnreadySince(p, exit.StartedAt)
+func hasReadinessProbe(p *corev1.Pod, c *corev1.ContainerStatus) bool {
+	return slices.ContainsFunc(slices.Concat(p.Spec.InitContainers, p.Spec.Containers), func(spec corev1.Container) bool {
+		return spec.Name == c.Name && spec.ReadinessProbe != nil
+	})
 }
 
 // aheadOfProbes reports the exit of a container as a cause that is at least as severe as its pod's failing probes.
-// Another container can have the probe, as a proxy does.
 func aheadOfProbes(v view.View, exit *messages.Reason) []rule.Finding {
 	if exit.Severity < rule.Warning {
 		why.Warn(exit)
