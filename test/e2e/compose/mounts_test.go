@@ -68,6 +68,12 @@ services:
 	p.write(".env", "MIGRATE=false")
 	p.mentions(p.fails("up"), "web: skipped")
 	e2e.WaitOutput(t, p.Host, "second", "exec", "deployment/web", "--", "cat", "/conf/site")
+
+	t.Log("a service that was stopped for the migration stays stopped")
+	p.compose("stop", "web")
+	p.write("conf/site", "third")
+	p.mentions(p.fails("up"), "web: skipped")
+	p.expect("deployments", p.Troupe("get", "deployments", "-o", "name"), "")
 }
 
 func TestAServiceWaitsForItsLostBindMount(t *testing.T) {

@@ -185,8 +185,8 @@ func (u *up) checkBindsStay() error {
 				s.Name, node, u.downCommand(), s.Name))
 		case hasBinds:
 			errs = append(errs, fmt.Errorf("service %q uses files on node %s: run the command there, or add --copy-binds to use copies of this computer's files instead", s.Name, node))
-		case !nodeIsGone && sharesNodeAddress(live, s.Workload):
-			errs = append(errs, fmt.Errorf("service %q publishes a port at an address of node %s: run the command there, or add --copy-binds to let it run on any node", s.Name, node))
+		case u.node != "" && !nodeIsGone && sharesNodeAddress(live, s.Workload):
+			errs = append(errs, fmt.Errorf("service %q publishes a port at an address of node %s: run the command there", s.Name, node))
 		}
 	}
 	return errors.Join(errs...)

@@ -22,6 +22,7 @@ func (u *up) fillVolumes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	u.stoppedForFills = indexByKey(running)
 	if err := u.stopAndFill(ctx, affected); err != nil {
 		return errors.Join(err, concurrently(running, func(live *object) error { return u.resumeAfterFill(ctx, live) }))
 	}

@@ -116,14 +116,16 @@ func (u *up) needsRecopy(ctx context.Context, f fill) (bool, error) {
 
 // resumeAfterRecopy starts the previous version of a skipped service if only a read-only directory's copy has stopped it.
 func (u *up) resumeAfterRecopy(ctx context.Context, s convert.Service) {
-	before := u.existing[key{kindDeployment, s.Workload.GetName()}]
+	before := u.stoppedForFills[key{kindDeployment, s.Workload.GetName()}]
 	if before == nil || len(u.volumeCopies[before.GetName()]) > 0 {
 		return
 	}
 	stoppedFor := filter(u.fills, func(f fill) bool { return f.isRequested() && u.conflicts(f, templateOf(before).Spec) })
-	if len(stoppedFor) == 0 || slices.ContainsFunc(stoppedFor, func(f fill) bool { return !f.replaces || !u.isOwnReadOnlySource(f) }) {
+	if slices.ContainsFunc(stoppedFor, func(f fill) bool { return !f.replaces || !u.isOwnReadOnlySource(f) }) {
 		return
 	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), resumeTimeout) // also after an interrupt
+	defer cancel()
 	u.report("%s: starting its previous version with the new copy", s.Name)
 	if err := u.apply(ctx, manifestOf(before)); err != nil {
 		u.warn("service %q stays stopped: %v", s.Name, err)

@@ -53,6 +53,8 @@ type up struct {
 
 	renewed      sets.Set[string]         // the workloads whose anonymous volumes are discarded
 	volumeCopies map[string][]*volumeCopy // by workload
+
+	stoppedForFills map[key]*object // the workloads that ran before a copy
 }
 
 func newUp(o *options) *cobra.Command {
