@@ -23,7 +23,7 @@ func retriesFailedStart(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) b
 	if c.State.Running == nil || !hasFailed(v, p, c) || isRecycled(v, p, c) {
 		return false
 	}
-	// Without a probe of its own, c is Ready at once. Another container's probe can still fail for it, as a proxy's does.
+	// Without a probe of its own, c is Ready immediately. Another container's probe can still fail for it, as a proxy's does.
 	probeFails := slices.ContainsFunc(v.Reason.Causes, func(r *messages.Reason) bool {
 		return r.Code == catalog.ProbeFailed && r.Severity >= rule.Warning
 	})

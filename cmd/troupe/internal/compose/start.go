@@ -86,7 +86,7 @@ func (u *up) startService(ctx context.Context, s convert.Service, services map[s
 			continue
 		}
 		switch err := services[d.Service][cmp.Or(conditionsInFile[d.Condition], started)](); {
-		case err != nil && d.Required:
+		case err != nil && (d.Required || ctx.Err() != nil):
 			u.report("%s: skipped, because it depends on %s", s.Name, d.Service)
 			u.resumeAfterRecopy(ctx, s)
 			return err
