@@ -51,7 +51,7 @@ func Find(dirs agentdirs.Dirs) (*Agent, error) {
 // stopped with the settings of the other.
 func (a *Agent) checkDirsMatch() error {
 	if a.CameUp && a.Settings.RunDir != a.Dirs.Run {
-		return fmt.Errorf("the agent with the data directory %s has the run directory %s, not %s: specify both --data-dir and --run-dir. If that directory is a copy that has never come up, interrupt its agent and delete the copy", a.Dirs.Data, a.Settings.RunDir, a.Dirs.Run)
+		return fmt.Errorf("the agent with the data directory %s has the run directory %s, not %s: specify both --data-dir and --run-dir. If %[1]s is an unused copy of another agent's data directory, interrupt its agent and delete that copy", a.Dirs.Data, a.Settings.RunDir, a.Dirs.Run)
 	}
 	pid, err := a.Dirs.PID()
 	if err != nil || pid == 0 {
