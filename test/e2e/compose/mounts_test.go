@@ -104,14 +104,14 @@ secrets: {key: {file: server.key}}`
 	must.Succeed(t, os.Chown(key, 999, 998), os.Chmod(key, 0o600))
 	const inspect = "cat /run/secrets/key; stat -Lc ' %u:%g %a' /run/secrets/key"
 	p.mentions(p.compose("up"), "all users of the container can read /run/secrets/key")
-	for use, want := range map[string]string{
-		"{source: key, mode: 0600}":                       "private 999:998 600",
-		`{source: key, uid: "0", gid: "999", mode: 0644}`: "private 0:999 644",
+	for _, step := range []struct{ use, want string }{
+		{"{source: key, mode: 0600}", "private 999:998 600"},
+		{`{source: key, uid: "0", gid: "999", mode: 0644}`, "private 0:999 644"},
 	} {
-		p.define(strings.Replace(secrets, "SECRETS", use, 1))
-		p.expect("replaced for "+use, p.replacedBy("up"), "db")
-		p.expect(use, p.inside("db", inspect), want)
-		p.mentions(p.compose("run", "--rm", "db", "sh", "-c", inspect), want)
+		p.define(strings.Replace(secrets, "SECRETS", step.use, 1))
+		p.expect("replaced for "+step.use, p.replacedBy("up"), "db")
+		p.expect(step.use, p.inside("db", inspect), step.want)
+		p.mentions(p.compose("run", "--rm", "db", "sh", "-c", inspect), step.want)
 	}
 	p.write("server.key", "renewed")
 	p.mentions(p.compose("restart"), `run "troupe compose up"`)
