@@ -67,7 +67,9 @@ type suspect struct {
 // returning agent stops such a pod, and a NetworkPolicy can hide it from the probe meanwhile. A node that was cut off
 // may have stopped or fenced the pod before its deletion, and its clients then missed the end of their connections.
 func (l *lostNodes) mayBeDraining(s *suspect) bool {
-	return s.phase == endpointRemoved && s.withoutAgent && s.nodeResponds && !s.moved && !l.wasSilent[s.node.Name]
+	deletedWithoutAgent := s.phase == endpointRemoved && s.withoutAgent
+	nodeKeptResponding := s.nodeResponds && !l.wasSilent[s.node.Name]
+	return deletedWithoutAgent && nodeKeptResponding && !s.moved
 }
 
 // mayBeEmptySandbox reports whether a response from the pod's address can come from a pod whose containers were fenced.

@@ -81,7 +81,8 @@ func forbiddenController(v view.View, p *corev1.Pod) []rule.Finding {
 	}
 	v = v.Optional()
 	listens := len(v.Activity(p).GetListeners()) > 0
-	servesNobody := !listens || graph.IsWorker(v, p) && hasNoClients(v, p) || graph.ServesOnlyMetrics(v, p)
+	isUnusedWorker := graph.IsWorker(v, p) && hasNoClients(v, p)
+	servesNobody := !listens || isUnusedWorker || graph.ServesOnlyMetrics(v, p)
 	apiAddresses := apiServerAddresses(v)
 	isSelfOrAPI := func(a netip.Addr) bool { return a.IsLoopback() || slices.Contains(apiAddresses, a.String()) }
 	if !servesNobody || !reachesOnly(v, p, isSelfOrAPI) {

@@ -15,15 +15,18 @@ import (
 func (u *up) warnOfPortDifferences(s convert.Service) {
 	live := u.existing[keyOf(s.Workload)]
 	hadLoopback := live != nil && hasLoopbackPorts(live)
+	hasLoopback := hasLoopbackPorts(s.Workload)
 	published := publishedServiceOf(s.Workload)
 	if indexByKey(s.Objects)[published] == nil {
-		if len(u.nodes) > 1 && !hadLoopback && hasLoopbackPorts(s.Workload) && preferredNode(s.Workload) != "" {
+		canMove := len(u.nodes) > 1 && preferredNode(s.Workload) != ""
+		if canMove && hasLoopback && !hadLoopback {
 			u.warn("service %q responds at 127.0.0.1 only on the node that runs it: if it must respond here after a move, publish the port without an address", s.Name)
 		}
 		return
 	}
 	isNew := u.existing[published] == nil
-	if u.node != "" && (isNew || hadLoopback) && !hasLoopbackPorts(s.Workload) {
+	expectsLoopback := u.node != "" && (isNew || hadLoopback)
+	if expectsLoopback && !hasLoopback {
 		u.warn("service %q does not respond at localhost, which needs live bind mounts, one replica and no sleep: connect to a node's address", s.Name)
 	}
 	if isNew && slices.ContainsFunc(u.nodes, hasIPv6Address) {

@@ -164,7 +164,9 @@ func (u *up) warnOfRenamedVolumes() {
 		isMounted := slices.ContainsFunc(u.owned, func(o *object) bool {
 			return planned[keyOf(o)] == nil && slices.Contains(claimsOf(templateOf(o).Spec), claim.GetName())
 		})
-		if planned[keyOf(claim)] == nil && !isInFile(claim) && !isMounted && u.copiedDirectory(claim) == "" && !isExternal(u.file, claim.GetName()) {
+		isDeclared := planned[keyOf(claim)] != nil || isInFile(claim) || isExternal(u.file, claim.GetName())
+		isBindCopy := u.copiedDirectory(claim) != ""
+		if !isDeclared && !isMounted && !isBindCopy {
 			unused = append(unused, claim.GetName())
 		}
 	}
