@@ -256,6 +256,7 @@ func TestHostPath(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+	const missing = ": it is missing on the node, so restore it or mount its disk, or create it to start without its data"
 	for _, c := range []struct {
 		path string
 		kind corev1.HostPathType
@@ -263,12 +264,12 @@ func TestHostPath(t *testing.T) {
 	}{
 		{inDir("dir"), corev1.HostPathDirectory, ""},
 		{inDir("file"), corev1.HostPathDirectory, "is not a directory"},
-		{inDir("none"), corev1.HostPathDirectory, "is not a directory"},
+		{inDir("none"), corev1.HostPathDirectory, "is not a directory" + missing},
 		{inDir("made/by/type"), corev1.HostPathDirectoryOrCreate, ""},
 		{inDir("file"), corev1.HostPathDirectoryOrCreate, "is not a directory"},
 		{inDir("made/by/none"), corev1.HostPathUnset, ""},
 		{inDir("file"), corev1.HostPathFile, ""},
-		{inDir("none"), corev1.HostPathFile, "is not a file"},
+		{inDir("none"), corev1.HostPathFile, "is not a file" + missing},
 		{inDir("dir"), corev1.HostPathFile, "is not a file"},
 		{inDir("newfile"), corev1.HostPathFileOrCreate, ""},
 		{inDir("no/dir/file"), corev1.HostPathFileOrCreate, "no such file or directory: FileOrCreate does not create the parent directory"},
