@@ -197,7 +197,8 @@ type NodeDeps struct {
 	Runtime   container.Runtime
 	Layers    eviction.Layers // can be nil
 	Volumes   Volumes
-	External  volumes.External // may be nil
+	External  volumes.External  // may be nil
+	Claims    podworker.Devices // prepares the devices of ResourceClaims
 	Probes    Probes
 	Disk      Disk
 	Machine   pod.Machine   // the node's settings that shape its pods, such as cluster DNS

@@ -89,11 +89,11 @@ var kinds = append([]*Kind{
 	theirs[apiregistrationv1.APIService](apiregistrationv1.SchemeGroupVersion, "apiservices", cluster, ""),
 	theirs[flowcontrolv1.FlowSchema](flowcontrolv1.SchemeGroupVersion, "flowschemas", cluster, "the agent's limits setting controls request concurrency instead"),
 	theirs[flowcontrolv1.PriorityLevelConfiguration](flowcontrolv1.SchemeGroupVersion, "prioritylevelconfigurations", cluster, "the agent's limits setting controls request concurrency instead"),
-	theirs[resourcev1.DeviceClass](resourcev1.SchemeGroupVersion, "deviceclasses", cluster, "Dynamic Resource Allocation is not implemented"),
-	theirs[resourcev1.DeviceTaintRule](resourcev1.SchemeGroupVersion, "devicetaintrules", cluster, "Dynamic Resource Allocation is not implemented"),
-	theirs[resourcev1.ResourceClaim](resourcev1.SchemeGroupVersion, "resourceclaims", namespaced, "Dynamic Resource Allocation is not implemented"),
-	theirs[resourcev1.ResourceClaimTemplate](resourcev1.SchemeGroupVersion, "resourceclaimtemplates", namespaced, "Dynamic Resource Allocation is not implemented"),
-	theirs[resourcev1.ResourceSlice](resourcev1.SchemeGroupVersion, "resourceslices", cluster, "Dynamic Resource Allocation is not implemented"),
+	theirs[resourcev1.DeviceClass](resourcev1.SchemeGroupVersion, "deviceclasses", cluster, ""),
+	theirs[resourcev1.DeviceTaintRule](resourcev1.SchemeGroupVersion, "devicetaintrules", cluster, ""),
+	theirs[resourcev1.ResourceClaim](resourcev1.SchemeGroupVersion, "resourceclaims", namespaced, ""),
+	theirs[resourcev1.ResourceClaimTemplate](resourcev1.SchemeGroupVersion, "resourceclaimtemplates", namespaced, ""),
+	theirs[resourcev1.ResourceSlice](resourcev1.SchemeGroupVersion, "resourceslices", cluster, ""),
 	theirs[storagemigrationv1.StorageVersionMigration](storagemigrationv1.SchemeGroupVersion, "storageversionmigrations", cluster, ""),
 }, troupeKinds()...)
 

@@ -5,12 +5,15 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/internal/deviceclaims"
 )
 
 // The journal (Troupe's datastore) has secondary indexes, like those of an informer. A term is an index key, such
 // as "node=NAME".
 
 // Indexes returns the terms under which the journal indexes o: [OnNode] for a bound pod, [Claiming] for its PVCs,
+// [deviceclaims.Terms] for its ResourceClaims,
 // [Orphans] for a pod or ReplicaSet without a controller, [ServiceTerms] for a Service's exclusive allocations,
 // [OutsideTerms] for what other Services can also request, [ReservedTerm] for a node's reserved ports, and
 // [OwnedBy] for each owner.
@@ -23,6 +26,7 @@ func Indexes(o Object) []string {
 		}
 		terms = append(terms, orphanTerms(o)...)
 		terms = append(terms, storageTerms(o)...)
+		terms = append(terms, deviceclaims.Terms(o)...)
 	case *corev1.Node:
 		terms = ReservedOf(o).terms()
 	case *appsv1.ReplicaSet:

@@ -12,6 +12,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	resourcev1 "k8s.io/api/resource/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/troupe-sh/troupe/api/clusternet"
@@ -121,7 +122,7 @@ var rules = map[string]rule{
 	"Pod.priority":                      {verdict: acts},
 	"Pod.priorityClassName":             {verdict: acts},
 	"Pod.readinessGates":                {verdict: acts},
-	"Pod.resourceClaims":                {refuses, "dynamic resource allocation is not implemented; use a device plugin", nil},
+	"Pod.resourceClaims":                {verdict: acts},
 	"Pod.resources":                     {verdict: acts},
 	"Pod.restartPolicy":                 {verdict: acts},
 	"Pod.runtimeClassName":              {verdict: acts},
@@ -171,7 +172,7 @@ var rules = map[string]rule{
 	"Pod.containers[].ports":                            {verdict: acts},
 	"Pod.containers[].readinessProbe":                   {verdict: acts},
 	"Pod.containers[].resizePolicy":                     {verdict: acts},
-	"Pod.containers[].resources.claims":                 {refuses, "dynamic resource allocation is not implemented; use a device plugin", nil},
+	"Pod.containers[].resources.claims":                 {verdict: acts},
 	"Pod.containers[].resources.limits":                 {verdict: acts},
 	"Pod.containers[].resources.requests":               {verdict: acts},
 	"Pod.containers[].restartPolicy":                    {verdict: acts},
@@ -295,6 +296,10 @@ func UnsupportedWith(network clusternet.Options, o Object) (warnings []string, e
 	case *appsv1.DaemonSet:
 		if !network.CNI {
 			warnings = append(warnings, cniWarnings(&o.Spec.Template.Spec)...)
+		}
+	case *resourcev1.DeviceClass:
+		if o.Spec.ExtendedResourceName != nil {
+			visit(field.NewPath("spec", "extendedResourceName"), rule{ignores, "it has no effect, so pods must request this class's devices with resourceClaims", nil})
 		}
 	case *corev1.Service:
 		if o.Spec.Type != corev1.ServiceTypeLoadBalancer || o.Spec.LoadBalancerClass != nil { // Troupe's load balancer is not addressed

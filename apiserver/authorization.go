@@ -88,7 +88,7 @@ func (s *Server) newAuthorizer() *rights.Judge {
 	}}
 	if s.config.Store != nil {
 		c.Objects = s.config.Store.Hub() // the local replica
-		c.Mounts = s.isVolumeRequest
+		c.Mounts = s.isMounterRequest
 	}
 	return rights.New(c)
 }

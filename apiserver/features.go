@@ -44,6 +44,9 @@ func (a admission) gateFeatures(ctx context.Context, req kadmission.Attributes, 
 		if spec != nil && spec.HostUsers != nil && !*spec.HostUsers {
 			err = a.enableFeature(ctx, req, features.UserNamespaces)
 		}
+		if err == nil && spec != nil && len(spec.ResourceClaims) > 0 {
+			err = a.enableFeature(ctx, req, features.DynamicResources)
+		}
 	}
 	if err == nil && dockerannotations.Used(o) {
 		err = a.enableFeature(ctx, req, features.DockerCompat)

@@ -62,8 +62,8 @@ func (a admission) restrictNodeCertificateRequest(ctx context.Context, req kadmi
 	return nil
 }
 
-// isVolumeRequest reports whether a is a request that a registered node needs to mount its pods' volumes.
-func (s *Server) isVolumeRequest(a authorizer.Attributes) bool {
+// isMounterRequest reports whether a is a request that a registered node needs for its pods' volumes or devices.
+func (s *Server) isMounterRequest(a authorizer.Attributes) bool {
 	node, isNode := nodeidentifier.NewDefaultNodeIdentifier().NodeIdentity(a.GetUser())
 	hub := s.config.Store.Hub()
 	if !isNode {
@@ -72,6 +72,9 @@ func (s *Server) isVolumeRequest(a authorizer.Attributes) bool {
 	// A certificate from a CertificateSigningRequest can have a node's name, but not its machine ID.
 	if err := rights.Known(hub, pki.Identity{Node: node, Machine: a.GetUser().GetUID()}); err != nil {
 		return false
+	}
+	if isDeviceRequest(hub, node, a) {
+		return true
 	}
 	resource := schema.GroupResource{Group: a.GetAPIGroup(), Resource: a.GetResource()}.String()
 	return rights.Mounts(hub, node, a.GetVerb(), api.Key{Resource: resource, Namespace: a.GetNamespace(), Name: a.GetName()}, a.GetSubresource())

@@ -11,6 +11,8 @@ var (
 	NodeNotFound    = pods.code("NodeNotFound", failure, "`nodeName` matches no node")
 	PodRejected     = pods.code("PodRejected", failure, "The node refused to run the pod")
 
+	ResourceClaimPending = pods.code("ResourceClaimPending", info, "A ResourceClaim has not been created from its template yet", `If this lasts, "troupe describe {target}" has an Event with the cause, such as a quota.`)
+
 	NodeStarting          = pods.code("NodeStarting", info, "The pod's node is still starting")
 	PreviousPodStopping   = pods.code("PreviousPodStopping", info, "A deleted pod can still use the name, PVC, host port or host path")
 	RuntimeUnavailable    = pods.code("RuntimeUnavailable", warning, "The container runtime does not respond", `An administrator must check containerd on the pod's node with "troupe doctor".`)
@@ -19,6 +21,8 @@ var (
 	SandboxFailed         = pods.code("SandboxFailed", warningToError, "The pod's namespaces or network cannot be created, or were lost")
 	Mounting              = pods.code("Mounting", info, "Volumes are being set up")
 	FailedMount           = pods.code("FailedMount", failure, "A volume cannot be set up")
+	PreparingDevices      = pods.code("PreparingDevices", info, "A DRA driver is preparing the pod's devices")
+	DevicesNotPrepared    = pods.code("DevicesNotPrepared", failure, "The devices of a ResourceClaim cannot be prepared", "An administrator must check the pod of the DRA driver on this pod's node, and its log.")
 	ImagePending          = pods.code("ImagePending", info, "A container waits for its image")
 	PullQueued            = pods.code("PullQueued", info, "The pull waits for other pulls")
 	Pulling               = pods.code("Pulling", info, "The image is being pulled")

@@ -38,6 +38,11 @@ var (
 	TopologySpread   = variant("TopologySpread", "Set whenUnsatisfiable to ScheduleAnyway, or provide nodes with the topologyKey label in each domain.")
 	ClaimInUse       = variant("ClaimInUse", "Stop the other pod that uses the PVC, or give each pod its own PVC with a StatefulSet.")
 	NoStorage        = variant("NoStorage", "Re-create the PVC with a smaller request, or free disk space on a node.")
+	NoDeviceClass    = variant("NoDeviceClass", `Correct the claim's deviceClassName, or have an administrator install the DRA driver. "troupe get deviceclasses" lists the classes.`)
+	NoDevice         = variant("NoDevice", `An administrator must check that the DRA driver runs, and compare the claim's count and selectors with "troupe get resourceslices -o yaml".`)
+	DeviceInUse      = variant("DeviceInUse", `Stop a pod that holds such a device, or let the pods share one ResourceClaim. "troupe get resourceclaims" lists the claims.`)
+	DeviceTainted    = variant("DeviceTainted", `Add a toleration to the claim's request, or have an administrator find the taint with "troupe get devicetaintrules,resourceslices -o yaml".`)
+	DeviceElsewhere  = variant("DeviceElsewhere", "Let the pod run on the node of the claim's other pods, or give it its own claim with a ResourceClaimTemplate.")
 	VolumeElsewhere  = variant("VolumeElsewhere", `Let the pod run on its volume's node, or have an administrator move the data with "troupe volume move {related} -n {namespace} --to NODE".`)
 )
 

@@ -29,6 +29,7 @@ const (
 	CredentialRevocation Feature = "Troupe/credentialRevocation"
 	DockerCompat         Feature = "Troupe/dockerCompat"
 	DualStack            Feature = "Troupe/dualStack"
+	DynamicResources     Feature = "Troupe/dynamicResources"
 	FloatingAddresses    Feature = "Troupe/floatingAddresses"
 	GatewayAPI           Feature = "Troupe/gatewayAPI"
 	GatewayHTTPS         Feature = "Troupe/gatewayHTTPS"
@@ -62,6 +63,7 @@ var descriptions = map[Feature]string{
 	CredentialRevocation: "credential revocation",
 	DockerCompat:         "the annotations for Compose",
 	DualStack:            "IPv6",
+	DynamicResources:     "dynamic resource allocation",
 	FloatingAddresses:    "floating addresses",
 	GatewayAPI:           "Gateway API",
 	GatewayHTTPS:         "automatic HTTPS for Gateways",
@@ -88,7 +90,7 @@ var descriptions = map[Feature]string{
 }
 
 // core are the features that every agent runs. An agent.Feature declares each of the others.
-var core = []Feature{CARotation, CredentialRevocation, DockerCompat, DualStack, Kubernetes137, NodeDiscovery, NodeTimeouts, PodNetworkCNI, PodRestart, PodStop, RepositoryOptions, SecurityProfiles, StableAddresses, UserNamespaces, VolumeAdoption, VolumeImport, WireGuard, Witness}
+var core = []Feature{CARotation, CredentialRevocation, DockerCompat, DualStack, DynamicResources, Kubernetes137, NodeDiscovery, NodeTimeouts, PodNetworkCNI, PodRestart, PodStop, RepositoryOptions, SecurityProfiles, StableAddresses, UserNamespaces, VolumeAdoption, VolumeImport, WireGuard, Witness}
 
 // All returns the features that this version knows.
 func All() []Feature { return slices.Sorted(maps.Keys(descriptions)) }

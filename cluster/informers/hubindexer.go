@@ -12,6 +12,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/internal/deviceclaims"
 )
 
 // podTerms maps each pod index that Kubernetes' controllers add to the journal's index. The
@@ -29,6 +30,8 @@ var podTerms = map[string]func(value string) (term string){
 		namespace, name, _ := strings.Cut(value, "/")
 		return api.Claiming(api.Key{Resource: api.Claims, Namespace: namespace, Name: name})
 	},
+	"podResourceClaim":         deviceclaims.ClaimTerm,
+	"podResourceClaimTemplate": deviceclaims.TemplateTerm,
 }
 
 // hubIndexer is the store of a [hubInformer]. It reads the hub and its indexes, and decodes only

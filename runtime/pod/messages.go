@@ -113,6 +113,7 @@ type (
 		Addr    netip.Addr // of the pod
 		Addr6   netip.Addr // the pod's IPv6 address, if any; Enter is repeated when a running pod gets one
 		Volumes VolumePaths
+		CDI     []string // the devices of the container's ResourceClaims
 	}
 
 	// Leave announces that the sandbox must be re-created. The container must stop within Grace, and an init container

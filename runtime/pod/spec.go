@@ -143,6 +143,7 @@ type Setting struct {
 	Sources api.Sources // the pod's ConfigMaps and Secrets
 	Image   container.Image
 	Volumes VolumePaths
+	CDI     []string // the devices of the container's ResourceClaims
 }
 
 // ContainerSpec returns the runtime specification of a container, without its mounts. An error is a
@@ -190,6 +191,7 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 		KeepFiles:              dockercompat.KeepsFiles(p.Annotations, c.Name),
 		Lease:                  api.AtMostOnce(p),
 		Target:                 PartOf(p, c.Name).Target,
+		CDI:                    in.CDI,
 		Wants:                  extendedResources(c.Resources.Limits),
 		Init:                   PartOf(p, c.Name).Role == Init,
 	}, nil

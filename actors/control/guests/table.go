@@ -28,7 +28,7 @@ const controllers = "k8s.io/kubernetes/pkg/controller/"
 //   - Account is the ServiceAccount as which it acts.
 //   - Package attributes a panic to it.
 //   - Scheduled restarts it when the wall clock jumps, because its timers stand for times of day.
-var All = slices.Concat(workloads, policies, certificates, tokens, scaling, storage, migrations)
+var All = slices.Concat(workloads, policies, certificates, tokens, scaling, storage, devices, migrations)
 
 // workloads lists the workload controllers.
 var workloads = []Guest{

@@ -88,6 +88,8 @@ func exclusionReason(pod *corev1.Pod, owner *owner) string {
 		return "not placed by the default scheduler"
 	case len(api.ClaimsOf(pod)) > 0, slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.HostPath != nil || v.ISCSI != nil }):
 		return "uses a PVC or host storage"
+	case len(pod.Spec.ResourceClaims) > 0:
+		return "uses a ResourceClaim"
 	case !optedIn && pod.Annotations[safeToEvict] != "true" && slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.EmptyDir != nil }):
 		return "uses an emptyDir volume"
 	case dockercompat.IsStopped(pod):

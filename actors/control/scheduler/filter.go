@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -31,6 +32,7 @@ type cycleState struct {
 	podAffinity  podAffinityState
 	hardSpread   spreadConstraints // the DoNotSchedule constraints
 	volumes      *podVolumes       // nil without PVCs
+	devices      *podDevices       // nil without ResourceClaims
 	iscsiVolumes []*corev1.ISCSIVolumeSource
 	locality     imageLocality
 	nodes        []*nodeInfo // all of the cluster
@@ -38,7 +40,7 @@ type cycleState struct {
 
 // blocker returns why the pod is unschedulable on every node, or "".
 func (s *state) blocker(cycle *cycleState) string {
-	if message := cycle.blockedByPVC(); message != "" {
+	if message := cmp.Or(cycle.blockedByPVC(), cycle.devices.blocker()); message != "" {
 		return message
 	}
 	return s.blockedByRestore(cycle)
@@ -63,7 +65,7 @@ func (s *state) newCycleState(pod *corev1.Pod) *cycleState {
 	summary := s.summarize(pod)
 	cycle := &cycleState{
 		pod: pod, demand: summary.demand, nodeAffinity: nodeaffinity.GetRequiredNodeAffinity(pod), podAffinity: s.podAffinityStateOf(pod),
-		hardSpread: s.constraintsOf(pod, corev1.DoNotSchedule), volumes: s.podVolumesOf(pod),
+		hardSpread: s.constraintsOf(pod, corev1.DoNotSchedule), volumes: s.podVolumesOf(pod), devices: s.podDevicesOf(pod),
 		nonZero: summary.nonZero, iscsiVolumes: iscsiVolumesOf(pod), locality: s.imageLocalityOf(pod), nodes: s.sortedNodes,
 	}
 	cycle.core, cycle.coreOnly = coreRequestsOf(cycle.demand)
@@ -99,6 +101,9 @@ func (s *state) findNode(cycle *cycleState) (node, message string) {
 	if len(fits) > 0 {
 		return s.selectNode(cycle, fits).name, ""
 	}
+	if message := cycle.devices.blocker(); message != "" { // found by the allocator
+		return "", message
+	}
 	var parts []string
 	for r, n := range reasons {
 		parts = append(parts, fmt.Sprintf("%d %s", n, r))
@@ -132,6 +137,10 @@ const (
 	volumeZoneConflict  // with a PersistentVolume's zone labels
 	volumeBindConflict  // a PVC can be neither bound nor provisioned on the node
 	insufficientStorage // for provisioning a volume
+	claimNodeConflict   // with the node selector of a ResourceClaim's allocation
+	noDevices           // for the pod's ResourceClaims
+	devicesInUse        // a cause of noDevices; see podDevices.refine
+	devicesTainted      // the same
 
 	// Preemption can resolve the following kinds. preemptionMightHelp relies on this order.
 
@@ -167,6 +176,10 @@ func (failure filterFailure) String() string {
 		return "node(s) didn't find available persistent volumes to bind"
 	case insufficientStorage:
 		return "node(s) did not have enough free storage"
+	case claimNodeConflict:
+		return "resourceclaim not available on the node"
+	case noDevices:
+		return "cannot allocate all claims"
 	case readWriteOncePodConflict:
 		return "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod"
 	case driverMissing:
@@ -224,6 +237,9 @@ func (ni *nodeInfo) filter(cycle *cycleState) (all []filterFailure) {
 	}
 	if all == nil {
 		all = cycle.podAffinity.filter(ni)
+	}
+	if all == nil {
+		all = cycle.devices.filter(ni.node, cycle.pod)
 	}
 	return all
 }

@@ -20,10 +20,10 @@ import (
 // byCloseness orders obstacles by how close their node is to running the pod, the closest last. The empty
 // variant stands for the obstacles of other provisioners' volumes, which get no next step.
 var byCloseness = []catalog.Variant{
-	catalog.SelectorMismatch, catalog.VolumeElsewhere, "",
+	catalog.SelectorMismatch, catalog.VolumeElsewhere, "", catalog.DeviceElsewhere, catalog.NoDevice,
 	catalog.TooLarge, catalog.Tainted, catalog.NoStorage, catalog.Cordoned, catalog.NodesUnavailable, catalog.AwaitsCloud,
 	catalog.PodLimit, catalog.Insufficient, catalog.TopologySpread, catalog.PodAffinity,
-	catalog.AntiAffinity, catalog.HostPortInUse, catalog.ClaimInUse,
+	catalog.AntiAffinity, catalog.HostPortInUse, catalog.ClaimInUse, catalog.DeviceTainted, catalog.DeviceInUse,
 }
 
 // withObstacle sets the details of r from the node that is closest to running the pod.
@@ -31,7 +31,9 @@ func (s *state) withObstacle(cycle *cycleState, r *messages.Reason) *messages.Re
 	var all []filterFailure
 	for _, ni := range s.sortedNodes {
 		if ni.node != nil && !witness.Is(ni.node) {
-			all = append(all, s.obstaclesOn(ni, cycle)...)
+			for _, failure := range s.obstaclesOn(ni, cycle) {
+				all = append(all, cycle.devices.refine(failure, ni.node))
+			}
 		}
 	}
 	if len(all) == 0 {
@@ -84,6 +86,10 @@ var variantOfKind = map[failureKind]catalog.Variant{
 	podAntiAffinityConflict:      catalog.AntiAffinity,
 	existingAntiAffinityConflict: catalog.AntiAffinity,
 	readWriteOncePodConflict:     catalog.ClaimInUse,
+	claimNodeConflict:            catalog.DeviceElsewhere,
+	noDevices:                    catalog.NoDevice,
+	devicesInUse:                 catalog.DeviceInUse,
+	devicesTainted:               catalog.DeviceTainted,
 }
 
 func (failure filterFailure) variant() catalog.Variant {

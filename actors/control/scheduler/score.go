@@ -19,6 +19,7 @@ const (
 	taintWeight    = 3
 	affinityWeight = 2 // for both node affinity and pod affinity
 	spreadWeight   = 2
+	devicesWeight  = 2
 )
 
 // selectNode returns the feasible node with the highest score. It breaks ties by free capacity, where
@@ -85,6 +86,11 @@ func (s *state) scoreNodes(cycle *cycleState, nodes []*nodeInfo) []int {
 	}
 	if lowest, highest := measure(func(ni *nodeInfo) int { return cycle.podAffinity.score(ni) }); highest > lowest {
 		award(affinityWeight, func(v int) int { return int(maxNodeScore * (float64(v-lowest) / float64(highest-lowest))) })
+	}
+	if cycle.devices != nil {
+		if _, highest := measure(cycle.devices.score); highest > 0 {
+			award(devicesWeight, func(v int) int { return maxNodeScore * v / highest })
+		}
 	}
 	if soft := s.softConstraintsOf(cycle.pod); len(soft) > 0 {
 		soft.rawScores(nodes, values, zeroed(&s.buffers.sums, len(nodes)))

@@ -14,6 +14,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
@@ -26,6 +27,7 @@ import (
 	"github.com/troupe-sh/troupe/api/fit"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/deviceclaims"
 )
 
 const (
@@ -36,7 +38,11 @@ const (
 type quantity = apiresource.Quantity
 
 // Resources lists the resources that the scheduler watches.
-var Resources = []string{"namespaces", "nodes", "pods", "services", api.Claims, api.Volumes, api.StorageClasses, api.CSIDrivers, api.CSINodes, api.Capacities, api.Attachments}
+var Resources = []string{
+	"namespaces", "nodes", "pods", "services",
+	api.Claims, api.Volumes, api.StorageClasses, api.CSIDrivers, api.CSINodes, api.Capacities, api.Attachments,
+	deviceclaims.Claims, deviceclaims.Templates, deviceclaims.Classes, deviceclaims.Slices, deviceclaims.TaintRules,
+}
 
 // New returns the constructor of the scheduler's state. node is the local node's name, for Events.
 func New(hub *journal.Hub, node string) func(mailbox.Work) reconcile.Decider {
@@ -56,7 +62,7 @@ type state struct {
 	assigned       map[api.Key]assignment       // bound and assumed pods that have not terminated
 	priorityCounts map[int32]int                // the number of assigned pods per priority
 	activeQueue    map[api.Key]queueOrder       // pods due for a scheduling attempt
-	unschedulable  map[api.Key]unschedulablePod // pods that fit no node or wait for volume binding
+	unschedulable  map[api.Key]unschedulablePod // pods that fit no node or wait for their PVCs or ResourceClaims
 	nominated      map[api.Key]nomination       // pods that wait for preemption victims to terminate
 	displaced      map[api.Key]string           // the nodes of the at-most-once pods that a restore is terminating
 	lastSummary    podSummary
@@ -76,6 +82,10 @@ type state struct {
 	volumes        map[string]*corev1.PersistentVolume // candidates for unbound PVCs
 	attachments    map[string]*nodeInfo                // by VolumeAttachment name
 	storageChanged bool                                // a storage object changed since the last requeueAffected
+
+	claimUpdates    map[api.Key]claimUpdate // empty outside Decide
+	slowAllocations map[api.Key]time.Time   // by pod: when its allocation, which has timed out, is tried again
+	devicesChanged  bool                    // a DRA object changed since the last requeueAffected
 }
 
 // queueOrder sorts pending pods by priority, then by age. Both are immutable.
@@ -125,6 +135,8 @@ func (s *state) Reset() {
 	s.terms = map[string]*existingTerm{}
 	s.topologies = map[string]*topology{}
 	s.volumes = map[string]*corev1.PersistentVolume{}
+	s.claimUpdates = map[api.Key]claimUpdate{}
+	s.slowAllocations = map[api.Key]time.Time{}
 	for _, resource := range Resources {
 		for _, record := range s.hub.List(resource, "") {
 			s.updateObject(record.Key, reconcile.Object(record))
@@ -174,6 +186,8 @@ func (s *state) updateObject(key api.Key, object api.Object) {
 	case "services":
 		service, _ := object.(*corev1.Service)
 		s.updateService(key, service)
+	case deviceclaims.Claims, deviceclaims.Templates, deviceclaims.Classes, deviceclaims.Slices, deviceclaims.TaintRules:
+		s.devicesChanged = true
 	default:
 		s.updateStorage(key, object)
 	}
@@ -190,6 +204,7 @@ func (s *state) updatePod(key api.Key, pod *corev1.Pod) {
 	if !awaitsNode(pod) {
 		delete(s.activeQueue, key)
 		delete(s.unschedulable, key)
+		delete(s.slowAllocations, key)
 	}
 	if pod == nil || api.Ended(pod.Status.Phase) {
 		s.unassignAndRequeue(key)
@@ -200,7 +215,7 @@ func (s *state) updatePod(key api.Key, pod *corev1.Pod) {
 		return
 	}
 	u, parked := s.unschedulable[key]
-	if parked && (u.pod.Generation != pod.Generation || !maps.Equal(u.pod.Labels, pod.Labels)) { // its constraints may have changed
+	if parked && constraintsChanged(u.pod, pod) {
 		delete(s.unschedulable, key)
 		parked = false
 	}
@@ -208,6 +223,12 @@ func (s *state) updatePod(key api.Key, pod *corev1.Pod) {
 	if schedulable && pod.Spec.SchedulerName == schedulerName && !parked {
 		s.activeQueue[key] = queueOrderOf(pod)
 	}
+}
+
+// constraintsChanged reports whether an update of a pending pod can change where it fits.
+func constraintsChanged(old, current *corev1.Pod) bool {
+	claimsCreated := !equality.Semantic.DeepEqual(old.Status.ResourceClaimStatuses, current.Status.ResourceClaimStatuses)
+	return old.Generation != current.Generation || !maps.Equal(old.Labels, current.Labels) || claimsCreated
 }
 
 // schedulingPropertiesChanged reports whether a Node update can change which pods fit.
@@ -281,8 +302,9 @@ func (s *state) requeueAll() {
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
-	d := reconcile.Decision{Again: s.requeueOverdue(now)}
+	d := reconcile.Decision{Again: earliest(s.requeueOverdue(now), s.resumeSlowAllocations(now))}
 	s.requeueAffected()
+	claimPods := 0
 	for _, next := range s.nextBatch() {
 		key := next.key
 		delete(s.activeQueue, key)
@@ -294,8 +316,16 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		if pod.Spec.NodeName != "" || pod.DeletionTimestamp != nil {
 			continue
 		}
+		if len(pod.Spec.ResourceClaims) > 0 {
+			claimPods++
+			if claimPods > batchClaimPods {
+				s.activeQueue[key] = next.queueOrder
+				continue
+			}
+		}
 		d.Changes = append(d.Changes, s.schedule(pod, record, now)...)
 	}
+	d.Changes = append(d.Changes, s.takeClaimUpdates()...)
 	if len(d.Changes) == 0 && len(s.activeQueue) > 0 {
 		d.Again = time.Millisecond // more pods are queued, and no write will trigger the next batch
 	}
@@ -303,11 +333,16 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 }
 
 // schedule runs one scheduling cycle. It returns the writes that bind the pod or its PVCs, or that preempt
-// other pods and report the failure.
+// other pods and report the failure. The changes of ResourceClaims are collected in s.claimUpdates.
 func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time) []command.Change {
 	key := record.Key
-	reserved := s.unassign(key) // a pod stays assumed on its node while its PVCs are being bound
+	reserved := s.unassign(key) // a pod stays assumed on its node while its PVCs are being bound, or its devices reserved
 	cycle := s.newCycleState(pod)
+	waiting := unschedulablePod{order: queueOrderOf(pod), pod: pod, reportedAt: now}
+	if d := cycle.devices; d != nil && d.awaited != "" && d.blocked == "" {
+		s.unschedulable[key] = waiting // until the claim controller names the claim in the pod's status
+		return nil
+	}
 	node, message := reserved, ""
 	ni := s.nodes[reserved]
 	nodeExists := ni != nil && ni.node != nil
@@ -318,17 +353,27 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 			s.requeueAll() // the capacity on the reserved node is free again
 		}
 	}
+	if node == "" && cycle.devices.deallocate() {
+		s.unschedulable[key] = waiting
+		return nil
+	}
 	if node == "" {
+		s.pauseIfSlow(cycle, now)
 		nominatedNode, evictions := s.preempt(cycle, now)
 		return append(evictions, s.reportUnschedulable(pod, record, message, nominatedNode, now)...)
 	}
 	s.clearNomination(key) // otherwise the pod would be counted twice
 	s.assign(key, pod, node)
-	// Bind the PVCs first. The pod keeps its capacity on the node, and waits in s.unschedulable until a change of a
-	// storage object requeues it.
+	// Reserve the devices and bind the PVCs first. The pod keeps its capacity on the node, and waits in s.unschedulable
+	// until a change of those objects requeues it.
+	awaitsDevices := cycle.devices.reserve(node, pod, now)
 	if c := cycle.volumes; c != nil && len(c.unbound) > 0 {
-		s.unschedulable[key] = unschedulablePod{order: queueOrderOf(pod), pod: pod, reportedAt: now}
+		s.unschedulable[key] = waiting
 		return c.bind(s.nodes[node].node)
+	}
+	if awaitsDevices {
+		s.unschedulable[key] = waiting
+		return nil
 	}
 	delete(s.unschedulable, key)
 	bound := new(*pod) // shallow copy: clone each field before modifying it
@@ -348,16 +393,18 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 	}
 }
 
-// requeueAffected requeues the unschedulable pods that recent pod or storage changes may help.
+// requeueAffected requeues the unschedulable pods that recent changes of pods, storage or devices may help.
 func (s *state) requeueAffected() {
-	podsChanged, storageChanged := s.podsChanged, s.storageChanged
-	s.podsChanged, s.storageChanged = false, false
-	if !podsChanged && !storageChanged {
+	podsChanged, storageChanged, devicesChanged := s.podsChanged, s.storageChanged, s.devicesChanged
+	s.podsChanged, s.storageChanged, s.devicesChanged = false, false, false
+	if !podsChanged && !storageChanged && !devicesChanged {
 		return
 	}
 	for key, u := range s.unschedulable {
 		affectedByPods := podsChanged && len(affinityTermsOf(u.pod))+len(u.pod.Spec.TopologySpreadConstraints) > 0
-		if affectedByPods || storageChanged && len(api.ClaimsOf(u.pod)) > 0 {
+		affectedByStorage := storageChanged && len(api.ClaimsOf(u.pod)) > 0
+		affectedByDevices := devicesChanged && len(u.pod.Spec.ResourceClaims) > 0
+		if affectedByPods || affectedByStorage || affectedByDevices {
 			s.activeQueue[key] = u.order
 		}
 	}
@@ -369,8 +416,8 @@ func (s *state) requeueOverdue(now time.Time) (next time.Duration) {
 	for key, u := range s.unschedulable {
 		if rest := reconcile.Reminder - now.Sub(u.reportedAt); rest <= 0 {
 			s.activeQueue[key] = u.order
-		} else if next == 0 || rest < next {
-			next = rest
+		} else {
+			next = earliest(next, rest)
 		}
 	}
 	return next

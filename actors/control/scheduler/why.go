@@ -53,11 +53,16 @@ func (s *state) explainPending(pod *corev1.Pod) *messages.Reason {
 		return why.Waiting(catalog.VolumeBinding, "is Pending: it will be scheduled to node %s once its PVCs are bound", at.node)
 	}
 	cycle := s.newCycleState(pod)
+	if r := cycle.devices.explainClaims(); r != nil {
+		return r
+	}
 	if blocker := s.blocker(cycle); blocker != "" {
 		return why.Stuck(catalog.Unschedulable, "is Pending: %s", blocker)
 	}
 	fits, failures := s.groupFailures(cycle)
 	switch {
+	case !fits && cycle.devices.blocker() != "": // found by the allocator
+		return cycle.devices.explainClaims()
 	case !fits && pod.Status.NominatedNodeName != "":
 		return why.Waiting(catalog.Preempting, "is Pending: lower-priority pods are being preempted on node %s", pod.Status.NominatedNodeName)
 	case fits:
@@ -93,7 +98,7 @@ func (s *state) groupFailures(cycle *cycleState) (fits bool, all failureGroups) 
 			return true, nil
 		}
 		for _, failure := range failures {
-			described := failure.group()
+			described := cycle.devices.refine(failure, ni.node).group()
 			group := byText[described.plural]
 			if group == nil {
 				group = &described
@@ -156,6 +161,15 @@ func (failure filterFailure) group() failureGroup {
 		return having("no available volume for its PVC")
 	case insufficientStorage:
 		return having("too little free space for its volume")
+	case claimNodeConflict:
+		const text = "cannot access the devices that its ResourceClaim holds"
+		return failureGroup{plural: text, singular: text}
+	case noDevices:
+		return having("too few devices that match its ResourceClaims")
+	case devicesInUse:
+		return having("the devices for its ResourceClaims in use")
+	case devicesTainted:
+		return having("a taint on the devices for its ResourceClaims")
 	case readWriteOncePodConflict:
 		return having("to wait for another pod that uses its ReadWriteOncePod PVC")
 	case diskConflict:

@@ -16,6 +16,7 @@ type sandbox struct {
 	addr       netip.Addr
 	addr6      netip.Addr
 	volumes    pod.VolumePaths
+	cdiDevices []string
 }
 
 // isNew reports whether m must be handled.
@@ -34,6 +35,7 @@ func (s *state) enter(m pod.Enter) []effect {
 	s.sandbox.enteredSeq = m.Number
 	s.sandbox.addr = m.Addr
 	s.sandbox.volumes = m.Volumes
+	s.sandbox.cdiDevices = m.CDI
 	if s.termination.goal == leaveSandbox && !s.phase.mayBeRunning() {
 		// The container has stopped for its move to this sandbox, so its termination is over. The new epoch
 		// invalidates the kill timer, which must not kill the next container.

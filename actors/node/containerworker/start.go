@@ -39,6 +39,7 @@ func (s *state) tryStart() []effect {
 	}
 	setting := pod.Setting{
 		Machine: s.machine, Addr: s.sandbox.addr, Addr6: s.sandbox.addr6, Sources: s.sources, Image: s.images.own, Volumes: s.sandbox.volumes,
+		CDI: s.sandbox.cdiDevices,
 	}
 	spec, err := pod.ContainerSpec(s.pod, s.spec, setting, s.attempt)
 	if err != nil {

@@ -50,6 +50,7 @@ func (s *state) initialize(m pod.Keep, now time.Time) []effect {
 	}
 	s.volumes.adopted = s.sandbox.phase == ready && len(m.Found.Containers) > 0
 	effects = append(effects, s.mount()...)
+	effects = append(effects, s.syncDevices()...)
 	effects = append(effects, s.armDeadline(now)...)
 	switch {
 	case nothingFound:

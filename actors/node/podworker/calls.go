@@ -85,6 +85,15 @@ func (w *worker) startCall(ctx actor.Context, e effect) {
 			return cgroupUpdated{e.resources, config.Runtime.LimitSandbox(c, sandboxID, e.resources)}
 		}
 		call(ctx, w, "resize pod cgroup", step.ReportAfter(2*time.Minute), update, s.podCgroupUpdated)
+	case prepareDevices:
+		prepare := func(c context.Context) devicesPrepared {
+			names, err := config.Devices.PrepareDevices(c, p)
+			return devicesPrepared{names, err}
+		}
+		call(ctx, w, "prepare devices", step.ReportAfter(2*time.Minute), prepare, s.devicesPrepared)
+	case unprepareDevices:
+		unprepare := func(c context.Context) error { return config.Devices.UnprepareDevices(c, p) }
+		call(ctx, w, "unprepare devices", step.ReportAfter(2*time.Minute), unprepare, s.devicesUnprepared)
 	case removeSandbox:
 		w.cleanUp(ctx, "remove sandbox", cleanupSandbox, func(c context.Context) error { return config.Runtime.RemoveSandbox(c, sandboxID) })
 	case removeFiles:

@@ -19,6 +19,7 @@ type Config struct {
 	Log       *slog.Logger
 	Runtime   container.Runtime
 	Disk      Disk
+	Devices   Devices           // used only for pods with ResourceClaims
 	Volumes   func() *actor.PID // the actor that mounts volumes
 	Proxy     func() *actor.PID // the actor that writes Service rules
 	Ingress   func() *actor.PID // the actor that drains ingress requests; may be nil
@@ -28,6 +29,14 @@ type Config struct {
 	Machine   pod.Machine       // facts about this node
 	// CheckPorts each return an error while a pod must not have its host ports.
 	CheckPorts []func(*corev1.Pod) error
+}
+
+// Devices calls the DRA drivers of this node. runtime/volume/external implements it. Both methods are idempotent.
+type Devices interface {
+	// PrepareDevices prepares the pod's ResourceClaims, and returns the CDI device names by container.
+	PrepareDevices(context.Context, *corev1.Pod) (map[string][]string, error)
+	// UnprepareDevices undoes PrepareDevices, also one that has failed.
+	UnprepareDevices(context.Context, *corev1.Pod) error
 }
 
 // Disk stores a pod's local files. runtime/poddir implements it.

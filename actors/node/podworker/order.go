@@ -36,7 +36,10 @@ func (s *state) startEligible() []effect {
 		case awaitsRestartAll: // would be stopped immediately
 		case s.needsEnter(c) && s.mayEnter(name):
 			c.enteredGeneration = s.sandbox.generation
-			effects = append(effects, send{name, pod.Enter{Number: c.enteredGeneration, Addr: s.sandbox.observed.Addr, Addr6: s.sandbox.observed.Addr6, Volumes: s.volumes.paths}})
+			effects = append(effects, send{name, pod.Enter{
+				Number: c.enteredGeneration, Addr: s.sandbox.observed.Addr, Addr6: s.sandbox.observed.Addr6,
+				Volumes: s.volumes.paths, CDI: s.devices.cdiNames[name],
+			}})
 		}
 		blocked = blocked || c.blocks()
 	}

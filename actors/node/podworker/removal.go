@@ -3,6 +3,7 @@ package podworker
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -34,11 +35,12 @@ type removal struct {
 // source of that status, so they are removed only after the control plane has stored it.
 func (s *state) finish(now time.Time) []effect {
 	s.setPhase(finishing)
-	return append(s.reportStatus(now), s.removeIfWritten(now)...)
+	return slices.Concat(s.reportStatus(now), s.syncDevices(), s.removeIfWritten(now))
 }
 
 func (s *state) removeIfWritten(now time.Time) []effect {
-	if s.phase != finishing || s.storedReport < s.sentReport {
+	finalStatusStored := !s.holdsDevices() && s.storedReport >= s.sentReport
+	if s.phase != finishing || !finalStatusStored {
 		return nil
 	}
 	return s.remove(now)
@@ -65,6 +67,8 @@ func (s *state) continueRemoval(now time.Time) []effect {
 		return nil // wait, or the new sandbox would leak
 	case s.removal.next == cleanupSandbox:
 		return []effect{removeSandbox{}}
+	case s.holdsDevices():
+		return s.syncDevices()
 	case s.removal.next == cleanupVolumes:
 		// The volumes actor does the unmounting. The timer repeats the request in case it is lost.
 		return []effect{unmount{}, wait{volumeTimeout, removeRetry{s.epoch}}}

@@ -142,9 +142,10 @@ func (s *state) sandboxRetry(epoch uint64) []effect {
 	return s.ensureSandbox()
 }
 
-// activate starts the containers once the sandbox, volumes and NetworkPolicies are ready.
+// activate starts the containers once the sandbox, volumes, devices and NetworkPolicies are ready.
 func (s *state) activate(now time.Time) []effect {
-	if s.phase != preparing || s.sandbox.phase != ready || !s.volumes.mounted {
+	setUp := s.sandbox.phase == ready && s.volumes.mounted && !s.awaitsDevices()
+	if s.phase != preparing || !setUp {
 		return nil
 	}
 	// No container starts until the NetworkPolicies are confirmed to be in force for the pod's IP address.

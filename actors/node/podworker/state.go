@@ -47,7 +47,8 @@ func (p phase) String() string {
 //	            recreating  its sandbox broke while no worker was running      adopt.go
 //	            stopping    the pod is deleted                                 adopt.go
 //	            removing    it is terminal, or deleted with nothing to stop    adopt.go
-//	preparing   active      the sandbox is ready, the volumes are mounted      sandbox.go
+//	preparing   active      the sandbox is ready, the volumes are mounted,     sandbox.go
+//	                        the devices are prepared                           devices.go
 //	                        and the NetworkPolicies are enforced               isolation.go
 //	active      recreating  the sandbox is broken, or all containers restart   sandbox.go
 //	recreating  preparing   all containers have stopped                        sandbox.go
@@ -84,6 +85,7 @@ type state struct {
 	sandbox       sandbox
 	isolation     isolation
 	volumes       volumes
+	devices       devices
 	termination   termination
 	checkpoint    checkpoint
 	removal       removal

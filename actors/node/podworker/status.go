@@ -25,11 +25,11 @@ func (s *state) reportStatus(now time.Time) []effect {
 			statuses[part.Name] = s.idleStatus(part, awaitsInit)
 		}
 	}
-	// Held keeps the phase from becoming terminal while a container may still run. Ending means that no further
-	// container is started, and Ended that all have stopped for good.
+	// Held keeps the phase from becoming terminal while a container may still run or devices are prepared. Ending means
+	// that no further container is started, and Ended that all have stopped for good.
 	status := pod.Status(pod.Facts{
 		Pod: s.pod, Old: s.lastStatus, Machine: s.machine, Sandbox: s.sandbox.observed, Containers: statuses,
-		Begun: s.initialized(), Held: s.mayBeRunning(), Heals: restartsAfterProbe, Failure: s.failure,
+		Begun: s.initialized(), Held: s.mayBeRunning() || s.holdsDevices(), Heals: restartsAfterProbe, Failure: s.failure,
 		Ending: s.phase == finishing || s.phase >= removing, Ended: s.phase >= removing, Now: now,
 		Resizes: s.resizeConditions(), RestartingAll: s.phase == recreating && s.sandbox.restartAll,
 	})

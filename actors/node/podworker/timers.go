@@ -34,7 +34,7 @@ func (w *worker) startTimer(ctx actor.Context, e wait) {
 		w.timers.Set(ctx, w.work, name, name, e.delay, func(ctx actor.Context) { w.apply(ctx, due()) })
 	}
 	switch e.message.(type) {
-	case sandboxRetry, mountRetry, removeRetry:
+	case sandboxRetry, mountRetry, devicesRetry, removeRetry:
 		w.nextRetry = w.work.Now().Add(e.delay)
 	}
 	switch m := e.message.(type) {
@@ -42,6 +42,8 @@ func (w *worker) startTimer(ctx actor.Context, e wait) {
 		set("retry sandbox", func() []effect { return s.sandboxRetry(m.epoch) })
 	case mountRetry:
 		set(mountTimer, func() []effect { return s.mountRetry(m.epoch) })
+	case devicesRetry:
+		set("retry devices", s.syncDevices)
 	case removeRetry:
 		set("retry removal", func() []effect { return s.removeRetry(m.epoch, w.work.Now()) })
 	case unmountRetry:

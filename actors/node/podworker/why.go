@@ -54,6 +54,12 @@ func (w *worker) Why(api.Key) *messages.Reason {
 
 // reason explains the pod's state, without that of its containers.
 func (s *state) reason() *messages.Reason {
+	if s.containersGone() && s.holdsDevices() {
+		if err := s.devices.lastErr; err != nil {
+			return why.Stuck(catalog.CleanupFailed, "has terminated, but its DRA driver has not released its devices: %v", phrase.Plain(err))
+		}
+		return why.Waiting(catalog.Terminating, "has terminated, and its DRA driver is releasing its devices")
+	}
 	switch s.phase {
 	case preparing:
 		switch {
@@ -69,8 +75,12 @@ func (s *state) reason() *messages.Reason {
 		case !s.volumes.mounted && s.volumes.failures > 0:
 			r := why.Stuck(catalog.FailedMount, "is Pending: %s", describeMountError(s.volumes.lastErr))
 			return why.FromError(s.volumes.lastErr, s.pod.Namespace, r)
+		case s.devices.lastErr != nil:
+			return why.Stuck(catalog.DevicesNotPrepared, "is Pending: its devices cannot be prepared: %v", phrase.Plain(s.devices.lastErr))
 		case !s.volumes.mounted:
 			return why.Waiting(catalog.Mounting, "is Pending: its volumes are being set up")
+		case s.awaitsDevices():
+			return why.Waiting(catalog.PreparingDevices, "is Pending: its devices are being prepared")
 		}
 		return why.Waiting(catalog.Starting, "is Pending: its sandbox and network are being created")
 	case active:

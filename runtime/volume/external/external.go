@@ -1,4 +1,4 @@
-// Package external mounts the volumes of external storage systems. It starts the
+// Package external mounts the volumes of external storage systems, and prepares the devices of DRA drivers. It starts the
 // mounter process (package mounter) when the first pod needs it, and keeps it running.
 package external
 
@@ -73,7 +73,7 @@ func New(ctx context.Context, c Config) *Volumes {
 	return &Volumes{config: c, lifetime: ctx, released: &sync.Map{}}
 }
 
-// Expect starts the mounter if p mounts the plugin registration directory, as a CSI driver does.
+// Expect starts the mounter if p mounts the plugin registration directory, as a CSI or DRA driver does.
 func (v *Volumes) Expect(p *corev1.Pod) error {
 	for _, vol := range p.Spec.Volumes {
 		if vol.HostPath != nil && filepath.Clean(vol.HostPath.Path) == filepath.Join(v.config.Dir, RegistryDir) {
@@ -140,8 +140,12 @@ func (s Settings) readRecord(uid types.UID) (requested corev1.Pod, mounted map[s
 	return r.Pod, r.Mounts
 }
 
-// Unmount unmounts a pod's external volumes, if it has any.
+// Unmount unmounts a pod's external volumes, if it has any, and abandons its devices.
 func (v *Volumes) Unmount(ctx context.Context, uid types.UID) error {
+	return errors.Join(v.abandonDevices(uid), v.unmount(ctx, uid))
+}
+
+func (v *Volumes) unmount(ctx context.Context, uid types.UID) error {
 	_, dirErr := os.Stat(filepath.Join(v.config.DataDir, kubeletLink, PodsDir, string(uid)))
 	if _, err := os.Stat(v.config.Record(uid)); errors.Is(err, fs.ErrNotExist) && errors.Is(dirErr, fs.ErrNotExist) {
 		return nil
@@ -149,13 +153,16 @@ func (v *Volumes) Unmount(ctx context.Context, uid types.UID) error {
 	return v.call(ctx, "Unmount", uid, new(bool)) // the reply is unused
 }
 
-// Pods returns the pods that have a directory in the kubelet directory.
+// Pods returns the pods that have volumes or devices in the kubelet directory.
 func (v *Volumes) Pods() (uids []types.UID) {
-	entries, _ := os.ReadDir(filepath.Join(v.config.DataDir, kubeletLink, PodsDir)) // usually it does not exist
-	for _, e := range entries {
-		uids = append(uids, types.UID(e.Name()))
+	for _, dir := range []string{filepath.Join(v.config.DataDir, kubeletLink, PodsDir), v.config.ownDeviceUsersDir()} {
+		entries, _ := os.ReadDir(dir) // usually it does not exist
+		for _, e := range entries {
+			uids = append(uids, types.UID(e.Name()))
+		}
 	}
-	return uids
+	slices.Sort(uids)
+	return slices.Compact(uids)
 }
 
 func (v *Volumes) call(ctx context.Context, method string, args, reply any) error {

@@ -41,7 +41,7 @@ func (v *Volumes) Release(ctx context.Context, uid types.UID) error {
 			v.config.Log.Warn("cannot flush a pod's external volumes before unmounting them", "error", err)
 		}
 	}
-	return v.Unmount(ctx, uid)
+	return v.unmount(ctx, uid) // the pod keeps its devices, because it may start again after the reboot
 }
 
 // AwaitUnstaged waits until the volumes that no pod uses are unstaged. After timeout, it flushes all volumes instead.

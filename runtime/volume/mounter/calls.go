@@ -42,6 +42,7 @@ type mounter struct {
 	pods    *pods
 	manager volumemanager.VolumeManager
 	usage   usageCache
+	devices *devices
 
 	unstaging    *unstaging
 	stopLookups  context.CancelFunc

@@ -1,5 +1,5 @@
 // Package mounter runs the kubelet's volume manager, with its plugins for CSI, NFS,
-// iSCSI, hostPath and local volumes, and its CSI driver registration.
+// iSCSI, hostPath and local volumes, its DRA manager, and the registration of CSI and DRA drivers.
 //
 // It runs as a separate process, and only on nodes that need it (see package external),
 // for three reasons: it polls, it exits the process when the API rejects it, and its
@@ -77,6 +77,8 @@ func Serve(ctx context.Context, s external.Settings, conn io.ReadWriteCloser) er
 	defer cancel()
 	sourcesReady := config.NewSourcesReady(func(sets.Set[string]) bool { return true })
 	m := &mounter{ctx: ctx, host: h, pods: pods, manager: manager, unstaging: unstaging, stopLookups: stopLookups}
+	m.devices = &devices{ctx: ctx, host: h, drivers: sets.New[string]()}
+	drivers.AddHandler(registration.DRAPlugin, m.devices)
 	go manager.Run(ctx, sourcesReady)
 	go func() {
 		<-h.registered // drivers register in the CSINode, so it must exist

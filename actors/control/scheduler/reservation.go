@@ -1,0 +1,137 @@
+package scheduler
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	resourcev1 "k8s.io/api/resource/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/deviceallocation"
+)
+
+// A pod is bound only after its ResourceClaims are stored as allocated and reserved for it. Each Decide reads the
+// allocations from the hub, and has only one commit in flight, so a new leader cannot allocate a device twice.
+
+const (
+	// batchClaimPods is the most pods with ResourceClaims that one Decide schedules, because each can take
+	// [deviceallocation.Timeout].
+	batchClaimPods = 8
+	// slowAllocationPause is how long a pod is left alone after its allocation has timed out.
+	slowAllocationPause = time.Minute
+)
+
+// claimUpdate is a ResourceClaim that the current Decide changes. The changes for several pods become one write.
+type claimUpdate struct{ stored, updated *resourcev1.ResourceClaim }
+
+// claim returns a ResourceClaim with the changes of the current Decide, or nil.
+func (s *state) claim(key api.Key) *resourcev1.ResourceClaim {
+	if u, changed := s.claimUpdates[key]; changed {
+		return u.updated
+	}
+	return journal.MustGet[*resourcev1.ResourceClaim](s.hub, key.Namespace, key.Name)
+}
+
+func (s *state) inventory() deviceallocation.Inventory {
+	claims := journal.MustList[*resourcev1.ResourceClaim](s.hub, "")
+	for _, u := range s.claimUpdates {
+		if u.stored.Status.Allocation == nil { // a deallocation frees its devices only once it is stored
+			claims = append(claims, u.updated)
+		}
+	}
+	return deviceallocation.Inventory{
+		Classes:    journal.MustList[*resourcev1.DeviceClass](s.hub, ""),
+		Slices:     journal.MustList[*resourcev1.ResourceSlice](s.hub, ""),
+		TaintRules: journal.MustList[*resourcev1.DeviceTaintRule](s.hub, ""),
+		Claims:     claims,
+	}
+}
+
+// editClaim returns the copy of a claim that is written at the end of the current Decide.
+func (s *state) editClaim(claim *resourcev1.ResourceClaim) *resourcev1.ResourceClaim {
+	key := api.KeyOf(claim)
+	if _, changed := s.claimUpdates[key]; !changed {
+		s.claimUpdates[key] = claimUpdate{claim, claim.DeepCopy()}
+	}
+	return s.claimUpdates[key].updated
+}
+
+// takeClaimUpdates returns the writes of the claims that the current Decide has changed.
+func (s *state) takeClaimUpdates() (changes []command.Change) {
+	for _, key := range slices.SortedFunc(maps.Keys(s.claimUpdates), api.Key.Compare) {
+		u := s.claimUpdates[key]
+		changes = append(changes, command.Replace(u.stored, u.updated))
+	}
+	clear(s.claimUpdates)
+	return changes
+}
+
+// reserve allocates the pod's claims on node, and reserves them for the pod. It reports whether the pod must wait for
+// those writes.
+func (d *podDevices) reserve(node string, pod *corev1.Pod, now time.Time) (pending bool) {
+	if d == nil {
+		return false
+	}
+	for i, claim := range d.unallocated {
+		updated := d.state.editClaim(claim)
+		updated.Status.Allocation = &d.nodes[node].allocations[i]
+		updated.Status.Allocation.AllocationTimestamp = new(metav1.NewTime(now.Truncate(time.Second)))
+		if !slices.Contains(updated.Finalizers, resourcev1.Finalizer) { // tells the claim controller to deallocate it later
+			updated.Finalizers = append(updated.Finalizers, resourcev1.Finalizer)
+		}
+	}
+	for _, claim := range slices.Concat(d.allocated, d.unallocated) {
+		if !isReservedFor(claim, pod) {
+			status := &d.state.editClaim(claim).Status
+			status.ReservedFor = append(status.ReservedFor, resourcev1.ResourceClaimConsumerReference{Resource: "pods", Name: pod.Name, UID: pod.UID})
+			pending = true
+		}
+	}
+	return pending
+}
+
+// deallocate releases a claim whose devices keep a pod from a node that would otherwise fit, so that the next attempt
+// can allocate others. It reports whether there was such a claim.
+func (d *podDevices) deallocate() bool {
+	if d == nil || d.unavailable == nil {
+		return false
+	}
+	d.state.editClaim(d.unavailable).Status = resourcev1.ResourceClaimStatus{}
+	return true
+}
+
+// pauseIfSlow keeps a pod whose allocation has timed out from delaying every later Decide.
+func (s *state) pauseIfSlow(cycle *cycleState, now time.Time) {
+	key := api.KeyOf(cycle.pod)
+	if _, paused := s.slowAllocations[key]; !paused && cycle.devices != nil && cycle.devices.timedOut {
+		s.slowAllocations[key] = now.Add(slowAllocationPause)
+	}
+}
+
+// resumeSlowAllocations requeues the pods whose pause is over. It returns the time until the next one's is, or 0.
+func (s *state) resumeSlowAllocations(now time.Time) (next time.Duration) {
+	for key, until := range s.slowAllocations {
+		if rest := until.Sub(now); rest > 0 {
+			next = earliest(next, rest)
+			continue
+		}
+		delete(s.slowAllocations, key)
+		if u, waiting := s.unschedulable[key]; waiting {
+			s.activeQueue[key] = u.order
+		}
+	}
+	return next
+}
+
+// earliest returns the shorter of two delays, of which 0 means none.
+func earliest(a, b time.Duration) time.Duration {
+	if a == 0 || b == 0 {
+		return max(a, b)
+	}
+	return min(a, b)
+}
