@@ -14,7 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// nodeNameField is the only field selector that has an index.
+// nodeNameField is the only field selector that has an index, and only for pods. ResourceSlices have the field too.
 const nodeNameField = "spec.nodeName"
 
 // GetList implements [storage.Interface].
@@ -128,7 +128,7 @@ func (s *kindStorage) candidateRecords(state *journal.State, namespace, name str
 		}
 		return nil
 	}
-	if p.Field != nil {
+	if resource == "pods" && p.Field != nil {
 		if node, ok := p.Field.RequiresExactMatch(nodeNameField); ok && node != "" {
 			var in []*journal.Record
 			for _, r := range state.Index(api.OnNode(node), resource) {
