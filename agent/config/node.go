@@ -136,6 +136,9 @@ func (c *Config) completeNode() error {
 			return fmt.Errorf("--node-external-ip: %s is in %s, which the cluster uses for pods or Services", external[i], r.cidr)
 		}
 	}
+	if p := c.LoopbackAPIPort; p != 0 && slices.Contains([]int{c.Port, c.KubeletPort}, p) {
+		return fmt.Errorf("--loopback-api-port: %d is already the value of --port or --kubelet-port: choose another port, such as 7445", p)
+	}
 	if p := c.ImageCredentialProvider; (p.Config == "") != (p.BinDir == "") {
 		return errors.New("--image-credential-provider-config and --image-credential-provider-bin-dir must be set together")
 	}

@@ -64,6 +64,8 @@ func TestInvalidNodeFlags(t *testing.T) {
 		"--provider-id=a\nb":                                       "printable",
 		"--provider-id=" + strings.Repeat("x", 2049):               "at most 2048",
 		"--cloud-provider=aws":                                     "not one of external",
+		"--loopback-api-port=7420":                                 "choose another port",
+		"--loopback-api-port=10250":                                "choose another port",
 		"--image-credential-provider-config=/etc/providers.yaml":   "must be set together",
 		"--image-credential-provider-bin-dir=/opt/bin":             "must be set together",
 	} {

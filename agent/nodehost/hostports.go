@@ -23,6 +23,7 @@ import (
 // clusterPorts are the ports of this host that the cluster uses, and that no host port can divert.
 type clusterPorts struct {
 	api, kubelet uint16                  // TCP; kubelet is 0 if that API is off
+	loopbackAPI  uint16                  // TCP; 0 if that port is off
 	consul       func() uint16           // TCP; 0 unless Consul runs on this host
 	agents       []corev1.ServicePort    // see [api.AgentPorts]
 	mesh         func() []netip.AddrPort // see [host.Reservations]
@@ -31,7 +32,7 @@ type clusterPorts struct {
 // reserveHostPorts keeps new pods with one of the cluster's ports from starting, and takes such ports from running pods.
 func (n *Node) reserveHostPorts(d *actors.NodeDeps, r *host.Reservations) {
 	ports := clusterPorts{
-		api: r.APIPort, kubelet: uint16(n.Settings.KubeletPort), consul: r.LocalConsulPort,
+		api: r.APIPort, kubelet: uint16(n.Settings.KubeletPort), loopbackAPI: uint16(n.Settings.LoopbackAPIPort), consul: r.LocalConsulPort,
 		agents: api.AgentPorts(d.Annotations[api.AddressAnnotation]), mesh: r.Mesh,
 	}
 	d.Hooks.CheckPorts = append(d.Hooks.CheckPorts, ports.checkPod)
@@ -87,12 +88,15 @@ func (c clusterPorts) use(protocol corev1.Protocol, addr netip.Addr, port uint16
 	}
 	ofAgents := slices.Contains(c.agents, corev1.ServicePort{Protocol: protocol, Port: int32(port)})
 	ofMesh := protocol == corev1.ProtocolUDP && slices.Contains(c.mesh(), netip.AddrPortFrom(netip.IPv6Unspecified(), port))
+	coversLoopback := !addr.IsValid() || addr.IsUnspecified() || addr.IsLoopback()
 	switch {
 	case (ofAgents || ofMesh) && !addr.IsLoopback():
 		return "carries the traffic between the cluster's nodes"
 	case protocol != corev1.ProtocolTCP:
 	case port == c.api:
 		return "serves the cluster's API"
+	case port == c.loopbackAPI && coversLoopback:
+		return "serves the cluster's API at 127.0.0.1"
 	case port == c.kubelet:
 		return "serves the kubelet API"
 	case port == c.consul():

@@ -17,7 +17,7 @@ import (
 // 127.0.0.1, the API's port is protected, but not the ports between nodes. Other loopback addresses are free.
 func TestHostPortsCannotDivertTheClustersTraffic(t *testing.T) {
 	const udp = corev1.ProtocolUDP
-	single := clusterPorts{api: 7420, kubelet: 10250, consul: func() uint16 { return 0 }, mesh: func() []netip.AddrPort { return nil }}
+	single := clusterPorts{api: 7420, loopbackAPI: 7445, kubelet: 10250, consul: func() uint16 { return 0 }, mesh: func() []netip.AddrPort { return nil }}
 	member := clusterPorts{
 		api: 7420, consul: func() uint16 { return 8500 }, agents: api.AgentPorts("192.0.2.1:7420"),
 		mesh: func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("[::]:51820")} },
@@ -31,6 +31,8 @@ func TestHostPortsCannotDivertTheClustersTraffic(t *testing.T) {
 		{HostPort: 7421}:                      {false, true},
 		{HostPort: 7421, HostIP: "127.0.0.1"}: {false, false},
 		{HostPort: 8472, Protocol: udp}:       {false, true},
+		{HostPort: 7445}:                      {true, false},
+		{HostPort: 7445, HostIP: "192.0.2.1"}: {false, false},
 		{HostPort: 8500}:                      {false, true},
 		{HostPort: 10250}:                     {true, false},
 		{HostPort: 51820}:                     {false, false},

@@ -2,11 +2,14 @@ package serving
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"maps"
 	"net"
 	"net/netip"
 	"slices"
 	"sync"
+	"syscall"
 
 	"golang.org/x/net/netutil"
 
@@ -81,6 +84,9 @@ func (s *Server) Services(socket *net.UnixListener) []lifecycle.Service {
 			return s.Listeners.Serve(ctx, at)
 		}})
 	}
+	if s.Settings.LoopbackAPIPort != 0 && s.Credentials.Store != nil {
+		all = append(all, s.failoverService())
+	}
 	return append(all, lifecycle.Service{Name: "api-socket", Purpose: "serves the API on the unix socket", Run: func(ctx context.Context) error {
 		// Closing a borrowed listener leaves the socket open, so connections queue while this service restarts.
 		accepting := netutil.LimitListener(listener.Borrow(socket), maxSocketConnections)
@@ -88,4 +94,25 @@ func (s *Server) Services(socket *net.UnixListener) []lifecycle.Service {
 		defer unregister()
 		return s.local.Serve(accepting)
 	}})
+}
+
+// failoverService serves the loopback API port. A server prefers its own API, but can lose the leader.
+func (s *Server) failoverService() lifecycle.Service {
+	at := netip.AddrPortFrom(settings.Loopback, uint16(s.Settings.LoopbackAPIPort))
+	servers := func() (preferred []string) {
+		if !s.Cluster.IsWorker() {
+			preferred = []string{s.Settings.WithPort(settings.Loopback).String()}
+		}
+		if s.Cluster != nil {
+			preferred = append(preferred, s.Cluster.Renewer().Servers()...)
+		}
+		return preferred
+	}
+	return lifecycle.Service{Name: "api-failover", Purpose: "forwards " + at.String() + " to a healthy server", Run: func(ctx context.Context) error {
+		err := listener.ServeFailover(ctx, at, s.Credentials.Store, servers, s.Agent.Log)
+		if errors.Is(err, syscall.EADDRINUSE) {
+			return fmt.Errorf("%w: free the port, or choose another with --loopback-api-port", err)
+		}
+		return err
+	}}
 }

@@ -174,19 +174,20 @@ func (l *Listener) route(from net.Listener, local *routedListener) {
 			case name == MachineName:
 				local.deliver(replaying)
 			default:
-				l.forward(c.(*connlimit.Conn), replaying)
+				forward(c.(*connlimit.Conn), replaying, l.config.Servers(), l.config.Log, func(string) {})
 			}
 		}()
 	}
 }
 
 // forward proxies a client's TCP connection to the first reachable server. replaying reads c from its start.
-func (l *Listener) forward(c *connlimit.Conn, replaying net.Conn) {
+// connected gets that server's address.
+func forward(c *connlimit.Conn, replaying net.Conn, servers []string, log *slog.Logger, connected func(address string)) {
 	defer c.Close()
 	// A limit can close c at any time. Its connection to the server must not outlast it, because nothing counts that.
 	ctx := wait.ContextForChannel(c.Closed())
 	dialer := net.Dialer{Timeout: dialTimeout}
-	for _, address := range l.config.Servers() {
+	for _, address := range servers {
 		server, err := dialer.DialContext(ctx, "tcp", address)
 		if err != nil && ctx.Err() != nil {
 			return
@@ -196,10 +197,11 @@ func (l *Listener) forward(c *connlimit.Conn, replaying net.Conn) {
 		}
 		context.AfterFunc(ctx, func() { server.Close() })
 		c.Forward()
+		connected(address)
 		splice(replaying, server)
 		return
 	}
-	l.config.Log.Warn("closed a client's connection: no server is reachable", "peer", c.RemoteAddr())
+	log.Warn("closed a client's connection: no server is reachable", "peer", c.RemoteAddr())
 }
 
 // ToMachine returns the TLS configuration for a request to the node itself.
