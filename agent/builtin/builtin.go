@@ -39,6 +39,7 @@ func All(h Host) agent.Features {
 		NetworkAttachments(),
 		CNIPlugins(),
 		Migration(h.Settings.Services),
+		restoredObjects(h.Settings.Services),
 	}
 }
 
