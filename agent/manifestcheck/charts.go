@@ -16,41 +16,6 @@ import (
 // A repository often has Flux or Argo CD install its add-ons from charts, which a check cannot download. For the
 // common ones, --skip-unknown adds stand-ins, so that their classes and controllers are not reported as missing.
 
-var (
-	helmReleaseKind = schema.GroupKind{Group: "helm.toolkit.fluxcd.io", Kind: "HelmRelease"}
-	applicationKind = schema.GroupKind{Group: "argoproj.io", Kind: "Application"}
-)
-
-type fields = map[string]any
-
-// chart is a Helm chart with its inline values.
-type chart struct {
-	name   string
-	values fields
-}
-
-// chartsOf returns the charts that o installs.
-func chartsOf(o *object) (all []chart) {
-	switch spec, _ := o.Object["spec"].(fields); o.kind() {
-	case helmReleaseKind:
-		values, _ := spec["values"].(fields)
-		return []chart{{cmp.Or(stringAt(spec, "chart.spec.chart"), stringAt(spec, "chartRef.name")), values}}
-	case applicationKind:
-		sources, _ := spec["sources"].([]any)
-		for _, item := range append([]any{spec["source"]}, sources...) {
-			source, _ := item.(fields)
-			values, _, _ := unstructured.NestedMap(source, "helm", "valuesObject")
-			all = append(all, chart{stringAt(source, "chart"), values})
-		}
-	}
-	return all
-}
-
-func stringAt(f fields, path string) string {
-	text, _, _ := unstructured.NestedString(f, strings.Split(path, ".")...)
-	return text
-}
-
 // standIns returns the objects of the chart that the findings about other objects depend on.
 func (c chart) standIns() []*object {
 	switch c.name {
@@ -93,7 +58,7 @@ func withCharts(objects []*object) (all []*object, notes []string) {
 	all = slices.Clone(objects)
 	var names []string
 	for _, o := range objects {
-		for _, c := range chartsOf(o) {
+		for _, c := range o.charts {
 			for _, s := range c.standIns() {
 				if !slices.ContainsFunc(all, func(other *object) bool { return other.kind() == s.kind() && other.item.Name == s.item.Name }) {
 					all, names = append(all, s), append(names, c.name)

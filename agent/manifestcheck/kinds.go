@@ -107,7 +107,7 @@ func (a *applier) addonOf(kind schema.GroupKind) string {
 	return migration.AddonName(kind.Group)
 }
 
-// passUnknownKind withdraws the rejection of an add-on's object. It remains a warning if the add-on came with k3s.
+// passUnknownKind withdraws the rejection of an add-on's object. It remains a warning if the add-on came with k3s or Talos.
 func (a *applier) passUnknownKind(o *object) {
 	if migration.IsLeftBehind(a.cluster.migrationView(), o.kind()) {
 		o.warn(o.item.Errors...)

@@ -23,7 +23,8 @@ type object struct {
 	text []byte  // JSON
 	key  api.Key // zero if the kind is unknown
 
-	alsoIn string // the source of an earlier object with the same key
+	alsoIn string  // the source of an earlier object with the same key
+	charts []chart // those that the object installs
 }
 
 // warn adds the warnings that the item does not have yet.
@@ -41,7 +42,7 @@ func (o *object) conclude() {
 		o.item.Warnings = append(o.item.Warnings, fmt.Sprintf("the object is also defined in %s, and the one that is applied last wins: remove one of them", o.alsoIn))
 	}
 	switch {
-	case o.item.Result == checkreport.Skipped:
+	case o.item.Result == checkreport.Skipped && len(o.item.Warnings) == 0:
 	case len(o.item.Errors) > 0:
 		o.item.Result = checkreport.Rejected
 	case len(o.item.Warnings) > 0:
@@ -71,6 +72,9 @@ func Run(ctx context.Context, s *settings.Settings, log *slog.Logger, request ch
 		o.item.Result = checkreport.Skipped
 	}
 	objects = slices.DeleteFunc(objects, func(o *object) bool { return o.item.Result == checkreport.Skipped })
+	for _, o := range objects { // before the objects get their default namespace
+		o.charts = chartsOf(o, objects)
+	}
 	if request.SkipUnknown {
 		objects, report.Notes = withCharts(objects)
 	}

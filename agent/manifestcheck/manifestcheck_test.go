@@ -254,7 +254,7 @@ func TestALoadBalancerCompetesWithTheIngress(t *testing.T) {
 func TestSkipUnknownAssumesTheChartsOfFluxAndArgoCD(t *testing.T) {
 	report := checkWith(t, defaultServices, checkreport.Request{SkipUnknown: true}, []string{
 		`{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: a}, spec: {source: {chart: traefik}}}`,
-		`{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: b}, spec: {sources: [{chart: longhorn}, {ref: values}]}}`,
+		`{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: b}, spec: {sources: [{chart: longhorn, helm: {values: "csi: {kubeletRootDir: /var/lib/kubelet}"}}, {ref: values}]}}`,
 		`{apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: c}, spec: {chart: {spec: {chart: ingress-nginx}}, values: {controller: {ingressClassResource: {name: lan}}}}}`,
 		`{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: web}}`,
 		`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: web}, spec: {ingress: [{from: [{namespaceSelector: {matchLabels: {name: traefik}}}]}]}}`,

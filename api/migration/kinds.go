@@ -42,6 +42,14 @@ var addons = map[schema.GroupKind]addon{
 		"system-upgrade-controller",
 		`Troupe has no system-upgrade-controller: leave this object out, and upgrade with "troupe upgrade"`,
 	},
+	{Group: "talos.dev"}: {
+		"talos",
+		"only Talos uses this kind: leave this object out",
+	},
+	{Group: "tuppr.home-operations.com"}: {
+		"tuppr",
+		`tuppr upgrades only Talos: leave this object out, and upgrade with "troupe upgrade"`,
+	},
 	{Group: "k3s.cattle.io"}: {
 		"k3s",
 		"only k3s uses this kind: leave this object out",
@@ -121,7 +129,7 @@ func AddonName(group string) string {
 	}
 }
 
-// IsLeftBehind reports whether a kind belongs to a component of k3s that c lacks. Users install other add-ons
+// IsLeftBehind reports whether a kind belongs to a component of k3s or Talos that c lacks. Users install other add-ons
 // themselves, and can do so again.
 func IsLeftBehind(c Cluster, kind schema.GroupKind) bool {
 	program := addonOf(kind).program

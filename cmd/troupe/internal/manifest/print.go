@@ -55,17 +55,23 @@ func printReport(w io.Writer, report *checkreport.Report) error {
 	return err
 }
 
-// printAddon prints one entry for an add-on's objects, with one line for each kind and version.
+// printAddon prints one entry for an add-on's objects, with one line for each finding or skipped kind.
 func printAddon(b *strings.Builder, name string, items []checkreport.Item) {
 	sources := map[string][]string{} // by line
 	for _, item := range items {
-		line := "skipped: " + item.Kind
-		if len(item.Errors) > 0 {
-			line = "rejected: " + item.Errors[0]
-		} else if len(item.Warnings) > 0 {
-			line = "warning: " + item.Warnings[0]
+		var lines []string
+		for _, message := range item.Errors {
+			lines = append(lines, "rejected: "+message)
 		}
-		sources[line] = append(sources[line], item.Source)
+		for _, message := range item.Warnings {
+			lines = append(lines, "warning: "+message)
+		}
+		if len(lines) == 0 {
+			lines = []string{"skipped: " + item.Kind}
+		}
+		for _, line := range lines {
+			sources[line] = append(sources[line], item.Source)
+		}
 	}
 	fmt.Fprintln(b, "Add-on", safetext.Line(name, safetext.MaxMessage))
 	for _, line := range slices.Sorted(maps.Keys(sources)) {
