@@ -31,6 +31,7 @@ import (
 	"github.com/troupe-sh/troupe/api/kubeversion"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/dns/server"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/build"
 	"github.com/troupe-sh/troupe/internal/hang"
 	"github.com/troupe-sh/troupe/netproxy/route"
@@ -234,7 +235,9 @@ func ReadRegistryAuth(file string) (*pod.Keyring, error) {
 }
 
 // podResourcesDir is what pods get when they mount kubelet's pod-resources directory.
-func (n *Node) podResourcesDir() string { return filepath.Join(n.Settings.RunDir, "pod-resources") }
+func (n *Node) podResourcesDir() string {
+	return filepath.Join(n.Settings.RunDir, agentdirs.PodResources)
+}
 
 // nodePods returns the pods that are bound to this node.
 func (n *Node) nodePods() ([]*corev1.Pod, error) {

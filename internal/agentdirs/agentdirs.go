@@ -355,3 +355,10 @@ func (d Dirs) readSettings() (settingsFile, bool, error) {
 
 // writeDurably writes a file atomically and durably.
 func writeDurably(path string, b []byte) error { return atomicfile.WriteSync(path, b, 0o644) }
+
+// The directories with the sockets of device plugins and of the pod-resources API. They have these names both in the
+// run directory and in the kubelet directory.
+const (
+	DevicePlugins = "device-plugins"
+	PodResources  = "pod-resources"
+)

@@ -16,6 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/runtime/pod"
 	"github.com/troupe-sh/troupe/runtime/volume/external"
 )
@@ -69,6 +70,42 @@ func (v *Volumes) publish(ctx context.Context, p *corev1.Pod, paths pod.VolumePa
 	if err != nil {
 		v.Storage.Log.Warn("cannot publish pod volumes in the kubelet directory; backup tools will miss them", slog.Any("error", err))
 	}
+}
+
+// publishSockets shows the sockets of device plugins and of the pod-resources API in the kubelet directory, if hostPath
+// is that directory. The bind mounts are the host's and not the container's, because those would propagate to the
+// host from a Bidirectional mount at every start. They stay until "troupe down". Failures are only logged, because
+// most such pods need only other parts of the directory.
+func (v *Volumes) publishSockets(hostPath string) {
+	if v.Storage == nil || filepath.Clean(hostPath) != filepath.Dir(v.Storage.External.PodsDir()) {
+		return
+	}
+	v.view.mu.Lock()
+	defer v.view.mu.Unlock()
+	podsDir, err := v.Storage.External.TakePodsDir()
+	if err == nil {
+		dir := filepath.Dir(podsDir)
+		err = errors.Join(
+			bindSockets(v.machine.DevicePlugins, filepath.Join(dir, agentdirs.DevicePlugins)),
+			bindSockets(v.machine.PodResources, filepath.Join(dir, agentdirs.PodResources)))
+	}
+	if err != nil {
+		v.Storage.Log.Warn("cannot show the sockets for devices in the kubelet directory; device plugins that mount all of it will miss them", slog.Any("error", err))
+	}
+}
+
+// bindSockets mounts the directory from at the path at. An empty from stands for the kubelet's own directory.
+func bindSockets(from, at string) error {
+	if from == "" {
+		return nil
+	}
+	if _, err := os.Readlink(at); err == nil { // an administrator's, for a plugin on the host
+		return fmt.Errorf("%s is a symbolic link, which does not resolve in a container: remove it", at)
+	}
+	if err := os.MkdirAll(from, 0o750); err != nil {
+		return err
+	}
+	return binding{root: from, sub: ".", at: at}.bind()
 }
 
 // publishable returns the directories of p's volumes by PLUGIN/NAME. As with the kubelet, the name

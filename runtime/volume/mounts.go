@@ -85,6 +85,7 @@ func (v *Volumes) mount(ctx context.Context, p *corev1.Pod, c *corev1.Container,
 		if err := ensureHostPath(from.Path, vol.HostPath.Type); err != nil {
 			return out, err
 		}
+		v.publishSockets(from.Path)
 	}
 	agentWritesFiles := filePluginDir(vol) != ""
 	out.ReadOnly = out.ReadOnly || agentWritesFiles

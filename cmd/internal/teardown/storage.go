@@ -82,6 +82,22 @@ func detachLoops(dir string) (err error) {
 	return err
 }
 
+// unmountSocketDirs removes the run directory's sockets for devices from the kubelet directory.
+func (r *removal) unmountSocketDirs(context.Context) error {
+	dir := r.ownKubeletDir()
+	if dir == "" {
+		return nil
+	}
+	for _, sub := range []string{agentdirs.DevicePlugins, agentdirs.PodResources} {
+		at := filepath.Join(dir, sub)
+		if err := unmountUnder(at); err != nil {
+			return err
+		}
+		_ = unix.Rmdir(at) // fails for an administrator's link or files
+	}
+	return nil
+}
+
 // cleanKubeletDir removes the agent's files from the kubelet directory.
 func (r *removal) cleanKubeletDir(context.Context) error {
 	dir := r.ownKubeletDir()

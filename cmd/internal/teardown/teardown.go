@@ -32,6 +32,7 @@ var steps = []struct {
 	{stop, (*removal).unmountHostLogs},
 	{stop, (*removal).unmountPodVolumes},
 	{stop, (*removal).unmountPersistentVolumes},
+	{stop, (*removal).unmountSocketDirs},
 	{purge, (*removal).cleanKubeletDir},
 	{stop, (*removal).removeRunDir},
 	{purge, (*removal).removeCgroups},
