@@ -71,6 +71,7 @@ maxPods: 500
 runtimes: crun=/usr/bin/crun
 kubeletDir: /opt/kubelet
 cdiDirs: /opt/cdi
+deviceOwnershipFromSecurityContext: true
 historyAge: 24h
 historySize: 100
 hostLogDir: /srv/log
@@ -113,7 +114,7 @@ func TestEveryKeyIsRead(t *testing.T) {
 		Cluster: "main", Consul: "https://10.0.0.9:8501", ConsulToken: "/etc/consul.token",
 		ConsulCA: "/etc/consul/ca.pem", ConsulCert: "/etc/consul/cert.pem", ConsulKey: "/etc/consul/key.pem", ConsulServerName: "server.dc1.consul", Advertise: "10.0.0.1", TLSSANs: "api.example.org", Port: 7500, KubeletPort: 10260, LoopbackAPIPort: 7445, AddressPool: "10.0.0.200-10.0.0.209", PublicMetrics: true, Authentication: "/etc/oidc.yaml",
 		OTLPEndpoint: "http://collector:4317", RestartBackoff: Duration{time.Second}, PodPidsLimit: 100, NodeCIDRMaskSize: 23, MaxPods: 500, CertsDir: "/etc/certs", ResolvConf: "/etc/pods.conf", RegistryAuth: "/etc/auth.json",
-		ExclusiveCores: true, Runtimes: "crun=/usr/bin/crun", KubeletDir: "/opt/kubelet", CDIDirs: "/opt/cdi",
+		ExclusiveCores: true, Runtimes: "crun=/usr/bin/crun", KubeletDir: "/opt/kubelet", CDIDirs: "/opt/cdi", DeviceOwnership: true,
 		NodePortRange: "8000-8999", DNS: DNS{Records: "nas.lan=10.0.0.5", Upstreams: "corp.example=10.0.0.53"},
 		UnsafeSysctls: "net.core.*", DenyExternalIPs: true, RestartBackoffFloor: Duration{3 * time.Second},
 		DeletedLogs: DeletedLogs{MaxSize: 64},
@@ -216,7 +217,7 @@ func TestProblems(t *testing.T) {
 		"name: a\n---\nname: b":                  `f:2: found a second YAML document: the file must contain only one`,
 		"name: a\n  b: c":                        `f:2: invalid YAML: mapping values are not allowed in this context`,
 		"name: \"a":                              `f:1: invalid YAML: found unexpected end of stream`,
-		"<<: {name: a}":                          `f:1: unknown key "<<": valid keys are name, dataDir, runDir, socket, containerd, containerdNamespace, cgroupParent, podCIDR, nodeCIDRMaskSize, maxPods, serviceCIDR, clusterDomain, cluster, consul, consulToken, consulCA, consulCert, consulKey, consulServerName, advertise, tlsSAN, port, kubeletPort, loopbackAPIPort, addressPool, authenticationConfig, publicMetrics, logLevel, otlpEndpoint, restartBackoff, restartBackoffFloor, podPidsLimit, exclusiveCores, seccompDefault, allowedUnsafeSysctls, denyServiceExternalIPs, runtimes, kubeletDir, cdiDirs, certsDir, resolvConf, registryAuth, historyAge, historySize, imageGC, failure, limits, audit`,
+		"<<: {name: a}":                          `f:1: unknown key "<<": valid keys are name, dataDir, runDir, socket, containerd, containerdNamespace, cgroupParent, podCIDR, nodeCIDRMaskSize, maxPods, serviceCIDR, clusterDomain, cluster, consul, consulToken, consulCA, consulCert, consulKey, consulServerName, advertise, tlsSAN, port, kubeletPort, loopbackAPIPort, addressPool, authenticationConfig, publicMetrics, logLevel, otlpEndpoint, restartBackoff, restartBackoffFloor, podPidsLimit, exclusiveCores, seccompDefault, allowedUnsafeSysctls, denyServiceExternalIPs, runtimes, kubeletDir, cdiDirs, deviceOwnershipFromSecurityContext, certsDir, resolvConf, registryAuth, historyAge, historySize, imageGC, failure, limits, audit`,
 		"limits: {writes: 0}\nname: _\nfoo: 1\n": "f:1: limits.writes: 0 is not between 1 and 100000\nf:2: name: \"_\": a lowercase",
 	} {
 		c := Default()

@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/installation"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/hang"
 	"github.com/troupe-sh/troupe/netproxy/nft"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
@@ -99,7 +100,7 @@ func (r *Runtime) open(ctx context.Context, peers func() map[string]http.RoundTr
 		Address: address, Namespace: opts.ContainerdNamespace, RunDir: opts.RunDir, DataDir: opts.DataDir, ExclusiveCores: opts.ExclusiveCores,
 		CgroupParent: opts.CgroupParent, Logs: r.publishLogs(), KeeperPath: keeperPath, CertsDir: opts.CertsDir, HostPorts: r.HostPorts, Log: r.log,
 		ShimPath: shimPath, Runtimes: handlers, Peers: peers, Node: opts.Name, Devices: r.Devices, CDIDirs: filepath.SplitList(opts.CDIDirs),
-		CNI: plugins, Monitor: r.monitor,
+		CNI: plugins, Monitor: r.monitor, DeviceOwnership: opts.DeviceOwnership,
 	})
 	return err
 }
@@ -153,7 +154,9 @@ func (r *Runtime) Close() {
 }
 
 // DevicePluginDir is where device plugins register.
-func (r *Runtime) DevicePluginDir() string { return filepath.Join(r.settings.RunDir, "device-plugins") }
+func (r *Runtime) DevicePluginDir() string {
+	return filepath.Join(r.settings.RunDir, agentdirs.DevicePlugins)
+}
 
 // Listeners lists the listening sockets in the network namespace of a running container.
 func (r *Runtime) Listeners(ctx context.Context, id string) (tcp, udp []netip.AddrPort, err error) {

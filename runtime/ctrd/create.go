@@ -129,7 +129,7 @@ func (r *Runtime) plan(ctx context.Context, s container.Spec) (*plan, error) {
 	p := &plan{dir: dir, storedImage: img, previous: previous, runtime: runtime, specInput: specInput{
 		Spec: s, sandboxSpec: sandboxSpec, paths: r.sandboxes.Paths(sandboxSpec), image: img.config, user: user, oomFloor: r.oomFloor, cdiDirs: r.config.CDIDirs,
 		shimGroup: r.shimGroups.join(s.Sandbox, s.ID), blankMountNS: r.blankMountNSPath(), seccompDir: filepath.Join(r.config.DataDir, "seccomp"), volumesDir: dir.volumes(),
-		appArmor: r.appArmor, seLinux: hostLabels, rootHostUID: rootHostUID, rlimits: r.rlimits(),
+		appArmor: r.appArmor, seLinux: hostLabels, rootHostUID: rootHostUID, rlimits: r.rlimits(), ownsDevices: r.config.DeviceOwnership,
 	}}
 	if s.KeepVolumes {
 		p.volumesDir = filepath.Join(r.keptVolumesDir(s.Sandbox), s.Name+"@"+img.ID)

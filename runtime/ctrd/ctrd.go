@@ -82,6 +82,8 @@ type Config struct {
 	Log   *slog.Logger
 	// Monitor tells a shim that hangs from one that waits for a CPU or the disk; optional.
 	Monitor *hang.Monitor
+	// DeviceOwnership gives a container's devices the user and group of its security context.
+	DeviceOwnership bool
 }
 
 // Runtime is a [container.Runtime]. Connect makes one.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/containerd/containerd/v2/pkg/oci"
@@ -29,12 +30,29 @@ func (in *specInput) devices(s *specs.Spec) error {
 		}
 		s.Linux.Devices = all
 	}
+	owner := in.deviceOwner()
 	for _, requested := range in.Devices {
-		if err := addDevices(s, requested); err != nil {
+		if err := addDevices(s, requested, owner); err != nil {
 			return fmt.Errorf("device %s: %w: %w", requested.HostPath, err, container.ErrInvalid)
 		}
 	}
 	return in.injectCDIDevices(s)
+}
+
+// deviceOwner returns the owner of the requested devices. An ID of 0 keeps the host's. As with the kubelet and
+// containerd's CRI plugin, the user is runAsUser or else the image's numeric user, and the group is runAsGroup.
+func (in *specInput) deviceOwner() (owner specs.User) {
+	if !in.ownsDevices {
+		return owner
+	}
+	user, _, _ := strings.Cut(cmp.Or(in.Security.User, in.image.User), ":")
+	if uid, err := strconv.ParseUint(user, 10, 32); err == nil {
+		owner.UID = uint32(uid)
+	}
+	if group := in.Security.RunAsGroup; group != nil {
+		owner.GID = uint32(*group)
+	}
+	return owner
 }
 
 // checkVolumeDevices rejects directories, which only device plugins may pass. A pod can create a file for any host
@@ -54,7 +72,7 @@ func checkVolumeDevices(devices []container.Device) error {
 
 // addDevices adds a device, or all devices in a directory such as /dev/snd. It follows a link, such as those
 // that udev makes.
-func addDevices(s *specs.Spec, requested container.Device) error {
+func addDevices(s *specs.Spec, requested container.Device, owner specs.User) error {
 	target, err := filepath.EvalSymlinks(requested.HostPath)
 	if err != nil {
 		return err
@@ -65,6 +83,12 @@ func addDevices(s *specs.Spec, requested container.Device) error {
 		return err
 	}
 	for _, d := range found.Devices {
+		if owner.UID != 0 {
+			d.UID = &owner.UID
+		}
+		if owner.GID != 0 {
+			d.GID = &owner.GID
+		}
 		source := d.Path
 		d.Path = filepath.Join(cmp.Or(requested.ContainerPath, requested.HostPath), strings.TrimPrefix(source, target))
 		s.Linux.Devices = slices.DeleteFunc(s.Linux.Devices, func(o specs.LinuxDevice) bool { return o.Path == d.Path })

@@ -45,3 +45,36 @@ func TestOnlyAPluginCanPassADirectoryOfDevices(t *testing.T) {
 		t.Errorf("read %q bytes from a device in a plugin's directory, want 3", got)
 	}
 }
+
+// The owner follows containerd's device_ownership_from_security_context. On the host, the device belongs to 7:44.
+func TestDevicesCanBelongToTheContainersUser(t *testing.T) {
+	card := container.Device{HostPath: t.TempDir() + "/card", ContainerPath: "/dev/card"}
+	if err := errors.Join(unix.Mknod(card.HostPath, unix.S_IFCHR|0o600, int(unix.Mkdev(1, 5))), unix.Chown(card.HostPath, 7, 44)); err != nil {
+		t.Fatal(err)
+	}
+	m := newTestNode(t)
+	m.sandbox(t, sandboxSpec("p1"))
+	for _, c := range []struct {
+		name    string
+		enabled bool
+		user    string
+		group   *int64
+		want    string
+	}{
+		{"off", false, "1000", new(int64(2000)), "7:44 denied"},
+		{"both", true, "1000", new(int64(2000)), "1000:2000 readable"},
+		{"only-user", true, "1000", nil, "1000:44 readable"},
+		{"root", true, "0", new(int64(0)), "7:44 readable"},
+	} {
+		m.restart(t, func(config *ctrd.Config) { config.Devices, config.DeviceOwnership = devicePlugin{card}, c.enabled })
+		s := m.spec("p1", c.name, "echo $(stat -c %u:%g /dev/card) $(head -c 1 /dev/card >/dev/null 2>&1 && echo readable || echo denied)")
+		s.Security.User, s.Security.RunAsGroup = c.user, c.group
+		if got := strings.TrimSpace(m.output(t, s)); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+	var onHost unix.Stat_t
+	if err := unix.Stat(card.HostPath, &onHost); err != nil || onHost.Uid != 7 || onHost.Gid != 44 {
+		t.Errorf("on the host, the device belongs to %d:%d (%v), want 7:44", onHost.Uid, onHost.Gid, err)
+	}
+}

@@ -41,6 +41,7 @@ type specInput struct {
 	rlimits      []specs.POSIXRlimit
 	seccompDir   string // directory of seccomp profiles
 	cdiDirs      []string
+	ownsDevices  bool   // see [Config.DeviceOwnership]
 	volumesDir   string // directory for what the image declares as its volumes
 	rootHostUID  uint32 // the host UID of its root user; 0 without a user namespace
 	appArmor     appArmorHost
