@@ -112,6 +112,7 @@ programs: test-packages build images consul clients flannel ## install well-know
 	@test/cached test/programs/cloudnativepg bin/programs '$(BUILD_ADDONS)'
 	@test/cached test/programs/metricsserver bin/programs '$(BUILD_ADDONS)'
 	@test/cached test/programs/flux bin/programs '$(BUILD_ADDONS)'
+	@test/cached test/programs/velero bin/programs '$(BUILD_ADDONS)'
 	@! command -v micromamba >/dev/null || test/cached test/programs/fluxcli bin/programs ./build
 	@! command -v micromamba >/dev/null || test/cached test/programs/argocd bin/programs ./build
 	@! command -v micromamba >/dev/null || test/cached test/programs/traefik bin/programs ./build

@@ -21,7 +21,15 @@ func wellKnown(dir string) []image {
 	}
 	skipper := of("skipper", "skipper", "usr/bin/skipper", "", "registry.opensource.zalan.do/teapot/skipper:v0.12.0")
 	skipper.config.Entrypoint = nil // its manifest's arguments begin with the program
+	velero := of("velero", "velero", "velero", "1002:1000", "velero/velero:v1.18.3")
+	velero.built["velero-restore-helper"] = filepath.Join(dir, "velero-restore-helper")
+	velero.files = map[string]string{"etc/passwd": "root:x:0:0::/root:/sbin/nologin\ncnb:x:1002:1000::/tmp:/sbin/nologin\n"}
+	veleroAWS := of("velero-aws", "cp-plugin", "bin/cp-plugin", "65532:65532", "velero/velero-plugin-for-aws:v1.14.3")
+	veleroAWS.built["plugins/velero-plugin-for-aws"] = filepath.Join(dir, "velero-plugin-for-aws")
+	veleroAWS.config.Entrypoint = []string{"cp-plugin", "/plugins/velero-plugin-for-aws", "/target/velero-plugin-for-aws"}
 	return []image{
+		velero,
+		veleroAWS,
 		of("kube-state-metrics", "kube-state-metrics", "kube-state-metrics", "nobody", "registry.k8s.io/kube-state-metrics/kube-state-metrics:v2.20.0"),
 		of("flux-source", "source-controller", "usr/local/bin/source-controller", "65534:65534", "fluxcd/source-controller:v1.9.0"),
 		of("flux-kustomize", "kustomize-controller", "usr/local/bin/kustomize-controller", "65534:65534", "fluxcd/kustomize-controller:v1.9.0"),

@@ -66,9 +66,7 @@ var layouts = []struct {
 	programs []program
 	start    func(lab.TB) []*lab.Host
 }{
-	{"one", programs, func(t lab.TB) []*lab.Host {
-		return []*lab.Host{lab.Start(t, lab.Options{Name: "m1", Switch: lab.NewSwitch(t)})}
-	}},
+	{"one", programs, startOneNode},
 	{"three", programs, func(t lab.TB) []*lab.Host {
 		c := lab.NewCluster(t)
 		c.Settings = lab.SlowFailureDetection
@@ -82,10 +80,16 @@ var layouts = []struct {
 		c.Start(3, 0)
 		return c.Hosts
 	}},
+	// A DaemonSet names one kubelet directory, but each node of a lab has its own.
+	{"backup", []program{{"velero", []string{"velero", "velero-aws", "busybox"}, velero}}, startOneNode},
 	{"pool", []program{{"traefik", []string{"traefik"}, traefikOnNewCluster}}, startWithPool},
 	{"pool-k3s", []program{{"traefik", []string{"traefik"}, traefikAfterK3sManifest}}, startWithPool},
 	{"cni", networks, startWithoutNetwork(false)},
 	{"cni-dual-stack", networks, startWithoutNetwork(true)},
+}
+
+func startOneNode(t lab.TB) []*lab.Host {
+	return []*lab.Host{lab.Start(t, lab.Options{Name: "m1", Switch: lab.NewSwitch(t)})}
 }
 
 func main() {
