@@ -98,11 +98,11 @@ func (s *state) findNode(cycle *cycleState) (node, message string) {
 			}
 		}
 	}
+	if message := cycle.devices.blocker(); message != "" { // found by the allocator; it counts even if other nodes fit
+		return "", message
+	}
 	if len(fits) > 0 {
 		return s.selectNode(cycle, fits).name, ""
-	}
-	if message := cycle.devices.blocker(); message != "" { // found by the allocator
-		return "", message
 	}
 	var parts []string
 	for r, n := range reasons {

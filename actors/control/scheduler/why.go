@@ -61,7 +61,7 @@ func (s *state) explainPending(pod *corev1.Pod) *messages.Reason {
 	}
 	fits, failures := s.groupFailures(cycle)
 	switch {
-	case !fits && cycle.devices.blocker() != "": // found by the allocator
+	case cycle.devices.blocker() != "": // found by the allocator
 		return cycle.devices.explainClaims()
 	case !fits && pod.Status.NominatedNodeName != "":
 		return why.Waiting(catalog.Preempting, "is Pending: lower-priority pods are being preempted on node %s", pod.Status.NominatedNodeName)
@@ -86,7 +86,7 @@ type failureGroup struct {
 
 type failureGroups []*failureGroup
 
-// groupFailures filters every node. Unless the pod fits one, it returns the failures, the most common first.
+// groupFailures filters every node. It returns whether the pod fits one, and the failures, the most common first.
 func (s *state) groupFailures(cycle *cycleState) (fits bool, all failureGroups) {
 	byText := map[string]*failureGroup{}
 	for _, ni := range s.sortedNodes {
@@ -94,9 +94,7 @@ func (s *state) groupFailures(cycle *cycleState) (fits bool, all failureGroups) 
 			continue
 		}
 		failures := s.filterWithNominated(ni, cycle)
-		if len(failures) == 0 {
-			return true, nil
-		}
+		fits = fits || len(failures) == 0
 		for _, failure := range failures {
 			described := cycle.devices.refine(failure, ni.node).group()
 			group := byText[described.plural]
@@ -109,7 +107,7 @@ func (s *state) groupFailures(cycle *cycleState) (fits bool, all failureGroups) 
 		}
 	}
 	slices.SortStableFunc(all, func(a, b *failureGroup) int { return cmp.Compare(b.nodes, a.nodes) })
-	return false, all
+	return fits, all
 }
 
 func (h *failureGroup) add(node string, l fit.Lack) {
