@@ -99,12 +99,12 @@ func (d *podDevices) add(pod *corev1.Pod, ref *corev1.PodResourceClaim) string {
 // addTemplate records the claim that will be created from a template, so that the filters also work for the
 // replacement of a pod.
 func (d *podDevices) addTemplate(pod *corev1.Pod, name string) string {
+	d.awaited = name
 	template := journal.MustGet[*resourcev1.ResourceClaimTemplate](d.state.hub, pod.Namespace, name)
 	if template == nil {
 		d.missing = journal.Key[*resourcev1.ResourceClaimTemplate](pod.Namespace, name)
 		return fmt.Sprintf("resourceclaimtemplate %q not found", name)
 	}
-	d.awaited = name
 	return d.addUnallocated(&resourcev1.ResourceClaim{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: name}, Spec: template.Spec.Spec})
 }
 

@@ -339,7 +339,7 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 	reserved := s.unassign(key) // a pod stays assumed on its node while its PVCs are being bound, or its devices reserved
 	cycle := s.newCycleState(pod)
 	waiting := unschedulablePod{order: queueOrderOf(pod), pod: pod, reportedAt: now}
-	if d := cycle.devices; d != nil && d.awaited != "" && d.blocked == "" {
+	if d := cycle.devices; d != nil && d.awaited != "" { // the claim controller reports a missing template
 		s.unschedulable[key] = waiting // until the claim controller names the claim in the pod's status
 		return nil
 	}
