@@ -38,6 +38,8 @@ func TestAddonsInARepository(t *testing.T) {
 	}
 	secret := `{apiVersion: v1, kind: Secret, metadata: {name: v}, data: {dir: ` + base64.StdEncoding.EncodeToString([]byte("/var/lib/kubelet")) + `}}`
 	oci := `{apiVersion: source.toolkit.fluxcd.io/v1, kind: OCIRepository, metadata: {name: %s}, spec: {url: "oci://registry.example.org/charts/%s"}}`
+	withBlock := strings.Replace(policy, "egress: [", "egress: [{to: [{ipBlock: {cidr: 10.96.0.10/32}}]}, ", 1)
+	allowDNS := ciliumPolicy("CiliumClusterwideNetworkPolicy", `spec: {endpointSelector: {}, egress: [{toEntities: [host], toPorts: [{ports: [{port: "53"}]}]}]}`)
 	for name, c := range map[string]struct {
 		documents     []string
 		warning, note string
@@ -67,10 +69,17 @@ func TestAddonsInARepository(t *testing.T) {
 		"a release with malformed parts": {documents: []string{release(`chart: 1, chartRef: [], valuesFrom: [1, {}], values: text`)}},
 		"a kind of Talos":                {documents: []string{`{apiVersion: talos.dev/v1alpha1, kind: ServiceAccount, metadata: {name: a}}`}, warning: "only Talos"},
 
-		"built-in enforcement": {documents: []string{policy}, note: "always allows DNS"},
-		"Cilium's enforcement": {documents: []string{policy, release(`chart: {spec: {chart: cilium}}`)}, warning: "spec.egress[0]: cluster DNS runs on each node"},
+		"built-in enforcement":    {documents: []string{policy}, note: "always allows DNS"},
+		"Cilium's enforcement":    {documents: []string{policy, release(`chart: {spec: {chart: cilium}}`)}, warning: "spec.egress[0]: cluster DNS runs on each node"},
+		"an ipBlock under Calico": {documents: []string{withBlock, release(`chart: {spec: {chart: tigera-operator}}`)}},
+		"an ipBlock under Cilium": {documents: []string{withBlock, release(`chart: {spec: {chart: cilium}}`)}, warning: "toEntities: [host]"},
+		"DNS for all pods":        {documents: []string{policy, allowDNS}},
+		"DNS for all pods, but without the proxy": {
+			documents: []string{ciliumPolicy("CiliumNetworkPolicy", `spec: {egress: [{toServices: [{k8sService: {serviceName: kube-dns}}], toPorts: [{rules: {dns: [{matchPattern: "*"}]}}]}]}`), allowDNS},
+			warning:   "toEntities: [host]",
+		},
 		"a policy in values": {
-			documents: []string{release(`values: {policies: {a: {` + dnsEgress + `}}}`), application(`source: {chart: cilium}`)},
+			documents: []string{release(`values: {policies: {a: {` + dnsEgress + `}}}`), application(`source: {chart: tigera-operator}`)},
 			warning:   "allow port 53 to the ipBlock 10.96.0.10/32",
 		},
 		"a policy of Cilium": {documents: []string{ciliumPolicy("CiliumNetworkPolicy", `spec: {egress: [`+toDNSPods+`]}`)}, warning: "toEntities: [host]"},

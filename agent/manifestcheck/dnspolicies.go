@@ -8,54 +8,74 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
 // This file finds the policies that select the pods of cluster DNS, which Troupe does not have. A rule of Kubernetes
 // and one of Cilium share no field name, so the same functions read both, also in a chart's values.
 
+const noDNSPods = "cluster DNS runs on each node and has no kube-dns pods"
+
 var (
-	ciliumPolicyKinds = []string{"CiliumNetworkPolicy", "CiliumClusterwideNetworkPolicy"}
-	// policyEnforcers are the names of the charts and images of CNI add-ons that enforce NetworkPolicies.
-	policyEnforcers = []string{"cilium", "tigera-operator", "kube-router"}
+	ciliumPolicyKind            = schema.GroupKind{Group: "cilium.io", Kind: "CiliumNetworkPolicy"}
+	ciliumClusterwidePolicyKind = schema.GroupKind{Group: "cilium.io", Kind: "CiliumClusterwideNetworkPolicy"}
 )
 
 func isCiliumPolicy(o *object) bool {
-	return o.kind().Group == "cilium.io" && slices.Contains(ciliumPolicyKinds, o.item.Kind)
+	return o.kind() == ciliumPolicyKind || o.kind() == ciliumClusterwidePolicyKind
+}
+
+// enforcement describes what enforces the policies of the input.
+type enforcement struct {
+	dns         netip.Addr
+	byAddon     bool
+	byCilium    bool     // it gives the DNS address the identity "host", which no ipBlock matches
+	clusterwide []fields // Cilium's egress rules for all pods
+}
+
+func (c *cluster) enforcementOf(objects []*object) enforcement {
+	e := enforcement{dns: c.agent.Services.DNS()}
+	e.byCilium = installs(objects, "cilium") || slices.ContainsFunc(objects, isCiliumPolicy)
+	e.byAddon = e.byCilium || !c.settings.NetworkPolicies || installs(objects, "tigera-operator") || installs(objects, "kube-router")
+	for _, o := range objects {
+		selector, found, _ := unstructured.NestedMap(o.Object, "spec", "endpointSelector")
+		if o.kind() == ciliumClusterwidePolicyKind && found && len(selector) == 0 {
+			e.clusterwide = append(e.clusterwide, objectsAt(o.Object, "spec.egress")...)
+		}
+	}
+	return e
+}
+
+// installs reports whether the input has a chart or an image of that name.
+func installs(objects []*object, name string) bool {
+	isChart := func(c chart) bool { return c.name == name }
+	isContainer := func(c fields) bool { return imageName(stringAt(c, "image")) == name }
+	return slices.ContainsFunc(objects, func(o *object) bool {
+		return slices.ContainsFunc(o.charts, isChart) || slices.ContainsFunc(containersOf(o), isContainer)
+	})
 }
 
 // addDNSPolicyFindings warns about the policies that would block DNS. The built-in enforcement never does, so
 // a NetworkPolicy gets only a note unless an add-on enforces it.
 func (c *cluster) addDNSPolicyFindings(objects []*object) (notes []string) {
-	dns := c.agent.Services.DNS()
-	addonEnforces := !c.settings.NetworkPolicies || hasPolicyEnforcer(objects)
-	const noPods = "cluster DNS runs on each node and has no kube-dns pods"
+	e := c.enforcementOf(objects)
 	inspect := func(o *object, at *field.Path, spec fields) {
-		rules := objectsAt(spec, "egress")
-		i := slices.IndexFunc(rules, selectsDNSPods)
-		if i < 0 || slices.ContainsFunc(rules, func(rule fields) bool { return allowsNodeDNS(rule, dns) }) {
-			return
-		}
-		remedy := fmt.Sprintf("allow port 53 to the ipBlock %s/32", dns)
-		isCiliumRule := rules[i]["to"] == nil
-		if isCiliumRule {
-			remedy = "allow port 53 with toEntities: [host]"
-		}
-		if addonEnforces || isCiliumRule {
-			o.warn(fmt.Sprintf("%s: %s, so the CNI add-on blocks DNS despite this rule: %s (docs/operate/cni.md)", at.Child("egress").Index(i), noPods, remedy))
-		} else {
-			notes = []string{fmt.Sprintf("%s, which NetworkPolicies in the input select: the built-in enforcement always allows DNS, but with a CNI add-on's, %s", noPods, remedy)}
+		switch i := e.brokenRule(objectsAt(spec, "egress")); {
+		case i < 0:
+		case e.byAddon:
+			o.warn(fmt.Sprintf("%s: %s, so this rule does not allow DNS under a CNI add-on: %s (docs/operate/cni.md)", at.Child("egress").Index(i), noDNSPods, e.remedy()))
+		default:
+			notes = []string{fmt.Sprintf("%s, which policies in the input select: the built-in enforcement always allows DNS, but with a CNI add-on's, %s", noDNSPods, e.remedy())}
 		}
 	}
 	for _, o := range objects {
 		if o.kind() == policyKind || isCiliumPolicy(o) {
-			walk(nil, o.Object, func(at *field.Path, spec fields) { // Cilium's kinds have a spec, or a list of specs
-				inspect(o, at, spec)
-				appliesToDNSPods := isDNSSelector(spec["podSelector"]) || isDNSSelector(spec["endpointSelector"])
-				if appliesToDNSPods && at.String() == "spec" {
-					o.warn("spec: " + noPods + ", so this policy applies to nothing: leave it out")
-				}
-			})
+			walk(nil, o.Object, func(at *field.Path, spec fields) { inspect(o, at, spec) }) // Cilium's kinds have a spec, or a list of specs
+			if spec, _ := o.Object["spec"].(fields); isDNSSelector(spec["podSelector"]) || isDNSSelector(spec["endpointSelector"]) {
+				o.warn("spec: " + noDNSPods + ", so this policy applies to nothing: leave it out")
+			}
 		}
 		for _, chart := range o.charts {
 			walk(field.NewPath("values"), chart.values, func(at *field.Path, spec fields) { inspect(o, at, spec) })
@@ -64,13 +84,28 @@ func (c *cluster) addDNSPolicyFindings(objects []*object) (notes []string) {
 	return notes
 }
 
-// hasPolicyEnforcer reports whether the input installs a CNI add-on that enforces NetworkPolicies, or relies on one.
-func hasPolicyEnforcer(objects []*object) bool {
-	isEnforcerChart := func(c chart) bool { return slices.Contains(policyEnforcers, c.name) }
-	isEnforcerContainer := func(c fields) bool { return slices.Contains(policyEnforcers, imageName(stringAt(c, "image"))) }
-	return slices.ContainsFunc(objects, func(o *object) bool {
-		return isCiliumPolicy(o) || slices.ContainsFunc(o.charts, isEnforcerChart) || slices.ContainsFunc(containersOf(o), isEnforcerContainer)
+// brokenRule returns the index of an egress rule that selects the pods of cluster DNS, unless another rule does
+// its job. It returns -1 if there is none.
+func (e enforcement) brokenRule(rules []fields) int {
+	return slices.IndexFunc(rules, func(rule fields) bool {
+		replaces := func(other fields) bool {
+			keepsProxy := usesDNSProxy(other) || !usesDNSProxy(rule)
+			return e.allowsDNS(other) && keepsProxy
+		}
+		return selectsDNSPods(rule) && !slices.ContainsFunc(slices.Concat(rules, e.clusterwide), replaces)
 	})
+}
+
+func (e enforcement) remedy() string {
+	if e.byCilium {
+		return "allow port 53 with toEntities: [host] in a policy of Cilium"
+	}
+	return fmt.Sprintf("allow port 53 to the ipBlock %s/32", e.dns)
+}
+
+// usesDNSProxy reports whether a rule sends queries through Cilium's DNS proxy, on which toFQDNs depends.
+func usesDNSProxy(rule fields) bool {
+	return slices.ContainsFunc(objectsAt(rule, "toPorts"), func(ports fields) bool { return len(objectsAt(ports, "rules.dns")) > 0 })
 }
 
 // selectsDNSPods reports whether an egress rule names the pods or the Service of cluster DNS, or port 53 in all of kube-system.
@@ -112,21 +147,23 @@ func requires(selector any, key, value string) bool {
 	})
 }
 
-// allowsNodeDNS reports whether an egress rule lets pods reach port 53 at the address of cluster DNS.
-func allowsNodeDNS(rule fields, dns netip.Addr) bool {
+// allowsDNS reports whether an egress rule lets pods reach port 53 at the address of cluster DNS.
+func (e enforcement) allowsDNS(rule fields) bool {
 	if ports := portsOf(rule); len(ports) > 0 && !slices.Contains(ports, "53") {
 		return false
 	}
 	includesHost := func(entity string) bool { return slices.Contains([]string{"host", "cluster", "all"}, entity) }
 	hasAddress := func(cidr string) bool {
 		prefix, err := netip.ParsePrefix(cidr)
-		return err == nil && prefix.Contains(dns)
+		return err == nil && prefix.Contains(e.dns)
 	}
 	isDNSBlock := func(peer fields) bool {
 		return hasAddress(stringAt(peer, "ipBlock.cidr")) && !slices.ContainsFunc(stringsAt(peer, "ipBlock.except"), hasAddress)
 	}
 	anyDestination := len(rule) == 1 && (rule["ports"] != nil || rule["toPorts"] != nil)
-	return anyDestination || slices.ContainsFunc(stringsAt(rule, "toEntities"), includesHost) || slices.ContainsFunc(objectsAt(rule, "to"), isDNSBlock)
+	toHost := slices.ContainsFunc(stringsAt(rule, "toEntities"), includesHost)
+	toAddress := !e.byCilium && slices.ContainsFunc(objectsAt(rule, "to"), isDNSBlock)
+	return anyDestination || toHost || toAddress
 }
 
 // portsOf returns the ports of a rule. Cilium writes them as strings.
