@@ -27,6 +27,8 @@ func (a *applier) send(ctx context.Context, client dynamic.ResourceInterface, ke
 	}
 	_, exists := a.cluster.agent.Replica().Get(key)
 	if exists && (o.GetUID() != "" || o.GetResourceVersion() != "") {
+		// An empty patch fetches the warnings that "troupe apply" prints before it fails.
+		_, _ = client.Patch(ctx, key.Name, types.MergePatchType, []byte("{}"), metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}})
 		return errors.New("the cluster already has an object of this name, with another UID and resourceVersion: leave this object out, or remove these fields")
 	}
 	options := metav1.PatchOptions{FieldManager: "kubectl", FieldValidation: metav1.FieldValidationStrict}

@@ -55,6 +55,7 @@ metadata: {name: headless}
 spec: {clusterIP: None, clusterIPs: [None]}
 ---
 # rejected: already has an object
+# warning: Troupe maintains this Service
 apiVersion: v1
 kind: Service
 metadata: {name: kubernetes, uid: 00000000-0000-4000-8000-000000000004, resourceVersion: "714"}
