@@ -52,7 +52,7 @@ func TestUnsupported(t *testing.T) {
 	rc := &corev1.ReplicationController{Spec: corev1.ReplicationControllerSpec{Template: &corev1.PodTemplateSpec{Spec: p.Spec}}}
 
 	warned := []string{"ephemeralContainers[0].securityContext.windowsOptions"}
-	refused := []string{"containers[0].env[1].valueFrom.fileKeyRef", "initContainers[0].resources.claims"}
+	refused := []string{"containers[0].env[1].valueFrom.fileKeyRef"}
 	for o, prefix := range map[api.Object]string{
 		p: "spec.", rc: "spec.template.spec.",
 		&appsv1.ReplicaSet{Spec: appsv1.ReplicaSetSpec{Template: *rc.Spec.Template}}: "spec.template.spec.",

@@ -155,14 +155,14 @@ func TestPodsAreDefaultedAndValidated(t *testing.T) {
 		t.Errorf("changing an immutable field: got %v, want Invalid", err)
 	}
 	unsupported := pod("apart")
-	unsupported.Spec.ResourceClaims = []corev1.PodResourceClaim{{Name: "gpu", ResourceClaimName: new("gpu")}}
-	if _, err := pods.Create(ctx, unsupported, createOptions); !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "spec.resourceClaims: Forbidden: not supported by Troupe") {
-		t.Errorf("a pod with a resource claim: %v", err)
+	unsupported.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{Cinder: &corev1.CinderVolumeSource{VolumeID: "data"}}}}
+	if _, err := pods.Create(ctx, unsupported, createOptions); !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "spec.volumes[0].cinder: Forbidden: not supported by Troupe") {
+		t.Errorf("a pod with a Cinder volume: %v", err)
 	}
 	rc := controller("apart")
 	rc.Spec.Template.Spec = unsupported.Spec
-	if _, err := s.Client("").CoreV1().ReplicationControllers("default").Create(ctx, rc, createOptions); !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "spec.template.spec.resourceClaims") {
-		t.Errorf("a template with a resource claim: %v", err)
+	if _, err := s.Client("").CoreV1().ReplicationControllers("default").Create(ctx, rc, createOptions); !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "spec.template.spec.volumes[0].cinder") {
+		t.Errorf("a template with a Cinder volume: %v", err)
 	}
 }
 

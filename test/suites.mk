@@ -1,6 +1,6 @@
 # The long suites and the benchmarks. The Makefile includes this file.
 
-.PHONY: test-all e2e race-all flakes apidiff bench kubernetes kube-proxy docker-registry stuck-actor client-libraries
+.PHONY: test-all e2e race-all flakes apidiff bench kubernetes kube-proxy docker-registry stuck-actor client-libraries dra-driver
 .PHONY: soak churn stress faults guarantees hangs years backups reachability twin api-twin diagnosis compose registries containerd2 e2e-clients addons programs published gateway-api conformance conformance-quick specs dual-stack storage kernel
 
 # A directory of published manifests, which are not part of this repository; see test/results/manifests.md.
@@ -41,7 +41,10 @@ churn: test-packages build images ## 20,000 short pods must leave a node's memor
 		-programs='$(abspath $(or $(PROGRAMS_DIR),bin))' -profiles='$(abspath $(RESULTS))/churn'
 
 LONG = $(filter-out ./test/e2e/backups/% ./test/e2e/churn/% ./test/e2e/faults/% ./test/e2e/guarantees/% ./test/e2e/hangs/% ./test/e2e/years/% ./test/e2e/reachability/% ./test/e2e/registries/% ./test/twin/% ./test/apitwin/% ./test/diagnosis/% ./test/composediff/%,$(call tagged,integration && long))
-stress: test-packages build images node-image kubectl consul pebble oauth2-proxy previous legacy previous-kubernetes earliest nfpm ## long fault-injection tests; floods of objects, requests, logs and processes
+dra-driver:
+	@$(GO) run ./test/images -dra dra-test-driver >/dev/null
+
+stress: test-packages build images dra-driver node-image kubectl consul pebble oauth2-proxy previous legacy previous-kubernetes earliest nfpm ## long fault-injection tests; floods of objects, requests, logs and processes
 	@$(call roottest,long,long) -p 3 $(call only,$(LONG)) $(call dirs,$(LONG))
 	@$(call roottest,stress) -parallel 3 ./test/e2e/stress
 

@@ -137,7 +137,7 @@ var restrictedLibraries = []struct {
 	{"github.com/asynkron/protoactor-go/stream", nil},
 	{"github.com/asynkron/protoactor-go", []string{"actors", "cluster", "apiserver", "agent"}},
 	{"github.com/kopia/kopia", []string{"runtime/disk/backup"}},
-	{"k8s.io/kubernetes", []string{"agent/builtin", "api", "cluster/storage", "apiserver", "actors/control/guests", "actors/control/initial", "actors/control/persistentvolumes", "cluster/rights", "actors/control/scheduler", "actors/control/services", "actors/control/deployments", "actors/node/pods", "actors/node/podworker", "runtime/credentialprovider", "runtime/ctrd", "runtime/pod", "runtime/probe", "runtime/volume", "runtime/stream"}},
+	{"k8s.io/kubernetes", []string{"agent/builtin", "api", "cluster/storage", "apiserver", "actors/control/guests", "actors/control/initial", "actors/control/persistentvolumes", "cluster/rights", "actors/control/scheduler", "actors/control/services", "actors/control/deployments", "actors/node/pods", "actors/node/podworker", "internal/deviceallocation", "runtime/credentialprovider", "runtime/ctrd", "runtime/pod", "runtime/probe", "runtime/volume", "runtime/stream"}},
 	{"k8s.io/kubectl", []string{"cmd/troupe", "cmd/internal/english"}},
 	{"github.com/hashicorp/raft", []string{"cluster/journal/raftlog", "cluster/membership"}},
 	{"github.com/hashicorp/raft-boltdb", []string{"cluster/journal/raftlog"}},

@@ -45,7 +45,11 @@ func main() {
 	gateway := flag.String("gateway-api", "", "build the images of the Gateway API conformance suite instead, with the programs in that directory")
 	flanneld := flag.String("flannel", "", "build the images of Flannel instead, with the flanneld in that directory")
 	installed := flag.String("clients", "", "build the images of test/e2e/clients too, with the installations in that directory")
+	dra := flag.Bool("dra", false, "build the image of Kubernetes' DRA test driver too, which is slow to link")
 	flag.Parse()
+	if *dra {
+		images = append(images, draTestDriver)
+	}
 	if *installed != "" {
 		images = append(images, clients(*installed)...)
 	}

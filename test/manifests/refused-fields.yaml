@@ -15,7 +15,7 @@ apiVersion: v1
 kind: Pod
 metadata: {name: double}
 spec:
-  resourceClaims: [{name: gpu, resourceClaimName: gpu}]
+  volumes: [{name: wardrobe, cinder: {volumeID: wardrobe}}]
   containers: [{name: shadow, image: nginx}]
 ---
 apiVersion: v1

@@ -21,6 +21,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/actors/node/podworker"
 	"github.com/troupe-sh/troupe/actors/node/volumes"
 	"github.com/troupe-sh/troupe/agent"
 	"github.com/troupe-sh/troupe/api"
@@ -61,7 +62,8 @@ type World struct {
 	hostMu  sync.Mutex // guards Host, which the agent reads
 	DNS     dnsfake.Server
 
-	External volumes.External // for the next agent; may be nil
+	External volumes.External  // for the next agent; may be nil
+	Claims   podworker.Devices // for the next agent; only pods with ResourceClaims need it
 
 	Leaderless atomic.Bool // drops the node's requests to the registry
 	Unwoken    atomic.Bool // suppresses notifications about the Node object
@@ -107,7 +109,7 @@ func (w *World) StartAgent() {
 	err := w.agent.StartMachine(actors.NodeDeps{
 		Registry: func() *actor.PID { return w.gate }, Liveness: w.liveness, Lease: &w.Lease,
 		Feed: nodeFeed{feed.FromHub(w.Journal.Hub(), Node), w}, Runtime: w.Runtime, Volumes: w.Volumes, Probes: w.Probes, Disk: w.Disk, Host: facts{w},
-		External: w.External, Table: w.Table, Filter: &w.Filter, Routes: w.Routes, Machine: w.machine(), DNS: &w.DNS, Version: "v1.36.3+troupe.test",
+		External: w.External, Claims: w.Claims, Table: w.Table, Filter: &w.Filter, Routes: w.Routes, Machine: w.machine(), DNS: &w.DNS, Version: "v1.36.3+troupe.test",
 	})
 	if err != nil {
 		w.T.Fatal(err)
