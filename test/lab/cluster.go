@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -20,6 +21,7 @@ type Cluster struct {
 	Hosts      []*Host     // m1, m2, …
 	Settings   string      // [Options.Settings] of the hosts that are created from now on
 	flags      []string
+	views      string // where hosts store their views of the standard directories; empty: they have none
 }
 
 // StartCluster starts the server nodes and then the worker nodes, passing flags to every agent.
@@ -92,6 +94,11 @@ func (c *Cluster) For(t TB) *Cluster {
 func (c *Cluster) Host(name string) *Host {
 	c.t.Helper()
 	h := NewHost(c.t, Options{Name: name, Switch: c.Net, Containerd: c.Containerd, Hostname: c.Containerd == nil, Settings: c.Settings})
+	if c.views != "" {
+		if err := h.separateDriverDirs(filepath.Join(c.views, name)); err != nil {
+			c.t.Fatalf("driver directories of %s: %v", name, err)
+		}
+	}
 	if c.Consul != nil {
 		h.Options.Flags = []string{"--cluster", ClusterName, "--consul", c.Consul.Address}
 	}

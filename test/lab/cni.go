@@ -6,8 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/troupe-sh/troupe/internal/envtest"
 )
 
@@ -49,18 +47,9 @@ func (c *Cluster) StartWithCNI(servers, workers int) {
 // CNI add-ons write to. Overlays cover the parents, so that no mount point is created outside /run.
 func (h *Host) separateCNIDirs(dir string) error {
 	for _, parent := range []string{"/etc", "/opt", "/var/lib"} {
-		upper, work, view := filepath.Join(dir, parent, "upper"), filepath.Join(dir, parent, "work"), filepath.Join(dir, parent, "view")
-		if err := makeDirs(filepath.Join(upper, "cni"), work, view); err != nil {
+		if err := h.overlay(dir, parent); err != nil {
 			return err
 		}
-		// Hides the configuration of a network that is really installed.
-		if err := unix.Setxattr(filepath.Join(upper, "cni"), "trusted.overlay.opaque", []byte("y"), 0); err != nil {
-			return fmt.Errorf("hide %s/cni: %w", parent, err)
-		}
-		if err := unix.Mount("overlay", view, "overlay", 0, fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s", parent, upper, work)); err != nil {
-			return fmt.Errorf("mount an overlay of %s: %w", parent, err)
-		}
-		h.overrides[parent] = view
 	}
 	for _, path := range []string{"/run/flannel", "/run/netns"} {
 		h.overrides[path] = filepath.Join(dir, path)

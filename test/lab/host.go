@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -76,6 +77,7 @@ type Host struct {
 	overrides map[string]string // path on the real machine → the file mounted over it for this host
 
 	mountNamespace string // of an earlier agent, in which the overrides are already mounted
+	kubeletDir     string // as the host's commands see it; empty: a directory in Dir
 }
 
 // NewHost creates a host without starting an agent. The host is removed when the test ends, and any leak fails the
@@ -279,7 +281,7 @@ func (h *Host) Exec(name string, args ...string) string {
 }
 
 // KubeletDir is where CSI drivers register on the host.
-func (h *Host) KubeletDir() string { return filepath.Join(h.Dir, "kubelet") }
+func (h *Host) KubeletDir() string { return cmp.Or(h.kubeletDir, filepath.Join(h.Dir, "kubelet")) }
 
 // DirFlags returns the flags that select the host's data and run directories.
 func (h *Host) DirFlags() []string {
