@@ -14,6 +14,9 @@ func startCluster(t lab.TB, o options) *lab.Cluster {
 	if o.dualStack {
 		cluster.Net.EnableIPv6()
 	}
+	if o.dra {
+		cluster.UseStandardDriverDirs() // the tests deploy one manifest to all nodes
+	}
 	if o.flannel {
 		cluster.StartWithCNI(o.servers, o.workers)
 		lab.InstallFlannel(t, cluster.Hosts)

@@ -29,6 +29,7 @@ type options struct {
 	wireGuard        bool
 	flannel          bool
 	dualStack        bool
+	dra              bool // the run includes tests with a DRA driver
 }
 
 func main() {
@@ -39,11 +40,13 @@ func main() {
 	flag.StringVar(&o.focus, "focus", "", "run only tests whose names match this pattern")
 	flag.BoolFunc("quick", "run a selection of short tests from every area", func(string) error {
 		o.labels, o.focus, o.time = "", `(`+quick+`).*\[Conformance\]|`+quickMore, 15*time.Minute
+		o.dra = true
 		return nil
 	})
 	flag.StringVar(&o.skip, "skip", "", "skip tests whose names match this pattern")
 	flag.BoolFunc("more", "run the tests beyond conformance, on three nodes", func(string) error {
-		o.labels, o.skip, o.head, o.workers = moreLabels, moreSkip, moreHead, 2
+		o.labels, o.skip, o.head, o.workers = moreLabels, moreSkip+"|"+omittedPattern(), moreHead, 2
+		o.dra = true
 		return nil
 	})
 	flag.BoolFunc("storage", "run the storage tests, with the CSI hostpath driver", func(string) error {
@@ -91,6 +94,9 @@ func run(ctx context.Context, t lab.TB, o options) {
 	for _, h := range cluster.Hosts {
 		h.LoadImages("e2e-busybox", "e2e-nonroot", "e2e-tools", "e2e-agnhost", "e2e-nautilus", "e2e-kitten", "e2e-nginx",
 			"e2e-nonewprivs", "e2e-pause", "e2e-sample-apiserver", "e2e-etcd")
+		if o.dra {
+			h.LoadImages("e2e-dra-proxy", "e2e-device-plugin")
+		}
 	}
 	host := cluster.Hosts[0]
 	for _, h := range cluster.Hosts { // some specs need zones

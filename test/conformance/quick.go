@@ -29,6 +29,9 @@ var quick = strings.Join([]string{
 
 // quickMore matches short tests beyond conformance.
 var quickMore = strings.Join([]string{
+	`DRA.* kubelet .*on single node supports simple pod referencing inline resource claim`,
+	`DRA.* kubelet .*DeviceTaintRule evicts pod \[`,
+	`DRA.* control plane validate .* for admin access`,
 	`Delete Grace Period`,
 	`Netpol .*allow ingress access on one named port`,
 	`Override hostname`,

@@ -104,7 +104,7 @@ const (
 node, and writes this page. It fails if a test in Kubernetes' own list is missing or does not pass. The test images are built
 locally from Kubernetes' source and Debian's packages. Troupe is not a certified Kubernetes distribution.
 
-The tests of dynamic resource allocation cover only its API. Troupe stores these objects but does not allocate devices with them.
+The conformance tests of dynamic resource allocation cover only its API. The [other end-to-end tests](e2e.md) run it with a driver.
 
 ` + "`make conformance FOCUS=pattern`" + ` runs the matching tests and updates only their rows. See also the results of the
 [other end-to-end tests](e2e.md) and the [storage tests](storage.md), and [Differences from Kubernetes](../../docs/reference/kubernetes.md).
@@ -167,6 +167,9 @@ func write(page, head string, results []result, suite []string) error {
 				fmt.Fprintf(&b, "| `%s` | %s | %s |\n", r.name, mark, why)
 			}
 		}
+	}
+	if head == moreHead {
+		b.WriteString(omittedSection(suite))
 	}
 	return os.WriteFile(page, []byte(b.String()), 0o644)
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -48,6 +49,37 @@ func TestPartialRunKeepsTheResultsOfExistingTests(t *testing.T) {
 	for _, want := range []string{"2 of 2 pass.", "| apps | 1 | 1 |", "| `[sig-apps] Job should end` | passed |  |", "| `[sig-node] Pods should start` | passed |  |"} {
 		if !strings.Contains(string(got), want) {
 			t.Errorf("no %q in\n%s", want, got)
+		}
+	}
+}
+
+// An omitted test is listed once with its first reason, also after a second run, and is not counted. The patterns
+// for DRA do not omit other tests.
+func TestOmittedTestsAreListedAndNotCounted(t *testing.T) {
+	const (
+		ran      = "[sig-node] [DRA] kubelet registers plugin"
+		omitted  = "[sig-node] [DRA] [FeatureGate:DRAExtendedResource] runs [Feature:OffByDefault]"
+		otherSIG = "[sig-apps] Job runs [Feature:OffByDefault]"
+	)
+	skip := regexp.MustCompile(omittedPattern())
+	for name, want := range map[string]bool{ran: false, omitted: true, otherSIG: false} {
+		if got := skip.MatchString(name); got != want {
+			t.Errorf("%s: omitted is %t, want %t", name, got, want)
+		}
+	}
+	page := filepath.Join(t.TempDir(), "page.md")
+	for range 2 {
+		if err := write(page, moreHead, []result{{name: ran, passed: true}}, []string{ran, omitted, otherSIG}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	got, err := os.ReadFile(page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"1 of 1 pass.", omitted, "| `" + omitted + "` | " + omissions[0].why + " |"} {
+		if strings.Count(string(got), want) != 1 {
+			t.Errorf("want %q once in\n%s", want, got)
 		}
 	}
 }

@@ -81,6 +81,15 @@ func conformance(dir string) []image {
 			config: v1.Config{Env: []string{searchPath}, Entrypoint: []string{"/sample-apiserver"}},
 		},
 		{
+			name: "e2e-dra-proxy", tags: []string{"registry.k8s.io/sig-storage/hostpathplugin:" + hostpathVersion}, base: "e2e-busybox",
+			programs: map[string]string{"hostpathplugin": "test/images/socket-proxy"},
+			config:   shell,
+		},
+		{
+			name: "e2e-device-plugin", tags: []string{registry + "sample-device-plugin:1.8.0"}, base: "sample-device-plugin",
+			config: v1.Config{Env: []string{searchPath}, Entrypoint: []string{"plugin"}},
+		},
+		{
 			name: "e2e-etcd", tags: []string{"registry.k8s.io/etcd:3.7.0-0"}, base: "etcd",
 			config: v1.Config{Env: []string{searchPath}, Cmd: []string{"etcd"}},
 		},

@@ -6,6 +6,9 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
+// hostpathVersion is the tag of hostpathplugin that Kubernetes' storage and DRA tests use.
+const hostpathVersion = "v1.17.1"
+
 // hostpathDriver returns the images of the CSI hostpath driver and its sidecars, with the programs in dir and the
 // tags that Kubernetes' tests use.
 func hostpathDriver(dir string) []image {
@@ -16,7 +19,7 @@ func hostpathDriver(dir string) []image {
 			config: v1.Config{Env: []string{searchPath}, Entrypoint: []string{"/" + program}},
 		}
 	}
-	driver := of("hostpathplugin", "v1.17.1")
+	driver := of("hostpathplugin", hostpathVersion)
 	driver.packages = []string{"bash", "coreutils", "gzip", "mount", "tar", "util-linux"}
 	driver.links = map[string]string{"bin": "usr/bin", "sbin": "usr/sbin", "lib": "usr/lib", "lib64": "usr/lib64", "usr/bin/sh": "bash"}
 	return []image{
