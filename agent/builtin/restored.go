@@ -11,16 +11,17 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	kadmission "k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/warning"
 	"k8s.io/kube-aggregator/pkg/controllers/autoregister"
+	"k8s.io/kubernetes/pkg/apis/core"
 	storageutil "k8s.io/kubernetes/pkg/apis/storage/util"
 
 	"github.com/troupe-sh/troupe/agent"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/floating"
-	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/api/persistent"
@@ -41,7 +42,7 @@ func restoredObjects(services api.ServiceRange) agent.Feature {
 			if key.Resource == "namespaces" { // a request for a Namespace is also in that namespace
 				key.Namespace = ""
 			}
-			switch undo := undoneWrite(hub, services.DNS(), key, req.GetObject()); {
+			switch undo := undoneWrite(hub, services.DNS(), key, req); {
 			case undo != "":
 				warning.AddWarning(ctx, "", fmt.Sprintf("Troupe maintains this %s, and %s", req.GetKind().Kind, undo))
 			case req.GetOperation() == kadmission.Delete && isRecreated(hub, key):
@@ -51,12 +52,11 @@ func restoredObjects(services api.ServiceRange) agent.Feature {
 	}}
 }
 
-// undoneWrite says what a controller does after the object at key is changed or deleted, or returns "". written is the
-// request's object, and nil for a deletion.
-func undoneWrite(hub *journal.Hub, dns netip.Addr, key api.Key, written any) string {
+// undoneWrite says what a controller does after the object at key is changed or deleted, or returns "".
+func undoneWrite(hub *journal.Hub, dns netip.Addr, key api.Key, req kadmission.Attributes) string {
 	switch key.Resource {
 	case "services":
-		return undoneServiceWrite(hub, dns, key)
+		return undoneServiceWrite(hub, dns, key, req)
 	case "endpoints":
 		if key.Namespace == api.APIService.Namespace && key.Name == api.APIService.Name {
 			return "restores its addresses, which are those of the servers"
@@ -67,7 +67,7 @@ func undoneWrite(hub *journal.Hub, dns netip.Addr, key api.Key, written any) str
 		}
 	case api.ConfigMaps:
 		isAuthentication := key.Namespace == metav1.NamespaceSystem && key.Name == "extension-apiserver-authentication"
-		isControllerState := key == floating.Key || key == ingressapi.Challenges || gatewayapi.IsConfig(key)
+		isControllerState := key == floating.Key || key == ingressapi.Challenges
 		if key.Name == "kube-root-ca.crt" || isAuthentication || isControllerState {
 			return "overwrites its data"
 		}
@@ -79,7 +79,7 @@ func undoneWrite(hub *journal.Hub, dns netip.Addr, key api.Key, written any) str
 		if storedLabel(hub, key, "kubernetes.io/bootstrapping") != "rbac-defaults" {
 			return ""
 		}
-		updated, isWrite := written.(metav1.Object)
+		updated, isWrite := req.GetObject().(metav1.Object)
 		if optsOut := isWrite && updated.GetAnnotations()[rbacv1.AutoUpdateAnnotationKey] == "false"; !optsOut {
 			return fmt.Sprintf("each new leader restores what you remove from it, unless it has the annotation %s=false", rbacv1.AutoUpdateAnnotationKey)
 		}
@@ -88,18 +88,30 @@ func undoneWrite(hub *journal.Hub, dns netip.Addr, key api.Key, written any) str
 }
 
 // undoneServiceWrite is undoneWrite for Services. The controllers leave a user's Service of the same name alone.
-func undoneServiceWrite(hub *journal.Hub, dns netip.Addr, key api.Key) string {
+func undoneServiceWrite(hub *journal.Hub, dns netip.Addr, key api.Key, req kadmission.Attributes) string {
 	if key != api.DNSService && key != api.APIService && key != ingressnet.Service {
 		return ""
 	}
+	const restoresSpec = "restores its spec: for other settings, create a Service of your own"
 	switch svc, exists := storedObject(hub, key).(*corev1.Service); {
 	case !exists:
 	case key == api.DNSService && svc.Spec.ClusterIP == dns.String():
 		return "restores its spec: cluster DNS is built in, so remove CoreDNS (docs/apps/dns.md)"
-	case key == api.APIService && svc.Labels["component"] == "apiserver", key == ingressnet.Service && ingressnet.IsManaged(svc):
-		return "restores its spec: for other settings, create a Service of your own"
+	case key == api.APIService && svc.Labels["component"] == "apiserver":
+		return restoresSpec
+	case key == ingressnet.Service && ingressnet.IsManaged(svc):
+		if !keepsServiceSpec(req) { // administrators hand ports to another controller with an annotation
+			return restoresSpec
+		}
 	}
 	return ""
+}
+
+func keepsServiceSpec(req kadmission.Attributes) bool {
+	updated, _ := req.GetObject().(*core.Service)
+	stored, _ := req.GetOldObject().(*core.Service)
+	isUpdate := updated != nil && stored != nil
+	return isUpdate && equality.Semantic.DeepEqual(updated.Spec, stored.Spec)
 }
 
 // isRecreated reports whether a controller re-creates the object at key after its deletion, but keeps changes to it.

@@ -35,6 +35,14 @@ func TestWritesThatTroupeUndoesGetAWarning(t *testing.T) {
 	}
 	e2e.WaitOutput(t, h, "selector=.", "get", "service", "kube-dns", "-n", "kube-system", "-o", "jsonpath=selector={.spec.selector}.")
 
+	awaitObject("service troupe-ingress -n kube-system")
+	if warns("annotate service troupe-ingress -n kube-system troupe.sh/yield-ports=443=traefik") {
+		t.Error("the annotation that hands a port to another controller gets a warning")
+	}
+	if !warns(`patch service troupe-ingress -n kube-system -p {"spec":{"sessionAffinity":"ClientIP"}}`) {
+		t.Error("a change to the spec of troupe-ingress gets no warning")
+	}
+
 	for _, object := range []string{
 		"service kube-dns -n kube-system",
 		"service kubernetes -n default",
