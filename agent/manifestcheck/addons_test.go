@@ -18,6 +18,10 @@ func application(spec string) string {
 	return `{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: a}, spec: {` + spec + `}}`
 }
 
+func egressPolicy(rules string) string {
+	return `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: a, namespace: default}, spec: {egress: [` + rules + `]}}`
+}
+
 func ciliumPolicy(kind, content string) string {
 	return `{apiVersion: cilium.io/v2, kind: ` + kind + `, metadata: {name: a}, ` + content + `}`
 }
@@ -30,15 +34,16 @@ func TestAddonsInARepository(t *testing.T) {
 		goodValues = `{csi: {kubeletRootDir: /var/lib/kubelet}}`
 		fromMap    = `valuesFrom: [{kind: ConfigMap, name: v}]`
 		toDNSPods  = `{toEndpoints: [{matchLabels: {"k8s:k8s-app": kube-dns}}]}`
-		dnsEgress  = `egress: [{to: [{podSelector: {matchLabels: {k8s-app: kube-dns}}, namespaceSelector: {}}]}]`
-		policy     = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: a, namespace: default}, spec: {` + dnsEgress + `}}`
+		dnsRule    = `{to: [{podSelector: {matchLabels: {k8s-app: kube-dns}}, namespaceSelector: {}}]}`
 	)
+	policy := egressPolicy(dnsRule)
+	cilium := release(`chart: {spec: {chart: cilium}}`)
 	configMap := func(namespace, values string) string {
 		return fmt.Sprintf(`{apiVersion: v1, kind: ConfigMap, metadata: {name: v, namespace: %q}, data: {values.yaml: %q}}`, namespace, values)
 	}
 	secret := `{apiVersion: v1, kind: Secret, metadata: {name: v}, data: {dir: ` + base64.StdEncoding.EncodeToString([]byte("/var/lib/kubelet")) + `}}`
 	oci := `{apiVersion: source.toolkit.fluxcd.io/v1, kind: OCIRepository, metadata: {name: %s}, spec: {url: "oci://registry.example.org/charts/%s"}}`
-	withBlock := strings.Replace(policy, "egress: [", "egress: [{to: [{ipBlock: {cidr: 10.96.0.10/32}}]}, ", 1)
+	withBlock := egressPolicy(`{to: [{ipBlock: {cidr: 10.96.0.10/32}}]}, ` + dnsRule)
 	allowDNS := ciliumPolicy("CiliumClusterwideNetworkPolicy", `spec: {endpointSelector: {}, egress: [{toEntities: [host], toPorts: [{ports: [{port: "53"}]}]}]}`)
 	for name, c := range map[string]struct {
 		documents     []string
@@ -70,16 +75,19 @@ func TestAddonsInARepository(t *testing.T) {
 		"a kind of Talos":                {documents: []string{`{apiVersion: talos.dev/v1alpha1, kind: ServiceAccount, metadata: {name: a}}`}, warning: "only Talos"},
 
 		"built-in enforcement":    {documents: []string{policy}, note: "always allows DNS"},
-		"Cilium's enforcement":    {documents: []string{policy, release(`chart: {spec: {chart: cilium}}`)}, warning: "spec.egress[0]: cluster DNS runs on each node"},
+		"Cilium's enforcement":    {documents: []string{policy, cilium}, warning: "spec.egress[0]: cluster DNS runs on each node"},
 		"an ipBlock under Calico": {documents: []string{withBlock, release(`chart: {spec: {chart: tigera-operator}}`)}},
-		"an ipBlock under Cilium": {documents: []string{withBlock, release(`chart: {spec: {chart: cilium}}`)}, warning: "toEntities: [host]"},
+		"an ipBlock under Cilium": {documents: []string{withBlock, cilium}, warning: "toEntities: [host]"},
 		"DNS for all pods":        {documents: []string{policy, allowDNS}},
 		"DNS for all pods, but without the proxy": {
 			documents: []string{ciliumPolicy("CiliumNetworkPolicy", `spec: {egress: [{toServices: [{k8sService: {serviceName: kube-dns}}], toPorts: [{rules: {dns: [{matchPattern: "*"}]}}]}]}`), allowDNS},
-			warning:   "toEntities: [host]",
+			warning:   "toEntities: [host] and the same rules.dns",
 		},
+		"port 53 in all namespaces":         {documents: []string{egressPolicy(`{to: [{namespaceSelector: {}}], ports: [{port: 53, protocol: UDP}]}`), cilium}, warning: "toEntities: [host]"},
+		"another port in all namespaces":    {documents: []string{egressPolicy(`{to: [{namespaceSelector: {}}], ports: [{port: 80}]}`), cilium}},
+		"port 53 in the policy's namespace": {documents: []string{egressPolicy(`{to: [{podSelector: {}}], ports: [{port: 53}]}`), cilium}},
 		"a policy in values": {
-			documents: []string{release(`values: {policies: {a: {` + dnsEgress + `}}}`), application(`source: {chart: tigera-operator}`)},
+			documents: []string{release(`values: {policies: {a: {egress: [` + dnsRule + `]}}}`), application(`source: {chart: tigera-operator}`)},
 			warning:   "allow port 53 to the ipBlock 10.96.0.10/32",
 		},
 		"a policy of Cilium": {documents: []string{ciliumPolicy("CiliumNetworkPolicy", `spec: {egress: [`+toDNSPods+`]}`)}, warning: "toEntities: [host]"},

@@ -38,7 +38,8 @@ type enforcement struct {
 func (c *cluster) enforcementOf(objects []*object) enforcement {
 	e := enforcement{dns: c.agent.Services.DNS()}
 	e.byCilium = installs(objects, "cilium") || slices.ContainsFunc(objects, isCiliumPolicy)
-	e.byAddon = e.byCilium || !c.settings.NetworkPolicies || installs(objects, "tigera-operator") || installs(objects, "kube-router")
+	installsOther := installs(objects, "tigera-operator") || installs(objects, "kube-router")
+	e.byAddon = e.byCilium || installsOther || !c.settings.NetworkPolicies
 	for _, o := range objects {
 		selector, found, _ := unstructured.NestedMap(o.Object, "spec", "endpointSelector")
 		if o.kind() == ciliumClusterwidePolicyKind && found && len(selector) == 0 {
@@ -62,12 +63,13 @@ func installs(objects []*object, name string) bool {
 func (c *cluster) addDNSPolicyFindings(objects []*object) (notes []string) {
 	e := c.enforcementOf(objects)
 	inspect := func(o *object, at *field.Path, spec fields) {
-		switch i := e.brokenRule(objectsAt(spec, "egress")); {
+		rules := objectsAt(spec, "egress")
+		switch i := e.brokenRule(rules); {
 		case i < 0:
 		case e.byAddon:
-			o.warn(fmt.Sprintf("%s: %s, so this rule does not allow DNS under a CNI add-on: %s (docs/operate/cni.md)", at.Child("egress").Index(i), noDNSPods, e.remedy()))
+			o.warn(fmt.Sprintf("%s: %s, so this rule does not allow DNS under a CNI add-on: remove it, and %s (docs/operate/cni.md)", at.Child("egress").Index(i), noDNSPods, e.remedy(rules[i])))
 		default:
-			notes = []string{fmt.Sprintf("%s, which policies in the input select: the built-in enforcement always allows DNS, but with a CNI add-on's, %s", noDNSPods, e.remedy())}
+			notes = []string{fmt.Sprintf("%s, which policies in the input select: the built-in enforcement always allows DNS, but with a CNI add-on's, %s", noDNSPods, e.remedy(rules[i]))}
 		}
 	}
 	for _, o := range objects {
@@ -96,8 +98,11 @@ func (e enforcement) brokenRule(rules []fields) int {
 	})
 }
 
-func (e enforcement) remedy() string {
-	if e.byCilium {
+func (e enforcement) remedy(broken fields) string {
+	switch {
+	case usesDNSProxy(broken):
+		return "allow port 53 with toEntities: [host] and the same rules.dns, on which toFQDNs depends"
+	case e.byCilium:
 		return "allow port 53 with toEntities: [host] in a policy of Cilium"
 	}
 	return fmt.Sprintf("allow port 53 to the ipBlock %s/32", e.dns)
@@ -108,12 +113,16 @@ func usesDNSProxy(rule fields) bool {
 	return slices.ContainsFunc(objectsAt(rule, "toPorts"), func(ports fields) bool { return len(objectsAt(ports, "rules.dns")) > 0 })
 }
 
-// selectsDNSPods reports whether an egress rule names the pods or the Service of cluster DNS, or port 53 in all of kube-system.
+// selectsDNSPods reports whether an egress rule names the pods or the Service of cluster DNS, or port 53 in all of kube-system
+// or in all namespaces.
 func selectsDNSPods(rule fields) bool {
 	forDNS := slices.Contains(portsOf(rule), "53")
 	for _, peer := range objectsAt(rule, "to") {
 		pods, _ := peer["podSelector"].(fields)
-		allOfKubeSystem := len(pods) == 0 && requires(peer["namespaceSelector"], corev1.LabelMetadataName, metav1.NamespaceSystem)
+		namespaces, hasNamespaces := peer["namespaceSelector"].(fields)
+		allNamespaces := hasNamespaces && len(namespaces) == 0
+		inKubeSystem := allNamespaces || requires(namespaces, corev1.LabelMetadataName, metav1.NamespaceSystem)
+		allOfKubeSystem := inKubeSystem && len(pods) == 0
 		if isDNSSelector(pods) || forDNS && allOfKubeSystem {
 			return true
 		}
