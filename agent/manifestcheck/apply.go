@@ -12,7 +12,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/rest"
@@ -164,8 +163,7 @@ func (a *applier) recheck(ctx context.Context, o *object) {
 		return
 	}
 	a.warnings = nil
-	// An empty patch runs admission again.
-	if _, err := client.Patch(ctx, key.Name, types.MergePatchType, []byte("{}"), metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}}); err == nil {
+	if runAdmission(ctx, client, key) == nil {
 		o.item.Warnings = a.warnings
 	}
 }

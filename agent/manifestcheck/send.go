@@ -27,8 +27,7 @@ func (a *applier) send(ctx context.Context, client dynamic.ResourceInterface, ke
 	}
 	_, exists := a.cluster.agent.Replica().Get(key)
 	if exists && (o.GetUID() != "" || o.GetResourceVersion() != "") {
-		// An empty patch fetches the warnings that "troupe apply" prints before it fails.
-		_, _ = client.Patch(ctx, key.Name, types.MergePatchType, []byte("{}"), metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}})
+		_ = runAdmission(ctx, client, key) // for the warnings that "troupe apply" prints before it fails
 		return errors.New("the cluster already has an object of this name, with another UID and resourceVersion: leave this object out, or remove these fields")
 	}
 	options := metav1.PatchOptions{FieldManager: "kubectl", FieldValidation: metav1.FieldValidationStrict}
@@ -60,6 +59,12 @@ func (a *applier) send(ctx context.Context, client dynamic.ResourceInterface, ke
 	if err == nil {
 		_, err = client.Patch(ctx, key.Name, patchType, patch, options)
 	}
+	return err
+}
+
+// runAdmission sends an empty patch as a dry run, which fetches the warnings about a stored object.
+func runAdmission(ctx context.Context, client dynamic.ResourceInterface, key api.Key) error {
+	_, err := client.Patch(ctx, key.Name, types.MergePatchType, []byte("{}"), metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}})
 	return err
 }
 
