@@ -198,7 +198,7 @@ type NodeDeps struct {
 	Layers    eviction.Layers // can be nil
 	Volumes   Volumes
 	External  volumes.External  // may be nil
-	Claims    podworker.Devices // prepares the devices of ResourceClaims
+	DRA       podworker.Devices // prepares the devices of ResourceClaims
 	Probes    Probes
 	Disk      Disk
 	Machine   pod.Machine   // the node's settings that shape its pods, such as cluster DNS

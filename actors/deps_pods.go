@@ -30,7 +30,7 @@ func (d NodeDeps) podWorkerConfig(container, probe actor.Producer) podworker.Con
 	return podworker.Config{
 		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Disk: d.Disk, Volumes: d.PID(volumesPath), Proxy: d.PID(ProxyPath),
 		Policies: d.PID(policiesPath), Container: container, Probe: probe, Machine: d.Machine,
-		Ingress: d.Hooks.Drain, CheckPorts: d.Hooks.CheckPorts, Devices: d.Claims,
+		Ingress: d.Hooks.Drain, CheckPorts: d.Hooks.CheckPorts, Devices: d.DRA,
 	}
 }
 

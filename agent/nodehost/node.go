@@ -157,7 +157,7 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 		return nil, err
 	}
 	deps.Volumes, deps.External = volumes, volumes
-	deps.Claims = volumes.Storage.External
+	deps.DRA = volumes.Storage.External
 	n.Services, deps.KubeletPort = c.API.KubeletAPI(ctx, deps.Machine.Addrs, deps.Private)
 	reserved := &host.Reservations{Ranges: c.Agent.Ranges(), APIPort: uint16(s.Port), KubeletPort: deps.KubeletPort, Public: deps.Public, Private: deps.Private}
 	reserved.ConsulHost, reserved.ConsulPort = s.ConsulEndpoint()

@@ -14,7 +14,7 @@ var (
 	ResourceClaimPending = pods.code("ResourceClaimPending", info, "A ResourceClaim has not been created from its template yet", `If this lasts, "troupe describe {target}" has an Event with the cause, such as a quota.`)
 
 	NodeStarting          = pods.code("NodeStarting", info, "The pod's node is still starting")
-	PreviousPodStopping   = pods.code("PreviousPodStopping", info, "A deleted pod can still use the name, PVC, host port or host path")
+	PreviousPodStopping   = pods.code("PreviousPodStopping", info, "A deleted pod can still use the name, PVC, host port, host path or devices")
 	RuntimeUnavailable    = pods.code("RuntimeUnavailable", warning, "The container runtime does not respond", `An administrator must check containerd on the pod's node with "troupe doctor".`)
 	ShimUnresponsive      = pods.code("ShimUnresponsive", warning, "The pod's shim does not respond", "Delete or restart the pod when convenient. The node kills the shim once a container has to stop or restart.")
 	NetworkNotReady       = pods.code("NetworkNotReady", failure, "The node has no pod network", repairCNI)

@@ -62,7 +62,7 @@ func (r *restoration) keepPod(saved, present *corev1.Pod) *corev1.Pod {
 	if controllerUID(saved) == "" {
 		r.warn("pod %s/%s was not restored, because an at-most-once pod of that name is on node %s: re-create it if you need the snapshot's version", saved.Namespace, saved.Name, present.Spec.NodeName)
 	}
-	if keepsRunning {
+	if keepsRunning && len(present.Spec.ResourceClaims) == 0 { // the restored claims are not reserved for it
 		return present
 	}
 	return displaced.Terminate(present, time.Now())

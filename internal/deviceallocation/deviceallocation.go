@@ -84,6 +84,14 @@ func (a *Allocator) Allocate(node *corev1.Node, claims []*resourcev1.ResourceCla
 	return results, err
 }
 
+// Spent returns the duration of the searches so far. It is zero for a nil Allocator.
+func (a *Allocator) Spent() time.Duration {
+	if a == nil {
+		return 0
+	}
+	return a.spent
+}
+
 // IsNodeError reports whether an error of [Allocator.Allocate] rules out only that node.
 func IsNodeError(err error) bool { return errors.Is(err, structured.ErrFailedAllocationOnNode) }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
@@ -230,6 +231,9 @@ func TestAPodWaitsForTheClaimOfItsTemplate(t *testing.T) {
 			s.ResourceClaims = []corev1.PodResourceClaim{{Name: "gpu", ResourceClaimTemplateName: new("gpu")}}
 		}))
 		wantWhy(w, "p", `resourceclaimtemplate "gpu" not found`)
+		if events := w.Reasons("default", "p"); !slices.Equal(events, []string{"FailedScheduling×1"}) {
+			t.Errorf("the pod's Events are %v, want one for the missing template", events)
+		}
 		claim := gpuClaim("p-gpu", anyGPU())
 		w.Put(&resourcev1.ResourceClaimTemplate{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "gpu"}, Spec: resourcev1.ResourceClaimTemplateSpec{Spec: claim.Spec},
@@ -254,6 +258,25 @@ func TestAPodWaitsForTheClaimOfItsTemplate(t *testing.T) {
 		addGPUNode(w, "n2", "small")
 		if node := otherNode(bound); node != "n2" {
 			t.Errorf("a replacement fits on %q, want n2", node)
+		}
+	})
+}
+
+// The eviction of a lost node's pods releases their claim, so their replacements can get another node's device.
+func TestTheReplacementOfAPodCountsOnItsClaimsRelease(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		addGPUNode(w, "n1", "small")
+		requestGPU(w, "a", anyGPU())
+		w.Create(podWithGPU("b", "a"))
+		controltest.Update(w, journal.Key[*corev1.Node]("", "n1"), func(n *corev1.Node) { n.Spec.Unschedulable = true })
+		addNode(w, "plain", "4", nil)
+		forecast, pod := scheduler.NewForecast(w.Journal.Hub()), w.Get(podKey("a")).(*corev1.Pod)
+		if obstacle := forecast.Reserve(pod, time.Now()); !strings.Contains(obstacle, "cannot allocate all claims") {
+			t.Errorf("without a free device, the obstacle is %q", obstacle)
+		}
+		addGPUNode(w, "n2", "small")
+		if obstacle := forecast.Reserve(pod, time.Now()); obstacle != "" {
+			t.Errorf("with a free device, the obstacle is %q, want none", obstacle)
 		}
 	})
 }

@@ -16,6 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/internal/deviceallocation"
 )
 
+// podGroups tells Kubernetes' helpers whether a PodGroup can own or reserve a claim.
+const podGroups = false
+
 // podDevices holds the constraints that a pod's ResourceClaims put on its node, following kube-scheduler's
 // DynamicResources plugin. It is nil for a pod without ResourceClaims.
 type podDevices struct {
@@ -27,7 +30,7 @@ type podDevices struct {
 	allocated   []*resourcev1.ResourceClaim
 	unallocated []*resourcev1.ResourceClaim
 
-	allocator   *deviceallocation.Allocator // nil if all claims are allocated
+	allocator   *deviceallocation.Allocator // created by the first search
 	nodes       map[string]nodeDevices      // the nodes that filter has checked
 	unavailable *resourcev1.ResourceClaim   // an allocated claim that ruled out a node, and that no other pod uses
 
@@ -45,7 +48,7 @@ func (s *state) podDevicesOf(pod *corev1.Pod) *podDevices {
 		return nil
 	}
 	d := &podDevices{state: s, nodes: map[string]nodeDevices{}}
-	if _, slow := s.slowAllocations[api.KeyOf(pod)]; slow {
+	if s.pauses.has(api.KeyOf(pod)) {
 		d.block(deviceallocation.ErrTimeout)
 		return d
 	}
@@ -53,9 +56,6 @@ func (s *state) podDevicesOf(pod *corev1.Pod) *podDevices {
 		if d.blocked = d.add(pod, &pod.Spec.ResourceClaims[i]); d.blocked != "" {
 			return d
 		}
-	}
-	if len(d.unallocated) > 0 {
-		d.allocator = deviceallocation.New(s.inventory())
 	}
 	return d
 }
@@ -73,7 +73,6 @@ func (d *podDevices) add(pod *corev1.Pod, ref *corev1.PodResourceClaim) string {
 	}
 	key := journal.Key[*resourcev1.ResourceClaim](pod.Namespace, *name)
 	claim := d.state.claim(key)
-	const podGroups = false
 	isClaim := func(other *resourcev1.ResourceClaim) bool { return other == claim }
 	switch {
 	case claim == nil:
@@ -131,6 +130,27 @@ func classesOf(request resourcev1.DeviceRequest) (names []string) {
 	return names
 }
 
+// assumeReleased treats the claims as unallocated that hold devices of node, and that only pods there use. They are
+// released when those pods are evicted.
+func (d *podDevices) assumeReleased(node string) {
+	if d == nil || d.blocked != "" {
+		return
+	}
+	var kept []*resourcev1.ResourceClaim
+	for _, claim := range d.allocated {
+		usedElsewhere := slices.ContainsFunc(claim.Status.ReservedFor, func(user resourcev1.ResourceClaimConsumerReference) bool {
+			at, assigned := d.state.assigned[journal.Key[*corev1.Pod](claim.Namespace, user.Name)]
+			return assigned && at.node != node
+		})
+		if usedElsewhere || claim.Status.Allocation.NodeSelector == nil {
+			kept = append(kept, claim)
+		} else {
+			d.unallocated = append(d.unallocated, claim)
+		}
+	}
+	d.allocated = kept
+}
+
 // block records an error of the allocator that concerns all nodes, such as a selector that cannot be evaluated.
 func (d *podDevices) block(err error) {
 	d.blocked = err.Error()
@@ -168,19 +188,22 @@ func (d *podDevices) check(node *corev1.Node, pod *corev1.Pod) nodeDevices {
 		}
 		return nodeDevices{failures: []filterFailure{{kind: claimNodeConflict}}}
 	}
-	noDevices := nodeDevices{failures: []filterFailure{{kind: noDevices}}}
+	unavailable := nodeDevices{failures: []filterFailure{{kind: noDevices}}}
 	if d.blocked != "" {
-		return noDevices
+		return unavailable
 	}
 	if len(d.unallocated) == 0 {
 		return nodeDevices{}
+	}
+	if d.allocator == nil {
+		d.allocator = deviceallocation.New(d.state.inventory())
 	}
 	allocations, err := d.allocator.Allocate(node, d.unallocated)
 	if err != nil && !deviceallocation.IsNodeError(err) {
 		d.block(err)
 	}
 	if len(allocations) != len(d.unallocated) {
-		return noDevices
+		return unavailable
 	}
 	return nodeDevices{allocations: allocations}
 }
@@ -195,7 +218,7 @@ func isAvailableOn(claim *resourcev1.ResourceClaim, node *corev1.Node) bool {
 }
 
 func isReservedFor(claim *resourcev1.ResourceClaim, pod *corev1.Pod) bool {
-	return slices.ContainsFunc(claim.Status.ReservedFor, func(r resourcev1.ResourceClaimConsumerReference) bool { return r.UID == pod.UID })
+	return resourceclaim.IsReservedForPod(pod, claim, podGroups)
 }
 
 func isReservedForOthers(claim *resourcev1.ResourceClaim, pod *corev1.Pod) bool {

@@ -56,6 +56,7 @@ func (f *Forecast) Reserve(pod *corev1.Pod, now time.Time) (reason string) {
 	}
 	replacement := replacementOf(pod)
 	cycle := s.newCycleState(replacement)
+	cycle.devices.assumeReleased(pod.Spec.NodeName)
 	node, reason := s.findNode(cycle)
 	if node == "" && s.mayPreempt(cycle) {
 		if candidate := s.bestCandidate(cycle); candidate != nil {

@@ -9,6 +9,7 @@ import (
 	resourcev1 "k8s.io/api/resource/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -17,14 +18,6 @@ import (
 
 // A pod is bound only after its ResourceClaims are stored as allocated and reserved for it. Each Decide reads the
 // allocations from the hub, and has only one commit in flight, so a new leader cannot allocate a device twice.
-
-const (
-	// batchClaimPods is the most pods with ResourceClaims that one Decide schedules, because each can take
-	// [deviceallocation.Timeout].
-	batchClaimPods = 8
-	// slowAllocationPause is how long a pod is left alone after its allocation has timed out.
-	slowAllocationPause = time.Minute
-)
 
 // claimUpdate is a ResourceClaim that the current Decide changes. The changes for several pods become one write.
 type claimUpdate struct{ stored, updated *resourcev1.ResourceClaim }
@@ -105,33 +98,16 @@ func (d *podDevices) deallocate() bool {
 	return true
 }
 
-// pauseIfSlow keeps a pod whose allocation has timed out from delaying every later Decide.
-func (s *state) pauseIfSlow(cycle *cycleState, now time.Time) {
-	key := api.KeyOf(cycle.pod)
-	if _, paused := s.slowAllocations[key]; !paused && cycle.devices != nil && cycle.devices.timedOut {
-		s.slowAllocations[key] = now.Add(slowAllocationPause)
+// awaitClaim parks a pod until the claim controller names its claims in its status. As in kube-scheduler, that status is
+// not written meanwhile, because the controller's update could conflict. obstacle, if set, is reported only in an Event.
+func (s *state) awaitClaim(pod *corev1.Pod, obstacle string, now time.Time) []command.Change {
+	key := api.KeyOf(pod)
+	if u := s.unschedulable[key]; u.message == obstacle && now.Sub(u.reportedAt) < reconcile.Reminder {
+		return nil
 	}
-}
-
-// resumeSlowAllocations requeues the pods whose pause is over. It returns the time until the next one's is, or 0.
-func (s *state) resumeSlowAllocations(now time.Time) (next time.Duration) {
-	for key, until := range s.slowAllocations {
-		if rest := until.Sub(now); rest > 0 {
-			next = earliest(next, rest)
-			continue
-		}
-		delete(s.slowAllocations, key)
-		if u, waiting := s.unschedulable[key]; waiting {
-			s.activeQueue[key] = u.order
-		}
+	s.unschedulable[key] = unschedulablePod{queueOrderOf(pod), pod, obstacle, now}
+	if obstacle == "" {
+		return nil
 	}
-	return next
-}
-
-// earliest returns the shorter of two delays, of which 0 means none.
-func earliest(a, b time.Duration) time.Duration {
-	if a == 0 || b == 0 {
-		return max(a, b)
-	}
-	return min(a, b)
+	return []command.Change{command.Event(pod, reconcile.Lookup(s.hub), schedulerName, s.instance, corev1.EventTypeWarning, "FailedScheduling", obstacle, now)}
 }

@@ -83,9 +83,9 @@ type state struct {
 	attachments    map[string]*nodeInfo                // by VolumeAttachment name
 	storageChanged bool                                // a storage object changed since the last requeueAffected
 
-	claimUpdates    map[api.Key]claimUpdate // empty outside Decide
-	slowAllocations map[api.Key]time.Time   // by pod: when its allocation, which has timed out, is tried again
-	devicesChanged  bool                    // a DRA object changed since the last requeueAffected
+	claimUpdates   map[api.Key]claimUpdate // empty outside Decide
+	pauses         searchPauses
+	devicesChanged bool // a DRA object changed since the last requeueAffected
 }
 
 // queueOrder sorts pending pods by priority, then by age. Both are immutable.
@@ -136,7 +136,7 @@ func (s *state) Reset() {
 	s.topologies = map[string]*topology{}
 	s.volumes = map[string]*corev1.PersistentVolume{}
 	s.claimUpdates = map[api.Key]claimUpdate{}
-	s.slowAllocations = map[api.Key]time.Time{}
+	s.pauses = searchPauses{}
 	for _, resource := range Resources {
 		for _, record := range s.hub.List(resource, "") {
 			s.updateObject(record.Key, reconcile.Object(record))
@@ -204,7 +204,7 @@ func (s *state) updatePod(key api.Key, pod *corev1.Pod) {
 	if !awaitsNode(pod) {
 		delete(s.activeQueue, key)
 		delete(s.unschedulable, key)
-		delete(s.slowAllocations, key)
+		delete(s.pauses, key)
 	}
 	if pod == nil || api.Ended(pod.Status.Phase) {
 		s.unassignAndRequeue(key)
@@ -302,7 +302,8 @@ func (s *state) requeueAll() {
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
-	d := reconcile.Decision{Again: earliest(s.requeueOverdue(now), s.resumeSlowAllocations(now))}
+	d := reconcile.Decision{Again: s.requeueOverdue(now)}
+	s.expirePauses(now)
 	s.requeueAffected()
 	claimPods := 0
 	for _, next := range s.nextBatch() {
@@ -316,6 +317,10 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		if pod.Spec.NodeName != "" || pod.DeletionTimestamp != nil {
 			continue
 		}
+		if s.isPaused(pod) {
+			s.park(pod, now) // until expirePauses
+			continue
+		}
 		if len(pod.Spec.ResourceClaims) > 0 {
 			claimPods++
 			if claimPods > batchClaimPods {
@@ -326,6 +331,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		d.Changes = append(d.Changes, s.schedule(pod, record, now)...)
 	}
 	d.Changes = append(d.Changes, s.takeClaimUpdates()...)
+	d.Again = earliest(d.Again, s.pauses.next(now))
 	if len(d.Changes) == 0 && len(s.activeQueue) > 0 {
 		d.Again = time.Millisecond // more pods are queued, and no write will trigger the next batch
 	}
@@ -338,10 +344,9 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 	key := record.Key
 	reserved := s.unassign(key) // a pod stays assumed on its node while its PVCs are being bound, or its devices reserved
 	cycle := s.newCycleState(pod)
-	waiting := unschedulablePod{order: queueOrderOf(pod), pod: pod, reportedAt: now}
-	if d := cycle.devices; d != nil && d.awaited != "" { // the claim controller reports a missing template
-		s.unschedulable[key] = waiting // until the claim controller names the claim in the pod's status
-		return nil
+	defer s.pauses.charge(cycle, now)
+	if d := cycle.devices; d != nil && d.awaited != "" {
+		return s.awaitClaim(pod, d.blocked, now)
 	}
 	node, message := reserved, ""
 	ni := s.nodes[reserved]
@@ -354,11 +359,10 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 		}
 	}
 	if node == "" && cycle.devices.deallocate() {
-		s.unschedulable[key] = waiting
+		s.park(pod, now)
 		return nil
 	}
 	if node == "" {
-		s.pauseIfSlow(cycle, now)
 		nominatedNode, evictions := s.preempt(cycle, now)
 		return append(evictions, s.reportUnschedulable(pod, record, message, nominatedNode, now)...)
 	}
@@ -368,11 +372,11 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 	// until a change of those objects requeues it.
 	awaitsDevices := cycle.devices.reserve(node, pod, now)
 	if c := cycle.volumes; c != nil && len(c.unbound) > 0 {
-		s.unschedulable[key] = waiting
+		s.park(pod, now)
 		return c.bind(s.nodes[node].node)
 	}
 	if awaitsDevices {
-		s.unschedulable[key] = waiting
+		s.park(pod, now)
 		return nil
 	}
 	delete(s.unschedulable, key)
@@ -391,6 +395,11 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 		{Op: command.Update, Key: key, Object: bound, UID: pod.UID, Version: record.Seq},
 		command.Event(pod, reconcile.Lookup(s.hub), schedulerName, s.instance, corev1.EventTypeNormal, "Scheduled", fmt.Sprintf("Successfully assigned %s/%s to %s", pod.Namespace, pod.Name, node), now),
 	}
+}
+
+// park makes a pod wait for a change of other objects, without reporting a failure.
+func (s *state) park(pod *corev1.Pod, now time.Time) {
+	s.unschedulable[api.KeyOf(pod)] = unschedulablePod{order: queueOrderOf(pod), pod: pod, reportedAt: now}
 }
 
 // requeueAffected requeues the unschedulable pods that recent changes of pods, storage or devices may help.

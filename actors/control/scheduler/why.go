@@ -32,7 +32,7 @@ func (s *state) Explain(about api.Key, now time.Time) *messages.Reason {
 			since = c.LastTransitionTime.Time
 		}
 	}
-	r := why.Since(s.explainPending(pod), since, time.Time{})
+	r := why.Since(s.explainPending(pod, now), since, time.Time{})
 	for _, claim := range api.ClaimsOf(pod) {
 		if _, ok := s.hub.Get(claim); ok {
 			r.Causes = append(r.Causes, why.Object(claim))
@@ -48,14 +48,19 @@ func isEphemeral(pod *corev1.Pod, claim api.Key) bool {
 	return slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Ephemeral != nil && api.ClaimOf(pod, &v) == claim.Name })
 }
 
-func (s *state) explainPending(pod *corev1.Pod) *messages.Reason {
+func (s *state) explainPending(pod *corev1.Pod, now time.Time) *messages.Reason {
 	if at, assumed := s.assigned[api.KeyOf(pod)]; assumed && len(api.ClaimsOf(pod)) > 0 {
 		return why.Waiting(catalog.VolumeBinding, "is Pending: it will be scheduled to node %s once its PVCs are bound", at.node)
 	}
+	s.expirePauses(now)
 	cycle := s.newCycleState(pod)
 	if r := cycle.devices.explainClaims(); r != nil {
 		return r
 	}
+	if s.isPaused(pod) {
+		return why.Waiting(catalog.Scheduling, "is Pending: a slow search for devices has paused those of its namespace for a few seconds")
+	}
+	defer s.pauses.charge(cycle, now)
 	if blocker := s.blocker(cycle); blocker != "" {
 		return why.Stuck(catalog.Unschedulable, "is Pending: %s", blocker)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/nodetest"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/runtime/container/fake"
 )
 
 // draDriver fails all calls while it is down.
@@ -59,7 +60,7 @@ func withClaim(p *corev1.Pod) {
 func runWithDriver(t *testing.T, body func(*nodetest.World, *draDriver)) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		driver := &draDriver{}
-		w.Claims = driver
+		w.DRA = driver
 		w.RestartAgent()
 		body(w, driver)
 	})
@@ -126,5 +127,25 @@ func TestAForcedDeletionDoesNotWaitForTheDriver(t *testing.T) {
 		w.Must(command.Change{Op: command.Delete, Key: api.KeyOf(p)})
 		w.Advance(time.Minute)
 		w.Nothing()
+	})
+}
+
+// The claims of a pod that is removed from the API are released while its containers still run.
+func TestAPodWaitsForTheDevicesOfARemovedPod(t *testing.T) {
+	runWithDriver(t, func(w *nodetest.World, driver *draDriver) {
+		const stubborn = "docker.io/library/stubborn:1"
+		w.Runtime.AddImage(stubborn, fake.Behaviour{IgnoreTERM: true})
+		old := w.Make(nodetest.Pod("old", withClaim, nodetest.Grace(time.Minute), func(p *corev1.Pod) { p.Spec.Containers[0].Image = stubborn }))
+		w.Advance(time.Second)
+		w.Must(command.Change{Op: command.Delete, Key: api.KeyOf(old)})
+		p := w.Make(nodetest.Pod("new", withClaim))
+		w.Advance(time.Second)
+		if why := w.Why(api.KeyOf(p)); !strings.Contains(why, "pod old can still use its devices") {
+			t.Errorf("why says %q, want a wait for the old pod", why)
+		}
+		w.Advance(2 * time.Minute)
+		if phase := w.Pod("new").Status.Phase; phase != corev1.PodRunning || !driver.isPrepared() {
+			t.Errorf("the new pod is %s with prepared devices: %t, want Running with them", phase, driver.isPrepared())
+		}
 	})
 }

@@ -63,7 +63,7 @@ type World struct {
 	DNS     dnsfake.Server
 
 	External volumes.External  // for the next agent; may be nil
-	Claims   podworker.Devices // for the next agent; only pods with ResourceClaims need it
+	DRA      podworker.Devices // for the next agent; only pods with ResourceClaims need it
 
 	Leaderless atomic.Bool // drops the node's requests to the registry
 	Unwoken    atomic.Bool // suppresses notifications about the Node object
@@ -109,7 +109,7 @@ func (w *World) StartAgent() {
 	err := w.agent.StartMachine(actors.NodeDeps{
 		Registry: func() *actor.PID { return w.gate }, Liveness: w.liveness, Lease: &w.Lease,
 		Feed: nodeFeed{feed.FromHub(w.Journal.Hub(), Node), w}, Runtime: w.Runtime, Volumes: w.Volumes, Probes: w.Probes, Disk: w.Disk, Host: facts{w},
-		External: w.External, Claims: w.Claims, Table: w.Table, Filter: &w.Filter, Routes: w.Routes, Machine: w.machine(), DNS: &w.DNS, Version: "v1.36.3+troupe.test",
+		External: w.External, DRA: w.DRA, Table: w.Table, Filter: &w.Filter, Routes: w.Routes, Machine: w.machine(), DNS: &w.DNS, Version: "v1.36.3+troupe.test",
 	})
 	if err != nil {
 		w.T.Fatal(err)

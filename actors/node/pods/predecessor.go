@@ -40,7 +40,7 @@ func (o obstacle) String() string {
 func (s *state) hasPredecessor(e *entry) bool { return s.obstacleOf(e) != obstacle{} }
 
 // obstacleOf returns what e's pod must wait for: a deleted or evicted pod that is still stopping, and can hold its
-// name, one of its PVCs, one of its host ports or one of its host paths.
+// name, its devices, or one of its PVCs, host ports or host paths.
 func (s *state) obstacleOf(e *entry) obstacle {
 	for _, uid := range slices.Sorted(maps.Keys(s.predecessors)) {
 		old := s.predecessors[uid]
@@ -87,6 +87,8 @@ func (s *state) heldByOrphan(e *entry, o *orphan) string {
 		return "PVC"
 	case hasHostPort(e.pod):
 		return "host port"
+	case len(e.pod.Spec.ResourceClaims) > 0:
+		return "devices"
 	}
 	// Only a running container holds a host path. Removing the orphan's sandbox can require e, if e runs a CNI plugin.
 	if m, found := s.exclusiveHostMount(e, func(corev1.Volume) bool { return !o.exited }); found {
@@ -105,6 +107,8 @@ func conflict(a, b *corev1.Pod) string {
 		return "host port"
 	case slices.ContainsFunc(api.ClaimsOf(a), func(claim api.Key) bool { return slices.Contains(claims, claim) }):
 		return "PVC"
+	case len(a.Spec.ResourceClaims) > 0 && len(b.Spec.ResourceClaims) > 0: // the node does not know which devices
+		return "devices"
 	}
 	return ""
 }

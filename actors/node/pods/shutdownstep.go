@@ -53,8 +53,8 @@ func (h *hostShutdown) nextStep(left []*entry, r shutdown.Request, now time.Time
 // unmountTime returns the part of available that is kept for unmounting.
 func unmountTime(available time.Duration) time.Duration { return min(sharedUnmountTime, available/4) }
 
-// shutdownPriority is p's priority, except that a CSI driver always stops last, because no volume can be unmounted
-// without it. A driver is recognized by its mount of the directory in which it registers.
+// shutdownPriority is p's priority, except that a CSI or DRA driver always stops last, because no volume or device can
+// be released without it. A driver is recognized by its mount of the directory in which it registers.
 func shutdownPriority(p *corev1.Pod) int32 {
 	for _, v := range p.Spec.Volumes {
 		if v.HostPath != nil && path.Base(v.HostPath.Path) == "plugins_registry" {

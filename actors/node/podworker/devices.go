@@ -58,7 +58,7 @@ func (s *state) syncDevices() []effect {
 	case s.phase < finishing && s.awaitsDevices():
 		s.devices.calling = true
 		return []effect{prepareDevices{}}
-	case s.holdsDevices() && s.containersGone():
+	case s.releasingDevices():
 		s.devices.calling = true
 		return []effect{unprepareDevices{}}
 	}
@@ -67,8 +67,11 @@ func (s *state) syncDevices() []effect {
 
 // containersGone reports whether no container can use the devices any more.
 func (s *state) containersGone() bool {
-	return s.phase == finishing || s.phase == removing && s.removal.next > cleanupSandbox
+	sandboxRemoved := s.phase == removing && s.removal.next > cleanupSandbox
+	return s.phase == finishing || sandboxRemoved
 }
+
+func (s *state) releasingDevices() bool { return s.containersGone() && s.holdsDevices() }
 
 func (s *state) devicesPrepared(m devicesPrepared, now time.Time) []effect {
 	s.devices.calling = false

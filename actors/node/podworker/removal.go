@@ -39,8 +39,10 @@ func (s *state) finish(now time.Time) []effect {
 }
 
 func (s *state) removeIfWritten(now time.Time) []effect {
-	finalStatusStored := !s.holdsDevices() && s.storedReport >= s.sentReport
-	if s.phase != finishing || !finalStatusStored {
+	if s.phase != finishing {
+		return nil
+	}
+	if s.holdsDevices() || s.storedReport < s.sentReport { // the final status is not stored yet
 		return nil
 	}
 	return s.remove(now)

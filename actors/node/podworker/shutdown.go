@@ -120,6 +120,7 @@ func (s *state) markShutdown(status *corev1.PodStatus, now time.Time) {
 func (s *state) advanceShutdown() []effect {
 	switch {
 	case s.shutdown.deadline.IsZero() || s.shutdown.phase == reportedStopped:
+	case s.releasingDevices(): // the pod's final status waits for that
 	case s.phase == cleanedUp, s.shutdown.phase == unmountedExternal && !s.deleted():
 		s.shutdown.phase = reportedStopped
 		return []effect{reportStopped{}}

@@ -54,7 +54,7 @@ func (w *worker) Why(api.Key) *messages.Reason {
 
 // reason explains the pod's state, without that of its containers.
 func (s *state) reason() *messages.Reason {
-	if s.containersGone() && s.holdsDevices() {
+	if s.releasingDevices() {
 		if err := s.devices.lastErr; err != nil {
 			return why.Stuck(catalog.CleanupFailed, "has terminated, but its DRA driver has not released its devices: %v", phrase.Plain(err))
 		}

@@ -92,6 +92,9 @@ func schedulingConflict(v view.View, obstacle catalog.Variant, p, other *corev1.
 			return "holds the host port " + port
 		}
 	}
+	if obstacle == catalog.DeviceInUse && len(other.Spec.ResourceClaims) > 0 {
+		return "holds the devices"
+	}
 	if obstacle == catalog.AntiAffinity && (hasAntiAffinityTo(p, other) || hasAntiAffinityTo(other, p)) {
 		return "excludes it by required pod anti-affinity"
 	}

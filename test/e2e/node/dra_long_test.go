@@ -172,10 +172,18 @@ func TestDynamicResourceAllocation(t *testing.T) {
 	waitPrepared("nic", 0)
 
 	t.Log("the devices of a pod that was deleted while its node was off are unprepared")
+	deleted, kept := string(e2e.Pod(t, h, "b").UID), string(e2e.Pod(t, h, "c").UID)
 	worker.Reboot()
 	h.Troupe("delete", "pod", "b", "--force", "--grace-period=0")
 	worker.Up()
-	waitPrepared("gpu", 1)
+	// The restarted driver has forgotten its CDI specs, so only the DRA manager's checkpoint shows the result.
+	checkpoint := filepath.Join(worker.KubeletDir(), "plugins", "troupe.sh~devices", "dra_manager_state")
+	lab.Eventually(t, e2e.Timeout, "only the remaining pod has a prepared claim", func() error {
+		if text := string(must.Get(os.ReadFile(checkpoint))(t)); strings.Contains(text, deleted) || !strings.Contains(text, kept) {
+			return fmt.Errorf("the checkpoint is %s", text)
+		}
+		return nil
+	})
 
 	t.Log("the slices of a removed driver are deleted")
 	h.Troupe("delete", "pod", "nic-driver")

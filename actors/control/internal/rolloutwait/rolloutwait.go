@@ -41,7 +41,9 @@ func (r Pods) Waits(hub *journal.State, now time.Time) bool {
 // waitsFor reports whether old keeps p from being scheduled or from starting.
 func waitsFor(hub *journal.State, p, old *corev1.Pod) bool {
 	if p.Spec.NodeName == "" {
-		return hasHostPort(p) && hasHostPort(old) || shareExclusiveClaim(hub, p, old)
+		bothNeedHostPorts := hasHostPort(p) && hasHostPort(old)
+		bothNeedDevices := len(p.Spec.ResourceClaims) > 0 && len(old.Spec.ResourceClaims) > 0
+		return bothNeedHostPorts || bothNeedDevices || shareExclusiveClaim(hub, p, old)
 	}
 	return p.Spec.NodeName == old.Spec.NodeName && !hasTriedToStart(p) && nodeReportsWait(hub, p)
 }
