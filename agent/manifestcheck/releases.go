@@ -48,6 +48,9 @@ func chartsOf(o *object, input []*object) (all []chart) {
 
 func fluxChart(release *object, spec fields, input []*object) chart {
 	name := stringAt(spec, "chart.spec.chart")
+	if path.Base(name) == "chart" { // a directory in the add-on's Git repository
+		name = stringAt(spec, "chart.spec.sourceRef.name")
+	}
 	if ref, ok := spec["chartRef"].(fields); ok {
 		name = stringAt(ref, "name") // usually that of the chart
 		if source := referent(release, ref, input); source != nil {
@@ -75,9 +78,11 @@ func fluxChart(release *object, spec fields, input []*object) chart {
 }
 
 func argoChart(source fields) chart {
-	name := stringAt(source, "chart")
-	if url := stringAt(source, "repoURL"); name == "" && strings.HasPrefix(url, "oci://") {
-		name = url
+	// Without a chart's name, the repository is the add-on's own, or its collection of charts. The path in any other
+	// repository does not count, because the user's values can be there.
+	name := cmp.Or(stringAt(source, "chart"), strings.TrimSuffix(stringAt(source, "repoURL"), ".git"))
+	if path.Base(name) == "charts" {
+		name = stringAt(source, "path")
 	}
 	c := chart{name: path.Base(name), values: fields{}}
 	helm, _ := source["helm"].(fields)
