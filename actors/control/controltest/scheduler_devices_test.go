@@ -184,6 +184,10 @@ func TestAdminAccessNeitherWaitsForADeviceNorHoldsIt(t *testing.T) {
 		monitor := anyGPU()
 		monitor.Exactly.AdminAccess = new(true)
 		requestGPU(w, "before", monitor)
+		wantWhy(w, "before", "admin access requires the label")
+		controltest.Update(w, journal.Key[*corev1.Namespace]("", "default"), func(ns *corev1.Namespace) {
+			metav1.SetMetaDataLabel(&ns.ObjectMeta, resourcev1.DRAAdminNamespaceLabelKey, "true")
+		})
 		requestGPU(w, "user", anyGPU())
 		requestGPU(w, "after", monitor)
 		for _, name := range []string{"before", "user", "after"} {

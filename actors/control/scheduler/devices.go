@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/dynamic-resource-allocation/resourceclaim"
+	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -109,6 +110,11 @@ func (d *podDevices) addTemplate(pod *corev1.Pod, name string) string {
 
 func (d *podDevices) addUnallocated(claim *resourcev1.ResourceClaim) string {
 	for _, request := range claim.Spec.Devices.Requests {
+		// The API checked the label when the claim was created, but an administrator may have removed it since.
+		wantsAdminAccess := request.Exactly != nil && ptr.Deref(request.Exactly.AdminAccess, false)
+		if wantsAdminAccess && d.state.namespaces[claim.Namespace][resourcev1.DRAAdminNamespaceLabelKey] != "true" {
+			return fmt.Sprintf("request %s: admin access requires the label %s=true on the namespace", request.Name, resourcev1.DRAAdminNamespaceLabelKey)
+		}
 		for _, class := range classesOf(request) {
 			if journal.MustGet[*resourcev1.DeviceClass](d.state.hub, "", class) == nil {
 				d.missing = journal.Key[*resourcev1.DeviceClass]("", class)

@@ -18,9 +18,9 @@ const (
 	// pauseFactor times as long.
 	slowSearch  = 100 * time.Millisecond
 	pauseFactor = 10
-	// timeoutPause is the pause of a pod whose search has timed out. It exceeds that of its namespace, so that the
-	// other pods there get their turn.
-	timeoutPause = time.Minute
+	// timeoutPause is the pause of a pod whose search has timed out. It is 30 times that of its namespace, so that
+	// the other pods there get their turn even beside the replicas of such a pod.
+	timeoutPause = 10 * time.Minute
 )
 
 // searchPauses holds the end of each pause, by the key of a pod or a namespace.

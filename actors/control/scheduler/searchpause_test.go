@@ -20,7 +20,7 @@ func TestPausesEndInOrder(t *testing.T) {
 	if s.pauses.has(namespace) || !s.devicesChanged {
 		t.Error("the namespace's pods are not requeued after its pause")
 	}
-	if next := s.pauses.next(later); next != 40*time.Second {
-		t.Errorf("the pod's pause ends in %v, want 40s", next)
+	if next := s.pauses.next(later); next != timeoutPause-20*time.Second {
+		t.Errorf("the pod's pause ends in %v, want %v after its start", next, timeoutPause)
 	}
 }

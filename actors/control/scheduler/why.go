@@ -58,7 +58,7 @@ func (s *state) explainPending(pod *corev1.Pod, now time.Time) *messages.Reason 
 		return r
 	}
 	if s.isPaused(pod) {
-		return why.Waiting(catalog.Scheduling, "is Pending: a slow search for devices has paused those of its namespace for a few seconds")
+		return why.Waiting(catalog.Scheduling, "is Pending: its search for devices waits, because a ResourceClaim in its namespace has needed a slow one")
 	}
 	defer s.pauses.charge(cycle, now)
 	if blocker := s.blocker(cycle); blocker != "" {

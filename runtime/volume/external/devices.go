@@ -51,7 +51,8 @@ func (v *Volumes) PrepareDevices(ctx context.Context, p *corev1.Pod) (devices ma
 	if err := os.MkdirAll(users, 0o750); err != nil {
 		return nil, err
 	}
-	if err := atomicfile.WriteSync(filepath.Join(users, string(p.UID)), nil, 0o600); err != nil {
+	// A temporary file there would count as a pod.
+	if err := errors.Join(os.WriteFile(filepath.Join(users, string(p.UID)), nil, 0o600), atomicfile.SyncDir(users)); err != nil {
 		return nil, err
 	}
 	var reply map[string][]string // a cancelled call can still write it
