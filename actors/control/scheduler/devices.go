@@ -49,7 +49,7 @@ func (s *state) podDevicesOf(pod *corev1.Pod) *podDevices {
 		return nil
 	}
 	d := &podDevices{state: s, nodes: map[string]nodeDevices{}}
-	if s.pauses.has(api.KeyOf(pod)) {
+	if s.pauses.all[api.KeyOf(pod)].timedOut {
 		d.block(deviceallocation.ErrTimeout)
 		return d
 	}
@@ -136,7 +136,7 @@ func classesOf(request resourcev1.DeviceRequest) (names []string) {
 	return names
 }
 
-// assumeReleased treats the claims as unallocated that hold devices of node, and that only pods there use. They are
+// assumeReleased treats the claims as unallocated whose devices only node can access, and that only pods there use. They are
 // released when those pods are evicted.
 func (d *podDevices) assumeReleased(node string) {
 	if d == nil || d.blocked != "" {
@@ -148,7 +148,10 @@ func (d *podDevices) assumeReleased(node string) {
 			at, assigned := d.state.assigned[journal.Key[*corev1.Pod](claim.Namespace, user.Name)]
 			return assigned && at.node != node
 		})
-		if usedElsewhere || claim.Status.Allocation.NodeSelector == nil {
+		availableElsewhere := slices.ContainsFunc(d.state.sortedNodes, func(other *nodeInfo) bool {
+			return other.node != nil && other.name != node && isAvailableOn(claim, other.node)
+		})
+		if usedElsewhere || availableElsewhere {
 			kept = append(kept, claim)
 		} else {
 			d.unallocated = append(d.unallocated, claim)

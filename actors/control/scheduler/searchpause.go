@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"maps"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -14,58 +15,82 @@ import (
 const (
 	// batchClaimPods is the most pods with ResourceClaims that one Decide schedules.
 	batchClaimPods = 8
-	// slowSearch is the duration from which a search pauses the pods with ResourceClaims in its namespace, for
-	// pauseFactor times as long.
-	slowSearch  = 100 * time.Millisecond
-	pauseFactor = 10
-	// timeoutPause is the pause of a pod whose search has timed out. It is 30 times that of its namespace, so that
-	// the other pods there get their turn even beside the replicas of such a pod.
-	timeoutPause = 10 * time.Minute
+	// slowSearch is the duration from which a search causes pauses.
+	slowSearch = 100 * time.Millisecond
+	// Each pause is a multiple of the search's duration. That of the pod is far longer than that of its namespace, so
+	// that the other pods there get their turn, even beside the pod's replicas.
+	namespacePauseFactor = 10
+	podPauseFactor       = 300
 )
 
-// searchPauses holds the end of each pause, by the key of a pod or a namespace.
-type searchPauses map[api.Key]time.Time
+// searchPauses holds the pods and namespaces that must not search for devices.
+type searchPauses struct {
+	all      map[api.Key]searchPause // by the key of a pod or a namespace
+	deferred map[api.Key]queueOrder  // the pods whose scheduling attempt waits for a pause to end
+}
+
+type searchPause struct {
+	until    time.Time
+	timedOut bool
+}
+
+func newSearchPauses() searchPauses {
+	return searchPauses{map[api.Key]searchPause{}, map[api.Key]queueOrder{}}
+}
 
 func namespaceKey(name string) api.Key { return api.Key{Resource: "namespaces", Name: name} }
 
 // charge starts the pauses that the searches of a cycle have earned.
 func (p searchPauses) charge(cycle *cycleState, now time.Time) {
-	d := cycle.devices
-	if d == nil {
-		return
-	}
-	spent := d.allocator.Spent() + d.ifUnused.Spent() + d.ifUntainted.Spent()
-	if spent < slowSearch {
-		return
-	}
-	p[namespaceKey(cycle.pod.Namespace)] = now.Add(pauseFactor * spent)
-	if d.timedOut {
-		p[api.KeyOf(cycle.pod)] = now.Add(timeoutPause)
+	if d := cycle.devices; d != nil {
+		p.start(api.KeyOf(cycle.pod), d.allocator.Spent()+d.ifUnused.Spent()+d.ifUntainted.Spent(), d.timedOut, now)
 	}
 }
 
-// expire removes the pauses that are over, and reports whether there were any.
-func (p searchPauses) expire(now time.Time) (expired bool) {
-	for key, until := range p {
-		if !until.After(now) {
-			delete(p, key)
-			expired = true
-		}
+func (p searchPauses) start(pod api.Key, spent time.Duration, timedOut bool, now time.Time) {
+	if spent >= slowSearch {
+		p.all[namespaceKey(pod.Namespace)] = searchPause{until: now.Add(namespacePauseFactor * spent)}
+		p.all[pod] = searchPause{now.Add(podPauseFactor * spent), timedOut}
 	}
-	return expired
 }
 
-func (p searchPauses) has(key api.Key) bool {
-	_, paused := p[key]
-	return paused
+func (p searchPauses) forget(pod api.Key) {
+	delete(p.all, pod)
+	delete(p.deferred, pod)
 }
 
 // next returns the time until a pause ends, or 0.
 func (p searchPauses) next(now time.Time) (delay time.Duration) {
-	for _, until := range p {
-		delay = earliest(delay, until.Sub(now))
+	for _, pause := range p.all {
+		delay = earliest(delay, pause.until.Sub(now))
 	}
 	return delay
+}
+
+// isPaused reports whether a pod's scheduling attempt must wait. A pod that is assumed on a node has its devices.
+func (s *state) isPaused(pod *corev1.Pod) bool {
+	key := api.KeyOf(pod)
+	if _, assumed := s.assigned[key]; assumed || len(pod.Spec.ResourceClaims) == 0 {
+		return false
+	}
+	_, podPaused := s.pauses.all[key]
+	_, namespacePaused := s.pauses.all[namespaceKey(pod.Namespace)]
+	return podPaused || namespacePaused
+}
+
+// expirePauses removes the pauses that are over, and requeues the deferred pods and those whose search had timed out.
+func (s *state) expirePauses(now time.Time) {
+	for key, pause := range s.pauses.all {
+		if pause.until.After(now) {
+			continue
+		}
+		delete(s.pauses.all, key)
+		if u, waiting := s.unschedulable[key]; waiting && pause.timedOut {
+			s.activeQueue[key] = u.order
+		}
+		maps.Copy(s.activeQueue, s.pauses.deferred) // Decide defers those again that are still paused
+		clear(s.pauses.deferred)
+	}
 }
 
 // earliest returns the shorter of two delays, of which 0 means none.
@@ -74,16 +99,4 @@ func earliest(a, b time.Duration) time.Duration {
 		return max(a, b)
 	}
 	return min(a, b)
-}
-
-// isPaused reports whether a pod must not search for devices now.
-func (s *state) isPaused(pod *corev1.Pod) bool {
-	return len(pod.Spec.ResourceClaims) > 0 && s.pauses.has(namespaceKey(pod.Namespace))
-}
-
-// expirePauses requeues the pods with ResourceClaims if a pause is over.
-func (s *state) expirePauses(now time.Time) {
-	if s.pauses.expire(now) {
-		s.devicesChanged = true
-	}
 }

@@ -4,23 +4,38 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/troupe-sh/troupe/api"
 )
 
-func TestPausesEndInOrder(t *testing.T) {
-	start := time.Unix(0, 0)
-	namespace, pod := namespaceKey("tenant"), api.Key{Resource: "pods", Namespace: "tenant", Name: "slow"}
-	s := &state{pauses: searchPauses{namespace: start.Add(20 * time.Second), pod: start.Add(timeoutPause)}}
-	s.expirePauses(start)
-	if next := s.pauses.next(start); next != 20*time.Second || s.devicesChanged {
-		t.Fatalf("the next pause ends in %v, and pods are requeued: %t; want 20s and false", next, s.devicesChanged)
+func TestASlowSearchLetsTheOtherPodsOfItsNamespaceGoFirst(t *testing.T) {
+	claimant := func(namespace, name string) *corev1.Pod {
+		return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}, Spec: corev1.PodSpec{ResourceClaims: []corev1.PodResourceClaim{{}}}}
 	}
-	later := start.Add(20 * time.Second)
-	s.expirePauses(later)
-	if s.pauses.has(namespace) || !s.devicesChanged {
-		t.Error("the namespace's pods are not requeued after its pause")
+	slow, quick, stranger := claimant("tenant", "slow"), claimant("tenant", "quick"), claimant("other", "quick")
+	s := &state{pauses: newSearchPauses(), activeQueue: map[api.Key]queueOrder{}, unschedulable: map[api.Key]unschedulablePod{api.KeyOf(slow): {}}}
+	now := time.Unix(0, 0)
+	s.pauses.start(api.KeyOf(slow), 2*time.Second, true, now)
+	if !s.isPaused(slow) || !s.isPaused(quick) || s.isPaused(stranger) {
+		t.Fatal("want exactly the pods of the slow search's namespace paused")
 	}
-	if next := s.pauses.next(later); next != timeoutPause-20*time.Second {
-		t.Errorf("the pod's pause ends in %v, want %v after its start", next, timeoutPause)
+	s.pauses.deferred[api.KeyOf(quick)] = queueOrder{}
+
+	for _, step := range []struct {
+		after time.Duration
+		due   *corev1.Pod
+	}{{20 * time.Second, quick}, {10*time.Minute - 20*time.Second, slow}} {
+		if next := s.pauses.next(now); next != step.after {
+			t.Fatalf("the next pause ends in %v, want %v", next, step.after)
+		}
+		now = now.Add(step.after)
+		s.expirePauses(now)
+		_, queued := s.activeQueue[api.KeyOf(step.due)]
+		if onlyItsTurn := queued && len(s.activeQueue) == 1; !onlyItsTurn || s.isPaused(step.due) {
+			t.Errorf("the queue is %v, want only the pod %s, and no pause for it", s.activeQueue, step.due.Name)
+		}
+		clear(s.activeQueue)
 	}
 }

@@ -136,7 +136,7 @@ func (s *state) Reset() {
 	s.topologies = map[string]*topology{}
 	s.volumes = map[string]*corev1.PersistentVolume{}
 	s.claimUpdates = map[api.Key]claimUpdate{}
-	s.pauses = searchPauses{}
+	s.pauses = newSearchPauses()
 	for _, resource := range Resources {
 		for _, record := range s.hub.List(resource, "") {
 			s.updateObject(record.Key, reconcile.Object(record))
@@ -204,7 +204,7 @@ func (s *state) updatePod(key api.Key, pod *corev1.Pod) {
 	if !awaitsNode(pod) {
 		delete(s.activeQueue, key)
 		delete(s.unschedulable, key)
-		delete(s.pauses, key)
+		s.pauses.forget(key)
 	}
 	if pod == nil || api.Ended(pod.Status.Phase) {
 		s.unassignAndRequeue(key)
@@ -318,7 +318,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 			continue
 		}
 		if s.isPaused(pod) {
-			s.park(pod, now) // until expirePauses
+			s.pauses.deferred[key] = next.queueOrder
 			continue
 		}
 		if len(pod.Spec.ResourceClaims) > 0 {

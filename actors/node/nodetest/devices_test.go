@@ -143,7 +143,7 @@ func TestAPodWaitsForTheDevicesOfARemovedPod(t *testing.T) {
 		if why := w.Why(api.KeyOf(p)); !strings.Contains(why, "pod old can still use its devices") {
 			t.Errorf("why says %q, want a wait for the old pod", why)
 		}
-		w.Advance(2 * time.Minute)
+		w.Advance(5 * time.Second) // the old pod does not get its grace period
 		if phase := w.Pod("new").Status.Phase; phase != corev1.PodRunning || !driver.isPrepared() {
 			t.Errorf("the new pod is %s with prepared devices: %t, want Running with them", phase, driver.isPrepared())
 		}

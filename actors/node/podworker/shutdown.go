@@ -116,12 +116,13 @@ func (s *state) markShutdown(status *corev1.PodStatus, now time.Time) {
 }
 
 // advanceShutdown unmounts the external volumes once the containers have exited, and then reports the pod as stopped.
-// A deleted pod must also be cleaned up, so that it can leave the API.
+// A deleted pod must also be cleaned up, so that it can leave the API, and a final status waits for the release of devices.
 func (s *state) advanceShutdown() []effect {
-	switch {
-	case s.shutdown.deadline.IsZero() || s.shutdown.phase == reportedStopped:
-	case s.releasingDevices(): // the pod's final status waits for that
-	case s.phase == cleanedUp, s.shutdown.phase == unmountedExternal && !s.deleted():
+	if s.shutdown.deadline.IsZero() || s.shutdown.phase == reportedStopped {
+		return nil
+	}
+	switch awaitsCleanup := s.deleted() || s.releasingDevices(); {
+	case s.phase == cleanedUp, s.shutdown.phase == unmountedExternal && !awaitsCleanup:
 		s.shutdown.phase = reportedStopped
 		return []effect{reportStopped{}}
 	case s.shutdown.phase == awaitingContainers && s.exitedForShutdown():

@@ -124,11 +124,12 @@ func (s *state) withdrawn(now time.Time) []effect {
 }
 
 // requestedGrace is the grace period of the pod's deletion, or else of its spec. There is none for
-// an at-most-once pod whose replacement may already run, nor for a pod that is evicted because it
-// uses too much. Without one, the stop signal waits neither for Services nor for a preStop hook.
+// an at-most-once pod whose replacement may already run, for a pod that is evicted because it uses too much, or for a
+// pod whose devices another one may already wait for. Without one, the stop signal waits neither for Services nor for a preStop hook.
 func (s *state) requestedGrace() time.Duration {
+	mayHaveSuccessor := api.AtMostOnce(s.pod) || len(s.pod.Spec.ResourceClaims) > 0
 	switch {
-	case s.gone && (api.AtMostOnce(s.pod) || s.pod.Status.Reason == api.ReasonEvicted):
+	case s.gone && (mayHaveSuccessor || s.pod.Status.Reason == api.ReasonEvicted):
 		return 0
 	case s.pod.DeletionGracePeriodSeconds != nil:
 		return time.Duration(*s.pod.DeletionGracePeriodSeconds) * time.Second
