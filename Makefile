@@ -51,7 +51,7 @@ endef
 
 .PHONY: all help build deb dist dist-check nfpm up demo down lab docs generate clean clean-cache
 .PHONY: unit test gate slowest format portable vet check vulncheck flakes-recent race integration sim sim-short e2e-core e2e-quick e2e-consul
-.PHONY: test-packages test-programs firewalld nginx images consul pebble oauth2-proxy previous legacy previous-kubernetes earliest operator kubectl alerts clients node-image conformance-suite flannel
+.PHONY: test-packages test-programs firewalld nginx images consul pebble oauth2-proxy previous legacy previous-kubernetes earliest operator kubectl alerts clients node-image conformance-suite flannel helm cilium
 
 all: build
 
@@ -277,8 +277,10 @@ kubectl:
 operator:
 	@test/cached test/clients bin/clients '$(BUILD) -o "$$OUT/" ./operator'
 
-clients: operator ## build Helm 3, Helm 4, k9s and a test operator into bin/clients
+helm:
 	@test/cached test/clients bin/clients 'for v in 3 4; do $(BUILD) -o "$$OUT/helm$$v" helm.sh/helm/v$$v/cmd/helm; done'
+
+clients: operator helm ## build Helm 3, Helm 4, k9s and a test operator into bin/clients
 	@test/cached test/clients bin/clients '$(BUILD) -o "$$OUT/" github.com/derailed/k9s'
 
 alerts: ## build bin/alerts, which scrapes a cluster and evaluates alerts with Prometheus' own code
@@ -291,6 +293,9 @@ conformance-suite:
 flannel:
 	@test/cached test/programs/flannel bin/flannel ./build
 	@$(GO) run ./test/images -flannel bin/flannel >/dev/null
+
+cilium: $(if $(call found,helm),,helm)
+	@test/cached test/kernel/cilium bin/cilium ./build
 
 lab: build images consul ## start a local three-node cluster with a shell for each node; Ctrl-C stops it
 	$(call install,$(TEST_NEEDS))

@@ -147,7 +147,7 @@ storage: test-packages build consul conformance-suite ## Kubernetes' storage tes
 
 AMD64_GUEST := $(filter-out arm64,$(or $(PART),all))
 ARM64_GUEST := $(filter arm64,$(or $(PART),arm64))
-kernel: build nfpm $(if $(AMD64_GUEST),node-image pebble kubectl) $(if $(filter all watchdog,$(AMD64_GUEST)),legacy) ## the deb, the demo, the container image, tests and an arm64 node on Debian 13 in QEMU (PART=…, PKG=… and RUN=… select some; see test/kernel)
+kernel: build nfpm $(if $(AMD64_GUEST),node-image pebble kubectl) $(if $(filter all watchdog,$(AMD64_GUEST)),legacy) $(if $(filter all cilium,$(AMD64_GUEST)),cilium) ## the deb, the demo, the container image, Cilium, tests and an arm64 node on Debian 13 in QEMU (PART=…, PKG=… and RUN=… select some; see test/kernel)
 	$(call install,$(if $(AMD64_GUEST),mmdebstrap:mmdebstrap qemu-system-x86_64:qemu-system-x86 mkfs.ext4:e2fsprogs))
 	$(call install,$(if $(ARM64_GUEST),$(RUN_NEEDS) qemu-system-aarch64:qemu-system-arm busybox:busybox-static depmod:kmod cpio:cpio xz:xz-utils))
 	@test/kernel/run

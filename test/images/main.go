@@ -44,6 +44,7 @@ func main() {
 	csi := flag.String("csi", "", "build the images of the CSI hostpath driver instead, with the programs in that folder")
 	gateway := flag.String("gateway-api", "", "build the images of the Gateway API conformance suite instead, with the programs in that directory")
 	flanneld := flag.String("flannel", "", "build the images of Flannel instead, with the flanneld in that directory")
+	ciliumDir := flag.String("cilium", "", "build the images of Cilium too, with the files in that directory")
 	installed := flag.String("clients", "", "build the images of test/e2e/clients too, with the installations in that directory")
 	dra := flag.Bool("dra", false, "build the image of Kubernetes' DRA test driver too, which is slow to link")
 	flag.Parse()
@@ -52,6 +53,9 @@ func main() {
 	}
 	if *installed != "" {
 		images = append(images, clients(*installed)...)
+	}
+	if *ciliumDir != "" {
+		images = append(images, cilium(*ciliumDir)...)
 	}
 	if *flanneld != "" {
 		images = flannel(*flanneld)

@@ -1,0 +1,4 @@
+podNetwork: cni
+serviceRules: false
+networkPolicies: false
+loopbackAPIPort: 7445
