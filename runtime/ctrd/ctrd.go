@@ -102,7 +102,8 @@ type Runtime struct {
 	shimWatches  shimWatches
 	startLimiter startLimiter
 	cache        containerCache
-	strays       sync.Map // IDs of tasks without a container record, which containerd lists but does not manage
+	tasksListed  atomic.Bool // containerd has listed all tasks since the agent connected to it
+	strays       sync.Map    // IDs of tasks without a container record, which containerd lists but does not manage
 	cpuLimits    cpuLimits
 	appArmor     appArmorHost
 	rateLimits   rateLimits

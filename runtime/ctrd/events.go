@@ -136,6 +136,7 @@ func (e *events) run(lifetimeCtx context.Context, s stream) {
 		e.runtime.config.Log.Info("reconnected to containerd")
 		// Events were not received during the outage, so the image cache may be stale, and subscribers must list again.
 		e.runtime.images.invalidate()
+		e.runtime.tasksListed.Store(false) // a restarted containerd may have dropped tasks
 		e.emit(container.Event{Kind: container.Gap, At: time.Now()})
 	}
 }

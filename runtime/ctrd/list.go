@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/containerd/api/types/task"
 	"github.com/containerd/containerd/v2/core/containers"
 	"golang.org/x/sync/errgroup"
@@ -47,12 +46,12 @@ func (r *Runtime) Container(ctx context.Context, id string) (container.Container
 func (r *Runtime) Containers(ctx context.Context) ([]container.Container, error) {
 	ctx = r.withNamespace(ctx)
 	// List tasks first, so that a container created between the two lists shows as created, not as lost.
-	procs, err := r.tasks.List(ctx, &tasks.ListTasksRequest{})
+	procs, err := r.listTasks(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("list containers: %w", translateError(err))
+		return nil, fmt.Errorf("list containers: %w", err)
 	}
 	byID := map[string]*task.Process{}
-	for _, p := range procs.Tasks {
+	for _, p := range procs {
 		byID[p.ID] = p
 	}
 	records, err := r.containers.List(ctx)
@@ -72,9 +71,9 @@ func (r *Runtime) Containers(ctx context.Context) ([]container.Container, error)
 		if cached.isSandboxInit {
 			continue
 		}
-		if p == nil && (cached.starting.Load() || !r.readState(c.ID, cached).startedAt.IsZero()) {
-			// Its task was started between the two lists, no longer exists, or has a shim that does not respond,
-			// which containerd 2 omits. Query it individually.
+		if p == nil && r.readState(c.ID, cached).exit == nil {
+			// It is not running quietly, or its task was started between the two lists. containerd 2 also omits
+			// the tasks of a shim that does not respond.
 			if p, err = r.task(ctx, c.ID); err != nil && !errors.Is(err, container.ErrNotFound) {
 				return nil, fmt.Errorf("list containers: %w", err)
 			}
@@ -82,7 +81,7 @@ func (r *Runtime) Containers(ctx context.Context) ([]container.Container, error)
 		all = append(all, r.containerStatus(c, p))
 	}
 	// A stray is a task without a container record.
-	strays, err := r.listStrays(ctx, procs.Tasks, seen)
+	strays, err := r.listStrays(ctx, procs, seen)
 	if err != nil {
 		return nil, fmt.Errorf("list containers: %w", err)
 	}

@@ -46,6 +46,15 @@ type Process struct {
 // Unstarted again.
 func Read(namespace, id string) Process { return read(filepath.Join(Root, namespace, id)) }
 
+// IDs returns the containers that runc knows in a containerd namespace.
+func IDs(namespace string) (ids []string) {
+	entries, _ := os.ReadDir(filepath.Join(Root, namespace)) // missing until the first container
+	for _, e := range entries {
+		ids = append(ids, e.Name())
+	}
+	return ids
+}
+
 // read relies on the order in which runc works: it creates dir, then exec.fifo and the process, then state.json, and
 // only then lets the process execute the command. crun has no state.json, and removes its exec.fifo before the
 // command runs, so its started containers are Unknown.

@@ -1,0 +1,42 @@
+package hang
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// Suspected reports whether /proc gives a reason to check a process: it is missing, one of its threads is stopped or
+// blocked in the kernel, or one of its pipes is full. The process does not notice this call.
+func Suspected(pid int) bool {
+	dir := fmt.Sprintf("/proc/%d", pid)
+	threads, _ := filepath.Glob(dir + "/task/*/stat") // fails only for a malformed pattern
+	files, _ := filepath.Glob(dir + "/fd/*")
+	return len(threads) == 0 || slices.ContainsFunc(threads, isStoppedOrBlocked) || slices.ContainsFunc(files, isFullPipe)
+}
+
+func isStoppedOrBlocked(statFile string) bool {
+	stat, _ := os.ReadFile(statFile) // empty if the thread has exited
+	afterName := bytes.TrimSpace(stat[bytes.LastIndexByte(stat, ')')+1:])
+	return len(afterName) > 0 && strings.ContainsRune("DTt", rune(afterName[0]))
+}
+
+// isFullPipe reports whether a file descriptor in /proc is a pipe that takes no further write.
+func isFullPipe(descriptor string) bool {
+	if target, _ := os.Readlink(descriptor); !strings.HasPrefix(target, "pipe:") {
+		return false
+	}
+	// A pipe can be full below its capacity, so only a writer can tell. While it is open, the readers see no end of file.
+	writer, err := unix.Open(descriptor, unix.O_WRONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(writer)
+	writable, err := unix.Poll([]unix.PollFd{{Fd: int32(writer), Events: unix.POLLOUT}}, 0)
+	return err == nil && writable == 0
+}
