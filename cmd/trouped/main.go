@@ -43,6 +43,7 @@ const (
 )
 
 func main() {
+	restartWithoutHugePages()
 	// Pods read the files and layers that the agent and its child processes create. Private files have modes of their own.
 	syscall.Umask(0o022)
 	redirect.GuardDefault()

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/internal/hang"
+	"github.com/troupe-sh/troupe/internal/hugepages"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
@@ -71,7 +72,7 @@ func startUserspace(c Config) error {
 	defer messages.Close()
 	cmd := exec.Command(program, "--run-dir", c.RunDir, "--interface", pathset.MeshName, "--socket", socketName(c.RunDir), fmt.Sprint("--port=", c.Port))
 	cmd.Dir = "/"
-	cmd.Env = []string{} // the agent's environment can hold tokens
+	cmd.Env = hugepages.Disable(nil) // the agent's environment can hold tokens
 	cmd.Stderr = stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // the process outlives the agent
 	startErr := cmd.Start()

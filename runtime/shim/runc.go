@@ -15,6 +15,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/troupe-sh/troupe/internal/hugepages"
 	"github.com/troupe-sh/troupe/runtime/internal/runcstate"
 	"github.com/troupe-sh/troupe/runtime/shim/view"
 )
@@ -36,7 +37,7 @@ func environment() []string {
 		name, _, _ := strings.Cut(e, "=")
 		return slices.Contains([]string{"GOMAXPROCS", "NOTIFY_SOCKET", "GOGC"}, name)
 	})
-	return append(env, "GOMAXPROCS=1")
+	return hugepages.Disable(append(env, "GOMAXPROCS=1"))
 }
 
 // withTempDir calls f with a temporary directory for one runc invocation.

@@ -1,0 +1,48 @@
+//go:build integration && long
+
+package node_test
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/troupe-sh/troupe/internal/must"
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// The pod has an exec probe and a completed init container.
+func TestTheShimOfAProbedPodStaysSmall(t *testing.T) {
+	t.Parallel()
+	h := e2e.StartWith(t, lab.Options{}, "troupe-test")
+	manifest := e2e.ShellPodManifest("probed", "true", `readinessProbe: {exec: {command: ["true"]}, periodSeconds: 1}`)
+	h.TroupeIn(manifest+`  initContainers: [{name: init, image: "troupe-test:1", command: ["true"]}]`, "apply", "-f", "-")
+	e2e.WaitPod(t, h, "probed", "is ready", e2e.IsReady)
+	read := func(pid int, file string) string {
+		return string(must.Get(os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file)))(t))
+	}
+	shim := slices.Min(h.Processes("containerd-shim-troupe-v2")) // later ones run probes
+
+	for _, pid := range []int{h.PID(), h.Processes("containerd")[0], h.Processes("troupe-keeper")[0], shim} {
+		if !regexp.MustCompile(`(?m)^VmFlags:.* nh`).MatchString(read(pid, "smaps")) || !strings.Contains(read(pid, "environ"), "disablethp=1") {
+			t.Errorf("the heap of %s can get huge pages", read(pid, "comm"))
+		}
+	}
+	if inherited := h.Troupe("exec", "probed", "--", "sh", "-c", "cat /proc/1/environ; env"); strings.Contains(inherited, "disablethp") {
+		t.Errorf("the container has inherited the setting for huge pages:\n%s", inherited)
+	}
+
+	bytesRead := func() string { return regexp.MustCompile(`rchar: \d+`).FindString(read(shim, "io")) }
+	time.Sleep(5 * time.Second) // the cleanup of the exec
+	before := bytesRead()
+	h.LoadImages("busybox")      // makes the image collector list the containers
+	time.Sleep(65 * time.Second) // two of the pods actor's listings
+	if after := bytesRead(); after != before {
+		t.Errorf("something has called the shim: it had %s, and now has %s", before, after)
+	}
+}
