@@ -15,6 +15,7 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/hugepages"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
@@ -85,7 +86,7 @@ func (r *Runtime) runInit(ctx context.Context, s container.SandboxSpec) error {
 	}
 	in := specInput{
 		Spec: container.Spec{
-			ID: id, Sandbox: s.ID, Command: []string{initBinary, "init"},
+			ID: id, Sandbox: s.ID, Command: []string{initBinary, "init"}, Env: hugepages.Disable(nil),
 			Mounts:    []container.Mount{{HostPath: r.config.KeeperPath, ContainerPath: initBinary, ReadOnly: true}},
 			Resources: container.Resources{OOMScoreAdj: initOOMScoreAdj},
 			Security:  container.Security{ReadOnlyRoot: true, NoNewPrivs: true, MaskedPaths: true},

@@ -15,7 +15,8 @@ const (
 //
 // Starting a container allocates less than 1 MiB, and a collection frees less of that than it
 // needs for its own bookkeeping. So the first collection is postponed, and the shim of an idle
-// pod never has one, because the agent does not poll it. A shim that keeps allocating, as for repeated execs, then collects often.
+// pod never has one, because the agent does not poll it. A shim that keeps allocating, as for
+// repeated execs, then collects often.
 func limitMemory() {
 	debug.SetGCPercent(firstGCPercent)
 	// The cleanup of this unreachable object runs after the first collection.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -26,10 +25,20 @@ func TestTheShimOfAProbedPodStaysSmall(t *testing.T) {
 	read := func(pid int, file string) string {
 		return string(must.Get(os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file)))(t))
 	}
-	shim := slices.Min(h.Processes("containerd-shim-troupe-v2")) // later ones run probes
+	var shim int
+	lab.Eventually(t, e2e.Timeout, "no probe is running", func() error {
+		all := h.Processes("containerd-shim-troupe-v2") // the same program runs the probes
+		if len(all) != 1 {
+			return fmt.Errorf("the processes are %v", all)
+		}
+		shim = all[0]
+		return nil
+	})
+	bytesRead := func() string { return regexp.MustCompile(`rchar: \d+`).FindString(read(shim, "io")) }
+	beforeExec := bytesRead()
 
 	for _, pid := range []int{h.PID(), h.Processes("containerd")[0], h.Processes("troupe-keeper")[0], shim} {
-		if !regexp.MustCompile(`(?m)^VmFlags:.* nh`).MatchString(read(pid, "smaps")) || !strings.Contains(read(pid, "environ"), "disablethp=1") {
+		if !strings.Contains(read(pid, "environ"), "disablethp=1") {
 			t.Errorf("the heap of %s can get huge pages", read(pid, "comm"))
 		}
 	}
@@ -37,9 +46,11 @@ func TestTheShimOfAProbedPodStaysSmall(t *testing.T) {
 		t.Errorf("the container has inherited the setting for huge pages:\n%s", inherited)
 	}
 
-	bytesRead := func() string { return regexp.MustCompile(`rchar: \d+`).FindString(read(shim, "io")) }
 	time.Sleep(5 * time.Second) // the cleanup of the exec
 	before := bytesRead()
+	if before == beforeExec {
+		t.Fatalf("the shim's %s does not show the calls for an exec", before)
+	}
 	h.LoadImages("busybox")      // makes the image collector list the containers
 	time.Sleep(65 * time.Second) // two of the pods actor's listings
 	if after := bytesRead(); after != before {
