@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/troupe-sh/troupe/agent/config"
 )
 
 // This file reports the add-ons that need a value on Troupe, or that Troupe replaces. It reads the documents and not
@@ -24,7 +26,8 @@ var replaced = map[string]string{
 }
 
 // addAddonFindings warns about the objects that install such an add-on. It returns notes about values that it cannot read.
-func addAddonFindings(objects []*object, kubeletDir string) (notes []string) {
+func addAddonFindings(objects []*object, agent *config.Config) (notes []string) {
+	kubeletDir := agent.KubeletDir
 	for _, o := range objects {
 		for _, container := range containersOf(o) {
 			o.warn(containerWarnings(o, container, kubeletDir)...)
@@ -32,6 +35,9 @@ func addAddonFindings(objects []*object, kubeletDir string) (notes []string) {
 		for _, c := range o.charts {
 			warnings, doubts := c.findings(kubeletDir)
 			o.warn(warnings...)
+			if c.name == "cilium" {
+				o.warn(ciliumWarnings(c.values, agent)...)
+			}
 			notes = append(notes, doubts...)
 		}
 	}
@@ -114,6 +120,18 @@ func (c chart) findings(kubeletDir string) (warnings, notes []string) {
 		}
 	}
 	return warnings, notes
+}
+
+// ciliumWarnings returns the settings that the agents lack for Cilium's chart.
+func ciliumWarnings(values fields, agent *config.Config) (warnings []string) {
+	if agent.PodNetwork != "cni" {
+		warnings = append(warnings, "Cilium replaces the built-in pod network: remove it, or create the cluster with the settings in docs/operate/cni.md#cilium")
+	}
+	usesLoopback := slices.Contains([]string{"127.0.0.1", "localhost"}, stringAt(values, "k8sServiceHost"))
+	if port := values["k8sServicePort"]; usesLoopback && port != nil && fmt.Sprint(port) != fmt.Sprint(agent.LoopbackAPIPort) {
+		warnings = append(warnings, fmt.Sprintf("Cilium looks for the API at a loopback port: start every agent with --loopback-api-port=%v", port))
+	}
+	return warnings
 }
 
 // imageNamesIn returns the names of the images in a chart's values, which are written as a string or as a repository and a tag.

@@ -132,3 +132,11 @@ func TestARejectedReleaseStillGetsItsAdvice(t *testing.T) {
 		t.Errorf("got %+v, want it rejected for its missing CRD, and a warning", got)
 	}
 }
+
+func TestCiliumNeedsSettingsOfTheAgents(t *testing.T) {
+	cilium := release(`chart: {spec: {chart: cilium}}, values: {k8sServiceHost: 127.0.0.1, k8sServicePort: 6444}`)
+	got := checkWith(t, defaultServices, checkreport.Request{SkipUnknown: true}, []string{cilium}).Items[0].Warnings
+	if want := []string{"--loopback-api-port=6444", "replaces the built-in pod network"}; !matches(slices.Sorted(slices.Values(got)), want) {
+		t.Errorf("the warnings are %q, want %q", got, want)
+	}
+}

@@ -21,7 +21,7 @@ func (c *cluster) review(ctx context.Context, objects []*object, report *checkre
 	for o, storedObject := range stored[api.Object](c, objects) {
 		o.warn(migration.Review(c.migrationView(), network, storedObject)...)
 	}
-	report.Notes = slices.Concat(report.Notes, addAddonFindings(objects, c.settings.KubeletDir), c.addDNSPolicyFindings(objects))
+	report.Notes = slices.Concat(report.Notes, addAddonFindings(objects, &c.settings.Config), c.addDNSPolicyFindings(objects))
 	claims, err := c.futureClaims(ctx, objects)
 	if err != nil {
 		return err
