@@ -54,11 +54,13 @@ func TestFeaturesWaitForEveryNode(t *testing.T) {
 	meta := metav1.ObjectMeta{Name: "web", Labels: map[string]string{"app": "web"}}
 	spec := corev1.PodSpec{HostUsers: ptr.To(false), AutomountServiceAccountToken: ptr.To(false), Containers: []corev1.Container{{Name: "web", Image: "web"}}}
 	requests := map[string]func(metav1.CreateOptions) error{
-		"resourceClaims in a pod": func(o metav1.CreateOptions) error {
-			claimant := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "claimant"}, Spec: *spec.DeepCopy()}
-			claimant.Spec.HostUsers = nil
-			claimant.Spec.ResourceClaims = []corev1.PodResourceClaim{{Name: "gpu", ResourceClaimName: new("gpu")}}
-			_, err := client.CoreV1().Pods("default").Create(ctx, claimant, o)
+		"resourceClaims in a template": func(o metav1.CreateOptions) error {
+			claimant := spec
+			claimant.HostUsers = nil
+			claimant.ResourceClaims = []corev1.PodResourceClaim{{Name: "gpu", ResourceClaimName: new("gpu")}}
+			_, err := client.AppsV1().ReplicaSets("default").Create(ctx, &appsv1.ReplicaSet{ObjectMeta: meta, Spec: appsv1.ReplicaSetSpec{
+				Selector: &metav1.LabelSelector{MatchLabels: meta.Labels}, Template: corev1.PodTemplateSpec{ObjectMeta: meta, Spec: claimant},
+			}}, o)
 			return err
 		},
 		"hostUsers in a template": func(o metav1.CreateOptions) error {
