@@ -5,6 +5,7 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation/field"
@@ -124,12 +125,14 @@ func (c chart) findings(kubeletDir string) (warnings, notes []string) {
 
 // ciliumWarnings returns the settings that the agents lack for Cilium's chart.
 func ciliumWarnings(values fields, agent *config.Config) (warnings []string) {
-	if agent.PodNetwork != "cni" {
+	if agent.PodNetwork != config.CNINetwork {
 		warnings = append(warnings, "Cilium replaces the built-in pod network: remove it, or create the cluster with the settings in docs/operate/cni.md#cilium")
 	}
 	usesLoopback := slices.Contains([]string{"127.0.0.1", "localhost"}, stringAt(values, "k8sServiceHost"))
-	if port := values["k8sServicePort"]; usesLoopback && port != nil && fmt.Sprint(port) != fmt.Sprint(agent.LoopbackAPIPort) {
-		warnings = append(warnings, fmt.Sprintf("Cilium looks for the API at a loopback port: start every agent with --loopback-api-port=%v", port))
+	port, err := strconv.Atoi(fmt.Sprint(values["k8sServicePort"])) // fails for a variable of Flux
+	portIsMissing := err == nil && !slices.Contains([]int{agent.Port, agent.LoopbackAPIPort}, port)
+	if usesLoopback && portIsMissing {
+		warnings = append(warnings, fmt.Sprintf("Cilium looks for the API at a loopback port: start every agent with --loopback-api-port=%d", port))
 	}
 	return warnings
 }
