@@ -136,7 +136,7 @@ func classesOf(request resourcev1.DeviceRequest) (names []string) {
 	return names
 }
 
-// assumeReleased treats the claims as unallocated whose devices only node can access, and that only pods there use. They are
+// assumeReleased treats as unallocated the claims whose devices only node can access, and that only pods there use. They are
 // released when those pods are evicted.
 func (d *podDevices) assumeReleased(node string) {
 	if d == nil || d.blocked != "" {

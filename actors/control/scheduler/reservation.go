@@ -88,6 +88,16 @@ func (d *podDevices) reserve(node string, pod *corev1.Pod, now time.Time) (pendi
 	return pending
 }
 
+// forgetReservations stops assuming a node for the pods that wait for a claim's write, which has failed.
+func (s *state) forgetReservations(claim *resourcev1.ResourceClaim) {
+	for _, user := range claim.Status.ReservedFor {
+		key := journal.Key[*corev1.Pod](claim.Namespace, user.Name)
+		if _, unbound := s.unschedulable[key]; unbound {
+			s.unassignAndRequeue(key)
+		}
+	}
+}
+
 // deallocate releases a claim whose devices keep a pod from a node that would otherwise fit, so that the next attempt
 // can allocate others. It reports whether there was such a claim.
 func (d *podDevices) deallocate() bool {

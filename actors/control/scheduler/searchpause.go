@@ -43,14 +43,27 @@ func namespaceKey(name string) api.Key { return api.Key{Resource: "namespaces", 
 // charge starts the pauses that the searches of a cycle have earned.
 func (p searchPauses) charge(cycle *cycleState, now time.Time) {
 	if d := cycle.devices; d != nil {
-		p.start(api.KeyOf(cycle.pod), d.allocator.Spent()+d.ifUnused.Spent()+d.ifUntainted.Spent(), d.timedOut, now)
+		p.start(api.KeyOf(cycle.pod), d.allocator.Spent(), d.timedOut, now)
+	}
+}
+
+// chargeExplanation is charge for the searches of "troupe why", which must not keep the pod itself waiting.
+func (p searchPauses) chargeExplanation(cycle *cycleState, now time.Time) {
+	if d := cycle.devices; d != nil {
+		p.startForNamespace(cycle.pod.Namespace, d.allocator.Spent()+d.ifUnused.Spent()+d.ifUntainted.Spent(), now)
 	}
 }
 
 func (p searchPauses) start(pod api.Key, spent time.Duration, timedOut bool, now time.Time) {
+	p.startForNamespace(pod.Namespace, spent, now)
 	if spent >= slowSearch {
-		p.all[namespaceKey(pod.Namespace)] = searchPause{until: now.Add(namespacePauseFactor * spent)}
 		p.all[pod] = searchPause{now.Add(podPauseFactor * spent), timedOut}
+	}
+}
+
+func (p searchPauses) startForNamespace(namespace string, spent time.Duration, now time.Time) {
+	if spent >= slowSearch {
+		p.all[namespaceKey(namespace)] = searchPause{until: now.Add(namespacePauseFactor * spent)}
 	}
 }
 

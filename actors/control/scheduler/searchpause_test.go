@@ -15,13 +15,18 @@ func TestASlowSearchLetsTheOtherPodsOfItsNamespaceGoFirst(t *testing.T) {
 		return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}, Spec: corev1.PodSpec{ResourceClaims: []corev1.PodResourceClaim{{}}}}
 	}
 	slow, quick, stranger := claimant("tenant", "slow"), claimant("tenant", "quick"), claimant("other", "quick")
-	s := &state{pauses: newSearchPauses(), activeQueue: map[api.Key]queueOrder{}, unschedulable: map[api.Key]unschedulablePod{api.KeyOf(slow): {}}}
+	s := &state{pauses: newSearchPauses(), activeQueue: map[api.Key]queueOrder{}, unschedulable: map[api.Key]unschedulablePod{}}
 	now := time.Unix(0, 0)
+	s.park(slow, now)
 	s.pauses.start(api.KeyOf(slow), 2*time.Second, true, now)
 	if !s.isPaused(slow) || !s.isPaused(quick) || s.isPaused(stranger) {
 		t.Fatal("want exactly the pods of the slow search's namespace paused")
 	}
 	s.pauses.deferred[api.KeyOf(quick)] = queueOrder{}
+	s.unschedulable[api.KeyOf(quick)] = unschedulablePod{} // overdue
+	if s.requeueOverdue(now); len(s.activeQueue) > 0 {
+		t.Fatalf("the queue is %v, want no deferred pod in it", s.activeQueue)
+	}
 
 	for _, step := range []struct {
 		after time.Duration

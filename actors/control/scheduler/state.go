@@ -13,6 +13,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	resourcev1 "k8s.io/api/resource/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
@@ -423,6 +424,9 @@ func (s *state) requeueAffected() {
 // returns the time until the next pod is due, or 0.
 func (s *state) requeueOverdue(now time.Time) (next time.Duration) {
 	for key, u := range s.unschedulable {
+		if _, deferred := s.pauses.deferred[key]; deferred { // it would be overdue in every Decide
+			continue
+		}
 		if rest := reconcile.Reminder - now.Sub(u.reportedAt); rest <= 0 {
 			s.activeQueue[key] = u.order
 		} else {
@@ -473,6 +477,9 @@ func (s *state) Answered(done []command.Change, results []command.Result, err er
 	for i, c := range done {
 		if c.Key.Resource != "events" && (err != nil || results[i].Err != nil) {
 			s.unassignAndRequeue(c.Key)
+			if claim, isClaim := c.Object.(*resourcev1.ResourceClaim); isClaim {
+				s.forgetReservations(claim)
+			}
 			delete(s.unschedulable, c.Key) // first, because updatePod does not requeue an unschedulable pod
 			s.updateObject(c.Key, reconcile.Lookup(s.hub)(c.Key))
 		}

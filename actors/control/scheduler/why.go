@@ -60,7 +60,7 @@ func (s *state) explainPending(pod *corev1.Pod, now time.Time) *messages.Reason 
 	if s.isPaused(pod) {
 		return why.Waiting(catalog.Scheduling, "is Pending: its search for devices waits, because a ResourceClaim in its namespace has needed a slow one")
 	}
-	defer s.pauses.charge(cycle, now)
+	defer s.pauses.chargeExplanation(cycle, now)
 	if blocker := s.blocker(cycle); blocker != "" {
 		return why.Stuck(catalog.Unschedulable, "is Pending: %s", blocker)
 	}

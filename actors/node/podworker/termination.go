@@ -125,7 +125,7 @@ func (s *state) withdrawn(now time.Time) []effect {
 
 // requestedGrace is the grace period of the pod's deletion, or else of its spec. There is none for
 // an at-most-once pod whose replacement may already run, for a pod that is evicted because it uses too much, or for a
-// pod whose devices another one may already wait for. Without one, the stop signal waits neither for Services nor for a preStop hook.
+// pod whose devices another pod may already wait for. Without one, the stop signal waits neither for Services nor for a preStop hook.
 func (s *state) requestedGrace() time.Duration {
 	mayHaveSuccessor := api.AtMostOnce(s.pod) || len(s.pod.Spec.ResourceClaims) > 0
 	switch {

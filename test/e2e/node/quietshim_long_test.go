@@ -39,7 +39,7 @@ func TestTheShimOfAProbedPodStaysSmall(t *testing.T) {
 
 	for _, pid := range []int{h.PID(), h.Processes("containerd")[0], h.Processes("troupe-keeper")[0], shim} {
 		if !strings.Contains(read(pid, "environ"), "disablethp=1") {
-			t.Errorf("the heap of %s can get huge pages", read(pid, "comm"))
+			t.Errorf("%s lacks the setting against huge pages", read(pid, "comm"))
 		}
 	}
 	if inherited := h.Troupe("exec", "probed", "--", "sh", "-c", "cat /proc/1/environ; env"); strings.Contains(inherited, "disablethp") {
