@@ -42,7 +42,7 @@ func (o *object) conclude() {
 		o.item.Warnings = append(o.item.Warnings, fmt.Sprintf("the object is also defined in %s, and the one that is applied last wins: remove one of them", o.alsoIn))
 	}
 	switch {
-	case o.item.Result == checkreport.Skipped && len(o.item.Warnings) == 0:
+	case o.item.Result == checkreport.Skipped && len(o.item.Warnings) == 0: // an unknown kind stays skipped, unless it installs a known add-on
 	case len(o.item.Errors) > 0:
 		o.item.Result = checkreport.Rejected
 	case len(o.item.Warnings) > 0:

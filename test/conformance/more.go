@@ -2,8 +2,11 @@ package main
 
 // The tests beyond conformance, which moreHead describes.
 const (
-	moreLabels = "!Conformance && (DRA || !Slow && !Disruptive && !Flaky && Feature: isSubsetOf NetworkPolicy)"
-	moreSkip   = `In-tree|CSI|PersistentVolumes|PVC? Protection|Dynamic Provisioning|Flexvolumes|\[sig-storage\].*\[Serial\]|when PVC has|` +
+	quickAndStable = "!Slow && !Disruptive && !Flaky"
+	standardTests  = quickAndStable + " && Feature: isSubsetOf NetworkPolicy"
+	moreLabels     = "!Conformance && (DRA || " + standardTests + ")"
+
+	moreSkip = `In-tree|CSI|PersistentVolumes|PVC? Protection|Dynamic Provisioning|Flexvolumes|\[sig-storage\].*\[Serial\]|when PVC has|` +
 		`with a new image|AppArmor|SSH|crictl|MetricsGrabber|Mount propagation|PLR guaranteed.* (mem|cpu) restart`
 
 	moreHead = `# Kubernetes end-to-end test results beyond conformance

@@ -284,3 +284,21 @@ func TestTheReplacementOfAPodCountsOnItsClaimsRelease(t *testing.T) {
 		}
 	})
 }
+
+// The first node satisfies the selector. On the second, it reads an attribute that the device lacks, which is an error.
+func TestASelectorErrorOnOneNodeKeepsThePodPending(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		addGPUNode(w, "n1", "small")
+		addGPUNode(w, "n2", "large")
+		request := anyGPU()
+		request.Exactly.Selectors = selecting(fmt.Sprintf("device.attributes[%[1]q].model == 'small' || device.attributes[%[1]q].fast", gpuDriver))
+		requestGPU(w, "p", request)
+		if node := nodeOf(w, "p"); node != "" {
+			t.Fatalf("the pod is on %s, want it pending", node)
+		}
+		if status := schedulingStatus(w, "p"); !strings.Contains(status, "CEL runtime error") {
+			t.Errorf("the pod's condition says %q, want the selector's error", status)
+		}
+		wantWhy(w, "p", "CEL runtime error")
+	})
+}

@@ -47,7 +47,7 @@ func (p searchPauses) charge(cycle *cycleState, now time.Time) {
 	}
 }
 
-// chargeExplanation is charge for the searches of "troupe why", which must not keep the pod itself waiting.
+// chargeExplanation is charge for the searches of "troupe why", which start only the short pause of the namespace.
 func (p searchPauses) chargeExplanation(cycle *cycleState, now time.Time) {
 	if d := cycle.devices; d != nil {
 		p.startForNamespace(cycle.pod.Namespace, d.allocator.Spent()+d.ifUnused.Spent()+d.ifUntainted.Spent(), now)

@@ -46,14 +46,22 @@ func TestTheShimOfAProbedPodStaysSmall(t *testing.T) {
 		t.Errorf("the container has inherited the setting for huge pages:\n%s", inherited)
 	}
 
-	time.Sleep(5 * time.Second) // the cleanup of the exec
-	before := bytesRead()
-	if before == beforeExec {
-		t.Fatalf("the shim's %s does not show the calls for an exec", before)
-	}
-	h.LoadImages("busybox")      // makes the image collector list the containers
-	time.Sleep(65 * time.Second) // two of the pods actor's listings
-	if after := bytesRead(); after != before {
-		t.Errorf("something has called the shim: it had %s, and now has %s", before, after)
-	}
+	settled, since := beforeExec, time.Now()
+	lab.Eventually(t, e2e.Timeout, "the shim has been called for the exec, and then not for two seconds", func() error {
+		if now := bytesRead(); now != settled {
+			settled, since = now, time.Now()
+		}
+		if settled == beforeExec || time.Since(since) < 2*time.Second {
+			return fmt.Errorf("it has %s, and had %s before the exec", settled, beforeExec)
+		}
+		return nil
+	})
+	h.LoadImages("busybox") // makes the image collector list the containers
+	const twoListings = 65 * time.Second
+	lab.Never(t, twoListings, "something calls the shim", func() error {
+		if now := bytesRead(); now != settled {
+			return fmt.Errorf("it had %s, and now has %s", settled, now)
+		}
+		return nil
+	})
 }
