@@ -2060,21 +2060,21 @@ const file_agent_proto_rawDesc = "" +
 	"\x1eACTOR_LIMIT_ACTION_UNSPECIFIED\x10\x00\x12\x1f\n" +
 	"\x1bACTOR_LIMIT_ACTION_ESCALATE\x10\x01\x12\x1e\n" +
 	"\x1aACTOR_LIMIT_ACTION_SUSPEND\x10\x02\x12\x1b\n" +
-	"\x17ACTOR_LIMIT_ACTION_EXIT\x10\x032\xe0\x04\n" +
-	"\x05Agent\x128\n" +
-	"\bGetUsage\x12\x13.troupe.v1.GetUsage\x1a\x17.troupe.v1.MachineUsage\x127\n" +
+	"\x17ACTOR_LIMIT_ACTION_EXIT\x10\x032\x92\x05\n" +
+	"\x05Agent\x12=\n" +
+	"\bGetUsage\x12\x13.troupe.v1.GetUsage\x1a\x17.troupe.v1.MachineUsage\"\x03\x90\x02\x01\x12<\n" +
 	"\n" +
-	"GetVersion\x12\x15.troupe.v1.GetVersion\x1a\x12.troupe.v1.Version\x129\n" +
+	"GetVersion\x12\x15.troupe.v1.GetVersion\x1a\x12.troupe.v1.Version\"\x03\x90\x02\x01\x12>\n" +
 	"\n" +
-	"ListActors\x12\x15.troupe.v1.ListActors\x1a\x14.troupe.v1.ActorList\x12B\n" +
-	"\fRestartActor\x12\x17.troupe.v1.RestartActor\x1a\x19.troupe.v1.ActorRestarted\x126\n" +
-	"\tListSpans\x12\x14.troupe.v1.ListSpans\x1a\x13.troupe.v1.SpanList\x129\n" +
-	"\tLoadImage\x12\x14.troupe.v1.ImagePart\x1a\x14.troupe.v1.ImageList(\x01\x129\n" +
+	"ListActors\x12\x15.troupe.v1.ListActors\x1a\x14.troupe.v1.ActorList\"\x03\x90\x02\x01\x12G\n" +
+	"\fRestartActor\x12\x17.troupe.v1.RestartActor\x1a\x19.troupe.v1.ActorRestarted\"\x03\x90\x02\x00\x12;\n" +
+	"\tListSpans\x12\x14.troupe.v1.ListSpans\x1a\x13.troupe.v1.SpanList\"\x03\x90\x02\x01\x12>\n" +
+	"\tLoadImage\x12\x14.troupe.v1.ImagePart\x1a\x14.troupe.v1.ImageList\"\x03\x90\x02\x00(\x01\x12>\n" +
 	"\n" +
-	"ListImages\x12\x15.troupe.v1.ListImages\x1a\x14.troupe.v1.ImageList\x128\n" +
-	"\tPullImage\x12\x14.troupe.v1.PullImage\x1a\x13.troupe.v1.PullStep0\x01\x12>\n" +
-	"\vRemoveImage\x12\x16.troupe.v1.RemoveImage\x1a\x17.troupe.v1.ImageRemoved\x12=\n" +
-	"\vSetLogLevel\x12\x16.troupe.v1.SetLogLevel\x1a\x16.troupe.v1.LogLevelSetB/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
+	"ListImages\x12\x15.troupe.v1.ListImages\x1a\x14.troupe.v1.ImageList\"\x03\x90\x02\x01\x12=\n" +
+	"\tPullImage\x12\x14.troupe.v1.PullImage\x1a\x13.troupe.v1.PullStep\"\x03\x90\x02\x000\x01\x12C\n" +
+	"\vRemoveImage\x12\x16.troupe.v1.RemoveImage\x1a\x17.troupe.v1.ImageRemoved\"\x03\x90\x02\x00\x12B\n" +
+	"\vSetLogLevel\x12\x16.troupe.v1.SetLogLevel\x1a\x16.troupe.v1.LogLevelSet\"\x03\x90\x02\x00B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
 
 var (
 	file_agent_proto_rawDescOnce sync.Once

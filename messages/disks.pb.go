@@ -1870,25 +1870,25 @@ const file_disks_proto_rawDesc = "" +
 	"\x15COPY_MODE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fCOPY_MODE_ROUGH\x10\x01\x12\x14\n" +
 	"\x10COPY_MODE_PAUSED\x10\x02\x12\x13\n" +
-	"\x0fCOPY_MODE_FINAL\x10\x032\xc0\x06\n" +
-	"\x05Disks\x128\n" +
-	"\tListDisks\x12\x16.google.protobuf.Empty\x1a\x13.troupe.v1.DiskList\x12;\n" +
-	"\vListBackups\x12\x15.troupe.v1.Repository\x1a\x15.troupe.v1.BackupList\x12,\n" +
-	"\bMakeDisk\x12\x0f.troupe.v1.Disk\x1a\x0f.troupe.v1.Disk\x12,\n" +
-	"\bGrowDisk\x12\x0f.troupe.v1.Disk\x1a\x0f.troupe.v1.Disk\x123\n" +
-	"\bTrimDisk\x12\x0f.troupe.v1.Disk\x1a\x16.google.protobuf.Empty\x125\n" +
+	"\x0fCOPY_MODE_FINAL\x10\x032\x86\a\n" +
+	"\x05Disks\x12=\n" +
+	"\tListDisks\x12\x16.google.protobuf.Empty\x1a\x13.troupe.v1.DiskList\"\x03\x90\x02\x01\x12@\n" +
+	"\vListBackups\x12\x15.troupe.v1.Repository\x1a\x15.troupe.v1.BackupList\"\x03\x90\x02\x01\x121\n" +
+	"\bMakeDisk\x12\x0f.troupe.v1.Disk\x1a\x0f.troupe.v1.Disk\"\x03\x90\x02\x00\x121\n" +
+	"\bGrowDisk\x12\x0f.troupe.v1.Disk\x1a\x0f.troupe.v1.Disk\"\x03\x90\x02\x00\x128\n" +
+	"\bTrimDisk\x12\x0f.troupe.v1.Disk\x1a\x16.google.protobuf.Empty\"\x03\x90\x02\x00\x12:\n" +
 	"\n" +
-	"RemoveDisk\x12\x0f.troupe.v1.Disk\x1a\x16.google.protobuf.Empty\x12:\n" +
-	"\fCreateTicket\x12\x17.troupe.v1.CreateTicket\x1a\x11.troupe.v1.Ticket\x124\n" +
-	"\bCopyDisk\x12\x13.troupe.v1.CopyDisk\x1a\x13.troupe.v1.Transfer\x128\n" +
+	"RemoveDisk\x12\x0f.troupe.v1.Disk\x1a\x16.google.protobuf.Empty\"\x03\x90\x02\x00\x12?\n" +
+	"\fCreateTicket\x12\x17.troupe.v1.CreateTicket\x1a\x11.troupe.v1.Ticket\"\x03\x90\x02\x00\x129\n" +
+	"\bCopyDisk\x12\x13.troupe.v1.CopyDisk\x1a\x13.troupe.v1.Transfer\"\x03\x90\x02\x00\x12=\n" +
 	"\n" +
-	"BackUpDisk\x12\x15.troupe.v1.BackUpDisk\x1a\x13.troupe.v1.Transfer\x12:\n" +
-	"\vRestoreDisk\x12\x16.troupe.v1.RestoreDisk\x1a\x13.troupe.v1.Transfer\x12N\n" +
-	"\x10VerifyRepository\x12\x1b.troupe.v1.VerifyRepository\x1a\x1d.troupe.v1.RepositoryVerified\x12:\n" +
-	"\vBackUpState\x12\x16.troupe.v1.BackUpState\x1a\x13.troupe.v1.Transfer\x12>\n" +
+	"BackUpDisk\x12\x15.troupe.v1.BackUpDisk\x1a\x13.troupe.v1.Transfer\"\x03\x90\x02\x00\x12?\n" +
+	"\vRestoreDisk\x12\x16.troupe.v1.RestoreDisk\x1a\x13.troupe.v1.Transfer\"\x03\x90\x02\x00\x12S\n" +
+	"\x10VerifyRepository\x12\x1b.troupe.v1.VerifyRepository\x1a\x1d.troupe.v1.RepositoryVerified\"\x03\x90\x02\x00\x12?\n" +
+	"\vBackUpState\x12\x16.troupe.v1.BackUpState\x1a\x13.troupe.v1.Transfer\"\x03\x90\x02\x00\x12C\n" +
 	"\n" +
-	"FetchState\x12\x15.troupe.v1.FetchState\x1a\x17.troupe.v1.SnapshotPart0\x01\x12D\n" +
-	"\rRestoreImages\x12\x18.troupe.v1.RestoreImages\x1a\x19.troupe.v1.ImagesRestoredB/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
+	"FetchState\x12\x15.troupe.v1.FetchState\x1a\x17.troupe.v1.SnapshotPart\"\x03\x90\x02\x010\x01\x12I\n" +
+	"\rRestoreImages\x12\x18.troupe.v1.RestoreImages\x1a\x19.troupe.v1.ImagesRestored\"\x03\x90\x02\x00B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
 
 var (
 	file_disks_proto_rawDescOnce sync.Once

@@ -400,10 +400,10 @@ const file_feed_proto_rawDesc = "" +
 	"\x06_value\">\n" +
 	"\x0eFeedCheckpoint\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\tR\x04node2C\n" +
-	"\x05Feeds\x12:\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node2H\n" +
+	"\x05Feeds\x12?\n" +
 	"\n" +
-	"FollowFeed\x12\x15.troupe.v1.FollowFeed\x1a\x13.troupe.v1.FeedPart0\x01B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
+	"FollowFeed\x12\x15.troupe.v1.FollowFeed\x1a\x13.troupe.v1.FeedPart\"\x03\x90\x02\x000\x01B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
 
 var (
 	file_feed_proto_rawDescOnce sync.Once

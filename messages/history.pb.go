@@ -1050,10 +1050,10 @@ const file_history_proto_rawDesc = "" +
 	"\x15PAST_VERB_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11PAST_VERB_CREATED\x10\x01\x12\x15\n" +
 	"\x11PAST_VERB_CHANGED\x10\x02\x12\x15\n" +
-	"\x11PAST_VERB_DELETED\x10\x032\x7f\n" +
-	"\aHistory\x12<\n" +
-	"\vListChanges\x12\x16.troupe.v1.ListChanges\x1a\x15.troupe.v1.ChangeList\x126\n" +
-	"\bReadPast\x12\x13.troupe.v1.ReadPast\x1a\x13.troupe.v1.PastPart0\x01B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
+	"\x11PAST_VERB_DELETED\x10\x032\x89\x01\n" +
+	"\aHistory\x12A\n" +
+	"\vListChanges\x12\x16.troupe.v1.ListChanges\x1a\x15.troupe.v1.ChangeList\"\x03\x90\x02\x01\x12;\n" +
+	"\bReadPast\x12\x13.troupe.v1.ReadPast\x1a\x13.troupe.v1.PastPart\"\x03\x90\x02\x010\x01B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
 
 var (
 	file_history_proto_rawDescOnce sync.Once

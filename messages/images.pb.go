@@ -506,10 +506,10 @@ const file_images_proto_rawDesc = "" +
 	"\x06digest\x18\x04 \x01(\tR\x06digest\x12\x12\n" +
 	"\x04size\x18\x05 \x01(\x03R\x04size\x122\n" +
 	"\x06loaded\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x06loaded\x12\x15\n" +
-	"\x06in_use\x18\a \x01(\bR\x05inUse2\x93\x01\n" +
-	"\x06Images\x129\n" +
-	"\tPushImage\x12\x13.troupe.v1.PushPart\x1a\x13.troupe.v1.PushStep(\x010\x01\x12N\n" +
-	"\x11ListClusterImages\x12\x1c.troupe.v1.ListClusterImages\x1a\x1b.troupe.v1.ClusterImageListB/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
+	"\x06in_use\x18\a \x01(\bR\x05inUse2\x9d\x01\n" +
+	"\x06Images\x12>\n" +
+	"\tPushImage\x12\x13.troupe.v1.PushPart\x1a\x13.troupe.v1.PushStep\"\x03\x90\x02\x00(\x010\x01\x12S\n" +
+	"\x11ListClusterImages\x12\x1c.troupe.v1.ListClusterImages\x1a\x1b.troupe.v1.ClusterImageList\"\x03\x90\x02\x01B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
 
 var (
 	file_images_proto_rawDescOnce sync.Once

@@ -292,11 +292,11 @@ const file_inspection_proto_rawDesc = "" +
 	"\tavailable\x18\x0e \x01(\x03H\x01R\tavailable\x88\x01\x01B\a\n" +
 	"\x05_usedB\f\n" +
 	"\n" +
-	"_available2\x82\x01\n" +
+	"_available2\x8c\x01\n" +
 	"\n" +
-	"Inspection\x126\n" +
-	"\tFindSpans\x12\x14.troupe.v1.ListSpans\x1a\x13.troupe.v1.SpanList\x12<\n" +
-	"\vListVolumes\x12\x16.troupe.v1.ListVolumes\x1a\x15.troupe.v1.VolumeListB/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
+	"Inspection\x12;\n" +
+	"\tFindSpans\x12\x14.troupe.v1.ListSpans\x1a\x13.troupe.v1.SpanList\"\x03\x90\x02\x01\x12A\n" +
+	"\vListVolumes\x12\x16.troupe.v1.ListVolumes\x1a\x15.troupe.v1.VolumeList\"\x03\x90\x02\x01B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
 
 var (
 	file_inspection_proto_rawDescOnce sync.Once

@@ -1976,23 +1976,23 @@ const file_machines_proto_rawDesc = "" +
 	"CAReported\"\v\n" +
 	"\tGetCAKeys\"\x1a\n" +
 	"\x06CAKeys\x12\x10\n" +
-	"\x03pem\x18\x01 \x01(\fR\x03pem2\xd6\x06\n" +
-	"\aCluster\x12*\n" +
-	"\x04Join\x12\x0f.troupe.v1.Join\x1a\x11.troupe.v1.Joined\x127\n" +
-	"\vPrepareJoin\x12\x0f.troupe.v1.Join\x1a\x17.troupe.v1.JoinPrepared\x12-\n" +
-	"\x05Renew\x12\x10.troupe.v1.Renew\x1a\x12.troupe.v1.Renewed\x12/\n" +
-	"\x05Leave\x12\x10.troupe.v1.Leave\x1a\x12.troupe.v1.Leaving0\x01\x12>\n" +
-	"\vCreateToken\x12\x16.troupe.v1.CreateToken\x1a\x17.troupe.v1.TokenCreated\x129\n" +
+	"\x03pem\x18\x01 \x01(\fR\x03pem2\x9c\a\n" +
+	"\aCluster\x12/\n" +
+	"\x04Join\x12\x0f.troupe.v1.Join\x1a\x11.troupe.v1.Joined\"\x03\x90\x02\x00\x12<\n" +
+	"\vPrepareJoin\x12\x0f.troupe.v1.Join\x1a\x17.troupe.v1.JoinPrepared\"\x03\x90\x02\x00\x122\n" +
+	"\x05Renew\x12\x10.troupe.v1.Renew\x1a\x12.troupe.v1.Renewed\"\x03\x90\x02\x00\x124\n" +
+	"\x05Leave\x12\x10.troupe.v1.Leave\x1a\x12.troupe.v1.Leaving\"\x03\x90\x02\x000\x01\x12C\n" +
+	"\vCreateToken\x12\x16.troupe.v1.CreateToken\x1a\x17.troupe.v1.TokenCreated\"\x03\x90\x02\x00\x12>\n" +
 	"\n" +
-	"ListTokens\x12\x15.troupe.v1.ListTokens\x1a\x14.troupe.v1.TokenList\x12M\n" +
-	"\x10CreateCredential\x12\x1b.troupe.v1.CreateCredential\x1a\x1c.troupe.v1.CredentialCreated\x12H\n" +
-	"\x0fListCredentials\x12\x1a.troupe.v1.ListCredentials\x1a\x19.troupe.v1.CredentialList\x12L\n" +
-	"\x11RevokeCredentials\x12\x1c.troupe.v1.RevokeCredentials\x1a\x19.troupe.v1.CredentialList\x12:\n" +
-	"\vGetCAStatus\x12\x16.troupe.v1.GetCAStatus\x1a\x13.troupe.v1.CAStatus\x124\n" +
-	"\bRotateCA\x12\x13.troupe.v1.RotateCA\x1a\x13.troupe.v1.CAStatus\x12D\n" +
-	"\x10FinishCARotation\x12\x1b.troupe.v1.FinishCARotation\x1a\x13.troupe.v1.CAStatus\x126\n" +
-	"\bReportCA\x12\x13.troupe.v1.ReportCA\x1a\x15.troupe.v1.CAReported\x124\n" +
-	"\tGetCAKeys\x12\x14.troupe.v1.GetCAKeys\x1a\x11.troupe.v1.CAKeysB/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
+	"ListTokens\x12\x15.troupe.v1.ListTokens\x1a\x14.troupe.v1.TokenList\"\x03\x90\x02\x01\x12R\n" +
+	"\x10CreateCredential\x12\x1b.troupe.v1.CreateCredential\x1a\x1c.troupe.v1.CredentialCreated\"\x03\x90\x02\x00\x12M\n" +
+	"\x0fListCredentials\x12\x1a.troupe.v1.ListCredentials\x1a\x19.troupe.v1.CredentialList\"\x03\x90\x02\x01\x12Q\n" +
+	"\x11RevokeCredentials\x12\x1c.troupe.v1.RevokeCredentials\x1a\x19.troupe.v1.CredentialList\"\x03\x90\x02\x00\x12?\n" +
+	"\vGetCAStatus\x12\x16.troupe.v1.GetCAStatus\x1a\x13.troupe.v1.CAStatus\"\x03\x90\x02\x01\x129\n" +
+	"\bRotateCA\x12\x13.troupe.v1.RotateCA\x1a\x13.troupe.v1.CAStatus\"\x03\x90\x02\x00\x12I\n" +
+	"\x10FinishCARotation\x12\x1b.troupe.v1.FinishCARotation\x1a\x13.troupe.v1.CAStatus\"\x03\x90\x02\x00\x12;\n" +
+	"\bReportCA\x12\x13.troupe.v1.ReportCA\x1a\x15.troupe.v1.CAReported\"\x03\x90\x02\x00\x129\n" +
+	"\tGetCAKeys\x12\x14.troupe.v1.GetCAKeys\x1a\x11.troupe.v1.CAKeys\"\x03\x90\x02\x01B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
 
 var (
 	file_machines_proto_rawDescOnce sync.Once

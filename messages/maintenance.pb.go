@@ -160,9 +160,9 @@ const file_maintenance_proto_rawDesc = "" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x18\n" +
 	"\askipped\x18\x03 \x01(\tR\askipped\x125\n" +
-	"\blast_run\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\alastRun2m\n" +
-	"\x15RepositoryMaintenance\x12T\n" +
-	"\x12MaintainRepository\x12\x1d.troupe.v1.MaintainRepository\x1a\x1f.troupe.v1.RepositoryMaintainedB/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
+	"\blast_run\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\alastRun2r\n" +
+	"\x15RepositoryMaintenance\x12Y\n" +
+	"\x12MaintainRepository\x12\x1d.troupe.v1.MaintainRepository\x1a\x1f.troupe.v1.RepositoryMaintained\"\x03\x90\x02\x00B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
 
 var (
 	file_maintenance_proto_rawDescOnce sync.Once

@@ -444,11 +444,11 @@ const file_members_proto_rawDesc = "" +
 	"\vincarnation\x18\x01 \x01(\x04R\vincarnation\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x18\n" +
 	"\aobjects\x18\x03 \x01(\x04R\aobjects\x12\x1a\n" +
-	"\bwarnings\x18\x04 \x03(\tR\bwarnings2\xd6\x01\n" +
-	"\aMembers\x12<\n" +
-	"\vListMembers\x12\x16.troupe.v1.ListMembers\x1a\x15.troupe.v1.MemberList\x12B\n" +
-	"\fSaveSnapshot\x12\x17.troupe.v1.SaveSnapshot\x1a\x17.troupe.v1.SnapshotPart0\x01\x12I\n" +
-	"\x0fRestoreSnapshot\x12\x17.troupe.v1.SnapshotPart\x1a\x1b.troupe.v1.SnapshotRestored(\x01B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
+	"\bwarnings\x18\x04 \x03(\tR\bwarnings2\xe5\x01\n" +
+	"\aMembers\x12A\n" +
+	"\vListMembers\x12\x16.troupe.v1.ListMembers\x1a\x15.troupe.v1.MemberList\"\x03\x90\x02\x01\x12G\n" +
+	"\fSaveSnapshot\x12\x17.troupe.v1.SaveSnapshot\x1a\x17.troupe.v1.SnapshotPart\"\x03\x90\x02\x010\x01\x12N\n" +
+	"\x0fRestoreSnapshot\x12\x17.troupe.v1.SnapshotPart\x1a\x1b.troupe.v1.SnapshotRestored\"\x03\x90\x02\x00(\x01B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
 
 var (
 	file_members_proto_rawDescOnce sync.Once

@@ -434,10 +434,10 @@ const file_mesh_proto_rawDesc = "" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vKIND_DIRECT\x10\x01\x12\x10\n" +
 	"\fKIND_RELAYED\x10\x02\x12\r\n" +
-	"\tKIND_DOWN\x10\x032r\n" +
-	"\x04Mesh\x124\n" +
-	"\aSetMesh\x12\x12.troupe.v1.SetMesh\x1a\x15.troupe.v1.MeshStatus\x124\n" +
-	"\aGetMesh\x12\x12.troupe.v1.GetMesh\x1a\x15.troupe.v1.MeshStatusB/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
+	"\tKIND_DOWN\x10\x032|\n" +
+	"\x04Mesh\x129\n" +
+	"\aSetMesh\x12\x12.troupe.v1.SetMesh\x1a\x15.troupe.v1.MeshStatus\"\x03\x90\x02\x00\x129\n" +
+	"\aGetMesh\x12\x12.troupe.v1.GetMesh\x1a\x15.troupe.v1.MeshStatus\"\x03\x90\x02\x01B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
 
 var (
 	file_mesh_proto_rawDescOnce sync.Once

@@ -890,16 +890,16 @@ const file_objects_proto_rawDesc = "" +
 	"\x04more\x18\x03 \x01(\rR\x04more\";\n" +
 	"\rObjectChanged\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x16\n" +
-	"\x06object\x18\x02 \x01(\fR\x06object2\xf4\x03\n" +
-	"\aObjects\x12:\n" +
-	"\fCreateObject\x12\x17.troupe.v1.CreateObject\x1a\x11.troupe.v1.Object\x124\n" +
-	"\tGetObject\x12\x14.troupe.v1.GetObject\x1a\x11.troupe.v1.Object\x12<\n" +
-	"\vListObjects\x12\x16.troupe.v1.ListObjects\x1a\x13.troupe.v1.ListPart0\x01\x12:\n" +
-	"\fUpdateObject\x12\x17.troupe.v1.UpdateObject\x1a\x11.troupe.v1.Object\x128\n" +
-	"\vPatchObject\x12\x16.troupe.v1.PatchObject\x1a\x11.troupe.v1.Object\x12:\n" +
-	"\fDeleteObject\x12\x17.troupe.v1.DeleteObject\x1a\x11.troupe.v1.Object\x12@\n" +
-	"\rDeleteObjects\x12\x18.troupe.v1.DeleteObjects\x1a\x13.troupe.v1.ListPart0\x01\x12E\n" +
-	"\fWatchObjects\x12\x17.troupe.v1.WatchObjects\x1a\x18.troupe.v1.ObjectChanged(\x010\x01B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
+	"\x06object\x18\x02 \x01(\fR\x06object2\x9c\x04\n" +
+	"\aObjects\x12?\n" +
+	"\fCreateObject\x12\x17.troupe.v1.CreateObject\x1a\x11.troupe.v1.Object\"\x03\x90\x02\x00\x129\n" +
+	"\tGetObject\x12\x14.troupe.v1.GetObject\x1a\x11.troupe.v1.Object\"\x03\x90\x02\x01\x12A\n" +
+	"\vListObjects\x12\x16.troupe.v1.ListObjects\x1a\x13.troupe.v1.ListPart\"\x03\x90\x02\x010\x01\x12?\n" +
+	"\fUpdateObject\x12\x17.troupe.v1.UpdateObject\x1a\x11.troupe.v1.Object\"\x03\x90\x02\x00\x12=\n" +
+	"\vPatchObject\x12\x16.troupe.v1.PatchObject\x1a\x11.troupe.v1.Object\"\x03\x90\x02\x00\x12?\n" +
+	"\fDeleteObject\x12\x17.troupe.v1.DeleteObject\x1a\x11.troupe.v1.Object\"\x03\x90\x02\x00\x12E\n" +
+	"\rDeleteObjects\x12\x18.troupe.v1.DeleteObjects\x1a\x13.troupe.v1.ListPart\"\x03\x90\x02\x000\x01\x12J\n" +
+	"\fWatchObjects\x12\x17.troupe.v1.WatchObjects\x1a\x18.troupe.v1.ObjectChanged\"\x03\x90\x02\x01(\x010\x01B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
 
 var (
 	file_objects_proto_rawDescOnce sync.Once

@@ -653,12 +653,12 @@ const file_upgrades_proto_rawDesc = "" +
 	"\aarchive\x18\x01 \x01(\tR\aarchive\x123\n" +
 	"\atimeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x126\n" +
 	"\tmin_ready\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\bminReady\x122\n" +
-	"\x06signed\x18\x04 \x01(\v2\x1a.troupe.v1.SignedChecksumsR\x06signed2\xd3\x01\n" +
-	"\bUpgrades\x12F\n" +
-	"\x0fGetInstallation\x12\x1a.troupe.v1.GetInstallation\x1a\x17.troupe.v1.Installation\x12A\n" +
-	"\fStageRelease\x12\x16.troupe.v1.ReleasePart\x1a\x17.troupe.v1.Installation(\x01\x12<\n" +
+	"\x06signed\x18\x04 \x01(\v2\x1a.troupe.v1.SignedChecksumsR\x06signed2\xe2\x01\n" +
+	"\bUpgrades\x12K\n" +
+	"\x0fGetInstallation\x12\x1a.troupe.v1.GetInstallation\x1a\x17.troupe.v1.Installation\"\x03\x90\x02\x01\x12F\n" +
+	"\fStageRelease\x12\x16.troupe.v1.ReleasePart\x1a\x17.troupe.v1.Installation\"\x03\x90\x02\x00(\x01\x12A\n" +
 	"\n" +
-	"StartTrial\x12\x15.troupe.v1.StartTrial\x1a\x17.troupe.v1.InstallationB/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
+	"StartTrial\x12\x15.troupe.v1.StartTrial\x1a\x17.troupe.v1.Installation\"\x03\x90\x02\x00B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
 
 var (
 	file_upgrades_proto_rawDescOnce sync.Once

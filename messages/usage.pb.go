@@ -384,10 +384,10 @@ const file_usage_proto_rawDesc = "" +
 	"\vConnections\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x16\n" +
 	"\x06opened\x18\x02 \x01(\x04R\x06opened\x12-\n" +
-	"\x04over\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04over2\x92\x01\n" +
-	"\x06Usages\x12=\n" +
-	"\fGetUsagePast\x12\x17.troupe.v1.GetUsagePast\x1a\x14.troupe.v1.UsagePast\x12I\n" +
-	"\x0fListConnections\x12\x1a.troupe.v1.ListConnections\x1a\x1a.troupe.v1.ConnectionsListB/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
+	"\x04over\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04over2\x9c\x01\n" +
+	"\x06Usages\x12B\n" +
+	"\fGetUsagePast\x12\x17.troupe.v1.GetUsagePast\x1a\x14.troupe.v1.UsagePast\"\x03\x90\x02\x01\x12N\n" +
+	"\x0fListConnections\x12\x1a.troupe.v1.ListConnections\x1a\x1a.troupe.v1.ConnectionsList\"\x03\x90\x02\x01B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
 
 var (
 	file_usage_proto_rawDescOnce sync.Once

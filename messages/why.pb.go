@@ -2066,16 +2066,16 @@ const file_why_proto_rawDesc = "" +
 	"\bTextRole\x12\x19\n" +
 	"\x15TEXT_ROLE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fTEXT_ROLE_ERROR\x10\x01\x12\x18\n" +
-	"\x14TEXT_ROLE_INCIDENTAL\x10\x022\x84\x04\n" +
-	"\x03Why\x124\n" +
-	"\tGetReason\x12\x14.troupe.v1.GetReason\x1a\x11.troupe.v1.Reason\x12<\n" +
-	"\vListReasons\x12\x16.troupe.v1.ListReasons\x1a\x15.troupe.v1.ReasonList\x122\n" +
-	"\bAskActor\x12\x13.troupe.v1.AskActor\x1a\x11.troupe.v1.Reason\x12I\n" +
-	"\x0fCheckConnection\x12\x1a.troupe.v1.CheckConnection\x1a\x1a.troupe.v1.ConnectionCheck\x12<\n" +
-	"\vListSockets\x12\x16.troupe.v1.ListSockets\x1a\x15.troupe.v1.SocketList\x12K\n" +
-	"\x10ListObservations\x12\x1b.troupe.v1.ListObservations\x1a\x1a.troupe.v1.ObservationList\x12:\n" +
-	"\vGetEvidence\x12\x16.troupe.v1.GetEvidence\x1a\x13.troupe.v1.Evidence\x12C\n" +
-	"\x0eGetPodActivity\x12\x19.troupe.v1.GetPodActivity\x1a\x16.troupe.v1.PodActivityB/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
+	"\x14TEXT_ROLE_INCIDENTAL\x10\x022\xac\x04\n" +
+	"\x03Why\x129\n" +
+	"\tGetReason\x12\x14.troupe.v1.GetReason\x1a\x11.troupe.v1.Reason\"\x03\x90\x02\x01\x12A\n" +
+	"\vListReasons\x12\x16.troupe.v1.ListReasons\x1a\x15.troupe.v1.ReasonList\"\x03\x90\x02\x01\x127\n" +
+	"\bAskActor\x12\x13.troupe.v1.AskActor\x1a\x11.troupe.v1.Reason\"\x03\x90\x02\x01\x12N\n" +
+	"\x0fCheckConnection\x12\x1a.troupe.v1.CheckConnection\x1a\x1a.troupe.v1.ConnectionCheck\"\x03\x90\x02\x01\x12A\n" +
+	"\vListSockets\x12\x16.troupe.v1.ListSockets\x1a\x15.troupe.v1.SocketList\"\x03\x90\x02\x01\x12P\n" +
+	"\x10ListObservations\x12\x1b.troupe.v1.ListObservations\x1a\x1a.troupe.v1.ObservationList\"\x03\x90\x02\x01\x12?\n" +
+	"\vGetEvidence\x12\x16.troupe.v1.GetEvidence\x1a\x13.troupe.v1.Evidence\"\x03\x90\x02\x01\x12H\n" +
+	"\x0eGetPodActivity\x12\x19.troupe.v1.GetPodActivity\x1a\x16.troupe.v1.PodActivity\"\x03\x90\x02\x01B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
 
 var (
 	file_why_proto_rawDescOnce sync.Once

@@ -3,7 +3,6 @@ package sdk
 import (
 	"context"
 	"errors"
-	"path"
 	"slices"
 	"time"
 
@@ -30,7 +29,7 @@ func (f *callFailure) lacksLeader() bool {
 			return err == nil && (&Error{*s}).hasCause(causeNoLeader)
 		}
 	}
-	return slices.Contains(leaderServices, path.Base(path.Dir(f.method)))
+	return slices.Contains(leaderServices, f.service())
 }
 
 // withLeaderWait repeats call while it lacks a leader, for at most p.leaderWait.

@@ -12,6 +12,9 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -29,9 +32,6 @@ const (
 	interrupted // a stream failed after the server had accepted it
 )
 
-// queryVerbs begin the names of the gRPC methods that change nothing.
-var queryVerbs = []string{"Get", "List", "Find", "Check", "Watch", "Save", "Fetch", "Export", "Measure"}
-
 // nodeServices concern a single node, so another server cannot give a better response.
 var nodeServices = []string{
 	messages.Agent_ServiceDesc.ServiceName, messages.Disks_ServiceDesc.ServiceName,
@@ -48,14 +48,23 @@ type callFailure struct {
 func (f *callFailure) Error() string              { return f.status.String() }
 func (f *callFailure) GRPCStatus() *status.Status { return f.status }
 
+// service returns the full name of the method's service, such as "troupe.v1.Agent".
+func (f *callFailure) service() string { return path.Base(path.Dir(f.method)) }
+
+// isQuery reports whether the method's .proto file declares that it has no side effects.
 func (f *callFailure) isQuery() bool {
-	return slices.ContainsFunc(queryVerbs, func(verb string) bool { return strings.HasPrefix(path.Base(f.method), verb) })
+	name := protoreflect.FullName(f.service() + "." + path.Base(f.method))
+	method, err := protoregistry.GlobalFiles.FindDescriptorByName(name)
+	if err != nil {
+		return false
+	}
+	options, _ := method.Options().(*descriptorpb.MethodOptions)
+	return options.GetIdempotencyLevel() == descriptorpb.MethodOptions_NO_SIDE_EFFECTS
 }
 
 // blamesServer reports whether later calls should prefer another server.
 func (f *callFailure) blamesServer() bool {
-	service := path.Base(path.Dir(f.method))
-	nodeLevel := slices.Contains(nodeServices, service)
+	nodeLevel := slices.Contains(nodeServices, f.service())
 	if f.status.Code() == codes.DeadlineExceeded {
 		// A slow node or a long stream can exceed a deadline even if the server is healthy.
 		return f.stage == notSent || !nodeLevel && f.stage != interrupted

@@ -335,14 +335,14 @@ const file_volumedata_podvolumes_proto_rawDesc = "" +
 	"\thas_files\x18\x04 \x01(\bR\bhasFiles\"s\n" +
 	"\rPodVolumeCopy\x121\n" +
 	"\x06source\x18\x01 \x01(\v2\x19.troupe.v1.KeptVolumeNameR\x06source\x12/\n" +
-	"\x06target\x18\x02 \x01(\v2\x17.troupe.v1.VolumeTargetR\x06target2\x96\x01\n" +
+	"\x06target\x18\x02 \x01(\v2\x17.troupe.v1.VolumeTargetR\x06target2\xa0\x01\n" +
 	"\n" +
-	"PodVolumes\x12D\n" +
-	"\x0eListPodVolumes\x12\x17.troupe.v1.PodContainer\x1a\x19.troupe.v1.KeptVolumeList\x12B\n" +
-	"\rCopyPodVolume\x12\x18.troupe.v1.PodVolumeCopy\x1a\x15.troupe.v1.ImportStep0\x012\x9c\x01\n" +
-	"\vKeptVolumes\x12E\n" +
-	"\x0fListKeptVolumes\x12\x17.troupe.v1.PodContainer\x1a\x19.troupe.v1.KeptVolumeList\x12F\n" +
-	"\x10ExportKeptVolume\x12\x19.troupe.v1.KeptVolumeName\x1a\x15.troupe.v1.ExportPart0\x01B<Z:github.com/troupe-sh/troupe/messages/volumedata;volumedatab\x06proto3"
+	"PodVolumes\x12I\n" +
+	"\x0eListPodVolumes\x12\x17.troupe.v1.PodContainer\x1a\x19.troupe.v1.KeptVolumeList\"\x03\x90\x02\x01\x12G\n" +
+	"\rCopyPodVolume\x12\x18.troupe.v1.PodVolumeCopy\x1a\x15.troupe.v1.ImportStep\"\x03\x90\x02\x000\x012\xa6\x01\n" +
+	"\vKeptVolumes\x12J\n" +
+	"\x0fListKeptVolumes\x12\x17.troupe.v1.PodContainer\x1a\x19.troupe.v1.KeptVolumeList\"\x03\x90\x02\x01\x12K\n" +
+	"\x10ExportKeptVolume\x12\x19.troupe.v1.KeptVolumeName\x1a\x15.troupe.v1.ExportPart\"\x03\x90\x02\x010\x01B<Z:github.com/troupe-sh/troupe/messages/volumedata;volumedatab\x06proto3"
 
 var (
 	file_volumedata_podvolumes_proto_rawDescOnce sync.Once

@@ -170,9 +170,9 @@ const file_volumedata_statebackups_proto_rawDesc = "" +
 	"repository\x18\x02 \x01(\tR\n" +
 	"repository\x12\x16\n" +
 	"\x06backup\x18\x03 \x01(\tR\x06backup\x12!\n" +
-	"\fimages_error\x18\x04 \x01(\tR\vimagesError2^\n" +
-	"\fStateBackups\x12N\n" +
-	"\x0fTakeStateBackup\x12\x1d.troupe.v1.StateBackupRequest\x1a\x1c.troupe.v1.StateBackupResultB<Z:github.com/troupe-sh/troupe/messages/volumedata;volumedatab\x06proto3"
+	"\fimages_error\x18\x04 \x01(\tR\vimagesError2c\n" +
+	"\fStateBackups\x12S\n" +
+	"\x0fTakeStateBackup\x12\x1d.troupe.v1.StateBackupRequest\x1a\x1c.troupe.v1.StateBackupResult\"\x03\x90\x02\x00B<Z:github.com/troupe-sh/troupe/messages/volumedata;volumedatab\x06proto3"
 
 var (
 	file_volumedata_statebackups_proto_rawDescOnce sync.Once

@@ -911,23 +911,23 @@ const file_volumedata_volumedata_proto_rawDesc = "" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x16\n" +
 	"\x06inodes\x18\x03 \x01(\x03R\x06inodes\"\x0e\n" +
-	"\fFilesRemoved2\x8d\x01\n" +
+	"\fFilesRemoved2\x97\x01\n" +
 	"\n" +
-	"VolumeData\x12@\n" +
-	"\fImportVolume\x12\x15.troupe.v1.ImportPart\x1a\x15.troupe.v1.ImportStep(\x010\x01\x12=\n" +
-	"\fExportVolume\x12\x14.troupe.v1.ClaimName\x1a\x15.troupe.v1.ExportPart0\x012\x99\x01\n" +
-	"\vVolumeFiles\x12E\n" +
-	"\x12MeasureVolumeFiles\x12\x15.troupe.v1.VolumePath\x1a\x18.troupe.v1.FileUsageList\x12C\n" +
-	"\x11RemoveVolumeFiles\x12\x15.troupe.v1.VolumePath\x1a\x17.troupe.v1.FilesRemoved2\xc2\x01\n" +
-	"\bDiskData\x12>\n" +
+	"VolumeData\x12E\n" +
+	"\fImportVolume\x12\x15.troupe.v1.ImportPart\x1a\x15.troupe.v1.ImportStep\"\x03\x90\x02\x00(\x010\x01\x12B\n" +
+	"\fExportVolume\x12\x14.troupe.v1.ClaimName\x1a\x15.troupe.v1.ExportPart\"\x03\x90\x02\x010\x012\xa3\x01\n" +
+	"\vVolumeFiles\x12J\n" +
+	"\x12MeasureVolumeFiles\x12\x15.troupe.v1.VolumePath\x1a\x18.troupe.v1.FileUsageList\"\x03\x90\x02\x01\x12H\n" +
+	"\x11RemoveVolumeFiles\x12\x15.troupe.v1.VolumePath\x1a\x17.troupe.v1.FilesRemoved\"\x03\x90\x02\x002\xd1\x01\n" +
+	"\bDiskData\x12C\n" +
 	"\n" +
-	"ImportDisk\x12\x15.troupe.v1.ImportPart\x1a\x15.troupe.v1.ImportStep(\x010\x01\x12:\n" +
+	"ImportDisk\x12\x15.troupe.v1.ImportPart\x1a\x15.troupe.v1.ImportStep\"\x03\x90\x02\x00(\x010\x01\x12?\n" +
 	"\n" +
-	"ExportDisk\x12\x13.troupe.v1.DiskName\x1a\x15.troupe.v1.ExportPart0\x01\x12:\n" +
-	"\vInspectDisk\x12\x13.troupe.v1.DiskName\x1a\x16.troupe.v1.DiskContent2\x8f\x01\n" +
-	"\tDiskFiles\x12A\n" +
-	"\x10MeasureDiskFiles\x12\x13.troupe.v1.DiskPath\x1a\x18.troupe.v1.FileUsageList\x12?\n" +
-	"\x0fRemoveDiskFiles\x12\x13.troupe.v1.DiskPath\x1a\x17.troupe.v1.FilesRemovedB<Z:github.com/troupe-sh/troupe/messages/volumedata;volumedatab\x06proto3"
+	"ExportDisk\x12\x13.troupe.v1.DiskName\x1a\x15.troupe.v1.ExportPart\"\x03\x90\x02\x010\x01\x12?\n" +
+	"\vInspectDisk\x12\x13.troupe.v1.DiskName\x1a\x16.troupe.v1.DiskContent\"\x03\x90\x02\x012\x99\x01\n" +
+	"\tDiskFiles\x12F\n" +
+	"\x10MeasureDiskFiles\x12\x13.troupe.v1.DiskPath\x1a\x18.troupe.v1.FileUsageList\"\x03\x90\x02\x01\x12D\n" +
+	"\x0fRemoveDiskFiles\x12\x13.troupe.v1.DiskPath\x1a\x17.troupe.v1.FilesRemoved\"\x03\x90\x02\x00B<Z:github.com/troupe-sh/troupe/messages/volumedata;volumedatab\x06proto3"
 
 var (
 	file_volumedata_volumedata_proto_rawDescOnce sync.Once
