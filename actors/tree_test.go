@@ -118,7 +118,12 @@ func contracts(t *testing.T) (all []contract) {
 		if !strings.Contains(text, "Supervisor ") && !strings.Contains(text, "package reconcile") {
 			continue // no actor of its own
 		}
-		all = append(all, contract{filepath.Dir(file), string(new(doc.Package).Markdown(text))})
+		text, _, hasDesign := strings.Cut(text, "\n# ") // the sections below a heading stay in the code
+		markdown := string(new(doc.Package).Markdown(text))
+		if hasDesign {
+			markdown += fmt.Sprintf("\nIts [package comment](../../actors/%s) has the design.\n", file)
+		}
+		all = append(all, contract{filepath.Dir(file), markdown})
 	}
 	return all
 }

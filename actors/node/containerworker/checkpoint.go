@@ -7,8 +7,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// A checkpoint is the part of the worker's state that the container runtime cannot tell a restarted worker:
-// the back-off, an unfinished postStart hook, and a stop in progress. writeahead.go saves it to disk.
+// This file builds and restores the checkpoint; see "Recovery" in doc.go.
 
 // checkpoint is a [pod.ContainerCheckpoint] with a deadline instead of the remaining time, so that two
 // can be compared.

@@ -1,10 +1,3 @@
-// Package containerworker manages one container's lifecycle: image pull, creation, start,
-// restarts with back-off, and termination.
-//
-//	Supervisor  its pod's worker: 5 restarts in 10m
-//	Accepts     pod.Run pod.Revise pod.Enter pod.Leave pod.Stop pod.Seen pod.Health pod.ImagePulling pod.ImageFound container.Event
-//	Emits       pod.Hello pod.ContainerReport pod.Note to its parent; pod.FindImage to images
-//	On restart  its parent sends pod.Run with the runtime's current state and the checkpoint; an interrupted hook runs again
 package containerworker
 
 import (

@@ -12,8 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// This file recovers a container's state when its worker starts, as after a restart of the agent. An attempt
-// is one runtime container, numbered like restartCount. To adopt it is to take it over without a restart.
+// This file recovers a container's state when its worker starts; see "Recovery" in doc.go.
 
 // run initializes the worker from the existing containers and the last reported status.
 func (s *state) run(m pod.Run, now time.Time) []effect {

@@ -42,36 +42,8 @@ func (p phase) isRunning() bool { return p == starting || p == running }
 // mayBeRunning also includes the phases in which the container's state is unknown.
 func (p phase) mayBeRunning() bool { return p == checking || p == creating || p.isRunning() }
 
-// state is the container worker's state machine. Its methods read no clock and do no I/O; they return effects for
-// the worker to execute. The transitions are:
-//
-//	from          to          when                                              file
-//	idle          running     a running container is adopted                    recovery.go
-//	              starting    its postStart hook was interrupted                recovery.go
-//	              checking    an exited container is adopted                    recovery.go
-//	              waiting     there is no container, or it never started        recovery.go
-//	              ended       the last reported exit was final                  recovery.go
-//	waiting       creating    images, sandbox and referenced objects are ready  start.go
-//	creating      starting    it has started, and has a postStart hook          start.go
-//	              running     it has started                                    start.go
-//	              checking    the result of the start is unknown                start.go
-//	              waiting     it could not be created                           start.go
-//	checking      running     it did start (or to starting, as above)           run.go
-//	              waiting     it never started                                  run.go
-//	starting      running     the hook has finished                             hooks.go
-//	mayBeRunning  backingOff  it has exited, and restarts after a back-off      restart.go
-//	              waiting     it has exited, and restarts immediately           restart.go
-//	              ended       it has exited, and does not restart               restart.go
-//	backingOff    waiting     the back-off is over, or the image has changed    restart.go, revise.go
-//	                          or a restart was requested                        request.go
-//	ended         waiting     it must run again in the next sandbox             termination.go
-//	not running   ended       pod.Stop arrives                                  termination.go
-//
-// stopped.go adds the phase stoppedInPlace. It follows an exit, waiting or backingOff, and leads to waiting.
-//
-// termination.go stops a running container. The causes are in probe.go (a failed probe), hooks.go (a failed postStart
-// hook), revise.go (a changed spec), resize.go (a resize that requires a restart), request.go (a requested restart) and
-// termination.go (pod termination or a new sandbox). checkpoint.go defines what survives a restart of the worker.
+// state is the container worker's state machine, which doc.go describes. Its methods read no clock and do no I/O; they
+// return effects for the actor to execute.
 type state struct {
 	machine pod.Machine   // the node's settings that shape its pods
 	backoff time.Duration // before the second restart

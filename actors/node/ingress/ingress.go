@@ -1,5 +1,5 @@
 // Package ingress keeps this node's ingress proxy in sync with the Ingresses, and reports the
-// proxy's status on the Node object. A pod's worker calls it to wait for the requests that are in
+// proxy's status on the Node object. A pod worker calls it to wait for the requests that are in
 // flight to a terminating pod. While there is no Ingress to serve, the actor watches only
 // Ingresses, Nodes and the names of ConfigMaps, which carry Gateways, and no proxy runs.
 //

@@ -1,5 +1,5 @@
-// Package pods runs one worker for each pod that is bound to this node. It rejects pods that
-// do not fit the node, removes orphaned containers and sandboxes, and writes the workers'
+// Package pods runs one pod worker for each pod that is bound to this node. It rejects pods that
+// do not fit the node, removes orphaned containers and sandboxes, and writes the pod workers'
 // status reports to the registry in batches. When the host shuts down, it stops the pods in order
 // of priority.
 //

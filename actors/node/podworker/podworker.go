@@ -1,5 +1,5 @@
 // Package podworker manages one pod on this node: its sandbox, volumes, status and
-// termination. It supervises one worker per container and one actor per probe.
+// termination. It supervises one container worker per container and one actor per probe.
 //
 //	Supervisor  node/pods: 5 restarts in 10m
 //	Accepts     shutdown.StopPod shutdown.Unmounted pod.Keep pod.Desired pod.Look pod.Written pod.Hello pod.ContainerReport pod.Health pod.Note pod.Mounted pod.Unmounted pod.Withdrawn ingress.Drained pod.Isolated container.Event

@@ -63,7 +63,7 @@ func (p phase) String() string {
 //	cleanedUp   removing    the pod is deleted, or leftovers were found        termination.go, resync.go
 //
 // See resize.go for in-place resize, order.go for the containers' start and stop order, and children.go for
-// the protocol with the container workers.
+// the protocol with the container workers. docs/internals/extending.md shows how to change this package.
 type state struct {
 	machine    pod.Machine // facts about this node
 	hasIngress bool        // the node tree has an ingress actor

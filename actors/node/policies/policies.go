@@ -1,5 +1,5 @@
 // Package policies keeps the node's packet filter in sync with the NetworkPolicies that select
-// its pods, in every IP family. A pod's worker calls it before starting any container, so a pod never
+// its pods, in every IP family. A pod worker calls it before starting any container, so a pod never
 // runs without its rules. While the cluster has no NetworkPolicy, the actor watches no pods and
 // creates no policy table. With CNI plugins, it also ties each pod's interface to the pod's addresses, and checks that
 // its traffic passes the filter. It applies the exemptions from that source check on either network.

@@ -1,6 +1,6 @@
 // Package probe periodically runs one startup, liveness or readiness probe of one container.
 //
-//	Supervisor  its pod's worker: 5 restarts in 10m
+//	Supervisor  its pod worker: 5 restarts in 10m
 //	Accepts     pod.Examine pod.Rest
 //	Emits       pod.Hello pod.Health pod.Note to its parent
 //	On restart  loses its state and requests it from its parent, which sends pod.Examine if the probe should run

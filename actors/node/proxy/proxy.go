@@ -1,6 +1,6 @@
 // Package proxy maintains the nftables tables that forward Service traffic on this node, one for
 // each IP family. It watches Services and EndpointSlices, has one child actor per Service compute the
-// rules, and applies each table's changes in one transaction. A pod's worker has it withdraw the pod
+// rules, and applies each table's changes in one transaction. A pod worker has it withdraw the pod
 // from the tables before the pod terminates. It also ends the connections to dead pods of lost nodes.
 // If another program forwards Service traffic, it watches no Services.
 //
