@@ -95,7 +95,7 @@ func (q *inquiry) diagnose(key api.Key) *messages.Reason {
 	return r
 }
 
-// diagnosis builds one tree of reasons. It is the only code that applies findings.
+// diagnosis builds one tree of reasons, and applies the findings of the stages from Find to Hint; see doc.go.
 type diagnosis struct {
 	inquiry   *inquiry
 	view      view.View

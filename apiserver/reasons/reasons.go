@@ -1,7 +1,3 @@
-// Package reasons implements "troupe why": the gRPC service of messages/why.proto. It queries the actor that manages
-// an object, and then the actors that each response refers to, on any node. For each of those objects it runs the
-// checks of package rules, which read through package view and follow the edges of package graph. Package judge
-// weighs their findings, and a last pass removes what the user cannot read.
 package reasons
 
 import (

@@ -6,22 +6,34 @@ import (
 	"slices"
 )
 
+// This file builds the excerpt of a log that an explanation quotes. An [Entry] is one message, and a [Pattern] is a
+// group of similar entries, represented by one of them. The steps are:
+//
+//  1. [Rank] orders the patterns by how well they explain the failure.
+//  2. [Telling] drops those that explain nothing. The caller can append [Last], the end of the log, for context.
+//  3. [Excerpt] takes patterns from the front of that list while they fit, and returns their lines in the log's order.
+
 const (
-	maxEntries      = 10
-	maxEntryLines   = 50
+	maxEntries      = 10 // of an excerpt
+	maxEntryLines   = 50 // of one entry, such as a stack trace
 	maxExcerptLines = 70
 	maxExcerptBytes = 8 << 10
 )
 
-// Telling returns the ranked patterns that may explain the failure. If the first is an error from its moment, it
-// omits those from other times.
+// Telling returns the ranked patterns that may explain the failure. If the best is an error near the time of the
+// failure, and more than a line of an access log, it omits the patterns from other times.
 func Telling(ranked []Pattern) []Pattern {
-	explained := len(ranked) > 0 && ranked[0].Near && ranked[0].key.status == 0 && ranked[0].IsError()
+	if len(ranked) == 0 {
+		return nil
+	}
+	best := ranked[0]
+	isAccessLog := best.key.status != 0
+	explained := best.Near && best.IsError() && !isAccessLog
 	return slices.DeleteFunc(slices.Clone(ranked), func(p Pattern) bool { return p.score <= 0 || explained && !p.Near })
 }
 
 // Last returns each of the last entries as a pattern of its own, newest first, to give an [Excerpt] context.
-// entries must be a prefix of those that were ranked.
+// entries must be a prefix of those that were ranked, so that their indexes agree.
 func Last(entries []Entry) (patterns []Pattern) {
 	for i := len(entries) - 1; i >= max(0, len(entries)-maxEntries); i-- {
 		patterns = append(patterns, Pattern{Entry: entries[i], Near: true, key: keyOf(entries[i]), index: i})
@@ -31,7 +43,7 @@ func Last(entries []Entry) (patterns []Pattern) {
 
 // Excerpt returns the lines of as many patterns as fit, in the order of the log. Each starts with its [Pattern.Label].
 func Excerpt(patterns []Pattern, container string) (lines []string) {
-	for _, p := range choose(patterns) {
+	for _, p := range selectForExcerpt(patterns) {
 		for _, line := range p.Lines {
 			lines = append(lines, p.Label(container)+line)
 		}
@@ -42,7 +54,7 @@ func Excerpt(patterns []Pattern, container string) (lines []string) {
 // StackFrames returns the indexes of the lines of an [Excerpt] that only give the location of an error.
 func StackFrames(patterns []Pattern) (indexes []int32) {
 	offset := 0
-	for _, p := range choose(patterns) {
+	for _, p := range selectForExcerpt(patterns) {
 		for _, i := range p.frameLines() {
 			indexes = append(indexes, int32(offset+i))
 		}
@@ -51,8 +63,9 @@ func StackFrames(patterns []Pattern) (indexes []int32) {
 	return indexes
 }
 
-// choose returns the patterns of an excerpt, with the lines to quote.
-func choose(patterns []Pattern) (chosen []Pattern) {
+// selectForExcerpt returns the first patterns that fit the limits, without repetitions and in the order of the log.
+// Their lines are shortened by [Entry.Quote].
+func selectForExcerpt(patterns []Pattern) (chosen []Pattern) {
 	linesLeft, bytesLeft := maxExcerptLines, maxExcerptBytes
 	for _, p := range patterns {
 		if len(chosen) == maxEntries {
@@ -60,8 +73,9 @@ func choose(patterns []Pattern) (chosen []Pattern) {
 		}
 		p.Lines = p.Quote()
 		repeated := slices.ContainsFunc(chosen, func(c Pattern) bool {
-			routine := p.key.status > 0 && p.key == c.key
-			return routine || c.Container == p.Container && slices.Equal(c.Lines, p.Lines)
+			similarRequest := p.key.status > 0 && p.key == c.key // an access log needs only one example
+			sameText := c.Container == p.Container && slices.Equal(c.Lines, p.Lines)
+			return similarRequest || sameText
 		})
 		if !repeated && len(p.Lines) <= linesLeft && sizeOf(p.Lines) <= bytesLeft {
 			chosen = append(chosen, p)
@@ -96,7 +110,7 @@ func (e Entry) Quote() []string {
 	}
 	const framesKept = 10
 	var lines []string
-	for rest := e.Lines; len(rest) > 0; {
+	for rest := e.Lines; len(rest) > 0; { // each section is a heading and the indented frames below it
 		end := 1
 		for end < len(rest) && isIndented(rest[end]) {
 			end++
@@ -111,6 +125,7 @@ func (e Entry) Quote() []string {
 	}
 }
 
+// withoutMiddle returns keep lines, half from each end, and puts the number of omitted lines between them.
 func withoutMiddle(lines []string, keep int) []string {
 	if len(lines) <= keep {
 		return lines

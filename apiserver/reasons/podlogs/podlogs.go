@@ -56,7 +56,7 @@ func quote(v view.View, p *corev1.Pod, main string, f Failure) Quotation {
 		}
 		entries = append(entries, logged...)
 		addLastGoodRevision(v, &baseline, p, r.query.Container)
-		mayNeverHaveWorked := f.workedUntil.Sub(p.CreationTimestamp.Time) < startup
+		mayNeverHaveWorked := f.workedUntil.Sub(p.CreationTimestamp.Time) < startupTime
 		if f.workedUntil.IsZero() || baseline.Covers(r.query.Container) && mayNeverHaveWorked {
 			continue
 		}

@@ -1,5 +1,5 @@
-// Package rule defines the checks of "troupe why". A rule is a pure function from a view and an object to
-// findings. It changes no explanation: package reasons applies the findings, and package judge weighs them.
+// Package rule is the language in which the checks of "troupe why" are written. The comment of package
+// apiserver/reasons describes its stages and findings.
 package rule
 
 import (

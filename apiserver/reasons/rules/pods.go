@@ -25,15 +25,21 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// This file finds a pod's crashes, restarts and failed probes in its status and events.
+// This file finds a pod's crashes, restarts and failed probes in its status and Events. The pod's actors report only
+// what it waits for now, such as a back-off, so these rules cover a pod that has failed, or runs again after a failure.
+// The rules are the functions that return findings, and Core gives their stages.
+//
+// An exit is not always a failure. The node may have stopped the container (stopOfRun), or the app may exit on purpose
+// and rely on its restart (exitedDeliberately). A background pod is one that serves no port, such as a queue's
+// consumer; see [graph.IsWorker].
 
 const (
 	// replacementWindow is how long after a node's failure a new pod is taken for a replacement of one of its pods.
 	replacementWindow = 6 * time.Minute
-	// A clean exit is taken for deliberate after a run of minRecycledRun, as that of a server with a time limit. A
-	// worker needs only minWorkerRun, which excludes a missing command and a daemon that detaches.
-	minRecycledRun = 2 * time.Minute
-	minWorkerRun   = 2 * time.Second
+	// An exit with code 0 is taken for deliberate after a run of minDeliberateRun, as that of a server with a time limit.
+	// A background pod needs only minBackgroundRun, which excludes a missing command and a daemon that detaches.
+	minDeliberateRun = 2 * time.Minute
+	minBackgroundRun = 2 * time.Second
 )
 
 func containerStatuses(p *corev1.Pod) []corev1.ContainerStatus {
@@ -78,8 +84,9 @@ func mustKeepRunning(p *corev1.Pod, name string) bool {
 	return p.Spec.RestartPolicy == corev1.RestartPolicyAlways && slices.ContainsFunc(p.Spec.Containers, func(c corev1.Container) bool { return c.Name == name })
 }
 
-// isHistory reports whether lists omit p as a failed pod that its owner has dealt with, or that was meant to run once.
-func isHistory(v view.View, p *corev1.Pod) bool {
+// isOmittedFailure reports whether screening skips p, a failed pod that needs no attention. That is a Job's pod, for
+// which the Job reports, or an old failure of a pod that has a controller or was meant to run once.
+func isOmittedFailure(v view.View, p *corev1.Pod) bool {
 	owner := metav1.GetControllerOfNoCopy(p)
 	isStillNeeded := owner == nil && p.Spec.RestartPolicy != corev1.RestartPolicyNever
 	if !v.Screening || p.Status.Phase != corev1.PodFailed || isStillNeeded {
@@ -90,8 +97,9 @@ func isHistory(v view.View, p *corev1.Pod) bool {
 	return isOfJob || !slices.ContainsFunc(p.Status.Conditions, isRecent)
 }
 
+// failedPod marks a pod in the phase Failed as stuck. Its actor waits for nothing, and so reports it as done.
 func failedPod(v view.View, p *corev1.Pod) []rule.Finding {
-	if p.Status.Phase != corev1.PodFailed || v.Reason.State != rule.Done || isHistory(v, p) {
+	if p.Status.Phase != corev1.PodFailed || v.Reason.State != rule.Done || isOmittedFailure(v, p) {
 		return nil
 	}
 	return rule.Restate(v.Reason, why.Stuck(catalog.PodFailed, ""))
@@ -101,7 +109,7 @@ var recentRestart = rule.But(catalog.ContainerRestarted, "a container was restar
 
 // failedContainers finds the failed exits that the pod's actors do not report as a crash loop.
 func failedContainers(v view.View, p *corev1.Pod) (found []rule.Finding) {
-	if p.Status.Reason == api.ReasonEvicted || isHistory(v, p) { // an eviction causes exits
+	if p.Status.Reason == api.ReasonEvicted || isOmittedFailure(v, p) { // an eviction causes exits
 		return nil
 	}
 	for _, c := range containerStatuses(p) {
@@ -143,7 +151,7 @@ func hasFailed(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) bool {
 
 // isStoppedSidecar reports whether c, which has terminated, is a sidecar that ran until the pod's work had ended.
 func isStoppedSidecar(p *corev1.Pod, c *corev1.ContainerStatus) bool {
-	ended := false
+	workEnded := false // a container that is not restarted has exited, and none ran longer than c
 	for _, other := range containerStatuses(p) {
 		exit := other.State.Terminated
 		if mustKeepRunning(p, other.Name) {
@@ -152,9 +160,9 @@ func isStoppedSidecar(p *corev1.Pod, c *corev1.ContainerStatus) bool {
 		if other.State.Running != nil || exit != nil && exit.FinishedAt.After(c.State.Terminated.FinishedAt.Time) {
 			return false
 		}
-		ended = ended || exit != nil
+		workEnded = workEnded || exit != nil
 	}
-	return ended && p.Spec.RestartPolicy != corev1.RestartPolicyAlways && mustKeepRunning(p, c.Name)
+	return workEnded && p.Spec.RestartPolicy != corev1.RestartPolicyAlways && mustKeepRunning(p, c.Name)
 }
 
 // exitReason describes a container's last exit. Its severity rises if the container keeps restarting.
@@ -171,7 +179,7 @@ func exitReason(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) *messages
 	restarts := phrase.Incidental(" been restarted %s, and last", why.Count(max(int(c.RestartCount), 1), "time"))
 	r := why.Waiting(catalog.ContainerRestarted, "has%s exited %s", restarts, code)
 	switch repeats := judge.KeepsRestarting(c, v.Now); {
-	case isRecycled(v, p, c):
+	case exitedDeliberately(v, p, c): // however often it happens, the severity stays
 	case repeats && podrestart.Unrequested(p, c) >= judge.CrashRestarts:
 		why.SetState(r, rule.Stuck, catalog.ContainerRestarted)
 	case repeats || !c.Ready:
@@ -180,28 +188,30 @@ func exitReason(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) *messages
 	return r
 }
 
-// isRecycled reports whether a container's last exit seems deliberate.
-func isRecycled(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) bool {
-	minRun, isWorker := minRecycledRun, graph.IsWorker(v, p)
-	if isWorker {
-		minRun = minWorkerRun
+// exitedDeliberately reports whether a container's last run seems to have ended by design: with code 0, after a
+// useful time, and not because the node stopped it.
+func exitedDeliberately(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) bool {
+	minRun, isBackground := minDeliberateRun, graph.IsWorker(v, p)
+	if isBackground {
+		minRun = minBackgroundRun
 	}
 	exit := judge.LastExit(c)
 	if exit == nil || exit.ExitCode != 0 || exit.FinishedAt.Sub(exit.StartedAt.Time) < minRun {
 		return false
 	}
 	_, stopped := stopOfRun(v, p, c.Name, exit)
-	neverServed := !isWorker && hasReadinessProbe(p, c) && isUnreadySince(p, exit.StartedAt)
+	neverServed := !isBackground && hasReadinessProbe(p, c) && isUnreadySince(p, exit.StartedAt)
 	return !stopped && !neverServed
 }
 
-// recycledWorkers makes the back-off after a deliberate exit a normal wait. Behind a Service, it is an outage.
-func recycledWorkers(v view.View, p *corev1.Pod) (found []rule.Finding) {
+// pausesBetweenRuns restates a background pod's CrashLoopBackOff after a deliberate exit as a normal wait. For a pod
+// that serves a port, the same pause is an outage.
+func pausesBetweenRuns(v view.View, p *corev1.Pod) (found []rule.Finding) {
 	for _, c := range containerStatuses(p) {
 		for _, cause := range v.Reason.Causes {
 			backsOff := cause.Code == catalog.CrashLoopBackOff && why.IsOfContainer(c.Name, cause)
-			pausesBetweenRuns := backsOff && why.VariantOf(cause) == catalog.ExitedCleanly && isRecycled(v, p, &c)
-			if pausesBetweenRuns && graph.IsWorker(v, p) {
+			isPause := backsOff && why.VariantOf(cause) == catalog.ExitedCleanly && exitedDeliberately(v, p, &c)
+			if isPause && graph.IsWorker(v, p) {
 				found = append(found, rule.Restate(cause, why.Waiting(catalog.ContainerRestarted, ""))...)
 			}
 		}
@@ -217,7 +227,8 @@ func stopOfRun(v view.View, p *corev1.Pod, container string, exit *corev1.Contai
 	return stopSince(v, p, container, exit.StartedAt)
 }
 
-// stopSince reports whether the node has stopped a container since a start, and for which failure.
+// stopSince reports whether the node has stopped a container since start, according to its last Killing Event. cause
+// is the probe or hook that failed, and is empty after any other stop.
 func stopSince(v view.View, p *corev1.Pod, container string, start metav1.Time) (cause catalog.Variant, stopped bool) {
 	events := containerEvents(v, p, container, "Killing")
 	if len(events) == 0 || view.EventTime(events[0]).Before(start.Truncate(time.Second)) {
@@ -242,6 +253,8 @@ func containerEvents(v view.View, p *corev1.Pod, container, reason string) []*co
 	})
 }
 
+// flappingReadiness adds the last probe results to a pod whose actor reports that its readiness flaps. For other
+// pods, it tells screening whether that actor is worth a query.
 func flappingReadiness(v view.View, p *corev1.Pod) (found []rule.Finding) {
 	if v.Reason.Code != catalog.ReadinessFlapping {
 		return rule.ExamineIf(mayFlap(v, p))
@@ -265,7 +278,8 @@ func mayFlap(v view.View, p *corev1.Pod) bool {
 		})
 }
 
-// failedKill selects a pod whose status looks healthy, because a container cannot be killed for its restart.
+// failedKill makes screening select a pod with a container that cannot be killed for its restart. Only an Event
+// shows that, because the status still looks healthy.
 func failedKill(v view.View, p *corev1.Pod) []rule.Finding {
 	isFailedKill := func(e *corev1.Event) bool { return e.Reason == catalog.KillFailed && v.IsRecent(view.EventTime(e)) }
 	return rule.ExamineIf(v.Screening && v.HasRecentWarning(api.KeyOf(p)) && slices.ContainsFunc(v.Events(p), isFailedKill))
@@ -298,8 +312,8 @@ func lostPodNode(v view.View, p *corev1.Pod) []rule.Finding {
 	}
 	for _, n := range view.AllOf[*corev1.Node](v, "") {
 		ready := nodecondition.Ready(n)
-		after := p.CreationTimestamp.Sub(ready.LastTransitionTime.Time)
-		isReplacement := v.Reason.Code == catalog.Unschedulable && after >= 0 && after < replacementWindow
+		createdAfter := p.CreationTimestamp.Sub(ready.LastTransitionTime.Time)
+		isReplacement := v.Reason.Code == catalog.Unschedulable && createdAfter >= 0 && createdAfter < replacementWindow
 		if ready.Status != corev1.ConditionTrue && (p.Spec.NodeName == n.Name || isReplacement) {
 			found := rule.Attribute(api.KeyOf(n))
 			if v.Reason.Code == catalog.NotReady { // the failures of its containers are consequences

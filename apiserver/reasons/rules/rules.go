@@ -1,5 +1,5 @@
-// Package rules holds the checks of "troupe why". An actor knows only what it is waiting for, so the rules add
-// the failures that show in statuses, events, specs, sockets and logs.
+// Package rules holds the checks of "troupe why". The comment of package apiserver/reasons describes when they run
+// and what they can return.
 package rules
 
 import (
@@ -26,7 +26,7 @@ func Core() []rule.Rule {
 		rule.Cheap(rule.Find, failedKill),
 		rule.Cheap(rule.Find, missingConfig),
 		rule.Cheap(rule.Find, staleConfig),
-		rule.For(rule.Find, recycledWorkers),
+		rule.For(rule.Find, pausesBetweenRuns),
 		rule.For(rule.Find, forbiddenController),
 		rule.For(rule.Find, lingeringContainers),
 		rule.For(rule.Find, rolloutConflict),

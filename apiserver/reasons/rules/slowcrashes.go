@@ -20,7 +20,7 @@ import (
 
 // retriesFailedStart reports whether c has failed before its pod became ready, and may be about to do so again.
 func retriesFailedStart(v view.View, p *corev1.Pod, c *corev1.ContainerStatus) bool {
-	if c.State.Running == nil || !hasFailed(v, p, c) || isRecycled(v, p, c) {
+	if c.State.Running == nil || !hasFailed(v, p, c) || exitedDeliberately(v, p, c) {
 		return false
 	}
 	// Without a probe of its own, c is Ready immediately. Another container's probe can still fail for it, as a proxy's does.
@@ -65,7 +65,7 @@ func aheadOfProbes(v view.View, exit *messages.Reason) []rule.Finding {
 func allBetweenCrashes(v view.View, endpoints []graph.Endpoint) bool {
 	for _, e := range endpoints {
 		crashes := func(c corev1.ContainerStatus) bool {
-			return judge.KeepsRestarting(&c, v.Now) && hasFailed(v, e.Pod, &c) && !isRecycled(v, e.Pod, &c)
+			return judge.KeepsRestarting(&c, v.Now) && hasFailed(v, e.Pod, &c) && !exitedDeliberately(v, e.Pod, &c)
 		}
 		if !slices.ContainsFunc(e.Pod.Status.ContainerStatuses, crashes) {
 			return false
