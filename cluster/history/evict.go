@@ -14,14 +14,22 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// When the files exceed the size limit, the largest namespace loses its oldest changes first, so that one tenant's
-// writes do not push out everyone's history. Its records are removed from one file at a time, and the heads of the
-// blocks name it (see evictionNote).
+// This file keeps the history within its size limit, without letting one tenant's writes push out everyone's history.
+// To evict a namespace from a file is to rewrite the file without that namespace's records. The heads of its blocks
+// then name the namespace (see evictionNote), so that queries report a gap.
+//
+// While the files are too large, prune calls evictionStep, which does the first of these that applies:
+//
+//  1. It measures a file of an earlier run, to learn how many of its bytes belong to each namespace.
+//  2. If one namespace has more than its protected share, it evicts the largest from the oldest file that has it.
+//  3. It returns false, and prune deletes the oldest file.
+//
+// The newest file is never rewritten, because it may be open for writing.
 
 const (
-	// protectedShare is the part of the size limit, as a divisor, up to which a namespace loses changes only with the
-	// oldest file. Deleting a file is much cheaper than rewriting it once for each namespace.
-	protectedShare = 8
+	// A namespace's protected share is the size limit divided by protectedDivisor. Within it, the namespace loses changes
+	// only with the oldest file. Deleting a file is much cheaper than rewriting it once for each namespace.
+	protectedDivisor = 8
 	// maxEvictionSteps bounds the files that one prune reads, because the Store is locked meanwhile.
 	maxEvictionSteps = 32
 	// A prune that runs out of steps can leave an excess of the size limit divided by excessDivisor. After a start,
@@ -46,16 +54,19 @@ func (s *Store) evictionStep() bool {
 	namespace, bytes := s.largestNamespace()
 	i := slices.IndexFunc(closed, func(f *file) bool { return f.usage[namespace] > 0 })
 	clusterScoped := namespace == ""
-	if clusterScoped || bytes <= s.options.Limits.Bytes/protectedShare || i < 0 {
+	protected := bytes <= s.options.Limits.Bytes/protectedDivisor
+	onlyInNewest := i < 0
+	if clusterScoped || protected || onlyInNewest {
 		return false
 	}
 	if i == 0 && len(closed[0].usage) == 1 {
-		return false // the oldest file has nothing else
+		return false // the oldest file has nothing else, so deleting it has the same effect
 	}
 	if err := s.evict(namespace, i); err != nil {
 		s.options.Log.Warn("history: cannot remove a namespace's changes from a file", "error", err)
+		// Measuring finds damage in the file or its predecessor, which would otherwise fail every attempt.
 		for _, f := range s.files[max(i-1, 0):min(i+1, len(s.files)-1)] {
-			f.measure() // finds damage, which would otherwise fail every attempt
+			f.measure()
 		}
 		return false
 	}
@@ -127,9 +138,10 @@ func (f *file) readBlocks(visit func(*messages.HistoryHead, *messages.HistoryBlo
 	}
 }
 
-// evict removes a namespace's records from s.files[i].
+// evict removes a namespace's records from s.files[i]. If the preceding file is small, the result replaces both. It is
+// written to a temporary file, and then takes the name of the first file that it replaces.
 func (s *Store) evict(namespace string, i int) error {
-	from := i
+	from := i                                              // the index of the first file to replace
 	clockSetBack := s.files[i].earliest < s.files[i].since // only a file's first block can show that
 	if i > 0 && !clockSetBack && s.canAppendTo(s.files[i-1], s.files[i]) {
 		from = i - 1
@@ -143,7 +155,7 @@ func (s *Store) evict(namespace string, i int) error {
 	}
 	temporary := filepath.Join(s.options.Dir, fmt.Sprintf(rewriteFormat, result.number, s.files[i].number))
 	defer os.Remove(temporary) // after a failure
-	if err := writeLike(temporary, content, s.files[i].path); err != nil {
+	if err := writeWithAgeOf(temporary, content, s.files[i].path); err != nil {
 		return err
 	}
 	for _, f := range sources {
@@ -151,7 +163,7 @@ func (s *Store) evict(namespace string, i int) error {
 			return err
 		}
 	}
-	// After a crash between the two steps, recoverRewrites takes the second.
+	// If the agent crashes between the removal and the rename, recoverRewrites does the rename.
 	if from < i {
 		if err := os.Remove(s.files[i].path); err != nil {
 			return err
@@ -188,6 +200,7 @@ func recoverRewrites(dir string) error {
 	return err
 }
 
+// canAppendTo reports whether the rewritten second file can be merged into first; see mergeDivisor.
 func (s *Store) canAppendTo(first, second *file) bool {
 	small := first.size < s.rotationSize()/mergeDivisor
 	// The result expires with second, so it must not span much more than any other file.
@@ -203,7 +216,8 @@ func (f *file) rebuild(sources []*file, namespace string) ([]byte, error) {
 	for _, source := range sources {
 		err := source.readBlocks(func(head *messages.HistoryHead, block *messages.HistoryBlock, _ int) {
 			block = withoutNamespace(head, block, namespace)
-			if n := len(heads); n > 0 && len(block.Records) == 0 && continues(heads[n-1], head) {
+			// A block that has become empty is dropped if the previous head can cover its range.
+			if n := len(heads); n > 0 && len(block.Records) == 0 && canExtend(heads[n-1], head) {
 				heads[n-1].UpTo, heads[n-1].Until = head.UpTo, head.Until
 				return
 			}
@@ -227,15 +241,16 @@ func (f *file) rebuild(sources []*file, namespace string) ([]byte, error) {
 	return content, nil
 }
 
-// continues reports whether the range of next can be added to that of previous without changing any gap.
-func continues(previous, next *messages.HistoryHead) bool {
+// canExtend reports whether the range of next can be added to that of previous without changing any gap.
+func canExtend(previous, next *messages.HistoryHead) bool {
 	reason, _ := splitGap(next.Gap)
 	sameGap := next.Gap == previous.Gap && reason == ""
 	clockSetBack := previous.Until < previous.Since
 	return next.After == previous.UpTo && sameGap && !clockSetBack
 }
 
-// withoutNamespace returns a block without a namespace's records, and updates its head.
+// withoutNamespace returns a block without a namespace's records, and updates its head. Records depend on the block's
+// tables and on their predecessors, so the kept ones get new indexes, and absorb the differences of the removed ones.
 func withoutNamespace(head *messages.HistoryHead, block *messages.HistoryBlock, namespace string) *messages.HistoryBlock {
 	if !slices.ContainsFunc(block.Keys, func(k *messages.ObjectKey) bool { return k.Namespace == namespace }) {
 		return block
@@ -270,8 +285,8 @@ func withoutNamespace(head *messages.HistoryHead, block *messages.HistoryBlock, 
 	return kept
 }
 
-// writeLike writes a file durably, with the modification time of model. That time stores the file's age.
-func writeLike(path string, content []byte, model string) error {
+// writeWithAgeOf writes a file durably, with the modification time of model. That time stores the file's age.
+func writeWithAgeOf(path string, content []byte, model string) error {
 	info, err := os.Stat(model)
 	if err != nil {
 		return err

@@ -19,8 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// file is one file of the change history: a header line, followed by blocks. Each block has a prefix with
-// lengths and checksums, a head with its range of versions, and a compressed body.
+// file is one file of the change history; see "Format" in doc.go.
 type file struct {
 	number uint64
 	path   string

@@ -1,19 +1,3 @@
-// Package history records the changes to the cluster's objects: the time and author of
-// each change, and the object before and after it.
-//
-// Each server writes its own history from its replica of the journal, asynchronously
-// and in blocks. Changes that were not written before a crash are read from the journal
-// again, so [Store.Sync] precedes the journal's compaction by age. If the journal has
-// compacted them nevertheless, the history records a gap and continues from the current state.
-//
-// A file in format version 1 has a header line, followed by compressed
-// [messages.HistoryBlock] blocks, each preceded by a [messages.HistoryHead]. Files are
-// self-contained: the first change of an object in a file stores the whole object, and
-// later changes store deltas. The oldest file can therefore be deleted when it exceeds
-// the retention period or the size limit, and a damaged file does not affect the
-// others.
-//
-// The values of Secrets are never recorded.
 package history
 
 import (

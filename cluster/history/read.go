@@ -133,9 +133,7 @@ func (v *view) startsAtOrigin() bool {
 	return len(v.pending) > 0 && v.pending[0].after == 0
 }
 
-// advance moves l past a block, and returns the gap before that block, if any. A file is a series of blocks, each
-// a compressed batch of changes. A block's head states that it holds the versions in (After, UpTo], from the time
-// Since to Until. head.Gap is the reason if changes are missing or merged.
+// advance moves l past a block, and returns the gap before that block, if any; see "Gaps" in doc.go.
 func (l *position) advance(head *messages.HistoryHead) (Gap, bool) {
 	before := *l
 	reason, _ := splitGap(head.Gap)

@@ -28,8 +28,7 @@ import (
 // magic is the header line of each file, with the format version.
 const magic = "troupe history 1\n"
 
-// Each block begins with four uint32s: the head's length, the body's length, a checksum of those lengths and
-// the head, and a checksum of the body.
+// prefixSize is the length of the sizes and checksums before a block's head; see "Format" in doc.go.
 const prefixSize = 16
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -245,8 +244,7 @@ var compressors = sync.Pool{New: func() any {
 
 var seed = maphash.MakeSeed()
 
-// encode builds a block from changes, and sets head.Marks (see indexHashes). Records refer to keys and authors by index
-// (authors from 1), and store versions and times as differences from the previous record's.
+// encode builds a block's body from changes, and sets head.Marks.
 func (s *Store) encode(head *messages.HistoryHead, changes []journal.Changed, merged bool) *messages.HistoryBlock {
 	b := &messages.HistoryBlock{Records: make([]*messages.HistoryRecord, 0, len(changes))}
 	keys := make(map[api.Key]uint32, len(changes))
