@@ -125,7 +125,7 @@ func (d *destination) nextMessage(p *plan, checksHealthy bool) (m notify.Message
 		return m, false
 	}
 	urgent := slices.IndexFunc(pending, func(inc incident) bool {
-		class := scopesOf(inc)[classLevel]
+		class := scopesOf(inc).class
 		return class != objectsClass && inc.Problem != summaryPrefix+string(objectsClass)
 	})
 	if urgent >= 0 {

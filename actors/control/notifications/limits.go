@@ -14,11 +14,14 @@ import (
 	"github.com/troupe-sh/troupe/api/troupev1"
 )
 
-// This file keeps a large outage from flooding a destination. An incident is a problem that gets messages of
-// its own. Problems beyond the limits share one summary incident.
+// This file keeps a large outage from flooding a destination. An incident is a problem that gets messages of its own.
+// Incidents are counted per scope, and the problems beyond a scope's limit share one further incident, its summary.
+//
+// For example, if 25 Deployments of a namespace fail together, 10 get an incident each, and one summary stands for the
+// other 15. These 11 incidents then count against the limit of objectsClass, which all namespaces share.
 
-// A scope is a namespace or a class of problems. It has a limited number of incidents, and opens at most
-// twice as many in rateWindow. One further incident, its summary, stands for its remaining problems.
+// A scope is a namespace or a class of problems. It has at most [scope.limit] incidents at a time, and opens at most
+// twice as many in rateWindow.
 type scope string
 
 // Each problem is in one of these classes, so that workloads cannot displace nodes. It can also be
@@ -38,11 +41,10 @@ const (
 	summaryPrefix   = "more/"       // with a scope, the problem ID of its summary
 )
 
-// scopes are an incident's namespace and class. Each can be empty.
-type scopes [2]scope
+// scopes are the limits that an incident counts against. Each can be empty.
+type scopes struct{ namespace, class scope }
 
-// classLevel is the index of the class in scopes.
-const classLevel = 1
+func (in scopes) include(s scope) bool { return in.namespace == s || in.class == s }
 
 // opening records that an incident was opened, for the rate limit.
 type opening struct {
@@ -62,43 +64,46 @@ func (s scope) limit() int {
 func scopesOf(i incident) scopes {
 	switch {
 	case i.Object.Namespace != "":
-		return scopes{scope(namespacePrefix + i.Object.Namespace), objectsClass}
+		return scopes{namespace: scope(namespacePrefix + i.Object.Namespace), class: objectsClass}
 	case i.Object.Resource == "nodes":
-		return scopes{"", nodesClass}
+		return scopes{class: nodesClass}
 	case api.Key(i.Object) != problem.Cluster:
-		return scopes{"", objectsClass}
+		return scopes{class: objectsClass}
 	case i.Code == catalog.MoreProblems:
 		return scopes{}
 	}
-	return scopes{"", clusterClass}
+	return scopes{class: clusterClass}
 }
 
 // applyLimits returns the incidents to open, first within the limits of namespaces and then of classes.
 func (d *destination) applyLimits(now time.Time, waiting []incident) []incident {
-	for level := range len(scopes{}) {
-		var order []scope
-		groups := map[scope][]incident{}
-		for _, i := range waiting {
-			s := scopesOf(i)[level]
-			groups[s] = append(groups[s], i)
-			if len(groups[s]) == 1 {
-				order = append(order, s)
-			}
+	waiting = d.admitByScope(now, waiting, func(i incident) scope { return scopesOf(i).namespace })
+	return d.admitByScope(now, waiting, func(i incident) scope { return scopesOf(i).class })
+}
+
+// admitByScope groups the waiting incidents by scopeOf, and applies each scope's limit to its group.
+func (d *destination) admitByScope(now time.Time, waiting []incident, scopeOf func(incident) scope) (admitted []incident) {
+	var order []scope // of first appearance
+	groups := map[scope][]incident{}
+	for _, i := range waiting {
+		s := scopeOf(i)
+		if groups[s] == nil {
+			order = append(order, s)
 		}
-		waiting = nil
-		for _, s := range order {
-			waiting = append(waiting, d.admit(now, s, groups[s])...)
-		}
+		groups[s] = append(groups[s], i)
 	}
-	return waiting
+	for _, s := range order {
+		admitted = append(admitted, d.admit(now, s, groups[s])...)
+	}
+	return admitted
 }
 
 // admit returns the waiting incidents that fit the limit of s, and a summary of the rest. If they do not all
-// fit and s already has a summary, it returns none.
+// fit and s already has a summary, it returns none. The empty scope has no limit.
 func (d *destination) admit(now time.Time, s scope, waiting []incident) []incident {
 	free := s.limit()
 	for _, i := range d.spec.Incidents {
-		if in := scopesOf(i); slices.Contains(in[:], s) {
+		if scopesOf(i).include(s) {
 			free--
 		}
 	}
@@ -114,10 +119,11 @@ func (d *destination) admit(now time.Time, s scope, waiting []incident) []incide
 	return append(admitted, summaryOf(now, s, waiting[free:]))
 }
 
+// openingsLeft returns how many more incidents s can open in the current rateWindow.
 func (d *destination) openingsLeft(s scope) int {
 	left := 2 * s.limit()
 	for _, o := range d.opened {
-		if slices.Contains(o.scopes[:], s) {
+		if o.scopes.include(s) {
 			left--
 		}
 	}
