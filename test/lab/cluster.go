@@ -34,28 +34,42 @@ func StartCluster(t TB, servers, workers int, flags ...string) *Cluster {
 
 // Start creates and starts the server and worker nodes of an empty cluster.
 func (c *Cluster) Start(servers, workers int) {
-	t := c.t
+	c.t.Helper()
+	Form(c.t, servers, workers, func(i int) *Host {
+		h := c.Host(fmt.Sprintf("m%d", i+1))
+		c.Hosts = append(c.Hosts, h)
+		return h
+	})
+	if servers > 1 {
+		Eventually(c.t, waitTimeout, "all servers vote", func() error { return c.Voters(c.Hosts[0], servers) })
+	}
+}
+
+// Form starts the server nodes and then the worker nodes of a new cluster, one after another. host returns the
+// host with the index i, whose agent has not started yet. The first host founds the cluster, and the others join it.
+func Form(t TB, servers, workers int, host func(i int) *Host) {
 	t.Helper()
-	for i := range servers + workers {
-		role := "server"
+	founder := host(0)
+	founder.Up()
+	for i := 1; i < servers+workers; i++ {
+		h, role := host(i), "server"
 		if i >= servers {
 			role = "node"
 		}
-		h := c.Host(fmt.Sprintf("m%d", i+1))
-		if i > 0 {
-			c.Invite(h, role)
-		}
+		h.Options.Flags = append(h.Options.Flags, "--join", founder.JoinToken(role))
 		h.Up()
-		c.Hosts = append(c.Hosts, h)
-		if i > 0 && i < servers { // "up --join" waits until the server is a voter
+		if i < servers { // "up --join" waits until the server is a voter
 			if m := MembersOf(t, h); m.votes() != i+1 {
 				t.Fatalf("%s is up, and not all servers vote: %+v", h.Name, m)
 			}
 		}
 	}
-	if servers > 1 {
-		Eventually(t, waitTimeout, "all servers vote", func() error { return c.Voters(c.Hosts[0], servers) })
-	}
+}
+
+// JoinToken creates a token with which a node joins h's cluster as a "server", "witness" or "node".
+func (h *Host) JoinToken(role string) string {
+	h.t.Helper()
+	return strings.TrimSpace(h.Troupe("token", "create", "--role", role))
 }
 
 // NewCluster starts a switch, Consul and containerd, but no hosts. Every agent will get flags.
@@ -109,7 +123,7 @@ func (c *Cluster) Host(name string) *Host {
 // Invite gives h a join token created on the first host.
 func (c *Cluster) Invite(h *Host, role string) {
 	c.t.Helper()
-	h.Options.Flags = append(h.Options.Flags, "--join", strings.TrimSpace(c.Hosts[0].Troupe("token", "create", "--role", role)))
+	h.Options.Flags = append(h.Options.Flags, "--join", c.Hosts[0].JoinToken(role))
 }
 
 // Members is the output of "troupe members".
