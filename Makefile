@@ -20,7 +20,6 @@ export GOFLAGS := -trimpath -ldflags=-w -gcflags=all=-dwarf=false
 PROGRAMS := $(shell cat deploy/programs.txt)
 UP ?=
 PURGE ?=
-SEEDS ?= 200
 
 # Third-party test programs and images are kept here, so that a new clone builds none of them.
 export TROUPE_TEST_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/troupe
@@ -49,21 +48,24 @@ if [ $$# -gt 0 ]; then \
 fi
 endef
 
-.PHONY: all help build deb dist dist-check nfpm up demo down lab docs generate clean clean-cache
-.PHONY: unit test gate slowest format portable vet check vulncheck flakes-recent race integration sim sim-short e2e-core e2e-quick e2e-consul
-.PHONY: test-packages test-programs firewalld nginx images consul pebble oauth2-proxy previous legacy previous-kubernetes earliest operator kubectl alerts clients node-image conformance-suite flannel helm cilium
+.PHONY: all help build deb dist nfpm up demo down lab docs generate clean clean-cache
+.PHONY: slowest format portable vet staticcheck actionlint vulncheck
 
 all: build
 
+include test/suites/targets.mk test/suites/needs.mk
+
 EVERYDAY := build demo up down lab unit test check gate docs
 
-# $(call describe,NAMES,FILES) prints the description of each target whose name matches the pattern NAMES.
-describe = sed -nE "s/^($(1)):.*\#\# (.*)/\1\t\2/p" $(2) | awk -F'\t' '{printf "  make %-18s %s\n", $$1, $$2}'
+# $(call describe,NAMES,FILES) prints the description of each target whose name matches one of the patterns NAMES.
+describe = for name in $(1); do sed -nE "s/^($$name):.*\#\# (.*)/\1\t\2/p" $(2); done | awk -F'\t' '{printf "  make %-19s %s\n", $$1, $$2}'
 
 help: ## list the targets
-	@echo 'Everyday targets:'; for name in $(EVERYDAY); do $(call describe,$$name,Makefile); done
-	@printf '\nReleases, parts of the gate and test programs:\n'; $(call describe,[a-z0-9-]+,Makefile) | grep -v $(EVERYDAY:%=-e '^  make % ')
-	@printf '\nLong suites:\n'; $(call describe,[a-z0-9-]+,test/suites.mk)
+	@echo 'Everyday targets:'; $(call describe,$(EVERYDAY),$(MAKEFILE_LIST))
+	@printf '\nOther parts of the gate:\n'; $(call describe,$(filter-out $(EVERYDAY),$(GATE_SUITES)),$(MAKEFILE_LIST))
+	@printf '\nLong suites:\n'; $(call describe,$(LONG_SUITES),$(MAKEFILE_LIST))
+	@printf '\nReleases, tools and test programs:\n'; $(call describe,'[a-z0-9-]+',Makefile test/suites/needs.mk) | grep -v $(EVERYDAY:%=-e '^  make % ')
+	@printf '\nFOCUS and RUN are regular expressions. RUN selects Go tests, and TESTFLAGS adds flags of "go test".\n'
 
 build: ## build bin/troupe, the agent bin/trouped, and its helper programs
 	@deploy/prerequisites build
@@ -103,31 +105,21 @@ demo-images:
 down: build ## stop the agent and its pods; PURGE=1 also deletes everything that they created
 	@bin/troupe down $(if $(PURGE),--purge)
 
-# The test commands. CONTRIBUTING.md describes them.
+# test/suites/table.go declares the suites, and CONTRIBUTING.md describes them. Make passes its variables to
+# the runner in the environment. "go run" would exit on Ctrl-C before the tests have cleaned up.
+.PHONY: $(GATE_SUITES) $(LONG_SUITES)
+$(GATE_SUITES) $(LONG_SUITES):
+	@go build -buildvcs=false -o .cache/suites ./test/suites
+	@.cache/suites $@
 
-# The parts run one after another, because compilers would delay the timers of real clusters.
-test: test-packages ## unit tests, a short simulation, and the end-to-end tests in test/e2e/core.txt
-	@test/parts test build:420:30 unit:420:190 sim-short:30:30 e2e-core:210:110
-
-gate: ## what CI runs: test, check, flakes-recent, sim, integration, e2e-quick, race and e2e-consul
-	@.ci/run
-
-# $(call gotest,NAME) is "go test" with a summary of failures and skips. It records each
-# test's duration in RESULTS. "make check" runs vet. test/isolate unsets GOGC, so real agents run with the default.
-RESULTS  := .cache/results
-UNCACHED := $(if $(findstring -count,$(TESTFLAGS)),,-count=1)
-gotest = mkdir -p $(RESULTS) && $(TOOL) gotestsum --format pkgname --format-hide-empty-pkg --jsonfile $(RESULTS)/$(1).json -- \
-	-vet=off -timeout 30m $(if $(RUN),-run '$(RUN)') $(TESTFLAGS)
-
-# $(call roottest,NAME,TAG) runs privileged tests, with a further build tag. They are never cached,
-# because Go's test cache cannot see the kernel or installed programs.
-ISOLATED := -exec "'$(CURDIR)/test/isolate'"
-roottest = $(call gotest,$(1)) -tags integration,$(2) $(UNCACHED) $(ISOLATED)
+# A directory of published manifests, which are not part of this repository; see test/results/manifests.md.
+override PUBLISHED_MANIFESTS := $(abspath $(PUBLISHED_MANIFESTS))
+export PUBLISHED_MANIFESTS
 
 slowest: ## list the slowest tests of the last runs
-	@cat $(RESULTS)/*.json | grep -v '"Test":"[^"]*/' | $(TOOL) gotestsum tool slowest --num 20
+	@cat .cache/results/*.json | grep -v '"Test":"[^"]*/' | $(TOOL) gotestsum tool slowest --num 20
 
-# The parts of the gate.
+# The parts of "make check".
 
 format:
 	@files=$$(git ls-files -co --exclude-standard '*.go' | grep -v '\.pb\.go$$' | xargs env $(TOOL) gofumpt -l); \
@@ -140,171 +132,27 @@ portable:
 		(cd $$dir && $(GO) list -export $$(GOOS=darwin go list -f '{{join .GoFiles " "}}') >/dev/null); \
 	done
 
-vet: portable
-	@$(GO) vet -tags integration,kernel,long,published,dist ./...
+ALL_TAGS := integration,kernel,long,published,dist
 
-check: format vet ## gofumpt, go vet, staticcheck and actionlint
-	@$(TOOL) staticcheck -tags integration,kernel,long,published,dist ./...
+vet: portable
+	@$(GO) vet -tags $(ALL_TAGS) ./...
+
+staticcheck:
+	@$(TOOL) staticcheck -tags $(ALL_TAGS) ./...
+
+actionlint:
 	@$(TOOL) actionlint .github/workflows/*.yml
 
 vulncheck: ## look up the programs' dependencies in the Go vulnerability database (needs the internet)
-	@$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./cmd/...
-
-test-packages:
-	@[ "$$(id -u)" = 0 ] || { echo 'these tests start containers: run them as root, or run "make unit"' >&2; exit 1; }
-	$(call install,$(TEST_NEEDS))
-
-test-programs: images pebble operator kubectl firewalld
-
-PACKAGES = $(patsubst github.com/troupe-sh/troupe/%,./%,$(shell go list ./...))
-MEMBER  := ./test/member
-
-# $(call matching,FILES,PATTERN) is the files whose name matches FILES and whose text matches PATTERN.
-matching = $(sort $(shell grep -rlE --include='$(1)' --exclude-dir={.git,.cache,bin,dist} '$(2)' .))
-# $(call tagged,CONSTRAINT) is the test files whose build constraint starts with CONSTRAINT.
-tagged = $(call matching,*_test.go,^//go:build $(1))
-dirs   = $(sort $(patsubst %/,%,$(dir $(1))))
-# $(call only,FILES) is the flag that selects the tests of FILES, unless RUN selects some.
-only = $(if $(RUN),,-run "^($$(grep -ohP '^func \K(Test|Fuzz|Example)\w*' $(1) | paste -sd'|'))$$")
-
-# These packages wait for real timeouts. They start first, so that the others compile meanwhile.
-SLOWEST := ./cluster/journal/raftlog ./apiserver ./test/sdk
-# For the same reason, at least four tests of a package run at a time.
-PARALLEL = $(shell cores=$$(getconf _NPROCESSORS_ONLN); echo $$((cores > 4 ? cores : 4)))
-
-unit: ## unit tests and architecture rules; needs no root
-	@$(call gotest,unit) -p 4 -parallel $(PARALLEL) $(SLOWEST) $(filter-out ./test/sim $(SLOWEST),$(PACKAGES))
-
-flakes-recent: ## repeat the most recently changed unit tests, shuffled and uncached, for at most five minutes
-	@$(GO) run ./test/flakes -recent 5m ./...
-
-# "make unit" runs the other tests of these packages. The slowest package starts first.
-PRIVILEGED = $(filter-out ./test/e2e/% ./test/gatewayapi/% ./test/twin/% ./test/apitwin/% ./test/diagnosis/% ./test/composediff/% $(MEMBER)/%,$(call tagged,integration))
-PRIVILEGED_PACKAGES = $(if $(PKG),./$(PKG),./runtime/ctrd $(filter-out ./runtime/ctrd,$(call dirs,$(PRIVILEGED))))
-integration: test-packages build pebble firewalld nginx ## privileged tests of single packages: nftables, cgroups, containerd, a browser (PKG=netproxy/nft selects one)
-	@$(call roottest,integration) -p 4 $(call only,$(PRIVILEGED)) $(PRIVILEGED_PACKAGES)
-
-# A race-enabled process sleeps for a second when it exits, and tests start many.
-RACE := export CGO_ENABLED=1 GORACE=atexit_sleep_ms=0;
-# With cgo, kustomize's Go plugins would need the slow external linker. Troupe's programs cannot load them.
-NO_PLUGINS := kustomize_disable_go_plugin_support
-# The race detector reports races inside hashicorp/raft. "make soak" runs the simulation with it.
-NO_RACE := ./cluster/journal/raftlog ./test/sim
-# The packages that start goroutines or synchronize them, and the SDK's tests. Actors do neither.
-CONCURRENT = ./test/sdk $(call dirs,$(filter-out %_test.go %.pb.go ./test/% ./examples/%,$(call matching,*.go,^\s+go \w|"sync(/atomic)?"|/errgroup")))
-# Tests that repeat the code paths of other tests with many inputs, which is slow with the race detector.
-# "make unit" runs them without it, and "make race-all" with it.
-REPETITIVE := TestTheNodeConvergesAfterRandomFaults TestTheAnswersAreThoseOfKubernetes TestSnapshotRoundTrip \
-	TestADamagedSnapshotIsFound TestFaultsBySeed TestPastMatchesEarlierStates TestUpdatesAddUpToTheWholeTable \
-	TestCostGrowsNoFasterThanInput TestPagesShowAnyText TestPagesDoNotDependOnAnotherNamespace TestNamespaceLimit \
-	TestStateBackupsRotatePerCluster TestANamespaceLeavesOthersAShareOfADomain \
-	TestRandomObjectsOfEveryKindMatchKubernetesEncoding TestIncrementalDecisionsEqualFullOnes
-
-race: ## unit tests with the race detector, for the packages that share memory between goroutines
-	$(call install,gcc:gcc)
-	@$(RACE) $(call gotest,race) -race -tags $(NO_PLUGINS) -p 3 -skip "^($$(echo $(REPETITIVE) | tr ' ' '|'))$$" \
-		$(filter-out $(NO_RACE),$(SLOWEST) $(filter-out $(SLOWEST),$(filter $(CONCURRENT),$(PACKAGES))))
-
-sim: ## simulate clusters with faults: SEEDS=n seeds starting at FROM=n, or one SEED=n with its trace
-	@$(call gotest,sim) $(UNCACHED) ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -from=$(or $(FROM),1)) $(if $(POINTS),-points=$(POINTS))
-
-sim-short:
-	@$(call gotest,sim-short) ./test/sim -args -seeds=10 -points=10
-
-# End-to-end tests mostly wait, so more of them run at a time than there are cores. Package lab
-# limits the number of agents.
-E2E_FLAGS := -p 5 -parallel 4
-# $(call listed,FILE) selects the tests of a list whose lines start with a package and a test.
-listed = -run "^($$(awk '/^[a-z]/ {print $$2}' $(1) | paste -sd'|'))$$" $$(awk '/^[a-z]/ && !seen[$$1]++ {print "./test/e2e/" $$1}' $(1))
-
-e2e-core: test-packages build images kubectl ## the end-to-end tests in test/e2e/core.txt
-	@$(call roottest,e2e-core) $(E2E_FLAGS) $(call listed,test/e2e/core.txt)
-
-e2e-quick: test-packages build test-programs ## the end-to-end tests in test/e2e/quick.txt
-	@$(call roottest,e2e-quick) $(E2E_FLAGS) $(call listed,test/e2e/quick.txt)
-
-e2e-consul: test-packages build images kubectl consul ## node discovery and a five-node cluster on real Consul
-	@$(call roottest,e2e-consul) $(E2E_FLAGS) $(call only,$(MEMBER)/*_test.go test/e2e/cluster/consul_test.go) ./test/e2e/cluster $(MEMBER)
-
-# What the tests run. test/cached builds each program once and links it into bin.
-
-BUILD := $(GO) build -buildvcs=false -ldflags "-s -w"
-# With these tags Prometheus discovers targets in Kubernetes and in no cloud.
-BUILD_ADDONS := $(BUILD) -tags remove_all_sd,enable_kubernetes_sd -o "$$OUT/" tool
-
-images: ## build the images of tests and examples into bin/images
-	@$(GO) run ./test/images
-
-node-image: build ## build the container image of a node for tests, as bin/node-image.tar
-	@FROM=bin FORMATS=image COMPRESS=none VERSION=0 TARGETS= deploy/release bin >/dev/null
-	@mv bin/troupe-image_0_*.tar bin/node-image.tar
-
-# Without optimization, Consul compiles sooner.
-consul: ## build bin/consul for tests and labs, unless consul is on the PATH
-	@command -v consul >/dev/null || test/cached test/consul bin '$(BUILD) -gcflags "all=-N -l -dwarf=false" -o "$$OUT/" tool'
-
-# firewalld is unpacked and not installed, because its service would close the host's ports.
-PYTHON := /usr/lib/python3/dist-packages
-firewalld:
-	$(call install,$(PYTHON)/firewall/client.py:python3-firewall $(PYTHON)/nftables/nftables.py:python3-nftables)
-	@[ -d bin/firewalld/usr ] || { mkdir -p bin/firewalld && cd bin/firewalld && apt-get -qq -o APT::Sandbox::User=root download firewalld && dpkg -x firewalld_*.deb .; }
-
-# nginx is unpacked and not installed, because its service would take port 80.
-nginx:
-	@[ -x bin/nginx/usr/sbin/nginx ] || { mkdir -p bin/nginx && cd bin/nginx && apt-get -qq -o APT::Sandbox::User=root download nginx && dpkg -x nginx_*.deb .; }
-
-pebble:
-	@test/cached test/pebble bin '$(BUILD) -o "$$OUT/" tool'
-
-oauth2-proxy:
-	@test/cached test/oauth2proxy bin '$(BUILD) -o "$$OUT/" tool'
-
-previous: ## build the previous release into bin/previous, for tests of upgrades and downgrades
-	@test/cached test/previous bin/previous './build 42a1e7f0'
-
-legacy: ## build a release with the first version of Compose, no systemd watchdog and no RSA keys into bin/legacy
-	@test/cached test/previous bin/legacy './build b7960867'
-
-previous-kubernetes: ## build the last release with the previous Kubernetes version into bin/previous-kubernetes
-	@test/cached test/previous bin/previous-kubernetes './build 7298beac'
-
-earliest: ## build the earliest version that can share a cluster with this one into bin/earliest
-	@test/cached test/previous bin/earliest './build a7c0cfc'
-
-kubectl:
-	@command -v kubectl >/dev/null || $(BUILD) -o bin/clients/ k8s.io/kubernetes/cmd/kubectl
-
-operator:
-	@test/cached test/clients bin/clients '$(BUILD) -o "$$OUT/" ./operator'
-
-helm:
-	@test/cached test/clients bin/clients 'for v in 3 4; do $(BUILD) -o "$$OUT/helm$$v" helm.sh/helm/v$$v/cmd/helm; done'
-
-clients: operator helm ## build Helm 3, Helm 4, k9s and a test operator into bin/clients
-	@test/cached test/clients bin/clients '$(BUILD) -o "$$OUT/" github.com/derailed/k9s'
-
-alerts: ## build bin/alerts, which scrapes a cluster and evaluates alerts with Prometheus' own code
-	@test/cached test/alerts bin '$(BUILD) -o "$$OUT/" .'
-
-conformance-suite:
-	@test/cached test/conformance/suite bin/conformance ./build
-	@$(GO) run ./test/images -conformance bin/conformance >/dev/null
-
-flannel:
-	@test/cached test/programs/flannel bin/flannel ./build
-	@$(GO) run ./test/images -flannel bin/flannel >/dev/null
-
-cilium: $(if $(call found,helm),,helm)
-	@test/cached test/kernel/cilium bin/cilium ./build
+	$(call install,jq:jq)
+	@test/suites/vulncheck
 
 lab: build images consul ## start a local three-node cluster with a shell for each node; Ctrl-C stops it
 	$(call install,$(TEST_NEEDS))
 	@go run ./test/lab/play
 
-include test/suites.mk
-
 docs: ## regenerate the generated pages in docs/ and the OpenAPI description
-	@$(GO) test -vet=off -count=1 ./actors ./api ./api/catalog ./apiserver ./agent/config ./cmd/troupe ./test/reachability ./test/e2e/hangs -run 'Docs|PodSpec|Manifests|OpenAPI|Schema' -args -update
+	@$(GO) test -vet=off -count=1 ./actors ./api ./api/catalog ./apiserver ./agent/config ./cmd/troupe ./test/reachability ./test/e2e/hangs ./test/suites -run 'Docs|PodSpec|Manifests|OpenAPI|Schema' -args -update
 
 generate: ## regenerate the Go code from messages/*.proto
 	$(call install,protoc:protobuf-compiler protoc:libprotobuf-dev)

@@ -9,15 +9,31 @@ permissions:
   contents: read
 
 jobs:
-  # The parts of "make test-all", one job each. "storage" and "published" are missing
-  # because their inputs are not in this repository.
+  # test/suites/table.go has the parts of "make test-all". Those that need an input directory are left out.
+  plan:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    outputs:
+      jobs: ${{ steps.list.outputs.jobs }}
+    steps:
+      - uses: actions/checkout@v6
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+          cache: false # this job must not save an almost empty cache under the key of the job "unit"
+      - id: list
+        run: |
+          jobs=$(go run ./test/suites -nightly)
+          echo "jobs=$jobs" >>"$GITHUB_OUTPUT"
+
   test-all:
+    needs: plan
     strategy:
       fail-fast: false
       matrix:
-        part: [gate, apidiff, e2e, race-all, flakes, soak, churn, stress, faults, guarantees, hangs, years, backups, reachability, twin, api-twin, diagnosis, compose, registries, containerd2, dist-check, e2e-clients, addons, gateway-api, conformance, specs, kernel]
+        include: ${{ fromJSON(needs.plan.outputs.jobs) }}
     uses: ./.github/workflows/privileged.yml
     with:
-      name: ${{ matrix.part }}
-      command: make ${{ matrix.part }}
-      micromamba: ${{ matrix.part == 'reachability' || matrix.part == 'twin' || matrix.part == 'e2e-clients' || matrix.part == 'addons' }}
+      name: ${{ matrix.suite }}
+      command: make ${{ matrix.suite }}
+      micromamba: ${{ matrix.micromamba }}

@@ -5,7 +5,7 @@ on:
   workflow_call:
     inputs:
       name:
-        description: Name of the job's cache and artifact
+        description: Name of the job's artifact; only "gate" saves the cache
         type: string
         required: true
       command:
@@ -23,7 +23,7 @@ permissions:
 jobs:
   run:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 360 # the most that GitHub's runners allow
     container:
       image: golang:1.26-bookworm
       options: --privileged --cgroupns=host --init
@@ -35,21 +35,28 @@ jobs:
       GOMODCACHE: /var/cache/tests/modules
       TROUPE_TEST_CACHE: /var/cache/tests/troupe
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
-          fetch-depth: 0 # the upgrade tests build an earlier commit
-      - uses: actions/cache@v4
+          fetch-depth: 0 # apidiff and the upgrade tests build earlier commits
+      # A cache for each suite would exceed the repository's quota of 10 GB, and evict the gate's.
+      - uses: actions/cache/restore@v5
+        id: cache
         with:
           path: /var/cache/tests
-          key: ${{ inputs.name }}-${{ hashFiles('**/go.sum') }}
-          restore-keys: ${{ inputs.name }}-
-      - uses: mamba-org/setup-micromamba@v2
+          key: tests-${{ hashFiles('**/go.sum') }}
+          restore-keys: tests-
+      - uses: mamba-org/setup-micromamba@v3
         if: inputs.micromamba
         with:
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: ${{ inputs.command }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/cache/save@v5
+        if: inputs.name == 'gate' && steps.cache.outputs.cache-hit != 'true'
+        with:
+          path: /var/cache/tests
+          key: ${{ steps.cache.outputs.cache-primary-key }}
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: results-${{ inputs.name }}

@@ -16,10 +16,10 @@ jobs:
   # Runs as an ordinary user, so a privileged test without its build tag fails here.
   unit:
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
+      - uses: actions/checkout@v6
+      - uses: actions/setup-go@v6
         with:
           go-version-file: go.mod
       - run: make unit
@@ -27,5 +27,5 @@ jobs:
   gate:
     uses: ./.github/workflows/privileged.yml
     with:
-      name: test
+      name: gate
       command: .ci/run

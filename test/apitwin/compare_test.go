@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 // differences returns the fields in which two observations differ. If the status codes do, that is all.
@@ -105,7 +107,7 @@ type report struct {
 func newReport(t *testing.T) *report {
 	r := &report{groups: map[string][]difference{}}
 	t.Cleanup(func() {
-		t.Logf("compared %d requests in %s", r.requests.Load(), t.Name())
+		harness.Summarize(t, "compared %d requests in %s", r.requests.Load(), t.Name())
 		for _, key := range slices.Sorted(maps.Keys(r.groups)) {
 			d := r.groups[key][0]
 			t.Errorf("%s differs in %d requests, such as\n%s\n    Troupe:     %.700s\n    Kubernetes: %.700s", d.field, len(r.groups[key]), d.request, d.troupe, d.kubernetes)
@@ -146,7 +148,7 @@ func isListed(d difference) bool {
 
 // reportUnusedListings reports whether every listed difference still exists, if all tests have run.
 func reportUnusedListings(w io.Writer) (ok bool) {
-	if *focus != "" || !allTestsRun() {
+	if harness.Focus().String() != "" || !allTestsRun() {
 		return true
 	}
 	ok = true

@@ -7,13 +7,13 @@ import (
 	"flag"
 	"fmt"
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 
 	"github.com/troupe-sh/troupe/internal/must"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 func allTestsRun() bool {
@@ -132,7 +132,7 @@ type comparison func(combination) (ours, theirs object)
 func compareOperations(t *testing.T, all []*operation, prepare func(*testing.T, *resource) comparison) {
 	report := newReport(t)
 	byResource := map[*resource][]combination{}
-	selected := must.Get(regexp.Compile(*focus))(t)
+	selected := harness.Focus()
 	for _, c := range combine(all, dimensionsOf) {
 		if selected.MatchString(c.operation.path) {
 			byResource[c.operation.resource] = append(byResource[c.operation.resource], c)

@@ -23,11 +23,7 @@ import (
 
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
-)
-
-var (
-	programsDir = flag.String("programs", "", "the directory with Troupe's programs (default: bin)")
-	focus       = flag.String("focus", "", "a regular expression for the paths of the operations to compare")
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 const waitTimeout = 5 * time.Minute // even on a heavily loaded host
@@ -58,7 +54,7 @@ func TestMain(m *testing.M) {
 	flag.Parse()
 	code := 1
 	serversOK := lab.Outside(os.Stderr, func(t lab.TB) {
-		host := lab.Start(t, lab.Options{Switch: lab.NewSwitch(t), Programs: *programsDir, Settings: lab.SlowElections})
+		host := lab.Start(t, lab.Options{Switch: lab.NewSwitch(t), Programs: harness.Programs(t), Settings: lab.SlowElections})
 		admin := must.Get(clientcmd.RESTConfigFromKubeConfig([]byte(host.Troupe("kubeconfig"))))(t)
 		troupe = newServer(t, host, admin.Host, admin.CAData, admin)
 		kubernetes = startKubernetes(t, admin)
@@ -147,7 +143,7 @@ func startKubernetes(t lab.TB, admin *rest.Config) *server {
 // startProgram runs one of Kubernetes' programs until the tests end. Its log goes to .cache/results/api-twin.
 func startProgram(t lab.TB, host *lab.Host, name string, args []string) {
 	root := must.Get(lab.Root())(t)
-	logs := filepath.Join(root, ".cache", "results", "api-twin")
+	logs := harness.LogDir(t, "api-twin")
 	must.Succeed(t, os.MkdirAll(logs, 0o755))
 	log := must.Get(os.Create(filepath.Join(logs, name+".log")))(t)
 	defer log.Close()

@@ -16,6 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 const (
@@ -32,6 +33,7 @@ func TestProjectsBehaveAsUnderDocker(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	projects = harness.Select(t, projects, os.DirEntry.Name)
 	images := buildImages(t)
 	shared := startNode(t, images)
 	for _, project := range projects {

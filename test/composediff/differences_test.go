@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 // expectedObservations returns the lines of dir's docker.txt, with the known differences applied. It logs each of those.
@@ -39,7 +41,7 @@ func expectedObservations(t *testing.T, dir string) []string {
 		for pair := range slices.Chunk(pairs, 2) {
 			replaceObservation(t, want, pair[0], pair[1])
 		}
-		t.Logf("known difference: %s: %s", filepath.Base(dir), reason)
+		harness.Summarize(t, "known difference: %s: %s", filepath.Base(dir), reason)
 	}
 	return want
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 const (
@@ -50,6 +51,7 @@ func TestRealApps(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	entries = harness.Select(t, entries, os.DirEntry.Name)
 	node := e2e.StartWith(t, lab.Options{Switch: lab.NewSwitch(t), Flags: []string{"--resolv-conf", os.DevNull}})
 	node.Troupe("image", "load", filepath.Join(bin, "diagnosis", "apps.tar"))
 	for i, entry := range entries {
@@ -64,7 +66,7 @@ func TestRealApps(t *testing.T) {
 			runApp(t, h, dir, bin)
 			lab.Eventually(t, 3*time.Minute, "the diagnosis of: "+c.Description, func() error { return c.check(h) })
 			if miss := cmp.Or(c.Undetected, c.FalseAlarm); miss != "" {
-				t.Logf("known miss: %s: %s", entry.Name(), miss)
+				harness.Summarize(t, "known miss: %s: %s", entry.Name(), miss)
 			}
 		})
 	}

@@ -3,7 +3,14 @@
 //	go run ./test/flakes [-resume] [-e2e LIST] PACKAGE...   # "make flakes"
 //	go run ./test/flakes -recent DURATION PACKAGE...        # "make flakes-recent"
 //
-// It must start in the repository's root. It continues after a failure, and lists all failures again at the end.
+// The first form runs every unit test, the short simulation and the listed end-to-end tests three times, beside a busy
+// process. Unit tests that took less than a quarter of a second run 20 times. Unit tests need no root.
+//
+// The second form repeats only changed unit tests: first the uncommitted ones, then those of the last 30 commits that
+// changed tests, newest first. It reports what it covered, and running out of time is not a failure.
+//
+// Flakes must start in the repository's root. It continues after a failure, and ends with the failed tests, each with
+// its shuffle seed and the path of a log. The log's first line has the flags with which "go test" repeats that order.
 package main
 
 import (

@@ -5,7 +5,7 @@
 package gatewayapi_test
 
 import (
-	"flag"
+	"bytes"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,11 +13,11 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
-
-var focus = flag.String("focus", "", "the name of the only conformance test to run")
 
 const class = `apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
@@ -58,15 +58,21 @@ func TestConformance(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer log.Close()
+	focus := harness.Focus().String()
 	suite := server.Command(t.Context(), filepath.Join(programs, "conformance.test"), "-test.v", "-test.timeout=20m", "-test.parallel=8",
-		"--kubeconfig="+kubeconfig, "--gateway-class=troupe", "--conformance-profiles=GATEWAY-HTTP,GATEWAY-GRPC", "--run-test="+*focus,
+		"--kubeconfig="+kubeconfig, "--gateway-class=troupe", "--conformance-profiles=GATEWAY-HTTP,GATEWAY-GRPC",
+		"-test.run=^TestConformance$/("+focus+")",
 		"--cleanup-base-resources=false", "--report-output="+report, "--organization=troupe-sh", "--project=troupe", "--version=development",
 		"--url=https://github.com/troupe-sh/troupe", "--contact=https://github.com/troupe-sh/troupe/issues")
 	suite.Stdout, suite.Stderr = log, log
 	if err := suite.Run(); err != nil {
 		t.Errorf("the suite failed: %v; see %s", err, log.Name())
 	}
-	checkReport(t, report)
+	if focus == "" { // otherwise the report counts the tests that did not run as passed
+		checkReport(t, report)
+	} else if !bytes.Contains(must.Get(os.ReadFile(log.Name()))(t), []byte("=== RUN   TestConformance/")) {
+		t.Errorf("no test matches %q", focus)
+	}
 }
 
 // startCluster starts a server with the given flags and a worker, and installs the CRDs and the class.
@@ -79,11 +85,8 @@ func startCluster(t *testing.T, flags ...string) *lab.Cluster {
 	c.Settings = lab.SlowFailureDetection
 	server := c.Host("server")
 	server.Options.Flags = append(server.Options.Flags, flags...)
-	server.Up()
-	worker := c.Host("worker")
-	c.Hosts = []*lab.Host{server, worker}
-	c.Invite(worker, "node")
-	worker.Up()
+	c.Hosts = []*lab.Host{server, c.Host("worker")}
+	lab.Form(t, 1, 1, func(i int) *lab.Host { return c.Hosts[i] })
 	for _, h := range c.Hosts {
 		h.LoadImages("gateway-echo", "gateway-idle")
 	}
@@ -106,13 +109,13 @@ func checkReport(t *testing.T, path string) {
 	}
 	for _, p := range report.Profiles {
 		core, extended := p.Core.Statistics, p.Extended.Statistics
-		t.Logf("profile %s: core %+v, extended %+v", p.Name, core, extended)
-		if *focus == "" && (core.Passed == 0 || core.Failed+core.Skipped+extended.Failed+extended.Skipped > 0) {
+		harness.Summarize(t, "profile %s: core %+v, extended %+v", p.Name, core, extended)
+		if core.Passed == 0 || core.Failed+core.Skipped+extended.Failed+extended.Skipped > 0 {
 			t.Errorf("%s did not pass completely; see %s", p.Name, path)
 		}
 	}
 	for _, name := range []string{"GATEWAY-HTTP", "GATEWAY-GRPC"} {
-		if *focus == "" && !slices.ContainsFunc(report.Profiles, func(p profile) bool { return p.Name == name }) {
+		if !slices.ContainsFunc(report.Profiles, func(p profile) bool { return p.Name == name }) {
 			t.Errorf("the report has no profile %s", name)
 		}
 	}

@@ -44,7 +44,7 @@ func withExamples(all []image, tags ...string) []image {
 }
 
 // testImages are loaded only into test labs. Many have the names that published manifests use
-// (PUBLISHED_MANIFESTS in test/suites.mk). Where the real image is not made of Debian packages,
+// ("make published"). Where the real image is not made of Debian packages,
 // troupe-test stands in for it.
 var testImages = []image{
 	{

@@ -10,10 +10,10 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"regexp"
 	"syscall"
 
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 // program is an add-on under test.
@@ -93,8 +93,6 @@ func startOneNode(t lab.TB) []*lab.Host {
 }
 
 func main() {
-	focus := regexp.MustCompile("")
-	flag.TextVar(focus, "focus", focus, "run only checks whose names, such as three/reloader, match this `pattern`")
 	logs := flag.String("logs", "", "directory for the pods' logs")
 	flag.Parse()
 	// On an interrupt, report the results so far and remove the nodes.
@@ -106,7 +104,7 @@ func main() {
 		var chosen []program
 		for _, p := range l.programs {
 			switch {
-			case !focus.MatchString(l.name + "/" + p.name):
+			case !harness.Focus().MatchString(l.name + "/" + p.name):
 			case p.needsMicromamba():
 				fmt.Printf("not run: %s/%s needs micromamba\n", l.name, p.name)
 				wanted++ // so that the suite does not pass

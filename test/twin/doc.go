@@ -37,6 +37,9 @@
 // Events here are the starts, hooks and signals that containers record, and not Event objects, which kubelet drops
 // freely. To compare their order without timing, the test holds a container in an event and compares the others.
 //
+//	sudo make twin RUN=TestSeeds SEEDS=50 FROM=1000
+//	sudo make twin SEED=1007
+//
 // A failed seed prints its trace. DIFFERENT marks a difference between the nodes. UNEXPECTED means that the generator
 // has predicted Kubernetes wrongly. A seed repeats its operations, but not the agent restarts that other seeds caused.
 package twin

@@ -18,9 +18,8 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/kubenode"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
-
-var programsDir = flag.String("programs", "", "the directory with Troupe's programs (default: bin)")
 
 // testNode is a single-node cluster of Troupe or of Kubernetes.
 type testNode struct {
@@ -60,7 +59,7 @@ func TestMain(m *testing.M) {
 
 func startTroupe(t lab.TB) *testNode {
 	h := lab.Start(t, lab.Options{
-		Switch: lab.NewSwitch(t), Programs: *programsDir, Hostname: true,
+		Switch: lab.NewSwitch(t), Programs: harness.Programs(t), Hostname: true,
 		Settings: fmt.Sprintf("maxPods: %d\nrestartBackoff: 500ms\n%s", kubenode.MaxPods, lab.SlowElections),
 	})
 	h.LoadImages(preloadedImages...)
@@ -101,13 +100,9 @@ func connectNode(t lab.TB, n *testNode) *testNode {
 }
 
 func saveLogs(t lab.TB) {
-	root, err := lab.Root()
-	must.Succeed(t, err)
-	dir := filepath.Join(root, ".cache", "results", "twin")
-	must.Succeed(t, os.MkdirAll(dir, 0o755))
-	troupeNode.host.Exec("cp", filepath.Join(troupeNode.host.Data, "trouped.log"), dir)
+	dir, troupeHost := harness.LogDir(t, "twin"), []*lab.Host{troupeNode.host}
+	harness.SaveLogs(t, dir, harness.Logs{Hosts: troupeHost, Observers: troupeHost})
 	for _, daemon := range kubenode.Daemons() {
 		kubernetesNode.host.Exec("cp", filepath.Join(kubernetesNode.host.Dir, daemon+".log"), dir)
 	}
-	t.Logf("the nodes' logs are in %s", dir)
 }

@@ -18,6 +18,7 @@ import (
 	corelisters "k8s.io/client-go/listers/core/v1"
 
 	"github.com/troupe-sh/troupe/internal/must"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 var (
@@ -96,7 +97,7 @@ func TestSeeds(t *testing.T) {
 		})
 	}
 	must.Succeed(t, group.Wait())
-	t.Logf("seeds from %d: %d of %d passed, %d failed; the agents restarted %d times",
+	harness.Summarize(t, "seeds from %d: %d of %d passed, %d failed; the agents restarted %d times",
 		*firstSeed, passed.Load(), *seedCount, failed.Load(), restarter.count.Load())
 }
 

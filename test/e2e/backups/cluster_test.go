@@ -74,14 +74,12 @@ type contents struct {
 func newCluster(t *testing.T, s *store, release string, nodes int) *cluster {
 	c := &cluster{t: t, store: s, release: release, dumpKiB: 256, written: map[int]contents{}}
 	s.clock.SetOffset(offsetOf(0))
-	for i := range nodes {
-		h := c.newHost(t, release)
-		if i > 0 {
-			h.Options.Flags = append(h.Options.Flags, "--join", c.troupe("token", "create", "--role", "node"))
-		}
-		h.Up()
+	lab.Form(t, 1, nodes-1, func(i int) *lab.Host {
+		c.nodes = append(c.nodes, c.newHost(t, release))
+		return c.nodes[i]
+	})
+	for _, h := range c.nodes {
 		h.LoadImages("busybox")
-		c.nodes = append(c.nodes, h)
 	}
 	c.client = c.nodes[0].Client()
 	c.troupe("apply", "-f", "testdata/app.yaml")

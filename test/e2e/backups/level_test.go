@@ -1,9 +1,5 @@
 //go:build integration && long
 
-// Package backups ages backup repositories with the product's own schedules and settings.
-//
-// For each day, it stops the agents, advances the clocks (see [lab.ShiftablePrograms]) and starts the agents again.
-// The times of a repository's files and objects are shifted too. Containers keep running.
 package backups
 
 import (

@@ -1,7 +1,5 @@
 //go:build integration && long
 
-// Package churn_test runs many short pods on one node, and checks that they leave nothing behind.
-// "make churn" runs it.
 package churn_test
 
 import (
@@ -16,12 +14,11 @@ import (
 
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 var (
-	pods     = flag.Int("pods", 20_000, "number of pods to run")
-	programs = flag.String("programs", "../../../bin", "directory with the programs to test")
-	profiles = flag.String("profiles", "../../../.cache/results/churn", "directory for the agent's profiles")
+	pods = flag.Int("pods", 20_000, "number of pods to run")
 	// The agent keeps command results and past usage for ten minutes, so a busy node's memory depends on its speed.
 	idle = flag.Duration("idle", 11*time.Minute, "how long the node is idle before the two samples that are compared")
 )
@@ -54,10 +51,8 @@ func TestShortPodsLeaveNothingBehind(t *testing.T) {
 }
 
 func startNode(t *testing.T) *node {
-	dir, err := filepath.Abs(*programs)
-	must.Succeed(t, err)
-	must.Succeed(t, os.MkdirAll(*profiles, 0o755))
-	h := lab.Start(t, lab.Options{Programs: dir, Settings: settings})
+	must.Succeed(t, os.MkdirAll(harness.LogDir(t, "churn"), 0o755))
+	h := lab.Start(t, lab.Options{Programs: harness.Programs(t), Settings: settings})
 	h.LoadImages("busybox")
 	config := h.Config()
 	config.ContentType = runtime.ContentTypeProtobuf
@@ -83,7 +78,7 @@ func (n *node) runHalf(w *workload, total int, name string) (samples []sample) {
 	time.Sleep(*idle)
 	measure()
 	for _, kind := range []string{"heap", "goroutine"} {
-		file := filepath.Join(*profiles, name+"-"+kind+".pprof")
+		file := filepath.Join(harness.LogDir(n.t, "churn"), name+"-"+kind+".pprof")
 		n.report(os.WriteFile(file, []byte(n.get("/debug/pprof/"+kind)), 0o644))
 	}
 	return samples

@@ -11,13 +11,11 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
-var (
-	seed  = flag.Uint64("seed", 1, "seed of the order of the cases and of the damaged positions")
-	limit = flag.Int("cases", 0, "run at most this many cases on each system; 0 runs all")
-	focus = flag.String("focus", "", "run only the cases whose name contains this text")
-)
+var limit = flag.Int("cases", 0, "run at most this many cases on each system; 0 runs all")
 
 // outageRounds is how often each node suffers each kind of outage.
 const outageRounds = 2
@@ -38,10 +36,10 @@ func TestEveryFault(t *testing.T) {
 	}{{"single node", 0, 0}, {"only server", 1, 0}, {"three servers and a worker", 3, 1}} {
 		t.Run(shape.name, func(t *testing.T) {
 			t.Parallel()
-			random := rand.New(rand.NewPCG(*seed, uint64(shape.servers)))
+			random := rand.New(rand.NewPCG(harness.Seed(), uint64(shape.servers)))
 			s := start(t, shape.servers, shape.workers)
 			cases := slices.Concat(s.damageCases(random), s.outageCases(random))
-			cases = slices.DeleteFunc(cases, func(c faultCase) bool { return !strings.Contains(c.name, *focus) })
+			cases = slices.DeleteFunc(cases, func(c faultCase) bool { return !harness.Focus().MatchString(c.name) })
 			random.Shuffle(len(cases), func(a, b int) { cases[a], cases[b] = cases[b], cases[a] })
 			if *limit > 0 {
 				cases = cases[:min(*limit, len(cases))]
@@ -55,8 +53,8 @@ func TestEveryFault(t *testing.T) {
 			)
 			counts := map[outcome]int{}
 			defer func() {
-				t.Logf("seed %d: %d cases ran: %d %s, %d %s; %d more were %s; %d acknowledged writes are present",
-					*seed, counts[started]+counts[refused], counts[started], started, counts[refused], refused, counts[notApplicable], notApplicable, len(s.acked))
+				harness.Summarize(t, "seed %d: %d cases ran: %d %s, %d %s; %d more were %s; %d acknowledged writes are present",
+					harness.Seed(), counts[started]+counts[refused], counts[started], started, counts[refused], refused, counts[notApplicable], notApplicable, len(s.acked))
 			}()
 			for _, c := range cases {
 				counts[c.run()]++

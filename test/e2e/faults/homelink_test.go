@@ -25,7 +25,7 @@ func workerAtHome(t *testing.T) {
 	home := internet.NewSite()
 	line := lab.Link{Delay: 40 * time.Millisecond, Loss: 0.005, Down: 50_000, Up: 5000}
 	changeLine := internet.SetLink(home.Router, line)
-	token := strings.TrimSpace(server.Troupe("token", "create", "--role", "node"))
+	token := server.JoinToken("node")
 	worker := lab.Start(t, lab.Options{Name: "home", Switch: home.Switch, Flags: []string{"--join", token}})
 	server.Troupe("cordon", server.Name)
 	ordinary := apps.Deploy(t, server, apps.Options{

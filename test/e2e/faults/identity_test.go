@@ -91,7 +91,7 @@ func startIdentities(t *testing.T, cluster *lab.Cluster) *identities {
 	c := &identities{Cluster: cluster, t: t}
 	c.Start(1, 0) // one server and no workers
 	for i, role := range []string{"server", "server", "node"} {
-		token := strings.TrimSpace(c.Hosts[0].Troupe("token", "create", "--role", role))
+		token := c.Hosts[0].JoinToken(role)
 		if i == 0 {
 			lab.Eventually(t, e2e.Timeout, "the founder has restarted as a server", func() error {
 				_, err := os.Stat(filepath.Join(c.Hosts[0].Data, "pki", "servers.json"))

@@ -16,14 +16,19 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 // TestLinks runs clusters on the links of docs/operate/links.md. Its rows use the default timeouts, so they run alone.
 func TestLinks(t *testing.T) {
-	t.Run("a worker at home", workerAtHome)
-	t.Run("three servers on three continents", threeContinents)
-	t.Run("a server on a slow line", slowServer)
-	t.Run("the previous release", previousRelease)
+	for _, row := range []struct {
+		name string
+		run  func(*testing.T)
+	}{{"home", workerAtHome}, {"continents", threeContinents}, {"slow-server", slowServer}, {"previous-release", previousRelease}} {
+		if harness.Focus().MatchString("links/" + row.name) {
+			t.Run(row.name, row.run)
+		}
+	}
 }
 
 // createLargeSecrets creates PREFIX-0 and so on, each as large as a Helm release or an operator's CRD.

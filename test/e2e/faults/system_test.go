@@ -101,7 +101,7 @@ func (s *system) add(server bool) *node {
 	var join []string
 	if len(s.nodes) > 0 {
 		role := map[bool]string{true: "server", false: "node"}[server]
-		join = []string{"--join", strings.TrimSpace(s.nodes[0].Troupe("token", "create", "--role", role))}
+		join = []string{"--join", s.nodes[0].JoinToken(role)}
 	}
 	if out, stderr, code := n.TryUp(join...); code != 0 {
 		s.t.Fatalf("%s does not start: %s%s", n.Name, out, stderr)

@@ -103,7 +103,7 @@ func (c *cluster) startNodes(with []featureName) {
 	for i, role := range roles {
 		n, flags := c.newHost(fmt.Sprint("m", i+1), role), founderFlags
 		if i > 0 {
-			flags = []string{"--join", c.troupe("token", "create", "--role", string(role))}
+			flags = []string{"--join", c.nodes[0].JoinToken(string(role))}
 		}
 		c.nodes = append(c.nodes, n)
 		must.Succeed(c.t, c.up(n, flags...).wait())
@@ -141,7 +141,7 @@ func (c *cluster) discard(hosts ...*node) {
 		if !n.discarded {
 			n.Reboot()
 			n.Exec("ip", "address", "flush", "dev", "eth0")
-			n.discarded, n.Options.Programs = true, c.Programs
+			n.discarded, n.Options.Programs = true, c.programs
 			must.Succeed(c.t, os.RemoveAll(n.Prefix()))
 		}
 	}

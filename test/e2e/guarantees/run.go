@@ -1,55 +1,44 @@
-// Package guarantees checks docs/operate/guarantees.md on real nodes, for every possible pair of a
-// feature and an event. tables.go lists both, and checker.go has the checks.
 package guarantees
 
 import (
 	"fmt"
-	"path/filepath"
-	"regexp"
 	"slices"
 	"testing"
 	"time"
 
-	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
-
-// Options selects the cases and the programs.
-type Options struct {
-	Seed     uint64
-	Focus    string // a regular expression for SHAPE/EVENT
-	Programs string // the directory with the programs to test
-	Logs     string // the directory for the logs of failed cases
-}
 
 // suite is what all shapes share.
 type suite struct {
-	Options
+	seed          uint64
+	programs      string               // the directory with the programs to test
 	good, hanging []string             // directories of releases
 	installed     map[string]*lab.Host // a host without an agent for each good release
 }
 
 // Run runs the shapes in parallel, and the cases of each shape in turn.
-func Run(t *testing.T, o Options) {
-	focus, err := regexp.Compile(o.Focus)
-	must.Succeed(t, err)
-	o.Programs, err = filepath.Abs(o.Programs)
-	must.Succeed(t, err)
+func Run(t *testing.T) {
+	seed, programs := harness.Seed(), harness.Programs(t)
+	var all []testCase
+	for _, shape := range shapes {
+		all = append(all, shape.plan(seed)...)
+	}
+	selected := harness.Select(t, all, testCase.String)
 	var plans [][]testCase
 	for _, shape := range shapes {
-		if cases := slices.DeleteFunc(shape.plan(o.Seed), func(c testCase) bool { return !focus.MatchString(c.String()) }); len(cases) > 0 {
+		if cases := slices.DeleteFunc(slices.Clone(selected), func(c testCase) bool { return c.shape.name != shape.name }); len(cases) > 0 {
 			plans = append(plans, cases)
 		}
 	}
-	if len(plans) == 0 {
-		t.Fatalf("no case matches %q; cases have names such as %s", o.Focus, shapes[0].plan(o.Seed)[0])
-	}
 	lab.Admit(t, 3*len(plans)) // once for all shapes, so that a rebuilt cluster does not wait for the others
 	release := func(version string, defect lab.Defect) string {
-		return lab.NewReleaseOf(t, o.Programs, version, defect)
+		return lab.NewReleaseOf(t, programs, version, defect)
 	}
 	s := &suite{
-		Options:   o,
+		seed:      seed,
+		programs:  programs,
 		installed: map[string]*lab.Host{},
 		good:      []string{release("1.0.0", lab.NoDefect), release("1.1.0", lab.NoDefect)},
 		hanging:   []string{release("1.2.0", lab.HangsAtStart), release("1.2.1", lab.HangsWhenReady)},
@@ -85,7 +74,7 @@ func (s *suite) runShape(t *testing.T, cases []testCase) {
 			break // -run or -failfast has skipped the subtest
 		}
 	}
-	t.Logf("seed %d: %d of %d cases passed on the shape %s", s.Seed, passed, len(cases), cases[0].shape.name)
+	harness.Summarize(t, "seed %d: %d of %d cases passed on the shape %s", s.seed, passed, len(cases), cases[0].shape.name)
 }
 
 func (c *cluster) runCase(tc testCase) {
@@ -95,8 +84,8 @@ func (c *cluster) runCase(tc testCase) {
 			c.logf("%s passed in %s", tc, time.Since(began).Round(time.Second))
 			return
 		}
-		dir := filepath.Join(c.Logs, fmt.Sprint(c.Seed), tc.String())
-		c.t.Logf("seed %d: %s FAILED in its %s; the logs are in %s", c.Seed, tc, phase, dir)
+		dir := harness.LogDir(c.t, "guarantees", fmt.Sprint(c.seed), tc.String())
+		harness.Summarize(c.t, "seed %d: %s FAILED in its %s; the logs are in %s", c.seed, tc, phase, dir)
 		c.saveLogs(dir)
 	}()
 	if c.nodes == nil {
@@ -109,7 +98,7 @@ func (c *cluster) runCase(tc testCase) {
 	before := c.baseline()
 	c.volumes = c.boundVolumes()
 	phase = "event"
-	tc.event.run(&scenario{c, newRandom(c.Seed, tc.String()), tc.interrupted})
+	tc.event.run(&scenario{c, newRandom(c.seed, tc.String()), tc.interrupted})
 	phase = "check"
 	c.check(tc.event, before)
 }

@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"k8s.io/client-go/kubernetes"
@@ -17,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 // settings keep a node Ready on a busy machine. All other timeouts have their defaults.
@@ -24,8 +24,7 @@ const settings = "failure: {silence: 30s, election: 2s}"
 
 // cluster is one server and any number of workers. Faults affect its last node, the victim.
 type cluster struct {
-	options Options
-	setup   setup
+	setup setup
 
 	network  *lab.Switch
 	hosts    []*lab.Host
@@ -41,19 +40,16 @@ type cluster struct {
 func (c *cluster) start(t *testing.T, size int) {
 	c.network = lab.NewSwitch(t)
 	c.certsDir = t.TempDir()
-	for i := range size {
+	lab.Form(t, 1, size-1, func(i int) *lab.Host {
 		options := lab.Options{
-			Name: fmt.Sprint("m", i+1), Switch: c.network, Programs: c.options.Programs, Settings: settings, Restart: true,
+			Name: fmt.Sprint("m", i+1), Switch: c.network, Programs: harness.Programs(t), Settings: settings, Restart: true,
 			Flags: append([]string{"--certs-dir", c.certsDir}, c.setup.flags...),
 		}
 		isVictim := i == size-1
 		if isVictim {
 			c.prepareVictim(t, &options)
 		}
-		if i > 0 {
-			token := c.hosts[0].Troupe("token", "create", "--role", "node")
-			options.Flags = append(options.Flags, "--join", strings.TrimSpace(token))
-		} else if c.setup.wireGuard {
+		if i == 0 && c.setup.wireGuard {
 			options.Flags = append(options.Flags, "--wireguard")
 		}
 		h := lab.NewHost(t, options)
@@ -68,8 +64,8 @@ func (c *cluster) start(t *testing.T, size int) {
 		if isVictim && c.setup.wireGuard {
 			startWireGuardGo(t, h)
 		}
-		h.Up()
-	}
+		return h
+	})
 	c.api = c.hosts[0].Client()
 	c.hosts[0].LoadImages("busybox")
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 	"github.com/troupe-sh/troupe/test/lab/apps"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 var interventionRows = []row{
@@ -235,7 +236,7 @@ func renewConsulToken(s *scenario) {
 		return secret
 	}
 	oldSecret := renew()
-	node := lab.NewHost(s.t, lab.Options{Name: "c1", Switch: network, Programs: s.options.Programs, Settings: settings})
+	node := lab.NewHost(s.t, lab.Options{Name: "c1", Switch: network, Programs: harness.Programs(s.t), Settings: settings})
 	node.Options.Flags = []string{
 		"--advertise", node.Addr.String(), "--cluster", lab.ClusterName, "--consul", consul.URL, "--consul-token", tokenFile,
 		"--consul-ca", consul.CA, "--consul-cert", consul.Cert, "--consul-key", consul.Key, "--consul-server-name", lab.ConsulServerName,

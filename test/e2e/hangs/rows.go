@@ -1,10 +1,3 @@
-// Package hangs checks on real nodes that Troupe heals what hangs, escalates what keeps failing, and
-// leaves alone what is only slow. Each fault is a row, which is both a test and a line of the
-// tables in docs/operate/self-healing.md.
-//
-// Every row runs beside the ordinary apps of package apps, which start on the faulty node, and beside an app with
-// a pod on each node. Unless the row declares otherwise, it fails if their clients notice anything, a node is
-// tainted, or one of Troupe's processes is replaced. bystanders.go has those checks.
 package hangs
 
 import (

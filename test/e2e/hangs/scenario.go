@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 const pollInterval = 2 * time.Second
@@ -80,7 +81,7 @@ func (s *scenario) heals(steps func()) {
 	began := time.Now()
 	steps()
 	took := time.Since(began).Round(time.Second)
-	s.logf("healed: %s in %s", caseName(s.namespace, len(s.nodes)), took)
+	harness.Summarize(s.t, "healed: %s in %s", caseName(s.namespace, len(s.nodes)), took)
 	if took > healingLimit {
 		s.t.Errorf("the recovery took %s, want at most %s", took, healingLimit)
 	}

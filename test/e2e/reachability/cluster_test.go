@@ -5,7 +5,6 @@ package reachability_test
 import (
 	"fmt"
 	"net/netip"
-	"strings"
 	"testing"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -121,11 +120,8 @@ func (c *cluster) start() {
 	if setup.beforeAgents != nil {
 		setup.beforeAgents(c)
 	}
+	lab.Form(c.t, 1, len(c.nodes)-1, func(i int) *lab.Host { return c.nodes[i].host })
 	for _, n := range c.nodes {
-		if n != c.server {
-			n.addFlags("--join", strings.TrimSpace(server.Troupe("token", "create", "--role", "node")))
-		}
-		n.host.Up()
 		n.host.LoadImages("troupe-test")
 		object, err := server.Client().CoreV1().Nodes().Get(c.t.Context(), n.name, metav1.GetOptions{})
 		must.Succeed(c.t, err)

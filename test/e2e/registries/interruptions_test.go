@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 // interruptPull calls interrupt when three quarters of an image's missing bytes have arrived. The pull must succeed,
@@ -26,7 +27,7 @@ func interruptPull(n *node, r *registry, name string, missing, repeatable int64,
 	r.resume()
 	wait()
 	fetched := r.traffic().bytes - before
-	n.t.Logf("traffic of %s: %.2f MiB for layers of %.2f MiB", n.t.Name(), float64(fetched)/mib, float64(missing)/mib)
+	harness.Summarize(n.t, "traffic of %s: %.2f MiB for layers of %.2f MiB", n.t.Name(), float64(fetched)/mib, float64(missing)/mib)
 	if limit := missing + repeatable + framingTolerance; fetched > limit {
 		n.t.Errorf("fetched %d bytes, want at most %d", fetched, limit)
 	}

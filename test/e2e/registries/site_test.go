@@ -4,7 +4,6 @@ package registries_test
 
 import (
 	"bytes"
-	"flag"
 	"os"
 	"path/filepath"
 	"testing"
@@ -12,9 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
-
-var programs = flag.String("programs", "../../../bin", "directory with the programs to test")
 
 // registryIP is not a loopback address, for which containerd would relax TLS.
 const registryIP = "192.0.2.1"
@@ -29,7 +27,7 @@ type site struct {
 
 func newSite(t *testing.T) *site {
 	s := &site{t: t, certsDir: t.TempDir()}
-	s.host = e2e.NewHost(t, lab.Options{Programs: must.Get(filepath.Abs(*programs))(t), Flags: []string{"--certs-dir", s.certsDir}})
+	s.host = e2e.NewHost(t, lab.Options{Programs: harness.Programs(t), Flags: []string{"--certs-dir", s.certsDir}})
 	s.host.Exec("ip", "address", "add", registryIP+"/32", "dev", "lo")
 	return s
 }

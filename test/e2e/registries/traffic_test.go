@@ -10,6 +10,7 @@ import (
 
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 // framingTolerance covers the varying number of TLS handshakes and records. It is smaller than any layer in these tests.
@@ -35,7 +36,7 @@ func compare(t *testing.T, concurrentPulls int, scenario func(*site, client) tra
 		if t.Failed() {
 			return
 		}
-		t.Logf("traffic of %s: Troupe %v, CRI %v", t.Name(), got, want)
+		harness.Summarize(t, "traffic of %s: Troupe %v, CRI %v", t.Name(), got, want)
 		if got.bytes > want.bytes+framingTolerance {
 			t.Errorf("Troupe fetched %d bytes, want at most CRI's %d", got.bytes, want.bytes)
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 const (
@@ -61,8 +62,8 @@ type cluster struct {
 // newCluster creates the hosts, without starting an agent.
 func newCluster(t *testing.T) *cluster {
 	c := &cluster{t: t, calendar: calendar{began: time.Now()}, kubeconfig: filepath.Join(t.TempDir(), "kubeconfig")}
-	must.Succeed(t, os.RemoveAll(*logs), os.MkdirAll(*logs, 0o755))
-	c.programs = lab.ShiftablePrograms(t, *programs, deploy.Programs()...)
+	must.Succeed(t, os.RemoveAll(harness.LogDir(t, "years")))
+	c.programs = lab.ShiftablePrograms(t, harness.Programs(t), deploy.Programs()...)
 	network := lab.NewSwitch(t)
 	c.internet = startInternet(t, lab.NewHost(t, lab.Options{Name: "internet", Switch: network, Programs: c.programs}))
 	newNode := func(name, dataDir string) *lab.Host {

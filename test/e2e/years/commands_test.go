@@ -3,7 +3,6 @@
 package years
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -14,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 // run returns the standard output of a troupe command. An error contains all output.
@@ -56,28 +56,10 @@ func (c *cluster) logf(format string, args ...any) {
 	fmt.Fprintln(c.t.Output(), c.internet.clock.Now().Format(time.DateTime), fmt.Sprintf(format, args...))
 }
 
-var diagnostics = []string{
-	"members", "why -A", "why --cluster", "ca status", "credential ls", "https status", "volume ls", "events -A",
-	"get nodes,pods,cronjobs,jobs,pv -A -o yaml",
-}
-
 // saveLogs keeps the nodes' logs, and the first server's view of the cluster.
 func (c *cluster) saveLogs() {
-	for _, h := range append(slices.Clone(c.nodes), c.spare) {
-		paths, _ := filepath.Glob(filepath.Join(h.Data, "*.log*")) // the pattern is valid
-		for _, path := range paths {
-			if content, err := os.ReadFile(path); err == nil { // it may have been rotated
-				must.Succeed(c.t, os.WriteFile(filepath.Join(*logs, h.Name+"-"+filepath.Base(path)), content, 0o644))
-			}
-		}
-	}
-	var state []byte
-	for _, command := range diagnostics {
-		ctx, cancel := context.WithTimeout(c.t.Context(), 10*time.Second)
-		out, _ := c.nodes[0].TroupeCommand(ctx, strings.Fields(command)...).CombinedOutput() // errors are evidence too
-		cancel()
-		state = fmt.Appendf(state, "+ troupe %s\n%s", command, out)
-	}
-	must.Succeed(c.t, os.WriteFile(filepath.Join(*logs, "state.txt"), state, 0o644))
-	c.logf("the logs are in %s", *logs)
+	harness.SaveLogs(c.t, harness.LogDir(c.t, "years"), harness.Logs{
+		Hosts: append(slices.Clone(c.nodes), c.spare), Observers: c.nodes[:1],
+		Commands: []string{"why --cluster", "ca status", "credential ls", "https status", "volume ls", "get nodes,pods,cronjobs,jobs,pv -A -o yaml"},
+	})
 }
