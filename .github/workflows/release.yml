@@ -11,7 +11,7 @@ jobs:
   gate:
     uses: ./.github/workflows/privileged.yml
     with:
-      name: test
+      name: gate
       command: .ci/run
 
   dist-check:
@@ -24,17 +24,19 @@ jobs:
     needs: [gate, dist-check]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
+    # This tag has the latest patch release of Go, and Debian's apt sources, from which the container images are built.
+    container: golang:1.26-bookworm
+    defaults:
+      run:
+        shell: bash
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: go.mod
-          cache: false # a release is compiled from its sources alone
-      - run: sudo apt-get update && sudo apt-get -y install debian-archive-keyring # for the container images
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: apt-get update && apt-get -y install --no-install-recommends gh
       - name: Build the release, and sign it if the repository has a key
         run: |
           if [ -n "$KEY" ]; then
@@ -47,7 +49,6 @@ jobs:
           SIGNING_PASSWORD: ${{ secrets.SIGNING_PASSWORD }}
           FORMATS: archive deb rpm image sbom installer # so that a missing image is an error
           VERSION: ${{ github.ref_name }}
-          DEBIAN_MIRROR: ${{ vars.DEBIAN_MIRROR }} # the runner's apt sources are Ubuntu's
       - name: Check that the archive installs and reports the tag
         run: |
           dist/install.sh --client --prefix "$RUNNER_TEMP/check"
