@@ -9,11 +9,9 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -271,40 +269,6 @@ func TestNodeStartsDuringConsulOutage(t *testing.T) {
 	c.Wipe()
 	c.Start()
 	b.waitForMembers("a c", all[0], again)
-}
-
-// The CPU usage is only logged, because it depends on the host.
-func TestCPUUsageDuringConsulOutage(t *testing.T) {
-	t.Parallel()
-	c := newConsul(t, "")
-	b := newFixture(t, c)
-	b.ttl = consul.DefaultTTL
-	p := b.spawn(b.nodeConfig("a"))
-	time.Sleep(time.Second) // exclude the startup
-	before, begin := cpu(t, p.command.Process.Pid), time.Now()
-	time.Sleep(5 * time.Second)
-	used, took := cpu(t, p.command.Process.Pid)-before, time.Since(begin)
-	t.Logf("without Consul an agent's membership takes %.2f %% of a core", 100*used.Seconds()/took.Seconds())
-}
-
-// cpu returns the CPU time that a process has used.
-func cpu(t *testing.T, pid int) time.Duration {
-	t.Helper()
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		t.Fatal(err)
-	}
-	fields := strings.Fields(string(text[strings.LastIndex(string(text), ")")+1:]))
-	var ticks int64 // of 10 ms: proc(5)
-	// These fields are utime and stime.
-	for _, field := range fields[11:13] {
-		n, err := strconv.ParseInt(field, 10, 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		ticks += n
-	}
-	return time.Duration(ticks) * 10 * time.Millisecond
 }
 
 func TestClustersWithSameNameStaySeparate(t *testing.T) {
