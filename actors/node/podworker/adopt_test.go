@@ -1,7 +1,11 @@
 package podworker
 
 import (
+	"slices"
 	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -70,4 +74,52 @@ func TestKeepForAPreviousInstanceIsIgnored(t *testing.T) {
 	if s.phase != preparing {
 		t.Errorf("after its own Keep: phase %s, want preparing", s.phase)
 	}
+}
+
+// The pod has the init containers a and b, the main container c and the ephemeral container e. "spawn c" starts the
+// worker of c, and readCheckpoint is the first step of a termination.
+func TestFirstStepsOfAWorker(t *testing.T) {
+	const mounts = "mount, wait 1m0s mountRetry"
+	inSandbox := func(name string, st container.State) pod.Found {
+		return pod.Found{
+			Sandbox:    &container.Sandbox{ID: "u1", Ready: true},
+			Containers: []container.Container{{ID: pod.ContainerID("u1", name, 0), Name: name, State: st}},
+		}
+	}
+	unchanged := func(*corev1.Pod) {}
+	deleted := func(p *corev1.Pod) { p.DeletionTimestamp = &metav1.Time{Time: noon} }
+	succeeded := func(p *corev1.Pod) { p.Status.Phase = corev1.PodSucceeded }
+	for _, c := range []struct {
+		name   string
+		change func(*corev1.Pod)
+		found  pod.Found
+		want   string
+	}{
+		{"a new pod", unchanged, pod.Found{}, "spawn a, spawn e, " + mounts + ", runSandbox"},
+		{"a running pod", unchanged, inSandbox("c", container.Running), "spawn a, spawn b, spawn c, spawn e, " + mounts},
+		{"an exit behind an init container", unchanged, inSandbox("c", container.Exited), "spawn a, spawn c, spawn e, " + mounts},
+		{"a container that is not in the spec", unchanged, inSandbox("x", container.Running), "spawn a, spawn e, removeContainer, " + mounts},
+		{"a deleted pod that runs", deleted, inSandbox("c", container.Running), "spawn a, spawn b, spawn c, spawn e, readCheckpoint"},
+		{"a deleted pod that never started", deleted, pod.Found{}, "stopChildren, report, removeSandbox"},
+		{"a pod that has succeeded", succeeded, inSandbox("c", container.Exited), "stopChildren, removeSandbox"},
+	} {
+		keep := pod.Keep{Pod: stateWith(idle, "init a", "init b", "main c", "look e").pod, Found: c.found}
+		c.change(keep.Pod)
+		var s state
+		expectEffects(t, c.name, s.initialize(keep, noon), c.want)
+		expectEffects(t, c.name+", a second Keep", s.initialize(keep, noon), "")
+	}
+}
+
+// Container IDs are PODUID.NAME.ATTEMPT. The worker may have started further attempts after its last report.
+func TestARestartedContainerWorkerAdoptsTheAttemptsAroundItsLastReport(t *testing.T) {
+	s := stateWith(active, "main c started")
+	s.children["c"].report.Status.RestartCount = 5
+	lookups := effectsOf[lookupContainers](s.childStarted("c", noon))
+	if want := []string{"u1.c.4", "u1.c.5", "u1.c.6", "u1.c.7"}; len(lookups) != 1 || !slices.Equal(lookups[0].ids, want) {
+		t.Errorf("got the lookups %v, want one for %v", lookups, want)
+	}
+	expectEffects(t, "a failed lookup", s.containersFound(lookupResult{name: "c", err: container.ErrGone}, noon), "wait 200ms lookupRetry")
+	expectEffects(t, "its retry", s.containersFound(lookupResult{name: "c"}, noon), "tell c pod.Run, enter c")
+	expectEffects(t, "a second result", s.containersFound(lookupResult{name: "c"}, noon), "")
 }

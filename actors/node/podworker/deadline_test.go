@@ -51,18 +51,35 @@ func TestTheDeadline(t *testing.T) {
 // clock.
 func TestAClockAheadDoesNotShortenTheDeadline(t *testing.T) {
 	const ahead = 1000 * time.Hour
-	expect := func(when string, effects []effect, want string) {
-		t.Helper()
-		if got := formatEffects(effects); got != want {
-			t.Errorf("%s: %q, want %q", when, got, want)
-		}
-	}
 	began := clocktest.Stepped(noon, 0)
 	s := stateWith(active, "main c started")
 	s.lastStatus.StartTime, s.pod.Spec.ActiveDeadlineSeconds = &metav1.Time{Time: began.Round(0)}, new(int64(5*3600))
-	expect("a start with the clock ahead", s.armDeadline(clocktest.Stepped(began, ahead)), "wait 1h0m0s expired")
-	expect("after the correction", s.deadlineExpired(s.armedDeadline, began.Add(time.Hour)), "wait 4h0m0s expired")
+	expectEffects(t, "a start with the clock ahead", s.armDeadline(clocktest.Stepped(began, ahead)), "wait 1h0m0s expired")
+	expectEffects(t, "after the correction", s.deadlineExpired(s.armedDeadline, began.Add(time.Hour)), "wait 4h0m0s expired")
 	*s.pod.Spec.ActiveDeadlineSeconds = 4 * 3600
-	expect("a new limit after a step", s.armDeadline(clocktest.Stepped(began.Add(2*time.Hour), ahead)), "wait 2h0m0s expired")
-	expect("at the limit", s.deadlineExpired(s.armedDeadline, clocktest.Stepped(began.Add(4*time.Hour), ahead)), "DeadlineExceeded, readCheckpoint")
+	expectEffects(t, "a new limit after a step", s.armDeadline(clocktest.Stepped(began.Add(2*time.Hour), ahead)), "wait 2h0m0s expired")
+	expectEffects(t, "at the limit", s.deadlineExpired(s.armedDeadline, clocktest.Stepped(began.Add(4*time.Hour), ahead)), "DeadlineExceeded, readCheckpoint")
+}
+
+// withDeadline returns a pod that started at noon, and whose timer of 30 s is set.
+func withDeadline(p phase) *state {
+	s := stateWith(p, "main c started")
+	s.lastStatus.StartTime, s.pod.Spec.ActiveDeadlineSeconds = &metav1.Time{Time: noon}, new(int64(30))
+	s.armDeadline(noon)
+	return s
+}
+
+// The API allows no removal, but a restored snapshot can have an earlier spec.
+func TestARemovedDeadlineDoesNotExpire(t *testing.T) {
+	s := withDeadline(active)
+	at := s.armedDeadline
+	s.pod.Spec.ActiveDeadlineSeconds = nil
+	expectEffects(t, "the removal", s.armDeadline(noon), "")
+	expectEffects(t, "the earlier timer", s.deadlineExpired(at, at), "")
+}
+
+func TestADeadlineDoesNotRestartATermination(t *testing.T) {
+	s := withDeadline(stopping)
+	s.stopContainers(noon.Add(time.Minute), noon)
+	expectEffects(t, "the timer", s.deadlineExpired(s.armedDeadline, s.armedDeadline), "DeadlineExceeded")
 }

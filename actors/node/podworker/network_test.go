@@ -100,3 +100,13 @@ func TestOnlyANewSandboxNeedsItsNetworkDefinitions(t *testing.T) {
 		t.Errorf("with an intact sandbox: %+v", m)
 	}
 }
+
+// A restart of all containers keeps the sandbox, and so repeats no Event about it.
+func TestOnlyANewSandboxReportsItsWarning(t *testing.T) {
+	for restartAll, want := range map[bool]string{false: "NetworkBypassesHost", true: ""} {
+		s := stateWith(preparing, "main a waits")
+		s.sandbox.restartAll = restartAll
+		effects := s.sandboxCreated(sandboxCreated{sandbox: container.Sandbox{Ready: true, Warning: "eth0 is a macvlan interface"}}, noon)
+		expectEffects(t, fmt.Sprint("restartAll ", restartAll), effects, want)
+	}
+}

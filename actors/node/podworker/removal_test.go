@@ -1,6 +1,7 @@
 package podworker
 
 import (
+	"errors"
 	"slices"
 	"testing"
 
@@ -41,4 +42,12 @@ func TestAStaleRemovalResultIsIgnored(t *testing.T) {
 	if effects := s.removalStepDone(cleanupSandbox, nil, noon); !slices.Contains(effects, effect(unmount{})) {
 		t.Errorf("after the sandbox's removal: got %v, want unmount", effects)
 	}
+}
+
+func TestAFailedRemovalIsRetried(t *testing.T) {
+	s := stateWith(removing, "main c stopped")
+	expectEffects(t, "without the runtime", s.removalStepDone(cleanupSandbox, container.ErrGone, noon), "wait 1s removeRetry")
+	expectEffects(t, "another error", s.removalStepDone(cleanupSandbox, errors.New("busy"), noon), "wait 2s removeRetry, FailedKillPod")
+	expectEffects(t, "the first timer", s.removeRetry(s.epoch-1, noon), "")
+	expectEffects(t, "the second timer", s.removeRetry(s.epoch, noon), "removeSandbox")
 }

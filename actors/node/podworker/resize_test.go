@@ -209,6 +209,18 @@ func TestAFailedCgroupUpdate(t *testing.T) {
 			t.Errorf("got %q, want b to enter", got)
 		}
 	})
+	t.Run("is not repeated for a pod that terminates", func(t *testing.T) {
+		s := activeWith(podWithCPUs(1, "100m", "100m"))
+		s.updatePod(pod.Desired{Pod: podWithCPUs(2, "300m", "100m")}, noon)
+		s.podCgroupUpdated(failure, noon)
+		s.beginTermination()
+		expectEffects(t, "the timer", s.retryPodCgroup(noon), "")
+	})
+	t.Run("is not reported for a pod that terminates", func(t *testing.T) {
+		s := shrinking()
+		s.beginTermination()
+		expectEffects(t, "the result", s.podCgroupUpdated(failure, noon), "")
+	})
 	t.Run("ends once a new sandbox has the limits", func(t *testing.T) {
 		s := shrinking()
 		s.podCgroupUpdated(failure, noon)
@@ -217,4 +229,13 @@ func TestAFailedCgroupUpdate(t *testing.T) {
 			t.Errorf("got %q, want a completed resize", got)
 		}
 	})
+}
+
+func TestContainersWaitForTheCgroupOfTheLatestResize(t *testing.T) {
+	s := activeWith(podWithCPUs(1, "100m", "100m"))
+	first := effectsOf[updateCgroup](s.updatePod(pod.Desired{Pod: podWithCPUs(2, "200m", "100m")}, noon))[0]
+	s.updatePod(pod.Desired{Pod: podWithCPUs(3, "300m", "100m")}, noon)
+	if effects := s.podCgroupUpdated(cgroupUpdated{applied: first.resources}, noon); formatEffects(effects) != "updateCgroup" || quota(effects) != 40_000 {
+		t.Errorf("got %s with a quota of %d, want only an update to 40000", formatEffects(effects), quota(effects))
+	}
 }

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 // stateWith (state_test.go) builds the pod worker's state from its phase and each container's role, name and state.
@@ -88,4 +89,31 @@ func TestInitContainersAreRemovedBeforeANewSandbox(t *testing.T) {
 	if d := cmp.Diff(want, s.initContainerIDs()); d != "" {
 		t.Error(d)
 	}
+}
+
+// pod.Leave stops a container. purge removes the init containers, which then run again.
+func TestARestartRuleRestartsAllContainers(t *testing.T) {
+	s := stateWith(active, "init a done", "main c started")
+	r := reportOf("waits")
+	r.All = true
+	effects := s.containerReported("c", *r, noon)
+	expectEffects(t, "the exit", effects, "RestartingAllContainers, tell a pod.Leave, tell c pod.Leave, report")
+	for _, sent := range effectsOf[send](effects) {
+		if got, want := sent.message, (pod.Leave{Number: 2, Grace: pod.MinGrace, Again: true}); got != want {
+			t.Errorf("%s got %+v, want %+v", sent.name, got, want)
+		}
+	}
+	r.All, r.Left = false, 2
+	s.containerReported("a", *r, noon)
+	expectEffects(t, "both have stopped", s.containerReported("c", *r, noon), "purge")
+}
+
+func TestSandboxTimersOfAnEarlierPhaseAreIgnored(t *testing.T) {
+	s := stateWith(preparing, "main a waits")
+	s.sandbox.observe(nil)
+	epoch := s.epoch
+	s.beginTermination()
+	expectEffects(t, "sandboxRetry", s.sandboxRetry(epoch), "")
+	expectEffects(t, "recreateDue", s.recreateDue(epoch), "")
+	expectEffects(t, "inspectRetry", s.retryInspection(epoch), "")
 }

@@ -165,6 +165,13 @@ func formatEffects(effects []effect) string {
 	return strings.Join(parts, ", ")
 }
 
+func expectEffects(t *testing.T, what string, effects []effect, want string) {
+	t.Helper()
+	if got := formatEffects(effects); got != want {
+		t.Errorf("%s:\n got  %s\n want %s", what, got, want)
+	}
+}
+
 // TestStages checks the debug log's stages over a pod's whole lifecycle.
 func TestStages(t *testing.T) {
 	s := &state{}

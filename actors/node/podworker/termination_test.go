@@ -35,3 +35,18 @@ func TestAStoppingPodIsNotTerminalBeforeItsContainers(t *testing.T) {
 func exited(name string, code int32) corev1.ContainerStatus {
 	return corev1.ContainerStatus{Name: name, State: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: code}}}
 }
+
+// The pod first leaves its Services (withdraw). Its grace period of 30 s starts with the proxy's reply or with the
+// timeout, and both call withdrawn. "stop c 30s" stops container c, and the sidecar s waits for it.
+func TestRepeatedMessagesDoNotExtendTheGracePeriod(t *testing.T) {
+	s := stateWith(active, "side s started", "main c started")
+	s.pod.DeletionTimestamp = &metav1.Time{Time: noon}
+	later, killAt := noon.Add(time.Second), noon.Add(30*time.Second)
+	expectEffects(t, "the deletion", s.handleDeletion(noon), "withdraw, wait 2s withdrawTimedOut")
+	expectEffects(t, "an update during the withdrawal", s.handleDeletion(noon), "")
+	expectEffects(t, "the reply", s.withdrawn(noon), "stop c 30s, wait 30s gracePeriodExpired")
+	expectEffects(t, "the timeout", s.withdrawn(later), "")
+	expectEffects(t, "an update during the grace period", s.handleDeletion(later), "")
+	expectEffects(t, "the timer of another grace period", s.graceOver(later, killAt), "")
+	expectEffects(t, "the end of the grace period", s.graceOver(killAt, killAt), "stop s 2s")
+}
