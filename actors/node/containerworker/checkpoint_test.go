@@ -72,3 +72,43 @@ func TestAnOrdinaryContainerHasNoCheckpoint(t *testing.T) {
 		t.Errorf("got %+v, want none", c)
 	}
 }
+
+// The checkpoint is one attempt ahead, so the previous worker had finished the back-off and was about to restart.
+func TestARestartThatWasDueResumesWithoutABackOff(t *testing.T) {
+	for events, p := range map[string]*corev1.Pod{"": podWithPolicy(""), "RestartRequested": requestingRestart(4)} {
+		s := idleState()
+		s.run(pod.Run{Pod: p, Name: "c", Found: []container.Container{fact(3, container.Exited)}, Checkpoint: pod.ContainerCheckpoint{Attempt: 4, Streak: 4}}, noon)
+		effects := exit(s, 1, noon)
+		expectEffects(t, "exited", effects, "report, find app:1, wait 10s unanswered")
+		if got := eventReasons(effects); got != events {
+			t.Errorf("got the Events %q, want %q", got, events)
+		}
+	}
+}
+
+// The checkpoint has a stop of attempt 1. The runtime has only its predecessor, or shows that it never ran.
+func TestAStopResumesOnlyForTheContainerThatRan(t *testing.T) {
+	saved := pod.ContainerCheckpoint{Attempt: 1, Stop: pod.ContainerStop{Cause: pod.ProbeFailed}}
+	for _, found := range []container.Container{fact(0, container.Exited), fact(1, container.Created)} {
+		s := idleState()
+		s.run(pod.Run{Pod: podWithPolicy(""), Name: "c", Found: []container.Container{found}, Checkpoint: saved}, noon)
+		if s.buildReport().Ending {
+			t.Errorf("%s is %s, and is being stopped", found.ID, found.State)
+		}
+	}
+}
+
+// Under the restart policy Never, only a restart of all containers (Again) runs the container again.
+func TestARestartOfAllContainersSurvivesARestartOfTheWorker(t *testing.T) {
+	for _, again := range []bool{false, true} {
+		s := runningState(t, corev1.RestartPolicyNever)
+		s.leave(pod.Leave{Number: 2, Grace: time.Second, Again: again}, noon)
+		saved, _ := s.checkpoint()
+		next := idleState()
+		next.run(pod.Run{Pod: s.pod, Name: "c", Found: []container.Container{fact(0, container.Exited)}, Checkpoint: saved.ContainerCheckpoint}, noon)
+		exit(next, 0, noon)
+		if over := next.buildReport().Over; over == again {
+			t.Errorf("with Again %t, Over is %t", again, over)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package containerworker
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -8,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/actors/kit/actortest"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/phrase"
@@ -203,4 +205,35 @@ func TestWhyShowsAHooksErrorOnlyAsLogOutput(t *testing.T) {
 	expectReason(catalog.Restarting)
 	s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited)}, noon)
 	expectReason(catalog.CrashLoopBackOff)
+}
+
+// endlessHooks runs each hook until it is cancelled, and then sends its handler.
+type endlessHooks chan *corev1.LifecycleHandler
+
+func (cancelled endlessHooks) Hook(ctx context.Context, _ pod.Target, h *corev1.LifecycleHandler) error {
+	<-ctx.Done()
+	cancelled <- h
+	return ctx.Err()
+}
+
+// The worker adopts a container whose postStart hook has to run again. Each hook waits for the checkpoint's timeout.
+func TestPreStopCancelsARunningPostStart(t *testing.T) {
+	config, p, cancelled := withHungDisk(nil), withHooks(), make(endlessHooks, 2)
+	config.Hooks = cancelled
+	actortest.Run(t, New(config), func(k *actortest.Kit) {
+		k.Tell(pod.Run{Pod: p, Name: "c", Found: []container.Container{fact(0, container.Running)}, Checkpoint: pod.ContainerCheckpoint{PostStartPending: true}})
+		k.Tell(pod.Enter{Number: 1})
+		k.Advance(checkpointTimeout)
+		k.Tell(pod.Stop{Grace: time.Minute})
+		k.Advance(checkpointTimeout)
+		if len(cancelled) != 1 || <-cancelled != p.Spec.Containers[0].Lifecycle.PostStart {
+			t.Error("want only the postStart hook cancelled")
+		}
+	})
+}
+
+func TestPreStopThatInterruptsPostStartIsFollowedByTheSignal(t *testing.T) {
+	s := launchedWithHooks(t)
+	expectEffects(t, "stop", s.stop(pod.Stop{Grace: time.Minute}, noon), "wait 1m0s killDue, hook 2, report")
+	expectEffects(t, "preStop has finished", s.hookFinished(hooked{epoch: 2}, noon), "signal terminated")
 }

@@ -6,6 +6,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/api/dockercompat"
+	"github.com/troupe-sh/troupe/api/podrestart"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -142,4 +144,52 @@ func TestAnEphemeralContainerRunsOnce(t *testing.T) {
 	expectEffects(t, "removed externally", s.run(pod.Run{Pod: p, Name: "c", Old: old}, noon), "report")
 	s = idleState()
 	expectEffects(t, "it was adopted", s.run(pod.Run{Pod: p, Name: "c", Old: old, Found: []container.Container{fact(0, container.Running)}}, noon), "report, inspect u1.c.0")
+}
+
+// The container has exited three times in a row, which normally gives a back-off of 40 s.
+func TestBackOffDependsOnTheRunAndTheAnnotations(t *testing.T) {
+	const immediately = "report, launch u1.c.1"
+	asInDocker := annotated(dockercompat.RestartAnnotation, dockercompat.RestartOnFailure)
+	for _, c := range []struct {
+		name string
+		pod  *corev1.Pod
+		ran  time.Duration
+		want string
+	}{
+		{"a short run", podWithPolicy(""), time.Minute, "report, wait 40s retry"},
+		{"a long run", podWithPolicy(""), 10 * time.Minute, immediately},
+		{"a lower maximum", annotated(podrestart.MaxBackoffAnnotation, "5s"), time.Minute, "report, wait 5s retry"},
+		{"a short run as in Docker", asInDocker, time.Second, "report, wait 400ms retry"},
+		{"a long run as in Docker", asInDocker, 10 * time.Second, immediately},
+	} {
+		s := runningState(t, "")
+		s.restarts.streak = 3
+		s.revise(pod.Revise{Pod: c.pod}, noon)
+		expectEffects(t, c.name, exit(s, 1, noon.Add(c.ran)), c.want)
+	}
+}
+
+func TestAnExternalRemovalCausesNoBackOffAfterASecond(t *testing.T) {
+	for ran, want := range map[time.Duration]string{0: "report, wait 40s retry", time.Second: "report, launch u1.c.1"} {
+		s := runningState(t, "")
+		s.restarts.streak = 3
+		expectEffects(t, "after "+ran.String(), s.inspected(inspected{id: "u1.c.0", err: container.ErrNotFound}, noon.Add(ran)), want)
+	}
+}
+
+// A report's All requests the restart, and the pod worker's Leave with Again begins it.
+func TestARestartRuleWaitsForTheRestartOfAllContainers(t *testing.T) {
+	s := runningState(t, corev1.RestartPolicyNever)
+	s.spec.RestartPolicy = new(corev1.ContainerRestartPolicyNever)
+	s.spec.RestartPolicyRules = []corev1.ContainerRestartRule{{
+		Action:    corev1.ContainerRestartRuleActionRestartAllContainers,
+		ExitCodes: &corev1.ContainerRestartRuleOnExitCodes{Operator: corev1.ContainerRestartRuleOnExitCodesOpIn, Values: []int32{42}},
+	}}
+	expectEffects(t, "exited", exit(s, 42, noon), "report")
+	if _, saved := s.checkpoint(); saved || !s.buildReport().All {
+		t.Errorf("got %+v and a checkpoint: %t, want All and none", s.buildReport(), saved)
+	}
+	expectEffects(t, "a new sandbox repeats the request", s.enter(pod.Enter{Number: 2}), "report")
+	s.leave(pod.Leave{Number: 3, Again: true}, noon)
+	expectEffects(t, "the restart", s.enter(pod.Enter{Number: 4}), "launch u1.c.1")
 }

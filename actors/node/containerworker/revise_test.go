@@ -2,6 +2,7 @@ package containerworker
 
 import (
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -40,4 +41,18 @@ func TestAnImageThatChangesDuringTheStartIsRequested(t *testing.T) {
 	s.launched(launched{id: "u1.c.0", created: true, observed: fact(0, container.Running)}, noon)
 	effects := s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited)}, noon)
 	expectEffects(t, "the old container has stopped", effects, "find app:2, wait 10s unanswered, wait 1s replaceOverdue")
+}
+
+func TestANewImageRestartsNoContainerThatMustStayStopped(t *testing.T) {
+	revised := podWithPolicy(corev1.RestartPolicyNever)
+	revised.Spec.Containers[0].Image = "app:2"
+
+	s := runningState(t, corev1.RestartPolicyNever)
+	s.stop(pod.Stop{Grace: time.Minute}, noon)
+	expectEffects(t, "while it terminates", s.revise(pod.Revise{Pod: revised}, noon), "")
+	expectEffects(t, "its exit", exit(s, 0, noon), "report")
+
+	s = runningState(t, corev1.RestartPolicyNever)
+	exit(s, 0, noon)
+	expectEffects(t, "after it has completed", s.revise(pod.Revise{Pod: revised}, noon), "")
 }

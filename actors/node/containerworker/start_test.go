@@ -2,6 +2,7 @@ package containerworker
 
 import (
 	"errors"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -112,5 +113,15 @@ func TestNoStartErrorCausesABusyLoop(t *testing.T) {
 				t.Errorf("got the status %q, want %q", got, want)
 			}
 		})
+	}
+}
+
+// The pod worker repeats pod.Enter, with the same number, when a running pod gets its IPv6 address.
+func TestARestartedContainerGetsTheAddedIPv6Address(t *testing.T) {
+	s, addr := runningState(t, ""), netip.MustParseAddr("fd77:1::2")
+	expectEffects(t, "the address", s.enter(pod.Enter{Number: 1, Addr6: addr}), "")
+	effects := exit(s, 0, noon)
+	if next, _ := effects[len(effects)-1].(launch); next.setting.Addr6 != addr {
+		t.Errorf("got %s with the address %s, want a launch with %s", formatEffects(effects), next.setting.Addr6, addr)
 	}
 }

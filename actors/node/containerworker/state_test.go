@@ -139,6 +139,19 @@ func runningState(t *testing.T, policy corev1.RestartPolicy) *state {
 	return s
 }
 
+// annotated returns a pod with the default restart policy and one annotation.
+func annotated(name, value string) *corev1.Pod {
+	p := podWithPolicy("")
+	p.Annotations = map[string]string{name: value}
+	return p
+}
+
+// exit delivers the exit of the current attempt.
+func exit(s *state, code uint32, now time.Time) []effect {
+	observed := fact(s.attempt, container.Exited, func(c *container.Container) { c.ExitCode = code })
+	return s.inspected(inspected{id: observed.ID, observed: observed}, now)
+}
+
 // TestStages checks the debug log's stages over a container's whole lifecycle.
 func TestStages(t *testing.T) {
 	s := idleState()

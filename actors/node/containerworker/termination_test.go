@@ -72,6 +72,14 @@ func TestStop(t *testing.T) {
 		expectEffects(t, "created", s.launched(launched{id: "u1.c.0", created: true, observed: fact(0, container.Running)}, noon.Add(10*time.Second)),
 			"report, wait 20s killDue, signal terminated")
 	})
+	t.Run("results and retries of a signal are ignored after the exit", func(t *testing.T) {
+		s := runningState(t, "")
+		s.stop(pod.Stop{Grace: 30 * time.Second}, noon)
+		epoch := s.termination.epoch
+		exit(s, 0, noon)
+		expectEffects(t, "the result", s.signaled(signaled{id: "u1.c.0", err: container.ErrGone}), "")
+		expectEffects(t, "the retry", s.retrySignal(epoch, noon), "")
+	})
 	t.Run("before creation", func(t *testing.T) {
 		s := idleState()
 		s.run(pod.Run{Pod: podWithPolicy(""), Name: "c"}, noon)
@@ -107,8 +115,8 @@ func TestLeave(t *testing.T) {
 		t.Error("Left is reported while the container runs")
 	}
 	expectEffects(t, "exited", s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited)}, noon), "report")
-	if s.buildReport().Left != 2 {
-		t.Errorf("Left is %d, want 2", s.buildReport().Left)
+	if v := s.buildReport(); v.Left != 2 || !v.Ending {
+		t.Errorf("got %+v, want Left 2, and Ending until the next sandbox", v)
 	}
 	expectEffects(t, "in another sandbox", s.enter(pod.Enter{Number: 3}), "launch u1.c.1")
 
@@ -120,6 +128,20 @@ func TestLeave(t *testing.T) {
 			t.Errorf("got %+v, want Over, with Left 2", v)
 		}
 		expectEffects(t, "enter", s.enter(pod.Enter{Number: 3}), "")
+	})
+	t.Run("a restart of all containers includes one that has completed", func(t *testing.T) {
+		s := runningState(t, corev1.RestartPolicyNever)
+		exit(s, 0, noon)
+		s.leave(pod.Leave{Number: 2, Again: true}, noon)
+		expectEffects(t, "enter", s.enter(pod.Enter{Number: 3}), "launch u1.c.1")
+	})
+	t.Run("a permanent stop takes precedence", func(t *testing.T) {
+		s := runningState(t, "")
+		s.stop(pod.Stop{Grace: time.Minute}, noon)
+		s.leave(pod.Leave{Number: 2, Grace: time.Minute}, noon)
+		if exit(s, 0, noon); !s.buildReport().Stopped {
+			t.Errorf("got %+v, want Stopped", s.buildReport())
+		}
 	})
 	t.Run("during creation", func(t *testing.T) {
 		s := idleState()
@@ -148,4 +170,35 @@ func TestLeave(t *testing.T) {
 			t.Errorf("got %+v, want Lost 7", s.buildReport())
 		}
 	})
+}
+
+// The message was meant for the previous instance, and the pod worker repeats it after pod.Run.
+func TestAStopBeforeRunDoesNotPreventAdoption(t *testing.T) {
+	s := idleState()
+	s.stop(pod.Stop{}, noon)
+	effects := s.run(pod.Run{Pod: podWithPolicy(""), Name: "c", Found: []container.Container{fact(0, container.Running)}}, noon)
+	expectEffects(t, "run", effects, "report, inspect u1.c.0")
+}
+
+// HoldSignal starts a sidecar's preStop hook ("hook 2") while other containers still run. A second Stop releases the
+// signal. The grace period is 30 s.
+func TestASidecarsSignalWaitsForItsRelease(t *testing.T) {
+	held := func() *state {
+		s := launchedWithHooks(t)
+		s.hookFinished(hooked{epoch: 1}, noon)
+		expectEffects(t, "held", s.stop(pod.Stop{Grace: 30 * time.Second, HoldSignal: true}, noon), "wait 30s killDue, hook 2, report")
+		return s
+	}
+	early, late := noon.Add(10*time.Second), noon.Add(30*time.Second)
+
+	s := held()
+	expectEffects(t, "the hook finishes first", s.hookFinished(hooked{epoch: 2}, noon), "")
+	expectEffects(t, "released after the hook", s.stop(pod.Stop{Grace: 20 * time.Second}, early), "wait 20s killDue, signal terminated")
+
+	s = held()
+	expectEffects(t, "released during the hook", s.stop(pod.Stop{Grace: 20 * time.Second}, early), "")
+	expectEffects(t, "the hook finishes last", s.hookFinished(hooked{epoch: 2}, early), "signal terminated")
+
+	s = held()
+	expectEffects(t, "released after the hook's time", s.stop(pod.Stop{Grace: minGrace}, late), "wait 2s killDue, signal terminated")
 }

@@ -38,14 +38,17 @@ func (r signalRecorder) Signal(_ context.Context, _ string, sig syscall.Signal) 
 	return nil
 }
 
+func withHungDisk(signals chan syscall.Signal) Config {
+	return Config{Kernel: mailbox.Real(), Log: slog.New(slog.DiscardHandler), Runtime: signalRecorder{signals: signals}, Disk: hungDisk{}}
+}
+
 // The container worker saves a checkpoint before it acts, so that it can resume after a restart. Here it adopts a
 // running container that was being stopped for a failed probe. A disk that hangs must not block that forever. The
 // limit, checkpointTimeout, is 2 s. A minute of the grace period is left, so the signal is SIGTERM. k.Messages("")
 // returns what the worker has sent to its parent.
 func TestAHungDiskDelaysEffectsOnlyUntilTheTimeout(t *testing.T) {
 	signals := make(chan syscall.Signal, 10)
-	config := Config{Kernel: mailbox.Real(), Log: slog.New(slog.DiscardHandler), Runtime: signalRecorder{signals: signals}, Disk: hungDisk{}}
-	actortest.Run(t, New(config), func(k *actortest.Kit) {
+	actortest.Run(t, New(withHungDisk(signals)), func(k *actortest.Kit) {
 		reported := func() bool {
 			return slices.ContainsFunc(k.Messages(""), func(m any) bool {
 				_, ok := m.(pod.ContainerReport)
@@ -65,6 +68,20 @@ func TestAHungDiskDelaysEffectsOnlyUntilTheTimeout(t *testing.T) {
 		}
 		if len(signals) != 1 || <-signals != syscall.SIGTERM {
 			t.Error("want one SIGTERM after the timeout")
+		}
+	})
+}
+
+// The adopted container has had its stop signal, and its grace period is over.
+func TestAHungDiskDoesNotDelaySIGKILL(t *testing.T) {
+	signals := make(chan syscall.Signal, 10)
+	actortest.Run(t, New(withHungDisk(signals)), func(k *actortest.Kit) {
+		k.Tell(pod.Run{
+			Pod: podWithPolicy(""), Name: "c", Found: []container.Container{fact(0, container.Running)},
+			Checkpoint: pod.ContainerCheckpoint{Stop: pod.ContainerStop{Cause: pod.ProbeFailed, Signaled: true}},
+		})
+		if len(signals) == 0 || <-signals != syscall.SIGKILL {
+			t.Error("want SIGKILL before the checkpoint is saved")
 		}
 	})
 }
