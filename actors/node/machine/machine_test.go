@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"slices"
 	"strings"
@@ -13,10 +14,12 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/actortest"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/shutdown"
 	"github.com/troupe-sh/troupe/actors/node/machine"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
@@ -52,9 +55,11 @@ type world struct {
 	reserved func(context.Context) (api.Reserved, error)
 	inspect  func(context.Context) host.Health
 
-	registration  machine.Registration
-	mesh          netip.Addr
-	refuseUpdates bool
+	registration machine.Registration
+	mesh         netip.Addr
+	updateErr    error                 // of each update of the Node
+	afterUpdate  func(*corev1.Node)    // another writer's change, before the watch shows an update; may be nil
+	editConfig   func(*machine.Config) // may be nil
 
 	network   clusternet.Options
 	chain     bool
@@ -111,8 +116,8 @@ func (w *world) registry(ctx actor.Context) {
 				continue
 			}
 			n := c.Object.(*corev1.Node).DeepCopy()
-			if c.Op == command.Update && w.refuseUpdates {
-				results[i].Err = errors.New("an older leader refuses this")
+			if c.Op == command.Update && w.updateErr != nil {
+				results[i].Err = w.updateErr
 				continue
 			}
 			switch c.Op {
@@ -121,6 +126,9 @@ func (w *world) registry(ctx actor.Context) {
 				n.UID, n.Spec.PodCIDR = "n-uid", "10.1.0.0/24"
 			case command.Update:
 				w.writes = append(w.writes, "update")
+				if w.afterUpdate != nil {
+					w.afterUpdate(n)
+				}
 			case command.Status:
 				w.writes = append(w.writes, "status "+ready(n))
 				status := n.Status
@@ -186,12 +194,16 @@ func runAs(t *testing.T, w *world, joined bool, body func(w *world)) {
 	t.Helper()
 	var kit *actortest.Kit
 	producer := func() actor.Actor {
-		return machine.New(machine.Config{
+		config := machine.Config{
 			Joined: joined, Reserved: w.reserved, Inspect: w.inspect, Registration: w.registration, MeshAddress: w.mesh,
 			Kernel: mailbox.Real(), Log: kit.Log(), Node: "n1", Feed: w, Runtime: scriptedRuntime{w.runtime, w}, Network: w.network, CNIChain: w.chain, Host: w, Version: "v1", MaxPods: 50,
 			Registry: func() *actor.PID { return kit.PID("control/registry") }, Routes: func() *actor.PID { return kit.PID("node/routes") }, Labels: map[string]string{"zone": "a"},
 			Taints: []corev1.Taint{{Key: "k", Effect: corev1.TaintEffectNoSchedule}}, ClusterCIDR: netip.MustParsePrefix("10.1.0.0/16"),
-		})()
+		}
+		if w.editConfig != nil {
+			w.editConfig(&config)
+		}
+		return machine.New(config)()
 	}
 	actortest.Run(t, producer, func(k *actortest.Kit) {
 		kit, w.Kit = k, k
@@ -583,6 +595,58 @@ func TestTheNodeListsItsLargestImages(t *testing.T) {
 		w.Advance(10 * time.Second)
 		if first := w.node.Status.Images[0]; first.Names[0] != "example.com/i:58" {
 			t.Errorf("after the largest was removed: %v", first)
+		}
+	})
+}
+
+func TestAShutdownMakesTheNodeNotReady(t *testing.T) {
+	run(t, func(w *world) {
+		w.Start()
+		w.Tell(shutdown.Request{})
+		if c := w.current().Status.Conditions[3]; c.Status != corev1.ConditionFalse || c.Message != "node is shutting down" {
+			t.Errorf("got %+v, want NotReady because of the shutdown", c)
+		}
+	})
+}
+
+func TestEachLastingFailureIsLoggedOnce(t *testing.T) {
+	var log strings.Builder
+	w := newWorld()
+	w.editConfig = func(c *machine.Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) }
+	w.factsErr = errors.New("no such disk")
+	w.reserved = func(context.Context) (api.Reserved, error) { return api.Reserved{}, errors.New("no procfs") }
+	w.inspect = func(context.Context) host.Health { return host.Health{Blockers: []string{"no cgroups"}} }
+	runAs(t, w, singleNode, func(w *world) {
+		w.runtime.Disconnect()
+		w.Advance(time.Minute)
+	})
+	for _, text := range []string{"no such disk", "no procfs", "no cgroups", "container runtime is not responding"} {
+		if n := strings.Count(log.String(), text); n != 1 {
+			t.Errorf("%q is logged %d times, want once:\n%s", text, n, &log)
+		}
+	}
+}
+
+// A client has advertised the dongles in the Node's status, and a device plugin offers the GPUs.
+func TestTheNodeReportsExtendedResourcesAndItsKubeletPort(t *testing.T) {
+	const dongle, gpu = "example.com/dongle", "example.com/gpu"
+	w := newWorld()
+	w.node = existingNode()
+	w.node.Status.Capacity = corev1.ResourceList{dongle: resource.MustParse("4")}
+	w.editConfig = func(c *machine.Config) {
+		c.Devices = func() map[string]container.Offer { return map[string]container.Offer{gpu: {All: 2, Healthy: 1}} }
+		c.KubeletPort = func() int32 { return 10250 }
+	}
+	runAs(t, w, clusterMember, func(w *world) {
+		w.Start()
+		s := w.current().Status
+		for name, want := range map[corev1.ResourceName]string{dongle: "4 of 4", gpu: "1 of 2"} {
+			if got := fmt.Sprint(new(s.Allocatable[name]), " of ", new(s.Capacity[name])); got != want {
+				t.Errorf("%s: %s are allocatable, want %s", name, got, want)
+			}
+		}
+		if got := s.DaemonEndpoints.KubeletEndpoint.Port; got != 10250 {
+			t.Errorf("the kubelet port is %d, want 10250", got)
 		}
 	})
 }

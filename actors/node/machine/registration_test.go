@@ -1,6 +1,7 @@
 package machine_test
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	cloudapi "k8s.io/cloud-provider/api"
 
@@ -82,17 +84,47 @@ func TestARefusedRegistrationDoesNotDelayTheStatus(t *testing.T) {
 	w := newWorld()
 	w.node = existingNode()
 	runAs(t, w, clusterMember, func(w *world) { w.Start() }) // writes the labels of every node
-	w.node.Status, w.registration, w.refuseUpdates = corev1.NodeStatus{}, cloudRegistration, true
+	w.node.Status, w.registration, w.updateErr = corev1.NodeStatus{}, cloudRegistration, errors.New("an older leader refuses this")
 	runAs(t, w, clusterMember, func(w *world) {
 		w.Start()
 		w.Advance(time.Minute)
 		if got := ready(w.current()); got != "True" {
 			t.Errorf("Ready is %s, want True", got)
 		}
-		w.set(func() { w.refuseUpdates = false })
+		w.set(func() { w.updateErr = nil })
 		w.Advance(time.Minute)
 		if got, want := w.current().Spec.ProviderID, "cloud://1"; got != want {
 			t.Errorf("the provider ID is %q, want %q", got, want)
+		}
+	})
+}
+
+// A failed write is retried after a second, and the next check is after 5 s.
+func TestARegistrationThatConflictsIsRetriedBeforeTheNextCheck(t *testing.T) {
+	w := newWorld()
+	w.node, w.registration = existingNode(), cloudRegistration
+	w.updateErr = apierrors.NewConflict(corev1.Resource("nodes"), "n1", errors.New("the object has been modified"))
+	runAs(t, w, clusterMember, func(w *world) {
+		w.Start()
+		w.set(func() { w.updateErr = nil })
+		w.Advance(2 * time.Second)
+		if got, want := w.current().Spec.ProviderID, "cloud://1"; got != want {
+			t.Errorf("the provider ID is %q, want %q", got, want)
+		}
+	})
+}
+
+// A cloud controller manager changes the label so quickly that the agent never sees its own value.
+func TestALabelThatIsChangedImmediatelyIsNotSetAgain(t *testing.T) {
+	w := newWorld()
+	w.node, w.registration = existingNode(), cloudRegistration
+	w.afterUpdate = func(n *corev1.Node) { n.Labels["disk"] = "hdd" }
+	runAs(t, w, clusterMember, func(w *world) {
+		w.Start()
+		w.written()
+		w.Advance(time.Minute)
+		if got := w.written(); len(got) > 0 {
+			t.Errorf("writes %v, want none", got)
 		}
 	})
 }
