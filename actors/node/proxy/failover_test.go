@@ -24,7 +24,9 @@ type fakeConnections struct {
 	backend    netip.AddrPort
 	responding string // the only address that responds
 	failures   int    // how often End still fails
+	listErrors int    // how often Backends still fails
 	ended      bool
+	emptyEnds  int // calls of End without a backend
 	lists      int
 	probes     int  // of the backend
 	noAbort    bool // the kernel cannot abort the host's sockets
@@ -34,6 +36,10 @@ func (c *fakeConnections) Backends() ([]netip.AddrPort, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.lists++
+	if c.listErrors > 0 {
+		c.listErrors--
+		return nil, errors.New("no buffer space")
+	}
 	if c.ended && !c.noAbort {
 		return nil, nil
 	}
@@ -60,6 +66,9 @@ func (c *fakeConnections) Silent(ctx context.Context, targets []netip.AddrPort) 
 func (c *fakeConnections) End(backends []netip.AddrPort) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if len(backends) == 0 {
+		c.emptyEnds++
+	}
 	if c.failures > 0 {
 		c.failures--
 		return errors.New("no buffer space")
@@ -151,6 +160,7 @@ func TestConnectionsEndOnlyIfTheirPodIsGivenUpAndSilent(t *testing.T) {
 		cni        bool
 		noAbort    bool
 		failures   int
+		listErrors int
 		steps      steps
 		ended      bool
 	}{
@@ -177,6 +187,7 @@ func TestConnectionsEndOnlyIfTheirPodIsGivenUpAndSilent(t *testing.T) {
 		"a plugin's address":             {endpoint: pluginPod, cni: true, steps: failOver, ended: true},
 		"a pod that dies later":          {endpoint: pod, responding: pod, steps: steps{start, lose, deletePod, wait, die}, ended: true},
 		"after errors":                   {endpoint: pod, failures: 2, steps: failOver, ended: true},
+		"after errors of the list":       {endpoint: pod, listErrors: 2, steps: failOver, ended: true},
 
 		"a pod that stays":             {endpoint: pod, steps: steps{start, lose}},
 		"staying on a cut-off node":    {endpoint: pod, steps: steps{start, cutOff}},
@@ -199,7 +210,10 @@ func TestConnectionsEndOnlyIfTheirPodIsGivenUpAndSilent(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, nil, func(w *world) {
-				connections := &fakeConnections{backend: netip.AddrPortFrom(netip.MustParseAddr(c.endpoint), 8080), responding: c.responding, failures: c.failures, noAbort: c.noAbort}
+				connections := &fakeConnections{
+					backend: netip.AddrPortFrom(netip.MustParseAddr(c.endpoint), 8080), responding: c.responding,
+					failures: c.failures, listErrors: c.listErrors, noAbort: c.noAbort,
+				}
 				if c.backend != "" {
 					connections.backend = netip.MustParseAddrPort(c.backend)
 				}
@@ -221,6 +235,9 @@ func TestConnectionsEndOnlyIfTheirPodIsGivenUpAndSilent(t *testing.T) {
 				_, after, probes := connections.observed()
 				if after-before > 2 {
 					t.Errorf("the connections were listed %d times in the second minute, want at most 2", after-before)
+				}
+				if connections.emptyEnds > 0 {
+					t.Errorf("End was called %d times without a backend", connections.emptyEnds)
 				}
 				if c.responding == gateway && probes > 2 {
 					t.Errorf("the app was probed %d times, want no repetition while its node responds", probes)

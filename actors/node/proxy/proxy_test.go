@@ -1,14 +1,17 @@
 package proxy_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,7 +26,9 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/proxy"
 	"github.com/troupe-sh/troupe/actors/node/servicerules"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/fake"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
@@ -51,6 +56,7 @@ type follower struct {
 	of   *objects
 	next int
 	wake func()
+	gone bool // it has missed changes
 
 	resources []string
 }
@@ -86,6 +92,9 @@ func (o *objects) Follow(from uint64, wake func(), resources ...string) feed.Fol
 func (f *follower) Next(most int) ([]feed.ObjectChange, bool, error) {
 	f.of.mu.Lock()
 	defer f.of.mu.Unlock()
+	if f.gone {
+		return nil, false, journal.ErrGone
+	}
 	out := f.of.log[f.next:min(len(f.of.log), f.next+most)]
 	f.next += len(out)
 	unwatched := func(c feed.ObjectChange) bool { return !slices.Contains(f.resources, c.Key.Resource) }
@@ -117,6 +126,21 @@ func (o *objects) put(object api.Object, kept bool) {
 	o.mu.Unlock()
 	for _, wake := range wakes {
 		wake()
+	}
+}
+
+// whileDisconnected hides the changes of change from the watches, which must then list the objects again.
+func (o *objects) whileDisconnected(change func()) {
+	o.mu.Lock()
+	followers := o.followers
+	o.followers = map[*follower]bool{}
+	for f := range followers {
+		f.gone = true
+	}
+	o.mu.Unlock()
+	change()
+	for f := range followers {
+		f.wake()
 	}
 }
 
@@ -627,36 +651,142 @@ func TestTheTableConvergesAfterRandomFaults(t *testing.T) {
 	}
 }
 
-// Nodes report their hosts' listeners and the cluster's own endpoints, which no Service may capture. 0.0.0.0 is a
-// node port.
-func TestReservedEndpointsAreNotForwarded(t *testing.T) {
-	node := func(name, reserved string) *corev1.Node {
-		return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{api.ReservedAnnotation: reserved}}}
-	}
-	run(t, nil, func(w *world) {
-		expect := func(want string) {
-			t.Helper()
-			var fronts []string
-			for k := range w.table.Rules().Elements {
-				if k.Map == ruleset.Services || k.Map == ruleset.NodePorts {
-					fronts = append(fronts, netip.AddrPortFrom(k.Addr.IP(), k.Port).String())
-				}
-			}
-			slices.Sort(fronts)
-			if got := strings.Join(fronts, " "); got != want {
-				t.Errorf("forwarded: %s, want %s", got, want)
-			}
+// expectFronts checks the addresses and ports that the table forwards. 0.0.0.0 is a node port.
+func (w *world) expectFronts(want string) {
+	w.t.Helper()
+	var fronts []string
+	for k := range w.table.Rules().Elements {
+		if k.Map == ruleset.Services || k.Map == ruleset.NodePorts {
+			fronts = append(fronts, netip.AddrPortFrom(k.Addr.IP(), k.Port).String())
 		}
-		s := service(1)
-		s.Spec.Type, s.Spec.Ports[0].NodePort, s.Spec.ExternalIPs = corev1.ServiceTypeNodePort, 30080, []string{"192.0.2.2", "192.0.2.9"}
-		other := node("n2", `{"addresses": ["192.0.2.2"], "tcp": ["0.0.0.0:80", "0.0.0.0:30080"]}`)
-		w.objects.put(s, true)
+	}
+	slices.Sort(fronts)
+	if got := strings.Join(fronts, " "); got != want {
+		w.t.Errorf("forwarded: %s, want %s", got, want)
+	}
+}
+
+func nodeReserving(name, reserved string) *corev1.Node {
+	return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{api.ReservedAnnotation: reserved}}}
+}
+
+// exposed gives s the node port 30080 and external IPs.
+func exposed(s *corev1.Service, externalIPs ...string) *corev1.Service {
+	s.Spec.Type, s.Spec.Ports[0].NodePort, s.Spec.ExternalIPs = corev1.ServiceTypeNodePort, 30080, externalIPs
+	return s
+}
+
+// Nodes report their hosts' listeners and the cluster's own endpoints, which no Service may capture.
+func TestReservedEndpointsAreNotForwarded(t *testing.T) {
+	run(t, nil, func(w *world) {
+		other := nodeReserving("n2", `{"addresses": ["192.0.2.2"], "tcp": ["0.0.0.0:80", "0.0.0.0:30080"]}`)
+		w.objects.put(exposed(service(1), "192.0.2.2", "192.0.2.9"), true)
 		w.objects.put(other, true)
 		w.Start()
-		expect("0.0.0.0:30080 10.96.0.21:80 192.0.2.9:80")
-		w.put(node("n1", `{"tcp": ["0.0.0.0:30080"], "cluster": ["192.0.2.9:80"]}`))
-		expect("10.96.0.21:80")
+		w.expectFronts("0.0.0.0:30080 10.96.0.21:80 192.0.2.9:80")
+
+		w.put(nodeReserving("n1", `{"tcp": ["0.0.0.0:30080"], "cluster": ["192.0.2.9:80"]}`))
+		w.expectFronts("10.96.0.21:80")
+		w.put(slice(1, 1)) // a change that concerns no node
+		w.expectFronts("10.96.0.21:80")
 		w.remove(other)
-		expect("10.96.0.21:80 192.0.2.2:80")
+		w.expectFronts("10.96.0.21:80 192.0.2.2:80")
 	})
+}
+
+func TestTheIngressTakesItsPortFromAnExistingService(t *testing.T) {
+	run(t, nil, func(w *world) {
+		s := exposed(service(1))
+		s.Spec.Ports[0].NodePort = 8080
+		w.put(s)
+		w.expectFronts("0.0.0.0:8080 10.96.0.21:80")
+		w.put(&corev1.Service{
+			ObjectMeta: metav1.ObjectMeta{Namespace: ingressnet.Service.Namespace, Name: ingressnet.Service.Name, Labels: ingressnet.Labels()},
+			Spec:       corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Ports: []corev1.ServicePort{{Port: 8080}}},
+		})
+		w.expectFronts("10.96.0.21:80")
+	})
+}
+
+func TestDeletionsThatTheWatchMissedAreApplied(t *testing.T) {
+	run(t, nil, func(w *world) {
+		node := nodeReserving("n2", `{"cluster": ["192.0.2.9:80"]}`)
+		for _, o := range []api.Object{node, exposed(service(1), "192.0.2.9"), service(2), slice(1, 1)} {
+			w.put(o)
+		}
+		w.expectFronts("0.0.0.0:30080 10.96.0.21:80 10.96.0.22:80")
+		w.objects.whileDisconnected(func() {
+			for _, o := range []api.Object{node, service(2), slice(1)} {
+				w.objects.put(o, false)
+			}
+		})
+		w.Advance(0)
+		w.expectFronts("0.0.0.0:30080 10.96.0.21:80 192.0.2.9:80")
+		if got := fmt.Sprint(formatTable(w.table.Rules())); strings.Contains(got, "10.64.0.1") {
+			t.Errorf("the table has %s, want no rule for the deleted EndpointSlice", got)
+		}
+	})
+}
+
+// The hints assign pod 1 to the zone a, and pod 2 to the zone b.
+func TestZoneHintsFollowTheNodesLabel(t *testing.T) {
+	run(t, nil, func(w *world) {
+		hinted := slice(1, 1, 2)
+		for i, zone := range []string{"a", "b"} {
+			hinted.Endpoints[i].Hints = &discoveryv1.EndpointHints{ForZones: []discoveryv1.ForZone{{Name: zone}}}
+		}
+		w.put(service(1))
+		w.put(hinted)
+		for _, step := range []struct{ node, zone, want string }{
+			{"n2", "a", "[10.64.0.1 10.64.0.2]"}, {env.Node, "a", "[10.64.0.1]"}, {env.Node, "b", "[10.64.0.2]"},
+		} {
+			w.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: step.node, Labels: map[string]string{corev1.LabelTopologyZone: step.zone}}})
+			if got := formatTable(w.table.Rules()); !slices.Equal(got, []string{"10.96.0.21 → " + step.want}) {
+				t.Errorf("with %s in zone %s, the table has %v, want %s", step.node, step.zone, got, step.want)
+			}
+		}
+	})
+}
+
+// An exposed Service depends on the nodes' ports, but not on other Services.
+func TestAChangeRecomputesOnlyItsOwnService(t *testing.T) {
+	var computed atomic.Int32
+	counting := func() actor.Actor {
+		rules := servicerules.New(env.Node)()
+		return actor.ReceiveFunc(func(ctx actor.Context) {
+			if _, ok := ctx.Message().(netproxy.Work); ok {
+				computed.Add(1)
+			}
+			rules.Receive(ctx)
+		})
+	}
+	run(t, counting, func(w *world) {
+		w.put(exposed(service(1), "192.0.2.9"))
+		w.put(service(2))
+		computed.Store(0)
+		w.put(slice(2, 1))
+		if got := computed.Load(); got != 1 {
+			t.Errorf("%d Services were recomputed, want 1", got)
+		}
+	})
+}
+
+// withoutConntrack is a table that cannot delete conntrack entries.
+type withoutConntrack struct{ *fake.Table }
+
+func (withoutConntrack) Cut(context.Context, []ruleset.Flow) error { return errors.New("no conntrack") }
+
+func TestAConntrackErrorIsLoggedAndDelaysNoPod(t *testing.T) {
+	var log strings.Builder
+	run(t, nil, func(w *world) {
+		w.config.Table, w.config.Log = withoutConntrack{w.table}, slog.New(slog.NewTextHandler(&log, nil))
+		w.put(service(1))
+		w.put(slice(1, 1, 2))
+		w.withdraw(1)
+		w.put(slice(1, 2))
+		w.expectWithdrawn("without conntrack", uid(1))
+	})
+	if !strings.Contains(log.String(), "no conntrack") {
+		t.Errorf("the log lacks the error:\n%s", &log)
+	}
 }
