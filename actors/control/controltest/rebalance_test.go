@@ -12,11 +12,13 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/control/controltest"
+	rebalancer "github.com/troupe-sh/troupe/actors/control/rebalance"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/dockercompat"
@@ -30,7 +32,8 @@ var rebalanceConfigKey = api.Key{Resource: api.ConfigMaps, Namespace: rebalance.
 
 type rebalanceWorld struct {
 	*controltest.World
-	refuse atomic.Bool // evictions, as an exhausted PodDisruptionBudget does
+	refuse   atomic.Bool // evictions, as an exhausted PodDisruptionBudget does
+	refusals atomic.Int32
 }
 
 // runRebalancer starts with the node n1.
@@ -47,6 +50,7 @@ func runRebalancer(t *testing.T, body func(c *rebalanceWorld)) {
 
 func (c *rebalanceWorld) evict(_ context.Context, pod *corev1.Pod) error {
 	if c.refuse.Load() {
+		c.refusals.Add(1)
 		return errors.New("would violate the budget")
 	}
 	commit := &command.Commit{ID: "evict " + pod.Name, Changes: []command.Change{{Op: command.Delete, Key: api.KeyOf(pod)}}}
@@ -244,6 +248,98 @@ func TestAutomaticPolicy(t *testing.T) {
 		c.Advance(10 * time.Minute)
 		if now := c.Journal.Hub().Snapshot().Last(api.ConfigMaps); now != seq {
 			t.Error("the policy writes while the cluster is balanced")
+		}
+	})
+}
+
+// startMove returns the replacement of one of the two pods of "web", which a requested run moves from n1 to n2.
+func (c *rebalanceWorld) startMove(edit func(*appsv1.DeploymentSpec)) *corev1.Pod {
+	c.T.Helper()
+	c.deploy("web", 2, edit)
+	c.addNode("n2")
+	c.request(rebalance.Request{ID: "1"})
+	for _, pod := range controltest.List[*corev1.Pod](c.World, "pods", "") {
+		if pod.Spec.NodeName == "n2" {
+			return pod
+		}
+	}
+	c.T.Fatal("no replacement was created")
+	return nil
+}
+
+func TestAMoveWaitsForMinReadySeconds(t *testing.T) {
+	runRebalancer(t, func(c *rebalanceWorld) {
+		c.startMove(func(d *appsv1.DeploymentSpec) { d.MinReadySeconds = 30 })
+		c.startPods()
+		c.expect("after ten seconds of readiness", map[string]int{"n1": 2, "n2": 1})
+		c.Advance(30 * time.Second)
+		c.expect("once the replacement is available", map[string]int{"n1": 1, "n2": 1})
+	})
+}
+
+func TestAFailedMoveNamesTheProblemOfItsReplacement(t *testing.T) {
+	for want, status := range map[string]corev1.ContainerStatus{
+		"container c of its replacement keeps crashing": backingOff("c", 3, 1),
+		"was not ready within 5m0s: ImagePullBackOff":   waitingWith("ImagePullBackOff"),
+	} {
+		runRebalancer(t, func(c *rebalanceWorld) {
+			setContainerStatus(c.World, c.startMove(nil), corev1.ConditionFalse, status)
+			c.Advance(6 * time.Minute)
+			if moves := c.report().Moves; len(moves) != 1 || !strings.Contains(moves[0].Error, want) {
+				t.Errorf("moves %+v, want one that failed with %q", moves, want)
+			}
+		})
+	}
+}
+
+// The replacement keeps the annotation that names its original.
+func TestANewLeaderResumesNoFinishedMove(t *testing.T) {
+	runRebalancer(t, func(c *rebalanceWorld) {
+		c.startMove(nil)
+		c.startPods()
+		c.Fail(rebalancerPath)
+		c.request(rebalance.Request{ID: "2"})
+		if moves := c.report().Moves; len(moves) > 0 {
+			t.Errorf("got the moves %+v, want none", moves)
+		}
+	})
+}
+
+func TestPodsStayWhileTheirOwnBudgetIsNotMet(t *testing.T) {
+	for app, want := range map[string]int{"web": 0, "other": 1} {
+		runRebalancer(t, func(c *rebalanceWorld) {
+			c.deploy("web", 2, nil)
+			c.addNode("n2")
+			c.Put(&policyv1.PodDisruptionBudget{
+				ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: app},
+				Spec:       policyv1.PodDisruptionBudgetSpec{Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": app}}},
+				Status:     policyv1.PodDisruptionBudgetStatus{CurrentHealthy: 2, DesiredHealthy: 3},
+			})
+			c.request(rebalance.Request{ID: "1", DryRun: true})
+			if moves := c.report().Moves; len(moves) != want {
+				t.Errorf("with a budget for %s: got the moves %+v, want %d", app, moves, want)
+			}
+		})
+	}
+}
+
+// A pod or its owner can be deleted while the plan is computed. The test calls a decider with such a plan.
+func TestAnOutdatedPlanStartsNoMove(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		w.Create(replicationController(1))
+		owned := w.Names("pods", "default")[0]
+		w.Create(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "orphan"}, Spec: rcPodSpec})
+		w.Create(&corev1.ConfigMap{
+			ObjectMeta: metav1.ObjectMeta{Namespace: rebalanceConfigKey.Namespace, Name: rebalanceConfigKey.Name},
+			Data:       map[string]string{rebalance.AutomaticKey: "true"},
+		})
+		for pod, want := range map[string]int{owned: 1, "orphan": 0, "deleted": 0} {
+			plan := func(rebalance.Policy) rebalance.Report {
+				return rebalance.Report{Moves: []rebalance.Move{{Namespace: "default", Pod: pod, From: "n1", To: "n2"}}}
+			}
+			if got := rebalancer.New(w.Journal.Hub(), plan, nil)(nil).Decide(time.Now()).Changes; len(got) != want {
+				t.Errorf("a move of the pod %s: got %d changes, want %d", pod, len(got), want)
+			}
 		}
 	})
 }

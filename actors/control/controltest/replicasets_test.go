@@ -11,6 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/actors/control/replicasets"
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 )
@@ -252,6 +254,68 @@ func TestNewOrRelabeledPodIsAdopted(t *testing.T) {
 		controltest.Update(w, podKey("late"), func(p *corev1.Pod) { p.Labels["set"] = "web" })
 		if unowned("late") {
 			t.Error("the relabeled pod was not adopted")
+		}
+	})
+}
+
+// Four rejections give a back-off of 8 s. Nothing changes meanwhile, so only a timer can end it.
+func TestPodsThatTheirNodeRejectedAreReplacedAfterABackOff(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		w.Create(replicaSetSelecting("web", 4, selectorForSets("web")))
+		var rejections []command.Change
+		for _, pod := range controltest.List[*corev1.Pod](w, "pods", "default") {
+			pod = pod.DeepCopy()
+			pod.Status = corev1.PodStatus{Phase: corev1.PodFailed, Reason: "OutOfcpu"}
+			rejections = append(rejections, command.Change{Op: command.Status, Key: api.KeyOf(pod), Object: pod})
+		}
+		w.Commit(rejections...)
+		for _, want := range []int32{0, 4} {
+			w.Advance(5 * time.Second)
+			if got := w.Get(replicaSetKey("web")).(*appsv1.ReplicaSet).Status.Replicas; got != want {
+				t.Errorf("got %d replicas, want %d", got, want)
+			}
+		}
+	})
+}
+
+func TestWhyFollowsAReplicaSetUntilItsDeletion(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		key := replicaSetKey("web")
+		expectWhy := func(want string) {
+			t.Helper()
+			if got := w.Why(key); !strings.Contains(got, want) {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		}
+		w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}})
+		rs := replicaSetSelecting("web", 1, selectorForSets("web"))
+		rs.Finalizers, rs.Spec.MinReadySeconds, rs.Spec.Template.Spec.NodeName = []string{"example.com/hold"}, 10, "n"
+		w.Create(rs)
+		pod := controltest.List[*corev1.Pod](w, "pods", "default")[0]
+		setContainerStatus(w, pod, corev1.ConditionTrue, corev1.ContainerStatus{Name: "c", Ready: true})
+		expectWhy("must stay ready for 10s")
+		w.Advance(10 * time.Second)
+		expectWhy("is complete")
+		controltest.Update(w, key, func(rs *appsv1.ReplicaSet) { rs.Spec.Replicas = new(int32) })
+		expectWhy("has terminating pods")
+		expectWhy(pod.Name)
+		w.Must(command.Change{Op: command.Delete, Key: api.KeyOf(pod)})
+		expectWhy("is scaled to zero")
+		w.Delete(key)
+		expectWhy("example.com/hold")
+	})
+}
+
+// An actor can get messages between the deletion of its object and its own stop.
+func TestTheActorOfADeletedReplicaSetDoesNothing(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		key := replicaSetKey("deleted")
+		decider := replicasets.New(w.Journal.Hub(), key)(nil)
+		if d := decider.Decide(time.Now()); len(d.Changes) > 0 {
+			t.Errorf("got the changes %v, want none", d.Changes)
+		}
+		if r := decider.(reconcile.Explainer).Explain(key, time.Now()); r != nil {
+			t.Errorf("got the reason %v, want none", r)
 		}
 	})
 }

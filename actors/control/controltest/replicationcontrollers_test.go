@@ -65,12 +65,14 @@ func TestRCMaintainsReplicas(t *testing.T) {
 	})
 }
 
-// Twenty pods of 700 KiB need several batches.
+// Twenty pods of 700 KiB need several batches. They have a node, so each deletion stores the whole pod as Terminating.
 func TestLargePodsAreMadeAndDeletedInSmallerBatches(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
-		rc := replicationController(20)
+		w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}})
+		rc := replicationController(20).DeepCopy() // other tests share its containers
 		rc.Spec.Template.Annotations = map[string]string{"a": strings.Repeat("x", 200<<10)}
 		rc.Spec.Template.Spec.Containers[0].Args = []string{strings.Repeat("y", 500<<10)}
+		rc.Spec.Template.Spec.NodeName = "n"
 		w.Create(rc)
 		w.Advance(time.Second)
 		if n := len(w.Names("pods", "default")); n != 20 {
@@ -78,8 +80,8 @@ func TestLargePodsAreMadeAndDeletedInSmallerBatches(t *testing.T) {
 		}
 		scaleRC(w, 0)
 		w.Advance(time.Second)
-		if n := len(w.Names("pods", "default")); n != 0 {
-			t.Errorf("%d pods after scaling to 0, want 0", n)
+		if n := w.Get(rcKey).(*corev1.ReplicationController).Status.Replicas; n != 0 {
+			t.Errorf("%d replicas after scaling to 0, want 0", n)
 		}
 		for _, reason := range w.Reasons("default", "web") {
 			if strings.HasPrefix(reason, "Failed") {

@@ -93,6 +93,26 @@ func TestFailedProbesStartATrialDespiteExitCodeZero(t *testing.T) {
 	})
 }
 
+// Events outlive their pod, and a later pod can have the same name.
+func TestEventsOfDeletedPodsStartNoTrial(t *testing.T) {
+	runTrials(t, func(c trialWorld) {
+		pod := c.deployOne()
+		for _, name := range []string{pod.Name, "deleted"} {
+			deleted := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: name, UID: "deleted"}}
+			for _, reason := range []string{"Killing", "Failed"} {
+				event := command.Event(deleted, c.Get, "kubelet", "", corev1.EventTypeNormal, reason, "Container c", time.Now())
+				event.Object.(*corev1.Event).InvolvedObject.FieldPath = "spec.containers{c}"
+				c.Must(event)
+			}
+		}
+		c.exitCleanly(pod, 3)
+		c.expectNoTrial("after clean exits")
+		if n := c.Restarts(rebalancerPath); n > 0 {
+			t.Errorf("the rebalancer has failed %d times", n)
+		}
+	})
+}
+
 func TestNoTrialWhileAnotherContainerWorks(t *testing.T) {
 	runTrials(t, func(c trialWorld) {
 		pod := c.deployOne(func(d *appsv1.Deployment) {
@@ -229,6 +249,34 @@ func TestBothPodsStayWhileABudgetRefusesTheEviction(t *testing.T) {
 		c.Advance(time.Minute)
 		c.expectPods("once the budget allows the eviction", replacement)
 		expectEvent(c.World, "TrialSucceeded")
+	})
+}
+
+func TestARefusedEvictionOfATrialIsRetriedEveryTenSeconds(t *testing.T) {
+	runTrials(t, func(c trialWorld) {
+		c.startRefusedTrial(c.deployOne())
+		c.refusals.Store(0)
+		c.Advance(time.Minute)
+		if got := c.refusals.Load(); got != 6 {
+			t.Errorf("got %d evictions in a minute, want 6", got)
+		}
+	})
+}
+
+// Its cause, such as a database that was down, may have ended before the replacement became ready.
+func TestAFailedRunThatBeganBeforeTheReplacementWasReadyProvesNothing(t *testing.T) {
+	runTrials(t, func(c trialWorld) {
+		original := c.deployOne()
+		replacement := c.startTrial(original)
+		fourthRun := backingOff("c", 4, 1)
+		fourthRun.State = corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}
+		c.Must(c.unreadyStatus(original, fourthRun))
+		c.run(replacement, 0)
+		c.crash(original, 4)
+		c.Advance(2 * trial.MinReady)
+		c.expectPods("after that run", original, replacement)
+		c.crash(original, 5)
+		c.expectPods("after the next run", replacement)
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/api/podrestart"
 	"github.com/troupe-sh/troupe/api/rebalance"
 	"github.com/troupe-sh/troupe/api/rollouts"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/api/trial"
 	"github.com/troupe-sh/troupe/runtime/container"
 	podstatus "github.com/troupe-sh/troupe/runtime/pod"
@@ -224,6 +226,35 @@ func TestOneTrialPerWorkloadAndHour(t *testing.T) {
 		c.expectNoTrial("within the hour")
 		c.Advance(time.Minute)
 		c.crash(original, 7)
+		c.newPod()
+	})
+}
+
+// Admission leaves a pod for a later decision by neither allowing nor rejecting it.
+func TestAReplacementThatAdmissionPostponesDoesNotUseUpTheTrial(t *testing.T) {
+	var postpone atomic.Bool
+	admit := func(_ context.Context, changes []command.Change) (allowed, _ []command.Change, _ []command.Result) {
+		for _, change := range changes {
+			if change.Op == command.Create && change.Key.Resource == "pods" {
+				if postpone.Load() {
+					continue
+				}
+				var err error
+				if change.Object, err = strategy.Prepare(change.Object.DeepCopyObject().(api.Object)); err != nil {
+					t.Error(err)
+				}
+			}
+			allowed = append(allowed, change)
+		}
+		return allowed, nil, nil
+	}
+	runTrialsWith(t, actors.ControlDeps{Admit: admit}, func(c trialWorld) {
+		original := c.deployOne()
+		postpone.Store(true)
+		c.crash(original, 3)
+		c.expectNoTrial("while admission postpones pods")
+		postpone.Store(false)
+		c.crash(original, 4)
 		c.newPod()
 	})
 }
