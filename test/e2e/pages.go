@@ -16,7 +16,7 @@ var (
 	commandBlock = regexp.MustCompile("(?ms)^(<!-- not tested: [^\n]*\n)?```sh\n(.*?)^```\n(?:\n```text\n(.*?)^```\n)?")
 	readyCount   = regexp.MustCompile(`^\d+/\d+$`)
 	// readOnlyCommand matches a single command that changes nothing.
-	readOnlyCommand = regexp.MustCompile(`^(# .*\n)?(curl -s \S+|troupe (get|why|history|members|volume ls)\b.*)\n$`)
+	readOnlyCommand = regexp.MustCompile(`^(# .*\n)?(curl -sI? \S+|troupe (get|why|history|members|volume ls|actors --summary)\b.*)\n$`)
 )
 
 // Steps returns the steps of a page, without those that it marks as not tested.
@@ -77,5 +77,5 @@ func linePattern(line string) *regexp.Regexp {
 			words[i] = regexp.QuoteMeta(word)
 		}
 	}
-	return regexp.MustCompile(`(?m)^ *` + strings.Join(words, `\s+`) + ` *$`)
+	return regexp.MustCompile(`(?m)^ *` + strings.Join(words, `\s+`) + ` *\r?$`)
 }

@@ -74,7 +74,7 @@ func TestALinkPatternMustMatchOnePath(t *testing.T) {
 // Most test images are stand-ins with the names of real images. A user who loaded one would shadow the real image.
 func TestExamplesUseImagesWithNamesOfTheirOwn(t *testing.T) {
 	files, _ := filepath.Glob("../../examples/*/*.*")
-	files = append(files, "../../Makefile", "../../deploy/demo", "../../README.md", "../../docs/start/quickstart.md", "../../docs/start/tutorial.md")
+	files = append(files, "../../Makefile", "../../deploy/demo", "../../README.md", "../../docs/start/quickstart.md", "../../docs/start/three-servers.md", "../../docs/start/tutorial.md")
 	var tags []string
 	for _, i := range images {
 		if strings.HasPrefix(i.name, "example-") {

@@ -12,36 +12,32 @@ import (
 	"testing"
 	"time"
 
+	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
 var (
-	stepHost     = regexp.MustCompile(`^# on (?:the )?(\w+)\n`)
-	joinSecrets  = regexp.MustCompile(`sha256//(\S+) -H 'Troupe-Token: (\w+)'`)
-	remoteLine   = regexp.MustCompile(`(?m)^ssh root@10\.0\.0\.1 (.*) >`)
-	hereDocument = regexp.MustCompile(`(?s)<<'EOF'\n.*?\nEOF`)
+	stepHost    = regexp.MustCompile(`^# on (?:the )?(\w+)\n`)
+	joinSecrets = regexp.MustCompile(`sha256//(\S+) -H 'Troupe-Token: (\w+)'`)
+	remoteLine  = regexp.MustCompile(`(?m)^ssh root@10\.0\.0\.1 (.*) >`)
 )
 
 const disconnectMark = "<!-- test: disconnect n1 -->"
 
-// TestQuickStart runs the commands of docs/start/quickstart.md on three hosts with systemd and on a laptop. The hosts
-// reach no registry, so they have the page's public image already. The laptop has stand-ins for ssh and for Docker. The
-// page makes n1, n2 and n3 servers, and then disconnects n1. Its first pod appends "started" to /data/starts at each
-// start. Its app is replaced by a test server, which responds with "host: POD".
+// TestQuickStart runs the commands of docs/start/quickstart.md on a host with systemd, and then those of
+// docs/start/three-servers.md, which add two such hosts and a laptop, and disconnect the first host. The hosts reach no
+// registry, so they have the pages' public image already. The laptop has stand-ins for ssh and for Docker. The reader's
+// own app is replaced by a test server, which responds with "host: POD".
 func TestQuickStart(t *testing.T) {
 	t.Parallel()
-	root, err := lab.Root()
-	if err != nil {
-		t.Fatal(err)
+	root := must.Get(lab.Root())(t)
+	page := func(name string) string {
+		return string(must.Get(os.ReadFile(filepath.Join(root, "docs", "start", name)))(t))
 	}
-	page, err := os.ReadFile(filepath.Join(root, "docs", "start", "quickstart.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	connected, disconnected, found := strings.Cut(string(page), disconnectMark)
+	connected, disconnected, found := strings.Cut(page("three-servers.md"), disconnectMark)
 	if !found {
-		t.Fatalf("the page lacks %s", disconnectMark)
+		t.Fatalf("three-servers.md lacks %s", disconnectMark)
 	}
 	r := &reader{t: t, hosts: quickStartHosts(t, root)}
 	t.Cleanup(func() {
@@ -50,7 +46,18 @@ func TestQuickStart(t *testing.T) {
 			t.Logf("n1:\n%s", out)
 		}
 	})
+	n1 := r.hosts["n1"]
+	nginx := func() string { return n1.run("pgrep", "-f", "^nginx: master") }
 	began := time.Now()
+	const failAnActor = "\n## 4. Make an actor fail\n"
+	beforeFailure, fromFailure, found := strings.Cut(page("quickstart.md"), failAnActor)
+	if !found {
+		t.Fatalf("quickstart.md lacks the heading %q", failAnActor)
+	}
+	r.follow(beforeFailure)
+	firstNginx := nginx()
+	r.follow(fromFailure)
+	t.Logf("the quick start has %d commands", r.commands)
 	r.follow(connected)
 	r.hosts["laptop"].run("ip", "link", "set", "to-n1", "down")
 	r.follow(disconnected)
@@ -60,9 +67,8 @@ func TestQuickStart(t *testing.T) {
 	t.Logf("%d commands in %s", r.commands, time.Since(began).Round(time.Second))
 
 	// The first node has kept its pod, and would come back after a reboot with its settings.
-	n1 := r.hosts["n1"]
-	if starts := n1.run("sh", "-c", "cat /proc/$(pgrep -xf 'sleep infinity')/root/data/starts"); starts != "started" {
-		t.Errorf("the first pod's starts: %q", starts)
+	if now := nginx(); now != firstNginx {
+		t.Errorf("nginx on n1 has the process ID %s, want %s as before its actor failed and the cluster grew", now, firstNginx)
 	}
 	n1.run("systemctl", "is-enabled", "troupe")
 	n1.run("grep", "-x", `advertise: "10.0.0.1"`, "/etc/troupe/agent.yaml")
@@ -115,13 +121,11 @@ func quickStartHosts(t *testing.T, root string) map[string]*machine {
 		m.boot()
 		hosts[name] = m
 		outside(nil, "ip", "link", "add", "to-"+name, "netns", laptop.init, "type", "veth", "peer", "name", "eth0", "netns", m.init)
-		outside(nil, "cp", "-L", lab.Image(t, "busybox"), filepath.Join(m.dir, "media", "busybox.tar"))
+		outside(nil, "cp", "-L", lab.Image(t, "nginx"), filepath.Join(m.dir, "media", "nginx.tar"))
 		laptop.run("ip", "link", "set", "to-"+name, "master", "lan", "up")
 		m.run("sh", "-euc", fmt.Sprintf(`hostname %s
 ip address add 10.0.0.%d/24 dev eth0; ip link set eth0 up; ip route add default via 10.0.0.100
-mknod /dev/loop-control c 10 237; for i in $(seq 0 255); do mknod /dev/loop$i b 7 $i; done
-ctr -n troupe images import /media/busybox.tar
-ctr -n troupe images tag "$(ctr -n troupe images ls -q | head -1)" docker.io/library/busybox:stable`, name, i+1))
+ctr -n troupe images import /media/nginx.tar`, name, i+1))
 	}
 	dist := filepath.Join(laptop.dir, "media", "dist")
 	outside([]string{"VERSION=0.0.1", "FORMATS=archive installer", "FROM=" + filepath.Join(root, "bin")}, filepath.Join(root, "deploy", "release"), dist)
@@ -145,13 +149,14 @@ type reader struct {
 
 func (r *reader) follow(page string) {
 	for _, s := range e2e.Steps(page) {
-		host := stepHost.FindStringSubmatch(s.Commands)
-		if host == nil || r.hosts[host[1]] == nil {
-			r.t.Fatalf("the block does not name its host:\n%s", s.Commands)
+		m := r.hosts["n1"] // unless the block names its host
+		if host := stepHost.FindStringSubmatch(s.Commands); host != nil {
+			if m = r.hosts[host[1]]; m == nil {
+				r.t.Fatalf("the block names an unknown host:\n%s", s.Commands)
+			}
+			s.Commands = strings.TrimPrefix(s.Commands, host[0])
 		}
-		m := r.hosts[host[1]]
-		s.Commands = strings.TrimPrefix(s.Commands, host[0])
-		r.commands += strings.Count(hereDocument.ReplaceAllString(s.Commands, ""), "\n")
+		r.commands += strings.Count(s.Commands, "\n")
 		if r.secrets != nil {
 			s.Commands = strings.NewReplacer("HASH", r.secrets[1], "TOKEN", r.secrets[2]).Replace(s.Commands)
 		}
