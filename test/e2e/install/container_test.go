@@ -52,7 +52,7 @@ spec: {type: NodePort, selector: {app: diary}, ports: [{port: 80, nodePort: 3008
 // dockerResolver is the address of Docker's embedded DNS server.
 const dockerResolver = "127.0.0.11"
 
-// TestContainerImage follows docs/start/container.md, with containerd in place of Docker.
+// TestContainerImage follows "In a container" in docs/start/other-ways.md, with containerd in place of Docker.
 func TestContainerImage(t *testing.T) {
 	t.Parallel()
 	engine := lab.StartEngine(t)
