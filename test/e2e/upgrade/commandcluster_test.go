@@ -175,7 +175,7 @@ func TestUpgradeCommandUnderLoad(t *testing.T) {
 	check()
 }
 
-// TestUpgradeFromTheEarliestVersion follows docs/operate/upgrades.md from a7c0cfc: install.sh once
+// TestUpgradeFromTheEarliestVersion follows docs/reference/upgrade-steps.md from a7c0cfc: install.sh once
 // on each node, and "troupe upgrade" from then on.
 func TestUpgradeFromTheEarliestVersion(t *testing.T) {
 	t.Parallel()
