@@ -1,6 +1,6 @@
 // Package hangs checks on real nodes that Troupe heals what hangs, escalates what keeps failing, and
 // leaves alone what is only slow. Each fault is a row, which is both a test and a line of the
-// tables in docs/operate/self-healing.md, which "make docs" generates.
+// tables in docs/operate/self-healing.md and test/results/self-healing.md, which "make docs" generates.
 //
 // Every row runs beside the ordinary apps of package apps, which start on the faulty node, and beside an app with
 // a pod on each node. Unless the row declares otherwise, it fails if their clients notice anything, a node is

@@ -26,7 +26,7 @@ import (
 var interventionRows = []row{
 	{
 		name:    "restart",
-		fault:   "You run [`troupe restart`](../apps/restarts.md) on a running pod",
+		fault:   "You run `troupe restart` on a running pod",
 		outcome: "Its container restarts once, with its hooks. The pod keeps its address and volumes.",
 		nodes:   oneAndThree, shared: true, run: restartInPlace,
 	},

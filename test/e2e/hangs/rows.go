@@ -81,17 +81,31 @@ var sections = []section{
 	{"Interventions", interventionRows},
 }
 
-// markdown returns the manual's tables.
-func markdown() string {
+// outcomeTables returns the manual's tables.
+func outcomeTables() string {
+	return tables([]string{"Situation", "Outcome", "What the apps' users can notice"}, func(r row) []string {
+		return []string{r.fault, r.outcome, r.describeHarm()}
+	})
+}
+
+// methodTables returns the tables that list each row's test and its clusters.
+func methodTables() string {
+	return tables([]string{"Test", "Situation", "Nodes"}, func(r row) []string {
+		var sizes []string
+		for _, size := range r.nodes {
+			sizes = append(sizes, strconv.Itoa(size))
+		}
+		return []string{"`" + r.name + "`", r.fault, strings.Join(sizes, ", ")}
+	})
+}
+
+// tables returns a Markdown table for each section.
+func tables(columns []string, cells func(row) []string) string {
 	var text strings.Builder
 	for _, section := range sections {
-		fmt.Fprintf(&text, "\n## %s\n\n| Situation | Outcome | What the apps' users can notice | Nodes tested |\n|---|---|---|---|\n", section.title)
+		fmt.Fprintf(&text, "\n## %s\n\n| %s |\n|%s\n", section.title, strings.Join(columns, " | "), strings.Repeat("---|", len(columns)))
 		for _, r := range section.rows {
-			var sizes []string
-			for _, size := range r.nodes {
-				sizes = append(sizes, strconv.Itoa(size))
-			}
-			fmt.Fprintf(&text, "| %s | %s | %s | %s |\n", r.fault, r.outcome, r.describeHarm(), strings.Join(sizes, ", "))
+			fmt.Fprintf(&text, "| %s |\n", strings.Join(cells(r), " | "))
 		}
 	}
 	return text.String() + "\n"
