@@ -185,7 +185,7 @@ func Node(d NodeDeps, features ...supervise.Node) supervise.Node {
 		supervise.Leaf("resolver", "maintains the cluster DNS records", resolver.New(d.resolverConfig())),
 		supervise.Leaf("policies", "enforces NetworkPolicies", policies.New(d.policiesConfig())),
 		supervise.Family("proxy", "maintains the nftables rules for Services", FamilyBudget, proxy.New(d.proxyConfig())),
-		supervise.Family("pods", "runs a worker for each pod on this node", FamilyBudget, nodepods.New(d.podsConfig(podWorker))),
+		supervise.Family("pods", "runs a pod worker for each pod on this node", FamilyBudget, nodepods.New(d.podsConfig(podWorker))),
 	}
 	children = slices.Insert(children, len(children)-1, features...) // before the pods, whose workers call the hooks
 	if d.History != nil {

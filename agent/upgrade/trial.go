@@ -150,7 +150,7 @@ func Launch(dirs agentdirs.Dirs) error {
 		// Exec returns only if it fails.
 		err = syscall.Exec(program, append([]string{program}, os.Args[1:]...), os.Environ())
 	}
-	return fmt.Errorf("start the release on trial: %w", err)
+	return fmt.Errorf("start the release on probation: %w", err)
 }
 
 // runsUnconfirmedRelease reports whether this program belongs to a release other than the current one.

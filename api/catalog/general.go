@@ -4,7 +4,7 @@ package catalog
 var (
 	OK                = general.code("OK", ok, "The object waits for nothing")
 	Notice            = general.code("Notice", info, "The object works, but its causes are hints")
-	NotWorking        = general.code("NotWorking", infoToError, "A node measures a failure of the object, such as a worker whose connections all fail")
+	NotWorking        = general.code("NotWorking", infoToError, "A node measures a failure of the object, such as a background workload whose connections all fail")
 	ConditionFailed   = general.code("ConditionFailed", infoToError, "A condition such as `Ready=False` or `Degraded=True`, including an add-on's on a node")
 	WarningEvent      = general.suspicion("WarningEvent", infoToError, "A Warning event. On an otherwise healthy object, it counts for 10 minutes, or until its controller reports a success")
 	AnnotationIgnored = general.code("AnnotationIgnored", warning, "A misspelled or misplaced label or annotation has no effect")

@@ -80,7 +80,7 @@ var (
 
 // Why a container, pod or Job has stopped.
 var (
-	OutOfMemory      = variant("OutOfMemory", "Raise the container's memory limit, or lower the app's heap size, cache or number of workers. Without a limit, free memory on the node.")
+	OutOfMemory      = variant("OutOfMemory", "Raise the container's memory limit, or lower the app's heap size, cache or number of processes. Without a limit, free memory on the node.")
 	StartError       = variant("StartError", "") // there is no log to read
 	ExitedCleanly    = variant("ExitedCleanly", "Run the server in the foreground. For a command that is meant to finish, use a Job.")
 	HookFailed       = variant("HookFailed", "Correct the postStart hook. It starts together with the app, so it must retry if it connects to the app.")

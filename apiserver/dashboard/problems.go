@@ -20,7 +20,7 @@ type problemList struct {
 	Unknown    []problem // objects whose status could not be determined
 	Notices    []problem // normal operation and hints
 	More       int       // objects that may have a problem and were not examined
-	Unchecked  int       // Services and workers that were not checked
+	Unchecked  int       // Services and background workloads that were not checked
 	Unobserved int       // nodes whose observations are missing
 	Incomplete string    // what could not be read in time
 	Error      string

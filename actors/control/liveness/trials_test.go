@@ -60,7 +60,7 @@ func TestWhyNamesTheStepForAnUnreachableNodeOnTrial(t *testing.T) {
 	w.run(2 * time.Minute)
 	for node, want := range map[string]bool{"n2": false, "n3": true, "n4": false} {
 		text := w.s.explain(node, w.now).GetText()
-		if got := strings.Contains(text, "on trial for an upgrade: to roll it back, kill"); got != want {
+		if got := strings.Contains(text, "on probation for an upgrade: to roll it back, kill"); got != want {
 			t.Errorf("node %s %s; want the rollback advice only for n3", node, text)
 		}
 	}

@@ -27,7 +27,7 @@ func (s *state) explainHeartbeats(tracked *nodeState, now time.Time) *messages.R
 	unreachable := tracked.downBeforeTerm || !tracked.unreachableSince.IsZero()
 	switch {
 	case unreachable && tracked.onTrial:
-		return why.Stuck(catalog.NodeUnreachable, "is unreachable, and still on trial for an upgrade: to roll it back, kill its trouped process with SIGKILL, and start the agent if it does not restart")
+		return why.Stuck(catalog.NodeUnreachable, "is unreachable, and still on probation for an upgrade: to roll it back, kill its trouped process with SIGKILL, and start the agent if it does not restart")
 	case tracked.downBeforeTerm:
 		return why.Stuck(catalog.NodeUnreachable, "is unreachable: it has sent no heartbeat since before the current leader was elected")
 	case tracked.fault.Message() != "":

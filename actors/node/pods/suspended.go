@@ -88,7 +88,7 @@ func withExitedUnready(uid types.UID, old *corev1.PodStatus, actual []container.
 		if (c.Type == corev1.PodReady || c.Type == corev1.ContainersReady) && c.Status == corev1.ConditionTrue {
 			c.Status = corev1.ConditionFalse
 			c.LastTransitionTime = metav1.NewTime(now).Rfc3339Copy() // in whole seconds
-			c.Reason, c.Message = "ContainersNotReady", fmt.Sprintf("containers exited while the pod's worker is suspended: %v", exited)
+			c.Reason, c.Message = "ContainersNotReady", fmt.Sprintf("containers exited while the pod worker is suspended: %v", exited)
 		}
 	}
 	return status, true

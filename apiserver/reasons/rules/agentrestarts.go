@@ -33,7 +33,7 @@ func explainAgentRestart(status restarts.Status, op restarts.Operation, node str
 	other, busy := errors.AsType[restarts.BusyError](blocker)
 	switch {
 	case op == restarts.Upgrade:
-		return why.Waiting(catalog.AgentRestartPending, "is on trial: the node keeps the release or rolls it back by itself")
+		return why.Waiting(catalog.AgentRestartPending, "is on probation: the node keeps the release or rolls it back by itself")
 	case status.Down(node):
 		return why.Warn(why.Stuck(catalog.AgentRestartBlocked, "cannot continue without this node: start it, or delete its Node if it is permanently lost"))
 	case needsQuorum:

@@ -182,7 +182,7 @@ func acceptQueue(v view.View, p *corev1.Pod, atLeast int64) *messages.Reason {
 	}
 	at, _ := netip.ParseAddrPort(listeners[0].Address)
 	return ofApp(p, why.Stuck(catalog.ConnectionsNotAccepted,
-		"has not accepted %sconnections that wait on port %d: it hangs, or all of its workers are busy", phrase.Incidental("%d ", listeners[0].Queued), at.Port()))
+		"has not accepted %sconnections that wait on port %d: it hangs, or all of its threads or processes are busy", phrase.Incidental("%d ", listeners[0].Queued), at.Port()))
 }
 
 // newestPod returns the pod whose activity stands for o in hints, or nil.

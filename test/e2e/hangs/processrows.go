@@ -17,7 +17,7 @@ import (
 var processRows = []row{
 	{
 		name:    "actor",
-		fault:   "An actor is stuck in a message",
+		fault:   "An actor hangs in a message",
 		outcome: "The agent saves all stacks and restarts (`AgentHung`). Containers keep running.",
 		nodes:   oneAndThree, setup: setup{stuckActor: true}, run: stuckActor,
 	},
