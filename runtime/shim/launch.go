@@ -112,16 +112,21 @@ func (c invocation) spawn(listener int) error {
 	}
 	env := slices.DeleteFunc(environment(), func(e string) bool { return strings.HasPrefix(e, ttrpcAddressEnv+"=") })
 	env = append(env, ttrpcAddressEnv+"="+c.ttrpcAddress)
-	_, err = syscall.ForkExec(self, []string{self, "-namespace", c.namespace, "-id", c.id, "-address", c.address}, &syscall.ProcAttr{
-		Dir: "/", Env: env, Files: []uintptr{uintptr(null), uintptr(null), uintptr(log), uintptr(listener)},
-		Sys: &syscall.SysProcAttr{Setpgid: true},
+	return withoutHugePages(env, func(env []string) error {
+		_, err := syscall.ForkExec(self, []string{self, "-namespace", c.namespace, "-id", c.id, "-address", c.address}, &syscall.ProcAttr{
+			Dir: "/", Env: env, Files: []uintptr{uintptr(null), uintptr(null), uintptr(log), uintptr(listener)},
+			Sys: &syscall.SysProcAttr{Setpgid: true},
+		})
+		return err
 	})
-	return err
 }
 
 // serve serves the Task API until containerd shuts the shim down.
 func (c invocation) serve() error {
 	limitMemory()
+	if err := restoreHugePages(); err != nil {
+		return err
+	}
 	inherited := os.NewFile(3, "listener") // passed by spawn, after the three standard streams
 	listener, err := net.FileListener(inherited)
 	if err := errors.Join(err, inherited.Close()); err != nil {
