@@ -319,3 +319,20 @@ func TestTheActorOfADeletedReplicaSetDoesNothing(t *testing.T) {
 		}
 	})
 }
+
+func TestReplicaFailureKeepsItsTransitionTimeWhenItsMessageChanges(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		w.Create(replicaSetSelecting("web", 0, selectorForSets("web")))
+		failWith := func(invalid corev1.Container) appsv1.ReplicaSetCondition {
+			controltest.Update(w, replicaSetKey("web"), func(rs *appsv1.ReplicaSet) {
+				rs.Spec.Replicas, rs.Spec.Template.Spec.Containers[0] = new(int32(1)), invalid
+			})
+			w.Advance(time.Minute)
+			return w.Get(replicaSetKey("web")).(*appsv1.ReplicaSet).Status.Conditions[0]
+		}
+		first, second := failWith(corev1.Container{Name: "c"}), failWith(corev1.Container{Image: "nginx"})
+		if first.Message == second.Message || !first.LastTransitionTime.Equal(&second.LastTransitionTime) {
+			t.Errorf("got %+v and then %+v, want another message with the same time", first, second)
+		}
+	})
+}

@@ -393,6 +393,22 @@ func TestPodsThatGetNoTrial(t *testing.T) {
 	})
 }
 
+// A new leader reads the earlier failures from the Events.
+func TestANewLeaderStartsNoTrialWithEscalationTurnedOff(t *testing.T) {
+	runTrialsWith(t, actors.ControlDeps{NoEscalation: true}, func(c trialWorld) {
+		pod := c.deployOne()
+		c.Must(c.unreadyStatus(pod, waitingWith("ContainerCreating")))
+		for range trial.MaxFailures {
+			c.Must(command.Event(c.pod(pod), c.Get, "kubelet", "", corev1.EventTypeWarning, "FailedCreatePodSandBox", "broken", time.Now()))
+		}
+		c.Fail(rebalancerPath)
+		c.expectNoTrial("after three failures")
+		if n := c.Restarts(rebalancerPath); n != 1 {
+			t.Errorf("the rebalancer was restarted %d times, want once", n)
+		}
+	})
+}
+
 func TestNoTrialWhileARolloutHasNoWorkingPod(t *testing.T) {
 	runTrials(t, func(c trialWorld) {
 		c.deployOne()

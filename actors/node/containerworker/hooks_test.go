@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/actortest"
+	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api/catalog"
 	"github.com/troupe-sh/troupe/api/phrase"
@@ -228,6 +229,20 @@ func TestPreStopCancelsARunningPostStart(t *testing.T) {
 		k.Advance(checkpointTimeout)
 		if len(cancelled) != 1 || <-cancelled != p.Spec.Containers[0].Lifecycle.PostStart {
 			t.Error("want only the postStart hook cancelled")
+		}
+	})
+}
+
+// Other hooks are overdue after two minutes.
+func TestPreStopIsOverdueOnlyAfterItsGracePeriod(t *testing.T) {
+	config := withHungDisk(nil)
+	config.Hooks = make(endlessHooks, 1)
+	actortest.Run(t, New(config), func(k *actortest.Kit) {
+		k.Tell(pod.Run{Pod: withHooks(), Name: "c", Found: []container.Container{fact(0, container.Running)}})
+		k.Tell(pod.Stop{Grace: time.Hour})
+		k.Advance(59 * time.Minute)
+		if calls := supervise.Calls(k.Root().ActorSystem()); len(calls) != 1 || calls[0].Overdue {
+			t.Errorf("got the calls %+v, want only the hook, and not overdue", calls)
 		}
 	})
 }

@@ -67,3 +67,15 @@ func TestAFailingRuntimeIsNotBlamedOnTheContainer(t *testing.T) {
 		t.Errorf("got %v, want RuntimeUnavailable", r)
 	}
 }
+
+// An inspection can find the grace period expired before the timer does, and then sends the first SIGKILL.
+func TestSurvivalIsCountedFromTheFirstSIGKILL(t *testing.T) {
+	s := runningState(t, "")
+	stopPod(s)
+	for range maxSurvivedKills {
+		s.inspected(inspected{id: s.id(), observed: fact(0, container.Running)}, noon.Add(time.Minute))
+	}
+	if r := s.reason(); r.Code != catalog.Terminating {
+		t.Errorf("got %v, want Terminating until the next inspection", r)
+	}
+}

@@ -1,8 +1,11 @@
 package containerworker
 
 import (
+	"context"
 	"strings"
 	"testing"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
@@ -38,5 +41,29 @@ func TestWhyShowsTheNextRestartOnlyDuringTheBackOff(t *testing.T) {
 	s.retry(s.epoch)
 	if r := w.Why(api.Key{}); r.NextTry != nil {
 		t.Errorf("got %v after the back-off, want no next attempt", r)
+	}
+}
+
+// loggedFailure is a disk on which the container has left only a log.
+type loggedFailure struct{ Disk }
+
+func (loggedFailure) TerminationMessage(context.Context, container.Container, corev1.TerminationMessagePolicy) string {
+	return "starting\nno database\n"
+}
+
+func TestOnlyAFailedContainerHasALastLine(t *testing.T) {
+	failed := fact(0, container.Exited, func(c *container.Container) { c.ExitCode = 1 })
+	for _, c := range []struct {
+		name          string
+		exited        container.Container
+		message, want string
+	}{
+		{"a success", fact(0, container.Exited), "done", ""},
+		{"a termination message", failed, "bad flag", "bad flag"},
+		{"only a log", failed, "", "no database"},
+	} {
+		if got := lastLine(t.Context(), loggedFailure{}, c.exited, c.message); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
 	}
 }

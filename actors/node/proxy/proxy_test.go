@@ -748,7 +748,7 @@ func TestZoneHintsFollowTheNodesLabel(t *testing.T) {
 	})
 }
 
-// An exposed Service depends on the nodes' ports, but not on other Services.
+// An exposed Service depends on the nodes' ports, but neither on other Services nor on a Node's other fields.
 func TestAChangeRecomputesOnlyItsOwnService(t *testing.T) {
 	var computed atomic.Int32
 	counting := func() actor.Actor {
@@ -763,7 +763,10 @@ func TestAChangeRecomputesOnlyItsOwnService(t *testing.T) {
 	run(t, counting, func(w *world) {
 		w.put(exposed(service(1), "192.0.2.9"))
 		w.put(service(2))
+		node := nodeReserving("n2", `{"tcp": ["0.0.0.0:22"]}`)
+		w.put(node)
 		computed.Store(0)
+		w.put(node)
 		w.put(slice(2, 1))
 		if got := computed.Load(); got != 1 {
 			t.Errorf("%d Services were recomputed, want 1", got)
@@ -788,5 +791,20 @@ func TestAConntrackErrorIsLoggedAndDelaysNoPod(t *testing.T) {
 	})
 	if !strings.Contains(log.String(), "no conntrack") {
 		t.Errorf("the log lacks the error:\n%s", &log)
+	}
+}
+
+func TestOnlyAnExternalChangeOfTheRulesIsLogged(t *testing.T) {
+	var log strings.Builder
+	run(t, nil, func(w *world) {
+		w.config.Log = slog.New(slog.NewTextHandler(&log, nil))
+		w.put(service(1))
+		for _, edit := range []func(*ruleset.Rules){func(*ruleset.Rules) {}, func(r *ruleset.Rules) { clear(r.Elements) }} {
+			w.table.Edit(edit)
+			w.Advance(time.Second)
+		}
+	})
+	if n := strings.Count(log.String(), "another process changed"); n != 1 {
+		t.Errorf("got %d warnings, want 1:\n%s", n, &log)
 	}
 }
