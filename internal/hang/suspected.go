@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -14,14 +13,25 @@ import (
 // Suspected reports whether /proc gives a reason to check a process: it is missing, one of its threads is stopped or
 // blocked in the kernel, or one of its pipes is full. The process does not notice this call.
 func Suspected(pid int) bool {
-	dir := fmt.Sprintf("/proc/%d", pid)
-	threads, _ := filepath.Glob(dir + "/task/*/stat") // fails only for a malformed pattern
-	files, _ := filepath.Glob(dir + "/fd/*")
-	return len(threads) == 0 || slices.ContainsFunc(threads, isStoppedOrBlocked) || slices.ContainsFunc(files, isFullPipe)
+	threads := entries(pid, "task")
+	if len(threads) == 0 || slices.ContainsFunc(threads, isStoppedOrBlocked) {
+		return true
+	}
+	return slices.ContainsFunc(entries(pid, "fd"), isFullPipe)
 }
 
-func isStoppedOrBlocked(statFile string) bool {
-	stat, _ := os.ReadFile(statFile) // empty if the thread has exited
+// entries returns the paths in a directory of a process, or none if the process is missing.
+func entries(pid int, dir string) (paths []string) {
+	dir = fmt.Sprintf("/proc/%d/%s/", pid, dir)
+	found, _ := os.ReadDir(dir)
+	for _, entry := range found {
+		paths = append(paths, dir+entry.Name())
+	}
+	return paths
+}
+
+func isStoppedOrBlocked(thread string) bool {
+	stat, _ := os.ReadFile(thread + "/stat") // empty if the thread has exited
 	afterName := bytes.TrimSpace(stat[bytes.LastIndexByte(stat, ')')+1:])
 	return len(afterName) > 0 && strings.ContainsRune("DTt", rune(afterName[0]))
 }

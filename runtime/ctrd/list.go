@@ -21,7 +21,7 @@ func (r *Runtime) Container(ctx context.Context, id string) (container.Container
 	var p *task.Process
 	var taskQuery errgroup.Group // query concurrently, because this call is part of a pod's startup time
 	taskQuery.Go(func() (err error) {
-		p, err = r.task(ctx, id)
+		p, err = r.taskUnlessQuiet(ctx, id)
 		return err
 	})
 	c, err := r.containers.Get(ctx, id)

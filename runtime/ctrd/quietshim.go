@@ -12,7 +12,7 @@ import (
 )
 
 // containerd answers a query for a task by calling its shim, and each call leaves about 2 KiB of garbage there. A shim's
-// first garbage collection doubles its size for good. So a listing calls no shim that /proc shows to be working.
+// first garbage collection doubles its size for good. So no query of containers calls a shim that /proc shows to be working.
 
 // listTasks returns the tasks that need no individual query: all of them if containerd may have tasks that this agent does
 // not know, and otherwise the running tasks of quiet shims.
@@ -28,24 +28,35 @@ func (r *Runtime) listTasks(ctx context.Context) (all []*task.Process, err error
 		}
 		return response.Tasks, nil
 	}
-	for id, cached := range known {
-		if pid, quiet := r.runsQuietly(id, cached); quiet {
-			all = append(all, &task.Process{ID: id, Pid: uint32(pid), Status: task.Status_RUNNING})
+	for id := range known {
+		if p := r.quietTask(id); p != nil {
+			all = append(all, p)
 		}
 	}
 	return all, nil
 }
 
-// runsQuietly reports whether a container is running, and nothing suggests that its shim hangs.
-func (r *Runtime) runsQuietly(id string, cached *cachedContainer) (pid int, quiet bool) {
-	if !cached.usesRunc || r.shimWatches.isWatched(cached.sandbox) {
-		return 0, false
+// taskUnlessQuiet is [Runtime.task] without a call to a quiet shim.
+func (r *Runtime) taskUnlessQuiet(ctx context.Context, id string) (*task.Process, error) {
+	if p := r.quietTask(id); p != nil {
+		return p, nil
+	}
+	return r.task(ctx, id)
+}
+
+// quietTask returns a container's task if it is running and nothing suggests that its shim hangs, and otherwise nil.
+func (r *Runtime) quietTask(id string) *task.Process {
+	cached := r.cache.get(id)
+	if cached == nil || !cached.usesRunc || r.shimWatches.isWatched(cached.sandbox) {
+		return nil
 	}
 	main := runcstate.Read(r.config.Namespace, id)
 	if main.Phase != runcstate.Running {
-		return 0, false
+		return nil
 	}
-	shim := main.ParentPID
 	anyContainer := func(string) bool { return true }
-	return main.PID, !hang.Suspected(shim) && r.isShim(shim, anyContainer)
+	if shim := main.ParentPID; hang.Suspected(shim) || !r.isShim(shim, anyContainer) {
+		return nil
+	}
+	return &task.Process{ID: id, Pid: uint32(main.PID), Status: task.Status_RUNNING}
 }

@@ -57,6 +57,13 @@ func TestTheShimOfAProbedPodStaysSmall(t *testing.T) {
 		return nil
 	})
 	h.LoadImages("busybox") // makes the image collector list the containers
+	h.Troupe("expose", "pod", "probed", "--port", "81")
+	lab.Eventually(t, e2e.Timeout, "why has listed the pod's sockets", func() error {
+		if out := h.Troupe("why", "service/probed"); !strings.Contains(out, "8080") {
+			return fmt.Errorf("it prints %s", out)
+		}
+		return nil
+	})
 	const twoListings = 65 * time.Second
 	lab.Never(t, twoListings, "something calls the shim", func() error {
 		if now := bytesRead(); now != settled {
