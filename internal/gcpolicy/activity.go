@@ -6,8 +6,9 @@ const (
 	sampleInterval = 2 * time.Second
 	// window is the time over which allocations are summed. Within it, the replica evicts what a burst has decoded.
 	window = 30 * time.Second
-	// minBurstBytes keeps probes, heartbeats and metrics scrapes from making a small agent busy.
-	minBurstBytes = 32 << 20
+	// minBurstBytes is over twice what the probes, listings and heartbeats of a full node allocate in a window.
+	// Otherwise its agent would never become quiet.
+	minBurstBytes = 96 << 20
 )
 
 // heapSample is a reading of the heap, in bytes.

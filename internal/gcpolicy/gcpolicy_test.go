@@ -17,9 +17,10 @@ func TestOnlyABurstChangesTheActivity(t *testing.T) {
 		want                   []transition
 	}{
 		"background work":           {live: 30 * mib, perSample: mib},
+		"the work of 110 pods":      {live: 30 * mib, burst: 100 * mib, perSample: 2 * mib, want: []transition{becameBusy, becameQuiet}},
 		"a burst":                   {live: 30 * mib, burst: 100 * mib, want: []transition{becameBusy, becameQuiet}},
 		"the same in a large heap":  {live: 1000 * mib, burst: 100 * mib},
-		"a load near the threshold": {live: 30 * mib, burst: 10 * mib, perSample: 2 * mib, want: []transition{becameBusy}},
+		"a load near the threshold": {live: 30 * mib, burst: 30 * mib, perSample: 6 * mib, want: []transition{becameBusy}},
 	} {
 		recent := activity{quiet: true}
 		heap := heapSample{allocated: c.burst, live: c.live}
