@@ -1,6 +1,6 @@
 // Command bench measures Troupe and prints each figure next to a baseline, such as bare
 // containerd or the disk's fsync rate. Ratios carry over to other hardware better than
-// times do. It needs root and the output of "make build images kubernetes previous".
+// times do. It needs root and the output of "make build images kubernetes timelapse".
 package main
 
 import (
@@ -26,7 +26,8 @@ func main() {
 	}
 	only := flag.String("only", "", "run only the benchmark of this name, or else those whose names contain this text")
 	profiles := flag.String("profiles", "", "directory for profiles of the agent under load; profiling slows the agent slightly")
-	small := flag.Bool("small", false, `run "whole node" and "mixed workload" at a twentieth of their size, to test the benchmarks themselves`)
+	small := flag.Bool("small", false, `run "whole node", "mixed workload" and "aged node" at a twentieth of their size, to test the benchmarks themselves`)
+	execSpan := flag.Duration("exec-probes", 2*time.Hour, `the time whose exec probes "aged node" runs; those of 24h take two hours of CPU time`)
 	flag.Parse()
 	selected, err := selectMeasures(measures, *only)
 	if err != nil {
@@ -36,7 +37,7 @@ func main() {
 	// The measured programs inherit the environment, and must run with their defaults.
 	os.Unsetenv("GOGC")
 	os.Unsetenv("GOMEMLIMIT")
-	b := &bench{profiles: *profiles, small: *small}
+	b := &bench{profiles: *profiles, small: *small, execSpan: *execSpan}
 	ok := b.run(interruptContext(), selected)
 	b.print()
 	if !ok {
@@ -79,6 +80,7 @@ var measures = []measure{
 	{"endpoints", dnsPropagation},
 	{"whole node", wholeNode},
 	{"mixed workload", mixedWorkload},
+	{"aged node", agedNode},
 	{"memory of pods", podMemory},
 	{"machines", machines},
 	{"failover", failover},
@@ -143,6 +145,7 @@ type bench struct {
 	lab.TB   // of the running benchmark
 	profiles string
 	small    bool
+	execSpan time.Duration
 	figures  []figure
 }
 

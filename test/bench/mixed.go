@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -23,16 +24,26 @@ const (
 
 // appType describes similar apps of the mixed workload.
 type appType struct {
-	name           string
-	apps, replicas int
-	probe          *corev1.ProbeHandler // for readiness and liveness, at the default period of ten seconds
-	stateful       bool                 // a StatefulSet with a PVC for each pod
+	name                string
+	apps, replicas      int
+	readiness, liveness *corev1.Probe
+	stateful            bool // a StatefulSet with a PVC for each pod
 }
+
+func (t appType) probes() []*corev1.Probe {
+	return slices.DeleteFunc([]*corev1.Probe{t.readiness, t.liveness}, func(p *corev1.Probe) bool { return p == nil })
+}
+
+// The probes have Kubernetes' default period.
+var (
+	tcpProbe  = &corev1.Probe{PeriodSeconds: 10, ProbeHandler: corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt32(8080)}}}
+	httpProbe = &corev1.Probe{PeriodSeconds: 10, ProbeHandler: corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Port: intstr.FromInt32(8080)}}}
+)
 
 // appTypes adds up to 25 apps with 100 pods, of which 20 have a volume and 50 have probes.
 var appTypes = []appType{
-	{name: "db", apps: 5, replicas: 4, stateful: true, probe: &corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt32(8080)}}},
-	{name: "web", apps: 5, replicas: 6, probe: &corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Port: intstr.FromInt32(8080)}}},
+	{name: "db", apps: 5, replicas: 4, stateful: true, readiness: tcpProbe, liveness: tcpProbe},
+	{name: "web", apps: 5, replicas: 6, readiness: httpProbe, liveness: httpProbe},
 	{name: "worker", apps: 5, replicas: 6},
 	{name: "tool", apps: 10, replicas: 2},
 }
@@ -40,30 +51,51 @@ var appTypes = []appType{
 // mixedWorkload is wholeNode for many different apps, each with a Service.
 func mixedWorkload(b *bench) {
 	s := startNodes(b, "mixed-")
-	var apps []appType
-	pods := 0
-	for _, t := range appTypes {
-		t.replicas = b.scaled(t.replicas)
-		for range b.scaled(t.apps) {
-			apps = append(apps, t)
-			pods += t.replicas
-			if t.stateful {
-				s.theirs.createHostVolumes(t.replicas)
-			}
-		}
-	}
-	s.each((*node).createNamespaces)
+	apps := b.mixedApps()
+	pods := countPods(apps)
+	s.prepareMixedApps(apps)
 	s.compare(fmt.Sprintf("mixed workload: %d pods of %d apps created → Ready", pods, len(apps)), 1, 0, func(n *node) time.Duration {
 		defer n.profile("start", "profile?seconds=10")()
 		from := time.Now()
-		for i, t := range apps {
-			n.createMixedApp(i, t)
-		}
-		n.awaitReady(pods)
+		n.startMixedApps(apps)
 		return time.Since(from)
 	})
 	s.compareIdle(idlePeriod{what: "with probes but no traffic", profile: "heap", pods: pods})
 	s.ours.profile("idle", "profile?seconds=20")() // after the period, because profiling takes CPU time
+}
+
+// mixedApps returns the type of each app.
+func (b *bench) mixedApps() (apps []appType) {
+	for _, t := range appTypes {
+		t.replicas = b.scaled(t.replicas)
+		apps = append(apps, slices.Repeat([]appType{t}, b.scaled(t.apps))...)
+	}
+	return apps
+}
+
+func countPods(apps []appType) (pods int) {
+	for _, t := range apps {
+		pods += t.replicas
+	}
+	return pods
+}
+
+// prepareMixedApps creates the namespaces and volumes that the apps need.
+func (s nodeSet) prepareMixedApps(apps []appType) {
+	for _, t := range apps {
+		if t.stateful {
+			s.theirs.createHostVolumes(t.replicas)
+		}
+	}
+	s.each((*node).createNamespaces)
+}
+
+// startMixedApps returns when all their pods are Ready.
+func (n *node) startMixedApps(apps []appType) {
+	for i, t := range apps {
+		n.createMixedApp(i, t)
+	}
+	n.awaitReady(countPods(apps))
 }
 
 func mixedNamespace(app int) string { return fmt.Sprint("team", app%mixedNamespaces) }
@@ -97,10 +129,7 @@ func (n *node) createMixedApp(i int, t appType) {
 	pod := confinedSpec()
 	c := &pod.Containers[0]
 	c.Args = []string{"serve"}
-	if t.probe != nil {
-		c.ReadinessProbe = &corev1.Probe{ProbeHandler: *t.probe}
-		c.LivenessProbe = c.ReadinessProbe
-	}
+	c.ReadinessProbe, c.LivenessProbe = t.readiness, t.liveness
 	app := deployment(fmt.Sprint(t.name, i), int32(t.replicas), pod)
 	n.createService(mixedNamespace(i), app)
 	if t.stateful {

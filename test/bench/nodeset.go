@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"path/filepath"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -40,20 +39,18 @@ type nodeSet struct {
 
 // startNodes starts the three nodes. The names of their profiles start with prefix.
 func startNodes(b *bench, prefix string) nodeSet {
-	root, err := lab.Root()
-	must.Succeed(b, err)
 	return nodeSet{
 		bench:    b,
 		theirs:   startKubernetesNode(b),
-		previous: startTroupeNode(b, "the previous release", filepath.Join(root, "bin", "previous"), prefix+"previous-"),
-		ours:     startTroupeNode(b, "Troupe", filepath.Join(root, "bin"), prefix),
+		previous: startTroupeNode(b, "the previous release", "bin/previous", prefix+"previous-"),
+		ours:     startTroupeNode(b, "Troupe", "bin", prefix),
 	}
 }
 
-func startTroupeNode(b *bench, name, programs, profilePrefix string) *node {
+func startTroupeNode(b *bench, name, programs, profilePrefix string, env ...string) *node {
 	network := lab.NewSwitch(b)
 	h := lab.Start(b, lab.Options{
-		Switch: network, Programs: programs, Settings: fmt.Sprintf("maxPods: %d", kubenode.MaxPods),
+		Switch: network, Programs: b.repositoryPath(programs), Env: env, Settings: fmt.Sprintf("maxPods: %d", kubenode.MaxPods),
 		// This gives the node its own mount namespace, so that the other node's mounts do not slow it.
 		Resolvers: []string{network.Addr().String()},
 	})
@@ -133,8 +130,8 @@ type idlePeriod struct {
 	cpuLimit, memoryLimit float64
 }
 
-// compareIdle adds the nodes' mean CPU and memory usage over the period.
-func (s nodeSet) compareIdle(p idlePeriod) {
+// compareIdle adds the nodes' mean CPU and memory usage over the period, and returns their anonymous memory in MiB.
+func (s nodeSet) compareIdle(p idlePeriod) map[*node]float64 {
 	type usage struct {
 		programs               []program
 		cpu                    func() time.Duration
@@ -173,12 +170,15 @@ func (s nodeSet) compareIdle(p idlePeriod) {
 	s.report(prefix+"anonymous memory", "%.0f MiB", p.memoryLimit, func(n *node) float64 { return used[n].anonymous })
 	s.report(prefix+"the same after "+span.String(), "%.0f MiB", 0, func(n *node) float64 { return used[n].last })
 	s.report(prefix+"proportional set size", "%.0f MiB", 0, func(n *node) float64 { return used[n].total })
+	anonymous := map[*node]float64{}
 	s.each(func(n *node) {
+		anonymous[n] = used[n].anonymous
 		for _, program := range used[n].programs {
 			s.Logf("%s%s, %s: %s", prefix, n.name, program.name, footprintOf(s.bench, program.pids))
 		}
 		n.profile(p.profile, "heap")()
 	})
+	return anonymous
 }
 
 // awaitPodCount waits for terminating pods to go.

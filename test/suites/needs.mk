@@ -4,7 +4,7 @@
 .PHONY: test-packages test-programs gcc images node-image consul firewalld nginx pebble oauth2-proxy previous legacy previous-kubernetes
 .PHONY: earliest kubectl operator helm clients alerts conformance-suite flannel cilium dra-driver stuck-actor kube-proxy kubernetes
 .PHONY: client-libraries docker-registry kube-apiserver containerd2-programs diagnosis-image addon-programs gateway-api-suite csi-images
-.PHONY: dist-check-packages amd64-guest-packages arm64-guest-packages bench-programs
+.PHONY: dist-check-packages amd64-guest-packages arm64-guest-packages bench-programs timelapse
 
 test-packages:
 	@[ "$$(id -u)" = 0 ] || { echo 'these tests start containers: run them as root, or run "make unit"' >&2; exit 1; }
@@ -46,8 +46,9 @@ pebble:
 oauth2-proxy:
 	@test/cached test/oauth2proxy bin '$(BUILD) -o "$$OUT/" tool'
 
+PREVIOUS := 42a1e7f0
 previous: ## build the previous release into bin/previous, for tests of upgrades and downgrades
-	@test/cached test/previous bin/previous './build 42a1e7f0'
+	@test/cached test/previous bin/previous './build $(PREVIOUS)'
 
 legacy: ## build a release with the first version of Compose, no systemd watchdog and no RSA keys into bin/legacy
 	@test/cached test/previous bin/legacy './build b7960867'
@@ -147,6 +148,10 @@ amd64-guest-packages:
 
 arm64-guest-packages:
 	$(call install,$(RUN_NEEDS) qemu-system-aarch64:qemu-system-arm busybox:busybox-static depmod:kmod cpio:cpio xz:xz-utils)
+
+timelapse: build previous
+	@test/bench/testdata/timelapse/build bin
+	@test/bench/testdata/timelapse/build bin/previous $(PREVIOUS)
 
 bench-programs:
 	$(call install,$(TEST_NEEDS) rsync:rsync openssl:openssl wrk:wrk)

@@ -314,7 +314,7 @@ func table(v variables) suites {
 		},
 		{
 			name: "bench", when: onRequest, purpose: "the benchmarks, with baselines such as plain containerd, rsync and Kubernetes",
-			doc: "docs/internals/performance.md", needs: "build images node-image consul kubernetes previous bench-programs", micromamba: true,
+			doc: "docs/internals/performance.md", needs: "build images node-image consul kubernetes timelapse bench-programs", micromamba: true,
 			steps: steps(
 				command{"go", "run", "./test/bench"},
 				benchmark("-tags=integration", isolated(), "./netproxy/nft", "-bench=.", "-benchtime=2s"),
