@@ -82,7 +82,7 @@ dist: $(if $(filter deb rpm,$(or $(FORMATS),deb)),nfpm) ## build a release into 
 nfpm:
 	@test/cached deploy/nfpm bin '$(BUILD) -o "$$OUT/" tool'
 
-.PHONY: up-prerequisites demo-prerequisites demo-images
+.PHONY: up-prerequisites demo-prerequisites demo-programs demo-images demo-run
 up-prerequisites demo-prerequisites:
 	@deploy/prerequisites $(@:-prerequisites=)
 
@@ -95,9 +95,17 @@ up: up-prerequisites build ## start the agent in the background and wait until t
 		'  bin/troupe get pods -o wide -w' \
 		'  bin/troupe actors'
 
-demo: demo-prerequisites build demo-images ## start the agent, deploy examples/guestbook and show a supervised restart
+demo: demo-prerequisites demo-programs demo-images demo-run build ## start the agent, deploy examples/guestbook and show a supervised restart
+
+# The demo does not wait for the programs that it does not use. The agent looks for them when it needs them,
+# which is at its start if UP turns WireGuard on.
+demo-programs:
+	@deploy/build $(if $(UP),,$(filter-out troupe-backup troupe-wireguard,$(PROGRAMS)))
+
+demo-run:
 	@KUBECONFIG= TROUPE_CREDENTIAL= bin/troupe up --detach $(UP)
 	@deploy/demo
+	@[ -e bin/troupe-backup ] || echo 'The demo is ready. Building the programs for backups and WireGuard, which it does not use.'
 
 demo-images:
 	@$(GO) run ./test/images example-redis example-guestbook

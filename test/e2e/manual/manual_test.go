@@ -63,7 +63,7 @@ type shell struct {
 // because other tests are using them, and must not install packages.
 const session = `set -aeo pipefail
 [ ! -e "$1" ] || source "$1"
-make() { MAKEFLAGS= command make --no-print-directory --old-file=build --old-file=images --old-file=demo-images --old-file=demo-prerequisites --old-file=up-prerequisites "$@"; }
+make() { MAKEFLAGS= command make --no-print-directory --old-file=build --old-file=images --old-file=demo-programs --old-file=demo-images --old-file=demo-prerequisites --old-file=up-prerequisites "$@"; }
 %s
 export -p >"$1"
 `

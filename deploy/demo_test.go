@@ -1,0 +1,26 @@
+package deploy_test
+
+import (
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/troupe-sh/troupe/deploy"
+	"github.com/troupe-sh/troupe/internal/must"
+)
+
+// Without arguments, deploy/build builds all programs.
+func TestTheDemoRunsBeforeUnusedProgramsAreBuilt(t *testing.T) {
+	plan := must.Get(exec.CommandContext(t.Context(), "make", "--directory=..", "--dry-run", "demo", "UP=").Output())(t)
+	var got []string
+	for line := range strings.SplitSeq(string(plan), "\n") {
+		if strings.HasPrefix(line, "deploy/build") || line == "deploy/demo" {
+			got = append(got, line)
+		}
+	}
+	used := slices.DeleteFunc(deploy.Programs(), func(name string) bool { return name == "troupe-backup" || name == "troupe-wireguard" })
+	if want := []string{"deploy/build " + strings.Join(used, " "), "deploy/demo", "deploy/build"}; !slices.Equal(got, want) {
+		t.Errorf("make demo runs %q, want %q", got, want)
+	}
+}
