@@ -28,7 +28,6 @@ import (
 
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
-	"github.com/troupe-sh/troupe/apiserver"
 	"github.com/troupe-sh/troupe/apiserver/dashboard/sources"
 	"github.com/troupe-sh/troupe/cluster/history"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -89,7 +88,7 @@ type Agent struct {
 	terms       leadershipTerms // starts and stops the control tree as leadership changes
 	clusterTree *supervise.Running
 	nodeTree    *supervise.Running
-	apiServers  []*apiserver.Server
+	apiServers  []*API
 }
 
 // New returns an agent without running trees.
@@ -170,7 +169,7 @@ func (a *Agent) Stop() {
 	}
 	a.closing = true
 	for _, s := range a.apiServers {
-		s.Close()
+		s.close()
 	}
 	a.control.Store(nil)
 	for _, tree := range []**supervise.Running{&a.nodeTree, &a.terms.tree, &a.clusterTree} {

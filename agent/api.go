@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 
+	"google.golang.org/grpc"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/troupe-sh/troupe/api/catalog"
@@ -30,7 +31,14 @@ type API struct {
 	REST  *apiserver.Server
 	GRPC  *agentapi.Server // more services may be added to it before it serves
 
-	reasons *reasons.Server // serves "troupe why"
+	reasons   *reasons.Server  // serves "troupe why"
+	localConn *grpc.ClientConn // to this same server
+}
+
+// close stops the server's background work.
+func (a *API) close() {
+	a.REST.Close()
+	_ = a.localConn.Close()
 }
 
 // Server returns a new HTTP server, for one listener.
@@ -59,6 +67,7 @@ func (a *Agent) API(c apiserver.Config, grpcDeps agentapi.Deps) (*API, error) {
 	if err != nil {
 		return nil, err
 	}
+	api.localConn = localConn
 	// c.Also holds additional HTTP handlers, by path.
 	c.Also = maps.Clone(c.Also)
 	if c.Also == nil {
@@ -93,7 +102,7 @@ func (a *Agent) API(c apiserver.Config, grpcDeps agentapi.Deps) (*API, error) {
 	a.SetObserver("denials", api.REST.ObserveDenials)
 	a.SetObserver("webhooks", api.REST.ObserveWebhooks)
 	a.mu.Lock()
-	a.apiServers = append(a.apiServers, api.REST)
+	a.apiServers = append(a.apiServers, api)
 	a.mu.Unlock()
 	api.REST.Start()
 	api.GRPC = a.newGRPCServer(api, grpcDeps)

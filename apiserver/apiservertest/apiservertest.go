@@ -363,11 +363,12 @@ func (s *Server) listen(network, address string) (*http.Server, net.Addr) {
 
 // Config returns a client configuration for the socket.
 func (s *Server) Config() *rest.Config {
+	socket := s.Socket // kubectl keeps its configurations for good, so they must not refer to s
 	return &rest.Config{
 		Host: "http://localhost",
 		Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			var d net.Dialer
-			return d.DialContext(ctx, "unix", s.Socket)
+			return d.DialContext(ctx, "unix", socket)
 		},
 		QPS: -1, // no client-side rate limit
 	}
