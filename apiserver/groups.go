@@ -68,7 +68,7 @@ func (s *Server) install() error {
 	d := newAPIDiscovery(s.codecs)
 	s.discovery = d
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
-		if err := s.installGroup(d, groups[name], kubescheme.Scheme, s.codecs, &lazyConverter{group: name}); err != nil {
+		if err := s.installGroup(d, groups[name], kubescheme.Scheme, s.codecs, converterOf(name)); err != nil {
 			return err
 		}
 	}

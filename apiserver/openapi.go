@@ -190,6 +190,15 @@ type lazyConverter struct {
 	err       error
 }
 
+// converters holds a *lazyConverter for each group name. They depend only on the embedded documents, so all servers of
+// a process share them.
+var converters sync.Map
+
+func converterOf(group string) *lazyConverter {
+	c, _ := converters.LoadOrStore(group, &lazyConverter{group: group})
+	return c.(*lazyConverter)
+}
+
 func (l *lazyConverter) get() (managedfields.TypeConverter, error) {
 	l.once.Do(func() {
 		all := map[string]*spec.Schema{}
