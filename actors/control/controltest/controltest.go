@@ -33,6 +33,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/model"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/internal/wallclock/clocktest"
+	"github.com/troupe-sh/troupe/internal/workerpool"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -75,6 +76,7 @@ func RunWith(t *testing.T, d actors.ControlDeps, body func(w *World), features .
 					Services: api.ServiceRange{Prefix: netip.MustParsePrefix("10.96.0.0/16"), Prefix6: d.Services6},
 				},
 			},
+			Trees:   supervise.Options{Dispatcher: workerpool.New(t.Context().Done())},
 			Replica: w.Journal.Hub, Journal: oneTerm{w.Journal},
 			Features: append(features, builtin.Ingress(nodeingress.Deps{}), builtin.ScaleToZero(nil)),
 			Fell: func(tree string, err error) {

@@ -1,4 +1,4 @@
-package mailbox
+package workerpool
 
 import (
 	"runtime"
@@ -6,10 +6,10 @@ import (
 	"testing"
 )
 
-// A Crew is a goroutine pool without an upper limit, which keeps maxIdle goroutines for reuse. Each job here waits
+// A Pool, which backs mailbox.Crew, has no upper limit, and keeps maxIdle goroutines for reuse. Each job here waits
 // until all have begun, so the test hangs if the pool queues any.
 func TestJobsOfACrewDoNotWaitForEachOther(t *testing.T) {
-	c := NewCrew()
+	c := New(t.Context().Done())
 	for range 3 { // later rounds reuse idle goroutines
 		var begun, done sync.WaitGroup
 		begun.Add(3 * maxIdle)
