@@ -160,7 +160,7 @@ lab: build images consul ## start a local three-node cluster with a shell for ea
 	@go run ./test/lab/play
 
 docs: ## regenerate the generated pages in docs/ and the OpenAPI description
-	@$(GO) test -vet=off -count=1 ./actors ./api ./api/catalog ./apiserver ./agent/config ./cmd/troupe ./test/reachability ./test/e2e/hangs ./test/suites -run 'Docs|PodSpec|Manifests|OpenAPI|Schema' -args -update
+	@$(GO) test -vet=off -count=1 ./agent/builtin ./api ./api/catalog ./apiserver ./agent/config ./cmd/troupe ./test/reachability ./test/e2e/hangs ./test/suites -run 'Docs|PodSpec|Manifests|OpenAPI|Schema' -args -update
 
 generate: ## regenerate the Go code from messages/*.proto
 	$(call install,protoc:protobuf-compiler protoc:libprotobuf-dev)

@@ -17,6 +17,7 @@ const (
 
 // CacheService frees old watch history and command results, and evicts unused decoded objects. A decoded object is
 // up to several times as large as its stored form, and a decoded Secret is not encrypted.
+// Its tests are in agent/daemon.
 func (r *Replica) CacheService() lifecycle.Service {
 	return lifecycle.Service{Name: "object-cache", Purpose: "evicts unused decoded objects and old watch history from the replica", Run: lifecycle.Loop(func(ctx context.Context) {
 		var past timeline

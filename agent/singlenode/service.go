@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/netip"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -17,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/credentials"
 	"github.com/troupe-sh/troupe/agent/datadir"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/agent/singlenode/internal/uplinks"
 	"github.com/troupe-sh/troupe/cluster/join"
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 	"github.com/troupe-sh/troupe/messages"
@@ -90,22 +90,10 @@ func (s clusterService) CreateToken(ctx context.Context, m *messages.CreateToken
 	}
 	if !s.node.settings.Address.IsValid() {
 		local, _ := host.Addresses() // they are needed only for the warning
-		created.Warnings = append(created.Warnings, interfaceWarnings(at.Addr(), local)...)
+		created.Warnings = append(created.Warnings, uplinks.Warnings(at.Addr(), local)...)
 	}
 	time.AfterFunc(responseTime, func() { s.node.exit(lifecycle.ErrRestart) })
 	return created, nil
-}
-
-// interfaceWarnings warns if the node has selected its address by itself, although the host has another network card.
-func interfaceWarnings(selected netip.Addr, local []host.Network) []string {
-	own := slices.IndexFunc(local, func(n host.Network) bool { return n.Prefix.Addr() == selected })
-	for _, other := range local {
-		if own >= 0 && other.Uplink && other.Interface != local[own].Interface {
-			return []string{fmt.Sprintf(`nodes will join at %s (%s), but this host also has %s (%s): to use that network, run "troupe up --detach --advertise %[3]s" and create another token`,
-				selected, local[own].Interface, other.Prefix.Addr(), other.Interface)}
-		}
-	}
-	return nil
 }
 
 // checkPromotion returns the address for other nodes, or the reason why the agent would not

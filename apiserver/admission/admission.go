@@ -24,9 +24,12 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/restmapper"
+	"k8s.io/kubernetes/pkg/apis/core"
 	"k8s.io/kubernetes/pkg/quota/v1/install"
 
 	"github.com/troupe-sh/troupe/api/kubescheme"
+	"github.com/troupe-sh/troupe/apiserver/admission/internal/wakeprobe"
+	"github.com/troupe-sh/troupe/apiserver/admission/internal/webhookfailures"
 	"github.com/troupe-sh/troupe/apiserver/reach"
 	"github.com/troupe-sh/troupe/cluster/informers"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -48,7 +51,7 @@ type Chain struct {
 	config  Config
 	plugins []*lazyPlugin
 
-	failures webhookFailures
+	failures webhookfailures.Tracker
 }
 
 var (
@@ -157,7 +160,9 @@ func (c *Chain) Handles(kadmission.Operation) bool { return true }
 // Before that, it gives a new pod of a scale-to-zero workload a TCP readiness probe if it has none, so that held
 // connections are not released before the pod listens.
 func (c *Chain) Admit(ctx context.Context, a kadmission.Attributes, o kadmission.ObjectInterfaces) error {
-	addWakeProbe(c.config.Hub.Snapshot(), a)
+	if pod, ok := a.GetObject().(*core.Pod); ok && a.GetOperation() == kadmission.Create {
+		wakeprobe.Add(c.config.Hub.Snapshot(), a.GetNamespace(), pod)
+	}
 	admit := func() error {
 		return c.forEachPlugin(ctx, a, func(p kadmission.Interface) error {
 			if m, ok := p.(kadmission.MutationInterface); ok {

@@ -21,6 +21,7 @@ import (
 	"k8s.io/kube-openapi/pkg/validation/spec"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/apiserver/customresources/internal/established"
 	"github.com/troupe-sh/troupe/apiserver/ondemand"
 	"github.com/troupe-sh/troupe/apiserver/reach"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -146,7 +147,7 @@ func (s *singleCRD) List(labels.Selector) ([]*apiextensionsv1.CustomResourceDefi
 // and gets the current conditions, such as Terminating.
 func (s *singleCRD) Get(name string) (*apiextensionsv1.CustomResourceDefinition, error) {
 	if current, ok := lookupCRD(s.config.Hub.Snapshot(), name); ok && current.revision == s.revision {
-		return s.config.skipNewCRDDelay(current.outline), nil
+		return established.SkipDelay(s.config.Hub, current.outline), nil
 	}
 	return s.crd, nil
 }

@@ -16,7 +16,7 @@ var assemblies = []string{Module + "/actors", Module + "/agent"}
 // assemblyUsers are the only packages whose code or tests can depend on assemblies. Each entry
 // adds a large test binary that every change to an actor invalidates.
 var assemblyUsers = []string{
-	"actors", "actors/control/controltest", "actors/control/guests", "actors/node/nodetest",
+	"actors", "actors/control/controltest", "actors/node/nodetest",
 	"agent", "agent/builtin", "agent/credentials", "agent/daemon", "agent/manifestcheck", "agent/member", "agent/nodehost", "agent/replica", "agent/serving", "agent/singlenode",
 	"apiserver", "apiserver/apiservertest", "cluster/join",
 	"cmd/troupe", "cmd/trouped", "examples/controller",

@@ -1,4 +1,4 @@
-package guests_test
+package apiservertest_test
 
 import (
 	"bytes"

@@ -1,4 +1,5 @@
-package logging
+// Package librarylog sets the level of the messages that Kubernetes' libraries log. Its tests are in agent/daemon.
+package librarylog
 
 import (
 	"context"
@@ -12,7 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/guests"
 )
 
-// libraryHandler lowers the informational messages of Kubernetes' libraries to debug level.
+// Handler returns a handler that lowers informational messages to debug level, and passes them to next.
+func Handler(next slog.Handler) slog.Handler { return libraryHandler{next} }
+
 type libraryHandler struct{ slog.Handler }
 
 const levelStep = slog.LevelInfo - slog.LevelDebug

@@ -1,4 +1,4 @@
-package admission
+package webhookfailures
 
 import (
 	"errors"
@@ -15,7 +15,8 @@ import (
 // seconds for 5 minutes.
 func TestWebhookFailuresEnd(t *testing.T) {
 	failure := apierrors.NewInternalError(&webhook.ErrCallingWebhook{WebhookName: "a.example", Reason: errors.New("refused")})
-	var w webhookFailures
+	const mutatingHooks = "mutatingwebhookconfigurations.admissionregistration.k8s.io"
+	var w Tracker
 	now := time.Now()
 	for _, c := range []struct {
 		name, resource      string
@@ -30,7 +31,7 @@ func TestWebhookFailuresEnd(t *testing.T) {
 	} {
 		now = now.Add(briefOutage)
 		// The 1 is the revision of the cluster state, which does not matter here.
-		w.record(mutatingHooks, requestClass{resource: c.resource}, c.err, 1, now)
+		w.Record(mutatingHooks, RequestClass{Resource: c.resource}, c.err, 1, now)
 		if f := w.byWebhook[webhookID{mutatingHooks, "a.example"}]; f.isCurrent(now) != c.now || f.isCurrent(now.Add(time.Minute)) != c.afterOneMinute {
 			t.Errorf("after %s: got %+v, want it reported now=%t, after one minute=%t", c.name, f, c.now, c.afterOneMinute)
 		}

@@ -1,4 +1,4 @@
-package actors_test
+package builtin_test
 
 import (
 	"flag"
@@ -31,7 +31,10 @@ import (
 
 var update = flag.Bool("update", false, "regenerate docs/internals/actors.md")
 
-const page = "../docs/internals/actors.md"
+const (
+	page      = "../../docs/internals/actors.md"
+	actorsDir = "../../actors/"
+)
 
 const introduction = `# Actors and supervision trees
 
@@ -105,7 +108,7 @@ type contract struct{ name, text string }
 
 // contracts are the package comments of the actors.
 func contracts(t *testing.T) (all []contract) {
-	files, err := filepath.Glob("*/*/*.go")
+	files, err := filepath.Glob(actorsDir + "*/*/*.go")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -118,6 +121,7 @@ func contracts(t *testing.T) (all []contract) {
 		if !strings.Contains(text, "Supervisor ") && !strings.Contains(text, "package reconcile") {
 			continue // no actor of its own
 		}
+		file = strings.TrimPrefix(file, actorsDir)
 		text, _, hasDesign := strings.Cut(text, "\n# ") // the sections below a heading stay in the code
 		markdown := string(new(doc.Package).Markdown(text))
 		if hasDesign {

@@ -1,8 +1,7 @@
-package admission
+// Package webhookfailures remembers failed calls of admission webhooks, for "troupe why" and notifications.
+package webhookfailures
 
 import (
-	"context"
-	"errors"
 	"maps"
 	"regexp"
 	"slices"
@@ -10,9 +9,6 @@ import (
 	"time"
 
 	registration "k8s.io/api/admissionregistration/v1"
-	kadmission "k8s.io/apiserver/pkg/admission"
-	mutatingwebhook "k8s.io/apiserver/pkg/admission/plugin/webhook/mutating"
-	validatingwebhook "k8s.io/apiserver/pkg/admission/plugin/webhook/validating"
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
@@ -21,8 +17,6 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
-
-// This file remembers failed calls of admission webhooks, for "troupe why" and notifications.
 
 // Without further requests, a recovery goes unnoticed. An outage shorter than briefOutage is therefore reported
 // only for briefRetention, too short to cause a notification, and a longer one for lastingRetention.
@@ -37,16 +31,15 @@ var callFailure = regexp.MustCompile(`^Internal error occurred: failed calling w
 
 type webhookID struct{ resource, name string }
 
-// requestClass groups requests that probably go to the same webhooks.
-type requestClass struct {
-	resource, subresource, namespace string
-	operation                        kadmission.Operation
+// RequestClass groups requests that probably go to the same webhooks.
+type RequestClass struct {
+	Resource, Subresource, Namespace, Operation string
 }
 
 type webhookFailure struct {
 	first, last time.Time
 	seq         uint64 // the replica's revision at the last failure
-	request     requestClass
+	request     RequestClass
 	cause       string
 }
 
@@ -56,32 +49,15 @@ func (f webhookFailure) isCurrent(now time.Time) bool {
 	return now.Sub(f.last) < briefRetention || lasting && now.Sub(f.last) < lastingRetention
 }
 
-// webhookFailures holds the webhooks whose failed calls have rejected requests on this server.
-type webhookFailures struct {
+// Tracker holds the webhooks whose failed calls have rejected requests on this server.
+type Tracker struct {
 	mu        sync.Mutex
 	byWebhook map[webhookID]webhookFailure
 }
 
-// recordCall records err, the result of plugin, if that is one of the two webhook plugins. It returns err unchanged.
-func (c *Chain) recordCall(ctx context.Context, plugin kadmission.Interface, a kadmission.Attributes, err error) error {
-	resource := mutatingHooks
-	switch plugin.(type) {
-	case *mutatingwebhook.Plugin:
-	case *validatingwebhook.Plugin:
-		resource = validatingHooks
-	default:
-		return err
-	}
-	if !errors.Is(ctx.Err(), context.Canceled) {
-		request := requestClass{a.GetResource().GroupResource().String(), a.GetSubresource(), a.GetNamespace(), a.GetOperation()}
-		c.failures.record(resource, request, err, c.config.Hub.Seq(), time.Now())
-	}
-	return err
-}
-
-// record stores a failed call, and forgets the failures that have expired or whose class of request now succeeded.
+// Record stores a failed call, and forgets the failures that have expired or whose class of request now succeeded.
 // resource is that of the webhook configurations, mutating or validating.
-func (w *webhookFailures) record(resource string, request requestClass, err error, seq uint64, now time.Time) {
+func (w *Tracker) Record(resource string, request RequestClass, err error, seq uint64, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	maps.DeleteFunc(w.byWebhook, func(id webhookID, f webhookFailure) bool {
@@ -105,12 +81,8 @@ func (w *webhookFailures) record(resource string, request requestClass, err erro
 	}
 }
 
-// FailingWebhooks reports the configurations whose webhooks have failed since their last change.
-func (c *Chain) FailingWebhooks() []*messages.Observation {
-	return c.failures.observe(c.config.Hub.Snapshot(), time.Now())
-}
-
-func (w *webhookFailures) observe(state *journal.State, now time.Time) (found []*messages.Observation) {
+// Observe reports the configurations whose webhooks have failed since their last change.
+func (w *Tracker) Observe(state *journal.State, now time.Time) (found []*messages.Observation) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for id, f := range w.byWebhook {
@@ -118,7 +90,7 @@ func (w *webhookFailures) observe(state *journal.State, now time.Time) (found []
 			configUnchanged := record.Seq <= f.seq
 			if o, err := record.Object(); err == nil && f.isCurrent(now) && configUnchanged && hasWebhook(o, id.name) {
 				r := why.Stuck(catalog.WebhookCallFailed, "cannot be called, so writes of %s are rejected: check its server, address and caBundle, or delete the configuration%s",
-					f.request.resource, phrase.Output("; last error: "+f.cause))
+					f.request.Resource, phrase.Output("; last error: "+f.cause))
 				r = why.Since(r, f.first, time.Time{})
 				r = why.Of("webhook "+id.name, r) // the subject of the sentence
 				why.Details(r).Host = id.name

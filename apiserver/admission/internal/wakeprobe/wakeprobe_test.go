@@ -1,4 +1,4 @@
-package admission
+package wakeprobe
 
 import (
 	"testing"
@@ -8,7 +8,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	kadmission "k8s.io/apiserver/pkg/admission"
 	"k8s.io/kubernetes/pkg/apis/core"
 
 	"github.com/troupe-sh/troupe/api"
@@ -71,8 +70,7 @@ func TestOnlyAnnotatedWorkloadsGetTheWakeProbe(t *testing.T) {
 		{"DaemonSet", "web", false},
 	} {
 		pod := &core.Pod{ObjectMeta: owned("pod", c.kind, c.owner), Spec: core.PodSpec{Containers: []core.Container{{Name: "c"}}}}
-		addWakeProbe(hub, kadmission.NewAttributesRecord(pod, nil, corev1.SchemeGroupVersion.WithKind("Pod"), pod.Namespace, pod.Name,
-			corev1.SchemeGroupVersion.WithResource("pods"), "", kadmission.Create, &metav1.CreateOptions{}, false, nil))
+		Add(hub, pod.Namespace, pod)
 		if got := pod.Spec.Containers[0].ReadinessProbe != nil; got != c.want {
 			t.Errorf("a pod of %s %s has a probe: %t, want %t", c.kind, c.owner, got, c.want)
 		}

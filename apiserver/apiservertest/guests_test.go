@@ -1,4 +1,4 @@
-package guests_test
+package apiservertest_test
 
 import (
 	"context"
@@ -84,7 +84,7 @@ func TestAGuestBeginsWithItsFirstObject(t *testing.T) {
 // testGuest returns a guest that may write ConfigMaps and starts with the first Lease.
 func testGuest(name string, run func(context.Context, guests.Host)) guests.Guest {
 	return guests.Guest{
-		Name: name, Why: "a test's", Kinds: []string{"leases.coordination.k8s.io"}, Account: "root-ca-cert-publisher", Package: "github.com/troupe-sh/troupe/actors/control/guests_test",
+		Name: name, Why: "a test's", Kinds: []string{"leases.coordination.k8s.io"}, Account: "root-ca-cert-publisher", Package: "github.com/troupe-sh/troupe/apiserver/apiservertest_test",
 		New: func(_ context.Context, h guests.Host) (func(context.Context), error) {
 			return func(ctx context.Context) { run(ctx, h) }, nil
 		},

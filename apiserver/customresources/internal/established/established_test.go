@@ -1,4 +1,4 @@
-package customresources
+package established
 
 import (
 	"testing"
@@ -17,7 +17,6 @@ import (
 func TestOnlyASingleNodeSkipsTheDelayAfterANewCRD(t *testing.T) {
 	// j is an in-memory datastore. Only the number of Nodes in it matters, so join stores a dummy value.
 	j := model.New(model.Options{Decode: api.Decode})
-	s := &Config{Hub: j.Hub()}
 	join := func(name string) {
 		t.Helper()
 		now := j.Hub().Snapshot()
@@ -28,7 +27,7 @@ func TestOnlyASingleNodeSkipsTheDelayAfterANewCRD(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// backdatedBy returns by how much skipNewCRDDelay backdates a CRD.
+	// backdatedBy returns by how much SkipDelay backdates a CRD.
 	backdatedBy := func(ago time.Duration) time.Duration {
 		t.Helper()
 		established := time.Now().Add(-ago)
@@ -36,7 +35,7 @@ func TestOnlyASingleNodeSkipsTheDelayAfterANewCRD(t *testing.T) {
 		d.Status.Conditions = []apiextensionsv1.CustomResourceDefinitionCondition{{
 			Type: apiextensionsv1.Established, Status: apiextensionsv1.ConditionTrue, LastTransitionTime: metav1.NewTime(established),
 		}}
-		shown := s.skipNewCRDDelay(s.skipNewCRDDelay(d))
+		shown := SkipDelay(j.Hub(), SkipDelay(j.Hub(), d))
 		if !d.Status.Conditions[0].LastTransitionTime.Time.Equal(established) {
 			t.Error("the shared CRD was modified")
 		}

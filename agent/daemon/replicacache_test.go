@@ -1,4 +1,4 @@
-package replica
+package daemon
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/troupe-sh/troupe/agent/replica"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/history"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -20,23 +21,27 @@ import (
 // not applied twice. CacheService frees both as they age. It checks every 10 s (tidyInterval), and keeps changes for 5
 // minutes (watchHistoryAge) and commands for 10 (CommandAge). The hub holds the replica's current state.
 
-const burstSize = 1000
+const (
+	tidyInterval    = 10 * time.Second
+	watchHistoryAge = 5 * time.Minute
+	burstSize       = 1000
+)
 
 // emptyReplica returns a replica without a change history, as on a worker node.
-func emptyReplica() *Replica {
+func emptyReplica() *replica.Replica {
 	hub := journal.NewHub(journal.NewState(api.Decode))
-	return &Replica{Hub: func() *journal.Hub { return hub }}
+	return &replica.Replica{Hub: func() *journal.Hub { return hub }}
 }
 
 // runCacheService runs r's service until the test ends.
-func runCacheService(t *testing.T, r *Replica) {
+func runCacheService(t *testing.T, r *replica.Replica) {
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
 	go func() { _ = r.CacheService().Run(ctx) }()
 }
 
 // burst applies one command that changes a ConfigMap burstSize times, at the leader's time now.
-func burst(t *testing.T, r *Replica, commandID string, now time.Time) {
+func burst(t *testing.T, r *replica.Replica, commandID string, now time.Time) {
 	t.Helper()
 	s := r.Hub().Snapshot()
 	e := journal.Entry{Epoch: s.Epoch(), Base: s.Seq(), Time: now.UnixNano(), Commands: []journal.Command{{ID: commandID}}}
@@ -57,7 +62,7 @@ func advance(d time.Duration) {
 
 // isCompacted reports whether a watch from that sequence number would fail. The first burst follows 0, and the second
 // follows burstSize.
-func isCompacted(r *Replica, from uint64) bool {
+func isCompacted(r *replica.Replica, from uint64) bool {
 	_, err := r.Hub().Snapshot().Since(from)
 	return errors.Is(err, journal.ErrGone)
 }

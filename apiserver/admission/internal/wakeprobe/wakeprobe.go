@@ -1,4 +1,5 @@
-package admission
+// Package wakeprobe adds a readiness probe to the pods of scale-to-zero workloads.
+package wakeprobe
 
 import (
 	"math"
@@ -7,7 +8,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	kadmission "k8s.io/apiserver/pkg/admission"
 	"k8s.io/kubernetes/pkg/apis/core"
 
 	"github.com/troupe-sh/troupe/api"
@@ -16,19 +16,15 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// addWakeProbe gives a new pod of a scale-to-zero workload a TCP readiness probe, unless it has a probe already.
+// Add gives a new pod of a scale-to-zero workload a TCP readiness probe, unless it has a probe already.
 // Connections to a sleeping workload are held until a pod is ready. Without a probe the pod would be ready before
 // it listens, and would reset them.
-func addWakeProbe(state *journal.State, a kadmission.Attributes) {
-	pod, ok := a.GetObject().(*core.Pod)
-	if !ok || a.GetOperation() != kadmission.Create {
-		return
-	}
-	if !features.IsEnabled(state, features.ScaleToZero) || !ownerOptedIn(state, a.GetNamespace(), pod) {
+func Add(state *journal.State, namespace string, pod *core.Pod) {
+	if !features.IsEnabled(state, features.ScaleToZero) || !ownerOptedIn(state, namespace, pod) {
 		return
 	}
 	var targets []intstr.IntOrString
-	selecting := state.Selecting(a.GetNamespace(), pod.Labels)
+	selecting := state.Selecting(namespace, pod.Labels)
 	for _, svc := range journal.DecodeAllOrSkip[*corev1.Service](selecting) { // its controller reports an unreadable Service
 		markedForScaleToZero := sleep.MarkerOf(svc).Phase != ""
 		if markedForScaleToZero && sleep.CanWake(svc) && sleep.Selects(svc, pod.Labels) {

@@ -1,4 +1,4 @@
-package singlenode
+package uplinks
 
 import (
 	"net/netip"
@@ -13,10 +13,10 @@ func TestTheFirstTokenWarnsOfAnotherNetworkCard(t *testing.T) {
 	alias := host.Network{Prefix: netip.MustParsePrefix("10.0.2.16/24"), Interface: "eth0", Uplink: true}
 	bridge := host.Network{Prefix: netip.MustParsePrefix("172.17.0.1/16"), Interface: "docker0"}
 	private := host.Network{Prefix: netip.MustParsePrefix("192.168.56.11/24"), Interface: "eth1", Uplink: true}
-	if got := interfaceWarnings(nat.Prefix.Addr(), []host.Network{nat, alias, bridge}); got != nil {
+	if got := Warnings(nat.Prefix.Addr(), []host.Network{nat, alias, bridge}); got != nil {
 		t.Errorf("with one network card: %q", got)
 	}
-	got := interfaceWarnings(nat.Prefix.Addr(), []host.Network{nat, bridge, private})
+	got := Warnings(nat.Prefix.Addr(), []host.Network{nat, bridge, private})
 	if len(got) != 1 || !strings.Contains(got[0], `--advertise 192.168.56.11"`) {
 		t.Errorf("with two network cards: %q", got)
 	}
