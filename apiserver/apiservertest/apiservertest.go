@@ -14,6 +14,7 @@ import (
 	"net/http"
 	"net/netip"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -231,8 +232,12 @@ func (s *Server) start(options ...Option) {
 	}
 	s.t.Helper()
 	s.Up()
-	s.t.Cleanup(s.Down)
+	cleanUpOnce(s.t, s.Down)
 }
+
+// cleanUpOnce is t.Cleanup, but forgets f after calling it. Package testing keeps the cleanup functions of parallel
+// tests until the last test has ended, and with them every server.
+func cleanUpOnce(t TB, f func()) { t.Cleanup(sync.OnceFunc(f)) }
 
 // Up starts an agent on the journal and listens at the socket.
 func (s *Server) Up() {
@@ -342,7 +347,7 @@ func (s *Server) Change(c command.Change) api.Object {
 func (s *Server) Listen(network, address string) net.Addr {
 	s.t.Helper()
 	server, at := s.listen(network, address)
-	s.t.Cleanup(func() { _ = server.Close() })
+	cleanUpOnce(s.t, func() { _ = server.Close() })
 	return at
 }
 
