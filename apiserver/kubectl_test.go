@@ -41,8 +41,9 @@ func kubectl(t *testing.T, s *apiservertest.Server, manifest string, args ...str
 	flags := genericclioptions.NewConfigFlags(true).WithDeprecatedPasswordFlag()
 	flags.KubeConfig = ptr.To("/dev/null")
 	flags.CacheDir = ptr.To(t.TempDir())
+	server := s.Config() // cobra keeps every command for good, so none may refer to s
 	flags.WrapConfigFn = func(*rest.Config) *rest.Config {
-		config := s.Config()
+		config := rest.CopyConfig(server)
 		config.WarningHandler = rest.NewWarningWriter(&b, rest.WarningWriterOptions{Deduplicate: true})
 		return config
 	}
