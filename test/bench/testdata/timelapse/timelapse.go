@@ -6,16 +6,22 @@ import (
 	"time"
 )
 
-// shortened returns a fraction of interval while the benchmark keeps a file for that kind of work, and counts each
-// such call with one byte in the file.
+// counterFile exists while the benchmark wants more work of that kind.
+func counterFile(kind string) string { return filepath.Join(os.Getenv("TIMELAPSE_DIR"), kind) }
+
+// shortened returns a fraction of interval while the counter's file exists.
 func shortened(kind string, interval time.Duration) time.Duration {
-	counter, err := os.OpenFile(filepath.Join(os.Getenv("TIMELAPSE_DIR"), kind), os.O_WRONLY|os.O_APPEND, 0)
-	if err != nil {
+	if _, err := os.Stat(counterFile(kind)); err != nil {
 		return interval
 	}
-	defer counter.Close()
-	if _, err := counter.Write([]byte{0}); err != nil {
-		panic(err)
-	}
 	return interval / 500
+}
+
+// counted returns value, and appends one byte to the counter's file if that exists.
+func counted[T any](kind string, value T) T {
+	if counter, err := os.OpenFile(counterFile(kind), os.O_WRONLY|os.O_APPEND, 0); err == nil {
+		_, _ = counter.Write([]byte{0}) // after a failure, the agent only does more work
+		counter.Close()
+	}
+	return value
 }
