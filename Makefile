@@ -97,15 +97,15 @@ up: up-prerequisites build ## start the agent in the background and wait until t
 
 demo: demo-prerequisites demo-programs demo-images demo-run build ## start the agent, deploy examples/guestbook and show a supervised restart
 
-# The demo does not wait for the programs that it does not use. The agent looks for them when it needs them,
+# The first demo does not wait for the programs that it does not use. The agent looks for them when it needs them,
 # which is at its start if UP turns WireGuard on.
 demo-programs:
-	@deploy/build $(if $(UP),,$(filter-out troupe-backup troupe-wireguard,$(PROGRAMS)))
+	@deploy/build $(if $(UP)$(wildcard bin/troupe-backup),,$(filter-out troupe-backup troupe-wireguard,$(PROGRAMS)))
 
 demo-run:
 	@KUBECONFIG= TROUPE_CREDENTIAL= bin/troupe up --detach $(UP)
 	@deploy/demo
-	@[ -e bin/troupe-backup ] || echo 'The demo is ready. Building the programs for backups and WireGuard, which it does not use.'
+	@[ -e bin/troupe-backup ] || echo 'The demo is ready. Building the programs for backups and WireGuard, which it does not use; after an interruption, "make build" finishes them.'
 
 demo-images:
 	@$(GO) run ./test/images example-redis example-guestbook
