@@ -81,10 +81,11 @@ func table(v variables) suites {
 
 		{
 			name: "check", when: inGate, purpose: "gofumpt, go vet, staticcheck and actionlint",
-			needs: "format vet staticcheck actionlint",
+			steps: steps(command{"make", "--no-print-directory", "format", "vet", "staticcheck", "actionlint"}),
 		},
 		{
 			name: "apidiff", when: inGate, purpose: "the exported Go API against the previous release; needs git's history",
+			env:   []string{fastCompiler},
 			steps: steps(command{"test/apidiff/run"}),
 		},
 		{
@@ -237,6 +238,7 @@ func table(v variables) suites {
 		{
 			name: "containerd2", when: inTestAll, purpose: "the runtime tests against containerd 2.x instead of the installed containerd",
 			needs: "test-packages containerd2-programs", env: []string{"PATH=" + absolute("bin/containerd2") + ":" + os.Getenv("PATH")},
+			// env looks containerd up in the suite's PATH.
 			steps: steps(command{"env", "containerd", "--version"}, goTest{packages: "runtime/ctrd", tags: integration}),
 		},
 		{
@@ -294,7 +296,7 @@ func table(v variables) suites {
 		},
 		{
 			name: "kernel", when: inTestAll, purpose: "the deb, the demo, the container image, Cilium, tests and an arm64 node on Debian 13 in QEMU",
-			usage: "PART, PKG and RUN select some",
+			usage: "PART, PKG, RUN and FOCUS select some",
 			doc:   "test/kernel/README.md", needs: kernelNeeds(v),
 			steps: steps(command{"test/kernel/run"}),
 		},

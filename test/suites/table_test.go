@@ -92,7 +92,7 @@ func TestNeedsAreMakeTargets(t *testing.T) {
 func TestSuitesAreComplete(t *testing.T) {
 	all := table(variables{})
 	for _, s := range all {
-		if s.parts == "" && (s.when == "" || len(s.steps) == 0 && s.needs == "") {
+		if s.parts == "" && (s.when == "" || len(s.steps) == 0) {
 			t.Errorf("%s lacks a schedule, or runs nothing", s.name)
 		}
 		if (s.when == inTest || s.when == inGate) && all.budgetOf(s.name) == (budget{}) {

@@ -44,7 +44,7 @@ conformance: ## Kubernetes' conformance tests; rewrites test/results/conformance
 specs: ## Kubernetes' tests beyond conformance; rewrites test/results/e2e.md (FOCUS selects tests)
 dual-stack: ## Kubernetes' dual-stack tests; rewrites test/results/dual-stack.md (FOCUS selects tests)
 storage: ## Kubernetes' storage tests with the CSI hostpath driver; rewrites test/results/storage.md (FOCUS selects tests; needs CSI=directory)
-kernel: ## the deb, the demo, the container image, Cilium, tests and an arm64 node on Debian 13 in QEMU (PART, PKG and RUN select some)
+kernel: ## the deb, the demo, the container image, Cilium, tests and an arm64 node on Debian 13 in QEMU (PART, PKG, RUN and FOCUS select some)
 programs: ## well-known add-ons, such as Flux and Argo CD (FOCUS selects LAYOUT/ADD-ON; needs micromamba)
 conformance-quick: ## about a hundred short tests from conformance and specs (WIREGUARD=1 runs them on two nodes in a mesh, and FLANNEL=1 on three with Flannel)
 bench: ## the benchmarks, with baselines such as plain containerd, rsync and Kubernetes (needs micromamba)
