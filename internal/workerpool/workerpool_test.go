@@ -8,7 +8,7 @@ import (
 
 // A Pool, which backs mailbox.Crew, has no upper limit, and keeps maxIdle goroutines for reuse. Each job here waits
 // until all have begun, so the test hangs if the pool queues any.
-func TestJobsOfACrewDoNotWaitForEachOther(t *testing.T) {
+func TestJobsDoNotWaitForEachOther(t *testing.T) {
 	c := New(t.Context().Done())
 	for range 3 { // later rounds reuse idle goroutines
 		var begun, done sync.WaitGroup

@@ -117,3 +117,14 @@ func TestSandboxTimersOfAnEarlierPhaseAreIgnored(t *testing.T) {
 	expectEffects(t, "recreateDue", s.recreateDue(epoch), "")
 	expectEffects(t, "inspectRetry", s.retryInspection(epoch), "")
 }
+
+func TestSandboxTimersOfAnEarlierEpochAreIgnored(t *testing.T) {
+	s := stateWith(preparing, "main a waits")
+	s.sandbox.observe(nil)
+	epoch := s.epoch
+	s.setPhase(preparing) // begins a new epoch
+	expectEffects(t, "sandboxRetry", s.sandboxRetry(epoch), "")
+	expectEffects(t, "recreateDue", s.recreateDue(epoch), "")
+	s.setPhase(active)
+	expectEffects(t, "inspectRetry", s.retryInspection(epoch), "")
+}
