@@ -56,7 +56,8 @@
 // Causes and references carry a [rule.Summary]. If the object's actor reported nothing wrong, the summary of the worst
 // cause supplies the object's code, and continues its sentence after ", but".
 //
-// The stage Answer applies only the findings that change a reason. The stage Context makes a note of every finding.
+// The stage Answer applies only the findings that change a reason. A rule of the stage Context must return only
+// [rule.Notes].
 //
 // rules/agentrestarts.go is a short example.
 package reasons

@@ -50,7 +50,8 @@
 //   - The Gap ends with evictionNote and the names of namespaces. The block has lost those namespaces' records.
 //
 // When the store opens, it cuts off an incomplete block at the end of the newest file. It keeps a file that it cannot
-// read until that expires, because a newer agent may have written it.
+// read, because a newer agent may have written it. Such a file is deleted when it expires, or before any other if the
+// files exceed the size limit.
 //
 // # Retention
 //

@@ -22,6 +22,7 @@ import (
 //
 //  1. It measures a file of an earlier run, to learn how many of its bytes belong to each namespace.
 //  2. If one namespace has more than its protected share, it evicts the largest from the oldest file that has it.
+//     Cluster-scoped objects are never evicted, and a file that has only that namespace is deleted instead.
 //  3. It returns false, and prune deletes the oldest file.
 //
 // The newest file is never rewritten, because it may be open for writing.

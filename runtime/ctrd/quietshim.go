@@ -14,8 +14,8 @@ import (
 // containerd answers a query for a task by calling its shim, and each call leaves about 2 KiB of garbage there. A shim's
 // first garbage collection doubles its size for good. So no query of containers calls a shim that /proc shows to be working.
 
-// listTasks returns the tasks that need no individual query: all of them if containerd may have tasks that this agent does
-// not know, and otherwise the running tasks of quiet shims.
+// listTasks normally returns only the running tasks of quiet shims, and the caller queries the others one by one.
+// It asks containerd for all tasks after connecting to it, and while runc has a container that this agent does not know.
 func (r *Runtime) listTasks(ctx context.Context) (all []*task.Process, err error) {
 	known := r.cache.list()
 	isUnknown := func(id string) bool { return known[id] == nil }

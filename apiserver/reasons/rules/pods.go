@@ -30,8 +30,8 @@ import (
 // The rules are the functions that return findings, and Core gives their stages.
 //
 // An exit is not always a failure. The node may have stopped the container (stopOfRun), or the app may exit on purpose
-// and rely on its restart (exitedDeliberately). A background pod is one that serves no port, such as a queue's
-// consumer; see [graph.IsWorker].
+// and rely on its restart (exitedDeliberately). A background pod has no port that a Service or host port publishes, such
+// as a queue's consumer; see [graph.IsWorker].
 
 const (
 	// replacementWindow is how long after a node's failure a new pod is taken for a replacement of one of its pods.
