@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/internal/must"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // difference is a field in which the servers' responses differ. Its values are JSON, except for the field "code".
@@ -249,7 +250,7 @@ func (l listing) matches(d difference) bool {
 }
 
 func TestTheManualNamesTheListedDifferences(t *testing.T) {
-	manual := string(must.Get(os.ReadFile("../../docs/reference/kubernetes.md"))(t))
+	manual := string(must.Get(os.ReadFile(repo.Path("docs/reference/kubernetes.md")))(t))
 	for _, l := range listed {
 		if l.reason == "" {
 			t.Errorf("%+v needs a reason", l)

@@ -6,6 +6,8 @@ import (
 	"os"
 	"regexp"
 	"testing"
+
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // troupeName matches a name with Troupe's prefix, such as an annotation, label or finalizer.
@@ -14,11 +16,11 @@ var troupeName = regexp.MustCompile(`troupe\.sh/[\w-]+(?:\.[\w-]+)*`)
 // TestEveryAnnotationIsDocumented checks that docs/reference/annotations.md lists exactly the
 // troupe.sh/ names that occur in the string literals of the product's code.
 func TestEveryAnnotationIsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../docs/reference/annotations.md")
+	page, err := os.ReadFile(repo.Path("docs/reference/annotations.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := Load(os.DirFS("../.."))
+	s, err := Load(os.DirFS(repo.Path(".")))
 	if err != nil {
 		t.Fatal(err)
 	}

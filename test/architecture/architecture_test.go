@@ -3,12 +3,14 @@ package architecture
 import (
 	"os"
 	"testing"
+
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // TestModule checks the module against every rule. Laws (source.go) lists the architecture rules, such as the direction
 // of imports, and Load parses the repository's Go files.
 func TestModule(t *testing.T) {
-	s, err := Load(os.DirFS("../.."))
+	s, err := Load(os.DirFS(repo.Path(".")))
 	if err != nil {
 		t.Fatal(err)
 	}

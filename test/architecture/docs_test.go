@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 var (
@@ -33,7 +35,7 @@ func hasHeading(page, anchor string) bool {
 
 // TestDocsLinksAndPathsExist checks the manual's links and paths against the repository.
 func TestDocsLinksAndPathsExist(t *testing.T) {
-	root := "../.."
+	root := repo.Path(".")
 	pages, err := filepath.Glob(root + "/docs/*.md")
 	if err != nil {
 		t.Fatal(err)

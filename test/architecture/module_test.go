@@ -8,11 +8,13 @@ import (
 	"testing"
 
 	"golang.org/x/mod/zip"
+
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // One file with an invalid name or size would make "go get" fail for every user of the SDK.
 func TestTheRepositoryIsAValidModuleArchive(t *testing.T) {
-	root := os.DirFS("../..")
+	root := os.DirFS(repo.Path("."))
 	var files []zip.File
 	err := fs.WalkDir(root, ".", func(path string, d fs.DirEntry, err error) error {
 		switch {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // TestTheQuickListNamesTestsThatRun keeps a renamed or retagged test from silently leaving
@@ -19,12 +21,12 @@ func TestTheQuickListNamesTestsThatRun(t *testing.T) {
 		}
 		return string(text)
 	}
-	for line := range strings.Lines(read("../e2e/core.txt") + read("../e2e/quick.txt")) {
+	for line := range strings.Lines(read(repo.Path("test/e2e/core.txt")) + read(repo.Path("test/e2e/quick.txt"))) {
 		fields := strings.Fields(line)
 		if len(fields) == 0 || strings.HasPrefix(line, "#") {
 			continue
 		}
-		files, err := filepath.Glob(filepath.Join("../e2e", fields[0], "*_test.go"))
+		files, err := filepath.Glob(filepath.Join(repo.Path("test/e2e"), fields[0], "*_test.go"))
 		if err != nil || len(fields) < 3 {
 			t.Fatalf("%q: want a package, a test and a capability", line)
 		}

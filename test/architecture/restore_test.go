@@ -11,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/api/annotations"
 	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/restore"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // TestAllStateDeclaresItsSourceInARestore compares the declarations in package restore with Troupe's API kinds,
@@ -18,7 +19,7 @@ import (
 // cluster is restored from a snapshot, each of those either reverts or keeps its present value, so new state needs an
 // explicit decision.
 func TestAllStateDeclaresItsSourceInARestore(t *testing.T) {
-	s, err := Load(os.DirFS("../.."))
+	s, err := Load(os.DirFS(repo.Path(".")))
 	if err != nil {
 		t.Fatal(err)
 	}

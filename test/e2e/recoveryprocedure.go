@@ -4,12 +4,14 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // RecoveryProcedure returns the commands of the manual's section on disaster recovery.
 func RecoveryProcedure(t *testing.T) (commands []string) {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/operate/backup.md")
+	page, err := os.ReadFile(repo.Path("docs/operate/backup.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // A binary is a job's linked test program.
@@ -51,7 +53,7 @@ func (b binary) run(ctx context.Context, tests []string, count int, logs string)
 	defer log.Close()
 	fmt.Fprintf(log, "flags: '%s'\n", strings.Join(args[1:], "' '"))
 	if b.e2e {
-		args = append([]string{"../../isolate"}, args...) // relative to test/e2e/PACKAGE
+		args = append([]string{repo.Path("test/isolate")}, args...)
 	}
 	c := command(ctx, args)
 	c.Dir = b.dir

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/troupe-sh/troupe/test/lab/repo"
 	"github.com/troupe-sh/troupe/test/typecheck"
 )
 
@@ -44,7 +45,7 @@ func isAccepted(library, dir string) bool {
 }
 
 // programPackages loads once, so that repeated runs are quick.
-var programPackages = sync.OnceValues(func() ([]*types.Package, error) { return typecheck.Load("../..", "./cmd/...") })
+var programPackages = sync.OnceValues(func() ([]*types.Package, error) { return typecheck.Load(repo.Path("."), "./cmd/...") })
 
 func TestImportersCompileNoLargeGenerics(t *testing.T) {
 	packages, err := programPackages()

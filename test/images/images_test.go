@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/google/go-containerregistry/pkg/name"
+
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // This program builds the tests' container images. images lists their recipes, and a tree maps the paths of a layer to
@@ -73,8 +75,10 @@ func TestALinkPatternMustMatchOnePath(t *testing.T) {
 
 // Most test images are stand-ins with the names of real images. A user who loaded one would shadow the real image.
 func TestExamplesUseImagesWithNamesOfTheirOwn(t *testing.T) {
-	files, _ := filepath.Glob("../../examples/*/*.*")
-	files = append(files, "../../Makefile", "../../deploy/demo", "../../README.md", "../../docs/start/quickstart.md", "../../docs/start/three-servers.md", "../../docs/start/tutorial.md")
+	files, _ := filepath.Glob(repo.Path("examples/*/*.*"))
+	for _, name := range []string{"Makefile", "deploy/demo", "README.md", "docs/start/quickstart.md", "docs/start/three-servers.md", "docs/start/tutorial.md"} {
+		files = append(files, repo.Path(name))
+	}
 	var tags []string
 	for _, i := range images {
 		if strings.HasPrefix(i.name, "example-") {

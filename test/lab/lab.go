@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/internal/envtest"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // TB is the subset of [testing.TB] that the lab needs. Programs other than tests can implement it.
@@ -32,20 +33,7 @@ type TB interface {
 }
 
 // Root returns the repository's root directory.
-func Root() (string, error) {
-	dir, err := os.Getwd()
-	if err != nil {
-		return "", err
-	}
-	for d := dir; ; d = filepath.Dir(d) {
-		if _, err := os.Stat(filepath.Join(d, "go.mod")); err == nil {
-			return d, nil
-		}
-		if d == filepath.Dir(d) {
-			return "", fmt.Errorf("%s is not in the repository", dir)
-		}
-	}
-}
+func Root() (string, error) { return repo.Root() }
 
 // built returns the path of a file in bin. If the file is missing, it fails the test and names the make target.
 func built(t TB, target string, path ...string) string {

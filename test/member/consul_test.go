@@ -23,6 +23,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // consulBinary returns the consul on the PATH, or else the one that "make consul" built.
@@ -31,11 +33,8 @@ func consulBinary(t testing.TB) string {
 	if path, err := exec.LookPath("consul"); err == nil {
 		return path
 	}
-	path, err := filepath.Abs("../../bin/consul")
-	if err == nil {
-		_, err = os.Stat(path)
-	}
-	if err != nil {
+	path := repo.Path("bin/consul")
+	if _, err := os.Stat(path); err != nil {
 		t.Fatalf("a Consul server is needed: run \"make consul\", or put consul on the PATH: %v", err)
 	}
 	return path

@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/netproxy/ingress/server"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // startProxy starts a proxy that sends every request to backend, and returns the proxy's address.
@@ -55,7 +56,7 @@ func startNginx(t *testing.T, x exchange, backend netip.AddrPort) string {
 	must.Succeed(t, err)
 	defer file.Close()
 
-	cmd := exec.CommandContext(t.Context(), "../../bin/nginx/usr/sbin/nginx", "-p", dir, "-c", "nginx.conf")
+	cmd := exec.CommandContext(t.Context(), repo.Path("bin/nginx/usr/sbin/nginx"), "-p", dir, "-c", "nginx.conf")
 	// nginx inherits the socket, so clients can connect before it has started.
 	cmd.Env, cmd.ExtraFiles, cmd.Stderr = []string{"NGINX=3;"}, []*os.File{file}, t.Output()
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // also stops the worker

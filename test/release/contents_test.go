@@ -13,12 +13,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
-const (
-	checkout     = "../.."
-	dist         = checkout + "/dist"
-	licencesFile = "THIRD_PARTY_LICENSES"
+const licencesFile = "THIRD_PARTY_LICENSES"
+
+var (
+	checkout = repo.Path(".")
+	dist     = repo.Path("dist")
 )
 
 // try runs a bash script in dir, and returns its standard output.

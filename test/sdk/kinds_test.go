@@ -13,12 +13,13 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/internal/must"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // The scheme is private, and sdk.For cannot be instantiated at run time, so this reads the source.
 func TestEveryKindHasItsTypeInTheSDK(t *testing.T) {
 	t.Parallel()
-	file := must.Get(parser.ParseFile(token.NewFileSet(), "../../sdk/call.go", nil, parser.ImportsOnly))(t)
+	file := must.Get(parser.ParseFile(token.NewFileSet(), repo.Path("sdk/call.go"), nil, parser.ImportsOnly))(t)
 	for _, k := range api.Kinds() {
 		if k.JSON { // the SDK uses only protobuf
 			continue

@@ -15,6 +15,8 @@ import (
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/zip"
+
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // outside is a program in a module of its own, as a user writes it.
@@ -172,15 +174,15 @@ func publish(t *testing.T, proxy string) {
 	if err := os.MkdirAll(at, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	mod, err := os.ReadFile("../../go.mod")
+	mod, err := os.ReadFile(repo.Path("go.mod"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	files := []zip.File{source{"../../go.mod", "go.mod"}}
+	files := []zip.File{source{repo.Path("go.mod"), "go.mod"}}
 	for _, dir := range []string{"sdk", "messages", "api/persistent", "api/podrestart", "api/rollouts", "internal/advice", "internal/backoff", "internal/serverlist"} {
-		err := fs.WalkDir(os.DirFS("../.."), dir, func(name string, d fs.DirEntry, err error) error {
+		err := fs.WalkDir(os.DirFS(repo.Path(".")), dir, func(name string, d fs.DirEntry, err error) error {
 			if err == nil && d.Type().IsRegular() {
-				files = append(files, source{filepath.Join("../..", name), name})
+				files = append(files, source{repo.Path(name), name})
 			}
 			return err
 		})

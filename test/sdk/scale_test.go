@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 func scaleAsDocumented(ctx context.Context, client *sdk.Client) error {
@@ -31,7 +32,7 @@ var scaleTestSource string
 
 func TestThePageShowsTheScalingExample(t *testing.T) {
 	t.Parallel()
-	page := string(must.Get(os.ReadFile("../../docs/reference/sdk.md"))(t))
+	page := string(must.Get(os.ReadFile(repo.Path("docs/reference/sdk.md")))(t))
 	_, example, _ := strings.Cut(page, "## Scale a workload\n\n```go")
 	example, _, _ = strings.Cut(example, "```")
 	if body := "error {" + strings.ReplaceAll(example, "\n", "\n\t") + "return err\n"; !strings.Contains(scaleTestSource, body) {

@@ -12,13 +12,14 @@ import (
 
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab/generated"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 var update = flag.Bool("update", false, "rewrite targets.mk and the tables in CONTRIBUTING.md")
 
 func TestDocsShowTheTable(t *testing.T) {
 	all := table(variables{})
-	generated.Check(t, *update, "../../CONTRIBUTING.md", "test/suites", commandsTable(all)+"\n"+suitesTable(all))
+	generated.Check(t, *update, repo.Path("CONTRIBUTING.md"), "test/suites", commandsTable(all)+"\n"+suitesTable(all))
 	if *update {
 		must.Succeed(t, os.WriteFile("targets.mk", []byte(makeTargets(all)), 0o644))
 	}

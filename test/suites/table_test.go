@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/internal/must"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 func goTests(s suite) (found []goTest) {
@@ -50,7 +51,7 @@ func kernelTests(t *testing.T) []goTest {
 
 // A test with a new build tag, or one that a suite's pattern misses, would otherwise never run.
 func TestSuitesSelectEveryTest(t *testing.T) {
-	t.Chdir("../..")
+	t.Chdir(repo.Path("."))
 	all, selected := table(variables{}), map[testFunc]bool{}
 	for _, s := range all {
 		runs := goTests(s)
@@ -78,7 +79,7 @@ func TestSuitesSelectEveryTest(t *testing.T) {
 }
 
 func TestNeedsAreMakeTargets(t *testing.T) {
-	rules := string(must.Get(os.ReadFile("../../Makefile"))(t)) + string(must.Get(os.ReadFile("needs.mk"))(t))
+	rules := string(must.Get(os.ReadFile(repo.Path("Makefile")))(t)) + string(must.Get(os.ReadFile("needs.mk"))(t))
 	for _, s := range table(variables{flannel: "1"}) {
 		for need := range strings.FieldsSeq(s.needs) {
 			if !strings.Contains(rules, "\n"+need+":") {
@@ -103,7 +104,7 @@ func TestSuitesAreComplete(t *testing.T) {
 
 func TestNightlyJobsOutlastTheirSuites(t *testing.T) {
 	const buildTime = 2 * time.Hour
-	workflow := must.Get(os.ReadFile("../../.github/workflows/privileged.yml"))(t)
+	workflow := must.Get(os.ReadFile(repo.Path(".github/workflows/privileged.yml")))(t)
 	minutes := must.Get(strconv.Atoi(string(regexp.MustCompile(`timeout-minutes: (\d+)`).FindSubmatch(workflow)[1])))(t)
 	all := table(variables{})
 	for _, j := range nightlyJobs(all) {

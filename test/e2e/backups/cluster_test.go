@@ -25,12 +25,15 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/repo"
+)
+
+var (
+	currentRelease  = repo.Path("bin")
+	previousRelease = repo.Path("bin/previous")
 )
 
 const (
-	currentRelease  = "../../../bin"
-	previousRelease = "../../../bin/previous"
-
 	volumePath = "default/data"
 	day        = 24 * time.Hour
 	// kept is the default of seven backups, and two more because each is late: the agents start at 02:00.

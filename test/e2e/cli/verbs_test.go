@@ -5,12 +5,12 @@ package cli_test
 import (
 	"bufio"
 	"fmt"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // The troupe CLI offers kubectl's commands. This test runs the everyday ones on a ReplicationController of three
@@ -18,7 +18,7 @@ import (
 func TestTheVerbsOfKubectl(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)
-	manifest := filepath.Join("..", "..", "..", "examples", "nginx", "nginx.yaml")
+	manifest := repo.Path("examples/nginx/nginx.yaml")
 	if out := h.Troupe("apply", "-f", manifest); !strings.Contains(out, "replicationcontroller/nginx created") {
 		t.Fatalf("apply: %s", out)
 	}

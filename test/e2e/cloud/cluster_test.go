@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // addNode starts a node. The first one founds the cluster.
@@ -36,7 +37,7 @@ func restart(h *lab.Host, dropped int, flags ...string) {
 // guidePolicy returns the admission policy of the guide, for the fake cloud.
 func guidePolicy(t *testing.T) string {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/operate/clouds.md")
+	page, err := os.ReadFile(repo.Path("docs/operate/clouds.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 const exampleBucket = "s3:https://s3.example.com/bucket/troupe"
@@ -39,7 +40,7 @@ func TestAStackGrowsToThreeNodesAndSurvivesTheirLoss(t *testing.T) {
 // section returns the blocks of commands and the YAML files below a heading of the guide.
 func (w *walk) section(heading string) (commands, files []string) {
 	w.t.Log("## " + heading)
-	_, text, found := strings.Cut(string(must.Get(os.ReadFile("../../../docs/start/compose-cluster.md"))(w.t)), "\n## "+heading+"\n")
+	_, text, found := strings.Cut(string(must.Get(os.ReadFile(repo.Path("docs/start/compose-cluster.md")))(w.t)), "\n## "+heading+"\n")
 	if !found {
 		w.t.Fatalf("the guide has no section %q", heading)
 	}
@@ -214,7 +215,7 @@ func (w *walk) moveCluster() {
 		"# On an old server": {w.Host}, "# On each old node": w.running, "# On the new server": {server}, "# On another new node": {worker},
 	}
 	placeholders := []string{"OLD-NAME", lab.MembersOf(w.t, w.Host).Cluster, exampleBucket, w.bucket, "key.txt", w.keyFile}
-	for _, step := range e2e.Steps(string(must.Get(os.ReadFile("../../../docs/operate/move-cluster.md"))(w.t))) {
+	for _, step := range e2e.Steps(string(must.Get(os.ReadFile(repo.Path("docs/operate/move-cluster.md")))(w.t))) {
 		where, commands, _ := strings.Cut(step.Commands, "\n")
 		if hosts[where] == nil {
 			w.t.Fatalf("the page does not say where to run:\n%s", step.Commands)

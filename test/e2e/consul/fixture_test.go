@@ -14,6 +14,7 @@ import (
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 const service = "troupe-" + lab.ClusterName
@@ -21,7 +22,7 @@ const service = "troupe-" + lab.ClusterName
 // fromPage returns the first submatch of pattern in the manual's page.
 func fromPage(t *testing.T, pattern string) string {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/operate/consul.md")
+	page, err := os.ReadFile(repo.Path("docs/operate/consul.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

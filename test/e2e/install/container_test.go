@@ -18,6 +18,7 @@ import (
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // diary records on its volume when it starts and when it gets SIGTERM. It uses what a container's
@@ -182,7 +183,7 @@ func awaitNode(t *testing.T, c *lab.Container) {
 	var image struct {
 		Config struct{ Healthcheck struct{ Test []string } }
 	}
-	text, err := os.ReadFile("../../../deploy/image/config.json")
+	text, err := os.ReadFile(repo.Path("deploy/image/config.json"))
 	if err == nil {
 		err = json.Unmarshal(text, &image)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 const welcome = "Welcome to nginx!"
@@ -27,7 +28,7 @@ func TestManifestsRun(t *testing.T) {
 	// run in the test's network namespace.
 	h := e2e.StartWith(t, lab.Options{Switch: lab.NewSwitch(t)}, "busybox", "nginx", "redis", "troupe-test", "etcd")
 	h.Troupe("label", "node", h.Name, "stage=main")
-	apply(t, h, "Ours", "../../manifests", ours, nil)
+	apply(t, h, "Ours", repo.Path("test/manifests"), ours, nil)
 }
 
 // ours maps the accepted manifests of test/manifests (see test/results/manifests.md) to the expected
@@ -136,7 +137,7 @@ type outcome struct {
 // apply runs, in turn, each manifest in dir that is not listed as refused under heading in
 // test/results/manifests.md. needs has the commands that create a manifest's prerequisites.
 func apply(t *testing.T, h *lab.Host, heading, dir string, outcomes map[string][]outcome, needs map[string][]string) {
-	page, err := os.ReadFile("../../../test/results/manifests.md")
+	page, err := os.ReadFile(repo.Path("test/results/manifests.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

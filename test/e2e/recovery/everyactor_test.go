@@ -16,6 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // TestEveryActorFails crashes each leaf of the agent's supervision trees in turn. Only that actor may restart, scaling
@@ -82,7 +83,7 @@ func failActor(t *testing.T, h *lab.Host, path string) {
 // from a crash without a restart of the agent.
 func TestEveryActorFailsInTheHostTreesOfACluster(t *testing.T) {
 	t.Parallel()
-	manual, err := os.ReadFile("../../../docs/reference/host-services.md")
+	manual, err := os.ReadFile(repo.Path("docs/reference/host-services.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

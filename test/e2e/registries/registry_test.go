@@ -13,9 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
-const registryProgram = "../../../bin/docker-registry/usr/bin/docker-registry"
+var registryProgram = repo.Path("bin/docker-registry/usr/bin/docker-registry")
 
 // user is a registry login. Every user has the same password.
 type user string

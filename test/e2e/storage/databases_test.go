@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 	"github.com/troupe-sh/troupe/test/ledger"
 )
 
@@ -50,7 +51,7 @@ func (w *dbWriter) assertHasWrites(t *testing.T, until time.Time, dial ledger.Di
 
 func databaseManifest(t *testing.T, name string) string {
 	t.Helper()
-	text, err := os.ReadFile("../../../examples/databases/" + name + ".yaml")
+	text, err := os.ReadFile(repo.Path("examples/databases/" + name + ".yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 	"github.com/troupe-sh/troupe/test/ledger"
 )
 
@@ -52,7 +53,7 @@ func checkMoveToNewHosts(t *testing.T, serverName, workerName, wantNode string) 
 		"# On an old server": {old.Host}, "# On each old node": c.Hosts, "# On the new server": {server}, "# On another new node": {worker},
 	}
 	placeholders := []string{"OLD-NAME", lab.MembersOf(t, old.Host).Cluster, "s3:https://s3.example.com/bucket/troupe", location, "key.txt", keyFile}
-	page, err := os.ReadFile("../../../docs/operate/move-cluster.md")
+	page, err := os.ReadFile(repo.Path("docs/operate/move-cluster.md"))
 	must.Succeed(t, err)
 	for _, step := range e2e.Steps(string(page)) {
 		where, commands, _ := strings.Cut(step.Commands, "\n")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // TestTheGuestbook runs examples/guestbook, a web app with a Redis leader and two followers. An entry must reach
@@ -19,7 +20,7 @@ import (
 func TestTheGuestbook(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)
-	h.Troupe("apply", "-k", "../../../examples/guestbook")
+	h.Troupe("apply", "-k", repo.Path("examples/guestbook"))
 	for _, d := range []string{"book-leader", "book-followers", "guestbook"} {
 		h.Troupe("rollout", "status", "deployment", d, "--timeout=3m")
 	}

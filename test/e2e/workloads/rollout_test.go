@@ -16,6 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // waitImages waits until the number of Ready pods per image equals want, among the pods that match
@@ -63,7 +64,7 @@ func TestADeploymentIsRolledOut(t *testing.T) {
 		}
 		waitImages(t, h, selector, want)
 	}
-	h.Troupe("apply", "-f", "../../manifests/season-1.yaml")
+	h.Troupe("apply", "-f", repo.Path("test/manifests/season-1.yaml"))
 	waitRolledOut("created", map[string]int{old: 3})
 	checkServes := func() {
 		t.Helper()
@@ -78,7 +79,7 @@ func TestADeploymentIsRolledOut(t *testing.T) {
 	}
 	checkServes()
 
-	h.Troupe("apply", "-f", "../../manifests/season-2.json")
+	h.Troupe("apply", "-f", repo.Path("test/manifests/season-2.json"))
 	waitRolledOut("another image and fewer", map[string]int{newer: 2})
 	checkServes()
 	h.Troupe("rollout", "undo", web)

@@ -19,10 +19,12 @@ import (
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 	"github.com/troupe-sh/troupe/test/lab/harness"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
+var binDir = repo.Path("bin")
+
 const (
-	binDir         = "../../../bin"
 	serverCount    = 3
 	workerDiskSize = "1G" // less than the images of all years
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 var (
@@ -20,9 +21,10 @@ var (
 	pageSize = flag.Int("page-size", 0, "the page size of its kernel, in bytes")
 )
 
+var built = repo.Path("bin/kernel/arm64") // by ./run
+
 const (
-	built     = "../../../bin/kernel/arm64" // by ./run
-	shellPort = 2222                        // of etc/systemd/system/shell.socket
+	shellPort = 2222 // of etc/systemd/system/shell.socket
 	timeout   = 10 * time.Minute
 )
 
