@@ -108,7 +108,7 @@ demo-run:
 	@[ -e bin/troupe-backup ] || echo 'The demo is ready. Building the programs for backups and WireGuard, which it does not use; after an interruption, "make build" finishes them.'
 
 demo-images:
-	@$(GO) run ./test/images example-redis example-guestbook
+	@$(GO) run ./test/lab/images example-redis example-guestbook
 
 down: build ## stop the agent and its pods; PURGE=1 also deletes everything that they created
 	@bin/troupe down $(if $(PURGE),--purge)
@@ -160,7 +160,7 @@ lab: build images consul ## start a local three-node cluster with a shell for ea
 	@go run ./test/lab/play
 
 docs: ## regenerate the generated pages in docs/ and the OpenAPI description
-	@$(GO) test -vet=off -count=1 ./agent/builtin ./api ./api/catalog ./apiserver ./agent/config ./cmd/troupe ./test/reachability ./test/e2e/hangs ./test/suites -run 'Docs|PodSpec|Manifests|OpenAPI|Schema' -args -update
+	@$(GO) test -vet=off -count=1 ./agent/builtin ./api ./api/catalog ./apiserver ./agent/config ./cmd/troupe ./test/lab/reachability ./test/long/hangs ./test/suites -run 'Docs|PodSpec|Manifests|OpenAPI|Schema' -args -update
 
 generate: ## regenerate the Go code from messages/*.proto
 	$(call install,protoc:protobuf-compiler protoc:libprotobuf-dev)

@@ -20,7 +20,7 @@ import (
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	"github.com/troupe-sh/troupe/internal/must"
-	"github.com/troupe-sh/troupe/test/manifests"
+	"github.com/troupe-sh/troupe/test/lab/manifests"
 )
 
 const manifestsPage = "../test/results/manifests.md"
@@ -29,7 +29,7 @@ const manifestsPage = "../test/results/manifests.md"
 // Those that are not refused run in test/e2e.
 func TestManifestsAreAcceptedOrRefusedForAReason(t *testing.T) {
 	t.Parallel()
-	checkResultsTable(t, "Ours", "[`%[1]s`](../manifests/%[1]s)", applyAll(t, "../test/manifests"))
+	checkResultsTable(t, "Ours", "[`%[1]s`](../lab/manifests/%[1]s)", applyAll(t, "../test/lab/manifests"))
 }
 
 // This test is serial, because -update makes it rewrite the same page as the test above.

@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/thread"
 	"github.com/troupe-sh/troupe/netproxy/conflict"
 	"github.com/troupe-sh/troupe/netproxy/suite"
-	"github.com/troupe-sh/troupe/test/hostsoftware"
+	"github.com/troupe-sh/troupe/test/lab/hostsoftware"
 )
 
 // The host drops forwarded packets for 10.0.0.0/8, which includes the cluster's pod range. That is harmless if a CNI

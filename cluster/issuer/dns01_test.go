@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/api/certificate"
-	"github.com/troupe-sh/troupe/test/acmetest"
+	"github.com/troupe-sh/troupe/test/lab/acmetest"
 )
 
 // A host can delegate its challenge by a CNAME, but only to an _acme-challenge name in the configured zone,

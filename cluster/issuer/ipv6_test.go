@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/api/certificate"
-	"github.com/troupe-sh/troupe/test/acmetest"
+	"github.com/troupe-sh/troupe/test/lab/acmetest"
 )
 
 // The test runs in a network namespace with only lo, so it has no route to the AAAA records. Before a CA validates a

@@ -20,7 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/issuer"
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/internal/wallclock"
-	"github.com/troupe-sh/troupe/test/acmetest"
+	"github.com/troupe-sh/troupe/test/lab/acmetest"
 )
 
 // The issuer obtains certificates for Ingresses, from an ACME CA or from the cluster's local CA. Place creates an ACME

@@ -15,8 +15,8 @@ import (
 
 	"github.com/troupe-sh/troupe/api/certificate"
 	"github.com/troupe-sh/troupe/cluster/issuer"
-	"github.com/troupe-sh/troupe/test/acmetest"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/acmetest"
 )
 
 // site is a CA (Pebble, Let's Encrypt's test server), a DNS server and a web server that responds to challenges.

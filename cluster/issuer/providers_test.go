@@ -8,7 +8,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/certificate"
 	"github.com/troupe-sh/troupe/cluster/issuer"
-	"github.com/troupe-sh/troupe/test/acmetest"
+	"github.com/troupe-sh/troupe/test/lab/acmetest"
 )
 
 func cloudflareSettings() certificate.DNS {

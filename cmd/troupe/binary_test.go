@@ -26,7 +26,7 @@ var buildOnce = sync.OnceValue(func() (err error) {
 	return nil
 })
 
-// canBuild is false in the virtual machine of test/kernel, which has only bin.
+// canBuild is false in the virtual machine of test/long/kernel, which has only bin.
 func canBuild() bool {
 	_, err := exec.LookPath("go")
 	return err == nil

@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/thread"
 	"github.com/troupe-sh/troupe/netproxy/conflict"
 	"github.com/troupe-sh/troupe/netproxy/suite"
-	"github.com/troupe-sh/troupe/test/hostsoftware"
+	"github.com/troupe-sh/troupe/test/lab/hostsoftware"
 )
 
 // node sets up a namespace like a Troupe node, with the links "pod" and "vpn". Routing table 116 is Troupe's, 7 is a

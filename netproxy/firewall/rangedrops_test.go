@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/thread"
 	"github.com/troupe-sh/troupe/netproxy/firewall"
 	"github.com/troupe-sh/troupe/netproxy/suite"
-	"github.com/troupe-sh/troupe/test/hostsoftware"
+	"github.com/troupe-sh/troupe/test/lab/hostsoftware"
 )
 
 // RangeDrops reports a forwarding rule only if it certainly drops a whole pod range: it has no other condition, and no

@@ -14,7 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 	"github.com/troupe-sh/troupe/netproxy/policyset"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
-	"github.com/troupe-sh/troupe/test/hostsoftware"
+	"github.com/troupe-sh/troupe/test/lab/hostsoftware"
 )
 
 // These tests add other programs' firewall rules to a lab (forward_test.go), which is a node with pods in network

@@ -61,7 +61,7 @@ var daemon = sync.OnceValues(func() (*ctrd.Daemon, error) {
 })
 
 // build compiles one of Troupe's programs. A host without Go, such as the virtual machine of
-// test/kernel, uses the program in bin.
+// test/long/kernel, uses the program in bin.
 func build(name string) (string, error) {
 	if _, err := exec.LookPath("go"); err != nil {
 		return filepath.Abs(filepath.Join("../../bin", name))

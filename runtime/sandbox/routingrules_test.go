@@ -13,7 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/troupe-sh/troupe/runtime/sandbox"
-	"github.com/troupe-sh/troupe/test/hostsoftware"
+	"github.com/troupe-sh/troupe/test/lab/hostsoftware"
 )
 
 // The node (podnetwork_test.go) has the addresses 10.77.0.1 and fd77:1::1. The cluster's pod ranges are 10.77.0.0/16

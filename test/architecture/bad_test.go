@@ -169,7 +169,7 @@ func TestEachRuleDetectsViolations(t *testing.T) {
 		"a format for a code": {"every reason has a code", packageWith("agent", "agent", "import \""+modulePrefix+"actors/kit/why\"\n\nvar r = why.Stuck(\"is %s\", x)\n"), "must be a code"},
 		"a literal code":      {"every reason has a code", packageWith("agent", "agent", "import \""+modulePrefix+"actors/kit/why\"\n\nvar r = x.Code == \"New\"\n"), "must be a code"},
 
-		"the server in a test of the SDK": {"tests of public packages import no server code", importChain("sdk/x_test.go", modulePrefix+"api"), "move the test to test/sdk"},
+		"the server in a test of the SDK": {"tests of public packages import no server code", importChain("sdk/x_test.go", modulePrefix+"api"), "move the test to test/component/sdk"},
 
 		// Laws 6 to 8: pure code does no I/O, adapters do not panic, and only commands exit.
 		"os in api":         {Laws[6].Name, packageWith("api", "api", "import \"os\"\n\nvar x = os.Args\n"), "os.Args"},

@@ -20,7 +20,7 @@ var assemblyUsers = []string{
 	"agent", "agent/builtin", "agent/credentials", "agent/daemon", "agent/manifestcheck", "agent/member", "agent/nodehost", "agent/replica", "agent/serving", "agent/singlenode",
 	"apiserver", "apiserver/apiservertest", "cluster/join",
 	"cmd/troupe", "cmd/trouped", "examples/controller",
-	"test/bench", "test/e2e/security", "test/hollow", "test/member", "test/sdk", "test/sim",
+	"test/bench", "test/e2e/security", "test/lab/hollow", "test/component/member", "test/component/sdk", "test/sim",
 }
 
 // wholeAgent finds the other packages that depend on assemblies.
@@ -50,7 +50,7 @@ func publicTests(s Source) (violations []string) {
 			}
 			for _, target := range importsOf([]*file{f}) {
 				if within(target, Module) && !within(target, publicPackages...) {
-					violations = append(violations, fmt.Sprintf("%s imports %s: move the test to test/sdk", f.path, target))
+					violations = append(violations, fmt.Sprintf("%s imports %s: move the test to test/component/sdk", f.path, target))
 				}
 			}
 		}

@@ -40,7 +40,7 @@ func TestDocsLinksAndPathsExist(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, more := range []string{"/*.md", "/*/README.md", "/docs/*/*.md", "/docs/internals/adr/*.md", "/test/results/*.md", "/examples/*/README.md", "/test/*/README.md"} {
+	for _, more := range []string{"/*.md", "/*/README.md", "/docs/*/*.md", "/docs/internals/adr/*.md", "/test/results/*.md", "/examples/*/README.md", "/test/*/*/README.md"} {
 		found, err := filepath.Glob(root + more)
 		if err != nil {
 			t.Fatal(err)

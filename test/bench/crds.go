@@ -27,12 +27,12 @@ var crdCopies = flag.Int("crd-copies", 3, "how many times the benchmark \"CRDs\"
 
 // crdSources are the manifests of programs that other tests run.
 var crdSources = []struct{ requiredBy, module, files string }{
-	{"test/programs/current", "github.com/prometheus-operator/prometheus-operator", "example/prometheus-operator-crd/*.yaml"},
-	{"test/programs/current", "github.com/argoproj/argo-cd/v3@v3.4.3", "manifests/crds/*-crd.yaml"},
-	{"test/programs/current", "k8s.io/autoscaler/vertical-pod-autoscaler", "deploy/vpa-v1-crd-gen.yaml"},
-	{"test/programs/current", "sigs.k8s.io/external-dns", "config/crd/standard/*.yaml"},
-	{"test/programs/certmanager", "github.com/cert-manager/cert-manager", "deploy/crds/*.yaml"},
-	{"test/gatewayapi/suite", "sigs.k8s.io/gateway-api", "config/crd/standard/*.yaml"},
+	{"test/long/programs/current", "github.com/prometheus-operator/prometheus-operator", "example/prometheus-operator-crd/*.yaml"},
+	{"test/long/programs/current", "github.com/argoproj/argo-cd/v3@v3.4.3", "manifests/crds/*-crd.yaml"},
+	{"test/long/programs/current", "k8s.io/autoscaler/vertical-pod-autoscaler", "deploy/vpa-v1-crd-gen.yaml"},
+	{"test/long/programs/current", "sigs.k8s.io/external-dns", "config/crd/standard/*.yaml"},
+	{"test/long/programs/certmanager", "github.com/cert-manager/cert-manager", "deploy/crds/*.yaml"},
+	{"test/compare/gatewayapi/suite", "sigs.k8s.io/gateway-api", "config/crd/standard/*.yaml"},
 }
 
 const crdTimeout = 10 * time.Minute

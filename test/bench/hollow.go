@@ -22,8 +22,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/troupe-sh/troupe/internal/must"
-	"github.com/troupe-sh/troupe/test/hollow"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/hollow"
 )
 
 var hollowSizes = flag.String("hollow-nodes", "200,1000", "ascending cluster sizes for the benchmark \"hollow nodes\"")

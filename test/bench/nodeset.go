@@ -11,8 +11,8 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/troupe-sh/troupe/internal/must"
-	"github.com/troupe-sh/troupe/test/kubenode"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/kubenode"
 )
 
 const (

@@ -46,7 +46,7 @@ func flannelManifest() (string, error) {
 		return "", err
 	}
 	download := exec.Command("go", "mod", "download", "-json", "github.com/flannel-io/flannel")
-	download.Dir = filepath.Join(root, "test", "programs", "flannel")
+	download.Dir = filepath.Join(root, "test/long/programs/flannel")
 	out, err := output(download)
 	if err != nil {
 		return "", err

@@ -20,7 +20,7 @@ BUILD := $(GO) build -buildvcs=false -ldflags "-s -w"
 BUILD_ADDONS := $(BUILD) -tags remove_all_sd,enable_kubernetes_sd -o "$$OUT/" tool
 
 images: ## build the images of tests and examples into bin/images
-	@$(GO) run ./test/images
+	@$(GO) run ./test/lab/images
 
 node-image: build ## build the container image of a node for tests, as bin/node-image.tar
 	@FROM=bin FORMATS=image COMPRESS=none VERSION=0 TARGETS= deploy/release bin >/dev/null
@@ -28,7 +28,7 @@ node-image: build ## build the container image of a node for tests, as bin/node-
 
 # Without optimization, Consul compiles sooner.
 consul: ## build bin/consul for tests and labs, unless consul is on the PATH
-	@command -v consul >/dev/null || test/cached test/consul bin '$(BUILD) -gcflags "all=-N -l -dwarf=false" -o "$$OUT/" tool'
+	@command -v consul >/dev/null || test/cached test/thirdparty/consul bin '$(BUILD) -gcflags "all=-N -l -dwarf=false" -o "$$OUT/" tool'
 
 # firewalld is unpacked and not installed, because its service would close the host's ports.
 PYTHON := /usr/lib/python3/dist-packages
@@ -41,104 +41,104 @@ nginx:
 	@[ -x bin/nginx/usr/sbin/nginx ] || { mkdir -p bin/nginx && cd bin/nginx && apt-get -qq -o APT::Sandbox::User=root download nginx && dpkg -x nginx_*.deb .; }
 
 pebble:
-	@test/cached test/pebble bin '$(BUILD) -o "$$OUT/" tool'
+	@test/cached test/thirdparty/pebble bin '$(BUILD) -o "$$OUT/" tool'
 
 oauth2-proxy:
-	@test/cached test/oauth2proxy bin '$(BUILD) -o "$$OUT/" tool'
+	@test/cached test/thirdparty/oauth2proxy bin '$(BUILD) -o "$$OUT/" tool'
 
 PREVIOUS := 42a1e7f0
 previous: ## build the previous release into bin/previous, for tests of upgrades and downgrades
-	@test/cached test/previous bin/previous './build $(PREVIOUS)'
+	@test/cached test/thirdparty/previous bin/previous './build $(PREVIOUS)'
 
 legacy: ## build a release with the first version of Compose, no systemd watchdog and no RSA keys into bin/legacy
-	@test/cached test/previous bin/legacy './build b7960867'
+	@test/cached test/thirdparty/previous bin/legacy './build b7960867'
 
 previous-kubernetes: ## build the last release with the previous Kubernetes version into bin/previous-kubernetes
-	@test/cached test/previous bin/previous-kubernetes './build 7298beac'
+	@test/cached test/thirdparty/previous bin/previous-kubernetes './build 7298beac'
 
 earliest: ## build the earliest version that can share a cluster with this one into bin/earliest
-	@test/cached test/previous bin/earliest './build a7c0cfc'
+	@test/cached test/thirdparty/previous bin/earliest './build a7c0cfc'
 
 kubectl:
 	@command -v kubectl >/dev/null || $(BUILD) -o bin/clients/ k8s.io/kubernetes/cmd/kubectl
 
 operator:
-	@test/cached test/clients bin/clients '$(BUILD) -o "$$OUT/" ./operator'
+	@test/cached test/thirdparty/clients bin/clients '$(BUILD) -o "$$OUT/" ./operator'
 
 helm:
-	@test/cached test/clients bin/clients 'for v in 3 4; do $(BUILD) -o "$$OUT/helm$$v" helm.sh/helm/v$$v/cmd/helm; done'
+	@test/cached test/thirdparty/clients bin/clients 'for v in 3 4; do $(BUILD) -o "$$OUT/helm$$v" helm.sh/helm/v$$v/cmd/helm; done'
 
 clients: operator helm ## build Helm 3, Helm 4, k9s and a test operator into bin/clients
-	@test/cached test/clients bin/clients '$(BUILD) -o "$$OUT/" github.com/derailed/k9s'
+	@test/cached test/thirdparty/clients bin/clients '$(BUILD) -o "$$OUT/" github.com/derailed/k9s'
 
 alerts: ## build bin/alerts, which scrapes a cluster and evaluates alerts with Prometheus' own code
-	@test/cached test/alerts bin '$(BUILD) -o "$$OUT/" .'
+	@test/cached test/thirdparty/alerts bin '$(BUILD) -o "$$OUT/" .'
 
 conformance-suite:
-	@test/cached test/conformance/suite bin/conformance ./build
-	@$(GO) run ./test/images -conformance bin/conformance >/dev/null
+	@test/cached test/compare/conformance/suite bin/conformance ./build
+	@$(GO) run ./test/lab/images -conformance bin/conformance >/dev/null
 
 flannel:
-	@test/cached test/programs/flannel bin/flannel ./build
-	@$(GO) run ./test/images -flannel bin/flannel >/dev/null
+	@test/cached test/long/programs/flannel bin/flannel ./build
+	@$(GO) run ./test/lab/images -flannel bin/flannel >/dev/null
 
 cilium: $(if $(call found,helm),,helm)
-	@test/cached test/kernel/cilium bin/cilium ./build
+	@test/cached test/long/kernel/cilium bin/cilium ./build
 
 dra-driver:
-	@$(GO) run ./test/images -dra dra-test-driver >/dev/null
+	@$(GO) run ./test/lab/images -dra dra-test-driver >/dev/null
 
 stuck-actor: build
-	@test/e2e/hangs/testdata/stuckactor/build
+	@test/long/hangs/testdata/stuckactor/build
 
 kube-proxy:
-	@test/cached test/e2e/reachability/kubeproxy bin ./build
+	@test/cached test/long/reachability/kubeproxy bin ./build
 
 kubernetes:
-	@test/cached test/kubenode/programs bin/kubernetes ./build
+	@test/cached test/lab/kubenode/programs bin/kubernetes ./build
 
 # The checksum makes the lock file part of the cache key.
-LIBRARIES := test/e2e/clients/programs
+LIBRARIES := test/long/clients/programs
 client-libraries:
 	@test/cached $(LIBRARIES)/python bin/clients ./build
 	@test/cached $(LIBRARIES)/node bin/clients "./build # $$(sha256sum <$(LIBRARIES)/node/package-lock.json)"
 	@test/cached $(LIBRARIES)/spark bin/clients ./build
-	@$(GO) run ./test/images -clients bin/clients python-clients spark >/dev/null
+	@$(GO) run ./test/lab/images -clients bin/clients python-clients spark >/dev/null
 
 # docker-registry is unpacked and not installed, because its service would listen on the host.
 docker-registry:
 	@[ -x bin/$@/usr/bin/$@ ] || { mkdir -p bin/$@ && cd bin/$@ && apt-get -qq -o APT::Sandbox::User=root download $@ && dpkg -x $@_*.deb .; }
 
 kube-apiserver:
-	@test/cached test/apitwin/server bin/api-twin '$(BUILD) -o "$$OUT/" tool'
+	@test/cached test/compare/apitwin/server bin/api-twin '$(BUILD) -o "$$OUT/" tool'
 
 containerd2-programs:
-	@test/cached test/containerd bin/containerd2 '$(BUILD) -o "$$OUT/" tool'
+	@test/cached test/thirdparty/containerd bin/containerd2 '$(BUILD) -o "$$OUT/" tool'
 
 # The checksum makes the image's other files part of the cache key.
-APPS_IMAGE := test/diagnosis/testdata/image
+APPS_IMAGE := test/long/diagnosis/testdata/image
 diagnosis-image:
 	$(call install,openssl:openssl python3:python3)
 	@test/cached $(APPS_IMAGE) bin/diagnosis "./build # $$(find $(APPS_IMAGE) -type f | LC_ALL=C sort | xargs cat | sha256sum)"
 
 addon-programs: clients flannel
-	@test/cached test/programs/current bin/programs '$(BUILD_ADDONS)'
-	@test/cached test/programs/certmanager bin/programs '$(BUILD_ADDONS)'
-	@test/cached test/programs/cloudnativepg bin/programs '$(BUILD_ADDONS)'
-	@test/cached test/programs/metricsserver bin/programs '$(BUILD_ADDONS)'
-	@test/cached test/programs/flux bin/programs '$(BUILD_ADDONS)'
-	@test/cached test/programs/velero bin/programs '$(BUILD_ADDONS)'
-	@! command -v micromamba >/dev/null || test/cached test/programs/fluxcli bin/programs ./build
-	@! command -v micromamba >/dev/null || test/cached test/programs/argocd bin/programs ./build
-	@! command -v micromamba >/dev/null || test/cached test/programs/traefik bin/programs ./build
-	@go run ./test/images -programs bin/programs >/dev/null
+	@test/cached test/long/programs/current bin/programs '$(BUILD_ADDONS)'
+	@test/cached test/long/programs/certmanager bin/programs '$(BUILD_ADDONS)'
+	@test/cached test/long/programs/cloudnativepg bin/programs '$(BUILD_ADDONS)'
+	@test/cached test/long/programs/metricsserver bin/programs '$(BUILD_ADDONS)'
+	@test/cached test/long/programs/flux bin/programs '$(BUILD_ADDONS)'
+	@test/cached test/long/programs/velero bin/programs '$(BUILD_ADDONS)'
+	@! command -v micromamba >/dev/null || test/cached test/long/programs/fluxcli bin/programs ./build
+	@! command -v micromamba >/dev/null || test/cached test/long/programs/argocd bin/programs ./build
+	@! command -v micromamba >/dev/null || test/cached test/long/programs/traefik bin/programs ./build
+	@go run ./test/lab/images -programs bin/programs >/dev/null
 
 gateway-api-suite:
-	@test/cached test/gatewayapi/suite bin/gateway-api ./build
-	@$(GO) run ./test/images -gateway-api bin/gateway-api >/dev/null
+	@test/cached test/compare/gatewayapi/suite bin/gateway-api ./build
+	@$(GO) run ./test/lab/images -gateway-api bin/gateway-api >/dev/null
 
 csi-images:
-	@go run ./test/images -csi '$(CSI)' >/dev/null
+	@go run ./test/lab/images -csi '$(CSI)' >/dev/null
 
 dist-check-packages:
 	$(call install,qemu-aarch64-static:qemu-user-static rpm:rpm unzip:unzip)

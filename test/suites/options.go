@@ -24,7 +24,7 @@ func e2ePackages(v variables) string {
 func flakesRunsE2E(v variables) bool { return v.pkg == "" || strings.Contains(v.pkg, "test/e2e/") }
 
 func flakesCommand(v variables) command {
-	c := command{"go", "run", "./test/flakes"}
+	c := command{"go", "run", "./test/suites/flakes"}
 	if v.resume != "" {
 		c = append(c, "-resume")
 	}
@@ -48,7 +48,7 @@ func faultsPattern(v variables) string {
 	return ""
 }
 
-// kernelNeeds returns what the parts of test/kernel/run need.
+// kernelNeeds returns what the parts of test/long/kernel/run need.
 func kernelNeeds(v variables) string {
 	parts := strings.Fields(v.part)
 	runs := func(part string) bool { return len(parts) == 0 || slices.Contains(parts, part) }

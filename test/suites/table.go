@@ -13,7 +13,7 @@ const (
 	// fastCompiler makes the compiler and the linker about a sixth faster.
 	fastCompiler = "GOGC=400"
 	// slowestPackages wait for real timeouts. They start first, so that the others compile meanwhile.
-	slowestPackages = "cluster/journal/raftlog apiserver test/sdk"
+	slowestPackages = "cluster/journal/raftlog apiserver test/component/sdk"
 	// noRace: the race detector reports races inside hashicorp/raft, and "soak" runs the simulation with it.
 	noRace = "cluster/journal/raftlog test/sim"
 	// e2eFlags run more tests at a time than there are cores, because they mostly wait. Package lab limits the agents.
@@ -38,14 +38,14 @@ func table(v variables) suites {
 	// These are the flags of package harness.
 	focus, programs, seed := "-focus="+v.focus, "-programs="+v.programsDir, "-seed="+cmp.Or(v.seed, v.now)
 
-	privileged := goTest{packages: cmp.Or(v.pkg, "runtime/ctrd ..."), except: "test/e2e/... test/member", tags: integration, taggedOnly: true, flags: "-p 4"}
+	privileged := goTest{packages: cmp.Or(v.pkg, "runtime/ctrd ..."), except: "test/e2e/... test/component/member", tags: integration, taggedOnly: true, flags: "-p 4"}
 	privilegedWithRace := privileged
 	privilegedWithRace.results, privilegedWithRace.race, privilegedWithRace.flags = "race-integration", true, "-p 3"
 	privilegedWithRace.except += " " + noRace
 
-	addOns := command{"go", "run", isolated(), "./test/programs", focus}
+	addOns := command{"go", "run", isolated(), "./test/long/programs", focus}
 	conformance := func(flags ...string) command {
-		return append(command{"go", "run", isolated(), "./test/conformance"}, flags...)
+		return append(command{"go", "run", isolated(), "./test/compare/conformance"}, flags...)
 	}
 	benchmark := func(flags ...string) command { return append(command{"go", "test", "-run=^$"}, flags...) }
 
@@ -86,12 +86,12 @@ func table(v variables) suites {
 		{
 			name: "apidiff", when: inGate, purpose: "the exported Go API against the previous release; needs git's history",
 			env:   []string{fastCompiler},
-			steps: steps(command{"test/apidiff/run"}),
+			steps: steps(command{"test/architecture/apidiff/run"}),
 		},
 		{
 			name: "flakes-recent", when: inGate, purpose: "the most recently changed unit tests, repeated for at most five minutes",
-			doc: "test/flakes/main.go", env: []string{fastCompiler},
-			steps: steps(command{"go", "run", "./test/flakes", "-recent", "5m", "./..."}),
+			doc: "test/suites/flakes/main.go", env: []string{fastCompiler},
+			steps: steps(command{"go", "run", "./test/suites/flakes", "-recent", "5m", "./..."}),
 		},
 		{
 			name: "sim", when: inGate, purpose: "200 seeds of simulated clusters with faults",
@@ -113,7 +113,7 @@ func table(v variables) suites {
 			name: "race", when: inGate, purpose: "unit tests with the race detector, for the packages that share memory between goroutines",
 			needs: "gcc",
 			steps: steps(goTest{
-				packages: "apiserver test/sdk ...", concurrentOnly: true, except: noRace + " test/... examples/...",
+				packages: "apiserver test/component/sdk ...", concurrentOnly: true, except: noRace + " test/... examples/...",
 				// With cgo, kustomize's Go plugins would need the slow external linker. Troupe's programs cannot load them.
 				tags: "kustomize_disable_go_plugin_support", race: true, skip: repetitiveTests, flags: "-p 3",
 			}),
@@ -122,7 +122,7 @@ func table(v variables) suites {
 			name: "e2e-consul", when: inGate, purpose: "node discovery and a five-node cluster on real Consul",
 			needs: "test-packages build images kubectl consul",
 			steps: steps(goTest{
-				packages: "test/e2e/cluster test/member", files: "test/e2e/cluster/consul_test.go test/member/*", tags: integration, flags: e2eFlags,
+				packages: "test/e2e/cluster test/component/member", files: "test/e2e/cluster/consul_test.go test/component/member/*", tags: integration, flags: e2eFlags,
 			}),
 		},
 
@@ -140,7 +140,7 @@ func table(v variables) suites {
 		{
 			name: "flakes", when: inTestAll, purpose: "the unit and core end-to-end tests, repeated in random order beside a busy process",
 			usage: "RESUME=1 skips the packages that passed; PKG='dns/... test/e2e/pods' selects some",
-			doc:   "test/flakes/main.go", needs: onlyIf(flakesRunsE2E(v), "test-packages build images kubectl"), env: []string{fastCompiler},
+			doc:   "test/suites/flakes/main.go", needs: onlyIf(flakesRunsE2E(v), "test-packages build images kubectl"), env: []string{fastCompiler},
 			steps: steps(flakesCommand(v)),
 		},
 		{
@@ -154,15 +154,15 @@ func table(v variables) suites {
 		{
 			name: "churn", when: inTestAll, purpose: "20,000 short pods must leave a node's memory, descriptors and directories level",
 			usage: "PODS=n; IDLE=duration; " + programsDirUsage,
-			doc:   "test/e2e/churn/doc_test.go", needs: "test-packages build images", timeout: noTimeout,
-			steps: steps(goTest{packages: "test/e2e/churn", dedicated: true, tags: long, verbose: true, args: []string{programs, "-pods=" + v.pods, "-idle=" + v.idle}}),
+			doc:   "test/long/churn/doc_test.go", needs: "test-packages build images", timeout: noTimeout,
+			steps: steps(goTest{packages: "test/long/churn", dedicated: true, tags: long, verbose: true, args: []string{programs, "-pods=" + v.pods, "-idle=" + v.idle}}),
 		},
 		{
 			name: "stress", when: inTestAll, purpose: "the long tests that no other suite runs; floods of objects, requests, logs and processes",
 			needs: "test-packages build images dra-driver node-image kubectl consul pebble oauth2-proxy previous legacy previous-kubernetes earliest nfpm",
 			steps: steps(
 				goTest{results: "long", packages: "...", tags: long, taggedOnly: true, flags: "-p 3"},
-				goTest{packages: "test/e2e/stress", dedicated: true, tags: integration, flags: "-parallel 3"},
+				goTest{packages: "test/long/stress", dedicated: true, tags: integration, flags: "-parallel 3"},
 			),
 		},
 		{
@@ -176,64 +176,64 @@ func table(v variables) suites {
 		{
 			name: "guarantees", when: inTestAll, purpose: "docs/operate/guarantees.md for every pair of a feature and an event",
 			usage: "FOCUS selects SHAPE/EVENT; SEED=n; " + programsDirUsage,
-			doc:   "test/e2e/guarantees/doc.go", needs: "test-packages build images consul", timeout: 4 * time.Hour,
-			steps: steps(goTest{packages: "test/e2e/guarantees", dedicated: true, tags: long, flags: "-parallel 3", args: []string{focus, seed, programs}}),
+			doc:   "test/long/guarantees/doc.go", needs: "test-packages build images consul", timeout: 4 * time.Hour,
+			steps: steps(goTest{packages: "test/long/guarantees", dedicated: true, tags: long, flags: "-parallel 3", args: []string{focus, seed, programs}}),
 		},
 		{
 			name: "hangs", when: inTestAll, purpose: "docs/operate/self-healing.md: hung processes and calls, escalation, and what must be left alone",
 			usage: "FOCUS selects ROW/NODES; AGENTS=n run at a time; " + programsDirUsage,
-			doc:   "test/e2e/hangs/doc.go", needs: "test-packages build images consul stuck-actor", timeout: 2 * time.Hour,
-			steps: steps(goTest{packages: "test/e2e/hangs", dedicated: true, tags: long, args: []string{focus, programs, "-agents=" + v.agents}}),
+			doc:   "test/long/hangs/doc.go", needs: "test-packages build images consul stuck-actor", timeout: 2 * time.Hour,
+			steps: steps(goTest{packages: "test/long/hangs", dedicated: true, tags: long, args: []string{focus, programs, "-agents=" + v.agents}}),
 		},
 		{
 			name: "years", when: inTestAll, purpose: "eleven years of one cluster, with shifted clocks; needs amd64",
 			usage: "FOCUS selects steps; " + programsDirUsage,
-			doc:   "test/e2e/years/doc_test.go", needs: "test-packages build images pebble previous", timeout: 2 * time.Hour,
-			steps: steps(goTest{packages: "test/e2e/years", dedicated: true, tags: long, verbose: true, args: []string{focus, programs}}),
+			doc:   "test/long/years/doc_test.go", needs: "test-packages build images pebble previous", timeout: 2 * time.Hour,
+			steps: steps(goTest{packages: "test/long/years", dedicated: true, tags: long, verbose: true, args: []string{focus, programs}}),
 		},
 		{
 			name: "backups", when: inTestAll, purpose: "400 days of backups and their maintenance, and what can go wrong meanwhile; needs amd64",
-			doc: "test/e2e/backups/doc_test.go", needs: "test-packages build images previous", timeout: 3 * time.Hour,
-			steps: steps(goTest{packages: "test/e2e/backups", dedicated: true, tags: long, verbose: true, flags: "-parallel 4"}),
+			doc: "test/long/backups/doc_test.go", needs: "test-packages build images previous", timeout: 3 * time.Hour,
+			steps: steps(goTest{packages: "test/long/backups", dedicated: true, tags: long, verbose: true, flags: "-parallel 4"}),
 		},
 		{
 			name: "reachability", when: inTestAll, purpose: "who can reach what in docs/security/model.md, also beside other software",
 			usage: "FOCUS selects MODE/PROGRAM",
-			doc:   "test/e2e/reachability/doc_test.go", needs: "test-packages build images kube-proxy", micromamba: true,
-			steps: steps(goTest{packages: "test/e2e/reachability", dedicated: true, tags: long, flags: "-parallel 3", args: []string{focus}}),
+			doc:   "test/long/reachability/doc_test.go", needs: "test-packages build images kube-proxy", micromamba: true,
+			steps: steps(goTest{packages: "test/long/reachability", dedicated: true, tags: long, flags: "-parallel 3", args: []string{focus}}),
 		},
 		{
 			name: "twin", when: inTestAll, purpose: "the same pods on Troupe and on a real Kubernetes node: written cases and 200 new seeds",
 			usage: "SEEDS=n seeds starting at FROM=n, or one SEED=n; " + programsDirUsage,
-			doc:   "test/twin/doc.go", needs: "test-packages build images kubectl kubernetes", micromamba: true, timeout: 2 * time.Hour,
+			doc:   "test/compare/twin/doc.go", needs: "test-packages build images kubectl kubernetes", micromamba: true, timeout: 2 * time.Hour,
 			steps: steps(goTest{
-				packages: "test/twin", dedicated: true, tags: long, pattern: onlyIf(v.seed != "", "TestSeeds"), flags: "-parallel 20",
+				packages: "test/compare/twin", dedicated: true, tags: long, pattern: onlyIf(v.seed != "", "TestSeeds"), flags: "-parallel 20",
 				args: []string{programs, "-seeds=" + cmp.Or(onlyIf(v.seed != "", "1"), v.seeds, "200"), "-from=" + cmp.Or(v.seed, v.from, v.now+"000")},
 			}),
 		},
 		{
 			name: "api-twin", when: inTestAll, purpose: "the same API requests to Troupe and to kube-apiserver",
 			usage: "FOCUS selects paths; " + programsDirUsage,
-			doc:   "test/apitwin/doc.go", needs: "test-packages build kube-apiserver", timeout: 2 * time.Hour,
-			steps: steps(goTest{packages: "test/apitwin", dedicated: true, tags: long, flags: "-parallel 8", args: []string{focus, programs}}),
+			doc:   "test/compare/apitwin/doc.go", needs: "test-packages build kube-apiserver", timeout: 2 * time.Hour,
+			steps: steps(goTest{packages: "test/compare/apitwin", dedicated: true, tags: long, flags: "-parallel 8", args: []string{focus, programs}}),
 		},
 		{
 			name: "diagnosis", when: inTestAll, purpose: `"troupe why" on 40 real apps, broken or untidy`,
 			usage: "FOCUS selects apps",
 			needs: "test-packages build diagnosis-image",
-			steps: steps(goTest{packages: "test/diagnosis", dedicated: true, tags: long, flags: "-parallel 14", args: []string{focus}}),
+			steps: steps(goTest{packages: "test/long/diagnosis", dedicated: true, tags: long, flags: "-parallel 14", args: []string{focus}}),
 		},
 		{
 			name: "compose", when: inTestAll, purpose: `"troupe compose" against recordings of Docker Compose`,
 			usage: "FOCUS selects projects",
-			doc:   "test/composediff/doc.go", needs: "test-packages build",
-			steps: steps(goTest{packages: "test/composediff", dedicated: true, tags: long, flags: "-parallel 6", args: []string{focus}}),
+			doc:   "test/compare/composediff/doc.go", needs: "test-packages build",
+			steps: steps(goTest{packages: "test/compare/composediff", dedicated: true, tags: long, flags: "-parallel 6", args: []string{focus}}),
 		},
 		{
 			name: "registries", when: inTestAll, purpose: "image pulls from docker-registry, compared with containerd's CRI",
 			usage: programsDirUsage,
-			doc:   "test/e2e/registries/doc_test.go", needs: "test-packages build images docker-registry",
-			steps: steps(goTest{packages: "test/e2e/registries", dedicated: true, tags: long, flags: "-parallel 6", args: []string{programs}}),
+			doc:   "test/long/registries/doc_test.go", needs: "test-packages build images docker-registry",
+			steps: steps(goTest{packages: "test/long/registries", dedicated: true, tags: long, flags: "-parallel 6", args: []string{programs}}),
 		},
 		{
 			name: "containerd2", when: inTestAll, purpose: "the runtime tests against containerd 2.x instead of the installed containerd",
@@ -244,31 +244,31 @@ func table(v variables) suites {
 		{
 			name: "dist-check", when: inTestAll, purpose: `a release: its installation on hosts with systemd, arm64 under emulation, and "go install"`,
 			needs: "test-packages images dist dist-check-packages", env: []string{"VERSION=" + cmp.Or(v.version, "0.0.1-check")},
-			steps: steps(goTest{results: "dist", packages: "test/release test/e2e/install", tags: "integration,dist", pattern: "^TestDist", flags: "-p 1"}),
+			steps: steps(goTest{results: "dist", packages: "test/long/release test/e2e/install", tags: "integration,dist", pattern: "^TestDist", flags: "-p 1"}),
 		},
 		{
 			name: "e2e-clients", when: inTestAll, purpose: "Helm 3 and 4, k9s, Spark, and the clients for Python and Node.js",
-			doc: "test/e2e/clients/doc_test.go", needs: "test-packages build images clients client-libraries kubectl", micromamba: true,
-			steps: steps(goTest{results: "clients", packages: "test/e2e/clients", dedicated: true, tags: integration}),
+			doc: "test/long/clients/doc_test.go", needs: "test-packages build images clients client-libraries kubectl", micromamba: true,
+			steps: steps(goTest{results: "clients", packages: "test/long/clients", dedicated: true, tags: integration}),
 		},
 		{
 			name: "published", when: inTestAll, purpose: "published example manifests",
 			doc: "test/results/manifests.md", needs: "test-packages build images", input: input{"PUBLISHED_MANIFESTS", v.publishedManifests},
 			steps: steps(
-				goTest{results: "published-api", packages: "apiserver test/manifests", pattern: "Published"},
+				goTest{results: "published-api", packages: "apiserver test/lab/manifests", pattern: "Published"},
 				goTest{packages: "test/e2e/manifests", tags: "integration,published", pattern: "Published"},
 			),
 		},
 		{
 			name: "addons", when: inTestAll, purpose: `Prometheus with Troupe's alerts and dashboard, then "make programs"`,
 			needs: "test-packages build images consul alerts addon-programs", micromamba: true,
-			steps: steps(goTest{packages: "test/e2e/addons", dedicated: true, tags: integration}, addOns),
+			steps: steps(goTest{packages: "test/long/addons", dedicated: true, tags: integration}, addOns),
 		},
 		{
 			name: "gateway-api", when: inTestAll, purpose: "the Gateway API conformance suite",
 			usage: "FOCUS selects tests",
 			needs: "test-packages build gateway-api-suite",
-			steps: steps(goTest{packages: "test/gatewayapi", dedicated: true, tags: integration, args: []string{focus}}),
+			steps: steps(goTest{packages: "test/compare/gatewayapi", dedicated: true, tags: integration, args: []string{focus}}),
 		},
 		{
 			name: "conformance", when: inTestAll, purpose: "Kubernetes' conformance tests; rewrites test/results/conformance.md",
@@ -297,15 +297,15 @@ func table(v variables) suites {
 		{
 			name: "kernel", when: inTestAll, purpose: "the deb, the demo, the container image, Cilium, tests and an arm64 node on Debian 13 in QEMU",
 			usage: "PART, PKG, RUN and FOCUS select some",
-			doc:   "test/kernel/README.md", needs: kernelNeeds(v),
-			steps: steps(command{"test/kernel/run"}),
+			doc:   "test/long/kernel/README.md", needs: kernelNeeds(v),
+			steps: steps(command{"test/long/kernel/run"}),
 		},
 
 		{
 			name: "programs", when: onRequest, purpose: "well-known add-ons, such as Flux and Argo CD",
 			usage: "FOCUS selects LAYOUT/ADD-ON",
-			// Without micromamba, test/programs fails only if FOCUS selects an add-on that needs it.
-			doc: "test/programs/README.md", needs: "test-packages build images consul addon-programs", micromamba: v.focus == "",
+			// Without micromamba, test/long/programs fails only if FOCUS selects an add-on that needs it.
+			doc: "test/long/programs/README.md", needs: "test-packages build images consul addon-programs", micromamba: v.focus == "",
 			steps: steps(addOns),
 		},
 		{
@@ -321,7 +321,7 @@ func table(v variables) suites {
 				command{"go", "run", "./test/bench"},
 				benchmark("-tags=integration", isolated(), "./netproxy/nft", "-bench=.", "-benchtime=2s"),
 				benchmark("./cluster/feed", "-bench=FanOut"),
-				benchmark("-tags=integration", isolated(), "./test/member", "-bench=.", "-benchtime=20x"),
+				benchmark("-tags=integration", isolated(), "./test/component/member", "-bench=.", "-benchtime=20x"),
 				benchmark("./actors/control/scheduler", "-bench=.", "-benchtime=5x"),
 			),
 		},

@@ -40,8 +40,8 @@ func selectedTests(t *testing.T, all suites, g goTest) (selected []testFunc) {
 
 // kernelTests returns the tests that only the scripts of "make kernel" can compile, as far as they run them.
 func kernelTests(t *testing.T) []goTest {
-	found := []goTest{{packages: "test/kernel/arm64", tags: "kernel"}}
-	for line := range strings.Lines(string(must.Get(os.ReadFile("test/kernel/features.txt"))(t))) {
+	found := []goTest{{packages: "test/long/kernel/arm64", tags: "kernel"}}
+	for line := range strings.Lines(string(must.Get(os.ReadFile("test/long/kernel/features.txt"))(t))) {
 		if fields := strings.Fields(line); len(fields) >= 2 && !strings.HasPrefix(line, "#") {
 			found = append(found, goTest{packages: fields[0], tags: "integration,kernel", pattern: fields[1]})
 		}

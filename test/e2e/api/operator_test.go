@@ -31,7 +31,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// TestAnOperator installs a controller-runtime operator (test/clients/operator) with two replicas, a CRD, a
+// TestAnOperator installs a controller-runtime operator (test/thirdparty/clients/operator) with two replicas, a CRD, a
 // ServiceAccount and webhooks. It copies the text of each Notice, its custom resource, into a ConfigMap of the same
 // name. Its webhooks reject a blank text and warn about upper case. The leading replica records its pod's name in
 // status.postedBy, and a finalizer saves the text of a deleted Notice in the ConfigMap "archive".
@@ -43,7 +43,7 @@ func TestAnOperator(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	installation, err := os.ReadFile(filepath.Join(root, "test", "clients", "operator", "operator.yaml"))
+	installation, err := os.ReadFile(filepath.Join(root, "test/thirdparty/clients/operator/operator.yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}

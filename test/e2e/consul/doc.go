@@ -1,3 +1,3 @@
 // Package consul tests docs/operate/consul.md with real agents, and a Consul with ACLs and TLS.
-// test/member covers redundant Consul servers, large clusters and the Enterprise variables.
+// test/component/member covers redundant Consul servers, large clusters and the Enterprise variables.
 package consul

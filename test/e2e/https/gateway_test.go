@@ -11,7 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// gatewayCRD has no schema. The tests in test/gatewayapi use the published CRDs.
+// gatewayCRD has no schema. The tests in test/compare/gatewayapi use the published CRDs.
 const gatewayCRD = `apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: %[2]s.gateway.networking.k8s.io, annotations: {api-approved.kubernetes.io: unapproved}}

@@ -18,9 +18,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/troupe-sh/troupe/test/acmetest"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/acmetest"
 )
 
 const shop = "shop." + acmetest.Zone

@@ -20,7 +20,7 @@ import (
 
 const welcome = "Welcome to nginx!"
 
-// Each manifest in test/manifests is applied, checked against the table ours, and deleted. The table's texts, ports and
+// Each manifest in test/lab/manifests is applied, checked against the table ours, and deleted. The table's texts, ports and
 // counts are those that the manifest of that name specifies.
 func TestManifestsRun(t *testing.T) {
 	t.Parallel()
@@ -28,10 +28,10 @@ func TestManifestsRun(t *testing.T) {
 	// run in the test's network namespace.
 	h := e2e.StartWith(t, lab.Options{Switch: lab.NewSwitch(t)}, "busybox", "nginx", "redis", "troupe-test", "etcd")
 	h.Troupe("label", "node", h.Name, "stage=main")
-	apply(t, h, "Ours", repo.Path("test/manifests"), ours, nil)
+	apply(t, h, "Ours", repo.Path("test/lab/manifests"), ours, nil)
 }
 
-// ours maps the accepted manifests of test/manifests (see test/results/manifests.md) to the expected
+// ours maps the accepted manifests of test/lab/manifests (see test/results/manifests.md) to the expected
 // states of their pods.
 var ours = map[string][]outcome{
 	"configuration.yaml": {

@@ -9,7 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/test/e2e"
-	"github.com/troupe-sh/troupe/test/manifests"
+	"github.com/troupe-sh/troupe/test/lab/manifests"
 )
 
 // Kubernetes' published examples run without edits, on stand-in images. apply and outcome are in
@@ -35,7 +35,7 @@ func TestPublishedManifestsRunUnchanged(t *testing.T) {
 // published maps the accepted published manifests (see test/results/manifests.md) to the expected states of their pods.
 // {} means no pods, and {{}} one running pod. In an outcome, n is the number of pods, page is a text that the first pod
 // serves at port, log is a text in its log, and exec maps commands to their output. The texts come from the manifest or
-// from its stand-in image (test/images/images.go).
+// from its stand-in image (test/lab/images/images.go).
 var published = map[string][]outcome{
 	"namespace-dev.yaml":               {},
 	"configmaps.yaml":                  {},

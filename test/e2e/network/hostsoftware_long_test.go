@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/test/e2e"
-	"github.com/troupe-sh/troupe/test/hostsoftware"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/hostsoftware"
 )
 
 // The usual rules of Docker, Tailscale and wg-quick do not break pod traffic, so the diagnostic commands "doctor"

@@ -12,8 +12,8 @@ import (
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/ledger"
 	"github.com/troupe-sh/troupe/test/lab/repo"
-	"github.com/troupe-sh/troupe/test/ledger"
 )
 
 // databases runs examples/databases under load, on m2 and m3. The clients and the backups are on the

@@ -18,7 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// TestOnDebiansKernel runs in the virtual machine of test/kernel, which serves NFS and iSCSI itself.
+// TestOnDebiansKernel runs in the virtual machine of test/long/kernel, which serves NFS and iSCSI itself.
 func TestOnDebiansKernel(t *testing.T) {
 	h := e2e.NewHost(t, lab.Options{})
 	h.Exec("sh", "-ec", `ip link add eth0 type veth peer name lab netns 1; ip addr add 192.0.2.2/24 dev eth0; ip link set eth0 up

@@ -18,7 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
-	"github.com/troupe-sh/troupe/test/ledger"
+	"github.com/troupe-sh/troupe/test/lab/ledger"
 )
 
 // ledgerDeployment takes a name and a volume source. Its ReplicaSet replaces a pod as soon as the deletion begins,

@@ -15,8 +15,8 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/ledger"
 	"github.com/troupe-sh/troupe/test/lab/repo"
-	"github.com/troupe-sh/troupe/test/ledger"
 )
 
 // A client writes to PostgreSQL throughout the commands of docs/operate/move-cluster.md. The new hosts get the image,

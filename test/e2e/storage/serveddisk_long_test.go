@@ -109,7 +109,7 @@ spec:
       volumes: [{name: data, persistentVolumeClaim: {claimName: served}}, {name: shared, hostPath: {path: %s}}, {name: scratch, emptyDir: {}}]
 `
 
-// servedLedger is the pod ledger-0 on a volume of test/images/served-disk.
+// servedLedger is the pod ledger-0 on a volume of test/lab/images/served-disk.
 type servedLedger struct {
 	volumeHost        // a server
 	dir        string // /shared in the pods

@@ -64,7 +64,7 @@ func TestADeploymentIsRolledOut(t *testing.T) {
 		}
 		waitImages(t, h, selector, want)
 	}
-	h.Troupe("apply", "-f", repo.Path("test/manifests/season-1.yaml"))
+	h.Troupe("apply", "-f", repo.Path("test/lab/manifests/season-1.yaml"))
 	waitRolledOut("created", map[string]int{old: 3})
 	checkServes := func() {
 		t.Helper()
@@ -79,7 +79,7 @@ func TestADeploymentIsRolledOut(t *testing.T) {
 	}
 	checkServes()
 
-	h.Troupe("apply", "-f", repo.Path("test/manifests/season-2.json"))
+	h.Troupe("apply", "-f", repo.Path("test/lab/manifests/season-2.json"))
 	waitRolledOut("another image and fewer", map[string]int{newer: 2})
 	checkServes()
 	h.Troupe("rollout", "undo", web)
