@@ -25,8 +25,9 @@ PURGE ?=
 export TROUPE_TEST_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/troupe
 
 # The compiler and the linker run about a sixth faster with less garbage collection.
-GO   := GOGC=400 go
-TOOL := $(GO) tool -modfile=tools/go.mod
+GO := GOGC=400 go
+# "go tool" ignores the build flags in GOFLAGS, and would compile the standard library again.
+TOOL := $(GO) run -modfile=tools/go.mod
 
 # command:package pairs, and those whose command is not there.
 RUN_NEEDS  := containerd:containerd runc:runc nft:nftables ip:iproute2 mkfs.ext4:e2fsprogs
@@ -125,12 +126,12 @@ override PUBLISHED_MANIFESTS := $(abspath $(PUBLISHED_MANIFESTS))
 export PUBLISHED_MANIFESTS
 
 slowest: ## list the slowest tests of the last runs
-	@cat .cache/results/*.json | grep -v '"Test":"[^"]*/' | $(TOOL) gotestsum tool slowest --num 20
+	@cat .cache/results/*.json | grep -v '"Test":"[^"]*/' | $(TOOL) gotest.tools/gotestsum tool slowest --num 20
 
 # The parts of "make check".
 
 format:
-	@files=$$(git ls-files -co --exclude-standard '*.go' | grep -v '\.pb\.go$$' | xargs env $(TOOL) gofumpt -l); \
+	@files=$$(git ls-files -co --exclude-standard '*.go' | grep -v '\.pb\.go$$' | xargs env $(TOOL) mvdan.cc/gofumpt -l); \
 	if [ -n "$$files" ]; then echo "not formatted (go tool -modfile=tools/go.mod gofumpt -w FILE):"; echo "$$files"; exit 1; fi
 
 # Compiles the CLI's macOS files against this host's libraries, which takes seconds instead of
@@ -146,10 +147,10 @@ vet: portable
 	@$(GO) vet -tags $(ALL_TAGS) ./...
 
 staticcheck:
-	@$(TOOL) staticcheck -tags $(ALL_TAGS) ./...
+	@$(TOOL) honnef.co/go/tools/cmd/staticcheck -tags $(ALL_TAGS) ./...
 
 actionlint:
-	@$(TOOL) actionlint .github/workflows/*.yml
+	@$(TOOL) github.com/rhysd/actionlint/cmd/actionlint .github/workflows/*.yml
 
 vulncheck: ## look up the programs' dependencies in the Go vulnerability database (needs the internet)
 	$(call install,jq:jq)

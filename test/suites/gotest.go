@@ -47,6 +47,11 @@ const (
 	long        = "integration,long"
 )
 
+const gotestsum = ".cache/tools/gotestsum"
+
+// buildGotestsum replaces "go tool", which ignores the build flags in GOFLAGS and so compiles the standard library again.
+var buildGotestsum = []string{"go", "build", "-modfile=tools/go.mod", "-o", gotestsum, "gotest.tools/gotestsum"}
+
 func (g goTest) privileged() bool { return strings.HasPrefix(g.tags, integration) }
 
 func (g goTest) run(r *runner, s suite) error {
@@ -68,8 +73,10 @@ func (g goTest) run(r *runner, s suite) error {
 		// A race-enabled process sleeps for a second when it exits, and tests start many.
 		env = append(env, "CGO_ENABLED=1", "GORACE=atexit_sleep_ms=0")
 	}
-	gotestsum := []string{"go", "tool", "-modfile=tools/go.mod", "gotestsum", "--jsonfile", results}
-	err = r.execute(env, slices.Concat(gotestsum, format, []string{"--"}, flags))
+	if err := r.execute([]string{fastCompiler}, buildGotestsum); err != nil {
+		return fmt.Errorf("build gotestsum: %w", err)
+	}
+	err = r.execute(env, slices.Concat([]string{gotestsum, "--jsonfile", results}, format, []string{"--"}, flags))
 	for _, line := range summary(results) {
 		fmt.Fprintln(r.out, line)
 	}
