@@ -97,7 +97,7 @@ var processRows = []row{
 		fault:   "wireguard-go hangs",
 		outcome: "It is replaced within three minutes. Until then, the node is unreachable, so its pods can [fail over](failures.md).",
 		nodes:   threeNodes, setup: setup{wireGuard: true, pinned: true}, run: hungWireGuard,
-		harm: []apps.Harm{apps.FailedRequests, apps.FailedWrites, apps.Restarts, apps.LostJobs, apps.SecondCopies},
+		harm: []apps.Harm{apps.FailedRequests, apps.FailedWrites, apps.Restarts, apps.LostJobs, apps.LostContainerFiles, apps.SecondCopies},
 	},
 }
 
