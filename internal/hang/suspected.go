@@ -10,11 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Suspected reports whether /proc gives a reason to check a process: it is missing, one of its threads is stopped or
-// blocked in the kernel, or one of its pipes is full. The process does not notice this call.
+// Suspected reports whether /proc gives a reason to check a process: it is missing or frozen, one of its threads is stopped
+// or blocked in the kernel, or one of its pipes is full. The process does not notice this call.
 func Suspected(pid int) bool {
 	threads := entries(pid, "task")
-	if len(threads) == 0 || slices.ContainsFunc(threads, isStoppedOrBlocked) {
+	if len(threads) == 0 || isFrozen(pid) || slices.ContainsFunc(threads, isStoppedOrBlocked) {
 		return true
 	}
 	return slices.ContainsFunc(entries(pid, "fd"), isFullPipe)
@@ -28,6 +28,20 @@ func entries(pid int, dir string) (paths []string) {
 		paths = append(paths, dir+entry.Name())
 	}
 	return paths
+}
+
+// unifiedMounts are where a host with only cgroup v2, and one with both versions, mounts its hierarchy.
+var unifiedMounts = []string{"/sys/fs/cgroup", "/sys/fs/cgroup/unified"}
+
+// isFrozen detects the freezer of cgroup v2, under which a thread appears to sleep. Under that of v1, it appears blocked.
+func isFrozen(pid int) bool {
+	groups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // empty if the process has exited
+	_, rest, _ := strings.Cut("\n"+string(groups), "\n0::")
+	group, _, _ := strings.Cut(rest, "\n")
+	return slices.ContainsFunc(unifiedMounts, func(mount string) bool {
+		events, _ := os.ReadFile(mount + group + "/cgroup.events") // missing under the other mount
+		return bytes.Contains(events, []byte("frozen 1"))
+	})
 }
 
 func isStoppedOrBlocked(thread string) bool {

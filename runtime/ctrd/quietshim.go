@@ -47,11 +47,11 @@ func (r *Runtime) taskUnlessQuiet(ctx context.Context, id string) (*task.Process
 // quietTask returns a container's task if it is running and nothing suggests that its shim hangs, and otherwise nil.
 func (r *Runtime) quietTask(id string) *task.Process {
 	cached := r.cache.get(id)
-	if cached == nil || !cached.usesRunc || r.shimWatches.isWatched(cached.sandbox) {
+	if cached == nil || r.shimWatches.isWatched(cached.sandbox) {
 		return nil
 	}
 	main := runcstate.Read(r.config.Namespace, id)
-	if main.Phase != runcstate.Running {
+	if main.Phase != runcstate.Running { // also under another runtime than runc
 		return nil
 	}
 	anyContainer := func(string) bool { return true }

@@ -72,3 +72,25 @@ func TestTheShimOfAProbedPodStaysSmall(t *testing.T) {
 		return nil
 	})
 }
+
+// Such a pod runs under containerd's shim, whose own timers read a few bytes.
+func TestTheShimOfAPodInAUserNamespaceIsNotPolled(t *testing.T) {
+	t.Parallel()
+	h := e2e.StartWith(t, lab.Options{}, "troupe-test")
+	must.Succeed(t, os.Chmod(h.Dir, 0o711)) // as /run and /var/lib are, for the pod's users
+	h.TroupeIn(e2e.ShellPodManifest("mapped", "true", "")+"  hostUsers: false", "apply", "-f", "-")
+	e2e.WaitPod(t, h, "mapped", "is ready", e2e.IsReady)
+	shim := h.Processes("containerd-shim-runc-v2")[0]
+	bytesRead := func() (count int) {
+		must.Get(fmt.Sscanf(string(must.Get(os.ReadFile(fmt.Sprintf("/proc/%d/io", shim)))(t)), "rchar: %d", &count))(t)
+		return count
+	}
+	const twoRequests, threeListings = 180, 95 * time.Second
+	before := bytesRead()
+	lab.Never(t, threeListings, "each listing calls the shim", func() error {
+		if read := bytesRead() - before; read > twoRequests {
+			return fmt.Errorf("it has read %d bytes", read)
+		}
+		return nil
+	})
+}
