@@ -1,7 +1,9 @@
 package deploy_test
 
 import (
+	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -12,7 +14,11 @@ import (
 
 // Without arguments, deploy/build builds all programs.
 func TestTheDemoRunsBeforeUnusedProgramsAreBuilt(t *testing.T) {
-	plan := must.Get(exec.CommandContext(t.Context(), "make", "--directory=..", "--dry-run", "demo", "UP=").Output())(t)
+	checkout := t.TempDir() // without bin, as before the first build
+	for _, name := range []string{"Makefile", "deploy", "test"} {
+		must.Succeed(t, os.Symlink(must.Get(filepath.Abs("../"+name))(t), filepath.Join(checkout, name)))
+	}
+	plan := must.Get(exec.CommandContext(t.Context(), "make", "--directory="+checkout, "--dry-run", "demo", "UP=").Output())(t)
 	var got []string
 	for line := range strings.SplitSeq(string(plan), "\n") {
 		if strings.HasPrefix(line, "deploy/build") || line == "deploy/demo" {
