@@ -149,6 +149,7 @@ func TestACacheOutlivesItsAgentWithoutAGap(t *testing.T) {
 			t.Error("the cache lost an object while the agent was down")
 		}
 		s.Up()
+		awaitReconnect(t, maps)
 		value := fmt.Sprint(turn + 2)
 		setValue(t, maps, "x", value)
 		want = append(want, "MODIFIED x="+value)

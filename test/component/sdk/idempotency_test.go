@@ -142,6 +142,7 @@ func TestARepeatedDeleteCollectionKeepsNewerObjects(t *testing.T) {
 
 	s.Down()
 	s.Up()
+	awaitReconnect(t, maps)
 	s.Must(configMap("a"))
 	s.Must(configMap("b"))
 	must.Get(maps.Update(t.Context(), configMap("c"), metav1.UpdateOptions{}))(t)

@@ -50,6 +50,15 @@ func setValue(t testing.TB, maps sdk.Objects[*corev1.ConfigMap], name, value str
 	return must.Get(maps.Modify(t.Context(), name, func(m *corev1.ConfigMap) error { m.Data["a"] = value; return nil }))(t)
 }
 
+// awaitReconnect returns once a client has noticed its agent's restart. Until then, a call can use the old connection and fail.
+func awaitReconnect(t testing.TB, maps sdk.Objects[*corev1.ConfigMap]) {
+	t.Helper()
+	must.Eventually(t, testTimeout, "the client has reconnected", func() bool {
+		_, err := maps.List(t.Context(), metav1.ListOptions{})
+		return err == nil
+	})
+}
+
 func TestWatchSendsInitialObjectsThenChanges(t *testing.T) {
 	t.Parallel()
 	s, c := start(t)
@@ -67,6 +76,7 @@ func TestWatchSendsInitialObjectsThenChanges(t *testing.T) {
 	// The watch resumes after a restart of the agent.
 	s.Down()
 	s.Up()
+	awaitReconnect(t, maps)
 	setValue(t, maps, "y", "3")
 	if err := maps.Delete(ctx, "x", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
