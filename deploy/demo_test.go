@@ -10,13 +10,14 @@ import (
 
 	"github.com/troupe-sh/troupe/deploy"
 	"github.com/troupe-sh/troupe/internal/must"
+	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
 // Without arguments, deploy/build builds all programs.
 func TestTheDemoRunsBeforeUnusedProgramsAreBuilt(t *testing.T) {
 	checkout := t.TempDir() // without bin, as before the first build
 	for _, name := range []string{"Makefile", "deploy", "test"} {
-		must.Succeed(t, os.Symlink(must.Get(filepath.Abs("../"+name))(t), filepath.Join(checkout, name)))
+		must.Succeed(t, os.Symlink(repo.Path(name), filepath.Join(checkout, name)))
 	}
 	plan := must.Get(exec.CommandContext(t.Context(), "make", "--directory="+checkout, "--dry-run", "demo", "UP=").Output())(t)
 	var got []string

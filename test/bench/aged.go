@@ -58,8 +58,9 @@ func agedNode(b *bench) {
 	b.add(figure{what: "  real age", ours: time.Since(began).Round(time.Minute).String()})
 	b.add(figure{what: "  the exec probes are those of", ours: execSpan.String()})
 	// A restart leaves garbage in a shim. A pod that gets no CPU time for long can fail its liveness probe.
+	restarts := s.ours.countRestarts()
 	b.add(figure{
-		what: "  containers restarted meanwhile", ours: fmt.Sprint(s.ours.countRestarts()),
+		what: "  containers restarted meanwhile", ours: fmt.Sprint(restarts), limit: "0", missed: restarts > 0,
 		baseline: fmt.Sprintf("%s %d, Kubernetes %d", s.previous.name, s.previous.countRestarts(), s.theirs.countRestarts()),
 	})
 	compare := func(what string, ours float64, name string, beside, limit float64) {

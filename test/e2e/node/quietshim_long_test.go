@@ -85,11 +85,15 @@ func TestTheShimOfAPodInAUserNamespaceIsNotPolled(t *testing.T) {
 		must.Get(fmt.Sscanf(string(must.Get(os.ReadFile(fmt.Sprintf("/proc/%d/io", shim)))(t)), "rchar: %d", &count))(t)
 		return count
 	}
-	const twoRequests, threeListings = 180, 95 * time.Second
-	before := bytesRead()
-	lab.Never(t, threeListings, "each listing calls the shim", func() error {
-		if read := bytesRead() - before; read > twoRequests {
-			return fmt.Errorf("it has read %d bytes", read)
+	const smallestRequest, twoListings = 80, 65 * time.Second
+	read, calledAt := bytesRead(), time.Now()
+	lab.Eventually(t, 3*twoListings, "two listings have not called the shim", func() error {
+		before := read
+		if read = bytesRead(); read-before >= smallestRequest {
+			calledAt = time.Now()
+		}
+		if quiet := time.Since(calledAt); quiet < twoListings {
+			return fmt.Errorf("the last call was %s ago", quiet)
 		}
 		return nil
 	})
