@@ -142,7 +142,8 @@ func (sc *scenario) resize() bool {
 	sc.version++ // makes the limit differ from all earlier ones
 	resource, request, limit := "cpu", pickOne(sc, "4m", "8m"), fmt.Sprint(pickOne(sc, 300, 700)+10*sc.version, "m")
 	if sc.oneIn(2) {
-		resource, request, limit = "memory", pickOne(sc, "4Mi", "12Mi"), fmt.Sprint(pickOne(sc, 64, 192)+sc.version, "Mi")
+		// The limit only rises. kubelet lowers none without the container's usage, which it can lose in a restart.
+		resource, request, limit = "memory", pickOne(sc, "4Mi", "12Mi"), fmt.Sprint(192+sc.version, "Mi")
 		if c.restartsOnResize {
 			c.start()
 		}
