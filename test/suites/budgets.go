@@ -10,18 +10,18 @@ type budget struct {
 
 // budgets has the parts of the gate. CONTRIBUTING.md shows their sums.
 var budgets = map[string]budget{
-	"build":         {420 * time.Second, 30 * time.Second},
-	"unit":          {420 * time.Second, 190 * time.Second},
+	"build":         {300 * time.Second, 30 * time.Second},
+	"unit":          {360 * time.Second, 300 * time.Second},
 	"sim-short":     {30 * time.Second, 30 * time.Second},
-	"e2e-core":      {210 * time.Second, 110 * time.Second},
+	"e2e-core":      {210 * time.Second, 60 * time.Second},
 	"check":         {600 * time.Second, 120 * time.Second},
 	"apidiff":       {120 * time.Second, 30 * time.Second},
 	"flakes-recent": {300 * time.Second, 300 * time.Second},
 	"sim":           {120 * time.Second, 120 * time.Second},
-	"integration":   {210 * time.Second, 150 * time.Second},
-	"e2e-quick":     {330 * time.Second, 240 * time.Second},
-	"race":          {780 * time.Second, 300 * time.Second},
-	"e2e-consul":    {420 * time.Second, 180 * time.Second},
+	"integration":   {300 * time.Second, 300 * time.Second},
+	"e2e-quick":     {330 * time.Second, 210 * time.Second},
+	"race":          {600 * time.Second, 360 * time.Second},
+	"e2e-consul":    {420 * time.Second, 120 * time.Second},
 }
 
 // budgetOf returns the sum of the budgets of make targets and their parts. It is zero if one of them has no budget.
