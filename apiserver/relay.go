@@ -1,15 +1,19 @@
 package apiserver
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"strconv"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/listener"
 	"github.com/troupe-sh/troupe/internal/linger"
 )
@@ -58,9 +62,31 @@ func (s *Relay) ServePortForward(w http.ResponseWriter, r *http.Request, pod *co
 // relayedHeader names the node that forwarded a request, and prevents a second hop.
 const relayedHeader = "Troupe-Relayed-By"
 
+// podVersionHeader is the pod's resourceVersion on the node that forwarded a request.
+const podVersionHeader = "Troupe-Pod-Version"
+
+// podVersionWait is short, because a node that has lost its watch stream must still serve its containers.
+const podVersionWait = 3 * time.Second
+
 // localPodOrForward is localOrForward for a pod's node.
 func (s *Relay) localPodOrForward(w http.ResponseWriter, r *http.Request, pod *corev1.Pod) bool {
+	r = r.Clone(r.Context())
+	r.Header.Set(podVersionHeader, pod.ResourceVersion)
 	return s.localOrForward(w, r, pod.Spec.NodeName, "pod "+pod.Name)
+}
+
+// withRelayedPod delays a forwarded request until replica has the version of the pod that the client may have seen.
+// A worker node's replica lags behind the servers', so it could deny that a container has started.
+func withRelayedPod(h http.Handler, replica *journal.Hub) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if version := r.Header.Get(podVersionHeader); version != "" {
+			seq, _ := strconv.ParseUint(version, 10, 64) // an invalid one is 0, and needs no wait
+			ctx, cancel := context.WithTimeout(r.Context(), podVersionWait)
+			_ = replica.Reached(ctx, seq) // after the timeout, the older version has to do
+			cancel()
+		}
+		h.ServeHTTP(w, r)
+	})
 }
 
 // localOrForward reports whether node is this node. If not, it forwards the request or writes an error, in which
