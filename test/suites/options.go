@@ -17,8 +17,17 @@ func simArgs(v variables) []string {
 }
 
 // e2ePackages returns the packages of "make e2e". Those that take longest start first.
+// PKG can also name a package of test/long, such as "stress".
 func e2ePackages(v variables) string {
-	return prefixEach("test/e2e/", cmp.Or(v.pkg, "cluster storage install security workloads manifests images network ..."))
+	var packages []string
+	for name := range strings.FieldsSeq(cmp.Or(v.pkg, "cluster storage install security workloads manifests images network ...")) {
+		dir := "test/e2e/" + name
+		if long := "test/long/" + name; !isDirectory(dir) && isDirectory(long) {
+			dir = long
+		}
+		packages = append(packages, dir)
+	}
+	return strings.Join(packages, " ")
 }
 
 func flakesRunsE2E(v variables) bool { return v.pkg == "" || strings.Contains(v.pkg, "test/e2e/") }

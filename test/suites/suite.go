@@ -73,12 +73,15 @@ func (s suite) missing() string {
 	if _, err := exec.LookPath("micromamba"); s.micromamba && err != nil {
 		return "micromamba on the PATH"
 	}
-	if s.input.variable != "" {
-		if info, err := os.Stat(s.input.directory); err != nil || !info.IsDir() {
-			return fmt.Sprintf("%s=DIRECTORY; see %s", s.input.variable, s.doc)
-		}
+	if s.input.variable != "" && !isDirectory(s.input.directory) {
+		return fmt.Sprintf("%s=DIRECTORY; see %s", s.input.variable, s.doc)
 	}
 	return ""
+}
+
+func isDirectory(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
 }
 
 func (s suite) packageTimeout() time.Duration { return cmp.Or(s.timeout, defaultTimeout) }

@@ -78,6 +78,13 @@ func TestSuitesSelectEveryTest(t *testing.T) {
 	}
 }
 
+func TestPKGNamesEndToEndAndLongPackages(t *testing.T) {
+	t.Chdir(repo.Path("."))
+	if got, want := e2ePackages(variables{pkg: "network stress typo"}), "test/e2e/network test/long/stress test/e2e/typo"; got != want {
+		t.Errorf("the packages are %q, want %q", got, want)
+	}
+}
+
 func TestNeedsAreMakeTargets(t *testing.T) {
 	rules := string(must.Get(os.ReadFile(repo.Path("Makefile")))(t)) + string(must.Get(os.ReadFile("needs.mk"))(t))
 	for _, s := range table(variables{flannel: "1"}) {
