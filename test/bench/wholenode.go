@@ -34,8 +34,8 @@ func wholeNode(b *bench) {
 	s.compareIdle(idlePeriod{what: fmt.Sprint(few, " idle pods"), profile: "few-pods", pods: few, cpuLimit: 0.14, memoryLimit: 0.17})
 	s.compare(fmt.Sprintf("  scaling from %d to %d pods", few, many), 1, 0, func(n *node) time.Duration { return n.scaleApp(many) })
 	s.compareIdle(idlePeriod{what: fmt.Sprint(many, " idle pods"), profile: "many-pods", pods: many, memoryOnly: true, memoryLimit: 0.31})
-	s.compare(fmt.Sprintf("  rolling update of %d pods", many), 1, 0.22, func(n *node) time.Duration {
-		return n.patchApp(`{"spec": {"template": {"metadata": {"labels": {"version": "2"}}}}}`)
+	s.compare(fmt.Sprintf("  rolling update of %d pods", many), 3, 0.22, func(n *node) time.Duration {
+		return n.patchApp(fmt.Sprintf(`{"spec": {"template": {"metadata": {"labels": {"version": "%d"}}}}}`, time.Now().UnixMilli()))
 	})
 	s.each(func(n *node) { n.scaleApp(few) })
 	s.compareAPI(few)

@@ -21,6 +21,7 @@ const (
 	configMapBytes = 1024
 	// listsPerRound is high enough for each round to include garbage collections.
 	listsPerRound = 10
+	listRounds    = 15
 )
 
 // podClient calls a node's API with the ServiceAccount token of one of its pods.
@@ -41,8 +42,8 @@ func (s nodeSet) compareAPI(pods int) {
 	s.addAllocationsPerWrite((s.ours.allocations() - before) / float64(s.scaled(configMaps)))
 	// This precedes the lists, whose garbage would count against the nodes that decode the objects.
 	s.compareIdle(idlePeriod{what: fmt.Sprint(pods, " pods and ", objects), profile: "objects", pods: pods, memoryOnly: true, memoryLimit: 0.16})
-	s.compare("  CPU to list them as JSON", 3, 0.2, func(n *node) time.Duration { return clients[n].list("json", runtime.ContentTypeJSON) })
-	s.compare("  CPU to list them as protobuf", 3, 0.3, func(n *node) time.Duration { return clients[n].list("protobuf", runtime.ContentTypeProtobuf) })
+	s.compare("  CPU to list them as JSON", listRounds, 0.2, func(n *node) time.Duration { return clients[n].list("json", runtime.ContentTypeJSON) })
+	s.compare("  CPU to list them as protobuf", listRounds, 0.3, func(n *node) time.Duration { return clients[n].list("protobuf", runtime.ContentTypeProtobuf) })
 	s.report("  anonymous memory right after the lists", "%.0f MiB", 0, func(n *node) float64 {
 		return float64(footprintOf(s.bench, clients[n].pids).anonymous) / (1 << 20)
 	})
