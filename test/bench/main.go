@@ -30,6 +30,9 @@ func main() {
 	execSpan := flag.Duration("exec-probes", 2*time.Hour, `the time whose exec probes "aged node" runs; those of 24h take two hours of CPU time`)
 	flag.Parse()
 	selected, err := selectMeasures(measures, *only)
+	if err == nil && *profiles != "" {
+		err = os.MkdirAll(*profiles, 0o755)
+	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(2)
