@@ -85,10 +85,6 @@ func (f *fixture) put(t *testing.T, path string, body any) {
 	}
 }
 
-func joinToken(server *lab.Host, role string) string {
-	return strings.TrimSpace(server.Troupe("token", "create", "--role", role))
-}
-
 // up expects "troupe up" to succeed without a warning about Consul.
 func up(t *testing.T, h *lab.Host, flags ...string) {
 	t.Helper()

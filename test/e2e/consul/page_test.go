@@ -51,7 +51,7 @@ func TestJoiningWithConsul(t *testing.T) {
 	f.consul.WaitForMembers(t, server)
 
 	t.Log("each rule of the policy is needed")
-	token := joinToken(server, "node")
+	token := server.JoinToken("node")
 	for rule := range strings.Lines(f.policy) {
 		f.replaceToken(t, rule)
 		expectUp(t, other, 1, "denied by Consul ACLs")
@@ -94,7 +94,7 @@ func TestConsulHoldsOnlyAddressHints(t *testing.T) {
 	f := newFixture(t, e2e.NewCluster(t))
 	server, worker := f.hostWithConsul("m1"), f.hostWithConsul("w1")
 	up(t, server)
-	up(t, worker, "--join", joinToken(server, "node"))
+	up(t, worker, "--join", server.JoinToken("node"))
 	f.consul.WaitForMembers(t, server, worker)
 
 	// The policy allows no other writes than these registrations.
@@ -133,7 +133,7 @@ func TestAddingAndRemovingConsul(t *testing.T) {
 	t.Log("a node joins although Consul lists no server")
 	byFile.Options.Settings += fmt.Sprintf("\ncluster: %s\nconsul: %s\nconsulToken: %q\nconsulCA: %s\nconsulCert: %s\nconsulKey: %s\nconsulServerName: %s\n",
 		lab.ClusterName, f.consul.URL, f.tokenFile, f.consul.CA, f.consul.Cert, f.consul.Key, lab.ConsulServerName)
-	up(t, byFile, "--join", joinToken(server, "node"))
+	up(t, byFile, "--join", server.JoinToken("node"))
 	f.consul.WaitForMembers(t, byFile)
 
 	expectUp(t, server, 0, "certificate", append(f.flags(), "--consul-server-name", "wrong.test")...)
@@ -142,7 +142,7 @@ func TestAddingAndRemovingConsul(t *testing.T) {
 		"CONSUL_HTTP_ADDR=" + f.consul.Address, "CONSUL_HTTP_SSL=true", "CONSUL_HTTP_SSL_VERIFY=false", "CONSUL_HTTP_TOKEN=" + f.secret,
 		"CONSUL_CLIENT_CERT=" + f.consul.Cert, "CONSUL_CLIENT_KEY=" + f.consul.Key,
 	}
-	up(t, byEnv, "--cluster", lab.ClusterName, "--join", joinToken(server, "node"))
+	up(t, byEnv, "--cluster", lab.ClusterName, "--join", server.JoinToken("node"))
 	f.consul.WaitForMembers(t, server, byFile, byEnv)
 	f.waitForReports(t, server, "", server, byFile, byEnv)
 
@@ -163,7 +163,7 @@ func TestClusterWorksWhileConsulIsDown(t *testing.T) {
 
 	const warning = "Warning: check discovery: the agent cannot use Consul"
 	expectUp(t, worker, 1, "only if Consul confirms that the name is unused")
-	expectUp(t, worker, 0, warning, "--join", joinToken(server, "node"))
+	expectUp(t, worker, 0, warning, "--join", server.JoinToken("node"))
 	runPod(t, server, worker, "during-the-outage")
 	worker.Kill()
 	e2e.WaitOutput(t, server, "NotReady", "get", "node", worker.Name)
@@ -190,11 +190,11 @@ func TestConsulFindsServersAtNewAddresses(t *testing.T) {
 	moved, stayed, late := f.hostWithConsul("w1"), f.hostWithConsul("w2"), f.hostWithConsul("w3")
 	up(t, servers[0])
 	for _, h := range servers[1:] {
-		up(t, h, "--join", joinToken(servers[0], "server"))
+		up(t, h, "--join", servers[0].JoinToken("server"))
 	}
-	up(t, moved, "--join", joinToken(servers[0], "node"))
-	up(t, stayed, "--join", joinToken(servers[0], "node"))
-	outdated := joinToken(servers[0], "node")
+	up(t, moved, "--join", servers[0].JoinToken("node"))
+	up(t, stayed, "--join", servers[0].JoinToken("node"))
+	outdated := servers[0].JoinToken("node")
 
 	moving := append(slices.Clone(servers), moved)
 	for _, h := range moving {

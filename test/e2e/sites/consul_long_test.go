@@ -26,9 +26,9 @@ func TestNodesBehindNATFindAMovedServerInConsul(t *testing.T) {
 		h.Options.Flags = append(h.Options.Flags, "--cluster", "main", "--consul", consul.Address)
 	}
 	up(t, vps, "--wireguard")
-	up(t, server, "--join", joinToken(vps, "server"))
-	up(t, witness, "--join", joinToken(vps, "witness"))
-	up(t, worker, "--join", joinToken(vps, "node"))
+	up(t, server, "--join", vps.JoinToken("server"))
+	up(t, witness, "--join", vps.JoinToken("witness"))
+	up(t, worker, "--join", vps.JoinToken("node"))
 	// Neither site can dial the other, so vps relays the WireGuard traffic between the worker and the server.
 	waitPath(t, vps, "worker", "server", "via vps")
 

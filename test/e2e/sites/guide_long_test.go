@@ -118,7 +118,7 @@ func TestThreeSites(t *testing.T) {
 	home, office, relay := n.host("home", n.home.Switch), n.host("office", n.office.Switch), n.host("relay", n.internet)
 	// The guide joins these four nodes, and publishes the nginx Deployment web through an Ingress.
 	n.followGuide()
-	up(t, n.host("home2", n.home.Switch), "--join", joinToken(vps, "node"))
+	up(t, n.host("home2", n.home.Switch), "--join", vps.JoinToken("node"))
 	// Nodes of one site connect over their LAN, where home has 192.168.1.2. 51820 is WireGuard's port.
 	if path := waitPath(t, vps, "home2", "home", "direct"); path.Endpoint != "192.168.1.2:51820" || path.RoundTrip == nil || path.HandshakeAge == nil {
 		t.Errorf("the path between neighbours is %v", path)

@@ -29,9 +29,9 @@ func TestClonesAndMovesBehindNAT(t *testing.T) {
 	n.addSites()
 	server, witness, worker := n.host("server", n.home.Switch), n.host("witness", n.home.Switch), n.host("worker", n.office.Switch)
 	up(t, vps, "--wireguard")
-	up(t, server, "--join", joinToken(vps, "server"))
-	up(t, witness, "--join", joinToken(vps, "witness"))
-	up(t, worker, "--join", joinToken(vps, "node"))
+	up(t, server, "--join", vps.JoinToken("server"))
+	up(t, witness, "--join", vps.JoinToken("witness"))
+	up(t, worker, "--join", vps.JoinToken("node"))
 	waitPath(t, vps, "worker", "server", "via vps")
 	// waitClaim waits until the cluster has recorded h's address as that of its node.
 	waitClaim := func(h *lab.Host) {
@@ -86,8 +86,8 @@ func TestACloneWithItsOriginalsAddressWaitsInAMinority(t *testing.T) {
 		t.Fatalf("the clone is at %s, and the original at %s", clone.Addr, original.Addr)
 	}
 	up(t, vps, "--wireguard")
-	up(t, isolated, "--join", joinToken(vps, "server"))
-	up(t, original, "--join", joinToken(vps, "server"))
+	up(t, isolated, "--join", vps.JoinToken("server"))
+	up(t, original, "--join", vps.JoinToken("server"))
 	lab.Eventually(t, e2e.Timeout, "three servers vote", func() error {
 		if members := vps.Troupe("members"); strings.Count(members, " voter ") != 3 {
 			return errors.New(members)
@@ -143,7 +143,7 @@ func TestANewAddressDoesNotInterruptAtMostOncePods(t *testing.T) {
 	n.containerd = lab.StartContainerd(t)
 	vps, worker := n.host("vps", n.internet), n.host("worker", n.internet)
 	up(t, vps, "--wireguard")
-	up(t, worker, "--join", joinToken(vps, "node"))
+	up(t, worker, "--join", vps.JoinToken("node"))
 	worker.LoadImages("busybox")
 	vps.TroupeIn(atMostOncePod, "apply", "-f", "-")
 	e2e.WaitPod(t, vps, "once", "is ready", e2e.IsReady)

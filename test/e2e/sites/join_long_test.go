@@ -31,7 +31,7 @@ func TestAJoinWorksOrSaysWhy(t *testing.T) {
 		t.Cleanup(func() { h.Exec("ip", "link", "delete", "private") })
 	}
 	up(t, server, "--advertise", "10.1.0.1")
-	join := []string{"--join", joinToken(server, "node")}
+	join := []string{"--join", server.JoinToken("node")}
 
 	allow := block(node, "tcp dport 7421")
 	expectUpFails(t, node, join, "cannot reach this node at 10.1.0.2, TCP port 7421", "Allow TCP ports 7420 and 7421")
@@ -49,7 +49,7 @@ func TestAJoinWorksOrSaysWhy(t *testing.T) {
 
 	public := n.host("public", n.internet)
 	public.Exec("ip", "route", "add", "10.1.0.0/24", "dev", "eth0")
-	if warnings := up(t, public, "--join", joinToken(server, "node")); !strings.Contains(warnings, "not encrypted") {
+	if warnings := up(t, public, "--join", server.JoinToken("node")); !strings.Contains(warnings, "not encrypted") {
 		t.Errorf("no warning about a public address: %s", warnings)
 	}
 	e2e.WaitOutput(t, server, "is not encrypted", "why", "node", "public")
@@ -65,7 +65,7 @@ func TestAJoinWorksOrSaysWhy(t *testing.T) {
 	late := n.host("late", n.internet)
 	late.Exec("ip", "route", "add", "10.1.0.0/24", "dev", "eth0")
 	allow = block(server, "ip saddr "+late.Addr.String()+" udp dport 51820")
-	join = []string{"--join", joinToken(server, "node")}
+	join = []string{"--join", server.JoinToken("node")}
 	expectUpFails(t, late, join, "no WireGuard handshake", "Allow UDP port 51820")
 	allow()
 	up(t, late, join...)
@@ -82,7 +82,7 @@ func TestEndpoints(t *testing.T) {
 	n.addSites()
 	home, office := n.host("home", n.home.Switch), n.host("office", n.office.Switch)
 	up(t, vps, "--wireguard")
-	up(t, other, "--join", joinToken(vps, "node"))
+	up(t, other, "--join", vps.JoinToken("node"))
 
 	t.Log("IPv4 stops working between two nodes that have IPv6 addresses")
 	vps.Exec("ip", "address", "add", "2001:db8::1/64", "dev", "eth0", "nodad")
@@ -95,8 +95,8 @@ func TestEndpoints(t *testing.T) {
 
 	t.Log("a router forwards another port")
 	n.home.Forward("udp", 4500, home, 51820)
-	up(t, home, "--join", joinToken(vps, "node"), "--wireguard-endpoint", n.home.Router.Addr.String()+":4500", "--wireguard-mtu", "1280")
-	up(t, office, "--join", joinToken(vps, "node"))
+	up(t, home, "--join", vps.JoinToken("node"), "--wireguard-endpoint", n.home.Router.Addr.String()+":4500", "--wireguard-mtu", "1280")
+	up(t, office, "--join", vps.JoinToken("node"))
 	waitPath(t, vps, "home", "office", "direct")
 	pods := n.startPeers(vps)
 	n.exchangeAll(pods)

@@ -54,7 +54,7 @@ func TestAnOutageOfASiteEvictsNothing(t *testing.T) {
 	// home and office are private networks behind NAT routers (sites_test.go).
 	n.addSites()
 	up(t, vps, "--wireguard")
-	up(t, n.host("m2", n.home.Switch), "--join", joinToken(vps, "node"))
+	up(t, n.host("m2", n.home.Switch), "--join", vps.JoinToken("node"))
 	vps.Troupe("image", "push", lab.Image(t, "troupe-test"))
 	vps.Troupe("cordon", "vps")
 	// fencedPod (switch_long_test.go) is the at-most-once pod: m2 kills it if its lease from the leader expires.
@@ -91,8 +91,8 @@ func TestTwoServersAtHomeAndAPublicWitness(t *testing.T) {
 	n.home.Forward("tcp", 7420, first, 7420)
 	n.home.Forward("udp", 51820, first, 51820)
 	up(t, first, "--advertise", n.home.Router.Addr.String(), "--wireguard")
-	up(t, second, "--join", joinToken(first, "server"))
-	up(t, witness, "--join", joinToken(first, "witness"))
+	up(t, second, "--join", first.JoinToken("server"))
+	up(t, witness, "--join", first.JoinToken("witness"))
 	n.home.Router.Exec("nft", "flush chain ip router prerouting")
 	n.home.Reconnect()
 	waitPath(t, first, "second", "witness", "direct")
@@ -101,7 +101,7 @@ func TestTwoServersAtHomeAndAPublicWitness(t *testing.T) {
 	if _, stderr, code := second.TryTroupe("", "wireguard", "off"); code == 0 || !strings.Contains(stderr, "node witness cannot reach") {
 		t.Errorf("wireguard off: exit code %d: %s", code, stderr)
 	}
-	up(t, n.host("office", n.office.Switch), "--join", joinToken(second, "node"))
+	up(t, n.host("office", n.office.Switch), "--join", second.JoinToken("node"))
 	n.home.Cut(first)
 	lab.Eventually(t, e2e.Timeout, "the other server leads", func() error {
 		if leader := lab.MembersOf(t, second).Leader; leader != second.Name {

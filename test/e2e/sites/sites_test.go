@@ -60,10 +60,6 @@ func (n *network) host(name string, on *lab.Switch) *lab.Host {
 	return n.hosts[name]
 }
 
-func joinToken(server *lab.Host, role string) string {
-	return strings.TrimSpace(server.Troupe("token", "create", "--role", role))
-}
-
 func up(t *testing.T, h *lab.Host, flags ...string) (stderr string) {
 	t.Helper()
 	out, stderr, code := h.TryUp(flags...)
@@ -204,7 +200,7 @@ func TestNodesBehindNAT(t *testing.T) {
 
 	vps.Troupe("wireguard", "on")
 	up(t, home, join...) // the token is still valid
-	up(t, office, "--join", joinToken(vps, "node"))
+	up(t, office, "--join", vps.JoinToken("node"))
 	waitPath(t, vps, "home", "office", "via vps")
 	if packets := n.plainTextPackets(n.startPeers(vps), n.internet, n.home.Switch); packets > 0 {
 		t.Errorf("%d packets show the payload", packets)
