@@ -101,6 +101,36 @@ func TestAHungShimIsKilledOnlyIfItHoldsUpItsPod(t *testing.T) {
 	must.Eventually(t, waitTimeout, "the shim responds again", func() bool { return !m.status(t, "works.c").ShimUnresponsive })
 }
 
+// containerd gives each query two seconds, so querying these shims in turn would exceed the listing's deadline.
+func TestHungShimsDoNotDelayEachOthersDetection(t *testing.T) {
+	const pods, deadline = 8, 14 * time.Second
+	m := newTestNode(t)
+	var shims []int
+	for i := range pods {
+		pod := fmt.Sprint("p", i)
+		m.sandbox(t, sandboxSpec(pod))
+		m.start(t, m.spec(pod, pod+".c", "sleep 1000"))
+		shim, _ := m.shimOf(t, pod+".c")
+		shims = append(shims, shim)
+	}
+	must.Get(m.Containers(t.Context()))(t) // the first listing asks containerd for all tasks
+	for _, shim := range shims {
+		must.Succeed(t, syscall.Kill(shim, syscall.SIGSTOP))
+		defer func() { _ = syscall.Kill(shim, syscall.SIGCONT) }()
+	}
+	must.Eventually(t, waitTimeout, "listings report every shim", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), deadline)
+		defer cancel()
+		reported := 0
+		for _, c := range must.Get(m.Containers(ctx))(t) {
+			if c.State == container.Running && c.ShimUnresponsive {
+				reported++
+			}
+		}
+		return reported == pods
+	})
+}
+
 func TestAShimThatContainerdDroppedIsKilled(t *testing.T) {
 	m, d, private := nodeWithOwnContainerd(t, "dropped")
 	defer func() {

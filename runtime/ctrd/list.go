@@ -59,26 +59,21 @@ func (r *Runtime) Containers(ctx context.Context) ([]container.Container, error)
 		return nil, fmt.Errorf("list containers: %w", translateError(err))
 	}
 	slices.SortFunc(records, func(a, b containers.Container) int { return strings.Compare(a.ID, b.ID) })
-	all := make([]container.Container, 0, len(records))
 	seen := map[string]bool{}
+	var listed []containers.Container
 	for _, c := range records {
 		seen[c.ID] = true
-		p := byID[c.ID]
 		cached := r.ensureCached(c)
-		if p != nil {
+		if p := byID[c.ID]; p != nil {
 			r.noticeSilence(c.ID, p)
 		}
-		if cached.isSandboxInit {
-			continue
+		if !cached.isSandboxInit {
+			listed = append(listed, c)
 		}
-		if p == nil && r.readState(c.ID, cached).exit == nil {
-			// It is not running quietly, or its task was started between the two lists. containerd 2 also omits
-			// the tasks of a shim that does not respond.
-			if p, err = r.task(ctx, c.ID); err != nil && !errors.Is(err, container.ErrNotFound) {
-				return nil, fmt.Errorf("list containers: %w", err)
-			}
-		}
-		all = append(all, r.containerStatus(c, p))
+	}
+	all, err := r.containerStatuses(ctx, listed, byID)
+	if err != nil {
+		return nil, fmt.Errorf("list containers: %w", err)
 	}
 	// A stray is a task without a container record.
 	strays, err := r.listStrays(ctx, procs, seen)
@@ -86,6 +81,33 @@ func (r *Runtime) Containers(ctx context.Context) ([]container.Container, error)
 		return nil, fmt.Errorf("list containers: %w", err)
 	}
 	return append(all, strays...), nil
+}
+
+// maxTaskQueries limits the concurrent queries of a listing. A hung shim holds up each of its queries for two seconds.
+const maxTaskQueries = 64
+
+// containerStatuses returns the status of each record. It queries the tasks that are missing from listedTasks.
+func (r *Runtime) containerStatuses(ctx context.Context, records []containers.Container, listedTasks map[string]*task.Process) ([]container.Container, error) {
+	all := make([]container.Container, len(records))
+	var queries errgroup.Group
+	queries.SetLimit(maxTaskQueries)
+	for i, c := range records {
+		if p := listedTasks[c.ID]; p != nil || r.readState(c.ID, r.ensureCached(c)).exit != nil {
+			all[i] = r.containerStatus(c, p)
+			continue
+		}
+		// It is not running quietly, or its task was started between the two lists. containerd 2 also omits
+		// the tasks of a shim that does not respond.
+		queries.Go(func() error {
+			p, err := r.task(ctx, c.ID)
+			if err != nil && !errors.Is(err, container.ErrNotFound) {
+				return err
+			}
+			all[i] = r.containerStatus(c, p)
+			return nil
+		})
+	}
+	return all, queries.Wait()
 }
 
 // containerStatus computes a container's state from its record, its task (which may be nil) and its state directory.
