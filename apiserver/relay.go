@@ -12,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/listener"
@@ -79,14 +80,24 @@ func (s *Relay) localPodOrForward(w http.ResponseWriter, r *http.Request, pod *c
 // A worker node's replica lags behind the servers', so it could deny that a container has started.
 func withRelayedPod(h http.Handler, replica *journal.Hub) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if version := r.Header.Get(podVersionHeader); version != "" {
-			seq, _ := strconv.ParseUint(version, 10, 64) // an invalid one is 0, and needs no wait
+		if version, ok := relayedPodVersion(r); ok {
 			ctx, cancel := context.WithTimeout(r.Context(), podVersionWait)
-			_ = replica.Reached(ctx, seq) // after the timeout, the older version has to do
+			_ = replica.Reached(ctx, version) // after the timeout, the older version has to do
 			cancel()
 		}
 		h.ServeHTTP(w, r)
 	})
+}
+
+// relayedPodVersion ignores the header unless r is a stream, so that no client can hold the slots of short requests with it.
+func relayedPodVersion(r *http.Request) (version uint64, ok bool) {
+	header := r.Header.Get(podVersionHeader)
+	if header == "" {
+		return 0, false
+	}
+	info, ok := request.RequestInfoFrom(r.Context())
+	version, err := strconv.ParseUint(header, 10, 64)
+	return version, ok && err == nil && longRunning(r, info)
 }
 
 // localOrForward reports whether node is this node. If not, it forwards the request or writes an error, in which

@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -43,12 +44,13 @@ func TestAStreamIsRelayedOnlyToThePodsNode(t *testing.T) {
 func TestARelayedStreamWaitsForTheClientsVersionOfThePod(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		name          string
-		lag, wantWait time.Duration
-		wantVersion   uint64
+		name, subresource string
+		lag, wantWait     time.Duration
+		wantVersion       uint64
 	}{
-		{"the replica catches up", time.Second, time.Second, 1},
-		{"the replica stays behind", time.Hour, podVersionWait, 0},
+		{"the replica catches up", "log", time.Second, time.Second, 1},
+		{"the replica stays behind", "log", time.Hour, podVersionWait, 0},
+		{"the request is no stream", "status", time.Second, 0, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -66,7 +68,8 @@ func TestARelayedStreamWaitsForTheClientsVersionOfThePod(t *testing.T) {
 					Node: "n1", Log: slog.New(slog.DiscardHandler), Address: func(string) (string, error) { return "10.0.0.2:7420", nil },
 					Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
 						w := httptest.NewRecorder()
-						worker.ServeHTTP(w, r)
+						info := &request.RequestInfo{IsResourceRequest: true, Verb: "get", Resource: "pods", Subresource: c.subresource}
+						worker.ServeHTTP(w, r.WithContext(request.WithRequestInfo(r.Context(), info)))
 						return w.Result(), nil
 					}),
 				}
