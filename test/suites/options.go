@@ -17,7 +17,7 @@ func simArgs(v variables) []string {
 }
 
 // e2ePackages returns the packages of "make e2e". Those that take longest start first.
-// PKG can also name a package of test/long, such as "stress".
+// PKG can also name a package of test/long whose tests need only the tag "integration", such as "stress".
 func e2ePackages(v variables) string {
 	var packages []string
 	for name := range strings.FieldsSeq(cmp.Or(v.pkg, "cluster storage install security workloads manifests images network ...")) {
