@@ -199,7 +199,7 @@ func (s *Server) withFilterChain(h http.Handler) http.Handler {
 	h = withClient(h)
 	h = s.withHistoricalReads(h)
 	h = s.withDeletedLogs(h)
-	h = withRelayedPod(h, s.config.Store.Hub())
+	h = s.withRelayedPod(h)
 	h = s.withKeptDataNotes(h)
 	h = s.withAuthorization(h)
 	h = s.withLimit(h)

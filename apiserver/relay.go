@@ -14,7 +14,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apiserver/pkg/endpoints/request"
 
-	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/listener"
 	"github.com/troupe-sh/troupe/internal/linger"
 )
@@ -76,13 +75,13 @@ func (s *Relay) localPodOrForward(w http.ResponseWriter, r *http.Request, pod *c
 	return s.localOrForward(w, r, pod.Spec.NodeName, "pod "+pod.Name)
 }
 
-// withRelayedPod delays a forwarded request until replica has the version of the pod that the client may have seen.
+// withRelayedPod delays a forwarded request until the replica has the version of the pod that the client may have seen.
 // A worker node's replica lags behind the servers', so it could deny that a container has started.
-func withRelayedPod(h http.Handler, replica *journal.Hub) http.Handler {
+func (s *Server) withRelayedPod(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if version, ok := relayedPodVersion(r); ok {
 			ctx, cancel := context.WithTimeout(r.Context(), podVersionWait)
-			_ = replica.Reached(ctx, version) // after the timeout, the older version has to do
+			_ = s.config.Store.Hub().Reached(ctx, version) // after the timeout, the older version has to do
 			cancel()
 		}
 		h.ServeHTTP(w, r)

@@ -1,6 +1,7 @@
 package apiserver
 
 import (
+	"context"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -10,12 +11,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/model"
 	"github.com/troupe-sh/troupe/cluster/listener"
+	"github.com/troupe-sh/troupe/cluster/storage"
 	"github.com/troupe-sh/troupe/internal/must"
 )
 
@@ -40,44 +41,57 @@ func TestAStreamIsRelayedOnlyToThePodsNode(t *testing.T) {
 	}
 }
 
+// emptyLogs is a [Streams] whose logs are empty.
+type emptyLogs struct{ Streams }
+
+func (emptyLogs) ServeLog(http.ResponseWriter, *http.Request, *corev1.Pod, *corev1.PodLogOptions) {}
+
+// laggingWorker returns the API of a node whose replica is empty, and receives pod as its first change after lag.
+func laggingWorker(t *testing.T, pod *corev1.Pod, lag time.Duration) http.Handler {
+	replica := model.New(model.Options{Decode: api.Decode})
+	entry := journal.Entry{
+		Epoch:   journal.Epoch{Incarnation: replica.Hub().Snapshot().Incarnation(), Term: 1},
+		Changes: []journal.Change{{Key: journal.Key[*corev1.Pod](pod.Namespace, pod.Name), Value: must.Get(api.Encode(pod))(t)}},
+	}
+	delivery := time.AfterFunc(lag, func() { must.Succeed(t, replica.Propose(t.Context(), entry)) })
+	t.Cleanup(func() { delivery.Stop() })
+	store := storage.New(storage.Config{Hub: replica.Hub(), Verify: func(context.Context) error { return nil }})
+	worker := must.Get(New(Config{Store: store, Streams: emptyLogs{}, Log: slog.New(slog.DiscardHandler)}))(t)
+	t.Cleanup(worker.Close)
+	return worker.Handler(nil)
+}
+
 // "kubectl logs" can follow "kubectl wait" before the pod's node has received the status that it wrote itself.
 func TestARelayedStreamWaitsForTheClientsVersionOfThePod(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name, subresource string
 		lag, wantWait     time.Duration
-		wantVersion       uint64
+		wantCode          int
 	}{
-		{"the replica catches up", "log", time.Second, time.Second, 1},
-		{"the replica stays behind", "log", time.Hour, podVersionWait, 0},
-		{"the request is no stream", "status", time.Second, 0, 0},
+		{"the replica catches up", "log", time.Second, time.Second, http.StatusOK},
+		{"the replica stays behind", "log", time.Hour, podVersionWait, http.StatusServiceUnavailable},
+		{"the request is no stream", "status", time.Second, 0, http.StatusServiceUnavailable},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				replica := model.New(model.Options{Decode: api.Decode})
-				delivery := time.AfterFunc(c.lag, func() {
-					must.Succeed(t, replica.Propose(t.Context(), journal.Entry{
-						Epoch:   journal.Epoch{Incarnation: replica.Hub().Snapshot().Incarnation(), Term: 1},
-						Changes: []journal.Change{{Key: api.Key{Resource: "pods", Namespace: "default", Name: "web"}, Value: []byte{1}}},
-					}))
-				})
-				defer delivery.Stop()
-				var servedVersion uint64
-				worker := withRelayedPod(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { servedVersion = replica.Hub().Seq() }), replica.Hub())
+				pod := &corev1.Pod{
+					ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", ResourceVersion: "1"},
+					Spec:       corev1.PodSpec{NodeName: "n2", Containers: []corev1.Container{{Name: "app"}}},
+				}
+				worker := laggingWorker(t, pod, c.lag)
 				server := &Relay{
 					Node: "n1", Log: slog.New(slog.DiscardHandler), Address: func(string) (string, error) { return "10.0.0.2:7420", nil },
 					Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
 						w := httptest.NewRecorder()
-						info := &request.RequestInfo{IsResourceRequest: true, Verb: "get", Resource: "pods", Subresource: c.subresource}
-						worker.ServeHTTP(w, r.WithContext(request.WithRequestInfo(r.Context(), info)))
+						worker.ServeHTTP(w, r)
 						return w.Result(), nil
 					}),
 				}
-				pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{ResourceVersion: "1"}, Spec: corev1.PodSpec{NodeName: "n2"}}
-				began := time.Now()
-				server.ServeLog(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", nil), pod, nil)
-				if waited := time.Since(began); waited != c.wantWait || servedVersion != c.wantVersion {
-					t.Errorf("the node served version %d after %s, want version %d after %s", servedVersion, waited, c.wantVersion, c.wantWait)
+				response, began := httptest.NewRecorder(), time.Now()
+				server.ServeLog(response, httptest.NewRequest(http.MethodGet, "/api/v1/namespaces/default/pods/web/"+c.subresource, nil), pod, nil)
+				if waited := time.Since(began); waited != c.wantWait || response.Code != c.wantCode {
+					t.Errorf("got status %d after %s, want %d after %s: %s", response.Code, waited, c.wantCode, c.wantWait, response.Body)
 				}
 			})
 		})
