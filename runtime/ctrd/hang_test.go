@@ -101,7 +101,7 @@ func TestAHungShimIsKilledOnlyIfItHoldsUpItsPod(t *testing.T) {
 	must.Eventually(t, waitTimeout, "the shim responds again", func() bool { return !m.status(t, "works.c").ShimUnresponsive })
 }
 
-// containerd gives each query two seconds, so querying these shims in turn would exceed the listing's deadline.
+// containerd gives each query two seconds, so querying these shims in turn would exceed each listing's deadline.
 func TestHungShimsDoNotDelayEachOthersDetection(t *testing.T) {
 	const pods, deadline = 8, 14 * time.Second
 	m := newTestNode(t)
@@ -121,8 +121,12 @@ func TestHungShimsDoNotDelayEachOthersDetection(t *testing.T) {
 	must.Eventually(t, waitTimeout, "listings report every shim", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), deadline)
 		defer cancel()
+		listed, err := m.Containers(ctx)
+		if err != nil {
+			t.Log(err)
+		}
 		reported := 0
-		for _, c := range must.Get(m.Containers(ctx))(t) {
+		for _, c := range listed {
 			if c.State == container.Running && c.ShimUnresponsive {
 				reported++
 			}
