@@ -2,9 +2,11 @@ package apiserver
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -41,22 +43,29 @@ func TestAStreamIsRelayedOnlyToThePodsNode(t *testing.T) {
 	}
 }
 
-// emptyLogs is a [Streams] whose logs are empty.
-type emptyLogs struct{ Streams }
+// versionLogs is a [Streams] whose log is the pod's resourceVersion.
+type versionLogs struct{ Streams }
 
-func (emptyLogs) ServeLog(http.ResponseWriter, *http.Request, *corev1.Pod, *corev1.PodLogOptions) {}
+func (versionLogs) ServeLog(w http.ResponseWriter, _ *http.Request, pod *corev1.Pod, _ *corev1.PodLogOptions) {
+	fmt.Fprintf(w, `"resourceVersion":%q`, pod.ResourceVersion)
+}
 
-// laggingWorker returns the API of a node whose replica is empty, and receives pod as its first change after lag.
-func laggingWorker(t *testing.T, pod *corev1.Pod, lag time.Duration) http.Handler {
+// laggingWorker returns the API of a node whose replica has version 1 of pod, and receives version 2 after lag.
+func laggingWorker(t *testing.T, pod corev1.Pod, lag time.Duration) http.Handler {
 	replica := model.New(model.Options{Decode: api.Decode})
-	entry := journal.Entry{
-		Epoch:   journal.Epoch{Incarnation: replica.Hub().Snapshot().Incarnation(), Term: 1},
-		Changes: []journal.Change{{Key: journal.Key[*corev1.Pod](pod.Namespace, pod.Name), Value: must.Get(api.Encode(pod))(t)}},
+	deliver := func(version string) {
+		pod.ResourceVersion = version
+		must.Succeed(t, replica.Propose(t.Context(), journal.Entry{
+			Epoch:   journal.Epoch{Incarnation: replica.Hub().Snapshot().Incarnation(), Term: 1},
+			Base:    replica.Hub().Snapshot().Seq(),
+			Changes: []journal.Change{{Key: journal.Key[*corev1.Pod](pod.Namespace, pod.Name), Value: must.Get(api.Encode(&pod))(t)}},
+		}))
 	}
-	delivery := time.AfterFunc(lag, func() { must.Succeed(t, replica.Propose(t.Context(), entry)) })
+	deliver("1")
+	delivery := time.AfterFunc(lag, func() { deliver("2") })
 	t.Cleanup(func() { delivery.Stop() })
 	store := storage.New(storage.Config{Hub: replica.Hub(), Verify: func(context.Context) error { return nil }})
-	worker := must.Get(New(Config{Store: store, Streams: emptyLogs{}, Log: slog.New(slog.DiscardHandler)}))(t)
+	worker := must.Get(New(Config{Store: store, Streams: versionLogs{}, Log: slog.New(slog.DiscardHandler)}))(t)
 	t.Cleanup(worker.Close)
 	return worker.Handler(nil)
 }
@@ -67,19 +76,19 @@ func TestARelayedStreamWaitsForTheClientsVersionOfThePod(t *testing.T) {
 	for _, c := range []struct {
 		name, subresource string
 		lag, wantWait     time.Duration
-		wantCode          int
+		wantVersion       string
 	}{
-		{"the replica catches up", "log", time.Second, time.Second, http.StatusOK},
-		{"the replica stays behind", "log", time.Hour, podVersionWait, http.StatusServiceUnavailable},
-		{"the request is no stream", "status", time.Second, 0, http.StatusServiceUnavailable},
+		{"the replica catches up", "log", time.Second, time.Second, "2"},
+		{"the replica stays behind", "log", time.Hour, podVersionWait, "1"},
+		{"the request is no stream", "status", time.Second, 0, "1"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				pod := &corev1.Pod{
-					ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", ResourceVersion: "1"},
+					ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", ResourceVersion: "2"},
 					Spec:       corev1.PodSpec{NodeName: "n2", Containers: []corev1.Container{{Name: "app"}}},
 				}
-				worker := laggingWorker(t, pod, c.lag)
+				worker := laggingWorker(t, *pod, c.lag)
 				server := &Relay{
 					Node: "n1", Log: slog.New(slog.DiscardHandler), Address: func(string) (string, error) { return "10.0.0.2:7420", nil },
 					Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
@@ -90,8 +99,9 @@ func TestARelayedStreamWaitsForTheClientsVersionOfThePod(t *testing.T) {
 				}
 				response, began := httptest.NewRecorder(), time.Now()
 				server.ServeLog(response, httptest.NewRequest(http.MethodGet, "/api/v1/namespaces/default/pods/web/"+c.subresource, nil), pod, nil)
-				if waited := time.Since(began); waited != c.wantWait || response.Code != c.wantCode {
-					t.Errorf("got status %d after %s, want %d after %s: %s", response.Code, waited, c.wantCode, c.wantWait, response.Body)
+				want := fmt.Sprintf(`"resourceVersion":%q`, c.wantVersion)
+				if waited := time.Since(began); waited != c.wantWait || !strings.Contains(response.Body.String(), want) {
+					t.Errorf("got %s after %s, want %s after %s", response.Body, waited, want, c.wantWait)
 				}
 			})
 		})
