@@ -122,8 +122,8 @@ func TestHungShimsDoNotDelayEachOthersDetection(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), deadline)
 		defer cancel()
 		listed, err := m.Containers(ctx)
-		if err != nil {
-			t.Log(err)
+		if ctx.Err() == nil { // a busy host can make one listing late
+			must.Succeed(t, err)
 		}
 		reported := 0
 		for _, c := range listed {
