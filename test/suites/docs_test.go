@@ -80,7 +80,7 @@ func requirements(s suite) string {
 
 func timeLimit(s suite) string {
 	switch limit := s.packageTimeout(); {
-	case len(goTests(s)) == 0:
+	case len(goTests(s)) == 0 && s.timeout == 0:
 		return ""
 	case limit == noTimeout:
 		return "none"

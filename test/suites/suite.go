@@ -23,7 +23,7 @@ type suite struct {
 	input      input
 	env        []string // for the needs and the steps
 
-	timeout time.Duration // for each package of the goTest steps; 0: defaultTimeout
+	timeout time.Duration // for each package of the goTest steps, or as a command's flag; 0: defaultTimeout
 	steps   []step        // run in order, until one fails
 
 	// A suite without steps runs other make targets: first its parts, and then the suites whose schedule is includes.

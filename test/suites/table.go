@@ -44,8 +44,9 @@ func table(v variables) suites {
 	privilegedWithRace.except += " " + noRace
 
 	addOns := command{"go", "run", isolated(), "./test/long/programs", focus}
-	conformance := func(flags ...string) command {
-		return append(command{"go", "run", isolated(), "./test/compare/conformance"}, flags...)
+	const conformanceTimeout, quickTimeout = 90 * time.Minute, 15 * time.Minute
+	conformance := func(timeout time.Duration, flags ...string) command {
+		return append(command{"go", "run", isolated(), "./test/compare/conformance", "-time=" + timeout.String()}, flags...)
 	}
 	benchmark := func(flags ...string) command { return append(command{"go", "test", "-run=^$"}, flags...) }
 
@@ -273,26 +274,26 @@ func table(v variables) suites {
 		{
 			name: "conformance", when: inTestAll, purpose: "Kubernetes' conformance tests; rewrites test/results/conformance.md",
 			usage: "FOCUS or LABELS='…' selects tests",
-			needs: "test-packages build consul conformance-suite",
-			steps: steps(conformance("-others=1", "-labels="+cmp.Or(v.labels, "Conformance"), focus, "-page=test/results/conformance.md")),
+			needs: "test-packages build consul conformance-suite", timeout: conformanceTimeout,
+			steps: steps(conformance(conformanceTimeout, "-others=1", "-labels="+cmp.Or(v.labels, "Conformance"), focus, "-page=test/results/conformance.md")),
 		},
 		{
 			name: "specs", when: inTestAll, purpose: "Kubernetes' tests beyond conformance; rewrites test/results/e2e.md",
 			usage: "FOCUS selects tests",
-			needs: "test-packages build consul conformance-suite",
-			steps: steps(conformance("-more", focus, "-page=test/results/e2e.md")),
+			needs: "test-packages build consul conformance-suite", timeout: conformanceTimeout,
+			steps: steps(conformance(conformanceTimeout, "-more", focus, "-page=test/results/e2e.md")),
 		},
 		{
 			name: "dual-stack", when: inTestAll, purpose: "Kubernetes' dual-stack tests; rewrites test/results/dual-stack.md",
 			usage: "FOCUS selects tests",
-			needs: "test-packages build consul conformance-suite",
-			steps: steps(conformance("-dual-stack", focus, "-page=test/results/dual-stack.md")),
+			needs: "test-packages build consul conformance-suite", timeout: conformanceTimeout,
+			steps: steps(conformance(conformanceTimeout, "-dual-stack", focus, "-page=test/results/dual-stack.md")),
 		},
 		{
 			name: "storage", when: inTestAll, purpose: "Kubernetes' storage tests with the CSI hostpath driver; rewrites test/results/storage.md",
 			usage: "FOCUS selects tests",
-			doc:   "test/results/storage.md", needs: "test-packages build consul conformance-suite csi-images", input: input{"CSI", v.csi},
-			steps: steps(conformance("-storage", focus, "-page=test/results/storage.md")),
+			doc:   "test/results/storage.md", needs: "test-packages build consul conformance-suite csi-images", input: input{"CSI", v.csi}, timeout: conformanceTimeout,
+			steps: steps(conformance(conformanceTimeout, "-storage", focus, "-page=test/results/storage.md")),
 		},
 		{
 			name: "kernel", when: inTestAll, purpose: "the deb, the demo, the container image, Cilium, tests and an arm64 node on Debian 13 in QEMU",
@@ -311,8 +312,8 @@ func table(v variables) suites {
 		{
 			name: "conformance-quick", when: onRequest, purpose: "about a hundred short tests from conformance and specs",
 			usage: "WIREGUARD=1 runs them on two nodes in a mesh, and FLANNEL=1 on three with Flannel",
-			needs: "test-packages build consul conformance-suite" + onlyIf(v.flannel != "", " flannel"),
-			steps: steps(conformance(strings.Fields("-quick" + onlyIf(v.wireGuard != "", " -others=1 -wireguard") + onlyIf(v.flannel != "", " -others=2 -flannel"))...)),
+			needs: "test-packages build consul conformance-suite" + onlyIf(v.flannel != "", " flannel"), timeout: quickTimeout,
+			steps: steps(conformance(quickTimeout, strings.Fields("-quick"+onlyIf(v.wireGuard != "", " -others=1 -wireguard")+onlyIf(v.flannel != "", " -others=2 -flannel"))...)),
 		},
 		{
 			name: "bench", when: onRequest, purpose: "the benchmarks, with baselines such as plain containerd, rsync and Kubernetes",

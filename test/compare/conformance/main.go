@@ -4,6 +4,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 // options are the flags.
@@ -25,7 +27,7 @@ type options struct {
 	procs            int
 	time             time.Duration
 	page, head       string
-	reportDir        string
+	suite            string // names the directory for Ginkgo's report and log, and the agents' logs
 	wireGuard        bool
 	flannel          bool
 	dualStack        bool
@@ -33,37 +35,38 @@ type options struct {
 }
 
 func main() {
-	o := options{head: conformanceHead}
+	o := options{suite: "conformance", head: conformanceHead}
 	flag.IntVar(&o.servers, "servers", 1, "number of server nodes")
 	flag.IntVar(&o.workers, "others", 0, "number of worker nodes")
 	flag.StringVar(&o.labels, "labels", "Conformance", "Ginkgo label filter")
-	flag.StringVar(&o.focus, "focus", "", "run only tests whose names match this pattern")
 	flag.BoolFunc("quick", "run a selection of short tests from every area", func(string) error {
-		o.labels, o.focus, o.time = "", `(`+quick+`).*\[Conformance\]|`+quickMore, 15*time.Minute
-		o.dra = true
+		o.labels, o.focus = "", `(`+quick+`).*\[Conformance\]|`+quickMore
+		o.suite, o.dra = "conformance-quick", true
 		return nil
 	})
 	flag.StringVar(&o.skip, "skip", "", "skip tests whose names match this pattern")
 	flag.BoolFunc("more", "run the tests beyond conformance, on three nodes", func(string) error {
 		o.labels, o.skip, o.head, o.workers = moreLabels, moreSkip+"|"+omittedPattern(), moreHead, 2
-		o.dra = true
+		o.suite, o.dra = "specs", true
 		return nil
 	})
 	flag.BoolFunc("storage", "run the storage tests, with the CSI hostpath driver", func(string) error {
 		o.labels, o.focus, o.skip, o.head, o.workers = storageLabels, storageFocus, storageSkip, storageHead, 1
+		o.suite = "storage"
 		return nil
 	})
 	flag.BoolFunc("dual-stack", "run the dual-stack tests, on two nodes with IPv6", func(string) error {
 		o.labels, o.head, o.workers, o.dualStack = dualStackLabels, dualStackHead, 1, true
+		o.suite = "dual-stack"
 		return nil
 	})
 	flag.BoolVar(&o.flannel, "flannel", false, "use Flannel as the pod network")
 	flag.BoolVar(&o.wireGuard, "wireguard", false, "connect the nodes with WireGuard")
 	flag.IntVar(&o.procs, "procs", 6, "number of tests to run in parallel")
-	flag.DurationVar(&o.time, "time", 90*time.Minute, "timeout for the whole run")
+	flag.DurationVar(&o.time, "time", 30*time.Minute, "timeout for the whole run")
 	flag.StringVar(&o.page, "page", "", "Markdown file to update; the rows of tests that did not run are kept")
-	flag.StringVar(&o.reportDir, "reports", "", "directory for Ginkgo's report and log, and the agents' logs")
 	flag.Parse()
+	o.focus = cmp.Or(harness.Focus().String(), o.focus)
 	// On an interrupt, report the results so far and remove the nodes.
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer cancel()
@@ -77,14 +80,7 @@ func run(ctx context.Context, t lab.TB, o options) {
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
-	if o.reportDir == "" {
-		if o.reportDir, err = os.MkdirTemp("", "conformance"); err != nil {
-			t.Fatalf("%v", err)
-		}
-		t.Cleanup(func() { _ = os.RemoveAll(o.reportDir) })
-	} else if err := os.MkdirAll(o.reportDir, 0o755); err != nil {
-		t.Fatalf("%v", err)
-	}
+	reportDir := harness.NewLogDir(t, o.suite)
 	bin := filepath.Join(root, "bin", "conformance")
 	official, err := readOfficial(filepath.Join(bin, "conformance.yaml"))
 	if err != nil {
@@ -118,7 +114,7 @@ func run(ctx context.Context, t lab.TB, o options) {
 	// Ginkgo runs serial specs last, one at a time.
 	args := []string{
 		"--procs=" + strconv.Itoa(o.procs), "--timeout=" + o.time.String(), "--keep-going", "--silence-skips", "--no-color",
-		"--json-report=report.json", "--output-dir=" + o.reportDir, "--label-filter=" + o.labels,
+		"--json-report=report.json", "--output-dir=" + reportDir, "--label-filter=" + o.labels,
 	}
 	for flag, value := range map[string]string{"focus": o.focus, "skip": o.skip} {
 		if value != "" {
@@ -128,7 +124,7 @@ func run(ctx context.Context, t lab.TB, o options) {
 	args = append(args, filepath.Join(bin, "e2e.test"), "--", "--kubeconfig="+credential, "--kubectl-path="+kubectl,
 		"--provider=skeleton", "--allowed-not-ready-nodes=-1", "--num-nodes="+strconv.Itoa(len(cluster.Hosts)),
 		"--kubelet-root-dir="+cluster.Hosts[len(cluster.Hosts)-1].KubeletDir(), "--disable-log-dump", "--dump-logs-on-failure=false")
-	log, err := os.Create(filepath.Join(o.reportDir, "log"))
+	log, err := os.Create(filepath.Join(reportDir, "log"))
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
@@ -140,12 +136,12 @@ func run(ctx context.Context, t lab.TB, o options) {
 	c.Stdout, c.Stderr = log, log
 	c.Env = append(c.Environ(), "TMPDIR="+host.Dir) // specs leave temporary files behind
 	ended := c.Run()                                // specs that failed are in the report
-	results, all, err := read(filepath.Join(o.reportDir, "report.json"))
+	results, all, err := read(filepath.Join(reportDir, "report.json"))
 	if err != nil || len(results) == 0 {
 		text, _ := os.ReadFile(log.Name())
 		t.Fatalf("no specs ran (%v, %v):\n%s", ended, err, text[max(0, len(text)-4000):])
 	}
-	reportAgentErrors(t, cluster.Hosts, o.reportDir)
+	reportAgentErrors(t, cluster.Hosts, reportDir)
 	fmt.Print(summary(results))
 	if o.page != "" {
 		if err := write(filepath.Join(root, o.page), o.head, results, all); err != nil {

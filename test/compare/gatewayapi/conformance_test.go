@@ -41,13 +41,7 @@ func TestConformance(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	programs, results := filepath.Join(root, "bin", "gateway-api"), filepath.Join(root, ".cache", "gateway-api")
-	if err := os.RemoveAll(results); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.MkdirAll(results, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	programs, results := filepath.Join(root, "bin", "gateway-api"), harness.NewLogDir(t, "gateway-api")
 	// Gateways get their addresses from this pool, which is in the nodes' subnet, 192.168.77.0/24.
 	server := startCluster(t, "--address-pool", "192.168.77.200-192.168.77.239").Hosts[0]
 	kubeconfig, report := filepath.Join(server.Dir, "kubeconfig"), filepath.Join(results, "report.yaml")

@@ -20,6 +20,15 @@ func LogDir(t lab.TB, elements ...string) string {
 	return filepath.Join(must.Get(lab.Root())(t), ".cache", "results", filepath.Join(elements...))
 }
 
+// NewLogDir creates the [LogDir] of a suite, without the files of an earlier run.
+func NewLogDir(t lab.TB, elements ...string) string {
+	t.Helper()
+	dir := LogDir(t, elements...)
+	must.Succeed(t, os.RemoveAll(dir))
+	must.Succeed(t, os.MkdirAll(dir, 0o755))
+	return dir
+}
+
 // Logs says what [SaveLogs] saves.
 type Logs struct {
 	Hosts     []*lab.Host

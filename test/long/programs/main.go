@@ -93,7 +93,6 @@ func startOneNode(t lab.TB) []*lab.Host {
 }
 
 func main() {
-	logs := flag.String("logs", "", "directory for the pods' logs")
 	flag.Parse()
 	// On an interrupt, report the results so far and remove the nodes.
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
@@ -123,8 +122,8 @@ func main() {
 					passed++
 				}
 			}
-			if *logs != "" {
-				s.keepLogs(*logs)
+			if ctx.Err() == nil {
+				s.saveLogs()
 			}
 		}) && clustersOK
 	}

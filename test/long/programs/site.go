@@ -8,6 +8,7 @@ import (
 
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 // site is the cluster on which programs are tested.
@@ -58,10 +59,10 @@ func (s site) load(images ...string) {
 	}
 }
 
-// keepLogs saves each pod's logs to a file.
-func (s site) keepLogs(dir string) {
-	dir = filepath.Join(dir, s.layout)
-	must.Succeed(s.t, os.MkdirAll(dir, 0o755))
+// saveLogs saves the logs of the nodes and of each pod.
+func (s site) saveLogs() {
+	dir := harness.NewLogDir(s.t, "programs", s.layout)
+	harness.SaveLogs(s.t, dir, harness.Logs{Hosts: s.hosts, Observers: s.hosts[:1]})
 	for pod := range strings.FieldsSeq(s.field("{range .items[*]}{.metadata.namespace}.{.metadata.name} {end}", "pods", "-A")) {
 		namespace, name, _ := strings.Cut(pod, ".")
 		out, stderr, _ := s.TryTroupe("", "logs", name, "-n", namespace, "--all-containers")
