@@ -39,7 +39,7 @@ func TestEveryFault(t *testing.T) {
 			random := rand.New(rand.NewPCG(harness.Seed(), uint64(shape.servers)))
 			s := start(t, shape.servers, shape.workers)
 			cases := slices.Concat(s.damageCases(random), s.outageCases(random))
-			cases = slices.DeleteFunc(cases, func(c faultCase) bool { return !harness.Focus().MatchString(c.name) })
+			cases = slices.DeleteFunc(cases, func(c faultCase) bool { return !selected(c.name) })
 			random.Shuffle(len(cases), func(a, b int) { cases[a], cases[b] = cases[b], cases[a] })
 			if *limit > 0 {
 				cases = cases[:min(*limit, len(cases))]

@@ -16,7 +16,6 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
-	"github.com/troupe-sh/troupe/test/lab/harness"
 )
 
 // TestLinks runs clusters on the links of docs/operate/links.md. Its rows use the default timeouts, so they run alone.
@@ -25,7 +24,7 @@ func TestLinks(t *testing.T) {
 		name string
 		run  func(*testing.T)
 	}{{"home", workerAtHome}, {"continents", threeContinents}, {"slow-server", slowServer}, {"previous-release", previousRelease}} {
-		if harness.Focus().MatchString("links/" + row.name) {
+		if selected("links/" + row.name) {
 			t.Run(row.name, row.run)
 		}
 	}
