@@ -37,7 +37,7 @@ type Feature struct {
 	// Observer reports to "troupe why" the failures that this node measures.
 	Observer reasons.Observer
 
-	// RegisterGRPC adds gRPC services to the API. Only administrators can call them.
+	// RegisterGRPC adds gRPC services to the API.
 	RegisterGRPC func(grpc.ServiceRegistrar)
 	// ServePeers adds routes to the port for other nodes. It must authenticate their senders.
 	ServePeers func(next http.Handler) http.Handler

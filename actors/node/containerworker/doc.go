@@ -39,7 +39,7 @@
 //	                waiting         it could not be created                            start.go
 //	checking        running         it did start (or to starting, as above)            run.go
 //	                waiting         it never started, and can be tried again           run.go
-//	starting        running         the hook has finished                              hooks.go
+//	starting        running         the hook has finished, or preStop cancels it       hooks.go
 //	(an exit)       backingOff      it restarts after a delay                          restart.go
 //	                waiting         it restarts immediately                            restart.go
 //	                ended           it does not restart                                restart.go
