@@ -33,7 +33,7 @@ func TestPullFromOutsideAnActor(t *testing.T) {
 		if !slices.IsSorted(seen) || !slices.Contains(seen, 100) || !slices.Contains(seen, 300) || r.Calls("Pull") != 1 {
 			t.Errorf("got the progress %v and %d pulls, want rising byte counts and 1 pull", seen, r.Calls("Pull"))
 		}
-		if _, err := pull(context.Background(), "none:1", nil); !errors.Is(err, container.ErrNotFound) {
+		if _, err := pull(context.Background(), "none:1", func(container.Step) {}); !errors.Is(err, container.ErrNotFound) {
 			t.Errorf("a missing image: got %v, want ErrNotFound", err)
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 1100*time.Millisecond) // expires between two progress reports
