@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -110,10 +111,13 @@ func TestImagesArePulled(t *testing.T) {
 		secure.Require("house/app", container.Auth{Username: "house", Password: "key"})
 		h.TroupeIn(e2e.PodManifest("lodger", "secure.test/house/app:1", nil), "apply", "-f", "-")
 		p := e2e.WaitReason(t, h, "lodger", "ImagePullBackOff")
-		if m := p.Status.ContainerStatuses[0].State.Waiting.Message; !strings.Contains(m, "denied") {
-			t.Errorf("the waiting message lacks the cause: %q", m)
+		// The registry's hosts.toml replaces it with a server on another host, which needs its own entry.
+		m := p.Status.ContainerStatuses[0].State.Waiting.Message
+		advice := regexp.MustCompile(`denied.*add an entry for ("[^"]+")`).FindStringSubmatch(m)
+		if advice == nil {
+			t.Fatalf("the waiting message lacks the cause or the missing entry: %q", m)
 		}
-		writeNodeAuth(`"secure.test": {"username": "house", "password": "key"}`)
+		writeNodeAuth(advice[1] + `: {"username": "house", "password": "key"}`)
 		if err := unix.Kill(h.PID(), unix.SIGHUP); err != nil {
 			t.Fatal(err)
 		}
