@@ -119,10 +119,11 @@ func TestHungShimsDoNotDelayEachOthersDetection(t *testing.T) {
 		defer func() { _ = syscall.Kill(shim, syscall.SIGCONT) }()
 	}
 	must.Eventually(t, waitTimeout, "listings report every shim", func() bool {
-		ctx, cancel := context.WithTimeout(t.Context(), deadline)
+		end := time.Now().Add(deadline)
+		ctx, cancel := context.WithDeadline(t.Context(), end)
 		defer cancel()
 		listed, err := m.Containers(ctx)
-		if ctx.Err() == nil { // a busy host can make one listing late
+		if time.Now().Before(end) { // a busy host can make one listing late
 			must.Succeed(t, err)
 		}
 		reported := 0
