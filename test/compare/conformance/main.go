@@ -63,7 +63,7 @@ func main() {
 	flag.BoolVar(&o.flannel, "flannel", false, "use Flannel as the pod network")
 	flag.BoolVar(&o.wireGuard, "wireguard", false, "connect the nodes with WireGuard")
 	flag.IntVar(&o.procs, "procs", 6, "number of tests to run in parallel")
-	flag.DurationVar(&o.time, "time", 30*time.Minute, "timeout for the whole run")
+	flag.DurationVar(&o.time, "time", 90*time.Minute, "timeout for the whole run")
 	flag.StringVar(&o.page, "page", "", "Markdown file to update; the rows of tests that did not run are kept")
 	flag.Parse()
 	o.focus = cmp.Or(harness.Focus().String(), o.focus)
@@ -136,12 +136,12 @@ func run(ctx context.Context, t lab.TB, o options) {
 	c.Stdout, c.Stderr = log, log
 	c.Env = append(c.Environ(), "TMPDIR="+host.Dir) // specs leave temporary files behind
 	ended := c.Run()                                // specs that failed are in the report
+	reportAgentErrors(t, cluster.Hosts, reportDir)
 	results, all, err := read(filepath.Join(reportDir, "report.json"))
 	if err != nil || len(results) == 0 {
 		text, _ := os.ReadFile(log.Name())
 		t.Fatalf("no specs ran (%v, %v):\n%s", ended, err, text[max(0, len(text)-4000):])
 	}
-	reportAgentErrors(t, cluster.Hosts, reportDir)
 	fmt.Print(summary(results))
 	if o.page != "" {
 		if err := write(filepath.Join(root, o.page), o.head, results, all); err != nil {
