@@ -59,7 +59,7 @@ func commandsTable(all suites) string {
 }
 
 func suitesTable(all suites) string {
-	text := "| suite | runs in | checks | variables | also needs | limit per package |\n|---|---|---|---|---|---|\n"
+	text := "| suite | runs in | checks | variables | also needs | time limit of a package or run |\n|---|---|---|---|---|---|\n"
 	for _, s := range all {
 		if s.parts != "" {
 			continue
