@@ -193,6 +193,7 @@
 - object: {apiVersion: resource.k8s.io/v1, kind: DeviceClass, spec: {}}
 - object: {apiVersion: resource.k8s.io/v1, kind: DeviceTaintRule, spec: {taint: {key: twin.example/taint, effect: NoSchedule}}}
   changes: {status: *condition}
+  controlled: [status]
 - object: {apiVersion: resource.k8s.io/v1, kind: ResourceClaim, spec: &claim {devices: {requests: [{name: gpu, exactly: {deviceClassName: absent}}]}}}
   changes: {status: {status: {allocation: {devices: {results: [{request: gpu, driver: twin.example, pool: pool, device: gpu}]}}}}}
 - object: {apiVersion: resource.k8s.io/v1, kind: ResourceClaimTemplate, spec: {spec: *claim}}
