@@ -30,6 +30,15 @@ func serveListing(files webdav.Handler, w http.ResponseWriter, r *http.Request) 
 		w.WriteHeader(http.StatusFailedDependency)
 		return
 	}
+	if r.Header.Get("Depth") == "1" && response.code != http.StatusMultiStatus && checked.missedAFile {
+		// The maintenance removes empty subdirectories, also while another cluster lists the repository.
+		// If the format file is gone too, the disk has been unmounted.
+		if _, err := checked.Stat(r.Context(), formatFile); err == nil {
+			w.WriteHeader(http.StatusMultiStatus)
+			_, _ = io.WriteString(w, `<multistatus xmlns="DAV:"/>`) // the client has gone
+			return
+		}
+	}
 	w.WriteHeader(response.code)
 	_, _ = response.body.WriteTo(w) // the client has gone
 }
@@ -55,11 +64,16 @@ func (h *heldResponse) Write(data []byte) (int, error) { return h.body.Write(dat
 // checkedDir remembers a failure to read a file that exists.
 type checkedDir struct {
 	webdav.FileSystem
-	err error
+	err         error
+	missedAFile bool
 }
 
 func (d *checkedDir) record(err error) {
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		d.missedAFile = true
+	case errors.Is(err, fs.SkipDir): // the server's reaction to an error that is already recorded
+	case err != nil:
 		d.err = err
 	}
 }
