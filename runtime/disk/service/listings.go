@@ -25,22 +25,22 @@ func serveListing(files webdav.Handler, w http.ResponseWriter, r *http.Request) 
 	files.Logger = func(_ *http.Request, err error) { checked.record(err) }
 	response := &heldResponse{ResponseWriter: w, code: http.StatusOK}
 	files.ServeHTTP(response, r)
-	if checked.err != nil {
+	changedMeanwhile := checked.missedAFile && r.Header.Get("Depth") == "1" // depth 0 asks for a single file
+	if changedMeanwhile && checked.err == nil {
+		_, checked.err = checked.FileSystem.Stat(r.Context(), "/") // the files were deleted, unless the disk was unmounted
+	}
+	switch {
+	case checked.err != nil:
 		w.Header().Set(causeHeader, checked.err.Error())
 		w.WriteHeader(http.StatusFailedDependency)
-		return
-	}
-	if r.Header.Get("Depth") == "1" && response.code != http.StatusMultiStatus && checked.missedAFile {
+	case changedMeanwhile && response.code != http.StatusMultiStatus:
 		// The maintenance removes empty subdirectories, also while another cluster lists the repository.
-		// If the format file is gone too, the disk has been unmounted.
-		if _, err := checked.Stat(r.Context(), formatFile); err == nil {
-			w.WriteHeader(http.StatusMultiStatus)
-			_, _ = io.WriteString(w, `<multistatus xmlns="DAV:"/>`) // the client has gone
-			return
-		}
+		w.WriteHeader(http.StatusMultiStatus)
+		_, _ = io.WriteString(w, `<multistatus xmlns="DAV:"/>`) // the client has gone
+	default:
+		w.WriteHeader(response.code)
+		_, _ = response.body.WriteTo(w) // the client has gone
 	}
-	w.WriteHeader(response.code)
-	_, _ = response.body.WriteTo(w) // the client has gone
 }
 
 // readWholeListing makes a proxy fail if a listing breaks off.
@@ -61,7 +61,7 @@ type heldResponse struct {
 func (h *heldResponse) WriteHeader(code int)           { h.code = code }
 func (h *heldResponse) Write(data []byte) (int, error) { return h.body.Write(data) }
 
-// checkedDir remembers a failure to read a file that exists.
+// checkedDir remembers a failure to read a file that exists, and whether a file was missing.
 type checkedDir struct {
 	webdav.FileSystem
 	err         error

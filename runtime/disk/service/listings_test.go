@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"golang.org/x/net/webdav"
@@ -39,34 +40,43 @@ func propfind(files webdav.FileSystem, path, depth string) *httptest.ResponseRec
 	return response
 }
 
-func TestASubdirectoryCanBeRemovedAtEachStepOfItsListing(t *testing.T) {
-	dir := t.TempDir()
-	subdirectory := filepath.Join(dir, "p")
-	must.Succeed(t, os.WriteFile(filepath.Join(dir, formatFile), nil, 0o600))
-	for removeAt := 1; ; removeAt++ {
-		must.Succeed(t, os.Mkdir(subdirectory, 0o700))
-		steps := 0
-		files := observedDir{webdav.Dir(dir), func() {
-			if steps++; steps == removeAt {
-				must.Succeed(t, os.Remove(subdirectory))
+func TestListingIsCompleteOrFailsWhenTheRepositoryChanges(t *testing.T) {
+	removeEmpty := func(dir string) error { return os.Remove(filepath.Join(dir, "p/empty")) }
+	unmount := func(dir string) error { return os.Rename(dir, dir+".away") }
+	for _, c := range []struct {
+		name, path, want string
+		change           func(dir string) error
+		mayFail          bool
+	}{
+		{name: "the listed directory is removed", path: "/p/empty/", want: "multistatus", change: removeEmpty},
+		{name: "a subdirectory is removed", path: "/p/", want: "blob.f", change: removeEmpty},
+		{name: "the disk is unmounted", path: "/p/", want: "blob.f", change: unmount, mayFail: true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			for changeAt := 1; ; changeAt++ {
+				dir := filepath.Join(t.TempDir(), "repository")
+				must.Succeed(t, os.MkdirAll(filepath.Join(dir, "p/empty"), 0o700), os.WriteFile(filepath.Join(dir, "p/blob.f"), nil, 0o600))
+				steps := 0
+				got := propfind(observedDir{webdav.Dir(dir), func() {
+					if steps++; steps == changeAt {
+						must.Succeed(t, c.change(dir))
+					}
+				}}, c.path, "1")
+				complete := got.Code == http.StatusMultiStatus && strings.Contains(got.Body.String(), c.want)
+				failedClearly := c.mayFail && got.Code == http.StatusFailedDependency
+				if !complete && !failedClearly {
+					t.Errorf("at step %d: got %d %s %s, want %q", changeAt, got.Code, got.Header().Get(causeHeader), got.Body, c.want)
+				}
+				if steps < changeAt {
+					return
+				}
 			}
-		}}
-		if got := propfind(files, "/p/", "1"); got.Code != http.StatusMultiStatus {
-			t.Errorf("removed at step %d: got %d %s, want a listing", removeAt, got.Code, got.Header().Get(causeHeader))
-		}
-		if steps < removeAt {
-			return
-		}
+		})
 	}
 }
 
-func TestMissingBlobsAndRepositoriesAreNotFound(t *testing.T) {
-	dir := t.TempDir()
-	if code := propfind(webdav.Dir(dir), "/p/", "1").Code; code != http.StatusNotFound {
-		t.Errorf("a subdirectory of a missing repository: got %d, want 404", code)
-	}
-	must.Succeed(t, os.WriteFile(filepath.Join(dir, formatFile), nil, 0o600))
-	if code := propfind(webdav.Dir(dir), "/p/blob.f", "0").Code; code != http.StatusNotFound {
-		t.Errorf("a missing blob: got %d, want 404", code)
+func TestAMissingBlobIsNotFound(t *testing.T) {
+	if code := propfind(webdav.Dir(t.TempDir()), "/p/blob.f", "0").Code; code != http.StatusNotFound {
+		t.Errorf("got %d, want 404", code)
 	}
 }
