@@ -25,15 +25,15 @@ func serveListing(files webdav.Handler, w http.ResponseWriter, r *http.Request) 
 	files.Logger = func(_ *http.Request, err error) { checked.record(err) }
 	response := &heldResponse{ResponseWriter: w, code: http.StatusOK}
 	files.ServeHTTP(response, r)
-	changedMeanwhile := checked.missedAFile && r.Header.Get("Depth") == "1" // depth 0 asks for a single file
-	if changedMeanwhile && checked.err == nil {
-		_, checked.err = checked.FileSystem.Stat(r.Context(), "/") // the files were deleted, unless the disk was unmounted
+	missingInListing := checked.missedAFile && r.Header.Get("Depth") == "1" // depth 0 asks for a single file
+	if missingInListing && checked.err == nil {
+		_, checked.err = checked.FileSystem.Stat(r.Context(), formatFile) // the files were deleted, unless the disk was unmounted
 	}
 	switch {
 	case checked.err != nil:
 		w.Header().Set(causeHeader, checked.err.Error())
 		w.WriteHeader(http.StatusFailedDependency)
-	case changedMeanwhile && response.code != http.StatusMultiStatus:
+	case missingInListing && response.code != http.StatusMultiStatus:
 		// The maintenance removes empty subdirectories, also while another cluster lists the repository.
 		w.WriteHeader(http.StatusMultiStatus)
 		_, _ = io.WriteString(w, `<multistatus xmlns="DAV:"/>`) // the client has gone

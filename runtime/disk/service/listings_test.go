@@ -2,6 +2,8 @@ package service
 
 import (
 	"context"
+	"encoding/xml"
+	"errors"
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
@@ -40,32 +42,49 @@ func propfind(files webdav.FileSystem, path, depth string) *httptest.ResponseRec
 	return response
 }
 
+func countBlobs(t *testing.T, body []byte) (count int) {
+	var listing struct {
+		Paths []string `xml:"response>href"`
+	}
+	must.Succeed(t, xml.Unmarshal(body, &listing))
+	for _, path := range listing.Paths {
+		if strings.HasSuffix(path, ".f") {
+			count++
+		}
+	}
+	return count
+}
+
 func TestListingIsCompleteOrFailsWhenTheRepositoryChanges(t *testing.T) {
 	removeEmpty := func(dir string) error { return os.Remove(filepath.Join(dir, "p/empty")) }
-	unmount := func(dir string) error { return os.Rename(dir, dir+".away") }
+	unmount := func(dir string) error { return errors.Join(os.Rename(dir, dir+".away"), os.Mkdir(dir, 0o700)) }
 	for _, c := range []struct {
-		name, path, want string
-		change           func(dir string) error
-		mayFail          bool
+		name, path string
+		blobs      int
+		change     func(dir string) error
+		mayFail    bool
 	}{
-		{name: "the listed directory is removed", path: "/p/empty/", want: "multistatus", change: removeEmpty},
-		{name: "a subdirectory is removed", path: "/p/", want: "blob.f", change: removeEmpty},
-		{name: "the disk is unmounted", path: "/p/", want: "blob.f", change: unmount, mayFail: true},
+		{name: "the listed directory is removed", path: "/p/empty/", change: removeEmpty},
+		{name: "a subdirectory is removed", path: "/p/", blobs: 2, change: removeEmpty},
+		{name: "the disk is unmounted", path: "/p/", blobs: 2, change: unmount, mayFail: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			for changeAt := 1; ; changeAt++ {
 				dir := filepath.Join(t.TempDir(), "repository")
-				must.Succeed(t, os.MkdirAll(filepath.Join(dir, "p/empty"), 0o700), os.WriteFile(filepath.Join(dir, "p/blob.f"), nil, 0o600))
+				must.Succeed(t, os.MkdirAll(filepath.Join(dir, "p/empty"), 0o700))
+				for _, name := range []string{formatFile, "p/a.f", "p/b.f"} {
+					must.Succeed(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
+				}
 				steps := 0
 				got := propfind(observedDir{webdav.Dir(dir), func() {
 					if steps++; steps == changeAt {
 						must.Succeed(t, c.change(dir))
 					}
 				}}, c.path, "1")
-				complete := got.Code == http.StatusMultiStatus && strings.Contains(got.Body.String(), c.want)
+				complete := got.Code == http.StatusMultiStatus && countBlobs(t, got.Body.Bytes()) == c.blobs
 				failedClearly := c.mayFail && got.Code == http.StatusFailedDependency
 				if !complete && !failedClearly {
-					t.Errorf("at step %d: got %d %s %s, want %q", changeAt, got.Code, got.Header().Get(causeHeader), got.Body, c.want)
+					t.Errorf("at step %d: got %d %s %s, want %d blobs", changeAt, got.Code, got.Header().Get(causeHeader), got.Body, c.blobs)
 				}
 				if steps < changeAt {
 					return

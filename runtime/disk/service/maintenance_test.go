@@ -69,10 +69,7 @@ func TestListingFailsIfAFileIsUnreadable(t *testing.T) {
 	t.Parallel()
 	l := newLocation(t, "node:"+t.TempDir())
 	dir := l.repositoryAt("default/data").GetFolder()
-	must.Succeed(t, os.MkdirAll(dir, 0o700), os.Symlink("gone", filepath.Join(dir, "deleted meanwhile")))
-	if code := listingStatus(must.Get(webdavHandler(dir, nil, "", order.List))(t)); code != http.StatusMultiStatus {
-		t.Errorf("with a vanished file: got %d, want a listing", code)
-	}
+	must.Succeed(t, os.MkdirAll(dir, 0o700))
 	must.Succeed(t, os.Symlink("loop", filepath.Join(dir, "loop"))) // even root cannot read it
 	expectError(t, "back up", l.backUp("default/data", ""), "loop")
 }
