@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"net/http"
 	"os"
+	"path"
+	"strings"
 
 	"golang.org/x/net/webdav"
 )
@@ -27,7 +29,8 @@ func serveListing(files webdav.Handler, w http.ResponseWriter, r *http.Request) 
 	files.ServeHTTP(response, r)
 	missingInListing := checked.missedAFile && r.Header.Get("Depth") == "1" // depth 0 asks for a single file
 	if missingInListing && checked.err == nil {
-		_, checked.err = checked.FileSystem.Stat(r.Context(), formatFile) // the files were deleted, unless the disk was unmounted
+		// The files were deleted, unless the disk was unmounted.
+		checked.err = checkInRepository(r.Context(), checked.FileSystem, strings.TrimPrefix(r.URL.Path, files.Prefix))
 	}
 	switch {
 	case checked.err != nil:
@@ -40,6 +43,15 @@ func serveListing(files webdav.Handler, w http.ResponseWriter, r *http.Request) 
 	default:
 		w.WriteHeader(response.code)
 		_, _ = response.body.WriteTo(w) // the client has gone
+	}
+}
+
+// checkInRepository fails unless dir or one of its parents has a format file. A verification serves several repositories.
+func checkInRepository(ctx context.Context, files webdav.FileSystem, dir string) error {
+	for dir = path.Clean("/" + dir); ; dir = path.Dir(dir) {
+		if _, err := files.Stat(ctx, path.Join(dir, formatFile)); err == nil || dir == "/" {
+			return err
+		}
 	}
 }
 

@@ -35,10 +35,10 @@ func (d observedDir) OpenFile(ctx context.Context, name string, flag int, mode o
 }
 
 func propfind(files webdav.FileSystem, path, depth string) *httptest.ResponseRecorder {
-	request := httptest.NewRequest("PROPFIND", path, nil)
+	request := httptest.NewRequest("PROPFIND", "/secret"+path, nil)
 	request.Header.Set("Depth", depth)
 	response := httptest.NewRecorder()
-	serveListing(webdav.Handler{FileSystem: files, LockSystem: webdav.NewMemLS()}, response, request)
+	serveListing(webdav.Handler{Prefix: "/secret", FileSystem: files, LockSystem: webdav.NewMemLS()}, response, request)
 	return response
 }
 
@@ -91,6 +91,15 @@ func TestListingIsCompleteOrFailsWhenTheRepositoryChanges(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestARemovedSubdirectoryIsEmptyWhenAWholeLocationIsServed(t *testing.T) {
+	location := t.TempDir()
+	dir := filepath.Join(location, "default/data")
+	must.Succeed(t, os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, formatFile), nil, 0o600))
+	if code := propfind(webdav.Dir(location), "/default/data/p/", "1").Code; code != http.StatusMultiStatus {
+		t.Errorf("got %d, want a listing", code)
 	}
 }
 
