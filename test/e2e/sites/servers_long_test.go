@@ -64,6 +64,8 @@ func TestAnOutageOfASiteEvictsNothing(t *testing.T) {
 	}
 	before := running()
 	vps.Troupe("uncordon", "vps")
+	// The longer timeouts apply once the leader has recorded the new node's site.
+	e2e.WaitOutput(t, vps, "troupe.sh/other-site", "get", "node", "m2", "-o", "yaml")
 
 	n.internet.Cut(n.home.Router)
 	began := time.Now()
