@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -93,6 +94,9 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir, start identity.Start
 		if outcome = attempt.Step(time.Now(), sighting, responses); outcome.Granted || outcome.Original != "" {
 			return outcome, nil
 		}
+		if start.Meshed && attempt.LeaveMesh(c.outsideMesh(responses)) {
+			c.disconnectMesh()
+		}
 		if outcome.Blocked != "" && time.Since(warned[outcome.Blocked]) > moveReminder {
 			warned[outcome.Blocked] = time.Now()
 			if consulErr != nil {
@@ -128,6 +132,14 @@ func (c *Cluster) askThroughMesh(ctx context.Context, responses []identity.Respo
 	}
 	c.mesh.Refresh(ctx, c.store, servers)
 	return nil
+}
+
+// outsideMesh returns the responses that did not come from a mesh address. Those are in the pod range.
+func (c *Cluster) outsideMesh(responses []identity.Response) []identity.Response {
+	return slices.DeleteFunc(slices.Clone(responses), func(r identity.Response) bool {
+		at, err := netip.ParseAddrPort(r.Dialed)
+		return err == nil && c.settings.Pods.Contains(at.Addr())
+	})
 }
 
 // serveWhileMoving responds to identity requests until stop is called, and to all others with status 503. Servers

@@ -71,6 +71,17 @@ func (m *Move) Request() Request {
 // mesh is the only path to a server behind NAT, but a clone that connects diverts the original's traffic.
 func (m *Move) UsesMesh() bool { return m.Incumbent || m.roundsLackingServers >= roundsOutsideMesh }
 
+// LeaveMesh reports whether the caller must disconnect the mesh, because the servers that have responded
+// outside it suffice. The quiet time then starts again, since a diverted original could not be seen.
+func (m *Move) LeaveMesh(outside []Response) bool {
+	agreed, missing := m.countResponders(outside)
+	if m.Incumbent || !m.UsesMesh() || m.blockedReason(Sighting{}, agreed, missing) != "" {
+		return false
+	}
+	m.roundsLackingServers, m.quietSince, m.proposal = 0, time.Time{}, Claim{}
+	return true
+}
+
 // Step evaluates a round. sighting is the result of this copy's probe of the previous address.
 func (m *Move) Step(now time.Time, sighting Sighting, responses []Response) Outcome {
 	for _, r := range responses {

@@ -88,6 +88,44 @@ func TestAMoveGivesADivertedOriginalTimeToReturn(t *testing.T) {
 	}
 }
 
+// No server responds in the first two seconds, so the move enters the mesh. From then on both respond, and from second
+// 10 some do so outside the mesh. If those suffice, the move leaves the mesh, and the wait of 2+10 seconds starts again.
+func TestAMoveLeavesTheMeshOnceItIsUnnecessary(t *testing.T) {
+	both := []Response{{Machine: "b"}, {Machine: "c"}}
+	for name, test := range map[string]struct {
+		incumbent bool
+		outside   []Response
+		inMesh    bool  // at the grant
+		granted   int64 // the second
+	}{
+		"a partition heals":      {outside: both, granted: 24},
+		"a server is behind NAT": {outside: both[:1], inMesh: true, granted: 16},
+		"the node was running":   {incumbent: true, outside: both, inMesh: true, granted: 4},
+	} {
+		m := Move{Machine: "a", Address: "new", Servers: threeServers, Incumbent: test.incumbent, Settle: 10 * time.Second}
+		second, inMesh := int64(1), false
+		for ; second < 60; second++ {
+			inMesh = inMesh || m.UsesMesh()
+			var responses, outside []Response
+			if second > 2 {
+				responses = both
+			}
+			if second >= 10 || test.incumbent && second > 2 {
+				outside = test.outside
+			}
+			if m.Step(time.Unix(second, 0), Sighting{}, responses).Granted {
+				break
+			}
+			if m.LeaveMesh(outside) {
+				inMesh = false
+			}
+		}
+		if second != test.granted || inMesh != test.inMesh {
+			t.Errorf("%s: granted in second %d, in the mesh: %t; want %d and %t", name, second, inMesh, test.granted, test.inMesh)
+		}
+	}
+}
+
 // Quorum returns the servers that have a quorum without a: a majority of voters, or a confirmed leader.
 func TestQuorum(t *testing.T) {
 	b := Response{Machine: "b", Voting: true}

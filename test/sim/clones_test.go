@@ -331,6 +331,9 @@ func (c *nodeCopy) move(m *identity.Move) {
 			c.disk.Grant(c.describeStart(), outcome)
 			c.run()
 		case c.refusedFor == "":
+			if m.LeaveMesh(slices.DeleteFunc(responses, func(r identity.Response) bool { return c.w.behindNAT[r.Machine] })) {
+				c.inMesh = false
+			}
 			c.move(m)
 		default:
 			c.inMesh = false
