@@ -41,11 +41,8 @@ func (c *Cluster) newMesh(saved nodemesh.Saved) error {
 	return err
 }
 
-// connectMesh brings the mesh up from the saved peers, unless that has happened. It needs no other node.
+// connectMesh brings the mesh up from the saved peers, and starts its service. It needs no other node.
 func (c *Cluster) connectMesh(ctx context.Context) error {
-	if c.stopMesh != nil {
-		return nil
-	}
 	if err := c.mesh.Connect(ctx); err != nil {
 		return err
 	}
@@ -53,13 +50,9 @@ func (c *Cluster) connectMesh(ctx context.Context) error {
 	return nil
 }
 
-// disconnectMesh takes the mesh down when another host, such as a clone of this one, has this node's identity. The two
-// would otherwise compete for the node's WireGuard sessions.
+// disconnectMesh takes the mesh down while another host, such as a clone of this one, may have this node's identity.
+// The two would otherwise compete for the node's WireGuard sessions. It is called only before connectMesh.
 func (c *Cluster) disconnectMesh() {
-	if c.stopMesh != nil {
-		c.stopMesh()
-		c.stopMesh = nil
-	}
 	if err := c.mesh.Disconnect(); err != nil {
 		c.log.Warn(`this host can still divert the traffic of another copy of the node: run "troupe down" here`, "error", err)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/agent/datadir"
+	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/cluster/consul"
 	"github.com/troupe-sh/troupe/cluster/identity"
 	"github.com/troupe-sh/troupe/cluster/listener"
@@ -22,6 +23,7 @@ import (
 
 const (
 	moveRetry    = 500 * time.Millisecond
+	meshRetry    = 2 * time.Second
 	moveReminder = time.Minute // between two warnings with the same cause
 )
 
@@ -62,16 +64,23 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir, start identity.Start
 	}
 	var servers []string              // of all rounds: a server that has started reports only its mesh address
 	var responses []identity.Response // of the last round
+	var stopMesh func()               // nil unless the move has entered the mesh
+	defer func() {
+		if stopMesh != nil {
+			stopMesh()
+		}
+	}()
 	for warned := map[string]time.Time{}; ; {
 		// All copies share one WireGuard key, so a clone that connects to the mesh diverts the original's traffic.
-		// The mesh is therefore the last resort. It is connected, and its peers are refreshed, only if:
-		//   - the agent normally listens in the mesh (Meshed);
-		//   - too few servers have responded outside it, or this host has run the node since it booted (UsesMesh); and
-		//   - it is not connected yet (stopMesh is nil), or servers are still missing, whose keys may be unknown.
-		if start.Meshed && attempt.UsesMesh() && (c.stopMesh == nil || outcome.LacksServers) {
-			if err := c.askThroughMesh(ctx, responses); err != nil {
+		// The mesh is therefore the last resort, unless this host has run the node since it booted.
+		switch {
+		case stopMesh == nil && start.Meshed && attempt.UsesMesh():
+			if stopMesh, err = c.enterMesh(ctx); err != nil {
 				return outcome, err
 			}
+			c.refreshMeshPeers(ctx, responses)
+		case stopMesh != nil && outcome.LacksServers:
+			c.refreshMeshPeers(ctx, responses)
 		}
 		// An administrator can run "troupe reconnect" meanwhile, to supply server addresses or to force the move.
 		attempt.Forced = c.takeReconnect().Force || attempt.Forced
@@ -94,7 +103,10 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir, start identity.Start
 		if outcome = attempt.Step(time.Now(), sighting, responses); outcome.Granted || outcome.Original != "" {
 			return outcome, nil
 		}
-		if start.Meshed && attempt.LeaveMesh(c.outsideMesh(responses)) {
+		if stopMesh != nil && attempt.LeaveMesh(c.outsideMesh(responses)) {
+			log.Info("leaving the WireGuard mesh during the check, because enough servers respond outside it")
+			stopMesh()
+			stopMesh = nil
 			c.disconnectMesh()
 		}
 		if outcome.Blocked != "" && time.Since(warned[outcome.Blocked]) > moveReminder {
@@ -120,21 +132,38 @@ func moveCause(state identity.State, start identity.Start) string {
 	return "another host has claimed this node's identity"
 }
 
-// askThroughMesh lets the next rounds of a move reach the servers' mesh addresses. The servers that
-// have responded supply the keys of those that joined while this node was down.
-func (c *Cluster) askThroughMesh(ctx context.Context, responses []identity.Response) error {
-	if err := c.connectMesh(ctx); err != nil {
-		return err
+// enterMesh lets a move reach the servers' mesh addresses. It maintains the interface until stop is called, which
+// leaves the interface in place. A move can enter repeatedly, so the loop is not in the host tree, whose names are unique.
+func (c *Cluster) enterMesh(ctx context.Context) (stop func(), err error) {
+	if err := c.mesh.Connect(ctx); err != nil {
+		return nil, err
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		for ctx.Err() == nil {
+			if err := c.mesh.Service().Run(ctx); err != nil && ctx.Err() == nil {
+				c.log.Warn("cannot maintain the WireGuard interface; retrying", "error", err)
+				lifecycle.Sleep(ctx, meshRetry)
+			}
+		}
+	})
+	return func() {
+		cancel()
+		running.Wait()
+	}, nil
+}
+
+// refreshMeshPeers asks the servers that have responded for the keys of those that joined while this node was down.
+func (c *Cluster) refreshMeshPeers(ctx context.Context, responses []identity.Response) {
 	var servers []string
 	for _, r := range responses {
 		servers = append(servers, r.Dialed)
 	}
 	c.mesh.Refresh(ctx, c.store, servers)
-	return nil
 }
 
-// outsideMesh returns the responses that did not come from a mesh address. Those are in the pod range.
+// outsideMesh returns the responses that did not come from a mesh address. Mesh addresses are in the pod range.
 func (c *Cluster) outsideMesh(responses []identity.Response) []identity.Response {
 	return slices.DeleteFunc(slices.Clone(responses), func(r identity.Response) bool {
 		at, err := netip.ParseAddrPort(r.Dialed)

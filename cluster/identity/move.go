@@ -71,11 +71,11 @@ func (m *Move) Request() Request {
 // mesh is the only path to a server behind NAT, but a clone that connects diverts the original's traffic.
 func (m *Move) UsesMesh() bool { return m.Incumbent || m.roundsLackingServers >= roundsOutsideMesh }
 
-// LeaveMesh reports whether the caller must disconnect the mesh, because the servers that have responded
+// LeaveMesh reports whether a copy that is in the mesh must disconnect, because the servers that have responded
 // outside it suffice. The quiet time then starts again, since a diverted original could not be seen.
 func (m *Move) LeaveMesh(outside []Response) bool {
 	agreed, missing := m.countResponders(outside)
-	if m.Incumbent || !m.UsesMesh() || m.blockedReason(Sighting{}, agreed, missing) != "" {
+	if m.Incumbent || m.blockedReason(Sighting{}, agreed, missing) != "" {
 		return false
 	}
 	m.roundsLackingServers, m.quietSince, m.proposal = 0, time.Time{}, Claim{}

@@ -116,7 +116,7 @@ func TestAMoveLeavesTheMeshOnceItIsUnnecessary(t *testing.T) {
 			if m.Step(time.Unix(second, 0), Sighting{}, responses).Granted {
 				break
 			}
-			if m.LeaveMesh(outside) {
+			if inMesh && m.LeaveMesh(outside) {
 				inMesh = false
 			}
 		}

@@ -90,7 +90,8 @@ func cloneScenario(world *World) {
 	survivor.boot()
 	since := w.Now()
 	// A lease lasts 15 seconds, so one that ends a minute from now was granted after this boot.
-	if !w.Until(2*time.Minute, func() bool { return survivor.lease.After(since.Add(time.Minute)) }) {
+	// If the servers outside the mesh are a bare majority, each lost response restarts the quiet time.
+	if !w.Until(5*time.Minute, func() bool { return survivor.lease.After(since.Add(time.Minute)) }) {
 		w.Failf("%s is the only copy, but gets no lease", survivor.Name)
 	}
 	w.checkNewAddressKeepsLease(survivor)
@@ -331,7 +332,8 @@ func (c *nodeCopy) move(m *identity.Move) {
 			c.disk.Grant(c.describeStart(), outcome)
 			c.run()
 		case c.refusedFor == "":
-			if m.LeaveMesh(slices.DeleteFunc(responses, func(r identity.Response) bool { return c.w.behindNAT[r.Machine] })) {
+			outside := slices.DeleteFunc(responses, func(r identity.Response) bool { return c.w.behindNAT[r.Machine] })
+			if c.inMesh && m.LeaveMesh(outside) {
 				c.inMesh = false
 			}
 			c.move(m)

@@ -114,6 +114,28 @@ func TestACloneWithItsOriginalsAddressWaitsInAMinority(t *testing.T) {
 	e2e.WaitOutput(t, isolated, "side=majority", "get", "node", "vps", "--show-labels")
 }
 
+// After a power cut, a node can boot at a new address before it can reach a server. It then tries the mesh, and leaves
+// that again once the server responds outside it.
+func TestAMovedNodeStartsOnceItsServerIsReachable(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, lab.SlowElections)
+	n.containerd = lab.StartContainerd(t)
+	vps, worker := n.host("vps", n.internet), n.host("worker", n.internet)
+	up(t, vps, "--wireguard")
+	up(t, worker, "--join", vps.JoinToken("node"))
+	worker.Down()
+	n.internet.Move(worker)
+	n.internet.Drop(worker, vps)
+	n.internet.Drop(vps, worker)
+	worker.TryUp("--wait=1s") // the agent keeps waiting
+	waitLog(t, worker, "no WireGuard path to a node")
+
+	n.internet.Heal()
+	waitLog(t, worker, "leaving the WireGuard mesh")
+	e2e.WaitOutput(t, vps, "/"+worker.Addr.String()+":", "get", "node", "worker", "-o", `jsonpath={.metadata.annotations.troupe\.sh/address-claim}`)
+	waitPath(t, vps, "worker", "vps", "direct")
+}
+
 func waitLog(t *testing.T, h *lab.Host, text string) {
 	t.Helper()
 	lab.Eventually(t, e2e.Timeout, h.Name+" logs "+text, func() error {
