@@ -65,11 +65,13 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir, start identity.Start
 	var servers []string              // of all rounds: a server that has started reports only its mesh address
 	var responses []identity.Response // of the last round
 	var stopMesh func()               // nil unless the move has entered the mesh
-	defer func() {
+	stopMeshLoop := func() {
 		if stopMesh != nil {
 			stopMesh()
+			stopMesh = nil
 		}
-	}()
+	}
+	defer stopMeshLoop()
 	for warned := map[string]time.Time{}; ; {
 		// All copies share one WireGuard key, so a clone that connects to the mesh diverts the original's traffic.
 		// The mesh is therefore the last resort, unless this host has run the node since it booted.
@@ -103,10 +105,10 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir, start identity.Start
 		if outcome = attempt.Step(time.Now(), sighting, responses); outcome.Granted || outcome.Original != "" {
 			return outcome, nil
 		}
-		if stopMesh != nil && attempt.LeaveMesh(c.outsideMesh(responses)) {
+		// An earlier agent may have left the interface up.
+		if inMesh := start.Meshed && !c.mesh.NeedsInterface(); inMesh && attempt.LeaveMesh(c.outsideMesh(responses)) {
 			log.Info("leaving the WireGuard mesh during the check, because enough servers respond outside it")
-			stopMesh()
-			stopMesh = nil
+			stopMeshLoop()
 			c.disconnectMesh()
 		}
 		if outcome.Blocked != "" && time.Since(warned[outcome.Blocked]) > moveReminder {

@@ -42,6 +42,7 @@ type Move struct {
 
 	quietSince time.Time // since when no other copy has been seen
 	proposal   Claim     // zero until the quiet time has passed
+	proposed   []Claim   // also those that were withdrawn, which a server may have recorded
 
 	roundsLackingServers int
 }
@@ -85,7 +86,7 @@ func (m *Move) LeaveMesh(outside []Response) bool {
 // Step evaluates a round. sighting is the result of this copy's probe of the previous address.
 func (m *Move) Step(now time.Time, sighting Sighting, responses []Response) Outcome {
 	for _, r := range responses {
-		if r.Holder.Supersedes(m.Previous) && r.Holder != m.proposal {
+		if r.Holder.Supersedes(m.Previous) && !slices.Contains(m.proposed, r.Holder) {
 			m.Incumbent = false
 		}
 		m.Previous, m.Servers = Latest(m.Previous, r.Holder), m.Servers.Latest(r.Servers)
@@ -122,6 +123,7 @@ func (m *Move) Step(now time.Time, sighting Sighting, responses []Response) Outc
 		return Outcome{Granted: true, Claim: Claim{Address: m.Address}} // an older leader would reject the claim's annotation
 	default:
 		m.proposal = Claim{m.Previous.Generation + 1 + m.Skip, m.Address}
+		m.proposed = append(m.proposed, m.proposal)
 	}
 	return Outcome{}
 }

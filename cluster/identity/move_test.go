@@ -126,6 +126,24 @@ func TestAMoveLeavesTheMeshOnceItIsUnnecessary(t *testing.T) {
 	}
 }
 
+// The servers record the proposal, but their responses are lost. Leaving the mesh would cut off the node's pods.
+func TestARunningNodeRecognizesItsOwnLostClaim(t *testing.T) {
+	m := Move{Machine: "a", Address: "new", Servers: threeServers, Incumbent: true}
+	m.Step(time.Unix(1, 0), Sighting{}, []Response{{Machine: "b"}, {Machine: "c"}})
+	lost := m.Request().Claim
+	m.Step(time.Unix(2, 0), Sighting{}, nil)
+	both := []Response{{Machine: "b", Holder: lost}, {Machine: "c", Holder: lost}}
+	m.Step(time.Unix(3, 0), Sighting{}, both)
+	if m.LeaveMesh(both) {
+		t.Error("the node leaves the mesh because of its own claim")
+	}
+	both[0].Holder = Claim{9, "elsewhere"}
+	m.Step(time.Unix(4, 0), Sighting{}, both)
+	if !m.LeaveMesh(both) {
+		t.Error("the node stays in the mesh after another copy's claim")
+	}
+}
+
 // Quorum returns the servers that have a quorum without a: a majority of voters, or a confirmed leader.
 func TestQuorum(t *testing.T) {
 	b := Response{Machine: "b", Voting: true}

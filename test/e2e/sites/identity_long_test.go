@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/cluster/identity"
+	"github.com/troupe-sh/troupe/netproxy/pathset"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -128,10 +129,20 @@ func TestAMovedNodeStartsOnceItsServerIsReachable(t *testing.T) {
 	n.internet.Drop(worker, vps)
 	n.internet.Drop(vps, worker)
 	worker.TryUp("--wait=1s") // the agent keeps waiting
-	waitLog(t, worker, "no WireGuard path to a node")
+	waitInterface := func(want bool) {
+		t.Helper()
+		lab.Eventually(t, e2e.Timeout, fmt.Sprintf("the worker has a WireGuard interface: %t", want), func() error {
+			if links := worker.Exec("ip", "-brief", "link"); strings.Contains(links, pathset.MeshName) != want {
+				return errors.New(links)
+			}
+			return nil
+		})
+	}
+	waitLog(t, worker, "these do not respond: vps")
+	waitInterface(true)
 
 	n.internet.Heal()
-	waitLog(t, worker, "leaving the WireGuard mesh")
+	waitInterface(false)
 	e2e.WaitOutput(t, vps, "/"+worker.Addr.String()+":", "get", "node", "worker", "-o", `jsonpath={.metadata.annotations.troupe\.sh/address-claim}`)
 	waitPath(t, vps, "worker", "vps", "direct")
 }
