@@ -37,7 +37,7 @@ func writeReconnect(dir string, r Reconnect) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(filepath.Join(dir, reconnectFile), text, 0o600)
+	return atomicfile.WriteSync(filepath.Join(dir, reconnectFile), text, 0o600)
 }
 
 // TakeReconnect returns the pending request, or the zero value if there is none. It removes the request
