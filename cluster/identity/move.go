@@ -33,8 +33,8 @@ type Move struct {
 	// Settle extends the quiet time on a network where this copy can divert the original's
 	// traffic. It is how long a running original needs to become reachable again.
 	Settle time.Duration
-	// Incumbent is set if this host has run the node under the Previous claim since it booted. It needs
-	// no quiet time, in which its lease or an upgrade's trial could expire.
+	// Incumbent is set if this host has run the node since it booted, and knows of no later claim by another
+	// copy. It needs no quiet time, in which its lease or an upgrade's trial could expire.
 	Incumbent bool
 	// Skip is a random number of generations to leave out. Without it, two copies at the same address
 	// could propose the same claim, and both would be granted.
@@ -42,7 +42,7 @@ type Move struct {
 
 	quietSince time.Time // since when no other copy has been seen
 	proposal   Claim     // zero until the quiet time has passed
-	proposed   []Claim   // also those that were withdrawn, which a server may have recorded
+	proposed   Claim     // the last proposal, even if withdrawn: a server may have recorded it
 
 	roundsLackingServers int
 }
@@ -86,7 +86,7 @@ func (m *Move) LeaveMesh(outside []Response) bool {
 // Step evaluates a round. sighting is the result of this copy's probe of the previous address.
 func (m *Move) Step(now time.Time, sighting Sighting, responses []Response) Outcome {
 	for _, r := range responses {
-		if r.Holder.Supersedes(m.Previous) && !slices.Contains(m.proposed, r.Holder) {
+		if r.Holder.Supersedes(m.Previous) && r.Holder != m.proposed {
 			m.Incumbent = false
 		}
 		m.Previous, m.Servers = Latest(m.Previous, r.Holder), m.Servers.Latest(r.Servers)
@@ -123,7 +123,7 @@ func (m *Move) Step(now time.Time, sighting Sighting, responses []Response) Outc
 		return Outcome{Granted: true, Claim: Claim{Address: m.Address}} // an older leader would reject the claim's annotation
 	default:
 		m.proposal = Claim{m.Previous.Generation + 1 + m.Skip, m.Address}
-		m.proposed = append(m.proposed, m.proposal)
+		m.proposed = m.proposal
 	}
 	return Outcome{}
 }
