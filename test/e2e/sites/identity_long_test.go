@@ -119,12 +119,30 @@ func TestACloneWithItsOriginalsAddressWaitsInAMinority(t *testing.T) {
 // that again once the server responds outside it.
 func TestAMovedNodeStartsOnceItsServerIsReachable(t *testing.T) {
 	t.Parallel()
+	t.Run("the agent keeps running", func(t *testing.T) {
+		moveWhileCutOff(t, func(n *network, _ *lab.Host) { n.internet.Heal() })
+	})
+	t.Run("a killed agent leaves the interface up", func(t *testing.T) {
+		moveWhileCutOff(t, func(n *network, worker *lab.Host) {
+			worker.KillProcesses("trouped")
+			worker.Exec("ip", "link", "show", pathset.MeshName) // fails if the interface is gone
+			n.internet.Heal()
+			worker.TryUp("--wait=1s")
+		})
+	})
+}
+
+// moveWhileCutOff starts a worker at a new address while its server is unreachable, and calls heal once the worker
+// has entered the mesh. The worker must then leave the mesh, claim the address and reconnect.
+func moveWhileCutOff(t *testing.T, heal func(n *network, worker *lab.Host)) {
+	t.Parallel()
 	n := newNetwork(t, lab.SlowElections)
 	n.containerd = lab.StartContainerd(t)
 	vps, worker := n.host("vps", n.internet), n.host("worker", n.internet)
 	up(t, vps, "--wireguard")
 	up(t, worker, "--join", vps.JoinToken("node"))
 	worker.Down()
+	worker.Reboot() // a host that has run the node since it booted stays in the mesh
 	n.internet.Move(worker)
 	n.internet.Drop(worker, vps)
 	n.internet.Drop(vps, worker)
@@ -141,7 +159,7 @@ func TestAMovedNodeStartsOnceItsServerIsReachable(t *testing.T) {
 	waitLog(t, worker, "these do not respond: vps")
 	waitInterface(true)
 
-	n.internet.Heal()
+	heal(n, worker)
 	waitInterface(false)
 	e2e.WaitOutput(t, vps, "/"+worker.Addr.String()+":", "get", "node", "worker", "-o", `jsonpath={.metadata.annotations.troupe\.sh/address-claim}`)
 	waitPath(t, vps, "worker", "vps", "direct")
