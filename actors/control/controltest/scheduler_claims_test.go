@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	storagehelpers "k8s.io/component-helpers/storage/volume"
@@ -13,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/catalog"
+	"github.com/troupe-sh/troupe/api/command"
 )
 
 // addNode (scheduler_test.go) takes a node's name and its number of CPUs. Every PVC here requests 2 GiB of the
@@ -113,6 +115,31 @@ func TestPVCsConstrainScheduling(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAPodBacksOffAfterTheProvisionerRejectsItsNode(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		addNode(w, "full", "1", nil)
+		w.Create(claiming("p", "1", "a"))
+		putStored(w, claim("a", ""), storageClass("d", ""))
+		key := defaultKey(api.Claims, "a")
+		expectNode := func(when, want string) {
+			if got := w.Get(key).GetAnnotations()[storagehelpers.AnnSelectedNode]; got != want {
+				t.Fatalf("%s: the selected node is %q, want %q", when, got, want)
+			}
+		}
+		expectNode("at first", "full")
+		for _, other := range []string{"b", "c"} {
+			rejected := w.Get(key).(*corev1.PersistentVolumeClaim).DeepCopy()
+			delete(rejected.Annotations, storagehelpers.AnnSelectedNode)
+			w.Must(command.Replace(w.Get(key), rejected))
+			w.Advance(4 * time.Second)
+			putStored(w, claim(other, "")) // a change of any storage object requeues the pod
+			expectNode("during the backoff", "")
+			w.Advance(time.Second)
+			expectNode("after the backoff", "full")
+		}
+	})
 }
 
 func TestWhyNamesAStaticVolumeThatNoNodeCanAccess(t *testing.T) {

@@ -65,6 +65,7 @@ type state struct {
 	activeQueue    map[api.Key]queueOrder       // pods due for a scheduling attempt
 	unschedulable  map[api.Key]unschedulablePod // pods that fit no node or wait for their PVCs or ResourceClaims
 	nominated      map[api.Key]nomination       // pods that wait for preemption victims to terminate
+	backoffs       map[api.Key]backoff          // pods whose node a provisioner has rejected
 	displaced      map[api.Key]string           // the nodes of the at-most-once pods that a restore is terminating
 	lastSummary    podSummary
 	buffers        scoreBuffers
@@ -130,6 +131,7 @@ func (s *state) Reset() {
 	s.activeQueue = map[api.Key]queueOrder{}
 	s.unschedulable = map[api.Key]unschedulablePod{}
 	s.nominated = map[api.Key]nomination{}
+	s.backoffs = map[api.Key]backoff{}
 	s.displaced = map[api.Key]string{}
 	s.namespaces = map[string]labels.Set{}
 	s.counts = map[string]*podCount{}
@@ -149,6 +151,7 @@ func (s *state) Reset() {
 func (s *state) Changed(changes []journal.Changed) {
 	for _, c := range changes {
 		s.updateObject(cmp.Or(c.New, c.Old).Key, reconcile.Object(c.New))
+		s.backOffIfRejected(c)
 	}
 }
 
@@ -205,6 +208,7 @@ func (s *state) updatePod(key api.Key, pod *corev1.Pod) {
 	if !awaitsNode(pod) {
 		delete(s.activeQueue, key)
 		delete(s.unschedulable, key)
+		delete(s.backoffs, key)
 		s.pauses.forget(key)
 	}
 	if pod == nil || api.Ended(pod.Status.Phase) {
@@ -303,7 +307,7 @@ func (s *state) requeueAll() {
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
-	d := reconcile.Decision{Again: s.requeueOverdue(now)}
+	d := reconcile.Decision{Again: earliest(s.requeueOverdue(now), s.expireBackoffs(now))}
 	s.expirePauses(now)
 	s.requeueAffected()
 	claimPods := 0
@@ -316,6 +320,9 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		}
 		pod := journal.MustDecode[*corev1.Pod](record)
 		if pod.Spec.NodeName != "" || pod.DeletionTimestamp != nil {
+			continue
+		}
+		if _, backingOff := s.backoffs[key]; backingOff {
 			continue
 		}
 		if s.isPaused(pod) {
