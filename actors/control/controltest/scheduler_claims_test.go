@@ -129,16 +129,23 @@ func TestAPodBacksOffAfterTheProvisionerRejectsItsNode(t *testing.T) {
 			}
 		}
 		expectNode("at first", "full")
-		for _, other := range []string{"b", "c"} {
+		reject := func() {
 			rejected := w.Get(key).(*corev1.PersistentVolumeClaim).DeepCopy()
 			delete(rejected.Annotations, storagehelpers.AnnSelectedNode)
 			w.Must(command.Replace(w.Get(key), rejected))
-			w.Advance(4 * time.Second)
-			putStored(w, claim(other, "")) // a change of any storage object requeues the pod
-			expectNode("during the backoff", "")
-			w.Advance(time.Second)
-			expectNode("after the backoff", "full")
 		}
+		reject()
+		w.Advance(4 * time.Second)
+		expectNode("during the backoff", "")
+		w.Advance(time.Second)
+		expectNode("after the backoff", "full")
+
+		reject()
+		addNode(w, "new", "8", nil)
+		w.Advance(4 * time.Second)
+		expectNode("during the second backoff", "")
+		w.Advance(time.Second)
+		expectNode("with a better node", "new")
 	})
 }
 

@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -8,51 +9,53 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
-	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// provisioningBackoff is how long a pod waits after a CSI provisioner has removed the selected node from its PVC, as
-// it does when that node has no space. The provisioner then overwrites the PVC in its own cache, so it would never
-// see a node that was selected at once. A node that stays full would also cause a busy loop.
+// provisioningBackoff is how long a pod waits after a CSI provisioner has removed the selected node from its PVC, for
+// example because the node has no free space. The provisioner then overwrites the PVC in its cache, and would miss a
+// node that was selected immediately. Without the delay, a full node would also cause a busy loop.
 const provisioningBackoff = 5 * time.Second
 
 // A backoff delays the next scheduling attempt of a pod.
 type backoff struct {
 	order queueOrder
-	until time.Time // zero until the next Decide
+	until time.Time
 }
 
-// backOffIfRejected starts the backoff of a PVC's waiting pods if the change removes its selected node.
-func (s *state) backOffIfRejected(change journal.Changed) {
-	if change.Old == nil || change.New == nil || change.New.Key.Resource != api.Claims {
-		return
-	}
-	old, claim := journal.MustDecode[*corev1.PersistentVolumeClaim](change.Old), journal.MustDecode[*corev1.PersistentVolumeClaim](change.New)
-	rejected := storagehelpers.IsDelayBindingProvisioning(old) && !storagehelpers.IsDelayBindingProvisioning(claim)
-	// The built-in provisioner records the node that refused, so the scheduler can try another one at once.
-	if !rejected || claim.Annotations[persistent.RefusedAnnotation] != "" {
-		return
-	}
-	for _, pod := range s.hub.Index(api.Claiming(change.New.Key), "pods") {
-		if u, waiting := s.unschedulable[pod.Key]; waiting {
-			s.backoffs[pod.Key] = backoff{order: u.order}
+// bindingFailed reports whether a PVC of an assumed pod has neither a selected node nor a pre-bound volume. It
+// ignores the built-in provisioner, which records the node that refused, so that another node is tried immediately.
+func (c *podVolumes) bindingFailed() bool {
+	return c != nil && c.blocked == "" && slices.ContainsFunc(c.unbound, func(u unboundClaim) bool {
+		preBound := func(v *corev1.PersistentVolume) bool {
+			return storagehelpers.IsVolumeBoundToClaim(v, u.PersistentVolumeClaim)
 		}
-	}
+		return u.class.Provisioner != persistent.Provisioner && !storagehelpers.IsDelayBindingProvisioning(u.PersistentVolumeClaim) &&
+			!slices.ContainsFunc(c.available, preBound)
+	})
 }
 
-// expireBackoffs requeues the pods whose backoff is over. It returns the time until the next one ends, or 0.
-func (s *state) expireBackoffs(now time.Time) (next time.Duration) {
+// backOff delays a pod that was assumed on a node, and offers its capacity to the other pods.
+func (s *state) backOff(pod *corev1.Pod, now time.Time) {
+	key := api.KeyOf(pod)
+	delete(s.unschedulable, key)
+	s.backoffs[key] = backoff{queueOrderOf(pod), now.Add(provisioningBackoff)}
+	s.requeueAll()
+}
+
+// expireBackoffs requeues the pods whose backoff is over.
+func (s *state) expireBackoffs(now time.Time) {
 	for key, b := range s.backoffs {
-		if b.until.IsZero() {
-			b.until = now.Add(provisioningBackoff)
-			s.backoffs[key] = b
+		if !b.until.After(now) {
+			delete(s.backoffs, key)
+			s.activeQueue[key] = b.order
 		}
-		if b.until.After(now) {
-			next = earliest(next, b.until.Sub(now))
-			continue
-		}
-		delete(s.backoffs, key)
-		s.activeQueue[key] = b.order
 	}
-	return next
+}
+
+// nextBackoff returns the time until a backoff expires, or 0.
+func (s *state) nextBackoff(now time.Time) (delay time.Duration) {
+	for _, b := range s.backoffs {
+		delay = earliest(delay, b.until.Sub(now))
+	}
+	return delay
 }

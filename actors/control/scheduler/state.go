@@ -65,7 +65,7 @@ type state struct {
 	activeQueue    map[api.Key]queueOrder       // pods due for a scheduling attempt
 	unschedulable  map[api.Key]unschedulablePod // pods that fit no node or wait for their PVCs or ResourceClaims
 	nominated      map[api.Key]nomination       // pods that wait for preemption victims to terminate
-	backoffs       map[api.Key]backoff          // pods whose node a provisioner has rejected
+	backoffs       map[api.Key]backoff          // pods whose PVCs could not be bound on the chosen node
 	displaced      map[api.Key]string           // the nodes of the at-most-once pods that a restore is terminating
 	lastSummary    podSummary
 	buffers        scoreBuffers
@@ -151,7 +151,6 @@ func (s *state) Reset() {
 func (s *state) Changed(changes []journal.Changed) {
 	for _, c := range changes {
 		s.updateObject(cmp.Or(c.New, c.Old).Key, reconcile.Object(c.New))
-		s.backOffIfRejected(c)
 	}
 }
 
@@ -307,7 +306,8 @@ func (s *state) requeueAll() {
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
-	d := reconcile.Decision{Again: earliest(s.requeueOverdue(now), s.expireBackoffs(now))}
+	d := reconcile.Decision{Again: s.requeueOverdue(now)}
+	s.expireBackoffs(now)
 	s.expirePauses(now)
 	s.requeueAffected()
 	claimPods := 0
@@ -340,6 +340,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	}
 	d.Changes = append(d.Changes, s.takeClaimUpdates()...)
 	d.Again = earliest(d.Again, s.pauses.next(now))
+	d.Again = earliest(d.Again, s.nextBackoff(now))
 	if len(d.Changes) == 0 && len(s.activeQueue) > 0 {
 		d.Again = time.Millisecond // more pods are queued, and no write will trigger the next batch
 	}
@@ -355,6 +356,10 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 	defer s.pauses.charge(cycle, now)
 	if d := cycle.devices; d != nil && d.awaited != "" {
 		return s.awaitClaim(pod, d.blocked, now)
+	}
+	if reserved != "" && cycle.volumes.bindingFailed() {
+		s.backOff(pod, now)
+		return nil
 	}
 	node, message := reserved, ""
 	ni := s.nodes[reserved]
