@@ -121,6 +121,7 @@ func TestAPodBacksOffAfterTheProvisionerRejectsItsNode(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNode(w, "full", "1", nil)
 		w.Create(claiming("p", "1", "a"))
+		w.Create(claiming("q", "1", "a")) // does not fit beside p, and must not select a node either
 		putStored(w, claim("a", ""), storageClass("d", ""))
 		key := defaultKey(api.Claims, "a")
 		expectNode := func(when, want string) {
@@ -137,6 +138,10 @@ func TestAPodBacksOffAfterTheProvisionerRejectsItsNode(t *testing.T) {
 		reject()
 		w.Advance(4 * time.Second)
 		expectNode("during the backoff", "")
+		const want = "provisioning of its PVC a failed on the selected node"
+		if got := w.Why(defaultKey("pods", "p")); !strings.Contains(got, want) {
+			t.Errorf("%s\nwant %s", got, want)
+		}
 		w.Advance(time.Second)
 		expectNode("after the backoff", "full")
 

@@ -65,7 +65,6 @@ type state struct {
 	activeQueue    map[api.Key]queueOrder       // pods due for a scheduling attempt
 	unschedulable  map[api.Key]unschedulablePod // pods that fit no node or wait for their PVCs or ResourceClaims
 	nominated      map[api.Key]nomination       // pods that wait for preemption victims to terminate
-	backoffs       map[api.Key]backoff          // pods whose PVCs could not be bound on the chosen node
 	displaced      map[api.Key]string           // the nodes of the at-most-once pods that a restore is terminating
 	lastSummary    podSummary
 	buffers        scoreBuffers
@@ -83,6 +82,7 @@ type state struct {
 
 	volumes        map[string]*corev1.PersistentVolume // candidates for unbound PVCs
 	attachments    map[string]*nodeInfo                // by VolumeAttachment name
+	provisioning   provisioningClaims                  // only those of CSI provisioners
 	storageChanged bool                                // a storage object changed since the last requeueAffected
 
 	claimUpdates   map[api.Key]claimUpdate // empty outside Decide
@@ -131,13 +131,13 @@ func (s *state) Reset() {
 	s.activeQueue = map[api.Key]queueOrder{}
 	s.unschedulable = map[api.Key]unschedulablePod{}
 	s.nominated = map[api.Key]nomination{}
-	s.backoffs = map[api.Key]backoff{}
 	s.displaced = map[api.Key]string{}
 	s.namespaces = map[string]labels.Set{}
 	s.counts = map[string]*podCount{}
 	s.terms = map[string]*existingTerm{}
 	s.topologies = map[string]*topology{}
 	s.volumes = map[string]*corev1.PersistentVolume{}
+	s.provisioning = provisioningClaims{}
 	s.claimUpdates = map[api.Key]claimUpdate{}
 	s.pauses = newSearchPauses()
 	for _, resource := range Resources {
@@ -207,7 +207,6 @@ func (s *state) updatePod(key api.Key, pod *corev1.Pod) {
 	if !awaitsNode(pod) {
 		delete(s.activeQueue, key)
 		delete(s.unschedulable, key)
-		delete(s.backoffs, key)
 		s.pauses.forget(key)
 	}
 	if pod == nil || api.Ended(pod.Status.Phase) {
@@ -307,8 +306,8 @@ func (s *state) requeueAll() {
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
 	d := reconcile.Decision{Again: s.requeueOverdue(now)}
-	s.expireBackoffs(now)
 	s.expirePauses(now)
+	s.expireBackoffs(now)
 	s.requeueAffected()
 	claimPods := 0
 	for _, next := range s.nextBatch() {
@@ -320,9 +319,6 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		}
 		pod := journal.MustDecode[*corev1.Pod](record)
 		if pod.Spec.NodeName != "" || pod.DeletionTimestamp != nil {
-			continue
-		}
-		if _, backingOff := s.backoffs[key]; backingOff {
 			continue
 		}
 		if s.isPaused(pod) {
@@ -340,7 +336,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	}
 	d.Changes = append(d.Changes, s.takeClaimUpdates()...)
 	d.Again = earliest(d.Again, s.pauses.next(now))
-	d.Again = earliest(d.Again, s.nextBackoff(now))
+	d.Again = earliest(d.Again, s.provisioning.next(now))
 	if len(d.Changes) == 0 && len(s.activeQueue) > 0 {
 		d.Again = time.Millisecond // more pods are queued, and no write will trigger the next batch
 	}
@@ -357,8 +353,12 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 	if d := cycle.devices; d != nil && d.awaited != "" {
 		return s.awaitClaim(pod, d.blocked, now)
 	}
-	if reserved != "" && cycle.volumes.bindingFailed() {
-		s.backOff(pod, now)
+	if s.provisioning.backOff(cycle.volumes, now) {
+		if reserved != "" {
+			s.updateNomination(key, pod) // a preemptor keeps the capacity that it has freed
+			s.requeueAll()
+		}
+		s.park(pod, now)
 		return nil
 	}
 	node, message := reserved, ""
@@ -492,6 +492,7 @@ func (s *state) Answered(done []command.Change, results []command.Result, err er
 			if claim, isClaim := c.Object.(*resourcev1.ResourceClaim); isClaim {
 				s.forgetReservations(claim)
 			}
+			delete(s.provisioning, c.Key)
 			delete(s.unschedulable, c.Key) // first, because updatePod does not requeue an unschedulable pod
 			s.updateObject(c.Key, reconcile.Lookup(s.hub)(c.Key))
 		}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -213,7 +214,13 @@ func (c *podVolumes) bind(node *corev1.Node) (changes []command.Change) {
 				c.state.volumes[v.Name] = bound
 				changes = append(changes, command.Replace(v, bound))
 			}
-		} else if !storagehelpers.IsDelayBindingProvisioning(claim) {
+			continue
+		}
+		// The built-in provisioner needs no backoff, because it lists the nodes that refused in RefusedAnnotation.
+		if c.unbound[i].class.Provisioner != persistent.Provisioner {
+			c.state.provisioning[api.KeyOf(claim)] = time.Time{}
+		}
+		if !storagehelpers.IsDelayBindingProvisioning(claim) {
 			updated := claim.DeepCopy()
 			metav1.SetMetaDataAnnotation(&updated.ObjectMeta, storagehelpers.AnnSelectedNode, node.Name)
 			changes = append(changes, command.Replace(claim, updated))
@@ -244,6 +251,9 @@ func (c *podVolumes) filterUsage(ni *nodeInfo) []filterFailure {
 // updateStorage handles a change to a storage object. object is nil after a deletion.
 func (s *state) updateStorage(key api.Key, object api.Object) {
 	s.storageChanged = true
+	if claim, exists := object.(*corev1.PersistentVolumeClaim); !exists || claim.Spec.VolumeName != "" {
+		delete(s.provisioning, key)
+	}
 	if key.Resource != api.Volumes {
 		return
 	}

@@ -52,6 +52,11 @@ func (s *state) explainPending(pod *corev1.Pod, now time.Time) *messages.Reason 
 	if at, assumed := s.assigned[api.KeyOf(pod)]; assumed && len(api.ClaimsOf(pod)) > 0 {
 		return why.Waiting(catalog.VolumeBinding, "is Pending: it will be scheduled to node %s once its PVCs are bound", at.node)
 	}
+	for _, claim := range api.ClaimsOf(pod) {
+		if s.provisioning[claim].After(now) {
+			return why.Waiting(catalog.VolumeBinding, "is Pending: provisioning of its PVC %s failed on the selected node, and will be retried", claim.Name)
+		}
+	}
 	s.expirePauses(now)
 	cycle := s.newCycleState(pod)
 	if r := cycle.devices.explainClaims(); r != nil {
