@@ -9,8 +9,8 @@ import (
 )
 
 // provisioningBackoff is how long the pods of a PVC wait after a CSI provisioner has removed its selected node, for
-// example because the node has no free space. The provisioner then overwrites the PVC in its cache, and would miss a
-// node that was selected immediately. Without the delay, a full node would also cause a busy loop.
+// example because the node has no free space. The provisioner then overwrites its cached PVC with a stale copy, and
+// would miss a selection made in the meantime. Without the delay, a full node would also cause a busy loop.
 const provisioningBackoff = 5 * time.Second
 
 // provisioningClaims holds the unbound PVCs for which the scheduler has selected a node, with the end of their

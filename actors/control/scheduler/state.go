@@ -82,7 +82,7 @@ type state struct {
 
 	volumes        map[string]*corev1.PersistentVolume // candidates for unbound PVCs
 	attachments    map[string]*nodeInfo                // by VolumeAttachment name
-	provisioning   provisioningClaims                  // only those of CSI provisioners
+	provisioning   provisioningClaims                  // PVCs of external provisioners
 	storageChanged bool                                // a storage object changed since the last requeueAffected
 
 	claimUpdates   map[api.Key]claimUpdate // empty outside Decide

@@ -216,7 +216,8 @@ func (c *podVolumes) bind(node *corev1.Node) (changes []command.Change) {
 			}
 			continue
 		}
-		// The built-in provisioner needs no backoff, because it lists the nodes that refused in RefusedAnnotation.
+		// The built-in provisioner needs no backoff, because RefusedAnnotation excludes the nodes that failed.
+		// The zero time also ends a backoff that a second pod of the PVC started before the selection was committed.
 		if c.unbound[i].class.Provisioner != persistent.Provisioner {
 			c.state.provisioning[api.KeyOf(claim)] = time.Time{}
 		}
@@ -251,7 +252,7 @@ func (c *podVolumes) filterUsage(ni *nodeInfo) []filterFailure {
 // updateStorage handles a change to a storage object. object is nil after a deletion.
 func (s *state) updateStorage(key api.Key, object api.Object) {
 	s.storageChanged = true
-	if claim, exists := object.(*corev1.PersistentVolumeClaim); !exists || claim.Spec.VolumeName != "" {
+	if claim, isClaim := object.(*corev1.PersistentVolumeClaim); !isClaim || claim.Spec.VolumeName != "" {
 		delete(s.provisioning, key)
 	}
 	if key.Resource != api.Volumes {
