@@ -62,7 +62,7 @@ func TestSiteOutage(t *testing.T) {
 		f.updateNode("n4", func(n *corev1.Node) { n.Annotations[liveness.LeaseAnnotation] = "5s" })
 		w.Run(w.between(time.Second, 100*time.Second))
 		f.cutSite(site, true)
-		w.AfterFunc(w.between(0, time.Minute), changeLeader)
+		cancelLeaderChange := w.AfterFunc(w.between(0, time.Minute), changeLeader)
 		hasEnded := func() bool {
 			return f.user.get(api.Key{Resource: "nodes", Name: "n4"}).GetAnnotations()[liveness.LeaseEnded] != ""
 		}
@@ -71,6 +71,7 @@ func TestSiteOutage(t *testing.T) {
 			w.Failf("the leader has ended the lease of n4: %t; it is valid on the node: %t", hasEnded(), f.member("n4").lease.valid())
 		}
 		w.Run(20 * time.Second)
+		cancelLeaderChange()
 		f.cutSite(site, false)
 		f.updateNode("n4", func(n *corev1.Node) { delete(n.Annotations, liveness.LeaseAnnotation) })
 		f.user.quiesce()

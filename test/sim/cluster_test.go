@@ -258,12 +258,16 @@ const feedTimeout = 4 * time.Second
 
 func (r *replica) open() { r.hub, r.from, r.leader = journal.NewHub(r.state), nil, "" }
 
-// pull periodically copies the state from a server, and picks a server again after feedTimeout without contact.
+// pull periodically copies the state from a server, and tries the next server after feedTimeout without contact, as
+// the real feed does.
 func (m *member) pull() {
 	m.w.after(m.w.delay(100*time.Millisecond, time.Second, 5*time.Second)+20*time.Millisecond, m.host.life, m.pull)
 	r := &m.replica
-	if r.from == nil || m.w.now-r.lastContact > feedTimeout {
-		r.from, r.lastContact = pick(m.w, m.five.group.servers), m.w.now
+	switch servers := m.five.group.servers; {
+	case r.from == nil:
+		r.from, r.lastContact = pick(m.w, servers), m.w.now
+	case m.w.now-r.lastContact > feedTimeout:
+		r.from, r.lastContact = servers[(slices.Index(servers, r.from)+1)%len(servers)], m.w.now
 	}
 	s := r.from
 	if m.diskFault != nil || s.diskFault != nil && !s.leads {
