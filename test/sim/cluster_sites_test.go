@@ -62,7 +62,8 @@ func TestSiteOutage(t *testing.T) {
 		f.updateNode("n4", func(n *corev1.Node) { n.Annotations[liveness.LeaseAnnotation] = "5s" })
 		w.Run(w.between(time.Second, 100*time.Second))
 		f.cutSite(site, true)
-		cancelLeaderChange := w.AfterFunc(w.between(0, time.Minute), changeLeader)
+		changeAt := w.now + w.between(0, time.Minute)
+		w.AfterFunc(changeAt-w.now, changeLeader)
 		hasEnded := func() bool {
 			return f.user.get(api.Key{Resource: "nodes", Name: "n4"}).GetAnnotations()[liveness.LeaseEnded] != ""
 		}
@@ -71,8 +72,8 @@ func TestSiteOutage(t *testing.T) {
 			w.Failf("the leader has ended the lease of n4: %t; it is valid on the node: %t", hasEnded(), f.member("n4").lease.valid())
 		}
 		w.Run(20 * time.Second)
-		cancelLeaderChange()
 		f.cutSite(site, false)
+		w.Run(max(changeAt-w.now, 0)) // the leader must not change while settle expects a stable cluster
 		f.updateNode("n4", func(n *corev1.Node) { delete(n.Annotations, liveness.LeaseAnnotation) })
 		f.user.quiesce()
 		f.settle()

@@ -52,7 +52,7 @@ type auditor struct {
 	dirty         bool // a runtime has changed since the last check
 	starts        int
 	broken        map[types.UID]time.Time // when a fault broke each pod's sandbox
-	hookTimedOut  map[string]bool         // the containers whose grace period expired before a worker resumed their stop
+	graceExpired  map[string]bool         // the containers whose grace period expired before a worker resumed their stop
 	strays        map[string]bool         // IDs of injected stray containers and sandboxes
 	lostContainer map[types.UID]bool      // pods from which a fault removed a container
 	sandboxAt     map[types.UID]time.Time // when each pod's sandbox was last created
@@ -71,7 +71,7 @@ func newAuditor(c *cluster) *auditor {
 	a := &auditor{
 		c: c, objects: map[api.Key]*journal.Record{}, pods: map[types.UID]api.Key{}, history: map[uint64]api.Key{},
 		created: map[string]int{}, refusals: map[string]bool{}, podLimits: map[types.UID][]podLimit{}, forced: map[types.UID]bool{}, unreachableAt: map[string]time.Duration{}, nodeLost: map[types.UID]bool{}, failed: map[types.UID]time.Duration{},
-		broken: map[types.UID]time.Time{}, hookTimedOut: map[string]bool{}, strays: map[string]bool{},
+		broken: map[types.UID]time.Time{}, graceExpired: map[string]bool{}, strays: map[string]bool{},
 		lostContainer: map[types.UID]bool{}, sandboxAt: map[types.UID]time.Time{}, sidecars: map[string]bool{},
 	}
 	return a
@@ -608,12 +608,13 @@ func (a *auditor) checkStop(how string, which func(container.Container) bool) {
 	}
 }
 
-// checkPreStop checks that a container's preStop hook began before its stop signal. A container ID has the form
-// UID.NAME.ATTEMPT, and all preStop hooks of the simulation request the path /before.
+// checkPreStop checks that a container's preStop hook began before its stop signal, unless its grace period has
+// expired. A container ID has the form UID.NAME.ATTEMPT, and all preStop hooks of the simulation request the
+// path /before.
 func (a *auditor) checkPreStop(id string) {
 	uid, name := pod.UIDOf(id), strings.Split(id, ".")[1]
 	key, ok := a.pods[uid]
-	if !ok || a.hookTimedOut[id] {
+	if !ok || a.graceExpired[id] {
 		return
 	}
 	p := a.object(a.objects[key]).(*corev1.Pod)

@@ -293,8 +293,8 @@ func (d *disk) SaveCheckpoint(ctx context.Context, uid types.UID, name string, c
 // Checkpoint implements actors.Disk.
 func (d *disk) Checkpoint(ctx context.Context, uid types.UID, name string) (c pod.ContainerCheckpoint, err error) {
 	err = d.call("Checkpoint "+string(uid), func() (err error) { c, err = d.Dir.Checkpoint(ctx, uid, name); return err })
-	if err == nil && c.Stop != (pod.ContainerStop{}) && c.Stop.Left == 0 {
-		d.m.audit.hookTimedOut[pod.ContainerID(uid, name, c.Attempt)] = true
+	if err == nil && c.Stop.Cause != "" && !c.Stop.Signaled && c.Stop.Left == 0 {
+		d.m.audit.graceExpired[pod.ContainerID(uid, name, c.Attempt)] = true
 	}
 	return c, err
 }

@@ -216,9 +216,9 @@ func (c *podVolumes) bind(node *corev1.Node) (changes []command.Change) {
 			}
 			continue
 		}
-		// The built-in provisioner needs no backoff, because RefusedAnnotation excludes the nodes that failed.
-		// The zero time also ends a backoff that a second pod of the PVC started before the selection was committed.
+		// The built-in provisioner needs no backoff, because RefusedAnnotation excludes the nodes that refused the PVC.
 		if c.unbound[i].class.Provisioner != persistent.Provisioner {
+			// The zero time also cancels a backoff that a second pod of the PVC started before the selection was committed.
 			c.state.provisioning[api.KeyOf(claim)] = time.Time{}
 		}
 		if !storagehelpers.IsDelayBindingProvisioning(claim) {
