@@ -73,7 +73,7 @@ func TestSiteOutage(t *testing.T) {
 		}
 		w.Run(20 * time.Second)
 		f.cutSite(site, false)
-		w.Run(max(changeAt-w.now, 0)) // the leader must not change while settle expects a stable cluster
+		w.Run(max(changeAt-w.now, 0)) // wait for changeLeader, because settle expects a stable leader
 		f.updateNode("n4", func(n *corev1.Node) { delete(n.Annotations, liveness.LeaseAnnotation) })
 		f.user.quiesce()
 		f.settle()

@@ -608,9 +608,9 @@ func (a *auditor) checkStop(how string, which func(container.Container) bool) {
 	}
 }
 
-// checkPreStop checks that a container's preStop hook began before its stop signal, unless its grace period has
-// expired. A container ID has the form UID.NAME.ATTEMPT, and all preStop hooks of the simulation request the
-// path /before.
+// checkPreStop checks that a container's preStop hook began before its stop signal, unless the grace period expired
+// before a worker resumed the stop. A container ID has the form UID.NAME.ATTEMPT, and all preStop hooks of the
+// simulation request the path /before.
 func (a *auditor) checkPreStop(id string) {
 	uid, name := pod.UIDOf(id), strings.Split(id, ".")[1]
 	key, ok := a.pods[uid]
