@@ -142,7 +142,7 @@ func moveWhileCutOff(t *testing.T, heal func(n *network, worker *lab.Host)) {
 	up(t, vps, "--wireguard")
 	up(t, worker, "--join", vps.JoinToken("node"))
 	worker.Down()
-	worker.Reboot() // a host that has run the node since it booted stays in the mesh
+	worker.Reboot() // without a reboot, the worker would stay in the mesh
 	n.internet.Move(worker)
 	n.internet.Drop(worker, vps)
 	n.internet.Drop(vps, worker)
