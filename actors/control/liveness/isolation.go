@@ -93,8 +93,7 @@ func (s *state) detectIsolation(responding []string, now time.Time) {
 // postponeTransfer restarts the wait before a transfer. All nodes get time to connect to a new leader.
 func (s *state) postponeTransfer(now time.Time) {
 	if s.isolation != nil {
-		// The part of s.grace beyond the heartbeat timeout (Silence) is the time that the nodes get to connect.
-		allConnectedAt := s.termStart.Add(s.grace - s.timeouts.Silence)
+		allConnectedAt := s.termStart.Add(s.connectTime)
 		connecting := max(allConnectedAt.Sub(now), 0)
 		s.isolation.transferAt = now.Add(connecting + s.timeouts.Lease/leaseDivisor)
 	}

@@ -39,6 +39,9 @@ const (
 	// reconnectsPerSecond is how many nodes a new leader is assumed to accept per second.
 	// Each costs it two TLS handshakes.
 	reconnectsPerSecond = 100
+	// findLeaderTime is how long a worker node can take to send a new leader its first heartbeat. If it streamed its
+	// feed from a server that has vanished, it tries the next one only after four seconds (feed.RemoteConfig.Silence).
+	findLeaderTime = 4*time.Second + 2*liveness.Every
 )
 
 // state is the leader's view of node liveness. Its methods do no I/O; callers pass in the time.
@@ -46,7 +49,7 @@ type state struct {
 	timeouts     liveness.Patience
 	begun        bool
 	termStart    time.Time
-	grace        time.Duration // after termStart, in which no node counts as unreachable
+	connectTime  time.Duration // how long this leader needs to accept the connections of all nodes
 	lastTick     time.Time
 	tickInterval time.Duration // from lastTick to the next tick
 	nodes        map[string]*nodeState
@@ -99,7 +102,7 @@ func (s *state) begin(nodes []*corev1.Node, now time.Time) {
 	s.begun = true
 	s.termStart = now
 	s.lastTick = now
-	s.grace = s.timeouts.Silence + time.Duration(len(nodes)/reconnectsPerSecond)*time.Second
+	s.connectTime = time.Duration(len(nodes)/reconnectsPerSecond)*time.Second
 	s.observeNodes(nodes, now)
 	s.setTickInterval()
 	for _, n := range nodes {
@@ -220,17 +223,35 @@ func (s *state) tick(now time.Time) {
 	leaderStalled := now.Sub(s.lastTick) > s.tickInterval+maxTickDelay
 	s.lastTick = now
 	s.setTickInterval()
+	inGrace := s.inGracePeriod(now)
 	for _, tracked := range s.nodes {
 		switch {
 		case !tracked.unreachableSince.IsZero():
 		case leaderStalled:
 			tracked.lastSeen = now
-		case now.Sub(tracked.lastSeen) >= tracked.timeouts.Silence && now.Sub(s.termStart) >= s.grace:
+		case now.Sub(tracked.lastSeen) >= tracked.timeouts.Silence && !inGrace:
 			tracked.unreachableSince = now
 		}
 	}
 	s.deferDoubtfulFaults(leaderStalled, now)
 	s.holdEvictions(now)
+}
+
+// inGracePeriod reports whether the term is too young for any node to count as unreachable. The period is the same
+// for all nodes, so that those that failed with the previous leader are detected together.
+func (s *state) inGracePeriod(now time.Time) bool {
+	waited := now.Sub(s.termStart) - s.connectTime
+	return waited < s.timeouts.Silence || waited < findLeaderTime && s.awaitsWorkerNode()
+}
+
+// awaitsWorkerNode reports whether a worker node that was not down before this term has sent no heartbeat yet.
+func (s *state) awaitsWorkerNode() bool {
+	for _, tracked := range s.nodes {
+		if !tracked.server && !tracked.downBeforeTerm && tracked.firstBeat.IsZero() {
+			return true
+		}
+	}
+	return false
 }
 
 // holdEvictions suspends evictions when many nodes become unreachable together, because the network or the

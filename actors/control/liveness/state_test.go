@@ -275,6 +275,7 @@ func TestStalledLeaderRestartsTimeouts(t *testing.T) {
 
 func TestStatusUpdateCountsAsHeartbeat(t *testing.T) {
 	w := newWorld(t, 2)
+	w.run(time.Second)
 	w.stopHeartbeats("n2")
 	w.run(5 * time.Second)
 	w.wantUnhealthy("unreachable", "n2 Unknown")
@@ -294,7 +295,7 @@ func TestNodeWithoutHeartbeatsIsUnknown(t *testing.T) {
 	w.nodes = append(w.nodes, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", ResourceVersion: "1"}})
 	w.s.observeNodes(w.nodes, w.now)
 	w.stopHeartbeats("n2")
-	w.run(5 * time.Second)
+	w.run(findLeaderTime)
 	w.wantUnhealthy("a Node without an agent", "n2 Unknown")
 	c := w.nodes[1].Status.Conditions[0]
 	if c.Reason != "NodeStatusNeverUpdated" || c.Message != "Kubelet never posted node status." {
@@ -306,9 +307,9 @@ func TestNodeWithoutHeartbeatsIsUnknown(t *testing.T) {
 func TestANewLeaderOfManyNodesWaitsForThemToReconnect(t *testing.T) {
 	w := newWorld(t, 3*reconnectsPerSecond)
 	w.mute["n1"] = true
-	w.run(6500 * time.Millisecond)
+	w.run(8500 * time.Millisecond)
 	if got := w.unhealthyNodes(); got != "" {
-		t.Fatalf("before the grace period of 4 s + 3 s has passed: %s, want none", got)
+		t.Fatalf("before the grace period of 6 s + 3 s has passed: %s, want none", got)
 	}
 	w.run(500 * time.Millisecond)
 	if got, want := w.unhealthyNodes(), "n1 Unknown"; got != want {
@@ -319,4 +320,41 @@ func TestANewLeaderOfManyNodesWaitsForThemToReconnect(t *testing.T) {
 	if got := nodecondition.Ready(w.nodes[1]).Status; got != corev1.ConditionUnknown {
 		t.Errorf("a later failure must take only the usual 4 s to detect, but Ready is %s", got)
 	}
+}
+
+// n1 is the previous leader, which has vanished. n2 is a server, and n3 a worker node that is slow to find the new leader.
+func TestANewLeaderWaitsForWorkerNodesToFindIt(t *testing.T) {
+	newTerm := func(t *testing.T) *world {
+		w := newFaultyWorld(t, 2, 1, "")
+		w.stopHeartbeats("n1", "n3")
+		return w
+	}
+	t.Run("no longer than the timeout if they report in time", func(t *testing.T) {
+		w := newTerm(t)
+		w.mute["n3"] = false
+		w.run(4 * time.Second)
+		w.wantUnhealthy("after the timeout", "n1 Unknown")
+	})
+	t.Run("until the last one has reported", func(t *testing.T) {
+		w := newTerm(t)
+		w.run(4500 * time.Millisecond)
+		w.wantUnhealthy("after the timeout", "")
+		w.mute["n3"] = false
+		w.run(500 * time.Millisecond)
+		w.wantUnhealthy("after its first heartbeat", "n1 Unknown")
+	})
+	t.Run("for a limited time", func(t *testing.T) {
+		w := newTerm(t)
+		w.run(findLeaderTime - tickEvery)
+		w.wantUnhealthy("before the limit", "")
+		w.run(tickEvery)
+		w.wantUnhealthy("at the limit", "n1 Unknown, n3 Unknown")
+	})
+	t.Run("unless they were down before", func(t *testing.T) {
+		w := newTerm(t)
+		w.nodes[2].Spec.Taints = []corev1.Taint{{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}}
+		w.s.begin(w.nodes, w.now)
+		w.run(4 * time.Second)
+		w.wantUnhealthy("after the timeout", "n1 Unknown, n3 Unknown away")
+	})
 }
