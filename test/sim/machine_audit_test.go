@@ -758,10 +758,13 @@ func (a *auditor) unsettled() error {
 // checkReplicaSetStatus compares a ReplicaSet's status with its pods. It also covers old ReplicaSets, whose final
 // status no Deployment waits for.
 func (a *auditor) checkReplicaSetStatus(set *appsv1.ReplicaSet) error {
-	active := int32(0)
+	var active, ready int32
 	for _, key := range a.pods {
 		if p := a.object(a.objects[key]).(*corev1.Pod); metav1.IsControlledBy(p, set) && !terminal(p) {
 			active++
+			if checkReady(p) == nil {
+				ready++
+			}
 		}
 	}
 	switch s := set.Status; {
@@ -769,6 +772,8 @@ func (a *auditor) checkReplicaSetStatus(set *appsv1.ReplicaSet) error {
 		return fmt.Errorf("it has %d active pods and wants %d", active, *set.Spec.Replicas)
 	case s.ObservedGeneration != set.Generation, s.Replicas != active, s.TerminatingReplicas == nil, *s.TerminatingReplicas != 0:
 		return fmt.Errorf("its status is %+v with %d active pods", s, active)
+	case s.ReadyReplicas != ready:
+		return fmt.Errorf("it counts %d ready pods and has %d", s.ReadyReplicas, ready)
 	case s.AvailableReplicas != s.ReadyReplicas:
 		return fmt.Errorf("it has ready pods that do not count as available yet")
 	}
