@@ -52,7 +52,7 @@ type auditor struct {
 	dirty         bool // a runtime has changed since the last check
 	starts        int
 	broken        map[types.UID]time.Time // when a fault broke each pod's sandbox
-	graceExpired  map[string]bool         // the containers whose grace period expired before a worker resumed their stop
+	graceExpired  map[string]bool         // the containers whose grace period expired before a container worker resumed their stop
 	strays        map[string]bool         // IDs of injected stray containers and sandboxes
 	lostContainer map[types.UID]bool      // pods from which a fault removed a container
 	sandboxAt     map[types.UID]time.Time // when each pod's sandbox was last created
@@ -609,7 +609,7 @@ func (a *auditor) checkStop(how string, which func(container.Container) bool) {
 }
 
 // checkPreStop checks that a container's preStop hook began before its stop signal, unless the grace period expired
-// before a worker resumed the stop. A container ID has the form UID.NAME.ATTEMPT, and all preStop hooks of the
+// before a container worker resumed the stop. A container ID has the form UID.NAME.ATTEMPT, and all preStop hooks of the
 // simulation request the path /before.
 func (a *auditor) checkPreStop(id string) {
 	uid, name := pod.UIDOf(id), strings.Split(id, ".")[1]

@@ -146,8 +146,8 @@ func (l *link) submit(ctx actor.Context, r request) {
 }
 
 // sendHeartbeat sends a heartbeat and drops the previous one if it is still pending, since the new one
-// supersedes it. The node that did not respond is no longer assumed to be the leader: this node is marked
-// unreachable after four seconds and must find a new leader before then.
+// supersedes it. A redirect to the node that did not respond is forgotten, so that this node finds a new leader
+// before it is marked unreachable. The leader from [Config.Leader] still takes precedence.
 func (l *link) sendHeartbeat(ctx actor.Context, m liveness.Heartbeat, sender *actor.PID) {
 	last := "" // the node that did not respond, which nextServer will skip
 	for _, id := range slices.Sorted(maps.Keys(l.pending)) {

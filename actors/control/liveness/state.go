@@ -41,6 +41,7 @@ const (
 	reconnectsPerSecond = 100
 	// findLeaderTime is how long a worker node can take to send a new leader its first heartbeat. If it streamed its
 	// feed from a server that has vanished, it tries the next one only after four seconds (feed.RemoteConfig.Silence).
+	// The rest covers connecting and the wait for its next heartbeat.
 	findLeaderTime = 4*time.Second + 2*liveness.Every
 )
 
@@ -102,7 +103,7 @@ func (s *state) begin(nodes []*corev1.Node, now time.Time) {
 	s.begun = true
 	s.termStart = now
 	s.lastTick = now
-	s.connectTime = time.Duration(len(nodes)/reconnectsPerSecond)*time.Second
+	s.connectTime = time.Duration(len(nodes)/reconnectsPerSecond) * time.Second
 	s.observeNodes(nodes, now)
 	s.setTickInterval()
 	for _, n := range nodes {

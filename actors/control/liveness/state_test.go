@@ -305,11 +305,11 @@ func TestNodeWithoutHeartbeatsIsUnknown(t *testing.T) {
 
 // A new leader extends the first timeout by a second for every reconnectsPerSecond nodes.
 func TestANewLeaderOfManyNodesWaitsForThemToReconnect(t *testing.T) {
-	w := newWorld(t, 3*reconnectsPerSecond)
+	w := newFaultyWorld(t, 1, 3*reconnectsPerSecond, "")
 	w.mute["n1"] = true
-	w.run(8500 * time.Millisecond)
+	w.run(6500 * time.Millisecond)
 	if got := w.unhealthyNodes(); got != "" {
-		t.Fatalf("before the grace period of 6 s + 3 s has passed: %s, want none", got)
+		t.Fatalf("before the grace period of 4 s + 3 s has passed: %s, want none", got)
 	}
 	w.run(500 * time.Millisecond)
 	if got, want := w.unhealthyNodes(), "n1 Unknown"; got != want {
