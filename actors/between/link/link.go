@@ -146,8 +146,8 @@ func (l *link) submit(ctx actor.Context, r request) {
 }
 
 // sendHeartbeat sends a heartbeat and drops the previous one if it is still pending, since the new one
-// supersedes it. A redirect to the node that did not respond is forgotten, so that this node finds a new leader
-// before it is marked unreachable. The leader from [Config.Leader] still takes precedence.
+// supersedes it. It also forgets a redirect to the node that did not respond, so that the new heartbeat tries
+// another server, unless [Config.Leader] names a leader.
 func (l *link) sendHeartbeat(ctx actor.Context, m liveness.Heartbeat, sender *actor.PID) {
 	last := "" // the node that did not respond, which nextServer will skip
 	for _, id := range slices.Sorted(maps.Keys(l.pending)) {

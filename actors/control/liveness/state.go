@@ -41,7 +41,7 @@ const (
 	reconnectsPerSecond = 100
 	// findLeaderTime is how long a worker node can take to send a new leader its first heartbeat. If it streamed its
 	// feed from a server that has vanished, it tries the next one only after four seconds (feed.RemoteConfig.Silence).
-	// The rest covers connecting and the wait for its next heartbeat.
+	// Two heartbeat intervals are added for the node to connect and send its next heartbeat.
 	findLeaderTime = 4*time.Second + 2*liveness.Every
 )
 
