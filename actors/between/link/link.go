@@ -146,8 +146,8 @@ func (l *link) submit(ctx actor.Context, r request) {
 }
 
 // sendHeartbeat sends a heartbeat and drops the previous one if it is still pending, since the new one
-// supersedes it. It also forgets a redirect to the node that did not respond, so that the new heartbeat tries
-// another server, unless [Config.Leader] names a leader.
+// supersedes it. It also forgets a redirect to the node that did not respond. The new heartbeat then goes to the
+// leader from [Config.Leader], if there is one, or else to another server.
 func (l *link) sendHeartbeat(ctx actor.Context, m liveness.Heartbeat, sender *actor.PID) {
 	last := "" // the node that did not respond, which nextServer will skip
 	for _, id := range slices.Sorted(maps.Keys(l.pending)) {
