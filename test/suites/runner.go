@@ -31,6 +31,11 @@ func (r *runner) run(name string) error {
 	if missing := s.missing(); missing != "" {
 		return fmt.Errorf("NOT RUN: %s needs %s", name, missing)
 	}
+	if r.partOf == "" { // RUN need not match in every part
+		if err := r.suites.checkRun(s, r.variables.run); err != nil {
+			return err
+		}
+	}
 	if err := os.MkdirAll(resultsDir, 0o755); err != nil {
 		return err
 	}

@@ -67,6 +67,40 @@ func TestASuiteThatCannotRunDoesNotPass(t *testing.T) {
 	}
 }
 
+func TestRUNMustMatchATestOfTheSuite(t *testing.T) {
+	enterTree(t, map[string]string{
+		"Makefile":    makefile,
+		"x/a_test.go": "package p\n\nfunc TestA(t *testing.T) {}\n",
+		"y/b_test.go": "package p\n\nfunc TestB(t *testing.T) {}\n",
+	})
+	whole := suite{name: "all", parts: "a b c"}
+	a := suite{name: "a", steps: steps(goTest{packages: "x"})}
+	b := suite{name: "b", steps: steps(goTest{packages: "y"})}
+	for run, want := range map[string]string{"TestB/subtest": "abc", "^$": "abc", "TestTypo": ""} {
+		out, ran, err := runSuite(variables{run: run}, whole, a, b)
+		if ran != want || (err == nil) != (want != "") {
+			t.Errorf("with RUN=%s: want the parts %q to run, got error %v and the output:\n%s", run, want, err, out)
+		}
+	}
+}
+
+func TestRUNNeedNotMatchInEveryPart(t *testing.T) {
+	enterTree(t, map[string]string{
+		"Makefile":    "a:\n\t@echo ran $$" + partOfVariable + "\n",
+		"x/a_test.go": "package p\n\nfunc TestA(t *testing.T) {}\n",
+	})
+	if out, ran, err := runSuite(variables{}, suite{name: "w", parts: "a"}); ran != "w" || err != nil {
+		t.Errorf("want the part to learn its suite's name, got error %v and the output:\n%s", err, out)
+	}
+	// The first step fails, which shows that the suite has started.
+	part := suite{name: "a", steps: steps(command{"false"}, goTest{packages: "x"})}
+	for partOf, want := range map[string]string{"": `RUN="TestB" matches no test of a`, "w": "a failed"} {
+		if _, _, err := runSuite(variables{run: "TestB", partOf: partOf}, part); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("as a part of %q: got error %v, want %q", partOf, err, want)
+		}
+	}
+}
+
 func TestASuiteStopsAtAFailedNeedOrStep(t *testing.T) {
 	enterTree(t, map[string]string{"Makefile": makefile})
 	for broken, want := range map[string]string{"a": "a", "b": "ab", "": "abc"} {

@@ -14,6 +14,7 @@ import (
 type selection struct {
 	packages []string
 	pattern  string // for -run; empty: all tests
+	noMatch  bool   // RUN matches no test of the packages
 }
 
 // selection resolves the packages and tests of g. A non-empty run replaces the choice of tests.
@@ -27,9 +28,36 @@ func (g goTest) selection(all suites, run string) (selection, error) {
 	case run == "":
 		return s, nil
 	}
-	s.pattern = run
-	s.packages, err = packagesWithMatch(s.packages, g.tags, run)
-	return s, err
+	matching, err := packagesWithMatch(s.packages, g.tags, run)
+	if len(matching) == 0 {
+		return selection{packages: s.packages, pattern: run, noMatch: true}, err
+	}
+	return selection{packages: matching, pattern: run}, nil
+}
+
+// checkRun fails if run matches no Go test of s and its parts, because "go test" would then pass.
+// The pattern "^$" selects no test on purpose, as for benchmarks.
+func (all suites) checkRun(s suite, run string) error {
+	steps := all.goTestsOf(s)
+	if run == "" || run == "^$" || len(steps) == 0 {
+		return nil
+	}
+	for _, g := range steps {
+		if selected, err := g.selection(all, run); err != nil || !selected.noMatch {
+			return err
+		}
+	}
+	return fmt.Errorf("NOT RUN: RUN=%q matches no test of %s", run, s.name)
+}
+
+// goTestsOf returns the goTest steps of s and of its parts.
+func (all suites) goTestsOf(s suite) []goTest {
+	found := goTests(s)
+	for _, name := range all.partsOf(s) {
+		part, _ := all.find(name) // a plain make target has no steps
+		found = append(found, all.goTestsOf(part)...)
+	}
+	return found
 }
 
 func (g goTest) defaultSelection(all suites) (selection, error) {
@@ -38,7 +66,7 @@ func (g goTest) defaultSelection(all suites) (selection, error) {
 	}
 	packages, err := g.expandPackages(all)
 	if err != nil || !g.taggedOnly && g.files == "" {
-		return selection{packages, g.pattern}, err
+		return selection{packages: packages, pattern: g.pattern}, err
 	}
 	var names []string
 	for _, dir := range packages {
@@ -52,7 +80,7 @@ func (g goTest) defaultSelection(all suites) (selection, error) {
 			}
 		}
 	}
-	return selection{packages, cmp.Or(exactly(names), "^$")}, nil
+	return selection{packages: packages, pattern: cmp.Or(exactly(names), "^$")}, nil
 }
 
 // expandPackages replaces the wildcards in g.packages.
@@ -106,8 +134,8 @@ func (g goTest) taggedTests(dir string) ([]testFunc, error) {
 
 func (all suites) dedicatedPackages(tags string) (packages []string) {
 	for _, s := range all {
-		for _, step := range s.steps {
-			if g, ok := step.(goTest); ok && g.dedicated && g.tags == tags {
+		for _, g := range goTests(s) {
+			if g.dedicated && g.tags == tags {
 				packages = append(packages, strings.Fields(g.packages)...)
 			}
 		}
@@ -152,7 +180,7 @@ func listedTests(file string) (s selection, err error) {
 }
 
 // packagesWithMatch returns the packages in which the -run pattern selects a test, which saves linking the others.
-// It returns all packages if it finds none or cannot tell, and so leaves the verdict to "go test".
+// It returns all packages if it cannot tell, and so leaves the verdict to "go test".
 func packagesWithMatch(packages []string, tags, pattern string) ([]string, error) {
 	topLevel, subtests, _ := strings.Cut(pattern, "/")
 	selects, err := regexp.Compile(topLevel)
@@ -168,9 +196,6 @@ func packagesWithMatch(packages []string, tags, pattern string) ([]string, error
 		if slices.ContainsFunc(tests, func(test testFunc) bool { return selects.MatchString(test.name) }) {
 			matching = append(matching, dir)
 		}
-	}
-	if len(matching) == 0 {
-		return packages, nil
 	}
 	return matching, nil
 }

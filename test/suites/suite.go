@@ -84,6 +84,16 @@ func isDirectory(path string) bool {
 	return err == nil && info.IsDir()
 }
 
+// goTests returns the steps of s that run "go test".
+func goTests(s suite) (found []goTest) {
+	for _, step := range s.steps {
+		if g, ok := step.(goTest); ok {
+			found = append(found, g)
+		}
+	}
+	return found
+}
+
 func (s suite) packageTimeout() time.Duration { return cmp.Or(s.timeout, defaultTimeout) }
 
 // suites is the table.

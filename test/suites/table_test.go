@@ -14,15 +14,6 @@ import (
 	"github.com/troupe-sh/troupe/test/lab/repo"
 )
 
-func goTests(s suite) (found []goTest) {
-	for _, step := range s.steps {
-		if g, ok := step.(goTest); ok {
-			found = append(found, g)
-		}
-	}
-	return found
-}
-
 // selectedTests returns the tests that g runs without variables.
 func selectedTests(t *testing.T, all suites, g goTest) (selected []testFunc) {
 	s := must.Get(g.selection(all, ""))(t)

@@ -6,6 +6,9 @@ import (
 	"time"
 )
 
+// partOfVariable is the environment variable in which a suite passes its name to its parts.
+const partOfVariable = "TROUPE_PART_OF"
+
 // variables are make's variables. An unset one is empty.
 type variables struct {
 	run, pkg, focus, testFlags string
@@ -17,7 +20,8 @@ type variables struct {
 	csi, publishedManifests    string
 	part, version              string
 
-	now string // Unix time, from which new seeds derive
+	now    string // Unix time, from which new seeds derive
+	partOf string // the suite that runs this one as its part
 }
 
 func variablesFromEnvironment() variables {
@@ -31,6 +35,6 @@ func variablesFromEnvironment() variables {
 		labels: get("LABELS"), wireGuard: get("WIREGUARD"), flannel: get("FLANNEL"),
 		csi: get("CSI"), publishedManifests: get("PUBLISHED_MANIFESTS"),
 		part: get("PART"), version: get("VERSION"),
-		now: strconv.FormatInt(time.Now().Unix(), 10),
+		now: strconv.FormatInt(time.Now().Unix(), 10), partOf: get(partOfVariable),
 	}
 }
