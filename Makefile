@@ -114,6 +114,11 @@ demo-images:
 down: build ## stop the agent and its pods; PURGE=1 also deletes everything that they created
 	@bin/troupe down $(if $(PURGE),--purge)
 
+# In these regular expressions, "$" is an anchor and not the start of a make variable.
+override FOCUS := $(value FOCUS)
+override RUN := $(value RUN)
+export FOCUS RUN
+
 # test/suites/table.go declares the suites, and CONTRIBUTING.md describes them. Make passes its variables to
 # the runner in the environment. "go run" would exit on Ctrl-C before the tests have cleaned up.
 .PHONY: $(GATE_SUITES) $(LONG_SUITES)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -84,6 +85,18 @@ func TestNeedsAreMakeTargets(t *testing.T) {
 				t.Errorf("%s needs %s, which neither the Makefile nor needs.mk has", s.name, need)
 			}
 		}
+	}
+}
+
+// A suite with parts calls make again, so each level must keep the patterns.
+func TestMakeKeepsTheAnchorsOfPatterns(t *testing.T) {
+	t.Setenv("MAKEFLAGS", "")
+	const pattern = `^a$|^b$`
+	rules := filepath.Join(t.TempDir(), "rules.mk")
+	must.Succeed(t, os.WriteFile(rules, []byte("outer: inner\n\t@make -f Makefile -f "+rules+" inner\ninner:\n\t@printenv FOCUS RUN\n"), 0o644))
+	out := must.Get(exec.Command("make", "-s", "-C", repo.Path("."), "-f", "Makefile", "-f", rules, "outer", "FOCUS="+pattern, "RUN="+pattern).Output())(t)
+	if got, want := string(out), strings.Repeat(pattern+"\n", 4); got != want {
+		t.Errorf("the recipes got %q, want %q", got, want)
 	}
 }
 
