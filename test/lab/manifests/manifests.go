@@ -12,15 +12,16 @@ import (
 // Variable is the environment variable that names the directory of published examples.
 const Variable = "PUBLISHED_MANIFESTS"
 
-// Published returns the directory that [Variable] names. It skips the test if there are no manifests.
+// Published returns the directory that [Variable] names. It skips the test if the variable is unset,
+// and fails it if the directory has no manifests.
 func Published(t testing.TB) string {
 	t.Helper()
 	dir := os.Getenv(Variable)
 	if dir == "" {
-		t.Skipf("published manifests are not tried: %s names no folder", Variable)
+		t.Skipf("published manifests are not tried: %s is not set", Variable)
 	}
 	if len(In(t, dir)) == 0 {
-		t.Skipf("published manifests are not tried: there are none in %s, which %s names", dir, Variable)
+		t.Fatalf("%s=%s has no manifests: put the YAML and JSON files directly into that directory", Variable, dir)
 	}
 	return dir
 }
