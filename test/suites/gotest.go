@@ -96,7 +96,7 @@ func (g goTest) arguments(r *runner, s suite) ([]string, error) {
 	flags := []string{
 		"-vet=off", // "make check" runs it
 		"-timeout=" + max(s.packageTimeout(), 0).String(), // noTimeout becomes 0, which disables it
-		"-tags=" + g.tags, "-run=" + selected.pattern, "-skip=" + exactly(g.skip),
+		"-tags=" + g.tags, "-run=" + selected.pattern, "-skip=" + onlyIf(r.variables.run == "", exactly(g.skip)),
 	}
 	if g.race {
 		flags = append(flags, "-race")

@@ -42,7 +42,7 @@ func (r *runner) runParts(s suite) error {
 			continue
 		}
 		var err error
-		parts[i], err = r.runPart(s.name, parts[i].Name, commit)
+		parts[i], err = r.runPart(parts[i].Name, commit)
 		if err := saveParts(s.name, parts); err != nil {
 			return err
 		}
@@ -73,7 +73,7 @@ func (r *runner) planParts(s suite) (parts []part) {
 	return parts
 }
 
-func (r *runner) runPart(parent, name, commit string) (part, error) {
+func (r *runner) runPart(name, commit string) (part, error) {
 	fmt.Fprintln(r.out, "== make", name)
 	s, _ := r.suites.find(name) // a plain make target misses nothing
 	if missing := s.missing(); missing != "" {
@@ -81,7 +81,7 @@ func (r *runner) runPart(parent, name, commit string) (part, error) {
 		return part{Name: name, Outcome: notRun, Detail: "because it needs " + missing}, nil
 	}
 	began := time.Now()
-	if err := r.make([]string{partOfVariable + "=" + parent}, name); err != nil {
+	if err := r.make([]string{partVariable + "=1"}, name); err != nil {
 		return part{Name: name, Outcome: failed, Took: time.Since(began)}, err
 	}
 	return part{Name: name, Outcome: passed, Detail: "on " + commit, Took: time.Since(began)}, nil

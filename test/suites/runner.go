@@ -31,7 +31,7 @@ func (r *runner) run(name string) error {
 	if missing := s.missing(); missing != "" {
 		return fmt.Errorf("NOT RUN: %s needs %s", name, missing)
 	}
-	if r.partOf == "" { // RUN need not match in every part
+	if !r.isPart { // RUN need not match in every part
 		if err := r.suites.checkRun(s, r.variables.run); err != nil {
 			return err
 		}

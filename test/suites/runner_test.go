@@ -86,17 +86,17 @@ func TestRUNMustMatchATestOfTheSuite(t *testing.T) {
 
 func TestRUNNeedNotMatchInEveryPart(t *testing.T) {
 	enterTree(t, map[string]string{
-		"Makefile":    "a:\n\t@echo ran $$" + partOfVariable + "\n",
+		"Makefile":    "a:\n\t@echo ran $$" + partVariable + "\n",
 		"x/a_test.go": "package p\n\nfunc TestA(t *testing.T) {}\n",
 	})
-	if out, ran, err := runSuite(variables{}, suite{name: "w", parts: "a"}); ran != "w" || err != nil {
-		t.Errorf("want the part to learn its suite's name, got error %v and the output:\n%s", err, out)
+	if out, ran, err := runSuite(variables{}, suite{name: "all", parts: "a"}); ran != "1" || err != nil {
+		t.Errorf("want the part to know that it is one, got error %v and the output:\n%s", err, out)
 	}
 	// The first step fails, which shows that the suite has started.
 	part := suite{name: "a", steps: steps(command{"false"}, goTest{packages: "x"})}
-	for partOf, want := range map[string]string{"": `RUN="TestB" matches no test of a`, "w": "a failed"} {
-		if _, _, err := runSuite(variables{run: "TestB", partOf: partOf}, part); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("as a part of %q: got error %v, want %q", partOf, err, want)
+	for isPart, want := range map[bool]string{false: `RUN="TestB" matches no test of a`, true: "a failed"} {
+		if _, _, err := runSuite(variables{run: "TestB", isPart: isPart}, part); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("with isPart=%t: got error %v, want %q", isPart, err, want)
 		}
 	}
 }
@@ -143,6 +143,7 @@ func TestGoTestArguments(t *testing.T) {
 		{step: goTest{packages: "b", uncached: true}, v: variables{testFlags: "-count=20 -skip 'A|B'"}, want: "-count=1 -count=20 -skip A|B ./b"},
 		{step: goTest{packages: "...", pattern: "Unit"}, v: variables{run: "TestB/x"}, want: "-run=TestB/x ./b"},
 		{step: goTest{packages: "..."}, v: variables{run: "TestB/x|TestUnit"}, want: "-run=TestB/x|TestUnit ./a ./b"},
+		{step: goTest{packages: "b", skip: []string{"TestB"}}, v: variables{run: "TestB"}, want: "-run=TestB ./b"},
 		{step: goTest{packages: "..."}, v: variables{run: "^$"}, want: "-run=^$ ./a ./b"},
 	} {
 		args := must.Get(c.step.arguments(&runner{variables: c.v, suites: all}, suite{}))(t)

@@ -39,12 +39,13 @@ func (g goTest) selection(all suites, run string) (selection, error) {
 // The pattern "^$" selects no test on purpose, as for benchmarks.
 func (all suites) checkRun(s suite, run string) error {
 	steps := all.goTestsOf(s)
-	if run == "" || run == "^$" || len(steps) == 0 {
+	ownMatching := len(steps) == 0 || slices.Contains(all.partsOf(s), "kernel") // its script checks RUN
+	if run == "" || run == "^$" || ownMatching {
 		return nil
 	}
 	for _, g := range steps {
 		if selected, err := g.selection(all, run); err != nil || !selected.noMatch {
-			return err
+			return nil // the step reports its error when it runs
 		}
 	}
 	return fmt.Errorf("NOT RUN: RUN=%q matches no test of %s", run, s.name)

@@ -88,6 +88,17 @@ func TestNeedsAreMakeTargets(t *testing.T) {
 	}
 }
 
+func TestRUNCanNameATestThatOnlyKernelRuns(t *testing.T) {
+	t.Chdir(repo.Path("."))
+	for parts, wantErr := range map[string]bool{"sim kernel": false, "sim": true} {
+		all := table(variables{all: parts})
+		testAll, _ := all.find("test-all")
+		if err := all.checkRun(testAll, "TestProbes"); (err != nil) != wantErr {
+			t.Errorf("with ALL=%q: got error %v, want an error: %t", parts, err, wantErr)
+		}
+	}
+}
+
 // A suite with parts calls make again, so each level must keep the patterns.
 func TestMakeKeepsTheAnchorsOfPatterns(t *testing.T) {
 	t.Setenv("MAKEFLAGS", "")

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// partOfVariable is the environment variable in which a suite passes its name to its parts.
-const partOfVariable = "TROUPE_PART_OF"
+// partVariable is the environment variable that a suite sets for its parts.
+const partVariable = "TROUPE_SUITE_PART"
 
 // variables are make's variables. An unset one is empty.
 type variables struct {
@@ -21,7 +21,7 @@ type variables struct {
 	part, version              string
 
 	now    string // Unix time, from which new seeds derive
-	partOf string // the suite that runs this one as its part
+	isPart bool   // another suite runs this one
 }
 
 func variablesFromEnvironment() variables {
@@ -35,6 +35,6 @@ func variablesFromEnvironment() variables {
 		labels: get("LABELS"), wireGuard: get("WIREGUARD"), flannel: get("FLANNEL"),
 		csi: get("CSI"), publishedManifests: get("PUBLISHED_MANIFESTS"),
 		part: get("PART"), version: get("VERSION"),
-		now: strconv.FormatInt(time.Now().Unix(), 10), partOf: get(partOfVariable),
+		now: strconv.FormatInt(time.Now().Unix(), 10), isPart: get(partVariable) != "",
 	}
 }

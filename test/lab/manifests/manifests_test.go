@@ -16,7 +16,7 @@ import (
 
 // Our manifests must cover every field that the published examples use, and every value that they use in
 // enumFields. Ours are the test manifests in this directory. The examples are in the directory that the environment
-// variable manifests.Variable names, and the test is skipped without them.
+// variable manifests.Variable names.
 func TestEveryPublishedFieldIsCovered(t *testing.T) {
 	published, ours := fields(t, manifests.Published(t)), fields(t, ".")
 	for field, file := range published {
