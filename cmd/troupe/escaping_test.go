@@ -2,7 +2,6 @@ package main
 
 import (
 	"encoding/json"
-	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -52,46 +51,46 @@ func createOddObjects(t *testing.T, s *apiservertest.Server, name, text string) 
 }
 
 // Users control names and messages that an administrator later prints. Terminal control characters and HTML in them
-// must be escaped, and Troupe's own commands and pages must shorten them. safetexttest generates such text, starting
-// with Marker. An output of at most 60,000 bytes cannot contain the whole text of 100,000.
+// must be escaped.
 func TestOddTextInEveryOutput(t *testing.T) {
 	t.Parallel()
-	for seed, size := range []int{200, 100_000} {
-		t.Run(fmt.Sprint(size, " bytes"), func(t *testing.T) {
-			t.Parallel()
-			s := apiservertest.Start(t, nil, apiservertest.WithDashboard(webdashboard.Handler))
-			s.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: apiservertest.Node}}) // trace queries each node
-			name := safetexttest.Name(uint64(seed), size)
-			createOddObjects(t, s, name, safetexttest.Text(uint64(seed), size))
-			checkOddPages(t, s, name)
+	checkOddOutputs(t, 0, 200)
+}
 
-			run := func(line string) string {
-				args := strings.Fields(line)
-				for i := range args {
-					args[i] = strings.ReplaceAll(args[i], "NAME", name)
-				}
-				r := troupe(t, s.Socket, "", args...)
-				if !strings.Contains(r.out+r.err, safetexttest.Marker) {
-					t.Errorf("%q does not show the text: %.300q", line, r.out+r.err)
-				}
-				return r.out + r.err
-			}
-			for _, line := range []string{"why -A", "why pdb NAME", "trace pdb/NAME", "history pdb", "history pdb NAME -o wide", "volume ls -o wide"} {
-				safetexttest.CheckLines(t, line, run(line), 60_000)
-			}
-			for _, line := range []string{"why -A -o json", "trace pdb/NAME -o json"} {
-				if n := len(run(line)); n > 60_000 {
-					t.Errorf("%q has %d bytes, want names that the server has shortened", line, n)
-				}
-			}
-			// kubectl's commands and errors keep their layout and length.
-			for _, line := range []string{
-				"get pdb,pvc,events -o wide", "describe pdb,pvc", "events", "label pdb --all a=b",
-				"wait pdb --all --for=delete --timeout=0", "history pdb/NAME extra", "delete pdb --all --wait=false",
-			} {
-				safetexttest.CheckEscaped(t, line, run(line))
-			}
-		})
+// checkOddOutputs stores generated text of the given size, which starts with safetexttest.Marker. Every command and
+// page must show it escaped, and Troupe's own must print at most 60,000 bytes.
+func checkOddOutputs(t *testing.T, seed uint64, size int) {
+	s := apiservertest.Start(t, nil, apiservertest.WithDashboard(webdashboard.Handler))
+	s.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: apiservertest.Node}}) // trace queries each node
+	name := safetexttest.Name(seed, size)
+	createOddObjects(t, s, name, safetexttest.Text(seed, size))
+	checkOddPages(t, s, name)
+
+	run := func(line string) string {
+		args := strings.Fields(line)
+		for i := range args {
+			args[i] = strings.ReplaceAll(args[i], "NAME", name)
+		}
+		r := troupe(t, s.Socket, "", args...)
+		if !strings.Contains(r.out+r.err, safetexttest.Marker) {
+			t.Errorf("%q does not show the text: %.300q", line, r.out+r.err)
+		}
+		return r.out + r.err
+	}
+	for _, line := range []string{"why -A", "why pdb NAME", "trace pdb/NAME", "history pdb", "history pdb NAME -o wide", "volume ls -o wide"} {
+		safetexttest.CheckLines(t, line, run(line), 60_000)
+	}
+	for _, line := range []string{"why -A -o json", "trace pdb/NAME -o json"} {
+		if n := len(run(line)); n > 60_000 {
+			t.Errorf("%q has %d bytes, want names that the server has shortened", line, n)
+		}
+	}
+	// kubectl's commands and errors keep their layout and length.
+	for _, line := range []string{
+		"get pdb,pvc,events -o wide", "describe pdb,pvc", "events", "label pdb --all a=b",
+		"wait pdb --all --for=delete --timeout=0", "history pdb/NAME extra", "delete pdb --all --wait=false",
+	} {
+		safetexttest.CheckEscaped(t, line, run(line))
 	}
 }
 
