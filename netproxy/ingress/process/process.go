@@ -196,7 +196,8 @@ func (p *Proxy) discover(ctx context.Context) (running []*session, err error) {
 			continue
 		}
 		s, sockets, err := dial(ctx, path)
-		if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errExited) {
+		removed := errors.Is(err, os.ErrNotExist) // a retired proxy has exited since the listing
+		if removed || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errExited) {
 			os.Remove(path)
 			continue
 		}

@@ -174,6 +174,15 @@ func TestNoRequestFailsThroughARestartAndAnUpgrade(t *testing.T) {
 	must.Eventually(t, time.Minute, "the old proxy has exited", func() bool { return syscall.Kill(first, 0) != nil })
 }
 
+// The socket of a retired proxy is removed when it exits, which can happen just after the directory was listed.
+// A dangling link stands for such a socket: it is listed, but a connection finds no file.
+func TestAProxyThatHasJustExitedFailsNoUpdate(t *testing.T) {
+	n := newNode(t)
+	sockets := filepath.Join(n.dir, "proxy")
+	must.Succeed(t, os.Mkdir(sockets, 0o700), os.Symlink("removed", filepath.Join(sockets, "exited")))
+	n.apply(n.newAgent(0), http.StatusOK)
+}
+
 // The agent also holds the listening socket, so a connection waits in its backlog instead of being refused.
 func TestClientsWaitWhileACrashedProxyRestarts(t *testing.T) {
 	n := newNode(t)
