@@ -58,7 +58,7 @@ func TestOddTextInEveryOutput(t *testing.T) {
 }
 
 // checkOddOutputs stores generated text of the given size, which starts with safetexttest.Marker. Every command and
-// page must show it escaped, and Troupe's own must print at most 60,000 bytes.
+// page must show it escaped, and Troupe's own commands and list pages must print at most 60,000 bytes.
 func checkOddOutputs(t *testing.T, seed uint64, size int) {
 	s := apiservertest.Start(t, nil, apiservertest.WithDashboard(webdashboard.Handler))
 	s.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: apiservertest.Node}}) // trace queries each node

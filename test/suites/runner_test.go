@@ -122,6 +122,7 @@ func TestGoTestArguments(t *testing.T) {
 		"a/testdata/x_test.go": source("", "TestData"),
 		"b/b.go":               "package p\n\nimport \"sync\"\n",
 		"b/b_test.go":          source("", "TestB"),
+		"b/slow_test.go":       source("!race", "TestSlow"),
 		"own/own_test.go":      source("integration && long", "TestOwn"),
 		"other/go.mod":         "module other\n",
 		"other/other_test.go":  source("", "TestOther"),
@@ -144,6 +145,7 @@ func TestGoTestArguments(t *testing.T) {
 		{step: goTest{packages: "...", pattern: "Unit"}, v: variables{run: "TestB/x"}, want: "-run=TestB/x ./b"},
 		{step: goTest{packages: "..."}, v: variables{run: "TestB/x|TestUnit"}, want: "-run=TestB/x|TestUnit ./a ./b"},
 		{step: goTest{packages: "b", skip: []string{"TestB"}}, v: variables{run: "TestB"}, want: "-run=TestB ./b"},
+		{step: goTest{packages: "...", race: true}, v: variables{run: "Unit|Slow"}, want: "-run=Unit|Slow -race ./a"},
 		{step: goTest{packages: "..."}, v: variables{run: "^$"}, want: "-run=^$ ./a ./b"},
 	} {
 		args := must.Get(c.step.arguments(&runner{variables: c.v, suites: all}, suite{}))(t)

@@ -28,7 +28,7 @@ func (g goTest) selection(all suites, run string) (selection, error) {
 	case run == "":
 		return s, nil
 	}
-	matching, err := packagesWithMatch(s.packages, g.tags, run)
+	matching, err := packagesWithMatch(s.packages, g.tags+onlyIf(g.race, ",race"), run)
 	if len(matching) == 0 {
 		return selection{packages: s.packages, pattern: run, noMatch: true}, err
 	}
@@ -39,7 +39,7 @@ func (g goTest) selection(all suites, run string) (selection, error) {
 // The pattern "^$" selects no test on purpose, as for benchmarks.
 func (all suites) checkRun(s suite, run string) error {
 	steps := all.goTestsOf(s)
-	ownMatching := len(steps) == 0 || slices.Contains(all.partsOf(s), "kernel") // its script checks RUN
+	ownMatching := len(steps) == 0 || slices.Contains(all.partsOf(s), "kernel") // test/long/kernel/run checks RUN
 	if run == "" || run == "^$" || ownMatching {
 		return nil
 	}
