@@ -1,12 +1,13 @@
 // Command bench measures Troupe and prints each figure next to a baseline, such as bare
 // containerd or the disk's fsync rate. Ratios carry over to other hardware better than
-// times do. It needs root and the output of "make build images kubernetes timelapse".
+// times do. It needs root and the programs that "make bench" builds.
 package main
 
 import (
 	"context"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"slices"
@@ -41,9 +42,7 @@ func main() {
 	os.Unsetenv("GOGC")
 	os.Unsetenv("GOMEMLIMIT")
 	b := &bench{profiles: *profiles, small: *small, execSpan: *execSpan}
-	ok := b.run(interruptContext(), selected)
-	b.print()
-	if !ok {
+	if !b.run(interruptContext(), selected, os.Stdout) {
 		os.Exit(1)
 	}
 }
@@ -149,7 +148,7 @@ type bench struct {
 	profiles string
 	small    bool
 	execSpan time.Duration
-	figures  []figure
+	figures  []figure // of the running benchmark
 }
 
 // scaled returns a size, which -small reduces.
@@ -160,23 +159,23 @@ func (b *bench) scaled(size int) int {
 	return size
 }
 
-// run runs the benchmarks and reports whether all of them completed. When ctx is
-// canceled, it waits for the current benchmark to clean up, discards that benchmark's figures
-// and starts no other.
-func (b *bench) run(ctx context.Context, all []measure) bool {
+// run runs the benchmarks, prints each one's figures to out when it ends, and reports whether
+// all of them completed. When ctx is canceled, it waits for the current benchmark to clean up,
+// discards that benchmark's figures and starts no other.
+func (b *bench) run(ctx context.Context, all []measure, out io.Writer) bool {
 	ok := true
 	for _, m := range all {
 		fmt.Fprintf(os.Stderr, "measuring %s\n", m.name)
-		completed := len(b.figures)
+		b.figures = nil
 		ok = lab.Outside(os.Stderr, func(t lab.TB) {
 			b.TB = t
 			m.f(b)
 		}) && ok
 		if ctx.Err() != nil {
 			// Ctrl-C also kills the load generators, so these figures may be wrong.
-			b.figures = b.figures[:completed]
 			return false
 		}
+		b.print(out)
 	}
 	return ok
 }
@@ -194,8 +193,8 @@ func (b *bench) addWithoutLimit(what string, ours, beside time.Duration) {
 
 func (b *bench) add(f figure) { b.figures = append(b.figures, f) }
 
-func (b *bench) print() {
-	w := printers.GetNewTabWriter(os.Stdout)
+func (b *bench) print(out io.Writer) {
+	w := printers.GetNewTabWriter(out)
 	fmt.Fprintln(w, "WHAT\tTROUPE\tBESIDE IT\tRATIO\tTO REACH\t")
 	for _, f := range b.figures {
 		verdict := ""

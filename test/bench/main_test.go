@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -12,6 +13,7 @@ func TestAnInterruptedRunCleansUpAndKeepsOnlyCompletedFigures(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	cleanedUp := false
+	var out strings.Builder
 	b := &bench{}
 	ok := b.run(ctx, []measure{
 		{"completed", func(b *bench) { b.add(figure{what: "completed"}) }},
@@ -21,15 +23,30 @@ func TestAnInterruptedRunCleansUpAndKeepsOnlyCompletedFigures(t *testing.T) {
 			b.add(figure{what: "interrupted"})
 		}},
 		{"later", func(*bench) { t.Error("a benchmark started after the interrupt") }},
-	})
+	}, &out)
 	if ok {
 		t.Error("the interrupted run reported success")
 	}
 	if !cleanedUp {
 		t.Error("the interrupted benchmark did not clean up")
 	}
-	if want := []figure{{what: "completed"}}; !slices.Equal(b.figures, want) {
-		t.Errorf("figures = %v, want %v", b.figures, want)
+	if got := out.String(); !strings.Contains(got, "completed") || strings.Contains(got, "interrupted") {
+		t.Errorf("the output should have only the completed benchmark's figure:\n%s", got)
+	}
+}
+
+func TestFiguresArePrintedOnceBeforeTheNextBenchmarkStarts(t *testing.T) {
+	var out strings.Builder
+	var beforeSecond string
+	(&bench{}).run(t.Context(), []measure{
+		{"first", func(b *bench) { b.add(figure{what: "pod start"}) }},
+		{"second", func(*bench) { beforeSecond = out.String() }},
+	}, &out)
+	if !strings.Contains(beforeSecond, "pod start") {
+		t.Errorf("the output before the second benchmark lacks the first one's figure:\n%s", beforeSecond)
+	}
+	if n := strings.Count(out.String(), "pod start"); n != 1 {
+		t.Errorf("the figure was printed %d times:\n%s", n, &out)
 	}
 }
 
