@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -33,7 +32,7 @@ type contender struct {
 }
 
 // ingressLoad compares the proxy with Traefik and nginx in front of the same pod. The proxies take
-// turns under wrk. Traefik is measured only if it is on the PATH.
+// turns under wrk.
 func ingressLoad(base *bench) {
 	b := newIngressBench(base, "nginx")
 	backend := b.startBackend()
@@ -41,11 +40,10 @@ func ingressLoad(base *bench) {
 	b.addRoutes(0, someRoutes, true)
 	files, err := certificateFiles("")
 	must.Succeed(b, err)
-	proxies := []contender{{"Troupe", b.host.Processes("troupe-ingress")[0], map[string]int{"http": 80, "https": 443}}, b.startNginxProxy(backend, files)}
-	if program, err := exec.LookPath("traefik"); err == nil {
-		proxies = append(proxies, b.startTraefik(program, backend, files))
-	} else {
-		b.add(figure{what: "ingress beside Traefik", ours: "not measured: traefik is not on the PATH"})
+	proxies := []contender{
+		{"Troupe", b.host.Processes("troupe-ingress")[0], map[string]int{"http": 80, "https": 443}},
+		b.startNginxProxy(backend, files),
+		b.startTraefik(backend, files),
 	}
 	post := filepath.Join(b.host.Dir, "post.lua")
 	must.Succeed(b, os.WriteFile(post, []byte(`wrk.method = "POST"; wrk.body = string.rep("x", 1024)`), 0o600))
@@ -67,14 +65,9 @@ func ingressLoad(base *bench) {
 			if load.script != "" {
 				what += "POST, "
 			}
-			if perRequest["Traefik"] != nil {
-				b.ratio(what+"CPU per request", perRequest["Troupe"], "Traefik", perRequest["Traefik"], 1)
-				b.ratio(what+"p99 latency", p99["Troupe"], "Traefik", p99["Traefik"], 1)
-			}
-			b.add(figure{
-				what: what + "CPU per request", ours: formatMedian(perRequest["Troupe"]), baseline: "nginx " + formatMedian(perRequest["nginx"]),
-				ratio: fmt.Sprintf("%.2f", float64(medianOf(perRequest["Troupe"]))/float64(medianOf(perRequest["nginx"]))),
-			})
+			b.ratio(what+"CPU per request", perRequest["Troupe"], "Traefik", perRequest["Traefik"], 1)
+			b.ratio(what+"p99 latency", p99["Troupe"], "Traefik", p99["Traefik"], 1)
+			b.ratio(what+"CPU per request", perRequest["Troupe"], "nginx", perRequest["nginx"], 0)
 		}
 	}
 }
@@ -134,8 +127,8 @@ server {
 	return b.awaitContender(contender{"nginx", b.pods.pid(pod), map[string]int{"http": 8080, "https": 8443}})
 }
 
-func (b *ingressBench) startTraefik(program, backend string, files map[string]string) contender {
-	dir := b.host.Dir
+func (b *ingressBench) startTraefik(backend string, files map[string]string) contender {
+	program, dir := b.repositoryPath("bin/programs/traefik"), b.host.Dir
 	files = maps.Clone(files)
 	files["routes.yaml"] = fmt.Sprintf(`http:
   routers:

@@ -156,3 +156,4 @@ timelapse: build previous
 bench-programs:
 	$(call install,$(TEST_NEEDS) rsync:rsync openssl:openssl wrk:wrk)
 	@$(GO) build -o bin/wireguard-go golang.zx2c4.com/wireguard
+	@test/cached test/long/programs/traefik bin/programs ./build
