@@ -83,7 +83,6 @@ func measureCosts(b *bench, config *rest.Config, pids []int, profile func(name s
 			costs[i] = append(costs[i], o.run(s, round))
 		}
 		profiled()
-		b.Logf("%s: %s", o.what, formatMedian(costs[i])) // the table comes only at the end
 	}
 	return costs
 }

@@ -169,7 +169,6 @@ func (c *hollowCluster) profile(h *lab.Host, name string) (wait func()) {
 
 func (c *hollowCluster) add(f figure) {
 	f.what = fmt.Sprintf("%d hollow nodes: %s", c.nodes, f.what)
-	c.b.Logf("%s: %s", f.what, f.ours) // the table comes only at the end
 	c.b.add(f)
 }
 
