@@ -39,6 +39,7 @@ const crdTimeout = 10 * time.Minute
 
 // crdServer is an API server under measurement.
 type crdServer struct {
+	name   string
 	client *kubernetes.Clientset
 	pids   []int
 }
@@ -52,9 +53,9 @@ func crds(b *bench) {
 	config.Dial, config.QPS = h.Dial, -1
 	client, err := kubernetes.NewForConfig(config)
 	must.Succeed(b, err)
-	ours := crdServer{client, []int{h.PID()}}
+	ours := crdServer{"Troupe", client, []int{h.PID()}}
 	k, pids := startAPIServer(b)
-	theirs := crdServer{k.client, pids}
+	theirs := crdServer{"Kubernetes", k.client, pids}
 
 	memory := func(what string) {
 		ours.awaitIdle(b)
@@ -132,15 +133,17 @@ func readCRDs(b *bench) (all []*apiextensionsv1.CustomResourceDefinition, size i
 // awaitIdle waits until the server's controllers have finished, and returns its CPU time so far.
 func (s crdServer) awaitIdle(b *bench) time.Duration {
 	const span = 5 * time.Second
+	const idleCPU = span / 4 // with open watches, an idle kube-apiserver and etcd take over a tenth of a core
+	var before time.Duration
 	used := cpu(b, s.pids)
 	for range crdTimeout / span {
 		time.Sleep(span)
-		before := used
-		if used = cpu(b, s.pids); used-before < span/20 {
+		before = used
+		if used = cpu(b, s.pids); used-before < idleCPU {
 			return used
 		}
 	}
-	b.Fatalf("the server is still busy after %s", crdTimeout)
+	b.Fatalf("%s is still busy after %s: it used %s of CPU time in the last %s", s.name, crdTimeout, used-before, span)
 	return 0
 }
 
