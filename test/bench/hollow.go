@@ -26,7 +26,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab/hollow"
 )
 
-var hollowSizes = flag.String("hollow-nodes", "200,1000", "ascending cluster sizes for the benchmark \"hollow nodes\"")
+var hollowSizes = flag.String("hollow-nodes", "200,600", "ascending cluster sizes for the benchmark \"hollow nodes\"")
 
 const (
 	// hollowCommand is the argument with which this program runs the hollow nodes.
