@@ -133,7 +133,7 @@ func readCRDs(b *bench) (all []*apiextensionsv1.CustomResourceDefinition, size i
 // awaitIdle waits until the server's controllers have finished, and returns its CPU time so far.
 func (s crdServer) awaitIdle(b *bench) time.Duration {
 	const span = 5 * time.Second
-	const idleCPU = span / 4 // with open watches, an idle kube-apiserver and etcd take over a tenth of a core
+	const idleCPU = span / 4 // with open watches, an idle kube-apiserver and etcd use up to a fifth of a core
 	var before time.Duration
 	used := cpu(b, s.pids)
 	for range crdTimeout / span {

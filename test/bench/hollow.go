@@ -75,7 +75,7 @@ func hollowNodes(b *bench) {
 		n, err := strconv.Atoi(text)
 		outOfOrder := len(sizes) > 0 && n <= sizes[len(sizes)-1]
 		if err != nil || n < 1 || outOfOrder {
-			b.Fatalf("-hollow-nodes %s: expected ascending positive numbers, such as 200,1000", *hollowSizes)
+			b.Fatalf("-hollow-nodes %s: expected ascending positive numbers, such as 200,600", *hollowSizes)
 		}
 		sizes = append(sizes, n)
 	}
