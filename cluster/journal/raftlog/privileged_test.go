@@ -15,10 +15,11 @@ import (
 )
 
 // Another process repeatedly fills a real file system. Writes that need no more space keep succeeding, also after a
-// restart, and nothing is lost. The disk is a tmpfs of 32 MiB. Ordinary writes need 20% of it free. Deletions and
-// changes marked Vital may use the reserve, 4 MiB of preallocated log.
+// restart, and nothing is lost. Ordinary writes need 20% of the disk free. Deletions and changes marked Vital may use
+// the reserve, 4 MiB of preallocated log.
 func TestADiskThatFillsUp(t *testing.T) {
-	mount := mountSmall(t, "32m")
+	// Once space is freed, snapshots include the watch history again. Three of them, of about 17 MB each, must fit.
+	mount := mountSmall(t, "128m")
 	options := Options{
 		Dir: filepath.Join(mount, "journal"), Decode: suite.Decode, Log: testLog(t),
 		SegmentSize: 256 << 10, SnapshotBytes: 1 << 20,
