@@ -18,7 +18,8 @@ import (
 // restart, and nothing is lost. Ordinary writes need 20% of the disk free. Deletions and changes marked Vital may use
 // the reserve, 4 MiB of preallocated log.
 func TestADiskThatFillsUp(t *testing.T) {
-	// Once space is freed, snapshots include the watch history again. Three of them, of about 17 MB each, must fit.
+	// Snapshots omit the watch history while the disk is nearly full, and grow to about 17 MB afterwards.
+	// The disk fits three (two kept, one spare) with 20% free.
 	mount := mountSmall(t, "128m")
 	options := Options{
 		Dir: filepath.Join(mount, "journal"), Decode: suite.Decode, Log: testLog(t),
