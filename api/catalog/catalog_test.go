@@ -15,7 +15,7 @@ import (
 
 // The catalog lists the codes with which "troupe why" explains an object's state. A variant refines a code.
 
-// released.txt has the codes of 42a1e7f0, on which users' programs depend.
+// released.txt has the codes of f31f4b66, on which users' programs depend.
 func TestReleasedCodesRemain(t *testing.T) {
 	released, err := os.ReadFile("testdata/released.txt")
 	if err != nil {

@@ -46,7 +46,7 @@ pebble:
 oauth2-proxy:
 	@test/cached test/thirdparty/oauth2proxy bin '$(BUILD) -o "$$OUT/" tool'
 
-PREVIOUS := 42a1e7f0
+PREVIOUS := f31f4b66
 previous: ## build the previous release into bin/previous, for tests of upgrades and downgrades
 	@test/cached test/thirdparty/previous bin/previous './build $(PREVIOUS)'
 

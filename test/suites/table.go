@@ -85,7 +85,7 @@ func table(v variables) suites {
 			steps: steps(command{"make", "--no-print-directory", "format", "vet", "staticcheck", "actionlint"}),
 		},
 		{
-			name: "apidiff", when: inGate, purpose: "the exported Go API against the previous release; needs git's history",
+			name: "apidiff", when: inGate, purpose: "the Go packages sdk and messages against the previous release; needs git's history",
 			env:   []string{fastCompiler},
 			steps: steps(command{"test/architecture/apidiff/run"}),
 		},

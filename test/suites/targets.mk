@@ -10,7 +10,7 @@ unit: ## unit tests and architecture rules; needs no root
 sim-short: ## 10 seeds of the simulation
 e2e-core: ## the end-to-end tests in test/e2e/core.txt
 check: ## gofumpt, go vet, staticcheck and actionlint
-apidiff: ## the exported Go API against the previous release; needs git's history
+apidiff: ## the Go packages sdk and messages against the previous release; needs git's history
 flakes-recent: ## the most recently changed unit tests, repeated for at most five minutes
 sim: ## 200 seeds of simulated clusters with faults (SEEDS=n seeds starting at FROM=n, or one SEED=n with its trace; POINTS=n failure points)
 integration: ## privileged tests of single packages: nftables, cgroups, containerd, a browser (PKG=netproxy/nft selects one)

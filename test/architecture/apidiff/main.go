@@ -1,10 +1,10 @@
-// Command apidiff lists the incompatible changes to exported Go names between two copies of the module,
+// Command apidiff lists the incompatible changes to the public Go packages between two copies of the module,
 // and fails if there are any. The script run, beside it, supplies the old copy.
 //
 //	apidiff OLD-DIRECTORY NEW-DIRECTORY
 //
 // The command of the same name in golang.org/x/exp applies the same rules. But it type-checks all of
-// Kubernetes from source, includes the directory test, and succeeds whatever it finds.
+// Kubernetes from source, and succeeds whatever it finds.
 package main
 
 import (
@@ -13,6 +13,7 @@ import (
 	"log"
 	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -22,6 +23,11 @@ import (
 )
 
 const module = "github.com/troupe-sh/troupe"
+
+var publicDirs = []string{"sdk", "messages", "messages/volumedata"}
+
+// newRPC matches the change that a new RPC makes to its service's generated client interface.
+var newRPC = regexp.MustCompile(`^messages\S*: \w+Client\.\w+: added$`)
 
 func main() {
 	log.SetFlags(0)
@@ -42,19 +48,15 @@ func main() {
 	fmt.Printf("%d packages have no incompatible change\n", len(before))
 }
 
-// stablePackages returns the importable packages outside internal and test, by directory.
+// stablePackages returns the public packages, by directory.
 func stablePackages(root string) (map[string]*types.Package, error) {
-	all, err := typecheck.Load(root, "./...")
+	all, err := typecheck.Load(root, "./sdk", "./messages/...")
 	if err != nil {
 		return nil, err
 	}
 	stable := map[string]*types.Package{}
 	for _, p := range all {
-		dir := strings.TrimPrefix(p.Path(), module+"/")
-		elements := strings.Split(dir, "/")
-		private := elements[0] == "test" || slices.Contains(elements, "internal")
-		importable := p.Name() != "main" && p.Name() != "" // a directory of tests has no name
-		if importable && !private {
+		if dir := strings.TrimPrefix(p.Path(), module+"/"); slices.Contains(publicDirs, dir) {
 			stable[dir] = p
 		}
 	}
@@ -68,8 +70,8 @@ func incompatibleChanges(before, after map[string]*types.Package) (changes []str
 			continue
 		}
 		for _, c := range apidiff.Changes(before[dir], after[dir]).Changes {
-			if !c.Compatible {
-				changes = append(changes, dir+": "+c.Message)
+			if change := dir + ": " + c.Message; !c.Compatible && !newRPC.MatchString(change) {
+				changes = append(changes, change)
 			}
 		}
 	}

@@ -29,20 +29,21 @@ func load(t *testing.T, sources map[string]string) map[string]*types.Package {
 
 func TestOnlyIncompatibleChangesOfStablePackagesAreReported(t *testing.T) {
 	before := load(t, map[string]string{
-		"a":          "package a; func Changed() {}; func Removed() {}; func private() {}; type Port interface{}",
-		"b":          "package b; func F() {}",
-		"a/internal": "package internal; func F() {}",
-		"cmd/c":      "package main; func F() {}",
-		"test/d":     "package d; func F() {}",
+		"sdk":                 `package sdk; import _ "` + module + `/api"; func Changed() {}; func Removed() {}; func private() {}; type Port interface{}`,
+		"messages":            "package messages; type AgentClient interface{ Removed() }",
+		"messages/volumedata": "package volumedata; func F() {}",
+		"api":                 "package api; func F() {}",
 	})
 	after := load(t, map[string]string{
-		"a": "package a; func Changed(int) {}; func Added() {}; type Port interface{ Close() }",
+		"sdk":      "package sdk; func Changed(int) {}; func Added() {}; type Port interface{ Close() }",
+		"messages": "package messages; type AgentClient interface{ Added() }",
 	})
 	want := []string{
-		"a: Changed: changed from func() to func(int)",
-		"a: Port.Close: added",
-		"a: Removed: removed",
-		"b: package removed",
+		"messages: AgentClient.Removed: removed",
+		"messages/volumedata: package removed",
+		"sdk: Changed: changed from func() to func(int)",
+		"sdk: Port.Close: added",
+		"sdk: Removed: removed",
 	}
 	if diff := cmp.Diff(want, incompatibleChanges(before, after)); diff != "" {
 		t.Errorf("changes (-want +got):\n%s", diff)

@@ -135,21 +135,3 @@ func TestClusterBackupObeysSnapshotsRepository(t *testing.T) {
 	s.Troupe("volume", "repository", "state", t.TempDir())
 	s.waitOutput("to repository state", "backup")
 }
-
-func TestClusterBackupRefusesAnOlderLeader(t *testing.T) {
-	t.Parallel()
-	repository := t.TempDir() // outlasts the agent, which maintains it
-	root, err := lab.Root()
-	must.Succeed(t, err)
-	s := volumeHost{e2e.StartWith(t, lab.Options{Programs: filepath.Join(root, "bin", "previous")}, "busybox"), t}
-	s.apply(keeperStatefulSet(1))
-	e2e.WaitReady(t, s.Host, "keeper", 1)
-	s.Troupe("volume", "repository", "default", repository)
-	s.Options.Programs = "" // the current CLI
-	s.expectStderr("volume backup data-keeper-0", 0, "backing up default/data-keeper-0")
-	before := s.Troupe("volume", "backups", "data-keeper-0")
-	s.expectStderr("backup --keep 1", 1, "nothing was backed up", "upgrade the servers")
-	if after := s.Troupe("volume", "backups", "data-keeper-0"); after != before {
-		t.Errorf("the backups have changed from\n%sto\n%s", before, after)
-	}
-}

@@ -59,7 +59,6 @@ func TestAnUnchangedUpKeepsThePreviousReleasesMounts(t *testing.T) {
 	expectUnchanged("with a new client")
 	install(h, current)
 	expectUnchanged("after the upgrade")
-	expectKey("0 644")
 
 	compose("up", "--force-recreate")
 	expectKey("999 600")
@@ -69,5 +68,5 @@ func TestAnUnchangedUpKeepsThePreviousReleasesMounts(t *testing.T) {
 	t.Log("after a downgrade, the key stays readable")
 	install(h, previous(t))
 	h.Troupe("delete", "pods", "-l", "app.kubernetes.io/name=db")
-	expectKey("0 644")
+	expectKey("999 600")
 }
