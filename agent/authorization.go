@@ -93,6 +93,7 @@ var methodAccess = map[string]access{
 	messages.Disks_CreateTicket_FullMethodName:     localRoot,
 	messages.Disks_FetchState_FullMethodName:       localRoot,
 	messages.Disks_GrowDisk_FullMethodName:         localRoot,
+	messages.Disks_InspectHostPath_FullMethodName:  localRoot,
 	messages.Disks_ListBackups_FullMethodName:      localRoot,
 	messages.Disks_ListDisks_FullMethodName:        localRoot,
 	messages.Disks_MakeDisk_FullMethodName:         localRoot,

@@ -929,6 +929,8 @@ type BackUpDisk struct {
 	Hooks         []*BackupHook        `protobuf:"bytes,6,rep,name=hooks,proto3" json:"hooks,omitempty"`
 	LongestPause  *durationpb.Duration `protobuf:"bytes,7,opt,name=longest_pause,json=longestPause,proto3" json:"longest_pause,omitempty"`
 	ClusterBackup *ClusterBackup       `protobuf:"bytes,8,opt,name=cluster_backup,json=clusterBackup,proto3" json:"cluster_backup,omitempty"` // if set, leave scheduled and keep unset
+	HostPath      *HostPath            `protobuf:"bytes,9,opt,name=host_path,json=hostPath,proto3" json:"host_path,omitempty"`                // if set, it is backed up, and disk only identifies it
+	Writers       []string             `protobuf:"bytes,10,rep,name=writers,proto3" json:"writers,omitempty"`                                 // the UIDs of the pods that write to host_path
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1019,6 +1021,219 @@ func (x *BackUpDisk) GetClusterBackup() *ClusterBackup {
 	return nil
 }
 
+func (x *BackUpDisk) GetHostPath() *HostPath {
+	if x != nil {
+		return x.HostPath
+	}
+	return nil
+}
+
+func (x *BackUpDisk) GetWriters() []string {
+	if x != nil {
+		return x.Writers
+	}
+	return nil
+}
+
+// HostPath is a directory of the node's host, or some files in it, that is backed up like a disk.
+type HostPath struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Claim         string                 `protobuf:"bytes,1,opt,name=claim,proto3" json:"claim,omitempty"`   // NAMESPACE/NAME in a repository
+	Base          string                 `protobuf:"bytes,2,opt,name=base,proto3" json:"base,omitempty"`     // an absolute path, whose symbolic links are followed
+	Path          string                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`     // of the directory below base; none of its symbolic links is followed
+	Files         []string               `protobuf:"bytes,4,rep,name=files,proto3" json:"files,omitempty"`   // if set, only these paths below the directory are included
+	Except        []string               `protobuf:"bytes,5,rep,name=except,proto3" json:"except,omitempty"` // paths below the directory that are left out
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostPath) Reset() {
+	*x = HostPath{}
+	mi := &file_disks_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostPath) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostPath) ProtoMessage() {}
+
+func (x *HostPath) ProtoReflect() protoreflect.Message {
+	mi := &file_disks_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostPath.ProtoReflect.Descriptor instead.
+func (*HostPath) Descriptor() ([]byte, []int) {
+	return file_disks_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *HostPath) GetClaim() string {
+	if x != nil {
+		return x.Claim
+	}
+	return ""
+}
+
+func (x *HostPath) GetBase() string {
+	if x != nil {
+		return x.Base
+	}
+	return ""
+}
+
+func (x *HostPath) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *HostPath) GetFiles() []string {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+func (x *HostPath) GetExcept() []string {
+	if x != nil {
+		return x.Except
+	}
+	return nil
+}
+
+// InspectHostPath is answered by HostPathInspected.
+type InspectHostPath struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	HostPath      *HostPath              `protobuf:"bytes,1,opt,name=host_path,json=hostPath,proto3" json:"host_path,omitempty"` // if unset, only data_directory is reported
+	Measure       bool                   `protobuf:"varint,2,opt,name=measure,proto3" json:"measure,omitempty"`                  // add up the sizes of the files
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectHostPath) Reset() {
+	*x = InspectHostPath{}
+	mi := &file_disks_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectHostPath) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectHostPath) ProtoMessage() {}
+
+func (x *InspectHostPath) ProtoReflect() protoreflect.Message {
+	mi := &file_disks_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectHostPath.ProtoReflect.Descriptor instead.
+func (*InspectHostPath) Descriptor() ([]byte, []int) {
+	return file_disks_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *InspectHostPath) GetHostPath() *HostPath {
+	if x != nil {
+		return x.HostPath
+	}
+	return nil
+}
+
+func (x *InspectHostPath) GetMeasure() bool {
+	if x != nil {
+		return x.Measure
+	}
+	return false
+}
+
+// HostPathInspected is the response to InspectHostPath.
+type HostPathInspected struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	DataDirectory string                 `protobuf:"bytes,1,opt,name=data_directory,json=dataDirectory,proto3" json:"data_directory,omitempty"` // of the agent, without symbolic links
+	Missing       bool                   `protobuf:"varint,2,opt,name=missing,proto3" json:"missing,omitempty"`                                 // the directory, or one of the files, does not exist
+	Empty         bool                   `protobuf:"varint,3,opt,name=empty,proto3" json:"empty,omitempty"`                                     // there is no file to back up
+	Bytes         int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostPathInspected) Reset() {
+	*x = HostPathInspected{}
+	mi := &file_disks_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostPathInspected) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostPathInspected) ProtoMessage() {}
+
+func (x *HostPathInspected) ProtoReflect() protoreflect.Message {
+	mi := &file_disks_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostPathInspected.ProtoReflect.Descriptor instead.
+func (*HostPathInspected) Descriptor() ([]byte, []int) {
+	return file_disks_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *HostPathInspected) GetDataDirectory() string {
+	if x != nil {
+		return x.DataDirectory
+	}
+	return ""
+}
+
+func (x *HostPathInspected) GetMissing() bool {
+	if x != nil {
+		return x.Missing
+	}
+	return false
+}
+
+func (x *HostPathInspected) GetEmpty() bool {
+	if x != nil {
+		return x.Empty
+	}
+	return false
+}
+
+func (x *HostPathInspected) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 // ClusterBackup marks a backup as part of a backup of the whole cluster that a user has requested.
 // Such backups and scheduled ones never expire each other.
 type ClusterBackup struct {
@@ -1030,7 +1245,7 @@ type ClusterBackup struct {
 
 func (x *ClusterBackup) Reset() {
 	*x = ClusterBackup{}
-	mi := &file_disks_proto_msgTypes[11]
+	mi := &file_disks_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1257,7 @@ func (x *ClusterBackup) String() string {
 func (*ClusterBackup) ProtoMessage() {}
 
 func (x *ClusterBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[11]
+	mi := &file_disks_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1055,7 +1270,7 @@ func (x *ClusterBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterBackup.ProtoReflect.Descriptor instead.
 func (*ClusterBackup) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{11}
+	return file_disks_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ClusterBackup) GetKeep() int32 {
@@ -1071,13 +1286,15 @@ type RestoreDisk struct {
 	Disk          string                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
 	From          *Repository            `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
 	Backup        string                 `protobuf:"bytes,3,opt,name=backup,proto3" json:"backup,omitempty"`
+	HostPath      *HostPath              `protobuf:"bytes,4,opt,name=host_path,json=hostPath,proto3" json:"host_path,omitempty"`           // if set, it is restored, and disk only identifies it
+	OnlyMissing   bool                   `protobuf:"varint,5,opt,name=only_missing,json=onlyMissing,proto3" json:"only_missing,omitempty"` // rename and replace nothing that exists at host_path
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RestoreDisk) Reset() {
 	*x = RestoreDisk{}
-	mi := &file_disks_proto_msgTypes[12]
+	mi := &file_disks_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1089,7 +1306,7 @@ func (x *RestoreDisk) String() string {
 func (*RestoreDisk) ProtoMessage() {}
 
 func (x *RestoreDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[12]
+	mi := &file_disks_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1102,7 +1319,7 @@ func (x *RestoreDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreDisk.ProtoReflect.Descriptor instead.
 func (*RestoreDisk) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{12}
+	return file_disks_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RestoreDisk) GetDisk() string {
@@ -1126,6 +1343,20 @@ func (x *RestoreDisk) GetBackup() string {
 	return ""
 }
 
+func (x *RestoreDisk) GetHostPath() *HostPath {
+	if x != nil {
+		return x.HostPath
+	}
+	return nil
+}
+
+func (x *RestoreDisk) GetOnlyMissing() bool {
+	if x != nil {
+		return x.OnlyMissing
+	}
+	return false
+}
+
 // Transfer is the result of a copy, a backup or a restore.
 type Transfer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1137,13 +1368,14 @@ type Transfer struct {
 	Backup        string                 `protobuf:"bytes,6,opt,name=backup,proto3" json:"backup,omitempty"`
 	Generation    uint64                 `protobuf:"varint,7,opt,name=generation,proto3" json:"generation,omitempty"`                     // of both disks after a copy
 	ImagesError   string                 `protobuf:"bytes,8,opt,name=images_error,json=imagesError,proto3" json:"images_error,omitempty"` // why a state backup lacks cluster images
+	Renamed       []string               `protobuf:"bytes,9,rep,name=renamed,proto3" json:"renamed,omitempty"`                            // the new paths of the files that the restore of a host path has replaced
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_disks_proto_msgTypes[13]
+	mi := &file_disks_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1155,7 +1387,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[13]
+	mi := &file_disks_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1168,7 +1400,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{13}
+	return file_disks_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Transfer) GetMoment() *timestamppb.Timestamp {
@@ -1227,6 +1459,13 @@ func (x *Transfer) GetImagesError() string {
 	return ""
 }
 
+func (x *Transfer) GetRenamed() []string {
+	if x != nil {
+		return x.Renamed
+	}
+	return nil
+}
+
 // Backup is a point-in-time copy of a volume's data or of the cluster state.
 type Backup struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -1246,7 +1485,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_disks_proto_msgTypes[14]
+	mi := &file_disks_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1258,7 +1497,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[14]
+	mi := &file_disks_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1271,7 +1510,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{14}
+	return file_disks_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Backup) GetId() string {
@@ -1347,7 +1586,7 @@ type BackupList struct {
 
 func (x *BackupList) Reset() {
 	*x = BackupList{}
-	mi := &file_disks_proto_msgTypes[15]
+	mi := &file_disks_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1359,7 +1598,7 @@ func (x *BackupList) String() string {
 func (*BackupList) ProtoMessage() {}
 
 func (x *BackupList) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[15]
+	mi := &file_disks_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1372,7 +1611,7 @@ func (x *BackupList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupList.ProtoReflect.Descriptor instead.
 func (*BackupList) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{15}
+	return file_disks_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *BackupList) GetBackups() []*Backup {
@@ -1393,7 +1632,7 @@ type VerifyRepository struct {
 
 func (x *VerifyRepository) Reset() {
 	*x = VerifyRepository{}
-	mi := &file_disks_proto_msgTypes[16]
+	mi := &file_disks_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1405,7 +1644,7 @@ func (x *VerifyRepository) String() string {
 func (*VerifyRepository) ProtoMessage() {}
 
 func (x *VerifyRepository) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[16]
+	mi := &file_disks_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1418,7 +1657,7 @@ func (x *VerifyRepository) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRepository.ProtoReflect.Descriptor instead.
 func (*VerifyRepository) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{16}
+	return file_disks_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *VerifyRepository) GetRepository() *Repository {
@@ -1446,7 +1685,7 @@ type RepositoryVerified struct {
 
 func (x *RepositoryVerified) Reset() {
 	*x = RepositoryVerified{}
-	mi := &file_disks_proto_msgTypes[17]
+	mi := &file_disks_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1458,7 +1697,7 @@ func (x *RepositoryVerified) String() string {
 func (*RepositoryVerified) ProtoMessage() {}
 
 func (x *RepositoryVerified) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[17]
+	mi := &file_disks_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1471,7 +1710,7 @@ func (x *RepositoryVerified) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepositoryVerified.ProtoReflect.Descriptor instead.
 func (*RepositoryVerified) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{17}
+	return file_disks_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RepositoryVerified) GetCreated() bool {
@@ -1502,7 +1741,7 @@ type BackUpState struct {
 
 func (x *BackUpState) Reset() {
 	*x = BackUpState{}
-	mi := &file_disks_proto_msgTypes[18]
+	mi := &file_disks_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1514,7 +1753,7 @@ func (x *BackUpState) String() string {
 func (*BackUpState) ProtoMessage() {}
 
 func (x *BackUpState) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[18]
+	mi := &file_disks_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1527,7 +1766,7 @@ func (x *BackUpState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackUpState.ProtoReflect.Descriptor instead.
 func (*BackUpState) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{18}
+	return file_disks_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BackUpState) GetTo() *Repository {
@@ -1576,7 +1815,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_disks_proto_msgTypes[19]
+	mi := &file_disks_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1588,7 +1827,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[19]
+	mi := &file_disks_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1601,7 +1840,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{19}
+	return file_disks_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *FetchState) GetFrom() *Repository {
@@ -1630,7 +1869,7 @@ type RestoreImages struct {
 
 func (x *RestoreImages) Reset() {
 	*x = RestoreImages{}
-	mi := &file_disks_proto_msgTypes[20]
+	mi := &file_disks_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1642,7 +1881,7 @@ func (x *RestoreImages) String() string {
 func (*RestoreImages) ProtoMessage() {}
 
 func (x *RestoreImages) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[20]
+	mi := &file_disks_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1655,7 +1894,7 @@ func (x *RestoreImages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreImages.ProtoReflect.Descriptor instead.
 func (*RestoreImages) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{20}
+	return file_disks_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RestoreImages) GetFrom() *Repository {
@@ -1689,7 +1928,7 @@ type ImagesRestored struct {
 
 func (x *ImagesRestored) Reset() {
 	*x = ImagesRestored{}
-	mi := &file_disks_proto_msgTypes[21]
+	mi := &file_disks_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1701,7 +1940,7 @@ func (x *ImagesRestored) String() string {
 func (*ImagesRestored) ProtoMessage() {}
 
 func (x *ImagesRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[21]
+	mi := &file_disks_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1714,7 +1953,7 @@ func (x *ImagesRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImagesRestored.ProtoReflect.Descriptor instead.
 func (*ImagesRestored) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{21}
+	return file_disks_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ImagesRestored) GetNames() []string {
@@ -1799,7 +2038,7 @@ const file_disks_proto_rawDesc = "" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x12\x1c\n" +
 	"\tcontainer\x18\x02 \x01(\tR\tcontainer\x12\x16\n" +
 	"\x06before\x18\x03 \x03(\tR\x06before\x12\x14\n" +
-	"\x05after\x18\x04 \x03(\tR\x05after\"\xbf\x02\n" +
+	"\x05after\x18\x04 \x03(\tR\x05after\"\x8b\x03\n" +
 	"\n" +
 	"BackUpDisk\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12%\n" +
@@ -1809,13 +2048,32 @@ const file_disks_proto_rawDesc = "" +
 	"\x04keep\x18\x05 \x01(\x05R\x04keep\x12+\n" +
 	"\x05hooks\x18\x06 \x03(\v2\x15.troupe.v1.BackupHookR\x05hooks\x12>\n" +
 	"\rlongest_pause\x18\a \x01(\v2\x19.google.protobuf.DurationR\flongestPause\x12?\n" +
-	"\x0ecluster_backup\x18\b \x01(\v2\x18.troupe.v1.ClusterBackupR\rclusterBackup\"#\n" +
+	"\x0ecluster_backup\x18\b \x01(\v2\x18.troupe.v1.ClusterBackupR\rclusterBackup\x120\n" +
+	"\thost_path\x18\t \x01(\v2\x13.troupe.v1.HostPathR\bhostPath\x12\x18\n" +
+	"\awriters\x18\n" +
+	" \x03(\tR\awriters\"v\n" +
+	"\bHostPath\x12\x14\n" +
+	"\x05claim\x18\x01 \x01(\tR\x05claim\x12\x12\n" +
+	"\x04base\x18\x02 \x01(\tR\x04base\x12\x12\n" +
+	"\x04path\x18\x03 \x01(\tR\x04path\x12\x14\n" +
+	"\x05files\x18\x04 \x03(\tR\x05files\x12\x16\n" +
+	"\x06except\x18\x05 \x03(\tR\x06except\"]\n" +
+	"\x0fInspectHostPath\x120\n" +
+	"\thost_path\x18\x01 \x01(\v2\x13.troupe.v1.HostPathR\bhostPath\x12\x18\n" +
+	"\ameasure\x18\x02 \x01(\bR\ameasure\"\x80\x01\n" +
+	"\x11HostPathInspected\x12%\n" +
+	"\x0edata_directory\x18\x01 \x01(\tR\rdataDirectory\x12\x18\n" +
+	"\amissing\x18\x02 \x01(\bR\amissing\x12\x14\n" +
+	"\x05empty\x18\x03 \x01(\bR\x05empty\x12\x14\n" +
+	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\"#\n" +
 	"\rClusterBackup\x12\x12\n" +
-	"\x04keep\x18\x01 \x01(\x05R\x04keep\"d\n" +
+	"\x04keep\x18\x01 \x01(\x05R\x04keep\"\xb9\x01\n" +
 	"\vRestoreDisk\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12)\n" +
 	"\x04from\x18\x02 \x01(\v2\x15.troupe.v1.RepositoryR\x04from\x12\x16\n" +
-	"\x06backup\x18\x03 \x01(\tR\x06backup\"\xa5\x02\n" +
+	"\x06backup\x18\x03 \x01(\tR\x06backup\x120\n" +
+	"\thost_path\x18\x04 \x01(\v2\x13.troupe.v1.HostPathR\bhostPath\x12!\n" +
+	"\fonly_missing\x18\x05 \x01(\bR\vonlyMissing\"\xbf\x02\n" +
 	"\bTransfer\x122\n" +
 	"\x06moment\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x06moment\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x12\n" +
@@ -1826,7 +2084,8 @@ const file_disks_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\a \x01(\x04R\n" +
 	"generation\x12!\n" +
-	"\fimages_error\x18\b \x01(\tR\vimagesError\"\xff\x01\n" +
+	"\fimages_error\x18\b \x01(\tR\vimagesError\x12\x18\n" +
+	"\arenamed\x18\t \x03(\tR\arenamed\"\xff\x01\n" +
 	"\x06Backup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x122\n" +
 	"\x06moment\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06moment\x12\x14\n" +
@@ -1870,7 +2129,7 @@ const file_disks_proto_rawDesc = "" +
 	"\x15COPY_MODE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fCOPY_MODE_ROUGH\x10\x01\x12\x14\n" +
 	"\x10COPY_MODE_PAUSED\x10\x02\x12\x13\n" +
-	"\x0fCOPY_MODE_FINAL\x10\x032\x86\a\n" +
+	"\x0fCOPY_MODE_FINAL\x10\x032\xd8\a\n" +
 	"\x05Disks\x12=\n" +
 	"\tListDisks\x12\x16.google.protobuf.Empty\x1a\x13.troupe.v1.DiskList\"\x03\x90\x02\x01\x12@\n" +
 	"\vListBackups\x12\x15.troupe.v1.Repository\x1a\x15.troupe.v1.BackupList\"\x03\x90\x02\x01\x121\n" +
@@ -1883,7 +2142,8 @@ const file_disks_proto_rawDesc = "" +
 	"\bCopyDisk\x12\x13.troupe.v1.CopyDisk\x1a\x13.troupe.v1.Transfer\"\x03\x90\x02\x00\x12=\n" +
 	"\n" +
 	"BackUpDisk\x12\x15.troupe.v1.BackUpDisk\x1a\x13.troupe.v1.Transfer\"\x03\x90\x02\x00\x12?\n" +
-	"\vRestoreDisk\x12\x16.troupe.v1.RestoreDisk\x1a\x13.troupe.v1.Transfer\"\x03\x90\x02\x00\x12S\n" +
+	"\vRestoreDisk\x12\x16.troupe.v1.RestoreDisk\x1a\x13.troupe.v1.Transfer\"\x03\x90\x02\x00\x12P\n" +
+	"\x0fInspectHostPath\x12\x1a.troupe.v1.InspectHostPath\x1a\x1c.troupe.v1.HostPathInspected\"\x03\x90\x02\x01\x12S\n" +
 	"\x10VerifyRepository\x12\x1b.troupe.v1.VerifyRepository\x1a\x1d.troupe.v1.RepositoryVerified\"\x03\x90\x02\x00\x12?\n" +
 	"\vBackUpState\x12\x16.troupe.v1.BackUpState\x1a\x13.troupe.v1.Transfer\"\x03\x90\x02\x00\x12C\n" +
 	"\n" +
@@ -1903,7 +2163,7 @@ func file_disks_proto_rawDescGZIP() []byte {
 }
 
 var file_disks_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_disks_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_disks_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_disks_proto_goTypes = []any{
 	(CopyMode)(0),                 // 0: troupe.v1.CopyMode
 	(*Disk)(nil),                  // 1: troupe.v1.Disk
@@ -1917,21 +2177,24 @@ var file_disks_proto_goTypes = []any{
 	(*Bucket)(nil),                // 9: troupe.v1.Bucket
 	(*BackupHook)(nil),            // 10: troupe.v1.BackupHook
 	(*BackUpDisk)(nil),            // 11: troupe.v1.BackUpDisk
-	(*ClusterBackup)(nil),         // 12: troupe.v1.ClusterBackup
-	(*RestoreDisk)(nil),           // 13: troupe.v1.RestoreDisk
-	(*Transfer)(nil),              // 14: troupe.v1.Transfer
-	(*Backup)(nil),                // 15: troupe.v1.Backup
-	(*BackupList)(nil),            // 16: troupe.v1.BackupList
-	(*VerifyRepository)(nil),      // 17: troupe.v1.VerifyRepository
-	(*RepositoryVerified)(nil),    // 18: troupe.v1.RepositoryVerified
-	(*BackUpState)(nil),           // 19: troupe.v1.BackUpState
-	(*FetchState)(nil),            // 20: troupe.v1.FetchState
-	(*RestoreImages)(nil),         // 21: troupe.v1.RestoreImages
-	(*ImagesRestored)(nil),        // 22: troupe.v1.ImagesRestored
-	(*durationpb.Duration)(nil),   // 23: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 24: google.protobuf.Timestamp
-	(*emptypb.Empty)(nil),         // 25: google.protobuf.Empty
-	(*SnapshotPart)(nil),          // 26: troupe.v1.SnapshotPart
+	(*HostPath)(nil),              // 12: troupe.v1.HostPath
+	(*InspectHostPath)(nil),       // 13: troupe.v1.InspectHostPath
+	(*HostPathInspected)(nil),     // 14: troupe.v1.HostPathInspected
+	(*ClusterBackup)(nil),         // 15: troupe.v1.ClusterBackup
+	(*RestoreDisk)(nil),           // 16: troupe.v1.RestoreDisk
+	(*Transfer)(nil),              // 17: troupe.v1.Transfer
+	(*Backup)(nil),                // 18: troupe.v1.Backup
+	(*BackupList)(nil),            // 19: troupe.v1.BackupList
+	(*VerifyRepository)(nil),      // 20: troupe.v1.VerifyRepository
+	(*RepositoryVerified)(nil),    // 21: troupe.v1.RepositoryVerified
+	(*BackUpState)(nil),           // 22: troupe.v1.BackUpState
+	(*FetchState)(nil),            // 23: troupe.v1.FetchState
+	(*RestoreImages)(nil),         // 24: troupe.v1.RestoreImages
+	(*ImagesRestored)(nil),        // 25: troupe.v1.ImagesRestored
+	(*durationpb.Duration)(nil),   // 26: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 27: google.protobuf.Timestamp
+	(*emptypb.Empty)(nil),         // 28: google.protobuf.Empty
+	(*SnapshotPart)(nil),          // 29: troupe.v1.SnapshotPart
 }
 var file_disks_proto_depIdxs = []int32{
 	1,  // 0: troupe.v1.DiskList.disks:type_name -> troupe.v1.Disk
@@ -1939,60 +2202,65 @@ var file_disks_proto_depIdxs = []int32{
 	8,  // 2: troupe.v1.CreateTicket.root:type_name -> troupe.v1.RepositoryRoot
 	5,  // 3: troupe.v1.CopyDisk.to:type_name -> troupe.v1.Ticket
 	0,  // 4: troupe.v1.CopyDisk.mode:type_name -> troupe.v1.CopyMode
-	23, // 5: troupe.v1.CopyDisk.longest_pause:type_name -> google.protobuf.Duration
+	26, // 5: troupe.v1.CopyDisk.longest_pause:type_name -> google.protobuf.Duration
 	5,  // 6: troupe.v1.Repository.ticket:type_name -> troupe.v1.Ticket
 	9,  // 7: troupe.v1.Repository.bucket:type_name -> troupe.v1.Bucket
 	8,  // 8: troupe.v1.Repository.root:type_name -> troupe.v1.RepositoryRoot
 	7,  // 9: troupe.v1.BackUpDisk.to:type_name -> troupe.v1.Repository
 	10, // 10: troupe.v1.BackUpDisk.hooks:type_name -> troupe.v1.BackupHook
-	23, // 11: troupe.v1.BackUpDisk.longest_pause:type_name -> google.protobuf.Duration
-	12, // 12: troupe.v1.BackUpDisk.cluster_backup:type_name -> troupe.v1.ClusterBackup
-	7,  // 13: troupe.v1.RestoreDisk.from:type_name -> troupe.v1.Repository
-	24, // 14: troupe.v1.Transfer.moment:type_name -> google.protobuf.Timestamp
-	23, // 15: troupe.v1.Transfer.took:type_name -> google.protobuf.Duration
-	23, // 16: troupe.v1.Transfer.paused:type_name -> google.protobuf.Duration
-	24, // 17: troupe.v1.Backup.moment:type_name -> google.protobuf.Timestamp
-	15, // 18: troupe.v1.BackupList.backups:type_name -> troupe.v1.Backup
-	7,  // 19: troupe.v1.VerifyRepository.repository:type_name -> troupe.v1.Repository
-	15, // 20: troupe.v1.RepositoryVerified.state_backups:type_name -> troupe.v1.Backup
-	7,  // 21: troupe.v1.BackUpState.to:type_name -> troupe.v1.Repository
-	7,  // 22: troupe.v1.BackUpState.images_to:type_name -> troupe.v1.Repository
-	12, // 23: troupe.v1.BackUpState.cluster_backup:type_name -> troupe.v1.ClusterBackup
-	7,  // 24: troupe.v1.FetchState.from:type_name -> troupe.v1.Repository
-	7,  // 25: troupe.v1.RestoreImages.from:type_name -> troupe.v1.Repository
-	25, // 26: troupe.v1.Disks.ListDisks:input_type -> google.protobuf.Empty
-	7,  // 27: troupe.v1.Disks.ListBackups:input_type -> troupe.v1.Repository
-	1,  // 28: troupe.v1.Disks.MakeDisk:input_type -> troupe.v1.Disk
-	1,  // 29: troupe.v1.Disks.GrowDisk:input_type -> troupe.v1.Disk
-	1,  // 30: troupe.v1.Disks.TrimDisk:input_type -> troupe.v1.Disk
-	1,  // 31: troupe.v1.Disks.RemoveDisk:input_type -> troupe.v1.Disk
-	4,  // 32: troupe.v1.Disks.CreateTicket:input_type -> troupe.v1.CreateTicket
-	6,  // 33: troupe.v1.Disks.CopyDisk:input_type -> troupe.v1.CopyDisk
-	11, // 34: troupe.v1.Disks.BackUpDisk:input_type -> troupe.v1.BackUpDisk
-	13, // 35: troupe.v1.Disks.RestoreDisk:input_type -> troupe.v1.RestoreDisk
-	17, // 36: troupe.v1.Disks.VerifyRepository:input_type -> troupe.v1.VerifyRepository
-	19, // 37: troupe.v1.Disks.BackUpState:input_type -> troupe.v1.BackUpState
-	20, // 38: troupe.v1.Disks.FetchState:input_type -> troupe.v1.FetchState
-	21, // 39: troupe.v1.Disks.RestoreImages:input_type -> troupe.v1.RestoreImages
-	2,  // 40: troupe.v1.Disks.ListDisks:output_type -> troupe.v1.DiskList
-	16, // 41: troupe.v1.Disks.ListBackups:output_type -> troupe.v1.BackupList
-	1,  // 42: troupe.v1.Disks.MakeDisk:output_type -> troupe.v1.Disk
-	1,  // 43: troupe.v1.Disks.GrowDisk:output_type -> troupe.v1.Disk
-	25, // 44: troupe.v1.Disks.TrimDisk:output_type -> google.protobuf.Empty
-	25, // 45: troupe.v1.Disks.RemoveDisk:output_type -> google.protobuf.Empty
-	5,  // 46: troupe.v1.Disks.CreateTicket:output_type -> troupe.v1.Ticket
-	14, // 47: troupe.v1.Disks.CopyDisk:output_type -> troupe.v1.Transfer
-	14, // 48: troupe.v1.Disks.BackUpDisk:output_type -> troupe.v1.Transfer
-	14, // 49: troupe.v1.Disks.RestoreDisk:output_type -> troupe.v1.Transfer
-	18, // 50: troupe.v1.Disks.VerifyRepository:output_type -> troupe.v1.RepositoryVerified
-	14, // 51: troupe.v1.Disks.BackUpState:output_type -> troupe.v1.Transfer
-	26, // 52: troupe.v1.Disks.FetchState:output_type -> troupe.v1.SnapshotPart
-	22, // 53: troupe.v1.Disks.RestoreImages:output_type -> troupe.v1.ImagesRestored
-	40, // [40:54] is the sub-list for method output_type
-	26, // [26:40] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	26, // 11: troupe.v1.BackUpDisk.longest_pause:type_name -> google.protobuf.Duration
+	15, // 12: troupe.v1.BackUpDisk.cluster_backup:type_name -> troupe.v1.ClusterBackup
+	12, // 13: troupe.v1.BackUpDisk.host_path:type_name -> troupe.v1.HostPath
+	12, // 14: troupe.v1.InspectHostPath.host_path:type_name -> troupe.v1.HostPath
+	7,  // 15: troupe.v1.RestoreDisk.from:type_name -> troupe.v1.Repository
+	12, // 16: troupe.v1.RestoreDisk.host_path:type_name -> troupe.v1.HostPath
+	27, // 17: troupe.v1.Transfer.moment:type_name -> google.protobuf.Timestamp
+	26, // 18: troupe.v1.Transfer.took:type_name -> google.protobuf.Duration
+	26, // 19: troupe.v1.Transfer.paused:type_name -> google.protobuf.Duration
+	27, // 20: troupe.v1.Backup.moment:type_name -> google.protobuf.Timestamp
+	18, // 21: troupe.v1.BackupList.backups:type_name -> troupe.v1.Backup
+	7,  // 22: troupe.v1.VerifyRepository.repository:type_name -> troupe.v1.Repository
+	18, // 23: troupe.v1.RepositoryVerified.state_backups:type_name -> troupe.v1.Backup
+	7,  // 24: troupe.v1.BackUpState.to:type_name -> troupe.v1.Repository
+	7,  // 25: troupe.v1.BackUpState.images_to:type_name -> troupe.v1.Repository
+	15, // 26: troupe.v1.BackUpState.cluster_backup:type_name -> troupe.v1.ClusterBackup
+	7,  // 27: troupe.v1.FetchState.from:type_name -> troupe.v1.Repository
+	7,  // 28: troupe.v1.RestoreImages.from:type_name -> troupe.v1.Repository
+	28, // 29: troupe.v1.Disks.ListDisks:input_type -> google.protobuf.Empty
+	7,  // 30: troupe.v1.Disks.ListBackups:input_type -> troupe.v1.Repository
+	1,  // 31: troupe.v1.Disks.MakeDisk:input_type -> troupe.v1.Disk
+	1,  // 32: troupe.v1.Disks.GrowDisk:input_type -> troupe.v1.Disk
+	1,  // 33: troupe.v1.Disks.TrimDisk:input_type -> troupe.v1.Disk
+	1,  // 34: troupe.v1.Disks.RemoveDisk:input_type -> troupe.v1.Disk
+	4,  // 35: troupe.v1.Disks.CreateTicket:input_type -> troupe.v1.CreateTicket
+	6,  // 36: troupe.v1.Disks.CopyDisk:input_type -> troupe.v1.CopyDisk
+	11, // 37: troupe.v1.Disks.BackUpDisk:input_type -> troupe.v1.BackUpDisk
+	16, // 38: troupe.v1.Disks.RestoreDisk:input_type -> troupe.v1.RestoreDisk
+	13, // 39: troupe.v1.Disks.InspectHostPath:input_type -> troupe.v1.InspectHostPath
+	20, // 40: troupe.v1.Disks.VerifyRepository:input_type -> troupe.v1.VerifyRepository
+	22, // 41: troupe.v1.Disks.BackUpState:input_type -> troupe.v1.BackUpState
+	23, // 42: troupe.v1.Disks.FetchState:input_type -> troupe.v1.FetchState
+	24, // 43: troupe.v1.Disks.RestoreImages:input_type -> troupe.v1.RestoreImages
+	2,  // 44: troupe.v1.Disks.ListDisks:output_type -> troupe.v1.DiskList
+	19, // 45: troupe.v1.Disks.ListBackups:output_type -> troupe.v1.BackupList
+	1,  // 46: troupe.v1.Disks.MakeDisk:output_type -> troupe.v1.Disk
+	1,  // 47: troupe.v1.Disks.GrowDisk:output_type -> troupe.v1.Disk
+	28, // 48: troupe.v1.Disks.TrimDisk:output_type -> google.protobuf.Empty
+	28, // 49: troupe.v1.Disks.RemoveDisk:output_type -> google.protobuf.Empty
+	5,  // 50: troupe.v1.Disks.CreateTicket:output_type -> troupe.v1.Ticket
+	17, // 51: troupe.v1.Disks.CopyDisk:output_type -> troupe.v1.Transfer
+	17, // 52: troupe.v1.Disks.BackUpDisk:output_type -> troupe.v1.Transfer
+	17, // 53: troupe.v1.Disks.RestoreDisk:output_type -> troupe.v1.Transfer
+	14, // 54: troupe.v1.Disks.InspectHostPath:output_type -> troupe.v1.HostPathInspected
+	21, // 55: troupe.v1.Disks.VerifyRepository:output_type -> troupe.v1.RepositoryVerified
+	17, // 56: troupe.v1.Disks.BackUpState:output_type -> troupe.v1.Transfer
+	29, // 57: troupe.v1.Disks.FetchState:output_type -> troupe.v1.SnapshotPart
+	25, // 58: troupe.v1.Disks.RestoreImages:output_type -> troupe.v1.ImagesRestored
+	44, // [44:59] is the sub-list for method output_type
+	29, // [29:44] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_disks_proto_init() }
@@ -2017,7 +2285,7 @@ func file_disks_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_disks_proto_rawDesc), len(file_disks_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   22,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

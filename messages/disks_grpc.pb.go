@@ -32,6 +32,7 @@ const (
 	Disks_CopyDisk_FullMethodName         = "/troupe.v1.Disks/CopyDisk"
 	Disks_BackUpDisk_FullMethodName       = "/troupe.v1.Disks/BackUpDisk"
 	Disks_RestoreDisk_FullMethodName      = "/troupe.v1.Disks/RestoreDisk"
+	Disks_InspectHostPath_FullMethodName  = "/troupe.v1.Disks/InspectHostPath"
 	Disks_VerifyRepository_FullMethodName = "/troupe.v1.Disks/VerifyRepository"
 	Disks_BackUpState_FullMethodName      = "/troupe.v1.Disks/BackUpState"
 	Disks_FetchState_FullMethodName       = "/troupe.v1.Disks/FetchState"
@@ -68,6 +69,8 @@ type DisksClient interface {
 	BackUpDisk(ctx context.Context, in *BackUpDisk, opts ...grpc.CallOption) (*Transfer, error)
 	// RestoreDisk fills a disk that no pod has used.
 	RestoreDisk(ctx context.Context, in *RestoreDisk, opts ...grpc.CallOption) (*Transfer, error)
+	// InspectHostPath reports whether the node has the files of a host path.
+	InspectHostPath(ctx context.Context, in *InspectHostPath, opts ...grpc.CallOption) (*HostPathInspected, error)
 	// VerifyRepository checks the key against the backups at a location, writes a file and
 	// reads it back, and initializes the location. It returns the state backups there.
 	VerifyRepository(ctx context.Context, in *VerifyRepository, opts ...grpc.CallOption) (*RepositoryVerified, error)
@@ -188,6 +191,16 @@ func (c *disksClient) RestoreDisk(ctx context.Context, in *RestoreDisk, opts ...
 	return out, nil
 }
 
+func (c *disksClient) InspectHostPath(ctx context.Context, in *InspectHostPath, opts ...grpc.CallOption) (*HostPathInspected, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(HostPathInspected)
+	err := c.cc.Invoke(ctx, Disks_InspectHostPath_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *disksClient) VerifyRepository(ctx context.Context, in *VerifyRepository, opts ...grpc.CallOption) (*RepositoryVerified, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RepositoryVerified)
@@ -267,6 +280,8 @@ type DisksServer interface {
 	BackUpDisk(context.Context, *BackUpDisk) (*Transfer, error)
 	// RestoreDisk fills a disk that no pod has used.
 	RestoreDisk(context.Context, *RestoreDisk) (*Transfer, error)
+	// InspectHostPath reports whether the node has the files of a host path.
+	InspectHostPath(context.Context, *InspectHostPath) (*HostPathInspected, error)
 	// VerifyRepository checks the key against the backups at a location, writes a file and
 	// reads it back, and initializes the location. It returns the state backups there.
 	VerifyRepository(context.Context, *VerifyRepository) (*RepositoryVerified, error)
@@ -316,6 +331,9 @@ func (UnimplementedDisksServer) BackUpDisk(context.Context, *BackUpDisk) (*Trans
 }
 func (UnimplementedDisksServer) RestoreDisk(context.Context, *RestoreDisk) (*Transfer, error) {
 	return nil, status.Error(codes.Unimplemented, "method RestoreDisk not implemented")
+}
+func (UnimplementedDisksServer) InspectHostPath(context.Context, *InspectHostPath) (*HostPathInspected, error) {
+	return nil, status.Error(codes.Unimplemented, "method InspectHostPath not implemented")
 }
 func (UnimplementedDisksServer) VerifyRepository(context.Context, *VerifyRepository) (*RepositoryVerified, error) {
 	return nil, status.Error(codes.Unimplemented, "method VerifyRepository not implemented")
@@ -530,6 +548,24 @@ func _Disks_RestoreDisk_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Disks_InspectHostPath_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(InspectHostPath)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DisksServer).InspectHostPath(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Disks_InspectHostPath_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DisksServer).InspectHostPath(ctx, req.(*InspectHostPath))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Disks_VerifyRepository_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(VerifyRepository)
 	if err := dec(in); err != nil {
@@ -641,6 +677,10 @@ var Disks_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RestoreDisk",
 			Handler:    _Disks_RestoreDisk_Handler,
+		},
+		{
+			MethodName: "InspectHostPath",
+			Handler:    _Disks_InspectHostPath_Handler,
 		},
 		{
 			MethodName: "VerifyRepository",

@@ -78,6 +78,7 @@ var grpcCallers = map[string]string{
 	"Disks/RestoreImages":    "admin",
 	"Disks/FetchState":       "admin",
 	"Disks/GrowDisk":         "admin",
+	"Disks/InspectHostPath":  "admin",
 	"Disks/ListBackups":      "admin",
 	"Disks/ListDisks":        "admin",
 	"Disks/MakeDisk":         "admin",
