@@ -689,7 +689,10 @@ type RepositoryRoot struct {
 	Path  string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // a directory, or a prefix in the bucket
 	// The location is known to hold backups. If it is empty, its disk is not mounted or
 	// the backups are lost, and requests fail instead of starting a new repository.
-	Initialized   bool `protobuf:"varint,2,opt,name=initialized,proto3" json:"initialized,omitempty"`
+	Initialized bool `protobuf:"varint,2,opt,name=initialized,proto3" json:"initialized,omitempty"`
+	// The access is for a backup that no user has requested or scheduled. A node runs those one at a time, and stops them
+	// well before disk pressure.
+	Automatic     bool `protobuf:"varint,3,opt,name=automatic,proto3" json:"automatic,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -734,6 +737,13 @@ func (x *RepositoryRoot) GetPath() string {
 func (x *RepositoryRoot) GetInitialized() bool {
 	if x != nil {
 		return x.Initialized
+	}
+	return false
+}
+
+func (x *RepositoryRoot) GetAutomatic() bool {
+	if x != nil {
+		return x.Automatic
 	}
 	return false
 }
@@ -2017,10 +2027,11 @@ const file_disks_proto_rawDesc = "" +
 	"\x06ticket\x18\x03 \x01(\v2\x11.troupe.v1.TicketH\x00R\x06ticket\x12+\n" +
 	"\x06bucket\x18\x04 \x01(\v2\x11.troupe.v1.BucketH\x00R\x06bucket\x12-\n" +
 	"\x04root\x18\x05 \x01(\v2\x19.troupe.v1.RepositoryRootR\x04rootB\a\n" +
-	"\x05place\"F\n" +
+	"\x05place\"d\n" +
 	"\x0eRepositoryRoot\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12 \n" +
-	"\vinitialized\x18\x02 \x01(\bR\vinitialized\"\x8a\x02\n" +
+	"\vinitialized\x18\x02 \x01(\bR\vinitialized\x12\x1c\n" +
+	"\tautomatic\x18\x03 \x01(\bR\tautomatic\"\x8a\x02\n" +
 	"\x06Bucket\x12\x1a\n" +
 	"\bendpoint\x18\x01 \x01(\tR\bendpoint\x12\x14\n" +
 	"\x05plain\x18\x02 \x01(\bR\x05plain\x12\x12\n" +

@@ -116,23 +116,26 @@ func (x *VolumeList) GetVolumes() []*VolumeSummary {
 
 // VolumeSummary is a PersistentVolume without host paths and repository locations.
 type VolumeSummary struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Claim         string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"` // NAMESPACE/NAME
-	Phase         string                 `protobuf:"bytes,3,opt,name=phase,proto3" json:"phase,omitempty"`
-	Trouble       string                 `protobuf:"bytes,4,opt,name=trouble,proto3" json:"trouble,omitempty"` // the operation that keeps failing
-	Job           string                 `protobuf:"bytes,5,opt,name=job,proto3" json:"job,omitempty"`         // the operation in progress
-	Node          string                 `protobuf:"bytes,6,opt,name=node,proto3" json:"node,omitempty"`
-	Size          int64                  `protobuf:"varint,7,opt,name=size,proto3" json:"size,omitempty"`
-	Used          *int64                 `protobuf:"varint,8,opt,name=used,proto3,oneof" json:"used,omitempty"` // unset: the node did not respond
-	BackedUp      *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=backed_up,json=backedUp,proto3" json:"backed_up,omitempty"`
-	CopyNode      string                 `protobuf:"bytes,10,opt,name=copy_node,json=copyNode,proto3" json:"copy_node,omitempty"` // of the standby copy
-	Copied        *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=copied,proto3" json:"copied,omitempty"`
-	KeptUntil     *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=kept_until,json=keptUntil,proto3" json:"kept_until,omitempty"` // of a deleted PVC's data
-	Warning       string                 `protobuf:"bytes,13,opt,name=warning,proto3" json:"warning,omitempty"`
-	Available     *int64                 `protobuf:"varint,14,opt,name=available,proto3,oneof" json:"available,omitempty"` // the bytes that pods can still write; unset if unknown
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Name             string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Claim            string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"` // NAMESPACE/NAME
+	Phase            string                 `protobuf:"bytes,3,opt,name=phase,proto3" json:"phase,omitempty"`
+	Trouble          string                 `protobuf:"bytes,4,opt,name=trouble,proto3" json:"trouble,omitempty"` // the operation that keeps failing
+	Job              string                 `protobuf:"bytes,5,opt,name=job,proto3" json:"job,omitempty"`         // the operation in progress
+	Node             string                 `protobuf:"bytes,6,opt,name=node,proto3" json:"node,omitempty"`
+	Size             int64                  `protobuf:"varint,7,opt,name=size,proto3" json:"size,omitempty"`
+	Used             *int64                 `protobuf:"varint,8,opt,name=used,proto3,oneof" json:"used,omitempty"` // unset: the node did not respond
+	BackedUp         *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=backed_up,json=backedUp,proto3" json:"backed_up,omitempty"`
+	CopyNode         string                 `protobuf:"bytes,10,opt,name=copy_node,json=copyNode,proto3" json:"copy_node,omitempty"` // of the standby copy
+	Copied           *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=copied,proto3" json:"copied,omitempty"`
+	KeptUntil        *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=kept_until,json=keptUntil,proto3" json:"kept_until,omitempty"` // of a deleted PVC's data
+	Warning          string                 `protobuf:"bytes,13,opt,name=warning,proto3" json:"warning,omitempty"`
+	Available        *int64                 `protobuf:"varint,14,opt,name=available,proto3,oneof" json:"available,omitempty"`                          // the bytes that pods can still write; unset if unknown
+	BackupSchedule   string                 `protobuf:"bytes,15,opt,name=backup_schedule,json=backupSchedule,proto3" json:"backup_schedule,omitempty"` // for people; empty if the volume has no regular backups
+	BackupRepository string                 `protobuf:"bytes,16,opt,name=backup_repository,json=backupRepository,proto3" json:"backup_repository,omitempty"`
+	BackupExemption  string                 `protobuf:"bytes,17,opt,name=backup_exemption,json=backupExemption,proto3" json:"backup_exemption,omitempty"` // why the volume has no regular backups
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *VolumeSummary) Reset() {
@@ -263,6 +266,27 @@ func (x *VolumeSummary) GetAvailable() int64 {
 	return 0
 }
 
+func (x *VolumeSummary) GetBackupSchedule() string {
+	if x != nil {
+		return x.BackupSchedule
+	}
+	return ""
+}
+
+func (x *VolumeSummary) GetBackupRepository() string {
+	if x != nil {
+		return x.BackupRepository
+	}
+	return ""
+}
+
+func (x *VolumeSummary) GetBackupExemption() string {
+	if x != nil {
+		return x.BackupExemption
+	}
+	return ""
+}
+
 var File_inspection_proto protoreflect.FileDescriptor
 
 const file_inspection_proto_rawDesc = "" +
@@ -272,7 +296,7 @@ const file_inspection_proto_rawDesc = "" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"@\n" +
 	"\n" +
 	"VolumeList\x122\n" +
-	"\avolumes\x18\x01 \x03(\v2\x18.troupe.v1.VolumeSummaryR\avolumes\"\xd5\x03\n" +
+	"\avolumes\x18\x01 \x03(\v2\x18.troupe.v1.VolumeSummaryR\avolumes\"\xd6\x04\n" +
 	"\rVolumeSummary\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x14\n" +
@@ -289,7 +313,10 @@ const file_inspection_proto_rawDesc = "" +
 	"\n" +
 	"kept_until\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\tkeptUntil\x12\x18\n" +
 	"\awarning\x18\r \x01(\tR\awarning\x12!\n" +
-	"\tavailable\x18\x0e \x01(\x03H\x01R\tavailable\x88\x01\x01B\a\n" +
+	"\tavailable\x18\x0e \x01(\x03H\x01R\tavailable\x88\x01\x01\x12'\n" +
+	"\x0fbackup_schedule\x18\x0f \x01(\tR\x0ebackupSchedule\x12+\n" +
+	"\x11backup_repository\x18\x10 \x01(\tR\x10backupRepository\x12)\n" +
+	"\x10backup_exemption\x18\x11 \x01(\tR\x0fbackupExemptionB\a\n" +
 	"\x05_usedB\f\n" +
 	"\n" +
 	"_available2\x8c\x01\n" +

@@ -23,6 +23,7 @@ type Feature string
 // The features of this agent. Each one also needs an entry in descriptions and in docs/reference/compatibility.md.
 // A feature stays declared when nothing here checks it any more, because older agents do.
 const (
+	AutomaticBackups     Feature = "Troupe/automaticBackups"
 	CARotation           Feature = "Troupe/caRotation"
 	ClusterImageObjects  Feature = "Troupe/clusterImageObjects"
 	ClusterImages        Feature = "Troupe/clusterImages"
@@ -57,6 +58,7 @@ const (
 
 // descriptions complete the sentence "Node a does not support ...".
 var descriptions = map[Feature]string{
+	AutomaticBackups:     "daily backups by default",
 	CARotation:           "CA rotation",
 	ClusterImageObjects:  "ClusterImage objects",
 	ClusterImages:        "cluster images",
@@ -90,7 +92,7 @@ var descriptions = map[Feature]string{
 }
 
 // core are the features that every agent runs. An agent.Feature declares each of the others.
-var core = []Feature{CARotation, CredentialRevocation, DockerCompat, DualStack, DynamicResources, Kubernetes137, NodeDiscovery, NodeTimeouts, PodNetworkCNI, PodRestart, PodStop, RepositoryOptions, SecurityProfiles, StableAddresses, UserNamespaces, VolumeAdoption, VolumeImport, WireGuard, Witness}
+var core = []Feature{AutomaticBackups, CARotation, CredentialRevocation, DockerCompat, DualStack, DynamicResources, Kubernetes137, NodeDiscovery, NodeTimeouts, PodNetworkCNI, PodRestart, PodStop, RepositoryOptions, SecurityProfiles, StableAddresses, UserNamespaces, VolumeAdoption, VolumeImport, WireGuard, Witness}
 
 // All returns the features that this version knows.
 func All() []Feature { return slices.Sorted(maps.Keys(descriptions)) }

@@ -84,15 +84,16 @@ func (x *StateBackupRequest) GetDryRun() bool {
 	return false
 }
 
-// StateBackupResult describes a state backup. After a dry run, it has only node and repository.
+// StateBackupResult describes a state backup. After a dry run, it has no backup and no images_error.
 type StateBackupResult struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // the leader
-	Repository    string                 `protobuf:"bytes,2,opt,name=repository,proto3" json:"repository,omitempty"`
-	Backup        string                 `protobuf:"bytes,3,opt,name=backup,proto3" json:"backup,omitempty"`
-	ImagesError   string                 `protobuf:"bytes,4,opt,name=images_error,json=imagesError,proto3" json:"images_error,omitempty"` // why the backup lacks cluster images
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Node              string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // the leader
+	Repository        string                 `protobuf:"bytes,2,opt,name=repository,proto3" json:"repository,omitempty"`
+	Backup            string                 `protobuf:"bytes,3,opt,name=backup,proto3" json:"backup,omitempty"`
+	ImagesError       string                 `protobuf:"bytes,4,opt,name=images_error,json=imagesError,proto3" json:"images_error,omitempty"`                   // why the backup lacks cluster images
+	DefaultRepository string                 `protobuf:"bytes,5,opt,name=default_repository,json=defaultRepository,proto3" json:"default_repository,omitempty"` // for volumes that name none; empty if no repository qualifies
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *StateBackupResult) Reset() {
@@ -153,6 +154,13 @@ func (x *StateBackupResult) GetImagesError() string {
 	return ""
 }
 
+func (x *StateBackupResult) GetDefaultRepository() string {
+	if x != nil {
+		return x.DefaultRepository
+	}
+	return ""
+}
+
 var File_volumedata_statebackups_proto protoreflect.FileDescriptor
 
 const file_volumedata_statebackups_proto_rawDesc = "" +
@@ -163,14 +171,15 @@ const file_volumedata_statebackups_proto_rawDesc = "" +
 	"repository\x18\x01 \x01(\tR\n" +
 	"repository\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\x05R\x04keep\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\x82\x01\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\xb1\x01\n" +
 	"\x11StateBackupResult\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1e\n" +
 	"\n" +
 	"repository\x18\x02 \x01(\tR\n" +
 	"repository\x12\x16\n" +
 	"\x06backup\x18\x03 \x01(\tR\x06backup\x12!\n" +
-	"\fimages_error\x18\x04 \x01(\tR\vimagesError2c\n" +
+	"\fimages_error\x18\x04 \x01(\tR\vimagesError\x12-\n" +
+	"\x12default_repository\x18\x05 \x01(\tR\x11defaultRepository2c\n" +
 	"\fStateBackups\x12S\n" +
 	"\x0fTakeStateBackup\x12\x1d.troupe.v1.StateBackupRequest\x1a\x1c.troupe.v1.StateBackupResult\"\x03\x90\x02\x00B<Z:github.com/troupe-sh/troupe/messages/volumedata;volumedatab\x06proto3"
 
