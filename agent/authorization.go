@@ -98,6 +98,7 @@ var methodAccess = map[string]access{
 	messages.Disks_ListDisks_FullMethodName:        localRoot,
 	messages.Disks_MakeDisk_FullMethodName:         localRoot,
 	messages.Disks_RemoveDisk_FullMethodName:       localRoot,
+	messages.Disks_ReserveDisk_FullMethodName:      localRoot,
 	messages.Disks_RestoreDisk_FullMethodName:      localRoot,
 	messages.Disks_RestoreImages_FullMethodName:    localRoot,
 	messages.Disks_TrimDisk_FullMethodName:         localRoot,

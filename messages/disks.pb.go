@@ -2140,12 +2140,13 @@ const file_disks_proto_rawDesc = "" +
 	"\x15COPY_MODE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fCOPY_MODE_ROUGH\x10\x01\x12\x14\n" +
 	"\x10COPY_MODE_PAUSED\x10\x02\x12\x13\n" +
-	"\x0fCOPY_MODE_FINAL\x10\x032\xd8\a\n" +
+	"\x0fCOPY_MODE_FINAL\x10\x032\x95\b\n" +
 	"\x05Disks\x12=\n" +
 	"\tListDisks\x12\x16.google.protobuf.Empty\x1a\x13.troupe.v1.DiskList\"\x03\x90\x02\x01\x12@\n" +
 	"\vListBackups\x12\x15.troupe.v1.Repository\x1a\x15.troupe.v1.BackupList\"\x03\x90\x02\x01\x121\n" +
 	"\bMakeDisk\x12\x0f.troupe.v1.Disk\x1a\x0f.troupe.v1.Disk\"\x03\x90\x02\x00\x121\n" +
-	"\bGrowDisk\x12\x0f.troupe.v1.Disk\x1a\x0f.troupe.v1.Disk\"\x03\x90\x02\x00\x128\n" +
+	"\bGrowDisk\x12\x0f.troupe.v1.Disk\x1a\x0f.troupe.v1.Disk\"\x03\x90\x02\x00\x12;\n" +
+	"\vReserveDisk\x12\x0f.troupe.v1.Disk\x1a\x16.google.protobuf.Empty\"\x03\x90\x02\x00\x128\n" +
 	"\bTrimDisk\x12\x0f.troupe.v1.Disk\x1a\x16.google.protobuf.Empty\"\x03\x90\x02\x00\x12:\n" +
 	"\n" +
 	"RemoveDisk\x12\x0f.troupe.v1.Disk\x1a\x16.google.protobuf.Empty\"\x03\x90\x02\x00\x12?\n" +
@@ -2241,34 +2242,36 @@ var file_disks_proto_depIdxs = []int32{
 	7,  // 30: troupe.v1.Disks.ListBackups:input_type -> troupe.v1.Repository
 	1,  // 31: troupe.v1.Disks.MakeDisk:input_type -> troupe.v1.Disk
 	1,  // 32: troupe.v1.Disks.GrowDisk:input_type -> troupe.v1.Disk
-	1,  // 33: troupe.v1.Disks.TrimDisk:input_type -> troupe.v1.Disk
-	1,  // 34: troupe.v1.Disks.RemoveDisk:input_type -> troupe.v1.Disk
-	4,  // 35: troupe.v1.Disks.CreateTicket:input_type -> troupe.v1.CreateTicket
-	6,  // 36: troupe.v1.Disks.CopyDisk:input_type -> troupe.v1.CopyDisk
-	11, // 37: troupe.v1.Disks.BackUpDisk:input_type -> troupe.v1.BackUpDisk
-	16, // 38: troupe.v1.Disks.RestoreDisk:input_type -> troupe.v1.RestoreDisk
-	13, // 39: troupe.v1.Disks.InspectHostPath:input_type -> troupe.v1.InspectHostPath
-	20, // 40: troupe.v1.Disks.VerifyRepository:input_type -> troupe.v1.VerifyRepository
-	22, // 41: troupe.v1.Disks.BackUpState:input_type -> troupe.v1.BackUpState
-	23, // 42: troupe.v1.Disks.FetchState:input_type -> troupe.v1.FetchState
-	24, // 43: troupe.v1.Disks.RestoreImages:input_type -> troupe.v1.RestoreImages
-	2,  // 44: troupe.v1.Disks.ListDisks:output_type -> troupe.v1.DiskList
-	19, // 45: troupe.v1.Disks.ListBackups:output_type -> troupe.v1.BackupList
-	1,  // 46: troupe.v1.Disks.MakeDisk:output_type -> troupe.v1.Disk
-	1,  // 47: troupe.v1.Disks.GrowDisk:output_type -> troupe.v1.Disk
-	28, // 48: troupe.v1.Disks.TrimDisk:output_type -> google.protobuf.Empty
-	28, // 49: troupe.v1.Disks.RemoveDisk:output_type -> google.protobuf.Empty
-	5,  // 50: troupe.v1.Disks.CreateTicket:output_type -> troupe.v1.Ticket
-	17, // 51: troupe.v1.Disks.CopyDisk:output_type -> troupe.v1.Transfer
-	17, // 52: troupe.v1.Disks.BackUpDisk:output_type -> troupe.v1.Transfer
-	17, // 53: troupe.v1.Disks.RestoreDisk:output_type -> troupe.v1.Transfer
-	14, // 54: troupe.v1.Disks.InspectHostPath:output_type -> troupe.v1.HostPathInspected
-	21, // 55: troupe.v1.Disks.VerifyRepository:output_type -> troupe.v1.RepositoryVerified
-	17, // 56: troupe.v1.Disks.BackUpState:output_type -> troupe.v1.Transfer
-	29, // 57: troupe.v1.Disks.FetchState:output_type -> troupe.v1.SnapshotPart
-	25, // 58: troupe.v1.Disks.RestoreImages:output_type -> troupe.v1.ImagesRestored
-	44, // [44:59] is the sub-list for method output_type
-	29, // [29:44] is the sub-list for method input_type
+	1,  // 33: troupe.v1.Disks.ReserveDisk:input_type -> troupe.v1.Disk
+	1,  // 34: troupe.v1.Disks.TrimDisk:input_type -> troupe.v1.Disk
+	1,  // 35: troupe.v1.Disks.RemoveDisk:input_type -> troupe.v1.Disk
+	4,  // 36: troupe.v1.Disks.CreateTicket:input_type -> troupe.v1.CreateTicket
+	6,  // 37: troupe.v1.Disks.CopyDisk:input_type -> troupe.v1.CopyDisk
+	11, // 38: troupe.v1.Disks.BackUpDisk:input_type -> troupe.v1.BackUpDisk
+	16, // 39: troupe.v1.Disks.RestoreDisk:input_type -> troupe.v1.RestoreDisk
+	13, // 40: troupe.v1.Disks.InspectHostPath:input_type -> troupe.v1.InspectHostPath
+	20, // 41: troupe.v1.Disks.VerifyRepository:input_type -> troupe.v1.VerifyRepository
+	22, // 42: troupe.v1.Disks.BackUpState:input_type -> troupe.v1.BackUpState
+	23, // 43: troupe.v1.Disks.FetchState:input_type -> troupe.v1.FetchState
+	24, // 44: troupe.v1.Disks.RestoreImages:input_type -> troupe.v1.RestoreImages
+	2,  // 45: troupe.v1.Disks.ListDisks:output_type -> troupe.v1.DiskList
+	19, // 46: troupe.v1.Disks.ListBackups:output_type -> troupe.v1.BackupList
+	1,  // 47: troupe.v1.Disks.MakeDisk:output_type -> troupe.v1.Disk
+	1,  // 48: troupe.v1.Disks.GrowDisk:output_type -> troupe.v1.Disk
+	28, // 49: troupe.v1.Disks.ReserveDisk:output_type -> google.protobuf.Empty
+	28, // 50: troupe.v1.Disks.TrimDisk:output_type -> google.protobuf.Empty
+	28, // 51: troupe.v1.Disks.RemoveDisk:output_type -> google.protobuf.Empty
+	5,  // 52: troupe.v1.Disks.CreateTicket:output_type -> troupe.v1.Ticket
+	17, // 53: troupe.v1.Disks.CopyDisk:output_type -> troupe.v1.Transfer
+	17, // 54: troupe.v1.Disks.BackUpDisk:output_type -> troupe.v1.Transfer
+	17, // 55: troupe.v1.Disks.RestoreDisk:output_type -> troupe.v1.Transfer
+	14, // 56: troupe.v1.Disks.InspectHostPath:output_type -> troupe.v1.HostPathInspected
+	21, // 57: troupe.v1.Disks.VerifyRepository:output_type -> troupe.v1.RepositoryVerified
+	17, // 58: troupe.v1.Disks.BackUpState:output_type -> troupe.v1.Transfer
+	29, // 59: troupe.v1.Disks.FetchState:output_type -> troupe.v1.SnapshotPart
+	25, // 60: troupe.v1.Disks.RestoreImages:output_type -> troupe.v1.ImagesRestored
+	45, // [45:61] is the sub-list for method output_type
+	29, // [29:45] is the sub-list for method input_type
 	29, // [29:29] is the sub-list for extension type_name
 	29, // [29:29] is the sub-list for extension extendee
 	0,  // [0:29] is the sub-list for field type_name

@@ -26,6 +26,7 @@ const (
 	Disks_ListBackups_FullMethodName      = "/troupe.v1.Disks/ListBackups"
 	Disks_MakeDisk_FullMethodName         = "/troupe.v1.Disks/MakeDisk"
 	Disks_GrowDisk_FullMethodName         = "/troupe.v1.Disks/GrowDisk"
+	Disks_ReserveDisk_FullMethodName      = "/troupe.v1.Disks/ReserveDisk"
 	Disks_TrimDisk_FullMethodName         = "/troupe.v1.Disks/TrimDisk"
 	Disks_RemoveDisk_FullMethodName       = "/troupe.v1.Disks/RemoveDisk"
 	Disks_CreateTicket_FullMethodName     = "/troupe.v1.Disks/CreateTicket"
@@ -56,6 +57,9 @@ type DisksClient interface {
 	// GrowDisk expands a disk. If the returned size is less than requested, the disk grows once no
 	// pod uses it.
 	GrowDisk(ctx context.Context, in *Disk, opts ...grpc.CallOption) (*Disk, error)
+	// ReserveDisk reserves the space of a thin disk with a size limit, while pods use it. RESOURCE_EXHAUSTED: that would
+	// put the node under disk pressure, and the disk stays thin.
+	ReserveDisk(ctx context.Context, in *Disk, opts ...grpc.CallOption) (*emptypb.Empty, error)
 	// TrimDisk releases a disk's reserved but unused space.
 	TrimDisk(ctx context.Context, in *Disk, opts ...grpc.CallOption) (*emptypb.Empty, error)
 	// RemoveDisk deletes a disk and its data. A live disk is deleted only if the request sets
@@ -125,6 +129,16 @@ func (c *disksClient) GrowDisk(ctx context.Context, in *Disk, opts ...grpc.CallO
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Disk)
 	err := c.cc.Invoke(ctx, Disks_GrowDisk_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *disksClient) ReserveDisk(ctx context.Context, in *Disk, opts ...grpc.CallOption) (*emptypb.Empty, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(emptypb.Empty)
+	err := c.cc.Invoke(ctx, Disks_ReserveDisk_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -267,6 +281,9 @@ type DisksServer interface {
 	// GrowDisk expands a disk. If the returned size is less than requested, the disk grows once no
 	// pod uses it.
 	GrowDisk(context.Context, *Disk) (*Disk, error)
+	// ReserveDisk reserves the space of a thin disk with a size limit, while pods use it. RESOURCE_EXHAUSTED: that would
+	// put the node under disk pressure, and the disk stays thin.
+	ReserveDisk(context.Context, *Disk) (*emptypb.Empty, error)
 	// TrimDisk releases a disk's reserved but unused space.
 	TrimDisk(context.Context, *Disk) (*emptypb.Empty, error)
 	// RemoveDisk deletes a disk and its data. A live disk is deleted only if the request sets
@@ -313,6 +330,9 @@ func (UnimplementedDisksServer) MakeDisk(context.Context, *Disk) (*Disk, error) 
 }
 func (UnimplementedDisksServer) GrowDisk(context.Context, *Disk) (*Disk, error) {
 	return nil, status.Error(codes.Unimplemented, "method GrowDisk not implemented")
+}
+func (UnimplementedDisksServer) ReserveDisk(context.Context, *Disk) (*emptypb.Empty, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReserveDisk not implemented")
 }
 func (UnimplementedDisksServer) TrimDisk(context.Context, *Disk) (*emptypb.Empty, error) {
 	return nil, status.Error(codes.Unimplemented, "method TrimDisk not implemented")
@@ -436,6 +456,24 @@ func _Disks_GrowDisk_Handler(srv interface{}, ctx context.Context, dec func(inte
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(DisksServer).GrowDisk(ctx, req.(*Disk))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Disks_ReserveDisk_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(Disk)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DisksServer).ReserveDisk(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Disks_ReserveDisk_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DisksServer).ReserveDisk(ctx, req.(*Disk))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -653,6 +691,10 @@ var Disks_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GrowDisk",
 			Handler:    _Disks_GrowDisk_Handler,
+		},
+		{
+			MethodName: "ReserveDisk",
+			Handler:    _Disks_ReserveDisk_Handler,
 		},
 		{
 			MethodName: "TrimDisk",

@@ -134,8 +134,11 @@ type VolumeSummary struct {
 	BackupSchedule   string                 `protobuf:"bytes,15,opt,name=backup_schedule,json=backupSchedule,proto3" json:"backup_schedule,omitempty"` // for people; empty if the volume has no regular backups
 	BackupRepository string                 `protobuf:"bytes,16,opt,name=backup_repository,json=backupRepository,proto3" json:"backup_repository,omitempty"`
 	BackupExemption  string                 `protobuf:"bytes,17,opt,name=backup_exemption,json=backupExemption,proto3" json:"backup_exemption,omitempty"` // why the volume has no regular backups
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The operation that last replaced the volume's data: import, restore, adopt or failover. Empty if none is known.
+	Origin        string `protobuf:"bytes,18,opt,name=origin,proto3" json:"origin,omitempty"`
+	OriginId      string `protobuf:"bytes,19,opt,name=origin_id,json=originId,proto3" json:"origin_id,omitempty"` // differs for each such operation
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *VolumeSummary) Reset() {
@@ -287,6 +290,20 @@ func (x *VolumeSummary) GetBackupExemption() string {
 	return ""
 }
 
+func (x *VolumeSummary) GetOrigin() string {
+	if x != nil {
+		return x.Origin
+	}
+	return ""
+}
+
+func (x *VolumeSummary) GetOriginId() string {
+	if x != nil {
+		return x.OriginId
+	}
+	return ""
+}
+
 var File_inspection_proto protoreflect.FileDescriptor
 
 const file_inspection_proto_rawDesc = "" +
@@ -296,7 +313,7 @@ const file_inspection_proto_rawDesc = "" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"@\n" +
 	"\n" +
 	"VolumeList\x122\n" +
-	"\avolumes\x18\x01 \x03(\v2\x18.troupe.v1.VolumeSummaryR\avolumes\"\xd6\x04\n" +
+	"\avolumes\x18\x01 \x03(\v2\x18.troupe.v1.VolumeSummaryR\avolumes\"\x8b\x05\n" +
 	"\rVolumeSummary\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x14\n" +
@@ -316,7 +333,9 @@ const file_inspection_proto_rawDesc = "" +
 	"\tavailable\x18\x0e \x01(\x03H\x01R\tavailable\x88\x01\x01\x12'\n" +
 	"\x0fbackup_schedule\x18\x0f \x01(\tR\x0ebackupSchedule\x12+\n" +
 	"\x11backup_repository\x18\x10 \x01(\tR\x10backupRepository\x12)\n" +
-	"\x10backup_exemption\x18\x11 \x01(\tR\x0fbackupExemptionB\a\n" +
+	"\x10backup_exemption\x18\x11 \x01(\tR\x0fbackupExemption\x12\x16\n" +
+	"\x06origin\x18\x12 \x01(\tR\x06origin\x12\x1b\n" +
+	"\torigin_id\x18\x13 \x01(\tR\boriginIdB\a\n" +
 	"\x05_usedB\f\n" +
 	"\n" +
 	"_available2\x8c\x01\n" +

@@ -10,6 +10,7 @@ var (
 	InvalidVolume           = storage.code("InvalidVolume", failure, "The volume's stored status or options cannot be read")
 	VolumeResizeFailed      = storage.code("VolumeResizeFailed", failure, "The volume cannot be expanded")
 	SizeNotEnforced         = storage.code("SizeNotEnforced", warning, "A volume that was created without a size limit now has a size or a storage quota")
+	SpaceNotReserved        = storage.code("SpaceNotReserved", warning, "A Compose volume is thin without `x-troupe.thin`, and its space cannot be reserved")
 	TrimFailed              = storage.code("TrimFailed", failure, "Unused space cannot be released")
 	VolumeInUse             = storage.code("VolumeInUse", warning, "A pod blocks the PVC's deletion")
 	VolumeMarkedForDeletion = storage.code("VolumeMarkedForDeletion", warning, "The PersistentVolume is deleted as soon as its PVC is")

@@ -33,7 +33,7 @@ func Prune(r *messages.Reason) {
 
 // protectionCodes are those of a PVC that pods can use, but whose data is not protected or limited as requested.
 var protectionCodes = []string{
-	catalog.BackingUp, catalog.BackupFailed, catalog.BackupOverdue, catalog.CopyFailed, catalog.CreatingStandby, catalog.FailoverInactive, catalog.SizeNotEnforced, catalog.NoStandby, catalog.ReplacingStandby, catalog.StandbyOutdated,
+	catalog.BackingUp, catalog.BackupFailed, catalog.BackupOverdue, catalog.CopyFailed, catalog.CreatingStandby, catalog.FailoverInactive, catalog.SizeNotEnforced, catalog.SpaceNotReserved, catalog.NoStandby, catalog.ReplacingStandby, catalog.StandbyOutdated,
 }
 
 // RollUp prunes r and sorts its causes, worst first, which lets [rootcause.Of] find the root cause. A reason

@@ -84,6 +84,7 @@ var grpcCallers = map[string]string{
 	"Disks/MakeDisk":         "admin",
 	"Disks/RemoveDisk":       "admin",
 	"Disks/RestoreDisk":      "admin",
+	"Disks/ReserveDisk":      "admin",
 	"Disks/TrimDisk":         "admin",
 	"Disks/VerifyRepository": "admin",
 
