@@ -26,6 +26,63 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// TicketUse is what the holder of a ticket does with a directory.
+type TicketUse int32
+
+const (
+	TicketUse_TICKET_USE_UNSPECIFIED TicketUse = 0 // a backup or restore; the directory is created
+	TicketUse_TICKET_USE_READ        TicketUse = 1 // NOT_FOUND if the directory holds no repository
+	TicketUse_TICKET_USE_MAINTAIN    TicketUse = 2 // likewise
+	// The ticket is for the whole location, which is first checked as by VerifyRepository.
+	TicketUse_TICKET_USE_VERIFY           TicketUse = 3
+	TicketUse_TICKET_USE_VERIFY_READ_ONLY TicketUse = 4
+)
+
+// Enum value maps for TicketUse.
+var (
+	TicketUse_name = map[int32]string{
+		0: "TICKET_USE_UNSPECIFIED",
+		1: "TICKET_USE_READ",
+		2: "TICKET_USE_MAINTAIN",
+		3: "TICKET_USE_VERIFY",
+		4: "TICKET_USE_VERIFY_READ_ONLY",
+	}
+	TicketUse_value = map[string]int32{
+		"TICKET_USE_UNSPECIFIED":      0,
+		"TICKET_USE_READ":             1,
+		"TICKET_USE_MAINTAIN":         2,
+		"TICKET_USE_VERIFY":           3,
+		"TICKET_USE_VERIFY_READ_ONLY": 4,
+	}
+)
+
+func (x TicketUse) Enum() *TicketUse {
+	p := new(TicketUse)
+	*p = x
+	return p
+}
+
+func (x TicketUse) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TicketUse) Descriptor() protoreflect.EnumDescriptor {
+	return file_disks_proto_enumTypes[0].Descriptor()
+}
+
+func (TicketUse) Type() protoreflect.EnumType {
+	return &file_disks_proto_enumTypes[0]
+}
+
+func (x TicketUse) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use TicketUse.Descriptor instead.
+func (TicketUse) EnumDescriptor() ([]byte, []int) {
+	return file_disks_proto_rawDescGZIP(), []int{0}
+}
+
 // CopyMode selects the consistency of a copy.
 type CopyMode int32
 
@@ -63,11 +120,11 @@ func (x CopyMode) String() string {
 }
 
 func (CopyMode) Descriptor() protoreflect.EnumDescriptor {
-	return file_disks_proto_enumTypes[0].Descriptor()
+	return file_disks_proto_enumTypes[1].Descriptor()
 }
 
 func (CopyMode) Type() protoreflect.EnumType {
-	return &file_disks_proto_enumTypes[0]
+	return &file_disks_proto_enumTypes[1]
 }
 
 func (x CopyMode) Number() protoreflect.EnumNumber {
@@ -76,7 +133,7 @@ func (x CopyMode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CopyMode.Descriptor instead.
 func (CopyMode) EnumDescriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{0}
+	return file_disks_proto_rawDescGZIP(), []int{1}
 }
 
 // Disk is a directory with a size limit.
@@ -347,7 +404,8 @@ type CreateTicket struct {
 	//	*CreateTicket_Disk
 	//	*CreateTicket_Folder
 	To            isCreateTicket_To `protobuf_oneof:"to"`
-	Root          *RepositoryRoot   `protobuf:"bytes,4,opt,name=root,proto3" json:"root,omitempty"` // the location that contains folder
+	Root          *RepositoryRoot   `protobuf:"bytes,4,opt,name=root,proto3" json:"root,omitempty"`                         // the location that contains folder
+	Use           TicketUse         `protobuf:"varint,5,opt,name=use,proto3,enum=troupe.v1.TicketUse" json:"use,omitempty"` // of folder
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -421,6 +479,13 @@ func (x *CreateTicket) GetRoot() *RepositoryRoot {
 	return nil
 }
 
+func (x *CreateTicket) GetUse() TicketUse {
+	if x != nil {
+		return x.Use
+	}
+	return TicketUse_TICKET_USE_UNSPECIFIED
+}
+
 type isCreateTicket_To interface {
 	isCreateTicket_To()
 }
@@ -443,6 +508,8 @@ type Ticket struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // the node that issued it
 	Secret        string                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	Use           TicketUse              `protobuf:"varint,3,opt,name=use,proto3,enum=troupe.v1.TicketUse" json:"use,omitempty"`
+	Repositories  []string               `protobuf:"bytes,4,rep,name=repositories,proto3" json:"repositories,omitempty"` // for a verification: the paths of those at the location
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -489,6 +556,20 @@ func (x *Ticket) GetSecret() string {
 		return x.Secret
 	}
 	return ""
+}
+
+func (x *Ticket) GetUse() TicketUse {
+	if x != nil {
+		return x.Use
+	}
+	return TicketUse_TICKET_USE_UNSPECIFIED
+}
+
+func (x *Ticket) GetRepositories() []string {
+	if x != nil {
+		return x.Repositories
+	}
+	return nil
 }
 
 // CopyDisk is answered by Transfer.
@@ -571,7 +652,7 @@ func (x *CopyDisk) GetMinGeneration() uint64 {
 // Repository is the location of one PVC's backups, with their encryption key.
 type Repository struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Key   string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Key   string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"` // the password of this Kopia repository, or the key of its location
 	// Types that are valid to be assigned to Place:
 	//
 	//	*Repository_Folder
@@ -579,6 +660,8 @@ type Repository struct {
 	//	*Repository_Bucket
 	Place         isRepository_Place `protobuf_oneof:"place"`
 	Root          *RepositoryRoot    `protobuf:"bytes,5,opt,name=root,proto3" json:"root,omitempty"`
+	Path          string             `protobuf:"bytes,6,opt,name=path,proto3" json:"path,omitempty"`     // below the location, such as NAMESPACE/NAME
+	Format        []byte             `protobuf:"bytes,7,opt,name=format,proto3" json:"format,omitempty"` // from RepositoryConverted; it is read in place of the stored format blob
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -661,12 +744,26 @@ func (x *Repository) GetRoot() *RepositoryRoot {
 	return nil
 }
 
+func (x *Repository) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *Repository) GetFormat() []byte {
+	if x != nil {
+		return x.Format
+	}
+	return nil
+}
+
 type isRepository_Place interface {
 	isRepository_Place()
 }
 
 type Repository_Folder struct {
-	Folder string `protobuf:"bytes,2,opt,name=folder,proto3,oneof"` // a directory on the called node
+	Folder string `protobuf:"bytes,2,opt,name=folder,proto3,oneof"` // a directory on root.node, or else on the called node
 }
 
 type Repository_Ticket struct {
@@ -683,6 +780,143 @@ func (*Repository_Ticket) isRepository_Place() {}
 
 func (*Repository_Bucket) isRepository_Place() {}
 
+// WrongRepositoryKey is a detail of the error for a key that does not open a repository.
+type WrongRepositoryKey struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WrongRepositoryKey) Reset() {
+	*x = WrongRepositoryKey{}
+	mi := &file_disks_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WrongRepositoryKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WrongRepositoryKey) ProtoMessage() {}
+
+func (x *WrongRepositoryKey) ProtoReflect() protoreflect.Message {
+	mi := &file_disks_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WrongRepositoryKey.ProtoReflect.Descriptor instead.
+func (*WrongRepositoryKey) Descriptor() ([]byte, []int) {
+	return file_disks_proto_rawDescGZIP(), []int{7}
+}
+
+// ConvertRepository is answered by RepositoryConverted.
+type ConvertRepository struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Repository    *Repository            `protobuf:"bytes,1,opt,name=repository,proto3" json:"repository,omitempty"`              // with the key of its location
+	ReadOnly      bool                   `protobuf:"varint,2,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"` // write nothing
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConvertRepository) Reset() {
+	*x = ConvertRepository{}
+	mi := &file_disks_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConvertRepository) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConvertRepository) ProtoMessage() {}
+
+func (x *ConvertRepository) ProtoReflect() protoreflect.Message {
+	mi := &file_disks_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConvertRepository.ProtoReflect.Descriptor instead.
+func (*ConvertRepository) Descriptor() ([]byte, []int) {
+	return file_disks_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ConvertRepository) GetRepository() *Repository {
+	if x != nil {
+		return x.Repository
+	}
+	return nil
+}
+
+func (x *ConvertRepository) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
+// RepositoryConverted is the response to ConvertRepository.
+type RepositoryConverted struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Kopia's format blob, encrypted with the repository's own password. It is empty if the
+	// repository already had that password, or does not exist.
+	Format        []byte `protobuf:"bytes,1,opt,name=format,proto3" json:"format,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RepositoryConverted) Reset() {
+	*x = RepositoryConverted{}
+	mi := &file_disks_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RepositoryConverted) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RepositoryConverted) ProtoMessage() {}
+
+func (x *RepositoryConverted) ProtoReflect() protoreflect.Message {
+	mi := &file_disks_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RepositoryConverted.ProtoReflect.Descriptor instead.
+func (*RepositoryConverted) Descriptor() ([]byte, []int) {
+	return file_disks_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *RepositoryConverted) GetFormat() []byte {
+	if x != nil {
+		return x.Format
+	}
+	return nil
+}
+
 // RepositoryRoot is the location that holds the repositories of all PVCs.
 type RepositoryRoot struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -692,14 +926,16 @@ type RepositoryRoot struct {
 	Initialized bool `protobuf:"varint,2,opt,name=initialized,proto3" json:"initialized,omitempty"`
 	// The access is for a backup that no user has requested or scheduled. A node runs those one at a time, and stops them
 	// well before disk pressure.
-	Automatic     bool `protobuf:"varint,3,opt,name=automatic,proto3" json:"automatic,omitempty"`
+	Automatic     bool   `protobuf:"varint,3,opt,name=automatic,proto3" json:"automatic,omitempty"`
+	Name          string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"` // as in "troupe volume repository"
+	Node          string `protobuf:"bytes,5,opt,name=node,proto3" json:"node,omitempty"` // the node that has the directory
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RepositoryRoot) Reset() {
 	*x = RepositoryRoot{}
-	mi := &file_disks_proto_msgTypes[7]
+	mi := &file_disks_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -711,7 +947,7 @@ func (x *RepositoryRoot) String() string {
 func (*RepositoryRoot) ProtoMessage() {}
 
 func (x *RepositoryRoot) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[7]
+	mi := &file_disks_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -724,7 +960,7 @@ func (x *RepositoryRoot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepositoryRoot.ProtoReflect.Descriptor instead.
 func (*RepositoryRoot) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{7}
+	return file_disks_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RepositoryRoot) GetPath() string {
@@ -748,6 +984,20 @@ func (x *RepositoryRoot) GetAutomatic() bool {
 	return false
 }
 
+func (x *RepositoryRoot) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RepositoryRoot) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
 // Bucket is a location in an S3-compatible object store.
 type Bucket struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -766,7 +1016,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_disks_proto_msgTypes[8]
+	mi := &file_disks_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -778,7 +1028,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[8]
+	mi := &file_disks_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -791,7 +1041,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{8}
+	return file_disks_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Bucket) GetEndpoint() string {
@@ -870,7 +1120,7 @@ type BackupHook struct {
 
 func (x *BackupHook) Reset() {
 	*x = BackupHook{}
-	mi := &file_disks_proto_msgTypes[9]
+	mi := &file_disks_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -882,7 +1132,7 @@ func (x *BackupHook) String() string {
 func (*BackupHook) ProtoMessage() {}
 
 func (x *BackupHook) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[9]
+	mi := &file_disks_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -895,7 +1145,7 @@ func (x *BackupHook) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupHook.ProtoReflect.Descriptor instead.
 func (*BackupHook) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{9}
+	return file_disks_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *BackupHook) GetPodUid() string {
@@ -947,7 +1197,7 @@ type BackUpDisk struct {
 
 func (x *BackUpDisk) Reset() {
 	*x = BackUpDisk{}
-	mi := &file_disks_proto_msgTypes[10]
+	mi := &file_disks_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -959,7 +1209,7 @@ func (x *BackUpDisk) String() string {
 func (*BackUpDisk) ProtoMessage() {}
 
 func (x *BackUpDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[10]
+	mi := &file_disks_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -972,7 +1222,7 @@ func (x *BackUpDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackUpDisk.ProtoReflect.Descriptor instead.
 func (*BackUpDisk) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{10}
+	return file_disks_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *BackUpDisk) GetDisk() string {
@@ -1059,7 +1309,7 @@ type HostPath struct {
 
 func (x *HostPath) Reset() {
 	*x = HostPath{}
-	mi := &file_disks_proto_msgTypes[11]
+	mi := &file_disks_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1071,7 +1321,7 @@ func (x *HostPath) String() string {
 func (*HostPath) ProtoMessage() {}
 
 func (x *HostPath) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[11]
+	mi := &file_disks_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1084,7 +1334,7 @@ func (x *HostPath) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostPath.ProtoReflect.Descriptor instead.
 func (*HostPath) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{11}
+	return file_disks_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *HostPath) GetClaim() string {
@@ -1133,7 +1383,7 @@ type InspectHostPath struct {
 
 func (x *InspectHostPath) Reset() {
 	*x = InspectHostPath{}
-	mi := &file_disks_proto_msgTypes[12]
+	mi := &file_disks_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1145,7 +1395,7 @@ func (x *InspectHostPath) String() string {
 func (*InspectHostPath) ProtoMessage() {}
 
 func (x *InspectHostPath) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[12]
+	mi := &file_disks_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1158,7 +1408,7 @@ func (x *InspectHostPath) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectHostPath.ProtoReflect.Descriptor instead.
 func (*InspectHostPath) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{12}
+	return file_disks_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *InspectHostPath) GetHostPath() *HostPath {
@@ -1188,7 +1438,7 @@ type HostPathInspected struct {
 
 func (x *HostPathInspected) Reset() {
 	*x = HostPathInspected{}
-	mi := &file_disks_proto_msgTypes[13]
+	mi := &file_disks_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1200,7 +1450,7 @@ func (x *HostPathInspected) String() string {
 func (*HostPathInspected) ProtoMessage() {}
 
 func (x *HostPathInspected) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[13]
+	mi := &file_disks_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1213,7 +1463,7 @@ func (x *HostPathInspected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostPathInspected.ProtoReflect.Descriptor instead.
 func (*HostPathInspected) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{13}
+	return file_disks_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *HostPathInspected) GetDataDirectory() string {
@@ -1255,7 +1505,7 @@ type ClusterBackup struct {
 
 func (x *ClusterBackup) Reset() {
 	*x = ClusterBackup{}
-	mi := &file_disks_proto_msgTypes[14]
+	mi := &file_disks_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1267,7 +1517,7 @@ func (x *ClusterBackup) String() string {
 func (*ClusterBackup) ProtoMessage() {}
 
 func (x *ClusterBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[14]
+	mi := &file_disks_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1280,7 +1530,7 @@ func (x *ClusterBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterBackup.ProtoReflect.Descriptor instead.
 func (*ClusterBackup) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{14}
+	return file_disks_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ClusterBackup) GetKeep() int32 {
@@ -1304,7 +1554,7 @@ type RestoreDisk struct {
 
 func (x *RestoreDisk) Reset() {
 	*x = RestoreDisk{}
-	mi := &file_disks_proto_msgTypes[15]
+	mi := &file_disks_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1316,7 +1566,7 @@ func (x *RestoreDisk) String() string {
 func (*RestoreDisk) ProtoMessage() {}
 
 func (x *RestoreDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[15]
+	mi := &file_disks_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1329,7 +1579,7 @@ func (x *RestoreDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreDisk.ProtoReflect.Descriptor instead.
 func (*RestoreDisk) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{15}
+	return file_disks_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RestoreDisk) GetDisk() string {
@@ -1385,7 +1635,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_disks_proto_msgTypes[16]
+	mi := &file_disks_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1397,7 +1647,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[16]
+	mi := &file_disks_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1410,7 +1660,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{16}
+	return file_disks_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Transfer) GetMoment() *timestamppb.Timestamp {
@@ -1495,7 +1745,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_disks_proto_msgTypes[17]
+	mi := &file_disks_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1507,7 +1757,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[17]
+	mi := &file_disks_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1520,7 +1770,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{17}
+	return file_disks_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Backup) GetId() string {
@@ -1596,7 +1846,7 @@ type BackupList struct {
 
 func (x *BackupList) Reset() {
 	*x = BackupList{}
-	mi := &file_disks_proto_msgTypes[18]
+	mi := &file_disks_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1608,7 +1858,7 @@ func (x *BackupList) String() string {
 func (*BackupList) ProtoMessage() {}
 
 func (x *BackupList) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[18]
+	mi := &file_disks_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1621,7 +1871,7 @@ func (x *BackupList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupList.ProtoReflect.Descriptor instead.
 func (*BackupList) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{18}
+	return file_disks_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BackupList) GetBackups() []*Backup {
@@ -1642,7 +1892,7 @@ type VerifyRepository struct {
 
 func (x *VerifyRepository) Reset() {
 	*x = VerifyRepository{}
-	mi := &file_disks_proto_msgTypes[19]
+	mi := &file_disks_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1654,7 +1904,7 @@ func (x *VerifyRepository) String() string {
 func (*VerifyRepository) ProtoMessage() {}
 
 func (x *VerifyRepository) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[19]
+	mi := &file_disks_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1667,7 +1917,7 @@ func (x *VerifyRepository) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRepository.ProtoReflect.Descriptor instead.
 func (*VerifyRepository) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{19}
+	return file_disks_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *VerifyRepository) GetRepository() *Repository {
@@ -1695,7 +1945,7 @@ type RepositoryVerified struct {
 
 func (x *RepositoryVerified) Reset() {
 	*x = RepositoryVerified{}
-	mi := &file_disks_proto_msgTypes[20]
+	mi := &file_disks_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1707,7 +1957,7 @@ func (x *RepositoryVerified) String() string {
 func (*RepositoryVerified) ProtoMessage() {}
 
 func (x *RepositoryVerified) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[20]
+	mi := &file_disks_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1720,7 +1970,7 @@ func (x *RepositoryVerified) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepositoryVerified.ProtoReflect.Descriptor instead.
 func (*RepositoryVerified) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{20}
+	return file_disks_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RepositoryVerified) GetCreated() bool {
@@ -1751,7 +2001,7 @@ type BackUpState struct {
 
 func (x *BackUpState) Reset() {
 	*x = BackUpState{}
-	mi := &file_disks_proto_msgTypes[21]
+	mi := &file_disks_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1763,7 +2013,7 @@ func (x *BackUpState) String() string {
 func (*BackUpState) ProtoMessage() {}
 
 func (x *BackUpState) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[21]
+	mi := &file_disks_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1776,7 +2026,7 @@ func (x *BackUpState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackUpState.ProtoReflect.Descriptor instead.
 func (*BackUpState) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{21}
+	return file_disks_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BackUpState) GetTo() *Repository {
@@ -1825,7 +2075,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_disks_proto_msgTypes[22]
+	mi := &file_disks_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1837,7 +2087,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[22]
+	mi := &file_disks_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1850,7 +2100,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{22}
+	return file_disks_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *FetchState) GetFrom() *Repository {
@@ -1879,7 +2129,7 @@ type RestoreImages struct {
 
 func (x *RestoreImages) Reset() {
 	*x = RestoreImages{}
-	mi := &file_disks_proto_msgTypes[23]
+	mi := &file_disks_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1891,7 +2141,7 @@ func (x *RestoreImages) String() string {
 func (*RestoreImages) ProtoMessage() {}
 
 func (x *RestoreImages) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[23]
+	mi := &file_disks_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1904,7 +2154,7 @@ func (x *RestoreImages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreImages.ProtoReflect.Descriptor instead.
 func (*RestoreImages) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{23}
+	return file_disks_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RestoreImages) GetFrom() *Repository {
@@ -1938,7 +2188,7 @@ type ImagesRestored struct {
 
 func (x *ImagesRestored) Reset() {
 	*x = ImagesRestored{}
-	mi := &file_disks_proto_msgTypes[24]
+	mi := &file_disks_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1950,7 +2200,7 @@ func (x *ImagesRestored) String() string {
 func (*ImagesRestored) ProtoMessage() {}
 
 func (x *ImagesRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[24]
+	mi := &file_disks_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1963,7 +2213,7 @@ func (x *ImagesRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImagesRestored.ProtoReflect.Descriptor instead.
 func (*ImagesRestored) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{24}
+	return file_disks_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ImagesRestored) GetNames() []string {
@@ -2004,34 +2254,49 @@ const file_disks_proto_rawDesc = "" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\x03R\x04done\x12\x14\n" +
 	"\x05total\x18\x03 \x01(\x03R\x05total\x12\x1c\n" +
-	"\tverifying\x18\x04 \x01(\bR\tverifying\"\x8b\x01\n" +
+	"\tverifying\x18\x04 \x01(\bR\tverifying\"\xb3\x01\n" +
 	"\fCreateTicket\x12\x16\n" +
 	"\x06holder\x18\x01 \x01(\tR\x06holder\x12\x14\n" +
 	"\x04disk\x18\x02 \x01(\tH\x00R\x04disk\x12\x18\n" +
 	"\x06folder\x18\x03 \x01(\tH\x00R\x06folder\x12-\n" +
-	"\x04root\x18\x04 \x01(\v2\x19.troupe.v1.RepositoryRootR\x04rootB\x04\n" +
-	"\x02to\"4\n" +
+	"\x04root\x18\x04 \x01(\v2\x19.troupe.v1.RepositoryRootR\x04root\x12&\n" +
+	"\x03use\x18\x05 \x01(\x0e2\x14.troupe.v1.TicketUseR\x03useB\x04\n" +
+	"\x02to\"\x80\x01\n" +
 	"\x06Ticket\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x16\n" +
-	"\x06secret\x18\x02 \x01(\tR\x06secret\"\xd1\x01\n" +
+	"\x06secret\x18\x02 \x01(\tR\x06secret\x12&\n" +
+	"\x03use\x18\x03 \x01(\x0e2\x14.troupe.v1.TicketUseR\x03use\x12\"\n" +
+	"\frepositories\x18\x04 \x03(\tR\frepositories\"\xd1\x01\n" +
 	"\bCopyDisk\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12!\n" +
 	"\x02to\x18\x02 \x01(\v2\x11.troupe.v1.TicketR\x02to\x12'\n" +
 	"\x04mode\x18\x03 \x01(\x0e2\x13.troupe.v1.CopyModeR\x04mode\x12>\n" +
 	"\rlongest_pause\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\flongestPause\x12%\n" +
-	"\x0emin_generation\x18\x05 \x01(\x04R\rminGeneration\"\xca\x01\n" +
+	"\x0emin_generation\x18\x05 \x01(\x04R\rminGeneration\"\xf6\x01\n" +
 	"\n" +
 	"Repository\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x18\n" +
 	"\x06folder\x18\x02 \x01(\tH\x00R\x06folder\x12+\n" +
 	"\x06ticket\x18\x03 \x01(\v2\x11.troupe.v1.TicketH\x00R\x06ticket\x12+\n" +
 	"\x06bucket\x18\x04 \x01(\v2\x11.troupe.v1.BucketH\x00R\x06bucket\x12-\n" +
-	"\x04root\x18\x05 \x01(\v2\x19.troupe.v1.RepositoryRootR\x04rootB\a\n" +
-	"\x05place\"d\n" +
+	"\x04root\x18\x05 \x01(\v2\x19.troupe.v1.RepositoryRootR\x04root\x12\x12\n" +
+	"\x04path\x18\x06 \x01(\tR\x04path\x12\x16\n" +
+	"\x06format\x18\a \x01(\fR\x06formatB\a\n" +
+	"\x05place\"\x14\n" +
+	"\x12WrongRepositoryKey\"g\n" +
+	"\x11ConvertRepository\x125\n" +
+	"\n" +
+	"repository\x18\x01 \x01(\v2\x15.troupe.v1.RepositoryR\n" +
+	"repository\x12\x1b\n" +
+	"\tread_only\x18\x02 \x01(\bR\breadOnly\"-\n" +
+	"\x13RepositoryConverted\x12\x16\n" +
+	"\x06format\x18\x01 \x01(\fR\x06format\"\x8c\x01\n" +
 	"\x0eRepositoryRoot\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12 \n" +
 	"\vinitialized\x18\x02 \x01(\bR\vinitialized\x12\x1c\n" +
-	"\tautomatic\x18\x03 \x01(\bR\tautomatic\"\x8a\x02\n" +
+	"\tautomatic\x18\x03 \x01(\bR\tautomatic\x12\x12\n" +
+	"\x04name\x18\x04 \x01(\tR\x04name\x12\x12\n" +
+	"\x04node\x18\x05 \x01(\tR\x04node\"\x8a\x02\n" +
 	"\x06Bucket\x12\x1a\n" +
 	"\bendpoint\x18\x01 \x01(\tR\bendpoint\x12\x14\n" +
 	"\x05plain\x18\x02 \x01(\bR\x05plain\x12\x12\n" +
@@ -2135,12 +2400,18 @@ const file_disks_proto_rawDesc = "" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x16\n" +
 	"\x06backup\x18\x03 \x01(\tR\x06backup\"&\n" +
 	"\x0eImagesRestored\x12\x14\n" +
-	"\x05names\x18\x01 \x03(\tR\x05names*e\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names*\x8d\x01\n" +
+	"\tTicketUse\x12\x1a\n" +
+	"\x16TICKET_USE_UNSPECIFIED\x10\x00\x12\x13\n" +
+	"\x0fTICKET_USE_READ\x10\x01\x12\x17\n" +
+	"\x13TICKET_USE_MAINTAIN\x10\x02\x12\x15\n" +
+	"\x11TICKET_USE_VERIFY\x10\x03\x12\x1f\n" +
+	"\x1bTICKET_USE_VERIFY_READ_ONLY\x10\x04*e\n" +
 	"\bCopyMode\x12\x19\n" +
 	"\x15COPY_MODE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fCOPY_MODE_ROUGH\x10\x01\x12\x14\n" +
 	"\x10COPY_MODE_PAUSED\x10\x02\x12\x13\n" +
-	"\x0fCOPY_MODE_FINAL\x10\x032\x95\b\n" +
+	"\x0fCOPY_MODE_FINAL\x10\x032\xed\b\n" +
 	"\x05Disks\x12=\n" +
 	"\tListDisks\x12\x16.google.protobuf.Empty\x1a\x13.troupe.v1.DiskList\"\x03\x90\x02\x01\x12@\n" +
 	"\vListBackups\x12\x15.troupe.v1.Repository\x1a\x15.troupe.v1.BackupList\"\x03\x90\x02\x01\x121\n" +
@@ -2156,7 +2427,8 @@ const file_disks_proto_rawDesc = "" +
 	"BackUpDisk\x12\x15.troupe.v1.BackUpDisk\x1a\x13.troupe.v1.Transfer\"\x03\x90\x02\x00\x12?\n" +
 	"\vRestoreDisk\x12\x16.troupe.v1.RestoreDisk\x1a\x13.troupe.v1.Transfer\"\x03\x90\x02\x00\x12P\n" +
 	"\x0fInspectHostPath\x12\x1a.troupe.v1.InspectHostPath\x1a\x1c.troupe.v1.HostPathInspected\"\x03\x90\x02\x01\x12S\n" +
-	"\x10VerifyRepository\x12\x1b.troupe.v1.VerifyRepository\x1a\x1d.troupe.v1.RepositoryVerified\"\x03\x90\x02\x00\x12?\n" +
+	"\x10VerifyRepository\x12\x1b.troupe.v1.VerifyRepository\x1a\x1d.troupe.v1.RepositoryVerified\"\x03\x90\x02\x00\x12V\n" +
+	"\x11ConvertRepository\x12\x1c.troupe.v1.ConvertRepository\x1a\x1e.troupe.v1.RepositoryConverted\"\x03\x90\x02\x00\x12?\n" +
 	"\vBackUpState\x12\x16.troupe.v1.BackUpState\x1a\x13.troupe.v1.Transfer\"\x03\x90\x02\x00\x12C\n" +
 	"\n" +
 	"FetchState\x12\x15.troupe.v1.FetchState\x1a\x17.troupe.v1.SnapshotPart\"\x03\x90\x02\x010\x01\x12I\n" +
@@ -2174,107 +2446,116 @@ func file_disks_proto_rawDescGZIP() []byte {
 	return file_disks_proto_rawDescData
 }
 
-var file_disks_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_disks_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_disks_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_disks_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_disks_proto_goTypes = []any{
-	(CopyMode)(0),                 // 0: troupe.v1.CopyMode
-	(*Disk)(nil),                  // 1: troupe.v1.Disk
-	(*DiskList)(nil),              // 2: troupe.v1.DiskList
-	(*TransferProgress)(nil),      // 3: troupe.v1.TransferProgress
-	(*CreateTicket)(nil),          // 4: troupe.v1.CreateTicket
-	(*Ticket)(nil),                // 5: troupe.v1.Ticket
-	(*CopyDisk)(nil),              // 6: troupe.v1.CopyDisk
-	(*Repository)(nil),            // 7: troupe.v1.Repository
-	(*RepositoryRoot)(nil),        // 8: troupe.v1.RepositoryRoot
-	(*Bucket)(nil),                // 9: troupe.v1.Bucket
-	(*BackupHook)(nil),            // 10: troupe.v1.BackupHook
-	(*BackUpDisk)(nil),            // 11: troupe.v1.BackUpDisk
-	(*HostPath)(nil),              // 12: troupe.v1.HostPath
-	(*InspectHostPath)(nil),       // 13: troupe.v1.InspectHostPath
-	(*HostPathInspected)(nil),     // 14: troupe.v1.HostPathInspected
-	(*ClusterBackup)(nil),         // 15: troupe.v1.ClusterBackup
-	(*RestoreDisk)(nil),           // 16: troupe.v1.RestoreDisk
-	(*Transfer)(nil),              // 17: troupe.v1.Transfer
-	(*Backup)(nil),                // 18: troupe.v1.Backup
-	(*BackupList)(nil),            // 19: troupe.v1.BackupList
-	(*VerifyRepository)(nil),      // 20: troupe.v1.VerifyRepository
-	(*RepositoryVerified)(nil),    // 21: troupe.v1.RepositoryVerified
-	(*BackUpState)(nil),           // 22: troupe.v1.BackUpState
-	(*FetchState)(nil),            // 23: troupe.v1.FetchState
-	(*RestoreImages)(nil),         // 24: troupe.v1.RestoreImages
-	(*ImagesRestored)(nil),        // 25: troupe.v1.ImagesRestored
-	(*durationpb.Duration)(nil),   // 26: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 27: google.protobuf.Timestamp
-	(*emptypb.Empty)(nil),         // 28: google.protobuf.Empty
-	(*SnapshotPart)(nil),          // 29: troupe.v1.SnapshotPart
+	(TicketUse)(0),                // 0: troupe.v1.TicketUse
+	(CopyMode)(0),                 // 1: troupe.v1.CopyMode
+	(*Disk)(nil),                  // 2: troupe.v1.Disk
+	(*DiskList)(nil),              // 3: troupe.v1.DiskList
+	(*TransferProgress)(nil),      // 4: troupe.v1.TransferProgress
+	(*CreateTicket)(nil),          // 5: troupe.v1.CreateTicket
+	(*Ticket)(nil),                // 6: troupe.v1.Ticket
+	(*CopyDisk)(nil),              // 7: troupe.v1.CopyDisk
+	(*Repository)(nil),            // 8: troupe.v1.Repository
+	(*WrongRepositoryKey)(nil),    // 9: troupe.v1.WrongRepositoryKey
+	(*ConvertRepository)(nil),     // 10: troupe.v1.ConvertRepository
+	(*RepositoryConverted)(nil),   // 11: troupe.v1.RepositoryConverted
+	(*RepositoryRoot)(nil),        // 12: troupe.v1.RepositoryRoot
+	(*Bucket)(nil),                // 13: troupe.v1.Bucket
+	(*BackupHook)(nil),            // 14: troupe.v1.BackupHook
+	(*BackUpDisk)(nil),            // 15: troupe.v1.BackUpDisk
+	(*HostPath)(nil),              // 16: troupe.v1.HostPath
+	(*InspectHostPath)(nil),       // 17: troupe.v1.InspectHostPath
+	(*HostPathInspected)(nil),     // 18: troupe.v1.HostPathInspected
+	(*ClusterBackup)(nil),         // 19: troupe.v1.ClusterBackup
+	(*RestoreDisk)(nil),           // 20: troupe.v1.RestoreDisk
+	(*Transfer)(nil),              // 21: troupe.v1.Transfer
+	(*Backup)(nil),                // 22: troupe.v1.Backup
+	(*BackupList)(nil),            // 23: troupe.v1.BackupList
+	(*VerifyRepository)(nil),      // 24: troupe.v1.VerifyRepository
+	(*RepositoryVerified)(nil),    // 25: troupe.v1.RepositoryVerified
+	(*BackUpState)(nil),           // 26: troupe.v1.BackUpState
+	(*FetchState)(nil),            // 27: troupe.v1.FetchState
+	(*RestoreImages)(nil),         // 28: troupe.v1.RestoreImages
+	(*ImagesRestored)(nil),        // 29: troupe.v1.ImagesRestored
+	(*durationpb.Duration)(nil),   // 30: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 31: google.protobuf.Timestamp
+	(*emptypb.Empty)(nil),         // 32: google.protobuf.Empty
+	(*SnapshotPart)(nil),          // 33: troupe.v1.SnapshotPart
 }
 var file_disks_proto_depIdxs = []int32{
-	1,  // 0: troupe.v1.DiskList.disks:type_name -> troupe.v1.Disk
-	3,  // 1: troupe.v1.DiskList.transfers:type_name -> troupe.v1.TransferProgress
-	8,  // 2: troupe.v1.CreateTicket.root:type_name -> troupe.v1.RepositoryRoot
-	5,  // 3: troupe.v1.CopyDisk.to:type_name -> troupe.v1.Ticket
-	0,  // 4: troupe.v1.CopyDisk.mode:type_name -> troupe.v1.CopyMode
-	26, // 5: troupe.v1.CopyDisk.longest_pause:type_name -> google.protobuf.Duration
-	5,  // 6: troupe.v1.Repository.ticket:type_name -> troupe.v1.Ticket
-	9,  // 7: troupe.v1.Repository.bucket:type_name -> troupe.v1.Bucket
-	8,  // 8: troupe.v1.Repository.root:type_name -> troupe.v1.RepositoryRoot
-	7,  // 9: troupe.v1.BackUpDisk.to:type_name -> troupe.v1.Repository
-	10, // 10: troupe.v1.BackUpDisk.hooks:type_name -> troupe.v1.BackupHook
-	26, // 11: troupe.v1.BackUpDisk.longest_pause:type_name -> google.protobuf.Duration
-	15, // 12: troupe.v1.BackUpDisk.cluster_backup:type_name -> troupe.v1.ClusterBackup
-	12, // 13: troupe.v1.BackUpDisk.host_path:type_name -> troupe.v1.HostPath
-	12, // 14: troupe.v1.InspectHostPath.host_path:type_name -> troupe.v1.HostPath
-	7,  // 15: troupe.v1.RestoreDisk.from:type_name -> troupe.v1.Repository
-	12, // 16: troupe.v1.RestoreDisk.host_path:type_name -> troupe.v1.HostPath
-	27, // 17: troupe.v1.Transfer.moment:type_name -> google.protobuf.Timestamp
-	26, // 18: troupe.v1.Transfer.took:type_name -> google.protobuf.Duration
-	26, // 19: troupe.v1.Transfer.paused:type_name -> google.protobuf.Duration
-	27, // 20: troupe.v1.Backup.moment:type_name -> google.protobuf.Timestamp
-	18, // 21: troupe.v1.BackupList.backups:type_name -> troupe.v1.Backup
-	7,  // 22: troupe.v1.VerifyRepository.repository:type_name -> troupe.v1.Repository
-	18, // 23: troupe.v1.RepositoryVerified.state_backups:type_name -> troupe.v1.Backup
-	7,  // 24: troupe.v1.BackUpState.to:type_name -> troupe.v1.Repository
-	7,  // 25: troupe.v1.BackUpState.images_to:type_name -> troupe.v1.Repository
-	15, // 26: troupe.v1.BackUpState.cluster_backup:type_name -> troupe.v1.ClusterBackup
-	7,  // 27: troupe.v1.FetchState.from:type_name -> troupe.v1.Repository
-	7,  // 28: troupe.v1.RestoreImages.from:type_name -> troupe.v1.Repository
-	28, // 29: troupe.v1.Disks.ListDisks:input_type -> google.protobuf.Empty
-	7,  // 30: troupe.v1.Disks.ListBackups:input_type -> troupe.v1.Repository
-	1,  // 31: troupe.v1.Disks.MakeDisk:input_type -> troupe.v1.Disk
-	1,  // 32: troupe.v1.Disks.GrowDisk:input_type -> troupe.v1.Disk
-	1,  // 33: troupe.v1.Disks.ReserveDisk:input_type -> troupe.v1.Disk
-	1,  // 34: troupe.v1.Disks.TrimDisk:input_type -> troupe.v1.Disk
-	1,  // 35: troupe.v1.Disks.RemoveDisk:input_type -> troupe.v1.Disk
-	4,  // 36: troupe.v1.Disks.CreateTicket:input_type -> troupe.v1.CreateTicket
-	6,  // 37: troupe.v1.Disks.CopyDisk:input_type -> troupe.v1.CopyDisk
-	11, // 38: troupe.v1.Disks.BackUpDisk:input_type -> troupe.v1.BackUpDisk
-	16, // 39: troupe.v1.Disks.RestoreDisk:input_type -> troupe.v1.RestoreDisk
-	13, // 40: troupe.v1.Disks.InspectHostPath:input_type -> troupe.v1.InspectHostPath
-	20, // 41: troupe.v1.Disks.VerifyRepository:input_type -> troupe.v1.VerifyRepository
-	22, // 42: troupe.v1.Disks.BackUpState:input_type -> troupe.v1.BackUpState
-	23, // 43: troupe.v1.Disks.FetchState:input_type -> troupe.v1.FetchState
-	24, // 44: troupe.v1.Disks.RestoreImages:input_type -> troupe.v1.RestoreImages
-	2,  // 45: troupe.v1.Disks.ListDisks:output_type -> troupe.v1.DiskList
-	19, // 46: troupe.v1.Disks.ListBackups:output_type -> troupe.v1.BackupList
-	1,  // 47: troupe.v1.Disks.MakeDisk:output_type -> troupe.v1.Disk
-	1,  // 48: troupe.v1.Disks.GrowDisk:output_type -> troupe.v1.Disk
-	28, // 49: troupe.v1.Disks.ReserveDisk:output_type -> google.protobuf.Empty
-	28, // 50: troupe.v1.Disks.TrimDisk:output_type -> google.protobuf.Empty
-	28, // 51: troupe.v1.Disks.RemoveDisk:output_type -> google.protobuf.Empty
-	5,  // 52: troupe.v1.Disks.CreateTicket:output_type -> troupe.v1.Ticket
-	17, // 53: troupe.v1.Disks.CopyDisk:output_type -> troupe.v1.Transfer
-	17, // 54: troupe.v1.Disks.BackUpDisk:output_type -> troupe.v1.Transfer
-	17, // 55: troupe.v1.Disks.RestoreDisk:output_type -> troupe.v1.Transfer
-	14, // 56: troupe.v1.Disks.InspectHostPath:output_type -> troupe.v1.HostPathInspected
-	21, // 57: troupe.v1.Disks.VerifyRepository:output_type -> troupe.v1.RepositoryVerified
-	17, // 58: troupe.v1.Disks.BackUpState:output_type -> troupe.v1.Transfer
-	29, // 59: troupe.v1.Disks.FetchState:output_type -> troupe.v1.SnapshotPart
-	25, // 60: troupe.v1.Disks.RestoreImages:output_type -> troupe.v1.ImagesRestored
-	45, // [45:61] is the sub-list for method output_type
-	29, // [29:45] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	2,  // 0: troupe.v1.DiskList.disks:type_name -> troupe.v1.Disk
+	4,  // 1: troupe.v1.DiskList.transfers:type_name -> troupe.v1.TransferProgress
+	12, // 2: troupe.v1.CreateTicket.root:type_name -> troupe.v1.RepositoryRoot
+	0,  // 3: troupe.v1.CreateTicket.use:type_name -> troupe.v1.TicketUse
+	0,  // 4: troupe.v1.Ticket.use:type_name -> troupe.v1.TicketUse
+	6,  // 5: troupe.v1.CopyDisk.to:type_name -> troupe.v1.Ticket
+	1,  // 6: troupe.v1.CopyDisk.mode:type_name -> troupe.v1.CopyMode
+	30, // 7: troupe.v1.CopyDisk.longest_pause:type_name -> google.protobuf.Duration
+	6,  // 8: troupe.v1.Repository.ticket:type_name -> troupe.v1.Ticket
+	13, // 9: troupe.v1.Repository.bucket:type_name -> troupe.v1.Bucket
+	12, // 10: troupe.v1.Repository.root:type_name -> troupe.v1.RepositoryRoot
+	8,  // 11: troupe.v1.ConvertRepository.repository:type_name -> troupe.v1.Repository
+	8,  // 12: troupe.v1.BackUpDisk.to:type_name -> troupe.v1.Repository
+	14, // 13: troupe.v1.BackUpDisk.hooks:type_name -> troupe.v1.BackupHook
+	30, // 14: troupe.v1.BackUpDisk.longest_pause:type_name -> google.protobuf.Duration
+	19, // 15: troupe.v1.BackUpDisk.cluster_backup:type_name -> troupe.v1.ClusterBackup
+	16, // 16: troupe.v1.BackUpDisk.host_path:type_name -> troupe.v1.HostPath
+	16, // 17: troupe.v1.InspectHostPath.host_path:type_name -> troupe.v1.HostPath
+	8,  // 18: troupe.v1.RestoreDisk.from:type_name -> troupe.v1.Repository
+	16, // 19: troupe.v1.RestoreDisk.host_path:type_name -> troupe.v1.HostPath
+	31, // 20: troupe.v1.Transfer.moment:type_name -> google.protobuf.Timestamp
+	30, // 21: troupe.v1.Transfer.took:type_name -> google.protobuf.Duration
+	30, // 22: troupe.v1.Transfer.paused:type_name -> google.protobuf.Duration
+	31, // 23: troupe.v1.Backup.moment:type_name -> google.protobuf.Timestamp
+	22, // 24: troupe.v1.BackupList.backups:type_name -> troupe.v1.Backup
+	8,  // 25: troupe.v1.VerifyRepository.repository:type_name -> troupe.v1.Repository
+	22, // 26: troupe.v1.RepositoryVerified.state_backups:type_name -> troupe.v1.Backup
+	8,  // 27: troupe.v1.BackUpState.to:type_name -> troupe.v1.Repository
+	8,  // 28: troupe.v1.BackUpState.images_to:type_name -> troupe.v1.Repository
+	19, // 29: troupe.v1.BackUpState.cluster_backup:type_name -> troupe.v1.ClusterBackup
+	8,  // 30: troupe.v1.FetchState.from:type_name -> troupe.v1.Repository
+	8,  // 31: troupe.v1.RestoreImages.from:type_name -> troupe.v1.Repository
+	32, // 32: troupe.v1.Disks.ListDisks:input_type -> google.protobuf.Empty
+	8,  // 33: troupe.v1.Disks.ListBackups:input_type -> troupe.v1.Repository
+	2,  // 34: troupe.v1.Disks.MakeDisk:input_type -> troupe.v1.Disk
+	2,  // 35: troupe.v1.Disks.GrowDisk:input_type -> troupe.v1.Disk
+	2,  // 36: troupe.v1.Disks.ReserveDisk:input_type -> troupe.v1.Disk
+	2,  // 37: troupe.v1.Disks.TrimDisk:input_type -> troupe.v1.Disk
+	2,  // 38: troupe.v1.Disks.RemoveDisk:input_type -> troupe.v1.Disk
+	5,  // 39: troupe.v1.Disks.CreateTicket:input_type -> troupe.v1.CreateTicket
+	7,  // 40: troupe.v1.Disks.CopyDisk:input_type -> troupe.v1.CopyDisk
+	15, // 41: troupe.v1.Disks.BackUpDisk:input_type -> troupe.v1.BackUpDisk
+	20, // 42: troupe.v1.Disks.RestoreDisk:input_type -> troupe.v1.RestoreDisk
+	17, // 43: troupe.v1.Disks.InspectHostPath:input_type -> troupe.v1.InspectHostPath
+	24, // 44: troupe.v1.Disks.VerifyRepository:input_type -> troupe.v1.VerifyRepository
+	10, // 45: troupe.v1.Disks.ConvertRepository:input_type -> troupe.v1.ConvertRepository
+	26, // 46: troupe.v1.Disks.BackUpState:input_type -> troupe.v1.BackUpState
+	27, // 47: troupe.v1.Disks.FetchState:input_type -> troupe.v1.FetchState
+	28, // 48: troupe.v1.Disks.RestoreImages:input_type -> troupe.v1.RestoreImages
+	3,  // 49: troupe.v1.Disks.ListDisks:output_type -> troupe.v1.DiskList
+	23, // 50: troupe.v1.Disks.ListBackups:output_type -> troupe.v1.BackupList
+	2,  // 51: troupe.v1.Disks.MakeDisk:output_type -> troupe.v1.Disk
+	2,  // 52: troupe.v1.Disks.GrowDisk:output_type -> troupe.v1.Disk
+	32, // 53: troupe.v1.Disks.ReserveDisk:output_type -> google.protobuf.Empty
+	32, // 54: troupe.v1.Disks.TrimDisk:output_type -> google.protobuf.Empty
+	32, // 55: troupe.v1.Disks.RemoveDisk:output_type -> google.protobuf.Empty
+	6,  // 56: troupe.v1.Disks.CreateTicket:output_type -> troupe.v1.Ticket
+	21, // 57: troupe.v1.Disks.CopyDisk:output_type -> troupe.v1.Transfer
+	21, // 58: troupe.v1.Disks.BackUpDisk:output_type -> troupe.v1.Transfer
+	21, // 59: troupe.v1.Disks.RestoreDisk:output_type -> troupe.v1.Transfer
+	18, // 60: troupe.v1.Disks.InspectHostPath:output_type -> troupe.v1.HostPathInspected
+	25, // 61: troupe.v1.Disks.VerifyRepository:output_type -> troupe.v1.RepositoryVerified
+	11, // 62: troupe.v1.Disks.ConvertRepository:output_type -> troupe.v1.RepositoryConverted
+	21, // 63: troupe.v1.Disks.BackUpState:output_type -> troupe.v1.Transfer
+	33, // 64: troupe.v1.Disks.FetchState:output_type -> troupe.v1.SnapshotPart
+	29, // 65: troupe.v1.Disks.RestoreImages:output_type -> troupe.v1.ImagesRestored
+	49, // [49:66] is the sub-list for method output_type
+	32, // [32:49] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_disks_proto_init() }
@@ -2298,8 +2579,8 @@ func file_disks_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_disks_proto_rawDesc), len(file_disks_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   25,
+			NumEnums:      2,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

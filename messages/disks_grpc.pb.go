@@ -22,22 +22,23 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Disks_ListDisks_FullMethodName        = "/troupe.v1.Disks/ListDisks"
-	Disks_ListBackups_FullMethodName      = "/troupe.v1.Disks/ListBackups"
-	Disks_MakeDisk_FullMethodName         = "/troupe.v1.Disks/MakeDisk"
-	Disks_GrowDisk_FullMethodName         = "/troupe.v1.Disks/GrowDisk"
-	Disks_ReserveDisk_FullMethodName      = "/troupe.v1.Disks/ReserveDisk"
-	Disks_TrimDisk_FullMethodName         = "/troupe.v1.Disks/TrimDisk"
-	Disks_RemoveDisk_FullMethodName       = "/troupe.v1.Disks/RemoveDisk"
-	Disks_CreateTicket_FullMethodName     = "/troupe.v1.Disks/CreateTicket"
-	Disks_CopyDisk_FullMethodName         = "/troupe.v1.Disks/CopyDisk"
-	Disks_BackUpDisk_FullMethodName       = "/troupe.v1.Disks/BackUpDisk"
-	Disks_RestoreDisk_FullMethodName      = "/troupe.v1.Disks/RestoreDisk"
-	Disks_InspectHostPath_FullMethodName  = "/troupe.v1.Disks/InspectHostPath"
-	Disks_VerifyRepository_FullMethodName = "/troupe.v1.Disks/VerifyRepository"
-	Disks_BackUpState_FullMethodName      = "/troupe.v1.Disks/BackUpState"
-	Disks_FetchState_FullMethodName       = "/troupe.v1.Disks/FetchState"
-	Disks_RestoreImages_FullMethodName    = "/troupe.v1.Disks/RestoreImages"
+	Disks_ListDisks_FullMethodName         = "/troupe.v1.Disks/ListDisks"
+	Disks_ListBackups_FullMethodName       = "/troupe.v1.Disks/ListBackups"
+	Disks_MakeDisk_FullMethodName          = "/troupe.v1.Disks/MakeDisk"
+	Disks_GrowDisk_FullMethodName          = "/troupe.v1.Disks/GrowDisk"
+	Disks_ReserveDisk_FullMethodName       = "/troupe.v1.Disks/ReserveDisk"
+	Disks_TrimDisk_FullMethodName          = "/troupe.v1.Disks/TrimDisk"
+	Disks_RemoveDisk_FullMethodName        = "/troupe.v1.Disks/RemoveDisk"
+	Disks_CreateTicket_FullMethodName      = "/troupe.v1.Disks/CreateTicket"
+	Disks_CopyDisk_FullMethodName          = "/troupe.v1.Disks/CopyDisk"
+	Disks_BackUpDisk_FullMethodName        = "/troupe.v1.Disks/BackUpDisk"
+	Disks_RestoreDisk_FullMethodName       = "/troupe.v1.Disks/RestoreDisk"
+	Disks_InspectHostPath_FullMethodName   = "/troupe.v1.Disks/InspectHostPath"
+	Disks_VerifyRepository_FullMethodName  = "/troupe.v1.Disks/VerifyRepository"
+	Disks_ConvertRepository_FullMethodName = "/troupe.v1.Disks/ConvertRepository"
+	Disks_BackUpState_FullMethodName       = "/troupe.v1.Disks/BackUpState"
+	Disks_FetchState_FullMethodName        = "/troupe.v1.Disks/FetchState"
+	Disks_RestoreImages_FullMethodName     = "/troupe.v1.Disks/RestoreImages"
 )
 
 // DisksClient is the client API for Disks service.
@@ -78,6 +79,9 @@ type DisksClient interface {
 	// VerifyRepository checks the key against the backups at a location, writes a file and
 	// reads it back, and initializes the location. It returns the state backups there.
 	VerifyRepository(ctx context.Context, in *VerifyRepository, opts ...grpc.CallOption) (*RepositoryVerified, error)
+	// ConvertRepository gives a Kopia repository that still has its location's key as its password
+	// a password of its own. Call it only on a server node, which then holds that key.
+	ConvertRepository(ctx context.Context, in *ConvertRepository, opts ...grpc.CallOption) (*RepositoryConverted, error)
 	// BackUpState writes a state snapshot and the keys that encrypt its Secrets to a
 	// repository. Only server nodes implement it.
 	BackUpState(ctx context.Context, in *BackUpState, opts ...grpc.CallOption) (*Transfer, error)
@@ -225,6 +229,16 @@ func (c *disksClient) VerifyRepository(ctx context.Context, in *VerifyRepository
 	return out, nil
 }
 
+func (c *disksClient) ConvertRepository(ctx context.Context, in *ConvertRepository, opts ...grpc.CallOption) (*RepositoryConverted, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RepositoryConverted)
+	err := c.cc.Invoke(ctx, Disks_ConvertRepository_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *disksClient) BackUpState(ctx context.Context, in *BackUpState, opts ...grpc.CallOption) (*Transfer, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Transfer)
@@ -302,6 +316,9 @@ type DisksServer interface {
 	// VerifyRepository checks the key against the backups at a location, writes a file and
 	// reads it back, and initializes the location. It returns the state backups there.
 	VerifyRepository(context.Context, *VerifyRepository) (*RepositoryVerified, error)
+	// ConvertRepository gives a Kopia repository that still has its location's key as its password
+	// a password of its own. Call it only on a server node, which then holds that key.
+	ConvertRepository(context.Context, *ConvertRepository) (*RepositoryConverted, error)
 	// BackUpState writes a state snapshot and the keys that encrypt its Secrets to a
 	// repository. Only server nodes implement it.
 	BackUpState(context.Context, *BackUpState) (*Transfer, error)
@@ -357,6 +374,9 @@ func (UnimplementedDisksServer) InspectHostPath(context.Context, *InspectHostPat
 }
 func (UnimplementedDisksServer) VerifyRepository(context.Context, *VerifyRepository) (*RepositoryVerified, error) {
 	return nil, status.Error(codes.Unimplemented, "method VerifyRepository not implemented")
+}
+func (UnimplementedDisksServer) ConvertRepository(context.Context, *ConvertRepository) (*RepositoryConverted, error) {
+	return nil, status.Error(codes.Unimplemented, "method ConvertRepository not implemented")
 }
 func (UnimplementedDisksServer) BackUpState(context.Context, *BackUpState) (*Transfer, error) {
 	return nil, status.Error(codes.Unimplemented, "method BackUpState not implemented")
@@ -622,6 +642,24 @@ func _Disks_VerifyRepository_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Disks_ConvertRepository_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ConvertRepository)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DisksServer).ConvertRepository(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Disks_ConvertRepository_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DisksServer).ConvertRepository(ctx, req.(*ConvertRepository))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Disks_BackUpState_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(BackUpState)
 	if err := dec(in); err != nil {
@@ -727,6 +765,10 @@ var Disks_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "VerifyRepository",
 			Handler:    _Disks_VerifyRepository_Handler,
+		},
+		{
+			MethodName: "ConvertRepository",
+			Handler:    _Disks_ConvertRepository_Handler,
 		},
 		{
 			MethodName: "BackUpState",
